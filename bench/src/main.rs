@@ -2,6 +2,7 @@
 
 mod figures;
 mod heal;
+mod idle;
 mod interrupt;
 mod rpc;
 mod stalls;
@@ -67,14 +68,26 @@ enum Command {
     },
     /// Lose datanodes of clusters on this host for good, and time the rebuild; `cargo xtask heal` explains it.
     Heal {
-        /// The holdfast binary.
-        #[arg(long)]
-        holdfast: PathBuf,
-        /// Where the clusters keep their data.
-        #[arg(long, default_value = ".")]
-        dir: PathBuf,
+        #[command(flatten)]
+        place: Place,
         #[command(flatten)]
         options: heal::Options,
+    },
+    /// Kill leaders of a table and of the volume managers, and time the stalls of a mount.
+    Failover {
+        #[command(flatten)]
+        place: Place,
+        /// Kills of each.
+        #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+        kills: u32,
+    },
+    /// Make volumes, and measure what they cost when nobody uses them.
+    Idle {
+        #[command(flatten)]
+        place: Place,
+        /// Counts of volumes, ascending.
+        #[arg(long, value_delimiter = ',')]
+        volumes: Vec<usize>,
     },
     /// CPU time of the transport, both ends together.
     Rpc {
@@ -98,6 +111,17 @@ enum Command {
         #[command(flatten)]
         options: Options,
     },
+}
+
+/// Program and directory of a benchmark's clusters.
+#[derive(clap::Args)]
+struct Place {
+    /// The holdfast binary.
+    #[arg(long)]
+    holdfast: PathBuf,
+    /// Where the clusters keep their data.
+    #[arg(long, default_value = ".")]
+    dir: PathBuf,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -136,7 +160,9 @@ fn execute(command: Command) -> anyhow::Result<()> {
             let report = workloads::run(&dir, &options, &mut Mounted { label, remount })?;
             publish(&[report], &options, json.as_deref())
         }
-        Command::Heal { holdfast, dir, options } => heal::run(&holdfast, &dir, &options),
+        Command::Failover { place, kills } => stalls::failover(&place.holdfast, &place.dir, kills),
+        Command::Idle { place, volumes } => idle::run(&place.holdfast, &place.dir, &volumes),
+        Command::Heal { place: Place { holdfast, dir }, options } => heal::run(&holdfast, &dir, &options),
         Command::Rpc { seconds, threads, connections, json } => rpc::run(seconds, threads, connections, json),
         Command::InsideGluster { work, options } => gluster::run_inside(&work, &options),
     }

@@ -34,16 +34,16 @@ const STALLS: &[(&str, Cases)] = &[
 ];
 
 /// Every role can be killed by itself.
-const SEPARATE: &str = "--separate-processes";
+pub(crate) const SEPARATE: &str = "--separate-processes";
 const BLOCK_BYTES: usize = 4096;
 /// The file that is read, 4 KiB at scattered places past all caches, so that every read asks a datanode.
 const READ_BYTES: usize = 64 << 20;
 /// Blocks between two reads: odd, so that every block has its turn.
 const READ_STRIDE: usize = 7919;
 /// Work before a death, so that all is warm and whole.
-const BEFORE: Duration = Duration::from_secs(3);
-/// Watched after the dead were started again.
-const AFTER: Duration = Duration::from_secs(3);
+const BEFORE: Duration = Duration::from_secs(1);
+/// Watched after the dead were started again. A call that stands still then is waited for, and counts.
+const AFTER: Duration = Duration::from_secs(2);
 /// Longest wait for `up` to start the dead again.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -82,6 +82,40 @@ pub(crate) fn run(
     }
     holdfast.stop()?;
     Ok(figures)
+}
+
+/// Kills whichever metanode leads the volume so many times, then whichever volume manager leads, and prints a table of the stalls.
+pub(crate) fn failover(binary: &Path, directory: &Path, kills: u32) -> anyhow::Result<()> {
+    let holdfast = Holdfast::start(binary, directory, &[SEPARATE, "--volmgrs", "3"].map(str::to_owned))?;
+    fs::write(holdfast.mount().join("read"), vec![7; READ_BYTES])?;
+    println!("| leader that is killed | kills | shortest stall | median | longest |\n|---|---|---|---|---|");
+    for role in ["metanode", "volmgr"] {
+        let mut stalls = Vec::new();
+        for kill in 1..=kills {
+            interrupt::check()?;
+            let leader = leader(&holdfast, role)?;
+            let stall = stall(&holdfast, &[(role, leader)])?;
+            eprintln!("  {kill} of {kills}: {role} {leader}, {stall:.2?}");
+            stalls.push(stall);
+        }
+        stalls.sort_unstable();
+        let [shortest, median, longest] = [0, stalls.len() / 2, stalls.len() - 1].map(|at| stalls[at].as_secs_f64());
+        println!("| {role} | {kills} | {shortest:.2} s | {median:.2} s | {longest:.2} s |");
+    }
+    holdfast.stop()
+}
+
+/// Index of the one of three that leads.
+fn leader(holdfast: &Holdfast, role: &str) -> anyhow::Result<u64> {
+    let (volume, volmgrs) = (holdfast.ask(&["volume", "show", "demo"])?, holdfast.ask(&["volmgr", "list"])?);
+    let leader = match role {
+        "metanode" => {
+            volume["metanodes"].as_array().into_iter().flatten().find(|node| node["node"] == volume["leader_node"])
+        }
+        _ => volmgrs.as_array().into_iter().flatten().find(|node| node["part"] == "leader"),
+    };
+    let address = leader.and_then(|node| node["address"].as_str());
+    (0..3).find(|index| holdfast.address(role, *index) == address).with_context(|| format!("no {role} leads"))
 }
 
 fn worst(holdfast: &Holdfast, cases: Cases) -> anyhow::Result<Duration> {

@@ -75,7 +75,7 @@ pub(crate) fn wait_for(
 }
 
 /// Unmounts; waits for users of the mount to go.
-fn unmount(path: &Path) -> anyhow::Result<()> {
+pub(crate) fn unmount(path: &Path) -> anyhow::Result<()> {
     let mut last = None;
     wait_for("unmounting", MOUNT_TIMEOUT, || match nix::mount::umount(path) {
         Ok(()) => Ok(true),

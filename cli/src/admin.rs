@@ -9,6 +9,8 @@ use holdfast_proto::control::{Cluster, ListVolumesRequest, ShowClusterRequest, S
 
 /// Longest wait for an answer: creating a volume may take 20 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Longest answer: a list has some 300 bytes of each volume.
+const ANSWER_BYTES_MAX: usize = 256 << 20;
 
 /// The volume managers, as commands ask them.
 pub(crate) type Admin = AdminClient<Patient>;
@@ -18,7 +20,8 @@ pub(crate) async fn connect(addresses: &str) -> Result<Admin> {
     let channel = addresses.parse::<Volmgrs>()?.patient(REQUEST_TIMEOUT).await;
     Ok(AdminClient::new(
         channel.map_err(|why| anyhow!("{why}: is 'holdfast up' running, or is it elsewhere (--volmgr)?"))?,
-    ))
+    )
+    .max_decoding_message_size(ANSWER_BYTES_MAX))
 }
 
 /// Refusal of a volume manager, as a sentence.

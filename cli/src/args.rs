@@ -4,25 +4,27 @@ mod care;
 mod host;
 mod system;
 mod volmgr;
+mod volume;
 
 pub(crate) use care::{
     AdminArgs, ClusterArgs, ClusterCommand, DiskArgs, DiskCommand, DrainArgs, FsckArgs, GroupArgs, GroupCommand,
     InfoArgs, NewDisk, NodeArgs, NodeCommand, ScrubArgs, ScrubCommand, StatusArgs, TaskArgs, TaskCommand,
 };
-pub(crate) use host::{ConfigFile, HostArgs, HostCommand, HostFormatArgs, HostServeArgs};
+pub(crate) use host::{ConfigFile, FormatFile, HostArgs, HostCommand, HostFormatArgs, HostServeArgs};
 pub(crate) use system::{
     BundleArgs, ClientArgs, ClientCommand, DebugCommand, InstallArgs, ProfileArgs, StatsArgs, UmountArgs,
 };
 pub(crate) use volmgr::{VolmgrChange, VolmgrCommand};
+pub(crate) use volume::{FailureDomain, VolumeArgs, VolumeCommand};
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use clap::{ArgGroup, Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 use holdfast_erasure::CodeMode;
 
 use crate::config;
-use crate::output::{NoSize, parse_size};
+use crate::output::parse_size;
 
 /// Address at which commands look for a volume manager unless told.
 pub(crate) const VOLMGR_DEFAULT: &str = "127.0.0.1:7400";
@@ -40,6 +42,7 @@ Examples:
 Environment:
   HOLDFAST_VOLMGR   volume managers to talk to, as HOST[:PORT][,HOST...] (default 127.0.0.1:7400)
   HOLDFAST_LOG      what is logged to stderr, as error, warn, info, debug or module=level (default warn)
+  HOLDFAST_LOG_DIR  directory for log files, one a day, instead of stderr
   HOLDFAST_KEEP_AWAKE   'yes' keeps the idle cores of a virtual machine from halting while holdfast is busy: small
                     requests take less time, the host sees busy cores (default: 'yes' for up, 'no' for single
                     roles and mounts)";
@@ -75,7 +78,7 @@ pub(crate) enum Command {
     Debug(DebugCommand),
     /// Put this program where the system finds it, with its manual, completions and the helpers of mount
     Install(InstallArgs),
-    /// Create, list, show and delete volumes
+    /// Create, list, change and delete volumes; back up and restore their metadata
     Volume(VolumeArgs),
     /// Say whether the cluster is healthy, or what is wrong and what is being done about it
     Status(StatusArgs),
@@ -114,6 +117,21 @@ pub(crate) enum Command {
     /// A datanode: format its directory and disks, serve
     #[command(subcommand)]
     Datanode(DatanodeCommand),
+}
+
+impl Command {
+    /// The host's configuration, if this command serves by one.
+    pub(crate) fn served_config(&self) -> Option<&Path> {
+        match self {
+            Self::Serve(args) if !args.check_config => Some(&args.config),
+            Self::Volmgr(VolmgrCommand::Serve { file, .. })
+            | Self::Metanode(MetanodeCommand::Serve(ServeArgs { file, .. }))
+            | Self::Datanode(DatanodeCommand::Serve { serve: ServeArgs { file, .. }, .. }) => {
+                file.config.as_deref().filter(|_| !file.check_config)
+            }
+            _ => None,
+        }
+    }
 }
 
 const UP_EXAMPLES: &str = "\
@@ -181,10 +199,6 @@ pub(crate) struct DestroyArgs {
     pub(crate) yes: bool,
 }
 
-fn parse_quota(text: &str) -> Result<u64, NoSize> {
-    if text == "0" { Ok(0) } else { parse_size(text) }
-}
-
 const MOUNT_EXAMPLES: &str = "\
 Examples:
   holdfast mount 127.0.0.1:7400/demo /mnt/demo
@@ -196,13 +210,14 @@ As mount.fuse.holdfast (a link to this binary in /sbin), it serves mount(8) and 
 
 Options: ro, rw, memory=SIZE (budget of this mount's caches and unwritten data, default 512M), metrics=ADDRESS (let Prometheus read
 http://ADDRESS/metrics), remount (with ro or rw).
-Options that mount(8) itself handles (defaults, nofail, _netdev, x-...) are accepted.";
+Options that mount(8) itself handles (defaults, nofail, _netdev, user, x-...) are accepted.
+Other users than root mount by fusermount3; only they see the mount, unless allow_other is given.";
 
 #[derive(Args, Debug)]
 #[command(after_help = MOUNT_EXAMPLES)]
 pub(crate) struct MountArgs {
-    /// Volume managers, any of them, and the volume
-    #[arg(value_name = "HOST[:PORT][,HOST...]/VOLUME")]
+    /// Volume managers, any of them, the volume, and a directory of it if not all is to be seen
+    #[arg(value_name = "HOST[:PORT][,HOST...]/VOLUME[/SUBDIR]")]
     pub(crate) source: String,
     /// The mount point, an empty directory
     #[arg(value_name = "DIR")]
@@ -225,92 +240,12 @@ pub(crate) struct MountArgs {
     /// As mount(8) passes it on; without effect
     #[arg(short = 'n', hide = true)]
     pub(crate) no_mtab: bool,
-    /// As mount(8) passes it on; without effect
-    #[arg(short = 'v', hide = true)]
+    /// Check the command line, and mount nothing
+    #[arg(short = 'f')]
+    pub(crate) fake: bool,
+    /// Say what was mounted
+    #[arg(short = 'v')]
     pub(crate) verbose: bool,
-}
-
-const VOLUME_EXAMPLES: &str = "\
-Examples:
-  holdfast volume create photos                        code 4+2, no quota
-  holdfast volume create scratch --code 2+1 --quota 500G
-  holdfast volume create copies --code 1+2             three copies
-  holdfast volume create safe --failure-domain rack    stands the loss of two racks; see 'holdfast node label'
-  holdfast volume list --json
-  holdfast volume set photos --quota 2T
-  holdfast volume delete scratch --volmgr 10.0.0.1:7400";
-
-#[derive(Args, Debug)]
-#[command(after_help = VOLUME_EXAMPLES)]
-pub(crate) struct VolumeArgs {
-    #[command(subcommand)]
-    pub(crate) command: VolumeCommand,
-    /// Volume managers, any of them [default: $HOLDFAST_VOLMGR, else 127.0.0.1:7400]
-    #[arg(long, global = true, value_name = "HOST[:PORT],...")]
-    pub(crate) volmgr: Option<String>,
-    /// Print JSON
-    #[arg(long, global = true)]
-    pub(crate) json: bool,
-}
-
-/// Kind of a failure domain: what fails as a whole.
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
-pub(crate) enum FailureDomain {
-    Disk,
-    Host,
-    Rack,
-    Zone,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum VolumeCommand {
-    /// Create a volume; returns when it can be mounted
-    Create {
-        /// Its name: letters, digits, '.', '_' and '-'
-        name: String,
-        /// Data and parity shards: any M disks may fail; needs K+M disks
-        #[arg(long, value_name = "K+M", default_value = "4+2")]
-        code: CodeMode,
-        /// Most data it may hold, as 500M, 10G, 2T
-        #[arg(long, value_name = "SIZE", value_parser = parse_size)]
-        quota: Option<u64>,
-        /// Failure domain: each shard of a chunk is in another one [default: the widest of which there are enough]
-        #[arg(long, value_name = "KIND")]
-        failure_domain: Option<FailureDomain>,
-    },
-    /// List all volumes
-    List,
-    /// Show one volume
-    Show {
-        /// Its name
-        name: String,
-    },
-    /// Rename a volume, or change what holds for it; what is not named stays
-    #[command(group(ArgGroup::new("settings").required(true).multiple(true)))]
-    Set {
-        /// Its name
-        name: String,
-        /// Another name; mounts of it stay as they are
-        #[arg(long, value_name = "NAME", group = "settings")]
-        rename: Option<String>,
-        /// Most data it may hold, as 500M, 10G, 2T; 0: as much as fits
-        #[arg(long, value_name = "SIZE", value_parser = parse_quota, group = "settings")]
-        quota: Option<u64>,
-        /// Failure domain, for shards that are placed from now on
-        #[arg(long, value_name = "KIND", group = "settings")]
-        failure_domain: Option<FailureDomain>,
-    },
-    /// Delete a volume and everything in it
-    Delete {
-        /// Its name
-        name: String,
-        /// Do not ask
-        #[arg(long)]
-        yes: bool,
-        /// Although somebody has it mounted
-        #[arg(long)]
-        force: bool,
-    },
 }
 
 #[derive(Args, Debug)]
@@ -335,13 +270,15 @@ pub(crate) struct ServeArgs {
 pub(crate) enum MetanodeCommand {
     /// Make a directory the home of a new metanode
     Format {
+        #[command(flatten)]
+        file: FormatFile,
         /// The directory; made if missing
-        #[arg(long, value_name = "DIR")]
-        dir: PathBuf,
+        #[arg(long, value_name = "DIR", required_unless_present = "config")]
+        dir: Option<PathBuf>,
     },
     /// Serve until told to stop
     Serve(ServeArgs),
-    /// Bring a metanode back whose log is gone, from the other replicas of its tables
+    /// Give a metanode a new log for one that is gone
     Recover(RecoverArgs),
     /// Have other metanodes take the metadata that one has which is lost, or is to go
     Replace(ReplaceArgs),
@@ -387,18 +324,16 @@ pub(crate) struct ReplaceArgs {
 }
 
 const RECOVER_HELP: &str = "\
-A metanode without its own whole log must not serve: it has forgotten what it voted. This command gives it
-a new log with a snapshot of each of its tables. It is for a metanode that is stopped and says that its log
-is missing, another's or damaged; if the log was only moved, put it back instead.
+A metanode whose log is missing, another's or damaged has forgotten what it voted, and must not serve with it.
+It gets a new log by itself when it is started, as soon as all its volumes go on without the old one, and the
+other metanodes send it their metadata. This command does the same by hand.
 
-All other replicas of its tables must run, or it waits and says for whom. It may be interrupted and run
-again at any time. What is left of the old log is kept in the directory, as consensus-lost-1.
+If a volume has lost more than half of its metanodes, that never happens: put the log back if it was only
+moved, or give it up with --force and see 'holdfast volume recover --help'.
+What is left of the old log is kept in the directory, as consensus-lost-1.
 
-Examples:
-  holdfast metanode recover --dir /srv/meta --volmgr 10.0.0.1:7400
-  holdfast metanode serve --dir /srv/meta --listen 10.0.0.1:7401 --volmgr 10.0.0.1:7400
-  holdfast metanode recover --dir ./holdfast-data/meta-2
-      of a cluster that 'holdfast up' runs without this metanode; 'up' starts it when it is back";
+Example:
+  holdfast metanode recover --dir /var/lib/holdfast/metanode --force";
 
 #[derive(Args, Debug)]
 #[command(after_help = RECOVER_HELP)]
@@ -409,6 +344,9 @@ pub(crate) struct RecoverArgs {
     /// Volume managers, any of them [default: $HOLDFAST_VOLMGR, else 127.0.0.1:7400]
     #[arg(long, value_name = "HOST[:PORT],...")]
     pub(crate) volmgr: Option<String>,
+    /// Give the old log up although a volume does not go on without it
+    #[arg(long)]
+    pub(crate) force: bool,
     /// Print one line of JSON when it is back
     #[arg(long)]
     pub(crate) json: bool,
@@ -418,11 +356,13 @@ pub(crate) struct RecoverArgs {
 pub(crate) enum DatanodeCommand {
     /// Make a directory the home of a new datanode, and directories its disks
     Format {
+        #[command(flatten)]
+        file: FormatFile,
         /// The node's directory; made if missing
-        #[arg(long, value_name = "DIR")]
-        dir: PathBuf,
+        #[arg(long, value_name = "DIR", required_unless_present = "config")]
+        dir: Option<PathBuf>,
         /// A directory on each disk; made if missing
-        #[arg(long = "disk", value_name = "DIR", required = true)]
+        #[arg(long = "disk", value_name = "DIR", required_unless_present = "config", conflicts_with = "config")]
         disks: Vec<PathBuf>,
     },
     /// Serve until told to stop

@@ -8,7 +8,8 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail};
 
 use crate::args::BundleArgs;
-use crate::config::CONFIG_DEFAULT;
+use crate::config::{self, CONFIG_DEFAULT};
+use crate::logging::FILE_PREFIX;
 
 /// Commands whose answers go into it, by the names of their files.
 const ANSWERS: [(&str, &[&str]); 7] = [
@@ -28,6 +29,9 @@ const SYSTEM: [(&str, &[&str]); 5] = [
     ("disks.txt", &["df", "-h"]),
     ("processes.txt", &["ps", "-C", "holdfast", "-o", "pid,etime,rss,nlwp,args"]),
 ];
+
+/// End of each log file that goes into it.
+const LOG_TAIL: &str = "16M";
 
 /// Runs the command.
 pub(crate) fn run(args: &BundleArgs) -> Result<()> {
@@ -61,6 +65,12 @@ fn fill(directory: &Path, args: &BundleArgs) -> Result<()> {
     }
     // A host without a configuration has none to show.
     let _ = std::fs::copy(CONFIG_DEFAULT, directory.join("holdfast.toml"));
+    let logs = config::logging(Some(Path::new(CONFIG_DEFAULT))).dir.and_then(|dir| std::fs::read_dir(dir).ok());
+    for log in
+        logs.into_iter().flatten().flatten().filter(|log| log.file_name().to_string_lossy().starts_with(FILE_PREFIX))
+    {
+        note(&directory.join(log.file_name()), Command::new("tail").args(["--bytes", LOG_TAIL]).arg(log.path()))?;
+    }
     Ok(())
 }
 

@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, bail};
 use holdfast_control::Volmgrs;
 use serde::Deserialize;
 
+use crate::logging::Logging;
 use crate::roles::{RoleConfig, RoleKind};
 
 /// Roles of a host.
@@ -17,6 +18,8 @@ pub(crate) struct Config {
     volmgrs: Option<String>,
     /// Where Prometheus reads `/metrics`.
     pub(crate) metrics: Option<SocketAddr>,
+    #[serde(default)]
+    log: Logging,
     volmgr: Option<Simple>,
     metanode: Option<Simple>,
     #[serde(default)]
@@ -55,6 +58,11 @@ pub(crate) fn volmgrs_of_host() -> Option<String> {
     config.volmgrs.or_else(|| config.volmgr.map(|volmgr| volmgr.listen.to_string()))
 }
 
+/// Settings of the log, by a configuration and the environment. Mistakes in the file are told by the command that uses it.
+pub(crate) fn logging(path: Option<&Path>) -> Logging {
+    path.and_then(|path| Config::read(path).ok()).map(|config| config.log).unwrap_or_default().with_environment()
+}
+
 impl Config {
     /// Reads a file. Its mistakes are told with their line.
     pub(crate) fn read(path: &Path) -> Result<Self> {
@@ -63,7 +71,9 @@ impl Config {
     }
 
     fn parse(text: &str) -> Result<Self> {
-        Ok(toml::from_str(text)?)
+        let config: Self = toml::from_str(text)?;
+        config.log.filter()?;
+        Ok(config)
     }
 
     /// The roles, all or those of one kind. `volmgrs` takes the place of what the file says; `joins`: its volume manager begins no cluster.
@@ -141,6 +151,7 @@ mod tests {
         let metanode = "[metanode]\ndir = \"/m\"\nlisten = \"10.0.0.1:7401\"\n";
         let cases = [
             ("", "it has no role"),
+            ("[log]\nlevel = \"holdfast=loud\"", "is no level of the log"),
             (metanode, "nothing says where the cluster is"),
             (&format!("volmgrs = \"x y\"\n{metanode}"), "is no address of a volume manager"),
             (&format!("volmgrs = \"a\"\n{metanode}port = 3\n"), "port"),

@@ -6,9 +6,8 @@
 mod report;
 mod shards;
 
-use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use holdfast_proto::meta::ChunkRecord;
@@ -17,18 +16,15 @@ use self::report::{Finding, Report, confirmed};
 use self::shards::Disks;
 use crate::admin::{cluster_of, connect, volume_of};
 use crate::args::{FsckArgs, volmgr_address};
+use crate::progress::Progress;
 use crate::table::Table;
 
 /// Chunks compared at a time.
 const PAGE_CHUNKS: u32 = 512;
 /// Pause before a second look: what is on its way has come by then.
 const SECOND_LOOK_PAUSE: Duration = Duration::from_secs(2);
-/// Findings whose files are looked for.
-const FINDINGS_MAX: usize = 512;
-/// Chunks whose files one request asks for: it reads the whole table, and all paths have to fit an answer.
-const FILES_PAGE_CHUNKS: usize = 64;
-/// Pause between two lines of progress on a terminal.
-const PROGRESS_PAUSE: Duration = Duration::from_millis(200);
+/// Chunks whose files one request asks for: it reads the whole table.
+const FILES_PAGE_CHUNKS: usize = 32 << 10;
 
 /// Runs the command; its exit code says what was found.
 pub(crate) async fn run(args: FsckArgs) -> Result<ExitCode> {
@@ -47,13 +43,13 @@ pub(crate) async fn run(args: FsckArgs) -> Result<ExitCode> {
         after = last.chunk;
         let findings = compare(&mut table, &disks, &chunks).await?;
         report.note(&chunks, findings);
-        progress.show(report.chunks_count, chunks_count);
+        progress.show(|elapsed| report::progress(report.chunks_count, chunks_count, elapsed));
         if !more {
             break;
         }
     }
-    progress.end();
-    let named: Vec<u64> = report.findings.iter().take(FINDINGS_MAX).map(|finding| finding.chunk.chunk).collect();
+    drop(progress);
+    let named: Vec<u64> = report.findings.iter().map(|finding| finding.chunk.chunk).collect();
     for chunks in named.chunks(FILES_PAGE_CHUNKS) {
         match table.files(chunks.to_vec()).await {
             Ok(files) => report.files.extend(files),
@@ -87,32 +83,4 @@ async fn compare(table: &mut Table, disks: &Disks, chunks: &[ChunkRecord]) -> Re
     }
     let second = disks.look(table, &live).await?;
     Ok(confirmed(&first, live, &second))
-}
-
-/// A line on a terminal that says how far it is.
-struct Progress {
-    on_terminal: bool,
-    begun: Instant,
-    shown: Option<Instant>,
-}
-
-impl Progress {
-    fn begin(json: bool) -> Self {
-        Self { on_terminal: std::io::stderr().is_terminal() && !json, begun: Instant::now(), shown: None }
-    }
-
-    fn show(&mut self, done: u64, all: u64) {
-        if !self.on_terminal || self.shown.is_some_and(|shown| shown.elapsed() < PROGRESS_PAUSE) {
-            return;
-        }
-        self.shown = Some(Instant::now());
-        eprint!("\r{}\x1b[K", report::progress(done, all, self.begun.elapsed()));
-        let _ = std::io::stderr().flush();
-    }
-
-    fn end(&self) {
-        if self.shown.is_some() {
-            eprint!("\r\x1b[K");
-        }
-    }
 }

@@ -1,5 +1,6 @@
 //! `holdfast format` and `holdfast serve`: the roles of a host, as its configuration says, in one process.
 
+use std::convert::Infallible;
 use std::io::Write as _;
 
 use anyhow::{Context as _, Result, bail};
@@ -9,15 +10,15 @@ use serde_json::json;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::args::{ConfigFile, HostFormatArgs, HostServeArgs};
+use crate::args::{ConfigFile, FormatFile, HostFormatArgs, HostServeArgs};
 use crate::config::{Config, volmgrs_of_environment};
-use crate::roles::{Lost, Refused, RoleConfig, RoleKind, STOP_DEADLINE, warn_if_open};
+use crate::roles::{Lost, Refused, Role, RoleConfig, RoleKind, STOP_DEADLINE, warn_if_open};
 use crate::signals::Signals;
-use crate::{metrics, readiness, wakefulness};
+use crate::{metrics, readiness, recover, wakefulness};
 
 /// Formats what is not formatted yet.
-pub(crate) async fn format(args: HostFormatArgs) -> Result<()> {
-    let roles = Config::read(&args.config)?.roles(None, None, args.join)?;
+pub(crate) async fn format(args: HostFormatArgs, only: Option<RoleKind>) -> Result<()> {
+    let roles = Config::read(&args.config)?.roles(only, None, args.join)?;
     for role in roles {
         let (kind, dir) = (role.kind().name(), role.dir().display().to_string());
         if superblock::exists(role.dir()) {
@@ -27,12 +28,19 @@ pub(crate) async fn format(args: HostFormatArgs) -> Result<()> {
         role.format().await.with_context(|| format!("the {kind} in {dir} cannot be made"))?;
         println!("{dir} is formatted for a {kind}");
     }
-    println!("start it with: holdfast serve --config {}", args.config.display());
+    let role = only.map(|kind| format!(" {}", kind.name())).unwrap_or_default();
+    println!("start it with: holdfast{role} serve --config {}", args.config.display());
     Ok(())
 }
 
-/// A role that serves, with its address; `None` of one that is done without.
-type Started = Option<(RoleConfig, String)>;
+/// As [`format()`], of one role whose command was given the file.
+pub(crate) async fn format_one(kind: RoleKind, file: FormatFile, join: bool) -> Result<()> {
+    let FormatFile { config, check_config } = file;
+    match check_config {
+        true => serve_one(kind, ConfigFile { config, check_config }, None, false).await,
+        false => format(HostFormatArgs { config: config.unwrap_or_default(), join }, Some(kind)).await,
+    }
+}
 
 /// Serves until it is told to stop. A role that the cluster has no place for any more is done without.
 pub(crate) async fn serve(args: HostServeArgs, only: Option<RoleKind>) -> Result<()> {
@@ -48,36 +56,39 @@ pub(crate) async fn serve(args: HostServeArgs, only: Option<RoleKind>) -> Result
             .for_each(|role| println!("  {} in {} at {}", role.kind().name(), role.dir().display(), role.listen()));
         return Ok(());
     }
-    warn_if_open(&roles);
     if let Some(listen) = measured_at {
         let volmgrs = roles.iter().filter(|role| role.kind() == RoleKind::Volmgr).map(|role| role.listen().to_string());
         metrics::serve(listen, volmgrs.collect()).await?;
     }
+    serve_roles(roles, args.json).await
+}
+
+/// Serves with these roles until it is told to stop, or none of them is left.
+pub(crate) async fn serve_roles(roles: Vec<RoleConfig>, json: bool) -> Result<()> {
+    warn_if_open(&roles);
     wakefulness::start(false)?;
     let mut signals = Signals::listen()?;
     let (stop, process) = (watch::Sender::new(false), Process::default());
-    let (started, mut starts) = mpsc::channel(roles.len());
+    let (starting, mut starts) = mpsc::channel(1);
     let mut living = JoinSet::new();
-    let mut awaited_count = roles.len();
     for role in roles {
-        living.spawn(live(role, process.clone(), stop.subscribe(), started.clone()));
+        living.spawn(live(role, process.clone(), stop.subscribe(), starting.clone(), json));
     }
-    drop(started);
-    let mut serving = Vec::new();
+    drop(starting);
+    let mut is_ready = false;
     let ended = loop {
         tokio::select! {
+            biased;
             () = signals.next() => break Ok(()),
-            Some(role) = starts.recv() => {
-                serving.extend(role);
-                awaited_count -= 1;
-                if awaited_count == 0 {
-                    tell(&serving, args.json);
-                }
-            }
-            role = living.join_next() => match role {
-                Some(role) => role.context("a role ended")??,
-                None => break Err(Refused("no role of this host serves any more".to_owned()).into()),
+            Some(role) = living.join_next() => match role.context("a role ended")?? {
+                Some(why) if living.is_empty() => break Err(why.into()),
+                Some(why) => tracing::error!("{why}"),
+                None => {}
             },
+            None = starts.recv(), if !is_ready => {
+                is_ready = true;
+                readiness::ready();
+            }
         }
     };
     readiness::stopping();
@@ -96,47 +107,64 @@ pub(crate) async fn serve_one(kind: RoleKind, file: ConfigFile, volmgr: Option<S
     serve(HostServeArgs { config: config.unwrap_or_default(), check_config, volmgr, json }, Some(kind)).await
 }
 
-/// The life of one role. An error ends all of them: what cannot start is for people to look at.
+/// The life of one role; says why if the others have to do without it. An error ends all of them: what cannot start is for people to look at.
+/// `starting` is held until the role serves or is done without.
 async fn live(
     config: RoleConfig,
     process: Process,
     mut stop: watch::Receiver<bool>,
-    started: mpsc::Sender<Started>,
-) -> Result<()> {
-    let name = format!("the {} in {}", config.kind().name(), config.dir().display());
+    starting: mpsc::Sender<Infallible>,
+    json: bool,
+) -> Result<Option<Refused>> {
+    let (kind, dir) = (config.kind().name(), config.dir());
+    let name = format!("the {kind} in {}", dir.display());
     let told = async |stop: &mut watch::Receiver<bool>| drop(stop.wait_for(|stop| *stop).await);
+    let mut starting = Some(starting);
     let role = tokio::select! {
-        role = Box::pin(config.clone().start(&process)) => role,
-        () = told(&mut stop) => return Ok(()),
+        role = Box::pin(start(&config, &process, json, || starting = None)) => role,
+        () = told(&mut stop) => return Ok(None),
     };
     let role = match role {
-        Err(error) if error.is::<Lost>() || config.is_replaceable(&error) => {
-            tracing::error!(reason = format!("{error:#}"), "{name} does not serve");
-            let _ = started.send(None).await;
-            return Ok(());
+        Err(error) if config.is_replaceable(&error) => {
+            return Ok(Some(Refused(format!("{name} does not serve: {error:#}"))));
         }
-        role => role.with_context(|| format!("{name} does not start"))?,
+        Err(error) => {
+            // The host is never ready then.
+            std::mem::forget(starting);
+            return Err(error.context(format!("{name} does not start")));
+        }
+        Ok(role) => role,
     };
-    // Nobody may be left to hear it.
-    let _ = started.send(Some((config, role.address().to_string()))).await;
+    let (address, pid) = (role.address().to_string(), std::process::id());
+    match json {
+        true => say(json!({ "ready": true, "role": kind, "address": address, "directory": dir, "pid": pid })),
+        false => say(format!("{kind} ready at {address}")),
+    }
+    drop(starting);
     tokio::select! {
-        why = role.refused() => tracing::error!(reason = why, "{name} serves no more"),
+        why = role.refused() => return Ok(Some(Refused(format!("{name} serves no more: {why}")))),
         () = told(&mut stop) => role.shutdown().await,
     }
-    Ok(())
+    Ok(None)
 }
 
-fn tell(serving: &[(RoleConfig, String)], json: bool) {
-    readiness::ready();
-    let mut output = std::io::stdout().lock();
-    for (role, address) in serving {
-        let (kind, dir) = (role.kind().name(), role.dir());
-        // The reader may be gone: no reason to stop.
-        let _ = match json {
-            true => {
-                writeln!(output, "{}", json!({ "ready": true, "role": kind, "address": address, "directory": dir }))
-            }
-            false => writeln!(output, "{kind} ready at {address}"),
+/// Starts a role. A metanode that lost its log calls `do_without`, and starts when it has one again.
+async fn start(config: &RoleConfig, process: &Process, json: bool, mut do_without: impl FnMut()) -> Result<Role> {
+    loop {
+        let Lost(reason) = match config.clone().start(process).await {
+            Ok(role) => return Ok(role),
+            Err(error) => error.downcast()?,
         };
+        tracing::error!("{reason}");
+        if json {
+            say(json!({ "ready": false, "role": config.kind().name(), "lost": reason }));
+        }
+        do_without();
+        recover::until_back(config).await;
     }
+}
+
+fn say(line: impl std::fmt::Display) {
+    // The reader may be gone: no reason to stop.
+    let _ = writeln!(std::io::stdout(), "{line}");
 }

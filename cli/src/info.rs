@@ -94,7 +94,7 @@ impl Known {
 /// The volume that a device number stands for.
 fn source_of(mounts: &[Line], device: u64) -> Option<Source> {
     let device = format!("{}:{}", nix::sys::stat::major(device), nix::sys::stat::minor(device));
-    let (volmgr, volume) = mounts.iter().find(|mount| mount.device == device)?.source.split_once('/')?;
+    let (volmgr, volume, _) = mountinfo::parts_of(&mounts.iter().find(|mount| mount.device == device)?.source)?;
     Some(Source { volmgr: volmgr.to_owned(), volume: volume.to_owned() })
 }
 

@@ -15,14 +15,17 @@ mod host;
 mod hosts;
 mod info;
 mod install;
+mod logging;
 mod metrics;
 mod mount;
 mod mountinfo;
 mod mounting;
 mod nodes;
 mod output;
+mod progress;
 mod readiness;
 mod recover;
+mod restore;
 mod roles;
 mod scrub;
 mod serve;
@@ -42,13 +45,10 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
 use clap::Parser as _;
-use tracing_subscriber::EnvFilter;
 
 use args::{Cli, Command, DebugCommand};
 use roles::Refused;
 
-/// Environment variable with the filter of the log.
-const LOG_VARIABLE: &str = "HOLDFAST_LOG";
 /// Exit code of a role that is to stay down, by which service managers know it: EX_CONFIG of sysexits(3).
 const EXIT_REFUSED: u8 = 78;
 /// Exit code of mount(8) for a mount that failed.
@@ -61,12 +61,6 @@ fn main() -> ExitCode {
     // Started again as a role through /proc/self/exe, the process would be listed as "exe".
     let _ = nix::sys::prctl::set_name(c"holdfast");
     let cli = Cli::parse_from(args::words_by_name(std::env::args_os().collect()));
-    let filter = EnvFilter::try_from_env(LOG_VARIABLE).unwrap_or_else(|_| EnvFilter::new("warn"));
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
-    // Every role holds files and connections by the thousand.
-    if let Err(error) = holdfast_storage::descriptors::raise_limit() {
-        tracing::warn!(%error, "the limit of open files cannot be raised");
-    }
     match run(cli.command) {
         Ok(code) => code,
         Err(error) => {
@@ -88,6 +82,11 @@ fn exit_code_of_mount(outcome: Result<()>) -> ExitCode {
 }
 
 fn run(command: Command) -> Result<ExitCode> {
+    config::logging(command.served_config()).start()?;
+    // Every role holds files and connections by the thousand.
+    if let Err(error) = holdfast_storage::descriptors::raise_limit() {
+        tracing::warn!(%error, "the limit of open files cannot be raised");
+    }
     let done = match command {
         Command::Status(args) => return block_on(status::run(args)),
         Command::Fsck(args) => return block_on(fsck::run(args)),
@@ -115,7 +114,7 @@ fn run(command: Command) -> Result<ExitCode> {
         }
         Command::Install(args) => install::run(&args),
         Command::Volume(args) => block_on(volume::run(args)),
-        Command::Format(args) => block_on(host::format(args)),
+        Command::Format(args) => block_on(host::format(args, None)),
         Command::Serve(args) => block_on(host::serve(args, None)),
         Command::Volmgr(command) => block_on(serve::volmgr(command)),
         Command::Metanode(command) => block_on(serve::metanode(command)),

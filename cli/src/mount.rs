@@ -32,6 +32,7 @@ const MEMORY_BYTES_MIN: u64 = 32 << 20;
 struct Request {
     volmgr: String,
     volume: String,
+    subdirectory: String,
     target: PathBuf,
     options: MountOptions,
     memory_bytes: usize,
@@ -44,10 +45,15 @@ pub(crate) fn run(args: &MountArgs) -> Result<()> {
         return remount(args);
     }
     let request = request_of(args)?;
+    if args.fake {
+        return Ok(());
+    }
     let target = request.target.clone();
     let ready = |pid: u32| {
         if args.json {
             println!("{}", json!({ "ready": true, "source": args.source, "mount": target, "pid": pid }));
+        } else if args.verbose {
+            println!("{} is mounted at {} by process {pid}", args.source, target.display());
         }
     };
     if args.foreground {
@@ -82,6 +88,9 @@ fn remount(args: &MountArgs) -> Result<()> {
     if mountinfo::at(&args.target)?.is_none() {
         bail!("no volume is mounted at {}", args.target.display());
     }
+    if args.fake {
+        return Ok(());
+    }
     options.remount(&args.target).with_context(|| format!("cannot remount {}", args.target.display()))
 }
 
@@ -112,7 +121,7 @@ fn leave_terminal() {
 
 fn request_of(args: &MountArgs) -> Result<Request> {
     let problem = || format!("'{}' names no volume: HOST[:PORT][,HOST...]/VOLUME, as 127.0.0.1:7400/demo", args.source);
-    let (volmgr, volume) = args.source.split_once('/').with_context(problem)?;
+    let (volmgr, volume, subdirectory) = mountinfo::parts_of(&args.source).with_context(problem)?;
     if volmgr.parse::<Volmgrs>().is_err() || volume.is_empty() {
         bail!(problem());
     }
@@ -139,6 +148,7 @@ fn request_of(args: &MountArgs) -> Result<Request> {
     Ok(Request {
         volmgr: volmgr.to_owned(),
         volume: volume.to_owned(),
+        subdirectory: subdirectory.to_owned(),
         target: std::path::absolute(&args.target).with_context(|| format!("'{}' is no path", args.target.display()))?,
         options: MountOptions::parse(&options.join(","))?,
         memory_bytes,
@@ -159,6 +169,7 @@ async fn serve(request: Request, on_ready: impl FnOnce()) -> Result<()> {
     let mounting = Mounted::start(MountRequest {
         volmgr: &request.volmgr,
         volume: &request.volume,
+        subdirectory: &request.subdirectory,
         point: &point,
         options: request.options,
         memory_bytes: request.memory_bytes,
@@ -201,6 +212,7 @@ mod tests {
             fs_type: None,
             sloppy: false,
             no_mtab: false,
+            fake: false,
             verbose: false,
         })
     }

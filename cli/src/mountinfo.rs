@@ -17,6 +17,12 @@ pub(crate) fn read() -> std::io::Result<Vec<Line>> {
     Ok(parse(&std::fs::read_to_string("/proc/self/mountinfo")?))
 }
 
+/// Volume managers, volume and directory that a source names: `HOST[:PORT][,HOST...]/VOLUME[/SUBDIR]`.
+pub(crate) fn parts_of(source: &str) -> Option<(&str, &str, &str)> {
+    let mut parts = source.splitn(3, '/');
+    Some((parts.next()?, parts.next()?, parts.next().unwrap_or_default()))
+}
+
 fn parse(text: &str) -> Vec<Line> {
     let line = |line: &str| {
         let (mount, file_system) = line.split_once(" - ")?;

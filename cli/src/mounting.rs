@@ -1,11 +1,13 @@
 //! A volume as a client's file system and a FUSE mount together, for `mount` and for `up`.
 
 use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
-use holdfast_client::{FileSystem, MountConfig, Sabotage};
+use anyhow::{Context as _, Result, ensure};
+use holdfast_client::{FileSystem, MountConfig, NodeKind, Sabotage};
 use holdfast_client_fuse::{Mount, MountOptions, MountPoint, SessionEnd, UnmountError, UnmountHow};
+use holdfast_common::InodeId;
 use tokio::time::Instant;
 
 use crate::umount::Lock;
@@ -21,6 +23,8 @@ const STOP_FLUSH_MAX: Duration = Duration::from_secs(12);
 pub(crate) struct MountRequest<'a> {
     pub(crate) volmgr: &'a str,
     pub(crate) volume: &'a str,
+    /// Path within the volume; empty for all of it.
+    pub(crate) subdirectory: &'a str,
     pub(crate) point: &'a MountPoint,
     pub(crate) options: MountOptions,
     pub(crate) memory_bytes: usize,
@@ -32,16 +36,22 @@ pub(crate) struct Mounted {
     lock: Option<Lock>,
 }
 
+/// A later mount with the same key fences the former one, so the key names one place in the world. Names of hosts do not: clones and containers
+/// share them.
+fn client_key(path: &Path) -> Result<Vec<u8>> {
+    let boot = std::fs::read("/proc/sys/kernel/random/boot_id").context("/proc must be mounted")?;
+    let namespace = std::fs::read_link("/proc/self/ns/mnt").context("/proc must be mounted")?;
+    Ok([boot.trim_ascii(), namespace.as_os_str().as_bytes(), path.as_os_str().as_bytes()].join(&b':'))
+}
+
 impl Mounted {
     pub(crate) async fn start(request: MountRequest<'_>) -> Result<Self> {
         let path = request.point.path();
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        // A later mount at the same place of the same host fences this one (the former session is certainly gone).
-        let client_key = [host.trim().as_bytes(), b":", path.as_os_str().as_bytes()].concat();
         let config = MountConfig {
             volmgr: request.volmgr.to_owned(),
             volume: request.volume.to_owned(),
-            client_key,
+            client_key: client_key(path)?,
             description: format!("{}:{} (pid {})", host.trim(), path.display(), std::process::id()),
             // The kernel keeps a mount read-only, and may be told otherwise later.
             read_only: false,
@@ -51,17 +61,24 @@ impl Mounted {
         let file_system = tokio::time::timeout(MOUNT_DEADLINE, FileSystem::mount(config))
             .await
             .with_context(|| format!("volume '{}' does not answer", request.volume))??;
-        let source = format!("{}/{}", request.volmgr, request.volume);
+        let source = [request.volmgr, request.volume, request.subdirectory].join("/").trim_end_matches('/').to_owned();
         let (point, options, runtime) = (request.point.clone(), request.options, tokio::runtime::Handle::current());
         let served = file_system.clone();
-        // mount(2) and the first request block.
-        let mount = tokio::task::spawn_blocking(move || Mount::start(served, &source, &point, &options, runtime)).await;
-        match mount.context("the mounting thread ended")? {
+        let mount = async {
+            let root = directory_at(&served, request.subdirectory)
+                .await
+                .with_context(|| format!("volume '{}' has no directory '{}'", request.volume, request.subdirectory))?;
+            // mount(2) and the first request block.
+            let mount =
+                tokio::task::spawn_blocking(move || Mount::start((served, root), &source, &point, &options, runtime));
+            Ok(mount.await.context("the mounting thread ended")??)
+        };
+        match mount.await {
             Ok(mount) => Ok(Self { file_system, lock: Lock::take(mount.point()), mount }),
             Err(error) => {
                 // Nothing was written: only the session is given back.
                 let _ = file_system.shutdown().await;
-                Err(error.into())
+                Err(error)
             }
         }
     }
@@ -113,4 +130,15 @@ impl Mounted {
             tracing::warn!(%error, "the mount could not be aborted");
         }
     }
+}
+
+/// The directory at a path from the volume's root. Symbolic links are not followed.
+async fn directory_at(file_system: &FileSystem, path: &str) -> Result<InodeId> {
+    let mut directory = InodeId::ROOT;
+    for name in path.split('/').filter(|name| !name.is_empty()) {
+        let found = file_system.lookup(directory, name.as_bytes()).await?;
+        ensure!(found.kind == NodeKind::Directory, "'{name}' is of another kind");
+        directory = found.inode;
+    }
+    Ok(directory)
 }

@@ -1,121 +1,72 @@
-//! `holdfast metanode recover`: brings a metanode back that lost its log, and says how it goes.
+//! Metanodes that lost their log get a new one: by themselves where they are started, or by `holdfast metanode recover`.
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Result, bail};
-use holdfast_metanode::{RecoverConfig, RecoverProgress, Recovered, recover};
-use serde_json::{Value, json};
+use holdfast_common::Pauses;
+use holdfast_metanode::{RecoverConfig, RecoverFailed, Recovered, recover};
+use serde_json::json;
 
 use crate::args::{RecoverArgs, volmgr_address};
-use crate::output::show_size;
+use crate::roles::RoleConfig;
 use crate::signals::Signals;
 
-/// Bytes of a snapshot between two lines about it.
-const REPORT_BYTES: u64 = 64 << 20;
+/// Pauses between two tries, each of which reads what is left of the log.
+const PAUSE: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(4);
 
 pub(crate) async fn run(args: RecoverArgs) -> Result<()> {
     let mut signals = Signals::listen()?;
-    let volmgr = volmgr_address(args.volmgr);
-    let config = RecoverConfig { directory: args.dir.clone(), volmgr: volmgr.clone() };
-    let mut report = Report::default();
-    let tell = |progress| {
-        if let Some(sentence) = report.sentence(&progress) {
-            eprintln!("{sentence}");
-        }
-    };
+    let config = RecoverConfig { directory: args.dir, volmgr: volmgr_address(args.volmgr), force: args.force };
     let recovered = tokio::select! {
-        recovered = recover(config, tell) => recovered?,
+        recovered = until_decided(config, |why| eprintln!("waiting: {why}")) => recovered?,
         () = signals.next() => bail!("interrupted; to go on, run the same command again"),
     };
-    if args.json {
-        println!("{}", report.json(&recovered));
-    } else {
-        let dir = args.dir.display();
-        println!(
-            "node {} is back; start it with: holdfast metanode serve --dir {dir} --volmgr {volmgr}",
-            recovered.node
-        );
+    match args.json {
+        true => {
+            println!("{}", json!({ "recovered": true, "node": recovered.node.0, "set_aside": recovered.set_aside }))
+        }
+        false => println!("{}", sentence(&recovered)),
     }
     Ok(())
 }
 
-/// Sentences for a person, each said once.
-#[derive(Default)]
-struct Report {
-    set_aside: Option<PathBuf>,
-    waits: BTreeSet<String>,
-}
-
-impl Report {
-    fn sentence(&mut self, progress: &RecoverProgress) -> Option<String> {
-        match progress {
-            RecoverProgress::Begun { lost, set_aside } => {
-                self.set_aside.clone_from(set_aside);
-                let kept =
-                    set_aside.as_ref().map(|path| format!("; what was left of it is kept at {}", path.display()));
-                Some(format!("{lost}{}", kept.unwrap_or_default()))
-            }
-            RecoverProgress::Resumed => Some("going on where an earlier run ended".to_owned()),
-            RecoverProgress::Waits(what) => self.waits.insert(what.clone()).then(|| what.clone()),
-            RecoverProgress::Receiving { done_bytes, .. } if done_bytes % REPORT_BYTES != 0 => None,
-            RecoverProgress::Receiving { volume, from, done_bytes: 0, bytes } => {
-                Some(format!("volume '{volume}': receiving {} from node {from}", show_size(*bytes)))
-            }
-            RecoverProgress::Receiving { volume, done_bytes, bytes, .. } => {
-                Some(format!("volume '{volume}': {} of {} are here", show_size(*done_bytes), show_size(*bytes)))
-            }
-            RecoverProgress::Table(table) => {
-                // The next table's waits are news, also in the same words.
-                self.waits.clear();
-                Some(format!("volume '{}' is back, {}", table.volume, show_size(table.bytes)))
-            }
+/// Waits until a metanode that lost its log has one again: a new one, or its own that somebody put back.
+pub(crate) async fn until_back(role: &RoleConfig) {
+    let RoleConfig::Metanode { dir, volmgr, .. } = role else { return };
+    let config = RecoverConfig { directory: dir.clone(), volmgr: volmgr.clone(), force: false };
+    let tell = |why: &str| tracing::warn!(directory = %dir.display(), "a metanode without its log waits: {why}");
+    loop {
+        match until_decided(config.clone(), tell).await {
+            Ok(recovered) => return tracing::warn!("{}", sentence(&recovered)),
+            Err(RecoverFailed::Healthy(_)) => return tokio::time::sleep(PAUSE).await,
+            // No start meanwhile: each raises the generation, and an older copy would overtake its original.
+            Err(error) => tell(&error.to_string()),
         }
-    }
-
-    fn json(&self, recovered: &Recovered) -> Value {
-        let table = |table: &holdfast_metanode::RecoveredTable| json!({ "volume": table.volume, "from": table.from.0, "bytes": table.bytes });
-        json!({
-            "recovered": true,
-            "node": recovered.node.0,
-            "set_aside": self.set_aside,
-            "tables": recovered.tables.iter().map(table).collect::<Vec<_>>(),
-        })
+        tokio::time::sleep(PAUSE_MAX).await;
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use holdfast_metanode::RecoveredTable;
-
-    #[test]
-    fn everything_is_said_once() {
-        let mut report = Report::default();
-        let waits = RecoverProgress::Waits("node 2 does not answer".to_owned());
-        assert_eq!(report.sentence(&waits), Some("node 2 does not answer".to_owned()));
-        assert_eq!(report.sentence(&waits), None);
-        let receiving = |done_bytes| RecoverProgress::Receiving {
-            volume: "demo".to_owned(),
-            from: holdfast_common::NodeId(2),
-            done_bytes,
-            bytes: 70 << 20,
-        };
-        let said = [0, 1 << 20, 64 << 20].map(|done| report.sentence(&receiving(done)));
-        assert!(said[0].is_some() && said[1].is_none() && said[2].is_some(), "{said:?}");
-        let table = RecoveredTable { volume: "demo".to_owned(), from: holdfast_common::NodeId(2), bytes: 70 << 20 };
-        assert!(report.sentence(&RecoverProgress::Table(table)).is_some());
-        assert!(report.sentence(&waits).is_some(), "it is news again");
+/// Tries again while there is something to wait for. `tell` hears each reason once.
+async fn until_decided(config: RecoverConfig, tell: impl Fn(&str)) -> Result<Recovered, RecoverFailed> {
+    let (mut pauses, mut told) = (Pauses::new(PAUSE, PAUSE_MAX), String::new());
+    loop {
+        match recover(config.clone()).await {
+            Err(RecoverFailed::NotYet(why)) if why == told => {}
+            Err(RecoverFailed::NotYet(why)) => {
+                tell(&why);
+                told = why;
+            }
+            decided => return decided,
+        }
+        tokio::time::sleep(pauses.next_pause()).await;
     }
+}
 
-    #[test]
-    fn where_the_old_log_is_kept_is_said_and_in_json() {
-        let mut report = Report::default();
-        let kept = Some(PathBuf::from("d/consensus-lost-1"));
-        let begun = RecoverProgress::Begun { lost: "there is no log".to_owned(), set_aside: kept };
-        assert!(report.sentence(&begun).unwrap().ends_with("kept at d/consensus-lost-1"));
-        let recovered = Recovered { node: holdfast_common::NodeId(3), tables: vec![] };
-        let line = report.json(&recovered).to_string();
-        assert_eq!(line, r#"{"node":3,"recovered":true,"set_aside":"d/consensus-lost-1","tables":[]}"#);
-    }
+fn sentence(Recovered { node, set_aside }: &Recovered) -> String {
+    let kept = set_aside.as_ref().map(|path| format!("; the old one is kept at {}", path.display()));
+    format!(
+        "metanode {node} has a new log, and gets its volumes' metadata back when it starts{}",
+        kept.unwrap_or_default()
+    )
 }

@@ -62,8 +62,7 @@ pub(crate) enum RoleConfig {
     },
 }
 
-/// Reason why a metanode does not start that others can do without: it lost its log, or is not back yet. A sentence
-/// with the command that brings it back.
+/// Reason why a metanode does not start that others can do without: it lost its log.
 #[derive(Clone, Debug)]
 pub(crate) struct Lost(pub(crate) String);
 
@@ -78,7 +77,7 @@ impl std::error::Error for Lost {}
 impl Lost {
     fn of(error: StartError) -> anyhow::Error {
         match error {
-            StartError::Lost { .. } | StartError::Unfinished { .. } => Self(error.to_string()).into(),
+            StartError::Lost { .. } => Self(error.to_string()).into(),
             error => error.into(),
         }
     }

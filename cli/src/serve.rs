@@ -1,21 +1,16 @@
 //! `holdfast volmgr|metanode|datanode format|serve`: one role in this process, until it is told to stop. `recover` is next door.
 
-use std::io::Write as _;
-
-use anyhow::{Context as _, Result, bail};
-use holdfast_datanode::Process;
-use serde_json::json;
+use anyhow::Result;
 
 use crate::args::{DatanodeCommand, MetanodeCommand, ReplaceArgs, ServeArgs, VolmgrCommand, volmgr_address};
-use crate::roles::{Lost, Refused, RoleConfig, RoleKind, STOP_DEADLINE, warn_if_open};
-use crate::signals::Signals;
-use crate::wakefulness;
-use crate::{host, nodes, readiness, recover, volmgrs, volume};
+use crate::roles::{RoleConfig, RoleKind};
+use crate::{host, nodes, recover, volmgrs, volume};
 
 /// Runs `holdfast volmgr ...`, as far as it is about a role.
 pub(crate) async fn volmgr(command: VolmgrCommand) -> Result<()> {
     match command {
-        VolmgrCommand::Format { dir, join } => {
+        VolmgrCommand::Format { dir: None, file, join } => host::format_one(RoleKind::Volmgr, file, join).await,
+        VolmgrCommand::Format { dir: Some(dir), join, .. } => {
             format(RoleConfig::Volmgr { dir, listen: unused_address(), others: None, joins: join }).await
         }
         VolmgrCommand::Serve { dir: Some(dir), listen, volmgr, json, .. } => {
@@ -31,7 +26,8 @@ pub(crate) async fn volmgr(command: VolmgrCommand) -> Result<()> {
 /// Runs `holdfast metanode ...`.
 pub(crate) async fn metanode(command: MetanodeCommand) -> Result<()> {
     match command {
-        MetanodeCommand::Format { dir } => {
+        MetanodeCommand::Format { dir: None, file } => host::format_one(RoleKind::Metanode, file, false).await,
+        MetanodeCommand::Format { dir: Some(dir), .. } => {
             let listen = unused_address();
             format(RoleConfig::Metanode { dir, listen, volmgr: String::new() }).await
         }
@@ -51,7 +47,8 @@ pub(crate) async fn metanode(command: MetanodeCommand) -> Result<()> {
 /// Runs `holdfast datanode ...`.
 pub(crate) async fn datanode(command: DatanodeCommand) -> Result<()> {
     match command {
-        DatanodeCommand::Format { dir, disks } => {
+        DatanodeCommand::Format { dir: None, file, .. } => host::format_one(RoleKind::Datanode, file, false).await,
+        DatanodeCommand::Format { dir: Some(dir), disks, .. } => {
             let listen = unused_address();
             format(RoleConfig::Datanode { dir, disks, listen, volmgr: String::new() }).await
         }
@@ -79,40 +76,7 @@ pub(crate) async fn format(config: RoleConfig) -> Result<()> {
     Ok(())
 }
 
-/// Serves until SIGINT or SIGTERM.
-pub(crate) async fn serve(config: RoleConfig, json: bool) -> Result<()> {
-    wakefulness::start(false)?;
-    let mut signals = Signals::listen()?;
+async fn serve(config: RoleConfig, json: bool) -> Result<()> {
     config.check_listen()?;
-    warn_if_open([&config]);
-    let (kind, process) = (config.kind(), Process::default());
-    let started = tokio::select! {
-        started = Box::pin(config.start(&process)) => started,
-        () = signals.next() => return Ok(()),
-    };
-    if let (true, Err(error)) = (json, &started)
-        && let Some(Lost(reason)) = error.downcast_ref()
-    {
-        let _ = writeln!(std::io::stdout(), "{}", json!({ "ready": false, "role": kind.name(), "lost": reason }));
-    }
-    let role = started?;
-    let address = role.address();
-    let line = if json {
-        json!({ "ready": true, "role": kind.name(), "address": address.to_string(), "pid": std::process::id() })
-            .to_string()
-    } else {
-        format!("{} ready at {address}", kind.name())
-    };
-    readiness::ready();
-    // The reader may be gone: no reason to stop.
-    let _ = writeln!(std::io::stdout(), "{line}");
-    tokio::select! {
-        () = signals.next() => {}
-        why = role.refused() => return Err(Refused(format!("this {} serves no more: {why}", kind.name())).into()),
-    }
-    readiness::stopping();
-    tokio::select! {
-        stopped = tokio::time::timeout(STOP_DEADLINE, role.shutdown()) => stopped.context("it did not stop in time"),
-        () = signals.next() => bail!("stopped at once by a second signal"),
-    }
+    host::serve_roles(vec![config], json).await
 }

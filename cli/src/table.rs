@@ -10,11 +10,11 @@ use holdfast_common::ClusterId;
 use holdfast_proto::control::Volume;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{
-    Attr, BlockGroup, CheckTable, ChunkFile, ChunkRecord, CloseSession, Code, Extent, FindFiles, GetAttr, GetGroups,
-    ListChunks, ListSessions, MutateRequest, MutateResponse, Mutation, OpenSession, ReadMap, ReadRequest, ReadResponse,
-    SessionInfo, mutation,
+    Attr, BlockGroup, CheckTable, ChunkFile, ChunkRecord, CloseSession, Code, ExportRequest, ExportResponse, Extent,
+    FindFiles, GetAttr, GetGroups, Import, ListChunks, ListSessions, MutateRequest, MutateResponse, Mutation,
+    OpenSession, ReadMap, ReadRequest, ReadResponse, SessionInfo, mutation,
 };
-use holdfast_proto::method::{META_MUTATE, META_READ};
+use holdfast_proto::method::{META_EXPORT, META_MUTATE, META_READ};
 use holdfast_transport::{Client, ClientLimits, Identity};
 use prost::Message;
 
@@ -79,7 +79,8 @@ impl Table {
             let Some(to) = self.replicas.front().copied() else { break };
             let asked = self.client.unary::<_, A>(to, method, request, timeout).await;
             match asked.map(|answer| (judge(&answer), answer)) {
-                Ok(((Code::Ok, ..), answer)) => return Ok(answer),
+                // The last piece of an import finds the table there when it is repeated.
+                Ok(((Code::Ok | Code::Exists, ..), answer)) => return Ok(answer),
                 Ok(((Code::NotFound | Code::Stale, ..), _)) => bail!("the file is gone"),
                 Ok(((Code::NotLeader | Code::Unavailable | Code::NoSuchVolume | Code::TableStopped, leader, _), _)) => {
                     self.turn_to(leader.parse().ok());
@@ -136,7 +137,39 @@ impl Table {
 
     /// Files that have bytes in these chunks.
     pub(crate) async fn files(&mut self, chunks: Vec<u64>) -> Result<Vec<ChunkFile>> {
-        Ok(self.ask_within(Op::FindFiles(FindFiles { chunks }), READ_ALL_TIMEOUT).await?.files)
+        let mut files: Vec<ChunkFile> = Vec::new();
+        loop {
+            let (after_chunk, after_inode) = files.last().map_or((0, 0), |last| (last.chunk, last.inode));
+            let op = Op::FindFiles(FindFiles { chunks: chunks.clone(), after_chunk, after_inode });
+            let mut page = self.ask_within(op, READ_ALL_TIMEOUT).await?.files;
+            // Former builds know no pages, and say the same again.
+            page.retain(|file| (file.chunk, file.inode) > (after_chunk, after_inode));
+            if page.is_empty() {
+                return Ok(files);
+            }
+            files.append(&mut page);
+        }
+    }
+
+    /// Has a snapshot made. Gives the request for its first piece, and its length.
+    pub(crate) async fn begin_export(&mut self, any_replica: bool) -> Result<(ExportRequest, u64)> {
+        let request =
+            ExportRequest { volume: self.volume, incarnation: self.incarnation, any_replica, transfer: 0, offset: 0 };
+        let judge = |answer: &ExportResponse| (answer.code(), answer.leader.clone(), answer.detail.clone());
+        let made = self.call(META_EXPORT, &request, READ_ALL_TIMEOUT, judge).await?;
+        Ok((ExportRequest { transfer: made.transfer, ..request }, made.snapshot_bytes))
+    }
+
+    /// A piece of it, from the metanode that made it.
+    pub(crate) async fn exported_piece(&self, request: &ExportRequest) -> Result<Bytes> {
+        let from = *self.replicas.front().context("the volume has no metanode")?;
+        let answer = self.client.call(from, META_EXPORT, request, Vec::new(), LEADER_TIMEOUT).await;
+        let piece = answer.ok().map(|answer| answer.body).filter(|piece| !piece.is_empty());
+        piece.with_context(|| format!("the metanode at {from} stopped sending; run the command again"))
+    }
+
+    pub(crate) async fn import(&mut self, piece: Import) -> Result<()> {
+        self.change(0, mutation::Op::Import(piece)).await.map(drop)
     }
 
     /// Mounted clients.

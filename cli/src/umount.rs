@@ -8,19 +8,20 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
-use nix::mount::{MntFlags, umount2};
+use nix::mount::MntFlags;
 
 use crate::args::UmountArgs;
 use crate::mountinfo::{self, Line};
 
-/// Directory of the locks.
-const DIRECTORY: &str = "/run/holdfast";
 /// Longest wait for the last flush: a mount gives up earlier.
 const FLUSH_MAX: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
 
+/// The lock of a mount that this user made.
 fn lock_of(device: &str) -> PathBuf {
-    Path::new(DIRECTORY).join(format!("mount-{device}"))
+    let user = nix::unistd::geteuid();
+    let run = if user.is_root() { "/run".to_owned() } else { format!("/run/user/{user}") };
+    format!("{run}/holdfast/mount-{device}").into()
 }
 
 /// The lock of a mount's process. Without the right to make it nobody waits for its end.
@@ -32,8 +33,8 @@ pub(crate) struct Lock {
 impl Lock {
     pub(crate) fn take(point: &Path) -> Option<Self> {
         let Line { device, .. } = mountinfo::at(point).ok().flatten()?;
-        std::fs::create_dir_all(DIRECTORY).ok()?;
         let path = lock_of(&device);
+        std::fs::create_dir_all(path.parent()?).ok()?;
         // One that a mount of the same number left is of a process that is gone.
         let file = File::create(&path).ok()?;
         file.try_lock().ok()?;
@@ -61,7 +62,7 @@ pub(crate) fn run(args: &UmountArgs) -> Result<()> {
     let mut flags = MntFlags::UMOUNT_NOFOLLOW;
     flags.set(MntFlags::MNT_FORCE, args.force);
     flags.set(MntFlags::MNT_DETACH, args.lazy);
-    umount2(&args.target, flags).with_context(|| args.target.display().to_string())?;
+    holdfast_client_fuse::unmount(&args.target, flags).with_context(|| args.target.display().to_string())?;
     match lock {
         // One that is still used goes on, and so does its process.
         Some(lock) if !args.lazy => wait(lock, &args.target),

@@ -1,6 +1,5 @@
 //! `holdfast up`: a complete cluster on this machine, brought up, mounted, watched, and stopped in good order.
 
-mod absent;
 mod cluster;
 mod in_process;
 pub(crate) mod layout;
@@ -73,6 +72,7 @@ async fn come_up(cluster: &mut Cluster, plan: &mut Plan, progress: &Progress) ->
     let Some(point) = &plan.mount else { return Ok((ready, None)) };
     progress.say(format!("mounting at {}", point.path().display()));
     let request = MountRequest {
+        subdirectory: "",
         volmgr: &ready.volmgr,
         volume: &plan.volume,
         point,

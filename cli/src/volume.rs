@@ -10,6 +10,7 @@ use crate::admin::{Admin, connect, refused, volume_of, volumes_of};
 use crate::args::{FailureDomain, VolumeArgs, VolumeCommand, volmgr_address};
 use crate::confirm;
 use crate::output::{listing, show_size, table};
+use crate::restore::{self, Manner};
 use crate::table::Table;
 
 /// Runs a volume command.
@@ -34,6 +35,23 @@ pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
             let request = SetVolumeRequest { name, new_name: rename, quota_bytes: quota, failure_domain };
             let volume = admin.set_volume(request).await.map_err(|s| refused(&s))?.into_inner();
             print_volume(&volume, args.json)
+        }
+        VolumeCommand::ExportMetadata { name, file } => {
+            restore::export(&volume_of(&mut admin, &name).await?, &file, args.json).await
+        }
+        VolumeCommand::ImportMetadata { name, file, yes, force } => {
+            let volume = volume_of(&mut admin, &name).await?;
+            if !force && restore::is_served(&volume) {
+                check_unused(&mut admin, &name).await?;
+            }
+            let only_if_lost = !force && !restore::is_served(&volume);
+            restore::import(&mut admin, &volume, &file, Manner { yes, json: args.json, only_if_lost }).await
+        }
+        VolumeCommand::Recover { name, from, keep, yes } => {
+            let (volume, file) =
+                (volume_of(&mut admin, &name).await?, keep.unwrap_or_else(|| format!("{name}.recovered").into()));
+            restore::recover(&mut admin, &volume, from, &file, Manner { yes, json: args.json, only_if_lost: true })
+                .await
         }
         VolumeCommand::Delete { name, yes, force } => {
             if !force {
@@ -90,6 +108,7 @@ fn print_json(value: &Value) -> Result<()> {
 
 pub(crate) fn state_name(volume: &Volume) -> &'static str {
     match VolumeState::try_from(volume.state) {
+        Ok(VolumeState::Creating) if volume.incarnation > 1 => "restoring",
         Ok(VolumeState::Creating) => "creating",
         Ok(VolumeState::Active) => "active",
         Ok(VolumeState::Deleting) => "deleting",
@@ -102,6 +121,7 @@ pub(crate) fn json_of(volume: &Volume) -> Value {
         |m: &holdfast_proto::control::Endpoint| json!({ "node": m.node, "address": m.address, "alive": m.alive });
     json!({
         "id": volume.volume,
+        "incarnation": volume.incarnation,
         "name": volume.name,
         "state": state_name(volume),
         "code": format!("{}+{}", volume.data_shards, volume.parity_shards),
@@ -121,6 +141,8 @@ pub(crate) fn json_of(volume: &Volume) -> Value {
         "bare_groups": volume.bare_groups,
         "unreadable_groups": volume.unreadable_groups,
         "held_back": Some(&volume.held_back).filter(|reason| !reason.is_empty()),
+        "asleep": volume.asleep,
+        "feature_level": volume.feature_level,
     })
 }
 

@@ -52,7 +52,7 @@ impl fuser::Filesystem for Adapter {
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let (walks, parent, name) = (Arc::clone(&self.walks), convert::inode(parent), bytes_of(name));
+        let (walks, parent, name) = (Arc::clone(&self.walks), self.inode(parent), bytes_of(name));
         let answer = walks.entry(request.pid(), parent, &name, Instant::now());
         self.entry(&self.server, "lookup", reply, |file_system| async move {
             let asking = match answer {
@@ -68,7 +68,7 @@ impl fuser::Filesystem for Adapter {
     // forget and batch_forget: nothing is counted, so the empty defaults are right.
 
     fn getattr(&self, request: &Request, inode: INodeNo, file: Option<RawHandle>, reply: ReplyAttr) {
-        let (walks, inode) = (Arc::clone(&self.walks), convert::inode(inode));
+        let (walks, inode) = (Arc::clone(&self.walks), self.inode(inode));
         if file.is_some() {
             walks.end(request.pid());
         }
@@ -109,7 +109,7 @@ impl fuser::Filesystem for Adapter {
         _: Option<BsdFileFlags>,
         reply: ReplyAttr,
     ) {
-        let inode = convert::inode(inode);
+        let inode = self.inode(inode);
         // The kernel says by FATTR_KILL_SUIDGID when to drop suid and sgid, and fuser does not pass it on. The kernel sets
         // it for every change of owner, and for a truncate without CAP_FSETID, which is taken to be: not by root.
         let changes_owner = uid.is_some() || gid.is_some();
@@ -132,7 +132,7 @@ impl fuser::Filesystem for Adapter {
     }
 
     fn readlink(&self, request: &Request, inode: INodeNo, reply: ReplyData) {
-        let (file_system, inode) = (self.file_system.clone(), convert::inode(inode));
+        let (file_system, inode) = (self.file_system.clone(), self.inode(inode));
         let work = async move { file_system.read_link(inode).await };
         self.off_the_way(request).serve("readlink", reply, work, |reply, target| reply.data(&target));
     }
@@ -159,14 +159,14 @@ impl fuser::Filesystem for Adapter {
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let (parent, name) = (convert::inode(parent), bytes_of(name));
+        let (parent, name) = (self.inode(parent), bytes_of(name));
         self.empty(self.off_the_way(request), "unlink", reply, |file_system| async move {
             file_system.unlink(parent, &name).await
         });
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let (parent, name) = (convert::inode(parent), bytes_of(name));
+        let (parent, name) = (self.inode(parent), bytes_of(name));
         let change = self.walks.change();
         self.empty(self.off_the_way(request), "rmdir", reply, |file_system| async move {
             let _change = change;
@@ -191,8 +191,8 @@ impl fuser::Filesystem for Adapter {
     ) {
         let server = self.off_the_way(request);
         let Some(mode) = convert::rename_mode(flags) else { return reply.error(Errno::EINVAL) };
-        let (parent, name) = (convert::inode(parent), bytes_of(name));
-        let (new_parent, new_name) = (convert::inode(new_parent), bytes_of(new_name));
+        let (parent, name) = (self.inode(parent), bytes_of(name));
+        let (new_parent, new_name) = (self.inode(new_parent), bytes_of(new_name));
         let change = self.walks.change();
         self.empty(server, "rename", reply, |file_system| async move {
             let _change = change;
@@ -201,14 +201,14 @@ impl fuser::Filesystem for Adapter {
     }
 
     fn link(&self, request: &Request, inode: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let (inode, parent, name) = (convert::inode(inode), convert::inode(parent), bytes_of(name));
+        let (inode, parent, name) = (self.inode(inode), self.inode(parent), bytes_of(name));
         self.entry(self.off_the_way(request), "link", reply, |file_system| async move {
             file_system.link(inode, parent, &name).await
         });
     }
 
     fn open(&self, request: &Request, inode: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
-        let (file_system, inode) = (self.file_system.clone(), convert::inode(inode));
+        let (file_system, inode) = (self.file_system.clone(), self.inode(inode));
         let mode = convert::open_mode(flags.0, self.sync_writes);
         let work = async move { file_system.open(inode, mode).await };
         self.off_the_way(request).serve("open", reply, work, move |reply, opened| {
@@ -226,7 +226,7 @@ impl fuser::Filesystem for Adapter {
         flags: i32,
         reply: ReplyCreate,
     ) {
-        let (file_system, parent, name) = (self.file_system.clone(), convert::inode(parent), bytes_of(name));
+        let (file_system, parent, name) = (self.file_system.clone(), self.inode(parent), bytes_of(name));
         let (owner, permissions) = (Owner { uid: request.uid(), gid: request.gid() }, convert::permissions(mode));
         let (exclusive, truncate) = (flags & libc::O_EXCL != 0, flags & libc::O_TRUNC != 0);
         let open = convert::open_mode(flags, self.sync_writes);
@@ -337,7 +337,7 @@ impl fuser::Filesystem for Adapter {
     }
 
     fn readdir(&self, request: &Request, inode: INodeNo, directory: RawHandle, offset: u64, reply: ReplyDirectory) {
-        let at = Position { inode: convert::inode(inode), handle: directory.0, offset };
+        let at = Position { inode: self.inode(inode), handle: directory.0, offset };
         listing::serve(
             self.off_the_way(request),
             "readdir",
@@ -356,7 +356,7 @@ impl fuser::Filesystem for Adapter {
         offset: u64,
         reply: ReplyDirectoryPlus,
     ) {
-        let at = Position { inode: convert::inode(inode), handle: directory.0, offset };
+        let at = Position { inode: self.inode(inode), handle: directory.0, offset };
         listing::serve(
             self.off_the_way(request),
             "readdirplus",
@@ -399,18 +399,18 @@ impl fuser::Filesystem for Adapter {
             return reply.error(errno);
         }
         let Some(mode) = convert::xattr_mode(flags) else { return reply.error(Errno::EINVAL) };
-        let (inode, name, value) = (convert::inode(inode), bytes_of(name), Bytes::copy_from_slice(value));
+        let (inode, name, value) = (self.inode(inode), bytes_of(name), Bytes::copy_from_slice(value));
         self.empty(server, "setxattr", reply, |file_system| async move {
             file_system.set_xattr(inode, &name, value, mode).await
         });
     }
 
     fn getxattr(&self, request: &Request, inode: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
-        self.xattr(self.off_the_way(request), convert::inode(inode), name, size, reply);
+        self.xattr(self.off_the_way(request), self.inode(inode), name, size, reply);
     }
 
     fn listxattr(&self, request: &Request, inode: INodeNo, size: u32, reply: ReplyXattr) {
-        let inode = convert::inode(inode);
+        let inode = self.inode(inode);
         self.xattr_bytes(self.off_the_way(request), "listxattr", size, reply, |file_system| async move {
             Ok(convert::xattr_list(&file_system.list_xattr(inode).await?).into())
         });
@@ -421,7 +421,7 @@ impl fuser::Filesystem for Adapter {
         if let Some(errno) = convert::xattr_refusal(name.as_bytes()) {
             return reply.error(errno);
         }
-        let (inode, name) = (convert::inode(inode), bytes_of(name));
+        let (inode, name) = (self.inode(inode), bytes_of(name));
         self.empty(
             server,
             "removexattr",

@@ -11,4 +11,5 @@ pub use fuse::Adapter;
 pub use measured::measured;
 pub use mount::{
     Holder, Holding, Mount, MountError, MountOptions, MountPoint, OptionError, SessionEnd, UnmountError, UnmountHow,
+    unmount,
 };

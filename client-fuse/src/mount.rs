@@ -10,24 +10,26 @@
 
 mod control;
 mod holders;
+mod kernel;
 mod mountinfo;
 mod options;
 mod patience;
 mod point;
 
 pub use holders::{Holder, Holding};
+pub use kernel::unmount;
 pub use options::{MountOptions, OptionError};
 pub use point::{MountError, MountPoint};
 
 use crate::fuse::Adapter;
 use fuser::{Session, SessionACL};
 use holdfast_client::FileSystem;
+use holdfast_common::InodeId;
 use mountinfo::{Device, MountEntry};
 use nix::errno::Errno;
-use nix::mount::{MntFlags, umount2};
-use std::fs::OpenOptions;
+use nix::mount::MntFlags;
 use std::io::{self, ErrorKind};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -110,18 +112,18 @@ pub struct Mount {
 }
 
 impl Mount {
-    /// Mounts `file_system` and serves it by tasks on `runtime`. `source` is what `findmnt` shows: `HOST:PORT/VOLUME`.
+    /// Mounts a directory of a file system and serves it by tasks on `runtime`. `source` is what `findmnt` shows: `HOST:PORT/VOLUME`.
     ///
     /// # Errors
     /// mount(2) or the kernel's first request failed. Nothing is left mounted.
     pub fn start(
-        file_system: FileSystem,
+        directory: (FileSystem, InodeId),
         source: &str,
         point: &MountPoint,
         options: &MountOptions,
         runtime: Handle,
     ) -> Result<Self, MountError> {
-        let adapter = Adapter::new(file_system, runtime, options.sync_writes());
+        let adapter = Adapter::new(directory, runtime, options.sync_writes());
         Self::start_serving(adapter, source, point, options)
     }
 
@@ -132,8 +134,8 @@ impl Mount {
         options: &MountOptions,
     ) -> Result<Self, MountError> {
         let failed = |cause| MountError::Failed { path: point.path().to_owned(), cause };
-        let device = open_device()?;
-        let place = Place::mount(source, point.path(), options, &device)?;
+        let device = kernel::mount(source, point.path(), options)?;
+        let place = Place::of_new(point.path()).map_err(failed)?;
         let started = session(adapter, device, options).and_then(|session| place.clone().serve(session));
         match started {
             Ok(ended) => {
@@ -217,24 +219,13 @@ impl Drop for Mount {
     }
 }
 
-fn open_device() -> Result<OwnedFd, MountError> {
-    // Opened with O_CLOEXEC: a child that inherited it would keep a dead mount from being noticed.
-    match OpenOptions::new().read(true).write(true).open(FUSE_DEVICE) {
-        Ok(device) => Ok(device.into()),
-        Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV | libc::ENXIO)) => {
-            Err(MountError::NoFuse)
-        }
-        Err(error) => Err(MountError::FuseDevice(error)),
-    }
-}
-
 /// Answers the kernel's first request.
 fn session<F: fuser::Filesystem>(adapter: F, device: OwnedFd, options: &MountOptions) -> io::Result<Session<F>> {
     let mut config = fuser::Config::default();
     config.n_threads = Some(EVENT_LOOPS);
     // With a device of its own for each event loop, the requests of one that dies are ended by the kernel.
     config.clone_fd = true;
-    let acl = if options.allow_other() { SessionACL::All } else { SessionACL::Owner };
+    let acl = if options.allow_other(kernel::is_root()) { SessionACL::All } else { SessionACL::Owner };
     config.acl = acl;
     Session::from_fd(adapter, device, acl, config)
 }
@@ -249,24 +240,11 @@ struct Place {
 }
 
 impl Place {
-    fn mount(source: &str, point: &Path, options: &MountOptions, device: &impl AsRawFd) -> Result<Self, MountError> {
-        let failed = |cause| MountError::Failed { path: point.to_owned(), cause };
-        let data = options.data(device.as_raw_fd());
-        nix::mount::mount(Some(source), point, Some(FILE_SYSTEM_TYPE), options.flags(), Some(data.as_str())).map_err(
-            |errno| match errno {
-                Errno::EPERM => MountError::NotPermitted,
-                Errno::ENODEV => MountError::NoFuse,
-                errno => failed(errno.into()),
-            },
-        )?;
-        match Self::find_new(point) {
-            Ok(place) => Ok(place),
-            Err(cause) => {
-                // Mounted a moment ago, so that it is this one, but for a race that leaves nothing better to do.
-                let _ = umount2(point, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW);
-                Err(failed(cause))
-            }
-        }
+    fn of_new(point: &Path) -> io::Result<Self> {
+        // Mounted a moment ago, so that it is this one, but for a race that leaves nothing better to do.
+        Self::find_new(point).inspect_err(|_| {
+            let _ = unmount(point, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW);
+        })
     }
 
     fn find_new(point: &Path) -> io::Result<Self> {
@@ -314,7 +292,7 @@ impl Place {
         if let Some(top) = mountinfo::topmost(&mounts, &point).filter(|top| top.id != ours.id) {
             return Err(UnmountError::Covered { point, by: format!("{} ({})", top.source.display(), top.kind) });
         }
-        match umount2(&point, flags | MntFlags::UMOUNT_NOFOLLOW) {
+        match unmount(&point, flags | MntFlags::UMOUNT_NOFOLLOW) {
             // EINVAL: not a mount point any more, somebody was faster.
             Ok(()) | Err(Errno::EINVAL) => Ok(()),
             Err(Errno::EBUSY) => Err(UnmountError::Busy { point, holders: holders::of(ours) }),

@@ -23,6 +23,7 @@ use holdfast_common::checksum::ShardPlace;
 use holdfast_common::limits::PAGE_BYTES;
 use holdfast_common::{ChunkId, Incarnation, VolumeId};
 use holdfast_erasure::{Geometry, geometry};
+use holdfast_metrics::{Layer, count_bytes};
 use holdfast_proto::data::{ReadShardsRequest, ShardRange, Status};
 use holdfast_proto::meta::ChunkRecord;
 use parking_lot::Mutex;
@@ -94,7 +95,6 @@ impl Piece {
 pub(crate) struct ChunkReader {
     pub(crate) shell: Arc<Shell>,
     pub(crate) volume: VolumeId,
-    pub(crate) incarnation: Incarnation,
     pub(crate) cache: BlockCache,
     pub(crate) patience: Mutex<Patience>,
 }
@@ -105,6 +105,10 @@ impl ChunkReader {
         let pieces: Vec<Vec<Piece>> = ranges.iter().map(|r| pieces_of(r, whole_blocks)).collect::<Result<_, _>>()?;
         let parts: Vec<&ShardPart> = pieces.iter().flatten().map(|p| &p.part).collect();
         let mut found = self.cached(&parts);
+        let hit_bytes: usize = found.iter().flatten().map(Bytes::len).sum();
+        let asked_bytes: usize = parts.iter().map(|part| part.length_bytes as usize).sum();
+        count_bytes(Layer::Cache, "hit", hit_bytes);
+        count_bytes(Layer::Cache, "miss", asked_bytes.saturating_sub(hit_bytes));
         if whole_blocks && found.iter().any(Option::is_none) {
             let loaded = self.load_blocks(&parts).await?;
             // Blocks that this call loaded are used even if they were evicted meanwhile.
@@ -309,7 +313,7 @@ impl ChunkReader {
         ShardRange {
             disk: member.disk.0,
             volume: self.volume.0,
-            incarnation: self.incarnation.0,
+            incarnation: Incarnation::FIRST.0,
             chunk: part.chunk.chunk,
             nonce: part.chunk.nonce,
             shard: u32::from(part.shard),

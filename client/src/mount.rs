@@ -38,7 +38,7 @@ pub struct MountConfig {
     pub volmgr: String,
     /// Name that the volume was created under.
     pub volume: String,
-    /// Names this client on this host: a later mount with the same key fences this one. Host and mount point.
+    /// Names this client on this host: a later mount with the same key fences this one.
     pub client_key: Vec<u8>,
     /// Shown to people in lists of sessions.
     pub description: String,
@@ -129,12 +129,11 @@ impl Mounted {
         };
         let mut members = Members::default();
         members.learn_endpoints(&volume.metanodes);
-        let shell = Shell::start(|now| Core::new(settings, members, now), (network, runtime), id, incarnation);
+        let shell = Shell::start(|now| Core::new(settings, members, now), (network, runtime), id);
         shell.run(Call::Start).await?;
         let reader = Arc::new(ChunkReader {
             shell: Arc::clone(&shell),
             volume: id,
-            incarnation,
             cache: BlockCache::new(config.memory_bytes - dirty_bytes - map_bytes),
             patience: Mutex::default(),
         });

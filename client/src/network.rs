@@ -127,7 +127,7 @@ impl Network for RealNetwork {
 
 /// Asks a volume manager for a volume, and learns which others there are.
 pub(crate) async fn ask_volmgr(volmgrs: &Volmgrs, volume: &ShowVolumeRequest) -> Result<Volume, tonic::Status> {
-    let channel = volmgrs.connect(VOLMGR_TIMEOUT).await.map_err(|why| tonic::Status::unavailable(why.to_string()))?;
+    let channel = volmgrs.patient(VOLMGR_TIMEOUT).await.map_err(|why| tonic::Status::unavailable(why.to_string()))?;
     let mut admin = AdminClient::new(channel);
     let answer = admin.show_volume(volume.clone()).await?.into_inner();
     volmgrs.learn(&answer.volmgrs);

@@ -70,7 +70,6 @@ pub(crate) struct Shell {
     inner: Mutex<Inner>,
     pub(crate) network: Arc<dyn Network>,
     volume: VolumeId,
-    incarnation: Incarnation,
     timer: Notify,
     pub(crate) runtime: Arc<dyn Runtime>,
 }
@@ -81,12 +80,10 @@ impl Shell {
         make: impl FnOnce(Moment) -> (Core, Effects),
         (network, runtime): (Arc<dyn Network>, Arc<dyn Runtime>),
         volume: VolumeId,
-        incarnation: Incarnation,
     ) -> Arc<Self> {
         let (core, effects) = make(moment(&*runtime));
         let inner = Inner { core, waiting: Ascending::default(), next_op: 0, armed: None };
-        let shell =
-            Arc::new(Self { inner: Mutex::new(inner), network, volume, incarnation, timer: Notify::new(), runtime });
+        let shell = Arc::new(Self { inner: Mutex::new(inner), network, volume, timer: Notify::new(), runtime });
         shell.runtime.spawn(Box::pin(run_timer(Arc::downgrade(&shell))));
         let stepped = shell.inner.lock().take(effects);
         shell.spawn_all(stepped);
@@ -243,7 +240,7 @@ impl Shell {
         let place = ShardPlace { volume: self.volume, chunk: ChunkId(record.chunk), shard };
         ShardHeader {
             volume: self.volume.0,
-            incarnation: self.incarnation.0,
+            incarnation: Incarnation::FIRST.0,
             chunk: record.chunk,
             nonce: record.nonce,
             group: record.group,

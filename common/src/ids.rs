@@ -138,6 +138,27 @@ impl Owner {
     pub const ROOT: Self = Self { uid: 0, gid: 0 };
 }
 
+impl Incarnation {
+    /// Life in which a volume is made. Shards outlive tables: datanodes keep all of a volume's under this one.
+    pub const FIRST: Self = Self(1);
+    /// Last one that has a range of ids.
+    pub const LAST: Self = Self(1 << (u64::BITS - Self::RANGE_BITS - 1));
+    /// Bits of the range of each: at a million ids a second it lasts for 142 years.
+    const RANGE_BITS: u32 = 52;
+
+    /// Beginning of the range of ids that this life has to itself, whatever former ones gave out and forgot.
+    #[must_use]
+    pub fn first_id(self) -> u64 {
+        self.0.saturating_sub(1) << Self::RANGE_BITS
+    }
+
+    /// The life in whose range an id is.
+    #[must_use]
+    pub fn of_id(id: u64) -> Self {
+        Self((id >> Self::RANGE_BITS) + 1)
+    }
+}
+
 impl InodeId {
     /// The root directory of every volume.
     pub const ROOT: Self = Self(1);

@@ -1,7 +1,7 @@
 //! Proofs that a delete, floor, drop, rebuild or repacking was asked for by a table or the volume manager (R30): a BLAKE3 MAC keyed with
 //! the cluster's secret over the request's canonical bytes. Every node learns the secret when it registers.
 
-use crate::{ChunkId, DiskId, Incarnation, NodeId, Nonce, ReplicaId, VolumeId};
+use crate::{ChunkId, DiskId, Incarnation, Nonce, ReplicaId, VolumeId};
 
 /// The secret of a cluster, shared by its nodes, never given to clients.
 #[derive(Clone, PartialEq, Eq)]
@@ -50,8 +50,8 @@ pub enum Claim<'a> {
     DropVolume,
     /// Delete this replica of the volume's table.
     DropReplica(ReplicaId),
-    /// Let this start of a metanode back into the volume's table, and give it a snapshot of it.
-    Admit(NodeId, u64),
+    /// Delete the replica of the volume's table that this one takes the place of.
+    Supersede(ReplicaId),
 }
 
 impl ClusterSecret {
@@ -105,10 +105,9 @@ impl ClusterSecret {
                 hasher.update(b"replica");
                 hasher.update(&replica.0.to_le_bytes());
             }
-            Claim::Admit(node, generation) => {
-                hasher.update(b"admit");
-                hasher.update(&node.0.to_le_bytes());
-                hasher.update(&generation.to_le_bytes());
+            Claim::Supersede(replica) => {
+                hasher.update(b"supersede");
+                hasher.update(&replica.0.to_le_bytes());
             }
         }
         *hasher.finalize().as_bytes()
@@ -211,7 +210,7 @@ mod tests {
             (Claim::Repack(ChunkId(5), Nonce(6)), [&b"repack"[..], &u(5), &u(6)].concat()),
             (Claim::SetFloor(ChunkId(5)), [&b"floor"[..], &u(5)].concat()),
             (Claim::DropVolume, b"drop".to_vec()),
-            (Claim::Admit(NodeId(2), 3), [&b"admit"[..], &u(2), &u(3)].concat()),
+            (Claim::Supersede(ReplicaId(2)), [&b"supersede"[..], &u(2)].concat()),
         ];
         for (claim, bytes) in golden {
             let all = [&b"holdfast proof 1"[..], &u(1), &u(2), &bytes].concat();

@@ -20,16 +20,17 @@ use crate::outbox::GroupMessage;
 use crate::sabotage::Sabotage;
 use crate::status::{ProposeError, ReadError};
 use crate::stop::StopReason;
-use admission::Admission;
 use changes::Course;
 use effects::{Apply, Command, Effects, Install, SnapshotOut};
-use reads::Reads;
+use reads::{Reads, lease_ns};
+use sleep::Sleep;
 use store::EntryStore;
 
-mod admission;
 mod changes;
 pub(crate) mod effects;
+mod elections;
 mod reads;
+mod sleep;
 mod snapshots;
 mod standing;
 mod store;
@@ -81,18 +82,20 @@ pub(crate) struct GroupCore<P, R> {
     durable_members: Arc<Members>,
     course: Course,
     random: Random,
-    /// Ticks without a leader after which this replica asks for votes; drawn again each time (raft-rs's own randomness
+    /// Ticks after which this replica asks for votes if it knows of no leader; drawn again each time (raft-rs's own randomness
     /// is pinned out of reach).
     patience_ticks: usize,
-    /// Patience of a replica that never heard of any term: a new group need not wait for a leader to be missed. Staggered,
-    /// so that its replicas do not duel.
-    first_patience_ticks: usize,
+    /// Ticks during which votes are not asked for: the leader was just knocked at.
+    knock_ticks: usize,
     /// Ticks during which votes are not given: in its former life this replica may have heard a leader whose lease runs.
     quiet_ticks: usize,
     ticks_to_beat: usize,
     proposals: BTreeMap<LogIndex, (Term, P)>,
     proposals_term: Term,
     reads: Reads<R>,
+    sleep: Sleep,
+    /// Nobody has heard of this replica yet.
+    is_new: bool,
     applied: LogIndex,
     awaiting: Option<Awaiting>,
     logged: HardState,
@@ -111,8 +114,6 @@ pub(crate) struct GroupCore<P, R> {
     freeze_pause_ticks: usize,
     /// A snapshot file that is to be replaced if it is the current one.
     damaged_file: Option<u64>,
-    /// Voters that are brought back.
-    admissions: Vec<Admission>,
     stopped: Option<StopReason>,
     distrusted: bool,
 }
@@ -125,7 +126,6 @@ impl<P, R> GroupCore<P, R> {
         let logged = replayed.state.hard;
         let id = ReplicaId::new(NodeId(options.node), replayed.state.earlier_count);
         let members = replayed.state.members.clone();
-        let place = members.voters.iter().position(|voter| *voter == id).unwrap_or(0);
         // Entries behind the snapshot may have changed members, or may yet.
         let may_change = replayed.entries.iter().any(|entry| entry.kind != wire::COMMAND);
         let alone = members.all_voters().into_iter().eq([id]) && !may_change;
@@ -162,7 +162,7 @@ impl<P, R> GroupCore<P, R> {
             course: Course::default(),
             random: Random::new(options.seed ^ group.0.rotate_left(32)),
             patience_ticks: 0,
-            first_patience_ticks: 1 + 2 * place,
+            knock_ticks: 0,
             quiet_ticks: if resumed && !alone && options.sabotage != Sabotage::RestartedVotesAtOnce {
                 ELECTION_TICKS
             } else {
@@ -172,6 +172,8 @@ impl<P, R> GroupCore<P, R> {
             proposals: BTreeMap::new(),
             proposals_term: Term::ZERO,
             reads: Reads::new(lease_ns(&options)),
+            sleep: Sleep::default(),
+            is_new: false,
             applied,
             awaiting: None,
             logged,
@@ -183,7 +185,6 @@ impl<P, R> GroupCore<P, R> {
             freeze_at_bytes: 0,
             freeze_pause_ticks: 0,
             damaged_file: None,
-            admissions: Vec::new(),
             // What was left out must not be lost by being carried forward.
             distrusted: stopped.is_some(),
             stopped,
@@ -195,32 +196,14 @@ impl<P, R> GroupCore<P, R> {
         core
     }
 
-    fn draw_patience(&mut self) {
-        let spread = self.random.below(ELECTION_TICKS as u64);
-        self.patience_ticks = ELECTION_TICKS + usize::try_from(spread).expect("a few ticks");
-    }
-
-    fn campaign(&mut self) {
-        self.raw.raft.election_elapsed = 0;
-        self.draw_patience();
-        // It only fails for a reason that the next attempt meets again.
-        let _ = self.raw.campaign();
-    }
-
     /// Lets a tick pass.
     pub(crate) fn tick(&mut self, now: u64) {
         self.quiet_ticks = self.quiet_ticks.saturating_sub(1);
         self.freeze_pause_ticks = self.freeze_pause_ticks.saturating_sub(1);
-        self.tick_admissions();
         self.raw.tick();
         if !self.leads() {
             self.forget_course();
-            // Whoever heard a leader must be patient for an election timeout, because the leader's lease counts on it.
-            let patience = if self.term() == Term::ZERO { self.first_patience_ticks } else { self.patience_ticks };
-            if self.raw.raft.promotable() && self.raw.raft.election_elapsed >= patience {
-                self.campaign();
-            }
-            return;
+            return self.tick_patience();
         }
         self.await_restored();
         self.tick_change(now);
@@ -248,7 +231,8 @@ impl<P, R> GroupCore<P, R> {
     }
 
     /// Proposes commands, in their order.
-    pub(crate) fn propose(&mut self, commands: Vec<(Bytes, P)>, out: &mut Effects<P, R>) {
+    pub(crate) fn propose(&mut self, now: u64, commands: Vec<(Bytes, P)>, out: &mut Effects<P, R>) {
+        self.wake(now, out);
         if !self.leads() {
             let leader = self.leader();
             out.failed.extend(commands.into_iter().map(|(_, p)| (p, ProposeError::NotLeader { leader })));
@@ -268,23 +252,21 @@ impl<P, R> GroupCore<P, R> {
         self.proposals.extend(tickets.into_iter().zip(0..).map(|(p, n)| (first + n, (term, p))));
     }
 
-    /// Asks to read the state as of now or later.
-    pub(crate) fn read(&mut self, now: u64, ticket: R, out: &mut Effects<P, R>) {
-        if !self.leads() {
-            out.reads.push((self.group, ticket, Err(ReadError::NotLeader { leader: self.leader() })));
-        } else if self.reads.leased(now) || self.options.sabotage == Sabotage::ReadsWithoutQuorum {
-            out.reads.push((self.group, ticket, Ok(())));
-        } else if let Err(ticket) = self.reads.wait(now, ticket) {
-            out.reads.push((self.group, ticket, Err(ReadError::Overloaded)));
-        } else if !self.reads.round_runs() {
-            self.beat(now);
+    /// Takes a message in; one without bytes is a knock.
+    pub(crate) fn message(&mut self, now: u64, from: u64, bytes: &Bytes, out: &mut Effects<P, R>) {
+        if bytes.is_empty() {
+            self.wake(now, out);
+            return self.ask_first();
         }
-    }
-
-    /// Takes a message in.
-    pub(crate) fn message(&mut self, from: u64, bytes: &Bytes) {
         let Some(message) = wire::decode(from, self.id, bytes) else { return };
         self.note_heard(ReplicaId(message.from));
+        // An answer to a heartbeat wakes nobody: the last ones come when all sleep.
+        if !self.note_good_night(&message) && message.get_msg_type() != MessageType::MsgHeartbeatResponse {
+            match self.leader() == Some(ReplicaId(message.from).node()) {
+                true => drop(self.end_sleep(now)),
+                false => self.wake(now, out),
+            }
+        }
         let votes = matches!(message.get_msg_type(), MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
         // A snapshot without its file is of no use.
         if (votes && self.quiet_ticks > 0) || message.get_msg_type() == MessageType::MsgSnapshot {
@@ -298,6 +280,7 @@ impl<P, R> GroupCore<P, R> {
     /// replica that could forget its leader's lease together with its own existence.
     pub(crate) fn creation(&mut self) -> Record {
         self.awaiting = Some(Awaiting { ready: 0, messages: Vec::new(), install: None });
+        self.is_new = true;
         Record::Group(self.group, self.raw.store().current_state())
     }
 
@@ -313,7 +296,6 @@ impl<P, R> GroupCore<P, R> {
             self.beat(now);
             self.take_readies(out);
         }
-        self.settle_admissions(out);
         self.freeze_if_due(is_tight, next_file, out);
         out.touched.insert(self.group);
     }
@@ -408,6 +390,9 @@ impl<P, R> GroupCore<P, R> {
             out.installs.push(Install { group: self.group, mark });
         }
         self.send(awaiting.messages, out);
+        if std::mem::take(&mut self.is_new) {
+            self.greet(out);
+        }
     }
 
     fn send(&mut self, messages: Vec<Message>, out: &mut Effects<P, R>) {
@@ -447,25 +432,6 @@ impl<P, R> GroupCore<P, R> {
         out.applies.push(Apply { group: self.group, commands });
     }
 
-    fn settle_reads(&mut self, now: u64, out: &mut Effects<P, R>) {
-        let group = self.group;
-        if !self.leads() {
-            let leader = self.leader();
-            let lost = self.reads.reset();
-            out.reads.extend(lost.into_iter().map(|ticket| (group, ticket, Err(ReadError::NotLeader { leader }))));
-            return;
-        }
-        let ready = self.raw.raft.commit_to_current_term();
-        if self.alone() && ready && self.applied >= self.commit() {
-            // Once others are to vote, its lease has an end, as everybody's: with its former word they would be elected under it.
-            let grows = self.raw.raft.has_pending_conf() && self.options.sabotage != Sabotage::LoneLeaseKept;
-            self.reads.lease_alone(if grows { now + lease_ns(&self.options) } else { u64::MAX });
-        }
-        self.reads.settle(self.applied);
-        out.reads.extend(self.reads.served(now).into_iter().map(|ticket| (group, ticket, Ok(()))));
-        self.reads.round_wanted = ready && !self.alone() && self.reads.waits() && !self.reads.round_runs();
-    }
-
     /// Takes this replica out: it neither votes nor answers any more.
     pub(crate) fn stop(&mut self, reason: StopReason, out: &mut Effects<P, R>) {
         let group = self.group;
@@ -473,7 +439,6 @@ impl<P, R> GroupCore<P, R> {
         let lost = std::mem::take(&mut self.proposals);
         out.failed.extend(lost.into_values().map(|(_, p)| (p, ProposeError::Unknown)));
         out.reads.extend(self.reads.reset().into_iter().map(|ticket| (group, ticket, Err(ReadError::Stopped))));
-        self.fail_admissions(out);
         self.awaiting = None;
         out.touched.insert(self.group);
     }
@@ -482,16 +447,4 @@ impl<P, R> GroupCore<P, R> {
     pub(crate) fn distrust(&mut self) {
         self.distrusted = true;
     }
-
-    /// Until when reads may be served without asking anybody; 0 for never.
-    pub(crate) fn lease_until_ns(&self) -> u64 {
-        if self.is_stopped() { 0 } else { self.reads.lease_until_ns() }
-    }
-}
-
-/// Time after a round's beginning for which nobody else can lead. Voters that answered the round give no vote for
-/// [`ELECTION_TICKS`] ticks, the first of which may come at once; a tenth is left to clocks that differ.
-fn lease_ns(options: &CoreOptions) -> u64 {
-    let lease_ns = (ELECTION_TICKS as u64 - 1) * options.tick_ns / 10 * 9;
-    if options.sabotage == Sabotage::LeaseOutlivesPatience { 3 * lease_ns } else { lease_ns }
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use holdfast_common::RaftGroupId;
+use holdfast_metrics::{Layer, Stopwatch};
 use parking_lot::{Mutex, RwLock};
 
 use crate::clock;
@@ -19,7 +20,7 @@ use crate::machine::StateMachine;
 use crate::members::Founding;
 use crate::order;
 use crate::outbox::Outbox;
-use crate::queue::{AdmitTicket, ControlTicket, Item, ProposeTicket, Queue, ReadTicket};
+use crate::queue::{ControlTicket, Item, ProposeTicket, Queue, ReadTicket};
 use crate::room::Room;
 use crate::scrub::Needed;
 use crate::stop::{Panicked, StopReason};
@@ -49,9 +50,6 @@ pub(crate) struct Driver<S> {
     pub(crate) restored: Restored<S>,
     pub(crate) tick: Duration,
     pub(crate) command_bytes_max: usize,
-    /// Callers that wait for an admission, by ticket.
-    pub(crate) admissions: BTreeMap<u64, AdmitTicket>,
-    pub(crate) next_admission: u64,
     /// Records of a visitor's turn, which ends when they are durable; or what his panic said: nothing can be relied on then.
     pub(crate) left: Result<Vec<Record>, Panicked>,
 }
@@ -168,12 +166,10 @@ impl<S: StateMachine> Driver<S> {
                 self.job(Job::Receive { from, message, path: file, file: number });
                 return None;
             }
-            Item::Admit { group, to, ticket } => {
-                self.next_admission += 1;
-                self.admissions.insert(self.next_admission, ticket);
-                Input::Admit { group, to, ticket: self.next_admission }
-            }
+            Item::HandOver { group, to } => Input::HandOver { group, to },
             Item::Want { group, plan } => Input::Want { group, plan },
+            Item::Rest { group, index, absent } => Input::Rest { group, index, absent },
+            Item::Wake { group } => Input::Wake { group },
             Item::Create { group, founding, ticket } => {
                 self.create(group, &founding, ticket, controls);
                 return None;
@@ -184,6 +180,10 @@ impl<S: StateMachine> Driver<S> {
                     controls.dropped.push(group);
                 }
                 controls.tickets.push(ticket);
+                return None;
+            }
+            Item::Unapplied { group, ticket } => {
+                drop(ticket.send(self.core.unapplied(group)));
                 return None;
             }
             Item::Scrub { ticket } => {
@@ -228,6 +228,7 @@ impl<S: StateMachine> Driver<S> {
     /// Writes and syncs records; without room or a file descriptor it waits, because they were promised to nobody yet, and leaves
     /// the other replicas to themselves meanwhile.
     fn write(&mut self, records: Vec<Record>) -> Result<(), StopReason> {
+        let _measuring = Stopwatch::start(Layer::Raft, "write_log");
         self.log.append(records)?;
         match self.log.lack() {
             Some(lack) if is_out_of_descriptors(lack) => {
@@ -258,7 +259,10 @@ impl<S: StateMachine> Driver<S> {
         }
         groups.extend(controls.created);
         drop(groups);
-        controls.dropped.into_iter().for_each(|group| self.job(Job::RemoveGroup { group }));
+        for group in controls.dropped {
+            let below = self.core.reserve_file();
+            self.job(Job::RemoveGroup { group, below });
+        }
         // Whoever does not wait any more need not be told.
         controls.tickets.into_iter().for_each(|ticket| drop(ticket.send(Ok(()))));
     }
@@ -271,7 +275,6 @@ impl<S: StateMachine> Driver<S> {
             snapshots: &*self.snapshots,
             jobs: &self.jobs,
             restored: &self.restored,
-            admissions: &mut self.admissions,
         };
         order::perform(&mut self.core, &mut site, effects)
     }

@@ -23,16 +23,7 @@ const SEGMENT_BYTES: u32 = 4096;
 /// [`OpenError`]: among others [`OpenError::InUse`], of a log that holds something.
 pub fn format_log(directory: &Path) -> Result<[u8; 16], OpenError> {
     // Recycled bytes of another log never pass for this one's.
-    let random = random_bytes().map_err(|source| OpenError::Io { path: directory.to_owned(), source })?;
-    format_log_as(directory, random)
-}
-
-/// The same under an identity that was written down before, random as well, for a node whose superblock has to name the log before
-/// it is there.
-///
-/// # Errors
-/// As [`format_log`].
-pub fn format_log_as(directory: &Path, identity: [u8; 16]) -> Result<[u8; 16], OpenError> {
+    let identity = random_bytes().map_err(|source| OpenError::Io { path: directory.to_owned(), source })?;
     let path = directory.join(LOG_DIRECTORY);
     let io_error = |source| OpenError::Io { path: path.clone(), source };
     create_directories(&path).map_err(io_error)?;
@@ -85,8 +76,7 @@ mod tests {
         let is_lost = |expected| examine_log(directory, expected).unwrap_err().is_lost();
         assert!(is_lost(ExpectedLog::Any), "there is none");
         assert_eq!(std::fs::read_dir(directory).unwrap().count(), 0);
-        let identity = format_log_as(directory, [7; 16]).unwrap();
-        assert_eq!(identity, [7; 16]);
+        let identity = format_log(directory).unwrap();
         let before = bytes_of(directory);
         examine_log(directory, ExpectedLog::Identity(identity)).unwrap();
         examine_log(directory, ExpectedLog::Any).unwrap();

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use holdfast_common::{LogIndex, RaftGroupId};
+use holdfast_common::{LogIndex, NodeId, RaftGroupId};
+use holdfast_metrics::{Layer, Stopwatch};
 use parking_lot::RwLock;
 use tokio::sync::{oneshot, watch};
 
@@ -12,7 +13,7 @@ use crate::clock;
 use crate::machine::StateMachine;
 use crate::members::Plan;
 use crate::queue::{Item, Queue};
-use crate::status::{GroupStatus, ProposeError, ReadError};
+use crate::status::{GroupStatus, ProposeError, ReadError, Unapplied};
 use crate::stop::StopReason;
 
 /// State of a Raft group that its handles share with the driver.
@@ -33,8 +34,8 @@ impl<S> Shared<S> {
         self.commit.store(status.commit.0, Ordering::Release);
         self.lease_until_ns.store(lease_until_ns, Ordering::Release);
         self.status.send_if_modified(|old| {
-            let same = (old.role, old.term, old.leader, &old.stopped, &old.members)
-                == (status.role, status.term, status.leader, &status.stopped, &status.members);
+            let same = (old.role, old.term, old.leader, old.is_asleep, &old.stopped, &old.members)
+                == (status.role, status.term, status.leader, status.is_asleep, &status.stopped, &status.members);
             if !same {
                 *old = status;
             }
@@ -107,6 +108,7 @@ impl<S: StateMachine> Group<S> {
         if command.len() > self.command_bytes_max {
             return Err(ProposeError::TooLarge);
         }
+        let _measuring = Stopwatch::start(Layer::Raft, "propose");
         let (ticket, answer) = oneshot::channel();
         self.queue.push(Item::Propose { group: self.id, command, ticket })?;
         answer.await.unwrap_or(Err(ProposeError::Unknown))
@@ -120,6 +122,26 @@ impl<S: StateMachine> Group<S> {
             return;
         }
         let _ = self.queue.push_always(Item::Want { group: self.id, plan });
+    }
+
+    /// Says that nothing is left to do for this Raft group, as of the state that had applied `index`. If this replica leads, and nothing has come since,
+    /// the group sleeps: it costs nothing, and notices nothing, until somebody brings something to one of its replicas, or [wakes](Self::wake) it.
+    /// Every voter must have all entries, except those of the `absent` nodes: the caller wakes the group when one of them returns.
+    pub fn rest(&self, index: LogIndex, absent: Vec<NodeId>) {
+        let _ = self.queue.push_always(Item::Rest { group: self.id, index, absent });
+    }
+
+    /// Wakes the Raft group if it sleeps. A replica that does not lead then finds out whether its leader lives. Proposals, reads and messages need no
+    /// such call.
+    pub fn wake(&self) {
+        // Also if it seems to be awake: a call of `rest` may be on its way.
+        let _ = self.queue.push_always(Item::Wake { group: self.id });
+    }
+
+    /// Passes leadership on to the voter of another node, once that has kept up for two seconds. Nothing happens if this replica does not lead, if
+    /// voters are changing, or if the other one does not keep up.
+    pub fn hand_over(&self, to: NodeId) {
+        let _ = self.queue.push_always(Item::HandOver { group: self.id, to });
     }
 
     /// Waits until [`Self::state`] holds everything acknowledged before this call, by any node. Costs nothing under the
@@ -136,6 +158,13 @@ impl<S: StateMachine> Group<S> {
         answer.await.unwrap_or(Err(ReadError::Stopped))
     }
 
+    /// Commands that this replica has in its log and not in its state. `None` if it is stopped.
+    pub async fn unapplied(&self) -> Option<Unapplied> {
+        let (ticket, answer) = oneshot::channel();
+        self.queue.push_always(Item::Unapplied { group: self.id, ticket }).ok()?;
+        answer.await.ok()?
+    }
+
     /// The state machine. A guard may be held briefly, never across an await (the driver of all Raft groups waits for
     /// it), and never while proposing or delivering: these may run a turn of the driver on the calling thread, which
     /// deadlocks on the guard.
@@ -150,7 +179,7 @@ impl<S: StateMachine> Group<S> {
         self.shared.status()
     }
 
-    /// Follows changes of role, term, leader, members and stop; `applied` and `commit` are as of the last such change.
+    /// Follows changes of role, term, leader, members, sleep and stop; `applied` and `commit` are as of the last such change.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<GroupStatus> {
         self.shared.status.subscribe()

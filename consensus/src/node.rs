@@ -1,6 +1,5 @@
 //! A node: the log, the snapshots and the driver of all Raft groups of a process.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
@@ -10,7 +9,6 @@ use holdfast_common::{NodeId, RaftGroupId, random_bytes};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
-use crate::admission::Admitted;
 use crate::config::{ExpectedLog, LOG_DIRECTORY, NodeConfig, SNAPSHOT_DIRECTORY};
 use crate::core::CoreOptions;
 use crate::driver::worker::{Job, Make, Restored, WORKERS, Worker};
@@ -27,7 +25,7 @@ use crate::reserve::Reserve;
 use crate::room::Room;
 use crate::sabotage::Sabotage;
 use crate::scrub::DamagedFile;
-use crate::status::{AdmissionError, GroupError, OpenError};
+use crate::status::{GroupError, OpenError};
 use crate::turn::NodeCore;
 use holdfast_storage::{Directory, RealDirectory, create_directories};
 
@@ -118,8 +116,6 @@ impl<S: StateMachine> Node<S> {
             restored,
             tick: config.tick,
             command_bytes_max,
-            admissions: BTreeMap::new(),
-            next_admission: 0,
             left: Ok(Vec::new()),
         };
         for (id, group) in &*groups.read() {
@@ -203,19 +199,6 @@ impl<S: StateMachine> Node<S> {
     /// Takes a snapshot in that another node's outbox shipped; `file` is this node's from now on.
     pub fn deliver_snapshot(&self, from: NodeId, message: GroupMessage, file: PathBuf) {
         let _ = self.queue.push_always(Item::SnapshotFile { from, message, file });
-    }
-
-    /// Brings a voter of a group back that lost its log, if this node leads it (see [`crate::Recovering`]). Before it asks, the caller
-    /// sees to it that no message of an earlier start of that node is heard any more. Takes as long as every other voter takes to
-    /// answer and a snapshot to be written; ten election time-outs at most.
-    ///
-    /// # Errors
-    /// See [`AdmissionError`].
-    pub async fn admit(&self, group: RaftGroupId, to: NodeId) -> Result<Admitted, AdmissionError> {
-        let (ticket, answer) = oneshot::channel();
-        let item = Item::Admit { group, to, ticket };
-        self.queue.push_always(item)?;
-        answer.await.unwrap_or(Err(AdmissionError::Stopped))
     }
 
     /// Reads back from the disk what a restart would rely on, and verifies it. What is damaged is written again from memory, which is over

@@ -10,17 +10,16 @@ use std::sync::{OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_common::{NodeId, RaftGroupId};
+use holdfast_common::{LogIndex, NodeId, RaftGroupId};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
-use crate::admission::Admitted;
 use crate::config::COMMAND_BYTES_MAX;
 use crate::log::record::SnapshotMark;
 use crate::members::{Founding, Plan};
 use crate::outbox::{GroupMessage, MESSAGE_BYTES_MAX};
 use crate::scrub::{DamagedFile, Found};
-use crate::status::{AdmissionError, GroupError, ProposeError, ReadError};
+use crate::status::{GroupError, ProposeError, ReadError, Unapplied};
 
 /// Where the answer to a proposal goes.
 pub(crate) type ProposeTicket = oneshot::Sender<Result<Bytes, ProposeError>>;
@@ -29,8 +28,6 @@ pub(crate) type ReadTicket = oneshot::Sender<Result<(), ReadError>>;
 /// Where the outcome of making or dropping a Raft group goes.
 pub(crate) type ControlTicket = mpsc::Sender<Result<(), GroupError>>;
 
-/// Where the outcome of admitting a voter goes.
-pub(crate) type AdmitTicket = oneshot::Sender<Result<Admitted, AdmissionError>>;
 /// Waits for the damaged files that a scrub found.
 pub(crate) type ScrubTicket = oneshot::Sender<Vec<DamagedFile>>;
 
@@ -49,10 +46,13 @@ pub(crate) enum Item {
     SnapshotDelivered { from: NodeId, message: GroupMessage, mark: SnapshotMark },
     SnapshotWritten { group: RaftGroupId, mark: SnapshotMark, ok: bool },
     SnapshotReported { group: RaftGroupId, to: NodeId, ok: bool },
-    Admit { group: RaftGroupId, to: NodeId, ticket: AdmitTicket },
+    HandOver { group: RaftGroupId, to: NodeId },
     Want { group: RaftGroupId, plan: Plan },
+    Rest { group: RaftGroupId, index: LogIndex, absent: Vec<NodeId> },
+    Wake { group: RaftGroupId },
     Create { group: RaftGroupId, founding: Founding, ticket: ControlTicket },
     Drop { group: RaftGroupId, ticket: ControlTicket },
+    Unapplied { group: RaftGroupId, ticket: oneshot::Sender<Option<Unapplied>> },
     Scrub { ticket: ScrubTicket },
     Scrubbed { found: Found, ticket: ScrubTicket },
 }
@@ -90,15 +90,6 @@ impl From<Refused> for ProposeError {
 }
 
 impl From<Refused> for ReadError {
-    fn from(refused: Refused) -> Self {
-        match refused {
-            Refused::Full => Self::Overloaded,
-            Refused::Closed => Self::Stopped,
-        }
-    }
-}
-
-impl From<Refused> for AdmissionError {
     fn from(refused: Refused) -> Self {
         match refused {
             Refused::Full => Self::Overloaded,

@@ -32,9 +32,6 @@ pub enum Sabotage {
     AppliedAgain,
     /// On a nearly full disk what frees is refused like what grows (R29).
     FreeingRefused,
-    /// A voter that lost its log is let back in with whatever snapshot the leader has: no entry that every other voter
-    /// acknowledged is waited for (R23).
-    AdmittedAtOnce,
     /// A part of a carry counts although the rest of it did not reach the disk (R25).
     CarryCountedInParts,
     /// A log that must be there and is not is made (R23).
@@ -43,11 +40,15 @@ pub enum Sabotage {
     LoneLeaseKept,
     /// A leader hands over while its lease runs: the next one is heard at once.
     HandedOverUnderLease,
+    /// A leader goes on reading by its lease while its Raft group sleeps (R27).
+    LeaseKeptAsleep,
+    /// A replica that was woken gives votes, though its leader's lease may run.
+    WokenVotesAtOnce,
 }
 
 impl Sabotage {
     /// Every rule that can be broken.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::AnswersBeforeSync,
         Self::FailedSyncRetried,
         Self::VotesUnwritten,
@@ -61,10 +62,11 @@ impl Sabotage {
         Self::InstalledEntriesKept,
         Self::AppliedAgain,
         Self::FreeingRefused,
-        Self::AdmittedAtOnce,
         Self::CarryCountedInParts,
         Self::MissingLogMade,
         Self::LoneLeaseKept,
         Self::HandedOverUnderLease,
+        Self::LeaseKeptAsleep,
+        Self::WokenVotesAtOnce,
     ];
 }

@@ -14,7 +14,6 @@ use holdfast_common::{LogIndex, NodeId, RaftGroupId, Random, Term};
 use crate::Sabotage;
 use crate::outbox::GroupMessage;
 use crate::status::{GroupStatus, ProposeError, Role};
-use crate::stepped::AdmissionOut;
 use ledger::Ledger;
 use manager::Manager;
 use replica::Replica;
@@ -65,7 +64,6 @@ pub(super) enum Event {
     },
     Message {
         from: u64,
-        life: u64,
         to: u64,
         message: GroupMessage,
     },
@@ -88,21 +86,6 @@ pub(super) enum Event {
     },
     /// The manager talks to all nodes.
     Manage,
-    /// A replica that lost its disks asks for what it has not got back yet.
-    Recover {
-        node: u64,
-        life: u64,
-    },
-    Admit {
-        from: u64,
-        generation: u64,
-        to: u64,
-        group: RaftGroupId,
-    },
-    Admitted {
-        to: u64,
-        out: AdmissionOut,
-    },
 }
 
 /// Everything seen so far, which nothing later may contradict.
@@ -122,6 +105,7 @@ struct Truth {
     leases_used: u64,
     snapshots_installed: u64,
     recoveries: u64,
+    naps: u64,
 }
 
 pub(super) struct World {
@@ -137,6 +121,9 @@ pub(super) struct World {
     truth: Truth,
     next_command: u64,
     no_writes_until: u64,
+    /// Raft groups are let sleep, and clients leave them alone now and then.
+    pub(super) sleepy: bool,
+    calm_until: u64,
     next_read: u64,
     pub(super) healing: bool,
     nodes: u64,
@@ -163,6 +150,8 @@ impl World {
             truth: Truth::default(),
             next_command: 1,
             no_writes_until: 0,
+            sleepy: Self::is_sleepy(seed, sabotage),
+            calm_until: 0,
             next_read: 1,
             healing: false,
             nodes,
@@ -209,14 +198,9 @@ impl World {
             Event::Depose { leader, follower } => self.depose(leader, follower),
             Event::Manage => self.manage(),
             Event::Restart { node } => self.start(node),
-            Event::Message { from, life, to, message } => {
-                self.with(to, |replica, world| replica.message(NodeId(from), life, message, world));
+            Event::Message { from, to, message } => {
+                self.with(to, |replica, world| replica.message(NodeId(from), message, world));
             }
-            Event::Recover { node, life } => self.with_life(node, life, Replica::recover),
-            Event::Admit { from, generation, to, group } => {
-                self.with(to, |replica, world| replica.admit(NodeId(from), generation, group, world));
-            }
-            Event::Admitted { to, out } => self.with(to, |replica, world| replica.admitted(&out, world)),
             Event::Snapshot { from, to, message, bytes } => {
                 self.with(to, |replica, world| replica.snapshot_arrives(NodeId(from), message, &bytes, world));
             }
@@ -251,7 +235,7 @@ impl World {
                 let operations = world.random.below(40);
                 replica.die_after(operations);
             }
-            if replica.start_somehow(world).is_err() {
+            if replica.start(world).is_err() {
                 world.kill(replica);
             }
         });
@@ -299,7 +283,6 @@ impl World {
             }
             6 => self.replicas[&node].fail_sync(),
             8 => self.replicas[&node].fill_disks(),
-            9.. => self.wipe(node),
             4 => {
                 let other = 1 + self.random.below(self.nodes);
                 self.cut.insert((node, other));
@@ -310,9 +293,10 @@ impl World {
         self.after(delay, Event::Fault);
     }
 
-    /// A replica's disks are gone, and new ones come. Not of two at once: what a majority forgets is lost.
+    /// A replica's disks are gone, and new ones come.
     fn wipe(&mut self, node: u64) {
-        if self.replicas.values().all(Replica::is_whole) {
+        if self.manager.as_mut().is_some_and(|manager| manager.renew(NodeId(node))) {
+            self.truth.recoveries += 1;
             self.with(node, |_, _| Err(std::io::Error::other("killed")));
             self.with_dead(node, |replica, _| replica.wipe());
         }
@@ -324,6 +308,9 @@ impl World {
         let patience = if manager.is_content() { 4 } else { 40 };
         if !self.healing && self.random.below(patience) == 0 {
             manager.change_mind(&mut self.random);
+        } else if !self.healing && self.random.below(4) == 0 {
+            let node = 1 + self.random.below(self.nodes);
+            self.wipe(node);
         }
         for node in 1..=self.nodes {
             self.with(node, Replica::manage);
@@ -360,7 +347,10 @@ impl World {
     }
 
     fn again(&mut self, event: Event) {
-        let delay = self.random.below(60) * MS;
+        if self.sleepy && self.now >= self.calm_until && self.random.below(60) == 0 {
+            self.calm_until = self.now + self.random.below(3_000) * MS;
+        }
+        let delay = self.calm_until.saturating_sub(self.now) + self.random.below(60) * MS;
         if self.now + delay < FAULTS_NS + HEALING_NS - CALM_NS {
             self.after(delay, event);
         }
@@ -376,12 +366,12 @@ impl World {
     }
 
     /// Sends over the network.
-    pub(super) fn send(&mut self, from: u64, life: u64, to: u64, messages: &[GroupMessage]) {
+    pub(super) fn send(&mut self, from: u64, to: u64, messages: &[GroupMessage]) {
         for message in messages {
             let copies = if self.random.below(100) < 3 { 2 } else { 1 };
             for _ in 0..copies {
                 if let Some(delay) = self.transit(from, to) {
-                    self.after(delay, Event::Message { from, life, to, message: message.clone() });
+                    self.after(delay, Event::Message { from, to, message: message.clone() });
                 }
             }
         }
@@ -427,16 +417,6 @@ impl World {
         self.truth.leases_used += u64::from(leased);
     }
 
-    /// Whether a node has what was on its disks; of one that is not looked at right now.
-    pub(super) fn is_whole(&self, node: u64) -> bool {
-        self.replicas.get(&node).is_none_or(Replica::is_whole)
-    }
-
-    /// One of the others, for who does not know whether it leads.
-    pub(super) fn another_node(&mut self, than: u64) -> u64 {
-        1 + (than + self.random.below(REPLICAS - 1)) % REPLICAS
-    }
-
     pub(super) fn status(&mut self, node: u64, status: &GroupStatus) {
         assert_eq!(status.stopped, None, "replica {node} stopped");
         if status.role == Role::Leader {
@@ -451,8 +431,9 @@ impl World {
         assert_eq!(known, digest, "replica {node} has another state at {applied}");
     }
 
-    pub(super) fn recovered(&mut self) {
-        self.truth.recoveries += 1;
+    /// A replica was asked to rest, and whether it did so already.
+    pub(super) fn slept(&mut self, is_asleep: bool) {
+        self.truth.naps += u64::from(is_asleep);
     }
 
     pub(super) fn installed(&mut self) {
@@ -486,6 +467,7 @@ impl World {
             leased: self.truth.leases_used,
             installed: self.truth.snapshots_installed,
             recovered: self.truth.recoveries,
+            naps: self.truth.naps,
             plans: self.manager.as_ref().map_or(0, |manager| manager.fulfilled.len() as u64),
             elections: self.truth.leaders.len() as u64,
             lives: self.replicas.values().map(|r| r.life).sum(),

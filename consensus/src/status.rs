@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use holdfast_common::{LogIndex, NodeId, RaftGroupId, ReplicaId, Term};
 
 use crate::machine::Broken;
@@ -41,6 +42,8 @@ pub struct GroupStatus {
     pub commit: LogIndex,
     /// Members as of `applied`, or shortly before: as a restart would find them.
     pub members: Arc<Members>,
+    /// Nobody needs the group, and it costs nothing until somebody does.
+    pub is_asleep: bool,
     /// Reason why it is [`Role::Stopped`].
     pub stopped: Option<StopReason>,
 }
@@ -49,8 +52,17 @@ impl GroupStatus {
     /// The view of a Raft group that stopped. A reason that is there already stays.
     pub(crate) fn stopped_by(&self, reason: &StopReason) -> Self {
         let stopped = self.stopped.clone().or_else(|| Some(reason.clone()));
-        Self { role: Role::Stopped, leader: None, stopped, ..self.clone() }
+        Self { role: Role::Stopped, leader: None, is_asleep: false, stopped, ..self.clone() }
     }
+}
+
+/// The end of a replica's log. Without a majority nobody says whether it is committed, and it may have been answered.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct Unapplied {
+    /// Index of the last entry in the state.
+    pub after: LogIndex,
+    /// Commands behind it, in their order.
+    pub commands: Vec<Bytes>,
 }
 
 /// Reason why a proposal has no answer.
@@ -107,32 +119,6 @@ pub enum GroupError {
     Exists(RaftGroupId),
     /// The node was shut down or its log failed.
     #[error("the node is stopped")]
-    Stopped,
-}
-
-/// Reason why a voter that lost its log was not given a snapshot. It may ask again.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AdmissionError {
-    /// Another replica leads, or none does.
-    #[error("not the leader")]
-    NotLeader {
-        /// Leader, if known.
-        leader: Option<NodeId>,
-    },
-    /// It is no other voter of the Raft group.
-    #[error("it is no other voter of the group")]
-    NotAVoter,
-    /// Too much is waiting.
-    #[error("too much is waiting")]
-    Overloaded,
-    /// Not every other voter acknowledged an entry in time: all of them must run; or the snapshot took too long.
-    #[error("other replicas do not answer, or the snapshot takes long")]
-    Late {
-        /// The voters that did not.
-        missing: Vec<NodeId>,
-    },
-    /// This replica takes part no more.
-    #[error("the group is stopped on this node")]
     Stopped,
 }
 

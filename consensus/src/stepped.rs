@@ -11,7 +11,6 @@ use bytes::Bytes;
 use holdfast_common::{LogIndex, NodeId, RaftGroupId};
 use holdfast_storage::Directory;
 
-use crate::admission::Admission;
 use crate::config::{ExpectedLog, command_bytes_max};
 use crate::core::CoreOptions;
 use crate::log::record::Record;
@@ -23,7 +22,7 @@ use crate::queue::TURN_BYTES_MAX;
 use crate::room::Room;
 use crate::sabotage::Sabotage;
 use crate::scrub::{DamagedFile, Needed};
-use crate::status::{AdmissionError, GroupError, GroupStatus, OpenError, ProposeError, ReadError};
+use crate::status::{GroupError, GroupStatus, OpenError, ProposeError, ReadError};
 use crate::stop::StopReason;
 use crate::turn::{Input, NodeCore};
 use crate::{opening, order};
@@ -122,15 +121,6 @@ pub struct SnapshotOut {
     pub bytes: Vec<u8>,
 }
 
-/// A snapshot for a voter that lost its log, for [`crate::Recovering::receive`] there.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AdmissionOut {
-    /// Description that goes with the file.
-    pub admission: Admission,
-    /// Content of the file.
-    pub bytes: Vec<u8>,
-}
-
 /// Outcome of a turn, to be performed in the order of its fields.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Turn {
@@ -150,8 +140,6 @@ pub struct Turn {
     pub broken: Vec<(RaftGroupId, StopReason)>,
     /// Reads by ticket: those allowed may look at [`SteppedNode::state`] now.
     pub reads: Vec<(u64, Result<(), ReadError>)>,
-    /// Answers to [`SteppedNode::admit`] by ticket.
-    pub admitted: Vec<(u64, Result<AdmissionOut, AdmissionError>)>,
     /// Raft groups whose creation is durable.
     pub created: Vec<RaftGroupId>,
     /// Raft groups whose drop is durable.
@@ -202,10 +190,11 @@ impl<S: StateMachine> SteppedNode<S> {
     ) -> Result<Self, OpenError> {
         let opened = opening::open(log, &snapshots, options.log_options(), &make)?;
         let held = opened.states.into_iter().map(|(group, state)| (group, Held::new(state, true)));
-        let site =
-            SteppedSite::new(options.node, snapshots, Arc::clone(&opened.reserve), held.collect(), options.sabotage);
+        let mut site = SteppedSite::new(snapshots, Arc::clone(&opened.reserve), held.collect(), options.sabotage);
+        let core = NodeCore::new(options.core_options(), opened.groups, opened.next_file);
+        site.publish_all(&core);
         Ok(Self {
-            core: NodeCore::new(options.core_options(), opened.groups, opened.next_file),
+            core,
             log: opened.log,
             room: Room::new(opened.reserve, options.segment_bytes),
             site,
@@ -235,6 +224,16 @@ impl<S: StateMachine> SteppedNode<S> {
     /// Says which voters a group shall have: see [`crate::Group::want`].
     pub fn want(&mut self, group: RaftGroupId, plan: Plan) {
         self.site.inbox.push_back(Input::Want { group, plan });
+    }
+
+    /// Lets a group sleep if nothing has come since `index`: see [`crate::Group::rest`].
+    pub fn rest(&mut self, group: RaftGroupId, index: LogIndex, absent: Vec<NodeId>) {
+        self.site.inbox.push_back(Input::Rest { group, index, absent });
+    }
+
+    /// Wakes a group: see [`crate::Group::wake`].
+    pub fn wake(&mut self, group: RaftGroupId) {
+        self.site.inbox.push_back(Input::Wake { group });
     }
 
     /// Drops this node's replica of a group in the next turn, with its snapshots; durable when a [`Turn`] names it.
@@ -289,11 +288,9 @@ impl<S: StateMachine> SteppedNode<S> {
         self.site.inbox.push_back(Input::SnapshotReported { group, to, ok });
     }
 
-    /// Brings a voter back that lost its log, if this node leads: see [`crate::Recovering`]. The caller hears no message of an earlier
-    /// start of that node from now on. Answered by a later [`Turn`].
-    pub fn admit(&mut self, group: RaftGroupId, to: NodeId, generation: u64, ticket: u64) {
-        self.site.admissions.insert(ticket, generation);
-        self.site.inbox.push_back(Input::Admit { group, to, ticket });
+    /// As [`crate::Group::hand_over`].
+    pub fn hand_over(&mut self, group: RaftGroupId, to: NodeId) {
+        self.site.inbox.push_back(Input::HandOver { group, to });
     }
 
     /// Lets a tick pass in the next turn. Ticks that were missed are not made up for: an election timeout must never pass

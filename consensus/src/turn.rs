@@ -13,7 +13,7 @@ use crate::log::record::{GroupState, HardState, Record, SnapshotMark};
 use crate::log::replay::Replayed;
 use crate::members::{Founding, Plan};
 use crate::sabotage::Sabotage;
-use crate::status::{AdmissionError, GroupError, GroupStatus, ProposeError, ReadError};
+use crate::status::{GroupError, GroupStatus, ProposeError, ReadError, Unapplied};
 use crate::stop::{Panicked, StopReason};
 
 /// Most live entries of one Raft group that are written again when it pins the log; one with more is snapshot instead.
@@ -53,16 +53,25 @@ pub(crate) enum Input<P, R> {
         mark: SnapshotMark,
         ok: bool,
     },
-    /// A voter that lost its log asks for a snapshot.
-    Admit {
+    /// Another node's replica is to lead.
+    HandOver {
         group: RaftGroupId,
         to: NodeId,
-        ticket: u64,
     },
     /// Voters are wanted; whoever leads sees to it.
     Want {
         group: RaftGroupId,
         plan: Plan,
+    },
+    /// Nothing is left to do for a Raft group, as of the state at `index`: it may sleep.
+    Rest {
+        group: RaftGroupId,
+        index: LogIndex,
+        absent: Vec<NodeId>,
+    },
+    /// Somebody needs a Raft group.
+    Wake {
+        group: RaftGroupId,
     },
     /// A snapshot's way to a follower ended.
     SnapshotReported {
@@ -86,6 +95,12 @@ impl<P, R> Input<P, R> {
 pub(crate) struct NodeCore<P, R> {
     options: CoreOptions,
     groups: BTreeMap<RaftGroupId, GroupCore<P, R>>,
+    /// Those for which time passes: they neither sleep nor are stopped.
+    awake: BTreeSet<RaftGroupId>,
+    /// Length of the longest snapshot that one of the others has; `None` if another one fell asleep or woke since it was known.
+    sleeping_bytes_max: Option<u64>,
+    /// Those that want a look in the next step, though nothing came for them.
+    stirred: BTreeSet<RaftGroupId>,
     /// Number of the next snapshot file.
     next_file: u64,
     /// Time at which this turn's inputs were taken.
@@ -105,7 +120,19 @@ impl<P, R> NodeCore<P, R> {
         let (recorded, mut out) = (BTreeSet::new(), Effects::default());
         let stopped = groups.iter().filter_map(|(id, core)| Some((*id, core.stopped()?.clone())));
         out.broken = stopped.collect();
-        Self { options, groups, next_file, now: 0, recorded, is_tight: false, out }
+        let (awake, stirred) = (groups.keys().copied().collect(), groups.keys().copied().collect());
+        Self {
+            options,
+            groups,
+            awake,
+            sleeping_bytes_max: None,
+            stirred,
+            next_file,
+            now: 0,
+            recorded,
+            is_tight: false,
+            out,
+        }
     }
 
     /// Says whether the disks have room for what grows.
@@ -119,8 +146,14 @@ impl<P, R> NodeCore<P, R> {
     }
 
     /// Length of the longest snapshot that a group may have to write next, about.
-    pub(crate) fn snapshot_bytes_max(&self) -> u64 {
-        self.groups.values().map(GroupCore::snapshot_bytes).max().unwrap_or(0)
+    pub(crate) fn snapshot_bytes_max(&mut self) -> u64 {
+        let sleeping = self.sleeping_bytes_max.unwrap_or_else(|| {
+            let sleeping = self.groups.iter().filter(|(group, _)| !self.awake.contains(group));
+            sleeping.map(|(_, core)| core.snapshot_bytes()).max().unwrap_or(0)
+        });
+        self.sleeping_bytes_max = Some(sleeping);
+        let awake = self.awake.iter().filter_map(|group| self.groups.get(group)).map(GroupCore::snapshot_bytes);
+        awake.max().unwrap_or(0).max(sleeping)
     }
 
     /// Current snapshots of the groups that go on; those in the state they were created with have none.
@@ -131,6 +164,7 @@ impl<P, R> NodeCore<P, R> {
 
     /// Has the snapshot of a group written anew if this file, which is damaged, is the current one. Says whether it is.
     pub(crate) fn replace_damaged(&mut self, group: RaftGroupId, file: u64) -> bool {
+        self.stirred.insert(group);
         self.groups.get_mut(&group).is_some_and(|core| core.replace_damaged(file))
     }
 
@@ -180,6 +214,8 @@ impl<P, R> NodeCore<P, R> {
         let Some(mut core) = self.groups.remove(&group) else { return false };
         core.stop(StopReason::Dropped, &mut self.out);
         self.recorded.remove(&group);
+        self.awake.remove(&group);
+        self.sleeping_bytes_max = None;
         self.out.records.push(Record::Drop(group));
         true
     }
@@ -187,7 +223,7 @@ impl<P, R> NodeCore<P, R> {
     /// Takes a turn's inputs. `now` is read after they were: they all came before it.
     pub(crate) fn step(&mut self, now: u64, inputs: Vec<Input<P, R>>) -> Effects<P, R> {
         self.now = now;
-        let mut touched = BTreeSet::new();
+        let mut touched = std::mem::take(&mut self.stirred);
         let mut proposals: BTreeMap<RaftGroupId, Vec<(Bytes, P)>> = BTreeMap::new();
         let mut refused = Vec::new();
         for input in inputs {
@@ -202,7 +238,7 @@ impl<P, R> NodeCore<P, R> {
                     }
                 }
                 Input::Tick => {
-                    for group in self.groups.keys().copied().collect::<Vec<_>>() {
+                    for group in self.awake.iter().copied().collect::<Vec<_>>() {
                         touched.insert(group);
                         self.with(group, |core, _, _| core.tick(now));
                     }
@@ -215,13 +251,30 @@ impl<P, R> NodeCore<P, R> {
         for (group, commands) in proposals {
             touched.insert(group);
             if self.groups.get(&group).is_some_and(|core| !core.is_stopped()) {
-                self.with(group, |core, _, out| core.propose(commands, out));
+                self.with(group, |core, _, out| core.propose(now, commands, out));
             } else {
                 self.out.failed.extend(commands.into_iter().map(|(_, ticket)| (ticket, ProposeError::Stopped)));
             }
         }
-        touched.extend(self.groups.keys().filter(|group| self.recorded.contains(group)));
-        self.collect(touched)
+        touched.extend(&self.recorded);
+        let effects = self.collect(touched.clone());
+        for group in touched {
+            self.with(group, |core, _, _| core.fall_asleep(now));
+            self.note_awake(group);
+        }
+        effects
+    }
+
+    /// Time passes for a Raft group as long as it neither sleeps nor is stopped.
+    fn note_awake(&mut self, group: RaftGroupId) {
+        let ticks = |core: &GroupCore<P, R>| !core.is_asleep() && !core.is_stopped();
+        let has_changed = match self.groups.get(&group).is_some_and(ticks) {
+            true => self.awake.insert(group),
+            false => self.awake.remove(&group),
+        };
+        if has_changed {
+            self.sleeping_bytes_max = None;
+        }
     }
 
     fn take(&mut self, input: Input<P, R>) -> Option<RaftGroupId> {
@@ -235,7 +288,9 @@ impl<P, R> NodeCore<P, R> {
                 self.out.reads.push((group, ticket, Err(ReadError::Stopped)));
                 None
             }
-            Input::Message { from, group, bytes } => self.with(group, |core, _, _| core.message(from.0, &bytes)),
+            Input::Message { from, group, bytes } => {
+                self.with(group, |core, _, out| core.message(now, from.0, &bytes, out))
+            }
             Input::SnapshotDelivered { from, group, bytes, mark } => {
                 let taken = self.with(group, |core, _, out| core.snapshot_delivered(from.0, &bytes, mark, out));
                 if taken.is_none() {
@@ -244,21 +299,19 @@ impl<P, R> NodeCore<P, R> {
                 taken
             }
             Input::SnapshotWritten { group, mark, ok } => {
-                let taken = self.with(group, |core, _, out| core.snapshot_written(mark, ok, out));
+                let taken = self.with(group, |core, _, out| core.snapshot_written(now, mark, ok, out));
                 if taken.is_none() {
                     self.out.removals.push((group, mark.file));
                 }
                 self.recorded.extend(taken);
                 taken
             }
-            Input::Admit { group, to, ticket } => {
-                let taken = self.with(group, |core, _, out| core.admit(ticket, to, out));
-                if taken.is_none() {
-                    self.out.admitted.push((ticket, Err(AdmissionError::Stopped)));
-                }
-                taken
+            Input::HandOver { group, to } => self.with(group, |core, _, out| core.hand_over_to(now, to, out)),
+            Input::Want { group, plan } => self.with(group, |core, _, out| core.want(now, plan, out)),
+            Input::Rest { group, index, absent } => {
+                self.with(group, |core, _, out| core.rest(now, index, &absent, out))
             }
-            Input::Want { group, plan } => self.with(group, |core, _, _| core.want(plan)),
+            Input::Wake { group } => self.with(group, |core, _, out| core.wake(now, out)),
             Input::SnapshotReported { group, to, ok } => self.with(group, |core, _, _| core.snapshot_reported(to, ok)),
             Input::Tick | Input::Propose { .. } => None,
         }
@@ -273,6 +326,7 @@ impl<P, R> NodeCore<P, R> {
             // A stopped group too: it must not hold the log for ever.
             let Some(core) = self.groups.get_mut(group) else { continue };
             let carried = core.carry_forward(CARRY_BYTES_MAX, &mut self.out);
+            self.stirred.insert(*group);
             to_recall.extend((!carried).then_some(*group));
         }
         to_recall
@@ -327,6 +381,11 @@ impl<P, R> NodeCore<P, R> {
             self.stop(group, Panicked::of(&*panic).into());
         }
         Some(group)
+    }
+
+    /// `None` if the Raft group is not here, or stopped.
+    pub(crate) fn unapplied(&self, group: RaftGroupId) -> Option<Unapplied> {
+        self.groups.get(&group).filter(|core| !core.is_stopped()).map(GroupCore::unapplied)
     }
 
     pub(crate) fn status(&self, group: RaftGroupId) -> Option<(GroupStatus, u64)> {

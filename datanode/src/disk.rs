@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use holdfast_common::DiskId;
+use holdfast_metrics::{Layer, Stopwatch};
 use holdfast_storage::DirectoryLock;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
@@ -94,7 +95,7 @@ impl Disk {
         lock: Option<DirectoryLock>,
     ) -> std::io::Result<Arc<Self>> {
         let reader = store.reader();
-        let latency = Arc::new(Mutex::new(Latency::new(Instant::now())));
+        let latency = Arc::new(Mutex::new(Latency::default()));
         let reads = ReadSide { queue: Mutex::default(), wake: Condvar::new(), latency: latency.clone() };
         let (writes, reads) = (Arc::new(WriteSide::default()), Arc::new(reads));
         let mut threads = Vec::new();
@@ -138,10 +139,10 @@ impl Disk {
         &self.reader
     }
 
-    /// Mean time of a write or read of late, in microseconds; 0: there was none.
+    /// Median time of a write or read of late, in microseconds; 0: there were too few.
     pub(crate) fn latency_us(&self) -> u32 {
-        let mean = self.latency.lock().mean(Instant::now()).unwrap_or_default();
-        u32::try_from(mean.as_micros()).unwrap_or(u32::MAX)
+        let median = self.latency.lock().median(Instant::now()).unwrap_or_default();
+        u32::try_from(median.as_micros()).unwrap_or(u32::MAX)
     }
 
     /// Queues a request and waits until it is durable or refused.
@@ -344,6 +345,7 @@ impl Writer {
     }
 
     fn commit(&mut self, jobs: Vec<Job>) {
+        let _measuring = Stopwatch::start(Layer::Disk, "commit");
         let now = Instant::now();
         let (mut requests, mut replies) = (Vec::with_capacity(jobs.len()), Vec::with_capacity(jobs.len()));
         for job in jobs {

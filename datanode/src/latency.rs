@@ -1,49 +1,34 @@
-//! Mean time that a disk takes for a write or a read, of about the last minute. Pure: the time is passed in.
+//! Median time that a disk takes for a write or a read, of late. A mean would call a disk slow whose process stood still once. Pure: the time is
+//! passed in.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// Length of a window; the mean is that of the last two.
-const WINDOW: Duration = Duration::from_secs(30);
+/// Age up to which an operation counts.
+const WINDOW: Duration = Duration::from_secs(60);
+/// Operations that are remembered, and the fewest that say something. One standstill holds up one of each thread of the disk.
+const SAMPLES_MAX: usize = 48;
+const SAMPLES_MIN: usize = 24;
 /// A read that takes less was answered by the page cache, and says nothing about the disk.
 pub(crate) const READ_MIN: Duration = Duration::from_millis(1);
 
-#[derive(Clone, Copy, Debug, Default)]
-struct Window {
-    count: u32,
-    total: Duration,
-}
-
-/// Times of the present window and of the one before.
-#[derive(Debug)]
-pub(crate) struct Latency {
-    begun: Instant,
-    now: Window,
-    before: Window,
-}
+/// End and length of the last operations.
+#[derive(Debug, Default)]
+pub(crate) struct Latency(VecDeque<(Instant, Duration)>);
 
 impl Latency {
-    pub(crate) fn new(now: Instant) -> Self {
-        Self { begun: now, now: Window::default(), before: Window::default() }
-    }
-
-    fn turn(&mut self, now: Instant) {
-        let age = now.saturating_duration_since(self.begun);
-        if age >= WINDOW {
-            let before = if age >= WINDOW * 2 { Window::default() } else { self.now };
-            *self = Self { begun: now, now: Window::default(), before };
-        }
-    }
-
     pub(crate) fn add(&mut self, now: Instant, took: Duration) {
-        self.turn(now);
-        self.now.count += 1;
-        self.now.total += took;
+        self.0.truncate(SAMPLES_MAX - 1);
+        self.0.push_front((now, took));
     }
 
-    /// The mean; nothing if the disk had nothing to do.
-    pub(crate) fn mean(&mut self, now: Instant) -> Option<Duration> {
-        self.turn(now);
-        (self.now.total + self.before.total).checked_div(self.now.count + self.before.count)
+    /// `None` if the disk had too little to do. A disk that was busy for half of the time had enough, however few operations that made.
+    pub(crate) fn median(&self, now: Instant) -> Option<Duration> {
+        let recent = self.0.iter().filter(|(ended, _)| now.saturating_duration_since(*ended) < WINDOW);
+        let mut times: Vec<Duration> = recent.map(|(_, took)| *took).collect();
+        times.sort_unstable();
+        let is_enough = times.len() >= SAMPLES_MIN || times.iter().sum::<Duration>() >= WINDOW / 2;
+        is_enough.then(|| times[(times.len() - 1) / 2])
     }
 }
 
@@ -51,18 +36,24 @@ impl Latency {
 mod tests {
     use super::*;
 
+    /// Of runs of operations, each a count and milliseconds, so many seconds later.
+    fn median_ms(runs: &[(usize, u64)], later_s: u64) -> Option<u128> {
+        let (now, mut latency) = (Instant::now(), Latency::default());
+        for (count, ms) in runs {
+            (0..*count).for_each(|_| latency.add(now, Duration::from_millis(*ms)));
+        }
+        latency.median(now + Duration::from_secs(later_s)).map(|median| median.as_millis())
+    }
+
     #[test]
-    fn the_mean_is_that_of_the_last_minute() {
-        let begun = Instant::now();
-        let (at, ms) = (|s| begun + Duration::from_secs(s), Duration::from_millis);
-        let mut latency = Latency::new(begun);
-        assert_eq!(latency.mean(begun), None);
-        latency.add(at(1), ms(10));
-        latency.add(at(2), ms(20));
-        assert_eq!(latency.mean(at(29)), Some(ms(15)));
-        latency.add(at(31), ms(60));
-        assert_eq!(latency.mean(at(32)), Some(ms(30)));
-        assert_eq!(latency.mean(at(62)), Some(ms(60)));
-        assert_eq!(latency.mean(at(200)), None);
+    fn one_standstill_makes_no_slow_disk() {
+        assert_eq!(median_ms(&[(30, 5), (3, 6_000)], 0), Some(5));
+        assert_eq!(median_ms(&[(1, 6_000)], 0), None);
+    }
+
+    #[test]
+    fn a_disk_that_turns_slow_is_known_soon_and_for_a_minute() {
+        assert_eq!([59, 60].map(|later_s| median_ms(&[(1_000, 5), (25, 300)], later_s)), [Some(300), None]);
+        assert_eq!(median_ms(&[(8, 4_000)], 0), Some(4_000));
     }
 }

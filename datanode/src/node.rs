@@ -79,17 +79,22 @@ fn format_blocking(directory: &Path, disks: &[PathBuf]) -> Result<(), StartError
 }
 
 /// Makes a directory another disk of a formatted datanode, whether that runs or not. It gets its id when the datanode is first started with it.
+/// A disk of another datanode of the cluster keeps its id and its data.
 ///
 /// # Errors
-/// [`StartError`]; a formatted disk is left as it is.
+/// [`StartError`]; any other formatted disk is left as it is.
 pub async fn add_disk(directory: &Path, disk: &Path) -> Result<(), StartError> {
     let (directory, disk) = (directory.to_owned(), disk.to_owned());
     let add = move || {
         let node = NodeSuperblock::read(&directory, NODE_KIND)?;
         create_directories(&disk).map_err(io_error(&disk))?;
         let _lock = lock_disk(&disk, &directory)?;
-        check_empty(&disk)?;
-        format_disk(&disk, &node)
+        match DiskSuperblock::read(&disk) {
+            Ok(used) if node.is_registered() && used.cluster() == node.cluster() && used.node != node.node => {
+                Ok(DiskSuperblock { node: node.node, format_nonce: node.format_nonce, ..used }.write(&disk)?)
+            }
+            _ => check_empty(&disk).and_then(|()| format_disk(&disk, &node)),
+        }
     };
     tokio::task::spawn_blocking(add).await?
 }

@@ -14,7 +14,7 @@ use holdfast_common::{ChunkId, ClusterId, Incarnation, VolumeId};
 use holdfast_proto::control::nodes_server::{Nodes, NodesServer};
 use holdfast_proto::control::{
     AllocateGroupsRequest, AllocateGroupsResponse, HeartbeatRequest, HeartbeatResponse, RegisterRequest,
-    RegisterResponse, ReplaceMemberRequest, ReplaceMemberResponse, VolumeDrop,
+    RegisterResponse, RenewRequest, RenewResponse, ReplaceMemberRequest, ReplaceMemberResponse, VolumeDrop,
 };
 use holdfast_proto::data::{
     DeleteShardsRequest, DeleteShardsResponse, DiskReservation, DropVolumeRequest, DropVolumeResponse,
@@ -56,6 +56,10 @@ struct Script {
 
 #[tonic::async_trait]
 impl Nodes for FakeVolmgr {
+    async fn renew(&self, _: tonic::Request<RenewRequest>) -> Result<tonic::Response<RenewResponse>, tonic::Status> {
+        Err(tonic::Status::unimplemented("not by this one"))
+    }
+
     async fn register(
         &self,
         request: tonic::Request<RegisterRequest>,

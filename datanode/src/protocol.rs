@@ -185,7 +185,8 @@ pub(crate) fn delete<D>(
         (_, _, _) => return Err(invalid("orphans are deleted by their names alone")),
     };
     judge.check(&volume, claim, request.proof)?;
-    Ok((find(request.disk)?, Request::Delete { volume, chunks, shards, looked_up }))
+    let table = Incarnation(request.table_incarnation).max(Incarnation::FIRST);
+    Ok((find(request.disk)?, Request::Delete { volume, chunks, shards, looked_up, table }))
 }
 
 fn shard_name(wire: &data::ShardName) -> Result<ShardName, Denied> {

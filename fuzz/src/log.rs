@@ -132,7 +132,8 @@ pub(crate) fn run(bytes: &[u8]) {
 fn lead(node: &mut SteppedNode<History>) -> bool {
     for tick in 1..TICKS_MAX {
         match node.status(GROUP) {
-            Some(status) if status.role == Role::Leader => return true,
+            // A lone voter leads from its start, and applies its log in its first turn.
+            Some(status) if status.role == Role::Leader && tick > 1 => return true,
             Some(_) => node.tick(),
             None => return false,
         }

@@ -6,7 +6,7 @@ use holdfast_metanode::FEATURE_LEVEL;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
     AddGroups, AssignSlot, BlockGroup, ChunkRecord, CloseSession, Commit, Configure, CreateNode, ExpireSessions,
-    Extent, Fallocate, FileCommit, FillSlot, ForgetChunks, FreeDead, GroupSlot, Link, Move, OpenSession,
+    Extent, Fallocate, FileCommit, FillSlot, ForgetChunks, FreeDead, GroupSlot, Link, Move, MoveDisk, OpenSession,
     RaiseFeatureLevel, RaiseFloor, ReapOrphans, RemoveXattr, Rename, Repack, ReserveChunks, ReserveQuota, SetAttr,
     SetGroupState, SetXattr, Swept, TakeChunks, Unlink, VacateSlot,
 };
@@ -181,6 +181,7 @@ pub(crate) fn of_leader(input: &mut Input<'_>) -> Op {
             node: input.id(),
         }),
         12 => Op::FillSlot(FillSlot { group: input.id(), epoch: input.id(), slot: input.id32() }),
+        13 if input.is_set() => Op::MoveDisk(MoveDisk { disk: input.id(), node: input.id() }),
         13 => Op::TakeChunks(TakeChunks {}),
         _ => Op::Repack(Repack { chunk: input.is_set().then(|| chunk(input)), moves: input.list(4, step) }),
     }

@@ -21,6 +21,7 @@ pub(crate) fn request(input: &mut Input<'_>) -> DataRequest {
             verify_only: false,
         }),
         1 => DataRequest::Delete(DeleteShardsRequest {
+            table_incarnation: 0,
             disk,
             volume,
             incarnation,

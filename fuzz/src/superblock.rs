@@ -29,7 +29,6 @@ static WRITTEN: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
         format_nonce: NONCE,
         heartbeat_interval_ms: 500,
         log: Some([6; 16]),
-        recovering: None,
     };
     let disk = DiskSuperblock { cluster: CLUSTER, node: NodeId(5), disk: DiskId(7), format_nonce: NONCE };
     let directory = directory();

@@ -9,7 +9,8 @@ use holdfast_proto::cluster::cluster_command::Op;
 use holdfast_proto::cluster::{
     ActivateVolume, AllocateGroups, ChooseVolmgrs, ClusterCommand, ClusterReply, ConfirmDrops, CreateVolume,
     DeleteVolume, DiskRecord, EndMove, EndTask, EndVolmgrChange, GroupRecord, Initialise, LabelNode, MemberRecord,
-    MoveTable, RegisterNode, RemoveNode, ReplaceMember, SetHealing, SetVolume, StartDrain, VolumeKey,
+    MoveTable, RegisterNode, RemoveNode, RenewNode, ReplaceMember, RestoreVolume, SetHealing, SetVolume, StartDrain,
+    VolumeKey,
 };
 use holdfast_proto::control::{Role, VolumeState};
 use holdfast_volmgr::ClusterMachine;
@@ -138,6 +139,14 @@ fn op(input: &mut Input<'_>) -> Op {
             scrub_now: input.is_set(),
         }),
         11 => Op::RemoveNode(RemoveNode { node: input.number(), disk: input.number() }),
+        12 if input.is_set() => Op::RestoreVolume(RestoreVolume {
+            volume,
+            incarnation,
+            replicas: input.list(5, Input::number),
+            request: input.number(),
+        }),
+        12 if input.is_set() => Op::RenewNode(RenewNode { node: input.number(), generation: input.number() }),
+        12 if input.is_set() => Op::RenewReplica(VolumeKey { volume, incarnation, replica: input.number() }),
         12 => Op::StartDrain(StartDrain { disks: input.list(3, Input::number) }),
         13 => Op::LabelNode(LabelNode {
             node: input.number(),

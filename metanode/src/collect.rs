@@ -1,6 +1,7 @@
 //! Does what the collector decides ([`crate::core::collect`]), for one table.
 
 use crate::core::collect::{Answer, Collector, Question, ROUND_INTERVAL_MS, Step};
+use crate::core::idle::Worker;
 use crate::hosted::Seat;
 use crate::leading::Shift;
 use crate::table::Member;
@@ -15,6 +16,11 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Shift for Collector {
     const INTERVAL_MS: u64 = ROUND_INTERVAL_MS;
+    const WORKER: Worker = Worker::Collector;
+
+    fn is_idle(&self, seat: &Seat<'_>) -> bool {
+        self.is_idle(seat)
+    }
 
     async fn round(&mut self, seat: &Seat<'_>) {
         self.follow(seat.term);

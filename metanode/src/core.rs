@@ -2,19 +2,18 @@
 //! names a runtime, a file, a clock, randomness or `HashMap` (`cargo xtask test --only lint` looks for them). The server awaits around them
 //! (`service`, `upkeep`, `sweep`, `collect`, `heal`, `repack`, `heartbeat`), the stepped form is driven by its caller.
 
-pub(crate) mod admitting;
 pub(crate) mod attendance;
 pub(crate) mod backoff;
 pub(crate) mod collect;
 pub(crate) mod command;
 pub(crate) mod heal;
+pub(crate) mod idle;
 pub(crate) mod known;
 pub(crate) mod marks;
 pub(crate) mod mutating;
 pub(crate) mod patience;
 pub(crate) mod reading;
 pub(crate) mod rebuild;
-pub(crate) mod recovery;
 pub(crate) mod repack;
 pub(crate) mod reporting;
 pub(crate) mod starts;

@@ -1,6 +1,7 @@
 //! Does what the healer decides ([`crate::core::heal`]), for one table.
 
 use crate::core::heal::{Answer, Healer, Question, ROUND_INTERVAL_MS, Step};
+use crate::core::idle::Worker;
 use crate::hosted::Seat;
 use crate::leading::Shift;
 use holdfast_common::VolumeId;
@@ -20,6 +21,11 @@ const REBUILD_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Shift for Healer {
     const INTERVAL_MS: u64 = ROUND_INTERVAL_MS;
+    const WORKER: Worker = Worker::Healer;
+
+    fn is_idle(&self, seat: &Seat<'_>) -> bool {
+        self.is_idle(seat)
+    }
 
     async fn round(&mut self, seat: &Seat<'_>) {
         self.follow(seat.term);

@@ -1,15 +1,18 @@
 //! A table on this node, and what everything on the node shares.
 
-use crate::core::admitting::Grants;
 use crate::core::attendance::Attendance;
 use crate::core::command::{self, Place};
+use crate::core::idle::{Grounds, Idleness, Worker, must_wake};
 use crate::core::known::Known;
+use crate::core::reporting::Here;
 use crate::core::view::View;
+use crate::core::{NotLed, led_term};
+use crate::exports::Exports;
 use crate::inbox::Inbox;
-use crate::machine::{TableMachine, raft_group};
+use crate::machine::{TableMachine, incarnation_of, volume_of};
 use crate::neighbours::Neighbours;
 use crate::table::Table;
-use holdfast_common::{SessionId, Term, VolumeId};
+use holdfast_common::{Incarnation, RaftGroupId, SessionId, Term, VolumeId};
 use holdfast_consensus::{Group, GroupStatus, Node, Role};
 use holdfast_node::{FileScrub, NodeSuperblock, VolumeManager};
 use holdfast_proto::control::UnreachedDisk;
@@ -17,8 +20,7 @@ use holdfast_proto::meta::MutateResponse;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_transport::Client;
 use parking_lot::{Mutex, MutexGuard, RwLock};
-use std::collections::BTreeMap;
-use std::fs::File;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant, SystemTime};
@@ -37,10 +39,11 @@ pub(crate) struct Context {
     pub(crate) volmgr: VolumeManager,
     pub(crate) inbox: Inbox,
     pub(crate) files: FileScrub,
-    /// Snapshots that metanodes which lost their log are fetching.
-    pub(crate) grants: Mutex<Grants<Arc<File>>>,
+    pub(crate) exports: Exports,
     /// Something happened that the volume manager waits for: the next heartbeat goes at once.
     pub(crate) report: Notify,
+    /// Tables of which there may be something new to report.
+    pub(crate) stirred: Mutex<BTreeSet<VolumeId>>,
     started: Instant,
     hosted: RwLock<BTreeMap<VolumeId, Served>>,
 }
@@ -62,6 +65,8 @@ pub(crate) struct Hosted {
     pub(crate) volume: VolumeId,
     pub(crate) group: Group<TableMachine>,
     attendance: Mutex<Attendance>,
+    /// Held while the table is let sleep, and while it is woken for news: of the two the later one counts.
+    idleness: Mutex<Idleness>,
     /// Bytes of shards that slots of lost disks have got from here.
     pub(crate) rebuilt_bytes: Arc<AtomicU64>,
 }
@@ -77,17 +82,17 @@ impl Leadership {
         Self { status: hosted.group.watch(), ended: false }
     }
 
-    /// Waits until the replica leads, and says in which term; `None` once the table is dropped or stopped.
+    /// Waits until the replica leads and is awake, and says in which term; `None` once the table is dropped or stopped.
     pub(crate) async fn wait(&mut self) -> Option<Term> {
         while !self.ended {
-            let (role, term) = {
+            let (role, term, is_asleep) = {
                 let status = self.status.borrow_and_update();
-                (status.role, status.term)
+                (status.role, status.term, status.is_asleep)
             };
             match role {
-                Role::Leader => return Some(term),
+                Role::Leader if !is_asleep => return Some(term),
                 Role::Stopped => return None,
-                Role::Follower | Role::Candidate => self.changed().await,
+                Role::Leader | Role::Follower | Role::Candidate => self.changed().await,
             }
         }
         None
@@ -107,7 +112,6 @@ impl Context {
         client: Client,
         volmgr: VolumeManager,
     ) -> Self {
-        let grants = Mutex::new(Grants::new(identity.generation));
         Self {
             identity,
             node,
@@ -116,8 +120,9 @@ impl Context {
             volmgr,
             files: FileScrub::default(),
             inbox: Inbox::default(),
-            grants,
+            exports: Exports::default(),
             report: Notify::new(),
+            stirred: Mutex::default(),
             started: Instant::now(),
             hosted: RwLock::default(),
         }
@@ -132,18 +137,29 @@ impl Context {
         self.hosted.read().get(&volume).map(|served| Arc::clone(&served.hosted))
     }
 
+    /// The table of a volume in this life, and no other.
+    pub(crate) fn hosted_in(&self, volume: VolumeId, incarnation: Incarnation) -> Option<Arc<Hosted>> {
+        self.hosted(volume).filter(|hosted| incarnation_of(hosted.group.id()) == incarnation)
+    }
+
     pub(crate) fn all_hosted(&self) -> Vec<Arc<Hosted>> {
         self.hosted.read().values().map(|served| Arc::clone(&served.hosted)).collect()
     }
 
     /// Serves a replica that consensus has. `work` starts the tasks that do the leader's work; they end with the serving.
-    pub(crate) fn host(&self, volume: VolumeId, work: impl FnOnce(&Arc<Hosted>) -> Vec<AbortHandle>) {
-        let Some(group) = self.node.group(raft_group(volume)) else { return };
+    pub(crate) fn host(&self, id: RaftGroupId, work: impl FnOnce(&Arc<Hosted>) -> Vec<AbortHandle>) {
+        let (volume, Some(group)) = (volume_of(id), self.node.group(id)) else { return };
         let mut tables = self.hosted.write();
         if tables.contains_key(&volume) {
             return;
         }
-        let hosted = Arc::new(Hosted { volume, group, attendance: Mutex::default(), rebuilt_bytes: Arc::default() });
+        let hosted = Arc::new(Hosted {
+            volume,
+            group,
+            attendance: Mutex::default(),
+            idleness: Mutex::default(),
+            rebuilt_bytes: Arc::default(),
+        });
         let tasks = work(&hosted);
         tables.insert(volume, Served { hosted, tasks });
     }
@@ -159,6 +175,28 @@ impl Context {
 }
 
 impl Hosted {
+    pub(crate) fn here(&self) -> Here {
+        (incarnation_of(self.group.id()), self.group.status().replica)
+    }
+
+    /// The term in which this replica leads. A request to another one wakes it: its leader may have died while all slept.
+    pub(crate) fn led_term(&self) -> Result<Term, NotLed> {
+        let status = self.group.status();
+        if status.is_asleep && status.role != Role::Leader {
+            self.group.wake();
+        }
+        led_term(&status)
+    }
+
+    /// Wakes the table if the volume manager said something that it has to do something about.
+    pub(crate) fn hear_news(&self, neighbours: &Neighbours) {
+        // Behind whoever lets it sleep without having heard of it.
+        let _idleness = self.idleness.lock();
+        if must_wake(&self.group.status(), |node| neighbours.known(|known| known.is_alive(node))) {
+            self.group.wake();
+        }
+    }
+
     /// Disks that clients do not reach, as they told this leader.
     pub(crate) fn unreached(&self) -> Vec<UnreachedDisk> {
         let counts = self.attendance.lock().unreached();
@@ -230,6 +268,24 @@ impl View for Seat<'_> {
 }
 
 impl Seat<'_> {
+    /// State of table and cluster, as a worker finds it.
+    pub(crate) fn grounds(&self) -> Grounds {
+        let applied = self.hosted.group.status().applied;
+        Grounds { term: self.term, applied, news: self.known(|known| known.news_of(self.hosted.volume)) }
+    }
+
+    pub(crate) fn note_idle(&self, worker: Worker, grounds: Grounds, is_idle: bool) {
+        self.hosted.idleness.lock().note(worker, grounds, is_idle);
+    }
+
+    /// Lets the table sleep if nothing is left to do for it.
+    pub(crate) fn rest_if_idle(&self) {
+        let mut idleness = self.hosted.idleness.lock();
+        if let Some(index) = idleness.rests_at(self.grounds(), self.context.now_ms()) {
+            self.hosted.group.rest(index, self.context.neighbours.known(Known::dead_nodes));
+        }
+    }
+
     /// Proposes an entry of the leader's own; `None` if it is not known to have happened, which the log then tells.
     pub(crate) async fn propose(&self, op: Op) -> Option<MutateResponse> {
         let command = command::encode(self, op, Place::default());

@@ -7,6 +7,7 @@
 mod collect;
 mod core;
 mod directory;
+mod exports;
 mod heal;
 mod heartbeat;
 mod hosted;
@@ -28,10 +29,8 @@ mod upkeep;
 pub use self::core::heal::{Answer as HealAnswer, Question as HealQuestion};
 pub use self::core::patience::Patience;
 pub use machine::TableMachine;
-pub use recover::{RecoverConfig, RecoverFailed, RecoverProgress, Recovered, RecoveredTable, recover};
+pub use recover::{RecoverConfig, RecoverFailed, Recovered, recover};
 pub use sabotage::Sabotage;
 pub use server::{Metanode, MetanodeConfig, StartError, cluster_of, format, start};
-pub use stepped::{
-    Answer, Event, MetanodeOptions, Now, Output, Question, RecoveryStopped, SteppedMetanode, SteppedRecovery,
-};
-pub use table::{COMMAND_VERSION, FEATURE_LEVEL, Member, Placed, Table, frees, is_leader_only, refusal};
+pub use stepped::{Event, MetanodeOptions, Now, Output, SteppedMetanode};
+pub use table::{COMMAND_VERSION, FEATURE_LEVEL, Member, Placed, RestoreError, Table, frees, is_leader_only, refusal};

@@ -3,26 +3,42 @@
 use crate::sabotage::Sabotage;
 use crate::table::{FrozenTable, Table, frees};
 use bytes::Bytes;
-use holdfast_common::{LogIndex, RaftGroupId, VolumeId};
+use holdfast_common::{Incarnation, LogIndex, RaftGroupId, VolumeId};
 use holdfast_consensus::{Broken, Snapshot, StateMachine};
+use holdfast_proto::control::TableDigest;
 use holdfast_proto::record::TableCommand;
 use prost::Message;
+use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 
-/// The Raft group of a volume's table: it has the volume's number (D4).
-pub(crate) fn raft_group(volume: VolumeId) -> RaftGroupId {
-    RaftGroupId(volume.0)
+/// Entries between two fixed indices at which replicas note their digest (R26).
+const DIGEST_INTERVAL: u64 = 4096;
+/// Digests kept: those of a second of the busiest table, so that the reports of all replicas have one in common.
+const DIGESTS_MAX: usize = 8;
+
+/// The Raft group of a life of a volume's table (D4). Each life has its own, so that replicas which were given up never reach the new ones.
+pub(crate) fn raft_group(volume: VolumeId, incarnation: Incarnation) -> RaftGroupId {
+    RaftGroupId(incarnation.first_id() | volume.0)
 }
 
-/// The volume whose table a Raft group of a metanode is; the reverse of [`raft_group`].
+/// The volume whose table a Raft group of a metanode is.
 pub(crate) fn volume_of(group: RaftGroupId) -> VolumeId {
-    VolumeId(group.0)
+    VolumeId(group.0 - incarnation_of(group).first_id())
+}
+
+/// The life of that table.
+pub(crate) fn incarnation_of(group: RaftGroupId) -> Incarnation {
+    Incarnation::of_id(group.0)
 }
 
 /// One replica of a metadata table: takes entries of the log and snapshots as the bytes that they come as.
 #[derive(Debug, Default)]
 pub struct TableMachine {
     table: Table,
+    /// Index of the last command, if one was applied since the last snapshot was read.
+    last: Option<LogIndex>,
+    /// At the last fixed indices.
+    digests: VecDeque<TableDigest>,
     sabotage: Sabotage,
 }
 
@@ -31,7 +47,16 @@ impl TableMachine {
     pub(crate) fn sabotaged(sabotage: Sabotage) -> Self {
         let mut table = Table::new();
         table.break_rule(sabotage);
-        Self { table, sabotage }
+        Self { table, sabotage, ..Self::default() }
+    }
+
+    /// Digests to be compared with those of other replicas. A quiet table passes no fixed index, but its replicas come to the same last command.
+    pub(crate) fn digests(&self) -> Vec<TableDigest> {
+        self.digests.iter().copied().chain(self.last_digest()).collect()
+    }
+
+    fn last_digest(&self) -> Option<TableDigest> {
+        self.last.map(|index| TableDigest { index: index.0, digest: self.table.digest() })
     }
 
     /// The table as of the last entry or snapshot.
@@ -50,9 +75,15 @@ impl Snapshot for FrozenMachine {
 }
 
 impl StateMachine for TableMachine {
-    fn apply(&mut self, _index: LogIndex, command: &[u8]) -> Result<Bytes, Broken> {
+    fn apply(&mut self, index: LogIndex, command: &[u8]) -> Result<Bytes, Broken> {
         let command = TableCommand::decode(command).map_err(|error| Broken(format!("undecodable command: {error}")))?;
-        self.table.apply_encoded(&command).map_err(|broken| Broken(broken.0))
+        let answer = self.table.apply_encoded(&command).map_err(|broken| Broken(broken.0))?;
+        self.last = Some(index);
+        if index.0.is_multiple_of(DIGEST_INTERVAL) {
+            self.digests.extend(self.last_digest());
+            self.digests.drain(..self.digests.len().saturating_sub(DIGESTS_MAX));
+        }
+        Ok(answer)
     }
 
     fn snapshot(&self) -> Box<dyn Snapshot> {

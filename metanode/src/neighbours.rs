@@ -2,7 +2,7 @@
 //! changes by the second it is also in a small file, so that a metanode that starts while the volume manager is dead finds
 //! its peers and tells clients where datanodes are.
 
-use crate::core::known::Known;
+use crate::core::known::{Known, News};
 use holdfast_common::{NodeId, VolumeId};
 use holdfast_node::superblock::{self, Kind, SuperblockError};
 use holdfast_proto::control::{Endpoint, HeartbeatResponse};
@@ -19,10 +19,15 @@ const NEIGHBOURS: Kind = Kind {
     second: None,
     magic: *b"HFNEIGH\n",
     version: 1,
-    // Ten thousand nodes take half of it.
-    record_bytes_max: 1 << 20,
+    // A node or a table takes up to 200 bytes of it.
+    record_bytes_max: 64 << 20,
     name: "a metanode's directory",
 };
+
+/// Pause after the file was written, for each hundred tables in it: a new volume must not cost as much as all others together.
+const PAUSE_NS_PER_HUNDRED: u64 = 100_000_000;
+/// Pause after it could not be written.
+const RETRY_NS: u64 = 10_000_000_000;
 
 /// Addresses and assignments, shared by everything on the node. Its lock is taken last and let go at once.
 #[derive(Debug)]
@@ -36,6 +41,10 @@ pub(crate) struct Neighbours {
 struct Told {
     known: Known,
     resolved: BTreeMap<NodeId, Resolved>,
+    /// The file is behind.
+    is_unsaved: bool,
+    /// Time before which it is not written again.
+    saves_from_ns: u64,
 }
 
 #[derive(Debug)]
@@ -43,6 +52,12 @@ struct Resolved {
     text: String,
     /// `None` if the text does not resolve.
     address: Option<SocketAddr>,
+}
+
+impl Told {
+    fn retry_from(&mut self, now_ns: u64) {
+        (self.is_unsaved, self.saves_from_ns) = (true, now_ns + RETRY_NS);
+    }
 }
 
 impl Neighbours {
@@ -60,7 +75,7 @@ impl Neighbours {
         };
         let neighbours = Self { directory: directory.to_owned(), started: Instant::now(), told: RwLock::default() };
         let resolved = neighbours.resolve(&record.nodes);
-        *neighbours.told.write() = Told { known: Known::recalled(record), resolved };
+        *neighbours.told.write() = Told { known: Known::recalled(record), resolved, ..Told::default() };
         Ok(neighbours)
     }
 
@@ -87,15 +102,24 @@ impl Neighbours {
         let resolved = self.resolve(&response.nodes);
         let changed = {
             let mut told = self.told.write();
+            // Addresses do not wait: a start without the volume manager needs them.
+            if response.nodes.iter().any(|node| told.known.address_text(NodeId(node.node)) != node.address) {
+                told.saves_from_ns = 0;
+            }
             told.resolved.extend(resolved);
             told.known.learn(response, self.now_ns())
         };
-        if changed { self.save() } else { Ok(()) }
+        self.save(changed)
+    }
+
+    /// See [`Known::take_news`].
+    pub(crate) fn take_news(&self) -> News {
+        self.told.write().known.take_news()
     }
 
     pub(crate) fn forget_table(&self, volume: VolumeId) -> Result<(), SuperblockError> {
         let forgotten = self.told.write().known.forget_table(volume);
-        if forgotten { self.save() } else { Ok(()) }
+        self.save(forgotten)
     }
 
     /// The addresses of these nodes: as they are known, else looked for, outside the lock.
@@ -113,9 +137,19 @@ impl Neighbours {
         places
     }
 
-    fn save(&self) -> Result<(), SuperblockError> {
-        let record = self.known(Known::record);
+    /// Writes the file if it is behind, or leaves that to a later heartbeat.
+    fn save(&self, has_changed: bool) -> Result<(), SuperblockError> {
+        let mut told = self.told.write();
+        told.is_unsaved |= has_changed;
+        if !told.is_unsaved || self.now_ns() < told.saves_from_ns {
+            return Ok(());
+        }
+        let record = told.known.record();
+        (told.is_unsaved, told.saves_from_ns) =
+            (false, self.now_ns() + record.tables.len() as u64 / 100 * PAUSE_NS_PER_HUNDRED);
+        drop(told);
         superblock::write(&self.directory, NEIGHBOURS, &record)
+            .inspect_err(|_| self.told.write().retry_from(self.now_ns()))
     }
 
     fn now_ns(&self) -> u64 {
@@ -124,7 +158,7 @@ impl Neighbours {
 }
 
 /// Blocks: it may look the name up.
-pub(crate) fn resolve(address: &str) -> Option<SocketAddr> {
+fn resolve(address: &str) -> Option<SocketAddr> {
     address.parse().ok().or_else(|| address.to_socket_addrs().ok()?.next())
 }
 

@@ -1,5 +1,6 @@
 //! Does what the repacker decides ([`crate::core::repack`]), for one table.
 
+use crate::core::idle::Worker;
 use crate::core::repack::{ROUND_INTERVAL_MS, Repacker, Step};
 use crate::heal::ask_all;
 use crate::hosted::Seat;
@@ -8,6 +9,11 @@ use tokio::task::JoinSet;
 
 impl Shift for Repacker {
     const INTERVAL_MS: u64 = ROUND_INTERVAL_MS;
+    const WORKER: Worker = Worker::Repacker;
+
+    fn is_idle(&self, seat: &Seat<'_>) -> bool {
+        self.is_idle(seat)
+    }
 
     async fn round(&mut self, seat: &Seat<'_>) {
         self.follow(seat.term);

@@ -4,7 +4,7 @@ use crate::directory::{CONSENSUS_DIRECTORY, KIND};
 use crate::heartbeat;
 use crate::hosted::Context;
 use crate::leading;
-use crate::machine::{TableMachine, volume_of};
+use crate::machine::TableMachine;
 use crate::neighbours::Neighbours;
 use crate::outbox::RaftOutbox;
 use crate::service::MetaService;
@@ -60,19 +60,12 @@ pub enum StartError {
     #[error(transparent)]
     Open(#[from] OpenError),
     /// This node's votes and promises are lost (R23). Nothing was hosted.
-    #[error(
-        "{}: {source}; leave this node down, its tables' other replicas serve, or bring it back from them: holdfast metanode recover --dir {0} --volmgr {volmgr}",
-        directory.display()
-    )]
+    #[error("{}: {source}; this metanode comes back with a new log once its volumes go on without the old one", directory.display())]
     Lost {
         directory: PathBuf,
-        volmgr: String,
         /// Failure of its log to open.
         source: OpenError,
     },
-    /// It lost its log, and has not got all of its tables back yet. Nothing was hosted.
-    #[error("{}: bringing this metanode back is not finished; go on with: holdfast metanode recover --dir {0} --volmgr {volmgr}", directory.display())]
-    Unfinished { directory: PathBuf, volmgr: String },
     /// The volume manager's address makes no sense.
     #[error(transparent)]
     BadVolmgr(#[from] BadAddress),
@@ -106,7 +99,7 @@ fn format_blocking(directory: &Path) -> Result<(), StartError> {
 }
 
 /// Makes the log, and then the superblock that names it: from then on no other log is ever made in its place (R23).
-fn with_log(directory: &Path, identity: NodeSuperblock) -> Result<NodeSuperblock, StartError> {
+pub(crate) fn with_log(directory: &Path, identity: NodeSuperblock) -> Result<NodeSuperblock, StartError> {
     let log = Some(format_log(&directory.join(CONSENSUS_DIRECTORY))?);
     let identity = NodeSuperblock { log, ..identity };
     identity.write(directory, KIND)?;
@@ -155,8 +148,8 @@ impl Drop for Metanode {
 pub async fn start(config: MetanodeConfig) -> Result<Metanode, StartError> {
     let directory = config.directory.clone();
     let lock = {
-        let config = config.clone();
-        tokio::task::spawn_blocking(move || claim_to_serve(config)).await??
+        let directory = directory.clone();
+        tokio::task::spawn_blocking(move || claim(&directory)).await??.1
     };
     let volmgr = VolumeManager::remembered_in(&config.directory, &config.volmgr)?;
     let reserved = Reserved::take(config.listen)?;
@@ -186,7 +179,7 @@ pub async fn start(config: MetanodeConfig) -> Result<Metanode, StartError> {
     let server = Server::serve(reserved.into_listener(), transport_identity, service, ServerLimits::default());
     let server = Arc::new(Mutex::new(Some(server.map_err(|source| ListenError { address, source })?)));
     for group in context.node.groups() {
-        leading::host(&context, volume_of(group));
+        leading::host(&context, group);
     }
     let interval = Duration::from_millis(context.identity.heartbeat_interval_ms.max(1).into());
     let (stop, stopped) = watch::channel(None);
@@ -251,15 +244,6 @@ impl Metanode {
     }
 }
 
-/// Refuses a directory that is being brought back.
-fn claim_to_serve(config: MetanodeConfig) -> Result<DirectoryLock, StartError> {
-    let MetanodeConfig { directory, volmgr, .. } = config;
-    match claim(&directory)? {
-        (NodeSuperblock { recovering: None, .. }, lock) => Ok(lock),
-        _ => Err(StartError::Unfinished { directory, volmgr }),
-    }
-}
-
 /// Locks a metanode's directory, and reads its superblock; one that is none gets no lock file.
 pub(crate) fn claim(directory: &Path) -> Result<(NodeSuperblock, DirectoryLock), StartError> {
     NodeSuperblock::read(directory, KIND)?;
@@ -312,7 +296,7 @@ async fn open(
     identity: &NodeSuperblock,
     client: &Client,
 ) -> Result<(Arc<Node<TableMachine>>, Arc<Neighbours>), StartError> {
-    let (directory, volmgr, node_id) = (config.directory.clone(), config.volmgr.clone(), identity.node);
+    let (directory, node_id) = (config.directory.clone(), identity.node);
     let at = directory.clone();
     let neighbours = tokio::task::spawn_blocking(move || Neighbours::load(&at)).await??;
     let neighbours = Arc::new(neighbours);
@@ -324,7 +308,7 @@ async fn open(
     let carrier = Arc::clone(&outbox);
     let opened = tokio::task::spawn_blocking(move || Node::open(config, carrier, |_| TableMachine::default())).await?;
     let node = opened.map_err(|error| match error.is_lost() {
-        true => StartError::Lost { directory, volmgr, source: error },
+        true => StartError::Lost { directory, source: error },
         false => StartError::Open(error),
     })?;
     let node = Arc::new(node);

@@ -5,37 +5,33 @@
 //! [`SteppedMetanode::turn`] while there is work, and [`SteppedMetanode::synced`] when a disk would have synced. What the real
 //! one keeps in its file of neighbours is the caller's to keep.
 
-use crate::core::admitting::Grants;
 use crate::core::collect;
 use crate::core::known::Known;
 use crate::core::led_term;
 use crate::core::mutating;
 use crate::core::reading;
-use crate::core::reporting::{self, Reporter, Reporting};
+use crate::core::reporting::{Reporter, Reporting};
 use crate::core::starts::Starts;
 use crate::machine::{TableMachine, raft_group, volume_of};
 use crate::sabotage::Sabotage;
-use crate::table::{Table, refusal};
+use crate::table::{FEATURE_LEVEL, Table, refusal};
 use answers::Held;
 use bytes::Bytes;
-use holdfast_common::{NodeId, Term, VolumeId};
+use holdfast_common::{Incarnation, NodeId, RaftGroupId, Term, VolumeId};
 use holdfast_consensus::{
-    GroupMessage, GroupStatus, LogFailed, OpenError, ReadError, SteppedNode, SteppedOptions, Turn,
+    GroupMessage, GroupStatus, LogFailed, OpenError, ReadError, Role, SteppedNode, SteppedOptions, Turn,
 };
-use holdfast_proto::control::{HeartbeatResponse, TableReport, VolumeDrop};
+use holdfast_proto::control::VolumeDrop;
 use holdfast_proto::meta::{Code, MutateRequest, MutateResponse, ReadRequest};
 use holdfast_proto::metanode::Neighbours;
-use holdfast_proto::raft::AdmitRequest;
 use holdfast_storage::Directory;
-pub use recovery::{Answer, Question, RecoveryStopped, SteppedRecovery};
 use seat::{Seat, Work};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 pub use types::{Event, MetanodeOptions, Now, Output};
 
-mod admit;
 mod answers;
-mod recovery;
+mod orders;
 mod seat;
 #[cfg(test)]
 mod tests;
@@ -58,11 +54,6 @@ enum Waiting {
         term: Term,
         ticket: u64,
         request: ReadRequest,
-    },
-    /// A metanode that lost its log asks to be let back in.
-    Admit {
-        ticket: u64,
-        request: AdmitRequest,
     },
     /// The leader's own work, of the term it was begun in.
     Own {
@@ -88,11 +79,9 @@ pub struct SteppedMetanode {
     report_due_ms: u64,
     /// Replicas that are not durable yet.
     creating: BTreeSet<VolumeId>,
-    /// Orders whose drop is not durable yet.
-    dropping: BTreeMap<VolumeId, VolumeDrop>,
+    /// Replicas whose drop is not durable yet, with the order; one that gives way to a later one has none.
+    dropping: BTreeMap<VolumeId, Option<VolumeDrop>>,
     refused: bool,
-    /// Snapshots for metanodes that lost their logs, until they were fetched.
-    grants: Grants<Bytes>,
     held: Held,
     outputs: Vec<Output>,
 }
@@ -111,10 +100,10 @@ impl SteppedMetanode {
         assert!(patience.is_ordered(), "times out of order: {patience:?}");
         let consensus = SteppedOptions { node: options.node, ..options.consensus };
         let node = SteppedNode::open(consensus, log, snapshots, move |_| TableMachine::sabotaged(sabotage))?;
-        let seats = node.groups().into_iter().map(|group| (volume_of(group), Seat::new(patience, sabotage))).collect();
+        let seats =
+            node.groups().into_iter().map(|group| (volume_of(group), Seat::new(group, patience, sabotage))).collect();
         // An answer that was meant for a former start must find nobody.
         let next_ticket = options.generation << TICKET_BITS;
-        let grants = Grants::new(options.generation);
         Ok(Self {
             options,
             node,
@@ -129,7 +118,6 @@ impl SteppedMetanode {
             creating: BTreeSet::new(),
             dropping: BTreeMap::new(),
             refused: false,
-            grants,
             held: Held::default(),
             outputs: Vec::new(),
         })
@@ -164,8 +152,6 @@ impl SteppedMetanode {
             }
             Event::Snapshot { from, generation, message, bytes } => self.snapshot(from, generation, message, &bytes),
             Event::SnapshotReported { to, group, ok } => self.node.report_snapshot(group, to, ok),
-            Event::Admit { ticket, request } => self.admit(ticket, request),
-            Event::AdmittedPiece { ticket, request } => self.admitted_piece(now, ticket, &request),
             Event::Heartbeat(response) => self.heard(now, response),
             Event::Refused => self.refused = self.options.sabotage != Sabotage::RefusedServesOn,
             Event::Groups { ticket, groups } => self.own(now, ticket, |work| work.groups(groups)),
@@ -236,23 +222,25 @@ impl SteppedMetanode {
     /// The tables of this node, as its replicas have them.
     pub fn tables(&self) -> impl Iterator<Item = (VolumeId, &Table, GroupStatus)> {
         self.seats.keys().filter_map(|volume| {
-            let status = self.node.status(raft_group(*volume))?;
-            Some((*volume, self.node.state(raft_group(*volume))?.table(), status))
+            let status = self.node.status(self.group(*volume))?;
+            Some((*volume, self.node.state(self.group(*volume))?.table(), status))
         })
     }
 
     fn look(&mut self, now: Now) {
         let now_ms = now.now_ms();
-        self.grants.expire(now_ms);
         for volume in self.seats.keys().copied().collect::<Vec<_>>() {
-            let Some(term) = self.node.status(raft_group(volume)).and_then(|status| led_term(&status).ok()) else {
+            let status = self.node.status(self.group(volume)).filter(|status| !status.is_asleep);
+            let Some(term) = status.and_then(|status| led_term(&status).ok()) else {
                 continue;
             };
             let Some(seat) = self.seats.get_mut(&volume) else { continue };
-            let due = seat.look(term, now_ms);
+            let is_configured =
+                self.node.state(seat.group).is_some_and(|state| state.table().configuration().is_some());
+            let due = seat.look(term, now_ms, is_configured);
             if due.upkeep {
                 let ticket = self.wait(Waiting::Own { volume, term, work: Work::Barrier });
-                self.node.read(now.boottime_ns, raft_group(volume), ticket);
+                self.node.read(now.boottime_ns, self.group(volume), ticket);
             }
             if due.sweep {
                 self.sweep(now, volume, term);
@@ -272,16 +260,16 @@ impl SteppedMetanode {
             self.reported = true;
             self.report_due_ms = now_ms + self.options.heartbeat_interval_ms;
             let MetanodeOptions { cluster, node, generation, .. } = self.options;
-            let request = self.reporting.request(Reporter { cluster, node, generation }, None, self.reports());
+            let wait_ms = u32::try_from(self.options.heartbeat_interval_ms).unwrap_or(0);
+            let tables = self.reports();
+            let request = self.reporting.request(
+                Reporter { cluster, node, generation, feature_level: FEATURE_LEVEL },
+                None,
+                tables,
+                wait_ms,
+            );
             self.outputs.push(Output::Report(request));
         }
-    }
-
-    fn reports(&self) -> Vec<TableReport> {
-        let report = |(volume, table, status): (VolumeId, &Table, GroupStatus)| {
-            reporting::table_report(volume, &status, table, &self.known)
-        };
-        self.tables().map(report).collect()
     }
 
     fn mutate(&mut self, now: Now, ticket: u64, request: MutateRequest) {
@@ -289,7 +277,7 @@ impl SteppedMetanode {
         match self.begin(now, ticket, request) {
             Ok((command, waiting)) => {
                 let ticket = self.wait(waiting);
-                self.node.propose(raft_group(volume), command, ticket);
+                self.node.propose(self.group(volume), command, ticket);
             }
             Err(response) => self.outputs.push(Output::Mutated { ticket, response: *response }),
         }
@@ -303,7 +291,8 @@ impl SteppedMetanode {
     ) -> Result<(Bytes, Waiting), Box<MutateResponse>> {
         let volume = VolumeId(request.volume);
         let refuse = |code| Box::new(refusal(code));
-        let status = self.served(volume).ok_or_else(|| refuse(Code::NoSuchVolume))?;
+        let is_meant = self.group(volume) == raft_group(volume, Incarnation(request.incarnation));
+        let status = self.served(volume).filter(|_| is_meant).ok_or_else(|| refuse(Code::NoSuchVolume))?;
         let term = led_term(&status).map_err(|why| Box::new(mutating::not_led(&why, &self.known)))?;
         let (mut view, _) = self.seated(now, volume, term).ok_or_else(|| refuse(Code::NoSuchVolume))?;
         let (entry, note) = mutating::begin(&mut view, request).map_err(refuse)?;
@@ -320,7 +309,7 @@ impl SteppedMetanode {
             }
             Some(Ok(term)) => {
                 let ticket = self.wait(Waiting::Read { volume, term, ticket, request });
-                self.node.read(now.boottime_ns, raft_group(volume), ticket);
+                self.node.read(now.boottime_ns, self.group(volume), ticket);
                 return;
             }
         };
@@ -345,7 +334,7 @@ impl SteppedMetanode {
     fn give_up(&mut self, now: Now, ticket: u64) {
         let is_it = |waiting: &Waiting| match waiting {
             Waiting::Mutate { ticket: its, .. } | Waiting::Read { ticket: its, .. } => *its == ticket,
-            Waiting::Admit { .. } | Waiting::Own { .. } => false,
+            Waiting::Own { .. } => false,
         };
         let found = self.waiting.iter().find(|(_, waiting)| is_it(waiting)).map(|(inner, _)| *inner);
         let Some(waiting) = found.and_then(|inner| self.waiting.remove(&inner)) else { return };
@@ -365,52 +354,6 @@ impl SteppedMetanode {
         self.outputs.push(Output::SnapshotTaken { from, group, accepted });
     }
 
-    /// An answer of the volume manager, or none.
-    fn heard(&mut self, now: Now, response: Option<HeartbeatResponse>) {
-        if !std::mem::take(&mut self.reported) {
-            return;
-        }
-        let Some(response) = response else { return };
-        self.reporting.answered();
-        self.known.learn(&response, now.monotonic_ns);
-        for assignment in &response.tables {
-            let volume = VolumeId(assignment.volume);
-            let is_here = self.seats.contains_key(&volume);
-            if let Some(plan) = reporting::plan_of(assignment) {
-                self.node.want(raft_group(volume), plan);
-            }
-            let Some(founding) = reporting::to_create(assignment, self.options.node, is_here) else { continue };
-            match self.node.create_group(raft_group(volume), founding) {
-                Ok(()) if self.node.status(raft_group(volume)).is_none() => drop(self.creating.insert(volume)),
-                // It is being dropped.
-                Ok(()) => {}
-                Err(error) => tracing::error!(%volume, %error, "the table's replica was not created"),
-            }
-        }
-        response.drops.iter().for_each(|order| self.drop_table(order));
-    }
-
-    fn drop_table(&mut self, order: &VolumeDrop) {
-        let volume = VolumeId(order.volume);
-        let table = self.node.state(raft_group(volume)).map(TableMachine::table);
-        // The order comes again once what is under way is durable.
-        if self.creating.contains(&volume) || self.dropping.contains_key(&volume) {
-            return;
-        }
-        let own = self.node.status(raft_group(volume)).map(|status| status.replica);
-        if !reporting::may_drop(order, &self.options.secret, table, own, &self.known) {
-            return;
-        }
-        self.seats.remove(&volume);
-        if self.node.status(raft_group(volume)).is_some() {
-            self.node.drop_group(raft_group(volume));
-            self.dropping.insert(volume, order.clone());
-        } else {
-            self.known.forget_table(volume);
-            self.reporting.dropped(order);
-        }
-    }
-
     /// Everything that follows from a turn of consensus.
     fn follow(&mut self, now: Now, turn: Turn) -> Vec<Output> {
         let raft = |(to, messages)| Output::Raft { to, messages };
@@ -422,9 +365,11 @@ impl SteppedMetanode {
         for (group, index, command) in turn.applied {
             self.outputs.push(Output::Applied { volume: volume_of(group), index, command });
         }
-        for volume in turn.created.into_iter().map(volume_of) {
-            self.creating.remove(&volume);
-            self.seats.entry(volume).or_insert_with(|| Seat::new(self.options.patience, self.options.sabotage));
+        for group in turn.created {
+            self.creating.remove(&volume_of(group));
+            self.seats
+                .entry(volume_of(group))
+                .or_insert_with(|| Seat::new(group, self.options.patience, self.options.sabotage));
         }
         self.answer_held(now);
         for (ticket, answer) in turn.proposals {
@@ -436,12 +381,9 @@ impl SteppedMetanode {
         for (ticket, barrier) in turn.reads {
             self.read_allowed(now, ticket, barrier);
         }
-        for (ticket, admitted) in turn.admitted {
-            self.admitted(now, ticket, admitted);
-        }
         for volume in turn.dropped.into_iter().map(volume_of) {
-            self.known.forget_table(volume);
-            if let Some(order) = self.dropping.remove(&volume) {
+            if let Some(order) = self.dropping.remove(&volume).flatten() {
+                self.known.forget_table(volume);
                 self.reporting.dropped(&order);
             }
         }
@@ -454,8 +396,13 @@ impl SteppedMetanode {
                 self.answer_read(now, (volume, term, ticket), &request, barrier);
             }
             Some(Waiting::Own { volume, term, work }) => self.barred(now, (volume, term), &work, barrier.is_ok()),
-            Some(Waiting::Mutate { .. } | Waiting::Admit { .. }) | None => {}
+            Some(Waiting::Mutate { .. }) | None => {}
         }
+    }
+
+    /// The Raft group of a volume's table; one that is nowhere if the table is not here.
+    fn group(&self, volume: VolumeId) -> RaftGroupId {
+        self.seats.get(&volume).map_or(RaftGroupId(0), |seat| seat.group)
     }
 
     fn wait(&mut self, waiting: Waiting) -> u64 {
@@ -464,7 +411,12 @@ impl SteppedMetanode {
         self.next_ticket
     }
 
-    fn served(&self, volume: VolumeId) -> Option<GroupStatus> {
-        self.seats.get(&volume).and_then(|_| self.node.status(raft_group(volume)))
+    /// Standing of a replica that serves. A request to another one than the leader's wakes it.
+    fn served(&mut self, volume: VolumeId) -> Option<GroupStatus> {
+        let status = self.seats.get(&volume).and_then(|_| self.node.status(self.group(volume)))?;
+        if status.is_asleep && status.role != Role::Leader {
+            self.node.wake(self.group(volume));
+        }
+        Some(status)
     }
 }

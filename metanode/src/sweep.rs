@@ -1,5 +1,6 @@
 //! Does what the sweep decides ([`crate::core::sweep`]), for one table.
 
+use crate::core::idle::Worker;
 use crate::core::sweep::{ROUND_INTERVAL_MS, Step, Sweep};
 use crate::hosted::Seat;
 use crate::leading::Shift;
@@ -14,6 +15,11 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Shift for Sweep {
     const INTERVAL_MS: u64 = ROUND_INTERVAL_MS;
+    const WORKER: Worker = Worker::Sweep;
+
+    fn is_idle(&self, seat: &Seat<'_>) -> bool {
+        self.is_idle(seat)
+    }
 
     async fn round(&mut self, seat: &Seat<'_>) {
         self.follow(seat.term);

@@ -14,6 +14,7 @@ mod digest;
 mod extents;
 mod groups;
 mod hasher;
+mod import;
 mod inspect;
 mod key;
 mod level;
@@ -40,8 +41,9 @@ pub(crate) use records::Run;
 pub(crate) use repack::{Fill, REPACKING_LEVEL, Remnant, TAKEN_CHUNKS};
 #[cfg(test)]
 use slots::Lacks;
-pub(crate) use slots::{Cause, HEALING_LEVEL, Health, PageLimits, SlotKey, SlotPage, Wound};
+pub(crate) use slots::{Cause, HEALING_LEVEL, Health, MOVED_DISKS_LEVEL, PageLimits, SlotKey, SlotPage, Wound};
 pub(crate) use snapshot::FrozenTable;
+pub use snapshot::RestoreError;
 
 use crate::sabotage::Sabotage;
 use bytes::Bytes;
@@ -246,6 +248,10 @@ impl Table {
         let Some(op) = command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()) else {
             return broken("a command that this version does not know");
         };
+        if let Op::Import(piece) = op {
+            // Without a time: the digest is to be the one that the importer knows.
+            return Ok(Answer::Fresh(self.import(piece).map_or_else(refusal, |()| MutateResponse::default())));
+        }
         // Saturating: a clock at the end of time must not stop the table.
         let rising_ns = command.time_ns.max(self.counters.last_time_ns.saturating_add(1));
         let now_ns = if self.breaks(Sabotage::TimeGoesBack) { command.time_ns } else { rising_ns };
@@ -301,6 +307,8 @@ impl Table {
             Op::FillSlot(op) => self.fill_slot(op),
             Op::TakeChunks(_) => self.take_chunks(),
             Op::Repack(op) => self.repack(op, now_ns),
+            Op::MoveDisk(op) => self.move_disk(op),
+            Op::Import(_) => Ok(broken("an import has a session")?),
         }
     }
 }
@@ -322,6 +330,7 @@ pub fn is_leader_only(op: &Op) -> bool {
         | Op::Swept(_)
         | Op::AssignSlot(_)
         | Op::FillSlot(_)
+        | Op::MoveDisk(_)
         | Op::TakeChunks(_)
         | Op::Repack(_) => true,
         Op::OpenSession(_)
@@ -337,6 +346,7 @@ pub fn is_leader_only(op: &Op) -> bool {
         | Op::RemoveXattr(_)
         | Op::ReserveChunks(_)
         | Op::ReserveQuota(_)
+        | Op::Import(_)
         | Op::Refuse(_) => false,
     }
 }
@@ -358,6 +368,7 @@ pub fn frees(op: &Op) -> bool {
         | Op::FreeDead(_)
         | Op::AssignSlot(_)
         | Op::FillSlot(_)
+        | Op::MoveDisk(_)
         | Op::TakeChunks(_)
         | Op::Repack(_)
         | Op::OpenSession(_)
@@ -370,9 +381,13 @@ pub fn frees(op: &Op) -> bool {
         | Op::Refuse(_) => true,
         Op::Fallocate(op) => op.mode() == FallocateMode::PunchHole,
         Op::ReserveQuota(op) => op.bytes == 0,
-        Op::AddGroups(_) | Op::Configure(_) | Op::Create(_) | Op::Link(_) | Op::SetXattr(_) | Op::ReserveChunks(_) => {
-            false
-        }
+        Op::AddGroups(_)
+        | Op::Configure(_)
+        | Op::Import(_)
+        | Op::Create(_)
+        | Op::Link(_)
+        | Op::SetXattr(_)
+        | Op::ReserveChunks(_) => false,
     }
 }
 

@@ -1,12 +1,13 @@
 //! Does what the upkeep decides ([`crate::core::upkeep`]), for one table.
 
+use crate::core::idle::Worker;
 use crate::core::upkeep::{ROUND_INTERVAL_MS, Step, Upkeep};
 use crate::hosted::{Context, Hosted, Leadership, Seat};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
 
-/// Runs until the table is dropped or stopped; idle while another replica leads.
+/// Runs until the table is dropped or stopped; idle while another replica leads, or the table sleeps.
 pub(crate) async fn run(context: Arc<Context>, hosted: Arc<Hosted>) {
     let mut ticks = interval(Duration::from_millis(ROUND_INTERVAL_MS));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -15,7 +16,11 @@ pub(crate) async fn run(context: Arc<Context>, hosted: Arc<Hosted>) {
     while let Some(term) = leadership.wait().await {
         // Nothing unless this replica leads and its state is complete.
         if hosted.group.read_barrier().await.is_ok() {
-            round(&mut upkeep, Seat { context: &context, hosted: &hosted, term }).await;
+            let seat = Seat { context: &context, hosted: &hosted, term };
+            let grounds = seat.grounds();
+            round(&mut upkeep, seat).await;
+            seat.note_idle(Worker::Upkeep, grounds, upkeep.is_idle(&seat));
+            seat.rest_if_idle();
         }
         tokio::select! {
             _ = ticks.tick() => {}
@@ -35,7 +40,10 @@ async fn round(upkeep: &mut Upkeep, mut seat: Seat<'_>) {
                 Ok(response) => upkeep.groups_given(Ok(response.groups), &seat),
                 Err(status) => upkeep.groups_given(Err(status.message()), &seat),
             },
-            Step::Report => seat.context.report.notify_one(),
+            Step::Report => {
+                seat.context.stirred.lock().insert(seat.hosted.volume);
+                seat.context.report.notify_one();
+            }
             Step::Rest => return,
         }
     }

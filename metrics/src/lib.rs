@@ -9,6 +9,7 @@ use std::time::Instant;
 use prometheus_client::encoding::{EncodeLabelSet, text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
@@ -30,9 +31,18 @@ pub enum Layer {
     Metanode,
     /// Requests that a datanode answers.
     Datanode,
+    /// Blocks that a mount finds in its cache, or does not.
+    Cache,
+    /// Work of Raft groups and their log.
+    Raft,
+    /// Batches that a datanode writes to a disk and syncs.
+    Disk,
 }
 
 impl Layer {
+    const ALL: [Self; 8] =
+        [Self::Fuse, Self::Metadata, Self::Shards, Self::Metanode, Self::Datanode, Self::Cache, Self::Raft, Self::Disk];
+
     /// As labels have it.
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -42,6 +52,9 @@ impl Layer {
             Self::Shards => "shards",
             Self::Metanode => "metanode",
             Self::Datanode => "datanode",
+            Self::Cache => "cache",
+            Self::Raft => "raft",
+            Self::Disk => "disk",
         }
     }
 }
@@ -55,18 +68,22 @@ struct Operation {
 struct Measured {
     durations: Family<Operation, Histogram, fn() -> Histogram>,
     bytes: Family<Operation, Counter>,
+    /// By layer: operations that have begun and not ended.
+    queues: [Gauge; Layer::ALL.len()],
 }
 
 static MEASURED: LazyLock<Measured> = LazyLock::new(|| Measured {
     // From 16 us, which a request needs at least, to 17 s.
     durations: Family::new_with_constructor(|| Histogram::new(exponential_buckets(16e-6, 2.0, 21))),
     bytes: Family::default(),
+    queues: Default::default(),
 });
 
 /// Measures an operation from now until this is dropped.
 #[derive(Debug)]
 #[must_use = "it measures until it is dropped"]
 pub struct Stopwatch {
+    layer: Layer,
     operation: Operation,
     begun: Instant,
 }
@@ -74,7 +91,8 @@ pub struct Stopwatch {
 impl Stopwatch {
     /// Begins to measure.
     pub fn start(layer: Layer, operation: &'static str) -> Self {
-        Self { operation: Operation { layer: layer.name(), operation }, begun: Instant::now() }
+        MEASURED.queues[layer as usize].inc();
+        Self { layer, operation: Operation { layer: layer.name(), operation }, begun: Instant::now() }
     }
 }
 
@@ -82,6 +100,7 @@ impl Drop for Stopwatch {
     fn drop(&mut self) {
         let took = self.begun.elapsed().as_secs_f64();
         MEASURED.durations.get_or_create(&self.operation).observe(took);
+        MEASURED.queues[self.layer as usize].dec();
     }
 }
 
@@ -92,11 +111,16 @@ pub fn count_bytes(layer: Layer, operation: &'static str, bytes: usize) {
 
 /// Adds all that was measured to what an endpoint shows.
 pub fn register(registry: &mut Registry) {
-    let Measured { durations, bytes } = &*MEASURED;
+    let Measured { durations, bytes, queues } = &*MEASURED;
     let help = "Time that operations took, by layer";
     registry.register_with_unit("holdfast_operation_duration", help, Unit::Seconds, durations.clone());
     let help = "File data that operations carried, by layer";
     registry.register_with_unit("holdfast_transferred", help, Unit::Bytes, bytes.clone());
+    let lengths = Family::<Vec<(&str, &str)>, Gauge>::default();
+    for layer in Layer::ALL {
+        lengths.get_or_create(&vec![("layer", layer.name())]).set(queues[layer as usize].get());
+    }
+    registry.register("holdfast_operations_in_flight", "Operations that wait or are being done, by layer", lengths);
 }
 
 /// The text that Prometheus reads (OpenMetrics 1.0).
@@ -113,7 +137,7 @@ pub fn sums() -> String {
     let mut registry = Registry::default();
     register(&mut registry);
     let text = text(&registry);
-    let sums = text.lines().filter(|line| !line.starts_with('#') && !line.contains("_bucket{"));
+    let sums = text.lines().filter(|line| line.contains("operation=") && !line.contains("_bucket{"));
     sums.flat_map(|line| [line, "\n"]).collect()
 }
 

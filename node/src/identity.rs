@@ -33,9 +33,6 @@ pub struct NodeSuperblock {
     pub heartbeat_interval_ms: u32,
     /// Identity of a metanode's log (R23); none of a datanode, and in directories made before it was written down.
     pub log: Option<[u8; 16]>,
-    /// Of a metanode that lost its log: identity of the new one, while it is being filled from the other replicas. It serves nothing
-    /// meanwhile.
-    pub recovering: Option<[u8; 16]>,
 }
 
 /// One start of one formatted node: no two are the same.
@@ -67,7 +64,6 @@ impl NodeSuperblock {
             format_nonce: FormatNonce(u64::from_le_bytes(random_bytes()?).max(1)),
             heartbeat_interval_ms: HEARTBEAT_INTERVAL_MS_DEFAULT,
             log: None,
-            recovering: None,
         })
     }
 
@@ -108,7 +104,6 @@ impl NodeSuperblock {
             format_nonce: FormatNonce(record.format_nonce),
             heartbeat_interval_ms: record.heartbeat_interval_ms,
             log: log_of(&record.log)?,
-            recovering: log_of(&record.recovering)?,
         };
         if read.is_registered() {
             let damaged = || SuperblockError::damaged(directory);
@@ -129,7 +124,6 @@ impl NodeSuperblock {
             format_nonce: self.format_nonce.0,
             heartbeat_interval_ms: self.heartbeat_interval_ms,
             log: self.log.map(|log| log.to_vec().into()).unwrap_or_default(),
-            recovering: self.recovering.map(|log| log.to_vec().into()).unwrap_or_default(),
             ..Record::default()
         };
         if self.is_registered() {
@@ -245,14 +239,6 @@ mod tests {
         let bytes = std::fs::read(directory.path().join(superblock::FILE_NAME)).unwrap();
         assert_eq!(bytes[..30], *b"HFTESTS1\x01\0\0\0\x0e\0\0\0\x18\x03\x29\x09\0\0\0\0\0\0\0\x30\xf4\x03");
         assert_eq!(bytes.len(), 34);
-    }
-
-    #[test]
-    fn the_logs_of_a_metanode_read_back() {
-        let directory = tempfile::tempdir().unwrap();
-        let both = NodeSuperblock { log: Some([1; 16]), recovering: Some([2; 16]), ..NodeSuperblock::fresh().unwrap() };
-        both.write(directory.path(), KIND).unwrap();
-        assert_eq!(NodeSuperblock::read(directory.path(), KIND).unwrap(), both);
     }
 
     #[test]

@@ -5,12 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_control::{BadAddress, Volmgrs};
-use holdfast_proto::control::admin_client::AdminClient;
 use holdfast_proto::control::nodes_client::NodesClient;
 use holdfast_proto::control::{
-    AllocateGroupsRequest, AllocateGroupsResponse, Cluster, HeartbeatRequest, HeartbeatResponse, ListVolumesRequest,
-    ListVolumesResponse, RegisterRequest, RegisterResponse, ReplaceMemberRequest, ReplaceMemberResponse,
-    ShowClusterRequest,
+    AllocateGroupsRequest, AllocateGroupsResponse, HeartbeatRequest, HeartbeatResponse, RegisterRequest,
+    RegisterResponse, RenewRequest, ReplaceMemberRequest, ReplaceMemberResponse,
 };
 use holdfast_proto::node::KnownVolmgrs;
 use parking_lot::Mutex;
@@ -159,20 +157,12 @@ impl VolumeManager {
         self.ask(async |channel| NodesClient::new(channel).replace_member(request).await).await
     }
 
-    /// All volumes, with the replicas of their tables, as of everything acknowledged before.
+    /// Has a metanode's replicas give way to new ones.
     ///
     /// # Errors
-    /// What the volume manager answered, or `Unavailable`.
-    pub async fn list_volumes(&self) -> Result<ListVolumesResponse, Status> {
-        self.ask(async |channel| AdminClient::new(channel).list_volumes(ListVolumesRequest {}).await).await
-    }
-
-    /// The cluster and its nodes, as of everything acknowledged before.
-    ///
-    /// # Errors
-    /// What the volume manager answered, or `Unavailable`.
-    pub async fn show_cluster(&self) -> Result<Cluster, Status> {
-        self.ask(async |channel| AdminClient::new(channel).show_cluster(ShowClusterRequest {}).await).await
+    /// The volume manager's refusal, or `Unavailable`.
+    pub async fn renew(&self, request: RenewRequest) -> Result<(), Status> {
+        self.ask(async |channel| NodesClient::new(channel).renew(request).await).await.map(drop)
     }
 }
 

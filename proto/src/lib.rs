@@ -60,14 +60,13 @@ pub mod method {
     pub const META_MUTATE: u16 = 0x0100;
     /// [`crate::meta::ReadRequest`] to [`crate::meta::ReadResponse`].
     pub const META_READ: u16 = 0x0101;
+    /// [`crate::meta::ExportRequest`] to [`crate::meta::ExportResponse`]; the answer's body is the piece.
+    pub const META_EXPORT: u16 = 0x0102;
     /// One-way: a batch of Raft messages between metanodes.
     pub const RAFT_MESSAGES: u16 = 0x0110;
     /// A piece of a Raft snapshot between metanodes.
     pub const RAFT_SNAPSHOT: u16 = 0x0111;
-    /// [`crate::raft::AdmitRequest`] to [`crate::raft::AdmitAnswer`].
-    pub const RAFT_ADMIT: u16 = 0x0112;
-    /// [`crate::raft::AdmittedPieceRequest`] to [`crate::raft::AdmittedPiece`]; the answer's body is the piece.
-    pub const RAFT_ADMITTED_PIECE: u16 = 0x0113;
+    // 0x0112 and 0x0113 are retired.
     /// [`crate::data::PutShardRequest`] to [`crate::data::PutShardResponse`]; the body is the shard.
     pub const DATA_PUT: u16 = 0x0200;
     /// [`crate::data::ReadShardsRequest`] to [`crate::data::ReadShardsResponse`]; the answer's body is the payloads.
@@ -97,7 +96,7 @@ pub mod method {
             META_READ | DATA_READ => "read",
             RAFT_MESSAGES => "raft",
             RAFT_SNAPSHOT => "raft_snapshot",
-            RAFT_ADMIT | RAFT_ADMITTED_PIECE => "admit",
+            META_EXPORT => "export",
             DATA_PUT => "put",
             DATA_DELETE => "delete",
             DATA_SET_FLOOR => "set_floor",

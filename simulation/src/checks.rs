@@ -69,7 +69,8 @@ pub(crate) fn all_forgotten(world: &World) -> bool {
         && table.orphans(Default::default(), 1).is_empty()
         && table.inodes_with_dead(1).is_empty()
         && table.sessions().is_empty()
-        && table.floor() == table.next_chunk()
+        // A table that gave out no id has no floor.
+&& table.floor().0.max(1) == table.next_chunk().0
         && debtor(world, table).is_none()
         && world.metanodes().all(|node| world.role(node).is_some_and(|role| role.other_tables() == 0))
         && shards_wait(world).is_none()
@@ -151,6 +152,7 @@ pub(crate) fn coverage(world: &World) -> Coverage {
     coverage.over_quota = truth.over_quota;
     coverage.refused_growth = truth.room.refused_growth;
     (coverage.volumes_made, coverage.volumes_deleted) = (truth.volumes.made, truth.volumes.deleted);
+    coverage.volumes_restored = truth.volumes.restored;
     let chunks = &truth.chunks;
     coverage.forgotten_chunks = chunks.forgotten;
     coverage.rewritten_chunks = chunks.rewritten;

@@ -162,7 +162,7 @@ async fn live(
     begin_all(link, &mut desk);
     // One operator of each kind.
     if client == 0 && demands.volumes {
-        begin(desk(), |desk| work_on_volumes(desk, operator(link)));
+        begin(desk(), |desk| work_on_volumes(desk, operator(link), lines(link)));
     }
     if client == 1 && demands.drains {
         begin(desk(), |desk| work_on_drains(desk, operator(link)));

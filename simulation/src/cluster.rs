@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ClusterId, DiskId, NodeId, Random, VolumeId};
-use holdfast_metanode::SteppedRecovery;
 use holdfast_proto::control::{
     CreateVolumeRequest, Disk, RegisterRequest, RegisterResponse, Role as NodeRole, SetHealingRequest,
 };
@@ -15,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::client::ClientRole;
 use crate::datanode::{self, DatanodeIdentity, DatanodeRole};
-use crate::disk::{FIRST_LOG, format_log, log_directories};
+use crate::disk::{FIRST_LOG, format_log};
 use crate::door::Door;
 use crate::machine::{Machine, Superblock};
 use crate::machines::{CLIENTS, CODE, DATANODES, METANODES, SPARE, STRANGER, VOLMGR, VOLMGRS, client_node, client_of};
@@ -122,9 +121,7 @@ fn make_log(node: NodeId, secret: &ClusterSecret, disk: &SimulatedDisk) {
         neighbours: Arc::default(),
         short_segments: false,
     };
-    let [log, snapshots] = log_directories(disk, FIRST_LOG).expect("a new disk");
-    let made = SteppedRecovery::open(identity.options(Sabotage::None, 0, true), log, snapshots);
-    made.map(drop).expect("a new disk");
+    identity.make_log(disk).expect("a new disk");
 }
 
 fn role_of(node: NodeId) -> NodeRole {
@@ -203,7 +200,7 @@ fn start_metanode(
     seed: u64,
 ) -> Result<Box<dyn Role>, String> {
     if machine.superblock.recovering.is_some() {
-        return Ok(Box::new(RecoveringRole::start(identity, sabotage, machine, seed)?));
+        return Ok(Box::new(RecoveringRole::start(identity, machine)));
     }
     let started = MetanodeRole::start(identity.clone(), sabotage, &machine.disk, seed);
     if !std::mem::take(&mut machine.is_log_lost) {
@@ -211,5 +208,5 @@ fn start_metanode(
     }
     // A replica without its log must not vote (R23).
     assert!(started.is_err(), "{} serves without the log that it had", machine.node);
-    Ok(Box::new(RecoveringRole::start(identity, sabotage, machine, seed)?))
+    Ok(Box::new(RecoveringRole::start(identity, machine)))
 }

@@ -98,6 +98,8 @@ coverage! {
     volmgr_changes,
     /// Volumes made beside the one that is worked on.
     volumes_made,
+    /// Volumes that could be mounted in a later incarnation.
+    volumes_restored,
     /// Volumes deleted.
     volumes_deleted,
     /// Floors raised.

@@ -18,7 +18,7 @@ pub(crate) struct Superblock {
     pub(crate) generation: u64,
     /// Number of a metanode's log (R23).
     pub(crate) log: u64,
-    /// Number of the log that a recovery has begun to fill.
+    /// Number of the log that a recovery is to make.
     pub(crate) recovering: Option<u64>,
 }
 

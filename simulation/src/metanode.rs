@@ -130,6 +130,13 @@ fn healed(answer: Response) -> Option<HealAnswer> {
 }
 
 impl MetanodeIdentity {
+    /// Makes the log that it names, as formatting does.
+    pub(crate) fn make_log(&self, disk: &SimulatedDisk) -> Result<(), String> {
+        let [log, snapshots] = log_directories(disk, self.log)?;
+        let made = SteppedMetanode::open(self.options(Sabotage::None, 0, true), log, snapshots);
+        made.map(drop).map_err(|error| error.to_string())
+    }
+
     /// What a start is opened with. `is_new`: its log may be made.
     pub(crate) fn options(&self, sabotage: Sabotage, seed: u64, is_new: bool) -> MetanodeOptions {
         let identity = log_identity(self.node, self.log);
@@ -232,8 +239,6 @@ impl MetanodeRole {
                 }
                 self.node.handle(now, Event::Read { ticket: call, request });
             }
-            Request::Admit(request) => self.node.handle(now, Event::Admit { ticket: call, request }),
-            Request::AdmittedPiece(request) => self.node.handle(now, Event::AdmittedPiece { ticket: call, request }),
             Request::Snapshot { generation, message, bytes } => {
                 self.snapshots.insert((from, message.group), call);
                 self.node.handle(now, Event::Snapshot { from, generation, message, bytes: bytes.into() });
@@ -325,10 +330,6 @@ impl MetanodeRole {
                     self.reply(call, Response::SnapshotTaken(accepted));
                 }
             }
-            Output::Admitted { ticket, answer } => self.reply(ticket, Response::Admitted(answer)),
-            Output::AdmittedPiece { ticket, head, piece } => {
-                self.reply(ticket, Response::AdmittedPiece(head, piece));
-            }
             Output::AskGroups { ticket, request } => {
                 let volmgr = self.identity.door.node();
                 self.ask(Asked::Groups(ticket), volmgr, Request::AllocateGroups(request), GROUPS_TIMEOUT);
@@ -359,6 +360,10 @@ impl MetanodeRole {
             }
             Output::Applied { .. } => {}
             Output::Installed { .. } => truth.installed += 1,
+            // An older copy is right to stop when a leader shows it that it has forgotten entries. One that slept may still lead.
+            Output::Broken { reason, .. }
+                if truth.registered_starts.get(&self.identity.node) > Some(&self.identity.generation)
+                    && reason.to_string().contains("is out of range") => {}
             Output::Broken { reason, .. } => panic!("{}: a replica is broken: {reason}", self.identity.node),
         }
     }
@@ -405,7 +410,7 @@ impl MetanodeRole {
     fn compare(&self, truth: &mut Truth) {
         for (volume, table, status) in self.node.tables() {
             if volume != self.identity.volume {
-                truth.volumes.hosted(volume, table, status.role == RaftRole::Leader);
+                truth.volumes.hosted(table, status.role == RaftRole::Leader);
                 continue;
             }
             let compared = truth.log.compare(status.applied, table.digest());

@@ -8,8 +8,8 @@ use holdfast_common::NodeId;
 use holdfast_consensus::GroupMessage;
 use holdfast_proto::control::{
     AllocateGroupsRequest, AllocateGroupsResponse, ChangeVolmgrsRequest, Cluster, CreateVolumeRequest,
-    HeartbeatRequest, HeartbeatResponse, RegisterRequest, RegisterResponse, ReplaceMemberRequest,
-    ReplaceMemberResponse, SetHealingRequest, Task, Volume,
+    HeartbeatRequest, HeartbeatResponse, RegisterRequest, RegisterResponse, RenewRequest, ReplaceMemberRequest,
+    ReplaceMemberResponse, RestoreVolumeRequest, RestoreVolumeResponse, SetHealingRequest, Task, Volume,
 };
 use holdfast_proto::data::{
     DeleteShardsRequest, DeleteShardsResponse, DropVolumeRequest, ListShardsRequest, ListShardsResponse, ProbeResponse,
@@ -18,7 +18,6 @@ use holdfast_proto::data::{
     SetFloorResponse,
 };
 use holdfast_proto::meta::{MutateRequest, MutateResponse, ReadRequest, ReadResponse};
-use holdfast_proto::raft::{AdmitAnswer, AdmitRequest, AdmittedPiece, AdmittedPieceRequest};
 
 /// Every node listens on this port.
 const PORT: u16 = 7000;
@@ -62,7 +61,6 @@ pub(crate) enum Request {
     SetHealing(SetHealingRequest),
     CreateVolume(CreateVolumeRequest),
     ShowVolume(String),
-    ListVolumes,
     ShowCluster,
     DeleteVolume(String),
     Drain(NodeId),
@@ -72,8 +70,8 @@ pub(crate) enum Request {
     ListTasks,
     CancelTask(u64),
     /// Of a metanode that lost its log.
-    Admit(AdmitRequest),
-    AdmittedPiece(AdmittedPieceRequest),
+    Renew(RenewRequest),
+    RestoreVolume(RestoreVolumeRequest),
     /// A snapshot of a start of a metanode or volume manager, whole.
     Snapshot {
         generation: u64,
@@ -108,12 +106,10 @@ pub(crate) enum Response {
     VolumeDeleted,
     Task(Task),
     Tasks(Vec<Task>),
-    Volumes(Vec<Volume>),
     Cluster(Cluster),
     /// The volume manager has understood and will not change its mind, and why.
     Denied(String),
-    Admitted(AdmitAnswer),
-    AdmittedPiece(AdmittedPiece, Bytes),
+    Restoring(RestoreVolumeResponse),
     /// Whether it was accepted.
     SnapshotTaken(bool),
 }
@@ -146,19 +142,9 @@ picks! {
     heartbeat: Heartbeat -> HeartbeatResponse;
     groups: Groups -> AllocateGroupsResponse;
     volume: Volume -> Volume;
-    volumes: Volumes -> Vec<Volume>;
-    cluster: Cluster -> Cluster;
-    admitted: Admitted -> AdmitAnswer;
 }
 
 impl Response {
-    pub(crate) fn admitted_piece(self) -> Option<(AdmittedPiece, Bytes)> {
-        match self {
-            Self::AdmittedPiece(head, piece) => Some((head, piece)),
-            _ => None,
-        }
-    }
-
     pub(crate) fn fetched(self) -> Option<(ReadShardsResponse, Bytes)> {
         match self {
             Self::Fetched(response, body) => Some((response, body)),

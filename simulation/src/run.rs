@@ -10,7 +10,7 @@ use crate::cluster;
 use crate::coverage::Coverage;
 use crate::faults::{self, FATE};
 use crate::machines::{CLIENTS, DATANODES};
-use crate::plan::Plan;
+use crate::plan::{Mishap, Plan};
 use crate::sabotage::Sabotage;
 use crate::trace::Trace;
 use crate::truth::volumes::{Demands, PATIENT_GRACE_MS};
@@ -71,8 +71,8 @@ fn live(seed: u64, options: Options) -> Report {
         // Which disks may lack room is judged by the groups as they were.
         demands.grace_ms = PATIENT_GRACE_MS;
     }
-    // As with leaders: no session would ever be expired. And a metanode that loses its log while it takes a table cannot recover that one.
-    demands.moves &= !plan.long && plan.mishap.is_none();
+    // As with leaders: no session would ever be expired. And an older copy is started among the three that a table was made on.
+    demands.moves &= !plan.long && !matches!(plan.mishap, Some(Mishap::OlderCopy));
     let mut world = World::new(seed, Truth::new(CLIENTS, demands), (plan, FATE), Trace::new(options.shown));
     world.truth.lock().shards.rotting = world.plan.rotting();
     cluster::build(&mut world, options.sabotage, demands);

@@ -274,6 +274,7 @@ impl Burst<'_> {
         let chunk = key.chunk.chunk.0;
         let named = ShardName { chunk, shard: key.shard.into(), nonce: nonce.0 };
         DeleteShardsRequest {
+            table_incarnation: 0,
             disk: self.disk.0,
             volume: key.chunk.volume.volume.0,
             incarnation: key.chunk.volume.incarnation.0,

@@ -13,7 +13,7 @@ use crate::role::{Moment, Role, Timer, Wish};
 use crate::sabotage::Sabotage;
 use crate::truth::Truth;
 use holdfast_client::CallFailed;
-use holdfast_common::{ClusterId, NodeId, VolumeId};
+use holdfast_common::{ClusterId, LogIndex, NodeId, VolumeId};
 use holdfast_node::is_final;
 use holdfast_proto::control::{
     CancelTaskRequest, DeleteVolumeRequest, DrainRequest, HeartbeatRequest, RegisterRequest, ReplaceMetanodeRequest,
@@ -64,6 +64,8 @@ pub(crate) struct VolmgrRole {
     /// Heartbeats that are not to be heard, by call: a later start of their node had registered when they came (R28).
     outdated: BTreeMap<u64, String>,
     ticked: bool,
+    /// Last entry after which its contents were compared. A digest takes long.
+    compared: Option<LogIndex>,
     waits: Waits,
     truth: Arc<Mutex<Truth>>,
     wishes: Vec<Wish>,
@@ -96,7 +98,8 @@ fn request_of(request: Request) -> Option<VolmgrRequest> {
         Request::SetHealing(request) => Some(VolmgrRequest::SetHealing(request)),
         Request::CreateVolume(request) => Some(VolmgrRequest::CreateVolume(request)),
         Request::ShowVolume(name) => Some(VolmgrRequest::ShowVolume(ShowVolumeRequest { name, ..Default::default() })),
-        Request::ListVolumes => Some(VolmgrRequest::ListVolumes),
+        Request::Renew(request) => Some(VolmgrRequest::Renew(request)),
+        Request::RestoreVolume(request) => Some(VolmgrRequest::RestoreVolume(request)),
         Request::ShowCluster => Some(VolmgrRequest::ShowCluster),
         Request::DeleteVolume(name) => Some(VolmgrRequest::DeleteVolume(DeleteVolumeRequest { name })),
         Request::Drain(node) => {
@@ -123,7 +126,8 @@ fn response_of(response: VolmgrResponse) -> Response {
         VolmgrResponse::DeleteVolume(_) => Response::VolumeDeleted,
         VolmgrResponse::Task(task) => Response::Task(task),
         VolmgrResponse::ListTasks(response) => Response::Tasks(response.tasks),
-        VolmgrResponse::ListVolumes(response) => Response::Volumes(response.volumes),
+        VolmgrResponse::ListVolumes(_) | VolmgrResponse::Renew(_) => Response::Done,
+        VolmgrResponse::RestoreVolume(response) => Response::Restoring(response),
         VolmgrResponse::ShowCluster(response) => Response::Cluster(response),
     }
 }
@@ -205,6 +209,7 @@ impl VolmgrRole {
             registered: false,
             is_member,
             beats: true,
+            compared: None,
             asked: BTreeMap::new(),
             next_ticket: 1,
             outdated: BTreeMap::new(),
@@ -315,12 +320,16 @@ impl VolmgrRole {
     }
 
     /// Contents after an index are equal on all volume managers.
-    fn compare(&self, truth: &mut Truth) {
+    fn compare(&mut self, truth: &mut Truth) {
+        let applied = self.node.applied();
+        if self.compared.replace(applied) == Some(applied) {
+            return;
+        }
         for (node, known) in self.node.cluster_state().nodes() {
             let latest = truth.registered_starts.entry(*node).or_default();
             *latest = known.generation.max(*latest);
         }
-        let (applied, digest) = self.node.digest();
+        let digest = self.node.digest();
         let known = *truth.clusters.entry(applied).or_insert(digest);
         assert_eq!(known, digest, "{}: the cluster's state after entry {applied} is another one", self.identity.node);
     }

@@ -1,6 +1,8 @@
 //! A cluster's condition, as `holdfast status` tells it.
 
 use crate::Cluster;
+use crate::command::Ended;
+use crate::wait::{self, seconds};
 use serde_json::Value;
 
 /// The whole answer of `holdfast status --json`.
@@ -11,6 +13,19 @@ use serde_json::Value;
 #[must_use]
 pub fn status_of(cluster: &Cluster) -> Value {
     cluster.admin(&["status", "--json"]).json()
+}
+
+/// Waits until `status --json` names no problem. A slow disk is none here: other tests use the same disk, and no test may depend on timing.
+///
+/// # Panics
+/// If a problem stays; it is named.
+#[track_caller]
+pub fn wait_until_well(status: impl Fn() -> Ended) {
+    let is_well = || {
+        let status: Value = serde_json::from_str(&status().stdout).ok()?;
+        status["problems"].as_array()?.iter().all(|problem| problem["kind"] == "slow_disk").then_some(())
+    };
+    assert!(wait::until(seconds(90), is_well).is_some(), "not all is well: {}", status().describe());
 }
 
 /// Whether every slot of the volume has a member that serves.

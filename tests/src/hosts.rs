@@ -3,6 +3,7 @@
 
 use crate::cluster::{remove_directory, room_directory};
 use crate::command::{Ended, Run, holdfast_binary, tagged_command, wait_or_kill};
+use crate::manual;
 use crate::processes;
 use crate::variables;
 use crate::wait::{self, seconds};
@@ -14,6 +15,9 @@ use std::time::Duration;
 
 /// Longest start of a service: the first one waits for the others.
 const SERVICE_LIMIT: Duration = seconds(90);
+
+/// Longest line of shell: it may be a whole manual.
+const LINE_LIMIT: Duration = seconds(280);
 
 /// Tag of all processes of hosts.
 const PART: &str = "hosts";
@@ -30,8 +34,9 @@ mount --bind $ROOT/var /var/lib
 mount --bind $ROOT/srv /srv
 mount -t tmpfs tmpfs /mnt
 mount -t tmpfs tmpfs /run
-cp $PROGRAM $ROOT/system/holdfast
-cp -r $DEPLOY $ROOT/system/deploy
+mkdir /srv/home
+cp $PROGRAM /srv/home/holdfast
+cp -r $DEPLOY /srv/home/deploy
 ip link set lo up
 ip address add 10.0.0.$NUMBER/24 dev eth0
 ip link set eth0 up
@@ -72,8 +77,9 @@ pub struct Hosts {
 
 /// A host.
 pub struct Host {
+    /// Variables of its service, from the next start on.
+    pub environment: Vec<(&'static str, &'static str)>,
     number: usize,
-    root: PathBuf,
     service: Option<Child>,
     holder: Holder,
 }
@@ -105,7 +111,7 @@ impl Hosts {
         let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("deploy");
         let setup = holder.enter("sh").args(["-ec", SYSTEM]).env("ROOT", &root).env("NUMBER", number.to_string());
         setup.env("PROGRAM", holdfast_binary()).env("DEPLOY", deploy).ok();
-        self.hosts.push(Host { number, root, service: None, holder });
+        self.hosts.push(Host { environment: Vec::new(), number, service: None, holder });
     }
 
     /// A host, by its number from 1.
@@ -119,18 +125,46 @@ impl Hosts {
         self.switch.enter("ip").args(["link", "set", &format!("port{number}"), state]).ok();
     }
 
+    /// Lets all packets vanish that go from the first host of a pair to the second, and no others.
+    pub fn set_cuts(&self, cuts: &[(usize, usize)]) {
+        for host in &self.hosts {
+            let senders = cuts.iter().filter(|(_, to)| *to == host.number);
+            let rules: String = senders.map(|(from, _)| format!("ip saddr 10.0.0.{from} drop; ")).collect();
+            host.ok(&format!("echo 'flush ruleset; table ip cuts {{ chain coming {{ type filter hook input priority 0; {rules}}}; }}' | nft -f -"));
+        }
+    }
+
+    /// Makes so many, and brings up the first four as the manual says: three serve, and one has `photos` mounted.
+    #[must_use]
+    pub fn brought_up(count: usize) -> Self {
+        let mut hosts = Self::new(count);
+        hosts.follow("Three hosts");
+        hosts
+    }
+
+    /// Waits until `status` finds nothing wrong.
+    pub fn wait_until_well(&self) {
+        self.hosts[0].wait_until_well();
+    }
+
     /// Does what a section of a manual says: blocks that begin with "```sh hosts=1,2".
     ///
     /// # Panics
     /// If something of it fails.
-    pub fn follow(&mut self, manual: &str, heading: &str) {
-        let section =
-            manual.split("\n## ").find(|section| section.starts_with(heading)).expect("there is such a section");
-        for block in section.split("\n```sh hosts=").skip(1) {
-            let (hosts, rest) = block.split_once('\n').expect("a block has lines");
-            let lines = rest.split("\n```").next().unwrap_or_default();
-            for number in hosts.split(',') {
-                let host = self.host(number.parse().expect("the number of a host"));
+    pub fn follow(&mut self, heading: &str) {
+        self.follow_on(heading, |_| true);
+    }
+
+    /// As [`Self::follow`], on some hosts only.
+    ///
+    /// # Panics
+    /// If something of it fails.
+    pub fn follow_on(&mut self, heading: &str, is_meant: impl Fn(usize) -> bool) {
+        for (kind, lines) in manual::blocks(manual::section(manual::OPERATIONS, &format!("## {heading}"))) {
+            let Some(hosts) = kind.strip_prefix("sh hosts=") else { continue };
+            let numbers = hosts.split(',').map(|number| number.parse().expect("the number of a host"));
+            for number in numbers.filter(|number| is_meant(*number)) {
+                let host = self.host(number);
                 lines.lines().for_each(|line| host.type_in(line));
             }
         }
@@ -144,8 +178,8 @@ impl Host {
     /// If it cannot be started.
     #[must_use]
     pub fn run(&self, line: &str) -> Ended {
-        let line = format!("cd {}/system; {line}", self.root.display());
-        self.holder.enter("bash").args(["-euo", "pipefail", "-c", &line]).end()
+        let line = format!("cd /srv/home; {line}");
+        self.holder.enter("bash").args(["-euo", "pipefail", "-c", &line]).limit(LINE_LIMIT).end()
     }
 
     /// Runs a line of shell and demands success; its standard output.
@@ -159,11 +193,27 @@ impl Host {
         ended.stdout
     }
 
+    /// Runs a line of shell and demands that it fails with these words.
+    ///
+    /// # Panics
+    /// If it does not.
+    #[track_caller]
+    pub fn refuses(&self, line: &str, words: &str) {
+        let ended = self.run(line);
+        let has_failed = ended.status.is_some_and(|status| !status.success());
+        assert!(has_failed && ended.stderr.contains(words), "'{words}' is expected: {}", ended.describe());
+    }
+
+    fn wait_until_well(&self) {
+        crate::health::wait_until_well(|| self.run("holdfast status --json"));
+    }
+
     /// As the manual has it. There is no systemd here: the service is started by the line of its unit.
     fn type_in(&mut self, line: &str) {
         match line {
-            "systemctl enable --now holdfast" => self.start(),
-            "systemctl disable --now holdfast" => self.end(Signal::SIGTERM),
+            "systemctl enable --now holdfast" | "systemctl start holdfast" => self.start(),
+            "systemctl disable --now holdfast" | "systemctl stop holdfast" => self.end(Signal::SIGTERM),
+            "holdfast status" => self.wait_until_well(),
             line => drop(self.ok(line)),
         }
     }
@@ -180,13 +230,18 @@ impl Host {
     /// If it does not.
     pub fn start(&mut self) {
         let unit = std::fs::read_to_string(self.path("/etc/systemd/system/holdfast.service")).expect("there is a unit");
-        let line = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("it says what to start");
-        let socket = self.root.join("notify");
+        let value =
+            |key| unit.lines().find_map(|line| line.strip_prefix(key)).expect("it says what to start, and as whom");
+        let (line, user, socket) = (value("ExecStart="), value("User="), self.path("/run/notify"));
         let _ = std::fs::remove_file(&socket);
         let told = UnixDatagram::bind(&socket).expect("a socket can be made");
+        self.ok("chmod a+w /run/notify");
         let mut command = tagged_command("nsenter", PART);
-        command.args(["--mount", "--net", "--target", &self.holder.0.id().to_string()]).args(line.split(' '));
-        command.env("NOTIFY_SOCKET", &socket).stdout(Stdio::null());
+        command.args(["--mount", "--net", "--target", &self.holder.0.id().to_string()]);
+        command
+            .args(["setpriv", "--reuid", user, "--regid", user, "--clear-groups", "--no-new-privs"])
+            .args(line.split(' '));
+        command.env("NOTIFY_SOCKET", "/run/notify").envs(self.environment.iter().copied()).stdout(Stdio::null());
         self.service = Some(command.spawn().expect("nsenter can be started"));
         told.set_read_timeout(Some(SERVICE_LIMIT)).expect("a time limit can be set");
         let mut word = [0; 64];
@@ -201,14 +256,19 @@ impl Host {
     pub fn end(&mut self, signal: Signal) {
         let Some(mut service) = self.service.take() else { return };
         assert!(processes::signal(service.id(), signal));
-        assert!(wait_or_kill(&mut service, seconds(30)).is_some(), "host {}'s service does not end", self.number);
+        let status = wait_or_kill(&mut service, seconds(30));
+        let is_clean = status.is_some_and(|status| status.success() || signal == Signal::SIGKILL);
+        assert!(is_clean, "host {}'s service does not end well: {status:?}", self.number);
     }
 }
 
 impl Drop for Hosts {
     /// Mounts have processes of their own.
     fn drop(&mut self) {
-        let left = processes::tagged(&format!("{}={PART}", variables::PART));
+        let (mut left, of_room) =
+            (processes::tagged(&format!("{}={PART}", variables::PART)), processes::tagged(&processes::room_tag()));
+        // Another room may have hosts, too.
+        left.retain(|process| of_room.contains(process));
         processes::kill_all(&left, seconds(10));
         self.hosts.clear();
         remove_directory(&self.root);

@@ -14,6 +14,7 @@ pub mod health;
 pub mod hosts;
 pub mod load;
 pub mod manifest;
+pub mod manual;
 pub mod namespace;
 pub mod posix;
 pub mod preloaded;

@@ -1,9 +1,9 @@
 //! A cluster under load: writers of all kinds, and a reader of files that were there before, none of whose calls may fail.
 
-use crate::Cluster;
 use crate::block::{Seen, Stamp, run_of_blocks};
 use crate::wait::seconds;
 use crate::workload::{Crew, Signal, blocks_of, wait_for_progress};
+use crate::{Cluster, Run};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -56,6 +56,25 @@ pub fn under_load_at(mount: &Path, seed: u64, faults: impl FnOnce(&Signal, &Atom
     let mut load = Load { crew, seed, longest };
     load.verify(mount);
     load
+}
+
+/// As [`under_load_at`], with fio beside it that overwrites the file `fio` and verifies it, again and again.
+///
+/// # Panics
+/// As there, or if fio fails.
+pub fn under_fio_at(mount: &Path, seed: u64, faults: impl FnOnce(&Signal, &AtomicU64)) -> Load {
+    const JOB: &str = "--name=job --rw=randwrite --bs=32k --size=4M --rate=4M --fsync=16 --direct=1 --fallocate=none --verify=crc32c --verify_fatal=1 --verify_state_save=0";
+    let stop = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for round in (1..).take_while(|_| !stop.load(Ordering::Relaxed)) {
+                let own = [format!("--randseed={round}"), format!("--filename={}/fio", mount.display())];
+                Run::new("fio").args(JOB.split(' ')).args(own).limit(seconds(120)).ok();
+            }
+        });
+        let _guard = StopReader(&stop);
+        under_load_at(mount, seed, faults)
+    })
 }
 
 impl Load {

@@ -13,13 +13,18 @@ use std::path::{Path, PathBuf};
 
 const CONTROL: &str = "/sys/fs/fuse/connections";
 
-/// Moves this process into a mount namespace of its own. Must run before any thread is started: a namespace is a
+/// Moves this process into mount and network namespaces of its own, so that nobody takes the port of a role that was killed.
+/// Must run before any thread is started: a namespace is a
 /// thread's.
 ///
 /// # Errors
 /// When not root, or when a sandbox forbids it.
 pub fn enter() -> Result<()> {
-    unshare(CloneFlags::CLONE_NEWNS).context("cannot enter a mount namespace; the end-to-end tests run as root")?;
+    unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET)
+        .context("cannot enter namespaces; the end-to-end tests run as root")?;
+    let raised =
+        std::process::Command::new("ip").args(["link", "set", "lo", "up"]).status().context("cannot run ip(8)")?;
+    anyhow::ensure!(raised.success(), "the loopback device does not come up");
     let nothing: Option<&str> = None;
     mount(nothing, "/", nothing, MsFlags::MS_REC | MsFlags::MS_PRIVATE, nothing)
         .context("cannot make the mounts private")?;

@@ -117,7 +117,8 @@ fn damage_of_any_file_is_found_and_healed(room: &mut Room) {
         for (role, index, pid) in killed {
             cluster.wait_for_another(role, index, pid, seconds(60));
         }
-        wait::for_state("everything is where it belongs", seconds(120), || {
+        // The disks of a new volume are first compared when it gets its floor, after a little more than two minutes.
+        wait::for_state("everything is where it belongs", seconds(240), || {
             let status = status_of(&cluster);
             is_whole(&status) && cluster.admin(&["fsck", "demo", "--verify-data"]).status.is_some_and(|s| s.success())
         });

@@ -1,41 +1,146 @@
-//! The operator's drill: every command of it, as `docs/OPERATIONS.md` has it.
+//! One machine, and what README and manual have people do on it: every command as it stands.
 #![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::command::holdfast_binary;
-use holdfast_tests::wait::seconds;
+use holdfast_tests::hosts::Hosts;
+use holdfast_tests::manual::{OPERATIONS, script, section};
 use holdfast_tests::{Claim, Room, Run, claims};
-use std::fs;
-use std::path::Path;
 use std::process::ExitCode;
 
 const CLAIMS: &[Claim] = &claims![
     300 => the_lines_of_the_drill_do_what_they_say,
+    300 => all_other_lines_of_the_manual_work_one_after_another,
+    90 => the_lines_of_the_readme_work,
+    180 => the_package_is_installed_and_removed,
+    90 => mount_takes_its_flags_a_directory_of_a_volume_and_other_users_than_root,
+    90 => a_host_serves_over_ipv6_and_logs_to_files_that_are_rotated,
+    120 => roles_run_one_by_one_from_a_file_and_a_mounted_volume_is_taken_away_by_force,
 ];
+
+const DRILL: &str = "### A drill";
 
 fn main() -> ExitCode {
     holdfast_tests::room::run(CLAIMS)
 }
 
-/// Lines of shell in a section of a document.
-fn lines_of(document: &str, section: &str) -> String {
-    let (_, text) = document.split_once(&format!("\n### {section}\n")).expect("the section is there");
-    let text = text.split("\n## ").next().unwrap();
-    let blocks = text.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap());
-    blocks.collect()
+/// A machine on which the program is installed.
+fn machine() -> Hosts {
+    let mut hosts = Hosts::new(1);
+    hosts.host(1).ok("./holdfast install --prefix /usr");
+    hosts
 }
 
-fn the_lines_of_the_drill_do_what_they_say(room: &mut Room) {
-    let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/OPERATIONS.md");
-    let lines = lines_of(&fs::read_to_string(document).unwrap(), "A drill");
-    assert!(lines.lines().count() > 25, "{lines}");
-    // The room has a mount namespace of its own: nobody else sees this directory.
-    let directory = room.local_directory();
-    Run::new("mount").arg("--bind").arg(&directory).arg("/srv").ok();
-    let programs = directory.join("bin");
-    fs::create_dir(&programs).unwrap();
-    std::os::unix::fs::symlink(holdfast_binary(), programs.join("holdfast")).unwrap();
-    let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
-    let said = Run::shell(&format!("set -x\n{lines}")).env("PATH", path).limit(seconds(280)).ok();
-    eprintln!("{said}");
-    assert!(!directory.join("drill").exists());
+fn run(lines: &str, lines_min: usize) {
+    assert!(lines.lines().count() >= lines_min, "{lines}");
+    eprintln!("{}", machine().host(1).ok(&format!("set -x +o pipefail\n{lines}")));
+}
+
+fn the_lines_of_the_drill_do_what_they_say(_: &mut Room) {
+    run(&(script(section(OPERATIONS, DRILL)) + "test ! -e /srv/drill"), 25);
+}
+
+fn all_other_lines_of_the_manual_work_one_after_another(_: &mut Room) {
+    run(&(script(&OPERATIONS.replace(section(OPERATIONS, DRILL), "")) + "test ! -e holdfast-data"), 60);
+}
+
+/// Without cargo: the program is built, and the tests are running.
+fn the_lines_of_the_readme_work(_: &mut Room) {
+    let readme = include_str!("../../README.md").replace("cargo xtask test\n", "").replace("target/release/", "");
+    let readme = readme.replace("cargo run --release -- up --mount /mnt/demo\n", "holdfast up --mount /mnt/demo &\n");
+    run(&(script(&readme) + "umount /mnt/backup; kill %1; wait %1"), 5);
+}
+
+fn the_package_is_installed_and_removed(_: &mut Room) {
+    let mut hosts = Hosts::new(1);
+    let package = Run::new(holdfast_binary().with_file_name("xtask")).args(["package", "--binary"]);
+    package.arg(holdfast_binary()).arg("--out").arg(hosts.host(1).path("/srv/home")).ok();
+    // The host has a /var/lib of its own.
+    Run::new("cp").args(["-a", "/var/lib/dpkg"]).arg(hosts.host(1).path("/var/lib")).ok();
+    hosts.host(1).ok("rm -f /var/lib/dpkg/triggers/File /etc/dpkg/dpkg.cfg.d/*");
+    hosts.follow("Install");
+    let host = hosts.host(1);
+    let installed = [
+        "/usr/bin/volmgr",
+        "/sbin/mount.fuse.holdfast",
+        "/lib/systemd/system/holdfast.service",
+        "/usr/share/man/man1/holdfast.1",
+        "/usr/share/bash-completion/completions/holdfast",
+    ];
+    host.ok(&format!("ls -L {} && id holdfast", installed.join(" ")));
+    host.ok("holdfast serve --check-config --config /usr/share/holdfast/three-hosts/host1.toml");
+    host.ok("runuser -u holdfast -- metanode format --dir /var/lib/holdfast/metanode");
+    host.ok("dpkg --purge holdfast");
+    installed.iter().for_each(|path| host.refuses(&format!("ls {path}"), "No such file"));
+    host.ok("test -e /var/lib/holdfast/metanode/superblock");
+}
+
+fn mount_takes_its_flags_a_directory_of_a_volume_and_other_users_than_root(_: &mut Room) {
+    let mut hosts = machine();
+    let host = hosts.host(1);
+    host.ok("holdfast up --mount /mnt/all > log 2>&1 & until mountpoint -q /mnt/all; do sleep 0.2; done");
+    host.ok("mkdir -p /mnt/all/a/b /mnt/part; echo seen > /mnt/all/a/b/file; chown nobody /mnt/all/a/b /mnt/part");
+    host.ok("mount -f -t fuse.holdfast localhost/demo /mnt/part; ! mountpoint /mnt/part");
+    host.refuses("mount -t fuse.holdfast localhost/demo/a/c /mnt/part", "has no directory 'a/c'");
+    host.refuses("mount -t fuse.holdfast localhost/demo/a/b/file /mnt/part", "has no directory");
+    assert!(host.ok("mount -nsv -t fuse.holdfast localhost/demo/a/b /mnt/part -o odd").contains("is mounted at"));
+    assert_eq!(host.ok("cd /mnt/part; mkdir new; mv file new/; ls -a; cat ../all/a/b/new/file"), ".\n..\nnew\nseen\n");
+    host.ok("holdfast info /mnt/part/new/file; umount /mnt/part");
+
+    // As systems have it on which people log in.
+    host.ok("mknod -m 666 /run/fuse c 10 229; mount --bind /run/fuse /dev/fuse; : > /etc/fuse.conf");
+    let nobody = |line: &str| format!("cd /; runuser -u nobody -- sh -ec '{line}'");
+    let for_all = nobody("holdfast mount localhost/demo/a/b /mnt/part -o allow_other");
+    host.refuses(&for_all, "needs the line 'user_allow_other' in /etc/fuse.conf");
+    host.ok(
+        "echo 'localhost,127.0.0.1/demo/a/b /mnt/part fuse.holdfast user,noauto,x-systemd.automount 0 0' >> /etc/fstab",
+    );
+    host.ok(&nobody("mount /mnt/part; echo mine > /mnt/part/own"));
+    host.refuses("ls /mnt/part", "Permission denied");
+    assert_eq!(host.ok("findmnt -rno SOURCE,FSTYPE /mnt/part"), "localhost,127.0.0.1/demo/a/b fuse.holdfast\n");
+    host.ok(&nobody("umount /mnt/part"));
+    assert_eq!(host.ok(&format!("echo user_allow_other > /etc/fuse.conf; {for_all}; cat /mnt/part/own")), "mine\n");
+}
+
+fn a_host_serves_over_ipv6_and_logs_to_files_that_are_rotated(_: &mut Room) {
+    let mut hosts = machine();
+    let host = hosts.host(1);
+    host.ok(r#"mkdir /etc/holdfast /srv/log; touch /srv/log/holdfast.log.2020-01-{10..29}
+        sed -E 's/"10[0-9.,]+/"[::1]/' deploy/three-hosts/host1.toml > /etc/holdfast/holdfast.toml
+        printf '[log]\nlevel = "warn,holdfast_metanode=info"\ndir = "/srv/log"\n' >> /etc/holdfast/holdfast.toml
+        holdfast format
+        holdfast serve > said 2>&1 &
+        until [ $(grep -c ready said) = 4 ]; do kill -0 $!; sleep 0.2; done
+        holdfast volume create six --code 1+1
+        mount -t fuse.holdfast '[::1]/six' /mnt && cp deploy/holdfast.service /mnt && umount /mnt
+        holdfast fsck six --verify-data
+        holdfast debug bundle"#);
+    let log = host.ok("tar -xzOf holdfast-bundle.tar.gz --wildcards '*/holdfast.log.*'");
+    assert!(log.contains("Z  INFO holdfast_metanode") && !log.contains("INFO holdfast_datanode"), "{log}");
+    assert_eq!(host.ok("ls /srv/log | wc -l"), "14\n");
+}
+
+fn roles_run_one_by_one_from_a_file_and_a_mounted_volume_is_taken_away_by_force(_: &mut Room) {
+    let mut hosts = machine();
+    let host = hosts.host(1);
+    host.ok(r"install -D deploy/three-hosts/host1.toml /etc/holdfast/holdfast.toml
+        file='--config /etc/holdfast/holdfast.toml'
+        for role in volmgr metanode datanode; do
+            $role format $file --check-config
+            test ! -e /var/lib/holdfast/$role
+            $role format $file
+            $role serve $file --check-config
+            HOLDFAST_LOG_DIR=/srv/log-$role $role serve $file > said-$role 2>&1 &
+            until grep -q ready said-$role; do kill -0 $!; sleep 0.2; done
+            ls /srv/log-$role/holdfast.log.*
+        done
+        until holdfast volume create one --code 1+1; do sleep 1; done
+        holdfast volume set one --failure-domain disk
+        holdfast volume export-metadata one empty
+        mkdir /mnt/before /mnt/after; holdfast mount 10.0.0.1/one /mnt/before; touch /mnt/before/file");
+    host.refuses("holdfast volume import-metadata one empty --yes", "is mounted");
+    host.ok("holdfast volume import-metadata one empty --yes --force");
+    assert_eq!(host.ok("holdfast mount 10.0.0.1/one /mnt/after; ls /mnt/after"), "");
+    host.refuses("holdfast volume delete one --yes", "is mounted");
+    host.ok("holdfast volume delete one --yes --force");
+    host.ok(". /usr/share/bash-completion/completions/holdfast; complete -p holdfast");
 }

@@ -2,7 +2,7 @@
 //! the node comes back and is used again.
 
 use holdfast_tests::block::run_of_blocks;
-use holdfast_tests::health::{holds_data, is_whole, number_in_role, number_of, status_of};
+use holdfast_tests::health::{holds_data, is_whole, number_in_role, number_of, status_of, wait_until_well};
 use holdfast_tests::load::{self, PROGRESS_LIMIT, under_load};
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::workload::{Signal, wait_for_progress};
@@ -19,7 +19,7 @@ const CLAIMS: &[Claim] = &claims![
     300 => any_two_datanodes_may_die_and_come_back,
     120 => a_metanode_and_two_datanodes_may_die_at_once,
     150 => nodes_that_hang_without_dying_hold_nobody_up,
-    150 => a_metanode_that_lost_its_log_is_brought_back_and_votes,
+    150 => a_metanode_that_lost_its_log_comes_back_by_itself_and_votes,
     180 => a_lost_write_is_reported_to_its_writer_although_a_reader_closed_first,
     90 => a_mount_that_cannot_flush_ends_in_time_names_the_file_and_fails,
     300 => a_datanode_that_is_gone_for_good_is_replaced_and_then_two_others_may_die,
@@ -147,18 +147,16 @@ fn a_metanode_and_two_datanodes_may_die_at_once(room: &mut Room) {
     });
 }
 
-/// Without its log it must not serve; brought back by the command, it carries the quorum when another one dies.
-fn a_metanode_that_lost_its_log_is_brought_back_and_votes(room: &mut Room) {
+/// Without its log it must not serve; with a new one it carries the quorum when another one dies.
+fn a_metanode_that_lost_its_log_comes_back_by_itself_and_votes(room: &mut Room) {
     let cluster = room.cluster();
     let directory = cluster.role_directory("metanode", 1);
     under_load(cluster, 6, |signal, reads| {
         std::fs::rename(directory.join("consensus"), directory.join("mislaid")).expect("a log can be mislaid");
         let killed = cluster.kill("metanode", 1);
         wait_for_progress(signal, CALLS_WHILE_DEAD, PROGRESS_LIMIT, || {});
-        let said = cluster.admin_ok(&["metanode", "recover", "--json", "--dir", &directory.to_string_lossy()]);
-        assert!(said.contains("\"recovered\":true"), "{said}");
         cluster.wait_for_another("metanode", 1, killed, RESTART_LIMIT);
-        wait_until_used(cluster, "metanode", 1);
+        wait_until_well(|| cluster.admin(&["status", "--json"]));
         kill_and_let_come_back(cluster, &[("metanode", 0)], signal, reads);
     });
 }
@@ -268,7 +266,7 @@ fn a_datanode_that_is_gone_for_good_is_replaced_and_then_two_others_may_die(room
         wait::for_state("they have their places again", seconds(120), || is_whole(&status_of(&cluster)));
     });
     cluster.admin_ok(&["node", "remove", &id.to_string()]);
-    wait::for_state("the cluster is healthy without it", seconds(60), || status_of(&cluster)["state"] == "healthy");
+    wait_until_well(|| cluster.admin(&["status", "--json"]));
 }
 
 /// Numbers of the metanodes that have the table of the volume.
@@ -304,7 +302,7 @@ fn a_metanode_that_is_gone_for_good_is_replaced_and_then_each_other_may_die(room
     let again = cluster.admin_ok(&["metanode", "replace", &numbers[gone].to_string()]);
     assert!(again.contains("has no metadata of any volume"), "{again}");
     cluster.admin_ok(&["node", "remove", &numbers[gone].to_string()]);
-    wait::for_state("the cluster is healthy without it", seconds(60), || status_of(&cluster)["state"] == "healthy");
+    wait_until_well(|| cluster.admin(&["status", "--json"]));
     let refused = cluster.admin(&["metanode", "replace", &hosts_of_table(&cluster).first().unwrap_or(&0).to_string()]);
     assert!(refused.stderr.contains("start one more first"), "{}", refused.describe());
 }
@@ -401,6 +399,6 @@ fn two_datanodes_join_two_others_are_emptied_under_load_and_thrown_away_and_two_
     for number in numbers {
         cluster.admin_ok(&["node", "remove", &number.to_string()]);
     }
-    wait::for_state("the cluster is healthy without them", seconds(60), || status_of(&cluster)["state"] == "healthy");
+    wait_until_well(|| cluster.admin(&["status", "--json"]));
     drop((cluster, added));
 }

@@ -2,11 +2,13 @@
 #![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::hosts::{Host, Hosts};
-use holdfast_tests::load::{PROGRESS_LIMIT, under_load_at};
+use holdfast_tests::load::{PROGRESS_LIMIT, under_fio_at};
+use holdfast_tests::shards::Disk;
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::workload::wait_for_progress;
 use holdfast_tests::{Claim, Room, claims};
 use nix::sys::signal::Signal;
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
@@ -14,9 +16,13 @@ const CLAIMS: &[Claim] = &claims![
     180 => three_hosts_come_up_as_the_manual_says_and_a_fourth_mounts_by_fstab,
     300 => any_host_may_be_killed_cut_off_or_restarted_and_comes_back,
     300 => a_host_is_replaced_as_the_manual_says_while_its_volume_is_used,
+    300 => a_metanode_is_formatted_anew_and_each_volume_manager_that_leads_is_killed,
+    300 => hosts_are_upgraded_one_by_one_and_the_volume_follows_the_last,
+    400 => in_every_partition_a_minority_answers_nothing_old_and_it_heals,
+    200 => a_volume_that_lost_two_logs_is_recovered_as_the_manual_says,
+    200 => a_disk_moves_to_another_host_with_its_data,
+    300 => a_host_that_is_broken_for_good_is_removed_without_a_drain,
 ];
-
-const MANUAL: &str = include_str!("../../docs/OPERATIONS.md");
 
 /// Calls that must succeed while a host is away.
 const CALLS_WHILE_AWAY: u64 = 40;
@@ -25,14 +31,8 @@ fn main() -> ExitCode {
     holdfast_tests::room::run(CLAIMS)
 }
 
-fn bring_up(count: usize) -> Hosts {
-    let mut hosts = Hosts::new(count);
-    hosts.follow(MANUAL, "Three hosts");
-    hosts
-}
-
 fn three_hosts_come_up_as_the_manual_says_and_a_fourth_mounts_by_fstab(_: &mut Room) {
-    let mut hosts = bring_up(4);
+    let mut hosts = Hosts::brought_up(4);
     let refused = hosts.host(1).run("holdfast volume create wide --code 4+2 --failure-domain host");
     assert!(refused.stderr.contains("1+2 would fit"), "{}", refused.describe());
     let checked = hosts.host(3).ok("holdfast serve --check-config");
@@ -75,6 +75,9 @@ fn every_metric_of_the_dashboard_and_the_alerts_is_there(host: &Host) {
     for name in names {
         assert!(all.lines().any(|line| line.starts_with(&format!("{name}{{"))), "{name} is missing in:\n{all}");
     }
+    for layer in ["fuse", "metadata", "shards", "cache", "metanode", "raft", "datanode", "disk"] {
+        assert!(all.contains(&format!("{{layer=\"{layer}\",operation=")), "{layer} is missing in:\n{all}");
+    }
     let leaders = all.lines().filter(|line| line.starts_with("holdfast_problems{grade=\"danger\"}")).count();
     assert_eq!(leaders, 1, "the cluster is told by the volume manager that leads");
 }
@@ -87,10 +90,9 @@ enum Absence {
 }
 
 fn any_host_may_be_killed_cut_off_or_restarted_and_comes_back(_: &mut Room) {
-    let mut hosts = bring_up(4);
+    let mut hosts = Hosts::brought_up(4);
     let mount = hosts.host(4).path("/mnt/photos");
-    under_load_at(&mount, 1, |signal, _| {
-        let is_well = |hosts: &mut Hosts| hosts.host(1).run("holdfast status").status.unwrap().success();
+    under_fio_at(&mount, 1, |signal, _| {
         for number in 1..=3 {
             for absence in [Absence::Killed, Absence::CutOff, Absence::Restarted] {
                 match absence {
@@ -105,24 +107,223 @@ fn any_host_may_be_killed_cut_off_or_restarted_and_comes_back(_: &mut Room) {
                     Absence::CutOff => hosts.set_cut_off(number, false),
                     Absence::Killed | Absence::Restarted => hosts.host(number).start(),
                 }
-                wait::for_state("all is well again", seconds(60), || is_well(&mut hosts));
+                hosts.wait_until_well();
             }
         }
     });
+    assert_fully_redundant(&mut hosts, &[1, 2, 3]);
 }
 
 fn a_host_is_replaced_as_the_manual_says_while_its_volume_is_used(_: &mut Room) {
-    let mut hosts = bring_up(5);
+    let mut hosts = Hosts::brought_up(5);
     let mount = hosts.host(4).path("/mnt/photos");
-    under_load_at(&mount, 1, |signal, _| {
+    under_fio_at(&mount, 1, |signal, _| {
         // With several volumes, the emptiest metanode would be given some for balance.
         hosts.host(1).ok("holdfast volume create more --code 1+2 && holdfast volume create most --code 1+2");
-        hosts.follow(MANUAL, "A host that is replaced");
+        hosts.follow("A host that is replaced");
+        hosts.host(3).ok("rm -r /var/lib/holdfast /srv/disk1 /srv/disk2");
         wait_for_progress(signal, CALLS_WHILE_AWAY, PROGRESS_LIMIT, || {});
     });
+    assert_fully_redundant(&mut hosts, &[1, 2, 5]);
     let listed = hosts.host(1).ok("holdfast host list");
     assert!(listed.contains("10.0.0.5") && !listed.contains("10.0.0.3"), "{listed}");
     hosts.host(5).end(Signal::SIGKILL);
     let refused = hosts.host(1).run("holdfast host remove 10.0.0.2");
     assert!(refused.stderr.contains("host 10.0.0.2 runs"), "{}", refused.describe());
+}
+
+/// By `status`, and by the segment files: each chunk of each file is on as many hosts as it has shards.
+fn assert_fully_redundant(hosts: &mut Hosts, serving: &[usize]) {
+    hosts.wait_until_well();
+    // Chunks may be packed anew between the two looks.
+    wait::for_state("every shard is on a host of its own", seconds(30), || {
+        let told = hosts.host(4).ok("find /mnt/photos -type f -print0 | xargs -0 holdfast info --json");
+        let files = serde_json::Deserializer::from_str(&told).into_iter::<Vec<Value>>().flat_map(Result::unwrap);
+        let chunks: Vec<Value> = files.flat_map(|file| file["chunks"].as_array().unwrap().clone()).collect();
+        assert!(chunks.len() >= 24, "{told}");
+        let held_by = |number: &usize| -> BTreeSet<u64> {
+            let disks = ["/srv/disk1", "/srv/disk2"].map(|disk| Disk::read(&hosts.host(*number).path(disk)));
+            disks.iter().flatten().flat_map(Disk::live_chunks).map(|(.., chunk)| chunk).collect()
+        };
+        let held: Vec<_> = serving.iter().map(held_by).collect();
+        chunks.iter().all(|chunk| {
+            let hosts_count = held.iter().filter(|of_host| of_host.contains(&chunk["id"].as_u64().unwrap())).count();
+            hosts_count >= chunk["shards"].as_array().unwrap().len()
+        })
+    });
+}
+
+fn photos(hosts: &mut Hosts) -> Value {
+    hosts.host(1).run("holdfast volume show photos --json").json()
+}
+
+/// Number of the host that a command names before a word, in one line.
+fn host_with(hosts: &mut Hosts, command: &str, word: &str) -> usize {
+    let find = || {
+        let said = hosts.host(1).ok(command);
+        said.split_once(word)?.0.rsplit_once("10.0.0.")?.1[..1].parse().ok()
+    };
+    wait::until(seconds(30), find).unwrap_or_else(|| panic!("'{command}' does not say '{word}'"))
+}
+
+fn a_metanode_is_formatted_anew_and_each_volume_manager_that_leads_is_killed(_: &mut Room) {
+    let mut hosts = Hosts::brought_up(4);
+    let mount = hosts.host(4).path("/mnt/photos");
+    under_fio_at(&mount, 1, |signal, _| {
+        let host = hosts.host(2);
+        let old = host.ok("holdfast metanode list | awk '/10.0.0.2:/ { print $1 }'");
+        host.end(Signal::SIGKILL);
+        host.ok("rm -r /var/lib/holdfast/metanode; runuser -u holdfast -- holdfast format --join");
+        host.start();
+        host.ok(&format!("until holdfast metanode replace {old} do sleep 1; done"));
+        for _ in 0..3 {
+            hosts.wait_until_well();
+            let leader = host_with(&mut hosts, "holdfast volmgr list", "leader");
+            hosts.host(leader).end(Signal::SIGKILL);
+            hosts.host(leader % 3 + 1).ok("holdfast volume list");
+            wait_for_progress(signal, CALLS_WHILE_AWAY, PROGRESS_LIMIT, || {});
+            hosts.host(leader).start();
+        }
+    });
+    assert_fully_redundant(&mut hosts, &[1, 2, 3]);
+}
+
+fn hosts_are_upgraded_one_by_one_and_the_volume_follows_the_last(_: &mut Room) {
+    let mut hosts = Hosts::new(4);
+    (1..=3).for_each(|number| hosts.host(number).environment.push(("HOLDFAST_FEATURE_LEVEL", "3")));
+    hosts.follow("Three hosts");
+    hosts.host(1).ok("holdfast volume create asleep --code 2+1");
+    let levels = |hosts: &mut Hosts| {
+        let volumes = hosts.host(1).run("holdfast volume list --json").json();
+        [0, 1].map(|index| volumes[index]["feature_level"].as_u64().unwrap())
+    };
+    let mount = hosts.host(4).path("/mnt/photos");
+    under_fio_at(&mount, 1, |signal, _| {
+        for number in 1..=3 {
+            wait::for_state("the volumes are at the old level", seconds(30), || levels(&mut hosts) == [3, 3]);
+            let host = hosts.host(number);
+            host.environment.clear();
+            host.end(Signal::SIGTERM);
+            host.start();
+            hosts.wait_until_well();
+            wait_for_progress(signal, CALLS_WHILE_AWAY, PROGRESS_LIMIT, || {});
+        }
+        wait::for_state("the volumes are at the new level", seconds(30), || {
+            levels(&mut hosts).iter().all(|level| *level >= 7)
+        });
+    });
+    assert_fully_redundant(&mut hosts, &[1, 2, 3]);
+}
+
+/// Each host has a mount, and `word` is a symbolic link: the table alone says what it is.
+fn in_every_partition_a_minority_answers_nothing_old_and_it_heals(_: &mut Room) {
+    type Cuts = &'static [(usize, usize)];
+    /// Hosts by their part: 0 leads the volume, 1 and 2 follow, 3 only mounts it. Each with the reader whose mount is cut off from the majority.
+    const PARTITIONS: [(&str, Cuts, Option<usize>); 6] = [
+        ("the leader alone", &[(0, 1), (1, 0), (0, 2), (2, 0), (0, 3), (3, 0)], Some(0)),
+        ("a follower alone", &[(2, 1), (1, 2), (2, 0), (0, 2), (2, 3), (3, 2)], Some(2)),
+        ("the leader hears nothing", &[(1, 0), (2, 0), (3, 0)], Some(0)),
+        ("nobody hears the leader", &[(0, 1), (0, 2), (0, 3)], Some(0)),
+        ("a client with the leader alone", &[(0, 1), (1, 0), (0, 2), (2, 0), (3, 1), (1, 3), (3, 2), (2, 3)], Some(3)),
+        ("one link is cut", &[(0, 2), (2, 0)], None),
+    ];
+    let mut hosts = Hosts::brought_up(4);
+    (1..=3).for_each(|number| {
+        drop(hosts.host(number).ok("mkdir /mnt/photos; holdfast mount 10.0.0.1,10.0.0.2,10.0.0.3/photos /mnt/photos"))
+    });
+    let read = |host: &mut Host| {
+        let word = host.path("/mnt/photos/word");
+        std::thread::spawn(move || std::fs::read_link(word).unwrap().into_os_string())
+    };
+    hosts.host(4).ok("ln -s first /mnt/photos/word");
+    for (name, cuts, cut_off) in PARTITIONS {
+        let leader = host_with(&mut hosts, "holdfast volume show photos", "leader");
+        let parts = [leader, leader % 3 + 1, (leader + 1) % 3 + 1, 4];
+        hosts.set_cuts(&cuts.iter().map(|(from, to)| (parts[*from], parts[*to])).collect::<Vec<_>>());
+        hosts.host(parts[1]).ok(&format!("ln -sfn '{name}' /mnt/photos/word"));
+        let reader = read(hosts.host(parts[cut_off.unwrap_or(3)]));
+        hosts
+            .host(parts[1])
+            .ok("dd if=/dev/urandom of=/mnt/photos/data bs=1M count=1 conv=fsync; holdfast volume list");
+        assert!(cut_off.is_none() || !reader.is_finished(), "{name}: a minority answers {:?}", reader.join());
+        hosts.set_cuts(&[]);
+        assert_eq!(reader.join().unwrap(), name);
+        (1..=4).for_each(|number| assert_eq!(read(hosts.host(number)).join().unwrap(), name));
+        hosts.wait_until_well();
+    }
+
+    hosts.set_cuts(&[(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)]);
+    let made = hosts.host(4).path("/mnt/photos/made");
+    let writer = std::thread::spawn(move || std::fs::create_dir(made));
+    hosts.host(4).refuses("holdfast task rate 50 --volmgr 10.0.0.1,10.0.0.2,10.0.0.3", "volume manager");
+    assert!(!writer.is_finished(), "a change is answered without a majority: {:?}", writer.join());
+    hosts.set_cuts(&[]);
+    writer.join().unwrap().unwrap();
+    hosts.wait_until_well();
+    hosts.host(1).ok("test -d /mnt/photos/made && holdfast fsck photos --verify-data");
+}
+
+fn a_volume_that_lost_two_logs_is_recovered_as_the_manual_says(_: &mut Room) {
+    let mut hosts = Hosts::brought_up(4);
+    hosts.host(1).refuses("holdfast volume recover photos --from 2 --yes", "needs no recovery");
+    // Host 1 is of the majority that has the last change. Its log does not say that this is committed.
+    hosts.host(3).end(Signal::SIGKILL);
+    hosts.host(4).ok("cp -r deploy /mnt/photos && umount /mnt/photos && mount /mnt/photos && mkdir /mnt/photos/last");
+    [2, 1].into_iter().for_each(|number| hosts.host(number).end(Signal::SIGKILL));
+    hosts.host(1).start();
+    for number in [2, 3] {
+        hosts.host(number).ok("rm -r /var/lib/holdfast/metanode/consensus");
+        hosts.host(number).start();
+    }
+    let says_how = || hosts.host(1).run("holdfast status").stdout.contains("holdfast volume recover");
+    wait::for_state("status says what to do", seconds(60), says_how);
+    hosts.host(2).ok("test ! -e /var/lib/holdfast/metanode/consensus");
+    hosts.follow("A volume that lost most of its metanodes");
+    assert_eq!(photos(&mut hosts)["incarnation"], 2);
+    hosts.wait_until_well();
+    hosts.host(1).end(Signal::SIGKILL);
+    hosts.host(4).ok("umount -cil /mnt/photos; mount /mnt/photos && diff -r deploy /mnt/photos/deploy && cp -r deploy /mnt/photos/last/again");
+}
+
+fn a_disk_moves_to_another_host_with_its_data(_: &mut Room) {
+    let mut hosts = Hosts::brought_up(4);
+    let spread = "for n in $(seq 40); do head -c 200K holdfast > /mnt/photos/$RANDOM-$n; done";
+    hosts.host(4).ok(spread);
+    hosts.host(1).ok("holdfast pause-healing");
+    hosts.host(3).end(Signal::SIGKILL);
+    for disk in [1, 2] {
+        let from = hosts.host(3).path(&format!("/srv/disk{disk}"));
+        hosts.host(2).ok(&format!(
+            r#"mv {} /srv/moved{disk}
+            runuser -u holdfast -- holdfast disk add --dir /var/lib/holdfast/datanode{disk} --disk /srv/moved{disk}
+            sed -i 's|"/srv/disk{disk}"|&, "/srv/moved{disk}"|' /etc/holdfast/holdfast.toml"#,
+            from.display()
+        ));
+    }
+    hosts.host(2).end(Signal::SIGTERM);
+    hosts.host(2).start();
+    // Nothing is rebuilt, and yet every shard is there.
+    let check = "holdfast fsck photos --verify-data";
+    wait::for_state("all shards are found", seconds(90), || hosts.host(1).run(check).status.unwrap().success());
+    hosts.host(4).ok(spread);
+    assert!(!hosts.host(4).ok("holdfast info /mnt/photos/*").contains("10.0.0.3"));
+    hosts.host(1).ok(check);
+}
+
+fn a_host_that_is_broken_for_good_is_removed_without_a_drain(_: &mut Room) {
+    let mut hosts = Hosts::brought_up(5);
+    let mount = hosts.host(4).path("/mnt/photos");
+    under_fio_at(&mount, 1, |signal, _| {
+        hosts.follow_on("A host that is replaced", |number| number == 5);
+        let metanode = |number: u8| format!("$(holdfast metanode list | awk '/10.0.0.{number}:/ {{ print $1 }}')");
+        hosts.host(1).ok(&format!("holdfast metanode move photos --from {} --to {}", metanode(2), metanode(5)));
+        let has_moved = || !hosts.host(1).ok("holdfast volume show photos").contains("10.0.0.2");
+        wait::for_state("the table has left host 2", seconds(60), has_moved);
+        hosts.host(1).ok("holdfast host drain 10.0.0.2 --cancel");
+        hosts.wait_until_well();
+        hosts.host(3).end(Signal::SIGKILL);
+        hosts.host(1).ok("for _ in $(seq 30); do holdfast host remove 10.0.0.3 && exit; sleep 1; done; false");
+        wait_for_progress(signal, CALLS_WHILE_AWAY, PROGRESS_LIMIT, || {});
+    });
+    assert_fully_redundant(&mut hosts, &[1, 2, 5]);
 }

@@ -234,7 +234,8 @@ fn fallocate_beyond_what_is_free_is_refused_and_changes_nothing(room: &mut Room)
     let (free, ..) = space(&d).unwrap();
     let before = seen();
     for mode in [0, libc::FALLOC_FL_KEEP_SIZE] {
-        for length in [free + (1 << 30), 1 << 62] {
+        // Another room may free some gigabytes meanwhile.
+        for length in [free + (16 << 30), 1 << 62] {
             let refused = errno(fallocate(&file, mode, 0, length));
             assert!(refused == libc::ENOSPC || refused == libc::EDQUOT, "mode {mode}, {length} bytes: errno {refused}");
         }

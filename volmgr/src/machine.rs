@@ -65,6 +65,9 @@ impl StateMachine for ClusterMachine {
                 | Op::LabelNode(_)
                 | Op::MoveTable(_)
                 | Op::EndMove(_)
+                | Op::RenewNode(_)
+                | Op::RenewReplica(_)
+                | Op::RestoreVolume(_)
                 | Op::ChooseVolmgrs(_)
                 | Op::EndVolmgrChange(_),
             ) => true,

@@ -8,9 +8,13 @@
 mod balancing;
 pub(crate) mod conversation;
 mod denial;
+mod digests;
 mod healing;
+mod leaders;
 mod moving;
+mod orders;
 mod proposal;
+mod renewing;
 mod sabotage;
 mod tasks;
 mod view;
@@ -24,8 +28,7 @@ pub use sabotage::Sabotage;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use holdfast_common::limits::GROUP_CAPACITY_BYTES;
-use holdfast_common::proof::Claim;
-use holdfast_common::{ClusterId, DiskId, GroupId, Incarnation, NodeId, Term, VolumeId};
+use holdfast_common::{ClusterId, DiskId, GroupId, Incarnation, LogIndex, NodeId, Term, VolumeId};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::cluster::{
     ActivateVolume, AllocateGroups, ClusterReply, ConfirmDrops, CreateVolume, DeleteVolume, DiskRecord, GroupRecord,
@@ -33,8 +36,8 @@ use holdfast_proto::cluster::{
 };
 use holdfast_proto::control::{
     AllocateGroupsRequest, AllocateGroupsResponse, Cluster, CreateVolumeRequest, Disk, DroppedVolume, FileScrub, Group,
-    GroupMember, HeartbeatRequest, HeartbeatResponse, ListVolumesResponse, RegisterRequest, RegisterResponse,
-    SetVolumeRequest, ShowVolumeRequest, TableReport, Volume, VolumeDrop, VolumeState,
+    GroupMember, HeartbeatRequest, ListVolumesResponse, RegisterRequest, RegisterResponse, SetVolumeRequest,
+    ShowVolumeRequest, TableReport, Volume, VolumeState,
 };
 
 use crate::liveness::Liveness;
@@ -43,8 +46,11 @@ use crate::rebuilding::Rebuilding;
 use crate::slow::SlowDisks;
 use crate::state::{ClusterState, Refusal, VolumeInfo, check_volume_name};
 use balancing::Moves;
+use digests::Digests;
 use healing::Choices;
+use leaders::Leaders;
 use moving::Settled;
+use orders::Answers;
 use tasks::Paces;
 use view::View;
 
@@ -89,6 +95,8 @@ pub(crate) struct Manager {
     me: NodeId,
     /// Term in which it leads, or led last.
     term: Term,
+    /// The state has the entry of this index, and perhaps more.
+    applied: LogIndex,
     sabotage: Sabotage,
     liveness: Liveness,
     disks: BTreeMap<NodeId, DiskReports>,
@@ -105,18 +113,27 @@ pub(crate) struct Manager {
     choices: Choices,
     moves: Moves,
     settled: Settled,
+    digests: Digests,
+    leaders: Leaders,
     /// Plans of volume managers that these know to be carried out.
     volmgr_plans: BTreeMap<NodeId, u64>,
     paces: Paces,
+    answers: Answers,
 }
 
 /// A heartbeat that was heard, and what of it the log does not know yet.
 #[derive(Debug)]
 pub(crate) struct Heard {
     node: NodeId,
+    /// Number of the last answer that the node heard.
+    answer: u64,
+    /// Tables of which it said something.
+    tables: Vec<VolumeId>,
     /// Volumes whose table is ready.
     activate: VecDeque<ActivateVolume>,
     dropped: Vec<DroppedVolume>,
+    /// Until when the node waits for something new.
+    until_ms: u64,
 }
 
 /// Disks as a node reported them last.
@@ -133,6 +150,7 @@ impl Manager {
             cluster,
             me,
             term: Term::ZERO,
+            applied: LogIndex::ZERO,
             sabotage,
             liveness: Liveness::new(now.ms()),
             disks: BTreeMap::new(),
@@ -145,8 +163,11 @@ impl Manager {
             choices: Choices::default(),
             moves: Moves::default(),
             settled: Settled::default(),
+            digests: Digests::default(),
+            leaders: Leaders::default(),
             volmgr_plans: BTreeMap::new(),
             paces: Paces::default(),
+            answers: Answers::default(),
         }
     }
 
@@ -174,6 +195,15 @@ impl Manager {
         self.check_cluster(&request.cluster, request.node == 0)?;
         if request.address.rsplit_once(':').is_none_or(|(host, port)| host.is_empty() || port.parse::<u16>().is_err()) {
             return Err(Denial::invalid(format!("'{}' is no address host:port", request.address)));
+        }
+        let serves =
+            |disk: &Disk| disk.healthy && request.disks.iter().any(|own| own.disk == disk.disk && own.total_bytes > 0);
+        let mut others =
+            self.disks.iter().filter(|(node, _)| node.0 != request.node && self.liveness.is_heard(now.ms(), **node));
+        if let Some((other, _)) = others.find(|(_, reports)| reports.disks.iter().any(serves)) {
+            return Err(Denial::busy(format!(
+                "datanode {other} serves one of these disks, or a copy of it; stop that first"
+            )));
         }
         let record = |disk: Disk| DiskRecord {
             disk: disk.disk,
@@ -219,15 +249,21 @@ impl Manager {
         let others = || self.disks.iter().filter(|(other, _)| **other != node).flat_map(|(_, reports)| &reports.disks);
         request.disks.iter().for_each(|disk| self.slow_disks.note(now.ms(), disk, others()));
         self.disks.insert(node, DiskReports { generation: request.generation, disks: request.disks });
-        self.feature_levels.insert(node, request.feature_level);
+        self.note_feature_level(node, request.feature_level);
         self.files.extend(request.files.map(|files| (node, files)));
         self.volmgr_plans.insert(node, request.volmgr_plan);
         let activate = request.tables.iter().filter_map(|report| self.note_table(now, state, node, report)).collect();
         if !request.tables.is_empty() {
             self.measure_tasks(now, state);
-            self.plan_moves(now, state);
+            self.leaders.may_be_uneven = true;
         }
-        Ok(Heard { node, activate, dropped: request.dropped })
+        if !request.tables.is_empty() || node == self.me {
+            self.plan_moves(now, state);
+            self.plan_leaders(now, state);
+        }
+        let tables = request.tables.iter().map(|report| VolumeId(report.volume)).collect();
+        let until_ms = now.ms() + u64::from(request.wait_ms.min(HEARTBEAT_INTERVAL_MS));
+        Ok(Heard { node, answer: request.heard, tables, activate, dropped: request.dropped, until_ms })
     }
 
     /// A disk that goes back and forth about its threshold must not make every client ask for addresses each second.
@@ -265,7 +301,12 @@ impl Manager {
         let (volume, incarnation) = (VolumeId(report.volume), Incarnation(report.incarnation));
         let info = state.volumes().get(&volume).filter(|info| info.incarnation == incarnation)?;
         self.settled.note(info, node, report);
+        self.digests.note(info, report);
         if !report.leader {
+            if let Some(known) = self.tables.get_mut(&(volume, incarnation)).filter(|known| known.node == node) {
+                // It may have lost its majority, and then nobody follows it.
+                known.report.leader &= report.term < known.report.term;
+            }
             return None;
         }
         let known = self.tables.get(&(volume, incarnation));
@@ -289,7 +330,7 @@ impl Manager {
         let key = |volume, incarnation| VolumeKey { volume, incarnation, replica: 0 };
         let volumes: Vec<_> = if self.sabotage == Sabotage::ConfirmUnreported {
             let waiting = state.volumes().iter().filter(|(_, info)| pending(info));
-            waiting.map(|(volume, info)| key(volume.0, info.incarnation.0)).collect()
+            waiting.map(|(volume, _)| key(volume.0, Incarnation::FIRST.0)).collect()
         } else {
             let waits = |dropped: &&DroppedVolume| {
                 state.volumes().get(&VolumeId(dropped.volume)).is_some_and(|info| match dropped.replica {
@@ -306,31 +347,10 @@ impl Manager {
     /// Lets go of the reports of volumes that are gone.
     fn forget_tables(&mut self, state: &ClusterState) {
         let known: BTreeSet<VolumeId> = state.volumes().keys().copied().collect();
-        self.tables.retain(|(volume, _), _| known.contains(volume));
+        self.tables.retain(|(volume, incarnation), _| state.volume_of(*volume, *incarnation).is_ok());
         self.unfilled.retain(|(volume, ..), _| known.contains(volume));
         self.settled.retain(|volume| known.contains(&volume));
-    }
-
-    /// Orders to a node: tables to host, addresses of others, volumes to drop.
-    fn orders(&mut self, now: Now, state: &ClusterState, node: NodeId) -> HeartbeatResponse {
-        let view = View::new(self, state, now.ms());
-        let hosted = state.volumes().iter().filter(|(_, v)| v.state != VolumeState::Deleting && v.replicas.has(node));
-        let response = HeartbeatResponse {
-            tables: hosted.map(|(id, info)| view.assignment(*id, info)).collect(),
-            nodes: view.endpoints(),
-            drops: state.volumes().iter().filter_map(|(id, info)| drop_order(state, *id, info, node)).collect(),
-            time_ns: now.wall_ns,
-            healing_paused: state.healing().paused,
-            scrub_period_ms: Some(state.healing().scrub_period_ms()),
-            scrub_round: state.healing().scrub_round,
-            share_percent: view.share_percent(node),
-            volmgrs: volmgrs::addresses(state),
-            keeps_state: state.volmgrs().wanted().contains(&node),
-        };
-        for disk in view.excused() {
-            self.liveness.served(now.ms(), disk);
-        }
-        response
+        self.digests.retain(|volume| known.contains(&volume));
     }
 
     /// Members for the block groups asked for. Where a group exists already, apply answers it and ignores what is planned.
@@ -421,6 +441,7 @@ impl Manager {
     fn plan_settings(&self, now: Now, state: &ClusterState, request: SetVolumeRequest) -> Result<SetVolume, Denial> {
         let asked = request.failure_domain.map(|_| request.failure_domain());
         let SetVolumeRequest { name, new_name, quota_bytes, .. } = request;
+        new_name.as_deref().map(check_volume_name).transpose()?;
         let (volume, info) = state.volume_named(&name).ok_or(Refusal::NoSuchVolume(name))?;
         let domain = |asked| View::new(self, state, now.ms()).failure_domain(asked, info.code);
         let failure_domain = asked.map(domain).transpose()?.map(|domain| (domain as i32).unsigned_abs());
@@ -440,25 +461,6 @@ impl Manager {
             healing: Some(view.healing()),
         }
     }
-}
-
-/// Order to a node to drop a volume that is deleted, or the replica of a table that nobody needs there any more.
-fn drop_order(state: &ClusterState, id: VolumeId, info: &VolumeInfo, node: NodeId) -> Option<VolumeDrop> {
-    let replica = match info.state {
-        VolumeState::Deleting if info.drop_pending.contains(&node) => None,
-        VolumeState::Creating | VolumeState::Active if info.replicas.dropping().contains(&node) => {
-            Some(info.replicas.on(node)?)
-        }
-        _ => return None,
-    };
-    let claim = replica.map_or(Claim::DropVolume, Claim::DropReplica);
-    let mac = state.secret().map(|secret| secret.prove(id, info.incarnation, claim));
-    Some(VolumeDrop {
-        volume: id.0,
-        incarnation: info.incarnation.0,
-        mac: mac.map(|mac| mac.to_vec()).unwrap_or_default().into(),
-        replica: replica.unwrap_or_default().0,
-    })
 }
 
 fn groups_answer(reply: ClusterReply) -> AllocateGroupsResponse {

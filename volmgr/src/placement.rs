@@ -192,6 +192,8 @@ fn rotated(index: usize, count: usize, group: GroupId) -> usize {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TableCandidate {
     pub(crate) node: NodeId,
+    /// The first metanode on its host.
+    pub(crate) host: NodeId,
     /// Tables it hosts already.
     pub(crate) tables_count: u64,
     /// It answers heartbeats.
@@ -201,14 +203,18 @@ pub(crate) struct TableCandidate {
 /// Most replicas a table is made with.
 const TABLE_REPLICAS_MAX: usize = 3;
 
-/// Chooses a table's metanodes: three if there are as many, else one; living ones first, then those with the fewest
-/// tables. Empty if a majority of them would be dead: such a table could not start.
+/// Chooses a table's metanodes: three if there are as many, else one; living ones first, then those on other hosts, then those
+/// with the fewest tables. Empty if a majority of them would be dead: such a table could not start.
 #[must_use]
 pub(crate) fn place_table(candidates: &[TableCandidate]) -> Vec<NodeId> {
     let count = if candidates.len() >= TABLE_REPLICAS_MAX { TABLE_REPLICAS_MAX } else { candidates.len().min(1) };
-    let mut order = candidates.to_vec();
-    order.sort_by_key(|c| (!c.alive, c.tables_count, c.node));
-    order.truncate(count);
+    let mut order: Vec<TableCandidate> = Vec::new();
+    for _ in 0..count {
+        let left = candidates.iter().filter(|candidate| !order.contains(candidate));
+        let neighbours = |host| order.iter().filter(|chosen| chosen.host == host).count();
+        let best = left.min_by_key(|c| (!c.alive, neighbours(c.host), c.tables_count, c.node));
+        order.extend(best);
+    }
     let alive = order.iter().filter(|c| c.alive).count();
     if alive * 2 <= order.len() {
         return Vec::new();

@@ -14,6 +14,7 @@ mod tasks;
 mod volmgrs;
 mod volumes;
 
+use groups::DiskSets;
 pub(crate) use healing::HealingSettings;
 pub(crate) use refusal::{Refusal, RefusalKind};
 pub(crate) use replicas::Replicas;
@@ -151,10 +152,20 @@ pub struct VolumeInfo {
     pub groups: BTreeMap<GroupId, GroupInfo>,
     /// Wall time of its creation, nanoseconds since the epoch.
     pub created_ns: i64,
-    /// Random number of the request that made it, or that deleted it: a repetition is answered alike.
+    /// Random number of the request that made, restored or deleted it: a repetition is answered alike.
     pub request: u64,
     /// While it is deleted: nodes that have not confirmed yet.
     pub drop_pending: BTreeSet<NodeId>,
+}
+
+/// See [`ClusterState::revision`]. It is no part of the contents: states are equal whatever it is.
+#[derive(Clone, Copy, Debug, Default, Eq)]
+struct Revision(u64);
+
+impl PartialEq for Revision {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 /// State of the cluster: what the volume manager's log says, and nothing else.
@@ -167,6 +178,9 @@ pub struct ClusterState {
     next_volume: u64,
     nodes: BTreeMap<NodeId, NodeState>,
     volumes: BTreeMap<VolumeId, VolumeInfo>,
+    /// Follows from the volumes.
+    disk_sets: DiskSets,
+    revision: Revision,
     healing: HealingSettings,
     tasks: Tasks,
     volmgrs: Volmgrs,
@@ -182,6 +196,8 @@ impl Default for ClusterState {
             next_volume: FIRST_VOLUME,
             nodes: BTreeMap::new(),
             volumes: BTreeMap::new(),
+            disk_sets: DiskSets::default(),
+            revision: Revision::default(),
             healing: HealingSettings::default(),
             tasks: Tasks::default(),
             volmgrs: Volmgrs::default(),
@@ -198,7 +214,10 @@ impl ClusterState {
         if command.version != COMMAND_VERSION {
             return Err(BrokenCommand::UnknownVersion(command.version));
         }
-        let result = match command.op.ok_or(BrokenCommand::UnknownKind)? {
+        let op = command.op.ok_or(BrokenCommand::UnknownKind)?;
+        self.revision.0 +=
+            u64::from(!matches!(op, Op::CreateVolume(_) | Op::ActivateVolume(_) | Op::AllocateGroups(_)));
+        let result = match op {
             Op::Initialise(initialise) => return self.initialise(&initialise),
             Op::RegisterNode(register) => self.register_node(register),
             Op::CreateVolume(create) => self.create_volume(create, command.time_ns),
@@ -215,6 +234,9 @@ impl ClusterState {
             Op::EndTask(end) => self.end_task(&end, command.time_ns),
             Op::LabelNode(label) => self.label_node(label),
             Op::MoveTable(to) => self.move_table(&to),
+            Op::RenewNode(renew) => self.renew_node(&renew),
+            Op::RenewReplica(key) => Ok(self.renew_replica(&key)),
+            Op::RestoreVolume(restore) => self.restore_volume(&restore),
             Op::EndMove(end) => Ok(self.end_move(&end)),
             Op::ChooseVolmgrs(choose) => self.choose_volmgrs(&choose),
             Op::EndVolmgrChange(end) => Ok(self.end_volmgr_change(end.plan)),
@@ -224,6 +246,12 @@ impl ClusterState {
             detail: refusal.to_string(),
             ..ClusterReply::default()
         }))
+    }
+
+    /// Counts commands since this state was read, except those that a new volume takes. While it stays the same, no volume that was there is assigned
+    /// otherwise, moves or is dropped: nobody has to look at them all.
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision.0
     }
 
     fn initialise(&mut self, command: &Initialise) -> Result<ClusterReply, BrokenCommand> {

@@ -295,12 +295,16 @@ impl SteppedVolmgr {
         self.node.state(VOLMGR_GROUP).map_or(&self.nothing, ClusterMachine::state)
     }
 
-    /// Index of the last applied entry, and a digest of the state after it.
+    /// Index of the last entry in its state.
     #[must_use]
-    pub fn digest(&self) -> (LogIndex, u64) {
-        let digest = self.node.state(VOLMGR_GROUP).map(StateMachine::digest);
-        let digest = digest.unwrap_or_else(|| ClusterMachine::default().digest());
-        (self.status().applied, digest)
+    pub fn applied(&self) -> LogIndex {
+        self.status().applied
+    }
+
+    /// Digest of its state.
+    #[must_use]
+    pub fn digest(&self) -> u64 {
+        self.node.state(VOLMGR_GROUP).map_or_else(|| ClusterMachine::default().digest(), StateMachine::digest)
     }
 
     fn take(&mut self, now: Now, turn: Turn) -> VolmgrOutput {
@@ -361,7 +365,7 @@ impl SteppedVolmgr {
         let Some(talk) = self.talks.get_mut(&ticket) else { return };
         let state = self.node.state(VOLMGR_GROUP).map_or(&self.nothing, ClusterMachine::state);
         talk.waits_until_ms = None;
-        match talk.conversation.step(World { manager: &mut self.manager, state, now }, event) {
+        match talk.conversation.step(World { manager: &mut self.manager, state, applied: status.applied, now }, event) {
             Step::Read => self.ask(now, Some(ticket), Asked::Read),
             Step::Propose(op) => self.ask(now, Some(ticket), Asked::Entry(command_of(op, now))),
             Step::Wait { until_ms } => talk.waits_until_ms = Some(until_ms),

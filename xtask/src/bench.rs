@@ -4,6 +4,7 @@
 use crate::against::{self, Plan, Set};
 use crate::{command, install};
 use anyhow::{Context, Result};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
@@ -50,4 +51,14 @@ fn run_once(arguments: &Arguments, release: &Path) -> Result<ExitCode> {
     }
     let status = command.status().with_context(|| format!("cannot run {}", bench.display()))?;
     Ok(status.code().and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))
+}
+
+/// Becomes a benchmark, so that Ctrl-C reaches it alone, and the prompt is back when all is removed.
+pub(crate) fn become_bench(name: &str, dir: &Path, options: &[&str]) -> Result<ExitCode> {
+    command::build(&["--release", "--package", "holdfast", "--package", "holdfast-bench"])?;
+    let release = command::release_directory()?;
+    let bench = release.join("holdfast-bench");
+    let mut command = Command::new(&bench);
+    command.arg(name).arg("--holdfast").arg(release.join("holdfast")).arg("--dir").arg(dir).args(options);
+    Err(command.exec()).with_context(|| format!("cannot run {}", bench.display()))
 }

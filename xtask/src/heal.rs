@@ -1,10 +1,9 @@
 //! `cargo xtask heal`: builds the file system and its benchmark, and measures how fast what a lost datanode had is rebuilt.
 
-use crate::command;
-use anyhow::{Context, Result};
-use std::os::unix::process::CommandExt;
+use crate::bench;
+use anyhow::Result;
 use std::path::PathBuf;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 
 /// What `--help` adds to the options.
 pub(crate) const HELP: &str = "\
@@ -36,13 +35,10 @@ pub(crate) struct Arguments {
     dir: PathBuf,
 }
 
-/// Becomes the benchmark, so that Ctrl-C reaches it alone, and the prompt is back when all is removed.
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
-    command::build(&["--release", "--package", "holdfast", "--package", "holdfast-bench"])?;
-    let release = command::release_directory()?;
-    let bench = release.join("holdfast-bench");
-    let mut command = Command::new(&bench);
-    command.arg("heal").arg("--holdfast").arg(release.join("holdfast")).arg("--dir").arg(&arguments.dir);
-    command.args(["--amounts", &arguments.amounts, "--rounds", &arguments.rounds.to_string()]);
-    Err(command.exec()).with_context(|| format!("cannot run {}", bench.display()))
+    bench::become_bench(
+        "heal",
+        &arguments.dir,
+        &["--amounts", &arguments.amounts, "--rounds", &arguments.rounds.to_string()],
+    )
 }

@@ -19,6 +19,10 @@ const TEST_PROGRAMS: &[(&str, &str)] = &[
     ("setpriv", "util-linux"),
     ("nsenter", "util-linux"),
     ("ip", "iproute2"),
+    ("nft", "nftables"),
+    ("fusermount3", "fuse3"),
+    ("systemd-sysusers", "systemd-standalone-sysusers"),
+    ("dpkg-shlibdeps", "dpkg-dev"),
     ("unshare", "util-linux"),
 ];
 

@@ -14,6 +14,7 @@ mod heal;
 mod house;
 mod install;
 mod lint;
+mod package;
 mod paired;
 mod purity;
 mod rules;
@@ -25,6 +26,7 @@ mod tally;
 mod test;
 
 use clap::{Parser, Subcommand};
+use std::path::Path;
 use std::process::ExitCode;
 
 #[derive(Parser)]
@@ -43,6 +45,20 @@ enum Task {
     /// Measure how fast the data of a lost datanode is rebuilt, and what clients feel of it
     #[command(after_help = heal::HELP)]
     Heal(heal::Arguments),
+    /// Kill the leaders of a table and of the volume managers again and again, and measure how long a mount stands still
+    Failover {
+        /// Kills of each
+        #[arg(long, value_name = "N", default_value_t = 50)]
+        kills: u32,
+    },
+    /// Measure what volumes cost that nobody uses
+    Idle {
+        /// Counts of volumes, one line of the table each
+        #[arg(long, value_name = "N,...", default_value = "2000,10000")]
+        volumes: String,
+    },
+    /// Make a Debian package
+    Package(package::Arguments),
     /// Run seeds of the simulation of a whole cluster; exit code 0 only if all hold
     Sim(sim::Arguments),
     /// Look for inputs that harm what reads the network's and the disks' bytes
@@ -56,6 +72,11 @@ fn main() -> ExitCode {
         Task::Test(arguments) => test::run(&arguments),
         Task::Bench(arguments) => bench::run(&arguments),
         Task::Heal(arguments) => heal::run(&arguments),
+        Task::Failover { kills } => {
+            bench::become_bench("failover", Path::new("target"), &["--kills", &kills.to_string()])
+        }
+        Task::Idle { volumes } => bench::become_bench("idle", Path::new("target"), &["--volumes", &volumes]),
+        Task::Package(arguments) => package::run(arguments),
         Task::Sim(arguments) => sim::run(&arguments),
         Task::Fuzz(arguments) => fuzz::run(&arguments),
         Task::Soak(arguments) => soak::run(&arguments),
@@ -65,6 +86,23 @@ fn main() -> ExitCode {
         Err(error) => {
             eprintln!("xtask: {error:#}");
             ExitCode::FAILURE
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Most of them take too long to be run.
+    #[test]
+    fn every_task_that_documents_show_is_understood() {
+        let documents = [include_str!("../../docs/TESTING.md"), include_str!("../../docs/BENCHMARKS.md")].concat();
+        let lines: Vec<&str> = documents.lines().filter(|line| line.starts_with("cargo xtask ")).collect();
+        assert!(lines.len() > 15);
+        for line in lines {
+            let words = line.split("  ").next().unwrap().split(' ').skip(1);
+            assert_eq!(Arguments::try_parse_from(words).err().map(|error| error.to_string()), None, "{line}");
         }
     }
 }

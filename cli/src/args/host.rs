@@ -13,6 +13,10 @@ The file says which roles the host has, as in:
   volmgrs = \"10.0.0.1,10.0.0.2,10.0.0.3\"   # any of the cluster's, with their ports if not 7400
   metrics = \"10.0.0.1:7409\"                # where Prometheus reads /metrics; may be left out
 
+  [log]                                     # may be left out; $HOLDFAST_LOG and $HOLDFAST_LOG_DIR override it
+  level = \"warn,holdfast_volmgr=info\"
+  dir = \"/var/log/holdfast\"                # a file a day, 14 are kept; without it: standard error
+
   [volmgr]
   dir = \"/var/lib/holdfast/volmgr\"
   listen = \"10.0.0.1:7400\"
@@ -25,6 +29,16 @@ The file says which roles the host has, as in:
   dir = \"/var/lib/holdfast/datanode\"
   disks = [\"/disks/a\", \"/disks/b\"]
   listen = \"10.0.0.1:7402\"";
+
+#[derive(Args, Debug)]
+pub(crate) struct FormatFile {
+    /// Take the directories from this configuration of the host: see 'holdfast format --help'
+    #[arg(long, value_name = "FILE", conflicts_with = "dir")]
+    pub(crate) config: Option<PathBuf>,
+    /// Only say whether the configuration can be used
+    #[arg(long, requires = "config", conflicts_with = "dir")]
+    pub(crate) check_config: bool,
+}
 
 #[derive(Args, Debug)]
 #[command(after_help = FILE)]

@@ -53,7 +53,7 @@ pub(crate) struct UmountArgs {
 const CLIENT_EXAMPLES: &str = "\
 Examples:
   holdfast client list photos
-  holdfast client evict photos 17    host and process are gone, and their locks are waited for";
+  holdfast client evict photos 17    its host is gone, or it is to write no more";
 
 #[derive(Args, Debug)]
 #[command(after_help = CLIENT_EXAMPLES)]

@@ -7,7 +7,7 @@ use clap::Subcommand;
 
 use super::care::AdminArgs;
 use super::host::ConfigFile;
-use super::{VOLMGR_DEFAULT, VolumeArgs};
+use super::{FormatFile, VOLMGR_DEFAULT, VolumeArgs};
 
 const FORMAT_HELP: &str = "\
 The first volume manager begins a cluster. Others join it, so that the cluster's state is on more than one disk:
@@ -22,9 +22,11 @@ pub(crate) enum VolmgrCommand {
     /// Make a directory the home of a volume manager: of a new cluster, or of one that is there
     #[command(after_help = FORMAT_HELP)]
     Format {
+        #[command(flatten)]
+        file: FormatFile,
         /// The directory; made if missing
-        #[arg(long, value_name = "DIR")]
-        dir: PathBuf,
+        #[arg(long, value_name = "DIR", required_unless_present = "config")]
+        dir: Option<PathBuf>,
         /// Join the cluster that 'serve' is told of, instead of beginning one
         #[arg(long)]
         join: bool,

@@ -136,6 +136,10 @@ impl Report {
         let fate = if lost == 0 {
             "all data can be read; what is missing is rebuilt by itself, and 'holdfast status' says how far that is"
                 .to_owned()
+        } else if self.findings.iter().flat_map(|finding| &finding.lacks).all(|lack| lack.reason == Reason::Missing) {
+            format!(
+                "{lost} of them cannot be read, though all their disks answer: remove these files, or write them anew"
+            )
         } else {
             format!("{lost} of them cannot be read until more of their disks are back")
         };

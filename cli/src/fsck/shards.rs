@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Result;
+use holdfast_common::Incarnation;
 use holdfast_proto::control::{Node, Volume};
 use holdfast_proto::data::{
     ListShardsRequest, ListShardsResponse, ReadShardsRequest, ReadShardsResponse, ShardRange, Status,
@@ -36,7 +37,6 @@ struct Wanted {
 /// The disks of a volume's block groups, and how they are asked.
 pub(super) struct Disks {
     volume: u64,
-    incarnation: u64,
     addresses: BTreeMap<u64, SocketAddr>,
     verifies: bool,
 }
@@ -45,7 +45,7 @@ impl Disks {
     pub(super) fn new(nodes: &[Node], volume: &Volume, verifies: bool) -> Self {
         let address = |node: &Node| Some((node.node, node.address.parse().ok()?));
         let addresses = nodes.iter().filter_map(address).collect();
-        Self { volume: volume.volume, incarnation: volume.incarnation, addresses, verifies }
+        Self { volume: volume.volume, addresses, verifies }
     }
 
     /// Finds the chunks that lack shards. They ascend.
@@ -69,7 +69,7 @@ impl Disks {
         let mut under_way = JoinSet::new();
         for ((node, disk), shards) in wanted {
             let address = self.addresses.get(&node).copied();
-            let asker = Asker { client: client.clone(), volume: self.volume, incarnation: self.incarnation, disk };
+            let asker = Asker { client: client.clone(), volume: self.volume, disk };
             let verifies = self.verifies;
             under_way.spawn(async move {
                 let missing = match address {
@@ -95,7 +95,6 @@ impl Disks {
 struct Asker {
     client: Client,
     volume: u64,
-    incarnation: u64,
     disk: u64,
 }
 
@@ -134,7 +133,7 @@ impl Asker {
     }
 
     async fn list(&self, address: SocketAddr, after_chunk: u64) -> Option<ListShardsResponse> {
-        let (volume, incarnation) = (self.volume, self.incarnation);
+        let (volume, incarnation) = (self.volume, Incarnation::FIRST.0);
         let request = ListShardsRequest { disk: self.disk, volume, incarnation, after_chunk, max_count: PAGE_SHARDS };
         let answer: ListShardsResponse = self.client.unary(address, DATA_LIST, &request, ASK_TIMEOUT).await.ok()?;
         (answer.status == i32::from(Status::Ok)).then_some(answer)
@@ -171,7 +170,7 @@ impl Asker {
         ShardRange {
             disk: self.disk,
             volume: self.volume,
-            incarnation: self.incarnation,
+            incarnation: Incarnation::FIRST.0,
             chunk: shard.chunk,
             nonce: shard.nonce,
             shard: shard.shard,

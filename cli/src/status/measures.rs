@@ -40,6 +40,11 @@ fn add(registry: &mut Registry, status: &Status) {
     });
     gauge("holdfast_problems", "Problems that 'holdfast status' names, by their grade", None, graded.to_vec());
 
+    let left = status.tasks.iter().map(|task| task.bytes_left).sum();
+    let of_drains = |value| vec![(vec![("kind", "drain".to_owned())], value)];
+    gauge("holdfast_tasks_running", "Tasks that are under way", None, of_drains(status.tasks.len() as u64));
+    gauge("holdfast_tasks_left", "Data that they have still to move", Some(Unit::Bytes), of_drains(left));
+
     let nodes = &status.cluster.nodes;
     let mut of_nodes = |name: &str, help: &str, value: fn(&Node) -> u64| {
         gauge(name, help, None, nodes.iter().map(|node| (labels_of(node), value(node))).collect());
@@ -83,6 +88,10 @@ fn add(registry: &mut Registry, status: &Status) {
         Some(Unit::Bytes),
         |volume| volume.open_bytes,
     );
+    of_volumes("holdfast_volume_leader", "Metanode that leads its Raft group; 0: none", None, |volume| {
+        volume.leader_node
+    });
+    of_volumes("holdfast_volume_asleep", "1: nobody uses the volume", None, |volume| volume.asleep.into());
     of_volumes("holdfast_volume_bare_groups", "Block groups that stand no further loss", None, |volume| {
         volume.bare_groups
     });

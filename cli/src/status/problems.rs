@@ -7,6 +7,7 @@ use holdfast_proto::control::{Cluster, Disk, Healing, Node, Role, Task, VolmgrPa
 
 use crate::output::{show_duration, show_size};
 use crate::tasks::sentence;
+use crate::volume::state_name;
 
 /// Weight of a problem; the heavier ones are greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,14 +75,35 @@ pub(super) fn problems_of(cluster: &Cluster, volumes: &[Volume], tasks: &[Task])
 
 fn of_volume(volume: &Volume, nodes: &[Node], healing: &Healing) -> Vec<Problem> {
     if volume.state() != VolumeState::Active {
-        return Vec::new();
+        return of_restoring(volume).into_iter().collect();
     }
     let of_disks = [of_unreadable(volume), of_unwritable(volume), of_bare(volume), of_open(volume, healing)];
-    [of_leader(volume, nodes), of_room(volume).filter(|_| !volume.unwritable)]
+    [of_leader(volume, nodes).or_else(|| of_replicas(volume)), of_room(volume).filter(|_| !volume.unwritable)]
         .into_iter()
         .chain(of_disks)
         .flatten()
         .collect()
+}
+
+fn of_restoring(volume: &Volume) -> Option<Problem> {
+    let text = format!(
+        "volume '{}' is being restored; if that was interrupted, run 'holdfast volume import-metadata' with the same file",
+        volume.name
+    );
+    (state_name(volume) == "restoring").then(|| problem(Grade::OutOfReach, "restoring", text))
+}
+
+fn of_replicas(volume: &Volume) -> Option<Problem> {
+    let name = &volume.name;
+    if volume.replicas_differ {
+        let text = format!(
+            "volume '{name}': its metanodes have different metadata; the wrong copy is replaced as soon as all of them run, and two agree"
+        );
+        return Some(problem(Grade::Danger, "replicas_differ", text));
+    }
+    let text =
+        format!("volume '{name}': a metanode is getting its metadata; stop none of the others until that is done");
+    volume.replicas_change.then(|| problem(Grade::Mending, "replicas_change", text))
 }
 
 fn of_leader(volume: &Volume, nodes: &[Node]) -> Option<Problem> {
@@ -161,8 +183,15 @@ fn silent_metanodes(volume: &Volume, nodes: &[Node]) -> Vec<String> {
 
 fn without_leader(volume: &Volume, nodes: &[Node]) -> String {
     match lost_majority(volume, nodes) {
+        None if volume.replicas_change => {
+            "its metanodes elect no leader; if most of them lost their log, see 'holdfast volume recover --help'"
+                .to_owned()
+        }
         None => "its metanodes are electing a leader".to_owned(),
-        Some(silent) => format!("a majority of its metanodes must run; start {}", silent.join(" and ")),
+        Some(silent) => format!(
+            "a majority of its metanodes must run; start {}, or see 'holdfast volume recover --help'",
+            silent.join(" and ")
+        ),
     }
 }
 

@@ -189,7 +189,7 @@ fn a_volume_without_a_leader_names_the_metanodes_to_start() {
         silence(cluster, 4, 5_000);
     });
     let (text, code) = said(&headless);
-    let first = "- volume 'demo' cannot be used: a majority of its metanodes must run; start metanode 3 at 10.0.0.3:7402 and metanode 4 at 10.0.0.4:7402";
+    let first = "- volume 'demo' cannot be used: a majority of its metanodes must run; start metanode 3 at 10.0.0.3:7402 and metanode 4 at 10.0.0.4:7402, or see 'holdfast volume recover --help'";
     assert_eq!((text.lines().nth(1), code), (Some(first), 4));
     let electing = after(|cluster, volume| {
         volume.leader_node = 0;

@@ -6,10 +6,10 @@ use anyhow::{Context as _, Result};
 use holdfast_datanode::Process;
 use tokio::task::JoinSet;
 
-use super::absent::log_changes;
 use super::members::{Absent, Event, RoleInfo, Started, format_if_new, role_configs};
 use super::plan::Plan;
 use super::progress::Progress;
+use crate::recover;
 use crate::roles::{Lost, Role, RoleConfig};
 
 /// Pause before a metanode that is being brought back is tried again.
@@ -102,12 +102,12 @@ async fn start(config: &RoleConfig, index: u32, process: &Process) -> Result<(Ro
     Ok((role, info))
 }
 
-/// Tries until it starts, whenever something about its log has changed: somebody brings it back.
+/// Starts a metanode that lost its log, once it has one again.
 async fn start_when_back(config: RoleConfig, index: u32, process: Process) -> (Role, RoleInfo) {
     let mut is_lost = true;
     loop {
         match is_lost {
-            true => log_changes(config.dir()).await,
+            true => recover::until_back(&config).await,
             false => tokio::time::sleep(ABSENT_PAUSE).await,
         }
         match start(&config, index, &process).await {

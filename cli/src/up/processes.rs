@@ -20,10 +20,10 @@ use tokio::process::{Child, ChildStdout};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use super::absent::log_changes;
 use super::members::{Absent, Event, RoleInfo, Started, format_if_new, role_configs};
 use super::plan::Plan;
 use super::progress::Progress;
+use crate::recover;
 use crate::roles::{Lost, RoleConfig};
 use crate::wakefulness;
 
@@ -168,7 +168,8 @@ impl Running {
         let (address, pid) = match first {
             FirstLine::Ready { address, pid } => (address, pid),
             FirstLine::Lost { lost } => {
-                child.wait().await?;
+                // It would wait for a new log itself, and nobody here would hear of its start.
+                child.kill().await?;
                 return Err(Lost(lost).into());
             }
         };
@@ -281,13 +282,13 @@ impl Watcher {
     }
 
     /// Starts the role again where it listened before, so that nobody has to learn a new address. A metanode that lost its log is
-    /// tried again when something about the log has changed.
+    /// tried again when it has one again.
     async fn restart(&self, role: &RoleInfo, mut is_lost: bool) -> Running {
         let mut pauses = Pauses::new(RESTART_PAUSE, RESTART_PAUSE_MAX);
         let mut pause = pauses.next_pause();
         loop {
             match is_lost {
-                true => log_changes(self.config.dir()).await,
+                true => recover::until_back(&self.config).await,
                 false => tokio::time::sleep(pause).await,
             }
             let config = listening_at(&self.config, &role.address);

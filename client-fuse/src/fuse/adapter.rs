@@ -23,6 +23,8 @@ use tokio::runtime::Handle;
 #[derive(Debug)]
 pub struct Adapter {
     pub(super) file_system: FileSystem,
+    /// Directory that is mounted.
+    root: InodeId,
     pub(super) server: Server,
     pub(super) directories: Arc<Directories>,
     pub(super) walks: Arc<Walks>,
@@ -31,17 +33,23 @@ pub struct Adapter {
 }
 
 impl Adapter {
-    /// Serves `file_system` by tasks on `runtime`. With `sync_writes` every file is as if opened with O_SYNC.
+    /// Serves a directory of a file system by tasks on `runtime`. With `sync_writes` every file is as if opened with O_SYNC.
     #[must_use]
-    pub fn new(file_system: FileSystem, runtime: Handle, sync_writes: bool) -> Self {
+    pub fn new((file_system, root): (FileSystem, InodeId), runtime: Handle, sync_writes: bool) -> Self {
         Self {
             file_system,
+            root,
             server: Server::new(runtime),
             directories: Arc::new(Directories::new()),
             walks: Arc::default(),
             sync_writes,
             agreed: Agreed::default(),
         }
+    }
+
+    /// The inode that the kernel means: it calls the root of every mount 1.
+    pub(super) fn inode(&self, raw: INodeNo) -> InodeId {
+        if raw == INodeNo::ROOT { self.root } else { InodeId(raw.0) }
     }
 
     /// Ends the walk of the thread that asks for something else than a path's directories. Everything but lookup, getattr
@@ -106,7 +114,7 @@ impl Adapter {
         node: NewNode,
         mode: u32,
     ) {
-        let (parent, name) = (convert::inode(at.0), bytes_of(at.1));
+        let (parent, name) = (self.inode(at.0), bytes_of(at.1));
         let owner = Owner { uid: request.uid(), gid: request.gid() };
         self.entry(self.off_the_way(request), "mknod", reply, |file_system| async move {
             file_system.create_node(parent, &name, node, convert::permissions(mode), owner).await

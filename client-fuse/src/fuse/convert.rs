@@ -5,7 +5,6 @@ use fuser::{Errno, FileAttr, FileHandle, FileType, FopenFlags, INodeNo, RenameFl
 use holdfast_client::{
     Attributes, FallocateMode, NewNode, NodeKind, OpenMode, RenameMode, SetTime, WriteAt, XattrMode,
 };
-use holdfast_common::InodeId;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const NS_PER_S: i128 = 1_000_000_000;
@@ -19,10 +18,6 @@ const PREFERRED_IO_BYTES: u32 = 128 << 10;
 
 pub(super) fn handle(raw: FileHandle) -> holdfast_client::FileHandle {
     holdfast_client::FileHandle(raw.0)
-}
-
-pub(super) fn inode(raw: INodeNo) -> InodeId {
-    InodeId(raw.0)
 }
 
 pub(super) fn file_type(kind: NodeKind) -> FileType {

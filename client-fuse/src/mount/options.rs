@@ -14,7 +14,8 @@ const READ_BYTES_MIN: u32 = 4096;
 pub struct MountOptions {
     flags: MsFlags,
     sync_writes: bool,
-    allow_other: bool,
+    /// `None`: on for root, off for other users.
+    allow_other: Option<bool>,
     max_read_bytes: u32,
 }
 
@@ -38,7 +39,7 @@ pub enum OptionError {
 impl Default for MountOptions {
     /// As root mounts a local file system: writable, with devices and suid, for everybody.
     fn default() -> Self {
-        Self { flags: MsFlags::empty(), sync_writes: false, allow_other: true, max_read_bytes: REQUEST_BYTES_MAX }
+        Self { flags: MsFlags::empty(), sync_writes: false, allow_other: None, max_read_bytes: REQUEST_BYTES_MAX }
     }
 }
 
@@ -85,14 +86,14 @@ impl MountOptions {
             "diratime" => self.flags -= MsFlags::MS_NODIRATIME,
             "sync" => self.sync_writes = true,
             "async" => self.sync_writes = false,
-            "allow_other" => self.allow_other = true,
-            "noallow_other" => self.allow_other = false,
+            "allow_other" => self.allow_other = Some(true),
+            "noallow_other" => self.allow_other = Some(false),
             "defaults" => *self = Self::default(),
             // Always so: permissions are the kernel's to check, changes of directories are durable when answered.
             "default_permissions" | "dirsync" => {}
             // For mount(8) and systemd, which hand them on.
-            "auto" | "noauto" | "nofail" | "_netdev" | "nouser" => {}
-            other if other.starts_with("x-") || other.starts_with("comment=") => {}
+            "auto" | "noauto" | "nofail" | "_netdev" | "nouser" | "user" | "users" | "owner" | "group" => {}
+            other if ["x-", "X-", "comment=", "user="].iter().any(|start| other.starts_with(start)) => {}
             other => return self.apply_value(other),
         }
         Ok(())
@@ -127,14 +128,24 @@ impl MountOptions {
         self.sync_writes
     }
 
-    pub(super) fn allow_other(&self) -> bool {
-        self.allow_other
+    pub(super) fn allow_other(&self, is_root: bool) -> bool {
+        self.allow_other.unwrap_or(is_root)
+    }
+
+    /// Options for fusermount3, which always adds nosuid and nodev.
+    pub(super) fn for_fusermount(&self, source: &str) -> String {
+        let (source, max_read) = (source.replace('\\', "\\\\").replace(',', "\\,"), self.max_read_bytes);
+        let flags = [(MsFlags::MS_RDONLY, ",ro"), (MsFlags::MS_NOEXEC, ",noexec"), (MsFlags::MS_NOATIME, ",noatime")];
+        let flags: String =
+            flags.iter().filter(|(flag, _)| self.flags.contains(*flag)).map(|(_, name)| *name).collect();
+        let allow_other = if self.allow_other(false) { ",allow_other" } else { "" };
+        format!("fsname={source},subtype=holdfast,default_permissions,max_read={max_read}{flags}{allow_other}")
     }
 
     /// mount(2)'s data for a connection on this open /dev/fuse.
     pub(super) fn data(&self, device: RawFd) -> String {
         let max_read = self.max_read_bytes;
-        let allow_other = if self.allow_other { ",allow_other" } else { "" };
+        let allow_other = if self.allow_other(true) { ",allow_other" } else { "" };
         format!("fd={device},rootmode=40000,user_id=0,group_id=0,default_permissions,max_read={max_read}{allow_other}")
     }
 }
@@ -162,7 +173,7 @@ mod tests {
 
     #[test]
     fn what_mount_8_and_systemd_hand_on_changes_nothing() {
-        let list = "_netdev,nofail,noauto,x-systemd.automount,x-gvfs-hide,default_permissions,allow_other,,";
+        let list = "_netdev,nofail,noauto,x-systemd.automount,x-gvfs-hide,default_permissions,,";
         assert_eq!(MountOptions::parse(list), Ok(MountOptions::default()));
     }
 

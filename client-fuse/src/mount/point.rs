@@ -27,9 +27,17 @@ pub enum MountError {
     /// It is there and cannot be opened.
     #[error("{FUSE_DEVICE} cannot be opened: {0}")]
     FuseDevice(#[source] io::Error),
-    /// mount(2) is for root.
-    #[error("mounting needs root")]
+    /// mount(2) is not allowed, as in a container.
+    #[error("mounting is not permitted here: it needs the capability CAP_SYS_ADMIN")]
     NotPermitted,
+    /// Other users than root have no way to mount.
+    #[error("mounting needs root, or the program fusermount3: install the package fuse3")]
+    NoFusermount,
+    /// The machine does not let users open their mounts to others.
+    #[error(
+        "the option allow_other needs the line 'user_allow_other' in /etc/fuse.conf; have root add it, or mount without that option"
+    )]
+    OthersNotAllowed,
     /// There is no such directory.
     #[error("the mount point {} does not exist", .0.display())]
     Missing(PathBuf),

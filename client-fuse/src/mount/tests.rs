@@ -3,8 +3,11 @@
 mod tiny;
 
 use super::*;
+use nix::mount::umount2;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
+use std::fs::OpenOptions;
+use std::os::fd::AsRawFd;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::Instant;
@@ -203,9 +206,8 @@ fn an_abort_frees_a_process_that_hangs_in_a_request() {
 fn dead_mounts_of_ours_are_detached_when_a_mount_point_is_prepared() {
     let (_root, point) = place_to_mount();
     for _ in 0..2 {
-        let device = open_device().unwrap();
         // The device is closed without a session, as the death of the process does it.
-        Place::mount(SOURCE, point.path(), &MountOptions::default(), &device).unwrap();
+        drop(kernel::mount(SOURCE, point.path(), &MountOptions::default()).unwrap());
     }
     assert_eq!(std::fs::metadata(point.path()).unwrap_err().raw_os_error(), Some(libc::ENOTCONN));
     assert_eq!(MountPoint::prepare(point.path(), false).unwrap(), point);
@@ -224,8 +226,8 @@ fn a_living_mount_is_not_mounted_over() {
 #[test]
 fn a_mount_that_hangs_is_said_to_hang() {
     let (_root, point) = place_to_mount();
-    let device = open_device().unwrap();
-    let place = Place::mount(SOURCE, point.path(), &MountOptions::default(), &device).unwrap();
+    let _device = kernel::mount(SOURCE, point.path(), &MountOptions::default()).unwrap();
+    let place = Place::of_new(point.path()).unwrap();
     let _watchdog = Watchdog::over(&place);
     let begun = Instant::now();
     let error = MountPoint::prepare(point.path(), false).unwrap_err();

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use holdfast_common::{LogIndex, ReplicaId};
+use holdfast_common::{LogIndex, NodeId, ReplicaId};
 use raft::eraftpb::{Entry, EntryType};
 
 use super::effects::Effects;
@@ -30,6 +30,8 @@ pub(super) struct Course {
     others: BTreeMap<ReplicaId, Pace>,
     /// Leadership is passed on: this term it takes no lease any more.
     yields: bool,
+    /// Voter that is to lead for balance, and the ticks that it has left to keep up.
+    successor: Option<(ReplicaId, usize)>,
 }
 
 /// How another replica follows this leader.
@@ -41,10 +43,26 @@ struct Pace {
 
 impl<P, R> GroupCore<P, R> {
     /// Takes note of the voters that are wanted. An older plan changes nothing.
-    pub(crate) fn want(&mut self, plan: Plan) {
+    pub(crate) fn want(&mut self, now: u64, plan: Plan, out: &mut Effects<P, R>) {
         if plan.number > self.course.plan.number {
             self.course.plan = plan;
+            self.wake(now, out);
         }
+    }
+
+    /// Lets another node's voter lead, if nothing else is changing.
+    pub(crate) fn hand_over_to(&mut self, now: u64, to: NodeId, out: &mut Effects<P, R>) {
+        if self.leads() && self.is_course_settled() {
+            let other = self.members.voter_on(to).filter(|voter| *voter != self.id);
+            self.course.successor = other.map(|voter| (voter, 2 * STEADY_TICKS));
+            self.wake(now, out);
+        }
+    }
+
+    /// Whether nothing is left to do for the present plan.
+    pub(super) fn is_course_settled(&self) -> bool {
+        let is_settled = self.course.plan.number == 0 || self.members.fulfil(&self.course.plan);
+        is_settled && !self.members.is_joint() && !self.course.yields && self.course.successor.is_none()
     }
 
     /// A member said something.
@@ -56,8 +74,7 @@ impl<P, R> GroupCore<P, R> {
 
     /// Once a tick, while it leads.
     pub(super) fn tick_change(&mut self, now: u64) {
-        let is_settled = self.course.plan.number == 0 || self.members.fulfil(&self.course.plan);
-        if is_settled && !self.members.is_joint() && !self.course.yields {
+        if self.is_course_settled() {
             return self.course.others.clear();
         }
         self.tick_paces();
@@ -65,7 +82,12 @@ impl<P, R> GroupCore<P, R> {
         if self.course.yields {
             return self.hand_over(now);
         }
-        if !is_ready || !self.admissions.is_empty() {
+        if let Some((successor, ticks)) = self.course.successor {
+            self.course.yields = self.is_steady(successor);
+            self.course.successor = ticks.checked_sub(1).map(|ticks| (successor, ticks));
+            return;
+        }
+        if !is_ready {
             return;
         }
         let (members, plan, me) = (&self.members, &self.course.plan, self.id);
@@ -116,7 +138,8 @@ impl<P, R> GroupCore<P, R> {
         // The plan may be another one by now: who is not wanted either hands over in turn.
         let fitness = |voter: &&ReplicaId| {
             let matched = progress.get(voter.0).map_or(0, |progress| progress.matched);
-            (self.course.plan.voters.contains(voter), matched)
+            let is_successor = self.course.successor.is_some_and(|(successor, _)| successor == **voter);
+            (self.course.plan.voters.contains(voter), is_successor, matched)
         };
         if let Some(next) = others.max_by_key(fitness).copied() {
             self.raw.transfer_leader(next.0);
@@ -127,6 +150,7 @@ impl<P, R> GroupCore<P, R> {
     pub(super) fn forget_course(&mut self) {
         self.course.others.clear();
         self.course.yields = false;
+        self.course.successor = None;
     }
 
     /// Applies an entry that changes members; one of an older plan than theirs changes nothing.
@@ -145,8 +169,6 @@ impl<P, R> GroupCore<P, R> {
                 return tracing::error!(group = %self.group, index = entry.index, %error, "a change of members is void");
             }
         }
-        // They count the voters of before.
-        self.fail_admissions(out);
         if self.leads() && !self.members.all_voters().contains(&self.id) {
             let term = self.raw.raft.term;
             self.raw.raft.become_follower(term, raft::INVALID_ID);

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use holdfast_common::{LogIndex, NodeId, RaftGroupId, Term};
+use holdfast_common::{LogIndex, NodeId, RaftGroupId};
 
 use crate::log::record::{Record, SnapshotMark};
 use crate::members::Members;
 use crate::outbox::GroupMessage;
 use crate::snapshot::SnapshotHeader;
-use crate::status::{AdmissionError, ProposeError, ReadError};
+use crate::status::{ProposeError, ReadError};
 use crate::stop::StopReason;
 
 /// A committed command, with whoever waits for its answer. Without data it is a leader's mark, not to be applied.
@@ -54,16 +54,6 @@ pub(crate) struct SnapshotOut {
     pub(crate) file: u64,
 }
 
-/// A voter that lost its log may have the snapshot of `mark`: every other voter has the entry at `index`, of this `term`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Admitted {
-    pub(crate) group: RaftGroupId,
-    pub(crate) to: NodeId,
-    pub(crate) term: Term,
-    pub(crate) index: LogIndex,
-    pub(crate) mark: SnapshotMark,
-}
-
 /// Work that a turn leaves to its shell.
 pub(crate) struct Effects<P, R> {
     pub(crate) messages: BTreeMap<NodeId, Vec<GroupMessage>>,
@@ -79,8 +69,6 @@ pub(crate) struct Effects<P, R> {
     pub(crate) removals: Vec<(RaftGroupId, u64)>,
     /// Raft groups that stop, and why.
     pub(crate) broken: Vec<(RaftGroupId, StopReason)>,
-    /// Answers to admissions, by ticket.
-    pub(crate) admitted: Vec<(u64, Result<Admitted, AdmissionError>)>,
     /// Raft groups whose status or lease may have changed.
     pub(crate) touched: BTreeSet<RaftGroupId>,
 }
@@ -98,7 +86,6 @@ impl<P, R> Default for Effects<P, R> {
             freezes: Vec::new(),
             removals: Vec::new(),
             broken: Vec::new(),
-            admitted: Vec::new(),
             touched: BTreeSet::new(),
         }
     }

@@ -9,6 +9,12 @@ use std::collections::VecDeque;
 use holdfast_common::LogIndex;
 use raft::ReadState;
 
+use super::effects::Effects;
+use super::{CoreOptions, GroupCore};
+use crate::config::ELECTION_TICKS;
+use crate::sabotage::Sabotage;
+use crate::status::ReadError;
+
 /// Most reads that wait for a lease.
 const READS_MAX: usize = 64 << 10;
 /// Unanswered rounds remembered. A leader without a majority steps down within two election timeouts.
@@ -147,4 +153,51 @@ impl<R> Reads<R> {
         self.round_wanted = false;
         std::mem::take(&mut self.waiting).into_iter().map(|(_, read)| read).collect()
     }
+}
+
+impl<P, R> GroupCore<P, R> {
+    /// Asks to read the state as of now or later.
+    pub(crate) fn read(&mut self, now: u64, ticket: R, out: &mut Effects<P, R>) {
+        self.wake(now, out);
+        if !self.leads() {
+            out.reads.push((self.group, ticket, Err(ReadError::NotLeader { leader: self.leader() })));
+        } else if self.reads.leased(now) || self.options.sabotage == Sabotage::ReadsWithoutQuorum {
+            out.reads.push((self.group, ticket, Ok(())));
+        } else if let Err(ticket) = self.reads.wait(now, ticket) {
+            out.reads.push((self.group, ticket, Err(ReadError::Overloaded)));
+        } else if !self.reads.round_runs() {
+            self.beat(now);
+        }
+    }
+
+    pub(super) fn settle_reads(&mut self, now: u64, out: &mut Effects<P, R>) {
+        let group = self.group;
+        if !self.leads() {
+            let leader = self.leader();
+            let lost = self.reads.reset();
+            out.reads.extend(lost.into_iter().map(|ticket| (group, ticket, Err(ReadError::NotLeader { leader }))));
+            return;
+        }
+        let ready = self.raw.raft.commit_to_current_term();
+        if self.alone() && ready && self.applied >= self.commit() {
+            // Once others are to vote, its lease has an end, as everybody's: with its former word they would be elected under it.
+            let grows = self.raw.raft.has_pending_conf() && self.options.sabotage != Sabotage::LoneLeaseKept;
+            self.reads.lease_alone(if grows { now + lease_ns(&self.options) } else { u64::MAX });
+        }
+        self.reads.settle(self.applied);
+        out.reads.extend(self.reads.served(now).into_iter().map(|ticket| (group, ticket, Ok(()))));
+        self.reads.round_wanted = ready && !self.alone() && self.reads.waits() && !self.reads.round_runs();
+    }
+
+    /// Until when reads may be served without asking anybody; 0 for never.
+    pub(crate) fn lease_until_ns(&self) -> u64 {
+        if self.is_stopped() { 0 } else { self.reads.lease_until_ns() }
+    }
+}
+
+/// Time after a round's beginning for which nobody else can lead. Voters that answered the round give no vote for
+/// [`ELECTION_TICKS`] ticks, the first of which may come at once; a tenth is left to clocks that differ.
+pub(super) fn lease_ns(options: &CoreOptions) -> u64 {
+    let lease_ns = (ELECTION_TICKS as u64 - 1) * options.tick_ns / 10 * 9;
+    if options.sabotage == Sabotage::LeaseOutlivesPatience { 3 * lease_ns } else { lease_ns }
 }

@@ -80,9 +80,11 @@ impl<P, R> GroupCore<P, R> {
     }
 
     /// A frozen state is durable in its file, or was not written.
-    pub(crate) fn snapshot_written(&mut self, mark: SnapshotMark, ok: bool, out: &mut Effects<P, R>) {
+    pub(crate) fn snapshot_written(&mut self, now: u64, mark: SnapshotMark, ok: bool, out: &mut Effects<P, R>) {
         let members = self.freezing.take().unwrap_or_default();
         if !ok {
+            // Ticks tell when to try again.
+            self.wake(now, out);
             self.freeze_at_bytes = self.raw.store().bytes_above_snapshot() + self.options.snapshot_log_bytes;
             self.freeze_pause_ticks = FREEZE_PAUSE_TICKS;
         } else if !mark.replaces(&self.raw.store().mark()) {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use holdfast_common::{LogIndex, NodeId, ReplicaId, Term};
 use raft::StateRole;
 
-use super::GroupCore;
-use crate::status::{GroupStatus, Role};
+use super::{GroupCore, wire};
+use crate::status::{GroupStatus, Role, Unapplied};
 use crate::stop::StopReason;
 
 impl<P, R> GroupCore<P, R> {
@@ -44,6 +44,12 @@ impl<P, R> GroupCore<P, R> {
         self.stopped.is_some()
     }
 
+    pub(crate) fn unapplied(&self) -> Unapplied {
+        let mut entries = self.raw.store().live_entries();
+        entries.retain(|entry| entry.index > self.applied && entry.kind == wire::COMMAND && !entry.data.is_empty());
+        Unapplied { after: self.applied, commands: entries.into_iter().map(|entry| entry.data).collect() }
+    }
+
     pub(crate) fn id(&self) -> ReplicaId {
         self.id
     }
@@ -63,6 +69,7 @@ impl<P, R> GroupCore<P, R> {
             applied: self.applied,
             commit: self.commit(),
             members: Arc::clone(&self.durable_members),
+            is_asleep: self.is_asleep(),
             stopped: self.stopped.clone(),
         }
     }

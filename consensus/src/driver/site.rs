@@ -8,15 +8,14 @@ use holdfast_storage::Directory;
 
 use super::Groups;
 use super::worker::{Job, Restored};
-use crate::admission::Admitted;
-use crate::core::effects::{self, Apply, Freeze, Install, SnapshotOut};
+use crate::core::effects::{Apply, Freeze, Install, SnapshotOut};
 use crate::group::{Group, Shared};
 use crate::machine::StateMachine;
 use crate::order::{Site, apply_all};
 use crate::outbox::{GroupMessage, Outbox};
-use crate::queue::{AdmitTicket, ProposeTicket, ReadTicket};
+use crate::queue::{ProposeTicket, ReadTicket};
 use crate::snapshot;
-use crate::status::{AdmissionError, GroupStatus, ProposeError, ReadError};
+use crate::status::{GroupStatus, ProposeError, ReadError};
 use crate::stop::StopReason;
 
 /// Parts of the driver that performing needs. A caller that waits no more need not be told: answers nobody takes are
@@ -29,7 +28,6 @@ pub(super) struct DriverSite<'a, S> {
     pub(super) snapshots: &'a dyn Directory,
     pub(super) jobs: &'a mpsc::Sender<Job>,
     pub(super) restored: &'a Restored<S>,
-    pub(super) admissions: &'a mut BTreeMap<u64, AdmitTicket>,
 }
 
 impl<S: StateMachine> DriverSite<'_, S> {
@@ -100,16 +98,6 @@ impl<S: StateMachine> Site<ProposeTicket, ReadTicket> for DriverSite<'_, S> {
         let Some(shared) = self.shared(freeze.group) else { return };
         let state = shared.state.read().snapshot();
         self.job(Job::Write { mark: freeze.mark, header: freeze.into_header(), state });
-    }
-
-    fn admitted(&mut self, ticket: u64, result: Result<effects::Admitted, AdmissionError>) {
-        let Some(waiting) = self.admissions.remove(&ticket) else { return };
-        drop(waiting.send(result.and_then(|admitted| {
-            // Opened here, where nobody has removed it yet.
-            let path = self.snapshots.path(&snapshot::name(admitted.group, admitted.mark.file));
-            let file = std::fs::File::open(path).map_err(|_| AdmissionError::Overloaded)?;
-            Ok(Admitted { term: admitted.term, index: admitted.index, file })
-        })));
     }
 
     fn remove(&mut self, group: RaftGroupId, file: u64) {

@@ -26,7 +26,7 @@ pub(crate) enum Job {
     Write { header: SnapshotHeader, mark: SnapshotMark, state: Box<dyn Snapshot> },
     Receive { from: NodeId, message: GroupMessage, path: PathBuf, file: u64 },
     Remove { group: RaftGroupId, file: u64 },
-    RemoveGroup { group: RaftGroupId },
+    RemoveGroup { group: RaftGroupId, below: u64 },
     Scrub { needed: Needed, ticket: ScrubTicket },
 }
 
@@ -54,7 +54,7 @@ impl<S: StateMachine> Worker<S> {
                 Job::Write { header, mark, state } => self.write(&header, mark, &*state),
                 Job::Receive { from, message, path, file } => self.receive(from, message, &path, file),
                 Job::Remove { group, file } => self.remove(group, file),
-                Job::RemoveGroup { group } => self.remove_group(group),
+                Job::RemoveGroup { group, below } => self.remove_group(group, below),
                 Job::Scrub { needed, ticket } => {
                     let found = needed.verify(&*self.log_disk, &*self.disk);
                     let _ = self.queue.push_always(Item::Scrubbed { found, ticket });
@@ -101,7 +101,11 @@ impl<S: StateMachine> Worker<S> {
         snapshot::remove(&*self.disk, group, file);
     }
 
-    fn remove_group(&self, group: RaftGroupId) {
-        snapshot::files_of(&*self.disk, group).into_iter().for_each(|file| self.remove(group, file));
+    /// Files from `below` on are of the next replica.
+    fn remove_group(&self, group: RaftGroupId, below: u64) {
+        snapshot::files_of(&*self.disk, group)
+            .into_iter()
+            .filter(|file| *file < below)
+            .for_each(|file| self.remove(group, file));
     }
 }

@@ -3,7 +3,7 @@
 //! A group needs the segment of its last [`Record::Group`] and those of its entries above its snapshot, as they stand.
 //! Everything older than the oldest need of all groups can be recycled: the log is always a suffix of its history.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use holdfast_common::{LogIndex, RaftGroupId};
 
@@ -65,11 +65,27 @@ impl Pins {
 #[derive(Debug, Default)]
 pub(crate) struct AllPins {
     groups: BTreeMap<RaftGroupId, Pins>,
+    /// Oldest need of each. Every append asks, and ten thousand groups may sleep.
+    by_age: BTreeSet<(u64, RaftGroupId)>,
 }
 
 impl AllPins {
     /// Takes note of a record written to, or found in, `segment`.
     pub(crate) fn note(&mut self, record: &Record, segment: u64) {
+        let group = record.group();
+        let need = |all: &Self| all.groups.get(&group).map(|pins| (pins.oldest(), group));
+        let before = need(self);
+        self.follow(record, segment);
+        let after = need(self);
+        if before != after {
+            if let Some(before) = before {
+                self.by_age.remove(&before);
+            }
+            self.by_age.extend(after);
+        }
+    }
+
+    fn follow(&mut self, record: &Record, segment: u64) {
         match record {
             Record::Group(group, state) => {
                 let pins = self.groups.entry(*group).or_default();
@@ -98,7 +114,7 @@ impl AllPins {
 
     /// Oldest segment that any Raft group needs.
     pub(crate) fn oldest(&self) -> Option<u64> {
-        self.groups.values().map(Pins::oldest).min()
+        self.by_age.first().map(|(segment, _)| *segment)
     }
 
     /// Raft groups that need `segment` or an older one.

@@ -41,6 +41,8 @@ impl Spares {
             }
         }
         if strays.iter().any(|stray| stray == PREPARING) {
+            // It may have the name of a segment on the disk yet, and must not have two after a loss of power.
+            disk.sync_names().map_err(lasting)?;
             spares.take_prepared(disk, segment_bytes)?;
         }
         Ok(spares)

@@ -46,13 +46,27 @@ impl Manager {
         }
         for node in &nodes {
             if self.free.remove(node) {
-                let count = self.counts.entry(*node).or_default();
-                self.hosts.insert(*node, ReplicaId::new(*node, *count));
-                *count += 1;
+                self.give_replica(*node);
             }
         }
         let voters: Vec<ReplicaId> = nodes.iter().map(|node| self.hosts[node]).collect();
         self.plan = Plan::new(self.plan.number + 1, &voters);
+    }
+
+    /// Gives a node another replica for one that it is about to lose. False if the others would be no majority.
+    pub(super) fn renew(&mut self, node: NodeId) -> bool {
+        if !self.is_content() || self.hosts.len() < 3 || !self.hosts.contains_key(&node) {
+            return false;
+        }
+        self.give_replica(node);
+        self.plan = Plan::new(self.plan.number + 1, &self.hosts.values().copied().collect::<Vec<_>>());
+        true
+    }
+
+    fn give_replica(&mut self, node: NodeId) {
+        let count = self.counts.entry(node).or_default();
+        self.hosts.insert(node, ReplicaId::new(node, *count));
+        *count += 1;
     }
 
     /// Replica that a node is to have.

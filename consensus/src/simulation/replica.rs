@@ -1,29 +1,21 @@
 //! A replica of the simulation: a stepped node with its disks and its clock, which a machine's death cuts off anywhere.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_common::{LogIndex, NodeId, RaftGroupId, Random};
+use holdfast_common::{LogIndex, NodeId, Random};
 use holdfast_storage::{Directory, SimulatedDisk, simulated::Fault};
 
 use super::ledger::Ledger;
 use super::{Event, FAULTS_NS, GROUP, IDLE_GROUP, MS, TICK_NS, World};
 use crate::members::Founding;
 use crate::outbox::GroupMessage;
-use crate::recovering::{RecoverError, Recovering};
 use crate::status::{GroupStatus, OpenError, Role};
-use crate::stepped::{AdmissionOut, SteppedNode, SteppedOptions, Turn};
+use crate::stepped::{SteppedNode, SteppedOptions, Turn};
 use crate::{Sabotage, StateMachine};
 
 /// State that dies with the process.
-enum Process {
-    Serving(Box<Living>),
-    Recovering(Box<Recovering>),
-}
-
-/// One that takes part.
 struct Living {
     node: SteppedNode<Ledger>,
     /// A look at its inputs, a sync's end, or a job's end is to come.
@@ -41,11 +33,9 @@ pub(super) struct Replica {
     rate: u64,
     offset: u64,
     sabotage: Sabotage,
-    process: Option<Process>,
-    /// Its disks were lost, and not all of what was on them is back.
+    process: Option<Living>,
+    /// Its disks were lost once. Nobody gives it another replica of the idle group.
     is_wiped: bool,
-    /// Of nodes that lost their disks, the start from which on they are heard.
-    heard: BTreeMap<NodeId, u64>,
     /// State before the process died, for the end.
     last: Ledger,
 }
@@ -69,31 +59,12 @@ impl Replica {
             sabotage,
             process: None,
             is_wiped: false,
-            heard: BTreeMap::new(),
             last: Ledger::default(),
         }
     }
 
     pub(super) fn lives(&self) -> bool {
         self.process.is_some()
-    }
-
-    pub(super) fn is_whole(&self) -> bool {
-        !self.is_wiped
-    }
-
-    fn living(&self) -> Option<&Living> {
-        match &self.process {
-            Some(Process::Serving(living)) => Some(living),
-            Some(Process::Recovering(_)) | None => None,
-        }
-    }
-
-    fn living_mut(&mut self) -> Option<&mut Living> {
-        match &mut self.process {
-            Some(Process::Serving(living)) => Some(living),
-            Some(Process::Recovering(_)) | None => None,
-        }
     }
 
     /// New disks, of a node that is dead.
@@ -103,16 +74,16 @@ impl Replica {
     }
 
     pub(super) fn ledger(&self) -> &Ledger {
-        self.living().and_then(|living| living.node.state(GROUP)).unwrap_or(&self.last)
+        self.process.as_ref().and_then(|living| living.node.state(GROUP)).unwrap_or(&self.last)
     }
 
     pub(super) fn status(&self) -> Option<GroupStatus> {
-        self.living().and_then(|living| living.node.status(GROUP))
+        self.process.as_ref().and_then(|living| living.node.status(GROUP))
     }
 
     /// Whether it would read without asking anybody.
     pub(super) fn has_lease(&self, world: &World) -> bool {
-        self.living().is_some_and(|living| living.node.lease_until_ns(GROUP) > self.clock(world))
+        self.process.as_ref().is_some_and(|living| living.node.lease_until_ns(GROUP) > self.clock(world))
     }
 
     pub(super) fn leads(&self) -> bool {
@@ -143,7 +114,6 @@ impl Replica {
 
     pub(super) fn kill(&mut self, random: &mut Random) {
         self.process = None;
-        self.heard.clear();
         for disk in [&self.log_disk, &self.snapshot_disk] {
             if random.below(3) == 0 {
                 disk.lose_process();
@@ -153,33 +123,21 @@ impl Replica {
         }
     }
 
-    /// Starts to serve, or to recover.
-    pub(super) fn start_somehow(&mut self, world: &mut World) -> io::Result<()> {
+    pub(super) fn start(&mut self, world: &mut World) -> io::Result<()> {
         assert!(!self.lives());
         self.life += 1;
-        if !self.is_wiped {
-            return self.start(world);
-        }
-        let (log, snapshots) = (self.log_disk.root(), self.snapshot_disk.root());
-        let opened = Recovering::open_stepped(self.options(0), self.life, log, snapshots);
-        self.process = Some(Process::Recovering(Box::new(opened.map_err(io_of)?)));
-        world.after(0, Event::Recover { node: self.node, life: self.life });
-        Ok(())
-    }
-
-    fn start(&mut self, world: &mut World) -> io::Result<()> {
         let options = self.options(world.random.bits());
         let opened = SteppedNode::open(options, self.log_disk.root(), self.snapshot_disk.root(), |_| Ledger::default());
         let mut node = opened.map_err(io_of)?;
         let founding = Founding::of(&[1, 2, 3].map(NodeId));
-        if self.node <= 3 {
+        if self.node <= 3 && !self.is_wiped {
             node.create_group(IDLE_GROUP, founding.clone()).unwrap();
         }
         if world.manager.is_none() {
             node.create_group(GROUP, founding).unwrap();
         }
         node.tick();
-        self.process = Some(Process::Serving(Box::new(Living { node, woken: false, syncs: false, works: false })));
+        self.process = Some(Living { node, woken: false, syncs: false, works: false });
         world.after(TICK_NS, Event::Tick { node: self.node, life: self.life });
         self.go_on(world)
     }
@@ -199,7 +157,7 @@ impl Replica {
 
     /// Hears what the manager wants, and tells him what there is.
     pub(super) fn manage(&mut self, world: &mut World) -> io::Result<()> {
-        let (Some(manager), Some(Process::Serving(living))) = (&mut world.manager, &mut self.process) else {
+        let (Some(manager), Some(living)) = (&mut world.manager, &mut self.process) else {
             return Ok(());
         };
         let (node, group) = (NodeId(self.node), living.node.status(GROUP));
@@ -208,6 +166,9 @@ impl Replica {
             (Some(_), Some(status)) => {
                 living.node.want(GROUP, manager.plan.clone());
                 manager.hear(node, &status.members);
+                if !world.healing && world.random.below(8) == 0 {
+                    living.node.hand_over(GROUP, NodeId(1 + world.random.below(world.nodes)));
+                }
             }
             (None, Some(_)) => living.node.drop_group(GROUP),
             (None, None) => manager.note_free(node),
@@ -215,56 +176,8 @@ impl Replica {
         self.go_on(world)
     }
 
-    /// Asks for the next Raft group, again and again; serves when it has all.
-    pub(super) fn recover(&mut self, world: &mut World) -> io::Result<()> {
-        let Some(Process::Recovering(recovering)) = &self.process else { return Ok(()) };
-        let Some(group) = [GROUP, IDLE_GROUP].into_iter().find(|group| !recovering.has(*group)) else {
-            (self.process, self.is_wiped) = (None, false);
-            world.recovered();
-            return self.start(world);
-        };
-        let (from, generation) = (self.node, self.life);
-        let to = world.another_node(from);
-        if let Some(delay) = world.transit(from, to) {
-            world.after(delay, Event::Admit { from, generation, to, group });
-        }
-        world.after(300 * MS, Event::Recover { node: from, life: generation });
-        Ok(())
-    }
-
-    /// A voter that lost its disks asks. Its former messages are heard no more.
-    pub(super) fn admit(
-        &mut self,
-        from: NodeId,
-        generation: u64,
-        group: RaftGroupId,
-        world: &mut World,
-    ) -> io::Result<()> {
-        let heard = self.heard.entry(from).or_default();
-        *heard = generation.max(*heard);
-        if *heard == generation && self.living().is_some() {
-            let ticket = world.random.bits();
-            self.stepped().admit(group, from, generation, ticket);
-            self.go_on(world)?;
-        }
-        Ok(())
-    }
-
-    pub(super) fn admitted(&mut self, out: &AdmissionOut, world: &mut World) -> io::Result<()> {
-        let Some(Process::Recovering(recovering)) = &mut self.process else { return Ok(()) };
-        let put = |disk: &dyn Directory, name: &str| disk.create_empty(name)?.write_at(0, &out.bytes);
-        match recovering.receive(&out.admission, put) {
-            Ok(()) if world.random.below(3) == 0 => return Err(io::Error::other("killed")),
-            Ok(()) | Err(RecoverError::Stale) => {}
-            Err(RecoverError::Snapshot(why)) => panic!("replica {}: {why}", self.node),
-            Err(RecoverError::Io(error)) => return Err(error),
-            Err(RecoverError::Log(error)) => return Err(io::Error::other(error)),
-        }
-        Ok(())
-    }
-
     fn stepped(&mut self) -> &mut SteppedNode<Ledger> {
-        &mut self.living_mut().expect("lives").node
+        &mut self.process.as_mut().expect("lives").node
     }
 
     /// Sees to it that the node is called again. An error if its machine has died or its log failed.
@@ -273,7 +186,7 @@ impl Replica {
             return Err(io::Error::other("it has died"));
         }
         let (node, life) = (self.node, self.life);
-        let living = self.living_mut().expect("lives");
+        let living = self.process.as_mut().expect("lives");
         if living.node.has_work() && !living.woken {
             living.woken = true;
             let delay = world.random.below(200) * MS / 1000;
@@ -299,17 +212,18 @@ impl Replica {
         let late = if world.random.below(10) == 0 { world.random.below(300) * MS } else { 0 };
         world.after(TICK_NS * 1000 / self.rate + 1 + late, Event::Tick { node: self.node, life: self.life });
         self.stepped().tick();
+        if world.sleepy && world.random.below(3) == 0 {
+            let (group, node) = (if world.random.below(4) == 0 { IDLE_GROUP } else { GROUP }, self.stepped());
+            if let Some(status) = node.status(group) {
+                node.rest(group, status.applied, status.members.voters.iter().map(|voter| voter.node()).collect());
+                world.slept(status.is_asleep);
+            }
+        }
         self.go_on(world)
     }
 
-    pub(super) fn message(
-        &mut self,
-        from: NodeId,
-        life: u64,
-        message: GroupMessage,
-        world: &mut World,
-    ) -> io::Result<()> {
-        if self.living().is_none() || self.heard.get(&from).is_some_and(|heard| life < *heard) {
+    pub(super) fn message(&mut self, from: NodeId, message: GroupMessage, world: &mut World) -> io::Result<()> {
+        if !self.lives() {
             return Ok(());
         }
         self.stepped().deliver(from, message);
@@ -317,7 +231,7 @@ impl Replica {
     }
 
     pub(super) fn propose(&mut self, command: u64, world: &mut World) -> io::Result<()> {
-        if self.living().is_none() {
+        if !self.lives() {
             return Ok(());
         }
         self.stepped().propose(GROUP, Bytes::copy_from_slice(&command.to_le_bytes()), command);
@@ -325,7 +239,7 @@ impl Replica {
     }
 
     pub(super) fn read(&mut self, read: u64, world: &mut World) -> io::Result<()> {
-        if self.living().is_none() {
+        if !self.lives() {
             return Ok(());
         }
         let clock = self.clock(world);
@@ -338,7 +252,7 @@ impl Replica {
 
     pub(super) fn wake(&mut self, world: &mut World) -> io::Result<()> {
         let clock = self.clock(world);
-        let living = self.living_mut().expect("lives");
+        let living = self.process.as_mut().expect("lives");
         living.woken = false;
         let turn = living.node.turn(clock).map_err(io::Error::other)?;
         self.tell(turn, world);
@@ -346,7 +260,7 @@ impl Replica {
     }
 
     pub(super) fn synced(&mut self, world: &mut World) -> io::Result<()> {
-        let living = self.living_mut().expect("lives");
+        let living = self.process.as_mut().expect("lives");
         living.syncs = false;
         let turn = living.node.synced().map_err(io::Error::other)?;
         self.tell(turn, world);
@@ -356,25 +270,16 @@ impl Replica {
     /// Tells the world a turn's outcome.
     fn tell(&mut self, turn: Turn, world: &mut World) {
         for (to, messages) in turn.messages {
-            world.send(self.node, self.life, to.0, &messages);
+            world.send(self.node, to.0, &messages);
         }
         for out in turn.snapshots {
             let (from, to, group) = (self.node, out.to, out.message.group);
-            // One that recovers refuses it.
-            let transit = world.transit(from, to.0).filter(|_| world.is_whole(to.0));
+            let transit = world.transit(from, to.0);
             if let Some(delay) = transit {
                 world.after(delay * 10, Event::Snapshot { from, to: to.0, message: out.message, bytes: out.bytes });
             }
             // Its outcome is known to the sender; the receiver's append response says the rest.
             self.stepped().report_snapshot(group, to, transit.is_some());
-        }
-        for out in turn.admitted.into_iter().filter_map(|(_, result)| result.ok()) {
-            let to = out.admission.to.0;
-            for _ in 0..1 + world.random.below(2) {
-                if let Some(delay) = world.transit(self.node, to) {
-                    world.after(delay * 10, Event::Admitted { to, out: out.clone() });
-                }
-            }
         }
         assert_eq!(turn.broken, [], "a group of replica {} stopped", self.node);
         turn.installed.iter().for_each(|_| world.installed());
@@ -387,7 +292,7 @@ impl Replica {
                 answer.map(|index| LogIndex(Ledger::id(&index).expect("the ledger answers with an index"))),
             );
         }
-        let node = &self.living().expect("lives").node;
+        let node = &self.process.as_ref().expect("lives").node;
         // A node whose log failed has stopped its groups rightly.
         if let (Some(status), Some(state), false) = (node.status(GROUP), node.state(GROUP), node.is_failed()) {
             world.status(self.node, &status);
@@ -402,7 +307,7 @@ impl Replica {
         if world.now <= FAULTS_NS && world.random.below(20) == 0 {
             self.snapshot_disk.fail_next(Fault::Write(libc::EIO));
         }
-        let living = self.living_mut().expect("lives");
+        let living = self.process.as_mut().expect("lives");
         living.works = false;
         assert!(living.node.write_snapshot(), "a job waits until it is done");
         self.snapshot_disk.fail_no_more();
@@ -416,7 +321,7 @@ impl Replica {
         bytes: &[u8],
         world: &mut World,
     ) -> io::Result<()> {
-        if self.living().is_none() {
+        if !self.lives() {
             return Ok(());
         }
         let node = self.stepped();

@@ -24,19 +24,19 @@ fn known(sabotage: Sabotage) -> Option<Known> {
             return None;
         }
         // A leader's commit index is ahead of what a restarted follower holds.
-        Sabotage::AnswersBeforeSync => (2, 20),
+        Sabotage::AnswersBeforeSync => (1, 36),
         // Acknowledged bytes of the log are missing.
-        Sabotage::FailedSyncRetried => (6, 25),
+        Sabotage::FailedSyncRetried => (5, 36),
         // A replica with entries of a term that it does not know.
-        Sabotage::VotesUnwritten => (2, 20),
+        Sabotage::VotesUnwritten => (3, 20),
         // A read under the lease does not see what was acknowledged before.
-        Sabotage::RestartedVotesAtOnce => (63, 250),
+        Sabotage::RestartedVotesAtOnce => (72, 570),
         // The same.
-        Sabotage::LeaseOutlivesPatience => (46, 200),
+        Sabotage::LeaseOutlivesPatience => (4, 200),
         // The same, without a lease.
         Sabotage::ReadsWithoutQuorum => (4, 20),
         // Entries are missing from the log.
-        Sabotage::TailNotRewritten => (1, 20),
+        Sabotage::TailNotRewritten => (2, 20),
         // A segment is missing that bytes of a former life speak of.
         Sabotage::ChecksumsIgnored => (1, 20),
         // A Raft group's records are gone.
@@ -44,15 +44,17 @@ fn known(sabotage: Sabotage) -> Option<Known> {
         // The file of the current snapshot is missing.
         Sabotage::SnapshotUnsynced => (1, 20),
         // An entry in the log contradicts the snapshot.
-        Sabotage::InstalledEntriesKept => (228, 900),
+        Sabotage::InstalledEntriesKept => (21, 900),
         // A command is applied to a state that has it.
         Sabotage::AppliedAgain => (1, 20),
         // A leader that is to go waits for the end of its lease for ever.
-        Sabotage::LoneLeaseKept => (7, 40),
+        Sabotage::LoneLeaseKept => (4, 40),
         // Two have a lease.
-        Sabotage::HandedOverUnderLease => (363, 1500),
-        // A leader takes for acknowledged what the replica that came back does not have.
-        Sabotage::AdmittedAtOnce => (104, 400),
+        Sabotage::HandedOverUnderLease => (2406, 9600),
+        // Two have a lease.
+        Sabotage::LeaseKeptAsleep => (8, 160),
+        // The same; a promise is seldom needed that long.
+        Sabotage::WokenVotesAtOnce => (49, 3800),
     };
     Some(Known { seed, seeds_max })
 }
@@ -67,13 +69,19 @@ impl World {
         }
     }
 
-    /// Broken rules are looked for without full disks, which hold up what breaks them, and without lost ones, unless it is about these.
+    /// Raft groups sleep in every third world without broken rules, and where it is about that.
+    pub(super) fn is_sleepy(seed: u64, sabotage: Sabotage) -> bool {
+        match sabotage {
+            Sabotage::None => seed.is_multiple_of(3),
+            Sabotage::LeaseKeptAsleep | Sabotage::WokenVotesAtOnce => true,
+            _ => false,
+        }
+    }
+
+    /// Broken rules are looked for without full disks, which hold up what breaks them.
     pub(super) fn draw_fault(&mut self) -> u64 {
         match self.sabotage {
-            // No lost disks here: replicas come back from that where the voters stay the same.
-            _ if self.manager.is_some() => self.random.below(9),
-            Sabotage::None => self.random.below(10),
-            Sabotage::AdmittedAtOnce => Some(self.random.below(9)).filter(|fault| *fault < 8).unwrap_or(9),
+            Sabotage::None => self.random.below(9),
             _ => self.random.below(8),
         }
     }

@@ -10,6 +10,8 @@ pub(super) struct Summary {
     pub(super) leased: u64,
     pub(super) installed: u64,
     pub(super) recovered: u64,
+    /// Ticks for which replicas slept, of those that were looked at.
+    pub(super) naps: u64,
     pub(super) plans: u64,
     pub(super) elections: u64,
     pub(super) lives: u64,
@@ -41,13 +43,14 @@ fn replicas_agree_whatever_happens_to_disks_network_and_clocks() {
         total.leased += summary.leased;
         total.installed += summary.installed;
         total.recovered += summary.recovered;
+        total.naps += summary.naps;
         total.plans += summary.plans;
         total.elections += summary.elections;
         total.lives += summary.lives;
     }
     println!("{count} seeds: {total:?}");
     if count >= 100 {
-        assert!(total.recovered > 20 && total.plans > 100, "{total:?}");
+        assert!(total.recovered > 20 && total.plans > 100 && total.naps > 1000, "{total:?}");
         assert!(total.installed > 0 && total.leased > 0 && total.reads > total.leased, "{total:?}");
     }
 }

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use holdfast_common::{NodeId, RaftGroupId};
 use holdfast_storage::Directory;
 
-use super::{AdmissionOut, SnapshotOut, Turn};
-use crate::admission::Admission;
-use crate::core::effects::{self, Admitted, Apply, Freeze, Install};
+use super::{SnapshotOut, Turn};
+use crate::core::effects::{self, Apply, Freeze, Install};
 use crate::log::record::SnapshotMark;
 use crate::machine::{Snapshot, StateMachine};
 use crate::order::{Site, apply_all};
@@ -17,9 +16,9 @@ use crate::reserve::Reserve;
 use crate::sabotage::Sabotage;
 use crate::scrub::{Found, Needed};
 use crate::snapshot::{self, SnapshotError, SnapshotHeader};
-use crate::status::{AdmissionError, GroupStatus, ProposeError, ReadError};
+use crate::status::{GroupStatus, ProposeError, ReadError};
 use crate::stop::StopReason;
-use crate::turn::Input;
+use crate::turn::{Input, NodeCore};
 
 /// A Raft group as its handles would see it.
 pub(super) struct Held<S> {
@@ -58,15 +57,11 @@ pub(super) struct SteppedSite<S> {
     pub(super) out: Turn,
     /// States of delivered snapshots, by Raft group and file, until the log names them or they are removed.
     restored: BTreeMap<(RaftGroupId, u64), S>,
-    node: NodeId,
-    /// Start of the voter that asked, by ticket.
-    pub(super) admissions: BTreeMap<u64, u64>,
     sabotage: Sabotage,
 }
 
 impl<S: StateMachine> SteppedSite<S> {
     pub(super) fn new(
-        node: NodeId,
         snapshots: Arc<dyn Directory>,
         reserve: Arc<Reserve>,
         groups: BTreeMap<RaftGroupId, Held<S>>,
@@ -80,9 +75,16 @@ impl<S: StateMachine> SteppedSite<S> {
             jobs: VecDeque::new(),
             out: Turn::default(),
             restored: BTreeMap::new(),
-            node,
-            admissions: BTreeMap::new(),
             sabotage,
+        }
+    }
+
+    /// Shows every Raft group as it was found.
+    pub(super) fn publish_all(&mut self, core: &NodeCore<u64, u64>) {
+        for (group, held) in &mut self.groups {
+            if let Some(found) = core.status(*group) {
+                (held.status, held.lease_until_ns) = found;
+            }
         }
     }
 
@@ -204,17 +206,6 @@ impl<S: StateMachine> Site<u64, u64> for SteppedSite<S> {
             let state = held.state.snapshot();
             self.jobs.push_back(Job::Write { mark: freeze.mark, header: freeze.into_header(), state });
         }
-    }
-
-    fn admitted(&mut self, ticket: u64, result: Result<Admitted, AdmissionError>) {
-        let Some(generation) = self.admissions.remove(&ticket) else { return };
-        let out = result.and_then(|Admitted { group, to, term, index, mark }| {
-            let bytes =
-                self.snapshots.read(&snapshot::name(group, mark.file)).map_err(|_| AdmissionError::Overloaded)?;
-            let admission = Admission { group, to, generation, leader: self.node, term, index };
-            Ok(AdmissionOut { admission, bytes })
-        });
-        self.out.admitted.push((ticket, out));
     }
 
     fn remove(&mut self, group: RaftGroupId, file: u64) {

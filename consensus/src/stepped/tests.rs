@@ -10,11 +10,10 @@ use crate::machine::{Broken, Snapshot};
 use crate::members::Founding;
 use crate::status::Role;
 
-mod admission;
 mod full;
 mod scrub;
 
-const GROUP: RaftGroupId = RaftGroupId(7);
+const GROUP: RaftGroupId = RaftGroupId(6);
 const TICK_NS: u64 = 100_000_000;
 
 /// Counts the bytes of its commands; one that begins with `!` breaks it.

@@ -8,6 +8,7 @@ use crate::status::Role;
 
 mod changes;
 mod restoring;
+mod sleep;
 
 const TICK_NS: u64 = 1_000;
 type Core = NodeCore<u64, u64>;
@@ -58,14 +59,14 @@ fn turn(core: &mut Core, now: u64, inputs: Vec<Input<u64, u64>>) -> Effects<u64,
 }
 
 fn role(core: &Core) -> Role {
-    core.status(RaftGroupId(7)).unwrap().0.role
+    core.status(RaftGroupId(6)).unwrap().0.role
 }
 
 /// Two of three replicas, the first of which leads.
 fn pair() -> (Core, Core, u64) {
     let (mut one, mut two) = (core(1), core(2));
-    one.create(RaftGroupId(7), &voters(3)).unwrap();
-    two.create(RaftGroupId(7), &voters(3)).unwrap();
+    one.create(RaftGroupId(6), &voters(3)).unwrap();
+    two.create(RaftGroupId(6), &voters(3)).unwrap();
     turn(&mut two, 0, vec![]);
     let mut now = 0;
     let mut inputs = vec![];
@@ -88,7 +89,7 @@ fn a_group_says_nothing_before_its_creation_is_durable() {
         Some(from(1, out.messages, 3)).filter(|inputs| !inputs.is_empty())
     });
     let mut three = core(3);
-    three.create(RaftGroupId(7), &voters(3)).unwrap();
+    three.create(RaftGroupId(6), &voters(3)).unwrap();
     let early = three.step(now, beat.expect("a leader beats"));
     assert!(early.messages.is_empty(), "it answered a leader that it could forget");
     assert!(!early.records.is_empty());
@@ -137,7 +138,7 @@ fn a_replica_gives_no_vote_in_the_first_election_timeout_of_a_later_life() {
 fn append_responses_and_votes_wait_for_the_disk_and_appends_of_a_leader_do_not() {
     let (mut one, mut two, now) = pair();
     let propose =
-        |ticket| Input::Propose { group: RaftGroupId(7), command: Bytes::from_static(b"x"), ticket, frees: false };
+        |ticket| Input::Propose { group: RaftGroupId(6), command: Bytes::from_static(b"x"), ticket, frees: false };
     let early = one.step(now, vec![propose(1)]);
     assert!(!early.records.is_empty() && !early.messages.is_empty(), "the leader replicates while it writes");
     assert!(early.applies.is_empty());
@@ -153,9 +154,9 @@ fn append_responses_and_votes_wait_for_the_disk_and_appends_of_a_leader_do_not()
 #[test]
 fn a_leader_serves_reads_under_its_lease_and_not_after_it() {
     let (mut one, _, now) = pair();
-    let lease = one.status(RaftGroupId(7)).unwrap().1;
+    let lease = one.status(RaftGroupId(6)).unwrap().1;
     assert!(lease > now && lease < now + ELECTION_TICKS as u64 * TICK_NS, "{lease} at {now}");
-    let read = |ticket| Input::Read { group: RaftGroupId(7), ticket };
+    let read = |ticket| Input::Read { group: RaftGroupId(6), ticket };
     assert_eq!(turn(&mut one, lease - 1, vec![read(1)]).reads.len(), 1);
     assert!(turn(&mut one, lease, vec![read(2)]).reads.is_empty());
 }
@@ -163,22 +164,22 @@ fn a_leader_serves_reads_under_its_lease_and_not_after_it() {
 #[test]
 fn a_lone_voter_leads_at_once_and_reads_without_asking() {
     let mut one = core(1);
-    one.create(RaftGroupId(7), &voters(1)).unwrap();
+    one.create(RaftGroupId(6), &voters(1)).unwrap();
     turn(&mut one, 1, vec![]);
     assert_eq!(role(&one), Role::Leader);
-    assert_eq!(turn(&mut one, 2, vec![Input::Read { group: RaftGroupId(7), ticket: 1 }]).reads.len(), 1);
+    assert_eq!(turn(&mut one, 2, vec![Input::Read { group: RaftGroupId(6), ticket: 1 }]).reads.len(), 1);
 }
 
 #[test]
 fn r29_a_leader_without_room_takes_what_frees_and_refuses_what_grows() {
     for (sabotage, taken) in [(Sabotage::None, vec![2]), (Sabotage::FreeingRefused, vec![])] {
         let mut one = Core::new(CoreOptions { sabotage, ..options(1) }, BTreeMap::new(), 1);
-        one.create(RaftGroupId(7), &voters(1)).unwrap();
+        one.create(RaftGroupId(6), &voters(1)).unwrap();
         turn(&mut one, 1, vec![]);
         one.set_tight(true);
         let propose = |ticket, frees| {
             let command = Bytes::from_static(b"x");
-            Input::Propose { group: RaftGroupId(7), command, ticket, frees }
+            Input::Propose { group: RaftGroupId(6), command, ticket, frees }
         };
         let out = turn(&mut one, 2, vec![propose(1, false), propose(2, true)]);
         let tickets: Vec<u64> = out.applies.iter().flat_map(|a| &a.commands).filter_map(|c| c.ticket).collect();
@@ -196,7 +197,7 @@ fn a_peer_that_lost_what_it_acknowledged_stops_one_group_only() {
     turn(&mut two, now, vec![]);
     // A replica that forgot everything meets a heartbeat that commits what it had.
     let mut amnesiac = core(2);
-    amnesiac.create(RaftGroupId(7), &voters(3)).unwrap();
+    amnesiac.create(RaftGroupId(6), &voters(3)).unwrap();
     amnesiac.create(RaftGroupId(8), &Founding::of(&[NodeId(2)])).unwrap();
     turn(&mut amnesiac, now, vec![]);
     let beat = (0..4).find_map(|i| {
@@ -211,29 +212,29 @@ fn a_peer_that_lost_what_it_acknowledged_stops_one_group_only() {
 #[test]
 fn arbitrary_bytes_from_the_network_change_nothing() {
     let (mut one, _, now) = pair();
-    let before = one.status(RaftGroupId(7)).unwrap().0;
+    let before = one.status(RaftGroupId(6)).unwrap().0;
     let mut random = holdfast_common::Random::new(5);
     for length in 0..500 {
         let bytes: Vec<u8> = (0..length % 60).map(|_| random.bits().to_le_bytes()[0]).collect();
-        turn(&mut one, now, vec![Input::Message { from: NodeId(2), group: RaftGroupId(7), bytes: bytes.into() }]);
+        turn(&mut one, now, vec![Input::Message { from: NodeId(2), group: RaftGroupId(6), bytes: bytes.into() }]);
     }
-    assert_eq!(one.status(RaftGroupId(7)).unwrap().0, before);
+    assert_eq!(one.status(RaftGroupId(6)).unwrap().0, before);
 }
 
 #[test]
 fn a_stopped_group_does_not_hold_the_log_and_one_that_a_panic_left_half_changed_is_recalled() {
     let carried = |core: &mut Core| {
-        let to_recall = core.carry_forward(&[RaftGroupId(7)]);
+        let to_recall = core.carry_forward(&[RaftGroupId(6)]);
         let records = core.step(0, vec![]).records;
-        (records.iter().any(|record| matches!(record, Record::Group(RaftGroupId(7), _))), to_recall)
+        (records.iter().any(|record| matches!(record, Record::Group(RaftGroupId(6), _))), to_recall)
     };
     let (mut one, _, _) = pair();
-    one.stop(RaftGroupId(7), StopReason::SnapshotLost);
+    one.stop(RaftGroupId(6), StopReason::SnapshotLost);
     assert_eq!(carried(&mut one), (true, vec![]));
     let (mut one, _, _) = pair();
-    one.with(RaftGroupId(7), |_, _, _| panic!("half way"));
+    one.with(RaftGroupId(6), |_, _, _| panic!("half way"));
     assert_eq!(role(&one), Role::Stopped);
-    assert_eq!(carried(&mut one), (false, vec![RaftGroupId(7)]));
+    assert_eq!(carried(&mut one), (false, vec![RaftGroupId(6)]));
 }
 
 #[test]
@@ -250,19 +251,19 @@ fn an_entry_of_an_unknown_kind_stops_its_group_and_is_never_read_as_a_command() 
     };
     let entries = vec![entry(1, 0), entry(2, 9), entry(3, 0)];
     let replayed = Replayed { state, before: (LogIndex::ZERO, Term::ZERO), entries };
-    let mut core: Core = NodeCore::new(options(1), BTreeMap::from([(RaftGroupId(7), replayed)]), 1);
+    let mut core: Core = NodeCore::new(options(1), BTreeMap::from([(RaftGroupId(6), replayed)]), 1);
     let effects = core.step(0, vec![Input::Tick]);
     assert!(effects.applies.is_empty() && effects.records.is_empty());
     assert!(
         effects
             .broken
             .iter()
-            .any(|(group, why)| *group == RaftGroupId(7) && why.to_string().contains("entry 2 is of a kind"))
+            .any(|(group, why)| *group == RaftGroupId(6) && why.to_string().contains("entry 2 is of a kind"))
     );
     assert_eq!(role(&core), Role::Stopped);
     assert_eq!(
-        core.carry_forward(&[RaftGroupId(7)]),
-        [RaftGroupId(7)],
+        core.carry_forward(&[RaftGroupId(6)]),
+        [RaftGroupId(6)],
         "its entries must be recalled, not written from memory"
     );
 }

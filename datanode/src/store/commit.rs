@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::iter::repeat;
 use std::sync::atomic::Ordering;
 
-use holdfast_common::ChunkId;
+use holdfast_common::{ChunkId, Incarnation};
 
 use super::batch::{Batch, Change, Copied, LANE_BYTES, Payload, fill, merge};
 use super::index::{Entry, Location};
@@ -63,8 +63,8 @@ impl Store {
             }
             let settled = match request {
                 Request::Put(put) => self.plan_put(&mut batch, number, put),
-                Request::Delete { volume, chunks, shards, looked_up } => self
-                    .check_looked_up(volume, *looked_up)
+                Request::Delete { volume, chunks, shards, looked_up, table } => self
+                    .check_current(volume, *looked_up, *table)
                     .and_then(|()| self.plan_delete(&mut batch, number, volume, (chunks, shards))),
                 Request::SetFloor { .. } | Request::SetAssigned { .. } | Request::DropVolume { .. } => {
                     unreachable!("ends the batch before")
@@ -166,9 +166,10 @@ impl Store {
     }
 
     /// Refuses to delete orphans that were looked up before the disk was assigned to a slot: they may be the slot's now.
-    fn check_looked_up(&self, volume: &VolumeKey, looked_up: u64) -> Result<(), ShardError> {
-        let assigned = self.shared.state.read().volumes.get(volume).assigned;
-        let is_current = looked_up == 0 || looked_up >= assigned;
+    /// Refuses everything of a table that was restored since: what it frees, the restored one may need.
+    fn check_current(&self, volume: &VolumeKey, looked_up: u64, table: Incarnation) -> Result<(), ShardError> {
+        let known = self.shared.state.read().volumes.get(volume);
+        let is_current = (looked_up == 0 || looked_up >= known.assigned) && table >= Incarnation::of_id(known.floor.0);
         if is_current || self.shared.sabotage == Sabotage::OldDeletesTaken { Ok(()) } else { Err(ShardError::Outdated) }
     }
 

@@ -80,7 +80,13 @@ fn a_delete_by_name_leaves_the_other_shards_of_its_chunk() {
     let mut store = open(&Survival::Nothing.of(&disk, &mut Random::new(1)));
     assert_eq!(numbers(&store), [(1, 0), (1, 2)]);
     let names = [0, 2].map(|shard| ShardName { chunk: ChunkId(1), shard, nonce: Nonce(1) });
-    let both = Request::Delete { volume: VOLUME, chunks: vec![ChunkId(1)], shards: names.to_vec(), looked_up: 0 };
+    let both = Request::Delete {
+        volume: VOLUME,
+        table: VOLUME.incarnation,
+        chunks: vec![ChunkId(1)],
+        shards: names.to_vec(),
+        looked_up: 0,
+    };
     let outcome = commit_one(&mut store, both);
     assert_eq!(outcome, Ok(Done { deleted_count: 2, kept_count: 0 }), "named twice, deleted once");
 }

@@ -39,7 +39,7 @@ pub struct DiskStatus {
     pub scrub_round: u64,
     /// st_dev of its host; 0 for a disk with a limit of its own.
     pub file_system: u64,
-    /// Mean time of a write or read of late, in microseconds; 0: there was none, or nobody measured.
+    /// Median time of a write or read of late, in microseconds; 0: there were too few, or nobody measured.
     pub latency_us: u32,
 }
 

@@ -109,7 +109,7 @@ pub(crate) fn put(chunk: u64, nonce: u64, bytes: usize) -> Put {
 
 pub(crate) fn delete(chunks: &[u64]) -> Request {
     let chunks = chunks.iter().copied().map(ChunkId).collect();
-    Request::Delete { volume: VOLUME, chunks, shards: Vec::new(), looked_up: 0 }
+    Request::Delete { volume: VOLUME, table: VOLUME.incarnation, chunks, shards: Vec::new(), looked_up: 0 }
 }
 
 /// Deletes attempts at the shards that [`put`] makes.
@@ -120,7 +120,13 @@ pub(crate) fn delete_named(attempts: &[(u64, u64)]) -> Request {
 /// [`delete_named`], of orphans that were looked up at a count of changes of the table's groups.
 pub(crate) fn delete_orphans(looked_up: u64, attempts: &[(u64, u64)]) -> Request {
     let name = |(chunk, nonce): &(u64, u64)| ShardName { chunk: ChunkId(*chunk), shard: 1, nonce: Nonce(*nonce) };
-    Request::Delete { volume: VOLUME, chunks: Vec::new(), shards: attempts.iter().map(name).collect(), looked_up }
+    Request::Delete {
+        volume: VOLUME,
+        table: VOLUME.incarnation,
+        chunks: Vec::new(),
+        shards: attempts.iter().map(name).collect(),
+        looked_up,
+    }
 }
 
 pub(crate) fn read(reader: &Reader, chunk: u64, nonce: u64, bytes: usize) -> Result<Bytes, ShardError> {

@@ -245,6 +245,8 @@ pub(crate) enum Request {
         shards: Vec<ShardName>,
         /// Count of changes of the table's groups at which they were found to be orphans; 0: they are none.
         looked_up: u64,
+        /// Life of the table that asks.
+        table: Incarnation,
     },
     /// Refuse puts below this chunk from now on (R4).
     SetFloor {

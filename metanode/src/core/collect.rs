@@ -148,6 +148,23 @@ impl Collector {
         Self { backoff: Backoff::new(patience), fruitless, patience, sabotage, ..Self::default() }
     }
 
+    /// Whether no chunk id is above the floor, and every disk was compared with all that is known. A table that never gave out one has nothing to compare.
+    pub(crate) fn is_idle(&self, view: &impl View) -> bool {
+        let (floor, next_chunk, groups) =
+            view.table(|table| (table.floor(), table.next_chunk(), table.groups_version()));
+        let is_done = |member: &Member| {
+            let now = Grounds { floor, groups, doubt: view.known(|known| known.doubt_of(*member)) };
+            let compared = self.compared.get(&member.1);
+            compared.is_some_and(|last| last.grounds == now && !last.is_unfinished && !last.lacks)
+                && view.table(|table| table.owed(member.1).is_none())
+        };
+        // One that is away may never return. If it does, that is news, which wakes the table.
+        let is_there = |member: &&Member| view.known(|known| known.is_well(member.0, member.1));
+        let is_free = self.visits.is_empty() && self.asked.is_empty() && self.proposed == Proposed::Nothing;
+        let is_unused = next_chunk == ChunkId(1);
+        is_free && (is_unused || (floor == next_chunk && self.disks.1.iter().filter(is_there).all(is_done)))
+    }
+
     /// In a new term all starts over: how far ids had come under another leader nobody here knows. To be called before each
     /// round.
     pub(crate) fn follow(&mut self, term: Term) {
@@ -283,7 +300,8 @@ impl Collector {
         }
         let then = self.marks.ripe(now_ms, self.patience.floor_delay_ms()).map(|mark| mark.next_chunk);
         let wanted = if self.sabotage == Sabotage::FloorAtPresentId { Some(next_chunk) } else { then };
-        let floor = wanted.filter(|floor| *floor > present)?;
+        // No id is below 1, and a raise makes the next one wait.
+        let floor = wanted.filter(|floor| *floor > present.max(ChunkId(1)))?;
         let raise_interval_ms = self.patience.raise_interval_ms;
         if self.raised_ms.is_some_and(|raised_ms| now_ms.saturating_sub(raised_ms) < raise_interval_ms) {
             return None;

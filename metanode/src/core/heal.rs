@@ -100,6 +100,11 @@ impl Healer {
         Self { patience, sabotage, ..Self::default() }
     }
 
+    /// Whether every slot has a disk that serves.
+    pub(crate) fn is_idle(&self, _: &impl View) -> bool {
+        self.wounds.is_empty() && self.proposed.is_none()
+    }
+
     /// In a new term all starts over: what a former leader has asked for is found done. To be called before each round.
     pub(crate) fn follow(&mut self, term: Term) {
         if term != self.term {

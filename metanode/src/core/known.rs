@@ -7,7 +7,7 @@ use holdfast_proto::control::{DiskDoubt, Endpoint, HeartbeatResponse, SlotMove, 
 use holdfast_proto::meta::NodeAddress;
 use holdfast_proto::metanode::Neighbours as Record;
 use prost::Message;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Lead over the volume manager's clock up to which a leader's clock is believed, an hour: clocks that are kept at all
 /// agree by far better.
@@ -26,8 +26,21 @@ pub(crate) struct Known {
     healing_paused: bool,
     /// The volume manager was heard in this run.
     told: bool,
+    /// Counts changes of what tables do something about: of nodes and disks, and of each table's assignment.
+    news: (u64, BTreeMap<VolumeId, u64>),
+    /// Those that nobody was woken for yet.
+    unheard: News,
     /// The volume manager's clock, nanoseconds since the epoch, and the monotonic time when it was heard.
     clock: Option<(i64, u64)>,
+}
+
+/// Changes that tables may have to do something about.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct News {
+    /// Of nodes or disks: all tables are concerned.
+    pub(crate) of_nodes: bool,
+    /// Those that are assigned otherwise.
+    pub(crate) tables: BTreeSet<VolumeId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +58,13 @@ struct Place {
     leaving_disks: Vec<u64>,
     /// Not written down, and no reason to look at anything but the disk.
     doubts: Vec<DiskDoubt>,
+}
+
+impl Place {
+    /// Facts by which tables heal, compare or move. Full and slow disks only matter to those who write.
+    fn condition(&self) -> (bool, [&[u64]; 3], &[DiskDoubt]) {
+        (self.alive, [&self.failed_disks, &self.lost_disks, &self.leaving_disks], &self.doubts)
+    }
 }
 
 impl Known {
@@ -83,14 +103,24 @@ impl Known {
         }
         // What is not mentioned stays (R7).
         for table in &response.tables {
-            let former = self.tables.insert(VolumeId(table.volume), table.clone());
-            changed |= former.map(lasting) != Some(lasting(table.clone()));
+            let volume = VolumeId(table.volume);
+            let former = self.tables.insert(volume, table.clone());
+            let has_work = former
+                .as_ref()
+                .is_none_or(|former| former.moves != table.moves || former.feature_level < table.feature_level);
+            let lasting_changed = former.map(lasting) != Some(lasting(table.clone()));
+            if has_work || lasting_changed {
+                *self.news.1.entry(volume).or_default() += 1;
+                self.unheard.tables.insert(volume);
+            }
+            changed |= lasting_changed;
         }
         changed
     }
 
     /// Returns whether it was known.
     pub(crate) fn forget_table(&mut self, volume: VolumeId) -> bool {
+        self.news.1.remove(&volume);
         self.tables.remove(&volume).is_some()
     }
 
@@ -109,8 +139,12 @@ impl Known {
                 leaving_disks: said.leaving_disks,
                 doubts: said.doubts,
             };
-            let former = self.nodes.insert(NodeId(node.node), place);
-            changed |= former.is_none_or(|former| former.address != node.address);
+            let former = self.nodes.insert(NodeId(node.node), place.clone());
+            changed |= former.as_ref().is_none_or(|former| former.address != node.address);
+            if former.is_none_or(|former| former.condition() != place.condition()) {
+                self.news.0 += 1;
+                self.unheard.of_nodes = true;
+            }
         }
         self.fingerprint = fingerprint(&self.nodes);
         changed
@@ -170,6 +204,35 @@ impl Known {
     pub(crate) fn doubt_of(&self, (node, disk): Member) -> DiskDoubt {
         let doubts = self.nodes.get(&node).map(|place| &place.doubts[..]).unwrap_or_default();
         doubts.iter().find(|doubt| doubt.disk == disk.0).copied().unwrap_or_default()
+    }
+
+    /// The node that a disk has moved to, if it is not in this one any more.
+    pub(crate) fn moved_to(&self, (node, disk): Member) -> Option<NodeId> {
+        // Each disk of a node has a doubt.
+        let has_it = |place: &Place| place.doubts.iter().any(|doubt| doubt.disk == disk.0);
+        if self.nodes.get(&node).is_some_and(has_it) {
+            return None;
+        }
+        self.nodes.iter().find(|(_, place)| has_it(place)).map(|(other, _)| *other)
+    }
+
+    /// Changes when something is said that the table may have to do something about.
+    pub(crate) fn news_of(&self, volume: VolumeId) -> (u64, u64) {
+        (self.news.0, self.news.1.get(&volume).copied().unwrap_or(0))
+    }
+
+    /// News since the last call: tables that sleep are to be woken for it.
+    pub(crate) fn take_news(&mut self) -> News {
+        std::mem::take(&mut self.unheard)
+    }
+
+    /// Whether a node was alive by the last word.
+    pub(crate) fn is_alive(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|place| place.alive)
+    }
+
+    pub(crate) fn dead_nodes(&self) -> Vec<NodeId> {
+        self.nodes.iter().filter(|(_, place)| !place.alive).map(|(node, _)| *node).collect()
     }
 
     pub(crate) fn is_healing_paused(&self) -> bool {

@@ -52,14 +52,17 @@ pub(crate) fn begin(view: &mut impl View, request: MutateRequest) -> Result<(Ent
     let op = request.mutation.and_then(|mutation| mutation.op);
     let mut op = op.filter(|op| !is_leader_only(op) && !matches!(op, Op::Refuse(_))).ok_or(Code::Invalid)?;
     view.table(|table| {
-        check_incarnation(table, Incarnation(request.incarnation))?;
+        let incarnation = Incarnation(request.incarnation);
+        if !matches!(op, Op::Import(_)) || incarnation == Incarnation::FIRST {
+            check_incarnation(table, incarnation)?;
+        }
         stamp(view, table, &mut op);
         Ok(())
     })?;
     let note = note_before(view, &op, SessionId(request.session));
     let place =
         Place { session: request.session, sequence: request.sequence, acknowledged_below: request.acknowledged_below };
-    let may_wait = request.sent_before && !frees(&op);
+    let may_wait = request.sent_before && !frees(&op) && request.session != 0;
     let has_refusal = may_wait && view.table(|table| table.feature_level() >= 5);
     let refusal = has_refusal.then(|| command::encode(view, Op::Refuse(Refuse {}), place));
     Ok((Entry { command: command::encode(view, op, place), refusal }, note))
@@ -127,6 +130,7 @@ fn note_before(view: &mut impl View, op: &Op, session: SessionId) -> Note {
             | Op::RemoveXattr(_)
             | Op::ReserveChunks(_)
             | Op::ReserveQuota(_)
+            | Op::Import(_)
             | Op::Refuse(_) => Note::Nothing,
             // Not taken from clients.
             Op::ExpireSessions(_)
@@ -142,6 +146,7 @@ fn note_before(view: &mut impl View, op: &Op, session: SessionId) -> Note {
             | Op::Swept(_)
             | Op::AssignSlot(_)
             | Op::FillSlot(_)
+            | Op::MoveDisk(_)
             | Op::TakeChunks(_)
             | Op::Repack(_) => Note::Nothing,
         }

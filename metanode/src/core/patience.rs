@@ -42,6 +42,12 @@ impl Patience {
         self.request_deadline_ms
     }
 
+    /// Time for which nothing may be left to do for a table before it sleeps: a volume that is used again and again stays awake.
+    #[must_use]
+    pub const fn rest_delay_ms(&self) -> u64 {
+        self.raise_interval_ms / 20
+    }
+
     /// Whether the times stand in the order that the rules need: a debt may be settled by the first floor after it, marks are
     /// younger than the floor's delay, each raise finds a new mark, and nobody is left alone for longer than a request waits.
     #[must_use]

@@ -79,7 +79,8 @@ impl<V: View> Reader<'_, V> {
             }
             Op::FindFiles(op) => {
                 let chunks = op.chunks.iter().copied().map(ChunkId).collect();
-                response.files = self.view.table(Table::clone).files_of(&chunks);
+                response.files =
+                    self.view.table(Table::clone).files_of(&chunks, (ChunkId(op.after_chunk), InodeId(op.after_inode)));
                 Ok(())
             }
             op => self.view.table(|table| self.answer_from(table, op, response)),

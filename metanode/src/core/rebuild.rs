@@ -5,7 +5,7 @@ use super::view::View;
 use crate::table::{Member, Table};
 use holdfast_common::limits::SOURCES_MAX;
 use holdfast_common::proof::{Claim, ClusterSecret, ShardName};
-use holdfast_common::{ChunkId, NodeId, Nonce};
+use holdfast_common::{ChunkId, Incarnation, NodeId, Nonce, VolumeId};
 use holdfast_proto::data::{LostShard, RebuildShardsRequest, ShardHeader, ShardSource, SourceNode};
 use holdfast_proto::meta::ChunkRecord;
 use std::collections::BTreeSet;
@@ -24,12 +24,12 @@ pub(crate) fn order(
     lost: &[Lost],
     view: &impl View,
     secret: &ClusterSecret,
-) -> Option<RebuildShardsRequest> {
+) -> RebuildShardsRequest {
     let volume = view.volume();
-    let incarnation = view.table(|table| table.configuration().map(|configuration| configuration.incarnation))?;
+    let incarnation = Incarnation::FIRST;
     let shards: Vec<LostShard> = view.table(|table| {
         let of = |(chunk, shard): &Lost| LostShard {
-            header: Some(header((volume.0, incarnation.0), chunk, *shard)),
+            header: Some(header(volume, chunk, *shard)),
             sources: sources(table, view, chunk, *shard, Some(disk)),
             ..LostShard::default()
         };
@@ -38,7 +38,7 @@ pub(crate) fn order(
     let names: Vec<ShardName> = shards.iter().filter_map(|lost| lost.header.as_ref()).filter_map(name).collect();
     let mac = secret.prove(volume, incarnation, Claim::RebuildShards { disk: disk.1, assigned, shards: &names });
     let nodes = nodes(shards.iter().flat_map(|lost| &lost.sources), view);
-    Some(RebuildShardsRequest {
+    RebuildShardsRequest {
         disk: disk.1.0,
         volume: volume.0,
         incarnation: incarnation.0,
@@ -47,7 +47,7 @@ pub(crate) fn order(
         shards,
         nodes,
         urgent: false,
-    })
+    }
 }
 
 /// Where the nodes of these disks are reached.
@@ -63,10 +63,10 @@ fn name(header: &ShardHeader) -> Option<ShardName> {
 }
 
 /// Description of a shard, without checksums.
-pub(super) fn header((volume, incarnation): (u64, u64), chunk: &ChunkRecord, shard: usize) -> ShardHeader {
+pub(super) fn header(volume: VolumeId, chunk: &ChunkRecord, shard: usize) -> ShardHeader {
     ShardHeader {
-        volume,
-        incarnation,
+        volume: volume.0,
+        incarnation: Incarnation::FIRST.0,
         chunk: chunk.chunk,
         nonce: chunk.nonce,
         group: chunk.group,

@@ -19,7 +19,7 @@ use crate::sabotage::Sabotage;
 use crate::table::{Health, REPACKING_LEVEL, TAKEN_CHUNKS, Table};
 use batch::{Batch, Part, Source};
 use holdfast_common::proof::{Claim, ClusterSecret};
-use holdfast_common::{ChunkId, DiskId, InodeId, NodeId, Nonce, Pauses, Term};
+use holdfast_common::{ChunkId, DiskId, Incarnation, InodeId, NodeId, Nonce, Pauses, Term};
 use holdfast_erasure::{CodeMode, Stripe, choose_stripe};
 use holdfast_proto::data::{LostShard, RepackRequest, RepackResponse, RepackedPart, ShardSource, Status};
 use holdfast_proto::meta::mutation::Op;
@@ -117,6 +117,15 @@ pub(crate) struct Repacker {
 impl Repacker {
     pub(crate) fn new(patience: Patience, sabotage: Sabotage) -> Self {
         Self { patience, sabotage, ..Self::default() }
+    }
+
+    /// Whether all chunks there are were old enough for the last survey, and nothing came of it.
+    pub(crate) fn is_idle(&self, view: &impl View) -> bool {
+        let is_surveyed = |table: &Table| {
+            table.live_count() == 0 || self.surveyed == Some((table.last_time_ns(), table.next_chunk()))
+        };
+        let is_free = self.pass.is_none() && self.survey.is_none() && self.under_way.is_empty();
+        is_free && self.written.is_empty() && self.proposed == Proposed::Nothing && view.table(is_surveyed)
     }
 
     /// In a new term all starts over: what a former leader has ordered comes to nothing. To be called before each round.
@@ -394,24 +403,23 @@ fn request(
     };
     let members: Vec<ShardSource> = (0..).zip(&stripe.slots).filter_map(member).collect();
     let node = NodeId(members.first()?.node);
-    let (incarnation, parts) = view.table(|table| {
-        let incarnation = table.configuration()?.incarnation;
+    let parts = view.table(|table| {
         let part = |part: &Part| {
             let (record, shard) = (batch.chunks.get(&part.chunk)?, usize::from(part.shard));
             let lost = LostShard {
-                header: Some(header((volume.0, incarnation.0), record, shard)),
+                header: Some(header(volume, record, shard)),
                 sources: sources(table, view, record, shard, None),
                 offset: part.offset,
                 length_bytes: part.length_bytes,
             };
             Some(RepackedPart { shard: Some(lost), cuts: part.cuts.clone() })
         };
-        Some((incarnation, batch.parts.iter().filter_map(part).collect::<Vec<_>>()))
-    })?;
+        batch.parts.iter().filter_map(part).collect::<Vec<_>>()
+    });
     let read = parts.iter().filter_map(|part| part.shard.as_ref()).flat_map(|lost| &lost.sources);
     let nodes = nodes(read.chain(&members), view);
-    let mac = secret.prove(volume, incarnation, Claim::Repack(chunk, Nonce(record.nonce)));
-    let header = Some(header((volume.0, incarnation.0), &record, 0));
+    let mac = secret.prove(volume, Incarnation::FIRST, Claim::Repack(chunk, Nonce(record.nonce)));
+    let header = Some(header(volume, &record, 0));
     let request = RepackRequest { header, members, parts, nodes, proof: Some(issued(volume, mac)), urgent };
     Some((record, Question::Repack(node, request)))
 }

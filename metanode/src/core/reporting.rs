@@ -1,14 +1,15 @@
 //! The node's conversation with the volume manager: what is reported, and what an answer asks for.
 
 use super::known::Known;
-use crate::table::{FEATURE_LEVEL, Table};
+use crate::machine::{TableMachine, incarnation_of, volume_of};
 use holdfast_common::proof::{Claim, ClusterSecret};
-use holdfast_common::{ClusterId, DiskId, Incarnation, NodeId, ReplicaId, VolumeId};
-use holdfast_consensus::{Founding, GroupStatus, Plan, Role};
+use holdfast_common::{ClusterId, DiskId, Incarnation, LogIndex, NodeId, RaftGroupId, ReplicaId, Term, VolumeId};
+use holdfast_consensus::{Founding, GroupStatus, Plan, Role, StopReason};
 use holdfast_proto::control::{
-    DroppedVolume, FileScrub, HeartbeatRequest, LeavingDisk, TableAssignment, TableReport, VolumeDrop,
+    DroppedVolume, FileScrub, HeartbeatRequest, HeartbeatResponse, LeavingDisk, TableAssignment, TableReport,
+    VolumeDrop,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The node that reports, as of this start.
 #[derive(Clone, Copy, Debug)]
@@ -16,13 +17,29 @@ pub(crate) struct Reporter {
     pub(crate) cluster: ClusterId,
     pub(crate) node: NodeId,
     pub(crate) generation: u64,
+    /// Highest one that it lets its tables take up (R26).
+    pub(crate) feature_level: u32,
 }
 
 /// Contents of a report besides the tables.
 #[derive(Debug, Default)]
 pub(crate) struct Reporting {
     dropped: BTreeSet<(VolumeId, Incarnation, ReplicaId)>,
+    /// Number of the last answer that was heard; 0: everything is to be said.
+    heard: u64,
+    /// Tables that sleep, as they were when the volume manager was told.
+    told: BTreeMap<VolumeId, Standing>,
+    /// Those that the request under way tells of.
+    telling: BTreeMap<VolumeId, Standing>,
+    /// All tables of requests that were not answered.
+    unanswered: BTreeSet<VolumeId>,
+    /// Tables that are looked at again in the next round, and when the last one was.
+    watched: BTreeSet<VolumeId>,
+    last_round_ms: u64,
 }
+
+/// A replica's standing in its Raft group, and the news that it has heard: while it sleeps nothing else of its report can change.
+type Standing = (Role, Term, LogIndex, (u64, u64));
 
 impl Reporting {
     pub(crate) fn request(
@@ -30,6 +47,7 @@ impl Reporting {
         reporter: Reporter,
         files: Option<FileScrub>,
         tables: Vec<TableReport>,
+        wait_ms: u32,
     ) -> HeartbeatRequest {
         HeartbeatRequest {
             cluster: reporter.cluster.to_string(),
@@ -41,19 +59,67 @@ impl Reporting {
                 .iter()
                 .map(|(v, i, replica)| DroppedVolume { volume: v.0, incarnation: i.0, replica: replica.0 })
                 .collect(),
-            feature_level: FEATURE_LEVEL,
+            feature_level: reporter.feature_level,
             files,
+            heard: self.heard,
+            // Somebody waits to hear of a drop.
+            wait_ms: if self.is_urgent() { 0 } else { wait_ms },
             ..HeartbeatRequest::default()
         }
     }
 
+    /// Tables that the next request has to look at, `stirred` among them; `None`: all. Those that are merely awake have their turn once in `round_ms`,
+    /// however often something is urgent.
+    pub(crate) fn due(
+        &mut self,
+        mut stirred: BTreeSet<VolumeId>,
+        now_ms: u64,
+        round_ms: u64,
+    ) -> Option<BTreeSet<VolumeId>> {
+        stirred.append(&mut self.unanswered);
+        if now_ms >= self.last_round_ms + round_ms {
+            self.last_round_ms = now_ms;
+            stirred.append(&mut self.watched);
+        }
+        (self.heard != 0 && !self.told.is_empty()).then_some(stirred)
+    }
+
+    /// Whether the next request has to say something of a table: it is awake, or has been since it was told of.
+    pub(crate) fn tells(&mut self, volume: VolumeId, status: &GroupStatus, known: &Known) -> bool {
+        let standing = (status.role, status.term, status.applied, known.news_of(volume));
+        let is_known = self.heard != 0 && status.is_asleep && self.told.get(&volume) == Some(&standing);
+        if !is_known {
+            self.told.remove(&volume);
+            self.telling.remove(&volume);
+            self.unanswered.insert(volume);
+        }
+        if status.is_asleep && !is_known {
+            self.telling.insert(volume, standing);
+        }
+        !is_known
+    }
+
     /// Forgets what the last request said: it was answered.
-    pub(crate) fn answered(&mut self) {
+    pub(crate) fn answered(&mut self, response: &HeartbeatResponse) {
         self.dropped.clear();
+        self.watched.append(&mut self.unanswered);
+        let telling = std::mem::take(&mut self.telling);
+        self.heard = response.number;
+        if response.follows {
+            self.told.extend(telling);
+        } else {
+            self.told.clear();
+        }
+    }
+
+    /// An order of the last answer was not carried out: the next one is to say everything again.
+    pub(crate) fn ask_again(&mut self) {
+        self.heard = 0;
     }
 
     /// Nothing of the table is here any more.
     pub(crate) fn dropped(&mut self, order: &VolumeDrop) {
+        self.told.remove(&VolumeId(order.volume));
         self.dropped.insert((VolumeId(order.volume), Incarnation(order.incarnation), ReplicaId(order.replica)));
     }
 
@@ -64,7 +130,13 @@ impl Reporting {
 }
 
 /// Report of one replica.
-pub(crate) fn table_report(volume: VolumeId, status: &GroupStatus, table: &Table, known: &Known) -> TableReport {
+pub(crate) fn table_report(
+    group: RaftGroupId,
+    status: &GroupStatus,
+    machine: &TableMachine,
+    known: &Known,
+) -> TableReport {
+    let (volume, table) = (volume_of(group), machine.table());
     let stat = table.stat_fs();
     let capacity = table.capacity();
     let health = |member| known.health(member);
@@ -75,7 +147,7 @@ pub(crate) fn table_report(volume: VolumeId, status: &GroupStatus, table: &Table
     };
     TableReport {
         volume: volume.0,
-        incarnation: incarnation(volume, table, known).0,
+        incarnation: incarnation_of(group).0,
         leader: status.role == Role::Leader,
         term: status.term.0,
         applied: status.applied.0,
@@ -92,6 +164,15 @@ pub(crate) fn table_report(volume: VolumeId, status: &GroupStatus, table: &Table
         // Filled in by the heartbeat, which has the attendance and the count.
         unreached: Vec::new(),
         rebuilt_bytes: 0,
+        asleep: status.is_asleep,
+        replica: status.replica.0,
+        sits_out: status.role == Role::Stopped || !status.members.voters.contains(&status.replica),
+        broken_at: match status.stopped {
+            Some(StopReason::Broken { index, .. } | StopReason::ApplyPanicked { index, .. }) => index.0,
+            _ => 0,
+        },
+        // A stopped one may be half changed.
+        digests: if status.role == Role::Stopped { Vec::new() } else { machine.digests() },
         plan: known
             .assignment(volume)
             .and_then(plan_of)
@@ -100,66 +181,60 @@ pub(crate) fn table_report(volume: VolumeId, status: &GroupStatus, table: &Table
     }
 }
 
-/// From the table; until it says so, from the assignment.
-pub(crate) fn incarnation(volume: VolumeId, table: &Table, known: &Known) -> Incarnation {
-    known_incarnation(volume, table, known).unwrap_or_default()
+/// A replica that a node has. Later ones of a table on that node are greater.
+pub(crate) type Here = (Incarnation, ReplicaId);
+
+/// Meaning of an assignment for a node.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Duty {
+    Nothing,
+    /// Its replica is to work towards these voters.
+    Follow(Plan),
+    Create(Founding),
+    /// Its replica gives way to a later one.
+    Replace(Founding),
 }
 
-/// `None` for an empty table of which the volume manager has not spoken since this node started.
-fn known_incarnation(volume: VolumeId, table: &Table, known: &Known) -> Option<Incarnation> {
-    let assigned = || known.assignment(volume).map(|assignment| Incarnation(assignment.incarnation));
-    table.configuration().map(|configuration| configuration.incarnation).or_else(assigned)
-}
-
-/// Beginning of a replica that is to be made here; `None` if it is here, or belongs elsewhere.
-pub(crate) fn to_create(assignment: &TableAssignment, node: NodeId, is_here: bool) -> Option<Founding> {
-    let founders = if assignment.founders.is_empty() { &assignment.replicas } else { &assignment.founders };
-    let founders = founders.iter().copied().map(NodeId).collect();
-    let earlier_count = match plan_of(assignment) {
-        Some(plan) => plan.voters.iter().find(|voter| voter.node() == node)?.earlier_count(),
-        None => assignment.replicas.contains(&node.0).then_some(0)?,
+pub(crate) fn duty(assignment: &TableAssignment, node: NodeId, here: Option<Here>, secret: &ClusterSecret) -> Duty {
+    let (incarnation, plan) = (Incarnation(assignment.incarnation), plan_of(assignment));
+    let wanted = match &plan {
+        Some(plan) => plan.voters.iter().copied().find(|voter| voter.node() == node),
+        None => assignment.replicas.contains(&node.0).then(|| ReplicaId::new(node, 0)),
     };
-    (!is_here).then_some(Founding { founders, earlier_count })
+    let founding = |own: ReplicaId| {
+        let founders = if assignment.founders.is_empty() { &assignment.replicas } else { &assignment.founders };
+        Founding { founders: founders.iter().copied().map(NodeId).collect(), earlier_count: own.earlier_count() }
+    };
+    let is_proven =
+        |own| secret.verify(VolumeId(assignment.volume), incarnation, Claim::Supersede(own), &assignment.mac);
+    match (here, wanted, plan) {
+        (None, Some(own), _) => Duty::Create(founding(own)),
+        (Some(here), Some(own), _) if here < (incarnation, own) && is_proven(own) => Duty::Replace(founding(own)),
+        (Some(here), _, Some(plan)) if here.0 == incarnation => Duty::Follow(plan),
+        _ => Duty::Nothing,
+    }
 }
 
 /// Voters that a table's Raft group shall have; `None` if they are those that it was made with.
-pub(crate) fn plan_of(assignment: &TableAssignment) -> Option<Plan> {
+fn plan_of(assignment: &TableAssignment) -> Option<Plan> {
     let voters: Vec<ReplicaId> = assignment.voters.iter().copied().map(ReplicaId).collect();
     (assignment.plan > 0 && !voters.is_empty()).then(|| Plan::new(assignment.plan, &voters))
 }
 
-/// Whether an order to drop a table is obeyed: it carries a proof (R30), and means the incarnation that is here, if any is. An empty
-/// table that nobody assigns any more, of a volume deleted while this node was away, is dropped by any proven order, or it stayed for
-/// ever. One for a replica means that one alone: `own` is the one that is here.
-pub(crate) fn may_drop(
-    order: &VolumeDrop,
-    secret: &ClusterSecret,
-    table: Option<&Table>,
-    own: Option<ReplicaId>,
-    known: &Known,
-) -> bool {
-    let (volume, wanted) = (VolumeId(order.volume), Incarnation(order.incarnation));
+/// Whether an order to drop a table is obeyed: it carries a proof (R30), and means the whole volume, or no earlier replica than the one here.
+pub(crate) fn may_drop(order: &VolumeDrop, secret: &ClusterSecret, here: Option<Here>) -> bool {
+    let (volume, incarnation) = (VolumeId(order.volume), Incarnation(order.incarnation));
     let replica = Some(ReplicaId(order.replica)).filter(|replica| replica.0 != 0);
-    if replica.is_some() && own.is_some() && own != replica {
-        return false;
-    }
-    let claim = replica.map_or(Claim::DropVolume, Claim::DropReplica);
-    if !secret.verify(volume, wanted, claim, &order.mac) {
+    if !secret.verify(volume, incarnation, replica.map_or(Claim::DropVolume, Claim::DropReplica), &order.mac) {
         tracing::error!(%volume, "an order to drop a table carries no valid proof and is ignored");
         return false;
     }
-    let here = table.and_then(|table| known_incarnation(volume, table, known));
-    if here.is_some_and(|here| here != wanted) {
-        tracing::error!(%volume, %wanted, "an order to drop another incarnation of a table is ignored");
-        return false;
-    }
-    true
+    replica.is_none_or(|replica| here <= Some((incarnation, replica)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_proto::control::HeartbeatResponse;
 
     const SECRET: ClusterSecret = ClusterSecret([5; 32]);
     const VOLUME: VolumeId = VolumeId(9);
@@ -174,54 +249,88 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_is_made_where_it_is_assigned_and_not_there_yet() {
-        let voters = Some(Founding::of(&[NodeId(1), NodeId(2)]));
-        assert_eq!(to_create(&assignment(&[1, 2]), NodeId(2), false), voters);
-        assert_eq!(to_create(&assignment(&[1, 2]), NodeId(2), true), None);
-        assert_eq!(to_create(&assignment(&[1, 2]), NodeId(3), false), None);
+    fn a_replica_is_made_where_it_is_assigned_and_gives_way_only_to_a_later_one_that_is_proven() {
+        let founding = || Founding::of(&[NodeId(1), NodeId(2)]);
+        let mac = SECRET.prove(VOLUME, Incarnation(3), Claim::Supersede(ReplicaId(2))).to_vec().into();
+        let proven = TableAssignment { mac, ..assignment(&[1, 2]) };
+        let with = |assignment, here| duty(assignment, NodeId(2), Some((Incarnation(here), ReplicaId(2))), &SECRET);
+        assert_eq!(duty(&proven, NodeId(2), None, &SECRET), Duty::Create(founding()));
+        assert_eq!(duty(&proven, NodeId(3), None, &SECRET), Duty::Nothing);
+        assert_eq!(
+            [2, 3, 4].map(|here| with(&proven, here)),
+            [Duty::Replace(founding()), Duty::Nothing, Duty::Nothing]
+        );
+        assert_eq!(with(&assignment(&[1, 2]), 2), Duty::Nothing, "no proof");
     }
 
     #[test]
-    fn a_table_is_dropped_only_by_a_proof_for_its_own_incarnation() {
-        let mut known = Known::default();
-        known.learn(&HeartbeatResponse { tables: vec![assignment(&[1])], ..Default::default() }, 0);
-        let table = Table::new();
-        assert!(may_drop(&order(3), &SECRET, Some(&table), None, &known));
-        assert!(!may_drop(&order(4), &SECRET, Some(&table), None, &known), "another incarnation");
-        assert!(
-            may_drop(&order(3), &SECRET, Some(&table), None, &Known::default()),
-            "of an empty table nobody speaks of"
-        );
-        assert!(may_drop(&order(4), &SECRET, None, None, &known), "nothing is here: it is confirmed");
-        assert!(!may_drop(&order(3), &ClusterSecret([6; 32]), Some(&table), None, &known), "no proof");
-        assert!(
-            !may_drop(&VolumeDrop { incarnation: 4, ..order(3) }, &SECRET, None, None, &known),
-            "a proof for another"
-        );
+    fn a_table_that_woke_and_sleeps_as_before_is_told_of_again() {
+        let mut reporting = Reporting::default();
+        let told = [true, true, false, true, true].map(|is_asleep| {
+            let tells =
+                reporting.tells(VOLUME, &GroupStatus { is_asleep, ..GroupStatus::default() }, &Known::default());
+            reporting.answered(&HeartbeatResponse { number: 1, follows: true, ..HeartbeatResponse::default() });
+            tells
+        });
+        assert_eq!(told, [true, false, true, true, false]);
+    }
+
+    #[test]
+    fn a_table_is_looked_at_until_it_is_known_to_sleep() {
+        let (mut reporting, awake) = (Reporting::default(), VolumeId(10));
+        let mut look = |stirred: &[VolumeId], now_ms, follows: Option<bool>| {
+            let due = reporting.due(stirred.iter().copied().collect(), now_ms, 250);
+            let due: Vec<VolumeId> = due.map_or(vec![VOLUME, awake], Vec::from_iter);
+            for volume in &due {
+                reporting.tells(
+                    *volume,
+                    &GroupStatus { is_asleep: *volume != awake, ..GroupStatus::default() },
+                    &Known::default(),
+                );
+            }
+            follows.inspect(|follows| {
+                reporting.answered(&HeartbeatResponse { number: 1, follows: *follows, ..HeartbeatResponse::default() })
+            });
+            due
+        };
+        assert_eq!([0, 500].map(|now_ms| look(&[], now_ms, Some(true))), [[VOLUME, awake]; 2]);
+        assert_eq!(look(&[], 1_000, None), [awake]);
+        assert_eq!(look(&[], 1_001, Some(true)), [awake], "it was not answered");
+        assert_eq!(look(&[VOLUME], 1_002, Some(false)), [VOLUME]);
+        assert_eq!(look(&[], 1_003, Some(true)), [VOLUME, awake], "another volume manager has answered");
+    }
+
+    #[test]
+    fn a_deleted_volume_takes_every_incarnation_along_by_a_proof() {
+        let here = Some((Incarnation(3), ReplicaId(2)));
+        assert!(may_drop(&order(1), &SECRET, here));
+        assert!(may_drop(&order(1), &SECRET, None), "nothing is here: it is confirmed");
+        assert!(!may_drop(&order(1), &ClusterSecret([6; 32]), here), "no proof");
+        assert!(!may_drop(&VolumeDrop { volume: 4, ..order(1) }, &SECRET, None), "a proof for another");
     }
 
     #[test]
     fn what_was_dropped_is_said_until_it_was_heard() {
-        let reporter = Reporter { cluster: ClusterId([7; 16]), node: NodeId(1), generation: 2 };
+        let reporter = Reporter { cluster: ClusterId([7; 16]), node: NodeId(1), generation: 2, feature_level: 1 };
         let mut reporting = Reporting::default();
         assert!(!reporting.is_urgent());
         reporting.dropped(&order(3));
         assert!(reporting.is_urgent());
-        let said = reporting.request(reporter, None, vec![]);
+        let said = reporting.request(reporter, None, vec![], 500);
         assert_eq!((said.node, said.generation, said.dropped.len()), (1, 2, 1));
-        reporting.answered();
-        assert!(!reporting.is_urgent() && reporting.request(reporter, None, vec![]).dropped.is_empty());
+        reporting.answered(&HeartbeatResponse::default());
+        assert!(!reporting.is_urgent() && reporting.request(reporter, None, vec![], 500).dropped.is_empty());
     }
 
     #[test]
-    fn one_replica_is_dropped_by_its_own_name_and_no_other() {
-        let (mut known, table) = (Known::default(), Table::new());
-        known.learn(&HeartbeatResponse { tables: vec![assignment(&[1])], ..Default::default() }, 0);
+    fn one_replica_is_dropped_by_its_own_name_or_a_later_one() {
         let named = |replica| {
             let claim = Claim::DropReplica(ReplicaId(replica));
             VolumeDrop { mac: SECRET.prove(VOLUME, Incarnation(3), claim).to_vec().into(), replica, ..order(3) }
         };
-        let drops = |order: VolumeDrop, own| may_drop(&order, &SECRET, Some(&table), Some(ReplicaId(own)), &known);
+        let drops = |order: VolumeDrop, own| may_drop(&order, &SECRET, Some((Incarnation(3), ReplicaId(own))));
+        let of_life = |life| may_drop(&named(2), &SECRET, Some((Incarnation(life), ReplicaId(2))));
+        assert!(of_life(2) && !of_life(4));
         assert!(drops(named(2), 2) && !drops(named(2), ReplicaId::new(NodeId(2), 1).0));
         assert!(!drops(VolumeDrop { replica: 2, ..order(3) }, 2), "a proof for the volume is none for a replica");
         assert!(!drops(VolumeDrop { replica: 0, ..named(2) }, 2), "nor the other way round");
@@ -233,8 +342,8 @@ mod tests {
         let voters = [2, 3, ReplicaId::new(node, 1).0].to_vec();
         let assignment = TableAssignment { founders: vec![2, 3, 9], plan: 5, voters, ..assignment(&[2, 3, 4]) };
         let founders = [2, 3, 9].map(NodeId).to_vec();
-        assert_eq!(to_create(&assignment, node, false), Some(Founding { founders, earlier_count: 1 }));
-        assert_eq!(to_create(&assignment, NodeId(9), false), None);
+        assert_eq!(duty(&assignment, node, None, &SECRET), Duty::Create(Founding { founders, earlier_count: 1 }));
+        assert_eq!(duty(&assignment, NodeId(9), None, &SECRET), Duty::Nothing);
         assert_eq!(plan_of(&assignment).unwrap().number, 5);
     }
 }

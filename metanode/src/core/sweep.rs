@@ -108,13 +108,14 @@ pub(crate) fn deletion(
         0 => Claim::DeleteShards(&[], names),
         _ => Claim::DeleteOrphans(looked_up, names),
     };
-    let mac = secret.prove(volume, incarnation, claim);
+    let mac = secret.prove(volume, Incarnation::FIRST, claim);
     let named =
         |name: &ShardName| data::ShardName { chunk: name.chunk.0, shard: name.shard.into(), nonce: name.nonce.0 };
     DeleteShardsRequest {
         disk: disk.0,
         volume: volume.0,
-        incarnation: incarnation.0,
+        incarnation: Incarnation::FIRST.0,
+        table_incarnation: incarnation.0,
         chunks: Vec::new(),
         proof: Some(issued(volume, mac)),
         shards: names.iter().map(named).collect(),
@@ -130,6 +131,11 @@ pub(crate) fn issued(volume: VolumeId, mac: [u8; 32]) -> Proof {
 impl Sweep {
     pub(crate) fn new(patience: Patience, sabotage: Sabotage) -> Self {
         Self { backoff: Backoff::new(patience), patience, sabotage, ..Self::default() }
+    }
+
+    /// Whether no freed chunk is left.
+    pub(crate) fn is_idle(&self, view: &impl View) -> bool {
+        self.asked.is_empty() && view.table(|table| table.freed_chunks((i64::MIN, ChunkId(0)), 1).is_empty())
     }
 
     /// In a new term all starts over. To be called before each round.

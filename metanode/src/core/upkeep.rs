@@ -1,14 +1,15 @@
 //! A leader's work for its table: configuration, spare block groups, silent sessions, orphans. Pulled: each step is
 //! done by the caller, its outcome told, the next step asked for, until the round rests.
 
+use super::known::Known;
 use super::view::View;
-use crate::table::{Configuration, FEATURE_LEVEL};
+use crate::table::{Configuration, FEATURE_LEVEL, MOVED_DISKS_LEVEL, Member, Table};
 use holdfast_common::limits::{GROUP_CAPACITY_BYTES, SPARE_GROUP_BYTES};
-use holdfast_common::{Epoch, GroupId, InodeId, VolumeId};
+use holdfast_common::{Epoch, GroupId, Incarnation, InodeId, VolumeId};
 use holdfast_proto::control::{AllocateGroupsRequest, Group, TableAssignment};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
-    AddGroups, BlockGroup, Code, Configure, ExpireSessions, FreeDead, GroupSlot, GroupState, MutateResponse,
+    AddGroups, BlockGroup, Code, Configure, ExpireSessions, FreeDead, GroupSlot, GroupState, MoveDisk, MutateResponse,
     RaiseFeatureLevel, ReapOrphans, SetGroupState,
 };
 use std::collections::VecDeque;
@@ -50,6 +51,7 @@ enum Stage {
     #[default]
     Configure,
     RaiseLevel,
+    FollowDisks,
     FindSwitches,
     Switch,
     AskGroups,
@@ -93,6 +95,8 @@ pub(crate) struct Upkeep {
     /// Orphan behind which the next round goes on.
     orphans_after: InodeId,
     dead_entries: usize,
+    /// Versions of block groups and of news by which no disk had moved.
+    followed: (u64, u64),
     /// Configuration that the table refused: it is proposed and complained of once.
     refused: Option<Configure>,
 }
@@ -108,6 +112,7 @@ impl Upkeep {
             let step = match self.stage {
                 Stage::Configure => self.configure(view),
                 Stage::RaiseLevel => self.raise_level(view),
+                Stage::FollowDisks => self.follow_disks(view),
                 Stage::FindSwitches => self.find_switches(view),
                 Stage::Switch => self.switch(view.volume()),
                 Stage::AskGroups => self.ask_groups(view),
@@ -125,6 +130,18 @@ impl Upkeep {
                 return step;
             }
         }
+    }
+
+    /// Whether nothing is left to do until somebody brings something.
+    pub(crate) fn is_idle(&self, view: &impl View) -> bool {
+        let is_quiet = |table: &Table| {
+            table.configuration().is_some()
+                && table.sessions().is_empty()
+                && table.orphans(InodeId(0), 1).is_empty()
+                && table.inodes_with_dead(1).is_empty()
+                && table.groups_to_switch().is_empty()
+        };
+        self.stage == Stage::Configure && view.table(is_quiet) && groups_wanted(view).is_none()
     }
 
     /// The answer to the entry of the last step; `None` if it is not known to have happened.
@@ -171,8 +188,15 @@ impl Upkeep {
     fn configure(&mut self, view: &impl View) -> Option<Step> {
         self.stage = Stage::RaiseLevel;
         let wanted = view.known(|known| known.assignment(view.volume()).map(configure))?;
-        let fits = |present: &Configuration| present.quota_bytes == wanted.quota_bytes && present.name == wanted.name;
-        if view.table(|table| table.configuration().is_some_and(fits)) || self.refused.as_ref() == Some(&wanted) {
+        // What a former run wrote down may be older than what the table has.
+        let is_recalled = !view.known(Known::is_told);
+        let fits = |present: &Configuration| {
+            is_recalled || (present.quota_bytes == wanted.quota_bytes && present.name == wanted.name)
+        };
+        // A later incarnation is configured by the last piece of its import.
+        let is_imported = wanted.incarnation > Incarnation::FIRST.0;
+        if view.table(|table| table.configuration().map_or(is_imported, fits)) || self.refused.as_ref() == Some(&wanted)
+        {
             return None;
         }
         self.proposed = Proposed::Configure(wanted.clone());
@@ -187,7 +211,7 @@ impl Upkeep {
             self.stage = Stage::Rest;
             return None;
         };
-        self.stage = Stage::FindSwitches;
+        self.stage = Stage::FollowDisks;
         let told = view.known(|known| known.assignment(view.volume()).map_or(0, |assignment| assignment.feature_level));
         let level = told.min(FEATURE_LEVEL);
         if level <= present {
@@ -195,6 +219,22 @@ impl Upkeep {
         }
         self.proposed = Proposed::Level(level);
         Some(Step::Propose(Op::RaiseFeatureLevel(RaiseFeatureLevel { level })))
+    }
+
+    /// One disk a round that is in another datanode than the table says.
+    fn follow_disks(&mut self, view: &impl View) -> Option<Step> {
+        self.stage = Stage::FindSwitches;
+        let grounds = (view.table(Table::groups_version), view.known(|known| known.news_of(view.volume()).0));
+        if grounds == self.followed || view.table(Table::feature_level) < MOVED_DISKS_LEVEL {
+            return None;
+        }
+        let moved =
+            |member: Member| Some(MoveDisk { disk: member.1.0, node: view.known(|known| known.moved_to(member))?.0 });
+        let entry = view.table(Table::disks).into_iter().find_map(moved);
+        if entry.is_none() {
+            self.followed = grounds;
+        }
+        entry.map(|entry| Step::Propose(Op::MoveDisk(entry)))
     }
 
     fn find_switches(&mut self, view: &impl View) -> Option<Step> {

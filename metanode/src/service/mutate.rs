@@ -1,11 +1,10 @@
 //! Mutations: the shell around [`mutating`], which waits for the proposal.
 
-use crate::core::led_term;
 use crate::core::mutating::{self, Note};
 use crate::hosted::{Context, Seat};
 use crate::table::refusal;
 use bytes::Bytes;
-use holdfast_common::VolumeId;
+use holdfast_common::{Incarnation, VolumeId};
 use holdfast_consensus::ProposeError;
 use holdfast_proto::meta::{Code, MutateRequest, MutateResponse};
 use holdfast_transport::{Refusal, Reply};
@@ -31,9 +30,11 @@ pub(super) async fn mutate(context: &Context, request: MutateRequest) -> Result<
 
 async fn run(context: &Context, request: MutateRequest) -> Result<Bytes, Box<MutateResponse>> {
     let refuse = |code| Box::new(refusal(code));
-    let hosted = context.hosted(VolumeId(request.volume)).ok_or_else(|| refuse(Code::NoSuchVolume))?;
-    let term = led_term(&hosted.group.status())
-        .map_err(|why| Box::new(context.neighbours.known(|known| mutating::not_led(&why, known))))?;
+    let hosted = context
+        .hosted_in(VolumeId(request.volume), Incarnation(request.incarnation))
+        .ok_or_else(|| refuse(Code::NoSuchVolume))?;
+    let term =
+        hosted.led_term().map_err(|why| Box::new(context.neighbours.known(|known| mutating::not_led(&why, known))))?;
     let mut seat = Seat { context, hosted: &hosted, term };
     let (entry, note) = mutating::begin(&mut seat, request).map_err(refuse)?;
     let mut under_way = UnderWay { seat, note };

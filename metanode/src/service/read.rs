@@ -1,6 +1,6 @@
 //! Reads: the shell around [`reading`], which waits for the barrier.
 
-use crate::core::{led_term, reading};
+use crate::core::reading;
 use crate::hosted::{Context, Seat};
 use holdfast_common::VolumeId;
 use holdfast_proto::meta::{Code, ReadRequest, ReadResponse};
@@ -15,7 +15,7 @@ async fn answer(context: &Arc<Context>, request: ReadRequest) -> ReadResponse {
     let Some(hosted) = context.hosted(VolumeId(request.volume)) else {
         return reading::refusal(Code::NoSuchVolume);
     };
-    let term = match led_term(&hosted.group.status()) {
+    let term = match hosted.led_term() {
         Ok(term) => term,
         Err(why) => return context.neighbours.known(|known| reading::not_led(&why, known)),
     };

@@ -2,7 +2,6 @@
 
 use super::{Now, Output, SteppedMetanode, Waiting};
 use crate::core::mutating::{self, Note};
-use crate::machine::raft_group;
 use crate::table::refusal;
 use bytes::Bytes;
 use holdfast_common::{Term, VolumeId};
@@ -52,7 +51,7 @@ impl SteppedMetanode {
                 if answer == Err(ProposeError::NoSpace) =>
             {
                 let ticket = self.wait(Waiting::Mutate { volume, term, ticket, note, refusal: None });
-                self.node.propose(raft_group(volume), refusal, ticket);
+                self.node.propose(self.group(volume), refusal, ticket);
             }
             Some(Waiting::Mutate { volume, term, ticket, note, .. }) => {
                 let response = self.end(now, (volume, term), &note, answer);
@@ -62,7 +61,7 @@ impl SteppedMetanode {
                 self.worked(now, (volume, term), work.proposed(volume, answer))
             }
             // Given up.
-            Some(Waiting::Read { .. } | Waiting::Admit { .. }) | None => {}
+            Some(Waiting::Read { .. }) | None => {}
         }
     }
 

@@ -5,16 +5,16 @@ use crate::core::attendance::Attendance;
 use crate::core::collect::{self, Answer, Collector, Question};
 use crate::core::command::{self, Place};
 use crate::core::heal::{self, Healer};
+use crate::core::idle::{Grounds, Idleness, Worker};
 use crate::core::patience::Patience;
 use crate::core::repack::{self, Repacker};
 use crate::core::sweep::{self, Sweep};
 use crate::core::upkeep::{self, Upkeep};
 use crate::core::view::Borrowed;
-use crate::machine::raft_group;
 use crate::sabotage::Sabotage;
 use crate::table::Member;
 use bytes::Bytes;
-use holdfast_common::{ChunkId, Term, VolumeId};
+use holdfast_common::{ChunkId, RaftGroupId, Term, VolumeId};
 use holdfast_consensus::ProposeError;
 use holdfast_proto::control::AllocateGroupsResponse;
 use holdfast_proto::data::DeleteShardsResponse;
@@ -98,6 +98,7 @@ impl Work {
 }
 
 /// Work that a look found due.
+#[derive(Default)]
 pub(super) struct Due {
     pub(super) upkeep: bool,
     pub(super) sweep: bool,
@@ -127,7 +128,9 @@ impl Shift {
 
 /// A table of which this node has a replica, and what only its leader has.
 pub(super) struct Seat {
+    pub(super) group: RaftGroupId,
     attendance: Attendance,
+    idleness: Idleness,
     /// The term of the last look: in a new one all is due at once.
     term: Term,
     upkeep: Upkeep,
@@ -144,9 +147,11 @@ pub(super) struct Seat {
 }
 
 impl Seat {
-    pub(super) fn new(patience: Patience, sabotage: Sabotage) -> Self {
+    pub(super) fn new(group: RaftGroupId, patience: Patience, sabotage: Sabotage) -> Self {
         Self {
+            group,
             attendance: Attendance::sabotaged(sabotage),
+            idleness: Idleness::new(patience),
             term: Term::ZERO,
             upkeep: Upkeep::default(),
             upkeep_works: false,
@@ -163,7 +168,7 @@ impl Seat {
     }
 
     /// Looks for work that is due, by this replica's leading in `term`; it counts as begun.
-    pub(super) fn look(&mut self, term: Term, now_ms: u64) -> Due {
+    pub(super) fn look(&mut self, term: Term, now_ms: u64, is_configured: bool) -> Due {
         if term != self.term {
             (self.term, self.upkeep_due_ms) = (term, 0);
             for shift in [&mut self.sweeps, &mut self.collects, &mut self.heals, &mut self.repacks] {
@@ -174,6 +179,9 @@ impl Seat {
         if upkeep {
             self.upkeep_works = true;
             self.upkeep_due_ms = now_ms + upkeep::ROUND_INTERVAL_MS;
+        }
+        if !is_configured {
+            return Due { upkeep, ..Due::default() };
         }
         let sweep = self.sweeps.begins(term, now_ms, sweep::ROUND_INTERVAL_MS);
         if sweep {
@@ -218,22 +226,11 @@ pub(super) struct Workers<'a> {
     healer: &'a mut Healer,
     repacker: &'a mut Repacker,
 }
-
-/// The part of the leader's work that goes on.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Worker {
-    Upkeep,
-    Sweep,
-    Collector,
-    Healer,
-    Repacker,
-}
-
 impl SteppedMetanode {
     /// A table as this replica sees it in a term, and the work on it.
     pub(super) fn seated(&mut self, now: Now, volume: VolumeId, term: Term) -> Option<(Borrowed<'_>, Workers<'_>)> {
         let seat = self.seats.get_mut(&volume)?;
-        let table = self.node.state(raft_group(volume))?.table();
+        let table = self.node.state(seat.group)?.table();
         let view = Borrowed {
             volume,
             term,
@@ -327,12 +324,7 @@ impl SteppedMetanode {
                     return self.outputs.push(Output::AskGroups { ticket, request });
                 }
                 upkeep::Step::Report => self.report_due_ms = 0,
-                upkeep::Step::Rest => {
-                    if let Some(seat) = self.seats.get_mut(&volume) {
-                        seat.upkeep_rests();
-                    }
-                    return;
-                }
+                upkeep::Step::Rest => return self.rested(now, (volume, term), Worker::Upkeep),
             }
         }
     }
@@ -350,11 +342,7 @@ impl SteppedMetanode {
             }
             sweep::Step::Forget(op) => self.propose_own(now, (volume, term), op, Work::Sweep),
             sweep::Step::Wait => {}
-            sweep::Step::Rest => {
-                if let Some(seat) = self.seats.get_mut(&volume) {
-                    seat.sweeps.works = false;
-                }
-            }
+            sweep::Step::Rest => self.rested(now, (volume, term), Worker::Sweep),
         }
     }
 
@@ -380,14 +368,10 @@ impl SteppedMetanode {
             }
             collect::Step::Barrier => {
                 let ticket = self.wait(Waiting::Own { volume, term, work: Work::CollectBarrier });
-                self.node.read(now.boottime_ns, raft_group(volume), ticket);
+                self.node.read(now.boottime_ns, self.group(volume), ticket);
             }
             collect::Step::Wait => {}
-            collect::Step::Rest => {
-                if let Some(seat) = self.seats.get_mut(&volume) {
-                    seat.collects.works = false;
-                }
-            }
+            collect::Step::Rest => self.rested(now, (volume, term), Worker::Collector),
         }
     }
 
@@ -405,12 +389,7 @@ impl SteppedMetanode {
                     }
                 }
                 heal::Step::Wait => return,
-                heal::Step::Rest => {
-                    if let Some(seat) = self.seats.get_mut(&volume) {
-                        seat.heals.works = false;
-                    }
-                    return;
-                }
+                heal::Step::Rest => return self.rested(now, (volume, term), Worker::Healer),
             }
         }
     }
@@ -429,13 +408,37 @@ impl SteppedMetanode {
                     }
                 }
                 repack::Step::Wait => return,
-                repack::Step::Rest => {
-                    if let Some(seat) = self.seats.get_mut(&volume) {
-                        seat.repacks.works = false;
-                    }
-                    return;
+                repack::Step::Rest => return self.rested(now, (volume, term), Worker::Repacker),
+            }
+        }
+    }
+
+    /// A round has come to its end. The table sleeps when all workers find nothing left to do.
+    fn rested(&mut self, now: Now, (volume, term): (VolumeId, Term), worker: Worker) {
+        let group = self.group(volume);
+        let applied = self.node.status(group).unwrap_or_default().applied;
+        let grounds = Grounds { term, applied, news: self.known.news_of(volume) };
+        let Some((view, workers)) = self.seated(now, volume, term) else { return };
+        let is_idle = match worker {
+            Worker::Upkeep => workers.upkeep.is_idle(&view),
+            Worker::Sweep => workers.sweep.is_idle(&view),
+            Worker::Collector => workers.collector.is_idle(&view),
+            Worker::Healer => workers.healer.is_idle(&view),
+            Worker::Repacker => workers.repacker.is_idle(&view),
+        };
+        let Some(seat) = self.seats.get_mut(&volume) else { return };
+        seat.idleness.note(worker, grounds, is_idle);
+        match worker {
+            Worker::Upkeep => {
+                seat.upkeep_rests();
+                if let Some(index) = seat.idleness.rests_at(grounds, now.now_ms()) {
+                    self.node.rest(group, index, self.known.dead_nodes());
                 }
             }
+            Worker::Sweep => seat.sweeps.works = false,
+            Worker::Collector => seat.collects.works = false,
+            Worker::Healer => seat.heals.works = false,
+            Worker::Repacker => seat.repacks.works = false,
         }
     }
 
@@ -443,6 +446,6 @@ impl SteppedMetanode {
         let Some((view, _)) = self.seated(now, volume, term) else { return };
         let command = command::encode(&view, op, Place::default());
         let ticket = self.wait(Waiting::Own { volume, term, work });
-        self.node.propose(raft_group(volume), command, ticket);
+        self.node.propose(self.group(volume), command, ticket);
     }
 }

@@ -1,6 +1,5 @@
 //! What the callers of a stepped metanode rely on.
 
-mod recovery;
 mod world;
 
 use super::*;
@@ -255,7 +254,8 @@ fn a_refused_node_says_nothing_any_more_and_the_others_go_on() {
 fn a_node_hears_no_older_start_of_another() {
     let mut world = World::new(Sabotage::None);
     let heard = |world: &mut World, generation| {
-        let message = GroupMessage { group: raft_group(VOLUME), bytes: Bytes::from_static(b"rubbish") };
+        let message =
+            GroupMessage { group: raft_group(VOLUME, Incarnation::FIRST), bytes: Bytes::from_static(b"rubbish") };
         world.ask(1, |_| Event::Raft { from: NodeId(2), generation, message });
         world.nodes[&1].has_work()
     };

@@ -10,8 +10,9 @@ use std::ops::Bound;
 
 /// Chunks of one page.
 const CHUNKS_PAGE_MAX: usize = 1024;
-/// Files of a chunk that are named.
-const FILES_OF_CHUNK_MAX: usize = 16;
+/// Files of one page, and about how many bytes they may have: a frame's header holds 1 MiB.
+const FILES_PAGE_MAX: usize = 8192;
+const FILES_PAGE_BYTES_MAX: usize = 512 << 10;
 /// Directories above a file that its path names at most: a broken table may have a circle.
 const DEPTH_MAX: usize = 4096;
 
@@ -29,21 +30,31 @@ impl Table {
         (self.chunks.len() - self.freed.len()) as u64
     }
 
-    /// Files that have bytes in these chunks, some of each chunk, each with one of its paths. Reads all extents and names.
-    pub(crate) fn files_of(&self, chunks: &BTreeSet<ChunkId>) -> Vec<ChunkFile> {
-        let mut found: BTreeMap<ChunkId, BTreeSet<InodeId>> = BTreeMap::new();
-        let extents = self.extents.iter().chain(self.fresh.iter());
-        for ((inode, _), run) in extents.filter(|(_, run)| chunks.contains(&run.chunk)) {
-            let files = found.entry(run.chunk).or_default();
-            if files.len() < FILES_OF_CHUNK_MAX {
-                files.insert(*inode);
+    /// A page of the files that have bytes in these chunks, each with one of its paths. Reads all extents and names.
+    pub(crate) fn files_of(&self, chunks: &BTreeSet<ChunkId>, after: (ChunkId, InodeId)) -> Vec<ChunkFile> {
+        let mut found = BTreeSet::new();
+        let pairs = self.extents.iter().chain(self.fresh.iter()).map(|((inode, _), run)| (run.chunk, *inode));
+        for pair in pairs.filter(|pair| *pair > after && chunks.contains(&pair.0)) {
+            found.insert(pair);
+            if found.len() > FILES_PAGE_MAX {
+                found.pop_last();
             }
         }
-        let mut names = self.names_of(&found.values().flatten().copied().collect());
+        let mut names = self.names_of(&found.iter().map(|(_, inode)| *inode).collect());
         let above = names.values().flat_map(|(directory, _)| self.upwards(*directory)).collect();
         names.extend(self.names_of(&above));
-        let pairs = found.iter().flat_map(|(chunk, files)| files.iter().map(move |inode| (chunk.0, *inode)));
-        pairs.map(|(chunk, inode)| ChunkFile { chunk, inode: inode.0, path: path(inode, &names) }).collect()
+        let mut bytes = 0;
+        let fits = |file: &ChunkFile| {
+            let fits = bytes < FILES_PAGE_BYTES_MAX;
+            bytes += file.path.len();
+            fits
+        };
+        let file = |(chunk, inode): (ChunkId, InodeId)| ChunkFile {
+            chunk: chunk.0,
+            inode: inode.0,
+            path: path(inode, &names),
+        };
+        found.into_iter().map(file).take_while(fits).collect()
     }
 
     /// One name of each of these inodes, with its directory. Reads all names.

@@ -15,12 +15,13 @@
 //! | 4 | a slot that was vacated keeps its former disk in mind and is filled again; disks that left a slot are remembered |
 //! | 5 | a request that was sent before is refused by an entry, when a metanode has no room for what it would add; a freed chunk is forgotten only if its block group is as it was when its disks were asked |
 //! | 6 | the leader takes chunk ids, and leads extents to chunks that it has made out of what was left of others |
+//! | 7 | slots follow a disk that has moved to another datanode. Builds that know it import tables |
 
 use super::{Outcome, Table, broken};
 use holdfast_proto::meta::{MutateResponse, RaiseFeatureLevel};
 
 /// The highest feature level that this build knows.
-pub const FEATURE_LEVEL: u32 = 6;
+pub const FEATURE_LEVEL: u32 = 7;
 
 impl Table {
     #[must_use]

@@ -146,7 +146,8 @@ impl Table {
     }
 
     /// Time of the last change.
-    pub(crate) fn last_time_ns(&self) -> i64 {
+    #[must_use]
+    pub fn last_time_ns(&self) -> i64 {
         self.counters.last_time_ns
     }
 

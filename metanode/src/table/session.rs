@@ -113,7 +113,7 @@ impl Table {
         Ok(MutateResponse::default())
     }
 
-    fn end_session(&mut self, id: SessionId) -> Result<(), Broken> {
+    pub(super) fn end_session(&mut self, id: SessionId) -> Result<(), Broken> {
         let Some(session) = self.sessions.remove(&id) else {
             return broken(format!("session {id} is not there"));
         };

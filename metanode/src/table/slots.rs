@@ -2,15 +2,17 @@
 //! raises it, so that of two that were decided on the same grounds one happens.
 
 use super::records::{Group, Member, Slot};
-use super::{Outcome, Table};
+use super::{Broken, Outcome, Table};
 use holdfast_common::proof::ShardName;
 use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, NodeId};
-use holdfast_proto::meta::{AssignSlot, ChunkRecord, Code, FillSlot, GroupState, MutateResponse, VacateSlot};
+use holdfast_proto::meta::{AssignSlot, ChunkRecord, Code, FillSlot, GroupState, MoveDisk, MutateResponse, VacateSlot};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
 /// The feature level from which on slots are filled again.
 pub(crate) const HEALING_LEVEL: u32 = 4;
+/// The feature level from which on slots follow a disk to another datanode.
+pub(crate) const MOVED_DISKS_LEVEL: u32 = 7;
 /// Chunks looked at for one page.
 const PAGE_LOOKS_MAX: usize = 4096;
 
@@ -123,9 +125,37 @@ impl Table {
         })
     }
 
+    /// The disk has all that it had, so that chunks which are on their way to its slots are taken as before.
+    pub(super) fn move_disk(&mut self, op: &MoveDisk) -> Outcome<MutateResponse> {
+        if self.feature_level() < MOVED_DISKS_LEVEL || op.node == 0 {
+            return Err(Code::Invalid.into());
+        }
+        let (node, disk) = (NodeId(op.node), DiskId(op.disk));
+        let moved = |member: Option<Member>| member.map(|member| if member.1 == disk { (node, disk) } else { member });
+        let follow = |s: &Slot| Slot { member: moved(s.member), former: moved(s.former), next: moved(s.next), ..*s };
+        for (id, group) in self.groups.clone().iter() {
+            let slots: Vec<Slot> = group.slots.iter().map(follow).collect();
+            if slots[..] != group.slots[..] {
+                self.set_slots(*id, slots)?;
+            }
+        }
+        if self.departed.remove(&disk).is_some() {
+            self.departed.insert(disk, node);
+        }
+        Ok(MutateResponse::default())
+    }
+
+    fn set_slots(&mut self, id: GroupId, slots: Vec<Slot>) -> Result<(), Broken> {
+        if let Some(mut group) = self.groups.get_mut(&id) {
+            group.epoch = group.epoch.next();
+            group.slots = slots.into();
+        }
+        self.group_changed(id)
+    }
+
     /// Compare-and-swap on the epoch. `change` sees the slot and the others of its group. Disks that leave are remembered: what they
     /// have left is to be found.
-    fn change_slot(
+    pub(super) fn change_slot(
         &mut self,
         (group_id, epoch, index): (u64, u64, u32),
         change: impl FnOnce(Slot, &[Slot]) -> Result<Slot, Code>,
@@ -141,16 +171,12 @@ impl Table {
         slots.remove(index);
         let changed = Slot { since_epoch: group.epoch.next(), ..change(former, &slots)? };
         slots.insert(index, changed);
-        if let Some(mut group) = self.groups.get_mut(&id) {
-            group.epoch = group.epoch.next();
-            group.slots = slots.into();
-        }
         if self.feature_level() >= HEALING_LEVEL {
             for (node, disk) in former.disks().filter(|disk| !changed.disks().any(|kept| kept == *disk)) {
                 self.departed.insert(disk, node);
             }
         }
-        self.group_changed(id)?;
+        self.set_slots(id, slots)?;
         Ok(MutateResponse::default())
     }
 

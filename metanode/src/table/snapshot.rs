@@ -28,7 +28,7 @@ pub(crate) struct FrozenTable(Table);
 
 /// Reason why a snapshot cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RestoreError {
+pub enum RestoreError {
     /// Reading failed, or the stream ended early.
     #[error("cannot read the snapshot: {0}")]
     Io(#[from] io::Error),
@@ -62,7 +62,7 @@ impl Table {
     ///
     /// # Errors
     /// Every damage to the stream; never panics on any bytes.
-    pub(crate) fn restore(from: &mut dyn Read) -> Result<Self, RestoreError> {
+    pub fn restore(from: &mut dyn Read) -> Result<Self, RestoreError> {
         let (mut blocks, version) = BlockReader::open(from)?;
         let mut table = Self::default();
         let mut records_count = 0;
@@ -91,7 +91,7 @@ impl Table {
         }
     }
 
-    fn restore_header(&mut self, header: &Header) -> Result<(), RestoreError> {
+    pub(super) fn restore_header(&mut self, header: &Header) -> Result<(), RestoreError> {
         if header.feature_level > FEATURE_LEVEL {
             return Err(RestoreError::FeatureLevel(header.feature_level));
         }
@@ -103,11 +103,10 @@ impl Table {
             groups_version: header.groups_version,
             floor: header.floor,
             last_time_ns: header.last_time_ns,
-            mapped_pages: 0,
-            allocated_pages: 0,
-            reserved_bytes: 0,
             feature_level: header.feature_level,
             taken: Taken { first: header.taken_first, unused: header.taken_unused },
+            // These follow from the records.
+            ..self.counters
         };
         if header.configured {
             self.configuration = Some(Configuration {
@@ -122,7 +121,7 @@ impl Table {
         Ok(())
     }
 
-    fn restore_record(&mut self, record: Record) -> Result<(), RestoreError> {
+    pub(super) fn restore_record(&mut self, record: Record) -> Result<(), RestoreError> {
         match record {
             Record::Header(_) | Record::End(_) => Err(RestoreError::Malformed("out of place")),
             Record::Inode(record) => self.restore_inode(record),
@@ -298,7 +297,43 @@ impl Table {
         if self.counters.feature_level == 0 { VERSION_PLAIN } else { VERSION_WITH_LEVEL }
     }
 
-    fn header(&self) -> Header {
+    /// All records between header and end, in the order in which they can be restored.
+    pub(super) fn records(&self) -> impl Iterator<Item = Record> {
+        let inodes = self.inodes.iter().map(|(id, inode)| Record::Inode(inode_record(*id, inode)));
+        let dentries = self.dentries.iter().map(|(key, dentry)| {
+            let (parent, name) = (key.inode().0, Bytes::copy_from_slice(key.name()));
+            Record::Dentry(DentryRecord { parent, name, inode: dentry.inode.0, cookie: dentry.cookie })
+        });
+        let extents = self.extents.iter().map(|((inode, at), run)| Record::Extent(extent_record(*inode, *at, run)));
+        let dead = self.dead.iter().map(|(&(inode, from), &to)| Record::Dead(DeadRecord { inode: inode.0, from, to }));
+        let fresh = self.fresh.iter().map(|((inode, at), run)| Record::FreshExtent(extent_record(*inode, *at, run)));
+        let allocated = self.allocated.iter().map(|(&(inode, first_page), end)| {
+            Record::Allocation(AllocationRecord { inode: inode.0, first_page, pages_count: end - first_page })
+        });
+        let chunks = self.chunks.iter().map(|(id, chunk)| {
+            let (live_bytes, freed_ns) = (chunk.live_bytes, chunk.freed_ns);
+            Record::Chunk(ChunkState { chunk: Some(chunk.record(*id)), live_bytes, freed_ns })
+        });
+        let xattrs = self.xattrs.iter().map(|(key, value)| {
+            let name = Bytes::copy_from_slice(key.name());
+            Record::Xattr(XattrRecord { inode: key.inode().0, name, value: value.clone() })
+        });
+        let sessions = self.sessions.iter().map(|(id, session)| Record::Session(session_record(*id, session)));
+        let groups = self.groups.iter().map(|(id, group)| {
+            let slot_epochs = group.slots.iter().map(|slot| slot.since_epoch.0).collect();
+            Record::Group(GroupRecord { group: Some(group.block_group(*id)), slot_epochs, changed: group.changed })
+        });
+        let owed = self
+            .owed
+            .iter()
+            .map(|(disk, owed)| Record::Owed(OwedRecord { disk: disk.0, chunk: owed.chunk.0, entries: owed.entries }));
+        let departed =
+            self.departed.iter().map(|(disk, node)| Record::Departed(DepartedRecord { disk: disk.0, node: node.0 }));
+        let files = inodes.chain(dentries).chain(extents).chain(dead).chain(fresh).chain(allocated);
+        files.chain(chunks).chain(xattrs).chain(sessions).chain(groups).chain(owed).chain(departed)
+    }
+
+    pub(super) fn header(&self) -> Header {
         let counters = &self.counters;
         let mut header = Header {
             configured: self.configuration.is_some(),
@@ -335,59 +370,7 @@ impl FrozenTable {
         let table = &self.0;
         let mut blocks = BlockWriter::start(to, table.snapshot_version())?;
         blocks.put(Record::Header(table.header()))?;
-        for (id, inode) in table.inodes.iter() {
-            blocks.put(Record::Inode(inode_record(*id, inode)))?;
-        }
-        for (key, dentry) in table.dentries.iter() {
-            blocks.put(Record::Dentry(DentryRecord {
-                parent: key.inode().0,
-                name: Bytes::copy_from_slice(key.name()),
-                inode: dentry.inode.0,
-                cookie: dentry.cookie,
-            }))?;
-        }
-        for ((inode, file_offset), run) in table.extents.iter() {
-            blocks.put(Record::Extent(extent_record(*inode, *file_offset, run)))?;
-        }
-        for ((inode, from), to) in table.dead.iter() {
-            blocks.put(Record::Dead(DeadRecord { inode: inode.0, from: *from, to: *to }))?;
-        }
-        for ((inode, file_offset), run) in table.fresh.iter() {
-            blocks.put(Record::FreshExtent(extent_record(*inode, *file_offset, run)))?;
-        }
-        for ((inode, first_page), end) in table.allocated.iter() {
-            let (inode, first_page, pages_count) = (inode.0, *first_page, end - first_page);
-            blocks.put(Record::Allocation(AllocationRecord { inode, first_page, pages_count }))?;
-        }
-        for (id, chunk) in table.chunks.iter() {
-            let record = Some(chunk.record(*id));
-            blocks.put(Record::Chunk(ChunkState {
-                chunk: record,
-                live_bytes: chunk.live_bytes,
-                freed_ns: chunk.freed_ns,
-            }))?;
-        }
-        for (key, value) in table.xattrs.iter() {
-            let name = Bytes::copy_from_slice(key.name());
-            blocks.put(Record::Xattr(XattrRecord { inode: key.inode().0, name, value: value.clone() }))?;
-        }
-        for (id, session) in table.sessions.iter() {
-            blocks.put(Record::Session(session_record(*id, session)))?;
-        }
-        for (id, group) in table.groups.iter() {
-            let slot_epochs = group.slots.iter().map(|slot| slot.since_epoch.0).collect();
-            blocks.put(Record::Group(GroupRecord {
-                group: Some(group.block_group(*id)),
-                slot_epochs,
-                changed: group.changed,
-            }))?;
-        }
-        for (disk, owed) in table.owed.iter() {
-            blocks.put(Record::Owed(OwedRecord { disk: disk.0, chunk: owed.chunk.0, entries: owed.entries }))?;
-        }
-        for (disk, node) in table.departed.iter() {
-            blocks.put(Record::Departed(DepartedRecord { disk: disk.0, node: node.0 }))?;
-        }
+        table.records().try_for_each(|record| blocks.put(record))?;
         blocks.finish()
     }
 }

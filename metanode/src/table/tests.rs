@@ -5,6 +5,7 @@ mod bounds;
 mod commits;
 mod digest;
 mod frees;
+mod import;
 mod inspect;
 mod model;
 mod names;

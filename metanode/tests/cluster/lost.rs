@@ -1,4 +1,4 @@
-//! Metanodes whose log is gone, another or damaged: they host nothing and say what to run (R23).
+//! Metanodes whose log is gone, another or damaged: they host nothing and say why (R23).
 
 use super::{Cluster, MetaClient, create};
 use holdfast_metanode::{StartError, start};
@@ -17,9 +17,7 @@ impl Cluster {
     async fn refused(&self, index: usize) -> String {
         let error = start(self.config(index)).await.err().expect("it must not serve");
         assert!(matches!(error, StartError::Lost { .. }), "{error}");
-        assert!(error.to_string().contains("leave this node down"), "{error}");
-        let command = format!("holdfast metanode recover --dir {}", self.path(index).display());
-        assert!(error.to_string().contains(&command), "{error}");
+        assert!(error.to_string().contains("comes back with a new log"), "{error}");
         error.to_string()
     }
 }

@@ -1,24 +1,21 @@
 //! Metanodes in this process, a volume manager that only knows what a test tells it, and a client that follows leaders.
 
 use holdfast_common::proof::{Claim, ClusterSecret};
-use holdfast_common::{ClusterId, Incarnation, NodeId, VolumeId};
+use holdfast_common::{ClusterId, Incarnation, NodeId, ReplicaId, VolumeId};
 use holdfast_metanode::{Metanode, MetanodeConfig, format, start};
-use holdfast_proto::control::nodes_server::Nodes;
+use holdfast_proto::control::nodes_server::{Nodes, NodesServer};
 use holdfast_proto::control::{
-    self, AllocateGroupsRequest, AllocateGroupsResponse, Endpoint, Group, GroupMember, HeartbeatRequest,
-    HeartbeatResponse, RegisterRequest, RegisterResponse, ReplaceMemberRequest, ReplaceMemberResponse, Role,
-    TableAssignment, TableReport, Volume, VolumeDrop, VolumeState,
+    AllocateGroupsRequest, AllocateGroupsResponse, Endpoint, Group, GroupMember, HeartbeatRequest, HeartbeatResponse,
+    RegisterRequest, RegisterResponse, RenewRequest, RenewResponse, ReplaceMemberRequest, ReplaceMemberResponse,
+    TableAssignment, TableReport, VolumeDrop,
 };
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
     Code, MutateRequest, MutateResponse, Mutation, OpenSession, ReadRequest, ReadResponse, read_request,
 };
-use holdfast_proto::method::{META_MUTATE, META_READ, RAFT_ADMIT};
-use holdfast_proto::raft::admit_answer::Outcome;
-use holdfast_proto::raft::{AdmitAnswer, AdmitRequest};
+use holdfast_proto::method::{META_MUTATE, META_READ};
 use holdfast_transport::{Client, ClientLimits, Identity};
 use parking_lot::Mutex;
-use route::Route;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -28,17 +25,11 @@ use tokio::task::JoinHandle;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 
-mod route;
-
 pub(crate) const VOLUME: u64 = 9;
-/// One that only exists, and that no client here uses.
-const SECOND_VOLUME: u64 = 10;
 pub(crate) const CLUSTER: ClusterId = ClusterId([7; 16]);
 pub(crate) const SECRET: ClusterSecret = ClusterSecret([5; 32]);
 const PATIENCE: Duration = Duration::from_secs(20);
 const ANY: &str = "127.0.0.1:0";
-/// Six heartbeats.
-const ALIVE: Duration = Duration::from_millis(300);
 
 /// What the volume manager knows.
 #[derive(Default)]
@@ -47,11 +38,11 @@ pub(crate) struct Known {
     nonces: BTreeMap<u64, u64>,
     /// The highest heard of each node.
     generations: BTreeMap<u64, u64>,
-    heard: BTreeMap<u64, Instant>,
     pub(crate) reports: BTreeMap<u64, Vec<TableReport>>,
     pub(crate) dropped: Vec<u64>,
     pub(crate) has_volume: bool,
-    pub(crate) has_second_volume: bool,
+    /// Replicas that each node has lost.
+    renewals: BTreeMap<u64, u16>,
     pub(crate) drops_volume: bool,
     pub(crate) quota_bytes: u64,
     /// Of the node heard last: all are of one build.
@@ -73,11 +64,6 @@ impl Known {
         Ok(())
     }
 
-    fn volumes(&self) -> Vec<u64> {
-        let second = self.has_second_volume.then_some(SECOND_VOLUME);
-        self.has_volume.then_some(VOLUME).into_iter().chain(second).collect()
-    }
-
     fn endpoints(&self) -> Vec<Endpoint> {
         let endpoint = |(node, address): (&u64, &String)| Endpoint {
             node: *node,
@@ -86,31 +72,6 @@ impl Known {
             ..Default::default()
         };
         self.addresses.iter().map(endpoint).collect()
-    }
-
-    fn listed(&self) -> Vec<Volume> {
-        let volume = |volume: u64| Volume {
-            volume,
-            incarnation: 1,
-            name: format!("demo-{volume}"),
-            state: VolumeState::Active.into(),
-            metanodes: self.endpoints(),
-            ..Volume::default()
-        };
-        self.volumes().into_iter().map(volume).collect()
-    }
-
-    fn cluster(&self) -> control::Cluster {
-        let node = |(node, address): (&u64, &String)| control::Node {
-            node: *node,
-            role: Role::Metanode.into(),
-            address: address.clone(),
-            alive: self.heard.get(node).is_some_and(|heard| heard.elapsed() < ALIVE),
-            generation: self.generations.get(node).copied().unwrap_or(0),
-            ..control::Node::default()
-        };
-        let nodes = self.addresses.iter().map(node).collect();
-        control::Cluster { cluster: CLUSTER.to_string(), nodes, ..Default::default() }
     }
 }
 
@@ -145,12 +106,12 @@ impl Nodes for FakeVolmgr {
         let request = request.into_inner();
         let mut known = self.0.lock();
         known.check_generation(request.node, request.generation)?;
-        known.heard.insert(request.node, Instant::now());
         known.reports.insert(request.node, request.tables);
         known.feature_level = request.feature_level;
         if !request.dropped.is_empty() {
             known.dropped.push(request.node);
         }
+        let replica = |node: &u64| ReplicaId::new(NodeId(*node), known.renewals.get(node).copied().unwrap_or(0)).0;
         let table = |volume: u64| TableAssignment {
             volume,
             incarnation: 1,
@@ -164,12 +125,13 @@ impl Nodes for FakeVolmgr {
             groups_count: 0,
             moves: vec![],
             founders: vec![],
-            plan: 0,
-            voters: vec![],
+            plan: known.renewals.values().copied().map(u64::from).sum(),
+            voters: known.addresses.keys().map(replica).collect(),
+            mac: Default::default(),
         };
         let mac = SECRET.prove(VolumeId(VOLUME), Incarnation(1), Claim::DropVolume).to_vec().into();
         Ok(Response::new(HeartbeatResponse {
-            tables: known.volumes().into_iter().map(table).collect(),
+            tables: known.has_volume.then_some(VOLUME).into_iter().map(table).collect(),
             nodes: known.endpoints(),
             drops: if known.drops_volume {
                 vec![VolumeDrop { volume: VOLUME, incarnation: 1, mac, replica: 0 }]
@@ -180,6 +142,16 @@ impl Nodes for FakeVolmgr {
             healing_paused: false,
             ..HeartbeatResponse::default()
         }))
+    }
+
+    async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<RenewResponse>, Status> {
+        let (request, mut known) = (request.into_inner(), self.0.lock());
+        known.check_generation(request.node, request.generation)?;
+        if known.addresses.len() < 3 {
+            return Err(Status::unavailable("the volume does not go on without it"));
+        }
+        *known.renewals.entry(request.node).or_default() += 1;
+        Ok(Response::new(RenewResponse {}))
     }
 
     async fn allocate_groups(
@@ -220,7 +192,7 @@ impl Cluster {
         let fake = FakeVolmgr::default();
         let incoming = TcpIncoming::bind(ANY.parse().unwrap()).unwrap().with_nodelay(Some(true));
         let volmgr = incoming.local_addr().unwrap().to_string();
-        let service = Route::new(fake.clone());
+        let service = NodesServer::new(fake.clone());
         let serving = tokio::spawn(async move {
             tonic::transport::Server::builder().serve_with_incoming(service, incoming).await.unwrap();
         });
@@ -343,12 +315,6 @@ impl MetaClient {
         let mutation = Some(Mutation { op: Some(op) });
         let request = MutateRequest { volume: VOLUME, incarnation: 1, mutation, ..MutateRequest::default() };
         self.transport.unary(address, META_MUTATE, &request, PATIENCE).await.unwrap()
-    }
-
-    /// A request to be let back into the table.
-    pub(crate) async fn admit(&self, address: SocketAddr, request: AdmitRequest) -> Outcome {
-        let answer: AdmitAnswer = self.transport.unary(address, RAFT_ADMIT, &request, PATIENCE).await.unwrap();
-        answer.outcome.unwrap()
     }
 
     /// Whether anything answers there.

@@ -77,7 +77,7 @@ fn lose_log(world: &mut World, node: NodeId) {
     world.coverage.lost_logs += 1;
 }
 
-/// A metanode that lost its log has all of its tables back.
+/// A metanode that lost its log has a new one.
 pub(crate) fn recovered(world: &mut World, node: NodeId) {
     let Some(machine) = world.machines.get_mut(&node) else { return };
     let Superblock { generation, log, recovering } = machine.superblock;

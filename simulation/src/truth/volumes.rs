@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_common::{Random, VolumeId};
+use holdfast_common::{Incarnation, Random, VolumeId};
 use holdfast_metanode::Table;
+use holdfast_proto::control::Volume;
 
 /// A grace period that outlasts most absences.
 pub(crate) const PATIENT_GRACE_MS: u64 = 20_000;
@@ -65,24 +66,34 @@ impl Demands {
 #[derive(Default)]
 pub(crate) struct Volumes {
     /// Those whose table was once ready, on a replica that led.
-    ready: BTreeSet<VolumeId>,
+    ready: BTreeSet<(VolumeId, Incarnation)>,
     /// Count of names used.
     pub(crate) names: u64,
     pub(crate) made: u64,
+    pub(crate) restored: u64,
     pub(crate) deleted: u64,
 }
 
 impl Volumes {
     /// A replica has another volume's table.
-    pub(crate) fn hosted(&mut self, volume: VolumeId, table: &Table, leads: bool) {
-        if leads && table.configuration().is_some() && table.capacity().open_bytes > 0 {
-            self.ready.insert(volume);
+    pub(crate) fn hosted(&mut self, table: &Table, leads: bool) {
+        if let Some(life) = table.configuration().map(|c| (c.volume, c.incarnation))
+            && leads
+            && !self.ready.contains(&life)
+            && table.capacity().open_bytes > 0
+        {
+            self.ready.insert(life);
         }
     }
 
     /// Somebody was told that a volume can be mounted.
-    pub(crate) fn told_active(&mut self, volume: VolumeId) {
-        assert!(self.ready.contains(&volume), "volume {volume} can be mounted, and its table was never ready");
+    pub(crate) fn told_active(&mut self, told: &Volume) {
+        let (volume, incarnation) = (VolumeId(told.volume), Incarnation(told.incarnation));
+        self.restored += u64::from(incarnation > Incarnation::FIRST);
+        assert!(
+            self.ready.contains(&(volume, incarnation)),
+            "volume {volume} can be mounted, and its table was never ready"
+        );
         self.made += 1;
     }
 }

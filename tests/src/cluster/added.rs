@@ -45,6 +45,16 @@ impl Cluster {
         Added::datanode(self)
     }
 
+    /// Starts one metanode more.
+    ///
+    /// # Panics
+    /// If it cannot be formatted or started.
+    #[track_caller]
+    #[must_use]
+    pub fn add_metanode(&self) -> Added {
+        Added::start(self, "metanode", &[], &[])
+    }
+
     /// Starts one more volume manager, which waits to be made a member.
     ///
     /// # Panics

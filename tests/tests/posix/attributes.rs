@@ -288,7 +288,12 @@ fn statfs_promises_space_that_is_there(room: &mut Room) {
     let (free, total, inodes) = space(&d).unwrap();
     assert!(free > 1 << 30 && free <= total && inodes > 1000, "{free} of {total}, {inodes} inodes");
     // Six disks on one local file system count its space once, and a third of it is parity.
-    let (local, ..) = space(&std::env::temp_dir()).unwrap();
-    assert!(free <= local * 7 / 10, "{free} promised of {local} on the disk at 4+2");
+    // Others write to it, too, and the cluster hears of that a heartbeat later.
+    let fits = || space(&d).unwrap().0 <= space(&std::env::temp_dir()).unwrap().0 * 7 / 10;
+    holdfast_tests::wait::for_state(
+        "two thirds of the disk are promised at most",
+        std::time::Duration::from_secs(20),
+        fits,
+    );
     Run::new("df").arg("-h").arg(&d).ok();
 }

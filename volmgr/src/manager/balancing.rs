@@ -13,6 +13,8 @@ use crate::state::{ClusterState, VolumeInfo};
 /// Moves of a volume at a time, and of all volumes.
 const MOVES_OF_VOLUME_MAX: usize = 2;
 const MOVES_MAX: usize = 16;
+/// Volumes that one plan looks at beside those that move: there may be ten thousand.
+const VOLUMES_PER_PLAN_MAX: usize = 32;
 /// Time between two plans.
 const PLAN_INTERVAL_MS: u64 = 2_000;
 
@@ -20,7 +22,17 @@ const PLAN_INTERVAL_MS: u64 = 2_000;
 #[derive(Debug, Default)]
 pub(super) struct Moves {
     planned_ms: u64,
+    /// Volume at which the next plan goes on.
+    next: VolumeId,
+    /// Counts other plans.
+    number: u64,
     of: BTreeMap<VolumeId, Vec<Move>>,
+}
+
+impl Moves {
+    pub(super) fn number(&self) -> u64 {
+        self.number
+    }
 }
 
 impl Manager {
@@ -31,6 +43,7 @@ impl Manager {
             return;
         }
         let mut moves = std::mem::take(&mut self.moves.of);
+        let former = moves.clone();
         let view = View::new(self, state, now.ms());
         let (seats, places) = (view.seats().unwrap_or_default(), view.places());
         let find = |disk: DiskId| seats.iter().find(|seat| seat.candidate.disk == disk);
@@ -44,7 +57,10 @@ impl Manager {
         let active =
             |(id, volume): &(&VolumeId, &VolumeInfo)| volume.state == VolumeState::Active && has_leader(id, volume);
         let mut planned = BTreeMap::new();
-        for (id, volume) in state.volumes().iter().filter(active) {
+        let mut in_turn = state.volumes().range(self.moves.next..);
+        let mut due: BTreeMap<_, _> = in_turn.by_ref().take(VOLUMES_PER_PLAN_MAX).collect();
+        due.extend(former.keys().filter_map(|id| state.volumes().get_key_value(id)));
+        for (id, volume) in due.into_iter().filter(active) {
             let mut of_volume = moves.remove(id).unwrap_or_default();
             of_volume.retain(|step| {
                 let slot = usize::try_from(step.slot).unwrap_or(usize::MAX);
@@ -63,7 +79,9 @@ impl Manager {
                 planned.insert(*id, of_volume);
             }
         }
+        self.moves.next = in_turn.next().map_or_else(VolumeId::default, |(id, _)| *id);
         (self.moves.planned_ms, self.moves.of) = (now.ms(), planned);
+        self.moves.number += u64::from(self.moves.of != former);
     }
 
     pub(super) fn moves_of(&self, volume: VolumeId) -> Vec<SlotMove> {

@@ -3,16 +3,16 @@
 
 use std::collections::VecDeque;
 
-use holdfast_common::{DiskId, NodeId, VolumeId};
+use holdfast_common::{DiskId, LogIndex, NodeId, VolumeId};
 use holdfast_proto::cluster::cluster_command::Op;
 use holdfast_proto::cluster::{ClusterReply, EndTask, LabelNode, MoveTable, SetHealing};
 use holdfast_proto::control::{
     AllocateGroupsRequest, AllocateGroupsResponse, CancelTaskRequest, ChangeVolmgrsRequest, Cluster,
     CreateVolumeRequest, DeleteVolumeRequest, DeleteVolumeResponse, DrainRequest, GroupMember, Healing,
     HeartbeatRequest, HeartbeatResponse, LabelNodeRequest, ListTasksResponse, ListVolumesResponse, Node,
-    RegisterRequest, RegisterResponse, RemoveNodeRequest, ReplaceMemberRequest, ReplaceMemberResponse,
-    ReplaceMetanodeRequest, ReplaceMetanodeResponse, SetHealingRequest, SetVolumeRequest, ShowVolumeRequest, Task,
-    Volume,
+    RegisterRequest, RegisterResponse, RemoveNodeRequest, RenewRequest, RenewResponse, ReplaceMemberRequest,
+    ReplaceMemberResponse, ReplaceMetanodeRequest, ReplaceMetanodeResponse, RestoreVolumeRequest,
+    RestoreVolumeResponse, SetHealingRequest, SetVolumeRequest, ShowVolumeRequest, Task, Volume,
 };
 
 use super::{Denial, GROUPS_PER_REQUEST_MAX, Heard, Manager, Now, groups_answer};
@@ -31,6 +31,7 @@ const LOOK_MS: u64 = 100;
 pub enum VolmgrRequest {
     Register(RegisterRequest),
     Heartbeat(HeartbeatRequest),
+    Renew(RenewRequest),
     AllocateGroups(AllocateGroupsRequest),
     ReplaceMember(ReplaceMemberRequest),
     /// Answered when the volume can be mounted.
@@ -38,6 +39,7 @@ pub enum VolmgrRequest {
     ShowVolume(ShowVolumeRequest),
     SetVolume(SetVolumeRequest),
     DeleteVolume(DeleteVolumeRequest),
+    RestoreVolume(RestoreVolumeRequest),
     ListVolumes,
     ShowCluster,
     SetHealing(SetHealingRequest),
@@ -57,10 +59,12 @@ pub enum VolmgrRequest {
 pub enum VolmgrResponse {
     Register(RegisterResponse),
     Heartbeat(HeartbeatResponse),
+    Renew(RenewResponse),
     AllocateGroups(AllocateGroupsResponse),
     ReplaceMember(ReplaceMemberResponse),
     Volume(Volume),
     DeleteVolume(DeleteVolumeResponse),
+    RestoreVolume(RestoreVolumeResponse),
     ListVolumes(ListVolumesResponse),
     ShowCluster(Cluster),
     SetHealing(Healing),
@@ -96,6 +100,8 @@ pub(crate) enum Event {
 pub(crate) struct World<'a> {
     pub(crate) manager: &'a mut Manager,
     pub(crate) state: &'a ClusterState,
+    /// Index of an entry that the state has, with all before it. It may have more.
+    pub(crate) applied: LogIndex,
     pub(crate) now: Now,
 }
 
@@ -103,13 +109,16 @@ enum Stage {
     Asked(VolmgrRequest),
     Registering,
     NotingHeartbeat(Heard),
-    ConfirmingDrops(NodeId),
+    ConfirmingDrops(Heard),
+    AwaitingOrders(Heard),
     AllocatingGroups,
     ReplacingMember(GroupMember),
     CreatingVolume { name: String },
     AwaitingTable { volume: VolumeId, name: String, until_ms: u64 },
     SettingVolume,
     DeletingVolume,
+    RestoringVolume,
+    Renewing,
     SettingHealing,
     ChangingNode,
     MovingTables { left: VecDeque<(String, MoveTable)>, moved: Vec<String> },
@@ -132,7 +141,8 @@ impl Conversation {
 
     /// Goes on after what the last step waited for.
     pub(crate) fn step(&mut self, world: World<'_>, event: Event) -> Step {
-        let World { manager, state, now } = world;
+        let World { manager, state, applied, now } = world;
+        manager.applied = applied;
         let stage = std::mem::replace(&mut self.stage, Stage::Over);
         let next = match (stage, event) {
             (Stage::Asked(request), event) => self.ask(manager, state, now, request, &event),
@@ -142,10 +152,11 @@ impl Conversation {
             (Stage::NotingHeartbeat(heard), Event::Proposed(_)) => {
                 Ok(self.go_on_with_heartbeat(manager, state, now, heard))
             }
-            (Stage::ConfirmingDrops(node), Event::Proposed(_)) => {
+            (Stage::ConfirmingDrops(heard), Event::Proposed(_)) => {
                 manager.forget_tables(state);
-                done(VolmgrResponse::Heartbeat(manager.orders(now, state, node)))
+                done(VolmgrResponse::Heartbeat(manager.orders(now, state, &heard)))
             }
+            (Stage::AwaitingOrders(heard), Event::Changed) => Ok(self.await_orders(manager, state, now, heard)),
             (Stage::AllocatingGroups, Event::Proposed(reply)) => {
                 done(VolmgrResponse::AllocateGroups(groups_answer(reply)))
             }
@@ -163,6 +174,11 @@ impl Conversation {
                 manager.volume(now, state, request).and_then(|volume| done(VolmgrResponse::Volume(volume)))
             }
             (Stage::DeletingVolume, Event::Proposed(_)) => done(VolmgrResponse::DeleteVolume(DeleteVolumeResponse {})),
+            (Stage::RestoringVolume, Event::Proposed(reply)) => {
+                manager.forget_tables(state);
+                manager.restored(now, state, VolumeId(reply.volume)).map(VolmgrResponse::RestoreVolume).and_then(done)
+            }
+            (Stage::Renewing, Event::Proposed(_)) => done(VolmgrResponse::Renew(RenewResponse {})),
             (Stage::SettingHealing, Event::Proposed(_)) => {
                 done(VolmgrResponse::SetHealing(manager.healing(now, state)))
             }
@@ -268,6 +284,17 @@ impl Conversation {
                 self.stage = Stage::DeletingVolume;
                 Ok(Step::Propose(Op::DeleteVolume(command)))
             }
+            VolmgrRequest::RestoreVolume(request) => {
+                let command = manager.plan_restoring(now, state, &request, self.random)?;
+                self.stage = Stage::RestoringVolume;
+                Ok(Step::Propose(Op::RestoreVolume(command)))
+            }
+            VolmgrRequest::Renew(_) if manager.keeps_lost_replicas() => done(VolmgrResponse::Renew(RenewResponse {})),
+            VolmgrRequest::Renew(request) => {
+                let command = manager.plan_renewal(now, state, &request)?;
+                self.stage = Stage::Renewing;
+                Ok(Step::Propose(Op::RenewNode(command)))
+            }
             VolmgrRequest::SetVolume(request) => {
                 let command = manager.plan_settings(now, state, request)?;
                 self.stage = Stage::SettingVolume;
@@ -298,31 +325,31 @@ impl Conversation {
         now: Now,
         mut heard: Heard,
     ) -> Step {
-        if let Some(command) = heard.activate.pop_front() {
+        let due = (heard.activate.pop_front().map(Op::ActivateVolume))
+            .or_else(|| manager.ended_task(state).map(Op::EndTask))
+            .or_else(|| manager.ended_move(state).map(Op::EndMove))
+            .or_else(|| manager.due_renewal(now, state).map(Op::RenewReplica))
+            .or_else(|| manager.due_move(now, state, heard.node).map(Op::MoveTable))
+            .or_else(|| manager.ended_volmgr_change(state).map(Op::EndVolmgrChange));
+        if let Some(op) = due {
             self.stage = Stage::NotingHeartbeat(heard);
-            return Step::Propose(Op::ActivateVolume(command));
-        }
-        if let Some(command) = manager.ended_task(state) {
-            self.stage = Stage::NotingHeartbeat(heard);
-            return Step::Propose(Op::EndTask(command));
-        }
-        if let Some(command) = manager.ended_move(state) {
-            self.stage = Stage::NotingHeartbeat(heard);
-            return Step::Propose(Op::EndMove(command));
-        }
-        if let Some(command) = manager.due_move(now, state, heard.node) {
-            self.stage = Stage::NotingHeartbeat(heard);
-            return Step::Propose(Op::MoveTable(command));
-        }
-        if let Some(command) = manager.ended_volmgr_change(state) {
-            self.stage = Stage::NotingHeartbeat(heard);
-            return Step::Propose(Op::EndVolmgrChange(command));
+            return Step::Propose(op);
         }
         if let Some(command) = manager.confirmation(state, &heard) {
-            self.stage = Stage::ConfirmingDrops(heard.node);
+            self.stage = Stage::ConfirmingDrops(heard);
             return Step::Propose(Op::ConfirmDrops(command));
         }
-        Step::Done(Ok(VolmgrResponse::Heartbeat(manager.orders(now, state, heard.node))))
+        self.await_orders(manager, state, now, heard)
+    }
+
+    /// Holds the answer back as long as the node waits and there is nothing new for it: so it hears at once of a new volume.
+    fn await_orders(&mut self, manager: &mut Manager, state: &ClusterState, now: Now, heard: Heard) -> Step {
+        let until_ms = heard.until_ms;
+        if now.ms() < until_ms && !manager.has_orders(state, &heard) {
+            self.stage = Stage::AwaitingOrders(heard);
+            return Step::Wait { until_ms };
+        }
+        Step::Done(Ok(VolmgrResponse::Heartbeat(manager.orders(now, state, &heard))))
     }
 
     fn await_volmgrs(

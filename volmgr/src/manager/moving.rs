@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use holdfast_common::{Incarnation, NodeId, VolumeId};
+use holdfast_common::{Incarnation, LogIndex, NodeId, VolumeId};
 use holdfast_proto::cluster::{EndMove, MoveTable};
 use holdfast_proto::control::{ReplaceMetanodeRequest, Role, TableReport, VolumeState};
 
-use super::{Denial, Manager, Now, View};
+use super::{Denial, Manager, Now, Sabotage, View};
 use crate::loss::patience_ms;
 use crate::placement::TableCandidate;
 use crate::state::{ClusterState, Refusal, VolumeInfo};
@@ -16,14 +16,20 @@ const MOVES_MAX: usize = 4;
 
 /// Metanodes that know a plan to be carried out, by table.
 #[derive(Debug, Default)]
-pub(super) struct Settled(BTreeMap<(VolumeId, Incarnation), (u64, BTreeSet<NodeId>)>);
+pub(super) struct Settled {
+    of: BTreeMap<(VolumeId, Incarnation), (u64, BTreeSet<NodeId>)>,
+    /// No table was moving, and all metanodes had their part, when the state had this entry and no later one.
+    still: Option<LogIndex>,
+    /// No table was moving at this revision of the state.
+    unmoved: Option<u64>,
+}
 
 impl Settled {
     pub(super) fn note(&mut self, info: &VolumeInfo, node: NodeId, report: &TableReport) {
         if report.plan == 0 || report.plan != info.replicas.plan_number() {
             return;
         }
-        let known = self.0.entry((VolumeId(report.volume), info.incarnation)).or_default();
+        let known = self.of.entry((VolumeId(report.volume), info.incarnation)).or_default();
         if known.0 != report.plan {
             *known = (report.plan, BTreeSet::new());
         }
@@ -31,12 +37,17 @@ impl Settled {
     }
 
     pub(super) fn retain(&mut self, is_known: impl Fn(VolumeId) -> bool) {
-        self.0.retain(|(volume, _), _| is_known(*volume));
+        self.of.retain(|(volume, _), _| is_known(*volume));
+    }
+
+    /// Whether all replicas that a table shall have vote.
+    pub(super) fn is_whole(&self, id: VolumeId, info: &VolumeInfo) -> bool {
+        info.replicas.plan_number() == 0 || self.is_over(id, info)
     }
 
     /// Whether nobody needs the former replicas of a table any more.
     fn is_over(&self, id: VolumeId, info: &VolumeInfo) -> bool {
-        let (known, plan) = (self.0.get(&(id, info.incarnation)), info.replicas.plan());
+        let (known, plan) = (self.of.get(&(id, info.incarnation)), info.replicas.plan());
         known.is_some_and(|(number, nodes)| {
             *number == plan.number && plan.is_over(|replica| nodes.contains(&replica.node()))
         })
@@ -45,9 +56,14 @@ impl Settled {
 
 impl Manager {
     /// A move that has come to its end.
-    pub(super) fn ended_move(&self, state: &ClusterState) -> Option<EndMove> {
-        let mut moving = tables_of(state).filter(|(_, info)| info.replicas.is_moving());
-        let (id, info) = moving.find(|(id, info)| self.settled.is_over(*id, info))?;
+    pub(super) fn ended_move(&mut self, state: &ClusterState) -> Option<EndMove> {
+        if self.settled.unmoved == Some(state.revision()) {
+            return None;
+        }
+        let mut moving = tables_of(state).filter(|(_, info)| info.replicas.is_moving()).peekable();
+        self.settled.unmoved = moving.peek().is_none().then(|| state.revision());
+        let (id, info) = moving
+            .find(|(id, info)| self.settled.is_over(*id, info) || self.sabotage == Sabotage::FormerDroppedAtOnce)?;
         Some(EndMove { volume: id.0, incarnation: info.incarnation.0, plan: info.replicas.plan_number() })
     }
 
@@ -65,12 +81,13 @@ impl Manager {
                 return Err(Denial::forbidden(format!("node {id} is no metanode, and has no tables")));
             }
         }
-        let mut candidates = View::new(self, state, now.ms()).table_candidates();
+        let view = View::new(self, state, now.ms());
+        let (mut candidates, hosts) = (view.table_candidates(), view.metanode_hosts());
         candidates.retain(|candidate| by.is_none_or(|by| by == candidate.node));
         let is_meant = |info: &VolumeInfo| request.volume.is_empty() || info.name == request.volume;
         let tables = tables_of(state).filter(|(_, info)| info.replicas.wanted().contains(&node) && is_meant(info));
         let moves = tables.map(|(id, info)| {
-            let entry = self.plan_move(now, (id, info), node, &mut candidates)?;
+            let entry = self.plan_move(now, &hosts, (id, info), node, &mut candidates)?;
             Ok((info.name.clone(), entry))
         });
         moves.collect()
@@ -87,10 +104,11 @@ impl Manager {
             .collect()
     }
 
-    /// The entry that gives a table from one metanode to the candidate with the fewest tables.
+    /// The entry that gives a table from one metanode to a candidate: on another host if there is one, with the fewest tables.
     fn plan_move(
         &self,
         now: Now,
+        hosts: &BTreeMap<NodeId, NodeId>,
         (id, info): (VolumeId, &VolumeInfo),
         from: NodeId,
         candidates: &mut [TableCandidate],
@@ -113,7 +131,9 @@ impl Manager {
             is_alive(candidate.node) && !has_one(wanted) && !has_one(info.replicas.dropping())
         };
         let free = candidates.iter_mut().filter(may);
-        let Some(next) = free.min_by_key(|candidate| (candidate.tables_count, candidate.node)) else {
+        let Some(next) = free.min_by_key(|candidate| {
+            (neighbours(hosts, info, from, candidate.node), candidate.tables_count, candidate.node)
+        }) else {
             return Err(Denial::forbidden(format!(
                 "no other living metanode can take the metadata of volume '{name}', and nothing was changed; start one more first, with 'holdfast metanode format' and 'holdfast metanode serve'"
             )));
@@ -141,22 +161,31 @@ impl Manager {
 
     /// A move that nobody asked for: of a table of which a metanode is lost, or leaves, else one that evens out how many each has. `heard` is the node whose
     /// heartbeat came: the leader's own are one after another, so that no two moves are planned at once.
-    pub(super) fn due_move(&self, now: Now, state: &ClusterState, heard: NodeId) -> Option<MoveTable> {
+    pub(super) fn due_move(&mut self, now: Now, state: &ClusterState, heard: NodeId) -> Option<MoveTable> {
         if heard != self.me {
             return None;
         }
-        let leaves = |node: &NodeId| state.nodes().get(node).is_some_and(|known| known.leaving);
-        let is_lost = |node: &NodeId| {
-            !self.liveness.is_alive(now.ms(), *node) && self.metanode_lost_in_ms(now.ms(), state, *node) == Some(0)
+        let is_lost = |node: NodeId| {
+            !self.liveness.is_alive(now.ms(), node) && self.metanode_lost_in_ms(now.ms(), state, node) == Some(0)
         };
-        let candidates = || View::new(self, state, now.ms()).table_candidates();
-        let mut wounded = tables_of(state).filter_map(|(id, info)| {
-            Some((id, info, *info.replicas.wanted().iter().find(|n| leaves(n) || is_lost(n))?))
-        });
+        let gone = state.nodes_of(Role::Metanode).filter(|(id, known)| known.leaving || is_lost(*id));
+        let gone: BTreeSet<NodeId> = gone.map(|(id, _)| id).collect();
+        if gone.is_empty() && self.settled.still == Some(self.applied) {
+            return None;
+        }
+        let view = View::new(self, state, now.ms());
+        let (mut candidates, hosts) = (view.table_candidates(), view.metanode_hosts());
+        let tables = tables_of(state).filter(|_| !gone.is_empty());
+        let mut wounded =
+            tables.filter_map(|(id, info)| Some((id, info, *info.replicas.wanted().intersection(&gone).next()?)));
         // One that cannot move must not keep the others.
-        let moved = wounded.find_map(|(id, info, lost)| self.plan_move(now, (id, info), lost, &mut candidates()).ok());
+        let moved =
+            wounded.find_map(|(id, info, lost)| self.plan_move(now, &hosts, (id, info), lost, &mut candidates).ok());
         if moved.is_some() {
             return moved;
+        }
+        if self.settled.still == Some(self.applied) {
+            return None;
         }
         let moving_count = tables_of(state).filter(|(_, info)| info.replicas.is_moving()).count();
         if state.healing().paused || moving_count >= MOVES_MAX {
@@ -170,21 +199,32 @@ impl Manager {
         };
         let (most, fewest) = (all().max_by_key(|id| (count(id), *id))?, all().min_by_key(|id| (count(id), *id))?);
         // One less than the other is even enough, and so nothing goes back and forth.
-        if count(&most) < count(&fewest) + 2 || !all().all(|id| self.liveness.is_heard(now.ms(), id)) {
+        if count(&most) < count(&fewest) + 2 {
+            self.settled.still = (moving_count == 0).then_some(self.applied);
+            return None;
+        }
+        if !all().all(|id| self.liveness.is_heard(now.ms(), id)) {
             return None;
         }
         let moves = |info: &VolumeInfo| {
             let replicas = &info.replicas;
-            replicas.wanted().contains(&most) && !replicas.has(fewest) && !replicas.dropping().contains(&fewest)
+            replicas.wanted().contains(&most)
+                && !replicas.has(fewest)
+                && !replicas.dropping().contains(&fewest)
+                && neighbours(&hosts, info, most, fewest) <= neighbours(&hosts, info, most, most)
         };
         let (id, info) = tables_of(state).find(|(_, info)| info.state == VolumeState::Active && moves(info))?;
-        let mut only = candidates();
-        only.retain(|candidate| candidate.node == fewest);
-        self.plan_move(now, (id, info), most, &mut only).ok()
+        candidates.retain(|candidate| candidate.node == fewest);
+        self.plan_move(now, &hosts, (id, info), most, &mut candidates).ok()
     }
 }
 
 /// Volumes whose tables are wanted.
-fn tables_of(state: &ClusterState) -> impl Iterator<Item = (VolumeId, &VolumeInfo)> {
+pub(super) fn tables_of(state: &ClusterState) -> impl Iterator<Item = (VolumeId, &VolumeInfo)> {
     state.volumes().iter().filter(|(_, info)| info.state != VolumeState::Deleting).map(|(id, info)| (*id, info))
+}
+
+/// Replicas of a table, but for the one that leaves, on the host of a metanode.
+fn neighbours(hosts: &BTreeMap<NodeId, NodeId>, info: &VolumeInfo, leaving: NodeId, of: NodeId) -> usize {
+    info.replicas.wanted().iter().filter(|node| **node != leaving && hosts.get(node) == hosts.get(&of)).count()
 }

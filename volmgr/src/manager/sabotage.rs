@@ -18,23 +18,34 @@ pub enum Sabotage {
     ConfirmUnreported,
     /// A drain is done as soon as it began (decision 17).
     DrainEndedEarly,
+    /// Replicas that are to go are dropped before the new ones vote (decision 22).
+    FormerDroppedAtOnce,
+    /// A metanode that lost its log gets its replicas again under the ids that they had (R23).
+    LostReplicasUsedAgain,
     /// Heartbeats are answered by what this volume manager knows, though another one may lead (decision 23).
     HeartbeatUnread,
 }
 
 impl Sabotage {
     /// Every rule that can be broken.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 8] = [
         Self::HearOlderGeneration,
         Self::ActivateUnready,
         Self::AnswerBeforeTable,
         Self::ConfirmUnreported,
         Self::DrainEndedEarly,
+        Self::FormerDroppedAtOnce,
+        Self::LostReplicasUsedAgain,
         Self::HeartbeatUnread,
     ];
 }
 
 impl Manager {
+    /// Whether a metanode that lost its log goes on under its old ids.
+    pub(super) fn keeps_lost_replicas(&self) -> bool {
+        self.sabotage == Sabotage::LostReplicasUsedAgain
+    }
+
     /// A volume manager that does not lead any more may know older orders than those that a node has obeyed already: it has to ask first whether it
     /// leads.
     pub(super) fn may_answer_unread(&self, request: &VolmgrRequest) -> bool {

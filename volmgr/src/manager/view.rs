@@ -1,20 +1,19 @@
 //! State and soft state put together: what placement chooses from, and what answers show.
 
+mod volumes;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_common::{DiskId, NodeId, VolumeId};
+use holdfast_common::{DiskId, NodeId};
 use holdfast_erasure::CodeMode;
-use holdfast_proto::control::{
-    Disk, DiskDoubt, Endpoint, FailureDomain, Healing, Node, Role, TableAssignment, Volume, VolumeState,
-};
+use holdfast_proto::control::{Disk, DiskDoubt, Endpoint, FailureDomain, Healing, Node, Role};
 
-use super::volmgrs::addresses;
 use super::{Denial, Manager};
 use crate::capacity::{self, DiskSpace};
 use crate::loss::{self, Datanode, Health, HeldBack, KnownDisk, Losses};
 use crate::placement::{Apart, Candidate, CopySets, Place, Readiness, Seat, Spread, TableCandidate, widest};
-use crate::state::{ClusterState, Labels, Member, NodeState, VolumeInfo};
+use crate::state::{ClusterState, Labels, Member, NodeState};
 
 /// The cluster at one moment: the state, with what heartbeats added.
 pub(super) struct View<'a> {
@@ -232,8 +231,7 @@ impl<'a> View<'a> {
     /// Sets of disks that the block groups of a width are on, over all volumes.
     pub(super) fn copy_sets(&self, width: usize) -> CopySets {
         let mut sets = CopySets::default();
-        let of_width = self.state.volumes().values().filter(|volume| volume.code.width() == width);
-        of_width.flat_map(|volume| volume.groups.values()).for_each(|group| sets.note(&group.members));
+        self.state.disk_sets().filter(|set| set.len() == width).for_each(|set| sets.note(set));
         sets
     }
 
@@ -262,16 +260,24 @@ impl<'a> View<'a> {
 
     /// Metanodes that may get tables, for [`crate::placement::place_table`].
     pub(super) fn table_candidates(&self) -> Vec<TableCandidate> {
-        let tables = self.state.tables_per_node();
+        let (tables, hosts) = (self.state.tables_per_node(), self.metanode_hosts());
         self.state
             .nodes_of(Role::Metanode)
-            .filter(|(_, known)| !known.leaving)
+            .filter(|(_, known)| !known.leaving && !known.removed)
             .map(|(node, _)| TableCandidate {
                 node,
+                host: hosts[&node],
                 tables_count: tables.get(&node).copied().unwrap_or(0),
                 alive: self.is_alive(node),
             })
             .collect()
+    }
+
+    /// For each metanode the first one on its host.
+    pub(super) fn metanode_hosts(&self) -> BTreeMap<NodeId, NodeId> {
+        let (places, mut first) = (self.places(), BTreeMap::new());
+        let host = |(node, _)| (node, *first.entry(places[&node].host).or_insert(node));
+        self.state.nodes_of(Role::Metanode).map(host).collect()
     }
 
     pub(super) fn endpoint(&self, node: NodeId) -> Endpoint {
@@ -364,110 +370,6 @@ impl<'a> View<'a> {
         }
         by_disk.into_values().max().unwrap_or(0)
     }
-
-    /// All volumes but those that are deleted everywhere, if removed nodes do not count: the record stays for the case that they return.
-    pub(super) fn volumes(&self) -> Vec<Volume> {
-        let is_there = |node: &NodeId| self.state.nodes().get(node).is_some_and(|known| !known.removed);
-        let is_gone =
-            |info: &VolumeInfo| info.state == VolumeState::Deleting && !info.drop_pending.iter().any(is_there);
-        let shown = self.state.volumes().iter().filter(|(_, info)| !is_gone(info));
-        shown.map(|(id, info)| self.volume(*id, info)).collect()
-    }
-
-    pub(super) fn volume(&self, id: VolumeId, info: &VolumeInfo) -> Volume {
-        let report = self.manager.tables.get(&(id, info.incarnation));
-        let leader = report.map(|r| r.node).filter(|node| self.is_alive(*node));
-        let rebuilding = report.map(|r| r.rebuilding).unwrap_or_default();
-        let report = report.map(|r| r.report.clone()).unwrap_or_default();
-        let wounds = self.wounds(info);
-        let quota_left = match info.quota_bytes {
-            0 => u64::MAX,
-            quota => quota.saturating_sub(report.used_bytes),
-        };
-        Volume {
-            volume: id.0,
-            incarnation: info.incarnation.0,
-            name: info.name.clone(),
-            state: info.state as i32,
-            data_shards: info.code.k().into(),
-            parity_shards: info.code.m().into(),
-            quota_bytes: info.quota_bytes,
-            metanodes: info.replicas.hosts().into_iter().map(|node| self.endpoint(node)).collect(),
-            leader_node: leader.map_or(0, |node| node.0),
-            used_bytes: report.used_bytes,
-            available_bytes: self.available_bytes(info.code).min(quota_left),
-            inodes_count: report.inodes_count,
-            groups_count: info.groups.len() as u64,
-            created_ns: u64::try_from(info.created_ns).unwrap_or(0),
-            cluster: self.manager.cluster.to_string(),
-            open_slots: report.open_slots,
-            bare_groups: report.bare_groups.max(wounds.bare_groups),
-            unreadable_groups: report.unreadable_groups.max(wounds.unreadable_groups),
-            held_back: self.manager.unfilled_reason(id, self.now_ms),
-            unwritable: wounds.unwritable,
-            failure_domain: info.failure_domain as i32,
-            open_bytes: rebuilding.left_bytes(),
-            rebuilt_bytes_per_s: rebuilding.bytes_per_s,
-            volmgrs: addresses(self.state),
-        }
-    }
-
-    /// Judges a volume's block groups by the disks that stand in their slots. Their table knows more.
-    fn wounds(&self, info: &VolumeInfo) -> Wounds {
-        let mut wounds = Wounds::default();
-        if info.state == VolumeState::Deleting || info.groups.is_empty() {
-            return wounds;
-        }
-        let serving: BTreeSet<DiskId> =
-            self.spaces.iter().filter(|disk| self.is_alive(disk.node)).map(|disk| disk.disk).collect();
-        let parity = usize::from(info.code.m());
-        wounds.unwritable = true;
-        for group in info.groups.values() {
-            let gone = group.members.iter().filter(|member| !serving.contains(&member.disk)).count();
-            wounds.bare_groups += u64::from(gone >= parity);
-            wounds.unreadable_groups += u64::from(gone > parity);
-            // A stripe has all of its parity shards, however narrow it is (R13).
-            wounds.unwritable &= group.members.len() - gone <= parity;
-        }
-        wounds
-    }
-
-    pub(super) fn assignment(&self, id: VolumeId, info: &VolumeInfo) -> TableAssignment {
-        let plan = info.replicas.plan();
-        TableAssignment {
-            volume: id.0,
-            incarnation: info.incarnation.0,
-            name: info.name.clone(),
-            replicas: info.replicas.wanted().iter().map(|node| node.0).collect(),
-            data_shards: info.code.k().into(),
-            parity_shards: info.code.m().into(),
-            quota_bytes: info.quota_bytes,
-            available_bytes: self.available_bytes(info.code),
-            feature_level: self.feature_level(&info.replicas.hosts()),
-            groups_count: info.groups.len() as u64,
-            moves: self.manager.moves_of(id),
-            founders: info.replicas.founders().iter().map(|node| node.0).collect(),
-            plan: plan.number,
-            voters: if plan.number > 0 { plan.voters.iter().map(|voter| voter.0).collect() } else { Vec::new() },
-        }
-    }
-
-    /// Highest feature level that the builds on all these metanodes know; 0 until each was heard.
-    fn feature_level(&self, replicas: &BTreeSet<NodeId>) -> u32 {
-        let level = |node: &NodeId| self.manager.feature_levels.get(node).copied().unwrap_or(0);
-        replicas.iter().map(level).min().unwrap_or(0)
-    }
-}
-
-/// Condition of a volume's block groups.
-#[derive(Default)]
-struct Wounds {
-    /// Those with as many members out of service as parity shards, or more.
-    bare_groups: u64,
-    /// Those with more.
-    unreadable_groups: u64,
-    /// None has members enough for new data.
-    unwritable: bool,
 }
 
 fn health_of(disk: &Disk) -> Health {

@@ -137,7 +137,8 @@ impl Core {
         } else if matches!(event, Event::Changed) {
             return Step::Done(Err(Denial::elsewhere()));
         }
-        conversation.step(World { manager: &mut manager, state: machine.state(), now: self.now() }, event)
+        let (state, applied, now) = (machine.state(), status.applied, self.now());
+        conversation.step(World { manager: &mut manager, state, applied, now }, event)
     }
 
     /// Proposes until the entry was applied or the deadline is over. Every command may safely be proposed twice, so

@@ -7,9 +7,9 @@ use holdfast_proto::control::{
     AllocateGroupsRequest, AllocateGroupsResponse, CancelTaskRequest, ChangeVolmgrsRequest, Cluster,
     CreateVolumeRequest, DeleteVolumeRequest, DeleteVolumeResponse, DrainRequest, Healing, HeartbeatRequest,
     HeartbeatResponse, LabelNodeRequest, ListTasksRequest, ListTasksResponse, ListVolumesRequest, ListVolumesResponse,
-    Node, RegisterRequest, RegisterResponse, RemoveNodeRequest, ReplaceMemberRequest, ReplaceMemberResponse,
-    ReplaceMetanodeRequest, ReplaceMetanodeResponse, SetHealingRequest, SetVolumeRequest, ShowClusterRequest,
-    ShowVolumeRequest, Task, Volume,
+    Node, RegisterRequest, RegisterResponse, RemoveNodeRequest, RenewRequest, RenewResponse, ReplaceMemberRequest,
+    ReplaceMemberResponse, ReplaceMetanodeRequest, ReplaceMetanodeResponse, RestoreVolumeRequest,
+    RestoreVolumeResponse, SetHealingRequest, SetVolumeRequest, ShowClusterRequest, ShowVolumeRequest, Task, Volume,
 };
 use tonic::{Code, Request, Response, Status};
 
@@ -65,6 +65,10 @@ impl Nodes for Core {
         converse!(self, request, Heartbeat, Heartbeat)
     }
 
+    async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<RenewResponse>, Status> {
+        converse!(self, request, Renew, Renew)
+    }
+
     async fn allocate_groups(
         &self,
         request: Request<AllocateGroupsRequest>,
@@ -103,6 +107,13 @@ impl Admin for Core {
         request: Request<DeleteVolumeRequest>,
     ) -> Result<Response<DeleteVolumeResponse>, Status> {
         converse!(self, request, DeleteVolume, DeleteVolume)
+    }
+
+    async fn restore_volume(
+        &self,
+        request: Request<RestoreVolumeRequest>,
+    ) -> Result<Response<RestoreVolumeResponse>, Status> {
+        converse!(self, request, RestoreVolume, RestoreVolume)
     }
 
     async fn show_cluster(&self, _: Request<ShowClusterRequest>) -> Result<Response<Cluster>, Status> {

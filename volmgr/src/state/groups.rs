@@ -6,7 +6,29 @@ use holdfast_common::{DiskId, Epoch, GroupId, Incarnation, NodeId, VolumeId};
 use holdfast_proto::cluster::{AllocateGroups, ClusterReply, GroupRecord, MemberRecord, ReplaceMember};
 use holdfast_proto::control::VolumeState;
 
-use super::{ClusterState, GroupInfo, Member, Refusal};
+use super::{ClusterState, GroupInfo, Member, Refusal, VolumeInfo};
+
+/// Count of block groups on each set of disks, over all volumes. Sets are bounded by the disks, groups are not: placement reads these.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct DiskSets(BTreeMap<Vec<Member>, u64>);
+
+impl DiskSets {
+    pub(super) fn of(volumes: &BTreeMap<VolumeId, VolumeInfo>) -> Self {
+        let mut sets = Self::default();
+        volumes.values().flat_map(|volume| volume.groups.values()).for_each(|group| sets.count(group, 1));
+        sets
+    }
+
+    /// Counts a group in, or out.
+    pub(super) fn count(&mut self, group: &GroupInfo, change: i64) {
+        let mut set = group.members.clone();
+        set.sort_unstable();
+        let count = self.0.remove(&set).unwrap_or(0).saturating_add_signed(change);
+        if count > 0 {
+            self.0.insert(set, count);
+        }
+    }
+}
 
 /// A block group as records carry it.
 pub(super) fn group_record(group: GroupId, info: &GroupInfo) -> GroupRecord {
@@ -46,6 +68,7 @@ impl ClusterState {
             fresh.insert(group, made);
             next = GroupId(group.0 + 1);
         }
+        fresh.values().for_each(|made| self.disk_sets.count(made, 1));
         let given: BTreeSet<DiskId> = fresh.values().flat_map(|made| &made.members).map(|member| member.disk).collect();
         let info = self.living_volume(volume, Incarnation(command.incarnation))?;
         info.groups.append(&mut fresh);
@@ -79,21 +102,39 @@ impl ClusterState {
         if epoch < known.replaced {
             return Err(Refusal::OlderEpoch { group, known: known.replaced, got: epoch });
         }
+        let before = known.clone();
         match known.members.iter().position(|member| member.disk == taken.disk) {
             Some(other) => known.members.swap(slot, other),
             None => known.members[slot] = taken,
         }
         known.replaced = epoch;
+        let after = known.clone();
+        self.disk_sets.count(&before, -1);
+        self.disk_sets.count(&after, 1);
         self.resume_drain(taken.disk);
         Ok(ClusterReply { volume: volume.0, ..ClusterReply::default() })
+    }
+
+    /// Takes a disk away from its node: it is in another one now, with all that it has.
+    pub(super) fn move_disk(&mut self, disk: DiskId, to: NodeId) {
+        self.nodes.values_mut().for_each(|node| node.disks.retain(|id, _| *id != disk));
+        let groups = self.volumes.values_mut().flat_map(|volume| volume.groups.values_mut());
+        let members = groups.flat_map(|group| &mut group.members);
+        members.filter(|member| member.disk == disk).for_each(|member| member.node = to);
+        self.disk_sets = DiskSets::of(&self.volumes);
+    }
+
+    /// Sets of disks that block groups are on.
+    pub fn disk_sets(&self) -> impl Iterator<Item = &[Member]> {
+        self.disk_sets.0.keys().map(Vec::as_slice)
     }
 
     /// Count of block groups by member disk, over all volumes.
     #[must_use]
     pub fn groups_per_disk(&self) -> BTreeMap<DiskId, u64> {
         let mut counts = BTreeMap::new();
-        for member in self.volumes.values().flat_map(|v| v.groups.values()).flat_map(|group| &group.members) {
-            *counts.entry(member.disk).or_default() += 1;
+        for (set, count) in &self.disk_sets.0 {
+            set.iter().for_each(|member| *counts.entry(member.disk).or_default() += count);
         }
         counts
     }

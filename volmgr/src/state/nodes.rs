@@ -83,7 +83,7 @@ impl ClusterState {
                 record.disk = known.0;
             }
         }
-        if let Some(disk) = command.disks.iter().find(|d| d.disk != 0 && !state.disks.contains_key(&DiskId(d.disk))) {
+        if let Some(disk) = command.disks.iter().find(|d| d.disk != 0 && self.node_of_disk(DiskId(d.disk)).is_none()) {
             return Err(Refusal::UnknownDisk { disk: DiskId(disk.disk), node });
         }
         state.address = command.address;
@@ -91,7 +91,17 @@ impl ClusterState {
         // Whoever starts it again after that wants it back.
         state.leaving &= !state.removed;
         state.removed = false;
-        let disks = command.disks.iter().map(|record| self.put_disk(&mut state, record)).collect();
+        let note = |record: &DiskRecord| {
+            if record.disk != 0 && !state.disks.contains_key(&DiskId(record.disk)) {
+                // Without a size it is one that this node misses: it has moved to another.
+                if record.total_bytes == 0 {
+                    return record.disk;
+                }
+                self.move_disk(DiskId(record.disk), node);
+            }
+            self.put_disk(&mut state, record)
+        };
+        let disks = command.disks.iter().map(note).collect();
         self.nodes.insert(node, state);
         Ok(ClusterReply { node: node.0, disks, ..ClusterReply::default() })
     }

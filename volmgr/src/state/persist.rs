@@ -10,7 +10,7 @@ use holdfast_proto::cluster::{ClusterSnapshot, DiskRecord, NodeRecord, VolumeRec
 use holdfast_proto::control::{Role, VolumeState};
 use prost::Message;
 
-use super::groups::{group_of, group_record};
+use super::groups::{DiskSets, group_of, group_record};
 use super::volumes::domain_of;
 use super::{ClusterState, DiskState, HealingSettings, Labels, NodeState, Replicas, Tasks, Volmgrs, VolumeInfo};
 
@@ -67,6 +67,7 @@ impl ClusterState {
         }
         let cluster = optional(&record.cluster).map_err(|()| RestoreError::Malformed("cluster id"))?;
         let secret = optional(&record.secret).map_err(|()| RestoreError::Malformed("secret"))?;
+        let volumes = record.volumes.iter().map(volume_of).collect::<Result<_, _>>()?;
         Ok(Self {
             cluster: cluster.map(ClusterId),
             secret: secret.map(ClusterSecret),
@@ -74,7 +75,9 @@ impl ClusterState {
             next_disk: record.next_disk,
             next_volume: record.next_volume,
             nodes: record.nodes.iter().map(node_of).collect::<Result<_, _>>()?,
-            volumes: record.volumes.iter().map(volume_of).collect::<Result<_, _>>()?,
+            disk_sets: DiskSets::of(&volumes),
+            revision: super::Revision::default(),
+            volumes,
             healing: HealingSettings {
                 grace_ms: record.grace_ms,
                 paused: record.healing_paused,

@@ -78,7 +78,7 @@ pub enum Refusal {
     NoSuchTask(u64),
     /// Not a name a volume can have.
     #[error(
-        "'{0}' cannot be a volume's name: 1 to 64 of the letters a-z, A-Z, 0-9, '.', '_' and '-', not starting with '-' or '.'"
+        "'{0}' cannot be a volume's name: 1 to 63 of a-z, 0-9, '.', '_' and '-', starting with a letter or a digit"
     )]
     BadName(String),
     /// Not a text that says where a node stands.

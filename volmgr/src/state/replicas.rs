@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_common::{Incarnation, NodeId, ReplicaId, VolumeId};
 use holdfast_consensus::Plan;
-use holdfast_proto::cluster::{ClusterReply, EndMove, MoveTable, VolumeRecord};
+use holdfast_proto::cluster::{ClusterReply, EndMove, MoveTable, RenewNode, VolumeKey, VolumeRecord};
 
 use super::{ClusterState, Refusal};
 
@@ -41,6 +41,11 @@ impl Replicas {
     #[must_use]
     pub fn hosts(&self) -> BTreeSet<NodeId> {
         &self.wanted | &self.former
+    }
+
+    /// The same without making a set.
+    pub fn hosts_in_any_order(&self) -> impl Iterator<Item = NodeId> {
+        self.wanted.iter().chain(&self.former).copied()
     }
 
     /// Whether a metanode is one of these.
@@ -90,14 +95,35 @@ impl Replicas {
     fn change(&mut self, wanted: BTreeSet<NodeId>) -> bool {
         let mut known = self.known.clone();
         for node in wanted.difference(&self.hosts()) {
-            let earlier_count = self.on(*node).map_or(Some(0), |last| last.earlier_count().checked_add(1));
-            let Some(earlier_count) = earlier_count.filter(|_| !self.dropping.contains(node)) else { return false };
-            known.insert(*node, ReplicaId::new(*node, earlier_count));
+            let Some(next) = self.next_on(*node).filter(|_| !self.dropping.contains(node)) else { return false };
+            known.insert(*node, next);
         }
         let hosts = self.hosts();
         (self.former, self.wanted, self.known) = (&hosts - &wanted, wanted, known);
         self.plan += 1;
         true
+    }
+
+    /// Gives a node another replica in the place of the one that it has, bound by nothing that this one promised (R23).
+    fn renew(&mut self, node: NodeId) {
+        if let Some(next) = self.next_on(node).filter(|_| self.has(node)) {
+            self.known.insert(node, next);
+            self.plan += 1;
+        }
+    }
+
+    /// Id of a node's next replica; `None` if it had too many.
+    pub fn next_on(&self, node: NodeId) -> Option<ReplicaId> {
+        let earlier_count = self.on(node).map_or(Some(0), |last| last.earlier_count().checked_add(1))?;
+        Some(ReplicaId::new(node, earlier_count))
+    }
+
+    /// Replicas of the next incarnation. Other nodes that may have one of these are to drop it.
+    pub(super) fn refounded(&self, founders: BTreeSet<NodeId>) -> Self {
+        let dropping = &(&self.hosts() | &self.dropping) - &founders;
+        let mut next = Self::founded(founders);
+        next.known.extend(dropping.iter().map(|node| (*node, ReplicaId::new(*node, 0))));
+        Self { dropping, ..next }
     }
 
     /// Nobody needs the former ones any more.
@@ -118,7 +144,7 @@ impl Replicas {
         let ids = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect();
         record.replicas = ids(&self.wanted);
         // As before where none ever moved.
-        if self.plan > 0 {
+        if self.plan > 0 || self.known.len() > self.wanted.len() {
             (record.founders, record.former, record.plan) = (ids(&self.founders), ids(&self.former), self.plan);
             record.dropping = ids(&self.dropping);
             record.known_replicas = self.known.values().map(|replica| replica.0).collect();
@@ -127,7 +153,7 @@ impl Replicas {
 
     pub(super) fn read_from(record: &VolumeRecord) -> Self {
         let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect();
-        if record.plan == 0 {
+        if record.known_replicas.is_empty() {
             return Self::founded(nodes(&record.replicas));
         }
         let known = record.known_replicas.iter().copied().map(ReplicaId);
@@ -153,6 +179,32 @@ impl ClusterState {
             return Err(Refusal::MovedMeanwhile(info.name.clone()));
         }
         Ok(reply)
+    }
+
+    /// Renews all replicas of a metanode that lost its log. A repetition renews them again, which is harmless until the node has started.
+    pub(super) fn renew_node(&mut self, command: &RenewNode) -> Result<ClusterReply, Refusal> {
+        let node = NodeId(command.node);
+        let known = self.nodes.get_mut(&node).ok_or(Refusal::UnknownNode(node))?;
+        if command.generation < known.generation {
+            return Err(Refusal::OlderGeneration { node, known: known.generation, got: command.generation });
+        }
+        if self.volumes.values().any(|info| info.replicas.has(node) && info.replicas.next_on(node).is_none()) {
+            return Err(Refusal::HasTables(node));
+        }
+        known.generation = command.generation;
+        self.volumes.values_mut().for_each(|info| info.replicas.renew(node));
+        Ok(ClusterReply { node: node.0, ..ClusterReply::default() })
+    }
+
+    /// Renews one replica, unless that was done.
+    pub(super) fn renew_replica(&mut self, key: &VolumeKey) -> ClusterReply {
+        let replica = ReplicaId(key.replica);
+        if let Ok(info) = self.living_volume(VolumeId(key.volume), Incarnation(key.incarnation))
+            && info.replicas.on(replica.node()) == Some(replica)
+        {
+            info.replicas.renew(replica.node());
+        }
+        ClusterReply { volume: key.volume, ..ClusterReply::default() }
     }
 
     pub(super) fn end_move(&mut self, command: &EndMove) -> ClusterReply {

@@ -138,10 +138,10 @@ fn a_volume_is_created_once_however_often_it_is_proposed() {
 
 #[test]
 fn names_replicas_and_codes_that_make_no_sense_are_refused() {
-    for name in ["", "-v", ".v", "a b", "a/b", "ä", &"x".repeat(65)] {
+    for name in ["", "-v", ".v", "a b", "a/b", "ä", "A", "_v", &"x".repeat(64)] {
         assert!(check_volume_name(name).is_err(), "{name}");
     }
-    for name in ["v", "A.b_c-9", &"x".repeat(64)] {
+    for name in ["v", "a.b_c-9", &"x".repeat(63)] {
         assert_eq!(check_volume_name(name), Ok(()));
     }
     let mut state = cluster_of(6);

@@ -2,28 +2,35 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_common::{DiskId, GroupId, Incarnation, NodeId, ReplicaId, VolumeId};
+use holdfast_common::{DiskId, Epoch, GroupId, Incarnation, NodeId, ReplicaId, VolumeId};
 use holdfast_erasure::CodeMode;
-use holdfast_proto::cluster::{ActivateVolume, ClusterReply, ConfirmDrops, CreateVolume, DeleteVolume, SetVolume};
+use holdfast_proto::cluster::{
+    ActivateVolume, ClusterReply, ConfirmDrops, CreateVolume, DeleteVolume, RestoreVolume, SetVolume,
+};
 use holdfast_proto::control::{FailureDomain, Role, VolumeState};
 
 use super::{ClusterState, FIRST_VOLUME, Refusal, Replicas, VolumeInfo};
 
 /// Longest name of a volume: it goes into paths, metrics and mount tables.
-const VOLUME_NAME_BYTES_MAX: usize = 64;
-/// The first incarnation of every table; a restore from backup raises it.
-const FIRST_INCARNATION: Incarnation = Incarnation(1);
+const VOLUME_NAME_BYTES_MAX: usize = 63;
 /// The first block group of every volume.
 const FIRST_GROUP: GroupId = GroupId(1);
 
-/// Checks a volume's name.
+/// Checks a name that a volume is to get: `[a-z0-9][a-z0-9._-]{0,62}`.
 ///
 /// # Errors
 /// `Refusal::BadName`.
 pub fn check_volume_name(name: &str) -> Result<(), Refusal> {
+    let is_plain = name.len() <= VOLUME_NAME_BYTES_MAX && !name.starts_with('_') && !name.contains(char::is_uppercase);
+    if is_plain { check_logged_name(name) } else { Err(Refusal::BadName(name.to_owned())) }
+}
+
+/// Checks the name in an entry. Logs of former builds have names with capitals, a leading `_` or one byte more, and must apply as they did.
+fn check_logged_name(name: &str) -> Result<(), Refusal> {
     let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
-    let fits =
-        (1..=VOLUME_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(allowed) && !name.starts_with(['-', '.']);
+    let fits = (1..=VOLUME_NAME_BYTES_MAX + 1).contains(&name.len())
+        && name.bytes().all(allowed)
+        && !name.starts_with(['-', '.']);
     if fits { Ok(()) } else { Err(Refusal::BadName(name.to_owned())) }
 }
 
@@ -34,7 +41,7 @@ pub(super) fn domain_of(number: u32) -> FailureDomain {
 
 impl ClusterState {
     pub(super) fn create_volume(&mut self, command: CreateVolume, time_ns: i64) -> Result<ClusterReply, Refusal> {
-        check_volume_name(&command.name)?;
+        check_logged_name(&command.name)?;
         if let Some((volume, info)) = self.volume_named(&command.name) {
             if command.request != 0 && info.request == command.request {
                 return Ok(ClusterReply { volume: volume.0, ..ClusterReply::default() });
@@ -50,7 +57,7 @@ impl ClusterState {
         self.volumes.insert(
             volume,
             VolumeInfo {
-                incarnation: FIRST_INCARNATION,
+                incarnation: Incarnation::FIRST,
                 name: command.name,
                 state: VolumeState::Creating,
                 code,
@@ -89,11 +96,28 @@ impl ClusterState {
         Ok(replicas)
     }
 
+    /// Begins a volume's next incarnation (R3, decision 26).
+    pub(super) fn restore_volume(&mut self, command: &RestoreVolume) -> Result<ClusterReply, Refusal> {
+        let (volume, present) = (VolumeId(command.volume), Incarnation(command.incarnation));
+        let reply = ClusterReply { volume: volume.0, ..ClusterReply::default() };
+        if self.volumes.get(&volume).is_some_and(|info| command.request != 0 && info.request == command.request) {
+            return Ok(reply);
+        }
+        let founders = self.check_replicas(&command.replicas)?;
+        let info = self.living_volume(volume, present)?;
+        info.incarnation = Incarnation(present.0 + 1);
+        (info.state, info.request) = (VolumeState::Creating, command.request);
+        info.replicas = info.replicas.refounded(founders);
+        // Epochs of the restored table may be lower.
+        info.groups.values_mut().for_each(|group| group.replaced = Epoch(0));
+        Ok(reply)
+    }
+
     /// Renames a volume, or changes what holds for it. Its table follows.
     pub(super) fn set_volume(&mut self, command: SetVolume) -> Result<ClusterReply, Refusal> {
         let volume = VolumeId(command.volume);
         if let Some(name) = &command.name {
-            check_volume_name(name)?;
+            check_logged_name(name)?;
             if self.volume_named(name).is_some_and(|(other, _)| other != volume) {
                 return Err(Refusal::NameTaken(name.clone()));
             }
@@ -154,9 +178,10 @@ impl ClusterState {
             if key.replica != 0 && info.incarnation.0 == key.incarnation {
                 info.replicas.dropped(NodeId(command.node), ReplicaId(key.replica));
             }
-            if key.replica == 0 && info.state == VolumeState::Deleting && info.incarnation.0 == key.incarnation {
+            if key.replica == 0 && info.state == VolumeState::Deleting && key.incarnation == Incarnation::FIRST.0 {
                 info.drop_pending.remove(&NodeId(command.node));
                 if info.drop_pending.is_empty() {
+                    info.groups.values().for_each(|group| self.disk_sets.count(group, -1));
                     self.volumes.remove(&volume);
                 }
             }

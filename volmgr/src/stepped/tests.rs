@@ -2,6 +2,7 @@
 
 mod healing;
 mod moving;
+mod renewing;
 mod tasks;
 
 use holdfast_common::proof::{Claim, ClusterSecret};

@@ -1,6 +1,7 @@
 //! Every conversion against what the kernel's headers say.
 
 use super::*;
+use holdfast_common::InodeId;
 
 /// As fuser 0.18's `system_time_from_time` decodes what the kernel sent.
 fn as_fuser_decodes(secs: i64, nsecs: u32) -> SystemTime {

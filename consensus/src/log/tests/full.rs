@@ -189,3 +189,24 @@ fn write_patiently(log: &mut Log, records: Vec<Record>) {
     }
     log.sync().unwrap();
 }
+
+/// A process dies while it recycles a segment, and the machine when the next one has made a spare of it: the file system may have kept the later
+/// name and not have taken the former one away.
+#[test]
+fn no_file_has_two_names_after_a_segment_was_half_recycled() {
+    for seed in 0..40 {
+        let disk = SimulatedDisk::default();
+        let (mut log, _) = open(&disk).unwrap();
+        write(&mut log, vec![state(0)]);
+        drop(log);
+        let spare = disk.list().unwrap().into_iter().find(|name| name.ends_with(".spare")).unwrap();
+        disk.rename(&spare, segment::PREPARING).unwrap();
+        disk.lose_process();
+        let strays = disk.list().unwrap().into_iter().filter(|name| segment::parse_name(name).is_none());
+        Spares::open(&disk, &strays.collect::<Vec<_>>(), OPTIONS.segment_bytes).unwrap();
+        disk.lose_power(&mut Random::new(seed));
+        let names = disk.list().unwrap();
+        names.iter().for_each(|name| disk.open(name).unwrap().write_at(0, name.as_bytes()).unwrap());
+        names.iter().for_each(|name| assert!(disk.bytes(name).starts_with(name.as_bytes()), "{seed}: {names:?}"));
+    }
+}

@@ -57,7 +57,6 @@ pub(super) struct Site {
     next_ticket: u64,
     answers: BTreeMap<u64, Result<Bytes, ProposeError>>,
     shipped: Vec<SnapshotOut>,
-    pub(super) admitted: Vec<(u64, Result<AdmissionOut, AdmissionError>)>,
 }
 
 fn options(id: u64) -> SteppedOptions {
@@ -77,7 +76,7 @@ impl Site {
         disk.root().sync_names().unwrap();
         let mut node = try_open(id, &disk).unwrap();
         node.create_group(GROUP, Founding::of(voters)).unwrap();
-        Self { id, disk, node, next_ticket: 1, answers: BTreeMap::new(), shipped: Vec::new(), admitted: Vec::new() }
+        Self { id, disk, node, next_ticket: 1, answers: BTreeMap::new(), shipped: Vec::new() }
     }
 
     /// Takes the room that is left.
@@ -94,7 +93,6 @@ impl Site {
             assert_eq!(turn.broken, []);
             self.answers.extend(turn.proposals);
             self.shipped.extend(turn.snapshots);
-            self.admitted.extend(turn.admitted);
             let sent = turn.messages.into_iter();
             messages.extend(sent.flat_map(|(to, list)| list.into_iter().map(move |message| (to, message))));
             self.node.write_snapshot();

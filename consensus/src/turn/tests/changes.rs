@@ -4,7 +4,7 @@ use super::*;
 use crate::members::Plan;
 use holdfast_common::ReplicaId;
 
-const GROUP: RaftGroupId = RaftGroupId(7);
+const GROUP: RaftGroupId = RaftGroupId(6);
 
 fn plan(number: u64, voters: &[u64]) -> Input<u64, u64> {
     let voters: Vec<ReplicaId> = voters.iter().copied().map(ReplicaId).collect();

@@ -5,7 +5,7 @@ use super::*;
 use crate::config::HEARTBEAT_TICKS;
 use crate::core::effects::SnapshotOut;
 
-const GROUP: RaftGroupId = RaftGroupId(7);
+const GROUP: RaftGroupId = RaftGroupId(6);
 
 /// Ticks from a report to when the snapshot is tried again: five seconds at the default tick of 100 ms, and one tick for each half MiB.
 fn ticks_to_restore(bytes: u64) -> u64 {

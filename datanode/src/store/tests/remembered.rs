@@ -33,6 +33,19 @@ fn floors_and_drops_are_remembered() {
 }
 
 #[test]
+fn a_table_that_was_given_up_deletes_nothing_once_the_next_has_set_its_floor() {
+    let (_disk, mut store) = fresh();
+    put_one(&mut store, 5, SMALL);
+    let table = holdfast_common::Incarnation(VOLUME.incarnation.0 + 1);
+    commit_one(&mut store, Request::SetFloor { volume: VOLUME, floor: ChunkId(table.first_id()) }).unwrap();
+    assert_eq!(commit_one(&mut store, delete(&[5])), Err(ShardError::Outdated));
+    assert!(read(&store.reader(), 5, 1, SMALL).is_ok());
+    let of_next = Request::Delete { volume: VOLUME, table, chunks: vec![ChunkId(5)], shards: Vec::new(), looked_up: 0 };
+    commit_one(&mut store, of_next).unwrap();
+    assert!(read(&store.reader(), 5, 1, SMALL).is_err());
+}
+
+#[test]
 fn a_rebuilt_shard_is_taken_below_the_floor_and_else_as_any() {
     let (_disk, mut store) = fresh();
     commit_one(&mut store, Request::SetFloor { volume: VOLUME, floor: ChunkId(10) }).unwrap();

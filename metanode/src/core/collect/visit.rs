@@ -142,11 +142,11 @@ impl Visit {
     pub(super) fn question(
         &self,
         disk: Member,
-        incarnation: Incarnation,
+        table: Incarnation,
         view: &impl View,
         secret: &ClusterSecret,
     ) -> Option<Question> {
-        let volume = view.volume();
+        let (volume, incarnation) = (view.volume(), Incarnation::FIRST);
         Some(match &self.stage {
             Stage::SetFloor => {
                 let floor = self.grounds.floor;
@@ -162,9 +162,9 @@ impl Visit {
                 max_count: PAGE_SHARDS_MAX,
             }),
             Stage::Delete(Differences { orphans, looked_up, .. }) => {
-                Question::Delete(deletion((volume, incarnation), disk.1, orphans, *looked_up, secret))
+                Question::Delete(deletion((volume, table), disk.1, orphans, *looked_up, secret))
             }
-            Stage::Rebuild(found) => Question::Rebuild(rebuild::order(disk, 0, &found.lost, view, secret)?),
+            Stage::Rebuild(found) => Question::Rebuild(rebuild::order(disk, 0, &found.lost, view, secret)),
             Stage::LookUp(_) | Stage::Settle => return None,
         })
     }

@@ -53,12 +53,8 @@ pub(super) fn rebuild(
         Some((chunk.clone(), shard))
     };
     let lost: Vec<Lost> = chunks.iter().filter_map(in_slot).collect();
-    match rebuild::order(next, wound.changed, &lost, view, secret) {
-        Some(order) => {
-            let parity_shards = view.table(|table| table.configuration().map_or(0, |c| usize::from(c.parity_shards)));
-            let urgent = wound.cause == Cause::Lost && wound.of_group >= parity_shards;
-            Want::Ask(Box::new(Question::Rebuild(next.0, RebuildShardsRequest { urgent, ..order })))
-        }
-        None => Want::Nothing,
-    }
+    let order = rebuild::order(next, wound.changed, &lost, view, secret);
+    let parity_shards = view.table(|table| table.configuration().map_or(0, |c| usize::from(c.parity_shards)));
+    let urgent = wound.cause == Cause::Lost && wound.of_group >= parity_shards;
+    Want::Ask(Box::new(Question::Rebuild(next.0, RebuildShardsRequest { urgent, ..order })))
 }

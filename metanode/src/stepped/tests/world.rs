@@ -7,12 +7,11 @@ use crate::core::testing::{assignment, request};
 use holdfast_common::proof::{Claim, ClusterSecret};
 use holdfast_common::{ClusterId, Incarnation, Random};
 use holdfast_proto::control::{
-    AllocateGroupsResponse, Endpoint, Group, GroupMember, HeartbeatRequest, TableAssignment,
+    AllocateGroupsResponse, Endpoint, Group, GroupMember, HeartbeatRequest, HeartbeatResponse, TableAssignment,
 };
 use holdfast_proto::data::{DeleteShardsResponse, ListShardsResponse, RebuildShardsResponse, ShardSummary};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{ReadResponse, read_request};
-use holdfast_proto::raft::{AdmitAnswer, AdmittedPiece};
 use holdfast_storage::SimulatedDisk;
 use std::collections::{BTreeSet, VecDeque};
 
@@ -31,9 +30,6 @@ pub(crate) struct World {
     mail: VecDeque<(u64, u64, Event)>,
     pub(crate) mutated: BTreeMap<u64, MutateResponse>,
     pub(crate) reads: BTreeMap<u64, ReadResponse>,
-    /// Answers to metanodes that lost their logs, by ticket.
-    pub(crate) admitted: BTreeMap<u64, AdmitAnswer>,
-    pub(crate) pieces: BTreeMap<u64, (AdmittedPiece, Bytes)>,
     pub(crate) reports: BTreeMap<u64, HeartbeatRequest>,
     pub(crate) drops_volume: bool,
     /// Deletions by disk, and the disk that does not answer.
@@ -60,8 +56,6 @@ impl World {
             mail: VecDeque::new(),
             mutated: BTreeMap::new(),
             reads: BTreeMap::new(),
-            admitted: BTreeMap::new(),
-            pieces: BTreeMap::new(),
             reports: BTreeMap::new(),
             drops_volume: false,
             deleted: Vec::new(),
@@ -100,14 +94,6 @@ impl World {
             patience: Patience::default(),
             sabotage: self.sabotage,
         }
-    }
-
-    /// A node comes back on disks that hold nothing.
-    pub(crate) fn recovery(&mut self, node: u64) -> SteppedRecovery {
-        self.disks.insert(node, (SimulatedDisk::new(node), SimulatedDisk::new(node + 10)));
-        let options = self.next_start(node);
-        let (log, snapshots) = &self.disks[&node];
-        SteppedRecovery::open(options, log.root(), snapshots.root()).unwrap()
     }
 
     /// As kill -9 does, with what the disks held.
@@ -179,8 +165,6 @@ impl World {
             Output::SnapshotTaken { from: source, group, accepted } => {
                 self.mail.push_back((from, source.0, Event::SnapshotReported { to: sender, group, ok: accepted }));
             }
-            Output::Admitted { ticket, answer } => drop(self.admitted.insert(ticket, answer)),
-            Output::AdmittedPiece { ticket, head, piece } => drop(self.pieces.insert(ticket, (head, piece))),
             Output::AskGroups { ticket, request } => {
                 let members = || (1..=6).map(|i| GroupMember { disk: i, node: 100 + i }).collect();
                 let ids = request.first_group..request.first_group + u64::from(request.count);

@@ -24,12 +24,14 @@ fn files_are_named_by_the_chunks_that_they_have_bytes_in() {
     assert_eq!(fixture.commit_one(chunk(shared, 100), file_commit(high, 200, 100, shared)), Code::Ok);
     fixture.ok(Op::Unlink(Unlink { parent: ROOT, name: b"open"[..].into(), directory: false }));
     let named = |chunks: &[u64]| -> Vec<(u64, String)> {
-        let files = fixture.table.files_of(&chunks.iter().copied().map(ChunkId).collect());
+        let files = fixture.table.files_of(&chunks.iter().copied().map(ChunkId).collect(), Default::default());
         files.into_iter().map(|file| (file.chunk, String::from_utf8(file.path.to_vec()).unwrap())).collect()
     };
     assert_eq!(named(&[shared]), [(shared, "/outer/inner/deep".to_owned()), (shared, "/high".to_owned())]);
     assert_eq!(named(&[other, nameless]), [(other, "/high".to_owned()), (nameless, String::new())]);
     assert!(named(&[]).is_empty() && named(&[999]).is_empty());
+    let rest = fixture.table.files_of(&[ChunkId(shared)].into(), (ChunkId(shared), deep.into()));
+    assert_eq!(rest.iter().map(|file| file.inode).collect::<Vec<_>>(), [high], "the next page");
 }
 
 #[test]

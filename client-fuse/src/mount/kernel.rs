@@ -1,0 +1,93 @@
+//! Mounts as the kernel makes and ends them: by system calls for root, by the set-uid program fusermount3 for everybody else.
+
+use super::options::MountOptions;
+use super::point::MountError;
+use super::{FILE_SYSTEM_TYPE, FUSE_DEVICE};
+use nix::errno::Errno;
+use nix::mount::{MntFlags, umount2};
+use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
+use std::fs::OpenOptions;
+use std::io::{self, IoSliceMut};
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::Command;
+
+pub(super) fn is_root() -> bool {
+    nix::unistd::geteuid().is_root()
+}
+
+/// Mounts, and gives the device on which the kernel's requests come.
+pub(super) fn mount(source: &str, point: &Path, options: &MountOptions) -> Result<OwnedFd, MountError> {
+    // Also for other users: fusermount3 opens it with their rights, and says less clearly why it cannot.
+    let device = open_device()?;
+    if !is_root() {
+        return mount_as_user(source, point, options);
+    }
+    let data = options.data(device.as_raw_fd());
+    match nix::mount::mount(Some(source), point, Some(FILE_SYSTEM_TYPE), options.flags(), Some(data.as_str())) {
+        Ok(()) => Ok(device),
+        Err(Errno::EPERM) => Err(MountError::NotPermitted),
+        Err(Errno::ENODEV) => Err(MountError::NoFuse),
+        Err(errno) => Err(MountError::Failed { path: point.to_owned(), cause: errno.into() }),
+    }
+}
+
+/// As umount2(2). Other users than root can unmount their own mounts, at once or with `MNT_DETACH`.
+///
+/// # Errors
+/// Those of umount2(2); for other users than root `EBUSY` or `EPERM`.
+pub fn unmount(point: &Path, flags: MntFlags) -> nix::Result<()> {
+    if is_root() {
+        return umount2(point, flags);
+    }
+    let how = if flags.contains(MntFlags::MNT_DETACH) { "-uz" } else { "-u" };
+    match fusermount().args([how, "--"]).arg(point).output() {
+        Ok(ended) if ended.status.success() => Ok(()),
+        Ok(ended) if String::from_utf8_lossy(&ended.stderr).contains(Errno::EBUSY.desc()) => Err(Errno::EBUSY),
+        _ => Err(Errno::EPERM),
+    }
+}
+
+fn open_device() -> Result<OwnedFd, MountError> {
+    // Opened with O_CLOEXEC: a child that inherited it would keep a dead mount from being noticed.
+    match OpenOptions::new().read(true).write(true).open(FUSE_DEVICE) {
+        Ok(device) => Ok(device.into()),
+        Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV | libc::ENXIO)) => {
+            Err(MountError::NoFuse)
+        }
+        Err(error) => Err(MountError::FuseDevice(error)),
+    }
+}
+
+/// Its exit code is the same for all failures, so that its words have to be read.
+fn fusermount() -> Command {
+    let mut command = Command::new("fusermount3");
+    command.env("LC_ALL", "C");
+    command
+}
+
+/// fusermount3 sends the open device over a socket whose number it is told.
+fn mount_as_user(source: &str, point: &Path, options: &MountOptions) -> Result<OwnedFd, MountError> {
+    let failed = |cause| MountError::Failed { path: point.to_owned(), cause };
+    let (ours, theirs) = UnixStream::pair().map_err(failed)?;
+    let mut command = fusermount();
+    command.args(["-o", &options.for_fusermount(source), "--"]).arg(point);
+    let ended =
+        command.env("_FUSE_COMMFD", "0").stdin(OwnedFd::from(theirs)).output().map_err(|_| MountError::NoFusermount)?;
+    match String::from_utf8_lossy(&ended.stderr).trim() {
+        _ if ended.status.success() => receive_descriptor(&ours).map_err(failed),
+        said if said.contains("user_allow_other") => Err(MountError::OthersNotAllowed),
+        said => Err(failed(io::Error::other(said))),
+    }
+}
+
+fn receive_descriptor(socket: &UnixStream) -> io::Result<OwnedFd> {
+    let (mut byte, mut control) = ([0], nix::cmsg_space!(RawFd));
+    let (mut data, flags) = ([IoSliceMut::new(&mut byte)], MsgFlags::MSG_CMSG_CLOEXEC | MsgFlags::MSG_DONTWAIT);
+    match recvmsg::<()>(socket.as_raw_fd(), &mut data, Some(&mut control), flags)?.cmsgs()?.next() {
+        // SAFETY: the kernel has just made this descriptor, and nothing else knows it.
+        Some(ControlMessageOwned::ScmRights(sent)) if sent.len() == 1 => Ok(unsafe { OwnedFd::from_raw_fd(sent[0]) }),
+        _ => Err(io::Error::other("fusermount3 sent no device")),
+    }
+}

@@ -1,0 +1,86 @@
+//! A copy of a table, in pieces, for `holdfast volume export-metadata` and `recover`.
+
+use crate::core::reading;
+use crate::hosted::{Context, Hosted};
+use crate::table::FrozenTable;
+use holdfast_common::{Incarnation, VolumeId, random_bytes};
+use holdfast_node::pieces::PIECE_BYTES;
+use holdfast_proto::meta::{Code, ExportRequest, ExportResponse};
+use holdfast_proto::record::TableCommand;
+use holdfast_transport::{Refusal, Reply};
+use prost::Message;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+
+pub(super) async fn export(context: &Arc<Context>, request: ExportRequest) -> Result<Reply, Refusal> {
+    let frozen = match request.transfer {
+        0 => match freeze(context, &request).await {
+            Ok(frozen) => Some(frozen),
+            Err(refused) => return Ok(Reply::message(&refused)),
+        },
+        _ => None,
+    };
+    let context = Arc::clone(context);
+    let answer = tokio::task::spawn_blocking(move || match frozen {
+        Some(frozen) => write(&context, &frozen),
+        None => piece(&context, &request),
+    });
+    let failed = |error| {
+        let detail = format!("its metanode cannot keep a copy of it on its disk: {error}");
+        Reply::message(&ExportResponse { detail, ..refusal(Code::NoSpace) })
+    };
+    Ok(answer.await.map_err(|_| Refusal::Internal)?.unwrap_or_else(failed))
+}
+
+fn refusal(code: Code) -> ExportResponse {
+    ExportResponse { code: code.into(), ..ExportResponse::default() }
+}
+
+async fn freeze(context: &Context, request: &ExportRequest) -> Result<FrozenTable, ExportResponse> {
+    let hosted = context.hosted_in(VolumeId(request.volume), Incarnation(request.incarnation));
+    let hosted = hosted.ok_or_else(|| refusal(Code::NoSuchVolume))?;
+    if request.any_replica {
+        return with_whole_log(&hosted).await.ok_or_else(|| refusal(Code::Unavailable));
+    }
+    if let Err(why) = hosted.led_term() {
+        let said = context.neighbours.known(|known| reading::not_led(&why, known));
+        return Err(ExportResponse { code: said.code, leader: said.leader, ..ExportResponse::default() });
+    }
+    hosted.group.read_barrier().await.map_err(|_| refusal(Code::Unavailable))?;
+    Ok(hosted.group.state().read().table().freeze())
+}
+
+/// The table with all that this replica's log has: a follower hears of a commit late, and forgets it in a restart. `None` if it has changed meanwhile.
+async fn with_whole_log(hosted: &Hosted) -> Option<FrozenTable> {
+    let unapplied = hosted.group.unapplied().await;
+    let mut table = hosted.group.state().read().table().clone();
+    if hosted.group.unapplied().await != unapplied {
+        return None;
+    }
+    for command in unapplied.unwrap_or_default().commands {
+        let before = table.freeze();
+        if !TableCommand::decode(command).is_ok_and(|command| table.apply_encoded(&command).is_ok()) {
+            return Some(before);
+        }
+    }
+    Some(table.freeze())
+}
+
+fn write(context: &Context, table: &FrozenTable) -> io::Result<Reply> {
+    let mut file = tempfile::tempfile_in(context.node.snapshot_directory())?;
+    table.write_to(&mut file)?;
+    let (transfer, snapshot_bytes) = (u64::from_le_bytes(random_bytes()?) | 1, file.metadata()?.len());
+    context.exports.keep(transfer, file, context.now_ms());
+    Ok(Reply::message(&ExportResponse { transfer, snapshot_bytes, ..ExportResponse::default() }))
+}
+
+fn piece(context: &Context, request: &ExportRequest) -> io::Result<Reply> {
+    let Some(file) = context.exports.get(request.transfer, context.now_ms()) else {
+        return Ok(Reply::message(&refusal(Code::Stale)));
+    };
+    let mut piece = vec![0; PIECE_BYTES];
+    let length = file.read_at(&mut piece, request.offset)?;
+    piece.truncate(length);
+    Ok(Reply::with_body(&ExportResponse::default(), vec![piece.into()]))
+}

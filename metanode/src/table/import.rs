@@ -1,0 +1,102 @@
+//! A table that is restored from a copy ([decision 26](../../../docs/decisions/0026-tables-that-are-restored.md)). The importer makes the copy fit for
+//! the next incarnation and cuts it into entries; the empty table of that incarnation takes them one by one, and serves from the last one on.
+
+use super::records::Slot;
+use super::repack::Taken;
+use super::{Broken, RestoreError, Table, broken};
+use bytes::{Buf, Bytes};
+use holdfast_common::{DiskId, GroupId, Incarnation, NodeId};
+use holdfast_proto::control::Group;
+use holdfast_proto::meta::{Code, Import};
+use holdfast_proto::snapshot::snapshot_record::Record;
+use holdfast_proto::snapshot::{Header, SnapshotRecord};
+use prost::Message;
+
+/// Bytes after which a piece ends. With the longest record on top it fits a frame's header, and is applied in some milliseconds.
+const PIECE_BYTES: usize = 256 << 10;
+
+impl Table {
+    /// Makes a copy the beginning of a later incarnation. `groups` are the block groups as the volume manager knows them: shards may have moved
+    /// since the copy was made.
+    ///
+    /// # Errors
+    /// The copy is of no earlier incarnation, or contradicts itself.
+    pub fn reincarnate(&mut self, incarnation: Incarnation, groups: &[Group]) -> Result<(), Broken> {
+        match &mut self.configuration {
+            Some(configuration) if configuration.incarnation < incarnation => configuration.incarnation = incarnation,
+            _ => return broken(format!("it is of no incarnation before {incarnation}")),
+        }
+        self.sessions().into_iter().try_for_each(|session| self.end_session(session))?;
+        // Disks remember ids and counts that were given out after the copy was made (R3). The floor also tells them which table may delete.
+        let (first, counters) = (incarnation.first_id(), &mut self.counters);
+        (counters.next_chunk, counters.floor, counters.groups_version) = (first, first, first);
+        counters.taken = Taken::default();
+        groups.iter().try_for_each(|group| self.follow_members(group))
+    }
+
+    /// A group that the copy does not know is asked for by the leader later.
+    fn follow_members(&mut self, told: &Group) -> Result<(), Broken> {
+        for (index, member) in (0u8..).zip(&told.members) {
+            let Some(group) = self.groups.get(&GroupId(told.group)) else { break };
+            let member = Some((NodeId(member.node), DiskId(member.disk)));
+            if group.slots.get(usize::from(index)).is_some_and(|slot| slot.member != member) {
+                // The next disk of then may have another slot by now. A slot that is still being healed stays vacant: what was rebuilt for it would
+                // be garbage otherwise.
+                let fill = |slot: Slot, _: &[Slot]| match slot.member.is_none() && slot.former == member {
+                    true => Ok(Slot { next: None, ..slot }),
+                    false => Ok(Slot { member, former: None, next: None, ..slot }),
+                };
+                let filled = self.change_slot((told.group, group.epoch.0, index.into()), fill);
+                filled.or_else(|fault| broken(format!("block group {}: {fault:?}", told.group)))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Entries that make an empty table this one, in their order.
+    pub fn pieces(&self) -> impl Iterator<Item = Result<Import, RestoreError>> {
+        // Counters come first, because records are read by the feature level; the configuration last, because it makes the table serve.
+        let (first, last) = (Header { configured: false, ..self.header() }, self.header());
+        let mut records = [Record::Header(first)].into_iter().chain(self.records()).chain([Record::Header(last)]);
+        let mut so_far = Self::new();
+        std::iter::from_fn(move || {
+            let mut piece = Vec::new();
+            while piece.len() < PIECE_BYTES
+                && let Some(record) = records.next()
+            {
+                piece.extend(SnapshotRecord { record: Some(record) }.encode_length_delimited_to_vec());
+            }
+            let (records, digest_before) =
+                (Some(Bytes::from(piece)).filter(|piece| !piece.is_empty())?, so_far.digest());
+            let taken = so_far.take_records(records.clone());
+            Some(taken.map(|()| Import { records, digest_before, digest_after: so_far.digest() }))
+        })
+    }
+
+    /// Compare-and-swap on the digest: a piece that comes twice, late or altered changes nothing.
+    pub(super) fn import(&mut self, piece: &Import) -> Result<(), Code> {
+        match self.digest() {
+            _ if self.configuration.is_some() => return Err(Code::Exists),
+            digest if digest == piece.digest_after => return Ok(()),
+            digest if digest != piece.digest_before => return Err(Code::Changed),
+            _ => {}
+        }
+        let mut next = self.clone();
+        if next.take_records(piece.records.clone()).is_err() || next.digest() != piece.digest_after {
+            return Err(Code::Invalid);
+        }
+        *self = next;
+        Ok(())
+    }
+
+    fn take_records(&mut self, mut records: Bytes) -> Result<(), RestoreError> {
+        while records.has_remaining() {
+            match SnapshotRecord::decode_length_delimited(&mut records)?.record {
+                Some(Record::Header(header)) => self.restore_header(&header)?,
+                Some(record) => self.restore_record(record)?,
+                None => return Err(RestoreError::Malformed("unknown record")),
+            }
+        }
+        Ok(())
+    }
+}

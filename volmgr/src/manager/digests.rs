@@ -1,0 +1,76 @@
+//! Digests of the replicas of each table, compared (R26). A majority says which contents are right; a leader alone could be the one that is wrong.
+
+use std::collections::BTreeMap;
+
+use holdfast_common::{Incarnation, NodeId, ReplicaId, VolumeId};
+use holdfast_proto::control::{TableDigest, TableReport};
+
+use crate::state::VolumeInfo;
+
+/// Most digests of one report that are looked at; a metanode sends fewer.
+const DIGESTS_MAX: usize = 32;
+
+type TableKey = (VolumeId, Incarnation);
+
+/// Part of a replica's last report.
+#[derive(Debug)]
+struct Said {
+    digests: Vec<TableDigest>,
+    sits_out: bool,
+    broken_at: u64,
+}
+
+/// The last digests of all replicas.
+#[derive(Debug, Default)]
+pub(super) struct Digests {
+    of: BTreeMap<TableKey, BTreeMap<ReplicaId, Said>>,
+    /// Tables whose replicas differ, with the one that a majority is against.
+    differing: BTreeMap<TableKey, Option<ReplicaId>>,
+}
+
+impl Digests {
+    /// Takes a report in, and judges its table anew.
+    pub(super) fn note(&mut self, info: &VolumeInfo, report: &TableReport) {
+        let key = (VolumeId(report.volume), info.incarnation);
+        let (known, voters) = (self.of.entry(key).or_default(), info.replicas.plan().voters);
+        let digests = report.digests.iter().take(DIGESTS_MAX).copied().collect();
+        known.insert(
+            ReplicaId(report.replica),
+            Said { digests, sits_out: report.sits_out, broken_at: report.broken_at },
+        );
+        known.retain(|replica, _| voters.contains(replica));
+        let all = || known.iter().flat_map(|(replica, its)| its.digests.iter().map(move |said| (*replica, said)));
+        let pairs = all().flat_map(|(replica, said)| all().map(move |(_, other)| (replica, said, other)));
+        let differences = pairs.filter(|(_, said, other)| said.index == other.index && said.digest != other.digest);
+        let most_have = |is_it: &dyn Fn(&TableDigest) -> bool| {
+            2 * known.values().filter(|its| its.digests.iter().any(is_it)).count() > voters.len()
+        };
+        let outvoted = differences.map(|(replica, _, other)| most_have(&|said| said == other).then_some(replica));
+        // One that broke over a command which most have applied was not as they were.
+        let broken =
+            known.iter().filter(|(_, its)| its.broken_at != 0 && most_have(&|said| said.index >= its.broken_at));
+        match outvoted.chain(broken.map(|(replica, _)| Some(*replica))).max() {
+            Some(odd) => self.differing.insert(key, odd),
+            None => self.differing.remove(&key),
+        };
+    }
+
+    pub(super) fn differ(&self, id: VolumeId, info: &VolumeInfo) -> bool {
+        self.differing.contains_key(&(id, info.incarnation))
+    }
+
+    /// Whether the replica on a node counts for a majority; `None` until it was heard.
+    pub(super) fn takes_part(&self, id: VolumeId, info: &VolumeInfo, node: NodeId) -> Option<bool> {
+        Some(!self.of.get(&(id, info.incarnation))?.get(&info.replicas.on(node)?)?.sits_out)
+    }
+
+    /// Replicas that a majority is against.
+    pub(super) fn outvoted(&self) -> impl Iterator<Item = (TableKey, ReplicaId)> {
+        self.differing.iter().filter_map(|(key, odd)| Some((*key, (*odd)?)))
+    }
+
+    pub(super) fn retain(&mut self, is_known: impl Fn(VolumeId) -> bool) {
+        self.of.retain(|(volume, _), _| is_known(*volume));
+        self.differing.retain(|(volume, _), _| is_known(*volume));
+    }
+}

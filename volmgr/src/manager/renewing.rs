@@ -1,0 +1,143 @@
+//! Replicas that begin anew: one that lost its log or differs from the others (R23, R26, decision 25), or all of a table that is restored
+//! (decision 26).
+
+use holdfast_common::limits::GROUP_CAPACITY_BYTES;
+use holdfast_common::{GroupId, Incarnation, NodeId, VolumeId};
+use holdfast_proto::cluster::{RenewNode, RestoreVolume, VolumeKey};
+use holdfast_proto::control::{
+    Group, GroupMember, RenewRequest, RestoreVolumeRequest, RestoreVolumeResponse, VolumeState,
+};
+
+use super::moving::tables_of;
+use super::{Denial, Manager, Now, View};
+use crate::placement::place_table;
+use crate::state::{ClusterState, GroupInfo, Refusal, VolumeInfo};
+
+/// Feature level from which on a metanode imports tables.
+const IMPORT_LEVEL: u32 = 7;
+
+impl Manager {
+    /// The entry that gives up a metanode's log. A log that is only mislaid may be all that is left of a table: so not before every table goes on
+    /// without it.
+    pub(super) fn plan_renewal(
+        &self,
+        now: Now,
+        state: &ClusterState,
+        request: &RenewRequest,
+    ) -> Result<RenewNode, Denial> {
+        self.check_cluster(&request.cluster, false)?;
+        let node = NodeId(request.node);
+        if self.liveness.is_alive(now.ms(), node) {
+            return Err(Denial::busy(format!("metanode {node} has not been silent for long: a copy of it may run")));
+        }
+        let is_led_elsewhere = |id: VolumeId, info: &VolumeInfo| {
+            self.tables
+                .get(&(id, info.incarnation))
+                .is_some_and(|last| last.report.leader && self.liveness.is_heard(now.ms(), last.node))
+        };
+        let mut hosted = tables_of(state).filter(|(_, info)| info.replicas.has(node) && !request.force);
+        match hosted.find(|(id, info)| !is_led_elsewhere(*id, info) || !self.has_majority_without(now, *id, info, node))
+        {
+            None => Ok(RenewNode { node: node.0, generation: request.generation }),
+            Some((_, VolumeInfo { name, .. })) => Err(Denial::busy(format!(
+                "volume '{name}' does not go on without this log: start its other metanodes, or put the log back; if they are lost too, see 'holdfast volume recover --help'"
+            ))),
+        }
+    }
+
+    fn has_majority_without(&self, now: Now, id: VolumeId, info: &VolumeInfo, node: NodeId) -> bool {
+        is_majority(info, |other| {
+            other != node
+                && self.liveness.is_heard(now.ms(), other)
+                && self.digests.takes_part(id, info, other) == Some(true)
+        })
+    }
+
+    /// In doubt a table is not lost: it may be electing, or this volume manager may not have listened for long.
+    fn is_lost(&self, now: Now, id: VolumeId, info: &VolumeInfo) -> bool {
+        let is_alive = |node| self.liveness.is_alive(now.ms(), node);
+        let is_led =
+            self.tables.get(&(id, info.incarnation)).is_some_and(|last| last.report.leader && is_alive(last.node));
+        let may_elect =
+            is_majority(info, |node| is_alive(node) && self.digests.takes_part(id, info, node) != Some(false));
+        info.state == VolumeState::Creating || !(is_led || may_elect)
+    }
+
+    /// A replica that differs from a majority which can do without it.
+    pub(super) fn due_renewal(&self, now: Now, state: &ClusterState) -> Option<VolumeKey> {
+        let ((volume, incarnation), replica) = self.digests.outvoted().find(|((id, incarnation), replica)| {
+            let Some((_, info)) = tables_of(state).find(|(other, _)| other == id) else { return false };
+            (info.incarnation, info.replicas.on(replica.node())) == (*incarnation, Some(*replica))
+                && info.replicas.has(replica.node())
+                && info.replicas.next_on(replica.node()).is_some()
+                && self.settled.is_whole(*id, info)
+                && self.has_majority_without(now, *id, info, replica.node())
+        })?;
+        tracing::error!(%volume, node = %replica.node(), "a replica differs from the others and is replaced; check that host's memory");
+        Some(VolumeKey { volume: volume.0, incarnation: incarnation.0, replica: replica.0 })
+    }
+
+    /// The entry that begins a volume's next incarnation, on living metanodes, and on as many as it had.
+    pub(super) fn plan_restoring(
+        &self,
+        now: Now,
+        state: &ClusterState,
+        request: &RestoreVolumeRequest,
+        random: u64,
+    ) -> Result<RestoreVolume, Denial> {
+        let RestoreVolumeRequest { volume, incarnation, only_if_lost } = *request;
+        let info = state.volumes().get(&VolumeId(volume)).ok_or(Refusal::NoSuchVolumeId(VolumeId(volume)))?;
+        // A repetition is answered as the first time: "nothing was changed" would be a lie.
+        if random != 0 && info.request == random {
+            return Ok(RestoreVolume { volume, incarnation, replicas: Vec::new(), request: random });
+        }
+        if only_if_lost && !self.is_lost(now, VolumeId(volume), info) {
+            return Err(Denial::forbidden(format!(
+                "volume '{}' has a majority of its metanodes, and nothing was changed; 'holdfast volume import-metadata --force' replaces its metadata all the same",
+                info.name
+            )));
+        }
+        if Incarnation(incarnation) >= Incarnation::LAST {
+            return Err(Denial::forbidden("this volume was restored too often; copy its files to a new one"));
+        }
+        let mut candidates = View::new(self, state, now.ms()).table_candidates();
+        candidates
+            .retain(|c| self.liveness.is_heard(now.ms(), c.node) && self.feature_level_of(c.node) >= IMPORT_LEVEL);
+        let (replicas, wanted) = (place_table(&candidates), info.replicas.wanted().len());
+        if replicas.len() < wanted {
+            return Err(Denial::forbidden(format!(
+                "volume '{}' needs {wanted} living metanodes of this version, there are {}, and nothing was changed; start new ones with 'holdfast metanode format' and 'serve', or give one that lost its log a new one with 'holdfast metanode recover --force'",
+                info.name,
+                candidates.len()
+            )));
+        }
+        Ok(RestoreVolume {
+            volume,
+            incarnation,
+            replicas: replicas.iter().map(|node| node.0).collect(),
+            request: random,
+        })
+    }
+
+    /// Answers a restore that is in the log.
+    pub(super) fn restored(
+        &self,
+        now: Now,
+        state: &ClusterState,
+        id: VolumeId,
+    ) -> Result<RestoreVolumeResponse, Denial> {
+        let info = state.volumes().get(&id).ok_or(Refusal::NoSuchVolumeId(id))?;
+        let group = |(group, known): (&GroupId, &GroupInfo)| Group {
+            group: group.0,
+            members: known.members.iter().map(|m| GroupMember { disk: m.disk.0, node: m.node.0 }).collect(),
+            capacity_bytes: GROUP_CAPACITY_BYTES,
+        };
+        let volume = Some(View::new(self, state, now.ms()).volume(id, info));
+        Ok(RestoreVolumeResponse { volume, groups: info.groups.iter().map(group).collect() })
+    }
+}
+
+fn is_majority(info: &VolumeInfo, counts: impl Fn(NodeId) -> bool) -> bool {
+    let wanted = info.replicas.wanted();
+    2 * wanted.iter().filter(|node| counts(**node)).count() > wanted.len()
+}

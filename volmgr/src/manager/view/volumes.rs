@@ -1,0 +1,122 @@
+//! Volumes, as people and metanodes are told of them.
+
+use std::collections::BTreeSet;
+
+use holdfast_common::proof::Claim;
+use holdfast_common::{DiskId, Incarnation, NodeId, VolumeId};
+use holdfast_proto::control::{TableAssignment, Volume, VolumeState};
+
+use super::View;
+use crate::manager::volmgrs::addresses;
+use crate::state::{ClusterState, VolumeInfo};
+
+impl View<'_> {
+    /// All volumes but those that are deleted everywhere, if removed nodes do not count: the record stays for the case that they return.
+    pub(in crate::manager) fn volumes(&self) -> Vec<Volume> {
+        let is_there = |node: &NodeId| self.state.nodes().get(node).is_some_and(|known| !known.removed);
+        let is_gone =
+            |info: &VolumeInfo| info.state == VolumeState::Deleting && !info.drop_pending.iter().any(is_there);
+        let shown = self.state.volumes().iter().filter(|(_, info)| !is_gone(info));
+        shown.map(|(id, info)| self.volume(*id, info)).collect()
+    }
+
+    pub(in crate::manager) fn volume(&self, id: VolumeId, info: &VolumeInfo) -> Volume {
+        let report = self.manager.tables.get(&(id, info.incarnation));
+        let leader = report.filter(|r| r.report.leader).map(|r| r.node).filter(|node| self.is_alive(*node));
+        let rebuilding = report.map(|r| r.rebuilding).unwrap_or_default();
+        let report = report.map(|r| r.report.clone()).unwrap_or_default();
+        let wounds = self.wounds(info);
+        let quota_left = match info.quota_bytes {
+            0 => u64::MAX,
+            quota => quota.saturating_sub(report.used_bytes),
+        };
+        Volume {
+            volume: id.0,
+            incarnation: info.incarnation.0,
+            name: info.name.clone(),
+            state: info.state as i32,
+            data_shards: info.code.k().into(),
+            parity_shards: info.code.m().into(),
+            quota_bytes: info.quota_bytes,
+            metanodes: info.replicas.hosts().into_iter().map(|node| self.endpoint(node)).collect(),
+            leader_node: leader.map_or(0, |node| node.0),
+            used_bytes: report.used_bytes,
+            available_bytes: self.available_bytes(info.code).min(quota_left),
+            inodes_count: report.inodes_count,
+            groups_count: info.groups.len() as u64,
+            created_ns: u64::try_from(info.created_ns).unwrap_or(0),
+            cluster: self.manager.cluster.to_string(),
+            open_slots: report.open_slots,
+            bare_groups: report.bare_groups.max(wounds.bare_groups),
+            unreadable_groups: report.unreadable_groups.max(wounds.unreadable_groups),
+            held_back: self.manager.unfilled_reason(id, self.now_ms),
+            unwritable: wounds.unwritable,
+            failure_domain: info.failure_domain as i32,
+            open_bytes: rebuilding.left_bytes(),
+            rebuilt_bytes_per_s: rebuilding.bytes_per_s,
+            volmgrs: addresses(self.state),
+            asleep: report.asleep,
+            feature_level: report.feature_level,
+            replicas_change: !self.manager.settled.is_whole(id, info),
+            replicas_differ: self.manager.digests.differ(id, info),
+        }
+    }
+
+    /// Judges a volume's block groups by the disks that stand in their slots. Their table knows more.
+    fn wounds(&self, info: &VolumeInfo) -> Wounds {
+        let mut wounds = Wounds::default();
+        if info.state == VolumeState::Deleting || info.groups.is_empty() {
+            return wounds;
+        }
+        let serving: BTreeSet<DiskId> =
+            self.spaces.iter().filter(|disk| self.is_alive(disk.node)).map(|disk| disk.disk).collect();
+        let parity = usize::from(info.code.m());
+        wounds.unwritable = true;
+        for group in info.groups.values() {
+            let gone = group.members.iter().filter(|member| !serving.contains(&member.disk)).count();
+            wounds.bare_groups += u64::from(gone >= parity);
+            wounds.unreadable_groups += u64::from(gone > parity);
+            // A stripe has all of its parity shards, however narrow it is (R13).
+            wounds.unwritable &= group.members.len() - gone <= parity;
+        }
+        wounds
+    }
+
+    pub(in crate::manager) fn assignment(&self, id: VolumeId, info: &VolumeInfo, node: NodeId) -> TableAssignment {
+        let plan = info.replicas.plan();
+        TableAssignment {
+            volume: id.0,
+            incarnation: info.incarnation.0,
+            name: info.name.clone(),
+            replicas: info.replicas.wanted().iter().map(|node| node.0).collect(),
+            data_shards: info.code.k().into(),
+            parity_shards: info.code.m().into(),
+            quota_bytes: info.quota_bytes,
+            available_bytes: self.available_bytes(info.code),
+            feature_level: self.manager.feature_level(info),
+            groups_count: info.groups.len() as u64,
+            moves: self.manager.moves_of(id),
+            founders: info.replicas.founders().iter().map(|node| node.0).collect(),
+            plan: plan.number,
+            voters: if plan.number > 0 { plan.voters.iter().map(|voter| voter.0).collect() } else { Vec::new() },
+            mac: superseding(self.state, id, info, node).unwrap_or_default().into(),
+        }
+    }
+}
+
+/// Condition of a volume's block groups.
+#[derive(Default)]
+struct Wounds {
+    /// Those with as many members out of service as parity shards, or more.
+    bare_groups: u64,
+    /// Those with more.
+    unreadable_groups: u64,
+    /// None has members enough for new data.
+    unwritable: bool,
+}
+
+/// Proof that a node's replica takes the place of an earlier one (R30); `None` if it can have had none.
+fn superseding(state: &ClusterState, id: VolumeId, info: &VolumeInfo, node: NodeId) -> Option<Vec<u8>> {
+    let own = info.replicas.on(node).filter(|own| own.earlier_count() > 0 || info.incarnation > Incarnation::FIRST)?;
+    Some(state.secret()?.prove(id, info.incarnation, Claim::Supersede(own)).to_vec())
+}

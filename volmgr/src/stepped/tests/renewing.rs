@@ -1,0 +1,130 @@
+//! Replicas and tables that begin anew, and leaders that are spread.
+
+use holdfast_proto::control::{RenewRequest, RestoreVolumeRequest, TableDigest};
+
+use super::*;
+
+/// Three metanodes with one volume, which the first leads.
+struct Table {
+    rig: Rig,
+    nodes: Vec<RegisterResponse>,
+    volume: u64,
+}
+
+impl Table {
+    fn new() -> Self {
+        let mut rig = Rig::new(Sabotage::None);
+        let nodes = rig.populate();
+        let volume = rig.active(&nodes).volume;
+        Self { rig, nodes, volume }
+    }
+
+    /// Five seconds in which the first metanodes say this, and the others nothing.
+    fn hear(&mut self, reports: &[TableReport]) {
+        let own = self.rig.register(Role::Volmgr, 99, 1, 1).unwrap();
+        for _ in 0..10 {
+            self.rig.pass(500);
+            for (node, report) in self.nodes.iter().zip(reports) {
+                let report =
+                    TableReport { volume: self.volume, incarnation: 1, term: 3, replica: node.node, ..report.clone() };
+                self.rig.beat(HeartbeatRequest { tables: vec![report], feature_level: 7, ..heartbeat(node) }).unwrap();
+            }
+            self.rig.beat(heartbeat(&own)).unwrap();
+        }
+    }
+
+    /// How often the replica of each metanode has begun anew.
+    fn renewals(&self) -> Vec<u64> {
+        let replicas = &self.rig.volmgr.cluster_state().volumes()[&VolumeId(self.volume)].replicas;
+        replicas.wanted().iter().map(|node| replicas.on(*node).unwrap().earlier_count().into()).collect()
+    }
+
+    fn renew_third(&mut self) -> Result<VolmgrResponse, Denial> {
+        let request =
+            RenewRequest { cluster: CLUSTER.to_string(), node: self.nodes[2].node, generation: 2, force: false };
+        self.rig.call(VolmgrRequest::Renew(request))
+    }
+
+    fn recover(&mut self) -> Result<VolmgrResponse, Denial> {
+        self.rig.call(VolmgrRequest::RestoreVolume(RestoreVolumeRequest {
+            volume: self.volume,
+            incarnation: 1,
+            only_if_lost: true,
+        }))
+    }
+}
+
+fn follows(digest: u64) -> TableReport {
+    TableReport { digests: vec![TableDigest { index: 9, digest }], ..TableReport::default() }
+}
+
+fn leads(digest: u64) -> TableReport {
+    TableReport { leader: true, ready: true, ..follows(digest) }
+}
+
+fn stopped(broken_at: u64) -> TableReport {
+    TableReport { sits_out: true, broken_at, ..TableReport::default() }
+}
+
+#[test]
+fn a_log_is_given_up_only_when_its_table_goes_on_without_it() {
+    let mut table = Table::new();
+    for others in [vec![leads(1)], vec![leads(1), stopped(0)], vec![follows(1), follows(1)]] {
+        table.hear(&others);
+        assert!(table.renew_third().unwrap_err().to_string().contains("does not go on without this log"));
+    }
+    table.hear(&[leads(1), follows(1), follows(1)]);
+    assert!(table.renew_third().unwrap_err().to_string().contains("a copy of it may run"));
+    assert_eq!(table.renewals(), [0, 0, 0]);
+    table.hear(&[leads(1), follows(1)]);
+    table.renew_third().unwrap();
+    table.rig.crash();
+    assert_eq!(table.renewals(), [0, 0, 1]);
+}
+
+#[test]
+fn a_replica_is_replaced_if_a_majority_is_against_it() {
+    let cases = [
+        (vec![leads(1), follows(1), follows(1)], [0, 0, 0]),
+        (vec![leads(1), follows(2), follows(1)], [0, 1, 0]),
+        (vec![leads(2), follows(1), follows(1)], [1, 0, 0]),
+        (vec![leads(1), follows(2), follows(3)], [0, 0, 0]),
+        (vec![leads(1), follows(2)], [0, 0, 0]),
+        (vec![leads(1), follows(1), stopped(9)], [0, 0, 1]),
+        (vec![leads(1), follows(1), stopped(10)], [0, 0, 0]),
+    ];
+    for (reports, renewals) in cases {
+        let mut table = Table::new();
+        table.hear(&reports);
+        assert_eq!(table.renewals(), renewals, "{reports:?}");
+    }
+}
+
+#[test]
+fn a_volume_is_not_recovered_while_it_may_have_a_majority() {
+    let mut table = Table::new();
+    table.hear(&[follows(1), follows(1), stopped(0)]);
+    assert!(table.recover().unwrap_err().to_string().contains("has a majority"), "it elects");
+    table.rig.crash();
+    assert!(table.recover().unwrap_err().to_string().contains("has a majority"), "nobody was heard yet");
+    table.hear(&[follows(1)]);
+    assert!(table.recover().unwrap_err().to_string().contains("needs 3 living metanodes"));
+    table.hear(&[follows(1), stopped(0), stopped(0)]);
+    let Ok(VolmgrResponse::RestoreVolume(told)) = table.recover() else { panic!("it is refused") };
+    assert_eq!(told.volume.map(|volume| (volume.incarnation, volume.state())), Some((2, VolumeState::Creating)));
+    assert!(table.recover().is_err(), "that incarnation is over");
+}
+
+#[test]
+fn a_metanode_that_leads_all_tables_hands_two_thirds_over() {
+    let Table { mut rig, nodes, .. } = Table::new();
+    for name in ["a", "b"] {
+        let request = CreateVolumeRequest { name: name.into(), data_shards: 4, parity_shards: 2, ..Default::default() };
+        rig.ask(VolmgrRequest::CreateVolume(request));
+    }
+    rig.pass(11_000);
+    nodes[1..3].iter().for_each(|node| drop(rig.beat(heartbeat(node)).unwrap()));
+    let report = rig.report_of(&nodes, true);
+    let heirs: Vec<u64> = rig.beat(report).unwrap().hand_overs.iter().map(|order| order.to).collect();
+    assert_eq!(heirs, [nodes[1].node, nodes[2].node]);
+}

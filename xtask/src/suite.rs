@@ -1,5 +1,5 @@
-//! Running test programs and reading their results. Unit and model tests run two programs at a time; the rooms of the
-//! end-to-end tests run one after another, because each starts a cluster of ten processes on two cores.
+//! Running test programs and reading their results. Two run at a time: a program of unit tests mostly uses one core, and a room mostly
+//! waits for syncs and timeouts.
 
 use crate::build::TestProgram;
 use crate::command::{Captured, capture, tests_directory};
@@ -17,8 +17,8 @@ const ROOM_LIMIT: Duration = Duration::from_secs(1200);
 const SOAK_MINUTES: &str = "1";
 const SOAK_SEED: &str = "7";
 const SOAK_LIMIT: Duration = Duration::from_secs(900);
-/// Unit test programs running at once: most of them use one core most of the time.
-const UNIT_PROGRAMS_AT_ONCE: usize = 2;
+/// Test programs running at once.
+const PROGRAMS_AT_ONCE: usize = 2;
 
 /// The package whose integration tests are the rooms.
 const ROOMS_PACKAGE: &str = "holdfast-tests";
@@ -28,12 +28,21 @@ const SIMULATION_PACKAGE: &str = "holdfast-simulation";
 
 /// Unit and model tests: every program that is neither a room nor seeds of the simulation.
 pub(crate) fn unit(programs: &[TestProgram], filters: &[String]) -> Result<Tally> {
-    let queue: Mutex<Vec<&TestProgram>> =
-        Mutex::new(programs.iter().filter(|p| !is_room(p) && !is_simulation(p)).rev().collect());
+    let programs = programs.iter().filter(|p| !is_room(p) && !is_simulation(p));
+    side_by_side(programs, |program| run_program(program, filters, UNIT_PROGRAM_LIMIT, false))
+}
+
+fn side_by_side<'a>(
+    programs: impl Iterator<Item = &'a TestProgram> + Send,
+    run: impl Fn(&TestProgram) -> Result<Tally> + Sync,
+) -> Result<Tally> {
+    let queue = Mutex::new(programs);
+    // In the head of the loop the guard would live while the program runs.
+    let next = || queue.lock().expect("no worker panics holding it").next();
     let total = Mutex::new(Ok(Tally::default()));
     let worker = || {
-        while let Some(program) = queue.lock().expect("no worker panics holding it").pop() {
-            let outcome = run_program(program, filters, UNIT_PROGRAM_LIMIT, false);
+        while let Some(program) = next() {
+            let outcome = run(program);
             let mut total = total.lock().expect("no worker panics holding it");
             match (outcome, total.as_mut()) {
                 (Ok(tally), Ok(sum)) => *sum += tally,
@@ -43,7 +52,7 @@ pub(crate) fn unit(programs: &[TestProgram], filters: &[String]) -> Result<Tally
         }
     };
     std::thread::scope(|scope| {
-        for _ in 0..UNIT_PROGRAMS_AT_ONCE {
+        for _ in 0..PROGRAMS_AT_ONCE {
             scope.spawn(worker);
         }
     });
@@ -52,19 +61,15 @@ pub(crate) fn unit(programs: &[TestProgram], filters: &[String]) -> Result<Tally
 
 /// End-to-end tests: a filter may name a room or a part of a test's name.
 pub(crate) fn end_to_end(programs: &[TestProgram], filters: &[String]) -> Result<Tally> {
-    let rooms: Vec<&TestProgram> = programs.iter().filter(|p| is_room(p)).collect();
+    let mut rooms: Vec<&TestProgram> = programs.iter().filter(|p| is_room(p)).collect();
     if rooms.is_empty() {
         bail!("there are no end-to-end tests in {ROOMS_PACKAGE}");
     }
     let (room_names, test_names): (Vec<_>, Vec<_>) =
         filters.iter().cloned().partition(|filter| rooms.iter().any(|room| room.target == *filter));
-    let mut total = Tally::default();
-    for room in rooms {
-        if room_names.is_empty() || room_names.contains(&room.target) {
-            total += run_program(room, &test_names, ROOM_LIMIT, true)?;
-        }
-    }
-    Ok(total)
+    rooms.retain(|room| room_names.is_empty() || room_names.contains(&room.target));
+    rooms.sort_by_key(|room| &room.target);
+    side_by_side(rooms.into_iter(), |room| run_program(room, &test_names, ROOM_LIMIT, true))
 }
 
 /// Seeds of the simulation of a whole cluster; they use all cores by themselves.

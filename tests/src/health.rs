@@ -15,7 +15,7 @@ pub fn status_of(cluster: &Cluster) -> Value {
     cluster.admin(&["status", "--json"]).json()
 }
 
-/// Waits until `status --json` names no problem. A slow disk is none here: other tests use the same disk, and no test may depend on timing.
+/// Waits until `status --json` has only notes. A slow disk is no problem here: other tests use the same disk, and no test may depend on timing.
 ///
 /// # Panics
 /// If a problem stays; it is named.
@@ -23,7 +23,8 @@ pub fn status_of(cluster: &Cluster) -> Value {
 pub fn wait_until_well(status: impl Fn() -> Ended) {
     let is_well = || {
         let status: Value = serde_json::from_str(&status().stdout).ok()?;
-        status["problems"].as_array()?.iter().all(|problem| problem["kind"] == "slow_disk").then_some(())
+        let is_harmless = |problem: &Value| problem["grade"] == "healthy" || problem["kind"] == "slow_disk";
+        status["problems"].as_array()?.iter().all(is_harmless).then_some(())
     };
     assert!(wait::until(seconds(90), is_well).is_some(), "not all is well: {}", status().describe());
 }

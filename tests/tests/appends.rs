@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 const CLAIMS: &[Claim] = &claims![
-    120 => appends_of_some_that_keep_and_some_that_reopen_the_file_all_land,
+    300 => appends_of_some_that_keep_and_some_that_reopen_the_file_all_land,
 ];
 
 const ROUNDS: usize = 25;

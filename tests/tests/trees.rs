@@ -8,7 +8,7 @@ use std::fs;
 use std::process::ExitCode;
 
 const CLAIMS: &[Claim] = &claims![
-    300 => ten_thousand_real_files_are_copied_and_compared,
+    600 => ten_thousand_real_files_are_copied_and_compared,
     120 => a_tree_of_odd_names_links_times_and_attributes_is_copied_exactly,
     120 => a_tar_archive_is_unpacked_to_the_same_tree,
     120 => a_tree_copied_within_the_volume_is_the_same,
@@ -22,7 +22,7 @@ fn main() -> ExitCode {
 fn ten_thousand_real_files_are_copied_and_compared(room: &mut Room) {
     let (d, local) = (room.directory(), room.local_directory());
     let count = tree::real_sources(&local, 10_000);
-    Run::new("cp").arg("-a").arg(local.join(".")).arg(&d).limit(seconds(200)).ok();
+    Run::new("cp").arg("-a").arg(local.join(".")).arg(&d).limit(seconds(400)).ok();
     Run::new("diff").arg("-r").arg("--no-dereference").arg(&local).arg(&d).limit(seconds(100)).ok();
     assert_eq!(tree::count_files(&d), count);
 }

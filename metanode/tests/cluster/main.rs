@@ -14,7 +14,7 @@ use holdfast_proto::meta::{
     StatFs, Unlink, read_request,
 };
 use holdfast_storage::LockError;
-use support::{Cluster, MetaClient, until};
+use support::{Cluster, MetaClient, PATIENCE, until};
 
 fn create(name: &'static [u8], open: bool) -> Op {
     Op::Create(CreateNode {
@@ -53,7 +53,17 @@ async fn what_the_leader_answers_is_there_and_followers_name_the_leader() {
     assert!(page.end_of_directory && page.entries.len() == 1);
     let leader = client.target.unwrap();
     for follower in cluster.addresses().into_iter().filter(|address| *address != leader) {
-        let answer = client.mutate_at(follower, create(b"other", false)).await;
+        // A majority answers without the third, which may not have heard of the volume yet.
+        let named = async {
+            loop {
+                let answer = client.mutate_at(follower, create(b"other", false)).await;
+                if !answer.leader.is_empty() {
+                    return answer;
+                }
+                assert!(matches!(answer.code(), Code::NoSuchVolume | Code::NotLeader), "{answer:?}");
+            }
+        };
+        let answer = tokio::time::timeout(PATIENCE, named).await.expect("a follower hears of the leader");
         assert_eq!((answer.code(), answer.leader), (Code::NotLeader, leader.to_string()));
     }
     let groups = client.read(&cluster, read_request::Op::GetGroups(GetGroups::default())).await;

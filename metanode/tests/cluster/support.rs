@@ -28,7 +28,7 @@ use tonic::{Request, Response, Status};
 pub(crate) const VOLUME: u64 = 9;
 pub(crate) const CLUSTER: ClusterId = ClusterId([7; 16]);
 pub(crate) const SECRET: ClusterSecret = ClusterSecret([5; 32]);
-const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 const ANY: &str = "127.0.0.1:0";
 
 /// What the volume manager knows.

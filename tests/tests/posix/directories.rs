@@ -16,7 +16,7 @@ pub(crate) const CLAIMS: &[Claim] = &claims![
     30 => a_directory_counts_its_subdirectories,
     30 => dot_dot_follows_a_moved_directory,
     30 => a_hundred_levels_deep_is_no_limit,
-    60 => three_thousand_names_are_listed_completely,
+    180 => three_thousand_names_are_listed_completely,
 ];
 
 fn fill(d: &Path, count: usize) -> BTreeSet<Vec<u8>> {

@@ -70,6 +70,14 @@ impl Addresses {
         self.first = (self.first + 1) % self.all.len();
     }
 
+    pub(crate) fn suggest(&mut self, addresses: &[String]) {
+        for address in addresses.iter().filter_map(|address| with_port(address)) {
+            if !self.all.contains(&address) {
+                self.all.push(address);
+            }
+        }
+    }
+
     /// The cluster's word comes first. What was known before stays behind it: it may be reached where the cluster's own addresses are not.
     pub(crate) fn learn(&mut self, told: &[String]) -> bool {
         let mut all: Vec<String> = told.iter().filter_map(|address| with_port(address)).collect();
@@ -103,6 +111,13 @@ mod tests {
         for wrong in ["", "a,", ":7400", "a:x", "a:70000", "a b", "http://a", "[a]:1", "a/b"] {
             assert!(Addresses::from_str(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn suggested_addresses_are_tried_last() {
+        let mut known = addresses("a:1,b:1");
+        known.suggest(&["c:1".to_owned(), "a:1".to_owned()]);
+        assert_eq!(known.in_turn(), ["a:1", "b:1", "c:1"]);
     }
 
     #[test]

@@ -66,6 +66,11 @@ impl Volmgrs {
         self.known.lock().learn(told)
     }
 
+    /// Adds addresses that are worth a try, behind those that are known.
+    pub fn suggest(&self, addresses: &[String]) {
+        self.known.lock().suggest(addresses);
+    }
+
     /// Addresses, those that were told last first.
     #[must_use]
     pub fn all(&self) -> Vec<String> {

@@ -70,7 +70,7 @@ pub(crate) fn all_forgotten(world: &World) -> bool {
         && table.inodes_with_dead(1).is_empty()
         && table.sessions().is_empty()
         // A table that gave out no id has no floor.
-&& table.floor().0.max(1) == table.next_chunk().0
+        && table.floor().0.max(1) == table.next_chunk().0
         && debtor(world, table).is_none()
         && world.metanodes().all(|node| world.role(node).is_some_and(|role| role.other_tables() == 0))
         && shards_wait(world).is_none()

@@ -28,6 +28,11 @@ impl Door {
         self.0.learn(addresses);
     }
 
+    /// Takes in others that are worth a try.
+    pub(crate) fn suggest(&self, addresses: &[String]) {
+        self.0.suggest(addresses);
+    }
+
     /// The last one did not help.
     pub(crate) fn pass_over(&self) {
         self.0.pass_over();

@@ -237,7 +237,8 @@ impl VolmgrRole {
             self.node.deliver_snapshot(from, message, &bytes);
             return self.reply(call, Ok(Response::SnapshotTaken(true)));
         }
-        match self.node.leader().or_else(|| (!self.is_member).then(|| self.identity.door.node())) {
+        let leader = self.node.leader().filter(|leader| self.is_member || *leader == self.identity.node);
+        match leader.or_else(|| (!self.is_member).then(|| self.identity.door.node())) {
             Some(leader) if leader == self.identity.node => {
                 if let Request::Heartbeat(heartbeat) = &*request {
                     self.note_start(call, heartbeat);
@@ -256,7 +257,10 @@ impl VolmgrRole {
         let Some(asked) = self.asked.remove(&ticket) else { return };
         if matches!(asked, Asked::Registration | Asked::Heartbeat) {
             match &answer {
-                Err(_) => self.identity.door.pass_over(),
+                Err(_) => {
+                    self.identity.door.suggest(&self.node.cluster_state().volmgr_addresses());
+                    self.identity.door.pass_over();
+                }
                 Ok(Response::Heartbeat(response)) => {
                     self.identity.door.learn(&response.volmgrs);
                     self.is_member = response.volmgrs.contains(&address_of(self.identity.node).to_string());

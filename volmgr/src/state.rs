@@ -315,6 +315,13 @@ impl ClusterState {
     pub fn nodes_of(&self, role: Role) -> impl Iterator<Item = (NodeId, &NodeState)> {
         self.nodes.iter().filter(move |(_, node)| node.role == role).map(|(id, node)| (*id, node))
     }
+
+    /// Addresses of all volume managers, members or not. One that was taken out finds its successors by them: no heartbeat may have
+    /// named these.
+    #[must_use]
+    pub fn volmgr_addresses(&self) -> Vec<String> {
+        self.nodes_of(Role::Volmgr).map(|(_, node)| node.address.clone()).collect()
+    }
 }
 
 #[cfg(test)]

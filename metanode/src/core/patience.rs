@@ -5,7 +5,7 @@ use holdfast_common::limits::REQUEST_DEADLINE_MS;
 /// First pause after a disk failed.
 pub(crate) const PAUSE_MS_MIN: u64 = 1_000;
 
-/// Times of the sweep, the collector and the healer. The default is what real metanodes have.
+/// Pace of the sweep, the collector and the healer. The default is what real metanodes have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patience {
     /// Longest time that any request is believed to be under way.
@@ -16,6 +16,8 @@ pub struct Patience {
     pub mark_interval_ms: u64,
     /// Longest pause before a disk that failed is asked again.
     pub pause_ms_max: u64,
+    /// Most freed chunks that are deleted together. One entry of the log must hold their ids.
+    pub batch_chunks_max: usize,
 }
 
 impl Patience {
@@ -24,6 +26,7 @@ impl Patience {
         raise_interval_ms: 60_000,
         mark_interval_ms: 10_000,
         pause_ms_max: 60_000,
+        batch_chunks_max: 1024,
     };
 
     /// Time by which the floor stays behind the ids that are given out: a request ends within one deadline, and the ids

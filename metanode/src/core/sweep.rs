@@ -20,8 +20,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Pause between a leader's rounds.
 pub(crate) const ROUND_INTERVAL_MS: u64 = 1_000;
-/// Chunks of one batch: of one request to a disk, and of one entry.
-const BATCH_CHUNKS_MAX: usize = 1024;
 /// Batches of one round: a million chunks would otherwise keep it from noticing that it leads no more.
 const BATCHES_PER_ROUND_MAX: usize = 64;
 /// Chunks whose partial progress is remembered; others start over when their turn comes again.
@@ -213,7 +211,7 @@ impl Sweep {
 
     /// The next chunks to delete; `None` at the end of the list, from where the next round starts over.
     fn next_batch(&mut self, table: &Table, ripe: &Freed, now_ms: u64) -> Option<Batch> {
-        let freed = table.still_freed(ripe, self.cursor, BATCH_CHUNKS_MAX);
+        let freed = table.still_freed(ripe, self.cursor, self.patience.batch_chunks_max);
         let Some(last) = freed.last() else {
             self.cursor = (0, ChunkId(0));
             return None;

@@ -14,8 +14,14 @@ use super::shortest_ns;
 use crate::machines::CODE;
 
 /// Times of the simulated leaders: short, so that most runs come to floors and debts.
-pub(crate) const PATIENCE: Patience =
-    Patience { request_deadline_ms: 2_500, raise_interval_ms: 2_500, mark_interval_ms: 500, pause_ms_max: 2_500 };
+pub(crate) const PATIENCE: Patience = Patience {
+    request_deadline_ms: 2_500,
+    raise_interval_ms: 2_500,
+    mark_interval_ms: 500,
+    pause_ms_max: 2_500,
+    // The shortest segments take entries of 2 KiB.
+    batch_chunks_max: 200,
+};
 /// Chunks freed by one entry, at most.
 const FREED_MAX: usize = 1 << 20;
 
@@ -72,7 +78,10 @@ impl Chunks {
             }
             Op::Swept(_) => self.settled += 1,
             Op::VacateSlot(_) if answer.code() == Code::Ok => self.vacated += 1,
-            Op::FillSlot(_) if answer.code() == Code::Ok => self.filled += 1,
+            Op::FillSlot(_) if answer.code() == Code::Ok => {
+                self.filled += 1;
+                self.drop_former_holders(table);
+            }
             Op::Commit(commit) => {
                 check_parity(&commit.chunks, CODE.1)?;
                 let rewritten = answer.commits.iter().filter(|commit| commit.code() == Code::RewriteChunk);
@@ -92,6 +101,15 @@ impl Chunks {
             self.unconfirmed.insert(freed.record.chunk, (group, holders));
         }
         Ok(())
+    }
+
+    /// A disk that lost a slot may be told to delete. The order may arrive when it has the slot back.
+    fn drop_former_holders(&mut self, table: &Table) {
+        for (chunk, freed) in &mut self.freed {
+            let Some(record) = table.chunk_record(ChunkId(*chunk)) else { continue };
+            let holders = holders(&record, table);
+            freed.disks.retain(|disk| holders.iter().any(|(_, holder)| holder == disk));
+        }
     }
 
     /// A chunk is forgotten when all of its members have deleted, or it is written down who owes it (R5, R7).

@@ -61,6 +61,12 @@ impl Truth {
                 }
                 self.chunks.deleted(deletion, response);
             }
+            if let (DataRequest::Put(put, _), DataResponse::Put(response)) = (&request.0, response)
+                && response.status() == Status::NoSpace
+                && put.header.as_ref().is_some_and(|header| header.volume < STRANGER_VOLUMES)
+            {
+                self.room.refused(node, &self.log.table().groups());
+            }
         }
         if let Some(available_bytes) = available_bytes {
             let judged = self.shards.executed(node, requests, responses, available_bytes);

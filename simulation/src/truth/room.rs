@@ -25,6 +25,14 @@ impl Room {
         self.follow(groups);
     }
 
+    /// A disk has refused a client. One that is not full does so while the stranger has reserved all of it.
+    pub(crate) fn refused(&mut self, node: NodeId, groups: &[BlockGroup]) {
+        if !self.may_lack.is_empty() && !self.may_lack.contains(&node) {
+            self.may_lack.push(node);
+            self.follow(groups);
+        }
+    }
+
     /// Slots have lost their disks or got others. One that has none has no room.
     pub(crate) fn follow(&mut self, groups: &[BlockGroup]) {
         let has_room = |slot: &&GroupSlot| slot.disk != 0 && !self.may_lack.contains(&NodeId(slot.node));

@@ -69,6 +69,10 @@ impl Core {
         self.told_member.lock().unwrap_or_else(|| self.group.state().read().state().volmgrs().has(self.me))
     }
 
+    pub(super) fn volmgr_addresses(&self) -> Vec<String> {
+        self.group.state().read().state().volmgr_addresses()
+    }
+
     pub(super) fn leads(&self) -> bool {
         self.group.status().leader == Some(self.me)
     }

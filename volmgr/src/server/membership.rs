@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_node::{Complaint, VolumeManager, is_final};
+use holdfast_node::{Complaint, Volmgrs, VolumeManager, is_final};
 use holdfast_proto::control::{HeartbeatRequest, RegisterRequest, Role};
 
 use super::core::Core;
@@ -30,8 +30,7 @@ pub(super) async fn run(me: Sender, core: Arc<Core>, peers: Arc<Peers>, others: 
             Err(status) if is_final(&status) => return status.message().to_owned(),
             Err(status) => complaint.about(&status),
         }
-        // There may be no leader because nobody finds anybody.
-        peers.greet(others.known().all()).await;
+        search(&core, &peers, others.known()).await;
         tokio::time::sleep(INTERVAL).await;
     }
     loop {
@@ -52,9 +51,15 @@ pub(super) async fn run(me: Sender, core: Arc<Core>, peers: Arc<Peers>, others: 
             Err(status) if is_final(&status) => return status.message().to_owned(),
             Err(status) => {
                 complaint.about(&status);
-                peers.greet(others.known().all()).await;
+                search(&core, &peers, others.known()).await;
             }
         }
         tokio::time::sleep(INTERVAL).await;
     }
+}
+
+/// Looks for the others. There may be no leader because nobody finds anybody, or one that only the log has heard of.
+async fn search(core: &Core, peers: &Peers, known: &Volmgrs) {
+    known.suggest(&core.volmgr_addresses());
+    peers.greet(known.all()).await;
 }

@@ -17,7 +17,7 @@ use clap::{Parser, Subcommand, ValueEnum};
 
 use figures::Report;
 use systems::holdfast::Holdfast;
-use systems::{gluster, mounted::Mounted};
+use systems::{ceiling, gluster, mounted::Mounted};
 use workloads::Options;
 
 /// Measures file systems and Holdfast's transport.
@@ -41,6 +41,9 @@ enum Command {
         /// What to compare with.
         #[arg(long, value_enum, value_delimiter = ',')]
         peers: Vec<Peer>,
+        /// Compare with this FUSE file system in memory too: the example of the crate `fuse`.
+        #[arg(long, value_name = "PROGRAM")]
+        ceiling: Option<PathBuf>,
         /// Further arguments of `holdfast up`, for example --up=--code --up=4+2.
         #[arg(long = "up", allow_hyphen_values = true)]
         up_arguments: Vec<String>,
@@ -146,11 +149,15 @@ fn execute(command: Command) -> anyhow::Result<()> {
         interrupt::install()?;
     }
     match command {
-        Command::Run { holdfast, dir, peers, up_arguments, json, options } => {
+        Command::Run { holdfast, dir, peers, ceiling, up_arguments, json, options } => {
             options.check(&figure_names())?;
             anyhow::ensure!(holdfast.is_some() || !peers.is_empty(), "give --holdfast PATH or --peers, or both");
             let mut reports = Vec::new();
-            let ran = run_all(holdfast.as_deref(), &dir, &peers, &up_arguments, &options, &mut reports);
+            let ran =
+                run_all(holdfast.as_deref(), &dir, &peers, &up_arguments, &options, &mut reports).and_then(|()| {
+                    reports.extend(ceiling.map(|program| ceiling::run(&program, &dir, &options)).transpose()?);
+                    Ok(())
+                });
             // Figures from before a failure are worth seeing.
             let published = publish(&reports, &options, json.as_deref());
             ran.and(published)

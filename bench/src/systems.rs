@@ -1,5 +1,6 @@
 //! The systems under test, and what it takes to start them and to leave nothing of them behind.
 
+pub(crate) mod ceiling;
 pub(crate) mod gluster;
 pub(crate) mod holdfast;
 pub(crate) mod mounted;

@@ -12,7 +12,7 @@ pub(crate) use care::{
 };
 pub(crate) use host::{ConfigFile, FormatFile, HostArgs, HostCommand, HostFormatArgs, HostServeArgs};
 pub(crate) use system::{
-    BundleArgs, ClientArgs, ClientCommand, DebugCommand, InstallArgs, ProfileArgs, StatsArgs, UmountArgs,
+    BundleArgs, ClientArgs, ClientCommand, DebugCommand, InstallArgs, ProfileArgs, RequestsArgs, StatsArgs, UmountArgs,
 };
 pub(crate) use volmgr::{VolmgrChange, VolmgrCommand};
 pub(crate) use volume::{FailureDomain, VolumeArgs, VolumeCommand};
@@ -209,7 +209,8 @@ As mount.fuse.holdfast (a link to this binary in /sbin), it serves mount(8) and 
   127.0.0.1:7400/demo  /mnt/demo  fuse.holdfast  _netdev,ro  0 0
 
 Options: ro, rw, memory=SIZE (budget of this mount's caches and unwritten data, default 512M), metrics=ADDRESS (let Prometheus read
-http://ADDRESS/metrics), remount (with ro or rw).
+http://ADDRESS/metrics), remount (with ro or rw), noatime, relatime, strictatime, transport=auto|dev|uring (the way
+of the kernel's requests: /dev/fuse, the default, or io_uring).
 Options that mount(8) itself handles (defaults, nofail, _netdev, user, x-...) are accepted.
 Other users than root mount by fusermount3; only they see the mount, unless allow_other is given.";
 

@@ -100,6 +100,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Stats(args) => stats::stats(&args),
         Command::Profile(args) => stats::profile(&args),
         Command::Debug(DebugCommand::Bundle(args)) => bundle::run(&args),
+        Command::Debug(DebugCommand::Requests(args)) => stats::requests(&args),
         Command::Disk(args) => block_on(disks::run(args)),
         Command::Task(args) => block_on(tasks::run(args)),
         Command::PauseHealing(args) => block_on(healing::pause(args, true)),

@@ -132,7 +132,7 @@ fn request_of(args: &MountArgs) -> Result<Request> {
             Some(("memory", size)) => {
                 let size = parse_size(size)?;
                 if size < MEMORY_BYTES_MIN {
-                    bail!("memory={} is too little: at least 32M", option);
+                    bail!("{option} is too little: at least 32M");
                 }
                 memory_bytes = usize::try_from(size).context("memory")?;
             }

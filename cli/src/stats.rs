@@ -1,4 +1,4 @@
-//! `holdfast stats` and `holdfast profile`: what a mount does, by layer and by operation, from what it measures itself.
+//! `holdfast stats`, `profile` and `debug requests`: what a mount does, by layer and by operation, from what it measures itself.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -6,10 +6,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use holdfast_client_fuse::Request;
 use holdfast_metrics::{DURATION, Layer, TRANSFERRED};
 use serde_json::{Value, json};
 
-use crate::args::{ProfileArgs, StatsArgs};
+use crate::args::{ProfileArgs, RequestsArgs, StatsArgs};
 use crate::output::listing;
 
 /// Lines between two heads of a table that runs on.
@@ -156,6 +157,24 @@ pub(crate) fn profile(args: &ProfileArgs) -> Result<()> {
         [vec![layer, operation], numbers.to_vec(), more.to_vec()].concat()
     };
     print!("{}", listing(["LAYER", "OPERATION", "CALLS", "SECONDS", "MS EACH", "MIB"], rows.into_iter().map(row)));
+    Ok(())
+}
+
+pub(crate) fn requests(args: &RequestsArgs) -> Result<()> {
+    let requests = holdfast_client_fuse::requests(&args.path).with_context(|| args.path.display().to_string())?;
+    if args.json {
+        let row = |Request { operation, inode, thread, age_ms }| json!({ "operation": operation, "inode": inode, "thread": thread, "age_ms": age_ms });
+        println!("{}", requests.into_iter().map(row).collect::<Value>());
+    } else if requests.is_empty() {
+        println!("No request waits.");
+    } else {
+        let row = |Request { operation, inode, thread, age_ms }| {
+            let program = std::fs::read_to_string(format!("/proc/{thread}/comm")).unwrap_or_default();
+            let seconds = format!("{:.1}", Duration::from_millis(age_ms).as_secs_f64());
+            vec![operation, inode.to_string(), seconds, thread.to_string(), program.trim().escape_debug().to_string()]
+        };
+        print!("{}", listing(["OPERATION", "INODE", "SECONDS", "THREAD", "PROGRAM"], requests.into_iter().map(row)));
+    }
     Ok(())
 }
 

@@ -1,499 +1,381 @@
-//! The adapter: each kernel request is parsed, copied and handed over to [`FileSystem`]; no callback waits.
+//! The adapter: the kernel's requests as calls of [`FileSystem`].
 //!
-//! Assumptions: inode numbers are the volume's own and never reused, so that lookup counts, `forget` and generations have
-//! nothing to do; the kernel checks permissions (`default_permissions`) and applies the umask; until leases come, entries
-//! and attributes are valid for no time at all, so that two mounts agree (D5). A FUSE layer of our own can take this
-//! file's place (D13).
+//! Assumptions: inode numbers are the volume's own and never reused, so that lookup counts and `forget` have
+//! nothing to do; the kernel checks permissions and ACLs; until leases come, entries and attributes are valid for no time at all,
+//! so that two mounts agree (D5).
 
-mod adapter;
+mod access;
 mod capabilities;
+mod chattr;
 mod convert;
 mod directory;
-mod listing;
+mod locks;
 mod serve;
-mod validity;
 mod walk;
+mod xattr;
 
-pub use adapter::Adapter;
+pub(crate) use access::AccessPolicy;
 pub(crate) use capabilities::REQUEST_BYTES_MAX;
 #[cfg(test)]
-pub(crate) use {capabilities::negotiate, convert::from_request_time, convert::opened_flags};
+pub(crate) use {capabilities::settings, convert::opened, serve::begin_until};
 
+use access::AccessTimes;
 use bytes::Bytes;
-use convert::handle;
-use fuser::{
-    BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle as RawHandle, FopenFlags, INodeNo, IoctlFlags, KernelConfig,
-    LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus,
-    ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow,
-    WriteFlags,
+use convert::{errno, handle};
+use directory::Directories;
+use holdfast_client::{Attributes, FileHandle, FileSystem, SetAttributes, WriteAt};
+use holdfast_common::{AclKind, InodeFlags, InodeId, Owner};
+use holdfast_fuse::answer::{self, Entry, Listing, Opened, Space, Xattr};
+use holdfast_fuse::request::{
+    self, Allocate, Control, CopyRange, Create, Flush, Fsync, GetXattr, Link, Locking, MakeNode, Open, Read,
+    ReadDirectory, Rename, Room, Seek, SetXattr, Write,
 };
-use holdfast_client::{NewNode, SetAttributes, Whence};
-use holdfast_common::Owner;
+use holdfast_fuse::{Call, Capabilities, Errno, Handle, Lock, NodeId, Operations, Result, Settings, Work};
 use holdfast_metrics::{Layer, count_bytes};
-use listing::Position;
-use serve::Refusal;
-use std::ffi::OsStr;
+use locks::Locks;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
-use validity::{ENTRY_VALIDITY, GENERATION};
-use walk::Answer;
+use std::time::Instant;
+use tokio::runtime;
+use walk::{Answer, Asking, Walks};
 
-fn bytes_of(name: &OsStr) -> Bytes {
-    Bytes::copy_from_slice(name.as_bytes())
+/// A volume as the file system of a FUSE session.
+pub(crate) struct Adapter {
+    file_system: FileSystem,
+    /// Directory that is mounted.
+    root: InodeId,
+    runtime: runtime::Handle,
+    /// Every file is as if opened with O_SYNC.
+    sync_writes: bool,
+    access_times: Arc<AccessTimes>,
+    directories: Directories,
+    locks: Locks,
+    walks: Walks,
 }
 
-impl fuser::Filesystem for Adapter {
-    fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        self.agreed = capabilities::negotiate(config);
+impl Adapter {
+    /// Serves a directory of a file system by tasks on `runtime`.
+    pub(crate) fn new(
+        (file_system, root): (FileSystem, InodeId),
+        runtime: runtime::Handle,
+        sync_writes: bool,
+        policy: AccessPolicy,
+    ) -> Self {
+        let access_times = AccessTimes::new(file_system.clone(), policy);
+        let (directories, locks, walks) = Default::default();
+        Self { file_system, root, runtime, sync_writes, access_times, directories, locks, walks }
+    }
+
+    /// The inode that the kernel means: it calls the root of every mount 1.
+    fn inode(&self, node: NodeId) -> InodeId {
+        if node == NodeId::ROOT { self.root } else { InodeId(node.0) }
+    }
+
+    fn shown(&self, attributes: &Attributes) -> answer::Attributes {
+        convert::attributes(&Attributes { atime_ns: self.access_times.of(attributes), ..*attributes })
+    }
+
+    fn entry(&self, attributes: &Attributes) -> Entry {
+        // A restored table gives numbers again, of which NFS clients may still have handles. The kernel keeps 32 bits.
+        let generation = attributes.btime_ns.cast_unsigned() & u64::from(u32::MAX);
+        let (node, generation) =
+            if attributes.inode == self.root { (NodeId::ROOT, 0) } else { (NodeId(attributes.inode.0), generation) };
+        Entry { node, generation, attributes: self.shown(attributes), ..Entry::default() }
+    }
+
+    /// "." and "..", by which the kernel finds the inode of a file handle and its place. It has the inodes of open files itself.
+    async fn find_exported(&self, inode: InodeId, name: &[u8]) -> Result<Attributes> {
+        let found = match name {
+            b".." if inode != self.root => self.file_system.lookup(inode, name).await,
+            _ => self.file_system.get_attributes(inode).await,
+        };
+        let found = found.map_err(errno)?;
+        // The root above a mounted subdirectory has no number that the kernel could be told.
+        let is_outside = found.inode == InodeId::ROOT && self.root != InodeId::ROOT;
+        if found.nlink == 0 || is_outside { Err(Errno::ESTALE) } else { Ok(found) }
+    }
+
+    /// Asks for an inode's attributes, and for the directories that its thread will probably walk through.
+    async fn ask_ahead(&self, asking: Asking, inode: InodeId, names: Vec<Bytes>) -> Result<Attributes> {
+        if names.is_empty() {
+            return self.file_system.get_attributes(inode).await.map_err(errno).inspect(|found| self.walks.seen(found));
+        }
+        let (attributes, directories) = self.file_system.walk(inode, names.clone()).await.map_err(errno)?;
+        self.walks.seen(&attributes);
+        self.walks.walked(asking, inode, names, &directories);
+        Ok(attributes)
+    }
+
+    /// The kernel takes a created file for new and will not truncate it. Another mount may have made and filled it since the kernel looked.
+    async fn truncate_created(
+        &self,
+        inode: InodeId,
+        file: FileHandle,
+        Open { kill_suid_sgid, .. }: Open,
+    ) -> Result<Attributes> {
+        let set = SetAttributes { size_bytes: Some(0), kill_suid_sgid, ..SetAttributes::default() };
+        let truncated = self.file_system.set_attributes(inode, set).await;
+        if truncated.is_err() {
+            // The kernel will never release what it was not told of.
+            self.file_system.release(file).await.map_err(errno)?;
+        }
+        truncated.map_err(errno)
+    }
+
+    fn note_read(&self, file: Handle, flags: i32) {
+        if let Ok((_, attributes)) = self.file_system.open_file(handle(file)) {
+            self.access_times.note(&attributes, flags);
+        }
+    }
+}
+
+/// The kernel does not tell a caller's capabilities: root is taken to have all, and others none.
+fn is_root(call: &Call) -> bool {
+    call.uid() == 0
+}
+
+fn owner(call: &Call) -> Owner {
+    Owner { uid: call.uid(), gid: call.gid() }
+}
+
+impl Operations for Adapter {
+    fn init(&mut self, _: Capabilities) -> io::Result<Settings> {
+        Ok(capabilities::settings())
+    }
+
+    fn spawn(&self, call: Call, work: Work) {
+        // These belong to the walk along a path, or to no system call.
+        if !matches!(call.operation(), "lookup" | "getattr" | "getxattr" | "release" | "releasedir") {
+            self.walks.end(call.thread());
+        }
+        serve::begin(&self.runtime, call, work);
+    }
+
+    async fn lookup(&self, call: &Call, name: Bytes) -> Result<Entry> {
+        let parent = self.inode(call.node());
+        if name == "." || name == ".." {
+            return Ok(self.entry(&self.find_exported(parent, &name).await?));
+        }
+        let now = Instant::now();
+        let asked = self.walks.asking(call.thread(), now);
+        let attributes = match self.walks.entry(call.thread(), parent, &name, now) {
+            Answer::Known(attributes) => attributes,
+            Answer::Ask(asking, _) => {
+                let attributes = self.file_system.lookup(parent, &name).await.map_err(errno)?;
+                self.walks.found(asking, parent, &name, &attributes);
+                attributes
+            }
+        };
+        self.walks.told(asked, &attributes);
+        Ok(self.entry(&attributes))
+    }
+
+    async fn getattr(&self, call: &Call, file: Option<Handle>) -> Result<answer::Attributes> {
+        if file.is_some() {
+            self.walks.end(call.thread());
+        }
+        let (inode, now) = (self.inode(call.node()), Instant::now());
+        let asked = self.walks.asking(call.thread(), now);
+        let attributes =
+            match self.walks.attributes(call.thread(), inode, now, || self.file_system.created_attributes(inode)) {
+                Answer::Known(attributes) => attributes,
+                Answer::Ask(asking, names) => self.ask_ahead(asking, inode, names).await?,
+            };
+        self.walks.told(asked, &attributes);
+        Ok(self.shown(&attributes))
+    }
+
+    async fn setattr(&self, call: &Call, set: request::SetAttributes) -> Result<answer::Attributes> {
+        let (inode, _change) = (self.inode(call.node()), self.walks.change());
+        if set.atime.is_some() {
+            self.access_times.forget(inode).await;
+        }
+        Ok(self.shown(&self.file_system.set_attributes(inode, convert::changes(&set)).await.map_err(errno)?))
+    }
+
+    async fn readlink(&self, call: &Call, (): ()) -> Result<Bytes> {
+        self.file_system.read_link(self.inode(call.node())).await.map_err(errno)
+    }
+
+    async fn mknod(&self, call: &Call, request: MakeNode) -> Result<Entry> {
+        let (node, mode) = (convert::new_node(&request)?, convert::new_mode(request.mode, request.umask));
+        let made = self.file_system.create_node(self.inode(call.node()), &request.name, node, mode, owner(call)).await;
+        Ok(self.entry(&made.map_err(errno)?))
+    }
+
+    async fn unlink(&self, call: &Call, name: Bytes) -> Result<()> {
+        self.file_system.unlink(self.inode(call.node()), &name).await.map_err(errno)
+    }
+
+    async fn rmdir(&self, call: &Call, name: Bytes) -> Result<()> {
+        let _change = self.walks.change();
+        self.file_system.remove_directory(self.inode(call.node()), &name).await.map_err(errno)
+    }
+
+    async fn rename(&self, call: &Call, Rename { name, new_parent, new_name, flags }: Rename) -> Result<()> {
+        let (mode, _change) = (convert::rename_mode(flags, owner(call))?, self.walks.change());
+        self.file_system
+            .rename(self.inode(call.node()), &name, self.inode(new_parent), &new_name, mode)
+            .await
+            .map_err(errno)
+    }
+
+    async fn link(&self, call: &Call, Link { node, name }: Link) -> Result<Entry> {
+        Ok(self.entry(&self.file_system.link(self.inode(node), self.inode(call.node()), &name).await.map_err(errno)?))
+    }
+
+    async fn open(&self, call: &Call, Open { flags, .. }: Open) -> Result<Opened> {
+        let file = self.file_system.open(self.inode(call.node()), convert::open_mode(flags, self.sync_writes)).await;
+        Ok(convert::opened(file.map_err(errno)?, flags))
+    }
+
+    async fn create(&self, call: &Call, Create { name, mode, umask, open }: Create) -> Result<(Entry, Opened)> {
+        let (parent, asking) = (self.inode(call.node()), self.walks.asking(call.thread(), Instant::now()));
+        let (mode, open_mode) = (convert::new_mode(mode, umask), convert::open_mode(open.flags, self.sync_writes));
+        let created = match &name {
+            Some(name) => {
+                self.file_system
+                    .create(parent, name, mode, owner(call), open.flags & libc::O_EXCL != 0, open_mode)
+                    .await
+            }
+            None => self.file_system.create_unnamed(parent, mode, owner(call), open_mode).await,
+        };
+        let (mut made, file) = created.map_err(errno)?;
+        if name.is_none() {
+            // The kernel takes this link away.
+            made.nlink = 1;
+        } else if open.flags & libc::O_TRUNC != 0 && made.size_bytes > 0 {
+            made = self.truncate_created(made.inode, file, open).await?;
+        }
+        self.walks.made(asking, made.inode);
+        Ok((self.entry(&made), convert::opened(file, open.flags)))
+    }
+
+    async fn read(&self, _: &Call, read: Read) -> Result<Vec<Bytes>> {
+        self.note_read(read.handle, read.flags);
+        let pieces = self.file_system.read(handle(read.handle), read.offset, read.length_bytes).await.map_err(errno)?;
+        count_bytes(Layer::Fuse, "read", pieces.iter().map(Bytes::len).sum());
+        Ok(pieces)
+    }
+
+    async fn write(&self, _: &Call, write: Write) -> Result<u64> {
+        let (file, length_bytes) = (handle(write.handle), write.data.len());
+        let at = convert::write_at(write.offset, write.flags, write.is_cached);
+        let (mode, Attributes { flags, .. }) = self.file_system.open_file(file).map_err(errno)?;
+        // Pages may have been dirty before the file was protected. Only an appending handle can be from after it.
+        let flags = if write.is_cached && !mode.append { InodeFlags::empty() } else { flags };
+        if !flags.allow_write(matches!(at, WriteAt::End { .. })) {
+            return Err(Errno::EPERM);
+        }
+        count_bytes(Layer::Fuse, "write", length_bytes);
+        self.file_system.write(file, at, write.data, write.kill_suid_sgid).await.map_err(errno)?;
+        Ok(length_bytes as u64)
+    }
+
+    async fn flush(&self, call: &Call, flush: Flush) -> Result<()> {
+        let (inode, file) = (self.inode(call.node()), handle(flush.handle));
+        // First: a killed process does not wait for the rest, and another one may get its number.
+        self.locks.end_of_owner(inode, flush.owner);
+        // A reader has nothing to flush, and must not be told of a write that another handle lost (R22).
+        let writes = self.file_system.open_file(file).map_err(errno)?.0.write;
+        let flushed = if writes { self.file_system.flush(file).await } else { Ok(()) };
+        self.locks.closed(inode, file);
+        flushed.map_err(errno)
+    }
+
+    async fn fsync(&self, _: &Call, sync: Fsync) -> Result<()> {
+        self.file_system.fsync(handle(sync.handle)).await.map_err(errno)
+    }
+
+    async fn release(&self, call: &Call, file: Handle) -> Result<()> {
+        self.locks.released(self.inode(call.node()), handle(file));
+        self.file_system.release(handle(file)).await.map_err(errno)
+    }
+
+    async fn fallocate(&self, call: &Call, request: Allocate) -> Result<()> {
+        let mode = convert::fallocate_mode(request.mode).ok_or(Errno::EOPNOTSUPP)?;
+        self.file_system
+            .fallocate(handle(request.handle), request.offset, request.length_bytes, mode, !is_root(call))
+            .await
+            .map_err(errno)
+    }
+
+    async fn lseek(&self, _: &Call, seek: Seek) -> Result<u64> {
+        let offset = u64::try_from(seek.offset).map_err(|_| Errno::ENXIO)?;
+        self.file_system.seek(handle(seek.handle), offset, convert::whence(seek.whence)?).await.map_err(errno)
+    }
+
+    async fn copy_file_range(&self, call: &Call, CopyRange { from, to, length_bytes, .. }: CopyRange) -> Result<u64> {
+        self.note_read(from.0, 0);
+        let copied =
+            self.file_system.copy_range((handle(from.0), from.1), (handle(to.0), to.1), length_bytes, !is_root(call));
+        match copied.await.map_err(errno) {
+            // The kernel then reads and writes. After 0 some kernels would drop the target's dirty pages; EINVAL is an older metanode's.
+            Ok(0) | Err(Errno::EINVAL) => Err(Errno::EOPNOTSUPP),
+            other => other,
+        }
+    }
+
+    async fn ioctl(&self, call: &Call, request: Control) -> Result<Bytes> {
+        chattr::serve(&self.file_system, is_root(call), self.inode(call.node()), request).await
+    }
+
+    async fn getlk(&self, call: &Call, request: Locking) -> Result<Option<Lock>> {
+        Ok(self.locks.get(self.inode(call.node()), &request).await)
+    }
+
+    async fn setlk(&self, call: &Call, request: Locking) -> Result<()> {
+        self.locks.set(self.inode(call.node()), &request, call.interrupted()).await
+    }
+
+    async fn opendir(&self, _: &Call, _: Open) -> Result<Opened> {
+        Ok(Opened { handle: self.directories.open(), ..Opened::default() })
+    }
+
+    async fn readdir(&self, call: &Call, mut request: ReadDirectory) -> Result<Listing> {
+        if let Some(listed) = self.directories.list(&self.file_system, self.inode(call.node()), &mut request).await? {
+            self.access_times.note(&listed, request.flags);
+        }
+        Ok(request.listing)
+    }
+
+    async fn fsyncdir(&self, _: &Call, _: Fsync) -> Result<()> {
+        // Every change of a directory is durable before it is answered (D3, D6).
         Ok(())
     }
 
-    fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let (walks, parent, name) = (Arc::clone(&self.walks), self.inode(parent), bytes_of(name));
-        let answer = walks.entry(request.pid(), parent, &name, Instant::now());
-        self.entry(&self.server, "lookup", reply, |file_system| async move {
-            let asking = match answer {
-                Answer::Known(attributes) => return Ok(attributes),
-                Answer::Ask(asking, _) => asking,
-            };
-            let attributes = file_system.lookup(parent, &name).await?;
-            walks.found(asking, parent, &name, &attributes);
-            Ok(attributes)
-        });
+    async fn releasedir(&self, _: &Call, directory: Handle) -> Result<()> {
+        self.directories.release(directory);
+        Ok(())
     }
 
-    // forget and batch_forget: nothing is counted, so the empty defaults are right.
+    async fn setxattr(&self, call: &Call, request: SetXattr) -> Result<()> {
+        let _change = AclKind::of_xattr(&request.name).map(|_| self.walks.change());
+        xattr::set(&self.file_system, self.inode(call.node()), request).await
+    }
 
-    fn getattr(&self, request: &Request, inode: INodeNo, file: Option<RawHandle>, reply: ReplyAttr) {
-        let (walks, inode) = (Arc::clone(&self.walks), self.inode(inode));
-        if file.is_some() {
-            walks.end(request.pid());
-        }
-        let created = || self.file_system.created_attributes(inode);
-        let answer = walks.attributes(request.pid(), inode, Instant::now(), created);
-        self.attributes(&self.server, "getattr", reply, |file_system| async move {
-            let (asking, names) = match answer {
-                Answer::Known(attributes) => return Ok(attributes),
-                Answer::Ask(asking, names) => (asking, names),
-            };
-            if names.is_empty() {
-                let attributes = file_system.get_attributes(inode).await?;
-                walks.seen(&attributes);
-                return Ok(attributes);
+    async fn getxattr(&self, call: &Call, GetXattr { name, room }: GetXattr) -> Result<Xattr> {
+        let inode = self.inode(call.node());
+        match AclKind::of_xattr(&name) {
+            Some(kind) if self.walks.lacks_acl(call.thread(), inode, kind, Instant::now()) => {
+                return Err(Errno::ENODATA);
             }
-            let (attributes, directories) = file_system.walk(inode, names.clone()).await?;
-            walks.seen(&attributes);
-            walks.walked(asking, inode, names, &directories);
-            Ok(attributes)
-        });
-    }
-
-    fn setattr(
-        &self,
-        request: &Request,
-        inode: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        ctime: Option<SystemTime>,
-        _: Option<RawHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
-        reply: ReplyAttr,
-    ) {
-        let inode = self.inode(inode);
-        // The kernel says by FATTR_KILL_SUIDGID when to drop suid and sgid, and fuser does not pass it on. The kernel sets
-        // it for every change of owner, and for a truncate without CAP_FSETID, which is taken to be: not by root.
-        let changes_owner = uid.is_some() || gid.is_some();
-        let truncates = size.is_some() && request.uid() != 0;
-        let set = SetAttributes {
-            mode: mode.map(convert::permissions),
-            uid,
-            gid,
-            size_bytes: size,
-            atime: atime.map(convert::set_time),
-            mtime: mtime.map(convert::set_time),
-            ctime_ns: ctime.map(convert::from_request_time),
-            kill_suid_sgid: self.agreed.kill_privileges && (changes_owner || truncates),
-        };
-        let change = self.walks.change();
-        self.attributes(self.off_the_way(request), "setattr", reply, |file_system| async move {
-            let _change = change;
-            file_system.set_attributes(inode, set).await
-        });
-    }
-
-    fn readlink(&self, request: &Request, inode: INodeNo, reply: ReplyData) {
-        let (file_system, inode) = (self.file_system.clone(), self.inode(inode));
-        let work = async move { file_system.read_link(inode).await };
-        self.off_the_way(request).serve("readlink", reply, work, |reply, target| reply.data(&target));
-    }
-
-    fn mknod(
-        &self,
-        request: &Request,
-        parent: INodeNo,
-        name: &OsStr,
-        mode: u32,
-        _umask: u32,
-        rdev: u32,
-        reply: ReplyEntry,
-    ) {
-        self.walks.end(request.pid());
-        match convert::new_node(mode, rdev) {
-            Some(node) => self.make_node(reply, request, (parent, name), node, mode),
-            None => reply.error(Errno::EINVAL),
+            Some(_) => {}
+            None => self.walks.end(call.thread()),
         }
+        room.fill(xattr::get(&self.file_system, call, inode, &name).await?)
     }
 
-    fn mkdir(&self, request: &Request, parent: INodeNo, name: &OsStr, mode: u32, _umask: u32, reply: ReplyEntry) {
-        self.make_node(reply, request, (parent, name), NewNode::Directory, mode);
+    async fn listxattr(&self, call: &Call, room: Room) -> Result<Xattr> {
+        room.fill(xattr::list(&self.file_system, is_root(call), self.inode(call.node())).await?)
     }
 
-    fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let (parent, name) = (self.inode(parent), bytes_of(name));
-        self.empty(self.off_the_way(request), "unlink", reply, |file_system| async move {
-            file_system.unlink(parent, &name).await
-        });
+    async fn removexattr(&self, call: &Call, name: Bytes) -> Result<()> {
+        let _change = AclKind::of_xattr(&name).map(|_| self.walks.change());
+        xattr::remove(&self.file_system, self.inode(call.node()), &name).await
     }
 
-    fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let (parent, name) = (self.inode(parent), bytes_of(name));
-        let change = self.walks.change();
-        self.empty(self.off_the_way(request), "rmdir", reply, |file_system| async move {
-            let _change = change;
-            file_system.remove_directory(parent, &name).await
-        });
-    }
-
-    fn symlink(&self, request: &Request, parent: INodeNo, name: &OsStr, target: &Path, reply: ReplyEntry) {
-        let node = NewNode::Symlink(bytes_of(target.as_os_str()));
-        self.make_node(reply, request, (parent, name), node, 0o777);
-    }
-
-    fn rename(
-        &self,
-        request: &Request,
-        parent: INodeNo,
-        name: &OsStr,
-        new_parent: INodeNo,
-        new_name: &OsStr,
-        flags: RenameFlags,
-        reply: ReplyEmpty,
-    ) {
-        let server = self.off_the_way(request);
-        let Some(mode) = convert::rename_mode(flags) else { return reply.error(Errno::EINVAL) };
-        let (parent, name) = (self.inode(parent), bytes_of(name));
-        let (new_parent, new_name) = (self.inode(new_parent), bytes_of(new_name));
-        let change = self.walks.change();
-        self.empty(server, "rename", reply, |file_system| async move {
-            let _change = change;
-            file_system.rename(parent, &name, new_parent, &new_name, mode).await
-        });
-    }
-
-    fn link(&self, request: &Request, inode: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let (inode, parent, name) = (self.inode(inode), self.inode(parent), bytes_of(name));
-        self.entry(self.off_the_way(request), "link", reply, |file_system| async move {
-            file_system.link(inode, parent, &name).await
-        });
-    }
-
-    fn open(&self, request: &Request, inode: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
-        let (file_system, inode) = (self.file_system.clone(), self.inode(inode));
-        let mode = convert::open_mode(flags.0, self.sync_writes);
-        let work = async move { file_system.open(inode, mode).await };
-        self.off_the_way(request).serve("open", reply, work, move |reply, opened| {
-            reply.opened(RawHandle(opened.0), convert::opened_flags(flags.0));
-        });
-    }
-
-    fn create(
-        &self,
-        request: &Request,
-        parent: INodeNo,
-        name: &OsStr,
-        mode: u32,
-        _umask: u32,
-        flags: i32,
-        reply: ReplyCreate,
-    ) {
-        let (file_system, parent, name) = (self.file_system.clone(), self.inode(parent), bytes_of(name));
-        let (owner, permissions) = (Owner { uid: request.uid(), gid: request.gid() }, convert::permissions(mode));
-        let (exclusive, truncate) = (flags & libc::O_EXCL != 0, flags & libc::O_TRUNC != 0);
-        let open = convert::open_mode(flags, self.sync_writes);
-        let work = async move {
-            let (mut made, opened) = file_system.create(parent, &name, permissions, owner, exclusive, open).await?;
-            // The kernel takes the file for new and will not truncate it. Another mount may have made and filled it
-            // since the kernel looked.
-            if truncate && made.size_bytes > 0 {
-                let set = SetAttributes { size_bytes: Some(0), ..SetAttributes::default() };
-                match file_system.set_attributes(made.inode, set).await {
-                    Ok(truncated) => made = truncated,
-                    Err(error) => {
-                        // The kernel will never release what it was not told of.
-                        if let Err(error) = file_system.release(opened).await {
-                            tracing::warn!(%error, "a file was not closed after its truncation failed");
-                        }
-                        return Err(error);
-                    }
-                }
-            }
-            Ok((made, opened))
-        };
-        let (walks, asking) = (Arc::clone(&self.walks), self.walks.asking(request.pid(), Instant::now()));
-        self.off_the_way(request).serve("create", reply, work, move |reply, (made, opened)| {
-            walks.made(asking, made.inode);
-            let flags = convert::opened_flags(flags);
-            reply.created(&ENTRY_VALIDITY, &convert::file_attr(&made), GENERATION, RawHandle(opened.0), flags);
-        });
-    }
-
-    fn read(
-        &self,
-        request: &Request,
-        _: INodeNo,
-        file: RawHandle,
-        offset: u64,
-        size: u32,
-        _: OpenFlags,
-        _: Option<LockOwner>,
-        reply: ReplyData,
-    ) {
-        let (file_system, file) = (self.file_system.clone(), handle(file));
-        let work = async move { file_system.read(file, offset, size).await };
-        self.off_the_way(request).serve("read", reply, work, |reply, pieces| {
-            let data = convert::joined(pieces);
-            count_bytes(Layer::Fuse, "read", data.len());
-            reply.data(&data);
-        });
-    }
-
-    fn write(
-        &self,
-        request: &Request,
-        _: INodeNo,
-        file: RawHandle,
-        offset: u64,
-        data: &[u8],
-        write_flags: WriteFlags,
-        flags: OpenFlags,
-        _: Option<LockOwner>,
-        reply: ReplyWrite,
-    ) {
-        let server = self.off_the_way(request);
-        let Ok(length) = u32::try_from(data.len()) else { return reply.error(Errno::EINVAL) };
-        let (file_system, file) = (self.file_system.clone(), handle(file));
-        // fuser's buffer is the event loop's own and is read into again when this returns.
-        let data = Bytes::copy_from_slice(data);
-        count_bytes(Layer::Fuse, "write", data.len());
-        let kill = write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
-        let at = convert::write_at(offset, flags.0, write_flags.contains(WriteFlags::FUSE_WRITE_CACHE));
-        let work = async move { file_system.write(file, at, data, kill).await };
-        server.serve("write", reply, work, move |reply, ()| reply.written(length));
-    }
-
-    fn flush(&self, request: &Request, _: INodeNo, file: RawHandle, _: LockOwner, reply: ReplyEmpty) {
-        self.empty(self.off_the_way(request), "flush", reply, |file_system| async move {
-            file_system.flush(handle(file)).await
-        });
-    }
-
-    fn release(
-        &self,
-        _: &Request,
-        _: INodeNo,
-        file: RawHandle,
-        _: OpenFlags,
-        _: Option<LockOwner>,
-        _: bool,
-        reply: ReplyEmpty,
-    ) {
-        self.empty(
-            &self.server,
-            "release",
-            reply,
-            |file_system| async move { file_system.release(handle(file)).await },
-        );
-    }
-
-    fn fsync(&self, request: &Request, _: INodeNo, file: RawHandle, _datasync: bool, reply: ReplyEmpty) {
-        self.empty(self.off_the_way(request), "fsync", reply, |file_system| async move {
-            file_system.fsync(handle(file)).await
-        });
-    }
-
-    fn opendir(&self, request: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        self.walks.end(request.pid());
-        reply.opened(RawHandle(self.directories.opened()), FopenFlags::empty());
-    }
-
-    fn readdir(&self, request: &Request, inode: INodeNo, directory: RawHandle, offset: u64, reply: ReplyDirectory) {
-        let at = Position { inode: self.inode(inode), handle: directory.0, offset };
-        listing::serve(
-            self.off_the_way(request),
-            "readdir",
-            &self.file_system,
-            &self.directories,
-            at,
-            listing::Plain(reply),
-        );
-    }
-
-    fn readdirplus(
-        &self,
-        request: &Request,
-        inode: INodeNo,
-        directory: RawHandle,
-        offset: u64,
-        reply: ReplyDirectoryPlus,
-    ) {
-        let at = Position { inode: self.inode(inode), handle: directory.0, offset };
-        listing::serve(
-            self.off_the_way(request),
-            "readdirplus",
-            &self.file_system,
-            &self.directories,
-            at,
-            listing::Plus(reply),
-        );
-    }
-
-    fn releasedir(&self, _: &Request, _: INodeNo, directory: RawHandle, _: OpenFlags, reply: ReplyEmpty) {
-        self.directories.released(directory.0);
-        reply.ok();
-    }
-
-    fn fsyncdir(&self, request: &Request, _: INodeNo, _: RawHandle, _datasync: bool, reply: ReplyEmpty) {
-        self.walks.end(request.pid());
-        // Every change of a directory is durable before it is answered (D3, D6).
-        reply.ok();
-    }
-
-    fn statfs(&self, request: &Request, _: INodeNo, reply: ReplyStatfs) {
-        let file_system = self.file_system.clone();
-        let work = async move { file_system.stat_file_system().await };
-        self.off_the_way(request).serve("statfs", reply, work, adapter::tell_space);
-    }
-
-    fn setxattr(
-        &self,
-        request: &Request,
-        inode: INodeNo,
-        name: &OsStr,
-        value: &[u8],
-        flags: i32,
-        _position: u32,
-        reply: ReplyEmpty,
-    ) {
-        let server = self.off_the_way(request);
-        if let Some(errno) = convert::xattr_refusal(name.as_bytes()) {
-            return reply.error(errno);
-        }
-        let Some(mode) = convert::xattr_mode(flags) else { return reply.error(Errno::EINVAL) };
-        let (inode, name, value) = (self.inode(inode), bytes_of(name), Bytes::copy_from_slice(value));
-        self.empty(server, "setxattr", reply, |file_system| async move {
-            file_system.set_xattr(inode, &name, value, mode).await
-        });
-    }
-
-    fn getxattr(&self, request: &Request, inode: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
-        self.xattr(self.off_the_way(request), self.inode(inode), name, size, reply);
-    }
-
-    fn listxattr(&self, request: &Request, inode: INodeNo, size: u32, reply: ReplyXattr) {
-        let inode = self.inode(inode);
-        self.xattr_bytes(self.off_the_way(request), "listxattr", size, reply, |file_system| async move {
-            Ok(convert::xattr_list(&file_system.list_xattr(inode).await?).into())
-        });
-    }
-
-    fn removexattr(&self, request: &Request, inode: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let server = self.off_the_way(request);
-        if let Some(errno) = convert::xattr_refusal(name.as_bytes()) {
-            return reply.error(errno);
-        }
-        let (inode, name) = (self.inode(inode), bytes_of(name));
-        self.empty(
-            server,
-            "removexattr",
-            reply,
-            |file_system| async move { file_system.remove_xattr(inode, &name).await },
-        );
-    }
-
-    fn fallocate(
-        &self,
-        request: &Request,
-        _: INodeNo,
-        file: RawHandle,
-        offset: u64,
-        length: u64,
-        mode: i32,
-        reply: ReplyEmpty,
-    ) {
-        let server = self.off_the_way(request);
-        let Some(mode) = convert::fallocate_mode(mode) else { return reply.error(Errno::EOPNOTSUPP) };
-        self.empty(server, "fallocate", reply, |file_system| async move {
-            file_system.fallocate(handle(file), offset, length, mode).await
-        });
-    }
-
-    fn lseek(&self, request: &Request, _: INodeNo, file: RawHandle, offset: i64, whence: i32, reply: ReplyLseek) {
-        let server = self.off_the_way(request);
-        // The kernel answers the other kinds itself.
-        let whence = match whence {
-            libc::SEEK_DATA => Whence::Data,
-            libc::SEEK_HOLE => Whence::Hole,
-            _ => return reply.error(Errno::EINVAL),
-        };
-        let Ok(offset) = u64::try_from(offset) else { return reply.error(Errno::ENXIO) };
-        let file_system = self.file_system.clone();
-        let work = async move {
-            let found = file_system.seek(handle(file), offset, whence).await?;
-            i64::try_from(found).map_err(|_| Refusal(Errno::EOVERFLOW))
-        };
-        server.serve("lseek", reply, work, |reply, found| reply.offset(found));
-    }
-
-    fn copy_file_range(
-        &self,
-        request: &Request,
-        _: INodeNo,
-        _: RawHandle,
-        _: u64,
-        _: INodeNo,
-        _: RawHandle,
-        _: u64,
-        _: u64,
-        _: CopyFileRangeFlags,
-        reply: ReplyWrite,
-    ) {
-        self.walks.end(request.pid());
-        // The kernel then copies by reading and writing, and asks no more.
-        reply.error(Errno::ENOSYS);
-    }
-
-    fn ioctl(
-        &self,
-        request: &Request,
-        _: INodeNo,
-        _: RawHandle,
-        _: IoctlFlags,
-        _: u32,
-        _: &[u8],
-        _: u32,
-        reply: ReplyIoctl,
-    ) {
-        self.walks.end(request.pid());
-        reply.error(Errno::ENOTTY);
+    async fn statfs(&self, _: &Call, (): ()) -> Result<Space> {
+        Ok(convert::space(self.file_system.stat_file_system().await.map_err(errno)?))
     }
 }

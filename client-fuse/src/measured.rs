@@ -1,12 +1,14 @@
-//! Measurements of a mount, for everybody who may use it.
+//! Measurements and unanswered requests of a mount, for everybody who may use it.
 
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
 /// Extended attribute that every file and directory of a mount has for it.
-pub(crate) const MEASURED_XATTR: &str = "holdfast.measured";
+pub(crate) const MEASURED_XATTR: &CStr = c"holdfast.measured";
+/// Likewise. The kernel checks no permission in this namespace, so that the root answers while the cluster does not.
+pub(crate) const REQUESTS_XATTR: &CStr = c"system.holdfast.requests";
 /// Largest value of an extended attribute that the kernel passes on.
 const VALUE_BYTES_MAX: usize = 64 << 10;
 
@@ -15,8 +17,42 @@ const VALUE_BYTES_MAX: usize = 64 << 10;
 /// # Errors
 /// It is in no volume of Holdfast.
 pub fn measured(path: &Path) -> io::Result<String> {
+    ask(path, MEASURED_XATTR)
+}
+
+/// A request of the kernel that a mount has not answered yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Request {
+    /// As `holdfast profile` names it.
+    pub operation: String,
+    /// Its inode, or the directory of its name; 1 is the root of the mount.
+    pub inode: u64,
+    /// The thread that waits; 0 if none does.
+    pub thread: u64,
+    /// Time since it came.
+    pub age_ms: u64,
+}
+
+/// Asks the mount that has this path for its unanswered requests: the oldest thousand.
+///
+/// # Errors
+/// It is in no volume of Holdfast.
+pub fn requests(path: &Path) -> io::Result<Vec<Request>> {
+    let parse = |line: &str| {
+        let (operation, numbers) = line.split_once(' ')?;
+        let mut numbers = numbers.split(' ').map_while(|word| word.parse().ok());
+        Some(Request {
+            operation: operation.to_owned(),
+            inode: numbers.next()?,
+            thread: numbers.next()?,
+            age_ms: numbers.next()?,
+        })
+    };
+    Ok(ask(path, REQUESTS_XATTR)?.lines().filter_map(parse).collect())
+}
+
+fn ask(path: &Path, name: &CStr) -> io::Result<String> {
     let path = CString::new(path.as_os_str().as_bytes())?;
-    let name = CString::new(MEASURED_XATTR)?;
     let mut value = vec![0_u8; VALUE_BYTES_MAX];
     // SAFETY: both strings end with a zero, and the kernel writes no more than the length of `value`.
     let length = unsafe { libc::getxattr(path.as_ptr(), name.as_ptr(), value.as_mut_ptr().cast(), value.len()) };

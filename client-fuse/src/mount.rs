@@ -1,8 +1,5 @@
 //! Putting a volume into the file system tree, and taking it out again.
 //!
-//! We mount by mount(2) ourselves and hand fuser the open device: a session that mounted by itself would, when it is
-//! dropped, unmount whatever is mounted there by then, and its handle would be used up by an unmount that fails.
-//!
 //! The order in which to stop: [`FileSystem::sync_all`], so that everything written is durable while errors can still be
 //! reported; [`Mount::unmount`], in which the kernel writes back what is dirty in mappings; [`FileSystem::shutdown`], which
 //! flushes that. The kernel sends nothing at an unmount that could wait for us, so umount(8) from outside returns before
@@ -22,14 +19,13 @@ pub use options::{MountOptions, OptionError};
 pub use point::{MountError, MountPoint};
 
 use crate::fuse::Adapter;
-use fuser::{Session, SessionACL};
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
+use holdfast_fuse::{Operations, Session};
 use mountinfo::{Device, MountEntry};
 use nix::errno::Errno;
 use nix::mount::MntFlags;
 use std::io::{self, ErrorKind};
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -38,8 +34,6 @@ use tokio::sync::watch;
 /// Type of the mounts in the kernel's list, in `findmnt` and in fstab.
 pub(crate) const FILE_SYSTEM_TYPE: &str = "fuse.holdfast";
 const FUSE_DEVICE: &str = "/dev/fuse";
-/// Threads that read requests. They only parse, copy and hand over; two keep up with what two cores ask.
-const EVENT_LOOPS: usize = 2;
 /// Longest time for umount(2). Together with a second, lazy one it leaves time for flushing within the 20 s in which a
 /// process that is told to stop has to.
 const UNMOUNT_LIMIT: Duration = Duration::from_secs(6);
@@ -53,7 +47,7 @@ pub enum SessionEnd {
     Unmounted,
     /// The connection was aborted.
     Aborted,
-    /// The event loops failed; what was mounted has been detached.
+    /// A queue failed; what was mounted has been detached.
     Failed(String),
 }
 
@@ -123,12 +117,12 @@ impl Mount {
         options: &MountOptions,
         runtime: Handle,
     ) -> Result<Self, MountError> {
-        let adapter = Adapter::new(directory, runtime, options.sync_writes());
+        let adapter = Adapter::new(directory, runtime, options.sync_writes(), options.access_policy());
         Self::start_serving(adapter, source, point, options)
     }
 
     fn start_serving(
-        adapter: impl fuser::Filesystem,
+        adapter: impl Operations,
         source: &str,
         point: &MountPoint,
         options: &MountOptions,
@@ -136,7 +130,8 @@ impl Mount {
         let failed = |cause| MountError::Failed { path: point.path().to_owned(), cause };
         let device = kernel::mount(source, point.path(), options)?;
         let place = Place::of_new(point.path()).map_err(failed)?;
-        let started = session(adapter, device, options).and_then(|session| place.clone().serve(session));
+        let session = Session::on_device(adapter, device, options.transport());
+        let started = session.and_then(|session| place.clone().serve(session));
         match started {
             Ok(ended) => {
                 control::widen_read_ahead(place.device);
@@ -219,17 +214,6 @@ impl Drop for Mount {
     }
 }
 
-/// Answers the kernel's first request.
-fn session<F: fuser::Filesystem>(adapter: F, device: OwnedFd, options: &MountOptions) -> io::Result<Session<F>> {
-    let mut config = fuser::Config::default();
-    config.n_threads = Some(EVENT_LOOPS);
-    // With a device of its own for each event loop, the requests of one that dies are ended by the kernel.
-    config.clone_fd = true;
-    let acl = if options.allow_other(kernel::is_root()) { SessionACL::All } else { SessionACL::Owner };
-    config.acl = acl;
-    Session::from_fd(adapter, device, acl, config)
-}
-
 /// A mount of ours, known by more than its path: by then another may be mounted there.
 #[derive(Clone, Debug)]
 struct Place {
@@ -256,7 +240,8 @@ impl Place {
     }
 
     /// Starts the session's thread. It ends when the file system is gone from every mount namespace.
-    fn serve<F: fuser::Filesystem>(self, session: Session<F>) -> io::Result<watch::Receiver<Option<SessionEnd>>> {
+    fn serve<F: Operations>(self, session: Session<F>) -> io::Result<watch::Receiver<Option<SessionEnd>>> {
+        tracing::debug!(settings = ?session.settings(), "the kernel has agreed");
         let (sender, ended) = watch::channel(None);
         std::thread::Builder::new().name("holdfast-fuse".into()).spawn(move || {
             let outcome = session.run();

@@ -10,7 +10,7 @@ use crate::network::Network;
 use crate::runtime::{Runtime, TokioRuntime};
 use crate::shell::Running;
 use crate::{Attributes, Error, FileHandle, FileSystemStat, NodeKind};
-use holdfast_common::{InodeId, SessionId};
+use holdfast_common::{InodeFlags, InodeId, SessionId};
 use holdfast_proto::control::Volume;
 use holdfast_proto::meta::{Attr, Kind, MutateResponse, ReadResponse, StatFs, mutation, read_request};
 use std::sync::Arc;
@@ -192,6 +192,7 @@ fn attributes_of(attr: &Attr) -> Result<Attributes, Error> {
         uid: attr.uid,
         gid: attr.gid,
         rdev: attr.rdev,
+        flags: InodeFlags::from_bits_retain(attr.flags),
         size_bytes: attr.size_bytes,
         mapped_bytes: attr.mapped_bytes,
         atime_ns: attr.atime_ns,

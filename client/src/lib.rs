@@ -8,6 +8,7 @@ mod chunk_reader;
 mod core;
 mod error;
 mod file_system;
+pub mod locks;
 mod mount;
 pub mod network;
 mod paths;
@@ -22,6 +23,6 @@ pub use file_system::FileSystem;
 pub use holdfast_transport::begin;
 pub use mount::MountConfig;
 pub use types::{
-    Attributes, DirectoryEntry, FallocateMode, FileHandle, FileSystemStat, NewNode, NodeKind, OpenMode, RenameMode,
-    SetAttributes, SetTime, Whence, WriteAt, XattrMode,
+    Attributes, DirectoryEntry, DirectoryPage, FallocateMode, FileHandle, FileSystemStat, NewMode, NewNode, NodeKind,
+    OpenMode, RenameMode, SetAttributes, SetTime, Whence, WriteAt, XattrMode,
 };

@@ -1,7 +1,7 @@
 //! Arguments and results of the library: attributes, entries, modes.
 
 use bytes::Bytes;
-use holdfast_common::InodeId;
+use holdfast_common::{InodeFlags, InodeId, Owner};
 
 /// An open file. Valid from open or create to release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -43,6 +43,8 @@ pub struct Attributes {
     pub gid: u32,
     /// Device number; 0 but for device nodes.
     pub rdev: u32,
+    /// Protection, and which ACLs there are.
+    pub flags: InodeFlags,
     /// Size, with what this client has written and not yet flushed.
     pub size_bytes: u64,
     /// Bytes that have data, by 4 KiB.
@@ -74,6 +76,21 @@ pub enum NewNode {
     CharDevice(u32),
     /// A block device of this number.
     BlockDevice(u32),
+}
+
+/// Permissions of a new inode. A plain number has no umask.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NewMode {
+    /// With suid, sgid and sticky.
+    pub bits: u32,
+    /// Taken from them, unless the directory has a default ACL.
+    pub umask: u32,
+}
+
+impl From<u32> for NewMode {
+    fn from(bits: u32) -> Self {
+        Self { bits, umask: 0 }
+    }
 }
 
 /// A time to set.
@@ -141,6 +158,13 @@ pub enum RenameMode {
     NoReplace,
     /// Both must exist and change places.
     Exchange,
+    /// The old name becomes a character device 0:0 of this owner, for overlayfs.
+    Whiteout {
+        /// Of the device.
+        owner: Owner,
+        /// A target that exists is an error.
+        no_replace: bool,
+    },
 }
 
 /// fallocate(2)'s modes that a log-structured file can have.
@@ -193,6 +217,19 @@ pub struct DirectoryEntry {
     /// adapter has room for "." and "..".
     pub cookie: u64,
     /// Attributes of that inode, if they were asked for.
+    pub attributes: Option<Attributes>,
+}
+
+/// A part of a directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DirectoryPage {
+    /// In the order of their cookies; at least one, unless none is left.
+    pub entries: Vec<DirectoryEntry>,
+    /// No entry follows.
+    pub is_last: bool,
+    /// Names that are made later have this cookie or a higher one.
+    pub next_cookie: u64,
+    /// Of the directory itself; older metanodes do not say.
     pub attributes: Option<Attributes>,
 }
 

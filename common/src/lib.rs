@@ -2,6 +2,7 @@
 
 mod ascending;
 pub mod checksum;
+mod flags;
 mod ids;
 pub mod limits;
 mod number;
@@ -12,6 +13,7 @@ mod raft;
 mod random;
 
 pub use ascending::Ascending;
+pub use flags::{AclKind, InodeFlags};
 pub use ids::{
     ChunkId, ClusterId, DiskId, Epoch, FormatNonce, GroupId, Incarnation, InodeId, NodeId, Nonce, Owner, ReplicaId,
     SessionId, VolumeId,

@@ -22,6 +22,8 @@ pub const XATTR_VALUE_BYTES_MAX: usize = 64 << 10;
 pub const XATTR_LIST_BYTES_MAX: usize = 64 << 10;
 /// The extended attribute that holds a program's capabilities: the kernel looks for it before it writes to a file.
 pub const CAPABILITY_XATTR: &[u8] = b"security.capability";
+/// Most access times in one entry of a table's log.
+pub const ACCESSES_MAX: usize = 1024;
 /// Most names of one inode (ext4 allows 65,000; a u32 is kept honest well above).
 pub const LINKS_MAX: u32 = 1 << 20;
 /// Largest file: the largest offset that fits Linux's signed 64-bit loff_t, rounded down to a page.

@@ -7,6 +7,7 @@
 mod damage;
 mod edits;
 mod frames;
+mod fuse;
 mod hello;
 mod input;
 mod log;
@@ -38,6 +39,7 @@ const fn target(name: &'static str, run: fn(&[u8]), allocation_bytes_max: usize,
 pub const TARGETS: &[Target] = &[
     // A body may be as long as the transport's limit.
     target("frames", frames::run, 17 << 20, 1000),
+    target("fuse", fuse::run, 2 << 20, 300),
     target("hello", hello::run, 1 << 16, 1000),
     target("log", log::run, 1 << 20, 300),
     // A datanode reads as much at once as a frame takes.

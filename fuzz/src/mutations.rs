@@ -5,10 +5,11 @@ use holdfast_common::limits::PAGE_BYTES;
 use holdfast_metanode::FEATURE_LEVEL;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
-    AddGroups, AssignSlot, BlockGroup, ChunkRecord, CloseSession, Commit, Configure, CreateNode, ExpireSessions,
-    Extent, Fallocate, FileCommit, FillSlot, ForgetChunks, FreeDead, GroupSlot, Link, Move, MoveDisk, OpenSession,
-    RaiseFeatureLevel, RaiseFloor, ReapOrphans, RemoveXattr, Rename, Repack, ReserveChunks, ReserveQuota, SetAttr,
-    SetGroupState, SetXattr, Swept, TakeChunks, Unlink, VacateSlot,
+    Access, AddGroups, AssignSlot, BlockGroup, ChunkRecord, CloseSession, Commit, Configure, CopyRange, CreateNode,
+    ExpireSessions, Extent, Fallocate, FileCommit, FillSlot, ForgetChunks, FreeDead, GroupSlot, Link, Move, MoveDisk,
+    NoteAccesses, OpenSession, Protect, RaiseFeatureLevel, RaiseFloor, ReapOrphans, RemoveXattr, Rename, Repack,
+    ReserveChunks, ReserveQuota, SetAcl, SetAttr, SetGroupState, SetXattr, Swept, TakeChunks, Unlink, VacateSlot,
+    Whiteout,
 };
 
 use crate::input::Input;
@@ -32,7 +33,11 @@ fn kind(input: &mut Input<'_>) -> i32 {
 
 /// Anything that a client may send.
 pub(crate) fn of_client(input: &mut Input<'_>) -> Op {
-    match input.byte() % 16 {
+    let choice = input.byte();
+    if choice >= 208 {
+        return of_level_8(input);
+    }
+    match choice % 16 {
         0 => Op::OpenSession(OpenSession { client_key: name(input), description: String::new() }),
         1 => Op::CloseSession(CloseSession {}),
         2 | 3 => create(input),
@@ -45,6 +50,7 @@ pub(crate) fn of_client(input: &mut Input<'_>) -> Op {
             new_name: name(input),
             no_replace: input.is_set(),
             exchange: input.is_set(),
+            whiteout: (choice >= 160).then(Whiteout::default),
         }),
         7 => set_attr(input),
         8 => Op::Fallocate(Fallocate {
@@ -54,6 +60,7 @@ pub(crate) fn of_client(input: &mut Input<'_>) -> Op {
             mode: i32::from(input.byte() % 4),
             keep_size: input.is_set(),
             available_bytes: input.maybe(),
+            kill_suid_sgid: true,
         }),
         9 => Op::SetXattr(SetXattr {
             inode: input.number(),
@@ -67,6 +74,34 @@ pub(crate) fn of_client(input: &mut Input<'_>) -> Op {
         12 => Op::ReserveQuota(ReserveQuota { bytes: input.number() }),
         _ => Op::Commit(Commit { chunks: input.list(3, chunk), files: input.list(3, file) }),
     }
+}
+
+fn of_level_8(input: &mut Input<'_>) -> Op {
+    let inode = input.number();
+    match input.byte() % 6 {
+        0 => Op::Create(CreateNode { parent: inode, kind: kind(input), unnamed: true, ..CreateNode::default() }),
+        1 => Op::SetAcl(SetAcl { inode, is_default: input.is_set(), kill_sgid: input.is_set(), value: acl(input) }),
+        2 => Op::Protect(Protect { inode, flags: input.number32() }),
+        3 => Op::NoteAccesses(NoteAccesses { accesses: vec![Access { inode, atime_ns: signed(input.number()) }] }),
+        _ => Op::CopyRange(CopyRange {
+            inode,
+            offset: offset(input),
+            from_inode: input.number(),
+            from_offset: offset(input),
+            kill_suid_sgid: true,
+            length_bytes: offset(input),
+        }),
+    }
+}
+
+/// Entries of some of the tags, in their order.
+fn acl(input: &mut Input<'_>) -> Bytes {
+    let tags = input.byte();
+    let entries = (0..8)
+        .map(|bit| tags & 1 << bit)
+        .filter(|tag| *tag != 0)
+        .flat_map(|tag| [tag, 0, input.byte() % 9, 0, 0, 0, 0, 0]);
+    [2, 0, 0, 0].into_iter().chain(entries).collect()
 }
 
 /// Mostly near the start of a file, on and off the borders of pages.
@@ -87,6 +122,8 @@ fn create(input: &mut Input<'_>) -> Op {
         target: name(input),
         exclusive: input.is_set(),
         open: input.is_set(),
+        masked_mode: 0o022,
+        unnamed: false,
     })
 }
 

@@ -115,3 +115,8 @@ fn every_target_is_run_here() {
     let missing = TARGETS.iter().find(|target| !source.contains(&format!("hold(\"{}\")", target.name)));
     assert!(missing.is_none_or(|target| panic!("{} has no test here", target.name)));
 }
+
+#[test]
+fn every_request_of_a_hostile_kernel_is_answered_once() {
+    hold("fuse");
+}

@@ -5,10 +5,12 @@
 //! first of them and is refused (decision 12). Nothing here names a clock, a file, randomness or a hash map; time, ids and
 //! choices ride in the command. Readers return what a linearizable read may answer once a read barrier has passed.
 
+mod acl;
 mod allocate;
 mod attributes;
 mod check;
 mod commit;
+mod copy;
 mod dead;
 mod digest;
 mod extents;
@@ -20,6 +22,7 @@ mod key;
 mod level;
 mod namespace;
 mod owed;
+mod protection;
 mod read;
 mod records;
 mod rename;
@@ -277,6 +280,7 @@ impl Table {
     }
 
     fn dispatch(&mut self, op: &Op, session: SessionId, now_ns: i64) -> Outcome<MutateResponse> {
+        self.check_protection(op)?;
         match op {
             Op::OpenSession(op) => self.open_session(op, now_ns),
             Op::CloseSession(_) => self.close_session(session),
@@ -289,6 +293,10 @@ impl Table {
             Op::Fallocate(op) => self.fallocate(op, now_ns),
             Op::SetXattr(op) => self.set_xattr(op, now_ns),
             Op::RemoveXattr(op) => self.remove_xattr(op, now_ns),
+            Op::SetAcl(op) => self.set_acl(op, now_ns),
+            Op::Protect(op) => self.protect(op, now_ns),
+            Op::CopyRange(op) => self.copy_range(op, now_ns),
+            Op::NoteAccesses(op) => self.note_accesses(op, now_ns),
             Op::ReserveChunks(op) => self.reserve_chunks(op, session),
             Op::ReserveQuota(op) => self.reserve_quota(op, session),
             Op::Refuse(_) => Err(Code::NoSpace.into()),
@@ -344,6 +352,10 @@ pub fn is_leader_only(op: &Op) -> bool {
         | Op::Fallocate(_)
         | Op::SetXattr(_)
         | Op::RemoveXattr(_)
+        | Op::SetAcl(_)
+        | Op::Protect(_)
+        | Op::CopyRange(_)
+        | Op::NoteAccesses(_)
         | Op::ReserveChunks(_)
         | Op::ReserveQuota(_)
         | Op::Import(_)
@@ -378,6 +390,8 @@ pub fn frees(op: &Op) -> bool {
         | Op::SetAttr(_)
         | Op::Commit(_)
         | Op::RemoveXattr(_)
+        | Op::Protect(_)
+        | Op::NoteAccesses(_)
         | Op::Refuse(_) => true,
         Op::Fallocate(op) => op.mode() == FallocateMode::PunchHole,
         Op::ReserveQuota(op) => op.bytes == 0,
@@ -387,6 +401,8 @@ pub fn frees(op: &Op) -> bool {
         | Op::Create(_)
         | Op::Link(_)
         | Op::SetXattr(_)
+        | Op::SetAcl(_)
+        | Op::CopyRange(_)
         | Op::ReserveChunks(_) => false,
     }
 }

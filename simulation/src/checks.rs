@@ -149,6 +149,7 @@ pub(crate) fn coverage(world: &World) -> Coverage {
     coverage.reaped_orphans = truth.reaped;
     coverage.nameless_files = truth.nameless;
     coverage.truncated_by_another = truth.meddled;
+    coverage.ranges_copied = truth.chunks.copied;
     coverage.over_quota = truth.over_quota;
     coverage.refused_growth = truth.room.refused_growth;
     (coverage.volumes_made, coverage.volumes_deleted) = (truth.volumes.made, truth.volumes.deleted);

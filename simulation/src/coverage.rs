@@ -92,6 +92,8 @@ coverage! {
     truncated_by_another,
     /// Writes refused for want of quota.
     over_quota,
+    /// Ranges that came to share the chunks of others.
+    ranges_copied,
     /// Metanodes that were to give their tables to others.
     moves,
     /// Changes of volume managers that came to their end.

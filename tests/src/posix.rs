@@ -1,9 +1,11 @@
 //! System calls that the standard library lacks, with `io::Result`s, for claims about POSIX.
 
+use nix::errno::Errno;
+use nix::fcntl::{AT_FDCWD, AtFlags};
 use std::ffi::CString;
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, FromRawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
@@ -234,13 +236,73 @@ pub fn try_flock(file: &File) -> io::Result<bool> {
 /// # Errors
 /// The system's, but for being held by another.
 pub fn try_lock_bytes(file: &File, start: u64, length: u64) -> io::Result<bool> {
-    // SAFETY: flock is plain data, for which zeros are valid.
-    let mut lock: libc::flock = unsafe { std::mem::zeroed() };
-    lock.l_type = i16::try_from(libc::F_WRLCK).expect("a small constant");
-    lock.l_whence = i16::try_from(libc::SEEK_SET).expect("a small constant");
-    (lock.l_start, lock.l_len) = (offset(start), offset(length));
+    granted(lock_bytes(file, libc::F_OFD_SETLK, libc::F_WRLCK, (start, length)).map(drop))
+}
+
+/// `fcntl(2)` with a lock of a kind at a start and of a length. Answers the lock as the call left it.
+///
+/// # Errors
+/// The system's.
+pub fn lock_bytes(file: &File, command: i32, kind: i32, (start, length): (u64, u64)) -> io::Result<libc::flock> {
+    let l_type = i16::try_from(kind).expect("a small constant");
+    let mut lock = libc::flock { l_type, l_whence: 0, l_start: offset(start), l_len: offset(length), l_pid: 0 };
     // SAFETY: the descriptor is open as long as the file is borrowed, and the lock is valid during the call.
-    granted(check(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_SETLK, &raw const lock) }))
+    check(unsafe { libc::fcntl(file.as_raw_fd(), command, &raw mut lock) }).map(|()| lock)
+}
+
+/// `linkat(2)` of an open file.
+///
+/// # Errors
+/// The system's.
+pub fn link_open(file: &File, to: &Path) -> io::Result<()> {
+    let from = format!("/proc/self/fd/{}", file.as_raw_fd());
+    Ok(nix::unistd::linkat(AT_FDCWD, Path::new(&from), AT_FDCWD, to, AtFlags::AT_SYMLINK_FOLLOW)?)
+}
+
+/// `copy_file_range(2)` between files at offsets.
+///
+/// # Errors
+/// The system's.
+pub fn copy_range(from: (&File, u64), to: (&File, u64), length: usize) -> io::Result<usize> {
+    let (mut from_at, mut to_at) = (offset(from.1), offset(to.1));
+    // SAFETY: the descriptors are open as long as the files are borrowed, and the offsets are valid during the call.
+    let copied = unsafe {
+        libc::copy_file_range(from.0.as_raw_fd(), &raw mut from_at, to.0.as_raw_fd(), &raw mut to_at, length, 0)
+    };
+    usize::try_from(copied).map_err(|_| io::Error::last_os_error())
+}
+
+/// `struct file_handle`, as an NFS server gives it out.
+pub struct Exported([u32; 18]);
+
+impl Exported {
+    /// `name_to_handle_at(2)`.
+    ///
+    /// # Errors
+    /// The system's.
+    pub fn of(path: &Path) -> io::Result<Self> {
+        let (mut words, mut mount, path) = ([64; 18], 0_i32, text(path));
+        // SAFETY: the first word says that 64 bytes follow the second; the path is a C string.
+        let named = unsafe {
+            libc::syscall(libc::SYS_name_to_handle_at, libc::AT_FDCWD, path.as_ptr(), &raw mut words, &raw mut mount, 0)
+        };
+        Errno::result(named)?;
+        Ok(Self(words))
+    }
+
+    /// `open_by_handle_at(2)` on the mount that has a directory.
+    ///
+    /// # Errors
+    /// The system's.
+    pub fn open(&self, on: &Path) -> io::Result<File> {
+        let on = File::open(on)?;
+        // SAFETY: the handle is as the kernel made it, and is only read.
+        let opened = Errno::result(unsafe {
+            libc::syscall(libc::SYS_open_by_handle_at, on.as_raw_fd(), &raw const self.0, libc::O_CLOEXEC)
+        })?;
+        // SAFETY: the descriptor is new, and nothing else knows it.
+        Ok(unsafe { File::from_raw_fd(opened.try_into().expect("a descriptor")) })
+    }
 }
 
 fn granted(result: io::Result<()>) -> io::Result<bool> {
@@ -249,4 +311,10 @@ fn granted(result: io::Result<()>) -> io::Result<bool> {
         Err(error) if matches!(error.raw_os_error(), Some(libc::EWOULDBLOCK | libc::EACCES)) => Ok(false),
         Err(error) => Err(error),
     }
+}
+
+/// Whether the kernel offers FUSE over io_uring. That is a setting of the whole machine, which no test changes.
+#[must_use]
+pub fn offers_uring() -> bool {
+    std::fs::read("/sys/module/fuse/parameters/enable_uring").is_ok_and(|setting| setting.starts_with(b"Y"))
 }

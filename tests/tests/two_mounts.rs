@@ -1,13 +1,14 @@
-//! Two mounts of one volume: what one closed, the other opens, at once. Nothing here waits or looks twice.
+//! Two mounts of one volume: what one closed, the other opens, at once. Only an access time is waited for.
 #![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::manifest::Manifest;
-use holdfast_tests::posix::errno;
-use holdfast_tests::random;
+use holdfast_tests::posix::{Exported, errno, link_open};
 use holdfast_tests::{Claim, Mounted, Room, attribute, claims, tree};
+use holdfast_tests::{Run, random, wait};
 use std::fs::{self, OpenOptions};
 use std::io::Write;
-use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -25,6 +26,10 @@ const CLAIMS: &[Claim] = &claims![
     60 => a_file_removed_by_one_stays_readable_for_the_other_that_has_it_open,
     90 => a_tree_made_by_one_is_the_same_tree_for_the_other,
     60 => a_read_only_mount_reads_and_refuses_to_write,
+    60 => a_file_handle_opens_on_a_mount_that_has_never_seen_the_file,
+    60 => a_read_on_one_becomes_the_access_time_on_the_other,
+    60 => a_copy_shares_its_chunks_and_outlives_its_source,
+    60 => a_file_that_one_links_has_its_bytes_for_the_other,
 ];
 
 fn main() -> ExitCode {
@@ -274,4 +279,43 @@ fn a_read_only_mount_reads_and_refuses_to_write(room: &mut Room) {
     assert_eq!(errno(fs::write(two.join("other"), "y")), libc::EROFS);
     assert_eq!(errno(fs::remove_file(two.join("file"))), libc::EROFS);
     second.unmount();
+}
+
+fn a_file_handle_opens_on_a_mount_that_has_never_seen_the_file(room: &mut Room) {
+    let (one, two, second) = both(room);
+    Run::shell("mkdir -p a/b/c; echo kept > a/file; touch gone").within(&one).ok();
+    let [file, directory, gone] = ["a/file", "a/b/c", "gone"].map(|name| Exported::of(&one.join(name)).unwrap());
+    fs::remove_file(one.join("gone")).unwrap();
+    assert_eq!(std::io::read_to_string(file.open(second.point()).unwrap()).unwrap(), "kept\n");
+    let directory = directory.open(second.point()).unwrap();
+    assert_eq!(fs::read_link(format!("/proc/self/fd/{}", directory.as_raw_fd())).unwrap(), two.join("a/b/c"));
+    assert_eq!(errno(gone.open(second.point())), libc::ESTALE);
+}
+
+fn a_read_on_one_becomes_the_access_time_on_the_other(room: &mut Room) {
+    let (one, two, _second) = both(room);
+    Run::shell("echo x | tee read set; touch -a -d @7 read set; cat set; touch -a -d @8 set; cat read")
+        .within(&one)
+        .ok();
+    let atime = |name| fs::metadata(two.join(name)).unwrap().atime();
+    wait::for_state("the time of the read arrives", wait::seconds(30), || atime("read") > 7);
+    assert_eq!(atime("set"), 8, "a time that was set after a read stays");
+}
+
+fn a_copy_shares_its_chunks_and_outlives_its_source(room: &mut Room) {
+    let (one, two, _second) = both(room);
+    let bytes = random::Random::new(3).bytes(8 << 20);
+    fs::write(one.join("source"), &bytes).unwrap();
+    Run::shell("cp --reflink=auto source copy").within(&one).ok();
+    let chunks = |name| Run::holdfast().args(["info", "--json", name]).within(&one).end().json()[0]["chunks"].take();
+    assert_eq!(chunks("copy").as_array().unwrap(), chunks("source").as_array().unwrap());
+    fs::write(one.join("source"), "other").unwrap();
+    assert!(fs::read(two.join("copy")).unwrap() == bytes);
+}
+
+fn a_file_that_one_links_has_its_bytes_for_the_other(room: &mut Room) {
+    let (one, two, _second) = both(room);
+    let mut file = OpenOptions::new().write(true).custom_flags(libc::O_TMPFILE).open(&one).unwrap();
+    file.write_all(b"whole").and_then(|()| link_open(&file, &one.join("file"))).unwrap();
+    assert_eq!(fs::read(two.join("file")).unwrap(), b"whole");
 }

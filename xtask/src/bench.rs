@@ -20,6 +20,9 @@ pub(crate) struct Arguments {
     /// Figures to measure in each pair
     #[arg(long, value_enum, default_value_t = Set::Short, requires = "against")]
     set: Set,
+    /// Measure a FUSE file system in memory too, to see what FUSE itself allows
+    #[arg(long, conflicts_with = "against")]
+    ceiling: bool,
     /// Write all figures to this file
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -46,6 +49,10 @@ fn run_once(arguments: &Arguments, release: &Path) -> Result<ExitCode> {
     let bench = release.join("holdfast-bench");
     let mut command = Command::new(&bench);
     command.args(["run", "--holdfast"]).arg(release.join("holdfast")).args(&arguments.arguments);
+    if arguments.ceiling {
+        command::build(&["--release", "--package", "holdfast-fuse", "--example", "memory"])?;
+        command.arg("--ceiling").arg(release.join("examples/memory"));
+    }
     if let Some(json) = &arguments.json {
         command.arg("--json").arg(json);
     }

@@ -12,6 +12,8 @@ const TEST_PROGRAMS: &[(&str, &str)] = &[
     ("fio", "fio"),
     ("sqlite3", "sqlite3"),
     ("setfattr", "attr"),
+    ("setfacl", "acl"),
+    ("rsync", "rsync"),
     ("mkfs.ext4", "e2fsprogs"),
     ("diff", "diffutils"),
     ("tar", "tar"),
@@ -32,19 +34,35 @@ const BENCH_PROGRAMS: &[(&str, &str)] = &[("cc", "build-essential"), ("fio", "fi
 /// Programs that building libFuzzer needs.
 const FUZZ_PROGRAMS: &[(&str, &str)] = &[("c++", "build-essential")];
 
-/// Pinned, so that a new release cannot turn a green tree red.
-const CARGO_DENY_VERSION: &str = "0.20.2";
+/// Programs that only `cargo xtask torture` runs.
+const TORTURE_PROGRAMS: &[(&str, &str)] = &[
+    ("pg_ctlcluster", "postgresql"),
+    ("mariadbd", "mariadb-server"),
+    ("ganesha.nfsd", "nfs-ganesha-vfs"),
+    ("nfs-cp", "libnfs-utils"),
+    ("stress-ng", "stress-ng"),
+    ("dbench", "dbench"),
+];
+
+/// Programs from crates.io. Pinned, so that a new release cannot turn a green tree red.
+const CRATES: [(&str, &str); 3] = [("cargo-deny", "0.20.2"), ("pjdfstest", "0.2.2"), ("fsx", "0.3.2")];
 
 /// Everything that the test task needs, crates of all targets among them: cargo deny works offline on them.
 pub(crate) fn tools_of_test() -> Result<()> {
     debian_packages(TEST_PROGRAMS)?;
     toolchain_components()?;
-    if !is_installed("cargo-deny") && !is_in_cargo_home("cargo-deny") {
-        // A debug build: it runs for a second, an optimised one would take minutes longer to make than it saves.
+    for (name, version) in CRATES.into_iter().filter(|(name, _)| !is_installed(name) && !is_in_cargo_home(name)) {
+        // A debug build: an optimised one would take minutes longer to make than it saves.
         let arguments = ["install", "--locked", "--debug", "--no-default-features", "--quiet", "--version"];
-        require(cargo().args(arguments).args([CARGO_DENY_VERSION, "cargo-deny"]))?;
+        require(cargo().args(arguments).args([version, name]))?;
     }
     require(cargo().args(["fetch", "--locked", "--quiet"]))
+}
+
+/// Programs of the torture.
+pub(crate) fn tools_of_torture() -> Result<()> {
+    tools_of_test()?;
+    debian_packages(TORTURE_PROGRAMS)
 }
 
 /// Programs of the soak.

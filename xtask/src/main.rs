@@ -24,6 +24,7 @@ mod source;
 mod suite;
 mod tally;
 mod test;
+mod torture;
 
 use clap::{Parser, Subcommand};
 use std::path::Path;
@@ -65,6 +66,11 @@ enum Task {
     Fuzz(fuzz::Arguments),
     /// Mixed load while members and clients are killed at random; then nothing may be wrong, and nothing left
     Soak(soak::Arguments),
+    /// Run pjdfstest, fsx, the comparison with ext4, databases and an NFS server on a mount, at full length
+    Torture {
+        /// Run only claims whose name contains one of these
+        filters: Vec<String>,
+    },
 }
 
 fn main() -> ExitCode {
@@ -80,6 +86,7 @@ fn main() -> ExitCode {
         Task::Sim(arguments) => sim::run(&arguments),
         Task::Fuzz(arguments) => fuzz::run(&arguments),
         Task::Soak(arguments) => soak::run(&arguments),
+        Task::Torture { filters } => torture::run(&filters),
     };
     match outcome {
         Ok(code) => code,

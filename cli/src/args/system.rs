@@ -84,6 +84,18 @@ pub(crate) enum ClientCommand {
 pub(crate) enum DebugCommand {
     /// Write how the cluster and this host are into one file, without data and secrets
     Bundle(BundleArgs),
+    /// List the system calls that wait for a mount, the oldest first
+    Requests(RequestsArgs),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct RequestsArgs {
+    /// The mount point; it answers while the cluster does not
+    #[arg(value_name = "DIR")]
+    pub(crate) path: PathBuf,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
 }
 
 #[derive(Args, Debug)]

@@ -1,13 +1,16 @@
-//! The kernel's words in the client's, and back. Pure.
+//! The kernel's words in the client's, and back.
 
-use bytes::Bytes;
-use fuser::{Errno, FileAttr, FileHandle, FileType, FopenFlags, INodeNo, RenameFlags, TimeOrNow};
 use holdfast_client::{
-    Attributes, FallocateMode, NewNode, NodeKind, OpenMode, RenameMode, SetTime, WriteAt, XattrMode,
+    Attributes, Error, FallocateMode, FileHandle, FileSystemStat, NewMode, NewNode, NodeKind, OpenMode, RenameMode,
+    SetAttributes, SetTime, Whence, WriteAt,
 };
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use holdfast_common::Owner;
+use holdfast_common::limits::{NAME_BYTES_MAX, PAGE_BYTES};
+use holdfast_fuse::answer::{self, OpenFlags, Opened, Space};
+use holdfast_fuse::request::{self, MakeNode};
+use holdfast_fuse::{Errno, Handle, Result, Time};
+use std::time::Duration;
 
-const NS_PER_S: i128 = 1_000_000_000;
 /// Permission bits with suid, sgid and sticky.
 const PERMISSIONS: u32 = 0o7777;
 /// Unit in which stat(2) counts blocks.
@@ -16,82 +19,90 @@ const STAT_BLOCK_BYTES: u64 = 512;
 /// page; glibc also reads directories by it.
 const PREFERRED_IO_BYTES: u32 = 128 << 10;
 
-pub(super) fn handle(raw: FileHandle) -> holdfast_client::FileHandle {
-    holdfast_client::FileHandle(raw.0)
+pub(super) fn handle(raw: Handle) -> FileHandle {
+    FileHandle(raw.0)
 }
 
-pub(super) fn file_type(kind: NodeKind) -> FileType {
+/// A program learns nothing from EIO: its reason is logged.
+pub(super) fn errno(error: Error) -> Errno {
+    if error.errno() == libc::EIO {
+        tracing::warn!(%error, "an operation fails with an I/O error");
+    }
+    Errno::from_raw(error.errno())
+}
+
+/// The kind as `st_mode` has it.
+pub(super) fn kind_bits(kind: NodeKind) -> u32 {
     match kind {
-        NodeKind::File => FileType::RegularFile,
-        NodeKind::Directory => FileType::Directory,
-        NodeKind::Symlink => FileType::Symlink,
-        NodeKind::Fifo => FileType::NamedPipe,
-        NodeKind::Socket => FileType::Socket,
-        NodeKind::CharDevice => FileType::CharDevice,
-        NodeKind::BlockDevice => FileType::BlockDevice,
+        NodeKind::File => libc::S_IFREG,
+        NodeKind::Directory => libc::S_IFDIR,
+        NodeKind::Symlink => libc::S_IFLNK,
+        NodeKind::Fifo => libc::S_IFIFO,
+        NodeKind::Socket => libc::S_IFSOCK,
+        NodeKind::CharDevice => libc::S_IFCHR,
+        NodeKind::BlockDevice => libc::S_IFBLK,
     }
 }
 
-pub(super) fn file_attr(from: &Attributes) -> FileAttr {
-    FileAttr {
-        ino: INodeNo(from.inode.0),
-        size: from.size_bytes,
-        blocks: from.mapped_bytes.div_ceil(STAT_BLOCK_BYTES),
-        atime: to_system_time(from.atime_ns),
-        mtime: to_system_time(from.mtime_ns),
-        ctime: to_system_time(from.ctime_ns),
-        crtime: to_system_time(from.btime_ns),
-        kind: file_type(from.kind),
-        perm: u16::try_from(from.mode & PERMISSIONS).expect("twelve bits fit"),
+pub(super) fn attributes(from: &Attributes) -> answer::Attributes {
+    answer::Attributes {
+        inode: from.inode.0,
+        mode: kind_bits(from.kind) | from.mode & PERMISSIONS,
         nlink: from.nlink,
         uid: from.uid,
         gid: from.gid,
         rdev: from.rdev,
-        blksize: PREFERRED_IO_BYTES,
-        flags: 0,
+        size_bytes: from.size_bytes,
+        blocks: from.mapped_bytes.div_ceil(STAT_BLOCK_BYTES),
+        preferred_io_bytes: PREFERRED_IO_BYTES,
+        atime: Time::from_ns(from.atime_ns),
+        mtime: Time::from_ns(from.mtime_ns),
+        ctime: Time::from_ns(from.ctime_ns),
+        btime: Some(Time::from_ns(from.btime_ns)),
+        // The kernel counts in ticks: the least time that is not zero is up to 8 ms.
+        validity: Duration::ZERO,
     }
 }
 
-fn to_system_time(ns: i64) -> SystemTime {
-    let distance = Duration::from_nanos(ns.unsigned_abs());
-    if ns < 0 { UNIX_EPOCH - distance } else { UNIX_EPOCH + distance }
-}
-
-/// Nanoseconds of a time that fuser decoded from a request, at the ends of i64 clamped.
-///
-/// fuser 0.18 decodes the kernel's (seconds, nanoseconds) of a time before 1970 as `epoch - (|seconds| + nanoseconds)`,
-/// while the kernel means `epoch - |seconds| + nanoseconds`. Nothing is lost by it, so it is undone here.
-pub(crate) fn from_request_time(time: SystemTime) -> i64 {
-    let ns = match time.duration_since(UNIX_EPOCH) {
-        Ok(after) => i128::from(after.as_secs()) * NS_PER_S + i128::from(after.subsec_nanos()),
-        Err(before) => {
-            let before = before.duration();
-            i128::from(before.subsec_nanos()) - i128::from(before.as_secs()) * NS_PER_S
-        }
+pub(super) fn changes(set: &request::SetAttributes) -> SetAttributes {
+    let time = |time| match time {
+        request::SetTime::Now => SetTime::Now,
+        request::SetTime::At(time) => SetTime::At(time.as_ns()),
     };
-    i64::try_from(ns).unwrap_or(if ns < 0 { i64::MIN } else { i64::MAX })
-}
-
-pub(super) fn set_time(time: TimeOrNow) -> SetTime {
-    match time {
-        TimeOrNow::Now => SetTime::Now,
-        TimeOrNow::SpecificTime(time) => SetTime::At(from_request_time(time)),
+    SetAttributes {
+        mode: set.mode.map(|mode| mode & PERMISSIONS),
+        uid: set.uid,
+        gid: set.gid,
+        size_bytes: set.size_bytes,
+        atime: set.atime.map(time),
+        mtime: set.mtime.map(time),
+        ctime_ns: set.ctime.map(Time::as_ns),
+        kill_suid_sgid: set.kill_suid_sgid,
     }
 }
 
-pub(super) fn permissions(mode: u32) -> u32 {
-    mode & PERMISSIONS
+pub(super) fn space(stat: FileSystemStat) -> Space {
+    let [blocks, free_blocks] = [stat.total_bytes, stat.available_bytes].map(|bytes| bytes / u64::from(PAGE_BYTES));
+    // A file with data needs a block of it at least.
+    let inodes = stat.inodes.saturating_add(free_blocks);
+    let name_bytes_max = u32::try_from(NAME_BYTES_MAX).unwrap_or(u32::MAX);
+    Space { block_bytes: PAGE_BYTES, blocks, free_blocks, inodes, free_inodes: free_blocks, name_bytes_max }
 }
 
-/// Kind of node that mknod(2) asks for; none if a directory cannot hold it.
-pub(super) fn new_node(mode: u32, rdev: u32) -> Option<NewNode> {
-    match mode & libc::S_IFMT {
-        0 | libc::S_IFREG => Some(NewNode::File),
-        libc::S_IFIFO => Some(NewNode::Fifo),
-        libc::S_IFSOCK => Some(NewNode::Socket),
-        libc::S_IFCHR => Some(NewNode::CharDevice(rdev)),
-        libc::S_IFBLK => Some(NewNode::BlockDevice(rdev)),
-        _ => None,
+pub(super) fn new_mode(mode: u32, umask: u32) -> NewMode {
+    NewMode { bits: mode & PERMISSIONS, umask }
+}
+
+pub(super) fn new_node(request: &MakeNode) -> Result<NewNode> {
+    match request.mode & libc::S_IFMT {
+        0 | libc::S_IFREG => Ok(NewNode::File),
+        libc::S_IFDIR => Ok(NewNode::Directory),
+        libc::S_IFLNK => Ok(NewNode::Symlink(request.target.clone())),
+        libc::S_IFIFO => Ok(NewNode::Fifo),
+        libc::S_IFSOCK => Ok(NewNode::Socket),
+        libc::S_IFCHR => Ok(NewNode::CharDevice(request.rdev)),
+        libc::S_IFBLK => Ok(NewNode::BlockDevice(request.rdev)),
+        _ => Err(Errno::EINVAL),
     }
 }
 
@@ -110,37 +121,43 @@ pub(super) fn open_mode(flags: i32, sync: bool) -> OpenMode {
 /// open(2). `cached`: the kernel writes back pages, of a mapping perhaps, and means their offset.
 ///
 /// The kernel gives an append the offset at which it believes the end of the file. Of a handle opened with O_APPEND that is
-/// ignored, for the client knows better; the kernel keeps no page of such a write ([`opened_flags`]). A handle that got
+/// ignored, for the client knows better; the kernel keeps no page of such a write ([`opened`]). A handle that got
 /// O_APPEND later caches its pages where the kernel believes them, and so they must go there.
 pub(super) fn write_at(offset: u64, flags: i32, cached: bool) -> WriteAt {
     if flags & libc::O_APPEND != 0 && !cached { WriteAt::End { believed: offset } } else { WriteAt::Offset(offset) }
 }
 
-/// Flags that tell the kernel how to treat the open file. Never FOPEN_KEEP_CACHE: an open sees the writes that others
-/// closed.
-pub(crate) fn opened_flags(flags: i32) -> FopenFlags {
+/// Tells the kernel how to treat a file that was opened with these flags. Never `KEEP_CACHE`: an open sees the writes that others
+/// closed. Never `NOFLUSH`: closing any descriptor ends the locks of its process.
+pub(crate) fn opened(file: FileHandle, flags: i32) -> Opened {
     let writes = flags & libc::O_ACCMODE != libc::O_RDONLY;
-    let mut opened = FopenFlags::empty();
-    // The page cache is for the rest: mappings of these files work all the same (FUSE_DIRECT_IO_ALLOW_MMAP).
+    let mut opened = Opened { handle: Handle(file.0), flags: OpenFlags::empty() };
+    // The page cache is for the rest: mappings of these files work all the same (`DIRECT_IO_ALLOW_MMAP`).
     if flags & libc::O_DIRECT != 0 {
-        opened |= FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES;
+        opened.flags |= OpenFlags::DIRECT_IO | OpenFlags::PARALLEL_DIRECT_WRITES;
     }
     if writes && flags & libc::O_APPEND != 0 {
-        opened |= FopenFlags::FOPEN_DIRECT_IO;
-    }
-    if !writes {
-        // Closing it has nothing to flush, and must not be told of a write that another handle lost (R22).
-        opened |= FopenFlags::FOPEN_NOFLUSH;
+        opened.flags |= OpenFlags::DIRECT_IO;
     }
     opened
 }
 
-pub(super) fn rename_mode(flags: RenameFlags) -> Option<RenameMode> {
-    match flags.bits() {
-        0 => Some(RenameMode::Replace),
-        bits if bits == libc::RENAME_NOREPLACE => Some(RenameMode::NoReplace),
-        bits if bits == libc::RENAME_EXCHANGE => Some(RenameMode::Exchange),
-        _ => None,
+pub(super) fn rename_mode(flags: u32, owner: Owner) -> Result<RenameMode> {
+    let no_replace = flags & libc::RENAME_NOREPLACE != 0;
+    match flags & !libc::RENAME_NOREPLACE {
+        0 if no_replace => Ok(RenameMode::NoReplace),
+        0 => Ok(RenameMode::Replace),
+        libc::RENAME_EXCHANGE if !no_replace => Ok(RenameMode::Exchange),
+        libc::RENAME_WHITEOUT => Ok(RenameMode::Whiteout { owner, no_replace }),
+        _ => Err(Errno::EINVAL),
+    }
+}
+
+pub(super) fn whence(whence: i32) -> Result<Whence> {
+    match whence {
+        libc::SEEK_DATA => Ok(Whence::Data),
+        libc::SEEK_HOLE => Ok(Whence::Hole),
+        _ => Err(Errno::EINVAL),
     }
 }
 
@@ -155,45 +172,6 @@ pub(super) fn fallocate_mode(mode: i32) -> Option<FallocateMode> {
         ZERO => Some(FallocateMode::ZeroRange { keep_size: false }),
         ZERO_KEEP => Some(FallocateMode::ZeroRange { keep_size: true }),
         _ => None,
-    }
-}
-
-pub(super) fn xattr_mode(flags: i32) -> Option<XattrMode> {
-    match flags {
-        0 => Some(XattrMode::Any),
-        libc::XATTR_CREATE => Some(XattrMode::Create),
-        libc::XATTR_REPLACE => Some(XattrMode::Replace),
-        _ => None,
-    }
-}
-
-/// The errno for attributes whose name a volume does not keep, whatever is done with them. The `system.` ones are access lists
-/// of several kinds; they need the kernel to enforce them, and EOPNOTSUPP is what tells `cp -a` and `ls -l` that there are none.
-/// A namespace alone is no name.
-pub(super) fn xattr_refusal(name: &[u8]) -> Option<Errno> {
-    match name {
-        b"user." | b"trusted." | b"security." => Some(Errno::EINVAL),
-        _ if name.starts_with(b"system.") => Some(Errno::EOPNOTSUPP),
-        _ => None,
-    }
-}
-
-/// List for listxattr(2): each name ends with a zero byte.
-pub(super) fn xattr_list(names: &[Bytes]) -> Vec<u8> {
-    let mut list = Vec::with_capacity(names.iter().map(|name| name.len() + 1).sum());
-    for name in names {
-        list.extend_from_slice(name);
-        list.push(0);
-    }
-    list
-}
-
-/// The pieces as one slice, without copying if there is but one.
-pub(super) fn joined(mut pieces: Vec<Bytes>) -> Bytes {
-    match pieces.len() {
-        0 => Bytes::new(),
-        1 => pieces.swap_remove(0),
-        _ => pieces.concat().into(),
     }
 }
 

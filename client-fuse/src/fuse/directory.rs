@@ -1,153 +1,91 @@
-//! Listing a directory: "." and "..", cookies, how much to fetch, and where an open directory was seen to end.
+//! Listing a directory: "." and "..", cookies, and where the listing of an open directory ends.
 //!
 //! Offsets as the kernel sees them: 1 stands behind ".", 2 behind "..", an entry's cookie behind that entry. The kernel
 //! asks with the last offset it took.
+//!
+//! A listing leaves out names that were made after it began, or a program that renames what it lists would never end. It begins at a
+//! handle's first request, and at each one for offset 0: the kernel does not tell of rewinddir(3).
 
-use super::serve::Refusal;
-use holdfast_client::DirectoryEntry;
+use super::convert::{errno, kind_bits};
+use holdfast_client::{Attributes, DirectoryEntry, FileSystem};
 use holdfast_common::InodeId;
 use holdfast_common::limits::FIRST_COOKIE;
+use holdfast_fuse::answer::Listed;
+use holdfast_fuse::request::ReadDirectory;
+use holdfast_fuse::{Handle, Result};
 use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::future::Future;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 const BEHIND_SELF: u64 = 1;
 const BEHIND_PARENT: u64 = 2;
 const _: () = assert!(BEHIND_PARENT < FIRST_COOKIE);
 
-/// Entries asked for at once, at least and at most. The upper bound keeps an answer well below a frame.
-const BATCH_ENTRIES: (usize, usize) = (16, 1024);
-/// Bytes that glibc reads at once: the guess before a reply was seen full.
-const CAPACITY_BYTES_GUESS: usize = 32 << 10;
-/// An entry's size before its name: struct fuse_dirent.
-const PLAIN_BYTES: usize = 24;
-/// Head of an entry with attributes: struct fuse_direntplus.
-const PLUS_BYTES: usize = 152;
-/// Guessed length of a name before any was seen.
+/// Guessed length of a name. Entries that do not fit are fetched again.
 const NAME_BYTES_GUESS: usize = 16;
 
-/// Buffer of a reply that takes entries.
-pub(super) trait Buffer {
-    const WITH_ATTRIBUTES: bool;
-    /// Takes "." or "..". True: it is full and did not take it.
-    fn dot(&mut self, name: &'static str, inode: InodeId, offset: u64) -> bool;
-    /// Takes an entry. True: it is full and did not take it. The next ask is for `entry.cookie`.
-    fn entry(&mut self, entry: &DirectoryEntry) -> bool;
-}
-
-/// Experience of all listings, by which replies are sized.
-#[derive(Debug)]
+/// Open directories; the kernel bounds their number.
+#[derive(Debug, Default)]
 pub(super) struct Directories {
     next_handle: AtomicU64,
-    /// Open directories, and the offset behind which a listing found nothing. Bounded by the kernel's open files.
-    open: Mutex<HashMap<u64, Option<u64>>>,
-    /// Bytes that the last full reply had taken: the kernel does not tell the size of a reply.
-    capacity_bytes: AtomicUsize,
+    /// The highest offset of each listing; `u64::MAX` before it begins.
+    ends: Mutex<HashMap<Handle, u64>>,
 }
 
 impl Directories {
-    pub(super) fn new() -> Self {
-        Self {
-            next_handle: AtomicU64::new(1),
-            open: Mutex::default(),
-            capacity_bytes: AtomicUsize::new(CAPACITY_BYTES_GUESS),
-        }
-    }
-
-    pub(super) fn opened(&self) -> u64 {
-        let handle = self.next_handle.fetch_add(1, Ordering::Relaxed);
-        self.open.lock().insert(handle, None);
+    pub(super) fn open(&self) -> Handle {
+        let handle = Handle(self.next_handle.fetch_add(1, Ordering::Relaxed));
+        self.ends.lock().insert(handle, u64::MAX);
         handle
     }
 
-    pub(super) fn released(&self, handle: u64) {
-        self.open.lock().remove(&handle);
+    pub(super) fn release(&self, handle: Handle) {
+        self.ends.lock().remove(&handle);
     }
 
-    /// Whether this open directory was seen to end at `offset`. POSIX leaves open whether an open directory shows later
-    /// additions, so that the kernel's last ask, for what is behind the end, needs no question to the cluster.
-    pub(super) fn ends_at(&self, handle: u64, offset: u64) -> bool {
-        self.open.lock().get(&handle).is_some_and(|end| *end == Some(offset))
-    }
-
-    fn saw_end(&self, handle: u64, offset: u64) {
-        if let Some(end) = self.open.lock().get_mut(&handle) {
-            *end = Some(offset);
-        }
-    }
-
-    /// Fills `into` with what is behind `offset`. `parent` finds the inode of "..", `fetch` gets entries behind a cookie,
-    /// at most so many; none means the end.
-    pub(super) async fn list<B, F, G>(
+    /// Fills the request's listing. Answers the directory's attributes, if the table was asked.
+    pub(super) async fn list(
         &self,
-        handle: u64,
-        (this, offset): (InodeId, u64),
-        into: &mut B,
-        parent: impl Future<Output = InodeId>,
-        mut fetch: F,
-    ) -> Result<(), Refusal>
-    where
-        B: Buffer,
-        F: FnMut(u64, u32) -> G,
-        G: Future<Output = Result<Vec<DirectoryEntry>, Refusal>>,
-    {
-        let mut fill = Fill { capacity_bytes: self.capacity_bytes.load(Ordering::Relaxed), bytes: 0, entries: 0 };
-        let mut after = if offset <= BEHIND_PARENT { 0 } else { offset };
-        let mut batch = if offset < BEHIND_PARENT {
-            let (batch, parent) = tokio::join!(fetch(after, fill.next_batch::<B>()), parent);
-            if offset < BEHIND_SELF && into.dot(".", this, BEHIND_SELF) || into.dot("..", parent, BEHIND_PARENT) {
-                return Ok(());
-            }
-            batch?
-        } else {
-            fetch(after, fill.next_batch::<B>()).await?
-        };
-        while let Some(last) = batch.last() {
-            after = last.cookie;
-            for entry in &batch {
-                if into.entry(entry) {
-                    self.capacity_bytes.store(fill.bytes.max(PLUS_BYTES), Ordering::Relaxed);
-                    return Ok(());
-                }
-                fill.took::<B>(entry);
-            }
-            batch = fetch(after, fill.next_batch::<B>()).await?;
+        file_system: &FileSystem,
+        inode: InodeId,
+        request: &mut ReadDirectory,
+    ) -> Result<Option<Attributes>> {
+        let ReadDirectory { handle, offset, ref mut listing, .. } = *request;
+        let end = self.ends.lock().get(&handle).copied().filter(|_| offset > 0).unwrap_or(u64::MAX);
+        if offset >= end {
+            return Ok(None);
         }
-        // With nothing behind the dots the kernel asks again with the offset of the last of them.
-        self.saw_end(handle, after.max(BEHIND_PARENT));
-        Ok(())
+        let count = u32::try_from(listing.room_for(NAME_BYTES_GUESS)).unwrap_or(u32::MAX);
+        let (page, parent) = tokio::join!(
+            file_system.read_directory(inode, offset, count, false),
+            parent_of(file_system, inode, offset)
+        );
+        let page = page.map_err(errno)?;
+        let last = page.entries.last().map_or(offset.max(BEHIND_PARENT), |entry| entry.cookie);
+        let end = end.min(page.next_cookie - 1).min(if page.is_last { last } else { u64::MAX });
+        self.ends.lock().entry(handle).and_modify(|known| *known = end);
+        let dots = [dot(".", inode, BEHIND_SELF), dot("..", parent, BEHIND_PARENT)];
+        for name in dots.into_iter().chain(page.entries.iter().map(listed)).filter(|name| name.offset > offset) {
+            if name.offset > end || !listing.push(name) {
+                break;
+            }
+        }
+        Ok(page.attributes)
     }
 }
 
-/// Fill of a reply, as far as it shows from outside.
-struct Fill {
-    capacity_bytes: usize,
-    bytes: usize,
-    entries: usize,
+fn dot(name: &str, inode: InodeId, offset: u64) -> Listed<'_> {
+    Listed { name: name.as_bytes(), inode: inode.0, mode: libc::S_IFDIR, offset, entry: None }
 }
 
-impl Fill {
-    fn header_bytes<B: Buffer>() -> usize {
-        if B::WITH_ATTRIBUTES { PLUS_BYTES } else { PLAIN_BYTES }
-    }
-
-    fn took<B: Buffer>(&mut self, entry: &DirectoryEntry) {
-        self.bytes += (Self::header_bytes::<B>() + entry.name.len()).next_multiple_of(8);
-        self.entries += 1;
-    }
-
-    /// About as many as still fit, so that little is fetched in vain.
-    fn next_batch<B: Buffer>(&self) -> u32 {
-        let entry_bytes = if self.entries == 0 {
-            Self::header_bytes::<B>() + NAME_BYTES_GUESS
-        } else {
-            self.bytes.div_ceil(self.entries)
-        };
-        let fits = self.capacity_bytes.saturating_sub(self.bytes) / entry_bytes + 1;
-        u32::try_from(fits.clamp(BATCH_ENTRIES.0, BATCH_ENTRIES.1)).expect("clamped")
-    }
+fn listed(entry: &DirectoryEntry) -> Listed<'_> {
+    Listed { name: &entry.name, inode: entry.inode.0, mode: kind_bits(entry.kind), offset: entry.cookie, entry: None }
 }
 
-#[cfg(test)]
-mod tests;
+/// The inode that ".." shows, if that comes behind `offset`. A listing does not fail for it.
+async fn parent_of(file_system: &FileSystem, inode: InodeId, offset: u64) -> InodeId {
+    if inode == InodeId::ROOT || offset >= BEHIND_PARENT {
+        return inode;
+    }
+    file_system.lookup(inode, b"..").await.map_or(inode, |parent| parent.inode)
+}

@@ -1,203 +1,55 @@
-//! From a callback to its answer: every request runs under a deadline of its own and is answered exactly once.
+//! Every request can end: at a deadline, or when its caller is killed.
 //!
-//! fuser's reply types answer EIO when they are dropped unanswered. Work that panics, and a task that a stopping runtime
-//! drops or never starts, thereby answers too.
-//!
-//! The event loop begins the work itself ([`begin`]). On two busy cores, a 4 KiB write that needs not wait took 46 to
-//! 100 us by way of a task, and 11 to 22 us so. A poll never waits, so neither does the callback.
+//! The queue's thread begins the work itself. On two busy cores, a 4 KiB write that needs not wait took 46 to 100 us by way of
+//! a task, and 11 to 22 us so. A poll never waits, so neither does that thread.
 
-use fuser::Errno;
-use holdfast_client::{Error, begin};
 use holdfast_common::limits::FLUSH_DEADLINE_MS;
+use holdfast_fuse::{Call, Errno, Work};
 use holdfast_metrics::{Layer, Stopwatch};
-use std::future::Future;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
 /// The client ends every call within its own deadline. This one is behind it, for the case that it does not.
-const SERVE_DEADLINE: Duration = Duration::from_millis(FLUSH_DEADLINE_MS as u64 + 5_000);
+const DEADLINE: Duration = Duration::from_millis(FLUSH_DEADLINE_MS as u64 + 5_000);
+/// Time between looks at a caller that got a signal: the kernel tells only of the first. Most operations end before the first look.
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Why a request is refused: an errno.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Refusal(pub(super) Errno);
+/// Starts `work` and returns.
+pub(super) fn begin(runtime: &Handle, call: Call, work: Work) {
+    begin_until(runtime, call, work, DEADLINE);
+}
 
-impl From<Error> for Refusal {
-    fn from(error: Error) -> Self {
-        let errno = error.errno();
-        if errno == libc::EIO {
-            tracing::warn!(%error, "an operation fails with an I/O error");
-        }
-        Self(Errno::from_i32(errno))
+/// Work that is dropped answers EIO: at the deadline, after a panic, or when the runtime stops.
+pub(crate) fn begin_until(runtime: &Handle, call: Call, work: Work, deadline: Duration) {
+    let operation = call.operation();
+    // A wait for a lock has no deadline, ends by any signal, and says nothing about the mount's speed.
+    if operation == "setlk" {
+        return holdfast_client::begin(runtime, operation, work);
     }
-}
-
-/// A reply that can carry an errno. Dropped unanswered, it must answer EIO by itself, as fuser's do.
-pub(super) trait Answerable: Send + 'static {
-    /// Answers with an error.
-    fn refuse(self, errno: Errno);
-}
-
-macro_rules! answerable {
-    ($($reply:ident),+) => {
-        $(impl Answerable for fuser::$reply {
-            fn refuse(self, errno: Errno) {
-                self.error(errno);
-            }
-        })+
-    };
-}
-answerable!(
-    ReplyAttr,
-    ReplyCreate,
-    ReplyData,
-    ReplyDirectory,
-    ReplyDirectoryPlus,
-    ReplyEmpty,
-    ReplyEntry,
-    ReplyLseek,
-    ReplyOpen,
-    ReplyStatfs,
-    ReplyWrite,
-    ReplyXattr
-);
-
-/// Runs requests on a runtime. How many run at once is bounded by the kernel: one for each thread that waits in a system
-/// call, and `max_background` without one.
-#[derive(Clone, Debug)]
-pub(super) struct Server {
-    runtime: Handle,
-    deadline: Duration,
-}
-
-impl Server {
-    pub(super) fn new(runtime: Handle) -> Self {
-        Self { runtime, deadline: SERVE_DEADLINE }
-    }
-
-    /// Starts `work` and returns. Its outcome goes to `reply`, by `answer` if it is good.
-    pub(super) fn serve<R, T, E>(
-        &self,
-        operation: &'static str,
-        reply: R,
-        work: impl Future<Output = Result<T, E>> + Send + 'static,
-        answer: impl FnOnce(R, T) + Send + 'static,
-    ) where
-        R: Answerable,
-        T: Send + 'static,
-        E: Into<Refusal> + Send + 'static,
-    {
-        // In a box it is moved once. A future that awaits what it captured has room for it twice, and this one is awaited
-        // by three around it.
-        let work = Box::pin(work);
-        self.run(operation, async move {
-            match work.await {
-                Ok(value) => answer(reply, value),
-                Err(why) => {
-                    let Refusal(errno) = why.into();
-                    reply.refuse(errno);
-                }
-            }
-        });
-    }
-
-    /// Starts `work`, which owns its reply, and returns. At the deadline it is dropped, and the reply with it.
-    pub(super) fn run(&self, operation: &'static str, work: impl Future<Output = ()> + Send + 'static) {
-        let deadline = self.deadline;
-        let measuring = Stopwatch::start(Layer::Fuse, operation);
-        begin(&self.runtime, operation, async move {
-            let _measuring = measuring;
-            if tokio::time::timeout(deadline, work).await.is_err() {
+    let measuring = Stopwatch::start(Layer::Fuse, operation);
+    holdfast_client::begin(runtime, operation, async move {
+        let _measuring = measuring;
+        tokio::select! {
+            biased;
+            () = work => {}
+            ended = tokio::time::timeout(deadline, let_die(&call)) => if ended.is_err() {
                 tracing::error!(operation, ?deadline, "the client did not end an operation within its deadline");
             }
-        });
-    }
+        }
+    });
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::sync::mpsc::{Sender, channel};
-
-    /// Behaves as fuser's replies: answers EIO when dropped unanswered.
-    struct Reply(Option<Sender<i32>>);
-    impl Reply {
-        fn send(&mut self, code: i32) {
-            if let Some(to) = self.0.take() {
-                to.send(code).expect("the test listens");
-            }
-        }
+/// Lets a caller go that was killed. Other signals change nothing, for programs expect no EINTR of a disk. Ends if the work is to be dropped.
+async fn let_die(call: &Call) {
+    call.interrupted().await;
+    tokio::time::sleep(LOOK_INTERVAL).await;
+    while !call.is_dying() {
+        tokio::time::sleep(LOOK_INTERVAL).await;
     }
-    impl Answerable for Reply {
-        fn refuse(mut self, errno: Errno) {
-            self.send(errno.code());
-        }
-    }
-    impl Drop for Reply {
-        fn drop(&mut self) {
-            self.send(libc::EIO);
-        }
-    }
-
-    const LONG: Duration = Duration::from_secs(10);
-
-    fn answers(deadline: Duration, work: impl Future<Output = Result<(), Refusal>> + Send + 'static) -> Vec<i32> {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let server = Server { runtime: runtime.handle().clone(), deadline };
-        let (sender, receiver) = channel();
-        server.serve("test", Reply(Some(sender)), work, |mut reply, ()| reply.send(0));
-        let first = receiver.recv_timeout(LONG).expect("an answer");
-        // The channel is closed by the reply's end, so this collects everything that is ever said.
-        std::iter::once(first).chain(receiver.iter()).collect()
-    }
-
-    #[test]
-    fn a_good_outcome_is_answered_once() {
-        assert_eq!(answers(LONG, async { Ok(()) }), [0]);
-    }
-
-    #[test]
-    fn an_error_is_answered_with_its_errno_once() {
-        assert_eq!(answers(LONG, async { Err(Error::NoSpace.into()) }), [libc::ENOSPC]);
-    }
-
-    #[test]
-    fn a_panic_is_answered_with_eio_once() {
-        assert_eq!(answers(LONG, async { panic!("as a bug would") }), [libc::EIO]);
-        let later = async {
-            tokio::task::yield_now().await;
-            panic!("as a bug would")
-        };
-        assert_eq!(answers(LONG, later), [libc::EIO]);
-    }
-
-    #[test]
-    fn what_has_to_wait_is_waited_for_by_a_task() {
-        let begun = std::thread::current().id();
-        let work = async move {
-            assert_eq!(std::thread::current().id(), begun, "the first poll is the caller's");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-            assert_ne!(std::thread::current().id(), begun, "the caller does not wait");
-            tokio::task::yield_now().await;
-            Ok(())
-        };
-        assert_eq!(answers(LONG, work), [0]);
-    }
-
-    #[test]
-    fn an_operation_without_end_is_answered_with_eio_at_the_deadline() {
-        assert_eq!(answers(Duration::from_millis(20), std::future::pending()), [libc::EIO]);
-    }
-
-    #[test]
-    fn a_runtime_that_stops_answers_what_it_was_given() {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let server = Server { runtime: runtime.handle().clone(), deadline: LONG };
-        let (sender, receiver) = channel();
-        let endless = || std::future::pending::<Result<(), Refusal>>();
-        server.serve("test", Reply(Some(sender.clone())), endless(), |mut reply: Reply, ()| reply.send(0));
-        runtime.shutdown_timeout(LONG);
-        assert_eq!(receiver.recv_timeout(LONG), Ok(libc::EIO));
-        server.serve("test", Reply(Some(sender)), endless(), |mut reply: Reply, ()| reply.send(0));
-        assert_eq!(receiver.recv_timeout(LONG), Ok(libc::EIO));
+    // The answer frees the inode for others. A change of data that has not begun by then must not land behind theirs; the client
+    // keeps the order of what it has sent, and asks on until that is answered (R8).
+    if !matches!(call.operation(), "write" | "setattr" | "fallocate" | "copy_file_range") {
+        call.fail(Errno::EINTR);
+        std::future::pending::<()>().await;
     }
 }

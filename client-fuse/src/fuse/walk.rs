@@ -18,11 +18,13 @@
 //! another thread has just written. The one exception is a file that the system call has just made: `open(2)` asks for its
 //! attributes again after the create, and this mount knows them, with what it wrote since, unless somebody else is known to have
 //! changed it.
+//!
+//! Behind the attributes of another owner's inode the kernel asks for its ACL. The attributes have said whether there is one.
 
 use bytes::Bytes;
 use holdfast_client::{Attributes, NodeKind};
-use holdfast_common::InodeId;
 use holdfast_common::limits::WALK_NAMES_MAX;
+use holdfast_common::{AclKind, InodeFlags, InodeId};
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -53,8 +55,8 @@ pub(super) struct Walks {
 #[derive(Debug, Default)]
 struct State {
     threads: HashMap<u32, Thread>,
-    /// Mode and owner of directories as they were last told of.
-    seen: HashMap<InodeId, (u32, u32, u32)>,
+    /// Mode, owner and flags of directories as they were last told of.
+    seen: HashMap<InodeId, (u32, u32, u32, InodeFlags)>,
 }
 
 /// Way to answer a question.
@@ -95,6 +97,8 @@ struct Thread {
     asking: Option<Asking>,
     /// File that its last request made.
     made: Option<(InodeId, Asking)>,
+    /// Inode whose attributes it was told last.
+    told: Option<(InodeId, InodeFlags, Asking)>,
 }
 
 #[derive(Clone, Debug)]
@@ -152,7 +156,7 @@ impl Thread {
     /// Remembers the walk that ends here, unless it went a part of a known way.
     fn end(&mut self) {
         self.ahead.clear();
-        self.made = None;
+        (self.made, self.told) = (None, None);
         let Some(walk) = self.walk.take().filter(|walk| !walk.steps.is_empty()) else { return };
         let before = self.known.iter().position(|known| known.start == walk.start).map(|at| self.known.remove(at));
         let latest = before.filter(|known| known.steps.starts_with(&walk.steps)).unwrap_or(walk);
@@ -198,7 +202,7 @@ impl Walks {
         if attributes.kind != NodeKind::Directory {
             return;
         }
-        let told = (attributes.mode, attributes.uid, attributes.gid);
+        let told = (attributes.mode, attributes.uid, attributes.gid, attributes.flags);
         let mut state = self.state.lock();
         let forgets = state.seen.len() >= DIRECTORIES_MAX && !state.seen.contains_key(&attributes.inode);
         if forgets {
@@ -256,6 +260,18 @@ impl Walks {
     /// A thread is told that it has made a file, as was asked.
     pub(super) fn made(&self, asking: Asking, file: InodeId) {
         self.with(asking.thread, |of| of.made = Some((file, asking)));
+    }
+
+    /// A thread is told the attributes that it asked for.
+    pub(super) fn told(&self, asking: Asking, attributes: &Attributes) {
+        self.with(asking.thread, |of| of.told = Some((attributes.inode, attributes.flags, asking)));
+    }
+
+    /// Whether the attributes that a thread has just been told say that this inode has no such ACL.
+    pub(super) fn lacks_acl(&self, thread: u32, inode: InodeId, kind: AclKind, now: Instant) -> bool {
+        let asking = self.asking(thread, now);
+        self.with(thread, |of| of.told)
+            .is_some_and(|(told, flags, then)| told == inode && !flags.contains(kind.flag()) && then.holds(&asking))
     }
 
     /// A thread asks for something else: its walk has ended.

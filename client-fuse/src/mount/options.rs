@@ -1,6 +1,7 @@
 //! Mount options as `mount -o` and fstab have them. Pure.
 
-use crate::fuse::REQUEST_BYTES_MAX;
+use crate::fuse::{AccessPolicy, REQUEST_BYTES_MAX};
+use holdfast_fuse::Transport;
 use nix::mount::{MsFlags, mount};
 use std::io;
 use std::os::fd::RawFd;
@@ -17,6 +18,7 @@ pub struct MountOptions {
     /// `None`: on for root, off for other users.
     allow_other: Option<bool>,
     max_read_bytes: u32,
+    transport: Transport,
 }
 
 /// Reason why an option cannot be used.
@@ -25,7 +27,8 @@ pub enum OptionError {
     /// Nobody knows it.
     #[error(
         "mount option '{0}' is not known; there are ro, rw, [no]dev, [no]suid, [no]exec, [no]atime, [no]diratime, \
-         relatime, strictatime, sync, async, dirsync, [no]allow_other, default_permissions, max_read=BYTES"
+         relatime, strictatime, sync, async, dirsync, [no]allow_other, default_permissions, max_read=BYTES, \
+         transport=auto|dev|uring"
     )]
     Unknown(String),
     /// It takes a value, or another one.
@@ -39,7 +42,14 @@ pub enum OptionError {
 impl Default for MountOptions {
     /// As root mounts a local file system: writable, with devices and suid, for everybody.
     fn default() -> Self {
-        Self { flags: MsFlags::empty(), sync_writes: false, allow_other: None, max_read_bytes: REQUEST_BYTES_MAX }
+        Self {
+            flags: MsFlags::empty(),
+            sync_writes: false,
+            allow_other: None,
+            max_read_bytes: REQUEST_BYTES_MAX,
+            // Faster than io_uring while nearly every request waits for the network (decision 27).
+            transport: Transport::Device,
+        }
     }
 }
 
@@ -88,6 +98,9 @@ impl MountOptions {
             "async" => self.sync_writes = false,
             "allow_other" => self.allow_other = Some(true),
             "noallow_other" => self.allow_other = Some(false),
+            "transport=auto" => self.transport = Transport::Auto,
+            "transport=dev" => self.transport = Transport::Device,
+            "transport=uring" => self.transport = Transport::Uring,
             "defaults" => *self = Self::default(),
             // Always so: permissions are the kernel's to check, changes of directories are durable when answered.
             "default_permissions" | "dirsync" => {}
@@ -124,11 +137,21 @@ impl MountOptions {
         self.flags
     }
 
+    pub(super) fn transport(&self) -> Transport {
+        self.transport
+    }
+
     pub(super) fn sync_writes(&self) -> bool {
         self.sync_writes
     }
 
-    pub(super) fn allow_other(&self, is_root: bool) -> bool {
+    pub(super) fn access_policy(&self) -> AccessPolicy {
+        let of_files = !self.flags.intersects(MsFlags::MS_NOATIME | MsFlags::MS_RDONLY);
+        let of_directories = of_files && !self.flags.contains(MsFlags::MS_NODIRATIME);
+        AccessPolicy { of_files, of_directories, is_strict: self.flags.contains(MsFlags::MS_STRICTATIME) }
+    }
+
+    fn allow_other(&self, is_root: bool) -> bool {
         self.allow_other.unwrap_or(is_root)
     }
 

@@ -60,7 +60,7 @@ impl Drop for Killed {
 }
 
 fn started(point: &MountPoint, options: &str) -> (Mount, Watchdog, Tiny) {
-    let tiny = Tiny::default();
+    let tiny = Tiny::new(2 * LIMIT);
     let options = MountOptions::parse(options).unwrap();
     let mount = Mount::start_serving(tiny.clone(), SOURCE, point, &options).unwrap();
     let watchdog = Watchdog::over(&mount.place);
@@ -110,6 +110,21 @@ fn options_are_the_kernels_to_keep() {
     let error = std::fs::write(point.path().join("file"), b"x").unwrap_err();
     assert_eq!(error.raw_os_error(), Some(libc::EROFS));
     unmounted(&mount, UnmountHow::IfUnused).unwrap();
+}
+
+#[test]
+fn io_uring_serves_where_the_kernel_offers_it_and_is_refused_elsewhere() {
+    let (_root, point) = place_to_mount();
+    if std::fs::read("/sys/module/fuse/parameters/enable_uring").is_ok_and(|setting| setting.starts_with(b"Y")) {
+        let (mount, _watchdog, _) = started(&point, "transport=uring");
+        assert_eq!(std::fs::read(point.path().join("file")).unwrap(), tiny::CONTENT);
+        unmounted(&mount, UnmountHow::IfUnused).unwrap();
+    } else {
+        let options = MountOptions::parse("transport=uring").unwrap();
+        let error = Mount::start_serving(Tiny::new(LIMIT), SOURCE, &point, &options).unwrap_err();
+        assert!(error.to_string().contains("enable_uring"), "{error}");
+    }
+    assert_eq!(entry_at(&point), None);
 }
 
 #[test]
@@ -257,7 +272,7 @@ fn a_dropped_mount_is_detached() {
 }
 
 #[test]
-fn a_time_before_1970_comes_through_kernel_and_fuser_unchanged() {
+fn a_time_before_1970_comes_through_the_kernel_unchanged() {
     use std::time::UNIX_EPOCH;
     let (_root, point) = place_to_mount();
     let (mount, _watchdog, tiny) = started(&point, "");
@@ -266,14 +281,14 @@ fn a_time_before_1970_comes_through_kernel_and_fuser_unchanged() {
         let distance = Duration::from_nanos(ns.unsigned_abs());
         let time = if ns < 0 { UNIX_EPOCH - distance } else { UNIX_EPOCH + distance };
         file.set_times(std::fs::FileTimes::new().set_accessed(time)).unwrap();
-        assert_eq!(crate::fuse::from_request_time(tiny.atime().expect("it was set")), ns);
+        assert_eq!(tiny.atime().expect("it was set").as_ns(), ns);
     }
     drop(file);
     unmounted(&mount, UnmountHow::IfUnused).unwrap();
 }
 
 #[test]
-fn the_ends_of_the_kernels_time_do_not_kill_an_event_loop() {
+fn the_ends_of_the_kernels_time_are_clamped() {
     let (_root, point) = place_to_mount();
     let (mount, _watchdog, tiny) = started(&point, "");
     let file = std::ffi::CString::new(point.path().join("file").to_str().unwrap()).unwrap();
@@ -282,7 +297,7 @@ fn the_ends_of_the_kernels_time_do_not_kill_an_event_loop() {
         // SAFETY: a path that ends with a zero byte, and the two times that the call reads.
         assert_eq!(unsafe { libc::utimensat(libc::AT_FDCWD, file.as_ptr(), times.as_ptr(), 0) }, 0);
         let clamped = if tv_sec < 0 { i64::MIN } else { i64::MAX };
-        assert_eq!(crate::fuse::from_request_time(tiny.atime().expect("it was set")), clamped);
+        assert_eq!(tiny.atime().expect("it was set").as_ns(), clamped);
     }
     unmounted(&mount, UnmountHow::IfUnused).unwrap();
     assert_eq!(wait(mount.wait_unmounted()), SessionEnd::Unmounted);
@@ -319,14 +334,19 @@ fn a_large_write_comes_in_requests_of_a_mebibyte() {
 }
 
 #[test]
-fn a_close_flushes_only_what_was_open_for_writing() {
-    let (_root, point) = place_to_mount();
-    let (mount, _watchdog, tiny) = started(&point, "");
-    drop(std::fs::File::open(point.path().join("file")).unwrap());
-    assert_eq!((tiny.count("open"), tiny.count("flush")), (1, 0));
-    drop(OpenOptions::new().write(true).open(point.path().join("file")).unwrap());
-    assert_eq!((tiny.count("open"), tiny.count("flush")), (2, 1));
-    unmounted(&mount, UnmountHow::IfUnused).unwrap();
+fn a_request_without_end_is_answered_at_the_deadline_and_when_the_runtime_stops() {
+    for (deadline, stops) in [(Duration::from_millis(20), false), (2 * LIMIT, true)] {
+        let (_root, point) = place_to_mount();
+        let tiny = Tiny::new(deadline);
+        let mount = Mount::start_serving(tiny.clone(), SOURCE, &point, &MountOptions::default()).unwrap();
+        let (_watchdog, file) = (Watchdog::over(&mount.place), point.path().join("hangs"));
+        let reader = std::thread::spawn(|| std::fs::read(file));
+        assert!(tiny.wait_for("read", LIMIT));
+        if stops {
+            tiny.stop_runtime();
+        }
+        assert_eq!(reader.join().unwrap().unwrap_err().raw_os_error(), Some(libc::EIO));
+    }
 }
 
 #[test]

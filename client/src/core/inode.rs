@@ -200,6 +200,10 @@ impl Inode {
         self.pristine_until = None;
     }
 
+    pub(crate) fn accessed(&mut self, atime_ns: i64) {
+        self.attributes.atime_ns = atime_ns;
+    }
+
     /// Its size and map are not believed before the table has told them again.
     pub(crate) fn doubt(&mut self) {
         self.doubtful = true;

@@ -14,7 +14,7 @@ impl Core {
     pub(super) fn begin_create(&mut self, op: OpId, request: CreateNode, mode: OpenMode) {
         let opening = self.session.begin_opening();
         let name = Name { parent: InodeId(request.parent), name: request.name.clone() };
-        self.set(op, State::Opening(mode, Some(name)));
+        self.set(op, State::Opening(mode, Some(name).filter(|_| !request.unnamed)));
         self.mutate(mutation::Op::Create(request), Asker::Create(op, opening));
     }
 
@@ -92,6 +92,12 @@ impl Core {
             self.begin_open(op, inode, mode);
         }
         mode.filter(|_| !tell_again).map(|mode| (attributes, mode, name))
+    }
+
+    /// The mode of a handle, and the attributes of its inode as last known.
+    pub(crate) fn open_file(&mut self, handle: FileHandle) -> Result<(OpenMode, Attr), Error> {
+        let (mode, inode) = self.files.file(handle).map(|file| (file.mode, file.inode))?;
+        Ok((mode, self.files.inode(inode).ok_or(Error::BadHandle)?.attributes()))
     }
 
     pub(super) fn begin_release(&mut self, op: OpId, handle: FileHandle) -> Result<(), Error> {

@@ -103,7 +103,7 @@ impl Core {
                 Ok(())
             }
             Call::Barrier { inode, op: change } => {
-                self.spoil(&change);
+                self.foresee(&change);
                 self.begin_barrier(op, inode, Box::new(change));
                 Ok(())
             }
@@ -270,17 +270,26 @@ impl Core {
         }
     }
 
-    /// From a change on that sets one, an inode may have extended attributes.
-    fn spoil(&mut self, change: &mutation::Op) {
-        if let mutation::Op::SetXattr(set) = change
-            && let Some(inode) = self.files.inode(InodeId(set.inode))
-        {
-            inode.spoil();
+    /// Tells open inodes of changes whose answers bring no attributes.
+    fn foresee(&mut self, change: &mutation::Op) {
+        match change {
+            mutation::Op::SetXattr(set) => {
+                self.files.inode(InodeId(set.inode)).into_iter().for_each(|inode| inode.spoil())
+            }
+            mutation::Op::NoteAccesses(noted) => {
+                for access in &noted.accesses {
+                    self.files
+                        .inode(InodeId(access.inode))
+                        .into_iter()
+                        .for_each(|inode| inode.accessed(access.atime_ns));
+                }
+            }
+            _ => {}
         }
     }
 
     fn begin_mutation(&mut self, op: OpId, change: mutation::Op) {
-        self.spoil(&change);
+        self.foresee(&change);
         let id = self.mutate(change, Asker::Op(op));
         self.set(op, State::Asked(id));
     }

@@ -5,11 +5,11 @@ use super::{FileHandle, FileSystem, attributes_of, missing};
 use crate::chunk_reader::ChunkRange;
 use crate::core::effects::{Answer, Call, Input, PlanPiece, Reading};
 use crate::core::readahead::Advice;
-use crate::{Attributes, Error, FallocateMode, NewNode, OpenMode, Whence, WriteAt};
+use crate::{Attributes, Error, FallocateMode, NewMode, NewNode, OpenMode, Whence, WriteAt};
 use bytes::Bytes;
 use holdfast_common::limits::FILE_BYTES_MAX;
 use holdfast_common::{FileOffset, InodeId, Owner};
-use holdfast_proto::meta::{Fallocate, FallocateMode as ProtoMode, mutation};
+use holdfast_proto::meta::{Code, CopyRange, CreateNode, Fallocate, FallocateMode as ProtoMode, mutation};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,16 +26,36 @@ impl FileSystem {
         &self,
         parent: InodeId,
         name: &[u8],
-        mode: u32,
+        mode: impl Into<NewMode>,
         owner: Owner,
         exclusive: bool,
         open: OpenMode,
     ) -> Result<(Attributes, FileHandle), Error> {
         self.check_writable()?;
-        let mut request = create_request(parent, name, NewNode::File, mode, owner);
+        let mut request = create_request(parent, name, NewNode::File, mode.into(), owner);
         request.exclusive = exclusive;
         request.open = true;
-        self.opened(Call::Create { request, mode: open }).await
+        self.opened(Call::Create { request, mode: open }, open).await
+    }
+
+    /// O_TMPFILE: creates and opens a regular file without a name. It goes with its last handle, unless it is linked.
+    pub async fn create_unnamed(
+        &self,
+        parent: InodeId,
+        mode: NewMode,
+        owner: Owner,
+        open: OpenMode,
+    ) -> Result<(Attributes, FileHandle), Error> {
+        self.check_writable()?;
+        let request =
+            CreateNode { unnamed: true, open: true, ..create_request(parent, b"", NewNode::File, mode, owner) };
+        match self.opened(Call::Create { request: request.clone(), mode: open }, open).await {
+            // A new leader has reaped it before the answer came, and this mount could say that it is open.
+            Err(Error::Refused { code: Code::Stale, .. }) => {
+                self.opened(Call::Create { request, mode: open }, open).await
+            }
+            made => made,
+        }
     }
 
     /// Opens a regular file.
@@ -43,14 +63,23 @@ impl FileSystem {
         if open.write {
             self.check_writable()?;
         }
-        Ok(self.opened(Call::Open { inode, mode: open }).await?.1)
+        Ok(self.opened(Call::Open { inode, mode: open }, open).await?.1)
     }
 
-    async fn opened(&self, call: Call) -> Result<(Attributes, FileHandle), Error> {
-        match self.run(call).await? {
-            Answer::Opened(attr, handle) => Ok((attributes_of(&attr)?, handle)),
-            _ => Err(missing()),
+    async fn opened(&self, call: Call, open: OpenMode) -> Result<(Attributes, FileHandle), Error> {
+        let Answer::Opened(attr, handle) = self.run(call).await? else { return Err(missing()) };
+        let attributes = attributes_of(&attr)?;
+        if open.write && !attributes.flags.allow_write(open.append) {
+            self.release(handle).await?;
+            return Err(Error::Refused { code: Code::NotPermitted, detail: "immutable or append-only".to_owned() });
         }
+        Ok((attributes, handle))
+    }
+
+    /// The mode of an open file, and its attributes as this mount knows them. Asks nobody.
+    pub fn open_file(&self, handle: FileHandle) -> Result<(OpenMode, Attributes), Error> {
+        let (mode, attr) = self.mounted.shell.with(|core, _| core.open_file(handle))?;
+        Ok((mode, attributes_of(&attr)?))
     }
 
     /// At most `length_bytes`, less only at the end of the file. Pieces in order.
@@ -141,6 +170,7 @@ impl FileSystem {
         offset: u64,
         length_bytes: u64,
         mode: FallocateMode,
+        kill_suid_sgid: bool,
     ) -> Result<(), Error> {
         let inode = self.mounted.shell.with(|core, _| core.open_for_writing(handle))?;
         if offset.checked_add(length_bytes).is_none_or(|end| end > FILE_BYTES_MAX) {
@@ -155,13 +185,38 @@ impl FileSystem {
         let (mut at, end) = (offset, offset + length_bytes);
         loop {
             let (length_bytes, mode) = (end - at, mode.into());
-            let op = Fallocate { inode: inode.0, offset: at, length_bytes, mode, keep_size, available_bytes: None };
+            let op = Fallocate {
+                inode: inode.0,
+                offset: at,
+                length_bytes,
+                mode,
+                keep_size,
+                available_bytes: None,
+                kill_suid_sgid,
+            };
             let covered_bytes = self.change_after_writes(inode, mutation::Op::Fallocate(op)).await?.covered_bytes;
             if covered_bytes == 0 || covered_bytes >= length_bytes {
                 return Ok(());
             }
             at += covered_bytes;
         }
+    }
+
+    /// copy_file_range(2) between open files, each with an offset: the target shares the source's chunks. Answers the bytes
+    /// copied, which are durable; fewer at the source's end, or if it has many pieces.
+    pub async fn copy_range(
+        &self,
+        from: (FileHandle, u64),
+        to: (FileHandle, u64),
+        length_bytes: u64,
+        kill_suid_sgid: bool,
+    ) -> Result<u64, Error> {
+        let inode = self.mounted.shell.with(|core, _| core.open_for_writing(to.0))?;
+        let from_inode = self.open_file(from.0)?.1.inode.0;
+        self.flush(from.0).await?;
+        let op =
+            CopyRange { inode: inode.0, offset: to.1, from_inode, from_offset: from.1, length_bytes, kill_suid_sgid };
+        Ok(self.change_after_writes(inode, mutation::Op::CopyRange(op)).await?.covered_bytes)
     }
 
     /// lseek(2) for data and holes.

@@ -1,13 +1,15 @@
 //! Operations on names and attributes: one request each.
 
 use super::{FileSystem, attributes_of, kind_of, missing, shown};
-use crate::{Attributes, DirectoryEntry, Error, NewNode, RenameMode, SetAttributes, SetTime, XattrMode};
+use crate::{
+    Attributes, DirectoryEntry, DirectoryPage, Error, NewMode, NewNode, RenameMode, SetAttributes, SetTime, XattrMode,
+};
 use bytes::Bytes;
-use holdfast_common::limits::CAPABILITY_XATTR;
-use holdfast_common::{InodeId, Owner};
+use holdfast_common::limits::{ACCESSES_MAX, CAPABILITY_XATTR};
+use holdfast_common::{AclKind, InodeFlags, InodeId, Owner};
 use holdfast_proto::meta::{
-    Code, CreateNode, GetAttr, GetXattr, Kind, Link, ListXattr, Lookup, ReadDirectory, ReadLink, RemoveXattr, Rename,
-    SetAttr, SetXattr, Unlink, Walk, mutation, read_request,
+    Access, Code, CreateNode, GetAttr, GetXattr, Kind, Link, ListXattr, Lookup, NoteAccesses, Protect, ReadDirectory,
+    ReadLink, RemoveXattr, Rename, SetAcl, SetAttr, SetXattr, Unlink, Walk, Whiteout, mutation, read_request,
 };
 
 /// Namespaces of extended attributes; Linux knows no others that a file system keeps.
@@ -18,7 +20,7 @@ pub(super) fn name_of(name: &[u8]) -> Bytes {
 }
 
 /// The creation request of a node; `open` is for files that are opened at once.
-pub(super) fn create_request(parent: InodeId, name: &[u8], node: NewNode, mode: u32, owner: Owner) -> CreateNode {
+pub(super) fn create_request(parent: InodeId, name: &[u8], node: NewNode, mode: NewMode, owner: Owner) -> CreateNode {
     let (kind, rdev, target) = match node {
         NewNode::File => (Kind::File, 0, Bytes::new()),
         NewNode::Directory => (Kind::Directory, 0, Bytes::new()),
@@ -32,13 +34,15 @@ pub(super) fn create_request(parent: InodeId, name: &[u8], node: NewNode, mode: 
         parent: parent.0,
         name: name_of(name),
         kind: kind.into(),
-        mode,
+        mode: mode.bits & !mode.umask,
+        masked_mode: mode.bits & mode.umask,
         uid: owner.uid,
         gid: owner.gid,
         rdev,
         target,
         exclusive: true,
         open: false,
+        unnamed: false,
     }
 }
 
@@ -94,28 +98,50 @@ impl FileSystem {
         shown(self.change_after_writes(inode, mutation::Op::SetAttr(op)).await?.attr)
     }
 
+    /// Sets a POSIX ACL, in the form of Linux's extended attribute; an empty one removes it. An access ACL sets the mode too.
+    pub async fn set_acl(&self, inode: InodeId, kind: AclKind, value: Bytes, kill_sgid: bool) -> Result<(), Error> {
+        let op = SetAcl { inode: inode.0, is_default: kind == AclKind::Default, value, kill_sgid };
+        self.mutate(mutation::Op::SetAcl(op)).await.map(|_| ())
+    }
+
+    /// Sets the flags of [`InodeFlags::PROTECTION`] to these.
+    pub async fn protect(&self, inode: InodeId, flags: InodeFlags) -> Result<(), Error> {
+        let op = Protect { inode: inode.0, flags: flags.bits() };
+        self.change_after_writes(inode, mutation::Op::Protect(op)).await.map(|_| ())
+    }
+
+    /// Sets the access times of inodes that were read, in nanoseconds. Their change times stay.
+    pub async fn note_accesses(&self, accesses: &[(InodeId, i64)]) -> Result<(), Error> {
+        for batch in accesses.chunks(ACCESSES_MAX) {
+            let accesses =
+                batch.iter().map(|(inode, atime_ns)| Access { inode: inode.0, atime_ns: *atime_ns }).collect();
+            self.mutate(mutation::Op::NoteAccesses(NoteAccesses { accesses })).await?;
+        }
+        Ok(())
+    }
+
     /// A symbolic link's target.
     pub async fn read_link(&self, inode: InodeId) -> Result<Bytes, Error> {
         Ok(self.ask(read_request::Op::ReadLink(ReadLink { inode: inode.0 })).await?.value)
     }
 
-    /// Makes a node under a new name. `mode` has the umask applied.
+    /// Makes a node under a new name.
     pub async fn create_node(
         &self,
         parent: InodeId,
         name: &[u8],
         node: NewNode,
-        mode: u32,
+        mode: impl Into<NewMode>,
         owner: Owner,
     ) -> Result<Attributes, Error> {
-        let op = create_request(parent, name, node, mode, owner);
+        let op = create_request(parent, name, node, mode.into(), owner);
         shown(self.mutate(mutation::Op::Create(op)).await?.attr)
     }
 
-    /// Gives an inode one more name.
+    /// Gives an inode one more name, behind what was written: a file without a name cannot be closed first.
     pub async fn link(&self, inode: InodeId, parent: InodeId, name: &[u8]) -> Result<Attributes, Error> {
         let op = Link { inode: inode.0, parent: parent.0, name: name_of(name) };
-        shown(self.mutate(mutation::Op::Link(op)).await?.attr)
+        shown(self.change_after_writes(inode, mutation::Op::Link(op)).await?.attr)
     }
 
     /// Removes a name that is not a directory's.
@@ -144,20 +170,24 @@ impl FileSystem {
             name: name_of(name),
             new_parent: new_parent.0,
             new_name: name_of(new_name),
-            no_replace: mode == RenameMode::NoReplace,
+            no_replace: matches!(mode, RenameMode::NoReplace | RenameMode::Whiteout { no_replace: true, .. }),
             exchange: mode == RenameMode::Exchange,
+            whiteout: match mode {
+                RenameMode::Whiteout { owner: Owner { uid, gid }, .. } => Some(Whiteout { uid, gid }),
+                RenameMode::Replace | RenameMode::NoReplace | RenameMode::Exchange => None,
+            },
         };
         self.mutate(mutation::Op::Rename(op)).await.map(|_| ())
     }
 
-    /// Up to `max_entries` entries behind the cookie (0: from the start), in cookie order; empty at the end.
+    /// Up to `max_entries` entries behind the cookie (0: from the start).
     pub async fn read_directory(
         &self,
         inode: InodeId,
         after_cookie: u64,
         max_entries: u32,
         with_attributes: bool,
-    ) -> Result<Vec<DirectoryEntry>, Error> {
+    ) -> Result<DirectoryPage, Error> {
         let op = ReadDirectory { inode: inode.0, after_cookie, max_entries, with_attributes };
         let response = self.ask(read_request::Op::ReadDirectory(op)).await?;
         let entry = |e: holdfast_proto::meta::DirectoryEntry| {
@@ -169,7 +199,13 @@ impl FileSystem {
             };
             Ok(DirectoryEntry { name: e.name, inode: e.inode.into(), kind, cookie: e.cookie, attributes })
         };
-        response.entries.into_iter().map(entry).collect()
+        Ok(DirectoryPage {
+            entries: response.entries.into_iter().map(entry).collect::<Result<_, _>>()?,
+            is_last: response.end_of_directory,
+            // Older metanodes do not say.
+            next_cookie: if response.next_cookie == 0 { u64::MAX } else { response.next_cookie },
+            attributes: response.attr.as_ref().map(attributes_of).transpose()?,
+        })
     }
 
     /// An extended attribute's value. That a file just created has no capability is answered from memory, because the

@@ -22,7 +22,7 @@ async fn directory(fs: &FileSystem, parent: InodeId, name: &str) -> InodeId {
 }
 
 async fn names(fs: &FileSystem, directory: InodeId) -> Vec<String> {
-    let entries = fs.read_directory(directory, 0, 1000, false).await.unwrap();
+    let entries = fs.read_directory(directory, 0, 1000, false).await.unwrap().entries;
     let mut names: Vec<_> = entries.iter().map(|entry| String::from_utf8(entry.name.to_vec()).unwrap()).collect();
     names.sort();
     names
@@ -57,7 +57,7 @@ fn a_read_only_mount_reads_and_refuses_every_change_without_asking() {
         ];
         assert_eq!(refusals, [const { Err(Error::ReadOnly) }; 11]);
         assert_eq!(write(&fs, handle, 0, "x").await, Err(Error::BadHandle));
-        assert_eq!(fs.fallocate(handle, 0, 1, FallocateMode::PunchHole).await, Err(Error::BadHandle));
+        assert_eq!(fs.fallocate(handle, 0, 1, FallocateMode::PunchHole, false).await, Err(Error::BadHandle));
         assert_eq!(cluster.state().executed, executed);
     });
 }
@@ -73,7 +73,7 @@ fn a_directory_is_listed_in_pages_each_name_once_while_it_changes() {
         }
         let (mut seen, mut cookie, mut page) = (BTreeSet::new(), 0, 0);
         loop {
-            let entries = fs.read_directory(parent, cookie, 7, true).await.unwrap();
+            let entries = fs.read_directory(parent, cookie, 7, true).await.unwrap().entries;
             let Some(last) = entries.last() else { break };
             assert!(entries.len() <= 7 && last.cookie >= 16 && last.cookie > cookie);
             cookie = last.cookie;
@@ -89,7 +89,7 @@ fn a_directory_is_listed_in_pages_each_name_once_while_it_changes() {
         }
         let always: Vec<_> = (0..80).map(|at| Bytes::from(format!("{at:03}"))).collect();
         assert!(always.iter().all(|name| seen.contains(name)), "what stays is not left out");
-        let plain = fs.read_directory(parent, 0, 3, false).await.unwrap();
+        let plain = fs.read_directory(parent, 0, 3, false).await.unwrap().entries;
         assert!(plain.iter().all(|entry| entry.attributes.is_none()));
     });
 }
@@ -241,21 +241,21 @@ fn a_range_that_is_allocated_punched_or_zeroed_reads_as_zeros_and_moves_the_end_
         let (inode, handle) = create(&fs, "file").await;
         write(&fs, handle, 0, &"x".repeat(10_000)).await.unwrap();
         let size = async || fs.get_attributes(inode).await.unwrap().size_bytes;
-        fs.fallocate(handle, 8192, 8192, FallocateMode::Allocate { keep_size: true }).await.unwrap();
+        fs.fallocate(handle, 8192, 8192, FallocateMode::Allocate { keep_size: true }, false).await.unwrap();
         assert_eq!(size().await, 10_000);
-        fs.fallocate(handle, 8192, 8192, FallocateMode::Allocate { keep_size: false }).await.unwrap();
+        fs.fallocate(handle, 8192, 8192, FallocateMode::Allocate { keep_size: false }, false).await.unwrap();
         assert_eq!(size().await, 16_384);
         // What is dirty is punched, too; what is written later is not.
         write(&fs, handle, 4096, "dirty").await.unwrap();
-        fs.fallocate(handle, 4096, 4096, FallocateMode::PunchHole).await.unwrap();
+        fs.fallocate(handle, 4096, 4096, FallocateMode::PunchHole, false).await.unwrap();
         write(&fs, handle, 4100, "later").await.unwrap();
-        fs.fallocate(handle, 16_000, 1000, FallocateMode::ZeroRange { keep_size: false }).await.unwrap();
+        fs.fallocate(handle, 16_000, 1000, FallocateMode::ZeroRange { keep_size: false }, false).await.unwrap();
         let wanted = [&[b'x'; 4096][..], &[0; 4], b"later", &[0; 4087], &[b'x'; 1808], &[0; 7000]].concat();
         assert_eq!(size().await, 17_000);
         assert!(read(&fs, handle).await == wanted);
         assert_eq!(fs.seek(handle, 0, Whence::Data).await, Ok(0));
         assert_eq!(fs.seek(handle, 20_000, Whence::Data).await, Err(Error::NoSuchOffset));
-        let beyond = fs.fallocate(handle, FILE_BYTES_MAX, 1, FallocateMode::PunchHole).await;
+        let beyond = fs.fallocate(handle, FILE_BYTES_MAX, 1, FallocateMode::PunchHole, false).await;
         assert_eq!(beyond, Err(Error::FileTooLarge));
         cluster.state().table.check().unwrap();
     });

@@ -230,7 +230,7 @@ impl Run {
 
     async fn list(&mut self, fs: &FileSystem) {
         let directory = self.directory();
-        let entries = fs.read_directory(directory, 0, 100, true).await.unwrap();
+        let entries = fs.read_directory(directory, 0, 100, true).await.unwrap().entries;
         let mut seen: Vec<_> = entries.iter().map(|e| (String::from_utf8(e.name.to_vec()).unwrap(), e.inode)).collect();
         seen.sort();
         let wanted: Vec<_> = self.nodes[&directory].names.clone().into_iter().collect();
@@ -341,7 +341,7 @@ impl Run {
         let Some(Opened { handle, inode, .. }) = &self.open[who] else { return };
         let (handle, inode) = (*handle, *inode);
         let (offset, length) = (self.random.below(FILE_BYTES_MAX), self.random.below(9000) + 1);
-        let outcome = fs.fallocate(handle, offset, length, FallocateMode::PunchHole).await;
+        let outcome = fs.fallocate(handle, offset, length, FallocateMode::PunchHole, false).await;
         self.check("punch", told(&outcome), Ok(()));
         let data = &mut self.nodes.get_mut(&inode).unwrap().data;
         let index = |at: u64| usize::try_from(at).unwrap().min(data.len());

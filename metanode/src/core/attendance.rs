@@ -229,10 +229,21 @@ impl Attendance {
         chosen
     }
 
-    /// These are gone. What was reaped in part, or perhaps, stays closed to everybody until it is.
+    /// An inode got a name. If it was an orphan, it counts as a new one when it loses that again.
+    pub(crate) fn linked(&mut self, inode: InodeId) {
+        self.seen.remove(&inode);
+    }
+
+    /// Inodes that were taken for orphans, and are not known to be gone.
+    pub(crate) fn suspects(&self) -> Vec<InodeId> {
+        self.seen.keys().chain(&self.reaping).copied().collect()
+    }
+
+    /// These are gone, or have a name. What was reaped in part, or perhaps, stays closed to everybody until it is.
     pub(crate) fn reaped(&mut self, inodes: &[u64]) {
         for inode in inodes {
             self.reaping.remove(&InodeId(*inode));
+            self.seen.remove(&InodeId(*inode));
         }
     }
 

@@ -31,6 +31,7 @@ pub(crate) enum Note {
     Nothing,
     Entered,
     Left(SessionId),
+    Linked(InodeId),
     Opened { session: SessionId, ticket: CreateTicket },
 }
 
@@ -57,7 +58,7 @@ pub(crate) fn begin(view: &mut impl View, request: MutateRequest) -> Result<(Ent
             check_incarnation(table, incarnation)?;
         }
         stamp(view, table, &mut op);
-        Ok(())
+        table.check_level(&op)
     })?;
     let note = note_before(view, &op, SessionId(request.session));
     let place =
@@ -119,8 +120,8 @@ fn note_before(view: &mut impl View, op: &Op, session: SessionId) -> Note {
             Op::OpenSession(_) => Note::Entered,
             Op::CloseSession(_) => Note::Left(session),
             Op::Create(create) if create.open => Note::Opened { session, ticket: attendance.begin_create() },
+            Op::Link(link) => Note::Linked(InodeId(link.inode)),
             Op::Create(_)
-            | Op::Link(_)
             | Op::Unlink(_)
             | Op::Rename(_)
             | Op::SetAttr(_)
@@ -128,6 +129,10 @@ fn note_before(view: &mut impl View, op: &Op, session: SessionId) -> Note {
             | Op::Fallocate(_)
             | Op::SetXattr(_)
             | Op::RemoveXattr(_)
+            | Op::SetAcl(_)
+            | Op::Protect(_)
+            | Op::CopyRange(_)
+            | Op::NoteAccesses(_)
             | Op::ReserveChunks(_)
             | Op::ReserveQuota(_)
             | Op::Import(_)
@@ -166,6 +171,7 @@ fn note_after(view: &mut impl View, note: &Note, encoded: &Bytes) {
         Note::Nothing => {}
         Note::Entered => attendance.enter(SessionId(response.session), now_ms),
         Note::Left(session) => attendance.leave(*session),
+        Note::Linked(inode) => attendance.linked(*inode),
         Note::Opened { session, .. } => {
             if let Some(attr) = &response.attr {
                 // Refused only for what is going already: the answer of a repeated request may be that late.

@@ -100,6 +100,8 @@ impl<V: View> Reader<'_, V> {
                 let page = table.read_directory(InodeId(op.inode), op.after_cookie, max_entries, op.with_attributes)?;
                 response.entries = page.entries;
                 response.end_of_directory = page.end;
+                response.next_cookie = page.next_cookie;
+                response.attr = Some(table.get_attr(InodeId(op.inode))?);
             }
             Op::ReadMap(op) => {
                 let max_extents = usize::try_from(op.max_extents).unwrap_or(usize::MAX);

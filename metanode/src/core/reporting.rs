@@ -198,6 +198,8 @@ pub(crate) enum Duty {
 pub(crate) fn duty(assignment: &TableAssignment, node: NodeId, here: Option<Here>, secret: &ClusterSecret) -> Duty {
     let (incarnation, plan) = (Incarnation(assignment.incarnation), plan_of(assignment));
     let wanted = match &plan {
+        // A founder is a voter before it has heard of the table.
+        _ if assignment.former != 0 => Some(ReplicaId(assignment.former)),
         Some(plan) => plan.voters.iter().copied().find(|voter| voter.node() == node),
         None => assignment.replicas.contains(&node.0).then(|| ReplicaId::new(node, 0)),
     };
@@ -334,6 +336,18 @@ mod tests {
         assert!(drops(named(2), 2) && !drops(named(2), ReplicaId::new(NodeId(2), 1).0));
         assert!(!drops(VolumeDrop { replica: 2, ..order(3) }, 2), "a proof for the volume is none for a replica");
         assert!(!drops(VolumeDrop { replica: 0, ..named(2) }, 2), "nor the other way round");
+    }
+
+    #[test]
+    fn a_founder_that_is_to_leave_before_it_began_makes_its_replica_all_the_same() {
+        let moved = TableAssignment {
+            founders: vec![2, 3, 4],
+            plan: 1,
+            voters: vec![2, 4, 5],
+            former: 3,
+            ..assignment(&[2, 4, 5])
+        };
+        assert_eq!(duty(&moved, NodeId(3), None, &SECRET), Duty::Create(Founding::of(&[2, 3, 4].map(NodeId))));
     }
 
     #[test]

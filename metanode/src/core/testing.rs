@@ -128,6 +128,7 @@ pub(crate) fn commit_of(inode: u64, chunk: u64, file_offset: u64) -> Commit {
 
 pub(crate) fn assignment() -> TableAssignment {
     TableAssignment {
+        former: 0,
         mac: Default::default(),
         volume: VOLUME.0,
         incarnation: 1,

@@ -283,8 +283,11 @@ impl Upkeep {
         Some(Step::Propose(Op::ExpireSessions(ExpireSessions { sessions: silent })))
     }
 
-    fn find_orphans(&mut self, view: &impl View) -> Option<Step> {
+    fn find_orphans(&mut self, view: &mut impl View) -> Option<Step> {
         self.stage = Stage::Reap;
+        // A file of O_TMPFILE may have got its name since the last round.
+        let suspects = view.attendance(|attendance| attendance.suspects());
+        forget_reaped(view, suspects.iter().map(|inode| inode.0).collect());
         self.orphans = view.table(|table| table.orphans(self.orphans_after, ORPHANS_PER_ROUND_MAX)).into();
         // From the start again once the end was reached.
         self.orphans_after = match self.orphans.back() {
@@ -297,7 +300,8 @@ impl Upkeep {
     fn reap(&mut self, view: &mut impl View) -> Option<Step> {
         while !self.orphans.is_empty() {
             let count = self.orphans.len().min(ORPHANS_PER_ENTRY_MAX);
-            let batch: Vec<InodeId> = self.orphans.drain(..count).collect();
+            let batch: Vec<InodeId> =
+                view.table(|table| self.orphans.drain(..count).filter(|inode| table.is_orphan(*inode)).collect());
             let chosen = view.fresh_attendance(|attendance| attendance.choose_orphans(&batch));
             if !chosen.is_empty() {
                 self.proposed = Proposed::Orphans(chosen.clone());
@@ -342,9 +346,9 @@ fn groups_wanted(view: &impl View) -> Option<(AllocateGroupsRequest, bool)> {
     })
 }
 
-/// Those of the orphans that are gone may be forgotten; what is left of the others stays closed to everybody.
+/// Those of the orphans that are gone, or got a name first, may be forgotten; what is left of the others stays closed to everybody.
 fn forget_reaped(view: &mut impl View, mut chosen: Vec<u64>) {
-    view.table(|table| chosen.retain(|inode| table.get_attr(InodeId(*inode)).is_err()));
+    view.table(|table| chosen.retain(|inode| !table.is_orphan(InodeId(*inode))));
     view.attendance(|attendance| attendance.reaped(&chosen));
 }
 

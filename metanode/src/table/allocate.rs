@@ -6,6 +6,7 @@
 
 use super::attributes::may_have_size;
 use super::extents::PAGE;
+use super::level::POSIX_LEVEL;
 use super::namespace::with_attr;
 use super::{Broken, Outcome, Table, broken};
 use holdfast_common::InodeId;
@@ -70,6 +71,9 @@ impl Table {
         let covered_bytes =
             if charges { self.allocate(id, pages)?.saturating_mul(PAGE).min(end) - op.offset } else { 0 };
         self.kill_capability(id);
+        if op.kill_suid_sgid && self.feature_level() >= POSIX_LEVEL {
+            self.known_mut(id)?.kill_suid_sgid();
+        }
         let mut inode = self.known_mut(id)?;
         if removes {
             inode.truncate_generation += 1;

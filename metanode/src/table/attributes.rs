@@ -4,8 +4,8 @@ use super::extents::PAGE;
 use super::namespace::with_attr;
 use super::{Outcome, Table};
 use holdfast_common::InodeId;
-use holdfast_common::limits::FILE_BYTES_MAX;
-use holdfast_proto::meta::{Code, Kind, MutateResponse, SetAttr};
+use holdfast_common::limits::{ACCESSES_MAX, FILE_BYTES_MAX};
+use holdfast_proto::meta::{Code, Kind, MutateResponse, NoteAccesses, SetAttr};
 
 impl Table {
     pub(super) fn set_attr(&mut self, op: &SetAttr, now_ns: i64) -> Outcome<MutateResponse> {
@@ -24,10 +24,10 @@ impl Table {
         if op.size_bytes.is_some() || op.uid.is_some() || op.gid.is_some() {
             self.kill_capability(id);
         }
-        let mut inode = self.known_mut(id)?;
         if let Some(mode) = op.mode {
-            inode.mode = mode & 0o7777;
+            self.set_mode(id, mode & 0o7777)?;
         }
+        let mut inode = self.known_mut(id)?;
         inode.uid = op.uid.unwrap_or(inode.uid);
         inode.gid = op.gid.unwrap_or(inode.gid);
         if op.kill_suid_sgid {
@@ -37,6 +37,18 @@ impl Table {
         inode.mtime_ns = chosen_time(op.mtime_now, op.mtime_ns, now_ns).unwrap_or(inode.mtime_ns);
         inode.ctime_ns = op.ctime_ns.map_or(now_ns, |given_ns| given_ns.min(now_ns));
         Ok(with_attr(inode.attr(id)))
+    }
+
+    pub(super) fn note_accesses(&mut self, op: &NoteAccesses, now_ns: i64) -> Outcome<MutateResponse> {
+        if op.accesses.len() > ACCESSES_MAX {
+            return Err(Code::Invalid.into());
+        }
+        for access in &op.accesses {
+            if let Some(mut inode) = self.inodes.get_mut(&InodeId(access.inode)) {
+                inode.atime_ns = access.atime_ns.min(now_ns);
+            }
+        }
+        Ok(MutateResponse::default())
     }
 
     /// Sets the size of a file. Bytes cut off are gone: growing again shows zeros.

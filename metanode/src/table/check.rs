@@ -136,6 +136,7 @@ impl Table {
         let mut pages = 0;
         for (id, inode) in self.inodes.iter() {
             ensure(id.0 < self.counters.next_inode, || format!("inode {id} was never given"))?;
+            ensure(self.acls_fit(*id, inode), || format!("inode {id} contradicts its ACLs"))?;
             let body_fits = match (&inode.body, inode.kind) {
                 (Body::Directory { .. }, kind) => kind == Kind::Directory,
                 (Body::Symlink(target), kind) => kind == Kind::Symlink && inode.size_bytes == target.len() as u64,
@@ -235,7 +236,7 @@ impl Table {
             let on_list = self.freed.contains(&(chunk.freed_ns, *id));
             ensure(on_list == (bytes == 0), || format!("chunk {id} with {bytes} live bytes, freed: {on_list}"))?;
             freed += usize::from(on_list);
-            room += chunk.room();
+            room += chunk.shared_room();
             let is_listed = self.chunks_by_group.contains(&(chunk.group, *id));
             ensure(is_listed, || format!("chunk {id} is not listed in its group"))?;
             *used.entry(chunk.group).or_default() += u64::from(chunk.length_bytes);

@@ -21,6 +21,7 @@ impl Digest for Inode {
             uid,
             gid,
             rdev,
+            flags,
             size_bytes,
             mapped_pages,
             atime_ns,
@@ -40,6 +41,10 @@ impl Digest for Inode {
         }
         for time_ns in [atime_ns, mtime_ns, ctime_ns, btime_ns] {
             time_ns.feed(to);
+        }
+        // Builds that know no flags have the same digest of inodes without any.
+        if !flags.is_empty() {
+            to.word(u64::from(flags.bits()) << 32);
         }
         match body {
             Body::Plain => to.word(0),

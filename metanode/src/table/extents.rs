@@ -9,7 +9,7 @@ use super::tree::Tree;
 use super::{Broken, Outcome, Table, broken};
 use crate::sabotage::Sabotage;
 use holdfast_common::limits::PAGE_BYTES;
-use holdfast_common::{ChunkId, InodeId};
+use holdfast_common::{ChunkId, InodeFlags, InodeId};
 use holdfast_proto::meta::{MutateResponse, ReapOrphans};
 use std::ops::Bound;
 
@@ -144,11 +144,9 @@ impl Table {
         let Some(mut chunk) = self.chunks.get_mut(&id) else {
             return broken(format!("chunk {id} is not there"));
         };
-        self.room.live_bytes += bytes;
-        if chunk.live_bytes == 0 {
-            self.room.stored_bytes += chunk.stored_bytes();
-        }
+        self.room -= chunk.shared_room();
         chunk.live_bytes += bytes;
+        self.room += chunk.shared_room();
         Ok(())
     }
 
@@ -162,10 +160,10 @@ impl Table {
         let Some(rest) = chunk.live_bytes.checked_sub(bytes) else {
             return broken(format!("chunk {id} has fewer live bytes than its extents"));
         };
+        self.room -= chunk.shared_room();
         chunk.live_bytes = rest;
-        self.room.live_bytes = self.room.live_bytes.saturating_sub(bytes);
+        self.room += chunk.shared_room();
         if rest == 0 {
-            self.room.stored_bytes = self.room.stored_bytes.saturating_sub(chunk.stored_bytes());
             emptied.push(id);
         }
         Ok(())
@@ -205,6 +203,8 @@ impl Table {
             if !self.orphans.contains(&id) {
                 continue;
             }
+            // A file that has lost a part must get no name.
+            self.known_mut(id)?.flags -= InodeFlags::LINKABLE;
             for layer in [Layer::Base, Layer::Fresh] {
                 budget -= self.drop_runs(layer, id, budget, now_ns)?;
             }

@@ -16,17 +16,31 @@
 //! | 5 | a request that was sent before is refused by an entry, when a metanode has no room for what it would add; a freed chunk is forgotten only if its block group is as it was when its disks were asked |
 //! | 6 | the leader takes chunk ids, and leads extents to chunks that it has made out of what was left of others |
 //! | 7 | slots follow a disk that has moved to another datanode. Builds that know it import tables |
+//! | 8 | ACLs, immutable and append-only inodes, files made without a name, whiteouts, copies that share chunks, times of reads |
 
 use super::{Outcome, Table, broken};
-use holdfast_proto::meta::{MutateResponse, RaiseFeatureLevel};
+use holdfast_proto::meta::mutation::Op;
+use holdfast_proto::meta::{Code, MutateResponse, RaiseFeatureLevel};
 
-/// The highest feature level that this build knows.
-pub const FEATURE_LEVEL: u32 = 7;
+/// The highest feature level that this build knows. The volume manager's `IMPORT_LEVEL` rises with it.
+pub const FEATURE_LEVEL: u32 = 8;
+/// The level of decision 28.
+pub(super) const POSIX_LEVEL: u32 = 8;
 
 impl Table {
     #[must_use]
     pub(crate) fn feature_level(&self) -> u32 {
         self.counters.feature_level
+    }
+
+    /// Keeps a client's operation out of the log while a replica may not know it: that one would stop, or leave a field out.
+    pub(crate) fn check_level(&self, op: &Op) -> Result<(), Code> {
+        let is_new = match op {
+            Op::Create(op) => op.unnamed,
+            Op::Rename(op) => op.whiteout.is_some(),
+            _ => matches!(op, Op::SetAcl(_) | Op::Protect(_) | Op::CopyRange(_) | Op::NoteAccesses(_)),
+        };
+        if is_new && self.feature_level() < POSIX_LEVEL { Err(Code::NotSupported) } else { Ok(()) }
     }
 
     /// Never lowers: a proposal of a former leader may come late.

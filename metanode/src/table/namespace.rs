@@ -4,23 +4,43 @@ use super::key::{NameKey, NameProbe, dentry_probe};
 use super::records::{Body, DIRECTORY_BYTES, Dentry, Inode, SET_GID};
 use super::tree::Changing;
 use super::{Broken, Outcome, Table, broken};
-use holdfast_common::InodeId;
 use holdfast_common::limits::{FIRST_COOKIE, LINKS_MAX, SYMLINK_BYTES_MAX};
+use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::{Attr, Code, CreateNode, Kind, Link, MutateResponse, Unlink};
 use std::ops::Bound;
 
 impl Table {
     pub(super) fn create(&mut self, op: &CreateNode, now_ns: i64) -> Outcome<MutateResponse> {
-        let parent_id = InodeId(op.parent);
-        let probe = dentry_probe(parent_id, &op.name)?;
-        let parent = self.directory(parent_id)?;
+        if op.unnamed {
+            return self.create_unnamed(op, now_ns);
+        }
+        let parent = InodeId(op.parent);
+        let probe = dentry_probe(parent, &op.name)?;
         if let Some(existing) = self.dentries.get(probe.as_bytes()) {
             return self.open_existing(op, *existing);
         }
+        let id = self.add_inode(op, now_ns)?;
+        self.add_name(parent, probe.to_key(), id, op.kind(), now_ns)?;
+        Ok(with_attr(self.known(id)?.attr(id)))
+    }
+
+    /// O_TMPFILE: an orphan from the start, so that it goes with its opener.
+    fn create_unnamed(&mut self, op: &CreateNode, now_ns: i64) -> Outcome<MutateResponse> {
+        if op.kind() != Kind::File {
+            return Err(Code::Invalid.into());
+        }
+        let id = self.add_inode(op, now_ns)?;
+        self.known_mut(id)?.flags |= InodeFlags::LINKABLE;
+        Ok(with_attr(self.drop_link(id, now_ns)?))
+    }
+
+    /// Makes an inode with what its directory passes on.
+    fn add_inode(&mut self, op: &CreateNode, now_ns: i64) -> Outcome<InodeId> {
+        let parent = self.directory(InodeId(op.parent))?;
         if parent.nlink == 0 {
             return Err(Code::NotFound.into());
         }
-        let mut inode = new_inode(op, parent_id, now_ns)?;
+        let mut inode = new_inode(op, InodeId(op.parent), now_ns)?;
         if parent.mode & SET_GID != 0 {
             inode.gid = parent.gid;
             if inode.is_directory() {
@@ -29,11 +49,9 @@ impl Table {
         }
         let id = InodeId(self.counters.next_inode);
         self.counters.next_inode += 1;
-        let attr = inode.attr(id);
-        let kind = inode.kind;
         self.inodes.insert(id, inode);
-        self.add_name(parent_id, probe.to_key(), id, kind, now_ns)?;
-        Ok(with_attr(attr))
+        self.inherit_acl(id, op)?;
+        Ok(id)
     }
 
     /// open(2) with `O_CREAT` and without `O_EXCL` takes a file that is there as it is.
@@ -61,7 +79,7 @@ impl Table {
         if inode.is_directory() {
             return Err(Code::NotPermitted.into());
         }
-        if inode.nlink == 0 || parent.nlink == 0 {
+        if (inode.nlink == 0 && !inode.flags.contains(InodeFlags::LINKABLE)) || parent.nlink == 0 {
             return Err(Code::NotFound.into());
         }
         if inode.nlink >= LINKS_MAX {
@@ -70,9 +88,11 @@ impl Table {
         let kind = inode.kind;
         let mut inode = self.known_mut(id)?;
         inode.nlink += 1;
+        inode.flags -= InodeFlags::LINKABLE;
         inode.ctime_ns = now_ns;
         let attr = inode.attr(id);
         drop(inode);
+        self.orphans.remove(&id);
         self.add_name(parent_id, probe.to_key(), id, kind, now_ns)?;
         Ok(with_attr(attr))
     }
@@ -187,6 +207,7 @@ fn new_inode(op: &CreateNode, parent: InodeId, now_ns: i64) -> Result<Inode, Cod
         uid: op.uid,
         gid: op.gid,
         rdev: 0,
+        flags: InodeFlags::empty(),
         size_bytes: 0,
         mapped_pages: 0,
         atime_ns: now_ns,
@@ -230,6 +251,7 @@ pub(super) fn root_directory(now_ns: i64) -> Inode {
         uid: 0,
         gid: 0,
         rdev: 0,
+        flags: InodeFlags::empty(),
         size_bytes: DIRECTORY_BYTES,
         mapped_pages: 0,
         atime_ns: now_ns,

@@ -30,6 +30,8 @@ pub struct DirectoryPage {
     pub entries: Vec<DirectoryEntry>,
     /// True if nothing follows.
     pub end: bool,
+    /// Cookie of the next name that is made.
+    pub next_cookie: u64,
 }
 
 /// Most block groups of one page, and about how many bytes of them: a frame's header holds 1 MiB.
@@ -74,6 +76,10 @@ impl Table {
         Ok(self.inode(inode)?.attr(inode))
     }
 
+    pub(crate) fn is_orphan(&self, inode: InodeId) -> bool {
+        self.orphans.contains(&inode)
+    }
+
     /// Attributes of what a name leads to; `.` and `..` included.
     ///
     /// # Errors
@@ -111,10 +117,10 @@ impl Table {
         max_entries: usize,
         with_attributes: bool,
     ) -> Result<DirectoryPage, Code> {
-        self.directory(directory)?;
+        let Body::Directory { next_cookie, .. } = self.inode(directory)?.body else { return Err(Code::NotDirectory) };
         let max_entries = max_entries.clamp(1, READ_DIRECTORY_ENTRIES_MAX);
         let from = (directory, after_cookie);
-        let mut page = DirectoryPage::default();
+        let mut page = DirectoryPage { next_cookie, ..DirectoryPage::default() };
         let mut bytes = 0;
         for ((parent, cookie), key) in self.cookies.range(Bound::Excluded(&from), Bound::Unbounded) {
             if *parent != directory {

@@ -3,9 +3,9 @@
 use super::tree::Tree;
 use bytes::Bytes;
 use holdfast_common::limits::PAGE_BYTES;
-use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, InodeId, NodeId, Nonce};
+use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, InodeFlags, InodeId, NodeId, Nonce};
 use holdfast_proto::meta::{Attr, BlockGroup, ChunkRecord, GroupSlot, GroupState, Kind};
-use std::ops::{AddAssign, Range};
+use std::ops::{AddAssign, Range, SubAssign};
 use std::sync::Arc;
 
 /// `st_size` of every directory: what most file systems say of a small one.
@@ -24,6 +24,7 @@ pub(crate) struct Inode {
     pub(crate) uid: u32,
     pub(crate) gid: u32,
     pub(crate) rdev: u32,
+    pub(crate) flags: InodeFlags,
     pub(crate) size_bytes: u64,
     /// Distinct pages of the file that extents touch or that are allocated.
     pub(crate) mapped_pages: u64,
@@ -62,6 +63,7 @@ impl Inode {
             uid: self.uid,
             gid: self.gid,
             rdev: self.rdev,
+            flags: self.flags.bits(),
             size_bytes: self.size_bytes,
             mapped_bytes: self.mapped_pages * u64::from(PAGE_BYTES),
             atime_ns: self.atime_ns,
@@ -121,6 +123,13 @@ impl AddAssign for Room {
     }
 }
 
+impl SubAssign for Room {
+    fn sub_assign(&mut self, other: Self) {
+        self.stored_bytes = self.stored_bytes.saturating_sub(other.stored_bytes);
+        self.live_bytes = self.live_bytes.saturating_sub(other.live_bytes);
+    }
+}
+
 /// Place of a chunk, and how much of it is still part of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Chunk {
@@ -148,6 +157,11 @@ impl Chunk {
     pub(crate) fn room(&self) -> Room {
         let stored_bytes = if self.live_bytes > 0 { self.stored_bytes() } else { 0 };
         Room { stored_bytes, live_bytes: self.live_bytes }
+    }
+
+    /// Its part of the whole table's room. Copies that share it need no more than its length, and must not hide other chunks' waste.
+    pub(crate) fn shared_room(&self) -> Room {
+        Room { live_bytes: self.live_bytes.min(self.length_bytes.into()), ..self.room() }
     }
 
     pub(crate) fn record(&self, chunk: ChunkId) -> ChunkRecord {

@@ -1,11 +1,11 @@
-//! Rename as Linux has it: replacing, NOREPLACE, EXCHANGE, never a directory into itself.
+//! Rename as Linux has it: replacing, NOREPLACE, EXCHANGE, WHITEOUT, never a directory into itself.
 
 use super::key::{NameProbe, dentry_probe};
 use super::namespace::with_attr;
 use super::records::{Body, Dentry};
 use super::{Broken, Outcome, Table, broken};
 use holdfast_common::InodeId;
-use holdfast_proto::meta::{Code, Kind, MutateResponse, Rename};
+use holdfast_proto::meta::{Code, CreateNode, Kind, MutateResponse, Rename, Whiteout};
 
 /// One side of a rename.
 struct Place {
@@ -15,7 +15,19 @@ struct Place {
 
 impl Table {
     pub(super) fn rename(&mut self, op: &Rename, now_ns: i64) -> Outcome<MutateResponse> {
-        if op.no_replace && op.exchange {
+        let response = self.move_name(op, now_ns)?;
+        // Two names of one file both stay.
+        if let Some(Whiteout { uid, gid }) = op.whiteout
+            && self.lookup(InodeId(op.parent), &op.name).is_err()
+        {
+            let (parent, name, kind) = (op.parent, op.name.clone(), Kind::CharDevice.into());
+            self.create(&CreateNode { parent, name, kind, uid, gid, ..CreateNode::default() }, now_ns)?;
+        }
+        Ok(response)
+    }
+
+    fn move_name(&mut self, op: &Rename, now_ns: i64) -> Outcome<MutateResponse> {
+        if op.exchange && (op.no_replace || op.whiteout.is_some()) {
             return Err(Code::Invalid.into());
         }
         let from = Place { parent: InodeId(op.parent), probe: dentry_probe(InodeId(op.parent), &op.name)? };

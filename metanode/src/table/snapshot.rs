@@ -13,7 +13,9 @@ use super::tree::Tree;
 use super::{Configuration, Counters, FEATURE_LEVEL, HEALING_LEVEL, Table};
 use blocks::{BlockReader, BlockWriter, VERSION_PLAIN, VERSION_WITH_LEVEL};
 use bytes::{Buf, Bytes};
-use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, Incarnation, InodeId, NodeId, Nonce, SessionId, VolumeId};
+use holdfast_common::{
+    ChunkId, DiskId, Epoch, GroupId, Incarnation, InodeFlags, InodeId, NodeId, Nonce, SessionId, VolumeId,
+};
 use holdfast_proto::meta::{GroupState, Kind};
 use holdfast_proto::snapshot::snapshot_record::Record;
 use holdfast_proto::snapshot::{
@@ -194,6 +196,7 @@ impl Table {
             uid: attr.uid,
             gid: attr.gid,
             rdev: attr.rdev,
+            flags: InodeFlags::from_bits_retain(attr.flags),
             size_bytes: attr.size_bytes,
             mapped_pages,
             atime_ns: attr.atime_ns,
@@ -246,7 +249,7 @@ impl Table {
             live_bytes: state.live_bytes,
             freed_ns: state.freed_ns,
         };
-        self.room += chunk.room();
+        self.room += chunk.shared_room();
         self.chunks_by_group.insert((chunk.group, id), ());
         self.chunks.insert(id, chunk);
         Ok(())

@@ -11,6 +11,7 @@ mod model;
 mod names;
 mod owed;
 mod persistence;
+mod posix;
 mod random;
 mod repack;
 mod sabotage;
@@ -147,7 +148,7 @@ pub(super) fn create(parent: u64, name: &'static [u8], kind: Kind) -> Op {
         rdev: 0,
         target,
         exclusive: true,
-        open: false,
+        ..CreateNode::default()
     })
 }
 

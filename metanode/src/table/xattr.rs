@@ -25,6 +25,7 @@ impl Table {
         let id = InodeId(op.inode);
         let probe = NameProbe::new(id, &op.name)?;
         self.inode(id)?;
+        self.refuse_acl(&op.name)?;
         if self.feature_level() >= 1 && !may_be_set(&op.name) {
             return Err(Code::Invalid.into());
         }
@@ -57,6 +58,7 @@ impl Table {
         let id = InodeId(op.inode);
         let probe = NameProbe::new(id, &op.name)?;
         self.inode(id)?;
+        self.refuse_acl(&op.name)?;
         if self.xattrs.remove(probe.as_bytes()).is_none() {
             return Err(Code::NoData.into());
         }

@@ -127,6 +127,7 @@ impl Nodes for FakeVolmgr {
             founders: vec![],
             plan: known.renewals.values().copied().map(u64::from).sum(),
             voters: known.addresses.keys().map(replica).collect(),
+            former: 0,
             mac: Default::default(),
         };
         let mac = SECRET.prove(VolumeId(VOLUME), Incarnation(1), Claim::DropVolume).to_vec().into();

@@ -1,8 +1,9 @@
-//! Data: each file has one holder at a time, who writes, truncates, punches, reads, syncs and closes it; then another. Meanwhile
+//! Data: each file has one holder at a time, who writes, truncates, punches, copies, reads, syncs and closes it; then another. Meanwhile
 //! its name may be taken away, or led to another file, and the other client may truncate it.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use holdfast_client::{Error, FallocateMode, FileHandle, SetAttributes, WriteAt};
 use holdfast_common::{InodeId, Owner};
 use holdfast_proto::meta::Code;
@@ -104,12 +105,13 @@ async fn work(desk: &mut Desk, held: &mut Held) {
         if held.gone {
             return;
         }
-        match desk.random.below(20) {
+        match desk.random.below(22) {
             0..=9 => write(desk, held).await,
             10..=11 => truncate(desk, held).await,
             12..=13 => punch(desk, held).await,
             14..=16 => read(desk, held, false).await,
             17 => remove(desk, InodeId::ROOT, held.name, false).await,
+            18..=19 => copy(desk, held).await,
             _ => sync(desk, held).await,
         }
         desk.pause(60).await;
@@ -207,10 +209,30 @@ async fn truncate(desk: &mut Desk, held: &mut Held) {
 async fn punch(desk: &mut Desk, held: &mut Held) {
     let (offset, length) = (desk.random.below(SIZE_MAX), desk.random.below(20_000) + 1);
     intend(desk, held, Change::Zero { offset: index(offset), length: index(length) });
-    while let Err(error) = desk.fs.fallocate(held.handle, offset, length, FallocateMode::PunchHole).await {
+    while let Err(error) = desk.fs.fallocate(held.handle, offset, length, FallocateMode::PunchHole, false).await {
         failed(desk, held, &error);
         if held.gone {
             return;
+        }
+        desk.runtime.sleep(RETRY_PAUSE).await;
+    }
+    changed(desk, held, true);
+}
+
+/// Copies a part of the file to a place before it, so that both share chunks. That gives no new size, whoever truncates meanwhile.
+async fn copy(desk: &mut Desk, held: &mut Held) {
+    sync(desk, held).await;
+    let settled = desk.truth().files.file(held.inode).settled().map(Bytes::copy_from_slice);
+    let Some(content) = settled.filter(|content| content.len() > 1) else { return };
+    let size = content.len() as u64;
+    let from = desk.random.below(size - 1) + 1;
+    let to = desk.random.below(from);
+    let length = (from - to).min(size - from);
+    intend(desk, held, Change::Write { offset: index(to), data: content.slice(index(from)..index(from + length)) });
+    while let Err(error) = desk.fs.copy_range((held.handle, from), (held.handle, to), length, false).await {
+        failed(desk, held, &error);
+        if held.gone || matches!(error, Error::Quota | Error::Refused { .. }) {
+            return changed(desk, held, false);
         }
         desk.runtime.sleep(RETRY_PAUSE).await;
     }

@@ -141,7 +141,7 @@ async fn look(desk: &mut Desk, parent: InodeId, name: &'static str) {
 
 async fn list(desk: &mut Desk, parent: InodeId) {
     let low = desk.truth().observed;
-    if let Ok(entries) = desk.fs.read_directory(parent, 0, LISTING_MAX, false).await {
+    if let Ok(entries) = desk.fs.read_directory(parent, 0, LISTING_MAX, false).await.map(|page| page.entries) {
         let seen: BTreeMap<Vec<u8>, u64> =
             entries.into_iter().map(|entry| (entry.name.to_vec(), entry.inode.0)).collect();
         desk.truth().listed(low, parent.0, &seen);
@@ -152,7 +152,7 @@ async fn list(desk: &mut Desk, parent: InodeId) {
 pub(crate) async fn clear(desk: &Desk) {
     let mut waiting = vec![(InodeId::ROOT, false)];
     while let Some((directory, emptied)) = waiting.pop() {
-        let entries = desk.fs.read_directory(directory, 0, LISTING_MAX, true).await.expect("a listing");
+        let entries = desk.fs.read_directory(directory, 0, LISTING_MAX, true).await.expect("a listing").entries;
         let mut deeper = Vec::new();
         for entry in entries {
             let is_directory = entry.kind == holdfast_client::NodeKind::Directory;

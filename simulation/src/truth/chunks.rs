@@ -52,6 +52,8 @@ pub(crate) struct Chunks {
     pub(crate) settled: u64,
     /// Chunks made of what was left of others.
     pub(crate) repacked: u64,
+    /// Ranges that came to share the chunks of others.
+    pub(crate) copied: u64,
     /// Slots of block groups that lost their member, and that got another.
     pub(crate) vacated: u64,
     pub(crate) filled: u64,
@@ -76,6 +78,7 @@ impl Chunks {
                 self.debts += u64::from(!forget.disks.is_empty());
                 self.check_forgotten(forget, table)?;
             }
+            Op::CopyRange(_) => self.copied += u64::from(answer.covered_bytes > 0),
             Op::Swept(_) => self.settled += 1,
             Op::VacateSlot(_) if answer.code() == Code::Ok => self.vacated += 1,
             Op::FillSlot(_) if answer.code() == Code::Ok => {

@@ -123,6 +123,11 @@ impl File {
         self.current.len()
     }
 
+    /// Its content, if that is known and durable.
+    pub(crate) fn settled(&self) -> Option<&[u8]> {
+        (self.pending.is_empty() && !self.doubtful).then_some(&self.current)
+    }
+
     pub(crate) fn is_doubtful(&self) -> bool {
         self.doubtful
     }

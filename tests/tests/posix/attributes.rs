@@ -203,13 +203,13 @@ fn a_capability_stays_until_the_next_write(room: &mut Room) {
 }
 
 /// Whether a shell line succeeds as a user who owns nothing.
-fn nobody_can(line: &str, within: &Path) -> bool {
+pub(crate) fn nobody_can(line: &str, within: &Path) -> bool {
     let program = ["--reuid", "65534", "--regid", "65534", "--clear-groups", "sh", "-c", line];
     Run::new("setpriv").args(program).within(within).end().status.is_some_and(|status| status.success())
 }
 
 /// A directory that everybody may enter, whatever the ones above it say to others.
-fn enterable(room: &mut Room) -> std::path::PathBuf {
+pub(crate) fn enterable(room: &mut Room) -> std::path::PathBuf {
     let d = room.directory();
     set_mode(&d, 0o777);
     d

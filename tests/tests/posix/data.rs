@@ -19,6 +19,7 @@ pub(crate) const CLAIMS: &[Claim] = &claims![
     30 => a_private_mapping_changes_nothing,
     30 => direct_and_buffered_access_agree,
     30 => a_file_may_begin_with_eight_tebibytes_of_hole,
+    30 => a_file_ends_a_page_before_the_largest_offset,
     30 => space_used_is_what_was_written,
     30 => copy_file_range_and_sendfile_copy,
     60 => writers_of_different_blocks_keep_each_others_bytes,
@@ -359,4 +360,17 @@ fn reading_at_and_beyond_the_end_gives_what_is_there(room: &mut Room) {
     assert_eq!(file.seek(SeekFrom::End(-1)).unwrap(), 10_000);
     file.write_all(b"xy").unwrap();
     assert_eq!(file.metadata().unwrap().len(), 10_002);
+}
+
+/// Ext4 ends sooner.
+fn a_file_ends_a_page_before_the_largest_offset(room: &mut Room) {
+    let (path, end) = (room.directory().join("file"), (1 << 63) - 4096);
+    let file = read_write(&path);
+    file.write_all_at(b"last", end - 4).and_then(|()| file.sync_all()).unwrap();
+    for beyond in [file.write_all_at(b"x", end), file.set_len(end + 1), fallocate(&file, 0, end, 1)] {
+        assert_eq!(errno(beyond), libc::EFBIG);
+    }
+    let mut bytes = [0; 4];
+    read_write(&path).read_exact_at(&mut bytes, end - 4).unwrap();
+    assert_eq!((&bytes, file.metadata().unwrap().len()), (b"last", end));
 }

@@ -5,12 +5,22 @@
 mod attributes;
 mod data;
 mod directories;
+mod linux;
+mod locks;
 mod names;
 mod open_files;
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let claims = [names::CLAIMS, open_files::CLAIMS, data::CLAIMS, attributes::CLAIMS, directories::CLAIMS];
+    let claims = [
+        names::CLAIMS,
+        open_files::CLAIMS,
+        data::CLAIMS,
+        attributes::CLAIMS,
+        directories::CLAIMS,
+        locks::CLAIMS,
+        linux::CLAIMS,
+    ];
     holdfast_tests::room::run(&claims.concat())
 }

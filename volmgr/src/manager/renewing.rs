@@ -13,8 +13,8 @@ use super::{Denial, Manager, Now, View};
 use crate::placement::place_table;
 use crate::state::{ClusterState, GroupInfo, Refusal, VolumeInfo};
 
-/// Feature level from which on a metanode imports tables.
-const IMPORT_LEVEL: u32 = 7;
+/// The highest feature level that an exported table may have. A metanode that does not know it would stay empty.
+const IMPORT_LEVEL: u32 = 8;
 
 impl Manager {
     /// The entry that gives up a metanode's log. A log that is only mislaid may be all that is left of a table: so not before every table goes on

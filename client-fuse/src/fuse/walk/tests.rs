@@ -1,11 +1,25 @@
-use super::super::listing::directory_of_no_attributes;
 use super::*;
 
 const THREAD: u32 = 41;
 const ROOT: u64 = 1;
 
 fn directory(inode: u64) -> Attributes {
-    Attributes { mode: 0o755, ..directory_of_no_attributes(inode.into()) }
+    Attributes {
+        inode: inode.into(),
+        kind: NodeKind::Directory,
+        mode: 0o755,
+        nlink: 0,
+        uid: 0,
+        gid: 0,
+        rdev: 0,
+        flags: InodeFlags::empty(),
+        size_bytes: 0,
+        mapped_bytes: 0,
+        atime_ns: 0,
+        mtime_ns: 0,
+        ctime_ns: 0,
+        btime_ns: 0,
+    }
 }
 
 /// A thread that walks a tree: directory 10 n + i is `i` in directory n. Every question that has to be asked is counted.
@@ -323,4 +337,15 @@ fn a_file_just_made_is_known_to_the_next_question_of_its_maker() {
     let walker = made();
     walker.walks.made(walker.walks.asking(UNKNOWN_THREAD, walker.now), file);
     assert!(!knows(&walker, UNKNOWN_THREAD, file, walker.now), "nobody knows whose");
+}
+
+#[test]
+fn attributes_answer_for_a_missing_acl_only_to_their_thread_for_a_moment_and_until_a_change() {
+    let (walks, now) = (Walks::default(), Instant::now());
+    walks.told(walks.asking(THREAD, now), &Attributes { flags: InodeFlags::DEFAULT_ACL, ..directory(5) });
+    let lacks = |thread, inode, at| walks.lacks_acl(thread, InodeId(inode), AclKind::Access, at);
+    assert!(lacks(THREAD, 5, now) && !walks.lacks_acl(THREAD, InodeId(5), AclKind::Default, now));
+    assert!(!lacks(THREAD + 1, 5, now) && !lacks(THREAD, 6, now) && !lacks(THREAD, 5, now + 2 * ANSWER_AGE_MAX));
+    drop(walks.change());
+    assert!(!lacks(THREAD, 5, now));
 }

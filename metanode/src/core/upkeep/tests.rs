@@ -3,8 +3,9 @@
 use super::*;
 use crate::core::testing::{Rig, assignment, create, unlink};
 use crate::table::refusal;
-use holdfast_common::Term;
+use holdfast_common::{SessionId, Term};
 use holdfast_proto::control::GroupMember;
+use holdfast_proto::meta::{CreateNode, Kind, Link};
 
 /// A round in which everything succeeds; its steps.
 fn round(upkeep: &mut Upkeep, rig: &mut Rig) -> Vec<Step> {
@@ -183,4 +184,23 @@ fn a_refused_addition_of_groups_is_not_repeated_at_once() {
         }
     }
     assert!(round(&mut upkeep, &mut rig).is_empty());
+}
+
+#[test]
+fn a_file_that_gets_its_name_while_its_reaping_fails_can_be_opened_after_the_next_round() {
+    let (mut upkeep, mut rig) = (Upkeep::default(), Rig::assigned());
+    round(&mut upkeep, &mut rig);
+    let session = rig.open_session(b"client");
+    let unnamed = CreateNode { parent: 1, kind: Kind::File.into(), unnamed: true, ..CreateNode::default() };
+    let inode = rig.mutate(session, Op::Create(unnamed)).attr.unwrap().inode;
+    assert_eq!(names(&[upkeep.next(&mut rig.view())]), ["reap"]);
+    rig.mutate(session, Op::Link(Link { inode, parent: 1, name: "name".into() }));
+    upkeep.proposed(None, &mut rig.view());
+    for may_open in [false, true] {
+        assert!(round(&mut upkeep, &mut rig).is_empty());
+        assert_eq!(
+            rig.view().attendance(|attendance| attendance.open(SessionId(session), InodeId(inode), 0)),
+            may_open
+        );
+    }
 }

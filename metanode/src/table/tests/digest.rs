@@ -73,6 +73,7 @@ fn changes() -> Vec<Change> {
         inode, by => inode.mtime_ns ^= signed(by);
         inode, by => inode.ctime_ns ^= signed(by);
         inode, by => inode.btime_ns ^= signed(by);
+        inode, _by => inode.flags.toggle(holdfast_common::InodeFlags::IMMUTABLE);
         inode, by => inode.truncate_generation ^= by;
         inode, by => inode.data_version ^= by;
         inode, by => inode.body = match inode.body.clone() {

@@ -13,7 +13,7 @@ fn unlink(parent: u64, name: &'static [u8], directory: bool) -> Op {
 }
 
 fn rename(parent: u64, name: &'static [u8], new_parent: u64, new_name: &'static [u8]) -> Rename {
-    Rename { parent, name: name.into(), new_parent, new_name: new_name.into(), no_replace: false, exchange: false }
+    Rename { parent, name: name.into(), new_parent, new_name: new_name.into(), ..Rename::default() }
 }
 
 #[test]

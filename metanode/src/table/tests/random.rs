@@ -274,6 +274,7 @@ impl Run {
                 Op::Unlink(Unlink { parent: self.directory(), name: self.name(), directory })
             }
             32..46 => Op::Rename(Rename {
+                whiteout: None,
                 parent: self.directory(),
                 name: self.name(),
                 new_parent: self.directory(),
@@ -283,6 +284,7 @@ impl Run {
             }),
             46..54 => self.random_set_attr(),
             54..60 => Op::Fallocate(Fallocate {
+                kill_suid_sgid: false,
                 inode: self.inode(),
                 offset: self.random.offset(FILE_BYTES),
                 length_bytes: self.random.offset(9000),
@@ -330,6 +332,8 @@ impl Run {
             bytes::Bytes::new()
         };
         Op::Create(CreateNode {
+            masked_mode: 0,
+            unnamed: false,
             parent: self.directory(),
             name: self.name(),
             kind: kind.into(),

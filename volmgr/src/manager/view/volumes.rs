@@ -99,6 +99,11 @@ impl View<'_> {
             founders: info.replicas.founders().iter().map(|node| node.0).collect(),
             plan: plan.number,
             voters: if plan.number > 0 { plan.voters.iter().map(|voter| voter.0).collect() } else { Vec::new() },
+            former: info
+                .replicas
+                .on(node)
+                .filter(|own| info.replicas.has(node) && !plan.voters.contains(own))
+                .map_or(0, |own| own.0),
             mac: superseding(self.state, id, info, node).unwrap_or_default().into(),
         }
     }

@@ -1,0 +1,64 @@
+//! Marks of an inode beside its mode.
+
+bitflags::bitflags! {
+    /// The bits are part of the wire and disk formats.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct InodeFlags: u32 {
+        /// `chattr +i`: nothing of it changes.
+        const IMMUTABLE = 1;
+        /// `chattr +a`: it only grows.
+        const APPEND_ONLY = 1 << 1;
+        /// It has an ACL that says more than its mode.
+        const ACCESS_ACL = 1 << 2;
+        /// It passes an ACL on to new inodes in it.
+        const DEFAULT_ACL = 1 << 3;
+        /// It was made by O_TMPFILE, and may get its first name.
+        const LINKABLE = 1 << 4;
+    }
+}
+
+impl InodeFlags {
+    /// Those that chattr(1) sets. The table keeps the others.
+    pub const PROTECTION: Self = Self::IMMUTABLE.union(Self::APPEND_ONLY);
+
+    /// Whether bytes may be written: anywhere, or only at the end.
+    #[must_use]
+    pub fn allow_write(self, appends: bool) -> bool {
+        !self.intersects(if appends { Self::IMMUTABLE } else { Self::PROTECTION })
+    }
+}
+
+/// One of the two POSIX ACLs of an inode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AclKind {
+    /// Says who may use the inode.
+    Access,
+    /// Is passed on by a directory.
+    Default,
+}
+
+impl AclKind {
+    /// The ACL that an extended attribute of this name holds.
+    #[must_use]
+    pub fn of_xattr(name: &[u8]) -> Option<Self> {
+        [Self::Access, Self::Default].into_iter().find(|kind| kind.xattr() == name)
+    }
+
+    /// Name of its extended attribute.
+    #[must_use]
+    pub fn xattr(self) -> &'static [u8] {
+        match self {
+            Self::Access => b"system.posix_acl_access",
+            Self::Default => b"system.posix_acl_default",
+        }
+    }
+
+    /// The flag of inodes that have it.
+    #[must_use]
+    pub fn flag(self) -> InodeFlags {
+        match self {
+            Self::Access => InodeFlags::ACCESS_ACL,
+            Self::Default => InodeFlags::DEFAULT_ACL,
+        }
+    }
+}

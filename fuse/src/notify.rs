@@ -1,0 +1,124 @@
+//! Messages that the kernel did not ask for: they change its caches.
+//!
+//! Sending one blocks while a request holds what it changes: the directory for a name, the page for data. So they are sent by threads
+//! that serve no request, and each kind by threads of its own.
+
+use crate::abi::{self, flag, notice};
+use crate::transport::{self, Queue};
+use crate::types::NodeId;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::ops::Range;
+use std::sync::{Arc, mpsc};
+use std::{io, thread};
+use zerocopy::IntoBytes;
+
+/// Notifications about pages that are under way at once.
+const PAGE_THREADS: usize = 4;
+/// Most notifications of one kind that wait for a thread.
+const WAITING_MAX: usize = 4096;
+
+/// A change of the kernel's caches.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Notification {
+    /// Drops the attributes and ACLs of an inode.
+    Attributes(NodeId),
+    /// Drops them and the pages with these bytes. Dirty pages come as writes first.
+    Pages(NodeId, Range<u64>),
+    /// Puts bytes into the pages at an offset; the file may grow by it.
+    Store(NodeId, u64, Bytes),
+    /// Drops a name of a directory, and unmounts what is mounted on it.
+    Entry(NodeId, Bytes),
+    /// Has a name of a directory looked up again when it is used. Needs [`crate::Capabilities::HAS_EXPIRE_ONLY`].
+    Expire(NodeId, Bytes),
+    /// As [`Self::Entry`], if the name leads to the second inode; inotify hears of it.
+    Delete(NodeId, Bytes, NodeId),
+    /// Drops all names without waiting for any directory. From 7.44 on.
+    Epoch,
+    /// Has these inodes forgotten, as far as nobody uses them. From 7.45 on.
+    Prune(Vec<NodeId>),
+    /// Has all unanswered requests sent again, under new numbers. Needs [`crate::Capabilities::HAS_RESEND`].
+    Resend,
+}
+
+impl Notification {
+    fn send(&self, queue: &dyn Queue) -> io::Result<()> {
+        let send = |code, body: &[&[u8]]| transport::send(queue, 0, code, body);
+        let inode = |node: &NodeId, offset, length| {
+            send(notice::INVAL_INODE, &[abi::InvalidateInode { node: node.0, offset, length }.as_bytes()])
+        };
+        let entry = |parent: &NodeId, name: &[u8], flags| {
+            let head = abi::InvalidateEntry { parent: parent.0, namelen: abi::length(name.len()), flags };
+            send(notice::INVAL_ENTRY, &[head.as_bytes(), name, &[0]])
+        };
+        match self {
+            Self::Pages(node, bytes) if !bytes.is_empty() => {
+                let [start, end] = [bytes.start, bytes.end].map(|offset| i64::try_from(offset).unwrap_or(i64::MAX));
+                inode(node, start, end - start)
+            }
+            Self::Attributes(node) | Self::Pages(node, _) => inode(node, -1, 0),
+            Self::Store(node, offset, data) => {
+                let head = abi::Store { node: node.0, offset: *offset, size: abi::length(data.len()), padding: 0 };
+                send(notice::STORE, &[head.as_bytes(), data])
+            }
+            Self::Entry(parent, name) => entry(parent, name, 0),
+            Self::Expire(parent, name) => entry(parent, name, flag::EXPIRE_ONLY),
+            Self::Delete(parent, name, child) => {
+                let head =
+                    abi::Delete { parent: parent.0, child: child.0, namelen: abi::length(name.len()), padding: 0 };
+                send(notice::DELETE, &[head.as_bytes(), name, &[0]])
+            }
+            Self::Epoch => send(notice::INC_EPOCH, &[]),
+            Self::Prune(nodes) => {
+                let nodes: Vec<u64> = nodes.iter().map(|node| node.0).collect();
+                let head = abi::Prune { count: abi::length(nodes.len()), ..Default::default() };
+                send(notice::PRUNE, &[head.as_bytes(), nodes.as_bytes()])
+            }
+            Self::Resend => send(notice::RESEND, &[]),
+        }
+    }
+}
+
+type Lane = mpsc::SyncSender<(Notification, Box<dyn FnOnce(io::Result<()>) + Send>)>;
+
+/// Sends notifications. Its threads end with its last clone.
+#[derive(Clone, Debug)]
+pub struct Notifier {
+    names: Lane,
+    pages: Lane,
+    /// For those that wait for no request.
+    others: Lane,
+}
+
+impl Notifier {
+    pub(crate) fn start(queue: &Arc<dyn Queue>) -> io::Result<Self> {
+        Ok(Self { names: lane(queue, 1)?, pages: lane(queue, PAGE_THREADS)?, others: lane(queue, 1)? })
+    }
+
+    /// Has a notification sent, and returns at once. `done` is called when it has had its effect, or with ENOENT if the kernel had
+    /// nothing of it, EINVAL if it does not know the kind, `WouldBlock` if too many wait. Only those about names keep their order.
+    pub fn post(&self, notification: Notification, done: impl FnOnce(io::Result<()>) + Send + 'static) {
+        let lane = match notification {
+            Notification::Entry(..) | Notification::Expire(..) | Notification::Delete(..) => &self.names,
+            Notification::Pages(..) | Notification::Store(..) | Notification::Prune(_) => &self.pages,
+            Notification::Attributes(_) | Notification::Epoch | Notification::Resend => &self.others,
+        };
+        match lane.try_send((notification, Box::new(done))) {
+            Ok(()) => {}
+            Err(mpsc::TrySendError::Full((_, done))) => done(Err(io::ErrorKind::WouldBlock.into())),
+            Err(mpsc::TrySendError::Disconnected((_, done))) => done(Err(io::ErrorKind::BrokenPipe.into())),
+        }
+    }
+}
+
+fn lane(queue: &Arc<dyn Queue>, threads: usize) -> io::Result<Lane> {
+    let (lane, waiting): (Lane, _) = mpsc::sync_channel(WAITING_MAX);
+    let waiting = Arc::new(Mutex::new(waiting));
+    for _ in 0..threads {
+        let (queue, waiting) = (Arc::clone(queue), Arc::clone(&waiting));
+        let posted = std::iter::from_fn(move || waiting.lock().recv().ok());
+        let send_all = move || posted.for_each(|(notification, done)| done(notification.send(&*queue)));
+        thread::Builder::new().name("fuse-notify".into()).spawn(send_all)?;
+    }
+    Ok(lane)
+}

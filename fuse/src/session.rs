@@ -1,0 +1,140 @@
+//! A connection from the handshake to its end: one thread a queue takes requests and begins their operations.
+
+use crate::abi::{BatchForgetIn, ForgetOne, opcode};
+use crate::call::InFlight;
+use crate::handshake::{self, Capabilities, Settings};
+use crate::notify::Notifier;
+use crate::operations::{Operations, dispatch};
+use crate::request::parse::Message;
+use crate::transport::{Device, Queue, Transport};
+use crate::types::{NodeId, Result};
+use bytes::Bytes;
+use std::os::fd::OwnedFd;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, mpsc};
+use std::{io, thread};
+
+/// A request of this length takes its buffer along. Copying a shorter one costs less than a new buffer.
+const OWNED_BYTES_MIN: usize = 64 << 10;
+/// Queues on the device, each with a thread that only begins requests; two keep up with what two cores ask.
+const DEVICE_QUEUES: usize = 2;
+
+/// A file system on a connection.
+pub struct Session<F> {
+    file_system: Arc<F>,
+    queues: Vec<Arc<dyn Queue>>,
+    settings: Settings,
+    in_flight: InFlight,
+}
+
+impl<F: Operations> Session<F> {
+    /// Waits for the kernel's first request on a `/dev/fuse` that was mounted, and answers it.
+    ///
+    /// # Errors
+    /// The device fails, the kernel is too old or lacks the transport, or the file system refuses it.
+    pub fn on_device(file_system: F, mounted: OwnedFd, transport: Transport) -> io::Result<Self> {
+        let queues = Device::queues(mounted.try_clone()?, DEVICE_QUEUES)?;
+        Self::agree(file_system, queues, |offered, settings| {
+            transport.rings(&mounted, offered.contains(Capabilities::OVER_IO_URING), settings.request_bytes_max())
+        })
+    }
+
+    /// The same on queues of the caller's own. The first request comes on the first one.
+    ///
+    /// # Errors
+    /// There is no queue, it fails, the kernel is too old, or the file system refuses it.
+    pub fn new(file_system: F, queues: Vec<Arc<dyn Queue>>) -> io::Result<Self> {
+        Self::agree(file_system, queues, |_, _| Ok(Vec::new()))
+    }
+
+    /// Rings are made before the answer: once it has promised them, the kernel waits for them.
+    fn agree(
+        mut file_system: F,
+        mut queues: Vec<Arc<dyn Queue>>,
+        rings: impl FnOnce(Capabilities, &Settings) -> io::Result<Vec<Arc<dyn Queue>>>,
+    ) -> io::Result<Self> {
+        let first = Arc::clone(queues.first().ok_or(io::ErrorKind::InvalidInput)?);
+        let settings = handshake::agree(&*first, |offered| {
+            let mut settings = file_system.init(offered)?;
+            let rings = rings(offered, &settings)?;
+            settings.capabilities.set(Capabilities::OVER_IO_URING, !rings.is_empty());
+            queues.extend(rings);
+            Ok(settings)
+        })?;
+        Ok(Self { file_system: Arc::new(file_system), queues, settings, in_flight: InFlight::default() })
+    }
+
+    /// The settings that the kernel has agreed to.
+    #[must_use]
+    pub fn settings(&self) -> Settings {
+        self.settings
+    }
+
+    /// Starts threads that send notifications.
+    ///
+    /// # Errors
+    /// No thread can be made.
+    pub fn notifier(&self) -> io::Result<Notifier> {
+        Notifier::start(&self.queues[0])
+    }
+
+    /// Serves until the file system is unmounted everywhere, or the connection is aborted. Operations may still run then.
+    ///
+    /// # Errors
+    /// A queue failed. The others serve on until the caller aborts the connection.
+    pub fn run(self) -> io::Result<()> {
+        let (session, (ended, ends)) = (Arc::new(self), mpsc::channel());
+        for index in 0..session.queues.len() {
+            let (session, ended) = (Arc::clone(&session), ended.clone());
+            let serve = move || ended.send(session.serve(&session.queues[index]));
+            thread::Builder::new().name(format!("fuse-{index}")).spawn(serve)?;
+        }
+        drop(ended);
+        let outcome = ends.iter().collect();
+        session.in_flight.interrupt_all();
+        outcome
+    }
+
+    fn serve(&self, queue: &Arc<dyn Queue>) -> io::Result<()> {
+        let mut buffer = Vec::with_capacity(self.settings.request_bytes_max());
+        while queue.receive(&mut buffer)? {
+            let message = Message::new(take_request(&mut buffer), self.settings.capabilities);
+            let message = message.ok_or_else(|| io::Error::other("a request has no header"))?;
+            let opcode = message.header.opcode;
+            // A panic drops the reply, which answers.
+            if let Ok(Err(errno)) = catch_unwind(AssertUnwindSafe(|| self.handle(message, queue))) {
+                tracing::warn!(opcode, %errno, "a message that takes no answer was not understood");
+            }
+        }
+        Ok(())
+    }
+
+    fn handle(&self, mut message: Message, queue: &Arc<dyn Queue>) -> Result<()> {
+        match message.header.opcode {
+            opcode::FORGET => self.file_system.forget(NodeId(message.header.node), message.take()?),
+            opcode::BATCH_FORGET => {
+                for _ in 0..message.take::<BatchForgetIn>()?.count {
+                    let ForgetOne { node, lookups } = message.take()?;
+                    self.file_system.forget(NodeId(node), lookups);
+                }
+            }
+            opcode::INTERRUPT => self.in_flight.interrupt(message.take()?),
+            _ => dispatch(&self.file_system, message, queue, &self.in_flight),
+        }
+        Ok(())
+    }
+}
+
+/// Empties the buffer into memory of the request's own length, so that keeping a request keeps no more than that.
+fn take_request(buffer: &mut Vec<u8>) -> Bytes {
+    if buffer.len() < OWNED_BYTES_MIN {
+        let request = Bytes::copy_from_slice(buffer);
+        buffer.clear();
+        return request;
+    }
+    let capacity = buffer.capacity();
+    // Shrunk first: the allocator cuts the end off in place, and the next buffer can begin there.
+    let request = std::mem::take(buffer).into_boxed_slice();
+    buffer.reserve_exact(capacity);
+    request.into()
+}

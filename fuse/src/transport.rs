@@ -1,0 +1,118 @@
+//! The way between kernel and session: the seam, with `/dev/fuse` and io_uring behind it.
+
+mod ring;
+
+use crate::abi::{self, OutHeader};
+use nix::errno::Errno;
+use std::fs::File;
+use std::io::{self, IoSlice};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::sync::Arc;
+use zerocopy::IntoBytes;
+
+/// FUSE_DEV_IOC_CLONE.
+const CLONE: libc::Ioctl = libc::_IOR::<u32>(229, 0);
+
+/// Way by which requests come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transport {
+    /// io_uring where it can be had, else the device.
+    Auto,
+    /// read(2) and write(2) of `/dev/fuse`.
+    Device,
+    /// io_uring: a request is taken and answered on the core that asked. Data is copied once more, and at most 256 callers of one
+    /// core wait for locks; further calls that may wait get ENOLCK.
+    Uring,
+}
+
+impl Transport {
+    /// The queues beside those of the device, which still carries interrupts, forgets and notifications.
+    pub(crate) fn rings(
+        self,
+        device: &OwnedFd,
+        is_offered: bool,
+        request_bytes_max: usize,
+    ) -> io::Result<Vec<Arc<dyn Queue>>> {
+        match self {
+            Self::Device => Ok(Vec::new()),
+            Self::Auto => Ok(Self::Uring.rings(device, is_offered, request_bytes_max).unwrap_or_default()),
+            Self::Uring if is_offered => ring::of_all_cores(device, request_bytes_max)
+                .map_err(|error| io::Error::new(error.kind(), format!("io_uring cannot be used: {error}"))),
+            Self::Uring => Err(io::Error::new(
+                io::ErrorKind::Unsupported,
+                "the kernel does not offer FUSE over io_uring; it takes Linux 6.14, and Y in /sys/module/fuse/parameters/enable_uring",
+            )),
+        }
+    }
+}
+
+/// One queue of a connection. A request is answered on the queue that it came from.
+pub trait Queue: Send + Sync {
+    /// Waits for a request and puts it into `buffer`, which is empty and has the capacity for any. False when the connection has ended.
+    /// After the handshake it is always called by the same thread.
+    ///
+    /// # Errors
+    /// The queue is of no more use.
+    fn receive(&self, buffer: &mut Vec<u8>) -> io::Result<bool>;
+
+    /// Sends one message, of at most 1,024 parts, the first of which is its header. Called from any thread.
+    ///
+    /// # Errors
+    /// The kernel refuses it; ENOENT if nobody waits for it.
+    fn send(&self, parts: &[IoSlice<'_>]) -> io::Result<()>;
+}
+
+/// Sends an answer, whose `code` is 0 or a negated errno, or a notification, whose `unique` is 0.
+pub(crate) fn send(queue: &dyn Queue, unique: u64, code: i32, body: &[&[u8]]) -> io::Result<()> {
+    if body.len() >= libc::UIO_MAXIOV as usize {
+        return send(queue, unique, code, &[&body.concat()]);
+    }
+    let len = abi::length(size_of::<OutHeader>() + body.iter().map(|part| part.len()).sum::<usize>());
+    let header = OutHeader { len, error: code, unique };
+    let parts: Vec<_> = [header.as_bytes()].iter().chain(body).map(|part| IoSlice::new(part)).collect();
+    queue.send(&parts)
+}
+
+/// A queue that is an open `/dev/fuse`.
+#[derive(Debug)]
+pub(crate) struct Device(OwnedFd);
+
+impl Device {
+    /// Makes `count` queues, at least one, of a device that is mounted. Each has its own lock in the kernel.
+    pub(crate) fn queues(mounted: OwnedFd, count: usize) -> io::Result<Vec<Arc<dyn Queue>>> {
+        let first = mounted.as_raw_fd();
+        let mut queues: Vec<Arc<dyn Queue>> = vec![Arc::new(Self(mounted))];
+        while queues.len() < count {
+            let next = File::options().read(true).write(true).open("/dev/fuse")?;
+            // SAFETY: the call reads one 32-bit number, which is a descriptor that `queues` keeps open.
+            Errno::result(unsafe { libc::ioctl(next.as_raw_fd(), CLONE, &raw const first) })?;
+            queues.push(Arc::new(Self(next.into())));
+        }
+        Ok(queues)
+    }
+}
+
+impl Queue for Device {
+    fn receive(&self, buffer: &mut Vec<u8>) -> io::Result<bool> {
+        loop {
+            // SAFETY: the kernel writes at most the capacity of the buffer.
+            let read = unsafe { libc::read(self.0.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.capacity()) };
+            match Errno::result(read) {
+                Ok(bytes) => {
+                    // SAFETY: the kernel has written so many.
+                    unsafe { buffer.set_len(bytes.unsigned_abs()) };
+                    return Ok(true);
+                }
+                // ENOENT: the request was taken back while it was read.
+                Err(Errno::EINTR | Errno::EAGAIN | Errno::ENOENT) => {}
+                Err(Errno::ENODEV | Errno::ECONNABORTED) => return Ok(false),
+                Err(errno) => return Err(errno.into()),
+            }
+        }
+    }
+
+    fn send(&self, parts: &[IoSlice<'_>]) -> io::Result<()> {
+        // The device takes a message whole or not at all.
+        Ok(nix::sys::uio::writev(&self.0, parts).map(drop)?)
+    }
+}

@@ -1,0 +1,150 @@
+//! POSIX ACLs (acl(5)): kept in step with the mode, and passed on by directories. The kernels of mounts enforce them.
+//!
+//! An ACL is an extended attribute in Linux's form. It counts only while its inode has the flag of its kind.
+
+use super::key::NameProbe;
+use super::level::POSIX_LEVEL;
+use super::namespace::with_attr;
+use super::records::{Inode, SET_GID};
+use super::{Outcome, Table};
+use bytes::Bytes;
+use holdfast_common::{AclKind, InodeId};
+use holdfast_proto::meta::{Code, CreateNode, Kind, MutateResponse, SetAcl};
+
+/// The version in front of the entries.
+const HEADER: [u8; 4] = 2_u32.to_le_bytes();
+/// Every inode below a default ACL gets a copy. Ext4 holds about as many.
+const ENTRIES_MAX: usize = 512;
+const PERMISSIONS: u32 = 0o777;
+
+// Tags, in the order in which entries stand.
+const OWNER: u8 = 1;
+const USER: u8 = 2;
+const OWNING_GROUP: u8 = 4;
+const GROUP: u8 = 8;
+const MASK: u8 = 16;
+const OTHERS: u8 = 32;
+
+/// Entries of a tag and permissions of 16 bits each and an id of 32, little-endian.
+#[derive(Clone)]
+struct Acl(Vec<[u8; 8]>);
+
+impl Acl {
+    fn parse(value: &[u8]) -> Result<Self, Code> {
+        let (entries, rest) = value.strip_prefix(&HEADER).ok_or(Code::Invalid)?.as_chunks();
+        if entries.len() > ENTRIES_MAX {
+            return Err(Code::NoSpace);
+        }
+        let is_entry =
+            |entry: &[u8; 8]| matches!(entry, [OWNER | USER | OWNING_GROUP | GROUP | MASK | OTHERS, 0, 0..8, 0, ..]);
+        let count = |tag| entries.iter().filter(|entry| entry[0] == tag).count();
+        let is_whole =
+            [OWNER, OWNING_GROUP, OTHERS].map(count) == [1; 3] && count(MASK) == usize::from(entries.len() > 3);
+        let is_valid =
+            is_whole && rest.is_empty() && entries.iter().all(is_entry) && entries.is_sorted_by_key(|entry| entry[0]);
+        if is_valid { Ok(Self(entries.to_vec())) } else { Err(Code::Invalid) }
+    }
+
+    fn encode(&self) -> Bytes {
+        [&HEADER, self.0.as_flattened()].concat().into()
+    }
+
+    /// Whether it says more than a mode can.
+    fn is_extended(&self) -> bool {
+        self.0.len() > 3
+    }
+
+    /// The entries that the mode shows, each with its place there. The last but one is the mask, or without one the owning group.
+    fn classes(&self) -> [(usize, u32); 3] {
+        [(0, 6), (self.0.len() - 2, 3), (self.0.len() - 1, 0)]
+    }
+
+    fn mode(&self) -> u32 {
+        self.classes().into_iter().map(|(index, shift)| u32::from(self.0[index][2]) << shift).sum()
+    }
+
+    fn with_mode(mut self, mode: u32) -> Self {
+        for (index, shift) in self.classes() {
+            self.0[index][2] = (mode >> shift).to_le_bytes()[0] & 7;
+        }
+        self
+    }
+}
+
+impl Table {
+    pub(super) fn set_acl(&mut self, op: &SetAcl, now_ns: i64) -> Outcome<MutateResponse> {
+        let id = InodeId(op.inode);
+        let acl = (!op.value.is_empty()).then(|| Acl::parse(&op.value)).transpose()?;
+        match (self.inode(id)?.kind, op.is_default, acl) {
+            (Kind::Symlink, ..) => return Err(Code::NotSupported.into()),
+            (Kind::Directory, true, acl) | (_, true, acl @ None) => self.keep_acl(id, AclKind::Default, acl)?,
+            (_, true, Some(_)) => return Err(Code::NotDirectory.into()),
+            (_, false, None) => self.keep_acl(id, AclKind::Access, None)?,
+            (_, false, Some(acl)) => {
+                self.follow_acl(id, acl)?;
+                if op.kill_sgid {
+                    self.known_mut(id)?.mode &= !SET_GID;
+                }
+            }
+        }
+        let mut inode = self.known_mut(id)?;
+        inode.ctime_ns = now_ns;
+        Ok(with_attr(inode.attr(id)))
+    }
+
+    /// chmod(2).
+    pub(super) fn set_mode(&mut self, id: InodeId, mode: u32) -> Outcome<()> {
+        self.known_mut(id)?.mode = mode;
+        self.acl(id, AclKind::Access).map_or(Ok(()), |acl| self.follow_acl(id, acl.with_mode(mode)))
+    }
+
+    /// Gives a new inode the default ACL of its directory, cut down to the mode that was asked for. The umask does not count then.
+    pub(super) fn inherit_acl(&mut self, id: InodeId, op: &CreateNode) -> Outcome<()> {
+        let default = self.acl(InodeId(op.parent), AclKind::Default).filter(|_| op.kind() != Kind::Symlink);
+        let Some(default) = default else { return Ok(()) };
+        if op.kind() == Kind::Directory {
+            self.keep_acl(id, AclKind::Default, Some(default.clone()))?;
+        }
+        let mode = default.mode() & (op.mode | op.masked_mode);
+        self.follow_acl(id, default.with_mode(mode))
+    }
+
+    /// An ACL is not changed as other extended attributes are: mode and flags would not follow.
+    pub(super) fn refuse_acl(&self, name: &[u8]) -> Result<(), Code> {
+        if self.feature_level() >= POSIX_LEVEL && AclKind::of_xattr(name).is_some() {
+            Err(Code::Invalid)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Whether an inode has the ACLs that its flags say, and the mode that these say.
+    pub(super) fn acls_fit(&self, id: InodeId, inode: &Inode) -> bool {
+        let fits = |kind| {
+            self.acl(id, kind).is_some_and(|acl| kind == AclKind::Default || acl.mode() == inode.mode & PERMISSIONS)
+        };
+        [AclKind::Access, AclKind::Default].into_iter().filter(|kind| inode.flags.contains(kind.flag())).all(fits)
+    }
+
+    fn acl(&self, id: InodeId, kind: AclKind) -> Option<Acl> {
+        self.inodes.get(&id).filter(|inode| inode.flags.contains(kind.flag()))?;
+        Acl::parse(self.xattrs.get(NameProbe::new(id, kind.xattr()).ok()?.as_bytes())?).ok()
+    }
+
+    /// Makes this the access ACL. One that a mode can say is kept as the mode alone.
+    fn follow_acl(&mut self, id: InodeId, acl: Acl) -> Outcome<()> {
+        let mode = self.known(id)?.mode & !PERMISSIONS | acl.mode();
+        self.known_mut(id)?.mode = mode;
+        self.keep_acl(id, AclKind::Access, Some(acl).filter(Acl::is_extended))
+    }
+
+    fn keep_acl(&mut self, id: InodeId, kind: AclKind, acl: Option<Acl>) -> Outcome<()> {
+        let probe = NameProbe::new(id, kind.xattr())?;
+        self.known_mut(id)?.flags.set(kind.flag(), acl.is_some());
+        self.xattrs.remove(probe.as_bytes());
+        if let Some(acl) = acl {
+            self.xattrs.insert(probe.to_key(), acl.encode());
+        }
+        Ok(())
+    }
+}

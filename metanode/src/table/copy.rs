@@ -1,0 +1,65 @@
+//! Copies that move no byte: extents of the target lead to the chunks of the source. Chunks never change, and count every extent that
+//! names them (R11), so that neither file ever sees what happens to the other.
+
+use super::attributes::may_have_size;
+use super::extents::PAGE;
+use super::namespace::with_attr;
+use super::records::Run;
+use super::{Outcome, Table};
+use holdfast_common::InodeId;
+use holdfast_proto::meta::{Code, CopyRange, MutateResponse};
+
+/// Most extents that one entry copies: 4 GiB of a file that was written in one go.
+const EXTENTS_MAX: usize = 1024;
+
+impl Table {
+    pub(super) fn copy_range(&mut self, op: &CopyRange, now_ns: i64) -> Outcome<MutateResponse> {
+        let id = InodeId(op.inode);
+        let (runs, covered_bytes) = self.plan_copy(op)?;
+        if covered_bytes == 0 {
+            return Ok(with_attr(self.known(id)?.attr(id)));
+        }
+        let end = op.offset + covered_bytes;
+        self.unmap(id, op.offset, end, now_ns)?;
+        for (offset, run) in runs {
+            // The range is empty now: nothing more is taken away.
+            self.map(id, offset, run, &mut 0, &mut Vec::new())?;
+            self.deallocate(id, offset / PAGE..run.end(offset).div_ceil(PAGE))?;
+        }
+        self.kill_capability(id);
+        let mut inode = self.known_mut(id)?;
+        inode.size_bytes = inode.size_bytes.max(end);
+        if op.kill_suid_sgid {
+            inode.kill_suid_sgid();
+        }
+        inode.touch(now_ns);
+        Ok(MutateResponse { covered_bytes, ..with_attr(inode.attr(id)) })
+    }
+
+    /// Checks everything. Answers the new extents by their offsets in the target, and the length of their range.
+    fn plan_copy(&self, op: &CopyRange) -> Outcome<(Vec<(u64, Run)>, u64)> {
+        let (id, from) = (InodeId(op.inode), InodeId(op.from_inode));
+        let source = self.inode(from)?;
+        may_have_size(source.kind, 0)?;
+        let wanted_bytes = op.length_bytes.min(source.size_bytes.saturating_sub(op.from_offset));
+        may_have_size(self.inode(id)?.kind, op.offset.saturating_add(wanted_bytes))?;
+        if wanted_bytes == 0 {
+            return Ok((Vec::new(), 0));
+        }
+        if id == from && op.offset.abs_diff(op.from_offset) < wanted_bytes {
+            return Err(Code::Invalid.into());
+        }
+        self.may_cut(id)?;
+        let end = op.from_offset + wanted_bytes;
+        let (mut live, mut runs) = (self.live(from, op.from_offset, end), Vec::new());
+        for next in live.by_ref().take(EXTENTS_MAX) {
+            let (start, run) = next.run.part(next.offset, op.from_offset, end)?;
+            runs.push((start - op.from_offset + op.offset, run));
+        }
+        let more_pages = self.newly_mapped_pages(id, runs.iter().map(|(offset, run)| (*offset, run.end(*offset))));
+        if more_pages > 0 && !self.fits_quota(self.counters.reserved_bytes, more_pages) {
+            return Err(Code::Quota.into());
+        }
+        Ok((runs, live.next().map_or(end, |rest| rest.offset) - op.from_offset))
+    }
+}

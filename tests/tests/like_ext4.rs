@@ -1,0 +1,216 @@
+//! Random sequences of system calls by several users, on a volume and on ext4: every result and errno is equal, and in the end every
+//! attribute and byte. Times, inode numbers, blocks and the sizes of directories are each file system's own.
+#![allow(clippy::unwrap_used, reason = "every function here is a test")]
+
+use holdfast_tests::posix::{self, Mapping};
+use holdfast_tests::random::Random;
+use holdfast_tests::{Claim, Room, Run, attribute, variables};
+use nix::unistd::{setfsgid, setfsuid};
+use std::fmt::Debug;
+use std::fs::{self, File, Metadata, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, lchown, symlink};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+const STEPS: usize = 60;
+const NAMES: [&str; 9] = ["a", "a", "b", "b", "d", "e", "d/a", "d/e", "e/a"];
+const IDS: [u32; 4] = [0, 0, 1000, 1001];
+/// Sgid comes with execution by the group: without, Linux drops it by the caller's groups, which FUSE does not tell.
+const MODES: [u32; 9] = [0o777, 0o777, 0o666, 0o644, 0o600, 0o750, 0o1777, 0o4777, 0o2777];
+const XATTRS: [&[u8]; 4] = [b"user.a", b"user.b", b"system.posix_acl_access", b"system.posix_acl_default"];
+
+fn sequences() -> u64 {
+    if std::env::var_os(variables::WHOLE).is_some() { 10_000 } else { 200 }
+}
+
+fn main() -> ExitCode {
+    let (name, limit) = ("random_calls_end_as_on_ext4", Duration::from_secs(60 + 2 * sequences()));
+    holdfast_tests::room::run(&[Claim { name, limit, body: random_calls_end_as_on_ext4 }])
+}
+
+fn random_calls_end_as_on_ext4(room: &mut Room) {
+    let (ours, local) = (room.directory(), room.local_directory());
+    Run::shell("mkfs.ext4 -q -b 4096 image 256M; mkdir ext4; mount -o loop image ext4").within(&local).ok();
+    for seed in 0..sequences() {
+        let [wanted, seen] = [&local.join("ext4"), &ours].map(|base| Sequence::run(&base.join("s"), seed));
+        if let Some(at) = wanted.iter().zip(&seen).position(|(wanted, seen)| wanted != seen) {
+            panic!("seed {seed}:\n{}\next4: {}\nours: {}", wanted[..at].join("\n"), wanted[at], seen[at]);
+        }
+    }
+    Run::shell("umount ext4").within(&local).ok();
+}
+
+/// One file system's side. Its choices follow from the seed and the results so far.
+struct Sequence {
+    random: Random,
+    files: Vec<File>,
+    /// The choices and the result of the present step.
+    line: String,
+}
+
+fn act_as(id: u32) {
+    let _ = (setfsuid(id.into()), setfsgid(id.into()));
+}
+
+fn shown<T: Debug>(result: io::Result<T>) -> String {
+    format!("{:?}", result.map_err(|error| error.raw_os_error()))
+}
+
+fn attributes(of: Metadata) -> String {
+    format!("{:o} {}:{} {} links {:?}", of.mode(), of.uid(), of.gid(), of.nlink(), (!of.is_dir()).then_some(of.len()))
+}
+
+fn content(file: &File) -> io::Result<(usize, u32)> {
+    let mut bytes = vec![0; 1 << 20];
+    file.read_at(&mut bytes, 0).map(|count| (count, crc32c::crc32c(&bytes[..count])))
+}
+
+/// Everything below a path, a line each.
+fn describe(path: &Path, lines: &mut Vec<String>) {
+    let found = fs::symlink_metadata(path).unwrap();
+    let listed = attribute::list(path).unwrap();
+    let names: std::collections::BTreeSet<_> =
+        listed.split(|byte| *byte == 0).filter(|name| !name.is_empty()).collect();
+    let xattrs: Vec<_> =
+        names.iter().map(|name| (String::from_utf8_lossy(name), attribute::get(path, name).unwrap())).collect();
+    let bytes = found.is_file().then(|| content(&File::open(path).unwrap()).unwrap());
+    let mut below: Vec<PathBuf> = if found.is_dir() {
+        fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()).collect()
+    } else {
+        Vec::new()
+    };
+    below.sort();
+    lines.push(format!("{path:?} {} {xattrs:?} {bytes:?} {below:?}", attributes(found)));
+    below.iter().for_each(|path| describe(path, lines));
+}
+
+impl Sequence {
+    fn run(root: &Path, seed: u64) -> Vec<String> {
+        for directory in [root, &root.join("d")] {
+            fs::create_dir(directory)
+                .and_then(|()| fs::set_permissions(directory, Permissions::from_mode(0o777)))
+                .unwrap();
+        }
+        std::env::set_current_dir(root).unwrap();
+        let mut sequence = Self { random: Random::new(seed), files: Vec::new(), line: String::new() };
+        let mut lines: Vec<String> = (0..STEPS).map(|_| sequence.step()).collect();
+        lines.extend(
+            sequence.files.drain(..).map(|file| shown(file.metadata().map(attributes)) + &shown(content(&file))),
+        );
+        describe(Path::new("."), &mut lines);
+        std::env::set_current_dir("/").and_then(|()| fs::remove_dir_all(root)).unwrap();
+        lines
+    }
+
+    fn pick<T: Copy + Debug>(&mut self, from: &[T]) -> T {
+        let picked = from[self.random.index(from.len())];
+        self.line += &format!("{picked:?} ");
+        picked
+    }
+
+    fn path(&mut self) -> &'static Path {
+        Path::new(self.pick(&NAMES))
+    }
+
+    fn file(&mut self) -> usize {
+        self.pick(&Vec::from_iter(0..self.files.len()))
+    }
+
+    fn step(&mut self) -> String {
+        act_as(self.pick(&IDS));
+        let result = match self.random.below(10) {
+            0..2 => self.on_names(),
+            2..4 => self.on_attributes(),
+            4..7 if !self.files.is_empty() => self.on_data(),
+            7..9 if !self.files.is_empty() => self.on_handles(),
+            _ => self.open(),
+        };
+        act_as(0);
+        std::mem::take(&mut self.line) + &result
+    }
+
+    fn open(&mut self) -> String {
+        let flags = match self.pick(&["open", "create", "create", "create", "exclusive", "empty", "tmpfile"]) {
+            "create" => libc::O_CREAT,
+            "exclusive" => libc::O_CREAT | libc::O_EXCL,
+            "empty" => libc::O_CREAT | libc::O_TRUNC,
+            "tmpfile" => libc::O_TMPFILE,
+            _ => 0,
+        };
+        let opened =
+            File::options().read(true).write(true).custom_flags(flags).mode(self.pick(&MODES)).open(self.path());
+        shown(opened.map(|file| self.files.push(file)))
+    }
+
+    fn on_names(&mut self) -> String {
+        let (call, path) =
+            (self.pick(&["mkdir", "rmdir", "unlink", "link", "symlink", "rename", "rename"]), self.path());
+        shown(match call {
+            "mkdir" => fs::DirBuilder::new().mode(self.pick(&MODES)).create(path),
+            "rmdir" => fs::remove_dir(path),
+            "unlink" => fs::remove_file(path),
+            "link" => fs::hard_link(path, self.path()),
+            "symlink" => symlink(self.path(), path),
+            _ => posix::rename_with(path, self.path(), self.pick(&[0, 0, 1, 2, 4, 5])),
+        })
+    }
+
+    fn on_attributes(&mut self) -> String {
+        let calls = ["stat", "chmod", "chown", "setxattr", "setxattr", "getxattr", "removexattr"];
+        let (call, path, name) = (self.pick(&calls), self.path(), XATTRS[self.pick(&[0, 1, 2, 3])]);
+        match call {
+            "stat" => shown(fs::metadata(path).map(attributes)),
+            "chmod" => shown(fs::set_permissions(path, Permissions::from_mode(self.pick(&MODES)))),
+            "chown" => shown(lchown(path, Some(self.pick(&IDS)), Some(self.pick(&IDS)))),
+            "setxattr" => shown(attribute::set(path, name, &self.acl(), 0)),
+            "getxattr" => shown(attribute::get(path, name)),
+            _ => shown(attribute::remove(path, name)),
+        }
+    }
+
+    /// The group class may always execute, for the reason at [`MODES`].
+    fn acl(&mut self) -> Vec<u8> {
+        let tags = self.pick(&[&[1_u32, 4, 32][..], &[1, 2, 4, 16, 32], &[1, 2, 4, 8, 16, 32]]);
+        let entries = tags.iter().flat_map(|tag| [tag | self.pick(&[1, 5, 7, 7]) << 16, self.pick(&IDS[2..])]);
+        [2].into_iter().chain(entries).flat_map(u32::to_le_bytes).collect()
+    }
+
+    fn on_data(&mut self) -> String {
+        let call = self.pick(&["write", "write", "read", "truncate", "fallocate", "copy", "map"]);
+        let ([one, other], [at, to]) =
+            ([(); 2].map(|()| self.file()), [(); 2].map(|()| self.pick(&[0, 1, 4000, 4096, 9000, 70_000])));
+        let (length, mode) = (self.pick(&[1, 100, 4096, 5000, 80_000]), self.pick(&[0, 1, 3, 16, 17]));
+        let (file, bytes) = (&self.files[one], self.random.bytes(length));
+        let size = file.metadata().unwrap().len();
+        match call {
+            "write" => shown(file.write_at(&bytes, at)),
+            "truncate" => shown(file.set_len(at)),
+            "fallocate" => shown(posix::fallocate(file, mode, at, length as u64)),
+            "copy" => shown(posix::copy_range((file, at), (&self.files[other], to), length)),
+            "map" if size >= length as u64 => {
+                shown(Mapping::new(file, length, true).map(|mut map| map.bytes().copy_from_slice(&bytes)))
+            }
+            _ => shown(content(file)),
+        }
+    }
+
+    fn on_handles(&mut self) -> String {
+        let (call, index, path) =
+            (self.pick(&["close", "fstat", "linkat", "flock", "fcntl", "fcntl"]), self.file(), self.path());
+        let (kind, range) =
+            (self.pick(&[libc::F_RDLCK, libc::F_WRLCK, libc::F_UNLCK]), (self.pick(&[0, 3, 6]), self.pick(&[0, 2, 4])));
+        let (command, file) = (self.pick(&[libc::F_SETLK, libc::F_OFD_SETLK]), &self.files[index]);
+        match (call, kind) {
+            ("close", _) => format!("{:?}", nix::unistd::close(self.files.remove(index))),
+            ("fstat", _) => shown(file.metadata().map(attributes)),
+            // The kernel judges this link by the mode that it saw last, which may be from before a write dropped suid.
+            ("linkat", _) => shown(file.metadata().and_then(|_| posix::link_open(file, path))),
+            ("flock", libc::F_RDLCK) => format!("{:?}", file.try_lock_shared()),
+            ("flock", libc::F_WRLCK) => format!("{:?}", file.try_lock()),
+            ("flock", _) => shown(file.unlock()),
+            _ => shown(posix::lock_bytes(file, command, kind, range).map(drop)),
+        }
+    }
+}

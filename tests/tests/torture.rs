@@ -1,0 +1,46 @@
+//! Test suites and servers of others on the mount, each by a script of `torture/`. A script runs in a directory of the volume, has one
+//! on the local disk in `LOCAL`, and fails at its first command that does.
+
+use holdfast_tests::wait::seconds;
+use holdfast_tests::{Claim, Room, Run, variables};
+use std::path::Path;
+use std::process::ExitCode;
+
+/// Claims, each with its script.
+macro_rules! scripts {
+    ($($name:ident => $script:literal,)*) => {
+        [$(Claim { name: stringify!($name), limit: seconds(limit_s() + 60), body: |room| run(room, $script) }),*]
+    };
+}
+
+fn main() -> ExitCode {
+    let always = scripts![
+        pjdfstest_finds_no_fault => "pjdfstest.sh",
+        fsx_reads_what_it_wrote => "fsx.sh",
+    ];
+    let seldom = scripts![
+        postgresql_recovers => "postgresql.sh",
+        mariadb_recovers => "mariadb.sh",
+        git_keeps_ten_thousand_refs => "refs.sh",
+        apt_installs_into_an_overlay => "overlay.sh",
+        ganesha_exports_the_volume => "ganesha.sh",
+        stress_ng_and_dbench_find_no_fault => "stress.sh",
+    ];
+    holdfast_tests::room::run(&[&always[..], if is_whole() { &seldom } else { &[] }].concat())
+}
+
+fn is_whole() -> bool {
+    std::env::var_os(variables::WHOLE).is_some()
+}
+
+fn limit_s() -> u64 {
+    if is_whole() { 7200 } else { 400 }
+}
+
+fn run(room: &mut Room, script: &str) {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("torture").join(script);
+    // `cargo install` puts programs there, on the path or not.
+    let line = format!("PATH=$PATH:${{CARGO_HOME:-~/.cargo}}/bin; . '{}'", script.display());
+    let run = Run::shell(&line).env("LOCAL", room.local_directory()).env("WHOLE", if is_whole() { "yes" } else { "" });
+    eprint!("{}", run.within(&room.directory()).limit(seconds(limit_s())).ok());
+}

@@ -1,0 +1,20 @@
+# All operations, on files and in pieces of four sizes, with and without msync. Four at a time.
+if [ -n "$WHOLE" ]; then seeds=16 operations=100000; else seeds=4 operations=1500; fi
+files=(262144 16384 10485760 1048576)
+pieces=(65536 5000 131072 32768)
+aligns=(1 1 1 4096)
+lazy=(false true true)
+for seed in $(seq $seeds); do
+    cat > "$LOCAL/$seed" <<END
+flen = ${files[seed % 4]}
+nomsyncafterwrite = ${lazy[seed % 3]}
+[opsize]
+max = ${pieces[seed % 4]}
+min = ${aligns[seed % 4]}
+align = ${aligns[seed % 4]}
+[weights]
+$(printf '%s = 10\n' read write mapread mapwrite)
+$(printf '%s = 1\n' close_open invalidate truncate fsync fdatasync posix_fallocate punch_hole sendfile posix_fadvise copy_file_range)
+END
+done
+seq $seeds | xargs -P 4 -I {} fsx -f "$LOCAL/{}" -S {} -N $operations -P "$LOCAL" file-{}

@@ -13,8 +13,10 @@ max = ${pieces[seed % 4]}
 min = ${aligns[seed % 4]}
 align = ${aligns[seed % 4]}
 [weights]
+# Where it aligns, fsx comes to allocate zero bytes, which every file system refuses.
+posix_fallocate = $((aligns[seed % 4] == 1))
 $(printf '%s = 10\n' read write mapread mapwrite)
-$(printf '%s = 1\n' close_open invalidate truncate fsync fdatasync posix_fallocate punch_hole sendfile posix_fadvise copy_file_range)
+$(printf '%s = 1\n' close_open invalidate truncate fsync fdatasync punch_hole sendfile posix_fadvise copy_file_range)
 END
 done
 seq $seeds | xargs -P 4 -I {} fsx -f "$LOCAL/{}" -S {} -N $operations -P "$LOCAL" file-{}

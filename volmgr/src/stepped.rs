@@ -330,7 +330,8 @@ impl SteppedVolmgr {
                 let Some(attempt) = self.attempts.remove(&ticket) else { return };
                 match (attempt.waiter, result) {
                     (Some(request), Ok(reply)) => self.proceed(now, request, Event::Proposed(reply)),
-                    (waiter, Err(denial)) => self.fail(waiter, denial),
+                    (Some(request), Err(denial)) => self.proceed(now, request, Event::Denied(denial)),
+                    (None, Err(denial)) => self.fail(None, denial),
                     (None, Ok(_)) => self.phase = Phase::Serving,
                 }
             }

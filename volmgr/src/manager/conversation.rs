@@ -16,7 +16,7 @@ use holdfast_proto::control::{
 };
 
 use super::{Denial, GROUPS_PER_REQUEST_MAX, Heard, Manager, Now, groups_answer};
-use crate::state::ClusterState;
+use crate::state::{ClusterState, Refusal};
 
 /// Longest wait of a volume's creation for its table: an election and a few entries, many times over.
 const READY_DEADLINE_MS: u64 = 20_000;
@@ -93,6 +93,7 @@ pub(crate) enum Event {
     Begun,
     Read,
     Proposed(ClusterReply),
+    Denied(Denial),
     Changed,
 }
 
@@ -121,10 +122,20 @@ enum Stage {
     Renewing,
     SettingHealing,
     ChangingNode,
-    MovingTables { left: VecDeque<(String, MoveTable)>, moved: Vec<String> },
+    PlanningMoves(Replacement),
+    MovingTables { of: Replacement, left: VecDeque<(String, MoveTable)>, moved: Vec<String> },
     ChangingVolmgrs { until_ms: u64 },
     ChangingTask,
     Over,
+}
+
+/// Time for which a replacement is planned again: some heartbeats.
+const REPLANNING_MS_MAX: u64 = 5_000;
+
+/// A metanode's replacement. The balancer moves tables too, so it may have to be planned more than once.
+struct Replacement {
+    request: ReplaceMetanodeRequest,
+    until_ms: u64,
 }
 
 /// A request under way.
@@ -185,7 +196,15 @@ impl Conversation {
             (Stage::ChangingNode, Event::Proposed(reply)) => {
                 done(VolmgrResponse::Node(manager.node(now, state, reply.node)))
             }
-            (Stage::MovingTables { left, moved }, Event::Proposed(_)) => Ok(self.move_next(left, moved)),
+            (Stage::PlanningMoves(of), Event::Changed) => self.plan_moves(manager, state, now, of),
+            (Stage::MovingTables { of, left, moved }, Event::Proposed(_)) => Ok(self.move_next(of, left, moved)),
+            (Stage::MovingTables { of, moved, .. }, Event::Denied(denial))
+                if now.ms() < of.until_ms
+                    && moved.last().is_some_and(|name| denial == Refusal::MovedMeanwhile(name.clone()).into()) =>
+            {
+                self.plan_moves(manager, state, now, of)
+            }
+            (_, Event::Denied(denial)) => Err(denial),
             (Stage::ChangingVolmgrs { until_ms }, Event::Proposed(_) | Event::Changed) => {
                 self.await_volmgrs(manager, state, now, until_ms)
             }
@@ -259,8 +278,7 @@ impl Conversation {
                 Ok(Step::Propose(Op::LabelNode(LabelNode { node, zone, rack, host, leaving })))
             }
             VolmgrRequest::ReplaceMetanode(request) => {
-                let under_way = Manager::on_their_way(state, &request);
-                Ok(self.move_next(manager.plan_replacement(now, state, request)?, under_way))
+                self.plan_moves(manager, state, now, Replacement { request, until_ms: now.ms() + REPLANNING_MS_MAX })
             }
             VolmgrRequest::ChangeVolmgrs(request) => {
                 let command = manager.plan_volmgrs(now, state, &request)?;
@@ -306,14 +324,32 @@ impl Conversation {
         }
     }
 
+    /// Waits if no metanode can take a table, and one is just dropping what it had.
+    fn plan_moves(
+        &mut self,
+        manager: &Manager,
+        state: &ClusterState,
+        now: Now,
+        of: Replacement,
+    ) -> Result<Step, Denial> {
+        let (under_way, until_ms) = (Manager::on_their_way(state, &of.request), of.until_ms);
+        match manager.plan_replacement(now, state, of.request.clone()) {
+            Err(_) if now.ms() < until_ms && manager.awaits_drop(now, state) => {
+                self.stage = Stage::PlanningMoves(of);
+                Ok(Step::Wait { until_ms })
+            }
+            planned => Ok(self.move_next(of, planned?, under_way)),
+        }
+    }
+
     /// One table after the other.
-    fn move_next(&mut self, mut left: VecDeque<(String, MoveTable)>, mut moved: Vec<String>) -> Step {
+    fn move_next(&mut self, of: Replacement, mut left: VecDeque<(String, MoveTable)>, mut moved: Vec<String>) -> Step {
         let Some((volume, entry)) = left.pop_front() else {
             let response = ReplaceMetanodeResponse { volumes: moved };
             return Step::Done(Ok(VolmgrResponse::ReplaceMetanode(response)));
         };
         moved.push(volume);
-        self.stage = Stage::MovingTables { left, moved };
+        self.stage = Stage::MovingTables { of, left, moved };
         Step::Propose(Op::MoveTable(entry))
     }
 

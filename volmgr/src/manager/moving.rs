@@ -93,6 +93,13 @@ impl Manager {
         moves.collect()
     }
 
+    /// Whether a living metanode is about to say that it has dropped a table. It can take that table again then.
+    pub(super) fn awaits_drop(&self, now: Now, state: &ClusterState) -> bool {
+        tables_of(state)
+            .flat_map(|(_, info)| info.replicas.dropping())
+            .any(|node| self.liveness.is_heard(now.ms(), *node))
+    }
+
     /// Names of the volumes whose tables are on their way from a metanode: it is needed until they have arrived.
     pub(super) fn on_their_way(state: &ClusterState, request: &ReplaceMetanodeRequest) -> Vec<String> {
         let node = NodeId(request.node);

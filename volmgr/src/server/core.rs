@@ -118,7 +118,7 @@ impl Core {
                     self.read_barrier().await?;
                     Event::Read
                 }
-                Step::Propose(op) => Event::Proposed(self.propose(op).await?),
+                Step::Propose(op) => self.propose(op).await.map_or_else(Event::Denied, Event::Proposed),
                 Step::Wait { until_ms } => {
                     let left = Duration::from_millis(until_ms.saturating_sub(self.now().ms()));
                     if let Ok(Err(_)) = tokio::time::timeout(left, changes.changed()).await {

@@ -45,7 +45,10 @@ fn a_metanode_gives_its_tables_up_when_a_majority_of_the_new_ones_knows() {
     assert!(secret.verify(VolumeId(volume.volume), Incarnation(1), claim, &order.mac));
 
     // It may have dropped it, and not said so yet: what is made there under the old id would vote twice.
-    let refused = rig.call(replace(fourth.node)).unwrap_err();
+    let waiting = rig.ask(replace(fourth.node));
+    assert!(!rig.answers.contains_key(&waiting), "it may say so in a moment");
+    live(&mut rig, &[&nodes[0], &nodes[1], &nodes[2], &fourth], 5_500);
+    let refused = rig.answers.remove(&waiting).unwrap().unwrap_err();
     assert!(refused.to_string().contains("start one more first"), "{refused}");
     let dropped = vec![DroppedVolume { volume: volume.volume, incarnation: 1, replica: order.replica }];
     rig.beat(HeartbeatRequest { dropped, ..heartbeat(&nodes[1]) }).unwrap();
@@ -54,6 +57,18 @@ fn a_metanode_gives_its_tables_up_when_a_majority_of_the_new_ones_knows() {
     let replicas = &rig.volmgr.cluster_state().volumes()[&VolumeId(volume.volume)].replicas;
     assert!(!replicas.is_moving() && replicas.dropping().is_empty());
     assert!(replicas.wanted().contains(&NodeId(fourth.node)));
+}
+
+#[test]
+fn a_replacement_is_planned_again_when_another_move_came_first() {
+    let mut rig = Rig::new(Sabotage::None);
+    let nodes = rig.populate();
+    rig.active(&nodes);
+    rig.register(Role::Metanode, 10, 1, 0).unwrap();
+    rig.volmgr.handle(rig.now, u64::MAX, replace(nodes[0].node));
+    rig.call(replace(nodes[1].node)).unwrap();
+    assert!(rig.answers[&u64::MAX].is_ok());
+    assert!(!wanted(&rig)[0].contains(&nodes[1].node));
 }
 
 #[test]

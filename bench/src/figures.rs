@@ -73,6 +73,36 @@ pub(crate) fn percentile(values: &mut [f64], percent: usize) -> Option<f64> {
     values.get(values.len() * percent / 100).copied()
 }
 
+/// One report a system, with the median of each figure. A figure that failed in any round has failed.
+pub(crate) fn medians(reports: &[Report]) -> Vec<Report> {
+    let mut firsts: Vec<Report> = Vec::new();
+    for report in reports {
+        if firsts.iter().all(|first| first.system != report.system) {
+            firsts.push(report.clone());
+        }
+    }
+    for Report { system, figures, .. } in &mut firsts {
+        for (name, outcome) in figures {
+            let rounds = reports.iter().filter(|report| report.system == *system);
+            *outcome = median(rounds.filter_map(|report| report.figure(name)));
+        }
+    }
+    firsts
+}
+
+/// Of one outcome at least.
+fn median<'a>(outcomes: impl Iterator<Item = &'a Outcome>) -> Outcome {
+    let mut figures = Vec::new();
+    for outcome in outcomes {
+        match outcome {
+            Outcome::Measured(figure) => figures.push(*figure),
+            Outcome::Failed { .. } => return outcome.clone(),
+        }
+    }
+    figures.sort_by(|one, other| one.value.total_cmp(&other.value));
+    Outcome::Measured(figures[figures.len() / 2])
+}
+
 /// Merit of the first system's figure as a multiple of the second's.
 fn ratio(first: &Outcome, second: &Outcome) -> Option<f64> {
     let (Outcome::Measured(first), Outcome::Measured(second)) = (first, second) else { return None };
@@ -88,6 +118,7 @@ fn shown(outcome: Option<&Outcome>) -> String {
         None => "-".to_owned(),
         Some(Outcome::Failed { .. }) => "failed".to_owned(),
         Some(Outcome::Measured(Figure { value, .. })) if *value >= 100.0 => format!("{value:.0}"),
+        Some(Outcome::Measured(Figure { value, .. })) if *value < 1.0 => format!("{value:.3}"),
         Some(Outcome::Measured(Figure { value, .. })) => format!("{value:.2}"),
     }
 }
@@ -166,6 +197,19 @@ mod tests {
                 vec!["stat", "-", "-", "failed", "-"],
             ]
         );
+    }
+
+    #[test]
+    fn rounds_give_their_median_and_hide_no_failure() {
+        let (took, failed) = (|value| measured(value, Unit::Seconds), Outcome::Failed { error: "no".to_owned() });
+        let rounds = [
+            report("ours", &[("a", took(9.0)), ("b", took(1.0))]),
+            report("theirs", &[("a", took(7.0))]),
+            report("ours", &[("a", took(1.0)), ("b", failed.clone())]),
+            report("ours", &[("a", took(2.0)), ("b", took(1.0))]),
+        ];
+        let figures: Vec<_> = medians(&rounds).into_iter().flat_map(|report| report.figures).map(|it| it.1).collect();
+        assert_eq!(figures, [took(2.0), failed, took(7.0)]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Workloads against a mounted directory, peers side by side.
 
+mod command;
 mod figures;
 mod heal;
 mod idle;
@@ -13,11 +14,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use clap::{Parser, Subcommand, ValueEnum};
+use clap::{Parser, Subcommand};
 
 use figures::Report;
 use systems::holdfast::Holdfast;
-use systems::{ceiling, gluster, mounted::Mounted};
+use systems::mounted::{self, Mounted};
+use systems::{ceiling, peer::Peer};
 use workloads::Options;
 
 /// Measures file systems and Holdfast's transport.
@@ -32,21 +34,11 @@ struct Arguments {
 enum Command {
     /// Start systems on this host, run the workloads on each, and compare.
     Run {
-        /// The holdfast binary; without it only the peers run.
-        #[arg(long)]
-        holdfast: Option<PathBuf>,
-        /// Where the systems keep their data; the same file system for all.
-        #[arg(long, default_value = ".")]
-        dir: PathBuf,
-        /// What to compare with.
-        #[arg(long, value_enum, value_delimiter = ',')]
-        peers: Vec<Peer>,
-        /// Compare with this FUSE file system in memory too: the example of the crate `fuse`.
-        #[arg(long, value_name = "PROGRAM")]
-        ceiling: Option<PathBuf>,
-        /// Further arguments of `holdfast up`, for example --up=--code --up=4+2.
-        #[arg(long = "up", allow_hyphen_values = true)]
-        up_arguments: Vec<String>,
+        #[command(flatten)]
+        systems: Systems,
+        /// Run all systems in turn so many times, and show the medians.
+        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+        rounds: u32,
         /// Write all figures to this file.
         #[arg(long)]
         json: Option<PathBuf>,
@@ -109,7 +101,8 @@ enum Command {
     },
     /// Process 1 of the namespaces that `run` makes.
     #[command(hide = true)]
-    InsideGluster {
+    InsidePeer {
+        peer: Peer,
         work: PathBuf,
         #[command(flatten)]
         options: Options,
@@ -127,10 +120,27 @@ struct Place {
     dir: PathBuf,
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Peer {
-    /// GlusterFS, disperse 6 redundancy 2.
-    Gluster,
+/// Systems that are compared.
+#[derive(clap::Args)]
+struct Systems {
+    /// The holdfast binary; without it only the peers run.
+    #[arg(long)]
+    holdfast: Option<PathBuf>,
+    /// Where the systems keep their data; the same file system for all.
+    #[arg(long, default_value = ".")]
+    dir: PathBuf,
+    /// What to compare with.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    peers: Vec<Peer>,
+    /// Compare with this FUSE file system in memory too: the example of the crate `fuse`.
+    #[arg(long, value_name = "PROGRAM")]
+    ceiling: Option<PathBuf>,
+    /// Compare with the file system of --dir itself too.
+    #[arg(long)]
+    local: bool,
+    /// Further arguments of `holdfast up`, for example --up=--code --up=4+2.
+    #[arg(long = "up", allow_hyphen_values = true)]
+    up_arguments: Vec<String>,
 }
 
 fn main() -> ExitCode {
@@ -149,17 +159,14 @@ fn execute(command: Command) -> anyhow::Result<()> {
         interrupt::install()?;
     }
     match command {
-        Command::Run { holdfast, dir, peers, ceiling, up_arguments, json, options } => {
+        Command::Run { systems, rounds, json, options } => {
             options.check(&figure_names())?;
-            anyhow::ensure!(holdfast.is_some() || !peers.is_empty(), "give --holdfast PATH or --peers, or both");
+            let has_any = systems.holdfast.is_some() || !systems.peers.is_empty();
+            anyhow::ensure!(has_any, "give --holdfast PATH or --peers, or both");
             let mut reports = Vec::new();
-            let ran =
-                run_all(holdfast.as_deref(), &dir, &peers, &up_arguments, &options, &mut reports).and_then(|()| {
-                    reports.extend(ceiling.map(|program| ceiling::run(&program, &dir, &options)).transpose()?);
-                    Ok(())
-                });
+            let ran = (0..rounds).try_for_each(|_| run_all(&systems, &options, &mut reports));
             // Figures from before a failure are worth seeing.
-            let published = publish(&reports, &options, json.as_deref());
+            let published = publish(&figures::medians(&reports), &options, json.as_deref());
             ran.and(published)
         }
         Command::Dir { dir, remount, label, json, options } => {
@@ -171,7 +178,7 @@ fn execute(command: Command) -> anyhow::Result<()> {
         Command::Idle { place, volumes } => idle::run(&place.holdfast, &place.dir, &volumes),
         Command::Heal { place: Place { holdfast, dir }, options } => heal::run(&holdfast, &dir, &options),
         Command::Rpc { seconds, threads, connections, json } => rpc::run(seconds, threads, connections, json),
-        Command::InsideGluster { work, options } => gluster::run_inside(&work, &options),
+        Command::InsidePeer { peer, work, options } => peer.run_inside(&work, &options),
     }
 }
 
@@ -181,14 +188,8 @@ fn figure_names() -> Vec<&'static str> {
 }
 
 /// One report a system, in `reports` as soon as it is there.
-fn run_all(
-    holdfast: Option<&Path>,
-    dir: &Path,
-    peers: &[Peer],
-    up_arguments: &[String],
-    options: &Options,
-    reports: &mut Vec<Report>,
-) -> anyhow::Result<()> {
+fn run_all(systems: &Systems, options: &Options, reports: &mut Vec<Report>) -> anyhow::Result<()> {
+    let Systems { holdfast, dir, peers, ceiling, local, up_arguments } = systems;
     if let Some(binary) = holdfast {
         let mut holdfast = Holdfast::start(binary, dir, up_arguments)?;
         let mount = holdfast.mount().to_owned();
@@ -197,10 +198,10 @@ fn run_all(
         report.figures.extend(stalls::run(binary, dir, up_arguments, options)?);
     }
     for peer in peers {
-        reports.push(match peer {
-            Peer::Gluster => gluster::run_in_namespaces(dir, options)?,
-        });
+        reports.push(peer.run_in_namespaces(dir, options)?);
     }
+    reports.extend(ceiling.as_ref().map(|program| ceiling::run(program, dir, options)).transpose()?);
+    reports.extend(local.then(|| mounted::run_locally(dir, options)).transpose()?);
     Ok(())
 }
 

@@ -1,13 +1,12 @@
 //! The systems under test, and what it takes to start them and to leave nothing of them behind.
 
 pub(crate) mod ceiling;
-pub(crate) mod gluster;
 pub(crate) mod holdfast;
 pub(crate) mod mounted;
+pub(crate) mod peer;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -87,22 +86,4 @@ pub(crate) fn unmount(path: &Path) -> anyhow::Result<()> {
         Err(error) => Err(error.into()),
     })
     .with_context(|| format!("cannot unmount {}{}", path.display(), last.map_or("", |_| " (busy)")))
-}
-
-/// Runs a command to its end; its output is part of the error.
-fn run(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
-    let output = Command::new(program)
-        .args(arguments)
-        .stdin(Stdio::null())
-        .output()
-        .with_context(|| format!("cannot run {program}"))?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    anyhow::ensure!(
-        output.status.success(),
-        "{program} {} failed: {}{}",
-        arguments.join(" "),
-        text.trim(),
-        String::from_utf8_lossy(&output.stderr).trim()
-    );
-    Ok(text)
 }

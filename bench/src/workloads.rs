@@ -3,6 +3,7 @@
 //! Writes are timed to the end of their last fsync. "Cold" makes the system under test forget first ([`System`]) and
 //! drops the kernel's caches. Each workload makes what it needs if it is not there, so that any can run alone.
 
+mod programs;
 mod random;
 pub(crate) mod sequential;
 mod small_files;
@@ -40,6 +41,9 @@ pub(crate) struct Options {
     /// An archive to unpack, read and remove.
     #[arg(long)]
     pub(crate) tar: Option<PathBuf>,
+    /// Run git and make in a tree of twice as many files, and PostgreSQL. User nobody must be able to reach the directory.
+    #[arg(long)]
+    pub(crate) programs: bool,
 }
 
 impl Options {
@@ -53,7 +57,16 @@ impl Options {
         ];
         arguments.extend(self.only.iter().map(|name| format!("--only={name}")));
         arguments.extend(self.tar.iter().map(|tar| format!("--tar={}", tar.display())));
+        arguments.extend(self.programs.then(|| "--programs".to_owned()));
         arguments
+    }
+
+    fn includes(&self, phase: Phase) -> bool {
+        match phase {
+            Phase::Large | Phase::Small => true,
+            Phase::Tree => self.tar.is_some(),
+            Phase::Programs => self.programs,
+        }
     }
 
     /// Whether a figure was asked for.
@@ -130,6 +143,7 @@ enum Phase {
     Large,
     Small,
     Tree,
+    Programs,
 }
 
 struct Workload {
@@ -171,6 +185,9 @@ const WORKLOADS: &[Workload] = workloads![
     Tree "untar" tree::unpack;
     Tree "read_tree_cold" tree::read_cold;
     Tree "rm_tree" tree::remove;
+    Programs "git_status_again" programs::git_status;
+    Programs "make_again" programs::make;
+    Programs "pgbench_4c" programs::pgbench;
 ];
 
 /// Runs the workloads in `directory` and leaves it as it was.
@@ -182,7 +199,7 @@ pub(crate) fn run(directory: &Path, options: &Options, system: &mut dyn System) 
     let mut figures = Vec::new();
     let mut phase = Phase::Large;
     for workload in WORKLOADS {
-        if !options.wants(workload.name) || (workload.phase == Phase::Tree && options.tar.is_none()) {
+        if !options.wants(workload.name) || !options.includes(workload.phase) {
             continue;
         }
         interrupt::check()?;
@@ -332,7 +349,7 @@ mod tests {
 
     fn options(only: &[&str]) -> Options {
         let only = only.iter().map(|name| (*name).to_owned()).collect();
-        Options { size_mb: 4, files: 16, runtime: 0.01, only, hang_timeout: 60, tar: None }
+        Options { size_mb: 4, files: 16, runtime: 0.01, only, hang_timeout: 60, tar: None, programs: true }
     }
 
     #[test]

@@ -13,6 +13,8 @@ use crate::workloads::{self, Options};
 
 /// Runs the workloads on a mount of `program` below `parent`.
 pub(crate) fn run(program: &Path, parent: &Path, options: &Options) -> anyhow::Result<Report> {
+    // It is too simple for them.
+    let options = &Options { programs: false, ..options.clone() };
     let work = WorkDirectory::new(parent, "ceiling")?;
     let point = work.subdirectory("mount")?;
     let mut server =

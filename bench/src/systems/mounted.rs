@@ -1,7 +1,17 @@
 //! Any directory that somebody else mounted.
 
-use crate::systems;
-use crate::workloads::System;
+use std::path::Path;
+
+use crate::command::run;
+use crate::figures::Report;
+use crate::systems::WorkDirectory;
+use crate::workloads::{self, Options, System};
+
+/// Runs the workloads on the file system that `parent` is in.
+pub(crate) fn run_locally(parent: &Path, options: &Options) -> anyhow::Result<Report> {
+    let work = WorkDirectory::new(parent, "local")?;
+    workloads::run(work.path(), options, &mut Mounted { label: "local".into(), remount: None })
+}
 
 /// Made cold by a command, if one is given.
 pub(crate) struct Mounted {
@@ -23,7 +33,7 @@ impl System for Mounted {
 
     fn forget(&mut self) -> anyhow::Result<()> {
         if let Some(command) = &self.remount {
-            systems::run("sh", &["-c", command])?;
+            run("sh", &["-c", command])?;
         }
         Ok(())
     }

@@ -1,0 +1,34 @@
+//! Other programs: to install them, and to run them.
+
+use std::process::{Command, Stdio};
+
+use anyhow::Context;
+
+/// Installs Debian's packages if one is missing.
+pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
+    let states = run("dpkg-query", &[&["--show", "--showformat=${db:Status-Status}\n"], packages].concat());
+    if !states.is_ok_and(|states| states.lines().all(|state| state == "installed")) {
+        eprintln!("installing {} from Debian", packages.join(", "));
+        run("apt-get", &["update"])?;
+        run("apt-get", &[&["install", "-y", "--no-install-recommends"], packages].concat())?;
+    }
+    Ok(())
+}
+
+/// Runs a command to its end; its output is part of the error.
+pub(crate) fn run(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
+    let output = Command::new(program)
+        .args(arguments)
+        .stdin(Stdio::null())
+        .output()
+        .with_context(|| format!("cannot run {program}"))?;
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    anyhow::ensure!(
+        output.status.success(),
+        "{program} {} failed: {}{}",
+        arguments.join(" "),
+        text.trim(),
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
+    Ok(text)
+}

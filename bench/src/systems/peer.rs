@@ -1,0 +1,127 @@
+//! Another distributed file system on this host.
+//!
+//! Everything of it lives in network, mount and process namespaces of its own, of which this program is process 1: when
+//! it ends, in whichever way, the kernel ends the daemons and drops mounts, addresses and the bridge. What remains is a
+//! work directory, which the outer process removes. The peers refuse loopback addresses, hence the bridge.
+
+mod gluster;
+mod moose;
+
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use anyhow::Context;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::{WorkDirectory, unmount};
+use crate::command::{install, run};
+use crate::figures::Report;
+use crate::workloads::{self, Options, System};
+
+const BRIDGE: &str = "hfbench0";
+const ADDRESS: &str = "10.213.0.1";
+/// Longest wait for each kind of daemon to come up.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub(crate) enum Peer {
+    /// GlusterFS, disperse 6 redundancy 2.
+    Gluster,
+    /// MooseFS, three copies. It never syncs.
+    Moose,
+}
+
+/// The way to run a peer.
+struct Recipe {
+    name: &'static str,
+    /// Of Debian.
+    packages: &'static [&'static str],
+    /// Starts the servers, with their data below a directory.
+    start: fn(&Path) -> anyhow::Result<()>,
+    mount: fn(&str) -> anyhow::Result<()>,
+}
+
+impl Peer {
+    fn recipe(self) -> &'static Recipe {
+        match self {
+            Self::Gluster => &gluster::RECIPE,
+            Self::Moose => &moose::RECIPE,
+        }
+    }
+
+    /// Starts it below `parent`, runs the workloads, and removes it.
+    pub(crate) fn run_in_namespaces(self, parent: &Path, options: &Options) -> anyhow::Result<Report> {
+        let Recipe { name, packages, .. } = self.recipe();
+        install(packages)?;
+        let work = WorkDirectory::new(parent, name)?;
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "--net", "--pid", "--fork", "--kill-child=SIGKILL", "--mount-proc", "--"]);
+        command.arg(std::env::current_exe()?).args(["inside-peer", name]).arg(work.path()).args(options.arguments());
+        command.stdin(Stdio::null()).stdout(Stdio::piped());
+        // SAFETY: prctl is async-signal-safe and touches no memory of ours.
+        unsafe {
+            command.pre_exec(|| Ok(nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?));
+        }
+        let output = command.spawn().context("cannot run unshare")?.wait_with_output()?;
+        anyhow::ensure!(output.status.success(), "the run of {name} ended with {}", output.status);
+        serde_json::from_slice(&output.stdout).with_context(|| format!("the report of {name} does not parse"))
+    }
+
+    /// Runs as process 1 of the namespaces, and prints the report as JSON.
+    pub(crate) fn run_inside(self, work: &Path, options: &Options) -> anyhow::Result<()> {
+        anyhow::ensure!(std::process::id() == 1, "this command is started by `run --peers` only");
+        network()?;
+        (self.recipe().start)(work)?;
+        let point = work.join("mount");
+        std::fs::create_dir(&point)?;
+        let mut client = Client { recipe: self.recipe(), point: point.clone() };
+        client.mount()?;
+        let report = workloads::run(&point, options, &mut client)?;
+        println!("{}", serde_json::to_string(&report)?);
+        unmount(&point)
+    }
+}
+
+fn network() -> anyhow::Result<()> {
+    run("ip", &["link", "set", "lo", "up"])?;
+    run("ip", &["link", "add", BRIDGE, "type", "bridge"])?;
+    run("ip", &["address", "add", &format!("{ADDRESS}/24"), "dev", BRIDGE])?;
+    run("ip", &["link", "set", BRIDGE, "up"])?;
+    Ok(())
+}
+
+struct Client {
+    recipe: &'static Recipe,
+    point: PathBuf,
+}
+
+impl Client {
+    fn mount(&self) -> anyhow::Result<()> {
+        (self.recipe.mount)(self.point.to_str().context("the work directory's name is not UTF-8")?)
+    }
+}
+
+impl System for Client {
+    fn name(&self) -> &str {
+        self.recipe.name
+    }
+
+    fn cold_by(&self) -> &'static str {
+        "remount, kernel caches dropped"
+    }
+
+    fn forget(&mut self) -> anyhow::Result<()> {
+        unmount(&self.point)?;
+        self.mount()
+    }
+
+    fn hang_breaker(&self) -> Box<dyn Fn() + Send> {
+        // From process 1, this is every other process of its namespace and none outside.
+        Box::new(|| {
+            let _ = kill(Pid::from_raw(-1), Signal::SIGKILL);
+        })
+    }
+}

@@ -4,6 +4,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=schema");
     let files = [
         "meta.proto",
+        "lease.proto",
         "data.proto",
         "control.proto",
         "record.proto",

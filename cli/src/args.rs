@@ -12,7 +12,8 @@ pub(crate) use care::{
 };
 pub(crate) use host::{ConfigFile, FormatFile, HostArgs, HostCommand, HostFormatArgs, HostServeArgs};
 pub(crate) use system::{
-    BundleArgs, ClientArgs, ClientCommand, DebugCommand, InstallArgs, ProfileArgs, RequestsArgs, StatsArgs, UmountArgs,
+    BundleArgs, ClientArgs, ClientCommand, DebugCommand, InstallArgs, LockArgs, LockCommand, ProfileArgs, RequestsArgs,
+    StatsArgs, SyncArgs, UmountArgs,
 };
 pub(crate) use volmgr::{VolmgrChange, VolmgrCommand};
 pub(crate) use volume::{FailureDomain, VolumeArgs, VolumeCommand};
@@ -69,6 +70,10 @@ pub(crate) enum Command {
     Mount(MountArgs),
     /// Unmount a volume; comes back when what was written last is durable
     Umount(UmountArgs),
+    /// Make all durable that was written to a mount, which sync(1) cannot
+    Sync(SyncArgs),
+    /// Show the file locks of a volume
+    Lock(LockArgs),
     /// Show what a mount does, a line a second
     Stats(StatsArgs),
     /// Show where the time of a mount goes, by operation

@@ -15,6 +15,7 @@ mod host;
 mod hosts;
 mod info;
 mod install;
+mod locks;
 mod logging;
 mod metrics;
 mod mount;
@@ -32,6 +33,7 @@ mod serve;
 mod signals;
 mod stats;
 mod status;
+mod sync;
 mod table;
 mod tasks;
 mod umount;
@@ -97,6 +99,8 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Node(args) => block_on(nodes::run(args)),
         Command::Host(args) => block_on(hosts::run(args)),
         Command::Client(args) => block_on(clients::run(args)),
+        Command::Lock(args) => block_on(locks::run(args)),
+        Command::Sync(args) => sync::run(&args),
         Command::Stats(args) => stats::stats(&args),
         Command::Profile(args) => stats::profile(&args),
         Command::Debug(DebugCommand::Bundle(args)) => bundle::run(&args),

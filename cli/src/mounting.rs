@@ -1,6 +1,9 @@
 //! A volume as a client's file system and a FUSE mount together, for `mount` and for `up`.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
 use std::time::Duration;
 
@@ -18,6 +21,8 @@ pub(crate) const MEMORY_BYTES_DEFAULT: usize = 512 << 20;
 const MOUNT_DEADLINE: Duration = Duration::from_secs(30);
 /// Longest flush of a mount that is told to stop: with all that follows it ends within 20 s.
 const STOP_FLUSH_MAX: Duration = Duration::from_secs(12);
+/// Longest wait for the former mount at a place. One that was detached may live on, and has sent its data by then (D6).
+const FORMER_FLUSH_MAX: Duration = Duration::from_secs(5);
 
 /// Volume to mount, and options of the mount.
 pub(crate) struct MountRequest<'a> {
@@ -34,6 +39,7 @@ pub(crate) struct Mounted {
     file_system: FileSystem,
     mount: Mount,
     lock: Option<Lock>,
+    _key: Option<UnixDatagram>,
 }
 
 /// A later mount with the same key fences the former one, so the key names one place in the world. Names of hosts do not: clones and containers
@@ -42,6 +48,20 @@ fn client_key(path: &Path) -> Result<Vec<u8>> {
     let boot = std::fs::read("/proc/sys/kernel/random/boot_id").context("/proc must be mounted")?;
     let namespace = std::fs::read_link("/proc/self/ns/mnt").context("/proc must be mounted")?;
     Ok([boot.trim_ascii(), namespace.as_os_str().as_bytes(), path.as_os_str().as_bytes()].join(&b':'))
+}
+
+/// Waits for the former mount of this key to end. A plain umount(2) returns before its last flush, which a new session would fence.
+/// An abstract socket goes with its process, however that ends.
+async fn reserve(key: &[u8]) -> Option<UnixDatagram> {
+    let name = format!("holdfast-mount-{:x}", BuildHasherDefault::<DefaultHasher>::default().hash_one(key));
+    let (address, deadline) = (SocketAddr::from_abstract_name(name).ok()?, Instant::now() + FORMER_FLUSH_MAX);
+    loop {
+        match UnixDatagram::bind_addr(&address) {
+            Err(error) if error.kind() == std::io::ErrorKind::AddrInUse && Instant::now() < deadline => {}
+            bound => return bound.ok(),
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
 }
 
 impl Mounted {
@@ -58,6 +78,7 @@ impl Mounted {
             memory_bytes: request.memory_bytes,
             sabotage: Sabotage::None,
         };
+        let key = reserve(&config.client_key).await;
         let file_system = tokio::time::timeout(MOUNT_DEADLINE, FileSystem::mount(config))
             .await
             .with_context(|| format!("volume '{}' does not answer", request.volume))??;
@@ -74,7 +95,7 @@ impl Mounted {
             Ok(mount.await.context("the mounting thread ended")??)
         };
         match mount.await {
-            Ok(mount) => Ok(Self { file_system, lock: Lock::take(mount.point()), mount }),
+            Ok(mount) => Ok(Self { file_system, lock: Lock::take(mount.point()), mount, _key: key }),
             Err(error) => {
                 // Nothing was written: only the session is given back.
                 let _ = file_system.shutdown().await;

@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use holdfast_common::ClusterId;
 use holdfast_proto::control::Volume;
+use holdfast_proto::lease::{ListLocks, Lock};
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{
     Attr, BlockGroup, CheckTable, ChunkFile, ChunkRecord, CloseSession, Code, ExportRequest, ExportResponse, Extent,
@@ -54,7 +55,8 @@ impl Table {
     }
 
     async fn ask_within(&mut self, op: Op, timeout: Duration) -> Result<ReadResponse> {
-        let request = ReadRequest { volume: self.volume, incarnation: self.incarnation, session: 0, op: Some(op) };
+        let request =
+            ReadRequest { volume: self.volume, incarnation: self.incarnation, op: Some(op), ..Default::default() };
         let judge = |answer: &ReadResponse| (answer.code(), answer.leader.clone(), answer.detail.clone());
         self.call(META_READ, &request, timeout, judge).await
     }
@@ -175,6 +177,21 @@ impl Table {
     /// Mounted clients.
     pub(crate) async fn sessions(&mut self) -> Result<Vec<SessionInfo>> {
         Ok(self.ask(Op::ListSessions(ListSessions {})).await?.sessions)
+    }
+
+    /// File locks of all clients, by inode.
+    pub(crate) async fn locks(&mut self) -> Result<Vec<Lock>> {
+        let mut all: Vec<Lock> = Vec::new();
+        loop {
+            let page = self
+                .ask(Op::ListLocks(ListLocks { after_inode: all.last().map_or(0, |lock| lock.inode) }))
+                .await?
+                .locks;
+            if page.is_empty() {
+                return Ok(all);
+            }
+            all.extend(page);
+        }
     }
 
     /// Ends a client's session, as a later mount at its place would: who opens one under its key fences it.

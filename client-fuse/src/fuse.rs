@@ -1,17 +1,15 @@
 //! The adapter: the kernel's requests as calls of [`FileSystem`].
 //!
-//! Assumptions: inode numbers are the volume's own and never reused, so that lookup counts and `forget` have
-//! nothing to do; the kernel checks permissions and ACLs; until leases come, entries and attributes are valid for no time at all,
-//! so that two mounts agree (D5).
+//! Assumptions: inode numbers are the volume's own and never reused, so that lookups need not be counted;
+//! the kernel checks permissions and ACLs; it believes names and attributes for as long as the client lends them (D5).
 
 mod access;
+mod caches;
 mod capabilities;
 mod chattr;
 mod convert;
 mod directory;
-mod locks;
 mod serve;
-mod walk;
 mod xattr;
 
 pub(crate) use access::AccessPolicy;
@@ -21,23 +19,24 @@ pub(crate) use {capabilities::settings, convert::opened, serve::begin_until};
 
 use access::AccessTimes;
 use bytes::Bytes;
+use caches::Caches;
 use convert::{errno, handle};
 use directory::Directories;
-use holdfast_client::{Attributes, FileHandle, FileSystem, SetAttributes, WriteAt};
+use holdfast_client::kernel::Paging;
+use holdfast_client::{Attributes, FileHandle, FileSystem, NodeKind, SetAttributes, WriteAt};
 use holdfast_common::{AclKind, InodeFlags, InodeId, Owner};
-use holdfast_fuse::answer::{self, Entry, Listing, Opened, Space, Xattr};
+use holdfast_fuse::answer::{self, Entry, Listing, OpenFlags, Opened, Space, Xattr};
 use holdfast_fuse::request::{
     self, Allocate, Control, CopyRange, Create, Flush, Fsync, GetXattr, Link, Locking, MakeNode, Open, Read,
     ReadDirectory, Rename, Room, Seek, SetXattr, Write,
 };
 use holdfast_fuse::{Call, Capabilities, Errno, Handle, Lock, NodeId, Operations, Result, Settings, Work};
 use holdfast_metrics::{Layer, count_bytes};
-use locks::Locks;
+use parking_lot::Mutex;
+use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
 use tokio::runtime;
-use walk::{Answer, Asking, Walks};
 
 /// A volume as the file system of a FUSE session.
 pub(crate) struct Adapter {
@@ -49,8 +48,9 @@ pub(crate) struct Adapter {
     sync_writes: bool,
     access_times: Arc<AccessTimes>,
     directories: Directories,
-    locks: Locks,
-    walks: Walks,
+    pub(crate) caches: Arc<Caches>,
+    /// Inodes whose ACL the kernel may have. It keeps that until it finds the attributes run out, which a stat(2) may hide.
+    with_acl: Mutex<HashSet<InodeId>>,
 }
 
 impl Adapter {
@@ -62,8 +62,10 @@ impl Adapter {
         policy: AccessPolicy,
     ) -> Self {
         let access_times = AccessTimes::new(file_system.clone(), policy);
-        let (directories, locks, walks) = Default::default();
-        Self { file_system, root, runtime, sync_writes, access_times, directories, locks, walks }
+        let (directories, with_acl) = Default::default();
+        let caches = Arc::new(Caches::new(root));
+        file_system.set_kernel(Arc::<Caches>::downgrade(&caches));
+        Self { file_system, root, runtime, sync_writes, access_times, directories, caches, with_acl }
     }
 
     /// The inode that the kernel means: it calls the root of every mount 1.
@@ -79,8 +81,49 @@ impl Adapter {
         // A restored table gives numbers again, of which NFS clients may still have handles. The kernel keeps 32 bits.
         let generation = attributes.btime_ns.cast_unsigned() & u64::from(u32::MAX);
         let (node, generation) =
-            if attributes.inode == self.root { (NodeId::ROOT, 0) } else { (NodeId(attributes.inode.0), generation) };
+            (self.caches.node(attributes.inode), if attributes.inode == self.root { 0 } else { generation });
         Entry { node, generation, attributes: self.shown(attributes), ..Entry::default() }
+    }
+
+    /// An entry with attributes that the kernel may keep. Not for the answer to a change: the kernel takes that one even behind a recall.
+    fn lend(&self, inode: InodeId) -> Option<Entry> {
+        let (attributes, validity) = self.file_system.lend_attributes(inode)?;
+        let mut entry = self.entry(&attributes);
+        // A write takes these bits away, and the kernel does not notice.
+        let is_privileged = attributes.kind == NodeKind::File && attributes.mode & (libc::S_ISUID | libc::S_ISGID) != 0;
+        let has_acl = attributes.flags.intersects(InodeFlags::ACCESS_ACL | InodeFlags::DEFAULT_ACL);
+        if !is_privileged && !has_acl && !self.with_acl.lock().contains(&inode) {
+            entry.attributes.validity = validity;
+        }
+        Some(entry)
+    }
+
+    /// The entry, valid for as long as its name is lent.
+    fn named(&self, call: &Call, name: &[u8], entry: Entry) -> Entry {
+        let inode = (entry.node != NodeId(0)).then(|| self.inode(entry.node));
+        Entry { validity: self.file_system.lend_name(self.inode(call.node()), name, inode), ..entry }
+    }
+
+    /// The outcome of a change of the call's inode.
+    fn changed<T>(&self, call: &Call, outcome: Result<T>) -> Result<T> {
+        self.caches.changed(call.node());
+        outcome
+    }
+
+    fn opened(&self, file: FileHandle, flags: i32) -> Opened {
+        let mut opened = convert::opened(file, flags);
+        // The mount hears of no read from kept pages, so they go if a read would set the access time.
+        let is_noted = || {
+            self.file_system
+                .open_file(file)
+                .is_ok_and(|(mode, known)| mode.read && self.access_times.is_due(&known, flags))
+        };
+        match self.file_system.paging(file) {
+            Paging::Bypass => opened.flags |= OpenFlags::DIRECT_IO,
+            Paging::Keep if !is_noted() => opened.flags |= OpenFlags::KEEP_CACHE,
+            Paging::Keep | Paging::Drop => {}
+        }
+        opened
     }
 
     /// "." and "..", by which the kernel finds the inode of a file handle and its place. It has the inodes of open files itself.
@@ -93,17 +136,6 @@ impl Adapter {
         // The root above a mounted subdirectory has no number that the kernel could be told.
         let is_outside = found.inode == InodeId::ROOT && self.root != InodeId::ROOT;
         if found.nlink == 0 || is_outside { Err(Errno::ESTALE) } else { Ok(found) }
-    }
-
-    /// Asks for an inode's attributes, and for the directories that its thread will probably walk through.
-    async fn ask_ahead(&self, asking: Asking, inode: InodeId, names: Vec<Bytes>) -> Result<Attributes> {
-        if names.is_empty() {
-            return self.file_system.get_attributes(inode).await.map_err(errno).inspect(|found| self.walks.seen(found));
-        }
-        let (attributes, directories) = self.file_system.walk(inode, names.clone()).await.map_err(errno)?;
-        self.walks.seen(&attributes);
-        self.walks.walked(asking, inode, names, &directories);
-        Ok(attributes)
     }
 
     /// The kernel takes a created file for new and will not truncate it. Another mount may have made and filled it since the kernel looked.
@@ -144,11 +176,12 @@ impl Operations for Adapter {
     }
 
     fn spawn(&self, call: Call, work: Work) {
-        // These belong to the walk along a path, or to no system call.
-        if !matches!(call.operation(), "lookup" | "getattr" | "getxattr" | "release" | "releasedir") {
-            self.walks.end(call.thread());
-        }
         serve::begin(&self.runtime, call, work);
+    }
+
+    fn forget(&self, node: NodeId, _: u64) {
+        self.with_acl.lock().remove(&self.inode(node));
+        self.caches.forget(node);
     }
 
     async fn lookup(&self, call: &Call, name: Bytes) -> Result<Entry> {
@@ -156,37 +189,21 @@ impl Operations for Adapter {
         if name == "." || name == ".." {
             return Ok(self.entry(&self.find_exported(parent, &name).await?));
         }
-        let now = Instant::now();
-        let asked = self.walks.asking(call.thread(), now);
-        let attributes = match self.walks.entry(call.thread(), parent, &name, now) {
-            Answer::Known(attributes) => attributes,
-            Answer::Ask(asking, _) => {
-                let attributes = self.file_system.lookup(parent, &name).await.map_err(errno)?;
-                self.walks.found(asking, parent, &name, &attributes);
-                attributes
-            }
+        let entry = match self.file_system.lookup(parent, &name).await.map_err(errno) {
+            Ok(found) => self.lend(found.inode).unwrap_or_else(|| self.entry(&found)),
+            Err(Errno::ENOENT) => Entry::default(),
+            Err(error) => return Err(error),
         };
-        self.walks.told(asked, &attributes);
-        Ok(self.entry(&attributes))
+        Ok(self.named(call, &name, entry))
     }
 
-    async fn getattr(&self, call: &Call, file: Option<Handle>) -> Result<answer::Attributes> {
-        if file.is_some() {
-            self.walks.end(call.thread());
-        }
-        let (inode, now) = (self.inode(call.node()), Instant::now());
-        let asked = self.walks.asking(call.thread(), now);
-        let attributes =
-            match self.walks.attributes(call.thread(), inode, now, || self.file_system.created_attributes(inode)) {
-                Answer::Known(attributes) => attributes,
-                Answer::Ask(asking, names) => self.ask_ahead(asking, inode, names).await?,
-            };
-        self.walks.told(asked, &attributes);
-        Ok(self.shown(&attributes))
+    async fn getattr(&self, call: &Call, _: Option<Handle>) -> Result<answer::Attributes> {
+        let found = self.file_system.get_attributes(self.inode(call.node())).await.map_err(errno)?;
+        Ok(self.lend(found.inode).map_or_else(|| self.shown(&found), |entry| entry.attributes))
     }
 
     async fn setattr(&self, call: &Call, set: request::SetAttributes) -> Result<answer::Attributes> {
-        let (inode, _change) = (self.inode(call.node()), self.walks.change());
+        let inode = self.inode(call.node());
         if set.atime.is_some() {
             self.access_times.forget(inode).await;
         }
@@ -200,37 +217,37 @@ impl Operations for Adapter {
     async fn mknod(&self, call: &Call, request: MakeNode) -> Result<Entry> {
         let (node, mode) = (convert::new_node(&request)?, convert::new_mode(request.mode, request.umask));
         let made = self.file_system.create_node(self.inode(call.node()), &request.name, node, mode, owner(call)).await;
-        Ok(self.entry(&made.map_err(errno)?))
+        Ok(self.named(call, &request.name, self.entry(&self.changed(call, made.map_err(errno))?)))
     }
 
     async fn unlink(&self, call: &Call, name: Bytes) -> Result<()> {
-        self.file_system.unlink(self.inode(call.node()), &name).await.map_err(errno)
+        self.changed(call, self.file_system.unlink(self.inode(call.node()), &name).await.map_err(errno))
     }
 
     async fn rmdir(&self, call: &Call, name: Bytes) -> Result<()> {
-        let _change = self.walks.change();
-        self.file_system.remove_directory(self.inode(call.node()), &name).await.map_err(errno)
+        self.changed(call, self.file_system.remove_directory(self.inode(call.node()), &name).await.map_err(errno))
     }
 
     async fn rename(&self, call: &Call, Rename { name, new_parent, new_name, flags }: Rename) -> Result<()> {
-        let (mode, _change) = (convert::rename_mode(flags, owner(call))?, self.walks.change());
-        self.file_system
-            .rename(self.inode(call.node()), &name, self.inode(new_parent), &new_name, mode)
-            .await
-            .map_err(errno)
+        let mode = convert::rename_mode(flags, owner(call))?;
+        let moved =
+            self.file_system.rename(self.inode(call.node()), &name, self.inode(new_parent), &new_name, mode).await;
+        self.caches.changed(new_parent);
+        self.changed(call, moved.map_err(errno))
     }
 
     async fn link(&self, call: &Call, Link { node, name }: Link) -> Result<Entry> {
-        Ok(self.entry(&self.file_system.link(self.inode(node), self.inode(call.node()), &name).await.map_err(errno)?))
+        let linked = self.file_system.link(self.inode(node), self.inode(call.node()), &name).await;
+        Ok(self.named(call, &name, self.entry(&self.changed(call, linked.map_err(errno))?)))
     }
 
     async fn open(&self, call: &Call, Open { flags, .. }: Open) -> Result<Opened> {
         let file = self.file_system.open(self.inode(call.node()), convert::open_mode(flags, self.sync_writes)).await;
-        Ok(convert::opened(file.map_err(errno)?, flags))
+        Ok(self.opened(file.map_err(errno)?, flags))
     }
 
     async fn create(&self, call: &Call, Create { name, mode, umask, open }: Create) -> Result<(Entry, Opened)> {
-        let (parent, asking) = (self.inode(call.node()), self.walks.asking(call.thread(), Instant::now()));
+        let parent = self.inode(call.node());
         let (mode, open_mode) = (convert::new_mode(mode, umask), convert::open_mode(open.flags, self.sync_writes));
         let created = match &name {
             Some(name) => {
@@ -240,25 +257,26 @@ impl Operations for Adapter {
             }
             None => self.file_system.create_unnamed(parent, mode, owner(call), open_mode).await,
         };
-        let (mut made, file) = created.map_err(errno)?;
+        let (mut made, file) = self.changed(call, created.map_err(errno))?;
         if name.is_none() {
             // The kernel takes this link away.
             made.nlink = 1;
         } else if open.flags & libc::O_TRUNC != 0 && made.size_bytes > 0 {
             made = self.truncate_created(made.inode, file, open).await?;
         }
-        self.walks.made(asking, made.inode);
-        Ok((self.entry(&made), convert::opened(file, open.flags)))
+        Ok((self.named(call, &name.unwrap_or_default(), self.entry(&made)), self.opened(file, open.flags)))
     }
 
-    async fn read(&self, _: &Call, read: Read) -> Result<Vec<Bytes>> {
+    async fn read(&self, call: &Call, read: Read) -> Result<Vec<Bytes>> {
+        self.caches.note_transfer(call, read.owner.is_some());
         self.note_read(read.handle, read.flags);
         let pieces = self.file_system.read(handle(read.handle), read.offset, read.length_bytes).await.map_err(errno)?;
         count_bytes(Layer::Fuse, "read", pieces.iter().map(Bytes::len).sum());
         Ok(pieces)
     }
 
-    async fn write(&self, _: &Call, write: Write) -> Result<u64> {
+    async fn write(&self, call: &Call, write: Write) -> Result<u64> {
+        self.caches.note_transfer(call, write.owner.is_some());
         let (file, length_bytes) = (handle(write.handle), write.data.len());
         let at = convert::write_at(write.offset, write.flags, write.is_cached);
         let (mode, Attributes { flags, .. }) = self.file_system.open_file(file).map_err(errno)?;
@@ -275,20 +293,18 @@ impl Operations for Adapter {
     async fn flush(&self, call: &Call, flush: Flush) -> Result<()> {
         let (inode, file) = (self.inode(call.node()), handle(flush.handle));
         // First: a killed process does not wait for the rest, and another one may get its number.
-        self.locks.end_of_owner(inode, flush.owner);
+        self.file_system.end_locks_of_owner(inode, flush.owner.0).await.map_err(errno)?;
         // A reader has nothing to flush, and must not be told of a write that another handle lost (R22).
         let writes = self.file_system.open_file(file).map_err(errno)?.0.write;
         let flushed = if writes { self.file_system.flush(file).await } else { Ok(()) };
-        self.locks.closed(inode, file);
-        flushed.map_err(errno)
+        flushed.and(self.file_system.note_close(inode, file).await).map_err(errno)
     }
 
     async fn fsync(&self, _: &Call, sync: Fsync) -> Result<()> {
         self.file_system.fsync(handle(sync.handle)).await.map_err(errno)
     }
 
-    async fn release(&self, call: &Call, file: Handle) -> Result<()> {
-        self.locks.released(self.inode(call.node()), handle(file));
+    async fn release(&self, _: &Call, file: Handle) -> Result<()> {
         self.file_system.release(handle(file)).await.map_err(errno)
     }
 
@@ -317,15 +333,26 @@ impl Operations for Adapter {
     }
 
     async fn ioctl(&self, call: &Call, request: Control) -> Result<Bytes> {
-        chattr::serve(&self.file_system, is_root(call), self.inode(call.node()), request).await
+        match chattr::serve(&self.file_system, is_root(call), self.inode(call.node()), request).await {
+            // Only those that set something have no answer.
+            Ok(answer) if answer.is_empty() => self.changed(call, Ok(answer)),
+            other => other,
+        }
     }
 
     async fn getlk(&self, call: &Call, request: Locking) -> Result<Option<Lock>> {
-        Ok(self.locks.get(self.inode(call.node()), &request).await)
+        let held = self.file_system.test_lock(convert::lock(self.inode(call.node()), &request)).await;
+        Ok(held.map_err(errno)?.map(convert::held_lock))
     }
 
     async fn setlk(&self, call: &Call, request: Locking) -> Result<()> {
-        self.locks.set(self.inode(call.node()), &request, call.interrupted()).await
+        let lock = convert::lock(self.inode(call.node()), &request);
+        let outcome = match request.lock.kind {
+            None => self.file_system.unlock(lock).await,
+            Some(_) if request.waits => self.file_system.lock(lock, call.interrupted()).await,
+            Some(_) => self.file_system.try_lock(lock).await,
+        };
+        outcome.map_err(errno)
     }
 
     async fn opendir(&self, _: &Call, _: Open) -> Result<Opened> {
@@ -333,7 +360,12 @@ impl Operations for Adapter {
     }
 
     async fn readdir(&self, call: &Call, mut request: ReadDirectory) -> Result<Listing> {
-        if let Some(listed) = self.directories.list(&self.file_system, self.inode(call.node()), &mut request).await? {
+        let lend = |name: &[u8], inode| {
+            Some(self.named(call, name, self.lend(inode)?)).filter(|entry| !entry.validity.is_zero())
+        };
+        if let Some(listed) =
+            self.directories.list(&self.file_system, self.inode(call.node()), &mut request, lend).await?
+        {
             self.access_times.note(&listed, request.flags);
         }
         Ok(request.listing)
@@ -350,20 +382,16 @@ impl Operations for Adapter {
     }
 
     async fn setxattr(&self, call: &Call, request: SetXattr) -> Result<()> {
-        let _change = AclKind::of_xattr(&request.name).map(|_| self.walks.change());
-        xattr::set(&self.file_system, self.inode(call.node()), request).await
+        self.changed(call, xattr::set(&self.file_system, self.inode(call.node()), request).await)
     }
 
     async fn getxattr(&self, call: &Call, GetXattr { name, room }: GetXattr) -> Result<Xattr> {
         let inode = self.inode(call.node());
-        match AclKind::of_xattr(&name) {
-            Some(kind) if self.walks.lacks_acl(call.thread(), inode, kind, Instant::now()) => {
-                return Err(Errno::ENODATA);
-            }
-            Some(_) => {}
-            None => self.walks.end(call.thread()),
+        let value = xattr::get(&self.file_system, call, inode, &name).await?;
+        if AclKind::of_xattr(&name).is_some() {
+            self.with_acl.lock().insert(inode);
         }
-        room.fill(xattr::get(&self.file_system, call, inode, &name).await?)
+        room.fill(value)
     }
 
     async fn listxattr(&self, call: &Call, room: Room) -> Result<Xattr> {
@@ -371,8 +399,7 @@ impl Operations for Adapter {
     }
 
     async fn removexattr(&self, call: &Call, name: Bytes) -> Result<()> {
-        let _change = AclKind::of_xattr(&name).map(|_| self.walks.change());
-        xattr::remove(&self.file_system, self.inode(call.node()), &name).await
+        self.changed(call, xattr::remove(&self.file_system, self.inode(call.node()), &name).await)
     }
 
     async fn statfs(&self, _: &Call, (): ()) -> Result<Space> {

@@ -7,7 +7,7 @@ mod fuse;
 mod measured;
 mod mount;
 
-pub use measured::{Request, measured, requests};
+pub use measured::{Request, measured, requests, sync};
 pub use mount::{
     Holder, Holding, Mount, MountError, MountOptions, MountPoint, OptionError, SessionEnd, UnmountError, UnmountHow,
     unmount,

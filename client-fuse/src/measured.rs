@@ -1,4 +1,4 @@
-//! Measurements and unanswered requests of a mount, for everybody who may use it.
+//! Questions to a mount itself, for everybody who may use it: its measurements, its unanswered requests, and to sync.
 
 use std::ffi::{CStr, CString};
 use std::io;
@@ -9,6 +9,8 @@ use std::path::Path;
 pub(crate) const MEASURED_XATTR: &CStr = c"holdfast.measured";
 /// Likewise. The kernel checks no permission in this namespace, so that the root answers while the cluster does not.
 pub(crate) const REQUESTS_XATTR: &CStr = c"system.holdfast.requests";
+/// Likewise. Reading it makes all that was written durable.
+pub(crate) const SYNC_XATTR: &CStr = c"system.holdfast.sync";
 /// Largest value of an extended attribute that the kernel passes on.
 const VALUE_BYTES_MAX: usize = 64 << 10;
 
@@ -49,6 +51,16 @@ pub fn requests(path: &Path) -> io::Result<Vec<Request>> {
         })
     };
     Ok(ask(path, REQUESTS_XATTR)?.lines().filter_map(parse).collect())
+}
+
+/// Has the mount with this path make all durable that it holds. Answers inodes with a lost write that no call has told of.
+///
+/// # Errors
+/// It is in no volume of Holdfast, or the cluster did not take the data in time.
+pub fn sync(path: &Path) -> io::Result<Vec<u64>> {
+    // Pages of mappings first. The kernel passes this call on to no FUSE mount of our kind.
+    nix::unistd::syncfs(std::fs::File::open(path)?)?;
+    Ok(ask(path, SYNC_XATTR)?.lines().filter_map(|line| line.parse().ok()).collect())
 }
 
 fn ask(path: &Path, name: &CStr) -> io::Result<String> {

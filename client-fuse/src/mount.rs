@@ -12,6 +12,7 @@ mod mountinfo;
 mod options;
 mod patience;
 mod point;
+mod watchdog;
 
 pub use holders::{Holder, Holding};
 pub use kernel::unmount;
@@ -21,7 +22,7 @@ pub use point::{MountError, MountPoint};
 use crate::fuse::Adapter;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
-use holdfast_fuse::{Operations, Session};
+use holdfast_fuse::{Notifier, Operations, Session};
 use mountinfo::{Device, MountEntry};
 use nix::errno::Errno;
 use nix::mount::MntFlags;
@@ -30,6 +31,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use watchdog::Watchdog;
 
 /// Type of the mounts in the kernel's list, in `findmnt` and in fstab.
 pub(crate) const FILE_SYSTEM_TYPE: &str = "fuse.holdfast";
@@ -103,6 +105,7 @@ fn listed(holders: &[Holder]) -> String {
 pub struct Mount {
     place: Place,
     ended: watch::Receiver<Option<SessionEnd>>,
+    watchdog: Option<Watchdog>,
 }
 
 impl Mount {
@@ -118,11 +121,18 @@ impl Mount {
         runtime: Handle,
     ) -> Result<Self, MountError> {
         let adapter = Adapter::new(directory, runtime, options.sync_writes(), options.access_policy());
-        Self::start_serving(adapter, source, point, options)
+        let caches = std::sync::Arc::clone(&adapter.caches);
+        let mut mount = Self::start_serving(adapter, |notifier| caches.connect(notifier), source, point, options)?;
+        match Watchdog::start(mount.place.device) {
+            Ok(watchdog) => mount.watchdog = Some(watchdog),
+            Err(error) => tracing::info!(%error, "no watchdog: if this mount is killed, it may need `umount -f`"),
+        }
+        Ok(mount)
     }
 
     fn start_serving(
         adapter: impl Operations,
+        connect: impl FnOnce(Notifier),
         source: &str,
         point: &MountPoint,
         options: &MountOptions,
@@ -131,11 +141,14 @@ impl Mount {
         let device = kernel::mount(source, point.path(), options)?;
         let place = Place::of_new(point.path()).map_err(failed)?;
         let session = Session::on_device(adapter, device, options.transport());
-        let started = session.and_then(|session| place.clone().serve(session));
+        let started = session.and_then(|session| {
+            connect(session.notifier()?);
+            place.clone().serve(session)
+        });
         match started {
             Ok(ended) => {
                 control::widen_read_ahead(place.device);
-                Ok(Self { place, ended })
+                Ok(Self { place, ended, watchdog: None })
             }
             Err(cause) => {
                 // Its connection is closed, so that this does not wait for anybody.

@@ -10,7 +10,11 @@
 //! what it holds at once. A mutation that was sent belongs to the core until it is answered, whoever waits (R8).
 
 mod admission;
+mod asking;
 pub(crate) mod blocks;
+mod cache;
+mod cached;
+mod changing;
 mod dirty;
 pub(crate) mod effects;
 mod extent_map;
@@ -18,6 +22,7 @@ mod files;
 mod flush;
 mod inode;
 pub(crate) mod latency;
+mod locking;
 pub(crate) mod members;
 pub(crate) mod naming;
 mod opening;
@@ -25,6 +30,7 @@ mod operations;
 mod packer;
 mod pending;
 mod plan;
+mod putting;
 mod questions;
 mod ranges;
 pub(crate) mod readahead;
@@ -34,29 +40,33 @@ pub(crate) mod sabotage;
 mod session;
 pub(crate) mod time;
 mod upkeep;
+mod watching;
 mod writeback;
 mod writes;
 mod writing;
 
 use crate::{Error, FileHandle};
 use admission::{Cover, Memory, Quota};
-use effects::{Answer, Call, Effects, Input, Note, OpId, RequestId, Response};
+use asking::{Asked, Asker};
+use cache::Cache;
+use effects::{Answer, Call, Effects, Input, Note, OpId, RequestId};
 use files::Files;
 use holdfast_common::{Ascending, Incarnation, InodeId, NodeId, Random, SessionId, VolumeId};
 use holdfast_erasure::CodeMode;
-use holdfast_proto::meta::{Attr, Code, MutateResponse, ReadResponse, mutation, read_request};
+use holdfast_proto::meta::Code;
 use latency::Percentile99;
+use locking::Locks;
 use members::Members;
 use naming::{LookedUp, Name};
 use operations::Operation;
-use questions::Question;
-use requests::{Body, Outcome, Requests};
+use requests::Requests;
 use sabotage::Sabotage;
-use session::{OpeningId, Phase, Session};
+use session::Session;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 use time::Moment;
-use writeback::{JobId, WriteBack};
+use watching::Watching;
+use writeback::WriteBack;
 use writes::ChunkWrites;
 
 /// Settings of a mount, fixed when it begins.
@@ -74,54 +84,12 @@ pub(crate) struct Settings {
     pub(crate) dirty_bytes: usize,
     /// Budget of cached extent maps in bytes.
     pub(crate) map_bytes: usize,
+    /// Budget of cached names and attributes in bytes.
+    pub(crate) lease_bytes: usize,
     /// Nonces and keys are drawn from it.
     pub(crate) seed: u64,
     /// The rule that is broken; real mounts break none.
     pub(crate) sabotage: Sabotage,
-}
-
-/// The purpose of a request: who takes its answer in.
-#[derive(Debug)]
-enum Asker {
-    /// The answer is an operation's outcome.
-    Op(OpId),
-    /// The same, and the change of an inode ends, which others may wait for.
-    Barrier(OpId, InodeId),
-    Create(OpId, OpeningId),
-    Open(OpId, OpeningId),
-    /// A part of an inode's map, for whoever waits for it; how many sessions had been lost when it was asked for.
-    Map(InodeId, u64),
-    /// A part of an inode's map, for one operation.
-    MapFor(OpId),
-    Quota {
-        op: OpId,
-        flushed_before: u64,
-    },
-    QuotaReturn,
-    OpenSession {
-        sent: Moment,
-    },
-    KeepAlive {
-        sent: Moment,
-        attach: bool,
-    },
-    Chunks {
-        asked: Moment,
-    },
-    /// A page of groups.
-    Groups,
-    /// A page of addresses, and the version that the first page was of.
-    Nodes(Option<u64>),
-    Commit(JobId),
-    /// The attributes of an inode whose commit was refused.
-    Refused(JobId),
-}
-
-/// A request's purpose, and its place among the questions.
-#[derive(Debug)]
-struct Asked {
-    asker: Asker,
-    question: Question,
 }
 
 /// The client of one mount.
@@ -137,6 +105,9 @@ pub(crate) struct Core {
     requests: Requests<Asked>,
     session: Session,
     files: Files,
+    cache: Cache,
+    watching: Watching,
+    locks: Locks,
     looked_up: LookedUp,
     /// Boxed, as requests are.
     operations: Ascending<OpId, Box<Operation>>,
@@ -183,6 +154,9 @@ impl Core {
             requests: Requests::new(settings.volume, settings.incarnation, settings.replicas.clone(), sabotage),
             session: Session::new(),
             files: Files::new(sabotage),
+            cache: Cache::new(sabotage),
+            watching: Watching::default(),
+            locks: Locks::default(),
             looked_up: LookedUp::default(),
             operations: Ascending::default(),
             flushed_at: Moment::default(),
@@ -196,7 +170,7 @@ impl Core {
             dirty: BTreeSet::new(),
             writeback: WriteBack::default(),
             writes: ChunkWrites::default(),
-            put_latency: Percentile99::starting_at(writing::SHARD_DEADLINE_MAX / 8),
+            put_latency: Percentile99::starting_at(putting::SHARD_DEADLINE_MAX / 8),
             mounted: false,
             losses: 0,
             reopen_at: None,
@@ -220,6 +194,8 @@ impl Core {
     pub(crate) fn step(&mut self, now: Moment, input: Input) -> Effects {
         self.now = self.now.max(now);
         let stirs = self.handle(input);
+        self.watch();
+        self.send_lock_request();
         if stirs || self.due.is_none_or(|due| due <= self.now) {
             self.tick();
             self.due = self.next_due();
@@ -236,23 +212,17 @@ impl Core {
         match input {
             Input::Tick => {}
             Input::Begin { op, call } => {
-                stirs = !matches!(call, Call::Ask(_) | Call::Mutate(_));
+                stirs = !matches!(call, Call::Ask(_) | Call::Mutate(_) | Call::Lock(_));
                 self.begin(op, call);
                 self.out.own_sends = self.out.sends.len();
             }
             Input::Undelivered { outcome } => self.undelivered(outcome),
             Input::Abandon { op } => self.abandon(op),
             Input::Answered { attempt, answer } => {
-                match self.requests.answered(attempt, answer, self.now, &self.members, &mut self.out) {
-                    Outcome::Answered(asked, answer) => {
-                        stirs = !matches!(asked.asker, Asker::Op(_));
-                        self.answered(asked, answer);
-                    }
-                    Outcome::Expired(session) => self.session_lost(session),
-                    Outcome::Pending => {}
-                }
+                stirs = self.take_answer(attempt, answer);
                 self.out.own_sends = self.out.sends.len();
             }
+            Input::Invalidated(key) => self.invalidated(key),
             Input::Put { write, chunk, shard, elapsed, answer } => {
                 self.put_answered(write, chunk, shard, elapsed, &answer)
             }
@@ -338,50 +308,9 @@ impl Core {
         self.random.bits()
     }
 
-    fn ask(&mut self, op: read_request::Op, asker: Asker) -> RequestId {
-        let asked = Asked { asker, question: self.files.begin_question() };
-        self.requests.start(Body::Question(op), asked, self.now, &self.members, &mut self.out)
-    }
-
-    fn mutate(&mut self, op: mutation::Op, asker: Asker) -> RequestId {
-        let asked = Asked { asker, question: self.files.begin_question() };
-        self.requests.start(Body::Mutation(op), asked, self.now, &self.members, &mut self.out)
-    }
-
-    /// Hands an answer to whom it is for.
-    fn answered(&mut self, asked: Asked, answer: Result<Response, Error>) {
-        let question = asked.question;
-        match asked.asker {
-            Asker::Op(op) => self.op_answered(op, answer),
-            Asker::Barrier(op, inode) => self.barrier_answered(op, inode, answer),
-            Asker::Create(op, opening) => self.create_answered(op, opening, answer.and_then(mutated)),
-            Asker::Open(op, opening) => self.open_answered(op, opening, answer.and_then(read)),
-            Asker::Map(inode, losses) => self.map_answered(inode, losses, answer.and_then(read)),
-            Asker::MapFor(op) => self.map_for_answered(op, answer.and_then(read)),
-            Asker::Quota { op, flushed_before } => self.quota_answered(op, flushed_before, answer.and_then(mutated)),
-            Asker::QuotaReturn => self.quota_asked = false,
-            Asker::OpenSession { sent } => self.session_opened(sent, answer.and_then(mutated)),
-            Asker::KeepAlive { sent, attach } => self.kept_alive(sent, attach, answer.and_then(read)),
-            Asker::Chunks { asked } => self.chunks_reserved(asked, answer.and_then(mutated)),
-            Asker::Groups => self.groups_answered(answer.and_then(read)),
-            Asker::Nodes(version) => self.nodes_answered(version, answer.and_then(read)),
-            Asker::Commit(job) => self.commit_answered(job, answer.and_then(mutated)),
-            Asker::Refused(job) => self.refused_answered(job, answer.and_then(read)),
-        }
-        self.files.end_question(question);
-    }
-
     /// The session, and the time for which this mount counts on the table to keep it (R20). Nothing while that is not sure.
     pub(crate) fn lease(&self, now: Moment) -> Option<(SessionId, Duration)> {
         self.requests.session().zip(self.session.lease_left(now))
-    }
-
-    /// The attributes of a file that this mount created a moment ago and has open, with what it wrote since. Nothing if
-    /// anybody is known to have changed it, or while the session is not sure.
-    pub(crate) fn created_attributes(&mut self, inode: InodeId, now: Moment) -> Option<Attr> {
-        let live = self.session.phase == Phase::Live;
-        let state = self.files.inode(inode).filter(|state| live && state.is_pristine(now))?;
-        Some(state.attributes())
     }
 
     /// The inode of a handle that allows writing.
@@ -389,7 +318,7 @@ impl Core {
     /// # Errors
     /// [`Error::BadHandle`].
     pub(crate) fn open_for_writing(&mut self, handle: FileHandle) -> Result<InodeId, Error> {
-        let file = self.files.file(handle)?;
+        let (file, _) = self.files.opened(handle)?;
         if file.mode.write { Ok(file.inode) } else { Err(Error::BadHandle) }
     }
 
@@ -427,20 +356,6 @@ impl Core {
 
     fn note(&mut self, note: Note) {
         self.out.notes.push(note);
-    }
-}
-
-fn read(response: Response) -> Result<ReadResponse, Error> {
-    match response {
-        Response::Read(response) => Ok(*response),
-        Response::Mutate(_) => Err(missing()),
-    }
-}
-
-fn mutated(response: Response) -> Result<MutateResponse, Error> {
-    match response {
-        Response::Mutate(response) => Ok(*response),
-        Response::Read(_) => Err(missing()),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_common::InodeId;
+use holdfast_proto::lease::LockVerdict;
 use holdfast_proto::meta::Code;
 use holdfast_transport::RpcError;
 
@@ -46,6 +47,12 @@ pub enum Error {
     /// The session was expired or fenced; what was not flushed is lost and reported.
     #[error("the session was closed by the cluster")]
     SessionLost,
+    /// A lock is not given. `Later`: a signal has ended the wait for it.
+    #[error("no lock: {0:?}")]
+    Lock(LockVerdict),
+    /// The handle had a lock when the session was lost. It is of no use any more.
+    #[error("a lock of this open file was lost with the session")]
+    LockLost,
     /// The disks are full.
     #[error("no space left on the volume's disks")]
     NoSpace,
@@ -115,7 +122,12 @@ impl Error {
             | Self::Unreadable(_)
             | Self::Unflushed(_)
             | Self::SessionLost
+            | Self::LockLost
             | Self::Mount(_) => libc::EIO,
+            Self::Lock(LockVerdict::Taken | LockVerdict::Done) => libc::EAGAIN,
+            Self::Lock(LockVerdict::Later) => libc::EINTR,
+            Self::Lock(LockVerdict::Deadlock) => libc::EDEADLK,
+            Self::Lock(LockVerdict::TooMany) => libc::ENOLCK,
             Self::NoSpace => libc::ENOSPC,
             Self::Quota => libc::EDQUOT,
             Self::BadHandle => libc::EBADF,
@@ -154,6 +166,7 @@ fn errno_of(code: Code) -> i32 {
         | Code::TableStopped
         | Code::RewriteChunk
         | Code::Truncated
+        | Code::Recalling
         | Code::Changed => libc::EIO,
     }
 }

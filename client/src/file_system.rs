@@ -1,10 +1,12 @@
 //! The file system as callers see it: one method an operation, none of them names FUSE.
 
 mod data;
+mod locks;
 mod names;
 
 use crate::core::effects::{Answer, Call};
 use crate::core::missing;
+use crate::kernel::{Kernel, Paging};
 use crate::mount::{MountConfig, Mounted, SHUTDOWN_FLUSH_MAX};
 use crate::network::Network;
 use crate::runtime::{Runtime, TokioRuntime};
@@ -13,7 +15,7 @@ use crate::{Attributes, Error, FileHandle, FileSystemStat, NodeKind};
 use holdfast_common::{InodeFlags, InodeId, SessionId};
 use holdfast_proto::control::Volume;
 use holdfast_proto::meta::{Attr, Kind, MutateResponse, ReadResponse, StatFs, mutation, read_request};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// A mounted volume. Cheap to clone. Every call ends within its deadline.
@@ -118,6 +120,36 @@ impl FileSystem {
     #[must_use]
     pub fn session_lease(&self) -> Option<(SessionId, Duration)> {
         self.mounted.shell.with(|core, now| core.lease(now))
+    }
+
+    /// Names the caches above this mount, once, before anything is lent to them.
+    pub fn set_kernel(&self, kernel: Weak<dyn Kernel>) {
+        self.mounted.shell.kernel.get_or_init(|| kernel);
+    }
+
+    /// Attributes that the kernel may believe, and for how long. Asks nobody.
+    #[must_use]
+    pub fn lend_attributes(&self, inode: InodeId) -> Option<(Attributes, Duration)> {
+        let (attr, validity) = self.mounted.shell.with(|core, now| core.lend_attributes(inode, now))?;
+        Some((attributes_of(&attr).ok()?, validity))
+    }
+
+    /// Time for which the kernel may believe that a name leads to this inode, or to none. Asks nobody.
+    #[must_use]
+    pub fn lend_name(&self, directory: InodeId, name: &[u8], inode: Option<InodeId>) -> Duration {
+        self.mounted.shell.with(|core, now| core.lend_name(directory, name, inode.unwrap_or_default(), now))
+    }
+
+    /// Use of the page cache by a handle that was just opened.
+    #[must_use]
+    pub fn paging(&self, handle: FileHandle) -> Paging {
+        self.mounted.shell.with(|core, _| core.paging(handle))
+    }
+
+    /// Inodes with a lost write that no call has told of yet.
+    #[must_use]
+    pub fn untold_losses(&self) -> Vec<InodeId> {
+        self.mounted.shell.with(|core, _| core.untold())
     }
 
     fn run(&self, call: Call) -> Running<'_> {

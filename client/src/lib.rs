@@ -8,7 +8,8 @@ mod chunk_reader;
 mod core;
 mod error;
 mod file_system;
-pub mod locks;
+pub mod kernel;
+mod lock_waits;
 mod mount;
 pub mod network;
 mod paths;
@@ -20,6 +21,7 @@ mod types;
 pub use crate::core::sabotage::Sabotage;
 pub use error::{CallFailed, Error, UnflushedFile};
 pub use file_system::FileSystem;
+pub use holdfast_proto::lease::Lock;
 pub use holdfast_transport::begin;
 pub use mount::MountConfig;
 pub use types::{

@@ -22,8 +22,8 @@ use std::time::Duration;
 
 /// Dirty data's share of the memory budget; the rest is for readahead, cached blocks and maps.
 const DIRTY_SHARE: usize = 2;
-/// The extent maps' share.
-const MAP_SHARE: usize = 8;
+/// The extent maps' share; names and attributes get as much.
+const MAP_SHARE: usize = 12;
 /// Longest flush at the end, unless said otherwise; what is not flushed then is reported.
 pub(crate) const SHUTDOWN_FLUSH_MAX: Duration = Duration::from_secs(15);
 /// Looking up the paths of what was not flushed is a courtesy.
@@ -100,7 +100,7 @@ impl Mounted {
         };
         // Seeded by the process: nobody outside can tell a nonce beforehand.
         let seed = RandomState::new().hash_one(&config.client_key);
-        Self::over(config, &volume, Arc::new(network), Arc::new(TokioRuntime::current()), seed).await
+        Self::over(config, &volume, Arc::new(network), Arc::new(TokioRuntime::on_boot_clock()), seed).await
     }
 
     /// Mounts a volume that is known over a network that stands.
@@ -124,6 +124,7 @@ impl Mounted {
             description: config.description,
             dirty_bytes,
             map_bytes,
+            lease_bytes: map_bytes,
             seed,
             sabotage: config.sabotage,
         };
@@ -134,7 +135,7 @@ impl Mounted {
         let reader = Arc::new(ChunkReader {
             shell: Arc::clone(&shell),
             volume: id,
-            cache: BlockCache::new(config.memory_bytes - dirty_bytes - map_bytes),
+            cache: BlockCache::new(config.memory_bytes - dirty_bytes - 2 * map_bytes),
             patience: Mutex::default(),
         });
         Ok(Arc::new(Self { read_only: config.read_only, volume: id, shell, reader }))

@@ -27,19 +27,25 @@ pub trait Runtime: Send + Sync + 'static {
 
 pub(crate) struct TokioRuntime {
     handle: Handle,
-    started: Instant,
+    /// Without it the time is CLOCK_BOOTTIME.
+    started: Option<Instant>,
 }
 
 impl TokioRuntime {
     /// The runtime that this is called in; panics outside of one.
     pub(crate) fn current() -> Self {
-        Self { handle: Handle::current(), started: Instant::now() }
+        Self { handle: Handle::current(), started: Some(Instant::now()) }
+    }
+
+    /// The same, by a clock that goes on while the machine sleeps, as leases do (R20).
+    pub(crate) fn on_boot_clock() -> Self {
+        Self { started: None, ..Self::current() }
     }
 }
 
 impl Runtime for TokioRuntime {
     fn now(&self) -> Duration {
-        self.started.elapsed()
+        self.started.map_or_else(|| Duration::from_nanos(holdfast_common::clock::now_ns()), |started| started.elapsed())
     }
 
     fn wall_ns(&self) -> i64 {

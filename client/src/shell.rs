@@ -8,6 +8,8 @@ use crate::Error;
 use crate::core::Core;
 use crate::core::effects::{Answer, Call, Effects, Input, Note, OpId, PutChunk, Reserve, Response, Send, Wire};
 use crate::core::time::Moment;
+use crate::kernel::Kernel;
+use crate::lock_waits::LockWaits;
 use crate::network::Network;
 use crate::runtime::{Runtime, Work, within};
 use bytes::Bytes;
@@ -20,7 +22,7 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
@@ -72,6 +74,8 @@ pub(crate) struct Shell {
     volume: VolumeId,
     timer: Notify,
     pub(crate) runtime: Arc<dyn Runtime>,
+    pub(crate) kernel: OnceLock<Weak<dyn Kernel>>,
+    pub(crate) lock_waits: LockWaits,
 }
 
 impl Shell {
@@ -83,7 +87,15 @@ impl Shell {
     ) -> Arc<Self> {
         let (core, effects) = make(moment(&*runtime));
         let inner = Inner { core, waiting: Ascending::default(), next_op: 0, armed: None };
-        let shell = Arc::new(Self { inner: Mutex::new(inner), network, volume, timer: Notify::new(), runtime });
+        let shell = Arc::new(Self {
+            inner: Mutex::new(inner),
+            network,
+            volume,
+            timer: Notify::new(),
+            runtime,
+            kernel: OnceLock::new(),
+            lock_waits: LockWaits::default(),
+        });
         shell.runtime.spawn(Box::pin(run_timer(Arc::downgrade(&shell))));
         let stepped = shell.inner.lock().take(effects);
         shell.spawn_all(stepped);
@@ -181,6 +193,18 @@ impl Shell {
         }
         if let Some(reserve) = effects.reserve {
             self.runtime.spawn(Box::pin(Arc::clone(self).reserve(reserve)));
+        }
+        effects.woken_locks.iter().for_each(|wait| self.lock_waits.wake(*wait));
+        for (key, what) in effects.invalidations {
+            let (shell, kernel) = (Arc::clone(self), self.kernel.get().and_then(Weak::upgrade));
+            self.runtime.spawn(Box::pin(async move {
+                if let Some(kernel) = kernel
+                    && !kernel.invalidate(what).await
+                {
+                    return;
+                }
+                shell.put_in(Input::Invalidated(key));
+            }));
         }
         if effects.ask_volmgr {
             let shell = Arc::clone(self);

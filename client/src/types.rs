@@ -141,8 +141,10 @@ pub struct OpenMode {
 pub enum WriteAt {
     /// At this offset in bytes.
     Offset(u64),
-    /// An append. Of a handle opened with O_APPEND it goes behind the last byte that this mount knows of when the data is
-    /// taken in; of another one, which became appending later, to where the caller believes the end.
+    /// At this offset, from the pages of a mapping. It never waits for other mounts, for their recalls wait for it.
+    Mapped(u64),
+    /// An append. Of a handle opened with O_APPEND it goes behind the last byte that any mount has
+    /// written; of another one, which became appending later, to where the caller believes the end.
     End {
         /// Offset of the end in the caller's belief.
         believed: u64,

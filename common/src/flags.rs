@@ -1,4 +1,4 @@
-//! Marks of an inode beside its mode.
+//! Marks of an inode beside its mode, and rights of a session to it.
 
 bitflags::bitflags! {
     /// The bits are part of the wire and disk formats.
@@ -14,6 +14,32 @@ bitflags::bitflags! {
         const DEFAULT_ACL = 1 << 3;
         /// It was made by O_TMPFILE, and may get its first name.
         const LINKABLE = 1 << 4;
+    }
+}
+
+bitflags::bitflags! {
+    /// A session's lease on an inode (decision 29). The bits are part of the wire format.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct Rights: u32 {
+        /// The file may be open, and its pages kept. It is not reaped, and the session hears of each change of content.
+        const READ = 1;
+        /// The file may be open for writing.
+        const WRITE = 1 << 1;
+        /// Attributes, names and the extent map may be believed, as long as that is renewed.
+        const CACHE = 1 << 2;
+        /// Written data may stay in memory. No other session has any right.
+        const HOLD_BACK = 1 << 3;
+    }
+}
+
+impl Rights {
+    /// Those that a recall takes away. The others end when their file is closed.
+    pub const RECALLABLE: Self = Self::CACHE.union(Self::HOLD_BACK);
+
+    /// Those that an open file needs.
+    #[must_use]
+    pub fn of_open(writes: bool) -> Self {
+        if writes { Self::READ | Self::WRITE } else { Self::READ }
     }
 }
 

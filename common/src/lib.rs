@@ -2,6 +2,7 @@
 
 mod ascending;
 pub mod checksum;
+pub mod clock;
 mod flags;
 mod ids;
 pub mod limits;
@@ -13,7 +14,7 @@ mod raft;
 mod random;
 
 pub use ascending::Ascending;
-pub use flags::{AclKind, InodeFlags};
+pub use flags::{AclKind, InodeFlags, Rights};
 pub use ids::{
     ChunkId, ClusterId, DiskId, Epoch, FormatNonce, GroupId, Incarnation, InodeId, NodeId, Nonce, Owner, ReplicaId,
     SessionId, VolumeId,

@@ -28,10 +28,16 @@ pub const ACCESSES_MAX: usize = 1024;
 pub const LINKS_MAX: u32 = 1 << 20;
 /// Largest file: the largest offset that fits Linux's signed 64-bit loff_t, rounded down to a page.
 pub const FILE_BYTES_MAX: u64 = i64::MAX as u64 - 4095;
+/// The highest feature level of tables that this build knows; `metanode/src/table/level.rs` says what each brings.
+pub const FEATURE_LEVEL: u32 = 9;
 /// Requests of one session in flight (R8).
 pub const SESSION_IN_FLIGHT_MAX: usize = 256;
-/// A session that was not renewed for this long is expired by the leader. Generous until leases make it matter.
-pub const SESSION_LEASE_MS: u32 = 30_000;
+/// A session that was not renewed for this long is expired by the leader. Others wait so long for its files and locks (R20).
+pub const SESSION_LEASE_MS: u32 = 10_000;
+/// Time for which a renewal lets a session believe its cache. A change waits this long for a session that does not answer (R19).
+pub const CACHE_VALIDITY_MS: u32 = 1_000;
+/// Most inodes that a session caches.
+pub const SESSION_LEASES_MAX: usize = 1 << 17;
 /// Interval at which a client renews.
 pub const SESSION_KEEPALIVE_MS: u32 = 1_000;
 /// Longest any request waits, all retries included, before its caller is answered with an error.

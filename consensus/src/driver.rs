@@ -8,10 +8,10 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use holdfast_common::RaftGroupId;
+use holdfast_common::clock;
 use holdfast_metrics::{Layer, Stopwatch};
 use parking_lot::{Mutex, RwLock};
 
-use crate::clock;
 use crate::core::effects::Effects;
 use crate::group::Group;
 use crate::log::Log;

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use holdfast_common::{LogIndex, NodeId, RaftGroupId};
+use holdfast_common::{LogIndex, NodeId, RaftGroupId, clock};
 use holdfast_metrics::{Layer, Stopwatch};
 use parking_lot::RwLock;
 use tokio::sync::{oneshot, watch};
 
-use crate::clock;
 use crate::machine::StateMachine;
 use crate::members::Plan;
 use crate::queue::{Item, Queue};

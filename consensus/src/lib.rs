@@ -1,6 +1,5 @@
 //! raft-rs as a sans-IO core, the shared write-ahead log, snapshots, and the driver of many Raft groups.
 
-mod clock;
 mod config;
 mod core;
 mod driver;

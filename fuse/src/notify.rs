@@ -9,12 +9,13 @@ use crate::types::NodeId;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::{io, thread};
 use zerocopy::IntoBytes;
 
-/// Notifications about pages that are under way at once.
-const PAGE_THREADS: usize = 4;
+/// Most notifications about pages that are under way at once. One that waits behind a blocked one may be what that waits for.
+const PAGE_THREADS_MAX: usize = 256;
 /// Most notifications of one kind that wait for a thread.
 const WAITING_MAX: usize = 4096;
 
@@ -79,20 +80,69 @@ impl Notification {
     }
 }
 
-type Lane = mpsc::SyncSender<(Notification, Box<dyn FnOnce(io::Result<()>) + Send>)>;
+type Posted = (Notification, Box<dyn FnOnce(io::Result<()>) + Send>);
+
+/// Notifications of one kind. A thread is added whenever all are busy.
+struct Lane {
+    posts: mpsc::SyncSender<Posted>,
+    waiting: Arc<Mutex<mpsc::Receiver<Posted>>>,
+    unsent_count: Arc<AtomicUsize>,
+    threads_count: Mutex<usize>,
+    threads_max: usize,
+}
+
+impl Lane {
+    fn start(queue: &Arc<dyn Queue>, threads_max: usize) -> io::Result<Arc<Self>> {
+        let (posts, waiting) = mpsc::sync_channel(WAITING_MAX);
+        let waiting = Arc::new(Mutex::new(waiting));
+        let lane = Self { posts, waiting, unsent_count: Arc::default(), threads_count: Mutex::new(0), threads_max };
+        lane.grow(queue, 1).map(|()| Arc::new(lane))
+    }
+
+    fn grow(&self, queue: &Arc<dyn Queue>, wanted_count: usize) -> io::Result<()> {
+        let mut threads_count = self.threads_count.lock();
+        while *threads_count < wanted_count.min(self.threads_max) {
+            let (queue, waiting, unsent_count) =
+                (Arc::clone(queue), Arc::clone(&self.waiting), Arc::clone(&self.unsent_count));
+            let posted = std::iter::from_fn(move || waiting.lock().recv().ok());
+            let send = move |(notification, done): Posted| {
+                let sent = notification.send(&*queue);
+                unsent_count.fetch_sub(1, Ordering::Relaxed);
+                done(sent);
+            };
+            thread::Builder::new().name("fuse-notify".into()).spawn(|| posted.for_each(send))?;
+            *threads_count += 1;
+        }
+        Ok(())
+    }
+}
 
 /// Sends notifications. Its threads end with its last clone.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Notifier {
-    names: Lane,
-    pages: Lane,
+    queue: Arc<dyn Queue>,
+    names: Arc<Lane>,
+    pages: Arc<Lane>,
     /// For those that wait for no request.
-    others: Lane,
+    others: Arc<Lane>,
 }
 
 impl Notifier {
     pub(crate) fn start(queue: &Arc<dyn Queue>) -> io::Result<Self> {
-        Ok(Self { names: lane(queue, 1)?, pages: lane(queue, PAGE_THREADS)?, others: lane(queue, 1)? })
+        Ok(Self {
+            queue: Arc::clone(queue),
+            names: Lane::start(queue, 1)?,
+            pages: Lane::start(queue, PAGE_THREADS_MAX)?,
+            others: Lane::start(queue, 1)?,
+        })
+    }
+
+    /// Sends [`Notification::Attributes`] from this thread, for it waits for no request. Answers under way are not believed after it.
+    ///
+    /// # Errors
+    /// ENOENT if the kernel does not have the inode.
+    pub fn drop_attributes(&self, node: NodeId) -> io::Result<()> {
+        Notification::Attributes(node).send(&*self.queue)
     }
 
     /// Has a notification sent, and returns at once. `done` is called when it has had its effect, or with ENOENT if the kernel had
@@ -103,22 +153,11 @@ impl Notifier {
             Notification::Pages(..) | Notification::Store(..) | Notification::Prune(_) => &self.pages,
             Notification::Attributes(_) | Notification::Epoch | Notification::Resend => &self.others,
         };
-        match lane.try_send((notification, Box::new(done))) {
-            Ok(()) => {}
-            Err(mpsc::TrySendError::Full((_, done))) => done(Err(io::ErrorKind::WouldBlock.into())),
-            Err(mpsc::TrySendError::Disconnected((_, done))) => done(Err(io::ErrorKind::BrokenPipe.into())),
+        // Without a further thread it waits for one of those that there are.
+        let _ = lane.grow(&self.queue, lane.unsent_count.fetch_add(1, Ordering::Relaxed) + 1);
+        if let Err(mpsc::TrySendError::Full((_, done))) = lane.posts.try_send((notification, Box::new(done))) {
+            lane.unsent_count.fetch_sub(1, Ordering::Relaxed);
+            done(Err(io::ErrorKind::WouldBlock.into()));
         }
     }
-}
-
-fn lane(queue: &Arc<dyn Queue>, threads: usize) -> io::Result<Lane> {
-    let (lane, waiting): (Lane, _) = mpsc::sync_channel(WAITING_MAX);
-    let waiting = Arc::new(Mutex::new(waiting));
-    for _ in 0..threads {
-        let (queue, waiting) = (Arc::clone(queue), Arc::clone(&waiting));
-        let posted = std::iter::from_fn(move || waiting.lock().recv().ok());
-        let send_all = move || posted.for_each(|(notification, done)| done(notification.send(&*queue)));
-        thread::Builder::new().name("fuse-notify".into()).spawn(send_all)?;
-    }
-    Ok(lane)
 }

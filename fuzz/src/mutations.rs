@@ -189,6 +189,8 @@ fn file(input: &mut Input<'_>) -> FileCommit {
         mtime_ns: signed(input.number()),
         quota_bytes: input.number(),
         kill_suid_sgid: input.is_set(),
+        appends: input.is_set(),
+        was_held_back: input.is_set(),
     }
 }
 

@@ -153,7 +153,7 @@ fn without_reply(table: &Table, command: &TableCommand) -> Option<u64> {
     let sequence = command.sequence.checked_add(1)?;
     let next = TableCommand {
         acknowledged_below: sequence,
-        ..self::command(Op::Refuse(Refuse {}), command.session, sequence)
+        ..self::command(Op::Refuse(Refuse::default()), command.session, sequence)
     };
     let mut table = table.clone();
     table.apply(&next).expect("a refusal stops no table");

@@ -9,6 +9,7 @@ pub(crate) mod command;
 pub(crate) mod heal;
 pub(crate) mod idle;
 pub(crate) mod known;
+pub(crate) mod leases;
 pub(crate) mod marks;
 pub(crate) mod mutating;
 pub(crate) mod patience;

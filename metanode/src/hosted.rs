@@ -4,6 +4,7 @@ use crate::core::attendance::Attendance;
 use crate::core::command::{self, Place};
 use crate::core::idle::{Grounds, Idleness, Worker, must_wake};
 use crate::core::known::Known;
+use crate::core::leases::{LANES, Lessor, Waited};
 use crate::core::reporting::Here;
 use crate::core::view::View;
 use crate::core::{NotLed, led_term};
@@ -13,7 +14,7 @@ use crate::machine::{TableMachine, incarnation_of, volume_of};
 use crate::neighbours::Neighbours;
 use crate::table::Table;
 use holdfast_common::{Incarnation, RaftGroupId, SessionId, Term, VolumeId};
-use holdfast_consensus::{Group, GroupStatus, Node, Role};
+use holdfast_consensus::{Group, GroupStatus, Node, ReadError, Role};
 use holdfast_node::{FileScrub, NodeSuperblock, VolumeManager};
 use holdfast_proto::control::UnreachedDisk;
 use holdfast_proto::meta::MutateResponse;
@@ -21,14 +22,17 @@ use holdfast_proto::meta::mutation::Op;
 use holdfast_transport::Client;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 
 /// Longest wait for an entry that the leader proposes for itself.
 const UPKEEP_PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A request that waits for leases is tried again this often: they also run out by time.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Parts of the node that its tasks share.
 pub(crate) struct Context {
@@ -65,6 +69,8 @@ pub(crate) struct Hosted {
     pub(crate) volume: VolumeId,
     pub(crate) group: Group<TableMachine>,
     attendance: Mutex<Attendance>,
+    /// Requests that wait for leases. Made for the first one: most tables sleep.
+    lanes: OnceLock<Vec<Notify>>,
     /// Held while the table is let sleep, and while it is woken for news: of the two the later one counts.
     idleness: Mutex<Idleness>,
     /// Bytes of shards that slots of lost disks have got from here.
@@ -157,6 +163,7 @@ impl Context {
             volume,
             group,
             attendance: Mutex::default(),
+            lanes: OnceLock::new(),
             idleness: Mutex::default(),
             rebuilt_bytes: Arc::default(),
         });
@@ -254,6 +261,16 @@ impl View for Seat<'_> {
         self.context.neighbours.known(look)
     }
 
+    fn leases<T>(&mut self, act: impl FnOnce(&mut Lessor<'_>) -> T) -> T {
+        let mut attendance = self.hosted.attendance.lock();
+        let outcome = self.table(|table| act(&mut attendance.leases.at(table, self.now_ms())));
+        let stirred = attendance.leases.take_stirred();
+        drop(attendance);
+        let lanes = self.hosted.lanes.get().filter(|_| stirred != 0).into_iter().flatten().enumerate();
+        lanes.filter(|(lane, _)| stirred >> lane & 1 == 1).for_each(|(_, waiting)| waiting.notify_waiters());
+        outcome
+    }
+
     fn attendance<T>(&mut self, act: impl FnOnce(&mut Attendance) -> T) -> T {
         let now_ms = self.now_ms();
         act(&mut self.hosted.attendance(self.term, now_ms))
@@ -268,6 +285,30 @@ impl View for Seat<'_> {
 }
 
 impl Seat<'_> {
+    /// A read barrier that is passed in this very term.
+    pub(crate) async fn barrier(&self) -> Result<(), ReadError> {
+        self.hosted.group.read_barrier().await?;
+        if self.hosted.led_term() == Ok(self.term) { Ok(()) } else { Err(ReadError::NotLeader { leader: None }) }
+    }
+
+    /// Tries a request, each time behind a barrier, until it need not wait.
+    pub(crate) async fn keep_trying<T>(
+        &mut self,
+        lane: usize,
+        mut attempt: impl FnMut(&mut Self, Result<(), ReadError>, Waited) -> Option<T>,
+    ) -> T {
+        let lane = &self.hosted.lanes.get_or_init(|| (0..LANES).map(|_| Notify::new()).collect())[lane];
+        let mut waited = Waited::since(self.now_ms());
+        loop {
+            let (stirred, barrier) = (lane.notified(), self.barrier().await);
+            if let Some(outcome) = attempt(self, barrier, waited) {
+                return outcome;
+            }
+            let _ = tokio::time::timeout(RETRY_INTERVAL, stirred).await;
+            waited.tried_ms = self.now_ms();
+        }
+    }
+
     /// State of table and cluster, as a worker finds it.
     pub(crate) fn grounds(&self) -> Grounds {
         let applied = self.hosted.group.status().applied;
@@ -288,6 +329,7 @@ impl Seat<'_> {
 
     /// Proposes an entry of the leader's own; `None` if it is not known to have happened, which the log then tells.
     pub(crate) async fn propose(&self, op: Op) -> Option<MutateResponse> {
+        { *self }.leases(|leases| leases.announce(&op));
         let command = command::encode(self, op, Place::default());
         match tokio::time::timeout(UPKEEP_PROPOSE_TIMEOUT, self.hosted.group.propose(command)).await {
             Ok(answer) => command::own_answer(self.hosted.volume, answer),

@@ -62,6 +62,30 @@ pub enum Sabotage {
     SharedChunksFreed,
     /// Commits are taken beyond the quota (R29).
     QuotaIgnored,
+    /// A change is proposed while others still believe what it changes (D5).
+    RecallsNotAwaited,
+    /// A silent session is waited for less long than its cache is valid (R19).
+    RecallsLapseEarly,
+    /// An inode is leased while another session's change of it is in the log.
+    ClaimedGranted,
+    /// A directory is recalled, and the kernel keeps its names.
+    NamesNotRecalled,
+    /// A name that a kernel has moved to another directory is not recalled there.
+    MovedNamesForgotten,
+    /// A question is answered while another session holds data back.
+    HeldDataNotFetched,
+    /// A write returns while others still have the former pages.
+    PagesNotAwaited,
+    /// A new leader does not recall the pages of open files.
+    PagesKeptOverTerms,
+    /// A release takes away what was granted after it.
+    LateReleasesTaken,
+    /// A new leader changes names while the leases of the former one are valid (R19).
+    FormerLeasesIgnored,
+    /// A new leader serves files that sessions may hold which have not attached (R19).
+    AbsentNotAwaited,
+    /// A new leader does not take over the locks of the former one.
+    LocksNotReclaimed,
     /// Messages of an older start of a node are taken in (R28).
     OldStartsHeard,
     /// A node that the volume manager refused for good goes on (R28).
@@ -70,7 +94,7 @@ pub enum Sabotage {
 
 impl Sabotage {
     /// Every rule that can be broken.
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 42] = [
         Self::ReadsWithoutBarrier,
         Self::RepliesForgotten,
         Self::TimeGoesBack,
@@ -99,6 +123,18 @@ impl Sabotage {
         Self::RepackedUnseen,
         Self::SharedChunksFreed,
         Self::QuotaIgnored,
+        Self::RecallsNotAwaited,
+        Self::RecallsLapseEarly,
+        Self::ClaimedGranted,
+        Self::NamesNotRecalled,
+        Self::MovedNamesForgotten,
+        Self::HeldDataNotFetched,
+        Self::PagesNotAwaited,
+        Self::PagesKeptOverTerms,
+        Self::LateReleasesTaken,
+        Self::FormerLeasesIgnored,
+        Self::AbsentNotAwaited,
+        Self::LocksNotReclaimed,
         Self::OldStartsHeard,
         Self::RefusedServesOn,
     ];

@@ -9,22 +9,21 @@ use crate::core::collect;
 use crate::core::known::Known;
 use crate::core::led_term;
 use crate::core::mutating;
-use crate::core::reading;
 use crate::core::reporting::{Reporter, Reporting};
 use crate::core::starts::Starts;
-use crate::machine::{TableMachine, raft_group, volume_of};
+use crate::machine::{TableMachine, volume_of};
 use crate::sabotage::Sabotage;
-use crate::table::{FEATURE_LEVEL, Table, refusal};
+use crate::table::{FEATURE_LEVEL, Table};
 use answers::Held;
 use bytes::Bytes;
-use holdfast_common::{Incarnation, NodeId, RaftGroupId, Term, VolumeId};
+use holdfast_common::{NodeId, RaftGroupId, Term, VolumeId};
 use holdfast_consensus::{
     GroupMessage, GroupStatus, LogFailed, OpenError, ReadError, Role, SteppedNode, SteppedOptions, Turn,
 };
 use holdfast_proto::control::VolumeDrop;
-use holdfast_proto::meta::{Code, MutateRequest, MutateResponse, ReadRequest};
 use holdfast_proto::metanode::Neighbours;
 use holdfast_storage::Directory;
+use requests::Asked;
 use seat::{Seat, Work};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,6 +31,7 @@ pub use types::{Event, MetanodeOptions, Now, Output};
 
 mod answers;
 mod orders;
+mod requests;
 mod seat;
 #[cfg(test)]
 mod tests;
@@ -45,22 +45,15 @@ enum Waiting {
     Mutate {
         volume: VolumeId,
         term: Term,
-        ticket: u64,
-        note: mutating::Note,
+        /// `None` once it was given up.
+        ticket: Option<u64>,
+        proposed: mutating::Proposed,
         refusal: Option<Bytes>,
     },
-    Read {
-        volume: VolumeId,
-        term: Term,
-        ticket: u64,
-        request: ReadRequest,
-    },
+    /// A client's request, at its read barrier.
+    Barrier(Box<Asked>),
     /// The leader's own work, of the term it was begun in.
-    Own {
-        volume: VolumeId,
-        term: Term,
-        work: Work,
-    },
+    Own { volume: VolumeId, term: Term, work: Work },
 }
 
 /// A metanode that its caller steps.
@@ -71,6 +64,8 @@ pub struct SteppedMetanode {
     starts: Starts,
     seats: BTreeMap<VolumeId, Seat>,
     waiting: BTreeMap<u64, Waiting>,
+    /// Requests that wait for leases.
+    kept: Vec<Asked>,
     /// Of consensus, of requests for block groups and of deletions alike.
     next_ticket: u64,
     reporting: Reporting,
@@ -111,6 +106,7 @@ impl SteppedMetanode {
             starts: Starts::sabotaged(sabotage),
             seats,
             waiting: BTreeMap::new(),
+            kept: Vec::new(),
             next_ticket,
             reporting: Reporting::default(),
             reported: false,
@@ -140,11 +136,14 @@ impl SteppedMetanode {
             return;
         }
         match event {
-            Event::Tick => self.node.tick(),
+            Event::Tick => {
+                self.node.tick();
+                std::mem::take(&mut self.kept).into_iter().for_each(|asked| self.try_again(now, asked));
+            }
             Event::Look => self.look(now),
             Event::Mutate { ticket, request } => self.mutate(now, ticket, request),
             Event::Read { ticket, request } => self.read(now, ticket, request),
-            Event::GiveUp { ticket } => self.give_up(now, ticket),
+            Event::GiveUp { ticket } => self.give_up(ticket),
             Event::Raft { from, generation, message } => {
                 if self.starts.is_current(from, generation) {
                     self.node.deliver(from, message);
@@ -272,79 +271,6 @@ impl SteppedMetanode {
         }
     }
 
-    fn mutate(&mut self, now: Now, ticket: u64, request: MutateRequest) {
-        let volume = VolumeId(request.volume);
-        match self.begin(now, ticket, request) {
-            Ok((command, waiting)) => {
-                let ticket = self.wait(waiting);
-                self.node.propose(self.group(volume), command, ticket);
-            }
-            Err(response) => self.outputs.push(Output::Mutated { ticket, response: *response }),
-        }
-    }
-
-    fn begin(
-        &mut self,
-        now: Now,
-        ticket: u64,
-        request: MutateRequest,
-    ) -> Result<(Bytes, Waiting), Box<MutateResponse>> {
-        let volume = VolumeId(request.volume);
-        let refuse = |code| Box::new(refusal(code));
-        let is_meant = self.group(volume) == raft_group(volume, Incarnation(request.incarnation));
-        let status = self.served(volume).filter(|_| is_meant).ok_or_else(|| refuse(Code::NoSuchVolume))?;
-        let term = led_term(&status).map_err(|why| Box::new(mutating::not_led(&why, &self.known)))?;
-        let (mut view, _) = self.seated(now, volume, term).ok_or_else(|| refuse(Code::NoSuchVolume))?;
-        let (entry, note) = mutating::begin(&mut view, request).map_err(refuse)?;
-        Ok((entry.command, Waiting::Mutate { volume, term, ticket, note, refusal: entry.refusal }))
-    }
-
-    fn read(&mut self, now: Now, ticket: u64, request: ReadRequest) {
-        let volume = VolumeId(request.volume);
-        let refused = match self.served(volume).map(|status| led_term(&status)) {
-            None => reading::refusal(Code::NoSuchVolume),
-            Some(Err(why)) => reading::not_led(&why, &self.known),
-            Some(Ok(term)) if self.options.sabotage == Sabotage::ReadsWithoutBarrier => {
-                return self.answer_read(now, (volume, term, ticket), &request, Ok(()));
-            }
-            Some(Ok(term)) => {
-                let ticket = self.wait(Waiting::Read { volume, term, ticket, request });
-                self.node.read(now.boottime_ns, self.group(volume), ticket);
-                return;
-            }
-        };
-        self.outputs.push(Output::Read { ticket, response: Box::new(refused) });
-    }
-
-    fn answer_read(
-        &mut self,
-        now: Now,
-        (volume, term, ticket): (VolumeId, Term, u64),
-        request: &ReadRequest,
-        barrier: Result<(), ReadError>,
-    ) {
-        let response = match self.seated(now, volume, term) {
-            Some((mut view, _)) => reading::answer(&mut view, request, barrier),
-            None => reading::refusal(Code::TableStopped),
-        };
-        self.outputs.push(Output::Read { ticket, response: Box::new(response) });
-    }
-
-    /// The client's deadline has passed: nobody waits for the answer, and what was proposed may happen all the same.
-    fn give_up(&mut self, now: Now, ticket: u64) {
-        let is_it = |waiting: &Waiting| match waiting {
-            Waiting::Mutate { ticket: its, .. } | Waiting::Read { ticket: its, .. } => *its == ticket,
-            Waiting::Own { .. } => false,
-        };
-        let found = self.waiting.iter().find(|(_, waiting)| is_it(waiting)).map(|(inner, _)| *inner);
-        let Some(waiting) = found.and_then(|inner| self.waiting.remove(&inner)) else { return };
-        if let Waiting::Mutate { volume, term, note, .. } = waiting
-            && let Some((mut view, _)) = self.seated(now, volume, term)
-        {
-            mutating::let_go(&mut view, &note);
-        }
-    }
-
     fn snapshot(&mut self, from: NodeId, generation: u64, message: GroupMessage, bytes: &[u8]) {
         let group = message.group;
         let accepted = self.starts.is_current(from, generation) && self.served(volume_of(group)).is_some();
@@ -387,14 +313,13 @@ impl SteppedMetanode {
                 self.reporting.dropped(&order);
             }
         }
+        self.try_stirred(now);
         std::mem::take(&mut self.outputs)
     }
 
     fn read_allowed(&mut self, now: Now, ticket: u64, barrier: Result<(), ReadError>) {
         match self.waiting.remove(&ticket) {
-            Some(Waiting::Read { volume, term, ticket, request }) => {
-                self.answer_read(now, (volume, term, ticket), &request, barrier);
-            }
+            Some(Waiting::Barrier(asked)) => self.attempt(now, *asked, barrier),
             Some(Waiting::Own { volume, term, work }) => self.barred(now, (volume, term), &work, barrier.is_ok()),
             Some(Waiting::Mutate { .. }) | None => {}
         }

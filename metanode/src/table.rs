@@ -14,6 +14,7 @@ mod copy;
 mod dead;
 mod digest;
 mod extents;
+mod facts;
 mod groups;
 mod hasher;
 mod import;
@@ -299,6 +300,7 @@ impl Table {
             Op::NoteAccesses(op) => self.note_accesses(op, now_ns),
             Op::ReserveChunks(op) => self.reserve_chunks(op, session),
             Op::ReserveQuota(op) => self.reserve_quota(op, session),
+            Op::Refuse(op) if op.is_recalling && self.gives_leases() => Err(Code::Recalling.into()),
             Op::Refuse(_) => Err(Code::NoSpace.into()),
             Op::ExpireSessions(op) => self.expire_sessions(op),
             Op::ReapOrphans(op) => self.reap_orphans(op, now_ns),

@@ -1,12 +1,16 @@
 //! Wire messages and persisted records of Holdfast, generated from `schema/`, and the numbers that name methods.
 //!
-//! Three rooms: [`meta`] and [`data`] travel on the hot paths in transport frames (D7), [`control`] is the volume
+//! Three rooms: [`meta`], [`lease`] and [`data`] travel on the hot paths in transport frames (D7), [`control`] is the volume
 //! manager's gRPC, [`record`] is what a table's Raft entries hold, [`cluster`]
 //! what the volume manager's do. Fields are only ever added.
 
 #[allow(missing_docs, clippy::all, clippy::pedantic, clippy::unwrap_used, unreachable_pub)]
 pub mod meta {
     tonic::include_proto!("holdfast.meta");
+}
+#[allow(missing_docs, clippy::all, clippy::pedantic, clippy::unwrap_used, unreachable_pub)]
+pub mod lease {
+    tonic::include_proto!("holdfast.lease");
 }
 #[allow(missing_docs, clippy::all, clippy::pedantic, clippy::unwrap_used, unreachable_pub)]
 pub mod data {

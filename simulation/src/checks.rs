@@ -149,6 +149,8 @@ pub(crate) fn coverage(world: &World) -> Coverage {
     coverage.reaped_orphans = truth.reaped;
     coverage.nameless_files = truth.nameless;
     coverage.truncated_by_another = truth.meddled;
+    (coverage.cached_answers, coverage.locks) = (truth.sharing.cached_count, truth.sharing.locks_count);
+    coverage.appends = truth.sharing.appended.len() as u64;
     coverage.ranges_copied = truth.chunks.copied;
     coverage.over_quota = truth.over_quota;
     coverage.refused_growth = truth.room.refused_growth;

@@ -18,7 +18,7 @@ use crate::door::Door;
 use crate::machines::{CLIENTS, key_of};
 use crate::packet::{Packet, address_of};
 use crate::programs::{
-    Ask, Desk, Lines, audit, clear, clear_volumes, name_burnt_chunks, take_over, watch_names, work_on_drains,
+    Ask, Desk, Lines, audit, clear, clear_volumes, name_burnt_chunks, share, take_over, watch_names, work_on_drains,
     work_on_files, work_on_names, work_on_tables, work_on_volmgrs, work_on_volumes, write_until_lost,
 };
 use crate::role::{Moment, Role, Timer, Wish};
@@ -185,6 +185,7 @@ fn begin_all(link: &Link, mut desk: impl FnMut() -> Desk) {
     begin(desk(), write_until_lost);
     begin(desk(), take_over);
     begin(desk(), watch_names);
+    begin(desk(), share);
     begin(desk(), |desk| name_burnt_chunks(desk, lines(link)));
 }
 

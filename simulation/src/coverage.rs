@@ -94,6 +94,12 @@ coverage! {
     over_quota,
     /// Ranges that came to share the chunks of others.
     ranges_copied,
+    /// Names, attributes and pages that a kernel had cached, and that were compared.
+    cached_answers,
+    /// Locks taken.
+    locks,
+    /// Records appended to a file of all clients.
+    appends,
     /// Metanodes that were to give their tables to others.
     moves,
     /// Changes of volume managers that came to their end.

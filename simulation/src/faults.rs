@@ -171,7 +171,7 @@ fn strike(world: &mut World) {
 /// A pause or cut: mostly short; in long runs sometimes longer than a lease.
 fn duration(world: &mut World) -> u64 {
     if world.plan.long && world.random.one_in(4) {
-        return 30 * SECOND + world.random.below(20 * SECOND);
+        return 10 * SECOND + world.random.below(20 * SECOND);
     }
     world.random.below(5 * SECOND) + 20 * MS
 }

@@ -11,6 +11,7 @@ mod datanode;
 mod disk;
 mod door;
 mod faults;
+mod kernel;
 mod machine;
 mod machines;
 mod metanode;

@@ -53,7 +53,7 @@ impl Plan {
         let long = random.one_in(4);
         Self {
             on: false,
-            faults_ns: if long { 60 * SECOND } else { (10 + random.below(15)) * SECOND },
+            faults_ns: if long { 40 * SECOND } else { (10 + random.below(15)) * SECOND },
             loss_percent: random.below(3) * 2,
             interval_ns: (1 + random.below(4)) * SECOND,
             dies_once_in: [0, 2000, 400][random.index(3)],

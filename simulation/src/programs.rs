@@ -6,6 +6,7 @@ mod drains;
 mod members;
 mod names;
 mod remove;
+mod sharing;
 mod takeover;
 mod volumes;
 
@@ -14,6 +15,7 @@ pub(crate) use data::{audit, work_on_files};
 pub(crate) use drains::work_on_drains;
 pub(crate) use members::{work_on_tables, work_on_volmgrs};
 pub(crate) use names::{clear, watch_names, work_on_names};
+pub(crate) use sharing::share;
 pub(crate) use takeover::{take_over, write_until_lost};
 pub(crate) use volumes::{Ask, clear_volumes, work_on_volumes};
 

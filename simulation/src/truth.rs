@@ -11,6 +11,7 @@ pub(crate) mod names;
 mod opens;
 mod room;
 pub(crate) mod shards;
+mod sharing;
 pub(crate) mod takeovers;
 pub(crate) mod volumes;
 
@@ -76,6 +77,7 @@ pub(crate) struct Truth {
     pub(crate) log: Log,
     pub(crate) names: Names,
     pub(crate) files: Files,
+    pub(crate) sharing: sharing::Sharing,
     pub(crate) takeovers: Takeovers,
     /// The session under which a file that was opened with its creation was made.
     pub(crate) made_under: BTreeMap<InodeId, u64>,
@@ -141,6 +143,7 @@ impl Truth {
             log: Log::default(),
             names: Names::default(),
             files: Files::default(),
+            sharing: sharing::Sharing::default(),
             takeovers: Takeovers::default(),
             made_under: BTreeMap::new(),
             opens: Opens::default(),

@@ -22,6 +22,7 @@ pub mod processes;
 pub mod random;
 pub mod room;
 pub mod shards;
+pub mod sharing;
 pub mod soak;
 pub mod tree;
 pub mod variables;

@@ -140,7 +140,7 @@ fn kind_and_content(path: &Path, metadata: &Metadata) -> std::io::Result<(&'stat
 /// # Errors
 /// If it cannot be read.
 pub fn content_hash(path: &Path) -> std::io::Result<String> {
-    let mut file = std::fs::File::open(path)?;
+    let mut file = crate::posix::open_uncached(path)?;
     let mut hasher = blake3::Hasher::new();
     let mut buffer = vec![0; 256 << 10];
     loop {

@@ -1,10 +1,10 @@
 //! System calls that the standard library lacks, with `io::Result`s, for claims about POSIX.
 
 use nix::errno::Errno;
-use nix::fcntl::{AT_FDCWD, AtFlags};
+use nix::fcntl::{AT_FDCWD, AtFlags, PosixFadviseAdvice, posix_fadvise};
 use std::ffi::CString;
 use std::fs::File;
-use std::io;
+use std::io::{self, Read, Write};
 use std::os::fd::{AsRawFd, FromRawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -62,6 +62,34 @@ pub fn make_node(path: &Path, mode: u32, device: u64) -> io::Result<()> {
 pub fn fallocate(file: &File, mode: i32, at: u64, length: u64) -> io::Result<()> {
     // SAFETY: the descriptor is open as long as the file is borrowed.
     check(unsafe { libc::fallocate(file.as_raw_fd(), mode, offset(at), offset(length)) })
+}
+
+/// Makes a file with these bytes, durably.
+///
+/// # Errors
+/// The system's.
+pub fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = File::create(path)?;
+    file.write_all(bytes).and_then(|()| file.sync_all())
+}
+
+/// Opens a file and drops its pages: bytes that the kernel has kept prove nothing of the file system.
+///
+/// # Errors
+/// The system's.
+pub fn open_uncached(path: &Path) -> io::Result<File> {
+    let file = File::open(path)?;
+    posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
+    Ok(file)
+}
+
+/// All bytes of a file, by [`open_uncached`].
+///
+/// # Errors
+/// The system's.
+pub fn read_uncached(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    open_uncached(path)?.read_to_end(&mut bytes).map(|_| bytes)
 }
 
 /// `lseek(2)` with `SEEK_DATA` or `SEEK_HOLE`.

@@ -2,6 +2,7 @@
 //! (The kernel ends a child together with the thread that started it, as the guard asks it to; so clusters are started
 //! from the one thread that lives as long as the room.)
 
+use crate::Mounted;
 use crate::cluster::Cluster;
 use crate::watchdog::Watchdog;
 use crate::{diagnose, namespace, processes, variables};
@@ -64,6 +65,18 @@ impl Room {
         let directory = base.join(self.claim);
         std::fs::create_dir_all(&directory).expect("a directory can be made on the volume");
         directory
+    }
+
+    /// The same, as the first and a further mount see it, and the guard of that one.
+    ///
+    /// # Panics
+    /// If it cannot be made or mounted.
+    pub fn directory_twice(&mut self) -> (PathBuf, PathBuf, Mounted) {
+        let one = self.directory();
+        let cluster = self.cluster();
+        let second = cluster.mount_again("demo");
+        let two = second.point().join(one.strip_prefix(cluster.mount()).expect("it is on the mount"));
+        (one, two, second)
     }
 
     /// An empty directory of this claim's own, on the local disk.

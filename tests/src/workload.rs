@@ -241,7 +241,7 @@ pub fn children(directory: &Path) -> Vec<PathBuf> {
 /// If it cannot be read, or the size is not what is read.
 #[must_use]
 pub fn blocks_of(path: &Path) -> Vec<Seen> {
-    let bytes = std::fs::read(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
+    let bytes = crate::posix::read_uncached(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
     let size = path.metadata().unwrap_or_else(|e| panic!("{}: {e}", path.display())).len();
     assert_eq!(bytes.len() as u64, size, "{} reads as another length than it has", path.display());
     bytes.chunks(BLOCK_BYTES).map(identify).collect()

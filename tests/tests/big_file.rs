@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::block::{BLOCK_BYTES, Seen, Stamp, identify, run_of_blocks};
+use holdfast_tests::posix::open_uncached;
 use holdfast_tests::processes::{ProcessId, resident_bytes};
 use holdfast_tests::{Claim, Room, claims};
 use std::fs::File;
@@ -75,7 +76,7 @@ fn four_gibibytes_pass_through_a_client_of_bounded_memory(room: &mut Room) {
     assert_eq!(path.metadata().unwrap().len(), FILE_BYTES);
     let reading = most_memory(mounted.pid(), || {
         timed("read", || {
-            let mut file = File::open(&path).unwrap();
+            let mut file = open_uncached(&path).unwrap();
             let mut run = vec![0; usize::try_from(RUN_BLOCKS).unwrap() * BLOCK_BYTES];
             for first in (0..FILE_BYTES / BLOCK_BYTES as u64).step_by(usize::try_from(RUN_BLOCKS).unwrap()) {
                 file.read_exact(&mut run).unwrap();

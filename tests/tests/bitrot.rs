@@ -4,10 +4,11 @@
 
 use holdfast_tests::block::{Seen, Stamp, run_of_blocks};
 use holdfast_tests::posix::data_extents;
+use holdfast_tests::posix::write_synced;
 use holdfast_tests::random;
 use holdfast_tests::workload::blocks_of;
 use holdfast_tests::{Claim, Cluster, Room, claims, wait};
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -33,8 +34,7 @@ fn write_files(directory: &Path, first_id: u64) {
     fs::create_dir_all(directory).unwrap();
     for (size, file) in SIZES_IN_BLOCKS.into_iter().zip(first_id..) {
         let path = directory.join(file.to_string());
-        fs::write(&path, run_of_blocks(file, 0, size, 1)).unwrap();
-        File::open(&path).unwrap().sync_all().unwrap();
+        write_synced(&path, &run_of_blocks(file, 0, size, 1)).unwrap();
     }
 }
 

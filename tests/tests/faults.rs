@@ -4,6 +4,7 @@
 use holdfast_tests::block::run_of_blocks;
 use holdfast_tests::health::{holds_data, is_whole, number_in_role, number_of, status_of, wait_until_well};
 use holdfast_tests::load::{self, PROGRESS_LIMIT, under_load};
+use holdfast_tests::posix::{read_uncached, write_synced};
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::workload::{Signal, wait_for_progress};
 use holdfast_tests::{Claim, Cluster, Room, Run, claims, processes};
@@ -121,7 +122,7 @@ fn the_volume_manager_may_die_and_comes_back(room: &mut Room) {
     assert!(shown.contains("demo"), "{shown}");
     cluster.admin_ok(&["volume", "create", "after"]);
     let mounted = cluster.mount_again("after");
-    std::fs::write(mounted.point().join("file"), "works").expect("a new volume can be written");
+    write_synced(&mounted.point().join("file"), b"works").expect("a new volume can be written");
     mounted.unmount();
 }
 
@@ -370,8 +371,7 @@ fn two_datanodes_join_two_others_are_emptied_under_load_and_thrown_away_and_two_
     room.drop_cluster();
     let cluster = Cluster::start(&[]);
     let (big, bytes) = (cluster.mount().join("big"), run_of_blocks(77, 0, BLOCKS, 1));
-    std::fs::write(&big, &bytes).expect("a file can be written");
-    std::fs::File::open(&big).and_then(|file| file.sync_all()).expect("it is durable");
+    write_synced(&big, &bytes).expect("a file can be written");
     let added = [cluster.add_datanode(), cluster.add_datanode()];
     let since = Instant::now();
     wait::for_state("data is spread over all", seconds(120), || fullest_over_mean(&big, 8) <= 1.05);
@@ -391,7 +391,7 @@ fn two_datanodes_join_two_others_are_emptied_under_load_and_thrown_away_and_two_
         kill_and_let_come_back(&cluster, &[("datanode", 0), ("datanode", 5)], signal, reads);
     });
     assert!(fullest_over_mean(&big, 6) <= 1.05);
-    assert!(std::fs::read(&big).expect("it can be read") == bytes, "other bytes than were written");
+    assert!(read_uncached(&big).expect("it can be read") == bytes, "other bytes than were written");
     let said = cluster.admin_ok(&["fsck", "demo", "--verify-data"]);
     assert!(said.ends_with("are there and verified\n"), "{said}");
     let refused = cluster.admin(&["node", "drain", &number_of(&cluster, 0).to_string()]);

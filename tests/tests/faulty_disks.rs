@@ -4,6 +4,7 @@ use holdfast_tests::block::run_of_blocks;
 use holdfast_tests::faulty::{Fault, FaultyDisk};
 use holdfast_tests::health::{disk_of, is_whole, number_of, status_of};
 use holdfast_tests::load::{PROGRESS_LIMIT, check_old_files, under_load};
+use holdfast_tests::posix::write_synced;
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::workload::{Signal, wait_for_progress};
 use holdfast_tests::{Claim, Cluster, Room, claims, processes};
@@ -59,7 +60,7 @@ impl Trial {
         cluster.up();
         cluster.admin_ok(&["cluster", "set", "--grace", "0"]);
         let big = run_of_blocks(77, 0, BIG_BLOCKS, 1);
-        std::fs::write(cluster.mount().join("big"), &big).expect("a file can be written");
+        write_synced(&cluster.mount().join("big"), &big).expect("a file can be written");
         let datanode = number_of(&cluster, VICTIM);
         Self { cluster, disk, datanode, big }
     }

@@ -287,7 +287,7 @@ fn a_volume_that_lost_two_logs_is_recovered_as_the_manual_says(_: &mut Room) {
 
 fn a_disk_moves_to_another_host_with_its_data(_: &mut Room) {
     let mut hosts = Hosts::brought_up(4);
-    let spread = "for n in $(seq 40); do head -c 200K holdfast > /mnt/photos/$RANDOM-$n; done";
+    let spread = "for n in $(seq 40); do head -c 200K holdfast > /mnt/photos/$RANDOM-$n; sync /mnt/photos/*; done";
     hosts.host(4).ok(spread);
     hosts.host(1).ok("holdfast pause-healing");
     hosts.host(3).end(Signal::SIGKILL);

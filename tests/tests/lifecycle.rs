@@ -5,6 +5,7 @@ use holdfast_tests::cluster::STOP_LIMIT;
 use holdfast_tests::command::tagged_command;
 use holdfast_tests::manifest::Manifest;
 use holdfast_tests::namespace::is_mounted;
+use holdfast_tests::posix::{space, write_synced};
 use holdfast_tests::shards::Disk;
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Cluster, Room, Run, claims, processes, tree};
@@ -157,10 +158,9 @@ fn an_unmount_from_outside_leaves_the_cluster_running(room: &mut Room) {
 fn the_dead_mount_of_a_crash_is_detached_by_the_next_up(room: &mut Room) {
     let d = room.directory();
     let cluster = room.cluster();
-    fs::write(d.join("file"), "kept").unwrap();
-    fs::File::open(d.join("file")).unwrap().sync_all().unwrap();
+    write_synced(&d.join("file"), b"kept").unwrap();
     cluster.kill_everything();
-    let error = fs::metadata(cluster.mount()).unwrap_err().raw_os_error();
+    let error = space(&cluster.mount()).unwrap_err().raw_os_error();
     assert!(is_mounted(&cluster.mount()) && error == Some(libc::ENOTCONN), "the mount is not dead: {error:?}");
     cluster.up();
     assert_eq!(fs::read(d.join("file")).unwrap(), b"kept");
@@ -209,7 +209,7 @@ fn a_mounted_volume_is_renamed_and_its_clients_are_listed_and_evicted(room: &mut
     assert!(refused.stderr.contains("'album' is mounted: "), "{}", refused.describe());
 
     cluster.admin_ok(&["volume", "set", "album", "--rename", "pictures", "--quota", "1G"]);
-    fs::write(mounted.point().join("file"), "kept").unwrap();
+    write_synced(&mounted.point().join("file"), b"kept").unwrap();
     let size_bytes = || nix::sys::statvfs::statvfs(mounted.point()).unwrap();
     wait::for_state("the mount shows the quota", seconds(30), || {
         let found = size_bytes();

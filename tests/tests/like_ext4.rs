@@ -1,10 +1,11 @@
 //! Random sequences of system calls by several users, on a volume and on ext4: every result and errno is equal, and in the end every
-//! attribute and byte. Times, inode numbers, blocks and the sizes of directories are each file system's own.
+//! attribute and byte. Times, inode numbers, blocks and the sizes of directories are each file system's own. A sequence that differs is
+//! shrunk before it is shown.
 #![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::posix::{self, Mapping};
 use holdfast_tests::random::Random;
-use holdfast_tests::{Claim, Room, Run, attribute, variables};
+use holdfast_tests::{Claim, Room, Run, attribute, claims, variables};
 use nix::unistd::{setfsgid, setfsuid};
 use std::fmt::Debug;
 use std::fs::{self, File, Metadata, Permissions};
@@ -14,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-const STEPS: usize = 60;
+const STEPS: usize = 100;
 const NAMES: [&str; 9] = ["a", "a", "b", "b", "d", "e", "d/a", "d/e", "e/a"];
 const IDS: [u32; 4] = [0, 0, 1000, 1001];
 /// Sgid comes with execution by the group: without, Linux drops it by the caller's groups, which FUSE does not tell.
@@ -26,26 +27,58 @@ fn sequences() -> u64 {
 }
 
 fn main() -> ExitCode {
-    let (name, limit) = ("random_calls_end_as_on_ext4", Duration::from_secs(60 + 2 * sequences()));
-    holdfast_tests::room::run(&[Claim { name, limit, body: random_calls_end_as_on_ext4 }])
+    let claims = claims![60 => random_calls_end_as_on_ext4, 60 => random_calls_on_two_mounts_end_as_on_ext4];
+    let longer = |claim: Claim| Claim { limit: claim.limit + Duration::from_secs(2 * sequences()), ..claim };
+    holdfast_tests::room::run(&claims.map(longer))
 }
 
 fn random_calls_end_as_on_ext4(room: &mut Room) {
-    let (ours, local) = (room.directory(), room.local_directory());
-    Run::shell("mkfs.ext4 -q -b 4096 image 256M; mkdir ext4; mount -o loop image ext4").within(&local).ok();
-    for seed in 0..sequences() {
-        let [wanted, seen] = [&local.join("ext4"), &ours].map(|base| Sequence::run(&base.join("s"), seed));
-        if let Some(at) = wanted.iter().zip(&seen).position(|(wanted, seen)| wanted != seen) {
-            panic!("seed {seed}:\n{}\next4: {}\nours: {}", wanted[..at].join("\n"), wanted[at], seen[at]);
-        }
-    }
-    Run::shell("umount ext4").within(&local).ok();
+    compare(&[room.directory()], &room.local_directory());
 }
 
-/// One file system's side. Its choices follow from the seed and the results so far.
+fn random_calls_on_two_mounts_end_as_on_ext4(room: &mut Room) {
+    let (one, two, _second) = room.directory_twice();
+    compare(&[one, two], &room.local_directory());
+}
+
+fn compare(ours: &[PathBuf], local: &Path) {
+    Run::shell("mkfs.ext4 -q -b 4096 image 256M; mkdir ext4; mount -o loop image ext4").within(local).ok();
+    let ext4 = vec![local.join("ext4"); ours.len()];
+    let difference = |steps: &[u64]| {
+        let [wanted, seen] = [&ext4, ours].map(|bases| Sequence::run(bases, steps));
+        let at = wanted.iter().zip(&seen).position(|(wanted, seen)| wanted != seen)?;
+        Some(format!("{}\next4: {}\nours: {}", wanted[..at].join("\n"), wanted[at], seen[at]))
+    };
+    for seed in 0..sequences() {
+        let mut random = Random::new(seed);
+        let steps: Vec<u64> = (0..STEPS).map(|_| random.bits()).collect();
+        if let Some(found) = difference(&steps) {
+            panic!("seed {seed}:\n{}", shrink(steps, found, difference));
+        }
+    }
+    Run::shell("umount ext4").within(local).ok();
+}
+
+/// Leaves out each step without which there is still a difference, and answers the last one found.
+fn shrink(mut steps: Vec<u64>, mut found: String, difference: impl Fn(&[u64]) -> Option<String>) -> String {
+    for at in (0..steps.len()).rev() {
+        let fewer = [&steps[..at], &steps[at + 1..]].concat();
+        if let Some(shorter) = difference(&fewer) {
+            (steps, found) = (fewer, shorter);
+        }
+    }
+    found
+}
+
+/// One file system's side. The choices of a step follow from its own seed and the results so far.
 struct Sequence {
     random: Random,
     files: Vec<File>,
+    /// The same directory on each mount.
+    roots: Vec<PathBuf>,
+    /// The mount of the present step, and that of each file.
+    mount: usize,
+    mounts: Vec<usize>,
     /// The choices and the result of the present step.
     line: String,
 }
@@ -87,15 +120,23 @@ fn describe(path: &Path, lines: &mut Vec<String>) {
 }
 
 impl Sequence {
-    fn run(root: &Path, seed: u64) -> Vec<String> {
+    fn run(bases: &[PathBuf], steps: &[u64]) -> Vec<String> {
+        let roots: Vec<_> = bases.iter().map(|base| base.join("s")).collect();
+        let root = &roots[0].clone();
         for directory in [root, &root.join("d")] {
             fs::create_dir(directory)
                 .and_then(|()| fs::set_permissions(directory, Permissions::from_mode(0o777)))
                 .unwrap();
         }
-        std::env::set_current_dir(root).unwrap();
-        let mut sequence = Self { random: Random::new(seed), files: Vec::new(), line: String::new() };
-        let mut lines: Vec<String> = (0..STEPS).map(|_| sequence.step()).collect();
+        let mut sequence = Self {
+            random: Random::new(0),
+            files: Vec::new(),
+            roots,
+            mount: 0,
+            mounts: Vec::new(),
+            line: String::new(),
+        };
+        let mut lines: Vec<String> = steps.iter().map(|seed| sequence.step(*seed)).collect();
         lines.extend(
             sequence.files.drain(..).map(|file| shown(file.metadata().map(attributes)) + &shown(content(&file))),
         );
@@ -118,7 +159,10 @@ impl Sequence {
         self.pick(&Vec::from_iter(0..self.files.len()))
     }
 
-    fn step(&mut self) -> String {
+    fn step(&mut self, seed: u64) -> String {
+        self.random = Random::new(seed);
+        self.mount = self.pick(&Vec::from_iter(0..self.roots.len()));
+        std::env::set_current_dir(&self.roots[self.mount]).unwrap();
         act_as(self.pick(&IDS));
         let result = match self.random.below(10) {
             0..2 => self.on_names(),
@@ -141,6 +185,7 @@ impl Sequence {
         };
         let opened =
             File::options().read(true).write(true).custom_flags(flags).mode(self.pick(&MODES)).open(self.path());
+        self.mounts.extend(opened.is_ok().then_some(self.mount));
         shown(opened.map(|file| self.files.push(file)))
     }
 
@@ -153,7 +198,12 @@ impl Sequence {
             "unlink" => fs::remove_file(path),
             "link" => fs::hard_link(path, self.path()),
             "symlink" => symlink(self.path(), path),
-            _ => posix::rename_with(path, self.path(), self.pick(&[0, 0, 1, 2, 4, 5])),
+            _ => {
+                let to = self.path();
+                // Within a rename the kernel cannot follow a directory that another mount has moved. mv(1) looks first, too.
+                [path, to].iter().filter(|_| self.roots.len() > 1).for_each(|it| _ = fs::symlink_metadata(it));
+                posix::rename_with(path, to, self.pick(&[0, 0, 1, 2, 4, 5]))
+            }
         })
     }
 
@@ -188,10 +238,13 @@ impl Sequence {
             "write" => shown(file.write_at(&bytes, at)),
             "truncate" => shown(file.set_len(at)),
             "fallocate" => shown(posix::fallocate(file, mode, at, length as u64)),
-            "copy" => shown(posix::copy_range((file, at), (&self.files[other], to), length)),
-            "map" if size >= length as u64 => {
-                shown(Mapping::new(file, length, true).map(|mut map| map.bytes().copy_from_slice(&bytes)))
+            "copy" if self.mounts[one] == self.mounts[other] => {
+                shown(posix::copy_range((file, at), (&self.files[other], to), length))
             }
+            "map" if size >= length as u64 => shown(Mapping::new(file, length, true).and_then(|mut map| {
+                map.bytes().copy_from_slice(&bytes);
+                if self.roots.len() > 1 { map.sync() } else { Ok(()) }
+            })),
             _ => shown(content(file)),
         }
     }
@@ -201,10 +254,14 @@ impl Sequence {
             (self.pick(&["close", "fstat", "linkat", "flock", "fcntl", "fcntl"]), self.file(), self.path());
         let (kind, range) =
             (self.pick(&[libc::F_RDLCK, libc::F_WRLCK, libc::F_UNLCK]), (self.pick(&[0, 3, 6]), self.pick(&[0, 2, 4])));
-        let (command, file) = (self.pick(&[libc::F_SETLK, libc::F_OFD_SETLK]), &self.files[index]);
+        // A process is another owner on each mount.
+        let commands =
+            if self.roots.len() > 1 { &[libc::F_OFD_SETLK][..] } else { &[libc::F_SETLK, libc::F_OFD_SETLK] };
+        let (command, file) = (self.pick(commands), &self.files[index]);
         match (call, kind) {
-            ("close", _) => format!("{:?}", nix::unistd::close(self.files.remove(index))),
+            ("close", _) => format!("{} {:?}", self.mounts.remove(index), nix::unistd::close(self.files.remove(index))),
             ("fstat", _) => shown(file.metadata().map(attributes)),
+            ("linkat", _) if self.mounts[index] != self.mount => String::new(),
             // The kernel judges this link by the mode that it saw last, which may be from before a write dropped suid.
             ("linkat", _) => shown(file.metadata().and_then(|_| posix::link_open(file, path))),
             ("flock", libc::F_RDLCK) => format!("{:?}", file.try_lock_shared()),

@@ -3,7 +3,7 @@
 
 use holdfast_tests::block::{Seen, Stamp, run_of_blocks};
 use holdfast_tests::cluster::room_directory;
-use holdfast_tests::posix::{errno, fallocate, space};
+use holdfast_tests::posix::{errno, fallocate, space, write_synced};
 use holdfast_tests::random;
 use holdfast_tests::shards::Disk;
 use holdfast_tests::wait::{self, seconds};
@@ -271,7 +271,7 @@ fn small_files_of_many_writers_are_packed_until_they_take_little_more_than_their
         for writer in 0..WRITERS {
             scope.spawn(move || {
                 for file in writer * FILES..(writer + 1) * FILES {
-                    fs::write(path(file), run_of_blocks(file, 0, 1, 1)).unwrap();
+                    write_synced(&path(file), &run_of_blocks(file, 0, 1, 1)).unwrap();
                 }
             });
         }

@@ -3,7 +3,7 @@
 
 use holdfast_tests::manifest::Manifest;
 use holdfast_tests::posix::{Exported, errno, link_open};
-use holdfast_tests::{Claim, Mounted, Room, attribute, claims, tree};
+use holdfast_tests::{Claim, Room, attribute, claims, tree};
 use holdfast_tests::{Run, random, wait};
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -36,17 +36,8 @@ fn main() -> ExitCode {
     holdfast_tests::room::run(CLAIMS)
 }
 
-/// This claim's directory as both mounts see it, and the guard of the second.
-fn both(room: &mut Room) -> (PathBuf, PathBuf, Mounted) {
-    let one = room.directory();
-    let cluster = room.cluster();
-    let second = cluster.mount_again("demo");
-    let two = second.point().join(one.strip_prefix(cluster.mount()).unwrap());
-    (one, two, second)
-}
-
 fn what_one_closed_the_other_opens_at_once(room: &mut Room) {
-    let (one, two, second) = both(room);
+    let (one, two, second) = room.directory_twice();
     let mut random = random::fresh("closed here, opened there");
     for round in 0..150 {
         // By turns, and the same file again and again: what the reader cached last time is always out of date.
@@ -73,7 +64,7 @@ fn what_one_closed_the_other_opens_at_once(room: &mut Room) {
 }
 
 fn names_that_one_changes_the_other_sees_at_once(room: &mut Room) {
-    let (one, two, _second) = both(room);
+    let (one, two, _second) = room.directory_twice();
     for round in 0..50 {
         let (a, b) = if round % 2 == 0 { (&one, &two) } else { (&two, &one) };
         assert_eq!(errno(fs::metadata(b.join("file"))), libc::ENOENT);
@@ -93,7 +84,7 @@ fn names_that_one_changes_the_other_sees_at_once(room: &mut Room) {
 }
 
 fn attributes_that_one_changes_the_other_sees_at_once(room: &mut Room) {
-    let (one, two, _second) = both(room);
+    let (one, two, _second) = room.directory_twice();
     fs::write(one.join("file"), "x").unwrap();
     let (a, b) = (one.join("file"), two.join("file"));
     for round in 0..50_u32 {
@@ -113,7 +104,7 @@ fn attributes_that_one_changes_the_other_sees_at_once(room: &mut Room) {
 /// Who walks a path again and again is shown its directories from one request. The other mount changes them, and another
 /// thread on the same mount.
 fn a_way_walked_over_and_over_shows_every_change_at_once(room: &mut Room) {
-    let (one, two, _second) = both(room);
+    let (one, two, _second) = room.directory_twice();
     fs::create_dir_all(one.join("a/b/c")).unwrap();
     fs::write(one.join("a/b/c/file"), "x").unwrap();
     let mode = |path: PathBuf| fs::metadata(path).unwrap().mode() & 0o7777;
@@ -165,7 +156,7 @@ fn a_way_walked_over_and_over_shows_every_change_at_once(room: &mut Room) {
 }
 
 fn a_size_that_one_cuts_is_cut_for_the_other(room: &mut Room) {
-    let (one, two, _second) = both(room);
+    let (one, two, _second) = room.directory_twice();
     fs::write(one.join("file"), vec![7; 1 << 20]).unwrap();
     let open_there = fs::File::open(two.join("file")).unwrap();
     let mut buffer = vec![0; 4096];
@@ -179,7 +170,7 @@ fn a_size_that_one_cuts_is_cut_for_the_other(room: &mut Room) {
 }
 
 fn a_truncate_by_one_leaves_what_the_others_open_handle_writes_after_it(room: &mut Room) {
-    let (one, two, _second) = both(room);
+    let (one, two, _second) = room.directory_twice();
     for (round, at) in [(0, 0), (1, 10_000), (2, 4096)] {
         let (writer, cutter) = (one.join(format!("{round}")), two.join(format!("{round}")));
         let file = OpenOptions::new().write(true).create_new(true).open(&writer).unwrap();
@@ -202,7 +193,7 @@ fn a_truncate_by_one_leaves_what_the_others_open_handle_writes_after_it(room: &m
 /// As logs are rotated: one appends and syncs, the other copies and truncates. The appender may leave a hole, up to the size
 /// that its kernel believed; what it synced after a cut is there.
 fn a_log_that_one_cuts_takes_what_the_other_goes_on_to_append(room: &mut Room) {
-    let (one, two, _second) = both(room);
+    let (one, two, _second) = room.directory_twice();
     let mut log = OpenOptions::new().append(true).create(true).open(one.join("log")).unwrap();
     for round in 0..5 {
         let mut expected = String::new();
@@ -213,14 +204,13 @@ fn a_log_that_one_cuts_takes_what_the_other_goes_on_to_append(room: &mut Room) {
             expected.push_str(&line);
         }
         let found = fs::read(two.join("log")).unwrap();
-        let found: Vec<u8> = found.into_iter().skip_while(|byte| *byte == 0).collect();
         assert_eq!(String::from_utf8_lossy(&found), expected, "round {round}");
         drop(OpenOptions::new().write(true).truncate(true).open(two.join("log")).unwrap());
     }
 }
 
 fn appends_by_turns_all_land(room: &mut Room) {
-    let (one, two, _second) = both(room);
+    let (one, two, _second) = room.directory_twice();
     let mut expected = String::new();
     for round in 0..100 {
         let directory = if round % 2 == 0 { &one } else { &two };
@@ -234,7 +224,7 @@ fn appends_by_turns_all_land(room: &mut Room) {
 }
 
 fn both_create_in_one_directory_and_each_name_is_made_once(room: &mut Room) {
-    let (one, two, _second) = both(room);
+    let (one, two, _second) = room.directory_twice();
     let create = |directory: &PathBuf| {
         let made = (0..150).filter(|name| {
             let new = OpenOptions::new().write(true).create_new(true).open(directory.join(format!("{name}")));
@@ -252,7 +242,7 @@ fn both_create_in_one_directory_and_each_name_is_made_once(room: &mut Room) {
 }
 
 fn a_file_removed_by_one_stays_readable_for_the_other_that_has_it_open(room: &mut Room) {
-    let (one, two, _second) = both(room);
+    let (one, two, _second) = room.directory_twice();
     fs::write(one.join("file"), vec![5; 300_000]).unwrap();
     let open = fs::File::open(two.join("file")).unwrap();
     fs::remove_file(one.join("file")).unwrap();
@@ -263,7 +253,7 @@ fn a_file_removed_by_one_stays_readable_for_the_other_that_has_it_open(room: &mu
 }
 
 fn a_tree_made_by_one_is_the_same_tree_for_the_other(room: &mut Room) {
-    let (one, two, second) = both(room);
+    let (one, two, second) = room.directory_twice();
     tree::grow(&one, 300, 31);
     Manifest::of(&one).assert_same(&Manifest::of(&two), "the other mount sees another tree");
     second.unmount();
@@ -282,7 +272,7 @@ fn a_read_only_mount_reads_and_refuses_to_write(room: &mut Room) {
 }
 
 fn a_file_handle_opens_on_a_mount_that_has_never_seen_the_file(room: &mut Room) {
-    let (one, two, second) = both(room);
+    let (one, two, second) = room.directory_twice();
     Run::shell("mkdir -p a/b/c; echo kept > a/file; touch gone").within(&one).ok();
     let [file, directory, gone] = ["a/file", "a/b/c", "gone"].map(|name| Exported::of(&one.join(name)).unwrap());
     fs::remove_file(one.join("gone")).unwrap();
@@ -293,7 +283,7 @@ fn a_file_handle_opens_on_a_mount_that_has_never_seen_the_file(room: &mut Room) 
 }
 
 fn a_read_on_one_becomes_the_access_time_on_the_other(room: &mut Room) {
-    let (one, two, _second) = both(room);
+    let (one, two, _second) = room.directory_twice();
     Run::shell("echo x | tee read set; touch -a -d @7 read set; cat set; touch -a -d @8 set; cat read")
         .within(&one)
         .ok();
@@ -303,7 +293,7 @@ fn a_read_on_one_becomes_the_access_time_on_the_other(room: &mut Room) {
 }
 
 fn a_copy_shares_its_chunks_and_outlives_its_source(room: &mut Room) {
-    let (one, two, _second) = both(room);
+    let (one, two, _second) = room.directory_twice();
     let bytes = random::Random::new(3).bytes(8 << 20);
     fs::write(one.join("source"), &bytes).unwrap();
     Run::shell("cp --reflink=auto source copy").within(&one).ok();
@@ -314,7 +304,7 @@ fn a_copy_shares_its_chunks_and_outlives_its_source(room: &mut Room) {
 }
 
 fn a_file_that_one_links_has_its_bytes_for_the_other(room: &mut Room) {
-    let (one, two, _second) = both(room);
+    let (one, two, _second) = room.directory_twice();
     let mut file = OpenOptions::new().write(true).custom_flags(libc::O_TMPFILE).open(&one).unwrap();
     file.write_all(b"whole").and_then(|()| link_open(&file, &one.join("file"))).unwrap();
     assert_eq!(fs::read(two.join("file")).unwrap(), b"whole");

@@ -3,6 +3,7 @@
 
 use holdfast_tests::block::run_of_blocks;
 use holdfast_tests::health::{is_whole, number_of, status_of};
+use holdfast_tests::posix::write_synced;
 use holdfast_tests::shards::Disk;
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Cluster, Room, Run, claims};
@@ -51,7 +52,7 @@ fn an_import_brings_back_all_but_the_files_that_were_freed_since_and_fsck_names_
     let cluster = Cluster::start(&["--datanodes", "7"]);
     cluster.admin_ok(&["volume", "create", "v"]);
     let before = cluster.mount_again("v");
-    (0..20).for_each(|file| fs::write(before.point().join(file.to_string()), content(file)).unwrap());
+    (0..20).for_each(|file| write_synced(&before.point().join(file.to_string()), &content(file)).unwrap());
     // Several pieces of the export, and of the import.
     let long = "x".repeat(4000);
     (0..400).for_each(|link| std::os::unix::fs::symlink(&long, before.point().join(format!("link-{link}"))).unwrap());
@@ -90,7 +91,7 @@ fn an_import_brings_back_all_but_the_files_that_were_freed_since_and_fsck_names_
 
 fn an_import_brings_a_volume_back_whose_metanodes_are_all_gone(_: &mut Room) {
     let cluster = Cluster::start(&[]);
-    fs::write(cluster.mount().join("file"), content(1)).unwrap();
+    write_synced(&cluster.mount().join("file"), &content(1)).unwrap();
     let file = export(&cluster, "demo");
     (0..3).for_each(|index| lose(&cluster, "metanode", index));
     let is_silent = |metanode: &Value| metanode["alive"] == false;

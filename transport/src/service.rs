@@ -54,12 +54,6 @@ impl Reply {
     pub fn with_body(message: &impl Message, body: Vec<Bytes>) -> Self {
         Self { frame: Framed::message(message), body }
     }
-
-    /// A response that is encoded already, without a body.
-    #[must_use]
-    pub fn encoded(message: &[u8]) -> Self {
-        Self { frame: Framed::encoded(message), body: Vec::new() }
-    }
 }
 
 /// Work of a server with requests.

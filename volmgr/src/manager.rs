@@ -320,7 +320,7 @@ impl Manager {
             self.unfilled.retain(|(of, ..), _| !is_whole || *of != volume);
         }
         let ready = report.ready || self.sabotage == Sabotage::ActivateUnready;
-        (ready && info.state == VolumeState::Creating)
+        (ready && info.state == VolumeState::Creating && self.has_its_level(info, report))
             .then_some(ActivateVolume { volume: report.volume, incarnation: report.incarnation })
     }
 

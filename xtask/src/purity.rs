@@ -29,7 +29,7 @@ struct Room {
 }
 
 const ROOMS: &[Room] = &[
-    Room { modules: &["client/src/core", "client/src/locks"], also: &["Mutex"] },
+    Room { modules: &["client/src/core", "locks/src"], also: &["Mutex"] },
     Room {
         modules: &[
             "consensus/src/core",

@@ -80,6 +80,37 @@ pub(crate) enum ClientCommand {
     },
 }
 
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Examples:\n  holdfast lock list photos\n  find /mnt/photos -inum 4711    the path of a file in that list"
+)]
+pub(crate) struct LockArgs {
+    #[command(subcommand)]
+    pub(crate) command: LockCommand,
+    #[command(flatten)]
+    pub(crate) admin: AdminArgs,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum LockCommand {
+    /// List the locks of flock(2) and fcntl(2) that all mounts hold
+    List {
+        /// Name of the volume
+        volume: String,
+    },
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  cp -r photos /mnt/photos && holdfast sync /mnt/photos")]
+pub(crate) struct SyncArgs {
+    /// Any directory of the mount
+    #[arg(value_name = "DIR")]
+    pub(crate) path: PathBuf,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum DebugCommand {
     /// Write how the cluster and this host are into one file, without data and secrets

@@ -31,6 +31,10 @@ impl AccessPolicy {
     }
 }
 
+fn wall_ns() -> i64 {
+    i64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos()).unwrap_or(i64::MAX)
+}
+
 #[derive(Default)]
 struct Times {
     waiting: HashMap<InodeId, i64>,
@@ -58,12 +62,15 @@ impl AccessTimes {
         *times.as_ref().and_then(|times| times.waiting.get(inode).or(times.sent.get(inode))).unwrap_or(atime_ns)
     }
 
-    /// An inode is read through a handle with these flags of open(2).
+    /// Whether a read through a handle with these flags of open(2) would set the time.
+    pub(super) fn is_due(&self, read: &Attributes, flags: i32) -> bool {
+        flags & libc::O_NOATIME == 0
+            && self.policy.is_due(read.kind, self.of(read), read.mtime_ns.max(read.ctime_ns), wall_ns())
+    }
+
+    /// An inode is read through such a handle.
     pub(super) fn note(self: &Arc<Self>, read: &Attributes, flags: i32) {
-        let now_ns = i64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos()).unwrap_or(i64::MAX);
-        if flags & libc::O_NOATIME != 0
-            || !self.policy.is_due(read.kind, self.of(read), read.mtime_ns.max(read.ctime_ns), now_ns)
-        {
+        if !self.is_due(read, flags) {
             return;
         }
         let mut times = self.times.lock();
@@ -72,7 +79,7 @@ impl AccessTimes {
         }
         let waiting = &mut times.get_or_insert_default().waiting;
         if waiting.len() < WAITING_MAX {
-            waiting.insert(read.inode, now_ns);
+            waiting.insert(read.inode, wall_ns());
         }
     }
 

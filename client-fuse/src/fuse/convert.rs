@@ -1,14 +1,14 @@
 //! The kernel's words in the client's, and back.
 
 use holdfast_client::{
-    Attributes, Error, FallocateMode, FileHandle, FileSystemStat, NewMode, NewNode, NodeKind, OpenMode, RenameMode,
-    SetAttributes, SetTime, Whence, WriteAt,
+    Attributes, Error, FallocateMode, FileHandle, FileSystemStat, Lock, NewMode, NewNode, NodeKind, OpenMode,
+    RenameMode, SetAttributes, SetTime, Whence, WriteAt,
 };
-use holdfast_common::Owner;
 use holdfast_common::limits::{NAME_BYTES_MAX, PAGE_BYTES};
+use holdfast_common::{InodeId, Owner};
 use holdfast_fuse::answer::{self, OpenFlags, Opened, Space};
-use holdfast_fuse::request::{self, MakeNode};
-use holdfast_fuse::{Errno, Handle, Result, Time};
+use holdfast_fuse::request::{self, Locking, MakeNode};
+use holdfast_fuse::{Errno, Handle, LockKind, Result, Time};
 use std::time::Duration;
 
 /// Permission bits with suid, sgid and sticky.
@@ -59,7 +59,6 @@ pub(super) fn attributes(from: &Attributes) -> answer::Attributes {
         mtime: Time::from_ns(from.mtime_ns),
         ctime: Time::from_ns(from.ctime_ns),
         btime: Some(Time::from_ns(from.btime_ns)),
-        // The kernel counts in ticks: the least time that is not zero is up to 8 ms.
         validity: Duration::ZERO,
     }
 }
@@ -124,11 +123,17 @@ pub(super) fn open_mode(flags: i32, sync: bool) -> OpenMode {
 /// ignored, for the client knows better; the kernel keeps no page of such a write ([`opened`]). A handle that got
 /// O_APPEND later caches its pages where the kernel believes them, and so they must go there.
 pub(super) fn write_at(offset: u64, flags: i32, cached: bool) -> WriteAt {
-    if flags & libc::O_APPEND != 0 && !cached { WriteAt::End { believed: offset } } else { WriteAt::Offset(offset) }
+    if cached {
+        WriteAt::Mapped(offset)
+    } else if flags & libc::O_APPEND != 0 {
+        WriteAt::End { believed: offset }
+    } else {
+        WriteAt::Offset(offset)
+    }
 }
 
-/// Tells the kernel how to treat a file that was opened with these flags. Never `KEEP_CACHE`: an open sees the writes that others
-/// closed. Never `NOFLUSH`: closing any descriptor ends the locks of its process.
+/// Tells the kernel how to treat a file that was opened with these flags.
+/// Never `NOFLUSH`: closing any descriptor ends the locks of its process.
 pub(crate) fn opened(file: FileHandle, flags: i32) -> Opened {
     let writes = flags & libc::O_ACCMODE != libc::O_RDONLY;
     let mut opened = Opened { handle: Handle(file.0), flags: OpenFlags::empty() };
@@ -150,6 +155,22 @@ pub(super) fn rename_mode(flags: u32, owner: Owner) -> Result<RenameMode> {
         libc::RENAME_EXCHANGE if !no_replace => Ok(RenameMode::Exchange),
         libc::RENAME_WHITEOUT => Ok(RenameMode::Whiteout { owner, no_replace }),
         _ => Err(Errno::EINVAL),
+    }
+}
+
+pub(super) fn lock(inode: InodeId, request: &Locking) -> Lock {
+    let (holdfast_fuse::Lock { kind, first, last, pid }, is_flock, handle) =
+        (request.lock, request.is_flock, request.handle.0);
+    let (owner, is_exclusive) = (if is_flock { handle } else { request.owner.0 }, kind == Some(LockKind::Exclusive));
+    Lock { inode: inode.0, session: 0, owner, is_flock, handle, is_exclusive, first, last, pid }
+}
+
+pub(super) fn held_lock(Lock { is_exclusive, first, last, pid, .. }: Lock) -> holdfast_fuse::Lock {
+    holdfast_fuse::Lock {
+        kind: Some(if is_exclusive { LockKind::Exclusive } else { LockKind::Shared }),
+        first,
+        last,
+        pid,
     }
 }
 

@@ -10,7 +10,7 @@ use super::convert::{errno, kind_bits};
 use holdfast_client::{Attributes, DirectoryEntry, FileSystem};
 use holdfast_common::InodeId;
 use holdfast_common::limits::FIRST_COOKIE;
-use holdfast_fuse::answer::Listed;
+use holdfast_fuse::answer::{Entry, Listed};
 use holdfast_fuse::request::ReadDirectory;
 use holdfast_fuse::{Handle, Result};
 use parking_lot::Mutex;
@@ -43,12 +43,13 @@ impl Directories {
         self.ends.lock().remove(&handle);
     }
 
-    /// Fills the request's listing. Answers the directory's attributes, if the table was asked.
+    /// Fills the request's listing, with the entries that can be lent. Answers the directory's attributes, unless it had ended.
     pub(super) async fn list(
         &self,
         file_system: &FileSystem,
         inode: InodeId,
         request: &mut ReadDirectory,
+        lend: impl Fn(&[u8], InodeId) -> Option<Entry>,
     ) -> Result<Option<Attributes>> {
         let ReadDirectory { handle, offset, ref mut listing, .. } = *request;
         let end = self.ends.lock().get(&handle).copied().filter(|_| offset > 0).unwrap_or(u64::MAX);
@@ -66,7 +67,10 @@ impl Directories {
         self.ends.lock().entry(handle).and_modify(|known| *known = end);
         let dots = [dot(".", inode, BEHIND_SELF), dot("..", parent, BEHIND_PARENT)];
         for name in dots.into_iter().chain(page.entries.iter().map(listed)).filter(|name| name.offset > offset) {
-            if name.offset > end || !listing.push(name) {
+            let entry = (listing.takes_entries() && name.offset > BEHIND_PARENT)
+                .then(|| lend(name.name, InodeId(name.inode)))
+                .flatten();
+            if name.offset > end || !listing.push(Listed { entry, ..name }) {
                 break;
             }
         }

@@ -3,7 +3,7 @@
 //! The queue's thread begins the work itself. On two busy cores, a 4 KiB write that needs not wait took 46 to 100 us by way of
 //! a task, and 11 to 22 us so. A poll never waits, so neither does that thread.
 
-use holdfast_common::limits::FLUSH_DEADLINE_MS;
+use holdfast_common::limits::{CACHE_VALIDITY_MS, FLUSH_DEADLINE_MS};
 use holdfast_fuse::{Call, Errno, Work};
 use holdfast_metrics::{Layer, Stopwatch};
 use std::time::Duration;
@@ -43,7 +43,8 @@ pub(crate) fn begin_until(runtime: &Handle, call: Call, work: Work, deadline: Du
 async fn let_die(call: &Call) {
     call.interrupted().await;
     tokio::time::sleep(LOOK_INTERVAL).await;
-    while !call.is_dying() {
+    // The kernel takes a failed change for none, and keeps what it was lent before.
+    while call.age() < Duration::from_millis(CACHE_VALIDITY_MS.into()) || !call.is_dying() {
         tokio::time::sleep(LOOK_INTERVAL).await;
     }
     // The answer frees the inode for others. A change of data that has not begun by then must not land behind theirs; the client

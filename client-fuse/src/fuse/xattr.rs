@@ -1,14 +1,14 @@
-//! Extended attributes by their names: those that a volume keeps, ACLs, and the two by which a mount tells of itself.
+//! Extended attributes by their names: those that a volume keeps, ACLs, and those by which a mount tells of itself.
 
 use super::convert::errno;
-use crate::measured::{MEASURED_XATTR, REQUESTS_XATTR};
+use crate::measured::{MEASURED_XATTR, REQUESTS_XATTR, SYNC_XATTR};
 use bytes::Bytes;
 use holdfast_client::{FileSystem, XattrMode};
 use holdfast_common::{AclKind, InodeId};
 use holdfast_fuse::request::SetXattr;
 use holdfast_fuse::{Call, Errno, Result};
 
-/// Most requests that are told of: their lines must fit one value.
+/// Most requests or losses that are told of: their lines must fit one value.
 const REQUESTS_MAX: usize = 1000;
 
 pub(super) async fn get(file_system: &FileSystem, call: &Call, inode: InodeId, name: &[u8]) -> Result<Bytes> {
@@ -20,6 +20,12 @@ pub(super) async fn get(file_system: &FileSystem, call: &Call, inode: InodeId, n
             format!("{} {} {} {}\n", call.operation(), call.node().0, call.thread(), call.age().as_millis())
         };
         return Ok(call.others().iter().take(REQUESTS_MAX).map(line).collect::<String>().into());
+    }
+    if name == SYNC_XATTR.to_bytes() {
+        file_system.sync_all().await.map_err(errno)?;
+        let lost: Vec<String> =
+            file_system.untold_losses().iter().take(REQUESTS_MAX).map(ToString::to_string).collect();
+        return Ok(lost.join("\n").into());
     }
     acl_or_plain(name)?;
     file_system.get_xattr(inode, name).await.map_err(errno)

@@ -5,7 +5,8 @@
 use super::mountinfo::Device;
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
-use std::io::{self, ErrorKind};
+use std::fs::File;
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 /// Usual mount point of the control file system.
@@ -23,18 +24,17 @@ pub(super) fn abort_file(device: Device) -> PathBuf {
 
 /// Aborts the connection. One that is gone already is fine.
 pub(super) fn abort(device: Device) -> io::Result<()> {
-    let file = abort_file(device);
-    match std::fs::write(&file, b"1") {
-        Err(error) if error.kind() == ErrorKind::NotFound && !is_mounted() => {
-            mount_control()?;
-            match std::fs::write(&file, b"1") {
-                Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-                Ok(()) | Err(_) => Ok(()),
-            }
-        }
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        Ok(()) | Err(_) => Ok(()),
+    match open_abort_file(device) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        opened => opened?.write_all(b"1"),
     }
+}
+
+pub(super) fn open_abort_file(device: Device) -> io::Result<File> {
+    if !is_mounted() {
+        mount_control()?;
+    }
+    File::options().write(true).open(abort_file(device))
 }
 
 fn is_mounted() -> bool {

@@ -170,8 +170,9 @@ fn is_dead(mount: &MountEntry) -> Result<bool, MountError> {
     if mount.kind != FILE_SYSTEM_TYPE {
         return Ok(false);
     }
-    let stat = look(&mount.point, |path| fs::metadata(path))?;
-    Ok(stat.is_err_and(|error| error.raw_os_error() == Some(libc::ENOTCONN)))
+    // Not stat(2): the kernel answers that by itself for a second more.
+    let space = look(&mount.point, |path| Ok(nix::sys::statvfs::statvfs(path)?))?;
+    Ok(space.is_err_and(|error| error.raw_os_error() == Some(libc::ENOTCONN)))
 }
 
 fn check_empty_directory(path: &Path) -> Result<(), MountError> {

@@ -7,12 +7,14 @@
 use super::members::Member;
 use super::readahead::Advice;
 use super::time::Moment;
+use crate::kernel::Invalidation;
 use crate::{CallFailed, Error, FileHandle, OpenMode, Whence, WriteAt};
 use bytes::Bytes;
 use holdfast_common::{ChunkId, DiskId, FileOffset, InodeId, SessionId};
 use holdfast_erasure::Geometry;
 use holdfast_proto::control::Endpoint;
 use holdfast_proto::data::{DiskGrant, DiskReservation, PutShardResponse};
+use holdfast_proto::lease::{LockAnswer, LockRequest};
 use holdfast_proto::meta::{
     Attr, ChunkRecord, CreateNode, MutateRequest, MutateResponse, ReadRequest, ReadResponse, mutation, read_request,
 };
@@ -76,6 +78,12 @@ pub(crate) enum Call {
     Plan { handle: FileHandle, offset: FileOffset, length_bytes: u64, reading: Reading },
     /// lseek(2) for data and holes.
     Seek { handle: FileHandle, offset: FileOffset, whence: Whence },
+    /// Commits what was written to an inode.
+    Commit(InodeId),
+    /// The same for a file that is to take the place of another. Fails once for a lost write that nobody has heard of (R22).
+    Secure(InodeId),
+    /// One request about locks.
+    Lock(LockRequest),
     /// Flushes all inodes.
     Sync,
     /// Ends the session for good: no other is opened.
@@ -91,6 +99,9 @@ pub(crate) enum Answer {
     Opened(Box<Attr>, FileHandle),
     Plan(Vec<PlanPiece>, Advice),
     Offset(FileOffset),
+    Lock(LockAnswer),
+    /// A write is committed, for the file is shared.
+    WrittenThrough,
     /// A lost write, told by this handle for the last time.
     Told(FileHandle, Error),
 }
@@ -137,6 +148,8 @@ pub(crate) enum Input {
     AnswersAgain { disk: DiskId },
     /// Others were quicker than this disk, again and again.
     Outrun { disk: DiskId },
+    /// The kernel has dropped a cache.
+    Invalidated((InodeId, u64)),
     /// Groups and addresses are out of date.
     DoubtGroups,
 }
@@ -190,6 +203,10 @@ pub(crate) struct Effects {
     /// The volume manager is to be asked for addresses.
     pub(crate) ask_volmgr: bool,
     pub(crate) outcomes: SmallVec<[(OpId, Result<Answer, Error>); 1]>,
+    /// Each is answered by [`Input::Invalidated`] with its key, unless it fails.
+    pub(crate) invalidations: Vec<((InodeId, u64), Invalidation)>,
+    /// Waits for locks that may ask again.
+    pub(crate) woken_locks: Vec<u64>,
     /// Lines for the log.
     pub(crate) notes: Vec<Note>,
     /// When the core wants [`Input::Tick`]; `None`: never. Of two steps the later one's holds.

@@ -7,7 +7,7 @@ use super::questions::{Question, Questions};
 use super::readahead::Readahead;
 use super::sabotage::Sabotage;
 use crate::{Error, FileHandle, OpenMode};
-use holdfast_common::InodeId;
+use holdfast_common::{InodeId, Rights};
 use holdfast_proto::meta::{Attr, MutateResponse, ReadResponse};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -21,6 +21,7 @@ pub(crate) struct OpenFile {
     error: Option<Error>,
     /// The write was lost before the handle was opened: only fsync tells of it. If close did, every reader of the file would fail.
     is_inherited: bool,
+    pub(crate) has_lost_lock: bool,
 }
 
 /// Files that nobody has open and that are remembered for a lost write which no fsync has told of. Some 500 bytes each.
@@ -79,7 +80,8 @@ impl Files {
         if is_inherited {
             self.remembered.retain(|remembered| *remembered != id);
         }
-        let file = OpenFile { inode: id, mode, readahead: Readahead::default(), error, is_inherited };
+        let file =
+            OpenFile { inode: id, mode, readahead: Readahead::default(), error, is_inherited, has_lost_lock: false };
         self.handles.insert(handle, file);
         (FileHandle(handle), inode)
     }
@@ -95,15 +97,33 @@ impl Files {
     /// An open file with its inode.
     ///
     /// # Errors
-    /// [`Error::BadHandle`].
+    /// [`Error::BadHandle`], [`Error::LockLost`].
     pub(crate) fn opened(&mut self, handle: FileHandle) -> Result<(&mut OpenFile, &mut Inode), Error> {
         let file = self.handles.get_mut(&handle.0).ok_or(Error::BadHandle)?;
+        if file.has_lost_lock {
+            return Err(Error::LockLost);
+        }
         let inode = self.inodes.get_mut(&file.inode).expect("a handle keeps its inode");
         Ok((file, inode))
     }
 
     pub(crate) fn inode(&mut self, id: InodeId) -> Option<&mut Inode> {
         self.inodes.get_mut(&id)
+    }
+
+    pub(crate) fn get(&self, id: InodeId) -> Option<&Inode> {
+        self.inodes.get(&id)
+    }
+
+    pub(crate) fn ids(&self) -> impl Iterator<Item = InodeId> {
+        self.inodes.keys().copied()
+    }
+
+    /// Rights that the handles and the unflushed data of an inode need.
+    pub(crate) fn needs(&self, id: InodeId) -> Rights {
+        let writes =
+            |inode: &Inode| !inode.is_clean() || inode.handles.iter().any(|handle| self.handles[handle].mode.write);
+        self.get(id).filter(|inode| !inode.is_unused()).map_or(Rights::empty(), |inode| Rights::of_open(writes(inode)))
     }
 
     pub(crate) fn inodes(&mut self) -> impl Iterator<Item = &mut Inode> {
@@ -186,6 +206,7 @@ impl Files {
     pub(crate) fn lost(&mut self, id: InodeId, error: &Error) {
         let Some(inode) = self.inodes.get_mut(&id) else { return };
         inode.loss.get_or_insert_with(|| Loss::new(error)).was_heard = false;
+        inode.losses_count += 1;
         for handle in &inode.handles {
             if let Some(file) = self.handles.get_mut(handle) {
                 file.error.get_or_insert_with(|| error.clone());
@@ -202,6 +223,17 @@ impl Files {
             loss.was_heard = true;
         }
         Some(error)
+    }
+
+    /// A lost write that no call has told of. It counts as heard from now on, and stays to be told by fsync.
+    pub(crate) fn hear(&mut self, id: InodeId) -> Option<Error> {
+        let loss = self.inodes.get_mut(&id)?.loss.as_mut()?;
+        (!std::mem::replace(&mut loss.was_heard, true)).then(|| loss.error.clone())
+    }
+
+    /// Whether a file that nobody has open has lost a write.
+    pub(crate) fn remembers_losses(&self) -> bool {
+        !self.remembered.is_empty()
     }
 
     /// The lost write that fsync tells of: this handle has told it then, and handles that are opened from now on need not.
@@ -261,7 +293,7 @@ impl Files {
     /// Takes in every attribute of an answer, and makes them what this mount must show.
     pub(crate) fn see_read(&mut self, response: &mut ReadResponse) {
         let entries = response.entries.iter_mut().filter_map(|entry| entry.attr.as_mut());
-        for attributes in response.attr.iter_mut().chain(&mut response.walked).chain(entries) {
+        for attributes in response.attr.iter_mut().chain(entries) {
             *attributes = self.see(*attributes);
         }
     }

@@ -7,7 +7,8 @@ use super::sabotage::Sabotage;
 use super::writeback::{Job, JobId, JobState, Work};
 use super::{Asker, Core, code_of};
 use crate::Error;
-use holdfast_common::InodeId;
+use holdfast_common::limits::SESSION_LEASE_MS;
+use holdfast_common::{InodeId, Rights};
 use holdfast_proto::meta::{
     ChunkRecord, Code, Commit, CommitResult, Extent, FileCommit, GetAttr, MutateResponse, ReadResponse, mutation,
     read_request,
@@ -16,8 +17,23 @@ use std::time::Duration;
 
 /// Written data is on its way to the disks after this (D6).
 pub(super) const DIRTY_AGE_MAX: Duration = Duration::from_secs(1);
+/// With more than this unflushed, a close waits: the rest could not be out within seconds, nor a recall be answered soon.
+const HELD_BACK_BYTES_MAX: usize = 32 << 20;
+/// A session with less left has missed several keep-alives.
+const SESSION_LEFT_MIN: Duration = Duration::from_millis(SESSION_LEASE_MS as u64 / 2);
 
 impl Core {
+    /// Whether a file's data may stay in memory beyond its close. Not when space is short, or the session may end before the data
+    /// is out: close is the last to tell of that.
+    pub(super) fn outlasts_close(&self, id: InodeId) -> bool {
+        let used_bytes = self.memory.used_bytes();
+        self.cache.may_hold_back(id)
+            && self.session.lease_left(self.now) > Some(SESSION_LEFT_MIN)
+            && used_bytes <= HELD_BACK_BYTES_MAX
+            && self.cover.covers((used_bytes + HELD_BACK_BYTES_MAX) as u64, self.now)
+            && self.files.get(id).is_some_and(|inode| !inode.was_truncated)
+    }
+
     /// Freezes and queues, in one step, so that generations are queued in their order.
     pub(super) fn freeze(&mut self, id: InodeId, how: Freeze) {
         let Some(inode) = self.files.inode(id) else { return };
@@ -46,7 +62,13 @@ impl Core {
         }
     }
 
+    /// Closed files go along with the first that is due, so that many share a chunk and a commit.
     pub(super) fn freeze_old(&mut self) {
+        let is_closed = |id: &InodeId| self.files.get(*id).is_some_and(|inode| inode.handles.is_empty());
+        if self.dirty.first().is_some_and(|(since, id)| *since + DIRTY_AGE_MAX <= self.now && is_closed(id)) {
+            let closed: Vec<InodeId> = self.dirty.iter().map(|(_, id)| *id).filter(is_closed).collect();
+            closed.into_iter().for_each(|id| self.freeze(id, Freeze::All));
+        }
         while let Some((_, inode)) = self.dirty.first().copied().filter(|(since, _)| *since + DIRTY_AGE_MAX <= self.now)
         {
             self.freeze(inode, Freeze::All);
@@ -124,6 +146,8 @@ impl Core {
                 mtime_ns: frozen.mtime_ns,
                 quota_bytes: if limited { frozen.charged_bytes } else { 0 },
                 kill_suid_sgid: frozen.kill_suid_sgid,
+                appends: frozen.appends,
+                was_held_back: self.cache.rights(work.inode).contains(Rights::HOLD_BACK),
             });
         }
         let Some(job) = self.writeback.job(id) else { return };
@@ -254,6 +278,7 @@ impl Core {
         self.release(ended);
         self.doubt_after(work.inode, error);
         self.files.lost(work.inode, error);
+        self.drop_pages(work.inode);
         self.note(Note::Lost { inode: work.inode, bytes: ended.bytes as u64, error: error.clone() });
     }
 
@@ -298,7 +323,7 @@ impl Core {
         for waiter in waiters {
             match waiter {
                 Waiter::Op(op) => self.flushed(op),
-                Waiter::Release => self.session.close(id),
+                Waiter::Releases(count) => (0..count).for_each(|_| self.session.close(id)),
             }
         }
         for op in readers {
@@ -307,5 +332,7 @@ impl Core {
         self.next_barrier(id);
         self.files.forget_unchanged(id);
         self.files.forget_unused(id);
+        self.trim(id);
+        self.end_duties((id, 0)..=(id, u64::MAX));
     }
 }

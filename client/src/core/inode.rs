@@ -17,27 +17,27 @@ use super::sabotage::Sabotage;
 use super::time::Moment;
 use crate::{Error, WriteAt};
 use bytes::Bytes;
-use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, FILE_BYTES_MAX};
+use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, FILE_BYTES_MAX, PAGE_BYTES};
 use holdfast_common::{FileOffset, InodeId};
 use holdfast_proto::meta::{Attr, ChunkRecord, Extent, FileMap};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Bytes of one generation at most: four chunks, one commit.
 const GENERATION_BYTES_MAX: usize = 4 * CHUNK_BYTES_MAX as usize;
 /// Ranges of one generation at most: half a commit, as cutting at chunk ends adds some.
 const GENERATION_PIECES_MAX: usize = COMMIT_EXTENTS_MAX / 2;
-/// Time for which an inode that was created here is taken to have no extended attributes.
-const PRISTINE_FOR: Duration = Duration::from_secs(1);
 
 /// A generation of written data on its way to the disks.
 #[derive(Debug)]
 pub(crate) struct Frozen {
     pub(crate) generation: u64,
     pub(crate) ranges: Arc<FrozenRanges>,
+    bytes: usize,
     pub(crate) mtime_ns: i64,
     pub(crate) kill_suid_sgid: bool,
+    /// The table places it at the end of the file. Its offsets mean nothing, and nobody sees it before.
+    pub(crate) appends: bool,
     /// Bytes of quota that its writes were charged.
     pub(crate) charged_bytes: u64,
 }
@@ -63,8 +63,8 @@ pub(crate) enum Found {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Waiter {
     Op(OpId),
-    /// A handle that was closed: the table is told only when nothing needs the inode any more.
-    Release,
+    /// So many handles that were closed: the table is told only when nothing needs the inode any more.
+    Releases(usize),
 }
 
 /// Change of the dirty map by a write.
@@ -116,8 +116,9 @@ pub(crate) struct Inode {
     map: ExtentMap,
     /// The data version that the map is of. It is believed only while that is the newest one.
     map_version: u64,
-    /// Until then it is [pristine](Inode::is_pristine).
-    pristine_until: Option<Moment>,
+    /// A close commits: a crash would else leave neither the old content nor the new.
+    pub(crate) was_truncated: bool,
+    pub(crate) losses_count: u64,
     /// A lost write that no fsync has told of: each handle that is opened tells it, too.
     pub(crate) loss: Option<Loss>,
     /// Each waits for all generations below a number to end.
@@ -149,7 +150,8 @@ impl Inode {
             flushing: VecDeque::new(),
             next_generation: 0,
             map: ExtentMap::default(),
-            pristine_until: None,
+            was_truncated: false,
+            losses_count: 0,
             loss: None,
             waiters: Vec::new(),
             committing: false,
@@ -163,9 +165,6 @@ impl Inode {
     /// Takes in attributes from the table and answers them as this client's user must see them. An answer that was
     /// overtaken by another is not believed in what that one says of the content.
     pub(crate) fn refresh(&mut self, fresh: Attr) -> Attr {
-        if !is_untouched(&fresh) {
-            self.pristine_until = None;
-        }
         if self.sabotage == Sabotage::OlderAnswersBelieved {
             self.attributes.data_version = 0;
         }
@@ -180,24 +179,6 @@ impl Inode {
     /// It was opened by this name.
     pub(crate) fn opened_as(&mut self, name: Option<Name>) {
         self.name = name.or(self.name.take());
-    }
-
-    /// It was created here just now, unless `attributes` show that somebody has changed it since: setting an extended
-    /// attribute moves the time of change, and no two operations have the same time.
-    pub(crate) fn created(&mut self, attributes: &Attr, now: Moment) {
-        if is_untouched(attributes) {
-            self.pristine_until = Some(now + PRISTINE_FOR);
-        }
-    }
-
-    /// Whether it was created here a moment ago, and is not known to have got extended attributes since.
-    pub(crate) fn is_pristine(&self, now: Moment) -> bool {
-        self.pristine_until.is_some_and(|until| now < until)
-    }
-
-    /// It may have extended attributes from now on.
-    pub(crate) fn spoil(&mut self) {
-        self.pristine_until = None;
     }
 
     pub(crate) fn accessed(&mut self, atime_ns: i64) {
@@ -216,7 +197,7 @@ impl Inode {
 
     /// Size as this client's user sees it: with what is not flushed yet.
     pub(crate) fn size_bytes(&self) -> u64 {
-        let flushing = self.flushing.iter().map(|f| f.ranges.end()).max().unwrap_or_default();
+        let flushing = self.flushing.iter().filter(|f| !f.appends).map(|f| f.ranges.end()).max().unwrap_or_default();
         self.attributes.size_bytes.max(flushing.0).max(self.dirty.end().0)
     }
 
@@ -235,6 +216,10 @@ impl Inode {
             attributes.mode = without_suid_sgid(attributes.mode);
         }
         attributes.size_bytes = attributes.size_bytes.max(self.size_bytes());
+        // An estimate: programs take a file without blocks for a hole.
+        let unflushed = self.dirty.bytes() + self.flushing.iter().map(|f| f.bytes).sum::<usize>();
+        let mapped = (attributes.mapped_bytes + unflushed as u64).min(attributes.size_bytes);
+        attributes.mapped_bytes = attributes.mapped_bytes.max(mapped.next_multiple_of(PAGE_BYTES.into()));
         attributes.mtime_ns = attributes.mtime_ns.max(self.mtime_ns);
         attributes.ctime_ns = attributes.ctime_ns.max(self.mtime_ns);
     }
@@ -246,7 +231,7 @@ impl Inode {
     /// Offset of a write; the end is taken when the data is.
     pub(crate) fn offset_of(&self, at: WriteAt) -> FileOffset {
         match at {
-            WriteAt::Offset(offset) => FileOffset(offset),
+            WriteAt::Offset(offset) | WriteAt::Mapped(offset) => FileOffset(offset),
             WriteAt::End { .. } => FileOffset(self.size_bytes()),
         }
     }
@@ -277,6 +262,17 @@ impl Inode {
         Ok(Written { replaced_bytes, dirty_bytes, pieces_count, first })
     }
 
+    /// Time of the last write, by the wall clock.
+    pub(crate) fn written_ns(&self) -> i64 {
+        self.mtime_ns
+    }
+
+    /// The writes up to this time move no time when they are committed.
+    pub(crate) fn forget_write_times(&mut self, through_ns: i64) {
+        let times = self.flushing.iter_mut().map(|frozen| &mut frozen.mtime_ns).chain([&mut self.mtime_ns]);
+        times.filter(|time_ns| **time_ns <= through_ns).for_each(|time_ns| *time_ns = i64::MIN);
+    }
+
     /// Time of the first write that is dirty still.
     pub(crate) fn dirty_since(&self) -> Option<Moment> {
         self.dirty_since
@@ -299,10 +295,12 @@ impl Inode {
             let charged_bytes = self.charges.take((!self.dirty.is_empty()).then(|| ranges.end()));
             self.flushing.push_back(Frozen {
                 generation: self.next_generation,
+                bytes: ranges.bytes(),
                 ranges: Arc::new(ranges),
                 mtime_ns: self.mtime_ns,
                 kill_suid_sgid: std::mem::take(&mut self.kill_suid_sgid),
                 charged_bytes,
+                appends: false,
             });
             self.next_generation += 1;
         }
@@ -310,6 +308,15 @@ impl Inode {
             self.dirty_since = None;
         }
         first..self.next_generation
+    }
+
+    /// Leaves the place of all generations from this one on to the table.
+    pub(crate) fn append_from(&mut self, first: u64) {
+        self.flushing.iter_mut().filter(|f| f.generation >= first).for_each(|f| f.appends = true);
+    }
+
+    pub(crate) fn is_appending(&self) -> bool {
+        self.flushing.iter().any(|f| f.appends)
     }
 
     /// A generation that has not ended.
@@ -334,12 +341,16 @@ impl Inode {
 
     /// Has somebody told when every generation below has ended.
     pub(crate) fn wait(&mut self, through: u64, waiter: Waiter) {
-        self.waiters.push((through, waiter));
+        match (self.waiters.last_mut(), waiter) {
+            (Some((last, Waiter::Releases(count))), Waiter::Releases(more)) if *last == through => *count += more,
+            _ => self.waiters.push((through, waiter)),
+        }
     }
 
     /// Takes out the waiters whose wait is over.
     pub(crate) fn take_waiters(&mut self) -> Vec<Waiter> {
-        let oldest = self.flushing.front().map_or(u64::MAX, |f| f.generation);
+        let unfrozen = if self.dirty.is_empty() { u64::MAX } else { self.next_generation };
+        let oldest = self.flushing.front().map_or(unfrozen, |f| f.generation);
         let mut over = Vec::new();
         self.waiters.retain(|(through, waiter)| {
             let ends = *through <= oldest;
@@ -369,7 +380,7 @@ impl Inode {
     ) -> Dropped {
         if let Some(attributes) = attributes {
             // Our commit alone moved the version by one: the cached map plus our extents is the new map.
-            if attributes.data_version == self.map_version + 1 {
+            if attributes.data_version == self.map_version + 1 && !self.is_appending() {
                 self.map.commit(chunks, extents);
                 self.map_version = attributes.data_version;
             }
@@ -383,10 +394,9 @@ impl Inode {
     /// Ends a generation and returns what it held.
     pub(crate) fn end(&mut self, generation: u64) -> Dropped {
         let Some(at) = self.flushing.iter().position(|f| f.generation == generation) else { return Dropped::default() };
-        self.flushing.remove(at).map_or(Dropped::default(), |frozen| Dropped {
-            bytes: frozen.ranges.bytes(),
-            charged_bytes: frozen.charged_bytes,
-        })
+        self.flushing
+            .remove(at)
+            .map_or(Dropped::default(), |frozen| Dropped { bytes: frozen.bytes, charged_bytes: frozen.charged_bytes })
     }
 
     /// Drops everything that is not committed, dirty and frozen; what it held.
@@ -394,7 +404,7 @@ impl Inode {
         let mut dropped = Dropped { bytes: self.dirty.bytes(), charged_bytes: self.charges.take(None) };
         if self.sabotage != Sabotage::FrozenWrittenUnderNext {
             for frozen in self.flushing.drain(..) {
-                dropped.bytes += frozen.ranges.bytes();
+                dropped.bytes += frozen.bytes;
                 dropped.charged_bytes += frozen.charged_bytes;
             }
         }
@@ -450,7 +460,7 @@ impl Inode {
         for (start, bytes) in self.dirty.parts(offset, end) {
             plan.put_bytes(start, &bytes);
         }
-        for frozen in self.flushing.iter().rev() {
+        for frozen in self.flushing.iter().rev().filter(|frozen| !frozen.appends) {
             for (start, bytes) in frozen.ranges.parts(offset, end) {
                 plan.put_bytes(start, &bytes);
             }
@@ -471,11 +481,6 @@ impl Inode {
         }
         Found::Pieces(plan.finish())
     }
-}
-
-/// Nothing has changed it since its creation.
-fn is_untouched(attributes: &Attr) -> bool {
-    attributes.btime_ns != 0 && attributes.ctime_ns == attributes.btime_ns
 }
 
 /// The mode after a write by an unprivileged caller, as the table changes it: sgid without group execution is mandatory

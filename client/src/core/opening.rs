@@ -1,13 +1,13 @@
 //! Opening, creating and closing files.
 
 use super::effects::{Answer, OpId};
-use super::inode::{Freeze, Waiter};
+use super::inode::{Freeze, Inode, Waiter};
 use super::naming::Name;
 use super::operations::{State, Then};
 use super::session::OpeningId;
 use super::{Asker, Core, missing};
 use crate::{Error, FileHandle, OpenMode};
-use holdfast_common::InodeId;
+use holdfast_common::{InodeId, Rights};
 use holdfast_proto::meta::{Attr, CreateNode, Kind, MutateResponse, Open, ReadResponse, mutation, read_request};
 
 impl Core {
@@ -21,10 +21,7 @@ impl Core {
     pub(super) fn create_answered(&mut self, op: OpId, opening: OpeningId, answer: Result<MutateResponse, Error>) {
         let answer = answer.and_then(|response| response.attr.ok_or_else(missing));
         let Some((attributes, mode, name)) = self.opened(op, opening, answer) else { return };
-        let now = self.now;
-        let (handle, state) = self.files.open(attributes, mode);
-        state.opened_as(name);
-        state.created(&attributes, now);
+        let (handle, state) = self.open_handle(attributes, mode, name);
         let shown = state.attributes();
         self.finish(op, Ok(Answer::Opened(Box::new(shown), handle)));
     }
@@ -33,7 +30,11 @@ impl Core {
         let opening = self.session.begin_opening();
         let name = self.looked_up.name_of(inode).cloned();
         self.set(op, State::Opening(mode, name));
-        self.ask(read_request::Op::Open(Open { inode: inode.0 }), Asker::Open(op, opening));
+        let question = read_request::Op::Open(Open { inode: inode.0, writes: mode.write });
+        match self.cached(&question) {
+            Some(answer) => self.open_answered(op, opening, answer),
+            None => _ = self.ask(question, Asker::Open(op, opening)),
+        }
     }
 
     pub(super) fn open_answered(&mut self, op: OpId, opening: OpeningId, answer: Result<ReadResponse, Error>) {
@@ -42,8 +43,7 @@ impl Core {
             Err(error) => (Err(error), None),
         };
         let Some((attributes, mode, name)) = self.opened(op, opening, answer) else { return };
-        let (handle, state) = self.files.open(attributes, mode);
-        state.opened_as(name);
+        let (handle, state) = self.open_handle(attributes, mode, name);
         let id = state.id;
         let shown = self.files.change_map(id, |inode| {
             if let Some(map) = &map {
@@ -53,6 +53,14 @@ impl Core {
         });
         let shown = shown.unwrap_or(attributes);
         self.finish(op, Ok(Answer::Opened(Box::new(shown), handle)));
+    }
+
+    /// The lease may be younger than the answer, and is what the file will be read by.
+    fn open_handle(&mut self, attributes: Attr, mode: OpenMode, name: Option<Name>) -> (FileHandle, &mut Inode) {
+        let (handle, state) = self.files.open(attributes, mode);
+        state.opened_as(name);
+        self.cache.last_attributes(state.id).into_iter().for_each(|leased| _ = state.refresh(leased));
+        (handle, state)
     }
 
     /// The table's side of an opening has ended. Nothing if there is no handle to be made: it was refused, nobody waits for it
@@ -80,11 +88,14 @@ impl Core {
             }
         };
         let inode = InodeId(attributes.inode);
-        let tell_again = self.session.end_opening(opening, Some(inode));
+        let is_unlisted = self.session.end_opening(opening, Some(inode));
         let (mode, name) = match self.operations.get_mut(&op).map(|operation| &mut operation.state) {
             Some(State::Opening(mode, name)) => (Some(*mode), name.take()),
             _ => (None, None),
         };
+        let needed = Rights::of_open(mode.is_some_and(|mode| mode.write));
+        // A lease keeps the file from being reaped too. Its grant may have been void.
+        let tell_again = if self.watching.is_on { !self.cache.rights(inode).contains(needed) } else { is_unlisted };
         if tell_again || mode.is_none() {
             self.session.close(inode);
         }
@@ -102,7 +113,7 @@ impl Core {
 
     pub(super) fn begin_release(&mut self, op: OpId, handle: FileHandle) -> Result<(), Error> {
         let inode = self.release_handle(handle)?;
-        self.flush(op, inode, Then::Nothing);
+        self.flush_for_close(op, inode, Then::Nothing);
         self.progressed(inode);
         Ok(())
     }
@@ -110,10 +121,13 @@ impl Core {
     /// Closes a handle. The table is told when nothing needs the inode any more.
     pub(super) fn release_handle(&mut self, handle: FileHandle) -> Result<InodeId, Error> {
         let inode = self.files.close(handle)?;
-        self.freeze(inode, Freeze::All);
+        let is_held = self.outlasts_close(inode);
+        if !is_held {
+            self.freeze(inode, Freeze::All);
+        }
         if let Some(state) = self.files.inode(inode) {
-            let through = state.frozen_through();
-            state.wait(through, Waiter::Release);
+            let through = state.frozen_through() + u64::from(is_held);
+            state.wait(through, Waiter::Releases(1));
         }
         Ok(inode)
     }

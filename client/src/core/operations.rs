@@ -38,10 +38,8 @@ impl Operation {
 pub(super) enum State {
     /// The first session and the first groups.
     Starting,
-    /// The answer to a request.
-    Asked(RequestId),
-    /// The answer to a lookup of this name.
-    LookingUp(RequestId, Name),
+    /// The answer to a request, or of the cache; with the name if that is looked up.
+    Asked(Option<RequestId>, Option<Name>),
     /// The answer to a request that opens something, which is closed again if nobody waits for it.
     Opening(OpenMode, Option<Name>),
     /// To be admitted.
@@ -51,6 +49,10 @@ pub(super) enum State {
         left: usize,
         then: Then,
     },
+    /// Other mounts, to drop their pages.
+    Settling(InodeId, Then),
+    /// Its turn among the requests about locks, and the answer.
+    Locking,
     /// Its turn to change an inode, or the answer.
     Changing(InodeId, Option<Box<mutation::Op>>),
     /// A part of a map.
@@ -77,7 +79,13 @@ pub(super) enum Then {
         handle: FileHandle,
         closing: bool,
     },
+    Secured(InodeId),
     Change(InodeId, Box<mutation::Op>),
+    /// Ends a write that had to be committed; so many writes of the inode had been lost before it.
+    Written(InodeId, u64),
+    /// Asks for the map, and goes on in this state.
+    Plan(InodeId, Box<State>),
+    Answer(Result<Answer, Error>),
     Seek {
         handle: FileHandle,
         offset: FileOffset,
@@ -119,8 +127,18 @@ impl Core {
                 self.begin_write(op, handle, at, data, mtime_ns, kill_suid_sgid)
             }
             Call::Flush { handle, closing } => self.files.file(handle).map(|file| file.inode).map(|inode| {
-                self.flush(op, inode, Then::Report { handle, closing });
+                let flush = if closing { Self::flush_for_close } else { Self::flush };
+                flush(self, op, inode, Then::Report { handle, closing });
             }),
+            Call::Commit(inode) => {
+                self.flush(op, inode, Then::Nothing);
+                Ok(())
+            }
+            Call::Secure(inode) => {
+                self.flush(op, inode, Then::Secured(inode));
+                Ok(())
+            }
+            Call::Lock(request) => self.begin_lock(op, request),
             Call::Release { handle } => self.begin_release(op, handle),
             Call::Plan { handle, offset, length_bytes, reading } => {
                 self.begin_plan(op, handle, offset, length_bytes, reading)
@@ -160,18 +178,17 @@ impl Core {
     pub(super) fn abandon(&mut self, op: OpId) {
         let Some(operation) = self.operations.remove(&op) else { return };
         match operation.state {
-            State::Asked(request) | State::LookingUp(request, _) => {
-                if let Some(asked) = self.requests.forget_unsent(request) {
-                    self.files.end_question(asked.question);
-                }
-            }
+            State::Asked(request, _) => self.forget_request(request),
             State::Changing(inode, Some(_)) => {
                 self.files.changes(inode).waiting.retain(|waiting| *waiting != op);
             }
             State::Writing(_) => self.writers.retain(|waiting| *waiting != op),
+            // The kernel takes the change for failed, and keeps its pages.
+            State::Settling(inode, _) => self.drop_pages(inode),
             State::Starting
             | State::Opening(..)
             | State::Flushing { .. }
+            | State::Locking
             | State::Changing(_, None)
             | State::Planning { .. }
             | State::Seeking { .. } => {}
@@ -188,8 +205,7 @@ impl Core {
                 }
             }
             Ok(Answer::Told(handle, error)) => self.files.tell_again(handle, error),
-            Ok(Answer::Done | Answer::Read(_) | Answer::Mutated(_) | Answer::Plan(..) | Answer::Offset(_)) | Err(_) => {
-            }
+            Ok(_) | Err(_) => {}
         }
     }
 
@@ -222,6 +238,7 @@ impl Core {
             let why = match &operation.state {
                 State::Writing(write) => write.wanting(),
                 State::Flushing { .. } => "written data is not on the disks yet; it is kept",
+                State::Settling(..) => "another mount did not drop its pages",
                 _ => "the metadata leader did not answer",
             };
             self.abandon(op);
@@ -231,7 +248,12 @@ impl Core {
 
     /// The answer to a request is the outcome, with attributes as this mount must show them.
     pub(super) fn op_answered(&mut self, op: OpId, answer: Result<Response, Error>) {
-        let outcome = answer.map(|response| match response {
+        let outcome = self.outcome_of(op, answer);
+        self.finish(op, outcome);
+    }
+
+    pub(super) fn outcome_of(&mut self, op: OpId, answer: Result<Response, Error>) -> Result<Answer, Error> {
+        answer.map(|response| match response {
             Response::Read(mut response) => {
                 self.files.see_read(&mut response);
                 self.see_name(op, &response);
@@ -241,8 +263,7 @@ impl Core {
                 self.files.see_mutated(&mut response);
                 Answer::Mutated(response)
             }
-        });
-        self.finish(op, outcome);
+        })
     }
 
     fn begin_question(&mut self, op: OpId, question: read_request::Op) {
@@ -250,12 +271,13 @@ impl Core {
             read_request::Op::Lookup(lookup) => Some((lookup.parent, lookup.name.clone())),
             _ => None,
         };
-        let id = self.ask(question, Asker::Op(op));
-        let state = match name {
-            Some((parent, name)) => State::LookingUp(id, Name { parent: InodeId(parent), name }),
-            None => State::Asked(id),
-        };
-        self.set(op, state);
+        let name = name.map(|(parent, name)| Name { parent: InodeId(parent), name });
+        let cached = self.cached(&question);
+        let id = cached.is_none().then(|| self.ask(question, Asker::Op(op)));
+        self.set(op, State::Asked(id, name));
+        if let Some(answer) = cached {
+            self.op_answered(op, answer.map(|response| Response::Read(Box::new(response))));
+        }
     }
 
     /// Remembers the name that a lookup found a file by.
@@ -264,17 +286,17 @@ impl Core {
             return;
         };
         let state = self.operations.get_mut(&op).map(|operation| &mut operation.state);
-        if let Some(State::LookingUp(_, name)) = state {
+        if let Some(State::Asked(_, Some(name))) = state {
             let name = Name { parent: name.parent, name: std::mem::take(&mut name.name) };
             self.looked_up.add(InodeId(attributes.inode), name);
         }
     }
 
-    /// Tells open inodes of changes whose answers bring no attributes.
+    /// Tells open inodes what the answer to a change will not.
     fn foresee(&mut self, change: &mutation::Op) {
         match change {
-            mutation::Op::SetXattr(set) => {
-                self.files.inode(InodeId(set.inode)).into_iter().for_each(|inode| inode.spoil())
+            mutation::Op::SetAttr(set) if set.size_bytes.is_some() => {
+                self.files.inode(InodeId(set.inode)).into_iter().for_each(|inode| inode.was_truncated = true)
             }
             mutation::Op::NoteAccesses(noted) => {
                 for access in &noted.accesses {
@@ -291,7 +313,7 @@ impl Core {
     fn begin_mutation(&mut self, op: OpId, change: mutation::Op) {
         self.foresee(&change);
         let id = self.mutate(change, Asker::Op(op));
-        self.set(op, State::Asked(id));
+        self.set(op, State::Asked(Some(id), None));
     }
 
     /// Waits until everything written to the inode before has ended.
@@ -302,6 +324,10 @@ impl Core {
         if left == 0 {
             self.after_flush(op);
         }
+    }
+
+    pub(super) fn flush_for_close(&mut self, op: OpId, inode: InodeId, then: Then) {
+        if self.outlasts_close(inode) { self.go_on(op, then) } else { self.flush(op, inode, then) }
     }
 
     /// Has the operation told when the inode's generations have ended; 0 if they have, else 1.
@@ -334,10 +360,37 @@ impl Core {
         }
     }
 
+    pub(super) fn take_state(&mut self, op: OpId) -> Option<State> {
+        Some(std::mem::replace(&mut self.operations.get_mut(&op)?.state, State::Starting))
+    }
+
     fn after_flush(&mut self, op: OpId) {
-        let Some(operation) = self.operations.get_mut(&op) else { return };
-        let State::Flushing { then, .. } = std::mem::replace(&mut operation.state, State::Starting) else { return };
+        let Some(State::Flushing { then, .. }) = self.take_state(op) else { return };
         match then {
+            Then::Written(inode, _) => self.settle(op, inode, then),
+            Then::Report { handle, .. } => {
+                let inode = self.files.file(handle).map_or(InodeId(0), |file| file.inode);
+                self.settle(op, inode, then);
+            }
+            then => self.go_on(op, then),
+        }
+    }
+
+    pub(super) fn go_on(&mut self, op: OpId, then: Then) {
+        match then {
+            Then::Answer(outcome) => self.finish(op, outcome),
+            Then::Written(inode, losses_count) => {
+                let hit = self.files.get(inode).filter(|state| state.losses_count > losses_count);
+                let error = hit.map(|state| {
+                    state.loss.as_ref().map_or(Error::WriteLost("see the log".into()), |loss| loss.error.clone())
+                });
+                self.finish(op, error.map_or(Ok(Answer::WrittenThrough), Err));
+            }
+            Then::Plan(inode, state) => self.plan_anew(op, inode, *state),
+            Then::Secured(inode) => {
+                let unheard = self.files.hear(inode);
+                self.finish(op, unheard.map_or(Ok(Answer::Done), Err));
+            }
             Then::Nothing => self.finish(op, Ok(Answer::Done)),
             Then::Report { handle, closing } => {
                 let outcome = self.report(handle, closing);
@@ -357,63 +410,5 @@ impl Core {
             return self.files.told_by_close(handle).map_or(Ok(Answer::Done), Err);
         }
         Ok(self.files.tell(handle).map_or(Answer::Done, |error| Answer::Told(handle, error)))
-    }
-
-    /// Changes the inode behind everything that was written to it before (R9).
-    fn begin_barrier(&mut self, op: OpId, inode: InodeId, change: Box<mutation::Op>) {
-        if self.settings.sabotage == Sabotage::BarriersOvertake {
-            return self.begin_change(op, inode, change);
-        }
-        self.flush(op, inode, Then::Change(inode, change));
-    }
-
-    /// Changes the inode when no other change or commit of it is under way (R8, R9).
-    fn begin_change(&mut self, op: OpId, inode: InodeId, change: Box<mutation::Op>) {
-        self.set(op, State::Changing(inode, Some(change)));
-        self.files.changes(inode).waiting.push_back(op);
-        self.next_barrier(inode);
-    }
-
-    fn send_change(&mut self, op: OpId, inode: InodeId) {
-        let change = match self.operations.get_mut(&op).map(|operation| &mut operation.state) {
-            Some(State::Changing(_, change)) => change.take(),
-            _ => None,
-        };
-        match change {
-            Some(change) => drop(self.mutate(*change, Asker::Barrier(op, inode))),
-            None => self.end_barrier(op, inode),
-        }
-    }
-
-    /// Lets the next change of an inode go, if nothing is in its way.
-    pub(super) fn next_barrier(&mut self, id: InodeId) {
-        if self.files.inode(id).is_some_and(|inode| inode.committing) {
-            return;
-        }
-        let changes = self.files.changes(id);
-        if changes.under_way.is_none()
-            && let Some(op) = changes.waiting.pop_front()
-        {
-            changes.under_way = Some(op);
-            self.send_change(op, id);
-        }
-    }
-
-    fn end_barrier(&mut self, op: OpId, inode: InodeId) {
-        let changes = self.files.changes(inode);
-        if changes.under_way == Some(op) {
-            changes.under_way = None;
-            self.next_barrier(inode);
-            self.progressed(inode);
-        }
-        self.files.forget_unchanged(inode);
-    }
-
-    pub(super) fn barrier_answered(&mut self, op: OpId, inode: InodeId, answer: Result<Response, Error>) {
-        if let Err(error) = &answer {
-            self.doubt_after(inode, error);
-        }
-        self.op_answered(op, answer);
-        self.end_barrier(op, inode);
     }
 }

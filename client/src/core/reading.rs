@@ -3,8 +3,9 @@
 
 use super::effects::{Answer, OpId, Reading};
 use super::inode::{Found, Inode};
-use super::operations::State;
+use super::operations::{State, Then};
 use super::readahead::Advice;
+use super::sabotage::Sabotage;
 use super::{Asker, Core, missing};
 use crate::{Error, FileHandle, Whence, WriteAt};
 use holdfast_common::{FileOffset, InodeId};
@@ -36,9 +37,27 @@ impl Core {
         if reading == Reading::Again {
             self.files.change_map(id, Inode::forget_map);
         }
-        self.set(op, State::Planning { handle, offset, length_bytes, advice });
-        self.plan(op);
+        self.note_use(id);
+        let state = State::Planning { handle, offset, length_bytes, advice };
+        if reading == Reading::Ahead
+            || self.knows_content(id)
+            || self.settings.sabotage == Sabotage::UnleasedMapsBelieved
+        {
+            self.set(op, state);
+            self.plan(op);
+        } else {
+            // Own data that is under way may be older than what another mount has written over it.
+            self.flush(op, id, Then::Plan(id, Box::new(state)));
+        }
         Ok(())
+    }
+
+    /// Without a lease, only a map counts that is asked for after the read began.
+    pub(super) fn plan_anew(&mut self, op: OpId, inode: InodeId, state: State) {
+        if let State::Planning { offset, length_bytes, .. } = state {
+            self.set(op, state);
+            self.ask_map_for(op, inode, offset, length_bytes);
+        }
     }
 
     /// Looks the range up; asks for what is not known of its map.
@@ -101,6 +120,7 @@ impl Core {
             }
         }
         self.files.forget_unused(id);
+        self.trim(id);
     }
 
     pub(super) fn seek_from(
@@ -138,6 +158,13 @@ impl Core {
                     Sought::Nothing => self.finish(op, Err(Error::NoSuchOffset)),
                     Sought::On(at) => self.seek_from(op, handle, offset, whence, at),
                 }
+            }
+            Some(State::Planning { .. }) => {
+                let (Some(attributes), Some(map)) = (response.attr, &response.map) else {
+                    return self.fail(op, missing());
+                };
+                self.files.change_map(InodeId(attributes.inode), |inode| inode.learn_map(attributes, map));
+                self.plan(op);
             }
             Some(State::Writing(_)) => self.exact_charge(op, &response),
             _ => {}

@@ -31,7 +31,8 @@ const FOLLOW_PAUSE: Duration = Duration::from_millis(1);
 #[derive(Clone, Debug)]
 pub(crate) enum Body {
     Mutation(mutation::Op),
-    Question(read_request::Op),
+    /// With [`ReadRequest::list_after`].
+    Question(read_request::Op, Option<u64>),
 }
 
 #[derive(Debug)]
@@ -81,6 +82,8 @@ pub(crate) struct Requests<A> {
     retries: Ascending<(Moment, RequestId)>,
     /// Without a number or a session yet, in their order.
     waiting: VecDeque<RequestId>,
+    /// The mount takes leases.
+    pub(crate) caches: bool,
     sabotage: Sabotage,
 }
 
@@ -94,6 +97,8 @@ enum Verdict {
     Another,
     /// Ask the same one again, after a pause.
     Again,
+    /// Its number is used up: ask again under another one, behind those that wait for theirs.
+    Anew,
 }
 
 fn judge(code: Code, leader: &str) -> Verdict {
@@ -101,6 +106,7 @@ fn judge(code: Code, leader: &str) -> Verdict {
         Code::NotLeader => leader.parse().map_or(Verdict::Another, Verdict::Follow),
         Code::NoSuchVolume | Code::TableStopped => Verdict::Another,
         Code::Unavailable => Verdict::Again,
+        Code::Recalling => Verdict::Anew,
         Code::SessionExpired => Verdict::Expired,
         Code::Ok
         | Code::NotFound
@@ -129,7 +135,7 @@ fn judge(code: Code, leader: &str) -> Verdict {
 /// Whether this lists what is open. It is not sent again: another leader would take an old list for the whole one, and reap what
 /// was opened since, under its predecessor. The next keep-alive asks whether a list is needed.
 fn lists_open(body: &Body) -> bool {
-    matches!(body, Body::Question(read_request::Op::KeepAlive(keep_alive)) if keep_alive.attach)
+    matches!(body, Body::Question(read_request::Op::KeepAlive(keep_alive), _) if keep_alive.attach)
 }
 
 impl Response {
@@ -176,6 +182,7 @@ impl<A> Requests<A> {
             requests: Ascending::default(),
             retries: Ascending::default(),
             waiting: VecDeque::new(),
+            caches: false,
             sabotage,
         }
     }
@@ -239,7 +246,7 @@ impl<A> Requests<A> {
     /// it is answered.
     pub(crate) fn forget_unsent(&mut self, id: RequestId) -> Option<A> {
         let request = self.requests.get(&id)?;
-        let unsent = matches!(request.body, Body::Question(_)) || request.sequence.is_none();
+        let unsent = matches!(request.body, Body::Question(..)) || request.sequence.is_none();
         unsent.then(|| self.remove(id)).flatten().map(|request| request.asker)
     }
 
@@ -324,10 +331,16 @@ impl<A> Requests<A> {
                 acknowledged_below: request.sequence.map_or(0, |own| floor.unwrap_or(own).min(own)),
                 mutation: Some(Mutation { op: Some(op.clone()) }),
                 sent_before: request.attempts > 1,
+                caches: self.caches,
             })),
-            Body::Question(op) => {
-                Wire::Read(Box::new(ReadRequest { volume, incarnation, session, op: Some(op.clone()) }))
-            }
+            Body::Question(op, list_after) => Wire::Read(Box::new(ReadRequest {
+                volume,
+                incarnation,
+                session,
+                op: Some(op.clone()),
+                caches: self.caches,
+                list_after: *list_after,
+            })),
         };
         out.sends.push(Send { attempt, to, request: wire, timeout });
     }
@@ -398,6 +411,12 @@ impl<A> Requests<A> {
                 self.retry_at(id, now + FOLLOW_PAUSE);
             }
             Verdict::Again => self.pause(id, now),
+            Verdict::Anew => {
+                let used = self.requests.get_mut(&id).and_then(|request| request.sequence.take());
+                used.iter().for_each(|sequence| _ = self.outstanding.remove(sequence));
+                self.waiting.push_back(id);
+                self.pump(now, members, out);
+            }
             Verdict::Follow(_) | Verdict::Another => {
                 self.turn_from(asked, members);
                 out.ask_volmgr = true;

@@ -26,13 +26,27 @@ pub enum Sabotage {
     BarriersOvertake,
     /// The session's lease counts from when a keep-alive's answer came, instead of from when it was sent (R20).
     LeaseFromAnswer,
+    /// A grant is taken although a later recall or change has overtaken it.
+    VoidGrantsTaken,
+    /// The cache is believed while an own change of it is under way.
+    OwnChangesUnheeded,
+    /// The cache's validity counts from when a renewal came, instead of from when it was asked for (R19).
+    ValidityFromAnswer,
+    /// A recall is acknowledged before the kernel has dropped its cache.
+    KernelNotAwaited,
+    /// A recall is acknowledged before what was held back is committed.
+    CommitNotAwaited,
+    /// A file without a lease is read by the map from before.
+    UnleasedMapsBelieved,
+    /// A write to a file without a lease returns before it is committed.
+    UnleasedWritesHeld,
     /// A stripe over fewer members keeps its data shards and goes without parity (R13).
     ParityNarrowed,
 }
 
 impl Sabotage {
     /// Every rule that can be broken.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 18] = [
         Self::OlderAnswersBelieved,
         Self::OlderMapsBelieved,
         Self::NewNumberOnRetry,
@@ -43,6 +57,13 @@ impl Sabotage {
         Self::FrozenWrittenUnderNext,
         Self::BarriersOvertake,
         Self::LeaseFromAnswer,
+        Self::VoidGrantsTaken,
+        Self::OwnChangesUnheeded,
+        Self::ValidityFromAnswer,
+        Self::KernelNotAwaited,
+        Self::CommitNotAwaited,
+        Self::UnleasedMapsBelieved,
+        Self::UnleasedWritesHeld,
         Self::ParityNarrowed,
     ];
 }

@@ -73,6 +73,9 @@ impl Core {
         self.forget_keep_alive();
         self.losses += 1;
         self.drop_unflushed();
+        self.drop_all_pages();
+        self.lose_locks();
+        self.enter_term(0);
         // Whether the mutations under way happened will never be known, and others may have written since.
         self.files.inodes().for_each(Inode::doubt);
         let askers = self.requests.end_session();
@@ -99,9 +102,8 @@ impl Core {
     }
 
     fn forget_keep_alive(&mut self) {
-        if let Some(asked) = self.keep_alive.take().and_then(|id| self.requests.forget_unsent(id)) {
-            self.files.end_question(asked.question);
-        }
+        let request = self.keep_alive.take();
+        self.forget_request(request);
     }
 
     /// A sign of life that was sent at that time was answered.
@@ -114,6 +116,7 @@ impl Core {
     pub(super) fn renew(&mut self) {
         if self.session.look(self.now) {
             self.note(Note::SessionUnsure(self.session_id()));
+            self.drop_all_pages();
         }
         if self.keeps_alive() && self.now >= self.keep_alive_at {
             self.send_keep_alive(None);
@@ -151,6 +154,7 @@ impl Core {
         self.session.told(answer.is_ok());
         let Ok(response) = answer else { return };
         self.renewed(sent);
+        self.heed_level(&response);
         self.session.heed_floor(response.floor);
         if self.members.is_behind(response.groups_changes, response.nodes_version) {
             self.ask_groups();
@@ -182,6 +186,7 @@ impl Core {
             Ok(response) => response,
             Err(error) => return self.groups_known(&Err(error)),
         };
+        self.heed_level(&response);
         self.members.learn_groups(response.groups);
         self.members.cursor = (response.next_since, response.next_after_group);
         if response.more_groups {

@@ -1,31 +1,22 @@
-//! Takes data in, and brings chunks to their members.
+//! Takes data in, once there is memory, space and quota for it.
 
 use super::admission::{Granted, charge, is_counted};
 use super::admission::{OVERHEAD_DIVISOR, QUOTA_SLACK_BYTES, SPACE_LEASE, SPACE_SLACK_BYTES, SPACE_TIMEOUT};
-use super::effects::{Answer, Note, OpId, PutChunk, Reserve, WriteId};
+use super::effects::{Answer, OpId, Reserve};
 use super::inode::Freeze;
 use super::operations::{State, Then};
 use super::pending::{PendingWrite, Share, Space};
 use super::sabotage::Sabotage;
-use super::writeback::JobId;
-use super::writes::{self, AfterFull, Ended, Put};
 use super::{Asker, Core};
-use crate::{CallFailed, Error, FileHandle, WriteAt};
+use crate::{Error, FileHandle, WriteAt};
 use bytes::Bytes;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, FILE_BYTES_MAX, PAGE_BYTES};
-use holdfast_common::{ChunkId, FileOffset, GroupId};
-use holdfast_proto::data::{DiskGrant, DiskReservation, PutShardResponse};
-use holdfast_proto::meta::{ChunkRecord, Code, MutateResponse, ReadResponse, ReserveQuota, mutation};
+use holdfast_common::{FileOffset, GroupId};
+use holdfast_proto::data::{DiskGrant, DiskReservation};
+use holdfast_proto::meta::{Code, MutateResponse, ReadResponse, ReserveQuota, mutation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
 
-/// A shard's deadline is 8 times the 99th percentile (R16) within these. The floor is above R16's 50 ms, because one
-/// machine that carries a whole cluster stalls longer than that in a sync without anybody being ill.
-const SHARD_DEADLINE_MIN: Duration = Duration::from_millis(500);
-pub(super) const SHARD_DEADLINE_MAX: Duration = Duration::from_secs(5);
-/// Pause when too few members are usable, or one has too much to do.
-const MEMBERS_PAUSE: Duration = Duration::from_millis(100);
 /// Dirty pieces of one file from which on it is flushed although they do not fill a chunk.
 const DIRTY_PIECES_MAX: usize = COMMIT_EXTENTS_MAX / 2;
 
@@ -57,7 +48,7 @@ impl Core {
         let length = data.len() as u64;
         // Where an append begins in its page is not known yet; it touches as many pages as from the last byte of one.
         let charged_from = match at {
-            WriteAt::Offset(offset) => FileOffset(offset),
+            WriteAt::Offset(offset) | WriteAt::Mapped(offset) => FileOffset(offset),
             WriteAt::End { .. } => FileOffset(u64::from(PAGE_BYTES) - 1),
         };
         if charged_from.0.checked_add(length).is_none_or(|end| end > FILE_BYTES_MAX) {
@@ -324,8 +315,18 @@ impl Core {
             Ok(opened) => opened,
             Err(error) => return self.finish(op, Err(error)),
         };
-        let (id, sync) = (inode.id, file.mode.sync);
-        let offset = inode.offset_of(at);
+        let (id, sync, losses_count) = (inode.id, file.mode.sync, inode.losses_count);
+        let is_held = self.cache.may_hold_back(id) && !inode.is_appending();
+        let is_shared = self.watching.is_on && !is_held && self.settings.sabotage != Sabotage::UnleasedWritesHeld;
+        // It becomes the time of change too, which must rise.
+        let mtime_ns = if is_held { mtime_ns.max(inode.attributes().ctime_ns.saturating_add(1)) } else { mtime_ns };
+        let appends = is_shared && matches!(at, WriteAt::End { .. });
+        if appends {
+            self.freeze(id, Freeze::All);
+        }
+        self.note_use(id);
+        let inode = self.files.inode(id).expect("a handle keeps its inode");
+        let (offset, generation) = (inode.offset_of(at), inode.frozen_through());
         let written = match inode.write(offset, data, mtime_ns, kill_suid_sgid, charge_bytes, now) {
             Ok(written) => written,
             Err(error) => return self.finish(op, Err(error)),
@@ -336,7 +337,10 @@ impl Core {
         if written.first {
             self.dirty.insert((now, id));
         }
-        if is_counted(offset, length as u64, charge_bytes) {
+        if is_shared {
+            self.freeze(id, Freeze::All);
+            self.files.inode(id).into_iter().filter(|_| appends).for_each(|inode| inode.append_from(generation));
+        } else if is_counted(offset, length as u64, charge_bytes) {
             // Which of its pages it was charged for is not known: what is written later goes into other generations.
             self.freeze(id, Freeze::All);
         } else if written.dirty_bytes >= CHUNK_BYTES_MAX as usize || written.pieces_count >= DIRTY_PIECES_MAX {
@@ -345,130 +349,14 @@ impl Core {
         if self.memory.is_pressed() {
             self.freeze_everything();
         }
-        if sync {
+        if matches!(at, WriteAt::Mapped(_)) {
+            self.finish(op, Ok(Answer::Done));
+        } else if is_shared {
+            self.flush(op, id, Then::Written(id, losses_count));
+        } else if sync {
             self.flush(op, id, Then::Report { handle, closing: false });
         } else {
             self.finish(op, Ok(Answer::Done));
-        }
-    }
-
-    /// Starts an attempt at a chunk, or waits for what it lacks.
-    pub(super) fn attempt(&mut self, id: WriteId) {
-        let Some(length_bytes) = self.writes.get(id).map(|write| write.length_bytes) else { return };
-        let Some(chunk) = self.session.next_chunk(self.now) else {
-            self.writes.without_id.insert(id);
-            return self.reserve_chunks();
-        };
-        let code = self.settings.code;
-        let Some(mut stripe) = writes::choose_stripe(&self.members, code, chunk, length_bytes, self.now) else {
-            self.ask_groups();
-            return self.pause_write(id);
-        };
-        let mut parity_shards = u32::from(stripe.geometry.parity_shards());
-        if self.settings.sabotage == Sabotage::ParityNarrowed {
-            parity_shards = stripe.widen(code, length_bytes);
-        }
-        let record = ChunkRecord {
-            chunk: chunk.0,
-            nonce: self.draw(),
-            group: stripe.group.group,
-            epoch: stripe.group.epoch,
-            length_bytes,
-            data_shards: u32::from(stripe.geometry.data_shards()),
-            parity_shards,
-            slots: stripe.members.iter().map(|member| member.slot).collect::<Vec<u8>>().into(),
-            shard_length_bytes: stripe.geometry.shard_length_bytes(),
-        };
-        let pieces = self.writes.get(id).map(|write| write.pieces.clone()).unwrap_or_default();
-        let mut awaited = stripe.members.clone();
-        if self.settings.sabotage == Sabotage::CommitsBeforeDurable {
-            awaited.truncate(1);
-        }
-        self.writes.put(id, record.clone(), awaited);
-        self.out.puts.push(PutChunk {
-            write: id,
-            record,
-            geometry: stripe.geometry,
-            members: stripe.members,
-            pieces,
-            session: self.session_id(),
-            timeout: (self.put_latency.estimate() * 8).clamp(SHARD_DEADLINE_MIN, SHARD_DEADLINE_MAX),
-        });
-    }
-
-    pub(super) fn resume_writes(&mut self) {
-        while let Some((at, id)) = self.writes.paused.first().copied().filter(|(at, _)| *at <= self.now) {
-            self.writes.paused.remove(&(at, id));
-            self.attempt(id);
-        }
-    }
-
-    /// The next attempt waits: for members, or for room.
-    fn pause_write(&mut self, id: WriteId) {
-        self.writes.paused.insert((self.now + MEMBERS_PAUSE, id));
-    }
-
-    /// Goes on with a write whose attempt met a full disk. What is out of reach is waited for, not taken for full.
-    fn go_on_without_full(&mut self, id: WriteId, job: JobId) {
-        let least = 1 + usize::from(self.settings.code.m());
-        let (members, now) = (&self.members, self.now);
-        let is_ignored = self.settings.sabotage == Sabotage::RoomElsewhereIgnored;
-        match self.writes.after_full(id, |full| !is_ignored && members.have_room(least, full, now)) {
-            AfterFull::Again => self.attempt(id),
-            AfterFull::Later => self.pause_write(id),
-            AfterFull::Lost => self.lose_job(job, &Error::NoSpace),
-        }
-    }
-
-    /// Takes note of a member's answer at once: others know it before the slowest has answered.
-    pub(super) fn put_answered(
-        &mut self,
-        id: WriteId,
-        chunk: ChunkId,
-        shard: u8,
-        elapsed: Duration,
-        answer: &Result<PutShardResponse, CallFailed>,
-    ) {
-        let Some(member) = self.writes.awaited(id, chunk, shard) else { return };
-        let said = writes::judge(answer);
-        match said {
-            Put::Stored => {
-                self.put_latency.add(elapsed);
-                self.members.works(member.disk);
-            }
-            Put::Full => self.members.full(member.disk, self.now),
-            Put::Failed => {
-                if answer.is_err() {
-                    self.put_latency.add(elapsed);
-                }
-                self.members.failed(member.disk, self.now);
-            }
-            Put::BelowFloor => self.session.leave_chunks(),
-            Put::Misplaced => self.ask_groups(),
-            Put::Busy => {}
-        }
-        if said != Put::Stored {
-            let detail = answer.as_ref().map_or_else(ToString::to_string, |response| response.detail.clone());
-            self.note(Note::Again(format!(
-                "chunk {chunk}, disk {} at {}: {said:?} {detail}",
-                member.disk, member.address
-            )));
-        }
-        let (job, index) = match self.writes.get(id) {
-            Some(write) => (write.job, write.index),
-            None => return,
-        };
-        match self.writes.answered(id, shard, said) {
-            None => {}
-            Some(Ended::Written(record)) => self.chunk_written(job, index, record),
-            Some(Ended::Burnt(Put::Full)) => self.go_on_without_full(id, job),
-            Some(Ended::Burnt(Put::Busy | Put::Misplaced)) => self.pause_write(id),
-            Some(Ended::Burnt(Put::Stored | Put::Failed | Put::BelowFloor)) => {
-                if self.settings.sabotage == Sabotage::BurntChunkUsedAgain {
-                    self.session.use_again(chunk);
-                }
-                self.attempt(id);
-            }
         }
     }
 }

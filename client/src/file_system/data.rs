@@ -5,16 +5,21 @@ use super::{FileHandle, FileSystem, attributes_of, missing};
 use crate::chunk_reader::ChunkRange;
 use crate::core::effects::{Answer, Call, Input, PlanPiece, Reading};
 use crate::core::readahead::Advice;
+use crate::kernel::Invalidation;
+use crate::runtime::Work;
 use crate::{Attributes, Error, FallocateMode, NewMode, NewNode, OpenMode, Whence, WriteAt};
 use bytes::Bytes;
-use holdfast_common::limits::FILE_BYTES_MAX;
+use holdfast_common::limits::{FILE_BYTES_MAX, SESSION_LEASE_MS};
 use holdfast_common::{FileOffset, InodeId, Owner};
+use holdfast_proto::lease::LockAction;
 use holdfast_proto::meta::{Code, CopyRange, CreateNode, Fallocate, FallocateMode as ProtoMode, mutation};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// Times a read starts over because the map changed under it, or too few members answered.
 const READ_ATTEMPTS_MAX: u32 = 5;
+/// A read starts over no later than this. It holds a page's lock, for which a recall may wait, and the leader's patience ends (R20).
+const READ_AGAIN_WITHIN: Duration = Duration::from_millis(SESSION_LEASE_MS as u64);
 /// Pause before the third time, when a fresh map alone did not help; each next one is four times as long.
 const READ_PAUSE: Duration = Duration::from_millis(100);
 
@@ -86,6 +91,8 @@ impl FileSystem {
     pub async fn read(&self, handle: FileHandle, offset: u64, length_bytes: u32) -> Result<Vec<Bytes>, Error> {
         let mut reading = Reading::Wanted;
         let mut sequential = false;
+        let runtime = &self.mounted.shell.runtime;
+        let last_start = runtime.now() + READ_AGAIN_WITHIN;
         for attempt in 1.. {
             let (pieces, advice) = self.plan(handle, FileOffset(offset), u64::from(length_bytes), reading).await?;
             if reading == Reading::Wanted {
@@ -94,14 +101,14 @@ impl FileSystem {
             }
             match self.mounted.reader.read(&chunk_ranges(&pieces), sequential).await {
                 // The chunk may have been freed since its place was learnt (R5).
-                Err(Error::Unreadable(reason)) if attempt < READ_ATTEMPTS_MAX => {
+                Err(Error::Unreadable(reason)) if attempt < READ_ATTEMPTS_MAX && runtime.now() < last_start => {
                     tracing::debug!(?handle, reason, "a read starts over with a fresh map");
                     self.mounted.shell.put_in(Input::DoubtGroups);
                     reading = Reading::Again;
                     if attempt > 1 {
                         // Groups are being asked for, or a member comes back.
                         let pause = READ_PAUSE * 4u32.pow(attempt - 2);
-                        self.mounted.shell.runtime.sleep(pause).await;
+                        runtime.sleep(pause).await;
                     }
                 }
                 other => return Ok(put_together(pieces, other?)),
@@ -139,11 +146,31 @@ impl FileSystem {
         let call = Call::Write { handle, at, data, mtime_ns, kill_suid_sgid };
         match self.run(call).await? {
             Answer::Told(_, error) => Err(error),
+            Answer::WrittenThrough => {
+                let (mode, Attributes { inode, .. }) = self.open_file(handle)?;
+                if mode.append && matches!(at, WriteAt::End { .. }) {
+                    // It has landed where the kernel does not expect it.
+                    self.invalidate(Invalidation::Pages(inode)).await;
+                } else {
+                    // Not waited for: the write itself may hold the lock of a page.
+                    self.mounted.shell.runtime.spawn(self.invalidate(Invalidation::Overwritten(inode)));
+                }
+                Ok(())
+            }
             _ => Ok(()),
         }
     }
 
-    /// At each close(2): everything written becomes visible to other mounts; tells of a lost write, and leaves it to be told
+    fn invalidate(&self, what: Invalidation) -> Work {
+        let dropping = self.mounted.shell.kernel.get().and_then(Weak::upgrade).map(|kernel| kernel.invalidate(what));
+        Box::pin(async move {
+            if let Some(dropping) = dropping {
+                dropping.await;
+            }
+        })
+    }
+
+    /// At each close(2): commits what may not be held back; tells of a lost write, and leaves it to be told
     /// by fsync(2), because a close is often ignored (R22).
     pub async fn flush(&self, handle: FileHandle) -> Result<(), Error> {
         self.run(Call::Flush { handle, closing: true }).await.map(|_| ())
@@ -158,9 +185,10 @@ impl FileSystem {
         }
     }
 
-    /// The last close. The handle is gone after it.
+    /// The last close. The handle and its locks are gone after it.
     pub async fn release(&self, handle: FileHandle) -> Result<(), Error> {
-        self.run(Call::Release { handle }).await.map(|_| ())
+        let unlocked = self.tell_of_handle(LockAction::Release, self.open_file(handle)?.1.inode, handle).await;
+        self.run(Call::Release { handle }).await.and(unlocked)
     }
 
     /// fallocate(2).
@@ -194,7 +222,12 @@ impl FileSystem {
                 available_bytes: None,
                 kill_suid_sgid,
             };
-            let covered_bytes = self.change_after_writes(inode, mutation::Op::Fallocate(op)).await?.covered_bytes;
+            let changed = self.change_after_writes(inode, mutation::Op::Fallocate(op)).await;
+            if changed.is_err() && at > offset {
+                // The kernel drops its pages only after a success.
+                self.mounted.shell.runtime.spawn(self.invalidate(Invalidation::Pages(inode)));
+            }
+            let covered_bytes = changed?.covered_bytes;
             if covered_bytes == 0 || covered_bytes >= length_bytes {
                 return Ok(());
             }
@@ -213,6 +246,7 @@ impl FileSystem {
     ) -> Result<u64, Error> {
         let inode = self.mounted.shell.with(|core, _| core.open_for_writing(to.0))?;
         let from_inode = self.open_file(from.0)?.1.inode.0;
+        self.run(Call::Commit(InodeId(from_inode))).await?;
         self.flush(from.0).await?;
         let op =
             CopyRange { inode: inode.0, offset: to.1, from_inode, from_offset: from.1, length_bytes, kill_suid_sgid };

@@ -1,6 +1,7 @@
 //! Operations on names and attributes: one request each.
 
 use super::{FileSystem, attributes_of, kind_of, missing, shown};
+use crate::core::effects::Call;
 use crate::{
     Attributes, DirectoryEntry, DirectoryPage, Error, NewMode, NewNode, RenameMode, SetAttributes, SetTime, XattrMode,
 };
@@ -9,7 +10,7 @@ use holdfast_common::limits::{ACCESSES_MAX, CAPABILITY_XATTR};
 use holdfast_common::{AclKind, InodeFlags, InodeId, Owner};
 use holdfast_proto::meta::{
     Access, Code, CreateNode, GetAttr, GetXattr, Kind, Link, ListXattr, Lookup, NoteAccesses, Protect, ReadDirectory,
-    ReadLink, RemoveXattr, Rename, SetAcl, SetAttr, SetXattr, Unlink, Walk, Whiteout, mutation, read_request,
+    ReadLink, RemoveXattr, Rename, SetAcl, SetAttr, SetXattr, Unlink, Whiteout, mutation, read_request,
 };
 
 /// Namespaces of extended attributes; Linux knows no others that a file system keeps.
@@ -58,22 +59,6 @@ impl FileSystem {
     /// An inode's attributes.
     pub async fn get_attributes(&self, inode: InodeId) -> Result<Attributes, Error> {
         shown(self.ask(read_request::Op::GetAttr(GetAttr { inode: inode.0 })).await?.attr)
-    }
-
-    /// Attributes of a file that this mount created a moment ago and has open, with what it wrote since. None if
-    /// anybody is known to have changed it.
-    #[must_use]
-    pub fn created_attributes(&self, inode: InodeId) -> Option<Attributes> {
-        let attributes = self.mounted.shell.with(|core, now| core.created_attributes(inode, now))?;
-        attributes_of(&attributes).ok()
-    }
-
-    /// An inode's attributes, and those of the directories that names lead to, each looked up in the one before: up to the
-    /// first name that leads to none, at most `WALK_NAMES_MAX`. All as they were at one moment of this call.
-    pub async fn walk(&self, start: InodeId, names: Vec<Bytes>) -> Result<(Attributes, Vec<Attributes>), Error> {
-        let response = self.ask(read_request::Op::Walk(Walk { inode: start.0, names })).await?;
-        let walked = response.walked.into_iter().map(|attr| shown(Some(attr))).collect::<Result<_, _>>()?;
-        Ok((shown(response.attr)?, walked))
     }
 
     /// Changes attributes; truncates if the size is among them.
@@ -156,7 +141,8 @@ impl FileSystem {
         self.mutate(mutation::Op::Unlink(op)).await.map(|_| ())
     }
 
-    /// Moves a name.
+    /// Moves a name. A file that takes the place of another one is committed first, so that a crash leaves one of the two. If
+    /// a write of it was lost unheard, the rename fails with that error.
     pub async fn rename(
         &self,
         parent: InodeId,
@@ -165,6 +151,12 @@ impl FileSystem {
         new_name: &[u8],
         mode: RenameMode,
     ) -> Result<(), Error> {
+        if self.mounted.shell.with(|core, _| core.holds_back()) {
+            self.secure((parent, name), (new_parent, new_name)).await?;
+            if mode == RenameMode::Exchange {
+                self.secure((new_parent, new_name), (parent, name)).await?;
+            }
+        }
         let op = Rename {
             parent: parent.0,
             name: name_of(name),
@@ -178,6 +170,20 @@ impl FileSystem {
             },
         };
         self.mutate(mutation::Op::Rename(op)).await.map(|_| ())
+    }
+
+    /// Commits the file of one name, if there is something under the other.
+    async fn secure(&self, from: (InodeId, &[u8]), to: (InodeId, &[u8])) -> Result<(), Error> {
+        let find = async |(parent, name)| match self.lookup(parent, name).await {
+            // The rename says what is wrong with it.
+            Err(Error::Refused { .. }) => Ok(None),
+            found => found.map(|found| Some(found.inode)),
+        };
+        let moved = find(from).await?.filter(|inode| self.mounted.shell.with(|core, _| core.is_insecure(*inode)));
+        match moved {
+            Some(inode) if find(to).await?.is_some() => self.run(Call::Secure(inode)).await.map(drop),
+            _ => Ok(()),
+        }
     }
 
     /// Up to `max_entries` entries behind the cookie (0: from the start).
@@ -208,12 +214,8 @@ impl FileSystem {
         })
     }
 
-    /// An extended attribute's value. That a file just created has no capability is answered from memory, because the
-    /// kernel asks before the first write to every file; a commit removes one that another mount sets meanwhile.
+    /// An extended attribute's value.
     pub async fn get_xattr(&self, inode: InodeId, name: &[u8]) -> Result<Bytes, Error> {
-        if name == CAPABILITY_XATTR && self.created_attributes(inode).is_some() {
-            return Err(Error::Refused { code: Code::NoData, detail: "just created".to_owned() });
-        }
         let op = GetXattr { inode: inode.0, name: name_of(name) };
         Ok(self.ask(read_request::Op::GetXattr(op)).await?.value)
     }

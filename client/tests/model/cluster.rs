@@ -306,18 +306,12 @@ impl State {
                 response.nodes = nodes;
                 self.say_versions(&mut response);
             }
-            Question::ListChunks(_) | Question::CheckTable(_) | Question::FindFiles(_) | Question::ListSessions(_) => {
-                return Err(Code::Invalid);
-            }
             Question::KeepAlive(_) => {
                 self.check_session(request.session)?;
                 response.floor = table.floor().0;
                 self.say_versions(&mut response);
             }
-            Question::Walk(op) => {
-                response.attr = Some(table.get_attr(InodeId(op.inode))?);
-                response.walked = table.walk(InodeId(op.inode), &op.names);
-            }
+            _ => return Err(Code::Invalid),
         }
         Ok(response)
     }

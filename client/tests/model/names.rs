@@ -156,14 +156,12 @@ fn extended_attributes_are_made_replaced_listed_and_removed() {
 
 /// The kernel asks before the first write to every file; a wrong answer would leave a capability on a changed program.
 #[test]
-fn capabilities_are_known_without_asking_of_a_new_file_only_and_set_behind_what_was_written() {
+fn a_capability_is_set_behind_what_was_written_and_taken_by_the_next_write() {
     in_virtual_time(async {
         let cluster = Cluster::new(84, 0);
         let (fs, other) = (mount(&cluster, "a").await, mount(&cluster, "b").await);
         let (inode, handle) = create(&fs, "program").await;
-        cluster.state().headless = true;
-        assert_eq!(errno(fs.get_xattr(inode, CAPABILITY_XATTR).await), libc::ENODATA, "nobody was asked");
-        cluster.state().headless = false;
+        assert_eq!(errno(fs.get_xattr(inode, CAPABILITY_XATTR).await), libc::ENODATA);
         write(&fs, handle, 0, "code").await.unwrap();
         fs.set_xattr(inode, CAPABILITY_XATTR, "cap".into(), XattrMode::Any).await.unwrap();
         assert_eq!(fs.get_xattr(inode, CAPABILITY_XATTR).await.unwrap(), "cap", "the commit came before it");
@@ -258,29 +256,6 @@ fn a_range_that_is_allocated_punched_or_zeroed_reads_as_zeros_and_moves_the_end_
         let beyond = fs.fallocate(handle, FILE_BYTES_MAX, 1, FallocateMode::PunchHole, false).await;
         assert_eq!(beyond, Err(Error::FileTooLarge));
         cluster.state().table.check().unwrap();
-    });
-}
-
-#[test]
-fn a_walk_goes_as_far_as_there_are_directories() {
-    in_virtual_time(async {
-        let cluster = Cluster::new(88, 0);
-        let fs = mount(&cluster, "a").await;
-        let upper = directory(&fs, ROOT, "upper").await;
-        let lower = directory(&fs, upper, "lower").await;
-        fs.create_node(lower, b"file", NewNode::File, 0o644, Owner::ROOT).await.unwrap();
-        for (path, wanted) in [
-            (vec!["upper", "lower"], vec![upper, lower]),
-            (vec!["upper", "lower", "file", "more"], vec![upper, lower]),
-            (vec!["upper", "none", "lower"], vec![upper]),
-            (vec![], vec![]),
-        ] {
-            let asked = path.iter().map(|name| Bytes::from(name.to_string())).collect();
-            let (start, walked) = fs.walk(ROOT, asked).await.unwrap();
-            let inodes: Vec<_> = walked.iter().map(|attributes| attributes.inode).collect();
-            assert_eq!((start.inode, inodes), (ROOT, wanted), "{path:?}");
-        }
-        assert_eq!(errno(fs.walk(InodeId(999), Vec::new()).await), libc::ESTALE);
     });
 }
 

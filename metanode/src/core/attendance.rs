@@ -4,6 +4,7 @@
 //! Nothing of it is replicated. A new leader knows nobody's open files until every session has attached in its term
 //! with its whole list; until then it reaps no orphan (docs/decisions/0003-open-files-are-soft-state.md).
 
+use super::leases::Leases;
 use crate::sabotage::Sabotage;
 use holdfast_common::limits::SESSION_LEASE_MS;
 use holdfast_common::{DiskId, InodeId, SessionId, Term};
@@ -63,19 +64,23 @@ pub(crate) struct Attendance {
     seen: BTreeMap<InodeId, u64>,
     /// Orphans whose reaping is proposed: nobody may open them any more.
     reaping: BTreeSet<InodeId>,
+    /// Sessions that leave recalls unanswered: no sign of life counts (R20).
+    pub(crate) shunned: BTreeSet<SessionId>,
+    /// They follow the term by themselves, behind a read barrier.
+    pub(crate) leases: Leases,
     sabotage: Sabotage,
 }
 
 impl Attendance {
     pub(crate) fn sabotaged(sabotage: Sabotage) -> Self {
-        Self { sabotage, ..Self::default() }
+        Self { sabotage, leases: Leases::sabotaged(sabotage), ..Self::default() }
     }
 
     /// Follows the table's sessions, ascending; in a new term all must attach again.
     pub(crate) fn follow(&mut self, term: Term, sessions: &[SessionId], now_ms: u64) {
         if term > self.term {
-            let creates = std::mem::take(&mut self.creates);
-            *self = Self { term, creates, next_create: self.next_create, ..Self::sabotaged(self.sabotage) };
+            let (creates, leases) = (std::mem::take(&mut self.creates), std::mem::take(&mut self.leases));
+            *self = Self { term, creates, leases, next_create: self.next_create, ..Self::sabotaged(self.sabotage) };
         }
         sessions.iter().for_each(|session| self.meet(*session, now_ms));
         let gone: Vec<SessionId> =
@@ -108,7 +113,7 @@ impl Attendance {
     }
 
     pub(crate) fn renew(&mut self, session: SessionId, now_ms: u64) {
-        if let Some(attendee) = self.sessions.get_mut(&session) {
+        if let Some(attendee) = self.sessions.get_mut(&session).filter(|_| !self.shunned.contains(&session)) {
             attendee.renewed_ms = now_ms;
         }
     }
@@ -124,7 +129,8 @@ impl Attendance {
     ) -> Option<bool> {
         self.meet(session, now_ms);
         let kept = self.sabotage == Sabotage::EndingSessionsRenewed;
-        if self.sessions.get(&session).is_some_and(|attendee| attendee.ending) && !kept {
+        let is_ending = self.sessions.get(&session).is_some_and(|attendee| attendee.ending) && !kept;
+        if is_ending || self.shunned.contains(&session) {
             return None;
         }
         self.renew(session, now_ms);
@@ -219,14 +225,18 @@ impl Attendance {
         for inode in orphans {
             let next_create = self.next_create + 1;
             let first_later = *self.seen.entry(*inode).or_insert(next_create);
-            let is_open = self.open_counts.contains_key(inode) && self.sabotage != Sabotage::OpenFilesReaped;
-            if all_attached && oldest_create >= first_later && !is_open {
+            if all_attached && oldest_create >= first_later && !self.is_open(*inode) {
                 self.seen.remove(inode);
                 self.reaping.insert(*inode);
                 chosen.push(inode.0);
             }
         }
         chosen
+    }
+
+    /// Whether a session has told that it has the inode open. An open under a lease is not told.
+    pub(crate) fn is_open(&self, inode: InodeId) -> bool {
+        self.open_counts.contains_key(&inode) && self.sabotage != Sabotage::OpenFilesReaped
     }
 
     /// An inode got a name. If it was an orphan, it counts as a new one when it loses that again.
@@ -377,30 +387,30 @@ mod tests {
     fn a_silent_session_expires_after_its_lease_and_a_tenth() {
         let mut attendance = led();
         attendance.renew(B, 1000);
-        for now_ms in (0..=33_000).step_by(500) {
+        for now_ms in (0..=11_000).step_by(500) {
             assert!(attendance.silent(now_ms).is_empty());
         }
-        assert_eq!(attendance.silent(33_001), [A.0]);
-        assert_eq!(attendance.silent(34_001), [A.0, B.0]);
+        assert_eq!(attendance.silent(11_001), [A.0]);
+        assert_eq!(attendance.silent(12_001), [A.0, B.0]);
     }
 
     /// Interleaving: the leader proposes the expiry, a keep-alive passes the read barrier, the expiry is applied.
     #[test]
     fn a_session_whose_expiry_is_under_way_is_not_renewed() {
         let mut attendance = led();
-        for now_ms in (0..=33_500).step_by(500) {
+        for now_ms in (0..=11_500).step_by(500) {
             attendance.renew(B, now_ms);
             attendance.silent(now_ms);
         }
-        assert_eq!(attendance.keep_alive(A, &[], None, 33_501), None);
-        assert_eq!(attendance.keep_alive(B, &[], None, 33_501), Some(false), "this one was heard");
+        assert_eq!(attendance.keep_alive(A, &[], None, 11_501), None);
+        assert_eq!(attendance.keep_alive(B, &[], None, 11_501), Some(false), "this one was heard");
         // Nothing that it sends changes that.
-        attendance.renew(A, 33_501);
-        assert_eq!(attendance.keep_alive(A, &[], listed(&[]), 33_502), None);
-        assert_eq!(attendance.silent(33_503), [A.0], "the entry may have been lost");
-        attendance.follow(Term(3), &[B], 33_504);
-        attendance.follow(Term(3), &[A, B], 33_505);
-        assert_eq!(attendance.keep_alive(A, &[], None, 33_506), Some(true), "another life");
+        attendance.renew(A, 11_501);
+        assert_eq!(attendance.keep_alive(A, &[], listed(&[]), 11_502), None);
+        assert_eq!(attendance.silent(11_503), [A.0], "the entry may have been lost");
+        attendance.follow(Term(3), &[B], 11_504);
+        attendance.follow(Term(3), &[A, B], 11_505);
+        assert_eq!(attendance.keep_alive(A, &[], None, 11_506), Some(true), "another life");
     }
 
     #[test]
@@ -408,10 +418,10 @@ mod tests {
         let mut attendance = led();
         assert!(attendance.silent(500).is_empty());
         assert!(attendance.silent(100_000).is_empty());
-        for now_ms in (100_500..=132_500).step_by(500) {
+        for now_ms in (100_500..=110_500).step_by(500) {
             assert!(attendance.silent(now_ms).is_empty(), "{now_ms}");
         }
-        assert_eq!(attendance.silent(132_501), [A.0, B.0]);
+        assert_eq!(attendance.silent(110_501), [A.0, B.0]);
     }
 
     /// Each rule that a simulation may break is broken by it.

@@ -1,15 +1,16 @@
 //! Mutations: what the leader checks, stamps and notes before it proposes, and what it notes and answers then. Between
-//! [`begin`] and [`end`] lies the proposal; however the request ends, [`let_go`] comes last.
+//! [`admit`] and [`conclude`] lies the proposal, which is followed to its end whoever waits.
 
 use super::NotLed;
 use super::attendance::CreateTicket;
 use super::command::{self, Place};
 use super::known::Known;
+use super::leases::{Claim, Waited};
 use super::view::View;
 use crate::table::{Table, frees, is_leader_only, refusal};
 use bytes::Bytes;
 use holdfast_common::{Incarnation, InodeId, NodeId, SessionId};
-use holdfast_consensus::ProposeError;
+use holdfast_consensus::{ProposeError, ReadError};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateRequest, MutateResponse, Refuse};
 use prost::Message;
@@ -48,8 +49,76 @@ fn not_leader(leader: Option<NodeId>, known: &Known) -> MutateResponse {
     MutateResponse { leader, ..refusal(Code::NotLeader) }
 }
 
+/// A client's operation between its proposal and its answer.
+#[derive(Debug)]
+pub(crate) struct Proposed {
+    pub(crate) note: Note,
+    claim: Claim,
+}
+
+/// Tries a request behind a read barrier, and takes it if it can be proposed. Nothing while leases are in its way.
+pub(crate) fn admit(
+    view: &mut impl View,
+    request: &mut MutateRequest,
+    barrier: Result<(), ReadError>,
+    waited: Waited,
+) -> Result<Option<(Entry, Proposed)>, Box<MutateResponse>> {
+    let refuse = |code| Box::new(refusal(code));
+    barrier.map_err(|error| match error {
+        ReadError::NotLeader { leader } => Box::new(view.known(|known| not_leader(leader, known))),
+        ReadError::Overloaded => refuse(Code::Unavailable),
+        ReadError::Stopped => refuse(Code::TableStopped),
+    })?;
+    let op = request.mutation.as_ref().and_then(|mutation| mutation.op.as_ref());
+    let op = op.filter(|op| !is_leader_only(op)).ok_or_else(|| refuse(Code::Invalid))?;
+    let (session, term) = (SessionId(request.session), view.term());
+    let is_served = view.leases(|leases| {
+        let must_attach = request.caches && leases.table.has_session(session) && !matches!(op, Op::CloseSession(_));
+        leases.lead(term) && (!must_attach || leases.is_attached(session))
+    });
+    let (claim, refusal) = match is_served.then(|| view.leases(|leases| leases.claim(session, op))).flatten() {
+        Some(claim) => (claim, None),
+        None if !waited.is_over() => return Ok(None),
+        // Its sequence number is used up by an entry. Requests that wait would else take all of a session's numbers, also from the
+        // commits that others wait for (R17).
+        None if is_served && request.caches => {
+            let refusal = command::encode(view, Op::Refuse(Refuse { is_recalling: true }), place_of(request));
+            (view.leases(|leases| leases.claim_refusal(session, op)), Some(refusal))
+        }
+        None => return Err(refuse(Code::Unavailable)),
+    };
+    match begin(view, std::mem::take(request)) {
+        Ok((entry, note)) => {
+            Ok(Some((refusal.map_or(entry, |command| Entry { command, refusal: None }), Proposed { note, claim })))
+        }
+        Err(code) => {
+            view.leases(|leases| leases.conclude(claim, None));
+            Err(refuse(code))
+        }
+    }
+}
+
+/// Makes the client's answer from the outcome of the proposal.
+pub(crate) fn conclude(
+    view: &mut impl View,
+    proposed: Proposed,
+    outcome: Result<Bytes, ProposeError>,
+) -> MutateResponse {
+    let is_applied = outcome.is_ok();
+    let mut response = end(view, &proposed.note, outcome);
+    let is_executed = is_applied && response.code() != Code::Recalling;
+    response.grants = view.leases(|leases| leases.conclude(proposed.claim, is_executed.then_some(&response)));
+    let_go(view, &proposed.note);
+    response
+}
+
+fn place_of(request: &MutateRequest) -> Place {
+    Place { session: request.session, sequence: request.sequence, acknowledged_below: request.acknowledged_below }
+}
+
 /// Prepares the entry to propose for a client, and the note for when it is answered.
-pub(crate) fn begin(view: &mut impl View, request: MutateRequest) -> Result<(Entry, Note), Code> {
+fn begin(view: &mut impl View, request: MutateRequest) -> Result<(Entry, Note), Code> {
+    let place = place_of(&request);
     let op = request.mutation.and_then(|mutation| mutation.op);
     let mut op = op.filter(|op| !is_leader_only(op) && !matches!(op, Op::Refuse(_))).ok_or(Code::Invalid)?;
     view.table(|table| {
@@ -61,36 +130,30 @@ pub(crate) fn begin(view: &mut impl View, request: MutateRequest) -> Result<(Ent
         table.check_level(&op)
     })?;
     let note = note_before(view, &op, SessionId(request.session));
-    let place =
-        Place { session: request.session, sequence: request.sequence, acknowledged_below: request.acknowledged_below };
     let may_wait = request.sent_before && !frees(&op) && request.session != 0;
     let has_refusal = may_wait && view.table(|table| table.feature_level() >= 5);
-    let refusal = has_refusal.then(|| command::encode(view, Op::Refuse(Refuse {}), place));
+    let refusal = has_refusal.then(|| command::encode(view, Op::Refuse(Refuse::default()), place));
     Ok((Entry { command: command::encode(view, op, place), refusal }, note))
 }
 
-/// Notes what the operation did, and makes the client's answer: as apply encoded it, or a refusal.
-pub(crate) fn end(
-    view: &mut impl View,
-    note: &Note,
-    answer: Result<Bytes, ProposeError>,
-) -> Result<Bytes, Box<MutateResponse>> {
-    let refuse = |code| Box::new(refusal(code));
+/// Notes what the operation did, and gives its reply or a refusal.
+fn end(view: &mut impl View, note: &Note, answer: Result<Bytes, ProposeError>) -> MutateResponse {
     match answer {
         Ok(encoded) => {
-            note_after(view, note, &encoded);
-            Ok(encoded)
+            let response = MutateResponse::decode(encoded).expect("apply answers with an encoded response");
+            note_after(view, note, &response);
+            response
         }
-        Err(ProposeError::NotLeader { leader }) => Err(Box::new(view.known(|known| not_leader(leader, known)))),
-        Err(ProposeError::Unknown | ProposeError::Overloaded) => Err(refuse(Code::Unavailable)),
-        Err(ProposeError::NoSpace) => Err(refuse(Code::NoSpace)),
-        Err(ProposeError::TooLarge) => Err(refuse(Code::Invalid)),
-        Err(ProposeError::Stopped) => Err(refuse(Code::TableStopped)),
+        Err(ProposeError::NotLeader { leader }) => view.known(|known| not_leader(leader, known)),
+        Err(ProposeError::Unknown | ProposeError::Overloaded) => refusal(Code::Unavailable),
+        Err(ProposeError::NoSpace) => refusal(Code::NoSpace),
+        Err(ProposeError::TooLarge) => refusal(Code::Invalid),
+        Err(ProposeError::Stopped) => refusal(Code::TableStopped),
     }
 }
 
 /// The request is under way no more, answered or not: its create holds up no reaping.
-pub(crate) fn let_go(view: &mut impl View, note: &Note) {
+fn let_go(view: &mut impl View, note: &Note) {
     if let Note::Opened { ticket, .. } = note {
         view.attendance(|attendance| attendance.end_create(ticket));
     }
@@ -158,12 +221,8 @@ fn note_before(view: &mut impl View, op: &Op, session: SessionId) -> Note {
     })
 }
 
-fn note_after(view: &mut impl View, note: &Note, encoded: &Bytes) {
-    if let Note::Nothing = note {
-        return;
-    }
-    let Ok(response) = MutateResponse::decode(encoded.as_ref()) else { return };
-    if response.code() != Code::Ok {
+fn note_after(view: &mut impl View, note: &Note, response: &MutateResponse) {
+    if *note == Note::Nothing || response.code() != Code::Ok {
         return;
     }
     let now_ms = view.now_ms();

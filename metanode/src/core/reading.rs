@@ -3,6 +3,7 @@
 use super::NotLed;
 use super::attendance::OpenList;
 use super::known::Known;
+use super::leases::{BLOCKED_LANE, Lessor, Waited, lane_of};
 use super::view::View;
 use crate::table::Table;
 use holdfast_common::{ChunkId, FileOffset, GroupId, Incarnation, InodeId, NodeId, SessionId, Term};
@@ -15,6 +16,8 @@ const OPEN_MAP_EXTENTS_MAX: usize = 16;
 
 /// `Ok`: the answer was filled in. `Err`: a refusal takes its place.
 type Outcome = Result<(), Code>;
+/// Outcome of a request that has to wait. No reader is told this code.
+const NOT_YET: Code = Code::Recalling;
 
 pub(crate) fn refusal(code: Code) -> ReadResponse {
     ReadResponse { code: code.into(), ..ReadResponse::default() }
@@ -33,20 +36,30 @@ fn not_leader(leader: Option<NodeId>, known: &Known) -> ReadResponse {
     ReadResponse { leader, ..refusal(Code::NotLeader) }
 }
 
-/// The answer once the barrier was passed or refused.
-pub(crate) fn answer(view: &mut impl View, request: &ReadRequest, barrier: Result<(), ReadError>) -> ReadResponse {
+/// Tries a request once the barrier was passed or refused. Nothing if it is to be kept in its [`lane`], and tried again.
+pub(crate) fn attempt(
+    view: &mut impl View,
+    request: &ReadRequest,
+    barrier: Result<(), ReadError>,
+    waited: Waited,
+) -> Option<ReadResponse> {
     match barrier {
         Ok(()) => {}
-        Err(ReadError::NotLeader { leader }) => return view.known(|known| not_leader(leader, known)),
-        Err(ReadError::Overloaded) => return refusal(Code::Unavailable),
-        Err(ReadError::Stopped) => return refusal(Code::TableStopped),
+        Err(ReadError::NotLeader { leader }) => return Some(view.known(|known| not_leader(leader, known))),
+        Err(ReadError::Overloaded) => return Some(refusal(Code::Unavailable)),
+        Err(ReadError::Stopped) => return Some(refusal(Code::TableStopped)),
     }
-    let mut reader = Reader { view, session: SessionId(request.session) };
+    let mut reader = Reader { view, session: SessionId(request.session), waited };
     let mut response = ReadResponse::default();
     match reader.answer(request, &mut response) {
-        Ok(()) => response,
-        Err(code) => refusal(code),
+        Ok(()) => Some(response),
+        Err(NOT_YET) => waited.is_over().then(|| refusal(Code::Unavailable)),
+        Err(code) => Some(ReadResponse { grants: response.grants, ..refusal(code) }),
     }
+}
+
+pub(crate) fn lane(request: &ReadRequest) -> usize {
+    if matches!(request.op, Some(Op::Watch(_))) { lane_of(SessionId(request.session)) } else { BLOCKED_LANE }
 }
 
 /// Whether the answer takes a look at the whole table: seconds, if that is large.
@@ -57,6 +70,7 @@ pub(crate) fn reads_all(request: &ReadRequest) -> bool {
 struct Reader<'a, V> {
     view: &'a mut V,
     session: SessionId,
+    waited: Waited,
 }
 
 impl<V: View> Reader<'_, V> {
@@ -69,8 +83,12 @@ impl<V: View> Reader<'_, V> {
             Some(_) => Ok(()),
         })?;
         match request.op.as_ref().ok_or(Code::Invalid)? {
-            Op::Open(op) => self.open(InodeId(op.inode), response),
-            Op::KeepAlive(op) => self.keep_alive(op, response),
+            Op::Open(op) => self.open(InodeId(op.inode), request, response),
+            Op::KeepAlive(op) => self.keep_alive(op, request.caches, response),
+            Op::Lookup(_) | Op::GetAttr(_) | Op::Walk(_) | Op::ReadDirectory(_) | Op::ReadMap(_) => {
+                self.leased(request, response)
+            }
+            Op::Watch(_) | Op::Settle(_) | Op::Lock(_) | Op::ListLocks(_) => self.leased(request, response),
             Op::CheckTable(_) => {
                 // A frozen copy: nobody waits while it is read.
                 let checked = self.view.table(Table::clone).check();
@@ -89,28 +107,6 @@ impl<V: View> Reader<'_, V> {
 
     fn answer_from(&self, table: &Table, op: &Op, response: &mut ReadResponse) -> Outcome {
         match op {
-            Op::Lookup(op) => response.attr = Some(table.lookup(InodeId(op.parent), &op.name)?),
-            Op::GetAttr(op) => response.attr = Some(table.get_attr(InodeId(op.inode))?),
-            Op::Walk(op) => {
-                response.attr = Some(table.get_attr(InodeId(op.inode))?);
-                response.walked = table.walk(InodeId(op.inode), &op.names);
-            }
-            Op::ReadDirectory(op) => {
-                let max_entries = usize::try_from(op.max_entries).unwrap_or(usize::MAX);
-                let page = table.read_directory(InodeId(op.inode), op.after_cookie, max_entries, op.with_attributes)?;
-                response.entries = page.entries;
-                response.end_of_directory = page.end;
-                response.next_cookie = page.next_cookie;
-                response.attr = Some(table.get_attr(InodeId(op.inode))?);
-            }
-            Op::ReadMap(op) => {
-                let max_extents = usize::try_from(op.max_extents).unwrap_or(usize::MAX);
-                let (attr, map) =
-                    table.read_map(InodeId(op.inode), FileOffset(op.offset), op.length_bytes, max_extents)?;
-                response.attr = Some(attr);
-                response.map = Some(map);
-                self.say_versions(table, response);
-            }
             Op::ReadLink(op) => response.value = table.read_link(InodeId(op.inode))?,
             Op::GetXattr(op) => response.value = table.get_xattr(InodeId(op.inode), &op.name)?,
             Op::ListXattr(op) => response.names = table.list_xattr(InodeId(op.inode))?,
@@ -141,13 +137,13 @@ impl<V: View> Reader<'_, V> {
                 (response.chunks, response.more_chunks) = table.live_chunks(ChunkId(op.after_chunk), max_count);
                 response.chunks_count = table.live_count();
             }
-            Op::Open(_) | Op::KeepAlive(_) | Op::CheckTable(_) | Op::FindFiles(_) => return Err(Code::Invalid),
+            _ => return Err(Code::Invalid),
         }
         Ok(())
     }
 
     /// Registers first and looks then: an inode that is found after it was registered cannot be reaped any more.
-    fn open(&mut self, inode: InodeId, response: &mut ReadResponse) -> Outcome {
+    fn open(&mut self, inode: InodeId, request: &ReadRequest, response: &mut ReadResponse) -> Outcome {
         let session = self.session;
         let registered = session != SessionId(0);
         if registered {
@@ -157,27 +153,39 @@ impl<V: View> Reader<'_, V> {
                 return Err(Code::Stale);
             }
         }
-        let opened = self.view.table(|table| self.opened(table, inode, response));
-        if opened.is_err() && registered {
+        let opened = self.leased(request, response);
+        if opened == Err(Code::Stale) && registered {
             self.view.attendance(|attendance| attendance.close(session, inode));
         }
         opened
     }
 
-    fn opened(&self, table: &Table, inode: InodeId, response: &mut ReadResponse) -> Outcome {
-        let attr = table.get_attr(inode)?;
-        response.attr = Some(attr);
-        if attr.kind() == Kind::File {
-            let (_, map) = table.read_map(inode, FileOffset(0), attr.size_bytes, OPEN_MAP_EXTENTS_MAX)?;
-            if map.covered_bytes == attr.size_bytes {
-                response.map = Some(map);
-                self.say_versions(table, response);
+    /// A request that leases bear on.
+    fn leased(&mut self, request: &ReadRequest, response: &mut ReadResponse) -> Outcome {
+        let (session, term, waited) = (self.session, self.view.term(), self.waited);
+        self.view.leases(|leases| {
+            let watches = matches!(request.op, Some(Op::Watch(_)));
+            if (request.caches || watches) && !leases.table.has_session(session) {
+                return Err(Code::SessionExpired);
             }
+            wait_for(leases.lead(term) && (watches || !request.caches || leases.is_attached(session)))?;
+            match request.op.as_ref().ok_or(Code::Invalid)? {
+                Op::Watch(_) if !leases.table.gives_leases() => return Err(Code::NotSupported),
+                Op::Watch(op) => response.watched = Some(leases.watch(session, op, waited).ok_or(NOT_YET)?),
+                Op::Settle(op) => wait_for(leases.is_settled(session, InodeId(op.inode), waited.came_ms))?,
+                Op::Lock(op) => response.lock = Some(leases.lock(session, op).ok_or(NOT_YET)?),
+                Op::ListLocks(op) => response.locks = leases.locks_after(op.after_inode),
+                op => look(leases, request, op, response)?,
+            }
+            Ok(())
+        })?;
+        if response.map.is_some() {
+            self.view.table(|table| self.say_versions(table, response));
         }
         Ok(())
     }
 
-    fn keep_alive(&mut self, op: &KeepAlive, response: &mut ReadResponse) -> Outcome {
+    fn keep_alive(&mut self, op: &KeepAlive, caches: bool, response: &mut ReadResponse) -> Outcome {
         self.check_session()?;
         let (session, now_ms) = (self.session, self.view.now_ms());
         let term = self.view.term().0;
@@ -188,6 +196,9 @@ impl<V: View> Reader<'_, V> {
         });
         response.attach_needed = attach_needed.ok_or(Code::Unavailable)?;
         response.term = term;
+        if !caches && op.attach && op.attach_term.is_none_or(|asked| asked == term) {
+            self.view.leases(|leases| leases.lead(Term(term)).then(|| leases.excuse(session)));
+        }
         self.view.table(|table| {
             response.floor = table.floor().0;
             self.say_versions(table, response);
@@ -208,6 +219,7 @@ impl<V: View> Reader<'_, V> {
         response.groups_version = mixed.max(1);
         response.groups_changes = table.groups_version();
         response.nodes_version = addresses;
+        response.gives_leases = table.gives_leases();
     }
 
     /// Available is the less of what the quota and what the disks leave, without what is allocated and not yet written.
@@ -216,6 +228,57 @@ impl<V: View> Reader<'_, V> {
         let on_disks_bytes = self.view.on_disks_bytes(table).saturating_sub(table.allocated_bytes());
         FsStat { available_bytes: stat.available_bytes.min(on_disks_bytes), ..stat }
     }
+}
+
+fn wait_for(is_ready: bool) -> Outcome {
+    if is_ready { Ok(()) } else { Err(NOT_YET) }
+}
+
+/// Answers with attributes, once nobody else holds data of their inodes back.
+fn look(leases: &mut Lessor<'_>, request: &ReadRequest, op: &Op, response: &mut ReadResponse) -> Outcome {
+    let (session, found) = (SessionId(request.session), find(leases.table, op, response));
+    let shown = response.attr.iter().chain(response.entries.iter().filter_map(|entry| entry.attr.as_ref()));
+    let may = if matches!(op, Op::Open(open) if open.writes) { Lessor::may_change } else { Lessor::may_look };
+    wait_for(shown.filter(|attr| !may(leases, session, InodeId(attr.inode))).count() == 0)?;
+    if matches!(found, Ok(()) | Err(Code::NotFound)) {
+        response.grants = leases.grants_for(request);
+    }
+    found
+}
+
+fn find(table: &Table, op: &Op, response: &mut ReadResponse) -> Outcome {
+    match op {
+        Op::Lookup(op) => response.attr = Some(table.lookup(InodeId(op.parent), &op.name)?),
+        Op::GetAttr(op) => response.attr = Some(table.get_attr(InodeId(op.inode))?),
+        Op::Walk(op) => {
+            response.attr = Some(table.get_attr(InodeId(op.inode))?);
+            response.walked = table.walk(InodeId(op.inode), &op.names);
+        }
+        Op::ReadDirectory(op) => {
+            let max_entries = usize::try_from(op.max_entries).unwrap_or(usize::MAX);
+            let page = table.read_directory(InodeId(op.inode), op.after_cookie, max_entries, op.with_attributes)?;
+            response.entries = page.entries;
+            response.end_of_directory = page.end;
+            response.next_cookie = page.next_cookie;
+            response.attr = Some(table.get_attr(InodeId(op.inode))?);
+        }
+        Op::ReadMap(op) => {
+            let max_extents = usize::try_from(op.max_extents).unwrap_or(usize::MAX);
+            let (attr, map) = table.read_map(InodeId(op.inode), FileOffset(op.offset), op.length_bytes, max_extents)?;
+            response.attr = Some(attr);
+            response.map = Some(map);
+        }
+        Op::Open(op) => {
+            let attr = *response.attr.insert(table.get_attr(InodeId(op.inode))?);
+            if attr.kind() == Kind::File {
+                let (_, map) =
+                    table.read_map(InodeId(op.inode), FileOffset(0), attr.size_bytes, OPEN_MAP_EXTENTS_MAX)?;
+                response.map = Some(map).filter(|map| map.covered_bytes == attr.size_bytes);
+            }
+        }
+        _ => return Err(Code::Invalid),
+    }
+    Ok(())
 }
 
 #[cfg(test)]

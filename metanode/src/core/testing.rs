@@ -35,7 +35,7 @@ pub(crate) fn request(volume: VolumeId, session: u64, sequence: u64, op: Op) -> 
         sequence,
         acknowledged_below: sequence,
         mutation: Some(Mutation { op: Some(op) }),
-        sent_before: false,
+        ..MutateRequest::default()
     }
 }
 
@@ -88,13 +88,15 @@ impl Rig {
 
     /// A client's request, through the leader, applied and answered.
     pub(crate) fn mutate(&mut self, session: u64, op: Op) -> MutateResponse {
-        let request = self.request(session, op);
-        let (entry, note) = super::mutating::begin(&mut self.view(), request).unwrap();
-        let answer = self.apply_encoded(&entry.command);
-        let encoded = answer.encode_to_vec().into();
-        let ended = super::mutating::end(&mut self.view(), &note, Ok(encoded));
-        super::mutating::let_go(&mut self.view(), &note);
-        MutateResponse::decode(ended.unwrap()).unwrap()
+        self.try_mutate(session, op).expect("no lease is in its way")
+    }
+
+    /// Nothing if it has to wait.
+    pub(crate) fn try_mutate(&mut self, session: u64, op: Op) -> Option<MutateResponse> {
+        let (mut request, waited) = (self.request(session, op), super::leases::Waited::since(self.now_ms));
+        let (entry, proposed) = super::mutating::admit(&mut self.view(), &mut request, Ok(()), waited).unwrap()?;
+        let encoded = self.apply_encoded(&entry.command).encode_to_vec().into();
+        Some(super::mutating::conclude(&mut self.view(), proposed, Ok(encoded)))
     }
 
     pub(crate) fn request(&mut self, session: u64, op: Op) -> MutateRequest {

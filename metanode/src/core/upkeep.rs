@@ -275,7 +275,12 @@ impl Upkeep {
     fn expire(&mut self, view: &mut impl View) -> Option<Step> {
         self.stage = Stage::FindOrphans;
         let now_ms = view.now_ms();
-        let silent = view.fresh_attendance(|attendance| attendance.silent(now_ms));
+        let term = view.term();
+        let shunned = view.leases(|leases| leases.lead(term).then(|| leases.tidy())).unwrap_or_default();
+        let silent = view.fresh_attendance(|attendance| {
+            attendance.shunned = shunned;
+            attendance.silent(now_ms)
+        });
         if silent.is_empty() {
             return None;
         }
@@ -300,8 +305,10 @@ impl Upkeep {
     fn reap(&mut self, view: &mut impl View) -> Option<Step> {
         while !self.orphans.is_empty() {
             let count = self.orphans.len().min(ORPHANS_PER_ENTRY_MAX);
-            let batch: Vec<InodeId> =
-                view.table(|table| self.orphans.drain(..count).filter(|inode| table.is_orphan(*inode)).collect());
+            let mut batch: Vec<InodeId> = self.orphans.drain(..count).collect();
+            // The leases of those that are known to be open would be asked back in every round.
+            view.attendance(|attendance| batch.retain(|inode| !attendance.is_open(*inode)));
+            view.leases(|leases| batch.retain(|inode| leases.table.is_orphan(*inode) && leases.may_reap(*inode)));
             let chosen = view.fresh_attendance(|attendance| attendance.choose_orphans(&batch));
             if !chosen.is_empty() {
                 self.proposed = Proposed::Orphans(chosen.clone());

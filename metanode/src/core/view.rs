@@ -3,6 +3,7 @@
 
 use super::attendance::Attendance;
 use super::known::Known;
+use super::leases::Lessor;
 use crate::table::Table;
 use holdfast_common::{Term, VolumeId};
 
@@ -30,6 +31,9 @@ pub(crate) trait View {
 
     /// The attendance, brought up to date with the table's sessions.
     fn fresh_attendance<T>(&mut self, act: impl FnOnce(&mut Attendance) -> T) -> T;
+
+    /// The leases, beside the table as it is.
+    fn leases<T>(&mut self, act: impl FnOnce(&mut Lessor<'_>) -> T) -> T;
 
     /// Bytes that the disks have left for data of this table, by the last heartbeat; while the volume manager was never
     /// heard, as many as its block groups could take.
@@ -70,6 +74,10 @@ impl View for Borrowed<'_> {
 
     fn table<T>(&self, look: impl FnOnce(&Table) -> T) -> T {
         look(self.table)
+    }
+
+    fn leases<T>(&mut self, act: impl FnOnce(&mut Lessor<'_>) -> T) -> T {
+        act(&mut self.attendance.leases.at(self.table, self.now_ms))
     }
 
     fn known<T>(&self, look: impl FnOnce(&Known) -> T) -> T {

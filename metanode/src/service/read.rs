@@ -1,5 +1,6 @@
 //! Reads: the shell around [`reading`], which waits for the barrier.
 
+use crate::core::leases::Waited;
 use crate::core::reading;
 use crate::hosted::{Context, Seat};
 use holdfast_common::VolumeId;
@@ -19,13 +20,14 @@ async fn answer(context: &Arc<Context>, request: ReadRequest) -> ReadResponse {
         Ok(term) => term,
         Err(why) => return context.neighbours.known(|known| reading::not_led(&why, known)),
     };
-    let barrier = hosted.group.read_barrier().await;
+    let mut seat = Seat { context, hosted: &hosted, term };
     if !reading::reads_all(&request) {
-        return reading::answer(&mut Seat { context, hosted: &hosted, term }, &request, barrier);
+        let lane = reading::lane(&request);
+        return seat.keep_trying(lane, |seat, barrier, waited| reading::attempt(seat, &request, barrier, waited)).await;
     }
-    let context = Arc::clone(context);
+    let (context, barrier) = (Arc::clone(context), seat.barrier().await);
     let answering = tokio::task::spawn_blocking(move || {
-        reading::answer(&mut Seat { context: &context, hosted: &hosted, term }, &request, barrier)
+        reading::attempt(&mut Seat { context: &context, hosted: &hosted, term }, &request, barrier, Waited::default())
     });
-    answering.await.unwrap_or_else(|_| reading::refusal(Code::Unavailable))
+    answering.await.ok().flatten().unwrap_or_else(|| reading::refusal(Code::Unavailable))
 }

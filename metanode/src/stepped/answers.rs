@@ -1,13 +1,11 @@
 //! Answers of consensus to proposals of a stepped metanode, and the time until somebody gives them on.
 
 use super::{Now, Output, SteppedMetanode, Waiting};
-use crate::core::mutating::{self, Note};
+use crate::core::mutating::{self, Note, Proposed};
 use crate::table::refusal;
 use bytes::Bytes;
-use holdfast_common::{Term, VolumeId};
 use holdfast_consensus::ProposeError;
-use holdfast_proto::meta::{Code, MutateResponse};
-use prost::Message;
+use holdfast_proto::meta::Code;
 
 /// Answers to creates that open their inode, decided, and neither noted nor told.
 #[derive(Default)]
@@ -42,48 +40,31 @@ impl SteppedMetanode {
     }
 
     pub(super) fn proposed(&mut self, now: Now, ticket: u64, answer: Result<Bytes, ProposeError>) {
-        let opens = |waiting: &Waiting| matches!(waiting, Waiting::Mutate { note: Note::Opened { .. }, .. });
+        let opens = |waiting: &Waiting| {
+            matches!(waiting, Waiting::Mutate { proposed: Proposed { note: Note::Opened { .. }, .. }, .. })
+        };
         if self.held.holds && self.waiting.get(&ticket).is_some_and(opens) {
             return self.held.answers.push((ticket, answer));
         }
         match self.waiting.remove(&ticket) {
-            Some(Waiting::Mutate { volume, term, ticket, note, refusal: Some(refusal) })
+            Some(Waiting::Mutate { volume, term, ticket, proposed, refusal: Some(refusal) })
                 if answer == Err(ProposeError::NoSpace) =>
             {
-                let ticket = self.wait(Waiting::Mutate { volume, term, ticket, note, refusal: None });
+                let ticket = self.wait(Waiting::Mutate { volume, term, ticket, proposed, refusal: None });
                 self.node.propose(self.group(volume), refusal, ticket);
             }
-            Some(Waiting::Mutate { volume, term, ticket, note, .. }) => {
-                let response = self.end(now, (volume, term), &note, answer);
-                self.outputs.push(Output::Mutated { ticket, response });
+            Some(Waiting::Mutate { volume, term, ticket, proposed, .. }) => {
+                let response = match self.seated(now, volume, term) {
+                    Some((mut view, _)) => mutating::conclude(&mut view, proposed, answer),
+                    // Dropped meanwhile.
+                    None => refusal(Code::TableStopped),
+                };
+                self.outputs.extend(ticket.map(|ticket| Output::Mutated { ticket, response }));
             }
             Some(Waiting::Own { volume, term, work }) => {
                 self.worked(now, (volume, term), work.proposed(volume, answer))
             }
-            // Given up.
-            Some(Waiting::Read { .. }) | None => {}
-        }
-    }
-
-    fn end(
-        &mut self,
-        now: Now,
-        (volume, term): (VolumeId, Term),
-        note: &Note,
-        answer: Result<Bytes, ProposeError>,
-    ) -> MutateResponse {
-        let ended = match self.seated(now, volume, term) {
-            Some((mut view, _)) => {
-                let ended = mutating::end(&mut view, note, answer);
-                mutating::let_go(&mut view, note);
-                ended
-            }
-            // Dropped meanwhile.
-            None => answer.map_err(|_| Box::new(refusal(Code::TableStopped))),
-        };
-        match ended {
-            Ok(encoded) => MutateResponse::decode(encoded).expect("apply answers with an encoded response"),
-            Err(response) => *response,
+            Some(Waiting::Barrier(_)) | None => {}
         }
     }
 }

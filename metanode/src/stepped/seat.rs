@@ -10,7 +10,7 @@ use crate::core::patience::Patience;
 use crate::core::repack::{self, Repacker};
 use crate::core::sweep::{self, Sweep};
 use crate::core::upkeep::{self, Upkeep};
-use crate::core::view::Borrowed;
+use crate::core::view::{Borrowed, View as _};
 use crate::sabotage::Sabotage;
 use crate::table::Member;
 use bytes::Bytes;
@@ -200,6 +200,10 @@ impl Seat {
             self.repacker.follow(term);
         }
         Due { upkeep, sweep, collect, heal, repack }
+    }
+
+    pub(super) fn take_stirred(&mut self) -> u64 {
+        self.attendance.leases.take_stirred()
     }
 
     pub(super) fn upkeep_rests(&mut self) {
@@ -443,7 +447,8 @@ impl SteppedMetanode {
     }
 
     fn propose_own(&mut self, now: Now, (volume, term): (VolumeId, Term), op: Op, work: Work) {
-        let Some((view, _)) = self.seated(now, volume, term) else { return };
+        let Some((mut view, _)) = self.seated(now, volume, term) else { return };
+        view.leases(|leases| leases.announce(&op));
         let command = command::encode(&view, op, Place::default());
         let ticket = self.wait(Waiting::Own { volume, term, work });
         self.node.propose(self.group(volume), command, ticket);

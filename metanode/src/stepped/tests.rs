@@ -5,9 +5,11 @@ mod world;
 use super::*;
 use crate::core::testing::{commit_of, create, unlink};
 use crate::machine::raft_group;
+use holdfast_common::Incarnation;
 use holdfast_common::{ChunkId, InodeId, Random};
 use holdfast_proto::data::ShardSummary;
 use holdfast_proto::meta::mutation::Op;
+use holdfast_proto::meta::{Code, CreateNode, MutateRequest};
 use holdfast_proto::meta::{GetAttr, KeepAlive, Lookup, OpenSession, ReserveChunks, SetAttr, read_request};
 use std::collections::BTreeSet;
 use world::{VOLUME, World};
@@ -75,7 +77,7 @@ fn a_create_repeated_at_the_next_leader_happens_once_and_its_open_file_is_kept()
     assert_eq!(attr(&mut world), Code::Stale);
 }
 
-/// Interleaving: a create is applied, its inode loses its name, a round of upkeep sees the orphan, the create is answered.
+/// Interleaving: a file without a name is made, a round of upkeep sees the orphan, the create is answered.
 #[test]
 fn an_orphan_is_kept_while_the_create_that_opens_it_is_answered_late() {
     let is_kept = |sabotage| {
@@ -85,11 +87,10 @@ fn an_orphan_is_kept_while_the_create_that_opens_it_is_answered_late() {
         let hold = |world: &mut World, holds| world.nodes.get_mut(&leader).unwrap().hold_creates(holds);
         hold(&mut world, true);
         world.sequence += 1;
-        let request = world.mutation(session, world.sequence, create(b"f", true));
+        let Op::Create(named) = create(b"", true) else { unreachable!() };
+        let request = world.mutation(session, world.sequence, Op::Create(CreateNode { unnamed: true, ..named }));
+        let inode = world.table(leader).next_inode();
         let asked = world.ask(leader, |ticket| Event::Mutate { ticket, request });
-        world.until("it is there", |world| world.table(leader).lookup(InodeId(1), b"f").is_ok());
-        let inode = InodeId(world.table(leader).lookup(InodeId(1), b"f").unwrap().inode);
-        world.mutate(session, unlink(b"f"));
         (0..40).for_each(|_| world.step());
         assert!(!world.mutated.contains_key(&asked), "it is held");
         hold(&mut world, false);
@@ -114,27 +115,26 @@ fn a_create_in_the_log_is_not_refused_for_want_of_room_when_it_is_repeated() {
     world.pump();
     world.set_capacity(leader, 1);
     (0..2).for_each(|_| world.step());
+    let other = world.mutation(session, first.sequence + 1, create(b"g", false));
     let mut asked = |request: MutateRequest| world.ask(leader, |ticket| Event::Mutate { ticket, request });
     let repeated = asked(MutateRequest { sent_before: true, ..first.clone() });
     let sequence = first.sequence + 1;
-    let fresh = asked(MutateRequest { sequence, acknowledged_below: first.sequence, ..first.clone() });
-    let sent_before = asked(MutateRequest {
-        sequence: sequence + 1,
-        acknowledged_below: first.sequence,
-        sent_before: true,
-        ..first.clone()
-    });
+    let fresh = asked(MutateRequest { sequence, acknowledged_below: first.sequence, ..other.clone() });
+    let sent_before =
+        asked(MutateRequest { sequence: sequence + 1, acknowledged_below: first.sequence, sent_before: true, ..other });
     world.pump();
     assert_eq!(world.mutated[&fresh].code(), Code::NoSpace, "it can be nowhere");
     assert!(!world.mutated.contains_key(&repeated) && !world.mutated.contains_key(&sent_before));
     world.cut.clear();
-    world.until("the others are answered", |world| world.mutated.contains_key(&sent_before));
+    world.until("the others are answered", |world| {
+        [repeated, sent_before].iter().all(|it| world.mutated.contains_key(it))
+    });
     assert_eq!(world.mutated[&repeated].code(), Code::Ok, "it happened");
     assert_eq!(world.mutated[&sent_before].code(), Code::NoSpace);
     world.set_capacity(leader, 1 << 30);
     world.sequence = sequence + 1;
     (0..2).for_each(|_| world.step());
-    assert_eq!(world.repeat(session, create(b"f", false)).code(), Code::NoSpace, "for good");
+    assert_eq!(world.repeat(session, create(b"g", false)).code(), Code::NoSpace, "for good");
 }
 
 #[test]
@@ -203,9 +203,9 @@ fn a_request_that_was_given_up_is_not_answered_and_holds_up_nothing() {
     let ticket = world.ask(leader, |ticket| Event::Mutate { ticket, request });
     world.ask(leader, |_| Event::GiveUp { ticket });
     world.pump();
-    assert!(!world.nodes[&leader].waiting.values().any(|waiting| matches!(waiting, Waiting::Mutate { .. })));
     world.cut.clear();
     (0..100).for_each(|_| world.step());
+    assert!(!world.nodes[&leader].waiting.values().any(|waiting| matches!(waiting, Waiting::Mutate { .. })));
     assert!(!world.mutated.contains_key(&ticket));
     world.sequence = 60;
     assert_eq!(world.mutate(session, unlink(b"f")).code(), Code::Ok, "it happened all the same");

@@ -4,7 +4,7 @@
 //! request that no file took go to the freed list, so that their shards are deleted.
 
 use super::extents::PAGE;
-use super::records::{Chunk, Group, Run};
+use super::records::{Chunk, Group, Inode, Run};
 use super::{Broken, Fault, Outcome, Table};
 use crate::sabotage::Sabotage;
 use holdfast_common::limits::{COMMIT_EXTENTS_MAX, FILE_BYTES_MAX, PAGE_BYTES, SHARDS_MAX};
@@ -167,6 +167,9 @@ impl Table {
         if inode.kind != Kind::File {
             return Err(Code::Invalid.into());
         }
+        let appended = (file.appends && self.gives_leases()).then(|| at_end(file, inode));
+        let file = appended.as_ref().unwrap_or(file);
+        let was_held_back = file.was_held_back && self.gives_leases();
         let is_former = inode.truncate_generation != file.truncate_generation;
         if is_former && !self.breaks(Sabotage::TruncatedCommitsTaken) {
             return Err(Code::Truncated.into());
@@ -188,7 +191,7 @@ impl Table {
         let mut inode = self.known_mut(id)?;
         inode.size_bytes = size_bytes;
         inode.mtime_ns = inode.mtime_ns.max(file.mtime_ns.min(now_ns));
-        inode.ctime_ns = now_ns;
+        inode.ctime_ns = if was_held_back { inode.ctime_ns.max(file.mtime_ns.min(now_ns)) } else { now_ns };
         inode.data_version += 1;
         if file.kill_suid_sgid {
             inode.kill_suid_sgid();
@@ -208,6 +211,22 @@ impl Table {
         self.counters.reserved_bytes = rest;
         self.session_mut(session)?.reserved_bytes = reserved - consumed;
         Ok(())
+    }
+}
+
+/// The commit, shifted so that it begins where the file ends.
+fn at_end(file: &FileCommit, inode: &Inode) -> FileCommit {
+    let start = file.extents.first().map_or(0, |extent| extent.file_offset);
+    let shift = |offset: u64| inode.size_bytes.saturating_add(offset.saturating_sub(start));
+    FileCommit {
+        truncate_generation: inode.truncate_generation,
+        extents: file
+            .extents
+            .iter()
+            .map(|extent| Extent { file_offset: shift(extent.file_offset), ..*extent })
+            .collect(),
+        size_at_least: shift(file.size_at_least),
+        ..*file
     }
 }
 

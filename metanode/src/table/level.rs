@@ -17,17 +17,23 @@
 //! | 6 | the leader takes chunk ids, and leads extents to chunks that it has made out of what was left of others |
 //! | 7 | slots follow a disk that has moved to another datanode. Builds that know it import tables |
 //! | 8 | ACLs, immutable and append-only inodes, files made without a name, whiteouts, copies that share chunks, times of reads |
+//! | 9 | commits that append, or keep their writer's time; refusals while leases are recalled. Leaders give leases |
 
 use super::{Outcome, Table, broken};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse, RaiseFeatureLevel};
 
-/// The highest feature level that this build knows. The volume manager's `IMPORT_LEVEL` rises with it.
-pub const FEATURE_LEVEL: u32 = 8;
+pub use holdfast_common::limits::FEATURE_LEVEL;
+
 /// The level of decision 28.
 pub(super) const POSIX_LEVEL: u32 = 8;
 
 impl Table {
+    /// Whether every replica that may lead heeds the leases of a former leader (decision 29).
+    pub(crate) fn gives_leases(&self) -> bool {
+        self.feature_level() >= 9
+    }
+
     #[must_use]
     pub(crate) fn feature_level(&self) -> u32 {
         self.counters.feature_level

@@ -170,6 +170,8 @@ pub(super) fn chunk(chunk: u64, length_bytes: u32) -> ChunkRecord {
 /// The first bytes of a chunk at an offset of a file that was never truncated.
 pub(super) fn file_commit(inode: u64, file_offset: u64, length_bytes: u64, chunk: u64) -> FileCommit {
     FileCommit {
+        appends: false,
+        was_held_back: false,
         inode,
         truncate_generation: 0,
         extents: vec![Extent { file_offset, length_bytes, chunk, chunk_offset: 0 }],

@@ -295,6 +295,7 @@ impl MetaClient {
     /// An operation under the last sequence.
     pub(crate) async fn repeat(&mut self, cluster: &Cluster, op: Op) -> MutateResponse {
         let request = MutateRequest {
+            caches: false,
             volume: VOLUME,
             incarnation: 1,
             session: self.session,
@@ -307,7 +308,14 @@ impl MetaClient {
     }
 
     pub(crate) async fn read(&mut self, cluster: &Cluster, op: read_request::Op) -> ReadResponse {
-        let request = ReadRequest { volume: VOLUME, incarnation: 1, session: self.session, op: Some(op) };
+        let request = ReadRequest {
+            caches: false,
+            list_after: None,
+            volume: VOLUME,
+            incarnation: 1,
+            session: self.session,
+            op: Some(op),
+        };
         self.ask(cluster, META_READ, &request, |response: &ReadResponse| response.code()).await
     }
 

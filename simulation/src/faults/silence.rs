@@ -17,7 +17,7 @@ use crate::world::World;
 /// Leaders expire sessions that are silent for a lease and a tenth.
 const SILENCE: Duration = Duration::from_millis(SESSION_LEASE_MS as u64 / 10 * 11);
 /// What a client had asked for is answered within this.
-const SETTLED_NS: u64 = 20 * SECOND;
+const SETTLED_NS: u64 = 7 * SECOND;
 /// A leader's lease outlasts this.
 const PARTED_NS: u64 = SECOND;
 /// Leaders look at the silent twice a second.
@@ -27,7 +27,7 @@ const PROPOSED_NS: u64 = 400 * MS;
 pub(super) fn begin(world: &mut World) {
     let client = world.random.index(CLIENTS);
     let node = client_node(client);
-    let duration = 36 * SECOND + world.random.below(12 * SECOND);
+    let duration = 14 * SECOND + world.random.below(8 * SECOND);
     if world.random.chance(50) {
         if world.truth.lock().demands.asks_before_silence {
             return world.pause_when_asking(node, duration);

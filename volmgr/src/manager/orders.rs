@@ -7,9 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_common::proof::Claim;
 use holdfast_common::{Incarnation, LogIndex, NodeId, VolumeId};
-use holdfast_proto::control::{HeartbeatResponse, Role, SlotMove, TableAssignment, VolumeDrop, VolumeState};
+use holdfast_proto::control::{
+    HeartbeatResponse, Role, SlotMove, TableAssignment, TableReport, VolumeDrop, VolumeState,
+};
 
-use super::{Heard, Manager, Now, View, volmgrs};
+use super::{Heard, Manager, Now, Sabotage, View, volmgrs};
 use crate::state::{ClusterState, VolumeInfo};
 
 /// Part of an assignment that its table does something about.
@@ -77,6 +79,13 @@ impl Manager {
     /// Highest feature level that the builds of all replicas know; 0 until each was heard.
     pub(super) fn feature_level(&self, info: &VolumeInfo) -> u32 {
         info.replicas.hosts_in_any_order().map(|node| self.feature_level_of(node)).min().unwrap_or(0)
+    }
+
+    /// Whether a table has taken up all that its replicas may know. Mounts of a new volume would else begin without leases, and with
+    /// locks that hold for each alone.
+    pub(super) fn has_its_level(&self, info: &VolumeInfo, report: &TableReport) -> bool {
+        let heard = info.replicas.hosts_in_any_order().filter_map(|node| self.feature_levels.get(&node));
+        heard.min().is_some_and(|level| report.feature_level >= *level) || self.sabotage == Sabotage::ActivateBelowLevel
     }
 
     pub(super) fn feature_level_of(&self, node: NodeId) -> u32 {

@@ -1,6 +1,7 @@
 //! Replicas that begin anew: one that lost its log or differs from the others (R23, R26, decision 25), or all of a table that is restored
 //! (decision 26).
 
+use holdfast_common::limits::FEATURE_LEVEL;
 use holdfast_common::limits::GROUP_CAPACITY_BYTES;
 use holdfast_common::{GroupId, Incarnation, NodeId, VolumeId};
 use holdfast_proto::cluster::{RenewNode, RestoreVolume, VolumeKey};
@@ -12,9 +13,6 @@ use super::moving::tables_of;
 use super::{Denial, Manager, Now, View};
 use crate::placement::place_table;
 use crate::state::{ClusterState, GroupInfo, Refusal, VolumeInfo};
-
-/// The highest feature level that an exported table may have. A metanode that does not know it would stay empty.
-const IMPORT_LEVEL: u32 = 8;
 
 impl Manager {
     /// The entry that gives up a metanode's log. A log that is only mislaid may be all that is left of a table: so not before every table goes on
@@ -101,8 +99,9 @@ impl Manager {
             return Err(Denial::forbidden("this volume was restored too often; copy its files to a new one"));
         }
         let mut candidates = View::new(self, state, now.ms()).table_candidates();
+        // An exported table may have any level. A metanode that does not know it would stay empty.
         candidates
-            .retain(|c| self.liveness.is_heard(now.ms(), c.node) && self.feature_level_of(c.node) >= IMPORT_LEVEL);
+            .retain(|c| self.liveness.is_heard(now.ms(), c.node) && self.feature_level_of(c.node) >= FEATURE_LEVEL);
         let (replicas, wanted) = (place_table(&candidates), info.replicas.wanted().len());
         if replicas.len() < wanted {
             return Err(Denial::forbidden(format!(

@@ -12,6 +12,8 @@ pub enum Sabotage {
     HearOlderGeneration,
     /// A volume becomes active by any report of its table's leader, ready or not.
     ActivateUnready,
+    /// A volume becomes active before its table has the feature level of its replicas.
+    ActivateBelowLevel,
     /// The creation of a volume is answered before its table is ready.
     AnswerBeforeTable,
     /// A deleted volume is forgotten by the first heartbeats, though no node said that it dropped its shards (R7).
@@ -28,9 +30,10 @@ pub enum Sabotage {
 
 impl Sabotage {
     /// Every rule that can be broken.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::HearOlderGeneration,
         Self::ActivateUnready,
+        Self::ActivateBelowLevel,
         Self::AnswerBeforeTable,
         Self::ConfirmUnreported,
         Self::DrainEndedEarly,

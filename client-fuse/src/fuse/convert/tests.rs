@@ -31,7 +31,7 @@ fn an_append_is_not_cached_and_its_offset_is_the_clients() {
     assert_eq!(write_at(7, write, false), WriteAt::End { believed: 7 });
     // fcntl(2) took the flag away, or a mapping's page is written back.
     assert_eq!(write_at(7, libc::O_WRONLY, false), WriteAt::Offset(7));
-    assert_eq!(write_at(7, write, true), WriteAt::Offset(7));
+    assert_eq!(write_at(7, write, true), WriteAt::Mapped(7));
 }
 
 #[test]

@@ -174,11 +174,10 @@ fn every_attribute_of_an_answer_is_shown_as_this_mount_must() {
     }
     let old = |inode| Some(attributes(inode, 2));
     let entry = holdfast_proto::meta::DirectoryEntry { attr: old(3), ..Default::default() };
-    let walked = old(2).into_iter().collect();
-    let mut read = ReadResponse { attr: old(1), walked, entries: vec![entry], ..ReadResponse::default() };
+    let mut read = ReadResponse { attr: old(1), entries: vec![entry], ..ReadResponse::default() };
     files.see_read(&mut read);
     let entries = read.entries.iter().filter_map(|entry| entry.attr);
-    assert!(read.attr.into_iter().chain(read.walked).chain(entries).all(|attr| attr.data_version == 7));
+    assert!(read.attr.into_iter().chain(entries).all(|attr| attr.data_version == 7));
     let mut mutated = MutateResponse { attr: old(4), other_attr: old(5), ..MutateResponse::default() };
     files.see_mutated(&mut mutated);
     assert!(mutated.attr.into_iter().chain(mutated.other_attr).all(|attr| attr.data_version == 7));

@@ -112,26 +112,6 @@ fn suid_is_gone_from_the_write_on_not_from_its_flush_on() {
 }
 
 #[test]
-fn only_a_file_that_nobody_changed_since_its_creation_is_pristine() {
-    let now = Moment(5);
-    let attributes = |ctime_ns| Attr { inode: 5, btime_ns: 7, ctime_ns, ..Attr::default() };
-    let of = |ctime_ns| {
-        let mut inode = Inode::new(attributes(ctime_ns), Sabotage::None);
-        assert!(!inode.is_pristine(now), "it was only opened");
-        inode.created(&attributes(ctime_ns), now);
-        inode
-    };
-    assert!(of(7).is_pristine(now) && !of(8).is_pristine(now));
-    assert!(!of(7).is_pristine(now + PRISTINE_FOR));
-    let mut spoilt = of(7);
-    spoilt.spoil();
-    assert!(!spoilt.is_pristine(now));
-    let mut changed = of(7);
-    changed.refresh(attributes(8));
-    assert!(!changed.is_pristine(now));
-}
-
-#[test]
 fn what_is_unflushed_is_read_before_what_is_mapped() {
     let mut inode = inode();
     write(&mut inode, 0, Bytes::from_static(b"frozen"));

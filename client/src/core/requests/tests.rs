@@ -40,7 +40,7 @@ impl Bench {
     }
 
     fn question(&mut self, asker: u32) -> RequestId {
-        self.start(Body::Question(read_request::Op::StatFs(StatFs {})), asker)
+        self.start(Body::Question(read_request::Op::StatFs(StatFs {}), None), asker)
     }
 
     fn sent(&mut self) -> Vec<Send> {
@@ -105,7 +105,7 @@ fn a_mutation_keeps_its_number_over_retries_and_turns_to_another_replica() {
 fn a_list_of_what_is_open_is_never_sent_again() {
     let mut bench = Bench::new();
     for (attach, sends) in [(true, 0), (false, 1)] {
-        let body = || Body::Question(read_request::Op::KeepAlive(KeepAlive { attach, ..KeepAlive::default() }));
+        let body = || Body::Question(read_request::Op::KeepAlive(KeepAlive { attach, ..KeepAlive::default() }), None);
         let elsewhere = ReadResponse { code: Code::NotLeader.into(), ..ReadResponse::default() };
         for answer in [Err(RpcError::Deadline.into()), Ok(Response::Read(Box::new(elsewhere)))] {
             bench.start(body(), 1);

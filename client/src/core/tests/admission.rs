@@ -5,7 +5,7 @@ use super::super::*;
 use super::bench::{APPEND, BOTH, Bench, DEADLINE, commit_of, grants, mutate_says, question_of, settings};
 use crate::{OpenMode, WriteAt};
 use holdfast_common::limits::FILE_BYTES_MAX;
-use holdfast_proto::meta::{Code, Extent, FileMap};
+use holdfast_proto::meta::{Code, Extent, FileMap, MutateResponse, ReadResponse, mutation, read_request};
 use std::time::Duration;
 
 const MIB: usize = 1 << 20;

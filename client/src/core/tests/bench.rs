@@ -1,7 +1,7 @@
 //! A core on the bench: what it wants is kept until a test answers it, but what every mount does by itself is answered at once.
 //! Time moves only when a test says so, and then from one wake to the next: a wake that is forgotten is never made up for.
 
-use super::super::effects::{AttemptId, Call, PutChunk, Reserve, Send, Wire, WriteId};
+use super::super::effects::{AttemptId, Call, PutChunk, Reserve, Response, Send, Wire, WriteId};
 use super::super::*;
 use crate::{CallFailed, OpenMode, WriteAt};
 use bytes::Bytes;
@@ -9,7 +9,10 @@ use holdfast_common::ChunkId;
 use holdfast_common::limits::SESSION_LEASE_MS;
 use holdfast_proto::control::Endpoint;
 use holdfast_proto::data::{DiskGrant, PutShardResponse, Status};
-use holdfast_proto::meta::{BlockGroup, Code, Commit, CommitResult, GroupSlot, Kind, NodeAddress};
+use holdfast_proto::meta::{
+    Attr, BlockGroup, Code, Commit, CommitResult, GroupSlot, Kind, MutateResponse, NodeAddress, ReadResponse, mutation,
+    read_request,
+};
 use holdfast_transport::RpcError;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -49,6 +52,7 @@ pub(super) struct Bench {
 
 pub(super) fn settings() -> Settings {
     Settings {
+        lease_bytes: 1 << 20,
         volume: VolumeId(7),
         incarnation: Incarnation(1),
         replicas: vec![NodeId(1), NodeId(2), NodeId(3)],

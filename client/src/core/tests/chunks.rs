@@ -7,7 +7,7 @@ use bytes::Bytes;
 use holdfast_common::limits::CHUNK_BYTES_MAX;
 use holdfast_common::{ChunkId, DiskId};
 use holdfast_proto::data::Status;
-use holdfast_proto::meta::Code;
+use holdfast_proto::meta::{Code, MutateResponse};
 use holdfast_transport::RpcError;
 use std::time::Duration;
 

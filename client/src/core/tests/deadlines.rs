@@ -5,7 +5,7 @@ use super::super::*;
 use super::bench::{BOTH, Bench, DEADLINE, read_says};
 use super::operations::{FILE, ask, attributes, chmod};
 use holdfast_common::FileOffset;
-use holdfast_proto::meta::{Code, GetAttr};
+use holdfast_proto::meta::{Code, GetAttr, MutateResponse, ReadResponse, read_request};
 use std::time::Duration;
 
 /// Never: whatever it waits for, an operation ends at its deadline and not before.

@@ -7,7 +7,7 @@ use super::bench::{BOTH, Bench, change_of, commit_of, mutate_says, number_of, se
 use holdfast_common::limits::CHUNK_BYTES_MAX;
 use holdfast_common::{DiskId, FileOffset};
 use holdfast_proto::data::Status;
-use holdfast_proto::meta::{Code, CommitResult, SetAttr};
+use holdfast_proto::meta::{Code, CommitResult, MutateResponse, ReadResponse, SetAttr, mutation};
 use std::time::Duration;
 
 const CHUNK: usize = CHUNK_BYTES_MAX as usize;

@@ -5,7 +5,9 @@ use super::super::*;
 use super::bench::{BOTH, Bench, DEADLINE, Told, change_of, mutate_says, number_of, question_of, read_says};
 use crate::{OpenMode, Whence};
 use holdfast_common::FileOffset;
-use holdfast_proto::meta::{Code, CreateNode, GetAttr, KeepAlive, Kind, SetAttr, SetXattr};
+use holdfast_proto::meta::{
+    Attr, Code, CreateNode, GetAttr, KeepAlive, Kind, MutateResponse, ReadResponse, SetAttr, mutation, read_request,
+};
 use std::time::Duration;
 
 pub(super) const FILE: InodeId = InodeId(5);
@@ -284,7 +286,7 @@ fn what_was_open_under_a_lost_session_is_told_to_the_next() {
 }
 
 #[test]
-fn a_created_file_is_pristine_until_somebody_changes_it() {
+fn a_created_file_is_known_with_its_name_and_what_was_written() {
     let mut bench = Bench::mounted();
     let created = Attr { inode: 9, kind: Kind::File.into(), btime_ns: 7, ctime_ns: 7, ..Attr::default() };
     let request = CreateNode { parent: 1, name: "file".into(), open: true, ..CreateNode::default() };
@@ -293,30 +295,9 @@ fn a_created_file_is_pristine_until_somebody_changes_it() {
     bench.mutated(&send, MutateResponse { attr: Some(created), ..MutateResponse::default() });
     let handle = opened(bench.told.remove(&op));
     bench.written(handle, 0, 10);
-    let now = bench.now;
-    let seen = bench.core.created_attributes(InodeId(9), now).expect("it is new, and known with what was written");
+    let (_, seen) = bench.core.open_file(handle).unwrap();
     assert_eq!(seen.size_bytes, 10);
     assert_eq!(bench.core.name_of(InodeId(9)).map(|name| name.name), Some("file".into()));
-}
-
-/// Not answered yet, and yet not to be relied on: by whichever way it is set.
-#[test]
-fn a_created_file_is_not_pristine_from_the_setting_of_an_extended_attribute_on() {
-    for waits_for_writes in [false, true] {
-        let mut bench = Bench::mounted();
-        let created = Attr { inode: 9, kind: Kind::File.into(), btime_ns: 7, ctime_ns: 7, ..Attr::default() };
-        let op = bench.begin(Call::Create { request: CreateNode::default(), mode: BOTH });
-        let send = bench.take("Create");
-        bench.mutated(&send, MutateResponse { attr: Some(created), ..MutateResponse::default() });
-        let handle = opened(bench.told.remove(&op));
-        bench.written(handle, 0, 10);
-        let set = mutation::Op::SetXattr(SetXattr { inode: 9, ..SetXattr::default() });
-        let now = bench.now;
-        assert!(bench.core.created_attributes(InodeId(9), now).is_some());
-        let barrier = |op| Call::Barrier { inode: InodeId(9), op };
-        bench.begin(if waits_for_writes { barrier(set) } else { Call::Mutate(set) });
-        assert_eq!(bench.core.created_attributes(InodeId(9), now), None);
-    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! that rise, other mounts that truncate. After every step the budget holds; in the end every operation has been told once, and
 //! in time, all that was held has come back, and a file has what was written to it last.
 
-use super::super::effects::{Call, Input, PutChunk, Send, Wire};
+use super::super::effects::{Call, Input, PutChunk, Response, Send, Wire};
 use super::super::*;
 use super::bench::{BOTH, Bench, DEADLINE, commit_of, mutate_says, question_of, read_says, settings};
 use crate::WriteAt;
@@ -11,7 +11,9 @@ use bytes::Bytes;
 use holdfast_common::ChunkId;
 use holdfast_common::limits::{PAGE_BYTES, SESSION_IN_FLIGHT_MAX};
 use holdfast_proto::data::{PutShardResponse, Status};
-use holdfast_proto::meta::{Code, CommitResult, Extent, FileCommit, FileMap, SetAttr};
+use holdfast_proto::meta::{
+    Code, CommitResult, Extent, FileCommit, FileMap, MutateResponse, ReadResponse, SetAttr, mutation, read_request,
+};
 use holdfast_transport::RpcError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -5,7 +5,7 @@ use super::super::*;
 use super::bench::{APPEND, BOTH, Bench, mutate_says, question_of, read_says};
 use crate::{OpenMode, Whence, WriteAt};
 use holdfast_common::FileOffset;
-use holdfast_proto::meta::{ChunkRecord, Code, Extent, FileMap, GetAttr, ReadMap};
+use holdfast_proto::meta::{ChunkRecord, Code, Extent, FileMap, GetAttr, ReadMap, ReadResponse, read_request};
 use std::time::Duration;
 
 const PAGE: u64 = 4096;

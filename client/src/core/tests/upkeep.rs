@@ -3,7 +3,9 @@
 use super::super::effects::{Call, Send};
 use super::super::*;
 use super::bench::{BOTH, Bench, LEASE, change_of, metanode, mutate_says, number_of, question_of, settings};
-use holdfast_proto::meta::{BlockGroup, Code, GetAttr, NodeAddress, OpenSession};
+use holdfast_proto::meta::{
+    BlockGroup, Code, GetAttr, MutateResponse, NodeAddress, OpenSession, ReadResponse, mutation, read_request,
+};
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -72,7 +72,7 @@ fn a_create_that_was_never_answered_holds_up_reaping_until_it_is_let_go() {
     let (_, note) = begin(&mut rig.view(), request).unwrap();
     let orphan = InodeId(99);
     assert!(rig.attendance.choose_orphans(&[orphan]).is_empty());
-    let refused = end(&mut rig.view(), &note, Err(ProposeError::Unknown)).unwrap_err();
+    let refused = end(&mut rig.view(), &note, Err(ProposeError::Unknown));
     assert_eq!(refused.code(), Code::Unavailable);
     assert!(rig.attendance.choose_orphans(&[orphan]).is_empty());
     let_go(&mut rig.view(), &note);
@@ -82,7 +82,7 @@ fn a_create_that_was_never_answered_holds_up_reaping_until_it_is_let_go() {
 #[test]
 fn a_refusal_of_consensus_becomes_a_code_and_names_the_leader() {
     let mut rig = Rig::configured();
-    let mut refused = |why| *end(&mut rig.view(), &Note::Nothing, Err(why)).unwrap_err();
+    let mut refused = |why| end(&mut rig.view(), &Note::Nothing, Err(why));
     let moved = refused(ProposeError::NotLeader { leader: Some(NodeId(2)) });
     assert_eq!((moved.code(), moved.leader.as_str()), (Code::NotLeader, "there:1"));
     assert_eq!(refused(ProposeError::NotLeader { leader: None }).leader, "");

@@ -14,19 +14,31 @@ use holdfast_transport::HEADER_BYTES_MAX;
 use prost::Message;
 use std::collections::BTreeMap;
 
+fn answer(view: &mut impl View, request: &ReadRequest, barrier: Result<(), ReadError>) -> ReadResponse {
+    attempt(view, request, barrier, Waited::default()).unwrap()
+}
+
 fn read(rig: &mut Rig, session: u64, op: Op) -> ReadResponse {
-    let request = ReadRequest { volume: VOLUME.0, incarnation: 1, session, op: Some(op) };
+    let request =
+        ReadRequest { caches: false, list_after: None, volume: VOLUME.0, incarnation: 1, session, op: Some(op) };
     answer(&mut rig.view(), &request, Ok(()))
 }
 
 fn open(inode: u64) -> Op {
-    Op::Open(Open { inode })
+    Op::Open(Open { writes: false, inode })
 }
 
 #[test]
 fn nothing_is_answered_without_the_barrier() {
     let mut rig = Rig::configured();
-    let request = ReadRequest { volume: VOLUME.0, incarnation: 1, session: 0, op: Some(Op::StatFs(StatFs {})) };
+    let request = ReadRequest {
+        caches: false,
+        list_after: None,
+        volume: VOLUME.0,
+        incarnation: 1,
+        session: 0,
+        op: Some(Op::StatFs(StatFs {})),
+    };
     let mut refused = |why| answer(&mut rig.view(), &request, Err(why));
     let moved = refused(ReadError::NotLeader { leader: Some(NodeId(2)) });
     assert_eq!((moved.code(), moved.leader.as_str(), moved.stat), (Code::NotLeader, "there:1", None));
@@ -39,7 +51,7 @@ fn nothing_is_answered_without_the_barrier() {
 fn a_read_of_another_life_of_the_table_is_refused() {
     let mut rig = Rig::assigned();
     let op = Some(Op::GetAttr(GetAttr { inode: 1 }));
-    let request = ReadRequest { volume: VOLUME.0, incarnation: 1, session: 0, op };
+    let request = ReadRequest { caches: false, list_after: None, volume: VOLUME.0, incarnation: 1, session: 0, op };
     assert_eq!(answer(&mut rig.view(), &request, Ok(())).code(), Code::Unavailable);
     let mut rig = Rig::configured();
     assert_eq!(answer(&mut rig.view(), &request, Ok(())).attr.unwrap().inode, 1);

@@ -99,7 +99,7 @@ fn a_silent_session_is_expired_and_one_that_keeps_alive_is_not() {
     let (mut upkeep, mut rig) = (Upkeep::default(), Rig::configured());
     let (silent, alive) = (rig.open_session(b"silent"), rig.open_session(b"alive"));
     round(&mut upkeep, &mut rig);
-    while rig.now_ms < 33_000 {
+    while rig.now_ms < 11_000 {
         rig.now_ms += ROUND_INTERVAL_MS;
         rig.attendance.renew(holdfast_common::SessionId(alive), rig.now_ms);
         assert!(round(&mut upkeep, &mut rig).is_empty(), "at {} ms", rig.now_ms);

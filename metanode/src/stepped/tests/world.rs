@@ -11,7 +11,7 @@ use holdfast_proto::control::{
 };
 use holdfast_proto::data::{DeleteShardsResponse, ListShardsResponse, RebuildShardsResponse, ShardSummary};
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{ReadResponse, read_request};
+use holdfast_proto::meta::{Code, MutateRequest, MutateResponse, ReadRequest, ReadResponse, read_request};
 use holdfast_storage::SimulatedDisk;
 use std::collections::{BTreeSet, VecDeque};
 
@@ -293,7 +293,7 @@ impl World {
     }
 
     pub(crate) fn read_request(session: u64, op: read_request::Op) -> ReadRequest {
-        ReadRequest { volume: VOLUME.0, incarnation: 1, session, op: Some(op) }
+        ReadRequest { caches: false, list_after: None, volume: VOLUME.0, incarnation: 1, session, op: Some(op) }
     }
 
     /// At whoever leads.

@@ -404,6 +404,8 @@ impl Run {
         }
         let end = extents.last().map_or(0, |extent| extent.file_offset + extent.length_bytes);
         FileCommit {
+            appends: false,
+            was_held_back: false,
             inode,
             truncate_generation: generation,
             extents,

@@ -27,7 +27,13 @@ impl Table {
             for (node, report) in self.nodes.iter().zip(reports) {
                 let report =
                     TableReport { volume: self.volume, incarnation: 1, term: 3, replica: node.node, ..report.clone() };
-                self.rig.beat(HeartbeatRequest { tables: vec![report], feature_level: 8, ..heartbeat(node) }).unwrap();
+                self.rig
+                    .beat(HeartbeatRequest {
+                        tables: vec![report],
+                        feature_level: holdfast_common::limits::FEATURE_LEVEL,
+                        ..heartbeat(node)
+                    })
+                    .unwrap();
             }
             self.rig.beat(heartbeat(&own)).unwrap();
         }

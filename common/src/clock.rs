@@ -1,7 +1,11 @@
 //! The clock of leases: monotonic, and counting the time a machine slept, unlike `Instant` on Linux.
 
 /// Nanoseconds since the machine booted (CLOCK_BOOTTIME).
-pub(crate) fn now_ns() -> u64 {
+///
+/// # Panics
+/// On a kernel without that clock.
+#[must_use]
+pub fn now_ns() -> u64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the pointer is to a timespec of ours, and this call writes nothing else.
     let result = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time) };

@@ -1,0 +1,49 @@
+//! `holdfast lock list`: the file locks that the leader of a volume knows.
+
+use anyhow::Result;
+use holdfast_proto::lease::Lock;
+use serde_json::{Value, json};
+
+use crate::admin::{connect, volume_of};
+use crate::args::{LockArgs, LockCommand, volmgr_address};
+use crate::output::listing;
+use crate::table::Table;
+
+/// Runs the command.
+pub(crate) async fn run(LockArgs { command: LockCommand::List { volume }, admin }: LockArgs) -> Result<()> {
+    let mut table = Table::of(&volume_of(&mut connect(&volmgr_address(admin.volmgr)).await?, &volume).await?)?;
+    let (locks, clients) = (table.locks().await?, table.sessions().await?);
+    let mount = |lock: &Lock| {
+        clients.iter().find(|client| client.session == lock.session).map_or("", |client| &client.description)
+    };
+    let family = |lock: &Lock| if lock.is_flock { "flock" } else { "fcntl" };
+    let kind = |lock: &Lock| if lock.is_exclusive { "exclusive" } else { "shared" };
+    // The kernel has this offset for "up to the end".
+    let last = |lock: &Lock| (lock.last < i64::MAX.cast_unsigned()).then_some(lock.last);
+    if admin.json {
+        let row = |lock: &Lock| {
+            json!({
+                "inode": lock.inode, "family": family(lock), "kind": kind(lock), "first_byte": lock.first, "last_byte": last(lock),
+                "pid": lock.pid, "client": lock.session, "mount": mount(lock),
+            })
+        };
+        println!("{}", locks.iter().map(row).collect::<Value>());
+    } else if locks.is_empty() {
+        println!("no file of volume '{volume}' is locked");
+    } else {
+        let row = |lock: &Lock| {
+            let bytes = format!("{}-{}", lock.first, last(lock).map_or("end".to_owned(), |last| last.to_string()));
+            let what = format!("{} {}", family(lock), kind(lock));
+            vec![
+                lock.inode.to_string(),
+                what,
+                bytes,
+                lock.pid.to_string(),
+                lock.session.to_string(),
+                mount(lock).to_owned(),
+            ]
+        };
+        print!("{}", listing(["INODE", "LOCK", "BYTES", "PID", "CLIENT", "MOUNT"], locks.iter().map(row)));
+    }
+    Ok(())
+}

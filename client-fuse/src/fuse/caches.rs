@@ -1,0 +1,199 @@
+//! The kernel's caches, taken back by notifications (decision 29).
+
+use holdfast_client::kernel::{Invalidation, Kernel};
+use holdfast_common::InodeId;
+use holdfast_fuse::{Call, NodeId, Notification, Notifier};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::io::{self, ErrorKind};
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+/// Pause while too many notifications wait.
+const FULL_PAUSE: Duration = Duration::from_millis(10);
+
+/// Threads that have used the page cache of a file since its pages were dropped.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Users {
+    Nobody,
+    One(u32),
+    Several,
+}
+
+/// Files whose pages were dropped once. Needless notifications are left out for them: each also makes the kernel discard the answer
+/// to a GETATTR that is under way, and read(2) and lseek(2) then go on with the size from before.
+#[derive(Default)]
+struct Paged {
+    changes_count: u64,
+    /// Each with the number of its last change. Any file that is not here may have pages.
+    files: HashMap<NodeId, (Users, u64)>,
+}
+
+impl Paged {
+    fn set(&mut self, node: NodeId, users: Users) -> u64 {
+        self.changes_count += 1;
+        self.files.insert(node, (users, self.changes_count));
+        self.changes_count
+    }
+
+    /// Thread 0 stands for all outside the mount's PID namespace.
+    fn note(&mut self, node: NodeId, thread: u32, is_direct: bool) {
+        let users = match self.files.get(&node) {
+            None => return,
+            // It makes no pages, but may meet those of another thread.
+            Some((Users::Nobody, _)) if is_direct => return,
+            Some((users, _)) if thread != 0 && [Users::Nobody, Users::One(thread)].contains(users) => {
+                Users::One(thread)
+            }
+            Some(_) => Users::Several,
+        };
+        self.set(node, users);
+    }
+
+    /// The number to [end](Self::end_dropping) it with; nothing if no notification is needed.
+    fn begin_dropping(&mut self, node: NodeId, spares_one_user: bool) -> Option<u64> {
+        match self.files.get(&node) {
+            Some((Users::Nobody, _)) => None,
+            Some((Users::One(_), _)) if spares_one_user => None,
+            Some((_, number)) => Some(*number),
+            None => Some(self.set(node, Users::Several)),
+        }
+    }
+
+    fn end_dropping(&mut self, node: NodeId, number: u64, is_dropped: bool) {
+        if !is_dropped {
+            // The kernel may not know the inode, and then never forgets it.
+            self.files.remove(&node);
+        } else if self.files.get(&node).is_some_and(|(_, last)| *last == number) {
+            self.set(node, Users::Nobody);
+        }
+    }
+}
+
+/// Caches of one mount.
+pub(crate) struct Caches {
+    root: InodeId,
+    /// Set before the first request is served.
+    notifier: OnceLock<Notifier>,
+    paged: Arc<Mutex<Paged>>,
+}
+
+impl Caches {
+    pub(super) fn new(root: InodeId) -> Self {
+        Self { root, notifier: OnceLock::new(), paged: Arc::default() }
+    }
+
+    pub(crate) fn connect(&self, notifier: Notifier) {
+        self.notifier.get_or_init(|| notifier);
+    }
+
+    /// The kernel calls the root of every mount 1.
+    pub(super) fn node(&self, inode: InodeId) -> NodeId {
+        if inode == self.root { NodeId::ROOT } else { NodeId(inode.0) }
+    }
+
+    /// A read or write has come; a direct one goes past the page cache.
+    pub(super) fn note_transfer(&self, call: &Call, is_direct: bool) {
+        self.paged.lock().note(call.node(), call.thread(), is_direct);
+    }
+
+    pub(super) fn forget(&self, node: NodeId) {
+        self.paged.lock().files.remove(&node);
+    }
+
+    /// An own change has ended. The kernel drops the attributes by itself, but would still believe an older answer that is under way.
+    pub(super) fn changed(&self, node: NodeId) {
+        self.notifier.get().into_iter().for_each(|notifier| _ = notifier.drop_attributes(node));
+    }
+}
+
+impl Kernel for Caches {
+    fn invalidate(&self, what: Invalidation) -> Pin<Box<dyn Future<Output = bool> + Send>> {
+        let (Invalidation::Attributes { inode, .. }
+        | Invalidation::Name { directory: inode, .. }
+        | Invalidation::Pages(inode)
+        | Invalidation::Overwritten(inode)) = what;
+        let (node, notifier, paged) = (self.node(inode), self.notifier.get().cloned(), Arc::clone(&self.paged));
+        Box::pin(async move {
+            let Some(notifier) = notifier else { return true };
+            let failure = invalidate(&notifier, &paged, node, what).await.err();
+            failure.is_none_or(|error| error.kind() == ErrorKind::NotFound)
+        })
+    }
+}
+
+async fn invalidate(notifier: &Notifier, paged: &Mutex<Paged>, node: NodeId, what: Invalidation) -> io::Result<()> {
+    match what {
+        Invalidation::Attributes { .. } if notifier.drop_attributes(node).is_ok() => Ok(()),
+        // The answer that makes the inode may be under way.
+        Invalidation::Attributes { digested_in, .. } => {
+            sleep(digested_in).await;
+            notifier.drop_attributes(node)
+        }
+        // Dropping it would unmount what is below, and break getcwd(2) there, also if the change is refused. Expiring does not void
+        // an answer that is under way.
+        Invalidation::Name { name, names_directory: true, digested_in, .. } => {
+            sleep(digested_in).await;
+            notify(notifier, Notification::Expire(node, name)).await
+        }
+        Invalidation::Name { name, .. } => notify(notifier, Notification::Entry(node, name)).await,
+        Invalidation::Pages(_) | Invalidation::Overwritten(_) => {
+            let begun = paged.lock().begin_dropping(node, matches!(what, Invalidation::Overwritten(_)));
+            let Some(number) = begun else { return Ok(()) };
+            let dropped = notify(notifier, Notification::Pages(node, 0..u64::MAX)).await;
+            paged.lock().end_dropping(node, number, dropped.is_ok());
+            dropped
+        }
+    }
+}
+
+async fn notify(notifier: &Notifier, notification: Notification) -> io::Result<()> {
+    loop {
+        let (done, outcome) = oneshot::channel();
+        notifier.post(notification.clone(), |sent| _ = done.send(sent));
+        match outcome.await.map_err(io::Error::other)? {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => sleep(FULL_PAUSE).await,
+            sent => return sent,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: NodeId = NodeId(7);
+
+    fn dropped_once() -> Paged {
+        let mut paged = Paged::default();
+        let number = paged.begin_dropping(FILE, true).expect("an unknown file may have pages");
+        paged.end_dropping(FILE, number, true);
+        paged
+    }
+
+    #[test]
+    fn pages_are_dropped_again_only_after_somebody_made_some() {
+        let mut paged = dropped_once();
+        paged.note(FILE, 1, true);
+        assert_eq!(paged.begin_dropping(FILE, false), None);
+        paged.note(FILE, 1, false);
+        let number = paged.begin_dropping(FILE, false).unwrap();
+        assert!(paged.begin_dropping(FILE, false).is_some(), "the first has not ended");
+        paged.note(FILE, 1, false);
+        paged.end_dropping(FILE, number, true);
+        assert!(paged.begin_dropping(FILE, false).is_some(), "a read came meanwhile");
+    }
+
+    #[test]
+    fn a_writer_keeps_its_pages_unless_another_thread_has_used_them() {
+        for (reader, writer, is_dropped) in [(1, 1, false), (1, 2, true), (0, 0, true)] {
+            let mut paged = dropped_once();
+            paged.note(FILE, reader, false);
+            paged.note(FILE, writer, true);
+            assert_eq!(paged.begin_dropping(FILE, true).is_some(), is_dropped);
+        }
+    }
+}

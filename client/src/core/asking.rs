@@ -1,0 +1,155 @@
+//! Requests to the table by their purposes, and the way of each answer to its asker.
+
+use super::cached::Changed;
+use super::effects::{AttemptId, OpId, RequestId, Response};
+use super::questions::Question;
+use super::requests::{Body, Outcome};
+use super::session::OpeningId;
+use super::time::Moment;
+use super::writeback::JobId;
+use super::{Core, missing};
+use crate::{CallFailed, Error};
+use holdfast_common::InodeId;
+use holdfast_proto::meta::{MutateResponse, ReadResponse, mutation, read_request};
+
+/// The purpose of a request: who takes its answer in.
+#[derive(Debug)]
+pub(super) enum Asker {
+    /// The answer is an operation's outcome.
+    Op(OpId),
+    /// The same, and the change of an inode ends, which others may wait for.
+    Barrier(Change),
+    Create(OpId, OpeningId),
+    Open(OpId, OpeningId),
+    /// A part of an inode's map, for whoever waits for it; how many sessions had been lost when it was asked for.
+    Map(InodeId, u64),
+    /// A part of an inode's map, for one operation.
+    MapFor(OpId),
+    Quota {
+        op: OpId,
+        flushed_before: u64,
+    },
+    QuotaReturn,
+    OpenSession {
+        sent: Moment,
+    },
+    KeepAlive {
+        sent: Moment,
+        attach: bool,
+    },
+    Chunks {
+        asked: Moment,
+    },
+    /// A page of groups.
+    Groups,
+    /// A page of addresses, and the version that the first page was of.
+    Nodes(Option<u64>),
+    Commit(JobId),
+    /// The attributes of an inode whose commit was refused.
+    Refused(JobId),
+    Watch {
+        sent: Moment,
+    },
+    Settle(InodeId, u64),
+    Lock,
+}
+
+/// A change of an inode that was sent.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Change {
+    pub(super) op: OpId,
+    pub(super) inode: InodeId,
+    /// It sets the time of modification: that of writes up to this one counts no more.
+    pub(super) overrules_ns: Option<i64>,
+}
+
+/// A request's purpose, and its place among the questions.
+#[derive(Debug)]
+pub(super) struct Asked {
+    asker: Asker,
+    question: Question,
+    changed: Changed,
+}
+
+impl Core {
+    pub(super) fn ask(&mut self, op: read_request::Op, asker: Asker) -> RequestId {
+        let asked = Asked { asker, question: self.files.begin_question(), changed: Changed::new() };
+        let list_after = self.list_after(&op);
+        self.requests.start(Body::Question(op, list_after), asked, self.now, &self.members, &mut self.out)
+    }
+
+    pub(super) fn mutate(&mut self, op: mutation::Op, asker: Asker) -> RequestId {
+        let asked = Asked { asker, question: self.files.begin_question(), changed: self.begin_changes(&op) };
+        self.requests.start(Body::Mutation(op), asked, self.now, &self.members, &mut self.out)
+    }
+
+    /// Hands an answer to whom it is for.
+    pub(super) fn answered(&mut self, asked: Asked, answer: Result<Response, Error>) {
+        let question = asked.question;
+        asked.changed.iter().for_each(|inode| self.cache.end_change(*inode));
+        match asked.asker {
+            Asker::Op(op) => self.op_answered(op, answer),
+            Asker::Barrier(change) => self.barrier_answered(change, answer),
+            Asker::Create(op, opening) => self.create_answered(op, opening, answer.and_then(mutated)),
+            Asker::Open(op, opening) => self.open_answered(op, opening, answer.and_then(read)),
+            Asker::Map(inode, losses) => self.map_answered(inode, losses, answer.and_then(read)),
+            Asker::MapFor(op) => self.map_for_answered(op, answer.and_then(read)),
+            Asker::Quota { op, flushed_before } => self.quota_answered(op, flushed_before, answer.and_then(mutated)),
+            Asker::QuotaReturn => self.quota_asked = false,
+            Asker::OpenSession { sent } => self.session_opened(sent, answer.and_then(mutated)),
+            Asker::KeepAlive { sent, attach } => self.kept_alive(sent, attach, answer.and_then(read)),
+            Asker::Chunks { asked } => self.chunks_reserved(asked, answer.and_then(mutated)),
+            Asker::Groups => self.groups_answered(answer.and_then(read)),
+            Asker::Nodes(version) => self.nodes_answered(version, answer.and_then(read)),
+            Asker::Commit(job) => self.commit_answered(job, answer.and_then(mutated)),
+            Asker::Watch { sent } => self.watched(sent, answer.and_then(read)),
+            Asker::Settle(inode, number) => self.settled(inode, number),
+            Asker::Lock => self.lock_answered(answer.and_then(read)),
+            Asker::Refused(job) => self.refused_answered(job, answer.and_then(read)),
+        }
+        self.files.end_question(question);
+    }
+
+    /// Answers whether it stirs.
+    pub(super) fn take_answer(&mut self, attempt: AttemptId, mut answer: Result<Response, CallFailed>) -> bool {
+        let (grants, follow_change) = match &mut answer {
+            Ok(Response::Read(response)) => (response.grants.take(), false),
+            Ok(Response::Mutate(response)) => (response.grants.take(), true),
+            Err(_) => (None, false),
+        };
+        match self.requests.answered(attempt, answer, self.now, &self.members, &mut self.out) {
+            Outcome::Answered(asked, answer) => {
+                let stirs = !matches!(asked.asker, Asker::Op(_) | Asker::Lock);
+                grants.iter().for_each(|grants| self.take_grants(grants, follow_change));
+                self.answered(asked, answer);
+                grants.iter().for_each(|grants| self.trim_grants(grants));
+                return stirs;
+            }
+            Outcome::Expired(session) => self.session_lost(session),
+            Outcome::Pending => {}
+        }
+        true
+    }
+
+    /// Gives a request up, unless it is a mutation that may still be executed.
+    pub(super) fn forget_request(&mut self, request: Option<RequestId>) {
+        if let Some(asked) = request.and_then(|id| self.requests.forget_unsent(id)) {
+            asked.changed.iter().for_each(|inode| self.cache.end_change(*inode));
+            self.files.end_question(asked.question);
+        }
+    }
+}
+
+fn read(response: Response) -> Result<ReadResponse, Error> {
+    match response {
+        Response::Read(response) => Ok(*response),
+        Response::Mutate(_) => Err(missing()),
+    }
+}
+
+fn mutated(response: Response) -> Result<MutateResponse, Error> {
+    match response {
+        Response::Mutate(response) => Ok(*response),
+        Response::Read(_) => Err(missing()),
+    }
+}

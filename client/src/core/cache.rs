@@ -1,0 +1,255 @@
+//! Leases of this mount, and the attributes, names and maps that it caches under them (decision 29). Pure.
+//!
+//! Answers overtake each other and recalls. The leader's stamps put them in order again: a grant is void if it is from before the
+//! last recall, release or own change of its inode.
+
+mod names;
+
+use super::sabotage::Sabotage;
+use super::time::Moment;
+use holdfast_common::{InodeId, Rights};
+use holdfast_proto::lease::Kept;
+use holdfast_proto::meta::{Attr, Grant, Kind};
+pub(super) use names::Names;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// Longest time between an answer to the kernel and its effect. The kernel counts a validity from the latter.
+const DIGESTION: Duration = Duration::from_millis(100);
+const LOANS_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// Leases without rights that stay for their stamps.
+const ENDED_MAX: usize = 1024;
+/// Leases that are looked at in one go, for some to be given up: more than an answer brings.
+const SWEPT_MAX: usize = 2048;
+
+/// State of an inode, as of its last grant.
+#[derive(Debug)]
+pub(super) struct Facts {
+    pub(super) attr: Attr,
+    pub(super) has_xattrs: bool,
+    /// See [`Grant::map`]. A copy: a part of an answer would keep all of it alive.
+    pub(super) map: Box<[u8]>,
+    pub(super) names: Option<Box<Names>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Lease {
+    pub(super) rights: Rights,
+    /// Another mount had the file open at the last grant, and one of the two writes.
+    pub(super) is_shared: bool,
+    /// The kernel has no pages from before this lease.
+    pub(super) has_right_pages: bool,
+    /// Held data is being committed for a recall: no more is held.
+    pub(super) is_yielding: bool,
+    stamp: u64,
+    void_through: u64,
+    facts: Option<Box<Facts>>,
+}
+
+impl Lease {
+    /// About what it takes in memory.
+    fn bytes(&self) -> usize {
+        let of_facts = |facts: &Facts| {
+            size_of::<Facts>() + facts.map.len() + facts.names.as_ref().map_or(0, |names| names.bytes())
+        };
+        3 * size_of::<Self>() + self.facts.as_deref().map_or(0, of_facts)
+    }
+
+    fn take_facts(&mut self, grant: &Grant, is_newest: bool) {
+        let Some(attr) = grant.attr else { return self.facts = None };
+        if is_newest {
+            let known = self.facts.take().and_then(|facts| facts.names);
+            let mut names = (attr.kind() == Kind::Directory).then(|| known.unwrap_or_default());
+            names
+                .iter_mut()
+                .for_each(|names| (names.parent, names.next_cookie) = (InodeId(grant.parent), grant.next_cookie));
+            self.facts = Some(Box::new(Facts { attr, has_xattrs: grant.has_xattrs, map: grant.map[..].into(), names }));
+        }
+        if let Some(names) = self.facts.as_mut().and_then(|facts| facts.names.as_mut()) {
+            names.learn(grant);
+        }
+    }
+}
+
+/// Names or attributes of an inode that the kernel was allowed to believe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Loan {
+    pub(super) ends: Moment,
+    pub(super) digested: Moment,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Cache {
+    leases: BTreeMap<InodeId, Lease>,
+    /// Nothing is believed from then on, unless it is renewed.
+    pub(super) valid_until: Moment,
+    /// Stands for `void_through` of the leases that are forgotten.
+    floor: u64,
+    ended: VecDeque<InodeId>,
+    /// Counts of own changes under way. Others may have seen their effect already.
+    changing: BTreeMap<InodeId, u32>,
+    /// They outlast terms.
+    loans: BTreeMap<InodeId, Loan>,
+    /// Those that have ended are forgotten then.
+    loans_swept_at: Moment,
+    /// Releases that the leader is to be told.
+    pub(super) kept: Vec<Kept>,
+    bytes: usize,
+    swept_through: InodeId,
+    sabotage: Sabotage,
+}
+
+impl Cache {
+    pub(super) fn new(sabotage: Sabotage) -> Self {
+        Self { sabotage, ..Self::default() }
+    }
+
+    /// Begins a term with nothing but the rights of these open files.
+    pub(super) fn restart(&mut self, open: &[Kept]) {
+        let former = std::mem::take(self);
+        *self = Self { changing: former.changing, loans: former.loans, ..Self::new(former.sabotage) };
+        for file in open {
+            self.change(InodeId(file.inode), |lease| lease.rights = Rights::from_bits_truncate(file.rights));
+        }
+    }
+
+    pub(super) fn lease(&mut self, inode: InodeId) -> Option<&mut Lease> {
+        self.leases.get_mut(&inode)
+    }
+
+    pub(super) fn rights(&self, inode: InodeId) -> Rights {
+        self.leases.get(&inode).map_or(Rights::empty(), |lease| lease.rights)
+    }
+
+    pub(super) fn may_hold_back(&self, inode: InodeId) -> bool {
+        self.leases.get(&inode).is_some_and(|lease| lease.rights.contains(Rights::HOLD_BACK) && !lease.is_yielding)
+    }
+
+    /// Facts that may be believed now.
+    pub(super) fn facts(&self, inode: InodeId, now: Moment) -> Option<&Facts> {
+        let lease = self.leases.get(&inode).filter(|_| now < self.valid_until)?;
+        // Nobody else sees a file that is held here.
+        let is_changing = self.changing.contains_key(&inode) && !lease.rights.contains(Rights::HOLD_BACK);
+        lease.facts.as_deref().filter(|_| !is_changing || self.sabotage == Sabotage::OwnChangesUnheeded)
+    }
+
+    /// Names of a directory, whether they may be believed or not.
+    pub(super) fn names(&self, directory: InodeId) -> Option<&Names> {
+        self.leases.get(&directory)?.facts.as_ref()?.names.as_deref()
+    }
+
+    /// Likewise.
+    pub(super) fn last_attributes(&self, inode: InodeId) -> Option<Attr> {
+        Some(self.leases.get(&inode)?.facts.as_ref()?.attr)
+    }
+
+    /// Takes a grant in; `follows_change`: it came with the answer to an own change.
+    pub(super) fn take(&mut self, grant: &Grant, stamp: u64, follows_change: bool) {
+        let takes_void = self.sabotage == Sabotage::VoidGrantsTaken;
+        self.change(InodeId(grant.inode), |lease| {
+            if stamp <= lease.void_through && !takes_void {
+                // Only this grant could have told what the change did.
+                lease.facts.take_if(|_| follows_change);
+                return;
+            }
+            lease.take_facts(grant, stamp >= lease.stamp || takes_void);
+            lease.rights |= Rights::from_bits_truncate(grant.rights);
+            if stamp >= lease.stamp {
+                (lease.stamp, lease.is_shared) = (stamp, grant.is_shared);
+                // Else a removed directory would stay.
+                lease.rights.set(Rights::CACHE, grant.rights != 0 && lease.rights.contains(Rights::CACHE));
+            }
+            if follows_change {
+                lease.void_through = stamp;
+            }
+        });
+    }
+
+    /// Keeps no other rights than these, of all grants up to `stamp` or the last one.
+    pub(super) fn keep(&mut self, inode: InodeId, rights: Rights, stamp: u64) {
+        let kept = self.change(inode, |lease| {
+            lease.rights &= rights;
+            lease.stamp = lease.stamp.max(stamp);
+            lease.void_through = lease.stamp;
+            lease.facts.take_if(|_| !rights.contains(Rights::CACHE));
+            lease.has_right_pages &= rights.contains(Rights::READ);
+            lease.is_yielding &= rights.contains(Rights::HOLD_BACK);
+            Kept { inode: inode.0, rights: lease.rights.bits(), stamp: lease.stamp }
+        });
+        self.kept.push(kept);
+    }
+
+    pub(super) fn begin_change(&mut self, inode: InodeId) {
+        *self.changing.entry(inode).or_default() += 1;
+    }
+
+    pub(super) fn end_change(&mut self, inode: InodeId) {
+        if let Some(count @ 2..) = self.changing.remove(&inode) {
+            self.changing.insert(inode, count - 1);
+        }
+    }
+
+    /// Time for which the kernel may believe facts of an inode that may be believed here.
+    pub(super) fn lend(&mut self, inode: InodeId, now: Moment) -> Duration {
+        self.extend_loan(inode, Loan { ends: self.valid_until, digested: now + DIGESTION });
+        self.valid_until.since(now + DIGESTION)
+    }
+
+    pub(super) fn extend_loan(&mut self, inode: InodeId, loan: Loan) {
+        self.loans.entry(inode).and_modify(|known| *known = loan.max(*known)).or_insert(loan);
+    }
+
+    pub(super) fn loan(&self, inode: InodeId, now: Moment) -> Option<Loan> {
+        self.loans.get(&inode).copied().filter(|loan| now < loan.ends)
+    }
+
+    /// Time until all loans have ended.
+    pub(super) fn lent_for(&self, now: Moment) -> Duration {
+        self.loans.values().map(|loan| loan.ends.since(now)).max().unwrap_or_default()
+    }
+
+    /// Gives leases up, in turn, while there are too many. Those that the kernel believes stay, for a second at most.
+    pub(super) fn shrink(
+        &mut self,
+        (bytes_max, count_max): (usize, usize),
+        now: Moment,
+        is_open: impl Fn(InodeId) -> bool,
+    ) {
+        if now >= self.loans_swept_at {
+            self.loans.retain(|_, loan| now < loan.ends);
+            self.loans_swept_at = now + LOANS_SWEEP_INTERVAL;
+        }
+        for _ in 0..SWEPT_MAX.min(self.leases.len()) {
+            if self.bytes <= bytes_max && self.leases.len() <= count_max {
+                return;
+            }
+            let next = self.leases.range(InodeId(self.swept_through.0 + 1)..).next();
+            let inode = next.map_or(InodeId(0), |(inode, _)| *inode);
+            self.swept_through = inode;
+            if !self.rights(inode).is_empty() && !is_open(inode) && self.loan(inode, now).is_none() {
+                self.keep(inode, Rights::empty(), 0);
+            }
+        }
+    }
+
+    /// Every change of rights or facts comes this way, so that the totals are right.
+    fn change<T>(&mut self, inode: InodeId, change: impl FnOnce(&mut Lease) -> T) -> T {
+        self.bytes -= self.leases.get(&inode).map_or(0, Lease::bytes);
+        let lease = self.leases.entry(inode).or_insert(Lease {
+            stamp: self.floor,
+            void_through: self.floor,
+            ..Lease::default()
+        });
+        let outcome = change(lease);
+        self.bytes += lease.bytes();
+        self.ended.extend(lease.rights.is_empty().then_some(inode));
+        if self.ended.len() > ENDED_MAX
+            && let Some(oldest) = self.ended.pop_front().filter(|oldest| self.rights(*oldest).is_empty())
+            && let Some(lease) = self.leases.remove(&oldest)
+        {
+            self.bytes -= lease.bytes();
+            self.floor = self.floor.max(lease.stamp);
+        }
+        outcome
+    }
+}

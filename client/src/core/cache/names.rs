@@ -1,0 +1,99 @@
+//! The known part of a directory. Pure.
+
+use bytes::Bytes;
+use holdfast_common::InodeId;
+use holdfast_common::limits::{FIRST_COOKIE, NAME_BYTES_MAX};
+use holdfast_proto::meta::{DirectoryEntry, Grant};
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
+
+/// Memory of one directory's names; beyond, it starts anew. A directory in use is never given up as a whole.
+const BYTES_MAX: usize = 8 << 20;
+/// Memory of a name beside its bytes.
+const ENTRY_BYTES: usize = 200;
+/// Look-ups bring pages of a directory until this many names are known.
+const FETCHED_AHEAD_MAX: usize = 4096;
+
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    /// 0: there is no such name.
+    inode: u64,
+    kind: i32,
+    cookie: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Names {
+    pub(crate) parent: InodeId,
+    pub(crate) next_cookie: u64,
+    entries: BTreeMap<Bytes, Entry>,
+    by_cookie: BTreeMap<u64, Bytes>,
+    /// All names up to this cookie are known; `u64::MAX`: all there are.
+    listed_through: u64,
+    bytes: usize,
+}
+
+impl Names {
+    pub(super) fn bytes(&self) -> usize {
+        size_of::<Self>() + self.bytes
+    }
+
+    pub(super) fn learn(&mut self, grant: &Grant) {
+        if self.bytes > BYTES_MAX {
+            *self = Self { parent: self.parent, next_cookie: self.next_cookie, ..Self::default() };
+        }
+        if grant.next_cookie == FIRST_COOKIE {
+            self.listed_through = u64::MAX;
+        } else if grant.listed_after <= self.listed_through.max(FIRST_COOKIE - 1) {
+            self.listed_through = self.listed_through.max(grant.listed_through);
+        }
+        grant.names.iter().for_each(|entry| self.set(entry));
+    }
+
+    fn set(&mut self, &DirectoryEntry { ref name, inode, kind, cookie, .. }: &DirectoryEntry) {
+        if let Some(former) = self.entries.remove(name) {
+            self.bytes -= ENTRY_BYTES + name.len();
+            // Another name may have got its cookie by the same rename.
+            if self.by_cookie.get(&former.cookie) == Some(name) {
+                self.by_cookie.remove(&former.cookie);
+            }
+        }
+        if inode != 0 || !self.is_complete() {
+            let name = Bytes::copy_from_slice(name);
+            self.bytes += ENTRY_BYTES + name.len();
+            self.by_cookie.extend((inode != 0).then(|| (cookie, name.clone())));
+            self.entries.insert(name, Entry { inode, kind, cookie });
+        }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.listed_through == u64::MAX
+    }
+
+    /// The inode that a name leads to, if that is known; 0 for none. Names that cannot be are left to the table.
+    pub(crate) fn get(&self, name: &[u8]) -> Option<InodeId> {
+        match name {
+            b".." => Some(self.parent),
+            b"" | b"." => None,
+            _ if name.len() > NAME_BYTES_MAX => None,
+            _ => self.entries.get(name).map(|entry| entry.inode).or(self.is_complete().then_some(0)).map(InodeId),
+        }
+    }
+
+    /// Entries behind a cookie, and whether they are the last. Nothing if none is known there.
+    pub(crate) fn page(&self, after_cookie: u64, count_max: usize) -> Option<(Vec<DirectoryEntry>, bool)> {
+        let behind = self.by_cookie.range((Excluded(after_cookie), Unbounded));
+        let mut known = behind.take_while(|(cookie, _)| **cookie <= self.listed_through).map(|(_, name)| {
+            let Entry { inode, kind, cookie } = self.entries[name];
+            DirectoryEntry { name: name.clone(), inode, kind, cookie, attr: None }
+        });
+        let page: Vec<_> = known.by_ref().take(count_max.max(1)).collect();
+        let is_last = self.is_complete() && known.next().is_none();
+        (is_last || !page.is_empty()).then_some((page, is_last))
+    }
+
+    /// Cookie behind which a look-up is to bring a page. The first one brings none: most directories are only walked through.
+    pub(crate) fn wanted_after(&self) -> Option<u64> {
+        (!self.is_complete() && (1..FETCHED_AHEAD_MAX).contains(&self.entries.len())).then_some(self.listed_through)
+    }
+}

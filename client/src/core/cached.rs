@@ -1,0 +1,142 @@
+//! Questions that are answered from the cache, and what of it the kernel may keep.
+
+use super::Core;
+use super::time::Moment;
+use crate::kernel::Paging;
+use crate::{Error, FileHandle};
+use holdfast_common::limits::NAME_BYTES_MAX;
+use holdfast_common::{InodeId, Rights};
+use holdfast_proto::meta::{Attr, Code, FileMap, Kind, ReadResponse, mutation, read_request};
+use prost::Message;
+use smallvec::SmallVec;
+use std::time::Duration;
+
+/// Inodes that a request changes.
+pub(super) type Changed = SmallVec<[InodeId; 2]>;
+
+impl Core {
+    /// The answer that the leader would give, if leases vouch for all of it.
+    pub(super) fn cached(&self, question: &read_request::Op) -> Option<Result<ReadResponse, Error>> {
+        use read_request::Op;
+        let facts = |inode: u64| self.cache.facts(InodeId(inode), self.now);
+        let refusal = |code| Some(Err(Error::Refused { code, detail: String::new() }));
+        let mut response = ReadResponse::default();
+        match question {
+            Op::GetAttr(op) => response.attr = Some(facts(op.inode)?.attr),
+            Op::Lookup(op) => match facts(op.parent)?.names.as_ref()?.get(&op.name)? {
+                InodeId(0) => return refusal(Code::NotFound),
+                inode => response.attr = Some(facts(inode.0)?.attr),
+            },
+            Op::ReadDirectory(op) if !op.with_attributes => {
+                let directory = facts(op.inode)?;
+                let names = directory.names.as_ref()?;
+                (response.entries, response.end_of_directory) = names.page(op.after_cookie, op.max_entries as usize)?;
+                (response.attr, response.next_cookie) = (Some(directory.attr), names.next_cookie);
+            }
+            Op::GetXattr(op) if (1..=NAME_BYTES_MAX).contains(&op.name.len()) && !facts(op.inode)?.has_xattrs => {
+                return refusal(Code::NoData);
+            }
+            Op::ListXattr(op) if !facts(op.inode)?.has_xattrs => {}
+            Op::Open(op) if !op.writes || self.cache.may_hold_back(InodeId(op.inode)) => {
+                // An orphan may be on its way out.
+                let file = facts(op.inode).filter(|facts| facts.attr.kind() == Kind::File && facts.attr.nlink > 0)?;
+                (response.attr, response.map) =
+                    (Some(file.attr), FileMap::decode(&*file.map).ok().filter(|map| map.covered_bytes > 0));
+            }
+            _ => return None,
+        }
+        Some(Ok(response))
+    }
+
+    /// Cookie behind which the answer to a question is to bring a page of its directory.
+    pub(super) fn list_after(&self, question: &read_request::Op) -> Option<u64> {
+        match question {
+            read_request::Op::Lookup(op) => self.cache.names(InodeId(op.parent))?.wanted_after(),
+            read_request::Op::ReadDirectory(op) => self.watching.is_on.then_some(op.after_cookie),
+            _ => None,
+        }
+    }
+
+    /// Nothing that a mutation may change is believed until it is answered.
+    pub(super) fn begin_changes(&mut self, change: &mutation::Op) -> Changed {
+        use mutation::Op;
+        let named = |parent, name: &[u8]| {
+            self.cache.names(InodeId(parent)).and_then(|names| names.get(name)).unwrap_or_default().0
+        };
+        let of = |inodes: &[u64]| inodes.iter().copied().filter(|inode| *inode != 0).map(InodeId).collect();
+        let changed: Changed = match change {
+            Op::Create(op) => of(&[op.parent]),
+            Op::Link(op) => of(&[op.parent, op.inode]),
+            Op::Unlink(op) => of(&[op.parent, named(op.parent, &op.name)]),
+            Op::Rename(op) => {
+                of(&[op.parent, op.new_parent, named(op.parent, &op.name), named(op.new_parent, &op.new_name)])
+            }
+            Op::SetAttr(op) => of(&[op.inode]),
+            Op::Fallocate(op) => of(&[op.inode]),
+            Op::SetXattr(op) => of(&[op.inode]),
+            Op::RemoveXattr(op) => of(&[op.inode]),
+            Op::SetAcl(op) => of(&[op.inode]),
+            Op::Protect(op) => of(&[op.inode]),
+            Op::CopyRange(op) => of(&[op.inode]),
+            Op::Commit(op) => op.files.iter().map(|file| InodeId(file.inode)).collect(),
+            _ => Changed::new(),
+        };
+        changed.iter().for_each(|inode| self.cache.begin_change(*inode));
+        if let Op::Rename(op) = change {
+            // The kernel moves a name together with its validity.
+            for (from, to) in [(op.parent, op.new_parent), (op.new_parent, op.parent)] {
+                self.cache
+                    .loan(InodeId(from), self.now)
+                    .into_iter()
+                    .for_each(|loan| self.cache.extend_loan(InodeId(to), loan));
+            }
+        }
+        changed
+    }
+
+    /// Whether the size and map that are known of an open file are the table's. Before leases they count until it is opened anew.
+    pub(super) fn knows_content(&self, inode: InodeId) -> bool {
+        let is_held =
+            self.cache.rights(inode).contains(Rights::HOLD_BACK) && self.session.lease_left(self.now).is_some();
+        !self.watching.is_on || is_held || self.cache.facts(inode, self.now).is_some()
+    }
+
+    /// Attributes that the kernel may believe, and for how long. None of a file with data under way: its commit changes them.
+    pub(crate) fn lend_attributes(&mut self, inode: InodeId, now: Moment) -> Option<(Attr, Duration)> {
+        let attr = self.cache.facts(inode, now).filter(|_| !self.is_unflushed(inode))?.attr;
+        Some((attr, self.cache.lend(inode, now)))
+    }
+
+    /// Time for which the kernel may believe that a name leads to this inode; 0 stands for none.
+    pub(crate) fn lend_name(&mut self, directory: InodeId, name: &[u8], inode: InodeId, now: Moment) -> Duration {
+        let known = self.cache.facts(directory, now).and_then(|facts| facts.names.as_ref()?.get(name));
+        if known == Some(inode) { self.cache.lend(directory, now) } else { Duration::ZERO }
+    }
+
+    pub(crate) fn paging(&mut self, handle: FileHandle) -> Paging {
+        match self.files.file(handle).ok().and_then(|file| self.cache.lease(file.inode)) {
+            Some(lease) if lease.is_shared => Paging::Bypass,
+            Some(lease) if lease.has_right_pages => Paging::Keep,
+            _ => Paging::Drop,
+        }
+    }
+
+    /// A handle is used: so its open has ended, and has dropped what pages had to go.
+    pub(super) fn note_use(&mut self, inode: InodeId) {
+        self.cache.lease(inode).into_iter().for_each(|lease| lease.has_right_pages = true);
+    }
+
+    fn is_unflushed(&self, inode: InodeId) -> bool {
+        self.files.get(inode).is_some_and(|state| !state.is_clean())
+    }
+
+    /// Whether the table lacks something that was written to a file: it is held back, or lost.
+    pub(crate) fn is_insecure(&self, inode: InodeId) -> bool {
+        self.files.get(inode).is_some_and(|state| !state.is_clean() || state.loss.is_some())
+    }
+
+    /// Whether that may be so of any file that is closed.
+    pub(crate) fn holds_back(&self) -> bool {
+        self.watching.is_on && (self.memory.used_bytes() > 0 || self.files.remembers_losses())
+    }
+}

@@ -1,0 +1,99 @@
+//! Requests about locks, which go to the leader one at a time, and the locks that they have left this mount with.
+
+use super::effects::{Answer, OpId, RequestId};
+use super::operations::State;
+use super::time::Moment;
+use super::{Asker, Core, missing};
+use crate::{Error, FileHandle};
+use holdfast_locks::LockTable;
+use holdfast_proto::lease::{Lock, LockAction, LockRequest};
+use holdfast_proto::meta::{ReadResponse, read_request};
+use std::collections::VecDeque;
+
+#[derive(Debug, Default)]
+pub(super) struct Locks {
+    /// As of the last answer. Before the table gives leases, this is all there is.
+    own: LockTable,
+    /// Each is executed whoever waits for it, and again in a new term if it was not answered: the attach lists `own` from before it.
+    queue: VecDeque<(OpId, LockRequest)>,
+    /// Of the first in the queue.
+    request: Option<RequestId>,
+    sent_count: u64,
+}
+
+impl Locks {
+    pub(super) fn all(&self) -> Vec<Lock> {
+        self.own.files_after(0).flatten().copied().collect()
+    }
+}
+
+impl Core {
+    /// Whether this mount has or wants a lock on a file that `is_meant`. Most closes need not tell the leader.
+    pub(crate) fn has_lock(&self, inode: u64, is_meant: impl Fn(&Lock) -> bool) -> bool {
+        let wanted = self.locks.queue.iter().filter_map(|(_, request)| request.lock.as_ref());
+        self.locks.own.on(inode).iter().chain(wanted).any(|lock| lock.inode == inode && is_meant(lock))
+    }
+
+    pub(super) fn begin_lock(&mut self, op: OpId, request: LockRequest) -> Result<(), Error> {
+        if matches!(request.action(), LockAction::Test | LockAction::Try | LockAction::Wait | LockAction::Unlock) {
+            self.files.opened(FileHandle(request.lock.unwrap_or_default().handle))?;
+        }
+        if self.watching.is_on {
+            self.set(op, State::Locking);
+            self.locks.queue.push_back((op, request));
+        } else {
+            let now_ms = u64::try_from(self.now.since(Moment(0)).as_millis()).unwrap_or(0);
+            let answer = self.locks.own.execute(0, &request, now_ms);
+            self.out.woken_locks.extend(self.locks.own.take_woken().iter().map(|wait| wait.id));
+            self.finish(op, Ok(Answer::Lock(answer)));
+        }
+        Ok(())
+    }
+
+    pub(super) fn send_lock_request(&mut self) {
+        if let Some(&(_, request)) = self.locks.queue.front()
+            && self.locks.request.is_none()
+            && self.watching.is_attached()
+        {
+            self.locks.sent_count += 1;
+            let request = LockRequest { term: self.watching.term, number: self.locks.sent_count, ..request };
+            self.locks.request = Some(self.ask(read_request::Op::Lock(request), Asker::Lock));
+        }
+    }
+
+    /// Answers [`holdfast_proto::lease::Attach::downgrading`].
+    pub(super) fn forget_lock_request(&mut self) -> u64 {
+        let request = self.locks.request.take();
+        self.forget_request(request);
+        let first = self.locks.queue.front().map(|(_, first)| first);
+        let taking = first.filter(|first| matches!(first.action(), LockAction::Try | LockAction::Wait));
+        taking.and_then(|first| first.lock).filter(|lock| !lock.is_exclusive).map_or(0, |lock| lock.inode)
+    }
+
+    pub(super) fn lock_answered(&mut self, answer: Result<ReadResponse, Error>) {
+        self.locks.request = None;
+        let answer = answer.and_then(|response| response.lock.ok_or_else(missing));
+        if answer.as_ref().is_ok_and(|answer| answer.term != self.watching.term) {
+            return;
+        }
+        let Some((op, request)) = self.locks.queue.pop_front() else { return };
+        if let Ok(answer) = &answer {
+            self.locks.own.follow(request.action(), request.lock.unwrap_or_default(), answer.verdict());
+        }
+        self.finish(op, answer.map(Answer::Lock));
+    }
+
+    /// Locks end with their session. Their handles must not go on as if nobody else could have had them since.
+    pub(super) fn lose_locks(&mut self) {
+        if !self.watching.is_on {
+            return;
+        }
+        for lock in self.locks.all() {
+            self.files.file(FileHandle(lock.handle)).into_iter().for_each(|file| file.has_lost_lock = true);
+        }
+        self.locks.own = LockTable::default();
+        for (op, request) in std::mem::take(&mut self.locks.queue) {
+            self.begin_lock(op, request).unwrap_or_else(|error| self.finish(op, Err(error)));
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Brings chunks to their members.
+
+use super::Core;
+use super::effects::{Note, PutChunk, WriteId};
+use super::sabotage::Sabotage;
+use super::writeback::JobId;
+use super::writes::{self, AfterFull, Ended, Put};
+use crate::{CallFailed, Error};
+use holdfast_common::ChunkId;
+use holdfast_proto::data::PutShardResponse;
+use holdfast_proto::meta::ChunkRecord;
+use std::time::Duration;
+
+/// A shard's deadline is 8 times the 99th percentile (R16) within these. The floor is above R16's 50 ms, because one
+/// machine that carries a whole cluster stalls longer than that in a sync without anybody being ill.
+const SHARD_DEADLINE_MIN: Duration = Duration::from_millis(500);
+pub(super) const SHARD_DEADLINE_MAX: Duration = Duration::from_secs(5);
+/// Pause when too few members are usable, or one has too much to do.
+const MEMBERS_PAUSE: Duration = Duration::from_millis(100);
+
+impl Core {
+    /// Starts an attempt at a chunk, or waits for what it lacks.
+    pub(super) fn attempt(&mut self, id: WriteId) {
+        let Some(length_bytes) = self.writes.get(id).map(|write| write.length_bytes) else { return };
+        let Some(chunk) = self.session.next_chunk(self.now) else {
+            self.writes.without_id.insert(id);
+            return self.reserve_chunks();
+        };
+        let code = self.settings.code;
+        let Some(mut stripe) = writes::choose_stripe(&self.members, code, chunk, length_bytes, self.now) else {
+            self.ask_groups();
+            return self.pause_write(id);
+        };
+        let mut parity_shards = u32::from(stripe.geometry.parity_shards());
+        if self.settings.sabotage == Sabotage::ParityNarrowed {
+            parity_shards = stripe.widen(code, length_bytes);
+        }
+        let record = ChunkRecord {
+            chunk: chunk.0,
+            nonce: self.draw(),
+            group: stripe.group.group,
+            epoch: stripe.group.epoch,
+            length_bytes,
+            data_shards: u32::from(stripe.geometry.data_shards()),
+            parity_shards,
+            slots: stripe.members.iter().map(|member| member.slot).collect::<Vec<u8>>().into(),
+            shard_length_bytes: stripe.geometry.shard_length_bytes(),
+        };
+        let pieces = self.writes.get(id).map(|write| write.pieces.clone()).unwrap_or_default();
+        let mut awaited = stripe.members.clone();
+        if self.settings.sabotage == Sabotage::CommitsBeforeDurable {
+            awaited.truncate(1);
+        }
+        self.writes.put(id, record.clone(), awaited);
+        self.out.puts.push(PutChunk {
+            write: id,
+            record,
+            geometry: stripe.geometry,
+            members: stripe.members,
+            pieces,
+            session: self.session_id(),
+            timeout: (self.put_latency.estimate() * 8).clamp(SHARD_DEADLINE_MIN, SHARD_DEADLINE_MAX),
+        });
+    }
+
+    pub(super) fn resume_writes(&mut self) {
+        while let Some((at, id)) = self.writes.paused.first().copied().filter(|(at, _)| *at <= self.now) {
+            self.writes.paused.remove(&(at, id));
+            self.attempt(id);
+        }
+    }
+
+    /// The next attempt waits: for members, or for room.
+    fn pause_write(&mut self, id: WriteId) {
+        self.writes.paused.insert((self.now + MEMBERS_PAUSE, id));
+    }
+
+    /// Goes on with a write whose attempt met a full disk. What is out of reach is waited for, not taken for full.
+    fn go_on_without_full(&mut self, id: WriteId, job: JobId) {
+        let least = 1 + usize::from(self.settings.code.m());
+        let (members, now) = (&self.members, self.now);
+        let is_ignored = self.settings.sabotage == Sabotage::RoomElsewhereIgnored;
+        match self.writes.after_full(id, |full| !is_ignored && members.have_room(least, full, now)) {
+            AfterFull::Again => self.attempt(id),
+            AfterFull::Later => self.pause_write(id),
+            AfterFull::Lost => self.lose_job(job, &Error::NoSpace),
+        }
+    }
+
+    /// Takes note of a member's answer at once: others know it before the slowest has answered.
+    pub(super) fn put_answered(
+        &mut self,
+        id: WriteId,
+        chunk: ChunkId,
+        shard: u8,
+        elapsed: Duration,
+        answer: &Result<PutShardResponse, CallFailed>,
+    ) {
+        let Some(member) = self.writes.awaited(id, chunk, shard) else { return };
+        let said = writes::judge(answer);
+        match said {
+            Put::Stored => {
+                self.put_latency.add(elapsed);
+                self.members.works(member.disk);
+            }
+            Put::Full => self.members.full(member.disk, self.now),
+            Put::Failed => {
+                if answer.is_err() {
+                    self.put_latency.add(elapsed);
+                }
+                self.members.failed(member.disk, self.now);
+            }
+            Put::BelowFloor => self.session.leave_chunks(),
+            Put::Misplaced => self.ask_groups(),
+            Put::Busy => {}
+        }
+        if said != Put::Stored {
+            let detail = answer.as_ref().map_or_else(ToString::to_string, |response| response.detail.clone());
+            self.note(Note::Again(format!(
+                "chunk {chunk}, disk {} at {}: {said:?} {detail}",
+                member.disk, member.address
+            )));
+        }
+        let (job, index) = match self.writes.get(id) {
+            Some(write) => (write.job, write.index),
+            None => return,
+        };
+        match self.writes.answered(id, shard, said) {
+            None => {}
+            Some(Ended::Written(record)) => self.chunk_written(job, index, record),
+            Some(Ended::Burnt(Put::Full)) => self.go_on_without_full(id, job),
+            Some(Ended::Burnt(Put::Busy | Put::Misplaced)) => self.pause_write(id),
+            Some(Ended::Burnt(Put::Stored | Put::Failed | Put::BelowFloor)) => {
+                if self.settings.sabotage == Sabotage::BurntChunkUsedAgain {
+                    self.session.use_again(chunk);
+                }
+                self.attempt(id);
+            }
+        }
+    }
+}

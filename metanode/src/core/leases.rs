@@ -1,0 +1,327 @@
+//! The lease table: rights of sessions to inodes, as one leader knows them in one term (D5, decision 29). Nothing of it is replicated.
+//!
+//! No request waits *in* the table. One that finds a lease in its way has it recalled and is told "not yet"; its caller keeps it, and
+//! tries again when the table is [stirred](Leases::take_stirred) or time has passed. So a request that is lost, doubled or given up
+//! leaves nothing to clean up, and holds up no other (R17).
+
+mod claims;
+mod contests;
+mod grants;
+mod needs;
+#[cfg(test)]
+mod tests;
+mod watching;
+
+pub(crate) use claims::Claim;
+
+use crate::sabotage::Sabotage;
+use crate::table::Table;
+use bytes::Bytes;
+use contests::Contests;
+use holdfast_common::limits::{CACHE_VALIDITY_MS, SESSION_LEASE_MS};
+use holdfast_common::{InodeId, Rights, SessionId, Term};
+use holdfast_locks::LockTable;
+use holdfast_proto::lease::{LockAnswer, Recall, RecallKind};
+use holdfast_proto::meta::Kind;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A renewal has run out after this, also by a clock that is a tenth slower.
+const LAPSE_MS: u64 = CACHE_VALIDITY_MS as u64 / 10 * 11;
+/// A session that leaves a recall unanswered for this long is renewed no more: it expires after four leases in all (R20).
+const PATIENCE_MS: u64 = 3 * SESSION_LEASE_MS as u64;
+/// Most leases of all sessions; beyond, only open files get any.
+const LEASES_MAX: usize = 1 << 21;
+/// Leases that are asked back in one round of the upkeep, when the table is nearly full.
+const ASKED_BACK_MAX: usize = 4096;
+/// Longest time for which a request is kept. Its client then asks again, well before it would take the leader for dead.
+const KEPT_MS_MAX: u64 = 500;
+
+/// Kept requests are spread over lanes, so that a recall wakes few of them.
+pub(crate) const LANES: usize = u64::BITS as usize;
+/// Lane of all requests but watches.
+pub(crate) const BLOCKED_LANE: usize = 0;
+
+/// Lane of a session's watch.
+pub(crate) fn lane_of(session: SessionId) -> usize {
+    1 + usize::try_from(session.0).unwrap_or(0) % (LANES - 1)
+}
+
+/// Times of a request that may be tried several times.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Waited {
+    pub(crate) came_ms: u64,
+    /// Taken *before* the read barrier of this try: the process may stand still behind it, and lead no more.
+    pub(crate) tried_ms: u64,
+}
+
+impl Waited {
+    pub(crate) fn since(came_ms: u64) -> Self {
+        Self { came_ms, tried_ms: came_ms }
+    }
+
+    fn ms(self) -> u64 {
+        self.tried_ms - self.came_ms
+    }
+
+    pub(crate) fn is_over(self) -> bool {
+        self.ms() >= KEPT_MS_MAX
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Lease {
+    rights: Rights,
+    /// Of its last grant.
+    stamp: u64,
+}
+
+/// A session that has begun to attach.
+#[derive(Debug, Default)]
+struct Holder {
+    is_attached: bool,
+    /// Its last renewal has run out by then.
+    believes_until_ms: u64,
+    inodes: BTreeSet<InodeId>,
+    /// Unanswered, by stamp.
+    recalls: BTreeMap<u64, InodeId>,
+    /// Number of its newest watch, and whether that is being kept.
+    last_watch: (u64, bool),
+    /// Number and answer of its last request about locks.
+    last_lock: (u64, LockAnswer),
+}
+
+/// A recall that is not acknowledged.
+#[derive(Debug)]
+struct Pending {
+    session: SessionId,
+    recall: Recall,
+    issued_ms: u64,
+    /// From then on the session's cache is not believed without this recall: every later renewal carries it.
+    lapses_ms: u64,
+}
+
+/// A directory of which a session has no lease, while its kernel may still show names.
+#[derive(Debug, Default)]
+struct Fading {
+    until_ms: u64,
+    recalled: BTreeSet<Bytes>,
+}
+
+/// Leases and locks of one table.
+#[derive(Debug, Default)]
+pub(crate) struct Leases {
+    term: Term,
+    /// Orders all grants and recalls.
+    stamp: u64,
+    leases: BTreeMap<(InodeId, SessionId), Lease>,
+    holders: BTreeMap<SessionId, Holder>,
+    /// By inode and stamp.
+    recalls: BTreeMap<(InodeId, u64), Pending>,
+    fading: BTreeMap<(InodeId, SessionId), Fading>,
+    /// Inodes and names that entries in the log are about to change, each with a stamp of its own.
+    claims: BTreeMap<(InodeId, u64), (SessionId, Option<Bytes>)>,
+    contests: Contests,
+    /// Sessions from former terms that have not attached. They may hold anything of files below `first_new`.
+    absent: BTreeSet<SessionId>,
+    first_new: InodeId,
+    /// Times until which sessions may believe a former leader.
+    former: BTreeMap<SessionId, u64>,
+    locks: LockTable,
+    /// Files of which a session may have made a lock shared in a former term, unheard. Nobody else locks them before it asks again.
+    downgrading: BTreeMap<SessionId, InodeId>,
+    /// A bit for each lane.
+    stirred: u64,
+    sabotage: Sabotage,
+}
+
+impl Leases {
+    pub(crate) fn sabotaged(sabotage: Sabotage) -> Self {
+        Self { sabotage, ..Self::default() }
+    }
+
+    /// Lanes whose requests may go on since the last call, a bit for each.
+    pub(crate) fn take_stirred(&mut self) -> u64 {
+        std::mem::take(&mut self.stirred)
+    }
+
+    /// The leases beside their table, at a moment.
+    pub(crate) fn at<'a>(&'a mut self, table: &'a Table, now_ms: u64) -> Lessor<'a> {
+        Lessor { all: self, table, now_ms }
+    }
+
+    fn next_stamp(&mut self) -> u64 {
+        self.stamp += 1;
+        self.stamp
+    }
+
+    fn breaks(&self, rule: Sabotage) -> bool {
+        self.sabotage == rule
+    }
+
+    fn rights(&self, session: SessionId, inode: InodeId) -> Rights {
+        self.leases.get(&(inode, session)).map_or(Rights::empty(), |lease| lease.rights)
+    }
+
+    fn set(&mut self, session: SessionId, inode: InodeId, lease: Lease) {
+        let Some(holder) = self.holders.get_mut(&session) else { return };
+        if lease.rights.is_empty() {
+            self.leases.remove(&(inode, session));
+            holder.inodes.remove(&inode);
+        } else if self.leases.insert((inode, session), lease).is_none() {
+            holder.inodes.insert(inode);
+        }
+    }
+
+    /// Other sessions that have any of these rights.
+    fn others(&self, than: SessionId, inode: InodeId, with: Rights) -> impl Iterator<Item = SessionId> {
+        let all = self.leases.range((inode, SessionId(0))..=(inode, SessionId(u64::MAX)));
+        all.filter(move |(key, lease)| key.1 != than && lease.rights.intersects(with)).map(|(key, _)| key.1)
+    }
+
+    fn pending(&self, inode: InodeId, kind: RecallKind) -> impl Iterator<Item = &Pending> {
+        let all = self.recalls.range((inode, 0)..=(inode, u64::MAX)).map(|(_, pending)| pending);
+        all.filter(move |pending| pending.recall.kind() == kind)
+    }
+
+    fn is_recalled(&self, session: SessionId, inode: InodeId, kind: RecallKind) -> bool {
+        self.pending(inode, kind).any(|pending| pending.session == session)
+    }
+
+    fn claims_on(&self, inode: InodeId) -> impl Iterator<Item = &(SessionId, Option<Bytes>)> {
+        self.claims.range((inode, 0)..=(inode, u64::MAX)).map(|(_, claim)| claim)
+    }
+
+    fn believes_until_ms(&self, session: SessionId) -> u64 {
+        self.holders.get(&session).map_or(0, |holder| holder.believes_until_ms)
+    }
+}
+
+/// The leases while their table stands still.
+pub(crate) struct Lessor<'a> {
+    all: &'a mut Leases,
+    pub(crate) table: &'a Table,
+    now_ms: u64,
+}
+
+impl Lessor<'_> {
+    /// To be called first, behind a read barrier of this term. False if a later term has begun.
+    pub(crate) fn lead(&mut self, term: Term) -> bool {
+        if term > self.all.term {
+            let inherits = self.table.gives_leases();
+            let absent: BTreeSet<_> = self.table.sessions().into_iter().filter(|_| inherits).collect();
+            *self.all = Leases {
+                term,
+                stamp: self.all.stamp,
+                // An entry that was let through in a former term may be proposed only now.
+                claims: std::mem::take(&mut self.all.claims),
+                former: absent.iter().map(|session| (*session, self.now_ms + LAPSE_MS)).collect(),
+                absent,
+                first_new: self.table.next_inode(),
+                ..Leases::sabotaged(self.all.sabotage)
+            };
+        }
+        term == self.all.term
+    }
+
+    pub(crate) fn is_attached(&self, session: SessionId) -> bool {
+        self.all.holders.get(&session).is_some_and(|holder| holder.is_attached)
+    }
+
+    /// Forgets what has run out, and keeps the bound. Answers the sessions that have used up the leader's patience.
+    pub(crate) fn tidy(&mut self) -> BTreeSet<SessionId> {
+        let now_ms = self.now_ms;
+        self.forget_ended();
+        self.all.fading.retain(|_, fading| now_ms < fading.until_ms);
+        self.all.former.retain(|_, until_ms| now_ms < *until_ms);
+        self.all.contests.tidy(now_ms);
+        if self.all.leases.len() > LEASES_MAX / 8 * 7
+            && let Some((&session, largest)) = self.all.holders.iter().max_by_key(|(_, holder)| holder.inodes.len())
+        {
+            let oldest: Vec<InodeId> = largest.inodes.iter().copied().take(ASKED_BACK_MAX).collect();
+            oldest.into_iter().for_each(|inode| self.ask_back(session, inode));
+        }
+        let overdue = self.all.recalls.values().filter(|pending| now_ms > pending.issued_ms + PATIENCE_MS);
+        overdue.map(|pending| pending.session).collect()
+    }
+
+    /// Whether no session can have opened an orphan under a lease. Holders are asked to give it up.
+    pub(crate) fn may_reap(&mut self, orphan: InodeId) -> bool {
+        let holders: Vec<_> = self.all.others(SessionId(0), orphan, Rights::READ).collect();
+        holders.iter().for_each(|session| self.ask_back(*session, orphan));
+        let breaks = |rule| self.all.breaks(rule);
+        let is_known = !self.is_in_doubt(SessionId(0), orphan) || breaks(Sabotage::ReapedBeforeAttached);
+        (holders.is_empty() && is_known) || breaks(Sabotage::OpenFilesReaped)
+    }
+
+    fn ask_back(&mut self, session: SessionId, inode: InodeId) {
+        if !self.all.is_recalled(session, inode, RecallKind::Unused) {
+            self.send(session, recall_of(RecallKind::Unused, inode));
+        }
+    }
+
+    /// Drops all that belongs to sessions which the table has ended.
+    fn forget_ended(&mut self) {
+        let (all, table) = (&mut *self.all, self.table);
+        all.absent.retain(|session| table.has_session(*session));
+        all.former.retain(|session, _| table.has_session(*session));
+        all.downgrading.retain(|session, _| table.has_session(*session));
+        for (session, holder) in all.holders.extract_if(.., |session, _| !table.has_session(*session)) {
+            holder.inodes.into_iter().for_each(|inode| _ = all.leases.remove(&(inode, session)));
+            holder.recalls.into_iter().for_each(|(stamp, inode)| _ = all.recalls.remove(&(inode, stamp)));
+            all.locks.leave(session.0);
+            all.stirred |= 1 << lane_of(session);
+        }
+        all.stirred |= 1 << BLOCKED_LANE;
+        self.wake_waiters();
+    }
+
+    fn wake_waiters(&mut self) {
+        for wait in self.all.locks.take_woken() {
+            let recall = Recall { wait: wait.id, ..recall_of(RecallKind::Wake, InodeId(wait.lock.inode)) };
+            self.send(SessionId(wait.lock.session), recall);
+        }
+    }
+
+    fn send(&mut self, session: SessionId, recall: Recall) {
+        let (stamp, inode) = (self.all.next_stamp(), InodeId(recall.inode));
+        let Some(holder) = self.all.holders.get_mut(&session) else { return };
+        holder.recalls.insert(stamp, inode);
+        let (issued_ms, lapses_ms) = (self.now_ms, holder.believes_until_ms);
+        self.all
+            .recalls
+            .insert((inode, stamp), Pending { session, recall: Recall { stamp, ..recall }, issued_ms, lapses_ms });
+        self.all.stirred |= 1 << lane_of(session);
+    }
+
+    /// Recalls the leases of others that have one of these rights.
+    fn recall(&mut self, asker: SessionId, inode: InodeId, with: Rights) {
+        let recalled: BTreeSet<_> = self.all.pending(inode, RecallKind::Cache).map(|pending| pending.session).collect();
+        let holders: Vec<_> = self.all.others(asker, inode, with).filter(|it| !recalled.contains(it)).collect();
+        for session in holders {
+            self.send(session, recall_of(RecallKind::Cache, inode));
+            if self.table.kind_of(inode) == Some(Kind::Directory) {
+                let until_ms = self.all.believes_until_ms(session);
+                self.all.fading.insert((inode, session), Fading { until_ms, recalled: BTreeSet::new() });
+            }
+        }
+    }
+
+    /// Whether another session that has not attached may have the file open (R19).
+    fn is_in_doubt(&self, asker: SessionId, inode: InodeId) -> bool {
+        self.all.absent.iter().any(|session| *session != asker)
+            && inode < self.all.first_new
+            && self.table.kind_of(inode) == Some(Kind::File)
+            && !self.all.rights(asker, inode).contains(Rights::HOLD_BACK)
+            && !self.all.breaks(Sabotage::AbsentNotAwaited)
+    }
+
+    /// Whether another session may still show what a former leader granted.
+    fn is_former_believed(&self, asker: SessionId) -> bool {
+        self.all.former.iter().any(|(session, until_ms)| *session != asker && self.now_ms < *until_ms)
+            && !self.all.breaks(Sabotage::FormerLeasesIgnored)
+    }
+}
+
+fn recall_of(kind: RecallKind, inode: InodeId) -> Recall {
+    Recall { kind: kind.into(), inode: inode.0, ..Recall::default() }
+}

@@ -1,0 +1,203 @@
+//! Clears the way for a request, and keeps it clear until the request's entry is applied.
+//!
+//! Attributes and names are recalled *before* a change. Pages are recalled *after* it: a READ holds a page's lock, and a recall
+//! waits for that lock, so a READ must never wait for a recall of pages.
+
+use super::needs::{self, Need};
+use super::{BLOCKED_LANE, Lessor, recall_of};
+use crate::sabotage::Sabotage;
+use bytes::Bytes;
+use holdfast_common::{InodeId, Rights, SessionId};
+use holdfast_proto::lease::{Recall, RecallKind};
+use holdfast_proto::meta::mutation::Op;
+use holdfast_proto::meta::{Grants, Kind, MutateResponse};
+use std::collections::BTreeMap;
+
+/// Leave to propose an entry. Others get no lease on what it changes, until it is [concluded](Lessor::conclude).
+#[derive(Debug, Default)]
+#[must_use]
+pub(crate) struct Claim {
+    session: SessionId,
+    needs: Vec<(InodeId, Need)>,
+    /// Its keys among all claims.
+    entered: Vec<(InodeId, u64)>,
+    opens: bool,
+    ends_session: bool,
+}
+
+impl Claim {
+    fn new(session: SessionId, op: &Op, needs: Vec<(InodeId, Need)>) -> Self {
+        let opens = matches!(op, Op::Create(create) if create.open);
+        let ends_session = matches!(op, Op::OpenSession(_) | Op::CloseSession(_));
+        Self { session, needs, entered: Vec::new(), opens, ends_session }
+    }
+}
+
+impl Lessor<'_> {
+    /// Claims all that an operation needs, or nothing: then what is in its way is being recalled.
+    pub(crate) fn claim(&mut self, session: SessionId, op: &Op) -> Option<Claim> {
+        let needs = if self.table.has_session(session) { needs::of(op, self.table) } else { Vec::new() };
+        let blocked_count = needs.iter().filter(|(inode, need)| !self.clear(session, *inode, need)).count();
+        if blocked_count > 0 {
+            // Else it might find the one leased again whenever the other is free.
+            needs.iter().for_each(|(inode, _)| self.all.contests.want(session, *inode, self.now_ms));
+            return None;
+        }
+        if let Op::Rename(op) = op {
+            self.pass_on(session, InodeId(op.parent), InodeId(op.new_parent), &op.new_name);
+            self.pass_on(session, InodeId(op.new_parent), InodeId(op.parent), &op.name);
+        }
+        let mut claim = Claim::new(session, op, needs);
+        for (inode, need) in claim.needs.iter().filter(|(_, need)| !matches!(need, Need::Touch | Need::Look)) {
+            let key = (*inode, self.all.next_stamp());
+            self.all.claims.insert(key, (session, if let Need::Name(name) = need { Some(name.clone()) } else { None }));
+            claim.entered.push(key);
+        }
+        Some(claim)
+    }
+
+    /// For an entry that changes nothing, and so is in nobody's way: else the refusals of many that want one name would keep it taken.
+    /// Its answer may be a remembered one, and is followed by the same grants and recalls.
+    pub(crate) fn claim_refusal(&mut self, session: SessionId, op: &Op) -> Claim {
+        Claim::new(session, op, needs::of(op, self.table))
+    }
+
+    /// Ends a claim, with the reply if its operation was executed. The grants bring the asker's own cache up to date.
+    pub(crate) fn conclude(&mut self, claim: Claim, reply: Option<&MutateResponse>) -> Option<Grants> {
+        let session = claim.session;
+        claim.entered.iter().for_each(|key| _ = self.all.claims.remove(key));
+        self.all.stirred |= 1 << BLOCKED_LANE;
+        if claim.ends_session {
+            self.forget_ended();
+        }
+        let reply = reply?;
+        // The names of a repeated request lead elsewhere by now; its reply says what it has changed.
+        let replied = reply.attr.iter().chain(&reply.other_attr);
+        let mut changed: BTreeMap<_, _> = replied.map(|attr| (InodeId(attr.inode), (Vec::new(), false))).collect();
+        for (inode, need) in claim.needs {
+            let (names, is_unsettled) = changed.entry(inode).or_default();
+            match need {
+                Need::Name(name) => names.push(name),
+                Need::Content => *is_unsettled = self.recall_pages(session, inode),
+                Need::Touch => self.touch(session, inode),
+                Need::Look | Need::Attributes => {}
+            }
+        }
+        let mut grants = self.begin_grants(session)?;
+        for (inode, (names, is_unsettled)) in changed {
+            let opens = claim.opens && reply.attr.is_some_and(|attr| attr.inode == inode.0);
+            let mut grant = self.grant(session, inode, if opens { Rights::of_open(true) } else { Rights::empty() });
+            grant.names = names.iter().map(|name| self.table.entry(inode, name)).collect();
+            grant.is_unsettled = is_unsettled;
+            grants.grants.push(grant);
+        }
+        Some(grants)
+    }
+
+    /// An entry of the leader's own is about to move or free data. It waits for nobody: a reader finds moved data again (R5).
+    pub(crate) fn announce(&mut self, op: &Op) {
+        for (inode, need) in needs::of(op, self.table) {
+            self.all.contests.contest(SessionId(0), inode, self.now_ms);
+            match need {
+                Need::Touch => self.touch(SessionId(0), inode),
+                _ => self.recall(SessionId(0), inode, Rights::RECALLABLE),
+            }
+        }
+    }
+
+    /// Whether the table has all that others have written to an inode. If not, it is being fetched.
+    pub(crate) fn may_look(&mut self, session: SessionId, inode: InodeId) -> bool {
+        let is_held = self.all.others(session, inode, Rights::HOLD_BACK).next().is_some();
+        if is_held && !self.all.breaks(Sabotage::HeldDataNotFetched) {
+            self.recall(session, inode, Rights::HOLD_BACK);
+            self.all.contests.want(session, inode, self.now_ms);
+            return false;
+        }
+        !self.is_in_doubt(session, inode)
+    }
+
+    /// Whether no other session believes anything of an inode but its pages and names. If one does, it is being recalled.
+    pub(crate) fn may_change(&mut self, session: SessionId, inode: InodeId) -> bool {
+        self.recall(session, inode, Rights::RECALLABLE);
+        let is_believed = self.awaits(session, inode, RecallKind::Cache, &[], u64::MAX);
+        self.may_look(session, inode) && !is_believed && !self.is_former_believed(session)
+    }
+
+    /// Whether all other sessions have dropped the pages of a file that were recalled until `since_ms`.
+    pub(crate) fn is_settled(&self, session: SessionId, inode: InodeId, since_ms: u64) -> bool {
+        let mut pending = self.all.pending(inode, RecallKind::Pages);
+        // Those of an attach stand for changes of former terms, whenever it came.
+        !pending.any(|it| it.session != session && (it.issued_ms <= since_ms || it.lapses_ms == 0))
+            && !self.is_in_doubt(session, inode)
+    }
+
+    fn clear(&mut self, session: SessionId, inode: InodeId, need: &Need) -> bool {
+        match need {
+            Need::Touch => true,
+            Need::Look => self.may_look(session, inode),
+            Need::Attributes | Need::Content => self.may_change(session, inode),
+            // Both recalls go out together.
+            Need::Name(name) => self.may_change(session, inode) & self.may_change_name(session, inode, name),
+        }
+    }
+
+    /// One change of a name at a time is in the log: else it is not known which inode the second one meets.
+    fn may_change_name(&mut self, session: SessionId, directory: InodeId, name: &Bytes) -> bool {
+        if self.all.claims_on(directory).any(|(_, claimed)| claimed.as_ref() == Some(name)) {
+            return false;
+        }
+        let (mut told, mut faded_ms) = (Vec::new(), 0);
+        for ((_, holder), fading) in
+            self.all.fading.range_mut((directory, SessionId(0))..=(directory, SessionId(u64::MAX)))
+        {
+            if *holder != session && self.now_ms < fading.until_ms && self.all.sabotage != Sabotage::NamesNotRecalled {
+                faded_ms = faded_ms.max(fading.until_ms);
+                told.extend(fading.recalled.insert(name.clone()).then_some(*holder));
+            }
+        }
+        for holder in told {
+            let names_directory = self.table.entry(directory, name).kind() == Kind::Directory;
+            self.send(holder, Recall { name: name.clone(), names_directory, ..recall_of(RecallKind::Name, directory) });
+        }
+        !self.awaits(session, directory, RecallKind::Name, name, faded_ms)
+    }
+
+    /// Whether a recall from another session is neither acknowledged nor has lapsed, as it does at `until_ms` at the latest.
+    fn awaits(&mut self, session: SessionId, inode: InodeId, kind: RecallKind, name: &[u8], until_ms: u64) -> bool {
+        let awaits = self
+            .all
+            .pending(inode, kind)
+            .any(|it| it.session != session && it.recall.name == name && self.now_ms < it.lapses_ms.min(until_ms));
+        if awaits {
+            self.all.contests.contest(session, inode, self.now_ms);
+        }
+        awaits && !self.all.breaks(Sabotage::RecallsNotAwaited)
+    }
+
+    /// The kernel moves a name together with its validity, also into a directory of which the session has no lease.
+    fn pass_on(&mut self, session: SessionId, from: InodeId, to: InodeId, name: &Bytes) {
+        let until_ms = match self.all.rights(session, from).contains(Rights::CACHE) {
+            true => self.all.believes_until_ms(session),
+            false => self.all.fading.get(&(from, session)).map_or(0, |fading| fading.until_ms),
+        };
+        if self.now_ms < until_ms && !self.all.breaks(Sabotage::MovedNamesForgotten) {
+            let fading = self.all.fading.entry((to, session)).or_default();
+            fading.until_ms = fading.until_ms.max(until_ms);
+            fading.recalled.remove(name);
+        }
+    }
+
+    /// False if nobody else can have any.
+    fn recall_pages(&mut self, session: SessionId, inode: InodeId) -> bool {
+        let readers: Vec<_> = self.all.others(session, inode, Rights::READ).collect();
+        readers.iter().for_each(|reader| self.send(*reader, recall_of(RecallKind::Pages, inode)));
+        (!readers.is_empty() || self.is_in_doubt(session, inode)) && !self.all.breaks(Sabotage::PagesNotAwaited)
+    }
+
+    /// A writer is left alone: its next commit tells it.
+    fn touch(&mut self, session: SessionId, inode: InodeId) {
+        if self.all.others(session, inode, Rights::HOLD_BACK).next().is_none() {
+            self.recall(session, inode, Rights::CACHE);
+        }
+    }
+}

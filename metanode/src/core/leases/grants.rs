@@ -1,0 +1,94 @@
+//! Leases that ride beside answers. No request waits for one (R18).
+
+use super::{LEASES_MAX, Lease, Lessor};
+use crate::sabotage::Sabotage;
+use holdfast_common::limits::SESSION_LEASES_MAX;
+use holdfast_common::{InodeId, Rights, SessionId};
+use holdfast_proto::lease::RecallKind;
+use holdfast_proto::meta::read_request::Op;
+use holdfast_proto::meta::{Grant, Grants, Kind, ReadRequest};
+
+/// Names that one grant lists. With the longest names and largest maps they take half of a frame's header.
+const LISTED_MAX: usize = 512;
+
+impl Lessor<'_> {
+    /// Leases on all that a question was about.
+    pub(crate) fn grants_for(&mut self, request: &ReadRequest) -> Option<Grants> {
+        let (inode, needed, name) = match request.op.as_ref()? {
+            Op::Lookup(op) => (op.parent, Rights::empty(), Some(&op.name).filter(|name| *name != "." && *name != "..")),
+            Op::Open(op) => (op.inode, Rights::of_open(op.writes), None),
+            Op::GetAttr(op) => (op.inode, Rights::empty(), None),
+            Op::ReadMap(op) => (op.inode, Rights::empty(), None),
+            Op::ReadDirectory(op) => (op.inode, Rights::empty(), None),
+            _ => return None,
+        };
+        let (session, inode) = (SessionId(request.session), InodeId(inode));
+        let mut grants = self.begin_grants(session)?;
+        let mut grant = self.grant(session, inode, needed);
+        if let Some(after) = request.list_after.filter(|_| grant.attr.is_some())
+            && let Ok(page) = self.table.read_directory(inode, after, LISTED_MAX, false)
+        {
+            let last = page.entries.last().filter(|_| !page.end);
+            (grant.listed_after, grant.listed_through) = (after, last.map_or(u64::MAX, |entry| entry.cookie));
+            grant.names = page.entries;
+        }
+        grant.names.extend(name.map(|name| self.table.entry(inode, name)));
+        let named = grant.names.iter().filter(|entry| entry.inode != 0);
+        grants.grants.extend(named.map(|entry| self.grant(session, InodeId(entry.inode), Rights::empty())));
+        grants.grants.push(grant);
+        grants.grants.retain(|grant| grant.rights != 0);
+        Some(grants)
+    }
+
+    /// Draws the stamp of the grants that follow. Nothing for a session that takes no leases.
+    pub(super) fn begin_grants(&mut self, session: SessionId) -> Option<Grants> {
+        let term = self.all.term.0;
+        self.is_attached(session).then(|| Grants {
+            session: session.0,
+            term,
+            stamp: self.all.next_stamp(),
+            grants: Vec::new(),
+        })
+    }
+
+    /// Gives the rights that an open file has `needed`, and as many more as are in nobody's way.
+    pub(super) fn grant(&mut self, session: SessionId, inode: InodeId, needed: Rights) -> Grant {
+        let mut rights = self.all.rights(session, inode) | needed;
+        let is_recalled = self.all.is_recalled(session, inode, RecallKind::Cache);
+        let rivals = if rights.contains(Rights::WRITE) { Rights::all() } else { Rights::WRITE };
+        let kind = self.table.kind_of(inode);
+        let is_shared = kind == Some(Kind::File) && self.all.others(session, inode, rivals).next().is_some();
+        match kind {
+            None => rights = Rights::empty(),
+            Some(kind) if !is_shared && !is_recalled => rights |= self.spare_rights(session, inode, kind, rights),
+            Some(_) => {}
+        }
+        self.all.set(session, inode, Lease { rights, stamp: self.all.stamp });
+        if is_recalled {
+            rights -= Rights::RECALLABLE;
+        }
+        let facts = rights.contains(Rights::CACHE).then(|| self.table.facts(inode)).flatten();
+        Grant { inode: inode.0, rights: rights.bits(), is_shared, ..facts.unwrap_or_default() }
+    }
+
+    fn spare_rights(&self, session: SessionId, inode: InodeId, kind: Kind, held: Rights) -> Rights {
+        let (all, now_ms) = (&*self.all, self.now_ms);
+        let is_claimed = all.claims_on(inode).any(|(by, _)| *by != session) && !all.breaks(Sabotage::ClaimedGranted);
+        let has_room = all.leases.len() < LEASES_MAX
+            && all.holders.get(&session).is_some_and(|holder| holder.inodes.len() < SESSION_LEASES_MAX);
+        if is_claimed || self.is_in_doubt(session, inode) || (held.is_empty() && !has_room) {
+            Rights::empty()
+        } else if held.contains(Rights::WRITE)
+            && all.contests.may_hold_back(session, inode, now_ms)
+            && !self.is_former_believed(session)
+        {
+            Rights::all()
+        } else if !all.contests.may_cache(session, inode, now_ms) {
+            Rights::empty()
+        } else if kind == Kind::File {
+            Rights::CACHE | Rights::READ
+        } else {
+            Rights::CACHE
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Inodes and names that an operation depends on, or changes.
+
+use crate::table::Table;
+use bytes::Bytes;
+use holdfast_common::InodeId;
+use holdfast_proto::meta::mutation::Op;
+
+/// Use that an operation makes of an inode.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Need {
+    /// Reads it: nobody may hold data back.
+    Look,
+    /// Changes what no promise covers: the access time, the place of data. Caches are recalled, and nobody waits for that.
+    Touch,
+    /// Changes attributes.
+    Attributes,
+    /// Changes attributes and content.
+    Content,
+    /// Changes attributes and this name of a directory.
+    Name(Bytes),
+}
+
+/// Needs of an operation, by the inodes that its names lead to now.
+pub(super) fn of(op: &Op, table: &Table) -> Vec<(InodeId, Need)> {
+    let name = |parent: u64, name: &Bytes| (parent, Need::Name(name.clone()));
+    let named = |parent: u64, name: &Bytes| (table.entry(InodeId(parent), name).inode, Need::Attributes);
+    let needs = match op {
+        Op::Create(op) if op.unnamed => Vec::new(),
+        Op::Create(op) if op.exclusive => vec![name(op.parent, &op.name)],
+        Op::Create(op) => vec![name(op.parent, &op.name), named(op.parent, &op.name)],
+        Op::Link(op) => vec![name(op.parent, &op.name), (op.inode, Need::Attributes)],
+        Op::Unlink(op) => vec![name(op.parent, &op.name), named(op.parent, &op.name)],
+        Op::Rename(op) => [(op.parent, &op.name), (op.new_parent, &op.new_name)]
+            .into_iter()
+            .flat_map(|(parent, its)| [name(parent, its), named(parent, its)])
+            .collect(),
+        Op::SetAttr(op) if op.size_bytes.is_some() => vec![(op.inode, Need::Content)],
+        Op::SetAttr(op) => vec![(op.inode, Need::Attributes)],
+        Op::SetXattr(op) => vec![(op.inode, Need::Attributes)],
+        Op::RemoveXattr(op) => vec![(op.inode, Need::Attributes)],
+        Op::SetAcl(op) => vec![(op.inode, Need::Attributes)],
+        Op::Protect(op) => vec![(op.inode, Need::Attributes)],
+        Op::Commit(op) => op.files.iter().map(|file| (file.inode, Need::Content)).collect(),
+        Op::Fallocate(op) => vec![(op.inode, Need::Content)],
+        Op::CopyRange(op) => vec![(op.inode, Need::Content), (op.from_inode, Need::Look)],
+        Op::NoteAccesses(op) => op.accesses.iter().map(|access| (access.inode, Need::Touch)).collect(),
+        Op::Repack(op) => op.moves.iter().map(|moved| (moved.inode, Need::Touch)).collect(),
+        Op::FreeDead(op) => op.inodes.iter().map(|inode| (*inode, Need::Attributes)).collect(),
+        Op::OpenSession(_)
+        | Op::CloseSession(_)
+        | Op::ReserveChunks(_)
+        | Op::ReserveQuota(_)
+        | Op::Refuse(_)
+        | Op::Import(_)
+        | Op::ExpireSessions(_)
+        | Op::ReapOrphans(_)
+        | Op::AddGroups(_)
+        | Op::VacateSlot(_)
+        | Op::SetGroupState(_)
+        | Op::ForgetChunks(_)
+        | Op::RaiseFloor(_)
+        | Op::Configure(_)
+        | Op::RaiseFeatureLevel(_)
+        | Op::Swept(_)
+        | Op::AssignSlot(_)
+        | Op::FillSlot(_)
+        | Op::TakeChunks(_)
+        | Op::MoveDisk(_) => Vec::new(),
+    };
+    needs.into_iter().filter(|(inode, _)| *inode != 0).map(|(inode, need)| (InodeId(inode), need)).collect()
+}

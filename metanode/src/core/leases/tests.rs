@@ -1,0 +1,194 @@
+//! Orders and times that the simulation seldom meets, and the bounds.
+
+use super::*;
+use crate::core::testing::{Rig, create, unlink};
+use crate::core::view::View;
+use crate::core::{mutating, reading};
+use crate::table::FEATURE_LEVEL;
+use holdfast_proto::lease::{Attach, Kept, Lock, LockAction, LockRequest, LockVerdict, Watch};
+use holdfast_proto::meta::{
+    Code, GetAttr, Grants, MutateRequest, Open, OpenSession, RaiseFeatureLevel, ReadRequest, mutation, read_request,
+};
+
+fn with_sessions<const COUNT: usize>() -> (Rig, [u64; COUNT]) {
+    let mut rig = Rig::configured();
+    rig.apply_own(mutation::Op::RaiseFeatureLevel(RaiseFeatureLevel { level: FEATURE_LEVEL }));
+    let sessions = std::array::from_fn(|key| {
+        let open = OpenSession { client_key: key.to_string().into(), ..OpenSession::default() };
+        let session = rig.mutate(0, mutation::Op::OpenSession(open)).session;
+        attach(&mut rig, session, Vec::new());
+        session
+    });
+    (rig, sessions)
+}
+
+fn watch(rig: &mut Rig, session: u64, watch: Watch) -> Vec<Recall> {
+    let (term, waited) = (rig.term, Waited::since(rig.now_ms));
+    rig.view().leases(|leases| {
+        assert!(leases.lead(term));
+        leases.watch(SessionId(session), &Watch { term: term.0, ..watch }, waited).unwrap().recalls
+    })
+}
+
+fn attach(rig: &mut Rig, session: u64, files: Vec<Kept>) -> Vec<Recall> {
+    watch(
+        rig,
+        session,
+        Watch { attach: Some(Attach { files, is_last: true, ..Attach::default() }), ..Watch::default() },
+    )
+}
+
+/// Acknowledges all recalls, and answers their kinds.
+fn obey(rig: &mut Rig, session: u64) -> Vec<RecallKind> {
+    let recalls = watch(rig, session, Watch::default());
+    watch(rig, session, Watch { done: recalls.iter().map(|recall| recall.stamp).collect(), ..Watch::default() });
+    recalls.iter().map(Recall::kind).collect()
+}
+
+fn ask(rig: &mut Rig, session: u64, op: read_request::Op) -> Option<Grants> {
+    let request = ReadRequest { incarnation: 1, session, op: Some(op), caches: true, ..ReadRequest::default() };
+    reading::attempt(&mut rig.view(), &request, Ok(()), Waited::default()).map(|answer| answer.grants.unwrap())
+}
+
+/// Whether a look at an inode may be cached; nothing if it has to wait.
+fn look(rig: &mut Rig, session: u64, inode: u64) -> Option<bool> {
+    Some(
+        ask(rig, session, read_request::Op::GetAttr(GetAttr { inode }))?
+            .grants
+            .iter()
+            .any(|grant| grant.attr.is_some()),
+    )
+}
+
+#[test]
+fn a_change_waits_for_a_cache_until_it_is_dropped_or_has_lapsed_and_conflicts_keep_it_away_for_longer() {
+    let (mut rig, [writer, reader]) = with_sessions();
+    assert_eq!(look(&mut rig, reader, 1), Some(true));
+    assert!(rig.try_mutate(writer, create(b"a", false)).is_none());
+    assert_eq!(obey(&mut rig, reader), [RecallKind::Cache, RecallKind::Name]);
+    rig.mutate(writer, create(b"a", false));
+    assert!(rig.try_mutate(writer, create(b"b", false)).is_none(), "the kernel has other names too");
+    rig.now_ms += LAPSE_MS;
+    rig.mutate(writer, create(b"b", false));
+    assert_eq!((obey(&mut rig, reader), look(&mut rig, reader, 1)), (vec![RecallKind::Name], Some(true)));
+    assert!(rig.try_mutate(writer, unlink(b"b")).is_none());
+    obey(&mut rig, reader);
+    rig.now_ms += LAPSE_MS;
+    assert_eq!([reader, writer].map(|session| look(&mut rig, session, 1)), [Some(false), Some(true)]);
+}
+
+#[test]
+fn held_data_never_lapses_and_its_holder_uses_up_the_patience() {
+    let (mut rig, [writer, reader]) = with_sessions();
+    let file = rig.mutate(writer, create(b"f", true)).attr.unwrap().inode;
+    assert_eq!(look(&mut rig, reader, file), None);
+    rig.now_ms += PATIENCE_MS + 1;
+    assert_eq!(look(&mut rig, reader, file), None);
+    assert_eq!(rig.view().leases(|leases| leases.tidy()), [SessionId(writer)].into());
+    obey(&mut rig, writer);
+    assert_eq!(look(&mut rig, reader, file), Some(false), "it is still open for writing");
+}
+
+#[test]
+fn a_change_that_waits_for_long_gives_its_sequence_number_back() {
+    let (mut rig, [writer, other]) = with_sessions();
+    rig.mutate(writer, create(b"f", true));
+    let request = MutateRequest { caches: true, ..rig.request(other, unlink(b"f")) };
+    // The second time it is a late copy, which finds its way clear.
+    for tried_ms in [KEPT_MS_MAX, 0] {
+        let admitted = mutating::admit(&mut rig.view(), &mut request.clone(), Ok(()), Waited { came_ms: 0, tried_ms });
+        let (entry, proposed) = admitted.unwrap().unwrap();
+        let reply = prost::Message::encode_to_vec(&rig.apply_encoded(&entry.command));
+        assert_eq!(mutating::conclude(&mut rig.view(), proposed, Ok(reply.into())).code(), Code::Recalling);
+        obey(&mut rig, writer);
+    }
+    assert_eq!(rig.mutate(other, unlink(b"f")).code(), Code::Ok);
+}
+
+#[test]
+fn a_refusal_in_the_log_keeps_no_name_from_others() {
+    let (mut rig, [first, second]) = with_sessions();
+    let op = create(b"a", false);
+    rig.view().leases(|leases| {
+        let _refusal = leases.claim_refusal(SessionId(first), &op);
+        assert!(leases.claim(SessionId(second), &op).is_some());
+        assert!(leases.claim(SessionId(first), &op).is_none());
+    });
+}
+
+#[test]
+fn a_later_watch_ends_the_wait_of_an_earlier_one_and_renews_nothing_by_it() {
+    let (mut rig, [session]) = with_sessions();
+    let (session, term) = (SessionId(session), rig.term.0);
+    let numbered = |number| Watch { term, number, may_wait: true, ..Watch::default() };
+    rig.view().leases(|leases| {
+        assert_eq!(leases.watch(session, &numbered(1), Waited::default()), None);
+        leases.all.take_stirred();
+        assert_eq!(leases.watch(session, &numbered(2), Waited::default()), None);
+        assert_eq!(leases.all.take_stirred(), 1 << lane_of(session));
+        assert_eq!(leases.watch(session, &numbered(1), Waited::default()).unwrap().valid_ms, 0);
+    });
+}
+
+/// The former leader made A's lock shared and wider, and gave B a part of it. If C came between, A would keep its exclusive one.
+#[test]
+fn a_lock_that_may_have_become_shared_in_a_former_term_is_asked_for_again_before_any_other() {
+    let (mut rig, [a, c]) = with_sessions();
+    let inode = rig.mutate(a, create(b"f", false)).attr.unwrap().inode;
+    rig.term = Term(rig.term.0 + 1);
+    let locks = vec![Lock { inode, is_exclusive: true, last: 10, ..Lock::default() }];
+    let page = Attach { locks, downgrading: inode, is_last: true, ..Attach::default() };
+    watch(&mut rig, a, Watch { attach: Some(page), ..Watch::default() });
+    attach(&mut rig, c, Vec::new());
+    let mut take = |session, first, is_exclusive| {
+        let lock = Some(Lock { inode, is_exclusive, first, last: 20, ..Lock::default() });
+        let (term, action) = (rig.term.0, LockAction::Try.into());
+        let request = LockRequest { term, number: 1, action, lock, ..LockRequest::default() };
+        rig.view().leases(|leases| leases.lock(SessionId(session), &request)).map(|answer| answer.verdict())
+    };
+    let verdicts = [take(c, 11, true), take(a, 0, false), take(c, 11, true)];
+    assert_eq!(verdicts, [None, Some(LockVerdict::Done), Some(LockVerdict::Taken)]);
+}
+
+#[test]
+fn a_release_does_not_take_what_was_granted_after_it() {
+    let (mut rig, [session]) = with_sessions();
+    let inode = rig.mutate(session, create(b"f", false)).attr.unwrap().inode;
+    let stamps =
+        [(); 2].map(|()| ask(&mut rig, session, read_request::Op::Open(Open { inode, writes: true })).unwrap().stamp);
+    let left = stamps.map(|stamp| {
+        watch(&mut rig, session, Watch { kept: vec![Kept { inode, rights: 0, stamp }], ..Watch::default() });
+        rig.attendance.leases.rights(SessionId(session), InodeId(inode))
+    });
+    assert_eq!(left, [Rights::all(), Rights::empty()]);
+}
+
+#[test]
+fn a_new_leader_serves_names_after_a_lapse_new_files_at_once_and_old_files_when_all_have_attached() {
+    let (mut rig, [present, absent]) = with_sessions();
+    let old = rig.mutate(absent, create(b"old", true)).attr.unwrap().inode;
+    rig.term = Term(2);
+    attach(&mut rig, present, Vec::new());
+    assert!(rig.try_mutate(present, create(b"new", true)).is_none());
+    rig.now_ms += LAPSE_MS;
+    let new = rig.mutate(present, create(b"new", true)).attr.unwrap().inode;
+    assert_eq!([1, new, old].map(|inode| look(&mut rig, present, inode)), [Some(true), Some(true), None]);
+    attach(&mut rig, absent, vec![Kept { inode: old, rights: Rights::READ.bits(), stamp: 0 }]);
+    let is_settled = |rig: &mut Rig| rig.view().leases(|leases| leases.is_settled(SessionId(present), InodeId(old), 0));
+    assert!(look(&mut rig, present, old).is_some() && !is_settled(&mut rig));
+    assert_eq!((obey(&mut rig, absent), is_settled(&mut rig)), (vec![RecallKind::Pages], true));
+}
+
+#[test]
+fn a_thousand_sessions_that_look_at_everything_keep_the_table_within_its_bound() {
+    let (mut rig, sessions) = with_sessions::<1000>();
+    for number in 0..LEASES_MAX / 1000 + 10 {
+        let inode = rig.mutate(sessions[0], create(number.to_string().leak().as_bytes(), false)).attr.unwrap().inode;
+        rig.view().leases(|leases| {
+            sessions.iter().for_each(|it| _ = leases.grant(SessionId(*it), InodeId(inode), Rights::empty()))
+        });
+    }
+    assert_eq!(rig.attendance.leases.leases.len(), LEASES_MAX);
+    rig.view().leases(|leases| leases.tidy());
+    assert!(obey(&mut rig, sessions[0]).contains(&RecallKind::Unused));
+}

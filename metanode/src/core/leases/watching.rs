@@ -1,0 +1,134 @@
+//! A session's own requests about its leases and locks.
+
+use super::{BLOCKED_LANE, LAPSE_MS, Lease, Lessor, Waited, lane_of, recall_of};
+use crate::sabotage::Sabotage;
+use holdfast_common::limits::CACHE_VALIDITY_MS;
+use holdfast_common::{InodeId, Rights, SessionId};
+use holdfast_proto::lease::{
+    Attach, Kept, Lock, LockAction, LockAnswer, LockRequest, LockVerdict, RecallKind, Watch, Watched,
+};
+
+/// A watch without recalls is answered after this.
+const RENEWAL_MS: u64 = 300;
+/// Most recalls of one answer.
+const RECALLS_MAX: usize = 1024;
+/// A page of locks takes no further file beyond this many.
+const LISTED_LOCKS_MAX: usize = 1024;
+
+impl Lessor<'_> {
+    /// Takes in what a session gives back. Nothing while there is nothing to tell it.
+    pub(crate) fn watch(&mut self, session: SessionId, watch: &Watch, waited: Waited) -> Option<Watched> {
+        let mut watched = Watched { term: self.all.term.0, ..Watched::default() };
+        if let Some(page) = watch.attach.as_ref().filter(|_| watch.term == watched.term && !self.is_attached(session)) {
+            self.attach(session, page);
+        }
+        if watch.term != watched.term || !self.is_attached(session) {
+            return Some(watched);
+        }
+        watch.done.iter().for_each(|stamp| _ = self.acknowledge(session, *stamp));
+        watch.kept.iter().for_each(|kept| self.keep(session, kept));
+        let holder = self.all.holders.get_mut(&session)?;
+        if watch.number < holder.last_watch.0 {
+            // Given up by its client, whose connection has only so many places.
+            return Some(watched);
+        }
+        if watch.number > holder.last_watch.0 && holder.last_watch.1 {
+            self.all.stirred |= 1 << lane_of(session);
+        }
+        let unheard = holder.recalls.range(watch.heard.saturating_add(1)..).take(RECALLS_MAX);
+        watched.recalls = unheard.map(|(stamp, inode)| self.all.recalls[&(*inode, *stamp)].recall.clone()).collect();
+        let is_kept = watched.recalls.is_empty() && watch.may_wait && waited.ms() < RENEWAL_MS;
+        holder.last_watch = (watch.number, is_kept);
+        if is_kept {
+            return None;
+        }
+        if watched.recalls.len() < RECALLS_MAX {
+            holder.believes_until_ms =
+                self.now_ms + if self.all.sabotage == Sabotage::RecallsLapseEarly { LAPSE_MS / 4 } else { LAPSE_MS };
+            // A tenth is left to clocks that differ.
+            watched.valid_ms = CACHE_VALIDITY_MS + u32::try_from(waited.ms().min(2 * RENEWAL_MS) / 10 * 9).unwrap_or(0);
+        }
+        Some(watched)
+    }
+
+    /// A client from before leases has shown up in this term: it holds none.
+    pub(crate) fn excuse(&mut self, session: SessionId) {
+        self.all.absent.remove(&session);
+        self.all.former.remove(&session);
+        self.all.stirred |= 1 << BLOCKED_LANE;
+    }
+
+    /// Executes a request about locks once. Nothing while another session may hold some that it has not told.
+    pub(crate) fn lock(&mut self, session: SessionId, request: &LockRequest) -> Option<LockAnswer> {
+        if request.term != self.all.term.0 {
+            return Some(LockAnswer { term: self.all.term.0, ..LockAnswer::default() });
+        }
+        let asks = matches!(request.action(), LockAction::Test | LockAction::Try | LockAction::Wait);
+        let (inode, downgrading) = (InodeId(request.lock.unwrap_or_default().inode), &self.all.downgrading);
+        let is_behind = !downgrading.contains_key(&session) && downgrading.values().any(|file| *file == inode);
+        if asks && (is_behind || self.is_in_doubt(session, inode)) {
+            return None;
+        }
+        self.all.downgrading.remove(&session);
+        let last = &mut self.all.holders.get_mut(&session)?.last_lock;
+        if request.number > last.0 {
+            *last = (request.number, self.all.locks.execute(session.0, request, self.now_ms));
+        }
+        let answer = last.1;
+        self.wake_waiters();
+        Some(answer)
+    }
+
+    /// A page of locks, of whole files.
+    pub(crate) fn locks_after(&self, inode: u64) -> Vec<Lock> {
+        let mut page = Vec::new();
+        for locks in self.all.locks.files_after(inode) {
+            if page.len() >= LISTED_LOCKS_MAX {
+                break;
+            }
+            page.extend(locks);
+        }
+        page
+    }
+
+    fn attach(&mut self, session: SessionId, page: &Attach) {
+        self.all.holders.entry(session).or_default().is_attached = page.is_last;
+        for file in &page.files {
+            let (inode, rights) = (InodeId(file.inode), Rights::from_bits_truncate(file.rights));
+            self.all.set(session, inode, Lease { rights, stamp: 0 });
+            if !rights.contains(Rights::HOLD_BACK) && !self.all.breaks(Sabotage::PagesKeptOverTerms) {
+                // The former leader may have died between a change and its recall.
+                self.send(session, recall_of(RecallKind::Pages, inode));
+            }
+        }
+        for lock in page.locks.iter().filter(|_| self.all.sabotage != Sabotage::LocksNotReclaimed) {
+            self.all.locks.follow(LockAction::Try, Lock { session: session.0, ..*lock }, LockVerdict::Done);
+        }
+        if page.is_last {
+            self.all.downgrading.extend((page.downgrading != 0).then_some((session, InodeId(page.downgrading))));
+            self.excuse(session);
+            self.all.former.insert(session, self.now_ms + (u64::from(page.believes_ms) * 11 / 10).min(LAPSE_MS));
+        }
+    }
+
+    fn acknowledge(&mut self, session: SessionId, stamp: u64) -> Option<()> {
+        let inode = self.all.holders.get_mut(&session)?.recalls.remove(&stamp)?;
+        self.all.stirred |= 1 << BLOCKED_LANE;
+        self.all.recalls.remove(&(inode, stamp)).filter(|pending| pending.recall.kind() == RecallKind::Cache)?;
+        let lease = *self.all.leases.get(&(inode, session))?;
+        self.all.set(session, inode, Lease { rights: lease.rights - Rights::RECALLABLE, ..lease });
+        Some(())
+    }
+
+    fn keep(&mut self, session: SessionId, kept: &Kept) {
+        let (inode, mut rights) = (InodeId(kept.inode), Rights::from_bits_truncate(kept.rights));
+        let Some(&lease) = self.all.leases.get(&(inode, session)) else { return };
+        if self.all.is_recalled(session, inode, RecallKind::Cache) {
+            // The session has dropped them, and its kernel perhaps not yet.
+            rights |= Rights::RECALLABLE;
+        }
+        if lease.stamp <= kept.stamp || self.all.breaks(Sabotage::LateReleasesTaken) {
+            self.all.set(session, inode, Lease { rights: lease.rights & rights, ..lease });
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! A model of the kernel above a mount: names and attributes with their validity, pages, and the locks behind which notifications
+//! block. Answers are digested late. Programs that go through it see what a process would.
+//!
+//! Of an inode it keeps the owner, and of a page its first word.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_client::kernel::{Invalidation, Kernel, Paging};
+use holdfast_client::runtime::Runtime;
+use holdfast_client::{Error, FileHandle, FileSystem, NewNode, OpenMode, RenameMode, SetAttributes, WriteAt};
+use holdfast_common::limits::PAGE_BYTES;
+use holdfast_common::{InodeId, Owner, Random};
+use holdfast_proto::meta::Code;
+use parking_lot::Mutex;
+use tokio::sync::OwnedMutexGuard;
+
+/// Pages of each file.
+pub(crate) const PAGES: u64 = 2;
+/// Longest time from an answer or notification to its effect, as the client assumes it. A machine that stands still is excused.
+const DIGESTION_US_MAX: u64 = 100_000;
+
+/// A name in a directory.
+pub(crate) type Place = (InodeId, Vec<u8>);
+
+struct State {
+    random: Random,
+    /// Each with the end of its validity.
+    names: BTreeMap<Place, (Option<InodeId>, Duration)>,
+    owners: BTreeMap<InodeId, (u32, Duration)>,
+    /// Counts of invalidations: attributes that were asked for before the last one are not kept.
+    versions: BTreeMap<InodeId, u64>,
+    pages: BTreeMap<(InodeId, u64), u64>,
+    /// Of pages; a directory has that of page 0.
+    locks: BTreeMap<(InodeId, u64), Arc<tokio::sync::Mutex<()>>>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct OpenFile {
+    inode: InodeId,
+    pub(crate) handle: FileHandle,
+    is_direct: bool,
+}
+
+/// Result of a call, and whether the mount was asked for it.
+pub(crate) struct Seen<T> {
+    pub(crate) value: T,
+    pub(crate) is_cached: bool,
+}
+
+#[derive(Clone)]
+pub(crate) struct Model {
+    fs: FileSystem,
+    runtime: Arc<dyn Runtime>,
+    state: Arc<Mutex<State>>,
+}
+
+impl Model {
+    pub(crate) fn above(fs: &FileSystem, runtime: &Arc<dyn Runtime>, random: Random) -> Arc<Self> {
+        let (names, owners, versions, pages, locks) = Default::default();
+        let state = Arc::new(Mutex::new(State { random, names, owners, versions, pages, locks }));
+        let model = Arc::new(Self { fs: fs.clone(), runtime: Arc::clone(runtime), state });
+        fs.set_kernel(Arc::<Self>::downgrade(&model));
+        model
+    }
+
+    async fn lock(&self, inode: InodeId, page: u64) -> OwnedMutexGuard<()> {
+        let lock = Arc::clone(self.state.lock().locks.entry((inode, page)).or_default());
+        lock.lock_owned().await
+    }
+
+    /// Lets time pass, and answers the end of a validity that is counted from then.
+    async fn digest(&self, validity: Duration) -> Duration {
+        let delay = Duration::from_micros(self.state.lock().random.below(DIGESTION_US_MAX));
+        let until = if validity.is_zero() { Duration::ZERO } else { self.runtime.now() + delay + validity };
+        self.runtime.sleep(delay).await;
+        until
+    }
+
+    fn valid<T: Copy>(&self, cached: Option<&(T, Duration)>) -> Option<Seen<T>> {
+        cached
+            .filter(|(_, until)| self.runtime.now() < *until)
+            .map(|(value, _)| Seen { value: *value, is_cached: true })
+    }
+
+    async fn keep_name(&self, place: &Place, inode: Option<InodeId>) {
+        let until = self.digest(self.fs.lend_name(place.0, &place.1, inode)).await;
+        self.state.lock().names.insert(place.clone(), (inode, until));
+    }
+
+    pub(crate) async fn look_up(&self, place: &Place) -> Result<Seen<Option<InodeId>>, Error> {
+        if let Some(seen) = self.valid(self.state.lock().names.get(place)) {
+            return Ok(seen);
+        }
+        let _locked = self.lock(place.0, 0).await;
+        let value = match self.fs.lookup(place.0, &place.1).await {
+            Err(Error::Refused { code: Code::NotFound, .. }) => None,
+            found => Some(found?.inode),
+        };
+        self.keep_name(place, value).await;
+        Ok(Seen { value, is_cached: false })
+    }
+
+    /// Makes a node, and moves it to another directory.
+    pub(crate) async fn replace(&self, from: &Place, to: &Place) -> Result<InodeId, Error> {
+        let _locked = self.lock(from.0, 0).await;
+        let made = self.fs.create_node(from.0, &from.1, NewNode::Fifo, 0o644, Owner::ROOT).await?.inode;
+        self.keep_name(from, Some(made)).await;
+        let _locked = self.lock(to.0, 0).await;
+        self.fs.rename(from.0, &from.1, to.0, &to.1, RenameMode::Replace).await?;
+        let names = &mut self.state.lock().names;
+        let moved = names.remove(from).unwrap_or_default();
+        names.insert(to.clone(), moved);
+        Ok(made)
+    }
+
+    pub(crate) async fn owner(&self, inode: InodeId) -> Result<Seen<u32>, Error> {
+        if let Some(seen) = self.valid(self.state.lock().owners.get(&inode)) {
+            return Ok(seen);
+        }
+        let version = self.state.lock().versions.get(&inode).copied();
+        let found = self.fs.get_attributes(inode).await?;
+        let (found, validity) = self.fs.lend_attributes(inode).unwrap_or((found, Duration::ZERO));
+        let until = self.digest(validity).await;
+        let mut state = self.state.lock();
+        if state.versions.get(&inode).copied() == version {
+            state.owners.insert(inode, (found.uid, until));
+        }
+        Ok(Seen { value: found.uid, is_cached: false })
+    }
+
+    pub(crate) async fn set_owner(&self, inode: InodeId, uid: u32) -> Result<(), Error> {
+        self.fs.set_attributes(inode, SetAttributes { uid: Some(uid), ..SetAttributes::default() }).await?;
+        self.drop_attributes(inode);
+        Ok(())
+    }
+
+    fn drop_attributes(&self, inode: InodeId) {
+        let mut state = self.state.lock();
+        state.owners.remove(&inode);
+        *state.versions.entry(inode).or_default() += 1;
+    }
+
+    async fn drop_pages(&self, inode: InodeId) {
+        for page in 0..PAGES {
+            let _locked = self.lock(inode, page).await;
+            self.state.lock().pages.remove(&(inode, page));
+        }
+    }
+
+    pub(crate) async fn open(&self, inode: InodeId, write: bool) -> Result<OpenFile, Error> {
+        let handle = self.fs.open(inode, OpenMode { read: true, write, ..OpenMode::default() }).await?;
+        let paging = self.fs.paging(handle);
+        if paging != Paging::Keep {
+            self.drop_pages(inode).await;
+        }
+        Ok(OpenFile { inode, handle, is_direct: paging == Paging::Bypass })
+    }
+
+    /// A page that is not there stays locked until it is filled.
+    pub(crate) async fn read(&self, file: OpenFile, page: u64) -> Result<Seen<u64>, Error> {
+        if let Some(&value) = self.state.lock().pages.get(&(file.inode, page)).filter(|_| !file.is_direct) {
+            return Ok(Seen { value, is_cached: true });
+        }
+        let locked = if file.is_direct { None } else { Some(self.lock(file.inode, page).await) };
+        let bytes = self.fs.read(file.handle, page * u64::from(PAGE_BYTES), 8).await?.concat();
+        let value = u64::from_le_bytes(bytes.try_into().unwrap_or_default());
+        if locked.is_some() {
+            self.digest(Duration::ZERO).await;
+            self.state.lock().pages.insert((file.inode, page), value);
+        }
+        Ok(Seen { value, is_cached: false })
+    }
+
+    /// A page that is there is changed first. One that is not stays locked until the write is answered.
+    pub(crate) async fn write(&self, file: OpenFile, page: u64, value: u64) -> Result<(), Error> {
+        let (key, locked) = ((file.inode, page), self.lock(file.inode, page).await);
+        let is_kept = self.state.lock().pages.remove(&key).is_some() && !file.is_direct;
+        self.state.lock().pages.extend(is_kept.then_some((key, value)));
+        let _locked = (!is_kept && !file.is_direct).then_some(locked);
+        let (at, data) = (WriteAt::Offset(page * u64::from(PAGE_BYTES)), value.to_le_bytes().to_vec().into());
+        self.fs.write(file.handle, at, data, false).await.inspect_err(|_| _ = self.state.lock().pages.remove(&key))
+    }
+}
+
+impl Kernel for Model {
+    fn invalidate(&self, what: Invalidation) -> Pin<Box<dyn Future<Output = bool> + Send>> {
+        let model = self.clone();
+        Box::pin(async move {
+            model.digest(Duration::ZERO).await;
+            match what {
+                Invalidation::Attributes { inode, .. } => model.drop_attributes(inode),
+                Invalidation::Name { directory, name, .. } => {
+                    let _locked = model.lock(directory, 0).await;
+                    model.state.lock().names.remove(&(directory, name.to_vec()));
+                }
+                Invalidation::Pages(inode) | Invalidation::Overwritten(inode) => model.drop_pages(inode).await,
+            }
+            true
+        })
+    }
+}

@@ -1,0 +1,241 @@
+//! Recalls in trouble: calls that wait for each other, holders that are busy, frozen or dead. Nothing hangs, and nobody starves.
+#![allow(clippy::unwrap_used, reason = "every function here is a test")]
+
+use holdfast_tests::posix::{Mapping, errno, lock_bytes, space, try_flock, write_synced};
+use holdfast_tests::random::Random;
+use holdfast_tests::sharing::{number_in, on_all, open};
+use holdfast_tests::wait::{self, seconds};
+use holdfast_tests::{Claim, Cluster, Room, Run, attribute, claims, processes, variables};
+use nix::sys::signal::Signal;
+use std::fs::{self, File};
+use std::io::Write;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::thread;
+use std::time::{Duration, Instant};
+
+const CLAIMS: &[Claim] = &claims![
+    180 => three_hundred_calls_that_wait_for_each_other_from_both_sides_all_end,
+    180 => one_against_eight_gets_its_turns_as_a_writer_and_as_a_reader,
+    120 => a_bind_mount_and_an_overlay_stay_while_another_mount_changes_names,
+    180 => a_full_write_back_is_recalled_also_without_two_datanodes,
+    120 => a_refusal_behind_the_close_is_told_by_sync_rename_and_the_next_fsync,
+    120 => a_frozen_mount_loses_its_locks_and_held_data_is_told_so_and_goes_on,
+    120 => a_killed_mount_leaves_a_prefix_whole_replacements_and_no_locks,
+    120 => a_mount_that_is_killed_while_a_recall_waits_for_a_page_lets_its_callers_go,
+];
+
+fn main() -> ExitCode {
+    let [storm] = claims![180 => a_storm_on_two_mounts_ends_and_leaves_them_equal];
+    holdfast_tests::room::run(&[CLAIMS, &[Claim { limit: storm.limit + storm_time(), ..storm }]].concat())
+}
+
+fn storm_time() -> Duration {
+    seconds(if std::env::var_os(variables::WHOLE).is_some() { 3600 } else { 10 })
+}
+
+fn signal_datanodes(cluster: &Cluster, indices: Range<u64>, signal: Signal) {
+    indices.for_each(|index| assert!(processes::signal(cluster.pid("datanode", index).unwrap(), signal)));
+}
+
+/// The eight go on until the one has had all its turns. Its longest wait is printed, and not judged.
+fn one_against_eight_gets_its_turns_as_a_writer_and_as_a_reader(room: &mut Room) {
+    let (one, two, _second) = room.directory_twice();
+    for (name, one_writes) in [("writer", true), ("reader", false)] {
+        let turn = |mount: &std::path::Path, writes| match writes {
+            true => open(&mount.join(name)).write_all(&[7; 4096]).unwrap(),
+            false => assert_eq!(fs::read(mount.join(name)).unwrap(), [7; 4096]),
+        };
+        turn(&two, true);
+        let (is_over, rivals_count, mut longest) = (AtomicBool::new(false), AtomicUsize::new(0), Duration::ZERO);
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                on_all(&[&two], 8, |_, mount| {
+                    while !is_over.load(SeqCst) {
+                        turn(mount, !one_writes);
+                        rivals_count.fetch_add(1, SeqCst);
+                    }
+                });
+            });
+            for _ in 0..50 {
+                let before = rivals_count.load(SeqCst);
+                wait::for_state("the eight go on", seconds(60), || rivals_count.load(SeqCst) > before + 8);
+                let began = Instant::now();
+                turn(&one, one_writes);
+                longest = longest.max(began.elapsed());
+            }
+            is_over.store(true, SeqCst);
+        });
+        eprintln!("longest wait of one {name} against eight: {longest:.1?}");
+    }
+}
+
+fn a_bind_mount_and_an_overlay_stay_while_another_mount_changes_names(room: &mut Room) {
+    let ((one, two, _second), local) = (room.directory_twice(), room.local_directory());
+    let script = r#"mkdir bound upper work "$LOCAL/lower" "$LOCAL/all"
+        echo below > "$LOCAL/lower/file"
+        mount --bind "$LOCAL/lower" bound
+        mount -t overlay none -o "lowerdir=$LOCAL/lower,upperdir=$PWD/upper,workdir=$PWD/work" "$LOCAL/all"
+        for round in $(seq 20); do
+            echo $round >> "$LOCAL/all/log"
+            mkdir "$OTHER/new"; mv "$OTHER/new" "$OTHER/$round"; touch "$OTHER/upper" "$OTHER/bound/hidden"
+            rmdir "$OTHER/bound" 2> /dev/null && exit 1
+            test -d $round -a ! -e new -a "$(cat bound/file)" = below -a "$(tail -n 1 "$OTHER/upper/log")" = $round
+        done
+        seq 20 | cmp "$LOCAL/all/log" -"#;
+    let run = Run::new("unshare").args(["-m", "sh", "-ec", script]).env("LOCAL", &local).env("OTHER", &two);
+    run.within(&one).limit(seconds(100)).ok();
+}
+
+fn a_full_write_back_is_recalled_also_without_two_datanodes(room: &mut Room) {
+    let (one, two, _second) = room.directory_twice();
+    for silent_count in [0, 2] {
+        let (name, bytes) = (silent_count.to_string(), Random::new(silent_count).bytes(160 << 20));
+        signal_datanodes(room.cluster(), 0..silent_count, Signal::SIGSTOP);
+        let mut file = File::create(one.join(&name)).unwrap();
+        file.write_all(&bytes).unwrap();
+        assert!(fs::read(two.join(&name)).unwrap() == bytes, "other bytes than were written");
+        signal_datanodes(room.cluster(), 0..silent_count, Signal::SIGCONT);
+    }
+}
+
+/// The volume had no quota when it was mounted, so that the mount has reserved none.
+fn a_refusal_behind_the_close_is_told_by_sync_rename_and_the_next_fsync(room: &mut Room) {
+    let cluster = room.cluster();
+    cluster.admin_ok(&["volume", "create", "shrinking"]);
+    let mount = cluster.mount_again("shrinking");
+    let old = mount.point().join("old");
+    open(&old).write_all(b"old").unwrap();
+    cluster.admin_ok(&["volume", "set", "shrinking", "--quota", "1M"]);
+    let total_bytes = || space(mount.point()).unwrap().1;
+    wait::for_state("the table has its quota", seconds(60), || total_bytes() <= 1 << 20);
+    let (path, mut file) = (mount.point().join("file"), File::create(mount.point().join("file")).unwrap());
+    file.write_all(&[1; 2 << 20]).unwrap();
+    drop(file);
+    let refused = Run::holdfast().arg("sync").arg(mount.point()).end();
+    assert!(refused.stderr.contains("was lost"), "{}", refused.describe());
+    assert_eq!(errno(fs::rename(&path, &old)), libc::EDQUOT);
+    assert_eq!(fs::read(old).unwrap(), b"old");
+    assert_eq!(errno(File::open(&path).unwrap().sync_all()), libc::EDQUOT);
+    assert!(fs::read(&path).unwrap().is_empty());
+    Run::holdfast().arg("sync").arg(mount.point()).ok();
+}
+
+fn a_mount_that_is_killed_while_a_recall_waits_for_a_page_lets_its_callers_go(room: &mut Room) {
+    let (one, two, second) = room.directory_twice();
+    write_synced(&one.join("file"), &[1; 4096]).unwrap();
+    let (file, cluster) = (File::open(two.join("file")).unwrap(), &*room.cluster());
+    let has_asked = || Run::holdfast().args(["debug", "requests"]).arg(second.point()).ok().contains("read");
+    let is_blocked = |task: fs::DirEntry| {
+        fs::read_to_string(task.path().join("stat")).is_ok_and(|stat| stat.contains("(fuse-notify) D"))
+    };
+    let tasks = || fs::read_dir(format!("/proc/{}/task", second.pid())).unwrap().flatten();
+    signal_datanodes(cluster, 0..6, Signal::SIGSTOP);
+    thread::scope(|scope| {
+        let reader = scope.spawn(|| file.read_at(&mut [0], 0));
+        wait::for_state("the read holds its page", seconds(30), has_asked);
+        scope.spawn(|| open(&one.join("file")).set_len(1).unwrap());
+        wait::for_state("the recall waits for the page", seconds(30), || tasks().any(is_blocked));
+        assert!(processes::signal(second.pid(), Signal::SIGKILL));
+        signal_datanodes(cluster, 0..6, Signal::SIGCONT);
+        wait::for_state("the reader is let go", seconds(30), || reader.is_finished());
+    });
+}
+
+fn a_killed_mount_leaves_a_prefix_whole_replacements_and_no_locks(room: &mut Room) {
+    let (one, two, second) = room.directory_twice();
+    let (locked, mut log, rounds_count) = (open(&two.join("locked")), open(&two.join("log")), AtomicUsize::new(0));
+    assert!(try_flock(&locked).unwrap());
+    lock_bytes(&locked, libc::F_SETLK, libc::F_WRLCK, (0, 0)).unwrap();
+    let mut round = |number: u8| {
+        log.write_all(&[number; 5000])?;
+        fs::write(two.join("new"), [number; 5000]).and_then(|()| fs::rename(two.join("new"), two.join("file")))
+    };
+    // The first one replaces nothing, and so may be lost.
+    round(0).unwrap();
+    let shown_bytes = thread::scope(|scope| {
+        scope.spawn(|| {
+            (1..=u8::MAX).try_for_each(|number| round(number).map(|()| _ = rounds_count.fetch_add(1, SeqCst)))
+        });
+        wait::for_state("it has begun", seconds(60), || rounds_count.load(SeqCst) >= 5);
+        let shown_bytes = fs::metadata(one.join("log")).unwrap().len();
+        assert!(processes::signal(second.pid(), Signal::SIGKILL));
+        shown_bytes
+    });
+    let (began, heir) = (Instant::now(), open(&one.join("locked")));
+    heir.lock().unwrap();
+    lock_bytes(&heir, libc::F_SETLK, libc::F_WRLCK, (0, 0)).unwrap();
+    eprintln!("the locks of a killed mount were free after {:.1?}", began.elapsed());
+    let (left, file) = (fs::read(one.join("log")).unwrap(), fs::read(one.join("file")).unwrap());
+    assert!(
+        left.len() as u64 >= shown_bytes && left.iter().enumerate().all(|(at, byte)| usize::from(*byte) == at / 5000)
+    );
+    assert!(file == [file[0]; 5000] && usize::from(file[0]) >= rounds_count.load(SeqCst));
+}
+
+/// More than a session has sequence numbers.
+fn three_hundred_calls_that_wait_for_each_other_from_both_sides_all_end(room: &mut Room) {
+    let (one, two, _second) = room.directory_twice();
+    let together = std::sync::Barrier::new(600);
+    on_all(&[&one, &two], 600, |thread, mount| {
+        let (own, other) = (mount.join(thread.to_string()), mount.join((thread ^ 1).to_string()));
+        let mut file = open(&own);
+        together.wait();
+        file.write_all(b"held back").unwrap();
+        together.wait();
+        open(&other).set_len(4).unwrap();
+        together.wait();
+        assert_eq!(fs::read(own).unwrap(), b"held");
+    });
+}
+
+fn a_storm_on_two_mounts_ends_and_leaves_them_equal(room: &mut Room) {
+    let (one, two, _second) = room.directory_twice();
+    let ends = Instant::now() + storm_time();
+    fs::write(one.join("file"), [0; 8192]).unwrap();
+    on_all(&[&one, &two], 6, |thread, mount| {
+        let (mut random, file) = (holdfast_tests::random::fresh(&format!("storm {thread}")), open(&mount.join("file")));
+        let mut map = Mapping::new(&file, 4096, true).unwrap();
+        while Instant::now() < ends {
+            let [path, other] = [(); 2].map(|()| mount.join(["a", "b", "c"][random.index(3)]));
+            map.bytes()[thread] = random.bytes(1)[0];
+            let outcome = match random.below(8) {
+                0 => fs::create_dir(path),
+                1 => fs::remove_dir(path),
+                2 => fs::rename(path, other),
+                3 => attribute::set(&path, b"user.a", b"b", 0),
+                4 => file.set_len(4096 + random.below(9000)),
+                5 => file.write_all_at(&random.bytes(100), random.below(12_000)),
+                6 => map.sync(),
+                _ => fs::read(mount.join("file")).map(drop),
+            };
+            assert!(outcome.is_ok() || [libc::ENOENT, libc::EEXIST, libc::ESTALE].contains(&errno(outcome)));
+        }
+        map.sync().unwrap();
+    });
+    let [first, second] = [&one, &two].map(|mount| Run::shell("ls -li --full-time; cksum file").within(mount).ok());
+    assert_eq!(first, second);
+}
+
+fn a_frozen_mount_loses_its_locks_and_held_data_is_told_so_and_goes_on(room: &mut Room) {
+    let (one, two, second) = room.directory_twice();
+    let (locked, read, mut held) = (open(&two.join("locked")), open(&two.join("read")), open(&two.join("held")));
+    read.write_all_at(&[1], 0).and_then(|()| read.sync_all()).unwrap();
+    assert!(try_flock(&locked).unwrap() && number_in(&read) == 1);
+    held.write_all(b"unsynced").unwrap();
+    assert!(processes::signal(second.pid(), Signal::SIGSTOP));
+    fs::create_dir(one.join("meanwhile")).unwrap();
+    open(&one.join("locked")).lock().unwrap();
+    fs::write(one.join("read"), [2]).unwrap();
+    let left = fs::read(one.join("held")).unwrap();
+    assert!(processes::signal(second.pid(), Signal::SIGCONT));
+    assert!(two.join("meanwhile").exists());
+    assert!(held.sync_all().is_err() || left == b"unsynced", "a loss is told");
+    held.sync_all().unwrap();
+    assert_eq!([errno(locked.write_at(b"x", 0)), errno(locked.lock())], [libc::EIO; 2]);
+    wait::for_state("its pages are dropped", seconds(30), || number_in(&read) == 2);
+    assert_eq!(fs::read(two.join("held")).unwrap(), left);
+    open(&two.join("locked")).lock().unwrap();
+}

@@ -10,6 +10,7 @@ use std::io::Write;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, chown, symlink};
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::RwLock;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::thread;
 
@@ -84,15 +85,19 @@ fn readers_of_three_mounts_see_every_change_that_has_returned(room: &mut Room) {
         fs::create_dir(one.join(round.to_string())).unwrap();
         write(&one.join(&path), 0);
         mounts.iter().for_each(|mount| assert_eq!(read(&mount.join(&path)), 0));
+        // While a kernel truncates a file it shows the size that it knew before, whatever the mount answers.
+        let (truncating, truncates) = ([(); 3].map(RwLock::new), *name == "size");
         on_all(&mounts, 4, |thread, mount| {
             for number in (1..=LAST).filter(|_| thread == 0) {
-                write(&mounts[(round / 6 + number as usize / 2) % 3].join(&path), number);
+                let writer = (round / 6 + number as usize / 2) % 3;
+                let _alone = truncates.then(|| truncating[writer].write());
+                write(&mounts[writer].join(&path), number);
                 returned.store(number, SeqCst);
             }
             let mut least = 0;
             while least < LAST {
                 least = returned.load(SeqCst);
-                let seen = read(&mount.join(&path));
+                let seen = truncating[thread % 3].read().map(|_apart| read(&mount.join(&path))).unwrap();
                 assert!(seen >= least, "{path} on {mount:?}: {seen}, after {least} has returned");
                 thread::yield_now();
             }

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::posix::{Mapping, errno, lock_bytes, space, try_flock, write_synced};
+use holdfast_tests::processes::ProcessId;
 use holdfast_tests::random::Random;
 use holdfast_tests::sharing::{number_in, on_all, open};
 use holdfast_tests::wait::{self, seconds};
@@ -37,7 +38,14 @@ fn storm_time() -> Duration {
 }
 
 fn signal_datanodes(cluster: &Cluster, indices: Range<u64>, signal: Signal) {
-    indices.for_each(|index| assert!(processes::signal(cluster.pid("datanode", index).unwrap(), signal)));
+    indices.for_each(|index| stop_or_continue(cluster.pid("datanode", index).unwrap(), signal));
+}
+
+/// Threads of a process go on for a moment after the signal was sent.
+fn stop_or_continue(pid: ProcessId, signal: Signal) {
+    assert!(processes::signal(pid, signal));
+    let has_taken_it = || (processes::state(pid) == Some('T')) == (signal == Signal::SIGSTOP);
+    wait::for_state("the signal is taken", seconds(30), has_taken_it);
 }
 
 /// The eight go on until the one has had all its turns. Its longest wait is printed, and not judged.
@@ -225,12 +233,12 @@ fn a_frozen_mount_loses_its_locks_and_held_data_is_told_so_and_goes_on(room: &mu
     read.write_all_at(&[1], 0).and_then(|()| read.sync_all()).unwrap();
     assert!(try_flock(&locked).unwrap() && number_in(&read) == 1);
     held.write_all(b"unsynced").unwrap();
-    assert!(processes::signal(second.pid(), Signal::SIGSTOP));
+    stop_or_continue(second.pid(), Signal::SIGSTOP);
     fs::create_dir(one.join("meanwhile")).unwrap();
     open(&one.join("locked")).lock().unwrap();
     fs::write(one.join("read"), [2]).unwrap();
     let left = fs::read(one.join("held")).unwrap();
-    assert!(processes::signal(second.pid(), Signal::SIGCONT));
+    stop_or_continue(second.pid(), Signal::SIGCONT);
     assert!(two.join("meanwhile").exists());
     assert!(held.sync_all().is_err() || left == b"unsynced", "a loss is told");
     held.sync_all().unwrap();

@@ -152,7 +152,12 @@ impl Sequence {
     }
 
     fn path(&mut self) -> &'static Path {
-        Path::new(self.pick(&NAMES))
+        let path = Path::new(self.pick(&NAMES));
+        if self.roots.len() > 1 {
+            // Two exceptions of docs/SEMANTICS.md: without a look the kernel goes by a former owner, or a directory's former place.
+            let _ = (fs::symlink_metadata(path), fs::metadata(path));
+        }
+        path
     }
 
     fn file(&mut self) -> usize {
@@ -198,12 +203,7 @@ impl Sequence {
             "unlink" => fs::remove_file(path),
             "link" => fs::hard_link(path, self.path()),
             "symlink" => symlink(self.path(), path),
-            _ => {
-                let to = self.path();
-                // Within a rename the kernel cannot follow a directory that another mount has moved. mv(1) looks first, too.
-                [path, to].iter().filter(|_| self.roots.len() > 1).for_each(|it| _ = fs::symlink_metadata(it));
-                posix::rename_with(path, to, self.pick(&[0, 0, 1, 2, 4, 5]))
-            }
+            _ => posix::rename_with(path, self.path(), self.pick(&[0, 0, 1, 2, 4, 5])),
         })
     }
 

@@ -129,7 +129,7 @@ struct Systems {
     /// Where the systems keep their data; the same file system for all.
     #[arg(long, default_value = ".")]
     dir: PathBuf,
-    /// What to compare with.
+    /// Other file systems to compare with, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',')]
     peers: Vec<Peer>,
     /// Compare with this FUSE file system in memory too: the example of the crate `fuse`.

@@ -13,18 +13,19 @@ pub(crate) struct Stage {
 }
 
 pub(crate) const INSTALL: Stage = Stage { name: "install", budget_seconds: 30 };
-pub(crate) const LINT: Stage = Stage { name: "lint", budget_seconds: 100 };
-pub(crate) const BUILD: Stage = Stage { name: "build", budget_seconds: 900 };
-pub(crate) const UNIT: Stage = Stage { name: "unit", budget_seconds: 75 };
-pub(crate) const END_TO_END: Stage = Stage { name: "end to end", budget_seconds: 740 };
-pub(crate) const SIMULATION: Stage = Stage { name: "simulation", budget_seconds: 45 };
-pub(crate) const SOAK: Stage = Stage { name: "soak", budget_seconds: 210 };
+pub(crate) const LINT: Stage = Stage { name: "lint", budget_seconds: 200 };
+pub(crate) const BUILD: Stage = Stage { name: "build", budget_seconds: 650 };
+pub(crate) const UNIT: Stage = Stage { name: "unit", budget_seconds: 100 };
+pub(crate) const END_TO_END: Stage = Stage { name: "end to end", budget_seconds: 1120 };
+/// These two run beside the end-to-end tests.
+pub(crate) const SIMULATION: Stage = Stage { name: "simulation", ..END_TO_END };
+pub(crate) const SOAK: Stage = Stage { name: "soak", budget_seconds: 300 };
 
 /// Budget of all stages together.
 const TOTAL_SECONDS: u64 = 35 * 60;
 
 const _: () = {
-    let stages = [INSTALL, LINT, BUILD, UNIT, SIMULATION, END_TO_END, SOAK];
+    let stages = [INSTALL, LINT, BUILD, UNIT, END_TO_END];
     let (mut sum, mut index) = (0, 0);
     while index < stages.len() {
         sum += stages[index].budget_seconds;
@@ -56,8 +57,7 @@ impl fmt::Display for StageReport {
 }
 
 /// The line below the table: the time of all stages, and which took longer than they may.
-pub(crate) fn verdict(reports: &[StageReport]) -> String {
-    let total: Duration = reports.iter().map(|report| report.took).sum();
+pub(crate) fn verdict(reports: &[StageReport], total: Duration) -> String {
     let limit = Duration::from_secs(TOTAL_SECONDS);
     let mut over: Vec<&str> =
         reports.iter().filter(|report| report.took > report.budget()).map(|report| report.stage.name).collect();
@@ -79,15 +79,15 @@ mod tests {
 
     #[test]
     fn a_stage_over_its_budget_is_named_in_its_row_and_at_the_end() {
-        let reports = [report(LINT, 101), report(UNIT, 75)];
+        let reports = [report(LINT, 201), report(UNIT, 75)];
         assert!(reports[0].to_string().ends_with("over its budget") && !reports[1].to_string().contains("over"));
-        assert_eq!(verdict(&reports), "all           176.0 s of 2100 s   over budget: lint");
-        assert!(verdict(&reports[1..]).ends_with("within budget"));
+        assert_eq!(verdict(&reports, Duration::from_secs(276)), "all           276.0 s of 2100 s   over budget: lint");
+        assert!(verdict(&reports[1..], Duration::from_secs(75)).ends_with("within budget"));
     }
 
     #[test]
     fn all_together_may_be_too_long_too() {
         let reports = [report(BUILD, 1500), report(END_TO_END, 601)];
-        assert!(verdict(&reports).ends_with("over budget: build, all together"));
+        assert!(verdict(&reports, Duration::from_secs(2101)).ends_with("over budget: build, all together"));
     }
 }

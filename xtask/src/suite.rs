@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 const UNIT_PROGRAM_LIMIT: Duration = Duration::from_secs(600);
 /// Longest that one room of the end-to-end tests may take; each of its tests has its own, much shorter, deadline.
 const ROOM_LIMIT: Duration = Duration::from_secs(1200);
+/// Longest that seeds may take, which give way to all rooms.
+const SEEDS_LIMIT: Duration = Duration::from_secs(3000);
 /// The soak in the tests: a minute under load, some two until the last shard is gone, and what a failure takes.
 const SOAK_MINUTES: &str = "1";
 const SOAK_SEED: &str = "7";
@@ -26,10 +28,20 @@ const ROOMS_PACKAGE: &str = "holdfast-tests";
 /// The package whose integration tests run seeds of the whole cluster.
 const SIMULATION_PACKAGE: &str = "holdfast-simulation";
 
+/// Rooms that take minutes. They begin first, so that none is left to run alone in the end.
+const LONG_ROOMS: [&str; 5] = ["hosts", "space", "faults", "drill", "crash"];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Unit,
+    Room,
+    Seeds,
+}
+
 /// Unit and model tests: every program that is neither a room nor seeds of the simulation.
 pub(crate) fn unit(programs: &[TestProgram], filters: &[String]) -> Result<Tally> {
     let programs = programs.iter().filter(|p| !is_room(p) && !is_simulation(p));
-    side_by_side(programs, |program| run_program(program, filters, UNIT_PROGRAM_LIMIT, false))
+    side_by_side(programs, |program| run_program(program, filters, Kind::Unit))
 }
 
 fn side_by_side<'a>(
@@ -68,15 +80,17 @@ pub(crate) fn end_to_end(programs: &[TestProgram], filters: &[String]) -> Result
     let (room_names, test_names): (Vec<_>, Vec<_>) =
         filters.iter().cloned().partition(|filter| rooms.iter().any(|room| room.target == *filter));
     rooms.retain(|room| room_names.is_empty() || room_names.contains(&room.target));
-    rooms.sort_by_key(|room| &room.target);
-    side_by_side(rooms.into_iter(), |room| run_program(room, &test_names, ROOM_LIMIT, true))
+    rooms.sort_by_key(|room| {
+        (LONG_ROOMS.iter().position(|long| *long == room.target).unwrap_or(usize::MAX), &room.target)
+    });
+    side_by_side(rooms.into_iter(), |room| run_program(room, &test_names, Kind::Room))
 }
 
-/// Seeds of the simulation of a whole cluster; they use all cores by themselves.
+/// Seeds of the simulation of a whole cluster; they use all cores that nobody else wants.
 pub(crate) fn simulation(programs: &[TestProgram], filters: &[String]) -> Result<Tally> {
     let mut total = Tally::default();
     for program in programs.iter().filter(|program| is_simulation(program)) {
-        total += run_program(program, filters, UNIT_PROGRAM_LIMIT, false)?;
+        total += run_program(program, filters, Kind::Seeds)?;
     }
     Ok(total)
 }
@@ -105,12 +119,18 @@ fn is_room(program: &TestProgram) -> bool {
     program.package == ROOMS_PACKAGE && program.integration
 }
 
-fn run_program(program: &TestProgram, filters: &[String], limit: Duration, live: bool) -> Result<Tally> {
+fn run_program(program: &TestProgram, filters: &[String], kind: Kind) -> Result<Tally> {
     let started = Instant::now();
-    let mut command = Command::new(&program.executable);
+    let (limit, niceness) = match kind {
+        Kind::Unit => (UNIT_PROGRAM_LIMIT, "0"),
+        Kind::Room => (ROOM_LIMIT, "0"),
+        Kind::Seeds => (SEEDS_LIMIT, "19"),
+    };
+    let mut command = Command::new("nice");
+    command.args(["-n", niceness]).arg(&program.executable);
     command.args(filters).current_dir(&program.directory).env("CARGO_MANIFEST_DIR", &program.directory);
     let captured = capture(&mut command, limit, |line| {
-        if live && line.starts_with("test ") && !line.starts_with("test result: ") {
+        if kind == Kind::Room && line.starts_with("test ") && !line.starts_with("test result: ") {
             println!("  {}::{}", program.target, line.trim_start_matches("test "));
         }
     })?;

@@ -1,6 +1,6 @@
 //! `cargo xtask test`: the stages in their order, each with its time and its budget, and one closing line.
 
-use crate::budget::{self, StageReport};
+use crate::budget::{self, Stage, StageReport};
 use crate::tally::Tally;
 use crate::{build, install, lint, suite};
 use anyhow::Result;
@@ -32,27 +32,42 @@ pub(crate) struct Arguments {
     filters: Vec<String>,
 }
 
+/// The work of a stage.
+type Body<'a> = &'a (dyn Fn() -> Result<Tally> + Sync);
+
 /// Results of the stages so far.
 struct Run {
+    began: Instant,
     reports: Vec<StageReport>,
 }
 
+/// A stage that could not be carried out counts as one failure.
+fn carry_out(stage: Stage, body: impl FnOnce() -> Result<Tally>) -> StageReport {
+    println!("==> {}", stage.name);
+    let started = Instant::now();
+    let tally = body().unwrap_or_else(|error| {
+        println!("{}: {error:#}", stage.name);
+        Tally::FAILED
+    });
+    let report = StageReport { stage, tally, took: started.elapsed() };
+    println!("<== {report}");
+    report
+}
+
 impl Run {
-    /// Runs one stage. A stage that could not be carried out counts as one failure; whether it was carried out.
-    fn stage(&mut self, stage: budget::Stage, body: impl FnOnce() -> Result<Tally>) -> bool {
-        let name = stage.name;
-        println!("==> {name}");
-        let started = Instant::now();
-        let outcome = body();
-        let carried_out = outcome.is_ok();
-        let tally = outcome.unwrap_or_else(|error| {
-            println!("{name}: {error:#}");
-            Tally::FAILED
-        });
-        let report = StageReport { stage, tally, took: started.elapsed() };
-        println!("<== {report}");
+    /// Runs one stage. Whether nothing of it failed.
+    fn stage(&mut self, stage: Stage, body: impl FnOnce() -> Result<Tally>) -> bool {
+        let report = carry_out(stage, body);
+        let is_well = report.tally.failed == 0;
         self.reports.push(report);
-        carried_out
+        is_well
+    }
+
+    fn side_by_side<'a>(&mut self, stages: impl Iterator<Item = (Stage, Body<'a>)>) {
+        std::thread::scope(|scope| {
+            let running: Vec<_> = stages.map(|(stage, body)| scope.spawn(move || carry_out(stage, body))).collect();
+            self.reports.extend(running.into_iter().map(|thread| thread.join().expect("no stage panics")));
+        });
     }
 
     /// Prints the table and the closing line.
@@ -63,7 +78,7 @@ impl Run {
             println!("{report}");
             total += report.tally;
         }
-        println!("{}", budget::verdict(&self.reports));
+        println!("{}", budget::verdict(&self.reports, self.began.elapsed()));
         println!("\n{total}");
         if total.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
@@ -72,7 +87,7 @@ impl Run {
 /// Runs the stages that were asked for.
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
     let wants = |part| arguments.only.is_empty() || arguments.only.contains(&part);
-    let mut run = Run { reports: Vec::new() };
+    let mut run = Run { began: Instant::now(), reports: Vec::new() };
     if !run.stage(budget::INSTALL, || install::tools_of_test().map(|()| Tally::default())) {
         return Ok(run.close());
     }
@@ -93,16 +108,15 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
         if wants(Part::Unit) {
             run.stage(budget::UNIT, || suite::unit(&programs, &arguments.filters));
         }
-        if wants(Part::Sim) {
-            run.stage(budget::SIMULATION, || suite::simulation(&programs, &arguments.filters));
-        }
-        if wants(Part::E2e) {
-            run.stage(budget::END_TO_END, || suite::end_to_end(&programs, &arguments.filters));
-        }
         // Filters name tests, of which the soak has none.
-        if wants(Part::Soak) && (arguments.filters.is_empty() || arguments.only.contains(&Part::Soak)) {
-            run.stage(budget::SOAK, suite::soak);
-        }
+        let soaks = wants(Part::Soak) && (arguments.filters.is_empty() || arguments.only.contains(&Part::Soak));
+        // Rooms and the soak mostly wait. The simulation takes what they leave of the processors.
+        let stages: [(bool, Stage, Body<'_>); 3] = [
+            (wants(Part::E2e), budget::END_TO_END, &|| suite::end_to_end(&programs, &arguments.filters)),
+            (wants(Part::Sim), budget::SIMULATION, &|| suite::simulation(&programs, &arguments.filters)),
+            (soaks, budget::SOAK, &suite::soak),
+        ];
+        run.side_by_side(stages.into_iter().filter_map(|(is_wanted, stage, body)| is_wanted.then_some((stage, body))));
     }
     Ok(run.close())
 }

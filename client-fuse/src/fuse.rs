@@ -9,6 +9,7 @@ mod capabilities;
 mod chattr;
 mod convert;
 mod directory;
+mod ownership;
 mod serve;
 mod xattr;
 
@@ -24,6 +25,7 @@ use convert::{errno, handle};
 use directory::Directories;
 use holdfast_client::kernel::Paging;
 use holdfast_client::{Attributes, FileHandle, FileSystem, NodeKind, SetAttributes, WriteAt};
+use holdfast_common::mode::SUID_SGID;
 use holdfast_common::{AclKind, InodeFlags, InodeId, Owner};
 use holdfast_fuse::answer::{self, Entry, Listing, OpenFlags, Opened, Space, Xattr};
 use holdfast_fuse::request::{
@@ -32,6 +34,7 @@ use holdfast_fuse::request::{
 };
 use holdfast_fuse::{Call, Capabilities, Errno, Handle, Lock, NodeId, Operations, Result, Settings, Work};
 use holdfast_metrics::{Layer, count_bytes};
+use ownership::is_root;
 use parking_lot::Mutex;
 use std::collections::HashSet;
 use std::io;
@@ -46,6 +49,8 @@ pub(crate) struct Adapter {
     runtime: runtime::Handle,
     /// Every file is as if opened with O_SYNC.
     sync_writes: bool,
+    /// The kernel leaves it to the mount to take suid and sgid away: Linux 5.11 and later.
+    is_told_to_kill: bool,
     access_times: Arc<AccessTimes>,
     directories: Directories,
     pub(crate) caches: Arc<Caches>,
@@ -65,7 +70,17 @@ impl Adapter {
         let (directories, with_acl) = Default::default();
         let caches = Arc::new(Caches::new(root));
         file_system.set_kernel(Arc::<Caches>::downgrade(&caches));
-        Self { file_system, root, runtime, sync_writes, access_times, directories, caches, with_acl }
+        Self {
+            file_system,
+            root,
+            runtime,
+            sync_writes,
+            is_told_to_kill: false,
+            access_times,
+            directories,
+            caches,
+            with_acl,
+        }
     }
 
     /// The inode that the kernel means: it calls the root of every mount 1.
@@ -90,7 +105,7 @@ impl Adapter {
         let (attributes, validity) = self.file_system.lend_attributes(inode)?;
         let mut entry = self.entry(&attributes);
         // A write takes these bits away, and the kernel does not notice.
-        let is_privileged = attributes.kind == NodeKind::File && attributes.mode & (libc::S_ISUID | libc::S_ISGID) != 0;
+        let is_privileged = attributes.kind == NodeKind::File && attributes.mode & SUID_SGID != 0;
         let has_acl = attributes.flags.intersects(InodeFlags::ACCESS_ACL | InodeFlags::DEFAULT_ACL);
         if !is_privileged && !has_acl && !self.with_acl.lock().contains(&inode) {
             entry.attributes.validity = validity;
@@ -161,17 +176,13 @@ impl Adapter {
     }
 }
 
-/// The kernel does not tell a caller's capabilities: root is taken to have all, and others none.
-fn is_root(call: &Call) -> bool {
-    call.uid() == 0
-}
-
 fn owner(call: &Call) -> Owner {
     Owner { uid: call.uid(), gid: call.gid() }
 }
 
 impl Operations for Adapter {
-    fn init(&mut self, _: Capabilities) -> io::Result<Settings> {
+    fn init(&mut self, offered: Capabilities) -> io::Result<Settings> {
+        self.is_told_to_kill = offered.contains(Capabilities::HANDLE_KILLPRIV_V2);
         Ok(capabilities::settings())
     }
 
@@ -207,7 +218,8 @@ impl Operations for Adapter {
         if set.atime.is_some() {
             self.access_times.forget(inode).await;
         }
-        Ok(self.shown(&self.file_system.set_attributes(inode, convert::changes(&set)).await.map_err(errno)?))
+        let changes = convert::changes(&set);
+        Ok(self.shown(&ownership::set_attributes(&self.file_system, call, inode, changes, self.is_told_to_kill).await?))
     }
 
     async fn readlink(&self, call: &Call, (): ()) -> Result<Bytes> {
@@ -361,7 +373,9 @@ impl Operations for Adapter {
 
     async fn readdir(&self, call: &Call, mut request: ReadDirectory) -> Result<Listing> {
         let lend = |name: &[u8], inode| {
-            Some(self.named(call, name, self.lend(inode)?)).filter(|entry| !entry.validity.is_zero())
+            // The kernel takes as long for an entry that it has as for a new one.
+            let entry = (!self.file_system.is_newly_lent(inode)).then(|| self.lend(inode)).flatten()?;
+            Some(self.named(call, name, entry)).filter(|entry| !entry.validity.is_zero())
         };
         if let Some(listed) =
             self.directories.list(&self.file_system, self.inode(call.node()), &mut request, lend).await?
@@ -382,7 +396,7 @@ impl Operations for Adapter {
     }
 
     async fn setxattr(&self, call: &Call, request: SetXattr) -> Result<()> {
-        self.changed(call, xattr::set(&self.file_system, self.inode(call.node()), request).await)
+        self.changed(call, xattr::set(&self.file_system, call, self.inode(call.node()), request).await)
     }
 
     async fn getxattr(&self, call: &Call, GetXattr { name, room }: GetXattr) -> Result<Xattr> {
@@ -399,7 +413,7 @@ impl Operations for Adapter {
     }
 
     async fn removexattr(&self, call: &Call, name: Bytes) -> Result<()> {
-        self.changed(call, xattr::remove(&self.file_system, self.inode(call.node()), &name).await)
+        self.changed(call, xattr::remove(&self.file_system, call, self.inode(call.node()), &name).await)
     }
 
     async fn statfs(&self, _: &Call, (): ()) -> Result<Space> {

@@ -111,6 +111,12 @@ fn listed(unflushed: &[UnflushedFile]) -> String {
 }
 
 impl Error {
+    /// Whether a change was refused because its condition held no more.
+    #[must_use]
+    pub fn is_outdated(&self) -> bool {
+        matches!(self, Self::Refused { code: Code::Changed, .. })
+    }
+
     /// Errno for a system call. Exhaustive: a new error does not compile until somebody has decided.
     #[must_use]
     pub fn errno(&self) -> i32 {

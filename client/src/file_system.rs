@@ -134,6 +134,12 @@ impl FileSystem {
         Some((attributes_of(&attr).ok()?, validity))
     }
 
+    /// Whether the kernel was lent an inode so lately that lending it again would gain little.
+    #[must_use]
+    pub fn is_newly_lent(&self, inode: InodeId) -> bool {
+        self.mounted.shell.with(|core, now| core.is_newly_lent(inode, now))
+    }
+
     /// Time for which the kernel may believe that a name leads to this inode, or to none. Asks nobody.
     #[must_use]
     pub fn lend_name(&self, directory: InodeId, name: &[u8], inode: Option<InodeId>) -> Duration {

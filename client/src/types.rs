@@ -121,6 +121,8 @@ pub struct SetAttributes {
     pub ctime_ns: Option<i64>,
     /// Drop suid and sgid as chown and truncate by an unprivileged caller do.
     pub kill_suid_sgid: bool,
+    /// The change is [outdated](crate::Error::is_outdated) if the inode has another user or group by then.
+    pub if_owner: Option<Owner>,
 }
 
 /// Mode of an open file.

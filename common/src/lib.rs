@@ -6,6 +6,7 @@ pub mod clock;
 mod flags;
 mod ids;
 pub mod limits;
+pub mod mode;
 mod number;
 mod offset;
 mod pauses;

@@ -7,9 +7,9 @@ use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
     Access, AddGroups, AssignSlot, BlockGroup, ChunkRecord, CloseSession, Commit, Configure, CopyRange, CreateNode,
     ExpireSessions, Extent, Fallocate, FileCommit, FillSlot, ForgetChunks, FreeDead, GroupSlot, Link, Move, MoveDisk,
-    NoteAccesses, OpenSession, Protect, RaiseFeatureLevel, RaiseFloor, ReapOrphans, RemoveXattr, Rename, Repack,
-    ReserveChunks, ReserveQuota, SetAcl, SetAttr, SetGroupState, SetXattr, Swept, TakeChunks, Unlink, VacateSlot,
-    Whiteout,
+    NoteAccesses, OpenSession, OwnerIds, Protect, RaiseFeatureLevel, RaiseFloor, ReapOrphans, RemoveXattr, Rename,
+    Repack, ReserveChunks, ReserveQuota, SetAcl, SetAttr, SetGroupState, SetXattr, Swept, TakeChunks, Unlink,
+    VacateSlot, Whiteout,
 };
 
 use crate::input::Input;
@@ -80,7 +80,13 @@ fn of_level_8(input: &mut Input<'_>) -> Op {
     let inode = input.number();
     match input.byte() % 6 {
         0 => Op::Create(CreateNode { parent: inode, kind: kind(input), unnamed: true, ..CreateNode::default() }),
-        1 => Op::SetAcl(SetAcl { inode, is_default: input.is_set(), kill_sgid: input.is_set(), value: acl(input) }),
+        1 => Op::SetAcl(SetAcl {
+            inode,
+            is_default: input.is_set(),
+            kill_sgid: input.is_set(),
+            value: acl(input),
+            if_owner: None,
+        }),
         2 => Op::Protect(Protect { inode, flags: input.number32() }),
         3 => Op::NoteAccesses(NoteAccesses { accesses: vec![Access { inode, atime_ns: signed(input.number()) }] }),
         _ => Op::CopyRange(CopyRange {
@@ -140,6 +146,7 @@ fn set_attr(input: &mut Input<'_>) -> Op {
         atime_now: input.is_set(),
         mtime_now: input.is_set(),
         kill_suid_sgid: input.is_set(),
+        if_owner: input.is_set().then_some(OwnerIds { uid: 3, gid: 4 }),
     })
 }
 
@@ -191,6 +198,7 @@ fn file(input: &mut Input<'_>) -> FileCommit {
         kill_suid_sgid: input.is_set(),
         appends: input.is_set(),
         was_held_back: input.is_set(),
+        is_written_through: input.is_set(),
     }
 }
 

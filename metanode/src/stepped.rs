@@ -16,7 +16,7 @@ use crate::sabotage::Sabotage;
 use crate::table::{FEATURE_LEVEL, Table};
 use answers::Held;
 use bytes::Bytes;
-use holdfast_common::{NodeId, RaftGroupId, Term, VolumeId};
+use holdfast_common::{NodeId, RaftGroupId, SessionId, Term, VolumeId};
 use holdfast_consensus::{
     GroupMessage, GroupStatus, LogFailed, OpenError, ReadError, Role, SteppedNode, SteppedOptions, Turn,
 };
@@ -224,6 +224,11 @@ impl SteppedMetanode {
             let status = self.node.status(self.group(*volume))?;
             Some((*volume, self.node.state(self.group(*volume))?.table(), status))
         })
+    }
+
+    /// Sessions of a table that are renewed no more, because they have left a recall unanswered (R20).
+    pub fn shunned(&self, volume: VolumeId) -> impl Iterator<Item = SessionId> {
+        self.seats.get(&volume).into_iter().flat_map(|seat| seat.attendance.shunned.iter().copied())
     }
 
     fn look(&mut self, now: Now) {

@@ -16,7 +16,8 @@ pub(crate) fn replicas_agree(world: &World) -> bool {
     let last = world.truth.lock().log.last();
     let applied = world.metanodes().filter_map(|node| world.role(node)).map(|role| role.applied());
     let replicas: Vec<LogIndex> = applied.filter(|applied| *applied > LogIndex::ZERO).collect();
-    replicas.len() == METANODES.len() && replicas.iter().all(|applied| *applied == last)
+    let wanted_count = if world.plan.is_lone { 1 } else { METANODES.len() };
+    replicas.len() == wanted_count && replicas.iter().all(|applied| *applied == last)
 }
 
 /// Whether every slot of every block group has a member again.

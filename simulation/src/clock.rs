@@ -9,6 +9,11 @@ pub(crate) const SECOND: u64 = 1000 * MS;
 /// Time of wall clocks at the start of the simulation: some day in 2027.
 const WALL_START_NS: i64 = 1_800_000_000 * 1_000_000_000;
 
+/// The least true time in which a clock that is a fiftieth fast counts this many milliseconds.
+pub(crate) const fn shortest_ns(ms: u64) -> u64 {
+    ms * MS / 50 * 49
+}
+
 /// Times on a machine's clocks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Times {
@@ -30,16 +35,18 @@ pub(crate) struct Clock {
     rate: u64,
     offset: u64,
     wall_offset_ns: i64,
+    /// True time in which it stood.
+    missed: u64,
 }
 
 impl Clock {
     pub(crate) fn new(random: &mut Random) -> Self {
-        Self { rate: 980 + random.below(41), offset: random.below(1000) * MS, wall_offset_ns: 0 }
+        Self { rate: 980 + random.below(41), offset: random.below(1000) * MS, wall_offset_ns: 0, missed: 0 }
     }
 
     /// Its times at a true time, in nanoseconds.
     pub(crate) fn times(&self, now: u64) -> Times {
-        let passed = now / 1000 * self.rate;
+        let passed = (now - self.missed) / 1000 * self.rate;
         let wall = WALL_START_NS + i64::try_from(passed).unwrap_or(i64::MAX) + self.wall_offset_ns;
         Times { monotonic: Duration::from_nanos(passed + self.offset), wall_ns: wall }
     }
@@ -48,6 +55,11 @@ impl Clock {
     pub(crate) fn true_ns(&self, duration: Duration) -> u64 {
         let counted = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX / 2000);
         counted / self.rate * 1000 + 2000
+    }
+
+    /// It has stood for this true time.
+    pub(crate) fn miss(&mut self, true_ns: u64) {
+        self.missed += true_ns;
     }
 
     /// Somebody sets the wall clock.

@@ -57,14 +57,14 @@ pub(crate) fn build(world: &mut World, sabotage: Sabotage, demands: Demands) {
         .chain([STRANGER])
         .map(|node| (node, SimulatedDisk::new(world.random.bits())))
         .collect();
-    let registered = set_up(&disks, &mut world.random, demands);
+    let registered = set_up(&disks, &mut world.random, demands, world.plan.is_lone);
     world.start = Box::new(move |machine, random, truth| start(&registered, sabotage, machine, random, truth));
     for (node, disk) in disks {
         world.add(node, disk);
     }
 }
 
-fn set_up(disks: &BTreeMap<NodeId, SimulatedDisk>, random: &mut Random, demands: Demands) -> Registered {
+fn set_up(disks: &BTreeMap<NodeId, SimulatedDisk>, random: &mut Random, demands: Demands, is_lone: bool) -> Registered {
     format_log(&disks[&VOLMGR], FIRST_LOG).expect("a new disk");
     let mut manager = volmgr::Setup::new(CLUSTER, &disks[&VOLMGR], random.bits());
     let (mut secret, mut disk_ids) = (None, BTreeMap::new());
@@ -88,7 +88,11 @@ fn set_up(disks: &BTreeMap<NodeId, SimulatedDisk>, random: &mut Random, demands:
         quota_bytes: demands.quota_bytes,
         ..CreateVolumeRequest::default()
     };
+    // A volume gets one replica while fewer than three metanodes take any.
+    let others = if is_lone { &METANODES[1..] } else { &[] };
+    others.iter().for_each(|node| manager.set_leaving(*node, true));
     let volume = manager.make_volume(Request::CreateVolume(volume));
+    others.iter().for_each(|node| manager.set_leaving(*node, false));
     // These know nothing of the volume yet.
     for node in VOLMGRS.into_iter().skip(1).chain(demands.moves.then_some(SPARE)) {
         disks.get(&node).into_iter().for_each(|disk| format(disk, role_of(node)));

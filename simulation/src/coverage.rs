@@ -40,6 +40,10 @@ coverage! {
     deaths_between_effects,
     /// Pauses of processes.
     pauses,
+    /// Pauses in which the clock stood.
+    standing_clocks,
+    /// Deaths of a leader that had the only replica of the table.
+    lone_deaths,
     /// Wall clocks set.
     clock_jumps,
     /// Links cut.

@@ -52,6 +52,14 @@ pub(crate) struct Machine {
     pub(crate) pause_when_asking: Option<u64>,
     /// What came while the process was paused; `None` when it is not.
     pub(crate) deferred: Option<Vec<Deferred>>,
+    pub(crate) standstill: Option<Standstill>,
+}
+
+/// A pause in which the clock stands too.
+pub(crate) struct Standstill {
+    pub(crate) since: u64,
+    /// Each with the true time that it had left.
+    pub(crate) timers: Vec<(u64, Timer)>,
 }
 
 pub(crate) enum Deferred {
@@ -78,6 +86,7 @@ impl Machine {
             woken: false,
             pause_when_asking: None,
             deferred: None,
+            standstill: None,
         }
     }
 

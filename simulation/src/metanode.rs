@@ -1,64 +1,39 @@
 //! A metanode's process: its replica of the table, driven in turns, each of which may wait for a sync.
 
+mod identity;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_common::proof::ClusterSecret;
-use holdfast_common::{ClusterId, LogIndex, NodeId, RaftGroupId, Random, VolumeId};
-use holdfast_consensus::{ExpectedLog, GroupStatus, Role as RaftRole, SteppedOptions};
-use holdfast_metanode::{Event, HealAnswer, HealQuestion, MetanodeOptions, Now, Output, SteppedMetanode, frees};
+use holdfast_common::{LogIndex, NodeId, RaftGroupId, Random};
+use holdfast_consensus::{GroupStatus, Role as RaftRole};
+use holdfast_metanode::{Event, HealAnswer, HealQuestion, Now, Output, SteppedMetanode, frees};
 use holdfast_proto::control::{HeartbeatRequest, RegisterRequest, Role as NodeRole};
 use holdfast_proto::meta::Code;
 use holdfast_proto::meta::read_request::Op;
-use holdfast_proto::metanode::Neighbours;
 use holdfast_storage::SimulatedDisk;
-use parking_lot::Mutex;
+
+pub(crate) use identity::MetanodeIdentity;
+use identity::TICK;
 
 use crate::clock::Times;
-use crate::disk::{Waits, log_directories, log_identity, log_options};
-use crate::door::Door;
+use crate::disk::{Waits, log_directories};
 use crate::packet::{Answer, Packet, Request, Response, address_of};
 use crate::role::{Moment, Role, Timer, Wish};
 use crate::sabotage::Sabotage;
-use crate::truth::chunks::PATIENCE;
 use crate::truth::{Stage, Truth};
 
-const TICK: Duration = Duration::from_millis(150);
 /// Interval at which upkeep, sweep and heartbeat may look.
 const LOOK: Duration = Duration::from_millis(250);
 /// Once in so many looks the answers to creates are held, for at most a round of upkeep and what follows from it.
 const HOLDS_ONE_IN: u64 = 10;
 const HOLD_MS_MAX: u64 = 700;
-const BEAT_MS: u64 = 1000;
 const BEAT_TIMEOUT: Duration = Duration::from_secs(3);
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(5);
 /// No longer than a request is believed to be under way here.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(2);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 const REBUILD_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Segments in which what a Raft group needs does not fit one batch, and a log so short that it is carried forward.
-const SHORT_SEGMENT_BYTES: u32 = 8 << 10;
-const SHORT_LOG_BYTES: u64 = 32 << 10;
-
-/// Properties of a metanode that outlive its process.
-#[derive(Clone)]
-pub(crate) struct MetanodeIdentity {
-    pub(crate) cluster: ClusterId,
-    pub(crate) secret: ClusterSecret,
-    pub(crate) node: NodeId,
-    pub(crate) generation: u64,
-    /// Number of the log that its superblock names.
-    pub(crate) log: u64,
-    pub(crate) door: Door,
-    /// The volume that clients work on; others come and go.
-    pub(crate) volume: VolumeId,
-    /// The volume manager's last word, as the real one keeps it in a file.
-    pub(crate) neighbours: Arc<Mutex<Neighbours>>,
-    /// See [`SHORT_SEGMENT_BYTES`].
-    pub(crate) short_segments: bool,
-}
 
 /// Purpose of an answer.
 enum Asked {
@@ -126,36 +101,6 @@ fn healed(answer: Response) -> Option<HealAnswer> {
         Response::Rebuilt(response) => Some(HealAnswer::Rebuilt(response)),
         Response::Repacked(response) => Some(HealAnswer::Repacked(response)),
         _ => None,
-    }
-}
-
-impl MetanodeIdentity {
-    /// Makes the log that it names, as formatting does.
-    pub(crate) fn make_log(&self, disk: &SimulatedDisk) -> Result<(), String> {
-        let [log, snapshots] = log_directories(disk, self.log)?;
-        let made = SteppedMetanode::open(self.options(Sabotage::None, 0, true), log, snapshots);
-        made.map(drop).map_err(|error| error.to_string())
-    }
-
-    /// What a start is opened with. `is_new`: its log may be made.
-    pub(crate) fn options(&self, sabotage: Sabotage, seed: u64, is_new: bool) -> MetanodeOptions {
-        let identity = log_identity(self.node, self.log);
-        let mut consensus = log_options(self.node, seed, TICK, sabotage);
-        if self.short_segments {
-            (consensus.segment_bytes, consensus.log_bytes_max) = (SHORT_SEGMENT_BYTES, SHORT_LOG_BYTES);
-            consensus.snapshot_log_bytes = SteppedOptions::small(self.node, seed).snapshot_log_bytes;
-        }
-        let log = if is_new { ExpectedLog::AnyOrNone } else { ExpectedLog::Identity(identity) };
-        MetanodeOptions {
-            cluster: self.cluster,
-            node: self.node,
-            generation: self.generation,
-            secret: self.secret.clone(),
-            heartbeat_interval_ms: BEAT_MS,
-            consensus: SteppedOptions { identity, log, ..consensus },
-            patience: PATIENCE,
-            sabotage: sabotage.metanode(),
-        }
     }
 }
 
@@ -375,7 +320,7 @@ impl MetanodeRole {
 
     fn session_answered(&mut self, call: u64, truth: &mut Truth) {
         if let Some(Sign { session, came, opens }) = self.sessions.get(&call) {
-            truth.session_answered(*session, *came, *opens);
+            truth.leases.answered(*session, *came, *opens);
         }
     }
 
@@ -474,6 +419,8 @@ impl Role for MetanodeRole {
             Err(failed) => return vec![Wish::Die(failed.to_string())],
         }
         self.check_refused(&outputs, &mut truth);
+        let (shunned, true_now) = (self.node.shunned(self.identity.volume).filter(|_| self.leads()), truth.now);
+        shunned.for_each(|session| truth.leases.shun(session.0, true_now));
         outputs.into_iter().for_each(|output| self.put_out(output, &mut truth));
         if self.node.is_failed() {
             return vec![Wish::Die("its log failed".to_owned())];

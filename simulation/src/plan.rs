@@ -10,6 +10,8 @@ use crate::machines::{DATANODES, METANODES, VOLMGR};
 const MISHAP_PERCENT: u64 = 20;
 /// One run in this many packs nothing.
 const PACKLESS_ONE_IN: u64 = 4;
+/// One run in this many has clocks that stand, and as many a table with one replica.
+const RARE_ONE_IN: u64 = 10;
 /// Percent of runs in which disks become full, and of the machines of these runs.
 const FULL_PERCENT: u64 = 40;
 
@@ -42,6 +44,10 @@ pub(crate) struct Plan {
     pub(crate) full_disks: Vec<NodeId>,
     /// Chunks are packed, which mends most of them by the way: without it faults of healing show.
     pub(crate) packs: bool,
+    /// Clocks stand while their processes are paused.
+    pub(crate) clocks_stand: bool,
+    /// The table has one replica.
+    pub(crate) is_lone: bool,
     /// That disk alters and loses what it holds before; else its syncs fail, and until then it keeps what it promised.
     rots: bool,
 }
@@ -51,6 +57,8 @@ impl Plan {
     pub(crate) fn new(seed: u64) -> Self {
         let random = &mut Random::new(seed ^ 0xfa17);
         let long = random.one_in(4);
+        let rare = &mut Random::new(seed ^ 0x10_2e);
+        let (clocks_stand, is_lone) = (rare.one_in(RARE_ONE_IN), rare.one_in(RARE_ONE_IN));
         Self {
             on: false,
             faults_ns: if long { 40 * SECOND } else { (10 + random.below(15)) * SECOND },
@@ -62,11 +70,13 @@ impl Plan {
             bad_disk: random.chance(60).then(|| DATANODES[random.index(DATANODES.len())]),
             rots: random.chance(60),
             failing_log: random.chance(40).then(|| METANODES[random.index(METANODES.len())]),
-            // As with leaders: no session would ever be expired.
-            mishap: Mishap::draw(random).filter(|_| !long),
+            // As with leaders: no session would ever be expired. And a lone replica has nobody to learn from.
+            mishap: Mishap::draw(random).filter(|_| !long && !is_lone),
             quiet_until: 0,
             full_disks: draw_full_disks(random),
             packs: seed % PACKLESS_ONE_IN != 3,
+            clocks_stand,
+            is_lone,
         }
     }
 

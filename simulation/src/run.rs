@@ -74,6 +74,7 @@ fn live(seed: u64, options: Options) -> Report {
     // As with leaders: no session would ever be expired. And an older copy is started among the three that a table was made on.
     demands.moves &= !plan.long && !matches!(plan.mishap, Some(Mishap::OlderCopy));
     let mut world = World::new(seed, Truth::new(CLIENTS, demands), (plan, FATE), Trace::new(options.shown));
+    world.trace.note(0, || format!("{:?}", world.plan));
     world.truth.lock().shards.rotting = world.plan.rotting();
     cluster::build(&mut world, options.sabotage, demands);
     wait(&mut world, "all clients mount", MOUNT_NS_MAX, |world| world.truth.lock().mounted() == CLIENTS);

@@ -21,7 +21,6 @@ use bytes::Bytes;
 use chunks::Chunks;
 use files::Files;
 use holdfast_client::Error;
-use holdfast_common::limits::SESSION_LEASE_MS;
 use holdfast_common::{DiskId, GroupId, InodeId, LogIndex, NodeId, Term};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, Kind, MutateResponse};
@@ -36,14 +35,6 @@ use takeovers::Takeovers;
 use volumes::{Demands, Volumes};
 
 use crate::machines::{BASE_KEY_BYTES, STRANGE_SEQUENCES, key_of};
-
-/// The least true time in which a clock that is a fiftieth fast counts this many milliseconds.
-pub(crate) const fn shortest_ns(ms: u64) -> u64 {
-    ms * 1_000_000 / 50 * 49
-}
-
-/// No leader may expire a session that was answered later.
-const LEASE_NS: u64 = shortest_ns(SESSION_LEASE_MS as u64);
 
 /// Stage of a run, by which clients act.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +73,7 @@ pub(crate) struct Truth {
     /// The session under which a file that was opened with its creation was made.
     pub(crate) made_under: BTreeMap<InodeId, u64>,
     opens: Opens,
-    leases: Leases,
+    pub(crate) leases: Leases,
     pub(crate) demands: Demands,
     pub(crate) volumes: Volumes,
     pub(crate) shards: Shards,
@@ -100,8 +91,6 @@ pub(crate) struct Truth {
     /// Sessions of each client that ended without being closed by it.
     lost_sessions: BTreeMap<Vec<u8>, u64>,
     keys: BTreeMap<u64, Vec<u8>>,
-    /// When a session was last answered by whoever leads, and when the question was sent.
-    answered: BTreeMap<u64, u64>,
     pub(crate) operations: u64,
     pub(crate) told_losses: u64,
     pub(crate) expiries: u64,
@@ -159,7 +148,6 @@ impl Truth {
             observed: LogIndex::ZERO,
             lost_sessions: BTreeMap::new(),
             keys: BTreeMap::new(),
-            answered: BTreeMap::new(),
             operations: 0,
             told_losses: 0,
             expiries: 0,
@@ -321,7 +309,7 @@ impl Truth {
                     *self.lost_sessions.entry(base_key(&open.client_key)).or_default() += 1;
                 }
                 self.keys.insert(answer.session, base_key(&open.client_key));
-                self.answered.insert(answer.session, self.now);
+                self.leases.answered(answer.session, self.now, false);
             }
             Some(Op::Commit(commit)) if !is_strange(command) => {
                 self.narrowed += commit.chunks.iter().filter(|chunk| chunk.data_shards < 2).count() as u64;
@@ -349,14 +337,7 @@ impl Truth {
             }
             Some(Op::ExpireSessions(expire)) => {
                 for session in &expire.sessions {
-                    let last = self.answered.get(session).copied().unwrap_or(0);
-                    let silent = self.now.saturating_sub(last);
-                    assert!(
-                        silent >= LEASE_NS || !self.names.has_session(*session),
-                        "session {session} was expired {} ms after it was answered",
-                        silent / 1_000_000
-                    );
-                    let counted = self.leases.expired(*session, self.now);
+                    let counted = self.leases.expired(*session, self.now, self.names.has_session(*session));
                     counted.unwrap_or_else(|wrong| panic!("{wrong}"));
                     if let Some(key) = self.keys.get(session) {
                         *self.lost_sessions.entry(key.clone()).or_default() += 1;
@@ -390,15 +371,6 @@ impl Truth {
         }
     }
 
-    /// A leader answered a request of a session: no lease may end sooner than its length after the asking. One that has ended is
-    /// renewed by no open (R20): its client counts on nothing but keep-alives, and the expiry may be in the log.
-    pub(crate) fn session_answered(&mut self, session: u64, sent: u64, opens: bool) {
-        let last = self.answered.entry(session).or_default();
-        if !opens || sent < *last + LEASE_NS {
-            *last = sent.max(*last);
-        }
-    }
-
     /// A client counts upon a session from now on, or upon none.
     pub(crate) fn counts_on(&mut self, client: usize, lease: Option<Lease>) {
         let counted = self.leases.counts_on(client, lease, |session| self.names.has_session(session));
@@ -415,8 +387,8 @@ impl Truth {
     /// When a client was heard last by a leader that answered.
     pub(crate) fn last_answered(&self, client: usize) -> Option<u64> {
         let key = key_of(client);
-        let is_its = |session: &u64| self.keys.get(session).is_some_and(|known| *known == key);
-        self.answered.iter().filter(|(session, _)| is_its(session)).map(|(_, sent)| *sent).max()
+        let its = self.keys.iter().filter(|(_, known)| **known == key);
+        its.map(|(session, _)| self.leases.last_answered(*session)).max()
     }
 
     /// Count of sessions that a client has lost.
@@ -441,6 +413,11 @@ impl Truth {
         self.observed = self.observed.max(index);
     }
 
+    /// Whether a read must show all that had returned before it. The audit's must, whatever clocks did.
+    pub(crate) fn is_coherent(&self) -> bool {
+        !self.leases.may_be_outlived || matches!(self.stage, Stage::Audit | Stage::Clear)
+    }
+
     /// A caller was told what a name leads to.
     pub(crate) fn looked_up(&mut self, low: LogIndex, parent: u64, name: &[u8], outcome: Result<u64, &Error>) {
         self.operations += 1;
@@ -449,7 +426,7 @@ impl Truth {
             Err(Error::Refused { code: Code::NotFound, .. }) => 0,
             Err(_) => return,
         };
-        let high = self.log.last();
+        let (low, high) = (if self.is_coherent() { low } else { LogIndex::ZERO }, self.log.last());
         let Some(index) = self.names.first_time(parent, name, inode, low, high) else {
             panic!("{name:?} in {parent} never led to {inode} from entry {low} to {high}")
         };
@@ -459,7 +436,7 @@ impl Truth {
     /// A caller was told the names of a directory.
     pub(crate) fn listed(&mut self, low: LogIndex, parent: u64, seen: &BTreeMap<Vec<u8>, u64>) {
         self.operations += 1;
-        let high = self.log.last();
+        let (low, high) = (if self.is_coherent() { low } else { LogIndex::ZERO }, self.log.last());
         let Some(index) = self.names.first_listing(parent, seen, low, high) else {
             panic!("directory {parent} never had the names {seen:?} from entry {low} to {high}")
         };

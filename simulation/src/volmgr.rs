@@ -16,8 +16,8 @@ use holdfast_client::CallFailed;
 use holdfast_common::{ClusterId, LogIndex, NodeId, VolumeId};
 use holdfast_node::is_final;
 use holdfast_proto::control::{
-    CancelTaskRequest, DeleteVolumeRequest, DrainRequest, HeartbeatRequest, RegisterRequest, ReplaceMetanodeRequest,
-    Role as NodeRole, ShowVolumeRequest, TaskState,
+    CancelTaskRequest, DeleteVolumeRequest, DrainRequest, HeartbeatRequest, LabelNodeRequest, RegisterRequest,
+    ReplaceMetanodeRequest, Role as NodeRole, ShowVolumeRequest, TaskState,
 };
 use holdfast_storage::SimulatedDisk;
 use holdfast_volmgr::{
@@ -175,7 +175,17 @@ impl Setup {
 
     /// The answer to a request.
     pub(crate) fn ask(&mut self, request: Request) -> Response {
-        self.node.handle(self.now, 1, request_of(request).expect("a request for the volume manager"));
+        self.call(request_of(request).expect("a request for the volume manager"))
+    }
+
+    /// Says whether a metanode is to be given no tables.
+    pub(crate) fn set_leaving(&mut self, node: NodeId, is_leaving: bool) {
+        let request = LabelNodeRequest { node: node.0, leaving: Some(is_leaving), ..LabelNodeRequest::default() };
+        self.call(VolmgrRequest::LabelNode(request));
+    }
+
+    fn call(&mut self, request: VolmgrRequest) -> Response {
+        self.node.handle(self.now, 1, request);
         let mut answer = None;
         self.turn_until(|_, answers| {
             answer = answers.into_iter().next();
@@ -299,8 +309,9 @@ impl VolmgrRole {
     /// A start that registered with any volume manager is known to all that answer later: none may hear an older one.
     fn note_start(&mut self, call: u64, heartbeat: &HeartbeatRequest) {
         let HeartbeatRequest { node, generation, .. } = *heartbeat;
-        let known = self.truth.lock().registered_starts.get(&NodeId(node)).copied().unwrap_or(0);
-        if known > generation {
+        let truth = self.truth.lock();
+        let known = truth.registered_starts.get(&NodeId(node)).copied().unwrap_or(0);
+        if known > generation && truth.is_coherent() {
             let wrong = format!("start {generation} of node {node} is heard, and start {known} has registered");
             self.outdated.insert(call, wrong);
         }

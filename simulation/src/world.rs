@@ -3,6 +3,7 @@
 mod calls;
 mod members;
 mod pairs;
+mod pauses;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -395,6 +396,7 @@ impl World {
     }
 
     fn kill_by(&mut self, node: NodeId, power: bool, restart_delay: u64) {
+        self.coverage.lone_deaths += u64::from(self.plan.is_lone && self.leads(node));
         self.end(node, power);
         self.after(restart_delay, Event::Restart { node });
         if METANODES.contains(&node) {
@@ -409,6 +411,7 @@ impl World {
         machine.role = None;
         machine.life += 1;
         (machine.woken, machine.deferred, machine.pause_when_asking) = (false, None, None);
+        machine.standstill = None;
         machine.heard.clear();
         if power {
             machine.disk.lose_power(&mut self.random);
@@ -462,39 +465,5 @@ impl World {
                 self.kill(node);
             }
         }
-    }
-
-    /// Stops a process for a while; its clock goes on.
-    pub(crate) fn pause(&mut self, node: NodeId, duration: u64) {
-        let Some(machine) = self.machines.get_mut(&node) else { return };
-        if machine.role.is_some() && machine.deferred.is_none() {
-            machine.deferred = Some(Vec::new());
-            let life = machine.life;
-            self.after(duration, Event::Resume { node, life });
-            self.coverage.pauses += 1;
-        }
-    }
-
-    /// Stops a client's process for a while, once it has sent its next keep-alive.
-    pub(crate) fn pause_when_asking(&mut self, node: NodeId, duration: u64) {
-        if let Some(machine) = self.machines.get_mut(&node) {
-            machine.pause_when_asking = Some(duration);
-        }
-    }
-
-    /// Lets a paused process go on.
-    pub(crate) fn resume(&mut self, node: NodeId) {
-        let Some(machine) = self.machines.get_mut(&node) else { return };
-        let times = machine.clock.times(self.now);
-        let Some(deferred) = machine.deferred.take() else { return };
-        if let Some(role) = &mut machine.role {
-            for came in deferred {
-                match came {
-                    Deferred::Packet(from, packet) => role.packet(times, from, packet),
-                    Deferred::Timer(timer) => role.timer(times, timer),
-                }
-            }
-        }
-        self.wake(node);
     }
 }

@@ -1,7 +1,9 @@
 //! Extended attributes by the system calls themselves, which the standard library lacks.
 
 use std::ffi::CString;
+use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
@@ -40,6 +42,17 @@ pub fn get(path: &Path, name: &[u8]) -> io::Result<Vec<u8>> {
         // SAFETY: path and name are C strings and the buffer is as long as it is said to be.
         unsafe { libc::lgetxattr(path.as_ptr(), name.as_ptr(), buffer.as_mut_ptr().cast(), buffer.len()) }
     })
+}
+
+/// Sets one of an open file, without a look at any path.
+///
+/// # Errors
+/// As `fsetxattr(2)`.
+pub fn set_open(file: &File, name: &[u8], value: &[u8]) -> io::Result<()> {
+    let name = text(name);
+    // SAFETY: the name is a C string and the value is as long as it is said to be.
+    let result = unsafe { libc::fsetxattr(file.as_raw_fd(), name.as_ptr(), value.as_ptr().cast(), value.len(), 0) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Sets one; `flags` is 0, [`CREATE`] or [`REPLACE`].

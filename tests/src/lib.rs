@@ -12,6 +12,7 @@ pub mod forgetful;
 pub mod golden;
 pub mod health;
 pub mod hosts;
+pub mod linearizable;
 pub mod load;
 pub mod manifest;
 pub mod manual;

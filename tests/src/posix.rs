@@ -333,6 +333,11 @@ impl Exported {
     }
 }
 
+/// Makes this thread use files as the user and group of this id. All but 0 lose root's capabilities over files.
+pub fn act_as(id: u32) {
+    let _ = (nix::unistd::setfsuid(id.into()), nix::unistd::setfsgid(id.into()));
+}
+
 fn granted(result: io::Result<()>) -> io::Result<bool> {
     match result {
         Ok(()) => Ok(true),

@@ -3,14 +3,21 @@
 
 use holdfast_tests::hosts::{Host, Hosts};
 use holdfast_tests::load::{PROGRESS_LIMIT, under_fio_at};
+use holdfast_tests::posix::{errno, try_flock, write_synced};
 use holdfast_tests::shards::Disk;
+use holdfast_tests::sharing::{number_in, open};
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::workload::wait_for_progress;
 use holdfast_tests::{Claim, Room, claims};
+use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::process::ExitCode;
+use std::sync::{Barrier, mpsc};
 
 const CLAIMS: &[Claim] = &claims![
     180 => three_hosts_come_up_as_the_manual_says_and_a_fourth_mounts_by_fstab,
@@ -19,6 +26,7 @@ const CLAIMS: &[Claim] = &claims![
     300 => a_metanode_is_formatted_anew_and_each_volume_manager_that_leads_is_killed,
     300 => hosts_are_upgraded_one_by_one_and_the_volume_follows_the_last,
     400 => in_every_partition_a_minority_answers_nothing_old_and_it_heals,
+    200 => a_mount_that_is_cut_off_gives_way_shows_nothing_old_and_is_told_its_losses,
     200 => a_volume_that_lost_two_logs_is_recovered_as_the_manual_says,
     200 => a_disk_moves_to_another_host_with_its_data,
     300 => a_host_that_is_broken_for_good_is_removed_without_a_drain,
@@ -261,6 +269,51 @@ fn in_every_partition_a_minority_answers_nothing_old_and_it_heals(_: &mut Room) 
     writer.join().unwrap().unwrap();
     hosts.wait_until_well();
     hosts.host(1).ok("test -d /mnt/photos/made && holdfast fsck photos --verify-data");
+}
+
+fn a_mount_that_is_cut_off_gives_way_shows_nothing_old_and_is_told_its_losses(_: &mut Room) {
+    let mut hosts = Hosts::brought_up(4);
+    hosts.host(1).ok("mkdir /mnt/photos; holdfast mount 10.0.0.1/photos /mnt/photos");
+    let [there, here] = [1, 4].map(|number| hosts.host(number).path("/mnt/photos"));
+    let ((cut, cuts), (done, dones)) = (mpsc::channel(), mpsc::channel());
+    let holder = std::thread::spawn(move || {
+        // A program that is started closes what it inherits, and that would wait for the mount.
+        unshare(CloneFlags::CLONE_FILES).unwrap();
+        let set_cut_off = |is_cut_off| cut.send(is_cut_off).map(|()| dones.recv().unwrap()).unwrap();
+        hold_through_a_cut(&here, &there, set_cut_off);
+    });
+    for is_cut_off in cuts {
+        hosts.set_cut_off(4, is_cut_off);
+        done.send(()).unwrap();
+    }
+    holder.join().unwrap();
+}
+
+/// The mount `here` has a lock, pages, a name's absence and unsynced data when it is cut off.
+fn hold_through_a_cut(here: &Path, there: &Path, set_cut_off: impl Fn(bool)) {
+    write_synced(&there.join("read"), &[1]).unwrap();
+    let (locked, held) = (open(&here.join("locked")), open(&here.join("held")));
+    let read = File::open(here.join("read")).unwrap();
+    assert!(try_flock(&locked).unwrap() && number_in(&read) == 1 && !here.join("meanwhile").exists());
+    held.write_all_at(b"unsynced", 0).unwrap();
+    set_cut_off(true);
+    fs::create_dir(there.join("meanwhile")).unwrap();
+    open(&there.join("locked")).lock().unwrap();
+    write_synced(&there.join("read"), &[2]).unwrap();
+    let left = fs::read(there.join("held")).unwrap();
+    // An answer from a cache comes at once, long before the mount is connected again.
+    let begun = Barrier::new(3);
+    std::thread::scope(|scope| {
+        let name = scope.spawn(|| (begun.wait(), here.join("meanwhile").exists()).1);
+        let page = scope.spawn(|| (begun.wait(), number_in(&read)).1);
+        begun.wait();
+        set_cut_off(false);
+        assert_eq!((name.join().unwrap(), page.join().unwrap()), (true, 2));
+    });
+    assert!(held.sync_all().is_err() || left == b"unsynced", "a loss is told");
+    assert_eq!([errno(locked.write_at(b"x", 0)), errno(locked.lock())], [libc::EIO; 2]);
+    assert_eq!(fs::read(here.join("held")).unwrap(), left);
+    open(&here.join("locked")).lock().unwrap();
 }
 
 fn a_volume_that_lost_two_logs_is_recovered_as_the_manual_says(_: &mut Room) {

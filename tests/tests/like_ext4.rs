@@ -3,10 +3,9 @@
 //! shrunk before it is shown.
 #![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
-use holdfast_tests::posix::{self, Mapping};
+use holdfast_tests::posix::{self, Mapping, act_as};
 use holdfast_tests::random::Random;
 use holdfast_tests::{Claim, Room, Run, attribute, claims, variables};
-use nix::unistd::{setfsgid, setfsuid};
 use std::fmt::Debug;
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
@@ -81,10 +80,6 @@ struct Sequence {
     mounts: Vec<usize>,
     /// The choices and the result of the present step.
     line: String,
-}
-
-fn act_as(id: u32) {
-    let _ = (setfsuid(id.into()), setfsgid(id.into()));
 }
 
 fn shown<T: Debug>(result: io::Result<T>) -> String {

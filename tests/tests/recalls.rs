@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 const CLAIMS: &[Claim] = &claims![
     180 => three_hundred_calls_that_wait_for_each_other_from_both_sides_all_end,
     180 => one_against_eight_gets_its_turns_as_a_writer_and_as_a_reader,
+    120 => writes_end_while_another_mount_truncates_without_a_pause,
     120 => a_bind_mount_and_an_overlay_stay_while_another_mount_changes_names,
     180 => a_full_write_back_is_recalled_also_without_two_datanodes,
     120 => a_refusal_behind_the_close_is_told_by_sync_rename_and_the_next_fsync,
@@ -78,6 +79,23 @@ fn one_against_eight_gets_its_turns_as_a_writer_and_as_a_reader(room: &mut Room)
         });
         eprintln!("longest wait of one {name} against eight: {longest:.1?}");
     }
+}
+
+fn writes_end_while_another_mount_truncates_without_a_pause(room: &mut Room) {
+    let (one, two, _second) = room.directory_twice();
+    // The second handle goes past the page cache, so that no truncation waits for a page that a write holds.
+    let (cut, written, cuts_count) = (open(&two.join("file")), open(&one.join("file")), AtomicUsize::new(0));
+    thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            wait::for_state("the truncations have begun", seconds(60), || cuts_count.load(SeqCst) > 0);
+            (1..=50_u32).for_each(|number| written.write_all_at(&number.to_le_bytes(), 0).unwrap());
+        });
+        while !writer.is_finished() {
+            cut.set_len(4096).unwrap();
+            cuts_count.fetch_add(1, SeqCst);
+        }
+    });
+    assert_eq!(number_in(&cut), 50);
 }
 
 fn a_bind_mount_and_an_overlay_stay_while_another_mount_changes_names(room: &mut Room) {
@@ -205,7 +223,7 @@ fn a_storm_on_two_mounts_ends_and_leaves_them_equal(room: &mut Room) {
     fs::write(one.join("file"), [0; 8192]).unwrap();
     on_all(&[&one, &two], 6, |thread, mount| {
         let (mut random, file) = (holdfast_tests::random::fresh(&format!("storm {thread}")), open(&mount.join("file")));
-        let mut map = Mapping::new(&file, 4096, true).unwrap();
+        let (mut map, mut calls_count) = (Mapping::new(&file, 4096, true).unwrap(), 0);
         while Instant::now() < ends {
             let [path, other] = [(); 2].map(|()| mount.join(["a", "b", "c"][random.index(3)]));
             map.bytes()[thread] = random.bytes(1)[0];
@@ -219,9 +237,14 @@ fn a_storm_on_two_mounts_ends_and_leaves_them_equal(room: &mut Room) {
                 6 => map.sync(),
                 _ => fs::read(mount.join("file")).map(drop),
             };
-            assert!(outcome.is_ok() || [libc::ENOENT, libc::EEXIST, libc::ESTALE].contains(&errno(outcome)));
+            let is_race = |code| [libc::ENOENT, libc::EEXIST, libc::ESTALE].contains(&code);
+            outcome
+                .or_else(|error| if error.raw_os_error().is_some_and(is_race) { Ok(()) } else { Err(error) })
+                .unwrap();
+            calls_count += 1;
         }
         map.sync().unwrap();
+        eprintln!("thread {thread} made {calls_count} calls");
     });
     let [first, second] = [&one, &two].map(|mount| Run::shell("ls -li --full-time; cksum file").within(mount).ok());
     assert_eq!(first, second);

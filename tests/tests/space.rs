@@ -25,6 +25,7 @@ const CLAIMS: &[Claim] = &claims![
     200 => a_file_that_was_overwritten_at_random_takes_little_more_than_its_parity_in_the_end,
     300 => one_full_disk_under_all_datanodes_is_said_at_write_and_removing_files_makes_room,
     300 => full_disks_of_the_datanodes_are_said_at_write_and_removing_files_makes_room,
+    400 => data_that_finds_no_room_behind_its_close_is_told_by_sync_and_the_next_fsync,
 ];
 
 const MEBIBYTE: u64 = 1 << 20;
@@ -141,13 +142,12 @@ struct SmallDisk {
 }
 
 impl SmallDisk {
-    fn new(name: &str, bytes: u64, point: &Path) -> Self {
-        let image = room_directory().join(name);
-        File::create(&image).unwrap().set_len(bytes).unwrap();
-        Run::new("mkfs.ext4").args(["-q", "-m", "0", "-E", "lazy_itable_init=1,nodiscard"]).arg(&image).ok();
+    fn new(image: &Path, bytes: u64, point: &Path) -> Self {
+        File::create(image).unwrap().set_len(bytes).unwrap();
+        Run::new("mkfs.ext4").args(["-q", "-m", "0", "-E", "lazy_itable_init=1,nodiscard"]).arg(image).ok();
         fs::create_dir_all(point).unwrap();
         // The loop device goes with the mount.
-        Run::new("mount").args(["-o", "loop"]).arg(&image).arg(point).ok();
+        Run::new("mount").args(["-o", "loop"]).arg(image).arg(point).ok();
         fs::remove_dir(point.join("lost+found")).unwrap();
         Self { point: point.to_owned() }
     }
@@ -318,7 +318,7 @@ fn a_file_that_was_overwritten_at_random_takes_little_more_than_its_parity_in_th
 
 fn one_full_disk_under_all_datanodes_is_said_at_write_and_removing_files_makes_room(room: &mut Room) {
     room.drop_cluster();
-    let disk = SmallDisk::new("shared.img", SHARED_DISK_BYTES, &room.local_directory());
+    let disk = SmallDisk::new(&room_directory().join("shared.img"), SHARED_DISK_BYTES, &room.local_directory());
     let mut cluster = Cluster::prepare(&[]);
     cluster.set_data(&disk.point.join("data"));
     cluster.up();
@@ -326,6 +326,47 @@ fn one_full_disk_under_all_datanodes_is_said_at_write_and_removing_files_makes_r
 }
 
 fn full_disks_of_the_datanodes_are_said_at_write_and_removing_files_makes_room(room: &mut Room) {
+    let (_disks, mut cluster) = on_own_disks(room);
+    fill_and_recover(&mut cluster);
+}
+
+/// Another program takes the room that the mount has reserved.
+fn data_that_finds_no_room_behind_its_close_is_told_by_sync_and_the_next_fsync(room: &mut Room) {
+    let (disks, mut cluster) = on_own_disks(room);
+    let path = |number: u64| cluster.mount().join(number.to_string());
+    let fillers: Vec<_> = disks.iter().map(|disk| disk.point.join("filler")).collect();
+    // The mount may hear of it first; then write(2) or close(2) says so, and the attempt is repeated.
+    wait::for_state("a closed file is lost", seconds(200), || {
+        fillers.iter().for_each(|filler| _ = fs::remove_file(filler));
+        wait_for_room("the disks have room", || write_synced(&path(0), &run_of_blocks(0, 0, 256, 1)));
+        for (filler, disk) in fillers.iter().zip(&disks) {
+            let _ = fallocate(&File::create(filler).unwrap(), 0, 0, space(&disk.point).unwrap().1);
+        }
+        let close = |number| {
+            let mut file = File::create(path(number))?;
+            file.write_all(&run_of_blocks(number, 0, 256, 1))?;
+            Ok::<_, io::Error>(nix::unistd::close(file)?)
+        };
+        let closed_count = (1..200).take_while(|number| close(*number).is_ok()).count() as u64;
+        let synced = Run::holdfast().arg("sync").arg(cluster.mount()).limit(seconds(90)).end();
+        let is_lost = |number: &u64| match File::open(path(*number)).unwrap().sync_all() {
+            Ok(()) => {
+                check(&path(*number), *number, 1);
+                false
+            }
+            told => errno(told) == libc::ENOSPC || panic!("file {number} is lost for another reason"),
+        };
+        let lost_count = (1..=closed_count).filter(is_lost).count();
+        eprintln!("{lost_count} of {closed_count} closed files were lost");
+        assert!(lost_count == 0 || synced.stderr.contains("was lost"), "{}", synced.describe());
+        (1..=closed_count + 1).for_each(|number| _ = fs::remove_file(path(number)));
+        lost_count > 0
+    });
+    cluster.kill_everything();
+}
+
+/// A cluster of which each datanode has a small file system. Bound in this order, it is dropped before them.
+fn on_own_disks(room: &mut Room) -> (Vec<SmallDisk>, Cluster) {
     room.drop_cluster();
     let base = room.local_directory();
     let mut disks = Vec::new();
@@ -336,10 +377,9 @@ fn full_disks_of_the_datanodes_are_said_at_write_and_removing_files_makes_room(r
         let place = cluster.role_directory("datanode", datanode).join("disk");
         let kept = base.join(format!("kept-{datanode}"));
         fs::rename(&place, &kept).unwrap();
-        disks.push(SmallDisk::new(&format!("own-{datanode}.img"), OWN_DISK_BYTES, &place));
+        disks.push(SmallDisk::new(&base.join(format!("own-{datanode}.img")), OWN_DISK_BYTES, &place));
         Run::new("cp").arg("-a").arg(kept.join(".")).arg(&place).ok();
     }
     cluster.up();
-    fill_and_recover(&mut cluster);
-    drop(disks);
+    (disks, cluster)
 }

@@ -77,6 +77,7 @@ pub(super) fn changes(set: &request::SetAttributes) -> SetAttributes {
         mtime: set.mtime.map(time),
         ctime_ns: set.ctime.map(Time::as_ns),
         kill_suid_sgid: set.kill_suid_sgid,
+        if_owner: None,
     }
 }
 

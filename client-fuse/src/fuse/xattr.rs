@@ -1,6 +1,7 @@
 //! Extended attributes by their names: those that a volume keeps, ACLs, and those by which a mount tells of itself.
 
 use super::convert::errno;
+use super::ownership;
 use crate::measured::{MEASURED_XATTR, REQUESTS_XATTR, SYNC_XATTR};
 use bytes::Bytes;
 use holdfast_client::{FileSystem, XattrMode};
@@ -33,6 +34,7 @@ pub(super) async fn get(file_system: &FileSystem, call: &Call, inode: InodeId, n
 
 pub(super) async fn set(
     file_system: &FileSystem,
+    call: &Call,
     inode: InodeId,
     SetXattr { name, value, flags, kill_sgid }: SetXattr,
 ) -> Result<()> {
@@ -43,14 +45,14 @@ pub(super) async fn set(
         _ => return Err(Errno::EINVAL),
     };
     match acl_or_plain(&name)? {
-        Some(kind) => file_system.set_acl(inode, kind, value, kill_sgid).await.map_err(errno),
+        Some(kind) => ownership::set_acl(file_system, call, inode, (kind, value), kill_sgid).await,
         None => file_system.set_xattr(inode, &name, value, mode).await.map_err(errno),
     }
 }
 
-pub(super) async fn remove(file_system: &FileSystem, inode: InodeId, name: &[u8]) -> Result<()> {
+pub(super) async fn remove(file_system: &FileSystem, call: &Call, inode: InodeId, name: &[u8]) -> Result<()> {
     match acl_or_plain(name)? {
-        Some(kind) => file_system.set_acl(inode, kind, Bytes::new(), false).await.map_err(errno),
+        Some(kind) => ownership::set_acl(file_system, call, inode, (kind, Bytes::new()), false).await,
         None => file_system.remove_xattr(inode, name).await.map_err(errno),
     }
 }

@@ -11,6 +11,9 @@ use prost::Message;
 use smallvec::SmallVec;
 use std::time::Duration;
 
+/// A loan with this much left outlasts a program's pass over what it has listed.
+const NEW_LOAN_LEFT: Duration = Duration::from_millis(400);
+
 /// Inodes that a request changes.
 pub(super) type Changed = SmallVec<[InodeId; 2]>;
 
@@ -105,6 +108,10 @@ impl Core {
     pub(crate) fn lend_attributes(&mut self, inode: InodeId, now: Moment) -> Option<(Attr, Duration)> {
         let attr = self.cache.facts(inode, now).filter(|_| !self.is_unflushed(inode))?.attr;
         Some((attr, self.cache.lend(inode, now)))
+    }
+
+    pub(crate) fn is_newly_lent(&self, inode: InodeId, now: Moment) -> bool {
+        self.cache.loan(inode, now).is_some_and(|loan| loan.ends.since(now) >= NEW_LOAN_LEFT)
     }
 
     /// Time for which the kernel may believe that a name leads to this inode; 0 stands for none.

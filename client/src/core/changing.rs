@@ -7,10 +7,8 @@ use super::sabotage::Sabotage;
 use super::{Asker, Core};
 use crate::Error;
 use holdfast_common::InodeId;
+use holdfast_common::mode::SUID_SGID;
 use holdfast_proto::meta::mutation;
-
-/// Bits of a mode that a later commit might take away.
-const SUID_SGID: u32 = 0o6000;
 
 impl Core {
     /// Changes the inode behind everything that was written to it before (R9).

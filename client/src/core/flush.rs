@@ -138,6 +138,7 @@ impl Core {
             inode.committing = true;
             let truncate_generation = inode.truncate_generation();
             let frozen = inode.frozen(work.generation).expect("a generation stays until its job has ended it");
+            let was_held_back = self.cache.rights(work.inode).contains(Rights::HOLD_BACK);
             files.push(FileCommit {
                 inode: work.inode.0,
                 truncate_generation,
@@ -147,7 +148,8 @@ impl Core {
                 quota_bytes: if limited { frozen.charged_bytes } else { 0 },
                 kill_suid_sgid: frozen.kill_suid_sgid,
                 appends: frozen.appends,
-                was_held_back: self.cache.rights(work.inode).contains(Rights::HOLD_BACK),
+                was_held_back,
+                is_written_through: self.watching.is_on && !was_held_back,
             });
         }
         let Some(job) = self.writeback.job(id) else { return };

@@ -18,6 +18,7 @@ use super::time::Moment;
 use crate::{Error, WriteAt};
 use bytes::Bytes;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, FILE_BYTES_MAX, PAGE_BYTES};
+use holdfast_common::mode::without_suid_sgid;
 use holdfast_common::{FileOffset, InodeId};
 use holdfast_proto::meta::{Attr, ChunkRecord, Extent, FileMap};
 use std::collections::{BTreeSet, VecDeque};
@@ -481,13 +482,6 @@ impl Inode {
         }
         Found::Pieces(plan.finish())
     }
-}
-
-/// The mode after a write by an unprivileged caller, as the table changes it: sgid without group execution is mandatory
-/// locking's mark and stays.
-fn without_suid_sgid(mode: u32) -> u32 {
-    let sgid = if mode & 0o010 == 0 { 0 } else { 0o2000 };
-    mode & !(0o4000 | sgid)
 }
 
 #[cfg(test)]

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use holdfast_common::limits::{ACCESSES_MAX, CAPABILITY_XATTR};
 use holdfast_common::{AclKind, InodeFlags, InodeId, Owner};
 use holdfast_proto::meta::{
-    Access, Code, CreateNode, GetAttr, GetXattr, Kind, Link, ListXattr, Lookup, NoteAccesses, Protect, ReadDirectory,
-    ReadLink, RemoveXattr, Rename, SetAcl, SetAttr, SetXattr, Unlink, Whiteout, mutation, read_request,
+    Access, Code, CreateNode, GetAttr, GetXattr, Kind, Link, ListXattr, Lookup, NoteAccesses, OwnerIds, Protect,
+    ReadDirectory, ReadLink, RemoveXattr, Rename, SetAcl, SetAttr, SetXattr, Unlink, Whiteout, mutation, read_request,
 };
 
 /// Namespaces of extended attributes; Linux knows no others that a file system keeps.
@@ -77,6 +77,7 @@ impl FileSystem {
             atime_now,
             mtime_now,
             kill_suid_sgid: set.kill_suid_sgid,
+            if_owner: set.if_owner.map(ids_of),
         };
         // A truncate is a barrier for data written before (R9); so is a time, which later flushes must not move, and a mode,
         // which a later commit must not strip of suid.
@@ -84,8 +85,22 @@ impl FileSystem {
     }
 
     /// Sets a POSIX ACL, in the form of Linux's extended attribute; an empty one removes it. An access ACL sets the mode too.
-    pub async fn set_acl(&self, inode: InodeId, kind: AclKind, value: Bytes, kill_sgid: bool) -> Result<(), Error> {
-        let op = SetAcl { inode: inode.0, is_default: kind == AclKind::Default, value, kill_sgid };
+    /// `if_owner` is that of [`SetAttributes`].
+    pub async fn set_acl(
+        &self,
+        inode: InodeId,
+        kind: AclKind,
+        value: Bytes,
+        kill_sgid: bool,
+        if_owner: Option<Owner>,
+    ) -> Result<(), Error> {
+        let op = SetAcl {
+            inode: inode.0,
+            is_default: kind == AclKind::Default,
+            value,
+            kill_sgid,
+            if_owner: if_owner.map(ids_of),
+        };
         self.mutate(mutation::Op::SetAcl(op)).await.map(|_| ())
     }
 
@@ -249,6 +264,10 @@ impl FileSystem {
         let op = RemoveXattr { inode: inode.0, name: name_of(name) };
         self.mutate(mutation::Op::RemoveXattr(op)).await.map(|_| ())
     }
+}
+
+fn ids_of(Owner { uid, gid }: Owner) -> OwnerIds {
+    OwnerIds { uid, gid }
 }
 
 fn split(time: Option<SetTime>) -> (Option<i64>, bool) {

@@ -19,6 +19,7 @@ const CUT: SetAttributes = SetAttributes {
     mtime: None,
     ctime_ns: None,
     kill_suid_sgid: false,
+    if_owner: None,
 };
 
 /// An editor saves by O_TRUNC in one place while a program in another has written and not flushed.

@@ -127,6 +127,7 @@ fn begin(view: &mut impl View, request: MutateRequest) -> Result<(Entry, Note), 
             check_incarnation(table, incarnation)?;
         }
         stamp(view, table, &mut op);
+        table.fit_to_level(&mut op);
         table.check_level(&op)
     })?;
     let note = note_before(view, &op, SessionId(request.session));

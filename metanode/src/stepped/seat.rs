@@ -129,7 +129,7 @@ impl Shift {
 /// A table of which this node has a replica, and what only its leader has.
 pub(super) struct Seat {
     pub(super) group: RaftGroupId,
-    attendance: Attendance,
+    pub(super) attendance: Attendance,
     idleness: Idleness,
     /// The term of the last look: in a new one all is due at once.
     term: Term,

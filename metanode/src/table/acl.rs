@@ -5,9 +5,10 @@
 use super::key::NameProbe;
 use super::level::POSIX_LEVEL;
 use super::namespace::with_attr;
-use super::records::{Inode, SET_GID};
+use super::records::Inode;
 use super::{Outcome, Table};
 use bytes::Bytes;
+use holdfast_common::mode::SET_GID;
 use holdfast_common::{AclKind, InodeId};
 use holdfast_proto::meta::{Code, CreateNode, Kind, MutateResponse, SetAcl};
 
@@ -75,7 +76,7 @@ impl Table {
     pub(super) fn set_acl(&mut self, op: &SetAcl, now_ns: i64) -> Outcome<MutateResponse> {
         let id = InodeId(op.inode);
         let acl = (!op.value.is_empty()).then(|| Acl::parse(&op.value)).transpose()?;
-        match (self.inode(id)?.kind, op.is_default, acl) {
+        match (self.inode_of_owner(id, op.if_owner)?.kind, op.is_default, acl) {
             (Kind::Symlink, ..) => return Err(Code::NotSupported.into()),
             (Kind::Directory, true, acl) | (_, true, acl @ None) => self.keep_acl(id, AclKind::Default, acl)?,
             (_, true, Some(_)) => return Err(Code::NotDirectory.into()),

@@ -2,15 +2,16 @@
 
 use super::extents::PAGE;
 use super::namespace::with_attr;
+use super::records::Inode;
 use super::{Outcome, Table};
 use holdfast_common::InodeId;
 use holdfast_common::limits::{ACCESSES_MAX, FILE_BYTES_MAX};
-use holdfast_proto::meta::{Code, Kind, MutateResponse, NoteAccesses, SetAttr};
+use holdfast_proto::meta::{Code, Kind, MutateResponse, NoteAccesses, OwnerIds, SetAttr};
 
 impl Table {
     pub(super) fn set_attr(&mut self, op: &SetAttr, now_ns: i64) -> Outcome<MutateResponse> {
         let id = InodeId(op.inode);
-        let inode = self.inode(id)?;
+        let inode = self.inode_of_owner(id, op.if_owner)?;
         if changes_nothing(op) {
             return Ok(with_attr(inode.attr(id)));
         }
@@ -37,6 +38,16 @@ impl Table {
         inode.mtime_ns = chosen_time(op.mtime_now, op.mtime_ns, now_ns).unwrap_or(inode.mtime_ns);
         inode.ctime_ns = op.ctime_ns.map_or(now_ns, |given_ns| given_ns.min(now_ns));
         Ok(with_attr(inode.attr(id)))
+    }
+
+    /// A mount has judged its caller by this owner.
+    pub(super) fn inode_of_owner(&self, id: InodeId, owner: Option<OwnerIds>) -> Outcome<&Inode> {
+        let inode = self.inode(id)?;
+        if owner.is_none_or(|ids| (ids.uid, ids.gid) == (inode.uid, inode.gid)) {
+            Ok(inode)
+        } else {
+            Err(Code::Changed.into())
+        }
     }
 
     pub(super) fn note_accesses(&mut self, op: &NoteAccesses, now_ns: i64) -> Outcome<MutateResponse> {

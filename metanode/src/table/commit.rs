@@ -4,6 +4,7 @@
 //! request that no file took go to the freed list, so that their shards are deleted.
 
 use super::extents::PAGE;
+use super::level::CONTENTION_LEVEL;
 use super::records::{Chunk, Group, Inode, Run};
 use super::{Broken, Fault, Outcome, Table};
 use crate::sabotage::Sabotage;
@@ -170,7 +171,9 @@ impl Table {
         let appended = (file.appends && self.gives_leases()).then(|| at_end(file, inode));
         let file = appended.as_ref().unwrap_or(file);
         let was_held_back = file.was_held_back && self.gives_leases();
-        let is_former = inode.truncate_generation != file.truncate_generation;
+        // Else a mount that truncates again and again would starve the writers of all others.
+        let follows_any = file.is_written_through && self.feature_level() >= CONTENTION_LEVEL;
+        let is_former = inode.truncate_generation != file.truncate_generation && !follows_any;
         if is_former && !self.breaks(Sabotage::TruncatedCommitsTaken) {
             return Err(Code::Truncated.into());
         }

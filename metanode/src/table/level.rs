@@ -18,15 +18,18 @@
 //! | 7 | slots follow a disk that has moved to another datanode. Builds that know it import tables |
 //! | 8 | ACLs, immutable and append-only inodes, files made without a name, whiteouts, copies that share chunks, times of reads |
 //! | 9 | commits that append, or keep their writer's time; refusals while leases are recalled. Leaders give leases |
+//! | 10 | changes of attributes and ACLs that hold for one owner only; commits that no truncation refuses |
 
 use super::{Outcome, Table, broken};
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Code, MutateResponse, RaiseFeatureLevel};
+use holdfast_proto::meta::{Code, MutateResponse, RaiseFeatureLevel, SetAcl, SetAttr};
 
 pub use holdfast_common::limits::FEATURE_LEVEL;
 
 /// The level of decision 28.
 pub(super) const POSIX_LEVEL: u32 = 8;
+/// The level that settles races of two mounts: for a file's owner, and between writes and truncations.
+pub(super) const CONTENTION_LEVEL: u32 = 10;
 
 impl Table {
     /// Whether every replica that may lead heeds the leases of a former leader (decision 29).
@@ -47,6 +50,13 @@ impl Table {
             _ => matches!(op, Op::SetAcl(_) | Op::Protect(_) | Op::CopyRange(_) | Op::NoteAccesses(_)),
         };
         if is_new && self.feature_level() < POSIX_LEVEL { Err(Code::NotSupported) } else { Ok(()) }
+    }
+
+    /// Takes out of an operation what an older replica would pass over, while this one heeds it.
+    pub(crate) fn fit_to_level(&self, op: &mut Op) {
+        if let Op::SetAttr(SetAttr { if_owner, .. }) | Op::SetAcl(SetAcl { if_owner, .. }) = op {
+            if_owner.take_if(|_| self.feature_level() < CONTENTION_LEVEL);
+        }
     }
 
     /// Never lowers: a proposal of a former leader may come late.

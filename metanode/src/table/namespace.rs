@@ -1,10 +1,11 @@
 //! Names: create, link, unlink, and the dentry plumbing under them and rename.
 
 use super::key::{NameKey, NameProbe, dentry_probe};
-use super::records::{Body, DIRECTORY_BYTES, Dentry, Inode, SET_GID};
+use super::records::{Body, DIRECTORY_BYTES, Dentry, Inode};
 use super::tree::Changing;
 use super::{Broken, Outcome, Table, broken};
 use holdfast_common::limits::{FIRST_COOKIE, LINKS_MAX, SYMLINK_BYTES_MAX};
+use holdfast_common::mode::SET_GID;
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::{Attr, Code, CreateNode, Kind, Link, MutateResponse, Unlink};
 use std::ops::Bound;

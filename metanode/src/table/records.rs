@@ -3,6 +3,7 @@
 use super::tree::Tree;
 use bytes::Bytes;
 use holdfast_common::limits::PAGE_BYTES;
+use holdfast_common::mode::without_suid_sgid;
 use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, InodeFlags, InodeId, NodeId, Nonce};
 use holdfast_proto::meta::{Attr, BlockGroup, ChunkRecord, GroupSlot, GroupState, Kind};
 use std::ops::{AddAssign, Range, SubAssign};
@@ -10,10 +11,6 @@ use std::sync::Arc;
 
 /// `st_size` of every directory: what most file systems say of a small one.
 pub(crate) const DIRECTORY_BYTES: u64 = 4096;
-
-pub(crate) const SET_UID: u32 = 0o4000;
-pub(crate) const SET_GID: u32 = 0o2000;
-const GROUP_EXECUTE: u32 = 0o0010;
 
 /// A file of any kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,14 +72,10 @@ impl Inode {
         }
     }
 
-    /// As write, truncate and chown do it: suid goes, and sgid where it means execution and not mandatory locking.
+    /// As write, truncate and chown do it.
     pub(crate) fn kill_suid_sgid(&mut self) {
-        if self.is_directory() {
-            return;
-        }
-        self.mode &= !SET_UID;
-        if self.mode & GROUP_EXECUTE != 0 {
-            self.mode &= !SET_GID;
+        if !self.is_directory() {
+            self.mode = without_suid_sgid(self.mode);
         }
     }
 

@@ -20,6 +20,11 @@ const INSTALL_OPERATIONS: u64 = 12;
 pub(super) fn befall(world: &mut World, leader: NodeId) {
     let has_table = |node: &NodeId| world.role(*node).is_some_and(|role| role.applied() > LogIndex::ZERO);
     let followers: Vec<NodeId> = world.metanodes().filter(|node| *node != leader && has_table(node)).collect();
+    if world.plan.is_lone && followers.is_empty() {
+        // It leads again while mounts still believe what its former start has granted.
+        let restart_delay = world.random.below(SECOND);
+        return world.kill_for(leader, restart_delay);
+    }
     if followers.len() != 2 {
         // The table is on its way to others.
         return depose(world, leader);

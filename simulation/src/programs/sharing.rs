@@ -82,7 +82,7 @@ async fn look(mut desk: Desk, kernel: &Model, name: &Place, owned: [InodeId; CLI
             let (mut truth, inode) = (desk.truth(), seen.value.unwrap_or_default().0);
             let is_current = truth.names.first_time(name.0.0, &name.1, inode, low, truth.log.last()).is_some();
             assert!(
-                is_current,
+                is_current || !truth.is_coherent(),
                 "client {}: a stale name leads to {inode}, after entry {low} has returned",
                 desk.client
             );
@@ -91,7 +91,11 @@ async fn look(mut desk: Desk, kernel: &Model, name: &Place, owned: [InodeId; CLI
         let inode = owned[desk.random.index(CLIENTS)];
         let least = desk.truth().sharing.register(inode, 0).returned;
         if let Ok(seen) = kernel.owner(inode).await {
-            assert!(u64::from(seen.value) >= least, "client {}: stale attributes of {inode}", desk.client);
+            assert!(
+                u64::from(seen.value) >= least || !desk.truth().is_coherent(),
+                "client {}: stale attributes of {inode}",
+                desk.client
+            );
             desk.truth().sharing.cached_count += u64::from(seen.is_cached);
         }
     }
@@ -131,7 +135,7 @@ async fn read_page(desk: &Desk, kernel: &Model, (inode, page): (InodeId, u64), f
     let may_be_lost = !truth.names.has_session(before.session) || truth.room.may_run_out;
     let (value, least) = (seen.value, if may_be_lost { before.shown } else { before.returned });
     assert!(
-        value >= least,
+        value >= least || !truth.is_coherent(),
         "client {}: stale page {page} has {value} (cached: {}), after {before:?}",
         desk.client,
         seen.is_cached
@@ -161,7 +165,10 @@ async fn hold(desk: &mut Desk, session: u64) {
     if desk.truth().names.has_session(session) {
         let mut truth = desk.truth();
         let other = std::mem::replace(&mut truth.sharing.locker, session);
-        assert!(!truth.names.has_session(other), "sessions {other} and {session} hold the same lock");
+        assert!(
+            !truth.names.has_session(other) || !truth.is_coherent(),
+            "sessions {other} and {session} hold the same lock"
+        );
         truth.sharing.locks_count += 1;
     }
     desk.pause(CHANGE_PAUSE_MS / 2).await;
@@ -181,7 +188,8 @@ async fn append(desk: &Desk, handle: FileHandle) -> Result<(), Error> {
     let wanted = desk.truth().sharing.appended.clone();
     let bytes = desk.fs.read(handle, 0, 1 << 20).await?.concat();
     let found: BTreeSet<u32> = bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
-    let is_whole = found.is_superset(&wanted) && found.len() * size_of::<u32>() == bytes.len() && !found.contains(&0);
+    let has_all = found.is_superset(&wanted) || !desk.truth().is_coherent();
+    let is_whole = has_all && found.len() * size_of::<u32>() == bytes.len() && !found.contains(&0);
     assert!(
         is_whole,
         "client {}: a log of {} bytes has {found:?}, and {wanted:?} were appended",

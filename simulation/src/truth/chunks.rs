@@ -10,7 +10,7 @@ use holdfast_proto::data::{DeleteShardsRequest, DeleteShardsResponse, Status};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{ChunkRecord, Code, ForgetChunks, GroupSlot, MutateResponse};
 
-use super::shortest_ns;
+use crate::clock::shortest_ns;
 use crate::machines::CODE;
 
 /// Times of the simulated leaders: short, so that most runs come to floors and debts.

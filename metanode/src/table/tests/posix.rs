@@ -1,4 +1,4 @@
-//! Operations of feature level 8, where no mount can show them. The room `posix` shows the rest, and holds on ext4 too.
+//! Operations of feature levels 8 and 10, where no mount can show them. The room `posix` shows the rest, and holds on ext4 too.
 
 use super::super::dead::PiecesMax;
 use super::{Fixture, ROOT, chunk, file_commit};
@@ -6,8 +6,8 @@ use holdfast_common::limits::LINKS_MAX;
 use holdfast_common::{AclKind, FileOffset, Random};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
-    Code, CopyRange, CreateNode, FileCommit, FreeDead, Kind, Link, ReapOrphans, RemoveXattr, Rename, SetAcl, Unlink,
-    Whiteout,
+    Code, CopyRange, CreateNode, FileCommit, FreeDead, Kind, Link, OwnerIds, ReapOrphans, RemoveXattr, Rename, SetAcl,
+    SetAttr, Unlink, Whiteout,
 };
 
 fn unnamed() -> Op {
@@ -41,6 +41,35 @@ fn new_operations_stay_out_of_the_log_of_an_older_table() {
             [7, 8].map(|level| Fixture::at_level(level, 0).table.check_level(&op)),
             [Err(Code::NotSupported), Ok(())]
         );
+    }
+}
+
+#[test]
+fn a_change_for_one_owner_is_refused_for_another_and_holds_for_all_in_an_older_table() {
+    let mut fixture = Fixture::new();
+    let inode = fixture.ok(unnamed()).attr.unwrap().inode;
+    let changes = |if_owner| {
+        let mode = Op::SetAttr(SetAttr { inode, mode: Some(0o4777), if_owner, ..SetAttr::default() });
+        [mode, Op::SetAcl(SetAcl { inode, if_owner, ..SetAcl::default() })]
+    };
+    let [same, of_user, of_group] = [(0, 0), (1, 0), (0, 1)].map(|(uid, gid)| Some(OwnerIds { uid, gid }));
+    [of_user, of_group].into_iter().flat_map(changes).for_each(|op| fixture.refused(op, Code::Changed));
+    changes(same).into_iter().for_each(|op| _ = fixture.ok(op));
+    for (level, left) in [(9, None), (10, of_user)] {
+        let mut fitted = changes(of_user);
+        fitted.iter_mut().for_each(|op| Fixture::at_level(level, 0).table.fit_to_level(op));
+        assert_eq!(fitted, changes(left));
+    }
+}
+
+#[test]
+fn a_commit_that_is_written_through_follows_a_truncation_unless_the_table_is_older() {
+    for (level, code) in [(9, Code::Truncated), (10, Code::Ok)] {
+        let mut fixture = Fixture::at_level(level, 0);
+        let (inode, id) = (fixture.ok(unnamed()).attr.unwrap().inode, fixture.reserve_chunk());
+        fixture.ok(Op::SetAttr(SetAttr { inode, size_bytes: Some(0), ..SetAttr::default() }));
+        let file = FileCommit { is_written_through: true, ..file_commit(inode, 0, 10, id) };
+        assert_eq!(fixture.commit_one(chunk(id, 10), file), code);
     }
 }
 

@@ -406,6 +406,7 @@ impl Run {
         FileCommit {
             appends: false,
             was_held_back: false,
+            is_written_through: false,
             inode,
             truncate_generation: generation,
             extents,

@@ -1,6 +1,9 @@
 //! Mounts that use the same names, files and locks at the same time: a call sees all that had returned before it began.
 #![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
+mod histories;
+mod owners;
+
 use holdfast_tests::posix::{Aligned, Mapping, lock_bytes, seek};
 use holdfast_tests::sharing::{number_in, on_all, open};
 use holdfast_tests::wait::{self, seconds};
@@ -29,7 +32,7 @@ const CLAIMS: &[Claim] = &claims![
 ];
 
 fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+    holdfast_tests::room::run(&[CLAIMS, owners::CLAIMS, &[histories::claim()]].concat())
 }
 
 /// Ways to keep a rising number under a name: to write it, and to read it.

@@ -1,0 +1,167 @@
+//! Changes that only a file's owner may make: chmod(2), chown(2), given times and ACLs.
+//!
+//! The kernel judges them by the owner and group that it saw last, and does not ask again. After a chown(2) on another mount, the former
+//! owner could set suid on the new owner's file. So they are judged here once more, and the table takes them only for the ids that they
+//! were judged by.
+
+use super::convert::errno;
+use bytes::Bytes;
+use holdfast_client::{Attributes, Error, FileSystem, NodeKind, SetAttributes, SetTime};
+use holdfast_common::mode::{SET_GID, without_suid_sgid};
+use holdfast_common::{AclKind, InodeId, Owner};
+use holdfast_fuse::{Call, Errno, Result};
+use std::fs;
+
+/// Capabilities by their numbers in capabilities(7).
+#[derive(Clone, Copy)]
+enum Capability {
+    Chown = 0,
+    Fowner = 3,
+    Fsetid = 4,
+}
+
+/// The kernel does not tell a caller's capabilities: root is taken to have all.
+pub(super) fn is_root(call: &Call) -> bool {
+    call.uid() == 0
+}
+
+/// Unless `is_told_to_kill`, the kernel takes suid and sgid away by a chmod in the name of whoever writes.
+pub(super) async fn set_attributes(
+    file_system: &FileSystem,
+    call: &Call,
+    inode: InodeId,
+    set: SetAttributes,
+    is_told_to_kill: bool,
+) -> Result<Attributes> {
+    let gives_away = set.uid.is_some() || set.gid.is_some();
+    let gives_time = [set.atime, set.mtime].iter().any(|time| matches!(time, Some(SetTime::At(_))));
+    if is_root(call) || !(gives_away || gives_time || set.mode.is_some()) {
+        return file_system.set_attributes(inode, set).await.map_err(errno);
+    }
+    loop {
+        let found = file_system.get_attributes(inode).await.map_err(errno)?;
+        let left =
+            Some(without_suid_sgid(found.mode)).filter(|left| *left != found.mode && found.kind == NodeKind::File);
+        if is_told_to_kill || gives_away || gives_time || set.mode != left {
+            check_owner(call, &found, if gives_away { Capability::Chown } else { Capability::Fowner })?;
+        }
+        let mode = set.mode.map(|mode| if loses_sgid(call, &found, mode) { mode & !SET_GID } else { mode });
+        let judged = SetAttributes { mode, if_owner: Some(owner_of(&found)), ..set };
+        if let Some(outcome) = unless_changed(file_system.set_attributes(inode, judged).await) {
+            return outcome;
+        }
+    }
+}
+
+/// An empty value removes the ACL.
+pub(super) async fn set_acl(
+    file_system: &FileSystem,
+    call: &Call,
+    inode: InodeId,
+    (kind, value): (AclKind, Bytes),
+    kill_sgid: bool,
+) -> Result<()> {
+    if is_root(call) {
+        return file_system.set_acl(inode, kind, value, kill_sgid, None).await.map_err(errno);
+    }
+    loop {
+        let found = file_system.get_attributes(inode).await.map_err(errno)?;
+        check_owner(call, &found, Capability::Fowner)?;
+        let kill_sgid = kill_sgid || loses_sgid(call, &found, found.mode);
+        let set = file_system.set_acl(inode, kind, value.clone(), kill_sgid, Some(owner_of(&found)));
+        if let Some(outcome) = unless_changed(set.await) {
+            return outcome;
+        }
+    }
+}
+
+fn owner_of(found: &Attributes) -> Owner {
+    Owner { uid: found.uid, gid: found.gid }
+}
+
+/// Nothing if a chown(2) came first.
+fn unless_changed<T>(outcome: std::result::Result<T, Error>) -> Option<Result<T>> {
+    (!outcome.as_ref().is_err_and(Error::is_outdated)).then(|| outcome.map_err(errno))
+}
+
+fn check_owner(call: &Call, found: &Attributes, instead: Capability) -> Result<()> {
+    let may = found.uid == call.uid() || Caller::of(call).is_none_or(|caller| caller.has(instead, found.uid));
+    if may { Ok(()) } else { Err(Errno::EPERM) }
+}
+
+/// Sgid is for members of the group.
+fn loses_sgid(call: &Call, found: &Attributes, mode: u32) -> bool {
+    let is_stranger =
+        |caller: Caller| !caller.groups.contains(&found.gid) && !caller.has(Capability::Fsetid, found.uid);
+    mode & SET_GID != 0 && found.gid != call.gid() && Caller::of(call).is_some_and(is_stranger)
+}
+
+/// Credentials of a thread, as /proc shows them.
+struct Caller {
+    uid: u32,
+    /// Its supplementary groups.
+    groups: Vec<u32>,
+    capabilities: u64,
+    /// Of its user namespace, if that is not ours: first id there, first id here, and their count.
+    uid_map: Option<Vec<[u64; 3]>>,
+}
+
+impl Caller {
+    /// Nothing if they cannot be seen; the kernel's word stands then.
+    fn of(call: &Call) -> Option<Self> {
+        let read = |process: &str, file| {
+            fs::read(format!("/proc/{process}/{file}")).ok().map(|text| String::from_utf8_lossy(&text).into_owned())
+        };
+        let thread = call.thread().to_string();
+        let uid_map = read(&thread, "uid_map").filter(|map| Some(map) != read("self", "uid_map").as_ref());
+        // An overlay and the kernel's NFS server ask under other credentials than their thread's.
+        Self::parse(&read(&thread, "status")?, uid_map.as_deref()).filter(|caller| caller.uid == call.uid())
+    }
+
+    fn parse(status: &str, uid_map: Option<&str>) -> Option<Self> {
+        let words = |key| status.split('\n').find_map(|line| line.strip_prefix(key)).map(str::split_whitespace);
+        let range = |line: &str| Vec::from_iter(line.split_whitespace().flat_map(str::parse)).try_into().ok();
+        Some(Self {
+            // The last id is the one for file systems.
+            uid: words("Uid:")?.last()?.parse().ok()?,
+            groups: words("Groups:")?.flat_map(str::parse).collect(),
+            capabilities: u64::from_str_radix(words("CapEff:")?.next()?, 16).ok()?,
+            uid_map: uid_map.map(|map| map.lines().filter_map(range).collect()),
+        })
+    }
+
+    /// A capability counts only for owners that its namespace knows: anybody can make a namespace and have all there.
+    fn has(&self, capability: Capability, owner: u32) -> bool {
+        let is_capable = self.capabilities >> capability as u32 & 1 == 1;
+        let Some(map) = &self.uid_map else { return is_capable };
+        // A rootless container maps its maker alone. An overlay acts with that one's capabilities, whatever the thread has left.
+        let rules = map.iter().any(|[there, here, count]| *here == self.uid.into() && (*there == 0 || *count == 1));
+        (is_capable || rules) && map.iter().any(|[_, here, count]| (*here..here + count).contains(&owner.into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn caller(capabilities: &str, uid_map: Option<&str>) -> Caller {
+        Caller::parse(&format!("Name:\tsh\nUid:\t5\t6\t7\t1000\nGroups:\t4 24 \nCapEff:\t{capabilities}\n"), uid_map)
+            .unwrap()
+    }
+
+    #[test]
+    fn each_capability_counts_for_itself() {
+        let has = |caller: Caller| [Capability::Chown, Capability::Fowner].map(|it| caller.has(it, 33));
+        assert_eq!(["0", "1", "8"].map(|set| has(caller(set, None))), [[false; 2], [true, false], [false, true]]);
+    }
+
+    #[test]
+    fn root_of_a_namespace_rules_only_over_its_users() {
+        let container = caller("0", Some("  0   1000  1\n  1 100000 65536\n"));
+        let rules = [33, 100_000, 165_535, 165_536].map(|owner| container.has(Capability::Fowner, owner));
+        assert_eq!(rules, [false, true, true, false]);
+        let has = |map| caller("0", Some(map)).has(Capability::Fowner, 999);
+        assert_eq!(["7 1000 1\n0 999 1", "0 900 200"].map(has), [true, false], "its maker, and a plain user of it");
+        assert!(!caller("1ffffffffff", Some("")).has(Capability::Fowner, 33));
+    }
+}

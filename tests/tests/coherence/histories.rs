@@ -240,6 +240,8 @@ fn with_exceptions((time, done): &Timed, history: &History) -> Option<Timed> {
         let is_own = other.thread % MOUNTS == done.thread % MOUNTS;
         match (done.call, other.call) {
             (Call::ReadMapped, Call::Write(_)) => return None,
+            // The first mount opened the file before it was shared, and so may read it from pages.
+            (Call::Read, Call::Write(_)) if done.thread.is_multiple_of(MOUNTS) => return None,
             (Call::Stat(_), Call::Unlink(_) | Call::Rename { .. }) if done.outcome == Err(libc::ESTALE) => return None,
             (Call::Read, Call::Write(_))
             | (Call::Fstat, Call::Chmod(_))

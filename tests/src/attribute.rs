@@ -1,5 +1,6 @@
 //! Extended attributes by the system calls themselves, which the standard library lacks.
 
+use crate::posix::check;
 use std::ffi::CString;
 use std::fs::File;
 use std::io;
@@ -51,8 +52,7 @@ pub fn get(path: &Path, name: &[u8]) -> io::Result<Vec<u8>> {
 pub fn set_open(file: &File, name: &[u8], value: &[u8]) -> io::Result<()> {
     let name = text(name);
     // SAFETY: the name is a C string and the value is as long as it is said to be.
-    let result = unsafe { libc::fsetxattr(file.as_raw_fd(), name.as_ptr(), value.as_ptr().cast(), value.len(), 0) };
-    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    check(unsafe { libc::fsetxattr(file.as_raw_fd(), name.as_ptr(), value.as_ptr().cast(), value.len(), 0) })
 }
 
 /// Sets one; `flags` is 0, [`CREATE`] or [`REPLACE`].
@@ -73,10 +73,6 @@ pub fn remove(path: &Path, name: &[u8]) -> io::Result<()> {
     let (path, name) = (path_text(path), text(name));
     // SAFETY: path and name are C strings.
     check(unsafe { libc::lremovexattr(path.as_ptr(), name.as_ptr()) })
-}
-
-fn check(result: i32) -> io::Result<()> {
-    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Calls with the largest buffer that Linux can need (64 KiB both for a list and for a value).

@@ -22,7 +22,7 @@ fn offset(value: u64) -> i64 {
     i64::try_from(value).expect("an offset fits in an off_t")
 }
 
-fn check(result: i32) -> io::Result<()> {
+pub(crate) fn check(result: i32) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 

@@ -1,4 +1,4 @@
-//! What a metanode is started with.
+//! Identity and options of a metanode's start.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,7 @@ impl MetanodeIdentity {
         made.map(drop).map_err(|error| error.to_string())
     }
 
-    /// What a start is opened with. `is_new`: its log may be made.
+    /// Options of a start. `is_new`: its log may be made.
     pub(crate) fn options(&self, sabotage: Sabotage, seed: u64, is_new: bool) -> MetanodeOptions {
         let identity = log_identity(self.node, self.log);
         let mut consensus = log_options(self.node, seed, TICK, sabotage);

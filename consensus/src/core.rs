@@ -129,6 +129,7 @@ impl<P, R> GroupCore<P, R> {
         // Entries behind the snapshot may have changed members, or may yet.
         let may_change = replayed.entries.iter().any(|entry| entry.kind != wire::COMMAND);
         let alone = members.all_voters().into_iter().eq([id]) && !may_change;
+        let (store, unknown) = EntryStore::new(replayed);
         let config = Config {
             id: id.0,
             election_tick: ELECTION_TICKS,
@@ -137,7 +138,8 @@ impl<P, R> GroupCore<P, R> {
             max_election_tick: 2 * ELECTION_TICKS + 1,
             // Heartbeats are the lease's rounds; raft-rs's own come on top only if this core forgot them.
             heartbeat_tick: ELECTION_TICKS - 1,
-            applied: applied.0,
+            // The log ends before an entry of an unknown kind, also if that lies below the snapshot.
+            applied: unknown.map_or(applied, |index| applied.min(index.back(1))).0,
             max_size_per_msg: APPEND_BYTES_MAX,
             max_inflight_msgs: APPENDS_IN_FLIGHT_MAX,
             max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
@@ -149,7 +151,6 @@ impl<P, R> GroupCore<P, R> {
             ..Config::default()
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let (store, unknown) = EntryStore::new(replayed);
         let raw = RawNode::new(&config, store, &logger).expect("the configuration is constant");
         let stopped = unknown.map(StopReason::UnknownEntry);
         let mut core = Self {

@@ -41,7 +41,8 @@ pub const TARGETS: &[Target] = &[
     target("frames", frames::run, 17 << 20, 1000),
     target("fuse", fuse::run, 2 << 20, 300),
     target("hello", hello::run, 1 << 16, 1000),
-    target("log", log::run, 1 << 20, 300),
+    // rust-protobuf reserves up to 10 MB for a field that it does not know, before it finds that the entry is shorter.
+    target("log", log::run, 10_000_000, 300),
     // A datanode reads as much at once as a frame takes.
     target("segments", store::run_segments, 17 << 20, 300),
     target("checkpoint", store::run_checkpoint, 17 << 20, 300),

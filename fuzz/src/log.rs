@@ -76,7 +76,7 @@ static IMAGE: LazyLock<Image> = LazyLock::new(|| {
     Image::new(disk, files)
 });
 
-fn open(disk: &SimulatedDisk) -> Option<SteppedNode<History>> {
+fn open(disk: &SimulatedDisk) -> Result<SteppedNode<History>, String> {
     let options = SteppedOptions {
         segment_bytes: 4096,
         log_bytes_max: 12 << 10,
@@ -87,7 +87,7 @@ fn open(disk: &SimulatedDisk) -> Option<SteppedNode<History>> {
     let directory = |name| disk.root().directory(name).expect("directories are not damaged");
     let opened = SteppedNode::open(options, directory("log"), directory("snapshots"), |_| History::default());
     // A person reads the error.
-    opened.map_err(|error| assert!(!error.to_string().is_empty())).ok()
+    opened.map_err(|error| error.to_string()).inspect_err(|error| assert!(!error.is_empty()))
 }
 
 /// Turns until nothing is left to do. Whether all Raft groups go on.
@@ -107,7 +107,7 @@ fn history(node: &SteppedNode<History>) -> &[u8] {
 /// See [`Image::damaged`].
 pub(crate) fn run(bytes: &[u8]) {
     let (disk, is_forged) = IMAGE.damaged(Input::new(bytes), mend);
-    let Some(mut node) = open(&disk) else { return };
+    let Ok(mut node) = open(&disk) else { return };
     let is_well = settle(&mut node, 1);
     if !is_forged {
         let written: Vec<u8> = (0..COMMANDS).flat_map(command).collect();

@@ -26,7 +26,7 @@ const NOW: Duration = Duration::from_secs(5);
 /// Shards of the image by chunk: some in a segment of small ones, some in one of larger ones.
 const SHARDS: [(u64, u32); 6] = [(1, 4096), (2, 8192), (3, 65536), (4, 4096), (5, 69632), (6, 4096)];
 const DELETED: u64 = 4;
-/// A shard that is put after the start.
+/// The least chunk, and the length, of a shard that is put after the start.
 const LATER: (u64, u32) = (9, 4096);
 /// Steps of upkeep in which a small disk comes to rest.
 const UPKEEP_STEPS_MAX: u32 = 1000;
@@ -66,7 +66,7 @@ fn image(has_checkpoint: bool) -> Image {
     Image::new(disk, files)
 }
 
-fn open(disk: &SimulatedDisk) -> Option<SteppedDatanode> {
+fn open(disk: &SimulatedDisk) -> Result<SteppedDatanode, String> {
     let store = StoreOptions {
         small_segment_bytes_min: 136 << 10,
         small_segment_bytes_max: 136 << 10,
@@ -79,7 +79,7 @@ fn open(disk: &SimulatedDisk) -> Option<SteppedDatanode> {
     let disks: Vec<(DiskId, Arc<dyn Directory>)> = vec![(DISK, directory("disk"))];
     let opened = SteppedDatanode::open(options, disks, &directory("memory"), NOW);
     // A person reads the error.
-    opened.map_err(|error| assert!(!error.to_string().is_empty())).ok()
+    opened.map_err(|error| error.to_string()).inspect_err(|error| assert!(!error.is_empty()))
 }
 
 /// The content of a shard follows from its chunk.
@@ -173,12 +173,17 @@ pub(crate) fn run_requests(bytes: &[u8]) {
 
 fn run(image: &Image, bytes: &[u8]) {
     let (disk, _) = image.damaged(Input::new(bytes), mend);
-    let Some(mut node) = open(&disk) else { return };
-    for held in node.shards(DISK) {
+    let Ok(mut node) = open(&disk) else { return };
+    let shards = node.shards(DISK);
+    for held in &shards {
         read(&mut node, held.key, held.nonce, held.length_bytes);
     }
-    let (chunk, length_bytes) = LATER;
-    assert_eq!(put(&mut node, LATER), Status::Ok, "a disk that was taken takes no more");
+    // A forged file may name any chunk.
+    let (mut chunk, length_bytes) = LATER;
+    while shards.iter().any(|held| held.key.chunk == key(chunk).chunk) {
+        chunk += 1;
+    }
+    assert_eq!(put(&mut node, (chunk, length_bytes)), Status::Ok, "a disk that was taken takes no more");
     assert_eq!(read(&mut node, key(chunk), Nonce(chunk), length_bytes), Status::Ok);
     let rests = (0..UPKEEP_STEPS_MAX).any(|_| !node.maintain(NOW, true));
     assert!(rests, "upkeep does not end");

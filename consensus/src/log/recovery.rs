@@ -161,7 +161,7 @@ impl Log {
             }
             log.try_sync()?;
         }
-        log.remove_void(&extent)?;
+        log.remove_void(&extent, segment)?;
         while log.missing_spares() > 0 && log.spares.add(&*log.disk, log.options.segment_bytes)? {}
         Ok((log, groups))
     }
@@ -188,10 +188,11 @@ impl Log {
     }
 
     /// Removes segments in which nothing ever became durable, so that a machine that crashes again and again does not
-    /// fill its disk with them.
-    fn remove_void(&mut self, extent: &Extent) -> io::Result<()> {
+    /// fill its disk with them. Those from `first_own` on hold the tail that was just written.
+    fn remove_void(&mut self, extent: &Extent, first_own: u64) -> io::Result<()> {
         let counts = |segment: u64| segment < extent.start || extent.parts.iter().any(|(part, _)| *part == segment);
-        let void: Vec<u64> = self.segments.keys().copied().filter(|segment| !counts(*segment)).collect();
+        let former = self.segments.range(..first_own).map(|(segment, _)| *segment);
+        let void: Vec<u64> = former.filter(|segment| !counts(*segment)).collect();
         for segment in &void {
             self.disk.remove(&name(*segment))?;
             self.segments.remove(segment);
@@ -328,8 +329,20 @@ fn extent(scans: &Scans) -> Result<Extent, RecoveryError> {
         parts.push((before.segment, before.offset));
         (segment, first) = (before.segment, *batch);
     }
+    // The next life goes on from these two. If they were wrong, what it acknowledges could not be read back.
+    let covered = last.watermark;
+    let ends_a_batch = |&(part, end): &(u64, u32)| {
+        let is_before = covered.offset <= if part == head { last.offset } else { end };
+        part == covered.segment && is_before && scans[&part].0.batches.iter().any(|batch| batch.end == covered.offset)
+    };
+    if start > head || (covered.segment >= start && !parts.iter().any(ends_a_batch)) {
+        return Err(RecoveryError::Damaged {
+            segment: head,
+            what: "its last batch names a place that the log does not have",
+        });
+    }
     parts.reverse();
-    Ok(Extent { parts, covered: last.watermark, start })
+    Ok(Extent { parts, covered, start })
 }
 
 /// Refuses a log in which a batch behind a gap says that more was durable than can be read.

@@ -239,16 +239,19 @@ fn a_stopped_group_does_not_hold_the_log_and_one_that_a_panic_left_half_changed_
 
 #[test]
 fn an_entry_of_an_unknown_kind_stops_its_group_and_is_never_read_as_a_command() {
+    stops_at_an_unknown_kind(SnapshotMark::default());
+}
+
+#[test]
+fn an_entry_of_an_unknown_kind_below_the_snapshot_stops_its_group_and_not_the_process() {
+    stops_at_an_unknown_kind(SnapshotMark { index: LogIndex(3), term: Term(1), file: 1, bytes: 1 });
+}
+
+fn stops_at_an_unknown_kind(snapshot: SnapshotMark) {
     let data = Bytes::from_static(b"command");
     let entry = |index, kind| LogEntry { index: LogIndex(index), term: Term(1), kind, data: data.clone() };
     let hard = HardState { term: Term(1), vote: 1, commit: LogIndex(3) };
-    let state = GroupState {
-        hard,
-        snapshot: SnapshotMark::default(),
-        installed: false,
-        earlier_count: 0,
-        members: voters(1).members(),
-    };
+    let state = GroupState { hard, snapshot, installed: false, earlier_count: 0, members: voters(1).members() };
     let entries = vec![entry(1, 0), entry(2, 9), entry(3, 0)];
     let replayed = Replayed { state, before: (LogIndex::ZERO, Term::ZERO), entries };
     let mut core: Core = NodeCore::new(options(1), BTreeMap::from([(RaftGroupId(6), replayed)]), 1);

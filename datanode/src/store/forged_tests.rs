@@ -7,6 +7,7 @@ use super::record::{Body, DecodeError, Place, decode, encode};
 use super::recover::OpenReport;
 use super::segment::{SegmentHeader, SegmentKind, file_name, write_header};
 use super::tests::{DISK, SMALL, alone, fresh, options, payload, put_one, read};
+use super::types::ShardError;
 use super::{Index, SegmentState, Store};
 
 const PLACE: Place = Place { disk: DISK, segment: 9, generation: 77, offset: 0x2000 };
@@ -105,5 +106,27 @@ fn a_checkpoint_of_segments_of_another_kind_or_length_is_not_used() {
         let (store, report) = reopened(&disk);
         assert!(!report.checkpoint_used);
         assert_eq!(read(&store.reader(), 1, 1, SMALL).unwrap(), payload(1, 1, SMALL));
+    }
+}
+
+#[test]
+fn a_checkpoint_that_makes_a_shard_longer_is_not_used_or_makes_it_damaged() {
+    for is_record_longer in [false, true] {
+        let (disk, mut store) = fresh();
+        put_one(&mut store, 1, SMALL);
+        put_one(&mut store, 2, SMALL);
+        let mut index = store.shared.state.read().index.clone();
+        let (key, mut entry) = store.reader().all().remove(0);
+        entry.shard_length_bytes += 4096;
+        entry.at.bytes += if is_record_longer { 4096 } else { 0 };
+        index.volumes.get_mut(&key.chunk.volume).unwrap().insert((key.chunk.chunk, key.shard), entry);
+        let (next, next_segment) = (store.next_sequence, store.next_segment);
+        drop(store);
+        let bytes = checkpoint::encode(&index, DISK, next - 1, next, next_segment);
+        disk.root().replace(checkpoint::CHECKPOINT_FILE, &bytes).unwrap();
+        let (store, report) = reopened(&disk);
+        assert_eq!(report.checkpoint_used, is_record_longer);
+        let refused = read(&store.reader(), 1, 1, SMALL + 4096).unwrap_err();
+        assert_eq!(matches!(refused, ShardError::Corrupt), is_record_longer, "{refused:?}");
     }
 }

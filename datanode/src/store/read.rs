@@ -172,7 +172,10 @@ fn read_verified(
     let Ok(Header { body: Body::Shard(meta), version, .. }) = decode(&header_bytes, &place, alignment) else {
         return Err(ReadError::Corrupt);
     };
-    if meta.key != range.key || meta.nonce != entry.nonce || version != entry.version {
+    // The entry may come from a checkpoint, and the range was judged by its length.
+    let is_meant =
+        (meta.key, meta.nonce, meta.shard_length_bytes) == (range.key, entry.nonce, entry.shard_length_bytes);
+    if !is_meant || version != entry.version {
         return Err(ReadError::Corrupt);
     }
     let first_page = range.offset / PAGE_BYTES;

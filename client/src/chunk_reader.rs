@@ -35,6 +35,9 @@ use std::sync::Arc;
 /// Payload of one answer at most, well below the transport's limit for a body.
 const REQUEST_BYTES_MAX: u32 = 8 << 20;
 
+/// Bytes of a chunk that are loaded ahead of somebody who reads the small files in it.
+const NEIGHBOURS_BYTES: u32 = 2 * BLOCK_BYTES;
+
 /// A part of a chunk that a reader wants.
 #[derive(Clone, Debug)]
 pub(crate) struct ChunkRange {
@@ -134,6 +137,15 @@ impl ChunkReader {
         if let Err(error) = self.load_claimed(&parts).await {
             tracing::debug!(%error, "readahead failed");
         }
+    }
+
+    /// The bytes behind a file's first range, if they are worth loading. Small files are packed in the order of their writing, and are often
+    /// read so. A block that is here already shows that a neighbour was read.
+    pub(crate) fn neighbours(&self, first: &ChunkRange) -> Option<ChunkRange> {
+        let length_bytes = NEIGHBOURS_BYTES.min(first.chunk.length_bytes.checked_sub(first.offset)?);
+        let behind = ChunkRange { length_bytes, ..first.clone() };
+        let looked = self.cache.look(pieces_of(&behind, true).ok()?.iter().map(|piece| piece.part.key()));
+        matches!(looked[..], [Looked::Here(_), .., Looked::Absent]).then_some(behind)
     }
 
     fn cached(&self, parts: &[&ShardPart]) -> Vec<Option<Bytes>> {

@@ -95,11 +95,15 @@ impl FileSystem {
         let last_start = runtime.now() + READ_AGAIN_WITHIN;
         for attempt in 1.. {
             let (pieces, advice) = self.plan(handle, FileOffset(offset), u64::from(length_bytes), reading).await?;
+            let ranges = chunk_ranges(&pieces);
             if reading == Reading::Wanted {
                 sequential = advice.sequential;
                 self.read_ahead(handle, advice);
+                if let ([only], 0, None) = (&ranges[..], offset, advice.ahead) {
+                    self.read_neighbours(only);
+                }
             }
-            match self.mounted.reader.read(&chunk_ranges(&pieces), sequential).await {
+            match self.mounted.reader.read(&ranges, sequential).await {
                 // The chunk may have been freed since its place was learnt (R5).
                 Err(Error::Unreadable(reason)) if attempt < READ_ATTEMPTS_MAX && runtime.now() < last_start => {
                     tracing::debug!(?handle, reason, "a read starts over with a fresh map");
@@ -138,6 +142,12 @@ impl FileSystem {
                 file_system.mounted.reader.prefetch(&chunk_ranges(&pieces)).await;
             }
         }));
+    }
+
+    fn read_neighbours(&self, small_file: &ChunkRange) {
+        let Some(behind) = self.mounted.reader.neighbours(small_file) else { return };
+        let reader = Arc::clone(&self.mounted.reader);
+        self.mounted.shell.runtime.spawn(Box::pin(async move { reader.prefetch(&[behind]).await }));
     }
 
     /// Takes all of `data` or fails.

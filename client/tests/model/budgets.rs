@@ -77,6 +77,31 @@ fn a_read_of_many_parts_around_a_dead_member_takes_one_round_more() {
     });
 }
 
+#[test]
+fn small_files_that_are_read_in_a_row_are_loaded_ahead_and_a_single_one_brings_one_block() {
+    in_virtual_time(async {
+        let cluster = Cluster::new(14, 0);
+        let (writer, reader) = (mount(&cluster, "a").await, mount(&cluster, "b").await);
+        let mut files = Vec::new();
+        for name in 0..1000 {
+            files.push(create(&writer, &name.to_string()).await);
+        }
+        for (_, handle) in &files {
+            write_zeros(&writer, *handle, 0, PAGE).await.unwrap();
+        }
+        writer.sync_all().await.unwrap();
+        let mut waits_count = 0;
+        for (index, (inode, _)) in files.into_iter().enumerate() {
+            let handle = reader.open(inode, READ).await.unwrap();
+            assert!(index != 1 || reader.held_bytes() < 300 << 10, "{} bytes", reader.held_bytes());
+            let begun = Instant::now();
+            assert_eq!(reader.read(handle, 0, 4096).await.unwrap().concat(), [7; PAGE]);
+            waits_count += u32::from(!begun.elapsed().is_zero());
+        }
+        assert!((1..4).contains(&waits_count), "{waits_count} reads waited for the 16 blocks");
+    });
+}
+
 /// Files of many pieces are written, flushed and read from one end to the other by a mount that has room for few of them.
 #[test]
 fn what_a_mount_holds_stays_within_its_budget() {

@@ -3,7 +3,7 @@
 use super::NotLed;
 use super::attendance::OpenList;
 use super::known::Known;
-use super::leases::{BLOCKED_LANE, Lessor, Waited, lane_of};
+use super::leases::{BLOCKED_LANE, LISTED_MAX, Lessor, Waited, lane_of};
 use super::view::View;
 use crate::table::Table;
 use holdfast_common::{ChunkId, FileOffset, GroupId, Incarnation, InodeId, NodeId, SessionId, Term};
@@ -236,7 +236,9 @@ fn wait_for(is_ready: bool) -> Outcome {
 
 /// Answers with attributes, once nobody else holds data of their inodes back.
 fn look(leases: &mut Lessor<'_>, request: &ReadRequest, op: &Op, response: &mut ReadResponse) -> Outcome {
-    let (session, found) = (SessionId(request.session), find(leases.table, op, response));
+    // Each name beyond those that the grant lists would be looked up by itself.
+    let listed_max = if request.list_after.is_some() { LISTED_MAX } else { usize::MAX };
+    let (session, found) = (SessionId(request.session), find(leases.table, op, listed_max, response));
     let shown = response.attr.iter().chain(response.entries.iter().filter_map(|entry| entry.attr.as_ref()));
     let may = if matches!(op, Op::Open(open) if open.writes) { Lessor::may_change } else { Lessor::may_look };
     wait_for(shown.filter(|attr| !may(leases, session, InodeId(attr.inode))).count() == 0)?;
@@ -246,7 +248,7 @@ fn look(leases: &mut Lessor<'_>, request: &ReadRequest, op: &Op, response: &mut 
     found
 }
 
-fn find(table: &Table, op: &Op, response: &mut ReadResponse) -> Outcome {
+fn find(table: &Table, op: &Op, listed_max: usize, response: &mut ReadResponse) -> Outcome {
     match op {
         Op::Lookup(op) => response.attr = Some(table.lookup(InodeId(op.parent), &op.name)?),
         Op::GetAttr(op) => response.attr = Some(table.get_attr(InodeId(op.inode))?),
@@ -255,7 +257,7 @@ fn find(table: &Table, op: &Op, response: &mut ReadResponse) -> Outcome {
             response.walked = table.walk(InodeId(op.inode), &op.names);
         }
         Op::ReadDirectory(op) => {
-            let max_entries = usize::try_from(op.max_entries).unwrap_or(usize::MAX);
+            let max_entries = usize::try_from(op.max_entries).unwrap_or(usize::MAX).min(listed_max);
             let page = table.read_directory(InodeId(op.inode), op.after_cookie, max_entries, op.with_attributes)?;
             response.entries = page.entries;
             response.end_of_directory = page.end;

@@ -9,7 +9,7 @@ use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{Grant, Grants, Kind, ReadRequest};
 
 /// Names that one grant lists. With the longest names and largest maps they take half of a frame's header.
-const LISTED_MAX: usize = 512;
+pub(crate) const LISTED_MAX: usize = 512;
 
 impl Lessor<'_> {
     /// Leases on all that a question was about.

@@ -7,7 +7,8 @@ use crate::core::{mutating, reading};
 use crate::table::FEATURE_LEVEL;
 use holdfast_proto::lease::{Attach, Kept, Lock, LockAction, LockRequest, LockVerdict, Watch};
 use holdfast_proto::meta::{
-    Code, GetAttr, Grants, MutateRequest, Open, OpenSession, RaiseFeatureLevel, ReadRequest, mutation, read_request,
+    Code, GetAttr, Grants, MutateRequest, Open, OpenSession, RaiseFeatureLevel, ReadDirectory, ReadRequest, mutation,
+    read_request,
 };
 
 fn with_sessions<const COUNT: usize>() -> (Rig, [u64; COUNT]) {
@@ -75,6 +76,18 @@ fn a_change_waits_for_a_cache_until_it_is_dropped_or_has_lapsed_and_conflicts_ke
     obey(&mut rig, reader);
     rig.now_ms += LAPSE_MS;
     assert_eq!([reader, writer].map(|session| look(&mut rig, session, 1)), [Some(false), Some(true)]);
+}
+
+#[test]
+fn every_name_of_a_listing_comes_with_its_lease() {
+    let (mut rig, [session]) = with_sessions();
+    (0..=LISTED_MAX).for_each(|name| drop(rig.mutate(session, create(name.to_string().leak().as_bytes(), false))));
+    let all = ReadDirectory { inode: 1, max_entries: u32::MAX, ..ReadDirectory::default() };
+    let (op, list_after) = (Some(read_request::Op::ReadDirectory(all)), Some(0));
+    let request = ReadRequest { incarnation: 1, session, op, list_after, caches: true, ..ReadRequest::default() };
+    let page = reading::attempt(&mut rig.view(), &request, Ok(()), Waited::default()).unwrap();
+    assert_eq!((page.entries.len(), page.end_of_directory), (LISTED_MAX, false));
+    assert_eq!(page.grants.unwrap().grants.len(), LISTED_MAX + 1);
 }
 
 #[test]

@@ -14,9 +14,10 @@ use crate::world::World;
 /// Whether every replica has applied all that anybody has, and there are as many as there should be.
 pub(crate) fn replicas_agree(world: &World) -> bool {
     let last = world.truth.lock().log.last();
+    let stays_lone = world.plan.is_lone && !world.truth.lock().demands.grows;
     let applied = world.metanodes().filter_map(|node| world.role(node)).map(|role| role.applied());
     let replicas: Vec<LogIndex> = applied.filter(|applied| *applied > LogIndex::ZERO).collect();
-    let wanted_count = if world.plan.is_lone { 1 } else { METANODES.len() };
+    let wanted_count = if stays_lone { 1 } else { METANODES.len() };
     replicas.len() == wanted_count && replicas.iter().all(|applied| *applied == last)
 }
 
@@ -168,6 +169,7 @@ pub(crate) fn coverage(world: &World) -> Coverage {
     coverage.repacked_chunks = chunks.repacked;
     coverage.drained_disks = truth.drained;
     (coverage.moves, coverage.volmgr_changes) = (truth.moves, truth.volmgr_changes);
+    coverage.grown_tables = u64::from(truth.demands.grows);
     coverage.rebuilt_shards = truth.shards.rebuilt;
     (coverage.compared_shards, coverage.refused_puts) = (truth.shards.compared, truth.shards.refused);
     coverage.leader_changes = truth.leaders.iter().collect::<BTreeSet<_>>().len() as u64;

@@ -18,8 +18,9 @@ use crate::door::Door;
 use crate::machines::{CLIENTS, key_of};
 use crate::packet::{Packet, address_of};
 use crate::programs::{
-    Ask, Desk, Lines, audit, clear, clear_volumes, name_burnt_chunks, share, take_over, watch_names, work_on_drains,
-    work_on_files, work_on_names, work_on_tables, work_on_volmgrs, work_on_volumes, write_until_lost,
+    Ask, Desk, Lines, admit_third_metanode, audit, clear, clear_volumes, name_burnt_chunks, share, take_over,
+    watch_names, work_on_drains, work_on_files, work_on_names, work_on_tables, work_on_volmgrs, work_on_volumes,
+    write_until_lost,
 };
 use crate::role::{Moment, Role, Timer, Wish};
 use crate::sabotage::Sabotage;
@@ -169,6 +170,10 @@ async fn live(
     }
     if client == 0 && demands.moves {
         begin(desk(), |desk| work_on_tables(desk, operator(link)));
+    }
+    // Both, for one of them may go for good.
+    if demands.grows {
+        begin(desk(), |desk| admit_third_metanode(desk, operator(link)));
     }
     if client == 1 && demands.volmgrs {
         begin(desk(), |desk| work_on_volmgrs(desk, operator(link)));

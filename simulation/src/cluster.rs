@@ -88,11 +88,11 @@ fn set_up(disks: &BTreeMap<NodeId, SimulatedDisk>, random: &mut Random, demands:
         quota_bytes: demands.quota_bytes,
         ..CreateVolumeRequest::default()
     };
-    // A volume gets one replica while fewer than three metanodes take any.
+    // A volume has one replica while fewer than three metanodes take any. With a second one it can move.
     let others = if is_lone { &METANODES[1..] } else { &[] };
     others.iter().for_each(|node| manager.set_leaving(*node, true));
     let volume = manager.make_volume(Request::CreateVolume(volume));
-    others.iter().for_each(|node| manager.set_leaving(*node, false));
+    others.iter().take(1).for_each(|node| manager.set_leaving(*node, false));
     // These know nothing of the volume yet.
     for node in VOLMGRS.into_iter().skip(1).chain(demands.moves.then_some(SPARE)) {
         disks.get(&node).into_iter().for_each(|disk| format(disk, role_of(node)));
@@ -101,6 +101,9 @@ fn set_up(disks: &BTreeMap<NodeId, SimulatedDisk>, random: &mut Random, demands:
     }
     if demands.moves {
         make_log(SPARE, &secret, &disks[&SPARE]);
+        if is_lone {
+            manager.set_leaving(SPARE, true);
+        }
     }
     Registered {
         secret,

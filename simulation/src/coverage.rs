@@ -106,6 +106,8 @@ coverage! {
     appends,
     /// Metanodes that were to give their tables to others.
     moves,
+    /// Tables that began with one replica, and ended with three.
+    grown_tables,
     /// Changes of volume managers that came to their end.
     volmgr_changes,
     /// Volumes made beside the one that is worked on.

@@ -66,6 +66,8 @@ pub(crate) enum Request {
     Drain(NodeId),
     /// Others take its tables.
     ReplaceMetanode(NodeId),
+    /// A metanode that was to have no tables may get some.
+    AdmitMetanode(NodeId),
     ChangeVolmgrs(ChangeVolmgrsRequest),
     ListTasks,
     CancelTask(u64),

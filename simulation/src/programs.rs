@@ -13,7 +13,7 @@ mod volumes;
 pub(crate) use burnt::{Lines, name_burnt_chunks};
 pub(crate) use data::{audit, work_on_files};
 pub(crate) use drains::work_on_drains;
-pub(crate) use members::{work_on_tables, work_on_volmgrs};
+pub(crate) use members::{admit_third_metanode, work_on_tables, work_on_volmgrs};
 pub(crate) use names::{clear, watch_names, work_on_names};
 pub(crate) use sharing::share;
 pub(crate) use takeover::{take_over, write_until_lost};

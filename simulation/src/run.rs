@@ -73,6 +73,7 @@ fn live(seed: u64, options: Options) -> Report {
     }
     // As with leaders: no session would ever be expired. And an older copy is started among the three that a table was made on.
     demands.moves &= !plan.long && !matches!(plan.mishap, Some(Mishap::OlderCopy));
+    demands.grows = plan.is_lone && seed.is_multiple_of(2);
     let mut world = World::new(seed, Truth::new(CLIENTS, demands), (plan, FATE), Trace::new(options.shown));
     world.trace.note(0, || format!("{:?}", world.plan));
     world.truth.lock().shards.rotting = world.plan.rotting();

@@ -108,11 +108,16 @@ fn request_of(request: Request) -> Option<VolmgrRequest> {
         Request::ReplaceMetanode(node) => {
             Some(VolmgrRequest::ReplaceMetanode(ReplaceMetanodeRequest { node: node.0, by: 0, ..Default::default() }))
         }
+        Request::AdmitMetanode(node) => Some(label(node, false)),
         Request::ChangeVolmgrs(request) => Some(VolmgrRequest::ChangeVolmgrs(request)),
         Request::ListTasks => Some(VolmgrRequest::ListTasks),
         Request::CancelTask(task) => Some(VolmgrRequest::CancelTask(CancelTaskRequest { task })),
         _ => None,
     }
+}
+
+fn label(node: NodeId, is_leaving: bool) -> VolmgrRequest {
+    VolmgrRequest::LabelNode(LabelNodeRequest { node: node.0, leaving: Some(is_leaving), ..Default::default() })
 }
 
 fn response_of(response: VolmgrResponse) -> Response {
@@ -180,8 +185,7 @@ impl Setup {
 
     /// Says whether a metanode is to be given no tables.
     pub(crate) fn set_leaving(&mut self, node: NodeId, is_leaving: bool) {
-        let request = LabelNodeRequest { node: node.0, leaving: Some(is_leaving), ..LabelNodeRequest::default() };
-        self.call(VolmgrRequest::LabelNode(request));
+        self.call(label(node, is_leaving));
     }
 
     fn call(&mut self, request: VolmgrRequest) -> Response {
@@ -291,6 +295,11 @@ impl VolmgrRole {
     }
 
     fn beat(&mut self) {
+        self.wishes.push(Wish::Arm { timer: Timer::Beat, after: BEAT });
+        // One at a time: each failure passes a volume manager over, and late ones would keep it away from the leader for ever.
+        if self.asked.values().any(|asked| matches!(asked, Asked::Registration | Asked::Heartbeat)) {
+            return;
+        }
         let VolmgrIdentity { cluster, node, generation, .. } = self.identity;
         let (cluster, to) = (cluster.to_string(), self.identity.door.node());
         if self.registered {
@@ -303,7 +312,6 @@ impl VolmgrRole {
             let request = RegisterRequest { cluster, node: node.0, role, address, generation, ..Default::default() };
             self.ask(Asked::Registration, to, Box::new(Request::Register(request)), BEAT_TIMEOUT);
         }
-        self.wishes.push(Wish::Arm { timer: Timer::Beat, after: BEAT });
     }
 
     /// A start that registered with any volume manager is known to all that answer later: none may hear an older one.

@@ -25,6 +25,7 @@ const CLAIMS: &[Claim] = &claims![
     90 => a_mount_that_cannot_flush_ends_in_time_names_the_file_and_fails,
     300 => a_datanode_that_is_gone_for_good_is_replaced_and_then_two_others_may_die,
     240 => a_metanode_that_is_gone_for_good_is_replaced_and_then_each_other_may_die,
+    150 => a_volume_of_one_metanode_gets_two_more_and_then_the_first_may_die,
     200 => each_volume_manager_that_leads_may_die_and_one_that_is_gone_for_good_is_replaced,
     300 => two_datanodes_join_two_others_are_emptied_under_load_and_thrown_away_and_two_more_may_die,
 ];
@@ -306,6 +307,19 @@ fn a_metanode_that_is_gone_for_good_is_replaced_and_then_each_other_may_die(room
     wait_until_well(|| cluster.admin(&["status", "--json"]));
     let refused = cluster.admin(&["metanode", "replace", &hosts_of_table(&cluster).first().unwrap_or(&0).to_string()]);
     assert!(refused.stderr.contains("start one more first"), "{}", refused.describe());
+}
+
+fn a_volume_of_one_metanode_gets_two_more_and_then_the_first_may_die(room: &mut Room) {
+    room.drop_cluster();
+    let cluster = Cluster::start(&["--metanodes", "1"]);
+    assert!(cluster.admin_ok(&["status"]).contains("on one metanode only"));
+    let mut added = Vec::new();
+    under_load(&cluster, 14, |signal, reads| {
+        added.extend([cluster.add_metanode(), cluster.add_metanode()]);
+        wait::for_state("three metanodes are to have the table", seconds(60), || hosts_of_table(&cluster).len() == 3);
+        wait_until_well(|| cluster.admin(&["status", "--json"]));
+        kill_and_let_come_back(&cluster, &[("metanode", 0)], signal, reads);
+    });
 }
 
 /// Volume managers by index, with whether they lead.

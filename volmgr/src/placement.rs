@@ -200,26 +200,38 @@ pub(crate) struct TableCandidate {
     pub(crate) alive: bool,
 }
 
-/// Most replicas a table is made with.
-const TABLE_REPLICAS_MAX: usize = 3;
+/// Replicas of a table, once there are as many metanodes.
+pub(crate) const TABLE_REPLICAS_MAX: usize = 3;
 
-/// Chooses a table's metanodes: three if there are as many, else one; living ones first, then those on other hosts, then those
-/// with the fewest tables. Empty if a majority of them would be dead: such a table could not start.
+/// Chooses a table's metanodes: three if there are as many, else one. Empty if a majority of them would be dead: such a table
+/// could not start.
 #[must_use]
 pub(crate) fn place_table(candidates: &[TableCandidate]) -> Vec<NodeId> {
     let count = if candidates.len() >= TABLE_REPLICAS_MAX { TABLE_REPLICAS_MAX } else { candidates.len().min(1) };
-    let mut order: Vec<TableCandidate> = Vec::new();
-    for _ in 0..count {
-        let left = candidates.iter().filter(|candidate| !order.contains(candidate));
-        let neighbours = |host| order.iter().filter(|chosen| chosen.host == host).count();
-        let best = left.min_by_key(|c| (!c.alive, neighbours(c.host), c.tables_count, c.node));
-        order.extend(best);
-    }
-    let alive = order.iter().filter(|c| c.alive).count();
-    if alive * 2 <= order.len() {
+    let chosen = fill_up(Vec::new(), candidates, count);
+    let alive = chosen.iter().filter(|c| c.alive).count();
+    if alive * 2 <= chosen.len() {
         return Vec::new();
     }
-    order.into_iter().map(|c| c.node).collect()
+    chosen.into_iter().map(|c| c.node).collect()
+}
+
+/// Chooses three metanodes for a table that is on `present` alone, which stays. `None` unless it and two others are candidates.
+pub(crate) fn grow_table(present: NodeId, candidates: &[TableCandidate]) -> Option<Vec<NodeId>> {
+    let present = *candidates.iter().find(|c| c.node == present)?;
+    let chosen = fill_up(vec![present], candidates, TABLE_REPLICAS_MAX);
+    (chosen.len() == TABLE_REPLICAS_MAX).then(|| chosen.into_iter().map(|c| c.node).collect())
+}
+
+/// Adds candidates until `count` are chosen: living ones first, then those on other hosts, then those with the fewest tables.
+fn fill_up(mut chosen: Vec<TableCandidate>, candidates: &[TableCandidate], count: usize) -> Vec<TableCandidate> {
+    for _ in chosen.len()..count {
+        let left = candidates.iter().filter(|candidate| !chosen.contains(candidate));
+        let neighbours = |host| chosen.iter().filter(|other| other.host == host).count();
+        let best = left.min_by_key(|c| (!c.alive, neighbours(c.host), c.tables_count, c.node));
+        chosen.extend(best);
+    }
+    chosen
 }
 
 #[cfg(test)]

@@ -60,6 +60,7 @@ pub(super) fn problems_of(cluster: &Cluster, volumes: &[Volume], tasks: &[Task])
     let of_volume = |volume| of_volume(volume, &cluster.nodes, &healing);
     let mut problems: Vec<Problem> = volumes.iter().flat_map(of_volume).collect();
     problems.extend(of_healing(&healing));
+    problems.extend(of_lone(volumes));
     let held_back = tasks.iter().filter(|task| !task.held_back.is_empty() && !healing.paused);
     problems.extend(held_back.map(|task| problem(Grade::Mending, "held_back_task", sentence(task))));
     problems.extend(cluster.nodes.iter().filter(silent).map(|node| of_silent_node(node, volumes)));
@@ -104,6 +105,17 @@ fn of_replicas(volume: &Volume) -> Option<Problem> {
     let text =
         format!("volume '{name}': a metanode is getting its metadata; stop none of the others until that is done");
     volume.replicas_change.then(|| problem(Grade::Mending, "replicas_change", text))
+}
+
+fn of_lone(volumes: &[Volume]) -> Option<Problem> {
+    let is_lone = |volume: &&Volume| volume.state() == VolumeState::Active && volume.metanodes.len() == 1;
+    let subject = match volumes.iter().filter(is_lone).collect::<Vec<_>>()[..] {
+        [] => return None,
+        [volume] => format!("volume '{}'", volume.name),
+        ref lone => format!("{} volumes", lone.len()),
+    };
+    let text = format!("the metadata of {subject} is on one metanode only; it is copied as soon as three run");
+    Some(problem(Grade::Note, "lone_replica", text))
 }
 
 fn of_leader(volume: &Volume, nodes: &[Node]) -> Option<Problem> {
@@ -182,7 +194,12 @@ fn silent_metanodes(volume: &Volume, nodes: &[Node]) -> Vec<String> {
 }
 
 fn without_leader(volume: &Volume, nodes: &[Node]) -> String {
+    let silent = silent_metanodes(volume, nodes);
     match lost_majority(volume, nodes) {
+        // Those that are still getting the metadata do not vote.
+        None if volume.replicas_change && !silent.is_empty() => {
+            format!("its metanodes elect no leader; start {}", silent.join(" and "))
+        }
         None if volume.replicas_change => {
             "its metanodes elect no leader; if most of them lost their log, see 'holdfast volume recover --help'"
                 .to_owned()

@@ -105,6 +105,13 @@ fn a_lost_datanode_on_which_nothing_depends_any_more_is_mentioned_and_no_problem
 }
 
 #[test]
+fn metadata_without_a_copy_is_mentioned() {
+    let text = "The cluster is healthy: 3 metanodes, 6 datanodes and 1 volume.
+- the metadata of volume 'demo' is on one metanode only; it is copied as soon as three run";
+    assert_eq!(said(&after(|_, volume| volume.metanodes.truncate(1))), (text.to_owned(), 0));
+}
+
+#[test]
 fn what_keeps_healing_back_is_said_with_what_to_do() {
     let no_disk = after(|_, volume| {
         volume.open_slots = 1;
@@ -196,6 +203,11 @@ fn a_volume_without_a_leader_names_the_metanodes_to_start() {
         silence(cluster, 3, 5_000);
     });
     assert!(said(&electing).0.contains("its metanodes are electing a leader"));
+    let growing = after(|cluster, volume| {
+        (volume.leader_node, volume.replicas_change) = (0, true);
+        silence(cluster, 3, 5_000);
+    });
+    assert!(said(&growing).0.contains("elect no leader; start metanode 3 at 10.0.0.3:7402\n"));
     let is_worth_a_wait = |status: &Status| problems::is_electing(&status.cluster, &status.volumes);
     assert_eq!([&headless, &electing, &healthy()].map(is_worth_a_wait), [false, true, false]);
 }

@@ -458,6 +458,10 @@ impl<A> Requests<A> {
         }
     }
 
+    pub(crate) fn replicas_count(&self) -> usize {
+        self.replicas.len()
+    }
+
     /// Turns to the next replica, unless somebody else already turned away from `failed`.
     fn turn_from(&mut self, failed: SocketAddr, members: &Members) {
         if self.address(members) == Some(failed) {

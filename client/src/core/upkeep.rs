@@ -146,6 +146,8 @@ impl Core {
         let op = KeepAlive { released, attach: attach.is_some(), open, attach_term, unreached_disks };
         let asker = Asker::KeepAlive { sent: self.now, attach: attach.is_some() };
         self.keep_alive_at = self.now + KEEP_ALIVE_INTERVAL;
+        // The table may get more. Once the only known one has failed, the volume manager may be gone with it.
+        self.out.ask_volmgr |= self.requests.replicas_count() == 1;
         self.keep_alive = Some(self.ask(read_request::Op::KeepAlive(op), asker));
     }
 

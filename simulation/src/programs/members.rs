@@ -8,6 +8,16 @@ use crate::packet::{Request, Response};
 
 /// Longest pause between two changes: some come before the last one is over.
 const REST_MS_MAX: u64 = 6_000;
+/// Latest moment at which the third metanode comes.
+const ADMISSION_MS_MAX: u64 = 20_000;
+
+/// Lets a third metanode take tables, so that those of one replica grow.
+pub(crate) async fn admit_third_metanode(mut desk: Desk, ask: Ask) {
+    desk.pause(ADMISSION_MS_MAX).await;
+    while ask(Request::AdmitMetanode(METANODES[2])).await.is_err() {
+        desk.pause(REST_MS_MAX).await;
+    }
+}
 
 /// Has metanodes give their tables to others until the programs are to stop. What is under way then goes on.
 pub(crate) async fn work_on_tables(mut desk: Desk, ask: Ask) {

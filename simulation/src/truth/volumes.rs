@@ -26,6 +26,8 @@ pub(crate) struct Demands {
     pub(crate) short_segments: bool,
     /// Tables change their metanodes.
     pub(crate) moves: bool,
+    /// The table begins with one replica, and a third metanode comes.
+    pub(crate) grows: bool,
     /// There are three volume managers, of which one or all keep the state.
     pub(crate) volmgrs: bool,
 }
@@ -41,6 +43,7 @@ impl Demands {
             asks_before_silence: random.chance(60),
             short_segments: random.one_in(12),
             moves: false,
+            grows: false,
             volmgrs: false,
         }
         .with_grace(random)

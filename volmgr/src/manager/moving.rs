@@ -8,17 +8,17 @@ use holdfast_proto::control::{ReplaceMetanodeRequest, Role, TableReport, VolumeS
 
 use super::{Denial, Manager, Now, Sabotage, View};
 use crate::loss::patience_ms;
-use crate::placement::TableCandidate;
+use crate::placement::{TABLE_REPLICAS_MAX, TableCandidate, grow_table};
 use crate::state::{ClusterState, Refusal, VolumeInfo};
 
-/// Most tables that move at once for balance: each is read and sent as a whole.
+/// Most tables that move at once for balance, or to get more replicas: each is read and sent as a whole.
 const MOVES_MAX: usize = 4;
 
 /// Metanodes that know a plan to be carried out, by table.
 #[derive(Debug, Default)]
 pub(super) struct Settled {
     of: BTreeMap<(VolumeId, Incarnation), (u64, BTreeSet<NodeId>)>,
-    /// No table was moving, and all metanodes had their part, when the state had this entry and no later one.
+    /// No table was moving or could grow, and all metanodes had their part, when the state had this entry and no later one.
     still: Option<LogIndex>,
     /// No table was moving at this revision of the state.
     unmoved: Option<u64>,
@@ -124,7 +124,7 @@ impl Manager {
         let is_alive = |id: NodeId| self.liveness.is_heard(now.ms(), id);
         let (name, wanted) = (&info.name, info.replicas.wanted());
         let living_count = wanted.iter().filter(|id| is_alive(**id)).count();
-        if 2 * living_count <= wanted.len() {
+        if 2 * living_count <= wanted.len() && !self.is_led_alone(now, id, info) {
             return Err(Denial::busy(format!(
                 "only {living_count} of {} metanodes of volume '{name}' are alive, and nothing was changed; its metadata can move when more than half are",
                 wanted.len()
@@ -146,13 +146,8 @@ impl Manager {
             )));
         };
         next.tables_count += 1;
-        let others = wanted.iter().filter(|id| **id != from).map(|id| id.0);
-        Ok(MoveTable {
-            volume: id.0,
-            incarnation: info.incarnation.0,
-            plan: info.replicas.plan_number(),
-            replicas: others.chain([next.node.0]).collect(),
-        })
+        let others = wanted.iter().filter(|id| **id != from).copied();
+        Ok(move_to(id, info, others.chain([next.node])))
     }
 
     /// Time after which a metanode that is silent is replaced; `None` while so many are that it is taken for nobody's loss, or healing is paused.
@@ -166,8 +161,8 @@ impl Manager {
         (!is_held_back).then(|| patience_ms.saturating_sub(self.liveness.silent_ms(now_ms, node)))
     }
 
-    /// A move that nobody asked for: of a table of which a metanode is lost, or leaves, else one that evens out how many each has. `heard` is the node whose
-    /// heartbeat came: the leader's own are one after another, so that no two moves are planned at once.
+    /// A move that nobody asked for: of a table of which a metanode is lost, or leaves, else of one that has too few replicas, else one that
+    /// evens out how many each has. `heard` is the node whose heartbeat came: the leader's own are one after another, so that no two moves are planned at once.
     pub(super) fn due_move(&mut self, now: Now, state: &ClusterState, heard: NodeId) -> Option<MoveTable> {
         if heard != self.me {
             return None;
@@ -188,47 +183,95 @@ impl Manager {
         // One that cannot move must not keep the others.
         let moved =
             wounded.find_map(|(id, info, lost)| self.plan_move(now, &hosts, (id, info), lost, &mut candidates).ok());
-        if moved.is_some() {
+        if moved.is_some() || self.settled.still == Some(self.applied) || state.healing().paused {
             return moved;
         }
-        if self.settled.still == Some(self.applied) {
+        self.due_growth(now, state, &candidates).or_else(|| self.due_balance(now, state, &hosts, candidates))
+    }
+
+    /// Whether a table says that it has a leader, and that one is heard.
+    pub(super) fn is_led(&self, now: Now, id: VolumeId, info: &VolumeInfo) -> bool {
+        let last = self.tables.get(&(id, info.incarnation));
+        last.is_some_and(|last| last.report.leader && self.liveness.is_heard(now.ms(), last.node))
+    }
+
+    /// Whether a table grows, and its first replica is still its only voter. It needs none of the others that are wanted.
+    pub(super) fn is_led_alone(&self, now: Now, id: VolumeId, info: &VolumeInfo) -> bool {
+        let voters =
+            info.replicas.hosts_in_any_order().filter(|node| self.digests.takes_part(id, info, *node) == Some(true));
+        self.is_growing(now, id, info) && voters.count() <= 1
+    }
+
+    fn is_growing(&self, now: Now, id: VolumeId, info: &VolumeInfo) -> bool {
+        info.replicas.founders().len() == 1 && !self.settled.is_whole(id, info) && self.is_led(now, id, info)
+    }
+
+    /// Two more replicas for a table that was made when there were fewer than three metanodes.
+    fn due_growth(&self, now: Now, state: &ClusterState, candidates: &[TableCandidate]) -> Option<MoveTable> {
+        if tables_of(state).filter(|(id, info)| self.is_growing(now, *id, info)).count() >= MOVES_MAX {
             return None;
         }
+        let lone = tables_of(state).filter(|(_, info)| may_grow(info, candidates));
+        lone.filter(|(id, info)| self.is_led(now, *id, info)).find_map(|(id, info)| {
+            let may = |c: &&TableCandidate| {
+                self.liveness.is_heard(now.ms(), c.node) && !info.replicas.dropping().contains(&c.node)
+            };
+            let free: Vec<TableCandidate> = candidates.iter().filter(may).copied().collect();
+            Some(move_to(id, info, grow_table(*info.replicas.wanted().first()?, &free)?))
+        })
+    }
+
+    /// A move from the metanode with the most tables to that with the fewest.
+    fn due_balance(
+        &mut self,
+        now: Now,
+        state: &ClusterState,
+        hosts: &BTreeMap<NodeId, NodeId>,
+        mut candidates: Vec<TableCandidate>,
+    ) -> Option<MoveTable> {
         let moving_count = tables_of(state).filter(|(_, info)| info.replicas.is_moving()).count();
-        if state.healing().paused || moving_count >= MOVES_MAX {
+        if moving_count >= MOVES_MAX {
             return None;
         }
-        let tables = state.tables_per_node();
-        let count = |node: &NodeId| tables.get(node).copied().unwrap_or(0);
-        let all = || {
-            let there = state.nodes_of(Role::Metanode).filter(|(_, known)| !known.removed && !known.leaving);
-            there.map(|(id, _)| id)
-        };
-        let (most, fewest) = (all().max_by_key(|id| (count(id), *id))?, all().min_by_key(|id| (count(id), *id))?);
+        let counts = candidates.iter().map(|candidate| (candidate.tables_count, candidate.node));
+        let ((most_count, most), (fewest_count, fewest)) = (counts.clone().max()?, counts.min()?);
         // One less than the other is even enough, and so nothing goes back and forth.
-        if count(&most) < count(&fewest) + 2 {
-            self.settled.still = (moving_count == 0).then_some(self.applied);
+        if most_count < fewest_count + 2 {
+            let is_still = moving_count == 0 && !tables_of(state).any(|(_, info)| may_grow(info, &candidates));
+            self.settled.still = is_still.then_some(self.applied);
             return None;
         }
-        if !all().all(|id| self.liveness.is_heard(now.ms(), id)) {
+        if !candidates.iter().all(|candidate| self.liveness.is_heard(now.ms(), candidate.node)) {
             return None;
         }
         let moves = |info: &VolumeInfo| {
             let replicas = &info.replicas;
             replicas.wanted().contains(&most)
+                && !may_grow(info, &candidates)
                 && !replicas.has(fewest)
                 && !replicas.dropping().contains(&fewest)
-                && neighbours(&hosts, info, most, fewest) <= neighbours(&hosts, info, most, most)
+                && neighbours(hosts, info, most, fewest) <= neighbours(hosts, info, most, most)
         };
         let (id, info) = tables_of(state).find(|(_, info)| info.state == VolumeState::Active && moves(info))?;
         candidates.retain(|candidate| candidate.node == fewest);
-        self.plan_move(now, &hosts, (id, info), most, &mut candidates).ok()
+        self.plan_move(now, hosts, (id, info), most, &mut candidates).ok()
     }
 }
 
 /// Volumes whose tables are wanted.
 pub(super) fn tables_of(state: &ClusterState) -> impl Iterator<Item = (VolumeId, &VolumeInfo)> {
     state.volumes().iter().filter(|(_, info)| info.state != VolumeState::Deleting).map(|(id, info)| (*id, info))
+}
+
+/// Whether a table has one replica, and there are metanodes for three.
+fn may_grow(info: &VolumeInfo, candidates: &[TableCandidate]) -> bool {
+    info.state == VolumeState::Active && info.replicas.wanted().len() == 1 && candidates.len() >= TABLE_REPLICAS_MAX
+}
+
+/// The entry that wants a table on these metanodes.
+fn move_to(id: VolumeId, info: &VolumeInfo, nodes: impl IntoIterator<Item = NodeId>) -> MoveTable {
+    let replicas = nodes.into_iter().map(|node| node.0).collect();
+    MoveTable { volume: id.0, incarnation: info.incarnation.0, plan: info.replicas.plan_number(), replicas }
 }
 
 /// Replicas of a table, but for the one that leaves, on the host of a metanode.

@@ -28,14 +28,12 @@ impl Manager {
         if self.liveness.is_alive(now.ms(), node) {
             return Err(Denial::busy(format!("metanode {node} has not been silent for long: a copy of it may run")));
         }
-        let is_led_elsewhere = |id: VolumeId, info: &VolumeInfo| {
-            self.tables
-                .get(&(id, info.incarnation))
-                .is_some_and(|last| last.report.leader && self.liveness.is_heard(now.ms(), last.node))
+        let goes_on = |id: VolumeId, info: &VolumeInfo| {
+            self.is_led(now, id, info)
+                && (self.has_majority_without(now, id, info, node) || self.is_led_alone(now, id, info))
         };
         let mut hosted = tables_of(state).filter(|(_, info)| info.replicas.has(node) && !request.force);
-        match hosted.find(|(id, info)| !is_led_elsewhere(*id, info) || !self.has_majority_without(now, *id, info, node))
-        {
+        match hosted.find(|(id, info)| !goes_on(*id, info)) {
             None => Ok(RenewNode { node: node.0, generation: request.generation }),
             Some((_, VolumeInfo { name, .. })) => Err(Denial::busy(format!(
                 "volume '{name}' does not go on without this log: start its other metanodes, or put the log back; if they are lost too, see 'holdfast volume recover --help'"

@@ -48,6 +48,17 @@ fn a_mount_stands_when_session_groups_and_addresses_are_known() {
 }
 
 #[test]
+fn a_mount_that_knows_one_replica_keeps_asking_for_more() {
+    for (count, asks) in [(1, true), (3, false)] {
+        let mut bench = Bench::with(Settings { replicas: (1..=count).map(NodeId).collect(), ..settings() });
+        bench.step(effects::Input::Endpoints(Vec::new()));
+        let before = bench.volmgr_asked;
+        bench.later(3 * SECOND);
+        assert_eq!(bench.volmgr_asked > before, asks);
+    }
+}
+
+#[test]
 fn a_refused_mount_is_told_and_not_tried_again_at_once() {
     for refused in ["OpenSession", "GetGroups", "GetNodes"] {
         let mut bench = Bench::unmounted(settings());

@@ -1,7 +1,7 @@
 //! Tables that change their metanodes.
 
 use holdfast_common::{NodeId, ReplicaId};
-use holdfast_proto::control::{LabelNodeRequest, ReplaceMetanodeRequest};
+use holdfast_proto::control::{LabelNodeRequest, RenewRequest, ReplaceMetanodeRequest};
 
 use super::*;
 
@@ -213,4 +213,48 @@ fn a_metanode_that_leaves_gets_no_tables_back_until_it_is_wanted_again() {
     assert_eq!(settle(&mut rig), 0);
     label(&mut rig, false);
     assert!(settle(&mut rig) > 0, "it gets its part again");
+}
+
+#[test]
+fn tables_of_one_replica_get_three_when_three_metanodes_are_heard_and_a_few_at_a_time() {
+    let mut rig = Rig::new(Sabotage::None);
+    let first = rig.register(Role::Metanode, 1, 1, 0).unwrap();
+    (4..=9).for_each(|port| drop(rig.register(Role::Datanode, port, 1, 0).unwrap()));
+    for name in ["a", "b", "c", "d", "e"] {
+        let request = CreateVolumeRequest { name: name.into(), data_shards: 4, parity_shards: 2, ..Default::default() };
+        rig.ask(VolmgrRequest::CreateVolume(request));
+    }
+    rig.report(std::slice::from_ref(&first), true);
+    let counts = |rig: &Rig| wanted(rig).iter().map(Vec::len).collect::<Vec<_>>();
+    let second = rig.register(Role::Metanode, 2, 1, 0).unwrap();
+    let third = rig.register(Role::Metanode, 3, 1, 0).unwrap();
+    rig.pass(5_000);
+    live(&mut rig, &[&first, &second], 5_000);
+    assert_eq!(counts(&rig), [1; 5], "the third one is silent");
+
+    let all = [&first, &second, &third];
+    live(&mut rig, &all, 5_000);
+    assert_eq!(counts(&rig), [3, 3, 3, 3, 1]);
+    let order = rig.beat(heartbeat(&third)).unwrap().tables.remove(0);
+    assert_eq!((order.founders, order.voters), (vec![first.node], all.map(|node| node.node).to_vec()));
+    let arrived = Volume { volume: order.volume, ..Volume::default() };
+    [&first, &third].iter().for_each(|node| drop(rig.beat(knows(&arrived, node, 1)).unwrap()));
+    live(&mut rig, &all, 1_000);
+    assert_eq!(counts(&rig), [3; 5]);
+}
+
+#[test]
+fn a_table_that_grows_does_without_its_new_metanodes_if_they_are_lost_before_they_vote() {
+    let mut rig = Rig::new(Sabotage::None);
+    let first = rig.register(Role::Metanode, 1, 1, 0).unwrap();
+    (4..=9).for_each(|port| drop(rig.register(Role::Datanode, port, 1, 0).unwrap()));
+    rig.active(std::slice::from_ref(&first));
+    let lost = [2, 3].map(|port| rig.register(Role::Metanode, port, 1, 0).unwrap());
+    live(&mut rig, &[&first, &lost[0], &lost[1]], 1_000);
+    live(&mut rig, &[&first], 10_000);
+    let renew = RenewRequest { cluster: CLUSTER.to_string(), node: lost[0].node, generation: 2, ..Default::default() };
+    rig.call(VolmgrRequest::Renew(renew)).unwrap();
+    let others = [10, 11].map(|port| rig.register(Role::Metanode, port, 1, 0).unwrap());
+    lost.iter().for_each(|node| drop(rig.call(replace(node.node)).unwrap()));
+    assert_eq!(wanted(&rig), [[first.node, others[0].node, others[1].node]]);
 }

@@ -51,6 +51,16 @@ impl Members {
         plan.number > 0 && *self == Self { voters: plan.voters.clone(), plan: plan.number, ..Self::default() }
     }
 
+    /// Whether raft-rs takes them: nobody is named twice, and nobody follows or leaves a group that has no voters.
+    pub(crate) fn are_possible(&self) -> bool {
+        let are_distinct = |voters: &[ReplicaId]| {
+            let all = [voters, &self.learners].concat();
+            sorted(&all).len() == all.len() && !all.contains(&ReplicaId(0))
+        };
+        let is_headless = self.voters.is_empty() && !(self.outgoing.is_empty() && self.learners.is_empty());
+        are_distinct(&self.voters) && are_distinct(&self.outgoing) && !is_headless
+    }
+
     /// All that vote, former ones too.
     pub(crate) fn all_voters(&self) -> BTreeSet<ReplicaId> {
         self.voters.iter().chain(&self.outgoing).copied().collect()
@@ -161,6 +171,16 @@ mod tests {
 
     fn founded(by: &[u64]) -> Members {
         Members { voters: ids(by), ..Members::default() }
+    }
+
+    #[test]
+    fn members_that_raft_would_refuse_are_impossible() {
+        let are_possible = |voters: &[u64], outgoing: &[u64], learners: &[u64]| {
+            Members { voters: ids(voters), outgoing: ids(outgoing), learners: ids(learners), plan: 1 }.are_possible()
+        };
+        assert!(are_possible(&[1, 2], &[1], &[3]));
+        assert!(!are_possible(&[], &[], &[3]) && !are_possible(&[], &[1], &[]) && !are_possible(&[0], &[], &[]));
+        assert!(!are_possible(&[1, 1], &[], &[]) && !are_possible(&[1], &[], &[1]) && !are_possible(&[1], &[2], &[2]));
     }
 
     /// Carries a plan out as raft does, and says who was a voter after each step, and who led.

@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut};
 use holdfast_common::checksum::{append_crc32c, crc32c_append, strip_crc32c};
 use holdfast_common::{LogIndex, RaftGroupId, ReplicaId, Term};
 
-use crate::log::record::SnapshotMark;
+use crate::log::record::{NUMBER_MAX, SnapshotMark};
 use crate::machine::{Broken, Snapshot, StateMachine};
 use crate::members::Members;
 use crate::reserve::Reserve;
@@ -52,7 +52,8 @@ pub(crate) fn name(group: RaftGroupId, file: u64) -> String {
 /// Group and number of a file name.
 pub(crate) fn parse_name(name: &str) -> Option<(RaftGroupId, u64)> {
     let (group, file) = name.strip_suffix(".snap")?.split_once('-')?;
-    Some((RaftGroupId(u64::from_str_radix(group, 16).ok()?), u64::from_str_radix(file, 16).ok()?))
+    let file = u64::from_str_radix(file, 16).ok().filter(|file| *file <= NUMBER_MAX)?;
+    Some((RaftGroupId(u64::from_str_radix(group, 16).ok()?), file))
 }
 
 impl SnapshotHeader {

@@ -15,6 +15,7 @@ const FOUND: &[(&str, u64, &str)] = &[
     ("consensus-FreeingRefused", 0, "what frees is refused"),
     ("consensus-InstalledEntriesKept", 324, "contradicts its snapshot"),
     ("consensus-LeaseOutlivesPatience", 628, "never had the names"),
+    ("consensus-LoneLeaseKept", 137, "all replicas agree"),
     ("consensus-MissingLogMade", 1, "serves without the log that it had"),
     ("consensus-NeededSegmentsRecycled", 0, "the log contradicts itself"),
     ("consensus-ReadsWithoutQuorum", 79, "never had the names"),
@@ -105,7 +106,6 @@ const FOUND: &[(&str, u64, &str)] = &[
 /// Names of rules that no seed finds broken, each with the reason.
 const NOT_FOUND: &[(&str, &str)] = &[
     ("consensus-HandedOverUnderLease", "a read would have to come in the second in which two have a lease"),
-    ("consensus-LoneLeaseKept", "a lone voter gets no lasting company"),
     ("consensus-LeaseKeptAsleep", "a table with sessions does not sleep, and nobody reads the others"),
     ("consensus-WokenVotesAtOnce", "a table with sessions does not sleep, and nobody reads the others"),
     ("consensus-RestartedVotesAtOnce", "a read would have to come in the second in which there are two leaders"),

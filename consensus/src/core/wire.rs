@@ -8,7 +8,7 @@ use raft::eraftpb::{
     Message, MessageType,
 };
 
-use crate::log::record::{HardState as LoggedHardState, LogEntry};
+use crate::log::record::{HardState as LoggedHardState, LogEntry, NUMBER_MAX};
 use crate::members::{Members, Part};
 
 /// Entry type of commands, as logged.
@@ -101,7 +101,7 @@ pub(crate) fn encode(message: &Message) -> Bytes {
 pub(crate) fn decode(from: u64, to: ReplicaId, bytes: &Bytes) -> Option<Message> {
     let message = Message::parse_from_carllerche_bytes(bytes).ok()?;
     let is_for_us = ReplicaId(message.from).node() == NodeId(from) && message.to == to.0;
-    (is_for_us && message.term > 0 && plausible(&message)).then_some(message)
+    (is_for_us && (1..=NUMBER_MAX).contains(&message.term) && plausible(&message)).then_some(message)
 }
 
 /// Forwarded proposals and reads are never sent, and local messages have no business on a network.
@@ -118,7 +118,9 @@ fn plausible(message: &Message) -> bool {
             let metadata = message.get_snapshot().get_metadata();
             let conf = metadata.get_conf_state();
             let is_known = conf.learners_next.is_empty() && !conf.auto_leave;
-            metadata.index > 0 && metadata.term > 0 && !conf.voters.is_empty() && is_known
+            [metadata.index, metadata.term].iter().all(|number| (1..=NUMBER_MAX).contains(number))
+                && !conf.voters.is_empty()
+                && is_known
         }
         MessageType::MsgAppendResponse
         | MessageType::MsgRequestVoteResponse

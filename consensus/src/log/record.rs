@@ -85,6 +85,8 @@ const ENTRIES: u8 = 4;
 const CARRY: u8 = 5;
 const CHANGED_GROUP: u8 = 6;
 
+/// No index, current term or number of a file gets beyond it.
+pub(crate) const NUMBER_MAX: u64 = 1 << 62;
 /// Bytes an entry takes beside its data.
 pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 13;
 
@@ -103,6 +105,19 @@ impl Record {
             | Self::Entries(group, _)
             | Self::Carry(group, ..) => *group,
         }
+    }
+
+    /// Whether all that is counted on from its numbers stays far from an overflow, and a group can have its members.
+    pub(crate) fn is_possible(&self) -> bool {
+        let of_hard = |hard: &HardState| hard.term.0.max(hard.commit.0);
+        let highest = match self {
+            Self::Group(_, state) if !state.members.are_possible() => return false,
+            Self::Group(_, GroupState { hard, snapshot, .. }) => of_hard(hard).max(snapshot.index.0).max(snapshot.file),
+            Self::Drop(_) => 0,
+            Self::Hard(_, hard) => of_hard(hard),
+            Self::Entries(_, entries) | Self::Carry(_, entries, _) => entries.last().map_or(0, |entry| entry.index.0),
+        };
+        highest <= NUMBER_MAX
     }
 
     /// Upper bound of the bytes that [`Self::encode`] adds.

@@ -222,7 +222,8 @@ fn read(disk: &dyn Directory, segment: u64) -> io::Result<Bytes> {
 }
 
 fn batch_records(segment: u64, bytes: &Bytes, batch: &Batch) -> Result<Vec<Record>, RecoveryError> {
-    records(bytes, batch).map_err(|_| RecoveryError::Damaged { segment, what: "a batch that holds no records" })
+    let found = records(bytes, batch).ok().filter(|records| records.iter().all(Record::is_possible));
+    found.ok_or(RecoveryError::Damaged { segment, what: "a batch that holds no records" })
 }
 
 /// All segments with their sizes; and the numbers of those that nothing is left of, which may have held anything. A header says nothing that is

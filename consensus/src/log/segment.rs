@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::batch::SegmentHeader;
+use super::record::NUMBER_MAX;
 use holdfast_storage::{Directory, DiskFile, is_no_space, is_out_of_descriptors};
 
 /// Name of a file that is no segment yet.
@@ -20,7 +21,7 @@ pub(crate) fn name(segment: u64) -> String {
 /// The segment a file name stands for.
 pub(crate) fn parse_name(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(".log").filter(|digits| digits.len() == 16)?;
-    u64::from_str_radix(digits, 16).ok()
+    u64::from_str_radix(digits, 16).ok().filter(|segment| *segment <= NUMBER_MAX)
 }
 
 /// A segment to make.

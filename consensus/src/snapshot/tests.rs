@@ -118,6 +118,7 @@ fn any_flipped_bit_and_any_other_length_is_refused() {
 #[test]
 fn names_read_back() {
     assert_eq!(parse_name(&name(RaftGroupId(7), 255)), Some((RaftGroupId(7), 255)));
+    assert_eq!(parse_name(&name(RaftGroupId(7), u64::MAX)), None, "no file could follow it");
     for foreign in ["incoming-n1", "7.snap", "x-1.snap", ""] {
         assert_eq!(parse_name(foreign), None, "{foreign}");
     }

@@ -217,7 +217,10 @@ pub(super) fn decode(bytes: &[u8], disk: DiskId) -> Option<Checkpoint> {
         }
         index.bury(at, grave);
     }
-    fields.is_empty().then_some(Checkpoint { index, durable_sequence, next_sequence, next_segment })
+    // A drained segment is used again, whatever is said to live in it.
+    let mut drained = index.segments.values().filter(|segment| segment.phase == Phase::Drained);
+    let is_possible = drained.all(|segment| segment.kind == SegmentKind::Small && segment.live_bytes == 0);
+    (is_possible && fields.is_empty()).then_some(Checkpoint { index, durable_sequence, next_sequence, next_segment })
 }
 
 fn decode_segments(fields: &mut FieldReader<'_>, index: &mut Index) -> Option<Vec<(u32, Grave)>> {
@@ -295,7 +298,9 @@ fn decode_shards(fields: &mut FieldReader<'_>, index: &mut Index) -> Option<()> 
 fn decode_tombstones(fields: &mut FieldReader<'_>, index: &mut Index) -> Option<()> {
     for _ in 0..fields.u64()? {
         let version = fields.u64()?;
-        let at = location(fields, index)?;
+        // Its bytes are what keeps its segment, and only a small one is kept so.
+        let is_possible = |at: &Location| at.bytes > 0 && index.segments[&at.segment].kind == SegmentKind::Small;
+        let at = location(fields, index).filter(is_possible)?;
         let volume = volume(fields)?;
         let targets: Option<Vec<Target>> = (0..fields.u32()?).map(|_| target(fields)).collect();
         index.apply_tombstone(volume, &targets?, version, at);

@@ -3,10 +3,11 @@
 use holdfast_storage::SimulatedDisk;
 
 use super::checkpoint;
+use super::index::{Location, Phase};
 use super::record::{Body, DecodeError, Place, decode, encode};
 use super::recover::OpenReport;
 use super::segment::{SegmentHeader, SegmentKind, file_name, write_header};
-use super::tests::{DISK, SMALL, alone, fresh, options, payload, put_one, read};
+use super::tests::{BULK, DISK, SMALL, alone, commit_one, delete, fresh, key, options, payload, put_one, read};
 use super::types::ShardError;
 use super::{Index, SegmentState, Store};
 
@@ -128,5 +129,25 @@ fn a_checkpoint_that_makes_a_shard_longer_is_not_used_or_makes_it_damaged() {
         assert_eq!(report.checkpoint_used, is_record_longer);
         let refused = read(&store.reader(), 1, 1, SMALL + 4096).unwrap_err();
         assert_eq!(matches!(refused, ShardError::Corrupt), is_record_longer, "{refused:?}");
+    }
+}
+
+#[test]
+fn a_checkpoint_by_which_a_record_would_outlive_its_segment_is_none() {
+    let (_disk, mut store) = fresh();
+    [SMALL, BULK, SMALL].into_iter().zip(1..).for_each(|(length, chunk)| put_one(&mut store, chunk, length));
+    commit_one(&mut store, delete(&[3])).unwrap();
+    let index = store.shared.state.read().index.clone();
+    let decodes = |index: &Index| checkpoint::decode(&checkpoint::encode(index, DISK, 8, 9, 9), DISK).is_some();
+    assert!(decodes(&index));
+    let [small, bulk] = [1, 2].map(|chunk| index.get(&key(chunk)).unwrap().at);
+    let mut drained = index.clone();
+    drained.segment_mut(small.segment).phase = Phase::Drained;
+    assert!(!decodes(&drained));
+    let version = *index.tombstone_records.keys().next().unwrap();
+    for at in [bulk, Location { bytes: 0, ..small }] {
+        let mut moved = index.clone();
+        moved.tombstone_records.get_mut(&version).unwrap().at = at;
+        assert!(!decodes(&moved), "{at:?}");
     }
 }

@@ -32,3 +32,16 @@ fn a_last_batch_that_names_a_place_outside_the_log_is_damage() {
         assert!(!is_taken(Position { segment, offset }, header.segment), "{segment} {offset}");
     }
 }
+
+#[test]
+fn an_index_or_term_that_no_log_reaches_is_damage() {
+    let hard = HardState { term: Term(u64::MAX), vote: 1, commit: LogIndex::ZERO };
+    for forged in [state(u64::MAX), entries(u64::MAX - 1, 1), Record::Hard(RaftGroupId(7), hard)] {
+        let disk = SimulatedDisk::default();
+        let (log, _) = open(&disk).unwrap();
+        let Current { header, offset, file, .. } = &log.current;
+        let batch = header.encode_batch(*offset, Position::default(), header.segment, &[state(0), forged]);
+        file.write_at((*offset).into(), &batch).unwrap();
+        assert!(matches!(open(&disk), Err(RecoveryError::Damaged { .. })));
+    }
+}

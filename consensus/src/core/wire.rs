@@ -108,8 +108,10 @@ pub(crate) fn decode(from: u64, to: ReplicaId, bytes: &Bytes) -> Option<Message>
 fn plausible(message: &Message) -> bool {
     match message.get_msg_type() {
         MessageType::MsgAppend => {
-            let next = message.index.saturating_add(1);
-            message.entries.iter().zip(next..).all(|(entry, index)| entry.index == index && entry.term > 0)
+            let follows = |(entry, index): (&Entry, u64)| {
+                entry.index == index && index <= NUMBER_MAX && (1..=NUMBER_MAX).contains(&entry.term)
+            };
+            message.index <= NUMBER_MAX && message.entries.iter().zip(message.index + 1..).all(follows)
         }
         MessageType::MsgRequestPreVote => message.context.is_empty(),
         // Of whom a leader hands over to: he is heard at once.
@@ -120,6 +122,7 @@ fn plausible(message: &Message) -> bool {
             let is_known = conf.learners_next.is_empty() && !conf.auto_leave;
             [metadata.index, metadata.term].iter().all(|number| (1..=NUMBER_MAX).contains(number))
                 && !conf.voters.is_empty()
+                && members(conf, 0).are_possible()
                 && is_known
         }
         MessageType::MsgAppendResponse
@@ -137,5 +140,40 @@ fn plausible(message: &Message) -> bool {
         | MessageType::MsgTransferLeader
         | MessageType::MsgReadIndex
         | MessageType::MsgReadIndexResp => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn append(before: u64, index: u64, term: u64) -> Message {
+        let entries = vec![Entry { index, term, ..Entry::default() }].into();
+        Message { msg_type: MessageType::MsgAppend, index: before, entries, ..Message::default() }
+    }
+
+    fn snapshot(voters: &[u64], learners: &[u64]) -> Message {
+        let mut message = Message { msg_type: MessageType::MsgSnapshot, ..Message::default() };
+        let metadata = message.mut_snapshot().mut_metadata();
+        (metadata.index, metadata.term) = (1, 1);
+        metadata.set_conf_state((voters.to_vec(), learners.to_vec()).into());
+        message
+    }
+
+    #[test]
+    fn entries_that_the_log_would_take_for_damage_are_dropped() {
+        assert!(plausible(&append(NUMBER_MAX - 1, NUMBER_MAX, NUMBER_MAX)));
+        let beyond = NUMBER_MAX + 1;
+        for (before, index, term) in [(u64::MAX, u64::MAX, 1), (NUMBER_MAX, beyond, 1), (1, 2, beyond), (1, 2, 0)] {
+            assert!(!plausible(&append(before, index, term)), "{before} {index} {term}");
+        }
+    }
+
+    #[test]
+    fn a_snapshot_of_impossible_members_is_dropped() {
+        assert!(plausible(&snapshot(&[1, 2], &[3])));
+        for (voters, learners) in [(&[][..], &[][..]), (&[1, 1], &[]), (&[1], &[1]), (&[0], &[])] {
+            assert!(!plausible(&snapshot(voters, learners)), "{voters:?} {learners:?}");
+        }
     }
 }

@@ -10,7 +10,7 @@ use holdfast_storage::Directory;
 
 use super::fields::{FieldReader, FieldWriter};
 use super::index::{Entry, Index, Location, Phase, SegmentState};
-use super::record::{SEQUENCE_MAX, shard_header_area_bytes};
+use super::record::{SEQUENCE_MAX, shard_bytes};
 use super::segment::{DATA_START, SEGMENT_NUMBER_MAX, SegmentKind};
 use super::types::{ChunkKey, Grave, ShardKey, Stripe, Target, VolumeKey};
 use super::units::{saturating_u32, to_usize};
@@ -283,10 +283,8 @@ fn decode_shards(fields: &mut FieldReader<'_>, index: &mut Index) -> Option<()> 
             let (shard_length_bytes, chunk_length_bytes) = (fields.u32()?, fields.u32()?);
             let stripe = stripes.get(to_usize(fields.u32()?.into()))?.clone();
             let alignment = index.segments[&at.segment].kind.alignment_bytes();
-            let record_bytes =
-                shard_header_area_bytes(&stripe, shard_length_bytes, alignment) + u64::from(shard_length_bytes);
             // A read takes as much memory as the length says.
-            if at.bytes != record_bytes || index.get(&key).is_some() {
+            if at.bytes != shard_bytes(&stripe, shard_length_bytes, alignment) || index.get(&key).is_some() {
                 return None;
             }
             index.insert_shard(key, Entry { at, version, nonce, shard_length_bytes, chunk_length_bytes, stripe });

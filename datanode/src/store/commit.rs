@@ -12,7 +12,7 @@ use holdfast_common::{ChunkId, Incarnation};
 
 use super::batch::{Batch, Change, Copied, LANE_BYTES, Payload, fill, merge};
 use super::index::{Entry, Location};
-use super::record::{self, Body, TOMBSTONE_TARGETS_MAX, encode, shard_header_area_bytes, tombstone_bytes};
+use super::record::{self, Body, TOMBSTONE_TARGETS_MAX, encode, shard_bytes, tombstone_bytes};
 use super::scan::read_header;
 use super::segment::{Segment, SegmentKind};
 use super::space::Budget;
@@ -96,8 +96,7 @@ impl Store {
             return Ok(Some(Done::default()));
         }
         let kind = if meta.is_small() { SegmentKind::Small } else { SegmentKind::Bulk };
-        let area = shard_header_area_bytes(&meta.stripe, meta.shard_length_bytes, kind.alignment_bytes());
-        let bytes = area + u64::from(meta.shard_length_bytes);
+        let bytes = shard_bytes(&meta.stripe, meta.shard_length_bytes, kind.alignment_bytes());
         self.admit(put, bytes)?;
         let body = Body::Shard(meta.clone());
         let (at, version) = self.append(batch, kind, None, bytes, &body, &Payload::Verified(put))?;

@@ -117,6 +117,12 @@ pub(crate) fn shard_header_area_bytes(stripe: &Stripe, shard_length_bytes: u32, 
     align_up(FIXED_BYTES as u64 + stripe.slots.len() as u64 + pages_count * 4, alignment)
 }
 
+/// Length of a shard's record.
+#[must_use]
+pub(crate) fn shard_bytes(stripe: &Stripe, shard_length_bytes: u32, alignment: u64) -> u64 {
+    shard_header_area_bytes(stripe, shard_length_bytes, alignment) + u64::from(shard_length_bytes)
+}
+
 /// Length of a tombstone's record.
 #[must_use]
 pub(crate) fn tombstone_bytes(targets: &[Target]) -> u64 {

@@ -52,11 +52,9 @@ impl Manager {
     /// In doubt a table is not lost: it may be electing, or this volume manager may not have listened for long.
     fn is_lost(&self, now: Now, id: VolumeId, info: &VolumeInfo) -> bool {
         let is_alive = |node| self.liveness.is_alive(now.ms(), node);
-        let is_led =
-            self.tables.get(&(id, info.incarnation)).is_some_and(|last| last.report.leader && is_alive(last.node));
         let may_elect =
             is_majority(info, |node| is_alive(node) && self.digests.takes_part(id, info, node) != Some(false));
-        info.state == VolumeState::Creating || !(is_led || may_elect)
+        info.state == VolumeState::Creating || !(self.is_led(now, id, info) || may_elect)
     }
 
     /// A replica that differs from a majority which can do without it.

@@ -22,7 +22,7 @@ impl View<'_> {
 
     pub(in crate::manager) fn volume(&self, id: VolumeId, info: &VolumeInfo) -> Volume {
         let report = self.manager.tables.get(&(id, info.incarnation));
-        let leader = report.filter(|r| r.report.leader).map(|r| r.node).filter(|node| self.is_alive(*node));
+        let leader = self.manager.leader_of(self.now_ms, id, info);
         let rebuilding = report.map(|r| r.rebuilding).unwrap_or_default();
         let report = report.map(|r| r.report.clone()).unwrap_or_default();
         let wounds = self.wounds(info);

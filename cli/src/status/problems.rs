@@ -180,12 +180,11 @@ fn of_room(volume: &Volume) -> Option<Problem> {
 /// Whether a volume has no leader though enough of its metanodes run.
 pub(super) fn is_electing(cluster: &Cluster, volumes: &[Volume]) -> bool {
     let is_headless = |volume: &&Volume| volume.state() == VolumeState::Active && volume.leader_node == 0;
-    volumes.iter().filter(is_headless).any(|volume| lost_majority(volume, &cluster.nodes).is_none())
+    volumes.iter().filter(is_headless).any(|volume| may_elect(volume, &silent_metanodes(volume, &cluster.nodes)))
 }
 
-/// The silent metanodes of a volume, if too few others run to elect a leader.
-fn lost_majority(volume: &Volume, nodes: &[Node]) -> Option<Vec<String>> {
-    Some(silent_metanodes(volume, nodes)).filter(|silent| silent.len() * 2 >= volume.metanodes.len().max(1))
+fn may_elect(volume: &Volume, silent: &[String]) -> bool {
+    silent.len() * 2 < volume.metanodes.len().max(1)
 }
 
 fn silent_metanodes(volume: &Volume, nodes: &[Node]) -> Vec<String> {
@@ -194,21 +193,18 @@ fn silent_metanodes(volume: &Volume, nodes: &[Node]) -> Vec<String> {
 }
 
 fn without_leader(volume: &Volume, nodes: &[Node]) -> String {
+    const RECOVER: &str = "see 'holdfast volume recover --help'";
     let silent = silent_metanodes(volume, nodes);
-    match lost_majority(volume, nodes) {
+    let start = format!("start {}, or {RECOVER}", silent.join(" and "));
+    if !may_elect(volume, &silent) {
+        format!("a majority of its metanodes must run; {start}")
+    } else if !volume.replicas_change {
+        "its metanodes are electing a leader".to_owned()
+    } else if silent.is_empty() {
+        format!("its metanodes elect no leader; if most of them lost their log, {RECOVER}")
+    } else {
         // Those that are still getting the metadata do not vote.
-        None if volume.replicas_change && !silent.is_empty() => {
-            format!("its metanodes elect no leader; start {}", silent.join(" and "))
-        }
-        None if volume.replicas_change => {
-            "its metanodes elect no leader; if most of them lost their log, see 'holdfast volume recover --help'"
-                .to_owned()
-        }
-        None => "its metanodes are electing a leader".to_owned(),
-        Some(silent) => format!(
-            "a majority of its metanodes must run; start {}, or see 'holdfast volume recover --help'",
-            silent.join(" and ")
-        ),
+        format!("its metanodes elect no leader; {start}")
     }
 }
 

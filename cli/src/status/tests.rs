@@ -207,7 +207,8 @@ fn a_volume_without_a_leader_names_the_metanodes_to_start() {
         (volume.leader_node, volume.replicas_change) = (0, true);
         silence(cluster, 3, 5_000);
     });
-    assert!(said(&growing).0.contains("elect no leader; start metanode 3 at 10.0.0.3:7402\n"));
+    let both = "elect no leader; start metanode 3 at 10.0.0.3:7402, or see 'holdfast volume recover --help'\n";
+    assert!(said(&growing).0.contains(both));
     let is_worth_a_wait = |status: &Status| problems::is_electing(&status.cluster, &status.volumes);
     assert_eq!([&headless, &electing, &healthy()].map(is_worth_a_wait), [false, true, false]);
 }

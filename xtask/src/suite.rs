@@ -1,12 +1,12 @@
-//! Running test programs and reading their results. Two run at a time: a program of unit tests mostly uses one core, and a room mostly
-//! waits for syncs and timeouts.
+//! Running test programs and reading their results. A program of unit tests mostly uses one core, so two run at a time. A room mostly
+//! waits for syncs and timeouts, so three do; the soak counts as one.
 
 use crate::build::TestProgram;
 use crate::command::{Captured, capture, tests_directory};
 use crate::tally::Tally;
 use anyhow::{Result, bail};
 use std::process::Command;
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 /// Longest that one program of unit or model tests may take.
@@ -19,7 +19,7 @@ const SEEDS_LIMIT: Duration = Duration::from_secs(3000);
 const SOAK_MINUTES: &str = "1";
 const SOAK_SEED: &str = "7";
 const SOAK_LIMIT: Duration = Duration::from_secs(900);
-/// Test programs running at once.
+/// Test programs running at once from the start.
 const PROGRAMS_AT_ONCE: usize = 2;
 
 /// The package whose integration tests are the rooms.
@@ -29,7 +29,7 @@ const ROOMS_PACKAGE: &str = "holdfast-tests";
 const SIMULATION_PACKAGE: &str = "holdfast-simulation";
 
 /// Rooms that take minutes. They begin first, so that none is left to run alone in the end.
-const LONG_ROOMS: [&str; 5] = ["hosts", "space", "faults", "drill", "crash"];
+const LONG_ROOMS: [&str; 7] = ["hosts", "space", "faults", "drill", "crash", "trees", "volumes"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -41,11 +41,13 @@ enum Kind {
 /// Unit and model tests: every program that is neither a room nor seeds of the simulation.
 pub(crate) fn unit(programs: &[TestProgram], filters: &[String]) -> Result<Tally> {
     let programs = programs.iter().filter(|p| !is_room(p) && !is_simulation(p));
-    side_by_side(programs, |program| run_program(program, filters, Kind::Unit))
+    side_by_side(programs, None, |program| run_program(program, filters, Kind::Unit))
 }
 
+/// One more program runs at a time once `one_more` is set.
 fn side_by_side<'a>(
     programs: impl Iterator<Item = &'a TestProgram> + Send,
+    one_more: Option<&OnceLock<()>>,
     run: impl Fn(&TestProgram) -> Result<Tally> + Sync,
 ) -> Result<Tally> {
     let queue = Mutex::new(programs);
@@ -67,12 +69,16 @@ fn side_by_side<'a>(
         for _ in 0..PROGRAMS_AT_ONCE {
             scope.spawn(worker);
         }
+        if let Some(one_more) = one_more {
+            one_more.wait();
+            worker();
+        }
     });
     total.into_inner().expect("no worker panics holding it")
 }
 
-/// End-to-end tests: a filter may name a room or a part of a test's name.
-pub(crate) fn end_to_end(programs: &[TestProgram], filters: &[String]) -> Result<Tally> {
+/// End-to-end tests: a filter may name a room or a part of a test's name. Does not return before `soak_ended` is set.
+pub(crate) fn end_to_end(programs: &[TestProgram], filters: &[String], soak_ended: &OnceLock<()>) -> Result<Tally> {
     let mut rooms: Vec<&TestProgram> = programs.iter().filter(|p| is_room(p)).collect();
     if rooms.is_empty() {
         bail!("there are no end-to-end tests in {ROOMS_PACKAGE}");
@@ -83,7 +89,7 @@ pub(crate) fn end_to_end(programs: &[TestProgram], filters: &[String]) -> Result
     rooms.sort_by_key(|room| {
         (LONG_ROOMS.iter().position(|long| *long == room.target).unwrap_or(usize::MAX), &room.target)
     });
-    side_by_side(rooms.into_iter(), |room| run_program(room, &test_names, Kind::Room))
+    side_by_side(rooms.into_iter(), Some(soak_ended), |room| run_program(room, &test_names, Kind::Room))
 }
 
 /// Seeds of the simulation of a whole cluster; they use all cores that nobody else wants.

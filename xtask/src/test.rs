@@ -5,6 +5,7 @@ use crate::tally::Tally;
 use crate::{build, install, lint, suite};
 use anyhow::Result;
 use std::process::ExitCode;
+use std::sync::OnceLock;
 use std::time::Instant;
 
 /// The part of the tests to run; all of them by default.
@@ -110,11 +111,17 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
         }
         // Filters name tests, of which the soak has none.
         let soaks = wants(Part::Soak) && (arguments.filters.is_empty() || arguments.only.contains(&Part::Soak));
+        let soak_ended = if soaks { OnceLock::new() } else { OnceLock::from(()) };
+        let soak = || {
+            let tally = suite::soak();
+            soak_ended.get_or_init(|| ());
+            tally
+        };
         // Rooms and the soak mostly wait. The simulation takes what they leave of the processors.
         let stages: [(bool, Stage, Body<'_>); 3] = [
-            (wants(Part::E2e), budget::END_TO_END, &|| suite::end_to_end(&programs, &arguments.filters)),
+            (wants(Part::E2e), budget::END_TO_END, &|| suite::end_to_end(&programs, &arguments.filters, &soak_ended)),
             (wants(Part::Sim), budget::SIMULATION, &|| suite::simulation(&programs, &arguments.filters)),
-            (soaks, budget::SOAK, &suite::soak),
+            (soaks, budget::SOAK, &soak),
         ];
         run.side_by_side(stages.into_iter().filter_map(|(is_wanted, stage, body)| is_wanted.then_some((stage, body))));
     }

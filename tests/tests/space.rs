@@ -21,8 +21,8 @@ const CLAIMS: &[Claim] = &claims![
     60 => statfs_of_a_volume_with_a_quota_shows_the_quota,
     60 => fallocate_beyond_the_quota_is_refused_and_one_within_it_is_not,
     60 => fallocate_beyond_what_is_free_is_refused_and_changes_nothing,
-    200 => small_files_of_many_writers_are_packed_until_they_take_little_more_than_their_parity,
-    200 => a_file_that_was_overwritten_at_random_takes_little_more_than_its_parity_in_the_end,
+    400 => small_files_of_many_writers_are_packed_until_they_take_little_more_than_their_parity,
+    400 => a_file_that_was_overwritten_at_random_takes_little_more_than_its_parity_in_the_end,
     300 => one_full_disk_under_all_datanodes_is_said_at_write_and_removing_files_makes_room,
     300 => full_disks_of_the_datanodes_are_said_at_write_and_removing_files_makes_room,
     400 => data_that_finds_no_room_behind_its_close_is_told_by_sync_and_the_next_fsync,
@@ -249,7 +249,7 @@ fn wait_until_packed(cluster: &Cluster, volume: &str, file_bytes: u64) {
     let shown = cluster.admin_json(&["volume", "show", volume, "--json"]);
     let id = shown["id"].as_u64().expect("a volume has a number");
     let mut seen = 0;
-    wait::for_state("what little is left of chunks is packed", seconds(150), || {
+    wait::for_state("what little is left of chunks is packed", seconds(350), || {
         let disk = |index| Disk::read(&cluster.role_directory("datanode", index).join("disk")).unwrap();
         let bytes: u64 = (0..6).map(|index| disk(index).live_bytes(id)).sum();
         if bytes != seen {

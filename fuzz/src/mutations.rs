@@ -9,7 +9,7 @@ use holdfast_proto::meta::{
     ExpireSessions, Extent, Fallocate, FileCommit, FillSlot, ForgetChunks, FreeDead, GroupSlot, Link, Move, MoveDisk,
     NoteAccesses, OpenSession, OwnerIds, Protect, RaiseFeatureLevel, RaiseFloor, ReapOrphans, RemoveXattr, Rename,
     Repack, ReserveChunks, ReserveQuota, SetAcl, SetAttr, SetGroupState, SetXattr, Swept, TakeChunks, Unlink,
-    VacateSlot, Whiteout,
+    VacateSlot,
 };
 
 use crate::input::Input;
@@ -50,7 +50,7 @@ pub(crate) fn of_client(input: &mut Input<'_>) -> Op {
             new_name: name(input),
             no_replace: input.is_set(),
             exchange: input.is_set(),
-            whiteout: (choice >= 160).then(Whiteout::default),
+            whiteout: (choice >= 160).then(OwnerIds::default),
         }),
         7 => set_attr(input),
         8 => Op::Fallocate(Fallocate {

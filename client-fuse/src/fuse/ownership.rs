@@ -38,8 +38,7 @@ pub(super) async fn set_attributes(
     if is_root(call) || !(gives_away || gives_time || set.mode.is_some()) {
         return file_system.set_attributes(inode, set).await.map_err(errno);
     }
-    loop {
-        let found = file_system.get_attributes(inode).await.map_err(errno)?;
+    let judge = |found: Attributes| {
         let left =
             Some(without_suid_sgid(found.mode)).filter(|left| *left != found.mode && found.kind == NodeKind::File);
         if is_told_to_kill || gives_away || gives_time || set.mode != left {
@@ -47,10 +46,9 @@ pub(super) async fn set_attributes(
         }
         let mode = set.mode.map(|mode| if loses_sgid(call, &found, mode) { mode & !SET_GID } else { mode });
         let judged = SetAttributes { mode, if_owner: Some(owner_of(&found)), ..set };
-        if let Some(outcome) = unless_changed(file_system.set_attributes(inode, judged).await) {
-            return outcome;
-        }
-    }
+        Ok(file_system.set_attributes(inode, judged))
+    };
+    change_as_judged(file_system, inode, judge).await
 }
 
 /// An empty value removes the ACL.
@@ -64,24 +62,32 @@ pub(super) async fn set_acl(
     if is_root(call) {
         return file_system.set_acl(inode, kind, value, kill_sgid, None).await.map_err(errno);
     }
-    loop {
-        let found = file_system.get_attributes(inode).await.map_err(errno)?;
+    let judge = |found: Attributes| {
         check_owner(call, &found, Capability::Fowner)?;
         let kill_sgid = kill_sgid || loses_sgid(call, &found, found.mode);
-        let set = file_system.set_acl(inode, kind, value.clone(), kill_sgid, Some(owner_of(&found)));
-        if let Some(outcome) = unless_changed(set.await) {
-            return outcome;
+        Ok(file_system.set_acl(inode, kind, value.clone(), kill_sgid, Some(owner_of(&found))))
+    };
+    change_as_judged(file_system, inode, judge).await
+}
+
+/// Makes the change that `judge` allows for the inode as it is. Starts over if a chown(2) came first.
+async fn change_as_judged<T, Change: Future<Output = std::result::Result<T, Error>>>(
+    file_system: &FileSystem,
+    inode: InodeId,
+    judge: impl Fn(Attributes) -> Result<Change>,
+) -> Result<T> {
+    loop {
+        let found = file_system.get_attributes(inode).await.map_err(errno)?;
+        let change = judge(found)?;
+        match change.await {
+            Err(error) if error.is_outdated() => {}
+            outcome => return outcome.map_err(errno),
         }
     }
 }
 
 fn owner_of(found: &Attributes) -> Owner {
     Owner { uid: found.uid, gid: found.gid }
-}
-
-/// Nothing if a chown(2) came first.
-fn unless_changed<T>(outcome: std::result::Result<T, Error>) -> Option<Result<T>> {
-    (!outcome.as_ref().is_err_and(Error::is_outdated)).then(|| outcome.map_err(errno))
 }
 
 fn check_owner(call: &Call, found: &Attributes, instead: Capability) -> Result<()> {

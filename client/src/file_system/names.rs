@@ -10,7 +10,7 @@ use holdfast_common::limits::{ACCESSES_MAX, CAPABILITY_XATTR};
 use holdfast_common::{AclKind, InodeFlags, InodeId, Owner};
 use holdfast_proto::meta::{
     Access, Code, CreateNode, GetAttr, GetXattr, Kind, Link, ListXattr, Lookup, NoteAccesses, OwnerIds, Protect,
-    ReadDirectory, ReadLink, RemoveXattr, Rename, SetAcl, SetAttr, SetXattr, Unlink, Whiteout, mutation, read_request,
+    ReadDirectory, ReadLink, RemoveXattr, Rename, SetAcl, SetAttr, SetXattr, Unlink, mutation, read_request,
 };
 
 /// Namespaces of extended attributes; Linux knows no others that a file system keeps.
@@ -180,7 +180,7 @@ impl FileSystem {
             no_replace: matches!(mode, RenameMode::NoReplace | RenameMode::Whiteout { no_replace: true, .. }),
             exchange: mode == RenameMode::Exchange,
             whiteout: match mode {
-                RenameMode::Whiteout { owner: Owner { uid, gid }, .. } => Some(Whiteout { uid, gid }),
+                RenameMode::Whiteout { owner, .. } => Some(ids_of(owner)),
                 RenameMode::Replace | RenameMode::NoReplace | RenameMode::Exchange => None,
             },
         };

@@ -5,7 +5,7 @@ use super::namespace::with_attr;
 use super::records::{Body, Dentry};
 use super::{Broken, Outcome, Table, broken};
 use holdfast_common::InodeId;
-use holdfast_proto::meta::{Code, CreateNode, Kind, MutateResponse, Rename, Whiteout};
+use holdfast_proto::meta::{Code, CreateNode, Kind, MutateResponse, OwnerIds, Rename};
 
 /// One side of a rename.
 struct Place {
@@ -17,7 +17,7 @@ impl Table {
     pub(super) fn rename(&mut self, op: &Rename, now_ns: i64) -> Outcome<MutateResponse> {
         let response = self.move_name(op, now_ns)?;
         // Two names of one file both stay.
-        if let Some(Whiteout { uid, gid }) = op.whiteout
+        if let Some(OwnerIds { uid, gid }) = op.whiteout
             && self.lookup(InodeId(op.parent), &op.name).is_err()
         {
             let (parent, name, kind) = (op.parent, op.name.clone(), Kind::CharDevice.into());

@@ -7,7 +7,7 @@ use holdfast_common::{AclKind, FileOffset, Random};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
     Code, CopyRange, CreateNode, FileCommit, FreeDead, Kind, Link, OwnerIds, ReapOrphans, RemoveXattr, Rename, SetAcl,
-    SetAttr, Unlink, Whiteout,
+    SetAttr, Unlink,
 };
 
 fn unnamed() -> Op {
@@ -35,7 +35,7 @@ fn places(fixture: &Fixture, inode: u64) -> Vec<Option<(u64, u64)>> {
 
 #[test]
 fn new_operations_stay_out_of_the_log_of_an_older_table() {
-    let whiteout = Op::Rename(Rename { whiteout: Some(Whiteout::default()), ..Rename::default() });
+    let whiteout = Op::Rename(Rename { whiteout: Some(OwnerIds::default()), ..Rename::default() });
     for op in [unnamed(), whiteout, copy((2, 0), (3, 0), 1), Op::SetAcl(SetAcl::default())] {
         assert_eq!(
             [7, 8].map(|level| Fixture::at_level(level, 0).table.check_level(&op)),

@@ -324,6 +324,16 @@ impl Manager {
             .then_some(ActivateVolume { volume: report.volume, incarnation: report.incarnation })
     }
 
+    /// The metanode that says that it leads a table, as long as it is heard.
+    fn leader_of(&self, now_ms: u64, id: VolumeId, info: &VolumeInfo) -> Option<NodeId> {
+        let last = self.tables.get(&(id, info.incarnation))?;
+        (last.report.leader && self.liveness.is_heard(now_ms, last.node)).then_some(last.node)
+    }
+
+    fn is_led(&self, now: Now, id: VolumeId, info: &VolumeInfo) -> bool {
+        self.leader_of(now.ms(), id, info).is_some()
+    }
+
     /// Confirms the drops that the node has executed and the log still waits for.
     fn confirmation(&self, state: &ClusterState, heard: &Heard) -> Option<ConfirmDrops> {
         let pending = |info: &VolumeInfo| info.drop_pending.contains(&heard.node);

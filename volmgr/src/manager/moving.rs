@@ -189,16 +189,6 @@ impl Manager {
         self.due_growth(now, state, &candidates).or_else(|| self.due_balance(now, state, &hosts, candidates))
     }
 
-    /// The metanode that says that it leads a table, as long as it is heard.
-    pub(super) fn leader_of(&self, now_ms: u64, id: VolumeId, info: &VolumeInfo) -> Option<NodeId> {
-        let last = self.tables.get(&(id, info.incarnation))?;
-        (last.report.leader && self.liveness.is_heard(now_ms, last.node)).then_some(last.node)
-    }
-
-    pub(super) fn is_led(&self, now: Now, id: VolumeId, info: &VolumeInfo) -> bool {
-        self.leader_of(now.ms(), id, info).is_some()
-    }
-
     /// Whether a table grows, and its first replica is still its only voter. It needs none of the others that are wanted.
     pub(super) fn is_led_alone(&self, now: Now, id: VolumeId, info: &VolumeInfo) -> bool {
         let voters =

@@ -6,7 +6,7 @@ use crate::command::{Captured, capture, tests_directory};
 use crate::tally::Tally;
 use anyhow::{Result, bail};
 use std::process::Command;
-use std::sync::{Mutex, OnceLock};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 /// Longest that one program of unit or model tests may take.
@@ -19,8 +19,8 @@ const SEEDS_LIMIT: Duration = Duration::from_secs(3000);
 const SOAK_MINUTES: &str = "1";
 const SOAK_SEED: &str = "7";
 const SOAK_LIMIT: Duration = Duration::from_secs(900);
-/// Test programs running at once from the start.
-const PROGRAMS_AT_ONCE: usize = 2;
+const UNIT_PROGRAMS_AT_ONCE: usize = 2;
+const ROOMS_AT_ONCE: usize = 3;
 
 /// The package whose integration tests are the rooms.
 const ROOMS_PACKAGE: &str = "holdfast-tests";
@@ -41,13 +41,14 @@ enum Kind {
 /// Unit and model tests: every program that is neither a room nor seeds of the simulation.
 pub(crate) fn unit(programs: &[TestProgram], filters: &[String]) -> Result<Tally> {
     let programs = programs.iter().filter(|p| !is_room(p) && !is_simulation(p));
-    side_by_side(programs, None, |program| run_program(program, filters, Kind::Unit))
+    side_by_side(UNIT_PROGRAMS_AT_ONCE, || (), programs, |program| run_program(program, filters, Kind::Unit))
 }
 
-/// One more program runs at a time once `one_more` is set.
+/// Runs the programs in their order. `first` takes one of the places until it returns.
 fn side_by_side<'a>(
+    places: usize,
+    first: impl FnOnce(),
     programs: impl Iterator<Item = &'a TestProgram> + Send,
-    one_more: Option<&OnceLock<()>>,
     run: impl Fn(&TestProgram) -> Result<Tally> + Sync,
 ) -> Result<Tally> {
     let queue = Mutex::new(programs);
@@ -66,19 +67,17 @@ fn side_by_side<'a>(
         }
     };
     std::thread::scope(|scope| {
-        for _ in 0..PROGRAMS_AT_ONCE {
+        for _ in 1..places {
             scope.spawn(worker);
         }
-        if let Some(one_more) = one_more {
-            one_more.wait();
-            worker();
-        }
+        first();
+        worker();
     });
     total.into_inner().expect("no worker panics holding it")
 }
 
-/// End-to-end tests: a filter may name a room or a part of a test's name. Does not return before `soak_ended` is set.
-pub(crate) fn end_to_end(programs: &[TestProgram], filters: &[String], soak_ended: &OnceLock<()>) -> Result<Tally> {
+/// End-to-end tests: a filter may name a room or a part of a test's name. `soak` begins with the first rooms.
+pub(crate) fn end_to_end(programs: &[TestProgram], filters: &[String], soak: impl FnOnce()) -> Result<Tally> {
     let mut rooms: Vec<&TestProgram> = programs.iter().filter(|p| is_room(p)).collect();
     if rooms.is_empty() {
         bail!("there are no end-to-end tests in {ROOMS_PACKAGE}");
@@ -89,7 +88,7 @@ pub(crate) fn end_to_end(programs: &[TestProgram], filters: &[String], soak_ende
     rooms.sort_by_key(|room| {
         (LONG_ROOMS.iter().position(|long| *long == room.target).unwrap_or(usize::MAX), &room.target)
     });
-    side_by_side(rooms.into_iter(), Some(soak_ended), |room| run_program(room, &test_names, Kind::Room))
+    side_by_side(ROOMS_AT_ONCE, soak, rooms.into_iter(), |room| run_program(room, &test_names, Kind::Room))
 }
 
 /// Seeds of the simulation of a whole cluster; they use all cores that nobody else wants.

@@ -1,11 +1,11 @@
 //! `cargo xtask test`: the stages in their order, each with its time and its budget, and one closing line.
 
 use crate::budget::{self, Stage, StageReport};
+use crate::build::TestProgram;
 use crate::tally::Tally;
 use crate::{build, install, lint, suite};
 use anyhow::Result;
 use std::process::ExitCode;
-use std::sync::OnceLock;
 use std::time::Instant;
 
 /// The part of the tests to run; all of them by default.
@@ -33,8 +33,11 @@ pub(crate) struct Arguments {
     filters: Vec<String>,
 }
 
-/// The work of a stage.
-type Body<'a> = &'a (dyn Fn() -> Result<Tally> + Sync);
+impl Arguments {
+    fn wants(&self, part: Part) -> bool {
+        self.only.is_empty() || self.only.contains(&part)
+    }
+}
 
 /// Results of the stages so far.
 struct Run {
@@ -64,11 +67,24 @@ impl Run {
         is_well
     }
 
-    fn side_by_side<'a>(&mut self, stages: impl Iterator<Item = (Stage, Body<'a>)>) {
+    /// Rooms and the soak mostly wait. The simulation takes what they leave of the processors.
+    fn cluster_stages(&mut self, arguments: &Arguments, programs: &[TestProgram]) {
+        let filters = &arguments.filters;
+        // Filters name tests, of which the soak has none.
+        let soaks = arguments.wants(Part::Soak) && (filters.is_empty() || arguments.only.contains(&Part::Soak));
+        let (mut rooms, mut seeds, mut soaked) = (None, None, None);
+        let mut soak = || soaked = soaks.then(|| carry_out(budget::SOAK, suite::soak));
         std::thread::scope(|scope| {
-            let running: Vec<_> = stages.map(|(stage, body)| scope.spawn(move || carry_out(stage, body))).collect();
-            self.reports.extend(running.into_iter().map(|thread| thread.join().expect("no stage panics")));
+            if arguments.wants(Part::Sim) {
+                scope.spawn(|| seeds = Some(carry_out(budget::SIMULATION, || suite::simulation(programs, filters))));
+            }
+            if arguments.wants(Part::E2e) {
+                rooms = Some(carry_out(budget::END_TO_END, || suite::end_to_end(programs, filters, soak)));
+            } else {
+                soak();
+            }
         });
+        self.reports.extend([rooms, seeds, soaked].into_iter().flatten());
     }
 
     /// Prints the table and the closing line.
@@ -87,7 +103,7 @@ impl Run {
 
 /// Runs the stages that were asked for.
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
-    let wants = |part| arguments.only.is_empty() || arguments.only.contains(&part);
+    let wants = |part| arguments.wants(part);
     let mut run = Run { began: Instant::now(), reports: Vec::new() };
     if !run.stage(budget::INSTALL, || install::tools_of_test().map(|()| Tally::default())) {
         return Ok(run.close());
@@ -109,21 +125,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
         if wants(Part::Unit) {
             run.stage(budget::UNIT, || suite::unit(&programs, &arguments.filters));
         }
-        // Filters name tests, of which the soak has none.
-        let soaks = wants(Part::Soak) && (arguments.filters.is_empty() || arguments.only.contains(&Part::Soak));
-        let soak_ended = if soaks { OnceLock::new() } else { OnceLock::from(()) };
-        let soak = || {
-            let tally = suite::soak();
-            soak_ended.get_or_init(|| ());
-            tally
-        };
-        // Rooms and the soak mostly wait. The simulation takes what they leave of the processors.
-        let stages: [(bool, Stage, Body<'_>); 3] = [
-            (wants(Part::E2e), budget::END_TO_END, &|| suite::end_to_end(&programs, &arguments.filters, &soak_ended)),
-            (wants(Part::Sim), budget::SIMULATION, &|| suite::simulation(&programs, &arguments.filters)),
-            (soaks, budget::SOAK, &soak),
-        ];
-        run.side_by_side(stages.into_iter().filter_map(|(is_wanted, stage, body)| is_wanted.then_some((stage, body))));
+        run.cluster_stages(arguments, &programs);
     }
     Ok(run.close())
 }

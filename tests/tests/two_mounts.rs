@@ -6,18 +6,19 @@ use holdfast_tests::posix::{Exported, errno, link_open};
 use holdfast_tests::{Claim, Room, attribute, claims, tree};
 use holdfast_tests::{Run, random, wait};
 use std::fs::{self, OpenOptions};
-use std::io::Write;
+use std::io::{Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 
 const CLAIMS: &[Claim] = &claims![
     120 => what_one_closed_the_other_opens_at_once,
     60 => names_that_one_changes_the_other_sees_at_once,
     60 => attributes_that_one_changes_the_other_sees_at_once,
     60 => a_way_walked_over_and_over_shows_every_change_at_once,
+    120 => a_name_that_one_replaces_is_whole_for_the_other_and_stale_only_if_replaced_twice,
     60 => a_size_that_one_cuts_is_cut_for_the_other,
     60 => a_truncate_by_one_leaves_what_the_others_open_handle_writes_after_it,
     60 => a_log_that_one_cuts_takes_what_the_other_goes_on_to_append,
@@ -153,6 +154,39 @@ fn a_way_walked_over_and_over_shows_every_change_at_once(room: &mut Room) {
         fs::remove_dir(maker.join("a/b/d")).unwrap();
         assert_eq!(errno(fs::metadata(last.join("d"))), libc::ENOENT, "round {round}");
     }
+}
+
+/// The way in which programs replace a file: a new one is written and renamed. Every byte of it is its version.
+fn a_name_that_one_replaces_is_whole_for_the_other_and_stale_only_if_replaced_twice(room: &mut Room) {
+    const VERSION_LAST: u8 = 250;
+    const FILE_BYTES: usize = 5000;
+    let (one, two, _second) = room.directory_twice();
+    let (begun, ended) = (AtomicU8::new(0), AtomicU8::new(0));
+    let replace = |version| {
+        fs::write(one.join("new"), [version; FILE_BYTES]).unwrap();
+        begun.store(version, Ordering::SeqCst);
+        fs::rename(one.join("new"), one.join("name")).unwrap();
+        ended.store(version, Ordering::SeqCst);
+    };
+    replace(0);
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| (1..=VERSION_LAST).for_each(replace));
+        while !writer.is_finished() {
+            let oldest = ended.load(Ordering::SeqCst);
+            let opened = fs::File::open(two.join("name"));
+            let newest = begun.load(Ordering::SeqCst);
+            if opened.is_err() {
+                assert_eq!(errno(opened), libc::ESTALE);
+                assert!(newest - oldest >= 2, "stale between the versions {oldest} and {newest}");
+                continue;
+            }
+            let mut content = Vec::new();
+            opened.unwrap().read_to_end(&mut content).unwrap();
+            let is_whole = (oldest..=newest).any(|version| content == [version; FILE_BYTES]);
+            assert!(is_whole, "{} bytes from {:?}, not {oldest} to {newest}", content.len(), content.first());
+        }
+    });
+    assert_eq!(fs::read(two.join("name")).unwrap(), [VERSION_LAST; FILE_BYTES]);
 }
 
 fn a_size_that_one_cuts_is_cut_for_the_other(room: &mut Room) {

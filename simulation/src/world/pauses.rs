@@ -32,8 +32,11 @@ impl World {
         self.machines.entry(node).and_modify(|machine| machine.standstill = Some(standstill));
         self.coverage.standing_clocks += 1;
         self.trace.note(self.now, || format!("the clock of {node} stands"));
-        let leads = self.role(node).is_some_and(|role| role.leads() || role.leads_cluster());
-        self.truth.lock().leases.may_be_outlived |= leads || client_of(node).is_some();
+        let leads_table = self.role(node).is_some_and(|role| role.leads());
+        let leads_cluster = self.role(node).is_some_and(|role| role.leads_cluster());
+        let leases = &mut self.truth.lock().leases;
+        leases.may_be_outlived |= leads_table || leads_cluster || client_of(node).is_some();
+        leases.may_answer_deposed |= leads_table;
     }
 
     /// Stops a client's process for a while, once it has sent its next keep-alive.

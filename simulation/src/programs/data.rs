@@ -257,13 +257,17 @@ async fn read(desk: &mut Desk, held: &mut Held, settled: bool) {
     if doubtful || !lost {
         wrong(desk, held.inode, &why);
     }
-    held.untold = true;
     let possible = {
         let mut truth = desk.truth();
         let file = truth.files.file(held.inode);
         file.doubt();
         file.seen(&content, false)
     };
+    // A clock has stood: the mount may answer by a lease that has run out. The audit shows whether synced data is really gone.
+    if possible.is_err() && !desk.truth().is_coherent() {
+        return;
+    }
+    held.untold = true;
     possible.unwrap_or_else(|why| wrong(desk, held.inode, &format!("after a loss: {why}")));
 }
 

@@ -319,7 +319,8 @@ impl MetanodeRole {
     }
 
     fn session_answered(&mut self, call: u64, truth: &mut Truth) {
-        if let Some(Sign { session, came, opens }) = self.sessions.get(&call) {
+        let Some(Sign { session, came, opens }) = self.sessions.get(&call) else { return };
+        if !self.status().is_some_and(|status| truth.is_deposed_unawares(self.identity.node, status.term)) {
             truth.leases.answered(*session, *came, *opens);
         }
     }

@@ -119,6 +119,8 @@ pub(crate) struct Truth {
     latest_starts: BTreeMap<NodeId, u64>,
     /// Leaders by term.
     pub(crate) leaders: BTreeMap<Term, NodeId>,
+    /// Metanodes whose clock has stood while they led the table.
+    pub(crate) stopped_leaders: BTreeSet<NodeId>,
 }
 
 impl Truth {
@@ -165,6 +167,7 @@ impl Truth {
             refused_starts: 0,
             latest_starts: BTreeMap::new(),
             leaders: BTreeMap::new(),
+            stopped_leaders: BTreeSet::new(),
         }
     }
 
@@ -256,6 +259,12 @@ impl Truth {
     pub(crate) fn leads(&mut self, node: NodeId, term: Term) {
         let leader = *self.leaders.entry(term).or_insert(node);
         assert_eq!(leader, node, "two leaders in term {term}");
+    }
+
+    /// Whether a node may still answer as the leader of a term, though another was elected: its clock has stood, so that it
+    /// believes in its lease. Its successor knows nothing of those answers (seeds 634716 and 698444).
+    pub(crate) fn is_deposed_unawares(&self, node: NodeId, term: Term) -> bool {
+        self.stopped_leaders.contains(&node) && self.leaders.last_key_value().is_some_and(|(last, _)| *last > term)
     }
 
     /// A replica applied an entry.

@@ -265,7 +265,8 @@ async fn read(desk: &mut Desk, held: &mut Held, settled: bool) {
     };
     // A clock has stood: the mount may answer by a lease that has run out. The audit shows whether synced data is really gone.
     if possible.is_err() && !desk.truth().is_coherent() {
-        return;
+        let old = desk.truth().files.file(held.inode).was_once(&content);
+        return old.unwrap_or_else(|why| wrong(desk, held.inode, &format!("after a clock has stood: {why}")));
     }
     held.untold = true;
     possible.unwrap_or_else(|why| wrong(desk, held.inode, &format!("after a loss: {why}")));

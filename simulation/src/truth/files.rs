@@ -1,7 +1,7 @@
 //! Possible contents of each file, by its inode: exactly what its holder wrote, and after a crash or a loss that was
 //! told, for each byte what was durable or what was written since.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 
 use bytes::Bytes;
@@ -59,6 +59,8 @@ pub(crate) struct File {
     current: Vec<u8>,
     /// Changes since it was durable, those included of which nobody has heard yet whether they happened.
     pending: Vec<Change>,
+    /// Changes before those.
+    former: Vec<Change>,
     /// Pending changes may be lost, whole or in parts.
     doubtful: bool,
     /// Last events, for people.
@@ -165,7 +167,7 @@ impl File {
     pub(crate) fn synced(&mut self) {
         if !self.doubtful {
             self.durable.clone_from(&self.current);
-            self.pending.clear();
+            self.former.append(&mut self.pending);
         }
     }
 
@@ -185,7 +187,7 @@ impl File {
         if settled && !self.meddled {
             self.durable = content.to_vec();
             self.current = content.to_vec();
-            self.pending.clear();
+            self.former.append(&mut self.pending);
             self.doubtful = false;
         }
         Ok(())
@@ -193,28 +195,45 @@ impl File {
 
     /// Whether what was read could be what is left of the pending changes.
     pub(crate) fn is_possible(&self, content: &[u8]) -> Result<(), String> {
-        let mut sizes = BTreeSet::from([self.durable.len()]);
-        for change in &self.pending {
-            match change {
-                Change::Write { offset, data } => drop(sizes.insert(offset + data.len())),
-                Change::Resize(size) => drop(sizes.insert(*size)),
-                Change::Zero { .. } => {}
-            }
-        }
-        if !sizes.contains(&content.len()) {
-            return Err(format!("a size of {} that it never had", content.len()));
-        }
-        for (at, byte) in content.iter().enumerate() {
-            let was = self.durable.get(at).copied().unwrap_or(0);
-            if *byte != was && !self.pending.iter().any(|change| change.may_leave(at, *byte)) {
-                return Err(format!("byte {at} of {} was never written there", content.len()));
-            }
-        }
-        Ok(())
+        is_left_by(&self.pending.iter(), &self.durable, content)
+    }
+
+    /// Whether the file once had the size of what was read, and each of its bytes. No more is promised to a reader whose lease has
+    /// run out unawares: it may put its own writes on top of any former content.
+    pub(crate) fn was_once(&self, content: &[u8]) -> Result<(), String> {
+        is_left_by(&self.former.iter().chain(&self.pending), &[], content)
     }
 }
 
+/// Whether some parts of these changes can make `content` of `before`.
+fn is_left_by<'a>(
+    changes: &(impl Iterator<Item = &'a Change> + Clone),
+    before: &[u8],
+    content: &[u8],
+) -> Result<(), String> {
+    let size = content.len();
+    if size != before.len() && !changes.clone().any(|change| change.end() == Some(size)) {
+        return Err(format!("a size of {size} that it never had"));
+    }
+    for (at, byte) in content.iter().enumerate() {
+        let was = before.get(at).copied().unwrap_or(0);
+        if *byte != was && !changes.clone().any(|change| change.may_leave(at, *byte)) {
+            return Err(format!("byte {at} of {size} was never written there"));
+        }
+    }
+    Ok(())
+}
+
 impl Change {
+    /// The size that this change can give a file.
+    fn end(&self) -> Option<usize> {
+        match self {
+            Self::Write { offset, data } => Some(offset + data.len()),
+            Self::Resize(size) => Some(*size),
+            Self::Zero { .. } => None,
+        }
+    }
+
     /// Whether this change, or a part of it, can leave `byte` at a place.
     fn may_leave(&self, at: usize, byte: u8) -> bool {
         match self {
@@ -254,6 +273,20 @@ mod tests {
         assert_eq!(file.seen(b"aabbbb", true), Ok(()));
         assert!(file.seen(b"aabbb", true).is_err());
         assert!(file.seen(b"aaaabb", true).is_err());
+    }
+
+    /// Seed 695637.
+    #[test]
+    fn old_content_was_once_there_and_foreign_content_never() {
+        let mut file = file();
+        file.synced();
+        assert!(file.is_possible(b"aaaa").is_err());
+        for old in [&b""[..], b"aaaa", b"aaaabb", b"aabbbb"] {
+            assert_eq!(file.was_once(old), Ok(()), "{old:?}");
+        }
+        for foreign in [&b"aaxa"[..], b"bbaa", b"aaa"] {
+            assert!(file.was_once(foreign).is_err(), "{foreign:?}");
+        }
     }
 
     #[test]

@@ -27,8 +27,6 @@ pub(crate) struct Leases {
     /// The clock of a client or of a leader has stood, so that it may believe in a lease that has run out. Its answers may be old
     /// then, and its locks another's. All that was acknowledged must stay nevertheless.
     pub(crate) may_be_outlived: bool,
-    /// The clock of a leader has stood, so that it may answer after another was elected. Its successor knows nothing of those answers.
-    pub(crate) may_answer_deposed: bool,
 }
 
 impl Leases {
@@ -69,7 +67,7 @@ impl Leases {
     /// An entry expires a session, which the table may have ended before. Says what is wrong with that.
     pub(crate) fn expired(&self, session: u64, now: u64, is_there: bool) -> Result<(), String> {
         let silent = now.saturating_sub(self.last_answered(session));
-        if is_there && silent < LEASE_NS && !self.may_answer_deposed {
+        if is_there && silent < LEASE_NS {
             return Err(format!("session {session} was expired {} ms after it was answered", silent / MS));
         }
         match self.counted.iter().find(|(_, lease)| lease.session == session && now < lease.until) {
@@ -116,14 +114,11 @@ mod tests {
         assert!(leases.expired(3, 2 * LEASE_NS, true).is_err());
     }
 
-    /// Seed 634716.
     #[test]
-    fn an_early_expiry_is_excused_by_a_leaders_clock_that_stood_and_not_by_a_clients() {
+    fn a_clock_that_stood_is_no_excuse_for_an_early_expiry() {
         let mut leases = Leases { may_be_outlived: true, ..Leases::default() };
         leases.answered(3, LEASE_NS, false);
         assert!(leases.expired(3, LEASE_NS + 1, true).is_err());
-        leases.may_answer_deposed = true;
-        assert_eq!(leases.expired(3, LEASE_NS + 1, true), Ok(()));
     }
 
     #[test]

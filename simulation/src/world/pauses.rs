@@ -6,6 +6,7 @@ use holdfast_common::NodeId;
 use super::{Event, World};
 use crate::machine::{Deferred, Standstill};
 use crate::machines::client_of;
+use crate::role::Role;
 
 impl World {
     /// Stops a process for a while.
@@ -32,11 +33,12 @@ impl World {
         self.machines.entry(node).and_modify(|machine| machine.standstill = Some(standstill));
         self.coverage.standing_clocks += 1;
         self.trace.note(self.now, || format!("the clock of {node} stands"));
-        let leads_table = self.role(node).is_some_and(|role| role.leads());
-        let leads_cluster = self.role(node).is_some_and(|role| role.leads_cluster());
-        let leases = &mut self.truth.lock().leases;
-        leases.may_be_outlived |= leads_table || leads_cluster || client_of(node).is_some();
-        leases.may_answer_deposed |= leads_table;
+        let (leads_table, leads_cluster) = (self.leads(node), self.role(node).is_some_and(Role::leads_cluster));
+        let mut truth = self.truth.lock();
+        truth.leases.may_be_outlived |= leads_table || leads_cluster || client_of(node).is_some();
+        if leads_table {
+            truth.stopped_leaders.insert(node);
+        }
     }
 
     /// Stops a client's process for a while, once it has sent its next keep-alive.

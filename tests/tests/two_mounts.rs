@@ -160,9 +160,12 @@ fn a_way_walked_over_and_over_shows_every_change_at_once(room: &mut Room) {
 fn a_name_that_one_replaces_is_whole_for_the_other_and_stale_only_if_replaced_twice(room: &mut Room) {
     const VERSION_LAST: u8 = 250;
     const FILE_BYTES: usize = 5000;
+    /// The writer is at most this many versions ahead of the reader, so that both surely run at the same time.
+    const LEAD_MAX: u8 = 10;
     let (one, two, _second) = room.directory_twice();
-    let (begun, ended) = (AtomicU8::new(0), AtomicU8::new(0));
+    let (begun, ended, read) = (AtomicU8::new(0), AtomicU8::new(0), AtomicU8::new(0));
     let replace = |version| {
+        wait::for_state("the reader follows", wait::seconds(30), || version - read.load(Ordering::SeqCst) <= LEAD_MAX);
         fs::write(one.join("new"), [version; FILE_BYTES]).unwrap();
         begun.store(version, Ordering::SeqCst);
         fs::rename(one.join("new"), one.join("name")).unwrap();
@@ -184,6 +187,7 @@ fn a_name_that_one_replaces_is_whole_for_the_other_and_stale_only_if_replaced_tw
             opened.unwrap().read_to_end(&mut content).unwrap();
             let is_whole = (oldest..=newest).any(|version| content == [version; FILE_BYTES]);
             assert!(is_whole, "{} bytes from {:?}, not {oldest} to {newest}", content.len(), content.first());
+            read.store(content[0], Ordering::SeqCst);
         }
     });
     assert_eq!(fs::read(two.join("name")).unwrap(), [VERSION_LAST; FILE_BYTES]);

@@ -103,15 +103,14 @@ impl Run {
 
 /// Runs the stages that were asked for.
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
-    let wants = |part| arguments.wants(part);
     let mut run = Run { began: Instant::now(), reports: Vec::new() };
     if !run.stage(budget::INSTALL, || install::tools_of_test().map(|()| Tally::default())) {
         return Ok(run.close());
     }
-    if wants(Part::Lint) {
+    if arguments.wants(Part::Lint) {
         run.stage(budget::LINT, lint::run);
     }
-    if wants(Part::Unit) || wants(Part::Sim) || wants(Part::E2e) || wants(Part::Soak) {
+    if [Part::Unit, Part::Sim, Part::E2e, Part::Soak].into_iter().any(|part| arguments.wants(part)) {
         let mut programs = Vec::new();
         run.stage(budget::BUILD, || {
             let built = build::run()?;
@@ -122,7 +121,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
         if programs.is_empty() {
             return Ok(run.close());
         }
-        if wants(Part::Unit) {
+        if arguments.wants(Part::Unit) {
             run.stage(budget::UNIT, || suite::unit(&programs, &arguments.filters));
         }
         run.cluster_stages(arguments, &programs);

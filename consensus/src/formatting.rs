@@ -82,7 +82,7 @@ mod tests {
         examine_log(directory, ExpectedLog::Any).unwrap();
         assert!(is_lost(ExpectedLog::Identity([8; 16])), "it is another one");
         assert_eq!(bytes_of(directory), before);
-        let segment = directory.join(LOG_DIRECTORY).join(&before[0].0);
+        let segment = directory.join(LOG_DIRECTORY).join(crate::log::segment::name(1));
         std::fs::write(segment, b"damage").unwrap();
         assert!(is_lost(ExpectedLog::Any));
     }

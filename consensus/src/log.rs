@@ -24,6 +24,7 @@ use segment::{Preparation, Unprepared, is_passing, lasting};
 use spares::{SPARES, Spares};
 
 pub(crate) mod batch;
+mod head;
 pub(crate) mod parts;
 mod pins;
 pub(crate) mod record;
@@ -89,6 +90,7 @@ pub(crate) struct Log {
     ends: BTreeMap<u64, u32>,
     /// The newest segment that was found damaged; 0 if none was.
     damaged: u64,
+    witness: Option<head::Witness>,
     /// The next segment, in the filler's hands.
     next: Option<mpsc::Receiver<Prepared>>,
     filler: Option<Filler>,
@@ -267,7 +269,8 @@ impl Log {
         self.unsynced = false;
         self.durable = Position { segment: self.current.header.segment, offset: self.current.offset };
         self.durable_start = self.start;
-        Ok(())
+        let witness = head::Witness { segment: self.current.header.segment, bytes: self.current.bytes };
+        witness.succeed(&mut self.witness, &*self.disk)
     }
 
     /// Goes on in the next segment. The old one is synced first, so that a segment's first batch always says where the

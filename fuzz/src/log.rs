@@ -67,8 +67,8 @@ static IMAGE: LazyLock<Image> = LazyLock::new(|| {
     }
     let files = ["log", "snapshots"].into_iter().flat_map(|name| {
         let mut names = disk.directory(name).and_then(|directory| directory.list()).expect("no fault was planned");
-        // Nothing stands in files that are kept for later.
-        names.retain(|file| !file.ends_with(".spare"));
+        // Nothing stands in files that are kept for later, nor in the witness.
+        names.retain(|file| !file.ends_with(".spare") && !file.ends_with(".head"));
         names.sort();
         names.into_iter().map(move |file| format!("{name}/{file}"))
     });

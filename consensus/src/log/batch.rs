@@ -209,6 +209,15 @@ pub(crate) fn scan(header: SegmentHeader, bytes: &[u8], sabotage: Sabotage) -> S
     Scan { header, batches, later_watermark }
 }
 
+/// Whether a batch may have stood at `offset` of a segment of which only these bytes are left.
+pub(crate) fn is_cut_off(bytes: &[u8], offset: u32) -> bool {
+    let rest = bytes.get(offset as usize..).unwrap_or_default();
+    let word = |at: usize| Some(u32::from_le_bytes(*rest.get(at..)?.first_chunk()?));
+    let (Some(magic), Some(records_bytes)) = (word(0), word(8)) else { return true };
+    let batch_bytes = (BATCH_HEADER_BYTES + records_bytes as usize).next_multiple_of(ALIGN_BYTES);
+    magic == BATCH_MAGIC && batch_bytes > rest.len()
+}
+
 /// The records of a batch that [`scan`] found in these bytes.
 pub(crate) fn records(bytes: &Bytes, batch: &Batch) -> Result<Vec<Record>, Malformed> {
     let mut payload = bytes.slice(batch.offset as usize + BATCH_HEADER_BYTES..batch.payload_end as usize);

@@ -13,17 +13,19 @@ use holdfast_storage::Directory;
 pub(crate) struct Part {
     header: SegmentHeader,
     end: u32,
+    /// Least length of its file. The one that is being written needs all: a start could not tell whether something is lost.
+    bytes_min: u32,
 }
 
 impl Log {
     /// All of them, oldest first.
     pub(crate) fn parts(&self) -> Vec<Part> {
         let log = self.current.header.log;
-        let part = |segment, end| Part { header: SegmentHeader { log, segment }, end };
+        let part = |segment, end| Part { header: SegmentHeader { log, segment }, end, bytes_min: end };
         let closed = self.ends.range(self.durable_start..).map(|(segment, end)| part(*segment, *end));
         let (current, Position { segment, offset }) = (self.current.header.segment, self.durable);
         let open = part(current, if segment == current { offset } else { FIRST_BATCH });
-        closed.chain([open]).collect()
+        closed.chain([Part { bytes_min: self.current.bytes, ..open }]).collect()
     }
 
     /// Takes note that a segment is damaged: it is not written on, and [`Self::holders`] names the groups that need it, until none
@@ -44,7 +46,7 @@ impl Part {
 
     /// Reads it from the disk itself, and checks every byte that means anything.
     pub(crate) fn verify(&self, disk: &dyn Directory) -> Result<(), RecoveryError> {
-        let Self { header, end } = *self;
+        let Self { header, end, bytes_min } = *self;
         let damaged = |what| RecoveryError::Damaged { segment: header.segment, what };
         let file = disk.open(&name(header.segment)).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => damaged("it is missing"),
@@ -55,6 +57,9 @@ impl Part {
         let read = file.read_at(0, &mut bytes)?;
         if SegmentHeader::decode(&bytes[..read]) != Ok(header) {
             return Err(damaged("its header"));
+        }
+        if file.length_bytes()? < bytes_min.into() {
+            return Err(damaged("its end is cut off"));
         }
         let scan = scan(header, &bytes[..read], Sabotage::None);
         let whole = end == FIRST_BATCH || scan.batches.last().is_some_and(|batch| batch.end == end);

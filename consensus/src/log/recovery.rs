@@ -14,7 +14,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_common::RaftGroupId;
 
-use super::batch::{Batch, FIRST_BATCH, HeaderError, Position, Scan, SegmentHeader, records, scan};
+use super::batch::{Batch, FIRST_BATCH, HeaderError, Position, Scan, SegmentHeader, is_cut_off, records, scan};
+use super::head::Witness;
 use super::pins::AllPins;
 use super::record::{GroupState, Record};
 use super::replay::{Contradiction, Replay, Replayed};
@@ -73,6 +74,7 @@ struct Found {
     pins: AllPins,
     /// Batches that no watermark covers.
     tail: Vec<Vec<Record>>,
+    witness: Option<Witness>,
 }
 
 impl Found {
@@ -86,6 +88,8 @@ impl Found {
             return Err(RecoveryError::Damaged { segment, what: "its header" });
         }
         check_expected(&scans, options)?;
+        let witness = Witness::among(&disk.list()?).filter(|_| !scans.is_empty());
+        witness.map_or(Ok(()), |witness| check_head(disk, &scans, head, witness))?;
         let mut replay = Replay::new(options.tail_entries, options.sabotage);
         let mut pins = AllPins::default();
         let mut tail = Vec::new();
@@ -103,7 +107,7 @@ impl Found {
             }
         }
         let groups = replay.finish()?;
-        Ok(Self { scans, extent, groups, pins, tail })
+        Ok(Self { scans, extent, groups, pins, tail, witness })
     }
 }
 
@@ -121,14 +125,16 @@ impl Log {
         disk: Arc<dyn Directory>,
         options: LogOptions,
     ) -> Result<(Self, BTreeMap<RaftGroupId, Replayed>), RecoveryError> {
-        let Found { scans, extent, groups, pins, tail } = Found::read(&*disk, options)?;
+        let Found { scans, extent, groups, pins, tail, witness } = Found::read(&*disk, options)?;
         let identity = scans.values().next().map_or(options.identity, |(scan, _)| scan.header.log);
 
         // A number never used, because a batch of an earlier life that never became durable would pass in its own segment.
         let segment = scans.keys().next_back().map_or(1, |last| last + 1);
         let header = SegmentHeader { log: identity, segment };
         let mut segments: BTreeMap<u64, u32> = scans.iter().map(|(segment, (_, bytes))| (*segment, *bytes)).collect();
-        let strays: Vec<String> = disk.list()?.into_iter().filter(|file| parse_name(file).is_none()).collect();
+        let is_stray =
+            |file: &String| parse_name(file).is_none() && !witness.is_some_and(|witness| witness.is_file(file));
+        let strays: Vec<String> = disk.list()?.into_iter().filter(is_stray).collect();
         let mut spares = Spares::open(&*disk, &strays, options.segment_bytes)?;
         let durable_start = durable_start(&scans, extent.covered);
         let kept = || spares.take().or_else(|| obsolete(&mut segments, durable_start, options.segment_bytes));
@@ -145,6 +151,7 @@ impl Log {
             segments,
             ends: extent.durable_ends(),
             damaged: 0,
+            witness,
             next: None,
             filler: None,
             spares,
@@ -209,6 +216,20 @@ fn check_expected(scans: &Scans, options: LogOptions) -> Result<(), RecoveryErro
         (None, ExpectedLog::Any | ExpectedLog::Identity(_)) => Err(RecoveryError::Missing),
         (Some((scan, _)), ExpectedLog::Identity(wanted)) if scan.header.log != wanted => Err(RecoveryError::Foreign),
         _ => Ok(()),
+    }
+}
+
+/// Refuses a log whose end is gone, or may be, though what is left fits together. A crash takes no durable batch, and makes no segment shorter.
+fn check_head(disk: &dyn Directory, scans: &Scans, head: u64, witness: Witness) -> Result<(), RecoveryError> {
+    let damaged = |what| Err(RecoveryError::Damaged { segment: witness.segment, what });
+    match scans.get(&witness.segment) {
+        _ if witness.segment < head => Ok(()),
+        None => damaged("it is missing"),
+        Some(_) if witness.segment > head => damaged("acknowledged bytes"),
+        Some((scan, size)) if *size < witness.bytes && is_cut_off(&read(disk, head)?, scan.end()) => {
+            damaged("its end is cut off")
+        }
+        Some(_) => Ok(()),
     }
 }
 

@@ -60,6 +60,10 @@ impl Preparation {
                 // Its name goes durably before its header changes: recovery calls a segment with a wrong header damaged.
                 disk.rename(reused, PREPARING)?;
                 disk.sync_names().map_err(lasting)?;
+                // It may be obsolete because it was cut.
+                if file.length_bytes()? < self.bytes.into() {
+                    file.set_length(self.bytes.into())?;
+                }
                 file
             }
             None => self.filled(disk)?,

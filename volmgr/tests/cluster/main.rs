@@ -315,6 +315,35 @@ async fn without_its_log_it_refuses_to_start_and_makes_none() {
     holdfast_volmgr::start(config).await.unwrap().shutdown().await;
 }
 
+/// The only volume manager has nobody to learn from.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_a_log_that_was_damaged_while_it_was_down_it_refuses_to_start_and_says_what_to_do() {
+    for damage in ["flipped", "cut", "removed"] {
+        let directory = tempfile::tempdir().unwrap();
+        holdfast_volmgr::format(directory.path()).unwrap();
+        let config = VolmgrConfig {
+            directory: directory.path().to_owned(),
+            listen: "127.0.0.1:0".parse().unwrap(),
+            others: None,
+        };
+        holdfast_volmgr::start(config.clone()).await.unwrap().shutdown().await;
+        holdfast_volmgr::start(config.clone()).await.unwrap().shutdown().await;
+        let files = std::fs::read_dir(directory.path().join("consensus/log")).unwrap().map(|file| file.unwrap().path());
+        let witness = files.filter(|path| path.extension().is_some_and(|kind| kind == "head")).max().unwrap();
+        let path = witness.with_file_name(format!("{}.log", &witness.file_name().unwrap().to_string_lossy()[..16]));
+        let mut bytes = std::fs::read(&path).unwrap();
+        // In the first batch.
+        bytes[530] ^= 1;
+        match damage {
+            "flipped" => std::fs::write(path, bytes).unwrap(),
+            "cut" => std::fs::write(path, &bytes[..530]).unwrap(),
+            _ => std::fs::remove_file(path).unwrap(),
+        }
+        let error = holdfast_volmgr::start(config).await.err().expect(damage).to_string();
+        assert!(error.contains("is damaged") && error.contains("from a backup"), "{error}");
+    }
+}
+
 /// R26: a level is only raised when no replica would stop at it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_table_is_told_the_feature_level_that_all_its_replicas_know() {

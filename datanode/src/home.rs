@@ -31,15 +31,16 @@ pub(crate) enum DiskLost {
 }
 
 impl Home {
-    /// Looks at what is there now. Blocks.
+    /// Looks at what is there now, and replaces a copy of the superblock that is missing. Blocks.
     ///
     /// # Errors
     /// The directory or its superblock cannot be read.
     pub(crate) fn of(path: &Path, directory: Arc<dyn Directory>) -> Result<Self, SuperblockError> {
         let io_error = |source| SuperblockError::Io { path: path.to_owned(), source };
         let identity = directory.identity().map_err(io_error)?;
-        let superblock = DiskSuperblock::read(path)?;
-        Ok(Self { path: path.to_owned(), directory, identity, superblock })
+        let copies = DiskSuperblock::read_copies(path)?;
+        copies.complete();
+        Ok(Self { path: path.to_owned(), directory, identity, superblock: copies.newest })
     }
 
     /// Looks whether it is still there: the store would serve on through open files for ever. Blocks.

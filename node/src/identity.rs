@@ -138,7 +138,9 @@ impl NodeSuperblock {
     /// # Errors
     /// [`SuperblockError`].
     pub fn raise_generation(directory: &Path, kind: Kind) -> Result<Self, SuperblockError> {
-        let mut raised = Self::read(directory, kind)?;
+        let copies = Self::read_copies(directory, kind)?;
+        copies.complete();
+        let mut raised = copies.newest;
         raised.generation += 1;
         raised.write(directory, kind)?;
         Ok(raised)

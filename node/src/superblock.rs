@@ -135,6 +135,8 @@ pub struct Copies<T> {
     pub newest: T,
     /// Files with damaged copies.
     damaged: Vec<PathBuf>,
+    /// Files that are not there.
+    missing: Vec<PathBuf>,
     /// Bytes that belong there.
     bytes: Vec<u8>,
 }
@@ -142,13 +144,13 @@ pub struct Copies<T> {
 impl<T> Copies<T> {
     #[cfg(test)]
     pub(crate) fn whole(newest: T) -> Self {
-        Self { newest, damaged: Vec::new(), bytes: Vec::new() }
+        Self { newest, damaged: Vec::new(), missing: Vec::new(), bytes: Vec::new() }
     }
 
     /// # Errors
     /// Those of `make`.
     pub fn try_map<U, E>(self, make: impl FnOnce(T) -> Result<U, E>) -> Result<Copies<U>, E> {
-        Ok(Copies { newest: make(self.newest)?, damaged: self.damaged, bytes: self.bytes })
+        Ok(Copies { newest: make(self.newest)?, damaged: self.damaged, missing: self.missing, bytes: self.bytes })
     }
 
     /// Writes damaged copies anew: for whoever serves from the directory. One that is missing is left to the next start: the directory may be
@@ -157,6 +159,14 @@ impl<T> Copies<T> {
         for path in &self.damaged {
             let written = replace_file(path, &self.bytes);
             tracing::error!(path = %path.display(), ?written, "a damaged copy of the superblock is replaced");
+        }
+    }
+
+    /// Writes the copies that are missing: for a start, which holds the directory's lock.
+    pub fn complete(&self) {
+        for path in &self.missing {
+            let written = replace_file(path, &self.bytes);
+            tracing::warn!(path = %path.display(), ?written, "a missing copy of the superblock is replaced");
         }
     }
 }
@@ -170,7 +180,7 @@ pub fn read_copies<M: prost::Message + Default, K: Ord>(
     kind: Kind,
     age: impl Fn(&M) -> K,
 ) -> Result<Copies<M>, SuperblockError> {
-    let (mut valid, mut damaged) = (Vec::new(), Vec::new());
+    let (mut valid, mut damaged, mut missing) = (Vec::new(), Vec::new(), Vec::new());
     let mut problem = SuperblockError::NotFormatted { path: directory.to_owned(), name: kind.name };
     // Of equals the last one counts: the file itself.
     for file in kind.second.into_iter().chain([kind.file]) {
@@ -178,7 +188,7 @@ pub fn read_copies<M: prost::Message + Default, K: Ord>(
             Ok(record) => valid.push(record),
             Err(newer @ SuperblockError::Newer { .. }) => return Err(newer),
             // That a copy is missing says less than that one is damaged.
-            Err(SuperblockError::NotFormatted { .. }) => {}
+            Err(SuperblockError::NotFormatted { .. }) => missing.push(directory.join(file)),
             Err(error) => {
                 if !matches!(error, SuperblockError::Io { .. }) {
                     damaged.push(directory.join(file));
@@ -191,8 +201,8 @@ pub fn read_copies<M: prost::Message + Default, K: Ord>(
     if !matches!(problem, SuperblockError::NotFormatted { .. }) {
         tracing::error!(error = %problem, "the other copy of this superblock is used; look after the disk");
     }
-    let bytes = if damaged.is_empty() { Vec::new() } else { encode(kind, &newest) };
-    Ok(Copies { newest, damaged, bytes })
+    let bytes = if damaged.is_empty() && missing.is_empty() { Vec::new() } else { encode(kind, &newest) };
+    Ok(Copies { newest, damaged, missing, bytes })
 }
 
 fn read_one<M: prost::Message + Default>(
@@ -341,6 +351,8 @@ mod tests {
             std::fs::remove_file(path.join(bad)).unwrap();
             assert_eq!(read().unwrap(), record());
             assert!(exists(path));
+            copies().unwrap().complete();
+            assert_eq!(std::fs::read(path.join(bad)).unwrap(), good);
             // A crash between the two writes.
             let newer = VolmgrSuperblock { generation: 4, ..record() };
             std::fs::write(path.join(bad), encode(KIND, &newer)).unwrap();

@@ -336,7 +336,9 @@ fn node_of(record: &VolmgrSuperblock) -> NodeId {
 
 /// Raises the generation; answers the new superblock, and which log must be there.
 fn raise_generation(directory: &Path) -> Result<(VolmgrSuperblock, ExpectedLog), StartError> {
-    let mut record = home::read(directory)?;
+    let copies = home::read_copies(directory)?;
+    copies.complete();
+    let mut record = copies.newest;
     if record.generation == 0 && record.log.is_empty() {
         // Formatted by a build that left this to the first start.
         record = with_log(directory, record)?;

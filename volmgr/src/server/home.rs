@@ -48,7 +48,7 @@ pub(super) fn read(directory: &Path) -> Result<VolmgrSuperblock, SuperblockError
     Ok(read_copies(directory)?.newest)
 }
 
-fn read_copies(directory: &Path) -> Result<Copies<VolmgrSuperblock>, SuperblockError> {
+pub(super) fn read_copies(directory: &Path) -> Result<Copies<VolmgrSuperblock>, SuperblockError> {
     // Of two copies the later one counts.
     superblock::read_copies(directory, KIND, |record: &VolmgrSuperblock| record.generation)
 }

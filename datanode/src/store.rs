@@ -50,7 +50,7 @@ mod sabotage_tests;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -189,6 +189,8 @@ pub(crate) struct Store {
     pub(crate) checkpoint_runs: bool,
     pub(crate) bulk_buffer: AlignedBuffer,
     pub(crate) compaction: Option<maintain::Compaction>,
+    /// Segments in which a compaction has left what it could not read, since the start.
+    pub(crate) unemptied: BTreeSet<u32>,
 }
 
 /// The reading end; cheap to clone.

@@ -1,18 +1,29 @@
 //! Shards of a disk that are known to be damaged: listed as such, so that their table has them replaced (D10), and replaced by the put of a
-//! rebuilt one. Known in memory alone: after a restart a reader or the scrubber finds them again.
+//! rebuilt one. The scrubber writes them down: a restart must not make a chunk look whole that is in danger.
 
 use std::collections::BTreeMap;
 
+use holdfast_common::checksum::{append_crc32c, strip_crc32c};
+use holdfast_common::{ChunkId, Incarnation, VolumeId};
 use parking_lot::Mutex;
 
+use super::fields::{FieldReader, FieldWriter};
 use super::index::{Entry, Index};
-use super::types::ShardKey;
+use super::types::{ChunkKey, ShardKey, VolumeKey};
+
+/// Name of the file with the damaged shards.
+pub(super) const DAMAGE_FILE: &str = "damage";
+const DAMAGE_MAGIC: [u8; 4] = *b"HFd1";
+/// Most shards that it names; the others are found again by a read or a scrub.
+const NOTED_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
 struct Found {
     /// Versions of the damaged records: what stands there since is another.
     versions: BTreeMap<ShardKey, u64>,
     count: u32,
+    /// Something was found, or cleared, that is not written down.
+    is_unwritten: bool,
 }
 
 /// Damage that was found on a disk since its start.
@@ -23,12 +34,45 @@ impl Damage {
     pub(super) fn note(&self, key: &ShardKey, version: u64) {
         let mut found = self.0.lock();
         if found.versions.insert(*key, version) != Some(version) {
-            found.count = found.count.saturating_add(1);
+            (found.count, found.is_unwritten) = (found.count.saturating_add(1), true);
         }
     }
 
     pub(super) fn has(&self, key: &ShardKey, entry: &Entry) -> bool {
         self.0.lock().versions.get(key) == Some(&entry.version)
+    }
+
+    /// All of a shard was read, and is whole: the error has passed.
+    pub(super) fn clear(&self, key: &ShardKey) {
+        let mut found = self.0.lock();
+        found.is_unwritten |= found.versions.remove(key).is_some();
+    }
+
+    /// Contents of [`DAMAGE_FILE`], if they have changed since the last call.
+    pub(super) fn take_unwritten(&self) -> Option<Vec<u8>> {
+        let mut found = self.0.lock();
+        std::mem::take(&mut found.is_unwritten).then_some(())?;
+        let mut out = DAMAGE_MAGIC.to_vec();
+        for (ShardKey { chunk, shard }, version) in found.versions.iter().take(NOTED_MAX) {
+            let fields = [chunk.volume.volume.0, chunk.volume.incarnation.0, chunk.chunk.0, (*shard).into(), *version];
+            fields.into_iter().for_each(|field| out.put_u64(field));
+        }
+        append_crc32c(&mut out);
+        Some(out)
+    }
+
+    /// Takes over what a former start has written, of the shards that are still the same. `None` if the file is damaged.
+    pub(super) fn recall(&self, bytes: &[u8], index: &Index) -> Option<()> {
+        let mut fields = FieldReader::new(strip_crc32c(bytes)?.strip_prefix(&DAMAGE_MAGIC)?);
+        while !fields.is_empty() {
+            let volume = VolumeKey { volume: VolumeId(fields.u64()?), incarnation: Incarnation(fields.u64()?) };
+            let chunk = ChunkKey { volume, chunk: ChunkId(fields.u64()?) };
+            let (key, version) = (ShardKey { chunk, shard: u8::try_from(fields.u64()?).ok()? }, fields.u64()?);
+            if index.get(&key).is_some_and(|entry| entry.version == version) {
+                self.note(&key, version);
+            }
+        }
+        Some(())
     }
 
     /// Forgets the shards that were deleted or replaced. How many are left, and how often damage was found.

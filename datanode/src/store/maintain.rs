@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::batch::Copied;
 use super::checkpoint::Frozen;
-use super::index::{Location, Phase, Punch};
+use super::index::{Location, Phase, Punch, SegmentState};
 use super::record::{Body, tombstone_bytes};
 use super::scan::{ScanError, read_header, scan};
 use super::segment::{Segment, SegmentHeader, SegmentKind, file_name, write_header};
@@ -22,8 +22,10 @@ const PUNCHES_PER_STEP: usize = 64;
 const DROPS_PER_STEP: usize = 4096;
 /// Bytes that compaction copies in one step: what a put may wait for.
 const COPY_BYTES_PER_STEP: u64 = 1 << 20;
-/// A segment is compacted when less than one part in this many of what was written to it is needed.
-const COMPACT_LIVE_PART: u64 = 2;
+/// A segment is compacted when more than one part in this many of what was written to it is dead.
+const COMPACT_DEAD_PART: u64 = 2;
+/// The same on a disk that is nearly full.
+const TIGHT_COMPACT_DEAD_PART: u64 = 8;
 /// An idle disk writes a checkpoint after this part of the appends that make a busy one do so.
 const IDLE_CHECKPOINT_PART: u64 = 20;
 /// Drained segments wait for a checkpoint until there are this many, or the disk is idle.
@@ -181,7 +183,7 @@ impl Store {
         Ok(true)
     }
 
-    /// Copies some live records out of a mostly dead segment.
+    /// Copies some live records out of a segment that is mostly dead, or damaged.
     fn compact_some(&mut self) -> Result<bool, ShardError> {
         if self.compaction.is_none() {
             self.compaction = self.choose_compaction()?;
@@ -218,32 +220,42 @@ impl Store {
             // A record that could not be read stays, and keeps its segment as it is.
             if emptied.live_bytes == 0 {
                 emptied.phase = Phase::Drained;
+                self.unemptied.remove(&segment.header.number);
             } else {
-                emptied.damaged_bytes += emptied.live_bytes;
+                emptied.damaged_bytes = emptied.damaged_bytes.max(emptied.live_bytes);
+                self.unemptied.insert(segment.header.number);
             }
         }
         Ok(true)
     }
 
     fn choose_compaction(&self) -> Result<Option<Compaction>, ShardError> {
-        let chosen = {
-            let state = self.shared.state.read();
-            let candidates = state.index.segments.iter().filter(|(_, s)| {
-                // Of a damaged one something may stay for ever; once nothing there is needed it goes as any other.
-                s.kind == SegmentKind::Small
-                    && s.phase == Phase::Sealed
-                    && (s.damaged_bytes == 0 || s.live_bytes == 0)
-                    && s.live_bytes < s.written_bytes() / COMPACT_LIVE_PART
-            });
-            let best = candidates.min_by_key(|(_, s)| s.live_bytes);
-            best.map(|(number, s)| (state.segments[number].clone(), s.live_bytes))
+        let budget = || self.shared.budget(self.shared.now());
+        let dead_bytes = |s: &SegmentState| s.written_bytes().saturating_sub(s.live_bytes);
+        let is_due = |s: &SegmentState| s.damaged_bytes > 0 || s.live_bytes < s.written_bytes() / COMPACT_DEAD_PART;
+        let is_due_if_tight = |s: &SegmentState| dead_bytes(s) > s.written_bytes() / TIGHT_COMPACT_DEAD_PART;
+        let chosen = match self.emptiest(is_due) {
+            None if self.emptiest(is_due_if_tight).is_some() && budget()?.is_tight() => self.emptiest(is_due_if_tight),
+            chosen => chosen,
         };
         let Some((segment, live_bytes)) = chosen else { return Ok(None) };
-        if live_bytes > 0 && !self.shared.budget(self.shared.now())?.allows_compaction() {
+        if live_bytes > 0 && !budget()?.allows_compaction() {
             return Ok(None);
         }
         let found = if live_bytes == 0 { Vec::new() } else { self.shared.rescan(&segment)? };
         Ok(Some(Compaction { segment, records: found.into_iter().rev().collect() }))
+    }
+
+    /// The sealed small segment of a kind in which the least lives, and how many bytes that is.
+    fn emptiest(&self, is_it: impl Fn(&SegmentState) -> bool) -> Option<(Arc<Segment>, u64)> {
+        let state = self.shared.state.read();
+        let candidates = state.index.segments.iter().filter(|(number, s)| {
+            // What could not be read stays until it is replaced or deleted; then the segment goes as any other.
+            let may_be_emptied = s.live_bytes == 0 || !self.unemptied.contains(number);
+            s.kind == SegmentKind::Small && s.phase == Phase::Sealed && may_be_emptied && is_it(s)
+        });
+        let best = candidates.min_by_key(|(_, s)| s.live_bytes);
+        best.map(|(number, s)| (state.segments[number].clone(), s.live_bytes))
     }
 
     fn drained(&self) -> Vec<u32> {
@@ -254,7 +266,9 @@ impl Store {
     /// Makes a drained segment a spare one, or removes it. Only after a checkpoint that knows it as drained: an older
     /// one may still need a tombstone that stood here.
     fn recycle(&mut self, number: u32) -> Result<(), ShardError> {
-        if self.spares.len() >= SPARE_SEGMENTS_MAX {
+        // Its place on the disk may fail again.
+        let is_damaged = self.shared.state.read().index.segments[&number].damaged_bytes > 0;
+        if is_damaged || self.spares.len() >= SPARE_SEGMENTS_MAX {
             return self.remove_segment(number);
         }
         let old = self.shared.state.read().segments[&number].clone();

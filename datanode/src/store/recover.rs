@@ -8,7 +8,7 @@
 //! nothing is known to be durable: a process may have died between a sync that failed and the note of it, and after a failed
 //! sync the next one says Ok without writing what the first did not.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -176,6 +176,7 @@ impl Store {
             checkpoint_runs: false,
             bulk_buffer: AlignedBuffer::new(0),
             compaction: None,
+            unemptied: BTreeSet::new(),
         };
         Ok((store, report))
     }
@@ -206,7 +207,9 @@ impl Recovery {
             let file = directory.open(&name)?;
             match super::segment::read_header(&*file)? {
                 Ok(header) if header.kind == kind && header.number == number && header.disk == disk => {
-                    if file.length_bytes()? < header.size_bytes {
+                    let length_bytes = file.length_bytes()?;
+                    if length_bytes < header.size_bytes {
+                        tracing::warn!(disk = disk.0, name, length_bytes, "a segment is shorter than it was made");
                         file.set_length(header.size_bytes)?;
                     }
                     found.next_sequence = found.next_sequence.max(header.generation + 1);

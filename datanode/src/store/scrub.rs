@@ -12,6 +12,7 @@ use holdfast_common::checksum::{append_crc32c, strip_crc32c};
 use holdfast_common::{ChunkId, Incarnation, VolumeId};
 
 use super::checkpoint::CHECKPOINT_FILE;
+use super::damage::DAMAGE_FILE;
 use super::fields::{FieldReader, FieldWriter};
 use super::types::{ChunkKey, ReadRange, ShardKey, VolumeKey};
 use super::volumes::{VOLUMES_COPY, VOLUMES_FILE, Volumes};
@@ -64,6 +65,12 @@ impl Scrub {
         let place = reader.shared.directory.read(SCRUB_FILE).ok().and_then(|bytes| decode(&bytes)).unwrap_or_default();
         let now = reader.shared.now();
         *reader.shared.scrubbed.lock() = place;
+        let damage = &reader.shared.damage;
+        if let Ok(bytes) = reader.shared.directory.read(DAMAGE_FILE)
+            && damage.recall(&bytes, &reader.shared.state.read().index).is_none()
+        {
+            tracing::warn!(disk = reader.shared.disk.0, file = DAMAGE_FILE, "a damaged file is left unread");
+        }
         Self { place, since: now, part: (0, 0), noted: now, hurries: None }
     }
 
@@ -84,6 +91,7 @@ impl Scrub {
     /// asked for.
     pub(crate) fn step(&mut self, reader: &Reader, period: Duration) -> bool {
         let now = reader.shared.now();
+        reader.note_damage();
         let hurries = self.hurries();
         // The shortest one: all shards are due.
         let period = if hurries { Duration::from_nanos(1) } else { period };
@@ -175,6 +183,15 @@ fn decode(bytes: &[u8]) -> Option<Place> {
 }
 
 impl Reader {
+    /// Writes the damaged shards down if they have changed. What fails is tried again with the next change.
+    fn note_damage(&self) {
+        if let Some(bytes) = self.shared.damage.take_unwritten().filter(|_| !self.is_failed())
+            && let Err(error) = self.shared.directory.replace(DAMAGE_FILE, &bytes)
+        {
+            tracing::debug!(disk = self.shared.disk.0, %error, "the damaged shards are not written down");
+        }
+    }
+
     /// Reads the files that only a start needs, and has upkeep replace them if one is damaged.
     fn verify_files(&self) {
         let directory = &*self.shared.directory;
@@ -213,7 +230,9 @@ impl Reader {
         let forget = || segment.as_ref().map(|segment| segment.file.forget_cached(entry.at.offset, entry.at.bytes));
         forget();
         // The read notes damage. Another error says that the shard was deleted meanwhile, or the disk failed.
-        let _ = self.read(&range);
+        if self.read(&range).is_ok() {
+            self.shared.damage.clear(&key);
+        }
         forget();
         Some((key, entry.at.bytes))
     }

@@ -127,6 +127,12 @@ impl Budget {
         room(self.file_system).min(self.limit.map_or(u64::MAX, room))
     }
 
+    /// Whether clients have less room left than is kept from them.
+    #[must_use]
+    pub(crate) fn is_tight(&self) -> bool {
+        self.unreserved() < Thresholds::of(self.total_bytes()).soft_bytes
+    }
+
     /// Whether compaction may run: it needs room before it gives any back.
     #[must_use]
     pub(crate) fn allows_compaction(&self) -> bool {

@@ -87,3 +87,69 @@ fn the_segment_of_a_record_that_could_not_be_copied_is_used_again_once_that_is_r
     assert_eq!(store.reader().status().damaged_bytes, 0);
     assert_eq!(read(&open(&disk.fork()).reader(), 2, 1, SMALL).unwrap(), payload(2, 1, SMALL));
 }
+
+#[test]
+fn a_small_segment_with_a_gap_is_emptied_and_removed() {
+    let (disk, mut store) = fresh();
+    (1..=60).for_each(|chunk| put_one(&mut store, chunk, SMALL));
+    damage(&disk, &store, 2, 30);
+    let disk = Survival::All.of(&disk, &mut Random::new(1));
+    let mut store = open(&disk);
+    assert!(store.reader().status().damaged_bytes > 0);
+    let segment = store.shared.state.read().index.get(&key(1)).unwrap().at.segment;
+    settle(&mut store);
+    assert!(!store.shared.state.read().segments.contains_key(&segment));
+    for store in [open(&Survival::Nothing.of(&disk, &mut Random::new(1))), store] {
+        assert_eq!((store.reader().status().damaged_bytes, store.reader().status().shards_count), (0, 59));
+        (3..=60)
+            .for_each(|chunk| assert_eq!(read(&store.reader(), chunk, 1, SMALL).unwrap(), payload(chunk, 1, SMALL)));
+    }
+}
+
+#[test]
+fn a_record_that_cannot_be_copied_keeps_its_segment_until_it_is_replaced() {
+    let (disk, mut store) = fresh();
+    (1..=60).for_each(|chunk| put_one(&mut store, chunk, SMALL));
+    damage(&disk, &store, 2, 30);
+    commit_one(&mut store, delete(&(4..=40).collect::<Vec<_>>())).unwrap();
+    settle(&mut store);
+    assert!(store.reader().status().damaged_bytes > 0);
+    assert_eq!(read(&store.reader(), 2, 1, SMALL), Err(ShardError::Corrupt));
+    assert_eq!(commit_one(&mut store, rebuilt(2, SMALL)), Ok(Done::default()));
+    settle(&mut store);
+    assert_eq!((store.reader().status().damaged_bytes, store.unemptied.len()), (0, 0));
+}
+
+#[test]
+fn damage_is_known_after_a_restart_until_the_shard_is_replaced() {
+    use super::super::scrub::Scrub;
+    let (disk, mut store) = fresh();
+    (1..=3).for_each(|chunk| put_one(&mut store, chunk, SMALL));
+    let mut scrub = Scrub::of(&store.reader());
+    damage(&disk, &store, 2, 5000);
+    assert_eq!(read(&store.reader(), 2, 1, SMALL), Err(ShardError::Corrupt));
+    store.checkpoint().unwrap();
+    scrub.step(&store.reader(), Duration::ZERO);
+    let known_after_restart = || {
+        let store = open(&Survival::Nothing.of(&disk, &mut Random::new(1)));
+        Scrub::of(&store.reader());
+        store.reader().status().damaged_shards
+    };
+    assert_eq!(known_after_restart(), 1);
+    assert_eq!(commit_one(&mut store, rebuilt(2, SMALL)), Ok(Done::default()));
+    assert_eq!(known_after_restart(), 0, "the note is of another version");
+}
+
+#[test]
+fn a_shard_that_the_scrub_reads_whole_is_damaged_no_more() {
+    let (disk, mut store) = fresh();
+    put_one(&mut store, 1, SMALL);
+    damage(&disk, &store, 1, 5000);
+    assert_eq!(read(&store.reader(), 1, 1, SMALL), Err(ShardError::Corrupt));
+    // The same bit once more.
+    damage(&disk, &store, 1, 5000);
+    assert_eq!(store.reader().status().damaged_shards, 1);
+    let mut scrub = super::super::scrub::Scrub::of(&store.reader());
+    scrub.step(&store.reader(), Duration::from_secs(1));
+    assert_eq!(store.reader().status().damaged_shards, 0);
+}

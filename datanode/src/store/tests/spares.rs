@@ -22,3 +22,26 @@ fn no_more_spare_segments_are_kept_than_two() {
     let segments = disk.root().list().unwrap().into_iter().filter(|name| name.starts_with("small")).count();
     assert_eq!(segments, 3, "an open one and two spare ones");
 }
+
+#[test]
+fn a_disk_that_is_nearly_full_compacts_segments_that_are_less_than_half_dead() {
+    const SHARDS: u64 = 3000;
+    // Bytes that upkeep gives back to a file system which has so many left.
+    let gained = |left_bytes: u64| {
+        let (disk, mut store) = fresh();
+        let puts: Vec<_> = (1..=SHARDS).map(|chunk| Request::Put(put(chunk, 1, SMALL))).collect();
+        puts.chunks(10).for_each(|batch| assert!(store.commit(batch).iter().all(Result::is_ok)));
+        commit_one(&mut store, delete(&(4..=SHARDS).step_by(4).collect::<Vec<_>>())).unwrap();
+        let space = disk.root().space().unwrap();
+        // Half of what is free on this disk is nobody's.
+        disk.set_capacity(space.total_bytes - 2 * space.available_bytes + 2 * left_bytes);
+        store.shared.doubt_space();
+        settle(&mut store);
+        for chunk in (1..=SHARDS).filter(|chunk| chunk % 4 != 0) {
+            assert_eq!(read(&store.reader(), chunk, 1, SMALL).unwrap(), payload(chunk, 1, SMALL));
+        }
+        disk.root().space().unwrap().available_bytes.saturating_sub(left_bytes)
+    };
+    assert_eq!(gained(8 << 20) >> 20, 0);
+    assert!(gained(1 << 20) > 1 << 20);
+}

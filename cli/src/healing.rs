@@ -38,6 +38,13 @@ pub(crate) fn json_of(healing: &Healing) -> Value {
         "held_back": held_back,
         "scrub_period_ms": healing.scrub_period_ms,
         "balancing": healing.balancing,
+        "balance": healing.balance.as_ref().map(|task| json!({
+            "places": task.places_count,
+            "places_left": task.places_left,
+            "bytes_left": task.bytes_left,
+            "bytes_per_s": task.bytes_per_s,
+            "left_ms": task.left_ms,
+        })),
         "share_percent": healing.share_percent,
     })
 }
@@ -96,7 +103,7 @@ mod tests {
     fn programs_get_null_where_nothing_holds_it_back() {
         assert_eq!(
             json_of(&healing(0, false, "")).to_string(),
-            r#"{"balancing":false,"grace_ms":0,"held_back":null,"paused":false,"scrub_period_ms":604800000,"share_percent":25}"#
+            r#"{"balance":null,"balancing":false,"grace_ms":0,"held_back":null,"paused":false,"scrub_period_ms":604800000,"share_percent":25}"#
         );
         assert_eq!(json_of(&healing(0, true, "X"))["held_back"], "X");
     }

@@ -147,7 +147,7 @@ fn moved(task: &Task) -> u64 {
 }
 
 /// How far it is, how fast, and how long it will take, as far as that is known.
-fn progress(task: &Task) -> String {
+pub(crate) fn progress(task: &Task) -> String {
     let mut parts = vec![format!("{} of {} places moved", moved(task), task.places_count)];
     if task.bytes_left > 0 {
         parts.push(format!("about {} left", show_size(task.bytes_left)));

@@ -96,7 +96,7 @@ fn domain_of(asked: FailureDomain) -> Domain {
 }
 
 /// Name of a volume's failure domain; none of one that was made before there were any.
-fn domain_name(volume: &Volume) -> Option<String> {
+pub(crate) fn domain_name(volume: &Volume) -> Option<String> {
     let domain = Domain::try_from(volume.failure_domain).ok().filter(|domain| *domain != Domain::Widest)?;
     Some(domain.as_str_name().to_lowercase())
 }
@@ -140,6 +140,9 @@ pub(crate) fn json_of(volume: &Volume) -> Value {
         "rebuilt_bytes_per_s": volume.rebuilt_bytes_per_s,
         "bare_groups": volume.bare_groups,
         "unreadable_groups": volume.unreadable_groups,
+        "crowded_groups": volume.crowded_groups,
+        "chunks": crate::status::json_of_chunks(&volume.chunks),
+        "damaged_chunks": crate::status::json_of_chunks(&volume.damaged),
         "held_back": Some(&volume.held_back).filter(|reason| !reason.is_empty()),
         "asleep": volume.asleep,
         "feature_level": volume.feature_level,

@@ -25,6 +25,7 @@ impl Shift for Collector {
     async fn round(&mut self, seat: &Seat<'_>) {
         self.follow(seat.term);
         loop {
+            seat.hosted.wanting.lock().clone_from(self.wanting());
             match self.next(seat, &seat.context.identity.secret) {
                 Step::Propose(op) => self.proposed(seat.propose(op).await.as_ref(), seat),
                 Step::Ask(questions) => ask(self, seat, questions).await,

@@ -101,8 +101,9 @@ fn report(context: &Context, reporting: &mut Reporting, interval: Duration) -> H
             return None;
         }
         let (unreached, rebuilt_bytes) = (hosted.unreached(), hosted.rebuilt_bytes.load(Ordering::Relaxed));
+        let wanting = Arc::clone(&hosted.wanting.lock());
         let state = hosted.group.state().read();
-        let report = |known: &Known| reporting::table_report(hosted.group.id(), &status, &state, known);
+        let report = |known: &Known| reporting::table_report(hosted.group.id(), &status, &state, known, &wanting);
         Some(TableReport { unreached, rebuilt_bytes, ..context.neighbours.known(report) })
     };
     let tables = due.iter().filter_map(&mut table_report).collect();

@@ -12,7 +12,7 @@ use crate::exports::Exports;
 use crate::inbox::Inbox;
 use crate::machine::{TableMachine, incarnation_of, volume_of};
 use crate::neighbours::Neighbours;
-use crate::table::Table;
+use crate::table::{Table, Wanting};
 use holdfast_common::{Incarnation, RaftGroupId, SessionId, Term, VolumeId};
 use holdfast_consensus::{Group, GroupStatus, Node, ReadError, Role};
 use holdfast_node::{FileScrub, NodeSuperblock, VolumeManager};
@@ -75,6 +75,8 @@ pub(crate) struct Hosted {
     idleness: Mutex<Idleness>,
     /// Bytes of shards that slots of lost disks have got from here.
     pub(crate) rebuilt_bytes: Arc<AtomicU64>,
+    /// The last word of the collector.
+    pub(crate) wanting: Mutex<Arc<Wanting>>,
 }
 
 /// Follows whether a replica leads, for what only a leader does.
@@ -166,6 +168,7 @@ impl Context {
             lanes: OnceLock::new(),
             idleness: Mutex::default(),
             rebuilt_bytes: Arc::default(),
+            wanting: Mutex::default(),
         });
         let tasks = work(&hosted);
         tables.insert(volume, Served { hosted, tasks });

@@ -8,6 +8,7 @@
 mod acl;
 mod allocate;
 mod attributes;
+mod census;
 mod check;
 mod commit;
 mod copy;
@@ -36,6 +37,7 @@ mod tests;
 mod tree;
 mod xattr;
 
+pub(crate) use census::{Census, Wanting};
 pub use level::FEATURE_LEVEL;
 pub use owed::Placed;
 pub(crate) use read::{Freed, FreedChunk};
@@ -51,6 +53,7 @@ pub use snapshot::RestoreError;
 
 use crate::sabotage::Sabotage;
 use bytes::Bytes;
+use census::Stripes;
 use dead::PiecesMax;
 use extents::Runs;
 use holdfast_common::{ChunkId, DiskId, GroupId, Incarnation, InodeId, NodeId, SessionId, VolumeId};
@@ -131,6 +134,7 @@ pub struct Table {
     chunks_by_group: Tree<(GroupId, ChunkId), ()>,
     /// Sum over the live ones of them.
     room: Room,
+    stripes: Stripes,
     /// Chunks without live bytes by (time freed, id), until they are deleted on the datanodes and forgotten.
     freed: Freed,
     xattrs: Tree<NameKey, Bytes>,

@@ -74,6 +74,12 @@ impl Liveness {
         self.heard_ms.get(&node).is_some_and(|heard| now_ms.saturating_sub(*heard) <= LIVENESS_DEADLINE_MS)
     }
 
+    /// Whether the node was heard at all since the start.
+    #[must_use]
+    pub(crate) fn was_heard(&self, node: NodeId) -> bool {
+        self.heard_ms.contains_key(&node)
+    }
+
     /// Milliseconds since the node was heard, or since the start.
     #[must_use]
     pub(crate) fn silent_ms(&self, now_ms: u64, node: NodeId) -> u64 {

@@ -1,5 +1,5 @@
 //! Disks that are to be replaced (D10): one that failed for good, at once; one that is away, or whose node is silent, after the grace
-//! period. None for silence while so much is silent that a network or a host is more likely to be back soon than lost. Pure:
+//! period. None for silence while so much is silent that a network, a host, a rack or a zone is more likely to be back soon than lost. Pure:
 //! times are passed in.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_common::DiskId;
 
 use crate::liveness::LIVENESS_DEADLINE_MS;
+use crate::placement::Place;
 use crate::state::HealingSettings;
 
 /// Of the datanodes that hold data one in so many may be silent.
@@ -15,7 +16,7 @@ const SILENT_ONE_IN: usize = 3;
 /// A datanode, by its last heartbeat.
 #[derive(Clone, Debug)]
 pub(crate) struct Datanode<'a> {
-    pub(crate) host: &'a str,
+    pub(crate) place: Place<'a>,
     pub(crate) is_silent: bool,
     /// A disk of it is a member of a block group.
     pub(crate) holds_data: bool,
@@ -59,8 +60,10 @@ pub(crate) enum HeldBack {
     )]
     ManySilent { silent: usize, all: usize },
     /// Silence alone counts for nothing then.
-    #[error("all {datanodes} datanodes of host {host} are silent: the host is more likely down for a while than lost")]
-    HostSilent { host: String, datanodes: usize },
+    #[error(
+        "all {datanodes} datanodes of {kind} {name} are silent: the {kind} is more likely down for a while than lost"
+    )]
+    DomainSilent { kind: &'static str, name: String, datanodes: usize },
 }
 
 /// Finds the disks that are lost.
@@ -88,9 +91,9 @@ pub(crate) fn patience_ms(healing: &HealingSettings) -> u64 {
     LIVENESS_DEADLINE_MS.saturating_add(healing.grace_ms())
 }
 
-/// Datanodes of one host.
+/// Datanodes of one failure domain.
 #[derive(Clone, Copy, Debug, Default)]
-struct Host {
+struct Domain {
     datanodes: usize,
     silent: usize,
     holders: usize,
@@ -103,16 +106,28 @@ fn brake(datanodes: &[Datanode<'_>]) -> Option<HeldBack> {
     if silent * SILENT_ONE_IN > all {
         return Some(HeldBack::ManySilent { silent, all });
     }
-    let mut hosts: BTreeMap<&str, Host> = BTreeMap::new();
+    let zones = silent_domain(datanodes, "zone", |place| (place.zone, Place::default()));
+    let racks = || silent_domain(datanodes, "rack", |place| (place.rack, Place { host: "", ..place }));
+    zones.or_else(racks).or_else(|| silent_domain(datanodes, "host", |place| (place.host, place)))
+}
+
+/// A domain of this kind, among others, with several datanodes that hold data, of which none answers. `key` gives its name, and where that holds.
+/// Datanodes that have none are in no such domain.
+fn silent_domain<'a>(
+    datanodes: &[Datanode<'a>],
+    kind: &'static str,
+    key: impl Fn(Place<'a>) -> (&'a str, Place<'a>),
+) -> Option<HeldBack> {
+    let mut domains: BTreeMap<(&str, Place<'a>), Domain> = BTreeMap::new();
     for node in datanodes {
-        let host = hosts.entry(node.host).or_default();
-        host.datanodes += 1;
-        host.silent += usize::from(node.is_silent);
-        host.holders += usize::from(node.holds_data);
+        let domain = domains.entry(key(node.place)).or_default();
+        domain.datanodes += 1;
+        domain.silent += usize::from(node.is_silent);
+        domain.holders += usize::from(node.holds_data);
     }
-    let is_down = |host: &Host| hosts.len() > 1 && host.silent == host.datanodes && host.holders > 1;
-    let (name, host) = hosts.iter().find(|(_, host)| is_down(host))?;
-    Some(HeldBack::HostSilent { host: (*name).to_owned(), datanodes: host.datanodes })
+    let is_down = |domain: &Domain| domains.len() > 1 && domain.silent == domain.datanodes && domain.holders > 1;
+    let ((name, _), domain) = domains.iter().find(|((name, _), domain)| !name.is_empty() && is_down(domain))?;
+    Some(HeldBack::DomainSilent { kind, name: (*name).to_owned(), datanodes: domain.datanodes })
 }
 
 #[cfg(test)]

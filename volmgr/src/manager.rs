@@ -373,11 +373,15 @@ impl Manager {
         let info = state.volume_of(VolumeId(request.volume), Incarnation(request.incarnation))?;
         let view = View::new(self, state, now.ms());
         let (candidates, places) = (view.group_candidates(), view.places());
-        let spread = Spread { places: &places, apart: Apart::of(info.failure_domain) };
+        let spread = Spread { places, apart: Apart::of(info.failure_domain) };
         let (width, first) = (info.code.width(), request.first_group);
         let groups = first..first.saturating_add(request.count.into());
         let placed = place_groups(&candidates, width, groups, &spread, &view.copy_sets(width))
             .map_err(|error| Denial::busy(error.to_string()))?;
+        for (group, members) in &placed {
+            let broken = |violation| Denial::internal(format!("block group {group} was placed wrongly: {violation}"));
+            crate::placement::check(&candidates, width, members, &spread).map_err(broken)?;
+        }
         let member = |m: &crate::state::Member| MemberRecord { disk: m.disk.0, node: m.node.0 };
         let record = |(group, members): (GroupId, Vec<_>)| GroupRecord {
             group: group.0,

@@ -6,11 +6,13 @@
 //! takes the place of a lost one keeps the members as far apart as they were.
 
 mod balance;
+mod check;
 mod copysets;
 mod domain;
 mod replacement;
 
-pub(crate) use balance::{Move, Seat, next_move};
+pub(crate) use balance::{Move, Seat, moves_left, next_move};
+pub(crate) use check::check;
 pub(crate) use copysets::CopySets;
 use domain::DomainKey;
 pub(crate) use domain::{Apart, Place, Spread, widest};

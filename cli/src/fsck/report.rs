@@ -133,12 +133,18 @@ impl Report {
                 writeln!(text, "volume '{volume}': all {shards_count} shards of {chunks_count} chunks are {looked}");
             return text;
         }
+        let lacks = || self.findings.iter().flat_map(|finding| &finding.lacks);
         let fate = if lost == 0 {
             "all data can be read; what is missing is rebuilt by itself, and 'holdfast status' says how far that is"
                 .to_owned()
-        } else if self.findings.iter().flat_map(|finding| &finding.lacks).all(|lack| lack.reason == Reason::Missing) {
+        } else if lacks().all(|lack| lack.reason == Reason::Missing) {
             format!(
                 "{lost} of them cannot be read, though all their disks answer: remove these files, or write them anew"
+            )
+        } else if lacks().all(|lack| lack.reason != Reason::OutOfReach) {
+            // The other pages of a damaged shard are still served.
+            format!(
+                "{lost} of them cannot be rebuilt, and may not be readable in full: save what can be read of these files, and write them anew"
             )
         } else {
             format!("{lost} of them cannot be read until more of their disks are back")

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use holdfast_proto::control::{Cluster, Disk, Healing, Node, Role, Task, VolmgrPart, Volume, VolumeState};
 
+use super::chunks::chunks_missing;
 use crate::output::{show_duration, show_size};
-use crate::tasks::sentence;
-use crate::volume::state_name;
+use crate::tasks::{progress, sentence};
+use crate::volume::{domain_name, state_name};
 
 /// Weight of a problem; the heavier ones are greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,6 +83,7 @@ fn of_volume(volume: &Volume, nodes: &[Node], healing: &Healing) -> Vec<Problem>
     [of_leader(volume, nodes).or_else(|| of_replicas(volume)), of_room(volume).filter(|_| !volume.unwritable)]
         .into_iter()
         .chain(of_disks)
+        .chain([of_damaged_chunks(volume, healing), of_crowded(volume)])
         .flatten()
         .collect()
 }
@@ -149,6 +151,39 @@ fn of_bare(volume: &Volume) -> Option<Problem> {
     (bare > 0).then(|| problem(Grade::Danger, "bare_groups", text))
 }
 
+/// Shards that are wanting on disks which serve. They add to those of disks that are away, of which block groups tell.
+fn of_damaged_chunks(volume: &Volume, healing: &Healing) -> Option<Problem> {
+    let Volume { name, parity_shards, damaged, .. } = volume;
+    let broken = chunks_missing(damaged, |missing| missing > *parity_shards);
+    let bare = chunks_missing(damaged, |missing| missing == *parity_shards);
+    let fate = if healing.paused { "wait to be rebuilt" } else { "are being rebuilt" };
+    let (grade, kind, count, what) = match chunks_missing(damaged, |_| true) {
+        0 => return None,
+        _ if broken > 0 => {
+            let what = "too few whole shards are left to rebuild them, and reads may fail";
+            (Grade::OutOfReach, "unreadable_chunks", broken, what.to_owned())
+        }
+        _ if bare > 0 => {
+            (Grade::Danger, "bare_chunks", bare, format!("they can lose no further shard; the damaged ones {fate}"))
+        }
+        count => (Grade::Mending, "damaged_chunks", count, format!("their shards {fate}")),
+    };
+    let all = chunks_missing(&volume.chunks, |_| true);
+    let text = format!(
+        "volume '{name}': damage in {count} of its {all} chunks: {what}; 'holdfast fsck {name}' names the files"
+    );
+    Some(problem(grade, kind, text))
+}
+
+fn of_crowded(volume: &Volume) -> Option<Problem> {
+    let Volume { name, crowded_groups, groups_count, .. } = volume;
+    let domain = domain_name(volume).filter(|_| *crowded_groups > 0)?;
+    let text = format!(
+        "volume '{name}': {crowded_groups} of its {groups_count} block groups have several disks in one {domain}, whose loss would take as many shards of a chunk; 'holdfast blockgroup list {name}' has their disks"
+    );
+    Some(problem(Grade::Note, "crowded_groups", text))
+}
+
 fn of_open(volume: &Volume, healing: &Healing) -> Option<Problem> {
     let Volume { name, open_slots, open_bytes, held_back, .. } = volume;
     let fate = match held_back.as_str() {
@@ -212,8 +247,11 @@ fn of_healing(healing: &Healing) -> Option<Problem> {
     let text = match healing.held_back.as_str() {
         _ if healing.paused => "healing is paused, nothing is rebuilt; 'holdfast resume-healing' ends that".to_owned(),
         "" if healing.balancing => {
-            let text = "data is moving to disks that have less than their part; nothing is missing meanwhile";
-            return Some(problem(Grade::Note, "balancing", text.to_owned()));
+            let how_far = healing.balance.as_ref().map(|task| format!(": {}", progress(task))).unwrap_or_default();
+            let text = format!(
+                "data is moving to disks that have less than their part{how_far}; nothing is missing meanwhile"
+            );
+            return Some(problem(Grade::Note, "balancing", text));
         }
         "" => return None,
         reason => format!(
@@ -232,7 +270,10 @@ fn of_silent_node(node: &Node, volumes: &[Volume]) -> Problem {
         let text = format!("{} was removed; what it had is to be rebuilt on other disks", name_of(node));
         return problem(Grade::Mending, "removed_datanode", text);
     }
-    let silent = format!("{} has been silent for {}", name_of(node), silence_of(node));
+    let silent = match node.unheard {
+        true => format!("{} has been silent since the volume manager started, {} ago", name_of(node), silence_of(node)),
+        false => format!("{} has been silent for {}", name_of(node), silence_of(node)),
+    };
     let serves = |volume: &Volume| volume.metanodes.iter().any(|replica| replica.node == node.node);
     if node.role() == Role::Metanode && volumes.iter().any(serves) {
         let fate = match node.lost_in_ms {
@@ -279,7 +320,7 @@ fn of_damage(node: &Node, disk: &Disk, healing: &Healing) -> Option<Problem> {
     } else {
         format!("{} damaged shards", disk.damaged_shards)
     };
-    let fate = if healing.paused { "" } else { "; what was there is being restored from the others of each chunk" };
+    let fate = if healing.paused { "" } else { "; each is rebuilt if enough other shards of its chunk are whole" };
     let text = format!("disk {} of {} has {shards}{fate}", disk.disk, name_of(node));
     (disk.damaged_shards > 0).then(|| problem(Grade::Mending, "damaged_shards", text))
 }

@@ -18,7 +18,8 @@ pub(super) fn text_of(status: &Status) -> String {
     let nodes =
         if status.cluster.nodes.is_empty() { String::new() } else { format!("\n{}", nodes_of(&status.cluster.nodes)) };
     let tasks = if status.tasks.is_empty() { String::new() } else { format!("\n{}", tasks::table_of(&status.tasks)) };
-    format!("{}{}{nodes}{volumes}{tasks}", verdict_of(status), list_of(&status.problems))
+    let chunks = super::chunks::matrix_of(&status.volumes).map(|matrix| format!("\n{matrix}")).unwrap_or_default();
+    format!("{}{}{nodes}{volumes}{chunks}{tasks}", verdict_of(status), list_of(&status.problems))
 }
 
 fn verdict_of(status: &Status) -> String {

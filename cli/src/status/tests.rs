@@ -1,6 +1,6 @@
 //! Screens of clusters with something wrong, as a person reads them, and the exit codes that go with them.
 
-use holdfast_proto::control::{Disk, Endpoint, Healing, Node, Role, VolumeState};
+use holdfast_proto::control::{ChunkCount, Disk, Endpoint, FailureDomain, Healing, Node, Role, VolumeState};
 
 use super::*;
 
@@ -152,7 +152,7 @@ fn a_disk_with_damaged_shards_is_named_until_they_are_restored() {
         })
     };
     let text = "No data is in danger, but not all is as it should be:
-- disk 5 of datanode 5 at 10.0.0.5:7402 has 2 damaged shards; what was there is being restored from the others of each chunk";
+- disk 5 of datanode 5 at 10.0.0.5:7402 has 2 damaged shards; each is rebuilt if enough other shards of its chunk are whole";
     assert_eq!(said(&damaged(2, false)), (text.to_owned(), 3));
     assert!(said(&damaged(1, true)).0.ends_with("has 1 damaged shard"));
     assert_eq!(said(&damaged(0, false)).1, 0);
@@ -260,4 +260,57 @@ fn slow_disks_and_datanodes_that_clients_do_not_reach_are_named() {
         (cluster.nodes[4].slow_disks, cluster.nodes[4].leaving_disks) = (vec![6], vec![6]);
     });
     assert_eq!(said(&leaving).1, 0);
+}
+
+/// A volume with chunks by their wanted shards, those that are there, and their count. The first `damaged_count` kinds are damaged.
+fn with_chunks(counts: &[(u32, u32, u64)], damaged_count: usize) -> Status {
+    let counted =
+        |&(wanted_shards, present_shards, chunks_count): &_| ChunkCount { wanted_shards, present_shards, chunks_count };
+    after(|_, volume| {
+        volume.chunks = counts.iter().map(counted).collect();
+        volume.damaged = volume.chunks[..damaged_count].to_vec();
+    })
+}
+
+#[test]
+fn chunks_are_shown_by_the_shards_that_they_want_and_have() {
+    let screen = with_chunks(&[(3, 2, 4), (3, 3, 20), (6, 1, 1), (6, 3, 2), (6, 4, 7), (6, 6, 3000)], 5).text(false);
+    let matrix = "
+CHUNKS OF  SHARDS WANTED  ALL THERE  1 MISSING  2 MISSING  TOO FEW LEFT  DISKS TO SPARE
+demo       6              3000       -          7          3             0
+demo       3              20         4          -          -             1
+";
+    assert!(screen.ends_with(matrix), "{screen}");
+}
+
+#[test]
+fn damage_weighs_by_the_shards_that_a_chunk_has_left() {
+    let with = |present| {
+        let (text, code) = said(&with_chunks(&[(6, present, 2), (6, 4, 8), (6, 6, 90)], 1));
+        let text = text.split_once("volume 'demo': damage in 2 of its 100 chunks: ").unwrap().1;
+        (text.strip_suffix("; 'holdfast fsck demo' names the files").unwrap().to_owned(), code)
+    };
+    assert_eq!(with(5), ("their shards are being rebuilt".to_owned(), 3));
+    assert_eq!(with(4), ("they can lose no further shard; the damaged ones are being rebuilt".to_owned(), 4));
+    assert_eq!(with(3), ("too few whole shards are left to rebuild them, and reads may fail".to_owned(), 4));
+}
+
+#[test]
+fn block_groups_that_break_their_failure_domain_are_mentioned() {
+    let (text, code) =
+        said(&after(|_, volume| (volume.failure_domain, volume.crowded_groups) = (FailureDomain::Rack.into(), 3)));
+    assert!(text.contains("3 of its 4 block groups have several disks in one rack") && code == 0, "{text}");
+}
+
+#[test]
+fn the_time_of_a_silent_datanode_counts_from_the_start_of_the_volume_manager() {
+    let started = after(|cluster, _| {
+        silence(cluster, 7, 42_000);
+        cluster.nodes[5].unheard = true;
+    });
+    let (text, _) = said(&started);
+    assert!(
+        text.contains("silent since the volume manager started, 42 s ago; if it is not back within 4 min"),
+        "{text}"
+    );
 }

@@ -11,6 +11,7 @@
 //! request ends within one deadline, and the ids it uses were given out at most one before. Listing twice is harmless, so a new
 //! leader simply starts over.
 
+mod findings;
 mod visit;
 
 use super::backoff::Backoff;
@@ -19,7 +20,8 @@ use super::marks::Marks;
 use super::patience::Patience;
 use super::view::View;
 use crate::sabotage::Sabotage;
-use crate::table::{Member, Table};
+use crate::table::{Member, Table, Wanting};
+use findings::Findings;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ChunkId, DiskId, Term};
 use holdfast_proto::data::{
@@ -29,6 +31,7 @@ use holdfast_proto::data::{
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse, RaiseFloor, Swept};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use visit::{Grounds, Stage, Visit, rebuilt_count};
 
 /// Pause between a leader's rounds.
@@ -131,6 +134,7 @@ pub(crate) struct Collector {
     /// The last comparison of each disk as a whole, if it was not away since.
     compared: BTreeMap<DiskId, Compared>,
     visits: BTreeMap<Member, Visit>,
+    findings: Findings,
     asked: BTreeSet<Member>,
     backoff: Backoff,
     /// Disks that got nothing of what they lack.
@@ -163,6 +167,11 @@ impl Collector {
         let is_free = self.visits.is_empty() && self.asked.is_empty() && self.proposed == Proposed::Nothing;
         let is_unused = next_chunk == ChunkId(1);
         is_free && (is_unused || (floor == next_chunk && self.disks.1.iter().filter(is_there).all(is_done)))
+    }
+
+    /// Shards that were found missing or damaged in this term, and are not rebuilt yet.
+    pub(crate) fn wanting(&self) -> &Arc<Wanting> {
+        self.findings.wanting()
     }
 
     /// In a new term all starts over: how far ids had come under another leader nobody here knows. To be called before each
@@ -253,7 +262,7 @@ impl Collector {
             Some(Answer::Rebuilt(done)) => {
                 let rebuilt_count = rebuilt_count(answer.as_ref());
                 let lacking_count = done.results.len() - rebuilt_count;
-                tracing::info!(%volume, %disk, rebuilt_count, lacking_count, "lost and damaged shards rebuilt");
+                tracing::warn!(%volume, %disk, rebuilt_count, lacking_count, "lost and damaged shards rebuilt");
             }
             _ => {}
         }
@@ -263,6 +272,7 @@ impl Collector {
                 _ => self.fruitless.answered(disk),
             }
         }
+        visit.rebuilt(answer.as_ref()).for_each(|chunk| self.findings.mend(disk, chunk));
         if visit.take(answer) {
             return self.backoff.answered(disk);
         }
@@ -376,15 +386,18 @@ impl Collector {
         for (member, visit) in &mut self.visits {
             let orders = !is_paused && !self.fruitless.is_paused(member.1, now_ms);
             let orders = orders && self.sabotage != Sabotage::LostShardsLeft;
-            view.table(|table| visit.look_up(former.unwrap_or(table), *member, orders, self.sabotage));
+            view.table(|table| {
+                visit.look_up(former.unwrap_or(table), *member, orders, &mut self.findings, self.sabotage)
+            });
         }
     }
 
     fn questions(&self, view: &impl View, secret: &ClusterSecret) -> Vec<(Member, Question)> {
         let incarnation = view.table(|table| table.configuration().map(|configuration| configuration.incarnation));
         let Some(incarnation) = incarnation else { return Vec::new() };
-        let question =
-            |(member, visit): (&Member, &Visit)| Some((*member, visit.question(*member, incarnation, view, secret)?));
+        let question = |(member, visit): (&Member, &Visit)| {
+            Some((*member, visit.question(*member, incarnation, self.wanting(), view, secret)?))
+        };
         self.visits.iter().filter_map(question).collect()
     }
 }

@@ -28,7 +28,7 @@ use holdfast_proto::meta::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use survey::Survey;
+use survey::{Aims, Survey};
 
 /// Pause between a leader's rounds.
 pub(crate) const ROUND_INTERVAL_MS: u64 = 1_000;
@@ -209,9 +209,12 @@ impl Repacker {
             self.marks.note(now_ms, view.table(Table::next_chunk));
         }
         let whole = view.table(Table::whole_fill);
-        let was_urgent = std::mem::replace(&mut self.urgent, survey::is_urgent(&whole));
+        let left_bytes = view.table(|table| view.on_disks_bytes(table));
+        let aims = Aims::of(&whole, left_bytes);
+        let was_urgent = std::mem::replace(&mut self.urgent, aims.is_urgent(&whole));
         if self.urgent && !was_urgent {
-            self.next_survey_ms = now_ms;
+            // The same chunks may be worth it now.
+            (self.next_survey_ms, self.surveyed) = (now_ms, None);
             // It wants all that is sparse, and in its own time.
             if let Some(pass) = &mut self.pass {
                 pass.from = None;
@@ -231,14 +234,14 @@ impl Repacker {
             self.next_survey_ms = now_ms + self.patience.raise_interval_ms / URGENT_PART;
             return;
         }
-        let mut survey = self.survey.take().unwrap_or_default();
+        let mut survey = self.survey.take().unwrap_or_else(|| Survey::new(aims));
         if !survey.step(&table, young) {
             self.survey = Some(survey);
             return;
         }
         let part = if self.urgent { URGENT_LOOK_PART } else { URGENT_PART };
         self.next_survey_ms = now_ms + self.patience.raise_interval_ms / part;
-        let room_bytes = (view.on_disks_bytes(&table) / 2).max(ROOM_BYTES_MIN);
+        let room_bytes = (left_bytes / 2).max(ROOM_BYTES_MIN);
         let mut chunks = survey.choose(&whole, room_bytes, self.stuck_bytes);
         let unreadable = std::mem::take(&mut self.unreadable);
         chunks.retain(|chunk| !unreadable.contains(chunk));

@@ -2,12 +2,13 @@
 
 use super::known::Known;
 use crate::machine::{TableMachine, incarnation_of, volume_of};
+use crate::table::{Census, Wanting};
 use holdfast_common::proof::{Claim, ClusterSecret};
 use holdfast_common::{ClusterId, DiskId, Incarnation, LogIndex, NodeId, RaftGroupId, ReplicaId, Term, VolumeId};
 use holdfast_consensus::{Founding, GroupStatus, Plan, Role, StopReason};
 use holdfast_proto::control::{
-    DroppedVolume, FileScrub, HeartbeatRequest, HeartbeatResponse, LeavingDisk, TableAssignment, TableReport,
-    VolumeDrop,
+    ChunkCount, DroppedVolume, FileScrub, HeartbeatRequest, HeartbeatResponse, LeavingDisk, TableAssignment,
+    TableReport, VolumeDrop,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -135,12 +136,17 @@ pub(crate) fn table_report(
     status: &GroupStatus,
     machine: &TableMachine,
     known: &Known,
+    wanting: &Wanting,
 ) -> TableReport {
     let (volume, table) = (volume_of(group), machine.table());
     let stat = table.stat_fs();
     let capacity = table.capacity();
     let health = |member| known.health(member);
     let lacks = table.lacks(|slot, member| known.health_in(volume, slot, member));
+    let leads = status.role == Role::Leader;
+    let census = if leads { table.census(|member| health(member).serves(), wanting) } else { Census::default() };
+    let counted =
+        |((wanted_shards, present_shards), chunks_count)| ChunkCount { wanted_shards, present_shards, chunks_count };
     let leaving = |disk: DiskId| {
         let (places_count, bytes) = table.needs(disk, health);
         LeavingDisk { disk: disk.0, places_count, bytes }
@@ -148,7 +154,7 @@ pub(crate) fn table_report(
     TableReport {
         volume: volume.0,
         incarnation: incarnation_of(group).0,
-        leader: status.role == Role::Leader,
+        leader: leads,
         term: status.term.0,
         applied: status.applied.0,
         used_bytes: stat.used_bytes,
@@ -161,6 +167,8 @@ pub(crate) fn table_report(
         unreadable_groups: lacks.unreadable_groups,
         leaving: known.leaving().map(leaving).collect(),
         open_bytes: lacks.open_bytes,
+        chunks: census.chunks.into_iter().map(counted).collect(),
+        damaged: census.damaged.into_iter().map(counted).collect(),
         // Filled in by the heartbeat, which has the attendance and the count.
         unreached: Vec::new(),
         rebuilt_bytes: 0,

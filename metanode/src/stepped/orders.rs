@@ -12,7 +12,13 @@ impl SteppedMetanode {
         let reports = self.seats.iter().filter_map(|(volume, seat)| {
             let status =
                 self.node.status(seat.group).filter(|status| self.reporting.tells(*volume, status, &self.known))?;
-            Some(reporting::table_report(seat.group, &status, self.node.state(seat.group)?, &self.known))
+            Some(reporting::table_report(
+                seat.group,
+                &status,
+                self.node.state(seat.group)?,
+                &self.known,
+                seat.collector.wanting(),
+            ))
         });
         reports.collect()
     }

@@ -138,7 +138,7 @@ pub(super) struct Seat {
     upkeep_due_ms: u64,
     sweep: Sweep,
     sweeps: Shift,
-    collector: Collector,
+    pub(super) collector: Collector,
     collects: Shift,
     healer: Healer,
     heals: Shift,

@@ -1,5 +1,6 @@
 //! Walks a whole table and verifies what must hold between its trees. For tests and for `fsck`.
 
+use super::census::Stripes;
 use super::extents::{Layer, PAGE};
 use super::records::{Body, Room};
 use super::repack::Taken;
@@ -228,7 +229,7 @@ impl Table {
             *live.entry(run.chunk).or_default() += u64::from(run.length_bytes);
         }
         let mut used: BTreeMap<GroupId, u64> = BTreeMap::new();
-        let (mut freed, mut room) = (0, Room::default());
+        let (mut freed, mut room, mut stripes) = (0, Room::default(), Stripes::default());
         for (id, chunk) in self.chunks.iter() {
             let bytes = live.get(id).copied().unwrap_or(0);
             ensure(chunk.live_bytes == bytes, || format!("chunk {id} says {}, has {bytes}", chunk.live_bytes))?;
@@ -237,11 +238,15 @@ impl Table {
             ensure(on_list == (bytes == 0), || format!("chunk {id} with {bytes} live bytes, freed: {on_list}"))?;
             freed += usize::from(on_list);
             room += chunk.shared_room();
+            if bytes > 0 {
+                stripes.count(chunk, true);
+            }
             let is_listed = self.chunks_by_group.contains(&(chunk.group, *id));
             ensure(is_listed, || format!("chunk {id} is not listed in its group"))?;
             *used.entry(chunk.group).or_default() += u64::from(chunk.length_bytes);
         }
         ensure(room == self.room, || format!("live chunks take {room:?}, not {:?}", self.room))?;
+        ensure(stripes == self.stripes, || "live chunks are counted wrongly".into())?;
         ensure(freed == self.freed.len(), || "the freed list names chunks that are not there".into())?;
         ensure(self.chunks_by_group.len() == self.chunks.len(), || "groups list chunks that are not there".into())?;
         for (id, group) in self.groups.iter() {

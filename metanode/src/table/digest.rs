@@ -212,6 +212,7 @@ impl Table {
             chunks,
             chunks_by_group: _,
             room: _,
+            stripes: _,
             freed,
             xattrs,
             orphans,

@@ -145,6 +145,9 @@ impl Table {
             return broken(format!("chunk {id} is not there"));
         };
         self.room -= chunk.shared_room();
+        if chunk.live_bytes == 0 && bytes > 0 {
+            self.stripes.count(&chunk, true);
+        }
         chunk.live_bytes += bytes;
         self.room += chunk.shared_room();
         Ok(())
@@ -161,6 +164,9 @@ impl Table {
             return broken(format!("chunk {id} has fewer live bytes than its extents"));
         };
         self.room -= chunk.shared_room();
+        if chunk.live_bytes > 0 && rest == 0 {
+            self.stripes.count(&chunk, false);
+        }
         chunk.live_bytes = rest;
         self.room += chunk.shared_room();
         if rest == 0 {

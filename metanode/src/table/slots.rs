@@ -309,11 +309,15 @@ impl Table {
     pub(crate) fn lacked(
         &self,
         (disk, slots): (DiskId, &[SlotKey]),
-        (after, to): (ChunkId, ChunkId),
+        (after, mut to): (ChunkId, ChunkId),
         there: &BTreeSet<ShardName>,
         most: usize,
     ) -> Vec<(ChunkRecord, usize)> {
         let mut lacked = Vec::new();
+        let keep_lowest = |lacked: &mut Vec<(ChunkRecord, usize)>| {
+            lacked.sort_by_key(|(chunk, _)| chunk.chunk);
+            lacked.truncate(most);
+        };
         for (group, slot) in slots {
             // Another disk may have the slot since they were looked up.
             let member = self.groups.get(group).and_then(|group| group.slots.get(usize::from(*slot))?.member);
@@ -328,9 +332,13 @@ impl Table {
                 (!there.contains(&name)).then(|| (chunk.record(*id), shard))
             });
             lacked.extend(of_slot.take(most));
+            // The other slots are read only as far as they can still count: a disk may lack millions.
+            if lacked.len() >= most.saturating_mul(2) {
+                keep_lowest(&mut lacked);
+                to = lacked.last().map_or(to, |(chunk, _)| ChunkId(chunk.chunk));
+            }
         }
-        lacked.sort_by_key(|(chunk, _)| chunk.chunk);
-        lacked.truncate(most);
+        keep_lowest(&mut lacked);
         lacked
     }
 

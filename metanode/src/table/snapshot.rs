@@ -250,6 +250,9 @@ impl Table {
             freed_ns: state.freed_ns,
         };
         self.room += chunk.shared_room();
+        if chunk.live_bytes > 0 {
+            self.stripes.count(&chunk, true);
+        }
         self.chunks_by_group.insert((chunk.group, id), ());
         self.chunks.insert(id, chunk);
         Ok(())

@@ -9,7 +9,7 @@ const PATIENCE_MS: u64 = 303_000;
 /// A datanode that serves and holds data, with one disk of the same number.
 fn datanode(disk: u64, host: &str) -> Datanode<'_> {
     let known = KnownDisk { disk: DiskId(disk), health: Health::Serving, missed_ms: 0 };
-    Datanode { host, is_silent: false, holds_data: true, disks: vec![known] }
+    Datanode { place: Place { host, ..Place::default() }, is_silent: false, holds_data: true, disks: vec![known] }
 }
 
 /// Nine on hosts of their own; the first of them are silent for so long.
@@ -80,18 +80,35 @@ fn without_a_grace_period_a_silent_node_is_lost_as_soon_as_it_counts_as_dead() {
 #[test]
 fn while_a_whole_host_of_several_is_silent_none_is_lost_for_silence() {
     let mut nodes = nine(2, PATIENCE_MS + 1);
-    nodes[1].host = "a";
+    nodes[1].place.host = "a";
     assert_eq!(lost(&nodes), []);
     assert_eq!(why(&nodes), "all 2 datanodes of host a are silent: the host is more likely down for a while than lost");
-    nodes[2].host = "a";
+    nodes[2].place.host = "a";
     assert_eq!(lost(&nodes), [1, 2], "one of the host answers");
-    nodes.iter_mut().for_each(|node| node.host = "a");
+    nodes.iter_mut().for_each(|node| node.place.host = "a");
     assert_eq!(lost(&nodes), [1, 2], "there is no other host");
 }
 
 #[test]
 fn a_host_with_a_single_datanode_that_holds_data_is_lost_like_any_other() {
     let mut nodes = nine(2, PATIENCE_MS + 1);
-    nodes[1] = Datanode { host: "a", holds_data: false, ..nodes[1].clone() };
+    nodes[1] = Datanode { place: nodes[0].place, holds_data: false, ..nodes[1].clone() };
     assert_eq!(lost(&nodes), [1, 2]);
+}
+
+#[test]
+fn while_a_whole_rack_or_zone_is_silent_none_is_lost_for_silence() {
+    let mut nodes = nine(2, PATIENCE_MS + 1);
+    nodes[2..].iter_mut().for_each(|node| (node.place.zone, node.place.rack) = ("east", "r1"));
+    assert_eq!(lost(&nodes), [1, 2], "those without labels are in no rack");
+    nodes[..2].iter_mut().for_each(|node| (node.place.zone, node.place.rack) = ("east", "r2"));
+    assert_eq!(lost(&nodes), []);
+    assert_eq!(
+        why(&nodes),
+        "all 2 datanodes of rack r2 are silent: the rack is more likely down for a while than lost"
+    );
+    nodes[..2].iter_mut().for_each(|node| (node.place.zone, node.place.rack) = ("west", "r1"));
+    assert!(why(&nodes).starts_with("all 2 datanodes of zone west are silent"));
+    nodes[2].place.zone = "west";
+    assert_eq!(lost(&nodes), [1, 2], "one of the rack answers");
 }

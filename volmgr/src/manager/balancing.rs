@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use holdfast_common::{DiskId, VolumeId};
-use holdfast_proto::control::{SlotMove, VolumeState};
+use holdfast_proto::control::{SlotMove, Task, VolumeState};
 
-use super::{Manager, Now, SlotKey, View};
-use crate::placement::{Apart, Move, Spread, next_move};
+use super::{Manager, Now, Sabotage, SlotKey, View};
+use crate::placement::{Apart, Move, Spread, moves_left, next_move};
 use crate::state::{ClusterState, VolumeInfo};
 
 /// Moves of a volume at a time, and of all volumes.
@@ -27,6 +27,31 @@ pub(super) struct Moves {
     /// Counts other plans.
     number: u64,
     of: BTreeMap<VolumeId, Vec<Move>>,
+    progress: Option<Progress>,
+}
+
+/// Progress of the volumes that move, since the first of them began. All of it is an estimate.
+#[derive(Clone, Copy, Debug)]
+struct Progress {
+    begun_ms: u64,
+    moved_count: u64,
+    left_count: u64,
+    left_bytes: u64,
+}
+
+impl Progress {
+    fn told(self, now_ms: u64) -> Task {
+        let Self { begun_ms, moved_count, left_count, left_bytes } = self;
+        let left_ms = now_ms.saturating_sub(begun_ms).saturating_mul(left_count).checked_div(moved_count);
+        Task {
+            places_count: moved_count + left_count,
+            places_left: left_count,
+            bytes_left: left_bytes,
+            bytes_per_s: left_ms.and_then(|ms| left_bytes.saturating_mul(1000).checked_div(ms)).unwrap_or(0),
+            left_ms,
+            ..Task::default()
+        }
+    }
 }
 
 impl Moves {
@@ -39,7 +64,10 @@ impl Manager {
     /// Forgets what has moved, and finds what is to move next.
     pub(super) fn plan_moves(&mut self, now: Now, state: &ClusterState) {
         // A pause keeps what is under way as it is.
-        if now.ms().saturating_sub(self.moves.planned_ms) < PLAN_INTERVAL_MS || state.healing().paused {
+        if now.ms().saturating_sub(self.moves.planned_ms) < PLAN_INTERVAL_MS
+            || state.healing().paused
+            || self.sabotage == Sabotage::NothingBalanced
+        {
             return;
         }
         let mut moves = std::mem::take(&mut self.moves.of);
@@ -49,6 +77,8 @@ impl Manager {
         let find = |disk: DiskId| seats.iter().find(|seat| seat.candidate.disk == disk);
         let takes_data = |disk: DiskId| find(disk).is_some_and(|seat| seat.candidate.free_bytes > 0);
         let mut total = 0;
+        let begun = Progress { begun_ms: now.ms(), moved_count: 0, left_count: 0, left_bytes: 0 };
+        let mut progress = Progress { left_count: 0, left_bytes: 0, ..self.moves.progress.unwrap_or(begun) };
         // Without a leader nothing moves, and others have their turn.
         let has_leader = |id: &VolumeId, volume: &VolumeInfo| {
             let leader = self.tables.get(&(*id, volume.incarnation));
@@ -62,26 +92,34 @@ impl Manager {
         due.extend(former.keys().filter_map(|id| state.volumes().get_key_value(id)));
         for (id, volume) in due.into_iter().filter(active) {
             let mut of_volume = moves.remove(id).unwrap_or_default();
-            of_volume.retain(|step| {
-                let slot = usize::try_from(step.slot).unwrap_or(usize::MAX);
-                let member = volume.groups.get(&step.group).and_then(|group| group.members.get(slot));
-                member.is_some_and(|member| member.disk == step.from)
-                    && find(step.from).is_some()
-                    && takes_data(step.to)
-            });
-            let spread = Spread { places: &places, apart: Apart::of(volume.failure_domain) };
+            let disk_in =
+                |step: &Move| Some(volume.groups.get(&step.group)?.members.get(usize::try_from(step.slot).ok()?)?.disk);
+            progress.moved_count += of_volume.iter().filter(|step| disk_in(step) != Some(step.from)).count() as u64;
+            of_volume
+                .retain(|step| disk_in(step) == Some(step.from) && find(step.from).is_some() && takes_data(step.to));
+            let spread = Spread { places, apart: Apart::of(volume.failure_domain) };
             while of_volume.len() < MOVES_OF_VOLUME_MAX && total + of_volume.len() < MOVES_MAX {
                 let Some(step) = next_move(&volume.groups, &seats, &spread, &of_volume) else { break };
                 of_volume.push(step);
             }
             total += of_volume.len();
             if !of_volume.is_empty() {
+                let left_count = moves_left(&volume.groups, &seats).max(of_volume.len() as u64);
+                progress.left_count += left_count;
+                progress.left_bytes += left_count * self.slot_bytes(*id, volume);
                 planned.insert(*id, of_volume);
             }
         }
         self.moves.next = in_turn.next().map_or_else(VolumeId::default, |(id, _)| *id);
+        self.moves.progress = (!planned.is_empty()).then_some(progress);
         (self.moves.planned_ms, self.moves.of) = (now.ms(), planned);
         self.moves.number += u64::from(self.moves.of != former);
+    }
+
+    /// Mean of the bytes in a volume's slots.
+    fn slot_bytes(&self, id: VolumeId, volume: &VolumeInfo) -> u64 {
+        let used_bytes = self.tables.get(&(id, volume.incarnation)).map_or(0, |known| known.report.used_bytes);
+        used_bytes / (volume.groups.len() as u64 * u64::from(volume.code.k())).max(1)
     }
 
     pub(super) fn moves_of(&self, volume: VolumeId) -> Vec<SlotMove> {
@@ -95,7 +133,20 @@ impl Manager {
         of_volume.find(|step| (step.group, step.slot) == (group, slot)).map(|step| step.to)
     }
 
-    pub(super) fn is_balancing(&self) -> bool {
-        !self.moves.of.is_empty()
+    /// Progress of the balance, while slots move.
+    pub(super) fn balance(&self) -> Option<Task> {
+        self.moves.progress.map(|progress| progress.told(self.moves.planned_ms))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_that_is_left_follows_from_the_slots_that_have_moved() {
+        let told = |moved_count| Progress { begun_ms: 1000, moved_count, left_count: 6, left_bytes: 600 }.told(11_000);
+        assert_eq!((told(0).left_ms, told(0).bytes_per_s), (None, 0));
+        assert_eq!((told(2).places_count, told(2).left_ms, told(2).bytes_per_s), (8, Some(30_000), 20));
     }
 }

@@ -76,6 +76,7 @@ pub enum VolmgrResponse {
 }
 
 /// Next wait of a conversation.
+#[expect(clippy::large_enum_variant, reason = "each is taken apart as soon as it is returned")]
 pub(crate) enum Step {
     /// The state shows everything acknowledged before; then [`Event::Read`].
     Read,

@@ -81,7 +81,7 @@ impl Manager {
         let to_come = self.choices.count_by_disk();
         candidates.iter_mut().for_each(|c| c.groups_count += to_come.get(&c.disk).copied().unwrap_or(0));
         let places = view.places();
-        let spread = Spread { places: &places, apart: Apart::of(domain) };
+        let spread = Spread { places, apart: Apart::of(domain) };
         let open = OpenSlot {
             placed: &known.members,
             chosen,

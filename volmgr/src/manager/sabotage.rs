@@ -20,6 +20,8 @@ pub enum Sabotage {
     ConfirmUnreported,
     /// A drain is done as soon as it began (decision 17).
     DrainEndedEarly,
+    /// No slot moves to a disk that has less than its part (decision 17).
+    NothingBalanced,
     /// Replicas that are to go are dropped before the new ones vote (decision 22).
     FormerDroppedAtOnce,
     /// A metanode that lost its log gets its replicas again under the ids that they had (R23).
@@ -30,13 +32,14 @@ pub enum Sabotage {
 
 impl Sabotage {
     /// Every rule that can be broken.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::HearOlderGeneration,
         Self::ActivateUnready,
         Self::ActivateBelowLevel,
         Self::AnswerBeforeTable,
         Self::ConfirmUnreported,
         Self::DrainEndedEarly,
+        Self::NothingBalanced,
         Self::FormerDroppedAtOnce,
         Self::LostReplicasUsedAgain,
         Self::HeartbeatUnread,

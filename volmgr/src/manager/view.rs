@@ -2,7 +2,7 @@
 
 mod volumes;
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_common::{DiskId, NodeId};
@@ -28,6 +28,7 @@ pub(super) struct View<'a> {
     emptying: BTreeSet<DiskId>,
     /// Computed once for each code mode, however many volumes have it.
     available: RefCell<BTreeMap<(u8, u8), u64>>,
+    places: OnceCell<BTreeMap<NodeId, Place<'a>>>,
 }
 
 impl<'a> View<'a> {
@@ -36,7 +37,18 @@ impl<'a> View<'a> {
         let alive = nodes.filter(|node| manager.liveness.is_alive(now_ms, *node)).collect();
         let (spaces, losses, available) = (Vec::new(), Losses::default(), RefCell::default());
         let (leaving, emptying) = (state.leaving_disks(), state.emptying_disks());
-        let mut view = Self { manager, state, now_ms, alive, spaces, losses, leaving, emptying, available };
+        let mut view = Self {
+            manager,
+            state,
+            now_ms,
+            alive,
+            spaces,
+            losses,
+            leaving,
+            emptying,
+            available,
+            places: OnceCell::new(),
+        };
         view.spaces = view.disk_spaces();
         view.losses = view.judge_losses();
         view
@@ -111,7 +123,7 @@ impl<'a> View<'a> {
             missed_ms: self.manager.liveness.missed_ms(self.now_ms, DiskId(disk.disk)),
         };
         let datanode = |(id, node): (NodeId, &'a NodeState)| Datanode {
-            host: host_of(&node.address),
+            place: place_of(node),
             is_silent: !self.is_alive(id),
             holds_data: !node.removed && node.disks.keys().any(|disk| members.contains(disk)),
             disks: self.disks_of(id, node).into_iter().map(known).collect(),
@@ -123,7 +135,7 @@ impl<'a> View<'a> {
     /// Disks that are silent while so much is silent that it is taken for nobody's loss. Those that are still starting when that is over
     /// have their time from then on; what was lost before stays lost.
     pub(super) fn excused(&self) -> Vec<DiskId> {
-        if !matches!(self.losses.held_back, Some(HeldBack::ManySilent { .. } | HeldBack::HostSilent { .. })) {
+        if !matches!(self.losses.held_back, Some(HeldBack::ManySilent { .. } | HeldBack::DomainSilent { .. })) {
             return Vec::new();
         }
         let patience_ms = loss::patience_ms(self.state.healing());
@@ -156,7 +168,8 @@ impl<'a> View<'a> {
             paused: settings.paused,
             held_back: held_back.unwrap_or_default(),
             scrub_period_ms: settings.scrub_period_ms(),
-            balancing: self.manager.is_balancing(),
+            balancing: self.manager.balance().is_some(),
+            balance: self.manager.balance(),
             share_percent: settings.share_percent(),
             scrub_round: settings.scrub_round,
         }
@@ -219,13 +232,8 @@ impl<'a> View<'a> {
     }
 
     /// Where all nodes stand.
-    pub(super) fn places(&self) -> BTreeMap<NodeId, Place<'a>> {
-        let place = |(id, node): (&NodeId, &'a NodeState)| {
-            let Labels { zone, rack, host } = &node.labels;
-            let host = if host.is_empty() { host_of(&node.address) } else { host };
-            (*id, Place { zone, rack, host })
-        };
-        self.state.nodes().iter().map(place).collect()
+    pub(super) fn places(&self) -> &BTreeMap<NodeId, Place<'a>> {
+        self.places.get_or_init(|| self.state.nodes().iter().map(|(id, node)| (*id, place_of(node))).collect())
     }
 
     /// Sets of disks that the block groups of a width are on, over all volumes.
@@ -240,9 +248,9 @@ impl<'a> View<'a> {
         let places = self.places();
         let disks: Vec<Member> = self.spaces.iter().map(|disk| Member { disk: disk.disk, node: disk.node }).collect();
         if asked == FailureDomain::Widest {
-            return Ok(widest(&places, &disks, code.width()));
+            return Ok(widest(places, &disks, code.width()));
         }
-        let spread = Spread { places: &places, apart: Apart::of(asked) };
+        let spread = Spread { places, apart: Apart::of(asked) };
         let (have, name) = (spread.count(spread.apart, disks.into_iter()), asked.as_str_name().to_lowercase());
         if have >= code.width() || asked == FailureDomain::Disk {
             return Ok(asked);
@@ -355,7 +363,8 @@ impl<'a> View<'a> {
             member_disks: needed.collect(),
             zone: node.labels.zone.clone(),
             rack: node.labels.rack.clone(),
-            host: if node.labels.host.is_empty() { host_of(&node.address) } else { &node.labels.host }.to_owned(),
+            host: place_of(node).host.to_owned(),
+            unheard: !self.manager.liveness.was_heard(id),
         }
     }
 
@@ -378,6 +387,11 @@ fn health_of(disk: &Disk) -> Health {
         (false, true) => Health::Away,
         (false, false) => Health::Failed,
     }
+}
+
+fn place_of(node: &NodeState) -> Place<'_> {
+    let Labels { zone, rack, host } = &node.labels;
+    Place { zone, rack, host: if host.is_empty() { host_of(&node.address) } else { host } }
 }
 
 /// Address without its port: the host of a node, as far as its address tells.

@@ -43,6 +43,19 @@ fn counts(groups: &BTreeMap<GroupId, GroupInfo>, under_way: &[Move]) -> BTreeMap
     counts
 }
 
+/// About how many slots of a volume have still to move: those that disks have above their part, or lack of it.
+pub(crate) fn moves_left(groups: &BTreeMap<GroupId, GroupInfo>, seats: &[Seat]) -> u64 {
+    let counts = counts(groups, &[]);
+    let count = |seat: &Seat| u128::from(counts.get(&seat.candidate.disk).copied().unwrap_or(0));
+    let slots: u128 = seats.iter().map(count).sum();
+    let size_bytes = seats.iter().map(|seat| u128::from(seat.size_bytes)).sum::<u128>().max(1);
+    // Rounded: sizes that differ by little make no slot move.
+    let part = |seat: &Seat| (2 * slots * u128::from(seat.size_bytes) + size_bytes) / (2 * size_bytes);
+    let above: u128 = seats.iter().map(|seat| count(seat).saturating_sub(part(seat))).sum();
+    let below: u128 = seats.iter().map(|seat| part(seat).saturating_sub(count(seat))).sum();
+    u64::try_from(above.min(below)).unwrap_or(u64::MAX)
+}
+
 /// Finds the next move of a volume. Each makes the distribution strictly more even, so that they come to an end.
 pub(crate) fn next_move(
     groups: &BTreeMap<GroupId, GroupInfo>,

@@ -85,6 +85,11 @@ impl<'a> Spread<'a> {
         members.iter().filter(|member| self.domain(apart, **member) == domain).count()
     }
 
+    /// Whether no two members of a group share a domain of the volume's kind.
+    pub(crate) fn is_kept_by(&self, members: &[Member]) -> bool {
+        self.count(self.apart, members.iter().copied()) == members.len()
+    }
+
     /// How far the members of a group are apart, at most as the volume wants it.
     pub(crate) fn kept(&self, members: &[Member]) -> Apart {
         let is_kept = |apart: &Apart| self.count(*apart, members.iter().copied()) == members.len();

@@ -4,43 +4,14 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
+use super::check::Violation;
 use super::*;
 
-/// Broken promise of a placement.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Violation {
-    /// Not one member for each shard.
-    Width,
-    /// A disk twice.
-    SameDisk(DiskId),
-    /// A disk that is none of the candidates, or under another node.
-    UnknownDisk(DiskId),
-    /// `crowded` has two members more than `idle`, which has a disk left.
-    Crowded { crowded: NodeId, idle: NodeId },
-}
-
-/// Checks what every placement promises: the width, distinct disks, and as even over the nodes as their disks allow.
-/// `candidates` are those that were to choose from.
-fn check_group(candidates: &[Candidate], width: usize, members: &[Member]) -> Result<(), Violation> {
-    if members.len() != width {
-        return Err(Violation::Width);
-    }
-    let mut used = BTreeSet::new();
-    for member in members {
-        if !candidates.iter().any(|c| c.disk == member.disk && c.node == member.node) {
-            return Err(Violation::UnknownDisk(member.disk));
-        }
-        if !used.insert(member.disk) {
-            return Err(Violation::SameDisk(member.disk));
-        }
-    }
+/// A node that has two members more than another one, which has a disk left; and that one.
+fn crowded(candidates: &[Candidate], members: &[Member]) -> Option<(NodeId, NodeId)> {
     let count = |node: NodeId| members.iter().filter(|m| m.node == node).count();
-    for idle in candidates.iter().filter(|c| !used.contains(&c.disk)) {
-        if let Some(crowded) = members.iter().find(|m| count(m.node) >= count(idle.node) + 2) {
-            return Err(Violation::Crowded { crowded: crowded.node, idle: idle.node });
-        }
-    }
-    Ok(())
+    let mut idle = candidates.iter().filter(|c| !members.contains(&c.member()));
+    idle.find_map(|idle| Some((members.iter().find(|m| count(m.node) >= count(idle.node) + 2)?.node, idle.node)))
 }
 
 /// Each node on a host of its own.
@@ -96,7 +67,11 @@ proptest! {
     #[test]
     fn every_placement_passes_its_check(candidates in cluster(), width in 2usize..14, group in 1u64..1_000_000) {
         match place(&candidates, width, group) {
-            Ok(members) => prop_assert_eq!(check_group(&choice(&candidates, width), width, &members), Ok(())),
+            Ok(members) => {
+                let choice = choice(&candidates, width);
+                prop_assert_eq!(check(&choice, width, &members, &nowhere(&BTreeMap::new())), Ok(()));
+                prop_assert_eq!(crowded(&choice, &members), None);
+            }
             Err(error) => prop_assert!(error.have < width),
         }
     }
@@ -117,16 +92,17 @@ proptest! {
 fn the_check_finds_what_is_wrong() {
     let candidates = even(4, 1);
     let member = |d: u64| Member { disk: DiskId(d), node: NodeId(100 + d) };
-    assert_eq!(check_group(&candidates, 3, &[member(1), member(2)]), Err(Violation::Width));
-    assert_eq!(check_group(&candidates, 3, &[member(1), member(2), member(1)]), Err(Violation::SameDisk(DiskId(1))));
-    assert_eq!(check_group(&candidates, 3, &[member(1), member(2), member(9)]), Err(Violation::UnknownDisk(DiskId(9))));
-    let mut same_node = candidates;
-    same_node[0].node = NodeId(102);
-    let crowded = [Member { disk: DiskId(1), node: NodeId(102) }, member(2), member(3)];
-    assert_eq!(
-        check_group(&same_node, 3, &crowded),
-        Err(Violation::Crowded { crowded: NodeId(102), idle: NodeId(104) })
-    );
+    let place = |(node, rack)| (NodeId(node), Place { rack, ..Place::default() });
+    let places = [(101, "a"), (102, "a"), (103, "b"), (104, "c")].map(place).into();
+    let spread = Spread { places: &places, apart: Apart::Racks };
+    let checked =
+        |of: &[Candidate], disks: &[u64]| check(of, 3, &disks.iter().copied().map(member).collect::<Vec<_>>(), &spread);
+    assert_eq!(checked(&candidates, &[1, 3, 4]), Ok(()));
+    assert_eq!(checked(&candidates, &[1, 3]), Err(Violation::Width));
+    assert_eq!(checked(&candidates, &[1, 3, 1]), Err(Violation::SameDisk(DiskId(1))));
+    assert_eq!(checked(&candidates, &[1, 3, 9]), Err(Violation::UnknownDisk(DiskId(9))));
+    assert_eq!(checked(&candidates, &[1, 2, 3]), Err(Violation::SharedDomain));
+    assert_eq!(checked(&candidates[..3], &[1, 2, 3]), Ok(()), "there are two racks only");
 }
 
 #[test]

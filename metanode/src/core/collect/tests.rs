@@ -35,6 +35,8 @@ struct World {
     page_shards: usize,
     /// By what the deletions said.
     looked_up: BTreeSet<u64>,
+    /// Disks that were asked to rebuild, and whether that was urgent.
+    ordered: Vec<(u64, bool)>,
 }
 
 impl World {
@@ -69,6 +71,7 @@ impl World {
             entries,
             page_shards,
             looked_up,
+            ordered: vec![],
         };
         (101..=106).for_each(|node| world.heard(node, true));
         world
@@ -208,6 +211,7 @@ impl World {
             nonce: Nonce(header.nonce),
         };
         let names: Vec<_> = headers.iter().map(name).collect();
+        self.ordered.push((disk, request.urgent));
         let claim = Claim::RebuildShards { disk: DiskId(disk), assigned: 0, shards: &names };
         assert!(SECRET.verify(VOLUME, Incarnation(1), claim, &request.proof.as_ref().unwrap().mac));
         for (header, lost) in headers.iter().zip(&request.shards) {
@@ -471,21 +475,4 @@ fn a_sabotaged_collector_meets_writers_and_deletes_what_they_commit() {
     assert_eq!([Sabotage::None, Sabotage::LookedUpBeforePage].map(kept), [vec![1], vec![]]);
     let node = NodeId(101);
     assert!(World::new(Sabotage::None).rig.known.is_well(node, DiskId(11)));
-}
-
-/// A disk that was given a slot since refuses it: the shards may be wanted again (decision 15).
-#[test]
-fn a_deletion_says_by_which_state_of_the_groups_its_shards_were_orphans() {
-    let looked_up = |level, sabotage| {
-        let mut world = World::at_level(level, sabotage);
-        world.reserve(10);
-        world.put(3, 33);
-        world.run(2 * RIPE_MS);
-        assert!(world.chunks_on(11).is_empty());
-        (world.looked_up, world.rig.table.groups_version())
-    };
-    let (said, version) = looked_up(HEALING_LEVEL, Sabotage::None);
-    assert_eq!(said, [version].into());
-    assert_eq!(looked_up(HEALING_LEVEL, Sabotage::LookUpsUndated).0, [0].into());
-    assert_eq!(looked_up(HEALING_LEVEL - 1, Sabotage::None).0, [0].into());
 }

@@ -4,16 +4,19 @@
 //! The floor makes both certain: a chunk below it was committed before the disk listed anything, and its shards were durable before that. Only
 //! a slot may have passed on meanwhile; then the disk answers that it has what it is asked to get. Above the floor only damage is looked at.
 
+use super::findings::{FINDINGS_PER_DISK_MAX, Findings};
 use super::{Answer, PAGE_SHARDS_MAX, Question, is_ok};
 use crate::core::rebuild::{self, Lost, ORDER_BYTES_MAX, ORDER_SHARDS_MAX};
 use crate::core::sweep::{deletion, issued};
 use crate::core::view::View;
 use crate::sabotage::Sabotage;
-use crate::table::{HEALING_LEVEL, Member, Placed, SlotKey, Table};
+use crate::table::{HEALING_LEVEL, Member, Placed, SlotKey, Table, Wanting};
 use holdfast_common::proof::{Claim, ClusterSecret, ShardName};
 use holdfast_common::{ChunkId, Incarnation, Nonce};
 use holdfast_proto::control::DiskDoubt;
-use holdfast_proto::data::{ListShardsRequest, ListShardsResponse, SetFloorRequest, ShardSummary};
+use holdfast_proto::data::{
+    ListShardsRequest, ListShardsResponse, RebuildShardsRequest, SetFloorRequest, ShardSummary,
+};
 use std::collections::BTreeSet;
 
 /// State of table and disk when a comparison began.
@@ -80,27 +83,39 @@ impl Visit {
     }
 
     /// Behind a barrier that was passed after the page was read. `rebuilds`: what the disk lacks is to be rebuilt now.
-    pub(super) fn look_up(&mut self, table: &Table, disk: Member, rebuilds: bool, sabotage: Sabotage) {
+    pub(super) fn look_up(
+        &mut self,
+        table: &Table,
+        disk: Member,
+        rebuilds: bool,
+        findings: &mut Findings,
+        sabotage: Sabotage,
+    ) {
         let Stage::LookUp(page) = &self.stage else { return };
         let dates = table.feature_level() >= HEALING_LEVEL && sabotage != Sabotage::LookUpsUndated;
         let mut found = Differences { looked_up: if dates { table.groups_version() } else { 0 }, ..Default::default() };
-        let (mut whole, mut damaged_above) = (BTreeSet::new(), Vec::new());
+        let (mut whole, mut damaged_above, mut damaged_left) = (BTreeSet::new(), Vec::new(), Vec::new());
         for (name, damaged) in page.shards.iter().filter_map(|shard| Some((name_of(shard)?, shard.damaged))) {
             let is_below = name.chunk < self.grounds.floor;
             match table.place(&name, disk.1) {
                 Placed::Here if !damaged => drop(whole.insert(name)),
                 Placed::Here if !is_below => damaged_above.extend(table.live_shard(&name)),
                 Placed::Here => {}
-                Placed::Anywhere => self.is_unfinished |= is_below,
+                Placed::Anywhere => {
+                    self.is_unfinished |= is_below;
+                    damaged_left.extend(damaged.then_some(name.chunk));
+                }
                 Placed::Nowhere if is_below => found.orphans.push(name),
                 Placed::Nowhere => {}
             }
         }
-        let mut lost = table.lacked((disk.1, &self.slots), page.range, &whole, ORDER_SHARDS_MAX);
-        // In order of chunks: the next page begins behind the last one.
-        if lost.len() < ORDER_SHARDS_MAX {
-            lost.extend(damaged_above);
-        }
+        let mut lost = table.lacked((disk.1, &self.slots), page.range, &whole, FINDINGS_PER_DISK_MAX);
+        // In order of chunks: the next page begins behind the last one that is ordered.
+        lost.extend(damaged_above);
+        // Only members are compared: what a disk lacked when its slot began to leave, it lacks until the slot is filled.
+        let is_covered = |chunk| chunk > page.range.0 && (page.is_last || chunk <= page.last);
+        let is_outdated = |chunk| is_covered(chunk) && !table.is_former(chunk, disk.1);
+        findings.note(disk.1, is_outdated, lost.iter().map(|(chunk, _)| ChunkId(chunk.chunk)).chain(damaged_left));
         if rebuilds {
             found.lost = lost;
         } else {
@@ -111,6 +126,17 @@ impl Visit {
             found.next = Some(last);
         }
         self.stage = Stage::of(found);
+    }
+
+    /// Chunks of which the disk has got its shard, by the answer to an order.
+    pub(super) fn rebuilt(&self, answer: Option<&Answer>) -> impl Iterator<Item = ChunkId> {
+        let (lost, results) = match (&self.stage, answer) {
+            (Stage::Rebuild(found), Some(Answer::Rebuilt(done))) if is_ok(done.status) => {
+                (&found.lost[..], &done.results[..])
+            }
+            _ => Default::default(),
+        };
+        lost.iter().zip(results).filter(|(_, result)| is_ok(**result)).map(|((chunk, _), _)| ChunkId(chunk.chunk))
     }
 
     /// Takes an answer in; false if there was none that helps on.
@@ -143,6 +169,7 @@ impl Visit {
         &self,
         disk: Member,
         table: Incarnation,
+        wanting: &Wanting,
         view: &impl View,
         secret: &ClusterSecret,
     ) -> Option<Question> {
@@ -164,7 +191,13 @@ impl Visit {
             Stage::Delete(Differences { orphans, looked_up, .. }) => {
                 Question::Delete(deletion((volume, table), disk.1, orphans, *looked_up, secret))
             }
-            Stage::Rebuild(found) => Question::Rebuild(rebuild::order(disk, 0, &found.lost, view, secret)),
+            Stage::Rebuild(Differences { lost, .. }) => {
+                let serves = |(node, disk): Member| view.known(|known| known.is_well(node, disk));
+                let is_bare =
+                    |(chunk, _): &Lost| view.table(|table| table.is_bare(ChunkId(chunk.chunk), serves, wanting));
+                let urgent = lost.iter().any(is_bare);
+                Question::Rebuild(RebuildShardsRequest { urgent, ..rebuild::order(disk, 0, lost, view, secret) })
+            }
             Stage::LookUp(_) | Stage::Settle => return None,
         })
     }

@@ -4,14 +4,8 @@ use crate::table::{Fill, Table};
 use holdfast_common::ChunkId;
 use std::collections::BinaryHeap;
 
-/// Chunks that need at least this part of what they store stay as they are, in percent: to pack them would cost more than it gives back.
-const FULL_PERCENT: u64 = 80;
-/// Where the disks store more than this of what is needed, clients overwrite faster than is packed, in percent.
-const URGENT_PERCENT: u64 = 160;
-/// What a pass brings that down to, with the emptiest chunks alone: to pack the fuller ones would take the time for the next emptiest.
-const URGENT_GOAL_PERCENT: u64 = 140;
-/// Part of everything stored that a pass gives back at least, in percent.
-const GAIN_PERCENT: u64 = 5;
+/// Room counts as tight when the disks have less left than one part in this many of the volume's data.
+const TIGHT_PART: u64 = 10;
 /// Chunks looked at in one step.
 const LOOKS_MAX: usize = 65_536;
 /// Most chunks of one pass.
@@ -27,9 +21,38 @@ struct Sparse {
     stored_bytes: u64,
 }
 
+/// Limits of waste, in percent.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Aims {
+    /// Chunks that need at least this part of what they store stay as they are: to pack them would cost more than it gives back.
+    full: u64,
+    /// Where the disks store more than this of what is needed, packing waits for nobody.
+    urgent: u64,
+    /// What a pass brings that down to, with the emptiest chunks alone: to pack the fuller ones would take the time for the next emptiest.
+    urgent_goal: u64,
+    /// Part of everything stored that a pass gives back at least.
+    gain: u64,
+}
+
+impl Aims {
+    /// It is urgent only if clients overwrite faster than is packed.
+    pub(super) const ROOMY: Self = Self { full: 80, urgent: 160, urgent_goal: 140, gain: 5 };
+    const TIGHT: Self = Self { full: 90, urgent: 110, urgent_goal: 100, gain: 2 };
+
+    /// `whole` is the room of all chunks; `left_bytes` what the disks can take of clients still.
+    pub(super) fn of(whole: &Fill, left_bytes: u64) -> Self {
+        if left_bytes < whole.live_bytes / TIGHT_PART { Self::TIGHT } else { Self::ROOMY }
+    }
+
+    pub(super) fn is_urgent(self, whole: &Fill) -> bool {
+        whole.stored_bytes * 100 > whole.needed_bytes * self.urgent
+    }
+}
+
 /// Progress of the look.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Survey {
+    aims: Aims,
     after: ChunkId,
     /// What the sparse chunks store and do not need.
     gain_bytes: u64,
@@ -37,12 +60,11 @@ pub(super) struct Survey {
     emptiest: BinaryHeap<Sparse>,
 }
 
-/// Whether clients overwrite faster than is packed; `whole` is the room of all chunks.
-pub(super) fn is_urgent(whole: &Fill) -> bool {
-    whole.stored_bytes * 100 > whole.needed_bytes * URGENT_PERCENT
-}
-
 impl Survey {
+    pub(super) fn new(aims: Aims) -> Self {
+        Self { aims, after: ChunkId::default(), gain_bytes: 0, emptiest: BinaryHeap::new() }
+    }
+
     /// Looks at the next chunks, without those from `young` on. True at the end.
     pub(super) fn step(&mut self, table: &Table, young: ChunkId) -> bool {
         for (looks, (chunk, fill)) in table.fills(self.after).enumerate() {
@@ -59,7 +81,7 @@ impl Survey {
     }
 
     fn note(&mut self, chunk: ChunkId, Fill { stored_bytes, needed_bytes, .. }: Fill) {
-        if needed_bytes * 100 >= stored_bytes * FULL_PERCENT {
+        if needed_bytes * 100 >= stored_bytes * self.aims.full {
             return;
         }
         self.gain_bytes += stored_bytes - needed_bytes;
@@ -73,11 +95,11 @@ impl Survey {
     /// The emptiest chunks, ascending, as many as `room_bytes` can take anew; none if that is not worth it. `stuck_bytes`: what a former pass
     /// could not give back.
     pub(super) fn choose(self, whole: &Fill, room_bytes: u64, stuck_bytes: u64) -> Vec<ChunkId> {
-        if self.gain_bytes * 100 < stuck_bytes * 100 + whole.stored_bytes * GAIN_PERCENT || self.gain_bytes == 0 {
+        if self.gain_bytes * 100 < stuck_bytes * 100 + whole.stored_bytes * self.aims.gain || self.gain_bytes == 0 {
             return Vec::new();
         }
-        let goal_bytes = if is_urgent(whole) {
-            whole.stored_bytes - whole.needed_bytes * URGENT_GOAL_PERCENT / 100
+        let goal_bytes = if self.aims.is_urgent(whole) {
+            whole.stored_bytes - whole.needed_bytes * self.aims.urgent_goal / 100
         } else {
             self.gain_bytes
         };
@@ -105,7 +127,7 @@ mod tests {
     }
 
     fn chosen(fills: &[(u64, u64)], room_bytes: u64, stuck_bytes: u64) -> Vec<u64> {
-        let mut survey = Survey::default();
+        let mut survey = Survey::new(Aims::ROOMY);
         for (chunk, fill) in (1..).zip(fills) {
             survey.note(ChunkId(chunk), sum(&[*fill]));
         }
@@ -132,13 +154,25 @@ mod tests {
     #[test]
     fn where_clients_are_faster_the_emptiest_are_enough() {
         let fills = [(1000, 700), (1000, 200), (1000, 100), (1000, 300), (1000, 750)];
-        assert!(is_urgent(&sum(&fills)));
+        assert!(Aims::ROOMY.is_urgent(&sum(&fills)));
         assert_eq!(chosen(&fills, u64::MAX, 0), [2, 3, 4]);
     }
 
     #[test]
+    fn where_the_disks_are_nearly_full_less_waste_is_borne() {
+        let fills = [(1000, 850), (1000, 950), (1000, 880)];
+        let with = |left_bytes| {
+            let (whole, mut survey) =
+                (sum(&fills), Survey::new(Aims::of(&Fill { live_bytes: 2000, ..sum(&fills) }, left_bytes)));
+            (1..).zip(fills).for_each(|(chunk, fill)| survey.note(ChunkId(chunk), sum(&[fill])));
+            (survey.aims.is_urgent(&whole), survey.choose(&whole, u64::MAX, 0))
+        };
+        assert_eq!([with(200), with(199)], [(false, vec![]), (true, vec![ChunkId(1), ChunkId(3)])]);
+    }
+
+    #[test]
     fn of_very_many_the_emptiest_are_kept() {
-        let mut survey = Survey::default();
+        let mut survey = Survey::new(Aims::ROOMY);
         for chunk in 1..=CHUNKS_MAX as u64 + 10 {
             survey.note(ChunkId(chunk), Fill { stored_bytes: 1 << 20, needed_bytes: chunk, live_bytes: 0 });
         }

@@ -148,9 +148,9 @@ fn young_chunks_are_counted_and_not_chosen() {
     let mut world = World::new();
     let first = ChunkId(world.write(100)[0]);
     let (table, whole) = (&world.rig.table, world.rig.table.whole_fill());
-    assert!(survey::is_urgent(&whole));
+    assert!(Aims::ROOMY.is_urgent(&whole));
     let chosen = |young| {
-        let mut survey = Survey::default();
+        let mut survey = Survey::new(Aims::ROOMY);
         assert!(survey.step(table, young));
         survey.choose(&whole, u64::MAX, 0)
     };

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use holdfast_common::proof::Claim;
 use holdfast_common::{DiskId, Incarnation, NodeId, VolumeId};
-use holdfast_proto::control::{TableAssignment, Volume, VolumeState};
+use holdfast_proto::control::{FailureDomain, TableAssignment, Volume, VolumeState};
 
 use super::View;
 use crate::manager::volmgrs::addresses;
+use crate::placement::{Apart, Spread};
 use crate::state::{ClusterState, VolumeInfo};
 
 impl View<'_> {
@@ -59,7 +60,19 @@ impl View<'_> {
             feature_level: report.feature_level,
             replicas_change: !self.manager.settled.is_whole(id, info),
             replicas_differ: self.manager.digests.differ(id, info),
+            chunks: report.chunks,
+            damaged: report.damaged,
+            crowded_groups: self.crowded_groups(info),
         }
+    }
+
+    /// Count of block groups that do not keep the volume's failure domain: labels have changed, disks have moved, or there were too few domains.
+    fn crowded_groups(&self, info: &VolumeInfo) -> u64 {
+        if matches!(info.failure_domain, FailureDomain::Disk | FailureDomain::Widest) {
+            return 0;
+        }
+        let spread = Spread { places: self.places(), apart: Apart::of(info.failure_domain) };
+        info.groups.values().filter(|group| !spread.is_kept_by(&group.members)).count() as u64
     }
 
     /// Judges a volume's block groups by the disks that stand in their slots. Their table knows more.

@@ -174,3 +174,12 @@ fn growing_clusters_end_within_five_percent() {
         assert!(cluster.fullest_percent() <= 105, "{}", cluster.fullest_percent());
     }
 }
+
+#[test]
+fn the_moves_that_are_left_are_those_that_new_disks_lack() {
+    let member = |disk| Member { disk: DiskId(disk), node: NodeId(100 + disk) };
+    let group = |id| (GroupId(id), GroupInfo { members: (1..=6).map(member).collect(), replaced: Epoch(0) });
+    let (groups, seats): (BTreeMap<_, _>, Vec<_>) =
+        ((1..=16).map(group).collect(), (1..=8).map(|disk| seat(disk, 100)).collect());
+    assert_eq!([moves_left(&groups, &seats[..6]), moves_left(&groups, &seats), moves_left(&groups, &[])], [0, 24, 0]);
+}

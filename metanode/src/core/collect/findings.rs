@@ -1,0 +1,41 @@
+//! Shards that comparisons found missing or damaged, until they are there again. People are told of them, and they say which orders are urgent.
+
+use crate::table::Wanting;
+use holdfast_common::{ChunkId, DiskId};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Most chunks noted of a disk. The lowest ones stay, so that the notes of several disks are about the same chunks.
+pub(super) const FINDINGS_PER_DISK_MAX: usize = 4096;
+
+/// Findings of one term. A heartbeat reads them while the comparisons go on: they are copied on write.
+#[derive(Debug, Default)]
+pub(super) struct Findings(Arc<Wanting>);
+
+impl Findings {
+    pub(super) fn wanting(&self) -> &Arc<Wanting> {
+        &self.0
+    }
+
+    /// A disk lacks these. `is_outdated`: what was noted of a chunk counts no more.
+    pub(super) fn note(
+        &mut self,
+        disk: DiskId,
+        is_outdated: impl Fn(ChunkId) -> bool,
+        lacked: impl Iterator<Item = ChunkId>,
+    ) {
+        let former = self.0.get(&disk);
+        let kept = former.into_iter().flatten().copied().filter(|chunk| !is_outdated(*chunk));
+        let chunks: BTreeSet<ChunkId> = kept.chain(lacked).collect();
+        if former.map_or(!chunks.is_empty(), |former| *former != chunks) {
+            Arc::make_mut(&mut self.0).insert(disk, chunks.into_iter().take(FINDINGS_PER_DISK_MAX).collect());
+        }
+    }
+
+    /// A disk has got its shard of a chunk.
+    pub(super) fn mend(&mut self, disk: DiskId, chunk: ChunkId) {
+        if let Some(chunks) = Arc::make_mut(&mut self.0).get_mut(&disk) {
+            chunks.remove(&chunk);
+        }
+    }
+}

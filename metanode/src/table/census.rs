@@ -1,0 +1,131 @@
+//! Live chunks, counted by the shards that they have and want (decision 30).
+//!
+//! The table keeps a count for each set of slots that chunks of a block group use. So a census reads no chunk, but for those of which a
+//! shard was found wanting.
+
+use super::records::{Chunk, Group, Slot};
+use super::tree::Tree;
+use super::{Member, Table};
+use holdfast_common::limits::SHARDS_MAX;
+use holdfast_common::{ChunkId, DiskId, GroupId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::Included;
+
+/// Slots of a block group, a bit for each.
+type SlotSet = u64;
+
+const _: () = assert!(SHARDS_MAX <= SlotSet::BITS as usize);
+
+/// Chunks whose shard a disk lacks, or has damaged, as far as comparisons have shown. Known to the leader alone.
+pub(crate) type Wanting = BTreeMap<DiskId, BTreeSet<ChunkId>>;
+
+/// Counts of live chunks. Derived from the chunks: in no snapshot, and in no digest.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Stripes {
+    by_slots: Tree<(GroupId, SlotSet), u64>,
+    by_width: Tree<u64, u64>,
+}
+
+/// Outcome of a count.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Census {
+    /// Live chunks by the shards that they want, and those that can be read now. No count is 0.
+    pub(crate) chunks: BTreeMap<(u32, u32), u64>,
+    /// Those of them with a shard that is wanting on a disk which serves.
+    pub(crate) damaged: BTreeMap<(u32, u32), u64>,
+}
+
+fn set_of(slots: impl Iterator<Item = u8>) -> SlotSet {
+    slots.fold(0, |set, slot| set | SlotSet::checked_shl(1, slot.into()).unwrap_or(0))
+}
+
+/// The disk that has all shards of a slot. The next one counts when the slot is filled.
+fn holder(slot: &Slot) -> Option<Member> {
+    slot.member.or(slot.former)
+}
+
+/// Slots whose disk is of a kind.
+fn slots_where(group: &Group, is_it: impl Fn(Member) -> bool) -> SlotSet {
+    set_of((0u8..).zip(group.slots.iter()).filter(|(_, slot)| holder(slot).is_some_and(&is_it)).map(|(index, _)| index))
+}
+
+impl Stripes {
+    /// A chunk has got its first live byte, or lost its last one.
+    pub(super) fn count(&mut self, chunk: &Chunk, lives: bool) {
+        fn change<K: Ord + Clone + super::hasher::Digest>(counts: &mut Tree<K, u64>, key: K, lives: bool) {
+            match counts.get(&key).copied().unwrap_or(0).saturating_add_signed(if lives { 1 } else { -1 }) {
+                0 => drop(counts.remove(&key)),
+                count => counts.insert(key, count),
+            }
+        }
+        let slots = set_of(chunk.slots.iter().copied());
+        change(&mut self.by_slots, (chunk.group, slots), lives);
+        change(&mut self.by_width, slots.count_ones().into(), lives);
+    }
+}
+
+impl Census {
+    /// Some chunks of one width have another number of shards than they were counted with.
+    fn shift(&mut self, wanted: u32, (from, to): (u32, u32), count: u64) {
+        self.chunks.entry((wanted, from)).and_modify(|counted| *counted = counted.saturating_sub(count));
+        *self.chunks.entry((wanted, to)).or_default() += count;
+    }
+}
+
+impl Table {
+    /// Counts the live chunks. A shard is there if its slot's disk serves, and does not want it.
+    #[must_use]
+    pub(crate) fn census(&self, serves: impl Fn(Member) -> bool, wanting: &Wanting) -> Census {
+        let whole =
+            |(width, count): (&u64, &u64)| Some(((u32::try_from(*width).ok()?, u32::try_from(*width).ok()?), *count));
+        let mut census =
+            Census { chunks: self.stripes.by_width.iter().filter_map(whole).collect(), damaged: BTreeMap::new() };
+        for (id, group) in self.groups.iter() {
+            let served = slots_where(group, &serves);
+            if served.count_ones() as usize == group.slots.len() {
+                continue;
+            }
+            for ((_, slots), count) in self.stripes.by_slots.range(Included(&(*id, 0)), Included(&(*id, SlotSet::MAX)))
+            {
+                census.shift(slots.count_ones(), (slots.count_ones(), (slots & served).count_ones()), *count);
+            }
+        }
+        for id in wanting.values().flatten().collect::<BTreeSet<_>>() {
+            let Some((chunk, served, there)) = self.shards_there(*id, &serves, wanting) else { continue };
+            if there < served {
+                let wanted = set_of(chunk.slots.iter().copied()).count_ones();
+                census.shift(wanted, (served, there), 1);
+                *census.damaged.entry((wanted, there)).or_default() += 1;
+            }
+        }
+        census.chunks.retain(|_, count| *count > 0);
+        census
+    }
+
+    /// Whether a live chunk has no shard to spare, as [`Table::census`] counts them.
+    #[must_use]
+    pub(crate) fn is_bare(&self, id: ChunkId, serves: impl Fn(Member) -> bool, wanting: &Wanting) -> bool {
+        self.shards_there(id, &serves, wanting).is_some_and(|(chunk, _, there)| there <= chunk.data_shards.into())
+    }
+
+    /// Whether a disk has left a slot of a chunk's block group, which has no member since.
+    #[must_use]
+    pub(crate) fn is_former(&self, id: ChunkId, disk: DiskId) -> bool {
+        let group = self.chunks.get(&id).and_then(|chunk| self.groups.get(&chunk.group));
+        group.is_some_and(|group| group.slots.iter().any(|slot| slot.former.is_some_and(|former| former.1 == disk)))
+    }
+
+    /// A live chunk, how many of its shards are on disks that serve, and how many of these are not wanting.
+    fn shards_there(
+        &self,
+        id: ChunkId,
+        serves: &impl Fn(Member) -> bool,
+        wanting: &Wanting,
+    ) -> Option<(&Chunk, u32, u32)> {
+        let chunk = self.chunks.get(&id).filter(|chunk| chunk.live_bytes > 0)?;
+        let group = self.groups.get(&chunk.group)?;
+        let served = set_of(chunk.slots.iter().copied()) & slots_where(group, serves);
+        let wanted = slots_where(group, |(_, disk)| wanting.get(&disk).is_some_and(|chunks| chunks.contains(&id)));
+        Some((chunk, served.count_ones(), (served & !wanted).count_ones()))
+    }
+}

@@ -1,0 +1,49 @@
+//! Promises of a placement. The volume manager checks each block group that it is about to make, and so do the tests.
+
+use std::collections::BTreeSet;
+
+use holdfast_common::DiskId;
+
+use super::{Candidate, Spread};
+use crate::state::Member;
+
+/// Broken promise of a placement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Violation {
+    #[error("it has not one member for each shard")]
+    Width,
+    #[error("it has disk {0} twice")]
+    SameDisk(DiskId),
+    #[error("disk {0} was not among those to choose from")]
+    UnknownDisk(DiskId),
+    #[error("two of its members share a failure domain, though there are enough")]
+    SharedDomain,
+}
+
+/// Checks a block group against the `candidates` that there were to choose from.
+///
+/// # Errors
+/// The first [`Violation`].
+pub(crate) fn check(
+    candidates: &[Candidate],
+    width: usize,
+    members: &[Member],
+    spread: &Spread<'_>,
+) -> Result<(), Violation> {
+    if members.len() != width {
+        return Err(Violation::Width);
+    }
+    let mut used = BTreeSet::new();
+    for member in members {
+        if !candidates.iter().any(|candidate| candidate.member() == *member) {
+            return Err(Violation::UnknownDisk(member.disk));
+        }
+        if !used.insert(member.disk) {
+            return Err(Violation::SameDisk(member.disk));
+        }
+    }
+    if !spread.is_kept_by(members) && spread.count(spread.apart, candidates.iter().map(Candidate::member)) >= width {
+        return Err(Violation::SharedDomain);
+    }
+    Ok(())
+}

@@ -8,7 +8,7 @@ use holdfast_datanode::{ChunkKey, ShardKey, VolumeKey};
 use holdfast_metanode::Table;
 
 use crate::coverage::Coverage;
-use crate::machines::{DATANODES, METANODES};
+use crate::machines::{METANODES, NEWCOMER};
 use crate::world::World;
 
 /// Whether every replica has applied all that anybody has, and there are as many as there should be.
@@ -30,6 +30,19 @@ pub(crate) fn groups_are_whole(world: &World) -> bool {
         .groups()
         .iter()
         .all(|group| group.slots.iter().all(|slot| slot.disk != 0 && !is_gone(world, NodeId(slot.node))))
+}
+
+/// Slots whose member the newcomer is, and all slots.
+fn newcomers_slots(table: &Table) -> (u64, u64) {
+    let slots = table.groups().into_iter().flat_map(|group| group.slots);
+    slots.fold((0, 0), |(own, all), slot| (own + u64::from(slot.node == NEWCOMER.0), all + 1))
+}
+
+/// Whether a datanode that joined has its part of the slots, rounded down. Nothing is balanced beside a drain that was left unfinished.
+pub(crate) fn newcomer_has_its_part(world: &World) -> bool {
+    let truth = world.truth.lock();
+    let (own, all) = newcomers_slots(truth.log.table());
+    !truth.demands.joins || truth.demands.drains || own >= all / world.datanodes().count() as u64
 }
 
 /// A machine whose disk failed for good, and that does not come back.
@@ -89,7 +102,7 @@ fn debtor(world: &World, table: &Table) -> Option<String> {
 /// burnt, late, or given up, its shards are gone.
 fn shards_wait(world: &World) -> Option<String> {
     // A disk that loses writes may have lost a tombstone.
-    DATANODES.into_iter().filter(|node| !world.plan.is_lost(*node)).find_map(|node| {
+    world.datanodes().filter(|node| !world.plan.is_lost(*node)).find_map(|node| {
         let left = world.role(node)?.shards()?.into_iter().next()?;
         Some(format!("{node} still has a shard of chunk {left}"))
     })
@@ -166,6 +179,8 @@ pub(crate) fn coverage(world: &World) -> Coverage {
     (coverage.debts, coverage.settled_debts) = (chunks.debts, chunks.settled);
     coverage.collected_orphans = chunks.orphans;
     (coverage.vacated_slots, coverage.filled_slots) = (chunks.vacated, chunks.filled);
+    coverage.newcomers_slots = newcomers_slots(truth.log.table()).0;
+    coverage.swapped_disks = u64::from(coverage.newcomers_slots > 0 && coverage.lost_disks > 0);
     coverage.repacked_chunks = chunks.repacked;
     coverage.drained_disks = truth.drained;
     (coverage.moves, coverage.volmgr_changes) = (truth.moves, truth.volmgr_changes);

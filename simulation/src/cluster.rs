@@ -17,7 +17,9 @@ use crate::datanode::{self, DatanodeIdentity, DatanodeRole};
 use crate::disk::{FIRST_LOG, format_log};
 use crate::door::Door;
 use crate::machine::{Machine, Superblock};
-use crate::machines::{CLIENTS, CODE, DATANODES, METANODES, SPARE, STRANGER, VOLMGR, VOLMGRS, client_node, client_of};
+use crate::machines::{
+    CLIENTS, CODE, DATANODES, METANODES, NEWCOMER, SPARE, STRANGER, VOLMGR, VOLMGRS, client_node, client_of,
+};
 use crate::metanode::{MetanodeIdentity, MetanodeRole};
 use crate::packet::{Request, address_of};
 use crate::recovering::RecoveringRole;
@@ -105,11 +107,17 @@ fn set_up(disks: &BTreeMap<NodeId, SimulatedDisk>, random: &mut Random, demands:
             manager.set_leaving(SPARE, true);
         }
     }
+    if demands.joins {
+        let response = manager.ask(Request::Register(registration(NEWCOMER))).registered().expect("a registration");
+        assert_eq!(response.node, NEWCOMER.0, "nodes are numbered as they register");
+        disk_ids.extend(response.disks.first().map(|disk| (NEWCOMER, DiskId(*disk))));
+        manager.remove(NEWCOMER);
+    }
     Registered {
         secret,
         disks: disk_ids,
         neighbours: METANODES.into_iter().chain([SPARE]).map(|node| (node, Arc::default())).collect(),
-        doors: disks.keys().map(|node| (*node, Door::default())).collect(),
+        doors: disks.keys().chain([&NEWCOMER]).map(|node| (*node, Door::default())).collect(),
         volume,
         short_segments: demands.short_segments,
     }
@@ -133,7 +141,7 @@ fn make_log(node: NodeId, secret: &ClusterSecret, disk: &SimulatedDisk) {
 
 fn role_of(node: NodeId) -> NodeRole {
     match node {
-        _ if DATANODES.contains(&node) => NodeRole::Datanode,
+        _ if DATANODES.contains(&node) || node == NEWCOMER => NodeRole::Datanode,
         _ if VOLMGRS.contains(&node) => NodeRole::Volmgr,
         _ => NodeRole::Metanode,
     }
@@ -192,7 +200,9 @@ fn start(
         let identity = DatanodeIdentity { cluster: CLUSTER, secret, node, disk: *disk_id, generation, door };
         Box::new(DatanodeRole::start(identity, sabotage, disk, times, seed, &mut truth.lock())?)
     } else if node == STRANGER {
-        Box::new(StrangerRole::new(secret, registered.disks.clone()))
+        let mut disks = registered.disks.clone();
+        disks.remove(&NEWCOMER);
+        Box::new(StrangerRole::new(secret, disks))
     } else {
         let client = client_of(node).ok_or("no such machine")?;
         Box::new(ClientRole::start(client, sabotage, (door, VOLUME), truth, random.fork(), times))

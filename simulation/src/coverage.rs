@@ -138,6 +138,10 @@ coverage! {
     filled_slots,
     /// Disks that were emptied while they served.
     drained_disks,
+    /// Slots that datanodes have got which joined late.
+    newcomers_slots,
+    /// Disks that were lost for good, while a new one came.
+    swapped_disks,
     /// Shards rebuilt from others.
     rebuilt_shards,
     /// Ranges of shards that datanodes served or refused, and that were compared.

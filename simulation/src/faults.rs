@@ -3,6 +3,7 @@
 mod disks;
 mod leaders;
 mod mishaps;
+mod newcomer;
 mod silence;
 mod space;
 
@@ -10,7 +11,7 @@ use holdfast_common::{NodeId, Random};
 use holdfast_storage::simulated::Faults;
 
 use crate::clock::{MS, SECOND};
-use crate::machines::{CLIENTS, DATANODES, client_node};
+use crate::machines::{CLIENTS, client_node};
 use crate::plan::Later;
 use crate::world::{Fate, Heal, World};
 
@@ -46,6 +47,7 @@ fn come(world: &mut World, later: Later) {
         Later::Mishap(step) => mishaps::take(world, step),
         Later::Silence(part) => silence::go_on(world, part),
         Later::Blow(node, blow) => disks::go_on(world, node, blow),
+        Later::Join => newcomer::join(world),
         Later::Space(node, space) => space::change(world, node, space),
     }
 }
@@ -56,7 +58,7 @@ pub(crate) fn begin(world: &mut World) {
     world.network.loss_percent = world.plan.loss_percent;
     world.network.slow_percent = world.random.below(3);
     world.network.doubled_percent = world.random.below(4);
-    for node in world.metanodes().chain(DATANODES).chain(world.volmgrs()) {
+    for node in world.metanodes().chain(world.datanodes()).chain(world.volmgrs()) {
         world.machines[&node].disk.set_faults(world.plan.disk_faults(node));
     }
     let delay = world.random.below(2 * SECOND);
@@ -64,6 +66,7 @@ pub(crate) fn begin(world: &mut World) {
     mishaps::begin(world);
     disks::begin(world);
     space::begin(world);
+    newcomer::begin(world);
     if world.plan.long {
         world.plan.away_at = Some(world.now + AWAY_AFTER_NS);
     }
@@ -98,11 +101,12 @@ fn both_ways(one: NodeId, other: NodeId) -> [(NodeId, NodeId); 2] {
 
 fn any(world: &mut World) -> NodeId {
     let (metanodes, volmgrs): (Vec<NodeId>, _) = (world.metanodes().collect(), world.volmgrs());
+    let datanodes: Vec<NodeId> = world.datanodes().collect();
     let random = &mut world.random;
     let one = |random: &mut Random, of: &[NodeId]| of[random.index(of.len())];
     match random.below(10) {
         0..=3 => one(random, &metanodes),
-        4..=6 => one(random, &DATANODES),
+        4..=6 => one(random, &datanodes),
         7..=8 => client_node(random.index(CLIENTS)),
         _ => one(random, &volmgrs),
     }
@@ -244,7 +248,7 @@ fn jump(world: &mut World, node: NodeId) {
 
 /// Several datanodes at once: more than the code mode reads around.
 fn cut_down(world: &mut World) {
-    for node in DATANODES {
+    for node in world.datanodes() {
         if world.random.chance(50) {
             die(world, node);
         }

@@ -11,6 +11,8 @@ pub(crate) const METANODES: [NodeId; 3] = [NodeId(2), NodeId(3), NodeId(4)];
 /// One more, in runs in which tables move.
 pub(crate) const SPARE: NodeId = NodeId(11);
 pub(crate) const DATANODES: [NodeId; 4] = [NodeId(5), NodeId(6), NodeId(7), NodeId(8)];
+/// One more, which joins late in some of the runs that have [`SPARE`].
+pub(crate) const NEWCOMER: NodeId = NodeId(12);
 pub(crate) const CLIENTS: usize = 2;
 /// Machine that sends datanodes what no client and no table does.
 pub(crate) const STRANGER: NodeId = NodeId(900);

@@ -186,6 +186,8 @@ pub(crate) enum Later {
     Blow(NodeId, Blow),
     /// The space of a machine's disk changes.
     Space(NodeId, Space),
+    /// A new datanode starts for the first time.
+    Join,
 }
 
 /// Space of a disk, as others leave it.

@@ -33,6 +33,9 @@ const LEAVE_NS_MAX: u64 = 180 * SECOND;
 /// owed.
 const FORGET_NS_MAX: u64 = 600 * SECOND;
 
+/// Percent of the runs that may have a newcomer in which one joins.
+const JOINS_PERCENT: u64 = 70;
+
 /// Options of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
@@ -67,13 +70,15 @@ fn live(seed: u64, options: Options) -> Report {
     let plan = Plan::new(seed);
     let faults_ns = plan.faults_ns;
     let mut demands = Demands::new(&mut Random::new(seed ^ 0xde_3a9d));
-    if plan.full_disks.iter().any(|node| DATANODES.contains(node)) {
+    let lacks_room = plan.full_disks.iter().any(|node| DATANODES.contains(node));
+    if lacks_room {
         // Which disks may lack room is judged by the groups as they were.
         demands.grace_ms = PATIENT_GRACE_MS;
     }
     // As with leaders: no session would ever be expired. And an older copy is started among the three that a table was made on.
     demands.moves &= !plan.long && !matches!(plan.mishap, Some(Mishap::OlderCopy));
     demands.grows = plan.is_lone && seed.is_multiple_of(2);
+    demands.joins = demands.moves && !lacks_room && Random::new(seed ^ 0x10_19).chance(JOINS_PERCENT);
     let mut world = World::new(seed, Truth::new(CLIENTS, demands), (plan, FATE), Trace::new(options.shown));
     world.trace.note(0, || format!("{:?}", world.plan));
     world.truth.lock().shards.rotting = world.plan.rotting();
@@ -93,6 +98,7 @@ fn live(seed: u64, options: Options) -> Report {
             && world.machines.keys().all(|node| world.lives(*node) || world.plan.is_lost(*node))
     });
     wait(&mut world, "all replicas agree", CONVERGE_NS_MAX, checks::replicas_agree);
+    wait(&mut world, "the newcomer has its part", HEAL_NS_MAX, checks::newcomer_has_its_part);
     wait(&mut world, "block groups are whole", HEAL_NS_MAX, checks::groups_are_whole);
     checks::members_have_all(&world);
     wait(&mut world, "all shards are whole", HEAL_NS_MAX, checks::shards_are_whole);

@@ -17,7 +17,7 @@ use holdfast_common::{ClusterId, LogIndex, NodeId, VolumeId};
 use holdfast_node::is_final;
 use holdfast_proto::control::{
     CancelTaskRequest, DeleteVolumeRequest, DrainRequest, HeartbeatRequest, LabelNodeRequest, RegisterRequest,
-    ReplaceMetanodeRequest, Role as NodeRole, ShowVolumeRequest, TaskState,
+    RemoveNodeRequest, ReplaceMetanodeRequest, Role as NodeRole, ShowVolumeRequest, TaskState,
 };
 use holdfast_storage::SimulatedDisk;
 use holdfast_volmgr::{
@@ -34,6 +34,8 @@ const PASSED_ON_TIMEOUT: Duration = Duration::from_secs(30);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Turns within which the setup's requests are answered.
 const SETUP_TURNS_MAX: u64 = 1000;
+/// Turns after which a node that says nothing counts as silent.
+const SILENT_TURNS: u64 = 40;
 
 /// Properties of a volume manager's process.
 pub(crate) struct VolmgrIdentity {
@@ -186,6 +188,13 @@ impl Setup {
     /// Says whether a metanode is to be given no tables.
     pub(crate) fn set_leaving(&mut self, node: NodeId, is_leaving: bool) {
         self.call(label(node, is_leaving));
+    }
+
+    /// Takes a datanode out again, once it counts as silent. It has its ids, and joins with its next start.
+    pub(crate) fn remove(&mut self, node: NodeId) {
+        let mut turns = 0..SILENT_TURNS;
+        self.turn_until(|_, _| turns.next().is_none());
+        self.call(VolmgrRequest::RemoveNode(RemoveNodeRequest { node: node.0, disk: 0 }));
     }
 
     fn call(&mut self, request: VolmgrRequest) -> Response {

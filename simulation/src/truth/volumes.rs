@@ -28,6 +28,8 @@ pub(crate) struct Demands {
     pub(crate) moves: bool,
     /// The table begins with one replica, and a third metanode comes.
     pub(crate) grows: bool,
+    /// A fifth datanode joins.
+    pub(crate) joins: bool,
     /// There are three volume managers, of which one or all keep the state.
     pub(crate) volmgrs: bool,
 }
@@ -44,6 +46,7 @@ impl Demands {
             short_segments: random.one_in(12),
             moves: false,
             grows: false,
+            joins: false,
             volmgrs: false,
         }
         .with_grace(random)

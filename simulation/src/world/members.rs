@@ -3,12 +3,17 @@
 use holdfast_common::NodeId;
 
 use super::World;
-use crate::machines::{METANODES, SPARE, VOLMGRS};
+use crate::machines::{DATANODES, METANODES, NEWCOMER, SPARE, VOLMGRS};
 
 impl World {
     /// The metanodes that there are in this run.
     pub(crate) fn metanodes(&self) -> impl Iterator<Item = NodeId> + use<> {
         METANODES.into_iter().chain(self.machines.contains_key(&SPARE).then_some(SPARE))
+    }
+
+    /// The datanodes that there are by now.
+    pub(crate) fn datanodes(&self) -> impl Iterator<Item = NodeId> + use<> {
+        DATANODES.into_iter().chain(self.machines.contains_key(&NEWCOMER).then_some(NEWCOMER))
     }
 
     /// The volume managers that there are in this run.

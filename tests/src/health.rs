@@ -2,8 +2,10 @@
 
 use crate::Cluster;
 use crate::command::Ended;
+use crate::shards::Disk;
 use crate::wait::{self, seconds};
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 /// The whole answer of `holdfast status --json`.
 ///
@@ -71,4 +73,35 @@ pub fn disk_of(status: &Value, number: u64) -> Value {
 #[must_use]
 pub fn holds_data(cluster: &Cluster, number: u64) -> bool {
     disk_of(&status_of(cluster), number)["holds_data"] == true
+}
+
+/// The content of a datanode's disk, by its files.
+///
+/// # Panics
+/// If they cannot be read.
+#[must_use]
+pub fn shards_on(cluster: &Cluster, index: u64) -> Disk {
+    Disk::read(&cluster.role_directory("datanode", index).join("disk")).expect("a disk can be read")
+}
+
+/// Waits until `status` counts as many chunks with each number of shards as the files of these datanodes have. Chunks that nothing needs any more
+/// are on the disks for a while.
+///
+/// # Panics
+/// If the counts stay apart.
+#[track_caller]
+pub fn wait_until_counts_agree(cluster: &Cluster, datanodes: impl Iterator<Item = u64> + Clone) {
+    let (mut told, mut found) = (BTreeMap::<u64, u64>::new(), BTreeMap::<u64, u64>::new());
+    let agreed = wait::until(seconds(90), || {
+        let mut shards = BTreeMap::<_, u64>::new();
+        let chunks = datanodes.clone().flat_map(|index| shards_on(cluster, index).live_chunks());
+        chunks.for_each(|chunk| *shards.entry(chunk).or_default() += 1);
+        (told, found) = Default::default();
+        shards.into_values().for_each(|count| *found.entry(count).or_default() += 1);
+        for row in status_of(cluster)["volumes"][0]["chunks"].as_array()? {
+            *told.entry(row["present_shards"].as_u64()?).or_default() += row["count"].as_u64()?;
+        }
+        (told == found && !found.is_empty()).then_some(())
+    });
+    assert!(agreed.is_some(), "chunks by their shards: {told:?} by status, {found:?} on the disks");
 }

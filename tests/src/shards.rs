@@ -54,6 +54,11 @@ impl Disk {
         self.live().map(|(chunk, _)| chunk).collect()
     }
 
+    /// The version of each live shard by its chunk. A shard that is written anew gets another one.
+    pub fn versions(&self) -> BTreeMap<(u64, u64, u64), u64> {
+        self.live().map(|shard| (shard.0, self.shards[&shard].0)).collect()
+    }
+
     /// Bytes of the shards of a volume that no tombstone covers.
     pub fn live_bytes(&self, volume: u64) -> u64 {
         let of_volume = self.live().filter(|((of, ..), _)| *of == volume);

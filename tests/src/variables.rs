@@ -24,5 +24,6 @@ pub(crate) const ROOM: &str = "HOLDFAST_TEST_ROOM";
 
 /// Cluster or second mount within the room that a process belongs to.
 pub(crate) const PART: &str = "HOLDFAST_TEST_PART";
-/// Set by `cargo xtask torture`: the rooms `torture` and `like_ext4` run whole.
+
+/// Set by `cargo xtask torture`: rooms run whole.
 pub const WHOLE: &str = "HOLDFAST_TEST_WHOLE";

@@ -2,20 +2,23 @@
 
 use std::time::{Duration, Instant};
 
-/// How often a state is looked at.
+/// Least pause between two looks at a state.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The pause grows to this part of the time waited so far, and to a second at most: a long wait leaves the processors to what it waits for.
+const WAITED_PART: u32 = 20;
 
 /// Waits until `state` gives something, at most `limit`.
 pub fn until<T>(limit: Duration, mut state: impl FnMut() -> Option<T>) -> Option<T> {
-    let deadline = Instant::now() + limit;
+    let begun = Instant::now();
     loop {
         if let Some(found) = state() {
             return Some(found);
         }
-        if Instant::now() >= deadline {
+        if begun.elapsed() >= limit {
             return None;
         }
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep((begun.elapsed() / WAITED_PART).clamp(POLL_INTERVAL, seconds(1)));
     }
 }
 

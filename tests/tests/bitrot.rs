@@ -19,7 +19,7 @@ const CLAIMS: &[Claim] = &claims![
     200 => flipped_bits_are_found_by_the_scrubber_and_what_was_there_is_restored,
     150 => fsck_names_the_files_whose_shards_are_damaged_until_they_are_restored,
     120 => flipped_bits_are_read_around_after_a_restart_too,
-    120 => damage_beyond_the_parity_is_an_error_and_never_other_bytes,
+    180 => damage_beyond_the_parity_is_an_error_and_never_other_bytes,
     150 => a_datanode_with_bits_flipped_all_over_its_segments_harms_nothing,
 ];
 
@@ -194,6 +194,11 @@ fn damage_beyond_the_parity_is_an_error_and_never_other_bytes(room: &mut Room) {
     let large = cold.point().join("beyond/300");
     assert_eq!(fs::read(large).unwrap_err().raw_os_error(), Some(libc::EIO));
     cold.unmount();
+    wait::for_state("status says that data is out of reach", Duration::from_secs(60), || {
+        let status = cluster.admin(&["status", "--json"]);
+        status.status.and_then(|status| status.code()) == Some(4)
+            && status.json()["problems"][0]["kind"] == "unreadable_chunks"
+    });
     room.drop_cluster();
 }
 

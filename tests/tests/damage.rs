@@ -2,11 +2,14 @@
 //! healed from memory or from other nodes. `HOLDFAST_TEST_DAMAGES` says how much.
 #![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
-use holdfast_tests::health::{is_whole, status_of};
+use holdfast_tests::block::run_of_blocks;
+use holdfast_tests::health::{disk_of, is_whole, number_of, status_of, wait_until_counts_agree};
 use holdfast_tests::manifest::Manifest;
+use holdfast_tests::posix::write_synced;
 use holdfast_tests::random::{self, Random};
 use holdfast_tests::wait::{self, seconds};
-use holdfast_tests::{Claim, Cluster, Room, Run, claims, tree, variables};
+use holdfast_tests::{Claim, Cluster, Room, Run, claims, processes, tree, variables};
+use nix::sys::signal::Signal;
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -14,12 +17,14 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 const CLAIMS: &[Claim] = &claims![
-    1800 => damage_of_any_file_is_found_and_healed,
+    3600 => damage_of_any_file_is_found_and_healed,
 ];
 /// Damaged places of one round.
 const PER_ROUND: usize = 25;
 /// Without another wish.
 const DAMAGES: usize = 25;
+/// Those of `cargo xtask torture`.
+const WHOLE_DAMAGES: usize = 500;
 
 fn main() -> ExitCode {
     holdfast_tests::room::run(CLAIMS)
@@ -41,6 +46,12 @@ fn kind_of(path: &Path) -> String {
     named.unwrap().to_string_lossy().into_owned()
 }
 
+fn flip(file: &fs::File, at: u64, bit: u64) -> std::io::Result<()> {
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, at)?;
+    file.write_all_at(&[byte[0] ^ (1 << bit)], at)
+}
+
 /// Flips a bit, cuts the end off, or removes the file. Says what it did, unless the file was gone.
 fn damage(path: &Path, random: &mut Random) -> Option<String> {
     let file = OpenOptions::new().read(true).write(true).open(path).ok()?;
@@ -54,10 +65,8 @@ fn damage(path: &Path, random: &mut Random) -> Option<String> {
         _ => {
             // Most of what was written is at the beginning.
             let span = if random.chance(50) { length } else { length.min(64 << 10) };
-            let (at, mut byte) = (random.below(span.max(1)), [0]);
-            file.read_exact_at(&mut byte, at).ok()?;
-            file.write_all_at(&[byte[0] ^ (1 << random.below(8))], at)
-                .map(|()| format!("bit flipped at {at} of {length}"))
+            let at = random.below(span.max(1));
+            flip(&file, at, random.below(8)).map(|()| format!("bit flipped at {at} of {length}"))
         }
     };
     done.ok()
@@ -79,6 +88,64 @@ fn scrub(cluster: &Cluster) {
     });
 }
 
+/// Damage at a place that holds something.
+#[derive(Clone, Copy)]
+enum Aimed {
+    Flip(u64),
+    Cut(u64),
+    Remove,
+}
+
+/// A role, a part of the names of its files, their damage, and what a line of the logs must say of it. Random places mostly hold nothing.
+const AIMED: &[(&str, u64, &str, Aimed, &[&str])] = &[
+    ("datanode", 0, "disk/bulk-", Aimed::Flip(20_000), &["damaged shard found", "disk=", "chunk: c", "offset: 8192"]),
+    ("datanode", 0, "disk/volumes", Aimed::Flip(9), &["a damaged file", "disk=", "file=\"volumes\""]),
+    ("datanode", 0, "disk/superblock", Aimed::Flip(20), &["a damaged copy", "data-1/disk/superblock"]),
+    ("datanode", 0, "data-1/superblock", Aimed::Cut(20), &["a damaged copy", "data-1/superblock"]),
+    ("datanode", 0, "data-1/disks", Aimed::Flip(20), &["the disks of", "data-1 is damaged"]),
+    ("datanode", 1, "disk/bulk-", Aimed::Cut(1 << 20), &["a segment is shorter", "disk=", "bulk-"]),
+    ("datanode", 1, "disk/superblock", Aimed::Remove, &["a missing copy", "data-2/disk/superblock"]),
+    ("metanode", 0, ".log", Aimed::Flip(530), &["a damaged file", "meta-1/consensus/log/"]),
+    ("metanode", 0, "superblock", Aimed::Remove, &["a missing copy", "meta-1/superblock"]),
+    ("metanode", 0, "neighbours", Aimed::Flip(20), &["the neighbours of", "meta-1 is damaged"]),
+    ("volmgr", 0, ".log", Aimed::Flip(530), &["a damaged file", "volmgr/consensus/log/"]),
+    ("volmgr", 0, "superblock", Aimed::Remove, &["a missing copy", "volmgr/superblock"]),
+];
+
+fn damage_aimed(cluster: &Cluster) {
+    for (role, index, name, aimed, _) in AIMED {
+        let mut files = files_of(&cluster.role_directory(role, *index));
+        files.retain(|path| !is_copy(path) && path.to_string_lossy().contains(name));
+        assert!(!files.is_empty(), "{role} {index} has no {name}");
+        for path in files {
+            let file = OpenOptions::new().read(true).write(true).open(&path).unwrap();
+            match aimed {
+                Aimed::Flip(at) => flip(&file, *at, 0).unwrap(),
+                Aimed::Cut(kept) => file.set_len(*kept).unwrap(),
+                Aimed::Remove => fs::remove_file(path).unwrap(),
+            }
+        }
+    }
+}
+
+/// Has damage found by a scrub and by the starts of these roles, and waits until all is healed.
+fn heal(cluster: &Cluster, roles: [(&str, u64); 4], expected: &Manifest) {
+    scrub(cluster);
+    // Some files are read by a start alone.
+    let killed = roles.map(|(role, index)| (role, index, cluster.kill(role, index)));
+    for (role, index, pid) in killed {
+        cluster.wait_for_another(role, index, pid, seconds(60));
+    }
+    // The disks of a new volume are first compared when it gets its floor, after a little more than two minutes.
+    wait::for_state("everything is where it belongs", seconds(240), || {
+        let status = status_of(cluster);
+        is_whole(&status) && cluster.admin(&["fsck", "demo", "--verify-data"]).status.is_some_and(|s| s.success())
+    });
+    let cold = cluster.mount_again("demo");
+    expected.assert_same(&Manifest::of(&cold.point().join("kept")), "other bytes after damage");
+    cold.unmount();
+}
+
 fn damage_of_any_file_is_found_and_healed(room: &mut Room) {
     room.drop_cluster();
     let mut cluster = Cluster::start(&["--datanodes", "7"]);
@@ -88,7 +155,32 @@ fn damage_of_any_file_is_found_and_healed(room: &mut Room) {
     let kept = cluster.mount().join("kept");
     fs::create_dir(&kept).unwrap();
     Run::new("cp").arg("-a").arg(local.join(".")).arg(&kept).ok();
-    let wanted = std::env::var(variables::DAMAGES).map_or(DAMAGES, |text| text.parse().unwrap());
+    write_synced(&cluster.mount().join("large"), &run_of_blocks(77, 0, 8192, 1)).unwrap();
+    Run::holdfast().arg("sync").arg(&kept).ok();
+    (0..30).for_each(|file| write_synced(&cluster.mount().join(format!("small-{file}")), b"small").unwrap());
+    let disk = disk_of(&status_of(&cluster), number_of(&cluster, 1))["id"].clone();
+    damage_aimed(&cluster);
+    let small = files_of(&cluster.role_directory("datanode", 1));
+    small
+        .iter()
+        .filter(|path| path.to_string_lossy().contains("disk/small-"))
+        .for_each(|path| fs::remove_file(path).unwrap());
+    heal(&cluster, [("datanode", 0), ("datanode", 1), ("metanode", 0), ("volmgr", 0)], &expected);
+    let said = cluster.said();
+    for (role, index, name, _, words) in AIMED {
+        let tells = |line: &str| words.iter().all(|word| line.contains(word));
+        assert!(said.lines().any(tells), "the damage of {name} of {role} {index} was not reported");
+    }
+    // Shards that are gone without a trace are missed by their table, after the start.
+    let (_, since_start) = said.split_once("a segment is shorter").unwrap();
+    assert!(
+        since_start.lines().any(|line| line.contains("shards rebuilt") && line.contains(&format!(" disk={disk} ")))
+    );
+    assert!(cluster.role_directory("datanode", 1).join("disk/superblock").exists());
+    let wanted = std::env::var(variables::DAMAGES)
+        .map_or(if std::env::var_os(variables::WHOLE).is_some() { WHOLE_DAMAGES } else { DAMAGES }, |text| {
+            text.parse().unwrap()
+        });
     let mut random = random::fresh("places of damage");
     let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
     let mut count = 0;
@@ -97,7 +189,7 @@ fn damage_of_any_file_is_found_and_healed(room: &mut Room) {
         let datanode = random.below(7);
         let roles =
             [("datanode", datanode), ("datanode", (datanode + 1) % 7), ("metanode", random.below(3)), ("volmgr", 0)];
-        for _ in 0..PER_ROUND {
+        while count < (round + 1) * PER_ROUND {
             let (role, index) = roles[random.index(roles.len())];
             let mut files = files_of(&cluster.role_directory(role, index));
             files.retain(|path| !is_copy(path));
@@ -111,24 +203,16 @@ fn damage_of_any_file_is_found_and_healed(room: &mut Room) {
                 count += 1;
             }
         }
-        scrub(&cluster);
-        // Some files are read by a start alone.
-        let killed = roles.map(|(role, index)| (role, index, cluster.kill(role, index)));
-        for (role, index, pid) in killed {
-            cluster.wait_for_another(role, index, pid, seconds(60));
-        }
-        // The disks of a new volume are first compared when it gets its floor, after a little more than two minutes.
-        wait::for_state("everything is where it belongs", seconds(240), || {
-            let status = status_of(&cluster);
-            is_whole(&status) && cluster.admin(&["fsck", "demo", "--verify-data"]).status.is_some_and(|s| s.success())
-        });
-        let cold = cluster.mount_again("demo");
-        expected.assert_same(&Manifest::of(&cold.point().join("kept")), &format!("round {round}: other bytes"));
-        cold.unmount();
+        heal(&cluster, roles, &expected);
         if count >= wanted {
             break;
         }
     }
+    wait_until_counts_agree(&cluster, 0..7);
+    // The shards of a datanode that hangs are on its disk, and count for nothing.
+    assert!(processes::signal(cluster.pid("datanode", 6).unwrap(), Signal::SIGSTOP));
+    wait_until_counts_agree(&cluster, 0..6);
+    assert!(processes::signal(cluster.pid("datanode", 6).unwrap(), Signal::SIGCONT));
     eprintln!("{count} places: {kinds:?}");
     cluster.stop();
     cluster.up();

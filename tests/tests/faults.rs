@@ -384,14 +384,20 @@ fn two_datanodes_join_two_others_are_emptied_under_load_and_thrown_away_and_two_
     const BLOCKS: u64 = 65_536;
     room.drop_cluster();
     let cluster = Cluster::start(&[]);
+    // Eight datanodes on one disk would share a quarter of its time.
+    cluster.admin_ok(&["task", "rate", "100"]);
     let (big, bytes) = (cluster.mount().join("big"), run_of_blocks(77, 0, BLOCKS, 1));
     write_synced(&big, &bytes).expect("a file can be written");
-    let added = [cluster.add_datanode(), cluster.add_datanode()];
-    let since = Instant::now();
-    wait::for_state("data is spread over all", seconds(120), || fullest_over_mean(&big, 8) <= 1.05);
-    eprintln!("two datanodes had their part within {:.1} s", since.elapsed().as_secs_f64());
-    let numbers = GONE.map(|index| number_of(&cluster, index));
+    let (numbers, mut added) = (GONE.map(|index| number_of(&cluster, index)), Vec::new());
     under_load(&cluster, 9, |signal, reads| {
+        added.extend([cluster.add_datanode(), cluster.add_datanode()]);
+        let (since, mut was_shown) = (Instant::now(), false);
+        wait::for_state("data is spread over all", seconds(120), || {
+            was_shown |= status_of(&cluster)["healing"]["balance"]["places_left"].as_u64() > Some(0);
+            fullest_over_mean(&big, 8) <= 1.05
+        });
+        assert!(was_shown, "status did not say how far the balance is");
+        eprintln!("two datanodes had their part within {:.1} s", since.elapsed().as_secs_f64());
         for (index, number) in GONE.into_iter().zip(numbers) {
             let since = Instant::now();
             let said = cluster.admin_ok(&["node", "drain", &number.to_string(), "--wait"]);

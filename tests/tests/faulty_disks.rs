@@ -1,14 +1,16 @@
-//! One disk of nine datanodes misbehaves under load, each in another way: no call at the mount fails or hangs, and every byte stays right.
+//! One of nine datanodes, or its disk, misbehaves under fio and other load, with 256 MiB in the volume: no call at the mount fails or hangs, and every
+//! byte stays right.
 
 use holdfast_tests::block::run_of_blocks;
 use holdfast_tests::faulty::{Fault, FaultyDisk};
-use holdfast_tests::health::{disk_of, is_whole, number_of, status_of};
-use holdfast_tests::load::{PROGRESS_LIMIT, check_old_files, under_load};
+use holdfast_tests::health::{disk_of, holds_data, is_whole, number_of, shards_on, status_of, wait_until_well};
+use holdfast_tests::load::{PROGRESS_LIMIT, check_old_files, under_fio_at};
 use holdfast_tests::posix::write_synced;
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::workload::{Signal, wait_for_progress};
 use holdfast_tests::{Claim, Cluster, Room, claims, processes};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -20,6 +22,8 @@ const CLAIMS: &[Claim] = &claims![
     300 => a_disk_that_cannot_be_written_is_replaced_and_nobody_notices,
     300 => a_slow_disk_fails_no_call_and_holds_none_up,
     300 => a_full_disk_fails_no_call_while_others_have_room,
+    300 => a_datanode_that_is_killed_and_deleted_is_replaced_and_two_more_may_die_right_then,
+    480 => a_datanode_that_is_away_for_a_minute_is_sent_no_shard_and_loses_what_was_deleted,
 ];
 
 /// The datanode whose disk misbehaves.
@@ -35,7 +39,7 @@ const fn met_min(fault: Fault) -> u64 {
 }
 /// Calls at the mount that must succeed after the cluster has settled.
 const CALLS_AFTER: u64 = 200;
-const BIG_BLOCKS: u64 = 16_384;
+const BIG_BLOCKS: u64 = 65_536;
 /// Bytes of a single read.
 const PIECE_BYTES: usize = 1 << 20;
 const SEED: u64 = 1;
@@ -53,12 +57,18 @@ struct Trial {
 }
 
 impl Trial {
+    /// What is away counts as lost at once.
     fn open(room: &mut Room) -> Self {
+        let trial = Self::open_with_grace(room);
+        trial.cluster.admin_ok(&["cluster", "set", "--grace", "0"]);
+        trial
+    }
+
+    fn open_with_grace(room: &mut Room) -> Self {
         room.drop_cluster();
         let mut cluster = Cluster::prepare(&["--datanodes", "9"]);
         let disk = cluster.set_faulty(VICTIM);
         cluster.up();
-        cluster.admin_ok(&["cluster", "set", "--grace", "0"]);
         let big = run_of_blocks(77, 0, BIG_BLOCKS, 1);
         write_synced(&cluster.mount().join("big"), &big).expect("a file can be written");
         let datanode = number_of(&cluster, VICTIM);
@@ -67,7 +77,7 @@ impl Trial {
 
     /// The disk turns bad while writers and readers are at work, until the cluster has come to terms with it, and for a while after.
     fn bear(&self, fault: Fault, is_settled: impl Fn(&Value) -> bool) {
-        let mut load = under_load(&self.cluster, SEED, |signal, _| self.turn_bad(fault, signal, is_settled));
+        let mut load = under_fio_at(&self.cluster.mount(), SEED, |signal, _| self.turn_bad(fault, signal, is_settled));
         eprintln!("{fault:?}: {} calls met it; the longest call took {:?}", self.disk.met(), load.longest());
         assert!(load.longest() < CALL_LIMIT, "a call took {:?}", load.longest());
         self.look_anew(|mount| load.verify(mount));
@@ -82,7 +92,10 @@ impl Trial {
         });
         let mut status = Value::Null;
         let settled = wait::until(seconds(120), || {
-            self.look_anew(|_| {});
+            // Only reads show that a disk cannot be read.
+            if matches!(fault, Fault::Reads) {
+                self.look_anew(|_| {});
+            }
             status = status_of(&self.cluster);
             is_settled(&status).then_some(())
         });
@@ -148,4 +161,60 @@ fn a_slow_disk_fails_no_call_and_holds_none_up(room: &mut Room) {
 fn a_full_disk_fails_no_call_while_others_have_room(room: &mut Room) {
     let trial = Trial::open(room);
     trial.bear(Fault::Full, |status| disk_of(status, trial.datanode)["state"] == "full" && is_whole(status));
+}
+
+fn a_datanode_that_is_killed_and_deleted_is_replaced_and_two_more_may_die_right_then(room: &mut Room) {
+    let trial = Trial::open(room);
+    let cluster = &trial.cluster;
+    let mut load = under_fio_at(&cluster.mount(), SEED, |signal, _| {
+        assert!(holds_data(cluster, trial.datanode));
+        cluster.kill("datanode", VICTIM);
+        std::fs::remove_dir_all(cluster.role_directory("datanode", VICTIM)).expect("a directory can be removed");
+        wait::for_state("what it had is on other disks", seconds(120), || {
+            !holds_data(cluster, trial.datanode) && is_whole(&status_of(cluster))
+        });
+        trial.spare_two_others();
+        wait_for_progress(signal, CALLS_AFTER, PROGRESS_LIMIT, || {});
+    });
+    trial.look_anew(|mount| load.verify(mount));
+}
+
+fn a_datanode_that_is_away_for_a_minute_is_sent_no_shard_and_loses_what_was_deleted(room: &mut Room) {
+    const AWAY: Duration = seconds(60);
+    let trial = Trial::open_with_grace(room);
+    let cluster = &trial.cluster;
+    let (home, aside) = (cluster.role_directory("datanode", VICTIM), cluster.root().join("aside"));
+    let (doomed, of_big) = (cluster.mount().join("doomed"), shards_on(cluster, VICTIM).live_chunks());
+    write_synced(&doomed, &trial.big[..64 << 20]).expect("a file can be written");
+    let of_doomed = &shards_on(cluster, VICTIM).live_chunks() - &of_big;
+    assert!(!of_big.is_empty() && !of_doomed.is_empty());
+    let (mut killed, mut since) = (0, Instant::now());
+    let mut load = under_fio_at(&cluster.mount(), SEED, |signal, _| {
+        (killed, since) = (cluster.kill("datanode", VICTIM), Instant::now());
+        // Without its directory it cannot be started again.
+        std::fs::rename(&home, &aside).expect("a directory can be renamed");
+        std::fs::remove_file(&doomed).expect("a file can be removed");
+        wait::for_state("it is missed", seconds(30), || {
+            disk_of(&status_of(cluster), trial.datanode)["state"] == "silent"
+        });
+        wait_for_progress(signal, CALLS_AFTER, PROGRESS_LIMIT, || {});
+    });
+    // The time itself is the case.
+    std::thread::sleep(AWAY.saturating_sub(since.elapsed()));
+    let before = holdfast_tests::shards::Disk::read(&aside.join("disk")).expect("a disk can be read").versions();
+    let others = (0..9).filter(|index| *index != VICTIM);
+    let old: BTreeSet<_> = others.flat_map(|index| shards_on(cluster, index).live_chunks()).collect();
+    std::fs::rename(&aside, &home).expect("a directory can be renamed");
+    cluster.wait_for_another("datanode", VICTIM, killed, seconds(60));
+    wait::for_state("it has lost what was deleted meanwhile", seconds(300), || {
+        shards_on(cluster, VICTIM).live_chunks().is_disjoint(&of_doomed)
+    });
+    wait_until_well(|| cluster.admin(&["status", "--json"]));
+    cluster.admin_ok(&["fsck", "demo"]);
+    let after = shards_on(cluster, VICTIM).versions();
+    let sent: Vec<_> =
+        after.iter().filter(|(chunk, version)| old.contains(chunk) && before.get(chunk) != Some(version)).collect();
+    assert!(sent.is_empty(), "it was sent shards of {sent:?}");
+    assert!(of_big.iter().all(|chunk| after.contains_key(chunk)), "it has kept its places");
+    trial.look_anew(|mount| load.verify(mount));
 }

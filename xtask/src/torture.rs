@@ -4,7 +4,7 @@ use crate::{build, install};
 use anyhow::{Context, Result};
 use std::process::{Command, ExitCode};
 
-const ROOMS: [&str; 4] = ["coherence", "like_ext4", "recalls", "torture"];
+const ROOMS: [&str; 5] = ["coherence", "damage", "like_ext4", "recalls", "torture"];
 
 /// Runs the claims whose names contain one of the filters; all without any.
 pub(crate) fn run(filters: &[String]) -> Result<ExitCode> {

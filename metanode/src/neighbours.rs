@@ -66,8 +66,8 @@ impl Neighbours {
         let record = match superblock::read::<Record>(directory, NEIGHBOURS) {
             Ok(record) => record,
             Err(SuperblockError::NotFormatted { .. }) => Record::default(),
-            // It is a copy of what the volume manager says again: no reason not to start.
-            Err(error @ SuperblockError::Damaged { .. }) => {
+            // It is a copy of what the volume manager says again: no reason not to start. Damage may hit the bytes that say its kind.
+            Err(error @ (SuperblockError::Damaged { .. } | SuperblockError::OtherKind { .. })) => {
                 tracing::error!(%error, "starting without known addresses");
                 Record::default()
             }
@@ -246,10 +246,13 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         Neighbours::load(directory.path()).unwrap().learn(&answer("127.0.0.1:77", true, 5)).unwrap();
         let file = directory.path().join("neighbours");
-        let mut bytes = std::fs::read(&file).unwrap();
-        *bytes.last_mut().unwrap() ^= 1;
-        std::fs::write(&file, bytes).unwrap();
-        assert_eq!(Neighbours::load(directory.path()).unwrap().address(NodeId(4)), None);
+        let whole = std::fs::read(&file).unwrap();
+        for at in 0..whole.len() {
+            let mut bytes = whole.clone();
+            bytes[at] ^= 1;
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(Neighbours::load(directory.path()).unwrap().address(NodeId(4)), None);
+        }
     }
 
     #[test]

@@ -134,7 +134,8 @@ fn heal(cluster: &Cluster, roles: [(&str, u64); 4], expected: &Manifest) {
     // Some files are read by a start alone.
     let killed = roles.map(|(role, index)| (role, index, cluster.kill(role, index)));
     for (role, index, pid) in killed {
-        cluster.wait_for_another(role, index, pid, seconds(60));
+        let again = wait::until(seconds(60), || cluster.pid(role, index).filter(|now| *now != pid));
+        assert!(again.is_some(), "{role} {index} does not start again:\n{}", cluster.said());
     }
     // The disks of a new volume are first compared when it gets its floor, after a little more than two minutes.
     wait::for_state("everything is where it belongs", seconds(240), || {
@@ -177,10 +178,8 @@ fn damage_of_any_file_is_found_and_healed(room: &mut Room) {
         since_start.lines().any(|line| line.contains("shards rebuilt") && line.contains(&format!(" disk={disk} ")))
     );
     assert!(cluster.role_directory("datanode", 1).join("disk/superblock").exists());
-    let wanted = std::env::var(variables::DAMAGES)
-        .map_or(if std::env::var_os(variables::WHOLE).is_some() { WHOLE_DAMAGES } else { DAMAGES }, |text| {
-            text.parse().unwrap()
-        });
+    let usual = if std::env::var_os(variables::WHOLE).is_some() { WHOLE_DAMAGES } else { DAMAGES };
+    let wanted = std::env::var(variables::DAMAGES).map_or(usual, |text| text.parse().unwrap());
     let mut random = random::fresh("places of damage");
     let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
     let mut count = 0;

@@ -75,6 +75,18 @@ fn unmounted(mount: &Mount, how: UnmountHow) -> Result<(), UnmountError> {
     wait(mount.unmount(how))
 }
 
+/// Unmounts what this test does not use any more. A process that another test starts has copies of its files until it executes its program.
+fn unmount_unused(mount: &Mount) {
+    wait(async {
+        loop {
+            match mount.unmount(UnmountHow::IfUnused).await {
+                Err(UnmountError::Busy { .. }) => tokio::task::yield_now().await,
+                ended => return ended.unwrap(),
+            }
+        }
+    });
+}
+
 /// Runs a future to its end, by a deadline.
 fn wait<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -94,7 +106,7 @@ fn a_mount_is_shown_as_ours_works_and_ends_by_unmount() {
     assert_eq!(std::fs::read(point.path().join("file")).unwrap(), tiny::CONTENT);
     let read_ahead = std::fs::read_to_string(format!("/sys/class/bdi/0:{}/read_ahead_kb", mount.place.device.minor));
     assert_eq!(read_ahead.unwrap().trim(), "1024");
-    unmounted(&mount, UnmountHow::IfUnused).unwrap();
+    unmount_unused(&mount);
     assert_eq!(wait(mount.wait_unmounted()), SessionEnd::Unmounted);
     assert_eq!(entry_at(&point), None);
     unmounted(&mount, UnmountHow::IfUnused).expect("unmounting what is unmounted is fine");
@@ -109,7 +121,7 @@ fn options_are_the_kernels_to_keep() {
     assert!(line.contains("ro,nosuid,nodev,noexec,noatime"), "{line}");
     let error = std::fs::write(point.path().join("file"), b"x").unwrap_err();
     assert_eq!(error.raw_os_error(), Some(libc::EROFS));
-    unmounted(&mount, UnmountHow::IfUnused).unwrap();
+    unmount_unused(&mount);
 }
 
 #[test]
@@ -118,7 +130,7 @@ fn io_uring_serves_where_the_kernel_offers_it_and_is_refused_elsewhere() {
     if std::fs::read("/sys/module/fuse/parameters/enable_uring").is_ok_and(|setting| setting.starts_with(b"Y")) {
         let (mount, _watchdog, _) = started(&point, "transport=uring");
         assert_eq!(std::fs::read(point.path().join("file")).unwrap(), tiny::CONTENT);
-        unmounted(&mount, UnmountHow::IfUnused).unwrap();
+        unmount_unused(&mount);
     } else {
         let options = MountOptions::parse("transport=uring").unwrap();
         let error = Mount::start_serving(Tiny::new(LIMIT), drop, SOURCE, &point, &options).unwrap_err();
@@ -176,7 +188,7 @@ fn open_files_mappings_and_mounts_below_are_holders() {
     mount(Some("none"), &below, Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
     assert_eq!(holders(&mounted), [Holder::Mount { point: below.clone() }]);
     umount2(&below, MntFlags::empty()).unwrap();
-    unmounted(&mounted, UnmountHow::IfUnused).unwrap();
+    unmount_unused(&mounted);
 }
 
 #[test]
@@ -197,7 +209,7 @@ fn what_is_mounted_over_it_is_not_unmounted_instead() {
     assert!(error.to_string().ends_with("is covered by another mount: other (tmpfs)"), "{error}");
     assert_eq!(entry_at(&point).map(|entry| entry.kind).as_deref(), Some("tmpfs"));
     umount2(point.path(), MntFlags::empty()).unwrap();
-    unmounted(&mounted, UnmountHow::IfUnused).unwrap();
+    unmount_unused(&mounted);
 }
 
 #[test]
@@ -235,7 +247,7 @@ fn a_living_mount_is_not_mounted_over() {
     let (mount, _watchdog, _) = started(&point, "");
     let error = MountPoint::prepare(point.path(), true).unwrap_err();
     assert!(error.to_string().contains("already: 127.0.0.1:7400/demo (fuse.holdfast)"), "{error}");
-    unmounted(&mount, UnmountHow::IfUnused).unwrap();
+    unmount_unused(&mount);
 }
 
 #[test]
@@ -284,7 +296,7 @@ fn a_time_before_1970_comes_through_the_kernel_unchanged() {
         assert_eq!(tiny.atime().expect("it was set").as_ns(), ns);
     }
     drop(file);
-    unmounted(&mount, UnmountHow::IfUnused).unwrap();
+    unmount_unused(&mount);
 }
 
 #[test]
@@ -299,7 +311,7 @@ fn the_ends_of_the_kernels_time_are_clamped() {
         let clamped = if tv_sec < 0 { i64::MIN } else { i64::MAX };
         assert_eq!(tiny.atime().expect("it was set").as_ns(), clamped);
     }
-    unmounted(&mount, UnmountHow::IfUnused).unwrap();
+    unmount_unused(&mount);
     assert_eq!(wait(mount.wait_unmounted()), SessionEnd::Unmounted);
 }
 
@@ -314,7 +326,7 @@ fn writes_do_not_ask_for_capabilities_one_by_one() {
     }
     drop(file);
     assert_eq!((tiny.count("write"), tiny.count("getxattr")), (10, 1));
-    unmounted(&mount, UnmountHow::IfUnused).unwrap();
+    unmount_unused(&mount);
 }
 
 #[test]
@@ -330,7 +342,7 @@ fn a_large_write_comes_in_requests_of_a_mebibyte() {
         file.write_all_at(data, 0).unwrap();
         assert_eq!(tiny.count("write"), expected);
     }
-    unmounted(&mount, UnmountHow::IfUnused).unwrap();
+    unmount_unused(&mount);
 }
 
 #[test]
@@ -370,7 +382,7 @@ fn a_dirty_mapping_is_written_back_through_any_handle_at_its_own_offset() {
     // SAFETY: the mapping made above, of the same length, not used any more.
     assert_eq!(unsafe { libc::munmap(mapping, length) }, 0);
     drop((mapped, appending));
-    unmounted(&mount, UnmountHow::IfUnused).unwrap();
+    unmount_unused(&mount);
 }
 
 #[test]

@@ -12,12 +12,12 @@ fn missing(count: &ChunkCount) -> u32 {
 }
 
 /// Count of the chunks with a number of missing shards that is of a kind.
-pub(super) fn chunks_missing(counts: &[ChunkCount], is_it: impl Fn(u32) -> bool) -> u64 {
+pub(crate) fn chunks_missing(counts: &[ChunkCount], is_it: impl Fn(u32) -> bool) -> u64 {
     counts.iter().filter(|count| is_it(missing(count))).map(|count| count.chunks_count).sum()
 }
 
 /// A row for each volume and width of stripes, the widest first; `None` if no volume has data.
-pub(super) fn matrix_of(volumes: &[Volume]) -> Option<String> {
+pub(crate) fn matrix_of(volumes: &[Volume]) -> Option<String> {
     let volumes = || volumes.iter().filter(|volume| !volume.chunks.is_empty());
     let parity_max = volumes().map(|volume| volume.parity_shards).max()?;
     let mut head = ["CHUNKS OF", "SHARDS WANTED", "ALL THERE"].map(str::to_owned).to_vec();

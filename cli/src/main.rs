@@ -3,6 +3,7 @@
 mod admin;
 mod args;
 mod bundle;
+mod chunks;
 mod clients;
 mod config;
 mod confirm;

@@ -1,6 +1,5 @@
 //! `holdfast status`: how the cluster is, for people and programs, once or again and again.
 
-mod chunks;
 mod measures;
 mod problems;
 mod screen;
@@ -14,7 +13,6 @@ use holdfast_control::Volmgrs;
 use holdfast_proto::control::{Cluster, Task, TaskState, Volume};
 use tokio::time::Instant;
 
-pub(crate) use self::chunks::json_of as json_of_chunks;
 pub(crate) use self::measures::measure;
 pub(crate) use self::problems::silence_of;
 use self::problems::{Grade, Problem, problems_of};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast_proto::control::{Cluster, Disk, Healing, Node, Role, Task, VolmgrPart, Volume, VolumeState};
 
-use super::chunks::chunks_missing;
+use crate::chunks::chunks_missing;
 use crate::output::{show_duration, show_size};
 use crate::tasks::{progress, sentence};
 use crate::volume::{domain_name, state_name};

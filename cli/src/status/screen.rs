@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::Status;
 use super::problems::{Grade, Problem, silence_of};
 use crate::output::{listing, show_size};
-use crate::{healing, tasks, volume};
+use crate::{chunks, healing, tasks, volume};
 
 /// Problems on a screen: of a hundred datanodes that are silent at once nobody wants to read each.
 const PROBLEMS_SHOWN_MAX: usize = 12;
@@ -18,7 +18,7 @@ pub(super) fn text_of(status: &Status) -> String {
     let nodes =
         if status.cluster.nodes.is_empty() { String::new() } else { format!("\n{}", nodes_of(&status.cluster.nodes)) };
     let tasks = if status.tasks.is_empty() { String::new() } else { format!("\n{}", tasks::table_of(&status.tasks)) };
-    let chunks = super::chunks::matrix_of(&status.volumes).map(|matrix| format!("\n{matrix}")).unwrap_or_default();
+    let chunks = chunks::matrix_of(&status.volumes).map(|matrix| format!("\n{matrix}")).unwrap_or_default();
     format!("{}{}{nodes}{volumes}{chunks}{tasks}", verdict_of(status), list_of(&status.problems))
 }
 

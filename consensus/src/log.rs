@@ -280,7 +280,7 @@ impl Log {
         let segment = self.current.header.segment + 1;
         let filled = self.next.take().and_then(|next| next.recv().ok());
         let file = match filled.map(|filled| self.unless_untouched(filled)) {
-            Some(Ok(file)) => file,
+            Some(Ok(file)) if !self.is_missing(segment) => file,
             // Whatever hindered the filler, such as a full disk, may be over, or hinder recycling less.
             _ => self.prepare(segment)?,
         };
@@ -296,6 +296,11 @@ impl Log {
         self.remove_surplus()?;
         self.order_next();
         Ok(())
+    }
+
+    /// A prepared segment may wait for weeks. If somebody has removed it, no start would find what is written there.
+    fn is_missing(&self, segment: u64) -> bool {
+        self.disk.open(&segment::name(segment)).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
     }
 
     /// Begins a segment, on a full disk in a spare.
@@ -343,7 +348,7 @@ impl Log {
     fn remove_surplus(&mut self) -> io::Result<()> {
         let obsolete: Vec<u64> = self.segments.range(..self.durable_start).map(|(segment, _)| *segment).collect();
         for segment in obsolete.iter().skip(SPARES_MAX) {
-            self.disk.remove(&segment::name(*segment))?;
+            self.disk.discard(&segment::name(*segment))?;
             self.segments.remove(segment);
         }
         Ok(())

@@ -80,11 +80,19 @@ pub trait Directory: Send + Sync + 'static {
     /// # Errors
     /// Any I/O error.
     fn create_empty(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        match self.remove(name) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        self.discard(name)?;
         self.create(name)
+    }
+
+    /// Removes a file that nobody needs, if it is there.
+    ///
+    /// # Errors
+    /// Any I/O error.
+    fn discard(&self, name: &str) -> io::Result<()> {
+        match self.remove(name) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
     }
 
     /// The whole content of a small file.

@@ -79,13 +79,16 @@ fn is_copy(path: &Path) -> bool {
 
 /// Has everything verified, until nothing is damaged any more.
 fn scrub(cluster: &Cluster) {
-    cluster.admin_ok(&["scrub", "start"]);
-    wait::for_state("all is verified, and nothing is damaged any more", seconds(120), || {
+    cluster.admin_ok(&["scrub", "start", "--wait"]);
+    let is_over = || {
         let said = cluster.admin_json(&["scrub", "status", "--json"]);
         let all = |name: &str| said[name].as_array().cloned().unwrap_or_default();
-        all("disks").iter().all(|disk| disk["round_done"] == true && disk["damaged_shards"] == 0)
-            && all("roles").iter().all(|role| role["round_done"] == true)
-    });
+        let is_over = all("disks").iter().all(|disk| disk["round_done"] == true && disk["damaged_shards"] == 0)
+            && all("roles").iter().all(|role| role["round_done"] == true);
+        is_over.then_some(())
+    };
+    let status = || cluster.admin_json(&["scrub", "status", "--json"]);
+    assert!(wait::until(seconds(120), is_over).is_some(), "the scrub does not end: {}\n{}", status(), cluster.said());
 }
 
 /// Damage at a place that holds something.

@@ -43,8 +43,8 @@ impl Witness {
             Err(error) if is_passing(&error) => return Ok(()),
             made => drop(made?),
         }
-        match last.replace(self).map_or(Ok(()), |former| disk.remove(&former.name())) {
-            Err(error) if is_passing(&error) || error.kind() == io::ErrorKind::NotFound => Ok(()),
+        match last.replace(self).map_or(Ok(()), |former| disk.discard(&former.name())) {
+            Err(error) if is_passing(&error) => Ok(()),
             removed => removed,
         }
     }

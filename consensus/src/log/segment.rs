@@ -50,22 +50,8 @@ impl From<io::Error> for Unprepared {
 impl Preparation {
     /// Makes it; it is there after a crash once this has returned. An error that [passes](is_passing) only says what is missing.
     pub(crate) fn run(&self, disk: &dyn Directory) -> Result<Arc<dyn DiskFile>, Unprepared> {
-        let file = match &self.reused {
-            Some(reused) => {
-                // Opened first: without a descriptor it stays what it is.
-                let file = disk.open(reused).map_err(|error| {
-                    let untouched = is_out_of_descriptors(&error).then(|| reused.clone());
-                    Unprepared { error, untouched }
-                })?;
-                // Its name goes durably before its header changes: recovery calls a segment with a wrong header damaged.
-                disk.rename(reused, PREPARING)?;
-                disk.sync_names().map_err(lasting)?;
-                // It may be obsolete because it was cut.
-                if file.length_bytes()? < self.bytes.into() {
-                    file.set_length(self.bytes.into())?;
-                }
-                file
-            }
+        let file = match self.recycled(disk)? {
+            Some(file) => file,
             None => self.filled(disk)?,
         };
         file.write_at(0, &self.header.encode())?;
@@ -73,6 +59,28 @@ impl Preparation {
         disk.rename(PREPARING, &name(self.header.segment))?;
         disk.sync_names().map_err(lasting)?;
         Ok(file)
+    }
+
+    /// The file that is used again, as [`PREPARING`]. `None` if there is none, or somebody has removed it.
+    fn recycled(&self, disk: &dyn Directory) -> Result<Option<Arc<dyn DiskFile>>, Unprepared> {
+        let Some(reused) = &self.reused else { return Ok(None) };
+        // Opened first: without a descriptor it stays what it is.
+        let file = match disk.open(reused) {
+            Ok(file) => file,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => {
+                let untouched = is_out_of_descriptors(&error).then(|| reused.clone());
+                return Err(Unprepared { error, untouched });
+            }
+        };
+        // Its name goes durably before its header changes: recovery calls a segment with a wrong header damaged.
+        disk.rename(reused, PREPARING)?;
+        disk.sync_names().map_err(lasting)?;
+        // It may be obsolete because it was cut.
+        if file.length_bytes()? < self.bytes.into() {
+            file.set_length(self.bytes.into())?;
+        }
+        Ok(Some(file))
     }
 
     fn filled(&self, disk: &dyn Directory) -> io::Result<Arc<dyn DiskFile>> {

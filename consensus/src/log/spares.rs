@@ -85,10 +85,7 @@ impl Spares {
     /// Makes one. Says whether there was room and a descriptor for it; if not, nothing of it stays.
     pub(super) fn add(&mut self, disk: &dyn Directory, segment_bytes: u32) -> io::Result<bool> {
         match self.try_add(disk, segment_bytes) {
-            Err(error) if is_passing(&error) => match disk.remove(UNFINISHED) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-                _ => Ok(false),
-            },
+            Err(error) if is_passing(&error) => disk.discard(UNFINISHED).map(|()| false),
             other => other.map(|()| true),
         }
     }

@@ -15,6 +15,7 @@ use holdfast_storage::SimulatedDisk;
 
 mod descriptors;
 mod full;
+mod removed;
 mod tail;
 
 const OPTIONS: LogOptions = LogOptions {

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use holdfast_common::checksum::{append_crc32c, strip_crc32c};
-use holdfast_common::{ChunkId, Incarnation, VolumeId};
+use holdfast_common::{ChunkId, DiskId, Incarnation, VolumeId};
+use holdfast_storage::Directory;
 use parking_lot::Mutex;
 
 use super::fields::{FieldReader, FieldWriter};
@@ -61,8 +62,17 @@ impl Damage {
         Some(out)
     }
 
-    /// Takes over what a former start has written, of the shards that are still the same. `None` if the file is damaged.
-    pub(super) fn recall(&self, bytes: &[u8], index: &Index) -> Option<()> {
+    /// Damage that a former start has written down, of the shards that are still the same.
+    pub(super) fn of(directory: &dyn Directory, disk: DiskId, index: &Index) -> Self {
+        let damage = Self::default();
+        if directory.read(DAMAGE_FILE).is_ok_and(|bytes| damage.recall(&bytes, index).is_none()) {
+            tracing::warn!(disk = disk.0, file = DAMAGE_FILE, "a damaged file is left unread");
+        }
+        damage
+    }
+
+    /// `None` if the file is damaged.
+    fn recall(&self, bytes: &[u8], index: &Index) -> Option<()> {
         let mut fields = FieldReader::new(strip_crc32c(bytes)?.strip_prefix(&DAMAGE_MAGIC)?);
         while !fields.is_empty() {
             let volume = VolumeKey { volume: VolumeId(fields.u64()?), incarnation: Incarnation(fields.u64()?) };

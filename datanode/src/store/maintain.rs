@@ -163,7 +163,7 @@ impl Store {
         let Some(segment) = self.shared.state.write().segments.remove(&number) else { return Ok(()) };
         segment.drain_readers();
         let directory = &self.shared.directory;
-        if let Err(error) = directory.remove(&file_name(segment.header.kind, number)) {
+        if let Err(error) = directory.discard(&file_name(segment.header.kind, number)) {
             self.shared.state.write().segments.insert(number, segment.clone());
             return Err(self.shared.unchanged("removing a segment", &error));
         }
@@ -250,7 +250,7 @@ impl Store {
     fn emptiest(&self, is_it: impl Fn(&SegmentState) -> bool) -> Option<(Arc<Segment>, u64)> {
         let state = self.shared.state.read();
         let candidates = state.index.segments.iter().filter(|(number, s)| {
-            // What could not be read stays until it is replaced or deleted; then the segment goes as any other.
+            // A record that could not be read stays until it is replaced or deleted; then the segment goes as any other.
             let may_be_emptied = s.live_bytes == 0 || !self.unemptied.contains(number);
             s.kind == SegmentKind::Small && s.phase == Phase::Sealed && may_be_emptied && is_it(s)
         });

@@ -137,6 +137,7 @@ impl Store {
         let dropped = volumes.0.iter().filter(|(_, state)| state.dropped).map(|(key, _)| *key);
         let dropping: VecDeque<_> = dropped.filter(|key| recovery.index.volumes.contains_key(key)).collect();
         let shared = Shared {
+            damage: Damage::of(&*directory, disk, &recovery.index),
             book: shelves.join(space.file_system),
             space: Mutex::new(Look::new(clock(), space)),
             clock,
@@ -150,7 +151,6 @@ impl Store {
             unapplied_bytes: AtomicU64::new(0),
             corrupt_reads: AtomicU64::new(0),
             unread_places: Unread::default(),
-            damage: Damage::default(),
             scrubbed: Mutex::default(),
             files_damaged: AtomicBool::new(false),
             failure: Mutex::default(),

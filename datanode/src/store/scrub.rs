@@ -65,12 +65,6 @@ impl Scrub {
         let place = reader.shared.directory.read(SCRUB_FILE).ok().and_then(|bytes| decode(&bytes)).unwrap_or_default();
         let now = reader.shared.now();
         *reader.shared.scrubbed.lock() = place;
-        let damage = &reader.shared.damage;
-        if let Ok(bytes) = reader.shared.directory.read(DAMAGE_FILE)
-            && damage.recall(&bytes, &reader.shared.state.read().index).is_none()
-        {
-            tracing::warn!(disk = reader.shared.disk.0, file = DAMAGE_FILE, "a damaged file is left unread");
-        }
         Self { place, since: now, part: (0, 0), noted: now, hurries: None }
     }
 

@@ -1,13 +1,14 @@
 //! Damaged shards: noted, listed, and replaced by rebuilt ones.
 
 use super::*;
+use crate::store::segment::{SegmentKind, file_name};
 
 /// Flips a bit of a shard's record.
 fn damage(disk: &SimulatedDisk, store: &Store, chunk: u64, at: u64) {
     let state = store.shared.state.read();
     let location = state.index.get(&key(chunk)).unwrap().at;
     let kind = state.segments[&location.segment].header.kind;
-    disk.flip(&super::super::segment::file_name(kind, location.segment), location.offset + at);
+    disk.flip(&file_name(kind, location.segment), location.offset + at);
 }
 
 fn rebuilt(chunk: u64, bytes: usize) -> Request {
@@ -130,11 +131,8 @@ fn damage_is_known_after_a_restart_until_the_shard_is_replaced() {
     assert_eq!(read(&store.reader(), 2, 1, SMALL), Err(ShardError::Corrupt));
     store.checkpoint().unwrap();
     scrub.step(&store.reader(), Duration::ZERO);
-    let known_after_restart = || {
-        let store = open(&Survival::Nothing.of(&disk, &mut Random::new(1)));
-        Scrub::of(&store.reader());
-        store.reader().status().damaged_shards
-    };
+    let known_after_restart =
+        || open(&Survival::Nothing.of(&disk, &mut Random::new(1))).reader().status().damaged_shards;
     assert_eq!(known_after_restart(), 1);
     assert_eq!(commit_one(&mut store, rebuilt(2, SMALL)), Ok(Done::default()));
     assert_eq!(known_after_restart(), 0, "the note is of another version");
@@ -152,4 +150,18 @@ fn a_shard_that_the_scrub_reads_whole_is_damaged_no_more() {
     let mut scrub = super::super::scrub::Scrub::of(&store.reader());
     scrub.step(&store.reader(), Duration::from_secs(1));
     assert_eq!(store.reader().status().damaged_shards, 0);
+}
+
+#[test]
+fn a_segment_that_somebody_removed_costs_the_disk_no_service() {
+    let (disk, mut store) = fresh();
+    (1..=60).for_each(|chunk| put_one(&mut store, chunk, SMALL));
+    damage(&disk, &store, 2, 30);
+    let disk = Survival::All.of(&disk, &mut Random::new(1));
+    let mut store = open(&disk);
+    let segment = store.shared.state.read().index.get(&key(1)).unwrap().at.segment;
+    disk.lose_file(&file_name(SegmentKind::Small, segment));
+    settle(&mut store);
+    assert!(!store.is_failed());
+    assert_eq!(open(&disk.fork()).reader().status().shards_count, 59);
 }

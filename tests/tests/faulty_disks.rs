@@ -57,7 +57,7 @@ struct Trial {
 }
 
 impl Trial {
-    /// What is away counts as lost at once.
+    /// A disk that is away counts as lost at once.
     fn open(room: &mut Room) -> Self {
         let trial = Self::open_with_grace(room);
         trial.cluster.admin_ok(&["cluster", "set", "--grace", "0"]);

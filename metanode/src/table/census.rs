@@ -3,7 +3,7 @@
 //! The table keeps a count for each set of slots that chunks of a block group use. So a census reads no chunk, but for those of which a
 //! shard was found wanting.
 
-use super::records::{Chunk, Group, Slot};
+use super::records::{Chunk, Group};
 use super::tree::Tree;
 use super::{Member, Table};
 use holdfast_common::limits::SHARDS_MAX;
@@ -39,14 +39,11 @@ fn set_of(slots: impl Iterator<Item = u8>) -> SlotSet {
     slots.fold(0, |set, slot| set | SlotSet::checked_shl(1, slot.into()).unwrap_or(0))
 }
 
-/// The disk that has all shards of a slot. The next one counts when the slot is filled.
-fn holder(slot: &Slot) -> Option<Member> {
-    slot.member.or(slot.former)
-}
-
 /// Slots whose disk is of a kind.
 fn slots_where(group: &Group, is_it: impl Fn(Member) -> bool) -> SlotSet {
-    set_of((0u8..).zip(group.slots.iter()).filter(|(_, slot)| holder(slot).is_some_and(&is_it)).map(|(index, _)| index))
+    set_of(
+        (0u8..).zip(group.slots.iter()).filter(|(_, slot)| slot.holder().is_some_and(&is_it)).map(|(index, _)| index),
+    )
 }
 
 impl Stripes {

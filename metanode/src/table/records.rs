@@ -237,6 +237,11 @@ impl Slot {
         }
     }
 
+    /// The disk that has all its shards. The next one counts when the slot is filled.
+    pub(crate) fn holder(&self) -> Option<Member> {
+        self.member.or(self.former)
+    }
+
     fn wire(&self) -> GroupSlot {
         let number = |member: Option<Member>| member.map_or((0, 0), |(node, disk)| (node.0, disk.0));
         let ((node, disk), (former_node, former_disk)) = (number(self.member), number(self.former));

@@ -213,7 +213,7 @@ impl Table {
             for (index, slot) in (0u8..).zip(group.slots.iter()) {
                 let health = |member| health((*id, index), member);
                 let serves = |member| health(member).serves();
-                unserved += usize::from(!slot.member.or(slot.former).is_some_and(serves));
+                unserved += usize::from(!slot.holder().is_some_and(serves));
                 unreadable += usize::from(!slot.disks().any(serves));
                 let is_open = u64::from(cause(slot, health) == Some(Cause::Lost));
                 lacks.open_slots += is_open;

@@ -28,7 +28,7 @@ pub(super) struct Aims {
     full: u64,
     /// Where the disks store more than this of what is needed, packing waits for nobody.
     urgent: u64,
-    /// What a pass brings that down to, with the emptiest chunks alone: to pack the fuller ones would take the time for the next emptiest.
+    /// The goal of such a pass, with the emptiest chunks alone: to pack the fuller ones would take the time for the next emptiest.
     urgent_goal: u64,
     /// Part of everything stored that a pass gives back at least.
     gain: u64,
@@ -54,7 +54,7 @@ impl Aims {
 pub(super) struct Survey {
     aims: Aims,
     after: ChunkId,
-    /// What the sparse chunks store and do not need.
+    /// Bytes that the sparse chunks store and do not need.
     gain_bytes: u64,
     /// The emptiest, the fullest of them first.
     emptiest: BinaryHeap<Sparse>,

@@ -137,6 +137,7 @@ fn op(input: &mut Input<'_>) -> Op {
             scrub_period_ms: input.maybe(),
             share_percent: input.is_set().then(|| input.number32()),
             scrub_now: input.is_set(),
+            balance_off: input.is_set().then(|| input.is_set()),
         }),
         11 => Op::RemoveNode(RemoveNode { node: input.number(), disk: input.number() }),
         12 if input.is_set() => Op::RestoreVolume(RestoreVolume {

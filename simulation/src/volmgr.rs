@@ -1,9 +1,12 @@
 //! A volume manager's process, and the short life in which the first one sets the cluster up.
 
+mod losses;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::losses::Losses;
 use crate::clock::Times;
 use crate::disk::{FIRST_LOG, Waits, log_directories, log_options};
 use crate::door::Door;
@@ -65,6 +68,7 @@ pub(crate) struct VolmgrRole {
     next_ticket: u64,
     /// Heartbeats that are not to be heard, by call: a later start of their node had registered when they came (R28).
     outdated: BTreeMap<u64, String>,
+    losses: Losses,
     ticked: bool,
     /// Last entry after which its contents were compared. A digest takes long.
     compared: Option<LogIndex>,
@@ -236,6 +240,7 @@ impl VolmgrRole {
             asked: BTreeMap::new(),
             next_ticket: 1,
             outdated: BTreeMap::new(),
+            losses: Losses::default(),
             ticked: true,
             waits: Waits::default(),
             truth: Arc::clone(truth),
@@ -265,6 +270,7 @@ impl VolmgrRole {
             Some(leader) if leader == self.identity.node => {
                 if let Request::Heartbeat(heartbeat) = &*request {
                     self.note_start(call, heartbeat);
+                    self.losses.note(times.monotonic, call, heartbeat);
                 }
                 if let Some(request) = request_of(*request) {
                     self.node.handle(now(times), call, request);
@@ -366,8 +372,9 @@ impl VolmgrRole {
         assert_eq!(known, digest, "{}: the cluster's state after entry {applied} is another one", self.identity.node);
     }
 
-    fn put_out(&mut self, output: VolmgrOutput) {
+    fn put_out(&mut self, times: Times, output: VolmgrOutput) {
         self.check_starts(&output.answers);
+        self.losses.check(times.monotonic, &output.answers, self.node.cluster_state());
         for (call, answer) in output.answers {
             self.reply(call, answer_of(answer));
         }
@@ -411,12 +418,12 @@ impl Role for VolmgrRole {
         }
         if self.waits.take_sync() {
             match self.node.synced(now) {
-                Ok(synced) => self.put_out(synced),
+                Ok(synced) => self.put_out(moment.times, synced),
                 Err(failed) => return vec![Wish::Die(failed.to_string())],
             }
         }
         match self.node.turn(now) {
-            Ok(turned) => self.put_out(turned),
+            Ok(turned) => self.put_out(moment.times, turned),
             Err(failed) => return vec![Wish::Die(failed.to_string())],
         }
         if self.node.is_stuck() {

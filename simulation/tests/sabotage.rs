@@ -80,6 +80,8 @@ const FOUND: &[(&str, u64, &str)] = &[
     ("volmgr-ConfirmUnreported", 2, "replicas of deleted volumes"),
     ("volmgr-DrainEndedEarly", 12, "is called empty"),
     ("volmgr-NothingBalanced", 1, "the newcomer has its part"),
+    ("volmgr-GraceSkipped", 1, "is lost within the grace period"),
+    ("volmgr-BrakeReleased", 0, "is lost for silence while"),
     ("volmgr-FormerDroppedAtOnce", 1, "all programs end"),
     ("volmgr-LostReplicasUsedAgain", 120, "is out of range"),
     ("volmgr-HeartbeatUnread", 107, "is heard, and start"),

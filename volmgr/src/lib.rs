@@ -18,5 +18,5 @@ mod stepped;
 pub use machine::ClusterMachine;
 pub use manager::{Denial, DenialKind, Now, Sabotage, VolmgrRequest, VolmgrResponse};
 pub use server::{StartError, Volmgr, VolmgrConfig, cluster_of, format, format_to_join, start};
-pub use state::check_volume_name;
+pub use state::{ClusterState, check_volume_name};
 pub use stepped::{Answers, SteppedOpenError, SteppedVolmgr, VolmgrOptions, VolmgrOutput};

@@ -241,9 +241,10 @@ impl Conversation {
                 Err(Denial::invalid("healing takes 1 to 100 percent of a datanode's time"))
             }
             VolmgrRequest::SetHealing(request) => {
-                let SetHealingRequest { grace_ms, paused, scrub_period_ms, share_percent, scrub_now } = request;
+                let SetHealingRequest { grace_ms, paused, scrub_period_ms, share_percent, scrub_now, balance_off } =
+                    request;
                 self.stage = Stage::SettingHealing;
-                let set = SetHealing { grace_ms, paused, scrub_period_ms, share_percent, scrub_now };
+                let set = SetHealing { grace_ms, paused, scrub_period_ms, share_percent, scrub_now, balance_off };
                 Ok(Step::Propose(Op::SetHealing(set)))
             }
             VolmgrRequest::AllocateGroups(AllocateGroupsRequest { count, .. }) if count > GROUPS_PER_REQUEST_MAX => {

@@ -1,6 +1,7 @@
 //! One rule of the volume manager broken at a time, so that a simulation can show that it would find the mistake.
 
 use super::{Manager, VolmgrRequest};
+use crate::state::{ClusterState, HealingSettings};
 
 /// Rule that a volume manager breaks. Only the simulation sets another than none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,6 +23,10 @@ pub enum Sabotage {
     DrainEndedEarly,
     /// No slot moves to a disk that has less than its part (decision 17).
     NothingBalanced,
+    /// The disks of a silent datanode are lost without a grace period (D10).
+    GraceSkipped,
+    /// Disks are lost for silence, however many datanodes are silent (D10).
+    BrakeReleased,
     /// Replicas that are to go are dropped before the new ones vote (decision 22).
     FormerDroppedAtOnce,
     /// A metanode that lost its log gets its replicas again under the ids that they had (R23).
@@ -32,7 +37,7 @@ pub enum Sabotage {
 
 impl Sabotage {
     /// Every rule that can be broken.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 12] = [
         Self::HearOlderGeneration,
         Self::ActivateUnready,
         Self::ActivateBelowLevel,
@@ -40,6 +45,8 @@ impl Sabotage {
         Self::ConfirmUnreported,
         Self::DrainEndedEarly,
         Self::NothingBalanced,
+        Self::GraceSkipped,
+        Self::BrakeReleased,
         Self::FormerDroppedAtOnce,
         Self::LostReplicasUsedAgain,
         Self::HeartbeatUnread,
@@ -47,6 +54,12 @@ impl Sabotage {
 }
 
 impl Manager {
+    /// The settings by which disks are judged to be lost.
+    pub(super) fn settings_of_losses(&self, state: &ClusterState) -> HealingSettings {
+        let grace_ms = if self.sabotage == Sabotage::GraceSkipped { Some(0) } else { state.healing().grace_ms };
+        HealingSettings { grace_ms, ..*state.healing() }
+    }
+
     /// Whether a metanode that lost its log goes on under its old ids.
     pub(super) fn keeps_lost_replicas(&self) -> bool {
         self.sabotage == Sabotage::LostReplicasUsedAgain

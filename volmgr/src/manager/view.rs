@@ -9,7 +9,7 @@ use holdfast_common::{DiskId, NodeId};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::control::{Disk, DiskDoubt, Endpoint, FailureDomain, Healing, Node, Role};
 
-use super::{Denial, Manager};
+use super::{Denial, Manager, Sabotage};
 use crate::capacity::{self, DiskSpace};
 use crate::loss::{self, Datanode, Health, HeldBack, KnownDisk, Losses};
 use crate::placement::{Apart, Candidate, CopySets, Place, Readiness, Seat, Spread, TableCandidate, widest};
@@ -116,7 +116,11 @@ impl<'a> View<'a> {
     fn judge_losses(&self) -> Losses {
         let is_quiet = self.state.nodes_of(Role::Datanode).all(|(id, node)| self.is_alive(id) || node.removed);
         // Only silence asks for them, and they are many to look through.
-        let members = if is_quiet { BTreeSet::new() } else { self.state.member_disks() };
+        let members = if is_quiet || self.manager.sabotage == Sabotage::BrakeReleased {
+            BTreeSet::new()
+        } else {
+            self.state.member_disks()
+        };
         let known = |disk: Disk| KnownDisk {
             disk: DiskId(disk.disk),
             health: health_of(&disk),
@@ -129,7 +133,7 @@ impl<'a> View<'a> {
             disks: self.disks_of(id, node).into_iter().map(known).collect(),
         };
         let datanodes: Vec<_> = self.state.nodes_of(Role::Datanode).map(datanode).collect();
-        loss::judge(&datanodes, self.state.healing())
+        loss::judge(&datanodes, &self.manager.settings_of_losses(self.state))
     }
 
     /// Disks that are silent while so much is silent that it is taken for nobody's loss. Those that are still starting when that is over
@@ -163,13 +167,15 @@ impl<'a> View<'a> {
     pub(super) fn healing(&self) -> Healing {
         let settings = self.state.healing();
         let held_back = self.losses.held_back.as_ref().map(ToString::to_string);
+        let balance = self.manager.balance().filter(|_| !settings.balance_off);
         Healing {
             grace_ms: settings.grace_ms(),
             paused: settings.paused,
             held_back: held_back.unwrap_or_default(),
             scrub_period_ms: settings.scrub_period_ms(),
-            balancing: self.manager.balance().is_some(),
-            balance: self.manager.balance(),
+            balancing: balance.is_some(),
+            balance,
+            balance_off: settings.balance_off,
             share_percent: settings.share_percent(),
             scrub_round: settings.scrub_round,
         }
@@ -212,10 +218,12 @@ impl<'a> View<'a> {
         candidates
     }
 
-    /// The disks that slots may move to for balance, and from; `None` while something else is to be mended or emptied first.
+    /// The disks that slots may move to for balance, and from; `None` while something else is to be mended or emptied first, or people want
+    /// no balance.
     pub(super) fn seats(&self) -> Option<Vec<Seat>> {
         let is_needed = |disks: &BTreeSet<DiskId>| !disks.is_empty() && !disks.is_disjoint(&self.state.member_disks());
-        if self.losses.held_back.is_some() || is_needed(&self.losses.lost) || is_needed(&self.leaving) {
+        let is_held_back = self.state.healing().balance_off || self.losses.held_back.is_some();
+        if is_held_back || is_needed(&self.losses.lost) || is_needed(&self.leaving) {
             return None;
         }
         let sizes = capacity::own_size(&self.spaces);

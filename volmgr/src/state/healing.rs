@@ -21,6 +21,8 @@ pub struct HealingSettings {
     pub share_percent: Option<u32>,
     /// Times that people had everything verified at once.
     pub scrub_round: u64,
+    /// No slot moves for balance.
+    pub balance_off: bool,
 }
 
 impl HealingSettings {
@@ -50,6 +52,7 @@ impl ClusterState {
         self.healing.scrub_period_ms = command.scrub_period_ms.or(self.healing.scrub_period_ms);
         self.healing.paused = command.paused.unwrap_or(self.healing.paused);
         self.healing.share_percent = command.share_percent.or(self.healing.share_percent);
+        self.healing.balance_off = command.balance_off.unwrap_or(self.healing.balance_off);
         self.healing.scrub_round += u64::from(command.scrub_now);
         ClusterReply::default()
     }

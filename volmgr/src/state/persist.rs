@@ -50,6 +50,7 @@ impl ClusterState {
             last_task: self.tasks.last(),
             share_percent: self.healing.share_percent,
             scrub_round: self.healing.scrub_round,
+            balance_off: self.healing.balance_off,
             ..ClusterSnapshot::default()
         };
         self.volmgrs.write_to(&mut record);
@@ -84,6 +85,7 @@ impl ClusterState {
                 scrub_period_ms: record.scrub_period_ms,
                 share_percent: record.share_percent,
                 scrub_round: record.scrub_round,
+                balance_off: record.balance_off,
             },
             tasks: Tasks::recalled(record.last_task, &record.tasks).ok_or(RestoreError::Malformed("task"))?,
             volmgrs: Volmgrs::read_from(&record),

@@ -1,7 +1,7 @@
 //! Disks that are emptied, as people and metanodes hear of them.
 
 use holdfast_proto::control::{
-    CancelTaskRequest, DrainRequest, GroupMember, LeavingDisk, ReplaceMemberRequest, Task, TaskState,
+    CancelTaskRequest, DrainRequest, GroupMember, LeavingDisk, ReplaceMemberRequest, SetHealingRequest, Task, TaskState,
 };
 
 use super::*;
@@ -129,4 +129,35 @@ fn what_cannot_be_drained_is_said_and_changes_nothing() {
         assert!(refused.is_final() && refused.detail.contains(said), "{}", refused.detail);
     }
     assert_eq!(rig.leaving(&nodes[0]), []);
+}
+
+#[test]
+fn a_balance_that_is_cancelled_moves_nothing_until_it_is_wanted_again() {
+    let mut rig = Rig::new(Sabotage::None);
+    let mut nodes = rig.populate();
+    let volume = rig.active(&nodes);
+    let groups_count = 16;
+    let (volume, incarnation) = (volume.volume, volume.incarnation);
+    let wanted = AllocateGroupsRequest { volume, incarnation, count: 16, first_group: 1 };
+    rig.call(VolmgrRequest::AllocateGroups(wanted)).unwrap();
+    nodes.push(rig.register(Role::Datanode, 10, 1, 0).unwrap());
+    let moves = |rig: &mut Rig| {
+        for _ in 0..6 {
+            nodes.iter().for_each(|node| drop(rig.beat(heartbeat(node)).unwrap()));
+            rig.needs(&nodes, groups_count, None);
+            rig.pass(500);
+        }
+        rig.beat(heartbeat(&nodes[0])).unwrap().tables[0].moves.len()
+    };
+    let set = |rig: &mut Rig, is_off| {
+        let request = SetHealingRequest { balance_off: Some(is_off), ..SetHealingRequest::default() };
+        rig.call(VolmgrRequest::SetHealing(request)).unwrap();
+    };
+    assert!(moves(&mut rig) > 0);
+    set(&mut rig, true);
+    assert_eq!(moves(&mut rig), 0);
+    rig.crash();
+    assert_eq!(moves(&mut rig), 0);
+    set(&mut rig, false);
+    assert!(moves(&mut rig) > 0);
 }

@@ -7,8 +7,9 @@ mod volmgr;
 mod volume;
 
 pub(crate) use care::{
-    AdminArgs, ClusterArgs, ClusterCommand, DiskArgs, DiskCommand, DrainArgs, FsckArgs, GroupArgs, GroupCommand,
-    InfoArgs, NewDisk, NodeArgs, NodeCommand, ScrubArgs, ScrubCommand, StatusArgs, TaskArgs, TaskCommand,
+    AdminArgs, BALANCE, ClusterArgs, ClusterCommand, DiskArgs, DiskCommand, DrainArgs, FsckArgs, GroupArgs,
+    GroupCommand, InfoArgs, NewDisk, NodeArgs, NodeCommand, ScrubArgs, ScrubCommand, ScrubWait, StatusArgs, TaskArgs,
+    TaskCommand,
 };
 pub(crate) use host::{ConfigFile, FormatFile, HostArgs, HostCommand, HostFormatArgs, HostServeArgs};
 pub(crate) use system::{

@@ -16,13 +16,18 @@ pub(crate) fn chunks_missing(counts: &[ChunkCount], is_it: impl Fn(u32) -> bool)
     counts.iter().filter(|count| is_it(missing(count))).map(|count| count.chunks_count).sum()
 }
 
+/// Shards that the worst chunk lacks.
+pub(crate) fn most_missing(counts: &[ChunkCount]) -> u32 {
+    counts.iter().map(missing).max().unwrap_or(0)
+}
+
 /// A row for each volume and width of stripes, the widest first; `None` if no volume has data.
 pub(crate) fn matrix_of(volumes: &[Volume]) -> Option<String> {
     let volumes = || volumes.iter().filter(|volume| !volume.chunks.is_empty());
     let parity_max = volumes().map(|volume| volume.parity_shards).max()?;
-    let mut head = ["CHUNKS OF", "SHARDS WANTED", "ALL THERE"].map(str::to_owned).to_vec();
+    let mut head = ["CHUNKS OF", "SHARDS EACH", "ALL THERE"].map(str::to_owned).to_vec();
     head.extend((1..=parity_max).map(|missing| format!("{missing} MISSING")));
-    head.extend(["TOO FEW LEFT", "DISKS TO SPARE"].map(str::to_owned));
+    head.push("UNREADABLE".to_owned());
     let rows = volumes().flat_map(|volume| rows_of(volume, parity_max));
     Some(table(&std::iter::once(head).chain(rows).collect::<Vec<_>>()))
 }
@@ -35,9 +40,8 @@ fn rows_of(volume: &Volume, parity_max: u32) -> Vec<Vec<String>> {
     }
     let row = |(wanted, columns): (u32, BTreeMap<u32, u64>)| {
         let cell = |column| columns.get(&column).map_or("-".to_owned(), u64::to_string);
-        let spare = volume.parity_shards.saturating_sub(columns.keys().last().copied().unwrap_or(0));
         let names = [volume.name.clone(), wanted.to_string()];
-        names.into_iter().chain((0..=parity_max + 1).map(cell)).chain([spare.to_string()]).collect()
+        names.into_iter().chain((0..=parity_max + 1).map(cell)).collect()
     };
     widths.into_iter().rev().map(row).collect()
 }

@@ -12,10 +12,12 @@ use crate::output::show_duration;
 
 /// Runs `holdfast cluster ...`.
 pub(crate) async fn set(args: ClusterArgs) -> Result<()> {
-    let ClusterCommand::Set { grace, scrub_period } = args.command;
+    let ClusterCommand::Set { grace, scrub_period, balance } = args.command;
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let (grace_ms, scrub_period_ms) = (grace.map(ms), scrub_period.map(ms));
-    change(args.admin, SetHealingRequest { grace_ms, scrub_period_ms, ..SetHealingRequest::default() }).await
+    let balance_off = balance.map(|is_on| !is_on);
+    change(args.admin, SetHealingRequest { grace_ms, scrub_period_ms, balance_off, ..SetHealingRequest::default() })
+        .await
 }
 
 /// Pauses healing, or resumes it.
@@ -38,6 +40,7 @@ pub(crate) fn json_of(healing: &Healing) -> Value {
         "held_back": held_back,
         "scrub_period_ms": healing.scrub_period_ms,
         "balancing": healing.balancing,
+        "balance_off": healing.balance_off,
         "balance": healing.balance.as_ref().map(|task| json!({
             "places": task.places_count,
             "places_left": task.places_left,
@@ -59,6 +62,7 @@ fn sentence(healing: &Healing) -> String {
         0 => "what disks hold is verified only when it is read".to_owned(),
         ms => format!("all that disks hold is verified once in {}", show_duration(Duration::from_millis(ms))),
     };
+    let scrub = if healing.balance_off { format!("no data moves for balance; {scrub}") } else { scrub };
     match healing.held_back.as_str() {
         _ if healing.paused => {
             format!("healing is paused, and nothing is rebuilt; once it is resumed, {rule}; {scrub}")
@@ -103,7 +107,7 @@ mod tests {
     fn programs_get_null_where_nothing_holds_it_back() {
         assert_eq!(
             json_of(&healing(0, false, "")).to_string(),
-            r#"{"balance":null,"balancing":false,"grace_ms":0,"held_back":null,"paused":false,"scrub_period_ms":604800000,"share_percent":25}"#
+            r#"{"balance":null,"balance_off":false,"balancing":false,"grace_ms":0,"held_back":null,"paused":false,"scrub_period_ms":604800000,"share_percent":25}"#
         );
         assert_eq!(json_of(&healing(0, true, "X"))["held_back"], "X");
     }

@@ -3,6 +3,9 @@
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
+use crate::output::{show_duration, show_size};
+
+const BAR_CELLS: u128 = 24;
 /// Pause between two lines.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -31,5 +34,51 @@ impl Drop for Progress {
         if self.shown.is_some() {
             eprint!("\r\x1b[K");
         }
+    }
+}
+
+/// A bar, of which a part is filled.
+pub(crate) fn bar(done: u64, total: u64) -> String {
+    let filled = u128::from(done) * BAR_CELLS / u128::from(total.max(1));
+    let cells: String = (0..BAR_CELLS).map(|cell| if cell < filled { '#' } else { '.' }).collect();
+    format!("[{cells}]")
+}
+
+/// Pace of some work, by what a command has seen of it since the most was left.
+#[derive(Default)]
+pub(crate) struct Pace {
+    since: Duration,
+    left_bytes: u64,
+}
+
+impl Pace {
+    /// Bytes a second; 0 until some are done.
+    pub(crate) fn measure(&mut self, now: Duration, left_bytes: u64) -> u64 {
+        if left_bytes > self.left_bytes {
+            *self = Self { since: now, left_bytes };
+        }
+        let per_s = u128::from(self.left_bytes - left_bytes) * 1000 / now.saturating_sub(self.since).as_millis().max(1);
+        u64::try_from(per_s).unwrap_or(u64::MAX)
+    }
+}
+
+/// Rate and time left, as the end of a sentence; empty while the rate is not known.
+pub(crate) fn outlook(left_bytes: u64, bytes_per_s: u64) -> String {
+    let Some(seconds) = left_bytes.checked_div(bytes_per_s) else { return String::new() };
+    format!(", {}/s, {} more", show_size(bytes_per_s), show_duration(Duration::from_secs(seconds)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pace_counts_from_when_the_most_was_left() {
+        let mut pace = Pace::default();
+        let seen = [(0, 500), (1, 900), (2, 900), (3, 700), (5, 100)];
+        let measured = seen.map(|(second, left_bytes)| pace.measure(Duration::from_secs(second), left_bytes));
+        assert_eq!(measured, [0, 0, 0, 100, 200]);
+        assert_eq!((outlook(700, 0), outlook(700, 100)), (String::new(), ", 100 B/s, 7 s more".to_owned()));
+        assert_eq!(bar(2, 8), "[######..................]");
     }
 }

@@ -6,32 +6,61 @@ use anyhow::Result;
 use holdfast_proto::control::{Cluster, Disk, FileScrub, Healing, Role, SetHealingRequest};
 use serde_json::{Value, json};
 
-use crate::admin::{cluster_of, connect, refused};
-use crate::args::{ScrubArgs, ScrubCommand, volmgr_address};
+use crate::admin::{Admin, cluster_of, connect, refused};
+use crate::args::{ScrubArgs, ScrubCommand, ScrubWait, volmgr_address};
 use crate::output::{show_duration, show_size, table};
+use crate::progress::{Pace, Progress, bar, outlook};
+
+const BEGUN: &str = "all disks, metanodes and the volume manager verify what they keep now; 'holdfast scrub status' says how far they are";
+/// Pause between two looks at a round that is waited for.
+const WAIT_PAUSE: Duration = Duration::from_millis(500);
 
 /// Runs the command.
 pub(crate) async fn run(args: ScrubArgs) -> Result<()> {
     let mut admin = connect(&volmgr_address(args.admin.volmgr)).await?;
     let json = args.admin.json;
-    match args.command {
-        ScrubCommand::Start => {
+    let wait = match args.command {
+        ScrubCommand::Start(ScrubWait { wait }) => {
             let request = SetHealingRequest { scrub_now: true, ..SetHealingRequest::default() };
             let healing = admin.set_healing(request).await.map_err(|status| refused(&status))?.into_inner();
-            if json {
-                println!("{}", json!({ "round": healing.scrub_round }));
-            } else {
+            if !wait {
                 println!(
-                    "all disks, metanodes and the volume manager verify what they keep now; 'holdfast scrub status' says how far they are"
+                    "{}",
+                    if json { json!({ "round": healing.scrub_round }).to_string() } else { BEGUN.to_owned() }
                 );
+                return Ok(());
             }
+            true
         }
-        ScrubCommand::Status => {
-            let cluster = cluster_of(&mut admin).await?;
-            print!("{}", if json { format!("{}\n", json_of(&cluster)) } else { text_of(&cluster) });
-        }
-    }
+        ScrubCommand::Status(ScrubWait { wait }) => wait,
+    };
+    let cluster = if wait { after_round(&mut admin, json).await? } else { cluster_of(&mut admin).await? };
+    print!("{}", if json { format!("{}\n", json_of(&cluster)) } else { text_of(&cluster) });
     Ok(())
+}
+
+/// The cluster once all that is in reach has been verified, with a bar on a terminal meanwhile.
+async fn after_round(admin: &mut Admin, json: bool) -> Result<Cluster> {
+    let (mut line, mut pace) = (Progress::begin(json), Pace::default());
+    loop {
+        let cluster = cluster_of(admin).await?;
+        let Some((done, total)) = verified_bytes(&cluster) else { return Ok(cluster) };
+        line.show(|now| {
+            let outlook = outlook(total - done, pace.measure(now, total - done));
+            format!("{} {} of {} verified{outlook}", bar(done, total), show_size(done), show_size(total))
+        });
+        tokio::time::sleep(WAIT_PAUSE).await;
+    }
+}
+
+/// Bytes that are verified in this round, and all, of the disks in reach. `None` when nobody in reach has anything left.
+fn verified_bytes(cluster: &Cluster) -> Option<(u64, u64)> {
+    let round = healing_of(cluster).scrub_round;
+    let in_reach = cluster.nodes.iter().filter(|node| node.alive).flat_map(|node| &node.disks).filter(|d| d.healthy);
+    let is_behind = |disk: &Disk| disk.scrub_round < round;
+    let done = |disk: &Disk| if is_behind(disk) { disk.scrubbed_bytes.min(disk.used_bytes) } else { disk.used_bytes };
+    let runs = in_reach.clone().any(is_behind) || roles(cluster).any(|(_, alive, files)| alive && files.round < round);
+    runs.then(|| (in_reach.clone().map(done).sum(), in_reach.map(|disk| disk.used_bytes).sum()))
 }
 
 fn disks(cluster: &Cluster) -> impl Iterator<Item = (u64, &Disk)> {
@@ -160,6 +189,10 @@ mod tests {
         );
         assert!(text.contains("\n2     9         400 B  now                25%   0             -\n"), "{text}");
         assert!(text.contains("\nmetanode 4            out of reach  3\n"), "{text}");
+        assert_eq!(verified_bytes(&cluster), None, "nodes out of reach are not waited for");
+        let mut alive = cluster.clone();
+        alive.nodes[0].alive = true;
+        assert_eq!(verified_bytes(&alive), Some((500, 800)));
         let json = json_of(&cluster);
         assert_eq!((&json["disks"][1]["round_done"], &json["roles"][0]["round_done"]), (&false.into(), &true.into()));
     }

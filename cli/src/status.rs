@@ -1,5 +1,6 @@
 //! `holdfast status`: how the cluster is, for people and programs, once or again and again.
 
+mod health;
 mod measures;
 mod problems;
 mod screen;
@@ -13,12 +14,11 @@ use holdfast_control::Volmgrs;
 use holdfast_proto::control::{Cluster, Task, TaskState, Volume};
 use tokio::time::Instant;
 
+pub(crate) use self::health::state_of as disk_state;
 pub(crate) use self::measures::measure;
 pub(crate) use self::problems::silence_of;
 use self::problems::{Grade, Problem, problems_of};
-pub(crate) use self::screen::{
-    disks_of_all as disks_text, json_of_disks, json_of_node, nodes_of as nodes_text, state_of as disk_state,
-};
+pub(crate) use self::screen::{disks_of_all as disks_text, json_of_disks, json_of_node, nodes_of as nodes_text};
 use crate::admin::{Admin, cluster_of, connect, volumes_of};
 use crate::args::{StatusArgs, volmgr_address};
 use crate::signals::Signals;

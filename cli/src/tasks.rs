@@ -1,21 +1,22 @@
 //! `holdfast task ...`, and the drains that `node drain` and `disk drain` begin: what they do, how far they are, when they will be over.
 
-use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
-use holdfast_proto::control::{CancelTaskRequest, DrainRequest, ListTasksRequest, SetHealingRequest, Task, TaskState};
+use anyhow::{Result, anyhow, bail};
+use holdfast_proto::control::{
+    CancelTaskRequest, DrainRequest, Healing, ListTasksRequest, SetHealingRequest, Task, TaskState,
+};
 use serde_json::{Value, json};
 
-use crate::admin::{Admin, connect, refused};
-use crate::args::{AdminArgs, DrainArgs, TaskArgs, TaskCommand, volmgr_address};
+use crate::admin::{Admin, cluster_of, connect, refused};
+use crate::args::{AdminArgs, BALANCE, DrainArgs, TaskArgs, TaskCommand, volmgr_address};
 use crate::output::{listing, show_duration, show_size};
+use crate::progress::{Pace, Progress, bar};
 
 /// Pause between two looks at a task that is waited for.
 const WAIT_PAUSE: Duration = Duration::from_secs(1);
 /// Longest silence of the volume manager meanwhile.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
-const BAR_CELLS: u64 = 24;
 
 /// Runs `holdfast task ...`.
 pub(crate) async fn run(args: TaskArgs) -> Result<()> {
@@ -23,13 +24,14 @@ pub(crate) async fn run(args: TaskArgs) -> Result<()> {
     let json = args.admin.json;
     match args.command {
         TaskCommand::List => {
-            let tasks = list(&mut admin).await?;
+            let mut tasks = list(&mut admin).await?;
+            tasks.extend(Some(find(&mut admin, BALANCE).await?).filter(|task| task.state() != TaskState::Done));
             let none = "no tasks; 'holdfast node drain' begins one\n";
             let text = || if tasks.is_empty() { none.to_owned() } else { table_of(&tasks) };
             print!("{}", if json { format!("{}\n", tasks.iter().map(json_of).collect::<Value>()) } else { text() });
         }
         TaskCommand::Show { task, wait: true } => wait(&mut admin, task, json).await?,
-        TaskCommand::Show { task, wait: false } => print_task(&pick(list(&mut admin).await?, task)?, json),
+        TaskCommand::Show { task, wait: false } => print_task(&find(&mut admin, task).await?, json),
         TaskCommand::Rate { percent } => {
             let request = SetHealingRequest { share_percent: Some(percent), ..SetHealingRequest::default() };
             let healing = admin.set_healing(request).await.map_err(|status| refused(&status))?.into_inner();
@@ -41,6 +43,11 @@ pub(crate) async fn run(args: TaskArgs) -> Result<()> {
                     "healing, drains and balance take {percent}% of a datanode's time while clients are busy there"
                 );
             }
+        }
+        TaskCommand::Cancel { task: BALANCE } => {
+            let request = SetHealingRequest { balance_off: Some(true), ..SetHealingRequest::default() };
+            let healing = admin.set_healing(request).await.map_err(|status| refused(&status))?.into_inner();
+            print_task(&balance_of(healing), json);
         }
         TaskCommand::Cancel { task } => {
             let request = CancelTaskRequest { task };
@@ -68,7 +75,7 @@ pub(crate) async fn drain(args: AdminArgs, request: DrainRequest, drain: DrainAr
     Ok(())
 }
 
-/// All tasks. A volume manager that is older than they are has none.
+/// All drains. A volume manager that is older than they are has none.
 pub(crate) async fn list(admin: &mut Admin) -> Result<Vec<Task>> {
     match admin.list_tasks(ListTasksRequest {}).await {
         Ok(answer) => Ok(answer.into_inner().tasks),
@@ -77,45 +84,62 @@ pub(crate) async fn list(admin: &mut Admin) -> Result<Vec<Task>> {
     }
 }
 
-fn pick(tasks: Vec<Task>, id: u64) -> Result<Task> {
-    match tasks.into_iter().find(|task| task.task == id) {
-        Some(task) => Ok(task),
-        None => bail!("no task {id}; 'holdfast task list' shows those that there are"),
+/// The balance as a task, which never ends for good.
+fn balance_of(healing: Healing) -> Task {
+    let at_rest = if healing.balance_off { TaskState::Cancelled } else { TaskState::Done };
+    let held_back = if healing.balancing { healing.held_back } else { String::new() };
+    let task = healing.balance.unwrap_or_else(|| Task { state: at_rest.into(), ..Task::default() });
+    Task { task: BALANCE, held_back, ..task }
+}
+
+/// An error says that the volume manager gave no answer.
+async fn look_for(admin: &mut Admin, id: u64) -> Result<Option<Task>> {
+    if id == BALANCE {
+        return Ok(Some(balance_of(cluster_of(admin).await?.healing.unwrap_or_default())));
     }
+    Ok(list(admin).await?.into_iter().find(|task| task.task == id))
+}
+
+fn unknown(id: u64) -> anyhow::Error {
+    anyhow!("no task {id}; 'holdfast task list' shows those that there are")
+}
+
+async fn find(admin: &mut Admin, id: u64) -> Result<Task> {
+    look_for(admin, id).await?.ok_or_else(|| unknown(id))
 }
 
 /// Waits for a task's end, with a bar on a terminal. It goes on while the volume manager is started anew.
 async fn wait(admin: &mut Admin, id: u64, json: bool) -> Result<()> {
-    let on_terminal = std::io::stderr().is_terminal() && !json;
-    let (mut shown, mut heard) = (false, Instant::now());
-    loop {
-        let task = match list(admin).await {
-            Ok(tasks) => pick(tasks, id)?,
-            Err(_) if heard.elapsed() < SILENCE_MAX => {
-                tokio::time::sleep(WAIT_PAUSE).await;
-                continue;
+    let (mut line, mut pace, mut heard) = (Progress::begin(json), Pace::default(), Instant::now());
+    let task = loop {
+        match look_for(admin, id).await {
+            Ok(None) => return Err(unknown(id)),
+            Ok(Some(task)) if task.state() != TaskState::Running => break task,
+            Ok(Some(task)) => {
+                heard = Instant::now();
+                line.show(|now| bar_of(&paced(pace.measure(now, task.bytes_left), task)));
             }
+            Err(_) if heard.elapsed() < SILENCE_MAX => {}
             Err(error) => return Err(error),
-        };
-        heard = Instant::now();
-        if task.state() == TaskState::Running {
-            if on_terminal {
-                eprint!("\r{}\x1b[K", bar_of(&task));
-                std::io::stderr().flush()?;
-                shown = true;
-            }
-            tokio::time::sleep(WAIT_PAUSE).await;
-            continue;
         }
-        if shown {
-            eprintln!();
-        }
-        print_task(&task, json);
-        if task.state() == TaskState::Cancelled {
-            bail!("task {id} was cancelled");
-        }
-        return Ok(());
+        tokio::time::sleep(WAIT_PAUSE).await;
+    };
+    drop(line);
+    print_task(&task, json);
+    if task.state() == TaskState::Cancelled {
+        bail!("task {} was cancelled", name_of(&task));
     }
+    Ok(())
+}
+
+/// A task with this pace, until the volume manager has measured one: that takes longer than a small drain.
+fn paced(bytes_per_s: u64, task: Task) -> Task {
+    let left_ms = task.bytes_left.saturating_mul(1000).checked_div(bytes_per_s);
+    if task.bytes_per_s > 0 { task } else { Task { bytes_per_s, left_ms, ..task } }
+}
+
+fn name_of(task: &Task) -> String {
+    if task.task == BALANCE { "balance".to_owned() } else { task.task.to_string() }
 }
 
 fn print_task(task: &Task, json: bool) {
@@ -129,6 +153,9 @@ fn numbers(name: &str, ids: &[u64]) -> String {
 }
 
 fn what(task: &Task) -> String {
+    if task.task == BALANCE {
+        return "the fuller disks, in part".to_owned();
+    }
     format!("{} of {}", numbers("disk", &task.disks), numbers("datanode", &task.nodes))
 }
 
@@ -136,6 +163,11 @@ pub(crate) fn sentence(task: &Task) -> String {
     let (id, what) = (task.task, what(task));
     let (verb, them) = if task.disks.len() == 1 { ("is", "it") } else { ("are", "them") };
     match task.state() {
+        TaskState::Running if id == BALANCE => format!("balance: data is moving to emptier disks, {}", progress(task)),
+        TaskState::Done if id == BALANCE => "balance: no data is moving for it now".to_owned(),
+        TaskState::Cancelled if id == BALANCE => {
+            "the balance is cancelled; what has moved stays where it is, and 'holdfast cluster set --balance on' goes on".to_owned()
+        }
         TaskState::Running => format!("task {id}: {what} {verb} being emptied, {}", progress(task)),
         TaskState::Done => format!("task {id}: {what} {verb} drained, nothing depends on {them} any more"),
         TaskState::Cancelled => format!("task {id} is cancelled: {what} {verb} in use"),
@@ -148,7 +180,7 @@ fn moved(task: &Task) -> u64 {
 
 /// How far it is, how fast, and how long it will take, as far as that is known.
 pub(crate) fn progress(task: &Task) -> String {
-    let mut parts = vec![format!("{} of {} places moved", moved(task), task.places_count)];
+    let mut parts = vec![format!("{} of {} parts moved", moved(task), task.places_count)];
     if task.bytes_left > 0 {
         parts.push(format!("about {} left", show_size(task.bytes_left)));
     }
@@ -163,9 +195,7 @@ pub(crate) fn progress(task: &Task) -> String {
 }
 
 fn bar_of(task: &Task) -> String {
-    let filled = moved(task) * BAR_CELLS / task.places_count.max(1);
-    let cells: String = (0..BAR_CELLS).map(|cell| if cell < filled { '#' } else { '.' }).collect();
-    format!("[{cells}] {}", progress(task))
+    format!("{} {}", bar(moved(task), task.places_count), progress(task))
 }
 
 /// Tasks as a table; ended ones have nothing left.
@@ -174,7 +204,7 @@ pub(crate) fn table_of(tasks: &[Task]) -> String {
         let runs = task.state() == TaskState::Running;
         let shown = |known: bool, text: String| if runs && known { text } else { "-".to_owned() };
         vec![
-            task.task.to_string(),
+            name_of(task),
             state_name(task).to_owned(),
             what(task),
             if runs { format!("{} of {}", moved(task), task.places_count) } else { task.places_count.to_string() },
@@ -183,7 +213,7 @@ pub(crate) fn table_of(tasks: &[Task]) -> String {
             shown(task.left_ms.is_some(), show_duration(Duration::from_millis(task.left_ms.unwrap_or(0)))),
         ]
     };
-    listing(["TASK", "STATE", "EMPTIES", "PLACES", "LEFT", "PACE", "TIME"], tasks.iter().map(row))
+    listing(["TASK", "STATE", "EMPTIES", "PARTS", "LEFT", "PACE", "TIME"], tasks.iter().map(row))
 }
 
 fn state_name(task: &Task) -> &'static str {
@@ -197,8 +227,8 @@ fn state_name(task: &Task) -> &'static str {
 
 pub(crate) fn json_of(task: &Task) -> Value {
     json!({
-        "id": task.task,
-        "kind": "drain",
+        "id": Some(task.task).filter(|id| *id != BALANCE),
+        "kind": if task.task == BALANCE { "balance" } else { "drain" },
         "state": state_name(task).replace(' ', "_"),
         "disks": task.disks,
         "nodes": task.nodes,
@@ -224,7 +254,7 @@ mod tests {
 
     #[test]
     fn a_sentence_says_how_far_a_drain_is_and_when_it_will_be_over() {
-        let begun = "task 3: disk 7 of datanode 12 is being emptied, 2 of 8 places moved";
+        let begun = "task 3: disk 7 of datanode 12 is being emptied, 2 of 8 parts moved";
         assert_eq!(sentence(&drain()), begun);
         let measured = Task { bytes_left: 6 << 30, bytes_per_s: 50 << 20, left_ms: Some(123_000), ..drain() };
         assert_eq!(sentence(&measured), format!("{begun}, about 6.0 GiB left, 50 MiB/s, 2 min 3 s more"));
@@ -232,7 +262,7 @@ mod tests {
         assert_eq!(sentence(&stuck), format!("{begun}, held back: one more disk is needed"));
         let done = Task { state: TaskState::Done.into(), disks: vec![7, 8], ..drain() };
         assert_eq!(sentence(&done), "task 3: disks 7, 8 of datanode 12 are drained, nothing depends on them any more");
-        assert_eq!(bar_of(&drain()), "[######..................] 2 of 8 places moved");
+        assert_eq!(bar_of(&drain()), "[######..................] 2 of 8 parts moved");
     }
 
     #[test]

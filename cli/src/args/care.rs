@@ -21,8 +21,9 @@ const STATUS_HELP: &str = "\
 The first line says how the cluster is. What is wrong follows, with what is being done about it, or what you
 can do; then nodes and volumes.
 
-CODE is K+M: data is spread over K+M disks, a block group, of which any M may fail. TO REBUILD is what was on disks
-that are gone and is not on others yet, AT RISK says in how many block groups one more disk that fails may take data.
+CODE is K+M: data is spread over K+M disks, a block group, of which any M may fail. SURVIVES says how many may
+fail from now on. A file is cut into chunks, and a chunk into shards, one for a disk: the last table counts chunks by the
+shards that they lack.
 
 Exit code:
   0  all is as it should be
@@ -87,7 +88,18 @@ pub(crate) enum ClusterCommand {
         /// Time in which all that disks hold is read and verified once, as 30d; 0: never [at first: 7d]
         #[arg(long, value_name = "TIME", value_parser = parse_duration, group = "settings")]
         scrub_period: Option<std::time::Duration>,
+        /// Whether data moves to disks that have less than their part [at first: on]
+        #[arg(long, value_name = "on|off", value_parser = parse_switch, group = "settings")]
+        balance: Option<bool>,
     },
+}
+
+fn parse_switch(text: &str) -> Result<bool, &'static str> {
+    match text {
+        "on" => Ok(true),
+        "off" => Ok(false),
+        _ => Err("it is 'on' or 'off'"),
+    }
 }
 
 const FSCK_HELP: &str = "\
@@ -119,7 +131,7 @@ pub(crate) struct FsckArgs {
 
 const SCRUB_EXAMPLES: &str = "\
 Examples:
-  holdfast scrub start     after work on machines, or before old disks are trusted with more
+  holdfast scrub start --wait    after work on machines, or before old disks are trusted with more
   holdfast scrub status";
 
 #[derive(Args, Debug)]
@@ -134,9 +146,16 @@ pub(crate) struct ScrubArgs {
 #[derive(Debug, Subcommand)]
 pub(crate) enum ScrubCommand {
     /// Have every disk read and verify all that it holds now, as fast as clients allow
-    Start,
+    Start(ScrubWait),
     /// Say how far each disk is
-    Status,
+    Status(ScrubWait),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct ScrubWait {
+    /// Come back when all that is in reach is verified, with a bar on a terminal
+    #[arg(long)]
+    pub(crate) wait: bool,
 }
 
 const GROUP_EXAMPLES: &str = "\
@@ -327,7 +346,16 @@ const TASK_EXAMPLES: &str = "\
 Examples:
   holdfast task list
   holdfast task show 3 --wait
-  holdfast task cancel 3    what has moved stays where it is, and the disks are in use again";
+  holdfast task cancel 3          what has moved stays where it is, and the disks are in use again
+  holdfast task cancel balance    until 'holdfast cluster set --balance on'";
+
+/// Number that stands for the balance among tasks; those of drains begin at 1.
+pub(crate) const BALANCE: u64 = 0;
+
+fn parse_task(text: &str) -> Result<u64, &'static str> {
+    let number = || text.parse().ok().filter(|number| *number != BALANCE);
+    if text == "balance" { Ok(BALANCE) } else { number().ok_or("it is a number from 1 on, or 'balance'") }
+}
 
 #[derive(Args, Debug)]
 #[command(after_help = TASK_EXAMPLES)]
@@ -344,8 +372,8 @@ pub(crate) enum TaskCommand {
     List,
     /// Show one
     Show {
-        /// Its number
-        #[arg(value_name = "TASK")]
+        /// Its number, or 'balance'
+        #[arg(value_name = "TASK", value_parser = parse_task)]
         task: u64,
         /// Come back when it has ended, with a bar on a terminal
         #[arg(long)]
@@ -358,10 +386,10 @@ pub(crate) enum TaskCommand {
         #[arg(value_name = "PERCENT")]
         percent: u32,
     },
-    /// Take a drain back, whether it runs or is done: its disks are in use again
+    /// Take a drain back, whether it runs or is done: its disks are in use again. Or stop the balance
     Cancel {
-        /// Its number
-        #[arg(value_name = "TASK")]
+        /// Its number, or 'balance'
+        #[arg(value_name = "TASK", value_parser = parse_task)]
         task: u64,
     },
 }

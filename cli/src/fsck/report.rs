@@ -94,6 +94,8 @@ pub(super) struct Report {
     pub(super) contradiction: String,
     pub(super) chunks_count: u64,
     pub(super) shards_count: u64,
+    /// Bytes of the shards of live chunks.
+    pub(super) stored_bytes: u64,
     pub(super) findings: Vec<Finding>,
     pub(super) files: Vec<ChunkFile>,
 }
@@ -102,6 +104,8 @@ impl Report {
     pub(super) fn note(&mut self, chunks: &[ChunkRecord], findings: Vec<Finding>) {
         self.chunks_count += chunks.len() as u64;
         self.shards_count += chunks.iter().map(|chunk| chunk.slots.len() as u64).sum::<u64>();
+        let stored = |chunk: &ChunkRecord| chunk.slots.len() as u64 * u64::from(chunk.shard_length_bytes);
+        self.stored_bytes += chunks.iter().map(stored).sum::<u64>();
         self.findings.extend(findings);
     }
 
@@ -150,7 +154,7 @@ impl Report {
             format!("{lost} of them cannot be read until more of their disks are back")
         };
         let _ = writeln!(text, "volume '{volume}': {found} of {chunks_count} chunks lack shards; {fate}\n");
-        let mut rows = vec![["FILE", "CHUNK", "SHARDS LEFT", "NEEDED", "WANTING"].map(str::to_owned).to_vec()];
+        let mut rows = vec![["FILE", "CHUNK", "SHARDS LEFT", "NEEDED TO READ", "FAULTS"].map(str::to_owned).to_vec()];
         for finding in self.findings.iter().take(ROWS_MAX) {
             let left = finding.shards_count() - finding.lacks.len();
             rows.push(vec![
@@ -198,6 +202,7 @@ impl Report {
             "table": Some(&self.contradiction).filter(|text| !text.is_empty()),
             "chunks": self.chunks_count,
             "shards": self.shards_count,
+            "stored_bytes": self.stored_bytes,
             "unreadable_chunks": self.lost(),
             "findings": self.findings.iter().map(finding).collect::<Vec<_>>(),
         })
@@ -263,7 +268,9 @@ mod tests {
         let mended = report(vec![wounded.clone()]);
         assert_eq!(mended.exit_code(), 3);
         assert!(
-            mended.text().contains("\n/f3   3      4 of 6       4       missing on disk 11, out of reach on disk 14\n"),
+            mended
+                .text()
+                .contains("\n/f3   3      4 of 6       4               missing on disk 11, out of reach on disk 14\n"),
             "{}",
             mended.text()
         );

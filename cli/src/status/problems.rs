@@ -7,6 +7,7 @@ use holdfast_proto::control::{Cluster, Disk, Healing, Node, Role, Task, VolmgrPa
 
 use crate::chunks::chunks_missing;
 use crate::output::{show_duration, show_size};
+use crate::progress::outlook;
 use crate::tasks::{progress, sentence};
 use crate::volume::{domain_name, state_name};
 
@@ -83,7 +84,7 @@ fn of_volume(volume: &Volume, nodes: &[Node], healing: &Healing) -> Vec<Problem>
     [of_leader(volume, nodes).or_else(|| of_replicas(volume)), of_room(volume).filter(|_| !volume.unwritable)]
         .into_iter()
         .chain(of_disks)
-        .chain([of_damaged_chunks(volume, healing), of_crowded(volume)])
+        .chain([of_damaged_chunks(volume, nodes, healing), of_crowded(volume)])
         .flatten()
         .collect()
 }
@@ -128,7 +129,7 @@ fn of_leader(volume: &Volume, nodes: &[Node]) -> Option<Problem> {
 fn of_unreadable(volume: &Volume) -> Option<Problem> {
     let Volume { name, groups_count, unreadable_groups, .. } = volume;
     let text = format!(
-        "volume '{name}': data in {unreadable_groups} of its {groups_count} block groups is out of reach until missing datanodes or disks are back"
+        "volume '{name}': data in {unreadable_groups} of its {groups_count} block groups (sets of disks) is out of reach until missing datanodes or disks are back"
     );
     (*unreadable_groups > 0).then(|| problem(Grade::OutOfReach, "unreadable_groups", text))
 }
@@ -145,24 +146,21 @@ fn of_unwritable(volume: &Volume) -> Option<Problem> {
 fn of_bare(volume: &Volume) -> Option<Problem> {
     let bare = volume.bare_groups.saturating_sub(volume.unreadable_groups);
     let text = format!(
-        "volume '{}': the next disk that fails may take data with it, in {bare} of its {} block groups",
+        "volume '{}': the next disk that fails may take data with it, in {bare} of its {} block groups (sets of disks)",
         volume.name, volume.groups_count
     );
     (bare > 0).then(|| problem(Grade::Danger, "bare_groups", text))
 }
 
 /// Shards that are wanting on disks which serve. They add to those of disks that are away, of which block groups tell.
-fn of_damaged_chunks(volume: &Volume, healing: &Healing) -> Option<Problem> {
+fn of_damaged_chunks(volume: &Volume, nodes: &[Node], healing: &Healing) -> Option<Problem> {
     let Volume { name, parity_shards, damaged, .. } = volume;
     let broken = chunks_missing(damaged, |missing| missing > *parity_shards);
     let bare = chunks_missing(damaged, |missing| missing == *parity_shards);
     let fate = if healing.paused { "wait to be rebuilt" } else { "are being rebuilt" };
     let (grade, kind, count, what) = match chunks_missing(damaged, |_| true) {
         0 => return None,
-        _ if broken > 0 => {
-            let what = "too few whole shards are left to rebuild them, and reads may fail";
-            (Grade::OutOfReach, "unreadable_chunks", broken, what.to_owned())
-        }
+        _ if broken > 0 => (Grade::OutOfReach, "unreadable_chunks", broken, fate_of_broken(nodes).to_owned()),
         _ if bare > 0 => {
             (Grade::Danger, "bare_chunks", bare, format!("they can lose no further shard; the damaged ones {fate}"))
         }
@@ -173,6 +171,16 @@ fn of_damaged_chunks(volume: &Volume, healing: &Healing) -> Option<Problem> {
         "volume '{name}': damage in {count} of its {all} chunks: {what}; 'holdfast fsck {name}' names the files"
     );
     Some(problem(grade, kind, text))
+}
+
+/// Fate of chunks with too few whole shards.
+fn fate_of_broken(nodes: &[Node]) -> &'static str {
+    let is_out = |node: &Node, disk: &Disk| (!node.alive || !disk.healthy) && node.member_disks.contains(&disk.disk);
+    if nodes.iter().any(|node| node.disks.iter().any(|disk| is_out(node, disk))) {
+        "too few whole shards are in reach, and reads may fail; they are lost unless the disks that are out of service come back"
+    } else {
+        "too few whole shards are left, and reads may fail; this does not heal, the files have to be restored from a backup"
+    }
 }
 
 fn of_crowded(volume: &Volume) -> Option<Problem> {
@@ -188,22 +196,15 @@ fn of_open(volume: &Volume, healing: &Healing) -> Option<Problem> {
     let Volume { name, open_slots, open_bytes, held_back, .. } = volume;
     let fate = match held_back.as_str() {
         _ if healing.paused => "wait to be rebuilt".to_owned(),
-        "" => format!("are being rebuilt on others{}", pace_of(volume)),
+        "" => format!("are being rebuilt on others{}", outlook(*open_bytes, volume.rebuilt_bytes_per_s)),
         reason => format!("wait to be rebuilt: {reason}"),
     };
     let what = match open_bytes {
-        0 => "places of".to_owned(),
+        0 => "empty parts of".to_owned(),
         bytes => format!("about {} that were on", show_size(*bytes)),
     };
     let text = format!("volume '{name}': {what} disks which are gone {fate}");
     (*open_slots > 0).then(|| problem(Grade::Mending, "open_slots", text))
-}
-
-/// How fast a volume is rebuilt, and how long that will take.
-fn pace_of(volume: &Volume) -> String {
-    let pace = volume.rebuilt_bytes_per_s;
-    let Some(seconds) = volume.open_bytes.checked_div(pace) else { return String::new() };
-    format!(", {}/s, {} more", show_size(pace), show_duration(Duration::from_secs(seconds)))
 }
 
 fn of_room(volume: &Volume) -> Option<Problem> {
@@ -253,6 +254,10 @@ fn of_healing(healing: &Healing) -> Option<Problem> {
             );
             return Some(problem(Grade::Note, "balancing", text));
         }
+        "" if healing.balance_off => {
+            let text = "the balance is cancelled, disks that are added get new data only; 'holdfast cluster set --balance on' ends that";
+            return Some(problem(Grade::Note, "balance_off", text.to_owned()));
+        }
         "" => return None,
         reason => format!(
             "{reason}. Start them again; until some answer, nothing is replaced for silence. 'holdfast node remove' gives up one that will not come back"
@@ -292,16 +297,20 @@ fn of_silent_node(node: &Node, volumes: &[Volume]) -> Problem {
     if node.member_disks.is_empty() {
         return problem(Grade::Note, "silent_idle_node", format!("{silent}; nothing depends on it"));
     }
+    let used_bytes = node.disks.iter().map(|disk| disk.used_bytes).sum();
     let is_lost = node.member_disks.iter().all(|disk| node.lost_disks.contains(disk));
-    problem(Grade::Mending, "silent_datanode", format!("{silent}{}", fate_of(node, is_lost)))
+    problem(Grade::Mending, "silent_datanode", format!("{silent}{}", fate_of(node, used_bytes, is_lost)))
 }
 
 /// Fate of what is on a node's disks that are away.
-fn fate_of(node: &Node, is_lost: bool) -> String {
+fn fate_of(node: &Node, used_bytes: u64, is_lost: bool) -> String {
+    let what = if used_bytes == 0 { "what it had".to_owned() } else { format!("its {}", show_size(used_bytes)) };
     match node.lost_in_ms {
         _ if is_lost => "; what it had is to be rebuilt on other disks".to_owned(),
         None => String::new(),
-        Some(left) => format!("; if it is not back within {}, what it had is rebuilt on other disks", show_ms(left)),
+        Some(left) => {
+            format!("; if it is not back within {}, the rebuild of {what} on other disks begins", show_ms(left))
+        }
     }
 }
 
@@ -358,6 +367,6 @@ fn of_disk(node: &Node, disk: &Disk) -> Option<Problem> {
         return Some(problem(Grade::Note, kind, format!("{named} {state}; nothing depends on it")));
     }
     let asked = if disk.away { " (is its file system mounted?)" } else { "" };
-    let fate = fate_of(node, node.lost_disks.contains(&disk.disk));
+    let fate = fate_of(node, disk.used_bytes, node.lost_disks.contains(&disk.disk));
     Some(problem(Grade::Mending, kind, format!("{named} {state}{asked}{fate}")))
 }

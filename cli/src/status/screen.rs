@@ -6,6 +6,7 @@ use holdfast_proto::control::{Disk, Node, Role, Volume};
 use serde_json::{Value, json};
 
 use super::Status;
+use super::health::{Health, STATES, state_of};
 use super::problems::{Grade, Problem, silence_of};
 use crate::output::{listing, show_size};
 use crate::{chunks, healing, tasks, volume};
@@ -27,7 +28,7 @@ fn verdict_of(status: &Status) -> String {
         Grade::Note => return format!("The cluster is healthy: {}.\n", extent_of(status)),
         Grade::Mending => "No data is in danger, but not all is as it should be:",
         Grade::Danger => "DATA IS IN DANGER, and all of it can still be read:",
-        Grade::OutOfReach => "DATA IS OUT OF REACH, or cannot be written:",
+        Grade::OutOfReach => "SOME DATA CANNOT BE READ OR WRITTEN:",
     };
     format!("{verdict}\n")
 }
@@ -69,28 +70,11 @@ pub(crate) fn nodes_of(nodes: &[Node]) -> String {
     listing(["NODE", "ROLE", "ADDRESS", "STATE", "DISKS", "USED", "FREE"], nodes.iter().map(line))
 }
 
-/// Condition of a disk, in a word.
-pub(crate) fn state_of(node: &Node, disk: &Disk) -> &'static str {
-    let is_leaving = node.leaving_disks.contains(&disk.disk);
-    match disk {
-        _ if !node.alive => "silent",
-        Disk { healthy: false, away: true, .. } => "away",
-        Disk { healthy: false, .. } => "failed",
-        _ if is_leaving && node.member_disks.contains(&disk.disk) => "draining",
-        _ if is_leaving => "drained",
-        Disk { available_bytes: 0, .. } => "full",
-        _ if node.slow_disks.contains(&disk.disk) => "slow",
-        _ => "healthy",
-    }
-}
-
 /// A node's disks by their states, as in "3 healthy, 1 failed".
 fn disks_of(node: &Node) -> String {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     node.disks.iter().for_each(|disk| *counts.entry(state_of(node, disk)).or_default() += 1);
-    let shown = ["healthy", "full", "slow", "draining", "drained", "away", "failed", "silent"]
-        .into_iter()
-        .filter_map(|state| Some((state, counts.get(state)?)));
+    let shown = STATES.into_iter().filter_map(|state| Some((state, counts.get(state)?)));
     shown.map(|(state, count)| format!("{count} {state}")).collect::<Vec<_>>().join(", ")
 }
 
@@ -100,10 +84,11 @@ pub(crate) fn disks_of_all(nodes: &[Node]) -> String {
         let (number, datanode) = (disk.disk.to_string(), node.node.to_string());
         let (used, free) = (show_size(disk.used_bytes), show_size(disk.available_bytes));
         let damaged = if disk.damaged_shards == 0 { "-".to_owned() } else { disk.damaged_shards.to_string() };
-        row([&number, &datanode, &node.address, state_of(node, disk), &used, &free, &damaged])
+        let health = Health::of_disk(node, disk).name();
+        row([&number, &datanode, &node.address, health, state_of(node, disk), &used, &free, &damaged])
     };
     let disks = nodes.iter().flat_map(|node| node.disks.iter().map(move |disk| (node, disk)));
-    listing(["DISK", "DATANODE", "ADDRESS", "STATE", "USED", "FREE", "DAMAGED"], disks.map(line))
+    listing(["DISK", "DATANODE", "ADDRESS", "HEALTH", "STATE", "USED", "FREE", "DAMAGED"], disks.map(line))
 }
 
 /// Used and free bytes of a node; disks that share a file system share its free space.
@@ -117,14 +102,24 @@ fn volumes_of(volumes: &[Volume]) -> String {
     let line = |volume: &Volume| {
         let code = format!("{}+{}", volume.data_shards, volume.parity_shards);
         let (used, available) = (show_size(volume.used_bytes), show_size(volume.available_bytes));
-        let to_rebuild = if volume.open_slots == 0 { "-".to_owned() } else { show_size(volume.open_bytes) };
-        let at_risk = match volume.bare_groups {
-            0 => "-".to_owned(),
-            bare => format!("{bare} of {} groups", volume.groups_count),
-        };
-        row([&volume.name, volume::state_name(volume), &code, &used, &available, &to_rebuild, &at_risk])
+        row([&volume.name, volume::state_name(volume), &code, &used, &available, &margin_of(volume)])
     };
-    listing(["VOLUME", "STATE", "CODE", "USED", "AVAILABLE", "TO REBUILD", "AT RISK"], volumes.iter().map(line))
+    listing(["VOLUME", "STATE", "CODE", "USED", "AVAILABLE", "SURVIVES"], volumes.iter().map(line))
+}
+
+/// Failures that all of a volume's data bears from now on.
+fn margin_of(volume: &Volume) -> String {
+    let by_groups = match volume {
+        Volume { unreadable_groups: 1.., .. } => volume.parity_shards + 1,
+        Volume { bare_groups: 1.., .. } => volume.parity_shards,
+        _ => 0,
+    };
+    match volume.parity_shards.checked_sub(chunks::most_missing(&volume.chunks).max(by_groups)) {
+        None => "some data cannot be read".to_owned(),
+        Some(0) => "no further failure".to_owned(),
+        Some(1) => "the loss of 1 more disk".to_owned(),
+        Some(disks) => format!("the loss of {disks} more disks"),
+    }
 }
 
 pub(super) fn json_of(status: &Status) -> Value {
@@ -145,6 +140,7 @@ pub(crate) fn json_of_disks(node: &Node) -> Vec<Value> {
         json!({
             "id": disk.disk,
             "node": node.node,
+            "health": Health::of_disk(node, disk).name(),
             "state": state_of(node, disk),
             "holds_data": node.member_disks.contains(&disk.disk),
             "total_bytes": disk.total_bytes,
@@ -164,6 +160,7 @@ pub(crate) fn json_of_node(node: &Node) -> Value {
         "id": node.node,
         "role": node.role().as_str_name().to_lowercase(),
         "address": node.address,
+        "health": Health::of_node(node).name(),
         "alive": node.alive,
         "silent_ms": node.last_seen_ms_ago,
         "removed": node.removed,

@@ -68,8 +68,8 @@ NODE  ROLE      ADDRESS         STATE  DISKS      USED     FREE
 9     datanode  10.0.0.9:7402   alive  1 healthy  3.0 GiB  60 GiB
 10    datanode  10.0.0.10:7402  alive  1 healthy  3.0 GiB  60 GiB
 
-VOLUME  STATE   CODE  USED    AVAILABLE  TO REBUILD  AT RISK
-demo    active  4+2   12 GiB  240 GiB    -           -
+VOLUME  STATE   CODE  USED    AVAILABLE  SURVIVES
+demo    active  4+2   12 GiB  240 GiB    the loss of 2 more disks
 ";
     assert_eq!(healthy().text(false), screen);
     assert_eq!(healthy().grade().exit_code(), 0);
@@ -80,7 +80,8 @@ fn a_silent_datanode_is_waited_for_and_then_its_data_is_rebuilt() {
     let waits = after(|cluster, _| silence(cluster, 7, 42_000));
     let silent =
         "No data is in danger, but not all is as it should be:\n- datanode 7 at 10.0.0.7:7402 has been silent for";
-    let text = format!("{silent} 42 s; if it is not back within 4 min 18 s, what it had is rebuilt on other disks");
+    let text =
+        format!("{silent} 42 s; if it is not back within 4 min 18 s, the rebuild of its 3.0 GiB on other disks begins");
     assert_eq!(said(&waits), (text, 3));
     let rebuilt = after(|cluster, volume| {
         silence(cluster, 7, 360_000);
@@ -118,7 +119,7 @@ fn what_keeps_healing_back_is_said_with_what_to_do() {
         volume.held_back = "no disk can take the place: one more disk on another host is needed".to_owned();
     });
     let text = "No data is in danger, but not all is as it should be:
-- volume 'demo': places of disks which are gone wait to be rebuilt: no disk can take the place: one more disk on another host is needed";
+- volume 'demo': empty parts of disks which are gone wait to be rebuilt: no disk can take the place: one more disk on another host is needed";
     assert_eq!(said(&no_disk), (text.to_owned(), 3));
     let paused = after(|cluster, _| {
         cluster.healing =
@@ -139,7 +140,7 @@ fn disks_that_failed_or_are_away_are_named_with_their_node() {
     });
     let text = "No data is in danger, but not all is as it should be:
 - disk 5 of datanode 5 at 10.0.0.5:7402 failed; what it had is to be rebuilt on other disks
-- disk 6 of datanode 6 at 10.0.0.6:7402 is away (is its file system mounted?); if it is not back within 4 min, what it had is rebuilt on other disks";
+- disk 6 of datanode 6 at 10.0.0.6:7402 is away (is its file system mounted?); if it is not back within 4 min, the rebuild of its 3.0 GiB on other disks begins";
     assert_eq!(said(&out), (text.to_owned(), 3));
 }
 
@@ -162,15 +163,15 @@ fn a_disk_with_damaged_shards_is_named_until_they_are_restored() {
 fn data_in_danger_and_out_of_reach_come_first_and_have_an_exit_code_of_their_own() {
     let bare = after(|_, volume| volume.bare_groups = 3);
     let text = "DATA IS IN DANGER, and all of it can still be read:
-- volume 'demo': the next disk that fails may take data with it, in 3 of its 4 block groups";
+- volume 'demo': the next disk that fails may take data with it, in 3 of its 4 block groups (sets of disks)";
     assert_eq!(said(&bare), (text.to_owned(), 4));
     let unreadable = after(|cluster, volume| {
         (volume.bare_groups, volume.unreadable_groups) = (4, 1);
         cluster.healing = Some(Healing { held_back: "3 of 6 are silent".to_owned(), ..Healing::default() });
     });
-    let text = "DATA IS OUT OF REACH, or cannot be written:
-- volume 'demo': data in 1 of its 4 block groups is out of reach until missing datanodes or disks are back
-- volume 'demo': the next disk that fails may take data with it, in 3 of its 4 block groups
+    let text = "SOME DATA CANNOT BE READ OR WRITTEN:
+- volume 'demo': data in 1 of its 4 block groups (sets of disks) is out of reach until missing datanodes or disks are back
+- volume 'demo': the next disk that fails may take data with it, in 3 of its 4 block groups (sets of disks)
 - 3 of 6 are silent. Start them again; until some answer, nothing is replaced for silence. 'holdfast node remove' gives up one that will not come back";
     assert_eq!(said(&unreadable), (text.to_owned(), 4));
 }
@@ -182,7 +183,7 @@ fn a_removed_datanode_is_a_problem_until_what_it_had_is_elsewhere_and_none_at_al
         cluster.nodes[5].removed = true;
         (volume.parity_shards, volume.unwritable) = (2, true);
     });
-    let text = "DATA IS OUT OF REACH, or cannot be written:
+    let text = "SOME DATA CANNOT BE READ OR WRITTEN:
 - volume 'demo' takes no new data: none of its 4 block groups has the 3 disks in service that this needs
 - datanode 7 at 10.0.0.7:7402 was removed; what it had is to be rebuilt on other disks";
     assert_eq!(said(&removed), (text.to_owned(), 4));
@@ -276,9 +277,9 @@ fn with_chunks(counts: &[(u32, u32, u64)], damaged_count: usize) -> Status {
 fn chunks_are_shown_by_the_shards_that_they_want_and_have() {
     let screen = with_chunks(&[(3, 2, 4), (3, 3, 20), (6, 1, 1), (6, 3, 2), (6, 4, 7), (6, 6, 3000)], 5).text(false);
     let matrix = "
-CHUNKS OF  SHARDS WANTED  ALL THERE  1 MISSING  2 MISSING  TOO FEW LEFT  DISKS TO SPARE
-demo       6              3000       -          7          3             0
-demo       3              20         4          -          -             1
+CHUNKS OF  SHARDS EACH  ALL THERE  1 MISSING  2 MISSING  UNREADABLE
+demo       6            3000       -          7          3
+demo       3            20         4          -          -
 ";
     assert!(screen.ends_with(matrix), "{screen}");
 }
@@ -292,7 +293,21 @@ fn damage_weighs_by_the_shards_that_a_chunk_has_left() {
     };
     assert_eq!(with(5), ("their shards are being rebuilt".to_owned(), 3));
     assert_eq!(with(4), ("they can lose no further shard; the damaged ones are being rebuilt".to_owned(), 4));
-    assert_eq!(with(3), ("too few whole shards are left to rebuild them, and reads may fail".to_owned(), 4));
+    let lost = "too few whole shards are left, and reads may fail; this does not heal, the files have to be restored from a backup";
+    assert_eq!(with(3), (lost.to_owned(), 4));
+    let Status { mut cluster, volumes, .. } = with_chunks(&[(6, 3, 2)], 1);
+    silence(&mut cluster, 7, 5_000);
+    assert!(said(&Status::new(cluster, volumes, vec![])).0.contains("lost unless the disks that are out of service"));
+}
+
+#[test]
+fn a_volume_survives_what_its_worst_chunk_does() {
+    for (present, margin) in
+        [(5, "the loss of 1 more disk"), (4, "no further failure"), (3, "some data cannot be read")]
+    {
+        let screen = with_chunks(&[(6, present, 1), (6, 6, 90)], 0).text(false);
+        assert!(screen.contains(&format!("240 GiB    {margin}\n")), "{screen}");
+    }
 }
 
 #[test]

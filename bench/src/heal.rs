@@ -4,7 +4,9 @@
 
 mod ceiling;
 mod clients;
+mod faulty;
 mod loss;
+mod overwrite;
 mod table;
 
 use std::path::Path;
@@ -38,6 +40,12 @@ pub(crate) struct Options {
     /// Clusters for each amount, of which medians are printed.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
+    /// Instead: a client beside a disk that fails, is slow, or is full.
+    #[arg(long, conflicts_with = "overwrite")]
+    faulty: bool,
+    /// Instead: the room that a file of this size takes while it is overwritten at random.
+    #[arg(long, value_parser = mebibytes)]
+    overwrite: Option<u64>,
 }
 
 fn mebibytes(text: &str) -> Result<u64, String> {
@@ -54,6 +62,13 @@ fn mebibytes(text: &str) -> Result<u64, String> {
 
 /// Measures, and prints the table of medians in Markdown.
 pub(crate) fn run(binary: &Path, directory: &Path, options: &Options) -> anyhow::Result<()> {
+    if options.faulty {
+        return faulty::run(binary, directory);
+    }
+    if let Some(size_mib) = options.overwrite {
+        require_room(directory, size_mib)?;
+        return overwrite::run(binary, directory, size_mib);
+    }
     require_room(directory, options.amounts.iter().copied().max().unwrap_or(0))?;
     let mut columns: Vec<Column> = options.amounts.iter().map(|amount| Column::new(*amount)).collect();
     let measured = measure_all(binary, directory, options.rounds, &mut columns);
@@ -90,7 +105,7 @@ fn measure_all(binary: &Path, directory: &Path, rounds: u32, columns: &mut [Colu
 
 /// One cluster, of which two datanodes are lost one after the other.
 fn measure(binary: &Path, directory: &Path, amount_mib: u64) -> anyhow::Result<Round> {
-    let mut cluster = Cluster::start(binary, directory)?;
+    let mut cluster = Cluster::start(binary, directory, |_| Vec::new())?;
     let hangs = HangWatch::start(HANG_TIMEOUT, cluster.holdfast.hang_breaker());
     cluster.fill(amount_mib)?;
     hangs.progress();

@@ -62,7 +62,8 @@ fn run_once(arguments: &Arguments, release: &Path) -> Result<ExitCode> {
 
 /// Becomes a benchmark, so that Ctrl-C reaches it alone, and the prompt is back when all is removed.
 pub(crate) fn become_bench(name: &str, dir: &Path, options: &[&str]) -> Result<ExitCode> {
-    command::build(&["--release", "--package", "holdfast", "--package", "holdfast-bench"])?;
+    let packages = ["holdfast", "holdfast-bench", "holdfast-faulty"].map(|package| ["--package", package]);
+    command::build(&[&["--release"], packages.as_flattened()].concat())?;
     let release = command::release_directory()?;
     let bench = release.join("holdfast-bench");
     let mut command = Command::new(&bench);

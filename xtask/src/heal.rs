@@ -19,7 +19,9 @@ started, and prints what was measured.
 Examples:
   cargo xtask heal                                    the table, some 45 minutes
   cargo xtask heal --amounts 256M --rounds 1          whether it works
-  cargo xtask heal --amounts 1G,2G,4G,8G --dir /srv   how it grows, on another disk";
+  cargo xtask heal --amounts 1G,2G,4G,8G --dir /srv   how it grows, on another disk
+  cargo xtask heal --faulty                           beside a disk that misbehaves, 5 minutes
+  cargo xtask heal --overwrite 4G                     the room that overwriting takes, 7 minutes";
 
 /// Options of the benchmark of healing.
 #[derive(clap::Args)]
@@ -30,15 +32,21 @@ pub(crate) struct Arguments {
     /// Clusters measured for each amount; the table has the medians
     #[arg(long, value_name = "N", default_value_t = 3)]
     rounds: u32,
+    /// Instead: a client beside a disk that fails, is slow, or is full
+    #[arg(long, conflicts_with = "overwrite")]
+    faulty: bool,
+    /// Instead: the room that a file of this size takes while it is overwritten at random
+    #[arg(long, value_name = "SIZE")]
+    overwrite: Option<String>,
     /// Directory on the disk to measure; nothing is left in it
     #[arg(long, value_name = "DIR", default_value = "target")]
     dir: PathBuf,
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
-    bench::become_bench(
-        "heal",
-        &arguments.dir,
-        &["--amounts", &arguments.amounts, "--rounds", &arguments.rounds.to_string()],
-    )
+    let rounds = arguments.rounds.to_string();
+    let mut options = vec!["--amounts", &arguments.amounts, "--rounds", &rounds];
+    options.extend(arguments.faulty.then_some("--faulty"));
+    options.extend(arguments.overwrite.iter().flat_map(|size| ["--overwrite", size]));
+    bench::become_bench("heal", &arguments.dir, &options)
 }

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::MIB;
 use crate::interrupt;
-use crate::systems::holdfast::Holdfast;
+use crate::systems::holdfast::{Environment, Holdfast};
 use crate::systems::wait_for;
 use crate::workloads::sequential::{BLOCK_BYTES, write_file};
 use crate::workloads::{Aligned, System, drop_caches};
@@ -78,10 +78,14 @@ struct Look {
 
 impl Cluster {
     /// Starts a cluster that gives up silent datanodes at once.
-    pub(super) fn start(binary: &Path, directory: &Path) -> anyhow::Result<Self> {
+    pub(super) fn start(
+        binary: &Path,
+        directory: &Path,
+        environment: impl FnOnce(&Path) -> Environment,
+    ) -> anyhow::Result<Self> {
         let (datanodes, code) = (DATANODES.to_string(), format!("{DATA_SHARDS}+{PARITY_SHARDS}"));
         let arguments = ["--separate-processes", "--datanodes", &datanodes, "--code", &code].map(str::to_owned);
-        let holdfast = Holdfast::start(binary, directory, &arguments)?;
+        let holdfast = Holdfast::start_in(binary, directory, &arguments, environment)?;
         holdfast.ask(&["cluster", "set", "--grace", "0"])?;
         Ok(Self { holdfast, files: Vec::new() })
     }

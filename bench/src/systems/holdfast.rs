@@ -55,19 +55,32 @@ struct Process {
     address: String,
 }
 
+/// Variables of a process, with their values.
+pub(crate) type Environment = Vec<(&'static str, PathBuf)>;
+
 /// The newest process of each role and index.
 type Processes = Arc<Mutex<HashMap<(String, u64), u32>>>;
 
 impl Holdfast {
     /// Starts a cluster below `parent` and mounts it.
     pub(crate) fn start(binary: &Path, parent: &Path, up_arguments: &[String]) -> anyhow::Result<Self> {
+        Self::start_in(binary, parent, up_arguments, |_| Vec::new())
+    }
+
+    /// The same, with variables of the environment that follow from its [directory](Self::work).
+    pub(crate) fn start_in(
+        binary: &Path,
+        parent: &Path,
+        up_arguments: &[String],
+        environment: impl FnOnce(&Path) -> Environment,
+    ) -> anyhow::Result<Self> {
         let binary = std::fs::canonicalize(binary).with_context(|| format!("no binary {}", binary.display()))?;
         let work = WorkDirectory::new(parent, "holdfast")?;
         let (data, mount) = (work.path().join("data"), work.subdirectory("mount")?);
         let log = work.path().join("log");
         let mut command = Command::new(&binary);
         command.arg("up").arg("--json").arg("--listen").arg("127.0.0.1:0");
-        command.arg("--dir").arg(data).arg("--mount").arg(&mount).args(up_arguments);
+        command.arg("--dir").arg(data).arg("--mount").arg(&mount).args(up_arguments).envs(environment(work.path()));
         let mut up = spawn(command, &log, Stdio::piped())?;
         let processes = Processes::default();
         let ready = match wait_until_ready(&mut up, &processes) {
@@ -102,7 +115,17 @@ impl Holdfast {
 
     /// Directory of a datanode.
     pub(crate) fn datanode_directory(&self, index: u64) -> PathBuf {
-        self.work.path().join("data").join(format!("data-{}", index + 1))
+        Self::datanode_in(self.work(), index)
+    }
+
+    /// The same of a cluster that is not started yet.
+    pub(crate) fn datanode_in(work: &Path, index: u64) -> PathBuf {
+        work.join("data").join(format!("data-{}", index + 1))
+    }
+
+    /// Directory that holds everything of it.
+    pub(crate) fn work(&self) -> &Path {
+        self.work.path()
     }
 
     /// Kills a datanode and takes its directory away, as a fire does.

@@ -280,7 +280,8 @@ impl Log {
         let segment = self.current.header.segment + 1;
         let filled = self.next.take().and_then(|next| next.recv().ok());
         let file = match filled.map(|filled| self.unless_untouched(filled)) {
-            Some(Ok(file)) if !self.is_missing(segment) => file,
+            // It may have waited for weeks. If somebody has removed it, no start would find what is written there.
+            Some(Ok(file)) if !self.disk.is_missing(&segment::name(segment)) => file,
             // Whatever hindered the filler, such as a full disk, may be over, or hinder recycling less.
             _ => self.prepare(segment)?,
         };
@@ -296,11 +297,6 @@ impl Log {
         self.remove_surplus()?;
         self.order_next();
         Ok(())
-    }
-
-    /// A prepared segment may wait for weeks. If somebody has removed it, no start would find what is written there.
-    fn is_missing(&self, segment: u64) -> bool {
-        self.disk.open(&segment::name(segment)).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
     }
 
     /// Begins a segment, on a full disk in a spare.

@@ -17,6 +17,7 @@ pub(crate) mod failure;
 mod fields;
 pub(crate) mod index;
 mod maintain;
+mod nameless;
 mod read;
 mod record;
 pub(crate) mod recover;
@@ -297,7 +298,7 @@ impl Store {
 
     /// Seals the open segment of a kind and opens the next.
     pub(crate) fn roll(&mut self, kind: SegmentKind) -> Result<(), ShardError> {
-        let spare = if kind == SegmentKind::Small { self.spares.pop_front() } else { None };
+        let spare = if kind == SegmentKind::Small { self.take_spare()? } else { None };
         let segment = match spare {
             Some(spare) => spare,
             None => self.make_now(kind)?,

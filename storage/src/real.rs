@@ -66,6 +66,10 @@ impl Directory for RealDirectory {
         self.file(name, OpenOptions::new().read(true).write(true))
     }
 
+    fn is_missing(&self, name: &str) -> bool {
+        matches!(self.path.join(name).try_exists(), Ok(false))
+    }
+
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         std::fs::rename(self.path.join(from), self.path.join(to))
     }

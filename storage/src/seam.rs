@@ -37,6 +37,8 @@ pub trait Directory: Send + Sync + 'static {
     /// # Errors
     /// `NotFound`, or any I/O error.
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
+    /// Whether it is sure that no file has this name. Needs no descriptor.
+    fn is_missing(&self, name: &str) -> bool;
     /// Gives a file another name, replacing what has it.
     ///
     /// # Errors

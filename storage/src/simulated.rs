@@ -381,6 +381,10 @@ impl Directory for SimulatedDisk {
         self.at_root().open(name)
     }
 
+    fn is_missing(&self, name: &str) -> bool {
+        self.at_root().is_missing(name)
+    }
+
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.at_root().rename(from, to)
     }

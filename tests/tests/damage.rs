@@ -79,7 +79,7 @@ fn is_copy(path: &Path) -> bool {
 
 /// Has everything verified, until nothing is damaged any more.
 fn scrub(cluster: &Cluster) {
-    cluster.admin_ok(&["scrub", "start", "--wait"]);
+    cluster.admin_ok(&["scrub", "start"]);
     let is_over = || {
         let said = cluster.admin_json(&["scrub", "status", "--json"]);
         let all = |name: &str| said[name].as_array().cloned().unwrap_or_default();
@@ -175,6 +175,7 @@ fn damage_of_any_file_is_found_and_healed(room: &mut Room) {
         let tells = |line: &str| words.iter().all(|word| line.contains(word));
         assert!(said.lines().any(tells), "the damage of {name} of {role} {index} was not reported");
     }
+    assert!(said.lines().any(|line| line.contains("a segment was removed") && line.contains("small-")));
     // Shards that are gone without a trace are missed by their table, after the start.
     let (_, since_start) = said.split_once("a segment is shorter").unwrap();
     assert!(

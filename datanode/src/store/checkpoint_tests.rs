@@ -102,6 +102,10 @@ impl Directory for Gated {
         self.inner.open(name)
     }
 
+    fn is_missing(&self, name: &str) -> bool {
+        self.inner.is_missing(name)
+    }
+
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.inner.rename(from, to)
     }

@@ -82,8 +82,8 @@ impl Store {
         Ok(copied)
     }
 
-    /// Writes the floors anew if a scrub found a small file damaged; then a checkpoint is due, too.
-    fn replace_damaged_files(&self) -> Result<bool, ShardError> {
+    /// Writes the floors anew if a scrub found a small file damaged, or a segment gone; then a checkpoint is due, too.
+    fn replace_damaged_files(&mut self) -> Result<bool, ShardError> {
         if !self.shared.files_damaged.load(Ordering::Relaxed) {
             return Ok(false);
         }
@@ -91,6 +91,7 @@ impl Store {
         volumes
             .store(&*self.shared.directory)
             .map_err(|error| self.shared.unchanged("replacing the floors", &error))?;
+        self.leave_nameless_segments()?;
         self.shared.files_damaged.store(false, Ordering::Relaxed);
         Ok(true)
     }
@@ -159,7 +160,7 @@ impl Store {
 
     /// Once its file has no name any more the segment is forgotten. Until that is durable no checkpoint may forget it, and the
     /// tombstones that the segment needs: a loss of power could bring the file back.
-    fn remove_segment(&mut self, number: u32) -> Result<(), ShardError> {
+    pub(super) fn remove_segment(&mut self, number: u32) -> Result<(), ShardError> {
         let Some(segment) = self.shared.state.write().segments.remove(&number) else { return Ok(()) };
         segment.drain_readers();
         let directory = &self.shared.directory;
@@ -268,10 +269,10 @@ impl Store {
     fn recycle(&mut self, number: u32) -> Result<(), ShardError> {
         // Its place on the disk may fail again.
         let is_damaged = self.shared.state.read().index.segments[&number].damaged_bytes > 0;
-        if is_damaged || self.spares.len() >= SPARE_SEGMENTS_MAX {
+        let old = self.shared.state.read().segments[&number].clone();
+        if is_damaged || self.spares.len() >= SPARE_SEGMENTS_MAX || self.shared.is_nameless(&old) {
             return self.remove_segment(number);
         }
-        let old = self.shared.state.read().segments[&number].clone();
         old.drain_readers();
         let header = SegmentHeader { generation: self.take_sequence(), ..old.header };
         // On failure the segment stays drained: what it holds is not needed.

@@ -208,6 +208,7 @@ impl Reader {
             is_damaged(VOLUMES_FILE, |bytes| Volumes::decode(bytes).is_ok()),
             is_damaged(VOLUMES_COPY, |bytes| Volumes::decode(bytes).is_ok()),
             is_damaged(CHECKPOINT_FILE, |bytes| strip_crc32c(bytes).is_some()),
+            !self.shared.nameless_segments().is_empty(),
         ];
         self.shared.files_damaged.fetch_or(damaged.contains(&true), Ordering::Relaxed);
     }

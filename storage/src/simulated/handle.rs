@@ -81,6 +81,11 @@ impl Directory for SimulatedDirectory {
         self.opened(&mut machine, inode)
     }
 
+    fn is_missing(&self, name: &str) -> bool {
+        let mut machine = self.disk.0.lock();
+        machine.alive(self.life).is_ok() && machine.names(self.inode).is_ok_and(|names| names.get(name).is_none())
+    }
+
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut machine = self.disk.0.lock();
         machine.alive(self.life)?;

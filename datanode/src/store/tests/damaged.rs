@@ -1,6 +1,7 @@
 //! Damaged shards: noted, listed, and replaced by rebuilt ones.
 
 use super::*;
+use crate::store::scrub::Scrub;
 use crate::store::segment::{SegmentKind, file_name};
 
 /// Flips a bit of a shard's record.
@@ -123,7 +124,6 @@ fn a_record_that_cannot_be_copied_keeps_its_segment_until_it_is_replaced() {
 
 #[test]
 fn damage_is_known_after_a_restart_until_the_shard_is_replaced() {
-    use super::super::scrub::Scrub;
     let (disk, mut store) = fresh();
     (1..=3).for_each(|chunk| put_one(&mut store, chunk, SMALL));
     let mut scrub = Scrub::of(&store.reader());
@@ -147,7 +147,7 @@ fn a_shard_that_the_scrub_reads_whole_is_damaged_no_more() {
     // The same bit once more.
     damage(&disk, &store, 1, 5000);
     assert_eq!(store.reader().status().damaged_shards, 1);
-    let mut scrub = super::super::scrub::Scrub::of(&store.reader());
+    let mut scrub = Scrub::of(&store.reader());
     scrub.step(&store.reader(), Duration::from_secs(1));
     assert_eq!(store.reader().status().damaged_shards, 0);
 }
@@ -164,4 +164,40 @@ fn a_segment_that_somebody_removed_costs_the_disk_no_service() {
     settle(&mut store);
     assert!(!store.is_failed());
     assert_eq!(open(&disk.fork()).reader().status().shards_count, 59);
+}
+
+#[test]
+fn nothing_is_put_into_segments_that_were_removed_when_they_were_empty() {
+    for is_spare in [false, true] {
+        let (disk, mut store) = fresh();
+        (1..=120).for_each(|chunk| put_one(&mut store, chunk, SMALL));
+        commit_one(&mut store, delete(&(1..=120).collect::<Vec<_>>())).unwrap();
+        if is_spare {
+            settle(&mut store);
+        }
+        let open_one = store.small.as_ref().unwrap().segment.header.number;
+        let numbers: Vec<u32> = store.shared.state.read().segments.keys().copied().filter(|n| *n != open_one).collect();
+        numbers.into_iter().for_each(|number| disk.lose_file(&file_name(SegmentKind::Small, number)));
+        settle(&mut store);
+        (121..=240).for_each(|chunk| put_one(&mut store, chunk, SMALL));
+        assert_eq!(open(&disk.fork()).reader().status().shards_count, 120);
+    }
+}
+
+#[test]
+fn the_scrub_has_the_shards_of_a_removed_segment_rebuilt_into_another() {
+    for (bytes, kind) in [(SMALL, SegmentKind::Small), (BULK, SegmentKind::Bulk)] {
+        let (disk, mut store) = fresh();
+        (1..=3).for_each(|chunk| put_one(&mut store, chunk, bytes));
+        disk.lose_file(&file_name(kind, store.shared.state.read().index.get(&key(1)).unwrap().at.segment));
+        let mut scrub = Scrub::of(&store.reader());
+        scrub.ask(1);
+        scrub.step(&store.reader(), Duration::ZERO);
+        settle(&mut store);
+        assert_eq!(store.reader().status().damaged_shards, 3);
+        (1..=3).for_each(|chunk| assert_eq!(commit_one(&mut store, rebuilt(chunk, bytes)), Ok(Done::default())));
+        settle(&mut store);
+        assert!(store.shared.nameless_segments().is_empty());
+        assert_eq!(open(&disk.fork()).reader().status().shards_count, 3);
+    }
 }

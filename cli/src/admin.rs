@@ -1,6 +1,6 @@
 //! The volume managers, as commands ask them.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use holdfast_control::{Patient, Volmgrs};
@@ -46,4 +46,30 @@ pub(crate) async fn volumes_of(admin: &mut Admin) -> Result<Vec<Volume>> {
 pub(crate) async fn volume_of(admin: &mut Admin, name: &str) -> Result<Volume> {
     let request = ShowVolumeRequest { name: name.to_owned(), ..ShowVolumeRequest::default() };
     Ok(admin.show_volume(request).await.map_err(|status| refused(&status))?.into_inner())
+}
+
+/// Looks at something that is waited for, a second apart. They go on while the volume manager is started anew.
+#[derive(Default)]
+pub(crate) struct Looks {
+    has_looked: bool,
+}
+
+impl Looks {
+    const PAUSE: Duration = Duration::from_secs(1);
+    /// Longest silence of the volume manager.
+    const SILENCE_MAX: Duration = Duration::from_secs(120);
+
+    /// The next answer.
+    pub(crate) async fn next<T>(&mut self, mut look: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+        let since = Instant::now();
+        loop {
+            if std::mem::replace(&mut self.has_looked, true) {
+                tokio::time::sleep(Self::PAUSE).await;
+            }
+            match look().await {
+                Err(_) if since.elapsed() < Self::SILENCE_MAX => {}
+                answer => return answer,
+            }
+        }
+    }
 }

@@ -27,7 +27,7 @@ pub(crate) fn matrix_of(volumes: &[Volume]) -> Option<String> {
     let parity_max = volumes().map(|volume| volume.parity_shards).max()?;
     let mut head = ["CHUNKS OF", "SHARDS EACH", "ALL THERE"].map(str::to_owned).to_vec();
     head.extend((1..=parity_max).map(|missing| format!("{missing} MISSING")));
-    head.push("UNREADABLE".to_owned());
+    head.push("TOO FEW LEFT".to_owned());
     let rows = volumes().flat_map(|volume| rows_of(volume, parity_max));
     Some(table(&std::iter::once(head).chain(rows).collect::<Vec<_>>()))
 }

@@ -4,19 +4,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
 use holdfast_proto::control::{
-    CancelTaskRequest, DrainRequest, Healing, ListTasksRequest, SetHealingRequest, Task, TaskState,
+    CancelTaskRequest, Cluster, DrainRequest, ListTasksRequest, Node, SetHealingRequest, Task, TaskState, Volume,
+    VolumeState,
 };
 use serde_json::{Value, json};
 
-use crate::admin::{Admin, cluster_of, connect, refused};
+use crate::admin::{Admin, Looks, cluster_of, connect, refused, volumes_of};
 use crate::args::{AdminArgs, BALANCE, DrainArgs, TaskArgs, TaskCommand, volmgr_address};
 use crate::output::{listing, show_duration, show_size};
 use crate::progress::{Pace, Progress, bar};
 
-/// Pause between two looks at a task that is waited for.
-const WAIT_PAUSE: Duration = Duration::from_secs(1);
-/// Longest silence of the volume manager meanwhile.
-const SILENCE_MAX: Duration = Duration::from_secs(120);
+/// Time without a move after which none is to come: they are planned every two seconds, for disks that were heard.
+const BALANCE_CALM: Duration = Duration::from_secs(6);
 
 /// Runs `holdfast task ...`.
 pub(crate) async fn run(args: TaskArgs) -> Result<()> {
@@ -25,7 +24,8 @@ pub(crate) async fn run(args: TaskArgs) -> Result<()> {
     match args.command {
         TaskCommand::List => {
             let mut tasks = list(&mut admin).await?;
-            tasks.extend(Some(find(&mut admin, BALANCE).await?).filter(|task| task.state() != TaskState::Done));
+            let is_news = |task: &Task| task.places_count > 0 || task.state() == TaskState::Cancelled;
+            tasks.extend(Some(find(&mut admin, BALANCE).await?).filter(is_news));
             let none = "no tasks; 'holdfast node drain' begins one\n";
             let text = || if tasks.is_empty() { none.to_owned() } else { table_of(&tasks) };
             print!("{}", if json { format!("{}\n", tasks.iter().map(json_of).collect::<Value>()) } else { text() });
@@ -47,7 +47,12 @@ pub(crate) async fn run(args: TaskArgs) -> Result<()> {
         TaskCommand::Cancel { task: BALANCE } => {
             let request = SetHealingRequest { balance_off: Some(true), ..SetHealingRequest::default() };
             let healing = admin.set_healing(request).await.map_err(|status| refused(&status))?.into_inner();
-            print_task(&balance_of(healing), json);
+            if !healing.balance_off {
+                bail!(
+                    "this volume manager is too old to cancel the balance; 'holdfast pause-healing' stops all that moves"
+                );
+            }
+            print_task(&find(&mut admin, BALANCE).await?, json);
         }
         TaskCommand::Cancel { task } => {
             let request = CancelTaskRequest { task };
@@ -85,17 +90,30 @@ pub(crate) async fn list(admin: &mut Admin) -> Result<Vec<Task>> {
 }
 
 /// The balance as a task, which never ends for good.
-fn balance_of(healing: Healing) -> Task {
-    let at_rest = if healing.balance_off { TaskState::Cancelled } else { TaskState::Done };
-    let held_back = if healing.balancing { healing.held_back } else { String::new() };
-    let task = healing.balance.unwrap_or_else(|| Task { state: at_rest.into(), ..Task::default() });
-    Task { task: BALANCE, held_back, ..task }
+fn balance_of(cluster: Cluster, volumes: &[Volume]) -> Task {
+    let healing = cluster.healing.unwrap_or_default();
+    let is_emptied =
+        |node: &Node| node.lost_disks.iter().chain(&node.leaving_disks).any(|d| node.member_disks.contains(d));
+    let is_headless = |volume: &Volume| volume.state() == VolumeState::Active && volume.leader_node == 0;
+    let held_back = if cluster.nodes.iter().any(is_emptied) {
+        "rebuilds and drains come first".to_owned()
+    } else if volumes.iter().any(is_headless) {
+        "a volume has no leader".to_owned()
+    } else {
+        healing.held_back
+    };
+    let state = match healing.balance {
+        _ if healing.balance_off => TaskState::Cancelled,
+        None if held_back.is_empty() => TaskState::Done,
+        _ => TaskState::Running,
+    };
+    Task { task: BALANCE, state: state.into(), held_back, ..healing.balance.unwrap_or_default() }
 }
 
 /// An error says that the volume manager gave no answer.
 async fn look_for(admin: &mut Admin, id: u64) -> Result<Option<Task>> {
     if id == BALANCE {
-        return Ok(Some(balance_of(cluster_of(admin).await?.healing.unwrap_or_default())));
+        return Ok(Some(balance_of(cluster_of(admin).await?, &volumes_of(admin).await?)));
     }
     Ok(list(admin).await?.into_iter().find(|task| task.task == id))
 }
@@ -110,19 +128,18 @@ async fn find(admin: &mut Admin, id: u64) -> Result<Task> {
 
 /// Waits for a task's end, with a bar on a terminal. It goes on while the volume manager is started anew.
 async fn wait(admin: &mut Admin, id: u64, json: bool) -> Result<()> {
-    let (mut line, mut pace, mut heard) = (Progress::begin(json), Pace::default(), Instant::now());
+    let (mut line, mut pace, mut looks) = (Progress::begin(json), Pace::default(), Looks::default());
+    let mut ran = Instant::now();
     let task = loop {
-        match look_for(admin, id).await {
-            Ok(None) => return Err(unknown(id)),
-            Ok(Some(task)) if task.state() != TaskState::Running => break task,
-            Ok(Some(task)) => {
-                heard = Instant::now();
+        let task = looks.next(async || look_for(admin, id).await).await?.ok_or_else(|| unknown(id))?;
+        match task.state() {
+            TaskState::Running => {
+                ran = Instant::now();
                 line.show(|now| bar_of(&paced(pace.measure(now, task.bytes_left), task)));
             }
-            Err(_) if heard.elapsed() < SILENCE_MAX => {}
-            Err(error) => return Err(error),
+            TaskState::Done if id == BALANCE && ran.elapsed() < BALANCE_CALM => {}
+            _ => break task,
         }
-        tokio::time::sleep(WAIT_PAUSE).await;
     };
     drop(line);
     print_task(&task, json);
@@ -163,6 +180,7 @@ pub(crate) fn sentence(task: &Task) -> String {
     let (id, what) = (task.task, what(task));
     let (verb, them) = if task.disks.len() == 1 { ("is", "it") } else { ("are", "them") };
     match task.state() {
+        TaskState::Running if id == BALANCE && task.places_count == 0 => format!("balance: held back: {}", task.held_back),
         TaskState::Running if id == BALANCE => format!("balance: data is moving to emptier disks, {}", progress(task)),
         TaskState::Done if id == BALANCE => "balance: no data is moving for it now".to_owned(),
         TaskState::Cancelled if id == BALANCE => {
@@ -263,6 +281,14 @@ mod tests {
         let done = Task { state: TaskState::Done.into(), disks: vec![7, 8], ..drain() };
         assert_eq!(sentence(&done), "task 3: disks 7, 8 of datanode 12 are drained, nothing depends on them any more");
         assert_eq!(bar_of(&drain()), "[######..................] 2 of 8 parts moved");
+    }
+
+    #[test]
+    fn a_balance_is_not_done_while_it_has_to_wait() {
+        let of = |node| balance_of(Cluster { nodes: vec![node], ..Cluster::default() }, &[]);
+        assert_eq!(of(Node { leaving_disks: vec![7], ..Node::default() }).state(), TaskState::Done);
+        let waits = of(Node { leaving_disks: vec![7], member_disks: vec![7], ..Node::default() });
+        assert_eq!(sentence(&waits), "balance: held back: rebuilds and drains come first");
     }
 
     #[test]

@@ -37,7 +37,7 @@ async fn exit_codes_say_how_the_cluster_is_and_settings_say_what_they_are_now() 
     assert_eq!(run("cluster set").1, 2);
     let (said, code) = run("cluster set --scrub-period 0");
     assert!(said.ends_with("what disks hold is verified only when it is read") && code == 0, "{said}");
-    assert_eq!(run("task show balance --wait"), ("balance: no data is moving for it now".to_owned(), 0));
+    assert_eq!(run("task show balance"), ("balance: no data is moving for it now".to_owned(), 0));
     let (said, code) = run("task cancel balance");
     assert!(said.starts_with("the balance is cancelled") && code == 0, "{said}");
     assert!(run("task list").0.contains("\nbalance  cancelled") && run("status").0.contains("--balance on"));

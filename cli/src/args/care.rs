@@ -153,7 +153,7 @@ pub(crate) enum ScrubCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct ScrubWait {
-    /// Come back when all that is in reach is verified, with a bar on a terminal
+    /// Come back when all that is in reach is verified, with a bar on a terminal; fails if something was out of reach
     #[arg(long)]
     pub(crate) wait: bool,
 }

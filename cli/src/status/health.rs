@@ -15,9 +15,9 @@ pub(crate) fn state_of(node: &Node, disk: &Disk) -> &'static str {
         Disk { healthy: false, .. } => "failed",
         _ if is_leaving && node.member_disks.contains(&disk.disk) => "draining",
         _ if is_leaving => "drained",
+        Disk { damaged_shards: 1.., .. } => "damaged",
         Disk { available_bytes: 0, .. } => "full",
         _ if node.slow_disks.contains(&disk.disk) => "slow",
-        Disk { damaged_shards: 1.., .. } => "damaged",
         _ => "healthy",
     }
 }
@@ -38,12 +38,13 @@ pub(super) enum Health {
 impl Health {
     pub(super) fn of_disk(node: &Node, disk: &Disk) -> Self {
         let is_given_up = node.removed || node.lost_disks.contains(&disk.disk);
+        let is_needed = node.member_disks.contains(&disk.disk);
         match state_of(node, disk) {
+            _ if !is_needed && node.leaving_disks.contains(&disk.disk) => Self::Gone,
             "healthy" | "full" if node.cut_off_clients_count == 0 => Self::Healthy,
             "draining" => Self::Draining,
-            "drained" => Self::Gone,
             state if state != "failed" && !is_given_up => Self::Suspect,
-            _ if node.member_disks.contains(&disk.disk) => Self::Failed,
+            _ if is_needed => Self::Failed,
             _ => Self::Gone,
         }
     }
@@ -97,6 +98,8 @@ mod tests {
         assert_eq!(after(1, |node| (node.alive, node.lost_disks) = (false, vec![1])), (Failed, Failed));
         let rebuilt = |node: &mut Node| (node.alive, node.lost_disks, node.member_disks) = (false, vec![1], vec![]);
         assert_eq!(after(1, rebuilt), (Gone, Gone));
+        let drained = |node: &mut Node| (node.alive, node.leaving_disks, node.member_disks) = (false, vec![1], vec![]);
+        assert_eq!(after(1, drained), (Gone, Gone));
     }
 
     #[test]

@@ -177,9 +177,9 @@ fn of_damaged_chunks(volume: &Volume, nodes: &[Node], healing: &Healing) -> Opti
 fn fate_of_broken(nodes: &[Node]) -> &'static str {
     let is_out = |node: &Node, disk: &Disk| (!node.alive || !disk.healthy) && node.member_disks.contains(&disk.disk);
     if nodes.iter().any(|node| node.disks.iter().any(|disk| is_out(node, disk))) {
-        "too few whole shards are in reach, and reads may fail; they are lost unless the disks that are out of service come back"
+        "too few whole shards are in reach, and reads may fail; this may heal if the disks that are out of service come back, and not without them"
     } else {
-        "too few whole shards are left, and reads may fail; this does not heal, the files have to be restored from a backup"
+        "too few whole shards are left, and reads may fail; this does not heal: save what can be read, or restore from a backup"
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_proto::control::{Disk, Node, Role, Volume};
+use holdfast_proto::control::{Disk, Node, Role, Volume, VolumeState};
 use serde_json::{Value, json};
 
 use super::Status;
@@ -107,15 +107,18 @@ fn volumes_of(volumes: &[Volume]) -> String {
     listing(["VOLUME", "STATE", "CODE", "USED", "AVAILABLE", "SURVIVES"], volumes.iter().map(line))
 }
 
-/// Failures that all of a volume's data bears from now on.
+/// Failures that all of a volume's data bears from now on. Only a leader counts them.
 fn margin_of(volume: &Volume) -> String {
+    if volume.state() != VolumeState::Active || volume.leader_node == 0 {
+        return "-".to_owned();
+    }
     let by_groups = match volume {
         Volume { unreadable_groups: 1.., .. } => volume.parity_shards + 1,
         Volume { bare_groups: 1.., .. } => volume.parity_shards,
         _ => 0,
     };
     match volume.parity_shards.checked_sub(chunks::most_missing(&volume.chunks).max(by_groups)) {
-        None => "some data cannot be read".to_owned(),
+        None => "too much has failed".to_owned(),
         Some(0) => "no further failure".to_owned(),
         Some(1) => "the loss of 1 more disk".to_owned(),
         Some(disks) => format!("the loss of {disks} more disks"),

@@ -277,7 +277,7 @@ fn with_chunks(counts: &[(u32, u32, u64)], damaged_count: usize) -> Status {
 fn chunks_are_shown_by_the_shards_that_they_want_and_have() {
     let screen = with_chunks(&[(3, 2, 4), (3, 3, 20), (6, 1, 1), (6, 3, 2), (6, 4, 7), (6, 6, 3000)], 5).text(false);
     let matrix = "
-CHUNKS OF  SHARDS EACH  ALL THERE  1 MISSING  2 MISSING  UNREADABLE
+CHUNKS OF  SHARDS EACH  ALL THERE  1 MISSING  2 MISSING  TOO FEW LEFT
 demo       6            3000       -          7          3
 demo       3            20         4          -          -
 ";
@@ -293,21 +293,20 @@ fn damage_weighs_by_the_shards_that_a_chunk_has_left() {
     };
     assert_eq!(with(5), ("their shards are being rebuilt".to_owned(), 3));
     assert_eq!(with(4), ("they can lose no further shard; the damaged ones are being rebuilt".to_owned(), 4));
-    let lost = "too few whole shards are left, and reads may fail; this does not heal, the files have to be restored from a backup";
+    let lost = "too few whole shards are left, and reads may fail; this does not heal: save what can be read, or restore from a backup";
     assert_eq!(with(3), (lost.to_owned(), 4));
     let Status { mut cluster, volumes, .. } = with_chunks(&[(6, 3, 2)], 1);
     silence(&mut cluster, 7, 5_000);
-    assert!(said(&Status::new(cluster, volumes, vec![])).0.contains("lost unless the disks that are out of service"));
+    assert!(said(&Status::new(cluster, volumes, vec![])).0.contains("may heal if the disks that are out of service"));
 }
 
 #[test]
 fn a_volume_survives_what_its_worst_chunk_does() {
-    for (present, margin) in
-        [(5, "the loss of 1 more disk"), (4, "no further failure"), (3, "some data cannot be read")]
-    {
+    for (present, margin) in [(5, "the loss of 1 more disk"), (4, "no further failure"), (3, "too much has failed")] {
         let screen = with_chunks(&[(6, present, 1), (6, 6, 90)], 0).text(false);
         assert!(screen.contains(&format!("240 GiB    {margin}\n")), "{screen}");
     }
+    assert!(after(|_, volume| volume.leader_node = 0).text(false).ends_with("240 GiB    -\n"), "nobody has counted");
 }
 
 #[test]

@@ -131,10 +131,15 @@ fn damage_aimed(cluster: &Cluster) {
     }
 }
 
-/// Has damage found by a scrub and by the starts of these roles, and waits until all is healed.
+/// Removes the segments of small shards of a datanode.
+fn remove_small_segments(cluster: &Cluster, datanode: u64) {
+    let mut files = files_of(&cluster.role_directory("datanode", datanode));
+    files.retain(|path| path.to_string_lossy().contains("disk/small-"));
+    files.iter().for_each(|path| fs::remove_file(path).unwrap());
+}
+
+/// Starts these roles anew, since some files are read by a start alone, and waits until all is healed.
 fn heal(cluster: &Cluster, roles: [(&str, u64); 4], expected: &Manifest) {
-    scrub(cluster);
-    // Some files are read by a start alone.
     let killed = roles.map(|(role, index)| (role, index, cluster.kill(role, index)));
     for (role, index, pid) in killed {
         let again = wait::until(seconds(60), || cluster.pid(role, index).filter(|now| *now != pid));
@@ -164,18 +169,18 @@ fn damage_of_any_file_is_found_and_healed(room: &mut Room) {
     (0..30).for_each(|file| write_synced(&cluster.mount().join(format!("small-{file}")), b"small").unwrap());
     let disk = disk_of(&status_of(&cluster), number_of(&cluster, 1))["id"].clone();
     damage_aimed(&cluster);
-    let small = files_of(&cluster.role_directory("datanode", 1));
-    small
-        .iter()
-        .filter(|path| path.to_string_lossy().contains("disk/small-"))
-        .for_each(|path| fs::remove_file(path).unwrap());
+    remove_small_segments(&cluster, 0);
+    scrub(&cluster);
+    wait::for_state("removed segments are reported", seconds(60), || {
+        cluster.said().lines().any(|line| line.contains("a segment was removed") && line.contains("small-"))
+    });
+    remove_small_segments(&cluster, 1);
     heal(&cluster, [("datanode", 0), ("datanode", 1), ("metanode", 0), ("volmgr", 0)], &expected);
     let said = cluster.said();
     for (role, index, name, _, words) in AIMED {
         let tells = |line: &str| words.iter().all(|word| line.contains(word));
         assert!(said.lines().any(tells), "the damage of {name} of {role} {index} was not reported");
     }
-    assert!(said.lines().any(|line| line.contains("a segment was removed") && line.contains("small-")));
     // Shards that are gone without a trace are missed by their table, after the start.
     let (_, since_start) = said.split_once("a segment is shorter").unwrap();
     assert!(
@@ -206,6 +211,7 @@ fn damage_of_any_file_is_found_and_healed(room: &mut Room) {
                 count += 1;
             }
         }
+        scrub(&cluster);
         heal(&cluster, roles, &expected);
         if count >= wanted {
             break;

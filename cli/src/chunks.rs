@@ -25,7 +25,7 @@ pub(crate) fn most_missing(counts: &[ChunkCount]) -> u32 {
 pub(crate) fn matrix_of(volumes: &[Volume]) -> Option<String> {
     let volumes = || volumes.iter().filter(|volume| !volume.chunks.is_empty());
     let parity_max = volumes().map(|volume| volume.parity_shards).max()?;
-    let mut head = ["CHUNKS OF", "SHARDS EACH", "ALL THERE"].map(str::to_owned).to_vec();
+    let mut head = ["VOLUME", "SHARDS PER CHUNK", "WHOLE CHUNKS"].map(str::to_owned).to_vec();
     head.extend((1..=parity_max).map(|missing| format!("{missing} MISSING")));
     head.push("TOO FEW LEFT".to_owned());
     let rows = volumes().flat_map(|volume| rows_of(volume, parity_max));

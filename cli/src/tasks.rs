@@ -231,7 +231,7 @@ pub(crate) fn table_of(tasks: &[Task]) -> String {
             shown(task.left_ms.is_some(), show_duration(Duration::from_millis(task.left_ms.unwrap_or(0)))),
         ]
     };
-    listing(["TASK", "STATE", "EMPTIES", "PARTS", "LEFT", "PACE", "TIME"], tasks.iter().map(row))
+    listing(["TASK", "STATE", "EMPTIES", "PARTS", "LEFT", "PACE", "TIME LEFT"], tasks.iter().map(row))
 }
 
 fn state_name(task: &Task) -> &'static str {

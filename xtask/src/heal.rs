@@ -21,7 +21,7 @@ Examples:
   cargo xtask heal --amounts 256M --rounds 1          whether it works
   cargo xtask heal --amounts 1G,2G,4G,8G --dir /srv   how it grows, on another disk
   cargo xtask heal --faulty                           beside a disk that misbehaves, 5 minutes
-  cargo xtask heal --overwrite 4G                     the room that overwriting takes, 7 minutes";
+  cargo xtask heal --overwrite 4G                     the room that overwriting takes, 9 minutes";
 
 /// Options of the benchmark of healing.
 #[derive(clap::Args)]

@@ -24,7 +24,7 @@ const LOOK_PAUSE: Duration = Duration::from_secs(5);
 /// Times that the file's size is written again.
 const OVERWRITES: u64 = 2;
 /// Time that is watched after the last write.
-const REST: Duration = Duration::from_secs(120);
+const REST: Duration = Duration::from_secs(240);
 
 /// Prints the curve as a table in Markdown.
 pub(super) fn run(binary: &Path, directory: &Path, size_mib: u64) -> anyhow::Result<()> {

@@ -277,9 +277,9 @@ fn with_chunks(counts: &[(u32, u32, u64)], damaged_count: usize) -> Status {
 fn chunks_are_shown_by_the_shards_that_they_want_and_have() {
     let screen = with_chunks(&[(3, 2, 4), (3, 3, 20), (6, 1, 1), (6, 3, 2), (6, 4, 7), (6, 6, 3000)], 5).text(false);
     let matrix = "
-CHUNKS OF  SHARDS EACH  ALL THERE  1 MISSING  2 MISSING  TOO FEW LEFT
-demo       6            3000       -          7          3
-demo       3            20         4          -          -
+VOLUME  SHARDS PER CHUNK  WHOLE CHUNKS  1 MISSING  2 MISSING  TOO FEW LEFT
+demo    6                 3000          -          7          3
+demo    3                 20            4          -          -
 ";
     assert!(screen.ends_with(matrix), "{screen}");
 }

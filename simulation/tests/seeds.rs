@@ -53,3 +53,9 @@ fn one_seed_gives_one_trace() {
     assert_eq!(first, again);
     assert_ne!(first[0].trace, first[1].trace);
 }
+
+/// In this seed a restore is left unfinished, and a disk of its volume fails.
+#[test]
+fn a_volume_that_cannot_heal_holds_up_no_balance_of_others() {
+    held(713_481);
+}

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_common::{DiskId, NodeId};
 use holdfast_erasure::CodeMode;
-use holdfast_proto::control::{Disk, DiskDoubt, Endpoint, FailureDomain, Healing, Node, Role};
+use holdfast_proto::control::{Disk, DiskDoubt, Endpoint, FailureDomain, Healing, Node, Role, VolumeState};
 
 use super::{Denial, Manager, Sabotage};
 use crate::capacity::{self, DiskSpace};
@@ -221,7 +221,9 @@ impl<'a> View<'a> {
     /// The disks that slots may move to for balance, and from; `None` while something else is to be mended or emptied first, or people want
     /// no balance.
     pub(super) fn seats(&self) -> Option<Vec<Seat>> {
-        let is_needed = |disks: &BTreeSet<DiskId>| !disks.is_empty() && !disks.is_disjoint(&self.state.member_disks());
+        // A volume whose restore was left unfinished mends nothing, however long the others wait.
+        let members = || self.state.members_of(|state| state == VolumeState::Active);
+        let is_needed = |disks: &BTreeSet<DiskId>| !disks.is_empty() && !disks.is_disjoint(&members());
         let is_held_back = self.state.healing().balance_off || self.losses.held_back.is_some();
         if is_held_back || is_needed(&self.losses.lost) || is_needed(&self.leaving) {
             return None;

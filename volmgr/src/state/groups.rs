@@ -142,8 +142,13 @@ impl ClusterState {
     /// Disks that are members of a block group, those of volumes that are being deleted left out.
     #[must_use]
     pub fn member_disks(&self) -> BTreeSet<DiskId> {
+        self.members_of(|state| state != VolumeState::Deleting)
+    }
+
+    /// The same of the volumes in some states.
+    pub(crate) fn members_of(&self, is_meant: impl Fn(VolumeState) -> bool) -> BTreeSet<DiskId> {
         let mut idle: BTreeSet<DiskId> = self.nodes.values().flat_map(|node| node.disks.keys().copied()).collect();
-        let volumes = self.volumes.values().filter(|volume| volume.state != VolumeState::Deleting);
+        let volumes = self.volumes.values().filter(|volume| is_meant(volume.state));
         let members = volumes.flat_map(|volume| volume.groups.values()).flat_map(|group| &group.members);
         // Groups are many and disks few: soon nearly all are found, and the rest is a look into a small set.
         members.filter(|member| idle.remove(&member.disk)).map(|member| member.disk).collect()

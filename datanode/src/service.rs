@@ -26,8 +26,8 @@ use crate::pace::Begun;
 use crate::protocol::{self, Denied, Everywhere, Judge, ListQuery, NodeDisks, ReadPlan, ReadResult};
 use crate::rebuilding::Rebuilder;
 use crate::repack::{self, Repack};
-use crate::store::types::{Done, ReadRange, Request, ShardError, VolumeKey};
-use crate::store::{DiskStatus, Granted, Sabotage};
+use crate::store::types::{Done, ReadData, ReadRange, Request, ShardError, VolumeKey};
+use crate::store::{DiskStatus, Granted, Reader, Sabotage};
 
 /// A disk that says nothing of itself for this long is reported as out of service.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -150,7 +150,8 @@ impl DataService {
         let _asking = (!request.for_rebuild).then(|| self.rebuilder.pace().client_asks());
         let ReadPlan { mut results, by_disk } = protocol::plan_read(&request)?;
         let parts = by_disk.into_iter().flat_map(|(disk, ranges)| split(ranges).into_iter().map(move |p| (disk, p)));
-        let running: Vec<_> = parts.map(|(disk, part)| self.read_part(disk, part)).collect();
+        let read = if request.for_rebuild || request.verify_only { Reader::read_once } else { Reader::read };
+        let running: Vec<_> = parts.map(|(disk, part)| self.read_part(disk, part, read)).collect();
         for part in running {
             for (number, result) in part.await {
                 results[number] = Some(result);
@@ -166,11 +167,12 @@ impl DataService {
         &self,
         disk: u64,
         part: Vec<(usize, ReadRange)>,
+        read: fn(&Reader, &ReadRange) -> Result<ReadData, ShardError>,
     ) -> impl Future<Output = Vec<(usize, ReadResult)>> + use<> {
         let numbers: Vec<usize> = part.iter().map(|(number, _)| *number).collect();
         let started = self.disks.find(disk).map(|disk| {
             disk.start_run(move |reader| {
-                part.into_iter().map(|(number, range)| (number, reader.read(&range))).collect::<Vec<_>>()
+                part.into_iter().map(|(number, range)| (number, read(reader, &range))).collect::<Vec<_>>()
             })
         });
         async move {

@@ -159,7 +159,7 @@ impl RealFile {
         self.descriptors.get(&self.slots, &self.slots.buffered, || self.reopen(0))
     }
 
-    /// The descriptor for direct writes; none where they are not possible.
+    /// The descriptor for direct reads and writes; none where they are not possible.
     fn direct(&self) -> io::Result<Option<Arc<File>>> {
         if !self.use_direct.load(Ordering::Relaxed) {
             return Ok(None);
@@ -214,6 +214,15 @@ impl DiskFile for RealFile {
             }
         }
         Ok(done)
+    }
+
+    fn read_direct(&self, offset: u64, into: &mut [u8]) -> io::Result<()> {
+        match self.direct()?.map(|direct| direct.read_exact_at(into, offset)) {
+            // Also behind a short read of a file that was cut, which says nothing of the file system.
+            Some(Err(error)) if error.raw_os_error() == Some(libc::EINVAL) => self.read_exact_at(offset, into),
+            Some(result) => result,
+            None => self.read_exact_at(offset, into),
+        }
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
@@ -348,10 +357,15 @@ mod tests {
         let temporary = tempfile::tempdir().unwrap();
         let directory = RealDirectory::new(temporary.path());
         let file = directory.create("a").unwrap();
-        let memory = vec![7; 4096 * 3];
+        let mut memory = vec![7; 4096 * 3];
         let start = memory.as_ptr().align_offset(4096);
         file.write_direct(4096, &memory[start..start + 4096]).unwrap();
         assert_eq!(file.length_bytes().unwrap(), 8192);
+        memory.fill(0);
+        let page = &mut memory[start..start + 4096];
+        file.read_direct(4096, page).unwrap();
+        assert_eq!(page, [7; 4096]);
+        assert_eq!(file.read_direct(8192, page).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
         assert!(file.next_data(0).unwrap().is_some());
         file.punch(4096, 4096).unwrap();
         let mut bytes = [1; 4096];

@@ -176,6 +176,14 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Has later reads of a range come from the disk, as far as the system can be asked for it. What was not synced stays.
     fn forget_cached(&self, _offset: u64, _length_bytes: u64) {}
 
+    /// Reads exactly `into`, past the page cache where the file system allows it. All is aligned as for [`Self::write_direct`].
+    ///
+    /// # Errors
+    /// `UnexpectedEof` past the end, or any I/O error.
+    fn read_direct(&self, offset: u64, into: &mut [u8]) -> io::Result<()> {
+        self.read_exact_at(offset, into)
+    }
+
     /// Reads exactly `into`.
     ///
     /// # Errors

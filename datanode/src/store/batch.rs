@@ -33,6 +33,10 @@ impl AlignedBuffer {
         &self.storage[self.start..self.start + count]
     }
 
+    pub(super) fn into_bytes(self, count: usize) -> bytes::Bytes {
+        bytes::Bytes::from(self.storage).slice(self.start..self.start + count)
+    }
+
     /// The buffer grows to what is asked of it: most disks never write a large batch.
     pub(super) fn range_mut(&mut self, offset: usize, count: usize) -> &mut [u8] {
         let end = self.start + offset + count;

@@ -9,9 +9,10 @@ use bytes::Bytes;
 use holdfast_common::limits::PAGE_BYTES;
 use holdfast_common::{ChunkId, Nonce};
 
+use super::batch::AlignedBuffer;
 use super::index::Entry;
 use super::record::{Body, Header, decode, shard_header_area_bytes};
-use super::segment::Segment;
+use super::segment::{Segment, SegmentKind};
 use super::types::{ReadData, ReadRange, ShardError, ShardKey, VolumeKey};
 use super::units::to_usize;
 use super::{Reader, Sabotage};
@@ -19,12 +20,23 @@ use super::{Reader, Sabotage};
 /// A header and a range this close behind it are read at once.
 const ONE_READ_BYTES: u32 = 64 << 10;
 
+/// Whether bytes are worth a place in the page cache.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Use {
+    Once,
+    Again,
+}
+
 impl Reader {
     /// Reads and verifies a range of a shard.
     ///
     /// # Errors
     /// See [`ShardError`]; bytes that do not verify are never returned.
     pub(crate) fn read(&self, range: &ReadRange) -> Result<ReadData, ShardError> {
+        self.read_for(range, Use::Again)
+    }
+
+    fn read_for(&self, range: &ReadRange, used: Use) -> Result<ReadData, ShardError> {
         let shared = &self.shared;
         if shared.is_failed() {
             return Err(ShardError::DiskFailed);
@@ -48,7 +60,7 @@ impl Reader {
         if end.is_none_or(|end| end > entry.shard_length_bytes) {
             return Err(ShardError::Invalid("the range reaches beyond the shard"));
         }
-        let read = read_verified(&segment, &entry, range, shared.sabotage).map_err(|error| match error {
+        let read = read_verified(&segment, &entry, range, used, shared.sabotage).map_err(|error| match error {
             // A shard that was restored has another version, and counts as another place if it cannot be read.
             ReadError::Io(error) => shared.unread(&(range.key, entry.version), &error),
             ReadError::Corrupt => {
@@ -65,12 +77,34 @@ impl Reader {
         read
     }
 
+    /// A [read](Self::read) for upkeep. A whole shard is not wanted again, and stays out of the page cache: a rebuild reads several disks' worth, and
+    /// would push out all that clients use.
+    ///
+    /// # Errors
+    /// As of a read.
+    pub(crate) fn read_once(&self, range: &ReadRange) -> Result<ReadData, ShardError> {
+        let read = self.read_for(range, Use::Once);
+        self.forget_cached(range);
+        read
+    }
+
+    /// Drops a shard from the page cache, if the range is all of it.
+    pub(super) fn forget_cached(&self, range: &ReadRange) {
+        let state = self.shared.state.read();
+        let whole = state.index.get(&range.key).filter(|entry| entry.shard_length_bytes == range.length_bytes);
+        let Some(at) = whole.map(|entry| entry.at) else { return };
+        let segment = state.segments[&at.segment].clone();
+        drop(state);
+        segment.file.forget_cached(at.offset, at.bytes);
+    }
+
     /// Whether an attempt at a shard is here and whole. Leaves no note.
     pub(crate) fn has_whole(&self, key: &ShardKey, nonce: Nonce) -> bool {
         let state = self.shared.state.read();
         let Some(entry) = state.index.get(key).filter(|entry| entry.nonce == nonce) else { return false };
         let range = ReadRange { key: *key, nonce, offset: 0, length_bytes: entry.shard_length_bytes };
-        !self.is_failed() && read_verified(&state.segments[&entry.at.segment], entry, &range, Sabotage::None).is_ok()
+        !self.is_failed()
+            && read_verified(&state.segments[&entry.at.segment], entry, &range, Use::Again, Sabotage::None).is_ok()
     }
 
     /// The attempt at a shard that is here, if there is one (R1). It is durable, and not known to be damaged.
@@ -146,10 +180,22 @@ impl From<std::io::Error> for ReadError {
     }
 }
 
+fn read_bytes(segment: &Segment, offset: u64, count: usize, is_direct: bool) -> std::io::Result<Bytes> {
+    if is_direct {
+        let mut buffer = AlignedBuffer::new(count);
+        segment.file.read_direct(offset, buffer.range_mut(0, count))?;
+        return Ok(buffer.into_bytes(count));
+    }
+    let mut bytes = vec![0; count];
+    segment.file.read_exact_at(offset, &mut bytes)?;
+    Ok(bytes.into())
+}
+
 fn read_verified(
     segment: &Segment,
     entry: &Entry,
     range: &ReadRange,
+    used: Use,
     sabotage: Sabotage,
 ) -> Result<ReadData, ReadError> {
     let alignment = segment.header.kind.alignment_bytes();
@@ -157,9 +203,8 @@ fn read_verified(
     let length = to_usize(range.length_bytes.into());
     let (header_bytes, bytes): (Bytes, Bytes) = if range.offset <= ONE_READ_BYTES {
         let skipped = to_usize(area + u64::from(range.offset));
-        let mut all = vec![0; skipped + length];
-        segment.file.read_exact_at(entry.at.offset, &mut all)?;
-        let all = Bytes::from(all);
+        let is_whole_bulk = segment.header.kind == SegmentKind::Bulk && range.length_bytes == entry.shard_length_bytes;
+        let all = read_bytes(segment, entry.at.offset, skipped + length, used == Use::Once && is_whole_bulk)?;
         (all.slice(..to_usize(area)), all.slice(skipped..))
     } else {
         let mut header = vec![0; to_usize(area)];

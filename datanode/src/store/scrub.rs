@@ -215,20 +215,15 @@ impl Reader {
 
     /// Reads and verifies the next shard behind one, as it is on the disk. Its key and its bytes there; `None` at the end.
     fn verify_after(&self, after: Option<ShardKey>) -> Option<(ShardKey, u64)> {
-        let (key, entry, segment) = {
-            let state = self.shared.state.read();
-            let (key, entry) = state.index.next_after(after)?;
-            (key, entry.clone(), state.segments.get(&entry.at.segment).cloned())
-        };
+        let next = self.shared.state.read().index.next_after(after).map(|(key, entry)| (key, entry.clone()));
+        let (key, entry) = next?;
         let range = ReadRange { key, nonce: entry.nonce, offset: 0, length_bytes: entry.shard_length_bytes };
-        // The page cache would hide what the disk has lost; and the shard is wanted by nobody.
-        let forget = || segment.as_ref().map(|segment| segment.file.forget_cached(entry.at.offset, entry.at.bytes));
-        forget();
+        // The page cache would hide what the disk has lost.
+        self.forget_cached(&range);
         // The read notes damage. Another error says that the shard was deleted meanwhile, or the disk failed.
-        if self.read(&range).is_ok() {
+        if self.read_once(&range).is_ok() {
             self.shared.damage.clear(&key);
         }
-        forget();
         Some((key, entry.at.bytes))
     }
 }

@@ -22,6 +22,7 @@ const CLAIMS: &[Claim] = &claims![
     60 => fallocate_beyond_the_quota_is_refused_and_one_within_it_is_not,
     60 => fallocate_beyond_what_is_free_is_refused_and_changes_nothing,
     400 => small_files_of_many_writers_are_packed_until_they_take_little_more_than_their_parity,
+    300 => a_file_that_was_written_once_in_random_order_is_put_in_order,
     400 => a_file_that_was_overwritten_at_random_takes_little_more_than_its_parity_in_the_end,
     300 => one_full_disk_under_all_datanodes_is_said_at_write_and_removing_files_makes_room,
     300 => full_disks_of_the_datanodes_are_said_at_write_and_removing_files_makes_room,
@@ -313,6 +314,33 @@ fn a_file_that_was_overwritten_at_random_takes_little_more_than_its_parity_in_th
     for ((seen, index), generation) in blocks_of(&cold.point().join("file")).into_iter().zip(0..).zip(generations) {
         assert_eq!(seen, Seen::Block(Stamp { file: 1, index, generation }), "block {index}");
     }
+    cold.unmount();
+}
+
+fn a_file_that_was_written_once_in_random_order_is_put_in_order(room: &mut Room) {
+    const BLOCKS: u64 = 4096;
+    let cluster = room.cluster();
+    cluster.admin_ok(&["volume", "create", "split"]);
+    let mounted = cluster.mount_again("split");
+    let path = mounted.point().join("file");
+    let file = File::create(&path).unwrap();
+    for turn in [2, 0, 3, 1] {
+        for index in (turn..BLOCKS).step_by(4) {
+            file.write_all_at(&Stamp { file: 1, index, generation: 1 }.block(), index * 4096).unwrap();
+        }
+        file.sync_all().unwrap();
+    }
+    drop(file);
+    let extents_count = || {
+        let info: serde_json::Value =
+            serde_json::from_str(&Run::holdfast().args(["info", "--json"]).arg(&path).ok()).unwrap();
+        info[0]["extents"].as_array().unwrap().len()
+    };
+    assert!(extents_count() > 1000);
+    wait::for_state("the file is in order", seconds(250), || extents_count() <= 16);
+    mounted.unmount();
+    let cold = cluster.mount_again("split");
+    assert!(fs::read(cold.point().join("file")).unwrap() == run_of_blocks(1, 0, BLOCKS, 1), "other bytes");
     cold.unmount();
 }
 

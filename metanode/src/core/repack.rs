@@ -1,10 +1,12 @@
 //! Packs what is left of nearly empty chunks into new ones (R10, decision 18). Pulled, as the healer is, whose questions it asks.
 //!
-//! A survey finds the emptiest chunks. A pass walks over all extents in the order of files, and gathers those that lead to these chunks; a
+//! A survey finds the emptiest chunks; if there are none, another look finds where files are badly split. A pass walks over all extents in the
+//! order of files, and gathers those that were found; a
 //! datanode makes a new chunk of each batch, and an entry leads the extents there that are still where they were. What fails is found again by
 //! a later pass, and what was written for nothing is an orphan.
 
 mod batch;
+mod splits;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -16,7 +18,7 @@ use super::rebuild::{header, nodes, sources};
 use super::sweep::issued;
 use super::view::View;
 use crate::sabotage::Sabotage;
-use crate::table::{Health, REPACKING_LEVEL, TAKEN_CHUNKS, Table};
+use crate::table::{Health, REPACKING_LEVEL, Remnant, TAKEN_CHUNKS, Table};
 use batch::{Batch, Part, Source};
 use holdfast_common::proof::{Claim, ClusterSecret};
 use holdfast_common::{ChunkId, DiskId, Incarnation, InodeId, NodeId, Nonce, Pauses, Term};
@@ -26,6 +28,7 @@ use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
     BlockGroup, ChunkRecord, Code, GroupSlot, GroupState, Move, MutateResponse, Repack, TakeChunks,
 };
+use splits::{Splits, Stretch};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use survey::{Aims, Survey};
@@ -40,6 +43,8 @@ const LOOKS_PER_ROUND_MAX: usize = 65_536;
 const FAILURES_MAX: usize = 8;
 /// Room that a pass may take where clients have none left: it gives more back.
 const ROOM_BYTES_MIN: u64 = 32 << 20;
+/// Part of the volume's data that one pass puts in order at most: its old chunks are freed late, and packing would become urgent.
+const ORDERED_PART: u64 = 3;
 /// Part of a mark's interval after which this core notes another.
 const MARK_PART: u64 = 5;
 /// Part of the floor's interval after which all chunks are looked at again. Where clients overwrite faster than is packed, chunks wait for this part
@@ -66,6 +71,8 @@ pub(crate) enum Step {
 struct Pass {
     /// Ascending.
     chunks: Vec<ChunkId>,
+    /// Instead of chunks: parts of files that are put in order, ascending.
+    stretches: Vec<Stretch>,
     /// Place from which the walk goes on; `None` at the end.
     from: Option<(InodeId, u64)>,
     batch: Batch,
@@ -92,6 +99,8 @@ pub(crate) struct Repacker {
     /// The next chunk id at moments: chunks below are that old.
     marks: Marks<ChunkId>,
     survey: Option<Survey>,
+    /// The look for split files that is under way, and the one that is to follow it.
+    splits: (Option<Splits>, Option<Splits>),
     pass: Option<Pass>,
     /// The table's time at the last survey, and the first chunk that was too young for it: an idle volume is left alone.
     surveyed: Option<(i64, ChunkId)>,
@@ -124,7 +133,8 @@ impl Repacker {
         let is_surveyed = |table: &Table| {
             table.live_count() == 0 || self.surveyed == Some((table.last_time_ns(), table.next_chunk()))
         };
-        let is_free = self.pass.is_none() && self.survey.is_none() && self.under_way.is_empty();
+        let is_looking = self.survey.is_some() || !matches!(self.splits, (None, None));
+        let is_free = self.pass.is_none() && !is_looking && self.under_way.is_empty();
         is_free && self.written.is_empty() && self.proposed == Proposed::Nothing && view.table(is_surveyed)
     }
 
@@ -156,6 +166,7 @@ impl Repacker {
             && view.known(|known| known.is_told() && !known.is_healing_paused());
         if is_free {
             self.look(view);
+            self.look_for_splits(view);
             match self.order(view, secret) {
                 Some(step) => return step,
                 None if self.under_way.is_empty() => self.end_pass(view),
@@ -214,7 +225,7 @@ impl Repacker {
         let was_urgent = std::mem::replace(&mut self.urgent, aims.is_urgent(&whole));
         if self.urgent && !was_urgent {
             // The same chunks may be worth it now.
-            (self.next_survey_ms, self.surveyed) = (now_ms, None);
+            (self.next_survey_ms, self.surveyed, self.splits) = (now_ms, None, (None, None));
             // It wants all that is sparse, and in its own time.
             if let Some(pass) = &mut self.pass {
                 pass.from = None;
@@ -248,7 +259,24 @@ impl Repacker {
         if !chunks.is_empty() {
             tracing::debug!(volume = %view.volume(), chunks = chunks.len(), urgent = self.urgent, ?whole, "repacking begins");
             self.pass = Some(Pass { chunks, from: Some((InodeId(0), 0)), urgent: self.urgent, ..Pass::default() });
+        } else if !self.urgent {
+            let room_bytes = room_bytes.min((whole.live_bytes / ORDERED_PART).max(ROOM_BYTES_MIN));
+            self.splits.1 = Some(Splits::new(young, unreadable, room_bytes));
         }
+    }
+
+    /// Goes on with the look for split files while there is nothing else to do; at its end a pass may begin.
+    fn look_for_splits(&mut self, view: &impl View) {
+        if self.pass.is_some() || self.survey.is_some() {
+            return;
+        }
+        let Some(mut splits) = self.splits.0.take().or_else(|| self.splits.1.take()) else { return };
+        let Some(stretches) = splits.step(&view.table(Table::clone)) else {
+            self.splits.0 = Some(splits);
+            return;
+        };
+        let from = stretches.first().map(|first| (first.inode, first.bytes.start));
+        self.pass = from.map(|from| Pass { stretches, from: Some(from), ..Pass::default() });
     }
 
     /// Orders new chunks, as many as may be under way. `None` if there is nothing to order now.
@@ -271,7 +299,7 @@ impl Repacker {
                 pass.failures = FAILURES_MAX + 1;
                 break;
             };
-            if !batch.is_worth(&stripe.geometry) {
+            if pass.stretches.is_empty() && !batch.is_worth(&stripe.geometry) {
                 pass.stuck_bytes += batch.stored_bytes.saturating_sub(batch.needed_bytes);
                 continue;
             }
@@ -301,7 +329,7 @@ impl Repacker {
                 pass.from = Some(place);
                 return None;
             }
-            if !pass.wants(remnant.run.chunk) || !table.is_settled(remnant.inode) {
+            if !pass.wants(&remnant) || !table.is_settled(remnant.inode) {
                 continue;
             }
             let Some((record, geometry)) = table.readable(remnant.run.chunk) else { continue };
@@ -346,8 +374,8 @@ impl Repacker {
 }
 
 impl Pass {
-    fn wants(&self, chunk: ChunkId) -> bool {
-        self.chunks.binary_search(&chunk).is_ok()
+    fn wants(&self, remnant: &Remnant) -> bool {
+        self.chunks.binary_search(&remnant.run.chunk).is_ok() || splits::is_within(&self.stretches, remnant)
     }
 }
 

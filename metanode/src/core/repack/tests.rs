@@ -5,9 +5,11 @@ use crate::core::testing::{Rig, VOLUME, commit_of, create};
 use crate::table::FEATURE_LEVEL;
 use holdfast_common::{FileOffset, Incarnation};
 use holdfast_proto::control::{Endpoint, HeartbeatResponse};
-use holdfast_proto::meta::{RaiseFeatureLevel, ReserveChunks, SetAttr};
+use holdfast_proto::meta::{CopyRange, Extent, RaiseFeatureLevel, ReserveChunks, SetAttr};
 
 const SECRET: ClusterSecret = ClusterSecret([3; 32]);
+
+const MIB: u32 = 1 << 20;
 
 /// Fate of orders.
 type Carries = fn(&RepackRequest) -> Option<RepackResponse>;
@@ -54,6 +56,31 @@ impl World {
             assert_eq!(self.rig.mutate(self.session, Op::Commit(commit)).commits[0].code, 0);
         }
         chunks
+    }
+
+    /// Writes full chunks whose pieces of this length take turns in the file.
+    fn interleave(&mut self, count: u32, length_bytes: u32) {
+        let first = self.rig.mutate(self.session, Op::ReserveChunks(ReserveChunks { count })).first_chunk;
+        for turn in 0..count {
+            let chunk = first + u64::from(turn);
+            let mut commit = commit_of(self.inode, chunk, 0);
+            commit.chunks[0] = ChunkRecord {
+                length_bytes: MIB,
+                data_shards: 4,
+                slots: vec![0, 1, 2, 3, 4, 5].into(),
+                shard_length_bytes: MIB / 4,
+                ..commit.chunks[0].clone()
+            };
+            let extent = |piece: u32| Extent {
+                file_offset: ((piece * count + turn) * length_bytes).into(),
+                length_bytes: length_bytes.into(),
+                chunk,
+                chunk_offset: piece * length_bytes,
+            };
+            commit.files[0].extents = (0..MIB / length_bytes).map(extent).collect();
+            commit.files[0].size_at_least = (count * MIB).into();
+            assert_eq!(self.rig.mutate(self.session, Op::Commit(commit)).commits[0].code, 0);
+        }
     }
 
     /// Rounds, one a second.
@@ -286,4 +313,34 @@ fn a_pass_without_haste_ends_early_where_clients_overwrite_faster() {
         questions.iter().map(|(_, question)| is_urgent(question)).collect()
     };
     assert_eq!((urgent(&calm), urgent(&hasty)), (vec![false; 4], vec![true; 4]));
+}
+
+#[test]
+fn a_file_of_short_extents_is_put_in_order_and_then_there_is_peace() {
+    // The second one has more extents than one look takes, and more bytes than one pass.
+    for mebibytes in [8, 260] {
+        let mut world = World::new();
+        world.interleave(mebibytes, 4096);
+        world.run(50_000);
+        assert!(world.orders.is_empty(), "they are young");
+        world.run(900_000);
+        let extents_count = world.rig.table.remnants(Default::default()).count();
+        assert!(extents_count <= mebibytes as usize / 2, "{extents_count} extents of {mebibytes} MiB");
+        assert!(world.orders.len() <= mebibytes as usize / 2 && world.repacker.is_idle(&world.rig.view()));
+    }
+}
+
+#[test]
+fn long_extents_stay_as_they_are_and_so_do_those_that_files_share() {
+    let mut long = World::new();
+    long.interleave(8, 64 << 10);
+    let mut shared = World::new();
+    shared.interleave(2, 4096);
+    let inode = shared.rig.mutate(shared.session, create(b"copy", false)).attr.unwrap().inode;
+    let copy = CopyRange { inode, from_inode: shared.inode, length_bytes: (2 * MIB).into(), ..CopyRange::default() };
+    assert_eq!(shared.rig.mutate(shared.session, Op::CopyRange(copy)).code(), Code::Ok);
+    for mut world in [long, shared] {
+        world.run(600_000);
+        assert!(world.orders.is_empty() && world.repacker.is_idle(&world.rig.view()));
+    }
 }

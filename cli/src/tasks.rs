@@ -92,10 +92,9 @@ pub(crate) async fn list(admin: &mut Admin) -> Result<Vec<Task>> {
 /// The balance as a task, which never ends for good.
 fn balance_of(cluster: Cluster, volumes: &[Volume]) -> Task {
     let healing = cluster.healing.unwrap_or_default();
-    let is_emptied =
-        |node: &Node| node.lost_disks.iter().chain(&node.leaving_disks).any(|d| node.member_disks.contains(d));
+    let is_drained = |node: &Node| node.leaving_disks.iter().any(|disk| node.member_disks.contains(disk));
     let is_headless = |volume: &Volume| volume.state() == VolumeState::Active && volume.leader_node == 0;
-    let held_back = if cluster.nodes.iter().any(is_emptied) {
+    let held_back = if cluster.nodes.iter().any(is_drained) || volumes.iter().any(|volume| volume.open_slots > 0) {
         "rebuilds and drains come first".to_owned()
     } else if volumes.iter().any(is_headless) {
         "a volume has no leader".to_owned()

@@ -303,16 +303,27 @@ impl Store {
             Some(spare) => spare,
             None => self.make_now(kind)?,
         };
-        let cursor = if kind == SegmentKind::Small { &mut self.small } else { &mut self.bulk };
-        let sealed = cursor.replace(Cursor::new(segment.clone(), DATA_START));
-        let mut state = self.shared.state.write();
-        if let Some(sealed) = sealed {
-            let old = state.index.segment_mut(sealed.segment.header.number);
-            old.phase = Phase::Sealed;
-            old.append = sealed.append;
-        }
-        state.index.segment_mut(segment.header.number).phase = Phase::Open;
+        self.seal(kind);
+        self.shared.state.write().index.segment_mut(segment.header.number).phase = Phase::Open;
+        *self.cursor_mut(kind) = Some(Cursor::new(segment, DATA_START));
         Ok(())
+    }
+
+    /// Nothing more is written to the open segment of a kind.
+    fn seal(&mut self, kind: SegmentKind) {
+        if let Some(sealed) = self.cursor_mut(kind).take() {
+            let mut state = self.shared.state.write();
+            let old = state.index.segment_mut(sealed.segment.header.number);
+            (old.phase, old.append) = (Phase::Sealed, sealed.append);
+        }
+    }
+
+    fn cursor(&self, kind: SegmentKind) -> Option<&Cursor> {
+        if kind == SegmentKind::Small { self.small.as_ref() } else { self.bulk.as_ref() }
+    }
+
+    fn cursor_mut(&mut self, kind: SegmentKind) -> &mut Option<Cursor> {
+        if kind == SegmentKind::Small { &mut self.small } else { &mut self.bulk }
     }
 
     fn make_now(&mut self, kind: SegmentKind) -> Result<Arc<Segment>, ShardError> {

@@ -217,11 +217,12 @@ impl DiskFile for RealFile {
     }
 
     fn read_direct(&self, offset: u64, into: &mut [u8]) -> io::Result<()> {
-        match self.direct()?.map(|direct| direct.read_exact_at(into, offset)) {
+        // The buffered descriptor may be open where another cannot be had: the file was removed, or descriptors are short.
+        let Ok(Some(direct)) = self.direct() else { return self.read_exact_at(offset, into) };
+        match direct.read_exact_at(into, offset) {
             // Also behind a short read of a file that was cut, which says nothing of the file system.
-            Some(Err(error)) if error.raw_os_error() == Some(libc::EINVAL) => self.read_exact_at(offset, into),
-            Some(result) => result,
-            None => self.read_exact_at(offset, into),
+            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => self.read_exact_at(offset, into),
+            result => result,
         }
     }
 
@@ -366,6 +367,11 @@ mod tests {
         file.read_direct(4096, page).unwrap();
         assert_eq!(page, [7; 4096]);
         assert_eq!(file.read_direct(8192, page).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+        let removed = directory.create("removed").unwrap();
+        removed.write_at(0, &[8; 4096]).unwrap();
+        directory.remove("removed").unwrap();
+        removed.read_direct(0, page).unwrap();
+        assert_eq!(page, [8; 4096]);
         assert!(file.next_data(0).unwrap().is_some());
         file.punch(4096, 4096).unwrap();
         let mut bytes = [1; 4096];

@@ -56,6 +56,7 @@ impl Store {
             Request::DropVolume { volume } => return vec![self.drop_volume(volume)],
             Request::Put(_) | Request::Delete { .. } => {}
         }
+        self.check_open_segments();
         let mut batch = Batch::default();
         for (number, request) in requests.iter().enumerate() {
             if batch.must_end_before(request) {
@@ -287,13 +288,6 @@ impl Store {
         }
     }
 
-    fn cursor(&self, kind: SegmentKind) -> Option<&Cursor> {
-        match kind {
-            SegmentKind::Small => self.small.as_ref(),
-            SegmentKind::Bulk => self.bulk.as_ref(),
-        }
-    }
-
     /// Writes a lane to its segment. Records that did not fit on the disk fail alone; anything worse fails the disk.
     fn flush(&mut self, batch: &mut Batch, kind: SegmentKind) -> Result<(), ShardError> {
         let used = std::mem::take(&mut batch.lane_mut(kind).used);
@@ -407,7 +401,7 @@ impl Store {
                         stripe,
                     };
                     if *replaces {
-                        index.restore_shard(*key, entry);
+                        index.replace_shard(*key, entry);
                     } else {
                         index.insert_shard(*key, entry);
                     }
@@ -427,6 +421,7 @@ impl Store {
 
     /// Appends copies of records for compaction and makes them durable. Their changes are applied like any other.
     pub(super) fn commit_copies(&mut self, copies: &[Copied]) -> Result<(), ShardError> {
+        self.check_open_segments();
         let mut batch = Batch::default();
         for copy in copies {
             let payload = if copy.payload.is_empty() { Payload::None } else { Payload::Raw(&copy.payload) };

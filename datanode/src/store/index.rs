@@ -224,6 +224,16 @@ impl Index {
         }
     }
 
+    /// Puts a rebuilt shard in the place of a damaged one. A small segment that had this is emptied: its place on the disk may fail again.
+    pub(super) fn replace_shard(&mut self, key: ShardKey, entry: Entry) {
+        if let Some(at) = self.get(&key).map(|damaged| damaged.at)
+            && let segment @ SegmentState { kind: SegmentKind::Small, .. } = self.segment_mut(at.segment)
+        {
+            segment.damaged_bytes = segment.damaged_bytes.max(at.bytes);
+        }
+        self.restore_shard(key, entry);
+    }
+
     /// Keeps the place of an older copy in mind: a tombstone of the shard must outlive it. In a bulk segment nothing is compacted, and its
     /// space is given back alone.
     fn supersede(&mut self, key: ShardKey, older: Location) {

@@ -77,15 +77,13 @@ impl Reader {
         read
     }
 
-    /// A [read](Self::read) for upkeep. A whole shard is not wanted again, and stays out of the page cache: a rebuild reads several disks' worth, and
+    /// A [read](Self::read) for upkeep. A whole bulk shard is not wanted again, and stays out of the page cache: a rebuild reads several disks' worth, and
     /// would push out all that clients use.
     ///
     /// # Errors
     /// As of a read.
     pub(crate) fn read_once(&self, range: &ReadRange) -> Result<ReadData, ShardError> {
-        let read = self.read_for(range, Use::Once);
-        self.forget_cached(range);
-        read
+        self.read_for(range, Use::Once)
     }
 
     /// Drops a shard from the page cache, if the range is all of it.

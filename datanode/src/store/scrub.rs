@@ -221,7 +221,11 @@ impl Reader {
         // The page cache would hide what the disk has lost.
         self.forget_cached(&range);
         // The read notes damage. Another error says that the shard was deleted meanwhile, or the disk failed.
-        if self.read_once(&range).is_ok() {
+        let is_kept = || {
+            let segment = self.shared.state.read().segments.get(&entry.at.segment).cloned();
+            segment.is_some_and(|segment| !self.shared.is_nameless(&segment))
+        };
+        if self.read_once(&range).is_ok() && self.shared.damage.has(&key, &entry) && is_kept() {
             self.shared.damage.clear(&key);
         }
         Some((key, entry.at.bytes))

@@ -169,7 +169,9 @@ impl Shared {
         }
         self.corrupt_reads.fetch_add(1, Ordering::Relaxed);
         tracing::error!(disk = self.disk.0, ?key, %error, "a shard cannot be read");
-        if self.unread_places.note(format!("{key:?}")) {
+        // A file that was cut or removed says nothing of the disk, however many shards it had.
+        let is_of_file = matches!(error.kind(), std::io::ErrorKind::UnexpectedEof | std::io::ErrorKind::NotFound);
+        if !is_of_file && self.unread_places.note(format!("{key:?}")) {
             return self.poison("reading one shard after another", error);
         }
         ShardError::Corrupt

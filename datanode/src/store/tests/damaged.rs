@@ -201,3 +201,37 @@ fn the_scrub_has_the_shards_of_a_removed_segment_rebuilt_into_another() {
         assert_eq!(open(&disk.fork()).reader().status().shards_count, 3);
     }
 }
+
+#[test]
+fn a_put_after_the_removal_of_the_open_segment_is_found_by_the_next_start() {
+    for (bytes, kind) in [(SMALL, SegmentKind::Small), (BULK, SegmentKind::Bulk)] {
+        let (disk, mut store) = fresh();
+        put_one(&mut store, 1, bytes);
+        disk.lose_file(&file_name(kind, store.cursor(kind).unwrap().segment.header.number));
+        put_one(&mut store, 2, bytes);
+        assert_eq!(read(&open(&disk.fork()).reader(), 2, 1, bytes).unwrap(), payload(2, 1, bytes));
+        Scrub::of(&store.reader()).step(&store.reader(), Duration::from_secs(1));
+        assert_eq!(store.reader().status().damaged_shards, 1, "although the scrub can read it");
+    }
+}
+
+#[test]
+fn segments_that_were_cut_fail_no_disk() {
+    let (disk, mut store) = fresh();
+    (1..=60).for_each(|chunk| put_one(&mut store, chunk, SMALL));
+    disk.root().list().unwrap().iter().filter(|name| name.ends_with(".seg")).for_each(|name| disk.damage(name, &[]));
+    (1..=60).for_each(|chunk| assert_eq!(read(&store.reader(), chunk, 1, SMALL), Err(ShardError::Corrupt)));
+}
+
+#[test]
+fn the_small_segment_of_a_shard_that_was_replaced_is_emptied_and_removed() {
+    let (disk, mut store) = fresh();
+    (1..=60).for_each(|chunk| put_one(&mut store, chunk, SMALL));
+    let segment = store.shared.state.read().index.get(&key(2)).unwrap().at.segment;
+    damage(&disk, &store, 2, 5000);
+    assert_eq!(read(&store.reader(), 2, 1, SMALL), Err(ShardError::Corrupt));
+    commit_one(&mut store, rebuilt(2, SMALL)).unwrap();
+    settle(&mut store);
+    assert!(disk.root().is_missing(&file_name(SegmentKind::Small, segment)));
+    assert_eq!(open(&disk.fork()).reader().status().shards_count, 60);
+}

@@ -1,11 +1,11 @@
 //! Packs what is left of nearly empty chunks into new ones (R10, decision 18). Pulled, as the healer is, whose questions it asks.
 //!
 //! A survey finds the emptiest chunks; if there are none, another look finds where files are badly split. A pass walks over all extents in the
-//! order of files, and gathers those that were found; a
-//! datanode makes a new chunk of each batch, and an entry leads the extents there that are still where they were. What fails is found again by
-//! a later pass, and what was written for nothing is an orphan.
+//! order of files, and gathers those that were found; a datanode makes a new chunk of each batch, and an entry leads the extents there that are
+//! still where they were. What fails is found again by a later pass, and what was written for nothing is an orphan.
 
 mod batch;
+mod order;
 mod splits;
 mod survey;
 #[cfg(test)]
@@ -14,21 +14,17 @@ mod tests;
 use super::heal::{Answer, Question};
 use super::marks::Marks;
 use super::patience::Patience;
-use super::rebuild::{header, nodes, sources};
-use super::sweep::issued;
 use super::view::View;
 use crate::sabotage::Sabotage;
-use crate::table::{Health, REPACKING_LEVEL, Remnant, TAKEN_CHUNKS, Table};
-use batch::{Batch, Part, Source};
-use holdfast_common::proof::{Claim, ClusterSecret};
-use holdfast_common::{ChunkId, DiskId, Incarnation, InodeId, NodeId, Nonce, Pauses, Term};
-use holdfast_erasure::{CodeMode, Stripe, choose_stripe};
-use holdfast_proto::data::{LostShard, RepackRequest, RepackResponse, RepackedPart, ShardSource, Status};
+use crate::table::{REPACKING_LEVEL, Remnant, TAKEN_CHUNKS, Table};
+use batch::{Batch, Source};
+use holdfast_common::proof::ClusterSecret;
+use holdfast_common::{ChunkId, InodeId, Pauses, Term};
+use holdfast_proto::data::{RepackResponse, Status};
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{
-    BlockGroup, ChunkRecord, Code, GroupSlot, GroupState, Move, MutateResponse, Repack, TakeChunks,
-};
-use splits::{Splits, Stretch};
+use holdfast_proto::meta::{ChunkRecord, Code, Move, MutateResponse, Repack, TakeChunks};
+use order::{is_widest, place, request};
+use splits::{Orderer, Stretch};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use survey::{Aims, Survey};
@@ -43,8 +39,6 @@ const LOOKS_PER_ROUND_MAX: usize = 65_536;
 const FAILURES_MAX: usize = 8;
 /// Room that a pass may take where clients have none left: it gives more back.
 const ROOM_BYTES_MIN: u64 = 32 << 20;
-/// Part of the volume's data that one pass puts in order at most: its old chunks are freed late, and packing would become urgent.
-const ORDERED_PART: u64 = 3;
 /// Part of a mark's interval after which this core notes another.
 const MARK_PART: u64 = 5;
 /// Part of the floor's interval after which all chunks are looked at again. Where clients overwrite faster than is packed, chunks wait for this part
@@ -99,8 +93,7 @@ pub(crate) struct Repacker {
     /// The next chunk id at moments: chunks below are that old.
     marks: Marks<ChunkId>,
     survey: Option<Survey>,
-    /// The look for split files that is under way, and the one that is to follow it.
-    splits: (Option<Splits>, Option<Splits>),
+    orderer: Orderer,
     pass: Option<Pass>,
     /// The table's time at the last survey, and the first chunk that was too young for it: an idle volume is left alone.
     surveyed: Option<(i64, ChunkId)>,
@@ -133,7 +126,7 @@ impl Repacker {
         let is_surveyed = |table: &Table| {
             table.live_count() == 0 || self.surveyed == Some((table.last_time_ns(), table.next_chunk()))
         };
-        let is_looking = self.survey.is_some() || !matches!(self.splits, (None, None));
+        let is_looking = self.survey.is_some() || !self.orderer.is_idle();
         let is_free = self.pass.is_none() && !is_looking && self.under_way.is_empty();
         is_free && self.written.is_empty() && self.proposed == Proposed::Nothing && view.table(is_surveyed)
     }
@@ -225,7 +218,8 @@ impl Repacker {
         let was_urgent = std::mem::replace(&mut self.urgent, aims.is_urgent(&whole));
         if self.urgent && !was_urgent {
             // The same chunks may be worth it now.
-            (self.next_survey_ms, self.surveyed, self.splits) = (now_ms, None, (None, None));
+            (self.next_survey_ms, self.surveyed) = (now_ms, None);
+            self.orderer.stop();
             // It wants all that is sparse, and in its own time.
             if let Some(pass) = &mut self.pass {
                 pass.from = None;
@@ -260,21 +254,16 @@ impl Repacker {
             tracing::debug!(volume = %view.volume(), chunks = chunks.len(), urgent = self.urgent, ?whole, "repacking begins");
             self.pass = Some(Pass { chunks, from: Some((InodeId(0), 0)), urgent: self.urgent, ..Pass::default() });
         } else if !self.urgent {
-            let room_bytes = room_bytes.min((whole.live_bytes / ORDERED_PART).max(ROOM_BYTES_MIN));
-            self.splits.1 = Some(Splits::new(young, unreadable, room_bytes));
+            self.orderer.plan(now_ms, young, whole.live_bytes, left_bytes);
         }
     }
 
     /// Goes on with the look for split files while there is nothing else to do; at its end a pass may begin.
     fn look_for_splits(&mut self, view: &impl View) {
-        if self.pass.is_some() || self.survey.is_some() {
+        if self.pass.is_some() || self.survey.is_some() || self.orderer.is_idle() {
             return;
         }
-        let Some(mut splits) = self.splits.0.take().or_else(|| self.splits.1.take()) else { return };
-        let Some(stretches) = splits.step(&view.table(Table::clone)) else {
-            self.splits.0 = Some(splits);
-            return;
-        };
+        let stretches = self.orderer.step(&view.table(Table::clone)).unwrap_or_default();
         let from = stretches.first().map(|first| (first.inode, first.bytes.start));
         self.pass = from.map(|from| Pass { stretches, from: Some(from), ..Pass::default() });
     }
@@ -299,6 +288,10 @@ impl Repacker {
                 pass.failures = FAILURES_MAX + 1;
                 break;
             };
+            if !pass.stretches.is_empty() && !is_widest(&stripe, batch.length_bytes, view) {
+                pass.failures = FAILURES_MAX + 1;
+                break;
+            }
             if pass.stretches.is_empty() && !batch.is_worth(&stripe.geometry) {
                 pass.stuck_bytes += batch.stored_bytes.saturating_sub(batch.needed_bytes);
                 continue;
@@ -324,12 +317,15 @@ impl Repacker {
         let table = view.table(Table::clone);
         for remnant in table.remnants(from) {
             let place = (remnant.inode, remnant.file_offset);
+            if pass.stretches.last().is_some_and(|last| (last.inode, last.bytes.end) <= place) {
+                break;
+            }
             self.looks += 1;
             if self.looks > LOOKS_PER_ROUND_MAX {
                 pass.from = Some(place);
                 return None;
             }
-            if !pass.wants(&remnant) || !table.is_settled(remnant.inode) {
+            if !pass.wants(&table, &remnant) || !table.is_settled(remnant.inode) {
                 continue;
             }
             let Some((record, geometry)) = table.readable(remnant.run.chunk) else { continue };
@@ -348,11 +344,14 @@ impl Repacker {
     fn end_pass(&mut self, view: &impl View) {
         let has_ended = |pass: &mut Pass| pass.from.is_none() || pass.failures > FAILURES_MAX;
         let Some(pass) = self.pass.take_if(has_ended) else { return };
-        let Pass { chunks, failures, stuck_bytes, repacked_count, .. } = pass;
+        let Pass { chunks, stretches, failures, stuck_bytes, repacked_count, .. } = pass;
         let (volume, chunks) = (view.volume(), chunks.len());
         tracing::info!(%volume, chunks, repacked_count, failures, "what was left of chunks was packed into new ones");
-        self.stuck_bytes = stuck_bytes;
         self.ready = None;
+        if !stretches.is_empty() {
+            return self.orderer.ended(view.now_ms(), std::mem::take(&mut self.unreadable), repacked_count == 0);
+        }
+        self.stuck_bytes = stuck_bytes;
         if repacked_count > 0 {
             self.pauses = None;
             return;
@@ -374,83 +373,8 @@ impl Repacker {
 }
 
 impl Pass {
-    fn wants(&self, remnant: &Remnant) -> bool {
-        self.chunks.binary_search(&remnant.run.chunk).is_ok() || splits::is_within(&self.stretches, remnant)
+    fn wants(&self, table: &Table, remnant: &Remnant) -> bool {
+        self.chunks.binary_search(&remnant.run.chunk).is_ok()
+            || (splits::is_within(&self.stretches, remnant) && splits::is_movable(table, remnant))
     }
-}
-
-/// Block group and stripe for a new chunk: on disks that have room for clients' data, or, where there are too few of them, on others as well.
-/// `None` if no group can take it.
-fn place(chunk: ChunkId, length_bytes: u32, view: &impl View) -> Option<(BlockGroup, Stripe)> {
-    let (mode, mut groups) = view.table(|table| {
-        let configuration = table.configuration()?;
-        let mode = CodeMode::new(configuration.data_shards.into(), configuration.parity_shards.into()).ok()?;
-        Some((mode, table.groups()))
-    })?;
-    groups.retain(|group| group.state == i32::from(GroupState::GroupOpen));
-    let stripe = [false, true].into_iter().find_map(|also_full| {
-        choose_stripe(mode, chunk, length_bytes, groups.len(), |group| usable(&groups[group], also_full, view))
-    })?;
-    Some((groups.swap_remove(stripe.group), stripe))
-}
-
-/// Slots of a block group whose disks serve, and stay.
-fn usable(group: &BlockGroup, also_full: bool, view: &impl View) -> Vec<u8> {
-    let is_usable = |(index, slot): &(u8, &GroupSlot)| {
-        let (key, member) = ((group.group.into(), *index), (NodeId(slot.node), DiskId(slot.disk)));
-        slot.disk != 0
-            && view.known(|known| {
-                known.health_in(view.volume(), key, member) == Health::Serving && (also_full || !known.is_full(member))
-            })
-    };
-    (0u8..).zip(&group.slots).filter(is_usable).map(|(index, _)| index).collect()
-}
-
-/// The order to make a batch's chunk, to the node of its first shard, and the chunk's record.
-fn request(
-    chunk: ChunkId,
-    batch: &Batch,
-    (group, stripe): (&BlockGroup, &Stripe),
-    urgent: bool,
-    view: &impl View,
-    secret: &ClusterSecret,
-) -> Option<(ChunkRecord, Question)> {
-    let volume = view.volume();
-    let record = ChunkRecord {
-        chunk: chunk.0,
-        // The id is used once: any number does.
-        nonce: view.stamp_ns().cast_unsigned() ^ chunk.0,
-        group: group.group,
-        epoch: group.epoch,
-        length_bytes: batch.length_bytes,
-        data_shards: stripe.geometry.data_shards().into(),
-        parity_shards: stripe.geometry.parity_shards().into(),
-        slots: stripe.slots.clone().into(),
-        shard_length_bytes: stripe.geometry.shard_length_bytes(),
-    };
-    let member = |(shard, slot): (u32, &u8)| {
-        let slot = group.slots.get(usize::from(*slot))?;
-        Some(ShardSource { shard, disk: slot.disk, node: slot.node })
-    };
-    let members: Vec<ShardSource> = (0..).zip(&stripe.slots).filter_map(member).collect();
-    let node = NodeId(members.first()?.node);
-    let parts = view.table(|table| {
-        let part = |part: &Part| {
-            let (record, shard) = (batch.chunks.get(&part.chunk)?, usize::from(part.shard));
-            let lost = LostShard {
-                header: Some(header(volume, record, shard)),
-                sources: sources(table, view, record, shard, None),
-                offset: part.offset,
-                length_bytes: part.length_bytes,
-            };
-            Some(RepackedPart { shard: Some(lost), cuts: part.cuts.clone() })
-        };
-        batch.parts.iter().filter_map(part).collect::<Vec<_>>()
-    });
-    let read = parts.iter().filter_map(|part| part.shard.as_ref()).flat_map(|lost| &lost.sources);
-    let nodes = nodes(read.chain(&members), view);
-    let mac = secret.prove(volume, Incarnation::FIRST, Claim::Repack(chunk, Nonce(record.nonce)));
-    let header = Some(header(volume, &record, 0));
-    let request = RepackRequest { header, members, parts, nodes, proof: Some(issued(volume, mac)), urgent };
-    Some((record, Question::Repack(node, request)))
 }

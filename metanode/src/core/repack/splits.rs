@@ -6,12 +6,18 @@ use holdfast_common::{ChunkId, InodeId};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// Extents from this length on are read about as fast as whole chunks.
-const LONG_BYTES: u32 = 64 << 10;
-/// Short extents in a row that are worth a new chunk. A file that is overwritten here and there has none such before its chunks are sparse.
+/// Longest extents that count as short. Overwriting makes a row of them only where it changes a fifth of a file, and so leaves sparse chunks.
+const SHORT_BYTES_MAX: u32 = 16 << 10;
+/// Short extents in a row that are worth a new chunk.
 const SHORT_COUNT_MIN: u64 = 64;
 /// Extents looked at in one step.
 const LOOKS_MAX: usize = 65_536;
+/// Part of the volume's data that one pass puts in order. It frees little, and leaves the old chunks sparse; with more, packing would become urgent.
+const ORDERED_PART: u64 = 3;
+/// The same of a small volume.
+const ORDERED_BYTES_MIN: u64 = 32 << 20;
+/// Pause after a pass that was in vain. A table may fall asleep meanwhile.
+const PAUSE_MS: u64 = 3_600_000;
 
 /// Bytes of a file that are all in short extents, without a hole.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,9 +33,64 @@ pub(super) fn is_within(stretches: &[Stretch], remnant: &Remnant) -> bool {
     stretches.get(next).is_some_and(|stretch| (stretch.inode, stretch.bytes.start) <= place)
 }
 
-/// Progress of the look.
+/// Whether an extent is short, and may be led elsewhere.
+pub(super) fn is_movable(table: &Table, Remnant { inode, run, .. }: &Remnant) -> bool {
+    // Bytes that several files share would be stored once for each.
+    let is_own = || table.fill(run.chunk).is_some_and(|fill| fill.needed_bytes <= fill.stored_bytes);
+    run.length_bytes <= SHORT_BYTES_MAX && is_own() && table.is_settled(*inode)
+}
+
+/// Looks for split files in one term.
 #[derive(Debug, Default)]
-pub(super) struct Splits {
+pub(super) struct Orderer {
+    under_way: Option<Look>,
+    /// It follows, since the table has changed.
+    next: Option<Look>,
+    /// Chunks of which a pass could not read something: they stay as they are.
+    unreadable: BTreeSet<ChunkId>,
+    /// No look is planned before: the last pass was in vain.
+    pauses_until_ms: u64,
+}
+
+impl Orderer {
+    pub(super) fn is_idle(&self) -> bool {
+        self.under_way.is_none() && self.next.is_none()
+    }
+
+    /// Plans a look at the chunks below `young`, if the disks have room for it: `left_bytes` they can take, and `live_bytes` the volume has.
+    pub(super) fn plan(&mut self, now_ms: u64, young: ChunkId, live_bytes: u64, left_bytes: u64) {
+        let room_bytes = (live_bytes / ORDERED_PART).max(ORDERED_BYTES_MIN);
+        if now_ms >= self.pauses_until_ms && room_bytes <= left_bytes / 2 {
+            self.next = Some(Look { young, unreadable: self.unreadable.clone(), room_bytes, ..Look::default() });
+        }
+    }
+
+    /// Gives up what was planned.
+    pub(super) fn stop(&mut self) {
+        (self.under_way, self.next) = (None, None);
+    }
+
+    /// Goes on. At the end of a look: the stretches, ascending.
+    pub(super) fn step(&mut self, table: &Table) -> Option<Vec<Stretch>> {
+        let mut look = self.under_way.take().or_else(|| self.next.take())?;
+        let found = look.step(table);
+        self.under_way = found.is_none().then_some(look);
+        found
+    }
+
+    /// A pass is over.
+    pub(super) fn ended(&mut self, now_ms: u64, unreadable: BTreeSet<ChunkId>, is_in_vain: bool) {
+        self.stop();
+        self.unreadable.extend(unreadable);
+        if is_in_vain {
+            self.pauses_until_ms = now_ms + PAUSE_MS;
+        }
+    }
+}
+
+/// Progress of a look.
+#[derive(Debug, Default)]
+struct Look {
     /// Chunks from this one on stay as they are.
     young: ChunkId,
     unreadable: BTreeSet<ChunkId>,
@@ -41,19 +102,16 @@ pub(super) struct Splits {
     found: Vec<Stretch>,
 }
 
-impl Splits {
-    pub(super) fn new(young: ChunkId, unreadable: BTreeSet<ChunkId>, room_bytes: u64) -> Self {
-        Self { young, unreadable, room_bytes, ..Self::default() }
-    }
-
+impl Look {
     /// Looks at the next extents. At the end: the stretches, ascending.
-    pub(super) fn step(&mut self, table: &Table) -> Option<Vec<Stretch>> {
+    fn step(&mut self, table: &Table) -> Option<Vec<Stretch>> {
         for (looks, remnant) in table.remnants(self.from).enumerate() {
             if looks == LOOKS_MAX {
                 self.from = (remnant.inode, remnant.file_offset);
                 return None;
             }
-            if self.may_move(table, &remnant) {
+            let chunk = remnant.run.chunk;
+            if chunk < self.young && !self.unreadable.contains(&chunk) && is_movable(table, &remnant) {
                 self.note(&remnant);
             }
             if self.open.as_ref().is_some_and(|(open, _)| open.bytes.end - open.bytes.start >= self.room_bytes) {
@@ -62,12 +120,6 @@ impl Splits {
         }
         self.close();
         Some(std::mem::take(&mut self.found))
-    }
-
-    fn may_move(&self, table: &Table, Remnant { run, .. }: &Remnant) -> bool {
-        // Bytes that several files share would be stored once for each.
-        let is_own = || table.fill(run.chunk).is_some_and(|fill| fill.needed_bytes <= fill.stored_bytes);
-        run.length_bytes < LONG_BYTES && run.chunk < self.young && !self.unreadable.contains(&run.chunk) && is_own()
     }
 
     fn note(&mut self, &Remnant { inode, file_offset, run }: &Remnant) {

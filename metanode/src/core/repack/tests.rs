@@ -3,8 +3,10 @@
 use super::*;
 use crate::core::testing::{Rig, VOLUME, commit_of, create};
 use crate::table::FEATURE_LEVEL;
-use holdfast_common::{FileOffset, Incarnation};
+use holdfast_common::proof::Claim;
+use holdfast_common::{FileOffset, Incarnation, Nonce};
 use holdfast_proto::control::{Endpoint, HeartbeatResponse};
+use holdfast_proto::data::RepackRequest;
 use holdfast_proto::meta::{CopyRange, Extent, RaiseFeatureLevel, ReserveChunks, SetAttr};
 
 const SECRET: ClusterSecret = ClusterSecret([3; 32]);
@@ -325,7 +327,7 @@ fn a_file_of_short_extents_is_put_in_order_and_then_there_is_peace() {
         assert!(world.orders.is_empty(), "they are young");
         world.run(900_000);
         let extents_count = world.rig.table.remnants(Default::default()).count();
-        assert!(extents_count <= mebibytes as usize / 2, "{extents_count} extents of {mebibytes} MiB");
+        assert!(extents_count <= mebibytes as usize * 4, "{extents_count} extents of {mebibytes} MiB");
         assert!(world.orders.len() <= mebibytes as usize / 2 && world.repacker.is_idle(&world.rig.view()));
     }
 }
@@ -333,7 +335,7 @@ fn a_file_of_short_extents_is_put_in_order_and_then_there_is_peace() {
 #[test]
 fn long_extents_stay_as_they_are_and_so_do_those_that_files_share() {
     let mut long = World::new();
-    long.interleave(8, 64 << 10);
+    long.interleave(8, 32 << 10);
     let mut shared = World::new();
     shared.interleave(2, 4096);
     let inode = shared.rig.mutate(shared.session, create(b"copy", false)).attr.unwrap().inode;
@@ -343,4 +345,20 @@ fn long_extents_stay_as_they_are_and_so_do_those_that_files_share() {
         world.run(600_000);
         assert!(world.orders.is_empty() && world.repacker.is_idle(&world.rig.view()));
     }
+}
+
+#[test]
+fn nothing_is_put_in_order_at_the_cost_of_room() {
+    let mut narrow = World::new();
+    let nodes = (101..=106).map(|node| Endpoint { node, alive: node != 103, ..Default::default() });
+    narrow.rig.known.learn(&HeartbeatResponse { nodes: nodes.collect(), ..Default::default() }, 0);
+    narrow.interleave(8, 4096);
+    narrow.run(600_000);
+    assert!(narrow.orders.is_empty() && narrow.repacker.is_idle(&narrow.rig.view()));
+    let is_planned = |left_bytes| {
+        let mut orderer = Orderer::default();
+        orderer.plan(0, ChunkId(9), 3 << 30, left_bytes);
+        !orderer.is_idle()
+    };
+    assert_eq!([1 << 30, 2 << 30].map(is_planned), [false, true]);
 }

@@ -83,7 +83,7 @@ impl Store {
     }
 
     /// Writes the floors anew if a scrub found a small file damaged, or a segment gone; then a checkpoint is due, too.
-    fn replace_damaged_files(&mut self) -> Result<bool, ShardError> {
+    fn replace_damaged_files(&self) -> Result<bool, ShardError> {
         if !self.shared.files_damaged.load(Ordering::Relaxed) {
             return Ok(false);
         }
@@ -270,7 +270,7 @@ impl Store {
         // Its place on the disk may fail again.
         let is_damaged = self.shared.state.read().index.segments[&number].damaged_bytes > 0;
         let old = self.shared.state.read().segments[&number].clone();
-        if is_damaged || self.spares.len() >= SPARE_SEGMENTS_MAX || self.shared.is_nameless(&old) {
+        if is_damaged || self.spares.len() >= SPARE_SEGMENTS_MAX || self.shared.is_unfit(&old) {
             return self.remove_segment(number);
         }
         old.drain_readers();
@@ -377,9 +377,11 @@ impl super::Shared {
         if self.sabotage != Sabotage::PunchUnderReaders {
             segments.values().for_each(|segment| segment.drain_readers());
         }
+        // A file without a name may not be opened again, and gives all its space back when it is closed.
+        let segments: BTreeMap<_, _> = segments.iter().filter(|(_, segment)| !self.is_nameless(segment)).collect();
         // The first block goes last: a record's header explains its bytes to a scan for as long as any of them is left.
         for first_block in [false, true] {
-            for Punch { at, .. } in punches {
+            for Punch { at, .. } in punches.iter().filter(|punch| segments.contains_key(&punch.at.segment)) {
                 let (offset, bytes) = match first_block {
                     true => (at.offset, BLOCK_BYTES),
                     false => (at.offset + BLOCK_BYTES, at.bytes - BLOCK_BYTES),

@@ -1,5 +1,6 @@
 //! Segments whose files somebody has removed while the store has them open. They can be read and written, and the next start would find
-//! nothing of them. So no batch begins in one, and their shards count as damaged: their tables have them rebuilt.
+//! nothing of them. So no batch begins in one, and their shards count as damaged: their tables have them rebuilt. No batch begins in a segment
+//! that was cut either: it may have lost its header. Reads find what else it has lost.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,8 +10,15 @@ use super::types::ShardError;
 use super::{Shared, Store};
 
 impl Shared {
+    /// Not so if the whole directory is gone, as when it is unmounted: a new segment would be made on another file system.
     pub(super) fn is_nameless(&self, segment: &Segment) -> bool {
         self.directory.is_missing(&file_name(segment.header.kind, segment.header.number))
+            && self.directory.identity().is_ok_and(|identity| identity == self.identity)
+    }
+
+    /// Whether a start might miss what is written there.
+    pub(super) fn is_unfit(&self, segment: &Segment) -> bool {
+        self.is_nameless(segment) || segment.file.length_bytes().is_ok_and(|bytes| bytes < segment.header.size_bytes)
     }
 
     /// Their numbers. Upkeep may be removing one of them itself: only the writer's thread can be sure.
@@ -24,7 +32,7 @@ impl Store {
     /// The next spare segment that a start would find.
     pub(super) fn take_spare(&mut self) -> Result<Option<Arc<Segment>>, ShardError> {
         while let Some(spare) = self.spares.pop_front() {
-            if !self.shared.is_nameless(&spare) {
+            if !self.shared.is_unfit(&spare) {
                 return Ok(Some(spare));
             }
             self.remove_segment(spare.header.number)?;
@@ -34,21 +42,24 @@ impl Store {
 
     /// To be called before a batch is planned.
     pub(super) fn check_open_segments(&mut self) {
-        if [&self.small, &self.bulk].into_iter().flatten().any(|open| self.shared.is_nameless(&open.segment)) {
-            self.leave_nameless_segments();
+        for kind in [SegmentKind::Small, SegmentKind::Bulk] {
+            if self.cursor(kind).is_some_and(|open| self.shared.is_unfit(&open.segment)) {
+                tracing::error!(
+                    disk = self.shared.disk.0,
+                    ?kind,
+                    "the open segment was cut or removed; the next is begun"
+                );
+                self.seal(kind);
+                self.leave_nameless_segments();
+            }
         }
     }
 
-    /// Seals them first, so that what is rebuilt goes elsewhere.
-    pub(super) fn leave_nameless_segments(&mut self) {
+    /// Has their shards rebuilt.
+    pub(super) fn leave_nameless_segments(&self) {
         let numbers = self.shared.nameless_segments();
         if numbers.is_empty() {
             return;
-        }
-        for kind in [SegmentKind::Small, SegmentKind::Bulk] {
-            if self.cursor(kind).is_some_and(|open| numbers.contains(&open.segment.header.number)) {
-                self.seal(kind);
-            }
         }
         let state = self.shared.state.read();
         for number in &numbers {

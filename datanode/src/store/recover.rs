@@ -137,6 +137,7 @@ impl Store {
         let dropped = volumes.0.iter().filter(|(_, state)| state.dropped).map(|(key, _)| *key);
         let dropping: VecDeque<_> = dropped.filter(|key| recovery.index.volumes.contains_key(key)).collect();
         let shared = Shared {
+            identity: directory.identity()?,
             damage: Damage::of(&*directory, disk, &recovery.index),
             book: shelves.join(space.file_system),
             space: Mutex::new(Look::new(clock(), space)),

@@ -48,6 +48,8 @@ pub(super) enum Failure {
 }
 
 pub(crate) struct Shared {
+    /// Device and inode of the directory at the start.
+    pub(super) identity: (u64, u64),
     pub(super) clock: Clock,
     pub(crate) directory: Arc<dyn Directory>,
     /// A directory elsewhere that is told of a failure too.

@@ -216,11 +216,15 @@ fn a_put_after_the_removal_of_the_open_segment_is_found_by_the_next_start() {
 }
 
 #[test]
-fn segments_that_were_cut_fail_no_disk() {
+fn segments_that_were_cut_fail_no_disk_and_take_no_rebuilt_shard() {
     let (disk, mut store) = fresh();
     (1..=60).for_each(|chunk| put_one(&mut store, chunk, SMALL));
     disk.root().list().unwrap().iter().filter(|name| name.ends_with(".seg")).for_each(|name| disk.damage(name, &[]));
     (1..=60).for_each(|chunk| assert_eq!(read(&store.reader(), chunk, 1, SMALL), Err(ShardError::Corrupt)));
+    (1..=60).for_each(|chunk| assert_eq!(commit_one(&mut store, rebuilt(chunk, SMALL)), Ok(Done::default())));
+    settle(&mut store);
+    let store = open(&disk.fork());
+    (1..=60).for_each(|chunk| assert_eq!(read(&store.reader(), chunk, 1, SMALL).unwrap(), payload(chunk, 1, SMALL)));
 }
 
 #[test]

@@ -34,10 +34,19 @@ fn export(cluster: &Cluster, volume: &str) -> String {
     file
 }
 
+fn disks_of(cluster: &Cluster) -> impl Iterator<Item = Disk> {
+    (0..7).flat_map(|index| Disk::read(&cluster.role_directory("datanode", index).join("disk")))
+}
+
 /// Chunks that the disks have, by their segment files.
 fn chunks_on_disks(cluster: &Cluster) -> BTreeSet<(u64, u64, u64)> {
-    let disks = (0..7).map(|index| Disk::read(&cluster.role_directory("datanode", index).join("disk")));
-    disks.flatten().flat_map(|disk| disk.live_chunks()).collect()
+    disks_of(cluster).flat_map(|disk| disk.live_chunks()).collect()
+}
+
+/// Ids of a file's chunks.
+fn chunks_of(path: &std::path::Path) -> Vec<u64> {
+    let info: Value = serde_json::from_str(&Run::holdfast().args(["info", "--json"]).arg(path).ok()).unwrap();
+    info[0]["chunks"].as_array().unwrap().iter().map(|chunk| chunk["id"].as_u64().unwrap()).collect()
 }
 
 /// Kills a role for good.
@@ -57,13 +66,16 @@ fn an_import_brings_back_all_but_the_files_that_were_freed_since_and_fsck_names_
     let long = "x".repeat(4000);
     (0..400).for_each(|link| std::os::unix::fs::symlink(&long, before.point().join(format!("link-{link}"))).unwrap());
     let (file, exported) = (export(&cluster, "v"), chunks_on_disks(&cluster));
+    let freed: Vec<u64> = ["3", "7"].iter().flat_map(|name| chunks_of(&before.point().join(name))).collect();
     Run::shell("rm 3 && echo other > 7 && mv 5 renamed && echo later > later").within(before.point()).ok();
     before.unmount();
     // The export names a disk that is no more.
     cluster.admin_ok(&["node", "drain", &number_of(&cluster, 0).to_string(), "--wait"]);
     lose(&cluster, "datanode", 0);
-    wait::for_state("two chunks are deleted", seconds(90), || {
-        exported.difference(&chunks_on_disks(&cluster)).count() == 2
+    // A disk that has left a slot keeps its shard for some minutes, and one shard gives no chunk back.
+    wait::for_state("their chunks are deleted", seconds(90), || {
+        let held: Vec<_> = disks_of(&cluster).flat_map(|disk| disk.live_chunks()).collect();
+        freed.iter().all(|id| held.iter().filter(|(.., chunk)| chunk == id).count() <= 1)
     });
 
     cluster.admin_ok(&["volume", "import-metadata", "v", &file, "--yes"]);

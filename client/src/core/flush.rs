@@ -62,6 +62,14 @@ impl Core {
         }
     }
 
+    /// Starts flushing the files of which nothing is on its way. The others give memory back anyway, and commit one generation after another: with one
+    /// for each write, they would never catch up.
+    pub(super) fn freeze_for_memory(&mut self) {
+        let is_still = |id: &InodeId| self.files.get(*id).is_some_and(|inode| !inode.is_flushing());
+        let still: Vec<InodeId> = self.dirty.iter().map(|(_, id)| *id).filter(is_still).collect();
+        still.into_iter().for_each(|id| self.freeze(id, Freeze::All));
+    }
+
     /// Closed files go along with the first that is due, so that many share a chunk and a commit.
     pub(super) fn freeze_old(&mut self) {
         let is_closed = |id: &InodeId| self.files.get(*id).is_some_and(|inode| inode.handles.is_empty());

@@ -361,6 +361,11 @@ impl Inode {
         over
     }
 
+    /// Whether something is on its way.
+    pub(crate) fn is_flushing(&self) -> bool {
+        !self.flushing.is_empty()
+    }
+
     /// Whether there is nothing dirty nor on its way.
     pub(crate) fn is_clean(&self) -> bool {
         self.dirty.is_empty() && self.flushing.is_empty()

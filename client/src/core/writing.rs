@@ -101,7 +101,7 @@ impl Core {
     /// Whether the write has all it needs; asks for the first thing it has not.
     fn admit(&mut self, op: OpId, write: &mut PendingWrite) -> Step {
         if !self.memory.fits(write.data.len()) {
-            self.freeze_everything();
+            self.freeze_for_memory();
             return Step::Waits;
         }
         if let Some(inode) = self.end_unknown(write.handle, write.at) {
@@ -347,7 +347,7 @@ impl Core {
             self.freeze(id, Freeze::FullChunks);
         }
         if self.memory.is_pressed() {
-            self.freeze_everything();
+            self.freeze_for_memory();
         }
         if matches!(at, WriteAt::Mapped(_)) {
             self.finish(op, Ok(Answer::Done));

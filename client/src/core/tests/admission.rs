@@ -48,6 +48,17 @@ fn a_writer_that_does_not_fit_beside_what_is_dirty_has_it_flushed() {
 }
 
 #[test]
+fn small_writes_behind_a_flush_share_a_chunk_although_memory_is_short() {
+    let mut bench = Bench::with(small_memory());
+    let handle = bench.open(5, BOTH);
+    bench.written(handle, 0, MIB + MIB / 2);
+    (0..20).for_each(|page| bench.written(handle, (8 << 20) + page * 8192, 4096));
+    assert_eq!(bench.puts.len(), 1);
+    bench.fsync(handle);
+    assert_eq!(bench.puts.len(), 2);
+}
+
+#[test]
 fn a_writer_that_gives_up_lets_the_next_one_in_at_once() {
     let mut bench = Bench::with(small_memory());
     let handle = bench.open(5, BOTH);

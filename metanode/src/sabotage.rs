@@ -52,6 +52,12 @@ pub enum Sabotage {
     OpenSlotsOrphaned,
     /// The next disk of a slot is its member after one pass, whatever it could not get.
     FilledUnfinished,
+    /// A member is taken away on the volume manager's word, without a probe (D10).
+    VacatedUnprobed,
+    /// A disk gets a slot although the group has changed since the disk was chosen (D9).
+    StaleChoicesTaken,
+    /// A disk is chosen without regard to the former members of other slots, which may come back (D9).
+    FormersUncounted,
     /// Deletions of orphans do not say when these were looked up.
     LookUpsUndated,
     /// Shards that a member lacks, or has damaged, are left so (R15).
@@ -94,7 +100,7 @@ pub enum Sabotage {
 
 impl Sabotage {
     /// Every rule that can be broken.
-    pub const ALL: [Self; 42] = [
+    pub const ALL: [Self; 45] = [
         Self::ReadsWithoutBarrier,
         Self::RepliesForgotten,
         Self::TimeGoesBack,
@@ -118,6 +124,9 @@ impl Sabotage {
         Self::VacatedSlotsTaken,
         Self::OpenSlotsOrphaned,
         Self::FilledUnfinished,
+        Self::VacatedUnprobed,
+        Self::StaleChoicesTaken,
+        Self::FormersUncounted,
         Self::LookUpsUndated,
         Self::LostShardsLeft,
         Self::RepackedUnseen,

@@ -231,6 +231,12 @@ impl SteppedMetanode {
         self.seats.get(&volume).into_iter().flat_map(|seat| seat.attendance.shunned.iter().copied())
     }
 
+    /// Whether the leader of a table is putting badly split files in order.
+    #[must_use]
+    pub fn is_ordering(&self, volume: VolumeId) -> bool {
+        self.seats.get(&volume).is_some_and(|seat| seat.repacker.is_ordering())
+    }
+
     fn look(&mut self, now: Now) {
         let now_ms = now.now_ms();
         for volume in self.seats.keys().copied().collect::<Vec<_>>() {

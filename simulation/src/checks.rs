@@ -8,7 +8,7 @@ use holdfast_datanode::{ChunkKey, ShardKey, VolumeKey};
 use holdfast_metanode::Table;
 
 use crate::coverage::Coverage;
-use crate::machines::{METANODES, NEWCOMER};
+use crate::machines::{CODE, METANODES, NEWCOMER};
 use crate::world::World;
 
 /// Whether every replica has applied all that anybody has, and there are as many as there should be.
@@ -38,11 +38,14 @@ fn newcomers_slots(table: &Table) -> (u64, u64) {
     slots.fold((0, 0), |(own, all), slot| (own + u64::from(slot.node == NEWCOMER.0), all + 1))
 }
 
-/// Whether a datanode that joined has its part of the slots, rounded down. Nothing is balanced beside a drain that was left unfinished.
+/// Whether a datanode that joined has its part of the slots, rounded down. Nothing is balanced beside a drain that was left unfinished. Two on one
+/// host have one slot of each group between them, at most.
 pub(crate) fn newcomer_has_its_part(world: &World) -> bool {
     let truth = world.truth.lock();
     let (own, all) = newcomers_slots(truth.log.table());
-    !truth.demands.joins || truth.demands.drains || own >= all / world.datanodes().count() as u64
+    let parts_count =
+        if truth.demands.twins { 2 * u64::from(CODE.0 + CODE.1) } else { world.datanodes().count() as u64 };
+    !truth.demands.joins || truth.demands.drains || own >= all / parts_count
 }
 
 /// A machine whose disk failed for good, and that does not come back.
@@ -181,7 +184,8 @@ pub(crate) fn coverage(world: &World) -> Coverage {
     (coverage.vacated_slots, coverage.filled_slots) = (chunks.vacated, chunks.filled);
     coverage.newcomers_slots = newcomers_slots(truth.log.table()).0;
     coverage.swapped_disks = u64::from(coverage.newcomers_slots > 0 && coverage.lost_disks > 0);
-    coverage.repacked_chunks = chunks.repacked;
+    coverage.twins_slots = truth.slots.filled_on_twins;
+    (coverage.repacked_chunks, coverage.ordered_chunks) = (chunks.repacked, chunks.ordered);
     coverage.drained_disks = truth.drained;
     (coverage.moves, coverage.volmgr_changes) = (truth.moves, truth.volmgr_changes);
     coverage.grown_tables = u64::from(truth.demands.grows);

@@ -18,7 +18,7 @@ use crate::disk::{FIRST_LOG, format_log};
 use crate::door::Door;
 use crate::machine::{Machine, Superblock};
 use crate::machines::{
-    CLIENTS, CODE, DATANODES, METANODES, NEWCOMER, SPARE, STRANGER, VOLMGR, VOLMGRS, client_node, client_of,
+    CLIENTS, CODE, DATANODES, METANODES, NEWCOMER, SPARE, STRANGER, TWIN, VOLMGR, VOLMGRS, client_node, client_of,
 };
 use crate::metanode::{MetanodeIdentity, MetanodeRole};
 use crate::packet::{Request, address_of};
@@ -112,6 +112,9 @@ fn set_up(disks: &BTreeMap<NodeId, SimulatedDisk>, random: &mut Random, demands:
         assert_eq!(response.node, NEWCOMER.0, "nodes are numbered as they register");
         disk_ids.extend(response.disks.first().map(|disk| (NEWCOMER, DiskId(*disk))));
         manager.remove(NEWCOMER);
+    }
+    if demands.twins {
+        manager.set_host(TWIN, address_of(NEWCOMER).ip().to_string());
     }
     Registered {
         secret,

@@ -124,6 +124,8 @@ coverage! {
     rewritten_chunks,
     /// Chunks made of what was left of others.
     repacked_chunks,
+    /// Those of them that put a badly split file in order.
+    ordered_chunks,
     /// Commits that named a freed chunk again, and were refused.
     burnt_commits,
     /// Times that chunks were forgotten although a silent member had not confirmed.
@@ -140,6 +142,8 @@ coverage! {
     drained_disks,
     /// Slots that datanodes have got which joined late.
     newcomers_slots,
+    /// Slots filled on a host that has two datanodes.
+    twins_slots,
     /// Disks that were lost for good, while a new one came.
     swapped_disks,
     /// Shards rebuilt from others.

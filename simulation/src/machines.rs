@@ -13,6 +13,8 @@ pub(crate) const SPARE: NodeId = NodeId(11);
 pub(crate) const DATANODES: [NodeId; 4] = [NodeId(5), NodeId(6), NodeId(7), NodeId(8)];
 /// One more, which joins late in some of the runs that have [`SPARE`].
 pub(crate) const NEWCOMER: NodeId = NodeId(12);
+/// The datanode on whose host the newcomer is, in some runs.
+pub(crate) const TWIN: NodeId = DATANODES[0];
 pub(crate) const CLIENTS: usize = 2;
 /// Machine that sends datanodes what no client and no table does.
 pub(crate) const STRANGER: NodeId = NodeId(900);

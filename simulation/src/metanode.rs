@@ -9,6 +9,7 @@ use holdfast_common::{LogIndex, NodeId, RaftGroupId, Random};
 use holdfast_consensus::{GroupStatus, Role as RaftRole};
 use holdfast_metanode::{Event, HealAnswer, HealQuestion, Now, Output, SteppedMetanode, frees};
 use holdfast_proto::control::{HeartbeatRequest, RegisterRequest, Role as NodeRole};
+use holdfast_proto::data::{DiskReport, Status};
 use holdfast_proto::meta::Code;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_storage::SimulatedDisk;
@@ -44,6 +45,7 @@ enum Asked {
     Floor(u64),
     List(u64),
     Heal(u64),
+    Probe { ticket: u64, node: NodeId },
     Snapshot { to: NodeId, group: RaftGroupId },
 }
 
@@ -83,6 +85,8 @@ pub(crate) struct MetanodeRole {
     freeing: BTreeSet<u64>,
     /// Inodes that sessions release by keep-alives that are not answered yet, by call.
     releases: BTreeMap<u64, (u64, Vec<u64>)>,
+    /// Datanodes whose probe found no disk in service, until the truth is told.
+    failed_probes: Vec<NodeId>,
     /// Snapshots that came whole and are not answered yet.
     snapshots: BTreeMap<(NodeId, RaftGroupId), u64>,
     wishes: Vec<Wish>,
@@ -128,6 +132,7 @@ impl MetanodeRole {
             arrived: Vec::new(),
             freeing: BTreeSet::new(),
             releases: BTreeMap::new(),
+            failed_probes: Vec::new(),
             snapshots: BTreeMap::new(),
             wishes: vec![Wish::Arm { timer: Timer::Tick, after: TICK }],
         };
@@ -232,6 +237,13 @@ impl MetanodeRole {
                 let answer = answer.ok().and_then(healed);
                 self.node.handle(now, Event::Healed { ticket, answer });
             }
+            Asked::Probe { ticket, node } => {
+                let serves = |disk: &DiskReport| disk.status() == Status::Ok;
+                if !matches!(&answer, Ok(Response::Probed(response)) if response.disks.iter().any(serves)) {
+                    self.failed_probes.push(node);
+                }
+                self.node.handle(now, Event::Healed { ticket, answer: answer.ok().and_then(healed) });
+            }
             Asked::Snapshot { to, group } => {
                 let ok = answer.is_ok_and(|response| matches!(response, Response::SnapshotTaken(true)));
                 self.node.handle(now, Event::SnapshotReported { to, group, ok });
@@ -288,17 +300,7 @@ impl MetanodeRole {
             Output::List { ticket, node, request } => {
                 self.ask(Asked::List(ticket), node, Request::List(request), DELETE_TIMEOUT);
             }
-            Output::Heal { ticket, question } => {
-                let (to, request, timeout) = match question {
-                    HealQuestion::Probe(node) => (node, Request::Probe, DELETE_TIMEOUT),
-                    HealQuestion::Replace(request) => {
-                        (self.identity.door.node(), Request::ReplaceMember(request), GROUPS_TIMEOUT)
-                    }
-                    HealQuestion::Rebuild(node, request) => (node, Request::Rebuild(request), REBUILD_TIMEOUT),
-                    HealQuestion::Repack(node, request) => (node, Request::Repack(request), REBUILD_TIMEOUT),
-                };
-                self.ask(Asked::Heal(ticket), to, request, timeout);
-            }
+            Output::Heal { ticket, question } => self.heal(ticket, question, truth),
             Output::Report(request) => self.report(request),
             Output::Applied { volume, index, command } if volume == self.identity.volume => {
                 truth.applied(self.identity.node, index, &command);
@@ -310,6 +312,26 @@ impl MetanodeRole {
                 if truth.registered_starts.get(&self.identity.node) > Some(&self.identity.generation)
                     && reason.to_string().contains("is out of range") => {}
             Output::Broken { reason, .. } => panic!("{}: a replica is broken: {reason}", self.identity.node),
+        }
+    }
+
+    fn heal(&mut self, ticket: u64, question: HealQuestion, truth: &mut Truth) {
+        let (asked, volume) = (Asked::Heal(ticket), self.identity.volume);
+        match question {
+            HealQuestion::Probe(node) => self.ask(Asked::Probe { ticket, node }, node, Request::Probe, DELETE_TIMEOUT),
+            HealQuestion::Replace(request) => {
+                if request.volume == volume.0 {
+                    truth.slots.asks(truth.now, &request);
+                }
+                self.ask(asked, self.identity.door.node(), Request::ReplaceMember(request), GROUPS_TIMEOUT);
+            }
+            HealQuestion::Rebuild(node, request) => self.ask(asked, node, Request::Rebuild(request), REBUILD_TIMEOUT),
+            HealQuestion::Repack(node, request) => {
+                if self.node.is_ordering(volume) {
+                    truth.chunks.ordering.extend(request.header.as_ref().map(|header| header.chunk));
+                }
+                self.ask(asked, node, Request::Repack(request), REBUILD_TIMEOUT);
+            }
         }
     }
 
@@ -400,6 +422,8 @@ impl Role for MetanodeRole {
         for (call, sign) in std::mem::take(&mut self.arrived) {
             self.sessions.insert(call, Sign { came: truth.now, ..sign });
         }
+        let true_now = truth.now;
+        self.failed_probes.drain(..).for_each(|node| truth.slots.probe_failed(true_now, node));
         if std::mem::take(&mut self.looks) {
             self.node.handle(now, Event::Look);
             self.wishes.push(Wish::Arm { timer: Timer::Look, after: LOOK });
@@ -420,7 +444,7 @@ impl Role for MetanodeRole {
             Err(failed) => return vec![Wish::Die(failed.to_string())],
         }
         self.check_refused(&outputs, &mut truth);
-        let (shunned, true_now) = (self.node.shunned(self.identity.volume).filter(|_| self.leads()), truth.now);
+        let shunned = self.node.shunned(self.identity.volume).filter(|_| self.leads());
         shunned.for_each(|session| truth.leases.shun(session.0, true_now));
         outputs.into_iter().for_each(|output| self.put_out(output, &mut truth));
         if self.node.is_failed() {

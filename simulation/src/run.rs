@@ -35,6 +35,8 @@ const FORGET_NS_MAX: u64 = 600 * SECOND;
 
 /// Percent of the runs that may have a newcomer in which one joins.
 const JOINS_PERCENT: u64 = 70;
+/// Percent of newcomers that share a host.
+const TWINS_PERCENT: u64 = 50;
 
 /// Options of a run.
 #[derive(Clone, Copy, Debug, Default)]
@@ -79,6 +81,7 @@ fn live(seed: u64, options: Options) -> Report {
     demands.moves &= !plan.long && !matches!(plan.mishap, Some(Mishap::OlderCopy));
     demands.grows = plan.is_lone && seed.is_multiple_of(2);
     demands.joins = demands.moves && !lacks_room && Random::new(seed ^ 0x10_19).chance(JOINS_PERCENT);
+    demands.twins = demands.joins && Random::new(seed ^ 0x7_1115).chance(TWINS_PERCENT);
     let mut world = World::new(seed, Truth::new(CLIENTS, demands), (plan, FATE), Trace::new(options.shown));
     world.trace.note(0, || format!("{:?}", world.plan));
     world.truth.lock().shards.rotting = world.plan.rotting();

@@ -12,6 +12,7 @@ mod opens;
 mod room;
 pub(crate) mod shards;
 mod sharing;
+mod slots;
 pub(crate) mod takeovers;
 pub(crate) mod volumes;
 
@@ -77,6 +78,7 @@ pub(crate) struct Truth {
     pub(crate) demands: Demands,
     pub(crate) volumes: Volumes,
     pub(crate) shards: Shards,
+    pub(crate) slots: slots::Slots,
     /// Writes that were refused for want of quota.
     pub(crate) over_quota: u64,
     pub(crate) room: Room,
@@ -142,6 +144,7 @@ impl Truth {
             demands,
             volumes: Volumes::default(),
             shards: Shards::default(),
+            slots: slots::Slots::default(),
             over_quota: 0,
             room: Room::default(),
             reaped: 0,
@@ -299,6 +302,10 @@ impl Truth {
         }
         let followed = self.chunks.follow(self.now, op, answer, self.log.table());
         followed.unwrap_or_else(|wrong| panic!("entry {index}: {wrong}"));
+        if answer.code() == Code::Ok {
+            let followed = self.slots.follow(self.now, op, self.log.table(), self.demands.twins);
+            followed.unwrap_or_else(|wrong| panic!("entry {index}: {wrong}"));
+        }
         if matches!(op, Op::VacateSlot(_)) {
             self.room.follow(&self.log.table().groups());
         }

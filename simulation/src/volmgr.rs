@@ -194,6 +194,11 @@ impl Setup {
         self.call(label(node, is_leaving));
     }
 
+    /// Says on which host a node is.
+    pub(crate) fn set_host(&mut self, node: NodeId, host: String) {
+        self.call(VolmgrRequest::LabelNode(LabelNodeRequest { node: node.0, host: Some(host), ..Default::default() }));
+    }
+
     /// Takes a datanode out again, once it counts as silent. It has its ids, and joins with its next start.
     pub(crate) fn remove(&mut self, node: NodeId) {
         let mut turns = 0..SILENT_TURNS;

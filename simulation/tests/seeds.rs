@@ -59,3 +59,9 @@ fn one_seed_gives_one_trace() {
 fn a_volume_that_cannot_heal_holds_up_no_balance_of_others() {
     held(713_481);
 }
+
+/// In this seed a slot is to move to a host on which another slot of its group is rebuilt meanwhile.
+#[test]
+fn a_move_that_has_become_impossible_holds_up_no_balance() {
+    held(2089);
+}

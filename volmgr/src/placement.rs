@@ -12,7 +12,7 @@ mod domain;
 mod replacement;
 
 pub(crate) use balance::{Move, Seat, moves_left, next_move};
-pub(crate) use check::check;
+pub(crate) use check::{check, check_member};
 pub(crate) use copysets::CopySets;
 use domain::DomainKey;
 pub(crate) use domain::{Apart, Place, Spread, widest};

@@ -18,6 +18,8 @@ pub struct Patience {
     pub pause_ms_max: u64,
     /// Most freed chunks that are deleted together. One entry of the log must hold their ids.
     pub batch_chunks_max: usize,
+    /// Short extents in a row from which on a file is put in order.
+    pub split_extents_min: u64,
 }
 
 impl Patience {
@@ -27,6 +29,7 @@ impl Patience {
         mark_interval_ms: 10_000,
         pause_ms_max: 60_000,
         batch_chunks_max: 1024,
+        split_extents_min: 64,
     };
 
     /// Time by which the floor stays behind the ids that are given out: a request ends within one deadline, and the ids

@@ -118,7 +118,12 @@ pub(crate) struct Repacker {
 
 impl Repacker {
     pub(crate) fn new(patience: Patience, sabotage: Sabotage) -> Self {
-        Self { patience, sabotage, ..Self::default() }
+        Self { orderer: Orderer::new(patience.split_extents_min), patience, sabotage, ..Self::default() }
+    }
+
+    /// Whether the pass that is under way puts files in order.
+    pub(crate) fn is_ordering(&self) -> bool {
+        self.pass.as_ref().is_some_and(|pass| !pass.stretches.is_empty())
     }
 
     /// Whether all chunks there are were old enough for the last survey, and nothing came of it.

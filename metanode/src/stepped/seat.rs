@@ -142,7 +142,7 @@ pub(super) struct Seat {
     collects: Shift,
     healer: Healer,
     heals: Shift,
-    repacker: Repacker,
+    pub(super) repacker: Repacker,
     repacks: Shift,
 }
 

@@ -60,6 +60,8 @@ pub(crate) struct Wound {
     pub(crate) cause: Cause,
     /// Slots of its block group without a member, or with one that is lost.
     pub(crate) of_group: usize,
+    /// Slots of its block group whose shards cannot be read now, for whatever reason.
+    pub(crate) unserved: usize,
 }
 
 /// Redundancy that a table's block groups want.
@@ -180,7 +182,7 @@ impl Table {
         Ok(MutateResponse::default())
     }
 
-    /// Slots that are to get another member, the most urgent first: those of the groups that lost the most.
+    /// Slots that are to get another member, the most urgent first: those of the groups with the least redundancy left.
     #[must_use]
     pub(crate) fn wounds(&self, health: impl Fn(SlotKey, Member) -> Health) -> Vec<Wound> {
         let mut wounds = Vec::new();
@@ -192,13 +194,14 @@ impl Table {
                 })
             };
             let of_group = causes().filter(|(.., cause)| matches!(cause, Some(Cause::Lost | Cause::Moving))).count();
+            let unserved = unserved_count(group, |index, member| health((*id, index), member));
             let wound = |(index, state, cause): (u8, &Slot, Option<Cause>)| {
                 let (epoch, changed) = (group.epoch, group.changed);
-                Some(Wound { slot: (*id, index), epoch, changed, state: *state, cause: cause?, of_group })
+                Some(Wound { slot: (*id, index), epoch, changed, state: *state, cause: cause?, of_group, unserved })
             };
             wounds.extend(causes().filter_map(wound));
         }
-        wounds.sort_by_key(|wound| (wound.cause, std::cmp::Reverse(wound.of_group)));
+        wounds.sort_by_key(|wound| (wound.cause, std::cmp::Reverse((wound.unserved, wound.of_group))));
         wounds
     }
 
@@ -209,16 +212,16 @@ impl Table {
         let data_shards = self.configuration.as_ref().map_or(1, |c| u64::from(c.data_shards.max(1)));
         let mut lacks = Lacks::default();
         for (id, group) in self.groups.iter() {
-            let (mut unserved, mut unreadable) = (0, 0);
+            let mut unreadable = 0;
             for (index, slot) in (0u8..).zip(group.slots.iter()) {
                 let health = |member| health((*id, index), member);
                 let serves = |member| health(member).serves();
-                unserved += usize::from(!slot.holder().is_some_and(serves));
                 unreadable += usize::from(!slot.disks().any(serves));
                 let is_open = u64::from(cause(slot, health) == Some(Cause::Lost));
                 lacks.open_slots += is_open;
                 lacks.open_bytes += is_open * (group.used_bytes / data_shards);
             }
+            let unserved = unserved_count(group, |index, member| health((*id, index), member));
             lacks.bare_groups += u64::from(unserved >= parity_shards.max(1));
             lacks.unreadable_groups += u64::from(unreadable > parity_shards);
         }
@@ -372,6 +375,12 @@ impl Table {
         let slot = chunk.slots.get(shard).and_then(|slot| group?.slots.get(usize::from(*slot)));
         slot.into_iter().flat_map(Slot::disks)
     }
+}
+
+/// Slots of a group of which no disk serves that has all their shards.
+fn unserved_count(group: &Group, health: impl Fn(u8, Member) -> Health) -> usize {
+    let is_served = |(index, slot): &(u8, &Slot)| slot.holder().is_some_and(|member| health(*index, member).serves());
+    (0u8..).zip(group.slots.iter()).filter(|slot| !is_served(slot)).count()
 }
 
 fn cause(slot: &Slot, health: impl Fn(Member) -> Health) -> Option<Cause> {

@@ -21,6 +21,8 @@ pub(crate) const PATIENCE: Patience = Patience {
     pause_ms_max: 2_500,
     // The shortest segments take entries of 2 KiB.
     batch_chunks_max: 200,
+    // Files are small.
+    split_extents_min: 2,
 };
 /// Chunks freed by one entry, at most.
 const FREED_MAX: usize = 1 << 20;
@@ -52,6 +54,10 @@ pub(crate) struct Chunks {
     pub(crate) settled: u64,
     /// Chunks made of what was left of others.
     pub(crate) repacked: u64,
+    /// Those of them that put a badly split file in order.
+    pub(crate) ordered: u64,
+    /// Chunks that a leader has ordered for that.
+    pub(crate) ordering: BTreeSet<u64>,
     /// Ranges that came to share the chunks of others.
     pub(crate) copied: u64,
     /// Slots of block groups that lost their member, and that got another.
@@ -93,6 +99,8 @@ impl Chunks {
             Op::Repack(repack) => {
                 check_parity(repack.chunk.as_slice(), CODE.1)?;
                 self.repacked += u64::from(answer.covered_bytes > 0);
+                let orders = repack.chunk.as_ref().is_some_and(|chunk| self.ordering.remove(&chunk.chunk));
+                self.ordered += u64::from(orders && answer.covered_bytes > 0);
             }
             _ => {}
         }

@@ -30,6 +30,8 @@ pub(crate) struct Demands {
     pub(crate) grows: bool,
     /// A fifth datanode joins.
     pub(crate) joins: bool,
+    /// It is on the host of another one.
+    pub(crate) twins: bool,
     /// There are three volume managers, of which one or all keep the state.
     pub(crate) volmgrs: bool,
 }
@@ -47,6 +49,7 @@ impl Demands {
             moves: false,
             grows: false,
             joins: false,
+            twins: false,
             volmgrs: false,
         }
         .with_grace(random)

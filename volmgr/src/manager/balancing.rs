@@ -7,7 +7,7 @@ use holdfast_common::{DiskId, VolumeId};
 use holdfast_proto::control::{SlotMove, Task, VolumeState};
 
 use super::{Manager, Now, Sabotage, SlotKey, View};
-use crate::placement::{Apart, Move, Spread, moves_left, next_move};
+use crate::placement::{Move, Spread, moves_left, next_move};
 use crate::state::{ClusterState, VolumeInfo};
 
 /// Moves of a volume at a time, and of all volumes.
@@ -74,8 +74,6 @@ impl Manager {
         let former = moves.clone();
         let view = View::new(self, state, now.ms());
         let (seats, places) = (view.seats().unwrap_or_default(), view.places());
-        let find = |disk: DiskId| seats.iter().find(|seat| seat.candidate.disk == disk);
-        let takes_data = |disk: DiskId| find(disk).is_some_and(|seat| seat.candidate.free_bytes > 0);
         let mut total = 0;
         let begun = Progress { begun_ms: now.ms(), moved_count: 0, left_count: 0, left_bytes: 0 };
         let mut progress = Progress { left_count: 0, left_bytes: 0, ..self.moves.progress.unwrap_or(begun) };
@@ -95,9 +93,8 @@ impl Manager {
             let disk_in =
                 |step: &Move| Some(volume.groups.get(&step.group)?.members.get(usize::try_from(step.slot).ok()?)?.disk);
             progress.moved_count += of_volume.iter().filter(|step| disk_in(step) != Some(step.from)).count() as u64;
-            of_volume
-                .retain(|step| disk_in(step) == Some(step.from) && find(step.from).is_some() && takes_data(step.to));
-            let spread = Spread { places, apart: Apart::of(volume.failure_domain) };
+            let spread = Spread { places, apart: self.apart(volume.failure_domain) };
+            of_volume.retain(|step| step.is_open(&volume.groups, &seats, &spread));
             while of_volume.len() < MOVES_OF_VOLUME_MAX && total + of_volume.len() < MOVES_MAX {
                 let Some(step) = next_move(&volume.groups, &seats, &spread, &of_volume) else { break };
                 of_volume.push(step);

@@ -9,7 +9,7 @@ use holdfast_proto::control::{
 };
 
 use super::{Denial, Manager, Now, SlotKey, View};
-use crate::placement::{Apart, OpenSlot, Readiness, Spread, Unfilled, replace_member};
+use crate::placement::{OpenSlot, Readiness, Spread, Unfilled, check_member, replace_member};
 use crate::state::{ClusterState, GroupInfo, Member, Refusal};
 
 /// Time after which a slot that no disk could take is not spoken of any more: its table asks at least once a minute.
@@ -53,7 +53,7 @@ impl Manager {
         let slot @ (volume, group, _) = slot_of(request);
         let info = state.volume_of(volume, Incarnation(request.incarnation))?;
         let known = info.groups.get(&group).ok_or(Refusal::NoSuchGroup(group))?;
-        let member = self.replacement(now, state, (known, info.failure_domain), request).map_err(|unfilled| {
+        let member = self.replacement(now, state, (known, info.failure_domain), request)?.map_err(|unfilled| {
             self.unfilled.insert(slot, (unfilled, now.ms()));
             Denial::busy(unfilled.to_string())
         })?;
@@ -63,13 +63,14 @@ impl Manager {
         Ok(ReplaceMemberResponse { member: Some(GroupMember { disk: member.disk.0, node: member.node.0 }) })
     }
 
+    /// The outer error is a mistake of the placement.
     fn replacement(
         &self,
         now: Now,
         state: &ClusterState,
         (known, domain): (&GroupInfo, FailureDomain),
         request: &ReplaceMemberRequest,
-    ) -> Result<Member, Unfilled> {
+    ) -> Result<Result<Member, Unfilled>, Denial> {
         let view = View::new(self, state, now.ms());
         let member = |m: &GroupMember| Member { disk: DiskId(m.disk), node: NodeId(m.node) };
         let present: Vec<Member> = request.present.iter().map(member).collect();
@@ -81,7 +82,7 @@ impl Manager {
         let to_come = self.choices.count_by_disk();
         candidates.iter_mut().for_each(|c| c.groups_count += to_come.get(&c.disk).copied().unwrap_or(0));
         let places = view.places();
-        let spread = Spread { places, apart: Apart::of(domain) };
+        let spread = Spread { places, apart: self.apart(domain) };
         let open = OpenSlot {
             placed: &known.members,
             chosen,
@@ -90,14 +91,17 @@ impl Manager {
             avoid: &avoid,
             spread: &spread,
         };
-        replace_member(&candidates, &open).or_else(|unfilled| {
+        let found = replace_member(&candidates, &open).or_else(|unfilled| {
             if request.serves {
                 return Err(unfilled);
             }
             // What was lost is worth more than a drain.
             candidates.iter_mut().for_each(|candidate| candidate.readiness = Readiness::Ready);
             replace_member(&candidates, &open)
-        })
+        });
+        let broken = |violation| Denial::internal(format!("block group {} would be wrong: {violation}", request.group));
+        found.map_or(Ok(()), |member| check_member(&open, member)).map_err(broken)?;
+        Ok(found)
     }
 
     /// Takes note of the disk that a slot has got.

@@ -1,6 +1,9 @@
 //! One rule of the volume manager broken at a time, so that a simulation can show that it would find the mistake.
 
+use holdfast_proto::control::FailureDomain;
+
 use super::{Manager, VolmgrRequest};
+use crate::placement::Apart;
 use crate::state::{ClusterState, HealingSettings};
 
 /// Rule that a volume manager breaks. Only the simulation sets another than none.
@@ -27,6 +30,8 @@ pub enum Sabotage {
     GraceSkipped,
     /// Disks are lost for silence, however many datanodes are silent (D10).
     BrakeReleased,
+    /// A slot gets any disk that is no member yet, whatever its failure domain (D9).
+    DomainsIgnored,
     /// Replicas that are to go are dropped before the new ones vote (decision 22).
     FormerDroppedAtOnce,
     /// A metanode that lost its log gets its replicas again under the ids that they had (R23).
@@ -37,7 +42,7 @@ pub enum Sabotage {
 
 impl Sabotage {
     /// Every rule that can be broken.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::HearOlderGeneration,
         Self::ActivateUnready,
         Self::ActivateBelowLevel,
@@ -47,6 +52,7 @@ impl Sabotage {
         Self::NothingBalanced,
         Self::GraceSkipped,
         Self::BrakeReleased,
+        Self::DomainsIgnored,
         Self::FormerDroppedAtOnce,
         Self::LostReplicasUsedAgain,
         Self::HeartbeatUnread,
@@ -58,6 +64,11 @@ impl Manager {
     pub(super) fn settings_of_losses(&self, state: &ClusterState) -> HealingSettings {
         let grace_ms = if self.sabotage == Sabotage::GraceSkipped { Some(0) } else { state.healing().grace_ms };
         HealingSettings { grace_ms, ..*state.healing() }
+    }
+
+    /// How far apart a slot's next member is kept from the others.
+    pub(super) fn apart(&self, domain: FailureDomain) -> Apart {
+        if self.sabotage == Sabotage::DomainsIgnored { Apart::Disks } else { Apart::of(domain) }
     }
 
     /// Whether a metanode that lost its log goes on under its old ids.

@@ -22,6 +22,21 @@ pub(crate) struct Move {
     pub(crate) to: DiskId,
 }
 
+impl Move {
+    /// Whether it is still to be done, and can be. Another slot of its group may have got that disk since, or one of the same failure domain: the
+    /// move would never end, and keep others waiting.
+    pub(crate) fn is_open(&self, groups: &BTreeMap<GroupId, GroupInfo>, seats: &[Seat], spread: &Spread<'_>) -> bool {
+        let find = |disk: DiskId| seats.iter().find(|seat| seat.candidate.disk == disk);
+        let (Some(group), Ok(slot), Some(_), Some(to)) =
+            (groups.get(&self.group), usize::try_from(self.slot), find(self.from), find(self.to))
+        else {
+            return false;
+        };
+        group.members.get(slot).is_some_and(|member| member.disk == self.from)
+            && may_move(group, slot, &to.candidate, spread)
+    }
+}
+
 /// A disk that takes data, and its part of a volume.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Seat {

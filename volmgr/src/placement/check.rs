@@ -1,10 +1,10 @@
-//! Promises of a placement. The volume manager checks each block group that it is about to make, and so do the tests.
+//! Promises of a placement. The volume manager checks each block group that it is about to make and each disk that it chooses for a slot, and so do the tests.
 
 use std::collections::BTreeSet;
 
 use holdfast_common::DiskId;
 
-use super::{Candidate, Spread};
+use super::{Candidate, OpenSlot, Spread};
 use crate::state::Member;
 
 /// Broken promise of a placement.
@@ -46,4 +46,17 @@ pub(crate) fn check(
         return Err(Violation::SharedDomain);
     }
     Ok(())
+}
+
+/// Checks the next member of a slot: with it the group's members are as far apart as they were placed.
+///
+/// # Errors
+/// The first [`Violation`].
+pub(crate) fn check_member(open: &OpenSlot<'_>, chosen: Member) -> Result<(), Violation> {
+    let OpenSlot { spread, placed, present, .. } = *open;
+    if present.iter().any(|member| member.disk == chosen.disk) {
+        return Err(Violation::SameDisk(chosen.disk));
+    }
+    let count = |last: Option<Member>| spread.count(spread.kept(placed), present.iter().copied().chain(last));
+    if count(Some(chosen)) == count(None) { Err(Violation::SharedDomain) } else { Ok(()) }
 }

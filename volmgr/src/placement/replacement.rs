@@ -13,7 +13,7 @@ pub(crate) struct OpenSlot<'a> {
     pub(crate) chosen: Option<DiskId>,
     /// The last choices for its other slots, which may have come to nothing.
     pub(crate) chosen_for_others: &'a [DiskId],
-    /// Members at the other slots, by the volume's table.
+    /// Members at the other slots, by the volume's table: with their next ones, and the former ones, which are also to be avoided.
     pub(crate) present: &'a [Member],
     /// Disks that will not do.
     pub(crate) avoid: &'a [DiskId],
@@ -26,9 +26,10 @@ pub(crate) struct OpenSlot<'a> {
 pub(crate) struct Unfilled(pub(crate) Apart);
 
 impl OpenSlot<'_> {
-    /// Members in the candidate's domain, and on its host and node.
+    /// Members in the candidate's domain, and on its host and node. Former ones do not count: a slot would count twice.
     fn neighbours(&self, candidate: &Candidate) -> [usize; 3] {
-        let near = |apart| self.spread.neighbours(apart, self.present, candidate.member());
+        let staying: Vec<Member> = self.present.iter().copied().filter(|m| !self.avoid.contains(&m.disk)).collect();
+        let near = |apart| self.spread.neighbours(apart, &staying, candidate.member());
         [near(self.spread.apart), near(Apart::Hosts), near(Apart::Nodes)]
     }
 

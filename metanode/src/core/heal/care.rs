@@ -53,6 +53,8 @@ pub(super) struct Care {
     serves: Option<bool>,
     /// The volume manager's choice.
     chosen: Option<Member>,
+    /// The group's epoch when the volume manager was asked for it.
+    chosen_epoch: Epoch,
     /// Times in a row that the volume manager had no disk for the slot, or did not answer.
     refusals: u32,
     /// The next disk has no room, or does nothing.
@@ -81,6 +83,7 @@ impl Care {
             asked: None,
             serves: None,
             chosen: None,
+            chosen_epoch: wound.epoch,
             refusals: 0,
             useless: false,
             given_up,
@@ -123,6 +126,9 @@ impl Care {
     }
 
     pub(super) fn want(&mut self, wound: &Wound, view: &impl View, secret: &ClusterSecret) -> Want {
+        // Another slot may have got a disk of the same failure domain since.
+        let is_fresh = self.chosen_epoch == wound.epoch || self.sabotage == Sabotage::StaleChoicesTaken;
+        self.chosen = self.chosen.filter(|_| is_fresh);
         let want = match wound.state.member {
             Some(_) if wound.cause == Cause::Leaving => self.leave(wound, view),
             Some(member) => self.take_away(wound, member, view),
@@ -143,6 +149,7 @@ impl Care {
     /// A member that is thought lost, and serves all the same, stays: the volume manager alone does not hear it.
     fn take_away(&mut self, wound: &Wound, member: Member, view: &impl View) -> Want {
         match self.serves {
+            None if self.sabotage == Sabotage::VacatedUnprobed => vacate(wound),
             None => Want::Ask(Box::new(Question::Probe(member.0))),
             Some(false) => vacate(wound),
             Some(true) => {
@@ -155,7 +162,7 @@ impl Care {
     /// A member that serves stays until there is another disk for its slot, and new chunks find a place without it.
     fn leave(&mut self, wound: &Wound, view: &impl View) -> Want {
         if self.chosen.is_none() {
-            return orders::replacement(wound, None, self.given_up, view);
+            return self.ask_for_disk(wound, view);
         }
         let health = |member| view.known(|known| known.health(member));
         if view.table(|table| table.is_dispensable(wound.slot.0, health)) {
@@ -195,8 +202,13 @@ impl Care {
                 self.pause(view.now_ms());
                 Want::Nothing
             }
-            Some((_, Health::Lost)) | None => orders::replacement(wound, None, self.given_up, view),
+            Some((_, Health::Lost)) | None => self.ask_for_disk(wound, view),
         }
+    }
+
+    fn ask_for_disk(&mut self, wound: &Wound, view: &impl View) -> Want {
+        self.chosen_epoch = wound.epoch;
+        orders::replacement(wound, (None, self.given_up), view, self.sabotage)
     }
 
     /// Orders the next page of chunks, or ends.
@@ -219,7 +231,7 @@ impl Care {
     /// Every live shard was found on the next disk, or rebuilt there (R15).
     fn finish(&self, wound: &Wound, next: Member, view: &impl View) -> Want {
         if !self.told {
-            return orders::replacement(wound, Some(next), None, view);
+            return orders::replacement(wound, (Some(next), None), view, self.sabotage);
         }
         let ((group, slot), epoch) = (wound.slot, wound.epoch.0);
         Want::Propose(Op::FillSlot(FillSlot { group: group.0, epoch, slot: slot.into() }))

@@ -3,6 +3,7 @@
 use super::{Question, Want};
 use crate::core::rebuild::{self, Lost};
 use crate::core::view::View;
+use crate::sabotage::Sabotage;
 use crate::table::{Cause, Member, Wound};
 use holdfast_common::GroupId;
 use holdfast_common::proof::ClusterSecret;
@@ -10,9 +11,14 @@ use holdfast_proto::control::{GroupMember, ReplaceMemberRequest};
 use holdfast_proto::data::RebuildShardsRequest;
 use holdfast_proto::meta::{ChunkRecord, GroupSlot};
 
-/// Asks the volume manager for a disk that none of the group's other slots has, or had and may have again, and that was not given up; or tells it
-/// of the one that takes the slot now.
-pub(super) fn replacement(wound: &Wound, taken: Option<Member>, given_up: Option<Member>, view: &impl View) -> Want {
+/// Asks the volume manager for a disk that was not given up, apart from all that the group's other slots have, are to get, or had and may have again;
+/// or tells it of the one that takes the slot now.
+pub(super) fn replacement(
+    wound: &Wound,
+    (taken, given_up): (Option<Member>, Option<Member>),
+    view: &impl View,
+    sabotage: Sabotage,
+) -> Want {
     let (GroupId(group), slot) = wound.slot;
     let found = view.table(|table| {
         let incarnation = table.configuration()?.incarnation;
@@ -20,11 +26,15 @@ pub(super) fn replacement(wound: &Wound, taken: Option<Member>, given_up: Option
     });
     let Some((incarnation, slots)) = found else { return Want::Nothing };
     let others = || (0u8..).zip(&slots).filter(|(index, _)| *index != slot).map(|(_, slot)| slot);
-    let present = |slot: &GroupSlot| match *slot {
-        GroupSlot { disk: 0, next_disk: 0, .. } => None,
-        GroupSlot { disk: 0, next_disk: disk, next_node: node, .. } | GroupSlot { disk, node, .. } => {
-            Some(GroupMember { disk, node })
-        }
+    // One that is getting its slot back counts as the next one.
+    let former = |slot: &GroupSlot| {
+        let (disk, node) = (slot.former_disk, slot.former_node);
+        (disk != 0 && disk != slot.next_disk).then_some(GroupMember { disk, node })
+    };
+    let present = |slot: &GroupSlot| {
+        let coming = [(slot.disk, slot.node), (slot.next_disk, slot.next_node)].into_iter();
+        let coming = coming.filter(|(disk, _)| *disk != 0).map(|(disk, node)| GroupMember { disk, node });
+        coming.chain(former(slot).filter(|_| sabotage != Sabotage::FormersUncounted))
     };
     let own = wound.state.disks().chain(given_up).map(|(_, disk)| disk.0);
     Want::Ask(Box::new(Question::Replace(ReplaceMemberRequest {
@@ -33,8 +43,8 @@ pub(super) fn replacement(wound: &Wound, taken: Option<Member>, given_up: Option
         group,
         epoch: wound.epoch.0,
         slot: slot.into(),
-        present: others().filter_map(present).collect(),
-        avoid: own.chain(others().map(|slot| slot.former_disk).filter(|disk| *disk != 0)).collect(),
+        present: others().flat_map(present).collect(),
+        avoid: own.chain(others().filter_map(former).map(|member| member.disk)).collect(),
         taken: taken.map(|(node, disk)| GroupMember { disk: disk.0, node: node.0 }),
         serves: wound.cause != Cause::Lost,
     })))
@@ -55,6 +65,6 @@ pub(super) fn rebuild(
     let lost: Vec<Lost> = chunks.iter().filter_map(in_slot).collect();
     let order = rebuild::order(next, wound.changed, &lost, view, secret);
     let parity_shards = view.table(|table| table.configuration().map_or(0, |c| usize::from(c.parity_shards)));
-    let urgent = wound.cause == Cause::Lost && wound.of_group >= parity_shards;
+    let urgent = wound.cause == Cause::Lost && wound.unserved >= parity_shards;
     Want::Ask(Box::new(Question::Rebuild(next.0, RebuildShardsRequest { urgent, ..order })))
 }

@@ -1,5 +1,6 @@
 //! The healer's decisions, on a table of one group whose members are the disks 11 to 16 of the nodes 101 to 106; a seventh is spare.
 
+mod domains;
 mod leaving;
 
 use super::*;
@@ -32,10 +33,14 @@ struct World {
     wanting: BTreeMap<u64, Status>,
     /// The volume manager's choices, the last one first.
     spares: Vec<Member>,
+    /// Nodes that are on one host; every other has its own.
+    twins: Vec<NodeId>,
     /// Disks that took a slot, as the volume manager was told.
     told: Vec<DiskId>,
     entries: Vec<Op>,
     orders: Vec<(NodeId, Vec<u64>)>,
+    /// Whether the last order was urgent.
+    is_urgent: bool,
 }
 
 impl World {
@@ -46,9 +51,23 @@ impl World {
         let inode = rig.mutate(session, create(b"f", false)).attr.unwrap().inode;
         let mut healer = Healer::new(Patience::default(), sabotage);
         healer.follow(Term(1));
-        let (shards, silent, wanting, told, entries, orders) = Default::default();
+        let (shards, silent, wanting, twins, told, entries, orders) = Default::default();
         let spares = vec![SPARE];
-        let mut world = Self { rig, healer, session, inode, shards, silent, wanting, spares, told, entries, orders };
+        let mut world = Self {
+            rig,
+            healer,
+            session,
+            inode,
+            shards,
+            silent,
+            wanting,
+            spares,
+            twins,
+            told,
+            entries,
+            orders,
+            is_urgent: false,
+        };
         (101..=107).for_each(|node| world.heard(node, true, false));
         world
     }
@@ -127,12 +146,19 @@ impl World {
                 Answer::Probed(ProbeResponse { node: node.0, disks: vec![report] })
             }),
             Question::Replace(request) => {
-                assert!(request.present.len() == 5 && !request.avoid.is_empty());
+                assert!(!request.avoid.is_empty());
+                assert!(request.present.len() >= 5 || self.healer.sabotage == Sabotage::FormersUncounted);
                 if let Some(taken) = request.taken {
                     self.told.push(DiskId(taken.disk));
                     return Some(Answer::Replaced(ReplaceMemberResponse { member: Some(taken) }));
                 }
-                let is_present = |spare: &Member| request.present.iter().any(|member| member.disk == spare.1.0);
+                let is_twin = |node| self.twins.contains(&node);
+                let is_near = |(node, disk): Member, other: &GroupMember| {
+                    other.disk == disk.0 || (is_twin(node) && is_twin(NodeId(other.node)))
+                };
+                let is_present = |spare: &Member| request.present.iter().any(|member| is_near(*spare, member));
+                // It likes a disk less that it has chosen for another slot.
+                self.spares.rotate_right(usize::from(!self.twins.is_empty()));
                 let fits = |spare: &&Member| !request.avoid.contains(&spare.1.0) && !is_present(spare);
                 let (node, disk) = *self.spares.iter().rev().find(fits)?;
                 let member = Some(GroupMember { disk: disk.0, node: node.0 });
@@ -141,6 +167,7 @@ impl World {
             Question::Rebuild(node, request) => {
                 let chunks = request.shards.iter().map(|shard| shard.header.as_ref().unwrap().chunk).collect();
                 self.orders.push((node, chunks));
+                self.is_urgent = request.urgent;
                 (!self.silent.contains(&node)).then(|| self.rebuild(&request))
             }
             Question::Repack(..) => unreachable!("the repacker's"),
@@ -209,6 +236,19 @@ fn a_lost_disk_is_replaced_by_one_that_has_every_live_chunk() {
     assert!(world.told.contains(&SPARE.1));
     world.run(5_000);
     assert_eq!((world.entries.len(), world.member()), (3, SPARE.1));
+}
+
+#[test]
+fn a_rebuild_is_urgent_when_no_redundancy_is_left_whether_the_others_are_lost_or_away() {
+    let is_urgent = |away: &[u64]| {
+        let mut world = World::new(Sabotage::None);
+        world.write(3);
+        away.iter().for_each(|node| world.heard(*node, false, false));
+        world.loses(MEMBER);
+        world.run(1_000);
+        (world.orders.len(), world.is_urgent)
+    };
+    assert_eq!([is_urgent(&[]), is_urgent(&[106])], [(1, false), (1, true)]);
 }
 
 /// Only its way to the volume manager is broken.

@@ -8,8 +8,6 @@ use std::ops::Range;
 
 /// Longest extents that count as short. Overwriting makes a row of them only where it changes a fifth of a file, and so leaves sparse chunks.
 const SHORT_BYTES_MAX: u32 = 16 << 10;
-/// Short extents in a row that are worth a new chunk.
-const SHORT_COUNT_MIN: u64 = 64;
 /// Extents looked at in one step.
 const LOOKS_MAX: usize = 65_536;
 /// Part of the volume's data that one pass puts in order. It frees little, and leaves the old chunks sparse; with more, packing would become urgent.
@@ -43,6 +41,8 @@ pub(super) fn is_movable(table: &Table, Remnant { inode, run, .. }: &Remnant) ->
 /// Looks for split files in one term.
 #[derive(Debug, Default)]
 pub(super) struct Orderer {
+    /// Short extents in a row that are worth a new chunk.
+    count_min: u64,
     under_way: Option<Look>,
     /// It follows, since the table has changed.
     next: Option<Look>,
@@ -53,6 +53,10 @@ pub(super) struct Orderer {
 }
 
 impl Orderer {
+    pub(super) fn new(count_min: u64) -> Self {
+        Self { count_min, ..Self::default() }
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.under_way.is_none() && self.next.is_none()
     }
@@ -61,7 +65,8 @@ impl Orderer {
     pub(super) fn plan(&mut self, now_ms: u64, young: ChunkId, live_bytes: u64, left_bytes: u64) {
         let room_bytes = (live_bytes / ORDERED_PART).max(ORDERED_BYTES_MIN);
         if now_ms >= self.pauses_until_ms && room_bytes <= left_bytes / 2 {
-            self.next = Some(Look { young, unreadable: self.unreadable.clone(), room_bytes, ..Look::default() });
+            let (count_min, unreadable) = (self.count_min, self.unreadable.clone());
+            self.next = Some(Look { count_min, young, unreadable, room_bytes, ..Look::default() });
         }
     }
 
@@ -91,6 +96,7 @@ impl Orderer {
 /// Progress of a look.
 #[derive(Debug, Default)]
 struct Look {
+    count_min: u64,
     /// Chunks from this one on stay as they are.
     young: ChunkId,
     unreadable: BTreeSet<ChunkId>,
@@ -136,7 +142,7 @@ impl Look {
     }
 
     fn close(&mut self) {
-        if let Some((stretch, SHORT_COUNT_MIN..)) = self.open.take() {
+        if let Some((stretch, _)) = self.open.take().filter(|(_, count)| *count >= self.count_min) {
             self.room_bytes = self.room_bytes.saturating_sub(stretch.bytes.end - stretch.bytes.start);
             self.found.push(stretch);
         }

@@ -114,6 +114,18 @@ fn members_stay_on_distinct_hosts() {
     }
 }
 
+#[test]
+fn a_move_is_given_up_when_another_slot_of_its_group_has_got_the_disk() {
+    let mut cluster = Cluster::new(&[100; 3]);
+    cluster.add_groups(8, 3);
+    cluster.add_disks(&[100]);
+    let step = next_move(&cluster.groups, &cluster.seats, &cluster.spread(), &[]).unwrap();
+    assert!(step.is_open(&cluster.groups, &cluster.seats, &cluster.spread()));
+    let members = &mut cluster.groups.get_mut(&step.group).unwrap().members;
+    members[(step.slot as usize + 1) % 3] = cluster.seats[3].candidate.member();
+    assert!(!step.is_open(&cluster.groups, &cluster.seats, &cluster.spread()));
+}
+
 /// Old groups are full, and the open ones nearly empty.
 #[test]
 fn full_groups_and_empty_ones_move_alike() {

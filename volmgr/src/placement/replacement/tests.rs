@@ -6,7 +6,8 @@ use holdfast_common::NodeId;
 use proptest::prelude::*;
 
 use super::*;
-use crate::placement::Place;
+use crate::placement::check::Violation;
+use crate::placement::{Place, check_member};
 use crate::state::Member;
 
 /// Nodes by the host that each is on; the node of index 0 has id 100 and disk 0.
@@ -48,7 +49,9 @@ impl Cluster {
             avoid: &avoid,
             spread: &Spread { places: &self.places, apart: Apart::Hosts },
         };
-        replace_member(&self.candidates, &open).map(|chosen| chosen.disk.0).map_err(|unfilled| unfilled.to_string())
+        let chosen = replace_member(&self.candidates, &open).map_err(|unfilled| unfilled.to_string())?;
+        assert_eq!(check_member(&open, chosen), Ok(()));
+        Ok(chosen.disk.0)
     }
 
     fn lose(mut self, disk: usize) -> Self {
@@ -136,6 +139,26 @@ fn a_disk_that_was_chosen_before_comes_first_and_one_that_another_slot_may_get_l
     open.avoid = &[DiskId(3)];
     open.chosen_for_others = &[DiskId(4)];
     assert_eq!(replace_member(&candidates, &open), Ok(member(4)), "it may have come to nothing");
+}
+
+#[test]
+fn the_former_member_of_another_slot_makes_its_host_no_fuller() {
+    let cluster = cluster(&["a", "a", "b", "b", "a", "b", "a"]).lose(1).lose(0);
+    let (placed, present) = ([0, 1, 2, 3].map(member), [1, 4, 2, 3].map(member));
+    let spread = &Spread { places: &cluster.places, apart: Apart::Nodes };
+    let avoid = &[DiskId(0), DiskId(1)];
+    let open = OpenSlot { placed: &placed, chosen: None, chosen_for_others: &[], present: &present, avoid, spread };
+    assert_eq!(replace_member(&cluster.candidates, &open), Ok(member(6)), "two on each host, as before");
+}
+
+#[test]
+fn the_check_finds_a_member_that_is_too_near() {
+    let (cluster, placed) = (cluster(&["a", "b", "b", "c"]), [member(0), member(1)]);
+    let spread = &Spread { places: &cluster.places, apart: Apart::Hosts };
+    let open =
+        OpenSlot { placed: &placed, chosen: None, chosen_for_others: &[], present: &placed[1..], avoid: &[], spread };
+    let judged = [1, 2, 3].map(|disk| check_member(&open, member(disk)));
+    assert_eq!(judged, [Err(Violation::SameDisk(DiskId(1))), Err(Violation::SharedDomain), Ok(())]);
 }
 
 proptest! {

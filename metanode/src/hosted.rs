@@ -266,7 +266,7 @@ impl View for Seat<'_> {
 
     fn leases<T>(&mut self, act: impl FnOnce(&mut Lessor<'_>) -> T) -> T {
         let mut attendance = self.hosted.attendance.lock();
-        let outcome = self.table(|table| act(&mut attendance.leases.at(table, self.now_ms())));
+        let outcome = self.table(|table| act(&mut attendance.lessor(table, self.now_ms())));
         let stirred = attendance.leases.take_stirred();
         drop(attendance);
         let lanes = self.hosted.lanes.get().filter(|_| stirred != 0).into_iter().flatten().enumerate();

@@ -4,8 +4,9 @@
 //! Nothing of it is replicated. A new leader knows nobody's open files until every session has attached in its term
 //! with its whole list; until then it reaps no orphan (docs/decisions/0003-open-files-are-soft-state.md).
 
-use super::leases::Leases;
+use super::leases::{Leases, Lessor};
 use crate::sabotage::Sabotage;
+use crate::table::Table;
 use holdfast_common::limits::SESSION_LEASE_MS;
 use holdfast_common::{DiskId, InodeId, SessionId, Term};
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,6 +75,11 @@ pub(crate) struct Attendance {
 impl Attendance {
     pub(crate) fn sabotaged(sabotage: Sabotage) -> Self {
         Self { sabotage, leases: Leases::sabotaged(sabotage), ..Self::default() }
+    }
+
+    /// The leases beside their table, at a moment.
+    pub(crate) fn lessor<'a>(&'a mut self, table: &'a Table, now_ms: u64) -> Lessor<'a> {
+        self.leases.at(table, &self.reaping, now_ms)
     }
 
     /// Follows the table's sessions, ascending; in a new term all must attach again.

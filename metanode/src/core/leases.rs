@@ -146,8 +146,8 @@ impl Leases {
     }
 
     /// The leases beside their table, at a moment.
-    pub(crate) fn at<'a>(&'a mut self, table: &'a Table, now_ms: u64) -> Lessor<'a> {
-        Lessor { all: self, table, now_ms }
+    pub(super) fn at<'a>(&'a mut self, table: &'a Table, reaping: &'a BTreeSet<InodeId>, now_ms: u64) -> Lessor<'a> {
+        Lessor { all: self, table, reaping, now_ms }
     }
 
     fn next_stamp(&mut self) -> u64 {
@@ -201,6 +201,8 @@ impl Leases {
 pub(crate) struct Lessor<'a> {
     all: &'a mut Leases,
     pub(crate) table: &'a Table,
+    /// Orphans whose reaping is proposed.
+    reaping: &'a BTreeSet<InodeId>,
     now_ms: u64,
 }
 

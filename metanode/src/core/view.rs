@@ -77,7 +77,7 @@ impl View for Borrowed<'_> {
     }
 
     fn leases<T>(&mut self, act: impl FnOnce(&mut Lessor<'_>) -> T) -> T {
-        act(&mut self.attendance.leases.at(self.table, self.now_ms))
+        act(&mut self.attendance.lessor(self.table, self.now_ms))
     }
 
     fn known<T>(&self, look: impl FnOnce(&Known) -> T) -> T {

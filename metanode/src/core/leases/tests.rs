@@ -78,6 +78,17 @@ fn a_change_waits_for_a_cache_until_it_is_dropped_or_has_lapsed_and_conflicts_ke
     assert_eq!([reader, writer].map(|session| look(&mut rig, session, 1)), [Some(false), Some(true)]);
 }
 
+/// The answer to a repeated create may be that late (seed 821244).
+#[test]
+fn an_orphan_that_is_being_reaped_is_leased_to_nobody() {
+    let (mut rig, [session]) = with_sessions();
+    let file = rig.mutate(session, create(b"f", false)).attr.unwrap().inode;
+    rig.mutate(session, unlink(b"f"));
+    assert_eq!(look(&mut rig, session, file), Some(true));
+    assert_eq!(rig.attendance.choose_orphans(&[InodeId(file)]), [file]);
+    assert_eq!(look(&mut rig, session, file), Some(false));
+}
+
 #[test]
 fn every_name_of_a_listing_comes_with_its_lease() {
     let (mut rig, [session]) = with_sessions();

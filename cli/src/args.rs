@@ -8,8 +8,8 @@ mod volume;
 
 pub(crate) use care::{
     AdminArgs, BALANCE, ClusterArgs, ClusterCommand, DiskArgs, DiskCommand, DrainArgs, FsckArgs, GroupArgs,
-    GroupCommand, InfoArgs, NewDisk, NodeArgs, NodeCommand, ScrubArgs, ScrubCommand, ScrubWait, StatusArgs, TaskArgs,
-    TaskCommand,
+    GroupCommand, InfoArgs, NewDisk, NodeArgs, NodeCommand, REBUILD, ScrubArgs, ScrubCommand, ScrubWait, StatusArgs,
+    TaskArgs, TaskCommand,
 };
 pub(crate) use host::{ConfigFile, FormatFile, HostArgs, HostCommand, HostFormatArgs, HostServeArgs};
 pub(crate) use system::{

@@ -3,9 +3,15 @@
 use std::collections::BTreeMap;
 
 use holdfast_proto::control::{ChunkCount, Volume};
+use holdfast_proto::meta::ChunkRecord;
 use serde_json::{Value, json};
 
 use crate::output::table;
+
+/// Bytes of all shards of a chunk.
+pub(crate) fn stored_bytes(chunk: &ChunkRecord) -> u64 {
+    chunk.slots.len() as u64 * u64::from(chunk.shard_length_bytes)
+}
 
 fn missing(count: &ChunkCount) -> u32 {
     count.wanted_shards.saturating_sub(count.present_shards)

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::admin::{cluster_of, connect, volume_of};
 use crate::args::InfoArgs;
+use crate::chunks::stored_bytes;
 use crate::mountinfo::{self, Line};
 use crate::output;
 use crate::table::Table;
@@ -146,12 +147,11 @@ fn json_of(layout: &Layout<'_>) -> Value {
 
 fn text_of(layout: &Layout<'_>) -> String {
     let Layout { path, volume, attr, extents, chunks, .. } = layout;
-    let stored_bytes: u64 = chunks.values().map(|c| c.slots.len() as u64 * u64::from(c.shard_length_bytes)).sum();
     let head = format!("{}: inode {} of volume '{}'", path.display(), attr.inode, volume.name);
     if extents.is_empty() {
         return format!("{head}, without data of its own\n");
     }
-    let stored = output::show_size(stored_bytes);
+    let stored = output::show_size(chunks.values().map(stored_bytes).sum());
     let size = output::show_size(attr.size_bytes);
     let mut rows = vec![["OFFSET", "LENGTH", "CHUNK", "SHARDS", "ON DISKS"].map(str::to_owned).to_vec()];
     for extent in extents {

@@ -1,21 +1,22 @@
 //! `holdfast task ...`, and the drains that `node drain` and `disk drain` begin: what they do, how far they are, when they will be over.
 
+mod standing;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
-use holdfast_proto::control::{
-    CancelTaskRequest, Cluster, DrainRequest, ListTasksRequest, Node, SetHealingRequest, Task, TaskState, Volume,
-    VolumeState,
-};
+use holdfast_proto::control::{CancelTaskRequest, DrainRequest, ListTasksRequest, SetHealingRequest, Task, TaskState};
 use serde_json::{Value, json};
 
 use crate::admin::{Admin, Looks, cluster_of, connect, refused, volumes_of};
-use crate::args::{AdminArgs, BALANCE, DrainArgs, TaskArgs, TaskCommand, volmgr_address};
+use crate::args::{AdminArgs, BALANCE, DrainArgs, REBUILD, TaskArgs, TaskCommand, volmgr_address};
 use crate::output::{listing, show_duration, show_size};
 use crate::progress::{Pace, Progress, bar};
+use standing::standing;
 
-/// Time without a move after which none is to come: they are planned every two seconds, for disks that were heard.
-const BALANCE_CALM: Duration = Duration::from_secs(6);
+/// Time after which a balance or rebuild that has nothing to do is believed: moves are planned every two seconds, and a silence is noticed after
+/// three.
+const CALM: Duration = Duration::from_secs(6);
 
 /// Runs `holdfast task ...`.
 pub(crate) async fn run(args: TaskArgs) -> Result<()> {
@@ -24,8 +25,13 @@ pub(crate) async fn run(args: TaskArgs) -> Result<()> {
     match args.command {
         TaskCommand::List => {
             let mut tasks = list(&mut admin).await?;
-            let is_news = |task: &Task| task.places_count > 0 || task.state() == TaskState::Cancelled;
-            tasks.extend(Some(find(&mut admin, BALANCE).await?).filter(is_news));
+            let is_news = |task: &Task| match task.task {
+                REBUILD => task.state() == TaskState::Running,
+                _ => task.places_count > 0 || task.state() == TaskState::Cancelled,
+            };
+            for id in [REBUILD, BALANCE] {
+                tasks.extend(Some(find(&mut admin, id).await?).filter(is_news));
+            }
             let none = "no tasks; 'holdfast node drain' begins one\n";
             let text = || if tasks.is_empty() { none.to_owned() } else { table_of(&tasks) };
             print!("{}", if json { format!("{}\n", tasks.iter().map(json_of).collect::<Value>()) } else { text() });
@@ -43,6 +49,9 @@ pub(crate) async fn run(args: TaskArgs) -> Result<()> {
                     "healing, drains and balance take {percent}% of a datanode's time while clients are busy there"
                 );
             }
+        }
+        TaskCommand::Cancel { task: REBUILD } => {
+            bail!("a rebuild cannot be cancelled; 'holdfast pause-healing' holds it until 'holdfast resume-healing'")
         }
         TaskCommand::Cancel { task: BALANCE } => {
             let request = SetHealingRequest { balance_off: Some(true), ..SetHealingRequest::default() };
@@ -89,30 +98,10 @@ pub(crate) async fn list(admin: &mut Admin) -> Result<Vec<Task>> {
     }
 }
 
-/// The balance as a task, which never ends for good.
-fn balance_of(cluster: Cluster, volumes: &[Volume]) -> Task {
-    let healing = cluster.healing.unwrap_or_default();
-    let is_drained = |node: &Node| node.leaving_disks.iter().any(|disk| node.member_disks.contains(disk));
-    let is_headless = |volume: &Volume| volume.state() == VolumeState::Active && volume.leader_node == 0;
-    let held_back = if cluster.nodes.iter().any(is_drained) || volumes.iter().any(|volume| volume.open_slots > 0) {
-        "rebuilds and drains come first".to_owned()
-    } else if volumes.iter().any(is_headless) {
-        "a volume has no leader".to_owned()
-    } else {
-        healing.held_back
-    };
-    let state = match healing.balance {
-        _ if healing.balance_off => TaskState::Cancelled,
-        None if held_back.is_empty() => TaskState::Done,
-        _ => TaskState::Running,
-    };
-    Task { task: BALANCE, state: state.into(), held_back, ..healing.balance.unwrap_or_default() }
-}
-
 /// An error says that the volume manager gave no answer.
 async fn look_for(admin: &mut Admin, id: u64) -> Result<Option<Task>> {
-    if id == BALANCE {
-        return Ok(Some(balance_of(cluster_of(admin).await?, &volumes_of(admin).await?)));
+    if let Some(task_of) = standing(id) {
+        return Ok(Some(task_of(cluster_of(admin).await?, &volumes_of(admin).await?)));
     }
     Ok(list(admin).await?.into_iter().find(|task| task.task == id))
 }
@@ -128,15 +117,18 @@ async fn find(admin: &mut Admin, id: u64) -> Result<Task> {
 /// Waits for a task's end, with a bar on a terminal. It goes on while the volume manager is started anew.
 async fn wait(admin: &mut Admin, id: u64, json: bool) -> Result<()> {
     let (mut line, mut pace, mut looks) = (Progress::begin(json), Pace::default(), Looks::default());
-    let mut ran = Instant::now();
+    let (mut ran, mut most_places) = (Instant::now(), 0);
     let task = loop {
         let task = looks.next(async || look_for(admin, id).await).await?.ok_or_else(|| unknown(id))?;
         match task.state() {
             TaskState::Running => {
                 ran = Instant::now();
+                // Only who watches a rebuild knows how much of it is done.
+                most_places = task.places_left.max(most_places);
+                let task = if id == REBUILD { Task { places_count: most_places, ..task } } else { task };
                 line.show(|now| bar_of(&paced(pace.measure(now, task.bytes_left), task)));
             }
-            TaskState::Done if id == BALANCE && ran.elapsed() < BALANCE_CALM => {}
+            TaskState::Done if standing(id).is_some() && ran.elapsed() < CALM => {}
             _ => break task,
         }
     };
@@ -155,7 +147,15 @@ fn paced(bytes_per_s: u64, task: Task) -> Task {
 }
 
 fn name_of(task: &Task) -> String {
-    if task.task == BALANCE { "balance".to_owned() } else { task.task.to_string() }
+    if standing(task.task).is_some() { kind_of(task).to_owned() } else { task.task.to_string() }
+}
+
+fn kind_of(task: &Task) -> &'static str {
+    match task.task {
+        BALANCE => "balance",
+        REBUILD => "rebuild",
+        _ => "drain",
+    }
 }
 
 fn print_task(task: &Task, json: bool) {
@@ -169,17 +169,22 @@ fn numbers(name: &str, ids: &[u64]) -> String {
 }
 
 fn what(task: &Task) -> String {
-    if task.task == BALANCE {
-        return "the fuller disks, in part".to_owned();
+    match task.task {
+        BALANCE => "the fuller disks, in part".to_owned(),
+        REBUILD => "disks that are gone".to_owned(),
+        _ => format!("{} of {}", numbers("disk", &task.disks), numbers("datanode", &task.nodes)),
     }
-    format!("{} of {}", numbers("disk", &task.disks), numbers("datanode", &task.nodes))
 }
 
 pub(crate) fn sentence(task: &Task) -> String {
     let (id, what) = (task.task, what(task));
     let (verb, them) = if task.disks.len() == 1 { ("is", "it") } else { ("are", "them") };
     match task.state() {
-        TaskState::Running if id == BALANCE && task.places_count == 0 => format!("balance: held back: {}", task.held_back),
+        TaskState::Running if standing(id).is_some() && task.places_count == 0 => {
+            format!("{}: held back: {}", kind_of(task), task.held_back)
+        }
+        TaskState::Running if id == REBUILD => format!("rebuild: {}", progress(task)),
+        TaskState::Done if id == REBUILD => "rebuild: no data depends on a disk that is gone".to_owned(),
         TaskState::Running if id == BALANCE => format!("balance: data is moving to emptier disks, {}", progress(task)),
         TaskState::Done if id == BALANCE => "balance: no data is moving for it now".to_owned(),
         TaskState::Cancelled if id == BALANCE => {
@@ -197,7 +202,10 @@ fn moved(task: &Task) -> u64 {
 
 /// How far it is, how fast, and how long it will take, as far as that is known.
 pub(crate) fn progress(task: &Task) -> String {
-    let mut parts = vec![format!("{} of {} parts moved", moved(task), task.places_count)];
+    let mut parts = vec![match task.task {
+        REBUILD => format!("{} parts to go", task.places_left),
+        _ => format!("{} of {} parts moved", moved(task), task.places_count),
+    }];
     if task.bytes_left > 0 {
         parts.push(format!("about {} left", show_size(task.bytes_left)));
     }
@@ -212,6 +220,9 @@ pub(crate) fn progress(task: &Task) -> String {
 }
 
 fn bar_of(task: &Task) -> String {
+    if task.places_count == 0 {
+        return sentence(task);
+    }
     format!("{} {}", bar(moved(task), task.places_count), progress(task))
 }
 
@@ -224,8 +235,12 @@ pub(crate) fn table_of(tasks: &[Task]) -> String {
             name_of(task),
             state_name(task).to_owned(),
             what(task),
-            if runs { format!("{} of {}", moved(task), task.places_count) } else { task.places_count.to_string() },
-            shown(true, show_size(task.bytes_left)),
+            match task.task {
+                REBUILD => shown(task.places_left > 0, format!("{} to go", task.places_left)),
+                _ if runs => format!("{} of {}", moved(task), task.places_count),
+                _ => task.places_count.to_string(),
+            },
+            shown(task.places_count > 0, show_size(task.bytes_left)),
             shown(task.bytes_per_s > 0, format!("{}/s", show_size(task.bytes_per_s))),
             shown(task.left_ms.is_some(), show_duration(Duration::from_millis(task.left_ms.unwrap_or(0)))),
         ]
@@ -244,8 +259,8 @@ fn state_name(task: &Task) -> &'static str {
 
 pub(crate) fn json_of(task: &Task) -> Value {
     json!({
-        "id": Some(task.task).filter(|id| *id != BALANCE),
-        "kind": if task.task == BALANCE { "balance" } else { "drain" },
+        "id": Some(task.task).filter(|id| standing(*id).is_none()),
+        "kind": kind_of(task),
         "state": state_name(task).replace(' ', "_"),
         "disks": task.disks,
         "nodes": task.nodes,
@@ -280,14 +295,6 @@ mod tests {
         let done = Task { state: TaskState::Done.into(), disks: vec![7, 8], ..drain() };
         assert_eq!(sentence(&done), "task 3: disks 7, 8 of datanode 12 are drained, nothing depends on them any more");
         assert_eq!(bar_of(&drain()), "[######..................] 2 of 8 parts moved");
-    }
-
-    #[test]
-    fn a_balance_is_not_done_while_it_has_to_wait() {
-        let of = |node| balance_of(Cluster { nodes: vec![node], ..Cluster::default() }, &[]);
-        assert_eq!(of(Node { leaving_disks: vec![7], ..Node::default() }).state(), TaskState::Done);
-        let waits = of(Node { leaving_disks: vec![7], member_disks: vec![7], ..Node::default() });
-        assert_eq!(sentence(&waits), "balance: held back: rebuilds and drains come first");
     }
 
     #[test]

@@ -106,6 +106,11 @@ fn print_json(value: &Value) -> Result<()> {
     Ok(())
 }
 
+/// Whether a volume is in use, and none of its metanodes leads.
+pub(crate) fn is_headless(volume: &Volume) -> bool {
+    volume.state() == VolumeState::Active && volume.leader_node == 0
+}
+
 pub(crate) fn state_name(volume: &Volume) -> &'static str {
     match VolumeState::try_from(volume.state) {
         Ok(VolumeState::Creating) if volume.incarnation > 1 => "restoring",

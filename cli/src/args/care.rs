@@ -346,15 +346,21 @@ const TASK_EXAMPLES: &str = "\
 Examples:
   holdfast task list
   holdfast task show 3 --wait
+  holdfast task show rebuild --wait
   holdfast task cancel 3          what has moved stays where it is, and the disks are in use again
   holdfast task cancel balance    until 'holdfast cluster set --balance on'";
 
-/// Number that stands for the balance among tasks; those of drains begin at 1.
+/// Numbers that stand for the balance and the rebuild among tasks; those of drains begin at 1.
 pub(crate) const BALANCE: u64 = 0;
+pub(crate) const REBUILD: u64 = u64::MAX;
 
 fn parse_task(text: &str) -> Result<u64, &'static str> {
-    let number = || text.parse().ok().filter(|number| *number != BALANCE);
-    if text == "balance" { Ok(BALANCE) } else { number().ok_or("it is a number from 1 on, or 'balance'") }
+    let number = text.parse().ok().filter(|number| ![BALANCE, REBUILD].contains(number));
+    match text {
+        "balance" => Ok(BALANCE),
+        "rebuild" => Ok(REBUILD),
+        _ => number.ok_or("it is a number from 1 on, 'balance' or 'rebuild'"),
+    }
 }
 
 #[derive(Args, Debug)]
@@ -372,7 +378,7 @@ pub(crate) enum TaskCommand {
     List,
     /// Show one
     Show {
-        /// Its number, or 'balance'
+        /// Its number, 'balance' or 'rebuild'
         #[arg(value_name = "TASK", value_parser = parse_task)]
         task: u64,
         /// Come back when it has ended, with a bar on a terminal

@@ -7,6 +7,7 @@ use std::time::Duration;
 use holdfast_proto::meta::{ChunkFile, ChunkRecord};
 use serde_json::{Value, json};
 
+use crate::chunks::stored_bytes;
 use crate::output::{show_duration, table};
 
 /// Lines of a table for people; programs have all of it.
@@ -104,8 +105,7 @@ impl Report {
     pub(super) fn note(&mut self, chunks: &[ChunkRecord], findings: Vec<Finding>) {
         self.chunks_count += chunks.len() as u64;
         self.shards_count += chunks.iter().map(|chunk| chunk.slots.len() as u64).sum::<u64>();
-        let stored = |chunk: &ChunkRecord| chunk.slots.len() as u64 * u64::from(chunk.shard_length_bytes);
-        self.stored_bytes += chunks.iter().map(stored).sum::<u64>();
+        self.stored_bytes += chunks.iter().map(stored_bytes).sum::<u64>();
         self.findings.extend(findings);
     }
 

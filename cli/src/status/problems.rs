@@ -9,7 +9,7 @@ use crate::chunks::chunks_missing;
 use crate::output::{show_duration, show_size};
 use crate::progress::outlook;
 use crate::tasks::{progress, sentence};
-use crate::volume::{domain_name, state_name};
+use crate::volume::{domain_name, is_headless, state_name};
 
 /// Weight of a problem; the heavier ones are greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -215,8 +215,7 @@ fn of_room(volume: &Volume) -> Option<Problem> {
 
 /// Whether a volume has no leader though enough of its metanodes run.
 pub(super) fn is_electing(cluster: &Cluster, volumes: &[Volume]) -> bool {
-    let is_headless = |volume: &&Volume| volume.state() == VolumeState::Active && volume.leader_node == 0;
-    volumes.iter().filter(is_headless).any(|volume| may_elect(volume, &silent_metanodes(volume, &cluster.nodes)))
+    volumes.iter().any(|volume| is_headless(volume) && may_elect(volume, &silent_metanodes(volume, &cluster.nodes)))
 }
 
 fn may_elect(volume: &Volume, silent: &[String]) -> bool {

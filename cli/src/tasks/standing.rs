@@ -1,0 +1,109 @@
+//! The rebuild and the balance as tasks. Nobody begins them and they never end for good: they follow from the state of the cluster. Pure.
+
+use holdfast_proto::control::{Cluster, Node, Task, TaskState, Volume};
+
+use crate::args::{BALANCE, REBUILD};
+use crate::volume::is_headless;
+
+const NO_LEADER: &str = "a volume has no leader";
+
+/// The task of this number, if it is one of the two.
+pub(super) fn standing(id: u64) -> Option<fn(Cluster, &[Volume]) -> Task> {
+    match id {
+        BALANCE => Some(balance_of),
+        REBUILD => Some(rebuild_of),
+        _ => None,
+    }
+}
+
+fn balance_of(cluster: Cluster, volumes: &[Volume]) -> Task {
+    let healing = cluster.healing.unwrap_or_default();
+    let is_drained = |node: &Node| node.leaving_disks.iter().any(|disk| node.member_disks.contains(disk));
+    let held_back = if cluster.nodes.iter().any(is_drained) || volumes.iter().any(|volume| volume.open_slots > 0) {
+        "rebuilds and drains come first".to_owned()
+    } else if volumes.iter().any(is_headless) {
+        NO_LEADER.to_owned()
+    } else {
+        healing.held_back
+    };
+    let state = match healing.balance {
+        _ if healing.balance_off => TaskState::Cancelled,
+        None if held_back.is_empty() => TaskState::Done,
+        _ => TaskState::Running,
+    };
+    Task { task: BALANCE, state: state.into(), held_back, ..healing.balance.unwrap_or_default() }
+}
+
+/// It runs as long as data depends on a disk that does not serve. What is done already nobody knows: it is not counted.
+fn rebuild_of(cluster: Cluster, volumes: &[Volume]) -> Task {
+    let open = || volumes.iter().filter(|volume| volume.open_slots > 0);
+    let sum = |of: fn(&Volume) -> u64| open().map(of).sum::<u64>();
+    let (places_left, bytes_left) = (sum(|volume| volume.open_slots), sum(|volume| volume.open_bytes));
+    let bytes_per_s = sum(|volume| volume.rebuilt_bytes_per_s);
+    let healing = cluster.healing.unwrap_or_default();
+    let held_back = match (open().find(|volume| !volume.held_back.is_empty()), cluster.nodes.iter().find(is_missed)) {
+        _ if volumes.iter().any(is_headless) => NO_LEADER.to_owned(),
+        (_, missed) if healing.paused && (places_left > 0 || missed.is_some()) => "healing is paused".to_owned(),
+        (Some(volume), _) => volume.held_back.clone(),
+        (None, Some(_)) if places_left == 0 && !healing.held_back.is_empty() => healing.held_back,
+        (None, Some(node)) if places_left == 0 => {
+            format!("a disk of datanode {} is away, and not given up yet", node.node)
+        }
+        (None, _) => String::new(),
+    };
+    let state = if places_left == 0 && held_back.is_empty() { TaskState::Done } else { TaskState::Running };
+    Task {
+        task: REBUILD,
+        state: state.into(),
+        places_count: places_left,
+        places_left,
+        bytes_left,
+        bytes_per_s,
+        left_ms: bytes_left.saturating_mul(1000).checked_div(bytes_per_s),
+        held_back,
+        ..Task::default()
+    }
+}
+
+/// Whether data depends on a disk of a node that does not serve.
+fn is_missed(node: &&Node) -> bool {
+    let serves = |id: &u64| node.alive && node.disks.iter().any(|disk| disk.disk == *id && disk.healthy);
+    !node.member_disks.iter().all(serves)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tasks::sentence;
+
+    fn cluster(node: Node) -> Cluster {
+        Cluster { nodes: vec![node], ..Cluster::default() }
+    }
+
+    #[test]
+    fn a_balance_is_not_done_while_it_has_to_wait() {
+        let of = |node| balance_of(cluster(node), &[]);
+        assert_eq!(of(Node { leaving_disks: vec![7], ..Node::default() }).state(), TaskState::Done);
+        let waits = of(Node { leaving_disks: vec![7], member_disks: vec![7], ..Node::default() });
+        assert_eq!(sentence(&waits), "balance: held back: rebuilds and drains come first");
+    }
+
+    #[test]
+    fn a_rebuild_runs_from_the_silence_of_a_disk_until_nothing_depends_on_it() {
+        let silent = Node { node: 5, member_disks: vec![7], ..Node::default() };
+        let of = |node: &Node, volumes: &[Volume]| sentence(&rebuild_of(cluster(node.clone()), volumes));
+        assert_eq!(of(&silent, &[]), "rebuild: held back: a disk of datanode 5 is away, and not given up yet");
+        let open = Volume {
+            leader_node: 2,
+            open_slots: 3,
+            open_bytes: 3 << 20,
+            rebuilt_bytes_per_s: 1 << 20,
+            ..Volume::default()
+        };
+        let said = of(&silent, &[open.clone(), open.clone()]);
+        assert_eq!(said, "rebuild: 6 parts to go, about 6.0 MiB left, 2.0 MiB/s, 3 s more");
+        let said = of(&silent, &[Volume { held_back: "one more disk is needed".into(), ..open }]);
+        assert!(said.ends_with("held back: one more disk is needed"), "{said}");
+        assert_eq!(of(&Node::default(), &[]), "rebuild: no data depends on a disk that is gone");
+    }
+}

@@ -1,11 +1,12 @@
 //! A cluster's condition, as `holdfast status` tells it.
 
-use crate::Cluster;
 use crate::command::Ended;
 use crate::shards::Disk;
 use crate::wait::{self, seconds};
+use crate::{Cluster, Run};
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::path::Path;
 
 /// The whole answer of `holdfast status --json`.
 ///
@@ -15,6 +16,17 @@ use std::collections::BTreeMap;
 #[must_use]
 pub fn status_of(cluster: &Cluster) -> Value {
     cluster.admin(&["status", "--json"]).json()
+}
+
+/// What `holdfast info --json` says of a file.
+///
+/// # Panics
+/// If it fails.
+#[track_caller]
+#[must_use]
+pub fn info_of(path: &Path) -> Value {
+    let said = Run::holdfast().args(["info", "--json"]).arg(path).ok();
+    serde_json::from_str::<Value>(&said).expect("info answers JSON")[0].take()
 }
 
 /// Waits until `status --json` has only notes. A slow disk is no problem here: other tests use the same disk, and no test may depend on timing.

@@ -5,6 +5,7 @@ use crate::posix::data_extents;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -19,6 +20,19 @@ const WINDOW_BYTES: usize = 4 << 20;
 /// Volume, incarnation, chunk.
 type Chunk = (u64, u64, u64);
 
+/// A shard's record in a segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Record {
+    /// Its chunk, and its number there.
+    pub shard: (Chunk, u8),
+    /// It stays when the record is moved, and is another when the shard is rebuilt.
+    pub version: u64,
+    /// Number of the segment.
+    pub segment: u32,
+    /// Place of the shard's bytes.
+    pub payload: Range<u64>,
+}
+
 /// Content of a disk.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Disk {
@@ -26,6 +40,8 @@ pub struct Disk {
     shards: BTreeMap<(Chunk, u8), (u64, u32)>,
     /// Highest version of a tombstone of each shard, and of each chunk as a whole.
     tombstones: BTreeMap<(Chunk, Option<u8>), u64>,
+    /// Of all shards, dead ones too.
+    records: Vec<Record>,
     /// Segment files, open and spare ones among them, with how many records each has.
     pub segments: BTreeMap<String, usize>,
 }
@@ -63,6 +79,13 @@ impl Disk {
     pub fn live_bytes(&self, volume: u64) -> u64 {
         let of_volume = self.live().filter(|((of, ..), _)| *of == volume);
         of_volume.map(|shard| u64::from(self.shards[&shard].1)).sum()
+    }
+
+    /// Records of the live shards. One that was moved has two until its former segment is used again.
+    pub fn live_records(&self) -> Vec<Record> {
+        let live: BTreeSet<_> = self.live().collect();
+        let is_live = |record: &&Record| live.contains(&record.shard) && self.shards[&record.shard].0 == record.version;
+        self.records.iter().filter(is_live).cloned().collect()
     }
 
     fn live(&self) -> impl Iterator<Item = (Chunk, u8)> {
@@ -122,9 +145,13 @@ impl Disk {
         let (version, volume, incarnation) = (field(40), field(48), field(56));
         match header[6] {
             1 => {
+                let start = at + (length as u64).next_multiple_of(segment.alignment);
                 let length = u32_at(header, 100).expect("the fixed part is there");
-                let shard = self.shards.entry(((volume, incarnation, field(64)), header[104])).or_default();
-                *shard = (version, length).max(*shard);
+                let shard = ((volume, incarnation, field(64)), header[104]);
+                let latest = self.shards.entry(shard).or_default();
+                *latest = (version, length).max(*latest);
+                let payload = start..start + u64::from(length);
+                self.records.push(Record { shard, version, segment: segment.number, payload });
             }
             2 => {
                 // Feature bit 0: it names single shards, each by a byte behind its chunk.

@@ -7,9 +7,11 @@ use holdfast_tests::health::{disk_of, is_whole, number_of, status_of, wait_until
 use holdfast_tests::manifest::Manifest;
 use holdfast_tests::posix::write_synced;
 use holdfast_tests::random::{self, Random};
+use holdfast_tests::shards::{Disk, Record};
 use holdfast_tests::wait::{self, seconds};
-use holdfast_tests::{Claim, Cluster, Room, Run, claims, processes, tree, variables};
+use holdfast_tests::{Claim, Cluster, Room, Run, attribute, claims, processes, tree, variables};
 use nix::sys::signal::Signal;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -19,10 +21,10 @@ use std::process::ExitCode;
 const CLAIMS: &[Claim] = &claims![
     3600 => damage_of_any_file_is_found_and_healed,
 ];
-/// Damaged places of one round.
-const PER_ROUND: usize = 25;
-/// Without another wish.
-const DAMAGES: usize = 25;
+/// Part of a role's files that a round damages.
+const FILES_PERCENT: u64 = 85;
+/// Damaged places that are reported, without another wish.
+const DAMAGES: usize = 20;
 /// Those of `cargo xtask torture`.
 const WHOLE_DAMAGES: usize = 500;
 
@@ -52,27 +54,109 @@ fn flip(file: &fs::File, at: u64, bit: u64) -> std::io::Result<()> {
     file.write_all_at(&[byte[0] ^ (1 << bit)], at)
 }
 
-/// Flips a bit, cuts the end off, or removes the file. Says what it did, unless the file was gone.
-fn damage(path: &Path, random: &mut Random) -> Option<String> {
-    let file = OpenOptions::new().read(true).write(true).open(path).ok()?;
-    let length = file.metadata().ok()?.len();
-    let done = match random.below(10) {
-        0 => fs::remove_file(path).map(|()| "removed".to_owned()),
-        1 => {
-            let kept = random.below(length.max(1));
-            file.set_len(kept).map(|()| format!("cut to {kept} of {length} bytes"))
-        }
-        _ => {
-            // Most of what was written is at the beginning.
-            let span = if random.chance(50) { length } else { length.min(64 << 10) };
-            let at = random.below(span.max(1));
-            flip(&file, at, random.below(8)).map(|()| format!("bit flipped at {at} of {length}"))
-        }
-    };
-    done.ok()
+/// Damage that was done, and what tells of it.
+struct Damage {
+    /// Role and kind of file.
+    kind: String,
+    what: String,
+    /// A line of the logs tells of it if it has all words of one of these.
+    reports: Vec<Vec<String>>,
+    /// Count of such lines before.
+    told_before: usize,
+    need: Need,
 }
 
-/// Both copies of a superblock, or of the floors, are more than the redundancy bears.
+/// Whether damage has to be reported.
+enum Need {
+    Surely,
+    /// Unless the shard was deleted or moved before anybody read it.
+    OfShard(PathBuf, Record),
+    /// The place may hold nothing, or the file be written anew unread. The next start shows that.
+    Perhaps,
+}
+
+impl Damage {
+    fn told_count(&self, said: &str) -> usize {
+        let tells = |line: &&str| self.reports.iter().any(|words| words.iter().all(|word| line.contains(word)));
+        said.lines().filter(tells).count()
+    }
+
+    fn is_needed(&self) -> bool {
+        let Need::OfShard(disk, hit) = &self.need else { return matches!(self.need, Need::Surely) };
+        let mut records = Disk::read(disk).unwrap().live_records();
+        records.retain(|record| record.shard == hit.shard);
+        !records.is_empty() && records.iter().all(|record| record == hit || record.version != hit.version)
+    }
+}
+
+/// A random live shard in a segment file, of which the disk has no other record.
+fn shard_in(path: &Path, random: &mut Random) -> Option<Record> {
+    let name = path.file_name()?.to_str()?.strip_suffix(".seg")?;
+    let number: u32 = name.split_once('-')?.1.parse().ok()?;
+    let all = Disk::read(path.parent()?).unwrap().live_records();
+    let is_single = |record: &Record| all.iter().filter(|other| other.shard == record.shard).count() == 1;
+    let own: Vec<&Record> = all.iter().filter(|record| record.segment == number && is_single(record)).collect();
+    (!own.is_empty()).then(|| own[random.index(own.len())].clone())
+}
+
+/// Words of the lines that name a file, or the shard in it. `disk` is the number of the role's disk, if it has one.
+fn reports_of(cluster: &Cluster, path: &Path, disk: &Value, hit: Option<&Record>) -> Vec<Vec<String>> {
+    let name = path.file_name().unwrap().to_string_lossy();
+    let directory = path.parent().unwrap().strip_prefix(cluster.data()).unwrap().display();
+    let mut reports =
+        vec![vec![format!("{directory}/{name}")], vec![format!("the {name} of"), format!("{directory} is")]];
+    if path.parent().unwrap().ends_with("disk") {
+        let disk = format!(" disk={disk}");
+        let named = if name == "checkpoint" { name.to_string() } else { format!("\"{name}\"") };
+        reports.push(vec![disk.clone(), named]);
+        // Compaction may have moved it, with its damage.
+        let shard = |hit: &Record| format!("chunk: c{} }}, shard: {} ", hit.shard.0.2, hit.shard.1);
+        reports.extend(hit.map(|hit| vec![disk, shard(hit), "offset: ".to_owned()]));
+    }
+    reports
+}
+
+/// Flips a bit, cuts the end off, or removes the file. In a segment it is at a live shard, if there is one. Nothing if the file was gone.
+fn damage(cluster: &Cluster, (role, disk): (&str, &Value), path: &Path, random: &mut Random) -> Option<Damage> {
+    let file = OpenOptions::new().read(true).write(true).open(path).ok()?;
+    let (length, hit) = (file.metadata().ok()?.len(), shard_in(path, random));
+    // Most of what was written is at the beginning.
+    let span = if random.chance(20) { length } else { length.min(4 << 10) };
+    let places = hit.as_ref().map_or(0..span.max(1), |hit| hit.payload.clone());
+    let at = places.start + random.below(places.end - places.start);
+    let reports = reports_of(cluster, path, disk, hit.as_ref());
+    let need = match hit {
+        Some(hit) => Need::OfShard(path.parent()?.to_owned(), hit),
+        None if kind_of(path).starts_with("superblock") => Need::Surely,
+        None => Need::Perhaps,
+    };
+    let kind = format!("{role} {}", kind_of(path));
+    let mut damage = Damage { kind, what: String::new(), reports, told_before: 0, need };
+    damage.told_before = damage.told_count(&cluster.said());
+    let done = match random.below(10) {
+        0 => fs::remove_file(path).map(|()| "removed".to_owned()),
+        1 => file.set_len(at).map(|()| format!("cut to {at} of {length} bytes")),
+        _ => flip(&file, at, random.below(8)).map(|()| format!("bit flipped at {at} of {length}")),
+    };
+    damage.what = format!("{}: {}", path.strip_prefix(cluster.data()).unwrap().display(), done.ok()?);
+    Some(damage)
+}
+
+/// Damages most files of a role, each once, so that each has a report of its own. Both copies of a superblock, or of the floors, are more than the
+/// redundancy bears.
+fn damage_role(cluster: &Cluster, (role, index): (&str, u64), random: &mut Random) -> Vec<Damage> {
+    let disk = || disk_of(&status_of(cluster), number_of(cluster, index))["id"].clone();
+    let disk = if role == "datanode" { disk() } else { Value::Null };
+    let mut files = files_of(&cluster.role_directory(role, index));
+    files.retain(|path| !is_copy(path) && random.chance(FILES_PERCENT));
+    let damage_one = |path: PathBuf| {
+        let copy = PathBuf::from(format!("{}-copy", path.display()));
+        let path = if copy.exists() && random.chance(50) { copy } else { path };
+        damage(cluster, (role, &disk), &path, random)
+    };
+    files.into_iter().filter_map(damage_one).collect()
+}
+
 fn is_copy(path: &Path) -> bool {
     path.to_string_lossy().ends_with("-copy")
 }
@@ -99,7 +183,7 @@ enum Aimed {
     Remove,
 }
 
-/// A role, a part of the names of its files, their damage, and what a line of the logs must say of it. Random places mostly hold nothing.
+/// A role, a part of the names of its files, their damage, and what a line of the logs must say of it.
 const AIMED: &[(&str, u64, &str, Aimed, &[&str])] = &[
     ("datanode", 0, "disk/bulk-", Aimed::Flip(20_000), &["damaged shard found", "disk=", "chunk: c", "offset: 8192"]),
     ("datanode", 0, "disk/volumes", Aimed::Flip(9), &["a damaged file", "disk=", "file=\"volumes\""]),
@@ -109,6 +193,7 @@ const AIMED: &[(&str, u64, &str, Aimed, &[&str])] = &[
     ("datanode", 1, "disk/bulk-", Aimed::Cut(1 << 20), &["a segment is shorter", "disk=", "bulk-"]),
     ("datanode", 1, "disk/superblock", Aimed::Remove, &["a missing copy", "data-2/disk/superblock"]),
     ("metanode", 0, ".log", Aimed::Flip(530), &["a damaged file", "meta-1/consensus/log/"]),
+    ("metanode", 0, ".snap", Aimed::Flip(600), &["a damaged file", "meta-1/consensus/snapshots/"]),
     ("metanode", 0, "superblock", Aimed::Remove, &["a missing copy", "meta-1/superblock"]),
     ("metanode", 0, "neighbours", Aimed::Flip(20), &["the neighbours of", "meta-1 is damaged"]),
     ("volmgr", 0, ".log", Aimed::Flip(530), &["a damaged file", "volmgr/consensus/log/"]),
@@ -129,6 +214,18 @@ fn damage_aimed(cluster: &Cluster) {
             }
         }
     }
+}
+
+/// Writes so much log that each metanode has a snapshot.
+fn outgrow_log(cluster: &Cluster) {
+    const LOG_BYTES: usize = 66 << 20;
+    let value = [7; 60 << 10];
+    for _ in 0..LOG_BYTES / value.len() {
+        attribute::set(&cluster.mount().join("large"), b"user.filler", &value, 0).unwrap();
+    }
+    let has_snapshot =
+        |index| files_of(&cluster.role_directory("metanode", index)).iter().any(|path| kind_of(path) == "snap");
+    wait::for_state("the metanodes have snapshots", seconds(60), || (0..3).all(has_snapshot));
 }
 
 /// Removes the segments of small shards of a datanode.
@@ -167,6 +264,7 @@ fn damage_of_any_file_is_found_and_healed(room: &mut Room) {
     write_synced(&cluster.mount().join("large"), &run_of_blocks(77, 0, 8192, 1)).unwrap();
     Run::holdfast().arg("sync").arg(&kept).ok();
     (0..30).for_each(|file| write_synced(&cluster.mount().join(format!("small-{file}")), b"small").unwrap());
+    outgrow_log(&cluster);
     let disk = disk_of(&status_of(&cluster), number_of(&cluster, 1))["id"].clone();
     damage_aimed(&cluster);
     remove_small_segments(&cluster, 0);
@@ -190,31 +288,30 @@ fn damage_of_any_file_is_found_and_healed(room: &mut Room) {
     let usual = if std::env::var_os(variables::WHOLE).is_some() { WHOLE_DAMAGES } else { DAMAGES };
     let wanted = std::env::var(variables::DAMAGES).map_or(usual, |text| text.parse().unwrap());
     let mut random = random::fresh("places of damage");
-    let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
+    // By kind of file: places that were reported, and those that held nothing which anybody needed.
+    let mut kinds: BTreeMap<String, (usize, usize)> = BTreeMap::new();
     let mut count = 0;
-    for round in 0.. {
+    while count < wanted {
         // As many as the code and a quorum bear: two datanodes, one metanode.
         let datanode = random.below(7);
         let roles =
             [("datanode", datanode), ("datanode", (datanode + 1) % 7), ("metanode", random.below(3)), ("volmgr", 0)];
-        while count < (round + 1) * PER_ROUND {
-            let (role, index) = roles[random.index(roles.len())];
-            let mut files = files_of(&cluster.role_directory(role, index));
-            files.retain(|path| !is_copy(path));
-            let path = &files[random.index(files.len())];
-            if let Some(what) = damage(path, &mut random) {
-                eprintln!(
-                    "round {round}: {role} {index}: {}: {what}",
-                    path.strip_prefix(cluster.data()).unwrap().display()
-                );
-                *kinds.entry(format!("{role} {}", kind_of(path))).or_default() += 1;
-                count += 1;
-            }
-        }
+        let damages: Vec<Damage> = roles.iter().flat_map(|role| damage_role(&cluster, *role, &mut random)).collect();
+        damages.iter().for_each(|damage| eprintln!("{}", damage.what));
         scrub(&cluster);
         heal(&cluster, roles, &expected);
-        if count >= wanted {
-            break;
+        let said = cluster.said();
+        for damage in damages {
+            let is_told = damage.told_count(&said) > damage.told_before;
+            assert!(
+                is_told || !damage.is_needed(),
+                "not reported: {}, by any of {:?}:\n{said}",
+                damage.what,
+                damage.reports
+            );
+            let (told, untold) = kinds.entry(damage.kind).or_default();
+            *if is_told { told } else { untold } += 1;
+            count += usize::from(is_told);
         }
     }
     wait_until_counts_agree(&cluster, 0..7);
@@ -222,7 +319,7 @@ fn damage_of_any_file_is_found_and_healed(room: &mut Room) {
     assert!(processes::signal(cluster.pid("datanode", 6).unwrap(), Signal::SIGSTOP));
     wait_until_counts_agree(&cluster, 0..6);
     assert!(processes::signal(cluster.pid("datanode", 6).unwrap(), Signal::SIGCONT));
-    eprintln!("{count} places: {kinds:?}");
+    eprintln!("{count} places were reported; reported and not, by kind: {kinds:?}");
     cluster.stop();
     cluster.up();
     expected.assert_same(&Manifest::of(&cluster.mount().join("kept")), "other bytes after a restart");

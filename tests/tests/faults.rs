@@ -2,12 +2,12 @@
 //! the node comes back and is used again.
 
 use holdfast_tests::block::run_of_blocks;
-use holdfast_tests::health::{holds_data, is_whole, number_in_role, number_of, status_of, wait_until_well};
+use holdfast_tests::health::{holds_data, info_of, is_whole, number_in_role, number_of, status_of, wait_until_well};
 use holdfast_tests::load::{self, PROGRESS_LIMIT, under_load};
 use holdfast_tests::posix::{read_uncached, write_synced};
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::workload::{Signal, wait_for_progress};
-use holdfast_tests::{Claim, Cluster, Room, Run, claims, processes};
+use holdfast_tests::{Claim, Cluster, Room, claims, processes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::ExitCode;
@@ -367,10 +367,9 @@ fn each_volume_manager_that_leads_may_die_and_one_that_is_gone_for_good_is_repla
 
 /// Count of a file's shards on the fullest disk over the mean of so many disks.
 fn fullest_over_mean(path: &Path, disks_count: usize) -> f64 {
-    let said = Run::holdfast().args(["info", "--json"]).arg(path).ok();
-    let info: serde_json::Value = serde_json::from_str(&said).expect("info answers JSON");
+    let info = info_of(path);
     let mut counts: BTreeMap<u64, f64> = BTreeMap::new();
-    let chunks = info[0]["chunks"].as_array().into_iter().flatten();
+    let chunks = info["chunks"].as_array().into_iter().flatten();
     for disk in chunks.flat_map(|chunk| chunk["shards"].as_array().into_iter().flatten()) {
         *counts.entry(disk["disk"].as_u64().unwrap_or(0)).or_default() += 1.0;
     }

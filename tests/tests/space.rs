@@ -3,6 +3,7 @@
 
 use holdfast_tests::block::{Seen, Stamp, run_of_blocks};
 use holdfast_tests::cluster::room_directory;
+use holdfast_tests::health::info_of;
 use holdfast_tests::posix::{errno, fallocate, space, write_synced};
 use holdfast_tests::random;
 use holdfast_tests::shards::Disk;
@@ -331,11 +332,7 @@ fn a_file_that_was_written_once_in_random_order_is_put_in_order(room: &mut Room)
         file.sync_all().unwrap();
     }
     drop(file);
-    let extents_count = || {
-        let info: serde_json::Value =
-            serde_json::from_str(&Run::holdfast().args(["info", "--json"]).arg(&path).ok()).unwrap();
-        info[0]["extents"].as_array().unwrap().len()
-    };
+    let extents_count = || info_of(&path)["extents"].as_array().unwrap().len();
     assert!(extents_count() > 1000);
     wait::for_state("the file is in order", seconds(250), || extents_count() <= 16);
     mounted.unmount();

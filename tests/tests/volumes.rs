@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::block::run_of_blocks;
-use holdfast_tests::health::{is_whole, number_of, status_of};
+use holdfast_tests::health::{info_of, is_whole, number_of, status_of};
 use holdfast_tests::posix::write_synced;
 use holdfast_tests::shards::Disk;
 use holdfast_tests::wait::{self, seconds};
@@ -45,8 +45,7 @@ fn chunks_on_disks(cluster: &Cluster) -> BTreeSet<(u64, u64, u64)> {
 
 /// Ids of a file's chunks.
 fn chunks_of(path: &std::path::Path) -> Vec<u64> {
-    let info: Value = serde_json::from_str(&Run::holdfast().args(["info", "--json"]).arg(path).ok()).unwrap();
-    info[0]["chunks"].as_array().unwrap().iter().map(|chunk| chunk["id"].as_u64().unwrap()).collect()
+    info_of(path)["chunks"].as_array().unwrap().iter().map(|chunk| chunk["id"].as_u64().unwrap()).collect()
 }
 
 /// Kills a role for good.
@@ -59,6 +58,8 @@ fn lose(cluster: &Cluster, role: &str, index: u64) {
 
 fn an_import_brings_back_all_but_the_files_that_were_freed_since_and_fsck_names_these(_: &mut Room) {
     let cluster = Cluster::start(&["--datanodes", "7"]);
+    // A disk that leaves a slot keeps its shards for some minutes: no slot moves until the chunks are deleted.
+    cluster.admin_ok(&["task", "cancel", "balance"]);
     cluster.admin_ok(&["volume", "create", "v"]);
     let before = cluster.mount_again("v");
     (0..20).for_each(|file| write_synced(&before.point().join(file.to_string()), &content(file)).unwrap());
@@ -69,14 +70,12 @@ fn an_import_brings_back_all_but_the_files_that_were_freed_since_and_fsck_names_
     let freed: Vec<u64> = ["3", "7"].iter().flat_map(|name| chunks_of(&before.point().join(name))).collect();
     Run::shell("rm 3 && echo other > 7 && mv 5 renamed && echo later > later").within(before.point()).ok();
     before.unmount();
+    wait::for_state("their chunks are deleted", seconds(90), || {
+        chunks_on_disks(&cluster).iter().all(|(.., chunk)| !freed.contains(chunk))
+    });
     // The export names a disk that is no more.
     cluster.admin_ok(&["node", "drain", &number_of(&cluster, 0).to_string(), "--wait"]);
     lose(&cluster, "datanode", 0);
-    // A disk that has left a slot keeps its shard for some minutes, and one shard gives no chunk back.
-    wait::for_state("their chunks are deleted", seconds(90), || {
-        let held: Vec<_> = disks_of(&cluster).flat_map(|disk| disk.live_chunks()).collect();
-        freed.iter().all(|id| held.iter().filter(|(.., chunk)| chunk == id).count() <= 1)
-    });
 
     cluster.admin_ok(&["volume", "import-metadata", "v", &file, "--yes"]);
     let checked = cluster.admin(&["fsck", "v", "--verify-data", "--json"]);

@@ -62,7 +62,7 @@ impl Reader {
         }
         let read = read_verified(&segment, &entry, range, used, shared.sabotage).map_err(|error| match error {
             // A shard that was restored has another version, and counts as another place if it cannot be read.
-            ReadError::Io(error) => shared.unread(&(range.key, entry.version), &error),
+            ReadError::Io(error) => shared.unread(&(range.key, entry.version, entry.at), &error),
             ReadError::Corrupt => {
                 shared.corrupt_reads.fetch_add(1, Ordering::Relaxed);
                 tracing::warn!(disk = shared.disk.0, key = ?range.key, at = ?entry.at, "damaged shard found by a read");

@@ -7,6 +7,7 @@ mod clients;
 mod faulty;
 mod loss;
 mod overwrite;
+mod small_files;
 mod table;
 
 use std::path::Path;
@@ -20,6 +21,7 @@ use loss::Cluster;
 use table::{Column, Round};
 
 const MIB: u64 = 1 << 20;
+const PAGE_BYTES: u64 = 4096;
 /// Free space for each byte on the datanode that is lost: eight have as much, it is rebuilt, and the disk is measured with it.
 const ROOM_FACTOR: u64 = 10;
 /// Free space besides, for the files that the client writes anew all the time: former blocks are deleted ten seconds later.
@@ -46,6 +48,9 @@ pub(crate) struct Options {
     /// Instead: the room that a file of this size takes while it is overwritten at random.
     #[arg(long, value_parser = mebibytes)]
     overwrite: Option<u64>,
+    /// Instead: the room that so many files of 4 KiB take, for ten minutes after they were written.
+    #[arg(long, conflicts_with_all = ["faulty", "overwrite"], value_parser = clap::value_parser!(u64).range(1..1 << 32))]
+    small_files: Option<u64>,
 }
 
 fn mebibytes(text: &str) -> Result<u64, String> {
@@ -64,6 +69,10 @@ fn mebibytes(text: &str) -> Result<u64, String> {
 pub(crate) fn run(binary: &Path, directory: &Path, options: &Options) -> anyhow::Result<()> {
     if options.faulty {
         return faulty::run(binary, directory);
+    }
+    if let Some(files_count) = options.small_files {
+        require_room(directory, files_count * PAGE_BYTES / MIB)?;
+        return small_files::run(binary, directory, files_count);
     }
     if let Some(size_mib) = options.overwrite {
         require_room(directory, size_mib)?;

@@ -21,7 +21,8 @@ Examples:
   cargo xtask heal --amounts 256M --rounds 1          whether it works
   cargo xtask heal --amounts 1G,2G,4G,8G --dir /srv   how it grows, on another disk
   cargo xtask heal --faulty                           beside a disk that misbehaves, 5 minutes
-  cargo xtask heal --overwrite 4G                     the room that overwriting takes, 9 minutes";
+  cargo xtask heal --overwrite 4G                     the room that overwriting takes, 9 minutes
+  cargo xtask heal --small-files 80000                the room that small files take, 15 minutes";
 
 /// Options of the benchmark of healing.
 #[derive(clap::Args)]
@@ -38,6 +39,9 @@ pub(crate) struct Arguments {
     /// Instead: the room that a file of this size takes while it is overwritten at random
     #[arg(long, value_name = "SIZE")]
     overwrite: Option<String>,
+    /// Instead: the room that so many files of 4 KiB take, for ten minutes after they were written.
+    #[arg(long, value_name = "N", conflicts_with_all = ["faulty", "overwrite"])]
+    small_files: Option<String>,
     /// Directory on the disk to measure; nothing is left in it
     #[arg(long, value_name = "DIR", default_value = "target")]
     dir: PathBuf,
@@ -48,5 +52,6 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
     let mut options = vec!["--amounts", &arguments.amounts, "--rounds", &rounds];
     options.extend(arguments.faulty.then_some("--faulty"));
     options.extend(arguments.overwrite.iter().flat_map(|size| ["--overwrite", size]));
+    options.extend(arguments.small_files.iter().flat_map(|count| ["--small-files", count]));
     bench::become_bench("heal", &arguments.dir, &options)
 }

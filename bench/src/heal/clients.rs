@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use holdfast_common::Random;
 
+use super::PAGE_BYTES;
 use crate::figures::percentile;
 use crate::workloads::Aligned;
 use crate::workloads::sequential::{BLOCK_BYTES, write_file};
@@ -17,7 +18,6 @@ use crate::workloads::sequential::{BLOCK_BYTES, write_file};
 const FILES: usize = 4;
 /// Blocks of such a file, and between two syncs.
 const FILE_BLOCKS: usize = 64;
-const PAGE_BYTES: u64 = 4096;
 /// Pause between two reads: they are to show what a reader feels, and to be no load.
 const READ_PAUSE: Duration = Duration::from_millis(10);
 

@@ -9,14 +9,13 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use holdfast_common::Random;
 
-use super::MIB;
+use super::{MIB, PAGE_BYTES};
 use crate::interrupt;
 use crate::stalls::SEPARATE;
 use crate::systems::holdfast::Holdfast;
 use crate::workloads::Aligned;
 use crate::workloads::sequential::{BLOCK_BYTES, write_file};
 
-const PAGE_BYTES: u64 = 4096;
 /// Stored bytes for each byte of data, at the default code of 4+2.
 const CODE_FACTOR: f64 = 1.5;
 /// Pause between two points of the curve.

@@ -107,7 +107,7 @@ pub(crate) enum Command {
     Client(ClientArgs),
     /// List disks, and empty them before they go
     Disk(DiskArgs),
-    /// Show how far drains are, or take them back
+    /// Show how far drains, the rebuild and the balance are, or take drains back
     Task(TaskArgs),
     /// Rebuild nothing until healing is resumed: before work on nodes or the network that takes long
     #[command(after_help = care::PAUSE_HELP)]

@@ -123,7 +123,7 @@ async fn wait(admin: &mut Admin, id: u64, json: bool) -> Result<()> {
         match task.state() {
             TaskState::Running => {
                 ran = Instant::now();
-                // Only who watches a rebuild knows how much of it is done.
+                // The cluster keeps no total of a rebuild: the most parts seen stand for it.
                 most_places = task.places_left.max(most_places);
                 let task = if id == REBUILD { Task { places_count: most_places, ..task } } else { task };
                 line.show(|now| bar_of(&paced(pace.measure(now, task.bytes_left), task)));

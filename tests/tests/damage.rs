@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::block::run_of_blocks;
-use holdfast_tests::health::{disk_of, is_whole, number_of, status_of, wait_until_counts_agree};
+use holdfast_tests::health::{disk_of, info_of, is_whole, number_of, shards_on, status_of, wait_until_counts_agree};
 use holdfast_tests::manifest::Manifest;
 use holdfast_tests::posix::write_synced;
 use holdfast_tests::random::{self, Random};
@@ -70,7 +70,11 @@ struct Damage {
 enum Need {
     Surely,
     /// Unless the shard was deleted or moved before anybody read it.
-    OfShard(PathBuf, Record),
+    OfShard {
+        directory: PathBuf,
+        disk: Value,
+        hit: Record,
+    },
     /// The place may hold nothing, or the file be written anew unread. The next start shows that.
     Perhaps,
 }
@@ -81,12 +85,21 @@ impl Damage {
         said.lines().filter(tells).count()
     }
 
-    fn is_needed(&self) -> bool {
-        let Need::OfShard(disk, hit) = &self.need else { return matches!(self.need, Need::Surely) };
-        let mut records = Disk::read(disk).unwrap().live_records();
+    fn is_needed(&self, cluster: &Cluster) -> bool {
+        let Need::OfShard { directory, disk, hit } = &self.need else { return matches!(self.need, Need::Surely) };
+        let mut records = Disk::read(directory).unwrap().live_records();
         records.retain(|record| record.shard == hit.shard);
-        !records.is_empty() && records.iter().all(|record| record == hit || record.version != hit.version)
+        let is_moved = records.iter().any(|record| record != hit && record.version == hit.version);
+        !is_moved && is_placed(cluster, hit.shard.0.2, disk)
     }
+}
+
+/// Whether a file needs a disk's shard of a chunk. The disk's files cannot tell: a tombstone may have been in a segment that was removed.
+fn is_placed(cluster: &Cluster, chunk: u64, disk: &Value) -> bool {
+    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+    let files = files_of(&cluster.mount()).into_iter().filter(|path| path.symlink_metadata().unwrap().is_file());
+    let mut chunks = files.flat_map(|path| list(&info_of(&path)["chunks"]));
+    chunks.find(|it| it["id"] == chunk).is_some_and(|it| list(&it["shards"]).iter().any(|shard| shard["disk"] == *disk))
 }
 
 /// A random live shard in a segment file, of which the disk has no other record.
@@ -126,7 +139,7 @@ fn damage(cluster: &Cluster, (role, disk): (&str, &Value), path: &Path, random: 
     let at = places.start + random.below(places.end - places.start);
     let reports = reports_of(cluster, path, disk, hit.as_ref());
     let need = match hit {
-        Some(hit) => Need::OfShard(path.parent()?.to_owned(), hit),
+        Some(hit) => Need::OfShard { directory: path.parent()?.to_owned(), disk: disk.clone(), hit },
         None if kind_of(path).starts_with("superblock") => Need::Surely,
         None => Need::Perhaps,
     };
@@ -266,6 +279,8 @@ fn damage_of_any_file_is_found_and_healed(room: &mut Room) {
     (0..30).for_each(|file| write_synced(&cluster.mount().join(format!("small-{file}")), b"small").unwrap());
     outgrow_log(&cluster);
     let disk = disk_of(&status_of(&cluster), number_of(&cluster, 1))["id"].clone();
+    let is_known = |record: &Record| is_placed(&cluster, record.shard.0.2, &disk);
+    assert!(shards_on(&cluster, 1).live_records().iter().any(is_known), "no damage would have to be reported");
     damage_aimed(&cluster);
     remove_small_segments(&cluster, 0);
     scrub(&cluster);
@@ -304,7 +319,7 @@ fn damage_of_any_file_is_found_and_healed(room: &mut Room) {
         for damage in damages {
             let is_told = damage.told_count(&said) > damage.told_before;
             assert!(
-                is_told || !damage.is_needed(),
+                is_told || !damage.is_needed(&cluster),
                 "not reported: {}, by any of {:?}:\n{said}",
                 damage.what,
                 damage.reports

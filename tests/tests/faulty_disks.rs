@@ -171,7 +171,8 @@ fn a_datanode_that_is_killed_and_deleted_is_replaced_and_two_more_may_die_right_
         cluster.kill("datanode", VICTIM);
         std::fs::remove_dir_all(cluster.role_directory("datanode", VICTIM)).expect("a directory can be removed");
         wait::for_state("what it had is on other disks", seconds(120), || {
-            !holds_data(cluster, trial.datanode) && is_whole(&status_of(cluster))
+            let is_done = cluster.admin_json(&["task", "show", "rebuild", "--json"])["state"] == "done";
+            is_done && !holds_data(cluster, trial.datanode) && is_whole(&status_of(cluster))
         });
         trial.spare_two_others();
         wait_for_progress(signal, CALLS_AFTER, PROGRESS_LIMIT, || {});
@@ -197,6 +198,7 @@ fn a_datanode_that_is_away_for_a_minute_is_sent_no_shard_and_loses_what_was_dele
         wait::for_state("it is missed", seconds(30), || {
             disk_of(&status_of(cluster), trial.datanode)["state"] == "silent"
         });
+        assert_eq!(cluster.admin_json(&["task", "show", "rebuild", "--json"])["state"], "held_back");
         wait_for_progress(signal, CALLS_AFTER, PROGRESS_LIMIT, || {});
     });
     // The time itself is the case.

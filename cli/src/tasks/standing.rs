@@ -41,13 +41,17 @@ fn rebuild_of(cluster: Cluster, volumes: &[Volume]) -> Task {
     let (places_left, bytes_left) = (sum(|volume| volume.open_slots), sum(|volume| volume.open_bytes));
     let bytes_per_s = sum(|volume| volume.rebuilt_bytes_per_s);
     let healing = cluster.healing.unwrap_or_default();
-    let held_back = match (open().find(|volume| !volume.held_back.is_empty()), cluster.nodes.iter().find(is_missed)) {
+    let missed = cluster.nodes.iter().find(is_missed);
+    let held_back = match (open().find(|volume| !volume.held_back.is_empty()), missed) {
+        (_, None) if places_left == 0 => String::new(),
         _ if volumes.iter().any(is_headless) => NO_LEADER.to_owned(),
-        (_, missed) if healing.paused && (places_left > 0 || missed.is_some()) => "healing is paused".to_owned(),
+        _ if healing.paused => "healing is paused".to_owned(),
         (Some(volume), _) => volume.held_back.clone(),
         (None, Some(_)) if places_left == 0 && !healing.held_back.is_empty() => healing.held_back,
         (None, Some(node)) if places_left == 0 => {
-            format!("a disk of datanode {} is away, and not given up yet", node.node)
+            let is_lost = node.removed || node.member_disks.iter().any(|disk| node.lost_disks.contains(disk));
+            let fate = if is_lost { "lost, and a volume still depends on it" } else { "away, and not given up yet" };
+            format!("a disk of datanode {} is {fate}", node.node)
         }
         (None, _) => String::new(),
     };

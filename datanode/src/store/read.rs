@@ -61,7 +61,7 @@ impl Reader {
             return Err(ShardError::Invalid("the range reaches beyond the shard"));
         }
         let read = read_verified(&segment, &entry, range, used, shared.sabotage).map_err(|error| match error {
-            // A shard that was restored has another version, and counts as another place if it cannot be read.
+            // A shard that was restored or moved counts as another place if it cannot be read.
             ReadError::Io(error) => shared.unread(&(range.key, entry.version, entry.at), &error),
             ReadError::Corrupt => {
                 shared.corrupt_reads.fetch_add(1, Ordering::Relaxed);

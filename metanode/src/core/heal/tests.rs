@@ -157,7 +157,7 @@ impl World {
                     other.disk == disk.0 || (is_twin(node) && is_twin(NodeId(other.node)))
                 };
                 let is_present = |spare: &Member| request.present.iter().any(|member| is_near(*spare, member));
-                // It likes a disk less that it has chosen for another slot.
+                // With twins, requests that follow each other get different spares.
                 self.spares.rotate_right(usize::from(!self.twins.is_empty()));
                 let fits = |spare: &&Member| !request.avoid.contains(&spare.1.0) && !is_present(spare);
                 let (node, disk) = *self.spares.iter().rev().find(fits)?;

@@ -356,7 +356,7 @@ fn nothing_is_put_in_order_at_the_cost_of_room() {
     narrow.run(600_000);
     assert!(narrow.orders.is_empty() && narrow.repacker.is_idle(&narrow.rig.view()));
     let is_planned = |left_bytes| {
-        let mut orderer = Orderer::default();
+        let mut orderer = Orderer::new(Patience::default().split_extents_min);
         orderer.plan(0, ChunkId(9), 3 << 30, left_bytes);
         !orderer.is_idle()
     };

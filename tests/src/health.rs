@@ -18,7 +18,7 @@ pub fn status_of(cluster: &Cluster) -> Value {
     cluster.admin(&["status", "--json"]).json()
 }
 
-/// What `holdfast info --json` says of a file.
+/// A file's entry in the answer of `holdfast info --json`.
 ///
 /// # Panics
 /// If it fails.

@@ -13,7 +13,7 @@ use crate::machines::{NEWCOMER, TWIN};
 /// A block group, and the index of a slot.
 type Slot = (u64, u32);
 
-/// What leaders knew of slots and their members, by true time.
+/// Leaders' reasons to change the members of slots, each with its true time.
 #[derive(Default)]
 pub(crate) struct Slots {
     /// The last probe of a datanode that did not find its disk in service.

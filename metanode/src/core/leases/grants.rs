@@ -56,7 +56,7 @@ impl Lessor<'_> {
         let mut rights = self.all.rights(session, inode) | needed;
         let is_recalled = self.all.is_recalled(session, inode, RecallKind::Cache);
         let rivals = if rights.contains(Rights::WRITE) { Rights::all() } else { Rights::WRITE };
-        // What is being reaped counts as gone: under a lease it could be opened without a question.
+        // An orphan that is being reaped gets no lease: its holder could open it without asking.
         let kind = self.table.kind_of(inode).filter(|_| !self.reaping.contains(&inode));
         let is_shared = kind == Some(Kind::File) && self.all.others(session, inode, rivals).next().is_some();
         match kind {

@@ -196,7 +196,7 @@ impl Table {
 
     /// Ends a client's session, as a later mount at its place would: who opens one under its key fences it.
     pub(crate) async fn evict(&mut self, client_key: Bytes) -> Result<()> {
-        let open = OpenSession { client_key, description: "evicted".to_owned() };
+        let open = OpenSession { client_key, description: "evicted".to_owned(), fences_below: None };
         let session = self.change(0, mutation::Op::OpenSession(open)).await?.session;
         // Else it ends by itself.
         let _ = self.change(session, mutation::Op::CloseSession(CloseSession {})).await;

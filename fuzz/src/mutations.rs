@@ -38,7 +38,7 @@ pub(crate) fn of_client(input: &mut Input<'_>) -> Op {
         return of_level_8(input);
     }
     match choice % 16 {
-        0 => Op::OpenSession(OpenSession { client_key: name(input), description: String::new() }),
+        0 => Op::OpenSession(OpenSession { client_key: name(input), ..OpenSession::default() }),
         1 => Op::CloseSession(CloseSession {}),
         2 | 3 => create(input),
         4 => Op::Link(Link { inode: input.number(), parent: input.number(), name: name(input) }),

@@ -23,7 +23,7 @@ pub(crate) fn new() -> TableMachine {
         Op::Configure(configuration()),
         Op::RaiseFeatureLevel(RaiseFeatureLevel { level: FEATURE_LEVEL }),
         Op::AddGroups(AddGroups { groups: vec![block_group(1)] }),
-        Op::OpenSession(OpenSession { client_key: Bytes::from_static(b"client"), description: String::new() }),
+        Op::OpenSession(OpenSession { client_key: Bytes::from_static(b"client"), ..OpenSession::default() }),
     ] {
         apply(&mut machine, &command(op, 0, 0)).expect("it is as a leader sends it");
     }

@@ -138,6 +138,17 @@ fn lists_open(body: &Body) -> bool {
     matches!(body, Body::Question(read_request::Op::KeepAlive(keep_alive), _) if keep_alive.attach)
 }
 
+/// Whether a request for a session has met a former one of its key. It may fence that one from now on.
+fn aim_fence(body: &mut Body, response: &Response) -> bool {
+    match (body, response) {
+        (Body::Mutation(mutation::Op::OpenSession(open)), Response::Mutate(met)) if met.code() == Code::Changed => {
+            open.fences_below = Some(met.session.saturating_add(1));
+            true
+        }
+        _ => false,
+    }
+}
+
 impl Response {
     fn code(&self) -> Result<Code, Error> {
         code_of(match self {
@@ -390,6 +401,9 @@ impl<A> Requests<A> {
         let request = self.requests.get_mut(&id).filter(|request| request.attempts == attempt.attempt);
         let Some(asked) = request.and_then(|request| request.sent_to.take()) else { return Outcome::Pending };
         let verdict = match &answer {
+            Ok(response) if self.requests.get_mut(&id).is_some_and(|request| aim_fence(&mut request.body, response)) => {
+                Verdict::Again
+            }
             // One that this version does not know ends the request, too: asked again it would be answered the same.
             Ok(response) => response.code().map_or(Verdict::Done, |code| judge(code, response.leader())),
             Err(_) => Verdict::Another,

@@ -31,7 +31,9 @@ const CHUNK_RANGE_COUNT: u32 = 4096;
 
 impl Core {
     pub(super) fn open_session(&mut self, client_key: Vec<u8>) {
-        let op = OpenSession { client_key: client_key.into(), description: self.settings.description.clone() };
+        let description = self.settings.description.clone();
+        // It fences nobody at first: it may arrive when the next mount of this key runs.
+        let op = OpenSession { client_key: client_key.into(), description, fences_below: Some(0) };
         let sent = self.now;
         self.mutate(mutation::Op::OpenSession(op), Asker::OpenSession { sent });
     }

@@ -105,7 +105,7 @@ impl Rig {
     }
 
     pub(crate) fn open_session(&mut self, key: &'static [u8]) -> u64 {
-        let op = OpenSession { client_key: key.into(), description: String::new() };
+        let op = OpenSession { client_key: key.into(), ..OpenSession::default() };
         self.mutate(0, Op::OpenSession(op)).session
     }
 }

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use world::{VOLUME, World};
 
 fn open_session(world: &mut World) -> u64 {
-    let op = OpenSession { client_key: b"a"[..].into(), description: String::new() };
+    let op = OpenSession { client_key: b"a"[..].into(), ..OpenSession::default() };
     world.mutate(0, Op::OpenSession(op)).session
 }
 
@@ -171,7 +171,7 @@ fn a_freed_chunk_is_deleted_after_its_delay_and_forgotten_when_its_last_member_c
 fn a_silent_session_is_expired_and_one_that_keeps_alive_is_not() {
     let mut world = World::new(Sabotage::None);
     let silent = open_session(&mut world);
-    let op = OpenSession { client_key: b"b"[..].into(), description: String::new() };
+    let op = OpenSession { client_key: b"b"[..].into(), ..OpenSession::default() };
     let alive = world.mutate(0, Op::OpenSession(op)).session;
     for _ in 0..34 {
         assert_eq!(world.read(alive, keep_alive(&[], Some(&[]))).code(), Code::Ok);

@@ -19,6 +19,7 @@
 //! | 8 | ACLs, immutable and append-only inodes, files made without a name, whiteouts, copies that share chunks, times of reads |
 //! | 9 | commits that append, or keep their writer's time; refusals while leases are recalled. Leaders give leases |
 //! | 10 | changes of attributes and ACLs that hold for one owner only; commits that no truncation refuses |
+//! | 11 | a request for a session says which sessions it may end |
 
 use super::{Outcome, Table, broken};
 use holdfast_proto::meta::mutation::Op;
@@ -30,6 +31,8 @@ pub use holdfast_common::limits::FEATURE_LEVEL;
 pub(super) const POSIX_LEVEL: u32 = 8;
 /// The level that settles races of two mounts: for a file's owner, and between writes and truncations.
 pub(super) const CONTENTION_LEVEL: u32 = 10;
+/// The level from which a late request for a session ends no later session.
+pub(super) const FENCING_LEVEL: u32 = 11;
 
 impl Table {
     /// Whether every replica that may lead heeds the leases of a former leader (decision 29).
@@ -54,8 +57,14 @@ impl Table {
 
     /// Takes out of an operation what an older replica would pass over, while this one heeds it.
     pub(crate) fn fit_to_level(&self, op: &mut Op) {
-        if let Op::SetAttr(SetAttr { if_owner, .. }) | Op::SetAcl(SetAcl { if_owner, .. }) = op {
-            if_owner.take_if(|_| self.feature_level() < CONTENTION_LEVEL);
+        match op {
+            Op::SetAttr(SetAttr { if_owner, .. }) | Op::SetAcl(SetAcl { if_owner, .. })
+                if self.feature_level() < CONTENTION_LEVEL =>
+            {
+                *if_owner = None;
+            }
+            Op::OpenSession(open) if self.feature_level() < FENCING_LEVEL => open.fences_below = None,
+            _ => {}
         }
     }
 

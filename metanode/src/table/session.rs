@@ -80,6 +80,9 @@ impl Table {
             return Err(Code::NoSpace.into());
         }
         if let Some(former) = former {
+            if op.fences_below.is_some_and(|bound| former.0 >= bound) {
+                return Ok(MutateResponse { session: former.0, ..refusal(Code::Changed) });
+            }
             self.end_session(former)?;
         }
         let id = SessionId(self.counters.next_session);

@@ -56,7 +56,7 @@ impl Fixture {
     }
 
     pub(super) fn open_session(&mut self, key: &'static [u8]) -> u64 {
-        let op = OpenSession { client_key: key.into(), description: "test".into() };
+        let op = OpenSession { client_key: key.into(), description: "test".into(), fences_below: None };
         self.lead(Op::OpenSession(op)).session
     }
 

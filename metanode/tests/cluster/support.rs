@@ -281,7 +281,7 @@ impl MetaClient {
 
     pub(crate) async fn open_session(cluster: &Cluster, key: &'static [u8]) -> Self {
         let mut client = Self::new();
-        let op = OpenSession { client_key: key.into(), description: "test".into() };
+        let op = OpenSession { client_key: key.into(), description: "test".into(), fences_below: None };
         client.session = client.mutate(cluster, Op::OpenSession(op)).await.session;
         client
     }

@@ -48,6 +48,24 @@ fn a_mount_stands_when_session_groups_and_addresses_are_known() {
 }
 
 #[test]
+fn a_mount_fences_only_a_session_that_the_table_has_named() {
+    let mut bench = Bench::unmounted(settings());
+    bench.held = vec!["OpenSession"];
+    // A question waits for the session, and must not be in its way.
+    let (start, _) = (bench.begin(Call::Start), ask(&mut bench));
+    for (bound, met) in [(0, 7), (8, 9)] {
+        let open = bench.take("OpenSession");
+        assert_eq!(session_of(&open).fences_below, Some(bound));
+        bench.mutated(&open, MutateResponse { session: met, ..mutate_says(Code::Changed) });
+        bench.later(SECOND);
+    }
+    let open = bench.take("OpenSession");
+    assert_eq!(session_of(&open).fences_below, Some(10));
+    house(&mut bench, &open);
+    assert_eq!(bench.done(start), Some(Ok(())));
+}
+
+#[test]
 fn a_mount_that_knows_one_replica_keeps_asking_for_more() {
     for (count, asks) in [(1, true), (3, false)] {
         let mut bench = Bench::with(Settings { replicas: (1..=count).map(NodeId).collect(), ..settings() });

@@ -19,7 +19,7 @@ fn table_with_freed_chunks() -> Table {
     let slots = (1..=6).map(|i| GroupSlot { disk: 10 + i, node: 100 + i, ..GroupSlot::default() }).collect();
     let group = BlockGroup { group: 1, epoch: 1, slots, state: 0, used_bytes: 0, capacity_bytes: 1 << 30 };
     apply(&mut table, 0, Op::AddGroups(AddGroups { groups: vec![group] }));
-    apply(&mut table, 0, Op::OpenSession(OpenSession { client_key: b"k"[..].into(), description: String::new() }));
+    apply(&mut table, 0, Op::OpenSession(OpenSession { client_key: b"k"[..].into(), ..OpenSession::default() }));
     let file = CreateNode { parent: 1, name: b"f"[..].into(), kind: Kind::File.into(), ..CreateNode::default() };
     apply(&mut table, 1, Op::Create(file));
     apply(&mut table, 2, Op::ReserveChunks(ReserveChunks { count: 2 }));

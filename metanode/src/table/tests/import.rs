@@ -36,7 +36,7 @@ fn pieces_make_the_same_table_though_they_come_twice_early_or_altered_and_replic
         let altered = Import { records: last.records.clone(), ..piece.clone() };
         assert_eq!(apply(&mut table, Op::Import(altered)), Code::Invalid);
         assert_eq!([(); 2].map(|()| apply(&mut table, Op::Import(piece.clone()))), [Code::Ok; 2]);
-        let open = OpenSession { client_key: b"early"[..].into(), description: String::new() };
+        let open = OpenSession { client_key: b"early"[..].into(), ..OpenSession::default() };
         assert_eq!(apply(&mut table, Op::OpenSession(open)), Code::Unavailable);
         let mut snapshot = Vec::new();
         table.freeze().write_to(&mut snapshot).unwrap();

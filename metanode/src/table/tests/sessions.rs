@@ -1,9 +1,10 @@
 //! Sessions: exactly once, fencing, expiry, reservations.
 
 use super::{Fixture, ROOT, chunk, command, create, file_commit};
+use crate::table::level::FENCING_LEVEL;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
-    CloseSession, Code, Commit, ExpireSessions, FileCommit, Kind, RaiseFloor, ReserveChunks, ReserveQuota, SetAttr,
+    CloseSession, Code, Commit, ExpireSessions, FileCommit, Kind, OpenSession, RaiseFloor, ReserveChunks, ReserveQuota, SetAttr,
 };
 use holdfast_proto::record::TableCommand;
 
@@ -57,6 +58,27 @@ fn a_session_of_the_same_client_fences_the_former_one() {
     assert_eq!(fixture.table.apply(&late).unwrap().code(), Code::SessionExpired);
     assert_eq!(fixture.table.lookup(ROOT.into(), b"late"), Err(Code::NotFound));
     assert_eq!(fixture.table.sessions(), [session.into()]);
+}
+
+#[test]
+fn a_late_request_for_a_session_ends_no_later_session() {
+    let mut fixture = Fixture::new();
+    let former = fixture.session;
+    let open = |bound| OpenSession { client_key: b"client"[..].into(), fences_below: Some(bound), ..Default::default() };
+    let mut ask = |bound| {
+        let answer = fixture.lead(Op::OpenSession(open(bound)));
+        (answer.code(), answer.session)
+    };
+    assert_eq!([ask(0), ask(former)], [(Code::Changed, former); 2]);
+    let (code, next) = ask(former + 1);
+    assert_eq!(code, Code::Ok);
+    assert_eq!([ask(0), ask(former + 1)], [(Code::Changed, next); 2]);
+    assert_eq!(fixture.table.sessions(), [next.into()]);
+    for (level, bound) in [(FENCING_LEVEL - 1, None), (FENCING_LEVEL, Some(1))] {
+        let mut op = Op::OpenSession(open(1));
+        Fixture::at_level(level, 0).table.fit_to_level(&mut op);
+        assert!(matches!(op, Op::OpenSession(fitted) if fitted.fences_below == bound));
+    }
 }
 
 #[test]

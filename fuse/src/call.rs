@@ -181,6 +181,10 @@ struct Table {
 }
 
 impl InFlight {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().calls.is_empty()
+    }
+
     pub(crate) fn enter(&self, operation: &'static str, message: &Message, queue: &Arc<dyn Queue>) -> Reply {
         let state = State {
             header: message.header,

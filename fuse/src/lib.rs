@@ -16,6 +16,7 @@ mod abi;
 pub mod answer;
 mod call;
 mod handshake;
+mod lookout;
 mod notify;
 mod operations;
 pub mod request;

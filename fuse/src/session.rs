@@ -3,6 +3,7 @@
 use crate::abi::{BatchForgetIn, ForgetOne, opcode};
 use crate::call::InFlight;
 use crate::handshake::{self, Capabilities, Settings};
+use crate::lookout::{Lookout, Turn};
 use crate::notify::Notifier;
 use crate::operations::{Operations, dispatch};
 use crate::request::parse::Message;
@@ -25,6 +26,7 @@ pub struct Session<F> {
     queues: Vec<Arc<dyn Queue>>,
     settings: Settings,
     in_flight: InFlight,
+    turn: Turn,
 }
 
 impl<F: Operations> Session<F> {
@@ -61,7 +63,13 @@ impl<F: Operations> Session<F> {
             queues.extend(rings);
             Ok(settings)
         })?;
-        Ok(Self { file_system: Arc::new(file_system), queues, settings, in_flight: InFlight::default() })
+        Ok(Self {
+            file_system: Arc::new(file_system),
+            queues,
+            settings,
+            in_flight: InFlight::default(),
+            turn: Turn::default(),
+        })
     }
 
     /// The settings that the kernel has agreed to.
@@ -97,7 +105,8 @@ impl<F: Operations> Session<F> {
 
     fn serve(&self, queue: &Arc<dyn Queue>) -> io::Result<()> {
         let mut buffer = Vec::with_capacity(self.settings.request_bytes_max());
-        while queue.receive(&mut buffer)? {
+        let mut lookout = Lookout::new(&self.turn);
+        while lookout.receive(&**queue, &self.in_flight, &mut buffer)? {
             let message = Message::new(take_request(&mut buffer), self.settings.capabilities);
             let message = message.ok_or_else(|| io::Error::other("a request has no header"))?;
             let opcode = message.header.opcode;

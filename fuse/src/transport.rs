@@ -4,9 +4,12 @@ mod ring;
 
 use crate::abi::{self, OutHeader};
 use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::fs::File;
 use std::io::{self, IoSlice};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 use zerocopy::IntoBytes;
 
@@ -55,6 +58,12 @@ pub trait Queue: Send + Sync {
     /// The queue is of no more use.
     fn receive(&self, buffer: &mut Vec<u8>) -> io::Result<bool>;
 
+    /// The same, but nothing if it would wait. For queues that all get the same requests: one of their threads waits for all. Any other
+    /// queue waits here too.
+    fn try_receive(&self, buffer: &mut Vec<u8>) -> Option<io::Result<bool>> {
+        Some(self.receive(buffer))
+    }
+
     /// Sends one message, of at most 1,024 parts, the first of which is its header. Called from any thread.
     ///
     /// # Errors
@@ -80,10 +89,11 @@ pub(crate) struct Device(OwnedFd);
 impl Device {
     /// Makes `count` queues, at least one, of a device that is mounted. Each has its own lock in the kernel.
     pub(crate) fn queues(mounted: OwnedFd, count: usize) -> io::Result<Vec<Arc<dyn Queue>>> {
+        fcntl(&mounted, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         let first = mounted.as_raw_fd();
         let mut queues: Vec<Arc<dyn Queue>> = vec![Arc::new(Self(mounted))];
         while queues.len() < count {
-            let next = File::options().read(true).write(true).open("/dev/fuse")?;
+            let next = File::options().read(true).write(true).custom_flags(libc::O_NONBLOCK).open("/dev/fuse")?;
             // SAFETY: the call reads one 32-bit number, which is a descriptor that `queues` keeps open.
             Errno::result(unsafe { libc::ioctl(next.as_raw_fd(), CLONE, &raw const first) })?;
             queues.push(Arc::new(Self(next.into())));
@@ -95,19 +105,29 @@ impl Device {
 impl Queue for Device {
     fn receive(&self, buffer: &mut Vec<u8>) -> io::Result<bool> {
         loop {
-            // SAFETY: the kernel writes at most the capacity of the buffer.
-            let read = unsafe { libc::read(self.0.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.capacity()) };
-            match Errno::result(read) {
-                Ok(bytes) => {
-                    // SAFETY: the kernel has written so many.
-                    unsafe { buffer.set_len(bytes.unsigned_abs()) };
-                    return Ok(true);
-                }
-                // ENOENT: the request was taken back while it was read.
-                Err(Errno::EINTR | Errno::EAGAIN | Errno::ENOENT) => {}
-                Err(Errno::ENODEV | Errno::ECONNABORTED) => return Ok(false),
+            match poll(&mut [PollFd::new(self.0.as_fd(), PollFlags::POLLIN)], PollTimeout::NONE) {
+                Ok(_) | Err(Errno::EINTR) => {}
                 Err(errno) => return Err(errno.into()),
             }
+            if let Some(received) = self.try_receive(buffer) {
+                return received;
+            }
+        }
+    }
+
+    fn try_receive(&self, buffer: &mut Vec<u8>) -> Option<io::Result<bool>> {
+        // SAFETY: the kernel writes at most the capacity of the buffer.
+        let read = unsafe { libc::read(self.0.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.capacity()) };
+        match Errno::result(read) {
+            Ok(bytes) => {
+                // SAFETY: the kernel has written so many.
+                unsafe { buffer.set_len(bytes.unsigned_abs()) };
+                Some(Ok(true))
+            }
+            // ENOENT: the request was taken back while it was read.
+            Err(Errno::EINTR | Errno::EAGAIN | Errno::ENOENT) => None,
+            Err(Errno::ENODEV | Errno::ECONNABORTED) => Some(Ok(false)),
+            Err(errno) => Some(Err(errno.into())),
         }
     }
 

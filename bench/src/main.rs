@@ -190,6 +190,7 @@ fn figure_names() -> Vec<&'static str> {
 /// One report a system, in `reports` as soon as it is there.
 fn run_all(systems: &Systems, options: &Options, reports: &mut Vec<Report>) -> anyhow::Result<()> {
     let Systems { holdfast, dir, peers, ceiling, local, up_arguments } = systems;
+    let _awake = systems::keep_cores_awake();
     if let Some(binary) = holdfast {
         let mut holdfast = Holdfast::start(binary, dir, up_arguments)?;
         let mount = holdfast.mount().to_owned();

@@ -148,8 +148,9 @@ fn create(directory: &Path, count: usize, sync: bool) -> anyhow::Result<()> {
 
 fn stat(directory: &Path, count: usize) -> anyhow::Result<()> {
     for index in 0..count {
-        let length = fs::metadata(name(directory, index))?.len();
-        anyhow::ensure!(length == FILE_BYTES as u64, "file {index} has {length} bytes");
+        // Not `fs::metadata`: it asks for the birth time too, which is a second request where a file system has one.
+        let length = nix::sys::stat::stat(&name(directory, index))?.st_size;
+        anyhow::ensure!(usize::try_from(length) == Ok(FILE_BYTES), "file {index} has {length} bytes");
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 
 use std::ffi::CString;
 use std::fs::{File, OpenOptions};
-use std::io;
+use std::io::{self, Seek, SeekFrom};
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
@@ -67,7 +67,11 @@ impl Directory for RealDirectory {
     }
 
     fn is_missing(&self, name: &str) -> bool {
-        matches!(self.path.join(name).try_exists(), Ok(false))
+        // No stat(2), see `length_bytes`.
+        let Ok(path) = CString::new(self.path.join(name).as_os_str().as_bytes()) else { return false };
+        // SAFETY: `path` is a C string that lives during the call.
+        let outcome = unsafe { libc::access(path.as_ptr(), libc::F_OK) };
+        outcome != 0 && io::Error::last_os_error().kind() == io::ErrorKind::NotFound
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -190,7 +194,8 @@ impl Drop for RealFile {
 
 impl DiskFile for RealFile {
     fn length_bytes(&self) -> io::Result<u64> {
-        Ok(self.buffered()?.metadata()?.len())
+        // No stat(2): after it, Linux gives the next write a fine time stamp, and its sync may have to write the inode too.
+        (&*self.buffered()?).seek(SeekFrom::End(0))
     }
 
     fn set_length(&self, bytes: u64) -> io::Result<()> {

@@ -11,8 +11,8 @@ use holdfast_storage::{Directory, DiskFile, is_no_space, is_out_of_descriptors};
 
 /// Name of a file that is no segment yet.
 pub(super) const PREPARING: &str = "preparing.tmp";
-/// Zeros that one write takes.
-const ZEROS_BYTES: usize = 1 << 20;
+/// Zeros that one write takes. The page cache keeps them in folios of that length, and each later sync looks through a whole folio.
+const ZEROS_BYTES: usize = 64 << 10;
 /// The file name of a segment.
 pub(crate) fn name(segment: u64) -> String {
     format!("{segment:016x}.log")

@@ -216,7 +216,8 @@ As mount.fuse.holdfast (a link to this binary in /sbin), it serves mount(8) and 
 
 Options: ro, rw, memory=SIZE (budget of this mount's caches and unwritten data, default 512M), metrics=ADDRESS (let Prometheus read
 http://ADDRESS/metrics), remount (with ro or rw), noatime, relatime, strictatime, transport=auto|dev|uring (the way
-of the kernel's requests: /dev/fuse, the default, or io_uring).
+of the kernel's requests: /dev/fuse, the default, or io_uring), noinline (small synced writes go to the datanodes at once, and not
+to the metanodes first; slower).
 Options that mount(8) itself handles (defaults, nofail, _netdev, user, x-...) are accepted.
 Other users than root mount by fusermount3; only they see the mount, unless allow_other is given.";
 

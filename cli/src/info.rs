@@ -120,6 +120,7 @@ fn json_of(layout: &Layout<'_>) -> Value {
             "id": chunk.chunk,
             "block_group": chunk.group,
             "length_bytes": chunk.length_bytes,
+            "is_inline": chunk.inline.is_some(),
             "data_shards": chunk.data_shards,
             "parity_shards": chunk.parity_shards,
             "shard_bytes": chunk.shard_length_bytes,
@@ -161,7 +162,7 @@ fn text_of(layout: &Layout<'_>) -> String {
             extent.file_offset.to_string(),
             output::show_size(extent.length_bytes),
             chunk.chunk.to_string(),
-            format!("{}+{}", chunk.data_shards, chunk.parity_shards),
+            chunk.inline.as_ref().map_or(format!("{}+{}", chunk.data_shards, chunk.parity_shards), |_| "inline".into()),
             shards_of(layout, chunk).iter().map(disk).collect::<Vec<_>>().join(" "),
         ]);
     }

@@ -36,6 +36,7 @@ struct Request {
     target: PathBuf,
     options: MountOptions,
     memory_bytes: usize,
+    inlines: bool,
     metrics: Option<SocketAddr>,
 }
 
@@ -126,7 +127,7 @@ fn request_of(args: &MountArgs) -> Result<Request> {
         bail!(problem());
     }
     let mut memory_bytes = MEMORY_BYTES_DEFAULT;
-    let (mut options, mut metrics) = (Vec::new(), None);
+    let (mut options, mut metrics, mut inlines) = (Vec::new(), None, true);
     for option in &args.options {
         match option.split_once('=') {
             Some(("memory", size)) => {
@@ -141,6 +142,7 @@ fn request_of(args: &MountArgs) -> Result<Request> {
                     address.parse().with_context(|| format!("'{address}' is no address as 127.0.0.1:7410"))?;
                 metrics = Some(address);
             }
+            None if option == "inline" || option == "noinline" => inlines = option == "inline",
             _ if args.sloppy && MountOptions::parse(option).is_err() => {}
             _ => options.push(option.as_str()),
         }
@@ -152,6 +154,7 @@ fn request_of(args: &MountArgs) -> Result<Request> {
         target: std::path::absolute(&args.target).with_context(|| format!("'{}' is no path", args.target.display()))?,
         options: MountOptions::parse(&options.join(","))?,
         memory_bytes,
+        inlines,
         metrics,
     })
 }
@@ -173,6 +176,7 @@ async fn serve(request: Request, on_ready: impl FnOnce()) -> Result<()> {
         point: &point,
         options: request.options,
         memory_bytes: request.memory_bytes,
+        inlines: request.inlines,
     });
     let mounted = tokio::select! {
         mounted = mounting => mounted?,
@@ -223,6 +227,7 @@ mod tests {
         assert_eq!((parsed.volmgr.as_str(), parsed.volume.as_str()), ("10.0.0.1:7400", "demo"));
         assert!(parsed.options.is_read_only());
         assert_eq!(parsed.memory_bytes, 64 << 20);
+        assert!(parsed.inlines && !request("h:1/v", "noinline").unwrap().inlines);
         assert!(request("host/demo", "").is_ok() && request("a:1,b,[::1]:7/demo", "").is_ok());
         for source in ["", "demo", ":7400/demo", "host:x/demo", "host,/demo", "host:7400/", "host:7400"] {
             assert!(request(source, "").is_err(), "{source}");

@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 use holdfast_client::{FileSystem, MountConfig, NodeKind, Sabotage};
 use holdfast_client_fuse::{Mount, MountOptions, MountPoint, SessionEnd, UnmountError, UnmountHow};
 use holdfast_common::InodeId;
+use holdfast_common::limits::INLINE_BYTES_MAX;
 use tokio::time::Instant;
 
 use crate::umount::Lock;
@@ -33,6 +34,8 @@ pub(crate) struct MountRequest<'a> {
     pub(crate) point: &'a MountPoint,
     pub(crate) options: MountOptions,
     pub(crate) memory_bytes: usize,
+    /// Small synced writes go to the metanodes first.
+    pub(crate) inlines: bool,
 }
 
 pub(crate) struct Mounted {
@@ -76,6 +79,7 @@ impl Mounted {
             // The kernel keeps a mount read-only, and may be told otherwise later.
             read_only: false,
             memory_bytes: request.memory_bytes,
+            inline_bytes_max: if request.inlines { INLINE_BYTES_MAX } else { 0 },
             sabotage: Sabotage::None,
         };
         let key = reserve(&config.client_key).await;

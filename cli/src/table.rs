@@ -55,8 +55,13 @@ impl Table {
     }
 
     async fn ask_within(&mut self, op: Op, timeout: Duration) -> Result<ReadResponse> {
-        let request =
-            ReadRequest { volume: self.volume, incarnation: self.incarnation, op: Some(op), ..Default::default() };
+        let request = ReadRequest {
+            volume: self.volume,
+            incarnation: self.incarnation,
+            op: Some(op),
+            knows_inline: true,
+            ..Default::default()
+        };
         let judge = |answer: &ReadResponse| (answer.code(), answer.leader.clone(), answer.detail.clone());
         self.call(META_READ, &request, timeout, judge).await
     }

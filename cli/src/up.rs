@@ -78,6 +78,7 @@ async fn come_up(cluster: &mut Cluster, plan: &mut Plan, progress: &Progress) ->
         point,
         options: MountOptions::default(),
         memory_bytes: MEMORY_BYTES_DEFAULT,
+        inlines: true,
     };
     let mounted = Mounted::start(request).await?;
     Ok((ready, Some(mounted)))

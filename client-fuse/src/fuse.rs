@@ -41,6 +41,9 @@ use std::io;
 use std::sync::Arc;
 use tokio::runtime;
 
+/// Size from which on a file's pages are worth more than an exact access time.
+const KEPT_BYTES_MIN: u64 = 1 << 20;
+
 /// A volume as the file system of a FUSE session.
 pub(crate) struct Adapter {
     file_system: FileSystem,
@@ -127,18 +130,23 @@ impl Adapter {
 
     fn opened(&self, file: FileHandle, flags: i32) -> Opened {
         let mut opened = convert::opened(file, flags);
-        // The mount hears of no read from kept pages, so they go if a read would set the access time.
-        let is_noted = || {
-            self.file_system
-                .open_file(file)
-                .is_ok_and(|(mode, known)| mode.read && self.access_times.is_due(&known, flags))
-        };
         match self.file_system.paging(file) {
             Paging::Bypass => opened.flags |= OpenFlags::DIRECT_IO,
-            Paging::Keep if !is_noted() => opened.flags |= OpenFlags::KEEP_CACHE,
+            Paging::Keep if self.keeps_pages(file, flags) => opened.flags |= OpenFlags::KEEP_CACHE,
             Paging::Keep | Paging::Drop => {}
         }
         opened
+    }
+
+    /// The mount hears of no read from kept pages. If a read would set the access time, those of a small file go. Of a large one the open
+    /// counts as a read: each new process of a database would else empty the cache of all its tables.
+    fn keeps_pages(&self, file: FileHandle, flags: i32) -> bool {
+        let Ok((mode, known)) = self.file_system.open_file(file) else { return true };
+        if mode.read && known.size_bytes >= KEPT_BYTES_MIN {
+            self.access_times.note(&known, flags);
+            return true;
+        }
+        !mode.read || !self.access_times.is_due(&known, flags)
     }
 
     /// "." and "..", by which the kernel finds the inode of a file handle and its place. It has the inodes of open files itself.
@@ -312,8 +320,13 @@ impl Operations for Adapter {
         flushed.and(self.file_system.note_close(inode, file).await).map_err(errno)
     }
 
-    async fn fsync(&self, _: &Call, sync: Fsync) -> Result<()> {
-        self.file_system.fsync(handle(sync.handle)).await.map_err(errno)
+    async fn fsync(&self, call: &Call, sync: Fsync) -> Result<()> {
+        // The kernel may believe in the size of a write that was lost.
+        self.file_system
+            .fsync(handle(sync.handle))
+            .await
+            .map_err(errno)
+            .inspect_err(|_| self.caches.changed(call.node()))
     }
 
     async fn release(&self, _: &Call, file: Handle) -> Result<()> {

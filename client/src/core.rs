@@ -20,6 +20,7 @@ pub(crate) mod effects;
 mod extent_map;
 mod files;
 mod flush;
+mod inlining;
 mod inode;
 pub(crate) mod latency;
 mod locking;
@@ -54,6 +55,7 @@ use files::Files;
 use holdfast_common::{Ascending, Incarnation, InodeId, NodeId, Random, SessionId, VolumeId};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::meta::Code;
+use inlining::Inlining;
 use latency::Percentile99;
 use locking::Locks;
 use members::Members;
@@ -86,6 +88,8 @@ pub(crate) struct Settings {
     pub(crate) map_bytes: usize,
     /// Budget of cached names and attributes in bytes.
     pub(crate) lease_bytes: usize,
+    /// Most data of a commit that goes inline.
+    pub(crate) inline_bytes_max: usize,
     /// Nonces and keys are drawn from it.
     pub(crate) seed: u64,
     /// The rule that is broken; real mounts break none.
@@ -126,6 +130,7 @@ pub(crate) struct Core {
     /// Inodes with dirty data, the oldest first.
     dirty: BTreeSet<(Moment, InodeId)>,
     writeback: WriteBack,
+    inlining: Inlining,
     writes: ChunkWrites,
     put_latency: Percentile99,
     /// A session was open once.
@@ -169,6 +174,7 @@ impl Core {
             reserving_space: false,
             dirty: BTreeSet::new(),
             writeback: WriteBack::default(),
+            inlining: Inlining::default(),
             writes: ChunkWrites::default(),
             put_latency: Percentile99::starting_at(putting::SHARD_DEADLINE_MAX / 8),
             mounted: false,

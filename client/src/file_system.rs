@@ -134,6 +134,12 @@ impl FileSystem {
         Some((attributes_of(&attr).ok()?, validity))
     }
 
+    /// Whether the cache has a directory's names up to a cookie, and would keep the page behind it. Asks nobody.
+    #[must_use]
+    pub fn lacks_page(&self, directory: InodeId, after_cookie: u64) -> bool {
+        self.mounted.shell.with(|core, _| core.lacks_page(directory, after_cookie))
+    }
+
     /// Whether the kernel was lent an inode so lately that lending it again would gain little.
     #[must_use]
     pub fn is_newly_lent(&self, inode: InodeId) -> bool {

@@ -10,6 +10,7 @@ use crate::network::{Network, RealNetwork, ask_volmgr};
 use crate::runtime::{Runtime, TokioRuntime, within};
 use crate::shell::Shell;
 use crate::{Error, UnflushedFile, paths};
+use holdfast_common::limits::INLINE_BYTES_MAX;
 use holdfast_common::{ClusterId, Incarnation, NodeId, VolumeId};
 use holdfast_control::{BadAddress, Volmgrs};
 use holdfast_erasure::CodeMode;
@@ -46,6 +47,8 @@ pub struct MountConfig {
     pub read_only: bool,
     /// Budget of dirty data, readahead and caches together (D12).
     pub memory_bytes: usize,
+    /// Most data of a sync that goes to the metanodes with its commit, and to the datanodes later; 0: none. Up to [`INLINE_BYTES_MAX`].
+    pub inline_bytes_max: usize,
     /// The rule that is broken: only simulations set it.
     pub sabotage: Sabotage,
 }
@@ -125,6 +128,7 @@ impl Mounted {
             dirty_bytes,
             map_bytes,
             lease_bytes: map_bytes,
+            inline_bytes_max: config.inline_bytes_max.min(INLINE_BYTES_MAX),
             seed,
             sabotage: config.sabotage,
         };

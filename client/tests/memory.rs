@@ -41,6 +41,7 @@ fn fsyncs_and_overwrites_leave_nothing_in_memory() {
             description: "a".into(),
             read_only: false,
             memory_bytes: 64 << 20,
+            inline_bytes_max: 0,
             sabotage: Sabotage::None,
         };
         let fs = FileSystem::mount_over(config, &cluster.volume(), Arc::new(cluster.clone()), 1).await.unwrap();

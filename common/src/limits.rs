@@ -22,6 +22,10 @@ pub const XATTR_VALUE_BYTES_MAX: usize = 64 << 10;
 pub const XATTR_LIST_BYTES_MAX: usize = 64 << 10;
 /// The extended attribute that holds a program's capabilities: the kernel looks for it before it writes to a file.
 pub const CAPABILITY_XATTR: &[u8] = b"security.capability";
+/// Most file data that a commit brings inline. A chunk of this length is one data shard, stored as often as metadata is (D2).
+pub const INLINE_BYTES_MAX: usize = 64 << 10;
+/// Names that one grant lists. With the longest names and largest maps they take half of a frame's header.
+pub const LISTED_MAX: usize = 512;
 /// Most access times in one entry of a table's log.
 pub const ACCESSES_MAX: usize = 1024;
 /// Most names of one inode (ext4 allows 65,000; a u32 is kept honest well above).
@@ -29,7 +33,7 @@ pub const LINKS_MAX: u32 = 1 << 20;
 /// Largest file: the largest offset that fits Linux's signed 64-bit loff_t, rounded down to a page.
 pub const FILE_BYTES_MAX: u64 = i64::MAX as u64 - 4095;
 /// The highest feature level of tables that this build knows; `metanode/src/table/level.rs` says what each brings.
-pub const FEATURE_LEVEL: u32 = 11;
+pub const FEATURE_LEVEL: u32 = 12;
 /// Requests of one session in flight (R8).
 pub const SESSION_IN_FLIGHT_MAX: usize = 256;
 /// A session that was not renewed for this long is expired by the leader. Others wait so long for its files and locks (R20).

@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use holdfast_common::NodeId;
+use holdfast_common::checksum::crc32c;
 use holdfast_common::proof::Claim;
 use holdfast_erasure::{Geometry, encode};
 use holdfast_proto::data::{
-    Cut, LostShard, Proof, PutShardRequest, PutShardResponse, ReadShardsResponse, RepackRequest, RepackResponse,
-    RepackedPart, ShardHeader, ShardSource, Status,
+    Cut, InlinePart, LostShard, Proof, PutShardRequest, PutShardResponse, ReadShardsResponse, RepackRequest,
+    RepackResponse, RepackedPart, ShardSource, Status,
 };
 use holdfast_transport::Refusal;
 
@@ -57,6 +58,7 @@ pub(crate) struct Repack {
     order: Order,
     /// Chunk of each part, and where its bytes go.
     cuts: Vec<(u64, Vec<Cut>)>,
+    inline_parts: Vec<InlinePart>,
     /// The new chunk's data; empty before the order's turn has come.
     data: Vec<u8>,
     /// Shards that are not durable yet; `None` until all parts have come.
@@ -68,26 +70,21 @@ pub(crate) struct Repack {
 /// The answer to an order that is not carried out.
 pub(crate) fn denial(denied: Denied) -> RepackResponse {
     let (status, detail) = said::<()>(&Err(denied));
-    RepackResponse { status, detail, unreadable: Vec::new() }
+    RepackResponse { status, detail, ..RepackResponse::default() }
 }
 
 impl Repack {
     /// Plans an order that is proven (R30).
     pub(crate) fn plan(request: RepackRequest, judge: &Judge) -> Result<Result<Self, Denied>, Refusal> {
-        let RepackRequest { header, members, parts, proof, .. } = request;
-        if parts.len() > PARTS_MAX {
+        if request.parts.len().max(request.inline_parts.len()) > PARTS_MAX {
             return Err(Refusal::Malformed("too many parts in one repacking"));
         }
-        Ok(Self::begin(header.unwrap_or_default(), members, parts, proof, judge))
+        Ok(Self::begin(request, judge))
     }
 
-    fn begin(
-        header: ShardHeader,
-        members: Vec<ShardSource>,
-        parts: Vec<RepackedPart>,
-        proof: Option<Proof>,
-        judge: &Judge,
-    ) -> Result<Self, Denied> {
+    fn begin(request: RepackRequest, judge: &Judge) -> Result<Self, Denied> {
+        let RepackRequest { header, members, parts, inline_parts, proof, .. } = request;
+        let header = header.unwrap_or_default();
         let geometry = Geometry::recorded(
             header.data_shards,
             header.parity_shards,
@@ -100,6 +97,9 @@ impl Repack {
         judge.check(&chunk.volume, Claim::Repack(chunk.chunk, meta.nonce), proof.clone())?;
         if members.len() != geometry.shards_count() {
             return Err(invalid("each shard of the new chunk needs a disk"));
+        }
+        if !inline_parts.iter().all(|part| is_sound(part, geometry.length_bytes())) {
+            return Err(invalid("inline data that is damaged, or goes to outside the new chunk"));
         }
         let mut shards = Vec::with_capacity(parts.len());
         let mut cuts = Vec::with_capacity(parts.len());
@@ -118,6 +118,7 @@ impl Repack {
             members,
             proof,
             cuts,
+            inline_parts,
             data: Vec::new(),
             putting: None,
             failure: None,
@@ -184,7 +185,8 @@ impl Repack {
             None => Err(ShardError::Busy.into()),
         };
         let (status, detail) = said(&result);
-        RepackResponse { status, detail, unreadable: self.unreadable.iter().copied().collect() }
+        let unreadable = self.unreadable.iter().copied().collect();
+        RepackResponse { status, detail, unreadable, inline_count: self.inline_parts.len() as u64 }
     }
 
     fn fill(&mut self, number: usize, payload: &Bytes) {
@@ -206,6 +208,9 @@ impl Repack {
         }
         if self.failure.is_some() {
             return Vec::new();
+        }
+        for InlinePart { data, chunk_offset, .. } in &self.inline_parts {
+            self.data[to_usize((*chunk_offset).into())..][..data.len()].copy_from_slice(data);
         }
         let shards = encode(&self.geometry, &[std::mem::take(&mut self.data).into()]);
         self.putting = Some((0u8..).take(shards.len()).collect());
@@ -234,6 +239,12 @@ fn is_inside(cut: &Cut, part: &LostShard, chunk_length_bytes: u32) -> bool {
     };
     let is_in = |offset: u32, end: u32| offset.checked_add(cut.length_bytes).is_some_and(|reached| reached <= end);
     is_in(cut.offset, part_bytes) && is_in(cut.chunk_offset, chunk_length_bytes)
+}
+
+/// Whether inline data is as it was sent, and goes into the new chunk.
+fn is_sound(part: &InlinePart, chunk_length_bytes: u32) -> bool {
+    let end = u64::from(part.chunk_offset) + part.data.len() as u64;
+    end <= chunk_length_bytes.into() && crc32c(&part.data) == part.checksum
 }
 
 #[cfg(test)]

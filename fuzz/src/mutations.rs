@@ -166,6 +166,7 @@ fn chunk(input: &mut Input<'_>) -> ChunkRecord {
         parity_shards: 2,
         slots,
         shard_length_bytes,
+        inline: None,
     };
     if is_right {
         return right;
@@ -199,6 +200,7 @@ fn file(input: &mut Input<'_>) -> FileCommit {
         appends: input.is_set(),
         was_held_back: input.is_set(),
         is_written_through: input.is_set(),
+        inline: None,
     }
 }
 

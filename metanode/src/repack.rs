@@ -5,7 +5,9 @@ use crate::core::repack::{ROUND_INTERVAL_MS, Repacker, Step};
 use crate::heal::ask_all;
 use crate::hosted::Seat;
 use crate::leading::Shift;
+use std::time::Duration;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 impl Shift for Repacker {
     const INTERVAL_MS: u64 = ROUND_INTERVAL_MS;
@@ -22,10 +24,12 @@ impl Shift for Repacker {
             match self.next(seat, &seat.context.identity.secret) {
                 Step::Propose(op) => self.proposed(seat.propose(op).await.as_ref(), seat),
                 Step::Ask(questions) => ask_all(seat, questions, &mut under_way),
-                Step::Wait => match under_way.join_next().await {
-                    Some(Ok((chunk, answer))) => self.answered(chunk, answer),
+                // A spill may fall due meanwhile: an order takes long.
+                Step::Wait => match timeout(Duration::from_millis(ROUND_INTERVAL_MS), under_way.join_next()).await {
+                    Ok(Some(Ok((chunk, answer)))) => self.answered(chunk, answer),
                     // A question that broke off has no answer, and nobody knows whose it was.
-                    Some(Err(_)) | None => return *self = Self::default(),
+                    Ok(Some(Err(_)) | None) => return *self = Self::default(),
+                    Err(_) => {}
                 },
                 Step::Rest => return,
             }

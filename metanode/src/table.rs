@@ -19,6 +19,7 @@ mod facts;
 mod groups;
 mod hasher;
 mod import;
+mod inline;
 mod inspect;
 mod key;
 mod level;
@@ -60,6 +61,7 @@ use holdfast_common::{ChunkId, DiskId, GroupId, Incarnation, InodeId, NodeId, Se
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, FallocateMode, MutateResponse};
 use holdfast_proto::record::TableCommand;
+use inline::InlineChunk;
 use key::NameKey;
 pub(crate) use records::Owed;
 use records::{Chunk, Dentry, Group, Inode, Room, Session};
@@ -135,6 +137,10 @@ pub struct Table {
     /// Sum over the live ones of them.
     room: Room,
     stripes: Stripes,
+    /// Chunks without shards, whose bytes are here.
+    inline: Tree<ChunkId, InlineChunk>,
+    /// Sum of their weights.
+    inline_bytes: u64,
     /// Chunks without live bytes by (time freed, id), until they are deleted on the datanodes and forgotten.
     freed: Freed,
     xattrs: Tree<NameKey, Bytes>,
@@ -370,7 +376,7 @@ pub fn is_leader_only(op: &Op) -> bool {
 }
 
 /// Whether this is taken although a metanode's disk is nearly full, because it does not make the table larger by much: it deletes
-/// or changes what is there, or ends what was begun. Commits are bounded by the chunk ids that sessions reserved before, and a
+/// or changes what is there, or ends what was begun. Commits are bounded by the chunk ids that sessions reserved before, unless they are inline. A
 /// session is what deleting begins with.
 #[must_use]
 pub fn frees(op: &Op) -> bool {
@@ -394,11 +400,11 @@ pub fn frees(op: &Op) -> bool {
         | Op::Unlink(_)
         | Op::Rename(_)
         | Op::SetAttr(_)
-        | Op::Commit(_)
         | Op::RemoveXattr(_)
         | Op::Protect(_)
         | Op::NoteAccesses(_)
         | Op::Refuse(_) => true,
+        Op::Commit(op) => op.files.iter().all(|file| file.inline.is_none()),
         Op::Fallocate(op) => op.mode() == FallocateMode::PunchHole,
         Op::ReserveQuota(op) => op.bytes == 0,
         Op::AddGroups(_)

@@ -45,6 +45,20 @@ pub mod snapshot {
     tonic::include_proto!("holdfast.snapshot");
 }
 
+impl meta::Inline {
+    /// Data with its checksum.
+    #[must_use]
+    pub fn of(data: bytes::Bytes) -> Self {
+        Self { checksum: holdfast_common::checksum::crc32c(&data), data }
+    }
+
+    /// The data, unless it was altered on its way.
+    #[must_use]
+    pub fn verified(&self) -> Option<&bytes::Bytes> {
+        (holdfast_common::checksum::crc32c(&self.data) == self.checksum).then_some(&self.data)
+    }
+}
+
 impl control::Role {
     /// As people call a node of it.
     #[must_use]

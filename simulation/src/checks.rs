@@ -175,6 +175,7 @@ pub(crate) fn coverage(world: &World) -> Coverage {
     (coverage.volumes_made, coverage.volumes_deleted) = (truth.volumes.made, truth.volumes.deleted);
     coverage.volumes_restored = truth.volumes.restored;
     let chunks = &truth.chunks;
+    (coverage.inline_commits, coverage.spilled_chunks) = (chunks.inlined, chunks.spilled);
     coverage.forgotten_chunks = chunks.forgotten;
     coverage.rewritten_chunks = chunks.rewritten;
     coverage.burnt_commits = truth.burnt_commits;

@@ -30,6 +30,8 @@ use link::{Link, Outgoing};
 
 /// Memory of a mount: little, so that budgets are met.
 const MEMORY_BYTES: usize = 2 << 20;
+/// The shortest segments take entries of 2 KiB.
+const INLINE_BYTES_MAX: usize = 1200;
 /// Pause before a mount that failed is tried again, and between looks at what is to be done.
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 /// Requests that nobody waits for any more are answered within this when all is well.
@@ -260,6 +262,8 @@ async fn mount(client: usize, sabotage: Sabotage, link: &Link, seed: u64) -> Fil
         description: String::new(),
         read_only: false,
         memory_bytes: MEMORY_BYTES,
+        // Some mounts leave all to the datanodes.
+        inline_bytes_max: if seed.is_multiple_of(4) { 0 } else { INLINE_BYTES_MAX },
         sabotage: sabotage.client(),
     };
     loop {

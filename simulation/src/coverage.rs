@@ -98,6 +98,10 @@ coverage! {
     over_quota,
     /// Ranges that came to share the chunks of others.
     ranges_copied,
+    /// Writes that came inline.
+    inline_commits,
+    /// New chunks that took such out of the table.
+    spilled_chunks,
     /// Names, attributes and pages that a kernel had cached, and that were compared.
     cached_answers,
     /// Locks taken.

@@ -166,9 +166,9 @@ pub(crate) enum Packet {
 }
 
 impl Packet {
-    /// Whether it has a datanode pack chunks.
+    /// Whether it has a datanode pack chunks that have shards. A spill is none of these.
     pub(crate) fn orders_packing(&self) -> bool {
-        matches!(self, Self::Call(_, request) if matches!(**request, Request::Repack(_)))
+        matches!(self, Self::Call(_, request) if matches!(&**request, Request::Repack(order) if order.inline_parts.is_empty()))
     }
 
     /// About how large it is, for the trace.

@@ -105,6 +105,7 @@ fn live(seed: u64, options: Options) -> Report {
     wait(&mut world, "block groups are whole", HEAL_NS_MAX, checks::groups_are_whole);
     checks::members_have_all(&world);
     wait(&mut world, "all shards are whole", HEAL_NS_MAX, checks::shards_are_whole);
+    wait(&mut world, "inline data is spilled", HEAL_NS_MAX, |world| world.truth.lock().log.table().inline_bytes() == 0);
     world.truth.lock().stage = Stage::Audit;
     wait(&mut world, "all clients leave", LEAVE_NS_MAX, |world| world.truth.lock().left == CLIENTS);
     wait(&mut world, "what was removed is forgotten", FORGET_NS_MAX, checks::all_forgotten);

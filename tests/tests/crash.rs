@@ -5,7 +5,11 @@ use holdfast_tests::forgetful::power::{Loss, Taken};
 use holdfast_tests::random::{self, Random};
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::workload::{Crew, wait_for_progress};
-use holdfast_tests::{Claim, Cluster, Room, claims, processes};
+use holdfast_tests::{Claim, Cluster, Room, Run, claims, processes};
+use nix::sys::signal::Signal;
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -15,6 +19,7 @@ const POWER_FAILURES: u32 = 6;
 const CLAIMS: &[Claim] = &claims![
     420 => ten_crashes_while_writing_lose_nothing_that_was_promised,
     420 => power_failures_while_writing_lose_nothing_that_was_promised,
+    180 => a_log_is_synced_without_datanodes_survives_a_power_failure_and_reaches_them_later,
     150 => crashes_while_coming_up_lose_nothing,
     90 => a_crash_right_after_the_first_start_is_survived,
 ];
@@ -91,6 +96,52 @@ fn power_failures_while_writing_lose_nothing_that_was_promised(room: &mut Room) 
     cluster.stop();
     cluster.up();
     crew.verify(&cluster.mount().join("crash"));
+}
+
+fn has_inline_chunks(path: &Path) -> bool {
+    let layout = Run::holdfast().args(["info", "--json"]).arg(path).end().json();
+    layout[0]["chunks"].as_array().expect("a file has a list of chunks").iter().any(|chunk| chunk["is_inline"] == true)
+}
+
+/// Whether the second sync of a new file goes inline.
+fn syncs_inline(path: &Path) -> bool {
+    let mut file = File::create_new(path).expect("a file can be made");
+    (0..2).for_each(|_| file.write_all(b"record").and_then(|()| file.sync_data()).expect("a record can be synced"));
+    let is_inline = has_inline_chunks(path);
+    fs::remove_file(path).expect("a file can be removed");
+    is_inline
+}
+
+fn a_log_is_synced_without_datanodes_survives_a_power_failure_and_reaches_them_later(room: &mut Room) {
+    let mut random = random::fresh("records of the log");
+    room.drop_cluster();
+    let mut cluster = Cluster::prepare(&[]);
+    cluster.set_forgetful();
+    cluster.up();
+    // The table's feature level rises soon after its start.
+    wait::for_state("a record goes inline", seconds(60), || syncs_inline(&cluster.mount().join("probe")));
+    let (path, mut written) = (cluster.mount().join("log"), Vec::new());
+    let mut log = File::create(&path).expect("a file can be made");
+    let mut append = || {
+        let length = random.index(20_000) + 1;
+        let record = random.bytes(length);
+        log.write_all(&record).and_then(|()| log.sync_data()).expect("a record can be synced");
+        written.extend(record);
+    };
+    append();
+    for index in 0..6 {
+        assert!(processes::signal(cluster.pid("datanode", index).expect("it runs"), Signal::SIGSTOP));
+    }
+    // More than one map holds, and more than one batch of a spill.
+    (0..100).for_each(|_| append());
+    cluster.fail_power(Loss::Everything);
+    drop(log);
+    cluster.up();
+    assert!(fs::read(&path).expect("the log can be read") == written, "a synced record is lost");
+    wait::for_state("all is spilled", seconds(90), || !has_inline_chunks(&path));
+    let second = cluster.mount_with("demo", &["-o", "noinline"]);
+    assert!(fs::read(second.point().join("log")).expect("the log can be read") == written, "a spill has altered it");
+    assert!(!syncs_inline(&second.point().join("probe")));
 }
 
 fn crashes_while_coming_up_lose_nothing(room: &mut Room) {

@@ -29,6 +29,7 @@ const CLAIMS: &[Claim] = &claims![
     60 => a_read_only_mount_reads_and_refuses_to_write,
     60 => a_file_handle_opens_on_a_mount_that_has_never_seen_the_file,
     60 => a_read_on_one_becomes_the_access_time_on_the_other,
+    60 => the_open_of_a_large_file_whose_pages_stay_counts_as_a_read,
     60 => a_copy_shares_its_chunks_and_outlives_its_source,
     60 => a_file_that_one_links_has_its_bytes_for_the_other,
 ];
@@ -328,6 +329,16 @@ fn a_read_on_one_becomes_the_access_time_on_the_other(room: &mut Room) {
     let atime = |name| fs::metadata(two.join(name)).unwrap().atime();
     wait::for_state("the time of the read arrives", wait::seconds(30), || atime("read") > 7);
     assert_eq!(atime("set"), 8, "a time that was set after a read stays");
+}
+
+fn the_open_of_a_large_file_whose_pages_stay_counts_as_a_read(room: &mut Room) {
+    let (one, two, _second) = room.directory_twice();
+    Run::shell("truncate -s 1M large; truncate -s 4K small; wc -l large small; touch -a -d @7 large small; true < small < large")
+        .within(&one)
+        .ok();
+    let atime = |name| fs::metadata(two.join(name)).unwrap().atime();
+    wait::for_state("the time of the open arrives", wait::seconds(30), || atime("large") > 7);
+    assert_eq!(atime("small"), 7);
 }
 
 fn a_copy_shares_its_chunks_and_outlives_its_source(room: &mut Room) {

@@ -5,6 +5,8 @@
 //!
 //! A listing leaves out names that were made after it began, or a program that renames what it lists would never end. It begins at a
 //! handle's first request, and at each one for offset 0: the kernel does not tell of rewinddir(3).
+//!
+//! While a program looks at one page, the next is fetched into the mount's cache.
 
 use super::convert::{errno, kind_bits};
 use holdfast_client::{Attributes, DirectoryEntry, FileSystem};
@@ -16,6 +18,7 @@ use holdfast_fuse::{Handle, Result};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::task::JoinHandle;
 
 const BEHIND_SELF: u64 = 1;
 const BEHIND_PARENT: u64 = 2;
@@ -28,19 +31,26 @@ const NAME_BYTES_GUESS: usize = 16;
 #[derive(Debug, Default)]
 pub(super) struct Directories {
     next_handle: AtomicU64,
-    /// The highest offset of each listing; `u64::MAX` before it begins.
-    ends: Mutex<HashMap<Handle, u64>>,
+    open: Mutex<HashMap<Handle, OpenDirectory>>,
+}
+
+#[derive(Debug, Default)]
+struct OpenDirectory {
+    /// The highest offset of its listing, once that has begun.
+    end: Option<u64>,
+    /// Fetches the next page.
+    ahead: Option<JoinHandle<()>>,
 }
 
 impl Directories {
     pub(super) fn open(&self) -> Handle {
         let handle = Handle(self.next_handle.fetch_add(1, Ordering::Relaxed));
-        self.ends.lock().insert(handle, u64::MAX);
+        self.open.lock().insert(handle, OpenDirectory::default());
         handle
     }
 
     pub(super) fn release(&self, handle: Handle) {
-        self.ends.lock().remove(&handle);
+        self.open.lock().remove(&handle);
     }
 
     /// Fills the request's listing, with the entries that can be lent. Answers the directory's attributes, unless it had ended.
@@ -52,9 +62,15 @@ impl Directories {
         lend: impl Fn(&[u8], InodeId) -> Option<Entry>,
     ) -> Result<Option<Attributes>> {
         let ReadDirectory { handle, offset, ref mut listing, .. } = *request;
-        let end = self.ends.lock().get(&handle).copied().filter(|_| offset > 0).unwrap_or(u64::MAX);
+        let (end, ahead) =
+            self.open.lock().get_mut(&handle).map(|open| (open.end, open.ahead.take())).unwrap_or_default();
+        let end = end.filter(|_| offset > 0).unwrap_or(u64::MAX);
         if offset >= end {
             return Ok(None);
+        }
+        if let Some(ahead) = ahead {
+            // Whatever came of it, the page is asked for below.
+            drop(ahead.await);
         }
         let count = u32::try_from(listing.room_for(NAME_BYTES_GUESS)).unwrap_or(u32::MAX);
         let (page, parent) = tokio::join!(
@@ -64,7 +80,6 @@ impl Directories {
         let page = page.map_err(errno)?;
         let last = page.entries.last().map_or(offset.max(BEHIND_PARENT), |entry| entry.cookie);
         let end = end.min(page.next_cookie - 1).min(if page.is_last { last } else { u64::MAX });
-        self.ends.lock().entry(handle).and_modify(|known| *known = end);
         let dots = [dot(".", inode, BEHIND_SELF), dot("..", parent, BEHIND_PARENT)];
         for name in dots.into_iter().chain(page.entries.iter().map(listed)).filter(|name| name.offset > offset) {
             let entry = (listing.takes_entries() && name.offset > BEHIND_PARENT)
@@ -74,6 +89,11 @@ impl Directories {
                 break;
             }
         }
+        let ahead = (last < end && file_system.lacks_page(inode, last)).then(|| {
+            let file_system = file_system.clone();
+            tokio::spawn(async move { drop(file_system.read_directory(inode, last, count, false).await) })
+        });
+        self.open.lock().entry(handle).and_modify(|open| *open = OpenDirectory { end: Some(end), ahead });
         Ok(page.attributes)
     }
 }

@@ -180,9 +180,16 @@ impl Quota {
 pub(crate) struct Cover {
     bytes: u64,
     since: Option<Moment>,
+    /// The last promises were for half of the slack at least.
+    was_ample: bool,
 }
 
 impl Cover {
+    /// Whether the disks were far from full when they were last asked.
+    pub(crate) fn is_ample(&self) -> bool {
+        self.was_ample
+    }
+
     pub(crate) fn covers(&self, dirty_bytes: u64, now: Moment) -> bool {
         self.bytes >= dirty_bytes && self.is_fresh(now)
     }
@@ -218,7 +225,8 @@ impl Cover {
         if grants.len() <= usize::from(code.m()) {
             return Granted::Unknown;
         }
-        *self = Self { bytes: storable_bytes(grants, code), since: Some(now) };
+        let bytes = storable_bytes(grants, code);
+        *self = Self { bytes, since: Some(now), was_ample: bytes >= SPACE_SLACK_BYTES / 2 };
         Granted::Known
     }
 }

@@ -104,10 +104,20 @@ impl Core {
         !self.watching.is_on || is_held || self.cache.facts(inode, self.now).is_some()
     }
 
-    /// Attributes that the kernel may believe, and for how long. None of a file with data under way: its commit changes them.
+    /// Attributes that the kernel may believe, and for how long. With data under way only if its commit will leave them as they are shown: the
+    /// file is held here, so that the times stay, and it seems to have no holes, so that the estimate of its blocks is likely right.
     pub(crate) fn lend_attributes(&mut self, inode: InodeId, now: Moment) -> Option<(Attr, Duration)> {
-        let attr = self.cache.facts(inode, now).filter(|_| !self.is_unflushed(inode))?.attr;
+        let mut attr = self.cache.facts(inode, now)?.attr;
+        if self.is_unflushed(inode) {
+            let shown = self.files.see(attr);
+            let is_dense = [attr, shown].iter().all(|attr| attr.mapped_bytes >= attr.size_bytes);
+            attr = (is_dense && self.cache.may_hold_back(inode)).then_some(shown)?;
+        }
         Some((attr, self.cache.lend(inode, now)))
+    }
+
+    pub(crate) fn lacks_page(&self, directory: InodeId, after_cookie: u64) -> bool {
+        self.cache.names(directory).is_some_and(|names| names.ends_at(after_cookie))
     }
 
     pub(crate) fn is_newly_lent(&self, inode: InodeId, now: Moment) -> bool {

@@ -45,6 +45,8 @@ struct Named {
 pub(crate) struct ExtentMap {
     extents: BTreeMap<FileOffset, CachedExtent>,
     chunks: BTreeMap<ChunkId, Named>,
+    /// Data in the records of inline chunks.
+    inline_bytes: usize,
     known: Ranges,
 }
 
@@ -76,29 +78,37 @@ impl ExtentMap {
         self.known.insert(from, to);
     }
 
-    /// Puts a committed chunk's extents over what is there.
+    /// Puts a committed chunk's extents over what is there. Those that went inline have no record, and are not known any more: the
+    /// kernel has the pages, and a log would fill the memory here.
     pub(crate) fn commit(&mut self, chunks: &[ChunkRecord], extents: &[Extent]) {
-        if self.extents.len() + extents.len() > CACHED_EXTENTS_MAX {
+        if self.extents.len().max(self.known.len()) + extents.len() > CACHED_EXTENTS_MAX {
             self.clear();
         }
         for extent in extents {
+            let (from, to) = (extent.file_offset, extent.file_offset + extent.length_bytes);
             if let Some(record) = chunks.iter().find(|c| c.chunk == extent.chunk) {
                 self.insert(extent, record);
-                self.known.insert(extent.file_offset, extent.file_offset + extent.length_bytes);
+                self.known.insert(from, to);
+            } else {
+                self.cut(FileOffset(from), FileOffset(to));
+                self.known.remove(from, to);
             }
         }
     }
 
     pub(crate) fn held_bytes(&self) -> usize {
-        self.extents.len() * EXTENT_BYTES + self.chunks.len() * RECORD_BYTES + self.known.len() * KNOWN_BYTES
+        let records_bytes = self.chunks.len() * RECORD_BYTES + self.inline_bytes;
+        self.extents.len() * EXTENT_BYTES + records_bytes + self.known.len() * KNOWN_BYTES
     }
 
     fn insert(&mut self, extent: &Extent, record: &ChunkRecord) {
         let offset = FileOffset(extent.file_offset);
         self.cut(offset, offset + extent.length_bytes);
         let chunk = ChunkId(extent.chunk);
-        let named = || Named { record: Arc::new(record.clone()), extents_count: 0 };
-        self.chunks.entry(chunk).or_insert_with(named);
+        self.chunks.entry(chunk).or_insert_with(|| {
+            self.inline_bytes += inline_bytes(record);
+            Named { record: Arc::new(record.clone()), extents_count: 0 }
+        });
         let cached =
             CachedExtent { length_bytes: extent.length_bytes, chunk, chunk_offset: u64::from(extent.chunk_offset) };
         self.put(offset, cached);
@@ -116,6 +126,7 @@ impl ExtentMap {
         if let Some(named) = self.chunks.get_mut(&chunk) {
             named.extents_count -= 1;
             if named.extents_count == 0 {
+                self.inline_bytes -= inline_bytes(&named.record);
                 self.chunks.remove(&chunk);
             }
         }
@@ -162,6 +173,10 @@ impl ExtentMap {
             })
             .collect()
     }
+}
+
+fn inline_bytes(record: &ChunkRecord) -> usize {
+    record.inline.as_ref().map_or(0, |inline| inline.data.len())
 }
 
 #[cfg(test)]

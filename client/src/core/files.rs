@@ -2,7 +2,7 @@
 //! are under way, so that no answer goes back behind what was known here. Pure.
 
 use super::effects::OpId;
-use super::inode::{Inode, Loss};
+use super::inode::Inode;
 use super::questions::{Question, Questions};
 use super::readahead::Readahead;
 use super::sabotage::Sabotage;
@@ -22,6 +22,20 @@ pub(crate) struct OpenFile {
     /// The write was lost before the handle was opened: only fsync tells of it. If close did, every reader of the file would fail.
     is_inherited: bool,
     pub(crate) has_lost_lock: bool,
+}
+
+/// A lost write that is to be told by fsync.
+#[derive(Clone, Debug)]
+pub(crate) struct Loss {
+    pub(crate) error: Error,
+    /// A close has told it: the end of the mount need not.
+    pub(crate) was_heard: bool,
+}
+
+impl Loss {
+    pub(crate) fn new(error: &Error) -> Self {
+        Self { error: error.clone(), was_heard: false }
+    }
 }
 
 /// Files that nobody has open and that are remembered for a lost write which no fsync has told of. Some 500 bytes each.

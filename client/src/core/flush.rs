@@ -1,6 +1,7 @@
 //! Write-back: freezing, jobs, commits, and what becomes of data that was refused or lost.
 
 use super::effects::Note;
+use super::inlining::inline_of;
 use super::inode::{Dropped, Freeze, Inode, Waiter};
 use super::packer::pack;
 use super::sabotage::Sabotage;
@@ -90,8 +91,15 @@ impl Core {
         }
     }
 
-    /// Packs the works into chunks and starts writing them.
+    /// Packs the works into chunks and starts writing them, unless they go inline.
     fn write_job(&mut self, id: JobId, works: &[Work]) {
+        let inline = self.inline_extents(works);
+        let Some(job) = self.writeback.job(id) else { return };
+        (job.inline, job.chunks) = (inline, Vec::new());
+        if job.inline.is_some() {
+            job.state = JobState::Ready;
+            return;
+        }
         let frozen: Vec<_> = works
             .iter()
             .map(|work| {
@@ -140,6 +148,7 @@ impl Core {
 
     fn commit(&mut self, id: JobId, works: &[Work]) {
         let limited = self.quota.limited;
+        let is_inline = self.writeback.job(id).is_some_and(|job| job.inline.is_some());
         let mut files = Vec::with_capacity(works.len());
         for work in works {
             let inode = self.files.inode(work.inode).expect("an inode stays while something of it is unflushed");
@@ -158,6 +167,7 @@ impl Core {
                 appends: frozen.appends,
                 was_held_back,
                 is_written_through: self.watching.is_on && !was_held_back,
+                inline: is_inline.then(|| inline_of(&frozen.ranges)),
             });
         }
         let Some(job) = self.writeback.job(id) else { return };
@@ -171,13 +181,18 @@ impl Core {
 
     pub(super) fn commit_answered(&mut self, id: JobId, answer: Result<MutateResponse, Error>) {
         let Some(job) = self.writeback.job(id) else { return };
-        let works = job.works.clone();
+        let (works, is_inline) = (job.works.clone(), job.inline.is_some());
         let (extents, chunks) = (job.extents(), job.chunks.iter().flatten().cloned().collect::<Vec<_>>());
         for work in &works {
             if let Some(inode) = self.files.inode(work.inode) {
                 inode.committing = false;
             }
         }
+        let answer = match answer {
+            // A metanode's disk may be full. The datanodes take the data then.
+            Err(Error::Refused { .. }) if is_inline => Ok(MutateResponse::default()),
+            other => other,
+        };
         let mut again = Vec::new();
         match answer {
             Ok(response) => {
@@ -213,6 +228,8 @@ impl Core {
         };
         match code {
             Code::Ok => {
+                let keeps_map = chunks.is_empty() && self.settings.sabotage == Sabotage::MapKeptUnderInline;
+                let extents = if keeps_map { &[] } else { extents };
                 let commit = |inode: &mut Inode| inode.committed(work.generation, result.attr, chunks, extents);
                 let ended = self.files.change_map(work.inode, commit);
                 self.release(ended.unwrap_or_default());
@@ -246,8 +263,12 @@ impl Core {
             }
         }
         if again.iter().any(|(_, result)| code_of(result.code) == Ok(Code::RewriteChunk)) {
-            self.session.leave_chunks();
-            self.ask_groups();
+            if self.writeback.job(id).is_some_and(|job| job.inline.is_some()) {
+                self.inlining.refused(self.now);
+            } else {
+                self.session.leave_chunks();
+                self.ask_groups();
+            }
         }
         if let Some(job) = self.writeback.job(id) {
             let until = self.now + job.next_pause();

@@ -10,6 +10,7 @@ use super::admission::Charges;
 use super::dirty::{DirtyMap, FrozenRanges};
 use super::effects::{OpId, PlanPiece};
 use super::extent_map::ExtentMap;
+use super::files::Loss;
 use super::naming::Name;
 use super::plan::Plan;
 use super::questions::newest;
@@ -85,20 +86,6 @@ pub(crate) struct Dropped {
     pub(crate) charged_bytes: u64,
 }
 
-/// A lost write that is to be told by fsync.
-#[derive(Clone, Debug)]
-pub(crate) struct Loss {
-    pub(crate) error: Error,
-    /// A close has told it: the end of the mount need not.
-    pub(crate) was_heard: bool,
-}
-
-impl Loss {
-    pub(crate) fn new(error: &Error) -> Self {
-        Self { error: error.clone(), was_heard: false }
-    }
-}
-
 #[derive(Debug)]
 pub(crate) struct Inode {
     pub(crate) id: InodeId,
@@ -124,6 +111,8 @@ pub(crate) struct Inode {
     pub(crate) loss: Option<Loss>,
     /// Each waits for all generations below a number to end.
     waiters: Vec<(u64, Waiter)>,
+    /// Operations that have waited so, or do.
+    syncs_count: u64,
     /// Its first generation is being committed.
     pub(crate) committing: bool,
     /// Operations that wait for the map, from any offset.
@@ -155,6 +144,7 @@ impl Inode {
             losses_count: 0,
             loss: None,
             waiters: Vec::new(),
+            syncs_count: 0,
             committing: false,
             map_waiters: Vec::new(),
             map_asked: false,
@@ -342,10 +332,16 @@ impl Inode {
 
     /// Has somebody told when every generation below has ended.
     pub(crate) fn wait(&mut self, through: u64, waiter: Waiter) {
+        self.syncs_count += u64::from(matches!(waiter, Waiter::Op(_)));
         match (self.waiters.last_mut(), waiter) {
             (Some((last, Waiter::Releases(count))), Waiter::Releases(more)) if *last == through => *count += more,
             _ => self.waiters.push((through, waiter)),
         }
+    }
+
+    /// Whether somebody waits for its data, and not for the first time: so logs and databases are written.
+    pub(crate) fn is_synced_again(&self) -> bool {
+        self.syncs_count > 1 && self.waiters.iter().any(|(_, waiter)| matches!(waiter, Waiter::Op(_)))
     }
 
     /// Takes out the waiters whose wait is over.

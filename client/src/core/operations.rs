@@ -129,6 +129,9 @@ impl Core {
             Call::Flush { handle, closing } => self.files.file(handle).map(|file| file.inode).map(|inode| {
                 let flush = if closing { Self::flush_for_close } else { Self::flush };
                 flush(self, op, inode, Then::Report { handle, closing });
+                // Not left to the tick: an inline commit is then sent by the caller's own thread.
+                self.start_jobs();
+                self.commit_ready();
             }),
             Call::Commit(inode) => {
                 self.flush(op, inode, Then::Nothing);

@@ -4,6 +4,7 @@ use super::effects::PlanPiece;
 use super::extent_map::MappedRange;
 use bytes::Bytes;
 use holdfast_common::FileOffset;
+use holdfast_proto::meta::Inline;
 use std::collections::BTreeMap;
 
 /// A range being looked up. Nothing that is put covers what was put before.
@@ -54,8 +55,11 @@ impl Plan {
         }
     }
 
-    /// Puts a part of a chunk.
+    /// Puts a part of a chunk. Damaged inline data is left to the reader of shards, which finds none and has the map asked for again.
     pub(crate) fn put_mapped(&mut self, range: &MappedRange) {
+        if let Some(bytes) = inline_part(range) {
+            return self.put_bytes(range.file_offset, &bytes);
+        }
         let (from, to) = (range.file_offset.max(self.from), (range.file_offset + range.length_bytes).min(self.to));
         for (lo, hi) in self.gaps_in(from, to) {
             let piece = PlanPiece::Chunk {
@@ -74,6 +78,14 @@ impl Plan {
         }
         self.pieces.into_values().map(|(_, piece)| piece).collect()
     }
+}
+
+/// The bytes of a range whose chunk is inline.
+fn inline_part(range: &MappedRange) -> Option<Bytes> {
+    let data = range.chunk.inline.as_ref().and_then(Inline::verified)?;
+    let from = usize::try_from(range.chunk_offset).ok()?;
+    let part = data.get(from..)?.get(..usize::try_from(range.length_bytes).ok()?)?;
+    Some(data.slice_ref(part))
 }
 
 #[cfg(test)]

@@ -45,6 +45,7 @@ impl Core {
             parity_shards,
             slots: stripe.members.iter().map(|member| member.slot).collect::<Vec<u8>>().into(),
             shard_length_bytes: stripe.geometry.shard_length_bytes(),
+            inline: None,
         };
         let pieces = self.writes.get(id).map(|write| write.pieces.clone()).unwrap_or_default();
         let mut awaited = stripe.members.clone();

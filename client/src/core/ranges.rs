@@ -34,6 +34,16 @@ impl Ranges {
         end - first - there
     }
 
+    /// Takes `from..to` out.
+    pub(crate) fn remove(&mut self, from: u64, to: u64) {
+        while let Some((start, stop)) = self.0.range(..to).next_back().map(|(start, stop)| (*start, *stop))
+            && from < stop.min(to)
+        {
+            self.0.remove(&start);
+            self.0.extend([(start, from), (to, stop)].into_iter().filter(|(start, stop)| start < stop));
+        }
+    }
+
     /// Takes everything below `end` out; answers how many that were.
     pub(crate) fn take_below(&mut self, end: u64) -> u64 {
         let mut taken = 0;
@@ -64,13 +74,16 @@ mod tests {
     proptest! {
         /// Random insertions and takings against a plain array.
         #[test]
-        fn behaves_like_an_array(ops in proptest::collection::vec((any::<bool>(), 0u64..100, 0u64..40), 1..40)) {
+        fn behaves_like_an_array(ops in proptest::collection::vec((0..3, 0u64..100, 0u64..40), 1..40)) {
             let (mut ranges, mut model) = (Ranges::default(), vec![false; 140]);
             let index = |at: u64| usize::try_from(at).unwrap();
-            for (takes, at, length) in ops {
+            for (kind, at, length) in ops {
                 let there = |model: &[bool]| model.iter().filter(|there| **there).count() as u64;
                 let before = there(&model);
-                if takes {
+                if kind == 0 {
+                    model[index(at)..index(at + length)].fill(false);
+                    ranges.remove(at, at + length);
+                } else if kind == 1 {
                     model[..index(at)].fill(false);
                     prop_assert_eq!(ranges.take_below(at), before - there(&model));
                 } else {

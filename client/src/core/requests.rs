@@ -351,6 +351,7 @@ impl<A> Requests<A> {
                 op: Some(op.clone()),
                 caches: self.caches,
                 list_after: *list_after,
+                knows_inline: true,
             })),
         };
         out.sends.push(Send { attempt, to, request: wire, timeout });
@@ -401,7 +402,9 @@ impl<A> Requests<A> {
         let request = self.requests.get_mut(&id).filter(|request| request.attempts == attempt.attempt);
         let Some(asked) = request.and_then(|request| request.sent_to.take()) else { return Outcome::Pending };
         let verdict = match &answer {
-            Ok(response) if self.requests.get_mut(&id).is_some_and(|request| aim_fence(&mut request.body, response)) => {
+            Ok(response)
+                if self.requests.get_mut(&id).is_some_and(|request| aim_fence(&mut request.body, response)) =>
+            {
                 Verdict::Again
             }
             // One that this version does not know ends the request, too: asked again it would be answered the same.

@@ -42,11 +42,13 @@ pub enum Sabotage {
     UnleasedWritesHeld,
     /// A stripe over fewer members keeps its data shards and goes without parity (R13).
     ParityNarrowed,
+    /// The known map keeps the extents that an own inline commit has replaced.
+    MapKeptUnderInline,
 }
 
 impl Sabotage {
     /// Every rule that can be broken.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::OlderAnswersBelieved,
         Self::OlderMapsBelieved,
         Self::NewNumberOnRetry,
@@ -65,7 +67,9 @@ impl Sabotage {
         Self::UnleasedMapsBelieved,
         Self::UnleasedWritesHeld,
         Self::ParityNarrowed,
+        Self::MapKeptUnderInline,
     ];
 }
 
-const _: () = assert!(Sabotage::ALL.len() == Sabotage::ParityNarrowed as usize, "every value but none stands in ALL");
+const _: () =
+    assert!(Sabotage::ALL.len() == Sabotage::MapKeptUnderInline as usize, "every value but none stands in ALL");

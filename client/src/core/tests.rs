@@ -5,6 +5,7 @@ mod bench;
 mod chunks;
 mod deadlines;
 mod flush;
+mod inline;
 mod operations;
 mod random;
 mod reading;

@@ -74,6 +74,7 @@ impl Watching {
 impl Core {
     pub(super) fn heed_level(&mut self, response: &ReadResponse) {
         self.watching.is_on |= response.gives_leases;
+        self.inlining.is_on |= response.takes_inline;
         self.requests.caches = self.watching.is_on;
     }
 

@@ -60,6 +60,8 @@ pub(crate) struct Job {
     pub(crate) plan: Vec<PlannedChunk>,
     /// The chunks of the plan, as they become durable.
     pub(crate) chunks: Vec<Option<ChunkRecord>>,
+    /// Instead of a plan: the only extent of each work, whose data goes inline.
+    pub(crate) inline: Option<Vec<Extent>>,
     pub(crate) state: JobState,
     weight: u32,
     pauses: Pauses,
@@ -68,6 +70,9 @@ pub(crate) struct Job {
 impl Job {
     /// The extents of each work, in the order of works.
     pub(crate) fn extents(&self) -> Vec<Vec<Extent>> {
+        if let Some(inline) = &self.inline {
+            return inline.iter().map(|extent| vec![*extent]).collect();
+        }
         let mut files = vec![Vec::new(); self.works.len()];
         for (planned, record) in self.plan.iter().zip(self.chunks.iter().flatten()) {
             for extent in &planned.extents {
@@ -131,6 +136,7 @@ impl WriteBack {
             works,
             plan: Vec::new(),
             chunks: Vec::new(),
+            inline: None,
             state: JobState::Writing { left: 0 },
             weight,
             pauses: Pauses::new(REWRITE_PAUSE, REWRITE_PAUSE_MAX),

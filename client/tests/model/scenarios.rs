@@ -18,6 +18,7 @@ pub(crate) fn config(key: &str) -> MountConfig {
         description: key.into(),
         read_only: false,
         memory_bytes: 64 << 20,
+        inline_bytes_max: 0,
         sabotage: Sabotage::None,
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ChunkId, Nonce, Random};
 use holdfast_erasure::CodeMode;
-use holdfast_proto::data::{ShardData, ShardRange};
+use holdfast_proto::data::{ShardData, ShardHeader, ShardRange};
 
 use super::*;
 use crate::rebuild::tests::Chunk;
@@ -31,6 +31,7 @@ fn request(length_bytes: u32, parts: Vec<RepackedPart>) -> RepackRequest {
         nodes: Vec::new(),
         proof: proof(),
         urgent: false,
+        inline_parts: Vec::new(),
     }
 }
 
@@ -109,6 +110,17 @@ fn parts_of_several_chunks_become_one_whatever_shards_are_missing() {
             assert_eq!(meta.key.place().verify(0, &put.payload, &meta.page_checksums), Ok(()));
         }
     }
+}
+
+#[test]
+fn inline_data_becomes_a_chunk_unless_it_is_damaged_or_outside() {
+    let order = |data: &'static [u8], chunk_offset| {
+        let part = InlinePart { data: data.into(), checksum: crc32c(b"data"), chunk_offset };
+        plan(RepackRequest { inline_parts: vec![part], ..request(6, Vec::new()) })
+    };
+    let (puts, answer) = carry_out(order(b"data", 2).unwrap(), &[], &[]);
+    assert_eq!((answer.status(), answer.inline_count, &puts[&0].payload[..6]), (Status::Ok, 1, &b"\0\0data"[..]));
+    assert!(order(b"date", 2).is_err() && order(b"data", 3).is_err());
 }
 
 #[test]

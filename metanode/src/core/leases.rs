@@ -13,7 +13,6 @@ mod tests;
 mod watching;
 
 pub(crate) use claims::Claim;
-pub(crate) use grants::LISTED_MAX;
 
 use crate::sabotage::Sabotage;
 use crate::table::Table;

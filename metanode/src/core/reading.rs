@@ -3,13 +3,14 @@
 use super::NotLed;
 use super::attendance::OpenList;
 use super::known::Known;
-use super::leases::{BLOCKED_LANE, LISTED_MAX, Lessor, Waited, lane_of};
+use super::leases::{BLOCKED_LANE, Lessor, Waited, lane_of};
 use super::view::View;
 use crate::table::Table;
+use holdfast_common::limits::LISTED_MAX;
 use holdfast_common::{ChunkId, FileOffset, GroupId, Incarnation, InodeId, NodeId, SessionId, Term};
 use holdfast_consensus::ReadError;
 use holdfast_proto::meta::read_request::Op;
-use holdfast_proto::meta::{Code, FsStat, KeepAlive, Kind, ReadRequest, ReadResponse};
+use holdfast_proto::meta::{Code, FileMap, FsStat, KeepAlive, Kind, ReadRequest, ReadResponse};
 
 /// A file's whole map comes with its open if it has at most this many extents: small files need no further request.
 const OPEN_MAP_EXTENTS_MAX: usize = 16;
@@ -51,11 +52,18 @@ pub(crate) fn attempt(
     }
     let mut reader = Reader { view, session: SessionId(request.session), waited };
     let mut response = ReadResponse::default();
-    match reader.answer(request, &mut response) {
+    match reader.answer(request, &mut response).and_then(|()| withhold_inline(request, &mut response)) {
         Ok(()) => Some(response),
         Err(NOT_YET) => waited.is_over().then(|| refusal(Code::Unavailable)),
         Err(code) => Some(ReadResponse { grants: response.grants, ..refusal(code) }),
     }
+}
+
+/// An older mount would take an inline chunk for an unreadable one. It waits for the spill instead: no more comes while it has the file open.
+fn withhold_inline(request: &ReadRequest, response: &mut ReadResponse) -> Outcome {
+    let has_inline = |map: &mut FileMap| map.chunks.iter().any(|chunk| chunk.inline.is_some());
+    let is_withheld = !request.knows_inline && response.map.take_if(has_inline).is_some();
+    if is_withheld && matches!(request.op, Some(Op::ReadMap(_))) { Err(Code::Unavailable) } else { Ok(()) }
 }
 
 pub(crate) fn lane(request: &ReadRequest) -> usize {
@@ -220,6 +228,7 @@ impl<V: View> Reader<'_, V> {
         response.groups_changes = table.groups_version();
         response.nodes_version = addresses;
         response.gives_leases = table.gives_leases();
+        response.takes_inline = table.takes_inline();
     }
 
     /// Available is the less of what the quota and what the disks leave, without what is allocated and not yet written.

@@ -3,15 +3,18 @@
 //! A survey finds the emptiest chunks; if there are none, another look finds where files are badly split. A pass walks over all extents in the
 //! order of files, and gathers those that were found; a datanode makes a new chunk of each batch, and an entry leads the extents there that are
 //! still where they were. What fails is found again by a later pass, and what was written for nothing is an orphan.
+//! Inline chunks are spilled in the same way. Their batches come first when an order has ended.
 
 mod batch;
 mod order;
+mod spill;
 mod splits;
 mod survey;
 #[cfg(test)]
 mod tests;
 
 use super::heal::{Answer, Question};
+use super::known::Known;
 use super::marks::Marks;
 use super::patience::Patience;
 use super::view::View;
@@ -22,8 +25,9 @@ use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ChunkId, InodeId, Pauses, Term};
 use holdfast_proto::data::{RepackResponse, Status};
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{ChunkRecord, Code, Move, MutateResponse, Repack, TakeChunks};
+use holdfast_proto::meta::{ChunkRecord, Code, MutateResponse, Repack, TakeChunks};
 use order::{is_widest, place, request};
+use spill::Spill;
 use splits::{Orderer, Stretch};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -84,6 +88,7 @@ enum Proposed {
     Nothing,
     Ids,
     Repack,
+    Spill,
 }
 
 /// Progress of repacking in one term.
@@ -95,6 +100,7 @@ pub(crate) struct Repacker {
     survey: Option<Survey>,
     orderer: Orderer,
     pass: Option<Pass>,
+    spill: Spill,
     /// The table's time at the last survey, and the first chunk that was too young for it: an idle volume is left alone.
     surveyed: Option<(i64, ChunkId)>,
     next_survey_ms: u64,
@@ -108,7 +114,7 @@ pub(crate) struct Repacker {
     ready: Option<Batch>,
     under_way: BTreeMap<ChunkId, (ChunkRecord, Batch)>,
     /// New chunks that are durable, with what is to lead there.
-    written: Vec<(ChunkRecord, Vec<Move>)>,
+    written: Vec<(ChunkRecord, Batch)>,
     proposed: Proposed,
     looks: usize,
     pauses: Option<Pauses>,
@@ -129,7 +135,8 @@ impl Repacker {
     /// Whether all chunks there are were old enough for the last survey, and nothing came of it.
     pub(crate) fn is_idle(&self, view: &impl View) -> bool {
         let is_surveyed = |table: &Table| {
-            table.live_count() == 0 || self.surveyed == Some((table.last_time_ns(), table.next_chunk()))
+            let is_same = self.surveyed == Some((table.last_time_ns(), table.next_chunk()));
+            table.inline_bytes() == 0 && (table.live_count() == 0 || is_same)
         };
         let is_looking = self.survey.is_some() || !self.orderer.is_idle();
         let is_free = self.pass.is_none() && !is_looking && self.under_way.is_empty();
@@ -148,9 +155,9 @@ impl Repacker {
         if self.proposed != Proposed::Nothing {
             return Step::Wait;
         }
-        if let Some((chunk, moves)) = self.written.pop() {
-            self.proposed = Proposed::Repack;
-            return Step::Propose(Op::Repack(Repack { chunk: Some(chunk), moves }));
+        if let Some((chunk, batch)) = self.written.pop() {
+            self.proposed = if batch.is_spill() { Proposed::Spill } else { Proposed::Repack };
+            return Step::Propose(Op::Repack(Repack { chunk: Some(chunk), moves: batch.moves }));
         }
         let step = self.go_on(view, secret);
         if step == Step::Rest {
@@ -160,14 +167,17 @@ impl Repacker {
     }
 
     fn go_on(&mut self, view: &impl View, secret: &ClusterSecret) -> Step {
-        let is_free = view.table(Table::feature_level) >= REPACKING_LEVEL
-            && view.known(|known| known.is_told() && !known.is_healing_paused());
-        if is_free {
-            self.look(view);
-            self.look_for_splits(view);
+        if view.table(Table::feature_level) >= REPACKING_LEVEL && view.known(Known::is_told) {
+            // A pause of healing holds up no spill.
+            let is_free = !view.known(Known::is_healing_paused);
+            self.look_for_inline(view);
+            if is_free {
+                self.look(view);
+                self.look_for_splits(view);
+            }
             match self.order(view, secret) {
                 Some(step) => return step,
-                None if self.under_way.is_empty() => self.end_pass(view),
+                None if is_free && self.under_way.is_empty() => self.end_pass(view),
                 None => {}
             }
         }
@@ -177,37 +187,56 @@ impl Repacker {
     /// The answer to the entry of the last step; `None` if it is not known to have happened.
     pub(crate) fn proposed(&mut self, answer: Option<&MutateResponse>, view: &impl View) {
         let done = answer.filter(|answer| answer.code() == Code::Ok);
+        let refused = done.and_then(|answer| answer.commits.first()).is_some_and(|commit| commit.code() != Code::Ok);
         match (std::mem::take(&mut self.proposed), done) {
             (Proposed::Ids, Some(answer)) => {
                 self.ids = (view.now_ms(), answer.first_chunk..answer.first_chunk + TAKEN_CHUNKS);
             }
-            (Proposed::Repack, Some(answer)) => {
-                let refused = answer.commits.first().is_some_and(|commit| commit.code() != Code::Ok);
+            (Proposed::Spill, Some(_)) if refused => self.spill.stop(),
+            (Proposed::Repack, Some(_)) => {
                 if let Some(pass) = &mut self.pass {
                     pass.failures += usize::from(refused);
                     pass.repacked_count += u64::from(!refused);
                 }
             }
-            (Proposed::Ids | Proposed::Repack, None) => self.give_up(),
-            (Proposed::Nothing, _) => {}
+            (Proposed::Ids | Proposed::Repack | Proposed::Spill, None) => self.give_up(),
+            (Proposed::Nothing | Proposed::Spill, _) => {}
         }
     }
 
     /// The answer to an order, or none.
     pub(crate) fn answered(&mut self, chunk: ChunkId, answer: Option<Answer>) {
         let Some((record, batch)) = self.under_way.remove(&chunk) else { return };
-        let Some(pass) = &mut self.pass else { return };
         match answer {
-            Some(Answer::Repacked(RepackResponse { status, .. })) if status == i32::from(Status::Ok) => {
-                self.written.push((record, batch.moves));
+            Some(Answer::Repacked(RepackResponse { status, inline_count, .. }))
+                if status == i32::from(Status::Ok) && inline_count == batch.inline_parts.len() as u64 =>
+            {
+                self.written.push((record, batch));
             }
             Some(Answer::Repacked(RepackResponse { unreadable, .. })) if !unreadable.is_empty() => {
                 self.unreadable.extend(unreadable.into_iter().map(ChunkId));
             }
             answer => {
                 tracing::debug!(%chunk, ?answer, "a chunk was not repacked");
-                pass.failures += 1;
+                self.fail(&batch, 1);
             }
+        }
+    }
+
+    /// Counts failures against the pass that a batch is of. A spill ends at its first.
+    fn fail(&mut self, batch: &Batch, count: usize) {
+        match &mut self.pass {
+            _ if batch.is_spill() => self.spill.stop(),
+            Some(pass) => pass.failures += count,
+            None => {}
+        }
+    }
+
+    fn look_for_inline(&mut self, view: &impl View) {
+        let is_spilling = self.under_way.values().map(|(_, batch)| batch).chain(&self.ready).any(Batch::is_spill);
+        if !is_spilling && self.spill.begin_turn(view, self.patience.request_deadline_ms / URGENT_PART) {
+            // A round that spills without end never rests, and its pass must go on.
+            self.looks = 0;
         }
     }
 
@@ -288,20 +317,22 @@ impl Repacker {
                 self.proposed = Proposed::Ids;
                 return Some(Step::Propose(Op::TakeChunks(TakeChunks {})));
             }
-            let (Some(pass), chunk) = (&mut self.pass, ChunkId(self.ids.1.start)) else { break };
-            let Some((group, stripe)) = place(chunk, batch.length_bytes, view) else {
-                pass.failures = FAILURES_MAX + 1;
+            let (chunk, pass) = (ChunkId(self.ids.1.start), self.pass.as_mut().filter(|_| !batch.is_spill()));
+            let is_ordering = pass.as_ref().is_some_and(|pass| !pass.stretches.is_empty());
+            let placed = place(chunk, batch.length_bytes, view);
+            let Some((group, stripe)) =
+                placed.filter(|(_, stripe)| !is_ordering || is_widest(stripe, batch.length_bytes, view))
+            else {
+                self.fail(&batch, FAILURES_MAX + 1);
                 break;
             };
-            if !pass.stretches.is_empty() && !is_widest(&stripe, batch.length_bytes, view) {
-                pass.failures = FAILURES_MAX + 1;
-                break;
-            }
-            if pass.stretches.is_empty() && !batch.is_worth(&stripe.geometry) {
+            // Writers wait for the room that a spill makes.
+            let urgent = pass.as_ref().is_none_or(|pass| pass.urgent);
+            if let Some(pass) = pass.filter(|_| !is_ordering && !batch.is_worth(&stripe.geometry)) {
                 pass.stuck_bytes += batch.stored_bytes.saturating_sub(batch.needed_bytes);
                 continue;
             }
-            let Some((record, question)) = request(chunk, &batch, (&group, &stripe), pass.urgent, view, secret) else {
+            let Some((record, question)) = request(chunk, &batch, (&group, &stripe), urgent, view, secret) else {
                 break;
             };
             self.ids.1.start += 1;
@@ -313,10 +344,13 @@ impl Repacker {
 
     /// The next full batch, or the last one.
     fn next_batch(&mut self, view: &impl View) -> Option<Batch> {
-        let pass = self.pass.as_mut().filter(|pass| pass.failures <= FAILURES_MAX)?;
-        if let Some(batch) = self.ready.take() {
+        let is_paused = view.known(Known::is_healing_paused);
+        let pass = self.pass.as_mut().filter(|pass| pass.failures <= FAILURES_MAX && !is_paused);
+        let ready = self.ready.take_if(|batch| batch.is_spill() || pass.is_some());
+        if let Some(batch) = ready.or_else(|| self.spill.next_batch(view)) {
             return Some(batch);
         }
+        let pass = pass?;
         let from = pass.from.filter(|_| self.looks < LOOKS_PER_ROUND_MAX)?;
         // A frozen copy: nobody waits while it is read.
         let table = view.table(Table::clone);
@@ -352,7 +386,7 @@ impl Repacker {
         let Pass { chunks, stretches, failures, stuck_bytes, repacked_count, .. } = pass;
         let (volume, chunks) = (view.volume(), chunks.len());
         tracing::info!(%volume, chunks, repacked_count, failures, "what was left of chunks was packed into new ones");
-        self.ready = None;
+        self.ready.take_if(|batch| !batch.is_spill());
         if !stretches.is_empty() {
             return self.orderer.ended(view.now_ms(), std::mem::take(&mut self.unreadable), repacked_count == 0);
         }
@@ -371,6 +405,7 @@ impl Repacker {
     fn give_up(&mut self) {
         self.ids.1 = 0..0;
         self.ready = None;
+        self.spill.stop();
         if let Some(pass) = &mut self.pass {
             pass.failures = FAILURES_MAX + 1;
         }

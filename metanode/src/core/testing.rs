@@ -122,6 +122,7 @@ pub(crate) fn commit_of(inode: u64, chunk: u64, file_offset: u64) -> Commit {
         parity_shards: 2,
         slots: vec![0, 3, 5].into(),
         shard_length_bytes: 4096,
+        inline: None,
     };
     let extents = vec![Extent { file_offset, length_bytes: 9, chunk, chunk_offset: 0 }];
     let file = FileCommit { inode, extents, size_at_least: file_offset + 9, ..FileCommit::default() };

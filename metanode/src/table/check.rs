@@ -2,6 +2,7 @@
 
 use super::census::Stripes;
 use super::extents::{Layer, PAGE};
+use super::inline::{INLINE_ROOM_BYTES, weight};
 use super::records::{Body, Room};
 use super::repack::Taken;
 use super::{HEALING_LEVEL, TAKEN_CHUNKS, Table};
@@ -36,7 +37,9 @@ impl Table {
         self.check_links()?;
         self.check_inodes()?;
         self.check_extents()?;
-        self.check_chunks()?;
+        let live = self.named_bytes();
+        self.check_chunks(&live)?;
+        self.check_inline(&live)?;
         self.check_sessions()?;
         self.check_taken()?;
         self.check_owed()?;
@@ -69,6 +72,7 @@ impl Table {
             ("fresh extents", self.fresh.sum_is_right()),
             ("allocated pages", self.allocated.sum_is_right()),
             ("chunks", self.chunks.sum_is_right()),
+            ("inline chunks", self.inline.sum_is_right()),
             ("freed", self.freed.sum_is_right()),
             ("xattrs", self.xattrs.sum_is_right()),
             ("orphans", self.orphans.sum_is_right()),
@@ -176,10 +180,15 @@ impl Table {
             let end = run.end(*offset);
             ensure(*offset >= last_end, || format!("extents of inode {last_id} overlap at {offset}"))?;
             ensure(self.inodes.contains(id), || format!("extents of inode {id}, which is not there"))?;
-            let chunk = self.chunks.get(&run.chunk);
-            ensure(chunk.is_some_and(|chunk| run.chunk_offset + run.length_bytes <= chunk.length_bytes), || {
-                format!("inode {id} at {offset} lies outside chunk {}", run.chunk)
-            })?;
+            let inline = self.inline.get(&run.chunk);
+            let inline =
+                inline.filter(|chunk| chunk.inode == *id && chunk.span.start <= *offset && end <= chunk.span.end);
+            let chunk_bytes = self.chunks.get(&run.chunk).map(|chunk| chunk.length_bytes as usize);
+            let chunk_bytes = chunk_bytes.or(inline.map(|chunk| chunk.inline.data.len()));
+            ensure(
+                chunk_bytes.is_some_and(|bytes| run.chunk_offset as usize + run.length_bytes as usize <= bytes),
+                || format!("inode {id} at {offset} lies outside chunk {}", run.chunk),
+            )?;
             ensure(run.length_bytes > 0, || format!("inode {id} has an empty extent at {offset}"))?;
             let (first_page, end_page) = ((offset / PAGE).max(last_page), end.div_ceil(PAGE));
             *pages.entry(*id).or_default() += end_page.saturating_sub(first_page);
@@ -223,11 +232,27 @@ impl Table {
         ensure(total == self.counters.allocated_pages, || "allocated pages do not add up".into())
     }
 
-    fn check_chunks(&self) -> Check {
+    /// Bytes of each chunk that extents name.
+    fn named_bytes(&self) -> BTreeMap<ChunkId, u64> {
         let mut live: BTreeMap<ChunkId, u64> = BTreeMap::new();
         for (_, run) in self.extents.iter().chain(self.fresh.iter()) {
             *live.entry(run.chunk).or_default() += u64::from(run.length_bytes);
         }
+        live
+    }
+
+    fn check_inline(&self, live: &BTreeMap<ChunkId, u64>) -> Check {
+        for (id, chunk) in self.inline.iter() {
+            ensure(live.get(id) == Some(&chunk.live_bytes), || format!("inline chunk {id} has other live bytes"))?;
+            let is_own = id.0 < self.counters.next_chunk && !self.chunks.contains(id);
+            ensure(is_own, || format!("inline chunk {id} was never given, or has shards too"))?;
+            ensure(chunk.inline.verified().is_some(), || format!("inline chunk {id} is damaged"))?;
+        }
+        let bytes: u64 = self.inline.iter().map(|(_, chunk)| weight(&chunk.inline)).sum();
+        ensure(bytes == self.inline_bytes && bytes <= INLINE_ROOM_BYTES, || format!("inline chunks take {bytes} bytes"))
+    }
+
+    fn check_chunks(&self, live: &BTreeMap<ChunkId, u64>) -> Check {
         let mut used: BTreeMap<GroupId, u64> = BTreeMap::new();
         let (mut freed, mut room, mut stripes) = (0, Room::default(), Stripes::default());
         for (id, chunk) in self.chunks.iter() {

@@ -4,6 +4,7 @@
 //! request that no file took go to the freed list, so that their shards are deleted.
 
 use super::extents::PAGE;
+use super::inline::detached;
 use super::level::CONTENTION_LEVEL;
 use super::records::{Chunk, Group, Inode, Run};
 use super::{Broken, Fault, Outcome, Table};
@@ -178,13 +179,24 @@ impl Table {
             return Err(Code::Truncated.into());
         }
         let size_bytes = inode.size_bytes.max(file.size_at_least);
-        check_extents(&file.extents, size_bytes, verdicts)?;
+        match &file.inline {
+            Some(inline) => {
+                let verdicts = Verdicts::from([(0, Ok(self.judge_inline(inline, &file.extents)?))]);
+                check_extents(&file.extents, size_bytes, &verdicts)?;
+            }
+            None => check_extents(&file.extents, size_bytes, verdicts)?,
+        }
         let ranges = file.extents.iter().map(|extent| (extent.file_offset, extent.file_offset + extent.length_bytes));
         let more_pages = self.newly_mapped_pages(id, ranges.clone());
         self.consume_quota(session, file.quota_bytes, more_pages)?;
         for extent in &file.extents {
             let length_bytes = u32::try_from(extent.length_bytes).map_err(|_| Code::Invalid)?;
-            let run = Run { length_bytes, chunk_offset: extent.chunk_offset, chunk: ChunkId(extent.chunk) };
+            let span = extent.file_offset..extent.file_offset + extent.length_bytes;
+            let chunk = match &file.inline {
+                Some(inline) => self.add_inline(id, span, detached(inline)),
+                None => ChunkId(extent.chunk),
+            };
+            let run = Run { length_bytes, chunk_offset: extent.chunk_offset, chunk };
             self.map(id, extent.file_offset, run, budget, touched)?;
         }
         for (from, to) in ranges {
@@ -229,6 +241,7 @@ fn at_end(file: &FileCommit, inode: &Inode) -> FileCommit {
             .map(|extent| Extent { file_offset: shift(extent.file_offset), ..*extent })
             .collect(),
         size_at_least: shift(file.size_at_least),
+        inline: file.inline.clone(),
         ..*file
     }
 }

@@ -1,8 +1,9 @@
 //! Copies that move no byte: extents of the target lead to the chunks of the source. Chunks never change, and count every extent that
-//! names them (R11), so that neither file ever sees what happens to the other.
+//! names them (R11), so that neither file ever sees what happens to the other. An inline chunk belongs to one file: the target gets one of its own.
 
 use super::attributes::may_have_size;
 use super::extents::PAGE;
+use super::inline::weight;
 use super::namespace::with_attr;
 use super::records::Run;
 use super::{Outcome, Table};
@@ -21,7 +22,10 @@ impl Table {
         }
         let end = op.offset + covered_bytes;
         self.unmap(id, op.offset, end, now_ns)?;
-        for (offset, run) in runs {
+        for (offset, mut run) in runs {
+            if let Some(inline) = self.inline_of(run.chunk).cloned() {
+                run.chunk = self.add_inline(id, offset..run.end(offset), inline);
+            }
             // The range is empty now: nothing more is taken away.
             self.map(id, offset, run, &mut 0, &mut Vec::new())?;
             self.deallocate(id, offset / PAGE..run.end(offset).div_ceil(PAGE))?;
@@ -51,15 +55,21 @@ impl Table {
         }
         self.may_cut(id)?;
         let end = op.from_offset + wanted_bytes;
-        let (mut live, mut runs) = (self.live(from, op.from_offset, end), Vec::new());
-        for next in live.by_ref().take(EXTENTS_MAX) {
+        let (mut runs, mut room_bytes, mut reached) = (Vec::new(), self.inline_room_bytes(), end);
+        for next in self.live(from, op.from_offset, end) {
             let (start, run) = next.run.part(next.offset, op.from_offset, end)?;
+            let left_bytes = room_bytes.checked_sub(self.inline_of(run.chunk).map_or(0, weight));
+            let Some(left_bytes) = left_bytes.filter(|_| runs.len() < EXTENTS_MAX) else {
+                reached = start;
+                break;
+            };
+            room_bytes = left_bytes;
             runs.push((start - op.from_offset + op.offset, run));
         }
         let more_pages = self.newly_mapped_pages(id, runs.iter().map(|(offset, run)| (*offset, run.end(*offset))));
         if more_pages > 0 && !self.fits_quota(self.counters.reserved_bytes, more_pages) {
             return Err(Code::Quota.into());
         }
-        Ok((runs, live.next().map_or(end, |rest| rest.offset) - op.from_offset))
+        Ok((runs, reached - op.from_offset))
     }
 }

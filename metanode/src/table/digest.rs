@@ -213,6 +213,8 @@ impl Table {
             chunks_by_group: _,
             room: _,
             stripes: _,
+            inline,
+            inline_bytes: _,
             freed,
             xattrs,
             orphans,
@@ -249,6 +251,9 @@ impl Table {
         }
         if counters.feature_level >= HEALING_LEVEL {
             departed.feed(&mut to);
+        }
+        if self.takes_inline() {
+            inline.feed(&mut to);
         }
         to.finish()
     }

@@ -141,6 +141,9 @@ impl Table {
 
     /// An extent names so many bytes of the chunk.
     pub(super) fn acquire(&mut self, id: ChunkId, bytes: u64) -> Result<(), Broken> {
+        if self.inline.contains(&id) {
+            return self.count_inline(id, bytes, 0);
+        }
         let Some(mut chunk) = self.chunks.get_mut(&id) else {
             return broken(format!("chunk {id} is not there"));
         };
@@ -154,6 +157,9 @@ impl Table {
     }
 
     fn release(&mut self, id: ChunkId, bytes: u64, emptied: &mut Vec<ChunkId>) -> Result<(), Broken> {
+        if self.inline.contains(&id) {
+            return self.count_inline(id, 0, bytes);
+        }
         if self.breaks(Sabotage::SharedChunksFreed) {
             emptied.push(id);
         }

@@ -23,6 +23,8 @@ impl Table {
         } else if (1..=MAPPED_BYTES_MAX).contains(&inode.size_bytes)
             && let Ok((_, map)) = self.read_map(id, FileOffset(0), inode.size_bytes, MAPPED_EXTENTS_MAX)
             && map.covered_bytes == inode.size_bytes
+            // One answer has many grants, and no room for data.
+            && map.chunks.iter().all(|chunk| chunk.inline.is_none())
         {
             grant.map = map.encode_to_vec().into();
         }

@@ -20,6 +20,7 @@
 //! | 9 | commits that append, or keep their writer's time; refusals while leases are recalled. Leaders give leases |
 //! | 10 | changes of attributes and ACLs that hold for one owner only; commits that no truncation refuses |
 //! | 11 | a request for a session says which sessions it may end |
+//! | 12 | commits that bring their data inline |
 
 use super::{Outcome, Table, broken};
 use holdfast_proto::meta::mutation::Op;
@@ -33,6 +34,8 @@ pub(super) const POSIX_LEVEL: u32 = 8;
 pub(super) const CONTENTION_LEVEL: u32 = 10;
 /// The level from which a late request for a session ends no later session.
 pub(super) const FENCING_LEVEL: u32 = 11;
+/// The level of decision 31.
+pub(super) const INLINE_LEVEL: u32 = 12;
 
 impl Table {
     /// Whether every replica that may lead heeds the leases of a former leader (decision 29).
@@ -47,12 +50,14 @@ impl Table {
 
     /// Keeps a client's operation out of the log while a replica may not know it: that one would stop, or leave a field out.
     pub(crate) fn check_level(&self, op: &Op) -> Result<(), Code> {
-        let is_new = match op {
-            Op::Create(op) => op.unnamed,
-            Op::Rename(op) => op.whiteout.is_some(),
-            _ => matches!(op, Op::SetAcl(_) | Op::Protect(_) | Op::CopyRange(_) | Op::NoteAccesses(_)),
+        let needed = match op {
+            Op::Create(op) if op.unnamed => POSIX_LEVEL,
+            Op::Rename(op) if op.whiteout.is_some() => POSIX_LEVEL,
+            Op::SetAcl(_) | Op::Protect(_) | Op::CopyRange(_) | Op::NoteAccesses(_) => POSIX_LEVEL,
+            Op::Commit(op) if op.files.iter().any(|file| file.inline.is_some()) => INLINE_LEVEL,
+            _ => 0,
         };
-        if is_new && self.feature_level() < POSIX_LEVEL { Err(Code::NotSupported) } else { Ok(()) }
+        if self.feature_level() < needed { Err(Code::NotSupported) } else { Ok(()) }
     }
 
     /// Takes out of an operation what an older replica would pass over, while this one heeds it.

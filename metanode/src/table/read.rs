@@ -17,6 +17,8 @@ use std::ops::Bound;
 
 /// Most extents of one map.
 const READ_MAP_EXTENTS_MAX: usize = 4096;
+/// Inline data at which a map ends: a frame's header holds 1 MiB.
+const READ_MAP_INLINE_BYTES: usize = 256 << 10;
 /// Most entries of one page of a directory, and about how many bytes of them.
 const READ_DIRECTORY_ENTRIES_MAX: usize = 4096;
 const READ_DIRECTORY_BYTES_MAX: usize = 256 << 10;
@@ -168,14 +170,17 @@ impl Table {
         let offset = from.0;
         let end = offset.saturating_add(length_bytes);
         let mut map = FileMap { offset, covered_bytes: end - offset, ..FileMap::default() };
-        let mut chunks = BTreeSet::new();
+        let (mut chunks, mut inline_bytes) = (BTreeSet::new(), 0);
         for LiveRun { offset: file_offset, run, .. } in self.live(inode, offset, end) {
-            if map.extents.len() == max_extents {
+            if map.extents.len() == max_extents || inline_bytes >= READ_MAP_INLINE_BYTES {
                 map.covered_bytes = file_offset.max(offset) - offset;
                 break;
             }
             if chunks.insert(run.chunk) {
-                map.chunks.push(self.chunk_record(run.chunk).ok_or(Code::TableStopped)?);
+                let record = self.chunk_record(run.chunk).or_else(|| self.inline_record(run.chunk));
+                let record = record.ok_or(Code::TableStopped)?;
+                inline_bytes += record.inline.as_ref().map_or(0, |inline| inline.data.len());
+                map.chunks.push(record);
             }
             map.extents.push(Extent {
                 file_offset,

@@ -168,6 +168,7 @@ impl Chunk {
             parity_shards: self.parity_shards.into(),
             slots: Bytes::copy_from_slice(&self.slots),
             shard_length_bytes: self.shard_length_bytes,
+            inline: None,
         }
     }
 }

@@ -6,6 +6,7 @@
 
 mod blocks;
 
+use super::inline::{InlineChunk, detached};
 use super::key::NameProbe;
 use super::records::{Body, Chunk, Dentry, Group, Inode, Owed, Run, Session, Slot};
 use super::repack::Taken;
@@ -20,7 +21,7 @@ use holdfast_proto::meta::{GroupState, Kind};
 use holdfast_proto::snapshot::snapshot_record::Record;
 use holdfast_proto::snapshot::{
     AllocationRecord, ChunkRange, ChunkState, DeadRecord, DentryRecord, DepartedRecord, ExtentRecord, GroupRecord,
-    Header, InodeRecord, OwedRecord, Reply, SessionRecord, SnapshotRecord, XattrRecord,
+    Header, InlineRecord, InodeRecord, OwedRecord, Reply, SessionRecord, SnapshotRecord, XattrRecord,
 };
 use prost::Message;
 use std::io::{self, Read, Write};
@@ -142,6 +143,7 @@ impl Table {
             }
             Record::Allocation(record) => self.restore_allocation(&record),
             Record::Chunk(record) => self.restore_chunk(record),
+            Record::Inline(record) => self.restore_inline(record),
             Record::Xattr(record) => {
                 let probe = probe(record.inode, &record.name)?;
                 self.xattrs.insert(probe.to_key(), Bytes::copy_from_slice(&record.value));
@@ -258,6 +260,15 @@ impl Table {
         Ok(())
     }
 
+    fn restore_inline(&mut self, record: InlineRecord) -> Result<(), RestoreError> {
+        let InlineRecord { chunk, inode, from, to, live_bytes, inline } = record;
+        let is_possible = self.takes_inline() && !self.inline.contains(&ChunkId(chunk));
+        let inline = inline.filter(|_| is_possible).ok_or(RestoreError::Malformed("an inline chunk that cannot be"))?;
+        let restored = InlineChunk { inode: InodeId(inode), span: from..to, live_bytes, inline: detached(&inline) };
+        self.insert_inline(ChunkId(chunk), restored);
+        Ok(())
+    }
+
     fn restore_session(&mut self, record: &SessionRecord) {
         let id = SessionId(record.session);
         let client_key = Bytes::copy_from_slice(&record.client_key);
@@ -320,6 +331,7 @@ impl Table {
             let (live_bytes, freed_ns) = (chunk.live_bytes, chunk.freed_ns);
             Record::Chunk(ChunkState { chunk: Some(chunk.record(*id)), live_bytes, freed_ns })
         });
+        let inline = self.inline.iter().map(|(id, chunk)| Record::Inline(inline_record(*id, chunk)));
         let xattrs = self.xattrs.iter().map(|(key, value)| {
             let name = Bytes::copy_from_slice(key.name());
             Record::Xattr(XattrRecord { inode: key.inode().0, name, value: value.clone() })
@@ -336,7 +348,7 @@ impl Table {
         let departed =
             self.departed.iter().map(|(disk, node)| Record::Departed(DepartedRecord { disk: disk.0, node: node.0 }));
         let files = inodes.chain(dentries).chain(extents).chain(dead).chain(fresh).chain(allocated);
-        files.chain(chunks).chain(xattrs).chain(sessions).chain(groups).chain(owed).chain(departed)
+        files.chain(chunks).chain(inline).chain(xattrs).chain(sessions).chain(groups).chain(owed).chain(departed)
     }
 
     pub(super) fn header(&self) -> Header {
@@ -393,6 +405,11 @@ fn extent_record(inode: InodeId, file_offset: u64, run: &Run) -> ExtentRecord {
 
 fn run(record: &ExtentRecord) -> Run {
     Run { length_bytes: record.length_bytes, chunk_offset: record.chunk_offset, chunk: ChunkId(record.chunk) }
+}
+
+fn inline_record(id: ChunkId, chunk: &InlineChunk) -> InlineRecord {
+    let InlineChunk { inode, span, live_bytes, inline } = chunk.clone();
+    InlineRecord { chunk: id.0, inode: inode.0, from: span.start, to: span.end, live_bytes, inline: Some(inline) }
 }
 
 fn inode_record(id: InodeId, inode: &Inode) -> InodeRecord {

@@ -6,6 +6,7 @@ mod commits;
 mod digest;
 mod frees;
 mod import;
+mod inline;
 mod inspect;
 mod model;
 mod names;
@@ -164,6 +165,7 @@ pub(super) fn chunk(chunk: u64, length_bytes: u32) -> ChunkRecord {
         parity_shards: 2,
         slots: vec![0, 3, 5].into(),
         shard_length_bytes: length_bytes.next_multiple_of(PAGE_BYTES),
+        inline: None,
     }
 }
 
@@ -180,5 +182,6 @@ pub(super) fn file_commit(inode: u64, file_offset: u64, length_bytes: u64, chunk
         mtime_ns: 0,
         quota_bytes: 0,
         kill_suid_sgid: false,
+        inline: None,
     }
 }

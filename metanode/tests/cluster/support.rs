@@ -311,6 +311,7 @@ impl MetaClient {
         let request = ReadRequest {
             caches: false,
             list_after: None,
+            knows_inline: true,
             volume: VOLUME,
             incarnation: 1,
             session: self.session,

@@ -21,6 +21,8 @@ const SIZE_MAX: u64 = 150_000;
 const TURNS_MAX: u64 = 12;
 /// A write of at most this many bytes; some are longer than a shard's least size times the data shards.
 const WRITE_MAX: u64 = 60_000;
+/// The same of a log's record.
+const RECORD_MAX: u64 = 1000;
 const READ_MAX: u32 = 1 << 20;
 /// A read beside a sync begins within this.
 const READER_DELAY_US_MAX: u64 = 20_000;
@@ -105,8 +107,9 @@ async fn work(desk: &mut Desk, held: &mut Held) {
         if held.gone {
             return;
         }
-        match desk.random.below(22) {
+        match desk.random.below(24) {
             0..=9 => write(desk, held).await,
+            22..=23 => log(desk, held).await,
             10..=11 => truncate(desk, held).await,
             12..=13 => punch(desk, held).await,
             14..=16 => read(desk, held, false).await,
@@ -143,11 +146,25 @@ fn failed(desk: &Desk, held: &mut Held, error: &Error) {
     held.gone = true;
 }
 
+/// Short writes, each synced: they may go inline.
+async fn log(desk: &mut Desk, held: &mut Held) {
+    for _ in 0..3 {
+        if !held.gone {
+            write_at_most(desk, held, RECORD_MAX).await;
+            sync(desk, held).await;
+        }
+    }
+}
+
 async fn write(desk: &mut Desk, held: &Held) {
+    let most = if desk.random.chance(70) { 6000 } else { WRITE_MAX };
+    write_at_most(desk, held, most).await;
+}
+
+async fn write_at_most(desk: &mut Desk, held: &Held, most: u64) {
     let size = desk.truth().files.file(held.inode).size() as u64;
     // Mostly inside the file or right behind it.
     let offset = if desk.random.chance(80) { desk.random.below(size + 1) } else { desk.random.below(SIZE_MAX) };
-    let most = if desk.random.chance(70) { 6000 } else { WRITE_MAX };
     let length = (desk.random.below(most) + 1).min(SIZE_MAX - offset.min(SIZE_MAX - 1));
     let data = desk.pattern(length);
     intend(desk, held, Change::Write { offset: index(offset), data: data.clone() });

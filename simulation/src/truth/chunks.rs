@@ -58,6 +58,10 @@ pub(crate) struct Chunks {
     pub(crate) ordered: u64,
     /// Chunks that a leader has ordered for that.
     pub(crate) ordering: BTreeSet<u64>,
+    /// Writes that came inline, new chunks that took such, and the memory of those that are left.
+    pub(crate) inlined: u64,
+    pub(crate) spilled: u64,
+    inline_bytes: u64,
     /// Ranges that came to share the chunks of others.
     pub(crate) copied: u64,
     /// Slots of block groups that lost their member, and that got another.
@@ -95,15 +99,19 @@ impl Chunks {
                 check_parity(&commit.chunks, CODE.1)?;
                 let rewritten = answer.commits.iter().filter(|commit| commit.code() == Code::RewriteChunk);
                 self.rewritten += rewritten.count() as u64;
+                self.inlined += commit.files.iter().filter(|file| file.inline.is_some()).count() as u64;
             }
             Op::Repack(repack) => {
                 check_parity(repack.chunk.as_slice(), CODE.1)?;
-                self.repacked += u64::from(answer.covered_bytes > 0);
+                let spills = table.inline_bytes() < self.inline_bytes;
+                self.spilled += u64::from(spills);
+                self.repacked += u64::from(answer.covered_bytes > 0 && !spills);
                 let orders = repack.chunk.as_ref().is_some_and(|chunk| self.ordering.remove(&chunk.chunk));
                 self.ordered += u64::from(orders && answer.covered_bytes > 0);
             }
             _ => {}
         }
+        self.inline_bytes = table.inline_bytes();
         for freed in table.freed_chunks(self.last_freed, FREED_MAX) {
             self.last_freed = (freed.freed_ns, ChunkId(freed.record.chunk));
             let (group, holders) = (GroupId(freed.record.group), holders(&freed.record, table));

@@ -17,7 +17,10 @@ fn main() -> Result<()> {
 
 fn make(archive: &std::path::Path, manifest: &std::path::Path) -> Result<()> {
     let mut cluster = Cluster::start(&[]);
-    golden::fill(&cluster.mount());
+    // The small overwrites are meant for the datanodes.
+    let filling = cluster.mount_with("demo", &["-o", "noinline"]);
+    golden::fill(filling.point());
+    filling.unmount();
     // An orderly stop, so that the index has checkpoints; then a death, so that the log has an end to find.
     cluster.stop();
     cluster.up();

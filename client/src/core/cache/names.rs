@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_common::InodeId;
-use holdfast_common::limits::{FIRST_COOKIE, NAME_BYTES_MAX};
+use holdfast_common::limits::{FIRST_COOKIE, LISTED_MAX, NAME_BYTES_MAX};
 use holdfast_proto::meta::{DirectoryEntry, Grant};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -11,7 +11,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 const BYTES_MAX: usize = 8 << 20;
 /// Memory of a name beside its bytes.
 const ENTRY_BYTES: usize = 200;
-/// Look-ups bring pages of a directory until this many names are known.
+/// Look-ups bring pages of a directory until this many names are known. Beyond that they do while they follow the order of its cookies.
 const FETCHED_AHEAD_MAX: usize = 4096;
 
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +30,8 @@ pub(crate) struct Names {
     by_cookie: BTreeMap<u64, Bytes>,
     /// All names up to this cookie are known; `u64::MAX`: all there are.
     listed_through: u64,
+    /// The last name that came alone is of the next page.
+    is_followed: bool,
     bytes: usize,
 }
 
@@ -48,6 +50,8 @@ impl Names {
             self.listed_through = self.listed_through.max(grant.listed_through);
         }
         grant.names.iter().for_each(|entry| self.set(entry));
+        let next_page = self.listed_through.saturating_add(1)..self.listed_through.saturating_add(LISTED_MAX as u64);
+        self.is_followed = matches!(&grant.names[..], [only] if next_page.contains(&only.cookie));
     }
 
     fn set(&mut self, &DirectoryEntry { ref name, inode, kind, cookie, .. }: &DirectoryEntry) {
@@ -92,8 +96,38 @@ impl Names {
         (is_last || !page.is_empty()).then_some((page, is_last))
     }
 
+    /// Whether the listing is known up to this cookie and no further: the page behind it would be kept.
+    pub(crate) fn ends_at(&self, cookie: u64) -> bool {
+        self.listed_through == cookie
+    }
+
     /// Cookie behind which a look-up is to bring a page. The first one brings none: most directories are only walked through.
     pub(crate) fn wanted_after(&self) -> Option<u64> {
-        (!self.is_complete() && (1..FETCHED_AHEAD_MAX).contains(&self.entries.len())).then_some(self.listed_through)
+        let is_wanted = self.is_followed || (1..FETCHED_AHEAD_MAX).contains(&self.entries.len());
+        (is_wanted && !self.is_complete()).then_some(self.listed_through)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(cookie: u64) -> DirectoryEntry {
+        DirectoryEntry { name: cookie.to_string().into(), inode: cookie, cookie, ..DirectoryEntry::default() }
+    }
+
+    #[test]
+    fn a_large_directory_is_fetched_on_only_while_its_order_is_followed() {
+        let mut names = Names::default();
+        names.learn(&Grant {
+            names: (FIRST_COOKIE..=5000).map(entry).collect(),
+            listed_through: 5000,
+            ..Grant::default()
+        });
+        assert_eq!(names.wanted_after(), None);
+        for (cookie, wanted) in [(9000, None), (5001, Some(5000)), (9001, None)] {
+            names.learn(&Grant { names: vec![entry(cookie)], ..Grant::default() });
+            assert_eq!(names.wanted_after(), wanted);
+        }
     }
 }

@@ -62,6 +62,7 @@ pub(super) fn settings() -> Settings {
         description: "bench".into(),
         dirty_bytes: 32 << 20,
         map_bytes: 1 << 20,
+        inline_bytes_max: 1000,
         seed: 1,
         sabotage: Sabotage::None,
     }

@@ -2,14 +2,11 @@
 
 use super::{LEASES_MAX, Lease, Lessor};
 use crate::sabotage::Sabotage;
-use holdfast_common::limits::SESSION_LEASES_MAX;
+use holdfast_common::limits::{LISTED_MAX, SESSION_LEASES_MAX};
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::RecallKind;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{Grant, Grants, Kind, ReadRequest};
-
-/// Names that one grant lists. With the longest names and largest maps they take half of a frame's header.
-pub(crate) const LISTED_MAX: usize = 512;
 
 impl Lessor<'_> {
     /// Leases on all that a question was about.

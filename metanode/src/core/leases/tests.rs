@@ -5,6 +5,7 @@ use crate::core::testing::{Rig, create, unlink};
 use crate::core::view::View;
 use crate::core::{mutating, reading};
 use crate::table::FEATURE_LEVEL;
+use holdfast_common::limits::LISTED_MAX;
 use holdfast_proto::lease::{Attach, Kept, Lock, LockAction, LockRequest, LockVerdict, Watch};
 use holdfast_proto::meta::{
     Code, GetAttr, Grants, MutateRequest, Open, OpenSession, RaiseFeatureLevel, ReadDirectory, ReadRequest, mutation,

@@ -19,8 +19,15 @@ fn answer(view: &mut impl View, request: &ReadRequest, barrier: Result<(), ReadE
 }
 
 fn read(rig: &mut Rig, session: u64, op: Op) -> ReadResponse {
-    let request =
-        ReadRequest { caches: false, list_after: None, volume: VOLUME.0, incarnation: 1, session, op: Some(op) };
+    let request = ReadRequest {
+        caches: false,
+        list_after: None,
+        knows_inline: true,
+        volume: VOLUME.0,
+        incarnation: 1,
+        session,
+        op: Some(op),
+    };
     answer(&mut rig.view(), &request, Ok(()))
 }
 
@@ -34,6 +41,7 @@ fn nothing_is_answered_without_the_barrier() {
     let request = ReadRequest {
         caches: false,
         list_after: None,
+        knows_inline: true,
         volume: VOLUME.0,
         incarnation: 1,
         session: 0,
@@ -51,7 +59,15 @@ fn nothing_is_answered_without_the_barrier() {
 fn a_read_of_another_life_of_the_table_is_refused() {
     let mut rig = Rig::assigned();
     let op = Some(Op::GetAttr(GetAttr { inode: 1 }));
-    let request = ReadRequest { caches: false, list_after: None, volume: VOLUME.0, incarnation: 1, session: 0, op };
+    let request = ReadRequest {
+        caches: false,
+        list_after: None,
+        knows_inline: true,
+        volume: VOLUME.0,
+        incarnation: 1,
+        session: 0,
+        op,
+    };
     assert_eq!(answer(&mut rig.view(), &request, Ok(())).code(), Code::Unavailable);
     let mut rig = Rig::configured();
     assert_eq!(answer(&mut rig.view(), &request, Ok(())).attr.unwrap().inode, 1);

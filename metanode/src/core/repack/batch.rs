@@ -4,16 +4,19 @@
 //! one shard (R14).
 
 use crate::table::{Fill, Remnant};
+use holdfast_common::checksum::crc32c;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, PAGE_BYTES};
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_erasure::Geometry;
-use holdfast_proto::data::Cut;
-use holdfast_proto::meta::{ChunkRecord, Move};
+use holdfast_proto::data::{Cut, InlinePart};
+use holdfast_proto::meta::{ChunkRecord, Inline, Move};
 use std::collections::BTreeMap;
 
 /// Most extents, and most parts of shards, of one batch: a request names each with its sources, and has to fit a frame's header.
 const MOVES_MAX: usize = 2048;
 const PARTS_MAX: usize = 2048;
+/// Length at which a batch of inline data is full: the data has to fit a frame's header too. It is a stripe of full width up to k = 8.
+pub(super) const INLINE_BATCH_BYTES: u32 = 512 << 10;
 /// Files from this size on are read in pages; smaller ones as a whole.
 const LARGE_FILE_BYTES: u64 = 64 << 10;
 
@@ -32,6 +35,8 @@ pub(super) struct Part {
 pub(super) struct Batch {
     pub(super) moves: Vec<Move>,
     pub(super) parts: Vec<Part>,
+    /// Instead of parts: data that the table has.
+    pub(super) inline_parts: Vec<InlinePart>,
     pub(super) chunks: BTreeMap<ChunkId, ChunkRecord>,
     pub(super) length_bytes: u32,
     /// Room on the disks that the extents take now: of each chunk the part that its live bytes have in it.
@@ -55,9 +60,8 @@ impl Batch {
         // The first one may be as long as a chunk.
         let is_alone = self.moves.is_empty() && padding + run.length_bytes > CHUNK_BYTES_MAX;
         let at = if is_alone { 0 } else { self.length_bytes + padding };
-        let is_in = |end: &u32| *end <= CHUNK_BYTES_MAX;
-        let Some(end) = at.checked_add(run.length_bytes).filter(is_in) else { return false };
-        if self.moves.len() >= MOVES_MAX || self.parts.len() >= PARTS_MAX {
+        let is_in = at.checked_add(run.length_bytes).is_some_and(|end| end <= CHUNK_BYTES_MAX);
+        if !is_in || self.moves.len() >= MOVES_MAX || self.parts.len() >= PARTS_MAX {
             return false;
         }
         let mut to = at;
@@ -73,19 +77,46 @@ impl Batch {
             });
         }
         self.chunks.entry(run.chunk).or_insert_with(|| source.record.clone());
+        self.add_move(remnant, at);
+        let share = |bytes: u64| bytes.saturating_mul(run.length_bytes.into()) / source.fill.live_bytes.max(1);
+        self.stored_bytes += share(source.fill.stored_bytes);
+        self.needed_bytes += share(source.fill.needed_bytes);
+        true
+    }
+
+    /// Adds an extent of an inline chunk; false if there is no room for it.
+    pub(super) fn push_inline(&mut self, remnant: &Remnant, inline: &Inline, file_bytes: u64) -> bool {
+        let Remnant { inode, file_offset, run } = *remnant;
+        let at = self.length_bytes + self.padding(inode, file_offset, file_bytes);
+        if at + run.length_bytes > INLINE_BATCH_BYTES || self.moves.len() >= MOVES_MAX {
+            return false;
+        }
+        let part = run.chunk_offset as usize..run.chunk_offset as usize + run.length_bytes as usize;
+        // Damage must not get a good checksum. It stays in this replica, and the next leader spills its own.
+        let Some(data) = inline.verified().filter(|data| part.end <= data.len()).map(|data| data.slice(part)) else {
+            tracing::error!(chunk = %run.chunk, %inode, "an inline chunk is damaged in this node's memory");
+            return true;
+        };
+        self.inline_parts.push(InlinePart { checksum: crc32c(&data), data, chunk_offset: at });
+        self.add_move(remnant, at);
+        true
+    }
+
+    /// Whether it takes inline data out of the table.
+    pub(super) fn is_spill(&self) -> bool {
+        !self.inline_parts.is_empty()
+    }
+
+    fn add_move(&mut self, Remnant { inode, file_offset, run }: &Remnant, at: u32) {
         self.moves.push(Move {
             inode: inode.0,
-            file_offset,
+            file_offset: *file_offset,
             length_bytes: run.length_bytes,
             from_chunk: run.chunk.0,
             from_offset: run.chunk_offset,
             chunk_offset: at,
         });
-        self.length_bytes = end;
-        let share = |bytes: u64| bytes.saturating_mul(run.length_bytes.into()) / source.fill.live_bytes.max(1);
-        self.stored_bytes += share(source.fill.stored_bytes);
-        self.needed_bytes += share(source.fill.needed_bytes);
-        true
+        self.length_bytes = at + run.length_bytes;
     }
 
     /// Zeros before an extent.

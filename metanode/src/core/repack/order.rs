@@ -67,6 +67,7 @@ pub(super) fn request(
         parity_shards: stripe.geometry.parity_shards().into(),
         slots: stripe.slots.clone().into(),
         shard_length_bytes: stripe.geometry.shard_length_bytes(),
+        inline: None,
     };
     let member = |(shard, slot): (u32, &u8)| {
         let slot = group.slots.get(usize::from(*slot))?;
@@ -91,6 +92,7 @@ pub(super) fn request(
     let nodes = nodes(read.chain(&members), view);
     let mac = secret.prove(volume, Incarnation::FIRST, Claim::Repack(chunk, Nonce(record.nonce)));
     let header = Some(header(volume, &record, 0));
-    let request = RepackRequest { header, members, parts, nodes, proof: Some(issued(volume, mac)), urgent };
+    let (proof, inline_parts) = (Some(issued(volume, mac)), batch.inline_parts.clone());
+    let request = RepackRequest { header, members, parts, nodes, proof, urgent, inline_parts };
     Some((record, Question::Repack(node, request)))
 }

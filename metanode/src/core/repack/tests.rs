@@ -1,5 +1,7 @@
 //! The repacker's decisions, on a table of two groups whose members are the disks 11 to 16 of the nodes 101 to 106.
 
+mod spill;
+
 use super::*;
 use crate::core::testing::{Rig, VOLUME, commit_of, create};
 use crate::table::FEATURE_LEVEL;
@@ -35,18 +37,18 @@ impl World {
     fn new() -> Self {
         let mut rig = Rig::configured();
         rig.apply_own(Op::RaiseFeatureLevel(RaiseFeatureLevel { level: FEATURE_LEVEL }));
-        let nodes = (101..=106).map(|node| Endpoint {
-            node,
-            address: format!("there:{node}"),
-            alive: true,
-            ..Default::default()
-        });
-        rig.known.learn(&HeartbeatResponse { nodes: nodes.collect(), ..Default::default() }, 0);
+        rig.known.learn(&Self::heard(), 0);
         let session = rig.open_session(b"a");
         let inode = rig.mutate(session, create(b"f", false)).attr.unwrap().inode;
         let mut repacker = Repacker::new(Patience::default(), Sabotage::None);
         repacker.follow(Term(1));
         Self { rig, repacker, session, inode, orders: Vec::new(), repacked: Vec::new(), carries: done }
+    }
+
+    /// The volume manager's word: all six nodes are alive.
+    fn heard() -> HeartbeatResponse {
+        let node = |node| Endpoint { node, address: format!("there:{node}"), alive: true, ..Default::default() };
+        HeartbeatResponse { nodes: (101..=106).map(node).collect(), ..Default::default() }
     }
 
     /// Writes so many chunks of nine bytes, one behind another.

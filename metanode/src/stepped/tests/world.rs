@@ -293,7 +293,15 @@ impl World {
     }
 
     pub(crate) fn read_request(session: u64, op: read_request::Op) -> ReadRequest {
-        ReadRequest { caches: false, list_after: None, volume: VOLUME.0, incarnation: 1, session, op: Some(op) }
+        ReadRequest {
+            caches: false,
+            list_after: None,
+            knows_inline: true,
+            volume: VOLUME.0,
+            incarnation: 1,
+            session,
+            op: Some(op),
+        }
     }
 
     /// At whoever leads.

@@ -414,6 +414,7 @@ impl Run {
             mtime_ns: self.fixture.time_ns - 500 + self.random.below(1000).cast_signed(),
             quota_bytes: self.random.below(4) * 4096,
             kill_suid_sgid: self.random.one_in(5),
+            inline: None,
         }
     }
 

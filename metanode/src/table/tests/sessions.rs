@@ -4,7 +4,8 @@ use super::{Fixture, ROOT, chunk, command, create, file_commit};
 use crate::table::level::FENCING_LEVEL;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
-    CloseSession, Code, Commit, ExpireSessions, FileCommit, Kind, OpenSession, RaiseFloor, ReserveChunks, ReserveQuota, SetAttr,
+    CloseSession, Code, Commit, ExpireSessions, FileCommit, Kind, OpenSession, RaiseFloor, ReserveChunks, ReserveQuota,
+    SetAttr,
 };
 use holdfast_proto::record::TableCommand;
 
@@ -64,7 +65,8 @@ fn a_session_of_the_same_client_fences_the_former_one() {
 fn a_late_request_for_a_session_ends_no_later_session() {
     let mut fixture = Fixture::new();
     let former = fixture.session;
-    let open = |bound| OpenSession { client_key: b"client"[..].into(), fences_below: Some(bound), ..Default::default() };
+    let open =
+        |bound| OpenSession { client_key: b"client"[..].into(), fences_below: Some(bound), ..Default::default() };
     let mut ask = |bound| {
         let answer = fixture.lead(Op::OpenSession(open(bound)));
         (answer.code(), answer.session)

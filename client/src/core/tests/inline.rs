@@ -1,0 +1,127 @@
+//! Small synced writes that ride in their commit (decision 31).
+
+use super::super::effects::{Call, PlanPiece, Reading, Send};
+use super::super::flush::DIRTY_AGE_MAX;
+use super::super::*;
+use super::bench::{BOTH, Bench, commit_of, mutate_says};
+use holdfast_common::{FileOffset, Rights};
+use holdfast_proto::meta::{ChunkRecord, Extent, FileMap, Grant, Inline, ReadResponse};
+
+const FILE: InodeId = InodeId(5);
+
+/// A file that this mount has alone, before its first sync.
+fn held(bench: &mut Bench) -> FileHandle {
+    bench.core.inlining.is_on = true;
+    let handle = bench.open(FILE.0, BOTH);
+    let attr = Some(*bench.attributes(FILE.0));
+    bench.core.cache.take(&Grant { inode: FILE.0, rights: Rights::all().bits(), attr, ..Grant::default() }, 1, false);
+    handle
+}
+
+/// The same after a sync of 100 bytes, which went to the datanodes.
+fn synced(bench: &mut Bench) -> FileHandle {
+    let handle = held(bench);
+    assert!(!goes_inline(bench, handle, &[(0, 100)]));
+    handle
+}
+
+fn goes_inline(bench: &mut Bench, handle: FileHandle, writes: &[(u64, usize)]) -> bool {
+    writes.iter().for_each(|(offset, length)| bench.written(handle, *offset, *length));
+    let sync = bench.fsync(handle);
+    let is_inline = bench.puts.is_empty();
+    assert_eq!(bench.done(sync), None);
+    bench.settle();
+    assert_eq!(bench.done(sync), Some(Ok(())));
+    is_inline
+}
+
+fn committing(bench: &mut Bench, handle: FileHandle) -> (OpId, Send) {
+    bench.written(handle, 50, 10);
+    (bench.fsync(handle), bench.take("Commit"))
+}
+
+#[test]
+fn only_short_whole_and_awaited_writes_go_inline() {
+    let mut bench = Bench::mounted();
+    let handle = synced(&mut bench);
+    assert!(goes_inline(&mut bench, handle, &[(0, 400), (400, 600)]));
+    assert!(!goes_inline(&mut bench, handle, &[(0, 1001)]));
+    assert!(!goes_inline(&mut bench, handle, &[(0, 1), (2, 1)]));
+    bench.written(handle, 0, 1);
+    bench.later(DIRTY_AGE_MAX);
+    assert_eq!(bench.puts.len(), 1, "nobody waits for it");
+    bench.settle();
+    bench.core.cache.keep(FILE, !Rights::HOLD_BACK, 2);
+    assert!(!goes_inline(&mut bench, handle, &[(0, 1)]), "another mount has the file open");
+    bench.assert_empty();
+}
+
+#[test]
+fn nothing_goes_inline_to_an_older_table_or_beside_full_disks() {
+    for (is_on, free_bytes) in [(false, 1 << 40), (true, 1 << 20)] {
+        let mut bench = Bench::mounted();
+        bench.free_bytes = Some(free_bytes);
+        let handle = synced(&mut bench);
+        bench.core.inlining.is_on = is_on;
+        assert!(!goes_inline(&mut bench, handle, &[(0, 1)]));
+    }
+}
+
+#[test]
+fn the_datanodes_take_what_the_table_refuses_and_all_for_a_while() {
+    for is_whole in [false, true] {
+        let mut bench = Bench::mounted();
+        let handle = synced(&mut bench);
+        let (sync, commit) = committing(&mut bench, handle);
+        match is_whole {
+            true => bench.mutated(&commit, mutate_says(Code::NoSpace)),
+            false => bench.commit_says(&commit, &[Code::RewriteChunk]),
+        }
+        let question = bench.take("GetAttr");
+        bench.read(&question, ReadResponse::default());
+        bench.later(Duration::from_secs(1));
+        bench.settle();
+        assert_eq!(bench.done(sync), Some(Ok(())));
+        assert!(!goes_inline(&mut bench, handle, &[(0, 1)]));
+        bench.later(Duration::from_secs(10));
+        assert!(goes_inline(&mut bench, handle, &[(0, 1)]));
+    }
+}
+
+#[test]
+fn what_went_inline_is_read_from_the_table_and_only_with_its_checksum() {
+    for (checksum_change, is_served) in [(0, true), (1, false)] {
+        let mut bench = Bench::mounted();
+        let handle = synced(&mut bench);
+        let (_, commit) = committing(&mut bench, handle);
+        let sent = commit_of(&commit).files[0].inline.clone().unwrap();
+        bench.committed(&commit);
+        let read =
+            bench.begin(Call::Plan { handle, offset: FileOffset(52), length_bytes: 3, reading: Reading::Wanted });
+        let question = bench.take("ReadMap");
+        let inline = Some(Inline { checksum: sent.checksum ^ checksum_change, ..sent });
+        let map = Some(FileMap {
+            offset: 50,
+            covered_bytes: 10,
+            extents: vec![Extent { file_offset: 50, length_bytes: 10, chunk: 9, chunk_offset: 0 }],
+            chunks: vec![ChunkRecord { chunk: 9, length_bytes: 10, inline, ..ChunkRecord::default() }],
+        });
+        let attr = Some(*bench.attributes(FILE.0));
+        bench.read(&question, ReadResponse { attr, map, ..ReadResponse::default() });
+        let Some(Ok(Answer::Plan(pieces, _))) = bench.told.remove(&read) else { panic!("no plan") };
+        assert_eq!(pieces == [PlanPiece::Bytes(vec![1; 3].into())], is_served);
+    }
+}
+
+#[test]
+fn attributes_of_unflushed_data_are_lent_only_if_the_commit_will_leave_them() {
+    for (offset, lent_bytes) in [(0, Some(100)), (1 << 20, None)] {
+        let mut bench = Bench::mounted();
+        let handle = held(&mut bench);
+        bench.core.cache.valid_until = bench.now + Duration::from_secs(1);
+        bench.written(handle, offset, 100);
+        assert_eq!(bench.core.lend_attributes(FILE, bench.now).map(|(attr, _)| attr.size_bytes), lent_bytes);
+        bench.core.cache.lease(FILE).unwrap().is_yielding = true;
+        assert_eq!(bench.core.lend_attributes(FILE, bench.now), None);
+    }
+}

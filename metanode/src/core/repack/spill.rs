@@ -1,0 +1,62 @@
+//! Decides when inline chunks leave the table for the datanodes, and gathers them into batches (decision 31).
+
+use super::ROUND_INTERVAL_MS;
+use super::batch::{Batch, INLINE_BATCH_BYTES};
+use crate::core::view::View;
+use crate::table::{Remnant, Table};
+
+/// Spilling in one term.
+#[derive(Debug, Default)]
+pub(super) struct Spill {
+    /// Extents that this turn has not gathered yet, the next one last.
+    left: Vec<Remnant>,
+    /// Time since which inline chunks wait for a turn.
+    waiting_since_ms: Option<u64>,
+    next_turn_ms: u64,
+    /// The last turn ended early. The next one waits as little data does: each attempt may leave orphans.
+    has_failed: bool,
+}
+
+impl Spill {
+    /// Begins a turn over all inline chunks, if they fill a batch or have waited for `delay_ms`, and says so. Not to be called while a
+    /// batch is under way: its extents would be gathered again.
+    pub(super) fn begin_turn(&mut self, view: &impl View, delay_ms: u64) -> bool {
+        let (now_ms, inline_bytes) = (view.now_ms(), view.table(Table::inline_bytes));
+        if inline_bytes == 0 {
+            *self = Self::default();
+            return false;
+        }
+        let since_ms = *self.waiting_since_ms.get_or_insert(now_ms);
+        let is_much = inline_bytes >= u64::from(INLINE_BATCH_BYTES) && !self.has_failed;
+        let begins = (is_much || now_ms >= since_ms + delay_ms) && self.left.is_empty() && now_ms >= self.next_turn_ms;
+        if begins {
+            // A frozen copy: nobody waits while it is read.
+            let mut left = view.table(Table::clone).inline_remnants();
+            left.reverse();
+            *self = Self { left, next_turn_ms: now_ms + ROUND_INTERVAL_MS / 2, ..Self::default() };
+        }
+        begins
+    }
+
+    /// The next batch of this turn.
+    pub(super) fn next_batch(&mut self, view: &impl View) -> Option<Batch> {
+        self.left.last()?;
+        let (table, mut batch) = (view.table(Table::clone), Batch::default());
+        while let Some(remnant) = self.left.last() {
+            let file_bytes = table.get_attr(remnant.inode).map_or(0, |attr| attr.size_bytes);
+            // One that is gone was overwritten meanwhile.
+            let inline = table.inline_of(remnant.run.chunk);
+            if inline.is_some_and(|inline| !batch.push_inline(remnant, inline, file_bytes)) {
+                break;
+            }
+            self.left.pop();
+        }
+        Some(batch).filter(Batch::is_spill)
+    }
+
+    /// A batch has failed, and so would the next ones. Another turn finds what is left.
+    pub(super) fn stop(&mut self) {
+        self.left.clear();
+        self.has_failed = true;
+    }
+}

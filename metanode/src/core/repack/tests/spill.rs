@@ -1,0 +1,89 @@
+//! Inline chunks on their way to the datanodes (decision 31).
+
+use super::*;
+use crate::core::leases::Waited;
+use crate::core::reading::attempt;
+use holdfast_proto::meta::{Commit, FileCommit, Inline, ReadMap, ReadRequest, read_request};
+
+const PAGE: u64 = 4096;
+
+fn taken(request: &RepackRequest) -> Option<RepackResponse> {
+    Some(RepackResponse { inline_count: request.inline_parts.len() as u64, ..RepackResponse::default() })
+}
+
+/// A page inline, filled with a byte.
+fn write(world: &mut World, page: u64, byte: u8) {
+    let file = FileCommit {
+        inode: world.inode,
+        extents: vec![Extent { file_offset: page * PAGE, length_bytes: PAGE, ..Extent::default() }],
+        size_at_least: (page + 1) * PAGE,
+        inline: Some(Inline::of(vec![byte; 4096].into())),
+        ..FileCommit::default()
+    };
+    let commit = Commit { chunks: Vec::new(), files: vec![file] };
+    assert_eq!(world.rig.mutate(world.session, Op::Commit(commit)).commits[0].code, 0);
+}
+
+fn with_pages(count: u64) -> World {
+    let mut world = World { carries: taken, ..World::new() };
+    (0..count).rev().for_each(|page| write(&mut world, page, 1));
+    world
+}
+
+fn extents_count(world: &World) -> usize {
+    world.rig.table.read_map(world.inode.into(), FileOffset(0), u64::MAX, 0).unwrap().1.extents.len()
+}
+
+#[test]
+fn much_is_spilled_at_once_and_in_the_order_of_the_file_also_while_healing_is_paused() {
+    let mut world = with_pages(300);
+    world.rig.known.learn(&HeartbeatResponse { healing_paused: true, ..World::heard() }, 0);
+    world.round();
+    assert_eq!((world.rig.table.inline_bytes(), world.repacked.len(), extents_count(&world)), (0, 3, 3));
+}
+
+#[test]
+fn little_waits_for_more_and_keeps_the_table_awake() {
+    let mut world = with_pages(2);
+    world.run(9_000);
+    assert!(world.orders.is_empty() && !world.repacker.is_idle(&world.rig.view()));
+    world.run(2_000);
+    assert_eq!((world.rig.table.inline_bytes(), extents_count(&world)), (0, 1));
+}
+
+#[test]
+fn a_page_that_is_overwritten_during_its_spill_stays_inline() {
+    let mut world = with_pages(2);
+    let (chunk, question) = world.until_ordered(11_000).remove(0);
+    write(&mut world, 1, 2);
+    let answer = world.carry_out(chunk, &question);
+    world.repacker.answered(chunk, answer);
+    world.round();
+    let left = world.rig.table.inline_remnants();
+    assert_eq!(left.iter().map(|remnant| remnant.file_offset).collect::<Vec<_>>(), [PAGE]);
+    assert_eq!(world.rig.table.inline_of(left[0].run.chunk).unwrap().data[0], 2);
+}
+
+#[test]
+fn an_older_datanode_that_passes_over_the_data_is_not_believed_and_not_asked_again_at_once() {
+    let mut world = World { carries: done, ..with_pages(128) };
+    world.run(9_000);
+    assert_eq!((world.orders.len(), world.repacked.len()), (1, 0));
+    world.carries = taken;
+    world.run(3_000);
+    assert_eq!(world.rig.table.inline_bytes(), 0);
+}
+
+#[test]
+fn an_older_mount_waits_for_the_spill() {
+    let mut world = with_pages(1);
+    let code = |world: &mut World, knows_inline| {
+        let op =
+            Some(read_request::Op::ReadMap(ReadMap { inode: world.inode, length_bytes: PAGE, ..ReadMap::default() }));
+        let request = ReadRequest { volume: VOLUME.0, incarnation: 1, op, knows_inline, ..ReadRequest::default() };
+        attempt(&mut world.rig.view(), &request, Ok(()), Waited::default()).unwrap().code()
+    };
+    assert_eq!([code(&mut world, true), code(&mut world, false)], [Code::Ok, Code::Unavailable]);
+    world.run(11_000);
+    assert_eq!(code(&mut world, false), Code::Ok);
+}

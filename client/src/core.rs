@@ -24,6 +24,7 @@ mod inlining;
 mod inode;
 pub(crate) mod latency;
 mod locking;
+mod loss;
 pub(crate) mod members;
 pub(crate) mod naming;
 mod opening;

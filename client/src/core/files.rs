@@ -3,6 +3,7 @@
 
 use super::effects::OpId;
 use super::inode::Inode;
+use super::loss::Loss;
 use super::questions::{Question, Questions};
 use super::readahead::Readahead;
 use super::sabotage::Sabotage;
@@ -22,20 +23,6 @@ pub(crate) struct OpenFile {
     /// The write was lost before the handle was opened: only fsync tells of it. If close did, every reader of the file would fail.
     is_inherited: bool,
     pub(crate) has_lost_lock: bool,
-}
-
-/// A lost write that is to be told by fsync.
-#[derive(Clone, Debug)]
-pub(crate) struct Loss {
-    pub(crate) error: Error,
-    /// A close has told it: the end of the mount need not.
-    pub(crate) was_heard: bool,
-}
-
-impl Loss {
-    pub(crate) fn new(error: &Error) -> Self {
-        Self { error: error.clone(), was_heard: false }
-    }
 }
 
 /// Files that nobody has open and that are remembered for a lost write which no fsync has told of. Some 500 bytes each.

@@ -10,7 +10,7 @@ use super::admission::Charges;
 use super::dirty::{DirtyMap, FrozenRanges};
 use super::effects::{OpId, PlanPiece};
 use super::extent_map::ExtentMap;
-use super::files::Loss;
+use super::loss::Loss;
 use super::naming::Name;
 use super::plan::Plan;
 use super::questions::newest;

@@ -10,6 +10,7 @@ mod chattr;
 mod convert;
 mod directory;
 mod ownership;
+mod resizing;
 mod serve;
 mod xattr;
 
@@ -36,6 +37,7 @@ use holdfast_fuse::{Call, Capabilities, Errno, Handle, Lock, NodeId, Operations,
 use holdfast_metrics::{Layer, count_bytes};
 use ownership::is_root;
 use parking_lot::Mutex;
+use resizing::{Resize, Resizing};
 use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
@@ -59,6 +61,7 @@ pub(crate) struct Adapter {
     pub(crate) caches: Arc<Caches>,
     /// Inodes whose ACL the kernel may have. It keeps that until it finds the attributes run out, which a stat(2) may hide.
     with_acl: Mutex<HashSet<InodeId>>,
+    resizing: Resizing,
 }
 
 impl Adapter {
@@ -70,7 +73,7 @@ impl Adapter {
         policy: AccessPolicy,
     ) -> Self {
         let access_times = AccessTimes::new(file_system.clone(), policy);
-        let (directories, with_acl) = Default::default();
+        let (directories, with_acl, resizing) = Default::default();
         let caches = Arc::new(Caches::new(root));
         file_system.set_kernel(Arc::<Caches>::downgrade(&caches));
         Self {
@@ -83,6 +86,7 @@ impl Adapter {
             directories,
             caches,
             with_acl,
+            resizing,
         }
     }
 
@@ -105,7 +109,8 @@ impl Adapter {
 
     /// An entry with attributes that the kernel may keep. Not for the answer to a change: the kernel takes that one even behind a recall.
     fn lend(&self, inode: InodeId) -> Option<Entry> {
-        let (attributes, validity) = self.file_system.lend_attributes(inode)?;
+        let (attributes, validity) =
+            self.resizing.unless_under_way(inode, || self.file_system.lend_attributes(inode))?;
         let mut entry = self.entry(&attributes);
         // A write takes these bits away, and the kernel does not notice.
         let is_privileged = attributes.kind == NodeKind::File && attributes.mode & SUID_SGID != 0;
@@ -126,6 +131,15 @@ impl Adapter {
     fn changed<T>(&self, call: &Call, outcome: Result<T>) -> Result<T> {
         self.caches.changed(call.node());
         outcome
+    }
+
+    /// Takes back what the kernel believes of a file, before a call changes its size.
+    fn resize(&self, inode: InodeId) -> Resize<'_> {
+        let resize = self.resizing.begin(inode);
+        if self.file_system.is_lent(inode) {
+            self.caches.changed(self.caches.node(inode));
+        }
+        resize
     }
 
     fn opened(&self, file: FileHandle, flags: i32) -> Opened {
@@ -227,6 +241,7 @@ impl Operations for Adapter {
             self.access_times.forget(inode).await;
         }
         let changes = convert::changes(&set);
+        let _resize = changes.size_bytes.map(|_| self.resize(inode));
         Ok(self.shown(&ownership::set_attributes(&self.file_system, call, inode, changes, self.is_told_to_kill).await?))
     }
 
@@ -299,12 +314,15 @@ impl Operations for Adapter {
         self.caches.note_transfer(call, write.owner.is_some());
         let (file, length_bytes) = (handle(write.handle), write.data.len());
         let at = convert::write_at(write.offset, write.flags, write.is_cached);
-        let (mode, Attributes { flags, .. }) = self.file_system.open_file(file).map_err(errno)?;
+        let (mode, Attributes { inode, flags, size_bytes, .. }) = self.file_system.open_file(file).map_err(errno)?;
         // Pages may have been dirty before the file was protected. Only an appending handle can be from after it.
         let flags = if write.is_cached && !mode.append { InodeFlags::empty() } else { flags };
-        if !flags.allow_write(matches!(at, WriteAt::End { .. })) {
+        let appends = matches!(at, WriteAt::End { .. });
+        if !flags.allow_write(appends) {
             return Err(Errno::EPERM);
         }
+        let _resize =
+            (appends || write.offset.saturating_add(length_bytes as u64) > size_bytes).then(|| self.resize(inode));
         count_bytes(Layer::Fuse, "write", length_bytes);
         self.file_system.write(file, at, write.data, write.kill_suid_sgid).await.map_err(errno)?;
         Ok(length_bytes as u64)
@@ -335,6 +353,7 @@ impl Operations for Adapter {
 
     async fn fallocate(&self, call: &Call, request: Allocate) -> Result<()> {
         let mode = convert::fallocate_mode(request.mode).ok_or(Errno::EOPNOTSUPP)?;
+        let _resize = self.resize(self.inode(call.node()));
         self.file_system
             .fallocate(handle(request.handle), request.offset, request.length_bytes, mode, !is_root(call))
             .await
@@ -348,6 +367,7 @@ impl Operations for Adapter {
 
     async fn copy_file_range(&self, call: &Call, CopyRange { from, to, length_bytes, .. }: CopyRange) -> Result<u64> {
         self.note_read(from.0, 0);
+        let _resize = self.resize(self.file_system.open_file(handle(to.0)).map_err(errno)?.1.inode);
         let copied =
             self.file_system.copy_range((handle(from.0), from.1), (handle(to.0), to.1), length_bytes, !is_root(call));
         match copied.await.map_err(errno) {

@@ -140,6 +140,12 @@ impl FileSystem {
         self.mounted.shell.with(|core, _| core.lacks_page(directory, after_cookie))
     }
 
+    /// Whether the kernel may still believe something that it was lent of an inode.
+    #[must_use]
+    pub fn is_lent(&self, inode: InodeId) -> bool {
+        self.mounted.shell.with(|core, now| core.is_lent(inode, now))
+    }
+
     /// Whether the kernel was lent an inode so lately that lending it again would gain little.
     #[must_use]
     pub fn is_newly_lent(&self, inode: InodeId) -> bool {

@@ -120,6 +120,10 @@ impl Core {
         self.cache.names(directory).is_some_and(|names| names.ends_at(after_cookie))
     }
 
+    pub(crate) fn is_lent(&self, inode: InodeId, now: Moment) -> bool {
+        self.cache.loan(inode, now).is_some()
+    }
+
     pub(crate) fn is_newly_lent(&self, inode: InodeId, now: Moment) -> bool {
         self.cache.loan(inode, now).is_some_and(|loan| loan.ends.since(now) >= NEW_LOAN_LEFT)
     }

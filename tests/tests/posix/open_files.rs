@@ -16,6 +16,7 @@ pub(crate) const CLAIMS: &[Claim] = &claims![
     30 => opening_with_truncation_empties_for_every_handle,
     60 => appends_of_many_handles_all_land_whole,
     60 => appends_through_kept_handles_land_while_others_look_at_the_file_and_open_it,
+    60 => a_file_never_seems_to_shrink_while_it_is_appended_to,
     30 => a_mapped_file_survives_its_unlink,
     30 => nothing_can_be_made_in_a_removed_directory,
     30 => locks_exclude_each_other,
@@ -142,6 +143,24 @@ fn appends_through_kept_handles_land_while_others_look_at_the_file_and_open_it(r
         joined.into_iter().for_each(|outcome| outcome.unwrap());
     });
     check_records(&path);
+}
+
+/// One answer to stat may be overtaken by an older one. The many short appends make that likely.
+fn a_file_never_seems_to_shrink_while_it_is_appended_to(room: &mut Room) {
+    let path = room.directory().join("log");
+    let mut file = OpenOptions::new().append(true).create(true).open(&path).unwrap();
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(move || (0..10_000).for_each(|_| file.write_all(b"line\n").unwrap()));
+        let watch = || {
+            let mut last = 0;
+            while !writer.is_finished() {
+                let size = fs::metadata(&path).unwrap().len();
+                assert!(size >= last, "the file shrank from {last} to {size} bytes");
+                last = size;
+            }
+        };
+        std::thread::scope(|watchers| (0..3).for_each(|_| drop(watchers.spawn(watch))));
+    });
 }
 
 fn append_records(path: &Path, writer: usize) {

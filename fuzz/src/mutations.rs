@@ -1,14 +1,14 @@
 //! Mutations of a metadata table, made of a fuzzer's bytes: what clients may send, and what only a table's leader proposes.
 
 use bytes::Bytes;
-use holdfast_common::limits::PAGE_BYTES;
+use holdfast_common::limits::{INLINE_BYTES_MAX, PAGE_BYTES};
 use holdfast_metanode::FEATURE_LEVEL;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
     Access, AddGroups, AssignSlot, BlockGroup, ChunkRecord, CloseSession, Commit, Configure, CopyRange, CreateNode,
-    ExpireSessions, Extent, Fallocate, FileCommit, FillSlot, ForgetChunks, FreeDead, GroupSlot, Link, Move, MoveDisk,
-    NoteAccesses, OpenSession, OwnerIds, Protect, RaiseFeatureLevel, RaiseFloor, ReapOrphans, RemoveXattr, Rename,
-    Repack, ReserveChunks, ReserveQuota, SetAcl, SetAttr, SetGroupState, SetXattr, Swept, TakeChunks, Unlink,
+    ExpireSessions, Extent, Fallocate, FileCommit, FillSlot, ForgetChunks, FreeDead, GroupSlot, Inline, Link, Move,
+    MoveDisk, NoteAccesses, OpenSession, OwnerIds, Protect, RaiseFeatureLevel, RaiseFloor, ReapOrphans, RemoveXattr,
+    Rename, Repack, ReserveChunks, ReserveQuota, SetAcl, SetAttr, SetGroupState, SetXattr, Swept, TakeChunks, Unlink,
     VacateSlot,
 };
 
@@ -189,7 +189,7 @@ fn file(input: &mut Input<'_>) -> FileCommit {
         chunk: input.number(),
         chunk_offset: input.number32(),
     };
-    FileCommit {
+    let file = FileCommit {
         inode: input.number(),
         truncate_generation: input.number(),
         extents: input.list(4, extent),
@@ -201,7 +201,12 @@ fn file(input: &mut Input<'_>) -> FileCommit {
         was_held_back: input.is_set(),
         is_written_through: input.is_set(),
         inline: None,
-    }
+    };
+    // Chunk 0 stands for inline data. It is too short for a long extent.
+    let inline = file.extents.first().filter(|extent| extent.chunk == 0).map(|extent| {
+        Inline::of(vec![7; usize::try_from(extent.length_bytes).unwrap_or(0).min(INLINE_BYTES_MAX + 1)].into())
+    });
+    FileCommit { inline, ..file }
 }
 
 /// An entry of a leader, though too early, too late or of something else.

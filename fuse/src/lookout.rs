@@ -4,11 +4,13 @@
 //! polls, if requests have followed their answers at once and nothing else is under way. It lets every other thread of its core go
 //! first, and leaves off for a while if there is one.
 
+use crate::abi::{InHeader, opcode};
 use crate::call::InFlight;
 use crate::transport::Queue;
 use parking_lot::{Mutex, MutexGuard};
 use std::io;
 use std::time::{Duration, Instant};
+use zerocopy::FromBytes;
 
 /// Longest time of polling. A request that comes later ends it, until another one comes sooner.
 const POLL_TIME: Duration = Duration::from_micros(60);
@@ -30,6 +32,8 @@ pub(crate) struct Lookout<'a> {
     turn: &'a Turn,
     held: Option<MutexGuard<'a, ()>>,
     backlog_count: u32,
+    /// Thread that made the last request; 0 if that is not known.
+    caller: u32,
     /// The last request that was waited for came within [`POLL_TIME`].
     is_prompt: bool,
     paused_until: Instant,
@@ -37,7 +41,7 @@ pub(crate) struct Lookout<'a> {
 
 impl<'a> Lookout<'a> {
     pub(crate) fn new(turn: &'a Turn) -> Self {
-        Self { turn, held: None, backlog_count: 0, is_prompt: false, paused_until: Instant::now() }
+        Self { turn, held: None, backlog_count: 0, caller: 0, is_prompt: false, paused_until: Instant::now() }
     }
 
     /// As [`Queue::receive`].
@@ -48,12 +52,22 @@ impl<'a> Lookout<'a> {
         buffer: &mut Vec<u8>,
     ) -> io::Result<bool> {
         let waiting = queue.try_receive(buffer);
-        self.backlog_count = if waiting.is_some() { self.backlog_count.saturating_add(1) } else { 0 };
+        let has_waited = waiting.is_some();
         let received = waiting.unwrap_or_else(|| self.wait(queue, in_flight, buffer));
+        let is_backlog = !self.follows_answer(buffer) && has_waited;
+        self.backlog_count = if is_backlog { self.backlog_count.saturating_add(1) } else { 0 };
         if self.backlog_count >= BACKLOG_MAX || buffer.len() >= LARGE_BYTES {
             self.held = None;
         }
         received
+    }
+
+    /// Whether a request is the next call of the last caller. On one core with this thread, a caller makes it before this thread looks again.
+    fn follows_answer(&mut self, request: &[u8]) -> bool {
+        let Ok((header, _)) = InHeader::read_from_prefix(request) else { return false };
+        let is_same = std::mem::replace(&mut self.caller, header.pid) == header.pid && header.pid != 0;
+        // The kernel reads ahead in a caller's name, many at once.
+        is_same && header.opcode != opcode::READ
     }
 
     fn wait(&mut self, queue: &dyn Queue, in_flight: &InFlight, buffer: &mut Vec<u8>) -> io::Result<bool> {
@@ -79,15 +93,18 @@ impl<'a> Lookout<'a> {
 mod tests {
     use super::*;
     use std::io::IoSlice;
+    use zerocopy::{FromZeros, IntoBytes};
 
-    /// A queue with one request of this length, which is there at once or only after a wait.
+    /// A queue with one request, which is there at once or only after a wait.
     struct One {
+        header: InHeader,
         length_bytes: usize,
         is_there: bool,
     }
 
     impl Queue for One {
         fn receive(&self, buffer: &mut Vec<u8>) -> io::Result<bool> {
+            buffer.extend(self.header.as_bytes());
             buffer.resize(self.length_bytes, 0);
             Ok(true)
         }
@@ -106,12 +123,29 @@ mod tests {
         let turn = Turn::default();
         let mut lookout = Lookout::new(&turn);
         let mut keeps = |length_bytes, is_there| {
-            assert!(lookout.receive(&One { length_bytes, is_there }, &InFlight::default(), &mut Vec::new()).unwrap());
+            let queue = One { header: InHeader::new_zeroed(), length_bytes, is_there };
+            assert!(lookout.receive(&queue, &InFlight::default(), &mut Vec::new()).unwrap());
             turn.0.is_locked()
         };
         assert_eq!([false, true, true, true].map(|is_there| keeps(40, is_there)), [true, true, true, false]);
         assert_eq!([40, LARGE_BYTES, 40].map(|length_bytes| keeps(length_bytes, false)), [true, false, true]);
         drop(lookout);
         assert!(!turn.0.is_locked());
+    }
+
+    #[test]
+    fn the_calls_of_one_thread_are_no_backlog_but_its_reads_are() {
+        for (opcode, pids, keeps) in
+            [(opcode::LOOKUP, [7; 4], true), (opcode::LOOKUP, [7, 8, 7, 8], false), (opcode::READ, [7; 4], false)]
+        {
+            let turn = Turn::default();
+            let mut lookout = Lookout::new(&turn);
+            for (index, pid) in pids.into_iter().enumerate() {
+                let header = InHeader { opcode, pid, ..InHeader::new_zeroed() };
+                let queue = One { header, length_bytes: 40, is_there: index > 0 };
+                lookout.receive(&queue, &InFlight::default(), &mut Vec::new()).unwrap();
+            }
+            assert_eq!(turn.0.is_locked(), keeps);
+        }
     }
 }

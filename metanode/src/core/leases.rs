@@ -13,6 +13,7 @@ mod tests;
 mod watching;
 
 pub(crate) use claims::Claim;
+pub(crate) use grants::listed_max;
 
 use crate::sabotage::Sabotage;
 use crate::table::Table;

@@ -3,10 +3,9 @@
 use super::NotLed;
 use super::attendance::OpenList;
 use super::known::Known;
-use super::leases::{BLOCKED_LANE, Lessor, Waited, lane_of};
+use super::leases::{BLOCKED_LANE, Lessor, Waited, lane_of, listed_max};
 use super::view::View;
 use crate::table::Table;
-use holdfast_common::limits::LISTED_MAX;
 use holdfast_common::{ChunkId, FileOffset, GroupId, Incarnation, InodeId, NodeId, SessionId, Term};
 use holdfast_consensus::ReadError;
 use holdfast_proto::meta::read_request::Op;
@@ -246,7 +245,7 @@ fn wait_for(is_ready: bool) -> Outcome {
 /// Answers with attributes, once nobody else holds data of their inodes back.
 fn look(leases: &mut Lessor<'_>, request: &ReadRequest, op: &Op, response: &mut ReadResponse) -> Outcome {
     // Each name beyond those that the grant lists would be looked up by itself.
-    let listed_max = if request.list_after.is_some() { LISTED_MAX } else { usize::MAX };
+    let listed_max = if request.list_after.is_some() { listed_max(request) } else { usize::MAX };
     let (session, found) = (SessionId(request.session), find(leases.table, op, listed_max, response));
     let shown = response.attr.iter().chain(response.entries.iter().filter_map(|entry| entry.attr.as_ref()));
     let may = if matches!(op, Op::Open(open) if open.writes) { Lessor::may_change } else { Lessor::may_look };

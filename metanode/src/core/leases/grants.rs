@@ -2,11 +2,20 @@
 
 use super::{LEASES_MAX, Lease, Lessor};
 use crate::sabotage::Sabotage;
-use holdfast_common::limits::{LISTED_MAX, SESSION_LEASES_MAX};
+use holdfast_common::limits::{FIRST_COOKIE, LISTED_MAX, SESSION_LEASES_MAX};
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::RecallKind;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{Grant, Grants, Kind, ReadRequest};
+
+/// Names of a listing's first page. A program waits for that one, and the mount fetches the next while it looks at these.
+pub(super) const FIRST_LISTED_MAX: usize = LISTED_MAX / 4;
+
+/// Names that the grant of a request lists at most.
+pub(crate) fn listed_max(request: &ReadRequest) -> usize {
+    let is_first = matches!(&request.op, Some(Op::ReadDirectory(op)) if op.after_cookie < FIRST_COOKIE);
+    if is_first { FIRST_LISTED_MAX } else { LISTED_MAX }
+}
 
 impl Lessor<'_> {
     /// Leases on all that a question was about.
@@ -23,7 +32,7 @@ impl Lessor<'_> {
         let mut grants = self.begin_grants(session)?;
         let mut grant = self.grant(session, inode, needed);
         if let Some(after) = request.list_after.filter(|_| grant.attr.is_some())
-            && let Ok(page) = self.table.read_directory(inode, after, LISTED_MAX, false)
+            && let Ok(page) = self.table.read_directory(inode, after, listed_max(request), false)
         {
             let last = page.entries.last().filter(|_| !page.end);
             (grant.listed_after, grant.listed_through) = (after, last.map_or(u64::MAX, |entry| entry.cookie));

@@ -1,5 +1,6 @@
 //! Orders and times that the simulation seldom meets, and the bounds.
 
+use super::grants::FIRST_LISTED_MAX;
 use super::*;
 use crate::core::testing::{Rig, create, unlink};
 use crate::core::view::View;
@@ -93,13 +94,18 @@ fn an_orphan_that_is_being_reaped_is_leased_to_nobody() {
 #[test]
 fn every_name_of_a_listing_comes_with_its_lease() {
     let (mut rig, [session]) = with_sessions();
-    (0..=LISTED_MAX).for_each(|name| drop(rig.mutate(session, create(name.to_string().leak().as_bytes(), false))));
-    let all = ReadDirectory { inode: 1, max_entries: u32::MAX, ..ReadDirectory::default() };
-    let (op, list_after) = (Some(read_request::Op::ReadDirectory(all)), Some(0));
-    let request = ReadRequest { incarnation: 1, session, op, list_after, caches: true, ..ReadRequest::default() };
-    let page = reading::attempt(&mut rig.view(), &request, Ok(()), Waited::default()).unwrap();
-    assert_eq!((page.entries.len(), page.end_of_directory), (LISTED_MAX, false));
-    assert_eq!(page.grants.unwrap().grants.len(), LISTED_MAX + 1);
+    let names = 0..=FIRST_LISTED_MAX + LISTED_MAX;
+    names.for_each(|name| drop(rig.mutate(session, create(name.to_string().leak().as_bytes(), false))));
+    let mut after_cookie = 0;
+    for (count, is_last) in [(FIRST_LISTED_MAX, false), (LISTED_MAX, false), (1, true)] {
+        let all = ReadDirectory { inode: 1, after_cookie, max_entries: u32::MAX, ..ReadDirectory::default() };
+        let (op, list_after) = (Some(read_request::Op::ReadDirectory(all)), Some(after_cookie));
+        let request = ReadRequest { incarnation: 1, session, op, list_after, caches: true, ..ReadRequest::default() };
+        let page = reading::attempt(&mut rig.view(), &request, Ok(()), Waited::default()).unwrap();
+        assert_eq!((page.entries.len(), page.end_of_directory), (count, is_last));
+        assert_eq!(page.grants.unwrap().grants.len(), count + 1);
+        after_cookie = page.entries[count - 1].cookie;
+    }
 }
 
 #[test]

@@ -135,11 +135,16 @@ impl Adapter {
 
     /// Takes back what the kernel believes of a file, before a call changes its size.
     fn resize(&self, inode: InodeId) -> Resize<'_> {
-        let resize = self.resizing.begin(inode);
-        if self.file_system.is_lent(inode) {
-            self.caches.changed(self.caches.node(inode));
-        }
-        resize
+        self.resizing.begin(inode, || {
+            if self.file_system.is_lent(inode) {
+                self.caches.changed(self.caches.node(inode));
+            }
+        })
+    }
+
+    /// The same, if a range ends behind the file. A needless notification would void the answer to a reader's GETATTR.
+    fn extend(&self, file: &Attributes, offset: u64, length_bytes: u64) -> Option<Resize<'_>> {
+        (offset.saturating_add(length_bytes) > file.size_bytes).then(|| self.resize(file.inode))
     }
 
     fn opened(&self, file: FileHandle, flags: i32) -> Opened {
@@ -183,6 +188,7 @@ impl Adapter {
         Open { kill_suid_sgid, .. }: Open,
     ) -> Result<Attributes> {
         let set = SetAttributes { size_bytes: Some(0), kill_suid_sgid, ..SetAttributes::default() };
+        let _resize = self.resize(inode);
         let truncated = self.file_system.set_attributes(inode, set).await;
         if truncated.is_err() {
             // The kernel will never release what it was not told of.
@@ -214,6 +220,7 @@ impl Operations for Adapter {
 
     fn forget(&self, node: NodeId, _: u64) {
         self.with_acl.lock().remove(&self.inode(node));
+        self.resizing.forget(self.inode(node));
         self.caches.forget(node);
     }
 
@@ -314,15 +321,15 @@ impl Operations for Adapter {
         self.caches.note_transfer(call, write.owner.is_some());
         let (file, length_bytes) = (handle(write.handle), write.data.len());
         let at = convert::write_at(write.offset, write.flags, write.is_cached);
-        let (mode, Attributes { inode, flags, size_bytes, .. }) = self.file_system.open_file(file).map_err(errno)?;
+        let (mode, known) = self.file_system.open_file(file).map_err(errno)?;
         // Pages may have been dirty before the file was protected. Only an appending handle can be from after it.
-        let flags = if write.is_cached && !mode.append { InodeFlags::empty() } else { flags };
+        let flags = if write.is_cached && !mode.append { InodeFlags::empty() } else { known.flags };
         let appends = matches!(at, WriteAt::End { .. });
         if !flags.allow_write(appends) {
             return Err(Errno::EPERM);
         }
-        let _resize =
-            (appends || write.offset.saturating_add(length_bytes as u64) > size_bytes).then(|| self.resize(inode));
+        let resize = self.extend(&known, if appends { known.size_bytes } else { write.offset }, length_bytes as u64);
+        let _resize = resize.map(|resize| resize.of_write(write.owner.is_some()));
         count_bytes(Layer::Fuse, "write", length_bytes);
         self.file_system.write(file, at, write.data, write.kill_suid_sgid).await.map_err(errno)?;
         Ok(length_bytes as u64)
@@ -353,7 +360,9 @@ impl Operations for Adapter {
 
     async fn fallocate(&self, call: &Call, request: Allocate) -> Result<()> {
         let mode = convert::fallocate_mode(request.mode).ok_or(Errno::EOPNOTSUPP)?;
-        let _resize = self.resize(self.inode(call.node()));
+        let (_, known) = self.file_system.open_file(handle(request.handle)).map_err(errno)?;
+        let may_extend = request.mode & libc::FALLOC_FL_KEEP_SIZE == 0;
+        let _resize = may_extend.then(|| self.extend(&known, request.offset, request.length_bytes));
         self.file_system
             .fallocate(handle(request.handle), request.offset, request.length_bytes, mode, !is_root(call))
             .await
@@ -367,7 +376,7 @@ impl Operations for Adapter {
 
     async fn copy_file_range(&self, call: &Call, CopyRange { from, to, length_bytes, .. }: CopyRange) -> Result<u64> {
         self.note_read(from.0, 0);
-        let _resize = self.resize(self.file_system.open_file(handle(to.0)).map_err(errno)?.1.inode);
+        let _resize = self.extend(&self.file_system.open_file(handle(to.0)).map_err(errno)?.1, to.1, length_bytes);
         let copied =
             self.file_system.copy_range((handle(from.0), from.1), (handle(to.0), to.1), length_bytes, !is_root(call));
         match copied.await.map_err(errno) {
@@ -406,9 +415,7 @@ impl Operations for Adapter {
 
     async fn readdir(&self, call: &Call, mut request: ReadDirectory) -> Result<Listing> {
         let lend = |name: &[u8], inode| {
-            // The kernel takes as long for an entry that it has as for a new one.
-            let entry = (!self.file_system.is_newly_lent(inode)).then(|| self.lend(inode)).flatten()?;
-            Some(self.named(call, name, entry)).filter(|entry| !entry.validity.is_zero())
+            Some(self.named(call, name, self.lend(inode)?)).filter(|entry| !entry.validity.is_zero())
         };
         if let Some(listed) =
             self.directories.list(&self.file_system, self.inode(call.node()), &mut request, lend).await?

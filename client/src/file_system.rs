@@ -146,10 +146,10 @@ impl FileSystem {
         self.mounted.shell.with(|core, now| core.is_lent(inode, now))
     }
 
-    /// Whether the kernel was lent an inode so lately that lending it again would gain little.
+    /// For each inode, whether the kernel was lent it so lately that lending it again would gain little.
     #[must_use]
-    pub fn is_newly_lent(&self, inode: InodeId) -> bool {
-        self.mounted.shell.with(|core, now| core.is_newly_lent(inode, now))
+    pub fn are_newly_lent(&self, inodes: impl Iterator<Item = InodeId>) -> Vec<bool> {
+        self.mounted.shell.with(|core, now| inodes.map(|inode| core.is_newly_lent(inode, now)).collect())
     }
 
     /// Time for which the kernel may believe that a name leads to this inode, or to none. Asks nobody.

@@ -8,6 +8,9 @@ use holdfast_common::InodeId;
 use std::pin::Pin;
 use std::time::Duration;
 
+/// Longest time between an answer to the kernel and its effect. The kernel counts a validity from the latter.
+pub const DIGESTION: Duration = Duration::from_millis(100);
+
 /// A cache that is to be dropped. `digested_in` is the time until the kernel has surely taken in the last answer that lent it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the sentences name the fields")]

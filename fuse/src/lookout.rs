@@ -66,8 +66,8 @@ impl<'a> Lookout<'a> {
     fn follows_answer(&mut self, request: &[u8]) -> bool {
         let Ok((header, _)) = InHeader::read_from_prefix(request) else { return false };
         let is_same = std::mem::replace(&mut self.caller, header.pid) == header.pid && header.pid != 0;
-        // The kernel reads ahead in a caller's name, many at once.
-        is_same && header.opcode != opcode::READ
+        // Readahead and asynchronous transfers come in their caller's name, many at once.
+        is_same && !matches!(header.opcode, opcode::READ | opcode::WRITE)
     }
 
     fn wait(&mut self, queue: &dyn Queue, in_flight: &InFlight, buffer: &mut Vec<u8>) -> io::Result<bool> {

@@ -81,10 +81,11 @@ impl Directories {
         let last = page.entries.last().map_or(offset.max(BEHIND_PARENT), |entry| entry.cookie);
         let end = end.min(page.next_cookie - 1).min(if page.is_last { last } else { u64::MAX });
         let dots = [dot(".", inode, BEHIND_SELF), dot("..", parent, BEHIND_PARENT)];
-        for name in dots.into_iter().chain(page.entries.iter().map(listed)).filter(|name| name.offset > offset) {
-            let entry = (listing.takes_entries() && name.offset > BEHIND_PARENT)
-                .then(|| lend(name.name, InodeId(name.inode)))
-                .flatten();
+        // The kernel takes as long for an entry that it has as for a new one.
+        let are_lent = file_system.are_newly_lent(page.entries.iter().map(|entry| entry.inode));
+        let names = dots.into_iter().zip([true; 2]).chain(page.entries.iter().map(listed).zip(are_lent));
+        for (name, is_lent) in names.filter(|(name, _)| name.offset > offset) {
+            let entry = (listing.takes_entries() && !is_lent).then(|| lend(name.name, InodeId(name.inode))).flatten();
             if name.offset > end || !listing.push(Listed { entry, ..name }) {
                 break;
             }

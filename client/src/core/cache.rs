@@ -7,6 +7,7 @@ mod names;
 
 use super::sabotage::Sabotage;
 use super::time::Moment;
+use crate::kernel::DIGESTION;
 use holdfast_common::{InodeId, Rights};
 use holdfast_proto::lease::Kept;
 use holdfast_proto::meta::{Attr, Grant, Kind};
@@ -14,8 +15,6 @@ pub(super) use names::Names;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Longest time between an answer to the kernel and its effect. The kernel counts a validity from the latter.
-const DIGESTION: Duration = Duration::from_millis(100);
 const LOANS_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Leases without rights that stay for their stamps.
 const ENDED_MAX: usize = 1024;

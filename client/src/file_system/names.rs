@@ -220,8 +220,12 @@ impl FileSystem {
             };
             Ok(DirectoryEntry { name: e.name, inode: e.inode.into(), kind, cookie: e.cookie, attributes })
         };
+        let mut entries = Vec::with_capacity(response.entries.len());
+        for listed in response.entries {
+            entries.push(entry(listed)?);
+        }
         Ok(DirectoryPage {
-            entries: response.entries.into_iter().map(entry).collect::<Result<_, _>>()?,
+            entries,
             is_last: response.end_of_directory,
             // Older metanodes do not say.
             next_cookie: if response.next_cookie == 0 { u64::MAX } else { response.next_cookie },

@@ -18,8 +18,15 @@ const FETCHED_AHEAD_MAX: usize = 4096;
 struct Entry {
     /// 0: there is no such name.
     inode: u64,
-    kind: i32,
     cookie: u64,
+}
+
+/// All that a listing shows of a name, so that it looks none up.
+#[derive(Debug)]
+struct Listed {
+    name: Bytes,
+    inode: u64,
+    kind: i32,
 }
 
 #[derive(Debug, Default)]
@@ -27,7 +34,7 @@ pub(crate) struct Names {
     pub(crate) parent: InodeId,
     pub(crate) next_cookie: u64,
     entries: BTreeMap<Bytes, Entry>,
-    by_cookie: BTreeMap<u64, Bytes>,
+    by_cookie: BTreeMap<u64, Listed>,
     /// All names up to this cookie are known; `u64::MAX`: all there are.
     listed_through: u64,
     /// The last name that came alone is of the next page.
@@ -58,15 +65,15 @@ impl Names {
         if let Some(former) = self.entries.remove(name) {
             self.bytes -= ENTRY_BYTES + name.len();
             // Another name may have got its cookie by the same rename.
-            if self.by_cookie.get(&former.cookie) == Some(name) {
+            if self.by_cookie.get(&former.cookie).is_some_and(|listed| listed.name == name) {
                 self.by_cookie.remove(&former.cookie);
             }
         }
         if inode != 0 || !self.is_complete() {
             let name = Bytes::copy_from_slice(name);
             self.bytes += ENTRY_BYTES + name.len();
-            self.by_cookie.extend((inode != 0).then(|| (cookie, name.clone())));
-            self.entries.insert(name, Entry { inode, kind, cookie });
+            self.by_cookie.extend((inode != 0).then(|| (cookie, Listed { name: name.clone(), inode, kind })));
+            self.entries.insert(name, Entry { inode, cookie });
         }
     }
 
@@ -87,11 +94,12 @@ impl Names {
     /// Entries behind a cookie, and whether they are the last. Nothing if none is known there.
     pub(crate) fn page(&self, after_cookie: u64, count_max: usize) -> Option<(Vec<DirectoryEntry>, bool)> {
         let behind = self.by_cookie.range((Excluded(after_cookie), Unbounded));
-        let mut known = behind.take_while(|(cookie, _)| **cookie <= self.listed_through).map(|(_, name)| {
-            let Entry { inode, kind, cookie } = self.entries[name];
+        let mut known = behind.take_while(|(cookie, _)| **cookie <= self.listed_through).map(|(&cookie, listed)| {
+            let Listed { ref name, inode, kind } = *listed;
             DirectoryEntry { name: name.clone(), inode, kind, cookie, attr: None }
         });
-        let page: Vec<_> = known.by_ref().take(count_max.max(1)).collect();
+        let mut page = Vec::with_capacity(self.by_cookie.len().min(count_max).min(LISTED_MAX));
+        page.extend(known.by_ref().take(count_max.max(1)));
         let is_last = self.is_complete() && known.next().is_none();
         (is_last || !page.is_empty()).then_some((page, is_last))
     }

@@ -38,6 +38,8 @@ coverage! {
     deaths_in_operations,
     /// Deaths after some of the messages of a turn were sent.
     deaths_between_effects,
+    /// Deaths of a leader between a change and the recall of its pages.
+    deaths_before_recalls,
     /// Pauses of processes.
     pauses,
     /// Pauses in which the clock stood.
@@ -58,6 +60,10 @@ coverage! {
     late_maps,
     /// Packets doubled.
     doubled_packets,
+    /// Questions to a table that came once more.
+    doubled_questions,
+    /// Mutations that were held up on their way.
+    late_mutations,
     /// Calls whose connection was closed.
     closed_calls,
     /// Entries of the table's log.
@@ -104,6 +110,16 @@ coverage! {
     spilled_chunks,
     /// Names, attributes and pages that a kernel had cached, and that were compared.
     cached_answers,
+    /// Recalls of attributes and held data that a client heard.
+    recalled_caches,
+    /// Those of a name.
+    recalled_names,
+    /// Those of pages.
+    recalled_pages,
+    /// Changes of a size by a kernel, during which it could drop no pages.
+    resizes,
+    /// Waits for a lock that were told to ask again.
+    woken_waiters,
     /// Locks taken.
     locks,
     /// Records appended to a file of all clients.

@@ -183,6 +183,17 @@ impl Model {
         let (at, data) = (WriteAt::Offset(page * u64::from(PAGE_BYTES)), value.to_le_bytes().to_vec().into());
         self.fs.write(file.handle, at, data, false).await.inspect_err(|_| _ = self.state.lock().pages.remove(&key))
     }
+
+    /// Moves the end of a file, behind its pages. No page is written meanwhile, so that a notification waits at the first one as if
+    /// that were dirty. All pages go afterwards.
+    pub(crate) async fn resize(&self, file: OpenFile, behind_bytes: u64) -> Result<(), Error> {
+        let locked = self.lock(file.inode, 0).await;
+        let size_bytes = Some(PAGES * u64::from(PAGE_BYTES) + behind_bytes);
+        let set = self.fs.set_attributes(file.inode, SetAttributes { size_bytes, ..SetAttributes::default() }).await;
+        drop(locked);
+        self.drop_pages(file.inode).await;
+        set.map(drop)
+    }
 }
 
 impl Kernel for Model {

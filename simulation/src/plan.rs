@@ -12,6 +12,8 @@ const MISHAP_PERCENT: u64 = 20;
 const PACKLESS_ONE_IN: u64 = 4;
 /// One run in this many has clocks that stand, and as many a table with one replica.
 const RARE_ONE_IN: u64 = 10;
+/// One run in this many is hard on leases.
+const PRESSED_ONE_IN: u64 = 4;
 /// Percent of runs in which disks become full, and of the machines of these runs.
 const FULL_PERCENT: u64 = 40;
 
@@ -48,6 +50,8 @@ pub(crate) struct Plan {
     pub(crate) clocks_stand: bool,
     /// The table has one replica.
     pub(crate) is_lone: bool,
+    /// Requests to the table come late or twice, leaders die before they recall pages, files stay open for longer, and their sizes change.
+    pub(crate) presses_leases: bool,
     /// That disk alters and loses what it holds before; else its syncs fail, and until then it keeps what it promised.
     rots: bool,
 }
@@ -77,6 +81,7 @@ impl Plan {
             packs: seed % PACKLESS_ONE_IN != 3,
             clocks_stand,
             is_lone,
+            presses_leases: Random::new(seed ^ 0x1_2b81).one_in(PRESSED_ONE_IN),
         }
     }
 

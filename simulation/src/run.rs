@@ -85,6 +85,7 @@ fn live(seed: u64, options: Options) -> Report {
     let mut world = World::new(seed, Truth::new(CLIENTS, demands), (plan, FATE), Trace::new(options.shown));
     world.trace.note(0, || format!("{:?}", world.plan));
     world.truth.lock().shards.rotting = world.plan.rotting();
+    world.truth.lock().sharing.is_pressed = world.plan.presses_leases;
     cluster::build(&mut world, options.sabotage, demands);
     wait(&mut world, "all clients mount", MOUNT_NS_MAX, |world| world.truth.lock().mounted() == CLIENTS);
     faults::begin(&mut world);

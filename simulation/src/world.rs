@@ -1,6 +1,7 @@
 //! The machines, the network between them, and time: events happen one after another, and each follows from the seed.
 
 mod calls;
+mod leases;
 mod members;
 mod pairs;
 mod pauses;
@@ -343,6 +344,7 @@ impl World {
 
     fn grant(&mut self, node: NodeId, mut wishes: Vec<Wish>) {
         let dies = self.plan.dies_in_the_middle(&mut self.random, wishes.len());
+        let dies = dies.or_else(|| self.dies_before_recalling(&mut wishes));
         if let Some(count) = dies {
             wishes.truncate(count);
         }

@@ -55,6 +55,7 @@ const FOUND: &[(&str, u64, &str)] = &[
     ("metanode-RecallsNotAwaited", 5, "stale attributes"),
     ("metanode-RecallsLapseEarly", 2, "stale attributes"),
     ("metanode-ClaimedGranted", 19, "stale attributes"),
+    ("metanode-PagesKeptOverTerms", 1223, "stale page"),
     ("metanode-NamesNotRecalled", 3, "a stale name"),
     ("metanode-MovedNamesForgotten", 3, "a stale name"),
     ("metanode-HeldDataNotFetched", 3, "stale page"),
@@ -121,10 +122,6 @@ const NOT_FOUND: &[(&str, &str)] = &[
     (
         "metanode-ReapedUnderCreates",
         "a name is claimed until its create is answered, and no program makes files without one",
-    ),
-    (
-        "metanode-PagesKeptOverTerms",
-        "a leader would have to die between a commit and its recall, of a page that is read soon",
     ),
     ("metanode-LookUpsUndated", "a deletion would have to be under way while its disk is given the slot again"),
     ("datanode-AssignedForgotten", "a deletion would have to be under way while its disk is given the slot again"),

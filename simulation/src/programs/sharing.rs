@@ -106,8 +106,15 @@ async fn use_pages(mut desk: Desk, kernel: &Model, inode: InodeId) {
         desk.pause(CHANGE_PAUSE_MS / 3).await;
         let (writes, opened_under, own) = (desk.random.chance(50), session(&desk), desk.client as u64);
         let Ok(file) = kernel.open(inode, writes).await else { continue };
-        for _ in 0..=desk.random.below(16) {
-            if writes && desk.random.chance(40) {
+        // Such a file is still open when the next leader has been elected.
+        let is_pressed = desk.truth().sharing.is_pressed;
+        for _ in 0..=desk.random.below(if is_pressed { 96 } else { 16 }) {
+            if is_pressed && !desk.goes_on() {
+                break;
+            } else if is_pressed && writes && desk.random.chance(15) {
+                let is_done = kernel.resize(file, desk.random.below(1000)).await.is_ok();
+                desk.truth().sharing.resizes_count += u64::from(is_done);
+            } else if writes && desk.random.chance(40) {
                 let (number, session) = (desk.truth().sharing.number().into(), session(&desk));
                 if kernel.write(file, own, number).await.is_ok() {
                     let mut truth = desk.truth();

@@ -27,6 +27,9 @@ pub(crate) struct Sharing {
     pub(crate) appended: BTreeSet<u32>,
     pub(crate) cached_count: u64,
     pub(crate) locks_count: u64,
+    pub(crate) resizes_count: u64,
+    /// See [`crate::plan::Plan::presses_leases`].
+    pub(crate) is_pressed: bool,
 }
 
 impl Sharing {

@@ -6,6 +6,7 @@ use holdfast_common::NodeId;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_transport::RpcError;
 
+use super::leases::count_leases;
 use super::{Event, TRANSIT_NS_MAX, World};
 use crate::clock::MS;
 use crate::machine::Deferred;
@@ -46,7 +47,7 @@ impl World {
             return;
         }
         let pauses = is_keep_alive(&request);
-        self.send(caller, to, Packet::Call(call, request));
+        self.send_request(caller, to, call, request);
         if pauses
             && self.plan.on
             && let Some(duration) = self.machines.get_mut(&caller).and_then(|it| it.pause_when_asking.take())
@@ -74,6 +75,7 @@ impl World {
         let Some(machine) = self.machines.get_mut(&open.caller).filter(|machine| machine.life == open.life) else {
             return;
         };
+        count_leases(&mut self.coverage, &answer);
         let packet = Packet::Answer(open.ticket, Box::new(answer));
         if let Some(deferred) = &mut machine.deferred {
             return deferred.push(Deferred::Packet(open.to, packet));

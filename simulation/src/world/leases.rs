@@ -1,0 +1,84 @@
+//! Faults that aim at leases and locks: requests that come late or once more, and leaders that die between a change and its recall.
+
+use holdfast_common::NodeId;
+use holdfast_proto::lease::RecallKind;
+use holdfast_proto::meta::read_request::Op;
+
+use super::{Event, LATE_TRANSIT_NS_MAX, SLOW_TRANSIT_NS_MAX, TRANSIT_NS_MAX, World};
+use crate::coverage::Coverage;
+use crate::packet::{Answer, Packet, Request, Response};
+use crate::role::Wish;
+
+/// Percent of the requests to a table that go astray, and of the rare ones among them: those that attach, release or lock.
+const ASTRAY_PERCENT: u64 = 2;
+const ASTRAY_RARE_PERCENT: u64 = 20;
+/// Percent of the changes whose pages are still to be recalled, after which the leader dies.
+const DIES_UNSETTLED_PERCENT: u64 = 15;
+
+impl World {
+    /// Sends a request. Now and then a question to a table comes once more, and nobody waits for that answer. A mutation comes late
+    /// instead, for its client must know of each attempt: it says which are repeats.
+    pub(super) fn send_request(&mut self, caller: NodeId, to: NodeId, call: u64, request: Box<Request>) {
+        let can_stray = self.is_pressed() && !self.network.cut.contains((caller, to));
+        if !astray_percent(&request).is_some_and(|percent| can_stray && self.random.chance(percent)) {
+            return self.send(caller, to, Packet::Call(call, request));
+        }
+        let packet = if matches!(*request, Request::Mutate(_)) {
+            self.coverage.late_mutations += 1;
+            Packet::Call(call, request)
+        } else {
+            self.coverage.doubled_questions += 1;
+            self.send(caller, to, Packet::Call(call, request.clone()));
+            self.next_call += 1;
+            Packet::Call(self.next_call - 1, request)
+        };
+        let most_ns = [TRANSIT_NS_MAX, SLOW_TRANSIT_NS_MAX, LATE_TRANSIT_NS_MAX][self.random.index(3)];
+        let delay = self.random.below(most_ns);
+        self.after(delay, Event::Arrive { from: caller, to, packet });
+    }
+
+    /// The number of wishes after which a leader dies, if it does. The first one is then the answer to a change, and no recall is sent.
+    pub(super) fn dies_before_recalling(&mut self, wishes: &mut [Wish]) -> Option<usize> {
+        let at = wishes.iter().position(|wish| matches!(wish, Wish::Reply { answer, .. } if is_unsettled(answer)))?;
+        (self.is_pressed() && self.random.chance(DIES_UNSETTLED_PERCENT)).then(|| {
+            self.coverage.deaths_before_recalls += 1;
+            wishes.swap(0, at);
+            1
+        })
+    }
+
+    fn is_pressed(&self) -> bool {
+        self.plan.on && self.plan.presses_leases
+    }
+}
+
+fn astray_percent(request: &Request) -> Option<u64> {
+    let is_rare = match request {
+        Request::Read(read) => match &read.op {
+            Some(Op::Watch(watch)) => watch.attach.is_some() || !watch.kept.is_empty(),
+            op => matches!(op, Some(Op::Lock(_))),
+        },
+        Request::Mutate(_) => false,
+        _ => return None,
+    };
+    Some(if is_rare { ASTRAY_RARE_PERCENT } else { ASTRAY_PERCENT })
+}
+
+fn is_unsettled(answer: &Answer) -> bool {
+    let Ok(Response::Mutated(response)) = answer else { return false };
+    response.grants.iter().flat_map(|grants| &grants.grants).any(|grant| grant.is_unsettled)
+}
+
+/// Counts the recalls that a client hears.
+pub(super) fn count_leases(coverage: &mut Coverage, answer: &Answer) {
+    let Ok(Response::Read(response)) = answer else { return };
+    for recall in response.watched.iter().flat_map(|watched| &watched.recalls) {
+        *match recall.kind() {
+            RecallKind::Cache => &mut coverage.recalled_caches,
+            RecallKind::Name => &mut coverage.recalled_names,
+            RecallKind::Pages => &mut coverage.recalled_pages,
+            RecallKind::Wake => &mut coverage.woken_waiters,
+            RecallKind::Unused => continue,
+        } += 1;
+    }
+}

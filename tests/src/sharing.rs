@@ -1,5 +1,6 @@
 //! Helpers of claims in which several mounts use the same files.
 
+use crate::attribute;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -24,6 +25,18 @@ pub fn open(path: &Path) -> File {
 pub fn number_in(file: &File) -> u32 {
     let mut bytes = [0; 4];
     file.read_at(&mut bytes, 0).map(|_| u32::from_le_bytes(bytes)).expect("the file can be read")
+}
+
+/// Count of calls of a mount, by the labels of its measurements.
+///
+/// # Panics
+/// If the mount does not tell.
+#[must_use]
+pub fn count(mount: &Path, labels: &str) -> u64 {
+    let measured = attribute::get(mount, b"holdfast.measured").expect("the mount tells its measurements");
+    let measured = String::from_utf8_lossy(&measured);
+    let lines = measured.lines().filter(|line| line.contains("_count{") && line.contains(labels));
+    lines.map(|line| line.rsplit(' ').next().and_then(|it| it.parse::<u64>().ok()).expect("a count")).sum()
 }
 
 /// Runs so many threads at once, on the mounts in turn.

@@ -6,6 +6,7 @@
 use holdfast_tests::posix::{self, Mapping, act_as};
 use holdfast_tests::random::Random;
 use holdfast_tests::{Claim, Room, Run, attribute, claims, variables};
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
@@ -95,21 +96,19 @@ fn content(file: &File) -> io::Result<(usize, u32)> {
     file.read_at(&mut bytes, 0).map(|count| (count, crc32c::crc32c(&bytes[..count])))
 }
 
+fn paths_in(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
+}
+
 /// Everything below a path, a line each.
 fn describe(path: &Path, lines: &mut Vec<String>) {
     let found = fs::symlink_metadata(path).unwrap();
     let listed = attribute::list(path).unwrap();
-    let names: std::collections::BTreeSet<_> =
-        listed.split(|byte| *byte == 0).filter(|name| !name.is_empty()).collect();
+    let names: BTreeSet<_> = listed.split(|byte| *byte == 0).filter(|name| !name.is_empty()).collect();
     let xattrs: Vec<_> =
         names.iter().map(|name| (String::from_utf8_lossy(name), attribute::get(path, name).unwrap())).collect();
     let bytes = found.is_file().then(|| content(&File::open(path).unwrap()).unwrap());
-    let mut below: Vec<PathBuf> = if found.is_dir() {
-        fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()).collect()
-    } else {
-        Vec::new()
-    };
-    below.sort();
+    let below = if found.is_dir() { paths_in(path).unwrap() } else { BTreeSet::new() };
     lines.push(format!("{path:?} {} {xattrs:?} {bytes:?} {below:?}", attributes(found)));
     below.iter().for_each(|path| describe(path, lines));
 }
@@ -135,7 +134,10 @@ impl Sequence {
         lines.extend(
             sequence.files.drain(..).map(|file| shown(file.metadata().map(attributes)) + &shown(content(&file))),
         );
-        describe(Path::new("."), &mut lines);
+        for root in &sequence.roots {
+            std::env::set_current_dir(root).unwrap();
+            describe(Path::new("."), &mut lines);
+        }
         std::env::set_current_dir("/").and_then(|()| fs::remove_dir_all(root)).unwrap();
         lines
     }
@@ -176,10 +178,12 @@ impl Sequence {
     }
 
     fn open(&mut self) -> String {
-        let flags = match self.pick(&["open", "create", "create", "create", "exclusive", "empty", "tmpfile"]) {
+        let flags = match self.pick(&["open", "create", "create", "create", "exclusive", "empty", "append", "tmpfile"])
+        {
             "create" => libc::O_CREAT,
             "exclusive" => libc::O_CREAT | libc::O_EXCL,
             "empty" => libc::O_CREAT | libc::O_TRUNC,
+            "append" => libc::O_CREAT | libc::O_APPEND,
             "tmpfile" => libc::O_TMPFILE,
             _ => 0,
         };
@@ -203,10 +207,11 @@ impl Sequence {
     }
 
     fn on_attributes(&mut self) -> String {
-        let calls = ["stat", "chmod", "chown", "setxattr", "setxattr", "getxattr", "removexattr"];
+        let calls = ["stat", "list", "chmod", "chown", "setxattr", "setxattr", "getxattr", "removexattr"];
         let (call, path, name) = (self.pick(&calls), self.path(), XATTRS[self.pick(&[0, 1, 2, 3])]);
         match call {
             "stat" => shown(fs::metadata(path).map(attributes)),
+            "list" => shown(paths_in(&Path::new(".").join(path.parent().unwrap()))),
             "chmod" => shown(fs::set_permissions(path, Permissions::from_mode(self.pick(&MODES)))),
             "chown" => shown(lchown(path, Some(self.pick(&IDS)), Some(self.pick(&IDS)))),
             "setxattr" => shown(attribute::set(path, name, &self.acl(), 0)),
@@ -228,18 +233,20 @@ impl Sequence {
             ([(); 2].map(|()| self.file()), [(); 2].map(|()| self.pick(&[0, 1, 4000, 4096, 9000, 70_000])));
         let (length, mode) = (self.pick(&[1, 100, 4096, 5000, 80_000]), self.pick(&[0, 1, 3, 16, 17]));
         let (file, bytes) = (&self.files[one], self.random.bytes(length));
-        let size = file.metadata().unwrap().len();
         match call {
             "write" => shown(file.write_at(&bytes, at)),
             "truncate" => shown(file.set_len(at)),
             "fallocate" => shown(posix::fallocate(file, mode, at, length as u64)),
             "copy" if self.mounts[one] == self.mounts[other] => {
-                shown(posix::copy_range((file, at), (&self.files[other], to), length))
+                // An exception of docs/SEMANTICS.md: without a look the kernel ends the copy where it last saw the source end.
+                shown(file.metadata().and_then(|_| posix::copy_range((file, at), (&self.files[other], to), length)))
             }
-            "map" if size >= length as u64 => shown(Mapping::new(file, length, true).and_then(|mut map| {
-                map.bytes().copy_from_slice(&bytes);
-                if self.roots.len() > 1 { map.sync() } else { Ok(()) }
-            })),
+            "map" if file.metadata().unwrap().len() >= length as u64 => {
+                shown(Mapping::new(file, length, true).and_then(|mut map| {
+                    map.bytes().copy_from_slice(&bytes);
+                    if self.roots.len() > 1 { map.sync() } else { Ok(()) }
+                }))
+            }
             _ => shown(content(file)),
         }
     }

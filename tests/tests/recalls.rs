@@ -4,7 +4,7 @@
 use holdfast_tests::posix::{Mapping, errno, lock_bytes, space, try_flock, write_synced};
 use holdfast_tests::processes::ProcessId;
 use holdfast_tests::random::Random;
-use holdfast_tests::sharing::{number_in, on_all, open};
+use holdfast_tests::sharing::{count, number_in, on_all, open};
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Cluster, Room, Run, attribute, claims, processes, variables};
 use nix::sys::signal::Signal;
@@ -175,6 +175,9 @@ fn a_killed_mount_leaves_a_prefix_whole_replacements_and_no_locks(room: &mut Roo
     let (locked, mut log, rounds_count) = (open(&two.join("locked")), open(&two.join("log")), AtomicUsize::new(0));
     assert!(try_flock(&locked).unwrap());
     lock_bytes(&locked, libc::F_SETLK, libc::F_WRLCK, (0, 0)).unwrap();
+    fs::write(two.join("closed"), "unasked").unwrap();
+    wait::for_state("closed data goes by itself", seconds(30), || count(&two, "layer=\"shards\",operation=\"put") >= 3);
+    write_synced(&two.join("emptied"), b"former").unwrap();
     let mut round = |number: u8| {
         log.write_all(&[number; 5000])?;
         fs::write(two.join("new"), [number; 5000]).and_then(|()| fs::rename(two.join("new"), two.join("file")))
@@ -187,6 +190,7 @@ fn a_killed_mount_leaves_a_prefix_whole_replacements_and_no_locks(room: &mut Roo
         });
         wait::for_state("it has begun", seconds(60), || rounds_count.load(SeqCst) >= 5);
         let shown_bytes = fs::metadata(one.join("log")).unwrap().len();
+        fs::write(two.join("emptied"), "last").unwrap();
         assert!(processes::signal(second.pid(), Signal::SIGKILL));
         shown_bytes
     });
@@ -199,6 +203,7 @@ fn a_killed_mount_leaves_a_prefix_whole_replacements_and_no_locks(room: &mut Roo
         left.len() as u64 >= shown_bytes && left.iter().enumerate().all(|(at, byte)| usize::from(*byte) == at / 5000)
     );
     assert!(file == [file[0]; 5000] && usize::from(file[0]) >= rounds_count.load(SeqCst));
+    assert_eq!(["closed", "emptied"].map(|name| fs::read_to_string(one.join(name)).unwrap()), ["unasked", "last"]);
 }
 
 /// More than a session has sequence numbers.
@@ -214,6 +219,16 @@ fn three_hundred_calls_that_wait_for_each_other_from_both_sides_all_end(room: &m
         open(&other).set_len(4).unwrap();
         together.wait();
         assert_eq!(fs::read(own).unwrap(), b"held");
+        // Each mkdir holds its directory's lock, and waits for the other kernel to drop a name there.
+        let directory = mount.join(format!("pair{}", thread / 2));
+        fs::create_dir_all(&directory).unwrap();
+        let [own, other] = [thread, thread ^ 1].map(|name| directory.join(name.to_string()));
+        together.wait();
+        assert!(!own.exists() && !other.exists());
+        together.wait();
+        fs::create_dir(own).unwrap();
+        together.wait();
+        assert!(other.exists());
     });
 }
 
@@ -255,18 +270,31 @@ fn a_frozen_mount_loses_its_locks_and_held_data_is_told_so_and_goes_on(room: &mu
     let (locked, read, mut held) = (open(&two.join("locked")), open(&two.join("read")), open(&two.join("held")));
     read.write_all_at(&[1], 0).and_then(|()| read.sync_all()).unwrap();
     assert!(try_flock(&locked).unwrap() && number_in(&read) == 1);
+    let (ranged, also_held) = (open(&two.join("ranged")), open(&two.join("held")));
+    ranged.write_all_at(&[1], 0).and_then(|()| ranged.sync_all()).unwrap();
+    lock_bytes(&ranged, libc::F_OFD_SETLK, libc::F_RDLCK, (0, 1)).unwrap();
+    let heir = open(&one.join("locked"));
+    assert!(!two.join("meanwhile").exists());
     held.write_all(b"unsynced").unwrap();
     stop_or_continue(second.pid(), Signal::SIGSTOP);
     fs::create_dir(one.join("meanwhile")).unwrap();
-    open(&one.join("locked")).lock().unwrap();
+    assert!(!try_flock(&heir).unwrap(), "a name has waited for the end of the session");
+    heir.lock().and_then(|()| heir.unlock()).unwrap();
+    lock_bytes(&open(&one.join("ranged")), libc::F_SETLK, libc::F_WRLCK, (0, 1)).unwrap();
     fs::write(one.join("read"), [2]).unwrap();
     let left = fs::read(one.join("held")).unwrap();
     stop_or_continue(second.pid(), Signal::SIGCONT);
     assert!(two.join("meanwhile").exists());
-    assert!(held.sync_all().is_err() || left == b"unsynced", "a loss is told");
-    held.sync_all().unwrap();
+    for handle in [&held, &also_held] {
+        // On a slow machine the data may have gone before the mount was stopped.
+        let told = handle.sync_all().map_err(|error| error.raw_os_error());
+        assert!(told == Err(Some(libc::EIO)) || (told.is_ok() && left == b"unsynced"), "{told:?} of {left:?}");
+        handle.sync_all().unwrap();
+    }
     assert_eq!([errno(locked.write_at(b"x", 0)), errno(locked.lock())], [libc::EIO; 2]);
     wait::for_state("its pages are dropped", seconds(30), || number_in(&read) == 2);
+    wait::for_state("a lost lock ends reads", seconds(30), || ranged.read_at(&mut [0], 0).is_err());
+    assert_eq!(errno(ranged.read_at(&mut [0], 0)), libc::EIO);
     assert_eq!(fs::read(two.join("held")).unwrap(), left);
     open(&two.join("locked")).lock().unwrap();
 }

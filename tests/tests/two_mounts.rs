@@ -103,8 +103,7 @@ fn attributes_that_one_changes_the_other_sees_at_once(room: &mut Room) {
     }
 }
 
-/// Who walks a path again and again is shown its directories from one request. The other mount changes them, and another
-/// thread on the same mount.
+/// A path that is walked again and again is cached. The other mount changes its directories, and so does another thread on the same mount.
 fn a_way_walked_over_and_over_shows_every_change_at_once(room: &mut Room) {
     let (one, two, _second) = room.directory_twice();
     fs::create_dir_all(one.join("a/b/c")).unwrap();
@@ -229,8 +228,7 @@ fn a_truncate_by_one_leaves_what_the_others_open_handle_writes_after_it(room: &m
     }
 }
 
-/// As logs are rotated: one appends and syncs, the other copies and truncates. The appender may leave a hole, up to the size
-/// that its kernel believed; what it synced after a cut is there.
+/// As logs are rotated: one appends and syncs, the other copies and truncates. What was synced after a cut is there, and no hole.
 fn a_log_that_one_cuts_takes_what_the_other_goes_on_to_append(room: &mut Room) {
     let (one, two, _second) = room.directory_twice();
     let mut log = OpenOptions::new().append(true).create(true).open(one.join("log")).unwrap();

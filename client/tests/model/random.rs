@@ -1,7 +1,7 @@
 //! Random operations by two mounts against a plain model: every result, errno, attribute and byte compared, while leaders
 //! change, requests and answers are lost, puts and reads fail, and callers drop their futures.
 //!
-//! Operations follow one another, as close-to-open promises no more for one file: a mount opens a file, works on it, and
+//! Operations follow one another, for this table gives no leases: a mount opens a file, works on it, and
 //! closes it before the other one does. What is dropped may have happened or not; which of the two is then looked up, and
 //! nothing else is accepted.
 

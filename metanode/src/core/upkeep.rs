@@ -386,4 +386,4 @@ fn block_group(group: Group) -> BlockGroup {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -5,25 +5,28 @@ mod histories;
 mod owners;
 
 use holdfast_tests::posix::{Aligned, Mapping, lock_bytes, seek};
-use holdfast_tests::sharing::{number_in, on_all, open};
+use holdfast_tests::sharing::{count, number_in, on_all, open};
 use holdfast_tests::wait::{self, seconds};
-use holdfast_tests::{Claim, Room, Run, attribute, claims};
+use holdfast_tests::{Claim, Room, Run, claims};
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, chown, symlink};
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::RwLock;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use std::sync::{Barrier, RwLock};
 use std::thread;
 
 const CLAIMS: &[Claim] = &claims![
     120 => readers_of_three_mounts_see_every_change_that_has_returned,
     60 => pages_that_are_cached_or_mapped_follow_another_mounts_write,
+    60 => a_store_through_a_mapping_outlives_the_recall_of_its_page,
     60 => a_mount_answers_from_memory_what_it_has_seen,
     60 => data_that_is_held_back_keeps_its_times_and_survives_a_sync_or_unmount,
     60 => files_that_tar_unpacks_are_committed_together_and_keep_their_times,
     120 => appends_of_two_mounts_at_once_all_land_in_their_order,
+    120 => appends_beside_another_mounts_truncations_leave_no_hole,
+    60 => a_deadlock_of_two_mounts_is_refused_to_one,
     120 => a_counter_under_locks_of_two_mounts_loses_no_step,
     120 => the_end_of_a_file_is_where_the_last_holder_of_its_lock_left_it,
     60 => a_direct_write_behind_the_end_is_read_at_once_on_another_mount,
@@ -128,11 +131,20 @@ fn pages_that_are_cached_or_mapped_follow_another_mounts_write(room: &mut Room) 
     }
 }
 
-/// Count of calls of a mount, by the labels of its measurements.
-fn count(mount: &Path, labels: &str) -> u64 {
-    let measured = String::from_utf8(attribute::get(mount, b"holdfast.measured").unwrap()).unwrap();
-    let lines = measured.lines().filter(|line| line.contains("_count{") && line.contains(labels));
-    lines.map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap()).sum()
+/// The page is dirty in the first kernel when the other mount writes the next one.
+fn a_store_through_a_mapping_outlives_the_recall_of_its_page(room: &mut Room) {
+    let (one, two, _second) = room.directory_twice();
+    for round in 1..=20_u8 {
+        let name = (round / 4).to_string();
+        let file = open(&one.join(&name));
+        file.set_len(8192).unwrap();
+        let mut map = Mapping::new(&file, 8192, true).unwrap();
+        map.bytes()[0] = round;
+        open(&two.join(&name)).write_all_at(&[round], 4096).unwrap();
+        assert_eq!([map.bytes()[0], map.bytes()[4096]], [round; 2]);
+        map.sync().unwrap();
+        assert_eq!(fs::read(two.join(&name)).map(|bytes| [bytes[0], bytes[4096]]).unwrap(), [round; 2]);
+    }
 }
 
 fn a_mount_answers_from_memory_what_it_has_seen(room: &mut Room) {
@@ -192,6 +204,47 @@ fn appends_of_two_mounts_at_once_all_land_in_their_order(room: &mut Room) {
         let own = log.lines().filter_map(|line| line.strip_prefix(&mark)?.parse::<u32>().ok());
         assert!(own.eq(0..150) && log.lines().count() == 600, "{log}");
     });
+}
+
+fn appends_beside_another_mounts_truncations_leave_no_hole(room: &mut Room) {
+    let (one, two, _second) = room.directory_twice();
+    let (cut, mut log) = (open(&two.join("log")), File::options().append(true).open(one.join("log")).unwrap());
+    let written = AtomicU32::new(0);
+    thread::scope(|scope| {
+        let cutter = scope.spawn(|| {
+            for _ in 0..50 {
+                let before = written.load(SeqCst);
+                cut.set_len(0).unwrap();
+                let after = written.load(SeqCst);
+                wait::for_state("the appends go on", seconds(60), || written.load(SeqCst) > after + 1);
+                let bytes = fs::read(two.join("log")).unwrap();
+                let numbers: Vec<u32> = bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
+                // Those that began after the cut are there, and none that had returned before it.
+                assert!((before + 1..=after + 2).contains(&numbers[0]), "{numbers:?} after {before} and {after}");
+                assert!(numbers.iter().copied().eq((numbers[0]..).take(bytes.len().div_ceil(4))), "{numbers:?}");
+            }
+        });
+        while !cutter.is_finished() {
+            log.write_all(&(written.load(SeqCst) + 1).to_le_bytes()).unwrap();
+            written.fetch_add(1, SeqCst);
+        }
+    });
+}
+
+/// A process is another owner on each mount.
+fn a_deadlock_of_two_mounts_is_refused_to_one(room: &mut Room) {
+    let (one, two, _second) = room.directory_twice();
+    let (together, refused_count) = (Barrier::new(2), AtomicU32::new(0));
+    on_all(&[&one, &two], 2, |thread, mount| {
+        let file = open(&mount.join("file"));
+        lock_bytes(&file, libc::F_SETLK, libc::F_WRLCK, (thread as u64, 1)).unwrap();
+        together.wait();
+        if let Err(error) = lock_bytes(&file, libc::F_SETLKW, libc::F_WRLCK, (thread as u64 ^ 1, 1)) {
+            assert_eq!(error.raw_os_error(), Some(libc::EDEADLK));
+            refused_count.fetch_add(1, SeqCst);
+        }
+    });
+    assert_eq!(refused_count.into_inner(), 1);
 }
 
 fn a_counter_under_locks_of_two_mounts_loses_no_step(room: &mut Room) {

@@ -3,10 +3,12 @@
 use super::grants::FIRST_LISTED_MAX;
 use super::*;
 use crate::core::testing::{Rig, create, unlink};
+use crate::core::upkeep::Upkeep;
+use crate::core::upkeep::tests::round;
 use crate::core::view::View;
 use crate::core::{mutating, reading};
 use crate::table::FEATURE_LEVEL;
-use holdfast_common::limits::LISTED_MAX;
+use holdfast_common::limits::{LISTED_MAX, SESSION_LEASES_MAX};
 use holdfast_proto::lease::{Attach, Kept, Lock, LockAction, LockRequest, LockVerdict, Watch};
 use holdfast_proto::meta::{
     Code, GetAttr, Grants, MutateRequest, Open, OpenSession, RaiseFeatureLevel, ReadDirectory, ReadRequest, mutation,
@@ -118,6 +120,48 @@ fn held_data_never_lapses_and_its_holder_uses_up_the_patience() {
     assert_eq!(rig.view().leases(|leases| leases.tidy()), [SessionId(writer)].into());
     obey(&mut rig, writer);
     assert_eq!(look(&mut rig, reader, file), Some(false), "it is still open for writing");
+}
+
+/// The figures are those of docs/SEMANTICS.md.
+#[test]
+fn held_data_is_waited_for_11_s_if_its_holder_is_silent_and_41_s_if_it_only_renews() {
+    for (renews, wanted_s) in [(false, 11), (true, 41)] {
+        let (mut rig, [writer, reader]) = with_sessions();
+        let file = rig.mutate(writer, create(b"f", true)).attr.unwrap().inode;
+        let (mut upkeep, began_ms) = (Upkeep::default(), rig.now_ms);
+        while look(&mut rig, reader, file).is_none() && rig.now_ms < began_ms + 100_000 {
+            round(&mut upkeep, &mut rig);
+            rig.now_ms += 100;
+            for session in [reader].into_iter().chain(renews.then_some(writer)) {
+                rig.attendance.renew(SessionId(session), rig.now_ms);
+            }
+        }
+        assert_eq!((rig.now_ms - began_ms) / 1000, wanted_s);
+    }
+}
+
+#[test]
+fn a_contest_ends_30_s_after_the_last_change_at_the_latest() {
+    let (mut contests, inode) = (Contests::default(), InodeId(7));
+    let mut now_ms = 0;
+    for period_s in [1, 2, 4, 8, 16, 30, 30] {
+        contests.contest(SessionId(1), inode, now_ms);
+        now_ms += period_s * 1000;
+        assert_eq!([now_ms - 1, now_ms].map(|at_ms| contests.may_cache(SessionId(2), inode, at_ms)), [false, true]);
+    }
+}
+
+#[test]
+fn a_session_at_its_bound_gets_a_lease_only_for_what_it_opens() {
+    let (mut rig, [session, other]) = with_sessions();
+    let file = rig.mutate(other, create(b"f", false)).attr.unwrap().inode;
+    for inode in (1 << 40..).take(SESSION_LEASES_MAX) {
+        rig.attendance.leases.set(SessionId(session), InodeId(inode), Lease { rights: Rights::CACHE, stamp: 1 });
+    }
+    assert_eq!(look(&mut rig, session, file), Some(false));
+    assert_eq!(rig.attendance.leases.rights(SessionId(session), InodeId(file)), Rights::empty());
+    ask(&mut rig, session, read_request::Op::Open(Open { inode: file, writes: false }));
+    assert!(rig.attendance.leases.rights(SessionId(session), InodeId(file)).contains(Rights::READ));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use holdfast_proto::control::GroupMember;
 use holdfast_proto::meta::{CreateNode, Kind, Link};
 
 /// A round in which everything succeeds; its steps.
-fn round(upkeep: &mut Upkeep, rig: &mut Rig) -> Vec<Step> {
+pub(crate) fn round(upkeep: &mut Upkeep, rig: &mut Rig) -> Vec<Step> {
     let mut steps = Vec::new();
     loop {
         let step = upkeep.next(&mut rig.view());

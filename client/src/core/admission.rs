@@ -182,6 +182,8 @@ pub(crate) struct Cover {
     since: Option<Moment>,
     /// The last promises were for half of the slack at least.
     was_ample: bool,
+    /// Bytes flushed since they were last asked for.
+    drawn_bytes: u64,
 }
 
 impl Cover {
@@ -207,6 +209,16 @@ impl Cover {
     /// Flushed data has drawn on the reservations.
     pub(crate) fn flushed(&mut self, bytes: usize) {
         self.bytes = self.bytes.saturating_sub(bytes as u64);
+        self.drawn_bytes += bytes as u64;
+    }
+
+    /// Whether the promises are to be renewed ahead, because half of the slack is used. Says so once.
+    pub(crate) fn take_worn(&mut self) -> bool {
+        let is_worn = self.drawn_bytes >= SPACE_SLACK_BYTES / 2;
+        if is_worn {
+            self.drawn_bytes = 0;
+        }
+        is_worn
     }
 
     pub(crate) fn forget(&mut self) {
@@ -226,7 +238,7 @@ impl Cover {
             return Granted::Unknown;
         }
         let bytes = storable_bytes(grants, code);
-        *self = Self { bytes, since: Some(now), was_ample: bytes >= SPACE_SLACK_BYTES / 2 };
+        *self = Self { bytes, since: Some(now), was_ample: bytes >= SPACE_SLACK_BYTES / 2, drawn_bytes: 0 };
         Granted::Known
     }
 }

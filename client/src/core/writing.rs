@@ -117,6 +117,10 @@ impl Core {
     fn find_space(&mut self, write: &mut PendingWrite) -> Step {
         let needed = (self.memory.used_bytes() + write.data.len()) as u64;
         if write.space == Space::Unknown || self.cover.covers(needed, self.now) {
+            // Not only when they are used up: with little left, each close waits for its own commit.
+            if self.cover.take_worn() {
+                self.ask_space(needed);
+            }
             return Step::Admitted;
         }
         match write.space {

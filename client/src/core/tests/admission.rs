@@ -232,6 +232,23 @@ fn a_promise_of_space_serves_many_writes_until_it_is_old() {
 }
 
 #[test]
+fn a_promise_that_is_half_used_is_renewed_once_and_holds_up_no_write() {
+    let mut bench = Bench::mounted();
+    let handle = bench.open(5, BOTH);
+    bench.written(handle, 0, 10);
+    bench.free_bytes = None;
+    for at in 0..90 {
+        bench.written(handle, at << 20, MIB);
+        bench.fsync(handle);
+        bench.settle();
+        assert_eq!(bench.reserves.len(), usize::from(at >= 64), "after {at} MiB");
+    }
+    let reserve = bench.reserves.remove(0);
+    bench.step(effects::Input::Granted(grants(&reserve, 1 << 40)));
+    assert!(bench.core.cover.covers(100 << 20, bench.now));
+}
+
+#[test]
 fn space_that_was_promised_to_a_lost_session_is_asked_for_anew() {
     let mut bench = Bench::mounted();
     let handle = bench.open(5, BOTH);

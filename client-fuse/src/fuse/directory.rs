@@ -69,7 +69,7 @@ impl Directories {
             return Ok(None);
         }
         if let Some(ahead) = ahead {
-            // Whatever came of it, the page is asked for below.
+            // A failed fetch does no harm: the page is asked for below.
             drop(ahead.await);
         }
         let count = u32::try_from(listing.room_for(NAME_BYTES_GUESS)).unwrap_or(u32::MAX);

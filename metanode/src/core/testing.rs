@@ -9,7 +9,7 @@ use holdfast_proto::control::{Endpoint, HeartbeatResponse, TableAssignment};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
     AddGroups, BlockGroup, ChunkRecord, Commit, Configure, CreateNode, Extent, FileCommit, GroupSlot, Kind,
-    MutateRequest, MutateResponse, Mutation, OpenSession, Unlink,
+    MutateRequest, MutateResponse, Mutation, OpenSession, ReadRequest, Unlink, read_request,
 };
 use holdfast_proto::record::TableCommand;
 use prost::Message;
@@ -161,4 +161,16 @@ pub(crate) fn create(name: &'static [u8], open: bool) -> Op {
 
 pub(crate) fn unlink(name: &'static [u8]) -> Op {
     Op::Unlink(Unlink { parent: 1, name: name.into(), directory: false })
+}
+
+/// A question of a client that takes no leases.
+pub(crate) fn question(session: u64, op: read_request::Op) -> ReadRequest {
+    ReadRequest {
+        knows_inline: true,
+        volume: VOLUME.0,
+        incarnation: 1,
+        session,
+        op: Some(op),
+        ..ReadRequest::default()
+    }
 }

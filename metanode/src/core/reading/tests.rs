@@ -1,7 +1,7 @@
 //! A client's reads, from a table at hand.
 
 use super::*;
-use crate::core::testing::{Rig, VOLUME, assignment, create, unlink};
+use crate::core::testing::{Rig, VOLUME, assignment, create, question, unlink};
 use crate::table::FEATURE_LEVEL;
 use holdfast_common::limits::SHARDS_MAX;
 use holdfast_proto::control::TableAssignment;
@@ -19,16 +19,7 @@ fn answer(view: &mut impl View, request: &ReadRequest, barrier: Result<(), ReadE
 }
 
 fn read(rig: &mut Rig, session: u64, op: Op) -> ReadResponse {
-    let request = ReadRequest {
-        caches: false,
-        list_after: None,
-        knows_inline: true,
-        volume: VOLUME.0,
-        incarnation: 1,
-        session,
-        op: Some(op),
-    };
-    answer(&mut rig.view(), &request, Ok(()))
+    answer(&mut rig.view(), &question(session, op), Ok(()))
 }
 
 fn open(inode: u64) -> Op {
@@ -38,15 +29,7 @@ fn open(inode: u64) -> Op {
 #[test]
 fn nothing_is_answered_without_the_barrier() {
     let mut rig = Rig::configured();
-    let request = ReadRequest {
-        caches: false,
-        list_after: None,
-        knows_inline: true,
-        volume: VOLUME.0,
-        incarnation: 1,
-        session: 0,
-        op: Some(Op::StatFs(StatFs {})),
-    };
+    let request = question(0, Op::StatFs(StatFs {}));
     let mut refused = |why| answer(&mut rig.view(), &request, Err(why));
     let moved = refused(ReadError::NotLeader { leader: Some(NodeId(2)) });
     assert_eq!((moved.code(), moved.leader.as_str(), moved.stat), (Code::NotLeader, "there:1", None));
@@ -58,16 +41,7 @@ fn nothing_is_answered_without_the_barrier() {
 #[test]
 fn a_read_of_another_life_of_the_table_is_refused() {
     let mut rig = Rig::assigned();
-    let op = Some(Op::GetAttr(GetAttr { inode: 1 }));
-    let request = ReadRequest {
-        caches: false,
-        list_after: None,
-        knows_inline: true,
-        volume: VOLUME.0,
-        incarnation: 1,
-        session: 0,
-        op,
-    };
+    let request = question(0, Op::GetAttr(GetAttr { inode: 1 }));
     assert_eq!(answer(&mut rig.view(), &request, Ok(())).code(), Code::Unavailable);
     let mut rig = Rig::configured();
     assert_eq!(answer(&mut rig.view(), &request, Ok(())).attr.unwrap().inode, 1);

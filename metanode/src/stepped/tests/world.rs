@@ -3,7 +3,7 @@
 use super::super::*;
 use crate::core::heal::{Answer as HealAnswer, Question as HealQuestion};
 use crate::core::patience::Patience;
-use crate::core::testing::{assignment, request};
+use crate::core::testing::{assignment, question, request};
 use holdfast_common::proof::{Claim, ClusterSecret};
 use holdfast_common::{ClusterId, Incarnation, Random};
 use holdfast_proto::control::{
@@ -293,15 +293,7 @@ impl World {
     }
 
     pub(crate) fn read_request(session: u64, op: read_request::Op) -> ReadRequest {
-        ReadRequest {
-            caches: false,
-            list_after: None,
-            knows_inline: true,
-            volume: VOLUME.0,
-            incarnation: 1,
-            session,
-            op: Some(op),
-        }
+        ReadRequest { volume: VOLUME.0, ..question(session, op) }
     }
 
     /// At whoever leads.

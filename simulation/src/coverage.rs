@@ -110,6 +110,10 @@ coverage! {
     spilled_chunks,
     /// Names, attributes and pages that a kernel had cached, and that were compared.
     cached_answers,
+    /// Attributes and pages that were compared while the mount below their kernel was paused.
+    answers_above_paused_mounts,
+    /// Writes behind the end of a file whose size all kernels look at.
+    extensions,
     /// Recalls of attributes and held data that a client heard.
     recalled_caches,
     /// Those of a name.

@@ -1,7 +1,7 @@
 //! A model of the kernel above a mount: names and attributes with their validity, pages, and the locks behind which notifications
 //! block. Answers are digested late. Programs that go through it see what a process would.
 //!
-//! Of an inode it keeps the owner, and of a page its first word.
+//! Of an inode it keeps the owner and the size, and of a page its first word.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -25,14 +25,37 @@ const DIGESTION_US_MAX: u64 = 100_000;
 /// A name in a directory.
 pub(crate) type Place = (InodeId, Vec<u8>);
 
+/// A number that processes read through the kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Cell {
+    Owner(InodeId),
+    Size(InodeId),
+    Page(InodeId, u64),
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Stat {
+    pub(crate) uid: u64,
+    pub(crate) size_bytes: u64,
+}
+
+/// An answer that a kernel has without asking its mount.
+pub(crate) enum Cached {
+    Name(Place, Option<InodeId>),
+    Attribute(Cell, u64),
+    Page { cell: Cell, value: u64, opened_under: u64 },
+}
+
 struct State {
     random: Random,
     /// Each with the end of its validity.
     names: BTreeMap<Place, (Option<InodeId>, Duration)>,
-    owners: BTreeMap<InodeId, (u32, Duration)>,
+    attributes: BTreeMap<InodeId, (Stat, Duration)>,
     /// Counts of invalidations: attributes that were asked for before the last one are not kept.
     versions: BTreeMap<InodeId, u64>,
     pages: BTreeMap<(InodeId, u64), u64>,
+    /// Files whose pages a process can read now, each with the session of its open. One process uses a file at a time.
+    readable: BTreeMap<InodeId, u64>,
     /// Of pages; a directory has that of page 0.
     locks: BTreeMap<(InodeId, u64), Arc<tokio::sync::Mutex<()>>>,
 }
@@ -40,8 +63,10 @@ struct State {
 #[derive(Clone, Copy)]
 pub(crate) struct OpenFile {
     inode: InodeId,
-    pub(crate) handle: FileHandle,
+    handle: FileHandle,
     is_direct: bool,
+    /// Its mount's session; 0 if that was unsure.
+    pub(crate) opened_under: u64,
 }
 
 /// Result of a call, and whether the mount was asked for it.
@@ -59,11 +84,28 @@ pub(crate) struct Model {
 
 impl Model {
     pub(crate) fn above(fs: &FileSystem, runtime: &Arc<dyn Runtime>, random: Random) -> Arc<Self> {
-        let (names, owners, versions, pages, locks) = Default::default();
-        let state = Arc::new(Mutex::new(State { random, names, owners, versions, pages, locks }));
+        let (names, attributes, versions, pages, readable, locks) = Default::default();
+        let state = Arc::new(Mutex::new(State { random, names, attributes, versions, pages, readable, locks }));
         let model = Arc::new(Self { fs: fs.clone(), runtime: Arc::clone(runtime), state });
         fs.set_kernel(Arc::<Self>::downgrade(&model));
         model
+    }
+
+    /// All that processes would be told from its caches at a time of its machine's clock. A kernel goes on while its mount stands still.
+    pub(crate) fn cached(&self, now: Duration) -> Vec<Cached> {
+        let (state, mut cached) = (self.state.lock(), Vec::new());
+        for (place, (inode, _)) in state.names.iter().filter(|(_, (_, until))| now < *until) {
+            cached.push(Cached::Name(place.clone(), *inode));
+        }
+        for (&inode, (stat, _)) in state.attributes.iter().filter(|(_, (_, until))| now < *until) {
+            cached.push(Cached::Attribute(Cell::Owner(inode), stat.uid));
+            cached.push(Cached::Attribute(Cell::Size(inode), stat.size_bytes));
+        }
+        for (&(inode, page), &value) in &state.pages {
+            let cell = Cell::Page(inode, page);
+            cached.extend(state.readable.get(&inode).map(|&opened_under| Cached::Page { cell, value, opened_under }));
+        }
+        cached
     }
 
     async fn lock(&self, inode: InodeId, page: u64) -> OwnedMutexGuard<()> {
@@ -116,19 +158,20 @@ impl Model {
         Ok(made)
     }
 
-    pub(crate) async fn owner(&self, inode: InodeId) -> Result<Seen<u32>, Error> {
-        if let Some(seen) = self.valid(self.state.lock().owners.get(&inode)) {
+    pub(crate) async fn stat(&self, inode: InodeId) -> Result<Seen<Stat>, Error> {
+        if let Some(seen) = self.valid(self.state.lock().attributes.get(&inode)) {
             return Ok(seen);
         }
         let version = self.state.lock().versions.get(&inode).copied();
         let found = self.fs.get_attributes(inode).await?;
         let (found, validity) = self.fs.lend_attributes(inode).unwrap_or((found, Duration::ZERO));
+        let value = Stat { uid: found.uid.into(), size_bytes: found.size_bytes };
         let until = self.digest(validity).await;
         let mut state = self.state.lock();
         if state.versions.get(&inode).copied() == version {
-            state.owners.insert(inode, (found.uid, until));
+            state.attributes.insert(inode, (value, until));
         }
-        Ok(Seen { value: found.uid, is_cached: false })
+        Ok(Seen { value, is_cached: false })
     }
 
     pub(crate) async fn set_owner(&self, inode: InodeId, uid: u32) -> Result<(), Error> {
@@ -139,7 +182,7 @@ impl Model {
 
     fn drop_attributes(&self, inode: InodeId) {
         let mut state = self.state.lock();
-        state.owners.remove(&inode);
+        state.attributes.remove(&inode);
         *state.versions.entry(inode).or_default() += 1;
     }
 
@@ -151,12 +194,32 @@ impl Model {
     }
 
     pub(crate) async fn open(&self, inode: InodeId, write: bool) -> Result<OpenFile, Error> {
+        let opened_under = session_of(&self.fs);
         let handle = self.fs.open(inode, OpenMode { read: true, write, ..OpenMode::default() }).await?;
         let paging = self.fs.paging(handle);
         if paging != Paging::Keep {
             self.drop_pages(inode).await;
         }
-        Ok(OpenFile { inode, handle, is_direct: paging == Paging::Bypass })
+        let file = OpenFile { inode, handle, is_direct: paging == Paging::Bypass, opened_under };
+        self.let_read(file);
+        Ok(file)
+    }
+
+    /// Nobody reads a file's pages during an own change of it: a recall may be acknowledged without their drop then (decision 29).
+    async fn change<T>(&self, file: OpenFile, change: impl Future<Output = T>) -> T {
+        self.state.lock().readable.remove(&file.inode);
+        let outcome = change.await;
+        self.let_read(file);
+        outcome
+    }
+
+    fn let_read(&self, file: OpenFile) {
+        self.state.lock().readable.extend((!file.is_direct).then_some((file.inode, file.opened_under)));
+    }
+
+    pub(crate) async fn close(&self, file: OpenFile) -> Result<(), Error> {
+        self.state.lock().readable.remove(&file.inode);
+        self.fs.release(file.handle).await
     }
 
     /// A page that is not there stays locked until it is filled.
@@ -181,19 +244,37 @@ impl Model {
         self.state.lock().pages.extend(is_kept.then_some((key, value)));
         let _locked = (!is_kept && !file.is_direct).then_some(locked);
         let (at, data) = (WriteAt::Offset(page * u64::from(PAGE_BYTES)), value.to_le_bytes().to_vec().into());
-        self.fs.write(file.handle, at, data, false).await.inspect_err(|_| _ = self.state.lock().pages.remove(&key))
+        self.change(file, self.fs.write(file.handle, at, data, false))
+            .await
+            .inspect_err(|_| _ = self.state.lock().pages.remove(&key))
+    }
+
+    /// Writes the last byte of a new size, which is larger than the former one. The mount may hold it back.
+    pub(crate) async fn extend(&self, file: OpenFile, size_bytes: u64) -> Result<(), Error> {
+        let written = self.fs.write(file.handle, WriteAt::Offset(size_bytes - 1), vec![1].into(), false).await;
+        self.drop_attributes(file.inode);
+        written
     }
 
     /// Moves the end of a file, behind its pages. No page is written meanwhile, so that a notification waits at the first one as if
     /// that were dirty. All pages go afterwards.
     pub(crate) async fn resize(&self, file: OpenFile, behind_bytes: u64) -> Result<(), Error> {
-        let locked = self.lock(file.inode, 0).await;
         let size_bytes = Some(PAGES * u64::from(PAGE_BYTES) + behind_bytes);
-        let set = self.fs.set_attributes(file.inode, SetAttributes { size_bytes, ..SetAttributes::default() }).await;
-        drop(locked);
-        self.drop_pages(file.inode).await;
-        set.map(drop)
+        let resize = async {
+            let locked = self.lock(file.inode, 0).await;
+            let set =
+                self.fs.set_attributes(file.inode, SetAttributes { size_bytes, ..SetAttributes::default() }).await;
+            drop(locked);
+            self.drop_pages(file.inode).await;
+            set.map(drop)
+        };
+        self.change(file, resize).await
     }
+}
+
+/// 0 while it is unsure.
+pub(crate) fn session_of(fs: &FileSystem) -> u64 {
+    fs.session_lease().map_or(0, |(session, _)| session.0)
 }
 
 impl Kernel for Model {
@@ -207,7 +288,10 @@ impl Kernel for Model {
                     let _locked = model.lock(directory, 0).await;
                     model.state.lock().names.remove(&(directory, name.to_vec()));
                 }
-                Invalidation::Pages(inode) | Invalidation::Overwritten(inode) => model.drop_pages(inode).await,
+                Invalidation::Pages(inode) | Invalidation::Overwritten(inode) => {
+                    model.drop_attributes(inode);
+                    model.drop_pages(inode).await;
+                }
             }
             true
         })

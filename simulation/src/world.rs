@@ -1,6 +1,7 @@
 //! The machines, the network between them, and time: events happen one after another, and each follows from the seed.
 
 mod calls;
+mod kernels;
 mod leases;
 mod members;
 mod pairs;
@@ -331,7 +332,9 @@ impl World {
             let lease = role.lease().map(|(session, left)| Lease { session: session.0, until: until(left) });
             truth.lock().counts_on(client, lease);
         }
-        if machine.disk.is_dead() {
+        let is_dead = machine.disk.is_dead();
+        self.judge_kernels();
+        if is_dead {
             // What it did last never left the machine.
             self.coverage.deaths_in_operations += 1;
             return self.kill(node);

@@ -1,12 +1,13 @@
-//! Processes of all clients use the same name, inodes, pages, lock and log at the same time, through their kernels.
+//! Processes of all clients use the same name, inodes, pages, sizes, lock and log at the same time, through their kernels.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use holdfast_client::{Error, FileHandle, Lock, NewNode, OpenMode, WriteAt};
-use holdfast_common::{InodeId, LogIndex, Owner};
+use holdfast_common::{InodeId, Owner};
 
 use super::{Desk, RETRY_PAUSE, for_all};
-use crate::kernel::{Model, OpenFile, PAGES, Place};
+use crate::kernel::{Cell, Model, OpenFile, PAGES, Place, session_of};
 use crate::machines::CLIENTS;
 
 const _: () = assert!(CLIENTS as u64 == PAGES, "each client writes a page of its own");
@@ -16,7 +17,8 @@ const LOOK_PAUSE_MS: u64 = 300;
 
 /// Runs until the programs are to stop.
 pub(crate) async fn share(mut desk: Desk) {
-    let kernel = &*Model::above(&desk.fs, &desk.runtime, desk.random.fork());
+    let kernel = &Model::above(&desk.fs, &desk.runtime, desk.random.fork());
+    desk.truth().sharing.kernels.insert(desk.client, Arc::downgrade(kernel));
     // Other programs change the directories in the root all the time.
     let top = make(&desk, InodeId::ROOT, "shared", NewNode::Directory).await;
     let name = &(make(&desk, top, "names", NewNode::Directory).await, b"name".to_vec());
@@ -30,8 +32,13 @@ pub(crate) async fn share(mut desk: Desk) {
         look(process(), kernel, name, owned),
         use_pages(process(), kernel, file),
         lock_and_append(process(), log),
+        use_sizes(process(), kernel, top),
     );
-    // A write that was lost behind its close is still to be told.
+    hear_losses(&desk, file).await;
+}
+
+/// A write that was lost behind its close is still to be told.
+async fn hear_losses(desk: &Desk, file: InodeId) {
     while let Ok(handle) = desk.fs.open(file, for_all()).await {
         let synced = desk.sync(handle).await;
         if desk.fs.release(handle).await.is_ok() && synced.is_ok() {
@@ -51,9 +58,9 @@ async fn make(desk: &Desk, parent: InodeId, name: &str, node: NewNode) -> InodeI
     }
 }
 
-/// 0 while it is unsure.
-fn session(desk: &Desk) -> u64 {
-    desk.fs.session_lease().map_or(0, |(session, _)| session.0)
+/// This client as a writer of registers.
+fn writer(desk: &Desk) -> (usize, u64) {
+    (desk.client, session_of(&desk.fs))
 }
 
 async fn change(mut desk: Desk, kernel: &Model, (stage, name): (InodeId, &Place), owned: [InodeId; CLIENTS]) {
@@ -64,12 +71,11 @@ async fn change(mut desk: Desk, kernel: &Model, (stage, name): (InodeId, &Place)
         let (number, own) = (desk.truth().sharing.number(), owned[desk.client]);
         if desk.random.chance(50) {
             if kernel.set_owner(own, number).await.is_ok() {
-                desk.truth().sharing.register(own, 0).returned = number.into();
+                let writer = writer(&desk);
+                desk.truth().sharing.raised(Cell::Owner(own), number.into(), writer);
             }
         } else if let Ok(made) = kernel.replace(&(stage, number.to_string().into_bytes()), name).await {
-            let mut truth = desk.truth();
-            let index = truth.names.first_time(name.0.0, &name.1, made.0, LogIndex::ZERO, truth.log.last());
-            truth.sharing.renamed = truth.sharing.renamed.max(index.expect("a rename that has returned is in the log"));
+            desk.truth().renamed(name, made);
         }
     }
 }
@@ -77,34 +83,66 @@ async fn change(mut desk: Desk, kernel: &Model, (stage, name): (InodeId, &Place)
 async fn look(mut desk: Desk, kernel: &Model, name: &Place, owned: [InodeId; CLIENTS]) {
     while desk.goes_on() {
         desk.pause(LOOK_PAUSE_MS).await;
-        let low = desk.truth().sharing.renamed;
+        let low = desk.truth().sharing.last_rename(name).unwrap_or_default();
         if let Ok(seen) = kernel.look_up(name).await {
-            let (mut truth, inode) = (desk.truth(), seen.value.unwrap_or_default().0);
-            let is_current = truth.names.first_time(name.0.0, &name.1, inode, low, truth.log.last()).is_some();
-            assert!(
-                is_current || !truth.is_coherent(),
-                "client {}: a stale name leads to {inode}, after entry {low} has returned",
-                desk.client
-            );
-            truth.sharing.cached_count += u64::from(seen.is_cached);
-        }
-        let inode = owned[desk.random.index(CLIENTS)];
-        let least = desk.truth().sharing.register(inode, 0).returned;
-        if let Ok(seen) = kernel.owner(inode).await {
-            assert!(
-                u64::from(seen.value) >= least || !desk.truth().is_coherent(),
-                "client {}: stale attributes of {inode}",
-                desk.client
-            );
+            desk.truth().saw_name(desk.client, name, seen.value, low);
             desk.truth().sharing.cached_count += u64::from(seen.is_cached);
         }
+        let inode = owned[desk.random.index(CLIENTS)];
+        stat(&desk, kernel, inode).await;
+    }
+}
+
+async fn stat(desk: &Desk, kernel: &Model, inode: InodeId) {
+    let cells = [Cell::Owner(inode), Cell::Size(inode)].map(|cell| (cell, desk.truth().sharing.register(cell)));
+    let Ok(seen) = kernel.stat(inode).await else { return };
+    for ((cell, before), value) in cells.into_iter().zip([seen.value.uid, seen.value.size_bytes]) {
+        desk.truth().saw_number(desk.client, cell, value, before);
+    }
+    desk.truth().sharing.cached_count += u64::from(seen.is_cached);
+}
+
+/// In pressed runs each client extends a file of its own, and looks at the sizes of all.
+async fn use_sizes(mut desk: Desk, kernel: &Model, top: InodeId) {
+    if !desk.truth().sharing.is_pressed {
+        return;
+    }
+    let files = [make(&desk, top, "grown0", NewNode::File).await, make(&desk, top, "grown1", NewNode::File).await];
+    let (own, mut looker) = (files[desk.client], Desk { random: desk.random.fork(), ..desk.clone() });
+    let look = async {
+        while looker.goes_on() {
+            // With long pauses, too: a file that nobody looks at is given to its writer alone.
+            let is_burst = looker.random.chance(80);
+            looker.pause(if is_burst { LOOK_PAUSE_MS } else { CHANGE_PAUSE_MS }).await;
+            let inode = files[looker.random.index(CLIENTS)];
+            stat(&looker, kernel, inode).await;
+        }
+    };
+    tokio::join!(biased; look, extend(&mut desk, kernel, own));
+    hear_losses(&desk, own).await;
+}
+
+async fn extend(desk: &mut Desk, kernel: &Model, inode: InodeId) {
+    while desk.goes_on() {
+        desk.pause(CHANGE_PAUSE_MS).await;
+        let Ok(file) = kernel.open(inode, true).await else { continue };
+        for _ in 0..=desk.random.below(4) {
+            let (size_bytes, writer) = (desk.truth().sharing.number().into(), writer(desk));
+            if kernel.extend(file, size_bytes).await.is_ok() {
+                let sharing = &mut desk.truth().sharing;
+                sharing.raised(Cell::Size(inode), size_bytes, writer);
+                sharing.extensions_count += 1;
+            }
+            desk.pause(LOOK_PAUSE_MS).await;
+        }
+        let _ = kernel.close(file).await;
     }
 }
 
 async fn use_pages(mut desk: Desk, kernel: &Model, inode: InodeId) {
     while desk.goes_on() {
         desk.pause(CHANGE_PAUSE_MS / 3).await;
-        let (writes, opened_under, own) = (desk.random.chance(50), session(&desk), desk.client as u64);
+        let (writes, own) = (desk.random.chance(50), desk.client as u64);
         let Ok(file) = kernel.open(inode, writes).await else { continue };
         // Such a file is still open when the next leader has been elected.
         let is_pressed = desk.truth().sharing.is_pressed;
@@ -115,41 +153,27 @@ async fn use_pages(mut desk: Desk, kernel: &Model, inode: InodeId) {
                 let is_done = kernel.resize(file, desk.random.below(1000)).await.is_ok();
                 desk.truth().sharing.resizes_count += u64::from(is_done);
             } else if writes && desk.random.chance(40) {
-                let (number, session) = (desk.truth().sharing.number().into(), session(&desk));
+                let (number, writer) = (desk.truth().sharing.number().into(), writer(&desk));
                 if kernel.write(file, own, number).await.is_ok() {
-                    let mut truth = desk.truth();
-                    let register = truth.sharing.register(inode, own);
-                    (register.returned, register.session) = (number, session);
+                    desk.truth().sharing.raised(Cell::Page(inode, own), number, writer);
                 }
             } else {
                 let page = desk.random.below(PAGES);
-                read_page(&desk, kernel, (inode, page), file, opened_under).await;
+                read_page(&desk, kernel, (inode, page), file).await;
             }
             desk.pause(LOOK_PAUSE_MS / 2).await;
         }
-        let _ = desk.fs.release(file.handle).await;
+        let _ = kernel.close(file).await;
     }
 }
 
-async fn read_page(desk: &Desk, kernel: &Model, (inode, page): (InodeId, u64), file: OpenFile, opened_under: u64) {
-    let before = *desk.truth().sharing.register(inode, page);
+async fn read_page(desk: &Desk, kernel: &Model, (inode, page): (InodeId, u64), file: OpenFile) {
+    let before = desk.truth().sharing.register(Cell::Page(inode, page));
     let Ok(seen) = kernel.read(file, page).await else { return };
     let mut truth = desk.truth();
-    // A mount that stood still until its session had ended could drop no pages.
-    if seen.is_cached && !truth.names.has_session(opened_under) {
-        return;
-    }
-    let may_be_lost = !truth.names.has_session(before.session) || truth.room.may_run_out;
-    let (value, least) = (seen.value, if may_be_lost { before.shown } else { before.returned });
-    assert!(
-        value >= least || !truth.is_coherent(),
-        "client {}: stale page {page} has {value} (cached: {}), after {before:?}",
-        desk.client,
-        seen.is_cached
-    );
-    truth.sharing.cached_count += u64::from(seen.is_cached);
-    if page != desk.client as u64 && value <= before.returned {
-        truth.sharing.register(inode, page).shown = value;
+    if !seen.is_cached || truth.vouches_for_pages(file.opened_under) {
+        truth.saw_number(desk.client, Cell::Page(inode, page), seen.value, before);
+        truth.sharing.cached_count += u64::from(seen.is_cached);
     }
 }
 
@@ -160,7 +184,7 @@ async fn lock_and_append(mut desk: Desk, log: InodeId) {
         // An error shows nothing.
         let _ = append(&desk, handle).await;
         let lock = Lock { inode: log.0, handle: handle.0, is_exclusive: true, ..Lock::default() };
-        let session = session(&desk);
+        let session = session_of(&desk.fs);
         if desk.fs.lock(lock, desk.runtime.sleep(RETRY_PAUSE)).await.is_ok() {
             hold(&mut desk, session).await;
         }

@@ -1,26 +1,34 @@
 //! Calls that have returned on any mount, which every later call must see (D5).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Weak;
 
 use holdfast_common::{InodeId, LogIndex};
 
-/// A number that one client raises: an owner, or the first word of a page.
+use super::Truth;
+use crate::kernel::{Cell, Model, Place};
+
+/// The number in a cell, which one client raises.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Register {
-    /// The last one whose write has returned. It is lost with its session, unless it was shown.
-    pub(crate) returned: u64,
-    pub(crate) session: u64,
+    /// The last one whose write has returned. Data is lost with its session, unless it was shown.
+    returned: u64,
+    writer: usize,
+    session: u64,
     /// The highest of them that another mount has seen.
-    pub(crate) shown: u64,
+    shown: u64,
 }
 
 #[derive(Default)]
 pub(crate) struct Sharing {
     last_number: u32,
-    /// By inode and page.
-    pub(crate) registers: BTreeMap<(InodeId, u64), Register>,
-    /// Entry of the last change of the shared name that has returned.
-    pub(crate) renamed: LogIndex,
+    registers: BTreeMap<Cell, Register>,
+    /// For each shared name the entry of its last change that has returned.
+    renamed: BTreeMap<Place, LogIndex>,
+    /// By client.
+    pub(crate) kernels: BTreeMap<usize, Weak<Model>>,
+    /// A change has returned since the kernels' caches were last judged.
+    pub(crate) has_news: bool,
     /// Session that holds the lock.
     pub(crate) locker: u64,
     /// Records that were appended and synced.
@@ -28,6 +36,7 @@ pub(crate) struct Sharing {
     pub(crate) cached_count: u64,
     pub(crate) locks_count: u64,
     pub(crate) resizes_count: u64,
+    pub(crate) extensions_count: u64,
     /// See [`crate::plan::Plan::presses_leases`].
     pub(crate) is_pressed: bool,
 }
@@ -39,7 +48,58 @@ impl Sharing {
         self.last_number
     }
 
-    pub(crate) fn register(&mut self, inode: InodeId, page: u64) -> &mut Register {
-        self.registers.entry((inode, page)).or_default()
+    pub(crate) fn register(&self, cell: Cell) -> Register {
+        self.registers.get(&cell).copied().unwrap_or_default()
+    }
+
+    /// A write of a number has returned.
+    pub(crate) fn raised(&mut self, cell: Cell, returned: u64, (writer, session): (usize, u64)) {
+        self.registers.insert(cell, Register { returned, writer, session, ..self.register(cell) });
+        self.has_news = true;
+    }
+
+    /// Entry of the last change of a name that has returned; `None` if there was none.
+    pub(crate) fn last_rename(&self, place: &Place) -> Option<LogIndex> {
+        self.renamed.get(place).copied()
+    }
+}
+
+impl Truth {
+    /// A rename of an inode to a shared name has returned.
+    pub(crate) fn renamed(&mut self, place: &Place, inode: InodeId) {
+        let index = self.names.first_time(place.0.0, &place.1, inode.0, LogIndex::ZERO, self.log.last());
+        let last = self.sharing.renamed.entry(place.clone()).or_default();
+        *last = index.expect("a rename that has returned is in the log").max(*last);
+        self.sharing.has_news = true;
+    }
+
+    /// A process saw a name in a call that began after the entry `low` had returned.
+    pub(crate) fn saw_name(&self, client: usize, place: &Place, inode: Option<InodeId>, low: LogIndex) {
+        let inode = inode.unwrap_or_default().0;
+        let is_current = self.names.first_time(place.0.0, &place.1, inode, low, self.log.last()).is_some();
+        assert!(
+            is_current || !self.is_coherent(),
+            "client {client}: a stale name leads to {inode}, after entry {low} has returned"
+        );
+    }
+
+    /// A process saw a number in a call at whose beginning the register was `before`.
+    pub(crate) fn saw_number(&mut self, client: usize, cell: Cell, value: u64, before: Register) {
+        let is_data = !matches!(cell, Cell::Owner(_));
+        let may_be_lost = is_data && (!self.names.has_session(before.session) || self.room.may_run_out);
+        let least = if may_be_lost { before.shown } else { before.returned };
+        let what = if matches!(cell, Cell::Page(..)) { "page" } else { "attributes" };
+        assert!(
+            value >= least || !self.is_coherent(),
+            "client {client}: stale {what}: {cell:?} has {value}, after {before:?}"
+        );
+        if client != before.writer && value <= before.returned {
+            self.sharing.registers.entry(cell).and_modify(|register| register.shown = register.shown.max(value));
+        }
+    }
+
+    /// Whether a cached page can be judged. A mount that stood still until its session had ended could drop none.
+    pub(crate) fn vouches_for_pages(&self, opened_under: u64) -> bool {
+        self.names.has_session(opened_under)
     }
 }

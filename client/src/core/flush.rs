@@ -5,7 +5,7 @@ use super::inlining::inline_of;
 use super::inode::{Dropped, Freeze, Inode, Waiter};
 use super::packer::pack;
 use super::sabotage::Sabotage;
-use super::writeback::{Job, JobId, JobState, Work};
+use super::writeback::{Job, JobId, JobState, Payload, Work};
 use super::{Asker, Core, code_of};
 use crate::Error;
 use holdfast_common::limits::SESSION_LEASE_MS;
@@ -95,10 +95,8 @@ impl Core {
     fn write_job(&mut self, id: JobId, works: &[Work]) {
         let inline = self.inline_extents(works);
         let Some(job) = self.writeback.job(id) else { return };
-        (job.inline, job.chunks) = (inline, Vec::new());
-        if job.inline.is_some() {
-            job.state = JobState::Ready;
-            return;
+        if let Some(extents) = inline {
+            return (job.payload, job.state) = (Payload::Inline(extents), JobState::Ready);
         }
         let frozen: Vec<_> = works
             .iter()
@@ -114,9 +112,8 @@ impl Core {
             writes.push(self.writes.begin(id, index, std::mem::take(&mut chunk.pieces), chunk.length_bytes));
         }
         if let Some(job) = self.writeback.job(id) {
-            job.chunks = vec![None; plan.len()];
             job.state = JobState::Writing { left: plan.len() };
-            job.plan = plan;
+            job.payload = Payload::Chunks(plan.into_iter().map(|planned| (planned, None)).collect());
         }
         for write in writes {
             self.attempt(write);
@@ -126,8 +123,8 @@ impl Core {
     /// One of the job's chunks is durable.
     pub(super) fn chunk_written(&mut self, id: JobId, index: usize, record: ChunkRecord) {
         let Some(job) = self.writeback.job(id) else { return };
-        let JobState::Writing { left } = job.state else { return };
-        job.chunks[index] = Some(record);
+        let (JobState::Writing { left }, Payload::Chunks(chunks)) = (job.state, &mut job.payload) else { return };
+        chunks[index].1 = Some(record);
         job.state = if left > 1 { JobState::Writing { left: left - 1 } } else { JobState::Ready };
     }
 
@@ -148,9 +145,10 @@ impl Core {
 
     fn commit(&mut self, id: JobId, works: &[Work]) {
         let limited = self.quota.limited;
-        let is_inline = self.writeback.job(id).is_some_and(|job| job.inline.is_some());
+        let Some(job) = self.writeback.job(id) else { return };
+        job.state = JobState::Committing;
         let mut files = Vec::with_capacity(works.len());
-        for work in works {
+        for (work, extents) in works.iter().zip(job.extents()) {
             let inode = self.files.inode(work.inode).expect("an inode stays while something of it is unflushed");
             inode.committing = true;
             let truncate_generation = inode.truncate_generation();
@@ -159,7 +157,7 @@ impl Core {
             files.push(FileCommit {
                 inode: work.inode.0,
                 truncate_generation,
-                extents: Vec::new(),
+                extents,
                 size_at_least: frozen.ranges.end().0,
                 mtime_ns: frozen.mtime_ns,
                 quota_bytes: if limited { frozen.charged_bytes } else { 0 },
@@ -167,22 +165,16 @@ impl Core {
                 appends: frozen.appends,
                 was_held_back,
                 is_written_through: self.watching.is_on && !was_held_back,
-                inline: is_inline.then(|| inline_of(&frozen.ranges)),
+                inline: job.is_inline().then(|| inline_of(&frozen.ranges)),
             });
         }
-        let Some(job) = self.writeback.job(id) else { return };
-        for (file, extents) in files.iter_mut().zip(job.extents()) {
-            file.extents = extents;
-        }
-        job.state = JobState::Committing;
-        let chunks = job.chunks.iter().flatten().cloned().collect();
+        let chunks = job.records();
         self.mutate(mutation::Op::Commit(Commit { chunks, files }), Asker::Commit(id));
     }
 
     pub(super) fn commit_answered(&mut self, id: JobId, answer: Result<MutateResponse, Error>) {
         let Some(job) = self.writeback.job(id) else { return };
-        let (works, is_inline) = (job.works.clone(), job.inline.is_some());
-        let (extents, chunks) = (job.extents(), job.chunks.iter().flatten().cloned().collect::<Vec<_>>());
+        let (works, is_inline, extents, chunks) = (job.works.clone(), job.is_inline(), job.extents(), job.records());
         for work in &works {
             if let Some(inode) = self.files.inode(work.inode) {
                 inode.committing = false;
@@ -263,7 +255,7 @@ impl Core {
             }
         }
         if again.iter().any(|(_, result)| code_of(result.code) == Ok(Code::RewriteChunk)) {
-            if self.writeback.job(id).is_some_and(|job| job.inline.is_some()) {
+            if self.writeback.job(id).is_some_and(|job| job.is_inline()) {
                 self.inlining.refused(self.now);
             } else {
                 self.session.leave_chunks();

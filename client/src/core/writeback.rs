@@ -53,28 +53,46 @@ pub(crate) enum JobState {
     Refused { until: Moment, questions: usize, groups: bool },
 }
 
+/// Way by which a job's data becomes durable.
+#[derive(Debug)]
+pub(crate) enum Payload {
+    /// In chunks on the datanodes, each with its record once it is there.
+    Chunks(Vec<(PlannedChunk, Option<ChunkRecord>)>),
+    /// In the commit itself: the only extent of each work.
+    Inline(Vec<Extent>),
+}
+
 /// Generations on their way together.
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) works: Vec<Work>,
-    pub(crate) plan: Vec<PlannedChunk>,
-    /// The chunks of the plan, as they become durable.
-    pub(crate) chunks: Vec<Option<ChunkRecord>>,
-    /// Instead of a plan: the only extent of each work, whose data goes inline.
-    pub(crate) inline: Option<Vec<Extent>>,
+    pub(crate) payload: Payload,
     pub(crate) state: JobState,
     weight: u32,
     pauses: Pauses,
 }
 
 impl Job {
+    pub(crate) fn is_inline(&self) -> bool {
+        matches!(self.payload, Payload::Inline(_))
+    }
+
+    /// The records of its chunks that are durable.
+    pub(crate) fn records(&self) -> Vec<ChunkRecord> {
+        match &self.payload {
+            Payload::Chunks(chunks) => chunks.iter().filter_map(|(_, record)| record.clone()).collect(),
+            Payload::Inline(_) => Vec::new(),
+        }
+    }
+
     /// The extents of each work, in the order of works.
     pub(crate) fn extents(&self) -> Vec<Vec<Extent>> {
-        if let Some(inline) = &self.inline {
-            return inline.iter().map(|extent| vec![*extent]).collect();
-        }
+        let chunks = match &self.payload {
+            Payload::Chunks(chunks) => chunks,
+            Payload::Inline(extents) => return extents.iter().map(|extent| vec![*extent]).collect(),
+        };
         let mut files = vec![Vec::new(); self.works.len()];
-        for (planned, record) in self.plan.iter().zip(self.chunks.iter().flatten()) {
+        for (planned, record) in chunks.iter().filter_map(|(planned, record)| Some((planned, record.as_ref()?))) {
             for extent in &planned.extents {
                 files[extent.file].push(Extent {
                     file_offset: extent.file_offset.0,
@@ -134,9 +152,7 @@ impl WriteBack {
         self.next_job += 1;
         let job = Job {
             works,
-            plan: Vec::new(),
-            chunks: Vec::new(),
-            inline: None,
+            payload: Payload::Chunks(Vec::new()),
             state: JobState::Writing { left: 0 },
             weight,
             pauses: Pauses::new(REWRITE_PAUSE, REWRITE_PAUSE_MAX),

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Instant;
 
-/// Sizes of the short set: some 15 s a run on two idle cores, so that ten pairs take less than ten minutes.
-const SHORT_SIZES: [&str; 3] = ["--size-mb=160", "--files=1200", "--runtime=1.2"];
+/// With these sizes the short set takes some 15 s a run on two idle cores, so that ten pairs take less than ten minutes.
+const SIZES: [&str; 3] = ["--size-mb=160", "--files=1200", "--runtime=1.2"];
 /// Figures of the short set.
 const SHORT_FIGURES: &str = "seq_write_1m,seq_read_1m_cold,seq_read_1m_direct,rand_write_4k_fsync,create_4k_1t,\
                              create_4k_8p,stat_cold_1t,ls_l";
@@ -20,16 +20,14 @@ const SHORT_FIGURES: &str = "seq_write_1m,seq_read_1m_cold,seq_read_1m_direct,ra
 pub(crate) enum Set {
     /// Sequential write, cold and direct read, random write with fsync, creation by one and by eight, stat, ls -lR
     Short,
+    /// All but those of programs; a pair takes some two minutes
+    All,
 }
 
 impl Set {
     fn arguments(self) -> Vec<String> {
-        match self {
-            Self::Short => {
-                let sizes = SHORT_SIZES.iter().map(|size| (*size).to_owned());
-                sizes.chain([format!("--only={SHORT_FIGURES}")]).collect()
-            }
-        }
+        let only = matches!(self, Self::Short).then(|| format!("--only={SHORT_FIGURES}"));
+        SIZES.iter().map(|size| (*size).to_owned()).chain(only).collect()
     }
 }
 

@@ -4,6 +4,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use std::time::Instant;
 
 use super::{Aligned, Bench, at_once, megabytes_per_s, timed};
 use crate::figures::Figure;
@@ -25,10 +26,17 @@ pub(super) fn read_cold(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
     read_once(bench, 0)
 }
 
+/// Over and over: one pass through the page cache takes some 20 ms, which is too short to be timed on a shared machine.
 pub(super) fn read_warm(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
     require_large_file(bench)?;
-    read_once(bench, 0)?;
-    read_once(bench, 0)
+    let (path, blocks) = (bench.path("big"), bench.options.size_mb);
+    read_file(&path, blocks, 0)?;
+    let (began, mut read_blocks) = (Instant::now(), 0);
+    while read_blocks == 0 || began.elapsed().as_secs_f64() < bench.options.runtime {
+        read_file(&path, blocks, 0)?;
+        read_blocks += blocks;
+    }
+    Ok(megabytes_per_s(read_blocks, began.elapsed()))
 }
 
 pub(super) fn read_direct(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {

@@ -41,6 +41,8 @@ pub(super) fn unlink_one(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
 pub(super) fn list(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
     require_one(bench)?;
     bench.make_cold()?;
+    // The program and its libraries were dropped from the cache too. To load them takes longer than to list a local directory.
+    Command::new("ls").args(["-l", "/dev/null"]).output()?;
     let mut ls = Command::new("ls");
     ls.arg("-lR").arg(&bench.root).stdout(Stdio::null());
     let time = timed(|| {

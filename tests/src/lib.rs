@@ -25,6 +25,7 @@ pub mod room;
 pub mod shards;
 pub mod sharing;
 pub mod soak;
+pub mod steps;
 pub mod tree;
 pub mod variables;
 pub mod wait;

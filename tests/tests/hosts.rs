@@ -6,6 +6,7 @@ use holdfast_tests::load::{PROGRESS_LIMIT, under_fio_at};
 use holdfast_tests::posix::{errno, try_flock, write_synced};
 use holdfast_tests::shards::Disk;
 use holdfast_tests::sharing::{number_in, open};
+use holdfast_tests::steps::{self, Standing};
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::workload::wait_for_progress;
 use holdfast_tests::{Claim, Room, claims};
@@ -289,18 +290,19 @@ fn a_mount_that_is_cut_off_gives_way_shows_nothing_old_and_is_told_its_losses(_:
     holder.join().unwrap();
 }
 
-/// The mount `here` has a lock, pages, a name's absence and unsynced data when it is cut off.
+/// The mount `here` has locks, pages, a name's absence and unsynced data when it is cut off.
 fn hold_through_a_cut(here: &Path, there: &Path, set_cut_off: impl Fn(bool)) {
     write_synced(&there.join("read"), &[1]).unwrap();
     let (locked, held) = (open(&here.join("locked")), open(&here.join("held")));
     let read = File::open(here.join("read")).unwrap();
+    let standing = Standing::begin(here, there).unwrap();
     assert!(try_flock(&locked).unwrap() && number_in(&read) == 1 && !here.join("meanwhile").exists());
     held.write_all_at(b"unsynced", 0).unwrap();
     set_cut_off(true);
     fs::create_dir(there.join("meanwhile")).unwrap();
     open(&there.join("locked")).lock().unwrap();
     write_synced(&there.join("read"), &[2]).unwrap();
-    let left = fs::read(there.join("held")).unwrap();
+    let (left, left_of_steps) = (fs::read(there.join("held")).unwrap(), steps::judge(there));
     // An answer from a cache comes at once, long before the mount is connected again.
     let begun = Barrier::new(3);
     std::thread::scope(|scope| {
@@ -314,6 +316,7 @@ fn hold_through_a_cut(here: &Path, there: &Path, set_cut_off: impl Fn(bool)) {
     assert_eq!([errno(locked.write_at(b"x", 0)), errno(locked.lock())], [libc::EIO; 2]);
     assert_eq!(fs::read(here.join("held")).unwrap(), left);
     open(&here.join("locked")).lock().unwrap();
+    standing.hear_losses(here, &left_of_steps);
 }
 
 fn a_volume_that_lost_two_logs_is_recovered_as_the_manual_says(_: &mut Room) {

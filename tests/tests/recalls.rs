@@ -5,6 +5,7 @@ use holdfast_tests::posix::{Mapping, errno, lock_bytes, space, try_flock, write_
 use holdfast_tests::processes::ProcessId;
 use holdfast_tests::random::Random;
 use holdfast_tests::sharing::{count, number_in, on_all, open};
+use holdfast_tests::steps::{self, Standing};
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Cluster, Room, Run, attribute, claims, processes, variables};
 use nix::sys::signal::Signal;
@@ -190,6 +191,7 @@ fn a_killed_mount_leaves_a_prefix_whole_replacements_and_no_locks(room: &mut Roo
         });
         wait::for_state("it has begun", seconds(60), || rounds_count.load(SeqCst) >= 5);
         let shown_bytes = fs::metadata(one.join("log")).unwrap().len();
+        let _standing = Standing::begin(&two, &one).unwrap();
         fs::write(two.join("emptied"), "last").unwrap();
         assert!(processes::signal(second.pid(), Signal::SIGKILL));
         shown_bytes
@@ -198,6 +200,7 @@ fn a_killed_mount_leaves_a_prefix_whole_replacements_and_no_locks(room: &mut Roo
     heir.lock().unwrap();
     lock_bytes(&heir, libc::F_SETLK, libc::F_WRLCK, (0, 0)).unwrap();
     eprintln!("the locks of a killed mount were free after {:.1?}", began.elapsed());
+    drop(steps::judge(&one));
     let (left, file) = (fs::read(one.join("log")).unwrap(), fs::read(one.join("file")).unwrap());
     assert!(
         left.len() as u64 >= shown_bytes && left.iter().enumerate().all(|(at, byte)| usize::from(*byte) == at / 5000)
@@ -274,6 +277,7 @@ fn a_frozen_mount_loses_its_locks_and_held_data_is_told_so_and_goes_on(room: &mu
     ranged.write_all_at(&[1], 0).and_then(|()| ranged.sync_all()).unwrap();
     lock_bytes(&ranged, libc::F_OFD_SETLK, libc::F_RDLCK, (0, 1)).unwrap();
     let heir = open(&one.join("locked"));
+    let standing = Standing::begin(&two, &one).unwrap();
     assert!(!two.join("meanwhile").exists());
     held.write_all(b"unsynced").unwrap();
     stop_or_continue(second.pid(), Signal::SIGSTOP);
@@ -282,7 +286,7 @@ fn a_frozen_mount_loses_its_locks_and_held_data_is_told_so_and_goes_on(room: &mu
     heir.lock().and_then(|()| heir.unlock()).unwrap();
     lock_bytes(&open(&one.join("ranged")), libc::F_SETLK, libc::F_WRLCK, (0, 1)).unwrap();
     fs::write(one.join("read"), [2]).unwrap();
-    let left = fs::read(one.join("held")).unwrap();
+    let (left, left_of_steps) = (fs::read(one.join("held")).unwrap(), steps::judge(&one));
     stop_or_continue(second.pid(), Signal::SIGCONT);
     assert!(two.join("meanwhile").exists());
     for handle in [&held, &also_held] {
@@ -297,4 +301,5 @@ fn a_frozen_mount_loses_its_locks_and_held_data_is_told_so_and_goes_on(room: &mu
     assert_eq!(errno(ranged.read_at(&mut [0], 0)), libc::EIO);
     assert_eq!(fs::read(two.join("held")).unwrap(), left);
     open(&two.join("locked")).lock().unwrap();
+    standing.hear_losses(&two, &left_of_steps);
 }

@@ -142,7 +142,11 @@ fn a_store_through_a_mapping_outlives_the_recall_of_its_page(room: &mut Room) {
         map.bytes()[0] = round;
         open(&two.join(&name)).write_all_at(&[round], 4096).unwrap();
         assert_eq!([map.bytes()[0], map.bytes()[4096]], [round; 2]);
-        map.sync().unwrap();
+        match round % 3 {
+            0 => map.sync().unwrap(),
+            1 => file.sync_all().unwrap(),
+            _ => drop(file),
+        }
         assert_eq!(fs::read(two.join(&name)).map(|bytes| [bytes[0], bytes[4096]]).unwrap(), [round; 2]);
     }
 }

@@ -7,7 +7,7 @@
 mod claims;
 mod contests;
 mod grants;
-mod needs;
+pub(crate) mod needs;
 #[cfg(test)]
 mod tests;
 mod watching;

@@ -2,6 +2,7 @@
 
 mod allocations;
 mod bounds;
+mod claims;
 mod commits;
 mod digest;
 mod frees;
@@ -78,7 +79,7 @@ impl Fixture {
     /// A command of the session.
     pub(super) fn run(&mut self, op: Op) -> MutateResponse {
         let command = self.next_command(op);
-        let response = self.table.apply(&command).unwrap();
+        let response = claims::apply_claimed(&mut self.table, &command);
         self.table.check().unwrap();
         response
     }

@@ -7,7 +7,7 @@ use holdfast_proto::meta::mutation::Op;
 
 /// Use that an operation makes of an inode.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Need {
+pub(crate) enum Need {
     /// Reads it: nobody may hold data back.
     Look,
     /// Changes what no promise covers: the access time, the place of data. Caches are recalled, and nobody waits for that.
@@ -21,7 +21,7 @@ pub(super) enum Need {
 }
 
 /// Needs of an operation, by the inodes that its names lead to now.
-pub(super) fn of(op: &Op, table: &Table) -> Vec<(InodeId, Need)> {
+pub(crate) fn of(op: &Op, table: &Table) -> Vec<(InodeId, Need)> {
     let name = |parent: u64, name: &Bytes| (parent, Need::Name(name.clone()));
     let named = |parent: u64, name: &Bytes| (table.entry(InodeId(parent), name).inode, Need::Attributes);
     let needs = match op {

@@ -1,5 +1,6 @@
 //! Random operations on the table and on the model; every answer, every attribute and every byte must agree.
 
+use super::claims::apply_claimed;
 use super::model::{Cell, Model, Node, Reply};
 use super::{Fixture, chunk, command};
 use crate::table::Table;
@@ -170,7 +171,7 @@ impl Run {
         let command = TableCommand { time_ns: command.time_ns - 300 + self.random.below(300).cast_signed(), ..command };
         let now = command.time_ns.max(self.fixture.table.counters.last_time_ns + 1);
         let before = self.fixture.table.clone();
-        let response = self.fixture.table.apply(&command).unwrap();
+        let response = apply_claimed(&mut self.fixture.table, &command);
         self.fixture.table.check().unwrap_or_else(|error| panic!("{error} after {op:?}"));
         if response.code() == Code::Unavailable {
             self.left[2] += 1;

@@ -92,6 +92,8 @@ pub enum Sabotage {
     AbsentNotAwaited,
     /// A new leader does not take over the locks of the former one.
     LocksNotReclaimed,
+    /// A request about locks is executed again when a late copy of it comes.
+    LocksExecutedAgain,
     /// Messages of an older start of a node are taken in (R28).
     OldStartsHeard,
     /// A node that the volume manager refused for good goes on (R28).
@@ -100,7 +102,7 @@ pub enum Sabotage {
 
 impl Sabotage {
     /// Every rule that can be broken.
-    pub const ALL: [Self; 45] = [
+    pub const ALL: [Self; 46] = [
         Self::ReadsWithoutBarrier,
         Self::RepliesForgotten,
         Self::TimeGoesBack,
@@ -144,6 +146,7 @@ impl Sabotage {
         Self::FormerLeasesIgnored,
         Self::AbsentNotAwaited,
         Self::LocksNotReclaimed,
+        Self::LocksExecutedAgain,
         Self::OldStartsHeard,
         Self::RefusedServesOn,
     ];

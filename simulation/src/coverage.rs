@@ -74,6 +74,8 @@ coverage! {
     leader_changes,
     /// Leaders that were cut off from the other metanodes while a client reached them.
     deposed_leaders,
+    /// Leaders that were told to hand over, and whose successor led soon after.
+    hand_overs,
     /// Logs of metanodes lost as a whole.
     lost_logs,
     /// Metanodes that lost their log and came back.
@@ -114,6 +116,8 @@ coverage! {
     answers_above_paused_mounts,
     /// Writes behind the end of a file whose size all kernels look at.
     extensions,
+    /// Changes of the shared name within one lease of the change before.
+    second_changes,
     /// Recalls of attributes and held data that a client heard.
     recalled_caches,
     /// Those of a name.

@@ -47,6 +47,7 @@ fn come(world: &mut World, later: Later) {
         Later::Mishap(step) => mishaps::take(world, step),
         Later::Silence(part) => silence::go_on(world, part),
         Later::Blow(node, blow) => disks::go_on(world, node, blow),
+        Later::Succession(node) => world.coverage.hand_overs += u64::from(world.leads(node)),
         Later::Join => newcomer::join(world),
         Later::Space(node, space) => space::change(world, node, space),
     }

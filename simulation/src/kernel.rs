@@ -54,8 +54,9 @@ struct State {
     /// Counts of invalidations: attributes that were asked for before the last one are not kept.
     versions: BTreeMap<InodeId, u64>,
     pages: BTreeMap<(InodeId, u64), u64>,
-    /// Files whose pages a process can read now, each with the session of its open. One process uses a file at a time.
-    readable: BTreeMap<InodeId, u64>,
+    /// Files that are open for reading through pages, each with the session of its open and the time from which on they are
+    /// [excused](Model::change). One process uses a file at a time.
+    readable: BTreeMap<InodeId, (u64, Duration)>,
     /// Of pages; a directory has that of page 0.
     locks: BTreeMap<(InodeId, u64), Arc<tokio::sync::Mutex<()>>>,
 }
@@ -103,7 +104,8 @@ impl Model {
         }
         for (&(inode, page), &value) in &state.pages {
             let cell = Cell::Page(inode, page);
-            cached.extend(state.readable.get(&inode).map(|&opened_under| Cached::Page { cell, value, opened_under }));
+            let open = state.readable.get(&inode).filter(|(_, excused_from)| now < *excused_from);
+            cached.extend(open.map(|&(opened_under, _)| Cached::Page { cell, value, opened_under }));
         }
         cached
     }
@@ -201,20 +203,20 @@ impl Model {
             self.drop_pages(inode).await;
         }
         let file = OpenFile { inode, handle, is_direct: paging == Paging::Bypass, opened_under };
-        self.let_read(file);
+        self.let_read(file, Duration::MAX);
         Ok(file)
     }
 
-    /// Nobody reads a file's pages during an own change of it: a recall may be acknowledged without their drop then (decision 29).
+    /// The pages of a file may be stale once an own change of it has waited for a second (decision 29).
     async fn change<T>(&self, file: OpenFile, change: impl Future<Output = T>) -> T {
-        self.state.lock().readable.remove(&file.inode);
+        self.let_read(file, self.runtime.now() + Duration::from_secs(1));
         let outcome = change.await;
-        self.let_read(file);
+        self.let_read(file, Duration::MAX);
         outcome
     }
 
-    fn let_read(&self, file: OpenFile) {
-        self.state.lock().readable.extend((!file.is_direct).then_some((file.inode, file.opened_under)));
+    fn let_read(&self, file: OpenFile, until: Duration) {
+        self.state.lock().readable.extend((!file.is_direct).then_some((file.inode, (file.opened_under, until))));
     }
 
     pub(crate) async fn close(&self, file: OpenFile) -> Result<(), Error> {
@@ -288,10 +290,8 @@ impl Kernel for Model {
                     let _locked = model.lock(directory, 0).await;
                     model.state.lock().names.remove(&(directory, name.to_vec()));
                 }
-                Invalidation::Pages(inode) | Invalidation::Overwritten(inode) => {
-                    model.drop_attributes(inode);
-                    model.drop_pages(inode).await;
-                }
+                // The attributes stay: the real mount leaves this notification out for a file without pages.
+                Invalidation::Pages(inode) | Invalidation::Overwritten(inode) => model.drop_pages(inode).await,
             }
             true
         })

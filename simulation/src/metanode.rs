@@ -5,7 +5,7 @@ mod identity;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_common::{LogIndex, NodeId, RaftGroupId, Random};
+use holdfast_common::{LogIndex, NodeId, RaftGroupId, Random, VolumeId};
 use holdfast_consensus::{GroupStatus, Role as RaftRole};
 use holdfast_metanode::{Event, HealAnswer, HealQuestion, Now, Output, SteppedMetanode, frees};
 use holdfast_proto::control::{HeartbeatRequest, RegisterRequest, Role as NodeRole};
@@ -459,6 +459,10 @@ impl Role for MetanodeRole {
 
     fn leads(&self) -> bool {
         self.status().is_some_and(|status| status.role == RaftRole::Leader)
+    }
+
+    fn volume(&self) -> Option<VolumeId> {
+        Some(self.identity.volume)
     }
 
     fn applied(&self) -> LogIndex {

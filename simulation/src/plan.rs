@@ -50,7 +50,7 @@ pub(crate) struct Plan {
     pub(crate) clocks_stand: bool,
     /// The table has one replica.
     pub(crate) is_lone: bool,
-    /// Requests to the table come late or twice, leaders die before they recall pages, files stay open for longer, and their sizes change.
+    /// Requests to the table come late or twice, leaders hand over or die before they recall pages, files stay open for longer, and their sizes change.
     pub(crate) presses_leases: bool,
     /// That disk alters and loses what it holds before; else its syncs fail, and until then it keeps what it promised.
     rots: bool,
@@ -193,6 +193,8 @@ pub(crate) enum Later {
     Space(NodeId, Space),
     /// A new datanode starts for the first time.
     Join,
+    /// A hand-over to this metanode should have ended.
+    Succession(NodeId),
 }
 
 /// Space of a disk, as others leave it.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use holdfast_common::{LogIndex, NodeId, Nonce, Random, SessionId};
+use holdfast_common::{LogIndex, NodeId, Nonce, Random, SessionId, VolumeId};
 use holdfast_datanode::ShardKey;
 use holdfast_storage::SimulatedDisk;
 use holdfast_storage::simulated::Counts;
@@ -73,6 +73,11 @@ pub(crate) trait Role {
     /// Whether it leads the volume's table.
     fn leads(&self) -> bool {
         false
+    }
+
+    /// The volume that is worked on, if it is a metanode.
+    fn volume(&self) -> Option<VolumeId> {
+        None
     }
 
     /// Whether it leads the volume managers.

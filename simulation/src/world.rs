@@ -263,7 +263,8 @@ impl World {
 
     fn arrive(&mut self, from: NodeId, to: NodeId, packet: Packet) {
         self.trace.packet(self.now, from, to, &packet);
-        if let Packet::Answer(call, answer) = packet {
+        if let Packet::Answer(call, mut answer) = packet {
+            self.order_hand_over(to, &mut answer);
             return self.end_call(call, *answer);
         }
         let Some(machine) = self.machines.get_mut(&to) else { return };

@@ -191,7 +191,7 @@ impl Cache {
     /// Time for which the kernel may believe facts of an inode that may be believed here.
     pub(super) fn lend(&mut self, inode: InodeId, now: Moment) -> Duration {
         self.extend_loan(inode, Loan { ends: self.valid_until, digested: now + DIGESTION });
-        self.valid_until.since(now + DIGESTION)
+        self.valid_until.since(if self.sabotage == Sabotage::DigestionIgnored { now } else { now + DIGESTION })
     }
 
     pub(super) fn extend_loan(&mut self, inode: InodeId, loan: Loan) {
@@ -250,5 +250,23 @@ impl Cache {
             self.floor = self.floor.max(lease.stamp);
         }
         outcome
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_grant_from_before_a_recall_stays_void_when_the_mark_of_that_is_forgotten() {
+        let (mut cache, inode) = (Cache::default(), InodeId(7));
+        cache.keep(inode, Rights::empty(), 10);
+        (100..).take(ENDED_MAX).for_each(|other| cache.keep(InodeId(other), Rights::empty(), 1));
+        assert!(cache.lease(inode).is_none());
+        let grant = Grant { inode: inode.0, rights: Rights::CACHE.bits(), ..Grant::default() };
+        for (stamp, rights) in [(10, Rights::empty()), (11, Rights::CACHE)] {
+            cache.take(&grant, stamp, false);
+            assert_eq!(cache.rights(inode), rights);
+        }
     }
 }

@@ -28,6 +28,12 @@ pub enum Sabotage {
     LeaseFromAnswer,
     /// A grant is taken although a later recall or change has overtaken it.
     VoidGrantsTaken,
+    /// A grant of a former term is taken.
+    FormerGrantsTaken,
+    /// The kernel may believe for as long as the cache does, although it counts from a later time.
+    DigestionIgnored,
+    /// A recall of pages waits for the kernel even while an own change, which holds that up, waits for others (R17).
+    BlockedDropsAwaited,
     /// The cache is believed while an own change of it is under way.
     OwnChangesUnheeded,
     /// The cache's validity counts from when a renewal came, instead of from when it was asked for (R19).
@@ -48,7 +54,7 @@ pub enum Sabotage {
 
 impl Sabotage {
     /// Every rule that can be broken.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 22] = [
         Self::OlderAnswersBelieved,
         Self::OlderMapsBelieved,
         Self::NewNumberOnRetry,
@@ -60,6 +66,9 @@ impl Sabotage {
         Self::BarriersOvertake,
         Self::LeaseFromAnswer,
         Self::VoidGrantsTaken,
+        Self::FormerGrantsTaken,
+        Self::DigestionIgnored,
+        Self::BlockedDropsAwaited,
         Self::OwnChangesUnheeded,
         Self::ValidityFromAnswer,
         Self::KernelNotAwaited,

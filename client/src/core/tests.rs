@@ -6,6 +6,7 @@ mod chunks;
 mod deadlines;
 mod flush;
 mod inline;
+mod leases;
 mod operations;
 mod random;
 mod reading;

@@ -146,7 +146,8 @@ impl Core {
 
     /// Takes in the grants beside an answer, before the answer itself.
     pub(super) fn take_grants(&mut self, grants: &Grants, follow_change: bool) {
-        let are_ours = (grants.session, grants.term) == (self.session_id().0, self.watching.term);
+        let is_current = grants.term == self.watching.term || self.settings.sabotage == Sabotage::FormerGrantsTaken;
+        let are_ours = is_current && grants.session == self.session_id().0;
         for grant in &grants.grants {
             let inode = InodeId(grant.inode);
             if are_ours {
@@ -249,7 +250,8 @@ impl Core {
     fn is_done(&self, duty: &Duty) -> bool {
         let (inode, sabotage) = (InodeId(duty.recall.inode), self.settings.sabotage);
         let mut settling = self.watching.settling.range((inode, 0)..=(inode, u64::MAX));
-        let may_lapse = duty.recall.kind() != RecallKind::Pages || settling.any(|(_, waiting)| !waiting.is_empty());
+        let is_blocked = settling.any(|(_, waiting)| !waiting.is_empty()) && sabotage != Sabotage::BlockedDropsAwaited;
+        let may_lapse = duty.recall.kind() != RecallKind::Pages || is_blocked;
         let is_dropped = duty.kernel_until.is_none_or(|until| may_lapse && self.now >= until);
         let is_flushed = self.files.get(inode).is_none_or(|state| state.has_ended(duty.flushed_through));
         (is_dropped || sabotage == Sabotage::KernelNotAwaited) && (is_flushed || sabotage == Sabotage::CommitNotAwaited)

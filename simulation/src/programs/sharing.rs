@@ -183,13 +183,28 @@ async fn lock_and_append(mut desk: Desk, log: InodeId) {
         let Ok(handle) = desk.fs.open(log, OpenMode { append: true, ..for_all() }).await else { continue };
         // An error shows nothing.
         let _ = append(&desk, handle).await;
-        let lock = Lock { inode: log.0, handle: handle.0, is_exclusive: true, ..Lock::default() };
         let session = session_of(&desk.fs);
-        if desk.fs.lock(lock, desk.runtime.sleep(RETRY_PAUSE)).await.is_ok() {
+        if desk.fs.lock(whole_lock(log, handle), desk.runtime.sleep(RETRY_PAUSE)).await.is_ok() {
             hold(&mut desk, session).await;
         }
         let _ = desk.fs.release(handle).await;
     }
+    if desk.truth().sharing.is_pressed {
+        while lock_once_more(&desk, log).await.is_err() {
+            desk.runtime.sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+/// Never ends if the leader has a lock that nobody holds.
+async fn lock_once_more(desk: &Desk, log: InodeId) -> Result<(), Error> {
+    let handle = desk.fs.open(log, for_all()).await?;
+    let locked = desk.fs.lock(whole_lock(log, handle), std::future::pending()).await;
+    desk.fs.release(handle).await.and(locked)
+}
+
+fn whole_lock(inode: InodeId, handle: FileHandle) -> Lock {
+    Lock { inode: inode.0, owner: handle.0, handle: handle.0, is_exclusive: true, ..Lock::default() }
 }
 
 async fn hold(desk: &mut Desk, session: u64) {

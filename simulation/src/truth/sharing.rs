@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 
+use holdfast_common::limits::CACHE_VALIDITY_MS;
 use holdfast_common::{InodeId, LogIndex};
 
 use super::Truth;
+use crate::clock::shortest_ns;
 use crate::kernel::{Cell, Model, Place};
 
 /// The number in a cell, which one client raises.
@@ -25,6 +27,8 @@ pub(crate) struct Sharing {
     registers: BTreeMap<Cell, Register>,
     /// For each shared name the entry of its last change that has returned.
     renamed: BTreeMap<Place, LogIndex>,
+    /// True time at which that was.
+    renamed_at: u64,
     /// By client.
     pub(crate) kernels: BTreeMap<usize, Weak<Model>>,
     /// A change has returned since the kernels' caches were last judged.
@@ -37,6 +41,8 @@ pub(crate) struct Sharing {
     pub(crate) locks_count: u64,
     pub(crate) resizes_count: u64,
     pub(crate) extensions_count: u64,
+    /// Renames that returned within a cache's validity of the one before.
+    pub(crate) second_changes_count: u64,
     /// See [`crate::plan::Plan::presses_leases`].
     pub(crate) is_pressed: bool,
 }
@@ -70,6 +76,8 @@ impl Truth {
         let index = self.names.first_time(place.0.0, &place.1, inode.0, LogIndex::ZERO, self.log.last());
         let last = self.sharing.renamed.entry(place.clone()).or_default();
         *last = index.expect("a rename that has returned is in the log").max(*last);
+        let former = std::mem::replace(&mut self.sharing.renamed_at, self.now);
+        self.sharing.second_changes_count += u64::from(self.now < former + shortest_ns(CACHE_VALIDITY_MS.into()));
         self.sharing.has_news = true;
     }
 

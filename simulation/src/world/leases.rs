@@ -1,19 +1,26 @@
-//! Faults that aim at leases and locks: requests that come late or once more, and leaders that die between a change and its recall.
+//! Faults that aim at leases and locks: requests that come late or once more, and leaders that hand over, or die between a change and its recall.
 
 use holdfast_common::NodeId;
+use holdfast_proto::control::HandOver;
 use holdfast_proto::lease::RecallKind;
 use holdfast_proto::meta::read_request::Op;
 
 use super::{Event, LATE_TRANSIT_NS_MAX, SLOW_TRANSIT_NS_MAX, TRANSIT_NS_MAX, World};
+use crate::clock::SECOND;
 use crate::coverage::Coverage;
 use crate::packet::{Answer, Packet, Request, Response};
-use crate::role::Wish;
+use crate::plan::Later;
+use crate::role::{Role, Wish};
 
 /// Percent of the requests to a table that go astray, and of the rare ones among them: those that attach, release or lock.
 const ASTRAY_PERCENT: u64 = 2;
 const ASTRAY_RARE_PERCENT: u64 = 20;
 /// Percent of the changes whose pages are still to be recalled, after which the leader dies.
 const DIES_UNSETTLED_PERCENT: u64 = 15;
+/// Percent of the answers to a leader's heartbeat that tell it to hand over.
+const HAND_OVER_PERCENT: u64 = 5;
+/// A leader watches its successor for three seconds, and then waits its lease out.
+const HAND_OVER_NS: u64 = 6 * SECOND;
 
 impl World {
     /// Sends a request. Now and then a question to a table comes once more, and nobody waits for that answer. A mutation comes late
@@ -45,6 +52,18 @@ impl World {
             wishes.swap(0, at);
             1
         })
+    }
+
+    /// Adds the order by which a volume manager balances leaders. With one busy table it seldom gives one itself.
+    pub(super) fn order_hand_over(&mut self, node: NodeId, answer: &mut Answer) {
+        let Ok(Response::Heartbeat(response)) = answer else { return };
+        let Some(volume) = self.role(node).and_then(Role::volume) else { return };
+        if self.is_pressed() && self.leads(node) && self.random.chance(HAND_OVER_PERCENT) {
+            let others: Vec<NodeId> = self.metanodes().filter(|other| *other != node).collect();
+            let successor = others[self.random.index(others.len())];
+            response.hand_overs.push(HandOver { volume: volume.0, to: successor.0 });
+            self.later(HAND_OVER_NS, Later::Succession(successor));
+        }
     }
 
     fn is_pressed(&self) -> bool {

@@ -11,8 +11,8 @@ use crate::table::FEATURE_LEVEL;
 use holdfast_common::limits::{LISTED_MAX, SESSION_LEASES_MAX};
 use holdfast_proto::lease::{Attach, Kept, Lock, LockAction, LockRequest, LockVerdict, Watch};
 use holdfast_proto::meta::{
-    Code, GetAttr, Grants, MutateRequest, Open, OpenSession, RaiseFeatureLevel, ReadDirectory, ReadRequest, mutation,
-    read_request,
+    Code, GetAttr, Grants, MutateRequest, Open, OpenSession, RaiseFeatureLevel, ReadDirectory, ReadRequest, SetAttr,
+    mutation, read_request,
 };
 
 fn with_sessions<const COUNT: usize>() -> (Rig, [u64; COUNT]) {
@@ -122,22 +122,74 @@ fn held_data_never_lapses_and_its_holder_uses_up_the_patience() {
     assert_eq!(look(&mut rig, reader, file), Some(false), "it is still open for writing");
 }
 
-/// The figures are those of docs/SEMANTICS.md.
+/// Seconds until a session's wait ends, while a holder does nothing, or only renews its session.
+fn seconds_until(rig: &mut Rig, [waiter, holder]: [u64; 2], renews: bool, has_ended: impl Fn(&mut Rig) -> bool) -> u64 {
+    let (mut upkeep, began_ms) = (Upkeep::default(), rig.now_ms);
+    while !has_ended(rig) && rig.now_ms < began_ms + 100_000 {
+        round(&mut upkeep, rig);
+        rig.now_ms += 100;
+        for session in [waiter].into_iter().chain(renews.then_some(holder)) {
+            rig.attendance.renew(SessionId(session), rig.now_ms);
+        }
+    }
+    (rig.now_ms - began_ms) / 1000
+}
+
+fn try_lock(rig: &mut Rig, session: u64, number: u64, lock: Lock) -> Option<LockVerdict> {
+    let (term, action) = (rig.term.0, LockAction::Try.into());
+    let request = LockRequest { term, number, action, lock: Some(lock), ..LockRequest::default() };
+    rig.view().leases(|leases| leases.lock(SessionId(session), &request)).map(|answer| answer.verdict())
+}
+
+/// The figures of this test and the next are those of docs/SEMANTICS.md.
 #[test]
 fn held_data_is_waited_for_11_s_if_its_holder_is_silent_and_41_s_if_it_only_renews() {
     for (renews, wanted_s) in [(false, 11), (true, 41)] {
         let (mut rig, [writer, reader]) = with_sessions();
         let file = rig.mutate(writer, create(b"f", true)).attr.unwrap().inode;
-        let (mut upkeep, began_ms) = (Upkeep::default(), rig.now_ms);
-        while look(&mut rig, reader, file).is_none() && rig.now_ms < began_ms + 100_000 {
-            round(&mut upkeep, &mut rig);
-            rig.now_ms += 100;
-            for session in [reader].into_iter().chain(renews.then_some(writer)) {
-                rig.attendance.renew(SessionId(session), rig.now_ms);
-            }
-        }
-        assert_eq!((rig.now_ms - began_ms) / 1000, wanted_s);
+        assert_eq!(
+            seconds_until(&mut rig, [reader, writer], renews, |rig| look(rig, reader, file).is_some()),
+            wanted_s
+        );
     }
+}
+
+#[test]
+fn the_lock_and_the_pages_of_a_silent_session_are_waited_for_11_s() {
+    let (mut rig, [waiter, holder]) = with_sessions();
+    let inode = rig.mutate(holder, create(b"f", false)).attr.unwrap().inode;
+    let lock = Lock { inode, is_exclusive: true, ..Lock::default() };
+    assert_eq!(try_lock(&mut rig, holder, 1, lock), Some(LockVerdict::Done));
+    let is_taken = |rig: &mut Rig| try_lock(rig, waiter, rig.now_ms + 1, lock) == Some(LockVerdict::Done);
+    assert_eq!(seconds_until(&mut rig, [waiter, holder], false, is_taken), 11);
+
+    let (mut rig, [waiter, holder]) = with_sessions();
+    let inode = rig.mutate(holder, create(b"f", false)).attr.unwrap().inode;
+    ask(&mut rig, holder, read_request::Op::Open(Open { inode, writes: false }));
+    let truncate = mutation::Op::SetAttr(SetAttr { inode, size_bytes: Some(1), ..SetAttr::default() });
+    let changed_s =
+        seconds_until(&mut rig, [waiter, holder], false, |rig| rig.try_mutate(waiter, truncate.clone()).is_some());
+    let is_settled =
+        |rig: &mut Rig| rig.view().leases(|leases| leases.is_settled(SessionId(waiter), InodeId(inode), u64::MAX));
+    assert_eq!(changed_s + seconds_until(&mut rig, [waiter, holder], false, is_settled), 11);
+}
+
+#[test]
+fn a_late_copy_of_a_request_takes_no_lock_again() {
+    let (mut rig, [session]) = with_sessions();
+    let inode = rig.mutate(session, create(b"f", false)).attr.unwrap().inode;
+    for (number, is_exclusive) in [(1, true), (2, false), (1, true)] {
+        try_lock(&mut rig, session, number, Lock { inode, is_exclusive, ..Lock::default() });
+    }
+    assert!(!rig.view().leases(|leases| leases.locks_after(0))[0].is_exclusive);
+}
+
+#[test]
+fn an_operation_that_waits_for_one_inode_claims_no_other() {
+    let (mut rig, [writer, other]) = with_sessions();
+    rig.mutate(writer, create(b"f", true));
+    assert!(rig.try_mutate(other, unlink(b"f")).is_none());
+    assert_eq!(rig.attendance.leases.claims.len(), 0);
 }
 
 #[test]
@@ -216,10 +268,7 @@ fn a_lock_that_may_have_become_shared_in_a_former_term_is_asked_for_again_before
     watch(&mut rig, a, Watch { attach: Some(page), ..Watch::default() });
     attach(&mut rig, c, Vec::new());
     let mut take = |session, first, is_exclusive| {
-        let lock = Some(Lock { inode, is_exclusive, first, last: 20, ..Lock::default() });
-        let (term, action) = (rig.term.0, LockAction::Try.into());
-        let request = LockRequest { term, number: 1, action, lock, ..LockRequest::default() };
-        rig.view().leases(|leases| leases.lock(SessionId(session), &request)).map(|answer| answer.verdict())
+        try_lock(&mut rig, session, 1, Lock { inode, is_exclusive, first, last: 20, ..Lock::default() })
     };
     let verdicts = [take(c, 11, true), take(a, 0, false), take(c, 11, true)];
     assert_eq!(verdicts, [None, Some(LockVerdict::Done), Some(LockVerdict::Taken)]);

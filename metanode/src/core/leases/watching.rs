@@ -71,7 +71,7 @@ impl Lessor<'_> {
         }
         self.all.downgrading.remove(&session);
         let last = &mut self.all.holders.get_mut(&session)?.last_lock;
-        if request.number > last.0 {
+        if request.number > last.0 || self.all.sabotage == Sabotage::LocksExecutedAgain {
             *last = (request.number, self.all.locks.execute(session.0, request, self.now_ms));
         }
         let answer = last.1;

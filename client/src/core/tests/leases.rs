@@ -1,0 +1,74 @@
+//! Orders of grants and recalls that whole clusters do not show, each also with its rule broken.
+
+use super::super::effects::{Send, Wire};
+use super::super::*;
+use super::bench::{BOTH, Bench, commit_of, settings};
+use holdfast_common::Rights;
+use holdfast_proto::lease::{Recall, RecallKind, Watch, Watched};
+use holdfast_proto::meta::{Grant, Grants, MutateResponse, ReadResponse, read_request};
+use std::time::Duration;
+
+const FILE: InodeId = InodeId(5);
+const TERM: u64 = 2;
+
+fn watch_of(send: &Send) -> Option<&Watch> {
+    let Wire::Read(request) = &send.request else { return None };
+    if let Some(read_request::Op::Watch(watch)) = &request.op { Some(watch) } else { None }
+}
+
+/// Answers the last watch, and gives the stamps that the next one acknowledges.
+fn renew(bench: &mut Bench, recalls: Vec<Recall>) -> Vec<u64> {
+    let last = bench.sends.extract_if(.., |send| watch_of(send).is_some()).last().unwrap();
+    let watched = Some(Watched { term: TERM, recalls, valid_ms: 1000 });
+    bench.read(&last, ReadResponse { watched, ..ReadResponse::default() });
+    bench.sends.iter().filter_map(watch_of).next_back().unwrap().done.clone()
+}
+
+/// A mount that has attached with one open file.
+fn attached(sabotage: Sabotage) -> (Bench, FileHandle) {
+    let mut bench = Bench::with(Settings { sabotage, ..settings() });
+    let handle = bench.open(FILE.0, BOTH);
+    bench.core.watching.is_on = true;
+    bench.step(Input::Tick);
+    (0..2).for_each(|_| drop(renew(&mut bench, Vec::new())));
+    (bench, handle)
+}
+
+#[test]
+fn a_grant_of_a_former_term_is_void() {
+    for (sabotage, term, is_taken) in
+        [(Sabotage::None, TERM, true), (Sabotage::None, TERM - 1, false), (Sabotage::FormerGrantsTaken, TERM - 1, true)]
+    {
+        let (mut bench, _) = attached(sabotage);
+        let grants = vec![Grant { inode: FILE.0, rights: Rights::all().bits(), ..Grant::default() }];
+        bench.core.take_grants(&Grants { session: bench.session, term, stamp: 9, grants }, false);
+        assert_eq!(bench.core.cache.may_hold_back(FILE), is_taken, "{sabotage:?} in term {term}");
+    }
+}
+
+/// The kernel never ends the drop here.
+#[test]
+fn a_recall_of_pages_is_acknowledged_without_their_drop_only_after_a_second_and_while_an_own_write_waits_for_others() {
+    for (sabotage, writes, yields) in
+        [(Sabotage::None, true, true), (Sabotage::None, false, false), (Sabotage::BlockedDropsAwaited, true, false)]
+    {
+        let (mut bench, handle) = attached(sabotage);
+        if writes {
+            bench.write(handle, 0, 1);
+            bench.store_all();
+            let commit = bench.take("Commit");
+            let commits = vec![bench.apply(&commit_of(&commit).files[0])];
+            let rights = Rights::of_open(true).bits();
+            let grants = vec![Grant { inode: FILE.0, rights, is_unsettled: true, ..Grant::default() }];
+            let grants = Some(Grants { session: bench.session, term: TERM, stamp: 5, grants });
+            bench.mutated(&commit, MutateResponse { commits, grants, ..MutateResponse::default() });
+        }
+        let recall = Recall { inode: FILE.0, stamp: 6, kind: RecallKind::Pages.into(), ..Recall::default() };
+        renew(&mut bench, vec![recall]);
+        let acknowledged = [999, 1].map(|pause_ms| {
+            bench.later(Duration::from_millis(pause_ms));
+            renew(&mut bench, Vec::new()) == [6]
+        });
+        assert_eq!(acknowledged, [false, yields], "{sabotage:?}");
+    }
+}

@@ -29,7 +29,7 @@ pub(crate) struct Options {
     /// Number of small files.
     #[arg(long, default_value_t = 5000)]
     pub(crate) files: usize,
-    /// Seconds for each random workload.
+    /// Seconds for each random workload, for warm reads and for pgbench.
     #[arg(long, default_value_t = 10.0)]
     pub(crate) runtime: f64,
     /// Only these figures, separated by commas.

@@ -263,6 +263,20 @@ fn timed(work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Duration> 
     Ok(began.elapsed())
 }
 
+/// Repeats an operation for a time; how long each took, in us.
+fn repeat(time: Duration, mut operation: impl FnMut() -> anyhow::Result<()>) -> anyhow::Result<Vec<f64>> {
+    let mut latencies = Vec::new();
+    let began = Instant::now();
+    let mut last = began;
+    while last - began < time {
+        operation()?;
+        let now = Instant::now();
+        latencies.push((now - last).as_secs_f64() * 1e6);
+        last = now;
+    }
+    Ok(latencies)
+}
+
 fn megabytes_per_s(megabytes_2: usize, time: Duration) -> Figure {
     let value = megabytes_2 as f64 * 1.048_576 / time.as_secs_f64();
     Figure { value, unit: Unit::MegabytesPerSecond, p99_us: None }

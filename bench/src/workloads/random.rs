@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use holdfast_common::Random;
 
 use super::sequential::require_large_file;
-use super::{Aligned, Bench, at_once};
+use super::{Aligned, Bench, at_once, repeat};
 use crate::figures::{Figure, Unit, percentile};
 
 const PAGE_BYTES: usize = 4096;
@@ -95,20 +95,6 @@ fn pages(bench: &Bench<'_>) -> u64 {
 
 fn open(path: &Path, flags: i32) -> anyhow::Result<File> {
     Ok(OpenOptions::new().read(true).write(true).custom_flags(flags).open(path)?)
-}
-
-/// Repeats an operation for a time; how long each took, in us.
-fn repeat(time: Duration, mut operation: impl FnMut() -> anyhow::Result<()>) -> anyhow::Result<Vec<f64>> {
-    let mut latencies = Vec::new();
-    let began = Instant::now();
-    let mut last = began;
-    while last - began < time {
-        operation()?;
-        let now = Instant::now();
-        latencies.push((now - last).as_secs_f64() * 1e6);
-        last = now;
-    }
-    Ok(latencies)
 }
 
 fn figure(mut latencies: Vec<f64>, elapsed: Duration) -> Figure {

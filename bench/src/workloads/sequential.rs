@@ -4,9 +4,9 @@ use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use super::{Aligned, Bench, at_once, megabytes_per_s, timed};
+use super::{Aligned, Bench, at_once, megabytes_per_s, repeat, timed};
 use crate::figures::Figure;
 
 /// Bytes of one read or write.
@@ -31,12 +31,9 @@ pub(super) fn read_warm(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
     require_large_file(bench)?;
     let (path, blocks) = (bench.path("big"), bench.options.size_mb);
     read_file(&path, blocks, 0)?;
-    let (began, mut read_blocks) = (Instant::now(), 0);
-    while read_blocks == 0 || began.elapsed().as_secs_f64() < bench.options.runtime {
-        read_file(&path, blocks, 0)?;
-        read_blocks += blocks;
-    }
-    Ok(megabytes_per_s(read_blocks, began.elapsed()))
+    let began = Instant::now();
+    let passes = repeat(Duration::from_secs_f64(bench.options.runtime), || read_file(&path, blocks, 0))?;
+    Ok(megabytes_per_s(passes.len() * blocks, began.elapsed()))
 }
 
 pub(super) fn read_direct(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {

@@ -196,6 +196,7 @@ pub(crate) fn run(directory: &Path, options: &Options, system: &mut dyn System) 
     fs::create_dir(&root).with_context(|| format!("cannot make {}", root.display()))?;
     let hangs = HangWatch::start(Duration::from_secs(options.hang_timeout), system.hang_breaker());
     let mut bench = Bench { root, options, system };
+    small_files::warm_up(&bench).context("cannot write the first files")?;
     let mut figures = Vec::new();
     let mut phase = Phase::Large;
     for workload in WORKLOADS {

@@ -10,10 +10,20 @@ use super::{Aligned, Bench, at_once, operations_per_s, timed};
 use crate::figures::Figure;
 
 const FILE_BYTES: usize = 4096;
+/// Files that are synced are fewer by this factor.
+const FILES_PER_SYNCED: usize = 10;
 /// Threads of the parallel workloads, each in a directory of its own.
 const JOBS: usize = 8;
 /// The directory of the workloads with one thread.
 const ONE: &str = "one";
+
+/// Has a new system do, untimed, what it does only once. With its first small shard each disk of Holdfast fills a segment with zeros.
+/// That would slow whichever workload writes that shard, and which one does differs between builds.
+pub(super) fn warm_up(bench: &Bench<'_>) -> anyhow::Result<()> {
+    let directory = bench.fresh_directory("first")?;
+    create(&directory, bench.options.files / FILES_PER_SYNCED, true)?;
+    Ok(fs::remove_dir_all(directory)?)
+}
 
 pub(super) fn create_one(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
     let (directory, count) = (bench.fresh_directory(ONE)?, bench.options.files);
@@ -21,7 +31,7 @@ pub(super) fn create_one(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
 }
 
 pub(super) fn create_fsync(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
-    let (directory, count) = (bench.fresh_directory("synced")?, bench.options.files / 10);
+    let (directory, count) = (bench.fresh_directory("synced")?, bench.options.files / FILES_PER_SYNCED);
     Ok(operations_per_s(count, timed(|| create(&directory, count, true))?))
 }
 

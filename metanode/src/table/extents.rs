@@ -45,14 +45,19 @@ impl Run {
 }
 
 /// The extents of an inode that have bytes in `from..to`, ascending.
+///
+/// Most ranges of a commit have one extent or none. One descent of the tree finds that, and a walk takes three more.
 pub(super) fn intersecting(runs: &Runs, inode: InodeId, from: u64, to: u64) -> impl Iterator<Item = (u64, Run)> {
-    let first = match runs.at_or_before(&(inode, from)) {
-        Some(((owner, offset), run)) if *owner == inode && run.end(*offset) > from => *offset,
-        Some(_) | None => from,
+    let last_until = |byte| {
+        let ((owner, offset), run) = runs.at_or_before(&(inode, byte))?;
+        (*owner == inode && run.end(*offset) > from).then_some((*offset, *run))
     };
-    // An empty range must not be handed to the tree reversed.
-    let (first, last) = ((inode, first.min(to)), (inode, to));
-    runs.range(Bound::Included(&first), Bound::Excluded(&last)).map(|((_, offset), run)| (*offset, *run))
+    let last = to.checked_sub(1).and_then(last_until);
+    let before = last.filter(|(offset, _)| *offset > from).map(|(offset, _)| {
+        let first = last_until(from).map_or(from, |(first, _)| first);
+        runs.range(Bound::Included(&(inode, first)), Bound::Excluded(&(inode, offset)))
+    });
+    before.into_iter().flatten().map(|((_, offset), run)| (*offset, *run)).chain(last)
 }
 
 /// Count of the pages of `from..to` that no extent touches, given that none has bytes in the range: only the first and
@@ -65,6 +70,7 @@ fn pages_of_hole(runs: &Runs, inode: InodeId, from: u64, to: u64) -> u64 {
     };
     match end - first {
         0 => 0,
+        pages if from.is_multiple_of(PAGE) && to.is_multiple_of(PAGE) => pages,
         1 => 1 - touched(first),
         pages => pages - touched(first) - touched(end - 1),
     }
@@ -249,4 +255,26 @@ impl Table {
 
 fn narrow(length: u64) -> Result<u32, Broken> {
     u32::try_from(length).or_else(|_| broken("an extent longer than a chunk"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_range_finds_the_extents_that_have_bytes_in_it() {
+        const FILE: InodeId = InodeId(5);
+        let run = |length_bytes| Run { length_bytes, chunk_offset: 0, chunk: ChunkId(1) };
+        let extents = [(1, run(3)), (4, run(1)), (7, run(4))];
+        let mut runs = Runs::default();
+        runs.insert((InodeId(4), 0), run(20));
+        runs.insert((InodeId(6), 0), run(20));
+        for (offset, run) in extents {
+            runs.insert((FILE, offset), run);
+        }
+        for (from, to) in (0..13).flat_map(|from| (from..13).chain([u64::MAX]).map(move |to| (from, to))) {
+            let wanted = extents.into_iter().filter(|(offset, run)| *offset < to && run.end(*offset) > from);
+            assert!(intersecting(&runs, FILE, from, to).eq(wanted), "{from}..{to}");
+        }
+    }
 }

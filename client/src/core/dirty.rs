@@ -6,6 +6,7 @@
 
 use bytes::{Bytes, BytesMut};
 use holdfast_common::FileOffset;
+use holdfast_common::limits::PAGE_BYTES;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -14,6 +15,8 @@ const GROWING_BYTES_MAX: usize = 256 << 10;
 
 #[derive(Debug, Clone)]
 enum Piece {
+    /// One write of a page or more. It is copied only if an adjoining one follows.
+    Single(Bytes),
     /// Still taking adjoining writes.
     Growing(BytesMut),
     Frozen(Part),
@@ -43,6 +46,7 @@ impl Part {
 impl Piece {
     fn len(&self) -> usize {
         match self {
+            Self::Single(b) => b.len(),
             Self::Growing(b) => b.len(),
             Self::Frozen(part) => part.bytes.len(),
         }
@@ -50,6 +54,7 @@ impl Piece {
 
     fn freeze(self) -> Part {
         match self {
+            Self::Single(b) => Part::whole(b),
             Self::Growing(b) => Part { buffer_bytes: b.capacity(), bytes: b.freeze() },
             Self::Frozen(part) => part,
         }
@@ -92,11 +97,18 @@ impl DirtyMap {
         }
         let before = self.bytes;
         let added = data.len();
-        self.cut(offset, offset + data.len() as u64);
+        let to = offset + added as u64;
+        // Writes at random places seldom meet another piece. One look spares them three.
+        let meets = self.pieces.range(..to).next_back().is_some_and(|(start, piece)| end(*start, piece) >= offset);
+        if meets {
+            self.cut(offset, to);
+        }
         self.bytes += added;
-        if !self.grow(offset, &data) {
-            let piece = if data.len() < GROWING_BYTES_MAX / 4 {
+        if !(meets && self.grow(offset, &data)) {
+            let piece = if added < PAGE_BYTES as usize {
                 Piece::Growing(BytesMut::from(&data[..]))
+            } else if added < GROWING_BYTES_MAX / 4 {
+                Piece::Single(data)
             } else {
                 Piece::Frozen(Part::whole(data))
             };
@@ -107,12 +119,14 @@ impl DirtyMap {
 
     /// Appends to the range that ends at `offset`, if it still grows.
     fn grow(&mut self, offset: FileOffset, data: &Bytes) -> bool {
-        let Some((start, Piece::Growing(buffer))) = self.pieces.range_mut(..offset).next_back() else {
-            return false;
-        };
-        if *start + buffer.len() as u64 != offset || buffer.len() + data.len() > GROWING_BYTES_MAX {
+        let Some((start, piece)) = self.pieces.range_mut(..offset).next_back() else { return false };
+        if end(*start, piece) != offset || piece.len() + data.len() > GROWING_BYTES_MAX {
             return false;
         }
+        if let Piece::Single(first) = piece {
+            *piece = Piece::Growing(BytesMut::from(&first[..]));
+        }
+        let Piece::Growing(buffer) = piece else { return false };
         buffer.extend_from_slice(data);
         true
     }
@@ -174,12 +188,9 @@ impl DirtyMap {
         let first = self.pieces.range(..=from).next_back().map_or(from, |(offset, _)| *offset);
         let mut parts = Vec::new();
         for (offset, piece) in self.pieces.range_mut(first..to) {
-            if let Piece::Growing(buffer) = piece {
-                *piece = Piece::Frozen(Piece::Growing(std::mem::take(buffer)).freeze());
-            }
-            if let Piece::Frozen(part) = piece {
-                parts.extend(within(*offset, &part.bytes, from, to));
-            }
+            let part = std::mem::replace(piece, Piece::Single(Bytes::new())).freeze();
+            parts.extend(within(*offset, &part.bytes, from, to));
+            *piece = Piece::Frozen(part);
         }
         parts
     }
@@ -237,6 +248,18 @@ mod tests {
         }
         assert_eq!(map.pieces_count(), 1);
         assert_eq!(map.bytes(), 1000);
+    }
+
+    #[test]
+    fn a_page_is_copied_only_when_another_one_adjoins_it() {
+        let pages = [1, 2, 3].map(|byte| Bytes::from(vec![byte; 4096]));
+        let mut map = DirtyMap::default();
+        for (offset, page) in [0, 4096, 12288].into_iter().zip(&pages) {
+            map.write(FileOffset(offset), page.clone());
+        }
+        let parts = map.parts(FileOffset(0), FileOffset(u64::MAX));
+        assert_eq!(parts, [(FileOffset(0), pages[..2].concat().into()), (FileOffset(12288), pages[2].clone())]);
+        assert_eq!(parts[1].1.as_ptr(), pages[2].as_ptr());
     }
 
     #[test]

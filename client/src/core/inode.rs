@@ -36,6 +36,8 @@ pub(crate) struct Frozen {
     pub(crate) generation: u64,
     pub(crate) ranges: Arc<FrozenRanges>,
     bytes: usize,
+    /// End of the last range. Each write asks all generations for it.
+    end: FileOffset,
     pub(crate) mtime_ns: i64,
     pub(crate) kill_suid_sgid: bool,
     /// The table places it at the end of the file. Its offsets mean nothing, and nobody sees it before.
@@ -188,7 +190,7 @@ impl Inode {
 
     /// Size as this client's user sees it: with what is not flushed yet.
     pub(crate) fn size_bytes(&self) -> u64 {
-        let flushing = self.flushing.iter().filter(|f| !f.appends).map(|f| f.ranges.end()).max().unwrap_or_default();
+        let flushing = self.flushing.iter().filter(|f| !f.appends).map(|f| f.end).max().unwrap_or_default();
         self.attributes.size_bytes.max(flushing.0).max(self.dirty.end().0)
     }
 
@@ -287,6 +289,7 @@ impl Inode {
             self.flushing.push_back(Frozen {
                 generation: self.next_generation,
                 bytes: ranges.bytes(),
+                end: ranges.end(),
                 ranges: Arc::new(ranges),
                 mtime_ns: self.mtime_ns,
                 kill_suid_sgid: std::mem::take(&mut self.kill_suid_sgid),

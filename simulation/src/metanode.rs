@@ -55,8 +55,8 @@ struct Sign {
     session: u64,
     /// When the process looked at it.
     came: u64,
-    /// An open, which is answered even while the session's expiry waits in the log.
-    opens: bool,
+    /// Other requests are answered even after the leader has decided on the session's expiry.
+    keeps_alive: bool,
 }
 
 /// Whether the volume manager refused a start for good.
@@ -172,7 +172,7 @@ impl MetanodeRole {
         let now = now(times);
         match request {
             Request::Mutate(request) => {
-                self.arrived.push((call, Sign { session: request.session, came: 0, opens: false }));
+                self.arrived.push((call, Sign { session: request.session, came: 0, keeps_alive: false }));
                 if request.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()).is_some_and(frees) {
                     self.freeing.insert(call);
                 }
@@ -181,11 +181,11 @@ impl MetanodeRole {
             Request::Read(request) => {
                 // Others renew no lease.
                 if let Some(Op::KeepAlive(_) | Op::Open(_)) = request.op {
-                    let opens = matches!(request.op, Some(Op::Open(_)));
+                    let keeps_alive = matches!(request.op, Some(Op::KeepAlive(_)));
                     if let Some(Op::KeepAlive(keep_alive)) = &request.op {
                         self.releases.insert(call, (request.session, keep_alive.released.clone()));
                     }
-                    self.arrived.push((call, Sign { session: request.session, came: 0, opens }));
+                    self.arrived.push((call, Sign { session: request.session, came: 0, keeps_alive }));
                 }
                 self.node.handle(now, Event::Read { ticket: call, request });
             }
@@ -341,9 +341,9 @@ impl MetanodeRole {
     }
 
     fn session_answered(&mut self, call: u64, truth: &mut Truth) {
-        let Some(Sign { session, came, opens }) = self.sessions.get(&call) else { return };
+        let Some(Sign { session, came, keeps_alive }) = self.sessions.get(&call) else { return };
         if !self.status().is_some_and(|status| truth.is_deposed_unawares(self.identity.node, status.term)) {
-            truth.leases.answered(*session, *came, *opens);
+            truth.leases.answered(*session, *came, *keeps_alive);
         }
     }
 

@@ -325,7 +325,7 @@ impl Truth {
                     *self.lost_sessions.entry(base_key(&open.client_key)).or_default() += 1;
                 }
                 self.keys.insert(answer.session, base_key(&open.client_key));
-                self.leases.answered(answer.session, self.now, false);
+                self.leases.answered(answer.session, self.now, true);
             }
             Some(Op::Commit(commit)) if !is_strange(command) => {
                 self.narrowed += commit.chunks.iter().filter(|chunk| chunk.data_shards < 2).count() as u64;

@@ -65,3 +65,15 @@ fn a_volume_that_cannot_heal_holds_up_no_balance_of_others() {
 fn a_move_that_has_become_impossible_holds_up_no_balance() {
     held(2089);
 }
+
+/// In this seed a leader that hands over cannot propose an expiry. It stays leader, and executes a mutation of that session first.
+#[test]
+fn a_session_that_has_run_out_may_end_just_after_a_mutation() {
+    held(1_215_864);
+}
+
+/// In this seed one request is lost twice, and the replies to 256 later ones stay unacknowledged.
+#[test]
+fn a_rename_that_finds_no_room_for_its_reply_is_executed_later() {
+    held(1_337_327);
+}

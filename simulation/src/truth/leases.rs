@@ -31,10 +31,10 @@ pub(crate) struct Leases {
 
 impl Leases {
     /// A leader answered a request of a session: no lease may end sooner than its length after the asking. One that has ended is
-    /// renewed by no open (R20): its client counts on nothing but keep-alives, and the expiry may be in the log.
-    pub(crate) fn answered(&mut self, session: u64, came: u64, opens: bool) {
+    /// renewed by a keep-alive alone (R20): its client counts on nothing else, and the leader may have decided on the expiry.
+    pub(crate) fn answered(&mut self, session: u64, came: u64, keeps_alive: bool) {
         let last = self.answered.entry(session).or_default();
-        if (!opens || came < *last + LEASE_NS) && self.shunned.get(&session).is_none_or(|until| came > *until) {
+        if (keeps_alive || came < *last + LEASE_NS) && self.shunned.get(&session).is_none_or(|until| came > *until) {
             *last = came.max(*last);
         }
     }
@@ -108,16 +108,25 @@ mod tests {
     fn an_answer_renews_a_session_unless_it_was_shunned_since_the_request_came() {
         let mut leases = Leases::default();
         leases.shun(3, LEASE_NS);
-        leases.answered(3, LEASE_NS, false);
+        leases.answered(3, LEASE_NS, true);
         assert_eq!(leases.expired(3, LEASE_NS + 1, true), Ok(()));
-        leases.answered(3, LEASE_NS + 1, false);
+        leases.answered(3, LEASE_NS + 1, true);
         assert!(leases.expired(3, 2 * LEASE_NS, true).is_err());
+    }
+
+    #[test]
+    fn other_requests_than_keep_alives_renew_only_a_lease_that_still_runs() {
+        let mut leases = Leases::default();
+        leases.answered(3, LEASE_NS - 1, false);
+        assert!(leases.expired(3, LEASE_NS, true).is_err());
+        leases.answered(3, 2 * LEASE_NS, false);
+        assert_eq!(leases.expired(3, 2 * LEASE_NS + 1, true), Ok(()));
     }
 
     #[test]
     fn a_clock_that_stood_is_no_excuse_for_an_early_expiry() {
         let mut leases = Leases { may_be_outlived: true, ..Leases::default() };
-        leases.answered(3, LEASE_NS, false);
+        leases.answered(3, LEASE_NS, true);
         assert!(leases.expired(3, LEASE_NS + 1, true).is_err());
     }
 

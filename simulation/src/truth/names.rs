@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_common::limits::SESSION_IN_FLIGHT_MAX;
 use holdfast_common::{InodeId, LogIndex};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, CreateNode, Kind, Link, MutateResponse, Rename, Unlink};
@@ -67,6 +68,10 @@ impl Names {
                 let refused = answer.code() != Code::Ok;
                 return if refused { Ok(()) } else { Err("a session that ended changed something".to_owned()) };
             }
+            if answer.code() == Code::Unavailable && self.may_lack_room(command) {
+                // It comes again under the same number, and counts then.
+                return Ok(());
+            }
             if !self.executed.insert((command.session, command.sequence)) {
                 self.repeated += 1;
                 // Its first time counted; that this one changed nothing is seen by whoever compares the names.
@@ -87,6 +92,13 @@ impl Names {
             (Verdict::Refused, true) => Err(format!("done, and should have been refused: {op:?}")),
             (Verdict::Refused, false) | (Verdict::Silent, _) => Ok(()),
         }
+    }
+
+    /// Whether the session has as many unacknowledged replies as a table remembers (R8). Its oldest request is never refused for that.
+    fn may_lack_room(&self, command: &TableCommand) -> bool {
+        let remembered =
+            self.executed.range((command.session, command.acknowledged_below)..=(command.session, u64::MAX));
+        command.sequence > command.acknowledged_below && remembered.count() >= SESSION_IN_FLIGHT_MAX
     }
 
     fn follow_sessions(&mut self, op: &Op, command: &TableCommand, answer: &MutateResponse) {

@@ -187,7 +187,8 @@ impl Table {
             None => check_extents(&file.extents, size_bytes, verdicts)?,
         }
         let ranges = file.extents.iter().map(|extent| (extent.file_offset, extent.file_offset + extent.length_bytes));
-        let more_pages = self.newly_mapped_pages(id, ranges.clone());
+        // Counting takes a descent of the tree for each extent.
+        let more_pages = if self.quota_bytes() > 0 { self.newly_mapped_pages(id, ranges.clone()) } else { 0 };
         self.consume_quota(session, file.quota_bytes, more_pages)?;
         for extent in &file.extents {
             let length_bytes = u32::try_from(extent.length_bytes).map_err(|_| Code::Invalid)?;

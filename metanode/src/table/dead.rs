@@ -173,8 +173,14 @@ impl Table {
             return self.bury(inode, from, to, emptied);
         }
         *budget -= pieces.len();
+        // Beside a dead interval a piece may be a part of its extent, which must be looked up then.
+        let is_masked = self.has_dead(inode);
         for LiveRun { offset, run, layer } in pieces {
-            self.cut(layer, inode, offset.max(from), run.end(offset).min(to), emptied)?;
+            if is_masked {
+                self.cut(layer, inode, offset.max(from), run.end(offset).min(to), emptied)?;
+            } else {
+                self.cut_extent(layer, inode, (offset, run), from..to, emptied)?;
+            }
         }
         Ok(())
     }

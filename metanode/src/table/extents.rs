@@ -11,7 +11,7 @@ use crate::sabotage::Sabotage;
 use holdfast_common::limits::PAGE_BYTES;
 use holdfast_common::{ChunkId, InodeFlags, InodeId};
 use holdfast_proto::meta::{MutateResponse, ReapOrphans};
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
 pub(super) const PAGE: u64 = PAGE_BYTES as u64;
 
@@ -108,24 +108,43 @@ impl Table {
         to: u64,
     ) -> Result<Vec<(u64, Run)>, Broken> {
         let hit: Vec<(u64, Run)> = intersecting(self.layer(layer), inode, from, to).collect();
-        let mut taken = Vec::with_capacity(hit.len());
-        for (offset, run) in hit {
-            let runs = self.layer_mut(layer);
+        hit.into_iter().map(|extent| self.take_part(layer, inode, extent, from..to)).collect()
+    }
+
+    /// Removes the part of one extent that lies in the range, and answers it.
+    fn take_part(
+        &mut self,
+        layer: Layer,
+        inode: InodeId,
+        (offset, run): (u64, Run),
+        Range { start: from, end: to }: Range<u64>,
+    ) -> Result<(u64, Run), Broken> {
+        let runs = self.layer_mut(layer);
+        if offset < from {
+            runs.insert((inode, offset), run.part(offset, offset, from)?.1);
+        } else {
             runs.remove(&(inode, offset));
-            if offset < from {
-                let (start, kept) = run.part(offset, offset, from)?;
-                runs.insert((inode, start), kept);
-            }
-            if run.end(offset) > to {
-                let (start, kept) = run.part(offset, to, run.end(offset))?;
-                runs.insert((inode, start), kept);
-            }
-            let (start, part) = run.part(offset, from, to)?;
-            let pages = pages_of_hole(self.layer(layer), inode, start, part.end(start));
-            self.change_mapped_pages(inode, 0, pages)?;
-            taken.push((start, part));
         }
-        Ok(taken)
+        if run.end(offset) > to {
+            runs.insert((inode, to), run.part(offset, to, run.end(offset))?.1);
+        }
+        let (start, part) = run.part(offset, from, to)?;
+        let pages = pages_of_hole(self.layer(layer), inode, start, part.end(start));
+        self.change_mapped_pages(inode, 0, pages)?;
+        Ok((start, part))
+    }
+
+    /// As [`Table::cut`], for one whole extent that the caller has found already.
+    pub(super) fn cut_extent(
+        &mut self,
+        layer: Layer,
+        inode: InodeId,
+        extent: (u64, Run),
+        bytes: Range<u64>,
+        emptied: &mut Vec<ChunkId>,
+    ) -> Result<(), Broken> {
+        let (_, part) = self.take_part(layer, inode, extent, bytes)?;
+        self.release(part.chunk, part.length_bytes.into(), emptied)
     }
 
     /// As [`Table::take_runs`], with the chunks' live bytes; chunks left without any go to `emptied`. Answers how many
@@ -204,6 +223,9 @@ impl Table {
     }
 
     pub(super) fn change_mapped_pages(&mut self, inode: InodeId, added: u64, gone: u64) -> Result<(), Broken> {
+        if added == gone {
+            return Ok(());
+        }
         let change = |pages: u64| pages.saturating_add(added).checked_sub(gone);
         let (of_inode, of_table) = (change(self.known(inode)?.mapped_pages), change(self.counters.mapped_pages));
         let (Some(of_inode), Some(of_table)) = (of_inode, of_table) else {

@@ -233,7 +233,7 @@ impl Table {
     #[must_use]
     pub fn stat_fs(&self) -> FsStat {
         let used_bytes = self.counters.mapped_pages * u64::from(PAGE_BYTES);
-        let quota_bytes = self.configuration.as_ref().map_or(0, |configuration| configuration.quota_bytes);
+        let quota_bytes = self.quota_bytes();
         let available_bytes = match quota_bytes {
             0 => u64::MAX,
             quota => quota.saturating_sub(used_bytes).saturating_sub(self.counters.reserved_bytes),

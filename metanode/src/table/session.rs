@@ -156,9 +156,14 @@ impl Table {
 
     /// Whether the mapped pages, these many more, and `reserved_bytes` stay inside the quota.
     pub(super) fn fits_quota(&self, reserved_bytes: u64, more_pages: u64) -> bool {
-        let quota = self.configuration.as_ref().map_or(0, |configuration| configuration.quota_bytes);
+        let quota = self.quota_bytes();
         let mapped = self.counters.mapped_pages.saturating_add(more_pages).saturating_mul(PAGE_BYTES.into());
         quota == 0 || self.breaks(Sabotage::QuotaIgnored) || mapped.saturating_add(reserved_bytes) <= quota
+    }
+
+    /// 0: there is none.
+    pub(super) fn quota_bytes(&self) -> u64 {
+        self.configuration.as_ref().map_or(0, |configuration| configuration.quota_bytes)
     }
 
     pub(super) fn session(&self, session: SessionId) -> Result<&Session, Broken> {

@@ -1,6 +1,7 @@
 //! The one binary of Holdfast: every role, up, administration and user commands.
 
 mod admin;
+mod allocator;
 mod args;
 mod bundle;
 mod chunks;
@@ -63,6 +64,7 @@ const RUNTIME_THREADS_MIN: usize = 2;
 fn main() -> ExitCode {
     // Started again as a role through /proc/self/exe, the process would be listed as "exe".
     let _ = nix::sys::prctl::set_name(c"holdfast");
+    allocator::keep_buffers();
     let cli = Cli::parse_from(args::words_by_name(std::env::args_os().collect()));
     match run(cli.command) {
         Ok(code) => code,

@@ -95,9 +95,10 @@ impl Mounted {
         let cluster: ClusterId = volume.cluster.parse().map_err(|_| {
             Error::Mount(format!("the volume manager at {} answered an impossible cluster id", config.volmgr))
         })?;
-        let transport = Client::new(Identity { cluster }, ClientLimits::default());
+        let client = || Client::new(Identity { cluster }, ClientLimits::default());
         let network = RealNetwork {
-            transport,
+            transport: client(),
+            watches: client(),
             volmgrs,
             volume: ShowVolumeRequest { name: config.volume.clone(), volume: volume.volume },
         };

@@ -10,7 +10,7 @@ use holdfast_proto::control::{ShowVolumeRequest, Volume};
 use holdfast_proto::data::{
     PutShardRequest, PutShardResponse, ReadShardsRequest, ReadShardsResponse, ReserveSpaceRequest, ReserveSpaceResponse,
 };
-use holdfast_proto::meta::{MutateRequest, MutateResponse, ReadRequest, ReadResponse};
+use holdfast_proto::meta::{MutateRequest, MutateResponse, ReadRequest, ReadResponse, read_request};
 use holdfast_proto::method;
 use holdfast_transport::Client;
 use std::future::Future;
@@ -49,31 +49,39 @@ pub trait Network: Send + Sync + 'static {
 /// The real one.
 pub(crate) struct RealNetwork {
     pub(crate) transport: Client,
+    /// A watch is always under way. On the others' connection no call would be alone, and each would pass two more threads.
+    pub(crate) watches: Client,
     pub(crate) volmgrs: Volmgrs,
     pub(crate) volume: ShowVolumeRequest,
 }
 
-impl RealNetwork {
-    fn unary<Req, Res>(&self, to: SocketAddr, layer: Layer, method: u16, request: Req, timeout: Duration) -> Call<Res>
-    where
-        Req: prost::Message + 'static,
-        Res: prost::Message + Default + 'static,
-    {
-        let transport = self.transport.clone();
-        Box::pin(async move {
-            let _measuring = Stopwatch::start(layer, method::name(method));
-            Ok(transport.unary(to, method, &request, timeout).await?)
-        })
-    }
+fn unary<Req, Res>(
+    over: &Client,
+    to: SocketAddr,
+    layer: Layer,
+    method: u16,
+    request: Req,
+    timeout: Duration,
+) -> Call<Res>
+where
+    Req: prost::Message + 'static,
+    Res: prost::Message + Default + 'static,
+{
+    let transport = over.clone();
+    Box::pin(async move {
+        let _measuring = Stopwatch::start(layer, method::name(method));
+        Ok(transport.unary(to, method, &request, timeout).await?)
+    })
 }
 
 impl Network for RealNetwork {
     fn mutate(&self, to: SocketAddr, request: MutateRequest, timeout: Duration) -> Call<MutateResponse> {
-        self.unary(to, Layer::Metadata, method::META_MUTATE, request, timeout)
+        unary(&self.transport, to, Layer::Metadata, method::META_MUTATE, request, timeout)
     }
 
     fn read(&self, to: SocketAddr, request: ReadRequest, timeout: Duration) -> Call<ReadResponse> {
-        self.unary(to, Layer::Metadata, method::META_READ, request, timeout)
+        let over = if matches!(request.op, Some(read_request::Op::Watch(_))) { &self.watches } else { &self.transport };
+        unary(over, to, Layer::Metadata, method::META_READ, request, timeout)
     }
 
     fn put(
@@ -108,7 +116,7 @@ impl Network for RealNetwork {
     }
 
     fn reserve(&self, to: SocketAddr, request: ReserveSpaceRequest, timeout: Duration) -> Call<ReserveSpaceResponse> {
-        self.unary(to, Layer::Shards, method::DATA_RESERVE, request, timeout)
+        unary(&self.transport, to, Layer::Shards, method::DATA_RESERVE, request, timeout)
     }
 
     fn volume(&self) -> Call<Volume> {

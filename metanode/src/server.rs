@@ -176,7 +176,10 @@ pub async fn start(config: MetanodeConfig) -> Result<Metanode, StartError> {
     let registered = newcomer || registered_at_once(&context, address).await?;
     let service = Arc::new(MetaService::new(Arc::clone(&context)));
     let transport_identity = holdfast_transport::Identity { cluster: context.identity.cluster };
-    let server = Server::serve(reserved.into_listener(), transport_identity, service, ServerLimits::default());
+    // A mount has two connections: one is for its watch.
+    let limits =
+        ServerLimits { connections_max: 2 * ServerLimits::default().connections_max, ..ServerLimits::default() };
+    let server = Server::serve(reserved.into_listener(), transport_identity, service, limits);
     let server = Arc::new(Mutex::new(Some(server.map_err(|source| ListenError { address, source })?)));
     for group in context.node.groups() {
         leading::host(&context, group);

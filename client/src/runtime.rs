@@ -20,6 +20,10 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// Carries a work beside its caller, until it ends or the process does.
     fn spawn(&self, work: Work);
+    /// The same for short work with a deadline. It may begin in this thread, so that no other has to be woken.
+    fn begin(&self, work: Work) {
+        self.spawn(work);
+    }
 
     /// Ends after `duration`, or somewhat later.
     fn sleep(&self, duration: Duration) -> Work;
@@ -55,6 +59,10 @@ impl Runtime for TokioRuntime {
 
     fn spawn(&self, work: Work) {
         self.handle.spawn(work);
+    }
+
+    fn begin(&self, work: Work) {
+        holdfast_transport::begin(&self.handle, "request", work);
     }
 
     fn sleep(&self, duration: Duration) -> Work {

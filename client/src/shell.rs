@@ -122,7 +122,7 @@ impl Shell {
     /// Begins an operation, now, and answers what waits for its outcome. Dropped, it is abandoned, and what it has sent goes on.
     /// No `async`: the future would hold the call as long as it waits, and whatever it is put into would be moved with it.
     pub(crate) fn run(self: &Arc<Self>, call: Call) -> Running<'_> {
-        let (op, begun, stepped) = {
+        let (op, begun, mut stepped) = {
             let mut inner = self.inner.lock();
             let op = OpId(inner.next_op);
             inner.next_op += 1;
@@ -139,6 +139,10 @@ impl Shell {
             };
             (op, begun, inner.take(effects))
         };
+        // Such as the commit for an fsync: not the caller's own, but it waits for that.
+        for send in stepped.effects.sends.drain(stepped.effects.own_sends..) {
+            self.runtime.begin(Box::pin(Arc::clone(self).send(send)));
+        }
         let works = self.perform(stepped);
         let (ended, receiver) = match begun {
             Ok(receiver) => (None, Some(receiver)),

@@ -10,6 +10,7 @@ use super::admission::Charges;
 use super::dirty::{DirtyMap, FrozenRanges};
 use super::effects::{OpId, PlanPiece};
 use super::extent_map::ExtentMap;
+use super::inlining::Rhythm;
 use super::loss::Loss;
 use super::naming::Name;
 use super::plan::Plan;
@@ -115,6 +116,7 @@ pub(crate) struct Inode {
     waiters: Vec<(u64, Waiter)>,
     /// Operations that have waited so, or do.
     syncs_count: u64,
+    pub(crate) rhythm: Rhythm,
     /// Its first generation is being committed.
     pub(crate) committing: bool,
     /// Operations that wait for the map, from any offset.
@@ -147,6 +149,7 @@ impl Inode {
             loss: None,
             waiters: Vec::new(),
             syncs_count: 0,
+            rhythm: Rhythm::default(),
             committing: false,
             map_waiters: Vec::new(),
             map_asked: false,

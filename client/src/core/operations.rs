@@ -336,6 +336,7 @@ impl Core {
     /// Has the operation told when the inode's generations have ended; 0 if they have, else 1.
     fn wait_for(&mut self, op: OpId, inode: InodeId) -> usize {
         let Some(state) = self.files.inode(inode) else { return 0 };
+        state.rhythm.note_sync();
         let through = state.frozen_through();
         if state.has_ended(through) {
             return 0;

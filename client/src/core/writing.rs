@@ -335,6 +335,7 @@ impl Core {
             Ok(written) => written,
             Err(error) => return self.finish(op, Err(error)),
         };
+        inode.rhythm.note_write();
         self.memory.take(length);
         self.memory.give_back(written.replaced_bytes);
         self.quota.charge(charge_bytes);
@@ -346,6 +347,8 @@ impl Core {
             self.files.inode(id).into_iter().filter(|_| appends).for_each(|inode| inode.append_from(generation));
         } else if is_counted(offset, length as u64, charge_bytes) {
             // Which of its pages it was charged for is not known: what is written later goes into other generations.
+            self.freeze(id, Freeze::All);
+        } else if self.precedes_sync(id, length) {
             self.freeze(id, Freeze::All);
         } else if written.dirty_bytes >= CHUNK_BYTES_MAX as usize || written.pieces_count >= DIRTY_PIECES_MAX {
             self.freeze(id, Freeze::FullChunks);

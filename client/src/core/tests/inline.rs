@@ -57,6 +57,40 @@ fn only_short_whole_and_awaited_writes_go_inline() {
 }
 
 #[test]
+fn a_file_whose_writes_are_synced_one_by_one_is_committed_before_it_is_asked_to() {
+    let mut bench = Bench::mounted();
+    let handle = synced(&mut bench);
+    for _ in 0..2 {
+        bench.written(handle, 0, 1);
+        assert_eq!(bench.count("Commit"), 0);
+        assert!(goes_inline(&mut bench, handle, &[]));
+    }
+    bench.written(handle, 0, 1);
+    let commit = bench.take("Commit");
+    assert!(commit_of(&commit).files[0].inline.is_some());
+    let sync = bench.fsync(handle);
+    assert_eq!((bench.done(sync), bench.count("Commit")), (None, 0), "the sync waits for that commit");
+    bench.commit_says(&commit, &[Code::Ok]);
+    assert_eq!(bench.done(sync), Some(Ok(())));
+
+    assert!(goes_inline(&mut bench, handle, &[(0, 1), (1, 1)]));
+    bench.written(handle, 0, 1);
+    assert_eq!(bench.count("Commit"), 0, "two writes before one sync end it");
+}
+
+#[test]
+fn an_early_commit_that_failed_is_told_by_the_sync() {
+    let mut bench = Bench::mounted();
+    let handle = synced(&mut bench);
+    (0..2).for_each(|_| assert!(goes_inline(&mut bench, handle, &[(0, 1)])));
+    bench.written(handle, 0, 1);
+    let commit = bench.take("Commit");
+    bench.commit_says(&commit, &[Code::Quota]);
+    let sync = bench.fsync(handle);
+    assert!(matches!(bench.done(sync), Some(Err(_))));
+}
+
+#[test]
 fn nothing_goes_inline_to_an_older_table_or_beside_full_disks() {
     for (is_on, free_bytes) in [(false, 1 << 40), (true, 1 << 20)] {
         let mut bench = Bench::mounted();

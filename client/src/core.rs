@@ -51,6 +51,7 @@ use crate::{Error, FileHandle};
 use admission::{Cover, Memory, Quota};
 use asking::{Asked, Asker};
 use cache::Cache;
+pub(crate) use cache::Names;
 use effects::{Answer, Call, Effects, Input, Note, OpId, RequestId};
 use files::Files;
 use holdfast_common::{Ascending, Incarnation, InodeId, NodeId, Random, SessionId, VolumeId};

@@ -1,8 +1,11 @@
 //! The file system as callers see it: one method an operation, none of them names FUSE.
 
+mod cached;
 mod data;
 mod locks;
 mod names;
+
+pub use cached::{CachedDirectory, CachedEntry};
 
 use crate::core::effects::{Answer, Call};
 use crate::core::missing;

@@ -20,7 +20,7 @@ mod types;
 
 pub use crate::core::sabotage::Sabotage;
 pub use error::{CallFailed, Error, UnflushedFile};
-pub use file_system::FileSystem;
+pub use file_system::{CachedDirectory, CachedEntry, FileSystem};
 pub use holdfast_proto::lease::Lock;
 pub use holdfast_transport::begin;
 pub use mount::MountConfig;

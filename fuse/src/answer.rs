@@ -125,6 +125,9 @@ pub struct Listed<'a> {
     pub entry: Option<Entry>,
 }
 
+/// Room that a listing begins with: two hundred names with their attributes.
+const LISTING_BYTES_USUAL: usize = 32 << 10;
+
 /// Names of a directory, as many as the kernel has room for. An empty listing means the end.
 #[derive(Debug)]
 pub struct Listing {
@@ -135,7 +138,7 @@ pub struct Listing {
 
 impl Listing {
     pub(crate) fn new(bytes_max: usize, takes_entries: bool) -> Self {
-        Self { bytes: Vec::new(), bytes_max, takes_entries }
+        Self { bytes: Vec::with_capacity(bytes_max.min(LISTING_BYTES_USUAL)), bytes_max, takes_entries }
     }
 
     /// Whether the kernel asks for attributes too: READDIRPLUS.

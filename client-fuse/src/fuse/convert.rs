@@ -16,8 +16,10 @@ const PERMISSIONS: u32 = 0o7777;
 /// Unit in which stat(2) counts blocks.
 const STAT_BLOCK_BYTES: u64 = 512;
 /// st_blksize: what stdio and coreutils write and read at once. Each of their calls is one request here, so larger than a
-/// page; glibc also reads directories by it.
+/// page.
 const PREFERRED_IO_BYTES: u32 = 128 << 10;
+/// The same of directories, and the least that glibc reads of them at once. The kernel clears so much memory for each request, however few names come.
+const PREFERRED_LISTING_BYTES: u32 = 32 << 10;
 
 pub(super) fn handle(raw: Handle) -> FileHandle {
     FileHandle(raw.0)
@@ -54,7 +56,7 @@ pub(super) fn attributes(from: &Attributes) -> answer::Attributes {
         rdev: from.rdev,
         size_bytes: from.size_bytes,
         blocks: from.mapped_bytes.div_ceil(STAT_BLOCK_BYTES),
-        preferred_io_bytes: PREFERRED_IO_BYTES,
+        preferred_io_bytes: if from.kind == NodeKind::Directory { PREFERRED_LISTING_BYTES } else { PREFERRED_IO_BYTES },
         atime: Time::from_ns(from.atime_ns),
         mtime: Time::from_ns(from.mtime_ns),
         ctime: Time::from_ns(from.ctime_ns),

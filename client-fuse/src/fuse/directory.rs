@@ -9,10 +9,10 @@
 //! While a program looks at one page, the next is fetched into the mount's cache.
 
 use super::convert::{errno, kind_bits};
-use holdfast_client::{Attributes, DirectoryEntry, FileSystem};
+use holdfast_client::{Attributes, CachedDirectory, CachedEntry, FileSystem, NodeKind};
 use holdfast_common::InodeId;
 use holdfast_common::limits::FIRST_COOKIE;
-use holdfast_fuse::answer::{Entry, Listed};
+use holdfast_fuse::answer::{Entry, Listed, Listing};
 use holdfast_fuse::request::ReadDirectory;
 use holdfast_fuse::{Handle, Result};
 use parking_lot::Mutex;
@@ -72,6 +72,14 @@ impl Directories {
             // A failed fetch does no harm: the page is asked for below.
             drop(ahead.await);
         }
+        let filled = file_system.with_directory(inode, |directory| {
+            let end = end.min(directory.last_cookie.max(BEHIND_PARENT));
+            fill_from_cache(listing, &directory, offset, end).then_some((directory.attributes, end))
+        });
+        if let Some((attributes, end)) = filled {
+            self.open.lock().entry(handle).and_modify(|open| open.end = Some(end));
+            return Ok(Some(attributes));
+        }
         let count = u32::try_from(listing.room_for(NAME_BYTES_GUESS)).unwrap_or(u32::MAX);
         let (page, parent) = tokio::join!(
             file_system.read_directory(inode, offset, count, false),
@@ -80,16 +88,14 @@ impl Directories {
         let page = page.map_err(errno)?;
         let last = page.entries.last().map_or(offset.max(BEHIND_PARENT), |entry| entry.cookie);
         let end = end.min(page.next_cookie - 1).min(if page.is_last { last } else { u64::MAX });
-        let dots = [dot(".", inode, BEHIND_SELF), dot("..", parent, BEHIND_PARENT)];
         // The kernel takes as long for an entry that it has as for a new one.
         let are_lent = file_system.are_newly_lent(page.entries.iter().map(|entry| entry.inode));
-        let names = dots.into_iter().zip([true; 2]).chain(page.entries.iter().map(listed).zip(are_lent));
-        for (name, is_lent) in names.filter(|(name, _)| name.offset > offset) {
-            let entry = (listing.takes_entries() && !is_lent).then(|| lend(name.name, InodeId(name.inode))).flatten();
-            if name.offset > end || !listing.push(Listed { entry, ..name }) {
-                break;
-            }
-        }
+        let takes_entries = listing.takes_entries();
+        let names = page.entries.iter().zip(are_lent).map(|(entry, is_lent)| Listed {
+            entry: (takes_entries && !is_lent).then(|| lend(&entry.name, entry.inode)).flatten(),
+            ..listed(&entry.name, entry.inode, entry.kind, entry.cookie)
+        });
+        fill(listing, dots(inode, parent).chain(names), offset, end);
         let ahead = (last < end && file_system.lacks_page(inode, last)).then(|| {
             let file_system = file_system.clone();
             tokio::spawn(async move { drop(file_system.read_directory(inode, last, count, false).await) })
@@ -99,12 +105,36 @@ impl Directories {
     }
 }
 
-fn dot(name: &str, inode: InodeId, offset: u64) -> Listed<'_> {
-    Listed { name: name.as_bytes(), inode: inode.0, mode: libc::S_IFDIR, offset, entry: None }
+/// Fills a listing without copies. False, and nothing is listed, if an entry has to be lent: that cannot be done under the mount's lock.
+fn fill_from_cache(listing: &mut Listing, directory: &CachedDirectory<'_>, offset: u64, end: u64) -> bool {
+    let entries = directory.entries(offset).take(listing.room_for(NAME_BYTES_GUESS).max(1));
+    let is_ready = |entry: CachedEntry<'_>| {
+        entry.kind.is_some() && (!listing.takes_entries() || directory.is_newly_lent(entry.inode))
+    };
+    if !entries.clone().all(is_ready) {
+        return false;
+    }
+    let names = entries.filter_map(|entry| Some(listed(entry.name, entry.inode, entry.kind?, entry.cookie)));
+    fill(listing, dots(directory.attributes.inode, directory.parent).chain(names), offset, end);
+    true
 }
 
-fn listed(entry: &DirectoryEntry) -> Listed<'_> {
-    Listed { name: &entry.name, inode: entry.inode.0, mode: kind_bits(entry.kind), offset: entry.cookie, entry: None }
+/// Lists the names behind `offset` and up to `end`, as many as fit.
+fn fill<'a>(listing: &mut Listing, names: impl Iterator<Item = Listed<'a>>, offset: u64, end: u64) {
+    for name in names.filter(|name| name.offset > offset) {
+        if name.offset > end || !listing.push(name) {
+            break;
+        }
+    }
+}
+
+fn dots<'a>(inode: InodeId, parent: InodeId) -> impl Iterator<Item = Listed<'a>> {
+    [listed(b".", inode, NodeKind::Directory, BEHIND_SELF), listed(b"..", parent, NodeKind::Directory, BEHIND_PARENT)]
+        .into_iter()
+}
+
+fn listed(name: &[u8], inode: InodeId, kind: NodeKind, offset: u64) -> Listed<'_> {
+    Listed { name, inode: inode.0, mode: kind_bits(kind), offset, entry: None }
 }
 
 /// The inode that ".." shows, if that comes behind `offset`. A listing does not fail for it.

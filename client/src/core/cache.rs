@@ -11,7 +11,7 @@ use crate::kernel::DIGESTION;
 use holdfast_common::{InodeId, Rights};
 use holdfast_proto::lease::Kept;
 use holdfast_proto::meta::{Attr, Grant, Kind};
-pub(super) use names::Names;
+pub(crate) use names::Names;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Questions that are answered from the cache, and what of it the kernel may keep.
 
-use super::Core;
 use super::time::Moment;
+use super::{Core, Names};
 use crate::kernel::Paging;
 use crate::{Error, FileHandle};
 use holdfast_common::limits::NAME_BYTES_MAX;
@@ -114,6 +114,12 @@ impl Core {
             attr = (is_dense && self.cache.may_hold_back(inode)).then_some(shown)?;
         }
         Some((attr, self.cache.lend(inode, now)))
+    }
+
+    /// Attributes and names of a directory, if all of them may be believed.
+    pub(crate) fn whole_directory(&self, inode: InodeId, now: Moment) -> Option<(&Attr, &Names)> {
+        let facts = self.cache.facts(inode, now)?;
+        Some((&facts.attr, facts.names.as_deref().filter(|names| names.is_complete())?))
     }
 
     pub(crate) fn lacks_page(&self, directory: InodeId, after_cookie: u64) -> bool {

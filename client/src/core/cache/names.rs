@@ -4,7 +4,7 @@ use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_common::limits::{FIRST_COOKIE, LISTED_MAX, NAME_BYTES_MAX};
 use holdfast_proto::meta::{DirectoryEntry, Grant};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// Memory of one directory's names; beyond, it starts anew. A directory in use is never given up as a whole.
@@ -23,10 +23,10 @@ struct Entry {
 
 /// All that a listing shows of a name, so that it looks none up.
 #[derive(Debug)]
-struct Listed {
-    name: Bytes,
-    inode: u64,
-    kind: i32,
+pub(crate) struct Listed {
+    pub(crate) name: Bytes,
+    pub(crate) inode: u64,
+    pub(crate) kind: i32,
 }
 
 #[derive(Debug, Default)]
@@ -77,7 +77,7 @@ impl Names {
         }
     }
 
-    fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.listed_through == u64::MAX
     }
 
@@ -91,9 +91,14 @@ impl Names {
         }
     }
 
+    /// Known entries behind a cookie, by their cookies. There may be gaps, unless it is complete.
+    pub(crate) fn behind(&self, cookie: u64) -> btree_map::Range<'_, u64, Listed> {
+        self.by_cookie.range((Excluded(cookie), Unbounded))
+    }
+
     /// Entries behind a cookie, and whether they are the last. Nothing if none is known there.
     pub(crate) fn page(&self, after_cookie: u64, count_max: usize) -> Option<(Vec<DirectoryEntry>, bool)> {
-        let behind = self.by_cookie.range((Excluded(after_cookie), Unbounded));
+        let behind = self.behind(after_cookie);
         let mut known = behind.take_while(|(cookie, _)| **cookie <= self.listed_through).map(|(&cookie, listed)| {
             let Listed { ref name, inode, kind } = *listed;
             DirectoryEntry { name: name.clone(), inode, kind, cookie, attr: None }

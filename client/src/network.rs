@@ -16,7 +16,7 @@ use holdfast_transport::Client;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const VOLMGR_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -80,8 +80,22 @@ impl Network for RealNetwork {
     }
 
     fn read(&self, to: SocketAddr, request: ReadRequest, timeout: Duration) -> Call<ReadResponse> {
-        let over = if matches!(request.op, Some(read_request::Op::Watch(_))) { &self.watches } else { &self.transport };
-        unary(over, to, Layer::Metadata, method::META_READ, request, timeout)
+        if !matches!(request.op, Some(read_request::Op::Watch(_))) {
+            return unary(&self.transport, to, Layer::Metadata, method::META_READ, request, timeout);
+        }
+        let (watches, transport) = (self.watches.clone(), self.transport.clone());
+        Box::pin(async move {
+            let _measuring = Stopwatch::start(Layer::Metadata, method::name(method::META_READ));
+            let began = Instant::now();
+            let answer = match watches.unary(to, method::META_READ, &request, timeout).await {
+                // A session that is renewed must be able to attach too: the others wait for that.
+                Err(error) if error.certainly_not_executed() => {
+                    transport.unary(to, method::META_READ, &request, timeout.saturating_sub(began.elapsed())).await
+                }
+                answer => answer,
+            };
+            Ok(answer?)
+        })
     }
 
     fn put(
@@ -140,4 +154,35 @@ pub(crate) async fn ask_volmgr(volmgrs: &Volmgrs, volume: &ShowVolumeRequest) ->
     let answer = admin.show_volume(volume.clone()).await?.into_inner();
     volmgrs.learn(&answer.volmgrs);
     Ok(answer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_common::ClusterId;
+    use holdfast_proto::lease::Watch;
+    use holdfast_transport::{ClientLimits, Identity, Refusal, Reply, Server, ServerLimits, Service};
+    use std::sync::Arc;
+
+    struct Answers;
+
+    impl Service for Answers {
+        async fn call(&self, _: holdfast_transport::Call) -> Result<Reply, Refusal> {
+            Ok(Reply::message(&ReadResponse::default()))
+        }
+    }
+
+    #[tokio::test]
+    async fn a_watch_whose_connection_is_refused_takes_that_of_the_other_calls() {
+        let identity = Identity { cluster: ClusterId([1; 16]) };
+        let limits = ServerLimits { connections_max: 1, ..ServerLimits::default() };
+        let server = Server::bind("127.0.0.1:0".parse().unwrap(), identity, Arc::new(Answers), limits).unwrap();
+        let client = || Client::new(identity, ClientLimits::default());
+        let (volmgrs, volume) = ("127.0.0.1:1".parse().unwrap(), ShowVolumeRequest::default());
+        let network = RealNetwork { transport: client(), watches: client(), volmgrs, volume };
+        for op in [None, Some(read_request::Op::Watch(Watch::default()))] {
+            let request = ReadRequest { op, ..ReadRequest::default() };
+            network.read(server.local_addr(), request, Duration::from_secs(60)).await.unwrap();
+        }
+    }
 }

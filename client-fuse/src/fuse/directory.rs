@@ -26,6 +26,8 @@ const _: () = assert!(BEHIND_PARENT < FIRST_COOKIE);
 
 /// Guessed length of a name. Entries that do not fit are fetched again.
 const NAME_BYTES_GUESS: usize = 16;
+/// One entry in so many is checked for its loan: a program that lists has mostly looked at all or none. A wrong guess costs look-ups.
+const SAMPLE_STRIDE: usize = 8;
 
 /// Open directories; the kernel bounds their number.
 #[derive(Debug, Default)]
@@ -105,13 +107,14 @@ impl Directories {
     }
 }
 
-/// Fills a listing without copies. False, and nothing is listed, if an entry has to be lent: that cannot be done under the mount's lock.
+/// Fills a listing without copies. False, and nothing is listed, if entries have to be lent: that cannot be done under the mount's lock.
 fn fill_from_cache(listing: &mut Listing, directory: &CachedDirectory<'_>, offset: u64, end: u64) -> bool {
     let entries = directory.entries(offset).take(listing.room_for(NAME_BYTES_GUESS).max(1));
-    let is_ready = |entry: CachedEntry<'_>| {
-        entry.kind.is_some() && (!listing.takes_entries() || directory.is_newly_lent(entry.inode))
+    let is_ready = |(index, entry): (usize, CachedEntry<'_>)| {
+        let is_sample = listing.takes_entries() && index.is_multiple_of(SAMPLE_STRIDE);
+        entry.kind.is_some() && (!is_sample || directory.is_newly_lent(entry.inode))
     };
-    if !entries.clone().all(is_ready) {
+    if !entries.clone().enumerate().all(is_ready) {
         return false;
     }
     let names = entries.filter_map(|entry| Some(listed(entry.name, entry.inode, entry.kind?, entry.cookie)));

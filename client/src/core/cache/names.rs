@@ -4,12 +4,13 @@ use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_common::limits::{FIRST_COOKIE, LISTED_MAX, NAME_BYTES_MAX};
 use holdfast_proto::meta::{DirectoryEntry, Grant};
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// Memory of one directory's names; beyond, it starts anew. A directory in use is never given up as a whole.
 const BYTES_MAX: usize = 8 << 20;
-/// Memory of a name beside its bytes.
+/// Memory of a name beside its bytes, which are kept twice.
 const ENTRY_BYTES: usize = 200;
 /// Look-ups bring pages of a directory until this many names are known. Beyond that they do while they follow the order of its cookies.
 const FETCHED_AHEAD_MAX: usize = 4096;
@@ -24,7 +25,8 @@ struct Entry {
 /// All that a listing shows of a name, so that it looks none up.
 #[derive(Debug)]
 pub(crate) struct Listed {
-    pub(crate) name: Bytes,
+    /// In place if it is short: a pointer would cost a listing one miss of the cache for each name.
+    pub(crate) name: SmallVec<[u8; 24]>,
     pub(crate) inode: u64,
     pub(crate) kind: i32,
 }
@@ -63,16 +65,17 @@ impl Names {
 
     fn set(&mut self, &DirectoryEntry { ref name, inode, kind, cookie, .. }: &DirectoryEntry) {
         if let Some(former) = self.entries.remove(name) {
-            self.bytes -= ENTRY_BYTES + name.len();
+            self.bytes -= ENTRY_BYTES + 2 * name.len();
             // Another name may have got its cookie by the same rename.
-            if self.by_cookie.get(&former.cookie).is_some_and(|listed| listed.name == name) {
+            if self.by_cookie.get(&former.cookie).is_some_and(|listed| listed.name[..] == name[..]) {
                 self.by_cookie.remove(&former.cookie);
             }
         }
         if inode != 0 || !self.is_complete() {
             let name = Bytes::copy_from_slice(name);
-            self.bytes += ENTRY_BYTES + name.len();
-            self.by_cookie.extend((inode != 0).then(|| (cookie, Listed { name: name.clone(), inode, kind })));
+            self.bytes += ENTRY_BYTES + 2 * name.len();
+            self.by_cookie
+                .extend((inode != 0).then(|| (cookie, Listed { name: SmallVec::from_slice(&name), inode, kind })));
             self.entries.insert(name, Entry { inode, cookie });
         }
     }
@@ -101,7 +104,7 @@ impl Names {
         let behind = self.behind(after_cookie);
         let mut known = behind.take_while(|(cookie, _)| **cookie <= self.listed_through).map(|(&cookie, listed)| {
             let Listed { ref name, inode, kind } = *listed;
-            DirectoryEntry { name: name.clone(), inode, kind, cookie, attr: None }
+            DirectoryEntry { name: Bytes::copy_from_slice(name), inode, kind, cookie, attr: None }
         });
         let mut page = Vec::with_capacity(self.by_cookie.len().min(count_max).min(LISTED_MAX));
         page.extend(known.by_ref().take(count_max.max(1)));

@@ -55,33 +55,28 @@ pub(crate) struct RealNetwork {
     pub(crate) volume: ShowVolumeRequest,
 }
 
-fn unary<Req, Res>(
-    over: &Client,
-    to: SocketAddr,
-    layer: Layer,
-    method: u16,
-    request: Req,
-    timeout: Duration,
-) -> Call<Res>
-where
-    Req: prost::Message + 'static,
-    Res: prost::Message + Default + 'static,
-{
-    let transport = over.clone();
-    Box::pin(async move {
-        let _measuring = Stopwatch::start(layer, method::name(method));
-        Ok(transport.unary(to, method, &request, timeout).await?)
-    })
+impl RealNetwork {
+    fn unary<Req, Res>(&self, to: SocketAddr, layer: Layer, method: u16, request: Req, timeout: Duration) -> Call<Res>
+    where
+        Req: prost::Message + 'static,
+        Res: prost::Message + Default + 'static,
+    {
+        let transport = self.transport.clone();
+        Box::pin(async move {
+            let _measuring = Stopwatch::start(layer, method::name(method));
+            Ok(transport.unary(to, method, &request, timeout).await?)
+        })
+    }
 }
 
 impl Network for RealNetwork {
     fn mutate(&self, to: SocketAddr, request: MutateRequest, timeout: Duration) -> Call<MutateResponse> {
-        unary(&self.transport, to, Layer::Metadata, method::META_MUTATE, request, timeout)
+        self.unary(to, Layer::Metadata, method::META_MUTATE, request, timeout)
     }
 
     fn read(&self, to: SocketAddr, request: ReadRequest, timeout: Duration) -> Call<ReadResponse> {
         if !matches!(request.op, Some(read_request::Op::Watch(_))) {
-            return unary(&self.transport, to, Layer::Metadata, method::META_READ, request, timeout);
+            return self.unary(to, Layer::Metadata, method::META_READ, request, timeout);
         }
         let (watches, transport) = (self.watches.clone(), self.transport.clone());
         Box::pin(async move {
@@ -130,7 +125,7 @@ impl Network for RealNetwork {
     }
 
     fn reserve(&self, to: SocketAddr, request: ReserveSpaceRequest, timeout: Duration) -> Call<ReserveSpaceResponse> {
-        unary(&self.transport, to, Layer::Shards, method::DATA_RESERVE, request, timeout)
+        self.unary(to, Layer::Shards, method::DATA_RESERVE, request, timeout)
     }
 
     fn volume(&self) -> Call<Volume> {

@@ -13,6 +13,9 @@ use holdfast_storage::{Directory, DiskFile, is_no_space, is_out_of_descriptors};
 pub(super) const PREPARING: &str = "preparing.tmp";
 /// Zeros that one write takes. The page cache keeps them in folios of that length, and each later sync looks through a whole folio.
 const ZEROS_BYTES: usize = 64 << 10;
+/// Zeros that one sync takes. The log's own syncs wait behind them on the disk, for tens of milliseconds behind a whole segment.
+const ZEROS_SYNCED_BYTES: usize = 8 * ZEROS_BYTES;
+
 /// The file name of a segment.
 pub(crate) fn name(segment: u64) -> String {
     format!("{segment:016x}.log")
@@ -94,12 +97,15 @@ impl Preparation {
     }
 }
 
-/// Overwrites a file with zeros, or fills it.
+/// Overwrites a file with zeros, or fills it. The caller syncs the last ones, and removes the file after an error.
 pub(super) fn fill_with_zeros(file: &dyn DiskFile, bytes: u32) -> io::Result<()> {
     let bytes = bytes as usize;
     let zeros = vec![0; ZEROS_BYTES.min(bytes)];
-    let mut offset = 0;
+    let mut offset = 0_usize;
     while offset < bytes {
+        if offset > 0 && offset.is_multiple_of(ZEROS_SYNCED_BYTES) {
+            file.sync_data()?;
+        }
         let n = zeros.len().min(bytes - offset);
         file.write_at(offset as u64, &zeros[..n])?;
         offset += n;

@@ -39,6 +39,9 @@ pub(crate) use recovery::RecoveryError;
 
 /// Obsolete segments kept for recycling; more are removed.
 const SPARES_MAX: usize = 2;
+/// Stride in which a segment is brought into the page cache, ahead of its use. A batch ends within a page. If that page is not cached,
+/// as in a recycled segment, the write has to wait until it is read.
+const PREFETCH_BYTES: u32 = 128 << 10;
 
 /// Settings of a log.
 #[derive(Clone, Copy, Debug)]
@@ -67,6 +70,18 @@ struct Current {
     file: Arc<dyn DiskFile>,
     bytes: u32,
     offset: u32,
+}
+
+impl Current {
+    /// Moves behind a batch that was written.
+    fn advance(&mut self, batch_bytes: u32) {
+        let stride = self.offset / PREFETCH_BYTES;
+        self.offset += batch_bytes;
+        if self.offset / PREFETCH_BYTES > stride {
+            let next = u64::from(self.offset / PREFETCH_BYTES + 1) * u64::from(PREFETCH_BYTES);
+            self.file.prefetch(next, PREFETCH_BYTES.into());
+        }
+    }
 }
 
 /// Takes segments to prepare ahead of their use.
@@ -251,7 +266,7 @@ impl Log {
     fn write_unwritten(&mut self) -> io::Result<()> {
         let Some(bytes) = &self.unwritten else { return Ok(()) };
         self.current.file.write_at(u64::from(self.current.offset), bytes)?;
-        self.current.offset += u32::try_from(bytes.len()).expect("a batch fits a segment");
+        self.current.advance(u32::try_from(bytes.len()).expect("a batch fits a segment"));
         (self.unwritten, self.unsynced) = (None, true);
         Ok(())
     }

@@ -178,6 +178,15 @@ impl RealFile {
         }
     }
 
+    /// posix_fadvise(2). It is only advice, so a failure is ignored.
+    fn advise(&self, offset: u64, length_bytes: u64, advice: i32) {
+        if let (Ok(file), Ok(offset), Ok(length_bytes)) = (self.buffered(), offset.try_into(), length_bytes.try_into())
+        {
+            // SAFETY: the descriptor is open for as long as `file`; posix_fadvise touches no memory of ours.
+            unsafe { libc::posix_fadvise(file.as_raw_fd(), offset, length_bytes, advice) };
+        }
+    }
+
     /// The buffered descriptor, held open until the next sync has succeeded.
     fn to_change(&self) -> io::Result<Arc<File>> {
         let file = self.buffered()?;
@@ -281,11 +290,11 @@ impl DiskFile for RealFile {
     fn forget_cached(&self, offset: u64, length_bytes: u64) {
         // Of pages that are covered in part nothing is dropped.
         let (start, end) = (offset / BLOCK_BYTES * BLOCK_BYTES, (offset + length_bytes).next_multiple_of(BLOCK_BYTES));
-        let range = (i64::try_from(start), i64::try_from(end - start));
-        if let (Ok(file), (Ok(offset), Ok(length_bytes))) = (self.buffered(), range) {
-            // SAFETY: the descriptor is open for as long as `file`; posix_fadvise touches no memory of ours.
-            unsafe { libc::posix_fadvise(file.as_raw_fd(), offset, length_bytes, libc::POSIX_FADV_DONTNEED) };
-        }
+        self.advise(start, end - start, libc::POSIX_FADV_DONTNEED);
+    }
+
+    fn prefetch(&self, offset: u64, length_bytes: u64) {
+        self.advise(offset, length_bytes, libc::POSIX_FADV_WILLNEED);
     }
 }
 

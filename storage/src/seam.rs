@@ -175,6 +175,8 @@ pub trait DiskFile: Send + Sync + 'static {
     fn next_data(&self, offset: u64) -> io::Result<Option<u64>>;
     /// Has later reads of a range come from the disk, as far as the system can be asked for it. What was not synced stays.
     fn forget_cached(&self, _offset: u64, _length_bytes: u64) {}
+    /// Asks the system to bring a range into the page cache, and does not wait for that.
+    fn prefetch(&self, _offset: u64, _length_bytes: u64) {}
 
     /// Reads exactly `into`, past the page cache where the file system allows it. All is aligned as for [`Self::write_direct`].
     ///

@@ -15,6 +15,7 @@ pub(crate) mod blocks;
 mod cache;
 mod cached;
 mod changing;
+mod deltas;
 mod dirty;
 pub(crate) mod effects;
 mod extent_map;

@@ -14,6 +14,8 @@ const PACKLESS_ONE_IN: u64 = 4;
 const RARE_ONE_IN: u64 = 10;
 /// One run in this many is hard on leases.
 const PRESSED_ONE_IN: u64 = 4;
+/// One run in this many writes its logs in pages.
+const PAGED_ONE_IN: u64 = 8;
 /// Percent of runs in which disks become full, and of the machines of these runs.
 const FULL_PERCENT: u64 = 40;
 
@@ -52,6 +54,8 @@ pub(crate) struct Plan {
     pub(crate) is_lone: bool,
     /// Requests to the table come late or twice, leaders hand over or die before they recall pages, files stay open for longer, and their sizes change.
     pub(crate) presses_leases: bool,
+    /// Logs write one page again and again, as those of databases do.
+    pub(crate) pages_logs: bool,
     /// That disk alters and loses what it holds before; else its syncs fail, and until then it keeps what it promised.
     rots: bool,
 }
@@ -82,6 +86,7 @@ impl Plan {
             clocks_stand,
             is_lone,
             presses_leases: Random::new(seed ^ 0x1_2b81).one_in(PRESSED_ONE_IN),
+            pages_logs: seed % PAGED_ONE_IN == 6,
         }
     }
 

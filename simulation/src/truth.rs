@@ -88,6 +88,8 @@ pub(crate) struct Truth {
     pub(crate) nameless: u64,
     /// Files truncated by another client than the one that wrote.
     pub(crate) meddled: u64,
+    /// See [`crate::plan::Plan::pages_logs`].
+    pub(crate) pages_logs: bool,
     /// The highest index whose effect somebody was told of.
     pub(crate) observed: LogIndex,
     /// Sessions of each client that ended without being closed by it.
@@ -150,6 +152,7 @@ impl Truth {
             reaped: 0,
             nameless: 0,
             meddled: 0,
+            pages_logs: false,
             observed: LogIndex::ZERO,
             lost_sessions: BTreeMap::new(),
             keys: BTreeMap::new(),

@@ -8,7 +8,8 @@ use holdfast_tests::workload::{Crew, wait_for_progress};
 use holdfast_tests::{Claim, Cluster, Room, Run, claims, processes};
 use nix::sys::signal::Signal;
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -20,6 +21,7 @@ const CLAIMS: &[Claim] = &claims![
     420 => ten_crashes_while_writing_lose_nothing_that_was_promised,
     420 => power_failures_while_writing_lose_nothing_that_was_promised,
     180 => a_log_is_synced_without_datanodes_survives_a_power_failure_and_reaches_them_later,
+    180 => a_page_that_is_synced_again_is_whole_whatever_changed_it_meanwhile,
     150 => crashes_while_coming_up_lose_nothing,
     90 => a_crash_right_after_the_first_start_is_survived,
 ];
@@ -112,14 +114,20 @@ fn syncs_inline(path: &Path) -> bool {
     is_inline
 }
 
-fn a_log_is_synced_without_datanodes_survives_a_power_failure_and_reaches_them_later(room: &mut Room) {
-    let mut random = random::fresh("records of the log");
-    room.drop_cluster();
+/// A cluster whose power can fail, once it takes inline data.
+fn cluster_with_inline() -> Cluster {
     let mut cluster = Cluster::prepare(&[]);
     cluster.set_forgetful();
     cluster.up();
     // The table's feature level rises soon after its start.
     wait::for_state("a record goes inline", seconds(60), || syncs_inline(&cluster.mount().join("probe")));
+    cluster
+}
+
+fn a_log_is_synced_without_datanodes_survives_a_power_failure_and_reaches_them_later(room: &mut Room) {
+    let mut random = random::fresh("records of the log");
+    room.drop_cluster();
+    let mut cluster = cluster_with_inline();
     let (path, mut written) = (cluster.mount().join("log"), Vec::new());
     let mut log = File::create(&path).expect("a file can be made");
     let mut append = || {
@@ -142,6 +150,42 @@ fn a_log_is_synced_without_datanodes_survives_a_power_failure_and_reaches_them_l
     let second = cluster.mount_with("demo", &["-o", "noinline"]);
     assert!(fs::read(second.point().join("log")).expect("the log can be read") == written, "a spill has altered it");
     assert!(!syncs_inline(&second.point().join("probe")));
+}
+
+fn a_page_that_is_synced_again_is_whole_whatever_changed_it_meanwhile(room: &mut Room) {
+    let mut random = random::fresh("bytes of the pages");
+    room.drop_cluster();
+    let mut cluster = cluster_with_inline();
+    let second = cluster.mount_with("demo", &[]);
+    let other = |name: &str| File::options().write(true).open(second.point().join(name));
+    let mut written = Vec::new();
+    for name in ["left", "cut", "overwritten", "copied over", "cut elsewhere", "overwritten elsewhere"] {
+        let (path, mut page) = (cluster.mount().join(name), random.bytes(8192));
+        let mut log = File::create_new(&path).expect("a file can be made");
+        for record in 0..12 {
+            let changed = match name {
+                _ if record != 6 => Ok(()),
+                "cut" => log.set_len(100),
+                "overwritten" => log.write_all_at(&random.bytes(1 << 20), 0).and_then(|()| log.sync_data()),
+                "copied over" => File::open(cluster.mount().join("left"))
+                    .and_then(|mut from| io::copy(&mut from, &mut log))
+                    .map(drop),
+                "cut elsewhere" => other(name).and_then(|file| file.set_len(100)),
+                "overwritten elsewhere" => other(name).and_then(|file| file.write_all_at(b"other", 0)),
+                _ => Ok(()),
+            };
+            changed.expect("the file can be changed");
+            page[record * 600..][..600].copy_from_slice(&random.bytes(600));
+            log.write_all_at(&page, 0).and_then(|()| log.sync_data()).expect("a page can be synced");
+        }
+        written.push((path, page));
+    }
+    drop(second);
+    cluster.fail_power(Loss::Everything);
+    cluster.up();
+    for (path, page) in written {
+        assert!(fs::read(&path).expect("a log can be read").starts_with(&page), "{} differs", path.display());
+    }
 }
 
 fn crashes_while_coming_up_lose_nothing(room: &mut Room) {

@@ -1,7 +1,6 @@
 //! Write-back: freezing, jobs, commits, and what becomes of data that was refused or lost.
 
 use super::effects::Note;
-use super::inlining::inline_of;
 use super::inode::{Dropped, Freeze, Inode, Waiter};
 use super::packer::pack;
 use super::sabotage::Sabotage;
@@ -144,42 +143,47 @@ impl Core {
     }
 
     fn commit(&mut self, id: JobId, works: &[Work]) {
-        let limited = self.quota.limited;
         let Some(job) = self.writeback.job(id) else { return };
         job.state = JobState::Committing;
-        let mut files = Vec::with_capacity(works.len());
-        for (work, extents) in works.iter().zip(job.extents()) {
-            let inode = self.files.inode(work.inode).expect("an inode stays while something of it is unflushed");
-            inode.committing = true;
-            let truncate_generation = inode.truncate_generation();
-            let frozen = inode.frozen(work.generation).expect("a generation stays until its job has ended it");
-            let was_held_back = self.cache.rights(work.inode).contains(Rights::HOLD_BACK);
-            files.push(FileCommit {
-                inode: work.inode.0,
-                truncate_generation,
-                extents,
-                size_at_least: frozen.ranges.end().0,
-                mtime_ns: frozen.mtime_ns,
-                quota_bytes: if limited { frozen.charged_bytes } else { 0 },
-                kill_suid_sgid: frozen.kill_suid_sgid,
-                appends: frozen.appends,
-                was_held_back,
-                is_written_through: self.watching.is_on && !was_held_back,
-                inline: job.is_inline().then(|| inline_of(&frozen.ranges)),
-            });
-        }
-        let chunks = job.records();
+        let (is_inline, extents, chunks) = (job.is_inline(), job.extents(), job.records());
+        let files =
+            works.iter().zip(extents).map(|(work, extents)| self.file_commit(work, extents, is_inline)).collect();
+        self.set_committing(works, true);
         self.mutate(mutation::Op::Commit(Commit { chunks, files }), Asker::Commit(id));
+    }
+
+    fn file_commit(&self, work: &Work, extents: Vec<Extent>, is_inline: bool) -> FileCommit {
+        let inode = self.files.get(work.inode).expect("an inode stays while something of it is unflushed");
+        let frozen = inode.frozen(work.generation).expect("a generation stays until its job has ended it");
+        let was_held_back = self.cache.rights(work.inode).contains(Rights::HOLD_BACK);
+        let (inline_extent, inline) = is_inline.then(|| self.inline_of(inode, &frozen.ranges)).unzip();
+        FileCommit {
+            inode: work.inode.0,
+            truncate_generation: inode.truncate_generation(),
+            extents: inline_extent.map_or(extents, |only| vec![only]),
+            size_at_least: frozen.ranges.end().0,
+            mtime_ns: frozen.mtime_ns,
+            quota_bytes: if self.quota.limited { frozen.charged_bytes } else { 0 },
+            kill_suid_sgid: frozen.kill_suid_sgid,
+            appends: frozen.appends,
+            was_held_back,
+            is_written_through: self.watching.is_on && !was_held_back,
+            inline,
+        }
+    }
+
+    fn set_committing(&mut self, works: &[Work], committing: bool) {
+        for work in works {
+            if let Some(inode) = self.files.inode(work.inode) {
+                inode.committing = committing;
+            }
+        }
     }
 
     pub(super) fn commit_answered(&mut self, id: JobId, answer: Result<MutateResponse, Error>) {
         let Some(job) = self.writeback.job(id) else { return };
         let (works, is_inline, extents, chunks) = (job.works.clone(), job.is_inline(), job.extents(), job.records());
-        for work in &works {
-            if let Some(inode) = self.files.inode(work.inode) {
-                inode.committing = false;
-            }
-        }
+        self.set_committing(&works, false);
         let answer = match answer {
             // A metanode's disk may be full. The datanodes take the data then.
             Err(Error::Refused { .. }) if is_inline => Ok(MutateResponse::default()),
@@ -220,7 +224,11 @@ impl Core {
         };
         match code {
             Code::Ok => {
-                let keeps_map = chunks.is_empty() && self.settings.sabotage == Sabotage::MapKeptUnderInline;
+                let is_inline = chunks.is_empty();
+                if let Some(attr) = result.attr.filter(|_| is_inline) {
+                    self.note_inlined(work, attr.data_version);
+                }
+                let keeps_map = is_inline && self.settings.sabotage == Sabotage::MapKeptUnderInline;
                 let extents = if keeps_map { &[] } else { extents };
                 let commit = |inode: &mut Inode| inode.committed(work.generation, result.attr, chunks, extents);
                 let ended = self.files.change_map(work.inode, commit);
@@ -318,6 +326,8 @@ impl Core {
         self.writeback.clear();
         self.writes.clear();
         self.dirty.clear();
+        // The next session may be of a restored table, which gives the same versions again.
+        self.inlining.bases.clear();
         for id in self.unflushed() {
             let dropped = self.files.inode(id).map(|inode| inode.drop_unflushed()).unwrap_or_default();
             self.release(dropped);

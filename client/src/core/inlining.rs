@@ -1,10 +1,14 @@
 //! Small synced writes that ride in their commit, past the datanodes (decision 31).
 
 use super::Core;
+use super::deltas::{Base, Bases};
 use super::dirty::FrozenRanges;
+use super::inode::Inode;
+use super::sabotage::Sabotage;
 use super::time::Moment;
 use super::writeback::Work;
-use holdfast_common::InodeId;
+use bytes::Bytes;
+use holdfast_common::{FileOffset, InodeId};
 use holdfast_proto::meta::{Extent, Inline};
 use std::time::Duration;
 
@@ -13,12 +17,13 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 /// Syncs in a row of one write each, after which the next is expected too. A wrong guess costs one more commit.
 const LONE_SYNCS_MIN: u8 = 3;
 
-/// The table's readiness for inline data.
+/// The table's readiness for inline data, and the last that it took.
 #[derive(Debug, Default)]
 pub(super) struct Inlining {
     /// Its feature level has it.
     pub(super) is_on: bool,
     paused_until: Moment,
+    pub(super) bases: Bases,
 }
 
 impl Inlining {
@@ -34,6 +39,8 @@ pub(crate) struct Rhythm {
     writes_count: u8,
     /// Syncs in a row that followed a single write.
     lone_syncs_count: u8,
+    /// Syncs that had to wait for data, or still do.
+    waits_count: u8,
 }
 
 impl Rhythm {
@@ -41,12 +48,17 @@ impl Rhythm {
         self.writes_count = self.writes_count.saturating_add(1);
     }
 
-    pub(super) fn note_sync(&mut self) {
+    pub(super) fn note_sync(&mut self, waits: bool) {
+        self.waits_count = self.waits_count.saturating_add(waits.into());
         match std::mem::take(&mut self.writes_count) {
             0 => {}
             1 => self.lone_syncs_count = self.lone_syncs_count.saturating_add(1),
             _ => self.lone_syncs_count = 0,
         }
+    }
+
+    pub(super) fn has_waited_before(&self) -> bool {
+        self.waits_count > 1
     }
 
     fn expects_sync(&self) -> bool {
@@ -81,6 +93,32 @@ impl Core {
         };
         works.iter().map(extent).collect()
     }
+
+    /// Extent and data for the commit of a generation that goes inline. No other commit or change of its file may be under way.
+    pub(super) fn inline_of(&self, inode: &Inode, ranges: &FrozenRanges) -> (Extent, Inline) {
+        let (offset, data) = joined(ranges);
+        let sent = self.base_of(inode).and_then(|base| base.delta(offset, &data)).unwrap_or(0..data.len());
+        let (file_offset, length_bytes) = (offset.0 + sent.start as u64, sent.len() as u64);
+        (Extent { file_offset, length_bytes, ..Extent::default() }, Inline::of(data.slice(sent)))
+    }
+
+    /// The base of a file, if nothing has changed the file since. The lease keeps other mounts away until the commit is answered.
+    fn base_of(&self, inode: &Inode) -> Option<&Base> {
+        let base = self.inlining.bases.get(inode.id)?;
+        let is_current = base.data_version == inode.attributes().data_version && !inode.is_doubtful();
+        let is_current = is_current || self.settings.sabotage == Sabotage::OlderBasesBelieved;
+        (is_current && self.cache.may_hold_back(inode.id) && !inode.is_appending()).then_some(base)
+    }
+
+    /// The table has taken a generation inline, which has not ended here yet.
+    pub(super) fn note_inlined(&mut self, work: &Work, data_version: u64) {
+        let frozen = self.files.get(work.inode).and_then(|inode| inode.frozen(work.generation));
+        // An append has landed where the table put it.
+        if let Some(frozen) = frozen.filter(|frozen| !frozen.appends) {
+            let (offset, data) = joined(&frozen.ranges);
+            self.inlining.bases.set(Base { inode: work.inode, data_version, offset, data });
+        }
+    }
 }
 
 /// `None` unless the ranges adjoin.
@@ -89,7 +127,11 @@ fn only_extent(ranges: &FrozenRanges) -> Option<Extent> {
     (start + length_bytes == ranges.end()).then(|| Extent { file_offset: start.0, length_bytes, ..Extent::default() })
 }
 
-pub(super) fn inline_of(ranges: &FrozenRanges) -> Inline {
-    let pieces: Vec<&[u8]> = ranges.ranges.iter().map(|(_, bytes)| &bytes[..]).collect();
-    Inline::of(pieces.concat().into())
+/// Start and bytes of ranges that adjoin.
+fn joined(ranges: &FrozenRanges) -> (FileOffset, Bytes) {
+    if let [only] = &ranges.ranges[..] {
+        return only.clone();
+    }
+    let data = ranges.ranges.iter().map(|(_, bytes)| &bytes[..]).collect::<Vec<_>>().concat();
+    (FileOffset(ranges.end().0 - data.len() as u64), data.into())
 }

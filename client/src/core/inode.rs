@@ -114,8 +114,6 @@ pub(crate) struct Inode {
     pub(crate) loss: Option<Loss>,
     /// Each waits for all generations below a number to end.
     waiters: Vec<(u64, Waiter)>,
-    /// Operations that have waited so, or do.
-    syncs_count: u64,
     pub(crate) rhythm: Rhythm,
     /// Its first generation is being committed.
     pub(crate) committing: bool,
@@ -148,7 +146,6 @@ impl Inode {
             losses_count: 0,
             loss: None,
             waiters: Vec::new(),
-            syncs_count: 0,
             rhythm: Rhythm::default(),
             committing: false,
             map_waiters: Vec::new(),
@@ -338,7 +335,6 @@ impl Inode {
 
     /// Has somebody told when every generation below has ended.
     pub(crate) fn wait(&mut self, through: u64, waiter: Waiter) {
-        self.syncs_count += u64::from(matches!(waiter, Waiter::Op(_)));
         match (self.waiters.last_mut(), waiter) {
             (Some((last, Waiter::Releases(count))), Waiter::Releases(more)) if *last == through => *count += more,
             _ => self.waiters.push((through, waiter)),
@@ -347,7 +343,7 @@ impl Inode {
 
     /// Whether somebody waits for its data, and not for the first time: so logs and databases are written.
     pub(crate) fn is_synced_again(&self) -> bool {
-        self.syncs_count > 1 && self.waiters.iter().any(|(_, waiter)| matches!(waiter, Waiter::Op(_)))
+        self.rhythm.has_waited_before() && self.waiters.iter().any(|(_, waiter)| matches!(waiter, Waiter::Op(_)))
     }
 
     /// Takes out the waiters whose wait is over.

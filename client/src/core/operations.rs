@@ -336,13 +336,13 @@ impl Core {
     /// Has the operation told when the inode's generations have ended; 0 if they have, else 1.
     fn wait_for(&mut self, op: OpId, inode: InodeId) -> usize {
         let Some(state) = self.files.inode(inode) else { return 0 };
-        state.rhythm.note_sync();
         let through = state.frozen_through();
-        if state.has_ended(through) {
-            return 0;
+        let waits = !state.has_ended(through);
+        state.rhythm.note_sync(waits);
+        if waits {
+            state.wait(through, Waiter::Op(op));
         }
-        state.wait(through, Waiter::Op(op));
-        1
+        waits.into()
     }
 
     fn sync(&mut self, op: OpId) {

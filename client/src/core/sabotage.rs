@@ -50,11 +50,13 @@ pub enum Sabotage {
     ParityNarrowed,
     /// The known map keeps the extents that an own inline commit has replaced.
     MapKeptUnderInline,
+    /// An inline write leaves out what the last one had, although the file has changed since.
+    OlderBasesBelieved,
 }
 
 impl Sabotage {
     /// Every rule that can be broken.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::OlderAnswersBelieved,
         Self::OlderMapsBelieved,
         Self::NewNumberOnRetry,
@@ -77,8 +79,9 @@ impl Sabotage {
         Self::UnleasedWritesHeld,
         Self::ParityNarrowed,
         Self::MapKeptUnderInline,
+        Self::OlderBasesBelieved,
     ];
 }
 
 const _: () =
-    assert!(Sabotage::ALL.len() == Sabotage::MapKeptUnderInline as usize, "every value but none stands in ALL");
+    assert!(Sabotage::ALL.len() == Sabotage::OlderBasesBelieved as usize, "every value but none stands in ALL");

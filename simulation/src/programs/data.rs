@@ -148,10 +148,33 @@ fn failed(desk: &Desk, held: &mut Held, error: &Error) {
 
 /// Short writes, each synced: they may go inline.
 async fn log(desk: &mut Desk, held: &mut Held) {
+    if desk.truth().pages_logs {
+        return log_in_page(desk, held).await;
+    }
     for _ in 0..3 {
         if !held.gone {
             write_at_most(desk, held, RECORD_MAX).await;
             sync(desk, held).await;
+        }
+    }
+}
+
+/// One page, synced after each change of a part: only that part need be sent, unless something else has changed the file.
+async fn log_in_page(desk: &mut Desk, held: &mut Held) {
+    let (offset, mut page) = (desk.random.below(SIZE_MAX - RECORD_MAX), desk.pattern(RECORD_MAX).to_vec());
+    for _ in 0..TURNS_MAX {
+        match desk.random.below(16) {
+            _ if held.gone => return,
+            0 => truncate(desk, held).await,
+            1 => punch(desk, held).await,
+            2 => write_at_most(desk, held, WRITE_MAX).await,
+            3 => read(desk, held, false).await,
+            _ => {
+                let (at, record) = (desk.random.index(page.len()), desk.pattern(RECORD_MAX / 10));
+                page[at..].iter_mut().zip(record).for_each(|(byte, new)| *byte = new);
+                write_at(desk, held, offset, Bytes::copy_from_slice(&page)).await;
+                sync(desk, held).await;
+            }
         }
     }
 }
@@ -167,6 +190,10 @@ async fn write_at_most(desk: &mut Desk, held: &Held, most: u64) {
     let offset = if desk.random.chance(80) { desk.random.below(size + 1) } else { desk.random.below(SIZE_MAX) };
     let length = (desk.random.below(most) + 1).min(SIZE_MAX - offset.min(SIZE_MAX - 1));
     let data = desk.pattern(length);
+    write_at(desk, held, offset, data).await;
+}
+
+async fn write_at(desk: &mut Desk, held: &Held, offset: u64, data: Bytes) {
     intend(desk, held, Change::Write { offset: index(offset), data: data.clone() });
     let (fs, handle) = (desk.fs.clone(), held.handle);
     let writing = async move { fs.write(handle, WriteAt::Offset(offset), data, false).await };

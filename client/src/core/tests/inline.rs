@@ -4,6 +4,7 @@ use super::super::effects::{Call, PlanPiece, Reading, Send};
 use super::super::flush::DIRTY_AGE_MAX;
 use super::super::*;
 use super::bench::{BOTH, Bench, commit_of, mutate_says};
+use crate::WriteAt;
 use holdfast_common::{FileOffset, Rights};
 use holdfast_proto::meta::{ChunkRecord, Extent, FileMap, Grant, Inline, ReadResponse};
 
@@ -88,6 +89,38 @@ fn an_early_commit_that_failed_is_told_by_the_sync() {
     bench.commit_says(&commit, &[Code::Quota]);
     let sync = bench.fsync(handle);
     assert!(matches!(bench.done(sync), Some(Err(_))));
+}
+
+/// Writes and syncs a page of 1000 bytes whose first `filled` are set. Answers offset and length of what is sent.
+fn log_page(bench: &mut Bench, handle: FileHandle, filled: usize, answer: Code) -> (u64, u64) {
+    let mut page = vec![7; filled];
+    page.resize(1000, 0);
+    let (at, data) = (WriteAt::Offset(0), page.clone().into());
+    bench.begin(Call::Write { handle, at, data, mtime_ns: 5, kill_suid_sgid: false });
+    let (sync, commit) = (bench.fsync(handle), bench.take("Commit"));
+    bench.commit_says(&commit, &[answer]);
+    assert_eq!(bench.done(sync).unwrap().is_ok(), answer == Code::Ok);
+    let file = &commit_of(&commit).files[0];
+    let Extent { file_offset, length_bytes, .. } = file.extents[0];
+    assert!(page[usize::try_from(file_offset).unwrap()..].starts_with(&file.inline.as_ref().unwrap().data));
+    (file_offset, length_bytes)
+}
+
+#[test]
+fn a_page_that_is_written_again_is_sent_without_what_the_table_has() {
+    let mut bench = Bench::mounted();
+    let handle = synced(&mut bench);
+    assert_eq!(log_page(&mut bench, handle, 130, Code::Ok), (0, 1000));
+    assert_eq!(log_page(&mut bench, handle, 300, Code::Ok), (128, 256));
+    assert_eq!(log_page(&mut bench, handle, 500, Code::Quota), (256, 256));
+    assert_eq!(log_page(&mut bench, handle, 600, Code::Ok), (256, 384), "a refused write is no base");
+    bench.attributes(FILE.0).data_version += 1;
+    let changed = *bench.attributes(FILE.0);
+    bench.core.files.see(changed);
+    assert_eq!(log_page(&mut bench, handle, 700, Code::Ok), (0, 1000));
+    bench.core.files.inode(FILE).unwrap().doubt();
+    assert_eq!(log_page(&mut bench, handle, 700, Code::Ok), (0, 1000));
+    bench.assert_empty();
 }
 
 #[test]

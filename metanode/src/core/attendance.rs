@@ -65,7 +65,7 @@ pub(crate) struct Attendance {
     seen: BTreeMap<InodeId, u64>,
     /// Orphans whose reaping is proposed: nobody may open them any more.
     reaping: BTreeSet<InodeId>,
-    /// Sessions that leave recalls unanswered: no sign of life counts (R20).
+    /// Sessions that leave recalls unanswered, or do not attach: no sign of life counts (R20).
     pub(crate) shunned: BTreeSet<SessionId>,
     /// They follow the term by themselves, behind a read barrier.
     pub(crate) leases: Leases,

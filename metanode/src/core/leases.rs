@@ -28,8 +28,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A renewal has run out after this, also by a clock that is a tenth slower.
 const LAPSE_MS: u64 = CACHE_VALIDITY_MS as u64 / 10 * 11;
-/// A session that leaves a recall unanswered for this long is renewed no more: it expires after four leases in all (R20).
+/// A session that leaves a recall unanswered for this long, or does not attach, is renewed no more: it expires after four leases in all (R20).
 const PATIENCE_MS: u64 = 3 * SESSION_LEASE_MS as u64;
+/// Time between two rounds of the upkeep that counts against absent sessions. A leader that stood still could not hear them.
+const ROUND_MS_MAX: u64 = 2000;
 /// Most leases of all sessions; beyond, only open files get any.
 const LEASES_MAX: usize = 1 << 21;
 /// Leases that are asked back in one round of the upkeep, when the table is nearly full.
@@ -125,6 +127,9 @@ pub(crate) struct Leases {
     /// Sessions from former terms that have not attached. They may hold anything of files below `first_new`.
     absent: BTreeSet<SessionId>,
     first_new: InodeId,
+    /// Time for which they were waited for, as of `tidied_ms`.
+    absent_for_ms: u64,
+    tidied_ms: u64,
     /// Times until which sessions may believe a former leader.
     former: BTreeMap<SessionId, u64>,
     locks: LockTable,
@@ -219,6 +224,7 @@ impl Lessor<'_> {
                 claims: std::mem::take(&mut self.all.claims),
                 former: absent.iter().map(|session| (*session, self.now_ms + LAPSE_MS)).collect(),
                 absent,
+                tidied_ms: self.now_ms,
                 first_new: self.table.next_inode(),
                 ..Leases::sabotaged(self.all.sabotage)
             };
@@ -233,6 +239,8 @@ impl Lessor<'_> {
     /// Forgets what has run out, and keeps the bound. Answers the sessions that have used up the leader's patience.
     pub(crate) fn tidy(&mut self) -> BTreeSet<SessionId> {
         let now_ms = self.now_ms;
+        self.all.absent_for_ms += now_ms.saturating_sub(self.all.tidied_ms).min(ROUND_MS_MAX);
+        self.all.tidied_ms = now_ms;
         self.forget_ended();
         self.all.fading.retain(|_, fading| now_ms < fading.until_ms);
         self.all.former.retain(|_, until_ms| now_ms < *until_ms);
@@ -244,7 +252,8 @@ impl Lessor<'_> {
             oldest.into_iter().for_each(|inode| self.ask_back(session, inode));
         }
         let overdue = self.all.recalls.values().filter(|pending| now_ms > pending.issued_ms + PATIENCE_MS);
-        overdue.map(|pending| pending.session).collect()
+        let absent = self.all.absent.iter().filter(|_| self.all.absent_for_ms > PATIENCE_MS);
+        overdue.map(|pending| pending.session).chain(absent.copied()).collect()
     }
 
     /// Whether no session can have opened an orphan under a lease. Holders are asked to give it up.

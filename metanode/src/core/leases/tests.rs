@@ -141,7 +141,7 @@ fn try_lock(rig: &mut Rig, session: u64, number: u64, lock: Lock) -> Option<Lock
     rig.view().leases(|leases| leases.lock(SessionId(session), &request)).map(|answer| answer.verdict())
 }
 
-/// The figures of this test and the next are those of docs/SEMANTICS.md.
+/// The figures of this test and the next ones are those of docs/SEMANTICS.md.
 #[test]
 fn held_data_is_waited_for_11_s_if_its_holder_is_silent_and_41_s_if_it_only_renews() {
     for (renews, wanted_s) in [(false, 11), (true, 41)] {
@@ -152,6 +152,27 @@ fn held_data_is_waited_for_11_s_if_its_holder_is_silent_and_41_s_if_it_only_rene
             wanted_s
         );
     }
+}
+
+#[test]
+fn a_session_that_never_attaches_to_a_new_leader_is_waited_for_as_long() {
+    for (renews, wanted_s) in [(false, 11), (true, 41)] {
+        let (mut rig, [absent, reader]) = with_sessions();
+        let file = rig.mutate(absent, create(b"f", true)).attr.unwrap().inode;
+        (rig.term, rig.now_ms) = (Term(rig.term.0 + 1), rig.now_ms + 5000);
+        attach(&mut rig, reader, Vec::new());
+        let is_answered = |rig: &mut Rig| look(rig, reader, file).is_some();
+        assert_eq!(seconds_until(&mut rig, [reader, absent], renews, is_answered), wanted_s);
+    }
+}
+
+#[test]
+fn a_new_leader_that_stood_still_has_not_waited_for_the_absent() {
+    let (mut rig, [_, present]) = with_sessions();
+    rig.term = Term(rig.term.0 + 1);
+    attach(&mut rig, present, Vec::new());
+    rig.now_ms += 2 * PATIENCE_MS;
+    assert!(rig.view().leases(|leases| leases.tidy()).is_empty());
 }
 
 #[test]

@@ -39,6 +39,7 @@ mod ranges;
 pub(crate) mod readahead;
 mod reading;
 mod requests;
+mod rhythm;
 pub(crate) mod sabotage;
 mod session;
 pub(crate) mod time;

@@ -14,8 +14,6 @@ use std::time::Duration;
 
 /// Time for which nothing is sent inline after the table had no room. Each refusal costs a writer a pause.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
-/// Syncs in a row of one write each, after which the next is expected too. A wrong guess costs one more commit.
-const LONE_SYNCS_MIN: u8 = 3;
 
 /// The table's readiness for inline data, and the last that it took.
 #[derive(Debug, Default)]
@@ -29,40 +27,6 @@ pub(super) struct Inlining {
 impl Inlining {
     pub(super) fn refused(&mut self, now: Moment) {
         self.paused_until = now + REFUSED_PAUSE;
-    }
-}
-
-/// Order of a file's writes and syncs. A database syncs each write to its log, so the commit need not wait to be asked for.
-#[derive(Debug, Default)]
-pub(crate) struct Rhythm {
-    /// Since the last sync.
-    writes_count: u8,
-    /// Syncs in a row that followed a single write.
-    lone_syncs_count: u8,
-    /// Syncs that had to wait for data, or still do.
-    waits_count: u8,
-}
-
-impl Rhythm {
-    pub(super) fn note_write(&mut self) {
-        self.writes_count = self.writes_count.saturating_add(1);
-    }
-
-    pub(super) fn note_sync(&mut self, waits: bool) {
-        self.waits_count = self.waits_count.saturating_add(waits.into());
-        match std::mem::take(&mut self.writes_count) {
-            0 => {}
-            1 => self.lone_syncs_count = self.lone_syncs_count.saturating_add(1),
-            _ => self.lone_syncs_count = 0,
-        }
-    }
-
-    pub(super) fn has_waited_before(&self) -> bool {
-        self.waits_count > 1
-    }
-
-    fn expects_sync(&self) -> bool {
-        self.writes_count == 1 && self.lone_syncs_count >= LONE_SYNCS_MIN
     }
 }
 

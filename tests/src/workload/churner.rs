@@ -24,13 +24,24 @@ pub struct Churner {
     /// What the names are if the call that failed has happened.
     otherwise: Option<Names>,
     made_directories: bool,
+    calls_count: u64,
+    /// The last call that had each name as an argument, with its number, for the report of a failure.
+    last_calls: BTreeMap<String, (u64, &'static str)>,
 }
 
 impl Churner {
     /// A writer that has written nothing yet.
     #[must_use]
     pub fn new(ids: FileIds, seed: u64) -> Self {
-        Self { ids, random: Random::new(seed), names: Names::new(), otherwise: None, made_directories: false }
+        Self {
+            ids,
+            random: Random::new(seed),
+            names: Names::new(),
+            otherwise: None,
+            made_directories: false,
+            calls_count: 0,
+            last_calls: BTreeMap::new(),
+        }
     }
 
     fn any_name(&mut self) -> Option<(String, u64)> {
@@ -47,6 +58,11 @@ impl Churner {
         format!("{directory}/n{}", self.random.below(100_000))
     }
 
+    fn note_call(&mut self, call: &'static str, names: &[&str]) {
+        self.calls_count += 1;
+        self.last_calls.extend(names.iter().map(|name| ((*name).to_owned(), (self.calls_count, call))));
+    }
+
     /// Carries out one call that turns the names into `after`.
     fn change(&mut self, after: Names, call: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.otherwise = Some(after);
@@ -61,22 +77,29 @@ impl Churner {
         let mut after = self.names.clone();
         match known {
             Some((old, file)) if action < 3 => {
-                after.remove(&old);
-                // Over whatever may be there.
-                after.insert(new.clone(), file);
+                // A third of them replace a name.
+                let new = self.any_name().filter(|_| action == 0).map_or(new, |(name, _)| name);
+                // If both are names of one file, both stay (POSIX).
+                if after.insert(new.clone(), file) != Some(file) {
+                    after.remove(&old);
+                }
+                self.note_call("rename", &[&old, &new]);
                 self.change(after, || fs::rename(d.join(&old), d.join(&new)))
             }
             Some((old, file)) if action < 5 && !self.names.contains_key(&new) => {
                 after.insert(new.clone(), file);
+                self.note_call("link", &[&old, &new]);
                 self.change(after, || fs::hard_link(d.join(&old), d.join(&new)))
             }
             Some((old, _)) if action < 6 || self.names.len() >= NAMES_MAX => {
                 after.remove(&old);
+                self.note_call("unlink", &[&old]);
                 self.change(after, || fs::remove_file(d.join(&old)))
             }
             _ if !self.names.contains_key(&new) => {
                 let file = self.ids.fresh();
                 after.insert(new.clone(), file);
+                self.note_call("create", &[&new]);
                 let mut handle = None;
                 self.change(after, || {
                     handle = Some(File::create_new(d.join(&new))?);
@@ -139,22 +162,48 @@ impl Writer for Churner {
 
 impl Churner {
     fn difference(&self, directory: &Path, there: &BTreeMap<String, Vec<Seen>>) -> String {
-        let mut lines = vec![format!("names below {} are not what calls made them:", directory.display())];
+        let mut lines =
+            vec![format!("names below {} are not what {} calls made them:", directory.display(), self.calls_count)];
+        let line =
+            |name: &String, fault: &str| format!("{name} {fault}; its last call: {:?}", self.last_calls.get(name));
         for (name, file) in &self.names {
             match there.get(name) {
-                None => lines.push(format!("{name} (file {file}) is gone")),
+                None => lines.push(line(name, &format!("(file {file}) is gone"))),
                 Some(blocks) if !is_prefix_of_file(*file, blocks) => {
-                    lines.push(format!("{name} should be file {file}, but holds {blocks:?}"));
+                    lines.push(line(name, &format!("should be file {file}, but holds {blocks:?}")));
                 }
                 Some(_) => {}
             }
         }
         let ghosts = there.keys().filter(|name| !self.names.contains_key(*name));
-        lines.extend(ghosts.map(|name| format!("{name} came from nowhere")));
+        lines.extend(ghosts.map(|name| line(name, "came from nowhere")));
         lines.join("\n")
     }
 }
 
 fn relative(directory: &Path, path: &Path) -> String {
     path.strip_prefix(directory).map(PathBuf::from).unwrap_or_default().to_string_lossy().into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rename_onto_another_name_of_the_same_file_leaves_both() {
+        // All names are of one file, so each rename that replaces one is of this kind.
+        let mut unchanged_count = 0;
+        for seed in 0..100 {
+            let directory = tempfile::tempdir().unwrap();
+            let (d, mut churner) = (directory.path(), Churner::new(FileIds::of_writer(1), seed));
+            DIRECTORIES.iter().for_each(|name| fs::create_dir(d.join(name)).unwrap());
+            fs::write(d.join("a/one"), "").and_then(|()| fs::hard_link(d.join("a/one"), d.join("b/two"))).unwrap();
+            let both = Names::from([("a/one".to_owned(), 1), ("b/two".to_owned(), 1)]);
+            churner.names = both.clone();
+            churner.step(d).unwrap();
+            churner.verify(d);
+            unchanged_count += usize::from(churner.last_calls.keys().eq(both.keys()) && churner.names == both);
+        }
+        assert!(unchanged_count > 0, "no seed renamed one onto the other");
+    }
 }

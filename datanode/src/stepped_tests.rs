@@ -239,7 +239,7 @@ fn a_disk_that_was_lost_learns_the_floor_and_the_drop_when_it_returns() {
 fn a_failed_sync_takes_the_disk_out_of_the_heartbeat_and_of_later_starts() {
     let machine = Machine::new(options());
     let mut node = machine.start();
-    machine.disks[0].fail_next(Fault::Sync);
+    machine.disks[0].fail_next(Fault::Sync(libc::EIO));
     assert_eq!(status(&node.handle(NOW, put_request(DISKS[0], 1, 1))), Status::DiskFailed);
     let health = |node: &SteppedDatanode| {
         node.disk_reports().iter().map(|disk| (disk.disk, disk.healthy, disk.away)).collect::<Vec<_>>()

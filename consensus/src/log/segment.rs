@@ -104,7 +104,7 @@ pub(super) fn fill_with_zeros(file: &dyn DiskFile, bytes: u32) -> io::Result<()>
     let mut offset = 0_usize;
     while offset < bytes {
         if offset > 0 && offset.is_multiple_of(ZEROS_SYNCED_BYTES) {
-            file.sync_data()?;
+            file.sync_data().map_err(lasting)?;
         }
         let n = zeros.len().min(bytes - offset);
         file.write_at(offset as u64, &zeros[..n])?;

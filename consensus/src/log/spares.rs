@@ -52,10 +52,15 @@ impl Spares {
     fn take_prepared(&mut self, disk: &dyn Directory, segment_bytes: u32) -> io::Result<()> {
         let file = disk.open(PREPARING)?;
         let whole = file.length_bytes()? == u64::from(segment_bytes) && self.numbers.len() < SPARES;
-        if !whole || fill_with_zeros(&*file, segment_bytes).is_err() {
+        if !whole {
             return disk.remove(PREPARING);
         }
-        file.sync_data()?;
+        if let Err(error) = fill_with_zeros(&*file, segment_bytes) {
+            // The next start must not meet the same bad place.
+            let removed = disk.remove(PREPARING);
+            return if is_passing(&error) { removed } else { Err(error) };
+        }
+        file.sync_data().map_err(lasting)?;
         self.adopt(disk, PREPARING)
     }
 

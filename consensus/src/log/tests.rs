@@ -233,7 +233,7 @@ fn a_failed_sync_is_never_retried() {
     let (mut log, _) = open(&disk).unwrap();
     write(&mut log, vec![state(0)]);
     log.append(vec![entries(1, 1)]).unwrap();
-    disk.fail_next(holdfast_storage::simulated::Fault::Sync);
+    disk.fail_next(holdfast_storage::simulated::Fault::Sync(libc::EIO));
     log.sync().unwrap_err();
     disk.lose_process();
     let operations = disk.operations();

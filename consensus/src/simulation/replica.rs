@@ -96,7 +96,7 @@ impl Replica {
 
     /// Lets the next sync of the log fail. The kernel takes what it should have covered for clean then.
     pub(super) fn fail_sync(&self) {
-        self.log_disk.fail_next(Fault::Sync);
+        self.log_disk.fail_next(Fault::Sync(libc::EIO));
     }
 
     /// Leaves no room on its disks, until there is some again.

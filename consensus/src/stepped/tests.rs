@@ -230,7 +230,7 @@ fn a_failed_sync_is_the_end() {
     let mut node = alone(&disks);
     node.propose(GROUP, Bytes::from_static(b"abc"), 1);
     assert!(node.turn(2).unwrap().syncing);
-    disks.log.fail_next(Fault::Sync);
+    disks.log.fail_next(Fault::Sync(libc::EIO));
     node.synced().unwrap_err();
     node.turn(3).unwrap_err();
     node.synced().unwrap_err();

@@ -130,7 +130,7 @@ fn d6_a_failed_sync_is_remembered_by_the_disk_or_by_its_node() {
         };
         let (mut store, _) = open(&disk).unwrap();
         put_one(&mut store, 1, SMALL);
-        disk.fail_next(Fault::Sync);
+        disk.fail_next(Fault::Sync(libc::EIO));
         if !disk_takes_note {
             disk.fail_all(Fault::Open(libc::EIO));
         }
@@ -151,7 +151,7 @@ fn d6_what_a_failed_sync_left_in_the_page_cache_is_durable_when_the_next_start_a
     for bytes in [SMALL, BULK] {
         let (disk, mut store) = fresh();
         put_one(&mut store, 1, bytes);
-        disk.fail_next(Fault::Sync);
+        disk.fail_next(Fault::Sync(libc::EIO));
         disk.fail_all(Fault::Open(libc::EIO));
         let again = || Request::Put(put(2, 1, bytes));
         assert_eq!(commit_one(&mut store, again()), Err(ShardError::DiskFailed));
@@ -180,7 +180,7 @@ fn d6_a_segment_whose_header_was_not_synced_is_used_by_the_next_start_with_a_dur
     settle(&mut store);
     let frozen = store.plan_checkpoint().unwrap();
     let written = frozen.write();
-    disk.fail_next(Fault::Sync);
+    disk.fail_next(Fault::Sync(libc::EIO));
     disk.fail_all(Fault::Open(libc::EIO));
     assert_eq!(store.end_checkpoint(&frozen, written), Err(ShardError::DiskFailed));
     drop(store);
@@ -199,7 +199,7 @@ fn d6_a_segment_whose_header_was_not_synced_is_used_by_the_next_start_with_a_dur
 #[test]
 fn a_failure_that_no_place_takes_is_written_down_as_soon_as_one_does() {
     let (disk, mut store) = fresh();
-    disk.fail_all(Fault::Sync);
+    disk.fail_all(Fault::Sync(libc::EIO));
     assert_eq!(commit_one(&mut store, Request::Put(put(1, 1, SMALL))), Err(ShardError::DiskFailed));
     assert!(!store.maintain(true) && !store.is_failure_noted());
     disk.fail_no_more();

@@ -68,7 +68,7 @@ fn a_delete_answered_before_its_sync_is_taken_back_by_a_crash() {
 fn d6_a_sync_that_is_retried_calls_good_what_is_lost() {
     let found = both(Sabotage::RetryFailedSync, |disk, mut store| {
         put_one(&mut store, 2, SMALL);
-        disk.fail_next(Fault::Sync);
+        disk.fail_next(Fault::Sync(libc::EIO));
         let answer = commit_one(&mut store, Request::Put(put(1, 1, SMALL)));
         let survived = answer.is_ok().then(|| after_power_loss(disk, SMALL).is_ok());
         (answer, survived)
@@ -79,7 +79,7 @@ fn d6_a_sync_that_is_retried_calls_good_what_is_lost() {
 #[test]
 fn d6_a_failure_that_is_not_written_down_is_forgotten_by_a_restart() {
     let found = both(Sabotage::ForgetFailure, |disk, mut store| {
-        disk.fail_next(Fault::Sync);
+        disk.fail_next(Fault::Sync(libc::EIO));
         assert_eq!(commit_one(&mut store, Request::Put(put(1, 1, SMALL))), Err(ShardError::DiskFailed));
         Store::open(disk.root(), DISK, options(), alone()).is_ok()
     });

@@ -29,7 +29,7 @@ pub(super) fn go_on(world: &mut World, node: NodeId, blow: Blow) {
         Blow::Sync if !world.lives(node) => world.later(AGAIN_NS, Later::Blow(node, blow)),
         Blow::Sync => {
             world.coverage.failing_syncs += 1;
-            world.machines[&node].disk.fail_next(Fault::Sync);
+            world.machines[&node].disk.fail_next(Fault::Sync(libc::EIO));
             let delay = world.random.below(OUTLIVES_NS_MAX);
             world.later(delay, Later::Blow(node, Blow::Power));
         }

@@ -43,8 +43,8 @@ pub enum Fault {
     Read(i32),
     /// A write says this errno; the first half of it is written, of one without a descriptor nothing.
     Write(i32),
-    /// See [`Faults::sync_error_ppm`].
-    Sync,
+    /// A sync says this errno. See [`Faults::sync_error_ppm`].
+    Sync(i32),
     /// A sync of names says this errno.
     SyncNames(i32),
     /// A removal of a file says this errno, and the file stays.

@@ -318,10 +318,12 @@ impl DiskFile for SimulatedFile {
         let mut machine = self.disk.0.lock();
         unless_dead(machine.step(self.life, "sync")?)?;
         let ppm = machine.trouble.faults.sync_error_ppm;
-        if machine.trouble.planned(|fault| *fault == Fault::Sync).is_some() || machine.trouble.rolls(ppm) {
+        let planned = machine.trouble.planned(|fault| matches!(fault, Fault::Sync(_)));
+        let fault = planned.or_else(|| machine.trouble.rolls(ppm).then_some(Fault::Sync(libc::EIO)));
+        if let Some(Fault::Sync(number)) = fault {
             machine.trouble.counts.sync_errors += 1;
             machine.file(self.inode)?.fail_sync();
-            return Err(errno(libc::EIO));
+            return Err(errno(number));
         }
         let Machine { nodes, trouble, .. } = &mut *machine;
         if let Some(Node::File(file)) = nodes.get_mut(&self.inode) {

@@ -102,7 +102,7 @@ fn a_killed_process_loses_nothing_and_its_handles_are_dead() {
 fn after_a_failed_sync_the_next_one_says_ok_and_lies() {
     let (disk, file) = disk_with("a", &[1; 512]);
     file.write_at(0, &[2; 512]).unwrap();
-    disk.fail_next(Fault::Sync);
+    disk.fail_next(Fault::Sync(libc::EIO));
     file.sync_data().unwrap_err();
     file.sync_data().unwrap();
     disk.lose_unsynced();

@@ -147,9 +147,27 @@ fn a_sync_that_fails_for_want_of_room_is_never_retried() {
     let disk = SimulatedDisk::default();
     let (mut log, _) = open(&disk).unwrap();
     log.append(vec![state(0)]).unwrap();
-    disk.fail_next(Fault::Sync);
-    log.sync().unwrap_err();
-    assert!(!is_no_space(&lasting(io::Error::from_raw_os_error(libc::ENOSPC))));
+    disk.fail_next(Fault::Sync(libc::ENOSPC));
+    assert!(!is_passing(&log.sync().unwrap_err().0));
+}
+
+#[test]
+fn a_failed_sync_of_a_new_segments_zeros_is_never_retried() {
+    let disk = SimulatedDisk::default();
+    let file = disk.create(segment::PREPARING).unwrap();
+    disk.fail_next(Fault::Sync(libc::ENOSPC));
+    assert!(!is_passing(&segment::fill_with_zeros(&*file, 1 << 20).unwrap_err()));
+}
+
+#[test]
+fn a_failed_sync_of_a_segment_that_was_left_in_preparation_ends_the_start() {
+    // The zeros of the larger one are synced in pieces.
+    for (segment_bytes, number) in [(4096, libc::ENOSPC), (1 << 20, libc::ENOSPC), (1 << 20, libc::EIO)] {
+        let disk = SimulatedDisk::default();
+        disk.create(segment::PREPARING).unwrap().set_length(u64::from(segment_bytes)).unwrap();
+        disk.fail_next(Fault::Sync(number));
+        assert!(!is_passing(&Spares::open(&disk, &disk.list().unwrap(), segment_bytes).unwrap_err()));
+    }
 }
 
 /// A file system that copies on write may find no room in the middle of a segment.

@@ -6,7 +6,7 @@ use super::*;
 fn d6_a_failed_sync_takes_the_disk_out_for_good() {
     let (disk, mut store) = fresh();
     put_one(&mut store, 1, SMALL);
-    disk.fail_next(Fault::Sync);
+    disk.fail_next(Fault::Sync(libc::EIO));
     assert_eq!(commit_one(&mut store, Request::Put(put(2, 1, SMALL))), Err(ShardError::DiskFailed));
     let operations = disk.operations();
     assert_eq!(commit_one(&mut store, Request::Put(put(3, 1, SMALL))), Err(ShardError::DiskFailed));

@@ -84,6 +84,12 @@ pub fn is_alive(pid: ProcessId) -> bool {
     state(pid).is_some_and(|state| state != 'Z' && state != 'X')
 }
 
+/// Whether none of its threads runs. Others can outlive the first, in a write or a sync, and hold the locks of its files.
+#[must_use]
+pub fn has_ended(pid: ProcessId) -> bool {
+    !is_alive(pid) && std::fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count) <= 1
+}
+
 /// The state letter of `/proc/PID/stat`.
 #[must_use]
 pub fn state(pid: ProcessId) -> Option<char> {

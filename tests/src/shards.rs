@@ -110,7 +110,9 @@ impl Disk {
         for (start, end) in data_extents(&file)? {
             let mut at = start.max(FIRST_RECORD_AT).next_multiple_of(segment.alignment);
             while at < end {
-                let read = read_some(&file, &mut window, at)?;
+                // Records behind the hole belong to the next extent, and would be counted twice.
+                let length = usize::try_from(end - at).unwrap_or(WINDOW_BYTES).min(WINDOW_BYTES);
+                let read = read_some(&file, &mut window[..length], at)?;
                 records_count += self.add_records(&file, &segment, at, &window[..read]);
                 at += WINDOW_BYTES as u64;
             }

@@ -3,6 +3,7 @@
 use crate::attribute;
 use crate::command::Run;
 use crate::random::Random;
+use std::io::ErrorKind;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -88,7 +89,7 @@ pub fn real_sources(destination: &Path, files: usize) -> usize {
         if count >= files {
             break;
         }
-        let inside = count_files(&source);
+        let inside = files_below(&source).len();
         if inside <= 1500 {
             Run::new("cp").arg("-a").arg(&source).arg(destination).ok();
             count += inside;
@@ -114,13 +115,20 @@ pub fn registry_sources() -> Vec<PathBuf> {
 }
 
 fn children(directory: &Path) -> Vec<PathBuf> {
-    std::fs::read_dir(directory).map(|entries| entries.flatten().map(|e| e.path()).collect()).unwrap_or_default()
+    match std::fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect()) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Vec::new(),
+        listed => listed.unwrap_or_else(|e| panic!("{}: {e}", directory.display())),
+    }
 }
 
-/// Files and other names that are not directories, below a directory.
+/// Files and other names that are not directories, below a directory. A running node may have removed any of its own since.
+///
+/// # Panics
+/// If a directory is there and cannot be listed.
 #[must_use]
-pub fn count_files(directory: &Path) -> usize {
-    children(directory).iter().map(|path| if path.is_dir() && !path.is_symlink() { count_files(path) } else { 1 }).sum()
+pub fn files_below(directory: &Path) -> Vec<PathBuf> {
+    let below = |path: PathBuf| if path.is_dir() && !path.is_symlink() { files_below(&path) } else { vec![path] };
+    children(directory).into_iter().flat_map(below).collect()
 }
 
 #[cfg(test)]

@@ -22,6 +22,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -104,6 +105,8 @@ impl FileIds {
 /// A set of writers at work, each in its own thread and directory.
 pub struct Crew {
     writers: Vec<(String, Box<dyn Writer>)>,
+    /// Names of the writers whose directories were made.
+    begun: Mutex<BTreeSet<String>>,
     longest: Duration,
 }
 
@@ -126,7 +129,7 @@ impl Crew {
             ("packer", Box::new(Packer::new(ids(4), seed + 5))),
         ];
         let writers = writers.into_iter().map(|(name, writer)| (name.to_owned(), writer)).collect();
-        Self { writers, longest: Duration::ZERO }
+        Self { writers, begun: Mutex::default(), longest: Duration::ZERO }
     }
 
     /// Longest time in which one of them made no progress: no call took longer.
@@ -156,15 +159,17 @@ impl Crew {
                 .writers
                 .iter_mut()
                 .map(|(name, writer)| {
-                    let (directory, signal) = (top.join(&*name), &signal);
-                    let name = name.clone();
+                    let (directory, signal, begun, name) = (top.join(&*name), &signal, &self.begun, &*name);
                     let thread = scope.spawn(move || {
                         DONE.set(Instant::now());
-                        let end = std::fs::create_dir_all(&directory).and_then(|()| writer.work(&directory, signal));
+                        let end = std::fs::create_dir_all(&directory).and_then(|()| {
+                            begun.lock().expect("a writer never panics").insert(name.clone());
+                            writer.work(&directory, signal)
+                        });
                         signal.at_work.fetch_sub(1, Ordering::Relaxed);
                         end
                     });
-                    (name, thread)
+                    (name.clone(), thread)
                 })
                 .collect();
             let said = meanwhile(&signal);
@@ -187,7 +192,7 @@ impl Crew {
         }
         for (name, writer) in &mut self.writers {
             let directory = top.join(&*name);
-            if directory.exists() {
+            if self.begun.get_mut().expect("a writer never panics").contains(name) || directory.exists() {
                 writer.verify(&directory);
             }
         }
@@ -267,7 +272,13 @@ mod tests {
     fn broken_by(spoil: impl FnOnce(&Path)) -> bool {
         let directory = tempfile::tempdir().unwrap();
         let mut crew = Crew::of_all_kinds(2);
-        crew.work(directory.path(), |signal| wait_for_progress(signal, 600, Duration::from_secs(60), || {}));
+        crew.work(directory.path(), |signal| {
+            wait_for_progress(signal, 600, Duration::from_secs(60), || {});
+            // The churner never syncs, and may have made all those calls alone.
+            let has_file = |name| !crate::tree::files_below(&directory.path().join(name)).is_empty();
+            let have_files = || ["appender", "replacer", "churner", "packer"].into_iter().all(has_file);
+            crate::wait::for_state("each writer has begun", Duration::from_secs(60), have_files);
+        });
         spoil(directory.path());
         std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| crew.verify(directory.path()))).is_err()
     }
@@ -281,6 +292,7 @@ mod tests {
         assert!(!broken_by(|_| {}));
         assert!(broken_by(|top| std::fs::remove_file(first_file(&top.join("packer"))).unwrap()));
         assert!(broken_by(|top| std::fs::remove_file(top.join("replacer/current")).unwrap()));
+        assert!(broken_by(|top| std::fs::remove_dir_all(top.join("packer")).unwrap()));
         assert!(broken_by(|top| std::fs::write(top.join("churner/ghost"), "").unwrap()));
         let zero_first_block = |path: &Path| {
             let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();

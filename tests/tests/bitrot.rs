@@ -7,10 +7,12 @@ use holdfast_tests::posix::data_extents;
 use holdfast_tests::posix::write_synced;
 use holdfast_tests::random;
 use holdfast_tests::workload::blocks_of;
-use holdfast_tests::{Claim, Cluster, Room, claims, wait};
-use std::fs::{self, OpenOptions};
+use holdfast_tests::{Claim, Cluster, Room, claims, tree, wait};
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -48,20 +50,19 @@ fn check_files(directory: &Path, first_id: u64) {
     }
 }
 
-fn files_below(directory: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(directory).unwrap().flatten() {
-        if entry.file_type().unwrap().is_dir() {
-            files_below(&entry.path(), found);
-        } else {
-            found.push(entry.path());
-        }
-    }
+/// Files of a datanode's disk, open for writing. A running one renames and removes some between the listing and the open.
+fn disk_files(cluster: &Cluster, datanode: u64) -> Vec<File> {
+    let open = |path| match File::options().read(true).write(true).open(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        opened => Some(opened.unwrap()),
+    };
+    tree::files_below(&cluster.role_directory("datanode", datanode).join("disk")).into_iter().filter_map(open).collect()
 }
 
-fn disk_files(cluster: &Cluster, datanode: u64) -> Vec<PathBuf> {
-    let mut files = Vec::new();
-    files_below(&cluster.role_directory("datanode", datanode).join("disk"), &mut files);
-    files
+fn flip_bit(file: &File, at: u64, bit: u64) {
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, at).unwrap();
+    file.write_all_at(&[byte[0] ^ (1 << bit)], at).unwrap();
 }
 
 /// Flips a bit in every block of these test files that is on a datanode's disk; how many it found.
@@ -69,26 +70,17 @@ fn flip_blocks_of(cluster: &Cluster, datanode: u64, ids: std::ops::Range<u64>) -
     const WINDOW: usize = 4 << 20;
     // Where a block's own fields end; the beginning of the next window overlaps.
     const FIELDS: usize = 32;
-    let mut count = 0;
-    for path in disk_files(cluster, datanode) {
-        let file = OpenOptions::new().read(true).write(true).open(&path).unwrap();
-        for (start, end) in data_extents(&file).unwrap() {
-            let mut at = start;
-            while at < end {
-                let mut window = vec![0; WINDOW + FIELDS];
-                let read = file.read_at(&mut window, at).unwrap();
-                window.truncate(read);
-                for found in find_blocks(&window, &ids) {
-                    let place = at + found as u64 + 1000;
-                    let mut byte = [0];
-                    file.read_exact_at(&mut byte, place).unwrap();
-                    file.write_all_at(&[byte[0] ^ 0x10], place).unwrap();
-                    count += 1;
-                }
-                at += WINDOW as u64;
-            }
+    let (mut count, mut window) = (0, vec![0; WINDOW + FIELDS]);
+    for file in disk_files(cluster, datanode) {
+        // A block may be in two windows, and a second flip would mend it.
+        let mut blocks = BTreeSet::new();
+        for at in data_extents(&file).unwrap().into_iter().flat_map(|(start, end)| (start..end).step_by(WINDOW)) {
+            let read = file.read_at(&mut window, at).unwrap();
+            blocks.extend(find_blocks(&window[..read], &ids).into_iter().map(|found| at + found as u64));
         }
+        blocks.iter().for_each(|block| flip_bit(&file, block + 1000, 4));
         file.sync_all().unwrap();
+        count += blocks.len();
     }
     count
 }
@@ -209,8 +201,7 @@ fn a_datanode_with_bits_flipped_all_over_its_segments_harms_nothing(room: &mut R
     cluster.stop();
     let mut random = random::fresh("places of flipped bits");
     let mut flipped = 0;
-    for path in disk_files(cluster, 4) {
-        let file = OpenOptions::new().read(true).write(true).open(&path).unwrap();
+    for file in disk_files(cluster, 4) {
         // The small files beside the segments say what the disk is.
         if file.metadata().unwrap().len() < 1 << 20 {
             continue;
@@ -218,9 +209,7 @@ fn a_datanode_with_bits_flipped_all_over_its_segments_harms_nothing(room: &mut R
         for (start, end) in data_extents(&file).unwrap() {
             let mut at = start + random.below(STRIDE);
             while at < end {
-                let mut byte = [0];
-                file.read_exact_at(&mut byte, at).unwrap();
-                file.write_all_at(&[byte[0] ^ (1 << random.below(8))], at).unwrap();
+                flip_bit(&file, at, random.below(8));
                 flipped += 1;
                 at += 1 + random.below(2 * STRIDE);
             }

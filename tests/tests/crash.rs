@@ -86,7 +86,11 @@ fn power_failures_while_writing_lose_nothing_that_was_promised(room: &mut Room) 
     cluster.set_forgetful();
     cluster.up();
     let mut sum = Taken::default();
-    for round in 1..=POWER_FAILURES {
+    // A moment may have nothing unsynced. If all were such, more are tried.
+    for round in 1..=3 * POWER_FAILURES {
+        if round > POWER_FAILURES && sum.sectors > 0 {
+            break;
+        }
         let loss = if round % 2 == 0 { Loss::Everything } else { Loss::Anything(Random::new(random.bits())) };
         let taken = end_while_writing(&mut cluster, &mut crew, &mut random, |cluster| cluster.fail_power(loss));
         eprintln!("power failure {round}: {taken:?}");

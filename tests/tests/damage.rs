@@ -34,11 +34,7 @@ fn main() -> ExitCode {
 
 /// Files of a role, but for the one that only says who runs it.
 fn files_of(directory: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(directory).unwrap().flatten();
-    let below = entries.flat_map(|entry| match entry.file_type().unwrap().is_dir() {
-        true => files_of(&entry.path()),
-        false => vec![entry.path()],
-    });
+    let below = tree::files_below(directory).into_iter();
     below.filter(|path| !path.ends_with("lock") && path.extension().is_none_or(|kind| kind != "tmp")).collect()
 }
 
@@ -196,6 +192,9 @@ enum Aimed {
     Remove,
 }
 
+/// A byte behind the header of a snapshot.
+const SNAPSHOT_FLIP_AT: u64 = 600;
+
 /// A role, a part of the names of its files, their damage, and what a line of the logs must say of it.
 const AIMED: &[(&str, u64, &str, Aimed, &[&str])] = &[
     ("datanode", 0, "disk/bulk-", Aimed::Flip(20_000), &["damaged shard found", "disk=", "chunk: c", "offset: 8192"]),
@@ -206,7 +205,7 @@ const AIMED: &[(&str, u64, &str, Aimed, &[&str])] = &[
     ("datanode", 1, "disk/bulk-", Aimed::Cut(1 << 20), &["a segment is shorter", "disk=", "bulk-"]),
     ("datanode", 1, "disk/superblock", Aimed::Remove, &["a missing copy", "data-2/disk/superblock"]),
     ("metanode", 0, ".log", Aimed::Flip(530), &["a damaged file", "meta-1/consensus/log/"]),
-    ("metanode", 0, ".snap", Aimed::Flip(600), &["a damaged file", "meta-1/consensus/snapshots/"]),
+    ("metanode", 0, ".snap", Aimed::Flip(SNAPSHOT_FLIP_AT), &["a damaged file", "meta-1/consensus/snapshots/"]),
     ("metanode", 0, "superblock", Aimed::Remove, &["a missing copy", "meta-1/superblock"]),
     ("metanode", 0, "neighbours", Aimed::Flip(20), &["the neighbours of", "meta-1 is damaged"]),
     ("volmgr", 0, ".log", Aimed::Flip(530), &["a damaged file", "volmgr/consensus/log/"]),
@@ -236,8 +235,10 @@ fn outgrow_log(cluster: &Cluster) {
     for _ in 0..LOG_BYTES / value.len() {
         attribute::set(&cluster.mount().join("large"), b"user.filler", &value, 0).unwrap();
     }
-    let has_snapshot =
-        |index| files_of(&cluster.role_directory("metanode", index)).iter().any(|path| kind_of(path) == "snap");
+    // A snapshot has its name before it has its bytes.
+    let is_snapshot =
+        |path: &PathBuf| kind_of(path) == "snap" && path.metadata().is_ok_and(|it| it.len() > SNAPSHOT_FLIP_AT);
+    let has_snapshot = |index| files_of(&cluster.role_directory("metanode", index)).iter().any(is_snapshot);
     wait::for_state("the metanodes have snapshots", seconds(60), || (0..3).all(has_snapshot));
 }
 

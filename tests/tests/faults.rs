@@ -7,7 +7,7 @@ use holdfast_tests::load::{self, PROGRESS_LIMIT, under_load};
 use holdfast_tests::posix::{read_uncached, write_synced};
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::workload::{Signal, wait_for_progress};
-use holdfast_tests::{Claim, Cluster, Room, claims, processes};
+use holdfast_tests::{Claim, Cluster, Room, claims, processes, tree};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::ExitCode;
@@ -82,25 +82,13 @@ fn wait_until_used(cluster: &Cluster, role: &str, index: u64) {
     eprintln!("{role} {index} is used again after {:.2} s", started.elapsed().as_secs_f64());
 }
 
-fn files_below(directory: &Path) -> Vec<std::fs::Metadata> {
-    let Ok(entries) = std::fs::read_dir(directory) else { return Vec::new() };
-    entries
-        .flatten()
-        .flat_map(|entry| match entry.metadata() {
-            Ok(found) if found.is_dir() => files_below(&entry.path()),
-            Ok(found) => vec![found],
-            Err(_) => Vec::new(),
-        })
-        .collect()
-}
-
 fn bytes_below(directory: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
-    files_below(directory).iter().map(MetadataExt::blocks).sum()
+    tree::files_below(directory).iter().flat_map(|path| path.metadata()).map(|found| found.blocks()).sum()
 }
 
 fn newest_change(directory: &Path) -> Option<SystemTime> {
-    files_below(directory).iter().filter_map(|found| found.modified().ok()).max()
+    tree::files_below(directory).iter().flat_map(|path| path.metadata()?.modified()).max()
 }
 
 fn any_one_metanode_may_die_and_comes_back(room: &mut Room) {
@@ -246,9 +234,7 @@ fn a_datanode_that_is_gone_for_good_is_replaced_and_then_two_others_may_die(room
     cluster.admin_ok(&["cluster", "set", "--grace", "0"]);
     let id = number_of(&cluster, GONE);
     under_load(&cluster, 8, |signal, reads| {
-        cluster.kill("datanode", GONE);
-        std::fs::remove_dir_all(cluster.role_directory("datanode", GONE))
-            .expect("a datanode's directory can be removed");
+        cluster.destroy("datanode", GONE);
         let since = Instant::now();
         wait::for_state("what it had is on other disks", seconds(120), || {
             !holds_data(&cluster, id) && is_whole(&status_of(&cluster))
@@ -286,9 +272,7 @@ fn a_metanode_that_is_gone_for_good_is_replaced_and_then_each_other_may_die(room
     let before = hosts_of_table(&cluster);
     let gone = (0..4).find(|index| before.contains(&numbers[*index])).expect("one of them has the table");
     under_load(&cluster, 10, |signal, reads| {
-        cluster.kill("metanode", gone as u64);
-        std::fs::remove_dir_all(cluster.role_directory("metanode", gone as u64))
-            .expect("a metanode's directory can be removed");
+        cluster.destroy("metanode", gone as u64);
         let since = Instant::now();
         let said = cluster.admin_ok(&["metanode", "replace", &numbers[gone].to_string()]);
         assert!(said.contains("demo"), "{said}");
@@ -350,8 +334,7 @@ fn each_volume_manager_that_leads_may_die_and_one_that_is_gone_for_good_is_repla
             eprintln!("the leader, process {killed}, is dead, and a volume was made and deleted");
         }
         let gone = leader();
-        cluster.kill("volmgr", gone);
-        std::fs::remove_dir_all(cluster.role_directory("volmgr", gone)).expect("a directory can be removed");
+        cluster.destroy("volmgr", gone);
         let added = cluster.add_volmgr();
         wait::for_state("another volume manager has registered", seconds(30), || volmgrs(&cluster).len() == 4);
         let (by, _) = volmgrs(&cluster).into_iter().find(|(id, _)| !numbers.contains(id)).expect("it is the fourth");
@@ -403,9 +386,7 @@ fn two_datanodes_join_two_others_are_emptied_under_load_and_thrown_away_and_two_
             assert!(said.contains("nothing depends on it any more"), "{said}");
             assert!(!holds_data(&cluster, number) && is_whole(&status_of(&cluster)));
             eprintln!("a datanode was emptied within {:.1} s", since.elapsed().as_secs_f64());
-            cluster.kill("datanode", index);
-            std::fs::remove_dir_all(cluster.role_directory("datanode", index))
-                .expect("a datanode's directory can be removed");
+            cluster.destroy("datanode", index);
         }
         kill_and_let_come_back(&cluster, &[("datanode", 0), ("datanode", 5)], signal, reads);
     });

@@ -3,7 +3,9 @@
 
 use holdfast_tests::block::run_of_blocks;
 use holdfast_tests::faulty::{Fault, FaultyDisk};
-use holdfast_tests::health::{disk_of, holds_data, is_whole, number_of, shards_on, status_of, wait_until_well};
+use holdfast_tests::health::{
+    disk_of, holds_data, info_of, is_whole, number_of, shards_on, status_of, wait_until_well,
+};
 use holdfast_tests::load::{PROGRESS_LIMIT, check_old_files, under_fio_at};
 use holdfast_tests::posix::write_synced;
 use holdfast_tests::wait::{self, seconds};
@@ -168,8 +170,7 @@ fn a_datanode_that_is_killed_and_deleted_is_replaced_and_two_more_may_die_right_
     let cluster = &trial.cluster;
     let mut load = under_fio_at(&cluster.mount(), SEED, |signal, _| {
         assert!(holds_data(cluster, trial.datanode));
-        cluster.kill("datanode", VICTIM);
-        std::fs::remove_dir_all(cluster.role_directory("datanode", VICTIM)).expect("a directory can be removed");
+        cluster.destroy("datanode", VICTIM);
         wait::for_state("what it had is on other disks", seconds(120), || {
             let is_done = cluster.admin_json(&["task", "show", "rebuild", "--json"])["state"] == "done";
             is_done && !holds_data(cluster, trial.datanode) && is_whole(&status_of(cluster))
@@ -185,9 +186,12 @@ fn a_datanode_that_is_away_for_a_minute_is_sent_no_shard_and_loses_what_was_dele
     let trial = Trial::open_with_grace(room);
     let cluster = &trial.cluster;
     let (home, aside) = (cluster.role_directory("datanode", VICTIM), cluster.root().join("aside"));
-    let (doomed, of_big) = (cluster.mount().join("doomed"), shards_on(cluster, VICTIM).live_chunks());
+    let (doomed, mut of_big) = (cluster.mount().join("doomed"), shards_on(cluster, VICTIM).live_chunks());
     write_synced(&doomed, &trial.big[..64 << 20]).expect("a file can be written");
     let of_doomed = &shards_on(cluster, VICTIM).live_chunks() - &of_big;
+    // A put that timed out leaves an orphan, which is rightly collected.
+    let placed = info_of(&cluster.mount().join("big"))["chunks"].as_array().cloned().unwrap_or_default();
+    of_big.retain(|(.., id)| placed.iter().any(|chunk| chunk["id"] == *id));
     assert!(!of_big.is_empty() && !of_doomed.is_empty());
     let (mut killed, mut since) = (0, Instant::now());
     let mut load = under_fio_at(&cluster.mount(), SEED, |signal, _| {

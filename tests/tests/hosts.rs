@@ -74,7 +74,12 @@ fn every_metric_of_the_dashboard_and_the_alerts_is_there(host: &Host) {
             format!("exec 3<>/dev/tcp/10.0.0.{number}/7409; printf 'GET /metrics HTTP/1.0\\r\\n\\r\\n' >&3; cat <&3");
         host.ok(&ask)
     };
-    let all: String = (1..=4).map(read).collect();
+    // An election between two of these reads shows no leader, or two.
+    let mut all = String::new();
+    wait::for_state("the cluster is told by the volume manager that leads, and by no other", seconds(30), || {
+        all = (1..=4).map(read).collect();
+        all.lines().filter(|line| line.starts_with("holdfast_problems{grade=\"danger\"}")).count() == 1
+    });
     let used =
         [include_str!("../../deploy/grafana-dashboard.json"), include_str!("../../deploy/prometheus-alerts.yml")];
     let is_of_name = |c: char| c.is_ascii_lowercase() || c == '_';
@@ -87,8 +92,6 @@ fn every_metric_of_the_dashboard_and_the_alerts_is_there(host: &Host) {
     for layer in ["fuse", "metadata", "shards", "cache", "metanode", "raft", "datanode", "disk"] {
         assert!(all.contains(&format!("{{layer=\"{layer}\",operation=")), "{layer} is missing in:\n{all}");
     }
-    let leaders = all.lines().filter(|line| line.starts_with("holdfast_problems{grade=\"danger\"}")).count();
-    assert_eq!(leaders, 1, "the cluster is told by the volume manager that leads");
 }
 
 #[derive(Clone, Copy, Debug)]

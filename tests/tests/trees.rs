@@ -24,7 +24,7 @@ fn ten_thousand_real_files_are_copied_and_compared(room: &mut Room) {
     let count = tree::real_sources(&local, 10_000);
     Run::new("cp").arg("-a").arg(local.join(".")).arg(&d).limit(seconds(400)).ok();
     Run::new("diff").arg("-r").arg("--no-dereference").arg(&local).arg(&d).limit(seconds(100)).ok();
-    assert_eq!(tree::count_files(&d), count);
+    assert_eq!(tree::files_below(&d).len(), count);
 }
 
 fn a_tree_of_odd_names_links_times_and_attributes_is_copied_exactly(room: &mut Room) {

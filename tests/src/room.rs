@@ -125,10 +125,22 @@ impl Arguments {
     }
 }
 
-/// Runs a room's claims as its command line asks: what each file of `tests/` does in `main`.
+/// A suite's name and the function that lists its tests.
+pub type Suite = (&'static str, fn() -> Vec<Claim>);
+
+/// Runs the suite that the first argument names. Without arguments, lists the suites.
 #[must_use]
-pub fn run(claims: &[Claim]) -> ExitCode {
-    let arguments = Arguments::parse(std::env::args().skip(1));
+pub fn run(suites: &[Suite]) -> ExitCode {
+    let Some(name) = std::env::args().nth(1) else {
+        suites.iter().for_each(|(name, _)| println!("{name}"));
+        return ExitCode::SUCCESS;
+    };
+    let Some((_, claims)) = suites.iter().find(|(suite, _)| *suite == name) else {
+        eprintln!("there is no suite '{name}'");
+        return ExitCode::FAILURE;
+    };
+    let claims = claims();
+    let arguments = Arguments::parse(std::env::args().skip(2));
     let wanted: Vec<Claim> = claims.iter().copied().filter(|claim| arguments.wants(claim.name)).collect();
     if arguments.list {
         wanted.iter().for_each(|claim| println!("{}: test", claim.name));

@@ -1,13 +1,11 @@
 //! Appends to one file on one mount by some that keep their handle and some that open and close it for each line. The cluster
 //! is one process, where answers come fastest and overtake each other most.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::{Claim, Cluster, Room, claims};
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::path::Path;
-use std::process::ExitCode;
 
 const CLAIMS: &[Claim] = &claims![
     300 => appends_of_some_that_keep_and_some_that_reopen_the_file_all_land,
@@ -17,8 +15,8 @@ const ROUNDS: usize = 25;
 const APPENDERS: usize = 5;
 const LINES: usize = 200;
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
 }
 
 /// A size that came with an open or a close must not become the place of another's append.

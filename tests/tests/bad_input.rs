@@ -1,5 +1,4 @@
 //! Bad input gets a plain sentence and a non-zero exit, and changes nothing.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::command::{Ended, holdfast_binary};
 use holdfast_tests::manifest::Manifest;
@@ -9,7 +8,6 @@ use holdfast_tests::{Claim, Cluster, Room, Run, claims};
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::ExitCode;
 
 const CLAIMS: &[Claim] = &claims![
     90 => an_unknown_volume_is_refused,
@@ -28,8 +26,8 @@ const CLAIMS: &[Claim] = &claims![
     120 => a_newer_format_is_refused,
 ];
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
 }
 
 /// Demands a failure that says in a plain sentence what these words are about.

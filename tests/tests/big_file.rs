@@ -1,5 +1,4 @@
 //! One file of 4 GiB, written and read in one go, with the client's memory inside its budget all the time.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::block::{BLOCK_BYTES, Seen, Stamp, identify, run_of_blocks};
 use holdfast_tests::posix::open_uncached;
@@ -7,7 +6,6 @@ use holdfast_tests::processes::{ProcessId, resident_bytes};
 use holdfast_tests::{Claim, Room, claims};
 use std::fs::File;
 use std::io::{Read, Write};
-use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -22,8 +20,8 @@ const OVERHEAD_BYTES: u64 = 160 * MEBIBYTE;
 /// Blocks of one write or read: 1 MiB.
 const RUN_BLOCKS: u64 = 256;
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
 }
 
 /// The most memory that a process was seen to have while `work` ran.

@@ -1,6 +1,5 @@
 //! Bits flipped in shards on disk: never served, read correctly from the others; and an error, not other bytes, where
 //! there are not enough others.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::block::{Seen, Stamp, run_of_blocks};
 use holdfast_tests::posix::data_extents;
@@ -13,7 +12,6 @@ use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::process::ExitCode;
 use std::time::Duration;
 
 const CLAIMS: &[Claim] = &claims![
@@ -28,8 +26,8 @@ const CLAIMS: &[Claim] = &claims![
 /// A large file, whose shards are segments of their own, and small ones, which are packed.
 const SIZES_IN_BLOCKS: [u64; 6] = [6000, 300, 40, 5, 1, 1];
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
 }
 
 fn write_files(directory: &Path, first_id: u64) {

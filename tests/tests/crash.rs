@@ -11,7 +11,6 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 /// Half of them take all that was not synced, half of them anything of it.
@@ -26,8 +25,8 @@ const CLAIMS: &[Claim] = &claims![
     90 => a_crash_right_after_the_first_start_is_survived,
 ];
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
 }
 
 /// Lets the crew write for a random time, kills everything, and brings it up again.

@@ -1,6 +1,5 @@
 //! Damage of every kind of file that a node keeps, at random places, while its roles run: found by a scrub or at the next start, and
 //! healed from memory or from other nodes. `HOLDFAST_TEST_DAMAGES` says how much.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::block::run_of_blocks;
 use holdfast_tests::health::{disk_of, info_of, is_whole, number_of, shards_on, status_of, wait_until_counts_agree};
@@ -16,7 +15,6 @@ use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 const CLAIMS: &[Claim] = &claims![
     3600 => damage_of_any_file_is_found_and_healed,
@@ -28,8 +26,8 @@ const DAMAGES: usize = 20;
 /// Those of `cargo xtask torture`.
 const WHOLE_DAMAGES: usize = 500;
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
 }
 
 /// Files of a role, but for the one that only says who runs it.

@@ -1,11 +1,9 @@
 //! One machine, and what README and manual have people do on it: every command as it stands.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::command::holdfast_binary;
 use holdfast_tests::hosts::Hosts;
 use holdfast_tests::manual::{OPERATIONS, script, section};
 use holdfast_tests::{Claim, Room, Run, claims};
-use std::process::ExitCode;
 
 const CLAIMS: &[Claim] = &claims![
     300 => the_lines_of_the_drill_do_what_they_say,
@@ -19,8 +17,8 @@ const CLAIMS: &[Claim] = &claims![
 
 const DRILL: &str = "### A drill";
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
 }
 
 /// A machine on which the program is installed.

@@ -10,7 +10,6 @@ use holdfast_tests::workload::{Signal, wait_for_progress};
 use holdfast_tests::{Claim, Cluster, Room, claims, processes, tree};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -35,8 +34,8 @@ const RESTART_LIMIT: Duration = seconds(30);
 /// Calls that must succeed while the nodes are dead.
 const CALLS_WHILE_DEAD: u64 = 40;
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
 }
 
 /// Kills these, keeps them dead until reads and writes have gone on, and lets them come back.

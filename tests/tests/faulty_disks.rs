@@ -16,7 +16,6 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 const CLAIMS: &[Claim] = &claims![
@@ -46,8 +45,8 @@ const BIG_BLOCKS: u64 = 65_536;
 const PIECE_BYTES: usize = 1 << 20;
 const SEED: u64 = 1;
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
 }
 
 /// Nine datanodes, the disk of one of them, and what they are to be asked about it.

@@ -1,9 +1,7 @@
 //! fio with its own checksums: sequential, random, overwriting, several jobs, direct and mapped.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::wait::seconds;
 use holdfast_tests::{Claim, Room, Run, claims};
-use std::process::ExitCode;
 
 const CLAIMS: &[Claim] = &claims![
     120 => sequential_writes_verify,
@@ -15,8 +13,8 @@ const CLAIMS: &[Claim] = &claims![
     120 => mapped_writes_verify,
 ];
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
 }
 
 fn fio(room: &mut Room, options: &str) {

@@ -1,12 +1,11 @@
 //! Data directories that former builds wrote (`tests/golden/`): each opens and reads back equal, or is refused with one
 //! plain sentence.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::{Claim, Cluster, Room, claims, golden};
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::{ExitCode, ExitStatus};
+use std::process::ExitStatus;
 
 const CLAIMS: &[Claim] = &claims![
     180 => what_former_builds_wrote_reads_back_equal_or_is_refused_with_a_sentence,
@@ -16,8 +15,8 @@ const CLAIMS: &[Claim] = &claims![
 /// More would not be one sentence.
 const SENTENCE_BYTES_MAX: usize = 400;
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
 }
 
 fn what_former_builds_wrote_reads_back_equal_or_is_refused_with_a_sentence(room: &mut Room) {

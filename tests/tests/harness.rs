@@ -1,6 +1,5 @@
 //! The harness itself: a hang is a failed test, and nothing is left behind. The hung file system is a FUSE mount that
 //! nobody serves.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::faulty::{DELAY, Fault, FaultyDisk};
 use holdfast_tests::forgetful::power::{self, Loss};
@@ -13,7 +12,6 @@ use nix::mount::{MsFlags, mount};
 use std::fs::{self, File, OpenOptions};
 use std::os::fd::AsRawFd;
 use std::path::Path;
-use std::process::ExitCode;
 
 const CLAIMS: &[Claim] = &claims![
     60 => a_hung_call_ends_when_its_mount_is_aborted,
@@ -29,11 +27,11 @@ const WRONG_VARIABLE: &str = "HOLDFAST_TEST_WRONG";
 const HANGING: &[Claim] = &claims![1 => hangs];
 const LEAVING: &[Claim] = &claims![20 => leaves_a_process_running];
 
-fn main() -> ExitCode {
+pub(crate) fn claims() -> Vec<Claim> {
     match std::env::var(WRONG_VARIABLE).as_deref() {
-        Ok("hang") => holdfast_tests::room::run(HANGING),
-        Ok("leave") => holdfast_tests::room::run(LEAVING),
-        _ => holdfast_tests::room::run(CLAIMS),
+        Ok("hang") => HANGING.to_vec(),
+        Ok("leave") => LEAVING.to_vec(),
+        _ => CLAIMS.to_vec(),
     }
 }
 
@@ -75,7 +73,7 @@ fn a_hung_call_ends_when_its_mount_is_aborted(room: &mut Room) {
 }
 
 fn room_gone_wrong(how: &str) -> holdfast_tests::command::Ended {
-    Run::new(std::env::current_exe().unwrap()).env(WRONG_VARIABLE, how).limit(seconds(60)).end()
+    Run::new(std::env::current_exe().unwrap()).arg("harness").env(WRONG_VARIABLE, how).limit(seconds(60)).end()
 }
 
 fn a_claim_that_hangs_in_a_mount_fails_and_leaves_nothing(_: &mut Room) {

@@ -1,5 +1,4 @@
 //! A cluster of three hosts, brought up as the manual says, and what befalls a host.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::hosts::{Host, Hosts};
 use holdfast_tests::load::{PROGRESS_LIMIT, under_fio_at};
@@ -17,7 +16,6 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::process::ExitCode;
 use std::sync::{Barrier, mpsc};
 
 const CLAIMS: &[Claim] = &claims![
@@ -36,8 +34,8 @@ const CLAIMS: &[Claim] = &claims![
 /// Calls that must succeed while a host is away.
 const CALLS_WHILE_AWAY: u64 = 40;
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
 }
 
 fn three_hosts_come_up_as_the_manual_says_and_a_fourth_mounts_by_fstab(_: &mut Room) {

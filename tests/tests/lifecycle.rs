@@ -1,5 +1,4 @@
 //! The life of a cluster made by `up`: start, stop, signals, a busy mount, an unmount from outside, a dead mount, removal.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::cluster::STOP_LIMIT;
 use holdfast_tests::command::tagged_command;
@@ -13,7 +12,6 @@ use nix::sys::signal::Signal;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
@@ -36,8 +34,8 @@ const CLAIMS: &[Claim] = &claims![
     120 => idle_cores_of_a_virtual_machine_stay_awake_while_it_is_busy_and_no_longer,
 ];
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
 }
 
 fn up_mounts_a_new_cluster_within_thirty_seconds(room: &mut Room) {

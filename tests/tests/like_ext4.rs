@@ -1,7 +1,6 @@
 //! Random sequences of system calls by several users, on a volume and on ext4: every result and errno is equal, and in the end every
 //! attribute and byte. Times, inode numbers, blocks and the sizes of directories are each file system's own. A sequence that differs is
 //! shrunk before it is shown.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::posix::{self, Mapping, act_as};
 use holdfast_tests::random::Random;
@@ -12,7 +11,6 @@ use std::fs::{self, File, Metadata, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
 const STEPS: usize = 100;
@@ -26,10 +24,10 @@ fn sequences() -> u64 {
     if std::env::var_os(variables::WHOLE).is_some() { 10_000 } else { 200 }
 }
 
-fn main() -> ExitCode {
+pub(crate) fn claims() -> Vec<Claim> {
     let claims = claims![60 => random_calls_end_as_on_ext4, 60 => random_calls_on_two_mounts_end_as_on_ext4];
     let longer = |claim: Claim| Claim { limit: claim.limit + Duration::from_secs(2 * sequences()), ..claim };
-    holdfast_tests::room::run(&claims.map(longer))
+    claims.map(longer).to_vec()
 }
 
 fn random_calls_end_as_on_ext4(room: &mut Room) {

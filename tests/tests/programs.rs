@@ -1,11 +1,9 @@
 //! Real programs on the mount: git, a C and a Rust build, SQLite.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::wait::seconds;
 use holdfast_tests::{Claim, Room, Run, claims, tree};
 use std::fs;
 use std::path::Path;
-use std::process::ExitCode;
 
 const CLAIMS: &[Claim] = &claims![
     180 => git_clones_commits_repacks_and_finds_no_fault,
@@ -16,8 +14,8 @@ const CLAIMS: &[Claim] = &claims![
     60 => two_sqlite_writers_exclude_each_other,
 ];
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
 }
 
 fn git(arguments: &str, within: &Path) -> String {

@@ -1,5 +1,4 @@
 //! Recalls in trouble: calls that wait for each other, holders that are busy, frozen or dead. Nothing hangs, and nobody starves.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::posix::{Mapping, errno, lock_bytes, space, try_flock, write_synced};
 use holdfast_tests::processes::ProcessId;
@@ -13,7 +12,6 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -30,9 +28,9 @@ const CLAIMS: &[Claim] = &claims![
     120 => a_mount_that_is_killed_while_a_recall_waits_for_a_page_lets_its_callers_go,
 ];
 
-fn main() -> ExitCode {
+pub(crate) fn claims() -> Vec<Claim> {
     let [storm] = claims![180 => a_storm_on_two_mounts_ends_and_leaves_them_equal];
-    holdfast_tests::room::run(&[CLAIMS, &[Claim { limit: storm.limit + storm_time(), ..storm }]].concat())
+    [CLAIMS, &[Claim { limit: storm.limit + storm_time(), ..storm }]].concat()
 }
 
 fn storm_time() -> Duration {

@@ -1,5 +1,4 @@
 //! Space: the quota and the disks are reached and recovered from, at write(2), and nothing that was there is harmed.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::block::{Seen, Stamp, run_of_blocks};
 use holdfast_tests::cluster::room_directory;
@@ -14,7 +13,6 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
-use std::process::ExitCode;
 
 const CLAIMS: &[Claim] = &claims![
     120 => a_full_quota_is_said_at_write_and_removing_files_makes_room,
@@ -37,8 +35,8 @@ const SHARED_DISK_BYTES: u64 = 2 << 30;
 /// The local file system of each datanode's disk.
 const OWN_DISK_BYTES: u64 = 320 << 20;
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
 }
 
 /// A mounted volume with a quota.

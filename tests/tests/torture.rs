@@ -4,7 +4,6 @@
 use holdfast_tests::wait::seconds;
 use holdfast_tests::{Claim, Room, Run, variables};
 use std::path::Path;
-use std::process::ExitCode;
 
 /// Claims, each with its script.
 macro_rules! scripts {
@@ -13,7 +12,7 @@ macro_rules! scripts {
     };
 }
 
-fn main() -> ExitCode {
+pub(crate) fn claims() -> Vec<Claim> {
     let always = scripts![
         pjdfstest_finds_no_fault => "pjdfstest.sh",
         fsx_reads_what_it_wrote => "fsx.sh",
@@ -26,7 +25,7 @@ fn main() -> ExitCode {
         ganesha_exports_the_volume => "ganesha.sh",
         stress_ng_and_dbench_find_no_fault => "stress.sh",
     ];
-    holdfast_tests::room::run(&[&always[..], if is_whole() { &seldom } else { &[] }].concat())
+    [&always[..], if is_whole() { &seldom } else { &[] }].concat()
 }
 
 fn is_whole() -> bool {

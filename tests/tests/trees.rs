@@ -1,11 +1,9 @@
 //! Trees: copied, compared, archived and removed, real ones and one with everything that a name can be.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::manifest::Manifest;
 use holdfast_tests::wait::seconds;
 use holdfast_tests::{Claim, Room, Run, claims, tree};
 use std::fs;
-use std::process::ExitCode;
 
 const CLAIMS: &[Claim] = &claims![
     600 => ten_thousand_real_files_are_copied_and_compared,
@@ -15,8 +13,8 @@ const CLAIMS: &[Claim] = &claims![
     120 => a_removed_tree_leaves_nothing,
 ];
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
 }
 
 fn ten_thousand_real_files_are_copied_and_compared(room: &mut Room) {

@@ -1,5 +1,4 @@
 //! Two mounts of one volume: what one closed, the other opens, at once. Only an access time is waited for.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::manifest::Manifest;
 use holdfast_tests::posix::{Exported, errno, link_open};
@@ -10,7 +9,6 @@ use std::io::{Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 
 const CLAIMS: &[Claim] = &claims![
@@ -34,8 +32,8 @@ const CLAIMS: &[Claim] = &claims![
     60 => a_file_that_one_links_has_its_bytes_for_the_other,
 ];
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
 }
 
 fn what_one_closed_the_other_opens_at_once(room: &mut Room) {

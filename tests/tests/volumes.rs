@@ -1,5 +1,4 @@
 //! Volumes as wholes: their metadata is exported and imported, and many of them sleep.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 use holdfast_tests::block::run_of_blocks;
 use holdfast_tests::health::{info_of, is_whole, number_of, status_of};
@@ -10,7 +9,6 @@ use holdfast_tests::{Claim, Cluster, Room, Run, claims};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::process::ExitCode;
 
 const CLAIMS: &[Claim] = &claims![
     240 => an_import_brings_back_all_but_the_files_that_were_freed_since_and_fsck_names_these,
@@ -19,8 +17,8 @@ const CLAIMS: &[Claim] = &claims![
     300 => volumes_sleep_wake_for_a_mount_or_a_loss_and_spread_their_leaders,
 ];
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(CLAIMS)
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
 }
 
 /// A whole stripe, which is never packed anew.

@@ -1,6 +1,6 @@
 //! The parts that Linux adds: ACLs, O_TMPFILE, chattr, access and birth times, overlayfs.
 
-use crate::attributes::{enterable, nobody_can};
+use super::attributes::{enterable, nobody_can};
 use holdfast_tests::posix::{DirectoryStream, errno, link_open};
 use holdfast_tests::wait::seconds;
 use holdfast_tests::{Claim, Room, Run, claims};

@@ -1,5 +1,4 @@
 //! Mounts that use the same names, files and locks at the same time: a call sees all that had returned before it began.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 mod histories;
 mod owners;
@@ -12,7 +11,6 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, chown, symlink};
 use std::path::Path;
-use std::process::ExitCode;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::sync::{Barrier, RwLock};
 use std::thread;
@@ -34,8 +32,8 @@ const CLAIMS: &[Claim] = &claims![
     120 => sqlite_is_written_from_two_mounts,
 ];
 
-fn main() -> ExitCode {
-    holdfast_tests::room::run(&[CLAIMS, owners::CLAIMS, &[histories::claim()]].concat())
+pub(crate) fn claims() -> Vec<Claim> {
+    [CLAIMS, owners::CLAIMS, &[histories::claim()]].concat()
 }
 
 /// Ways to keep a rising number under a name: to write it, and to read it.

@@ -1,6 +1,5 @@
 //! POSIX on the mount: names, open files, data, attributes, directories. Each claim says what Linux programs rely on, and
 //! holds on ext4 too (`HOLDFAST_TEST_ON`), but for those that say otherwise.
-#![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 mod attributes;
 mod data;
@@ -10,9 +9,7 @@ mod locks;
 mod names;
 mod open_files;
 
-use std::process::ExitCode;
-
-fn main() -> ExitCode {
+pub(crate) fn claims() -> Vec<holdfast_tests::Claim> {
     let claims = [
         names::CLAIMS,
         open_files::CLAIMS,
@@ -22,5 +19,5 @@ fn main() -> ExitCode {
         locks::CLAIMS,
         linux::CLAIMS,
     ];
-    holdfast_tests::room::run(&claims.concat())
+    claims.concat()
 }

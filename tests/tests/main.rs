@@ -1,0 +1,61 @@
+//! The end-to-end tests: `e2e SUITE [FILTER]...` runs one suite, in a process and a mount namespace of its own.
+#![allow(clippy::unwrap_used, reason = "every function here is a test")]
+
+mod appends;
+mod bad_input;
+mod big_file;
+mod bitrot;
+mod coherence;
+mod crash;
+mod damage;
+mod drill;
+mod faults;
+mod faulty_disks;
+mod fio;
+mod golden;
+mod harness;
+mod hosts;
+mod lifecycle;
+mod like_ext4;
+mod posix;
+mod programs;
+mod recalls;
+mod space;
+mod torture;
+mod trees;
+mod two_mounts;
+mod volumes;
+
+use holdfast_tests::room::{self, Suite};
+use std::process::ExitCode;
+
+const SUITES: &[Suite] = &[
+    ("appends", appends::claims),
+    ("bad_input", bad_input::claims),
+    ("big_file", big_file::claims),
+    ("bitrot", bitrot::claims),
+    ("coherence", coherence::claims),
+    ("crash", crash::claims),
+    ("damage", damage::claims),
+    ("drill", drill::claims),
+    ("faults", faults::claims),
+    ("faulty_disks", faulty_disks::claims),
+    ("fio", fio::claims),
+    ("golden", golden::claims),
+    ("harness", harness::claims),
+    ("hosts", hosts::claims),
+    ("lifecycle", lifecycle::claims),
+    ("like_ext4", like_ext4::claims),
+    ("posix", posix::claims),
+    ("programs", programs::claims),
+    ("recalls", recalls::claims),
+    ("space", space::claims),
+    ("torture", torture::claims),
+    ("trees", trees::claims),
+    ("two_mounts", two_mounts::claims),
+    ("volumes", volumes::claims),
+];
+
+fn main() -> ExitCode {
+    room::run(SUITES)
+}

@@ -18,7 +18,7 @@ mod shell;
 mod task;
 mod types;
 
-pub use crate::core::sabotage::Sabotage;
+pub use crate::core::sabotage::public::Sabotage;
 pub use error::{CallFailed, Error, UnflushedFile};
 pub use file_system::{CachedDirectory, CachedEntry, FileSystem};
 pub use holdfast_proto::lease::Lock;

@@ -4,7 +4,7 @@ use crate::block_cache::BlockCache;
 use crate::chunk_reader::ChunkReader;
 use crate::core::effects::{Answer, Call};
 use crate::core::members::Members;
-use crate::core::sabotage::Sabotage;
+use crate::core::sabotage::public::Sabotage;
 use crate::core::{Core, Settings};
 use crate::network::{Network, RealNetwork, ask_volmgr};
 use crate::runtime::{Runtime, TokioRuntime, within};
@@ -49,7 +49,7 @@ pub struct MountConfig {
     pub memory_bytes: usize,
     /// Most data of a sync that goes to the metanodes with its commit, and to the datanodes later; 0: none. Up to [`INLINE_BYTES_MAX`].
     pub inline_bytes_max: usize,
-    /// The rule that is broken: only simulations set it.
+    /// A bug to inject. It has no effect outside the project's own simulation.
     pub sabotage: Sabotage,
 }
 
@@ -131,7 +131,7 @@ impl Mounted {
             lease_bytes: map_bytes,
             inline_bytes_max: config.inline_bytes_max.min(INLINE_BYTES_MAX),
             seed,
-            sabotage: config.sabotage,
+            sabotage: config.sabotage.into(),
         };
         let mut members = Members::default();
         members.learn_endpoints(&volume.metanodes);

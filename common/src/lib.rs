@@ -5,6 +5,7 @@ pub mod checksum;
 pub mod clock;
 mod flags;
 mod ids;
+pub mod injected;
 pub mod limits;
 pub mod mode;
 mod number;
@@ -23,4 +24,4 @@ pub use ids::{
 pub use offset::FileOffset;
 pub use pauses::Pauses;
 pub use raft::{LogIndex, RaftGroupId, Term};
-pub use random::{Random, random_bytes};
+pub use random::{Random, Streams, random_bytes};

@@ -1,5 +1,6 @@
 //! Random numbers: the system's, and those that follow from a seed.
 
+use std::collections::BTreeMap;
 use std::io;
 
 /// Random bytes of the kernel, fit for secrets and ids.
@@ -36,6 +37,13 @@ impl Random {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed)
+    }
+
+    /// The sequence that a seed gives for one purpose and one link or component. It is independent of all others.
+    #[must_use]
+    pub fn stream(seed: u64, purpose: &str, ids: &[u64]) -> Self {
+        let words = purpose.bytes().map(u64::from).chain(ids.iter().copied());
+        words.fold(Self(seed).fork(), |state, word| Self(state.0 ^ word).fork())
     }
 
     /// A sequence that nobody can repeat.
@@ -96,9 +104,46 @@ impl Random {
     }
 }
 
+/// The random streams of a simulation. A draw from one stream changes no other.
+#[derive(Debug)]
+pub struct Streams {
+    seed: u64,
+    streams: BTreeMap<([u64; 2], &'static str), Random>,
+}
+
+impl Streams {
+    /// The streams of a seed.
+    #[must_use]
+    pub fn new(seed: u64) -> Self {
+        Self { seed, streams: BTreeMap::new() }
+    }
+
+    /// The stream of a purpose on the link from one node to another.
+    pub fn link(&mut self, purpose: &'static str, from: u64, to: u64) -> &mut Random {
+        let (seed, ids) = (self.seed, [from, to]);
+        self.streams.entry((ids, purpose)).or_insert_with(|| Random::stream(seed, purpose, &ids))
+    }
+
+    /// The stream of a purpose in one component.
+    pub fn of(&mut self, purpose: &'static str, component: u64) -> &mut Random {
+        self.link(purpose, component, u64::MAX)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_draw_from_one_stream_changes_no_other() {
+        let (mut quiet, mut busy) = (Streams::new(7), Streams::new(7));
+        let others = [busy.link("loss", 2, 1).bits(), busy.link("delay", 1, 2).bits(), busy.of("loss", 1).bits()];
+        let drawn = busy.link("loss", 1, 2).bits();
+        assert_eq!(drawn, quiet.link("loss", 1, 2).bits());
+        assert!(!others.contains(&drawn));
+        assert_ne!(drawn, busy.link("loss", 1, 2).bits());
+        assert_ne!(drawn, Streams::new(8).link("loss", 1, 2).bits());
+    }
 
     #[test]
     fn one_seed_gives_one_sequence() {

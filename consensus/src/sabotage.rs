@@ -1,7 +1,7 @@
 //! Rules that a simulation may break on purpose, one at a time, to show that its checks would find the mistake.
 
 /// A rule that is broken. Only simulations set one: real processes keep all rules.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub enum Sabotage {
     /// All rules are kept.
     #[default]
@@ -45,6 +45,8 @@ pub enum Sabotage {
     /// A replica that was woken gives votes, though its leader's lease may run.
     WokenVotesAtOnce,
 }
+
+holdfast_common::injected_bugs!(Sabotage);
 
 impl Sabotage {
     /// Every rule that can be broken.

@@ -1,7 +1,7 @@
 //! Rules that a simulation may break on purpose, one at a time, to show that its checks would find the mistake.
 
 /// A rule that is broken. Real processes break none.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub enum Sabotage {
     /// All rules are kept.
     #[default]
@@ -99,6 +99,8 @@ pub enum Sabotage {
     /// A node that the volume manager refused for good goes on (R28).
     RefusedServesOn,
 }
+
+holdfast_common::injected_bugs!(Sabotage);
 
 impl Sabotage {
     /// Every rule that can be broken.

@@ -7,7 +7,7 @@ use holdfast_metanode::Sabotage as Metanode;
 use holdfast_volmgr::Sabotage as Volmgr;
 
 /// A rule that a run breaks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub enum Sabotage {
     /// All rules are kept.
     #[default]

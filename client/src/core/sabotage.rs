@@ -1,11 +1,45 @@
-//! Rules that a simulation may break on purpose, one at a time, to show that its checks would find the mistake.
+//! Bugs that the simulation injects, one at a time, to show that its checks would find them.
 
-/// A rule that is broken. Real mounts break none.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub enum Sabotage {
-    /// All rules are kept.
-    #[default]
-    None,
+/// Defines the library's public `Sabotage`, which compares as any enum does, and the core's, which is compiled out.
+macro_rules! bugs {
+    ($($(#[$doc:meta])* $bug:ident,)*) => {
+        pub(crate) mod public {
+            /// A bug to inject. It has no effect outside the project's own simulation.
+            #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+            pub enum Sabotage {
+                /// No bug.
+                #[default]
+                None,
+                $($(#[$doc])* $bug,)*
+            }
+
+            impl Sabotage {
+                /// Every bug.
+                pub const ALL: [Self; [$(stringify!($bug)),*].len()] = [$(Self::$bug),*];
+            }
+        }
+
+        #[derive(Clone, Copy, Debug, Default)]
+        pub(crate) enum Sabotage {
+            #[default]
+            None,
+            $($bug,)*
+        }
+
+        impl From<public::Sabotage> for Sabotage {
+            fn from(bug: public::Sabotage) -> Self {
+                match bug {
+                    public::Sabotage::None => Self::None,
+                    $(public::Sabotage::$bug => Self::$bug,)*
+                }
+            }
+        }
+    };
+}
+
+holdfast_common::injected_bugs!(Sabotage);
+
+bugs! {
     /// An answer takes the place of what is known of an inode, although this mount has committed since it was given.
     OlderAnswersBelieved,
     /// A map takes the place of the known one, although it is of an older version.
@@ -53,35 +87,3 @@ pub enum Sabotage {
     /// An inline write leaves out what the last one had, although the file has changed since.
     OlderBasesBelieved,
 }
-
-impl Sabotage {
-    /// Every rule that can be broken.
-    pub const ALL: [Self; 23] = [
-        Self::OlderAnswersBelieved,
-        Self::OlderMapsBelieved,
-        Self::NewNumberOnRetry,
-        Self::CommitsBeforeDurable,
-        Self::BurntChunkUsedAgain,
-        Self::RoomElsewhereIgnored,
-        Self::LossUntold,
-        Self::FrozenWrittenUnderNext,
-        Self::BarriersOvertake,
-        Self::LeaseFromAnswer,
-        Self::VoidGrantsTaken,
-        Self::FormerGrantsTaken,
-        Self::DigestionIgnored,
-        Self::BlockedDropsAwaited,
-        Self::OwnChangesUnheeded,
-        Self::ValidityFromAnswer,
-        Self::KernelNotAwaited,
-        Self::CommitNotAwaited,
-        Self::UnleasedMapsBelieved,
-        Self::UnleasedWritesHeld,
-        Self::ParityNarrowed,
-        Self::MapKeptUnderInline,
-        Self::OlderBasesBelieved,
-    ];
-}
-
-const _: () =
-    assert!(Sabotage::ALL.len() == Sabotage::OlderBasesBelieved as usize, "every value but none stands in ALL");

@@ -370,12 +370,16 @@ impl Store {
     }
 
     fn sync(&self, batch: &Batch, segment: &Segment) -> Result<(), ShardError> {
-        let synced = match self.shared.sabotage {
-            Sabotage::AnswerPutBeforeSync if !batch.put_chunks.is_empty() => Ok(()),
-            Sabotage::AnswerDeleteBeforeSync if !batch.deleted_chunks.is_empty() => Ok(()),
-            Sabotage::RetryFailedSync => segment.file.sync_data().or_else(|_| segment.file.sync_data()),
-            _ => segment.file.sync_data(),
-        };
+        let sabotage = self.shared.sabotage;
+        if (sabotage == Sabotage::AnswerPutBeforeSync && !batch.put_chunks.is_empty())
+            || (sabotage == Sabotage::AnswerDeleteBeforeSync && !batch.deleted_chunks.is_empty())
+        {
+            return Ok(());
+        }
+        let mut synced = segment.file.sync_data();
+        if sabotage == Sabotage::RetryFailedSync {
+            synced = synced.or_else(|_| segment.file.sync_data());
+        }
         synced.map_err(|e| self.shared.trouble("fdatasync", &e))
     }
 

@@ -1,7 +1,7 @@
 //! One rule of a datanode broken at a time, so that a simulation can show that it would find the mistake.
 
 /// Rule that a datanode breaks. Only the simulation sets another than none; the rules stand in `docs/RULES.md`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default)]
 pub enum Sabotage {
     /// None.
     #[default]
@@ -45,6 +45,8 @@ pub enum Sabotage {
     /// The scrubber verifies nothing (D10).
     NothingScrubbed,
 }
+
+holdfast_common::injected_bugs!(Sabotage);
 
 impl Sabotage {
     /// Every rule that can be broken.

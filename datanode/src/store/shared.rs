@@ -88,9 +88,10 @@ impl Shared {
     pub(crate) fn poison(&self, what: &str, error: &std::io::Error) -> ShardError {
         if !self.failed.swap(true, Ordering::AcqRel) {
             tracing::error!(disk = self.disk.0, %error, "disk out of service: {what} failed");
-            *self.failure.lock() = match self.sabotage {
-                Sabotage::ForgetFailure => Failure::Noted,
-                _ => Failure::Unnoted(format!("{what}: {error}")),
+            *self.failure.lock() = if self.sabotage == Sabotage::ForgetFailure {
+                Failure::Noted
+            } else {
+                Failure::Unnoted(format!("{what}: {error}"))
             };
             for (path, error) in self.note_failure() {
                 let path = path.display();

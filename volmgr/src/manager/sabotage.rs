@@ -7,7 +7,7 @@ use crate::placement::Apart;
 use crate::state::{ClusterState, HealingSettings};
 
 /// Rule that a volume manager breaks. Only the simulation sets another than none.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default)]
 pub enum Sabotage {
     /// None.
     #[default]
@@ -39,6 +39,8 @@ pub enum Sabotage {
     /// Heartbeats are answered by what this volume manager knows, though another one may lead (decision 23).
     HeartbeatUnread,
 }
+
+holdfast_common::injected_bugs!(Sabotage);
 
 impl Sabotage {
     /// Every rule that can be broken.

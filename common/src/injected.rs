@@ -1,0 +1,43 @@
+//! Injected bugs: deliberate faults by which tests prove that their checks work.
+//!
+//! Each crate lists its bugs in an enum whose first variant is `None`, and tests for one with `==` or `!=`, never with a
+//! pattern. Without the feature `injected-bugs` such a comparison is a constant, so the compiler removes the faulty code.
+
+/// Whether this build contains the injected bugs. Only the simulation enables the feature.
+pub const COMPILED_IN: bool = cfg!(feature = "injected-bugs");
+
+/// Compares two discriminants. A bug that is compiled out equals nothing, not even itself.
+#[inline(always)]
+#[must_use]
+pub const fn equal(is_compiled_in: bool, left: usize, right: usize) -> bool {
+    left == right && (is_compiled_in || (left == 0 && right == 0))
+}
+
+/// Implements `PartialEq` for an enum of injected bugs. The unit tests of the enum's own crate always have the bugs.
+#[macro_export]
+macro_rules! injected_bugs {
+    ($bugs:ty) => {
+        const _: () = assert!(<$bugs>::None as usize == 0);
+
+        impl PartialEq for $bugs {
+            #[inline(always)]
+            fn eq(&self, other: &Self) -> bool {
+                $crate::injected::equal(cfg!(test) || $crate::injected::COMPILED_IN, *self as usize, *other as usize)
+            }
+        }
+    };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bug_is_selected_only_if_it_is_compiled_in() {
+        assert!(equal(true, 3, 3) && !equal(false, 3, 3));
+        for is_compiled_in in [false, true] {
+            assert!(equal(is_compiled_in, 0, 0));
+            assert!(!equal(is_compiled_in, 0, 3) && !equal(is_compiled_in, 3, 0) && !equal(is_compiled_in, 2, 3));
+        }
+    }
+}

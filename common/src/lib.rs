@@ -10,6 +10,7 @@ pub mod limits;
 pub mod mode;
 mod number;
 mod offset;
+mod pager;
 mod pauses;
 pub mod proof;
 mod raft;
@@ -22,6 +23,7 @@ pub use ids::{
     SessionId, VolumeId,
 };
 pub use offset::FileOffset;
+pub use pager::Pager;
 pub use pauses::Pauses;
 pub use raft::{LogIndex, RaftGroupId, Term};
 pub use random::{Random, Streams, random_bytes};

@@ -34,6 +34,8 @@ pub const LINKS_MAX: u32 = 1 << 20;
 pub const FILE_BYTES_MAX: u64 = i64::MAX as u64 - 4095;
 /// The highest feature level of tables that this build knows; `metanode/src/table/level.rs` says what each brings.
 pub const FEATURE_LEVEL: u32 = 12;
+/// Protocol level of this build, in every role; `docs/PROTOCOL.md` lists the levels. A build that reports none has level 0.
+pub const PROTOCOL_LEVEL: u32 = 1;
 /// Requests of one session in flight (R8).
 pub const SESSION_IN_FLIGHT_MAX: usize = 256;
 /// A session that was not renewed for this long is expired by the leader. Others wait so long for its files and locks (R20).
@@ -62,6 +64,8 @@ pub const SPARE_GROUP_BYTES: u64 = 64 << 30;
 pub const SCRUB_PERIOD_MS: u64 = 7 * 24 * 3600 * 1000;
 /// Part of a datanode's time that healing takes while clients are busy there, in percent, unless people set another.
 pub const HEALING_SHARE_PERCENT: u32 = 25;
+/// Tables in one heartbeat; also the news, and the drops, in one answer. Each takes some 200 bytes: 0.1 s at 20 Mbit/s.
+pub const HEARTBEAT_TABLES_MAX: usize = 1024;
 /// Entries of one commit request: extents over all its files.
 pub const COMMIT_EXTENTS_MAX: usize = 4096;
 

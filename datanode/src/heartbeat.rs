@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_common::limits::SCRUB_PERIOD_MS;
+use holdfast_common::limits::{PROTOCOL_LEVEL, SCRUB_PERIOD_MS};
 use holdfast_common::{ClusterId, DiskId, NodeId};
 use holdfast_node::{Complaint, HomeLost, NodeSuperblock, VolumeManager, is_final, look_at_home};
 use holdfast_proto::control::{
@@ -79,6 +79,7 @@ pub(crate) fn message(
         generation,
         disks: disks.iter().map(report).collect(),
         dropped: dropped.iter().map(drop).collect(),
+        protocol_level: PROTOCOL_LEVEL,
         ..HeartbeatRequest::default()
     }
 }

@@ -9,8 +9,8 @@ use holdfast_proto::cluster::cluster_command::Op;
 use holdfast_proto::cluster::{
     ActivateVolume, AllocateGroups, ChooseVolmgrs, ClusterCommand, ClusterReply, ConfirmDrops, CreateVolume,
     DeleteVolume, DiskRecord, EndMove, EndTask, EndVolmgrChange, GroupRecord, Initialise, LabelNode, MemberRecord,
-    MoveTable, RegisterNode, RemoveNode, RenewNode, ReplaceMember, RestoreVolume, SetHealing, SetVolume, StartDrain,
-    VolumeKey,
+    MinimumLevels, MoveTable, RegisterNode, RemoveNode, RenewNode, ReplaceMember, RestoreVolume, SetHealing, SetVolume,
+    StartDrain, VolumeKey,
 };
 use holdfast_proto::control::{Role, VolumeState};
 use holdfast_volmgr::ClusterMachine;
@@ -139,6 +139,7 @@ fn op(input: &mut Input<'_>) -> Op {
             scrub_now: input.is_set(),
             balance_off: input.is_set().then(|| input.is_set()),
         }),
+        11 if volume == 7 => Op::RequireLevels(MinimumLevels { nodes: input.number32(), clients: input.number32() }),
         11 => Op::RemoveNode(RemoveNode { node: input.number(), disk: input.number() }),
         12 if input.is_set() => Op::RestoreVolume(RestoreVolume {
             volume,

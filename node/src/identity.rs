@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use holdfast_common::limits::PROTOCOL_LEVEL;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ClusterId, FormatNonce, NodeId, random_bytes};
 use holdfast_proto::control::{Disk, RegisterRequest, RegisterResponse, Role};
@@ -171,6 +172,7 @@ impl NodeSuperblock {
             generation: self.generation,
             disks,
             format_nonce: self.format_nonce.0,
+            protocol_level: PROTOCOL_LEVEL,
         }
     }
 

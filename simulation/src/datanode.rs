@@ -147,6 +147,7 @@ impl DatanodeRole {
                 generation: identity.generation,
                 disks: self.node.disk_reports(),
                 format_nonce: identity.node.0,
+                protocol_level: holdfast_common::limits::PROTOCOL_LEVEL,
             })
         };
         let to = identity.door.node();

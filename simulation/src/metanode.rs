@@ -157,6 +157,7 @@ impl MetanodeRole {
             generation: identity.generation,
             disks: Vec::new(),
             format_nonce: identity.node.0,
+            protocol_level: holdfast_common::limits::PROTOCOL_LEVEL,
         };
         self.ask(Asked::Registration, identity.door.node(), Request::Register(request), BEAT_TIMEOUT);
     }

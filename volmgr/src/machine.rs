@@ -68,6 +68,7 @@ impl StateMachine for ClusterMachine {
                 | Op::RenewNode(_)
                 | Op::RenewReplica(_)
                 | Op::RestoreVolume(_)
+                | Op::RequireLevels(_)
                 | Op::ChooseVolmgrs(_)
                 | Op::EndVolmgrChange(_),
             ) => true,

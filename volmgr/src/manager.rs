@@ -11,6 +11,7 @@ mod denial;
 mod digests;
 mod healing;
 mod leaders;
+mod levels;
 mod moving;
 mod orders;
 mod proposal;
@@ -27,7 +28,6 @@ pub use sabotage::Sabotage;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use holdfast_common::limits::GROUP_CAPACITY_BYTES;
 use holdfast_common::{ClusterId, DiskId, GroupId, Incarnation, LogIndex, NodeId, Term, VolumeId};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::cluster::{
@@ -35,9 +35,9 @@ use holdfast_proto::cluster::{
     MemberRecord, RegisterNode, SetVolume, VolumeKey,
 };
 use holdfast_proto::control::{
-    AllocateGroupsRequest, AllocateGroupsResponse, Cluster, CreateVolumeRequest, Disk, DroppedVolume, FileScrub, Group,
-    GroupMember, HeartbeatRequest, ListVolumesResponse, RegisterRequest, RegisterResponse, SetVolumeRequest,
-    ShowVolumeRequest, TableReport, Volume, VolumeState,
+    AllocateGroupsRequest, Cluster, CreateVolumeRequest, Disk, DroppedVolume, FileScrub, HeartbeatRequest,
+    ListVolumesResponse, RegisterRequest, RegisterResponse, SetVolumeRequest, ShowVolumeRequest, TableReport, Volume,
+    VolumeState,
 };
 
 use crate::liveness::Liveness;
@@ -106,6 +106,8 @@ pub(crate) struct Manager {
     tables: BTreeMap<(VolumeId, Incarnation), LeaderReport>,
     /// The highest feature level of tables that each metanode's build knows (R26).
     feature_levels: BTreeMap<NodeId, u32>,
+    /// Protocol level of each node's build, behind the generation that reported it.
+    protocol_levels: BTreeMap<NodeId, (u64, u32)>,
     /// Scrubs of the metanodes' files.
     files: BTreeMap<NodeId, FileScrub>,
     /// Slots that no disk could take when their table asked last, and when that was.
@@ -158,6 +160,7 @@ impl Manager {
             slow_disks: SlowDisks::default(),
             tables: BTreeMap::new(),
             feature_levels: BTreeMap::new(),
+            protocol_levels: BTreeMap::new(),
             files: BTreeMap::new(),
             unfilled: BTreeMap::new(),
             choices: Choices::default(),
@@ -242,6 +245,8 @@ impl Manager {
         self.check_cluster(&request.cluster, false)?;
         let node = NodeId(request.node);
         self.check_generation(state, node, request.generation)?;
+        self.protocol_levels.insert(node, (request.generation, request.protocol_level));
+        levels::admit(state, request.protocol_level)?;
         self.liveness.heard(now.ms(), node);
         let serving = request.disks.iter().filter(|disk| disk.healthy);
         serving.for_each(|disk| self.liveness.served(now.ms(), DiskId(disk.disk)));
@@ -410,7 +415,7 @@ impl Manager {
         if candidates.is_empty() {
             return Err(Refusal::NoMetanodes.into());
         }
-        let replicas = place_table(&candidates);
+        let replicas = place_table(&candidates, view.places());
         if replicas.is_empty() {
             return Err(Denial::busy("too few metanodes are alive: a majority of the table's replicas must be"));
         }
@@ -473,16 +478,7 @@ impl Manager {
             nodes: view.nodes(),
             volumes_count: u32::try_from(state.volumes().len()).unwrap_or(u32::MAX),
             healing: Some(view.healing()),
+            levels: Some(self.levels(now, state)),
         }
     }
-}
-
-fn groups_answer(reply: ClusterReply) -> AllocateGroupsResponse {
-    let member = |m: MemberRecord| GroupMember { disk: m.disk, node: m.node };
-    let group = |record: GroupRecord| Group {
-        group: record.group,
-        members: record.members.into_iter().map(member).collect(),
-        capacity_bytes: GROUP_CAPACITY_BYTES,
-    };
-    AllocateGroupsResponse { groups: reply.groups.into_iter().map(group).collect() }
 }

@@ -10,6 +10,7 @@ mod check;
 mod copysets;
 mod domain;
 mod replacement;
+mod tables;
 
 pub(crate) use balance::{Move, Seat, moves_left, next_move};
 pub(crate) use check::{check, check_member};
@@ -17,6 +18,9 @@ pub(crate) use copysets::CopySets;
 use domain::DomainKey;
 pub(crate) use domain::{Apart, Place, Spread, widest};
 pub(crate) use replacement::{OpenSlot, Unfilled, replace_member};
+pub(crate) use tables::{
+    Places, TABLE_REPLICAS_MAX, TableCandidate, better_replica, crowding, grow_table, is_crowded, place_table,
+};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -188,52 +192,6 @@ impl PartialOrd for Load {
 fn rotated(index: usize, count: usize, group: GroupId) -> usize {
     let shift = usize::try_from(group.0 % count.max(1) as u64).unwrap_or(0);
     (index + count - shift) % count.max(1)
-}
-
-/// A metanode that a table may be placed on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TableCandidate {
-    pub(crate) node: NodeId,
-    /// The first metanode on its host.
-    pub(crate) host: NodeId,
-    /// Tables it hosts already.
-    pub(crate) tables_count: u64,
-    /// It answers heartbeats.
-    pub(crate) alive: bool,
-}
-
-/// Replicas of a table, once there are as many metanodes.
-pub(crate) const TABLE_REPLICAS_MAX: usize = 3;
-
-/// Chooses a table's metanodes: three if there are as many, else one. Empty if a majority of them would be dead: such a table
-/// could not start.
-#[must_use]
-pub(crate) fn place_table(candidates: &[TableCandidate]) -> Vec<NodeId> {
-    let count = if candidates.len() >= TABLE_REPLICAS_MAX { TABLE_REPLICAS_MAX } else { candidates.len().min(1) };
-    let chosen = fill_up(Vec::new(), candidates, count);
-    let alive = chosen.iter().filter(|c| c.alive).count();
-    if alive * 2 <= chosen.len() {
-        return Vec::new();
-    }
-    chosen.into_iter().map(|c| c.node).collect()
-}
-
-/// Chooses three metanodes for a table that is on `present` alone, which stays. `None` unless it and two others are candidates.
-pub(crate) fn grow_table(present: NodeId, candidates: &[TableCandidate]) -> Option<Vec<NodeId>> {
-    let present = *candidates.iter().find(|c| c.node == present)?;
-    let chosen = fill_up(vec![present], candidates, TABLE_REPLICAS_MAX);
-    (chosen.len() == TABLE_REPLICAS_MAX).then(|| chosen.into_iter().map(|c| c.node).collect())
-}
-
-/// Adds candidates until `count` are chosen: living ones first, then those on other hosts, then those with the fewest tables.
-fn fill_up(mut chosen: Vec<TableCandidate>, candidates: &[TableCandidate], count: usize) -> Vec<TableCandidate> {
-    for _ in chosen.len()..count {
-        let left = candidates.iter().filter(|candidate| !chosen.contains(candidate));
-        let neighbours = |host| chosen.iter().filter(|other| other.host == host).count();
-        let best = left.min_by_key(|c| (!c.alive, neighbours(c.host), c.tables_count, c.node));
-        chosen.extend(best);
-    }
-    chosen
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ClusterId, DiskId, Epoch, FormatNonce, GroupId, Incarnation, NodeId, RaftGroupId, VolumeId};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::cluster::cluster_command::Op;
-use holdfast_proto::cluster::{ClusterCommand, ClusterReply, Initialise, RemoveNode};
+use holdfast_proto::cluster::{ClusterCommand, ClusterReply, Initialise, MinimumLevels, RemoveNode};
 use holdfast_proto::control::{FailureDomain, Role, VolumeState};
 
 /// Version of [`ClusterCommand`] that this code writes and understands.
@@ -184,6 +184,7 @@ pub struct ClusterState {
     healing: HealingSettings,
     tasks: Tasks,
     volmgrs: Volmgrs,
+    minimum_levels: MinimumLevels,
 }
 
 impl Default for ClusterState {
@@ -201,6 +202,7 @@ impl Default for ClusterState {
             healing: HealingSettings::default(),
             tasks: Tasks::default(),
             volmgrs: Volmgrs::default(),
+            minimum_levels: MinimumLevels::default(),
         }
     }
 }
@@ -240,6 +242,7 @@ impl ClusterState {
             Op::EndMove(end) => Ok(self.end_move(&end)),
             Op::ChooseVolmgrs(choose) => self.choose_volmgrs(&choose),
             Op::EndVolmgrChange(end) => Ok(self.end_volmgr_change(end.plan)),
+            Op::RequireLevels(levels) => Ok(self.require_levels(levels)),
         };
         Ok(result.unwrap_or_else(|refusal| ClusterReply {
             refusal: refusal.kind() as u32,
@@ -270,6 +273,18 @@ impl ClusterState {
             }
         }
         Ok(ClusterReply::default())
+    }
+
+    /// Never lowers a minimum: a proposal may come late, or twice.
+    fn require_levels(&mut self, MinimumLevels { nodes, clients }: MinimumLevels) -> ClusterReply {
+        let former = self.minimum_levels;
+        self.minimum_levels = MinimumLevels { nodes: former.nodes.max(nodes), clients: former.clients.max(clients) };
+        ClusterReply::default()
+    }
+
+    /// Lowest protocol levels that the cluster admits.
+    pub(crate) fn minimum_levels(&self) -> MinimumLevels {
+        self.minimum_levels
     }
 
     /// Id of the cluster, once initialised.

@@ -24,6 +24,8 @@ pub(crate) struct Known {
     fingerprint: u64,
     /// People have said that nothing is to be healed. Not written down.
     healing_paused: bool,
+    /// Clients of a lower protocol level are refused. Never lowered.
+    minimum_client_level: u32,
     /// The volume manager was heard in this run.
     told: bool,
     /// Counts changes of what tables do something about: of nodes and disks, and of each table's assignment.
@@ -73,7 +75,7 @@ impl Known {
         // Nodes may have come back with an older build since: what they know must be heard in this run.
         let unheard = |table: TableAssignment| TableAssignment { feature_level: 0, moves: Vec::new(), ..table };
         let tables = record.tables.into_iter().map(|table| (VolumeId(table.volume), unheard(table))).collect();
-        let mut known = Self { tables, ..Self::default() };
+        let mut known = Self { tables, minimum_client_level: record.minimum_client_level, ..Self::default() };
         known.note_nodes(&record.nodes);
         known
     }
@@ -91,12 +93,19 @@ impl Known {
             slow_disks: Vec::new(),
             doubts: Vec::new(),
         };
-        Record { nodes: self.nodes.iter().map(endpoint).collect(), tables: self.tables.values().cloned().collect() }
+        Record {
+            nodes: self.nodes.iter().map(endpoint).collect(),
+            tables: self.tables.values().cloned().collect(),
+            minimum_client_level: self.minimum_client_level,
+        }
     }
 
     /// Takes a heartbeat's answer in. Whether there is something new to be written down.
     pub(crate) fn learn(&mut self, response: &HeartbeatResponse, now_ns: u64) -> bool {
         let mut changed = self.note_nodes(&response.nodes);
+        if response.minimum_client_level > self.minimum_client_level {
+            (self.minimum_client_level, changed) = (response.minimum_client_level, true);
+        }
         (self.healing_paused, self.told) = (response.healing_paused, true);
         if response.time_ns != 0 {
             self.clock = Some((response.time_ns, now_ns));

@@ -3,6 +3,7 @@
 use super::known::Known;
 use crate::machine::{TableMachine, incarnation_of, volume_of};
 use crate::table::{Census, Wanting};
+use holdfast_common::limits::PROTOCOL_LEVEL;
 use holdfast_common::proof::{Claim, ClusterSecret};
 use holdfast_common::{ClusterId, DiskId, Incarnation, LogIndex, NodeId, RaftGroupId, ReplicaId, Term, VolumeId};
 use holdfast_consensus::{Founding, GroupStatus, Plan, Role, StopReason};
@@ -61,6 +62,7 @@ impl Reporting {
                 .map(|(v, i, replica)| DroppedVolume { volume: v.0, incarnation: i.0, replica: replica.0 })
                 .collect(),
             feature_level: reporter.feature_level,
+            protocol_level: PROTOCOL_LEVEL,
             files,
             heard: self.heard,
             // Somebody waits to hear of a drop.
@@ -171,6 +173,7 @@ pub(crate) fn table_report(
         damaged: census.damaged.into_iter().map(counted).collect(),
         // Filled in by the heartbeat, which has the attendance and the count.
         unreached: Vec::new(),
+        clients: None,
         rebuilt_bytes: 0,
         asleep: status.is_asleep,
         replica: status.replica.0,

@@ -301,6 +301,7 @@ impl Table {
             client_key: session.client_key.clone(),
             description: session.description.to_string(),
             opened_ns: session.opened_ns,
+            protocol_level: None,
         };
         self.sessions.iter().map(info).collect()
     }

@@ -3,19 +3,20 @@
 
 use std::collections::VecDeque;
 
+use holdfast_common::limits::GROUP_CAPACITY_BYTES;
 use holdfast_common::{DiskId, LogIndex, NodeId, VolumeId};
 use holdfast_proto::cluster::cluster_command::Op;
-use holdfast_proto::cluster::{ClusterReply, EndTask, LabelNode, MoveTable, SetHealing};
+use holdfast_proto::cluster::{ClusterReply, EndTask, GroupRecord, LabelNode, MemberRecord, MoveTable, SetHealing};
 use holdfast_proto::control::{
     AllocateGroupsRequest, AllocateGroupsResponse, CancelTaskRequest, ChangeVolmgrsRequest, Cluster,
-    CreateVolumeRequest, DeleteVolumeRequest, DeleteVolumeResponse, DrainRequest, GroupMember, Healing,
+    CreateVolumeRequest, DeleteVolumeRequest, DeleteVolumeResponse, DrainRequest, Group, GroupMember, Healing,
     HeartbeatRequest, HeartbeatResponse, LabelNodeRequest, ListTasksResponse, ListVolumesResponse, Node,
     RegisterRequest, RegisterResponse, RemoveNodeRequest, RenewRequest, RenewResponse, ReplaceMemberRequest,
-    ReplaceMemberResponse, ReplaceMetanodeRequest, ReplaceMetanodeResponse, RestoreVolumeRequest,
+    ReplaceMemberResponse, ReplaceMetanodeRequest, ReplaceMetanodeResponse, RequireLevelRequest, RestoreVolumeRequest,
     RestoreVolumeResponse, SetHealingRequest, SetVolumeRequest, ShowVolumeRequest, Task, Volume,
 };
 
-use super::{Denial, GROUPS_PER_REQUEST_MAX, Heard, Manager, Now, groups_answer};
+use super::{Denial, GROUPS_PER_REQUEST_MAX, Heard, Manager, Now, levels};
 use crate::state::{ClusterState, Refusal};
 
 /// Longest wait of a volume's creation for its table: an election and a few entries, many times over.
@@ -51,6 +52,8 @@ pub enum VolmgrRequest {
     Drain(DrainRequest),
     ListTasks,
     CancelTask(CancelTaskRequest),
+    /// Answered by the cluster.
+    RequireLevel(RequireLevelRequest),
 }
 
 /// Answer to the request of the same name; a volume to those that make or show one, a task to those that begin or end one.
@@ -127,6 +130,7 @@ enum Stage {
     MovingTables { of: Replacement, left: VecDeque<(String, MoveTable)>, moved: Vec<String> },
     ChangingVolmgrs { until_ms: u64 },
     ChangingTask,
+    RequiringLevel,
     Over,
 }
 
@@ -194,6 +198,9 @@ impl Conversation {
             (Stage::SettingHealing, Event::Proposed(_)) => {
                 done(VolmgrResponse::SetHealing(manager.healing(now, state)))
             }
+            (Stage::RequiringLevel, Event::Proposed(_)) => {
+                done(VolmgrResponse::ShowCluster(manager.show_cluster(now, state)))
+            }
             (Stage::ChangingNode, Event::Proposed(reply)) => {
                 done(VolmgrResponse::Node(manager.node(now, state, reply.node)))
             }
@@ -228,7 +235,9 @@ impl Conversation {
     ) -> Result<Step, Denial> {
         match request {
             VolmgrRequest::Register(request) => {
+                let level = request.protocol_level;
                 let command = manager.registration(now, request, self.random)?;
+                levels::admit(state, level)?;
                 self.stage = Stage::Registering;
                 Ok(Step::Propose(Op::RegisterNode(command)))
             }
@@ -295,6 +304,11 @@ impl Conversation {
             VolmgrRequest::CancelTask(CancelTaskRequest { task }) => {
                 self.stage = Stage::ChangingTask;
                 Ok(Step::Propose(Op::EndTask(EndTask { task, cancelled: true })))
+            }
+            VolmgrRequest::RequireLevel(request) => {
+                let command = manager.plan_minimum(now, state, request)?;
+                self.stage = Stage::RequiringLevel;
+                Ok(Step::Propose(Op::RequireLevels(command)))
             }
             VolmgrRequest::ListTasks => {
                 done(VolmgrResponse::ListTasks(ListTasksResponse { tasks: manager.tasks(now, state) }))
@@ -431,4 +445,14 @@ impl Conversation {
 
 fn done(response: VolmgrResponse) -> Result<Step, Denial> {
     Ok(Step::Done(Ok(response)))
+}
+
+fn groups_answer(reply: ClusterReply) -> AllocateGroupsResponse {
+    let member = |m: MemberRecord| GroupMember { disk: m.disk, node: m.node };
+    let group = |record: GroupRecord| Group {
+        group: record.group,
+        members: record.members.into_iter().map(member).collect(),
+        capacity_bytes: GROUP_CAPACITY_BYTES,
+    };
+    AllocateGroupsResponse { groups: reply.groups.into_iter().map(group).collect() }
 }

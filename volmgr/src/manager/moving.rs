@@ -8,7 +8,7 @@ use holdfast_proto::control::{ReplaceMetanodeRequest, Role, TableReport, VolumeS
 
 use super::{Denial, Manager, Now, Sabotage, View};
 use crate::loss::patience_ms;
-use crate::placement::{TABLE_REPLICAS_MAX, TableCandidate, grow_table};
+use crate::placement::{Places, TABLE_REPLICAS_MAX, TableCandidate, better_replica, crowding, grow_table};
 use crate::state::{ClusterState, Refusal, VolumeInfo};
 
 /// Most tables that move at once for balance, or to get more replicas: each is read and sent as a whole.
@@ -18,7 +18,7 @@ const MOVES_MAX: usize = 4;
 #[derive(Debug, Default)]
 pub(super) struct Settled {
     of: BTreeMap<(VolumeId, Incarnation), (u64, BTreeSet<NodeId>)>,
-    /// No table was moving or could grow, and all metanodes had their part, when the state had this entry and no later one.
+    /// No table was moving, could grow or could be placed better when the state had this entry and no later one.
     still: Option<LogIndex>,
     /// No table was moving at this revision of the state.
     unmoved: Option<u64>,
@@ -82,12 +82,12 @@ impl Manager {
             }
         }
         let view = View::new(self, state, now.ms());
-        let (mut candidates, hosts) = (view.table_candidates(), view.metanode_hosts());
+        let (mut candidates, places) = (view.table_candidates(), view.places());
         candidates.retain(|candidate| by.is_none_or(|by| by == candidate.node));
         let is_meant = |info: &VolumeInfo| request.volume.is_empty() || info.name == request.volume;
         let tables = tables_of(state).filter(|(_, info)| info.replicas.wanted().contains(&node) && is_meant(info));
         let moves = tables.map(|(id, info)| {
-            let entry = self.plan_move(now, &hosts, (id, info), node, &mut candidates)?;
+            let entry = self.plan_move(now, places, (id, info), node, &mut candidates)?;
             Ok((info.name.clone(), entry))
         });
         moves.collect()
@@ -111,11 +111,11 @@ impl Manager {
             .collect()
     }
 
-    /// The entry that gives a table from one metanode to a candidate: on another host if there is one, with the fewest tables.
+    /// The entry that gives a table from one metanode to a candidate: as far from the other replicas as possible, then with the fewest tables.
     fn plan_move(
         &self,
         now: Now,
-        hosts: &BTreeMap<NodeId, NodeId>,
+        places: &Places<'_>,
         (id, info): (VolumeId, &VolumeInfo),
         from: NodeId,
         candidates: &mut [TableCandidate],
@@ -139,7 +139,7 @@ impl Manager {
         };
         let free = candidates.iter_mut().filter(may);
         let Some(next) = free.min_by_key(|candidate| {
-            (neighbours(hosts, info, from, candidate.node), candidate.tables_count, candidate.node)
+            (neighbours(places, info, from, candidate.node), candidate.tables_count, candidate.node)
         }) else {
             return Err(Denial::forbidden(format!(
                 "no other living metanode can take the metadata of volume '{name}', and nothing was changed; start one more first, with 'holdfast metanode format' and 'holdfast metanode serve'"
@@ -161,8 +161,9 @@ impl Manager {
         (!is_held_back).then(|| patience_ms.saturating_sub(self.liveness.silent_ms(now_ms, node)))
     }
 
-    /// A move that nobody asked for: of a table of which a metanode is lost, or leaves, else of one that has too few replicas, else one that
-    /// evens out how many each has. `heard` is the node whose heartbeat came: the leader's own are one after another, so that no two moves are planned at once.
+    /// A move that nobody asked for: of a table of which a metanode is lost, or leaves, else of one that has too few replicas, or several in
+    /// one failure domain, else one that evens out how many each has. `heard` is the node whose heartbeat came: the leader's own
+    /// are one after another, so that no two moves are planned at once.
     pub(super) fn due_move(&mut self, now: Now, state: &ClusterState, heard: NodeId) -> Option<MoveTable> {
         if heard != self.me {
             return None;
@@ -176,17 +177,24 @@ impl Manager {
             return None;
         }
         let view = View::new(self, state, now.ms());
-        let (mut candidates, hosts) = (view.table_candidates(), view.metanode_hosts());
+        let (mut candidates, places) = (view.table_candidates(), view.places());
         let tables = tables_of(state).filter(|_| !gone.is_empty());
         let mut wounded =
             tables.filter_map(|(id, info)| Some((id, info, *info.replicas.wanted().intersection(&gone).next()?)));
         // One that cannot move must not keep the others.
         let moved =
-            wounded.find_map(|(id, info, lost)| self.plan_move(now, &hosts, (id, info), lost, &mut candidates).ok());
+            wounded.find_map(|(id, info, lost)| self.plan_move(now, places, (id, info), lost, &mut candidates).ok());
         if moved.is_some() || self.settled.still == Some(self.applied) || state.healing().paused {
             return moved;
         }
-        self.due_growth(now, state, &candidates).or_else(|| self.due_balance(now, state, &hosts, candidates))
+        let due = self
+            .due_growth(now, state, places, &candidates)
+            .or_else(|| self.due_spread(now, state, places, &candidates))
+            .or_else(|| self.due_balance(now, state, places, &candidates));
+        if due.is_none() && is_at_rest(state, places, &candidates) {
+            self.settled.still = Some(self.applied);
+        }
+        due
     }
 
     /// Whether a table grows, and its first replica is still its only voter. It needs none of the others that are wanted.
@@ -201,7 +209,13 @@ impl Manager {
     }
 
     /// Two more replicas for a table that was made when there were fewer than three metanodes.
-    fn due_growth(&self, now: Now, state: &ClusterState, candidates: &[TableCandidate]) -> Option<MoveTable> {
+    fn due_growth(
+        &self,
+        now: Now,
+        state: &ClusterState,
+        places: &Places<'_>,
+        candidates: &[TableCandidate],
+    ) -> Option<MoveTable> {
         if tables_of(state).filter(|(id, info)| self.is_growing(now, *id, info)).count() >= MOVES_MAX {
             return None;
         }
@@ -211,45 +225,93 @@ impl Manager {
                 self.liveness.is_heard(now.ms(), c.node) && !info.replicas.dropping().contains(&c.node)
             };
             let free: Vec<TableCandidate> = candidates.iter().filter(may).copied().collect();
-            Some(move_to(id, info, grow_table(*info.replicas.wanted().first()?, &free)?))
+            Some(move_to(id, info, grow_table(*info.replicas.wanted().first()?, &free, places)?))
         })
     }
 
-    /// A move from the metanode with the most tables to that with the fewest.
-    fn due_balance(
-        &mut self,
+    /// A move that takes a replica out of a failure domain that it shares with another.
+    fn due_spread(
+        &self,
         now: Now,
         state: &ClusterState,
-        hosts: &BTreeMap<NodeId, NodeId>,
-        mut candidates: Vec<TableCandidate>,
+        places: &Places<'_>,
+        candidates: &[TableCandidate],
     ) -> Option<MoveTable> {
-        let moving_count = tables_of(state).filter(|(_, info)| info.replicas.is_moving()).count();
-        if moving_count >= MOVES_MAX {
+        if moving_count(state) >= MOVES_MAX {
             return None;
         }
-        let counts = candidates.iter().map(|candidate| (candidate.tables_count, candidate.node));
-        let ((most_count, most), (fewest_count, fewest)) = (counts.clone().max()?, counts.min()?);
-        // One less than the other is even enough, and so nothing goes back and forth.
-        if most_count < fewest_count + 2 {
-            let is_still = moving_count == 0 && !tables_of(state).any(|(_, info)| may_grow(info, &candidates));
-            self.settled.still = is_still.then_some(self.applied);
-            return None;
-        }
-        if !candidates.iter().all(|candidate| self.liveness.is_heard(now.ms(), candidate.node)) {
-            return None;
-        }
-        let moves = |info: &VolumeInfo| {
-            let replicas = &info.replicas;
-            replicas.wanted().contains(&most)
-                && !may_grow(info, &candidates)
-                && !replicas.has(fewest)
-                && !replicas.dropping().contains(&fewest)
-                && neighbours(hosts, info, most, fewest) <= neighbours(hosts, info, most, most)
+        let is_heard = |node: &NodeId| self.liveness.is_heard(now.ms(), *node);
+        let heard: Vec<TableCandidate> = candidates.iter().filter(|c| is_heard(&c.node)).copied().collect();
+        // One step at a time, and only with all replicas up: a move must not cost the table its majority.
+        let is_whole = |(id, info): &(VolumeId, &VolumeInfo)| {
+            !info.replicas.is_moving()
+                && self.settled.is_whole(*id, info)
+                && info.replicas.wanted().iter().all(is_heard)
         };
-        let (id, info) = tables_of(state).find(|(_, info)| info.state == VolumeState::Active && moves(info))?;
-        candidates.retain(|candidate| candidate.node == fewest);
-        self.plan_move(now, hosts, (id, info), most, &mut candidates).ok()
+        tables_of(state).filter(is_whole).find_map(|(id, info)| {
+            let (from, to) = better_replica(places, info.failure_domain, info.replicas.wanted(), &heard)?;
+            self.plan_move(now, places, (id, info), from, &mut [*heard.iter().find(|c| c.node == to)?]).ok()
+        })
     }
+
+    /// A move from a metanode with many tables to one with few.
+    fn due_balance(
+        &self,
+        now: Now,
+        state: &ClusterState,
+        places: &Places<'_>,
+        candidates: &[TableCandidate],
+    ) -> Option<MoveTable> {
+        let are_heard = candidates.iter().all(|candidate| self.liveness.is_heard(now.ms(), candidate.node));
+        if !are_heard || moving_count(state) >= MOVES_MAX {
+            return None;
+        }
+        let (table, from, to) = balancing_move(state, places, candidates)?;
+        self.plan_move(now, places, table, from, &mut [to]).ok()
+    }
+}
+
+fn moving_count(state: &ClusterState) -> usize {
+    tables_of(state).filter(|(_, info)| info.replicas.is_moving()).count()
+}
+
+/// Whether no table is due to move until the state changes, whichever metanodes are heard.
+fn is_at_rest(state: &ClusterState, places: &Places<'_>, candidates: &[TableCandidate]) -> bool {
+    let is_due = |info: &VolumeInfo| {
+        info.replicas.is_moving()
+            || may_grow(info, candidates)
+            || better_replica(places, info.failure_domain, info.replicas.wanted(), candidates).is_some()
+    };
+    !tables_of(state).any(|(_, info)| is_due(info)) && balancing_move(state, places, candidates).is_none()
+}
+
+/// A table, the metanode that gives it and the one that takes it. The fullest gives first, to the emptiest; replicas never get
+/// closer. A metanode that is alone in its rack may thus keep more tables than the others.
+fn balancing_move<'a>(
+    state: &'a ClusterState,
+    places: &Places<'_>,
+    candidates: &[TableCandidate],
+) -> Option<((VolumeId, &'a VolumeInfo), NodeId, TableCandidate)> {
+    let mut ascending = candidates.to_vec();
+    ascending.sort_by_key(|candidate| (candidate.tables_count, candidate.node));
+    let moves = |info: &VolumeInfo, from: NodeId, to: NodeId| {
+        let replicas = &info.replicas;
+        info.state == VolumeState::Active
+            && replicas.wanted().contains(&from)
+            && !may_grow(info, candidates)
+            && !replicas.has(to)
+            && !replicas.dropping().contains(&to)
+            && neighbours(places, info, from, to)
+                .iter()
+                .zip(neighbours(places, info, from, from))
+                .all(|(new, old)| *new <= old)
+    };
+    ascending.iter().rev().find_map(|from| {
+        // One less than the other is even enough, and so nothing goes back and forth.
+        let mut takers = ascending.iter().take_while(|to| to.tables_count + 2 <= from.tables_count);
+        takers
+            .find_map(|to| Some((tables_of(state).find(|(_, info)| moves(info, from.node, to.node))?, from.node, *to)))
+    })
 }
 
 /// Volumes whose tables are wanted.
@@ -268,7 +330,8 @@ fn move_to(id: VolumeId, info: &VolumeInfo, nodes: impl IntoIterator<Item = Node
     MoveTable { volume: id.0, incarnation: info.incarnation.0, plan: info.replicas.plan_number(), replicas }
 }
 
-/// Replicas of a table, but for the one that leaves, on the host of a metanode.
-fn neighbours(hosts: &BTreeMap<NodeId, NodeId>, info: &VolumeInfo, leaving: NodeId, of: NodeId) -> usize {
-    info.replicas.wanted().iter().filter(|node| **node != leaving && hosts.get(node) == hosts.get(&of)).count()
+/// Replicas of a table, but for the one that leaves, in the zone, in the rack and on the host of a metanode.
+fn neighbours(places: &Places<'_>, info: &VolumeInfo, leaving: NodeId, of: NodeId) -> [usize; 3] {
+    let others: Vec<NodeId> = info.replicas.wanted().iter().copied().filter(|node| *node != leaving).collect();
+    crowding(places, &others, of)
 }

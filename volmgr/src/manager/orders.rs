@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_common::limits::HEARTBEAT_TABLES_MAX;
 use holdfast_common::proof::Claim;
-use holdfast_common::{Incarnation, LogIndex, NodeId, VolumeId};
+use holdfast_common::{Incarnation, LogIndex, NodeId, Pager, VolumeId};
 use holdfast_proto::control::{
     HeartbeatResponse, Role, SlotMove, TableAssignment, TableReport, VolumeDrop, VolumeState,
 };
@@ -37,6 +38,10 @@ struct Told {
     last_volume: VolumeId,
     /// It named volumes to drop.
     drops: bool,
+    minimum_client_level: u32,
+    /// More news was due than one answer takes.
+    is_partial: bool,
+    pager: Pager<VolumeId>,
     tables: BTreeMap<VolumeId, Assigned>,
 }
 
@@ -108,7 +113,8 @@ impl Manager {
             told.and_then(|told| told.tables.get(id))
                 .is_some_and(|known| known.is_of(info, &self.moves_of(*id), self.feature_level(info)))
         };
-        let seen = told.filter(|told| (told.revision, told.grounds.1) == (state.revision(), self.grounds().1));
+        let seen = told
+            .filter(|told| !told.is_partial && (told.revision, told.grounds.1) == (state.revision(), self.grounds().1));
         let is_metanode = state.nodes().get(&heard.node).is_some_and(|node| node.role == Role::Metanode);
         let unseen = state
             .volumes()
@@ -122,7 +128,8 @@ impl Manager {
         if self.answers.told.get(&node).is_some_and(|told| told.revision == state.revision() && !told.drops) {
             return Vec::new();
         }
-        state.volumes().iter().filter_map(|(id, info)| drop_order(state, *id, info, node)).collect()
+        let orders = state.volumes().iter().filter_map(|(id, info)| drop_order(state, *id, info, node));
+        orders.take(HEARTBEAT_TABLES_MAX).collect()
     }
 
     fn grounds(&self) -> (LogIndex, u64) {
@@ -131,10 +138,10 @@ impl Manager {
 
     /// Whether there is something that a node waits to hear.
     pub(super) fn has_orders(&self, state: &ClusterState, heard: &Heard) -> bool {
-        if self.told(heard).is_some_and(|told| told.grounds == self.grounds()) {
+        if self.told(heard).is_some_and(|told| !told.is_partial && told.grounds == self.grounds()) {
             return false;
         }
-        self.told(heard).is_none()
+        self.told(heard).is_none_or(|told| told.minimum_client_level != state.minimum_levels().clients)
             || self.news(state, heard).next().is_some()
             || !self.drops(state, heard.node).is_empty()
     }
@@ -142,8 +149,10 @@ impl Manager {
     /// The answer to a heartbeat.
     pub(super) fn orders(&mut self, now: Now, state: &ClusterState, heard: &Heard) -> HeartbeatResponse {
         let (node, follows) = (heard.node, self.told(heard).is_some());
-        let mut due: BTreeSet<VolumeId> = self.news(state, heard).map(|(id, _)| id).collect();
-        due.extend(&heard.tables);
+        let drops = self.drops(state, node);
+        let mut news: BTreeSet<VolumeId> = self.news(state, heard).map(|(id, _)| id).collect();
+        let page = self.answers.told.entry(node).or_default().pager.take(&mut news, HEARTBEAT_TABLES_MAX);
+        let due: BTreeSet<VolumeId> = page.iter().chain(&heard.tables).copied().collect();
         let hand_overs = self.leaders.take(node);
         let view = View::new(self, state, now.ms());
         let is_hosted = |info: &&VolumeInfo| info.state != VolumeState::Deleting && info.replicas.has(node);
@@ -151,7 +160,7 @@ impl Manager {
         let tables: Vec<TableAssignment> = due.into_iter().filter_map(assignment).collect();
         let response = HeartbeatResponse {
             nodes: view.endpoints(),
-            drops: self.drops(state, node),
+            drops,
             time_ns: now.wall_ns,
             healing_paused: state.healing().paused,
             scrub_period_ms: Some(state.healing().scrub_period_ms()),
@@ -162,6 +171,7 @@ impl Manager {
             number: (self.term.0 << 32) + self.answers.last + 1,
             follows,
             hand_overs,
+            minimum_client_level: state.minimum_levels().clients,
             tables,
         };
         for disk in view.excused() {
@@ -174,6 +184,7 @@ impl Manager {
             told.tables.clear();
         }
         (told.number, told.grounds, told.drops) = (response.number, grounds, !response.drops.is_empty());
+        (told.minimum_client_level, told.is_partial) = (response.minimum_client_level, !news.is_empty());
         told.last_volume = state.volumes().last_key_value().map(|(id, _)| *id).unwrap_or_default();
         if std::mem::replace(&mut told.revision, state.revision()) != state.revision() {
             told.tables.retain(|id, _| state.volumes().get(id).as_ref().is_some_and(is_hosted));

@@ -94,11 +94,12 @@ impl Manager {
         if Incarnation(incarnation) >= Incarnation::LAST {
             return Err(Denial::forbidden("this volume was restored too often; copy its files to a new one"));
         }
-        let mut candidates = View::new(self, state, now.ms()).table_candidates();
+        let view = View::new(self, state, now.ms());
+        let mut candidates = view.table_candidates();
         // An exported table may have any level. A metanode that does not know it would stay empty.
         candidates
             .retain(|c| self.liveness.is_heard(now.ms(), c.node) && self.feature_level_of(c.node) >= FEATURE_LEVEL);
-        let (replicas, wanted) = (place_table(&candidates), info.replicas.wanted().len());
+        let (replicas, wanted) = (place_table(&candidates, view.places()), info.replicas.wanted().len());
         if replicas.len() < wanted {
             return Err(Denial::forbidden(format!(
                 "volume '{}' needs {wanted} living metanodes of this version, there are {}, and nothing was changed; start new ones with 'holdfast metanode format' and 'serve', or give one that lost its log a new one with 'holdfast metanode recover --force'",

@@ -278,24 +278,16 @@ impl<'a> View<'a> {
 
     /// Metanodes that may get tables, for [`crate::placement::place_table`].
     pub(super) fn table_candidates(&self) -> Vec<TableCandidate> {
-        let (tables, hosts) = (self.state.tables_per_node(), self.metanode_hosts());
+        let tables = self.state.tables_per_node();
         self.state
             .nodes_of(Role::Metanode)
             .filter(|(_, known)| !known.leaving && !known.removed)
             .map(|(node, _)| TableCandidate {
                 node,
-                host: hosts[&node],
                 tables_count: tables.get(&node).copied().unwrap_or(0),
                 alive: self.is_alive(node),
             })
             .collect()
-    }
-
-    /// For each metanode the first one on its host.
-    pub(super) fn metanode_hosts(&self) -> BTreeMap<NodeId, NodeId> {
-        let (places, mut first) = (self.places(), BTreeMap::new());
-        let host = |(node, _)| (node, *first.entry(places[&node].host).or_insert(node));
-        self.state.nodes_of(Role::Metanode).map(host).collect()
     }
 
     pub(super) fn endpoint(&self, node: NodeId) -> Endpoint {
@@ -374,6 +366,7 @@ impl<'a> View<'a> {
             zone: node.labels.zone.clone(),
             rack: node.labels.rack.clone(),
             host: place_of(node).host.to_owned(),
+            protocol_level: self.manager.protocol_level_of(id, node),
             unheard: !self.manager.liveness.was_heard(id),
         }
     }

@@ -135,18 +135,6 @@ fn a_disk_that_is_leaving_is_taken_before_a_dead_one() {
 }
 
 #[test]
-fn tables_go_to_the_living_metanodes_with_the_fewest() {
-    let on =
-        |node: u64, tables_count, alive| TableCandidate { node: NodeId(node), host: NodeId(1), tables_count, alive };
-    let four = [on(1, 5, true), on(2, 1, true), on(3, 0, false), on(4, 2, true)];
-    assert_eq!(place_table(&four), [NodeId(2), NodeId(4), NodeId(1)]);
-    assert_eq!(place_table(&four[..2]), [NodeId(2)]);
-    assert_eq!(place_table(&[]), []);
-    let two_dead = [on(1, 0, true), on(2, 0, false), on(3, 0, false)];
-    assert_eq!(place_table(&two_dead), [], "a table without a majority cannot start");
-}
-
-#[test]
 fn sets_from_before_nodes_got_their_labels_are_not_used_again() {
     let candidates = even(12, 1 << 40);
     let nowhere = BTreeMap::new();
@@ -233,16 +221,4 @@ fn a_thousand_disks_fill_evenly_and_few_triples_of_them_are_fatal() {
             assert!(fullest <= 1.05, "{fullest}");
         }
     }
-}
-
-#[test]
-fn replicas_of_a_table_are_on_different_hosts_though_one_host_has_the_emptiest_metanodes() {
-    let on = |(node, host, tables_count)| TableCandidate {
-        node: NodeId(node),
-        host: NodeId(host),
-        tables_count,
-        alive: true,
-    };
-    let candidates = [(1, 1, 0), (2, 1, 0), (3, 1, 0), (4, 4, 7), (5, 5, 9)].map(on);
-    assert_eq!(place_table(&candidates), [1, 4, 5].map(NodeId));
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_common::limits::PROTOCOL_LEVEL;
 use holdfast_node::{Complaint, Volmgrs, VolumeManager, is_final};
 use holdfast_proto::control::{HeartbeatRequest, RegisterRequest, Role};
 
@@ -22,6 +23,7 @@ pub(super) async fn run(me: Sender, core: Arc<Core>, peers: Arc<Peers>, others: 
         role: Role::Volmgr.into(),
         address: me.address.clone(),
         generation: me.generation,
+        protocol_level: PROTOCOL_LEVEL,
         ..RegisterRequest::default()
     };
     loop {
@@ -40,6 +42,7 @@ pub(super) async fn run(me: Sender, core: Arc<Core>, peers: Arc<Peers>, others: 
             generation: me.generation,
             files: Some(core.files().report()),
             volmgr_plan: core.settled_plan(),
+            protocol_level: PROTOCOL_LEVEL,
             ..HeartbeatRequest::default()
         };
         match others.heartbeat(heartbeat).await {

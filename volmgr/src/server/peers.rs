@@ -153,7 +153,7 @@ impl Peers {
 impl Sender {
     fn delivery(&self, messages: Vec<Bytes>) -> Delivery {
         let (cluster, address) = (self.cluster.to_string(), self.address.clone());
-        Delivery { cluster, from: self.node.0, generation: self.generation, address, messages }
+        Delivery { cluster, from: self.node.0, generation: self.generation, address, messages, crc: None }
     }
 }
 
@@ -211,7 +211,7 @@ impl Peers {
         let head = SnapshotPiece { from, generation, group, message: message.bytes, ..SnapshotPiece::default() };
         let send = |piece, body| {
             let (cluster, address) = (self.me.cluster.to_string(), self.me.address.clone());
-            let delivery = SnapshotDelivery { cluster, address, piece: Some(piece), body };
+            let delivery = SnapshotDelivery { cluster, address, piece: Some(piece), body, crc: None };
             let mut client = client.clone();
             async move { Ok(client.deliver_snapshot(delivery).await?.into_inner()) }
         };
@@ -222,7 +222,7 @@ impl Peers {
 #[tonic::async_trait]
 impl Volmgrs for Peers {
     async fn deliver(&self, request: Request<Delivery>) -> Result<Response<Delivered>, Status> {
-        let Delivery { cluster, from, generation, address, messages } = request.into_inner();
+        let Delivery { cluster, from, generation, address, messages, .. } = request.into_inner();
         let from = self.check(&cluster, from, generation, &address)?;
         let message = |bytes| GroupMessage { group: VOLMGR_GROUP, bytes };
         self.node()?.deliver(from, messages.into_iter().map(message).collect());
@@ -233,7 +233,7 @@ impl Volmgrs for Peers {
         &self,
         request: Request<SnapshotDelivery>,
     ) -> Result<Response<SnapshotPieceAnswer>, Status> {
-        let SnapshotDelivery { cluster, address, piece, body } = request.into_inner();
+        let SnapshotDelivery { cluster, address, piece, body, .. } = request.into_inner();
         let piece = piece.unwrap_or_default();
         let from = self.check(&cluster, piece.from, piece.generation, &address)?;
         let node = self.node()?;

@@ -8,7 +8,7 @@ use holdfast_proto::control::{
     CreateVolumeRequest, DeleteVolumeRequest, DeleteVolumeResponse, DrainRequest, Healing, HeartbeatRequest,
     HeartbeatResponse, LabelNodeRequest, ListTasksRequest, ListTasksResponse, ListVolumesRequest, ListVolumesResponse,
     Node, RegisterRequest, RegisterResponse, RemoveNodeRequest, RenewRequest, RenewResponse, ReplaceMemberRequest,
-    ReplaceMemberResponse, ReplaceMetanodeRequest, ReplaceMetanodeResponse, RestoreVolumeRequest,
+    ReplaceMemberResponse, ReplaceMetanodeRequest, ReplaceMetanodeResponse, RequireLevelRequest, RestoreVolumeRequest,
     RestoreVolumeResponse, SetHealingRequest, SetVolumeRequest, ShowClusterRequest, ShowVolumeRequest, Task, Volume,
 };
 use tonic::{Code, Request, Response, Status};
@@ -133,6 +133,10 @@ impl Admin for Core {
 
     async fn change_volmgrs(&self, request: Request<ChangeVolmgrsRequest>) -> Result<Response<Cluster>, Status> {
         converse!(self, request, ChangeVolmgrs, ShowCluster)
+    }
+
+    async fn require_level(&self, request: Request<RequireLevelRequest>) -> Result<Response<Cluster>, Status> {
+        converse!(self, request, RequireLevel, ShowCluster)
     }
 
     async fn remove_node(&self, request: Request<RemoveNodeRequest>) -> Result<Response<Node>, Status> {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ClusterId, DiskId, FormatNonce, GroupId, Incarnation, NodeId, VolumeId};
 use holdfast_erasure::CodeMode;
-use holdfast_proto::cluster::{ClusterSnapshot, DiskRecord, NodeRecord, VolumeRecord};
+use holdfast_proto::cluster::{ClusterSnapshot, DiskRecord, MinimumLevels, NodeRecord, VolumeRecord};
 use holdfast_proto::control::{Role, VolumeState};
 use prost::Message;
 
@@ -15,6 +15,8 @@ use super::volumes::domain_of;
 use super::{ClusterState, DiskState, HealingSettings, Labels, NodeState, Replicas, Tasks, Volmgrs, VolumeInfo};
 
 const SNAPSHOT_VERSION: u32 = 1;
+/// Version of a snapshot with minimum levels. Builds of protocol level 0 refuse it; they would forget the minimum.
+const LEVELS_VERSION: u32 = 2;
 
 /// A snapshot that cannot be read back.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -34,8 +36,10 @@ impl ClusterState {
     /// The state as bytes; equal states give equal bytes.
     #[must_use]
     pub fn to_snapshot(&self) -> Vec<u8> {
+        let minimum_levels = Some(self.minimum_levels).filter(|levels| *levels != MinimumLevels::default());
         let mut record = ClusterSnapshot {
-            version: SNAPSHOT_VERSION,
+            version: if minimum_levels.is_some() { LEVELS_VERSION } else { SNAPSHOT_VERSION },
+            minimum_levels,
             cluster: self.cluster.map(|c| Bytes::copy_from_slice(&c.0)).unwrap_or_default(),
             secret: self.secret.as_ref().map(|s| Bytes::copy_from_slice(&s.0)).unwrap_or_default(),
             next_node: self.next_node,
@@ -63,7 +67,7 @@ impl ClusterState {
     /// [`RestoreError`].
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, RestoreError> {
         let record = ClusterSnapshot::decode(bytes).map_err(|_| RestoreError::Undecodable)?;
-        if record.version != SNAPSHOT_VERSION {
+        if !(SNAPSHOT_VERSION..=LEVELS_VERSION).contains(&record.version) {
             return Err(RestoreError::UnknownVersion(record.version));
         }
         let cluster = optional(&record.cluster).map_err(|()| RestoreError::Malformed("cluster id"))?;
@@ -89,6 +93,7 @@ impl ClusterState {
             },
             tasks: Tasks::recalled(record.last_task, &record.tasks).ok_or(RestoreError::Malformed("task"))?,
             volmgrs: Volmgrs::read_from(&record),
+            minimum_levels: record.minimum_levels.unwrap_or_default(),
         })
     }
 }

@@ -1,7 +1,10 @@
 //! Claims about the stepped volume manager: a cluster's life, what a crash leaves of it, and what each broken rule changes.
 
 mod healing;
+mod levels;
 mod moving;
+mod paging;
+mod racks;
 mod renewing;
 mod tasks;
 
@@ -102,7 +105,8 @@ impl Rig {
         let disks = if role == Role::Datanode { vec![disk(0)] } else { vec![] };
         let cluster = if node == 0 { String::new() } else { CLUSTER.to_string() };
         let (role, address) = (role as i32, format!("host{port}:1"));
-        let request = RegisterRequest { cluster, node, role, address, generation, disks, format_nonce: port };
+        let request =
+            RegisterRequest { cluster, node, role, address, generation, disks, format_nonce: port, protocol_level: 0 };
         match self.call(VolmgrRequest::Register(request))? {
             VolmgrResponse::Register(response) => Ok(response),
             other => panic!("{other:?}"),
@@ -390,6 +394,7 @@ fn damage_is_told_with_the_start_of_the_node_that_found_it() {
         generation: 2,
         disks: vec![disk(id)],
         format_nonce: 5,
+        protocol_level: 0,
     };
     rig.call(VolmgrRequest::Register(request)).unwrap();
     assert_eq!(told(&mut rig), Some((1, 3)), "nothing was said since");

@@ -8,7 +8,7 @@ use holdfast_proto::control::{FailureDomain, TableAssignment, Volume, VolumeStat
 
 use super::View;
 use crate::manager::volmgrs::addresses;
-use crate::placement::{Apart, Spread};
+use crate::placement::{Apart, Spread, is_crowded};
 use crate::state::{ClusterState, VolumeInfo};
 
 impl View<'_> {
@@ -63,6 +63,7 @@ impl View<'_> {
             chunks: report.chunks,
             damaged: report.damaged,
             crowded_groups: self.crowded_groups(info),
+            crowded_replicas: is_crowded(self.places(), info.failure_domain, info.replicas.wanted()),
         }
     }
 

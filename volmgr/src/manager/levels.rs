@@ -1,0 +1,128 @@
+//! Protocol levels of nodes and clients, and the minimum that the cluster admits
+//! ([decision 35](../../../docs/decisions/0035-protocol-levels.md)).
+
+use holdfast_common::NodeId;
+use holdfast_common::limits::PROTOCOL_LEVEL;
+use holdfast_proto::cluster::MinimumLevels;
+use holdfast_proto::control::{ClientLevels, Levels, RequireLevelRequest, Role, VolumeState};
+
+use super::{Denial, Manager, Now};
+use crate::state::{ClusterState, NodeState};
+
+/// Most participants that an answer names. A refusal travels in an HTTP/2 header, which holds 16 KiB.
+const NAMED_MAX: usize = 12;
+
+/// Refuses a node whose build is below the minimum. The denial is final: the node exits with it.
+pub(super) fn admit(state: &ClusterState, level: u32) -> Result<(), Denial> {
+    let minimum = state.minimum_levels().nodes;
+    if level >= minimum {
+        return Ok(());
+    }
+    Err(Denial::forbidden(format!(
+        "this build has protocol level {level}, and the cluster requires level {minimum} of its nodes; upgrade holdfast on this host"
+    )))
+}
+
+impl Manager {
+    /// Level that the node's latest start has reported. An earlier start may have been another build.
+    pub(super) fn protocol_level_of(&self, id: NodeId, node: &NodeState) -> Option<u32> {
+        let reported = self.protocol_levels.get(&id).filter(|(generation, _)| *generation >= node.generation);
+        reported.map(|(_, level)| *level)
+    }
+
+    pub(super) fn levels(&self, now: Now, state: &ClusterState) -> Levels {
+        let lowest = |role| {
+            let members = state.nodes_of(role).filter(|(_, node)| !node.removed);
+            members.filter_map(|(id, node)| self.protocol_level_of(id, node)).min()
+        };
+        let (minimum, clients) = (state.minimum_levels(), self.clients(now, state));
+        Levels {
+            minimum_nodes: minimum.nodes,
+            minimum_clients: minimum.clients,
+            volmgrs: lowest(Role::Volmgr),
+            metanodes: lowest(Role::Metanode),
+            datanodes: lowest(Role::Datanode),
+            clients: clients.iter().filter_map(|(_, levels)| levels.as_ref()?.lowest).min(),
+            current: PROTOCOL_LEVEL,
+            older: abridged(
+                [self.nodes_below(state, PROTOCOL_LEVEL), clients_below(&clients, PROTOCOL_LEVEL)].concat(),
+            ),
+        }
+    }
+
+    /// The entry that raises the minimum. It must not be proposed beside a volume manager of level 0, which would stop at it.
+    /// Nodes are always included: they are the ones that refuse clients.
+    pub(super) fn plan_minimum(
+        &self,
+        now: Now,
+        state: &ClusterState,
+        RequireLevelRequest { level, nodes_only }: RequireLevelRequest,
+    ) -> Result<MinimumLevels, Denial> {
+        if !(1..=PROTOCOL_LEVEL).contains(&level) {
+            return Err(Denial::invalid(format!(
+                "invalid protocol level {level}: the lowest that can be required is 1, the highest that the volume manager supports is {PROTOCOL_LEVEL}"
+            )));
+        }
+        let minimum = state.minimum_levels();
+        let mut older = if level > minimum.nodes { self.nodes_below(state, level) } else { Vec::new() };
+        if !nodes_only && level > minimum.clients {
+            older.extend(clients_below(&self.clients(now, state), level));
+        }
+        if !older.is_empty() {
+            return Err(Denial::forbidden(format!(
+                "protocol level {level} cannot be required yet, and nothing was changed; upgrade, start or remove: {}",
+                abridged(older).join(", ")
+            )));
+        }
+        Ok(MinimumLevels { nodes: level, clients: if nodes_only { 0 } else { level } })
+    }
+
+    /// Names the nodes that are not known to have this level.
+    fn nodes_below(&self, state: &ClusterState, wanted: u32) -> Vec<String> {
+        let name = |(id, node): (&NodeId, &NodeState)| {
+            let level = match self.protocol_level_of(*id, node) {
+                Some(level) if level >= wanted => return None,
+                Some(level) => format!("level {level}"),
+                None => "level not reported".to_owned(),
+            };
+            Some(format!("{} {id} at {} ({level})", node.role.title(), node.address))
+        };
+        state.nodes().iter().filter(|(_, node)| !node.removed).filter_map(name).collect()
+    }
+
+    /// The name of each volume that can be mounted, with its leader's report of its clients.
+    fn clients<'a>(&'a self, now: Now, state: &'a ClusterState) -> Vec<(&'a str, Option<&'a ClientLevels>)> {
+        let active = state.volumes().iter().filter(|(_, info)| info.state == VolumeState::Active);
+        let reports = active.map(|(id, info)| {
+            let last = self.tables.get(&(*id, info.incarnation)).filter(|_| self.is_led(now, *id, info));
+            (info.name.as_str(), last.and_then(|last| last.report.clients.as_ref()))
+        });
+        reports.collect()
+    }
+}
+
+/// Names the clients that are not known to have this level.
+fn clients_below(volumes: &[(&str, Option<&ClientLevels>)], wanted: u32) -> Vec<String> {
+    let mut names = Vec::new();
+    for (volume, levels) in volumes {
+        let older = levels.iter().flat_map(|levels| &levels.older).filter(|client| client.level < wanted);
+        let before = names.len();
+        names.extend(older.map(|client| {
+            format!("client {} of volume '{volume}' ({}, level {})", client.session, client.description, client.level)
+        }));
+        // A leader names only those below its own level.
+        let is_proven = levels.is_some_and(|levels| !levels.incomplete && levels.lowest.is_none_or(|at| at >= wanted));
+        if !is_proven && names.len() == before {
+            names.push(format!("clients of volume '{volume}' (level not reported)"));
+        }
+    }
+    names
+}
+
+fn abridged(mut names: Vec<String>) -> Vec<String> {
+    if names.len() > NAMED_MAX {
+        let rest = names.split_off(NAMED_MAX);
+        names.push(format!("{} more", rest.len()));
+    }
+    names
+}

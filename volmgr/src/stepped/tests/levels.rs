@@ -1,0 +1,109 @@
+//! Protocol levels, and the minimum.
+
+use holdfast_proto::cluster::ClusterSnapshot;
+use holdfast_proto::control::{ClientLevels, Levels, OlderClient, RemoveNodeRequest, RequireLevelRequest};
+use prost::Message as _;
+
+use super::*;
+use crate::state::ClusterState;
+
+fn upgraded(node: &RegisterResponse) -> HeartbeatRequest {
+    HeartbeatRequest { protocol_level: 1, ..heartbeat(node) }
+}
+
+fn upgrade(rig: &mut Rig, nodes: &[RegisterResponse]) {
+    nodes.iter().for_each(|node| drop(rig.beat(upgraded(node)).unwrap()));
+}
+
+fn levels(rig: &mut Rig) -> Levels {
+    let Ok(VolmgrResponse::ShowCluster(cluster)) = rig.call(VolmgrRequest::ShowCluster) else { panic!() };
+    cluster.levels.unwrap()
+}
+
+fn require(rig: &mut Rig, level: u32, nodes_only: bool) -> Result<(u32, u32), String> {
+    rig.call(VolmgrRequest::RequireLevel(RequireLevelRequest { level, nodes_only })).map_err(|denial| denial.detail)?;
+    let levels = levels(rig);
+    Ok((levels.minimum_nodes, levels.minimum_clients))
+}
+
+fn report_clients(rig: &mut Rig, nodes: &[RegisterResponse], clients: Option<ClientLevels>) {
+    let mut report = HeartbeatRequest { protocol_level: 1, ..rig.report_of(nodes, true) };
+    report.tables[0].clients = clients;
+    rig.beat(report).unwrap();
+}
+
+#[test]
+fn a_minimum_is_refused_while_a_node_is_older_or_has_not_reported() {
+    let mut rig = Rig::new(Sabotage::None);
+    let nodes = rig.populate();
+    let volmgr = rig.register(Role::Volmgr, 99, 1, 1).unwrap();
+    upgrade(&mut rig, &nodes[..8]);
+    rig.beat(heartbeat(&volmgr)).unwrap();
+    let shown = levels(&mut rig);
+    assert_eq!([shown.volmgrs, shown.metanodes, shown.datanodes, shown.clients], [Some(0), Some(1), Some(1), None]);
+    let older = ["volume manager 1 at host99:1 (level 0)", "datanode 10 at host9:1 (level not reported)"];
+    assert_eq!(shown.older, older);
+    let refused = require(&mut rig, 1, false).unwrap_err();
+    assert!(refused.ends_with(&older.join(", ")), "{refused}");
+
+    rig.pass(5_000);
+    rig.call(VolmgrRequest::RemoveNode(RemoveNodeRequest { node: nodes[8].node, disk: 0 })).unwrap();
+    upgrade(&mut rig, &[volmgr]);
+    rig.register(Role::Metanode, 1, 2, nodes[0].node).unwrap();
+    let refused = require(&mut rig, 1, false).unwrap_err();
+    assert!(refused.ends_with(": metanode 2 at host1:1 (level not reported)"), "it may be downgraded: {refused}");
+    rig.beat(HeartbeatRequest { generation: 2, ..upgraded(&nodes[0]) }).unwrap();
+    for impossible in [0, u32::MAX] {
+        assert!(require(&mut rig, impossible, false).unwrap_err().starts_with("invalid protocol level"));
+    }
+    assert_eq!(require(&mut rig, 1, false), Ok((1, 1)));
+}
+
+#[test]
+fn a_minimum_for_clients_waits_until_every_session_has_reported_that_level() {
+    let mut rig = Rig::new(Sabotage::None);
+    let nodes = rig.populate();
+    rig.active(&nodes);
+    upgrade(&mut rig, &nodes);
+    for unknown in [None, Some(ClientLevels { lowest: Some(1), incomplete: true, older: vec![] })] {
+        report_clients(&mut rig, &nodes, unknown);
+        let refused = require(&mut rig, 1, false).unwrap_err();
+        assert!(refused.ends_with(": clients of volume 'demo' (level not reported)"), "{refused}");
+    }
+    let older = vec![OlderClient { session: 7, level: 0, description: "host:/mnt".into() }];
+    report_clients(&mut rig, &nodes, Some(ClientLevels { lowest: Some(0), incomplete: false, older }));
+    assert_eq!(levels(&mut rig).clients, Some(0));
+    let refused = require(&mut rig, 1, false).unwrap_err();
+    assert!(refused.ends_with(": client 7 of volume 'demo' (host:/mnt, level 0)"), "{refused}");
+    assert_eq!(require(&mut rig, 1, true), Ok((1, 0)));
+
+    let mut report = HeartbeatRequest { protocol_level: 1, ..heartbeat(&nodes[0]) };
+    let volume = rig.beat(report.clone()).unwrap().tables[0].volume;
+    let clients = Some(ClientLevels::default());
+    report.tables = vec![TableReport { volume, incarnation: 1, leader: true, term: 3, clients, ..Default::default() }];
+    let heard = rig.beat(report).unwrap().number;
+    let waiting = rig.ask(VolmgrRequest::Heartbeat(HeartbeatRequest { heard, wait_ms: 500, ..upgraded(&nodes[0]) }));
+    assert!(!rig.answers.contains_key(&waiting));
+    assert_eq!(require(&mut rig, 1, false), Ok((1, 1)));
+    let Some(Ok(VolmgrResponse::Heartbeat(told))) = rig.answers.remove(&waiting) else { panic!("it still waits") };
+    assert_eq!(told.minimum_client_level, 1);
+    assert_eq!(require(&mut rig, 1, true), Ok((1, 1)), "it is never lowered");
+}
+
+#[test]
+fn an_older_node_is_refused_for_good_once_a_minimum_is_recorded() {
+    let mut rig = Rig::new(Sabotage::None);
+    let nodes = rig.populate();
+    upgrade(&mut rig, &nodes);
+    let version = |rig: &Rig| ClusterSnapshot::decode(&rig.volmgr.cluster_state().to_snapshot()[..]).unwrap().version;
+    assert_eq!(version(&rig), 1, "older volume managers read it");
+    require(&mut rig, 1, false).unwrap();
+    rig.crash();
+    let refusals = [rig.beat(heartbeat(&nodes[3])).unwrap_err(), rig.register(Role::Datanode, 20, 1, 0).unwrap_err()];
+    for refusal in refusals {
+        assert!(refusal.is_final() && refusal.detail.contains("requires level 1"), "{refusal}");
+    }
+    assert_eq!(rig.beat(upgraded(&nodes[3])).unwrap().minimum_client_level, 1);
+    let state = rig.volmgr.cluster_state();
+    assert_eq!((version(&rig), &ClusterState::from_snapshot(&state.to_snapshot()).unwrap()), (2, state));
+}

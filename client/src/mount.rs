@@ -71,7 +71,7 @@ async fn find_volume(config: &MountConfig, volmgrs: &Volmgrs) -> Result<Volume, 
         tonic::Code::NotFound => {
             Error::Mount(format!("there is no volume named {} at {}", config.volume, config.volmgr))
         }
-        tonic::Code::Unavailable => Error::Mount(status.message().to_owned()),
+        tonic::Code::Unavailable | tonic::Code::Unimplemented => Error::Mount(status.message().to_owned()),
         _ => Error::Mount(format!("the volume manager at {} refused: {}", config.volmgr, status.message())),
     })?;
     may_mount(&volume)?;

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 /// Port of a volume manager, where none is said.
 pub const VOLMGR_PORT: u16 = 7400;
-/// Most addresses that the cluster does not name, and that are tried all the same.
+/// Most IP addresses that the cluster does not name, and that are tried all the same.
 const FORMER_MAX: usize = 5;
 
 /// A text that names no volume manager.
@@ -18,6 +18,8 @@ pub(crate) struct Addresses {
     all: Vec<String>,
     /// Index of the one to begin with.
     first: usize,
+    /// Number of times that one was passed over.
+    passes: usize,
 }
 
 impl FromStr for Addresses {
@@ -25,7 +27,7 @@ impl FromStr for Addresses {
 
     fn from_str(text: &str) -> Result<Self, BadAddress> {
         let all: Option<Vec<String>> = text.split(',').map(|part| with_port(part.trim())).collect();
-        Ok(Self { all: all.ok_or_else(|| BadAddress(text.to_owned()))?, first: 0 })
+        Ok(Self { all: all.ok_or_else(|| BadAddress(text.to_owned()))?, first: 0, passes: 0 })
     }
 }
 
@@ -68,6 +70,12 @@ impl Addresses {
 
     pub(crate) fn pass_over(&mut self) {
         self.first = (self.first + 1) % self.all.len();
+        self.passes = self.passes.wrapping_add(1);
+    }
+
+    /// Number of times that all were passed over. A name with several IP addresses starts with another one in each round.
+    pub(crate) fn rounds(&self) -> usize {
+        self.passes / self.all.len()
     }
 
     pub(crate) fn suggest(&mut self, addresses: &[String]) {
@@ -85,9 +93,15 @@ impl Addresses {
         if all.is_empty() || self.all.starts_with(&all) {
             return false;
         }
-        // Former members are not asked for ever.
-        let before = self.all.iter().filter(|known| !all.contains(known)).take(FORMER_MAX).cloned().collect::<Vec<_>>();
-        all.extend(before);
+        // Former members are not asked for ever. Host names stay: they come from an administrator, who can point them at new hosts.
+        let mut former_count = 0;
+        for known in &self.all {
+            let is_name = known.parse::<std::net::SocketAddr>().is_err();
+            if !all.contains(known) && (is_name || former_count < FORMER_MAX) {
+                former_count += usize::from(!is_name);
+                all.push(known.clone());
+            }
+        }
         (self.all, self.first) = (all, 0);
         self.prefer(&preferred);
         true
@@ -111,6 +125,14 @@ mod tests {
         for wrong in ["", "a,", ":7400", "a:x", "a:70000", "a b", "http://a", "[a]:1", "a/b"] {
             assert!(Addresses::from_str(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn former_members_are_forgotten_and_host_names_are_kept() {
+        let mut known = addresses("volmgr.example,10.0.0.1,volmgr.example");
+        (2..=9).for_each(|host| assert!(known.learn(&[format!("10.0.0.{host}:7400")])));
+        let kept = (4..=9).rev().map(|host| format!("10.0.0.{host}:7400")).chain(["volmgr.example:7400".to_owned()]);
+        assert_eq!(known.all(), kept.collect::<Vec<_>>());
     }
 
     #[test]

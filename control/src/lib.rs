@@ -2,6 +2,7 @@
 //! makes another one to the next of them.
 
 mod addresses;
+mod dial;
 mod patient;
 
 use std::io;
@@ -16,15 +17,15 @@ use tokio::net::TcpStream;
 use tonic::codegen::http::Uri;
 use tonic::codegen::{BoxFuture, Service};
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Status};
 
 use addresses::Addresses;
 pub use addresses::{BadAddress, VOLMGR_PORT};
+use dial::Resolver;
 pub use patient::{Patient, again, number_of};
 
 /// Longest time in which a request is sent again: elections take two seconds, many of them while hosts come up.
 const PATIENCE: Duration = Duration::from_secs(15);
-/// Longest wait for a connection to one of them, while there are others.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which a volume manager that owes an answer is asked whether it lives.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest wait for it to say so.
@@ -34,6 +35,7 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct Volmgrs {
     known: Arc<Mutex<Addresses>>,
+    resolver: Resolver,
 }
 
 /// No volume manager answers.
@@ -50,7 +52,7 @@ impl FromStr for Volmgrs {
 
     /// Reads `HOST[:PORT][,HOST...]`.
     fn from_str(text: &str) -> Result<Self, BadAddress> {
-        Ok(Self { known: Arc::new(Mutex::new(text.parse()?)) })
+        Ok(Self { known: Arc::new(Mutex::new(text.parse()?)), resolver: Resolver::default() })
     }
 }
 
@@ -113,20 +115,45 @@ impl Volmgrs {
 
     /// Connects to the first that answers, beginning with the one that did last.
     async fn dial(self) -> io::Result<TokioIo<TcpStream>> {
-        let mut last = io::Error::from(io::ErrorKind::NotFound);
-        let addresses = self.known.lock().in_turn();
-        for address in addresses {
-            match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await {
-                Ok(Ok(stream)) => {
-                    self.known.lock().prefer(&address);
-                    stream.set_nodelay(true)?;
-                    return Ok(TokioIo::new(stream));
-                }
-                Ok(Err(error)) => last = error,
-                Err(_) => last = io::Error::new(io::ErrorKind::TimedOut, "no answer"),
+        let (addresses, rounds) = {
+            let known = self.known.lock();
+            (known.in_turn(), known.rounds())
+        };
+        let attempt = |address: String| {
+            let resolver = self.resolver.clone();
+            async move { resolver.connect(&address, rounds).await.map(|stream| (address, stream)) }
+        };
+        let (address, stream) = dial::first_success(addresses.into_iter().map(attempt).collect()).await?;
+        self.known.lock().prefer(&address);
+        stream.set_nodelay(true)?;
+        Ok(TokioIo::new(stream))
+    }
+
+    /// An address at which another kind of server listens, provided that every other address is like it or refuses connections.
+    async fn other_service(&self) -> Option<String> {
+        let mut found = None;
+        for address in self.all() {
+            match self.resolver.connect(&address, 0).await {
+                Ok(stream) => found = Some(dial::rejects_http2(stream).await.then_some(address)?),
+                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
+                Err(_) => return None,
             }
         }
-        Err(last)
+        found
+    }
+
+    /// Adds the addresses to a status that reports a failed connection. A volume manager's own answer is returned as it is.
+    #[must_use]
+    pub fn explain(&self, status: Status) -> Status {
+        if std::error::Error::source(&status).is_none() {
+            return status;
+        }
+        let reason = match status.code() {
+            // The cause varies from try to try (reset, broken pipe, end of file), and a node logs each new reason.
+            Code::Unknown => format!("the connection was closed; is the port right? The default is {VOLMGR_PORT}"),
+            _ => root_cause(&status),
+        };
+        Status::new(status.code(), Unreachable { addresses: self.to_string(), reason }.to_string())
     }
 }
 
@@ -168,6 +195,7 @@ impl Service<Uri> for Connector {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 
     #[tokio::test]
@@ -181,7 +209,33 @@ mod tests {
         drop(first);
         assert_eq!([dial().await, dial().await], [addresses[1].clone(), addresses[1].clone()]);
         drop(second);
-        let refused = volmgrs.connect(CONNECT_TIMEOUT).await.unwrap_err().to_string();
+        let refused = volmgrs.connect(PATIENCE).await.unwrap_err().to_string();
         assert!(refused.contains(&addresses.join(",")) && refused.to_lowercase().contains("refused"), "{refused}");
+    }
+
+    /// A server that sends these bytes on each connection, and closes it.
+    async fn server(greeting: &'static [u8]) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let _ = stream.read(&mut [0; 64]).await;
+                let _ = stream.write_all(greeting).await;
+            }
+        });
+        address
+    }
+
+    #[tokio::test]
+    async fn another_service_is_recognized_unless_a_volume_manager_may_be_listed_too() {
+        let (closes, speaks_http1) = (server(b"").await, server(b"HTTP/1.1 400 Bad Request\r\n").await);
+        let speaks_http2 = server(b"\0\0\0\x04\0\0\0\0\0").await;
+        let starting = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let silent = starting.local_addr().unwrap();
+        let found = async |list: &str| list.parse::<Volmgrs>().unwrap().other_service().await;
+        assert_eq!(found(&closes).await.as_ref(), Some(&closes));
+        assert_eq!(found(&speaks_http1).await.as_ref(), Some(&speaks_http1));
+        assert_eq!(found(&format!("{closes},{speaks_http2}")).await, None);
+        assert_eq!(found(&format!("{closes},{silent}")).await, None);
     }
 }

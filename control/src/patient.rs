@@ -18,7 +18,7 @@ use tonic::codegen::{BoxFuture, Service, StdError};
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 
-use crate::Volmgrs;
+use crate::{VOLMGR_PORT, Volmgrs};
 
 /// Header of a request: its number.
 const NUMBER: &str = "holdfast-request";
@@ -26,6 +26,8 @@ const NUMBER: &str = "holdfast-request";
 const AGAIN: &str = "holdfast-again";
 /// Pause before a request is sent again.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Consecutive failed connections after which the port is suspected. A volume manager that dies also closes its connections, but only once.
+const FAILURES_BEFORE_PROBE: u32 = 3;
 
 /// Marks an answer of a volume manager that knows no leader, or is none any more.
 #[must_use]
@@ -61,6 +63,7 @@ impl Patient {
         let (mut head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
         head.headers.entry(NUMBER).or_insert_with(|| HeaderValue::from(RandomState::new().hash_one(NUMBER)));
+        let mut failures_count = 0;
         loop {
             let mut channel = self.channel.lock().clone();
             let attempt = Request::from_parts(head.clone(), Body::new(Full::new(body.clone())));
@@ -71,7 +74,16 @@ impl Patient {
             let answer = answered.await;
             let is_over = answer.as_ref().is_ok_and(|answer| !answer.headers().contains_key(AGAIN));
             if is_over || Instant::now() >= deadline {
-                return Ok(answer?);
+                return answer.map_err(|error| self.volmgrs.explain(Status::from_error(error.into())).into());
+            }
+            failures_count = if answer.is_err() { failures_count + 1 } else { 0 };
+            if failures_count >= FAILURES_BEFORE_PROBE
+                && let Some(address) = self.volmgrs.other_service().await
+            {
+                let text = format!(
+                    "the server at {address} is not a volume manager: check the port (the default is {VOLMGR_PORT})"
+                );
+                return Err(Status::unimplemented(text).into());
             }
             tokio::time::sleep(PAUSE).await;
             self.volmgrs.pass_over();

@@ -90,7 +90,7 @@ impl VolumeManager {
         }
         answer.map_err(|status| match has_others && is_stranger(&status) {
             true => Status::unavailable(status.message()),
-            false => status,
+            false => self.volmgrs.explain(status),
         })
     }
 

@@ -1,17 +1,58 @@
 //! The log of a process: to standard error, or to a file a day. Times are RFC 3339 in UTC.
 
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, Result};
+use holdfast_node::EVENT_TARGET;
 use serde::Deserialize;
+use tracing::{Level, Metadata};
 use tracing_appender::rolling::{RollingFileAppender, Rotation};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::fmt::writer::MakeWriterExt as _;
 
 /// Beginning of the names of log files; the date follows.
 pub(crate) const FILE_PREFIX: &str = "holdfast.log";
 /// Files that are kept; older ones are deleted.
 const FILES_MAX: usize = 14;
-const LEVEL_DEFAULT: &str = "warn";
+/// Names of levels in syslog and Python.
+const LEVEL_ALIASES: [(&str, &str); 7] = [
+    ("warning", "warn"),
+    ("err", "error"),
+    ("crit", "error"),
+    ("critical", "error"),
+    ("fatal", "error"),
+    ("notice", "info"),
+    ("none", "off"),
+];
+
+static HIDES_ROUTINE_EVENTS: AtomicBool = AtomicBool::new(false);
+
+/// Keeps cluster events below `warn` off standard error: for `up`, which reports its own start.
+pub(crate) fn hide_routine_events(hide: bool) {
+    HIDES_ROUTINE_EVENTS.store(hide, Ordering::Relaxed);
+}
+
+fn is_shown(line: &Metadata<'_>) -> bool {
+    !(HIDES_ROUTINE_EVENTS.load(Ordering::Relaxed) && line.target() == EVENT_TARGET && *line.level() == Level::INFO)
+}
+
+fn is_level(directive: &str) -> bool {
+    directive.parse::<LevelFilter>().is_ok()
+}
+
+/// The directive without spaces, and with the standard name of its level.
+fn normalized(directive: &str) -> String {
+    let standard = |level: &str| {
+        let alias = LEVEL_ALIASES.iter().find(|(alias, _)| alias.eq_ignore_ascii_case(level.trim()));
+        alias.map_or(level.trim(), |(_, name)| name).to_owned()
+    };
+    match directive.rsplit_once('=') {
+        Some((target, level)) => format!("{}={}", target.trim(), standard(level)),
+        None => standard(directive),
+    }
+}
 
 /// Section `[log]` of a host's configuration.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -33,17 +74,41 @@ impl Logging {
         }
     }
 
+    fn directives(&self) -> Vec<String> {
+        let all = self.level.iter().flat_map(|level| level.split(',')).map(normalized);
+        all.filter(|directive| !directive.is_empty()).collect()
+    }
+
+    /// Without a general level, the defaults apply to all modules that are not named.
+    fn complete_directives(&self) -> String {
+        let (given, mut all) = (self.directives(), Vec::new());
+        if !given.iter().any(|directive| is_level(directive)) {
+            all.push("warn".to_owned());
+            if !given.iter().any(|directive| directive.starts_with(EVENT_TARGET)) {
+                all.push(format!("{EVENT_TARGET}=info"));
+            }
+        }
+        [all, given].concat().join(",")
+    }
+
     pub(crate) fn filter(&self) -> Result<EnvFilter> {
-        let level = self.level.as_deref().unwrap_or(LEVEL_DEFAULT);
-        EnvFilter::try_new(level)
+        let level = self.level.as_deref().unwrap_or_default();
+        EnvFilter::try_new(self.complete_directives())
             .with_context(|| format!("'{level}' is no level of the log, as 'info' or 'holdfast_metanode=debug'"))
+    }
+
+    /// A word that the filter takes for the name of a module, and that was probably meant as a level.
+    pub(crate) fn mistake(&self) -> Option<String> {
+        let is_module = |word: &str| word.starts_with("holdfast") || word.contains(['=', ':', '[']);
+        let word = self.directives().into_iter().find(|word| !is_level(word) && !is_module(word))?;
+        Some(format!("unknown log level '{word}': use error, warn, info, debug, trace, off, or MODULE=LEVEL"))
     }
 
     /// Begins to log. Starts no thread: a mount forks afterwards.
     pub(crate) fn start(&self) -> Result<()> {
         let log = tracing_subscriber::fmt().with_env_filter(self.filter()?);
         match &self.dir {
-            None => log.with_writer(std::io::stderr).init(),
+            None => log.with_writer(std::io::stderr.with_filter(is_shown)).init(),
             Some(dir) => {
                 let failed = || format!("no log can be written in {}", dir.display());
                 std::fs::create_dir_all(dir).with_context(failed)?;
@@ -52,6 +117,42 @@ impl Logging {
                 log.with_writer(files.with_context(failed)?).init();
             }
         }
+        if let Some(mistake) = self.mistake() {
+            tracing::warn!("{mistake}");
+        }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn logging(level: &str) -> Logging {
+        Logging { level: Some(level.to_owned()), dir: None }
+    }
+
+    #[test]
+    fn warnings_and_events_are_logged_unless_a_general_level_says_otherwise() {
+        let cases = [
+            ("", "warn,holdfast::event=info"),
+            ("WARNING", "warn"),
+            ("err, holdfast_volmgr = Warning", "error,holdfast_volmgr=warn"),
+            ("holdfast_metanode=debug", "warn,holdfast::event=info,holdfast_metanode=debug"),
+            ("holdfast::event=off", "warn,holdfast::event=off"),
+            ("loud", "warn,holdfast::event=info,loud"),
+        ];
+        for (level, directives) in cases {
+            assert_eq!(logging(level).complete_directives(), directives);
+            logging(level).filter().unwrap();
+        }
+    }
+
+    #[test]
+    fn a_word_that_is_neither_a_level_nor_a_module_is_a_mistake() {
+        assert!(logging("warn,verbose").mistake().unwrap().contains("'verbose'"));
+        for level in ["warning", "INFO", "holdfast_metanode", "h2=debug", "raft::raft"] {
+            assert_eq!(logging(level).mistake(), None);
+        }
     }
 }

@@ -5,6 +5,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Status;
 
+/// Log target of cluster events. The default filter shows it from the level `info`, and all other targets from `warn`.
+pub const EVENT_TARGET: &str = "holdfast::event";
+
 /// Silence of volume managers that is nobody's concern: an election, or a restart.
 const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -41,6 +44,9 @@ impl Complaint {
 
     /// Takes note of an answer: the next failure is news again, whatever its reason.
     pub fn end(&mut self) {
+        if self.last_reason.is_some() {
+            tracing::info!(target: EVENT_TARGET, "a volume manager answers again");
+        }
         (self.since, self.last_reason) = (None, None);
     }
 

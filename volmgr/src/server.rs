@@ -1,6 +1,7 @@
 //! The volume manager's life: formatted, started, served, stopped. Everything it decides is decided elsewhere.
 
 mod core;
+mod events;
 mod home;
 mod membership;
 mod peers;
@@ -254,7 +255,8 @@ fn run(
     (incoming, route): (TcpIncoming, Route),
 ) -> Arc<Running> {
     let files = Arc::clone(&node);
-    let upkeep = async move { tokio::join!(tick(&core, &peers), core.files().run(|| files.scrub())) };
+    let upkeep =
+        async move { tokio::join!(tick(&core, &peers), core.log_changes(), core.files().run(|| files.scrub())) };
     let ticker = tokio::spawn(upkeep).abort_handle();
     let (stop, stopped) = oneshot::channel::<()>();
     let serving = tonic::transport::Server::builder()

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::Status;
 
+use super::events::{self, Observer};
 use super::peers::Peers;
 use crate::machine::ClusterMachine;
 use crate::manager::conversation::{Conversation, Event, Step, World};
@@ -23,6 +24,8 @@ use crate::state::VOLMGR_NODE;
 
 /// Longest wait of a request for a leader: an election, many times over.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
+/// Interval at which the leader compares the cluster with what it saw last, to log the changes.
+const OBSERVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The shared part of the volume manager's services.
 pub(super) struct Core {
@@ -108,6 +111,7 @@ impl Core {
     /// Has a request answered. `number`: its sender's, by which repetitions are known.
     pub(super) async fn converse(&self, request: VolmgrRequest, number: Option<u64>) -> Result<VolmgrResponse, Denial> {
         let random = random_bytes().map_err(|error| Denial::internal(error.to_string()))?;
+        let logged = (!matches!(request, VolmgrRequest::Heartbeat(_))).then(|| request.clone());
         let mut conversation = Conversation::new(request, number.unwrap_or(u64::from_le_bytes(random)));
         let mut changes = self.changes.subscribe();
         let mut event = Event::Begun;
@@ -126,8 +130,29 @@ impl Core {
                     }
                     Event::Changed
                 }
-                Step::Done(result) => return result,
+                Step::Done(result) => {
+                    if let Some(event) = logged.and_then(|request| events::of_request(&request, result.as_ref().ok()?))
+                    {
+                        event.log();
+                    }
+                    return result;
+                }
             };
+        }
+    }
+
+    /// Logs changes of nodes and disks while this volume manager leads. Never returns.
+    pub(super) async fn log_changes(&self) {
+        let mut observer = Observer::default();
+        loop {
+            tokio::time::sleep(OBSERVE_INTERVAL).await;
+            if !self.leads() {
+                observer = Observer::default();
+            } else if let Ok(VolmgrResponse::ShowCluster(cluster)) =
+                self.converse(VolmgrRequest::ShowCluster, None).await
+            {
+                observer.observe(&cluster).iter().for_each(events::Event::log);
+            }
         }
     }
 

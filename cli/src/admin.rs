@@ -1,5 +1,7 @@
 //! The volume managers, as commands ask them.
 
+pub(crate) mod survey;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};

@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Parser, Subcommand};
 use holdfast_erasure::CodeMode;
 
-use crate::config;
+use crate::config::{self, parse_listen};
 use crate::output::parse_size;
 
 /// Address at which commands look for a volume manager unless told.
@@ -43,7 +43,8 @@ Examples:
 
 Environment:
   HOLDFAST_VOLMGR   volume managers to talk to, as HOST[:PORT][,HOST...] (default 127.0.0.1:7400)
-  HOLDFAST_LOG      what is logged to stderr, as error, warn, info, debug or module=level (default warn)
+  HOLDFAST_LOG      what is logged to stderr, as error, warn, info, debug or module=level
+                    (default: warnings and cluster events)
   HOLDFAST_LOG_DIR  directory for log files, one a day, instead of stderr
   HOLDFAST_KEEP_AWAKE   'yes' keeps the idle cores of a virtual machine from halting while holdfast is busy: small
                     requests take less time, the host sees busy cores (default: 'yes' for up, 'no' for single
@@ -148,6 +149,8 @@ Examples:
   holdfast up --dir /srv/hf --mount /mnt/a --volume a --code 2+1 --datanodes 3
   holdfast up --no-mount --separate-processes
       only the cluster, every role in a process of its own; one that dies is started again.
+  holdfast up --no-mount --listen 10.0.0.1:7400 --remote-clients
+      a cluster that other hosts can mount as 10.0.0.1/demo.
 
 Ctrl-C flushes, unmounts and stops. A second Ctrl-C does not wait.";
 
@@ -164,8 +167,11 @@ pub(crate) struct UpArgs {
     #[arg(long)]
     pub(crate) no_mount: bool,
     /// Where the volume manager listens; port 0 takes a free one
-    #[arg(long, value_name = "ADDRESS", default_value = VOLMGR_DEFAULT)]
+    #[arg(long, value_name = "ADDRESS", default_value = VOLMGR_DEFAULT, value_parser = parse_listen)]
     pub(crate) listen: SocketAddr,
+    /// Let other hosts mount: all roles listen on the IP address of --listen, not on 127.0.0.1 (unauthenticated)
+    #[arg(long)]
+    pub(crate) remote_clients: bool,
     /// The volume to mount; created unless it is there
     #[arg(long, value_name = "NAME", default_value = "demo")]
     pub(crate) volume: String,
@@ -185,7 +191,7 @@ pub(crate) struct UpArgs {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=64))]
     pub(crate) datanodes: Option<u32>,
     /// Let Prometheus read http://ADDRESS/metrics
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_listen)]
     pub(crate) metrics: Option<SocketAddr>,
     /// Run every role as a process of its own; one that dies is started again
     #[arg(long)]
@@ -264,7 +270,7 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "DIR", required_unless_present = "config")]
     pub(crate) dir: Option<PathBuf>,
     /// Where to listen, reachable by the other nodes; port 0 takes a free one
-    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:0")]
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:0", value_parser = parse_listen)]
     pub(crate) listen: SocketAddr,
     /// Volume managers, any of them [default: $HOLDFAST_VOLMGR, else 127.0.0.1:7400]
     #[arg(long, value_name = "HOST[:PORT],...")]

@@ -1,12 +1,18 @@
 //! The file that says which roles a host has, as `holdfast format` and `holdfast serve` read it.
 
+mod list;
+mod listen;
+
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use holdfast_control::Volmgrs;
 use serde::Deserialize;
 
+use self::listen::Listen;
+pub(crate) use self::listen::{is_local, parse_listen};
 use crate::logging::Logging;
 use crate::roles::{RoleConfig, RoleKind};
 
@@ -15,11 +21,12 @@ use crate::roles::{RoleConfig, RoleKind};
 #[serde(deny_unknown_fields)]
 pub(crate) struct Config {
     /// Volume managers of the cluster, any of them. Not needed beside the only one.
+    #[serde(default, deserialize_with = "list::joined")]
     volmgrs: Option<String>,
     /// Where Prometheus reads `/metrics`.
-    pub(crate) metrics: Option<SocketAddr>,
+    metrics: Option<Listen>,
     #[serde(default)]
-    log: Logging,
+    pub(crate) log: Logging,
     volmgr: Option<Simple>,
     metanode: Option<Simple>,
     #[serde(default)]
@@ -30,15 +37,16 @@ pub(crate) struct Config {
 #[serde(deny_unknown_fields)]
 struct Simple {
     dir: PathBuf,
-    listen: SocketAddr,
+    listen: Listen,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Datanode {
     dir: PathBuf,
+    #[serde(deserialize_with = "list::one_or_many")]
     disks: Vec<PathBuf>,
-    listen: SocketAddr,
+    listen: Listen,
 }
 
 /// The host's configuration, unless told otherwise.
@@ -54,13 +62,27 @@ pub(crate) fn volmgrs_of_environment() -> Option<String> {
 
 /// Volume managers that this host's configuration names, if it has one.
 pub(crate) fn volmgrs_of_host() -> Option<String> {
-    let config = Config::read(Path::new(CONFIG_DEFAULT)).ok()?;
-    config.volmgrs.or_else(|| config.volmgr.map(|volmgr| volmgr.listen.to_string()))
+    let text = std::fs::read_to_string(CONFIG_DEFAULT).ok()?;
+    let warn = |_: &anyhow::Error| {
+        eprintln!("holdfast: warning: {CONFIG_DEFAULT} is invalid and is ignored; see 'holdfast serve --check-config'");
+    };
+    let config = Config::parse(&text).inspect_err(warn).ok()?;
+    config.volmgrs.or_else(|| config.volmgr.map(|volmgr| volmgr.listen.as_str().to_owned()))
 }
 
 /// Settings of the log, by a configuration and the environment. Mistakes in the file are told by the command that uses it.
 pub(crate) fn logging(path: Option<&Path>) -> Logging {
     path.and_then(|path| Config::read(path).ok()).map(|config| config.log).unwrap_or_default().with_environment()
+}
+
+/// Names a character in the line of an error that looks like valid TOML and is not, as in text that was copied from a web page.
+fn lookalike_in(text: &str, error: Option<Range<usize>>) -> Option<&'static str> {
+    let start = text.get(..error?.start)?.rfind('\n').map_or(0, |at| at + 1);
+    text[start..].lines().next()?.chars().find_map(|c| match c {
+        '\u{a0}' | '\u{202f}' => Some("a no-break space"),
+        '\u{2018}' | '\u{2019}' | '\u{201c}' | '\u{201d}' | '\u{201e}' => Some("a typographic quotation mark"),
+        _ => None,
+    })
 }
 
 impl Config {
@@ -71,21 +93,29 @@ impl Config {
     }
 
     fn parse(text: &str) -> Result<Self> {
-        let config: Self = toml::from_str(text)?;
+        let config: Self = toml::from_str(text).map_err(|error| match lookalike_in(text, error.span()) {
+            Some(name) => anyhow!("{error}this line contains {name}; retype it"),
+            None => error.into(),
+        })?;
         config.log.filter()?;
         Ok(config)
+    }
+
+    /// Where Prometheus reads `/metrics`.
+    pub(crate) fn metrics(&self) -> Result<Option<SocketAddr>> {
+        self.metrics.as_ref().map(Listen::resolve).transpose()
     }
 
     /// The roles, all or those of one kind. `volmgrs` takes the place of what the file says; `joins`: its volume manager begins no cluster.
     pub(crate) fn roles(self, only: Option<RoleKind>, volmgrs: Option<String>, joins: bool) -> Result<Vec<RoleConfig>> {
         let volmgrs = volmgrs.or(self.volmgrs);
-        let known = volmgrs.clone().or_else(|| self.volmgr.as_ref().map(|volmgr| volmgr.listen.to_string()));
+        let known = volmgrs.clone().or_else(|| self.volmgr.as_ref().map(|volmgr| volmgr.listen.as_str().to_owned()));
         if let Some(known) = &known {
             known.parse::<Volmgrs>()?;
         }
         let mut roles = Vec::new();
         if let Some(Simple { dir, listen }) = self.volmgr {
-            roles.push(RoleConfig::Volmgr { dir, listen, others: volmgrs, joins });
+            roles.push(RoleConfig::Volmgr { dir, listen: listen.resolve()?, others: volmgrs, joins });
         }
         let has_nodes = self.metanode.is_some() || !self.datanode.is_empty();
         let Some(volmgr) = known.or_else(|| (!has_nodes).then(String::new)) else {
@@ -94,13 +124,13 @@ impl Config {
             )
         };
         if let Some(Simple { dir, listen }) = self.metanode {
-            roles.push(RoleConfig::Metanode { dir, listen, volmgr: volmgr.clone() });
+            roles.push(RoleConfig::Metanode { dir, listen: listen.resolve()?, volmgr: volmgr.clone() });
         }
         for Datanode { dir, disks, listen } in self.datanode {
             if disks.is_empty() {
                 bail!("the datanode in {} has no disks", dir.display());
             }
-            roles.push(RoleConfig::Datanode { dir, disks, listen, volmgr: volmgr.clone() });
+            roles.push(RoleConfig::Datanode { dir, disks, listen: listen.resolve()?, volmgr: volmgr.clone() });
         }
         roles.retain(|role| only.is_none_or(|kind| role.kind() == kind));
         if roles.is_empty() {
@@ -147,11 +177,26 @@ mod tests {
     }
 
     #[test]
+    fn a_list_a_single_disk_and_a_host_name_are_accepted() {
+        let text = ALL
+            .replace(r#""10.0.0.1,10.0.0.2""#, r#"["10.0.0.1", "node2:7500"]"#)
+            .replace(r#"["/disks/c"]"#, r#""/disks/c""#)
+            .replace("[fd00::1]", "localhost");
+        let last = roles(&text, None).unwrap().pop().unwrap();
+        assert_eq!((last.volmgrs(), last.listen().to_string()), (Some("10.0.0.1,node2:7500"), "127.0.0.1:7403".into()));
+        assert_eq!(last.disks(), [PathBuf::from("/disks/c")]);
+    }
+
+    #[test]
     fn what_cannot_be_meant_is_told() {
         let metanode = "[metanode]\ndir = \"/m\"\nlisten = \"10.0.0.1:7401\"\n";
         let cases = [
             ("", "it has no role"),
             ("[log]\nlevel = \"holdfast=loud\"", "is no level of the log"),
+            ("# one\nvolmgrs =\u{a0}\"a\"", "this line contains a no-break space"),
+            ("volmgrs = \u{201c}a\u{201d}", "a typographic quotation mark"),
+            ("volmgrs = 7400", "a string or a list of strings"),
+            (&metanode.replace(":7401", ""), "line 3"),
             (metanode, "nothing says where the cluster is"),
             (&format!("volmgrs = \"x y\"\n{metanode}"), "is no address of a volume manager"),
             (&format!("volmgrs = \"a\"\n{metanode}port = 3\n"), "port"),

@@ -3,6 +3,7 @@
 //! Shards are compared while the volume is used: what seems to be missing is looked for once more, in the order table, disk, table, before it is
 //! said to be.
 
+mod outlook;
 mod report;
 mod shards;
 
@@ -59,6 +60,12 @@ pub(crate) async fn run(args: FsckArgs) -> Result<ExitCode> {
                 break;
             }
         }
+    }
+    if !report.findings.is_empty() {
+        // The check may have taken long. If the volume managers have gone meanwhile, their first answer must do.
+        let cluster = cluster_of(&mut admin).await.unwrap_or(cluster);
+        let volume = volume_of(&mut admin, &args.volume).await.unwrap_or(volume);
+        report.outlook = outlook::of(&cluster, &volume, &report.unreached_disks());
     }
     if args.admin.json {
         println!("{}", report.json());

@@ -1,61 +1,126 @@
 //! `holdfast format` and `holdfast serve`: the roles of a host, as its configuration says, in one process.
 
+mod check;
+mod ownership;
+
 use std::convert::Infallible;
 use std::io::Write as _;
+use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use holdfast_datanode::Process;
 use holdfast_node::superblock;
+use holdfast_proto::control::Cluster;
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
+use self::check::Purpose;
+use crate::admin::survey::{survey, two_clusters};
+use crate::admin::{cluster_of, connect};
 use crate::args::{ConfigFile, FormatFile, HostFormatArgs, HostServeArgs};
 use crate::config::{Config, volmgrs_of_environment};
 use crate::roles::{Lost, Refused, Role, RoleConfig, RoleKind, STOP_DEADLINE, warn_if_open};
 use crate::signals::Signals;
 use crate::{metrics, readiness, recover, wakefulness};
 
+/// Longest wait for the other volume managers of a configuration, to see which cluster they belong to.
+const SURVEY_LIMIT: Duration = Duration::from_secs(2);
+
 /// Formats what is not formatted yet.
 pub(crate) async fn format(args: HostFormatArgs, only: Option<RoleKind>) -> Result<()> {
     let roles = Config::read(&args.config)?.roles(only, None, args.join)?;
-    for role in roles {
+    check::refuse(&args.config, &check::conflicts(&roles, None))?;
+    require_access(&roles)?;
+    for role in &roles {
         let (kind, dir) = (role.kind().name(), role.dir().display().to_string());
         if superblock::exists(role.dir()) {
             println!("{dir} is formatted already, and stays as it is");
             continue;
         }
+        refuse_second_cluster(role).await?;
         role.format().await.with_context(|| format!("the {kind} in {dir} cannot be made"))?;
-        println!("{dir} is formatted for a {kind}");
+        let founds = matches!(role, RoleConfig::Volmgr { joins: false, .. });
+        println!("{dir} is formatted for a {kind}{}", if founds { ", the first of a new cluster" } else { "" });
     }
+    warn_if_owned_by_root(&roles);
     let role = only.map(|kind| format!(" {}", kind.name())).unwrap_or_default();
     println!("start it with: holdfast{role} serve --config {}", args.config.display());
     Ok(())
 }
 
+/// Fails if this user may not use the directories of a role.
+pub(crate) fn require_access(roles: &[RoleConfig]) -> Result<()> {
+    match ownership::denied(roles) {
+        Some(denied) if denied.is_fatal => bail!("{}", denied.text),
+        Some(denied) => tracing::error!("{}", denied.text),
+        None => {}
+    }
+    Ok(())
+}
+
+/// To be called after formatting.
+pub(crate) fn warn_if_owned_by_root(roles: &[RoleConfig]) {
+    if let Some(warning) = ownership::kept_from_service(roles) {
+        eprintln!("holdfast: warning: {warning}");
+    }
+}
+
+/// Fails if this volume manager would found a cluster although its configuration names one that runs.
+async fn refuse_second_cluster(role: &RoleConfig) -> Result<()> {
+    let RoleConfig::Volmgr { joins: false, others: Some(others), listen, .. } = role else { return Ok(()) };
+    let found = survey(others, &Cluster::default(), SURVEY_LIMIT).await.others;
+    if let Some((address, _)) = found.iter().find(|(address, _)| *address != listen.to_string()) {
+        bail!(
+            "a cluster already runs at {address}, which 'volmgrs' lists; nothing was formatted. To join it, repeat this command with --join. To create a separate cluster, remove its addresses from 'volmgrs'"
+        );
+    }
+    Ok(())
+}
+
+/// Logs an error if the volume manager at `own` and some in its list belong to different clusters. Of hosts that were all formatted
+/// before any was started, the one that starts later finds out.
+async fn report_second_cluster(own: String, others: String) {
+    let Ok(cluster) = async { cluster_of(&mut connect(&own).await?).await }.await else { return };
+    for (address, other) in survey(&others, &cluster, SURVEY_LIMIT).await.others {
+        tracing::error!("{}", two_clusters((&own, &cluster), (&address, &other)));
+    }
+}
+
 /// As [`format()`], of one role whose command was given the file.
 pub(crate) async fn format_one(kind: RoleKind, file: FormatFile, join: bool) -> Result<()> {
-    let FormatFile { config, check_config } = file;
-    match check_config {
-        true => serve_one(kind, ConfigFile { config, check_config }, None, false).await,
-        false => format(HostFormatArgs { config: config.unwrap_or_default(), join }, Some(kind)).await,
+    let config = file.config.unwrap_or_default();
+    match file.check_config {
+        true => check_config(&config, Some(kind), volmgrs_of_environment(), Purpose::Format),
+        false => format(HostFormatArgs { config, join }, Some(kind)).await,
     }
+}
+
+/// Runs `--check-config`.
+fn check_config(path: &Path, only: Option<RoleKind>, volmgrs: Option<String>, purpose: Purpose) -> Result<()> {
+    let config = Config::read(path)?;
+    let (metrics, mistake) = (if only.is_none() { config.metrics()? } else { None }, config.log.mistake());
+    let roles = config.roles(only, volmgrs, false).with_context(|| path.display().to_string())?;
+    let mut findings = check::inspect(&roles, metrics, purpose);
+    findings.errors.extend(mistake);
+    findings.warnings.iter().for_each(|warning| eprintln!("holdfast: warning: {warning}"));
+    check::refuse(path, &findings.errors)?;
+    println!("{} can be used{}:", path.display(), if findings.warnings.is_empty() { "" } else { ", with warnings" });
+    roles.iter().for_each(|role| println!("  {} in {} at {}", role.kind().name(), role.dir().display(), role.listen()));
+    Ok(())
 }
 
 /// Serves until it is told to stop. A role that the cluster has no place for any more is done without.
 pub(crate) async fn serve(args: HostServeArgs, only: Option<RoleKind>) -> Result<()> {
-    let path = args.config.display().to_string();
     let volmgrs = args.volmgr.or_else(volmgrs_of_environment);
-    let config = Config::read(&args.config)?;
-    let measured_at = config.metrics.filter(|_| only.is_none());
-    let roles = config.roles(only, volmgrs, false).with_context(|| path.clone())?;
     if args.check_config {
-        println!("{path} can be used:");
-        roles
-            .iter()
-            .for_each(|role| println!("  {} in {} at {}", role.kind().name(), role.dir().display(), role.listen()));
-        return Ok(());
+        return check_config(&args.config, only, volmgrs, Purpose::Serve);
     }
+    let config = Config::read(&args.config)?;
+    let measured_at = if only.is_none() { config.metrics()? } else { None };
+    let roles = config.roles(only, volmgrs, false).with_context(|| args.config.display().to_string())?;
+    check::refuse(&args.config, &check::conflicts(&roles, measured_at))?;
     if let Some(listen) = measured_at {
         let volmgrs = roles.iter().filter(|role| role.kind() == RoleKind::Volmgr).map(|role| role.listen().to_string());
         metrics::serve(listen, volmgrs.collect()).await?;
@@ -65,6 +130,7 @@ pub(crate) async fn serve(args: HostServeArgs, only: Option<RoleKind>) -> Result
 
 /// Serves with these roles until it is told to stop, or none of them is left.
 pub(crate) async fn serve_roles(roles: Vec<RoleConfig>, json: bool) -> Result<()> {
+    require_access(&roles)?;
     warn_if_open(&roles);
     wakefulness::start(false)?;
     let mut signals = Signals::listen()?;
@@ -141,6 +207,9 @@ async fn live(
         false => say(format!("{kind} ready at {address}")),
     }
     drop(starting);
+    if let RoleConfig::Volmgr { others: Some(others), .. } = &config {
+        tokio::spawn(report_second_cluster(address, others.clone()));
+    }
     tokio::select! {
         why = role.refused() => return Ok(Some(Refused(format!("{name} serves no more: {why}")))),
         () = told(&mut stop) => role.shutdown().await,

@@ -145,7 +145,8 @@ async fn replace_volmgrs(address: &str, cluster: &Cluster, nodes: &[Node], host:
             "host {host} has a volume manager that keeps the cluster's state, and no other one waits to take its place: start one on another host first ('holdfast volmgr format --join'), or go back to one with 'holdfast volmgr remove'"
         );
     }
-    volmgrs::ask(address, ChangeVolmgrsRequest { add, remove }).await.map(|_| ())
+    volmgrs::remind_of_lists(&volmgrs::ask(address, ChangeVolmgrsRequest { add, remove }).await?);
+    Ok(())
 }
 
 async fn wait_for_tables(admin: &mut Admin, metanodes: &[u64]) -> Result<()> {

@@ -125,6 +125,26 @@ impl RoleConfig {
         }
     }
 
+    pub(crate) fn disks(&self) -> &[PathBuf] {
+        match self {
+            Self::Datanode { disks, .. } => disks,
+            Self::Volmgr { .. } | Self::Metanode { .. } => &[],
+        }
+    }
+
+    /// Its own directory, then its disks.
+    pub(crate) fn directories(&self) -> impl Iterator<Item = &Path> {
+        std::iter::once(self.dir()).chain(self.disks().iter().map(PathBuf::as_path))
+    }
+
+    /// The list of volume managers that it was given.
+    pub(crate) fn volmgrs(&self) -> Option<&str> {
+        match self {
+            Self::Volmgr { others, .. } => others.as_deref(),
+            Self::Metanode { volmgr, .. } | Self::Datanode { volmgr, .. } => Some(volmgr),
+        }
+    }
+
     pub(crate) fn listen(&self) -> SocketAddr {
         match self {
             Self::Volmgr { listen, .. } | Self::Metanode { listen, .. } | Self::Datanode { listen, .. } => *listen,

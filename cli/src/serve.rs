@@ -67,7 +67,10 @@ fn unused_address() -> std::net::SocketAddr {
 
 /// Formats a role's directory and says so.
 pub(crate) async fn format(config: RoleConfig) -> Result<()> {
+    let roles = std::slice::from_ref(&config);
+    host::require_access(roles)?;
     config.format().await?;
+    host::warn_if_owned_by_root(roles);
     println!(
         "{} is formatted; start it with: holdfast {} serve --dir {0} ...",
         config.dir().display(),

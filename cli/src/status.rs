@@ -4,6 +4,7 @@ mod health;
 mod measures;
 mod problems;
 mod screen;
+mod setup;
 
 use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
@@ -19,6 +20,7 @@ pub(crate) use self::measures::measure;
 pub(crate) use self::problems::silence_of;
 use self::problems::{Grade, Problem, problems_of};
 pub(crate) use self::screen::{disks_of_all as disks_text, json_of_disks, json_of_node, nodes_of as nodes_text};
+use crate::admin::survey::survey;
 use crate::admin::{Admin, cluster_of, connect, volumes_of};
 use crate::args::{StatusArgs, volmgr_address};
 use crate::signals::Signals;
@@ -33,6 +35,8 @@ const WATCH_LOOK_MAX: Duration = Duration::from_secs(3);
 const LEADER_WAIT: Duration = Duration::from_secs(3);
 /// Pause between two looks meanwhile.
 const LEADER_PAUSE: Duration = Duration::from_millis(200);
+/// Longest wait for listed addresses that the cluster does not know.
+const SURVEY_LIMIT: Duration = Duration::from_secs(1);
 
 /// A cluster at one moment, judged.
 struct Status {
@@ -48,7 +52,20 @@ impl Status {
     fn new(cluster: Cluster, volumes: Vec<Volume>, mut tasks: Vec<Task>) -> Self {
         tasks.retain(|task| task.state() == TaskState::Running);
         let problems = problems_of(&cluster, &volumes, &tasks);
-        Self { cluster, volumes, tasks, problems }
+        let of_setup: Vec<Problem> = setup::of_cluster(&cluster).collect();
+        Self { cluster, volumes, tasks, problems }.with(of_setup)
+    }
+
+    fn with(mut self, problems: Vec<Problem>) -> Self {
+        self.problems.extend(problems);
+        self.problems.sort_by_key(|problem| std::cmp::Reverse(problem.grade));
+        self
+    }
+
+    /// Adds the problems of the list of volume managers that the command was given.
+    async fn with_list(self, list: &str) -> Self {
+        let problems = setup::of_list(&self.cluster, &survey(list, &self.cluster, SURVEY_LIMIT).await);
+        self.with(problems)
     }
 
     async fn ask(admin: &mut Admin) -> Result<Self> {
@@ -88,7 +105,7 @@ pub(crate) async fn run(args: StatusArgs) -> Result<ExitCode> {
         };
     }
     let mut admin = connect(&address).await?;
-    let status = Status::ask_patiently(&mut admin).await?;
+    let status = Status::ask_patiently(&mut admin).await?.with_list(&address).await;
     print!("{}", status.text(args.admin.json));
     Ok(ExitCode::from(status.grade().exit_code()))
 }
@@ -101,7 +118,7 @@ async fn watch(address: &str, json: bool) -> Result<ExitCode> {
         let looked = tokio::time::timeout(WATCH_LOOK_MAX, look).await;
         let text =
             match looked.unwrap_or_else(|_| Err(anyhow!("nothing was heard within {} s", WATCH_LOOK_MAX.as_secs()))) {
-                Ok(status) => status.text(json),
+                Ok(status) => status.with_list(address).await.text(json),
                 Err(error) if json => format!("{}\n", serde_json::json!({ "error": format!("{error:#}") })),
                 Err(error) => format!("The volume manager does not answer: {error:#}\n"),
             };

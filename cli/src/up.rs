@@ -23,7 +23,7 @@ use self::progress::Progress;
 use crate::args::UpArgs;
 use crate::mounting::{MEMORY_BYTES_DEFAULT, MountRequest, Mounted};
 use crate::signals::Signals;
-use crate::{metrics, wakefulness};
+use crate::{logging, metrics, wakefulness};
 
 /// Longest from the start to a mounted volume.
 const READY_DEADLINE: Duration = Duration::from_secs(30);
@@ -35,6 +35,7 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     wakefulness::start(true)?;
     let mut signals = Signals::listen()?;
     let progress = Progress::new();
+    logging::hide_routine_events(true);
     let asked = args.clone();
     // Looking at a mount point may block for seconds.
     let mut plan = tokio::task::spawn_blocking(move || plan::prepare(&asked)).await.context("the checks ended")??;
@@ -61,6 +62,7 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
         metrics::serve(listen, volmgrs).await.unwrap_or_else(|error| eprintln!("holdfast: {error:#}"));
     }
     let teller = Teller { json: args.json };
+    logging::hide_routine_events(false);
     teller.ready(&plan, &ready);
     let standing = mounted.map_or(Standing::Nothing, Standing::Mounted);
     let standing = watch(&mut cluster, standing, &plan, &ready, &teller, &mut signals).await;
@@ -209,6 +211,14 @@ impl Teller {
         }));
         if !self.json {
             let _ = writeln!(std::io::stdout(), "{}", ready_text(plan, ready));
+        }
+        if !plan.nodes_ip.is_loopback() {
+            self.say(&format!(
+                "whoever reaches {} can read and change everything: use it on a trusted network only",
+                plan.nodes_ip
+            ));
+        } else if !plan.listen.ip().is_loopback() {
+            self.say("other hosts can reach the volume manager but cannot mount, because the nodes listen on 127.0.0.1; see --remote-clients");
         }
         for Absent { role, reason } in &ready.absent {
             self.say(&format!(

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tonic::Code;
 
+use crate::admin::survey::members_of;
 use crate::admin::{connect, refused};
 use crate::args::{AdminArgs, VolmgrChange, volmgr_address};
 use crate::nodes;
@@ -43,8 +44,21 @@ pub(crate) async fn change(change: VolmgrChange) -> Result<()> {
             );
         }
     }
-    print(&ask(&address, request).await?, json);
+    let removes = !request.remove.is_empty();
+    let cluster = ask(&address, request).await?;
+    print(&cluster, json);
+    if removes {
+        remind_of_lists(&cluster);
+    }
     Ok(())
+}
+
+/// To be called when a volume manager has left. On standard error, because scripts read the output.
+pub(crate) fn remind_of_lists(cluster: &Cluster) {
+    eprintln!(
+        "the volume managers are now {}. Running nodes and mounts learn that by themselves; update 'volmgrs' in each host's configuration, $HOLDFAST_VOLMGR and fstab",
+        members_of(cluster)
+    );
 }
 
 /// Asks until it is done: a repetition changes nothing more.

@@ -28,7 +28,9 @@ The file says which roles the host has, as in:
   [[datanode]]                              # one, or several
   dir = \"/var/lib/holdfast/datanode\"
   disks = [\"/disks/a\", \"/disks/b\"]
-  listen = \"10.0.0.1:7402\"";
+  listen = \"10.0.0.1:7402\"
+
+'volmgrs' may also be a list of strings. A host name may stand in place of any IP address.";
 
 #[derive(Args, Debug)]
 pub(crate) struct FormatFile {

@@ -8,6 +8,7 @@ use clap::Subcommand;
 use super::care::AdminArgs;
 use super::host::ConfigFile;
 use super::{FormatFile, VOLMGR_DEFAULT, VolumeArgs};
+use crate::config::parse_listen;
 
 const FORMAT_HELP: &str = "\
 The first volume manager begins a cluster. Others join it, so that the cluster's state is on more than one disk:
@@ -39,7 +40,7 @@ pub(crate) enum VolmgrCommand {
         #[arg(long, value_name = "DIR", required_unless_present = "config")]
         dir: Option<PathBuf>,
         /// Where to listen, reachable by all nodes and clients; port 0 takes a free one
-        #[arg(long, value_name = "ADDRESS", default_value = VOLMGR_DEFAULT)]
+        #[arg(long, value_name = "ADDRESS", default_value = VOLMGR_DEFAULT, value_parser = parse_listen)]
         listen: SocketAddr,
         /// Other volume managers of the cluster, for the first start of one that joins, or when all have moved
         #[arg(long, value_name = "HOST[:PORT],...")]

@@ -1,6 +1,6 @@
 //! Findings of `fsck`, as text and as JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -99,6 +99,8 @@ pub(super) struct Report {
     pub(super) stored_bytes: u64,
     pub(super) findings: Vec<Finding>,
     pub(super) files: Vec<ChunkFile>,
+    /// What the cluster does about the findings; empty if there are none.
+    pub(super) outlook: String,
 }
 
 impl Report {
@@ -107,6 +109,11 @@ impl Report {
         self.shards_count += chunks.iter().map(|chunk| chunk.slots.len() as u64).sum::<u64>();
         self.stored_bytes += chunks.iter().map(stored_bytes).sum::<u64>();
         self.findings.extend(findings);
+    }
+
+    pub(super) fn unreached_disks(&self) -> BTreeSet<u64> {
+        let lacks = self.findings.iter().flat_map(|finding| &finding.lacks);
+        lacks.filter(|lack| lack.reason == Reason::OutOfReach).map(|lack| lack.disk).collect()
     }
 
     fn lost(&self) -> usize {
@@ -139,8 +146,7 @@ impl Report {
         }
         let lacks = || self.findings.iter().flat_map(|finding| &finding.lacks);
         let fate = if lost == 0 {
-            "all data can be read; what is missing is rebuilt by itself, and 'holdfast status' says how far that is"
-                .to_owned()
+            format!("all data can be read; {}", self.outlook)
         } else if lacks().all(|lack| lack.reason == Reason::Missing) {
             format!(
                 "{lost} of them cannot be read, though all their disks answer: remove these files, or write them anew"
@@ -204,6 +210,7 @@ impl Report {
             "shards": self.shards_count,
             "stored_bytes": self.stored_bytes,
             "unreadable_chunks": self.lost(),
+            "rebuild": Some(&self.outlook).filter(|text| !text.is_empty()),
             "findings": self.findings.iter().map(finding).collect::<Vec<_>>(),
         })
     }

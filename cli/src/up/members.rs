@@ -1,6 +1,6 @@
 //! The roles that an `up` cluster consists of: how each is set up, and what is told of it.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 
 use anyhow::Result;
 use holdfast_node::superblock;
@@ -45,7 +45,7 @@ impl RoleInfo {
 pub(crate) fn further_volmgrs(plan: &Plan, first: &str) -> Vec<(u32, RoleConfig)> {
     let config = |index| RoleConfig::Volmgr {
         dir: plan.layout.volmgr(index),
-        listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
+        listen: SocketAddr::from((plan.nodes_ip, 0)),
         others: Some(first.to_owned()),
         joins: true,
     };
@@ -54,7 +54,7 @@ pub(crate) fn further_volmgrs(plan: &Plan, first: &str) -> Vec<(u32, RoleConfig)
 
 /// The metanodes and datanodes of a cluster, by index.
 pub(crate) fn role_configs(plan: &Plan, volmgr: &str) -> Vec<(u32, RoleConfig)> {
-    let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    let listen = SocketAddr::from((plan.nodes_ip, 0));
     let metanode = |index| RoleConfig::Metanode { dir: plan.layout.metanode(index), listen, volmgr: volmgr.to_owned() };
     let datanode = |index| RoleConfig::Datanode {
         dir: plan.layout.datanode(index),

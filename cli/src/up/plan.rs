@@ -1,7 +1,7 @@
 //! Plan of an `up`, checked before anything is changed; and how it is taken back if the first `up` fails.
 
 use std::fs::Permissions;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path, PathBuf};
 
@@ -23,6 +23,8 @@ pub(crate) struct Plan {
     pub(crate) layout: Layout,
     pub(crate) record: Record,
     pub(crate) listen: SocketAddr,
+    /// Where all other roles listen, each on a free port.
+    pub(crate) nodes_ip: IpAddr,
     pub(crate) volume: String,
     pub(crate) code: CodeMode,
     pub(crate) quota_bytes: u64,
@@ -47,6 +49,7 @@ pub(crate) fn prepare(args: &UpArgs) -> Result<Plan> {
         check_apart(layout.dir(), mount)?;
     }
     check_volume_name(&args.volume)?;
+    let nodes_ip = nodes_ip(args)?;
     let known = layout.read()?;
     let first = known.as_ref().is_none_or(|record| record.cluster.is_none());
     let record = counts(args, known.as_ref(), layout.dir())?;
@@ -63,6 +66,7 @@ pub(crate) fn prepare(args: &UpArgs) -> Result<Plan> {
         layout,
         record,
         listen: args.listen,
+        nodes_ip,
         volume: args.volume.clone(),
         code: args.code,
         quota_bytes: args.quota.unwrap_or(0),
@@ -75,6 +79,17 @@ pub(crate) fn prepare(args: &UpArgs) -> Result<Plan> {
         return Err(error);
     }
     Ok(plan)
+}
+
+/// The ports give access to all data, so only an explicit request opens them to other hosts.
+fn nodes_ip(args: &UpArgs) -> Result<IpAddr> {
+    match args.listen.ip() {
+        _ if !args.remote_clients => Ok(Ipv4Addr::LOCALHOST.into()),
+        ip if ip.is_loopback() || ip.is_unspecified() => {
+            bail!("--remote-clients needs --listen with the address by which other hosts reach this one, not {ip}")
+        }
+        ip => Ok(ip),
+    }
 }
 
 fn claim_all(

@@ -1,0 +1,69 @@
+//! What the cluster will do about the shards that `fsck` misses, from the same facts that `status` shows. Pure.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use holdfast_proto::control::{Cluster, Node, Volume};
+
+use crate::output::show_duration;
+
+/// `unreached` are the disks that did not answer `fsck`.
+pub(super) fn of(cluster: &Cluster, volume: &Volume, unreached: &BTreeSet<u64>) -> String {
+    let healing = cluster.healing.clone().unwrap_or_default();
+    // Nodes with such a disk that the cluster has not given up.
+    let is_awaited = |node: &&Node| {
+        node.disks.iter().any(|disk| unreached.contains(&disk.disk) && !node.lost_disks.contains(&disk.disk))
+    };
+    let awaited: Vec<&Node> = cluster.nodes.iter().filter(is_awaited).collect();
+    if healing.paused {
+        "nothing is rebuilt while healing is paused: run 'holdfast resume-healing'".to_owned()
+    } else if !awaited.is_empty() && !healing.held_back.is_empty() {
+        format!(
+            "the shards that are out of reach are not being rebuilt: {}. Start them again, or give them up with 'holdfast host remove' or 'holdfast node remove'",
+            healing.held_back
+        )
+    } else if !volume.held_back.is_empty() {
+        format!("the rebuild waits: {}", volume.held_back)
+    } else if let Some(left_ms) = awaited.iter().filter_map(|node| node.lost_in_ms).min() {
+        let left = show_duration(Duration::from_millis(left_ms));
+        format!("the disks that are out of reach count as lost in {left} unless they return; their rebuild begins then")
+    } else if let Some(node) = awaited.first() {
+        format!(
+            "the shards that are out of reach are not being rebuilt, because the volume manager still hears datanode {} at {}: check the network between this host and it",
+            node.node, node.address
+        )
+    } else {
+        "what is missing is rebuilt by itself, and 'holdfast status' says how far that is".to_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_proto::control::{Disk, Healing};
+
+    fn outlook(change: fn(&mut Node, &mut Healing, &mut Volume)) -> String {
+        let mut node = Node { disks: vec![Disk { disk: 1, ..Disk::default() }], ..Node::default() };
+        let (mut healing, mut volume) = (Healing::default(), Volume::default());
+        change(&mut node, &mut healing, &mut volume);
+        of(&Cluster { nodes: vec![node], healing: Some(healing), ..Cluster::default() }, &volume, &BTreeSet::from([1]))
+    }
+
+    #[test]
+    fn a_rebuild_is_promised_only_when_nothing_holds_it_back() {
+        let cases = [
+            (outlook(|node, _, _| node.lost_disks = vec![1]), "is rebuilt by itself"),
+            (outlook(|_, healing, _| healing.paused = true), "'holdfast resume-healing'"),
+            (outlook(|_, healing, _| healing.held_back = "a host".into()), "not being rebuilt: a host. Start"),
+            (outlook(|node, _, _| node.lost_in_ms = Some(42_000)), "count as lost in 42 s"),
+            (outlook(|node, _, _| node.alive = true), "check the network"),
+            (
+                outlook(|node, _, volume| (node.lost_disks, volume.held_back) = (vec![1], "no disk".into())),
+                "the rebuild waits: no disk",
+            ),
+        ];
+        for (said, wanted) in cases {
+            assert!(said.contains(wanted), "{said}");
+        }
+    }
+}

@@ -22,6 +22,7 @@ use crate::status::{ProposeError, ReadError};
 use crate::stop::StopReason;
 use changes::Course;
 use effects::{Apply, Command, Effects, Install, SnapshotOut};
+use flow::{APPEND_BYTES_MAX, APPENDS_IN_FLIGHT_MAX};
 use reads::{Reads, lease_ns};
 use sleep::Sleep;
 use store::EntryStore;
@@ -29,6 +30,7 @@ use store::EntryStore;
 mod changes;
 pub(crate) mod effects;
 mod elections;
+mod flow;
 mod reads;
 mod sleep;
 mod snapshots;
@@ -36,10 +38,6 @@ mod standing;
 mod store;
 mod wire;
 
-/// Entries of one append message, in bytes; a follower that is behind costs this much to probe.
-const APPEND_BYTES_MAX: u64 = 1 << 20;
-/// Most append messages in flight to one follower.
-const APPENDS_IN_FLIGHT_MAX: usize = 128;
 /// Uncommitted bytes above which a leader refuses proposals.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 
@@ -145,7 +143,8 @@ impl<P, R> GroupCore<P, R> {
             max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
             check_quorum: true,
             pre_vote: true,
-            batch_append: true,
+            // It would merge appends regardless of `max_size_per_msg`. Proposals of one turn are one message anyway.
+            batch_append: false,
             // Followers learn of a commit with the next entries or heartbeat: half the messages.
             skip_bcast_commit: true,
             ..Config::default()
@@ -249,6 +248,7 @@ impl<P, R> GroupCore<P, R> {
             out.failed.extend(tickets.into_iter().map(|p| (p, ProposeError::Overloaded)));
             return;
         }
+        self.fit_windows();
         self.proposals_term = term;
         self.proposals.extend(tickets.into_iter().zip(0..).map(|(p, n)| (first + n, (term, p))));
     }
@@ -273,8 +273,7 @@ impl<P, R> GroupCore<P, R> {
         if (votes && self.quiet_ticks > 0) || message.get_msg_type() == MessageType::MsgSnapshot {
             return;
         }
-        // Errors are about peers that are no members; such messages are dropped.
-        let _ = self.raw.step(message);
+        self.step(message);
     }
 
     /// The record that creates this group. Nothing leaves before it is durable: not even a heartbeat may be answered by a
@@ -288,6 +287,7 @@ impl<P, R> GroupCore<P, R> {
     /// Gathers everything there is to do until something has to be made durable first.
     pub(crate) fn collect(&mut self, now: u64, is_tight: bool, next_file: &mut u64, out: &mut Effects<P, R>) {
         self.take_readies(out);
+        self.fit_windows();
         if self.proposals_term != self.term() || !self.leads() {
             let lost = std::mem::take(&mut self.proposals);
             out.failed.extend(lost.into_values().map(|(_, p)| (p, ProposeError::Unknown)));

@@ -88,6 +88,12 @@ impl EntryStore {
         self.bytes_above_snapshot
     }
 
+    /// Cost of the entries above an index. `None` if there are more than `count_max`, or some are compacted.
+    pub(crate) fn bytes_above(&self, index: LogIndex, count_max: usize) -> Option<u64> {
+        let first = (index >= self.before.0).then(|| self.offset(index.next()))?.min(self.entries.len());
+        (self.entries.len() - first <= count_max).then(|| self.entries.range(first..).map(cost).sum())
+    }
+
     /// Replaces everything from the first entry's index on.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };

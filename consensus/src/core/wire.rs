@@ -10,6 +10,7 @@ use raft::eraftpb::{
 
 use crate::log::record::{HardState as LoggedHardState, LogEntry, NUMBER_MAX};
 use crate::members::{Members, Part};
+use crate::outbox::GroupMessage;
 
 /// Entry type of commands, as logged.
 pub(crate) const COMMAND: u8 = 0;
@@ -97,6 +98,16 @@ pub(crate) fn encode(message: &Message) -> Bytes {
     message.write_to_bytes().expect("a raft message encodes").into()
 }
 
+impl GroupMessage {
+    /// Whether it is an append. A carrier keeps these in their order, and lets the others pass them: heartbeats and votes must not
+    /// wait behind entries.
+    #[must_use]
+    pub fn is_append(&self) -> bool {
+        // The type is field 1, a varint, and is written first.
+        self.bytes.starts_with(&[0x08, MessageType::MsgAppend as u8])
+    }
+}
+
 /// Reads a message from a node to a replica, or says nothing: what is malformed, misdirected or never sent by us is dropped.
 pub(crate) fn decode(from: u64, to: ReplicaId, bytes: &Bytes) -> Option<Message> {
     let message = Message::parse_from_carllerche_bytes(bytes).ok()?;
@@ -158,6 +169,16 @@ mod tests {
         (metadata.index, metadata.term) = (1, 1);
         metadata.set_conf_state((voters.to_vec(), learners.to_vec()).into());
         message
+    }
+
+    #[test]
+    fn only_an_append_is_taken_for_one() {
+        let is_append = |bytes| GroupMessage { group: holdfast_common::RaftGroupId(1), bytes }.is_append();
+        for kind in <MessageType as protobuf::ProtobufEnum>::values() {
+            let message = Message { msg_type: *kind, to: 3, ..append(3, 4, 3) };
+            assert_eq!(is_append(encode(&message)), *kind == MessageType::MsgAppend, "{kind:?}");
+        }
+        assert!(!is_append(Bytes::new()));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use crate::status::Role;
 
 mod full;
 mod scrub;
+mod slow_link;
 
 const GROUP: RaftGroupId = RaftGroupId(6);
 const TICK_NS: u64 = 100_000_000;

@@ -1,30 +1,28 @@
-//! Raft's way out: batches as one-way frames, snapshots in pieces.
+//! Raft's way out: batches as one-way frames, snapshots in pieces. Appends have a connection of their own, so that heartbeats, votes
+//! and answers never wait behind entries.
 
 use crate::machine::TableMachine;
 use crate::neighbours::Neighbours;
 use bytes::Bytes;
 use holdfast_common::NodeId;
-use holdfast_consensus::{GroupMessage, Node, Outbox};
+use holdfast_consensus::{GroupMessage, MESSAGE_BYTES_MAX, Node, Outbox};
 use holdfast_node::pieces;
 use holdfast_proto::method::{RAFT_MESSAGES, RAFT_SNAPSHOT};
 use holdfast_proto::raft::{GroupMessage as Head, RaftBatch, SnapshotPiece};
-use holdfast_transport::{BODY_BYTES_MAX, Client, RpcError};
+use holdfast_transport::{BODY_BYTES_MAX, Client, ClientLimits, Identity, RpcError};
 use prost::Message;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{AcquireError, Semaphore};
 
 /// A frame is sent once it has this much; a message alone may be larger, up to a frame's limit.
 const BATCH_BYTES: usize = 4 << 20;
-/// Longest wait for one piece.
-const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most snapshots on their way at once; others wait.
 const SNAPSHOTS_MAX: usize = 2;
 
-const _: () = assert!(2 * BATCH_BYTES <= BODY_BYTES_MAX as usize);
+const _: () = assert!(BATCH_BYTES + MESSAGE_BYTES_MAX <= BODY_BYTES_MAX as usize);
 
 /// Carries Raft over transport.
 pub(crate) struct RaftOutbox {
@@ -36,17 +34,25 @@ struct Shared {
     from: NodeId,
     generation: u64,
     client: Client,
+    appends: Client,
     neighbours: Arc<Neighbours>,
     node: OnceLock<Weak<Node<TableMachine>>>,
     sending: Semaphore,
 }
 
 impl RaftOutbox {
-    pub(crate) fn new(from: NodeId, generation: u64, client: Client, neighbours: Arc<Neighbours>) -> Self {
+    pub(crate) fn new(
+        from: NodeId,
+        generation: u64,
+        identity: Identity,
+        client: Client,
+        neighbours: Arc<Neighbours>,
+    ) -> Self {
         let shared = Shared {
             from,
             generation,
             client,
+            appends: Client::new(identity, ClientLimits::default()),
             neighbours,
             node: OnceLock::new(),
             sending: Semaphore::new(SNAPSHOTS_MAX),
@@ -65,14 +71,9 @@ impl Outbox for RaftOutbox {
     fn send(&self, to: NodeId, messages: Vec<GroupMessage>) {
         let shared = &self.shared;
         let Some(address) = shared.neighbours.address(to) else { return };
-        let mut batch = Batch::default();
-        for message in messages {
-            if batch.bytes + message.bytes.len() > BATCH_BYTES {
-                shared.send_batch(address, std::mem::take(&mut batch));
-            }
-            batch.push(message);
-        }
-        shared.send_batch(address, batch);
+        let (appends, others) = messages.into_iter().partition(GroupMessage::is_append);
+        shared.send_all(&shared.appends, address, appends);
+        shared.send_all(&shared.client, address, others);
     }
 
     fn send_snapshot(&self, to: NodeId, message: GroupMessage, file: PathBuf) {
@@ -118,12 +119,23 @@ impl Batch {
 }
 
 impl Shared {
-    fn send_batch(&self, address: SocketAddr, batch: Batch) {
+    fn send_all(&self, client: &Client, address: SocketAddr, messages: Vec<GroupMessage>) {
+        let mut batch = Batch::default();
+        for message in messages {
+            if batch.bytes + message.bytes.len() > BATCH_BYTES {
+                self.send_batch(client, address, std::mem::take(&mut batch));
+            }
+            batch.push(message);
+        }
+        self.send_batch(client, address, batch);
+    }
+
+    fn send_batch(&self, client: &Client, address: SocketAddr, batch: Batch) {
         if batch.heads.is_empty() {
             return;
         }
         let header = RaftBatch { from: self.from.0, generation: self.generation, messages: batch.heads };
-        self.client.send_one_way(address, RAFT_MESSAGES, header.encode_to_vec().into(), batch.bodies);
+        client.send_one_way(address, RAFT_MESSAGES, header.encode_to_vec().into(), batch.bodies);
     }
 
     async fn ship(&self, to: NodeId, message: GroupMessage, file: PathBuf) -> Result<(), ShipFailed> {
@@ -134,7 +146,7 @@ impl Shared {
         let head = SnapshotPiece { from, generation, group: group.0, message, ..SnapshotPiece::default() };
         let send = |piece: SnapshotPiece, bytes| {
             let client = self.client.clone();
-            async move { client.call(address, RAFT_SNAPSHOT, &piece, vec![bytes], PIECE_TIMEOUT).await?.message() }
+            async move { client.call(address, RAFT_SNAPSHOT, &piece, vec![bytes], pieces::PIECE_TIMEOUT).await?.message() }
         };
         Ok(pieces::ship(file, head, send).await?)
     }
@@ -147,7 +159,7 @@ mod tests {
     use holdfast_node::pieces::{Arrivals, PIECE_BYTES};
     use holdfast_proto::control::{Endpoint, HeartbeatResponse};
     use holdfast_proto::raft::SnapshotPieceAnswer;
-    use holdfast_transport::{Call, ClientLimits, Identity, Refusal, Reply, Server, ServerLimits, Service};
+    use holdfast_transport::{Call, Refusal, Reply, Server, ServerLimits, Service};
     use parking_lot::Mutex;
 
     const IDENTITY: Identity = Identity { cluster: ClusterId([1; 16]) };
@@ -178,18 +190,69 @@ mod tests {
         }
     }
 
+    /// The outbox of node 1, which knows node 2 at this address.
+    fn outbox_to(address: SocketAddr, directory: &std::path::Path) -> RaftOutbox {
+        let neighbours = Neighbours::load(directory).unwrap();
+        let endpoint = Endpoint { node: 2, address: address.to_string(), alive: true, ..Default::default() };
+        neighbours.learn(&HeartbeatResponse { nodes: vec![endpoint], ..HeartbeatResponse::default() }).unwrap();
+        RaftOutbox::new(NodeId(1), 1, IDENTITY, Client::new(IDENTITY, ClientLimits::default()), Arc::new(neighbours))
+    }
+
+    /// Passes the bodies of one-way frames on.
+    struct Bodies(tokio::sync::mpsc::UnboundedSender<Bytes>);
+
+    impl Service for Bodies {
+        async fn call(&self, _: Call) -> Result<Reply, Refusal> {
+            Err(Refusal::UnknownMethod)
+        }
+
+        fn one_way(&self, _: u16, _: Bytes, body: Bytes) {
+            let _ = self.0.send(body);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_heartbeat_passes_an_append_that_is_stuck_in_its_connection() {
+        use tokio::io::AsyncReadExt as _;
+        use tokio::net::{TcpListener, TcpStream};
+        let (sender, mut bodies) = tokio::sync::mpsc::unbounded_channel();
+        let any = "127.0.0.1:0".parse().unwrap();
+        let server = Server::bind(any, IDENTITY, Arc::new(Bodies(sender)), ServerLimits::default()).unwrap();
+        let (proxy, behind) = (TcpListener::bind(any).await.unwrap(), server.local_addr());
+        let directory = tempfile::tempdir().unwrap();
+        let outbox = outbox_to(proxy.local_addr().unwrap(), directory.path());
+        // Each connection carries its first 64 KiB, and then stands still.
+        tokio::spawn(async move {
+            while let Ok((near, _)) = proxy.accept().await {
+                tokio::spawn(async move {
+                    let ((from_near, mut to_near), far) =
+                        (near.into_split(), TcpStream::connect(behind).await.unwrap());
+                    let ((mut from_far, mut to_far), mut first) = (far.into_split(), from_near.take(64 << 10));
+                    let _ = tokio::join!(
+                        tokio::io::copy(&mut first, &mut to_far),
+                        tokio::io::copy(&mut from_far, &mut to_near)
+                    );
+                });
+            }
+        });
+        let message = |kind: u8, length| GroupMessage {
+            group: RaftGroupId(7),
+            bytes: [vec![0x08, kind], pattern(length)].concat().into(),
+        };
+        let (append, heartbeat) = (message(3, 512 << 10), message(8, 10));
+        assert!(append.is_append() && !heartbeat.is_append());
+        outbox.send(NodeId(2), vec![append, heartbeat.clone()]);
+        let first = tokio::time::timeout(std::time::Duration::from_secs(60), bodies.recv()).await.unwrap();
+        assert_eq!(first, Some(heartbeat.bytes));
+    }
+
     async fn ship(length: usize, refused_offset: Option<u64>) -> Result<(Bytes, Vec<u8>), ShipFailed> {
         let directory = tempfile::tempdir().unwrap();
         let (arrivals, path) = (Arrivals::default(), directory.path().to_owned());
         let receiver = Arc::new(Receiver { arrivals, directory: path, refused_offset, received: Mutex::default() });
         let any = "127.0.0.1:0".parse().unwrap();
         let server = Server::bind(any, IDENTITY, Arc::clone(&receiver), ServerLimits::default()).unwrap();
-        let neighbours = Neighbours::load(directory.path()).unwrap();
-        let endpoint =
-            Endpoint { node: 2, address: server.local_addr().to_string(), alive: true, ..Default::default() };
-        neighbours.learn(&HeartbeatResponse { nodes: vec![endpoint], ..HeartbeatResponse::default() }).unwrap();
-        let client = Client::new(IDENTITY, ClientLimits::default());
-        let outbox = RaftOutbox::new(NodeId(1), 1, client, Arc::new(neighbours));
+        let outbox = outbox_to(server.local_addr(), directory.path());
         let file = directory.path().join("snapshot");
         std::fs::write(&file, pattern(length)).unwrap();
         let message = GroupMessage { group: RaftGroupId(7), bytes: b"announcement"[..].into() };

@@ -303,7 +303,8 @@ async fn open(
     let at = directory.clone();
     let neighbours = tokio::task::spawn_blocking(move || Neighbours::load(&at)).await??;
     let neighbours = Arc::new(neighbours);
-    let outbox = RaftOutbox::new(identity.node, identity.generation, client.clone(), Arc::clone(&neighbours));
+    let peer = holdfast_transport::Identity { cluster: identity.cluster };
+    let outbox = RaftOutbox::new(identity.node, identity.generation, peer, client.clone(), Arc::clone(&neighbours));
     let outbox = Arc::new(outbox);
     // Whichever log is there is its own in a directory from before identities were written down.
     let log = identity.log.map_or(ExpectedLog::Any, ExpectedLog::Identity);

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_common::checksum::crc32c;
@@ -16,6 +17,9 @@ use tokio::task::JoinError;
 
 /// Bytes of a snapshot in one call.
 pub const PIECE_BYTES: usize = 1 << 20;
+/// Longest wait for the answer to a piece. The last one syncs the whole file, and a failure starts the transfer over, so this is far
+/// above what a slow link or disk takes. A dead peer is found sooner, by the connection's pings.
+pub const PIECE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Snapshots coming in at once; the one that was begun first gives way to a further one.
 const TRANSFERS_MAX: usize = 16;
 

@@ -1,4 +1,7 @@
-//! Raft between volume managers, over gRPC: messages in one lane for each of them, snapshots in pieces.
+//! Raft between volume managers, over gRPC: messages in two lanes for each of them, snapshots in pieces. Appends have one
+//! lane, so that heartbeats, votes and answers never wait behind entries.
+
+mod checksum;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_common::{ClusterId, NodeId};
 use holdfast_consensus::{GroupMessage, Node, Outbox};
-use holdfast_node::pieces::{self, Arrivals};
+use holdfast_node::pieces::{self, Arrivals, PIECE_TIMEOUT};
 use holdfast_proto::control::volmgrs_client::VolmgrsClient;
 use holdfast_proto::control::volmgrs_server::Volmgrs;
 use holdfast_proto::control::{Delivered, Delivery, Role, SnapshotDelivery};
@@ -21,11 +24,14 @@ use tonic::{Request, Response, Status};
 
 use crate::machine::ClusterMachine;
 use crate::state::{ClusterState, VOLMGR_GROUP};
+use checksum::Checksummed as _;
 
-/// Longest wait for a batch to be taken: later ones wait behind it, and Raft repeats what is lost.
+/// Longest wait for a small batch to be taken: later ones wait behind it, and Raft repeats what is lost.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(1);
-/// Longest wait for a piece of a snapshot to be written.
-const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A batch has a millisecond more for each of these: 0.25 Mbit/s, a small share of a slow link.
+const BATCH_BYTES_PER_MS: usize = 32;
+/// Silence after which a peer that owes an answer is pinged, and the longest wait for its reply.
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Batches that wait in a lane; further ones are lost.
 const LANE_BATCHES_MAX: usize = 64;
 /// Batches that wait are sent as one until it has this much.
@@ -63,20 +69,24 @@ impl Book {
     }
 }
 
+type Lane = mpsc::Sender<Vec<Bytes>>;
+
 /// The other volume managers.
 pub(super) struct Peers {
     me: Sender,
     book: Arc<Book>,
-    lanes: Mutex<BTreeMap<NodeId, mpsc::Sender<Vec<Bytes>>>>,
+    /// By receiver, and by whether they carry appends.
+    lanes: Mutex<BTreeMap<(NodeId, bool), Lane>>,
     arrivals: Arrivals,
     node: OnceLock<Weak<Node<ClusterMachine>>>,
     runtime: Handle,
 }
 
-/// A client that connects when it is first used; `timeout` is the longest wait for an answer.
-fn client(address: &str, timeout: Duration) -> Option<VolmgrsClient<Channel>> {
+/// A client that connects when it is first used.
+fn client(address: &str) -> Option<VolmgrsClient<Channel>> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
-    let endpoint = endpoint.connect_timeout(BATCH_TIMEOUT).timeout(timeout).tcp_nodelay(true);
+    let endpoint = endpoint.connect_timeout(BATCH_TIMEOUT).timeout(PIECE_TIMEOUT).tcp_nodelay(true);
+    let endpoint = endpoint.http2_keep_alive_interval(PING_TIMEOUT).keep_alive_timeout(PING_TIMEOUT);
     Some(VolmgrsClient::new(endpoint.connect_lazy()))
 }
 
@@ -118,7 +128,7 @@ impl Peers {
     /// Says at these addresses where this volume manager listens: they may know another address of it, and have no leader to tell them.
     pub(super) async fn greet(&self, addresses: Vec<String>) {
         for address in addresses.into_iter().filter(|address| *address != self.me.address) {
-            let Some(mut client) = client(&address, BATCH_TIMEOUT) else { continue };
+            let Some(mut client) = client(&address) else { continue };
             let greeted = tokio::time::timeout(BATCH_TIMEOUT, client.deliver(self.me.delivery(Vec::new()))).await;
             if let Ok(Err(status)) = greeted {
                 tracing::debug!(%address, reason = status.message(), "a volume manager was not greeted");
@@ -127,14 +137,14 @@ impl Peers {
     }
 
     /// The way to one of the others; made when the first message is for it.
-    fn lane(&self, to: NodeId) -> mpsc::Sender<Vec<Bytes>> {
+    fn lane(&self, to: NodeId, is_for_appends: bool) -> Lane {
         let mut lanes = self.lanes.lock();
         let make = || {
             let (lane, batches) = mpsc::channel(LANE_BATCHES_MAX);
             self.runtime.spawn(run_lane(self.me.clone(), Arc::clone(&self.book), to, batches));
             lane
         };
-        lanes.entry(to).or_insert_with(make).clone()
+        lanes.entry((to, is_for_appends)).or_insert_with(make).clone()
     }
 
     /// Checks who speaks.
@@ -153,7 +163,7 @@ impl Peers {
 impl Sender {
     fn delivery(&self, messages: Vec<Bytes>) -> Delivery {
         let (cluster, address) = (self.cluster.to_string(), self.address.clone());
-        Delivery { cluster, from: self.node.0, generation: self.generation, address, messages, crc: None }
+        Delivery { cluster, from: self.node.0, generation: self.generation, address, messages, crc: None }.sealed()
     }
 }
 
@@ -168,11 +178,13 @@ async fn run_lane(me: Sender, book: Arc<Book>, to: NodeId, mut batches: mpsc::Re
         }
         let Some(address) = book.address(to) else { continue };
         if connected.as_ref().is_none_or(|(known, _)| *known != address) {
-            connected = client(&address, BATCH_TIMEOUT).map(|client| (address, client));
+            connected = client(&address).map(|client| (address, client));
         }
         let Some((_, client)) = &mut connected else { continue };
+        let transfer_ms = messages.iter().map(Bytes::len).sum::<usize>() / BATCH_BYTES_PER_MS;
         // Also while it connects.
-        let sent = tokio::time::timeout(BATCH_TIMEOUT, client.deliver(me.delivery(messages))).await;
+        let timeout = BATCH_TIMEOUT + Duration::from_millis(transfer_ms as u64);
+        let sent = tokio::time::timeout(timeout, client.deliver(me.delivery(messages))).await;
         if !matches!(sent, Ok(Ok(_))) {
             tracing::debug!(%to, "a batch for a volume manager was lost");
             connected = None;
@@ -185,8 +197,13 @@ pub(super) struct Way(pub(super) Arc<Peers>);
 
 impl Outbox for Way {
     fn send(&self, to: NodeId, messages: Vec<GroupMessage>) {
-        // Full, it loses them.
-        let _ = self.0.lane(to).try_send(messages.into_iter().map(|message| message.bytes).collect());
+        let (appends, others): (Vec<_>, Vec<_>) = messages.into_iter().partition(GroupMessage::is_append);
+        for (are_appends, batch) in [(true, appends), (false, others)] {
+            if !batch.is_empty() {
+                // Full, it loses them.
+                let _ = self.0.lane(to, are_appends).try_send(batch.into_iter().map(|message| message.bytes).collect());
+            }
+        }
     }
 
     fn send_snapshot(&self, to: NodeId, message: GroupMessage, file: PathBuf) {
@@ -205,13 +222,13 @@ impl Outbox for Way {
 
 impl Peers {
     async fn ship(&self, to: NodeId, message: GroupMessage, file: PathBuf) -> Result<(), pieces::ShipFailed<Status>> {
-        let client = self.address(to).and_then(|address| client(&address, PIECE_TIMEOUT));
+        let client = self.address(to).and_then(|address| client(&address));
         let client = client.ok_or_else(|| pieces::ShipFailed::Call(Status::unavailable("its address is not known")))?;
         let (from, generation, group) = (self.me.node.0, self.me.generation, message.group.0);
         let head = SnapshotPiece { from, generation, group, message: message.bytes, ..SnapshotPiece::default() };
         let send = |piece, body| {
             let (cluster, address) = (self.me.cluster.to_string(), self.me.address.clone());
-            let delivery = SnapshotDelivery { cluster, address, piece: Some(piece), body, crc: None };
+            let delivery = SnapshotDelivery { cluster, address, piece: Some(piece), body, crc: None }.sealed();
             let mut client = client.clone();
             async move { Ok(client.deliver_snapshot(delivery).await?.into_inner()) }
         };
@@ -222,7 +239,7 @@ impl Peers {
 #[tonic::async_trait]
 impl Volmgrs for Peers {
     async fn deliver(&self, request: Request<Delivery>) -> Result<Response<Delivered>, Status> {
-        let Delivery { cluster, from, generation, address, messages, .. } = request.into_inner();
+        let Delivery { cluster, from, generation, address, messages, .. } = checksum::verified(request.into_inner())?;
         let from = self.check(&cluster, from, generation, &address)?;
         let message = |bytes| GroupMessage { group: VOLMGR_GROUP, bytes };
         self.node()?.deliver(from, messages.into_iter().map(message).collect());
@@ -233,7 +250,7 @@ impl Volmgrs for Peers {
         &self,
         request: Request<SnapshotDelivery>,
     ) -> Result<Response<SnapshotPieceAnswer>, Status> {
-        let SnapshotDelivery { cluster, address, piece, body, .. } = request.into_inner();
+        let SnapshotDelivery { cluster, address, piece, body, .. } = checksum::verified(request.into_inner())?;
         let piece = piece.unwrap_or_default();
         let from = self.check(&cluster, piece.from, piece.generation, &address)?;
         let node = self.node()?;

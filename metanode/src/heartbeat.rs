@@ -91,10 +91,9 @@ fn report(context: &Context, reporting: &mut Reporting, interval: Duration) -> H
     let NodeSuperblock { cluster, node, generation, .. } = context.identity;
     let wait_ms = u32::try_from(interval.as_millis()).unwrap_or(0);
     let stirred = std::mem::take(&mut *context.stirred.lock());
-    let due = match reporting.due(stirred, context.now_ms(), u64::from(wait_ms / 2)) {
-        Some(due) => due.into_iter().filter_map(|volume| context.hosted(volume)).collect(),
-        None => context.all_hosted(),
-    };
+    let all = || context.all_hosted().iter().map(|hosted| hosted.volume).collect();
+    let due = reporting.due(stirred, context.now_ms(), u64::from(wait_ms / 2), all);
+    let due: Vec<Arc<Hosted>> = due.into_iter().filter_map(|volume| context.hosted(volume)).collect();
     let mut table_report = |hosted: &Arc<Hosted>| {
         let status = hosted.group.status();
         if !context.neighbours.known(|known| reporting.tells(hosted.volume, &status, known)) {

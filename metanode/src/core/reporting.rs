@@ -3,9 +3,11 @@
 use super::known::Known;
 use crate::machine::{TableMachine, incarnation_of, volume_of};
 use crate::table::{Census, Wanting};
-use holdfast_common::limits::PROTOCOL_LEVEL;
+use holdfast_common::limits::{HEARTBEAT_TABLES_MAX, PROTOCOL_LEVEL};
 use holdfast_common::proof::{Claim, ClusterSecret};
-use holdfast_common::{ClusterId, DiskId, Incarnation, LogIndex, NodeId, RaftGroupId, ReplicaId, Term, VolumeId};
+use holdfast_common::{
+    ClusterId, DiskId, Incarnation, LogIndex, NodeId, Pager, RaftGroupId, ReplicaId, Term, VolumeId,
+};
 use holdfast_consensus::{Founding, GroupStatus, Plan, Role, StopReason};
 use holdfast_proto::control::{
     ChunkCount, DroppedVolume, FileScrub, HeartbeatRequest, HeartbeatResponse, LeavingDisk, TableAssignment,
@@ -38,6 +40,9 @@ pub(crate) struct Reporting {
     /// Tables that are looked at again in the next round, and when the last one was.
     watched: BTreeSet<VolumeId>,
     last_round_ms: u64,
+    /// Tables that are due, and did not fit the last request.
+    backlog: BTreeSet<VolumeId>,
+    pager: Pager<VolumeId>,
 }
 
 /// A replica's standing in its Raft group, and the news that it has heard: while it sleeps nothing else of its report can change.
@@ -65,26 +70,35 @@ impl Reporting {
             protocol_level: PROTOCOL_LEVEL,
             files,
             heard: self.heard,
-            // Somebody waits to hear of a drop.
-            wait_ms: if self.is_urgent() { 0 } else { wait_ms },
+            // Somebody waits to hear of a drop, or another page follows.
+            wait_ms: if self.is_urgent() || !self.backlog.is_empty() { 0 } else { wait_ms },
             ..HeartbeatRequest::default()
         }
     }
 
-    /// Tables that the next request has to look at, `stirred` among them; `None`: all. Those that are merely awake have their turn once in `round_ms`,
-    /// however often something is urgent.
+    /// Tables that the next request has to look at: a page of those that are due, `stirred` among them. Those that are merely awake have
+    /// their turn once in `round_ms`, however often something is urgent. `all` lists the node's tables.
     pub(crate) fn due(
         &mut self,
-        mut stirred: BTreeSet<VolumeId>,
+        stirred: BTreeSet<VolumeId>,
         now_ms: u64,
         round_ms: u64,
-    ) -> Option<BTreeSet<VolumeId>> {
-        stirred.append(&mut self.unanswered);
-        if now_ms >= self.last_round_ms + round_ms {
+        all: impl FnOnce() -> Vec<VolumeId>,
+    ) -> Vec<VolumeId> {
+        // Left by a request without an answer. Its tables may be in a later page than this one.
+        self.telling.clear();
+        // No round begins before the last one has ended, or the node would never pause.
+        let is_between_rounds = self.backlog.is_empty();
+        if is_between_rounds && now_ms >= self.last_round_ms + round_ms {
             self.last_round_ms = now_ms;
-            stirred.append(&mut self.watched);
+            self.backlog.append(&mut self.watched);
         }
-        (self.heard != 0 && !self.told.is_empty()).then_some(stirred)
+        if self.heard == 0 || (is_between_rounds && self.told.is_empty()) {
+            self.backlog.extend(all());
+        }
+        self.backlog.extend(stirred);
+        self.backlog.append(&mut self.unanswered);
+        self.pager.take(&mut self.backlog, HEARTBEAT_TABLES_MAX)
     }
 
     /// Whether the next request has to say something of a table: it is awake, or has been since it was told of.
@@ -112,6 +126,7 @@ impl Reporting {
             self.told.extend(telling);
         } else {
             self.told.clear();
+            self.backlog.clear();
         }
     }
 
@@ -292,8 +307,7 @@ mod tests {
     fn a_table_is_looked_at_until_it_is_known_to_sleep() {
         let (mut reporting, awake) = (Reporting::default(), VolumeId(10));
         let mut look = |stirred: &[VolumeId], now_ms, follows: Option<bool>| {
-            let due = reporting.due(stirred.iter().copied().collect(), now_ms, 250);
-            let due: Vec<VolumeId> = due.map_or(vec![VOLUME, awake], Vec::from_iter);
+            let due = reporting.due(stirred.iter().copied().collect(), now_ms, 250, || vec![VOLUME, awake]);
             for volume in &due {
                 reporting.tells(
                     *volume,
@@ -311,6 +325,43 @@ mod tests {
         assert_eq!(look(&[], 1_001, Some(true)), [awake], "it was not answered");
         assert_eq!(look(&[VOLUME], 1_002, Some(false)), [VOLUME]);
         assert_eq!(look(&[], 1_003, Some(true)), [VOLUME, awake], "another volume manager has answered");
+    }
+
+    /// Sends heartbeats until one may wait, and returns the tables that were heard. The request numbered `lost` gets no answer.
+    fn round(reporting: &mut Reporting, now_ms: u64, is_asleep: bool, lost: Option<usize>) -> BTreeSet<VolumeId> {
+        let reporter = Reporter { cluster: ClusterId([7; 16]), node: NodeId(1), generation: 2, feature_level: 1 };
+        let mut heard = BTreeSet::new();
+        for number in 0..20 {
+            let mut page = reporting.due(BTreeSet::new(), now_ms, 250, || (1..=2_500).map(VolumeId).collect());
+            page.retain(|volume| {
+                reporting.tells(*volume, &GroupStatus { is_asleep, ..GroupStatus::default() }, &Known::default())
+            });
+            assert!(page.len() <= HEARTBEAT_TABLES_MAX);
+            let request = reporting.request(reporter, None, vec![], 500);
+            if lost != Some(number) {
+                heard.extend(page);
+                reporting.answered(&HeartbeatResponse {
+                    number: 1,
+                    follows: request.heard != 0,
+                    ..HeartbeatResponse::default()
+                });
+                if request.wait_ms > 0 {
+                    return heard;
+                }
+            }
+        }
+        panic!("the node never pauses");
+    }
+
+    #[test]
+    fn many_tables_are_reported_in_pages_and_none_is_left_out_when_a_page_is_lost() {
+        for lost in [None, Some(0), Some(1), Some(2), Some(3)] {
+            let (mut asleep, mut awake) = (Reporting::default(), Reporting::default());
+            let counts = [1_000, 2_000].map(|now_ms| round(&mut asleep, now_ms, true, lost).len());
+            assert_eq!(counts, [2_500, 0], "{lost:?}");
+            let counts = [1_000, 2_000].map(|now_ms| round(&mut awake, now_ms, false, lost).len());
+            assert_eq!(counts, [2_500; 2], "{lost:?}");
+        }
     }
 
     #[test]

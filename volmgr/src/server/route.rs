@@ -22,6 +22,8 @@ use tonic::transport::{Channel, Endpoint};
 use super::core::Core;
 use super::peers::{DELIVERY_BYTES_MAX, Peers};
 
+/// Largest heartbeat. Metanodes of protocol level 0 report all their tables at once.
+const HEARTBEAT_BYTES_MAX: usize = 64 << 20;
 /// Header of a request that was passed on: how often.
 const HOPS: &str = "holdfast-hops";
 /// Most volume managers that a request is passed on by.
@@ -45,7 +47,8 @@ pub(super) struct Route {
 impl Route {
     pub(super) fn new(core: Arc<Core>, peers: Arc<Peers>, members: Volmgrs) -> Self {
         let volmgrs = VolmgrsServer::from_arc(Arc::clone(&peers)).max_decoding_message_size(DELIVERY_BYTES_MAX);
-        let (admin, nodes) = (AdminServer::from_arc(Arc::clone(&core)), NodesServer::from_arc(Arc::clone(&core)));
+        let admin = AdminServer::from_arc(Arc::clone(&core));
+        let nodes = NodesServer::from_arc(Arc::clone(&core)).max_decoding_message_size(HEARTBEAT_BYTES_MAX);
         Self { core, peers, members, admin, nodes, volmgrs, leader: Arc::default() }
     }
 

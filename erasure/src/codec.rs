@@ -4,19 +4,18 @@
 //! a test pins it. Rebuilding inverts the rows of any d shards by hand, so that only the wanted shards are computed,
 //! and of any common part of them.
 
+mod kernel;
 mod matrix;
 
 use std::sync::OnceLock;
 
 use bytes::{Bytes, BytesMut};
 use holdfast_common::limits::SHARDS_MAX;
-use reed_solomon_erasure::galois_8::{ReedSolomon, mul_slice, mul_slice_xor};
+use reed_solomon_erasure::galois_8::ReedSolomon;
 
 use crate::Geometry;
+use kernel::Kernel;
 use matrix::Row;
-
-/// Bytes of every shard that are worked on at once, so that a wide stripe's parity stays in the second-level cache.
-const BLOCK_BYTES: usize = 16 << 10;
 
 /// Reason why shards could not be rebuilt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,7 +38,6 @@ pub enum ReconstructError {
 
 /// A code of d data and m parity shards.
 struct Codec {
-    inner: ReedSolomon,
     data_shards: usize,
     /// Row p holds the coefficients of parity shard p.
     parity_rows: Vec<Row>,
@@ -61,7 +59,7 @@ impl Codec {
             (0..data_shards).map(|i| (0..data_shards).map(|column| u8::from(column == i)).collect()).collect();
         let mut parity_rows = vec![vec![0; data_shards]; parity_shards];
         inner.encode_sep(&units, &mut parity_rows).expect("the counts and lengths fit");
-        Self { inner, data_shards, parity_rows }
+        Self { data_shards, parity_rows }
     }
 
     /// The coefficients of shard `index`.
@@ -89,14 +87,7 @@ pub fn encode(geometry: &Geometry, data: &[Bytes]) -> Vec<Bytes> {
         return vec![only.clone(); parity_shards + 1];
     }
     let codec = codec(geometry.data_shards(), geometry.parity_shards());
-    let shard_length = to_usize(geometry.shard_length_bytes());
-    let mut parity: Vec<Vec<u8>> = vec![vec![0; shard_length]; parity_shards];
-    for start in (0..shard_length).step_by(BLOCK_BYTES) {
-        let block = start..shard_length.min(start + BLOCK_BYTES);
-        let from: Vec<&[u8]> = shards.iter().map(|shard| &shard[block.clone()]).collect();
-        let mut to: Vec<&mut [u8]> = parity.iter_mut().map(|shard| &mut shard[block.clone()]).collect();
-        codec.inner.encode_sep(&from, &mut to).expect("the counts and lengths are the geometry's");
-    }
+    let parity = Kernel::best().multiply(&codec.parity_rows, &shards);
     shards.extend(parity.into_iter().map(Bytes::from));
     shards
 }
@@ -162,33 +153,25 @@ pub fn reconstruct(
     let codec = codec(geometry.data_shards(), geometry.parity_shards());
     let inverse = matrix::invert(sources.iter().map(|(index, _)| codec.row(*index)).collect())
         .expect("any d rows of the generator matrix are independent");
-    for index in wanted {
-        if shards[*index].is_none() {
-            let coefficients = matrix::multiply_row(&codec.row(*index), &inverse);
-            shards[*index] = Some(combine(&coefficients, sources, length));
+    let (mut indices, mut rows) = (Vec::new(), Vec::new());
+    for index in (0..count).filter(|index| wanted.contains(index)) {
+        if shards[index].is_some() {
+            continue;
         }
+        let row = matrix::multiply_row(&codec.row(index), &inverse);
+        let mut terms = row.iter().zip(sources).filter(|(coefficient, _)| **coefficient != 0);
+        if let (Some((1, (_, copied))), None) = (terms.next(), terms.next()) {
+            shards[index] = Some(copied.clone());
+        } else {
+            indices.push(index);
+            rows.push(row);
+        }
+    }
+    let sources: Vec<Bytes> = sources.iter().map(|(_, shard)| shard.clone()).collect();
+    for (index, shard) in indices.into_iter().zip(Kernel::best().multiply(&rows, &sources)) {
+        shards[index] = Some(shard.into());
     }
     Ok(())
-}
-
-/// The sum of the sources, each times its coefficient.
-fn combine(coefficients: &Row, sources: &[(usize, Bytes)], length: usize) -> Bytes {
-    let mut terms = coefficients.iter().zip(sources).filter(|(coefficient, _)| **coefficient != 0);
-    if let (Some((1, (_, copied))), None) = (terms.next(), terms.next()) {
-        return copied.clone();
-    }
-    let mut sum = vec![0; length];
-    for start in (0..length).step_by(BLOCK_BYTES) {
-        let block = start..length.min(start + BLOCK_BYTES);
-        let mut first = true;
-        for (coefficient, (_, source)) in coefficients.iter().zip(sources).filter(|(c, _)| **c != 0) {
-            match std::mem::take(&mut first) {
-                true => mul_slice(*coefficient, &source[block.clone()], &mut sum[block.clone()]),
-                false => mul_slice_xor(*coefficient, &source[block.clone()], &mut sum[block.clone()]),
-            }
-        }
-    }
-    sum.into()
 }
 
 fn to_usize(length: u32) -> usize {

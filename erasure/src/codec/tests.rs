@@ -143,7 +143,7 @@ proptest! {
         let shards = encode(&geometry, &pieces);
         let mut theirs: Vec<Option<Vec<u8>>> =
             without(&shards, |i| lost.contains(&i)).into_iter().map(|s| s.map(|s| s.to_vec())).collect();
-        codec(geometry.data_shards(), geometry.parity_shards()).inner.reconstruct(&mut theirs).unwrap();
+        ReedSolomon::new(geometry.data_shards().into(), geometry.parity_shards().into()).unwrap().reconstruct(&mut theirs).unwrap();
         prop_assert!(theirs.iter().zip(&shards).all(|(a, b)| a.as_deref() == Some(&b[..])));
     }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use holdfast_proto::data::{PutShardResponse, ReadShardsResponse, SourceNode};
 use holdfast_proto::method::{DATA_PUT, DATA_READ};
-use holdfast_transport::Client;
+use holdfast_transport::{Answer, Client, Gate, RpcError, Turn};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -19,9 +19,9 @@ use crate::rebuild::{Order, SourceRead, Work};
 use crate::repack::{self, Repack, ShardPut};
 use crate::store::types::{Outcome, Request};
 
-/// Longest wait for a shard of another node.
+/// Longest wait without progress for a shard of another node.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest wait for another node that puts a shard.
+/// Longest wait without progress for another node that puts a shard.
 const PUT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Orders carried out at the same time on a node, so that they hold no more than some 128 MiB; others wait for their turn.
 const ORDERS_MAX: usize = 4;
@@ -32,10 +32,17 @@ const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 /// Carries out the orders of a node.
 pub(crate) struct Rebuilder {
-    client: Client,
+    links: Arc<Links>,
     turns: Semaphore,
     repack_turns: Semaphore,
     pace: Pace,
+}
+
+/// The way to other datanodes. The gates keep few transfers in flight on a slow link, so that these end before their order does.
+struct Links {
+    client: Client,
+    reads: Gate,
+    puts: Gate,
 }
 
 /// Outcome of a piece of an order's work.
@@ -54,7 +61,8 @@ fn addresses(nodes: &[SourceNode]) -> Addresses {
 impl Rebuilder {
     pub(crate) fn new(client: Client) -> Self {
         let (turns, repack_turns) = (Semaphore::new(ORDERS_MAX), Semaphore::new(REPACKS_MAX));
-        Self { client, turns, repack_turns, pace: Pace::default() }
+        let links = Arc::new(Links { client, reads: Gate::default(), puts: Gate::default() });
+        Self { links, turns, repack_turns, pace: Pace::default() }
     }
 
     pub(crate) fn pace(&self) -> &Pace {
@@ -131,8 +139,8 @@ impl Rebuilder {
                 match work {
                     repack::Work::Read(read) => self.read(&mut under_way, addresses, read),
                     repack::Work::Put(put) => {
-                        let (client, address) = (self.client.clone(), addresses.get(&put.node.0).copied());
-                        under_way.spawn(async move { Done::Put(put.shard, store(&client, address, *put).await) });
+                        let (links, address) = (Arc::clone(&self.links), addresses.get(&put.node.0).copied());
+                        under_way.spawn(async move { Done::Put(put.shard, store(&links, address, *put).await) });
                     }
                 }
             }
@@ -147,14 +155,28 @@ impl Rebuilder {
     }
 
     fn read(&self, under_way: &mut JoinSet<Done>, addresses: &Addresses, read: SourceRead) {
-        let (client, address) = (self.client.clone(), addresses.get(&read.node.0).copied());
-        under_way.spawn(async move { Done::Read(read.ticket, ask(&client, address, &read).await) });
+        let (links, address) = (Arc::clone(&self.links), addresses.get(&read.node.0).copied());
+        under_way.spawn(async move { Done::Read(read.ticket, ask(&links, address, &read).await) });
     }
 }
 
+/// Makes a call that moves this many bytes, once the gate admits it.
+async fn through(
+    gate: &Gate,
+    to: SocketAddr,
+    bytes: usize,
+    call: impl Future<Output = Result<Answer, RpcError>>,
+) -> Result<Answer, RpcError> {
+    let pass = gate.enter(to, bytes, Turn::Of(0)).await;
+    let began = Instant::now();
+    call.await.inspect(|answer| pass.answered(began.elapsed(), answer.base_latency))
+}
+
 /// Reads a shard at another node; `None` if no answer comes.
-async fn ask(client: &Client, address: Option<SocketAddr>, read: &SourceRead) -> Option<(ReadShardsResponse, Bytes)> {
-    let called = client.call(address?, DATA_READ, &read.request, Vec::new(), READ_TIMEOUT).await;
+async fn ask(links: &Links, address: Option<SocketAddr>, read: &SourceRead) -> Option<(ReadShardsResponse, Bytes)> {
+    let (to, bytes) = (address?, read.request.ranges.iter().map(|range| range.length_bytes as usize).sum());
+    let call = links.client.call(to, DATA_READ, &read.request, Vec::new(), READ_TIMEOUT);
+    let called = through(&links.reads, to, bytes, call).await;
     match called.and_then(|mut answer| Ok((answer.message()?, answer.body))) {
         Ok(answer) => Some(answer),
         Err(error) => {
@@ -165,8 +187,10 @@ async fn ask(client: &Client, address: Option<SocketAddr>, read: &SourceRead) ->
 }
 
 /// Puts a shard at a node; `None` if no answer comes.
-async fn store(client: &Client, address: Option<SocketAddr>, put: ShardPut) -> Option<PutShardResponse> {
-    let called = client.call(address?, DATA_PUT, &put.request, vec![put.payload], PUT_TIMEOUT).await;
+async fn store(links: &Links, address: Option<SocketAddr>, put: ShardPut) -> Option<PutShardResponse> {
+    let (to, bytes) = (address?, put.payload.len());
+    let call = links.client.call(to, DATA_PUT, &put.request, vec![put.payload], PUT_TIMEOUT);
+    let called = through(&links.puts, to, bytes, call).await;
     match called.and_then(|mut answer| answer.message()) {
         Ok(answer) => Some(answer),
         Err(error) => {

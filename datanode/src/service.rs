@@ -17,7 +17,7 @@ use holdfast_proto::data::{
     ReserveSpaceResponse, SetFloorRequest,
 };
 use holdfast_proto::method;
-use holdfast_transport::{Call, Client, Refusal, Reply, Service};
+use holdfast_transport::{Call, Cancellation, Client, Refusal, Reply, Service};
 use tokio::task::JoinSet;
 
 use crate::disk::Disk;
@@ -146,12 +146,13 @@ impl DataService {
         everywhere.finish(remembered.map_err(std::io::Error::other).and_then(|done| done))
     }
 
-    async fn read(&self, request: ReadShardsRequest) -> Result<Reply, Refusal> {
+    async fn read(&self, request: ReadShardsRequest, cancellation: &Cancellation) -> Result<Reply, Refusal> {
         let _asking = (!request.for_rebuild).then(|| self.rebuilder.pace().client_asks());
         let ReadPlan { mut results, by_disk } = protocol::plan_read(&request)?;
         let parts = by_disk.into_iter().flat_map(|(disk, ranges)| split(ranges).into_iter().map(move |p| (disk, p)));
         let read = if request.for_rebuild || request.verify_only { Reader::read_once } else { Reader::read };
-        let running: Vec<_> = parts.map(|(disk, part)| self.read_part(disk, part, read)).collect();
+        let running: Vec<_> =
+            parts.map(|(disk, part)| self.read_part(disk, part, read, cancellation.clone())).collect();
         for part in running {
             for (number, result) in part.await {
                 results[number] = Some(result);
@@ -168,11 +169,15 @@ impl DataService {
         disk: u64,
         part: Vec<(usize, ReadRange)>,
         read: fn(&Reader, &ReadRange) -> Result<ReadData, ShardError>,
+        cancellation: Cancellation,
     ) -> impl Future<Output = Vec<(usize, ReadResult)>> + use<> {
         let numbers: Vec<usize> = part.iter().map(|(number, _)| *number).collect();
         let started = self.disks.find(disk).map(|disk| {
             disk.start_run(move |reader| {
-                part.into_iter().map(|(number, range)| (number, read(reader, &range))).collect::<Vec<_>>()
+                // A disk with a long queue must not spend its time on reads that nobody waits for.
+                let read =
+                    |range| if cancellation.is_cancelled() { Err(ShardError::Busy) } else { read(reader, &range) };
+                part.into_iter().map(|(number, range)| (number, read(range))).collect::<Vec<_>>()
             })
         });
         async move {
@@ -280,7 +285,7 @@ impl Service for DataService {
                 let put = self.put(call.message()?, call.body, deadline).await;
                 Reply::message(&protocol::put_answer(put))
             }
-            method::DATA_READ => self.read(call.message()?).await?,
+            method::DATA_READ => self.read(call.message()?, &call.cancellation).await?,
             method::DATA_DELETE => {
                 Reply::message(&protocol::delete_answer(self.delete(call.message()?, deadline).await))
             }

@@ -1,13 +1,22 @@
 //! A stream of frames, as a connection reads it.
 
 use bytes::BufMut;
-use holdfast_transport::frame::{Decoder, FIXED_BYTES, Frame, FrameError, Head, Kind};
+use holdfast_transport::frame::{Decoder, Frame, FrameError, Head, Kind};
 use holdfast_transport::{BODY_BYTES_MAX, HEADER_BYTES_MAX};
 
 use crate::input::Input;
 
-const KINDS: [Kind; 8] =
-    [Kind::Hello, Kind::Request, Kind::Response, Kind::Refusal, Kind::OneWay, Kind::Push, Kind::Ping, Kind::Pong];
+const KINDS: [Kind; 9] = [
+    Kind::Hello,
+    Kind::Request,
+    Kind::Response,
+    Kind::Refusal,
+    Kind::OneWay,
+    Kind::Push,
+    Kind::Ping,
+    Kind::Pong,
+    Kind::Cancel,
+];
 
 /// The first byte says whether the rest is the stream, or how to write one whose headers have right checksums.
 pub(crate) fn run(bytes: &[u8]) {
@@ -25,12 +34,12 @@ fn written(mut input: Input<'_>) -> Vec<u8> {
     while !input.is_empty() {
         let kind = input.pick(&KINDS);
         let (method, stream_id) = (u16::from(input.byte()), input.number());
-        let (header_bytes, body_bytes, deadline_ms) = (input.number32(), input.number32(), input.number32());
-        let head = Head { kind, method, stream: stream_id, header_bytes, body_bytes, deadline_ms };
-        stream.extend_from_slice(&head.encode());
-        let sent = usize::try_from(header_bytes.saturating_add(body_bytes)).unwrap_or(usize::MAX);
+        let (header_bytes, body_bytes, time) = (input.number32(), input.number32(), input.number32());
+        let has_checksum = method % 2 == 1;
+        let head = Head { kind, method, stream: stream_id, header_bytes, body_bytes, time, has_checksum };
         // A peer may say more than it sends.
-        stream.extend_from_slice(input.take(sent));
+        let [header, body] = [header_bytes, body_bytes].map(|length| input.take(length as usize).to_vec().into());
+        stream.extend(encoded(&Frame { head, header, body }));
     }
     stream
 }
@@ -58,8 +67,7 @@ fn decoded(stream: &[u8], piece_bytes: usize) -> (Vec<Frame>, Result<(), FrameEr
     }
 }
 
-fn encoded(frame: &Frame) -> Vec<u8> {
-    let bytes = [&frame.head.encode()[..], &frame.header, &frame.body].concat();
-    assert_eq!(bytes.len() - FIXED_BYTES, frame.header.len() + frame.body.len());
-    bytes
+fn encoded(Frame { head, header, body }: &Frame) -> Vec<u8> {
+    let checksum = head.has_checksum.then(|| head.checksum(header, std::slice::from_ref(body)).to_vec());
+    [&head.encode()[..], header, &checksum.unwrap_or_default(), body].concat()
 }

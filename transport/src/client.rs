@@ -1,5 +1,6 @@
 //! Calling end: one address in, an answer out. Connections come and go behind it.
 
+mod deadline;
 mod lane;
 mod link;
 
@@ -29,6 +30,9 @@ pub struct Answer {
     pub header: Bytes,
     /// The raw body.
     pub body: Bytes,
+    /// Time that the call would have taken without transmission and network queues: its time in the server plus the path's
+    /// shortest round trip. Older servers do not report it.
+    pub base_latency: Option<Duration>,
 }
 
 impl Answer {
@@ -66,7 +70,10 @@ impl Client {
         Self { inner: Arc::new(Inner { identity, limits, runtime, peers: Mutex::default() }) }
     }
 
-    /// Calls `method` at `to` and waits for the answer. Dropping the future forgets the call.
+    /// Calls `method` at `to` and waits for the answer. Dropping the future cancels the call.
+    ///
+    /// `timeout` does not run while the request is being delivered, or while answers that were queued ahead of this one are
+    /// arriving: a slow link makes a call slow, and does not fail it.
     ///
     /// # Errors
     /// See [`RpcError`]; [`RpcError::certainly_not_executed`] tells which leave no doubt.
@@ -92,14 +99,8 @@ impl Client {
         };
         let stream = link.next_stream();
         let left_ms = deadline.saturating_duration_since(Instant::now()).as_millis();
-        let head = Head {
-            kind: Kind::Request,
-            method,
-            stream,
-            header_bytes: 0,
-            body_bytes: 0,
-            deadline_ms: u32::try_from(left_ms).unwrap_or(u32::MAX).max(1),
-        };
+        let time = u32::try_from(left_ms).unwrap_or(u32::MAX).max(1);
+        let head = Head { time, ..Head::new(Kind::Request, method, stream) };
         let frame = Outgoing::framed(head, Framed::message(header), body)?;
         let mut pending = link.send(stream, frame, deadline)?;
         pending.answer().await
@@ -123,11 +124,16 @@ impl Client {
     /// any thread; drops the frame if the peer was not reached just now, or too many frames or
     /// bytes wait.
     pub fn send_one_way(&self, to: SocketAddr, method: u16, header: Bytes, body: Vec<Bytes>) {
-        let head = Head { kind: Kind::OneWay, method, stream: 0, header_bytes: 0, body_bytes: 0, deadline_ms: 0 };
-        match Outgoing::encoded(head, header, body) {
+        match Outgoing::encoded(Head::new(Kind::OneWay, method, 0), header, body) {
             Ok(frame) => self.lanes(to)[0].send_one_way(frame, &self.inner.runtime),
             Err(error) => tracing::error!(%to, method, %error, "one-way frame dropped"),
         }
+    }
+
+    /// Whether an answer of this peer is arriving at the moment, so that others wait for the link and not for the peer.
+    #[must_use]
+    pub fn is_receiving(&self, from: SocketAddr) -> bool {
+        self.lanes(from).iter().any(Lane::is_receiving)
     }
 
     /// A living connection to the peer, made now if there is none.

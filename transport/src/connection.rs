@@ -1,7 +1,7 @@
 //! Work that both ends of a connection do alike: exchange hellos, read frames, notice a silent peer.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,8 +12,12 @@ use tokio::time::MissedTickBehavior;
 
 use crate::frame::{Decoder, Frame, FrameError, Head, Kind};
 use crate::handshake::{self, HandshakeError, Hello, HelloRefused, Identity};
+use crate::life::Life;
 use crate::limits::{BODY_BYTES_MAX, HEADER_BYTES_MAX, HELLO_BYTES_MAX, SILENT_INTERVALS_MAX};
 use crate::outbox::{Outbox, Outgoing, PushError, QueueMax};
+
+/// Unacknowledged bytes from which a connection has a backlog; pings alone never reach it.
+const BACKLOG_BYTES_MIN: u64 = 4096;
 
 /// Reason why a connection ended.
 #[derive(Debug, thiserror::Error)]
@@ -32,15 +36,16 @@ pub(crate) enum Ended {
     NotReading,
 }
 
-/// Frames of one connection, and a count that shows life.
+/// Frames of one connection.
 pub(crate) struct Incoming<R> {
     reader: R,
     decoder: Decoder,
+    pub(crate) life: Arc<Life>,
 }
 
 impl<R: AsyncRead + Unpin> Incoming<R> {
     fn new(reader: R) -> Self {
-        Self { reader, decoder: Decoder::new(HELLO_BYTES_MAX, 0) }
+        Self { reader, decoder: Decoder::new(HELLO_BYTES_MAX, 0), life: Arc::default() }
     }
 
     /// The next frame. Safe to drop at any await: bytes that were read stay in the decoder.
@@ -49,6 +54,7 @@ impl<R: AsyncRead + Unpin> Incoming<R> {
             if let Some(frame) = self.decoder.next_frame()? {
                 return Ok(frame);
             }
+            self.life.note_read(self.decoder.finish().is_err());
             if self.reader.read_buf(&mut self.decoder.space()).await? == 0 {
                 self.decoder.finish()?;
                 return Err(Ended::Closed);
@@ -59,7 +65,7 @@ impl<R: AsyncRead + Unpin> Incoming<R> {
 
 impl<R> Incoming<R> {
     fn with_reader<R2>(self, reader: R2) -> Incoming<R2> {
-        Incoming { reader, decoder: self.decoder }
+        Incoming { reader, decoder: self.decoder, life: self.life }
     }
 }
 
@@ -67,6 +73,26 @@ impl<R> Incoming<R> {
 pub(crate) struct Agreed {
     pub(crate) incoming: Incoming<tokio::net::tcp::OwnedReadHalf>,
     pub(crate) writer: tokio::net::tcp::OwnedWriteHalf,
+    pub(crate) terms: Terms,
+}
+
+/// Result of a handshake.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Terms {
+    /// Features that both sides know.
+    features: u64,
+    pub(crate) peer_level: u32,
+}
+
+impl Terms {
+    fn of(identity: Identity, header: &Bytes) -> Result<Self, HandshakeError> {
+        let hello = Hello::decode(header.clone()).map_err(|_| HandshakeError::Malformed)?;
+        Ok(Self { features: handshake::judge(identity, &hello)?, peer_level: hello.level })
+    }
+
+    pub(crate) fn has(self, feature: u64) -> bool {
+        self.features & feature != 0
+    }
 }
 
 /// Handshake of the connecting side: say hello, hear hello or a refusal.
@@ -75,15 +101,13 @@ pub(crate) async fn greet(mut stream: TcpStream, identity: Identity) -> Result<A
     stream.write_all(&frame_bytes(Kind::Hello, 0, &handshake::hello(identity))).await?;
     let mut incoming = Incoming::new(&mut stream);
     let frame = incoming.next().await?;
-    match frame.head.kind {
-        Kind::Hello => {
-            handshake::judge(identity, &decode_hello(&frame.header)?)?;
-        }
+    let terms = match frame.head.kind {
+        Kind::Hello => Terms::of(identity, &frame.header)?,
         Kind::Refusal => return Err(handshake::explain(identity, frame.head.method, &frame.header).into()),
         other => return Err(FrameError::Unexpected(other).into()),
-    }
+    };
     let incoming = incoming.with_reader(());
-    Ok(agree(stream, incoming))
+    Ok(agree(stream, incoming, terms))
 }
 
 /// Handshake of the accepting side: hear hello, answer with hello or a refusal. `full` refuses whoever it is.
@@ -97,61 +121,48 @@ pub(crate) async fn welcome(mut stream: TcpStream, identity: Identity, full: boo
     let incoming = incoming.with_reader(());
     let judged = match full {
         true => Err(HandshakeError::TooManyConnections),
-        false => decode_hello(&frame.header).and_then(|hello| handshake::judge(identity, &hello)),
+        false => Terms::of(identity, &frame.header),
     };
     let ours = handshake::hello(identity);
-    if let Err(refused) = judged {
-        let bytes = frame_bytes(Kind::Refusal, refused.code(), &HelloRefused { hello: Some(ours) });
-        stream.write_all(&bytes).await?;
-        stream.shutdown().await?;
-        return Err(refused.into());
-    }
+    let terms = match judged {
+        Ok(terms) => terms,
+        Err(refused) => {
+            let bytes = frame_bytes(Kind::Refusal, refused.code(), &HelloRefused { hello: Some(ours) });
+            stream.write_all(&bytes).await?;
+            stream.shutdown().await?;
+            return Err(refused.into());
+        }
+    };
     stream.write_all(&frame_bytes(Kind::Hello, 0, &ours)).await?;
-    Ok(agree(stream, incoming))
+    Ok(agree(stream, incoming, terms))
 }
 
-fn agree(stream: TcpStream, mut incoming: Incoming<()>) -> Agreed {
+fn agree(stream: TcpStream, mut incoming: Incoming<()>, terms: Terms) -> Agreed {
     incoming.decoder.set_limits(HEADER_BYTES_MAX, BODY_BYTES_MAX);
     let (reader, writer) = stream.into_split();
-    Agreed { incoming: incoming.with_reader(reader), writer }
-}
-
-fn decode_hello(header: &Bytes) -> Result<Hello, HandshakeError> {
-    Hello::decode(header.clone()).map_err(|_| HandshakeError::Malformed)
+    Agreed { incoming: incoming.with_reader(reader), writer, terms }
 }
 
 fn frame_bytes(kind: Kind, method: u16, message: &impl Message) -> Vec<u8> {
     let header = message.encode_to_vec();
     let header_bytes = u32::try_from(header.len()).expect("a hello is a few dozen bytes");
-    let head = Head { kind, method, stream: 0, header_bytes, body_bytes: 0, deadline_ms: 0 };
+    let head = Head { header_bytes, ..Head::new(kind, method, 0) };
     [&head.encode()[..], &header].concat()
 }
 
-/// Count of frames as they arrive.
-#[derive(Default)]
-pub(crate) struct Life(AtomicU64);
-
-impl Life {
-    pub(crate) fn sign(&self) {
-        self.0.fetch_add(1, Ordering::Relaxed);
-    }
-
-    fn count(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-}
-
-/// Pings a peer that is silent for an interval; returns when it stays so.
+/// Pings a peer that is silent for an interval; returns when it stays so. A peer that keeps acknowledging a backlog is not
+/// silent: the ping waits behind that backlog.
 pub(crate) async fn watch<T>(life: &Life, outbox: &Outbox<T>, interval: Duration, queue_max: usize) -> Ended {
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks.tick().await;
-    let (mut seen, mut silent_intervals) = (life.count(), 0);
+    let (mut reads_seen, mut delivered_seen, mut silent_intervals) = (life.reads_count(), 0, 0);
     loop {
         ticks.tick().await;
-        let now = life.count();
-        silent_intervals = if now == seen { silent_intervals + 1 } else { 0 };
-        seen = now;
+        let (reads, delivered) = (life.reads_count(), outbox.tcp_info().acknowledged_bytes);
+        let is_draining = delivered > delivered_seen && outbox.pushed_bytes() > delivered + BACKLOG_BYTES_MIN;
+        silent_intervals = if reads == reads_seen && !is_draining { silent_intervals + 1 } else { 0 };
+        (reads_seen, delivered_seen) = (reads, delivered);
         if silent_intervals >= SILENT_INTERVALS_MAX {
             return Ended::Silent;
         }

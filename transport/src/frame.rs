@@ -4,25 +4,28 @@
 //! |---|---|---|
 //! | 0 | 4 | magic `HFT1` |
 //! | 4 | 1 | kind |
-//! | 5 | 1 | flags, 0 |
+//! | 5 | 1 | flags: 1 if a checksum follows the protobuf header |
 //! | 6 | 2 | method; in a refusal the reason |
 //! | 8 | 8 | stream id, chosen by the caller |
 //! | 16 | 4 | header length |
 //! | 20 | 4 | body length |
-//! | 24 | 4 | deadline in ms from arrival, 0 for none |
+//! | 24 | 4 | request: deadline in ms from arrival, 0 for none; response: time in the server in µs, 0 if unknown |
 //! | 28 | 4 | CRC32C of the 28 bytes before |
 //!
-//! All little-endian. The protobuf header follows, then the body. The checksum covers the fixed header only, because a
-//! wrong length would have a reader wait for ever; payloads carry checksums of their own.
+//! All little-endian. The protobuf header follows, then its checksum if flagged, then the body. The fixed header has its own
+//! checksum because a wrong length would make the reader wait forever.
 
 use bytes::buf::Limit;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use holdfast_common::checksum::crc32c;
+use holdfast_common::checksum::{crc32c, crc32c_append};
 
 /// First bytes of every frame; the 1 changes when this layout does.
 pub const MAGIC: u32 = u32::from_le_bytes(*b"HFT1");
 /// Length of the fixed header.
 pub const FIXED_BYTES: usize = 32;
+/// Length of the checksum behind the protobuf header. The header's length does not include it.
+pub const CHECKSUM_BYTES: usize = 4;
+const FLAG_CHECKSUM: u8 = 1;
 /// Bytes read at once while looking for the next frame. Larger parts than what is here get a buffer of their own.
 const SCRATCH_BYTES: usize = 64 << 10;
 
@@ -45,6 +48,8 @@ pub enum Kind {
     Ping,
     /// Answers a ping.
     Pong,
+    /// The caller no longer waits for the answer to this stream id.
+    Cancel,
 }
 
 impl Kind {
@@ -58,6 +63,7 @@ impl Kind {
             Self::Push => 6,
             Self::Ping => 7,
             Self::Pong => 8,
+            Self::Cancel => 9,
         }
     }
 
@@ -71,6 +77,7 @@ impl Kind {
             6 => Self::Push,
             7 => Self::Ping,
             8 => Self::Pong,
+            9 => Self::Cancel,
             other => return Err(FrameError::UnknownKind(other)),
         })
     }
@@ -82,8 +89,8 @@ pub enum FrameError {
     /// Not our protocol, or another layout of it.
     #[error("bad magic {0:#010x}")]
     BadMagic(u32),
-    /// The fixed header was damaged.
-    #[error("bad checksum of the frame header")]
+    /// The frame was damaged.
+    #[error("bad checksum of the frame")]
     BadChecksum,
     /// A kind of a later version.
     #[error("unknown frame kind {0}")]
@@ -118,22 +125,45 @@ pub struct Head {
     pub header_bytes: u32,
     /// Length of the body.
     pub body_bytes: u32,
-    /// Milliseconds from arrival after which nobody waits for the answer; 0 for none.
-    pub deadline_ms: u32,
+    /// In a request, milliseconds from arrival after which nobody waits for the answer. In a response, microseconds that the
+    /// request spent in the server. 0 for none.
+    pub time: u32,
+    /// A [checksum](Self::checksum) follows the protobuf header.
+    pub has_checksum: bool,
 }
 
 impl Head {
+    /// The head of a frame without header and body.
+    #[must_use]
+    pub fn new(kind: Kind, method: u16, stream: u64) -> Self {
+        Self { kind, method, stream, header_bytes: 0, body_bytes: 0, time: 0, has_checksum: false }
+    }
+
+    /// CRC32C of the protobuf header and, in a one-way frame, the body. Other bodies are shards and snapshots, which carry
+    /// end-to-end checksums of their own.
+    #[must_use]
+    pub fn checksum(&self, header: &[u8], body: &[Bytes]) -> [u8; CHECKSUM_BYTES] {
+        let covered = if self.kind == Kind::OneWay { body } else { &[] };
+        covered.iter().fold(crc32c(header), |crc, piece| crc32c_append(crc, piece)).to_le_bytes()
+    }
+
+    /// Length of the protobuf header with its checksum.
+    fn checked_header_bytes(&self) -> usize {
+        to_usize(self.header_bytes) + if self.has_checksum { CHECKSUM_BYTES } else { 0 }
+    }
+
     /// The 32 bytes on the wire.
     #[must_use]
     pub fn encode(&self) -> [u8; FIXED_BYTES] {
         let mut raw = [0; FIXED_BYTES];
         raw[..4].copy_from_slice(&MAGIC.to_le_bytes());
         raw[4] = self.kind.to_wire();
+        raw[5] = if self.has_checksum { FLAG_CHECKSUM } else { 0 };
         raw[6..8].copy_from_slice(&self.method.to_le_bytes());
         raw[8..16].copy_from_slice(&self.stream.to_le_bytes());
         raw[16..20].copy_from_slice(&self.header_bytes.to_le_bytes());
         raw[20..24].copy_from_slice(&self.body_bytes.to_le_bytes());
-        raw[24..28].copy_from_slice(&self.deadline_ms.to_le_bytes());
+        raw[24..28].copy_from_slice(&self.time.to_le_bytes());
         let crc = crc32c(&raw[..28]);
         raw[28..].copy_from_slice(&crc.to_le_bytes());
         raw
@@ -152,14 +182,15 @@ impl Head {
         let (kind, flags) = (fields.get_u8(), fields.get_u8());
         let (method, stream) = (fields.get_u16_le(), fields.get_u64_le());
         let (header_bytes, body_bytes) = (fields.get_u32_le(), fields.get_u32_le());
-        let deadline_ms = fields.get_u32_le();
+        let time = fields.get_u32_le();
         if fields.get_u32_le() != crc32c(&raw[..28]) {
             return Err(FrameError::BadChecksum);
         }
-        if flags != 0 {
+        if flags & !FLAG_CHECKSUM != 0 {
             return Err(FrameError::UnknownFlags(flags));
         }
-        Ok(Self { kind: Kind::from_wire(kind)?, method, stream, header_bytes, body_bytes, deadline_ms })
+        let has_checksum = flags == FLAG_CHECKSUM;
+        Ok(Self { kind: Kind::from_wire(kind)?, method, stream, header_bytes, body_bytes, time, has_checksum })
     }
 }
 
@@ -172,6 +203,19 @@ pub struct Frame {
     pub header: Bytes,
     /// The body.
     pub body: Bytes,
+}
+
+impl Frame {
+    /// `header` ends with the checksum if the head says so.
+    fn verified(head: Head, mut header: Bytes, body: Bytes) -> Result<Self, FrameError> {
+        if head.has_checksum {
+            let checksum = header.split_off(to_usize(head.header_bytes));
+            if checksum[..] != head.checksum(&header, std::slice::from_ref(&body)) {
+                return Err(FrameError::BadChecksum);
+            }
+        }
+        Ok(Self { head, header, body })
+    }
 }
 
 /// Decoder of a stream of bytes into frames.
@@ -211,7 +255,7 @@ impl Decoder {
     pub fn space(&mut self) -> Limit<&mut BytesMut> {
         match &mut self.state {
             State::Header { head, part } => {
-                let missing = to_usize(head.header_bytes) - part.len();
+                let missing = head.checked_header_bytes() - part.len();
                 part.limit(missing)
             }
             State::Body { head, part, .. } => {
@@ -232,22 +276,22 @@ impl Decoder {
     /// # Errors
     /// The stream is no sequence of frames; the same error from then on.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, FrameError> {
+        self.advance().inspect_err(|error| self.state = State::Failed(*error))
+    }
+
+    fn advance(&mut self) -> Result<Option<Frame>, FrameError> {
         loop {
             match std::mem::replace(&mut self.state, State::Fixed) {
-                State::Fixed => match self.take_fixed() {
-                    Ok(Some(head)) => self.state = State::Header { head, part: self.take_part(head.header_bytes) },
-                    Ok(None) => return Ok(None),
-                    Err(error) => {
-                        self.state = State::Failed(error);
-                        return Err(error);
-                    }
-                },
+                State::Fixed => {
+                    let Some(head) = self.take_fixed()? else { return Ok(None) };
+                    self.state = State::Header { head, part: self.take_part(head.checked_header_bytes()) };
+                }
                 State::Header { head, part } => {
-                    if part.len() < to_usize(head.header_bytes) {
+                    if part.len() < head.checked_header_bytes() {
                         self.state = State::Header { head, part };
                         return Ok(None);
                     }
-                    let part_of_body = self.take_part(head.body_bytes);
+                    let part_of_body = self.take_part(to_usize(head.body_bytes));
                     self.state = State::Body { head, header: part.freeze(), part: part_of_body };
                 }
                 State::Body { head, header, part } => {
@@ -255,12 +299,9 @@ impl Decoder {
                         self.state = State::Body { head, header, part };
                         return Ok(None);
                     }
-                    return Ok(Some(Frame { head, header, body: part.freeze() }));
+                    return Frame::verified(head, header, part.freeze()).map(Some);
                 }
-                State::Failed(error) => {
-                    self.state = State::Failed(error);
-                    return Err(error);
-                }
+                State::Failed(error) => return Err(error),
             }
         }
     }
@@ -291,8 +332,7 @@ impl Decoder {
     }
 
     /// A buffer for a part of this length, with as much of it as has come.
-    fn take_part(&mut self, length: u32) -> BytesMut {
-        let length = to_usize(length);
+    fn take_part(&mut self, length: usize) -> BytesMut {
         let here = length.min(self.scratch.len());
         let mut part = BytesMut::with_capacity(length);
         part.extend_from_slice(&self.scratch[..here]);

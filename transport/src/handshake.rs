@@ -2,12 +2,17 @@
 
 use bytes::Bytes;
 use holdfast_common::ClusterId;
+use holdfast_common::limits::PROTOCOL_LEVEL;
 use prost::Message;
 
 /// Version of the frames and of what they may carry. Raised only by what feature bits cannot express.
 pub const PROTOCOL_VERSION: u32 = 1;
-/// Feature bits this code knows. None yet.
-pub const KNOWN_FEATURES: u64 = 0;
+/// Feature: frames carry a checksum of their protobuf header.
+pub const CHECKSUMS: u64 = 1;
+/// Feature: the server understands cancel frames.
+pub const CANCELLATION: u64 = 2;
+/// Feature bits this code knows.
+pub const KNOWN_FEATURES: u64 = CHECKSUMS | CANCELLATION;
 
 /// Identity of a process towards its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +36,9 @@ pub struct Hello {
     /// Cluster of the sender, 16 bytes.
     #[prost(bytes = "bytes", tag = "4")]
     pub cluster: Bytes,
+    /// Protocol level of the sender's build.
+    #[prost(uint32, tag = "5")]
+    pub level: u32,
 }
 
 /// Header of a refusal on stream 0; the reason's number is the frame's method field.
@@ -82,6 +90,7 @@ pub fn hello(identity: Identity) -> Hello {
         required_features: 0,
         optional_features: KNOWN_FEATURES,
         cluster: Bytes::copy_from_slice(&identity.cluster.0),
+        level: PROTOCOL_LEVEL,
     }
 }
 
@@ -128,7 +137,7 @@ mod tests {
 
     #[test]
     fn peers_of_one_cluster_and_version_agree() {
-        assert_eq!(judge(OURS, &hello(OURS)), Ok(0));
+        assert_eq!(judge(OURS, &hello(OURS)), Ok(KNOWN_FEATURES));
     }
 
     #[test]
@@ -146,8 +155,8 @@ mod tests {
         );
         let newer = Hello { version: 2, ..hello(other) };
         assert_eq!(judge(OURS, &newer), Err(HandshakeError::WrongVersion { ours: 1, theirs: 2 }));
-        let demanding = Hello { required_features: 6, ..hello(OURS) };
-        assert_eq!(judge(OURS, &demanding), Err(HandshakeError::UnknownFeatures { unknown: 6 }));
+        let demanding = Hello { required_features: 14, ..hello(OURS) };
+        assert_eq!(judge(OURS, &demanding), Err(HandshakeError::UnknownFeatures { unknown: 12 }));
         let short = Hello { cluster: Bytes::from_static(b"short"), ..hello(OURS) };
         assert_eq!(judge(OURS, &short), Err(HandshakeError::Malformed));
     }
@@ -169,6 +178,10 @@ mod tests {
     fn the_bytes_of_a_hello_are_pinned() {
         let mut golden = vec![0x08, 1, 0x22, 16];
         golden.extend([1; 16]);
+        let without_features = Hello { optional_features: 0, level: 0, ..hello(OURS) };
+        assert_eq!(without_features.encode_to_vec(), golden);
+        assert_eq!(judge(OURS, &without_features), Ok(0));
+        let golden = [&[0x08, 1, 0x18, 3], &golden[2..], &[0x28, 1]].concat();
         assert_eq!(hello(OURS).encode_to_vec(), golden);
     }
 }

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
@@ -15,15 +16,18 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
 
 use crate::error::RpcError;
-use crate::frame::{FIXED_BYTES, Head, Kind};
+use crate::frame::{CHECKSUM_BYTES, FIXED_BYTES, Head, Kind};
 use crate::limits::{BODY_BYTES_MAX, HEADER_BYTES_MAX, WRITE_SLICES_MAX};
+use crate::tcp_info::TcpInfo;
 
 /// Longest encoded header that is copied behind the fixed header rather than written as a piece of its own.
 const INLINE_HEADER_BYTES: usize = 16 << 10;
 
 /// A frame ready to be queued.
 pub(crate) struct Outgoing<T> {
-    head: Bytes,
+    head: Head,
+    /// Space for the fixed header, then the protobuf header unless that is in `header`.
+    front: BytesMut,
     header: Bytes,
     body: Vec<Bytes>,
     bytes: usize,
@@ -51,7 +55,7 @@ impl Framed {
     }
 
     fn room(header_bytes: usize) -> Self {
-        let mut room = BytesMut::with_capacity(FIXED_BYTES + header_bytes);
+        let mut room = BytesMut::with_capacity(FIXED_BYTES + header_bytes + CHECKSUM_BYTES);
         room.put_bytes(0, FIXED_BYTES);
         Self(room)
     }
@@ -59,10 +63,9 @@ impl Framed {
 
 impl<T> Outgoing<T> {
     /// A frame of an encoded header.
-    pub(crate) fn framed(mut head: Head, Framed(mut frame): Framed, body: Vec<Bytes>) -> Result<Self, RpcError> {
-        let bytes = fit(&mut head, frame.len() - FIXED_BYTES, &body)?;
-        frame[..FIXED_BYTES].copy_from_slice(&head.encode());
-        Ok(Self { head: frame.freeze(), header: Bytes::new(), body, bytes, ticket: None })
+    pub(crate) fn framed(mut head: Head, Framed(front): Framed, body: Vec<Bytes>) -> Result<Self, RpcError> {
+        let bytes = fit(&mut head, front.len() - FIXED_BYTES, &body)?;
+        Ok(Self { head, front, header: Bytes::new(), body, bytes, ticket: None })
     }
 
     /// The same of a header that somebody else holds: a long one is not copied.
@@ -71,15 +74,30 @@ impl<T> Outgoing<T> {
             return Self::framed(head, Framed::encoded(&header), body);
         }
         let bytes = fit(&mut head, header.len(), &body)?;
-        let head = Bytes::copy_from_slice(&head.encode());
-        Ok(Self { head, header, body, bytes, ticket: None })
+        Ok(Self { head, front: Framed::room(0).0, header, body, bytes, ticket: None })
     }
 
     /// A frame of nothing but its fixed header.
     pub(crate) fn bare(kind: Kind, method: u16, stream: u64) -> Self {
-        let head = Head { kind, method, stream, header_bytes: 0, body_bytes: 0, deadline_ms: 0 };
-        let head = Bytes::copy_from_slice(&head.encode());
-        Self { head, header: Bytes::new(), body: Vec::new(), bytes: FIXED_BYTES, ticket: None }
+        let (head, Framed(front)) = (Head::new(kind, method, stream), Framed::room(0));
+        Self { head, front, header: Bytes::new(), body: Vec::new(), bytes: FIXED_BYTES, ticket: None }
+    }
+
+    /// Writes the fixed header, and adds the checksum if the connection has agreed on one.
+    fn seal(&mut self, with_checksum: bool) {
+        self.head.has_checksum = with_checksum && self.bytes > FIXED_BYTES;
+        self.front[..FIXED_BYTES].copy_from_slice(&self.head.encode());
+        if !self.head.has_checksum {
+            return;
+        }
+        self.bytes += CHECKSUM_BYTES;
+        if self.header.is_empty() {
+            let checksum = self.head.checksum(&self.front[FIXED_BYTES..], &self.body);
+            self.front.put_slice(&checksum);
+        } else {
+            let checksum = self.head.checksum(&self.header, &self.body);
+            self.body.insert(0, Bytes::copy_from_slice(&checksum));
+        }
     }
 
     /// Its length on the wire.
@@ -140,6 +158,8 @@ pub(crate) struct Outbox<T> {
     queue: Mutex<Queue<T>>,
     /// Passes the role of writing to the task.
     hand_over: Notify,
+    with_checksums: bool,
+    pushed_bytes: AtomicU64,
 }
 
 struct Queue<T> {
@@ -161,7 +181,7 @@ enum Piece<T> {
 }
 
 impl<T> Outbox<T> {
-    pub(crate) fn new(writer: OwnedWriteHalf) -> Self {
+    pub(crate) fn new(writer: OwnedWriteHalf, with_checksums: bool) -> Self {
         let queue = Queue {
             pieces: VecDeque::new(),
             spare: VecDeque::new(),
@@ -170,11 +190,23 @@ impl<T> Outbox<T> {
             busy: false,
             writer: Some(Arc::new(writer)),
         };
-        Self { queue: Mutex::new(queue), hand_over: Notify::new() }
+        Self { queue: Mutex::new(queue), hand_over: Notify::new(), with_checksums, pushed_bytes: AtomicU64::new(0) }
+    }
+
+    /// Bytes of all frames that were ever queued.
+    pub(crate) fn pushed_bytes(&self) -> u64 {
+        self.pushed_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The kernel's view of the connection; zeros once it is closed.
+    pub(crate) fn tcp_info(&self) -> TcpInfo {
+        let writer = self.queue.lock().writer.clone();
+        writer.map(|writer| TcpInfo::of((*writer).as_ref())).unwrap_or_default()
     }
 
     /// Queues a frame unless as much as `max` is waiting. `alone` says that no other frame is expected soon.
-    pub(crate) fn push(&self, frame: Outgoing<T>, max: QueueMax, alone: bool) -> Result<(), PushError> {
+    pub(crate) fn push(&self, mut frame: Outgoing<T>, max: QueueMax, alone: bool) -> Result<(), PushError> {
+        frame.seal(self.with_checksums);
         let mut queue = self.queue.lock();
         let Some(writer) = &queue.writer else { return Err(PushError::Closed) };
         let writer = (alone && !queue.busy).then(|| Arc::clone(writer));
@@ -183,7 +215,8 @@ impl<T> Outbox<T> {
             return Err(PushError::Full);
         }
         (queue.frames, queue.bytes) = (queue.frames + 1, bytes);
-        queue.pieces.push_back(Piece::Bytes(frame.head));
+        self.pushed_bytes.fetch_add(frame.bytes as u64, Ordering::Relaxed);
+        queue.pieces.push_back(Piece::Bytes(frame.front.freeze()));
         let payload = std::iter::once(frame.header).chain(frame.body);
         queue.pieces.extend(payload.filter(|bytes| !bytes.is_empty()).map(Piece::Bytes));
         queue.pieces.push_back(Piece::End(frame.ticket));

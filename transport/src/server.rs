@@ -13,10 +13,11 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
 use crate::begin::begin_within;
-use crate::connection::{self, Agreed, Ended, Incoming, Life};
+use crate::cancellation::Cancellations;
+use crate::connection::{self, Agreed, Ended, Incoming};
 use crate::error::Refusal;
 use crate::frame::{Frame, FrameError, Head, Kind};
-use crate::handshake::Identity;
+use crate::handshake::{CHECKSUMS, Identity};
 use crate::limits::ServerLimits;
 use crate::outbox::{Outbox, Outgoing, PushError, QueueMax};
 use crate::service::{Call, Reply, Service};
@@ -156,8 +157,13 @@ async fn serve<S: Service>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shar
         Ok(Err(why)) => return tracing::warn!(%peer, %why, "refused a connection"),
         Err(_) => return tracing::warn!(%peer, "no hello in time"),
     };
-    let Agreed { incoming, writer } = agreed;
-    let link = Arc::new(Link { outbox: Outbox::new(writer), requests: AtomicUsize::new(0), life: Life::default() });
+    let Agreed { incoming, writer, terms } = agreed;
+    let link = Arc::new(Link {
+        outbox: Outbox::new(writer, terms.has(CHECKSUMS)),
+        requests: AtomicUsize::new(0),
+        cancellations: Arc::default(),
+        peer_level: terms.peer_level,
+    });
     let mut tasks = JoinSet::new();
     let for_writer = Arc::clone(&link);
     tasks.spawn(async move {
@@ -166,9 +172,9 @@ async fn serve<S: Service>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shar
             Err(error) => error.into(),
         }
     });
-    let (for_watch, limits) = (Arc::clone(&link), shared.limits);
+    let (for_watch, life, limits) = (Arc::clone(&link), Arc::clone(&incoming.life), shared.limits);
     tasks.spawn(async move {
-        connection::watch(&for_watch.life, &for_watch.outbox, limits.ping_interval, limits.send_queue_max).await
+        connection::watch(&life, &for_watch.outbox, limits.ping_interval, limits.send_queue_max).await
     });
     let _closing = CloseOnDrop(Arc::clone(&link));
     let why = tokio::select! {
@@ -185,7 +191,8 @@ async fn serve<S: Service>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shar
 struct Link {
     outbox: Outbox<Ticket>,
     requests: AtomicUsize,
-    life: Life,
+    cancellations: Arc<Cancellations>,
+    peer_level: u32,
 }
 
 /// Guard of a connection: answers of requests that still run are dropped, whichever way its task ends.
@@ -194,6 +201,7 @@ struct CloseOnDrop(Arc<Link>);
 impl Drop for CloseOnDrop {
     fn drop(&mut self) {
         self.0.outbox.close();
+        self.0.cancellations.cancel_all();
     }
 }
 
@@ -207,7 +215,6 @@ async fn read<S: Service>(
             Ok(frame) => frame,
             Err(why) => return why,
         };
-        link.life.sign();
         let pushed = match frame.head.kind {
             Kind::Request => start(frame, shared, link),
             Kind::OneWay => {
@@ -220,6 +227,10 @@ async fn read<S: Service>(
                 false,
             ),
             Kind::Pong => Ok(()),
+            Kind::Cancel => {
+                link.cancellations.cancel(frame.head.stream);
+                Ok(())
+            }
             unexpected @ (Kind::Hello | Kind::Response | Kind::Refusal | Kind::Push) => {
                 return FrameError::Unexpected(unexpected).into();
             }
@@ -235,7 +246,7 @@ async fn read<S: Service>(
 /// Begins a request, or refuses it if a limit is reached.
 fn start<S: Service>(frame: Frame, shared: &Arc<Shared<S>>, link: &Arc<Link>) -> Result<(), PushError> {
     let Frame { head, header, body } = frame;
-    let timeout = match head.deadline_ms {
+    let timeout = match head.time {
         0 => DEADLINE_DEFAULT,
         ms => Duration::from_millis(ms.into()),
     };
@@ -246,8 +257,9 @@ fn start<S: Service>(frame: Frame, shared: &Arc<Shared<S>>, link: &Arc<Link>) ->
             false,
         );
     };
-    let call = Call { method: head.method, header, body, deadline: Instant::now() + timeout };
-    let answering = Answering { link: Arc::clone(link), head, ticket: Some(ticket) };
+    let (arrived, cancellation, peer_level) = (Instant::now(), link.cancellations.of(head.stream), link.peer_level);
+    let call = Call { method: head.method, header, body, deadline: arrived + timeout, cancellation, peer_level };
+    let answering = Answering { link: Arc::clone(link), head, arrived, ticket: Some(ticket) };
     let service = Arc::clone(&shared.service);
     let here = call.body.len() <= BEGUN_HERE_BYTES_MAX && answering.is_alone();
     let work = async move {
@@ -274,15 +286,20 @@ fn refusal(head: &Head, why: Refusal) -> Outgoing<Ticket> {
 struct Answering {
     link: Arc<Link>,
     head: Head,
+    arrived: Instant,
     ticket: Option<Ticket>,
 }
 
 impl Answering {
     fn answer(mut self, result: Result<Reply, Refusal>, deadline: Instant) {
         let Some(ticket) = self.ticket.take() else { return };
+        if self.link.cancellations.take(self.head.stream) {
+            return;
+        }
+        let now = Instant::now();
         let frame = match result {
-            Ok(_) if Instant::now() >= deadline => refusal(&self.head, Refusal::Deadline),
-            Ok(reply) => self.response(reply),
+            Ok(_) if now >= deadline => refusal(&self.head, Refusal::Deadline),
+            Ok(reply) => self.response(reply, now - self.arrived),
             Err(why) => {
                 if let Refusal::Malformed(_) | Refusal::Internal = why {
                     tracing::warn!(method = self.head.method, %why, "request refused");
@@ -293,8 +310,9 @@ impl Answering {
         self.send(frame, ticket);
     }
 
-    fn response(&self, Reply { frame, body }: Reply) -> Outgoing<Ticket> {
-        let head = Head { kind: Kind::Response, header_bytes: 0, body_bytes: 0, deadline_ms: 0, ..self.head };
+    fn response(&self, Reply { frame, body }: Reply, took: Duration) -> Outgoing<Ticket> {
+        let time = u32::try_from(took.as_micros()).unwrap_or(u32::MAX).max(1);
+        let head = Head { time, ..Head::new(Kind::Response, self.head.method, self.head.stream) };
         Outgoing::framed(head, frame, body).unwrap_or_else(|error| {
             tracing::error!(method = self.head.method, %error, "an answer does not fit a frame");
             refusal(&self.head, Refusal::Internal)

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use tokio::time::Instant;
 
+use crate::cancellation::Cancellation;
 use crate::error::Refusal;
 use crate::outbox::Framed;
 
@@ -20,6 +21,10 @@ pub struct Call {
     pub body: Bytes,
     /// Time at which the caller stops waiting.
     pub deadline: Instant,
+    /// Tells whether the caller has stopped waiting before that.
+    pub cancellation: Cancellation,
+    /// Protocol level of the caller's build.
+    pub peer_level: u32,
 }
 
 impl Call {
@@ -58,7 +63,7 @@ impl Reply {
 
 /// Work of a server with requests.
 pub trait Service: Send + Sync + 'static {
-    /// Answers one request; is not cancelled when the caller goes away. The first poll may run where the connection is read, and
+    /// Answers one request; is not dropped when the caller goes away. The first poll may run where the connection is read, and
     /// holds up what comes after: it must not block. The rest is a task of its own. A future that nothing can wake any more is
     /// dropped, and its request refused.
     fn call(&self, call: Call) -> impl Future<Output = Result<Reply, Refusal>> + Send;

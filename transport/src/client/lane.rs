@@ -79,6 +79,10 @@ impl Lane {
         }
     }
 
+    pub(super) fn is_receiving(&self) -> bool {
+        matches!(&*self.shared.state.lock(), State::Up(link) if link.is_open() && link.is_receiving())
+    }
+
     /// Sends a frame that wants no answer. One that comes before its connection waits for it: followers of a Raft group say nothing to
     /// each other until their leader is dead, and then a lost request for a vote costs all of an election timeout.
     pub(super) fn send_one_way(&self, frame: Outgoing<NoTicket>, runtime: &Handle) {

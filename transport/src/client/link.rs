@@ -6,6 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use holdfast_common::Ascending;
 use parking_lot::Mutex;
@@ -14,11 +15,19 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout_at};
 
 use super::Answer;
-use crate::connection::{self, Agreed, Ended, Incoming, Life};
+use super::deadline::{Deadline, Progress};
+use crate::connection::{self, Agreed, Ended, Incoming};
 use crate::error::{Refusal, RpcError};
 use crate::frame::{Frame, FrameError, Kind};
+use crate::handshake::{CANCELLATION, CHECKSUMS};
+use crate::life::Life;
 use crate::limits::ClientLimits;
 use crate::outbox::{Outbox, Outgoing, PushError, QueueMax};
+
+/// A frame of which nothing more has arrived for this long is stalled. A lossy link takes a few hundred milliseconds to retransmit.
+const STALLED_AFTER: Duration = Duration::from_secs(1);
+/// Interval at which the kernel is asked for the path's shortest round trip.
+const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Ticket of a client's frames, on which nothing rides.
 pub(super) type NoTicket = ();
@@ -38,7 +47,10 @@ struct Shared {
     sooner: Notify,
     open: AtomicBool,
     next_stream: AtomicU64,
-    life: Life,
+    /// Highest stream that was answered.
+    answered_stream: AtomicU64,
+    life: Arc<Life>,
+    can_cancel: bool,
 }
 
 #[derive(Default)]
@@ -54,13 +66,13 @@ type Sender = oneshot::Sender<Result<Answer, RpcError>>;
 
 struct Waiting {
     sender: Sender,
-    deadline: Instant,
+    deadline: Deadline,
 }
 
 impl Calls {
     /// Puts a call among those that wait. True if its deadline is before the next look.
     fn wait(&mut self, stream: u64, waiting: Waiting) -> bool {
-        let deadline = waiting.deadline;
+        let deadline = waiting.deadline.look_at();
         self.waiting.insert(stream, waiting);
         let sooner = self.look_at.is_none_or(|at| deadline < at);
         if sooner {
@@ -70,10 +82,13 @@ impl Calls {
     }
 
     /// Takes out the calls whose deadline has passed, and sets the next look.
-    fn take_late(&mut self, now: Instant) -> Vec<Sender> {
-        let late: Vec<u64> = self.waiting.iter().filter(|(_, call)| call.deadline <= now).map(|(id, _)| *id).collect();
-        let senders = late.iter().filter_map(|stream| self.waiting.remove(stream)).map(|call| call.sender).collect();
-        self.look_at = self.waiting.iter().map(|(_, call)| call.deadline).min();
+    fn take_late(&mut self, now: Instant, progress: &Progress) -> Vec<(u64, Sender)> {
+        let due = self.waiting.iter().filter(|(_, call)| call.deadline.look_at() <= now);
+        let mut late: Vec<u64> = due.map(|(stream, _)| *stream).collect();
+        late.retain(|stream| self.waiting.get_mut(stream).is_some_and(|call| call.deadline.has_passed(now, progress)));
+        let senders =
+            late.into_iter().filter_map(|stream| Some((stream, self.waiting.remove(&stream)?.sender))).collect();
+        self.look_at = self.waiting.iter().map(|(_, call)| call.deadline.look_at()).min();
         senders
     }
 }
@@ -81,14 +96,16 @@ impl Calls {
 impl Link {
     /// Runs an agreed connection on the current runtime.
     pub(super) fn start(agreed: Agreed, to: SocketAddr, limits: &ClientLimits) -> Arc<Self> {
-        let Agreed { incoming, writer } = agreed;
+        let Agreed { incoming, writer, terms } = agreed;
         let shared = Arc::new(Shared {
-            outbox: Outbox::new(writer),
+            outbox: Outbox::new(writer, terms.has(CHECKSUMS)),
             calls: Mutex::default(),
             sooner: Notify::new(),
             open: AtomicBool::new(true),
             next_stream: AtomicU64::new(1),
-            life: Life::default(),
+            answered_stream: AtomicU64::new(0),
+            life: Arc::clone(&incoming.life),
+            can_cancel: terms.has(CANCELLATION),
         });
         let limits = *limits;
         let tasks = [
@@ -111,6 +128,11 @@ impl Link {
         self.shared.open.load(Ordering::Acquire)
     }
 
+    pub(super) fn is_receiving(&self) -> bool {
+        let life = &self.shared.life;
+        life.is_within_frame() && life.received_part_at().is_some_and(|at| at.elapsed() < STALLED_AFTER)
+    }
+
     pub(super) fn next_stream(&self) -> u64 {
         self.shared.next_stream.fetch_add(1, Ordering::Relaxed)
     }
@@ -118,6 +140,8 @@ impl Link {
     /// Sends a request; its answer comes through what is returned, or that there was none until `deadline`.
     pub(super) fn send(&self, stream: u64, frame: Outgoing<NoTicket>, deadline: Instant) -> Result<Pending, RpcError> {
         let (sender, answer) = oneshot::channel();
+        let deadline =
+            Deadline::new(Instant::now(), deadline, self.shared.outbox.pushed_bytes() + frame.bytes() as u64);
         let (sooner, alone) = {
             let mut calls = self.shared.calls.lock();
             if calls.ended.is_some() {
@@ -187,11 +211,18 @@ impl Shared {
     /// Fails calls whose deadline has passed. One timer serves them all: each call's own was set and cleared for nothing.
     async fn expire(&self) -> Infallible {
         loop {
+            let progress = Progress {
+                delivered_bytes: self.outbox.tcp_info().acknowledged_bytes,
+                received_part_at: self.life.received_part_at(),
+                answered_stream: self.answered_stream.load(Ordering::Relaxed),
+                next_stream: self.next_stream.load(Ordering::Relaxed),
+            };
             let (late, next) = {
                 let mut calls = self.calls.lock();
-                (calls.take_late(Instant::now()), calls.look_at)
+                (calls.take_late(Instant::now(), &progress), calls.look_at)
             };
-            for sender in late {
+            for (stream, sender) in late {
+                self.cancel(stream);
                 let _ = sender.send(Err(RpcError::Deadline));
             }
             let sooner = self.sooner.notified();
@@ -203,14 +234,20 @@ impl Shared {
     }
 
     async fn read(&self, mut incoming: Incoming<tokio::net::tcp::OwnedReadHalf>, limits: &ClientLimits) -> Ended {
+        let mut round_trip = (self.outbox.tcp_info().round_trip_min, Instant::now());
         loop {
             let Frame { head, header, body } = match incoming.next().await {
                 Ok(frame) => frame,
                 Err(why) => return why,
             };
-            self.life.sign();
             match head.kind {
-                Kind::Response => self.complete(head.stream, Ok(Answer { header, body })),
+                Kind::Response => {
+                    if round_trip.1.elapsed() >= ROUND_TRIP_INTERVAL {
+                        round_trip = (self.outbox.tcp_info().round_trip_min, Instant::now());
+                    }
+                    let base_latency = (head.time > 0).then(|| Duration::from_micros(head.time.into()) + round_trip.0);
+                    self.complete(head.stream, Ok(Answer { header, body, base_latency }));
+                }
                 Kind::Refusal => self.complete(head.stream, Err(Refusal::from_code(head.method).into())),
                 Kind::Ping => {
                     let max = QueueMax::frames(limits.one_way_queue_max);
@@ -220,7 +257,7 @@ impl Shared {
                 }
                 // Pushes have no receiver before leases do; a server sends none without an agreed feature.
                 Kind::Pong | Kind::Push => {}
-                unexpected @ (Kind::Hello | Kind::Request | Kind::OneWay) => {
+                unexpected @ (Kind::Hello | Kind::Request | Kind::OneWay | Kind::Cancel) => {
                     return FrameError::Unexpected(unexpected).into();
                 }
             }
@@ -229,9 +266,17 @@ impl Shared {
 
     /// An answer whose call was forgotten is dropped.
     fn complete(&self, stream: u64, result: Result<Answer, RpcError>) {
+        self.answered_stream.fetch_max(stream, Ordering::Relaxed);
         let waiting = self.calls.lock().waiting.remove(&stream);
         if let Some(waiting) = waiting {
             let _ = waiting.sender.send(result);
+        }
+    }
+
+    /// Tells the server that it need not answer. At most once for each request, which bounds these frames.
+    fn cancel(&self, stream: u64) {
+        if self.can_cancel {
+            let _ = self.outbox.push(Outgoing::bare(Kind::Cancel, 0, stream), QueueMax::NONE, false);
         }
     }
 
@@ -250,7 +295,7 @@ impl Shared {
     }
 }
 
-/// Call that waits. Dropped, it is forgotten.
+/// Call that waits. Dropped, it is cancelled.
 pub(super) struct Pending {
     shared: Arc<Shared>,
     stream: u64,
@@ -269,8 +314,8 @@ impl Pending {
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        if self.waits {
-            self.shared.calls.lock().waiting.remove(&self.stream);
+        if self.waits && self.shared.calls.lock().waiting.remove(&self.stream).is_some() {
+            self.shared.cancel(self.stream);
         }
     }
 }
@@ -278,7 +323,6 @@ impl Drop for Pending {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     #[test]
     fn deadlines_are_looked_at_when_the_first_of_them_has_come() {
@@ -287,7 +331,7 @@ mod tests {
         let mut calls = Calls::default();
         let wait = |calls: &mut Calls, stream, ms| {
             let (sender, receiver) = oneshot::channel();
-            (calls.wait(stream, Waiting { sender, deadline: at(ms) }), receiver)
+            (calls.wait(stream, Waiting { sender, deadline: Deadline::of_delivered(begun, at(ms)) }), receiver)
         };
         let (first, _first) = wait(&mut calls, 1, 100);
         let (later, _later) = wait(&mut calls, 2, 200);
@@ -295,9 +339,9 @@ mod tests {
         assert_eq!((first, later, sooner, calls.look_at), (true, false, true, Some(at(50))));
         // One that was answered leaves the look where it was, and that finds nothing.
         calls.waiting.remove(&3);
-        assert_eq!((calls.take_late(at(50)).len(), calls.look_at), (0, Some(at(100))));
-        assert_eq!((calls.take_late(at(150)).len(), calls.look_at), (1, Some(at(200))));
-        assert_eq!((calls.take_late(at(200)).len(), calls.look_at), (1, None));
+        assert_eq!((calls.take_late(at(50), &Progress::default()).len(), calls.look_at), (0, Some(at(100))));
+        assert_eq!((calls.take_late(at(150), &Progress::default()).len(), calls.look_at), (1, Some(at(200))));
+        assert_eq!((calls.take_late(at(200), &Progress::default()).len(), calls.look_at), (1, None));
         assert!(wait(&mut calls, 4, 300).0, "nothing waited, and nobody looks");
     }
 }

@@ -14,7 +14,8 @@ fn head(kind: Kind) -> Head {
         stream: 0x1122_3344_5566_7788,
         header_bytes: 3,
         body_bytes: 5,
-        deadline_ms: 0x0a0b_0c0d,
+        time: 0x0a0b_0c0d,
+        has_checksum: false,
     }
 }
 
@@ -32,8 +33,8 @@ fn the_bytes_of_a_frame_header_are_pinned() {
 
 #[test]
 fn every_kind_reads_back() {
-    use Kind::{Hello, OneWay, Ping, Pong, Push, Refusal, Request, Response};
-    for kind in [Hello, Request, Response, Refusal, OneWay, Push, Ping, Pong] {
+    use Kind::{Cancel, Hello, OneWay, Ping, Pong, Push, Refusal, Request, Response};
+    for kind in [Hello, Request, Response, Refusal, OneWay, Push, Ping, Pong, Cancel] {
         assert_eq!(Head::decode(&head(kind).encode()), Ok(head(kind)));
     }
 }
@@ -51,7 +52,7 @@ fn each_way_to_be_no_frame_has_its_error() {
     let decode = |raw: [u8; FIXED_BYTES]| feed(&[&raw]).1;
     assert_eq!(decode(resealed(|raw| raw[3] = b'2')), Err(FrameError::BadMagic(u32::from_le_bytes(*b"HFT2"))));
     assert_eq!(decode(resealed(|raw| raw[4] = 0)), Err(FrameError::UnknownKind(0)));
-    assert_eq!(decode(resealed(|raw| raw[4] = 9)), Err(FrameError::UnknownKind(9)));
+    assert_eq!(decode(resealed(|raw| raw[4] = 10)), Err(FrameError::UnknownKind(10)));
     assert_eq!(decode(resealed(|raw| raw[5] = 0x80)), Err(FrameError::UnknownFlags(0x80)));
     assert_eq!(
         decode(resealed(|raw| raw[16..20].copy_from_slice(&(HEADER_MAX + 1).to_le_bytes()))),
@@ -124,15 +125,16 @@ fn feed(pieces: &[&[u8]]) -> (Vec<Frame>, Result<(), FrameError>) {
 
 fn some_frame() -> impl Strategy<Value = Frame> {
     let length = prop_oneof![4 => 0..200_usize, 1 => 60_000..70_000_usize, 1 => 0..300_000_usize];
-    (1..=8_u8, any::<u16>(), any::<u64>(), any::<u32>(), 0..1024_usize, length, any::<u8>()).prop_map(
-        |(kind, method, stream, deadline_ms, header_len, body_len, fill)| Frame {
+    (1..=9_u8, any::<u16>(), any::<u64>(), any::<(u32, bool)>(), 0..1024_usize, length, any::<u8>()).prop_map(
+        |(kind, method, stream, (time, has_checksum), header_len, body_len, fill)| Frame {
             head: Head {
                 kind: Kind::from_wire(kind).unwrap(),
                 method,
                 stream,
                 header_bytes: u32::try_from(header_len).unwrap(),
                 body_bytes: u32::try_from(body_len).unwrap(),
-                deadline_ms,
+                time,
+                has_checksum,
             },
             header: Bytes::from(vec![fill; header_len]),
             body: (0..body_len).map(|i| u8::try_from(i % 251).unwrap() ^ fill).collect(),
@@ -141,7 +143,36 @@ fn some_frame() -> impl Strategy<Value = Frame> {
 }
 
 fn wire(frames: &[Frame]) -> Vec<u8> {
-    frames.iter().flat_map(|f| [&f.head.encode()[..], &f.header, &f.body].concat()).collect()
+    let encoded = |Frame { head, header, body }: &Frame| {
+        let checksum = head.has_checksum.then(|| head.checksum(header, std::slice::from_ref(body)).to_vec());
+        [&head.encode()[..], header, &checksum.unwrap_or_default(), body].concat()
+    };
+    frames.iter().flat_map(encoded).collect()
+}
+
+fn checked(kind: Kind) -> Vec<u8> {
+    let head = Head { has_checksum: true, ..head(kind) };
+    wire(&[Frame { head, header: Bytes::from_static(b"123"), body: Bytes::from_static(b"45678") }])
+}
+
+#[test]
+fn the_flag_and_the_place_of_the_checksum_are_pinned() {
+    let head = Head { has_checksum: true, body_bytes: 6, ..head(Kind::OneWay) };
+    let bytes = wire(&[Frame { head, header: Bytes::from_static(b"123"), body: Bytes::from_static(b"456789") }]);
+    // The check value of CRC32C, which is that of "123456789".
+    assert_eq!((bytes[5], &bytes[FIXED_BYTES..]), (1, &b"123\x83\x92\x06\xe3456789"[..]));
+}
+
+#[test]
+fn any_flipped_bit_of_a_protobuf_header_or_of_a_one_way_body_is_noticed() {
+    for (kind, covered_bytes) in [(Kind::Request, 7), (Kind::Response, 7), (Kind::OneWay, 12)] {
+        assert_eq!(feed(&[&checked(kind)]).1, Ok(()));
+        for bit in 0..covered_bytes * 8 {
+            let mut bytes = checked(kind);
+            bytes[FIXED_BYTES + bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(feed(&[&bytes]), (vec![], Err(FrameError::BadChecksum)), "{kind:?}, bit {bit}");
+        }
+    }
 }
 
 proptest! {

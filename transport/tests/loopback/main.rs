@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod probe;
+mod slow_link;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -229,14 +230,7 @@ async fn a_server_of_another_version_or_demand_is_refused_by_the_client() {
 }
 
 fn raw(kind: Kind, stream: u64, header: &[u8]) -> Vec<u8> {
-    let head = Head {
-        kind,
-        method: ECHO,
-        stream,
-        header_bytes: u32::try_from(header.len()).unwrap(),
-        body_bytes: 0,
-        deadline_ms: 0,
-    };
+    let head = Head { header_bytes: u32::try_from(header.len()).unwrap(), ..Head::new(kind, ECHO, stream) };
     [&head.encode()[..], header].concat()
 }
 
@@ -257,14 +251,7 @@ async fn malformed_bytes_close_their_connection_and_nothing_more() {
     let to = server.local_addr();
     let client = client();
     echo(&client, to, 1, Bytes::new()).await.unwrap();
-    let oversized = Head {
-        kind: Kind::Request,
-        method: 1,
-        stream: 1,
-        header_bytes: 0,
-        body_bytes: BODY_BYTES_MAX + 1,
-        deadline_ms: 0,
-    };
+    let oversized = Head { body_bytes: BODY_BYTES_MAX + 1, ..Head::new(Kind::Request, 1, 1) };
     let mut damaged = oversized.encode();
     damaged[9] ^= 1;
     for bytes in

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use holdfast_transport::{BODY_BYTES_MAX, Call, Refusal, Reply, Service};
+use holdfast_transport::{BODY_BYTES_MAX, Call, Cancellation, Refusal, Reply, Service};
 use prost::Message;
 use tokio::sync::Notify;
 
@@ -12,6 +12,8 @@ pub(crate) const HANG: u16 = 2;
 pub(crate) const PANIC: u16 = 3;
 pub(crate) const LARGE: u16 = 4;
 pub(crate) const GATED: u16 = 5;
+/// Answers with as many bytes as the number says.
+pub(crate) const ZEROS: u16 = 6;
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Number {
@@ -27,6 +29,7 @@ pub(crate) struct Probe {
     pub(crate) gate: Notify,
     /// Keeps the wakers of what hangs: nothing notifies it.
     never: Notify,
+    pub(crate) cancellations: parking_lot::Mutex<Vec<Cancellation>>,
     pub(crate) one_ways: parking_lot::Mutex<Vec<u64>>,
 }
 
@@ -48,9 +51,12 @@ impl Service for Probe {
                 Reply::with_body(&number, vec![Bytes::from(vec![1; BODY_BYTES_MAX as usize]), Bytes::from_static(b"x")])
             }
             GATED => {
-                self.gate.notified().await;
+                let opened = self.gate.notified();
+                self.cancellations.lock().push(call.cancellation);
+                opened.await;
                 Reply::message(&number)
             }
+            ZEROS => Reply::with_body(&number, vec![vec![0; usize::try_from(number.value).unwrap()].into()]),
             _ => return Err(Refusal::UnknownMethod),
         };
         self.finished.fetch_add(1, Ordering::SeqCst);

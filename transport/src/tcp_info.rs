@@ -1,0 +1,36 @@
+//! The kernel's counters of a TCP connection.
+
+use std::os::fd::AsRawFd;
+use std::time::Duration;
+
+use tokio::net::TcpStream;
+
+/// A part of `TCP_INFO`. A value that the kernel does not report is zero.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct TcpInfo {
+    /// Bytes that the peer's kernel has acknowledged, including the few of the handshake.
+    pub(crate) acknowledged_bytes: u64,
+    /// Shortest round trip of the last minutes: the path's latency without queues.
+    pub(crate) round_trip_min: Duration,
+}
+
+impl TcpInfo {
+    pub(crate) fn of(stream: &TcpStream) -> Self {
+        // SAFETY: the structure consists of integers, for which zero is valid.
+        let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
+        let mut length = libc::socklen_t::try_from(size_of_val(&info)).unwrap_or(0);
+        // SAFETY: the kernel writes at most `length` bytes to `info`. On failure it writes nothing, and the zeros stay.
+        unsafe {
+            libc::getsockopt(
+                stream.as_raw_fd(),
+                libc::IPPROTO_TCP,
+                libc::TCP_INFO,
+                (&raw mut info).cast(),
+                &raw mut length,
+            );
+        }
+        // All ones until there is a sample.
+        let round_trip_us = if info.tcpi_min_rtt == u32::MAX { 0 } else { info.tcpi_min_rtt };
+        Self { acknowledged_bytes: info.tcpi_bytes_acked, round_trip_min: Duration::from_micros(round_trip_us.into()) }
+    }
+}

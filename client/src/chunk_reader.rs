@@ -7,33 +7,25 @@
 //! budget taken; and while members fail, up to as much again for each of them, from which their parts are rebuilt. That is
 //! bounded by the reads that a caller has under way, which the kernel bounds.
 
+mod fetch;
 mod patience;
 mod rebuild;
+mod request;
 
-use crate::Error;
 use crate::block_cache::BlockCache;
 use crate::core::blocks::{BLOCK_BYTES, BlockKey, Looked};
-use crate::core::effects::Input;
-use crate::core::members::Member;
-use crate::runtime::within;
 use crate::shell::Shell;
-use crate::task;
+use crate::{Error, FileHandle};
 use bytes::Bytes;
-use holdfast_common::checksum::ShardPlace;
-use holdfast_common::limits::PAGE_BYTES;
-use holdfast_common::{ChunkId, Incarnation, VolumeId};
+use holdfast_common::{ChunkId, VolumeId};
 use holdfast_erasure::{Geometry, geometry};
 use holdfast_metrics::{Layer, count_bytes};
-use holdfast_proto::data::{ReadShardsRequest, ShardRange, Status};
 use holdfast_proto::meta::ChunkRecord;
+use holdfast_transport::Turn;
 use parking_lot::Mutex;
 pub(crate) use patience::Patience;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
-
-/// Payload of one answer at most, well below the transport's limit for a body.
-const REQUEST_BYTES_MAX: u32 = 8 << 20;
 
 /// Bytes of a chunk that are loaded ahead of somebody who reads the small files in it.
 const NEIGHBOURS_BYTES: u32 = 2 * BLOCK_BYTES;
@@ -44,6 +36,21 @@ pub(crate) struct ChunkRange {
     pub(crate) chunk: Arc<ChunkRecord>,
     pub(crate) offset: u32,
     pub(crate) length_bytes: u32,
+}
+
+/// Treatment of a read's requests.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Effort {
+    /// Their place in the queue for the window.
+    pub(crate) turn: Turn,
+    /// The read has failed before: members get the longest deadline.
+    pub(crate) is_retry: bool,
+}
+
+impl Effort {
+    pub(crate) fn of(handle: FileHandle) -> Self {
+        Self { turn: Turn::Of(handle.0), is_retry: false }
+    }
 }
 
 /// A page-aligned part of one shard.
@@ -104,7 +111,12 @@ pub(crate) struct ChunkReader {
 
 impl ChunkReader {
     /// The bytes of each range, in pieces. With `whole_blocks` whole blocks are fetched and kept for the next readers.
-    pub(crate) async fn read(&self, ranges: &[ChunkRange], whole_blocks: bool) -> Result<Vec<Vec<Bytes>>, Error> {
+    pub(crate) async fn read(
+        &self,
+        ranges: &[ChunkRange],
+        whole_blocks: bool,
+        effort: Effort,
+    ) -> Result<Vec<Vec<Bytes>>, Error> {
         let pieces: Vec<Vec<Piece>> = ranges.iter().map(|r| pieces_of(r, whole_blocks)).collect::<Result<_, _>>()?;
         let parts: Vec<&ShardPart> = pieces.iter().flatten().map(|p| &p.part).collect();
         let mut found = self.cached(&parts);
@@ -113,7 +125,7 @@ impl ChunkReader {
         count_bytes(Layer::Cache, "hit", hit_bytes);
         count_bytes(Layer::Cache, "miss", asked_bytes.saturating_sub(hit_bytes));
         if whole_blocks && found.iter().any(Option::is_none) {
-            let loaded = self.load_blocks(&parts).await?;
+            let loaded = self.load_blocks(&parts, effort).await?;
             // Blocks that this call loaded are used even if they were evicted meanwhile.
             let again = self.cached(&parts).into_iter().zip(&parts);
             found =
@@ -122,7 +134,7 @@ impl ChunkReader {
         let missing: Vec<usize> = (0..parts.len()).filter(|index| found[*index].is_none()).collect();
         if !missing.is_empty() {
             let wanted: Vec<ShardPart> = missing.iter().map(|index| parts[*index].clone()).collect();
-            for (index, fetched) in missing.into_iter().zip(self.fetch(&wanted).await?) {
+            for (index, fetched) in missing.into_iter().zip(self.fetch(&wanted, effort).await?) {
                 found[index] = Some(fetched.bytes);
             }
         }
@@ -130,11 +142,15 @@ impl ChunkReader {
         pieces.iter().map(|range| range.iter().map(|piece| piece.cut(found.next().flatten())).collect()).collect()
     }
 
-    /// Loads what is not there into the cache, ahead of readers. Failures are left for the readers to meet.
-    pub(crate) async fn prefetch(&self, ranges: &[ChunkRange]) {
+    /// Loads what is not there into the cache, ahead of readers, unless the link is busy anyway. Failures are left for the readers
+    /// to meet.
+    pub(crate) async fn prefetch(&self, ranges: &[ChunkRange], handle: FileHandle) {
+        if self.shell.fetches.is_backlogged() {
+            return;
+        }
         let pieces: Vec<Piece> = ranges.iter().filter_map(|r| pieces_of(r, true).ok()).flatten().collect();
         let parts: Vec<&ShardPart> = pieces.iter().map(|piece| &piece.part).collect();
-        if let Err(error) = self.load_claimed(&parts).await {
+        if let Err(error) = self.load_claimed(&parts, Effort::of(handle)).await {
             tracing::debug!(%error, "readahead failed");
         }
     }
@@ -158,8 +174,8 @@ impl ChunkReader {
     }
 
     /// Makes the parts' whole blocks be in the cache as far as it has room, loading what nobody else loads; answers that.
-    async fn load_blocks(&self, parts: &[&ShardPart]) -> Result<BTreeMap<BlockKey, Bytes>, Error> {
-        let loaded = self.load_claimed(parts).await?;
+    async fn load_blocks(&self, parts: &[&ShardPart], effort: Effort) -> Result<BTreeMap<BlockKey, Bytes>, Error> {
+        let loaded = self.load_claimed(parts, effort).await?;
         for (part, looked) in parts.iter().zip(self.cache.look(parts.iter().map(|part| part.key()))) {
             if matches!(looked, Looked::Loading) {
                 self.cache.wait(&part.key()).await;
@@ -168,7 +184,7 @@ impl ChunkReader {
         Ok(loaded)
     }
 
-    async fn load_claimed(&self, parts: &[&ShardPart]) -> Result<BTreeMap<BlockKey, Bytes>, Error> {
+    async fn load_claimed(&self, parts: &[&ShardPart], effort: Effort) -> Result<BTreeMap<BlockKey, Bytes>, Error> {
         let blocks: BTreeMap<BlockKey, ShardPart> = parts.iter().map(|part| (part.key(), whole_block(part))).collect();
         let mut claim = self.cache.claim(blocks.iter().map(|(key, block)| (*key, block.length_bytes as usize)));
         if claim.keys().is_empty() {
@@ -179,7 +195,7 @@ impl ChunkReader {
         let mut loaded = BTreeMap::new();
         // Those of one answer together: each keeps its whole body. In the order of their first blocks, not of their addresses.
         let mut bodies: Vec<(Bytes, Vec<(BlockKey, Bytes)>)> = Vec::new();
-        for (key, fetched) in keys.into_iter().zip(self.fetch(&wanted).await?) {
+        for (key, fetched) in keys.into_iter().zip(self.fetch(&wanted, effort).await?) {
             let at = bodies.iter().position(|(body, _)| body.as_ptr() == fetched.body.as_ptr());
             let at = at.unwrap_or_else(|| {
                 bodies.push((fetched.body.clone(), Vec::new()));
@@ -193,168 +209,6 @@ impl ChunkReader {
         }
         Ok(loaded)
     }
-
-    /// Fetches parts: one request a node, all at once; what fails is rebuilt.
-    async fn fetch(&self, parts: &[ShardPart]) -> Result<Vec<Fetched>, Error> {
-        let places: Vec<(usize, Member)> = self.shell.with(|core, now| {
-            let members = &core.members;
-            let place = |part: &ShardPart| members.locate(&part.chunk, part.shard.into());
-            let healthy = |part| place(part).filter(|member| !members.is_doubtful(member, now));
-            parts.iter().enumerate().filter_map(|(index, part)| Some((index, healthy(part)?))).collect()
-        });
-        let mut results = self.ask_hedged(parts, &places).await;
-        let failed: Vec<usize> = (0..parts.len()).filter(|index| results[*index].is_none()).collect();
-        if !failed.is_empty() {
-            let wanted: Vec<&ShardPart> = failed.iter().map(|index| &parts[*index]).collect();
-            for (index, rebuilt) in failed.iter().zip(self.rebuild(&wanted).await?) {
-                results[*index] = Some(rebuilt);
-            }
-        }
-        Ok(results.into_iter().flatten().collect())
-    }
-
-    /// As [`Self::ask`]. What is late is asked of others besides, and whoever has all of it first is taken: one slow disk of many holds nobody up.
-    async fn ask_hedged(&self, parts: &[ShardPart], wanted: &[(usize, Member)]) -> Vec<Option<Fetched>> {
-        let came = Mutex::new(vec![None; parts.len()]);
-        let hedge_after = self.patience.lock().hedge_after();
-        let mut asking = std::pin::pin!(self.ask(parts, wanted, &came));
-        if within(&*self.shell.runtime, hedge_after, asking.as_mut()).await.is_some() {
-            return std::mem::take(&mut came.lock());
-        }
-        let is_late = |index: &usize| came.lock()[*index].is_none();
-        let late: Vec<usize> = (0..parts.len()).filter(is_late).collect();
-        let missing: Vec<&ShardPart> = late.iter().map(|index| &parts[*index]).collect();
-        let rebuilt = tokio::select! {
-            biased;
-            () = asking.as_mut() => None,
-            rebuilt = self.rebuild(&missing) => Some(rebuilt),
-        };
-        match rebuilt {
-            None => {}
-            Some(Ok(rebuilt)) => {
-                let mut came = came.lock();
-                let outrun = wanted.iter().filter(|(index, _)| came[*index].is_none()).map(|(_, member)| member.disk);
-                let given_up = self.patience.lock().outrun(&outrun.collect());
-                given_up.into_iter().for_each(|disk| self.shell.put_in(Input::Outrun { disk }));
-                late.into_iter().zip(rebuilt).for_each(|(index, part)| came[index] = Some(part));
-            }
-            Some(Err(_)) => asking.await,
-        }
-        std::mem::take(&mut came.lock())
-    }
-
-    /// Asks members for parts, by index: one request a node, all at once. What comes and verifies is in `came` at once.
-    async fn ask(&self, parts: &[ShardPart], wanted: &[(usize, Member)], came: &Mutex<Vec<Option<Fetched>>>) {
-        let mut by_node: BTreeMap<SocketAddr, Vec<(usize, Member)>> = BTreeMap::new();
-        for (index, member) in wanted {
-            by_node.entry(member.address).or_default().push((*index, *member));
-        }
-        let requests = by_node.into_iter().flat_map(|(address, wanted)| split_request(parts, address, wanted));
-        task::all(requests.map(|(address, wanted)| async move {
-            let answer = self.fetch_from(address, parts, &wanted).await;
-            let mut came = came.lock();
-            wanted.iter().zip(answer).for_each(|((index, _), fetched)| came[*index] = fetched);
-        }))
-        .await;
-    }
-
-    /// One vectored request. Answers `None` for what did not come or did not verify.
-    async fn fetch_from(
-        &self,
-        address: SocketAddr,
-        parts: &[ShardPart],
-        wanted: &[(usize, Member)],
-    ) -> Vec<Option<Fetched>> {
-        let ranges = wanted.iter().map(|(index, member)| self.shard_range(&parts[*index], member)).collect();
-        let timeout = self.patience.lock().deadline();
-        let started = self.shell.now();
-        let request = ReadShardsRequest { ranges, ..ReadShardsRequest::default() };
-        let parsed = self.shell.network.fetch(address, request, timeout).await;
-        let (took, disks) = (self.shell.now().since(started), wanted.iter().map(|(_, member)| member.disk));
-        match parsed {
-            Ok((response, body)) => {
-                let again = self.patience.lock().answered(took, disks);
-                again.into_iter().for_each(|disk| self.shell.put_in(Input::AnswersAgain { disk }));
-                let mut at = 0;
-                let mut results = Vec::with_capacity(wanted.len());
-                for ((index, member), data) in wanted.iter().zip(&response.results) {
-                    let part = &parts[*index];
-                    // Not by the accessor, which takes a number that this version does not know for OK.
-                    let bytes = match Status::try_from(data.status) {
-                        Ok(Status::Ok) => {
-                            let stop = at + data.length_bytes as usize;
-                            let bytes = (stop <= body.len()).then(|| body.slice(at..stop));
-                            at = stop;
-                            let right = bytes.filter(|b| self.verified(part, b, &data.page_checksums, member));
-                            right.map(|bytes| Fetched { bytes, body: body.clone() })
-                        }
-                        status => {
-                            tracing::warn!(
-                                chunk = part.chunk.chunk, shard = part.shard, %address, ?status, detail = data.detail,
-                                "a shard could not be read; it is rebuilt"
-                            );
-                            None
-                        }
-                    };
-                    results.push(bytes);
-                }
-                results.resize(wanted.len(), None);
-                results
-            }
-            Err(error) => {
-                tracing::debug!(%address, %error, "a datanode did not answer a read");
-                let disks = disks.collect();
-                self.patience.lock().unanswered(took, &disks);
-                disks.into_iter().for_each(|disk| self.shell.put_in(Input::Unanswered { disk }));
-                vec![None; wanted.len()]
-            }
-        }
-    }
-
-    fn verified(&self, part: &ShardPart, bytes: &Bytes, checksums: &[u8], member: &Member) -> bool {
-        let place = ShardPlace { volume: self.volume, chunk: ChunkId(part.chunk.chunk), shard: part.shard };
-        let right = bytes.len() == part.length_bytes as usize
-            && place.verify(part.offset / PAGE_BYTES, bytes, checksums).is_ok();
-        if !right {
-            tracing::warn!(chunk = part.chunk.chunk, shard = part.shard, disk = %member.disk, "a shard arrived damaged");
-        }
-        right
-    }
-
-    fn shard_range(&self, part: &ShardPart, member: &Member) -> ShardRange {
-        ShardRange {
-            disk: member.disk.0,
-            volume: self.volume.0,
-            incarnation: Incarnation::FIRST.0,
-            chunk: part.chunk.chunk,
-            nonce: part.chunk.nonce,
-            shard: u32::from(part.shard),
-            offset: part.offset,
-            length_bytes: part.length_bytes,
-        }
-    }
-}
-
-/// Splits a node's parts into requests of bounded answers.
-fn split_request(
-    parts: &[ShardPart],
-    address: SocketAddr,
-    wanted: Vec<(usize, Member)>,
-) -> Vec<(SocketAddr, Vec<(usize, Member)>)> {
-    let mut requests: Vec<(SocketAddr, Vec<(usize, Member)>)> = Vec::new();
-    let mut bytes = u32::MAX;
-    for (index, member) in wanted {
-        let length = parts[index].length_bytes;
-        if bytes.saturating_add(length) > REQUEST_BYTES_MAX {
-            requests.push((address, Vec::new()));
-            bytes = 0;
-        }
-        bytes += length;
-        if let Some((_, last)) = requests.last_mut() {
-            last.push((index, member));
-        }
-    }
-    requests
 }
 
 /// The block that a part lies in, cut at the shard's end.

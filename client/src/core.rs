@@ -42,6 +42,7 @@ mod requests;
 mod rhythm;
 pub(crate) mod sabotage;
 mod session;
+pub(crate) mod throttle;
 pub(crate) mod time;
 mod upkeep;
 mod watching;
@@ -70,6 +71,7 @@ use sabotage::Sabotage;
 use session::Session;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
+use throttle::Throttle;
 use time::Moment;
 use watching::Watching;
 use writeback::WriteBack;
@@ -88,6 +90,10 @@ pub(crate) struct Settings {
     pub(crate) description: String,
     /// Budget of dirty data in bytes.
     pub(crate) dirty_bytes: usize,
+    /// Bound on dirty data until the throughput is known, in bytes.
+    pub(crate) dirty_first_bytes: usize,
+    /// Bytes that may be read ahead for all readers together.
+    pub(crate) readahead_bytes: u64,
     /// Budget of cached extent maps in bytes.
     pub(crate) map_bytes: usize,
     /// Budget of cached names and attributes in bytes.
@@ -124,6 +130,9 @@ pub(crate) struct Core {
     /// Writes that wait to be admitted, in their order.
     writers: VecDeque<OpId>,
     memory: Memory,
+    throttle: Throttle,
+    /// Bytes that all handles have read sequentially.
+    streamed_bytes: u64,
     /// The most that was held at the end of a step.
     most_held_bytes: u64,
     quota: Quota,
@@ -171,6 +180,8 @@ impl Core {
             flushed_at: Moment::default(),
             writers: VecDeque::new(),
             memory: Memory::new(settings.dirty_bytes),
+            throttle: Throttle::new(settings.dirty_first_bytes, settings.dirty_bytes),
+            streamed_bytes: 0,
             most_held_bytes: 0,
             quota: Quota::new(settings.limited),
             quota_asked: false,
@@ -340,6 +351,11 @@ impl Core {
     /// The name by which an inode was opened.
     pub(crate) fn name_of(&mut self, inode: InodeId) -> Option<Name> {
         self.files.inode(inode).and_then(|inode| inode.name.clone())
+    }
+
+    /// The open handles of an inode.
+    pub(crate) fn handles_of(&self, inode: InodeId) -> Vec<u64> {
+        self.files.get(inode).map(|inode| inode.handles.iter().copied().collect()).unwrap_or_default()
     }
 
     /// Inodes with a lost write that nobody was told of.

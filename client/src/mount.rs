@@ -5,7 +5,7 @@ use crate::chunk_reader::ChunkReader;
 use crate::core::effects::{Answer, Call};
 use crate::core::members::Members;
 use crate::core::sabotage::public::Sabotage;
-use crate::core::{Core, Settings};
+use crate::core::{Core, Settings, throttle};
 use crate::network::{Network, RealNetwork, ask_volmgr};
 use crate::runtime::{Runtime, TokioRuntime, within};
 use crate::shell::Shell;
@@ -25,6 +25,8 @@ use std::time::Duration;
 const DIRTY_SHARE: usize = 2;
 /// The extent maps' share; names and attributes get as much.
 const MAP_SHARE: usize = 12;
+/// Share of the block cache that may be read ahead. Blocks that were used stay twice as long as those that wait for their reader.
+const READAHEAD_SHARE: usize = 4;
 /// Longest flush at the end, unless said otherwise; what is not flushed then is reported.
 pub(crate) const SHUTDOWN_FLUSH_MAX: Duration = Duration::from_secs(15);
 /// Looking up the paths of what was not flushed is a courtesy.
@@ -99,6 +101,7 @@ impl Mounted {
         let network = RealNetwork {
             transport: client(),
             watches: client(),
+            bulk: client(),
             volmgrs,
             volume: ShowVolumeRequest { name: config.volume.clone(), volume: volume.volume },
         };
@@ -118,6 +121,7 @@ impl Mounted {
         let (id, incarnation) = (VolumeId(volume.volume), Incarnation(volume.incarnation));
         let dirty_bytes = config.memory_bytes / DIRTY_SHARE;
         let map_bytes = config.memory_bytes / MAP_SHARE;
+        let cache_bytes = config.memory_bytes - dirty_bytes - 2 * map_bytes;
         let settings = Settings {
             volume: id,
             incarnation,
@@ -127,6 +131,8 @@ impl Mounted {
             client_key: config.client_key,
             description: config.description,
             dirty_bytes,
+            dirty_first_bytes: throttle::FIRST_BYTES,
+            readahead_bytes: (cache_bytes / READAHEAD_SHARE) as u64,
             map_bytes,
             lease_bytes: map_bytes,
             inline_bytes_max: config.inline_bytes_max.min(INLINE_BYTES_MAX),
@@ -140,7 +146,7 @@ impl Mounted {
         let reader = Arc::new(ChunkReader {
             shell: Arc::clone(&shell),
             volume: id,
-            cache: BlockCache::new(config.memory_bytes - dirty_bytes - 2 * map_bytes),
+            cache: BlockCache::new(cache_bytes),
             patience: Mutex::default(),
         });
         Ok(Arc::new(Self { read_only: config.read_only, volume: id, shell, reader }))

@@ -19,11 +19,18 @@ use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 const VOLMGR_TIMEOUT: Duration = Duration::from_secs(2);
+/// Payload from which a call takes the connection for bulk data.
+const BULK_BYTES_MIN: u64 = 64 << 10;
 
 /// A call under way.
 pub type Call<T> = Pin<Box<dyn Future<Output = Result<T, CallFailed>> + Send>>;
 
-/// Calls that end within their time, answered or not. A call that failed may have been executed all the same.
+/// An answer with its base latency, if that is known: the request's time in the server plus the path's round trip, without
+/// transmission and network queues. The client sizes its window of bulk data by it.
+pub type Timed<T> = (T, Option<Duration>);
+
+/// Calls that end, answered or not, once their timeout has passed without progress. A call that failed may have been executed all
+/// the same.
 pub trait Network: Send + Sync + 'static {
     /// Asks a metanode for a change.
     fn mutate(&self, to: SocketAddr, request: MutateRequest, timeout: Duration) -> Call<MutateResponse>;
@@ -44,6 +51,34 @@ pub trait Network: Send + Sync + 'static {
     fn reserve(&self, to: SocketAddr, request: ReserveSpaceRequest, timeout: Duration) -> Call<ReserveSpaceResponse>;
     /// Asks the volume manager for the volume, again and again while it is mounted.
     fn volume(&self) -> Call<Volume>;
+
+    /// [`Network::put`] with its base latency.
+    fn put_timed(
+        &self,
+        to: SocketAddr,
+        request: PutShardRequest,
+        payload: Bytes,
+        timeout: Duration,
+    ) -> Call<Timed<PutShardResponse>> {
+        let call = self.put(to, request, payload, timeout);
+        Box::pin(async move { Ok((call.await?, None)) })
+    }
+
+    /// [`Network::fetch`] with its base latency.
+    fn fetch_timed(
+        &self,
+        to: SocketAddr,
+        request: ReadShardsRequest,
+        timeout: Duration,
+    ) -> Call<Timed<(ReadShardsResponse, Bytes)>> {
+        let call = self.fetch(to, request, timeout);
+        Box::pin(async move { Ok((call.await?, None)) })
+    }
+
+    /// Whether bulk data of this peer is arriving at the moment. A late answer then waits for the link, and hedging would not help.
+    fn is_receiving(&self, _from: SocketAddr) -> bool {
+        false
+    }
 }
 
 /// The real one.
@@ -51,11 +86,17 @@ pub(crate) struct RealNetwork {
     pub(crate) transport: Client,
     /// A watch is always under way. On the others' connection no call would be alone, and each would pass two more threads.
     pub(crate) watches: Client,
+    /// Large shards, so that small calls do not queue behind them.
+    pub(crate) bulk: Client,
     pub(crate) volmgrs: Volmgrs,
     pub(crate) volume: ShowVolumeRequest,
 }
 
 impl RealNetwork {
+    fn client_for(&self, payload_bytes: u64) -> Client {
+        if payload_bytes < BULK_BYTES_MIN { self.transport.clone() } else { self.bulk.clone() }
+    }
+
     fn unary<Req, Res>(&self, to: SocketAddr, layer: Layer, method: u16, request: Req, timeout: Duration) -> Call<Res>
     where
         Req: prost::Message + 'static,
@@ -100,12 +141,22 @@ impl Network for RealNetwork {
         payload: Bytes,
         timeout: Duration,
     ) -> Call<PutShardResponse> {
-        let transport = self.transport.clone();
+        untimed(self.put_timed(to, request, payload, timeout))
+    }
+
+    fn put_timed(
+        &self,
+        to: SocketAddr,
+        request: PutShardRequest,
+        payload: Bytes,
+        timeout: Duration,
+    ) -> Call<Timed<PutShardResponse>> {
+        let transport = self.client_for(payload.len() as u64);
         Box::pin(async move {
             let _measuring = Stopwatch::start(Layer::Shards, method::name(method::DATA_PUT));
             count_bytes(Layer::Shards, method::name(method::DATA_PUT), payload.len());
             let mut answer = transport.call(to, method::DATA_PUT, &request, vec![payload], timeout).await?;
-            Ok(answer.message()?)
+            Ok((answer.message()?, answer.base_latency))
         })
     }
 
@@ -115,12 +166,25 @@ impl Network for RealNetwork {
         request: ReadShardsRequest,
         timeout: Duration,
     ) -> Call<(ReadShardsResponse, Bytes)> {
-        let transport = self.transport.clone();
+        untimed(self.fetch_timed(to, request, timeout))
+    }
+
+    fn is_receiving(&self, from: SocketAddr) -> bool {
+        self.bulk.is_receiving(from)
+    }
+
+    fn fetch_timed(
+        &self,
+        to: SocketAddr,
+        request: ReadShardsRequest,
+        timeout: Duration,
+    ) -> Call<Timed<(ReadShardsResponse, Bytes)>> {
+        let transport = self.client_for(request.ranges.iter().map(|range| u64::from(range.length_bytes)).sum());
         Box::pin(async move {
             let _measuring = Stopwatch::start(Layer::Shards, method::name(method::DATA_READ));
             let mut answer = transport.call(to, method::DATA_READ, &request, Vec::new(), timeout).await?;
             count_bytes(Layer::Shards, method::name(method::DATA_READ), answer.body.len());
-            Ok((answer.message()?, answer.body))
+            Ok(((answer.message()?, answer.body), answer.base_latency))
         })
     }
 
@@ -140,6 +204,10 @@ impl Network for RealNetwork {
             answer.map_err(|status| CallFailed::Volmgr(status.message().to_owned()))
         })
     }
+}
+
+fn untimed<T: 'static>(call: Call<Timed<T>>) -> Call<T> {
+    Box::pin(async move { Ok(call.await?.0) })
 }
 
 /// Asks a volume manager for a volume, and learns which others there are.
@@ -174,7 +242,7 @@ mod tests {
         let server = Server::bind("127.0.0.1:0".parse().unwrap(), identity, Arc::new(Answers), limits).unwrap();
         let client = || Client::new(identity, ClientLimits::default());
         let (volmgrs, volume) = ("127.0.0.1:1".parse().unwrap(), ShowVolumeRequest::default());
-        let network = RealNetwork { transport: client(), watches: client(), volmgrs, volume };
+        let network = RealNetwork { transport: client(), watches: client(), bulk: client(), volmgrs, volume };
         for op in [None, Some(read_request::Op::Watch(Watch::default()))] {
             let request = ReadRequest { op, ..ReadRequest::default() };
             network.read(server.local_addr(), request, Duration::from_secs(60)).await.unwrap();

@@ -8,7 +8,7 @@ use crate::Error;
 use crate::core::Core;
 use crate::core::effects::{Answer, Call, Effects, Input, Note, OpId, PutChunk, Reserve, Response, Send, Wire};
 use crate::core::time::Moment;
-use crate::kernel::Kernel;
+use crate::kernel::{Invalidation, Kernel};
 use crate::lock_waits::LockWaits;
 use crate::network::Network;
 use crate::runtime::{Runtime, Work, within};
@@ -18,6 +18,7 @@ use holdfast_common::{Ascending, ChunkId, Incarnation, VolumeId};
 use holdfast_erasure::encode;
 use holdfast_proto::data::{PutShardRequest, ReserveSpaceRequest, ShardHeader};
 use holdfast_proto::meta::ChunkRecord;
+use holdfast_transport::{Gate, Turn};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use std::future::Future;
@@ -29,6 +30,8 @@ use tokio::sync::{Notify, oneshot};
 
 /// Longest sleep of the timer: only to notice that the mount has ended.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
+/// A shorter chunk does not wait for the window: it comes from an fsync or a close, and few jobs run at once.
+const BULK_CHUNK_BYTES_MIN: u32 = 1 << 20;
 
 type Outcome = Result<Answer, Error>;
 /// Mostly one.
@@ -71,6 +74,10 @@ impl Inner {
 pub(crate) struct Shell {
     inner: Mutex<Inner>,
     pub(crate) network: Arc<dyn Network>,
+    /// Bounds the shards being fetched. Owners are file handles.
+    pub(crate) fetches: Gate,
+    /// Bounds the shards being put. One owner, for chunks are committed in their order.
+    puts: Gate,
     volume: VolumeId,
     timer: Notify,
     pub(crate) runtime: Arc<dyn Runtime>,
@@ -90,6 +97,8 @@ impl Shell {
         let shell = Arc::new(Self {
             inner: Mutex::new(inner),
             network,
+            fetches: Gate::default(),
+            puts: Gate::default(),
             volume,
             timer: Notify::new(),
             runtime,
@@ -200,6 +209,12 @@ impl Shell {
         }
         effects.woken_locks.iter().for_each(|wait| self.lock_waits.wake(*wait));
         for (key, what) in effects.invalidations {
+            if let Invalidation::Pages(inode) = what {
+                // The kernel cannot drop a page while a read of it is under way.
+                self.with(|core, _| core.handles_of(inode))
+                    .into_iter()
+                    .for_each(|handle| self.fetches.expedite(handle));
+            }
             let (shell, kernel) = (Arc::clone(self), self.kernel.get().and_then(Weak::upgrade));
             self.runtime.spawn(Box::pin(async move {
                 if let Some(kernel) = kernel
@@ -243,10 +258,11 @@ impl Shell {
         }
     }
 
-    /// Encodes a chunk and sends all its shards at once.
+    /// Encodes a chunk and sends its shards as the window admits them.
     async fn put(self: Arc<Self>, put: PutChunk) {
         let shards = encode(&put.geometry, &put.pieces);
         let (write, chunk, timeout) = (put.write, ChunkId(put.record.chunk), put.timeout);
+        let turn = if put.record.length_bytes < BULK_CHUNK_BYTES_MIN { Turn::Now } else { Turn::Of(0) };
         let mut works: Few<Work> = Few::with_capacity(put.members.len());
         for ((shard, payload), member) in (0u8..).zip(shards).zip(&put.members) {
             let header = self.header(&put.record, shard, &payload);
@@ -254,9 +270,14 @@ impl Shell {
             let request = PutShardRequest { disk, header: Some(header), session, proof: None };
             let (shell, to) = (Arc::clone(&self), member.address);
             works.push(Box::pin(async move {
+                let pass = shell.puts.enter(to, payload.len(), turn).await;
                 let started = shell.now();
-                let answer = shell.network.put(to, request, payload, timeout).await;
+                let answer = shell.network.put_timed(to, request, payload, timeout).await;
                 let elapsed = shell.now().since(started);
+                let answer = answer.map(|(response, base_latency)| {
+                    pass.answered(elapsed, base_latency);
+                    response
+                });
                 shell.put_in(Input::Put { write, chunk, shard, elapsed, answer });
             }));
         }
@@ -287,9 +308,10 @@ impl Shell {
     async fn reserve(self: Arc<Self>, reserve: Reserve) {
         let lease_ms = u32::try_from(reserve.lease.as_millis()).unwrap_or(u32::MAX);
         let calls = reserve.disks.into_iter().map(|(address, disks)| {
+            let timeout = if reserve.dead.contains(&address) { reserve.dead_timeout } else { reserve.timeout };
             let (volume, session) = (self.volume.0, reserve.session.0);
             let request = ReserveSpaceRequest { session, disks, lease_ms, volume };
-            let call = self.network.reserve(address, request, reserve.timeout);
+            let call = self.network.reserve(address, request, timeout);
             async move { (address.ip(), call.await) }
         });
         let mut granted = Vec::new();

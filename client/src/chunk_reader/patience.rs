@@ -12,6 +12,13 @@ const DEADLINE_MAX: Duration = Duration::from_secs(4);
 const HEDGE_MIN: Duration = Duration::from_millis(5);
 /// A disk that others outran so many times in a row is left alone for a while.
 const OUTRUN_MAX: u32 = 3;
+/// Hedges may fetch one byte for every so many that were answered.
+const HEDGE_DIVISOR: u64 = 20;
+/// Budget of hedges at first, and at most.
+const HEDGE_BYTES_FIRST: u64 = 1 << 20;
+const HEDGE_BYTES_MAX: u64 = 32 << 20;
+/// A hedge that wins was needed, and is charged this fraction of its bytes.
+const WON_DIVISOR: u64 = 8;
 
 #[derive(Debug)]
 pub(crate) struct Patience {
@@ -20,18 +27,38 @@ pub(crate) struct Patience {
     outrun: BTreeMap<DiskId, u32>,
     /// Disks that did not answer the last request.
     silent: BTreeSet<DiskId>,
+    /// Budget of hedges.
+    hedge_bytes: u64,
 }
 
 impl Default for Patience {
     fn default() -> Self {
-        Self { latency: Percentile99::starting_at(DEADLINE_MAX / 8), outrun: BTreeMap::new(), silent: BTreeSet::new() }
+        Self {
+            latency: Percentile99::starting_at(DEADLINE_MAX / 8),
+            outrun: BTreeMap::new(),
+            silent: BTreeSet::new(),
+            hedge_bytes: HEDGE_BYTES_FIRST,
+        }
     }
 }
 
 impl Patience {
-    /// Time after which a request has failed.
-    pub(super) fn deadline(&self) -> Duration {
-        (self.latency.estimate() * 8).clamp(DEADLINE_MIN, DEADLINE_MAX)
+    /// Time without progress after which a request has failed.
+    pub(super) fn deadline(&self, is_retry: bool) -> Duration {
+        if is_retry { DEADLINE_MAX } else { (self.latency.estimate() * 8).clamp(DEADLINE_MIN, DEADLINE_MAX) }
+    }
+
+    /// Charges a hedge that fetches this many bytes. False if the budget is used up.
+    pub(super) fn hedge(&mut self, cost_bytes: u32) -> bool {
+        let is_allowed = self.hedge_bytes >= u64::from(cost_bytes);
+        if is_allowed {
+            self.hedge_bytes -= u64::from(cost_bytes);
+        }
+        is_allowed
+    }
+
+    fn credit(&mut self, bytes: u64) {
+        self.hedge_bytes = (self.hedge_bytes + bytes).min(HEDGE_BYTES_MAX);
     }
 
     /// Time after which others are asked for what is missing: twice the 99th percentile, since a read waits for the slowest of several
@@ -41,7 +68,8 @@ impl Patience {
     }
 
     /// A request to these disks was answered. Gives those that had not answered the one before.
-    pub(super) fn answered(&mut self, took: Duration, disks: impl Iterator<Item = DiskId>) -> Vec<DiskId> {
+    pub(super) fn answered(&mut self, took: Duration, bytes: u32, disks: impl Iterator<Item = DiskId>) -> Vec<DiskId> {
+        self.credit(u64::from(bytes) / HEDGE_DIVISOR);
         self.latency.add(took);
         if self.outrun.is_empty() && self.silent.is_empty() {
             return Vec::new();
@@ -60,9 +88,10 @@ impl Patience {
         self.silent.extend(disks);
     }
 
-    /// Others were quicker than these disks. Gives those that are to be left alone. How long they would have taken nobody knows; that of the
+    /// A hedge of this cost was quicker than these disks. Gives those that are to be left alone. How long they would have taken nobody knows; that of the
     /// others is counted as any other.
-    pub(super) fn outrun(&mut self, disks: &BTreeSet<DiskId>) -> Vec<DiskId> {
+    pub(super) fn outrun(&mut self, disks: &BTreeSet<DiskId>, cost_bytes: u32) -> Vec<DiskId> {
+        self.credit(u64::from(cost_bytes) - u64::from(cost_bytes) / WON_DIVISOR);
         let mut given_up = Vec::new();
         for disk in disks {
             let count = self.outrun.entry(*disk).or_default();
@@ -86,28 +115,43 @@ mod tests {
     #[test]
     fn a_disk_that_is_outrun_again_and_again_is_left_alone() {
         let mut patience = Patience::default();
-        let mut outrun = |disks: &[DiskId]| patience.outrun(&disks.iter().copied().collect());
+        let mut outrun = |disks: &[DiskId]| patience.outrun(&disks.iter().copied().collect(), 0);
         assert_eq!((outrun(&[SLOW, QUICK]), outrun(&[SLOW])), (vec![], vec![]));
         assert_eq!(outrun(&[SLOW]), [SLOW]);
         assert_eq!((outrun(&[SLOW]), outrun(&[QUICK])), (vec![], vec![]), "it is asked again, and has its chances");
-        assert_eq!(patience.answered(Duration::from_millis(1), [QUICK].into_iter()), []);
-        assert_eq!(patience.outrun(&BTreeSet::from([QUICK])), []);
+        assert_eq!(patience.answered(Duration::from_millis(1), 0, [QUICK].into_iter()), []);
+        assert_eq!(patience.outrun(&BTreeSet::from([QUICK]), 0), []);
     }
 
     #[test]
     fn a_disk_that_answers_again_is_told_once() {
         let (mut patience, took) = (Patience::default(), Duration::from_millis(1));
         patience.unanswered(took, &BTreeSet::from([SLOW]));
-        assert_eq!(patience.answered(took, [QUICK].into_iter()), []);
-        assert_eq!(patience.answered(took, [SLOW, SLOW].into_iter()), [SLOW]);
-        assert_eq!(patience.answered(took, [SLOW].into_iter()), []);
+        assert_eq!(patience.answered(took, 0, [QUICK].into_iter()), []);
+        assert_eq!(patience.answered(took, 0, [SLOW, SLOW].into_iter()), [SLOW]);
+        assert_eq!(patience.answered(took, 0, [SLOW].into_iter()), []);
     }
 
     #[test]
     fn others_are_asked_long_before_a_request_has_failed() {
         let mut patience = Patience::default();
-        assert_eq!((patience.hedge_after(), patience.deadline()), (Duration::from_secs(1), Duration::from_secs(4)));
-        (0..100_000).for_each(|_| drop(patience.answered(Duration::from_micros(200), std::iter::empty())));
-        assert_eq!((patience.hedge_after(), patience.deadline()), (HEDGE_MIN, DEADLINE_MIN));
+        assert_eq!(
+            (patience.hedge_after(), patience.deadline(false)),
+            (Duration::from_secs(1), Duration::from_secs(4))
+        );
+        (0..100_000).for_each(|_| drop(patience.answered(Duration::from_micros(200), 0, std::iter::empty())));
+        assert_eq!((patience.hedge_after(), patience.deadline(false)), (HEDGE_MIN, DEADLINE_MIN));
+        assert_eq!(patience.deadline(true), DEADLINE_MAX);
+    }
+
+    #[test]
+    fn hedges_that_lose_add_a_twentieth_to_the_bytes_read() {
+        const MIB: u32 = 1 << 20;
+        let mut patience = Patience::default();
+        let hedged = (0..8000).filter(|_| {
+            patience.answered(Duration::ZERO, MIB, std::iter::empty());
+            patience.hedge(4 * MIB)
+        });
+        assert_eq!(hedged.count(), 100);
     }
 }

@@ -3,13 +3,13 @@
 //! All parts of a read are rebuilt at once: each round asks, for every part, as many others as it still lacks, with one request a
 //! node. There is a second round only if replacements fail, too.
 
-use super::{ChunkReader, Fetched, ShardPart, geometry_of};
-use crate::Error;
+use super::request::{gather, requests};
+use super::{ChunkReader, Effort, Fetched, ShardPart, geometry_of};
 use crate::core::members::{Member, Members};
 use crate::core::time::Moment;
+use crate::{Error, task};
 use bytes::Bytes;
 use holdfast_erasure::{Geometry, reconstruct};
-use parking_lot::Mutex;
 
 /// A part on its way.
 struct Rebuild<'a> {
@@ -65,7 +65,7 @@ impl<'a> Rebuild<'a> {
 
 impl ChunkReader {
     /// Rebuilds parts, in their order.
-    pub(super) async fn rebuild(&self, parts: &[&ShardPart]) -> Result<Vec<Fetched>, Error> {
+    pub(super) async fn rebuild(&self, parts: &[&ShardPart], effort: Effort) -> Result<Vec<Fetched>, Error> {
         let mut rebuilds: Vec<Rebuild<'_>> = self.shell.with(|core, now| {
             parts.iter().map(|part| Rebuild::new(part, &core.members, now)).collect::<Result<_, Error>>()
         })?;
@@ -81,9 +81,10 @@ impl ChunkReader {
             if replacements.is_empty() {
                 return rebuilds.into_iter().map(Rebuild::finish).collect();
             }
-            let answers = Mutex::new(vec![None; replacements.len()]);
-            self.ask(&replacements, &wanted, &answers).await;
-            for ((index, replacement), fetched) in whose.into_iter().zip(replacements).zip(answers.into_inner()) {
+            let requests = requests(&replacements, &wanted);
+            let answers = task::all(requests.iter().map(|request| self.ask(request, effort))).await;
+            let came = gather(replacements.len(), &requests, answers);
+            for ((index, replacement), fetched) in whose.into_iter().zip(&replacements).zip(came) {
                 rebuilds[index].shards[usize::from(replacement.shard)] = fetched;
             }
         }

@@ -26,6 +26,8 @@ pub(crate) const SPACE_LEASE: Duration = Duration::from_secs(20);
 pub(super) const SPACE_RENEW_AFTER: Duration = Duration::from_secs(10);
 /// A datanode that does not answer by then is left out; the write itself will find other members.
 pub(crate) const SPACE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Wait for a datanode that the volume manager considers dead, while the others have ample space.
+pub(crate) const SPACE_TIMEOUT_OF_DEAD: Duration = Duration::from_millis(20);
 /// A shard takes its length and a header with checksums: one page in sixteen covers it from 64 KiB on.
 pub(crate) const OVERHEAD_DIVISOR: u64 = 16;
 /// One part in so many of a shared file system's free bytes is not relied on.
@@ -180,6 +182,8 @@ impl Quota {
 pub(crate) struct Cover {
     bytes: u64,
     since: Option<Moment>,
+    /// From then on a write renews the promises, without waiting for the answer.
+    renew_at: Option<Moment>,
     /// The last promises were for half of the slack at least.
     was_ample: bool,
     /// Bytes flushed since they were last asked for.
@@ -212,11 +216,11 @@ impl Cover {
         self.drawn_bytes += bytes as u64;
     }
 
-    /// Whether the promises are to be renewed ahead, because half of the slack is used. Says so once.
-    pub(crate) fn take_worn(&mut self) -> bool {
-        let is_worn = self.drawn_bytes >= SPACE_SLACK_BYTES / 2;
+    /// Whether the promises are to be renewed ahead, because half of the slack or of their time is used. Says so once.
+    pub(crate) fn take_worn(&mut self, now: Moment) -> bool {
+        let is_worn = self.drawn_bytes >= SPACE_SLACK_BYTES / 2 || self.renew_at.is_some_and(|at| at <= now);
         if is_worn {
-            self.drawn_bytes = 0;
+            (self.drawn_bytes, self.renew_at) = (0, None);
         }
         is_worn
     }
@@ -238,7 +242,8 @@ impl Cover {
             return Granted::Unknown;
         }
         let bytes = storable_bytes(grants, code);
-        *self = Self { bytes, since: Some(now), was_ample: bytes >= SPACE_SLACK_BYTES / 2, drawn_bytes: 0 };
+        let (since, renew_at) = (Some(now), Some(now + SPACE_RENEW_AFTER / 2));
+        *self = Self { bytes, since, renew_at, was_ample: bytes >= SPACE_SLACK_BYTES / 2, drawn_bytes: 0 };
         Granted::Known
     }
 }

@@ -190,6 +190,9 @@ pub(crate) struct Reserve {
     pub(crate) disks: Vec<(SocketAddr, Vec<DiskReservation>)>,
     pub(crate) lease: Duration,
     pub(crate) timeout: Duration,
+    /// Nodes that are not expected to answer, and the shorter wait for them.
+    pub(crate) dead: Vec<SocketAddr>,
+    pub(crate) dead_timeout: Duration,
 }
 
 /// Work for the shell, in any order. Mostly it is one send or one outcome, which are kept without an allocation.

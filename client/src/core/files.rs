@@ -7,7 +7,7 @@ use super::loss::Loss;
 use super::questions::{Question, Questions};
 use super::readahead::Readahead;
 use super::sabotage::Sabotage;
-use crate::{Error, FileHandle, OpenMode};
+use crate::{Error, FileHandle, OpenMode, WriteAt};
 use holdfast_common::{InodeId, Rights};
 use holdfast_proto::meta::{Attr, MutateResponse, ReadResponse};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -116,6 +116,10 @@ impl Files {
         self.inodes.get(&id)
     }
 
+    pub(crate) fn of_handle(&self, handle: FileHandle) -> Option<&Inode> {
+        self.get(self.handles.get(&handle.0)?.inode)
+    }
+
     pub(crate) fn ids(&self) -> impl Iterator<Item = InodeId> {
         self.inodes.keys().copied()
     }
@@ -214,6 +218,14 @@ impl Files {
                 file.is_inherited = false;
             }
         }
+    }
+
+    /// The lost write for which a write beyond the end of the file is refused, until it has been reported: readers would get zeros
+    /// in place of the lost bytes.
+    pub(crate) fn loss_before(&self, handle: FileHandle, at: WriteAt) -> Option<Error> {
+        let inode = self.of_handle(handle)?;
+        let loss = inode.loss.as_ref().filter(|loss| !loss.was_heard)?;
+        (inode.offset_of(at).0 > inode.size_bytes()).then(|| loss.error.clone())
     }
 
     /// The lost write that the closing of a handle tells of. It stays to be told by fsync.

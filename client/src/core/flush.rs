@@ -84,6 +84,9 @@ impl Core {
     }
 
     pub(super) fn start_jobs(&mut self) {
+        if self.writeback.is_idle() {
+            self.throttle.idle_until(self.now);
+        }
         while let Some((id, job)) = self.writeback.start_job() {
             let works = job.works.clone();
             self.write_job(id, &works);
@@ -192,6 +195,7 @@ impl Core {
         let mut again = Vec::new();
         match answer {
             Ok(response) => {
+                self.throttle.flushed(works.iter().map(|work| work.bytes).sum(), self.memory.used_bytes(), self.now);
                 // A file without a result in the answer is written anew.
                 let unsaid = CommitResult { code: Code::RewriteChunk.into(), attr: None };
                 let results = response.commits.into_iter().chain(std::iter::repeat(unsaid));
@@ -304,8 +308,15 @@ impl Core {
         }
     }
 
+    /// Gives up a generation, and with it all later data of its file: a later commit would extend the file over the lost
+    /// bytes, and readers would get zeros for them.
     fn lose(&mut self, work: Work, error: &Error) {
-        let ended = self.files.inode(work.inode).map(|inode| inode.end(work.generation)).unwrap_or_default();
+        let Some(inode) = self.files.inode(work.inode) else { return };
+        if let Some(since) = inode.dirty_since() {
+            self.dirty.remove(&(since, work.inode));
+        }
+        let ended = inode.drop_from(work.generation);
+        self.writeback.forget_from(&work).into_iter().for_each(|job| self.writes.forget_job(job));
         self.release(ended);
         self.doubt_after(work.inode, error);
         self.files.lost(work.inode, error);

@@ -210,8 +210,7 @@ impl Inode {
         }
         attributes.size_bytes = attributes.size_bytes.max(self.size_bytes());
         // An estimate: programs take a file without blocks for a hole.
-        let unflushed = self.dirty.bytes() + self.flushing.iter().map(|f| f.bytes).sum::<usize>();
-        let mapped = (attributes.mapped_bytes + unflushed as u64).min(attributes.size_bytes);
+        let mapped = (attributes.mapped_bytes + self.unflushed_bytes() as u64).min(attributes.size_bytes);
         attributes.mapped_bytes = attributes.mapped_bytes.max(mapped.next_multiple_of(PAGE_BYTES.into()));
         attributes.mtime_ns = attributes.mtime_ns.max(self.mtime_ns);
         attributes.ctime_ns = attributes.ctime_ns.max(self.mtime_ns);
@@ -359,6 +358,10 @@ impl Inode {
         over
     }
 
+    pub(crate) fn unflushed_bytes(&self) -> usize {
+        self.dirty.bytes() + self.flushing.iter().map(|f| f.bytes).sum::<usize>()
+    }
+
     /// Whether something is on its way.
     pub(crate) fn is_flushing(&self) -> bool {
         !self.flushing.is_empty()
@@ -405,16 +408,18 @@ impl Inode {
 
     /// Drops everything that is not committed, dirty and frozen; what it held.
     pub(crate) fn drop_unflushed(&mut self) -> Dropped {
-        let mut dropped = Dropped { bytes: self.dirty.bytes(), charged_bytes: self.charges.take(None) };
-        if self.sabotage != Sabotage::FrozenWrittenUnderNext {
-            for frozen in self.flushing.drain(..) {
-                dropped.bytes += frozen.bytes;
-                dropped.charged_bytes += frozen.charged_bytes;
-            }
-        }
-        self.dirty = DirtyMap::default();
-        (self.dirty_since, self.kill_suid_sgid) = (None, false);
         self.committing = false;
+        self.drop_from(if self.sabotage == Sabotage::FrozenWrittenUnderNext { u64::MAX } else { 0 })
+    }
+
+    /// Drops a generation, all later ones, and the dirty data; what they held.
+    pub(crate) fn drop_from(&mut self, generation: u64) -> Dropped {
+        let mut dropped = Dropped { bytes: self.dirty.bytes(), charged_bytes: self.charges.take(None) };
+        for frozen in self.flushing.drain(self.flushing.partition_point(|f| f.generation < generation)..) {
+            dropped.bytes += frozen.bytes;
+            dropped.charged_bytes += frozen.charged_bytes;
+        }
+        (self.dirty, self.dirty_since, self.kill_suid_sgid) = (DirtyMap::default(), None, false);
         dropped
     }
 

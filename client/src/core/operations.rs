@@ -15,8 +15,8 @@ use holdfast_common::{FileOffset, InodeId};
 use holdfast_proto::meta::{CloseSession, Kind, ReadResponse, mutation, read_request};
 use std::time::Duration;
 
-/// The same for all, so that the oldest operation has the first deadline. Flushes alone go on behind it while data becomes durable: they are
-/// the oldest then.
+/// The same for all, so that the oldest operation has the first deadline. Flushes and writes go on behind it while data becomes durable:
+/// they are the oldest then.
 const DEADLINE: Duration = Duration::from_millis(REQUEST_DEADLINE_MS as u64);
 const FLUSH_DEADLINE: Duration = Duration::from_millis(FLUSH_DEADLINE_MS as u64);
 
@@ -223,10 +223,14 @@ impl Core {
         self.first_due().map(|(_, operation)| operation.deadline)
     }
 
-    /// Time until which an overdue flush goes on, because data has become durable since.
+    /// Time until which an overdue flush or write goes on, because data has become durable since.
     fn extension(&self, operation: &Operation) -> Option<Moment> {
         let until = (self.flushed_at + DEADLINE).min(operation.begun + FLUSH_DEADLINE);
-        (matches!(operation.state, State::Flushing { .. }) && until > self.now).then_some(until)
+        let waits_for_data = match &operation.state {
+            State::Writing(write) => write.is_throttled || !self.memory.fits(write.data.len()),
+            state => matches!(state, State::Flushing { .. }),
+        };
+        (waits_for_data && until > self.now).then_some(until)
     }
 
     pub(super) fn end_overdue(&mut self) {
@@ -322,6 +326,7 @@ impl Core {
     /// Waits until everything written to the inode before has ended.
     pub(super) fn flush(&mut self, op: OpId, inode: InodeId, then: Then) {
         self.freeze(inode, Freeze::All);
+        self.writeback.expedite(inode);
         let left = self.wait_for(op, inode);
         self.set(op, State::Flushing { left, then });
         if left == 0 {

@@ -45,6 +45,8 @@ pub(super) struct PendingWrite {
     pub(super) charge_bytes: u64,
     pub(super) space: Space,
     pub(super) share: Share,
+    /// It has not passed the bound that follows the throughput yet.
+    pub(super) is_throttled: bool,
 }
 
 impl PendingWrite {

@@ -15,13 +15,18 @@ use std::time::Duration;
 /// machine that carries a whole cluster stalls longer than that in a sync without anybody being ill.
 const SHARD_DEADLINE_MIN: Duration = Duration::from_millis(500);
 pub(super) const SHARD_DEADLINE_MAX: Duration = Duration::from_secs(5);
+/// Failed attempts at a chunk after which its deadline doubles, and how often it does: a disk that is slow must get there.
+const FAILURES_BEFORE_DOUBLING: u32 = 2;
+const DOUBLINGS_MAX: u32 = 2;
 /// Pause when too few members are usable, or one has too much to do.
 const MEMBERS_PAUSE: Duration = Duration::from_millis(100);
 
 impl Core {
     /// Starts an attempt at a chunk, or waits for what it lacks.
     pub(super) fn attempt(&mut self, id: WriteId) {
-        let Some(length_bytes) = self.writes.get(id).map(|write| write.length_bytes) else { return };
+        let Some(write) = self.writes.get(id) else { return };
+        let length_bytes = write.length_bytes;
+        let doublings = write.failures_count.saturating_sub(FAILURES_BEFORE_DOUBLING).min(DOUBLINGS_MAX);
         let Some(chunk) = self.session.next_chunk(self.now) else {
             self.writes.without_id.insert(id);
             return self.reserve_chunks();
@@ -60,7 +65,7 @@ impl Core {
             members: stripe.members,
             pieces,
             session: self.session_id(),
-            timeout: (self.put_latency.estimate() * 8).clamp(SHARD_DEADLINE_MIN, SHARD_DEADLINE_MAX),
+            timeout: (self.put_latency.estimate() * 8).clamp(SHARD_DEADLINE_MIN, SHARD_DEADLINE_MAX) * (1 << doublings),
         });
     }
 

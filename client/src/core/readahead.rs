@@ -17,6 +17,17 @@ pub(crate) struct Readahead {
     /// One past the furthest byte asked for ahead.
     ahead_to: FileOffset,
     window_bytes: u64,
+    share: Share,
+}
+
+/// A reader's recent part in the sequential reads of its mount.
+#[derive(Clone, Copy, Debug, Default)]
+struct Share {
+    own_bytes: u64,
+    all_bytes: u64,
+    /// The mount's total behind this reader's last read.
+    seen_bytes: Option<u64>,
+    window_bytes_max: Option<u64>,
 }
 
 /// Advice for one read.
@@ -29,12 +40,26 @@ pub(crate) struct Advice {
 }
 
 impl Readahead {
+    /// Limits the window to this reader's share of `budget_bytes`, so that the cache does not evict blocks before they are read.
+    /// `streamed_bytes` is the total of the mount's sequential reads before this one.
+    pub(crate) fn share(&mut self, length: u64, streamed_bytes: u64, budget_bytes: u64) {
+        let share = &mut self.share;
+        let seen = share.seen_bytes.replace(streamed_bytes + length).unwrap_or(streamed_bytes);
+        // Bounded, so that a reader that has paused soon gets its share back.
+        let of_others = streamed_bytes.saturating_sub(seen).min(4 * budget_bytes);
+        (share.own_bytes, share.all_bytes) = (share.own_bytes + length, share.all_bytes + length + of_others);
+        share.window_bytes_max = Some(budget_bytes.saturating_mul(share.own_bytes) / share.all_bytes.max(1));
+        if share.own_bytes > WINDOW_MAX_BYTES {
+            (share.own_bytes, share.all_bytes) = (share.own_bytes / 2, share.all_bytes / 2);
+        }
+    }
+
     /// Takes note of a read and advises.
     pub(crate) fn read(&mut self, offset: FileOffset, length: u64, size_bytes: u64) -> Advice {
         let stop = offset + length;
         let sequential = offset <= self.next_offset + DISORDER_BYTES && stop + DISORDER_BYTES >= self.next_offset;
         if !sequential {
-            *self = Self { next_offset: stop, ahead_to: stop, window_bytes: 0 };
+            *self = Self { next_offset: stop, ahead_to: stop, window_bytes: 0, share: self.share };
             return Advice { sequential: false, ahead: None };
         }
         self.next_offset = self.next_offset.max(stop);
@@ -43,6 +68,7 @@ impl Readahead {
             return Advice { sequential: true, ahead: None };
         }
         self.window_bytes = (self.window_bytes * 2).clamp(WINDOW_FIRST_BYTES, WINDOW_MAX_BYTES);
+        self.window_bytes = self.window_bytes.min(self.share.window_bytes_max.unwrap_or(u64::MAX));
         let from = self.ahead_to;
         let to = (self.next_offset + self.window_bytes).min(FileOffset(size_bytes));
         if from >= to {
@@ -81,6 +107,29 @@ mod tests {
             assert!(asked_to > (i + 1) * MIB / 8);
         }
         assert!(asked_to <= 64 * MIB / 8 + WINDOW_MAX_BYTES);
+    }
+
+    #[test]
+    fn many_readers_together_stay_within_the_budget_and_one_alone_gets_its_full_window() {
+        const BUDGET: u64 = 40 * MIB;
+        let ahead_bytes = |readers_count| {
+            let mut readers: Vec<Readahead> = std::iter::repeat_with(Readahead::default).take(readers_count).collect();
+            let (mut streamed, mut most) = (0, 0);
+            for at in 0..400 {
+                for reader in &mut readers {
+                    reader.share(MIB / 8, streamed, BUDGET);
+                    streamed += MIB / 8;
+                    read(reader, at * MIB / 8, MIB / 8, 1000 * MIB);
+                }
+                let ahead: u64 = readers.iter().map(|reader| reader.ahead_to - reader.next_offset).sum();
+                most = if at < 50 { 0 } else { ahead.max(most) };
+            }
+            most
+        };
+        assert_eq!(ahead_bytes(1), WINDOW_MAX_BYTES);
+        for readers_count in [32, 96] {
+            assert!((BUDGET / 2..BUDGET + BUDGET / 10).contains(&ahead_bytes(readers_count)));
+        }
     }
 
     #[test]

@@ -30,7 +30,12 @@ impl Core {
             return Err(Error::BadHandle);
         }
         let advice = match reading {
-            Reading::Wanted => file.readahead.read(offset, length_bytes, inode.size_bytes()),
+            Reading::Wanted => {
+                file.readahead.share(length_bytes, self.streamed_bytes, self.settings.readahead_bytes);
+                let advice = file.readahead.read(offset, length_bytes, inode.size_bytes());
+                self.streamed_bytes += if advice.sequential { length_bytes } else { 0 };
+                advice
+            }
             Reading::Again | Reading::Ahead => Advice { sequential: false, ahead: None },
         };
         let id = inode.id;

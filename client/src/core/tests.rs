@@ -8,6 +8,7 @@ mod flush;
 mod inline;
 mod leases;
 mod operations;
+mod overload;
 mod random;
 mod reading;
 mod upkeep;

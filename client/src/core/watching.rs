@@ -61,6 +61,11 @@ impl Watching {
         self.term > 0 && self.attach.is_empty()
     }
 
+    /// Whether a recall of the inode has not been acknowledged yet.
+    pub(super) fn is_recalled(&self, inode: InodeId) -> bool {
+        self.duties.range((inode, 0)..=(inode, u64::MAX)).next().is_some()
+    }
+
     fn number(&mut self) -> u64 {
         self.next_number += 1;
         self.next_number
@@ -200,6 +205,7 @@ impl Core {
                 if let Some(lease) = self.cache.lease(inode).filter(|lease| lease.rights.contains(Rights::HOLD_BACK)) {
                     lease.is_yielding = true;
                     self.freeze(inode, Freeze::All);
+                    self.writeback.expedite(inode);
                     flushed_through = self.files.get(inode).map_or(0, |state| state.frozen_through());
                 }
                 loan.map(|loan| (Invalidation::Attributes { inode, digested_in }, loan.ends))

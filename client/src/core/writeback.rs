@@ -2,7 +2,7 @@
 //!
 //! Jobs are built from the queue in its order and run at the same time, but a generation commits only after those of its
 //! inode before it (R8). While small jobs are under way, what else is to be flushed gathers in the queue and shares the next
-//! job: group commit for small files.
+//! job: group commit for small files. A short file that somebody waits for goes to the front, and does not share a job with bulk data.
 
 use super::packer::PlannedChunk;
 use super::time::Moment;
@@ -18,10 +18,11 @@ const JOB_BYTES_MAX: usize = 4 * CHUNK_BYTES_MAX as usize;
 const JOB_GENERATIONS_MAX: usize = 512;
 /// A job below this is small; fewer of them run at once, so that more files share one.
 const SMALL_JOB_BYTES: usize = 1 << 20;
-/// Weights: at most 4 large or 2 small jobs at once.
-const JOB_PERMITS: u32 = 4;
-const LARGE_JOB_PERMITS: u32 = 1;
-const SMALL_JOB_PERMITS: u32 = 2;
+/// Jobs of each size that run at once.
+const LARGE_JOBS_MAX: usize = 4;
+const SMALL_JOBS_MAX: usize = 2;
+/// Most unflushed bytes of a file that passes bulk data.
+pub(crate) const EXPEDITED_BYTES_MAX: usize = 256 << 10;
 /// Pause before what was refused is written anew; doubles.
 const REWRITE_PAUSE: Duration = Duration::from_millis(20);
 const REWRITE_PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -33,6 +34,12 @@ pub(crate) struct Work {
     pub(crate) generation: u64,
     pub(crate) bytes: usize,
     pub(crate) pieces_count: usize,
+}
+
+impl Work {
+    fn follows(&self, other: &Self) -> bool {
+        self.inode == other.inode && self.generation > other.generation
+    }
 }
 
 /// A job, over all its attempts.
@@ -68,7 +75,7 @@ pub(crate) struct Job {
     pub(crate) works: Vec<Work>,
     pub(crate) payload: Payload,
     pub(crate) state: JobState,
-    weight: u32,
+    is_small: bool,
     pauses: Pauses,
 }
 
@@ -80,7 +87,10 @@ impl Job {
     /// The records of its chunks that are durable.
     pub(crate) fn records(&self) -> Vec<ChunkRecord> {
         match &self.payload {
-            Payload::Chunks(chunks) => chunks.iter().filter_map(|(_, record)| record.clone()).collect(),
+            Payload::Chunks(chunks) => {
+                let used = chunks.iter().filter(|(planned, _)| !planned.extents.is_empty());
+                used.filter_map(|(_, record)| record.clone()).collect()
+            }
             Payload::Inline(_) => Vec::new(),
         }
     }
@@ -105,6 +115,23 @@ impl Job {
         files
     }
 
+    /// Takes out a work that follows the lost one. Its bytes stay in their chunks, unreferenced.
+    fn forget_from(&mut self, lost: &Work) {
+        let Some(at) = self.works.iter().position(|work| work.follows(lost)) else { return };
+        self.works.remove(at);
+        match &mut self.payload {
+            // It is packed again from its works.
+            _ if matches!(self.state, JobState::Refused { .. }) => {}
+            Payload::Inline(extents) => drop(extents.remove(at)),
+            Payload::Chunks(chunks) => {
+                for (planned, _) in chunks {
+                    planned.extents.retain(|extent| extent.file != at);
+                    planned.extents.iter_mut().for_each(|extent| extent.file -= usize::from(extent.file > at));
+                }
+            }
+        }
+    }
+
     /// Until when it waits to be written anew, if only time is wanting.
     fn rests_until(&self) -> Option<Moment> {
         match self.state {
@@ -120,18 +147,13 @@ impl Job {
 }
 
 /// The queue and the jobs of one mount.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct WriteBack {
     queue: VecDeque<Work>,
+    /// Works at the front of the queue that were expedited.
+    expedited_count: usize,
     jobs: BTreeMap<JobId, Job>,
     next_job: u64,
-    permits: u32,
-}
-
-impl Default for WriteBack {
-    fn default() -> Self {
-        Self { queue: VecDeque::new(), jobs: BTreeMap::new(), next_job: 0, permits: JOB_PERMITS }
-    }
 }
 
 impl WriteBack {
@@ -139,22 +161,45 @@ impl WriteBack {
         self.queue.push_back(work);
     }
 
-    /// The next job that may run now.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.jobs.is_empty()
+    }
+
+    /// Moves an inode's works ahead of all that were not expedited, if they are short.
+    pub(crate) fn expedite(&mut self, inode: InodeId) {
+        let own = self.queue.iter().filter(|work| work.inode == inode);
+        if own.map(|work| work.bytes).sum::<usize>() > EXPEDITED_BYTES_MAX {
+            return;
+        }
+        for at in self.expedited_count..self.queue.len() {
+            if self.queue[at].inode == inode
+                && let Some(work) = self.queue.remove(at)
+            {
+                self.queue.insert(self.expedited_count, work);
+                self.expedited_count += 1;
+            }
+        }
+    }
+
+    /// The next job that may run now. Jobs always take from the front, so that none waits for a generation that has no job yet.
     pub(crate) fn start_job(&mut self) -> Option<(JobId, &mut Job)> {
         let bytes: usize = self.queue.iter().take(JOB_GENERATIONS_MAX).map(|work| work.bytes).sum();
-        let weight = if bytes < SMALL_JOB_BYTES { SMALL_JOB_PERMITS } else { LARGE_JOB_PERMITS };
-        if self.queue.is_empty() || self.permits < weight {
-            return None;
-        }
-        self.permits -= weight;
-        let works = self.take_works();
+        let small_count = self.jobs.values().filter(|job| job.is_small).count();
+        let (is_small, count) = match (bytes >= SMALL_JOB_BYTES, small_count < SMALL_JOBS_MAX) {
+            (false, true) if !self.queue.is_empty() => (true, JOB_GENERATIONS_MAX),
+            (true, true) if self.expedited_count > 0 => (true, self.expedited_count.min(JOB_GENERATIONS_MAX)),
+            (true, _) if self.jobs.len() - small_count < LARGE_JOBS_MAX => (false, JOB_GENERATIONS_MAX),
+            _ => return None,
+        };
+        let works = self.take_works(count);
+        self.expedited_count = self.expedited_count.saturating_sub(works.len());
         let id = JobId(self.next_job);
         self.next_job += 1;
         let job = Job {
             works,
             payload: Payload::Chunks(Vec::new()),
             state: JobState::Writing { left: 0 },
-            weight,
+            is_small,
             pauses: Pauses::new(REWRITE_PAUSE, REWRITE_PAUSE_MAX),
         };
         Some((id, self.jobs.entry(id).or_insert(job)))
@@ -162,15 +207,14 @@ impl WriteBack {
 
     /// Takes from the front of the queue what fits one job, but always one generation, and never two of one inode: the
     /// second waits for the first to be committed, which would then wait for its own job.
-    fn take_works(&mut self) -> Vec<Work> {
+    fn take_works(&mut self, count_max: usize) -> Vec<Work> {
         let mut works: Vec<Work> = Vec::new();
         let mut inodes = BTreeSet::new();
         let (mut bytes, mut pieces_count) = (0, 0);
         while let Some(next) = self.queue.front() {
             bytes += next.bytes;
             pieces_count += next.pieces_count;
-            let full =
-                bytes > JOB_BYTES_MAX || pieces_count > COMMIT_EXTENTS_MAX / 2 || works.len() >= JOB_GENERATIONS_MAX;
+            let full = bytes > JOB_BYTES_MAX || pieces_count > COMMIT_EXTENTS_MAX / 2 || works.len() >= count_max;
             if (full && !works.is_empty()) || !inodes.insert(next.inode) {
                 break;
             }
@@ -212,9 +256,16 @@ impl WriteBack {
     }
 
     pub(crate) fn end(&mut self, id: JobId) -> Option<Job> {
-        let job = self.jobs.remove(&id)?;
-        self.permits += job.weight;
-        Some(job)
+        self.jobs.remove(&id)
+    }
+
+    /// Forgets the later works of a lost one's inode; none of them is being committed. Ends the jobs that held nothing else, and
+    /// returns them.
+    pub(crate) fn forget_from(&mut self, lost: &Work) -> Vec<JobId> {
+        self.expedited_count -= self.queue.iter().take(self.expedited_count).filter(|work| work.follows(lost)).count();
+        self.queue.retain(|work| !work.follows(lost));
+        self.jobs.values_mut().for_each(|job| job.forget_from(lost));
+        self.jobs.extract_if(.., |_, job| job.works.is_empty()).map(|(id, _)| id).collect()
     }
 
     /// Forgets everything, after the session was lost.
@@ -258,6 +309,16 @@ mod tests {
         let mut back = WriteBack::default();
         (0..3).for_each(|generation| back.push(work(1, generation, 10)));
         assert_eq!(std::iter::from_fn(|| back.start_job().map(|_| ())).count(), 2);
+    }
+
+    #[test]
+    fn a_short_file_that_is_waited_for_passes_bulk_data_in_a_job_of_its_own() {
+        let mut back = WriteBack::default();
+        (0..6).for_each(|generation| back.push(work(1, generation, SMALL_JOB_BYTES)));
+        (2..5).for_each(|inode| back.push(work(inode, 0, 10)));
+        assert_eq!(std::iter::from_fn(|| back.start_job().map(|_| ())).count(), LARGE_JOBS_MAX);
+        [1, 4, 3, 4].into_iter().for_each(|inode| back.expedite(InodeId(inode)));
+        assert_eq!((works(&mut back), works(&mut back)), (vec![(4, 0), (3, 0)], vec![]));
     }
 
     #[test]

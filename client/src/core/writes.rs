@@ -121,6 +121,8 @@ pub(crate) struct ChunkWrite {
     met_another: bool,
     /// Times that too few other disks were left.
     no_space_count: u32,
+    /// Attempts in which a member failed.
+    pub(crate) failures_count: u32,
     putting: Option<Putting>,
 }
 
@@ -158,7 +160,17 @@ impl ChunkWrites {
         let id = WriteId(self.next);
         self.next += 1;
         let (full, met_another, no_space_count, putting) = (BTreeSet::new(), false, 0, None);
-        let write = ChunkWrite { job, index, pieces, length_bytes, full, met_another, no_space_count, putting };
+        let write = ChunkWrite {
+            job,
+            index,
+            pieces,
+            length_bytes,
+            full,
+            met_another,
+            no_space_count,
+            failures_count: 0,
+            putting,
+        };
         self.writes.insert(id, write);
         id
     }
@@ -199,6 +211,7 @@ impl ChunkWrites {
             return None;
         }
         let putting = write.putting.take()?;
+        write.failures_count += u32::from(putting.failure == Some(Put::Failed));
         Some(match putting.failure {
             None => {
                 self.writes.remove(&id);

@@ -1,7 +1,8 @@
 //! Takes data in, once there is memory, space and quota for it.
 
 use super::admission::{Granted, charge, is_counted};
-use super::admission::{OVERHEAD_DIVISOR, QUOTA_SLACK_BYTES, SPACE_LEASE, SPACE_SLACK_BYTES, SPACE_TIMEOUT};
+use super::admission::{OVERHEAD_DIVISOR, QUOTA_SLACK_BYTES, SPACE_LEASE, SPACE_SLACK_BYTES};
+use super::admission::{SPACE_TIMEOUT, SPACE_TIMEOUT_OF_DEAD};
 use super::effects::{Answer, OpId, Reserve};
 use super::inode::Freeze;
 use super::operations::{State, Then};
@@ -60,15 +61,16 @@ impl Core {
         }
         let charge_bytes = if self.quota.limited { charge(charged_from, length) } else { 0 };
         let (space, share) = (Space::Fresh, Share::Fresh);
-        let write = PendingWrite { handle, at, data, mtime_ns, kill_suid_sgid, charge_bytes, space, share };
+        let write =
+            PendingWrite { handle, at, data, mtime_ns, kill_suid_sgid, charge_bytes, space, share, is_throttled: true };
         self.set(op, State::Writing(Box::new(write)));
         self.writers.push_back(op);
         Ok(())
     }
 
-    /// Admits waiting writes in their order.
+    /// Admits waiting writes in their order, except that some pass the throttle first.
     pub(super) fn admit_writers(&mut self) {
-        while let Some(op) = self.writers.front().copied() {
+        while let Some(op) = self.next_writer() {
             let Some(mut write) = self.take_write(op) else {
                 self.writers.pop_front();
                 continue;
@@ -78,6 +80,10 @@ impl Core {
                 Step::Admitted => {
                     self.writers.pop_front();
                     self.take_in(op, *write);
+                    // Not only when they are used up: with little left, each close waits for its own commit.
+                    if self.cover.take_worn(self.now) {
+                        self.ask_space(self.memory.used_bytes() as u64);
+                    }
                 }
                 Step::Fails(error) => {
                     self.writers.pop_front();
@@ -104,6 +110,9 @@ impl Core {
             self.freeze_for_memory();
             return Step::Waits;
         }
+        if let Some(error) = self.files.loss_before(write.handle, write.at) {
+            return Step::Fails(error);
+        }
         if let Some(inode) = self.end_unknown(write.handle, write.at) {
             self.ask_map(inode, FileOffset(0));
             return Step::Waits;
@@ -117,10 +126,6 @@ impl Core {
     fn find_space(&mut self, write: &mut PendingWrite) -> Step {
         let needed = (self.memory.used_bytes() + write.data.len()) as u64;
         if write.space == Space::Unknown || self.cover.covers(needed, self.now) {
-            // Not only when they are used up: with little left, each close waits for its own commit.
-            if self.cover.take_worn() {
-                self.ask_space(needed);
-            }
             return Step::Admitted;
         }
         match write.space {
@@ -159,12 +164,15 @@ impl Core {
         let share = (needed + SPACE_SLACK_BYTES) / u64::from(self.settings.code.k());
         let wanted_bytes = share + share / OVERHEAD_DIVISOR;
         let mut disks: BTreeMap<SocketAddr, BTreeSet<u64>> = BTreeMap::new();
+        let mut alive = BTreeSet::new();
         let open: Vec<GroupId> = self.members.open_groups().to_vec();
         for group in open.iter().filter_map(|id| self.members.group(*id)) {
             for member in self.members.all(group) {
                 disks.entry(member.address).or_default().insert(member.disk.0);
+                alive.extend(member.alive.then_some(member.address));
             }
         }
+        let dead = disks.keys().filter(|address| self.cover.is_ample() && !alive.contains(*address)).copied().collect();
         let disks = disks.into_iter().map(|(address, disks)| {
             (address, disks.into_iter().map(|disk| DiskReservation { disk, wanted_bytes }).collect())
         });
@@ -173,6 +181,8 @@ impl Core {
             disks: disks.collect(),
             lease: SPACE_LEASE,
             timeout: SPACE_TIMEOUT,
+            dead,
+            dead_timeout: SPACE_TIMEOUT_OF_DEAD,
         });
     }
 
@@ -223,7 +233,7 @@ impl Core {
         self.mutate(mutation::Op::ReserveQuota(ReserveQuota { bytes }), asker);
     }
 
-    fn pending(&mut self, op: OpId) -> Option<&mut PendingWrite> {
+    pub(super) fn pending(&mut self, op: OpId) -> Option<&mut PendingWrite> {
         match self.operations.get_mut(&op).map(|operation| &mut operation.state) {
             Some(State::Writing(write)) => Some(write),
             _ => None,

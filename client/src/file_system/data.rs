@@ -2,7 +2,7 @@
 
 use super::names::create_request;
 use super::{FileHandle, FileSystem, attributes_of, missing};
-use crate::chunk_reader::ChunkRange;
+use crate::chunk_reader::{ChunkRange, Effort};
 use crate::core::effects::{Answer, Call, Input, PlanPiece, Reading};
 use crate::core::readahead::Advice;
 use crate::kernel::Invalidation;
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// Times a read starts over because the map changed under it, or too few members answered.
 const READ_ATTEMPTS_MAX: u32 = 5;
-/// A read starts over no later than this. It holds a page's lock, for which a recall may wait, and the leader's patience ends (R20).
+/// A read starts over a second time no later than this. It holds a page's lock, for which a recall may wait (R20).
 const READ_AGAIN_WITHIN: Duration = Duration::from_millis(SESSION_LEASE_MS as u64);
 /// Pause before the third time, when a fresh map alone did not help; each next one is four times as long.
 const READ_PAUSE: Duration = Duration::from_millis(100);
@@ -100,12 +100,16 @@ impl FileSystem {
                 sequential = advice.sequential;
                 self.read_ahead(handle, advice);
                 if let ([only], 0, None) = (&ranges[..], offset, advice.ahead) {
-                    self.read_neighbours(only);
+                    self.read_neighbours(handle, only);
                 }
             }
-            match self.mounted.reader.read(&ranges, sequential).await {
+            let effort = Effort { is_retry: attempt > 1, ..Effort::of(handle) };
+            let read = self.mounted.reader.read(&ranges, sequential, effort).await;
+            // The first attempt may have waited long for a slow link.
+            let may_repeat = attempt == 1 || attempt < READ_ATTEMPTS_MAX && runtime.now() < last_start;
+            match read {
                 // The chunk may have been freed since its place was learnt (R5).
-                Err(Error::Unreadable(reason)) if attempt < READ_ATTEMPTS_MAX && runtime.now() < last_start => {
+                Err(Error::Unreadable(reason)) if may_repeat => {
                     tracing::debug!(?handle, reason, "a read starts over with a fresh map");
                     self.mounted.shell.put_in(Input::DoubtGroups);
                     reading = Reading::Again;
@@ -139,15 +143,15 @@ impl FileSystem {
         let file_system = self.clone();
         self.mounted.shell.runtime.spawn(Box::pin(async move {
             if let Ok((pieces, _)) = file_system.plan(handle, from, to - from, Reading::Ahead).await {
-                file_system.mounted.reader.prefetch(&chunk_ranges(&pieces)).await;
+                file_system.mounted.reader.prefetch(&chunk_ranges(&pieces), handle).await;
             }
         }));
     }
 
-    fn read_neighbours(&self, small_file: &ChunkRange) {
+    fn read_neighbours(&self, handle: FileHandle, small_file: &ChunkRange) {
         let Some(behind) = self.mounted.reader.neighbours(small_file) else { return };
         let reader = Arc::clone(&self.mounted.reader);
-        self.mounted.shell.runtime.spawn(Box::pin(async move { reader.prefetch(&[behind]).await }));
+        self.mounted.shell.runtime.spawn(Box::pin(async move { reader.prefetch(&[behind], handle).await }));
     }
 
     /// Takes all of `data` or fails.

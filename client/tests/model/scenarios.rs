@@ -102,11 +102,16 @@ fn a_dropped_write_and_a_dropped_open_give_back_what_they_held() {
         let cluster = Cluster::new(4, 0);
         let fs = mount(&cluster, "a").await;
         let (inode, handle) = create(&fs, "file").await;
-        cluster.state().faults = Faults { puts_fail: 100, ..Faults::default() };
         let mib = || Bytes::from(vec![7; 1 << 20]);
+        // A mount uses all of its memory only once it has seen that it can flush as much.
+        for offset in 0..32 {
+            fs.write(handle, WriteAt::Offset(offset << 20), mib(), false).await.unwrap();
+        }
+        fs.fsync(handle).await.unwrap();
+        cluster.state().faults = Faults { puts_fail: 100, ..Faults::default() };
         let mut taken = 0;
         // Until memory is used up, and then some that wait for it.
-        for offset in 0..64 {
+        for offset in 32..96 {
             let write = fs.write(handle, WriteAt::Offset(offset << 20), mib(), false);
             taken += u64::from(timeout(Duration::from_millis(50), write).await.is_ok());
         }
@@ -115,7 +120,7 @@ fn a_dropped_write_and_a_dropped_open_give_back_what_they_held() {
         assert!(timeout(Duration::from_millis(20), fs.open(inode, READ)).await.is_err());
         cluster.state().faults = Faults::default();
         fs.fsync(handle).await.unwrap();
-        assert_eq!(fs.get_attributes(inode).await.unwrap().size_bytes, taken << 20);
+        assert_eq!(fs.get_attributes(inode).await.unwrap().size_bytes, (32 + taken) << 20);
         fs.release(handle).await.unwrap();
         sleep(Duration::from_secs(5)).await;
         assert_eq!(fs.held_bytes(), 0);

@@ -61,6 +61,8 @@ pub(super) fn settings() -> Settings {
         client_key: b"key".to_vec(),
         description: "bench".into(),
         dirty_bytes: 32 << 20,
+        dirty_first_bytes: 32 << 20,
+        readahead_bytes: 32 << 20,
         map_bytes: 1 << 20,
         inline_bytes_max: 1000,
         seed: 1,

@@ -1,0 +1,63 @@
+//! Fetches parts of shards from their members, and turns to other members for what is late or missing.
+
+use super::request::{Came, Request, gather, requests};
+use super::{ChunkReader, Effort, Fetched, ShardPart};
+use crate::core::effects::Input;
+use crate::core::members::Member;
+use crate::runtime::within;
+use crate::{Error, task};
+use holdfast_transport::Turn;
+
+impl ChunkReader {
+    /// Fetches parts; what fails is rebuilt.
+    pub(super) async fn fetch(&self, parts: &[ShardPart], effort: Effort) -> Result<Vec<Fetched>, Error> {
+        let places: Vec<(usize, Member)> = self.shell.with(|core, now| {
+            let members = &core.members;
+            let place = |part: &ShardPart| members.locate(&part.chunk, part.shard.into());
+            let healthy = |part| place(part).filter(|member| !members.is_doubtful(member, now));
+            parts.iter().enumerate().filter_map(|(index, part)| Some((index, healthy(part)?))).collect()
+        });
+        let requests = requests(parts, &places);
+        let answers = task::all(requests.iter().map(|request| self.ask_hedged(request, effort))).await;
+        let mut results = gather(parts.len(), &requests, answers);
+        let failed: Vec<usize> = (0..parts.len()).filter(|index| results[*index].is_none()).collect();
+        if !failed.is_empty() {
+            let wanted: Vec<&ShardPart> = failed.iter().map(|index| &parts[*index]).collect();
+            for (index, rebuilt) in failed.iter().zip(self.rebuild(&wanted, effort).await?) {
+                results[*index] = Some(rebuilt);
+            }
+        }
+        Ok(results.into_iter().flatten().collect())
+    }
+
+    /// As [`Self::ask`]. If the answer is late and not because of the link, the parts are also rebuilt from other members, as far as
+    /// the budget allows. The first result is taken and the other cancelled.
+    async fn ask_hedged(&self, request: &Request<'_>, effort: Effort) -> Came {
+        let pass = self.enter(request, effort).await;
+        let mut asking = std::pin::pin!(self.send(request, pass, effort));
+        let cost = |(_, part, _): &(usize, &ShardPart, Member)| part.length_bytes * part.chunk.data_shards;
+        let cost_bytes = request.wanted.iter().map(cost).fold(0, u32::saturating_add);
+        let mut wait = self.patience.lock().hedge_after();
+        loop {
+            if let Some(came) = within(&*self.shell.runtime, wait, asking.as_mut()).await {
+                return came;
+            }
+            if !self.shell.network.is_receiving(request.address) && self.patience.lock().hedge(cost_bytes) {
+                break;
+            }
+            wait *= 2;
+        }
+        let parts: Vec<&ShardPart> = request.wanted.iter().map(|(_, part, _)| *part).collect();
+        // Boxed: it is rare, and would make every request's future large.
+        let rebuilding = Box::pin(self.rebuild(&parts, Effort { turn: Turn::Now, ..effort }));
+        let rebuilt = tokio::select! {
+            biased;
+            came = asking.as_mut() => return came,
+            rebuilt = rebuilding => rebuilt,
+        };
+        let Ok(rebuilt) = rebuilt else { return asking.await };
+        let given_up = self.patience.lock().outrun(&request.disks().collect(), cost_bytes);
+        given_up.into_iter().for_each(|disk| self.shell.put_in(Input::Outrun { disk }));
+        rebuilt.into_iter().map(Some).collect()
+    }
+}

@@ -1,0 +1,141 @@
+//! Requests for parts of shards: grouped by node, sent within the window, and verified.
+
+use super::{ChunkReader, Effort, Fetched, ShardPart};
+use crate::core::effects::Input;
+use crate::core::members::Member;
+use bytes::Bytes;
+use holdfast_common::checksum::ShardPlace;
+use holdfast_common::limits::PAGE_BYTES;
+use holdfast_common::{ChunkId, DiskId, Incarnation};
+use holdfast_proto::data::{ReadShardsRequest, ReadShardsResponse, ShardRange, Status};
+use holdfast_transport::Pass;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+/// Payload of one answer at most. The window has at least two requests in flight, however slow the link is.
+const REQUEST_BYTES_MAX: u32 = 1 << 20;
+
+/// Parts that one node is asked for, each with its index among the parts of the read.
+pub(super) struct Request<'a> {
+    pub(super) address: SocketAddr,
+    length_bytes: u32,
+    pub(super) wanted: Vec<(usize, &'a ShardPart, Member)>,
+}
+
+impl Request<'_> {
+    pub(super) fn disks(&self) -> impl Iterator<Item = DiskId> {
+        self.wanted.iter().map(|(_, _, member)| member.disk)
+    }
+}
+
+/// For each part of a request or a read, its bytes if they came and verified.
+pub(super) type Came = Vec<Option<Fetched>>;
+
+/// Groups parts by node, into requests of bounded answers.
+pub(super) fn requests<'a>(parts: &'a [ShardPart], wanted: &[(usize, Member)]) -> Vec<Request<'a>> {
+    let mut by_node: BTreeMap<SocketAddr, Vec<Request<'_>>> = BTreeMap::new();
+    for (index, member) in wanted {
+        let (part, requests) = (&parts[*index], by_node.entry(member.address).or_default());
+        let mut request = requests
+            .pop_if(|last| last.length_bytes + part.length_bytes <= REQUEST_BYTES_MAX)
+            .unwrap_or(Request { address: member.address, length_bytes: 0, wanted: Vec::new() });
+        request.length_bytes += part.length_bytes;
+        request.wanted.push((*index, part, *member));
+        requests.push(request);
+    }
+    let mut requests: Vec<_> = by_node.into_values().flatten().collect();
+    // The reader needs the first parts first.
+    requests.sort_by_key(|request| request.wanted[0].0);
+    requests
+}
+
+/// Puts the answers to requests into the order of the read's parts.
+pub(super) fn gather(parts_count: usize, requests: &[Request<'_>], answers: Vec<Came>) -> Came {
+    let mut came = vec![None; parts_count];
+    for (request, answer) in requests.iter().zip(answers) {
+        request.wanted.iter().zip(answer).for_each(|((index, ..), fetched)| came[*index] = fetched);
+    }
+    came
+}
+
+impl ChunkReader {
+    /// Sends a request when the window admits it.
+    pub(super) async fn ask(&self, request: &Request<'_>, effort: Effort) -> Came {
+        self.send(request, self.enter(request, effort).await, effort).await
+    }
+
+    pub(super) async fn enter(&self, request: &Request<'_>, effort: Effort) -> Pass<'_> {
+        self.shell.fetches.enter(request.address, request.length_bytes as usize, effort.turn).await
+    }
+
+    pub(super) async fn send(&self, request: &Request<'_>, pass: Pass<'_>, effort: Effort) -> Came {
+        let ranges = request.wanted.iter().map(|(_, part, member)| self.shard_range(part, member)).collect();
+        let message = ReadShardsRequest { ranges, ..ReadShardsRequest::default() };
+        let (timeout, started) = (self.patience.lock().deadline(effort.is_retry), self.shell.now());
+        let answer = self.shell.network.fetch_timed(request.address, message, timeout).await;
+        let took = self.shell.now().since(started);
+        match answer {
+            Ok(((response, body), base_latency)) => {
+                pass.answered(took, base_latency);
+                let again = self.patience.lock().answered(took, request.length_bytes, request.disks());
+                again.into_iter().for_each(|disk| self.shell.put_in(Input::AnswersAgain { disk }));
+                self.unpack(request, &response, &body)
+            }
+            Err(error) => {
+                tracing::debug!(address = %request.address, %error, "a datanode did not answer a read");
+                let disks = request.disks().collect();
+                self.patience.lock().unanswered(took, &disks);
+                disks.into_iter().for_each(|disk| self.shell.put_in(Input::Unanswered { disk }));
+                Vec::new()
+            }
+        }
+    }
+
+    fn unpack(&self, request: &Request<'_>, response: &ReadShardsResponse, body: &Bytes) -> Came {
+        let mut at = 0;
+        let mut came = Vec::with_capacity(request.wanted.len());
+        for ((_, part, member), data) in request.wanted.iter().zip(&response.results) {
+            // Not by the accessor, which takes a number that this version does not know for OK.
+            came.push(match Status::try_from(data.status) {
+                Ok(Status::Ok) => {
+                    let stop = at + data.length_bytes as usize;
+                    let bytes = (stop <= body.len()).then(|| body.slice(at..stop));
+                    at = stop;
+                    let right = bytes.filter(|b| self.verified(part, b, &data.page_checksums, member));
+                    right.map(|bytes| Fetched { bytes, body: body.clone() })
+                }
+                status => {
+                    tracing::warn!(
+                        chunk = part.chunk.chunk, shard = part.shard, address = %request.address, ?status,
+                        detail = data.detail, "a shard could not be read; it is rebuilt"
+                    );
+                    None
+                }
+            });
+        }
+        came
+    }
+
+    fn verified(&self, part: &ShardPart, bytes: &Bytes, checksums: &[u8], member: &Member) -> bool {
+        let place = ShardPlace { volume: self.volume, chunk: ChunkId(part.chunk.chunk), shard: part.shard };
+        let right = bytes.len() == part.length_bytes as usize
+            && place.verify(part.offset / PAGE_BYTES, bytes, checksums).is_ok();
+        if !right {
+            tracing::warn!(chunk = part.chunk.chunk, shard = part.shard, disk = %member.disk, "a shard arrived damaged");
+        }
+        right
+    }
+
+    fn shard_range(&self, part: &ShardPart, member: &Member) -> ShardRange {
+        ShardRange {
+            disk: member.disk.0,
+            volume: self.volume.0,
+            incarnation: Incarnation::FIRST.0,
+            chunk: part.chunk.chunk,
+            nonce: part.chunk.nonce,
+            shard: u32::from(part.shard),
+            offset: part.offset,
+            length_bytes: part.length_bytes,
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Bounds unflushed data by the measured throughput, so that a recall or an unmount can flush it within seconds on any link.
+
+use super::Core;
+use super::effects::OpId;
+use super::operations::State;
+use super::time::Moment;
+use super::writeback::EXPEDITED_BYTES_MAX;
+use crate::WriteAt;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Time that flushing all unflushed data should take.
+const HORIZON: Duration = Duration::from_secs(2);
+/// The bound of a new mount: one chunk. It grows by every byte that is flushed quickly.
+pub(crate) const FIRST_BYTES: usize = 4 << 20;
+const LIMIT_BYTES_MIN: usize = 1 << 20;
+/// Bytes of short files that may pass a throttled write. Bounded, so that it does not starve.
+const OVERTAKING_BYTES_MAX: usize = 512 << 10;
+
+#[derive(Debug)]
+pub(super) struct Throttle {
+    limit_bytes: usize,
+    limit_bytes_max: usize,
+    /// Start of the time that the next flushed bytes took.
+    since: Moment,
+    overtaking_bytes: usize,
+}
+
+impl Throttle {
+    pub(super) fn new(first_bytes: usize, limit_bytes_max: usize) -> Self {
+        Self { limit_bytes: first_bytes, limit_bytes_max, since: Moment::default(), overtaking_bytes: 0 }
+    }
+
+    /// Time without anything to flush says nothing about the throughput.
+    pub(super) fn idle_until(&mut self, now: Moment) {
+        self.since = now;
+    }
+
+    /// A moving sum whose fixed point is the throughput times [`HORIZON`]. `unflushed_bytes` includes `bytes`.
+    pub(super) fn flushed(&mut self, bytes: usize, unflushed_bytes: usize, now: Moment) {
+        let took = now.since(std::mem::replace(&mut self.since, now));
+        let sum = (self.limit_bytes + bytes) as u128 * HORIZON.as_micros() / (HORIZON + took).as_micros();
+        let sum = usize::try_from(sum).unwrap_or(usize::MAX);
+        // A writer that offers little shows no limit of the link.
+        let least = if unflushed_bytes < self.limit_bytes / 2 { self.limit_bytes } else { LIMIT_BYTES_MIN };
+        self.limit_bytes = sum.min(self.limit_bytes_max).max(least);
+    }
+}
+
+impl Core {
+    /// The first waiting write, if it is past the throttle; or one that may overtake it, which becomes the first.
+    pub(super) fn next_writer(&mut self) -> Option<OpId> {
+        let first = *self.writers.front()?;
+        if self.pending(first).is_none_or(|write| !write.is_throttled) {
+            return Some(first);
+        }
+        if self.memory.used_bytes() < self.throttle.limit_bytes {
+            self.throttle.overtaking_bytes = 0;
+        } else {
+            let Some((at, bytes)) = self.overtaker() else {
+                self.freeze_for_memory();
+                return None;
+            };
+            self.throttle.overtaking_bytes += bytes;
+            let op = self.writers.remove(at)?;
+            self.writers.push_front(op);
+        }
+        let op = *self.writers.front()?;
+        self.pending(op)?.is_throttled = false;
+        Some(op)
+    }
+
+    /// Place and length of the first write to a short file, or of a mapped page that a recall waits for. The writes of one file keep
+    /// their order.
+    fn overtaker(&self) -> Option<(usize, usize)> {
+        let mut passed = BTreeSet::new();
+        self.writers.iter().enumerate().find_map(|(at, op)| {
+            let State::Writing(write) = &self.operations.get(op)?.state else { return None };
+            let (inode, bytes) = (self.files.of_handle(write.handle)?, write.data.len());
+            let is_short = inode.unflushed_bytes() + bytes <= EXPEDITED_BYTES_MAX
+                && self.throttle.overtaking_bytes + bytes <= OVERTAKING_BYTES_MAX;
+            let is_recalled = matches!(write.at, WriteAt::Mapped(_)) && self.watching.is_recalled(inode.id);
+            (passed.insert(inode.id) && (is_short || is_recalled)).then_some((at, bytes))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    /// The bound after a hundred jobs of this size, each taking this long.
+    fn settled(throttle: &mut Throttle, job_bytes: usize, job_ms: u64, unflushed_bytes: usize) -> usize {
+        for _ in 0..100 {
+            throttle.flushed(job_bytes, unflushed_bytes, throttle.since + Duration::from_millis(job_ms));
+        }
+        throttle.limit_bytes.div_ceil(MIB)
+    }
+
+    #[test]
+    fn the_bound_follows_the_throughput_both_ways() {
+        let throttle = &mut Throttle::new(FIRST_BYTES, 256 * MIB);
+        assert_eq!(settled(throttle, 4 * MIB, 500, 256 * MIB), 16);
+        assert_eq!(settled(throttle, 4 * MIB, 5, 256 * MIB), 256);
+        assert_eq!(settled(throttle, 4096, 500, 4096), 256, "a writer of little data does not lower it");
+        assert_eq!(settled(throttle, 4 * MIB, 20_000, 256 * MIB), 1);
+    }
+}

@@ -21,6 +21,8 @@ use crate::superblock::{self, Kind};
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Longest wait while there are others to ask: a node that is silent for two of these counts as dead.
 const TRY_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Largest answer to a heartbeat: it names every disk, and a volume manager of protocol level 0 sends all assignments at once.
+const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// Pause between attempts to register.
 const REGISTER_RETRY: Duration = Duration::from_millis(300);
 
@@ -136,7 +138,8 @@ impl VolumeManager {
     /// # Errors
     /// What the volume manager answered, or `Unavailable`.
     pub async fn heartbeat(&self, request: HeartbeatRequest) -> Result<HeartbeatResponse, Status> {
-        let answer = self.ask(async |channel| NodesClient::new(channel).heartbeat(request).await).await?;
+        let client = |channel| NodesClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let answer = self.ask(async |channel| client(channel).heartbeat(request).await).await?;
         self.learn(&answer.volmgrs).await;
         Ok(answer)
     }

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::admin::{connect, volume_of};
 use crate::args::{ClientArgs, ClientCommand, volmgr_address};
+use crate::levels;
 use crate::output::listing;
 use crate::table::Table;
 
@@ -40,12 +41,14 @@ pub(crate) async fn run(args: ClientArgs) -> Result<()> {
 
 fn print(volume: &str, clients: &[SessionInfo], json: bool) {
     if json {
-        let line = |client: &SessionInfo| json!({ "id": client.session, "mount": client.description, "since_ns": client.opened_ns });
+        let line = |client: &SessionInfo| json!({ "id": client.session, "mount": client.description, "since_ns": client.opened_ns, "protocol_level": client.protocol_level });
         println!("{}", clients.iter().map(line).collect::<Value>());
     } else if clients.is_empty() {
         println!("nobody has volume '{volume}' mounted");
     } else {
-        let rows = clients.iter().map(|client| vec![client.session.to_string(), client.description.clone()]);
-        print!("{}", listing(["CLIENT", "MOUNT"], rows));
+        let rows = clients.iter().map(|client| {
+            vec![client.session.to_string(), client.description.clone(), levels::cell(client.protocol_level)]
+        });
+        print!("{}", listing(["CLIENT", "MOUNT", "LEVEL"], rows));
     }
 }

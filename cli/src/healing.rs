@@ -3,16 +3,23 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use holdfast_proto::control::{Healing, SetHealingRequest};
+use holdfast_proto::control::{Healing, RequireLevelRequest, SetHealingRequest};
 use serde_json::{Value, json};
 
 use crate::admin::{connect, refused};
 use crate::args::{AdminArgs, ClusterArgs, ClusterCommand, volmgr_address};
+use crate::levels;
 use crate::output::show_duration;
 
 /// Runs `holdfast cluster ...`.
-pub(crate) async fn set(args: ClusterArgs) -> Result<()> {
-    let ClusterCommand::Set { grace, scrub_period, balance } = args.command;
+pub(crate) async fn run(args: ClusterArgs) -> Result<()> {
+    let (grace, scrub_period, balance) = match args.command {
+        ClusterCommand::Set { grace, scrub_period, balance } => (grace, scrub_period, balance),
+        ClusterCommand::Levels => return levels::show(args.admin).await,
+        ClusterCommand::RequireLevel { level, nodes_only, yes } => {
+            return levels::require(args.admin, RequireLevelRequest { level, nodes_only }, yes).await;
+        }
+    };
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let (grace_ms, scrub_period_ms) = (grace.map(ms), scrub_period.map(ms));
     let balance_off = balance.map(|is_on| !is_on);

@@ -17,6 +17,7 @@ mod host;
 mod hosts;
 mod info;
 mod install;
+mod levels;
 mod locks;
 mod logging;
 mod metrics;
@@ -98,7 +99,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Scrub(args) => block_on(scrub::run(args)),
         Command::BlockGroup(args) => block_on(groups::run(args)),
         Command::Info(args) => block_on(info::run(args)),
-        Command::Cluster(args) => block_on(healing::set(args)),
+        Command::Cluster(args) => block_on(healing::run(args)),
         Command::Node(args) => block_on(nodes::run(args)),
         Command::Host(args) => block_on(hosts::run(args)),
         Command::Client(args) => block_on(clients::run(args)),

@@ -68,6 +68,15 @@ Examples:
   holdfast cluster set --grace 0      replace what is away at once
   holdfast cluster set --scrub-period 30d    verify less, on disks that are busy";
 
+const LEVELS_HELP: &str = "\
+Each build has a protocol level. Builds of different levels work together until a minimum is required.
+A level can be required only when every node and every mounted client has reported it.
+
+Examples:
+  holdfast cluster levels
+  holdfast cluster require-level 1                 after all nodes and mounts were upgraded
+  holdfast cluster require-level 1 --nodes-only    while older mounts remain";
+
 #[derive(Args, Debug)]
 #[command(after_help = CLUSTER_EXAMPLES)]
 pub(crate) struct ClusterArgs {
@@ -91,6 +100,22 @@ pub(crate) enum ClusterCommand {
         /// Whether data moves to disks that have less than their part [at first: on]
         #[arg(long, value_name = "on|off", value_parser = parse_switch, group = "settings")]
         balance: Option<bool>,
+    },
+    /// Show the lowest protocol level of each role, and name nodes and clients that run an older build
+    #[command(after_help = LEVELS_HELP)]
+    Levels,
+    /// Refuse nodes and clients below a protocol level from now on; this cannot be undone
+    #[command(after_help = LEVELS_HELP)]
+    RequireLevel {
+        /// The level, as 'holdfast cluster levels' shows it
+        #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+        level: u32,
+        /// Keep admitting older mounts and commands
+        #[arg(long)]
+        nodes_only: bool,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
     },
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use holdfast_proto::control::{Cluster, Disk, Healing, Node, Role, Task, VolmgrPart, Volume, VolumeState};
 
 use crate::chunks::chunks_missing;
+use crate::levels;
 use crate::output::{show_duration, show_size};
 use crate::progress::outlook;
 use crate::tasks::{progress, sentence};
@@ -63,6 +64,8 @@ pub(super) fn problems_of(cluster: &Cluster, volumes: &[Volume], tasks: &[Task])
     let mut problems: Vec<Problem> = volumes.iter().flat_map(of_volume).collect();
     problems.extend(of_healing(&healing));
     problems.extend(of_lone(volumes));
+    let older = cluster.levels.as_ref().and_then(levels::note_of);
+    problems.extend(older.map(|text| problem(Grade::Note, "older_builds", text)));
     let held_back = tasks.iter().filter(|task| !task.held_back.is_empty() && !healing.paused);
     problems.extend(held_back.map(|task| problem(Grade::Mending, "held_back_task", sentence(task))));
     problems.extend(cluster.nodes.iter().filter(silent).map(|node| of_silent_node(node, volumes)));
@@ -84,7 +87,7 @@ fn of_volume(volume: &Volume, nodes: &[Node], healing: &Healing) -> Vec<Problem>
     [of_leader(volume, nodes).or_else(|| of_replicas(volume)), of_room(volume).filter(|_| !volume.unwritable)]
         .into_iter()
         .chain(of_disks)
-        .chain([of_damaged_chunks(volume, nodes, healing), of_crowded(volume)])
+        .chain([of_damaged_chunks(volume, nodes, healing), of_crowded(volume), of_crowded_replicas(volume)])
         .flatten()
         .collect()
 }
@@ -190,6 +193,15 @@ fn of_crowded(volume: &Volume) -> Option<Problem> {
         "volume '{name}': {crowded_groups} of its {groups_count} block groups have several disks in one {domain}, whose loss would take as many shards of a chunk; 'holdfast blockgroup list {name}' has their disks"
     );
     Some(problem(Grade::Note, "crowded_groups", text))
+}
+
+fn of_crowded_replicas(volume: &Volume) -> Option<Problem> {
+    let domain = domain_name(volume).filter(|_| volume.crowded_replicas)?;
+    let text = format!(
+        "volume '{}': several replicas of its metadata are in one {domain}, whose loss would stop the volume; they move apart once metanodes run in three {domain}s",
+        volume.name
+    );
+    Some(problem(Grade::Note, "crowded_replicas", text))
 }
 
 fn of_open(volume: &Volume, healing: &Healing) -> Option<Problem> {

@@ -9,10 +9,12 @@ use super::Status;
 use super::health::{Health, STATES, state_of};
 use super::problems::{Grade, Problem, silence_of};
 use crate::output::{listing, show_size};
-use crate::{chunks, healing, tasks, volume};
+use crate::{chunks, healing, levels, tasks, volume};
 
 /// Problems on a screen: of a hundred datanodes that are silent at once nobody wants to read each.
 const PROBLEMS_SHOWN_MAX: usize = 12;
+
+const NODE_COLUMNS: [&str; 8] = ["NODE", "ROLE", "ADDRESS", "STATE", "DISKS", "USED", "FREE", "LEVEL"];
 
 pub(super) fn text_of(status: &Status) -> String {
     let volumes = if status.volumes.is_empty() { String::new() } else { format!("\n{}", volumes_of(&status.volumes)) };
@@ -65,9 +67,11 @@ pub(crate) fn nodes_of(nodes: &[Node]) -> String {
             let (used, free) = space_of(node);
             cells.extend([disks_of(node), show_size(used), show_size(free)]);
         }
+        cells.resize(NODE_COLUMNS.len() - 1, String::new());
+        cells.push(levels::cell(node.protocol_level));
         cells
     };
-    listing(["NODE", "ROLE", "ADDRESS", "STATE", "DISKS", "USED", "FREE"], nodes.iter().map(line))
+    listing(NODE_COLUMNS, nodes.iter().map(line))
 }
 
 /// A node's disks by their states, as in "3 healthy, 1 failed".
@@ -134,6 +138,7 @@ pub(super) fn json_of(status: &Status) -> Value {
         "nodes": status.cluster.nodes.iter().map(json_of_node).collect::<Vec<_>>(),
         "volumes": status.volumes.iter().map(volume::json_of).collect::<Vec<_>>(),
         "tasks": status.tasks.iter().map(tasks::json_of).collect::<Vec<_>>(),
+        "levels": status.cluster.levels.as_ref().map(levels::json_of),
         "cluster": status.cluster.cluster,
     })
 }
@@ -167,6 +172,7 @@ pub(crate) fn json_of_node(node: &Node) -> Value {
         "alive": node.alive,
         "silent_ms": node.last_seen_ms_ago,
         "removed": node.removed,
+        "protocol_level": node.protocol_level,
         "disks": json_of_disks(node),
     })
 }

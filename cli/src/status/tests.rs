@@ -57,16 +57,16 @@ fn a_screen_says_first_how_the_cluster_is_and_then_what_it_consists_of() {
     let screen = "\
 The cluster is healthy: 3 metanodes, 6 datanodes and 1 volume.
 
-NODE  ROLE      ADDRESS         STATE  DISKS      USED     FREE
-2     metanode  10.0.0.2:7402   alive
-3     metanode  10.0.0.3:7402   alive
-4     metanode  10.0.0.4:7402   alive
-5     datanode  10.0.0.5:7402   alive  1 healthy  3.0 GiB  60 GiB
-6     datanode  10.0.0.6:7402   alive  1 healthy  3.0 GiB  60 GiB
-7     datanode  10.0.0.7:7402   alive  1 healthy  3.0 GiB  60 GiB
-8     datanode  10.0.0.8:7402   alive  1 healthy  3.0 GiB  60 GiB
-9     datanode  10.0.0.9:7402   alive  1 healthy  3.0 GiB  60 GiB
-10    datanode  10.0.0.10:7402  alive  1 healthy  3.0 GiB  60 GiB
+NODE  ROLE      ADDRESS         STATE  DISKS      USED     FREE    LEVEL
+2     metanode  10.0.0.2:7402   alive                              -
+3     metanode  10.0.0.3:7402   alive                              -
+4     metanode  10.0.0.4:7402   alive                              -
+5     datanode  10.0.0.5:7402   alive  1 healthy  3.0 GiB  60 GiB  -
+6     datanode  10.0.0.6:7402   alive  1 healthy  3.0 GiB  60 GiB  -
+7     datanode  10.0.0.7:7402   alive  1 healthy  3.0 GiB  60 GiB  -
+8     datanode  10.0.0.8:7402   alive  1 healthy  3.0 GiB  60 GiB  -
+9     datanode  10.0.0.9:7402   alive  1 healthy  3.0 GiB  60 GiB  -
+10    datanode  10.0.0.10:7402  alive  1 healthy  3.0 GiB  60 GiB  -
 
 VOLUME  STATE   CODE  USED    AVAILABLE  SURVIVES
 demo    active  4+2   12 GiB  240 GiB    the loss of 2 more disks
@@ -327,4 +327,17 @@ fn the_time_of_a_silent_datanode_counts_from_the_start_of_the_volume_manager() {
         text.contains("silent since the volume manager started, 42 s ago; if it is not back within 4 min"),
         "{text}"
     );
+}
+
+#[test]
+fn older_builds_and_replicas_in_one_rack_are_mentioned() {
+    let (text, code) = said(&after(|cluster, volume| {
+        cluster.levels = Some(holdfast_proto::control::Levels { current: 1, datanodes: Some(0), ..Default::default() });
+        (volume.failure_domain, volume.crowded_replicas) = (FailureDomain::Rack.into(), true);
+    }));
+    assert!(
+        text.contains("replicas of its metadata are in one rack") && text.contains("lowest: datanodes 0"),
+        "{text}"
+    );
+    assert_eq!(code, 0);
 }

@@ -1,0 +1,112 @@
+//! Rolling upgrades from the previous release, under checked load. Only in the long run.
+
+mod mixed;
+mod previous;
+
+use holdfast_tests::command::{Ended, holdfast_binary};
+use holdfast_tests::load::{PROGRESS_LIMIT, under_fio_at};
+use holdfast_tests::wait::{self, seconds};
+use holdfast_tests::workload::{Signal, wait_for_progress};
+use holdfast_tests::{Claim, Room, Run, claims, variables};
+use mixed::{Mixed, ROLES, admin};
+use serde_json::{Value, json};
+use std::path::Path;
+
+// Either may have to build the previous release.
+const CLAIMS: &[Claim] = &claims![
+    2400 => a_cluster_is_upgraded_under_an_old_mount_and_then_refuses_old_builds,
+    2400 => a_new_mount_works_on_an_old_cluster_whose_volume_managers_are_upgraded_first,
+];
+
+/// Calls that must succeed after each restart.
+const CALLS_PER_STEP: u64 = 100;
+
+pub(crate) fn claims() -> Vec<Claim> {
+    if std::env::var_os(variables::WHOLE).is_some() { CLAIMS.to_vec() } else { Vec::new() }
+}
+
+fn upgrade(cluster: &mut Mixed, nodes: impl Iterator<Item = usize>, signal: &Signal) {
+    for index in nodes {
+        cluster.restart(index, &holdfast_binary());
+        wait_for_progress(signal, CALLS_PER_STEP, PROGRESS_LIMIT, || {});
+    }
+}
+
+/// Waits for the lowest levels of volume managers, metanodes, datanodes and clients.
+fn wait_for_levels([volmgrs, metanodes, datanodes, clients]: [Option<u32>; 4]) {
+    let wanted = json!({ "volmgrs": volmgrs, "metanodes": metanodes, "datanodes": datanodes, "clients": clients });
+    let status = || admin(&holdfast_binary(), "status --json").end();
+    let is_shown = |status: Value| (status["levels"]["lowest"] == wanted).then_some(());
+    let shown = wait::until(seconds(60), || serde_json::from_str(&status().stdout).ok().and_then(is_shown));
+    assert!(shown.is_some(), "{wanted} is expected: {}", status().describe());
+}
+
+#[track_caller]
+fn assert_refused(ended: &Ended, words: &str) {
+    let has_failed = ended.status.is_some_and(|status| !status.success());
+    assert!(has_failed && ended.stderr.contains(words), "'{words}' is expected: {}", ended.describe());
+}
+
+fn require(flags: &str) -> Run {
+    admin(&holdfast_binary(), &format!("cluster require-level 1 {flags}"))
+}
+
+fn a_cluster_is_upgraded_under_an_old_mount_and_then_refuses_old_builds(room: &mut Room) {
+    let (old, new) = (previous::binary(), holdfast_binary());
+    let mut cluster = Mixed::start(room.local_directory(), &old);
+    let old_mount = cluster.mount(&old, "old");
+    // The manual's order: datanodes, metanodes, volume managers.
+    let mut load = under_fio_at(&old_mount, 1, |signal, _| {
+        upgrade(&mut cluster, (3..ROLES.len()).rev(), signal);
+        assert_refused(&require("--yes").end(), "upgrade it first");
+        upgrade(&mut cluster, 0..3, signal);
+        wait_for_levels([1, 1, 1, 0].map(Some));
+        assert_refused(&require("--yes").end(), "of volume 'demo' (");
+        wait::for_state("all nodes have reported", seconds(30), || require("--yes --nodes-only").end().stderr.is_empty());
+    });
+    let new_mount = cluster.mount(&new, "new");
+    load.verify(&new_mount);
+    admin(&old, "volume create later --code 4+2").ok();
+    admin(&old, "fsck demo --verify-data").ok();
+
+    Run::new("umount").arg(&old_mount).ok();
+    wait_for_levels([Some(1); 4]);
+    wait::for_state("the minimum is recorded", seconds(30), || require("--yes").end().stderr.is_empty());
+    assert_old_builds_are_refused(&cluster, &old);
+    load.verify(&new_mount);
+    admin(&new, "fsck demo --verify-data").ok();
+}
+
+fn assert_old_builds_are_refused(cluster: &Mixed, old: &Path) {
+    const REASON: &str = "has protocol level 0, and the cluster requires level 1";
+    // This command reads without a session.
+    let is_refused = || admin(old, "client list demo").end().stderr.contains(REASON);
+    wait::for_state("the metanodes know the minimum", seconds(30), is_refused);
+    assert_refused(&Run::new(old).args(cluster.mounting("refused").1).end(), REASON);
+    for (number, role) in ["volmgr", "metanode", "datanode"].into_iter().enumerate() {
+        assert_refused(&cluster.try_to_add(old, number, role), REASON);
+    }
+}
+
+fn a_new_mount_works_on_an_old_cluster_whose_volume_managers_are_upgraded_first(room: &mut Room) {
+    let (old, new) = (previous::binary(), holdfast_binary());
+    let mut cluster = Mixed::start(room.local_directory(), &old);
+    let new_mount = cluster.mount(&new, "new");
+    let mut first = under_fio_at(&new_mount, 1, |signal, _| {
+        wait_for_progress(signal, 10 * CALLS_PER_STEP, seconds(120), || {});
+    });
+    let old_mount = cluster.mount(&old, "old");
+    first.verify(&old_mount);
+    admin(&new, "fsck demo --verify-data").ok();
+
+    // Hosts with all roles in one service meet this order too.
+    let mut second = under_fio_at(&new_mount, 2, |signal, _| {
+        upgrade(&mut cluster, 0..3, signal);
+        wait_for_levels([Some(1), Some(0), Some(0), None]);
+        assert_refused(&require("--yes").end(), "metanode");
+        upgrade(&mut cluster, 3..ROLES.len(), signal);
+    });
+    first.verify(&new_mount);
+    second.verify(&old_mount);
+    admin(&new, "fsck demo --verify-data").ok();
+}

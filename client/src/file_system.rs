@@ -167,6 +167,13 @@ impl FileSystem {
         self.mounted.shell.with(|core, _| core.paging(handle))
     }
 
+    /// Whether the other mounts that use the file of a handle that was just opened only read it. Its writes may then use the page cache
+    /// in spite of [`Paging::Bypass`], for no other mount has writes that hold a page's lock.
+    #[must_use]
+    pub fn is_only_writer(&self, handle: FileHandle) -> bool {
+        self.mounted.shell.with(|core, _| core.is_only_writer(handle))
+    }
+
     /// Inodes with a lost write that no call has told of yet.
     #[must_use]
     pub fn untold_losses(&self) -> Vec<InodeId> {

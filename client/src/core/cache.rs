@@ -36,6 +36,8 @@ pub(super) struct Lease {
     pub(super) rights: Rights,
     /// Another mount had the file open at the last grant, and one of the two writes.
     pub(super) is_shared: bool,
+    /// The others only read it. Older leaders never say so.
+    pub(super) is_only_writer: bool,
     /// The kernel has no pages from before this lease.
     pub(super) has_right_pages: bool,
     /// Held data is being committed for a recall: no more is held.
@@ -154,7 +156,7 @@ impl Cache {
             lease.take_facts(grant, stamp >= lease.stamp || takes_void);
             lease.rights |= Rights::from_bits_truncate(grant.rights);
             if stamp >= lease.stamp {
-                (lease.stamp, lease.is_shared) = (stamp, grant.is_shared);
+                (lease.stamp, lease.is_shared, lease.is_only_writer) = (stamp, grant.is_shared, grant.is_only_writer);
                 // Else a removed directory would stay.
                 lease.rights.set(Rights::CACHE, grant.rights != 0 && lease.rights.contains(Rights::CACHE));
             }

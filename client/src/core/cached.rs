@@ -148,6 +148,11 @@ impl Core {
         }
     }
 
+    pub(crate) fn is_only_writer(&mut self, handle: FileHandle) -> bool {
+        let lease = self.files.file(handle).ok().and_then(|file| self.cache.lease(file.inode));
+        lease.is_some_and(|lease| lease.is_only_writer)
+    }
+
     /// A handle is used: so its open has ended, and has dropped what pages had to go.
     pub(super) fn note_use(&mut self, inode: InodeId) {
         self.cache.lease(inode).into_iter().for_each(|lease| lease.has_right_pages = true);

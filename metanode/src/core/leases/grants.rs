@@ -65,6 +65,7 @@ impl Lessor<'_> {
         // An orphan that is being reaped gets no lease: its holder could open it without asking.
         let kind = self.table.kind_of(inode).filter(|_| !self.reaping.contains(&inode));
         let is_shared = kind == Some(Kind::File) && self.all.others(session, inode, rivals).next().is_some();
+        let is_only_writer = is_shared && self.all.others(session, inode, Rights::WRITE).next().is_none();
         match kind {
             None => rights = Rights::empty(),
             Some(kind) if !is_shared && !is_recalled => rights |= self.spare_rights(session, inode, kind, rights),
@@ -75,7 +76,7 @@ impl Lessor<'_> {
             rights -= Rights::RECALLABLE;
         }
         let facts = rights.contains(Rights::CACHE).then(|| self.table.facts(inode)).flatten();
-        Grant { inode: inode.0, rights: rights.bits(), is_shared, ..facts.unwrap_or_default() }
+        Grant { inode: inode.0, rights: rights.bits(), is_shared, is_only_writer, ..facts.unwrap_or_default() }
     }
 
     fn spare_rights(&self, session: SessionId, inode: InodeId, kind: Kind, held: Rights) -> Rights {

@@ -8,8 +8,11 @@ mod caches;
 mod capabilities;
 mod chattr;
 mod convert;
+mod data;
 mod directory;
 mod ownership;
+mod page_cache;
+mod pages;
 mod resizing;
 mod serve;
 mod xattr;
@@ -24,27 +27,23 @@ use bytes::Bytes;
 use caches::Caches;
 use convert::{errno, handle};
 use directory::Directories;
-use holdfast_client::kernel::Paging;
-use holdfast_client::{Attributes, FileHandle, FileSystem, NodeKind, SetAttributes, WriteAt};
+use holdfast_client::{Attributes, FileHandle, FileSystem, NodeKind, SetAttributes};
 use holdfast_common::mode::SUID_SGID;
 use holdfast_common::{AclKind, InodeFlags, InodeId, Owner};
-use holdfast_fuse::answer::{self, Entry, Listing, OpenFlags, Opened, Space, Xattr};
+use holdfast_fuse::answer::{self, Entry, Listing, Opened, Space, Xattr};
 use holdfast_fuse::request::{
     self, Allocate, Control, CopyRange, Create, Flush, Fsync, GetXattr, Link, Locking, MakeNode, Open, Read,
     ReadDirectory, Rename, Room, Seek, SetXattr, Write,
 };
 use holdfast_fuse::{Call, Capabilities, Errno, Handle, Lock, NodeId, Operations, Result, Settings, Work};
-use holdfast_metrics::{Layer, count_bytes};
 use ownership::is_root;
+use page_cache::Growth;
 use parking_lot::Mutex;
 use resizing::{Resize, Resizing};
 use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
 use tokio::runtime;
-
-/// Size from which on a file's pages are worth more than an exact access time.
-const KEPT_BYTES_MIN: u64 = 1 << 20;
 
 /// A volume as the file system of a FUSE session.
 pub(crate) struct Adapter {
@@ -54,8 +53,8 @@ pub(crate) struct Adapter {
     runtime: runtime::Handle,
     /// Every file is as if opened with O_SYNC.
     sync_writes: bool,
-    /// The kernel leaves it to the mount to take suid and sgid away: Linux 5.11 and later.
-    is_told_to_kill: bool,
+    /// Those that the kernel offers.
+    capabilities: Capabilities,
     access_times: Arc<AccessTimes>,
     directories: Directories,
     pub(crate) caches: Arc<Caches>,
@@ -81,7 +80,7 @@ impl Adapter {
             root,
             runtime,
             sync_writes,
-            is_told_to_kill: false,
+            capabilities: Capabilities::empty(),
             access_times,
             directories,
             caches,
@@ -111,6 +110,9 @@ impl Adapter {
     fn lend(&self, inode: InodeId) -> Option<Entry> {
         let (attributes, validity) =
             self.resizing.unless_under_way(inode, || self.file_system.lend_attributes(inode))?;
+        if !self.caches.pages.admits_size(self.caches.node(inode), attributes.size_bytes) {
+            return None;
+        }
         let mut entry = self.entry(&attributes);
         // A write takes these bits away, and the kernel does not notice.
         let is_privileged = attributes.kind == NodeKind::File && attributes.mode & SUID_SGID != 0;
@@ -119,6 +121,15 @@ impl Adapter {
             entry.attributes.validity = validity;
         }
         Some(entry)
+    }
+
+    /// The entry for attributes that were just fetched, as soon as the kernel may learn their size.
+    async fn show(&self, found: &Attributes) -> Entry {
+        if let Some(lent) = self.lend(found.inode) {
+            return lent;
+        }
+        self.caches.pages.await_size(self.caches.node(found.inode), found.size_bytes).await;
+        self.entry(found)
     }
 
     /// The entry, valid for as long as its name is lent.
@@ -142,30 +153,9 @@ impl Adapter {
         })
     }
 
-    /// The same, if a range ends behind the file. A needless notification would void the answer to a reader's GETATTR.
-    fn extend(&self, file: &Attributes, offset: u64, length_bytes: u64) -> Option<Resize<'_>> {
-        (offset.saturating_add(length_bytes) > file.size_bytes).then(|| self.resize(file.inode))
-    }
-
-    fn opened(&self, file: FileHandle, flags: i32) -> Opened {
-        let mut opened = convert::opened(file, flags);
-        match self.file_system.paging(file) {
-            Paging::Bypass => opened.flags |= OpenFlags::DIRECT_IO,
-            Paging::Keep if self.keeps_pages(file, flags) => opened.flags |= OpenFlags::KEEP_CACHE,
-            Paging::Keep | Paging::Drop => {}
-        }
-        opened
-    }
-
-    /// The mount hears of no read from kept pages. If a read would set the access time, those of a small file go. Of a large one the open
-    /// counts as a read: each new process of a database would else empty the cache of all its tables.
-    fn keeps_pages(&self, file: FileHandle, flags: i32) -> bool {
-        let Ok((mode, known)) = self.file_system.open_file(file) else { return true };
-        if mode.read && known.size_bytes >= KEPT_BYTES_MIN {
-            self.access_times.note(&known, flags);
-            return true;
-        }
-        !mode.read || !self.access_times.is_due(&known, flags)
+    /// The same for a call other than a direct write.
+    fn resize_to(&self, inode: InodeId, size_bytes: u64) -> (Resize<'_>, Growth<'_>) {
+        (self.resize(inode), self.caches.pages.begin_growth(self.caches.node(inode), size_bytes))
     }
 
     /// "." and "..", by which the kernel finds the inode of a file handle and its place. It has the inodes of open files itself.
@@ -183,24 +173,28 @@ impl Adapter {
     /// The kernel takes a created file for new and will not truncate it. Another mount may have made and filled it since the kernel looked.
     async fn truncate_created(
         &self,
+        call: &Call,
         inode: InodeId,
         file: FileHandle,
         Open { kill_suid_sgid, .. }: Open,
     ) -> Result<Attributes> {
         let set = SetAttributes { size_bytes: Some(0), kill_suid_sgid, ..SetAttributes::default() };
         let _resize = self.resize(inode);
-        let truncated = self.file_system.set_attributes(inode, set).await;
+        let truncated = self.set_attributes(call, inode, set).await;
         if truncated.is_err() {
             // The kernel will never release what it was not told of.
             self.file_system.release(file).await.map_err(errno)?;
         }
-        truncated.map_err(errno)
+        truncated
     }
 
-    fn note_read(&self, file: Handle, flags: i32) {
-        if let Ok((_, attributes)) = self.file_system.open_file(handle(file)) {
-            self.access_times.note(&attributes, flags);
+    async fn set_attributes(&self, call: &Call, inode: InodeId, set: SetAttributes) -> Result<Attributes> {
+        let is_told_to_kill = self.capabilities.contains(Capabilities::HANDLE_KILLPRIV_V2);
+        let changed = ownership::set_attributes(&self.file_system, call, inode, set, is_told_to_kill).await?;
+        if set.kill_suid_sgid && set.size_bytes.is_some() {
+            return ownership::clear_foreign_sgid(&self.file_system, call, changed).await;
         }
+        Ok(changed)
     }
 }
 
@@ -210,8 +204,11 @@ fn owner(call: &Call) -> Owner {
 
 impl Operations for Adapter {
     fn init(&mut self, offered: Capabilities) -> io::Result<Settings> {
-        self.is_told_to_kill = offered.contains(Capabilities::HANDLE_KILLPRIV_V2);
-        Ok(capabilities::settings())
+        self.capabilities = offered - capabilities::disabled()?;
+        capabilities::warn_of_limitations(self.capabilities);
+        self.caches.agree(self.capabilities);
+        let wanted = capabilities::settings();
+        Ok(Settings { capabilities: wanted.capabilities & self.capabilities, ..wanted })
     }
 
     fn spawn(&self, call: Call, work: Work) {
@@ -230,7 +227,7 @@ impl Operations for Adapter {
             return Ok(self.entry(&self.find_exported(parent, &name).await?));
         }
         let entry = match self.file_system.lookup(parent, &name).await.map_err(errno) {
-            Ok(found) => self.lend(found.inode).unwrap_or_else(|| self.entry(&found)),
+            Ok(found) => self.show(&found).await,
             Err(Errno::ENOENT) => Entry::default(),
             Err(error) => return Err(error),
         };
@@ -239,7 +236,7 @@ impl Operations for Adapter {
 
     async fn getattr(&self, call: &Call, _: Option<Handle>) -> Result<answer::Attributes> {
         let found = self.file_system.get_attributes(self.inode(call.node())).await.map_err(errno)?;
-        Ok(self.lend(found.inode).map_or_else(|| self.shown(&found), |entry| entry.attributes))
+        Ok(self.show(&found).await.attributes)
     }
 
     async fn setattr(&self, call: &Call, set: request::SetAttributes) -> Result<answer::Attributes> {
@@ -248,8 +245,8 @@ impl Operations for Adapter {
             self.access_times.forget(inode).await;
         }
         let changes = convert::changes(&set);
-        let _resize = changes.size_bytes.map(|_| self.resize(inode));
-        Ok(self.shown(&ownership::set_attributes(&self.file_system, call, inode, changes, self.is_told_to_kill).await?))
+        let _resize = changes.size_bytes.map(|size_bytes| self.resize_to(inode, size_bytes));
+        Ok(self.shown(&self.set_attributes(call, inode, changes).await?))
     }
 
     async fn readlink(&self, call: &Call, (): ()) -> Result<Bytes> {
@@ -257,8 +254,10 @@ impl Operations for Adapter {
     }
 
     async fn mknod(&self, call: &Call, request: MakeNode) -> Result<Entry> {
-        let (node, mode) = (convert::new_node(&request)?, convert::new_mode(request.mode, request.umask));
-        let made = self.file_system.create_node(self.inode(call.node()), &request.name, node, mode, owner(call)).await;
+        let (parent, node) = (self.inode(call.node()), convert::new_node(&request)?);
+        let mode = convert::new_mode(request.mode, request.umask);
+        let mode = ownership::restrict_new_mode(&self.file_system, call, parent, mode).await?;
+        let made = self.file_system.create_node(parent, &request.name, node, mode, owner(call)).await;
         Ok(self.named(call, &request.name, self.entry(&self.changed(call, made.map_err(errno))?)))
     }
 
@@ -285,12 +284,13 @@ impl Operations for Adapter {
 
     async fn open(&self, call: &Call, Open { flags, .. }: Open) -> Result<Opened> {
         let file = self.file_system.open(self.inode(call.node()), convert::open_mode(flags, self.sync_writes)).await;
-        Ok(self.opened(file.map_err(errno)?, flags))
+        self.opened(file.map_err(errno)?, flags)
     }
 
     async fn create(&self, call: &Call, Create { name, mode, umask, open }: Create) -> Result<(Entry, Opened)> {
         let parent = self.inode(call.node());
         let (mode, open_mode) = (convert::new_mode(mode, umask), convert::open_mode(open.flags, self.sync_writes));
+        let mode = ownership::restrict_new_mode(&self.file_system, call, parent, mode).await?;
         let created = match &name {
             Some(name) => {
                 self.file_system
@@ -304,35 +304,17 @@ impl Operations for Adapter {
             // The kernel takes this link away.
             made.nlink = 1;
         } else if open.flags & libc::O_TRUNC != 0 && made.size_bytes > 0 {
-            made = self.truncate_created(made.inode, file, open).await?;
+            made = self.truncate_created(call, made.inode, file, open).await?;
         }
-        Ok((self.named(call, &name.unwrap_or_default(), self.entry(&made)), self.opened(file, open.flags)))
+        Ok((self.named(call, &name.unwrap_or_default(), self.entry(&made)), self.opened(file, open.flags)?))
     }
 
     async fn read(&self, call: &Call, read: Read) -> Result<Vec<Bytes>> {
-        self.caches.note_transfer(call, read.owner.is_some());
-        self.note_read(read.handle, read.flags);
-        let pieces = self.file_system.read(handle(read.handle), read.offset, read.length_bytes).await.map_err(errno)?;
-        count_bytes(Layer::Fuse, "read", pieces.iter().map(Bytes::len).sum());
-        Ok(pieces)
+        self.read_data(call, read).await
     }
 
     async fn write(&self, call: &Call, write: Write) -> Result<u64> {
-        self.caches.note_transfer(call, write.owner.is_some());
-        let (file, length_bytes) = (handle(write.handle), write.data.len());
-        let at = convert::write_at(write.offset, write.flags, write.is_cached);
-        let (mode, known) = self.file_system.open_file(file).map_err(errno)?;
-        // Pages may have been dirty before the file was protected. Only an appending handle can be from after it.
-        let flags = if write.is_cached && !mode.append { InodeFlags::empty() } else { known.flags };
-        let appends = matches!(at, WriteAt::End { .. });
-        if !flags.allow_write(appends) {
-            return Err(Errno::EPERM);
-        }
-        let resize = self.extend(&known, if appends { known.size_bytes } else { write.offset }, length_bytes as u64);
-        let _resize = resize.map(|resize| resize.of_write(write.owner.is_some()));
-        count_bytes(Layer::Fuse, "write", length_bytes);
-        self.file_system.write(file, at, write.data, write.kill_suid_sgid).await.map_err(errno)?;
-        Ok(length_bytes as u64)
+        self.write_data(call, write).await
     }
 
     async fn flush(&self, call: &Call, flush: Flush) -> Result<()> {
@@ -354,19 +336,13 @@ impl Operations for Adapter {
             .inspect_err(|_| self.caches.changed(call.node()))
     }
 
-    async fn release(&self, _: &Call, file: Handle) -> Result<()> {
+    async fn release(&self, call: &Call, file: Handle) -> Result<()> {
+        self.caches.pages.release(call.node(), file);
         self.file_system.release(handle(file)).await.map_err(errno)
     }
 
     async fn fallocate(&self, call: &Call, request: Allocate) -> Result<()> {
-        let mode = convert::fallocate_mode(request.mode).ok_or(Errno::EOPNOTSUPP)?;
-        let (_, known) = self.file_system.open_file(handle(request.handle)).map_err(errno)?;
-        let may_extend = request.mode & libc::FALLOC_FL_KEEP_SIZE == 0;
-        let _resize = may_extend.then(|| self.extend(&known, request.offset, request.length_bytes));
-        self.file_system
-            .fallocate(handle(request.handle), request.offset, request.length_bytes, mode, !is_root(call))
-            .await
-            .map_err(errno)
+        self.allocate(call, request).await
     }
 
     async fn lseek(&self, _: &Call, seek: Seek) -> Result<u64> {
@@ -374,16 +350,8 @@ impl Operations for Adapter {
         self.file_system.seek(handle(seek.handle), offset, convert::whence(seek.whence)?).await.map_err(errno)
     }
 
-    async fn copy_file_range(&self, call: &Call, CopyRange { from, to, length_bytes, .. }: CopyRange) -> Result<u64> {
-        self.note_read(from.0, 0);
-        let _resize = self.extend(&self.file_system.open_file(handle(to.0)).map_err(errno)?.1, to.1, length_bytes);
-        let copied =
-            self.file_system.copy_range((handle(from.0), from.1), (handle(to.0), to.1), length_bytes, !is_root(call));
-        match copied.await.map_err(errno) {
-            // The kernel then reads and writes. After 0 some kernels would drop the target's dirty pages; EINVAL is an older metanode's.
-            Ok(0) | Err(Errno::EINVAL) => Err(Errno::EOPNOTSUPP),
-            other => other,
-        }
+    async fn copy_file_range(&self, call: &Call, request: CopyRange) -> Result<u64> {
+        self.copy(call, request).await
     }
 
     async fn ioctl(&self, call: &Call, request: Control) -> Result<Bytes> {

@@ -114,7 +114,9 @@ impl Settings {
     }
 }
 
-fn page_bytes() -> u32 {
+/// Size of a page of the kernel's cache.
+#[must_use]
+pub fn page_bytes() -> u32 {
     // SAFETY: the call takes and gives a number.
     u32::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).expect("Linux tells its page size")
 }

@@ -25,7 +25,7 @@ mod transport;
 mod types;
 
 pub use call::Call;
-pub use handshake::{Capabilities, Settings};
+pub use handshake::{Capabilities, Settings, page_bytes};
 pub use nix::errno::Errno;
 pub use notify::{Notification, Notifier};
 pub use operations::{Operations, Work};

@@ -1,19 +1,15 @@
 //! The kernel's caches, taken back by notifications (decision 29).
 
+use super::page_cache::PageCache;
 use holdfast_client::kernel::{Invalidation, Kernel};
 use holdfast_common::InodeId;
-use holdfast_fuse::{Call, NodeId, Notification, Notifier};
+use holdfast_fuse::{Call, Capabilities, NodeId, Notification, Notifier};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
-use tokio::sync::oneshot;
 use tokio::time::sleep;
-
-/// Pause while too many notifications wait.
-const FULL_PAUSE: Duration = Duration::from_millis(10);
 
 /// Threads that have used the page cache of a file since its pages were dropped.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -76,18 +72,23 @@ impl Paged {
 /// Caches of one mount.
 pub(crate) struct Caches {
     root: InodeId,
-    /// Set before the first request is served.
-    notifier: OnceLock<Notifier>,
+    /// Those that the kernel offers. Set before the first request is served.
+    capabilities: OnceLock<Capabilities>,
+    pub(super) pages: Arc<PageCache>,
     paged: Arc<Mutex<Paged>>,
 }
 
 impl Caches {
     pub(super) fn new(root: InodeId) -> Self {
-        Self { root, notifier: OnceLock::new(), paged: Arc::default() }
+        Self { root, capabilities: OnceLock::new(), pages: Arc::new(PageCache::new()), paged: Arc::default() }
+    }
+
+    pub(super) fn agree(&self, capabilities: Capabilities) {
+        self.capabilities.get_or_init(|| capabilities);
     }
 
     pub(crate) fn connect(&self, notifier: Notifier) {
-        self.notifier.get_or_init(|| notifier);
+        self.pages.notifier.get_or_init(|| notifier);
     }
 
     /// The kernel calls the root of every mount 1.
@@ -102,11 +103,12 @@ impl Caches {
 
     pub(super) fn forget(&self, node: NodeId) {
         self.paged.lock().files.remove(&node);
+        self.pages.forget(node);
     }
 
     /// An own change has ended. The kernel drops the attributes by itself, but would still believe an older answer that is under way.
     pub(super) fn changed(&self, node: NodeId) {
-        self.notifier.get().into_iter().for_each(|notifier| _ = notifier.drop_attributes(node));
+        self.pages.notifier.get().into_iter().for_each(|notifier| _ = notifier.drop_attributes(node));
     }
 }
 
@@ -116,16 +118,21 @@ impl Kernel for Caches {
         | Invalidation::Name { directory: inode, .. }
         | Invalidation::Pages(inode)
         | Invalidation::Overwritten(inode)) = what;
-        let (node, notifier, paged) = (self.node(inode), self.notifier.get().cloned(), Arc::clone(&self.paged));
+        let can_expire = self.capabilities.get().is_some_and(|it| it.contains(Capabilities::HAS_EXPIRE_ONLY));
+        if matches!(what, Invalidation::Name { names_directory: true, .. }) && !can_expire {
+            // This kernel would drop the name, and unmount what is below. The recall ends when the loan has run out.
+            return Box::pin(std::future::ready(false));
+        }
+        let (node, pages, paged) = (self.node(inode), Arc::clone(&self.pages), Arc::clone(&self.paged));
         Box::pin(async move {
-            let Some(notifier) = notifier else { return true };
-            let failure = invalidate(&notifier, &paged, node, what).await.err();
+            let failure = invalidate(&pages, &paged, node, what).await.err();
             failure.is_none_or(|error| error.kind() == ErrorKind::NotFound)
         })
     }
 }
 
-async fn invalidate(notifier: &Notifier, paged: &Mutex<Paged>, node: NodeId, what: Invalidation) -> io::Result<()> {
+async fn invalidate(pages: &PageCache, paged: &Mutex<Paged>, node: NodeId, what: Invalidation) -> io::Result<()> {
+    let Some(notifier) = pages.notifier.get() else { return Ok(()) };
     match what {
         Invalidation::Attributes { .. } if notifier.drop_attributes(node).is_ok() => Ok(()),
         // The answer that makes the inode may be under way.
@@ -137,26 +144,22 @@ async fn invalidate(notifier: &Notifier, paged: &Mutex<Paged>, node: NodeId, wha
         // an answer that is under way.
         Invalidation::Name { name, names_directory: true, digested_in, .. } => {
             sleep(digested_in).await;
-            notify(notifier, Notification::Expire(node, name)).await
+            pages.notify(Notification::Expire(node, name)).await
         }
-        Invalidation::Name { name, .. } => notify(notifier, Notification::Entry(node, name)).await,
+        Invalidation::Name { name, .. } => pages.notify(Notification::Entry(node, name)).await,
         Invalidation::Pages(_) | Invalidation::Overwritten(_) => {
-            let begun = paged.lock().begin_dropping(node, matches!(what, Invalidation::Overwritten(_)));
-            let Some(number) = begun else { return Ok(()) };
-            let dropped = notify(notifier, Notification::Pages(node, 0..u64::MAX)).await;
+            let (dropping, spares_one_user) =
+                (pages.begin_dropping_all(), matches!(what, Invalidation::Overwritten(_)));
+            let begun = paged.lock().begin_dropping(node, spares_one_user);
+            let Some(number) = begun else {
+                if !spares_one_user {
+                    pages.end_dropping(node, &dropping);
+                }
+                return Ok(());
+            };
+            let dropped = pages.carry_out(node, &dropping).await;
             paged.lock().end_dropping(node, number, dropped.is_ok());
             dropped
-        }
-    }
-}
-
-async fn notify(notifier: &Notifier, notification: Notification) -> io::Result<()> {
-    loop {
-        let (done, outcome) = oneshot::channel();
-        notifier.post(notification.clone(), |sent| _ = done.send(sent));
-        match outcome.await.map_err(io::Error::other)? {
-            Err(error) if error.kind() == ErrorKind::WouldBlock => sleep(FULL_PAUSE).await,
-            sent => return sent,
         }
     }
 }
@@ -185,6 +188,19 @@ mod tests {
         paged.note(FILE, 1, false);
         paged.end_dropping(FILE, number, true);
         assert!(paged.begin_dropping(FILE, false).is_some(), "a read came meanwhile");
+    }
+
+    #[test]
+    fn a_kernel_that_cannot_expire_names_is_not_told_of_directories() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let is_told = |capabilities, names_directory| {
+            let caches = Caches::new(InodeId::ROOT);
+            caches.agree(capabilities);
+            let (directory, name, digested_in) = (InodeId::ROOT, "name".into(), std::time::Duration::ZERO);
+            runtime.block_on(caches.invalidate(Invalidation::Name { directory, name, names_directory, digested_in }))
+        };
+        assert!(!is_told(Capabilities::empty(), true));
+        assert!(is_told(Capabilities::empty(), false) && is_told(Capabilities::HAS_EXPIRE_ONLY, true));
     }
 
     #[test]

@@ -1,9 +1,27 @@
-//! Settings that are asked of the kernel when the mount begins. The mount works without any that a kernel lacks.
+//! Settings that are asked of the kernel when the mount begins. [`LIMITATIONS`] names what a kernel without them cannot do.
 
 use holdfast_fuse::{Capabilities, Settings};
+use std::io;
 
 /// Largest write and read request. 256 pages are what the kernel allows without being tuned.
 pub(crate) const REQUEST_BYTES_MAX: u32 = 1 << 20;
+
+/// Environment variable with capabilities that the mount does without, separated by commas. It imitates older kernels in tests.
+const DISABLE_VARIABLE: &str = "HOLDFAST_FUSE_DISABLE";
+
+/// Capabilities without which programs notice a difference, each with the warning that the mount gives.
+const LIMITATIONS: [(Capabilities, &str); 2] = [
+    (
+        // The last one that was added before Linux 5.14.
+        Capabilities::SETXATTR_EXT,
+        "this kernel is older than Linux 5.14 and is not supported: the mount may show outdated attributes after a change on another mount",
+    ),
+    (
+        Capabilities::DIRECT_IO_ALLOW_MMAP,
+        "on this kernel, mmap(MAP_SHARED) fails with ENODEV on a read-write descriptor that has O_APPEND or O_DIRECT, or whose file \
+         another mount is writing; Linux 6.6 and later have no such limit",
+    ),
+];
 
 /// Left out on purpose:
 /// - `ATOMIC_O_TRUNC`: the kernel sends a setattr instead.
@@ -21,4 +39,18 @@ pub(crate) fn settings() -> Settings {
         transfer_bytes_max: REQUEST_BYTES_MAX,
         ..usual
     }
+}
+
+pub(super) fn warn_of_limitations(offered: Capabilities) {
+    for (_, warning) in LIMITATIONS.iter().filter(|(needed, _)| !offered.contains(*needed)) {
+        tracing::warn!("{warning}");
+    }
+}
+
+/// Capabilities that the environment disables.
+pub(super) fn disabled() -> io::Result<Capabilities> {
+    let names = std::env::var(DISABLE_VARIABLE).unwrap_or_default();
+    let unknown = |name: &str| io::Error::other(format!("{DISABLE_VARIABLE}: unknown FUSE capability '{name}'"));
+    let names = names.split(',').map(str::trim).filter(|name| !name.is_empty());
+    names.map(|name| Capabilities::from_name(name).ok_or_else(|| unknown(name))).collect()
 }

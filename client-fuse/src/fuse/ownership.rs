@@ -6,9 +6,9 @@
 
 use super::convert::errno;
 use bytes::Bytes;
-use holdfast_client::{Attributes, Error, FileSystem, NodeKind, SetAttributes, SetTime};
-use holdfast_common::mode::{SET_GID, without_suid_sgid};
-use holdfast_common::{AclKind, InodeId, Owner};
+use holdfast_client::{Attributes, Error, FileSystem, NewMode, NodeKind, SetAttributes, SetTime};
+use holdfast_common::mode::{SET_GID, SUID_SGID, without_suid_sgid};
+use holdfast_common::{AclKind, InodeFlags, InodeId, Owner};
 use holdfast_fuse::{Call, Errno, Result};
 use std::fs;
 
@@ -44,11 +44,48 @@ pub(super) async fn set_attributes(
         if is_told_to_kill || gives_away || gives_time || set.mode != left {
             check_owner(call, &found, if gives_away { Capability::Chown } else { Capability::Fowner })?;
         }
-        let mode = set.mode.map(|mode| if loses_sgid(call, &found, mode) { mode & !SET_GID } else { mode });
+        let mode = match set.mode {
+            Some(mode) if loses_sgid(call, &found, mode) => Some(mode & !SET_GID),
+            None if gives_away && found.kind == NodeKind::File && loses_sgid(call, &found, found.mode) => {
+                Some(found.mode & !SUID_SGID)
+            }
+            mode => mode,
+        };
         let judged = SetAttributes { mode, if_owner: Some(owner_of(&found)), ..set };
         Ok(file_system.set_attributes(inode, judged))
     };
     change_as_judged(file_system, inode, judge).await
+}
+
+/// Clears sgid after a change of content by a caller outside the file's group. Returns the attributes as they are then.
+///
+/// The table knows no caller's groups, and clears the bit only if the group may execute the file.
+pub(super) async fn clear_foreign_sgid(file_system: &FileSystem, call: &Call, known: Attributes) -> Result<Attributes> {
+    // The mode of an append-only file cannot change.
+    if known.flags.intersects(InodeFlags::PROTECTION) || !loses_sgid(call, &known, known.mode) {
+        return Ok(known);
+    }
+    let judge = |found: Attributes| {
+        let mode = loses_sgid(call, &found, found.mode).then_some(found.mode & !SET_GID);
+        let set = SetAttributes { mode, if_owner: Some(owner_of(&found)), ..SetAttributes::default() };
+        Ok(file_system.set_attributes(known.inode, set))
+    };
+    change_as_judged(file_system, known.inode, judge).await
+}
+
+/// A new executable gets no sgid for a group that it inherits and that its creator is not in. Before Linux 6.0 the kernel leaves this
+/// rule to the file system. The kernel never asks for a directory with sgid.
+pub(super) async fn restrict_new_mode(
+    file_system: &FileSystem,
+    call: &Call,
+    parent: InodeId,
+    mode: NewMode,
+) -> Result<NewMode> {
+    if is_root(call) || without_suid_sgid(mode.bits) & SET_GID == mode.bits & SET_GID {
+        return Ok(mode);
+    }
+    let parent = file_system.get_attributes(parent).await.map_err(errno)?;
+    Ok(if loses_sgid(call, &parent, parent.mode) { NewMode { bits: mode.bits & !SET_GID, ..mode } } else { mode })
 }
 
 /// An empty value removes the ACL.

@@ -60,8 +60,8 @@ impl Resizing {
 impl Resize<'_> {
     /// A direct write counts until the kernel has taken in its answer. It is the one change during which the kernel keeps attributes, and
     /// the kernel calls them valid a moment before it sets their size.
-    pub(super) fn of_write(mut self, is_direct: bool) -> Self {
-        self.is_direct = is_direct;
+    pub(super) fn of_direct_write(mut self) -> Self {
+        self.is_direct = true;
         self
     }
 }
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn after_a_direct_write_a_file_is_lent_only_when_the_kernel_has_had_its_time() {
         let (resizing, began) = (Resizing::default(), Instant::now());
-        drop(resizing.begin(FILE, || {}).of_write(true));
+        drop(resizing.begin(FILE, || {}).of_direct_write());
         while !lend(&resizing, FILE) {
             std::thread::yield_now();
         }

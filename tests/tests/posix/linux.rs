@@ -16,6 +16,7 @@ pub(crate) const CLAIMS: &[Claim] = &claims![
     60 => immutable_and_append_only_files_refuse_even_root,
     30 => the_first_read_after_a_change_sets_the_access_time,
     30 => allocating_and_punching_take_the_set_user_bit_away,
+    60 => a_change_by_a_user_outside_the_group_clears_the_set_group_bit,
     180 => a_listing_ends_although_its_names_are_renamed,
     60 => the_upper_layer_of_an_overlay_hides_and_moves_lower_files,
 ];
@@ -112,6 +113,30 @@ fn allocating_and_punching_take_the_set_user_bit_away(room: &mut Room) {
         assert!(nobody_can(line, &d));
         assert_eq!(shell("stat -c %a file", &d), "777\n", "{line}");
     }
+}
+
+/// Also if the group may not execute the file, as in Linux 6.2 and later.
+fn a_change_by_a_user_outside_the_group_clears_the_set_group_bit(room: &mut Room) {
+    let d = enterable(room);
+    shell("echo source > source; chmod 644 source", &d);
+    for line in [
+        "echo y | dd of=file conv=notrunc",
+        "echo y >> file",
+        "echo y > file",
+        "truncate -s 1 file",
+        "fallocate -l 9000 file",
+        "fallocate -p -l 10 file",
+        "cat source 1<> file",
+    ] {
+        for (groups, mode) in [("--clear-groups", "666\n"), ("--groups 7", "2666\n")] {
+            let change = format!("setpriv --reuid 65534 --regid 65534 {groups} sh -c '{line}'");
+            let script = format!("echo x > file; chown 0:7 file; chmod 2666 file; {change}; stat -c %a file");
+            assert_eq!(shell(&script, &d), mode, "{change}");
+        }
+    }
+    shell("chown 65534:7 file; chmod 2666 file", &d);
+    assert!(nobody_can("chgrp 65534 file", &d));
+    assert_eq!(shell("stat -c %a file", &d), "666\n");
 }
 
 /// POSIX leaves it open, and ext4 shows some of the new names.

@@ -1,0 +1,174 @@
+//! Requests about the content of open files, and how each handle uses the kernel's page cache.
+
+use super::Adapter;
+use super::convert::{self, errno, handle};
+use super::ownership::{self, is_root};
+use super::page_cache::Growth;
+use super::pages::Access;
+use super::resizing::Resize;
+use bytes::Bytes;
+use holdfast_client::kernel::Paging;
+use holdfast_client::{Attributes, FileHandle, OpenMode, WriteAt};
+use holdfast_common::InodeFlags;
+use holdfast_fuse::answer::{OpenFlags, Opened};
+use holdfast_fuse::request::{Allocate, CopyRange, Read, Write};
+use holdfast_fuse::{Call, Capabilities, Errno, Handle, NodeId, Result};
+use holdfast_metrics::{Layer, count_bytes};
+use std::ops::Range;
+
+/// Size from which on a file's pages are worth more than an exact access time.
+const KEPT_BYTES_MIN: u64 = 1 << 20;
+
+impl Adapter {
+    /// Whether handles that bypass the page cache can be mapped, and the kernel writes dirty pages back before their transfers.
+    fn maps_direct_handles(&self) -> bool {
+        self.capabilities.contains(Capabilities::DIRECT_IO_ALLOW_MMAP)
+    }
+
+    pub(super) fn opened(&self, file: FileHandle, flags: i32) -> Result<Opened> {
+        let (mode, known) = self.file_system.open_file(file).map_err(errno)?;
+        let mut opened = convert::opened(file, flags);
+        match self.file_system.paging(file) {
+            Paging::Bypass if self.maps_direct_handles() || !self.may_cache_shared(file, mode) => {
+                opened.flags |= OpenFlags::DIRECT_IO;
+            }
+            Paging::Keep if self.keeps_pages(mode, &known, flags) => opened.flags |= OpenFlags::KEEP_CACHE,
+            Paging::Bypass | Paging::Keep | Paging::Drop => {}
+        }
+        if !self.maps_direct_handles() && !mode.write {
+            // The kernel honours O_DIRECT by itself.
+            opened.flags -= OpenFlags::DIRECT_IO | OpenFlags::PARALLEL_DIRECT_WRITES;
+        }
+        let access = match mode {
+            _ if opened.flags.contains(OpenFlags::DIRECT_IO) => Access::Direct,
+            OpenMode { read: true, write: true, .. } => Access::Mappable,
+            _ => Access::Cached,
+        };
+        let (node, keeps_pages) = (self.caches.node(known.inode), opened.flags.contains(OpenFlags::KEEP_CACHE));
+        self.caches.pages.open(node, opened.handle, access, known.size_bytes, keeps_pages);
+        Ok(opened)
+    }
+
+    /// Whether a handle of a file that other mounts use goes through the page cache, so that it can be mapped. Cached writes hold the
+    /// locks of pages, and those of two mounts would wait for each other.
+    fn may_cache_shared(&self, file: FileHandle, mode: OpenMode) -> bool {
+        !mode.write || (mode.read && self.file_system.is_only_writer(file))
+    }
+
+    /// The mount hears of no read from kept pages. If a read would set the access time, those of a small file go. Of a large one the open
+    /// counts as a read: each new process of a database would else empty the cache of all its tables.
+    fn keeps_pages(&self, mode: OpenMode, known: &Attributes, flags: i32) -> bool {
+        if mode.read && known.size_bytes >= KEPT_BYTES_MIN {
+            self.access_times.note(known, flags);
+            return true;
+        }
+        !mode.read || !self.access_times.is_due(known, flags)
+    }
+
+    fn note_read(&self, file: Handle, flags: i32) {
+        if let Ok((_, attributes)) = self.file_system.open_file(handle(file)) {
+            self.access_times.note(&attributes, flags);
+        }
+    }
+
+    /// Prepares a call other than a direct write, if it ends beyond the file. A needless notification would void the answer to a
+    /// reader's GETATTR.
+    fn extend(&self, file: &Attributes, end: u64) -> Option<(Resize<'_>, Growth<'_>)> {
+        (end > file.size_bytes).then(|| self.resize_to(file.inode, end))
+    }
+
+    /// A direct transfer must see earlier stores through a mapping, and must not be overwritten by their write-back.
+    async fn write_back(&self, node: NodeId, range: Range<u64>) {
+        if !self.maps_direct_handles() {
+            self.caches.pages.write_back(node, range).await;
+        }
+    }
+
+    pub(super) async fn read_data(&self, call: &Call, read: Read) -> Result<Vec<Bytes>> {
+        let (is_direct, end) = (read.owner.is_some(), read.offset.saturating_add(read.length_bytes.into()));
+        self.caches.note_transfer(call, is_direct);
+        self.note_read(read.handle, read.flags);
+        let cached = (!is_direct).then(|| self.caches.pages.begin_read(call.node(), end));
+        if is_direct {
+            self.write_back(call.node(), read.offset..end).await;
+        }
+        loop {
+            let pieces = self.file_system.read(handle(read.handle), read.offset, read.length_bytes).await;
+            let pieces = pieces.map_err(errno)?;
+            let length_bytes: usize = pieces.iter().map(Bytes::len).sum();
+            let reached = read.offset + length_bytes as u64;
+            if reached == end || cached.as_ref().is_none_or(|cached| cached.may_end_at(reached)) {
+                count_bytes(Layer::Fuse, "read", length_bytes);
+                return Ok(pieces);
+            }
+        }
+    }
+
+    pub(super) async fn write_data(&self, call: &Call, write: Write) -> Result<u64> {
+        let (node, is_direct) = (call.node(), write.owner.is_some());
+        self.caches.note_transfer(call, is_direct);
+        let (file, length_bytes) = (handle(write.handle), write.data.len());
+        let at = convert::write_at(write.offset, write.flags, write.is_cached);
+        let (mode, known) = self.file_system.open_file(file).map_err(errno)?;
+        // Pages may have been dirty before the file was protected. Only an appending handle can be from after it.
+        let flags = if write.is_cached && !mode.append { InodeFlags::empty() } else { known.flags };
+        let appends = matches!(at, WriteAt::End { .. });
+        if !flags.allow_write(appends) {
+            return Err(Errno::EPERM);
+        }
+        count_bytes(Layer::Fuse, "write", length_bytes);
+        let end = write.offset.saturating_add(length_bytes as u64);
+        let (offset, kills) = (write.offset, write.kill_suid_sgid);
+        let writing = || self.file_system.write(file, at, write.data, kills);
+        if is_direct {
+            let extends = appends || end > known.size_bytes;
+            let _resize = extends.then(|| self.resize(known.inode).of_direct_write());
+            // An append may land elsewhere than the kernel believes.
+            let range = if extends { offset.min(known.size_bytes)..u64::MAX } else { offset..end };
+            self.write_back(node, range.clone()).await;
+            let direct = self.caches.pages.begin_direct_write(node, range);
+            let written = writing().await;
+            direct.finish().await;
+            written.map_err(errno)?;
+        } else {
+            self.caches.pages.note_cached_write(node, end);
+            let _extending = self.extend(&known, end);
+            writing().await.map_err(errno)?;
+        }
+        self.finish_change(call, file, kills).await?;
+        Ok(length_bytes as u64)
+    }
+
+    pub(super) async fn allocate(&self, call: &Call, request: Allocate) -> Result<()> {
+        let mode = convert::fallocate_mode(request.mode).ok_or(Errno::EOPNOTSUPP)?;
+        let (file, kills) = (handle(request.handle), !is_root(call));
+        let (_, known) = self.file_system.open_file(file).map_err(errno)?;
+        let may_extend = request.mode & libc::FALLOC_FL_KEEP_SIZE == 0;
+        let _extending = may_extend.then(|| self.extend(&known, request.offset.saturating_add(request.length_bytes)));
+        self.file_system.fallocate(file, request.offset, request.length_bytes, mode, kills).await.map_err(errno)?;
+        self.finish_change(call, file, kills).await
+    }
+
+    pub(super) async fn copy(&self, call: &Call, CopyRange { from, to, length_bytes, .. }: CopyRange) -> Result<u64> {
+        self.note_read(from.0, 0);
+        let (target, kills) = (handle(to.0), !is_root(call));
+        let (_, known) = self.file_system.open_file(target).map_err(errno)?;
+        let _extending = self.extend(&known, to.1.saturating_add(length_bytes));
+        let copied = self.file_system.copy_range((handle(from.0), from.1), (target, to.1), length_bytes, kills);
+        match copied.await.map_err(errno) {
+            // The kernel then reads and writes. After 0 some kernels would drop the target's dirty pages; EINVAL is an older metanode's.
+            Ok(0) | Err(Errno::EINVAL) => Err(Errno::EOPNOTSUPP),
+            Ok(copied_bytes) => self.finish_change(call, target, kills).await.map(|()| copied_bytes),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Follows a change of content, whose answer has brought the current mode.
+    async fn finish_change(&self, call: &Call, file: FileHandle, kills_suid_sgid: bool) -> Result<()> {
+        if kills_suid_sgid {
+            let (_, known) = self.file_system.open_file(file).map_err(errno)?;
+            ownership::clear_foreign_sgid(&self.file_system, call, known).await?;
+        }
+        Ok(())
+    }
+}

@@ -10,6 +10,7 @@ pub mod diagnose;
 pub mod faulty;
 pub mod forgetful;
 pub mod golden;
+pub mod guest;
 pub mod health;
 pub mod hosts;
 pub mod linearizable;

@@ -15,8 +15,10 @@ mod fio;
 mod golden;
 mod harness;
 mod hosts;
+mod kernels;
 mod lifecycle;
 mod like_ext4;
+mod page_cache;
 mod posix;
 mod programs;
 mod recalls;
@@ -44,8 +46,10 @@ const SUITES: &[Suite] = &[
     ("golden", golden::claims),
     ("harness", harness::claims),
     ("hosts", hosts::claims),
+    ("kernels", kernels::claims),
     ("lifecycle", lifecycle::claims),
     ("like_ext4", like_ext4::claims),
+    ("page_cache", page_cache::claims),
     ("posix", posix::claims),
     ("programs", programs::claims),
     ("recalls", recalls::claims),
@@ -57,5 +61,6 @@ const SUITES: &[Suite] = &[
 ];
 
 fn main() -> ExitCode {
+    kernels::prepare();
     room::run(SUITES)
 }

@@ -1,0 +1,104 @@
+//! Runs suites of the end-to-end program under another kernel and processor, in a qemu guest without a network or disk.
+//!
+//! The guest is emulated, so that it needs no virtualization support and has exactly the instructions of its processor. Its root is an
+//! initramfs with copies of this machine's programs.
+
+mod image;
+mod kernel;
+
+pub use kernel::fetch_kernel;
+
+use crate::command::{Run, holdfast_binary};
+use crate::variables;
+use image::Image;
+use std::path::Path;
+use std::time::Duration;
+
+/// Programs that the suites need in full. Busybox stands in for all others.
+const PROGRAMS: &str = "bash cat chattr chgrp chmod chown cmp cp dd df diff fallocate find findmnt fsx getfacl getfattr ln ls lsattr \
+    mkdir mkfifo mount mv rm rsync setfacl setfattr setpriv sh sqlite3 stat sync tail tar timeout touch truncate umount unshare xargs";
+/// Modules that the suites need, unless they are built in.
+const MODULES: [&str; 2] = ["fuse", "overlay"];
+/// Last line of a guest whose suites have all passed.
+const PASSED: &str = "guest: all suites passed";
+
+/// An emulated x86-64 machine.
+#[derive(Clone, Copy, Debug)]
+pub struct Guest {
+    /// Series of Debian's kernel, such as `6.1`. [`fetch_kernel`] must have been called for it.
+    pub series: &'static str,
+    /// A model of `qemu-system-x86_64 -cpu help`.
+    pub processor: &'static str,
+    /// Count of its cores.
+    pub cores_count: u32,
+}
+
+impl Guest {
+    /// Boots, and runs this program once for each command line, such as `posix rename`. Builds the image in the directory `scratch`.
+    ///
+    /// # Panics
+    /// If a suite fails, or the guest does not power off within `limit`. Its console is printed in any case.
+    pub fn run(&self, command_lines: &[&str], scratch: &Path, limit: Duration) {
+        let kernel = kernel::directory(self.series);
+        assert!(kernel.is_dir(), "Debian's kernel {} was not downloaded to {}", self.series, kernel.display());
+        let initramfs = scratch.join("initramfs");
+        self.image(&kernel, command_lines, &scratch.join("root")).pack(&initramfs);
+        let ended = Run::new("qemu-system-x86_64")
+            .args(["-accel", "tcg", "-cpu", self.processor, "-smp", &self.cores_count.to_string(), "-m", "4G"])
+            .args(["-nodefaults", "-display", "none", "-serial", "stdio", "-no-reboot"])
+            .args(["-append", "console=ttyS0 quiet panic=-1 mitigations=off", "-kernel"])
+            .arg(kernel.join("vmlinuz"))
+            .arg("-initrd")
+            .arg(&initramfs)
+            .limit(limit)
+            .end();
+        // Indented, so that nobody takes the guest's results for this suite's.
+        ended.stdout.lines().for_each(|line| eprintln!("  | {line}"));
+        assert!(ended.stdout.contains(PASSED), "{self:?} failed: {:?} {}", ended.status, ended.stderr);
+    }
+
+    fn image(&self, kernel: &Path, command_lines: &[&str], root: &Path) -> Image {
+        let image = Image::new(root);
+        PROGRAMS.split_whitespace().chain(["busybox"]).for_each(|name| image.add_installed(name));
+        image.add_program(&holdfast_binary(), "holdfast");
+        image.add_program(&std::env::current_exe().expect("a process knows its executable"), "e2e");
+        let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("torture");
+        image.add(&scripts, &scripts);
+        image.add(&kernel.join("modules"), Path::new("/modules"));
+        image.write("etc/passwd", "root:x:0:0::/:\ndaemon:x:1:1::/:\nnobody:x:65534:65534::/:\n");
+        image.write("etc/group", "root:x:0:\ndaemon:x:1:\nnogroup:x:65534:\n");
+        image.write("init", &self.init_script(command_lines));
+        image
+    }
+
+    fn init_script(&self, command_lines: &[&str]) -> String {
+        let suites: String = command_lines.iter().map(|line| format!("e2e {line} || failed=yes\n")).collect();
+        let seed = std::env::var(variables::SEED).map(|seed| format!("{}={seed}", variables::SEED)).unwrap_or_default();
+        format!(
+            r#"#!/bin/bash
+export PATH=/bin:/busybox HOME=/ {binary}=/bin/holdfast {seed}
+mkdir -p /busybox /dev /proc /run /sys /tmp /var
+/bin/busybox --install -s /busybox
+mount -t proc proc /proc
+mount -t sysfs sysfs /sys
+mount -t devtmpfs devtmpfs /dev
+mount -t tmpfs -o size=64G tmpfs /tmp
+ln -s /proc/self/fd /dev/fd
+ln -s /proc/mounts /etc/mtab
+for module in /modules/*.ko; do insmod "$module"; done
+hostname guest
+ulimit -n 65536
+echo "guest: Linux $(uname -r) on {processor}"
+failed=
+[[ $(uname -r) = {series}.* ]] || failed=yes
+{suites}[ -z "$failed" ] && echo '{PASSED}'
+# Setting the terminal waits until its output is sent.
+stty sane
+poweroff -f
+"#,
+            binary = variables::BINARY,
+            processor = self.processor,
+            series = self.series,
+        )
+    }
+}

@@ -1,0 +1,82 @@
+//! Other suites on older kernels: Debian's own in a guest, and this machine's with FUSE capabilities disabled.
+
+use holdfast_tests::guest::{Guest, fetch_kernel};
+use holdfast_tests::wait::seconds;
+use holdfast_tests::{Claim, Room, Run, claims, variables};
+
+const DISABLED: &[Claim] = &claims![
+    900 => the_mount_works_without_the_capabilities_that_linux_5_14_lacks,
+    60 => an_unsupported_kernel_is_named_at_mount_time,
+];
+const SHORT_GUESTS: &[Claim] = &claims![
+    960 => the_page_cache_is_right_on_linux_6_1_without_avx2,
+];
+const LONG_GUESTS: &[Claim] = &claims![
+    3660 => posix_two_mounts_and_fsx_pass_on_linux_6_1,
+    3660 => posix_two_mounts_and_fsx_pass_on_linux_6_12,
+];
+
+/// The variable by which a mount does without capabilities.
+const DISABLE: &str = "HOLDFAST_FUSE_DISABLE";
+/// Those that the mount uses, and that are younger than Linux 5.14.
+const AFTER_5_14: &str = "HAS_EXPIRE_ONLY,DIRECT_IO_ALLOW_MMAP";
+const LONG_SUITES: [&str; 4] = ["page_cache", "posix", "two_mounts", "torture fsx"];
+
+/// The series of kernels that this run boots, and the tests that do so. Guests run this machine's programs.
+fn guests() -> (&'static [&'static str], Vec<Claim>) {
+    match (cfg!(target_arch = "x86_64"), std::env::var_os(variables::WHOLE)) {
+        (false, _) => (&[], Vec::new()),
+        (true, None) => (&["6.1"], SHORT_GUESTS.to_vec()),
+        (true, Some(_)) => (&["6.1", "6.12"], [SHORT_GUESTS, LONG_GUESTS].concat()),
+    }
+}
+
+pub(crate) fn claims() -> Vec<Claim> {
+    [DISABLED, &guests().1].concat()
+}
+
+/// Downloads the kernels if this suite is about to run: it has no network. A test whose kernel is missing fails.
+pub(crate) fn prepare() {
+    let is_given = |word| std::env::args().any(|argument| argument == word);
+    for series in guests().0.iter().filter(|_| is_given("kernels") && !is_given("--list")) {
+        if let Err(error) = fetch_kernel(series) {
+            eprintln!("cannot download Debian's kernel {series}: {error:#}");
+        }
+    }
+}
+
+fn the_mount_works_without_the_capabilities_that_linux_5_14_lacks(_: &mut Room) {
+    for suite in [&["page_cache"][..], &["recalls", "a_bind_mount_and_an_overlay_stay"]] {
+        let run = Run::new(std::env::current_exe().unwrap()).args(suite).env(DISABLE, AFTER_5_14);
+        // The filter that selected this test must not apply to them.
+        let results = run.env("HOLDFAST_TEST_FILTER", "").limit(seconds(420)).ok();
+        assert!(results.contains("... ok"), "{suite:?} ran no test: {results}");
+    }
+}
+
+fn an_unsupported_kernel_is_named_at_mount_time(room: &mut Room) {
+    let point = room.cluster().root().join("second");
+    let source = format!("{}/demo", room.cluster().ready().volmgr);
+    std::fs::create_dir(&point).unwrap();
+    let mount = |disabled: &str| Run::holdfast().args(["mount", &source]).arg(&point).env(DISABLE, disabled).end();
+    assert!(mount("NOTHING").stderr.contains("unknown FUSE capability 'NOTHING'"));
+    let ended = mount(&format!("{AFTER_5_14},SETXATTR_EXT"));
+    assert!(ended.stderr.contains("older than Linux 5.14") && ended.stderr.contains("ENODEV"), "{}", ended.describe());
+    Run::new("umount").arg(&point).ok();
+    room.drop_cluster();
+}
+
+fn the_page_cache_is_right_on_linux_6_1_without_avx2(room: &mut Room) {
+    let guest = Guest { series: "6.1", processor: "Nehalem", cores_count: 1 };
+    guest.run(&["page_cache"], &room.local_directory(), seconds(900));
+}
+
+fn posix_two_mounts_and_fsx_pass_on_linux_6_1(room: &mut Room) {
+    let guest = Guest { series: "6.1", processor: "max", cores_count: 2 };
+    guest.run(&LONG_SUITES, &room.local_directory(), seconds(3600));
+}
+
+fn posix_two_mounts_and_fsx_pass_on_linux_6_12(room: &mut Room) {
+    let guest = Guest { series: "6.12", processor: "max", cores_count: 2 };
+    guest.run(&LONG_SUITES, &room.local_directory(), seconds(3600));
+}

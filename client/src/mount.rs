@@ -76,6 +76,7 @@ async fn find_volume(config: &MountConfig, volmgrs: &Volmgrs) -> Result<Volume, 
         tonic::Code::Unavailable | tonic::Code::Unimplemented => Error::Mount(status.message().to_owned()),
         _ => Error::Mount(format!("the volume manager at {} refused: {}", config.volmgr, status.message())),
     })?;
+    volmgrs.learn(&volume.volmgrs);
     may_mount(&volume)?;
     Ok(volume)
 }
@@ -103,6 +104,7 @@ impl Mounted {
             watches: client(),
             bulk: client(),
             volmgrs,
+            cluster,
             volume: ShowVolumeRequest { name: config.volume.clone(), volume: volume.volume },
         };
         // Seeded by the process: nobody outside can tell a nonce beforehand.

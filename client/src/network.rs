@@ -3,7 +3,8 @@
 
 use crate::CallFailed;
 use bytes::Bytes;
-use holdfast_control::Volmgrs;
+use holdfast_common::ClusterId;
+use holdfast_control::{EVENT_TARGET, Volmgrs};
 use holdfast_metrics::{Layer, Stopwatch, count_bytes};
 use holdfast_proto::control::admin_client::AdminClient;
 use holdfast_proto::control::{ShowVolumeRequest, Volume};
@@ -89,6 +90,7 @@ pub(crate) struct RealNetwork {
     /// Large shards, so that small calls do not queue behind them.
     pub(crate) bulk: Client,
     pub(crate) volmgrs: Volmgrs,
+    pub(crate) cluster: ClusterId,
     pub(crate) volume: ShowVolumeRequest,
 }
 
@@ -193,15 +195,15 @@ impl Network for RealNetwork {
     }
 
     fn volume(&self) -> Call<Volume> {
-        let (volmgrs, volume) = (self.volmgrs.clone(), self.volume.clone());
+        let (volmgrs, cluster, volume) = (self.volmgrs.clone(), self.cluster, self.volume.clone());
         Box::pin(async move {
-            let asked = tokio::time::timeout(VOLMGR_TIMEOUT, ask_volmgr(&volmgrs, &volume)).await;
-            if !matches!(asked, Ok(Ok(_))) {
-                // The next question is for another one.
-                volmgrs.pass_over();
-            }
-            let answer = asked.map_err(|_| CallFailed::VolmgrSilent)?;
-            answer.map_err(|status| CallFailed::Volmgr(status.message().to_owned()))
+            let answer = match tokio::time::timeout(VOLMGR_TIMEOUT, ask_volmgr(&volmgrs, &volume)).await {
+                Ok(Ok(volume)) => accept(&volmgrs, cluster, volume),
+                Ok(Err(status)) => Err(CallFailed::Volmgr(status.message().to_owned())),
+                Err(_) => Err(CallFailed::VolmgrSilent),
+            };
+            // The next question is for another one.
+            answer.inspect_err(|_| volmgrs.pass_over())
         })
     }
 }
@@ -210,19 +212,27 @@ fn untimed<T: 'static>(call: Call<Timed<T>>) -> Call<T> {
     Box::pin(async move { Ok(call.await?.0) })
 }
 
-/// Asks a volume manager for a volume, and learns which others there are.
+/// Learns the current volume managers from an answer, unless it comes from another cluster that has taken over a known address.
+fn accept(volmgrs: &Volmgrs, cluster: ClusterId, volume: Volume) -> Result<Volume, CallFailed> {
+    if volume.cluster != cluster.to_string() {
+        return Err(CallFailed::Volmgr(format!("the volume manager belongs to another cluster, {}", volume.cluster)));
+    }
+    if volmgrs.learn(&volume.volmgrs) {
+        tracing::info!(target: EVENT_TARGET, "known volume managers: {volmgrs}");
+    }
+    Ok(volume)
+}
+
+/// Asks a volume manager for a volume.
 pub(crate) async fn ask_volmgr(volmgrs: &Volmgrs, volume: &ShowVolumeRequest) -> Result<Volume, tonic::Status> {
     let channel = volmgrs.patient(VOLMGR_TIMEOUT).await.map_err(|why| tonic::Status::unavailable(why.to_string()))?;
     let mut admin = AdminClient::new(channel);
-    let answer = admin.show_volume(volume.clone()).await?.into_inner();
-    volmgrs.learn(&answer.volmgrs);
-    Ok(answer)
+    Ok(admin.show_volume(volume.clone()).await?.into_inner())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_common::ClusterId;
     use holdfast_proto::lease::Watch;
     use holdfast_transport::{ClientLimits, Identity, Refusal, Reply, Server, ServerLimits, Service};
     use std::sync::Arc;
@@ -235,6 +245,20 @@ mod tests {
         }
     }
 
+    #[test]
+    fn nothing_is_learned_from_another_cluster() {
+        let (volmgrs, own): (Volmgrs, _) = ("a".parse().unwrap(), ClusterId([1; 16]));
+        let answer = |cluster: ClusterId| Volume {
+            cluster: cluster.to_string(),
+            volmgrs: vec!["b:7400".to_owned()],
+            ..Volume::default()
+        };
+        accept(&volmgrs, own, answer(ClusterId([2; 16]))).unwrap_err();
+        assert_eq!(volmgrs.all(), ["a:7400"]);
+        accept(&volmgrs, own, answer(own)).unwrap();
+        assert_eq!(volmgrs.all(), ["b:7400", "a:7400"]);
+    }
+
     #[tokio::test]
     async fn a_watch_whose_connection_is_refused_takes_that_of_the_other_calls() {
         let identity = Identity { cluster: ClusterId([1; 16]) };
@@ -242,7 +266,14 @@ mod tests {
         let server = Server::bind("127.0.0.1:0".parse().unwrap(), identity, Arc::new(Answers), limits).unwrap();
         let client = || Client::new(identity, ClientLimits::default());
         let (volmgrs, volume) = ("127.0.0.1:1".parse().unwrap(), ShowVolumeRequest::default());
-        let network = RealNetwork { transport: client(), watches: client(), bulk: client(), volmgrs, volume };
+        let network = RealNetwork {
+            transport: client(),
+            watches: client(),
+            bulk: client(),
+            volmgrs,
+            cluster: identity.cluster,
+            volume,
+        };
         for op in [None, Some(read_request::Op::Watch(Watch::default()))] {
             let request = ReadRequest { op, ..ReadRequest::default() };
             network.read(server.local_addr(), request, Duration::from_secs(60)).await.unwrap();

@@ -24,6 +24,9 @@ pub use addresses::{BadAddress, VOLMGR_PORT};
 use dial::Resolver;
 pub use patient::{Patient, again, number_of};
 
+/// Log target of cluster events. The default filter shows it from the level `info`, and all other targets from `warn`.
+pub const EVENT_TARGET: &str = "holdfast::event";
+
 /// Longest time in which a request is sent again: elections take two seconds, many of them while hosts come up.
 const PATIENCE: Duration = Duration::from_secs(15);
 /// Interval at which a volume manager that owes an answer is asked whether it lives.

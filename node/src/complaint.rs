@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
+use holdfast_control::EVENT_TARGET;
 use tokio::time::Instant;
 use tonic::Status;
-
-/// Log target of cluster events. The default filter shows it from the level `info`, and all other targets from `warn`.
-pub const EVENT_TARGET: &str = "holdfast::event";
 
 /// Silence of volume managers that is nobody's concern: an election, or a restart.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -19,6 +19,8 @@ use std::time::Duration;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(SESSION_KEEPALIVE_MS as u64);
 /// The volume manager is asked at most this often.
 pub(super) const VOLMGR_INTERVAL: Duration = Duration::from_secs(1);
+/// It is asked at least this often, because its answer names the current volume managers. Those that the mount knows may all be replaced.
+const VOLMGR_REFRESH: Duration = Duration::from_secs(10);
 /// Reserved quota that nothing dirty needs is given back this often.
 const QUOTA_RETURN_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause before another session is asked for, after one was refused.
@@ -150,6 +152,7 @@ impl Core {
         self.keep_alive_at = self.now + KEEP_ALIVE_INTERVAL;
         // The table may get more. Once the only known one has failed, the volume manager may be gone with it.
         self.out.ask_volmgr |= self.requests.replicas_count() == 1;
+        self.out.ask_volmgr |= self.now >= self.volmgr_after + VOLMGR_REFRESH;
         self.keep_alive = Some(self.ask(read_request::Op::KeepAlive(op), asker));
     }
 

@@ -77,6 +77,17 @@ fn a_mount_that_knows_one_replica_keeps_asking_for_more() {
 }
 
 #[test]
+fn a_healthy_mount_asks_the_volume_manager_now_and_then() {
+    let mut bench = Bench::with(Settings { replicas: (1..=3).map(NodeId).collect(), ..settings() });
+    let before = bench.volmgr_asked;
+    for _ in 0..60 {
+        bench.step(effects::Input::Endpoints(Vec::new()));
+        bench.later(SECOND);
+    }
+    assert!((4..=6).contains(&(bench.volmgr_asked - before)), "{} times", bench.volmgr_asked - before);
+}
+
+#[test]
 fn a_refused_mount_is_told_and_not_tried_again_at_once() {
     for refused in ["OpenSession", "GetGroups", "GetNodes"] {
         let mut bench = Bench::unmounted(settings());

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_common::proof::Claim;
 use holdfast_common::{DiskId, Incarnation, NodeId, VolumeId};
-use holdfast_proto::control::{FailureDomain, TableAssignment, Volume, VolumeState};
+use holdfast_proto::control::{FailureDomain, Role, TableAssignment, Volume, VolumeState};
 
 use super::View;
 use crate::manager::volmgrs::addresses;
@@ -19,6 +19,16 @@ impl View<'_> {
             |info: &VolumeInfo| info.state == VolumeState::Deleting && !info.drop_pending.iter().any(is_there);
         let shown = self.state.volumes().iter().filter(|(_, info)| !is_gone(info));
         shown.map(|(id, info)| self.volume(*id, info)).collect()
+    }
+
+    /// The members, then those that wait to be added, which forward requests. A mount asks only every few seconds: it must know a
+    /// successor before the last member that it knows is replaced.
+    fn volmgrs_for_clients(&self) -> Vec<String> {
+        let waiting = self
+            .state
+            .nodes_of(Role::Volmgr)
+            .filter(|(id, node)| !self.state.volmgrs().has(*id) && !node.removed && self.is_alive(*id));
+        addresses(self.state).into_iter().chain(waiting.map(|(_, node)| node.address.clone())).collect()
     }
 
     pub(in crate::manager) fn volume(&self, id: VolumeId, info: &VolumeInfo) -> Volume {
@@ -55,7 +65,7 @@ impl View<'_> {
             failure_domain: info.failure_domain as i32,
             open_bytes: rebuilding.left_bytes(),
             rebuilt_bytes_per_s: rebuilding.bytes_per_s,
-            volmgrs: addresses(self.state),
+            volmgrs: self.volmgrs_for_clients(),
             asleep: report.asleep,
             feature_level: report.feature_level,
             replicas_change: !self.manager.settled.is_whole(id, info),

@@ -51,7 +51,7 @@ impl Room {
                 true => {
                     tracing::error!(available_bytes, "the disk of the log is nearly full: only what frees is taken")
                 }
-                false => tracing::info!(available_bytes, "the disk of the log has room again"),
+                false => tracing::warn!(available_bytes, "the disk of the log has room again"),
             }
             self.is_tight = is_tight;
         }

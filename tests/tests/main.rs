@@ -18,6 +18,7 @@ mod hosts;
 mod kernels;
 mod lifecycle;
 mod like_ext4;
+mod mistakes;
 mod page_cache;
 mod posix;
 mod programs;
@@ -49,6 +50,7 @@ const SUITES: &[Suite] = &[
     ("kernels", kernels::claims),
     ("lifecycle", lifecycle::claims),
     ("like_ext4", like_ext4::claims),
+    ("mistakes", mistakes::claims),
     ("page_cache", page_cache::claims),
     ("posix", posix::claims),
     ("programs", programs::claims),

@@ -1,16 +1,22 @@
 //! Room on the disk that is kept for a snapshot (R29), as a file: a full disk is emptied by a snapshot of less.
+//!
+//! On ZFS, fallocate(2) only makes a sparse file, and written zeros are compressed away. Where allocating takes no space, the file is filled with
+//! incompressible bytes instead.
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use holdfast_storage::{Directory, FileSystemSpace, RealDirectory, is_no_space, is_out_of_descriptors};
+use holdfast_common::Random;
+use holdfast_storage::{Directory, DiskFile, FileSystemSpace, RealDirectory, is_no_space, is_out_of_descriptors};
 use parking_lot::Mutex;
 
 use crate::config::SNAPSHOT_DIRECTORY;
 
 /// Name of the file that keeps room for a snapshot.
 pub(crate) const RESERVE: &str = "reserve";
+/// Most bytes written in one tick, for which the driver waits.
+const WRITE_BYTES_MAX: u64 = 2 << 20;
 
 /// A file that takes the room of a snapshot until one needs it.
 pub(crate) struct Reserve {
@@ -23,17 +29,23 @@ struct State {
     held_bytes: u64,
     /// Snapshots being written: what they were given is not taken back before they are done.
     writers: usize,
+    /// Allocating takes no space on this file system.
+    must_write: bool,
 }
 
 impl Reserve {
     /// Opens the one of a directory of snapshots.
     pub(crate) fn open(disk: Arc<dyn Directory>) -> io::Result<Self> {
         let held_bytes = match disk.open(RESERVE) {
-            Ok(file) => file.length_bytes()?,
+            Ok(file) => {
+                // A file with holes is made anew.
+                let length_bytes = file.length_bytes()?;
+                if file.occupied_bytes()? >= length_bytes { length_bytes } else { 0 }
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
             Err(error) => return Err(error),
         };
-        Ok(Self { disk, state: Mutex::new(State { held_bytes, writers: 0 }) })
+        Ok(Self { disk, state: Mutex::new(State { held_bytes, ..State::default() }) })
     }
 
     pub(crate) fn space(&self) -> io::Result<FileSystemSpace> {
@@ -44,25 +56,37 @@ impl Reserve {
         wanted_bytes.saturating_sub(self.state.lock().held_bytes)
     }
 
-    /// Takes what is missing, if that much is there.
+    /// Takes what is missing, or the next part of it, if that much is there.
     pub(crate) fn fill(&self, wanted_bytes: u64, available_bytes: u64) {
         let mut state = self.state.lock();
         let missing_bytes = wanted_bytes.saturating_sub(state.held_bytes);
         if state.writers > 0 || missing_bytes == 0 || available_bytes < missing_bytes {
             return;
         }
-        match self.grow(state.held_bytes, wanted_bytes) {
-            Ok(()) => state.held_bytes = wanted_bytes,
+        match self.grow(&mut state, wanted_bytes) {
+            Ok(()) => {}
             // Tried again with the next tick.
             Err(error) if is_no_space(&error) || is_out_of_descriptors(&error) => {}
             Err(error) => tracing::warn!(%error, "room for the next snapshot cannot be kept"),
         }
     }
 
-    fn grow(&self, held_bytes: u64, wanted_bytes: u64) -> io::Result<()> {
+    fn grow(&self, state: &mut State, wanted_bytes: u64) -> io::Result<()> {
+        let held_bytes = state.held_bytes;
         let file = if held_bytes == 0 { self.disk.create_empty(RESERVE)? } else { self.disk.open(RESERVE)? };
         // What it got of too little is given back.
-        file.allocate(wanted_bytes).inspect_err(|_| drop(file.set_length(held_bytes)))
+        let undo = |_: &io::Error| drop(file.set_length(held_bytes));
+        if state.must_write {
+            let bytes = incompressible(held_bytes, (wanted_bytes - held_bytes).min(WRITE_BYTES_MAX));
+            file.write_at(held_bytes, &bytes).inspect_err(undo)?;
+            state.held_bytes += bytes.len() as u64;
+        } else if allocate(&*file, held_bytes, wanted_bytes).inspect_err(undo)? {
+            state.held_bytes = wanted_bytes;
+        } else {
+            // From the start: where fallocate(2) is not supported, zeros were written over what the file had.
+            (state.must_write, state.held_bytes) = (true, 0);
+        }
+        Ok(())
     }
 
     /// Writes something; once more with the reserve given back if there was no space. `remove` removes what there is of it.
@@ -96,10 +120,45 @@ pub fn release_reserve(directory: &Path) -> bool {
     snapshots.remove(RESERVE).and_then(|()| snapshots.sync_names()).is_ok()
 }
 
+/// Allocates a file up to a length. False if the file system took no space for that.
+fn allocate(file: &dyn DiskFile, held_bytes: u64, wanted_bytes: u64) -> io::Result<bool> {
+    let before_bytes = file.occupied_bytes()?;
+    file.allocate(wanted_bytes)?;
+    // The count includes the file system's own blocks, so it is not exact.
+    Ok(file.occupied_bytes()?.saturating_sub(before_bytes) >= (wanted_bytes - held_bytes).div_ceil(2))
+}
+
+/// Bytes that neither compress nor equal those at another offset.
+fn incompressible(offset: u64, length_bytes: u64) -> Vec<u8> {
+    let mut random = Random::new(offset);
+    (0..length_bytes.div_ceil(8)).flat_map(|_| random.bits().to_le_bytes()).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use holdfast_storage::SimulatedDisk;
+
+    #[test]
+    fn the_reserve_takes_its_space_where_allocating_takes_none() {
+        const WANTED_BYTES: u64 = WRITE_BYTES_MAX + 8192;
+        let disk = SimulatedDisk::default();
+        disk.make_thin();
+        // As an earlier release left it.
+        disk.create_empty(RESERVE).unwrap().allocate(WANTED_BYTES).unwrap();
+        let reserve = Reserve::open(disk.root()).unwrap();
+        let held = [(); 4].map(|()| {
+            let before = (WANTED_BYTES - reserve.missing_bytes(WANTED_BYTES), disk.allocated_bytes());
+            reserve.fill(WANTED_BYTES, u64::MAX);
+            before
+        });
+        assert_eq!(held, [0, 0, WRITE_BYTES_MAX, WANTED_BYTES].map(|bytes| (bytes, bytes)));
+        assert_eq!(Reserve::open(disk.root()).unwrap().missing_bytes(WANTED_BYTES), 0, "a start finds it");
+        // Others fill the disk.
+        disk.set_capacity(disk.allocated_bytes());
+        let write = || disk.create_empty("snapshot")?.write_at(0, &[1; 4 * 4096]);
+        reserve.write(write, || disk.remove("snapshot").unwrap()).unwrap();
+    }
 
     #[test]
     fn the_reserve_is_given_to_who_needs_it_and_not_taken_back_before_he_is_done() {

@@ -216,6 +216,10 @@ impl DiskFile for RealFile {
         allocate(&file, 0, 0, bytes)
     }
 
+    fn occupied_bytes(&self) -> io::Result<u64> {
+        Ok(self.buffered()?.metadata()?.blocks() * 512)
+    }
+
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
         let file = self.buffered()?;
         let mut done = 0;
@@ -394,8 +398,8 @@ mod tests {
         assert_eq!(file.read_exact_at(8000, &mut bytes).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
         let file = directory.create("room").unwrap();
         file.allocate(10_000).unwrap();
+        assert!(file.occupied_bytes().unwrap() >= 10_000);
         assert_eq!(file.length_bytes().unwrap(), 10_000);
-        assert!(std::fs::metadata(directory.path("room")).unwrap().blocks() * 512 >= 10_000);
         directory.replace("small", b"one").unwrap();
         directory.replace("small", b"two").unwrap();
         assert_eq!(directory.read("small").unwrap(), b"two");

@@ -137,10 +137,16 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Any I/O error.
     fn set_length(&self, bytes: u64) -> io::Result<()>;
     /// Gives an empty file a length and the blocks for it, so that later writes within it need no space; it reads as zeros.
+    /// ZFS only sets the length: [`DiskFile::occupied_bytes`] tells.
     ///
     /// # Errors
     /// A full file system (see [`is_no_space`]), or any other I/O error; a part may be allocated then.
     fn allocate(&self, bytes: u64) -> io::Result<()>;
+    /// Space that the file takes on the disk (`st_blocks`).
+    ///
+    /// # Errors
+    /// Any I/O error.
+    fn occupied_bytes(&self) -> io::Result<u64>;
     /// Reads until `into` is full or the file ends; says how much it read.
     ///
     /// # Errors

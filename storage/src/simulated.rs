@@ -49,6 +49,8 @@ struct Machine {
     trouble: Trouble,
     capacity_bytes: u64,
     allocated_bytes: u64,
+    /// Neither `allocate` nor written zeros take space.
+    is_thin: bool,
     descriptors_max: usize,
     open_count: usize,
     elapsed_ns: u64,
@@ -81,6 +83,7 @@ impl Machine {
             trouble: Trouble::new(seed),
             capacity_bytes: CAPACITY_BYTES,
             allocated_bytes: 0,
+            is_thin: false,
             descriptors_max: usize::MAX,
             open_count: 0,
             elapsed_ns: 0,
@@ -248,6 +251,11 @@ impl SimulatedDisk {
     /// Sets the size of the file system: writes that need more blocks say ENOSPC.
     pub fn set_capacity(&self, bytes: u64) {
         self.0.lock().capacity_bytes = bytes;
+    }
+
+    /// From now on `allocate` only sets a file's length, and a write of zeros makes a hole, as on ZFS with compression.
+    pub fn make_thin(&self) {
+        self.0.lock().is_thin = true;
     }
 
     /// Space that its files take at present.

@@ -232,6 +232,9 @@ impl SimulatedFile {
             Some(_) => bytes.len() / 2 / 512 * 512,
         };
         machine.allocate(self.inode, |file| file.write(offset, &bytes[..done]))?;
+        if machine.is_thin && bytes.iter().all(|byte| *byte == 0) {
+            machine.allocate(self.inode, |file| file.punch(offset, done as u64))?;
+        }
         unless_dead(survived)?;
         refused.map_or(Ok(()), Err)
     }
@@ -272,8 +275,17 @@ impl DiskFile for SimulatedFile {
             machine.trouble.counts.no_space += 1;
             return Err(errno(libc::ENOSPC));
         }
-        machine.allocate(self.inode, |file| file.allocate(bytes))?;
+        match machine.is_thin {
+            true => machine.allocate(self.inode, |file| file.set_length(bytes.max(file.length())))?,
+            false => machine.allocate(self.inode, |file| file.allocate(bytes))?,
+        }
         unless_dead(survived)
+    }
+
+    fn occupied_bytes(&self) -> io::Result<u64> {
+        let mut machine = self.disk.0.lock();
+        machine.alive(self.life)?;
+        Ok(machine.file(self.inode)?.allocated_bytes())
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {

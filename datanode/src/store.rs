@@ -229,25 +229,30 @@ impl Store {
         SegmentHeader { number, kind, generation, disk: self.shared.disk, size_bytes }
     }
 
-    /// Segments double in length as they are needed; on a nearly full disk they stay short.
+    /// Segments double in length as they are needed. They stay short on a nearly full disk, and on a small one.
     fn next_small_bytes(&self) -> u64 {
-        if !self.shared.budget(self.shared.now()).is_ok_and(|budget| budget.allows_compaction()) {
-            return self.options.small_segment_bytes_min;
-        }
+        let StoreOptions { small_segment_bytes_min: min_bytes, small_segment_bytes_max: max_bytes, .. } = self.options;
+        let budget = self.shared.budget(self.shared.now()).ok().filter(|budget| !budget.is_tight());
+        let Some(budget) = budget else { return min_bytes };
         let state = self.shared.state.read();
         let small = state.index.segments.values().filter(|s| s.kind == SegmentKind::Small);
-        let longest = small.map(|s| s.size_bytes).max().unwrap_or(self.options.small_segment_bytes_min / 2);
-        (longest * 2).clamp(self.options.small_segment_bytes_min, self.options.small_segment_bytes_max)
+        let longest = small.map(|s| s.size_bytes).max().unwrap_or(min_bytes / 2);
+        (longest * 2).min(budget.compactable_bytes()).clamp(min_bytes, max_bytes)
     }
 
     /// A segment to be made ahead of need by [`make_segment`], on any thread, and then handed to [`Store::add_spare`].
-    /// `None` when there is a spare one, or one is being made.
+    /// `None` when there is a spare one, one is being made, or it would take space that is reserved or kept from clients.
     pub(crate) fn plan_spare(&mut self) -> Option<SegmentHeader> {
         if !self.spares.is_empty() || self.spare_planned || self.is_failed() || self.pauses() {
             return None;
         }
+        let (size_bytes, now) = (self.next_small_bytes(), self.shared.now());
+        let mut budget = self.shared.budget(now).ok()?;
+        self.shared.book.fill(&mut budget, SessionKey::NOBODY, now);
+        if budget.for_spare() < size_bytes {
+            return None;
+        }
         self.spare_planned = true;
-        let size_bytes = self.next_small_bytes();
         Some(self.plan_segment(SegmentKind::Small, size_bytes))
     }
 

@@ -24,6 +24,8 @@ const DROPS_PER_STEP: usize = 4096;
 const COPY_BYTES_PER_STEP: u64 = 1 << 20;
 /// A segment is compacted when more than one part in this many of what was written to it is dead.
 const COMPACT_DEAD_PART: u64 = 2;
+/// The same on an idle disk that is more than half full: deleting every second file leaves many segments just under half dead.
+const IDLE_COMPACT_DEAD_PART: u64 = 3;
 /// The same on a disk that is nearly full.
 const TIGHT_COMPACT_DEAD_PART: u64 = 8;
 /// An idle disk writes a checkpoint after this part of the appends that make a busy one do so.
@@ -65,7 +67,7 @@ impl Store {
                 return Ok(true);
             }
         }
-        let copied = unless_full(self.compact_some(), waits)?;
+        let copied = unless_full(self.compact_some(idle), waits)?;
         let drained = self.drained();
         let due = self.replace_damaged_files()?
             || self.checkpoint_due(idle)
@@ -185,9 +187,9 @@ impl Store {
     }
 
     /// Copies some live records out of a segment that is mostly dead, or damaged.
-    fn compact_some(&mut self) -> Result<bool, ShardError> {
+    fn compact_some(&mut self, idle: bool) -> Result<bool, ShardError> {
         if self.compaction.is_none() {
-            self.compaction = self.choose_compaction()?;
+            self.compaction = self.choose_compaction(idle)?;
         }
         let Some(compaction) = &mut self.compaction else { return Ok(false) };
         let segment = compaction.segment.clone();
@@ -230,13 +232,17 @@ impl Store {
         Ok(true)
     }
 
-    fn choose_compaction(&self) -> Result<Option<Compaction>, ShardError> {
+    fn choose_compaction(&self, idle: bool) -> Result<Option<Compaction>, ShardError> {
         let budget = || self.shared.budget(self.shared.now());
         let dead_bytes = |s: &SegmentState| s.written_bytes().saturating_sub(s.live_bytes);
         let is_due = |s: &SegmentState| s.damaged_bytes > 0 || s.live_bytes < s.written_bytes() / COMPACT_DEAD_PART;
         let is_due_if_tight = |s: &SegmentState| dead_bytes(s) > s.written_bytes() / TIGHT_COMPACT_DEAD_PART;
+        let is_due_if_idle = |s: &SegmentState| idle && dead_bytes(s) > s.written_bytes() / IDLE_COMPACT_DEAD_PART;
         let chosen = match self.emptiest(is_due) {
             None if self.emptiest(is_due_if_tight).is_some() && budget()?.is_tight() => self.emptiest(is_due_if_tight),
+            None if self.emptiest(is_due_if_idle).is_some() && budget()?.is_half_full() => {
+                self.emptiest(is_due_if_idle)
+            }
             chosen => chosen,
         };
         let Some((segment, live_bytes)) = chosen else { return Ok(None) };

@@ -16,6 +16,9 @@ use holdfast_storage::FileSystemSpace;
 const SOFT_PART: u64 = 25;
 /// Greatest soft threshold.
 const SOFT_BYTES_MAX: u64 = 4 << 30;
+/// Repacking may use a quarter of the soft threshold. A small disk gives it up to two thirds, to reach this much: it must hold several of the
+/// largest shards, since space comes back only seconds after a pass.
+const REPACKING_BYTES_WANTED: u64 = 16 << 20;
 /// Longest time a reservation lasts.
 pub(crate) const RESERVATION_LEASE_MAX: Duration = Duration::from_secs(60);
 /// Sessions that may hold reservations on a disk at once.
@@ -38,8 +41,8 @@ impl Thresholds {
     #[must_use]
     pub(crate) fn of(total_bytes: u64) -> Self {
         let soft_bytes = (total_bytes / SOFT_PART).min(SOFT_BYTES_MAX);
-        let (repacking_bytes, hard_bytes) = (soft_bytes / 4 * 3, soft_bytes / 2);
-        Self { soft_bytes, repacking_bytes, hard_bytes, reserve_bytes: soft_bytes / 4 }
+        let repacking_bytes = soft_bytes - (soft_bytes / 4).max(REPACKING_BYTES_WANTED.min(soft_bytes / 3 * 2));
+        Self { soft_bytes, repacking_bytes, hard_bytes: repacking_bytes / 3 * 2, reserve_bytes: repacking_bytes / 3 }
     }
 }
 
@@ -108,6 +111,18 @@ impl Budget {
         self.above(|thresholds| thresholds.repacking_bytes)
     }
 
+    /// Bytes that a segment may take which is written ahead of need. It counts against no limit, and never takes what is kept from clients.
+    #[must_use]
+    pub(crate) fn for_spare(&self) -> u64 {
+        self.file_system.for_session(0)
+    }
+
+    /// Length of the longest segment that a full disk can still compact: a power of two.
+    #[must_use]
+    pub(crate) fn compactable_bytes(&self) -> u64 {
+        1 << (Thresholds::of(self.file_system.total_bytes).soft_bytes / 2).max(1).ilog2()
+    }
+
     fn above(&self, threshold: fn(Thresholds) -> u64) -> u64 {
         self.file_system.above(threshold).min(self.limit.map_or(u64::MAX, |limit| limit.above(threshold)))
     }
@@ -131,6 +146,12 @@ impl Budget {
     #[must_use]
     pub(crate) fn is_tight(&self) -> bool {
         self.unreserved() < Thresholds::of(self.total_bytes()).soft_bytes
+    }
+
+    /// Whether clients have less than half of the disk left.
+    #[must_use]
+    pub(crate) fn is_half_full(&self) -> bool {
+        self.unreserved() < self.total_bytes() / 2
     }
 
     /// Whether compaction may run: it needs room before it gives any back.
@@ -296,13 +317,22 @@ mod tests {
     #[test]
     fn r29_repair_goes_on_where_clients_write_no_more() {
         let book = Shelves::default().join(1);
-        let nearly_full = FileSystemSpace { available_bytes: 3 << 20, ..SPACE };
-        let budget = Budget::new(&nearly_full, 0, None);
-        assert_eq!((budget.for_session(0), budget.for_repacking(), budget.for_repair()), (0, 0, 1 << 20));
-        let mut budget = Budget::new(&SPACE, 0, None);
-        book.reserve(budget, session(1), 40 << 20, LEASE, NOW);
+        let space = |available_bytes| FileSystemSpace { total_bytes: 100 << 30, available_bytes, ..SPACE };
+        let budget = Budget::new(&space(3 << 30), 0, None);
+        assert_eq!((budget.for_session(0), budget.for_repacking(), budget.for_repair()), (0, 0, 1 << 30));
+        let mut budget = Budget::new(&space(50 << 30), 0, None);
+        book.reserve(budget, session(1), 40 << 30, LEASE, NOW);
         book.fill(&mut budget, SessionKey::NOBODY, NOW);
-        assert_eq!(budget.for_repair(), (10 << 20) - (2 << 20));
+        assert_eq!(budget.for_repair(), (10 << 30) - (2 << 30));
+    }
+
+    #[test]
+    fn a_small_full_disk_has_space_to_repack_several_chunks() {
+        let full = FileSystemSpace { total_bytes: 300 << 20, available_bytes: 12 << 20, ..SPACE };
+        let budget = Budget::new(&full, 0, None);
+        assert_eq!((budget.for_session(0), budget.for_spare(), budget.for_repacking()), (0, 0, 8 << 20));
+        assert!(budget.for_repair() > budget.for_repacking());
+        assert_eq!(budget.compactable_bytes(), 4 << 20);
     }
 
     #[test]

@@ -45,3 +45,36 @@ fn a_disk_that_is_nearly_full_compacts_segments_that_are_less_than_half_dead() {
     assert_eq!(gained(8 << 20) >> 20, 0);
     assert!(gained(1 << 20) > 1 << 20);
 }
+
+#[test]
+fn no_spare_segment_is_made_from_the_space_that_is_kept_from_clients() {
+    let (disk, mut store) = fresh();
+    let mut plans_with = |capacity_bytes| {
+        disk.set_capacity(disk.allocated_bytes() + capacity_bytes);
+        store.shared.doubt_space();
+        store.plan_spare().is_some()
+    };
+    // Half of what is free on this disk is nobody's.
+    let segment_bytes = 2 * options().small_segment_bytes_min;
+    assert!(!plans_with(segment_bytes), "it would fit, and leave nothing");
+    assert!(plans_with(2 * segment_bytes));
+}
+
+#[test]
+fn an_idle_disk_that_is_half_full_compacts_segments_that_are_two_fifths_dead() {
+    const SHARDS: u64 = 500;
+    // Bytes that upkeep gives back.
+    let gained = |limit_bytes: u64, idle: bool| {
+        let disk = SimulatedDisk::default();
+        create(&*disk.root()).unwrap();
+        let options = StoreOptions { limit_bytes: Some(limit_bytes), ..options() };
+        let (mut store, _) = Store::open(disk.root(), DISK, options, alone()).unwrap();
+        (1..=SHARDS).for_each(|chunk| put_one(&mut store, chunk, SMALL));
+        commit_one(&mut store, delete(&(1..=SHARDS).filter(|chunk| chunk % 5 < 2).collect::<Vec<_>>())).unwrap();
+        let before = disk.allocated_bytes();
+        while store.maintain(idle) {}
+        before.saturating_sub(disk.allocated_bytes())
+    };
+    assert!(gained(5 << 20, true) > 512 << 10);
+    assert_eq!([gained(5 << 20, false), gained(50 << 20, true)], [0, 0]);
+}

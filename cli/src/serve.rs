@@ -19,7 +19,7 @@ pub(crate) async fn volmgr(command: VolmgrCommand) -> Result<()> {
         VolmgrCommand::Serve { file, volmgr, json, .. } => host::serve_one(RoleKind::Volmgr, file, volmgr, json).await,
         VolmgrCommand::List(args) => volmgrs::list(args).await,
         VolmgrCommand::Change(change) => volmgrs::change(change).await,
-        VolmgrCommand::Volume(args) => volume::run(args).await,
+        VolmgrCommand::Volume(args) => Box::pin(volume::run(args)).await,
     }
 }
 

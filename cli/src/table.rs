@@ -9,11 +9,12 @@ use bytes::Bytes;
 use holdfast_common::ClusterId;
 use holdfast_proto::control::Volume;
 use holdfast_proto::lease::{ListLocks, Lock};
+use holdfast_proto::meta::change_hold::Change;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{
-    Attr, BlockGroup, CheckTable, ChunkFile, ChunkRecord, CloseSession, Code, ExportRequest, ExportResponse, Extent,
-    FindFiles, GetAttr, GetGroups, Import, ListChunks, ListSessions, MutateRequest, MutateResponse, Mutation,
-    OpenSession, ReadMap, ReadRequest, ReadResponse, SessionInfo, mutation,
+    Attr, BlockGroup, ChangeHold, CheckTable, ChunkFile, ChunkRecord, CloseSession, Code, ExportRequest,
+    ExportResponse, Extent, FindFiles, GetAttr, GetGroups, HoldList, Import, ListChunks, ListHolds, ListSessions,
+    MutateRequest, MutateResponse, Mutation, OpenSession, ReadMap, ReadRequest, ReadResponse, SessionInfo, mutation,
 };
 use holdfast_proto::method::{META_EXPORT, META_MUTATE, META_READ};
 use holdfast_transport::{Client, ClientLimits, Identity};
@@ -26,6 +27,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(200);
 /// Longest wait for what reads the whole table.
 const READ_ALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// Longest wait for a piece of an import, which the leader may have to replicate over a slow link. Another replica is still tried after it.
+const PIECE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Extents of one answer.
 const EXTENTS_MAX: u32 = 4096;
 
@@ -67,10 +70,24 @@ impl Table {
     }
 
     async fn change(&mut self, session: u64, op: mutation::Op) -> Result<MutateResponse> {
+        self.try_change(session, op, ASK_TIMEOUT, &[]).await
+    }
+
+    /// The refusals in `expected` are answers, and not errors.
+    async fn try_change(
+        &mut self,
+        session: u64,
+        op: mutation::Op,
+        timeout: Duration,
+        expected: &[Code],
+    ) -> Result<MutateResponse> {
         let (volume, incarnation, mutation) = (self.volume, self.incarnation, Some(Mutation { op: Some(op) }));
         let request = MutateRequest { volume, incarnation, session, sequence: 1, mutation, ..Default::default() };
-        let judge = |answer: &MutateResponse| (answer.code(), answer.leader.clone(), answer.detail.clone());
-        self.call(META_MUTATE, &request, ASK_TIMEOUT, judge).await
+        let judge = |answer: &MutateResponse| {
+            let code = if expected.contains(&answer.code()) { Code::Ok } else { answer.code() };
+            (code, answer.leader.clone(), answer.detail.clone())
+        };
+        self.call(META_MUTATE, &request, timeout, judge).await
     }
 
     /// Asks one replica after another until the leader has answered. `judge` reads code, leader and detail of an answer.
@@ -176,7 +193,20 @@ impl Table {
     }
 
     pub(crate) async fn import(&mut self, piece: Import) -> Result<()> {
-        self.change(0, mutation::Op::Import(piece)).await.map(drop)
+        self.try_change(0, mutation::Op::Import(piece), PIECE_TIMEOUT, &[]).await.map(drop)
+    }
+
+    /// Answers the table's verdict. A metanode that does not know holds says `INVALID`.
+    pub(crate) async fn change_hold(&mut self, hold: u64, change: Change) -> Result<Code> {
+        let op = mutation::Op::ChangeHold(ChangeHold { hold, change: Some(change) });
+        let refusals = [Code::Invalid, Code::NotSupported, Code::NotFound, Code::TooBig];
+        Ok(self.try_change(0, op, ASK_TIMEOUT, &refusals).await?.code())
+    }
+
+    /// Export holds, and the space that they take.
+    pub(crate) async fn holds(&mut self) -> Result<HoldList> {
+        let answer = self.ask_within(Op::ListHolds(ListHolds {}), READ_ALL_TIMEOUT).await;
+        Ok(answer.context("cannot list the export holds (they require upgraded metanodes)")?.holds.unwrap_or_default())
     }
 
     /// Mounted clients.

@@ -10,7 +10,7 @@ use crate::admin::{Admin, connect, refused, volume_of, volumes_of};
 use crate::args::{FailureDomain, VolumeArgs, VolumeCommand, volmgr_address};
 use crate::confirm;
 use crate::output::{listing, show_size, table};
-use crate::restore::{self, Manner};
+use crate::restore::{self, Manner, holds};
 use crate::table::Table;
 
 /// Runs a volume command.
@@ -36,22 +36,31 @@ pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
             let volume = admin.set_volume(request).await.map_err(|s| refused(&s))?.into_inner();
             print_volume(&volume, args.json)
         }
-        VolumeCommand::ExportMetadata { name, file } => {
-            restore::export(&volume_of(&mut admin, &name).await?, &file, args.json).await
+        VolumeCommand::ExportMetadata { name, file, hold } => {
+            restore::export(&volume_of(&mut admin, &name).await?, &file, hold, args.json).await
         }
-        VolumeCommand::ImportMetadata { name, file, yes, force } => {
-            let volume = volume_of(&mut admin, &name).await?;
-            if !force && restore::is_served(&volume) {
-                check_unused(&mut admin, &name).await?;
+        VolumeCommand::Holds { name } => holds::list(&volume_of(&mut admin, &name).await?, args.json).await,
+        VolumeCommand::ReleaseHold { name, hold, all: _ } => {
+            holds::release(&volume_of(&mut admin, &name).await?, hold.as_deref(), args.json).await
+        }
+        VolumeCommand::ImportMetadata(import) => {
+            let volume = volume_of(&mut admin, &import.name).await?;
+            let (yes, discards_unchanged) = (import.yes, import.discard_unchanged_files);
+            let only_if_lost = !import.force && !restore::is_served(&volume);
+            let manner = Manner { yes, json: args.json, only_if_lost, discards_unchanged };
+            if import.dry_run {
+                return restore::dry_run(&mut admin, &volume, &import.file, manner).await;
             }
-            let only_if_lost = !force && !restore::is_served(&volume);
-            restore::import(&mut admin, &volume, &file, Manner { yes, json: args.json, only_if_lost }).await
+            if !import.force && restore::is_served(&volume) {
+                check_unused(&mut admin, &import.name).await?;
+            }
+            Box::pin(restore::import(&mut admin, &volume, &import.file, manner)).await
         }
         VolumeCommand::Recover { name, from, keep, yes } => {
             let (volume, file) =
                 (volume_of(&mut admin, &name).await?, keep.unwrap_or_else(|| format!("{name}.recovered").into()));
-            restore::recover(&mut admin, &volume, from, &file, Manner { yes, json: args.json, only_if_lost: true })
-                .await
+            let manner = Manner { yes, json: args.json, only_if_lost: true, discards_unchanged: false };
+            restore::recover(&mut admin, &volume, from, &file, manner).await
         }
         VolumeCommand::Delete { name, yes, force } => {
             if !force {
@@ -146,6 +155,7 @@ pub(crate) fn json_of(volume: &Volume) -> Value {
         "bare_groups": volume.bare_groups,
         "unreadable_groups": volume.unreadable_groups,
         "crowded_groups": volume.crowded_groups,
+        "crowded_replicas": volume.crowded_replicas,
         "chunks": crate::chunks::json_of(&volume.chunks),
         "damaged_chunks": crate::chunks::json_of(&volume.damaged),
         "held_back": Some(&volume.held_back).filter(|reason| !reason.is_empty()),

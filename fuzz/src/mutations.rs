@@ -235,10 +235,23 @@ pub(crate) fn of_leader(input: &mut Input<'_>) -> Op {
             node: input.id(),
         }),
         12 => Op::FillSlot(FillSlot { group: input.id(), epoch: input.id(), slot: input.id32() }),
+        13 if input.is_set() => of_holds(input),
         13 if input.is_set() => Op::MoveDisk(MoveDisk { disk: input.id(), node: input.id() }),
         13 => Op::TakeChunks(TakeChunks {}),
         _ => Op::Repack(Repack { chunk: input.is_set().then(|| chunk(input)), moves: input.list(4, step) }),
     }
+}
+
+/// An entry about export holds. Neither kind has a session.
+fn of_holds(input: &mut Input<'_>) -> Op {
+    use holdfast_proto::meta::{ChangeHold, ExpireHolds, change_hold::Change};
+    let change = match input.byte() % 4 {
+        0 => Change::OpenMs(input.number()),
+        1 => Change::CloseBelow(input.number()),
+        2 => Change::Release(true),
+        _ => return Op::ExpireHolds(ExpireHolds { chunks: input.list(3, Input::id) }),
+    };
+    Op::ChangeHold(ChangeHold { hold: input.id(), change: Some(change) })
 }
 
 fn step(input: &mut Input<'_>) -> Move {

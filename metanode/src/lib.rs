@@ -33,4 +33,7 @@ pub use recover::{RecoverConfig, RecoverFailed, Recovered, recover};
 pub use sabotage::Sabotage;
 pub use server::{Metanode, MetanodeConfig, StartError, cluster_of, format, start};
 pub use stepped::{Event, MetanodeOptions, Now, Output, SteppedMetanode};
-pub use table::{COMMAND_VERSION, FEATURE_LEVEL, Member, Placed, RestoreError, Table, frees, is_leader_only, refusal};
+pub use table::{
+    COMMAND_VERSION, FEATURE_LEVEL, ImportLoss, Inventory, Member, Placed, RestoreError, Table, frees, is_leader_only,
+    refusal,
+};

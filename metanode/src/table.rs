@@ -18,11 +18,14 @@ mod extents;
 mod facts;
 mod groups;
 mod hasher;
+mod holds;
 mod import;
 mod inline;
 mod inspect;
+mod inventory;
 mod key;
 mod level;
+mod membership;
 mod namespace;
 mod owed;
 mod protection;
@@ -39,6 +42,7 @@ mod tree;
 mod xattr;
 
 pub(crate) use census::{Census, Wanting};
+pub use inventory::{ImportLoss, Inventory};
 pub use level::FEATURE_LEVEL;
 pub use owed::Placed;
 pub(crate) use read::{Freed, FreedChunk};
@@ -61,6 +65,7 @@ use holdfast_common::{ChunkId, DiskId, GroupId, Incarnation, InodeId, NodeId, Se
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, FallocateMode, MutateResponse};
 use holdfast_proto::record::TableCommand;
+use holds::Holds;
 use inline::InlineChunk;
 use key::NameKey;
 pub(crate) use records::Owed;
@@ -155,6 +160,7 @@ pub struct Table {
     owed: Tree<DiskId, Owed>,
     /// Disks that were in a slot of some block group and left it: they may have shards of it still.
     departed: Tree<DiskId, NodeId>,
+    holds: Holds,
     pieces_max: PiecesMax,
     broken_rule: BrokenRule,
 }
@@ -272,7 +278,7 @@ impl Table {
         if self.configuration.is_none() && !matches!(op, Op::Configure(_)) {
             return Ok(Answer::Fresh(refusal(Code::Unavailable)));
         }
-        if is_leader_only(op) || matches!(op, Op::OpenSession(_)) {
+        if is_leader_only(op) || matches!(op, Op::OpenSession(_) | Op::ChangeHold(_)) {
             return Ok(Answer::Fresh(self.execute(op, SessionId(0), now_ns)?));
         }
         self.exactly_once(command, op, now_ns)
@@ -328,6 +334,8 @@ impl Table {
             Op::TakeChunks(_) => self.take_chunks(),
             Op::Repack(op) => self.repack(op, now_ns),
             Op::MoveDisk(op) => self.move_disk(op),
+            Op::ChangeHold(op) => self.change_hold(op, now_ns),
+            Op::ExpireHolds(op) => self.expire_holds(op, now_ns),
             Op::Import(_) => Ok(broken("an import has a session")?),
         }
     }
@@ -352,6 +360,7 @@ pub fn is_leader_only(op: &Op) -> bool {
         | Op::FillSlot(_)
         | Op::MoveDisk(_)
         | Op::TakeChunks(_)
+        | Op::ExpireHolds(_)
         | Op::Repack(_) => true,
         Op::OpenSession(_)
         | Op::CloseSession(_)
@@ -371,6 +380,7 @@ pub fn is_leader_only(op: &Op) -> bool {
         | Op::ReserveChunks(_)
         | Op::ReserveQuota(_)
         | Op::Import(_)
+        | Op::ChangeHold(_)
         | Op::Refuse(_) => false,
     }
 }
@@ -403,6 +413,8 @@ pub fn frees(op: &Op) -> bool {
         | Op::RemoveXattr(_)
         | Op::Protect(_)
         | Op::NoteAccesses(_)
+        | Op::ChangeHold(_)
+        | Op::ExpireHolds(_)
         | Op::Refuse(_) => true,
         Op::Commit(op) => op.files.iter().all(|file| file.inline.is_none()),
         Op::Fallocate(op) => op.mode() == FallocateMode::PunchHole,

@@ -28,6 +28,10 @@ const CLAIMS: &[Claim] = &claims![
     400 => data_that_finds_no_room_behind_its_close_is_told_by_sync_and_the_next_fsync,
 ];
 
+const LONG_CLAIMS: &[Claim] = &claims![
+    400 => full_disks_of_small_files_have_most_of_the_space_back_a_minute_after_every_second_one_is_removed,
+];
+
 const MEBIBYTE: u64 = 1 << 20;
 const QUOTA_MEBIBYTES: u64 = 64;
 /// The local file system that a whole cluster is on; logs and reserves take a part.
@@ -36,7 +40,8 @@ const SHARED_DISK_BYTES: u64 = 2 << 30;
 const OWN_DISK_BYTES: u64 = 320 << 20;
 
 pub(crate) fn claims() -> Vec<Claim> {
-    CLAIMS.to_vec()
+    let long = if std::env::var_os(holdfast_tests::variables::WHOLE).is_some() { LONG_CLAIMS } else { &[] };
+    [CLAIMS, long].concat()
 }
 
 /// A mounted volume with a quota.
@@ -351,6 +356,27 @@ fn one_full_disk_under_all_datanodes_is_said_at_write_and_removing_files_makes_r
 fn full_disks_of_the_datanodes_are_said_at_write_and_removing_files_makes_room(room: &mut Room) {
     let (_disks, mut cluster) = on_own_disks(room);
     fill_and_recover(&mut cluster);
+}
+
+fn full_disks_of_small_files_have_most_of_the_space_back_a_minute_after_every_second_one_is_removed(room: &mut Room) {
+    const BLOCKS: u64 = 50;
+    let (_disks, mut cluster) = on_own_disks(room);
+    let d = cluster.mount();
+    let content = |file| run_of_blocks(file, 0, BLOCKS, 1);
+    let count =
+        (0..).take_while(|file: &u64| fs::write(d.join(file.to_string()), content(*file)).is_ok()).count() as u64;
+    Run::holdfast().arg("sync").arg(&d).limit(seconds(90)).ok();
+    let before = space(&d).unwrap().0;
+    (0..count).step_by(2).for_each(|file| fs::remove_file(d.join(file.to_string())).unwrap());
+    let removed_bytes = count / 2 * BLOCKS * 4096;
+    assert!(removed_bytes > 300 * MEBIBYTE, "only {count} files were written");
+    wait::for_state("two thirds of the space are back", seconds(60), || {
+        space(&d).unwrap().0 >= before + removed_bytes / 3 * 2
+    });
+    for file in (1..count).step_by(2) {
+        assert!(fs::read(d.join(file.to_string())).unwrap() == content(file), "file {file}");
+    }
+    cluster.stop();
 }
 
 /// Another program takes the room that the mount has reserved.

@@ -1,17 +1,21 @@
 //! Volumes as wholes: their metadata is exported and imported, and many of them sleep.
 
+mod holds;
+
 use holdfast_tests::block::run_of_blocks;
 use holdfast_tests::health::{info_of, is_whole, number_of, status_of};
 use holdfast_tests::posix::write_synced;
 use holdfast_tests::shards::Disk;
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Cluster, Room, Run, claims};
+use holds::a_held_export_restores_repacked_files_and_one_without_a_hold_is_refused;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 const CLAIMS: &[Claim] = &claims![
     240 => an_import_brings_back_all_but_the_files_that_were_freed_since_and_fsck_names_these,
+    300 => a_held_export_restores_repacked_files_and_one_without_a_hold_is_refused,
     180 => an_import_brings_a_volume_back_whose_metanodes_are_all_gone,
     90 => an_import_that_cannot_work_is_refused_and_changes_nothing,
     300 => volumes_sleep_wake_for_a_mount_or_a_loss_and_spread_their_leaders,
@@ -75,7 +79,8 @@ fn an_import_brings_back_all_but_the_files_that_were_freed_since_and_fsck_names_
     cluster.admin_ok(&["node", "drain", &number_of(&cluster, 0).to_string(), "--wait"]);
     lose(&cluster, "datanode", 0);
 
-    cluster.admin_ok(&["volume", "import-metadata", "v", &file, "--yes"]);
+    let said = cluster.admin_json(&["volume", "import-metadata", "v", &file, "--yes", "--json"]);
+    assert_eq!([&said["unrestorable_files"], &said["unrestorable_unchanged_files"]], [2, 0]);
     let checked = cluster.admin(&["fsck", "v", "--verify-data", "--json"]);
     let found = checked.json()["findings"].as_array().unwrap().clone();
     let named: Vec<&Value> = found.iter().flat_map(|finding| finding["files"].as_array().unwrap()).collect();

@@ -8,13 +8,32 @@ use holdfast_erasure::CodeMode;
 use crate::output::{NoSize, parse_size};
 
 const EXPORT_HELP: &str = "\
-The file has all names, attributes and places of data, as of one moment; it has no data. The volume is used meanwhile.
-It is for the day on which all metanodes of the volume are lost: see 'holdfast volume import-metadata --help'.";
+The file has all names, attributes and data locations as of one moment; it has no data. The volume stays in use.
+It is for the loss of all metanodes of the volume: see 'holdfast volume import-metadata --help'.
+
+Repacking moves the data of unchanged files. The export's hold keeps the old copies until it expires, so that these
+files can still be restored. Data that is deleted or overwritten is not kept.
+
+Examples:
+  holdfast volume export-metadata photos photos.metadata
+  holdfast volume export-metadata photos photos.metadata --hold 2d
+  holdfast volume holds photos                         the holds, and the disk space that they take";
 
 const IMPORT_HELP: &str = "\
-Everything that was written since the export is deleted. Data that was deleted, overwritten or packed anew since
-is gone from where the export knows it: 'holdfast fsck' names these files afterwards. Mounts have to be made anew.
-An import that was interrupted is run again.";
+Everything that was written since the export is deleted. Files whose data was deleted or overwritten since, or was
+repacked after the export's hold ended, cannot be restored. The command counts them before it changes anything, and
+'holdfast fsck' names them afterwards. Mounts have to be made anew. An import that was interrupted is run again.
+
+Examples:
+  holdfast volume import-metadata photos photos.metadata --dry-run
+  holdfast volume import-metadata photos photos.metadata";
+
+const RELEASE_HELP: &str = "\
+The export can then no longer restore files that have been repacked.
+
+Examples:
+  holdfast volume release-hold photos 3f9c01d27be4a856
+  holdfast volume release-hold photos --all";
 
 const RECOVER_HELP: &str = "\
 For a volume that has lost more than half of its metanodes for good. If they can be started again, do that instead.
@@ -49,6 +68,26 @@ pub(crate) struct VolumeArgs {
     /// Print JSON
     #[arg(long, global = true)]
     pub(crate) json: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct ImportArgs {
+    /// Its name
+    pub(crate) name: String,
+    /// The file that 'export-metadata' wrote
+    pub(crate) file: PathBuf,
+    /// Do not ask
+    #[arg(long)]
+    pub(crate) yes: bool,
+    /// Although somebody has it mounted
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// Only count the files that cannot be restored; change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Import even if that destroys unchanged files that are readable now
+    #[arg(long)]
+    pub(crate) discard_unchanged_files: bool,
 }
 
 /// Kind of a failure domain: what fails as a whole.
@@ -105,21 +144,30 @@ pub(crate) enum VolumeCommand {
         name: String,
         /// The file; one that is there is replaced when the new one is whole
         file: PathBuf,
+        /// How long unchanged files stay restorable, as 12h, 30d; 0: no hold [default: 7d]
+        #[arg(long, value_name = "DURATION", value_parser = crate::output::parse_duration)]
+        hold: Option<std::time::Duration>,
+    },
+    /// List a volume's export holds and the disk space that they take
+    Holds {
+        /// Its name
+        name: String,
+    },
+    /// End an export's hold early, to free its disk space
+    #[command(after_help = RELEASE_HELP)]
+    ReleaseHold {
+        /// The volume's name
+        name: String,
+        /// The hold, as 'holdfast volume holds' lists it
+        #[arg(required_unless_present = "all")]
+        hold: Option<String>,
+        /// All holds of the volume
+        #[arg(long, conflicts_with = "hold")]
+        all: bool,
     },
     /// Take a volume back to the metadata that was exported of it
     #[command(after_help = IMPORT_HELP)]
-    ImportMetadata {
-        /// Its name
-        name: String,
-        /// The file that 'export-metadata' wrote
-        file: PathBuf,
-        /// Do not ask
-        #[arg(long)]
-        yes: bool,
-        /// Although somebody has it mounted
-        #[arg(long)]
-        force: bool,
-    },
+    ImportMetadata(ImportArgs),
     /// Go on with the metadata of one metanode, when the others are lost for good
     #[command(after_help = RECOVER_HELP)]
     Recover {

@@ -200,6 +200,7 @@ fn note_before(view: &mut impl View, op: &Op, session: SessionId) -> Note {
             | Op::ReserveChunks(_)
             | Op::ReserveQuota(_)
             | Op::Import(_)
+            | Op::ChangeHold(_)
             | Op::Refuse(_) => Note::Nothing,
             // Not taken from clients.
             Op::ExpireSessions(_)
@@ -216,6 +217,7 @@ fn note_before(view: &mut impl View, op: &Op, session: SessionId) -> Note {
             | Op::AssignSlot(_)
             | Op::FillSlot(_)
             | Op::MoveDisk(_)
+            | Op::ExpireHolds(_)
             | Op::TakeChunks(_)
             | Op::Repack(_) => Note::Nothing,
         }

@@ -4,6 +4,7 @@ use super::NotLed;
 use super::attendance::OpenList;
 use super::known::Known;
 use super::leases::{BLOCKED_LANE, Lessor, Waited, lane_of, listed_max};
+use super::repack::FULL_PERCENT;
 use super::view::View;
 use crate::table::Table;
 use holdfast_common::{ChunkId, FileOffset, GroupId, Incarnation, InodeId, NodeId, SessionId, Term};
@@ -71,7 +72,7 @@ pub(crate) fn lane(request: &ReadRequest) -> usize {
 
 /// Whether the answer takes a look at the whole table: seconds, if that is large.
 pub(crate) fn reads_all(request: &ReadRequest) -> bool {
-    matches!(request.op, Some(Op::CheckTable(_) | Op::FindFiles(_)))
+    matches!(request.op, Some(Op::CheckTable(_) | Op::FindFiles(_) | Op::ListHolds(_)))
 }
 
 struct Reader<'a, V> {
@@ -106,6 +107,10 @@ impl<V: View> Reader<'_, V> {
                 let chunks = op.chunks.iter().copied().map(ChunkId).collect();
                 response.files =
                     self.view.table(Table::clone).files_of(&chunks, (ChunkId(op.after_chunk), InodeId(op.after_inode)));
+                Ok(())
+            }
+            Op::ListHolds(_) => {
+                response.holds = Some(self.view.table(Table::clone).hold_list(FULL_PERCENT));
                 Ok(())
             }
             op => self.view.table(|table| self.answer_from(table, op, response)),

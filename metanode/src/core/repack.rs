@@ -7,6 +7,7 @@
 
 mod batch;
 mod order;
+mod pacing;
 mod spill;
 mod splits;
 mod survey;
@@ -19,18 +20,20 @@ use super::marks::Marks;
 use super::patience::Patience;
 use super::view::View;
 use crate::sabotage::Sabotage;
-use crate::table::{REPACKING_LEVEL, Remnant, TAKEN_CHUNKS, Table};
+use crate::table::{Fill, REPACKING_LEVEL, Remnant, TAKEN_CHUNKS, Table};
 use batch::{Batch, Source};
 use holdfast_common::proof::ClusterSecret;
-use holdfast_common::{ChunkId, InodeId, Pauses, Term};
+use holdfast_common::{ChunkId, InodeId, Term};
 use holdfast_proto::data::{RepackResponse, Status};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{ChunkRecord, Code, MutateResponse, Repack, TakeChunks};
 use order::{is_widest, place, request};
+use pacing::{Outcome, Pacing};
 use spill::Spill;
 use splits::{Orderer, Stretch};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+pub(super) use survey::FULL_PERCENT;
 use survey::{Aims, Survey};
 
 /// Pause between a leader's rounds.
@@ -41,8 +44,6 @@ const ORDERS_AT_ONCE: usize = 4;
 const LOOKS_PER_ROUND_MAX: usize = 65_536;
 /// Orders of one pass that may fail: then something is wrong that time may mend.
 const FAILURES_MAX: usize = 8;
-/// Room that a pass may take where clients have none left: it gives more back.
-const ROOM_BYTES_MIN: u64 = 32 << 20;
 /// Part of a mark's interval after which this core notes another.
 const MARK_PART: u64 = 5;
 /// Part of the floor's interval after which all chunks are looked at again. Where clients overwrite faster than is packed, chunks wait for this part
@@ -79,6 +80,9 @@ struct Pass {
     stuck_bytes: u64,
     urgent: bool,
     repacked_count: u64,
+    /// There are more sparse chunks than it has room for.
+    is_partial: bool,
+    is_out_of_space: bool,
 }
 
 /// Entry whose outcome is not told yet.
@@ -89,6 +93,7 @@ enum Proposed {
     Ids,
     Repack,
     Spill,
+    Discard,
 }
 
 /// Progress of repacking in one term.
@@ -103,7 +108,9 @@ pub(crate) struct Repacker {
     spill: Spill,
     /// The table's time at the last survey, and the first chunk that was too young for it: an idle volume is left alone.
     surveyed: Option<(i64, ChunkId)>,
-    next_survey_ms: u64,
+    pacing: Pacing,
+    /// The last survey left out held chunks: the table stays awake for the end of their hold.
+    has_deferred: bool,
     urgent: bool,
     stuck_bytes: u64,
     /// Chunks of which the last pass could not read something. The next one leaves them out, for their neighbours' sake.
@@ -113,11 +120,10 @@ pub(crate) struct Repacker {
     /// Waits for chunk ids.
     ready: Option<Batch>,
     under_way: BTreeMap<ChunkId, (ChunkRecord, Batch)>,
-    /// New chunks that are durable, with what is to lead there.
+    /// New chunks that are durable, with what is to lead there. One with an empty batch is incomplete, and only enters the table to be freed.
     written: Vec<(ChunkRecord, Batch)>,
     proposed: Proposed,
     looks: usize,
-    pauses: Option<Pauses>,
     patience: Patience,
     sabotage: Sabotage,
 }
@@ -138,7 +144,7 @@ impl Repacker {
             let is_same = self.surveyed == Some((table.last_time_ns(), table.next_chunk()));
             table.inline_bytes() == 0 && (table.live_count() == 0 || is_same)
         };
-        let is_looking = self.survey.is_some() || !self.orderer.is_idle();
+        let is_looking = self.survey.is_some() || !self.orderer.is_idle() || self.has_deferred;
         let is_free = self.pass.is_none() && !is_looking && self.under_way.is_empty();
         is_free && self.written.is_empty() && self.proposed == Proposed::Nothing && view.table(is_surveyed)
     }
@@ -156,7 +162,11 @@ impl Repacker {
             return Step::Wait;
         }
         if let Some((chunk, batch)) = self.written.pop() {
-            self.proposed = if batch.is_spill() { Proposed::Spill } else { Proposed::Repack };
+            self.proposed = match &batch {
+                batch if batch.moves.is_empty() => Proposed::Discard,
+                batch if batch.is_spill() => Proposed::Spill,
+                _ => Proposed::Repack,
+            };
             return Step::Propose(Op::Repack(Repack { chunk: Some(chunk), moves: batch.moves }));
         }
         let step = self.go_on(view, secret);
@@ -177,7 +187,7 @@ impl Repacker {
             }
             match self.order(view, secret) {
                 Some(step) => return step,
-                None if is_free && self.under_way.is_empty() => self.end_pass(view),
+                None if is_free && self.under_way.is_empty() && self.end_pass(view) => return self.go_on(view, secret),
                 None => {}
             }
         }
@@ -199,8 +209,8 @@ impl Repacker {
                     pass.repacked_count += u64::from(!refused);
                 }
             }
-            (Proposed::Ids | Proposed::Repack | Proposed::Spill, None) => self.give_up(),
-            (Proposed::Nothing | Proposed::Spill, _) => {}
+            (Proposed::Ids | Proposed::Repack | Proposed::Spill | Proposed::Discard, None) => self.give_up(),
+            (Proposed::Nothing | Proposed::Spill | Proposed::Discard, _) => {}
         }
     }
 
@@ -215,6 +225,14 @@ impl Repacker {
             }
             Some(Answer::Repacked(RepackResponse { unreadable, .. })) if !unreadable.is_empty() => {
                 self.unreadable.extend(unreadable.into_iter().map(ChunkId));
+            }
+            Some(Answer::Repacked(RepackResponse { status, .. })) if status == i32::from(Status::NoSpace) => {
+                // As orphans, the shards that some disks took would use up the reserve for minutes.
+                self.written.push((record, Batch::default()));
+                self.fail(&batch, FAILURES_MAX + 1);
+                if let Some(pass) = self.pass.as_mut().filter(|_| !batch.is_spill()) {
+                    pass.is_out_of_space = true;
+                }
             }
             answer => {
                 tracing::debug!(%chunk, ?answer, "a chunk was not repacked");
@@ -248,20 +266,27 @@ impl Repacker {
         }
         let whole = view.table(Table::whole_fill);
         let left_bytes = view.table(|table| view.on_disks_bytes(table));
-        let aims = Aims::of(&whole, left_bytes);
+        let aims = if self.pacing.is_recovering() { Aims::TIGHT } else { Aims::of(&whole, left_bytes) };
+        if self.pacing.observe(now_ms, &whole, left_bytes) {
+            self.surveyed = None;
+        }
         let was_urgent = std::mem::replace(&mut self.urgent, aims.is_urgent(&whole));
         if self.urgent && !was_urgent {
             // The same chunks may be worth it now.
-            (self.next_survey_ms, self.surveyed) = (now_ms, None);
+            (self.pacing.next_survey_ms, self.surveyed) = (now_ms, None);
             self.orderer.stop();
             // It wants all that is sparse, and in its own time.
             if let Some(pass) = &mut self.pass {
                 pass.from = None;
             }
         }
-        if self.pass.is_some() || now_ms < self.next_survey_ms {
-            return;
+        if self.pass.is_none() && now_ms >= self.pacing.next_survey_ms {
+            self.go_on_surveying(view, aims, &whole, left_bytes);
         }
+    }
+
+    fn go_on_surveying(&mut self, view: &impl View, aims: Aims, whole: &Fill, left_bytes: u64) {
+        let now_ms = view.now_ms();
         let part = if self.urgent { URGENT_PART } else { 1 };
         // Nothing is old yet after an election.
         let ripe = self.marks.ripe(now_ms, self.patience.request_deadline_ms / part);
@@ -270,23 +295,26 @@ impl Repacker {
         let table = view.table(Table::clone);
         let state = (table.last_time_ns(), young);
         if self.survey.is_none() && self.surveyed.replace(state) == Some(state) {
-            self.next_survey_ms = now_ms + self.patience.raise_interval_ms / URGENT_PART;
+            self.pacing.next_survey_ms = now_ms + self.patience.raise_interval_ms / URGENT_PART;
             return;
         }
-        let mut survey = self.survey.take().unwrap_or_else(|| Survey::new(aims));
+        let mut survey = self.survey.take().unwrap_or_else(|| Survey::new(aims).with_holds(&table, left_bytes));
         if !survey.step(&table, young) {
             self.survey = Some(survey);
             return;
         }
         let part = if self.urgent { URGENT_LOOK_PART } else { URGENT_PART };
-        self.next_survey_ms = now_ms + self.patience.raise_interval_ms / part;
-        let room_bytes = (left_bytes / 2).max(ROOM_BYTES_MIN);
-        let mut chunks = survey.choose(&whole, room_bytes, self.stuck_bytes);
+        let room_bytes = pacing::room_bytes(whole, left_bytes);
+        let is_partial = survey.needed_bytes() > room_bytes;
+        self.has_deferred = survey.has_deferred;
+        let mut chunks = survey.choose(whole, room_bytes, self.stuck_bytes);
         let unreadable = std::mem::take(&mut self.unreadable);
         chunks.retain(|chunk| !unreadable.contains(chunk));
+        self.pacing.surveyed(now_ms + self.patience.raise_interval_ms / part, !chunks.is_empty(), left_bytes);
         if !chunks.is_empty() {
             tracing::debug!(volume = %view.volume(), chunks = chunks.len(), urgent = self.urgent, ?whole, "repacking begins");
-            self.pass = Some(Pass { chunks, from: Some((InodeId(0), 0)), urgent: self.urgent, ..Pass::default() });
+            let from = Some((InodeId(0), 0));
+            self.pass = Some(Pass { chunks, from, urgent: self.urgent, is_partial, ..Pass::default() });
         } else if !self.urgent {
             self.orderer.plan(now_ms, young, whole.live_bytes, left_bytes);
         }
@@ -305,7 +333,9 @@ impl Repacker {
     /// Orders new chunks, as many as may be under way. `None` if there is nothing to order now.
     fn order(&mut self, view: &impl View, secret: &ClusterSecret) -> Option<Step> {
         let mut questions = Vec::new();
-        while self.under_way.len() < ORDERS_AT_ONCE {
+        // On full disks, concurrent orders could each get their shards onto some of the disks only.
+        let is_full = pacing::is_full(view.table(|table| view.on_disks_bytes(table)));
+        while self.under_way.len() < if is_full { 1 } else { ORDERS_AT_ONCE } {
             let Some(batch) = self.next_batch(view) else { break };
             let is_old = view.now_ms().saturating_sub(self.ids.0) >= self.patience.request_deadline_ms;
             if self.ids.1.is_empty() || is_old {
@@ -379,26 +409,21 @@ impl Repacker {
         Some(std::mem::take(&mut pass.batch)).filter(|batch| !batch.moves.is_empty())
     }
 
-    /// Ends a pass that has nothing more to order, or of which too much has failed.
-    fn end_pass(&mut self, view: &impl View) {
+    /// Ends a pass that has nothing more to order, or of which too much has failed. True if the next one is to follow at once.
+    fn end_pass(&mut self, view: &impl View) -> bool {
         let has_ended = |pass: &mut Pass| pass.from.is_none() || pass.failures > FAILURES_MAX;
-        let Some(pass) = self.pass.take_if(has_ended) else { return };
-        let Pass { chunks, stretches, failures, stuck_bytes, repacked_count, .. } = pass;
+        let Some(pass) = self.pass.take_if(has_ended) else { return false };
+        let Pass { chunks, stretches, failures, stuck_bytes, repacked_count, is_partial, is_out_of_space, .. } = pass;
         let (volume, chunks) = (view.volume(), chunks.len());
-        tracing::info!(%volume, chunks, repacked_count, failures, "what was left of chunks was packed into new ones");
+        tracing::info!(%volume, chunks, repacked_count, failures, is_out_of_space, "repacking pass ended");
         self.ready.take_if(|batch| !batch.is_spill());
         if !stretches.is_empty() {
-            return self.orderer.ended(view.now_ms(), std::mem::take(&mut self.unreadable), repacked_count == 0);
+            self.orderer.ended(view.now_ms(), std::mem::take(&mut self.unreadable), repacked_count == 0);
+            return false;
         }
         self.stuck_bytes = stuck_bytes;
-        if repacked_count > 0 {
-            self.pauses = None;
-            return;
-        }
-        // In vain: each time it waits longer.
-        let (first_ms, max_ms) = (self.patience.raise_interval_ms, self.patience.raise_interval_ms * 64);
-        let pauses = self.pauses.get_or_insert_with(|| Pauses::from_ms(first_ms, max_ms));
-        self.next_survey_ms = view.now_ms() + pauses.next_ms();
+        let outcome = Outcome { has_repacked: repacked_count > 0, is_out_of_space, is_partial };
+        self.pacing.ended(view.now_ms(), outcome, &self.patience)
     }
 
     /// This replica may lead no more.

@@ -5,12 +5,12 @@ use super::known::Known;
 use super::view::View;
 use crate::table::{Configuration, FEATURE_LEVEL, MOVED_DISKS_LEVEL, Member, Table};
 use holdfast_common::limits::{GROUP_CAPACITY_BYTES, SPARE_GROUP_BYTES};
-use holdfast_common::{Epoch, GroupId, Incarnation, InodeId, VolumeId};
+use holdfast_common::{ChunkId, Epoch, GroupId, Incarnation, InodeId, VolumeId};
 use holdfast_proto::control::{AllocateGroupsRequest, Group, TableAssignment};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
-    AddGroups, BlockGroup, Code, Configure, ExpireSessions, FreeDead, GroupSlot, GroupState, MoveDisk, MutateResponse,
-    RaiseFeatureLevel, ReapOrphans, SetGroupState,
+    AddGroups, BlockGroup, Code, Configure, ExpireHolds, ExpireSessions, FreeDead, GroupSlot, GroupState, MoveDisk,
+    MutateResponse, RaiseFeatureLevel, ReapOrphans, SetGroupState,
 };
 use std::collections::VecDeque;
 
@@ -31,6 +31,8 @@ const DEAD_ENTRIES_PER_ROUND_MAX: usize = 64;
 const DEAD_INODES_PER_ENTRY_MAX: usize = 64;
 /// Extents freed by one entry: some milliseconds of apply.
 const EXTENTS_PER_ENTRY_MAX: u32 = 4096;
+/// Chunks retained for exports that one round looks at.
+const RETAINED_PER_ROUND_MAX: usize = 4096;
 
 /// Next step of the caller.
 #[derive(Clone, Debug, PartialEq)]
@@ -57,6 +59,7 @@ enum Stage {
     AskGroups,
     AddGroups,
     Expire,
+    ExpireHolds,
     FindOrphans,
     Reap,
     FreeDead,
@@ -94,6 +97,8 @@ pub(crate) struct Upkeep {
     orphans: VecDeque<InodeId>,
     /// Orphan behind which the next round goes on.
     orphans_after: InodeId,
+    /// Retained chunk after which the next round goes on.
+    retained_after: ChunkId,
     dead_entries: usize,
     /// Versions of block groups and of news by which no disk had moved.
     followed: (u64, u64),
@@ -118,6 +123,7 @@ impl Upkeep {
                 Stage::AskGroups => self.ask_groups(view),
                 Stage::AddGroups => self.add_groups(),
                 Stage::Expire => self.expire(view),
+                Stage::ExpireHolds => self.expire_holds(view),
                 Stage::FindOrphans => self.find_orphans(view),
                 Stage::Reap => self.reap(view),
                 Stage::FreeDead => self.free_dead(view),
@@ -139,6 +145,8 @@ impl Upkeep {
                 && table.sessions().is_empty()
                 && table.orphans(InodeId(0), 1).is_empty()
                 && table.inodes_with_dead(1).is_empty()
+                // No timer wakes a sleeping table when a hold expires.
+                && table.retained_bytes() == 0
                 && table.groups_to_switch().is_empty()
         };
         self.stage == Stage::Configure && view.table(is_quiet) && groups_wanted(view).is_none()
@@ -273,7 +281,7 @@ impl Upkeep {
     }
 
     fn expire(&mut self, view: &mut impl View) -> Option<Step> {
-        self.stage = Stage::FindOrphans;
+        self.stage = Stage::ExpireHolds;
         let now_ms = view.now_ms();
         let term = view.term();
         let shunned = view.leases(|leases| leases.lead(term).then(|| leases.tidy())).unwrap_or_default();
@@ -286,6 +294,17 @@ impl Upkeep {
         }
         tracing::info!(volume = %view.volume(), sessions = ?silent, "sessions expired");
         Some(Step::Propose(Op::ExpireSessions(ExpireSessions { sessions: silent })))
+    }
+
+    /// Removes expired export holds, and frees the chunks that no hold needs any more.
+    fn expire_holds(&mut self, view: &impl View) -> Option<Step> {
+        self.stage = Stage::FindOrphans;
+        let (now_ns, after) = (view.stamp_ns(), self.retained_after);
+        let has_expired = view.table(|table| table.expired_holds(now_ns).next().is_some());
+        let page: Vec<_> = view.table(|table| table.retained(after).take(RETAINED_PER_ROUND_MAX).collect());
+        self.retained_after = page.get(RETAINED_PER_ROUND_MAX - 1).map_or(ChunkId::default(), |(chunk, _)| *chunk);
+        let chunks: Vec<u64> = page.iter().filter(|(_, is_needed)| !is_needed).map(|(chunk, _)| chunk.0).collect();
+        (has_expired || !chunks.is_empty()).then_some(Step::Propose(Op::ExpireHolds(ExpireHolds { chunks })))
     }
 
     fn find_orphans(&mut self, view: &mut impl View) -> Option<Step> {

@@ -43,6 +43,7 @@ impl Table {
         self.check_sessions()?;
         self.check_taken()?;
         self.check_owed()?;
+        ensure(self.holds_are_consistent(), || "export holds do not match their totals".into())?;
         self.check_sums()
     }
 
@@ -232,12 +233,13 @@ impl Table {
         ensure(total == self.counters.allocated_pages, || "allocated pages do not add up".into())
     }
 
-    /// Bytes of each chunk that extents name.
+    /// Bytes of each chunk that extents name, and one for export holds if it is retained.
     fn named_bytes(&self) -> BTreeMap<ChunkId, u64> {
         let mut live: BTreeMap<ChunkId, u64> = BTreeMap::new();
         for (_, run) in self.extents.iter().chain(self.fresh.iter()) {
             *live.entry(run.chunk).or_default() += u64::from(run.length_bytes);
         }
+        self.holds.retained_chunks().for_each(|chunk| *live.entry(chunk).or_default() += 1);
         live
     }
 

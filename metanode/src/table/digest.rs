@@ -7,6 +7,7 @@
 //! It guards against faults, not against somebody who makes collisions.
 
 use super::hasher::{Digest, Hasher};
+use super::level::HOLDS_LEVEL;
 use super::records::{Body, Chunk, Dentry, Group, Inode, Owed, Run, Session, Slot};
 use super::repack::Taken;
 use super::{Configuration, Counters, HEALING_LEVEL, Table};
@@ -224,6 +225,7 @@ impl Table {
             group_changes,
             owed,
             departed,
+            holds,
             pieces_max: _,
             broken_rule: _,
         } = self;
@@ -254,6 +256,9 @@ impl Table {
         }
         if self.takes_inline() {
             inline.feed(&mut to);
+        }
+        if counters.feature_level >= HOLDS_LEVEL {
+            holds.feed(&mut to);
         }
         to.finish()
     }

@@ -181,7 +181,7 @@ impl Table {
         Ok(())
     }
 
-    fn release(&mut self, id: ChunkId, bytes: u64, emptied: &mut Vec<ChunkId>) -> Result<(), Broken> {
+    pub(super) fn release(&mut self, id: ChunkId, bytes: u64, emptied: &mut Vec<ChunkId>) -> Result<(), Broken> {
         if self.inline.contains(&id) {
             return self.count_inline(id, 0, bytes);
         }

@@ -1,54 +1,49 @@
 //! A table that is restored from a copy ([decision 26](../../../docs/decisions/0026-tables-that-are-restored.md)). The importer makes the copy fit for
 //! the next incarnation and cuts it into entries; the empty table of that incarnation takes them one by one, and serves from the last one on.
 
-use super::records::Slot;
 use super::repack::Taken;
-use super::{Broken, RestoreError, Table, broken};
+use super::{Broken, Inventory, RestoreError, Table, broken};
 use bytes::{Buf, Bytes};
-use holdfast_common::{DiskId, GroupId, Incarnation, NodeId};
+use holdfast_common::Incarnation;
 use holdfast_proto::control::Group;
 use holdfast_proto::meta::{Code, Import};
 use holdfast_proto::snapshot::snapshot_record::Record;
 use holdfast_proto::snapshot::{Header, SnapshotRecord};
 use prost::Message;
+use std::collections::BTreeMap;
 
 /// Bytes after which a piece ends. With the longest record on top it fits a frame's header, and is applied in some milliseconds.
 const PIECE_BYTES: usize = 256 << 10;
 
 impl Table {
-    /// Makes a copy the beginning of a later incarnation. `groups` are the block groups as the volume manager knows them: shards may have moved
-    /// since the copy was made.
+    /// Makes a copy the beginning of a later incarnation. Shards may have moved since the copy was made: `groups` are the block groups as the
+    /// volume manager knows them, and `inventory` is what the disks hold.
     ///
     /// # Errors
     /// The copy is of no earlier incarnation, or contradicts itself.
-    pub fn reincarnate(&mut self, incarnation: Incarnation, groups: &[Group]) -> Result<(), Broken> {
+    pub fn reincarnate(
+        &mut self,
+        incarnation: Incarnation,
+        groups: &[Group],
+        inventory: &Inventory,
+    ) -> Result<(), Broken> {
         match &mut self.configuration {
             Some(configuration) if configuration.incarnation < incarnation => configuration.incarnation = incarnation,
             _ => return broken(format!("it is of no incarnation before {incarnation}")),
         }
         self.sessions().into_iter().try_for_each(|session| self.end_session(session))?;
+        self.close_holds();
+        // A retained chunk that is gone would keep its slots from healing, and has no file that could be removed.
+        let gone: Vec<_> = self.holds.retained_chunks().filter(|chunk| !self.is_found(*chunk, inventory)).collect();
+        gone.into_iter().try_for_each(|chunk| self.stop_retaining(chunk, self.last_time_ns()))?;
         // Disks remember ids and counts that were given out after the copy was made (R3). The floor also tells them which table may delete.
         let (first, counters) = (incarnation.first_id(), &mut self.counters);
         (counters.next_chunk, counters.floor, counters.groups_version) = (first, first, first);
         counters.taken = Taken::default();
-        groups.iter().try_for_each(|group| self.follow_members(group))
-    }
-
-    /// A group that the copy does not know is asked for by the leader later.
-    fn follow_members(&mut self, told: &Group) -> Result<(), Broken> {
-        for (index, member) in (0u8..).zip(&told.members) {
-            let Some(group) = self.groups.get(&GroupId(told.group)) else { break };
-            let member = Some((NodeId(member.node), DiskId(member.disk)));
-            if group.slots.get(usize::from(index)).is_some_and(|slot| slot.member != member) {
-                // The next disk of then may have another slot by now. A slot that is still being healed stays vacant: what was rebuilt for it would
-                // be garbage otherwise.
-                let fill = |slot: Slot, _: &[Slot]| match slot.member.is_none() && slot.former == member {
-                    true => Ok(Slot { next: None, ..slot }),
-                    false => Ok(Slot { member, former: None, next: None, ..slot }),
-                };
-                let filled = self.change_slot((told.group, group.epoch.0, index.into()), fill);
-                filled.or_else(|fault| broken(format!("block group {}: {fault:?}", told.group)))?;
-            }
+        // A group that the copy does not know is asked for by the leader later.
+        let told: BTreeMap<u64, _> = groups.iter().map(|group| (group.group, &group.members[..])).collect();
+        for (id, _) in self.groups.clone().iter() {
+            self.settle_members(*id, told.get(&id.0).copied().unwrap_or_default(), inventory)?;
         }
         Ok(())
     }

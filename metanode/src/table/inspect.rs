@@ -40,9 +40,7 @@ impl Table {
                 found.pop_last();
             }
         }
-        let mut names = self.names_of(&found.iter().map(|(_, inode)| *inode).collect());
-        let above = names.values().flat_map(|(directory, _)| self.upwards(*directory)).collect();
-        names.extend(self.names_of(&above));
+        let names = self.names_above(&found.iter().map(|(_, inode)| *inode).collect());
         let mut bytes = 0;
         let fits = |file: &ChunkFile| {
             let fits = bytes < FILES_PAGE_BYTES_MAX;
@@ -55,6 +53,14 @@ impl Table {
             path: path(inode, &names),
         };
         found.into_iter().map(file).take_while(fits).collect()
+    }
+
+    /// One name of each of these inodes, and of all directories above them. Reads all names.
+    pub(super) fn names_above(&self, inodes: &BTreeSet<InodeId>) -> Names {
+        let mut names = self.names_of(inodes);
+        let above = names.values().flat_map(|(directory, _)| self.upwards(*directory)).collect();
+        names.extend(self.names_of(&above));
+        names
     }
 
     /// One name of each of these inodes, with its directory. Reads all names.
@@ -80,7 +86,7 @@ impl Table {
 type Names = BTreeMap<InodeId, (InodeId, Bytes)>;
 
 /// Path of an inode; empty if it has no name.
-fn path(inode: InodeId, names: &Names) -> Bytes {
+pub(super) fn path(inode: InodeId, names: &Names) -> Bytes {
     let steps = std::iter::successors(names.get(&inode), |(directory, _)| names.get(directory));
     let mut steps: Vec<&[u8]> = steps.take(DEPTH_MAX).flat_map(|(_, name)| [&name[..], b"/"]).collect();
     steps.reverse();

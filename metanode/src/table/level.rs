@@ -21,6 +21,7 @@
 //! | 10 | changes of attributes and ACLs that hold for one owner only; commits that no truncation refuses |
 //! | 11 | a request for a session says which sessions it may end |
 //! | 12 | commits that bring their data inline |
+//! | 13 | export holds: chunks that an export names are retained when they are repacked |
 
 use super::{Outcome, Table, broken};
 use holdfast_proto::meta::mutation::Op;
@@ -36,6 +37,8 @@ pub(super) const CONTENTION_LEVEL: u32 = 10;
 pub(super) const FENCING_LEVEL: u32 = 11;
 /// The level of decision 31.
 pub(super) const INLINE_LEVEL: u32 = 12;
+/// The level of decision 34.
+pub(super) const HOLDS_LEVEL: u32 = 13;
 
 impl Table {
     /// Whether every replica that may lead heeds the leases of a former leader (decision 29).
@@ -55,6 +58,7 @@ impl Table {
             Op::Rename(op) if op.whiteout.is_some() => POSIX_LEVEL,
             Op::SetAcl(_) | Op::Protect(_) | Op::CopyRange(_) | Op::NoteAccesses(_) => POSIX_LEVEL,
             Op::Commit(op) if op.files.iter().any(|file| file.inline.is_some()) => INLINE_LEVEL,
+            Op::ChangeHold(_) => HOLDS_LEVEL,
             _ => 0,
         };
         if self.feature_level() < needed { Err(Code::NotSupported) } else { Ok(()) }

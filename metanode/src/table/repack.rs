@@ -79,7 +79,7 @@ impl Table {
         let (mut budget, mut covered_bytes) = (self.pieces_budget(), 0);
         if verdict.is_ok() {
             for step in &op.moves {
-                covered_bytes += self.pass_over(step, record, &mut budget, &mut touched)?;
+                covered_bytes += self.pass_over(step, record, (&mut budget, &mut touched), now_ns)?;
             }
         }
         self.free_emptied(&touched, now_ns)?;
@@ -94,8 +94,8 @@ impl Table {
         &mut self,
         step: &Move,
         chunk: &ChunkRecord,
-        budget: &mut usize,
-        touched: &mut Vec<ChunkId>,
+        (budget, touched): (&mut usize, &mut Vec<ChunkId>),
+        now_ns: i64,
     ) -> Result<u64, Broken> {
         let inode = InodeId(step.inode);
         let end = step.file_offset.checked_add(step.length_bytes.into());
@@ -115,6 +115,7 @@ impl Table {
             if !is_there && !self.breaks(Sabotage::RepackedUnseen) {
                 continue;
             }
+            self.retain_if_held(part.chunk, now_ns)?;
             self.cut(Layer::Base, inode, start, part.end(start), touched)?;
             let moved = Run { chunk: ChunkId(chunk.chunk), chunk_offset: step.chunk_offset + skipped, ..part };
             self.move_over(inode, start, moved)?;
@@ -124,19 +125,20 @@ impl Table {
         Ok(passed)
     }
 
-    /// Live chunks behind one, ascending.
+    /// Chunks above `after` that files use, ascending.
     pub(crate) fn fills(&self, after: ChunkId) -> impl Iterator<Item = (ChunkId, Fill)> {
         let behind = self.chunks.range(Bound::Excluded(&after), Bound::Unbounded);
-        behind.filter(|(_, chunk)| chunk.live_bytes > 0).map(|(id, chunk)| (*id, self.fill_of(chunk.room())))
+        let fills = behind.map(|(id, chunk)| (*id, self.fill_of(self.holds.room_of(*id, chunk))));
+        fills.filter(|(_, fill)| fill.live_bytes > 0)
     }
 
-    pub(crate) fn fill(&self, chunk: ChunkId) -> Option<Fill> {
-        self.chunks.get(&chunk).map(|chunk| self.fill_of(chunk.room()))
+    pub(crate) fn fill(&self, id: ChunkId) -> Option<Fill> {
+        self.chunks.get(&id).map(|chunk| self.fill_of(self.holds.room_of(id, chunk)))
     }
 
-    /// Of all live chunks.
+    /// Of all live chunks, except those retained for exports.
     pub(crate) fn whole_fill(&self) -> Fill {
-        self.fill_of(self.room)
+        self.fill_of(self.holds.exclude_from(self.room))
     }
 
     fn fill_of(&self, Room { stored_bytes, live_bytes }: Room) -> Fill {

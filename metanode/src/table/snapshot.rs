@@ -144,6 +144,8 @@ impl Table {
             Record::Allocation(record) => self.restore_allocation(&record),
             Record::Chunk(record) => self.restore_chunk(record),
             Record::Inline(record) => self.restore_inline(record),
+            Record::Hold(record) => self.restore_hold(&record),
+            Record::Retained(record) => self.restore_retained(record),
             Record::Xattr(record) => {
                 let probe = probe(record.inode, &record.name)?;
                 self.xattrs.insert(probe.to_key(), Bytes::copy_from_slice(&record.value));
@@ -348,7 +350,8 @@ impl Table {
         let departed =
             self.departed.iter().map(|(disk, node)| Record::Departed(DepartedRecord { disk: disk.0, node: node.0 }));
         let files = inodes.chain(dentries).chain(extents).chain(dead).chain(fresh).chain(allocated);
-        files.chain(chunks).chain(inline).chain(xattrs).chain(sessions).chain(groups).chain(owed).chain(departed)
+        let disks = groups.chain(owed).chain(departed);
+        files.chain(chunks).chain(inline).chain(xattrs).chain(sessions).chain(disks).chain(self.holds.records())
     }
 
     pub(super) fn header(&self) -> Header {

@@ -66,7 +66,8 @@ async fn restore(desk: &Desk, ask: &Ask, lines: &Lines, name: &str) -> Option<()
     let request = RestoreVolumeRequest { volume: former.volume, incarnation: former.incarnation, only_if_lost: false };
     let Ok(Response::Restoring(told)) = ask(Request::RestoreVolume(request)).await else { return None };
     let (next, mut copy) = (told.volume?, empty_table(&former));
-    copy.reincarnate(Incarnation(next.incarnation), &told.groups).expect("it is of the incarnation before");
+    copy.reincarnate(Incarnation(next.incarnation), &told.groups, &holdfast_metanode::Inventory::default())
+        .expect("it is of the incarnation before");
     let pieces: Vec<_> = copy.pieces().map(|piece| Op::Import(piece.expect("it reads back"))).collect();
     for piece in pieces {
         let (volume, incarnation, mutation) = (next.volume, next.incarnation, Some(Mutation { op: Some(piece) }));

@@ -52,6 +52,8 @@ pub(crate) fn of(op: &Op, table: &Table) -> Vec<(InodeId, Need)> {
         | Op::ReserveQuota(_)
         | Op::Refuse(_)
         | Op::Import(_)
+        | Op::ChangeHold(_)
+        | Op::ExpireHolds(_)
         | Op::ExpireSessions(_)
         | Op::ReapOrphans(_)
         | Op::AddGroups(_)

@@ -35,7 +35,8 @@ pub(super) fn is_within(stretches: &[Stretch], remnant: &Remnant) -> bool {
 pub(super) fn is_movable(table: &Table, Remnant { inode, run, .. }: &Remnant) -> bool {
     // Bytes that several files share would be stored once for each.
     let is_own = || table.fill(run.chunk).is_some_and(|fill| fill.needed_bytes <= fill.stored_bytes);
-    run.length_bytes <= SHORT_BYTES_MAX && is_own() && table.is_settled(*inode)
+    // So would those of a chunk that is held for an export, until the hold ends.
+    run.length_bytes <= SHORT_BYTES_MAX && run.chunk >= table.held_below() && is_own() && table.is_settled(*inode)
 }
 
 /// Looks for split files in one term.

@@ -6,6 +6,8 @@ use std::collections::BinaryHeap;
 
 /// Room counts as tight when the disks have less left than one part in this many of the volume's data.
 const TIGHT_PART: u64 = 10;
+/// Chunks that are this full are left alone, unless space is tight.
+pub(crate) const FULL_PERCENT: u64 = 80;
 /// Chunks looked at in one step.
 const LOOKS_MAX: usize = 65_536;
 /// Most chunks of one pass.
@@ -36,8 +38,8 @@ pub(super) struct Aims {
 
 impl Aims {
     /// It is urgent only if clients overwrite faster than is packed.
-    pub(super) const ROOMY: Self = Self { full: 80, urgent: 160, urgent_goal: 140, gain: 5 };
-    const TIGHT: Self = Self { full: 90, urgent: 110, urgent_goal: 100, gain: 2 };
+    pub(super) const ROOMY: Self = Self { full: FULL_PERCENT, urgent: 160, urgent_goal: 140, gain: 5 };
+    pub(super) const TIGHT: Self = Self { full: 90, urgent: 110, urgent_goal: 100, gain: 2 };
 
     /// `whole` is the room of all chunks; `left_bytes` what the disks can take of clients still.
     pub(super) fn of(whole: &Fill, left_bytes: u64) -> Self {
@@ -58,11 +60,27 @@ pub(super) struct Survey {
     gain_bytes: u64,
     /// The emptiest, the fullest of them first.
     emptiest: BinaryHeap<Sparse>,
+    /// Chunks below this id are held for exports, and how many bytes of them may still be rewritten.
+    held: (ChunkId, u64),
+    /// A sparse chunk was left out because of a hold.
+    pub(super) has_deferred: bool,
 }
 
 impl Survey {
     pub(super) fn new(aims: Aims) -> Self {
-        Self { aims, after: ChunkId::default(), gain_bytes: 0, emptiest: BinaryHeap::new() }
+        let (after, emptiest) = (ChunkId::default(), BinaryHeap::new());
+        Self { aims, after, gain_bytes: 0, emptiest, held: (ChunkId::default(), 0), has_deferred: false }
+    }
+
+    /// Repacking a held chunk costs space until the hold ends. It must not wait for that, since the next export would hold the chunk again. But it
+    /// stops before the retained chunks take more than what clients have left.
+    pub(super) fn with_holds(self, table: &Table, left_bytes: u64) -> Self {
+        Self { held: (table.held_below(), left_bytes.saturating_sub(table.retained_bytes()) / 2), ..self }
+    }
+
+    /// Bytes that all the sparse chunks would take anew.
+    pub(super) fn needed_bytes(&self) -> u64 {
+        self.emptiest.iter().map(|sparse| sparse.needed_bytes).sum()
     }
 
     /// Looks at the next chunks, without those from `young` on. True at the end.
@@ -83,6 +101,10 @@ impl Survey {
     fn note(&mut self, chunk: ChunkId, Fill { stored_bytes, needed_bytes, .. }: Fill) {
         if needed_bytes * 100 >= stored_bytes * self.aims.full {
             return;
+        }
+        if chunk < self.held.0 {
+            let Some(rest) = self.held.1.checked_sub(needed_bytes) else { return self.has_deferred = true };
+            self.held.1 = rest;
         }
         self.gain_bytes += stored_bytes - needed_bytes;
         let fullness = needed_bytes * 1000 / stored_bytes.max(1);

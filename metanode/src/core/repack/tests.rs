@@ -1,5 +1,6 @@
 //! The repacker's decisions, on a table of two groups whose members are the disks 11 to 16 of the nodes 101 to 106.
 
+mod space;
 mod spill;
 
 use super::*;
@@ -111,7 +112,9 @@ impl World {
     }
 
     fn propose(&mut self, op: Op) {
-        if let Op::Repack(Repack { chunk: Some(chunk), .. }) = &op {
+        if let Op::Repack(Repack { chunk: Some(chunk), moves }) = &op
+            && !moves.is_empty()
+        {
             self.repacked.push(chunk.chunk);
         }
         let answer = self.rig.apply_own(op);
@@ -219,12 +222,12 @@ fn a_chunk_that_cannot_be_read_holds_up_its_neighbours_once() {
     assert_eq!((left.len(), left.contains(&7)), (3, true), "before it, it, and behind it: {left:?}");
 }
 
-/// Nobody answers, or each disk is full: it is tried again, less and less often.
+/// Nobody answers, or each disk is busy: it is tried again, less and less often.
 #[test]
 fn what_fails_is_tried_again_after_longer_and_longer_pauses() {
-    for carries in [(|_| None) as Carries, |_| {
-        Some(RepackResponse { status: Status::NoSpace.into(), ..RepackResponse::default() })
-    }] {
+    for carries in
+        [(|_| None) as Carries, |_| Some(RepackResponse { status: Status::Busy.into(), ..RepackResponse::default() })]
+    {
         let mut world = World::new();
         world.write(100);
         world.carries = carries;

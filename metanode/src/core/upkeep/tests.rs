@@ -204,3 +204,31 @@ fn a_file_that_gets_its_name_while_its_reaping_fails_can_be_opened_after_the_nex
         );
     }
 }
+
+#[test]
+fn an_expired_hold_is_removed_and_a_table_stays_awake_until_its_retained_chunks_are_freed() {
+    use crate::core::testing::commit_of;
+    use holdfast_proto::meta::change_hold::Change;
+    use holdfast_proto::meta::{ChangeHold, CloseSession, Move, Repack, ReserveChunks, TakeChunks};
+    let (mut upkeep, mut rig) = (Upkeep::default(), Rig::configured());
+    round(&mut upkeep, &mut rig);
+    let session = rig.open_session(b"a");
+    let inode = rig.mutate(session, create(b"f", false)).attr.unwrap().inode;
+    let old = rig.mutate(session, Op::ReserveChunks(ReserveChunks { count: 1 })).first_chunk;
+    rig.mutate(session, Op::Commit(commit_of(inode, old, 0)));
+    rig.mutate(session, Op::CloseSession(CloseSession {}));
+    rig.mutate(0, Op::ChangeHold(ChangeHold { hold: 1, change: Some(Change::OpenMs(1)) }));
+    let new = rig.apply_own(Op::TakeChunks(TakeChunks {})).first_chunk;
+    let moves = vec![Move { inode, length_bytes: 9, from_chunk: old, ..Move::default() }];
+    rig.apply_own(Op::Repack(Repack { chunk: commit_of(inode, new, 0).chunks.pop(), moves }));
+    assert!(round(&mut upkeep, &mut rig).is_empty() && !upkeep.is_idle(&rig.view()));
+    // One round removes the hold, and the next frees its chunk.
+    for _ in 0..2 {
+        let mut later = crate::core::view::Borrowed { stamp_ns: 2_000_000, ..rig.view() };
+        let Step::Propose(op) = upkeep.next(&mut later) else { panic!("nothing is proposed") };
+        assert_eq!(upkeep.next(&mut later), Step::Rest);
+        let entry = crate::core::command::encode(&later, op, Default::default());
+        rig.apply_encoded(&entry);
+    }
+    assert!(!rig.table.is_live(ChunkId(old)) && upkeep.is_idle(&rig.view()));
+}

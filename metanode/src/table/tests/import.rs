@@ -1,6 +1,7 @@
 //! Tables that are restored from a copy, and disks that move.
 
 use super::{Fixture, ROOT, Table, chunk, command, file_commit};
+use crate::table::Inventory;
 use holdfast_common::{ChunkId, DiskId, Incarnation, NodeId};
 use holdfast_proto::control::{Group, GroupMember};
 use holdfast_proto::meta::mutation::Op;
@@ -27,7 +28,7 @@ fn apply(table: &mut Table, op: Op) -> Code {
 #[test]
 fn pieces_make_the_same_table_though_they_come_twice_early_or_altered_and_replicas_restart_between_them() {
     let mut copy = used().table;
-    copy.reincarnate(NEXT, &[]).unwrap();
+    copy.reincarnate(NEXT, &[], &Inventory::default()).unwrap();
     let pieces: Vec<Import> = copy.pieces().map(Result::unwrap).collect();
     let [first, second, last] = &pieces[..] else { panic!("{} pieces", pieces.len()) };
     let mut table = Table::new();
@@ -55,8 +56,10 @@ fn the_next_incarnation_has_no_sessions_ids_of_its_own_and_the_disks_of_now() {
     let mut members: Vec<_> =
         before.slots.iter().map(|slot| GroupMember { disk: slot.disk, node: slot.node }).collect();
     members[2] = GroupMember { disk: 77, node: 177 };
-    assert!(table.reincarnate(Incarnation::FIRST, &[]).is_err());
-    table.reincarnate(NEXT, &[Group { group: before.group, members, capacity_bytes: 0 }]).unwrap();
+    assert!(table.reincarnate(Incarnation::FIRST, &[], &Inventory::default()).is_err());
+    table
+        .reincarnate(NEXT, &[Group { group: before.group, members, capacity_bytes: 0 }], &Inventory::default())
+        .unwrap();
     table.check().unwrap();
     assert!(table.sessions().is_empty());
     assert_eq!([table.floor(), table.next_chunk()], [ChunkId(1 << 52); 2]);
@@ -72,7 +75,10 @@ fn a_slot_that_was_being_healed_stays_vacant() {
     let members = before.slots.iter().map(|slot| GroupMember { disk: slot.disk, node: slot.node }).collect();
     let vacate = holdfast_proto::meta::VacateSlot { group: before.group, epoch: before.epoch, slot: 2 };
     assert_eq!(fixture.lead(Op::VacateSlot(vacate)).code(), Code::Ok);
-    fixture.table.reincarnate(NEXT, &[Group { group: before.group, members, capacity_bytes: 0 }]).unwrap();
+    fixture
+        .table
+        .reincarnate(NEXT, &[Group { group: before.group, members, capacity_bytes: 0 }], &Inventory::default())
+        .unwrap();
     fixture.table.check().unwrap();
     assert_eq!(fixture.table.groups()[0].slots[2].disk, 0);
 }

@@ -10,16 +10,16 @@ use holdfast_proto::meta::{
     Attr, ChunkRecord, Code, Kind, Move, MutateResponse, RaiseFloor, Repack, SetAttr, TakeChunks, Unlink, VacateSlot,
 };
 
-fn take(fixture: &mut Fixture) -> u64 {
+pub(super) fn take(fixture: &mut Fixture) -> u64 {
     fixture.lead(Op::TakeChunks(TakeChunks {})).first_chunk
 }
 
 /// Moves bytes of a file that lay at the beginning of a chunk to the beginning of another one.
-fn step(inode: u64, file_offset: u64, length_bytes: u32, from_chunk: u64) -> Move {
+pub(super) fn step(inode: u64, file_offset: u64, length_bytes: u32, from_chunk: u64) -> Move {
     Move { inode, file_offset, length_bytes, from_chunk, from_offset: 0, chunk_offset: 0 }
 }
 
-fn repack(fixture: &mut Fixture, chunk: ChunkRecord, moves: Vec<Move>) -> (Code, u64) {
+pub(super) fn repack(fixture: &mut Fixture, chunk: ChunkRecord, moves: Vec<Move>) -> (Code, u64) {
     let MutateResponse { commits, covered_bytes, .. } = fixture.lead(Op::Repack(Repack { chunk: Some(chunk), moves }));
     (commits[0].code(), covered_bytes)
 }
@@ -30,7 +30,7 @@ fn extents(fixture: &Fixture, inode: u64) -> Vec<(u64, u64, u64, u32)> {
 }
 
 /// A file of 100 bytes at offset 10.
-fn written(fixture: &mut Fixture, name: &'static [u8]) -> (u64, u64, Attr) {
+pub(super) fn written(fixture: &mut Fixture, name: &'static [u8]) -> (u64, u64, Attr) {
     let inode = fixture.create(ROOT, name, Kind::File);
     let old = fixture.reserve_chunk();
     assert_eq!(fixture.commit_one(chunk(old, 100), file_commit(inode, 10, 100, old)), Code::Ok);

@@ -143,6 +143,7 @@ impl Heart {
     /// Executes the drops that are asked for; those durable on every disk are to be reported.
     async fn obey(&self, response: HeartbeatResponse) -> BTreeSet<VolumeKey> {
         self.service.set_scrub(response.scrub_period_ms.unwrap_or(SCRUB_PERIOD_MS), response.scrub_round);
+        self.service.require_level(response.minimum_client_level);
         self.service.set_healing_share(response.share_percent);
         let mut done = BTreeSet::new();
         for order in ordered_drops(&response) {

@@ -10,6 +10,7 @@ mod error;
 mod heartbeat;
 mod home;
 mod latency;
+mod levels;
 mod memory;
 mod node;
 mod pace;

@@ -1,6 +1,7 @@
 //! Claims about a whole node: its life with and without a volume manager, and the protocol over a real connection.
 
 mod disks;
+mod levels;
 mod rebuild;
 
 use std::net::SocketAddr;
@@ -52,6 +53,7 @@ struct Script {
     heartbeats: Vec<HeartbeatRequest>,
     refuse: Option<String>,
     drops: Vec<VolumeDrop>,
+    minimum_client_level: u32,
 }
 
 #[tonic::async_trait]
@@ -92,7 +94,8 @@ impl Nodes for FakeVolmgr {
         }
         script.drops.retain(|drop| !request.dropped.iter().any(|done| done.volume == drop.volume));
         script.heartbeats.push(request);
-        Ok(tonic::Response::new(HeartbeatResponse { drops: script.drops.clone(), ..HeartbeatResponse::default() }))
+        let (drops, minimum_client_level) = (script.drops.clone(), script.minimum_client_level);
+        Ok(tonic::Response::new(HeartbeatResponse { drops, minimum_client_level, ..HeartbeatResponse::default() }))
     }
 
     async fn allocate_groups(

@@ -2,7 +2,7 @@
 //! [`crate::protocol`]; here it waits for disks.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -16,11 +16,12 @@ use holdfast_proto::data::{
     RebuildShardsRequest, RebuildShardsResponse, RepackRequest, RepackResponse, ReserveSpaceRequest,
     ReserveSpaceResponse, SetFloorRequest,
 };
-use holdfast_proto::method;
+use holdfast_proto::{method, outdated_client};
 use holdfast_transport::{Call, Cancellation, Client, Refusal, Reply, Service};
 use tokio::task::JoinSet;
 
 use crate::disk::Disk;
+use crate::levels;
 use crate::memory::Memory;
 use crate::pace::Begun;
 use crate::protocol::{self, Denied, Everywhere, Judge, ListQuery, NodeDisks, ReadPlan, ReadResult};
@@ -44,6 +45,8 @@ pub(crate) struct DataService {
     rebuilder: Rebuilder,
     scrub_period_ms: AtomicU64,
     scrub_round: AtomicU64,
+    /// Callers of a lower protocol level are refused.
+    minimum_level: AtomicU32,
 }
 
 impl DataService {
@@ -64,6 +67,7 @@ impl DataService {
             rebuilder: Rebuilder::new(client),
             scrub_period_ms,
             scrub_round: AtomicU64::new(0),
+            minimum_level: AtomicU32::new(0),
         }
     }
 
@@ -84,6 +88,10 @@ impl DataService {
     pub(crate) fn set_scrub(&self, period_ms: u64, round: u64) {
         self.scrub_period_ms.store(period_ms, Ordering::Relaxed);
         self.scrub_round.store(round, Ordering::Relaxed);
+    }
+
+    pub(crate) fn require_level(&self, level: u32) {
+        self.minimum_level.fetch_max(level, Ordering::Relaxed);
     }
 
     /// `percent`: of the time beside clients; 0: it was not said.
@@ -277,6 +285,9 @@ impl Service for DataService {
         let deadline = call.deadline.into_std();
         if deadline <= Instant::now() {
             return Err(Refusal::Deadline);
+        }
+        if let Some(reason) = outdated_client(call.peer_level, self.minimum_level.load(Ordering::Relaxed)) {
+            return levels::refuse(call, reason);
         }
         let _measuring = Stopwatch::start(Layer::Datanode, method::name(call.method));
         Ok(match call.method {

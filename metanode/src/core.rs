@@ -10,6 +10,7 @@ pub(crate) mod heal;
 pub(crate) mod idle;
 pub(crate) mod known;
 pub(crate) mod leases;
+pub(crate) mod levels;
 pub(crate) mod marks;
 pub(crate) mod mutating;
 pub(crate) mod patience;

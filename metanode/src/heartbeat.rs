@@ -2,6 +2,7 @@
 //! or drop. Everything else on the node goes on while the volume manager is dead.
 
 use crate::core::known::Known;
+use crate::core::led_term;
 use crate::core::reporting::{self, Duty, Reporter, Reporting};
 use crate::directory::KIND;
 use crate::hosted::{Context, Hosted};
@@ -102,8 +103,9 @@ fn report(context: &Context, reporting: &mut Reporting, interval: Duration) -> H
         let (unreached, rebuilt_bytes) = (hosted.unreached(), hosted.rebuilt_bytes.load(Ordering::Relaxed));
         let wanting = Arc::clone(&hosted.wanting.lock());
         let state = hosted.group.state().read();
+        let clients = led_term(&status).ok().map(|_| hosted.levels.lock().report(state.table().session_infos()));
         let report = |known: &Known| reporting::table_report(hosted.group.id(), &status, &state, known, &wanting);
-        Some(TableReport { unreached, rebuilt_bytes, ..context.neighbours.known(report) })
+        Some(TableReport { unreached, rebuilt_bytes, clients, ..context.neighbours.known(report) })
     };
     let tables = due.iter().filter_map(&mut table_report).collect();
     reporting.request(

@@ -5,6 +5,7 @@ use crate::core::command::{self, Place};
 use crate::core::idle::{Grounds, Idleness, Worker, must_wake};
 use crate::core::known::Known;
 use crate::core::leases::{LANES, Lessor, Waited};
+use crate::core::levels::SessionLevels;
 use crate::core::reporting::Here;
 use crate::core::view::View;
 use crate::core::{NotLed, led_term};
@@ -75,6 +76,7 @@ pub(crate) struct Hosted {
     idleness: Mutex<Idleness>,
     /// Bytes of shards that slots of lost disks have got from here.
     pub(crate) rebuilt_bytes: Arc<AtomicU64>,
+    pub(crate) levels: Mutex<SessionLevels>,
     /// The last word of the collector.
     pub(crate) wanting: Mutex<Arc<Wanting>>,
 }
@@ -168,6 +170,7 @@ impl Context {
             lanes: OnceLock::new(),
             idleness: Mutex::default(),
             rebuilt_bytes: Arc::default(),
+            levels: Mutex::default(),
             wanting: Mutex::default(),
         });
         let tasks = work(&hosted);

@@ -102,8 +102,10 @@ impl Neighbours {
         let resolved = self.resolve(&response.nodes);
         let changed = {
             let mut told = self.told.write();
-            // Addresses do not wait: a start without the volume manager needs them.
-            if response.nodes.iter().any(|node| told.known.address_text(NodeId(node.node)) != node.address) {
+            // Addresses and the minimum level do not wait: a start without the volume manager needs them.
+            if response.minimum_client_level > told.known.minimum_client_level()
+                || response.nodes.iter().any(|node| told.known.address_text(NodeId(node.node)) != node.address)
+            {
                 told.saves_from_ns = 0;
             }
             told.resolved.extend(resolved);

@@ -4,12 +4,14 @@ mod export;
 mod mutate;
 mod read;
 
+use crate::core::known::Known;
 use crate::hosted::Context;
 use bytes::Bytes;
 use holdfast_metrics::{Layer, Stopwatch};
 use holdfast_node::pieces;
-use holdfast_proto::method;
+use holdfast_proto::meta::{Code, ExportResponse, MutateResponse, ReadResponse};
 use holdfast_proto::raft::SnapshotPiece;
+use holdfast_proto::{method, outdated_client};
 use holdfast_transport::{Call, Refusal, Reply, Service};
 use std::future::poll_fn;
 use std::pin::pin;
@@ -26,6 +28,18 @@ impl MetaService {
         Self { context }
     }
 
+    /// The answer to a client below the cluster's minimum protocol level, in a form that every build shows to its user.
+    fn refuse_outdated(&self, call: &Call) -> Option<Reply> {
+        let minimum = self.context.neighbours.known(Known::minimum_client_level);
+        let (code, detail) = (Code::NotPermitted.into(), outdated_client(call.peer_level, minimum)?);
+        match call.method {
+            method::META_MUTATE => Some(Reply::message(&MutateResponse { code, detail, ..MutateResponse::default() })),
+            method::META_READ => Some(Reply::message(&ReadResponse { code, detail, ..ReadResponse::default() })),
+            method::META_EXPORT => Some(Reply::message(&ExportResponse { code, detail, ..ExportResponse::default() })),
+            _ => None,
+        }
+    }
+
     async fn snapshot_piece(&self, mut call: Call) -> Result<Reply, Refusal> {
         let piece: SnapshotPiece = call.message()?;
         let context = Arc::clone(&self.context);
@@ -37,11 +51,14 @@ impl MetaService {
 impl Service for MetaService {
     async fn call(&self, mut call: Call) -> Result<Reply, Refusal> {
         let _measuring = Stopwatch::start(Layer::Metanode, method::name(call.method));
+        if let Some(refusal) = self.refuse_outdated(&call) {
+            return Ok(refusal);
+        }
         let deadline = call.deadline;
         let mut answer = pin!(async {
             match call.method {
                 method::META_MUTATE => mutate::mutate(&self.context, call.message()?).await,
-                method::META_READ => read::read(&self.context, call.message()?).await,
+                method::META_READ => read::read(&self.context, call.message()?, call.peer_level).await,
                 method::RAFT_SNAPSHOT => self.snapshot_piece(call).await,
                 method::META_EXPORT => export::export(&self.context, call.message()?).await,
                 _ => Err(Refusal::UnknownMethod),

@@ -72,6 +72,14 @@ impl control::Role {
     }
 }
 
+/// The reason for refusing a client of this protocol level; `None` if the minimum admits it.
+#[must_use]
+pub fn outdated_client(level: u32, minimum: u32) -> Option<String> {
+    (level < minimum).then(|| {
+        format!("this client has protocol level {level}, and the cluster requires level {minimum}; upgrade holdfast on this host")
+    })
+}
+
 /// Method numbers of the framed transport. A number is never given to another method.
 pub mod method {
     /// [`crate::meta::MutateRequest`] to [`crate::meta::MutateResponse`].

@@ -26,6 +26,7 @@ const CLAIMS: &[Claim] = &claims![
     60 => the_roles_die_with_a_killed_up,
     90 => volumes_are_created_listed_shown_and_deleted,
     90 => a_mounted_volume_is_renamed_and_its_clients_are_listed_and_evicted,
+    90 => protocol_levels_are_shown_and_the_current_one_can_be_required,
     60 => a_bundle_says_how_the_cluster_is,
     60 => info_names_the_disks_that_have_a_files_shards,
     90 => a_mount_command_returns_when_it_is_mounted_and_ends_with_umount,
@@ -228,6 +229,30 @@ fn a_mounted_volume_is_renamed_and_its_clients_are_listed_and_evicted(room: &mut
     mounted.unmount();
     wait::for_state("nobody has it mounted", seconds(30), || clients().as_array().unwrap().is_empty());
     cluster.admin_ok(&["volume", "delete", "pictures", "--yes"]);
+}
+
+fn protocol_levels_are_shown_and_the_current_one_can_be_required(room: &mut Room) {
+    let (directory, cluster) = (room.directory(), room.cluster());
+    let levels = || cluster.admin(&["status", "--json"]).json()["levels"].take();
+    wait::for_state("every node and client has reported", seconds(60), || {
+        let levels = levels();
+        levels["older"] == serde_json::json!([]) && levels["lowest"]["clients"].is_u64()
+    });
+    let current = levels()["current"].as_u64().unwrap();
+    for list in [&["node", "list", "--json"][..], &["client", "list", "demo", "--json"]] {
+        let listed = cluster.admin_json(list);
+        assert!(listed[0]["protocol_level"] == current, "{listed}");
+    }
+    let (level, unknown) = (current.to_string(), (current + 1).to_string());
+    for (arguments, reason) in [([&level[..], "--json"], "--yes"), ([&unknown[..], "--yes"], "invalid protocol level")]
+    {
+        let refused = cluster.admin(&[&["cluster", "require-level"][..], &arguments[..]].concat());
+        assert!(refused.stderr.contains(reason), "{}", refused.describe());
+    }
+    assert_eq!(levels()["required"]["nodes"], 0);
+    let shown = cluster.admin_json(&["cluster", "require-level", &level, "--yes", "--json"]);
+    assert!(shown["required"]["clients"] == current && shown["lowest"]["clients"] == current, "{shown}");
+    write_synced(&directory.join("file"), &vec![7; 1 << 20]).unwrap();
 }
 
 fn a_bundle_says_how_the_cluster_is(room: &mut Room) {

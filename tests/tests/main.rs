@@ -27,6 +27,7 @@ mod space;
 mod torture;
 mod trees;
 mod two_mounts;
+mod upgrade;
 mod volumes;
 
 use holdfast_tests::room::{self, Suite};
@@ -59,6 +60,7 @@ const SUITES: &[Suite] = &[
     ("torture", torture::claims),
     ("trees", trees::claims),
     ("two_mounts", two_mounts::claims),
+    ("upgrade", upgrade::claims),
     ("volumes", volumes::claims),
 ];
 

@@ -62,7 +62,9 @@ fn a_cluster_is_upgraded_under_an_old_mount_and_then_refuses_old_builds(room: &m
         upgrade(&mut cluster, 0..3, signal);
         wait_for_levels([1, 1, 1, 0].map(Some));
         assert_refused(&require("--yes").end(), "of volume 'demo' (");
-        wait::for_state("all nodes have reported", seconds(30), || require("--yes --nodes-only").end().stderr.is_empty());
+        wait::for_state("all nodes have reported", seconds(30), || {
+            require("--yes --nodes-only").end().stderr.is_empty()
+        });
     });
     let new_mount = cluster.mount(&new, "new");
     load.verify(&new_mount);

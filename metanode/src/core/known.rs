@@ -244,6 +244,10 @@ impl Known {
         self.nodes.iter().filter(|(_, place)| !place.alive).map(|(node, _)| *node).collect()
     }
 
+    pub(crate) fn minimum_client_level(&self) -> u32 {
+        self.minimum_client_level
+    }
+
     pub(crate) fn is_healing_paused(&self) -> bool {
         self.healing_paused
     }

@@ -3,16 +3,18 @@
 use crate::core::leases::Waited;
 use crate::core::reading;
 use crate::hosted::{Context, Seat};
-use holdfast_common::VolumeId;
+use holdfast_common::{SessionId, VolumeId};
+use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{Code, ReadRequest, ReadResponse};
 use holdfast_transport::{Refusal, Reply};
 use std::sync::Arc;
 
-pub(super) async fn read(context: &Arc<Context>, request: ReadRequest) -> Result<Reply, Refusal> {
-    Ok(Reply::message(&answer(context, request).await))
+/// `level` is the caller's protocol level.
+pub(super) async fn read(context: &Arc<Context>, request: ReadRequest, level: u32) -> Result<Reply, Refusal> {
+    Ok(Reply::message(&answer(context, request, level).await))
 }
 
-async fn answer(context: &Arc<Context>, request: ReadRequest) -> ReadResponse {
+async fn answer(context: &Arc<Context>, request: ReadRequest, level: u32) -> ReadResponse {
     let Some(hosted) = context.hosted(VolumeId(request.volume)) else {
         return reading::refusal(Code::NoSuchVolume);
     };
@@ -20,10 +22,18 @@ async fn answer(context: &Arc<Context>, request: ReadRequest) -> ReadResponse {
         Ok(term) => term,
         Err(why) => return context.neighbours.known(|known| reading::not_led(&why, known)),
     };
+    if matches!(request.op, Some(Op::KeepAlive(_))) {
+        hosted.levels.lock().note(SessionId(request.session), level);
+    }
     let mut seat = Seat { context, hosted: &hosted, term };
     if !reading::reads_all(&request) {
         let lane = reading::lane(&request);
-        return seat.keep_trying(lane, |seat, barrier, waited| reading::attempt(seat, &request, barrier, waited)).await;
+        let mut response =
+            seat.keep_trying(lane, |seat, barrier, waited| reading::attempt(seat, &request, barrier, waited)).await;
+        if !response.sessions.is_empty() {
+            hosted.levels.lock().describe(&mut response.sessions);
+        }
+        return response;
     }
     let (context, barrier) = (Arc::clone(context), seat.barrier().await);
     let answering = tokio::task::spawn_blocking(move || {

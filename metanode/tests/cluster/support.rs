@@ -45,6 +45,7 @@ pub(crate) struct Known {
     renewals: BTreeMap<u64, u16>,
     pub(crate) drops_volume: bool,
     pub(crate) quota_bytes: u64,
+    pub(crate) minimum_client_level: u32,
     /// Of the node heard last: all are of one build.
     feature_level: u32,
 }
@@ -141,6 +142,7 @@ impl Nodes for FakeVolmgr {
             },
             time_ns: 0,
             healing_paused: false,
+            minimum_client_level: known.minimum_client_level,
             ..HeartbeatResponse::default()
         }))
     }

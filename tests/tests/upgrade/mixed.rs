@@ -117,7 +117,8 @@ impl Mixed {
     pub(super) fn mounting(&self, name: &str) -> (PathBuf, [String; 4]) {
         let point = self.root.join(name);
         fs::create_dir_all(&point).unwrap();
-        let arguments = ["mount", &format!("{}/demo", volmgrs()), point.to_str().unwrap(), "--foreground"].map(str::to_owned);
+        let arguments =
+            ["mount", &format!("{}/demo", volmgrs()), point.to_str().unwrap(), "--foreground"].map(str::to_owned);
         (point, arguments)
     }
 

@@ -1,7 +1,7 @@
 //! The binary of the previous release.
 
-use holdfast_tests::wait::seconds;
 use holdfast_tests::Run;
+use holdfast_tests::wait::seconds;
 use std::path::{Path, PathBuf};
 
 /// Names the binary, instead of having it built.

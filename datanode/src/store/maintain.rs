@@ -93,7 +93,6 @@ impl Store {
         volumes
             .store(&*self.shared.directory)
             .map_err(|error| self.shared.unchanged("replacing the floors", &error))?;
-        self.leave_nameless_segments();
         self.shared.files_damaged.store(false, Ordering::Relaxed);
         Ok(true)
     }

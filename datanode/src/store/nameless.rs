@@ -21,10 +21,30 @@ impl Shared {
         self.is_nameless(segment) || segment.file.length_bytes().is_ok_and(|bytes| bytes < segment.header.size_bytes)
     }
 
-    /// Their numbers. Upkeep may be removing one of them itself: only the writer's thread can be sure.
+    /// Their numbers. Upkeep may be removing one of them itself; it forgets a segment before it removes the file.
     pub(super) fn nameless_segments(&self) -> BTreeSet<u32> {
         let segments: Vec<_> = self.state.read().segments.values().cloned().collect();
         segments.iter().filter(|segment| self.is_nameless(segment)).map(|segment| segment.header.number).collect()
+    }
+
+    /// Logs the removed segments and marks their shards as damaged, so that they are rebuilt. Returns whether there are any.
+    pub(super) fn report_nameless_segments(&self) -> bool {
+        let mut numbers = self.nameless_segments();
+        let state = self.state.read();
+        // A segment that is still known now, after its file was found missing, was not removed by upkeep.
+        numbers.retain(|number| state.segments.contains_key(number));
+        if numbers.is_empty() {
+            return false;
+        }
+        for number in &numbers {
+            let file = file_name(state.segments[number].header.kind, *number);
+            tracing::error!(disk = self.disk.0, file, "a segment was removed");
+        }
+        let shards = std::iter::successors(state.index.next_after(None), |(key, _)| state.index.next_after(Some(*key)));
+        for (key, entry) in shards.filter(|(_, entry)| numbers.contains(&entry.at.segment)) {
+            self.damage.note(&key, entry.version);
+        }
+        true
     }
 }
 
@@ -50,25 +70,8 @@ impl Store {
                     "the open segment was cut or removed; the next is begun"
                 );
                 self.seal(kind);
-                self.leave_nameless_segments();
+                self.shared.report_nameless_segments();
             }
-        }
-    }
-
-    /// Has their shards rebuilt.
-    pub(super) fn leave_nameless_segments(&self) {
-        let numbers = self.shared.nameless_segments();
-        if numbers.is_empty() {
-            return;
-        }
-        let state = self.shared.state.read();
-        for number in &numbers {
-            let file = file_name(state.segments[number].header.kind, *number);
-            tracing::error!(disk = self.shared.disk.0, file, "a segment was removed");
-        }
-        let shards = std::iter::successors(state.index.next_after(None), |(key, _)| state.index.next_after(Some(*key)));
-        for (key, entry) in shards.filter(|(_, entry)| numbers.contains(&entry.at.segment)) {
-            self.shared.damage.note(&key, entry.version);
         }
     }
 }

@@ -208,7 +208,8 @@ impl Reader {
             is_damaged(VOLUMES_FILE, |bytes| Volumes::decode(bytes).is_ok()),
             is_damaged(VOLUMES_COPY, |bytes| Volumes::decode(bytes).is_ok()),
             is_damaged(CHECKPOINT_FILE, |bytes| strip_crc32c(bytes).is_some()),
-            !self.shared.nameless_segments().is_empty(),
+            // Here and not in upkeep: the pass is about to be shown as finished, and a restart would lose all trace of a segment.
+            self.shared.report_nameless_segments(),
         ];
         self.shared.files_damaged.fetch_or(damaged.contains(&true), Ordering::Relaxed);
     }

@@ -193,6 +193,9 @@ fn the_scrub_has_the_shards_of_a_removed_segment_rebuilt_into_another() {
         let mut scrub = Scrub::of(&store.reader());
         scrub.ask(1);
         scrub.step(&store.reader(), Duration::ZERO);
+        // Before any upkeep: a round that is shown as finished must show what it found.
+        let status = store.reader().status();
+        assert_eq!((status.scrub_round, status.damaged_shards), (1, 3));
         settle(&mut store);
         assert_eq!(store.reader().status().damaged_shards, 3);
         (1..=3).for_each(|chunk| assert_eq!(commit_one(&mut store, rebuilt(chunk, bytes)), Ok(Done::default())));

@@ -13,7 +13,10 @@ pub(crate) const PLAIN_DIRECTORY: &str = "HOLDFAST_TEST_ON";
 /// Binary under test, instead of `target/tests/holdfast`.
 pub(crate) const BINARY: &str = "HOLDFAST_BIN";
 
-/// Seed of what is random.
+/// Words that select tests when nextest runs the suites: names of suites, and parts of tests' names.
+pub(crate) const FILTER: &str = "HOLDFAST_TEST_FILTER";
+
+/// Seed of all random choices, instead of the fixed one.
 pub(crate) const SEED: &str = "HOLDFAST_TEST_SEED";
 
 /// Damages that the room `damage` does, instead of a few.
@@ -25,5 +28,10 @@ pub(crate) const ROOM: &str = "HOLDFAST_TEST_ROOM";
 /// Cluster or second mount within the room that a process belongs to.
 pub(crate) const PART: &str = "HOLDFAST_TEST_PART";
 
-/// Set by `cargo xtask torture`: rooms run whole.
+/// Set by `cargo xtask long` and `cargo xtask torture`: suites run their long forms.
 pub const WHOLE: &str = "HOLDFAST_TEST_WHOLE";
+
+/// Chooses between a test's short form and its long form, by [`WHOLE`].
+pub fn short_or_long<T>(short: T, long: T) -> T {
+    if std::env::var_os(WHOLE).is_some() { long } else { short }
+}

@@ -5,7 +5,7 @@ use holdfast_tests::forgetful::power::{Loss, Taken};
 use holdfast_tests::random::{self, Random};
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::workload::{Crew, wait_for_progress};
-use holdfast_tests::{Claim, Cluster, Room, Run, claims, processes};
+use holdfast_tests::{Claim, Cluster, Room, Run, claims, processes, variables};
 use nix::sys::signal::Signal;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -13,11 +13,11 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Half of them take all that was not synced, half of them anything of it.
-const POWER_FAILURES: u32 = 6;
+/// Power failures after which the test gives up finding one that takes a sector.
+const POWER_FAILURES_MAX: u32 = 18;
 
 const CLAIMS: &[Claim] = &claims![
-    420 => ten_crashes_while_writing_lose_nothing_that_was_promised,
+    420 => crashes_while_writing_lose_nothing_that_was_promised,
     420 => power_failures_while_writing_lose_nothing_that_was_promised,
     180 => a_log_is_synced_without_datanodes_survives_a_power_failure_and_reaches_them_later,
     180 => a_page_that_is_synced_again_is_whole_whatever_changed_it_meanwhile,
@@ -63,11 +63,11 @@ fn end_while_writing<T>(
     said
 }
 
-fn ten_crashes_while_writing_lose_nothing_that_was_promised(room: &mut Room) {
+fn crashes_while_writing_lose_nothing_that_was_promised(room: &mut Room) {
     let mut random = random::fresh("moments of the crashes");
     let mut crew = Crew::of_all_kinds(random.bits() >> 8);
     let cluster = room.cluster();
-    for round in 1..=10 {
+    for round in 1..=variables::short_or_long(4, 10) {
         eprintln!("crash {round}");
         crash_while_writing(cluster, &mut crew, &mut random);
         crew.verify(&cluster.mount().join("crash"));
@@ -86,10 +86,11 @@ fn power_failures_while_writing_lose_nothing_that_was_promised(room: &mut Room) 
     cluster.up();
     let mut sum = Taken::default();
     // A moment may have nothing unsynced. If all were such, more are tried.
-    for round in 1..=3 * POWER_FAILURES {
-        if round > POWER_FAILURES && sum.sectors > 0 {
+    for round in 1..=POWER_FAILURES_MAX {
+        if round > variables::short_or_long(4, 6) && sum.sectors > 0 {
             break;
         }
+        // Half of them take all that was not synced, the others a random part of it.
         let loss = if round % 2 == 0 { Loss::Everything } else { Loss::Anything(Random::new(random.bits())) };
         let taken = end_while_writing(&mut cluster, &mut crew, &mut random, |cluster| cluster.fail_power(loss));
         eprintln!("power failure {round}: {taken:?}");

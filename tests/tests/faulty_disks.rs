@@ -1,4 +1,4 @@
-//! One of nine datanodes, or its disk, misbehaves under fio and other load, with 256 MiB in the volume: no call at the mount fails or hangs, and every
+//! One of nine datanodes, or its disk, misbehaves under fio and other load: no call at the mount fails or hangs, and every
 //! byte stays right.
 
 use holdfast_tests::block::run_of_blocks;
@@ -10,7 +10,7 @@ use holdfast_tests::load::{PROGRESS_LIMIT, check_old_files, under_fio_at};
 use holdfast_tests::posix::write_synced;
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::workload::{Signal, wait_for_progress};
-use holdfast_tests::{Claim, Cluster, Room, claims, processes};
+use holdfast_tests::{Claim, Cluster, Room, claims, processes, variables};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -40,7 +40,6 @@ const fn met_min(fault: Fault) -> u64 {
 }
 /// Calls at the mount that must succeed after the cluster has settled.
 const CALLS_AFTER: u64 = 200;
-const BIG_BLOCKS: u64 = 65_536;
 /// Bytes of a single read.
 const PIECE_BYTES: usize = 1 << 20;
 const SEED: u64 = 1;
@@ -70,7 +69,8 @@ impl Trial {
         let mut cluster = Cluster::prepare(&["--datanodes", "9"]);
         let disk = cluster.set_faulty(VICTIM);
         cluster.up();
-        let big = run_of_blocks(77, 0, BIG_BLOCKS, 1);
+        // 128 MiB, or 256 MiB.
+        let big = run_of_blocks(77, 0, variables::short_or_long(32_768, 65_536), 1);
         write_synced(&cluster.mount().join("big"), &big).expect("a file can be written");
         let datanode = number_of(&cluster, VICTIM);
         Self { cluster, disk, datanode, big }

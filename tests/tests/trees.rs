@@ -2,11 +2,11 @@
 
 use holdfast_tests::manifest::Manifest;
 use holdfast_tests::wait::seconds;
-use holdfast_tests::{Claim, Room, Run, claims, tree};
+use holdfast_tests::{Claim, Room, Run, claims, tree, variables};
 use std::fs;
 
 const CLAIMS: &[Claim] = &claims![
-    600 => ten_thousand_real_files_are_copied_and_compared,
+    600 => thousands_of_real_files_are_copied_and_compared,
     120 => a_tree_of_odd_names_links_times_and_attributes_is_copied_exactly,
     120 => a_tar_archive_is_unpacked_to_the_same_tree,
     120 => a_tree_copied_within_the_volume_is_the_same,
@@ -17,9 +17,9 @@ pub(crate) fn claims() -> Vec<Claim> {
     CLAIMS.to_vec()
 }
 
-fn ten_thousand_real_files_are_copied_and_compared(room: &mut Room) {
+fn thousands_of_real_files_are_copied_and_compared(room: &mut Room) {
     let (d, local) = (room.directory(), room.local_directory());
-    let count = tree::real_sources(&local, 10_000);
+    let count = tree::real_sources(&local, variables::short_or_long(3000, 10_000));
     Run::new("cp").arg("-a").arg(local.join(".")).arg(&d).limit(seconds(400)).ok();
     Run::new("diff").arg("-r").arg("--no-dereference").arg(&local).arg(&d).limit(seconds(100)).ok();
     assert_eq!(tree::files_below(&d).len(), count);

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # NFS-Ganesha exports the volume, and libnfs writes and reads. The server's handles outlive the kernel's caches.
 cat > "$LOCAL/config" <<END
 NFS_CORE_PARAM { Protocols = 4; Enable_RQUOTA = false; Enable_NLM = false; }

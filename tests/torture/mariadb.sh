@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Transactions, a kill, recovery; then the table is checked, and no committed step is missing.
 options=(--no-defaults --user=root --datadir="$PWD/data")
 ask() { mariadb --no-defaults -h 127.0.0.1 -u root -N test "$@"; }

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # apt-get installs a package into an overlay of this machine whose upper layer is on the volume. The package is made here: rooms have no network.
 mkdir -p upper work "$LOCAL"/{all,package/DEBIAN,package/opt}
 cp -r /usr/include/linux "$LOCAL/package/opt"

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # All cases, with every feature that Linux has.
 run() {
     cat > "$LOCAL/config" <<END

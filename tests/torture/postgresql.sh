@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Transactions, a stop without a checkpoint, recovery; then all pages are checked, and the sums that pgbench keeps equal.
 programs=(/usr/lib/postgresql/*/bin)
 export PATH=${programs[-1]}:$PATH PGDATA=$PWD/data PGHOST=127.0.0.1 PGUSER=nobody PGDATABASE=postgres

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # 10,000 loose refs of git are made, listed, packed and checked.
 export GIT_CONFIG_GLOBAL=/dev/null
 git init -q -b main

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # The stressors of stress-ng that work on files, each verifying; then dbench.
 for stressor in access chmod chown copy-file dentry dir dirdeep fallocate fcntl filename flock fpunch fsize hdd iomix link locka lockf \
     lockofd mknod rename seek symlink touch utime xattr; do

@@ -160,7 +160,7 @@ impl Hosts {
     /// # Panics
     /// If something of it fails.
     pub fn follow_on(&mut self, heading: &str, is_meant: impl Fn(usize) -> bool) {
-        for (kind, lines) in manual::blocks(manual::section(manual::OPERATIONS, &format!("## {heading}"))) {
+        for (kind, lines) in manual::blocks(manual::section(&manual::operations(), &format!("## {heading}"))) {
             let Some(hosts) = kind.strip_prefix("sh hosts=") else { continue };
             let numbers = hosts.split(',').map(|number| number.parse().expect("the number of a host"));
             for number in numbers.filter(|number| is_meant(*number)) {

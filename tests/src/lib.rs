@@ -23,6 +23,7 @@ pub mod preloaded;
 pub mod processes;
 pub mod random;
 pub mod room;
+mod selection;
 pub mod shards;
 pub mod sharing;
 pub mod soak;

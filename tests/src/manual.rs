@@ -1,7 +1,22 @@
 //! Commands that documents show, as scripts.
 
+use std::path::Path;
+
+/// A document, by its path from the repository's root. It is read at run time, so that editing it needs no rebuild.
+///
+/// # Panics
+/// If it cannot be read.
+#[must_use]
+pub fn read(name: &str) -> String {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(name);
+    std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("cannot read {}: {error}", path.display()))
+}
+
 /// The operator's manual.
-pub const OPERATIONS: &str = include_str!("../../docs/OPERATIONS.md");
+#[must_use]
+pub fn operations() -> String {
+    read("docs/OPERATIONS.md")
+}
 
 /// The section under a heading, as `## Volumes`, up to the next heading of the second level.
 ///

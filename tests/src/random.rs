@@ -3,13 +3,16 @@
 use crate::variables;
 pub use holdfast_common::Random;
 
-/// A seed that nobody chose, or the one in `HOLDFAST_TEST_SEED`; printed, so that a failure can be repeated.
+/// The seed of every run that does not choose one.
+const FIXED_SEED: u64 = 1_397_031_775;
+
+/// A new generator, seeded with `HOLDFAST_TEST_SEED` or else the fixed seed. The seed is printed.
+///
+/// # Panics
+/// If the variable is not a number.
 #[must_use]
 pub fn fresh(what: &str) -> Random {
-    let seed = std::env::var(variables::SEED).ok().and_then(|text| text.parse().ok()).unwrap_or_else(|| {
-        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-        u64::from(now.subsec_nanos()) ^ now.as_secs()
-    });
+    let seed = std::env::var(variables::SEED).map_or(FIXED_SEED, |text| text.parse().expect("a seed is a number"));
     eprintln!("{what}: {}={seed}", variables::SEED);
     Random::new(seed)
 }

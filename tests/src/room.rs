@@ -4,6 +4,7 @@
 
 use crate::Mounted;
 use crate::cluster::Cluster;
+use crate::selection::Selection;
 use crate::watchdog::Watchdog;
 use crate::{diagnose, namespace, processes, variables};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -90,59 +91,27 @@ impl Room {
     }
 }
 
-/// What the command line asks for; what else test runners pass is ignored.
-#[derive(Default)]
-struct Arguments {
-    list: bool,
-    ignored_only: bool,
-    exact: bool,
-    filters: Vec<String>,
-    skip: Vec<String>,
-}
-
-impl Arguments {
-    fn parse(mut words: impl Iterator<Item = String>) -> Self {
-        let mut arguments = Self::default();
-        while let Some(word) = words.next() {
-            match word.as_str() {
-                "--list" => arguments.list = true,
-                "--ignored" => arguments.ignored_only = true,
-                "--exact" => arguments.exact = true,
-                "--skip" => arguments.skip.extend(words.next()),
-                "--format" | "--test-threads" | "--color" | "--logfile" | "-Z" => drop(words.next()),
-                option if option.starts_with('-') => {}
-                _ => arguments.filters.push(word),
-            }
-        }
-        arguments
-    }
-
-    fn wants(&self, name: &str) -> bool {
-        let matches = |filter: &String| if self.exact { name == filter } else { name.contains(filter.as_str()) };
-        !self.ignored_only
-            && (self.filters.is_empty() || self.filters.iter().any(matches))
-            && !self.skip.iter().any(matches)
-    }
-}
-
 /// A suite's name and the function that lists its tests.
 pub type Suite = (&'static str, fn() -> Vec<Claim>);
 
-/// Runs the suite that the first argument names. Without arguments, lists the suites.
+/// Runs the suite that the first argument names. Without one, lists the suites in libtest's format.
 #[must_use]
 pub fn run(suites: &[Suite]) -> ExitCode {
-    let Some(name) = std::env::args().nth(1) else {
-        suites.iter().for_each(|(name, _)| println!("{name}"));
+    let names: Vec<&str> = suites.iter().map(|(name, _)| *name).collect();
+    let inherited = std::env::var(variables::FILTER).unwrap_or_default();
+    let selection = Selection::parse(std::env::args().skip(1), &inherited, &names);
+    let Some(name) = &selection.suite else {
+        let is_wanted = |(suite, claims): &&Suite| claims().iter().any(|claim| selection.wants(suite, claim.name));
+        suites.iter().filter(is_wanted).for_each(|(name, _)| println!("{name}: test"));
         return ExitCode::SUCCESS;
     };
-    let Some((_, claims)) = suites.iter().find(|(suite, _)| *suite == name) else {
-        eprintln!("there is no suite '{name}'");
+    let Some((_, claims)) = suites.iter().find(|(suite, _)| suite == name) else {
+        eprintln!("there is no suite '{name}'; the suites are: {}", names.join(", "));
         return ExitCode::FAILURE;
     };
     let claims = claims();
-    let arguments = Arguments::parse(std::env::args().skip(2));
-    let wanted: Vec<Claim> = claims.iter().copied().filter(|claim| arguments.wants(claim.name)).collect();
-    if arguments.list {
+    let wanted: Vec<Claim> = claims.iter().copied().filter(|claim| selection.wants(name, claim.name)).collect();
+    if selection.list {
         wanted.iter().for_each(|claim| println!("{}: test", claim.name));
         return ExitCode::SUCCESS;
     }
@@ -233,22 +202,5 @@ fn leave(root: &Path, plain: Option<&Path>) {
     crate::cluster::remove_directory(root);
     if let Some(plain) = plain {
         crate::cluster::remove_directory(&plain.join(format!("room-{}", std::process::id())));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn parse(line: &str) -> Arguments {
-        Arguments::parse(line.split_whitespace().map(str::to_owned))
-    }
-
-    #[test]
-    fn filters_are_parts_of_names_unless_exact() {
-        assert!(parse("--nocapture --test-threads 1 rename").wants("rename_over_a_file"));
-        assert!(!parse("--exact rename").wants("rename_over_a_file"));
-        assert!(!parse("--skip rename").wants("rename_over_a_file"));
-        assert!(!parse("--ignored --list").wants("rename_over_a_file"));
     }
 }

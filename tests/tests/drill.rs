@@ -2,7 +2,7 @@
 
 use holdfast_tests::command::holdfast_binary;
 use holdfast_tests::hosts::Hosts;
-use holdfast_tests::manual::{OPERATIONS, script, section};
+use holdfast_tests::manual::{self, operations, script, section};
 use holdfast_tests::{Claim, Room, Run, claims};
 
 const CLAIMS: &[Claim] = &claims![
@@ -34,16 +34,16 @@ fn run(lines: &str, lines_min: usize) {
 }
 
 fn the_lines_of_the_drill_do_what_they_say(_: &mut Room) {
-    run(&(script(section(OPERATIONS, DRILL)) + "test ! -e /srv/drill"), 25);
+    run(&(script(section(&operations(), DRILL)) + "test ! -e /srv/drill"), 25);
 }
 
 fn all_other_lines_of_the_manual_work_one_after_another(_: &mut Room) {
-    run(&(script(&OPERATIONS.replace(section(OPERATIONS, DRILL), "")) + "test ! -e holdfast-data"), 60);
+    run(&(script(&operations().replace(section(&operations(), DRILL), "")) + "test ! -e holdfast-data"), 60);
 }
 
 /// Without cargo: the program is built, and the tests are running.
 fn the_lines_of_the_readme_work(_: &mut Room) {
-    let readme = include_str!("../../README.md").replace("cargo xtask test\n", "").replace("target/release/", "");
+    let readme = manual::read("README.md").replace("cargo xtask test\n", "").replace("target/release/", "");
     let readme = readme.replace("cargo run --release -- up --mount /mnt/demo\n", "holdfast up --mount /mnt/demo &\n");
     run(&(script(&readme) + "umount /mnt/backup; kill %1; wait %1"), 5);
 }

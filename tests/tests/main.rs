@@ -23,6 +23,7 @@ mod page_cache;
 mod posix;
 mod programs;
 mod recalls;
+mod soak;
 mod space;
 mod torture;
 mod trees;
@@ -56,6 +57,7 @@ const SUITES: &[Suite] = &[
     ("posix", posix::claims),
     ("programs", programs::claims),
     ("recalls", recalls::claims),
+    ("soak", soak::claims),
     ("space", space::claims),
     ("torture", torture::claims),
     ("trees", trees::claims),

@@ -2,7 +2,7 @@
 
 use holdfast_tests::posix::{Mapping, errno, lock_bytes, space, try_flock, write_synced};
 use holdfast_tests::processes::ProcessId;
-use holdfast_tests::random::Random;
+use holdfast_tests::random::{self, Random};
 use holdfast_tests::sharing::{count, number_in, on_all, open};
 use holdfast_tests::steps::{self, Standing};
 use holdfast_tests::wait::{self, seconds};
@@ -237,8 +237,9 @@ fn a_storm_on_two_mounts_ends_and_leaves_them_equal(room: &mut Room) {
     let (one, two, _second) = room.directory_twice();
     let ends = Instant::now() + storm_time();
     fs::write(one.join("file"), [0; 8192]).unwrap();
+    let seed = random::fresh("storm").bits();
     on_all(&[&one, &two], 6, |thread, mount| {
-        let (mut random, file) = (holdfast_tests::random::fresh(&format!("storm {thread}")), open(&mount.join("file")));
+        let (mut random, file) = (Random::new(seed ^ thread as u64), open(&mount.join("file")));
         let (mut map, mut calls_count) = (Mapping::new(&file, 4096, true).unwrap(), 0);
         while Instant::now() < ends {
             let [path, other] = [(); 2].map(|()| mount.join(["a", "b", "c"][random.index(3)]));

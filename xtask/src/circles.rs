@@ -5,9 +5,9 @@
 //! Two things are not seen. A module written in braces in its file counts as the file: a `super` or `self` in it is taken for the
 //! file's own. And a program that names its library by the crate's name uses another crate, as far as this can tell.
 
-mod paths;
 mod tree;
 
+use crate::outline::Outline;
 use crate::source::Source;
 use std::collections::{BTreeMap, BTreeSet};
 use tree::{Tree, Uses};
@@ -27,11 +27,11 @@ pub(crate) fn wrongs_of(sources: &[Source]) -> Vec<String> {
 }
 
 /// The modules of every crate, by its folder.
-fn trees(sources: &[Source]) -> BTreeMap<&str, Tree> {
-    let mut crates: BTreeMap<&str, Vec<(&str, &str)>> = BTreeMap::new();
+fn trees(sources: &[Source]) -> BTreeMap<&str, Tree<'_>> {
+    let mut crates: BTreeMap<&str, Vec<(&str, &Outline)>> = BTreeMap::new();
     for source in sources {
         if let Some((room, file)) = source.name.split_once("/src/") {
-            crates.entry(room).or_default().push((file, &source.text));
+            crates.entry(room).or_default().push((file, &source.outline));
         }
     }
     crates.into_iter().map(|(room, files)| (room, Tree::of(files.into_iter()))).collect()
@@ -74,7 +74,7 @@ mod tests {
     }
 
     fn source(name: &str, text: &str) -> Source {
-        Source { name: name.to_owned(), text: text.to_owned() }
+        Source::new(name, text).unwrap()
     }
 
     #[test]

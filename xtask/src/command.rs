@@ -1,11 +1,15 @@
 //! Running other programs: echoed, with a deadline, output merged in the order it was written.
 
+use crate::tally::Tally;
 use anyhow::{Context, Result};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
+
+/// Longest that a single check may take, be it a soak or a seed campaign.
+const CHECK_LIMIT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The cargo that runs us.
 pub(crate) fn cargo() -> Command {
@@ -36,7 +40,7 @@ pub(crate) fn build(arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Whether a program is on the path.
+/// Whether a program is on the path, or an absolute path names a file.
 pub(crate) fn is_installed(program: &str) -> bool {
     let Some(path) = std::env::var_os("PATH") else { return false };
     // Debian keeps mkfs and its like in directories that a user's path may lack.
@@ -55,6 +59,19 @@ pub(crate) fn succeeds(command: &mut Command) -> Result<bool> {
     println!("$ {shown}");
     let status = command.stdin(Stdio::null()).status().with_context(|| format!("cannot run {shown}"))?;
     Ok(status.success())
+}
+
+/// Runs a command as one test, and shows its output as it comes.
+pub(crate) fn check(name: &str, command: &mut Command) -> Result<Tally> {
+    println!("$ {}", show(command));
+    let captured = capture(command, CHECK_LIMIT, |line| println!("{line}"))?;
+    Ok(Tally::check(name, captured.status.is_some_and(|status| status.success()), &captured.output))
+}
+
+/// Gives the lowest priority to the calling thread and the processes that it starts. On Linux, other threads keep theirs.
+pub(crate) fn lower_thread_priority() {
+    // SAFETY: the call takes no pointer. If it fails, the priority stays as it is.
+    unsafe { libc::nice(19) };
 }
 
 fn show(command: &Command) -> String {

@@ -3,7 +3,6 @@
 //! A test is known by its attribute or by a room's list of claims. Only the form "`test` (`file.rs`)", or a list of tests before the
 //! file, says where a test is: elsewhere a test in any file will do, and a test of few words is not seen as one.
 
-use crate::code;
 use crate::source::Source;
 use anyhow::{Context, Result};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,7 +37,7 @@ pub(crate) fn all(root: &Path) -> Result<Vec<Source>> {
 
 /// Names in a document of what is not there.
 pub(crate) fn wrongs_of(document: &Source, repository: &Repository<'_>) -> Vec<String> {
-    let Source { name, text } = document;
+    let Source { name, text, .. } = document;
     let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
     let mut wrongs = Vec::new();
     let spans = spans(text);
@@ -77,8 +76,8 @@ impl<'a> Repository<'a> {
             }
         }
         let mut tests: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for Source { name, text } in sources {
-            code::tests(text).into_iter().for_each(|test| tests.entry(test).or_default().push(name));
+        for Source { name, outline, .. } in sources {
+            outline.tests.iter().for_each(|test| tests.entry(test).or_default().push(name));
         }
         Ok(Self { root, folders, tests })
     }
@@ -175,10 +174,10 @@ mod tests {
         let code = "#[tokio::test(flavor = \"x\")]\n#[ignore]\nasync fn a_name_of_a_test() {}\n\
             #[test] fn a_second_test_of_it() {}\n// #[test] fn one_in_a_comment_only()\n\
             const A: &str = \"#[test] fn one_in_a_literal_only()\"; fn a_function_of_no_test() {}\n\
-            claims![5 => a_claim_of_a_room, 6 => another_claim_of_a_room];";
-        let sources = [Source { name: "xtask/src/documents.rs".to_owned(), text: code.to_owned() }];
+            const B: C = claims![5 => a_claim_of_a_room, 6 => another_claim_of_a_room];";
+        let sources = [Source::new("xtask/src/documents.rs", code).unwrap()];
         let repository = Repository::of(root, &sources).unwrap();
-        wrongs_of(&Source { name: "docs/A.md".to_owned(), text: text.to_owned() }, &repository)
+        wrongs_of(&Source::new("docs/A.md", text).unwrap(), &repository)
     }
 
     #[test]

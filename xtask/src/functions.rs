@@ -14,73 +14,9 @@ pub(crate) fn judge(mut lengths: Vec<usize>) -> Option<String> {
     })
 }
 
-/// Lines of each function with a body, signature and braces included. Relies on the form that rustfmt gives: the body's closing brace
-/// is the first one in the column in which the signature begins.
-pub(crate) fn lengths_of(text: &str) -> Vec<usize> {
-    let lines: Vec<&str> = text.lines().collect();
-    (0..lines.len()).filter(|at| is_signature(lines[*at])).filter_map(|at| length(&lines[at..])).collect()
-}
-
-/// Whether a function begins in this line.
-fn is_signature(line: &str) -> bool {
-    let mut words = line.split_whitespace().skip_while(|word| {
-        matches!(*word, "const" | "async" | "unsafe" | "extern" | "\"C\"" | "pub") || word.starts_with("pub(")
-    });
-    // `pub(in path)` is not in use.
-    words.next() == Some("fn")
-}
-
-/// Length of the function that begins in the first line; `None` if it has no body.
-fn length(lines: &[&str]) -> Option<usize> {
-    let first = lines.first()?;
-    if first.ends_with('}') {
-        return Some(1);
-    }
-    let column = first.len() - first.trim_start().len();
-    for (count, line) in (1..).zip(lines) {
-        match line.get(column..) {
-            Some("}") if line[..column].trim().is_empty() => return Some(count),
-            Some(rest) if rest.ends_with(';') && (count == 1 || rest.starts_with(')')) => return None,
-            _ => {}
-        }
-    }
-    None
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn functions_end_with_the_brace_of_their_column() {
-        let text = "\
-fn one() {}
-pub(crate) const fn short() -> u32 {
-    7
-}
-impl A {
-    async fn inner(&self) {
-        if x {
-        }
-    }
-}
-fn of_many(
-    arguments: u32,
-) -> u32 {
-    arguments
-}
-";
-        assert_eq!(lengths_of(text), [1, 3, 4, 5]);
-    }
-
-    #[test]
-    fn what_has_no_body_is_no_function() {
-        assert_eq!(
-            lengths_of("trait T {\n    fn one(&self);\n    fn two(\n        a: u32,\n    ) -> u32;\n}\n"),
-            [0; 0]
-        );
-        assert_eq!(lengths_of("// fn in words\nlet fn_name = 1;\n"), [0; 0]);
-    }
 
     #[test]
     fn nine_in_ten_are_to_be_short() {

@@ -10,28 +10,36 @@ use crate::{circles, functions, purity};
 use anyhow::Result;
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::process::ExitCode;
 
 /// Lines of a file at most.
 const FILE_LINES_MAX: usize = 500;
 const RECORDS: &str = "docs/decisions/";
 
-/// Looks through the tree at `root`; prints what is wrong. Whether nothing is.
-pub(crate) fn check(root: &Path) -> Result<bool> {
+/// Runs `cargo xtask house` on the current directory.
+pub(crate) fn run() -> Result<ExitCode> {
+    let violations = violations(Path::new("."))?;
+    violations.iter().for_each(|violation| println!("{violation}"));
+    Ok(if violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// One line for each violation of a house rule in the repository at `root`.
+pub(crate) fn violations(root: &Path) -> Result<Vec<String>> {
     let page = Source::read(root, &root.join(PAGE))?;
     let known = rules::known(&page.text);
     let sources = source::all(root)?;
-    let (mut wrongs, mut lengths) = (Vec::new(), Vec::new());
-    for Source { name, text } in &sources {
-        let found = wrongs_of(text, &known, |record| exists(root, record));
-        wrongs.extend(found.into_iter().chain(purity::wrongs_of(name, text)).map(|wrong| format!("{name}:{wrong}")));
-        lengths.extend(functions::lengths_of(text));
+    let mut wrongs = Vec::new();
+    for source in &sources {
+        let found = wrongs_of(&source.text, &known, |record| exists(root, record));
+        wrongs
+            .extend(found.into_iter().chain(purity::wrongs_of(source)).map(|wrong| format!("{}:{wrong}", source.name)));
     }
     wrongs.extend(purity::missing(&sources));
     wrongs.extend(circles::wrongs_of(&sources));
-    wrongs.extend(functions::judge(lengths));
+    wrongs
+        .extend(functions::judge(sources.iter().flat_map(|source| &source.outline.function_lines).copied().collect()));
     wrongs.extend(of_documents(root, &page, &sources)?);
-    wrongs.iter().for_each(|wrong| println!("{wrong}"));
-    Ok(wrongs.is_empty())
+    Ok(wrongs)
 }
 
 /// Sentences that are wrong in the documents, and in their page of rules.

@@ -1,7 +1,7 @@
 //! The install stage: only what is missing, from Debian's packages and crates.io.
 
 use crate::command::{cargo, is_installed, succeeds};
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use std::process::Command;
 
 /// Programs that the tests run, and the Debian package of each.
@@ -26,6 +26,15 @@ const TEST_PROGRAMS: &[(&str, &str)] = &[
     ("systemd-sysusers", "systemd-standalone-sysusers"),
     ("dpkg-shlibdeps", "dpkg-dev"),
     ("unshare", "util-linux"),
+    ("shellcheck", "shellcheck"),
+];
+
+/// Programs that boot guest kernels. A dynamically linked busybox would not run in a guest, so that package is looked for by a file
+/// of its own.
+const GUEST_PROGRAMS: &[(&str, &str)] = &[
+    ("qemu-system-x86_64", "qemu-system-x86"),
+    ("/usr/share/doc/busybox-static/copyright", "busybox-static"),
+    ("cpio", "cpio"),
 ];
 
 /// Programs that the benchmark runs.
@@ -34,8 +43,8 @@ const BENCH_PROGRAMS: &[(&str, &str)] = &[("cc", "build-essential"), ("fio", "fi
 /// Programs that building libFuzzer needs.
 const FUZZ_PROGRAMS: &[(&str, &str)] = &[("c++", "build-essential")];
 
-/// Programs that only `cargo xtask torture` runs.
-const TORTURE_PROGRAMS: &[(&str, &str)] = &[
+/// Programs that only the long forms of the suites run.
+const LONG_PROGRAMS: &[(&str, &str)] = &[
     ("pg_ctlcluster", "postgresql"),
     ("mariadbd", "mariadb-server"),
     ("ganesha.nfsd", "nfs-ganesha-vfs"),
@@ -44,25 +53,48 @@ const TORTURE_PROGRAMS: &[(&str, &str)] = &[
     ("dbench", "dbench"),
 ];
 
-/// Programs from crates.io. Pinned, so that a new release cannot turn a green tree red.
-const CRATES: [(&str, &str); 3] = [("cargo-deny", "0.20.2"), ("pjdfstest", "0.2.2"), ("fsx", "0.3.2")];
+/// Versions of the programs from crates.io are pinned, so that a new release cannot break the tests.
+const NEXTEST: (&str, &str) = ("cargo-nextest", "0.9.143");
+const CARGO_DENY: (&str, &str) = ("cargo-deny", "0.20.2");
+const SUITE_CRATES: [(&str, &str); 2] = [("pjdfstest", "0.2.2"), ("fsx", "0.3.2")];
 
-/// Everything that the test task needs, crates of all targets among them: cargo deny works offline on them.
-pub(crate) fn tools_of_test() -> Result<()> {
+/// Programs of `cargo xtask check`.
+pub(crate) fn tools_of_check() -> Result<()> {
     debian_packages(TEST_PROGRAMS)?;
     toolchain_components()?;
-    for (name, version) in CRATES.into_iter().filter(|(name, _)| !is_installed(name) && !is_in_cargo_home(name)) {
-        // A debug build: an optimised one would take minutes longer to make than it saves.
-        let arguments = ["install", "--locked", "--debug", "--no-default-features", "--quiet", "--version"];
-        require(cargo().args(arguments).args([version, name]))?;
-    }
+    // This fails if nextest is missing, or older than its configuration requires.
+    let version = cargo().args(["nextest", "show-config", "version"]).output().context("cannot run cargo")?;
+    if version.status.success() { Ok(()) } else { install_crate(NEXTEST) }
+}
+
+/// Programs of `cargo xtask test`, except cargo-deny.
+pub(crate) fn tools_of_test() -> Result<()> {
+    tools_of_check()?;
+    debian_packages(GUEST_PROGRAMS)?;
+    SUITE_CRATES.into_iter().try_for_each(install_missing_crate)?;
+    // The dependencies of all targets: cargo-deny reads them offline, and suites copy their sources.
     require(cargo().args(["fetch", "--locked", "--quiet"]))
 }
 
-/// Programs of the torture.
-pub(crate) fn tools_of_torture() -> Result<()> {
+/// Programs of the suites' long forms.
+pub(crate) fn tools_of_long() -> Result<()> {
     tools_of_test()?;
-    debian_packages(TORTURE_PROGRAMS)
+    debian_packages(LONG_PROGRAMS)
+}
+
+/// cargo-deny, which takes minutes to compile and is therefore installed beside the end-to-end suites.
+pub(crate) fn cargo_deny() -> Result<()> {
+    install_missing_crate(CARGO_DENY)
+}
+
+fn install_missing_crate((name, version): (&str, &str)) -> Result<()> {
+    if is_installed(name) || is_in_cargo_home(name) { Ok(()) } else { install_crate((name, version)) }
+}
+
+fn install_crate((name, version): (&str, &str)) -> Result<()> {
+    // A debug build: an optimized one would take minutes longer to make than it saves.
+    let arguments = ["install", "--locked", "--debug", "--no-default-features", "--quiet", "--version"];
+    require(cargo().args(arguments).args([version, name]))
 }
 
 /// Programs of the soak.

@@ -1,26 +1,32 @@
-//! The lint stage: formatting, clippy, what the dependencies are allowed to be, and the house's own rules. Each is one check of
-//! the tally.
+//! The lints. Each counts as one test, and all run even if one fails.
 
-use crate::command::{TESTS_PROFILE, cargo, succeeds};
-use crate::house;
+use crate::command::{self, TESTS_PROFILE, cargo};
 use crate::tally::Tally;
+use crate::{house, install, source};
 use anyhow::Result;
 use std::path::Path;
+use std::process::Command;
 
-/// Runs all of them, so that one run shows everything there is to mend.
-pub(crate) fn run() -> Result<Tally> {
-    let mut tally = Tally::default();
-    let checks: [&[&str]; 3] = [
-        &["fmt", "--all", "--check"],
-        // In the profile of the build, so that build scripts and procedural macros are made once.
-        &["clippy", "--profile", TESTS_PROFILE, "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"],
-        // Advisory databases are not to be had offline; deny.toml lists the known ones by hand.
-        &["deny", "--offline", "check", "bans", "licenses", "sources"],
-    ];
-    for arguments in checks {
-        tally += Tally::check(succeeds(cargo().args(arguments))?);
-    }
-    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."));
-    tally += Tally::check(house::check(workspace)?);
+/// The lints that compile nothing: rustfmt, the house rules and shellcheck.
+pub(crate) fn sources() -> Result<Tally> {
+    let root = Path::new(".");
+    let mut tally = command::check("rustfmt", cargo().args(["fmt", "--all", "--check"]))?;
+    let violations = house::violations(root)?;
+    violations.iter().for_each(|violation| println!("{violation}"));
+    tally.add("house rules", violations.is_empty(), &violations.join("\n"));
+    tally += command::check("shellcheck", Command::new("shellcheck").arg("--format=gcc").args(source::scripts(root)?))?;
     Ok(tally)
+}
+
+/// clippy, in the profile of the build, so that build scripts and procedural macros are compiled once.
+pub(crate) fn clippy() -> Result<Tally> {
+    let mut clippy = cargo();
+    clippy.args(["clippy", "--profile", TESTS_PROFILE, "--workspace", "--all-targets", "--quiet"]);
+    command::check("clippy", clippy.args(["--", "-D", "warnings"]))
+}
+
+/// cargo-deny. Advisory databases are not available offline; `deny.toml` lists the known advisories.
+pub(crate) fn dependencies() -> Result<Tally> {
+    install::cargo_deny()?;
+    command::check("cargo-deny", cargo().args(["deny", "--offline", "check", "bans", "licenses", "sources"]))
 }

@@ -1,11 +1,8 @@
-//! The project's own tasks: `cargo xtask test` proves the tree, `cargo xtask bench` and `heal` measure it, `cargo xtask soak` wears it.
+//! Development tasks: `check`, `test` and `long` run the tests; the others run one kind of test, measure, or package.
 
 mod against;
 mod bench;
-mod budget;
-mod build;
 mod circles;
-mod code;
 mod command;
 mod documents;
 mod functions;
@@ -13,7 +10,11 @@ mod fuzz;
 mod heal;
 mod house;
 mod install;
+mod junit;
 mod lint;
+mod long;
+mod nextest;
+mod outline;
 mod package;
 mod paired;
 mod purity;
@@ -21,11 +22,11 @@ mod rules;
 mod sim;
 mod soak;
 mod source;
-mod suite;
+mod stages;
 mod tally;
 mod test;
-mod torture;
 
+use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
 use std::path::Path;
 use std::process::ExitCode;
@@ -39,8 +40,14 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Install what is missing, lint, build, and run every test
+    /// The quick loop: lints, unit tests, 100 simulation seeds and a smoke test on a mount
+    Check,
+    /// Install what is missing, lint, build, and run every test with fixed seeds
     Test(test::Arguments),
+    /// The long forms with a fresh seed: seed campaigns, injected bugs, torture, kernels, soak and fuzzing; takes hours
+    Long(long::Arguments),
+    /// Check the house rules alone; takes seconds
+    House,
     /// Build the benchmark and run it; arguments are passed on to `holdfast-bench run`
     Bench(bench::Arguments),
     /// Measure how fast the data of a lost datanode is rebuilt, and what clients feel of it
@@ -68,14 +75,17 @@ enum Task {
     Soak(soak::Arguments),
     /// Run pjdfstest, fsx, the comparison with ext4, databases and an NFS server on a mount, at full length
     Torture {
-        /// Run only claims whose name contains one of these
+        /// Run only the tests whose names contain one of these words, or the suites of these names
         filters: Vec<String>,
     },
 }
 
 fn main() -> ExitCode {
     let outcome = match Arguments::parse().task {
-        Task::Test(arguments) => test::run(&arguments),
+        Task::Check => enter_root().map(|()| test::check()),
+        Task::Test(arguments) => enter_root().map(|()| test::run(&arguments)),
+        Task::Long(arguments) => enter_root().map(|()| long::run(&arguments)),
+        Task::House => enter_root().and_then(|()| house::run()),
         Task::Bench(arguments) => bench::run(&arguments),
         Task::Heal(arguments) => heal::run(&arguments),
         Task::Failover { kills } => {
@@ -86,7 +96,7 @@ fn main() -> ExitCode {
         Task::Sim(arguments) => sim::run(&arguments),
         Task::Fuzz(arguments) => fuzz::run(&arguments),
         Task::Soak(arguments) => soak::run(&arguments),
-        Task::Torture { filters } => torture::run(&filters),
+        Task::Torture { filters } => enter_root().map(|()| long::torture(&filters)),
     };
     match outcome {
         Ok(code) => code,
@@ -97,6 +107,13 @@ fn main() -> ExitCode {
     }
 }
 
+/// Changes to the root of the repository that contains the current directory.
+fn enter_root() -> Result<()> {
+    let current = std::env::current_dir().context("cannot read the current directory")?;
+    let root = current.ancestors().find(|directory| directory.join("xtask/Cargo.toml").is_file());
+    Ok(std::env::set_current_dir(root.context("run this inside the repository")?)?)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -104,7 +121,8 @@ mod tests {
     /// Most of them take too long to be run.
     #[test]
     fn every_task_that_documents_show_is_understood() {
-        let documents = [include_str!("../../docs/TESTING.md"), include_str!("../../docs/BENCHMARKS.md")].concat();
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+        let documents: String = documents::all(root).unwrap().into_iter().map(|document| document.text).collect();
         let lines: Vec<&str> = documents.lines().filter(|line| line.starts_with("cargo xtask ")).collect();
         assert!(lines.len() > 15);
         for line in lines {

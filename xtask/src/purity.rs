@@ -7,7 +7,7 @@ use crate::source::Source;
 const FORBIDDEN: [&str; 15] = [
     "tokio",
     "tonic::",
-    "async ",
+    "async",
     "std::fs",
     "std::net::Tcp",
     "std::env",
@@ -21,6 +21,9 @@ const FORBIDDEN: [&str; 15] = [
     "HashMap",
     "HashSet",
 ];
+
+/// Forbidden words that count only when they stand alone. The others count in any part of a path.
+const KEYWORDS: [&str; 2] = ["async", "static"];
 
 /// Modules with their children, and what is forbidden in them besides.
 struct Room {
@@ -39,7 +42,7 @@ const ROOMS: &[Room] = &[
             "consensus/src/log/record",
             "consensus/src/log/replay",
         ],
-        also: &["std::time", "clock::", "static ", "Mutex"],
+        also: &["std::time", "clock::", "static", "Mutex"],
     },
     Room {
         modules: &[
@@ -49,13 +52,13 @@ const ROOMS: &[Room] = &[
             "datanode/src/stepped",
             "datanode/src/store",
         ],
-        also: &["static "],
+        also: &["static"],
     },
     Room { modules: &["erasure/src"], also: &["std::time", "Mutex"] },
     Room {
         modules: &["metanode/src/core", "metanode/src/machine", "metanode/src/stepped", "metanode/src/table"],
         // Applying an entry must give the same table on every replica, so that not even a float is let in.
-        also: &["std::time", "random", "f64", "static ", "Mutex"],
+        also: &["std::time", "random", "f64", "static", "Mutex"],
     },
     Room {
         modules: &[
@@ -68,21 +71,20 @@ const ROOMS: &[Room] = &[
             "volmgr/src/state",
             "volmgr/src/stepped",
         ],
-        also: &["static ", "Mutex"],
+        also: &["static", "Mutex"],
     },
 ];
 
-/// Names in a source that it must not have. Comments may say what is not there, and tests may do what they like.
-pub(crate) fn wrongs_of(name: &str, text: &str) -> Vec<String> {
-    let rooms = ROOMS.iter().filter(|room| room.modules.iter().any(|module| is_of(name, module)));
+/// Forbidden words in a source, each with its line. Comments, strings and tests are exempt.
+pub(crate) fn wrongs_of(source: &Source) -> Vec<String> {
+    let rooms = ROOMS.iter().filter(|room| room.modules.iter().any(|module| is_of(&source.name, module)));
     let forbidden: Vec<&str> = rooms.flat_map(|room| FORBIDDEN.iter().chain(room.also)).copied().collect();
     let mut wrongs = Vec::new();
-    for (number, line) in (1..).zip(text.lines()) {
-        let code = line.split("//").next().unwrap_or_default();
-        // A lifetime is no static.
-        let code = code.replace("'static ", "");
-        for word in forbidden.iter().filter(|word| code.contains(**word)) {
-            wrongs.push(format!("{number}: names '{}', which a module that only decides must not", word.trim_end()));
+    for named in &source.outline.paths {
+        let path = named.words.join("::");
+        let is_named = |word: &str| if KEYWORDS.contains(&word) { path == word } else { path.contains(word) };
+        for word in forbidden.iter().filter(|word| is_named(word)) {
+            wrongs.push(format!("{}: a pure module must not name '{word}'", named.at.line));
         }
     }
     wrongs
@@ -105,16 +107,19 @@ fn is_of(name: &str, module: &str) -> bool {
 mod tests {
     use super::*;
 
+    fn wrongs(name: &str, text: &str) -> Vec<String> {
+        wrongs_of(&Source::new(name, text).unwrap())
+    }
+
     #[test]
     fn a_clock_in_a_module_that_decides_is_found_with_its_line() {
-        let text = "//! No Instant.\nuse std::time::Duration;\nlet now = Instant::now(); // HashMap\n";
-        let said = "3: names 'Instant', which a module that only decides must not";
+        let text = "//! No Instant.\nuse std::{time::Duration};\nfn f() { Instant::now() } // HashMap\n";
         for name in ["client/src/core.rs", "client/src/core/deep/down.rs", "datanode/src/store/commit.rs"] {
-            assert_eq!(wrongs_of(name, text), [said], "{name}");
+            assert_eq!(wrongs(name, text), ["3: a pure module must not name 'Instant'"], "{name}");
         }
-        assert_eq!(wrongs_of("metanode/src/table.rs", text).len(), 2, "not even a duration");
+        assert_eq!(wrongs("metanode/src/table.rs", text).len(), 2, "not even a duration");
         for elsewhere in ["client/src/shell.rs", "client/src/core_like.rs", "client/src/core/tests/bench.rs"] {
-            assert_eq!(wrongs_of(elsewhere, text), Vec::<String>::new(), "{elsewhere}");
+            assert_eq!(wrongs(elsewhere, text), Vec::<String>::new(), "{elsewhere}");
         }
     }
 
@@ -122,18 +127,19 @@ mod tests {
     fn every_forbidden_word_is_found_in_every_room() {
         for room in ROOMS {
             for word in FORBIDDEN.iter().chain(room.also) {
-                let text = format!("fn sabotaged() {{ {word}x }}");
+                let text = format!("fn sabotaged() {{ m!({word} x) }}");
                 for module in room.modules {
-                    assert!(!wrongs_of(&format!("{module}/a.rs"), &text).is_empty(), "{module}: {word}");
+                    assert!(!wrongs(&format!("{module}/a.rs"), &text).is_empty(), "{module}: {word}");
                 }
             }
         }
-        assert_eq!(wrongs_of("datanode/src/store.rs", "fn f(x: &'static str) {}"), Vec::<String>::new());
+        assert_eq!(wrongs("metanode/src/table.rs", "fn f() { 1.0f64; }").len(), 1);
+        assert_eq!(wrongs("datanode/src/store.rs", "fn f(x: &'static str) {}"), Vec::<String>::new());
     }
 
     #[test]
     fn a_module_that_was_moved_is_missed() {
-        let source = |module| Source { name: format!("{module}/a.rs"), text: String::new() };
+        let source = |module| Source::new(&format!("{module}/a.rs"), "").unwrap();
         let all: Vec<Source> = ROOMS.iter().flat_map(|room| room.modules).map(source).collect();
         assert_eq!(missing(&all), Vec::<String>::new());
         assert_eq!(missing(&all[1..]), ["client/src/core: there is no such module to be kept pure"]);

@@ -1,6 +1,5 @@
 //! The page of decisions and rules, and whether it and the code agree: each stands there once, and names files that cite it.
 
-use crate::code;
 use crate::source::Source;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -104,10 +103,10 @@ fn cited(source: &Source) -> Vec<String> {
         citations(comment).collect()
     };
     if !is_of_tests(&source.name) {
-        return code::without_tests(&source.text).0.lines().flat_map(comment).collect();
+        let lines = (1..).zip(source.text.lines()).filter(|(number, _)| !source.outline.is_test_line(*number));
+        return lines.flat_map(|(_, line)| comment(line)).collect();
     }
-    let tests =
-        code::tests(&source.text).into_iter().map(|test| test.split('_').next().unwrap_or_default().to_uppercase());
+    let tests = source.outline.tests.iter().map(|test| test.split('_').next().unwrap_or_default().to_uppercase());
     source.text.lines().flat_map(comment).chain(tests.filter(|number| is_citation(number))).collect()
 }
 
@@ -143,11 +142,14 @@ mod tests {
     }
 
     fn wrongs(lines: &str) -> Vec<String> {
-        let source = |(name, text): (&str, &str)| Source { name: name.to_owned(), text: text.to_owned() };
+        let source = |(name, text): (&str, &str)| Source::new(name, text).unwrap();
         let b =
-            format!("/// R1, R2\n{}", "#[cfg(test)]\nmod tests {\n    // D2\n    #[test]\n    fn d1_holds() {}\n}\n");
-        let sources =
-            [("a/one.rs", "//! One (D1).\nlet R9 = 1;"), ("a/tests.rs", "#[test]\nfn r1_holds() {}"), ("b.rs", &b)];
+            format!("//! R1, R2\n{}", "#[cfg(test)]\nmod tests {\n    // D2\n    #[test]\n    fn d1_holds() {}\n}\n");
+        let sources = [
+            ("a/one.rs", "//! One (D1).\nconst R9: u8 = 1;"),
+            ("a/tests.rs", "#[test]\nfn r1_holds() {}"),
+            ("b.rs", &b),
+        ];
         let others = [("Cargo.toml", "# What for (D2).")];
         let paths_of = |text: &str| text.split('`').skip(1).step_by(2).map(str::to_owned).collect();
         let wrongs = wrongs_of(&page(lines), &sources.map(source), &others.map(source), paths_of);

@@ -1,65 +1,70 @@
-//! Counting what passed, failed and was skipped.
+//! Test results: counts, failures and durations.
 
 use std::fmt;
 use std::ops::AddAssign;
 
-/// Tests by outcome.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// Lines of a failure's output that the summary repeats.
+const EXCERPT_LINES: usize = 12;
+/// Width at which a repeated line is cut.
+const EXCERPT_COLUMNS: usize = 400;
+
+/// A failed test or check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Failure {
+    pub(crate) name: String,
+    /// The part of its output that best explains it.
+    pub(crate) excerpt: Vec<String>,
+}
+
+/// Results of any number of tests.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Tally {
     pub(crate) passed: usize,
-    pub(crate) failed: usize,
     pub(crate) skipped: usize,
+    pub(crate) failures: Vec<Failure>,
+    /// Seconds that each end-to-end suite took.
+    pub(crate) suite_seconds: Vec<(String, f64)>,
+    /// Seconds that each test took.
+    pub(crate) test_seconds: Vec<(String, f64)>,
 }
 
 impl Tally {
-    pub(crate) const PASSED: Self = Self { passed: 1, failed: 0, skipped: 0 };
-    pub(crate) const FAILED: Self = Self { passed: 0, failed: 1, skipped: 0 };
-
-    /// One check of a stage.
-    pub(crate) fn check(succeeded: bool) -> Self {
-        if succeeded { Self::PASSED } else { Self::FAILED }
-    }
-
-    /// Adds up the `test result:` lines of a test binary's output.
-    pub(crate) fn of_output(output: &str) -> Option<Self> {
-        let mut found = None;
-        for line in output.lines() {
-            // The line may follow what a test printed without a newline.
-            let Some((_, result)) = line.split_once("test result: ") else { continue };
-            let Some(tally) = Self::of_result(result) else { continue };
-            *found.get_or_insert_with(Self::default) += tally;
-        }
-        found
-    }
-
-    /// `ok. 3 passed; 0 failed; 1 ignored; ...`
-    fn of_result(result: &str) -> Option<Self> {
-        let (_, counts) = result.split_once(". ")?;
+    /// The result of one check.
+    pub(crate) fn check(name: &str, succeeded: bool, output: &str) -> Self {
         let mut tally = Self::default();
-        for part in counts.split("; ") {
-            let (count, what) = part.split_once(' ')?;
-            match what {
-                "passed" => tally.passed = count.parse().ok()?,
-                "failed" => tally.failed = count.parse().ok()?,
-                "ignored" => tally.skipped = count.parse().ok()?,
-                _ => {}
-            }
+        tally.add(name, succeeded, output);
+        tally
+    }
+
+    /// Counts one test. The output of a failed one is kept from its first panic or error on, or else its end.
+    pub(crate) fn add(&mut self, name: &str, succeeded: bool, output: &str) {
+        if succeeded {
+            self.passed += 1;
+            return;
         }
-        Some(tally)
+        let lines: Vec<&str> = output.lines().filter(|line| !line.trim().is_empty()).collect();
+        let is_cause =
+            |line: &&str| line.contains(" panicked at ") || line.starts_with("watchdog: ") || line.starts_with("error");
+        let first = lines.iter().position(is_cause).unwrap_or(lines.len().saturating_sub(EXCERPT_LINES));
+        let excerpt = lines[first..].iter().take(EXCERPT_LINES);
+        let excerpt = excerpt.map(|line| line.chars().take(EXCERPT_COLUMNS).collect()).collect();
+        self.failures.push(Failure { name: name.to_owned(), excerpt });
     }
 }
 
 impl AddAssign for Tally {
     fn add_assign(&mut self, other: Self) {
         self.passed += other.passed;
-        self.failed += other.failed;
         self.skipped += other.skipped;
+        self.failures.extend(other.failures);
+        self.suite_seconds.extend(other.suite_seconds);
+        self.test_seconds.extend(other.test_seconds);
     }
 }
 
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} passed, {} failed, {} skipped", self.passed, self.failed, self.skipped)
+        write!(f, "{} passed, {} failed, {} skipped", self.passed, self.failures.len(), self.skipped)
     }
 }
 
@@ -68,20 +73,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_results_of_one_binary_are_added_up() {
-        let output = "running 2 tests\ntest a ... ok\n\
-             test result: ok. 2 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.00s\n\
-             noise test result: FAILED. 3 passed; 4 failed; 0 ignored; 0 measured; 0 filtered out; finished in 1.00s\n";
-        assert_eq!(Tally::of_output(output), Some(Tally { passed: 5, failed: 4, skipped: 1 }));
+    fn the_closing_line_has_the_three_counts() {
+        let mut tally = Tally { passed: 4, skipped: 2, ..Tally::default() };
+        tally += Tally::check("a", true, "");
+        tally += Tally::check("b", false, "");
+        assert_eq!(tally.to_string(), "5 passed, 1 failed, 2 skipped");
     }
 
     #[test]
-    fn an_output_without_a_result_is_no_tally() {
-        assert_eq!(Tally::of_output("running 2 tests\ntest result: what\n"), None);
-    }
-
-    #[test]
-    fn the_closing_line_is_the_one_that_is_read_for() {
-        assert_eq!(Tally { passed: 5, failed: 4, skipped: 1 }.to_string(), "5 passed, 4 failed, 1 skipped");
+    fn an_excerpt_begins_at_the_panic_or_is_the_end_of_the_output() {
+        let noise: String = (0..100).map(|number| format!("line {number}\n")).collect();
+        let excerpt = |output: &str| Tally::check("a", false, output).failures.remove(0).excerpt;
+        let panicked = excerpt(&format!("{noise}thread 'main' panicked at a.rs:1:1:\nwhy\n{noise}"));
+        assert_eq!(panicked[..2], ["thread 'main' panicked at a.rs:1:1:", "why"]);
+        assert_eq!(panicked.len(), EXCERPT_LINES);
+        assert_eq!(excerpt(&noise).last().unwrap(), "line 99");
     }
 }

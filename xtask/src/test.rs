@@ -1,35 +1,40 @@
-//! `cargo xtask test`: the stages in their order, each with its time and its budget, and one closing line.
+//! `cargo xtask check` and `cargo xtask test`: the quick loop, and the full run of CI. Both use fixed seeds.
 
-use crate::budget::{self, Stage, StageReport};
-use crate::build::TestProgram;
-use crate::tally::Tally;
-use crate::{build, install, lint, suite};
-use anyhow::Result;
+use crate::nextest::{self, Run};
+use crate::stages::Stages;
+use crate::{command, install, lint, sim};
 use std::process::ExitCode;
-use std::time::Instant;
 
-/// The part of the tests to run; all of them by default.
+/// Simulation seeds of `check`.
+const CHECK_SEEDS: u64 = 100;
+/// The end-to-end suite of `check`: system calls on one mounted cluster.
+const SMOKE_SUITE: &str = "posix";
+
+/// A part of `cargo xtask test`.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Part {
-    /// Formatting, clippy, cargo deny
+    /// rustfmt, the house rules, shellcheck, clippy, cargo-deny
     Lint,
     /// Unit and model tests of every crate
     Unit,
-    /// Seeds of the simulation of a whole cluster
+    /// The simulation of a whole cluster
     Sim,
-    /// End-to-end tests on a mounted cluster
+    /// All end-to-end suites, on mounted clusters
     E2e,
-    /// A minute of mixed load while parts of a cluster are killed
+    /// The end-to-end suite `soak` alone
     Soak,
 }
 
 /// Options of `cargo xtask test`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Run this part only; may be given more than once
+    /// Run only this part; may be repeated
     #[arg(long, value_enum)]
     only: Vec<Part>,
-    /// Run only tests whose name contains one of these; for end-to-end tests, also the name of a room
+    /// End-to-end suites that run at once [default: 4]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    jobs: Option<u16>,
+    /// Run only the tests whose names contain one of these words, or the end-to-end suites of these names
     filters: Vec<String>,
 }
 
@@ -39,92 +44,57 @@ impl Arguments {
     }
 }
 
-/// Results of the stages so far.
-struct Run {
-    began: Instant,
-    reports: Vec<StageReport>,
-}
-
-/// A stage that could not be carried out counts as one failure.
-fn carry_out(stage: Stage, body: impl FnOnce() -> Result<Tally>) -> StageReport {
-    println!("==> {}", stage.name);
-    let started = Instant::now();
-    let tally = body().unwrap_or_else(|error| {
-        println!("{}: {error:#}", stage.name);
-        Tally::FAILED
-    });
-    let report = StageReport { stage, tally, took: started.elapsed() };
-    println!("<== {report}");
-    report
-}
-
-impl Run {
-    /// Runs one stage. Whether nothing of it failed.
-    fn stage(&mut self, stage: Stage, body: impl FnOnce() -> Result<Tally>) -> bool {
-        let report = carry_out(stage, body);
-        let is_well = report.tally.failed == 0;
-        self.reports.push(report);
-        is_well
-    }
-
-    /// Rooms and the soak mostly wait. The simulation takes what they leave of the processors.
-    fn cluster_stages(&mut self, arguments: &Arguments, programs: &[TestProgram]) {
-        let filters = &arguments.filters;
-        // Filters name tests, of which the soak has none.
-        let soaks = arguments.wants(Part::Soak) && (filters.is_empty() || arguments.only.contains(&Part::Soak));
-        let (mut rooms, mut seeds, mut soaked) = (None, None, None);
-        let mut soak = || soaked = soaks.then(|| carry_out(budget::SOAK, suite::soak));
-        std::thread::scope(|scope| {
-            if arguments.wants(Part::Sim) {
-                scope.spawn(|| seeds = Some(carry_out(budget::SIMULATION, || suite::simulation(programs, filters))));
-            }
-            if arguments.wants(Part::E2e) {
-                rooms = Some(carry_out(budget::END_TO_END, || suite::end_to_end(programs, filters, soak)));
-            } else {
-                soak();
-            }
-        });
-        self.reports.extend([rooms, seeds, soaked].into_iter().flatten());
-    }
-
-    /// Prints the table and the closing line.
-    fn close(self) -> ExitCode {
-        let mut total = Tally::default();
-        println!();
-        for report in &self.reports {
-            println!("{report}");
-            total += report.tally;
+/// Runs `cargo xtask check`.
+pub(crate) fn check() -> ExitCode {
+    let stages = Stages::new();
+    if stages.prepare("install", install::tools_of_check) {
+        stages.run("source lint", lint::sources);
+        stages.run("clippy", lint::clippy);
+        if stages.prepare("build", || nextest::build("--tests")) {
+            stages.run("unit", || Run::new("unit").results());
+            stages.run("simulation", || sim::campaign(0, CHECK_SEEDS));
+            stages.run("smoke test", || Run::new("e2e").suite_tests(&[SMOKE_SUITE.to_owned()]).results());
         }
-        println!("{}", budget::verdict(&self.reports, self.began.elapsed()));
-        println!("\n{total}");
-        if total.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
+    stages.close()
 }
 
-/// Runs the stages that were asked for.
-pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
-    let mut run = Run { began: Instant::now(), reports: Vec::new() };
-    if !run.stage(budget::INSTALL, || install::tools_of_test().map(|()| Tally::default())) {
-        return Ok(run.close());
+/// Runs `cargo xtask test`.
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
+    let stages = Stages::new();
+    if !stages.prepare("install", install::tools_of_test) {
+        return stages.close();
     }
     if arguments.wants(Part::Lint) {
-        run.stage(budget::LINT, lint::run);
+        stages.run("source lint", lint::sources);
     }
-    if [Part::Unit, Part::Sim, Part::E2e, Part::Soak].into_iter().any(|part| arguments.wants(part)) {
-        let mut programs = Vec::new();
-        run.stage(budget::BUILD, || {
-            let built = build::run()?;
-            let tally = Tally { failed: usize::from(built.is_none()), ..Tally::default() };
-            programs = built.unwrap_or_default();
-            Ok(tally)
-        });
-        if programs.is_empty() {
-            return Ok(run.close());
-        }
-        if arguments.wants(Part::Unit) {
-            run.stage(budget::UNIT, || suite::unit(&programs, &arguments.filters));
-        }
-        run.cluster_stages(arguments, &programs);
+    let needs_build = [Part::Unit, Part::Sim, Part::E2e, Part::Soak].into_iter().any(|part| arguments.wants(part));
+    if needs_build && !stages.prepare("build", || nextest::build("--all-targets")) {
+        return stages.close();
     }
-    Ok(run.close())
+    if arguments.wants(Part::Unit) {
+        stages.run("unit", || Run::new("unit").tests(&arguments.filters).results());
+    }
+    std::thread::scope(|scope| {
+        scope.spawn(|| run_in_background(&stages, arguments));
+        let suites = Run::new("e2e").jobs(arguments.jobs);
+        if arguments.wants(Part::E2e) {
+            stages.run("end to end", || suites.suite_tests(&arguments.filters).results());
+        } else if arguments.wants(Part::Soak) {
+            stages.run("soak", || suites.suites(&["soak"]).results());
+        }
+    });
+    stages.close()
+}
+
+/// The end-to-end suites mostly wait. Stages that need only processor time take what the suites leave.
+fn run_in_background(stages: &Stages, arguments: &Arguments) {
+    command::lower_thread_priority();
+    if arguments.wants(Part::Lint) {
+        stages.run("clippy", lint::clippy);
+        stages.run("dependencies", lint::dependencies);
+    }
+    if arguments.wants(Part::Sim) {
+        stages.run("simulation", || Run::new("sim").tests(&arguments.filters).results());
+    }
 }

@@ -1,7 +1,6 @@
 //! The modules of one crate, and which of those that stand beside one another use which.
 
-use super::paths::{self, Named};
-use crate::code;
+use crate::outline::{Named, Outline};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A module by the words of its path from the crate's root.
@@ -11,23 +10,21 @@ type Module = Vec<String>;
 pub(super) type Uses = BTreeMap<String, BTreeMap<String, String>>;
 
 /// A crate's files, by module. The root may have two: of a library and of a program.
-#[derive(Default)]
-pub(super) struct Tree {
-    files: Vec<(Module, String, Vec<Named>)>,
+pub(super) struct Tree<'a> {
+    files: Vec<(Module, String, Vec<&'a Named>)>,
     modules: BTreeSet<Module>,
     /// Imports of each module: the name there, with the path from the root that it stands for.
     imports: BTreeMap<(Module, String), Module>,
 }
 
-impl Tree {
+impl<'a> Tree<'a> {
     /// Reads files that have names from the crate's `src` on. Programs in `bin` have no modules and are left out.
-    pub(super) fn of<'a>(sources: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
+    pub(super) fn of(sources: impl Iterator<Item = (&'a str, &'a Outline)>) -> Self {
         let (mut files, mut tests) = (Vec::new(), Vec::new());
-        for (name, text) in sources.filter(|(name, _)| !name.starts_with("bin/")) {
+        for (name, outline) in sources.filter(|(name, _)| !name.starts_with("bin/")) {
             let module = module_of(name);
-            let (code, names) = code::without_tests(text);
-            tests.extend(names.into_iter().map(|name| below(&module, &name)));
-            files.push((module, name.to_owned(), paths::paths(&code)));
+            tests.extend(outline.test_modules.iter().map(|name| below(&module, name)));
+            files.push((module, name.to_owned(), outline.paths.iter().filter(|named| is_use(named)).collect()));
         }
         files.retain(|(module, ..)| !tests.iter().any(|test| module.starts_with(test)));
         let modules = files.iter().map(|(module, ..)| module.clone()).collect();
@@ -63,8 +60,8 @@ impl Tree {
         folders
     }
 
-    fn imports_of(&self, module: &Module, paths: &[Named]) -> Vec<((Module, String), Module)> {
-        let import = |named: &Named| {
+    fn imports_of(&self, module: &Module, paths: &[&Named]) -> Vec<((Module, String), Module)> {
+        let import = |named: &&Named| {
             let name = named.import.clone()?;
             Some(((module.clone(), name), self.absolute(module, &named.words)?))
         };
@@ -109,6 +106,11 @@ impl Tree {
     }
 }
 
+/// Whether a path is an import, or begins with `crate`, `super` or `self`.
+fn is_use(named: &Named) -> bool {
+    named.import.is_some() || named.words.len() > 1 && matches!(&*named.words[0], "crate" | "super" | "self")
+}
+
 fn below(module: &[String], name: &str) -> Module {
     [module, &[name.to_owned()]].concat()
 }
@@ -125,7 +127,8 @@ mod tests {
     use super::*;
 
     fn shown(files: &[(&str, &str)]) -> Vec<String> {
-        let folders = Tree::of(files.iter().copied()).uses();
+        let outlines: Vec<_> = files.iter().map(|(name, text)| (*name, Outline::of(text).unwrap())).collect();
+        let folders = Tree::of(outlines.iter().map(|(name, outline)| (*name, outline))).uses();
         let show = |folder: &Module, uses: &Uses| -> Vec<String> {
             let pairs = uses.iter().flat_map(|(user, used)| used.keys().map(move |used| (user, used)));
             pairs.map(|(user, used)| format!("{}: {user} {used}", folder.join("."))).collect()

@@ -1,0 +1,122 @@
+//! `cargo xtask long` and `cargo xtask torture`: the long forms of the tests, with a fresh seed.
+
+use crate::command::{self, cargo};
+use crate::nextest::{self, Run};
+use crate::stages::Stages;
+use crate::tally::Tally;
+use crate::{install, sim};
+use anyhow::Result;
+use std::process::ExitCode;
+use std::time::UNIX_EPOCH;
+
+/// The suites of `cargo xtask torture`.
+const TORTURE_SUITES: [&str; 5] = ["coherence", "damage", "like_ext4", "recalls", "torture"];
+/// Cases of each property test, and seeds of each model test.
+const MODEL_CASES: u64 = 2000;
+/// Overwrites of the client's memory test.
+const MEMORY_TEST_FSYNCS: u64 = 200_000;
+
+/// A part of `cargo xtask long`.
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Part {
+    /// Unit, property and model tests, with more cases
+    Unit,
+    /// A seed campaign of the simulation
+    Sim,
+    /// The search for every injected bug
+    Bugs,
+    /// The long form of every end-to-end suite, torture and the kernel matrix among them
+    E2e,
+    /// The soak, on a release build
+    Soak,
+    /// Every fuzz target
+    Fuzz,
+}
+
+/// Options of `cargo xtask long`.
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// Run only this part; may be repeated
+    #[arg(long, value_enum)]
+    only: Vec<Part>,
+    /// Repeat the run that printed this seed [default: a fresh one]
+    #[arg(long)]
+    seed: Option<u32>,
+    /// Length of the simulation's campaign
+    #[arg(long, value_name = "N", default_value_t = 10_000)]
+    seeds: u64,
+    /// Minutes of the soak
+    #[arg(long, value_name = "N", default_value_t = 60.0)]
+    soak_minutes: f64,
+    /// Minutes for each fuzz target
+    #[arg(long, value_name = "N", default_value_t = 5.0)]
+    fuzz_minutes: f64,
+    /// End-to-end suites that run at once [default: 2]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    jobs: Option<u16>,
+    /// Run only the tests whose names contain one of these words, or the end-to-end suites of these names
+    filters: Vec<String>,
+}
+
+impl Arguments {
+    fn wants(&self, part: Part) -> bool {
+        self.only.is_empty() || self.only.contains(&part)
+    }
+}
+
+/// Runs `cargo xtask long`.
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
+    let stages = Stages::new();
+    let seed = arguments.seed.map_or_else(fresh_seed, u64::from);
+    println!("seed {seed}");
+    if prepare(&stages, arguments.wants(Part::E2e)) {
+        let stage = |part, name, body: &dyn Fn() -> Result<Tally>| arguments.wants(part) && stages.run(name, body);
+        let (soak, fuzz) = (arguments.soak_minutes, arguments.fuzz_minutes);
+        stage(Part::Unit, "unit", &|| models(seed).tests(&arguments.filters).results());
+        stage(Part::Sim, "simulation", &|| sim::campaign(seed, arguments.seeds));
+        stage(Part::Bugs, "bugs", &|| sim::find_injected_bugs(seed));
+        stage(Part::E2e, "end to end", &|| suites(seed).jobs(arguments.jobs).suite_tests(&arguments.filters).results());
+        stage(Part::Soak, "soak", &|| task("soak", &format!("--strict --seed {seed} --minutes {soak}")));
+        stage(Part::Fuzz, "fuzz", &|| task("fuzz", &format!("--jobs 2 --minutes {fuzz}")));
+    }
+    println!("\nTo repeat this run, add --seed {seed}");
+    stages.close()
+}
+
+/// Runs `cargo xtask torture`.
+pub(crate) fn torture(filters: &[String]) -> ExitCode {
+    let stages = Stages::new();
+    if prepare(&stages, true) {
+        stages.run("torture", || suites(fresh_seed()).suites(&TORTURE_SUITES).suite_tests(filters).results());
+    }
+    stages.close()
+}
+
+fn prepare(stages: &Stages, runs_suites: bool) -> bool {
+    stages.prepare("install", if runs_suites { install::tools_of_long } else { install::tools_of_check })
+        && stages.prepare("build", || nextest::build("--all-targets"))
+}
+
+/// Campaigns take consecutive seeds, so runs must not begin at neighbouring ones, as they would with the time in seconds.
+fn fresh_seed() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().subsec_nanos().into()
+}
+
+fn models(seed: u64) -> Run {
+    Run::new("unit-long")
+        .env("PROPTEST_RNG_SEED", seed)
+        .env("PROPTEST_CASES", MODEL_CASES)
+        .env("HOLDFAST_FIRST", seed)
+        .env("HOLDFAST_SEEDS", MODEL_CASES)
+        .env("HOLDFAST_MODEL_SEEDS", format!("{seed}..{}", seed + MODEL_CASES))
+        .env("HOLDFAST_FSYNCS", MEMORY_TEST_FSYNCS)
+}
+
+fn suites(seed: u64) -> Run {
+    Run::new("e2e-long").env("HOLDFAST_TEST_WHOLE", 1).env("HOLDFAST_TEST_SEED", seed)
+}
+
+/// Runs another task of this program as one check.
+fn task(name: &str, arguments: &str) -> Result<Tally> {
+    command::check(name, cargo().args(["xtask", name]).args(arguments.split(' ')))
+}

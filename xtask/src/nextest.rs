@@ -1,0 +1,97 @@
+//! Builds the test programs once and runs them with cargo-nextest, whose profiles are in `.config/nextest.toml`.
+//! Runs reuse the list of built programs, so they neither rebuild nor wait for cargo's lock.
+
+use crate::command::{self, TESTS_PROFILE, cargo, succeeds};
+use crate::junit;
+use crate::tally::Tally;
+use anyhow::{Context, Result, ensure};
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// nextest's directory, below the workspace root wherever cargo's target directory is.
+const STORE: &str = "target/nextest";
+/// Words that select end-to-end suites and tests; the harness reads it.
+const FILTER_VARIABLE: &str = "HOLDFAST_TEST_FILTER";
+
+fn programs_list() -> PathBuf {
+    Path::new(STORE).join("programs.json")
+}
+
+/// Builds a selection of cargo's targets, such as `--all-targets`. The whole workspace is always selected: a single package would
+/// need other features of its dependencies, which would be compiled twice.
+pub(crate) fn build(targets: &str) -> Result<()> {
+    command::build(&["--profile", TESTS_PROFILE, "--workspace", targets])?;
+    fs::create_dir_all(STORE).with_context(|| format!("cannot create {STORE}"))?;
+    let list = File::create(programs_list()).context("cannot create the list of test programs")?;
+    let mut command = cargo();
+    command.args(["nextest", "list", "--cargo-profile", TESTS_PROFILE, "--workspace", targets]);
+    command.args(["--list-type", "binaries-only", "--message-format", "json"]).stdout(list);
+    ensure!(succeeds(&mut command)?, "cannot list the test programs");
+    Ok(())
+}
+
+/// One run of a nextest profile.
+pub(crate) struct Run {
+    profile: &'static str,
+    command: Command,
+    is_filtered: bool,
+}
+
+impl Run {
+    pub(crate) fn new(profile: &'static str) -> Self {
+        let mut command = cargo();
+        command.args(["nextest", "run", "--profile", profile, "--binaries-metadata"]).arg(programs_list());
+        // Several runs may share the terminal.
+        command.args(["--show-progress", "none", "--no-input-handler"]);
+        Self { profile, command, is_filtered: false }
+    }
+
+    /// Selects the unit or simulation tests whose names contain one of these words.
+    pub(crate) fn tests(mut self, filters: &[String]) -> Self {
+        self.is_filtered |= !filters.is_empty();
+        self.command.args(filters);
+        self
+    }
+
+    /// Selects end-to-end tests: each word is the name of a suite, or a part of a test's name.
+    pub(crate) fn suite_tests(mut self, filters: &[String]) -> Self {
+        self.is_filtered |= !filters.is_empty();
+        self.command.env(FILTER_VARIABLE, filters.join(" "));
+        self
+    }
+
+    /// Limits the run to these end-to-end suites.
+    pub(crate) fn suites(mut self, names: &[&str]) -> Self {
+        self.command.args(names.iter().map(|name| format!("--filterset=test(={name})")));
+        self
+    }
+
+    /// Overrides the profile's number of tests or suites that run at once.
+    pub(crate) fn jobs(mut self, jobs: Option<u16>) -> Self {
+        self.command.args(jobs.map(|jobs| format!("--test-threads={jobs}")));
+        self
+    }
+
+    pub(crate) fn env(mut self, name: &str, value: impl ToString) -> Self {
+        self.command.env(name, value.to_string());
+        self
+    }
+
+    /// Runs the tests. Finding none is a failure, unless a filter was given.
+    pub(crate) fn results(mut self) -> Result<Tally> {
+        let report = Path::new(STORE).join(self.profile).join("junit.xml");
+        // The report of an earlier run must not be counted.
+        if report.exists() {
+            fs::remove_file(&report).with_context(|| format!("cannot remove {}", report.display()))?;
+        }
+        self.command.arg(if self.is_filtered { "--no-tests=pass" } else { "--no-tests=fail" });
+        let succeeded = succeeds(&mut self.command)?;
+        let text = fs::read_to_string(&report).context("nextest wrote no report; its output is above")?;
+        let mut tally = junit::read(&text)?;
+        if !succeeded && tally.failures.is_empty() {
+            tally.add(self.profile, false, "nextest failed; its output is above");
+        }
+        Ok(tally)
+    }
+}

@@ -39,6 +39,8 @@ pub fn tagged_command(program: impl AsRef<OsStr>, part: &str) -> Command {
     let mut command = Command::new(program);
     // A program does and prints what its user would see, whatever a developer has set.
     command.env_remove("RUST_BACKTRACE").env_remove("RUST_LOG").env_remove("HOLDFAST_KEEP_AWAKE");
+    // A suite that a test starts makes its own selection.
+    command.env_remove(variables::FILTER);
     command
         .env(variables::ROOM, std::process::id().to_string())
         .env(variables::PART, part)

@@ -18,14 +18,14 @@ fn programs_list() -> PathBuf {
     Path::new(STORE).join("programs.json")
 }
 
-/// Builds a selection of cargo's targets, such as `--all-targets`. The whole workspace is always selected: a single package would
+/// Builds a selection of cargo's targets, `--tests` or `--all-targets`. The whole workspace is always selected: a single package would
 /// need other features of its dependencies, which would be compiled twice.
 pub(crate) fn build(targets: &str) -> Result<()> {
     command::build(&["--profile", TESTS_PROFILE, "--workspace", targets])?;
     fs::create_dir_all(STORE).with_context(|| format!("cannot create {STORE}"))?;
     let list = File::create(programs_list()).context("cannot create the list of test programs")?;
     let mut command = cargo();
-    command.args(["nextest", "list", "--cargo-profile", TESTS_PROFILE, "--workspace", targets]);
+    command.args(["nextest", "list", "--cargo-profile", TESTS_PROFILE, "--workspace", "--tests"]);
     command.args(["--list-type", "binaries-only", "--message-format", "json"]).stdout(list);
     ensure!(succeeds(&mut command)?, "cannot list the test programs");
     Ok(())

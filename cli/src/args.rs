@@ -26,7 +26,7 @@ use clap::{Args, Parser, Subcommand};
 use holdfast_erasure::CodeMode;
 
 use crate::config::{self, parse_listen};
-use crate::output::parse_size;
+use crate::output::parse_quota;
 
 /// Address at which commands look for a volume manager unless told.
 pub(crate) const VOLMGR_DEFAULT: &str = "127.0.0.1:7400";
@@ -179,7 +179,7 @@ pub(crate) struct UpArgs {
     #[arg(long, value_name = "K+M", default_value = "4+2")]
     pub(crate) code: CodeMode,
     /// Quota of the volume, if it is created
-    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_quota)]
     pub(crate) quota: Option<u64>,
     /// Volume managers to run: 1, 3 or 5 [default: 1, or as many as there were]
     #[arg(long, value_name = "COUNT", value_parser = volmgr::parse_count)]
@@ -217,13 +217,15 @@ Examples:
   holdfast mount 127.0.0.1:7400/demo /mnt/demo -o ro,memory=256M
   umount /mnt/demo
 
-As mount.fuse.holdfast (a link to this binary in /sbin), it serves mount(8) and fstab:
-  127.0.0.1:7400/demo  /mnt/demo  fuse.holdfast  _netdev,ro  0 0
+After 'holdfast install' it serves mount(8) and fstab, as the type holdfast or fuse.holdfast:
+  127.0.0.1:/demo  /mnt/demo  holdfast  _netdev,nofail  0 0
+
+In the background it logs to syslog as holdfast-mount, or without one to /var/log/holdfast-mount.
 
 Options: ro, rw, memory=SIZE (budget of this mount's caches and unwritten data, default 512M), metrics=ADDRESS (let Prometheus read
 http://ADDRESS/metrics), remount (with ro or rw), noatime, relatime, strictatime, transport=auto|dev|uring (the way
 of the kernel's requests: /dev/fuse, the default, or io_uring), noinline (small synced writes go to the datanodes at once, and not
-to the metanodes first; slower).
+to the metanodes first; slower), retry=TIME (wait this long for a cluster that is not up yet).
 Options that mount(8) itself handles (defaults, nofail, _netdev, user, x-...) are accepted.
 Other users than root mount by fusermount3; only they see the mount, unless allow_other is given.";
 

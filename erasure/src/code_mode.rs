@@ -15,8 +15,8 @@ pub struct CodeMode {
 /// Not a code mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodeModeError {
-    /// Not two numbers with a plus.
-    #[error("a code mode is written as data+parity, such as 4+2")]
+    /// Neither `K+M` nor `ECKPM`.
+    #[error("a code mode is written as data+parity, such as 4+2 or EC4P2")]
     Malformed,
     /// No data shards.
     #[error("a code mode needs at least one data shard")]
@@ -80,7 +80,9 @@ impl FromStr for CodeMode {
             true => part.parse().map_err(|_| CodeModeError::Malformed),
             false => Err(CodeModeError::Malformed),
         };
-        let (k, m) = text.split_once('+').ok_or(CodeModeError::Malformed)?;
+        let text = text.to_ascii_uppercase();
+        let parts = text.strip_prefix("EC").map_or_else(|| text.split_once('+'), |rest| rest.split_once(['P', '+']));
+        let (k, m) = parts.ok_or(CodeModeError::Malformed)?;
         Self::new(number(k)?, number(m)?)
     }
 }
@@ -95,6 +97,9 @@ mod tests {
         for (k, m) in all {
             let mode = CodeMode::new(k, m).unwrap();
             assert_eq!(mode.to_string().parse(), Ok(mode));
+            for text in [format!("EC{k}P{m}"), format!("ec{k}p{m}"), format!("EC{k}+{m}")] {
+                assert_eq!(text.parse(), Ok(mode), "{text}");
+            }
             assert_eq!(mode.width(), usize::try_from(k + m).unwrap());
         }
     }
@@ -102,6 +107,9 @@ mod tests {
     #[test]
     fn what_is_no_code_mode_is_refused_with_the_reason() {
         for text in ["", "4", "4+", "+2", "4+2+1", "4-2", "4 + 2", "-4+2", "++2", "4+2x", "99999999999+1"] {
+            assert_eq!(text.parse::<CodeMode>(), Err(CodeModeError::Malformed), "{text}");
+        }
+        for text in ["EC", "EC4", "4P2", "EC4P", "EC6P3L3"] {
             assert_eq!(text.parse::<CodeMode>(), Err(CodeModeError::Malformed), "{text}");
         }
         assert_eq!("0+2".parse::<CodeMode>(), Err(CodeModeError::NoData));

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args, Subcommand};
 use holdfast_erasure::CodeMode;
 
-use crate::output::{NoSize, parse_size};
+use crate::output::parse_quota;
 
 const EXPORT_HELP: &str = "\
 The file has all names, attributes and data locations as of one moment; it has no data. The volume stays in use.
@@ -42,10 +42,6 @@ As many metanodes must run as the volume had: start new ones first. Mounts have 
 
 Example:
   holdfast volume recover photos --from 4";
-
-fn parse_quota(text: &str) -> Result<u64, NoSize> {
-    if text == "0" { Ok(0) } else { parse_size(text) }
-}
 
 const VOLUME_EXAMPLES: &str = "\
 Examples:
@@ -109,7 +105,7 @@ pub(crate) enum VolumeCommand {
         #[arg(long, value_name = "K+M", default_value = "4+2")]
         code: CodeMode,
         /// Most data it may hold, as 500M, 10G, 2T
-        #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+        #[arg(long, value_name = "SIZE", value_parser = parse_quota)]
         quota: Option<u64>,
         /// Failure domain: each shard of a chunk is in another one [default: the widest of which there are enough]
         #[arg(long, value_name = "KIND")]
@@ -130,7 +126,7 @@ pub(crate) enum VolumeCommand {
         /// Another name; mounts of it stay as they are
         #[arg(long, value_name = "NAME", group = "settings")]
         rename: Option<String>,
-        /// Most data it may hold, as 500M, 10G, 2T; 0: as much as fits
+        /// Most data it may hold, as 500M, 10G, 2T; 0 or none: as much as fits
         #[arg(long, value_name = "SIZE", value_parser = parse_quota, group = "settings")]
         quota: Option<u64>,
         /// Failure domain, for shards that are placed from now on

@@ -27,8 +27,8 @@ pub enum OptionError {
     /// Nobody knows it.
     #[error(
         "mount option '{0}' is not known; there are ro, rw, [no]dev, [no]suid, [no]exec, [no]atime, [no]diratime, \
-         relatime, strictatime, sync, async, dirsync, [no]allow_other, default_permissions, max_read=BYTES, \
-         transport=auto|dev|uring"
+         relatime, strictatime, [no]lazytime, sync, async, dirsync, acl, user_xattr, [no]allow_other, \
+         default_permissions, max_read=SIZE, transport=auto|dev|uring"
     )]
     Unknown(String),
     /// It takes a value, or another one.
@@ -104,6 +104,8 @@ impl MountOptions {
             "defaults" => *self = Self::default(),
             // Always so: permissions are the kernel's to check, changes of directories are durable when answered.
             "default_permissions" | "dirsync" => {}
+            // ACLs and user attributes are always on, and access times are always written in batches.
+            "acl" | "user_xattr" | "lazytime" | "nolazytime" => {}
             // For mount(8) and systemd, which hand them on.
             "auto" | "noauto" | "nofail" | "_netdev" | "nouser" | "user" | "users" | "owner" | "group" => {}
             other if ["x-", "X-", "comment=", "user="].iter().any(|start| other.starts_with(start)) => {}
@@ -115,7 +117,9 @@ impl MountOptions {
     fn apply_value(&mut self, option: &str) -> Result<(), OptionError> {
         match option.split_once('=').unwrap_or((option, "")) {
             ("max_read", value) => {
-                let bytes = value.parse().ok().filter(|bytes| (READ_BYTES_MIN..=REQUEST_BYTES_MAX).contains(bytes));
+                let size = parse_size::Config::new().with_binary().parse_size(value.strip_prefix('+').unwrap_or(value));
+                let bytes = size.ok().and_then(|size| u32::try_from(size).ok());
+                let bytes = bytes.filter(|bytes| (READ_BYTES_MIN..=REQUEST_BYTES_MAX).contains(bytes));
                 self.max_read_bytes = bytes.ok_or_else(|| OptionError::Value { option: option.to_owned() })?;
                 Ok(())
             }
@@ -198,6 +202,19 @@ mod tests {
     fn what_mount_8_and_systemd_hand_on_changes_nothing() {
         let list = "_netdev,nofail,noauto,x-systemd.automount,x-gvfs-hide,default_permissions,,";
         assert_eq!(MountOptions::parse(list), Ok(MountOptions::default()));
+    }
+
+    #[test]
+    fn options_for_what_is_always_on_are_accepted_and_their_opposites_are_not() {
+        assert_eq!(MountOptions::parse("acl,user_xattr,lazytime,nolazytime"), Ok(MountOptions::default()));
+        assert_eq!(MountOptions::parse("noacl"), Err(OptionError::Unknown("noacl".into())));
+    }
+
+    #[test]
+    fn max_read_takes_a_size() {
+        for size in ["65536", "+65536", "64K", "64KiB"] {
+            assert_eq!(MountOptions::parse(&format!("max_read={size}")).unwrap().max_read_bytes, 65536, "{size}");
+        }
     }
 
     #[test]

@@ -2,19 +2,23 @@
 
 mod cached;
 mod data;
+mod deprecated;
 mod locks;
 mod names;
 
+// Paths of earlier releases.
+pub use crate::mount::MountConfig;
+pub use crate::types::FileHandle;
 pub use cached::{CachedDirectory, CachedEntry};
 
 use crate::core::effects::{Answer, Call};
 use crate::core::missing;
 use crate::kernel::{Kernel, Paging};
-use crate::mount::{MountConfig, Mounted, SHUTDOWN_FLUSH_MAX};
+use crate::mount::{Mounted, SHUTDOWN_FLUSH_MAX};
 use crate::network::Network;
 use crate::runtime::{Runtime, TokioRuntime};
 use crate::shell::Running;
-use crate::{Attributes, Error, FileHandle, FileSystemStat, NodeKind};
+use crate::{Attributes, Error, FileSystemStat, NodeKind};
 use holdfast_common::{InodeFlags, InodeId, SessionId};
 use holdfast_proto::control::Volume;
 use holdfast_proto::meta::{Attr, Kind, MutateResponse, ReadResponse, StatFs, mutation, read_request};

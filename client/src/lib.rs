@@ -1,13 +1,15 @@
 //! A Holdfast volume as a library: the metadata client, the write pipeline and the read path. Knows nothing of FUSE.
 //!
 //! [`core`] decides and does no I/O; [`shell`] steps it and performs what it wants; [`network`] is the seam to the
-//! cluster, [`runtime`] the one to what carries it.
+//! cluster, [`runtime`] the one to what carries it. The hidden modules are public only as paths of earlier releases.
 
 mod block_cache;
 mod chunk_reader;
 mod core;
-mod error;
-mod file_system;
+#[doc(hidden)]
+pub mod error;
+#[doc(hidden)]
+pub mod file_system;
 pub mod kernel;
 mod lock_waits;
 mod mount;
@@ -15,8 +17,10 @@ pub mod network;
 mod paths;
 pub mod runtime;
 mod shell;
-mod task;
-mod types;
+#[doc(hidden)]
+pub mod task;
+#[doc(hidden)]
+pub mod types;
 
 pub use crate::core::sabotage::public::Sabotage;
 pub use error::{CallFailed, Error, UnflushedFile};

@@ -3,6 +3,16 @@
 use std::future::Future;
 use std::task::Poll;
 
+/// The former path of [`crate::begin`].
+#[deprecated(note = "call `holdfast_client::begin`")]
+pub fn begin(
+    runtime: &tokio::runtime::Handle,
+    operation: &'static str,
+    work: impl Future<Output = ()> + Send + 'static,
+) {
+    holdfast_transport::begin(runtime, operation, work);
+}
+
 /// Waits for all of a few futures at once, in the caller's task. Outputs are in their order.
 pub(crate) async fn all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
     let mut running: Vec<_> = futures.into_iter().map(|future| (Some(Box::pin(future)), None)).collect();

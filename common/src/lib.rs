@@ -4,7 +4,8 @@ mod ascending;
 pub mod checksum;
 pub mod clock;
 mod flags;
-mod ids;
+#[doc(hidden)] // A path of earlier releases, which users of the client library name.
+pub mod ids;
 pub mod injected;
 pub mod limits;
 pub mod mode;

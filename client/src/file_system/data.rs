@@ -154,8 +154,15 @@ impl FileSystem {
         self.mounted.shell.runtime.spawn(Box::pin(async move { reader.prefetch(&[behind], handle).await }));
     }
 
-    /// Takes all of `data` or fails.
-    pub async fn write(&self, handle: FileHandle, at: WriteAt, data: Bytes, kill_suid_sgid: bool) -> Result<(), Error> {
+    /// Takes all of `data` or fails. `at` is a [`WriteAt`], or an offset in bytes.
+    pub async fn write(
+        &self,
+        handle: FileHandle,
+        at: impl Into<WriteAt>,
+        data: Bytes,
+        kill_suid_sgid: bool,
+    ) -> Result<(), Error> {
+        let at = at.into();
         let mtime_ns = self.mounted.shell.runtime.wall_ns();
         let call = Call::Write { handle, at, data, mtime_ns, kill_suid_sgid };
         match self.run(call).await? {

@@ -22,8 +22,9 @@ const ANSWERS: [(&str, &[&str]); 7] = [
     ("version.txt", &["--version"]),
 ];
 /// Programs of the system whose answers go into it; a host may lack some.
-const SYSTEM: [(&str, &[&str]); 5] = [
+const SYSTEM: [(&str, &[&str]); 6] = [
     ("journal.txt", &["journalctl", "--unit", "holdfast", "--since", "-2d", "--no-pager"]),
+    ("mount-journal.txt", &["journalctl", "--identifier", "holdfast-mount", "--since", "-2d", "--no-pager"]),
     ("kernel.txt", &["uname", "-a"]),
     ("mounts.txt", &["cat", "/proc/self/mountinfo"]),
     ("disks.txt", &["df", "-h"]),

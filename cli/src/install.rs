@@ -1,5 +1,7 @@
 //! `holdfast install`: this program where the system looks for it, with the names that it acts by, its manual and its completions.
 
+mod generator;
+
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
@@ -13,7 +15,9 @@ use crate::args::{Cli, InstallArgs};
 /// Names in the same directory by which it acts as a role.
 const ROLES: [&str; 3] = ["volmgr", "metanode", "datanode"];
 /// Names by which mount(8) and umount(8) find it. They look nowhere else.
-const HELPERS: [&str; 2] = ["sbin/mount.fuse.holdfast", "sbin/umount.fuse.holdfast"];
+const HELPERS: [&str; 3] = ["sbin/mount.fuse.holdfast", "sbin/mount.holdfast", "sbin/umount.fuse.holdfast"];
+/// The systemd generator, below the prefix. systemd looks below /usr and /usr/local.
+const GENERATOR: &str = "lib/systemd/system-generators/holdfast-generator";
 /// Completions below the prefix.
 const COMPLETIONS: [(Shell, &str); 3] = [
     (Shell::Bash, "share/bash-completion/completions/holdfast"),
@@ -24,6 +28,9 @@ const MANUAL: &str = "share/man/man1";
 
 /// Runs the command.
 pub(crate) fn run(args: &InstallArgs) -> Result<()> {
+    if let Some(directory) = &args.systemd_drop_ins {
+        return generator::write_drop_ins(directory);
+    }
     let prefix = args.prefix.strip_prefix("/").unwrap_or(&args.prefix);
     let program = prefix.join("bin/holdfast");
     copy(&args.root.join(&program))?;
@@ -33,6 +40,7 @@ pub(crate) fn run(args: &InstallArgs) -> Result<()> {
     for helper in HELPERS {
         link(&Path::new("/").join(&program), &args.root.join(helper))?;
     }
+    write_generator(&Path::new("/").join(&program), &args.root.join(prefix).join(GENERATOR))?;
     let mut command = Cli::command();
     for (shell, path) in COMPLETIONS {
         let mut script = Vec::new();
@@ -44,11 +52,17 @@ pub(crate) fn run(args: &InstallArgs) -> Result<()> {
     clap_mangen::generate_to(command, &manual)
         .with_context(|| format!("cannot write the manual to {}", manual.display()))?;
     println!(
-        "holdfast is installed as {}, with {}, the helpers of mount and umount, its manual and completions",
+        "holdfast is installed as {}, with {}, the helpers of mount and umount, a systemd generator, its manual and completions",
         args.root.join(&program).display(),
         ROLES.join(", ")
     );
     Ok(())
+}
+
+fn write_generator(program: &Path, at: &Path) -> Result<()> {
+    let program = program.to_string_lossy().replace('\'', r"'\''");
+    write(at, format!("#!/bin/sh\nexec '{program}' install --systemd-drop-ins \"$1\"\n").as_bytes())?;
+    fs::set_permissions(at, Permissions::from_mode(0o755)).with_context(|| format!("cannot write {}", at.display()))
 }
 
 fn make_directory(directory: &Path) -> Result<()> {

@@ -34,24 +34,27 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Nothing can listen at the address.
 pub(crate) async fn serve(listen: SocketAddr, volmgrs: Vec<String>) -> Result<()> {
     let listener = TcpListener::bind(listen).await.with_context(|| format!("metrics cannot be served at {listen}"))?;
-    let (volmgrs, places) = (Arc::<[String]>::from(volmgrs), Arc::new(Semaphore::new(READERS_MAX)));
-    tokio::spawn(async move {
-        while let Ok(place) = Arc::clone(&places).acquire_owned().await {
-            let Ok((stream, _)) = listener.accept().await else {
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-                continue;
-            };
-            let volmgrs = Arc::clone(&volmgrs);
-            tokio::spawn(async move {
-                let answer = service_fn(|request| answer(request, &volmgrs));
-                let mut server = hyper::server::conn::http1::Builder::new();
-                // A reader that goes away in the middle has read enough.
-                let _ = server.timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), answer).await;
-                drop(place);
-            });
-        }
-    });
+    tokio::spawn(accept(listener, volmgrs));
     Ok(())
+}
+
+/// Serves on a bound socket until the future is dropped.
+pub(crate) async fn accept(listener: TcpListener, volmgrs: Vec<String>) {
+    let (volmgrs, places) = (Arc::<[String]>::from(volmgrs), Arc::new(Semaphore::new(READERS_MAX)));
+    while let Ok(place) = Arc::clone(&places).acquire_owned().await {
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        let volmgrs = Arc::clone(&volmgrs);
+        tokio::spawn(async move {
+            let answer = service_fn(|request| answer(request, &volmgrs));
+            let mut server = hyper::server::conn::http1::Builder::new();
+            // A reader that goes away in the middle has read enough.
+            let _ = server.timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), answer).await;
+            drop(place);
+        });
+    }
 }
 
 async fn answer(request: Request<Incoming>, volmgrs: &[String]) -> Result<Response<Full<Bytes>>, Infallible> {

@@ -3,10 +3,14 @@
 //! The fork comes before any thread exists. The parent waits for one word from the child and takes its exit code from
 //! it, so that mount(8) and scripts know whether it worked.
 
+pub(crate) mod retry;
+mod system_log;
+
 use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use holdfast_client_fuse::{MountOptions, MountPoint, SessionEnd};
@@ -14,10 +18,14 @@ use holdfast_control::Volmgrs;
 use nix::fcntl::OFlag;
 use nix::unistd::{ForkResult, chdir, dup2_stderr, dup2_stdin, dup2_stdout, fork, pipe2, setsid};
 use serde_json::json;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
 
+use self::system_log::SystemLog;
 use crate::args::MountArgs;
-use crate::mounting::{MEMORY_BYTES_DEFAULT, MountRequest, Mounted};
-use crate::output::parse_size;
+use crate::mounting::{FORMER_EXIT_MAX, MEMORY_BYTES_DEFAULT, MountRequest, Mounted};
+use crate::output::{parse_duration, parse_size};
 use crate::signals::Signals;
 use crate::wakefulness;
 use crate::{metrics, mountinfo};
@@ -30,6 +38,7 @@ const REMOUNT: &str = "remount";
 const MEMORY_BYTES_MIN: u64 = 32 << 20;
 
 struct Request {
+    /// As typed.
     volmgr: String,
     volume: String,
     subdirectory: String,
@@ -38,6 +47,8 @@ struct Request {
     memory_bytes: usize,
     inlines: bool,
     metrics: Option<SocketAddr>,
+    /// Longest wait for a cluster that does not serve the volume yet.
+    retry: Duration,
 }
 
 /// Runs the command; must be called before any other thread exists.
@@ -97,27 +108,35 @@ fn remount(args: &MountArgs) -> Result<()> {
 
 /// The life of the background process; answers its exit code.
 fn in_background(request: Request, writer: File) -> i32 {
-    let mut writer = Some(writer);
+    let (mut writer, mut log, target) = (Some(writer), None, request.target.clone());
     let on_ready = || {
         if let Some(mut writer) = writer.take() {
-            leave_terminal();
+            log = leave_terminal(&target);
             // A parent that was killed cannot be told; the mount stands anyway.
             let _ = writer.write_all(READY.as_bytes());
         }
     };
     let outcome = setsid().context("cannot leave the terminal").and_then(|_| crate::block_on(serve(request, on_ready)));
-    if let (Err(error), Some(mut writer)) = (&outcome, writer) {
-        let _ = writer.write_all(format!("{error:#}").as_bytes());
+    match (&outcome, writer) {
+        (Err(error), Some(mut writer)) => drop(writer.write_all(format!("{error:#}").as_bytes())),
+        (Err(error), None) => tracing::error!("{error:#}"),
+        (Ok(()), _) => {}
     }
+    drop(log);
     i32::from(outcome.is_err())
 }
 
-/// Holds neither the terminal nor a directory that somebody wants to unmount.
-fn leave_terminal() {
+/// Holds neither the terminal nor a directory that somebody wants to unmount. Standard error goes to the system log.
+fn leave_terminal(target: &Path) -> Option<SystemLog> {
     let _ = chdir("/");
+    let log = SystemLog::start(target).inspect_err(|error| tracing::warn!(%error, "this mount will have no log")).ok();
     if let Ok(null) = File::options().read(true).write(true).open("/dev/null") {
-        let _ = dup2_stdin(&null).and_then(|()| dup2_stdout(&null)).and_then(|()| dup2_stderr(&null));
+        let _ = dup2_stdin(&null).and_then(|()| dup2_stdout(&null));
+        if log.is_none() {
+            let _ = dup2_stderr(&null);
+        }
     }
+    log
 }
 
 fn request_of(args: &MountArgs) -> Result<Request> {
@@ -128,6 +147,7 @@ fn request_of(args: &MountArgs) -> Result<Request> {
     }
     let mut memory_bytes = MEMORY_BYTES_DEFAULT;
     let (mut options, mut metrics, mut inlines) = (Vec::new(), None, true);
+    let mut retry = std::env::var(retry::VARIABLE).ok().filter(|time| !time.is_empty());
     for option in &args.options {
         match option.split_once('=') {
             Some(("memory", size)) => {
@@ -142,13 +162,14 @@ fn request_of(args: &MountArgs) -> Result<Request> {
                     address.parse().with_context(|| format!("'{address}' is no address as 127.0.0.1:7410"))?;
                 metrics = Some(address);
             }
+            Some(("retry", time)) => retry = Some(time.to_owned()),
             None if option == "inline" || option == "noinline" => inlines = option == "inline",
             _ if args.sloppy && MountOptions::parse(option).is_err() => {}
             _ => options.push(option.as_str()),
         }
     }
     Ok(Request {
-        volmgr: volmgr.to_owned(),
+        volmgr: args.source.split('/').next().unwrap_or(volmgr).to_owned(),
         volume: volume.to_owned(),
         subdirectory: subdirectory.to_owned(),
         target: std::path::absolute(&args.target).with_context(|| format!("'{}' is no path", args.target.display()))?,
@@ -156,6 +177,7 @@ fn request_of(args: &MountArgs) -> Result<Request> {
         memory_bytes,
         inlines,
         metrics,
+        retry: retry.as_deref().map_or(Ok(Duration::ZERO), parse_duration).context("retry")?,
     })
 }
 
@@ -164,30 +186,21 @@ async fn serve(request: Request, on_ready: impl FnOnce()) -> Result<()> {
     wakefulness::start(false)?;
     let mut signals = Signals::listen()?;
     let target = request.target.clone();
-    let point =
-        tokio::task::spawn_blocking(move || MountPoint::prepare(&target, false)).await.context("mount point")??;
-    if let Some(listen) = request.metrics {
-        metrics::serve(listen, Vec::new()).await?;
-    }
-    let mounting = Mounted::start(MountRequest {
-        volmgr: &request.volmgr,
-        volume: &request.volume,
-        subdirectory: &request.subdirectory,
-        point: &point,
-        options: request.options,
-        memory_bytes: request.memory_bytes,
-        inlines: request.inlines,
-    });
+    let mut endpoint = JoinSet::new();
     let mounted = tokio::select! {
-        mounted = mounting => mounted?,
+        mounted = start(request, &mut endpoint) => mounted?,
         () = signals.next() => bail!("interrupted"),
     };
     on_ready();
     tokio::select! {
         end = mounted.wait() => match end {
-            SessionEnd::Unmounted => mounted.finish().await,
-            SessionEnd::Aborted => bail!("the mount at {} was aborted", point.path().display()),
-            SessionEnd::Failed(reason) => bail!("the mount at {} failed: {reason}", point.path().display()),
+            SessionEnd::Unmounted => {
+                // The next mount may want the port as soon as `umount` returns.
+                endpoint.shutdown().await;
+                mounted.finish_unless(signals.next()).await
+            }
+            SessionEnd::Aborted => bail!("the mount at {} was aborted", target.display()),
+            SessionEnd::Failed(reason) => bail!("the mount at {} failed: {reason}", target.display()),
         },
         () = signals.next() => {
             let say = |sentence: String| eprintln!("holdfast: {sentence}");
@@ -199,6 +212,46 @@ async fn serve(request: Request, on_ready: impl FnOnce()) -> Result<()> {
                 }
             }
         }
+    }
+}
+
+/// Mounts. The metrics endpoint, if there is one, becomes a task of `endpoint`.
+async fn start(request: Request, endpoint: &mut JoinSet<()>) -> Result<Mounted> {
+    let prepare = async || {
+        let target = request.target.clone();
+        anyhow::Ok(tokio::task::spawn_blocking(move || MountPoint::prepare(&target, false)).await??)
+    };
+    let mut point = prepare().await?;
+    if !request.retry.is_zero() {
+        retry::wait_for_volume(&mountinfo::volmgrs_of(&request.volmgr).parse()?, &request.volume, request.retry)
+            .await?;
+        // Something may have been mounted there meanwhile.
+        point = prepare().await?;
+    }
+    if let Some(listen) = request.metrics {
+        endpoint.spawn(metrics::accept(bind_metrics(listen).await?, Vec::new()));
+    }
+    let mounting = Mounted::start(MountRequest {
+        volmgr: &request.volmgr,
+        volume: &request.volume,
+        subdirectory: &request.subdirectory,
+        point: &point,
+        options: request.options,
+        memory_bytes: request.memory_bytes,
+        inlines: request.inlines,
+    });
+    mounting.await
+}
+
+/// Without the helper, umount(8) returns before the former mount has closed the port.
+async fn bind_metrics(listen: SocketAddr) -> Result<TcpListener> {
+    let deadline = Instant::now() + FORMER_EXIT_MAX;
+    loop {
+        match TcpListener::bind(listen).await {
+            Err(error) if error.kind() == std::io::ErrorKind::AddrInUse && Instant::now() < deadline => {}
+            bound => return bound.with_context(|| format!("metrics cannot be served at {listen}")),
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
@@ -232,7 +285,8 @@ mod tests {
         for source in ["", "demo", ":7400/demo", "host:x/demo", "host,/demo", "host:7400/", "host:7400"] {
             assert!(request(source, "").is_err(), "{source}");
         }
-        assert!(request("h:1/v", "memory=1M").is_err());
+        assert_eq!(request("h:/v", "retry=2min").unwrap().retry, Duration::from_secs(120));
+        assert!(request("h:1/v", "memory=1M").is_err() && request("h/v", "retry=2").is_err());
         assert!(request("h:1/v", "nonsense").is_err());
     }
 }

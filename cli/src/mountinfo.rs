@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use holdfast_control::Volmgrs;
+
 /// A mounted volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Line {
@@ -20,7 +22,12 @@ pub(crate) fn read() -> std::io::Result<Vec<Line>> {
 /// Volume managers, volume and directory that a source names: `HOST[:PORT][,HOST...]/VOLUME[/SUBDIR]`.
 pub(crate) fn parts_of(source: &str) -> Option<(&str, &str, &str)> {
     let mut parts = source.splitn(3, '/');
-    Some((parts.next()?, parts.next()?, parts.next().unwrap_or_default()))
+    Some((volmgrs_of(parts.next()?), parts.next()?, parts.next().unwrap_or_default()))
+}
+
+/// The part of a source before the first slash, without the colon of the NFS form `host:/volume`. An IPv6 address may end in one.
+pub(crate) fn volmgrs_of(hosts: &str) -> &str {
+    hosts.strip_suffix(':').filter(|_| hosts.parse::<Volmgrs>().is_err()).unwrap_or(hosts)
 }
 
 fn parse(text: &str) -> Vec<Line> {
@@ -61,5 +68,14 @@ mod tests {
 ";
         let line = Line { device: "0:52".into(), point: "/mnt/my files".into(), source: "10.0.0.1:7400/photos".into() };
         assert_eq!(parse(text), [line]);
+    }
+
+    #[test]
+    fn a_colon_before_the_volume_is_optional() {
+        for (hosts, volmgrs) in
+            [("h:", "h"), ("a,b:7:", "a,b:7"), ("[::1]:", "[::1]"), ("::1:", "::1"), ("fd::", "fd::")]
+        {
+            assert_eq!(parts_of(&format!("{hosts}/v/a/b")), Some((volmgrs, "v", "a/b")));
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::os::unix::net::{SocketAddr, UnixDatagram, UnixListener};
 use std::path::Path;
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use holdfast_common::InodeId;
 use holdfast_common::limits::INLINE_BYTES_MAX;
 use tokio::time::Instant;
 
-use crate::umount::Lock;
+use crate::mountinfo;
+use crate::umount::{Lock, flush};
 
 /// Budget of one mount unless told otherwise (D12).
 pub(crate) const MEMORY_BYTES_DEFAULT: usize = 512 << 20;
@@ -22,11 +23,14 @@ pub(crate) const MEMORY_BYTES_DEFAULT: usize = 512 << 20;
 const MOUNT_DEADLINE: Duration = Duration::from_secs(30);
 /// Longest flush of a mount that is told to stop: with all that follows it ends within 20 s.
 const STOP_FLUSH_MAX: Duration = Duration::from_secs(12);
-/// Longest wait for the former mount at a place. One that was detached may live on, and has sent its data by then (D6).
-const FORMER_FLUSH_MAX: Duration = Duration::from_secs(5);
+/// Longest wait for the former mount at a place to exit, once it has flushed. One that was detached may live on.
+pub(crate) const FORMER_EXIT_MAX: Duration = Duration::from_secs(5);
+/// Result of a mount process that dies during its last flush.
+const KILLED: &str = "the mount process ended during its last flush; recent writes may be lost";
 
 /// Volume to mount, and options of the mount.
 pub(crate) struct MountRequest<'a> {
+    /// As typed, perhaps with a final colon: mount(8) compares the source that the kernel shows with that in fstab.
     pub(crate) volmgr: &'a str,
     pub(crate) volume: &'a str,
     /// Path within the volume; empty for all of it.
@@ -41,8 +45,10 @@ pub(crate) struct MountRequest<'a> {
 pub(crate) struct Mounted {
     file_system: FileSystem,
     mount: Mount,
-    lock: Option<Lock>,
+    _flushes: flush::Server,
     _key: Option<UnixDatagram>,
+    /// Dropped last, because `umount` returns then.
+    lock: Option<Lock>,
 }
 
 /// A later mount with the same key fences the former one, so the key names one place in the world. Names of hosts do not: clones and containers
@@ -54,12 +60,17 @@ fn client_key(path: &Path) -> Result<Vec<u8>> {
 }
 
 /// Waits for the former mount of this key to end. A plain umount(2) returns before its last flush, which a new session would fence.
-/// An abstract socket goes with its process, however that ends.
-async fn reserve(key: &[u8]) -> Option<UnixDatagram> {
+/// An abstract socket goes with its process, however that ends. The datagram socket is the reservation, which older releases
+/// know too; on the stream socket of the same name, the next mount asks this one to flush.
+async fn reserve(key: &[u8]) -> Option<(UnixDatagram, UnixListener)> {
     let name = format!("holdfast-mount-{:x}", BuildHasherDefault::<DefaultHasher>::default().hash_one(key));
-    let (address, deadline) = (SocketAddr::from_abstract_name(name).ok()?, Instant::now() + FORMER_FLUSH_MAX);
+    let address = SocketAddr::from_abstract_name(name).ok()?;
+    let former = address.clone();
+    // The former mount reports its own failure.
+    let _ = tokio::task::spawn_blocking(move || flush::Client::connect(&former).map(flush::Client::flush)).await;
+    let deadline = Instant::now() + FORMER_EXIT_MAX;
     loop {
-        match UnixDatagram::bind_addr(&address) {
+        match UnixDatagram::bind_addr(&address).and_then(|key| Ok((key, UnixListener::bind_addr(&address)?))) {
             Err(error) if error.kind() == std::io::ErrorKind::AddrInUse && Instant::now() < deadline => {}
             bound => return bound.ok(),
         }
@@ -72,7 +83,7 @@ impl Mounted {
         let path = request.point.path();
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let config = MountConfig {
-            volmgr: request.volmgr.to_owned(),
+            volmgr: mountinfo::volmgrs_of(request.volmgr).to_owned(),
             volume: request.volume.to_owned(),
             client_key: client_key(path)?,
             description: format!("{}:{} (pid {})", host.trim(), path.display(), std::process::id()),
@@ -82,7 +93,7 @@ impl Mounted {
             inline_bytes_max: if request.inlines { INLINE_BYTES_MAX } else { 0 },
             sabotage: Sabotage::None,
         };
-        let key = reserve(&config.client_key).await;
+        let (key, listener) = reserve(&config.client_key).await.unzip();
         let file_system = tokio::time::timeout(MOUNT_DEADLINE, FileSystem::mount(config))
             .await
             .with_context(|| format!("volume '{}' does not answer", request.volume))??;
@@ -99,7 +110,13 @@ impl Mounted {
             Ok(mount.await.context("the mounting thread ended")??)
         };
         match mount.await {
-            Ok(mount) => Ok(Self { file_system, lock: Lock::take(mount.point()), mount, _key: key }),
+            Ok(mount) => {
+                let (lock, mut flushes) = (Lock::take(mount.point()), flush::Server::default());
+                for listener in listener.into_iter().chain(lock.as_ref().and_then(Lock::listener)) {
+                    flushes.listen(listener, &file_system);
+                }
+                Ok(Self { file_system, mount, _flushes: flushes, _key: key, lock })
+            }
             Err(error) => {
                 // Nothing was written: only the session is given back.
                 let _ = file_system.shutdown().await;
@@ -114,11 +131,21 @@ impl Mounted {
     }
 
     /// Flushes what an unmount from outside left, and closes the session.
-    pub(crate) async fn finish(mut self) -> Result<()> {
-        let flushed = self.file_system.shutdown().await.context("what was written last may be lost");
-        if let (Err(error), Some(lock)) = (&flushed, &mut self.lock) {
-            lock.fail(&format!("{error:#}"));
-        }
+    pub(crate) async fn finish(self) -> Result<()> {
+        self.finish_unless(std::future::pending()).await
+    }
+
+    /// The same. The flush continues while it makes progress, like fsync(2); after `stop` it gets the time of [`Self::stop`].
+    pub(crate) async fn finish_unless(self, stop: impl Future<Output = ()>) -> Result<()> {
+        let report = |error: &str| self.lock.iter().for_each(|lock| lock.report(error));
+        report(KILLED);
+        // The shutdown names the files that were not flushed.
+        let rest = tokio::select! {
+            flushed = self.file_system.sync_all() => if flushed.is_ok() { STOP_FLUSH_MAX } else { Duration::ZERO },
+            () = stop => STOP_FLUSH_MAX,
+        };
+        let flushed = self.file_system.shutdown_within(rest).await.context("what was written last may be lost");
+        report(&flushed.as_ref().err().map(|error| format!("{error:#}")).unwrap_or_default());
         flushed
     }
 
@@ -162,7 +189,7 @@ async fn directory_at(file_system: &FileSystem, path: &str) -> Result<InodeId> {
     let mut directory = InodeId::ROOT;
     for name in path.split('/').filter(|name| !name.is_empty()) {
         let found = file_system.lookup(directory, name.as_bytes()).await?;
-        ensure!(found.kind == NodeKind::Directory, "'{name}' is of another kind");
+        ensure!(found.kind == NodeKind::Directory, "'{name}' is not a directory");
         directory = found.inode;
     }
     Ok(directory)

@@ -1,30 +1,40 @@
-//! `umount.fuse.holdfast`, by which umount(8) takes a volume out: it comes back when what was written last is durable.
+//! `umount.fuse.holdfast`, the helper of umount(8): it returns when everything written so far is durable.
 //!
-//! The process of a mount holds a lock for as long as it lives. Who unmounts waits for it, and reads in the locked file what went wrong.
+//! A mount process holds a lock file for as long as it serves, and answers flush requests on a socket beside it. After the last
+//! mount of the file system is gone, the helper waits for the lock and reads from the file what went wrong. While a bind mount or
+//! another mount namespace keeps the file system, the process lives on, and the helper waits only for a flush.
+
+pub(crate) mod flush;
 
 use std::fs::File;
-use std::io::{Read as _, Write as _};
+use std::io::Read as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use nix::mount::MntFlags;
 
+use self::flush::{Client, Reply, SILENCE_MAX};
 use crate::args::UmountArgs;
 use crate::mountinfo::{self, Line};
 
-/// Longest wait for the last flush: a mount gives up earlier.
-const FLUSH_MAX: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
+const HANGS: &str = "the mount process does not respond; recent writes may not be durable yet";
 
-/// The lock of a mount that this user made.
+/// The lock file of a mount that this user made.
 fn lock_of(device: &str) -> PathBuf {
     let user = nix::unistd::geteuid();
     let run = if user.is_root() { "/run".to_owned() } else { format!("/run/user/{user}") };
     format!("{run}/holdfast/mount-{device}").into()
 }
 
-/// The lock of a mount's process. Without the right to make it nobody waits for its end.
+fn socket_beside(lock: &Path) -> PathBuf {
+    lock.with_extension("socket")
+}
+
+/// The lock of a mount process. Without the permission to create it, the helper cannot wait.
 pub(crate) struct Lock {
     path: PathBuf,
     file: File,
@@ -35,21 +45,54 @@ impl Lock {
         let Line { device, .. } = mountinfo::at(point).ok().flatten()?;
         let path = lock_of(&device);
         std::fs::create_dir_all(path.parent()?).ok()?;
-        // One that a mount of the same number left is of a process that is gone.
-        let file = File::create(&path).ok()?;
+        // The kernel reuses a device number at once, while the previous owner may still flush and hold its own file.
+        remove(&path);
+        let file = File::create_new(&path).ok()?;
         file.try_lock().ok()?;
         Some(Self { path, file })
     }
 
-    /// Leaves the reason why data may be lost to whoever waits.
-    pub(crate) fn fail(&mut self, why: &str) {
-        let _ = self.file.write_all(why.as_bytes());
+    /// Binds the socket for flush requests.
+    pub(crate) fn listener(&self) -> Option<UnixListener> {
+        UnixListener::bind(socket_beside(&self.path)).ok()
+    }
+
+    /// Sets the error that the helper reports if the lock is released now. Empty means success.
+    pub(crate) fn report(&self, error: &str) {
+        let _ = self.file.write_all_at(error.as_bytes(), 0).and_then(|()| self.file.set_len(error.len() as u64));
     }
 }
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.path);
+        if self.file.metadata().is_ok_and(|own| own.nlink() > 0) {
+            remove(&self.path);
+        }
+    }
+}
+
+fn remove(lock: &Path) {
+    let _ = std::fs::remove_file(socket_beside(lock));
+    let _ = std::fs::remove_file(lock);
+}
+
+/// Tells whether a file system is still mounted anywhere.
+struct Superblock {
+    device: String,
+    /// A sysfs attribute that the kernel removes with the superblock. Unlike the list of mounts, it covers other namespaces.
+    attribute: Option<File>,
+}
+
+impl Superblock {
+    fn of(device: String) -> Self {
+        Self { attribute: File::open(format!("/sys/class/bdi/{device}/read_ahead_kb")).ok(), device }
+    }
+
+    fn exists(&self) -> bool {
+        match &self.attribute {
+            Some(attribute) => attribute.read_at(&mut [0; 16], 0).is_ok(),
+            None => mountinfo::read().is_ok_and(|mounts| mounts.iter().any(|mount| mount.device == self.device)),
+        }
     }
 }
 
@@ -58,27 +101,37 @@ pub(crate) fn run(args: &UmountArgs) -> Result<()> {
     let Some(Line { device, .. }) = mountinfo::at(&args.target)? else {
         bail!("no volume is mounted at {}", args.target.display())
     };
-    let lock = File::open(lock_of(&device)).ok();
+    // All three are opened first: after the unmount, the device number may belong to another mount.
+    let path = lock_of(&device);
+    let lock = File::open(&path).ok();
+    let client = SocketAddr::from_pathname(socket_beside(&path)).ok().and_then(|address| Client::connect(&address));
+    let superblock = Superblock::of(device);
     let mut flags = MntFlags::UMOUNT_NOFOLLOW;
     flags.set(MntFlags::MNT_FORCE, args.force);
     flags.set(MntFlags::MNT_DETACH, args.lazy);
     holdfast_client_fuse::unmount(&args.target, flags).with_context(|| args.target.display().to_string())?;
-    match lock {
-        // One that is still used goes on, and so does its process.
-        Some(lock) if !args.lazy => wait(lock, &args.target),
-        _ => Ok(()),
+    if args.lazy {
+        return Ok(());
     }
+    let is_in_use = superblock.exists();
+    let outcome = match (client.map(Client::flush), is_in_use) {
+        (Some(Reply::Silent), _) => Err(anyhow::anyhow!(HANGS)),
+        (Some(Reply::Failed(error)), true) => Err(anyhow::anyhow!(error)),
+        (Some(Reply::Flushed) | None, true) => Ok(()),
+        (Some(Reply::Ended), _) | (_, false) => lock.map_or(Ok(()), wait_for_exit),
+    };
+    outcome.with_context(|| format!("{} is unmounted", args.target.display()))
 }
 
-fn wait(mut lock: File, target: &Path) -> Result<()> {
-    let deadline = Instant::now() + FLUSH_MAX;
+fn wait_for_exit(mut lock: File) -> Result<()> {
+    let deadline = Instant::now() + SILENCE_MAX;
     while lock.try_lock_shared().is_err() {
         if Instant::now() >= deadline {
-            bail!("{} is unmounted, and what was written last is still not on the disks", target.display());
+            bail!(HANGS);
         }
         std::thread::sleep(PAUSE);
     }
-    let mut why = String::new();
-    lock.read_to_string(&mut why)?;
-    if why.is_empty() { Ok(()) } else { bail!("{} is unmounted: {why}", target.display()) }
+    let mut error = String::new();
+    lock.read_to_string(&mut error)?;
+    if error.is_empty() { Ok(()) } else { bail!(error) }
 }

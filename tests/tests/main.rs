@@ -19,6 +19,7 @@ mod kernels;
 mod lifecycle;
 mod like_ext4;
 mod mistakes;
+mod mounting;
 mod page_cache;
 mod posix;
 mod programs;
@@ -53,6 +54,7 @@ const SUITES: &[Suite] = &[
     ("lifecycle", lifecycle::claims),
     ("like_ext4", like_ext4::claims),
     ("mistakes", mistakes::claims),
+    ("mounting", mounting::claims),
     ("page_cache", page_cache::claims),
     ("posix", posix::claims),
     ("programs", programs::claims),

@@ -5,10 +5,12 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::care::AdminArgs;
+use crate::output::parse_duration;
 
 const INSTALL_HELP: &str = "\
-Links make the program act by its name: volmgr, metanode and datanode as these roles, /sbin/mount.fuse.holdfast and
-/sbin/umount.fuse.holdfast for mount(8), umount(8) and fstab.
+Links make the program act by its name: volmgr, metanode and datanode as these roles, /sbin/mount.holdfast,
+/sbin/mount.fuse.holdfast and /sbin/umount.fuse.holdfast for mount(8), umount(8) and fstab. A systemd generator
+orders fstab mounts after holdfast.service, and lets them wait for the cluster at boot.
 
 Examples:
   holdfast install
@@ -23,6 +25,9 @@ pub(crate) struct InstallArgs {
     /// Directory to take for the root of the system
     #[arg(long, value_name = "DIR", default_value = "/")]
     pub(crate) root: PathBuf,
+    /// Install nothing; write drop-ins for the mounts in fstab to DIR, as the systemd generator does
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["prefix", "root"])]
+    pub(crate) systemd_drop_ins: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
@@ -157,10 +162,15 @@ pub(crate) struct ProfileArgs {
     /// The mount, or anything in it
     #[arg(value_name = "DIR")]
     pub(crate) path: PathBuf,
-    /// Time that is looked at
-    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = clap::value_parser!(u64).range(1..=3600))]
+    /// Sampling time: seconds, or a duration such as 2min
+    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = parse_seconds)]
     pub(crate) seconds: u64,
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+fn parse_seconds(text: &str) -> Result<u64, &'static str> {
+    let seconds = text.parse().ok().or_else(|| Some(parse_duration(text).ok()?.as_secs()));
+    seconds.filter(|seconds| (1..=3600).contains(seconds)).ok_or("expected a time from 1s to 1h")
 }

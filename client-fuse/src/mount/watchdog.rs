@@ -3,9 +3,12 @@
 //! A notification waits in the kernel for the lock of a page or directory, and no signal ends that. A request that holds the lock ends
 //! when the device is closed, and that stays open as long as any thread lives. Without the shell, a mount that is killed at such a
 //! moment would hang for ever, and so would its callers.
+//!
+//! Service managers signal a whole cgroup. The shell therefore ignores the signals that ask a process to stop, and moves to the root
+//! cgroup if it is allowed to. It still ends with this process.
 
 use super::control::open_abort_file;
-use super::mountinfo::Device;
+use super::mountinfo::{self, Device};
 use nix::sys::signal::Signal;
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -23,7 +26,10 @@ pub(super) struct Watchdog {
 impl Watchdog {
     pub(super) fn start(device: Device) -> io::Result<Self> {
         let mut command = Command::new("/bin/sh");
-        command.args(["-c", "trap : USR1; read end; echo 1", "holdfast-watchdog"]).env_clear().current_dir("/");
+        command
+            .args(["-c", "trap '' HUP INT TERM; trap : USR1; read end; echo 1", "holdfast-watchdog"])
+            .env_clear()
+            .current_dir("/");
         command.stdin(Stdio::piped()).stdout(open_abort_file(device)?).stderr(Stdio::null()).process_group(0);
         // SAFETY: prctl is async-signal-safe and touches no memory of ours.
         unsafe {
@@ -35,8 +41,23 @@ impl Watchdog {
                 dropped.iter().for_each(drop);
             }
         })?;
-        Ok(Self { shell: shell.recv().map_err(io::Error::other)??, _parent: parent })
+        let shell = shell.recv().map_err(io::Error::other)??;
+        if let Err(error) = move_to_root_cgroup(shell.id()) {
+            tracing::info!(%error, "the watchdog stays in this cgroup: if that is killed, the mount may need `umount -f`");
+        }
+        Ok(Self { shell, _parent: parent })
     }
+}
+
+/// Only in the cgroup v2 hierarchy, in which systemd tracks processes. Its root is the only other cgroup that may always have some.
+fn move_to_root_cgroup(pid: u32) -> io::Result<()> {
+    if std::fs::read_to_string("/proc/self/cgroup")?.lines().any(|line| line == "0::/") {
+        return Ok(());
+    }
+    let is_hierarchy =
+        |mount: &mountinfo::MountEntry| mount.kind == "cgroup2" && mount.point.starts_with("/sys/fs/cgroup");
+    let root = mountinfo::read()?.into_iter().rfind(is_hierarchy).ok_or(io::ErrorKind::Unsupported)?.point;
+    std::fs::write(root.join("cgroup.procs"), pid.to_string())
 }
 
 impl Drop for Watchdog {

@@ -1,0 +1,46 @@
+//! The mount option `retry`: waits for a cluster that is still starting.
+//!
+//! Only the volume manager is polled. The session is opened once, afterwards, so that no abandoned attempt can fence it.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use holdfast_control::Volmgrs;
+use holdfast_proto::control::admin_client::AdminClient;
+use holdfast_proto::control::{ShowVolumeRequest, VolumeState};
+use tokio::time::Instant;
+
+use crate::output::show_duration;
+
+/// Default of the option. The systemd generator sets it for fstab mounts.
+pub(crate) const VARIABLE: &str = "HOLDFAST_MOUNT_RETRY";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Returns when the volume has a leader, or when the cluster says that it does not exist, which the mount then reports.
+pub(super) async fn wait_for_volume(volmgrs: &Volmgrs, volume: &str, limit: Duration) -> Result<()> {
+    let (started, mut has_warned) = (Instant::now(), false);
+    while let Err(reason) = probe(volmgrs, volume).await {
+        if started.elapsed() >= limit {
+            bail!("volume '{volume}' is still unavailable after {}: {reason}", show_duration(limit));
+        }
+        if !std::mem::replace(&mut has_warned, true) {
+            eprintln!("holdfast: {reason}; retrying for up to {}", show_duration(limit));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
+}
+
+async fn probe(volmgrs: &Volmgrs, name: &str) -> Result<()> {
+    let mut admin = AdminClient::new(volmgrs.patient(REQUEST_TIMEOUT).await?);
+    let request = ShowVolumeRequest { name: name.to_owned(), ..ShowVolumeRequest::default() };
+    match admin.show_volume(request).await.map(tonic::Response::into_inner) {
+        Ok(volume) if volume.state() != VolumeState::Deleting && !volume.asleep && volume.leader_node == 0 => {
+            bail!("no metanode leads volume '{name}'")
+        }
+        Ok(volume) if volume.state() == VolumeState::Creating => bail!("volume '{name}' is being created"),
+        Err(status) if status.code() != tonic::Code::NotFound => bail!("{volmgrs}: {}", status.message()),
+        _ => Ok(()),
+    }
+}

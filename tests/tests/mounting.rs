@@ -1,0 +1,277 @@
+//! Mounting and unmounting as a system does it: bind mounts, stalled flushes, fstab, the system log, cgroups.
+
+use holdfast_tests::command::{Ended, holdfast_binary, tagged_command};
+use holdfast_tests::hosts::Hosts;
+use holdfast_tests::namespace;
+use holdfast_tests::posix::write_synced;
+use holdfast_tests::wait::{self, seconds};
+use holdfast_tests::{Claim, Cluster, Room, Run, claims, processes, variables};
+use nix::sys::signal::Signal;
+use std::fs;
+use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
+
+const CLAIMS: &[Claim] = &claims![
+    120 => umount_returns_while_a_bind_mount_or_another_namespace_keeps_the_mount,
+    120 => umount_of_a_bind_mount_waits_for_a_flush,
+    180 => umount_waits_for_a_slow_flush,
+    180 => a_new_mount_waits_for_the_flush_of_the_former_one,
+    120 => umount_fails_if_the_mount_process_dies_during_its_last_flush,
+    120 => the_metrics_port_is_free_when_umount_returns,
+    120 => the_watchdog_survives_the_kill_of_its_mounts_cgroup,
+    120 => sizes_durations_and_codes_are_accepted_as_people_type_them,
+    120 => an_fstab_mount_is_ordered_after_the_service_and_waits_for_the_cluster,
+    120 => a_background_mount_logs_to_syslog_or_else_to_a_file,
+];
+
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
+}
+
+fn umount(point: &Path) -> Run {
+    Run::holdfast().arg("umount").arg(point).limit(seconds(100))
+}
+
+fn bind(from: &Path, to: &Path) {
+    Run::new("mount").arg("--bind").arg(from).arg(to).ok();
+}
+
+fn signal_metanodes(cluster: &Cluster, signal: Signal) {
+    (0..3).for_each(|index| assert!(processes::signal(cluster.pid("metanode", index).unwrap(), signal)));
+}
+
+/// Leaves data in a mount that it cannot commit until the metanodes get SIGCONT.
+fn write_and_stall(cluster: &Cluster, path: &Path) {
+    let mut file = fs::File::create(path).unwrap();
+    // The first write reserves space.
+    std::io::Write::write_all(&mut file, b"first ").unwrap();
+    file.sync_all().unwrap();
+    // Shorter than a lease: the write and the close need no metanode.
+    signal_metanodes(cluster, Signal::SIGSTOP);
+    std::io::Write::write_all(&mut file, b"last").unwrap();
+}
+
+/// Runs a command, which must not return during the stall. The long run stalls for longer than any fixed limit of a shutdown.
+fn outlasts_the_stall(cluster: &Cluster, command: Run, short_seconds: u64) {
+    let stall = seconds(if std::env::var_os(variables::WHOLE).is_some() { 25 } else { short_seconds });
+    let running = std::thread::spawn(move || command.end());
+    let is_early = wait::until(stall, || running.is_finished().then_some(())).is_some();
+    signal_metanodes(cluster, Signal::SIGCONT);
+    let ended = running.join().unwrap();
+    assert!(!is_early && succeeded(&ended), "returned early: {is_early}: {}", ended.describe());
+}
+
+fn succeeded(ended: &Ended) -> bool {
+    ended.status.is_some_and(|status| status.success())
+}
+
+fn umount_returns_while_a_bind_mount_or_another_namespace_keeps_the_mount(room: &mut Room) {
+    let bound = room.local_directory();
+    let mounted = room.cluster().mount_again("demo");
+    bind(mounted.point(), &bound);
+    umount(&bound).ok();
+    fs::write(mounted.point().join("still mounted"), "yes").unwrap();
+
+    let mut container = tagged_command("unshare", "container").args(["--mount", "sleep", "100"]).spawn().unwrap();
+    wait::for_state("the namespace exists", seconds(30), || processes::name(container.id()) == "sleep");
+    umount(mounted.point()).ok();
+    assert!(!processes::has_ended(mounted.pid()));
+    container.kill().unwrap();
+    container.wait().unwrap();
+    wait::for_state("the mount ends with the namespace", seconds(30), || processes::has_ended(mounted.pid()));
+}
+
+fn umount_of_a_bind_mount_waits_for_a_flush(room: &mut Room) {
+    let bound = room.local_directory();
+    let cluster = room.cluster();
+    let mounted = cluster.mount_again("demo");
+    bind(mounted.point(), &bound);
+    write_and_stall(cluster, &bound.join("bound"));
+    outlasts_the_stall(cluster, umount(&bound), 1);
+    assert_eq!(fs::read(cluster.mount().join("bound")).unwrap(), b"first last");
+    mounted.unmount();
+}
+
+fn umount_waits_for_a_slow_flush(room: &mut Room) {
+    let cluster = room.cluster();
+    let mounted = cluster.mount_again("demo");
+    write_and_stall(cluster, &mounted.point().join("slow"));
+    outlasts_the_stall(cluster, umount(mounted.point()), 2);
+    assert_eq!(fs::read(cluster.mount().join("slow")).unwrap(), b"first last");
+}
+
+/// The datanodes are stopped here, so that the new mount could open its session, and fence the former one.
+fn a_new_mount_waits_for_the_flush_of_the_former_one(room: &mut Room) {
+    let cluster = room.cluster();
+    let mounted = cluster.mount_with("demo", &["-o", "noinline"]);
+    let (point, path) = (mounted.point(), mounted.point().join("former"));
+    let signal_datanodes =
+        |signal| (0..6).all(|index| processes::signal(cluster.pid("datanode", index).unwrap(), signal));
+    write_synced(&point.join("reserves space"), b"x").unwrap();
+    assert!(signal_datanodes(Signal::SIGSTOP));
+    fs::write(&path, "kept").unwrap();
+    nix::mount::umount(point).unwrap();
+    let mount = Run::holdfast().arg("mount").arg(format!("{}/demo", cluster.ready().volmgr)).arg(point);
+    let mounting = std::thread::spawn(move || mount.ok());
+    // Longer than a mount waits for a former one that has nothing to flush.
+    let is_early = wait::until(seconds(6), || mounting.is_finished().then_some(())).is_some();
+    assert!(signal_datanodes(Signal::SIGCONT) && !is_early);
+    mounting.join().unwrap();
+    assert_eq!(fs::read(&path).unwrap(), b"kept");
+    umount(point).ok();
+}
+
+fn umount_fails_if_the_mount_process_dies_during_its_last_flush(room: &mut Room) {
+    let cluster = room.cluster();
+    let mounted = cluster.mount_again("demo");
+    write_and_stall(cluster, &mounted.point().join("lost"));
+    let minor = namespace::fuse_mounts_below(mounted.point())[0].minor;
+    let lock = fs::File::open(format!("/run/holdfast/mount-0:{minor}")).unwrap();
+    let command = umount(mounted.point());
+    let unmounting = std::thread::spawn(move || command.end());
+    let has_begun = wait::until(seconds(10), || (lock.metadata().unwrap().len() > 0).then_some(())).is_some();
+    processes::signal(mounted.pid(), Signal::SIGKILL);
+    signal_metanodes(cluster, Signal::SIGCONT);
+    let ended = unmounting.join().unwrap();
+    assert!(has_begun && !succeeded(&ended) && ended.stderr.contains("may be lost"), "{}", ended.describe());
+}
+
+fn the_metrics_port_is_free_when_umount_returns(room: &mut Room) {
+    let point = room.local_directory();
+    let source = format!("{}/demo", room.cluster().ready().volmgr);
+    // Each is followed by a probe of the port, or by the next mount, without a pause.
+    let script = r#"for round in 1 2 3; do
+        "$H" mount "$SOURCE" "$POINT" -o metrics=127.0.0.1:7410
+        : < /dev/tcp/127.0.0.1/7410
+        "$H" umount "$POINT"
+        if : < /dev/tcp/127.0.0.1/7410; then exit 1; fi
+        "$H" mount "$SOURCE" "$POINT" -o metrics=127.0.0.1:7410
+        head -c 1M /dev/zero > "$POINT/unflushed"
+        umount --internal-only "$POINT"
+    done"#;
+    Run::shell(script).env("H", holdfast_binary()).env("SOURCE", source).env("POINT", &point).ok();
+}
+
+/// A copy of the mount's FUSE descriptor stands in for a thread that is stuck in the kernel: both keep the connection open.
+fn the_watchdog_survives_the_kill_of_its_mounts_cgroup(room: &mut Room) {
+    let point = room.local_directory();
+    let source = format!("{}/demo", room.cluster().ready().volmgr);
+    let hierarchy =
+        namespace::mounts().into_iter().find(|mount| mount.kind == "cgroup2").expect("cgroup v2 is mounted");
+    let own = fs::read_to_string("/proc/self/cgroup").unwrap();
+    let own = own.lines().find_map(|line| line.strip_prefix("0::/")).unwrap();
+    let root = hierarchy.point.join(own).join(format!("holdfast-test-{}", std::process::id()));
+    fs::create_dir_all(root.join("unit")).unwrap();
+    // In the new cgroup namespace, the test's cgroup is the root.
+    let script = r#"echo $$ > "$ROOT/cgroup.procs"
+        exec unshare --cgroup sh -ec 'mount -t cgroup2 none /sys/fs/cgroup
+            (echo 0 > /sys/fs/cgroup/unit/cgroup.procs; exec "$H" mount "$SOURCE" "$POINT" --json)
+            umount /sys/fs/cgroup'"#;
+    let run =
+        Run::shell(script).env("H", holdfast_binary()).env("SOURCE", source).env("POINT", &point).env("ROOT", &root);
+    let device = fuse_device_of(run.end().json()["pid"].as_i64().unwrap());
+    fs::write(root.join("unit/cgroup.kill"), "1").unwrap();
+    let ended = Run::new("stat").arg("-f").arg(&point).limit(seconds(20)).end();
+    drop(device);
+    namespace::detach(&point);
+    for cgroup in [root.join("unit"), root] {
+        wait::for_state("the cgroup is empty", seconds(30), || fs::remove_dir(&cgroup).is_ok());
+    }
+    assert!(ended.status.is_some(), "the killed mount hangs: {}", ended.describe());
+    assert!(!succeeded(&ended), "{}", ended.describe());
+}
+
+fn fuse_device_of(pid: i64) -> OwnedFd {
+    let mut links = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().map(|entry| entry.unwrap());
+    let device =
+        links.find(|link| fs::read_link(link.path()).is_ok_and(|path| path == Path::new("/dev/fuse"))).unwrap();
+    let number: i64 = device.file_name().to_str().unwrap().parse().unwrap();
+    let descriptor_from = |call, first: i64, second: i64| {
+        // SAFETY: both calls take only integers.
+        let made = i32::try_from(unsafe { libc::syscall(call, first, second, 0_i64) }).unwrap();
+        assert!(made >= 0, "{}", std::io::Error::last_os_error());
+        // SAFETY: the descriptor is new, and has no other owner.
+        unsafe { OwnedFd::from_raw_fd(made) }
+    };
+    let process = descriptor_from(libc::SYS_pidfd_open, pid, 0);
+    descriptor_from(libc::SYS_pidfd_getfd, process.as_raw_fd().into(), number)
+}
+
+fn sizes_durations_and_codes_are_accepted_as_people_type_them(room: &mut Room) {
+    let cluster = room.cluster();
+    let made = cluster.admin_json(&["volume", "create", "typed", "--code", "EC4P2", "--quota", "10 GiB", "--json"]);
+    assert_eq!((made["code"].as_str(), made["quota_bytes"].as_u64()), (Some("4+2"), Some(10 << 30)));
+    for (quota, bytes) in [("1.5T", Some(3 << 39)), ("10Gi", Some(10 << 30)), ("none", None)] {
+        assert_eq!(
+            cluster.admin_json(&["volume", "set", "typed", "--quota", quota, "--json"])["quota_bytes"].as_u64(),
+            bytes
+        );
+    }
+    assert!(cluster.admin_json(&["volume", "create", "open", "--quota", "none", "--json"])["quota_bytes"].is_null());
+    let set = cluster.admin_json(&["cluster", "set", "--grace", "1h30m", "--scrub-period", "1w", "--json"]);
+    assert_eq!((set["grace_ms"].as_u64(), set["scrub_period_ms"].as_u64()), (Some(5_400_000), Some(604_800_000)));
+    Run::holdfast().args(["profile", "--seconds", "1s"]).arg(cluster.mount()).ok();
+}
+
+fn machine(room: &mut Room) -> Hosts {
+    room.drop_cluster();
+    let mut hosts = Hosts::new(1);
+    hosts.host(1).ok("./holdfast install --prefix /usr; mkdir /mnt/a");
+    hosts
+}
+
+const UP: &str = "holdfast up --no-mount --json > ready 2> log & until [ -s ready ]; do kill -0 $!; sleep 0.1; done";
+
+/// The test does what systemd does: it runs the generator, and then mount(8) with the environment of the drop-in.
+fn an_fstab_mount_is_ordered_after_the_service_and_waits_for_the_cluster(room: &mut Room) {
+    let mut hosts = machine(room);
+    let host = hosts.host(1);
+    host.ok(r"printf '%s\n' 'localhost:/demo /mnt/a holdfast _netdev,nofail,acl,lazytime,memory=1Gi 0 0' \
+            'localhost/demo /mnt/b\040c fuse.holdfast _netdev,noauto 0 0' 'host:/export /mnt/nfs nfs _netdev,noauto 0 0' > /etc/fstab
+        mkdir units; /usr/lib/systemd/system-generators/holdfast-generator units early late");
+    assert_eq!(host.ok("ls units"), "mnt-a.mount.d\nmnt-b\\x20c.mount.d\n");
+    host.ok("grep -x After=holdfast.service units/mnt-a.mount.d/holdfast.conf");
+    host.refuses("mount /mnt/a", "no volume manager answers");
+    host.refuses("mount /mnt/a -o retry=1s", "still unavailable after 1 s");
+
+    // The volume must exist when the cluster comes back, as after a reboot.
+    host.ok(&format!("{UP}; kill $!; wait $!; rm ready"));
+    host.ok(&format!(
+        "env $(sed -n 's/^Environment=//p' units/mnt-a.mount.d/holdfast.conf) mount /mnt/a 2> said & mounting=$!
+        until grep -q retrying said; do kill -0 $mounting; sleep 0.1; done
+        {UP}
+        wait $mounting"
+    ));
+    // `mount -a` recognizes what is mounted by its source.
+    assert_eq!(host.ok("mount -a; findmnt -rno SOURCE,FSTYPE /mnt/a"), "localhost:/demo fuse.holdfast\n");
+    host.ok("echo text > /mnt/a/file; holdfast info /mnt/a/file; mount -o remount,ro /mnt/a; umount /mnt/a");
+    host.refuses("mount -t holdfast localhost:/missing /mnt/a -o retry=1h", "no volume named missing");
+}
+
+fn a_background_mount_logs_to_syslog_or_else_to_a_file(room: &mut Room) {
+    let mut hosts = machine(room);
+    let host = hosts.host(1);
+    host.ok("mount -t tmpfs tmpfs /var/log; mkdir /run/dev; cp -a /dev/{null,fuse,urandom} /run/dev; mount --bind /run/dev /dev");
+    host.ok(UP);
+    // The process reports the abort as its last act.
+    let abort = || {
+        host.ok("holdfast mount localhost/demo /mnt/a
+            echo 1 > /sys/fs/fuse/connections/$(findmnt -rno MAJ:MIN /mnt/a | cut -d: -f2)/abort
+            while grep -q ' /mnt/a ' /proc/mounts; do sleep 0.1; done")
+    };
+    abort();
+    let has_logged = || succeeded(&host.run("grep '/mnt/a: .*was aborted' /var/log/holdfast-mount/mount.log.*"));
+    wait::for_state("the file has the error", seconds(30), has_logged);
+
+    let syslog = UnixDatagram::bind(host.path("/dev/log")).unwrap();
+    syslog.set_read_timeout(Some(seconds(30))).unwrap();
+    abort();
+    let mut buffer = [0; 4096];
+    let mut messages = std::iter::from_fn(|| {
+        let length = syslog.recv(&mut buffer).ok()?;
+        Some(String::from_utf8_lossy(&buffer[..length]).into_owned())
+    });
+    let message = messages.find(|message| message.contains("was aborted")).expect("syslog gets the error");
+    assert!(message.starts_with("<27>holdfast-mount[") && message.contains("]: /mnt/a: "), "{message}");
+}

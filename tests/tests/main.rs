@@ -24,6 +24,7 @@ mod page_cache;
 mod posix;
 mod programs;
 mod recalls;
+mod released;
 mod soak;
 mod space;
 mod torture;
@@ -59,6 +60,7 @@ const SUITES: &[Suite] = &[
     ("posix", posix::claims),
     ("programs", programs::claims),
     ("recalls", recalls::claims),
+    ("released", released::claims),
     ("soak", soak::claims),
     ("space", space::claims),
     ("torture", torture::claims),

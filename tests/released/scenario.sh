@@ -1,0 +1,164 @@
+#!/bin/bash
+# Exercises the `holdfast` in PATH on a host of the end-to-end tests, for tests/tests/released.rs. It prints:
+#   json COMMAND|VALUE    what a command answered
+#   scraped SOURCE|LINE   a line of a metrics endpoint
+#   anything else         an item of the list, as it stands
+# It waits for each state, so that every run shows the same fields.
+set -euo pipefail
+
+# Runs a command with --json. Its name is the first argument; the exit code may report a problem of the cluster.
+answer() {
+    local words
+    read -ra words <<< "$1"
+    { holdfast "${words[@]}" "${@:2}" --json || [ $? -ge 3 ]; } | sed "s/^/json $1|/"
+}
+
+# Repeats `answer` until its output matches a regular expression.
+answer_with() {
+    until answer "${@:2}" | grep -E "$1"; do sleep 0.2; done
+}
+
+scrape() {
+    exec 3<> "/dev/tcp/127.0.0.1/$2"
+    printf 'GET /metrics HTTP/1.0\r\n\r\n' >&3
+    grep -E '^(# TYPE )?holdfast_' <&3 | sed "s/^/scraped $1|/"
+}
+
+exit_code() {
+    local code=0
+    holdfast "${@:2}" > /dev/null 2>&1 || code=$?
+    echo "exit $1 $code"
+}
+
+# The first number of a JSON field on standard input.
+number() {
+    grep -oE "\"$1\":[0-9]+" | sed -n '1s/.*://p'
+}
+
+mount_options() {
+    for option in ro rw {,no}{dev,suid,exec,atime,diratime,allow_other,inline,auto,user} relatime strictatime sync async dirsync \
+        defaults default_permissions nofail _netdev users owner group user=name comment=text x-any X-any max_read=65536 \
+        transport={auto,dev,uring} memory=64M metrics=127.0.0.1:7410; do
+        if holdfast mount -f 127.0.0.1/demo /mnt -o "$option"; then echo "option $option"; fi
+    done
+    for source in h/v h:7400/v/a/b a,b:1/v '[::1]:7400/v' fd00::/v; do
+        if holdfast mount -f "$source" /mnt; then echo "source $source"; fi
+    done
+}
+
+# Flags that mount(8) and umount(8) pass to their helpers; the help does not list them.
+hidden_flags() {
+    for line in 'mount -t type' 'mount -s' 'mount -n' 'umount -t type' 'umount -n' 'umount -r' 'umount -v'; do
+        read -ra words <<< "$line"
+        if holdfast "${words[@]}" --help > /dev/null; then echo "flag $line"; fi
+    done
+}
+
+# The file has every key. Its roles form a cluster of their own.
+configuration() {
+    cat > all.toml <<'END'
+volmgrs = "127.0.0.1:7500"
+metrics = "127.0.0.1:7509"
+[log]
+level = "warn"
+dir = "/srv/log"
+[volmgr]
+dir = "/srv/volmgr"
+listen = "127.0.0.1:7500"
+[metanode]
+dir = "/srv/metanode"
+listen = "127.0.0.1:7501"
+[[datanode]]
+dir = "/srv/datanode"
+disks = ["/srv/disk"]
+listen = "127.0.0.1:7502"
+END
+    holdfast format --config all.toml > /dev/null
+    holdfast serve --config all.toml --check-config > /dev/null
+    awk '/^\[/ { table = $1 " " } / = / { print "key " table $1 }' all.toml
+    holdfast serve --config all.toml --json > serve.json &
+    until [ "$(grep -c '"ready":true' serve.json)" = 3 ]; do kill -0 $!; sleep 0.2; done
+    sed 's/^/json serve|/' serve.json
+    answer 'disk add' --dir /srv/datanode --disk /srv/second --volmgr 127.0.0.1:7500
+    kill $!
+    wait $!
+}
+
+mounts() {
+    mkdir /mnt/second
+    answer mount 127.0.0.1/demo /mnt/second -o metrics=127.0.0.1:7410
+    head -c 9M /dev/urandom > /mnt/second/file
+    answer sync /mnt/second
+    cat /mnt/demo/file /mnt/second/file > /dev/null
+    answer info /mnt/second/file
+    (flock 9 && answer 'lock list' demo) 9< /mnt/second/file
+    answer 'client list' demo
+    answer stats /mnt/second --lines 1
+    answer profile /mnt/second --seconds 1
+    scrape mount 7410
+    umount /mnt/second
+    exit_code mount-failed mount 127.0.0.1/missing /mnt/second
+    exit_code umount-failed umount /mnt/second
+}
+
+volumes() {
+    answer 'volume create' other --code 2+1 --quota 1G --failure-domain disk
+    answer 'volume set' other --quota 2G
+    answer 'volume export-metadata' other exported
+    answer 'volume import-metadata' other exported --yes
+    answer 'volume delete' other --yes
+    answer_with '"present_shards"' 'volume show' demo
+    answer 'volume list'
+    answer 'blockgroup list' demo
+    answer 'blockgroup show' demo 1
+    answer fsck demo
+    exit_code failed volume show missing
+    exit_code usage volume
+}
+
+cluster() {
+    answer 'node label' "$node" --zone east --rack r1
+    answer 'node show' "$node"
+    answer 'disk show' "$disk"
+    for command in 'node list' 'disk list' 'host list' 'metanode list' 'volmgr list' 'scrub start' 'scrub status'; do
+        answer "$command"
+    done
+    answer 'cluster set' --grace 10m --scrub-period 30d --balance off
+    answer 'task rate' 50
+    answer 'disk drain' "$disk"
+    answer 'task show' 1
+    answer 'task list'
+    answer 'task cancel' 1
+    answer pause-healing
+    answer_with '"problems":\[\{' status
+    exit_code degraded status
+    scrape cluster 7409
+    answer resume-healing
+    answer 'client evict' demo "$(holdfast client list demo --json | number id)"
+}
+
+# Two datanodes are lost, because one may hold no shard of the file. Then the metanodes hang.
+failures() {
+    for index in 0 1; do
+        mv "holdfast-data/data-$((index + 1))" "lost-$index"
+        kill -9 "$(cat "holdfast-data/run/datanode-$index.pid")" || true
+    done
+    answer_with '"findings":\[\{' fsck demo
+    until grep -q '"died"' up.json; do sleep 0.2; done
+    grep -E '"ready"|"died"' up.json | sed 's/^/json up|/'
+    for index in 0 1 2; do kill -STOP "$(cat "holdfast-data/run/metanode-$index.pid")"; done
+    mkdir /mnt/demo/waits &
+    answer_with '"operation"' 'debug requests' /mnt/demo
+}
+
+mount_options
+hidden_flags
+configuration
+holdfast up --mount /mnt/demo --datanodes 7 --separate-processes --metrics 127.0.0.1:7409 --json > up.json &
+until grep -q '"ready"' up.json; do kill -0 $!; sleep 0.2; done
+mounts
+volumes
+shard=$(holdfast info /mnt/demo/file --json | grep -oE '\{[^{}]*"disk":[^{}]*\}' | sed -n 1p)
+node=$(number node <<< "$shard") disk=$(number disk <<< "$shard")
+cluster
+failures

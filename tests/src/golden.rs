@@ -53,6 +53,22 @@ pub fn fill(top: &Path) {
     attributes(&top.join("attributes"));
 }
 
+/// Adds an ACL, a copy that shares its chunks, and a log whose synced records go inline.
+///
+/// # Panics
+/// If anything cannot be made.
+pub fn add_shared_and_inline(top: &Path) {
+    let directory = top.join("shared-and-inline");
+    make(&directory);
+    Run::new("setfacl").args(["-m", "u:1000:rx,d:g:1001:rwx"]).arg(&directory).ok();
+    fs::copy(top.join("sizes/of-300001"), directory.join("copy")).expect("a file can be copied");
+    let log = File::create(directory.join("log")).expect("a file can be made");
+    for number in 0..20 {
+        log.write_all_at(&lines(&format!("record {number}"), 700), number * 700).expect("a file can be written");
+        log.sync_data().expect("a file can be synced");
+    }
+}
+
 fn make(directory: &Path) {
     fs::create_dir(directory).expect("a directory can be made");
 }

@@ -24,6 +24,7 @@ fn make(archive: &std::path::Path, manifest: &std::path::Path) -> Result<()> {
     // An orderly stop, so that the index has checkpoints; then a death, so that the log has an end to find.
     cluster.stop();
     cluster.up();
+    golden::add_shared_and_inline(&cluster.mount());
     std::fs::write(manifest, golden::describe(&cluster.mount())).context("cannot write the manifest")?;
     let orphan = golden::leave_orphan(&cluster.mount());
     cluster.kill_everything();

@@ -125,6 +125,22 @@ impl Hosts {
         self.switch.enter("ip").args(["link", "set", &format!("port{number}"), state]).ok();
     }
 
+    /// Limits the rate at which the switch delivers to a host, behind a queue of 200 ms.
+    pub fn limit_rate(&self, number: usize, megabits: usize) {
+        let line = format!("tc qdisc replace dev port{number} root tbf rate {megabits}mbit burst 256k latency 200ms");
+        self.switch.enter("sh").args(["-ec", &line]).ok();
+    }
+
+    /// Bytes that have passed a host's [limit](Self::limit_rate), with the headers of all protocols.
+    ///
+    /// # Panics
+    /// If it has none.
+    #[must_use]
+    pub fn delivered_bytes(&self, number: usize) -> u64 {
+        let shown = self.switch.enter("tc").args(["-s", "-j", "qdisc", "show", "dev", &format!("port{number}")]).end();
+        shown.json()[0]["bytes"].as_u64().expect("tc shows the bytes of a queue")
+    }
+
     /// Lets all packets vanish that go from the first host of a pair to the second, and no others.
     pub fn set_cuts(&self, cuts: &[(usize, usize)]) {
         for host in &self.hosts {

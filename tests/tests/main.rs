@@ -20,6 +20,7 @@ mod lifecycle;
 mod like_ext4;
 mod mistakes;
 mod mounting;
+mod network;
 mod page_cache;
 mod posix;
 mod programs;
@@ -56,6 +57,7 @@ const SUITES: &[Suite] = &[
     ("like_ext4", like_ext4::claims),
     ("mistakes", mistakes::claims),
     ("mounting", mounting::claims),
+    ("network", network::claims),
     ("page_cache", page_cache::claims),
     ("posix", posix::claims),
     ("programs", programs::claims),

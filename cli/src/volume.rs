@@ -144,6 +144,8 @@ pub(crate) fn json_of(volume: &Volume) -> Value {
         "used_bytes": volume.used_bytes,
         "available_bytes": volume.available_bytes,
         "inodes": volume.inodes_count,
+        "export_holds": volume.holds_count,
+        "retained_bytes": volume.retained_bytes,
         "block_groups": volume.groups_count,
         "created_ns": volume.created_ns,
         "leader_node": if volume.leader_node == 0 { Value::Null } else { volume.leader_node.into() },
@@ -166,6 +168,13 @@ pub(crate) fn json_of(volume: &Volume) -> Value {
 
 fn quota_of(volume: &Volume) -> String {
     if volume.quota_bytes == 0 { "none".to_owned() } else { show_size(volume.quota_bytes) }
+}
+
+fn holds_of(volume: &Volume) -> String {
+    match volume.holds_count {
+        0 => "none".to_owned(),
+        count => format!("{count}, retaining {} (see 'holdfast volume holds')", show_size(volume.retained_bytes)),
+    }
 }
 
 fn print_list(volumes: &[Volume], json: bool) -> Result<()> {
@@ -211,6 +220,7 @@ fn print_volume(volume: &Volume, json: bool) -> Result<()> {
         line("available", show_size(volume.available_bytes)),
         line("quota", quota_of(volume)),
         line("inodes", volume.inodes_count.to_string()),
+        line("export holds", holds_of(volume)),
         line("block groups", volume.groups_count.to_string()),
         line("metanodes", metanodes.collect::<Vec<_>>().join(", ")),
         line("cluster", volume.cluster.clone()),

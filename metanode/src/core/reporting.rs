@@ -176,6 +176,8 @@ pub(crate) fn table_report(
         applied: status.applied.0,
         used_bytes: stat.used_bytes,
         inodes_count: stat.inodes,
+        holds_count: table.holds_count(),
+        retained_bytes: table.retained_bytes(),
         groups_count: capacity.groups_count,
         ready: table.configuration().is_some() && capacity.open_bytes > 0,
         feature_level: table.feature_level(),

@@ -67,6 +67,9 @@ pub(super) fn a_held_export_restores_repacked_files_and_one_without_a_hold_is_re
     wait::for_state("the files are repacked, and their old chunks retained", seconds(120), || {
         [&held, &released].iter().all(|volume| volume.holds(&cluster)["retained_bytes"] == all_bytes)
     });
+    wait::for_state("the volume shows that space", seconds(30), || {
+        cluster.admin_json(&["volume", "show", "held", "--json"])["retained_bytes"] == all_bytes
+    });
     let hold = released.holds(&cluster)["holds"][0].clone();
     assert_eq!(hold["expires_ns"].as_i64().unwrap() - hold["created_ns"].as_i64().unwrap(), 3_600_000_000_000);
     cluster.admin_ok(&["volume", "release-hold", "released", hold["id"].as_str().unwrap()]);

@@ -54,6 +54,8 @@ impl View<'_> {
             used_bytes: report.used_bytes,
             available_bytes: self.available_bytes(info.code).min(quota_left),
             inodes_count: report.inodes_count,
+            holds_count: report.holds_count,
+            retained_bytes: report.retained_bytes,
             groups_count: info.groups.len() as u64,
             created_ns: u64::try_from(info.created_ns).unwrap_or(0),
             cluster: self.manager.cluster.to_string(),

@@ -1,5 +1,5 @@
-//! The end-to-end tests' harness. Each file of `tests/` is a room: one process, one mount namespace, a list of claims run
-//! one after another, mostly on one shared cluster. A claim that hangs is a failed claim: a watchdog aborts the mounts
+//! The end-to-end tests' harness. A suite ([`room`]) is one process, one mount namespace, and a list of tests ([`Claim`]) that run
+//! one after another, mostly on one shared cluster. A test that hangs fails: a watchdog aborts the mounts
 //! and ends the processes. See `docs/TESTING.md`.
 
 pub mod attribute;

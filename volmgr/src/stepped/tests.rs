@@ -1,5 +1,6 @@
 //! Claims about the stepped volume manager: a cluster's life, what a crash leaves of it, and what each broken rule changes.
 
+mod balance;
 mod healing;
 mod levels;
 mod moving;

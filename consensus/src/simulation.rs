@@ -9,20 +9,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_common::{LogIndex, NodeId, RaftGroupId, Random, Term};
+use holdfast_common::{LogIndex, NodeId, RaftGroupId, Streams, Term};
 
 use crate::Sabotage;
 use crate::outbox::GroupMessage;
-use crate::status::{GroupStatus, ProposeError, Role};
-use ledger::Ledger;
 use manager::Manager;
 use replica::Replica;
-use seeds::Summary;
+use scenario::{Scenario, Step};
 
+mod checks;
 mod ledger;
 mod manager;
 mod replica;
 mod sabotage;
+mod scenario;
 mod seeds;
 
 /// Raft group that clients use.
@@ -42,7 +42,7 @@ const HEALING_NS: u64 = 20_000 * MS;
 const CALM_NS: u64 = 8_000 * MS;
 
 /// Something that happens at a time.
-pub(super) enum Event {
+enum Event {
     Tick {
         node: u64,
         life: u64,
@@ -86,6 +86,7 @@ pub(super) enum Event {
     },
     /// The manager talks to all nodes.
     Manage,
+    Script(Step),
 }
 
 /// Everything seen so far, which nothing later may contradict.
@@ -109,8 +110,9 @@ struct Truth {
 }
 
 pub(super) struct World {
-    pub(super) random: Random,
-    sabotage: Sabotage,
+    /// One stream for each link, replica, kind of client, and the faults.
+    pub(super) streams: Streams,
+    scenario: Scenario,
     pub(super) now: u64,
     events: BTreeMap<(u64, u64), Event>,
     next_event: u64,
@@ -132,15 +134,15 @@ pub(super) struct World {
 }
 
 impl World {
-    fn new(seed: u64, sabotage: Sabotage) -> Self {
-        let mut random = Random::new(seed);
-        let loss_percent = random.below(4) * 5;
-        let is_managed = Self::is_managed(seed, sabotage);
+    fn new(seed: u64, scenario: Scenario, sabotage: Sabotage) -> Self {
+        let mut streams = Streams::new(seed);
+        let loss_percent = if scenario.is_scripted() { 0 } else { streams.of("loss", 0).below(4) * 5 };
+        let is_managed = matches!(scenario, Scenario::Mixed { is_managed: true, .. });
         let nodes = if is_managed { MANAGED_NODES } else { REPLICAS };
-        let manager = is_managed.then(|| Manager::new(nodes, &mut random));
+        let manager = is_managed.then(|| Manager::new(nodes, streams.of("manager", 0)));
         let mut world = Self {
-            random,
-            sabotage,
+            streams,
+            scenario,
             now: 0,
             events: BTreeMap::new(),
             next_event: 0,
@@ -150,7 +152,7 @@ impl World {
             truth: Truth::default(),
             next_command: 1,
             no_writes_until: 0,
-            sleepy: Self::is_sleepy(seed, sabotage),
+            sleepy: matches!(scenario, Scenario::Mixed { is_sleepy: true, .. }),
             calm_until: 0,
             next_read: 1,
             healing: false,
@@ -158,7 +160,7 @@ impl World {
             manager,
         };
         for node in 1..=nodes {
-            let replica = Replica::new(node, sabotage, &mut world.random);
+            let replica = Replica::new(node, sabotage, world.streams.of("clock", node));
             world.replicas.insert(node, replica);
             world.start(node);
         }
@@ -171,7 +173,7 @@ impl World {
         world
     }
 
-    pub(super) fn after(&mut self, delay: u64, event: Event) {
+    fn after(&mut self, delay: u64, event: Event) {
         self.events.insert((self.now + delay, self.next_event), event);
         self.next_event += 1;
     }
@@ -197,6 +199,7 @@ impl World {
             Event::Fault => self.fault(),
             Event::Depose { leader, follower } => self.depose(leader, follower),
             Event::Manage => self.manage(),
+            Event::Script(step) => self.take_step(step),
             Event::Restart { node } => self.start(node),
             Event::Message { from, to, message } => {
                 self.with(to, |replica, world| replica.message(NodeId(from), message, world));
@@ -231,8 +234,9 @@ impl World {
     fn start(&mut self, node: u64) {
         self.with_dead(node, |replica, world| {
             // Half of the time the machine dies once more while it starts.
-            if !world.healing && world.random.below(2) == 0 {
-                let operations = world.random.below(40);
+            let random = world.streams.of("start", node);
+            if !world.healing && !world.scenario.is_scripted() && random.one_in(2) {
+                let operations = random.below(40);
                 replica.die_after(operations);
             }
             if replica.start(world).is_err() {
@@ -248,9 +252,10 @@ impl World {
     }
 
     fn kill(&mut self, replica: &mut Replica) {
-        replica.kill(&mut self.random);
-        let longest = if self.random.below(3) == 0 { 100 } else { 3_000 };
-        let delay = if self.healing { 0 } else { self.random.below(longest) * MS };
+        let random = self.streams.of("death", replica.node);
+        replica.kill(&mut random.fork());
+        let longest = if self.scenario.is_scripted() || random.one_in(3) { 100 } else { 3_000 };
+        let delay = if self.healing { 0 } else { random.below(longest) * MS };
         self.after(delay, Event::Restart { node: replica.node });
     }
 
@@ -258,25 +263,30 @@ impl World {
         if self.healing {
             return;
         }
+        if self.scenario.is_scripted() {
+            let delay = self.play();
+            return self.after(delay, Event::Fault);
+        }
         self.replicas.values().for_each(Replica::make_room);
-        let node = 1 + self.random.below(self.nodes);
-        match self.draw_fault() {
+        let mut random = self.streams.of("faults", 0).fork();
+        let node = 1 + random.below(self.nodes);
+        match random.below(9) {
             0 | 1 => self.with(node, |_, _| Err(std::io::Error::other("killed"))),
             2 => {
-                let operations = self.random.below(30);
+                let operations = random.below(30);
                 self.replicas[&node].die_after(operations);
             }
             3 => self.cut = (1..=self.nodes).flat_map(|other| [(node, other), (other, node)]).collect(),
             5 if self.manager.is_some() => {
                 // A leader that speaks and does not hear may have been replaced.
-                let leader = self.some_node();
+                let leader = self.some_node("faulty node");
                 self.cut = (1..=self.nodes).map(|other| (other, leader)).collect();
             }
             5 => {
-                let (leader, other) = (self.some_node(), 1 + node % REPLICAS);
+                let (leader, other) = (self.some_node("faulty node"), 1 + node % REPLICAS);
                 self.cut = [(leader, other), (other, leader)].into();
                 let follower = (1..=REPLICAS).find(|id| ![leader, other].contains(id)).expect("three replicas");
-                let delay = 800 * MS + self.random.below(1_500) * MS;
+                let delay = 800 * MS + random.below(1_500) * MS;
                 // The one cut off must not fall behind, or nobody would vote for it.
                 self.no_writes_until = self.now + delay;
                 self.after(delay, Event::Depose { leader, follower });
@@ -284,12 +294,12 @@ impl World {
             6 => self.replicas[&node].fail_sync(),
             8 => self.replicas[&node].fill_disks(),
             4 => {
-                let other = 1 + self.random.below(self.nodes);
+                let other = 1 + random.below(self.nodes);
                 self.cut.insert((node, other));
             }
             _ => self.cut.clear(),
         }
-        let delay = 200 * MS + self.random.below(2_500) * MS;
+        let delay = 200 * MS + random.below(2_500) * MS;
         self.after(delay, Event::Fault);
     }
 
@@ -305,17 +315,18 @@ impl World {
     /// Mostly he waits until what he wants is there; sometimes not.
     fn manage(&mut self) {
         let Some(manager) = &mut self.manager else { return };
+        let mut random = self.streams.of("manager", 0).fork();
         let patience = if manager.is_content() { 4 } else { 40 };
-        if !self.healing && self.random.below(patience) == 0 {
-            manager.change_mind(&mut self.random);
-        } else if !self.healing && self.random.below(4) == 0 {
-            let node = 1 + self.random.below(self.nodes);
+        if !self.healing && random.below(patience) == 0 {
+            manager.change_mind(&mut random);
+        } else if !self.healing && random.below(4) == 0 {
+            let node = 1 + random.below(self.nodes);
             self.wipe(node);
         }
         for node in 1..=self.nodes {
             self.with(node, Replica::manage);
         }
-        let delay = self.random.below(600) * MS;
+        let delay = random.below(600) * MS;
         self.after(delay, Event::Manage);
     }
 
@@ -330,7 +341,7 @@ impl World {
         if self.now < self.no_writes_until {
             return self.again(Event::Write);
         }
-        let node = self.some_node();
+        let node = self.some_node("writer");
         let command = self.next_command;
         self.next_command += 1;
         self.with(node, |replica, world| replica.propose(command, world));
@@ -338,7 +349,7 @@ impl World {
     }
 
     fn read(&mut self) {
-        let node = self.some_node();
+        let node = self.some_node("reader");
         let read = self.next_read;
         self.next_read += 1;
         self.truth.reads.insert(read, self.truth.visible);
@@ -347,28 +358,30 @@ impl World {
     }
 
     fn again(&mut self, event: Event) {
-        if self.sleepy && self.now >= self.calm_until && self.random.below(60) == 0 {
-            self.calm_until = self.now + self.random.below(3_000) * MS;
+        let random = self.streams.of(if matches!(event, Event::Write) { "writer" } else { "reader" }, 0);
+        if self.sleepy && self.now >= self.calm_until && random.below(60) == 0 {
+            self.calm_until = self.now + random.below(3_000) * MS;
         }
-        let delay = self.calm_until.saturating_sub(self.now) + self.random.below(60) * MS;
+        let delay = self.calm_until.saturating_sub(self.now) + random.below(60) * MS;
         if self.now + delay < FAULTS_NS + HEALING_NS - CALM_NS {
             self.after(delay, event);
         }
     }
 
     /// Mostly who believes to lead; somebody who wrongly does is welcome.
-    fn some_node(&mut self) -> u64 {
+    fn some_node(&mut self, stream: &'static str) -> u64 {
+        let random = self.streams.of(stream, 0);
         let leaders: Vec<u64> = self.replicas.values().filter(|r| r.leads()).map(|r| r.node).collect();
-        if leaders.is_empty() || self.random.below(5) == 0 {
-            return 1 + self.random.below(self.nodes);
+        if leaders.is_empty() || random.below(5) == 0 {
+            return 1 + random.below(self.nodes);
         }
-        leaders[self.random.index(leaders.len())]
+        leaders[random.index(leaders.len())]
     }
 
     /// Sends over the network.
     pub(super) fn send(&mut self, from: u64, to: u64, messages: &[GroupMessage]) {
         for message in messages {
-            let copies = if self.random.below(100) < 3 { 2 } else { 1 };
+            let copies = if self.streams.link("doubling", from, to).chance(3) { 2 } else { 1 };
             for _ in 0..copies {
                 if let Some(delay) = self.transit(from, to) {
                     self.after(delay, Event::Message { from, to, message: message.clone() });
@@ -379,98 +392,10 @@ impl World {
 
     /// Time that a message takes, if it gets there.
     pub(super) fn transit(&mut self, from: u64, to: u64) -> Option<u64> {
-        let lost = self.cut.contains(&(from, to)) || self.random.below(100) < self.loss_percent;
-        let slow = self.random.below(20) == 0;
-        let delay = MS / 10 + self.random.below(if slow { 400 * MS } else { 5 * MS });
+        let random = self.streams.link("transit", from, to);
+        let lost = self.cut.contains(&(from, to)) || random.below(100) < self.loss_percent;
+        let slow = random.below(20) == 0;
+        let delay = MS / 10 + random.below(if slow { 400 * MS } else { 5 * MS });
         (!lost).then_some(delay)
-    }
-
-    /// A replica applied a command.
-    pub(super) fn applied(&mut self, node: u64, index: LogIndex, command: &[u8]) {
-        let known = self.truth.commands.entry(index).or_insert_with(|| command.to_vec());
-        assert_eq!(known, command, "replica {node} applied another command at {index}");
-    }
-
-    /// A client was answered.
-    pub(super) fn answered(&mut self, command: u64, answer: Result<LogIndex, ProposeError>) {
-        match answer {
-            Ok(index) => {
-                assert_eq!(self.truth.commands[&index], command.to_le_bytes(), "acknowledged at {index}");
-                assert_eq!(self.truth.acknowledged.insert(command, index), None, "{command} acknowledged twice");
-                self.truth.visible = self.truth.visible.max(index);
-            }
-            Err(ProposeError::Unknown) => {}
-            Err(_) => drop(self.truth.refused.insert(command)),
-        }
-    }
-
-    /// A client read a state.
-    pub(super) fn read_answered(&mut self, node: u64, read: u64, applied: LogIndex, leased: bool) {
-        // One under the lease was answered at once, and the turn says it again.
-        let Some(must_see) = self.truth.reads.remove(&read) else { return };
-        assert!(
-            applied >= must_see,
-            "read {read} at {node} saw {applied}, {must_see} was visible before (lease: {leased})"
-        );
-        self.truth.visible = self.truth.visible.max(applied);
-        self.truth.reads_done += 1;
-        self.truth.leases_used += u64::from(leased);
-    }
-
-    pub(super) fn status(&mut self, node: u64, status: &GroupStatus) {
-        assert_eq!(status.stopped, None, "replica {node} stopped");
-        if status.role == Role::Leader {
-            let leader = *self.truth.leaders.entry(status.term).or_insert(node);
-            assert_eq!(leader, node, "two leaders in term {}", status.term);
-        }
-    }
-
-    /// A replica's state holds all commands up to one.
-    pub(super) fn digest(&mut self, node: u64, applied: LogIndex, digest: u64) {
-        let known = *self.truth.digests.entry(applied).or_insert(digest);
-        assert_eq!(known, digest, "replica {node} has another state at {applied}");
-    }
-
-    /// A replica was asked to rest, and whether it did so already.
-    pub(super) fn slept(&mut self, is_asleep: bool) {
-        self.truth.naps += u64::from(is_asleep);
-    }
-
-    pub(super) fn installed(&mut self) {
-        self.truth.snapshots_installed += 1;
-    }
-
-    fn conclude(&mut self) -> Summary {
-        let wanted = self.manager.as_ref().map(|manager| {
-            let seen: Vec<_> = self.replicas.values().map(|replica| (replica.node, replica.status())).collect();
-            assert!(manager.is_content(), "this was not carried out: {:?}; {seen:#?}", manager.plan);
-            manager.hosts()
-        });
-        let is_wanted = |replica: &&Replica| wanted.as_ref().is_none_or(|nodes| nodes.contains(&NodeId(replica.node)));
-        let ledgers: Vec<&Ledger> = self.replicas.values().filter(is_wanted).map(Replica::ledger).collect();
-        let commands = &self.truth.commands;
-        for ledger in &ledgers {
-            assert_eq!(ledger.ids, ledgers[0].ids, "the replicas differ");
-        }
-        let ids: Vec<u64> = commands.values().filter_map(|command| Ledger::id(command)).collect();
-        assert_eq!(ids, ledgers[0].ids, "the replicas do not hold what was committed");
-        let happened: BTreeSet<u64> = ids.iter().copied().collect();
-        assert_eq!(happened.len(), ids.len(), "a command happened twice");
-        for (command, index) in &self.truth.acknowledged {
-            assert_eq!(commands[index], command.to_le_bytes(), "{command} was acknowledged at {index}");
-        }
-        let wrong: Vec<_> = self.truth.refused.intersection(&happened).collect();
-        assert!(wrong.is_empty(), "refused for certain, yet happened: {wrong:?}");
-        Summary {
-            acknowledged: self.truth.acknowledged.len() as u64,
-            reads: self.truth.reads_done,
-            leased: self.truth.leases_used,
-            installed: self.truth.snapshots_installed,
-            recovered: self.truth.recoveries,
-            naps: self.truth.naps,
-            plans: self.manager.as_ref().map_or(0, |manager| manager.fulfilled.len() as u64),
-            elections: self.truth.leaders.len() as u64,
-            lives: self.replicas.values().map(|r| r.life).sum(),
-        }
     }
 }

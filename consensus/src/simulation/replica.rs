@@ -8,6 +8,7 @@ use holdfast_common::{LogIndex, NodeId, Random};
 use holdfast_storage::{Directory, SimulatedDisk, simulated::Fault};
 
 use super::ledger::Ledger;
+use super::scenario::Scenario;
 use super::{Event, FAULTS_NS, GROUP, IDLE_GROUP, MS, TICK_NS, World};
 use crate::members::Founding;
 use crate::outbox::GroupMessage;
@@ -126,7 +127,10 @@ impl Replica {
     pub(super) fn start(&mut self, world: &mut World) -> io::Result<()> {
         assert!(!self.lives());
         self.life += 1;
-        let options = self.options(world.random.bits());
+        let mut options = self.options(world.streams.of("start", self.node).bits());
+        if world.scenario == Scenario::Isolation {
+            (options.snapshot_log_bytes, options.tail_entries) = (256, 1);
+        }
         let opened = SteppedNode::open(options, self.log_disk.root(), self.snapshot_disk.root(), |_| Ledger::default());
         let mut node = opened.map_err(io_of)?;
         let founding = Founding::of(&[1, 2, 3].map(NodeId));
@@ -166,12 +170,30 @@ impl Replica {
             (Some(_), Some(status)) => {
                 living.node.want(GROUP, manager.plan.clone());
                 manager.hear(node, &status.members);
-                if !world.healing && world.random.below(8) == 0 {
-                    living.node.hand_over(GROUP, NodeId(1 + world.random.below(world.nodes)));
+                let random = world.streams.of("hand-over", self.node);
+                if !world.healing && random.one_in(8) {
+                    living.node.hand_over(GROUP, NodeId(1 + random.below(world.nodes)));
                 }
             }
             (None, Some(_)) => living.node.drop_group(GROUP),
             (None, None) => manager.note_free(node),
+        }
+        self.go_on(world)
+    }
+
+    pub(super) fn hand_over(&mut self, to: NodeId, world: &mut World) -> io::Result<()> {
+        self.stepped().hand_over(GROUP, to);
+        self.go_on(world)
+    }
+
+    /// Lets the clients' Raft group sleep, whichever voters lag behind.
+    pub(super) fn rest(&mut self, world: &mut World) -> io::Result<()> {
+        if let Some(status) = self.status() {
+            self.stepped().rest(
+                GROUP,
+                status.applied,
+                status.members.voters.iter().map(|voter| voter.node()).collect(),
+            );
         }
         self.go_on(world)
     }
@@ -189,19 +211,19 @@ impl Replica {
         let living = self.process.as_mut().expect("lives");
         if living.node.has_work() && !living.woken {
             living.woken = true;
-            let delay = world.random.below(200) * MS / 1000;
+            let delay = world.streams.of("wake", node).below(200) * MS / 1000;
             world.after(delay, Event::Wake { node, life });
         }
         if living.node.is_syncing() && !living.syncs {
             living.syncs = true;
-            let slow = world.random.below(30) == 0;
+            let slow = world.streams.of("sync", node).below(30) == 0;
             let slow = slow || living.node.waits_to_write();
-            let delay = world.random.below(if slow { 700 * MS } else { 3 * MS });
+            let delay = world.streams.of("sync", node).below(if slow { 700 * MS } else { 3 * MS });
             world.after(delay, Event::Synced { node, life });
         }
         if living.node.jobs() > 0 && !living.works {
             living.works = true;
-            let delay = world.random.below(300) * MS;
+            let delay = world.streams.of("job", node).below(300) * MS;
             world.after(delay, Event::Worked { node, life });
         }
         Ok(())
@@ -209,11 +231,12 @@ impl Replica {
 
     pub(super) fn tick(&mut self, world: &mut World) -> io::Result<()> {
         // Never early by the replica's own clock, sometimes late.
-        let late = if world.random.below(10) == 0 { world.random.below(300) * MS } else { 0 };
+        let mut random = world.streams.of("tick", self.node).fork();
+        let late = if random.below(10) == 0 { random.below(300) * MS } else { 0 };
         world.after(TICK_NS * 1000 / self.rate + 1 + late, Event::Tick { node: self.node, life: self.life });
         self.stepped().tick();
-        if world.sleepy && world.random.below(3) == 0 {
-            let (group, node) = (if world.random.below(4) == 0 { IDLE_GROUP } else { GROUP }, self.stepped());
+        if world.sleepy && random.below(3) == 0 {
+            let (group, node) = (if random.below(4) == 0 { IDLE_GROUP } else { GROUP }, self.stepped());
             if let Some(status) = node.status(group) {
                 node.rest(group, status.applied, status.members.voters.iter().map(|voter| voter.node()).collect());
                 world.slept(status.is_asleep);
@@ -282,7 +305,7 @@ impl Replica {
             self.stepped().report_snapshot(group, to, transit.is_some());
         }
         assert_eq!(turn.broken, [], "a group of replica {} stopped", self.node);
-        turn.installed.iter().for_each(|_| world.installed());
+        turn.installed.iter().for_each(|_| world.installed(self.node));
         for (_, index, command) in turn.applied.iter().filter(|(group, ..)| *group == GROUP) {
             world.applied(self.node, *index, command);
         }
@@ -304,7 +327,7 @@ impl Replica {
     }
 
     pub(super) fn worked(&mut self, world: &mut World) -> io::Result<()> {
-        if world.now <= FAULTS_NS && world.random.below(20) == 0 {
+        if world.now <= FAULTS_NS && world.streams.of("job", self.node).below(20) == 0 {
             self.snapshot_disk.fail_next(Fault::Write(libc::EIO));
         }
         let living = self.process.as_mut().expect("lives");

@@ -1,6 +1,7 @@
 //! Seeds one after another, and what happened in them.
 
 use super::World;
+use super::scenario::Scenario;
 use crate::Sabotage;
 
 #[derive(Default, Debug)]
@@ -17,13 +18,13 @@ pub(super) struct Summary {
     pub(super) lives: u64,
 }
 
-pub(super) fn simulate(seed: u64, sabotage: Sabotage) -> Summary {
-    let mut world = World::new(seed, sabotage);
+pub(super) fn simulate(seed: u64, scenario: Scenario, sabotage: Sabotage) -> Summary {
+    let mut world = World::new(seed, scenario, sabotage);
     world.run();
     world.conclude()
 }
 
-fn number(name: &str) -> Option<u64> {
+pub(super) fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap())
 }
 
@@ -36,7 +37,7 @@ fn replicas_agree_whatever_happens_to_disks_network_and_clocks() {
     let mut total = Summary::default();
     for seed in first..first + count {
         println!("seed {seed}");
-        let summary = simulate(seed, Sabotage::None);
+        let summary = simulate(seed, Scenario::of(seed), Sabotage::None);
         assert!(summary.acknowledged > 20 && summary.reads > 20, "seed {seed} did next to nothing: {summary:?}");
         total.acknowledged += summary.acknowledged;
         total.reads += summary.reads;

@@ -195,6 +195,7 @@ pub(crate) fn coverage(world: &World) -> Coverage {
     coverage.rebuilt_shards = truth.shards.rebuilt;
     (coverage.compared_shards, coverage.refused_puts) = (truth.shards.compared, truth.shards.refused);
     coverage.leader_changes = truth.leaders.iter().collect::<BTreeSet<_>>().len() as u64;
+    coverage.queued_disk_requests = truth.queued_disk_requests;
     coverage.held_creates = truth.held_creates;
     coverage.snapshots_installed = truth.installed;
     coverage.refused_starts = truth.refused_starts;

@@ -19,17 +19,21 @@ use crate::machines::{CLIENTS, key_of};
 use crate::packet::{Packet, address_of};
 use crate::programs::{
     Ask, Desk, Lines, admit_third_metanode, audit, clear, clear_volumes, name_burnt_chunks, share, take_over,
-    watch_names, work_on_drains, work_on_files, work_on_names, work_on_tables, work_on_volmgrs, work_on_volumes,
-    write_until_lost,
+    use_bulk_file, watch_names, work_on_drains, work_on_files, work_on_names, work_on_tables, work_on_volmgrs,
+    work_on_volumes, write_until_lost,
 };
 use crate::role::{Moment, Role, Timer, Wish};
 use crate::sabotage::Sabotage;
+use crate::scenario::{Feature, Scenario};
+use crate::truth::volumes::Demands;
 use crate::truth::{Stage, Truth};
 use executor::Executor;
 use link::{Link, Outgoing};
 
 /// Memory of a mount: little, so that budgets are met.
 const MEMORY_BYTES: usize = 2 << 20;
+/// The same in runs with bulk transfers, so that memory does not limit what is in flight.
+const BULK_MEMORY_BYTES: usize = 512 << 20;
 /// The shortest segments take entries of 2 KiB.
 const INLINE_BYTES_MAX: usize = 1200;
 /// Pause before a mount that failed is tried again, and between looks at what is to be done.
@@ -57,7 +61,7 @@ impl ClientRole {
         sabotage: Sabotage,
         (door, volume): (Door, &str),
         truth: &Arc<Mutex<Truth>>,
-        random: Random,
+        seed: u64,
         times: Times,
     ) -> Self {
         let link = Link::new(door, volume);
@@ -66,7 +70,7 @@ impl ClientRole {
         process.set_time(times);
         let truth = Arc::clone(truth);
         process.executor.spawn(Box::pin(async move {
-            live(client, sabotage, (&link, &mounted), truth, random).await;
+            live(client, sabotage, (&link, &mounted), truth, seed).await;
             // A file system that nobody has any more ends its tasks.
             *mounted.lock() = None;
         }));
@@ -85,6 +89,7 @@ impl ClientRole {
         for Outgoing { number, to, request, timeout } in std::mem::take(&mut state.outgoing) {
             wishes.push(Wish::Call { ticket: number, to, request: Box::new(request), timeout });
         }
+        wishes.extend(state.cancelled.drain(..).map(|ticket| Wish::Cancel { ticket }));
         let sleeps = std::mem::take(&mut state.sleeps);
         wishes.extend(sleeps.into_iter().map(|(number, after)| Wish::Arm { timer: Timer::Sleep(number), after }));
         wishes
@@ -109,6 +114,7 @@ impl Role for ClientRole {
     /// Carries all tasks on until each waits for something.
     fn drive(&mut self, moment: Moment<'_>) -> Vec<Wish> {
         self.set_time(moment.times);
+        self.link.state().receiving = moment.receiving;
         for _ in 0..POLLS_MAX {
             let spawned = std::mem::take(&mut self.link.state().spawned);
             spawned.into_iter().for_each(|work| self.executor.spawn(work));
@@ -117,6 +123,10 @@ impl Role for ClientRole {
             }
         }
         panic!("{} tasks of a client never come to rest", self.executor.tasks_count());
+    }
+
+    fn served_in(&mut self, ticket: u64, duration: Duration) {
+        self.link.served_in(ticket, duration);
     }
 
     fn lease(&self) -> Option<(SessionId, Duration)> {
@@ -144,56 +154,61 @@ async fn live(
     sabotage: Sabotage,
     (link, mounted): (&Link, &Mounted),
     truth: Arc<Mutex<Truth>>,
-    mut random: Random,
+    seed: u64,
 ) {
-    let fs = mount(client, sabotage, link, random.bits()).await;
+    let demands = truth.lock().demands;
+    let fs = mount(client, (sabotage, demands.features), link, seed).await;
     *mounted.lock() = Some(fs.clone());
     // The former mount is fenced: nothing of it can come any more.
     truth.lock().client_mounted(client);
     let losses = truth.lock().losses_of(&key_of(client));
     let runtime: Arc<dyn Runtime> = Arc::new(link.clone());
-    let mut desk = || Desk {
+    let desk = |program: &str, number: u64| Desk {
         fs: fs.clone(),
         runtime: Arc::clone(&runtime),
         truth: Arc::clone(&truth),
-        random: random.fork(),
+        random: Random::stream(seed, program, &[number]),
         client,
         key: key_of(client),
         losses,
     };
-    let demands = truth.lock().demands;
-    begin_all(link, &mut desk);
+    begin_all(link, demands, desk);
     // One operator of each kind.
     if client == 0 && demands.volumes {
-        begin(desk(), |desk| work_on_volumes(desk, operator(link), lines(link)));
+        begin(desk("volumes", 0), |desk| work_on_volumes(desk, operator(link), lines(link)));
     }
     if client == 1 && demands.drains {
-        begin(desk(), |desk| work_on_drains(desk, operator(link)));
+        begin(desk("drains", 0), |desk| work_on_drains(desk, operator(link)));
     }
     if client == 0 && demands.moves {
-        begin(desk(), |desk| work_on_tables(desk, operator(link)));
+        begin(desk("tables", 0), |desk| work_on_tables(desk, operator(link)));
     }
     // Both, for one of them may go for good.
     if demands.grows {
-        begin(desk(), |desk| admit_third_metanode(desk, operator(link)));
+        begin(desk("admission", 0), |desk| admit_third_metanode(desk, operator(link)));
     }
     if client == 1 && demands.volmgrs {
-        begin(desk(), |desk| work_on_volmgrs(desk, operator(link)));
+        begin(desk("volmgrs", 0), |desk| work_on_volmgrs(desk, operator(link)));
     }
-    follow_stages(link, &desk()).await;
+    follow_stages(link, &desk("stages", 0)).await;
 }
 
-/// Begins all programs, each at a desk of its own. A trace depends on their order, in which desks draw their randomness.
-fn begin_all(link: &Link, mut desk: impl FnMut() -> Desk) {
-    for _ in 0..2 {
-        begin(desk(), work_on_names);
-        begin(desk(), work_on_files);
+/// Begins the programs of the run's workload, each with a random stream of its own.
+fn begin_all(link: &Link, demands: Demands, desk: impl Fn(&str, u64) -> Desk) {
+    if demands.features.has(Feature::Names) {
+        (0..2).for_each(|number| begin(desk("names", number), work_on_names));
+        begin(desk("watcher", 0), watch_names);
     }
-    begin(desk(), write_until_lost);
-    begin(desk(), take_over);
-    begin(desk(), watch_names);
-    begin(desk(), share);
-    begin(desk(), |desk| name_burnt_chunks(desk, lines(link)));
+    if demands.features.has(Feature::Files) {
+        (0..2).for_each(|number| begin(desk("files", number), work_on_files));
+        begin(desk("writer", 0), write_until_lost);
+        begin(desk("takeover", 0), take_over);
+        begin(desk("burnt chunks", 0), |desk| name_burnt_chunks(desk, lines(link)));
+    }
+    if demands.features.has(Feature::Sharing) {
+        begin(desk("sharing", 0), share);
+    }
+    (0..demands.bulk.0).for_each(|file| begin(desk("bulk", file), |desk| use_bulk_file(desk, file)));
 }
 
 /// Does what is asked of a client at each stage of the run, until it has left.
@@ -254,14 +269,14 @@ fn begin<P: Future<Output = ()> + Send + 'static>(desk: Desk, program: impl FnOn
     }));
 }
 
-async fn mount(client: usize, sabotage: Sabotage, link: &Link, seed: u64) -> FileSystem {
+async fn mount(client: usize, (sabotage, features): (Sabotage, Scenario), link: &Link, seed: u64) -> FileSystem {
     let config = MountConfig {
         volmgr: String::new(),
         volume: String::new(),
         client_key: key_of(client),
         description: String::new(),
         read_only: false,
-        memory_bytes: MEMORY_BYTES,
+        memory_bytes: if features.has(Feature::Bulk) { BULK_MEMORY_BYTES } else { MEMORY_BYTES },
         // Some mounts leave all to the datanodes.
         inline_bytes_max: if seed.is_multiple_of(4) { 0 } else { INLINE_BYTES_MAX },
         sabotage: sabotage.client(),

@@ -25,6 +25,7 @@ use crate::packet::{Request, address_of};
 use crate::recovering::RecoveringRole;
 use crate::role::Role;
 use crate::sabotage::Sabotage;
+use crate::scenario::{Feature, Scenario};
 use crate::stranger::StrangerRole;
 use crate::truth::Truth;
 use crate::truth::volumes::Demands;
@@ -43,7 +44,7 @@ struct Registered {
     neighbours: BTreeMap<NodeId, Arc<Mutex<Neighbours>>>,
     doors: BTreeMap<NodeId, Door>,
     volume: VolumeId,
-    short_segments: bool,
+    features: Scenario,
 }
 
 /// Makes all machines: the volume manager gives ids to nodes and disks and makes the volume, then everybody starts.
@@ -56,12 +57,13 @@ pub(crate) fn build(world: &mut World, sabotage: Sabotage, demands: Demands) {
         .chain(demands.moves.then_some(SPARE))
         .chain(DATANODES)
         .chain((0..CLIENTS).map(client_node))
-        .chain([STRANGER])
-        .map(|node| (node, SimulatedDisk::new(world.random.bits())))
+        .chain(demands.features.has(Feature::Stranger).then_some(STRANGER))
+        .map(|node| (node, SimulatedDisk::new(world.streams.of("disk", node.0).bits())))
         .collect();
-    let registered = set_up(&disks, &mut world.random, demands, world.plan.is_lone);
+    let registered = set_up(&disks, world.streams.of("setup", VOLMGR.0), demands, world.plan.is_lone);
     world.start = Box::new(move |machine, random, truth| start(&registered, sabotage, machine, random, truth));
     for (node, disk) in disks {
+        disk.set_faults(world.plan.healthy_disk());
         world.add(node, disk);
     }
 }
@@ -122,7 +124,7 @@ fn set_up(disks: &BTreeMap<NodeId, SimulatedDisk>, random: &mut Random, demands:
         neighbours: METANODES.into_iter().chain([SPARE]).map(|node| (node, Arc::default())).collect(),
         doors: disks.keys().chain([&NEWCOMER]).map(|node| (*node, Door::default())).collect(),
         volume,
-        short_segments: demands.short_segments,
+        features: demands.features,
     }
 }
 
@@ -137,7 +139,7 @@ fn make_log(node: NodeId, secret: &ClusterSecret, disk: &SimulatedDisk) {
         door: Door::default(),
         volume: VolumeId(0),
         neighbours: Arc::default(),
-        short_segments: false,
+        features: Scenario::default(),
     };
     identity.make_log(disk).expect("a new disk");
 }
@@ -191,9 +193,9 @@ fn start(
             door,
             volume,
             neighbours,
-            short_segments: registered.short_segments,
+            features: registered.features,
         };
-        return start_metanode(identity, sabotage, machine, seed);
+        return start_metanode(identity, sabotage, machine, seed, truth);
     }
     let disk = &machine.disk;
     Ok(if VOLMGRS.contains(&node) {
@@ -208,7 +210,7 @@ fn start(
         Box::new(StrangerRole::new(secret, disks))
     } else {
         let client = client_of(node).ok_or("no such machine")?;
-        Box::new(ClientRole::start(client, sabotage, (door, VOLUME), truth, random.fork(), times))
+        Box::new(ClientRole::start(client, sabotage, (door, VOLUME), truth, seed, times))
     })
 }
 
@@ -218,11 +220,12 @@ fn start_metanode(
     sabotage: Sabotage,
     machine: &mut Machine,
     seed: u64,
+    truth: &Arc<Mutex<Truth>>,
 ) -> Result<Box<dyn Role>, String> {
     if machine.superblock.recovering.is_some() {
         return Ok(Box::new(RecoveringRole::start(identity, machine)));
     }
-    let started = MetanodeRole::start(identity.clone(), sabotage, &machine.disk, seed);
+    let started = MetanodeRole::start(identity.clone(), sabotage, &machine.disk, seed, truth);
     if !std::mem::take(&mut machine.is_log_lost) {
         return Ok(Box::new(started?));
     }

@@ -56,6 +56,18 @@ coverage! {
     lost_packets,
     /// Packets that came seconds later.
     late_packets,
+    /// Packets that found a slow link busy.
+    queued_packets,
+    /// Calls whose time-out was extended because they waited in a link's queue.
+    extended_calls,
+    /// Reads that a client abandoned before they were answered.
+    cancelled_calls,
+    /// Requests that waited for a slow disk.
+    queued_disk_requests,
+    /// Bytes of shards that clients sent.
+    shard_bytes_put,
+    /// Bytes of shards that were sent to clients.
+    shard_bytes_fetched,
     /// Answers with a part of a map that came late.
     late_maps,
     /// Packets doubled.

@@ -1,5 +1,6 @@
 //! A datanode's process: one disk, and requests that came together in one group commit.
 
+mod queue;
 mod repacks;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,8 +24,10 @@ use crate::machines::STRANGER_VOLUMES;
 use crate::packet::{Answer, Packet, Request, Response, address_of};
 use crate::role::{Moment, Role, Timer, Wish};
 use crate::sabotage::Sabotage;
+use crate::scenario::Feature;
 use crate::truth::disk::{name_of, volume_key};
 use crate::truth::{Stage, Truth};
+use queue::DiskQueue;
 use repacks::Repacks;
 
 /// Interval of heartbeats.
@@ -59,7 +62,7 @@ pub(crate) struct DatanodeIdentity {
 pub(crate) struct DatanodeRole {
     identity: DatanodeIdentity,
     node: SteppedDatanode,
-    requests: Vec<(u64, DataRequest)>,
+    requests: DiskQueue,
     /// Orders to rebuild shards that came, and those under way, by call.
     orders_to_rebuild: Vec<(u64, RebuildShardsRequest)>,
     rebuilds: BTreeMap<u64, (Vec<LostShard>, SteppedRebuild)>,
@@ -120,7 +123,7 @@ impl DatanodeRole {
         Ok(Self {
             identity,
             node,
-            requests: Vec::new(),
+            requests: DiskQueue::new(truth.demands.features.has(Feature::SlowDisks)),
             orders_to_rebuild: Vec::new(),
             rebuilds: BTreeMap::new(),
             reads: BTreeMap::new(),
@@ -223,7 +226,10 @@ impl DatanodeRole {
     }
 
     fn look(&mut self, moment: &mut Moment<'_>) {
-        let works = moment.truth.lock().stage == Stage::Work;
+        let works = {
+            let truth = moment.truth.lock();
+            truth.stage == Stage::Work && !truth.demands.features.has(Feature::NoFaults)
+        };
         // One that died in this turn stays dead.
         if works && moment.random.one_in(UPKEEP_DEATHS_ONE_IN) && !moment.disk.is_dead() {
             moment.disk.die_after(moment.random.below(UPKEEP_OPERATIONS));
@@ -297,7 +303,7 @@ impl Role for DatanodeRole {
             Packet::Call(call, request) => match *request {
                 Request::Rebuild(request) => self.orders_to_rebuild.push((call, request)),
                 Request::Repack(request) => self.repacks.ordered(call, request),
-                request => self.requests.extend(request_of(request).map(|request| (call, request))),
+                request => request_of(request).into_iter().for_each(|request| self.requests.push(call, request)),
             },
             Packet::Answer(ticket, answer) if ticket != BEAT_TICKET => {
                 let Some(answer) = self.repacks.answered(ticket, *answer) else { return };
@@ -325,7 +331,8 @@ impl Role for DatanodeRole {
         match timer {
             Timer::Beat => self.beats = true,
             Timer::Look => self.looks = true,
-            Timer::Tick | Timer::Synced | Timer::Job | Timer::Creates | Timer::Sleep(_) => {}
+            Timer::Job => self.requests.disk_is_free(),
+            Timer::Tick | Timer::Synced | Timer::Creates | Timer::Sleep(_) => {}
         }
     }
 
@@ -339,10 +346,11 @@ impl Role for DatanodeRole {
                 moment.truth.lock().shards.dropped(self.identity.node, done);
             }
         }
-        let waiting = std::mem::take(&mut self.requests);
+        let waiting = self.requests.take(&mut moment.truth.lock().queued_disk_requests);
         let (calls, requests): (Vec<u64>, Vec<DataRequest>) = waiting.into_iter().unzip();
         let responses = self.execute(requests, &moment);
         let after_ns = moment.disk.take_elapsed_ns();
+        self.wishes.extend(self.requests.occupy_disk(after_ns));
         for (call, response) in calls.into_iter().zip(responses) {
             self.wishes.push(Wish::Reply { call, answer: Box::new(Self::answer(response)), after_ns });
         }

@@ -1,5 +1,6 @@
 //! Faults of a run: which, when, and how many. Never more than Raft and the code mode tolerate for good.
 
+mod directed;
 mod disks;
 mod leaders;
 mod mishaps;
@@ -8,17 +9,19 @@ mod silence;
 mod space;
 
 use holdfast_common::{NodeId, Random};
-use holdfast_storage::simulated::Faults;
 
 use crate::clock::{MS, SECOND};
 use crate::machines::{CLIENTS, client_node};
 use crate::plan::Later;
+use crate::scenario::Feature;
 use crate::world::{Fate, Heal, World};
 
 /// A client has written something by then.
 const AWAY_AFTER_NS: u64 = 4 * SECOND;
 /// Percent of faults that are about who leads.
 const LEADER_PERCENT: u64 = 15;
+/// Percent of packets that are slow, in runs with jitter.
+const JITTER_PERCENT: u64 = 12;
 /// Size of a disk with room for everything.
 const ROOMY_BYTES: u64 = 1 << 40;
 /// More operations than a run has.
@@ -56,18 +59,32 @@ fn come(world: &mut World, later: Later) {
 /// Begins the time of faults.
 pub(crate) fn begin(world: &mut World) {
     world.plan.on = true;
+    world.begin_fault("network", 0);
     world.network.loss_percent = world.plan.loss_percent;
     world.network.slow_percent = world.random.below(3);
     world.network.doubled_percent = world.random.below(4);
+    if world.plan.features.has(Feature::Jitter) {
+        world.network.slow_percent = JITTER_PERCENT;
+    }
     for node in world.metanodes().chain(world.datanodes()).chain(world.volmgrs()) {
         world.machines[&node].disk.set_faults(world.plan.disk_faults(node));
     }
     let delay = world.random.below(2 * SECOND);
     world.fault_after(delay);
-    mishaps::begin(world);
-    disks::begin(world);
-    space::begin(world);
-    newcomer::begin(world);
+    let plans = [
+        ("mishap", mishaps::begin as fn(&mut World)),
+        ("disks", disks::begin),
+        ("space", space::begin),
+        ("newcomer", newcomer::begin),
+    ];
+    for (name, plan) in plans {
+        world.begin_fault(name, 0);
+        plan(world);
+    }
+    if world.plan.features.has(Feature::TwoOpenSlots) {
+        world.plan.faults_ns = directed::TWO_OPEN_SLOTS_NS;
+        directed::open_two_slots(world);
+    }
     if world.plan.long {
         world.plan.away_at = Some(world.now + AWAY_AFTER_NS);
     }
@@ -81,7 +98,7 @@ pub(crate) fn end(world: &mut World) {
     world.network.refused.clear();
     (world.network.loss_percent, world.network.slow_percent, world.network.doubled_percent) = (0, 0, 0);
     for machine in world.machines.values() {
-        machine.disk.set_faults(Faults { operation_ns: 20_000, ..Faults::default() });
+        machine.disk.set_faults(world.plan.healthy_disk());
         machine.disk.fail_no_more();
         machine.disk.set_capacity(ROOMY_BYTES);
         machine.disk.die_after(FAR);
@@ -136,14 +153,21 @@ fn strike(world: &mut World) {
         world.plan.away_at = None;
         silence::begin(world);
     }
-    let leader = world.leader().filter(|_| !world.plan.long);
-    if let Some(leader) = leader.filter(|_| world.random.chance(LEADER_PERCENT)) {
+    let is_mixed = world.plan.features.has(Feature::MixedFaults);
+    let delay = directed::strike(world).unwrap_or_else(|| if is_mixed { strike_anything(world) } else { SECOND });
+    world.fault_after(delay);
+}
+
+/// One fault of any kind. Returns the time until the next.
+fn strike_anything(world: &mut World) -> u64 {
+    let (delay, hits_leader) = (world.random.below(world.plan.interval_ns), world.random.chance(LEADER_PERCENT));
+    if let Some(leader) = world.leader().filter(|_| hits_leader && !world.plan.long) {
         leaders::befall(world, leader);
-        let delay = world.random.below(world.plan.interval_ns) + 5 * SECOND;
-        return world.fault_after(delay);
+        return delay + 5 * SECOND;
     }
+    let kind = world.random.below(13);
     let node = important(world);
-    match world.random.below(13) {
+    match kind {
         0..=2 => die(world, node),
         3..=4 => isolate(world, node),
         5 => cut_one(world),
@@ -169,8 +193,7 @@ fn strike(world: &mut World) {
         }
         _ => cut_down(world),
     }
-    let delay = world.random.below(world.plan.interval_ns) + 10 * MS;
-    world.fault_after(delay);
+    delay + 10 * MS
 }
 
 /// A pause or cut: mostly short; in long runs sometimes longer than a lease.

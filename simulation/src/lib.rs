@@ -1,7 +1,8 @@
 //! A whole cluster in one thread, from one seed: the real cores of consensus, tables, volume manager, datanode stores and
 //! clients, over simulated disks, network and clocks. Everything that can go wrong does, and everything that was promised is
-//! checked. See `docs/TESTING.md`.
+//! checked. See `docs/SIMULATION.md`.
 
+pub mod bugs;
 mod checks;
 mod client;
 mod clock;
@@ -16,12 +17,14 @@ mod machine;
 mod machines;
 mod metanode;
 mod packet;
+mod parallel;
 mod plan;
 mod programs;
 mod recovering;
 mod role;
 mod run;
 mod sabotage;
+mod scenario;
 mod stranger;
 mod trace;
 mod truth;
@@ -29,5 +32,7 @@ mod volmgr;
 mod world;
 
 pub use coverage::Coverage;
+pub use parallel::in_parallel;
 pub use run::{Options, Report, run};
 pub use sabotage::Sabotage;
+pub use scenario::{Feature, Scenario};

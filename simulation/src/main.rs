@@ -1,126 +1,146 @@
 //! Runs seeds of the simulation: `cargo xtask sim`.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use clap::Parser;
-use holdfast_simulation::{Coverage, Options, Sabotage, run};
-use parking_lot::Mutex;
+use holdfast_simulation::bugs::{self, Bug};
+use holdfast_simulation::{Coverage, Feature, Options, Sabotage, Scenario, in_parallel, run};
 
 /// From so many seeds on, every kind of fault has to have happened.
-const COVERED_SEEDS: usize = 500;
+const COVERED_SEEDS: u64 = 500;
 
-/// Runs seeds of the simulation of a whole cluster. Exit code 0 only if all hold, and if of 500 or more no kind of fault is missing.
+/// Runs the simulation of a whole cluster. Exits with 0 only if all seeds pass, and if 500 or more cover every kind of fault.
 #[derive(Parser)]
 #[command(name = "sim")]
 struct Arguments {
-    /// Count of seeds to run.
+    /// Number of seeds to run.
     #[arg(long, default_value_t = 500)]
     seeds: u64,
-    /// The first of them.
+    /// The first seed.
     #[arg(long, default_value_t = 0)]
     first: u64,
-    /// Seeds at once.
+    /// Number of threads.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// This seed alone, every event of it printed.
+    /// Run only this seed, and print every event.
     #[arg(long)]
     seed: Option<u64>,
-    /// Print the trace of each seed that holds: equal runs have equal ones.
+    /// Print the trace of each seed that passes; equal runs have equal traces.
     #[arg(long)]
     traces: bool,
-    /// Do not print the events of the seed.
+    /// Do not print the events of --seed.
     #[arg(long)]
     quiet: bool,
-    /// A rule to be broken: its name in docs/TESTING.md. Success is then that some seed finds it.
-    #[arg(long)]
+    /// Use exactly these features, instead of those that each seed draws.
+    #[arg(long, value_delimiter = ',', value_name = "FEATURES")]
+    with: Vec<Feature>,
+    /// Inject this bug, by default in its own scenario. Succeeds if a seed finds it.
+    #[arg(long, value_name = "NAME")]
     sabotage: Option<String>,
+    /// With --sabotage: go on until this many seeds have found it, to measure how rare it is.
+    #[arg(long, default_value_t = 1, requires = "sabotage")]
+    hits: u64,
+    /// Search for every injected bug from --first on, ignoring the cache.
+    #[arg(long, conflicts_with_all = ["seed", "seeds", "sabotage", "with"])]
+    find_bugs: bool,
+    /// Write the seeds that --find-bugs found to the cache of the tests.
+    #[arg(long, requires = "find_bugs")]
+    write_cache: bool,
 }
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let sabotage = match arguments.sabotage.as_deref().map(Sabotage::named) {
-        None => Sabotage::None,
-        Some(Some(sabotage)) => sabotage,
-        Some(None) => {
-            eprintln!("there is no such sabotage; there are: {}", Sabotage::names().join(", "));
-            return ExitCode::from(2);
-        }
-    };
+    if arguments.sabotage.as_deref().is_some_and(|name| Sabotage::named(name).is_none()) {
+        eprintln!("unknown injected bug; there are: {}", Sabotage::names().join(", "));
+        return ExitCode::from(2);
+    }
     std::panic::set_hook(Box::new(|_| ()));
-    match arguments.seed {
-        Some(seed) => one(seed, Options { sabotage, shown: !arguments.quiet }),
-        None => many(&arguments, sabotage),
+    let outcome = dispatch(&arguments).inspect_err(|why| println!("{why}"));
+    if outcome == Ok(true) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Returns whether all went as it should.
+fn dispatch(arguments: &Arguments) -> Result<bool, String> {
+    let bug = arguments.sabotage.as_deref().map(|name| {
+        let known = bugs::FOUND.iter().find(|bug| bug.name == name).copied();
+        let bug = known.unwrap_or(Bug { name, features: &[], symptom: "" });
+        if arguments.with.is_empty() { bug } else { Bug { features: &arguments.with, ..bug } }
+    });
+    let plain = Options { scenario: Scenario::of(&arguments.with), ..Options::default() };
+    let options = bug.map_or(Ok(plain), |bug| bug.options())?;
+    match (arguments.seed, bug) {
+        _ if arguments.find_bugs => find_bugs(arguments),
+        (Some(seed), _) => Ok(one(seed, Options { shown: !arguments.quiet, ..options })),
+        (None, Some(bug)) => find_bug(arguments, bug),
+        (None, None) => Ok(many(arguments, options)),
     }
 }
 
-fn one(seed: u64, options: Options) -> ExitCode {
+fn one(seed: u64, options: Options) -> bool {
     let ran = run(seed, options);
-    let is_well = ran.is_ok() == (options.sabotage == Sabotage::None);
-    match ran {
+    match &ran {
         Ok(report) => {
             println!("seed {seed} holds, trace {:016x}", report.trace);
             print_coverage(&report.coverage);
         }
         Err(why) => println!("seed {seed}: {why}"),
     }
-    if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    ran.is_ok() == (options.sabotage == Sabotage::None)
 }
 
-fn many(arguments: &Arguments, sabotage: Sabotage) -> ExitCode {
-    let next = AtomicU64::new(arguments.first);
-    let end = arguments.first + arguments.seeds;
-    let (failed, found) = (AtomicU64::new(0), AtomicBool::new(false));
-    let total = Mutex::new((Coverage::default(), Vec::new()));
-    std::thread::scope(|scope| {
-        for _ in 0..arguments.jobs.max(1) {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= end || found.load(Ordering::Relaxed) {
-                        return;
-                    }
-                    let begun = Instant::now();
-                    let ran = run(seed, Options { sabotage, shown: false });
-                    let mut total = total.lock();
-                    total.1.push(begun.elapsed());
-                    match ran {
-                        Ok(report) => {
-                            if arguments.traces {
-                                println!("seed {seed} trace {:016x}", report.trace);
-                            }
-                            total.0.add(&report.coverage);
-                        }
-                        Err(why) => {
-                            failed.fetch_add(1, Ordering::Relaxed);
-                            println!("seed {seed}: {why}\n    cargo xtask sim --seed {seed}{}", option_of(sabotage));
-                            found.store(sabotage != Sabotage::None, Ordering::Relaxed);
-                        }
-                    }
-                }
-            });
+fn many(arguments: &Arguments, options: Options) -> bool {
+    let (total, seeds) =
+        (parking_lot::Mutex::new(Coverage::default()), arguments.first..arguments.first + arguments.seeds);
+    let mut runs = in_parallel(arguments.jobs, seeds, |seed| {
+        let begun = Instant::now();
+        let ran = run(seed, options).inspect(|report| total.lock().add(&report.coverage));
+        match &ran {
+            Ok(report) if arguments.traces => println!("seed {seed} trace {:016x}", report.trace),
+            Ok(_) => {}
+            Err(why) => println!("seed {seed}: {why}\n    {}", options.command(seed)),
         }
+        (begun.elapsed(), ran.is_err())
     });
-    let (coverage, mut times) = total.into_inner();
-    times.sort_unstable();
-    let failed = failed.into_inner();
+    runs.sort_unstable();
+    let (coverage, failed) = (total.into_inner(), runs.iter().filter(|(_, has_failed)| *has_failed).count());
     print_coverage(&coverage);
-    let median = times.get(times.len() / 2).copied().unwrap_or_default();
-    println!("{} seeds, {failed} failed, {} ms a seed at the median", times.len(), median.as_millis());
-    let counts = coverage.counts();
-    let missing: Vec<&str> = counts.iter().filter(|(_, count)| *count == 0).map(|(name, _)| *name).collect();
-    let is_covered = missing.is_empty() || times.len() < COVERED_SEEDS || sabotage != Sabotage::None;
+    let (median, _) = runs.get(runs.len() / 2).copied().unwrap_or_default();
+    println!("{} seeds, {failed} failed, {} ms a seed at the median", runs.len(), median.as_millis());
+    let missing: Vec<&str> =
+        coverage.counts().into_iter().filter(|(_, count)| *count == 0).map(|(name, _)| name).collect();
+    let is_covered = missing.is_empty() || arguments.seeds < COVERED_SEEDS || !arguments.with.is_empty();
     if !is_covered {
         println!("never happened: {}", missing.join(", "));
     }
-    let well = is_covered && (failed > 0) == (sabotage != Sabotage::None);
-    if well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    is_covered && failed == 0
 }
 
-/// The option that repeats a broken rule.
-fn option_of(sabotage: Sabotage) -> String {
-    if sabotage == Sabotage::None { String::new() } else { format!(" --sabotage {}", sabotage.name()) }
+fn find_bug(arguments: &Arguments, bug: Bug<'_>) -> Result<bool, String> {
+    let (options, mut seeds) = (bug.options()?, arguments.first..arguments.first + arguments.seeds);
+    let mut hits = 0;
+    let print = |seed, why: &str| println!("seed {seed}: {why}\n    {}", options.command(seed));
+    while hits < arguments.hits && bug.search(seeds.by_ref(), print)?.is_some() {
+        hits += 1;
+    }
+    println!("{hits} of {} seeds found {} by '{}'", seeds.start - arguments.first, bug.name, bug.symptom);
+    Ok(hits > 0)
+}
+
+fn find_bugs(arguments: &Arguments) -> Result<bool, String> {
+    let found = in_parallel(arguments.jobs, bugs::FOUND.iter(), |bug| {
+        let seed = bug.find(None, arguments.first).inspect_err(|why| println!("{why}")).ok()?;
+        println!("{:>5} seeds to find {}", seed + 1 - arguments.first, bug.name);
+        Some((bug.name, seed))
+    });
+    let seeds: BTreeMap<&str, u64> = found.into_iter().flatten().collect();
+    println!("{} of {} bugs found", seeds.len(), bugs::FOUND.len());
+    if arguments.write_cache {
+        let written = std::fs::write(bugs::CACHE_PATH, bugs::format_cache(&seeds));
+        written.map_err(|error| format!("cannot write {}: {error}", bugs::CACHE_PATH))?;
+    }
+    Ok(seeds.len() == bugs::FOUND.len())
 }
 
 fn print_coverage(coverage: &Coverage) {

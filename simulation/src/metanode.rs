@@ -1,8 +1,10 @@
 //! A metanode's process: its replica of the table, driven in turns, each of which may wait for a sync.
 
+mod deposed;
 mod identity;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_common::{LogIndex, NodeId, RaftGroupId, Random, VolumeId};
@@ -13,7 +15,9 @@ use holdfast_proto::data::{DiskReport, Status};
 use holdfast_proto::meta::Code;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_storage::SimulatedDisk;
+use parking_lot::Mutex;
 
+use deposed::DeposedReads;
 pub(crate) use identity::MetanodeIdentity;
 use identity::TICK;
 
@@ -89,6 +93,7 @@ pub(crate) struct MetanodeRole {
     failed_probes: Vec<NodeId>,
     /// Snapshots that came whole and are not answered yet.
     snapshots: BTreeMap<(NodeId, RaftGroupId), u64>,
+    deposed: DeposedReads,
     wishes: Vec<Wish>,
 }
 
@@ -114,12 +119,14 @@ impl MetanodeRole {
         sabotage: Sabotage,
         disk: &SimulatedDisk,
         seed: u64,
+        truth: &Arc<Mutex<Truth>>,
     ) -> Result<Self, String> {
         let options = identity.options(sabotage, seed, false);
         let [log, snapshots] = log_directories(disk, identity.log)?;
         let mut node = SteppedMetanode::open(options, log, snapshots).map_err(|error| error.to_string())?;
         node.recall(identity.neighbours.lock().clone());
         let mut role = Self {
+            deposed: DeposedReads::new(identity.node, truth),
             identity,
             node,
             registered: false,
@@ -180,6 +187,9 @@ impl MetanodeRole {
                 self.node.handle(now, Event::Mutate { ticket: call, request });
             }
             Request::Read(request) => {
+                if request.volume == self.identity.volume.0 {
+                    self.deposed.arrived(call, &request, self.status());
+                }
                 // Others renew no lease.
                 if let Some(Op::KeepAlive(_) | Op::Open(_)) = request.op {
                     let keeps_alive = matches!(request.op, Some(Op::KeepAlive(_)));
@@ -264,6 +274,7 @@ impl MetanodeRole {
                 self.reply(ticket, Response::Mutated(response));
             }
             Output::Read { ticket, response } => {
+                self.deposed.answered(ticket, response.code());
                 if let Some((session, inodes)) = self.releases.remove(&ticket) {
                     truth.released(session, &inodes);
                 }

@@ -18,9 +18,12 @@ use holdfast_proto::data::{
     SetFloorResponse,
 };
 use holdfast_proto::meta::{MutateRequest, MutateResponse, ReadRequest, ReadResponse};
+use prost::Message;
 
 /// Every node listens on this port.
 const PORT: u16 = 7000;
+/// Size on the wire of a packet without a payload.
+const HEADER_BYTES: u64 = 120;
 
 /// The address of a machine.
 pub(crate) fn address_of(node: NodeId) -> SocketAddr {
@@ -169,6 +172,38 @@ impl Packet {
     /// Whether it has a datanode pack chunks that have shards. A spill is none of these.
     pub(crate) fn orders_packing(&self) -> bool {
         matches!(self, Self::Call(_, request) if matches!(&**request, Request::Repack(order) if order.inline_parts.is_empty()))
+    }
+
+    /// Whether it asks the volume manager to choose a disk for a slot.
+    pub(crate) fn asks_for_disk(&self) -> bool {
+        matches!(self, Self::Call(_, request) if matches!(&**request, Request::ReplaceMember(ask) if ask.taken.is_none()))
+    }
+
+    /// Bytes of shards that it carries.
+    pub(crate) fn shard_bytes(&self) -> u64 {
+        match self {
+            Self::Call(_, request) if let Request::Put(_, payload) = &**request => payload.len() as u64,
+            Self::Answer(_, answer) if let Ok(Response::Fetched(_, body)) = &**answer => body.len() as u64,
+            _ => 0,
+        }
+    }
+
+    /// Approximate size on the wire.
+    pub(crate) fn wire_bytes(&self) -> u64 {
+        let payload_bytes = match self {
+            Self::Call(_, request) => match &**request {
+                Request::Mutate(request) => request.encoded_len(),
+                Request::Repack(request) => request.encoded_len(),
+                Request::Snapshot { bytes, .. } => bytes.len(),
+                _ => 0,
+            },
+            Self::Answer(_, answer) => match &**answer {
+                Ok(Response::Read(response)) => response.encoded_len(),
+                _ => 0,
+            },
+            Self::Raft(_, messages) => messages.iter().map(|message| message.bytes.len()).sum(),
+        };
+        HEADER_BYTES + self.shard_bytes() + payload_bytes as u64
     }
 
     /// About how large it is, for the trace.

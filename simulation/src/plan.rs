@@ -5,23 +5,24 @@ use holdfast_storage::simulated::Faults;
 
 use crate::clock::{MS, SECOND};
 use crate::machines::{DATANODES, METANODES, VOLMGR};
+use crate::scenario::{Feature, Scenario};
 
-/// Percent of runs in which a log is lost, and as many in which a copy is started.
-const MISHAP_PERCENT: u64 = 20;
-/// One run in this many packs nothing.
-const PACKLESS_ONE_IN: u64 = 4;
-/// One run in this many has clocks that stand, and as many a table with one replica.
-const RARE_ONE_IN: u64 = 10;
-/// One run in this many is hard on leases.
-const PRESSED_ONE_IN: u64 = 4;
-/// One run in this many writes its logs in pages.
-const PAGED_ONE_IN: u64 = 8;
-/// Percent of runs in which disks become full, and of the machines of these runs.
+/// Percent of the machines whose disks become full, in runs with full disks.
 const FULL_PERCENT: u64 = 40;
+/// Rates of slow links: 2, 8 and 20 Mbit/s. Bulk transfers use the last.
+const LINK_BYTES_PER_S: [u64; 3] = [250_000, 1_000_000, 2_500_000];
+/// Duration of a disk's operation, and of a slow disk's.
+const OPERATION_NS: u64 = 20_000;
+const SLOW_OPERATION_NS: u64 = 10 * MS;
 
 /// Faults of a run, by its seed.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
+    pub(crate) features: Scenario,
+    /// Rate of each direction of a link; `None` if it is unlimited.
+    pub(crate) link_bytes_per_s: Option<u64>,
+    /// Requests for a slot's next disk are lost until this time.
+    pub(crate) no_choices_until: u64,
     /// Whether there are faults at all.
     pub(crate) on: bool,
     /// Duration of the time of faults.
@@ -61,33 +62,53 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// The plan of a seed.
-    pub(crate) fn new(seed: u64) -> Self {
-        let random = &mut Random::new(seed ^ 0xfa17);
-        let long = random.one_in(4);
-        let rare = &mut Random::new(seed ^ 0x10_2e);
-        let (clocks_stand, is_lone) = (rare.one_in(RARE_ONE_IN), rare.one_in(RARE_ONE_IN));
+    /// The plan of a seed. Each decision has a stream of its own.
+    pub(crate) fn new(seed: u64, features: Scenario) -> Self {
+        let (has, draw) = (|feature| features.has(feature), |name| Random::stream(seed, name, &[]));
+        let (long, is_lone, rots) = (has(Feature::Silence), has(Feature::Lone), has(Feature::RottingDisk));
+        let datanode = |name| DATANODES[draw(name).index(DATANODES.len())];
+        let mishaps = [(Feature::LogLost, Mishap::LogLost), (Feature::OlderCopy, Mishap::OlderCopy)];
+        let mut full_disks = Vec::from_iter(has(Feature::OneFullDisk).then(|| datanode("full disk")));
+        if has(Feature::FullDisks) {
+            let (all, mut random) = (METANODES.into_iter().chain(DATANODES).chain([VOLMGR]), draw("full disks"));
+            full_disks = all.filter(|_| random.chance(FULL_PERCENT)).collect();
+        }
+        let rate = if has(Feature::Bulk) { 2 } else { draw("link rate").index(LINK_BYTES_PER_S.len()) };
         Self {
+            features,
+            link_bytes_per_s: has(Feature::SlowLinks).then_some(LINK_BYTES_PER_S[rate]),
+            no_choices_until: 0,
             on: false,
-            faults_ns: if long { 40 * SECOND } else { (10 + random.below(15)) * SECOND },
-            loss_percent: random.below(3) * 2,
-            interval_ns: (1 + random.below(4)) * SECOND,
-            dies_once_in: [0, 2000, 400][random.index(3)],
+            faults_ns: if long { 40 * SECOND } else { (10 + draw("duration").below(15)) * SECOND },
+            loss_percent: if has(Feature::PacketLoss) { 2 + 2 * draw("loss").below(2) } else { 0 },
+            interval_ns: (1 + draw("interval").below(4)) * SECOND,
+            dies_once_in: if has(Feature::DeathsInTurns) { [2000, 400][draw("deaths").index(2)] } else { 0 },
             long,
             away_at: None,
-            bad_disk: random.chance(60).then(|| DATANODES[random.index(DATANODES.len())]),
-            rots: random.chance(60),
-            failing_log: random.chance(40).then(|| METANODES[random.index(METANODES.len())]),
+            bad_disk: (rots || has(Feature::FailingDisk)).then(|| datanode("bad disk")),
+            rots,
+            failing_log: has(Feature::FailingLog).then(|| METANODES[draw("failing log").index(METANODES.len())]),
             // As with leaders: no session would ever be expired. And a lone replica has nobody to learn from.
-            mishap: Mishap::draw(random).filter(|_| !long && !is_lone),
+            mishap: mishaps.into_iter().find(|(feature, _)| has(*feature) && !long && !is_lone).map(|(_, it)| it),
             quiet_until: 0,
-            full_disks: draw_full_disks(random),
-            packs: seed % PACKLESS_ONE_IN != 3,
-            clocks_stand,
+            full_disks,
+            packs: !has(Feature::NoRepacking),
+            clocks_stand: has(Feature::StandingClocks),
             is_lone,
-            presses_leases: Random::new(seed ^ 0x1_2b81).one_in(PRESSED_ONE_IN),
-            pages_logs: seed % PAGED_ONE_IN == 6,
+            presses_leases: has(Feature::Pressed),
+            pages_logs: has(Feature::PagedLogs),
         }
+    }
+
+    /// A disk on which nothing goes wrong.
+    pub(crate) fn healthy_disk(&self) -> Faults {
+        let operation_ns = if self.features.has(Feature::SlowDisks) { SLOW_OPERATION_NS } else { OPERATION_NS };
+        Faults { operation_ns, ..Faults::default() }
+    }
+
+    /// Additional time of a log's sync: on a slow disk, a write and a flush.
+    pub(crate) fn sync_ns(&self) -> u64 {
+        if self.features.has(Feature::SlowDisks) { 2 * SLOW_OPERATION_NS } else { 0 }
     }
 
     /// After how many of its wishes a process dies, if it does.
@@ -115,11 +136,13 @@ impl Plan {
     pub(crate) fn disk_faults(&self, node: NodeId) -> Faults {
         let bad = self.bad_disk == Some(node);
         let rots = self.rotting() == Some(node);
+        if rots && self.features.has(Feature::LostWrites) {
+            return Faults { phantom_write_ppm: 30_000, ..self.healthy_disk() };
+        }
         let fails = bad || self.failing_log == Some(node);
         Faults {
             slow_ppm: 2000,
             slow_ns_max: 500 * MS,
-            operation_ns: 20_000,
             bit_rot_ppm: if rots { 3000 } else { 0 },
             phantom_write_ppm: if rots { 1000 } else { 0 },
             misdirected_write_ppm: if rots { 1000 } else { 0 },
@@ -128,7 +151,7 @@ impl Plan {
             sync_error_ppm: if rots { 500 } else { u64::from(fails) * 2000 },
             no_space_ppm: if self.full_disks.contains(&node) { 2000 } else { 0 },
             no_descriptor_ppm: 2000,
-            ..Faults::default()
+            ..self.healthy_disk()
         }
     }
 
@@ -136,15 +159,6 @@ impl Plan {
     pub(crate) fn is_lost(&self, node: NodeId) -> bool {
         self.bad_disk == Some(node)
     }
-}
-
-/// Machines whose disks become full, of every kind that has one.
-fn draw_full_disks(random: &mut Random) -> Vec<NodeId> {
-    if !random.chance(FULL_PERCENT) {
-        return Vec::new();
-    }
-    let all = METANODES.into_iter().chain(DATANODES).chain([VOLMGR]);
-    all.filter(|_| random.chance(FULL_PERCENT)).collect()
 }
 
 /// What happens to a metanode.
@@ -169,16 +183,6 @@ pub(crate) enum Step {
         life: u64,
     },
     Withdraw,
-}
-
-impl Mishap {
-    fn draw(random: &mut Random) -> Option<Self> {
-        match random.below(100) {
-            drawn if drawn < MISHAP_PERCENT => Some(Self::LogLost),
-            drawn if drawn < 2 * MISHAP_PERCENT => Some(Self::OlderCopy),
-            _ => None,
-        }
-    }
 }
 
 /// A part of a fault that comes later.

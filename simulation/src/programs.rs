@@ -1,5 +1,6 @@
 //! Programs on a simulated client, which use the file system and tell the truth what they were told.
 
+mod bulk;
 mod burnt;
 mod data;
 mod drains;
@@ -10,6 +11,7 @@ mod sharing;
 mod takeover;
 mod volumes;
 
+pub(crate) use bulk::use_bulk_file;
 pub(crate) use burnt::{Lines, name_burnt_chunks};
 pub(crate) use data::{audit, work_on_files};
 pub(crate) use drains::work_on_drains;

@@ -38,6 +38,8 @@ pub(crate) enum Wish {
     Send { to: NodeId, packet: Packet },
     /// Answered under the ticket, by an error at the latest when the time is over.
     Call { ticket: u64, to: NodeId, request: Box<Request>, timeout: Duration },
+    /// The caller no longer waits for the answer.
+    Cancel { ticket: u64 },
     /// An answer to a call, after the time that the disk took.
     Reply { call: u64, answer: Box<Answer>, after_ns: u64 },
     /// The timer goes off once the process's clock has counted this.
@@ -58,6 +60,8 @@ pub(crate) struct Moment<'a> {
     pub(crate) disk: &'a SimulatedDisk,
     /// Counts of the disk before the process started.
     pub(crate) before: Counts,
+    /// The machines whose bulk data is arriving over a slow link.
+    pub(crate) receiving: Vec<NodeId>,
 }
 
 pub(crate) trait Role {
@@ -69,6 +73,9 @@ pub(crate) trait Role {
 
     /// Does what waits.
     fn drive(&mut self, moment: Moment<'_>) -> Vec<Wish>;
+
+    /// Before an answer is delivered: the time that its server and the propagation took, without the time in links.
+    fn served_in(&mut self, _ticket: u64, _: Duration) {}
 
     /// Whether it leads the volume's table.
     fn leads(&self) -> bool {

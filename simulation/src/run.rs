@@ -2,18 +2,17 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use holdfast_common::Random;
-
 use crate::checks;
 use crate::clock::SECOND;
 use crate::cluster;
 use crate::coverage::Coverage;
 use crate::faults::{self, FATE};
-use crate::machines::{CLIENTS, DATANODES};
-use crate::plan::{Mishap, Plan};
+use crate::machines::CLIENTS;
+use crate::plan::Plan;
 use crate::sabotage::Sabotage;
+use crate::scenario::{Feature, Scenario};
 use crate::trace::Trace;
-use crate::truth::volumes::{Demands, PATIENT_GRACE_MS};
+use crate::truth::volumes::Demands;
 use crate::truth::{Stage, Truth};
 use crate::world::World;
 
@@ -33,18 +32,30 @@ const LEAVE_NS_MAX: u64 = 180 * SECOND;
 /// owed.
 const FORGET_NS_MAX: u64 = 600 * SECOND;
 
-/// Percent of the runs that may have a newcomer in which one joins.
-const JOINS_PERCENT: u64 = 70;
-/// Percent of newcomers that share a host.
-const TWINS_PERCENT: u64 = 50;
-
 /// Options of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
     /// The rule that is broken.
     pub sabotage: Sabotage,
+    /// The features of the run; if there are none, the seed draws them.
+    pub scenario: Scenario,
     /// Every event is printed.
     pub shown: bool,
+}
+
+impl Options {
+    /// The command that repeats a run.
+    #[must_use]
+    pub fn command(&self, seed: u64) -> String {
+        let mut command = format!("cargo xtask sim --seed {seed}");
+        if self.sabotage != Sabotage::None {
+            command += &format!(" --sabotage {}", self.sabotage.name());
+        }
+        if self.scenario != Scenario::default() {
+            command += &format!(" --with {}", self.scenario.names());
+        }
+        command
+    }
 }
 
 /// Findings of a run in which everything held.
@@ -54,6 +65,8 @@ pub struct Report {
     pub trace: u64,
     /// Counts of its events.
     pub coverage: Coverage,
+    /// Bytes that the bulk programs wrote, and read back.
+    pub bulk_bytes: u64,
 }
 
 /// Runs a seed.
@@ -69,51 +82,50 @@ pub fn run(seed: u64, options: Options) -> Result<Report, String> {
 }
 
 fn live(seed: u64, options: Options) -> Report {
-    let plan = Plan::new(seed);
-    let faults_ns = plan.faults_ns;
-    let mut demands = Demands::new(&mut Random::new(seed ^ 0xde_3a9d));
-    let lacks_room = plan.full_disks.iter().any(|node| DATANODES.contains(node));
-    if lacks_room {
-        // Which disks may lack room is judged by the groups as they were.
-        demands.grace_ms = PATIENT_GRACE_MS;
-    }
-    // As with leaders: no session would ever be expired. And an older copy is started among the three that a table was made on.
-    demands.moves &= !plan.long && !matches!(plan.mishap, Some(Mishap::OlderCopy));
-    demands.grows = plan.is_lone && seed.is_multiple_of(2);
-    demands.joins = demands.moves && !lacks_room && Random::new(seed ^ 0x10_19).chance(JOINS_PERCENT);
-    demands.twins = demands.joins && Random::new(seed ^ 0x7_1115).chance(TWINS_PERCENT);
+    let plan = Plan::new(seed, options.scenario.or_drawn(seed));
+    let (features, demands) = (plan.features, Demands::new(seed, &plan));
     let mut world = World::new(seed, Truth::new(CLIENTS, demands), (plan, FATE), Trace::new(options.shown));
     world.trace.note(0, || format!("{:?}", world.plan));
     world.truth.lock().shards.rotting = world.plan.rotting();
-    world.truth.lock().sharing.is_pressed = world.plan.presses_leases;
+    world.truth.lock().sharing.is_pressed = world.plan.presses_leases || features.has(Feature::Echoes);
     world.truth.lock().pages_logs = world.plan.pages_logs;
     cluster::build(&mut world, options.sabotage, demands);
     wait(&mut world, "all clients mount", MOUNT_NS_MAX, |world| world.truth.lock().mounted() == CLIENTS);
-    faults::begin(&mut world);
-    let end = world.now + faults_ns;
+    if !features.has(Feature::NoFaults) {
+        faults::begin(&mut world);
+    }
+    let end = world.now + world.plan.faults_ns;
     world.run_until(end, |_| false);
-    faults::end(&mut world);
+    if !features.has(Feature::Brief) {
+        come_to_rest(&mut world);
+    }
+    let coverage = checks::coverage(&world);
+    let bulk_bytes = world.truth.lock().bulk_bytes_written;
+    Report { trace: world.trace.hash(), coverage, bulk_bytes }
+}
+
+/// Ends the faults, waits until everything is healed, audits it and removes it.
+fn come_to_rest(world: &mut World) {
+    faults::end(world);
     world.truth.lock().stage = Stage::Stop;
     let known = world.now + KNOWN_NS;
-    wait(&mut world, "all programs end", STOP_NS_MAX, |world| {
+    wait(world, "all programs end", STOP_NS_MAX, |world| {
         let truth = world.truth.lock();
         world.now >= known
             && truth.programs == 0
             && truth.mounted() == CLIENTS
             && world.machines.keys().all(|node| world.lives(*node) || world.plan.is_lost(*node))
     });
-    wait(&mut world, "all replicas agree", CONVERGE_NS_MAX, checks::replicas_agree);
-    wait(&mut world, "the newcomer has its part", HEAL_NS_MAX, checks::newcomer_has_its_part);
-    wait(&mut world, "block groups are whole", HEAL_NS_MAX, checks::groups_are_whole);
-    checks::members_have_all(&world);
-    wait(&mut world, "all shards are whole", HEAL_NS_MAX, checks::shards_are_whole);
-    wait(&mut world, "inline data is spilled", HEAL_NS_MAX, |world| world.truth.lock().log.table().inline_bytes() == 0);
+    wait(world, "all replicas agree", CONVERGE_NS_MAX, checks::replicas_agree);
+    wait(world, "the newcomer has its part", HEAL_NS_MAX, checks::newcomer_has_its_part);
+    wait(world, "block groups are whole", HEAL_NS_MAX, checks::groups_are_whole);
+    checks::members_have_all(world);
+    wait(world, "all shards are whole", HEAL_NS_MAX, checks::shards_are_whole);
+    wait(world, "inline data is spilled", HEAL_NS_MAX, |world| world.truth.lock().log.table().inline_bytes() == 0);
     world.truth.lock().stage = Stage::Audit;
-    wait(&mut world, "all clients leave", LEAVE_NS_MAX, |world| world.truth.lock().left == CLIENTS);
-    wait(&mut world, "what was removed is forgotten", FORGET_NS_MAX, checks::all_forgotten);
-    checks::nothing_is_left(&world);
-    let coverage = checks::coverage(&world);
-    Report { trace: world.trace.hash(), coverage }
+    wait(world, "all clients leave", LEAVE_NS_MAX, |world| world.truth.lock().left == CLIENTS);
+    wait(world, "what was removed is forgotten", FORGET_NS_MAX, checks::all_forgotten);
+    checks::nothing_is_left(world);
 }
 
 fn wait(world: &mut World, what: &str, most_ns: u64, done: impl FnMut(&World) -> bool) {

@@ -1,4 +1,4 @@
-//! The rules that can be broken one at a time, each by the name that `docs/TESTING.md` lists.
+//! The injected bugs of all crates, by name.
 
 use holdfast_client::Sabotage as Client;
 use holdfast_consensus::Sabotage as Consensus;

@@ -1,6 +1,7 @@
 //! Everything seen so far, which nothing later may contradict: the log and its outcomes, a model of names, what files
 //! may hold, who was heard when.
 
+mod answers;
 pub(crate) mod chunks;
 mod datanodes;
 pub(crate) mod disk;
@@ -21,7 +22,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use chunks::Chunks;
 use files::Files;
-use holdfast_client::Error;
 use holdfast_common::{DiskId, GroupId, InodeId, LogIndex, NodeId, Term};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, Kind, MutateResponse};
@@ -82,6 +82,10 @@ pub(crate) struct Truth {
     /// Writes that were refused for want of quota.
     pub(crate) over_quota: u64,
     pub(crate) room: Room,
+    /// Bytes that the bulk programs have written and synced.
+    pub(crate) bulk_bytes_written: u64,
+    /// Requests that waited for a slow disk.
+    pub(crate) queued_disk_requests: u64,
     /// Orphans reaped.
     pub(crate) reaped: u64,
     /// Times that a program's file had lost its last name.
@@ -149,6 +153,8 @@ impl Truth {
             slots: slots::Slots::default(),
             over_quota: 0,
             room: Room::default(),
+            bulk_bytes_written: 0,
+            queued_disk_requests: 0,
             reaped: 0,
             nameless: 0,
             meddled: 0,
@@ -268,9 +274,14 @@ impl Truth {
     }
 
     /// Whether a node may still answer as the leader of a term, though another was elected: its clock has stood, so that it
-    /// believes in its lease. Its successor knows nothing of those answers (seeds 634716 and 698444).
+    /// believes in its lease. Its successor knows nothing of those answers.
     pub(crate) fn is_deposed_unawares(&self, node: NodeId, term: Term) -> bool {
-        self.stopped_leaders.contains(&node) && self.leaders.last_key_value().is_some_and(|(last, _)| *last > term)
+        self.stopped_leaders.contains(&node) && self.is_superseded(term)
+    }
+
+    /// Whether a leader of a later term has been elected.
+    pub(crate) fn is_superseded(&self, term: Term) -> bool {
+        self.leaders.last_key_value().is_some_and(|(last, _)| *last > term)
     }
 
     /// A replica applied an entry.
@@ -414,53 +425,6 @@ impl Truth {
     pub(crate) fn losses_of(&self, client_key: &[u8]) -> u64 {
         self.lost_sessions.get(client_key).copied().unwrap_or(0)
     }
-
-    /// A caller was told how a mutation ended: there must be an entry for it, after everything that was known before it began.
-    pub(crate) fn told(
-        &mut self,
-        what: &str,
-        low: LogIndex,
-        outcome: Result<(), &Error>,
-        is_it: impl Fn(&TableCommand, &Op, &MutateResponse) -> bool,
-    ) {
-        self.operations += 1;
-        let Some(code) = code_of(outcome) else { return };
-        let window = (low, self.log.last());
-        let Some(index) = self.log.claim(window, code, is_it) else {
-            panic!("{what}: told {code:?}, and no entry after {low} up to {} says so", window.1)
-        };
-        self.observed = self.observed.max(index);
-    }
-
-    /// Whether a read must show all that had returned before it. The audit's must, whatever clocks did.
-    pub(crate) fn is_coherent(&self) -> bool {
-        !self.leases.may_be_outlived || matches!(self.stage, Stage::Audit | Stage::Clear)
-    }
-
-    /// A caller was told what a name leads to.
-    pub(crate) fn looked_up(&mut self, low: LogIndex, parent: u64, name: &[u8], outcome: Result<u64, &Error>) {
-        self.operations += 1;
-        let inode = match outcome {
-            Ok(inode) => inode,
-            Err(Error::Refused { code: Code::NotFound, .. }) => 0,
-            Err(_) => return,
-        };
-        let (low, high) = (if self.is_coherent() { low } else { LogIndex::ZERO }, self.log.last());
-        let Some(index) = self.names.first_time(parent, name, inode, low, high) else {
-            panic!("{name:?} in {parent} never led to {inode} from entry {low} to {high}")
-        };
-        self.observed = self.observed.max(index);
-    }
-
-    /// A caller was told the names of a directory.
-    pub(crate) fn listed(&mut self, low: LogIndex, parent: u64, seen: &BTreeMap<Vec<u8>, u64>) {
-        self.operations += 1;
-        let (low, high) = (if self.is_coherent() { low } else { LogIndex::ZERO }, self.log.last());
-        let Some(index) = self.names.first_listing(parent, seen, low, high) else {
-            panic!("directory {parent} never had the names {seen:?} from entry {low} to {high}")
-        };
-        self.observed = self.observed.max(index);
-    }
 }
 
 /// Whether a command is one that no client sends.
@@ -471,18 +435,4 @@ fn is_strange(command: &TableCommand) -> bool {
 /// A client's key, without what a mount adds for each further session.
 fn base_key(key: &[u8]) -> Vec<u8> {
     key[..key.len().min(BASE_KEY_BYTES)].to_vec()
-}
-
-/// Code of an outcome; nothing if it leaves open what happened.
-fn code_of(outcome: Result<(), &Error>) -> Option<Code> {
-    match outcome {
-        Ok(()) => Some(Code::Ok),
-        Err(Error::Refused { code, .. }) => match code {
-            Code::NotFound | Code::Exists | Code::NotDirectory | Code::IsDirectory | Code::NotEmpty | Code::Invalid => {
-                Some(*code)
-            }
-            _ => None,
-        },
-        Err(_) => None,
-    }
 }

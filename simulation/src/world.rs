@@ -3,6 +3,7 @@
 mod calls;
 mod kernels;
 mod leases;
+mod links;
 mod members;
 mod pairs;
 mod pauses;
@@ -10,19 +11,20 @@ mod pauses;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use holdfast_common::{NodeId, Random};
+use holdfast_common::{NodeId, Random, Streams};
 use holdfast_storage::SimulatedDisk;
 use holdfast_transport::RpcError;
 use parking_lot::Mutex;
 
 use calls::OpenCall;
+use links::{Direction, Queues};
 use pairs::Pairs;
 
 use crate::clock::{Clock, MS};
 use crate::coverage::Coverage;
 use crate::machine::{Deferred, Machine};
-use crate::machines::{METANODES, VOLMGRS, client_of};
-use crate::packet::{Packet, Request};
+use crate::machines::{METANODES, client_of};
+use crate::packet::{Answer, Packet, Request};
 use crate::plan::{Later, Plan};
 use crate::role::{Moment, Role, Timer, Wish};
 use crate::trace::Trace;
@@ -34,8 +36,6 @@ const WAKE_NS_MAX: u64 = 200_000;
 /// Longest way of a packet, but for the slow ones.
 const TRANSIT_NS_MAX: u64 = 2 * MS;
 const SLOW_TRANSIT_NS_MAX: u64 = 900 * MS;
-/// Once in so many requests to the volume manager, one comes when its sender may have died and started again.
-const LATE_ONE_IN: u64 = 200;
 const LATE_TRANSIT_NS_MAX: u64 = 8000 * MS;
 
 /// Something that happens at a time.
@@ -67,8 +67,17 @@ enum Event {
     Restart {
         node: NodeId,
     },
-    Fault,
-    Later(Later),
+    /// A slow link has sent a segment.
+    Transmitted(Direction),
+    /// The disk has done the work of a call.
+    Answered {
+        node: NodeId,
+        call: u64,
+        answer: Box<Answer>,
+    },
+    /// The fault with this number is due.
+    Fault(u64),
+    Later(Later, Random),
     Heal(Heal),
 }
 
@@ -115,7 +124,13 @@ pub(crate) struct Fate {
 pub(crate) type Start = Box<dyn Fn(&mut Machine, &mut Random, &Arc<Mutex<Truth>>) -> Result<Box<dyn Role>, String>>;
 
 pub(crate) struct World {
+    seed: u64,
+    /// The stream of the fault that is being caused. Each fault has its own.
     pub(crate) random: Random,
+    /// The streams of links and machines.
+    pub(crate) streams: Streams,
+    faults_count: u64,
+    queues: Queues,
     pub(crate) now: u64,
     events: BTreeMap<(u64, u64), Event>,
     next_event: u64,
@@ -135,7 +150,11 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(seed: u64, truth: Truth, (plan, fate): (Plan, Fate), trace: Trace) -> Self {
         Self {
+            seed,
             random: Random::new(seed),
+            streams: Streams::new(seed),
+            faults_count: 0,
+            queues: Queues::default(),
             now: 0,
             events: BTreeMap::new(),
             next_event: 0,
@@ -154,7 +173,7 @@ impl World {
 
     /// Adds a machine with a formatted disk, and starts its process.
     pub(crate) fn add(&mut self, node: NodeId, disk: SimulatedDisk) {
-        let clock = Clock::new(&mut self.random);
+        let clock = Clock::new(self.streams.of("clock", node.0));
         self.machines.insert(node, Machine::new(node, disk, clock));
         self.start(node);
     }
@@ -171,11 +190,18 @@ impl World {
     }
 
     pub(crate) fn fault_after(&mut self, delay: u64) {
-        self.after(delay, Event::Fault);
+        self.faults_count += 1;
+        self.after(delay, Event::Fault(self.faults_count));
+    }
+
+    /// Gives the following decisions the stream of a fault.
+    pub(crate) fn begin_fault(&mut self, name: &str, number: u64) {
+        self.random = Random::stream(self.seed, name, &[number]);
     }
 
     pub(crate) fn later(&mut self, delay: u64, later: Later) {
-        self.after(delay, Event::Later(later));
+        let random = self.random.fork();
+        self.after(delay, Event::Later(later, random));
     }
 
     pub(crate) fn role(&self, node: NodeId) -> Option<&dyn Role> {
@@ -217,47 +243,20 @@ impl World {
                 self.end_call(call, Err(RpcError::Deadline.into()));
             }
             Event::Restart { node } => self.start(node),
-            Event::Fault => (self.fate.strike)(self),
-            Event::Later(later) => (self.fate.come)(self, later),
+            Event::Transmitted(link) => self.transmitted(link),
+            Event::Answered { node, call, answer } => self.answer(node, call, answer, 0),
+            Event::Fault(number) => {
+                self.begin_fault("fault", number);
+                (self.fate.strike)(self);
+            }
+            Event::Later(later, random) => {
+                self.random = random;
+                (self.fate.come)(self, later);
+            }
             Event::Heal(Heal::Link(pairs)) => self.network.cut.remove(&pairs),
             Event::Heal(Heal::Refused(pairs)) => self.network.refused.remove(&pairs),
             Event::Heal(Heal::Loss) if self.plan.on => self.network.loss_percent = self.plan.loss_percent,
             Event::Heal(Heal::Loss) => {}
-        }
-    }
-
-    /// Time that a packet travels; `None` if it is lost.
-    fn transit(&mut self, from: NodeId, to: NodeId) -> Option<u64> {
-        if self.network.cut.contains((from, to)) || self.random.chance(self.network.loss_percent) {
-            self.coverage.lost_packets += 1;
-            return None;
-        }
-        let slow = self.random.chance(self.network.slow_percent);
-        let late = VOLMGRS.contains(&to) && self.plan.on && self.random.one_in(LATE_ONE_IN);
-        self.coverage.late_packets += u64::from(late);
-        let most = if late {
-            LATE_TRANSIT_NS_MAX
-        } else if slow {
-            SLOW_TRANSIT_NS_MAX
-        } else {
-            TRANSIT_NS_MAX
-        };
-        Some(self.random.below(most) + 20_000)
-    }
-
-    fn send(&mut self, from: NodeId, to: NodeId, packet: Packet) {
-        if !self.plan.packs && packet.orders_packing() {
-            return;
-        }
-        if !matches!(packet, Packet::Call(..) | Packet::Answer(..)) && self.random.chance(self.network.doubled_percent)
-        {
-            self.coverage.doubled_packets += 1;
-            if let Some(delay) = self.transit(from, to) {
-                self.after(delay, Event::Arrive { from, to, packet: packet.clone() });
-            }
-        }
-        if let Some(delay) = self.transit(from, to) {
-            self.after(delay, Event::Arrive { from, to, packet });
         }
     }
 
@@ -308,7 +307,7 @@ impl World {
         let Some(machine) = self.machines.get_mut(&node) else { return };
         if !std::mem::replace(&mut machine.woken, true) {
             let life = machine.life;
-            let delay = self.random.below(WAKE_NS_MAX);
+            let delay = self.streams.of("wake", node.0).below(WAKE_NS_MAX);
             self.after(delay, Event::Wake { node, life });
         }
     }
@@ -324,9 +323,9 @@ impl World {
         let truth = Arc::clone(&self.truth);
         let installed = truth.lock().installed;
         let wishes = {
-            let moment =
-                Moment { times, random: &mut self.random, truth: &truth, disk: &machine.disk, before: machine.before };
-            role.drive(moment)
+            let random = self.streams.of("process", node.0);
+            let receiving = self.queues.bulk_senders(node);
+            role.drive(Moment { times, random, truth: &truth, disk: &machine.disk, before: machine.before, receiving })
         };
         if let Some(client) = client_of(node) {
             let until = |left| self.now + machine.clock.true_ns(left);
@@ -347,8 +346,8 @@ impl World {
     }
 
     fn grant(&mut self, node: NodeId, mut wishes: Vec<Wish>) {
-        let dies = self.plan.dies_in_the_middle(&mut self.random, wishes.len());
-        let dies = dies.or_else(|| self.dies_before_recalling(&mut wishes));
+        let dies = self.plan.dies_in_the_middle(self.streams.of("death in a turn", node.0), wishes.len());
+        let dies = dies.or_else(|| self.dies_before_recalling(node, &mut wishes));
         if let Some(count) = dies {
             wishes.truncate(count);
         }
@@ -356,10 +355,12 @@ impl World {
             match wish {
                 Wish::Send { to, packet } => self.send(node, to, packet),
                 Wish::Call { ticket, to, request, timeout } => self.call(node, ticket, to, request, timeout),
+                Wish::Cancel { ticket } => self.cancel(node, ticket),
                 Wish::Reply { call, answer, after_ns } => self.answer(node, call, answer, after_ns),
                 Wish::Arm { timer, after } => {
                     let machine = &self.machines[&node];
                     let (life, delay) = (machine.life, machine.clock.true_ns(after));
+                    let delay = delay + if timer == Timer::Synced { self.plan.sync_ns() } else { 0 };
                     self.after(delay, Event::Timer { node, life, timer });
                 }
                 Wish::Recovered => {
@@ -385,19 +386,19 @@ impl World {
 
     /// Ends a process; what its disk had not synced may be lost.
     pub(crate) fn kill(&mut self, node: NodeId) {
-        let delay = self.plan.restart_delay(&mut self.random);
+        let delay = self.plan.restart_delay(self.streams.of("death", node.0));
         self.kill_for(node, delay);
     }
 
     /// Ends a process, which starts again after a time.
     pub(crate) fn kill_for(&mut self, node: NodeId, restart_delay: u64) {
-        let power = self.random.chance(60);
+        let power = self.streams.of("death", node.0).chance(60);
         self.kill_by(node, power, restart_delay);
     }
 
     /// Ends a process with its machine's power.
     pub(crate) fn kill_by_power(&mut self, node: NodeId) {
-        let delay = self.plan.restart_delay(&mut self.random);
+        let delay = self.plan.restart_delay(self.streams.of("death", node.0));
         self.kill_by(node, true, delay);
     }
 
@@ -420,7 +421,7 @@ impl World {
         machine.standstill = None;
         machine.heard.clear();
         if power {
-            machine.disk.lose_power(&mut self.random);
+            machine.disk.lose_power(&mut self.streams.of("power loss", node.0).fork());
         } else {
             machine.disk.lose_process();
         }
@@ -429,12 +430,14 @@ impl World {
         let to_it: Vec<(u64, NodeId)> =
             self.calls.iter().filter(|(_, open)| open.to == node).map(|(call, open)| (*call, open.caller)).collect();
         for (call, caller) in to_it {
+            self.stop_extending(call);
             // Sometimes nobody is told: the host went with its process.
             if !power && let Some(delay) = self.transit(node, caller) {
                 let packet = Packet::Answer(call, Box::new(Err(RpcError::Disconnected.into())));
                 self.after(delay, Event::Arrive { from: node, to: caller, packet });
             }
         }
+        self.queues.drop_from(node);
         self.calls.retain(|_, open| open.caller != node);
         if let Some(client) = client_of(node) {
             self.truth.lock().client_killed(client);
@@ -452,7 +455,7 @@ impl World {
         let Some(machine) = self.machines.get_mut(&node).filter(|machine| machine.role.is_none()) else { return };
         machine.now = self.now;
         machine.before = machine.disk.counts();
-        match (self.start)(machine, &mut self.random, &self.truth) {
+        match (self.start)(machine, self.streams.of("start", node.0), &self.truth) {
             Ok(role) => {
                 machine.role = Some(role);
                 self.coverage.starts += 1;

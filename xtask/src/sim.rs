@@ -10,7 +10,7 @@ use std::process::{Command, ExitCode};
 #[derive(clap::Args)]
 #[command(disable_help_flag = true)]
 pub(crate) struct Arguments {
-    /// --seeds N [--jobs J] [--first S], or --seed S for one with every event printed; --sabotage NAME breaks a rule
+    /// --seeds N [--jobs J] [--first S], or --seed S for one with every event printed; --find-bugs searches for every injected bug
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     passed_on: Vec<String>,
 }

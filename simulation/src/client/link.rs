@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_client::CallFailed;
-use holdfast_client::network::{Call, Network};
+use holdfast_client::network::{Call, Network, Timed};
 use holdfast_client::runtime::{Runtime, Work};
 use holdfast_common::NodeId;
 use holdfast_proto::control::Volume;
@@ -35,6 +35,25 @@ pub(super) struct Outgoing {
     pub(super) timeout: Duration,
 }
 
+/// A call that is not answered yet.
+struct Waiting {
+    sender: oneshot::Sender<(Answer, Option<Duration>)>,
+    /// Time that the server and the propagation took.
+    served: Option<Duration>,
+}
+
+/// Cancels a call that is still unanswered when this is dropped.
+struct CancelOnDrop(Link, u64);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        let mut state = self.0.state();
+        if state.waiting.remove(&self.1).is_some() {
+            state.cancelled.push(self.1);
+        }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct State {
     pub(super) now: Duration,
@@ -43,8 +62,12 @@ pub(super) struct State {
     pub(super) outgoing: Vec<Outgoing>,
     /// Sleeps that began: their number and how long they are.
     pub(super) sleeps: Vec<(u64, Duration)>,
+    /// The machines whose bulk data is arriving.
+    pub(super) receiving: Vec<NodeId>,
+    /// Numbers of the reads that were dropped before their answers came.
+    pub(super) cancelled: Vec<u64>,
     next: u64,
-    waiting: BTreeMap<u64, oneshot::Sender<Answer>>,
+    waiting: BTreeMap<u64, Waiting>,
     sleeping: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
@@ -70,8 +93,12 @@ impl Link {
         let waiting = self.state().waiting.remove(&number);
         if let Some(waiting) = waiting {
             // Whoever dropped the call wants no answer.
-            let _ = waiting.send(answer);
+            let _ = waiting.sender.send((answer, waiting.served));
         }
+    }
+
+    pub(super) fn served_in(&self, number: u64, duration: Duration) {
+        self.state().waiting.entry(number).and_modify(|waiting| waiting.served = Some(duration));
     }
 
     pub(super) fn slept(&self, number: u64) {
@@ -102,7 +129,6 @@ impl Link {
         })
     }
 
-    /// A call is under way when this returns, whether or not its future is polled.
     fn call<T: Send + 'static>(
         &self,
         to: NodeId,
@@ -110,22 +136,36 @@ impl Link {
         timeout: Duration,
         pick: impl FnOnce(Response) -> Option<T> + Send + 'static,
     ) -> Call<T> {
+        let timed = self.call_timed(to, request, timeout, pick);
+        Box::pin(async move { Ok(timed.await?.0) })
+    }
+
+    /// A call is sent when its future is first polled. Dropping the future of a read of shards cancels it.
+    fn call_timed<T: Send + 'static>(
+        &self,
+        to: NodeId,
+        request: Request,
+        timeout: Duration,
+        pick: impl FnOnce(Response) -> Option<T> + Send + 'static,
+    ) -> Call<Timed<T>> {
         let link = self.clone();
         Box::pin(async move {
-            let answered = {
+            let is_cancellable = matches!(request, Request::Fetch(_));
+            let (number, answered) = {
                 let mut state = link.state();
                 let (sender, answered) = oneshot::channel();
                 let number = state.next;
                 state.next += 1;
-                state.waiting.insert(number, sender);
+                state.waiting.insert(number, Waiting { sender, served: None });
                 state.outgoing.push(Outgoing { number, to, request, timeout });
-                answered
+                (number, answered)
             };
-            let answer = answered.await.map_err(|_| RpcError::Disconnected)?;
+            let _cancel = is_cancellable.then(|| CancelOnDrop(link, number));
+            let (answer, served) = answered.await.map_err(|_| RpcError::Disconnected)?;
             if let Ok(Response::Denied(why)) = answer {
                 return Err(CallFailed::Volmgr(why));
             }
-            pick(answer?).ok_or(RpcError::Malformed("an answer of another kind").into())
+            Ok((pick(answer?).ok_or(RpcError::Malformed("an answer of another kind"))?, served))
         })
     }
 }
@@ -182,6 +222,29 @@ impl Network for Link {
         timeout: Duration,
     ) -> Call<(ReadShardsResponse, Bytes)> {
         self.call(node_at(to), Request::Fetch(request), timeout, Response::fetched)
+    }
+
+    fn put_timed(
+        &self,
+        to: SocketAddr,
+        request: PutShardRequest,
+        payload: Bytes,
+        timeout: Duration,
+    ) -> Call<Timed<PutShardResponse>> {
+        self.call_timed(node_at(to), Request::Put(request, payload), timeout, Response::put)
+    }
+
+    fn fetch_timed(
+        &self,
+        to: SocketAddr,
+        request: ReadShardsRequest,
+        timeout: Duration,
+    ) -> Call<Timed<(ReadShardsResponse, Bytes)>> {
+        self.call_timed(node_at(to), Request::Fetch(request), timeout, Response::fetched)
+    }
+
+    fn is_receiving(&self, from: SocketAddr) -> bool {
+        self.state().receiving.contains(&node_at(from))
     }
 
     fn reserve(&self, to: SocketAddr, request: ReserveSpaceRequest, timeout: Duration) -> Call<ReserveSpaceResponse> {

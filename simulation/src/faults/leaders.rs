@@ -32,7 +32,11 @@ pub(super) fn befall(world: &mut World, leader: NodeId) {
     let first = world.random.index(2);
     let pair = (followers[first], followers[1 - first]);
     world.coverage.deposed_leaders += 1;
-    if world.random.chance(50) { divide(world, leader, pair) } else { usurp(world, leader, pair) }
+    if world.random.chance(50) {
+        divide(world, leader, pair);
+    } else {
+        usurp(world, leader, pair);
+    }
 }
 
 /// The client that will reach the leader alone, and the one that will reach all metanodes but the leader.
@@ -68,7 +72,8 @@ pub(super) fn part_volmgrs(world: &mut World) {
     cut_for(world, pairs, duration);
 }
 
-fn divide(world: &mut World, leader: NodeId, others: (NodeId, NodeId)) {
+/// Each client reaches only one side of a partition. Returns its duration.
+pub(super) fn divide(world: &mut World, leader: NodeId, others: (NodeId, NodeId)) -> u64 {
     let (stays, goes) = choose_clients(world);
     let duration = 3 * SECOND + world.random.below(5 * SECOND);
     let pairs = [both_ways(stays, others.0), both_ways(stays, others.1), both_ways(goes, leader)];
@@ -78,6 +83,7 @@ fn divide(world: &mut World, leader: NodeId, others: (NodeId, NodeId)) {
         let pause = 500 * MS + world.random.below(4 * SECOND);
         world.pause(leader, pause);
     }
+    duration
 }
 
 /// One follower, which has all that the leader has, hears no more of it and asks for votes. Then the other one, on which the
@@ -100,15 +106,19 @@ fn usurp(world: &mut World, leader: NodeId, (usurper, voter): (NodeId, NodeId)) 
 
 /// A metanode is about to take a snapshot in.
 pub(super) fn snapshot_arrives(world: &mut World, node: NodeId) {
-    if world.plan.on && world.random.chance(DIES_INSTALLING_PERCENT) {
-        let operations = world.random.below(INSTALL_OPERATIONS);
+    let random = world.streams.of("death in a snapshot", node.0);
+    if world.plan.on && random.chance(DIES_INSTALLING_PERCENT) {
+        let operations = random.below(INSTALL_OPERATIONS);
         world.machines[&node].disk.die_after(operations);
     }
 }
 
 /// A metanode has taken a snapshot in, and nothing that follows it yet.
 pub(super) fn snapshot_installed(world: &mut World, node: NodeId) {
-    if world.plan.on && world.lives(node) && world.random.chance(DIES_INSTALLING_PERCENT) {
+    if world.plan.on
+        && world.lives(node)
+        && world.streams.of("death in a snapshot", node.0).chance(DIES_INSTALLING_PERCENT)
+    {
         world.kill(node);
     }
 }

@@ -5,12 +5,14 @@ use holdfast_storage::SimulatedDisk;
 use crate::datanode;
 use crate::machines::NEWCOMER;
 use crate::plan::Later;
+use crate::scenario::Feature;
 use crate::world::World;
 
 /// Plans it, in runs that demand it.
 pub(super) fn begin(world: &mut World) {
     if world.truth.lock().demands.joins {
-        let delay = world.random.below(world.plan.faults_ns);
+        let is_scripted = world.plan.features.has(Feature::TwoOpenSlots);
+        let delay = if is_scripted { 0 } else { world.random.below(world.plan.faults_ns) };
         world.later(delay, Later::Join);
     }
 }

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use crate::disk::{log_directories, log_identity, log_options};
 use crate::door::Door;
 use crate::sabotage::Sabotage;
+use crate::scenario::{Feature, Scenario};
 use crate::truth::chunks::PATIENCE;
 
 pub(super) const TICK: Duration = Duration::from_millis(150);
@@ -37,8 +38,7 @@ pub(crate) struct MetanodeIdentity {
     pub(crate) volume: VolumeId,
     /// The volume manager's last word, as the real one keeps it in a file.
     pub(crate) neighbours: Arc<Mutex<Neighbours>>,
-    /// See [`SHORT_SEGMENT_BYTES`].
-    pub(crate) short_segments: bool,
+    pub(crate) features: Scenario,
 }
 
 impl MetanodeIdentity {
@@ -53,7 +53,10 @@ impl MetanodeIdentity {
     pub(crate) fn options(&self, sabotage: Sabotage, seed: u64, is_new: bool) -> MetanodeOptions {
         let identity = log_identity(self.node, self.log);
         let mut consensus = log_options(self.node, seed, TICK, sabotage);
-        if self.short_segments {
+        if self.features.has(Feature::FrequentSnapshots) {
+            (consensus.snapshot_log_bytes, consensus.tail_entries) = (1, 0);
+        }
+        if self.features.has(Feature::ShortSegments) {
             (consensus.segment_bytes, consensus.log_bytes_max) = (SHORT_SEGMENT_BYTES, SHORT_LOG_BYTES);
             consensus.snapshot_log_bytes = SteppedOptions::small(self.node, seed).snapshot_log_bytes;
         }

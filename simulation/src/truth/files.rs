@@ -275,7 +275,6 @@ mod tests {
         assert!(file.seen(b"aaaabb", true).is_err());
     }
 
-    /// Seed 695637.
     #[test]
     fn old_content_was_once_there_and_foreign_content_never() {
         let mut file = file();

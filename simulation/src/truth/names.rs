@@ -306,3 +306,46 @@ impl Names {
         self.sessions.iter().find(|(_, key)| *key == client_key).map(|(session, _)| *session)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use holdfast_metanode::{COMMAND_VERSION, Table};
+    use holdfast_proto::meta::{Configure, Mutation, OpenSession};
+
+    use super::*;
+
+    /// One request is lost, so the replies to all later ones stay unacknowledged until the table has no space for another.
+    #[test]
+    fn a_rename_that_finds_no_room_for_its_reply_is_executed_later() {
+        let (mut table, mut names, mut index) = (Table::new(), Names::default(), LogIndex::ZERO);
+        let mut apply = |(session, sequence, acknowledged_below), op| {
+            let (version, mutation) = (COMMAND_VERSION, Some(Mutation { op: Some(op) }));
+            let command =
+                TableCommand { version, session, sequence, acknowledged_below, mutation, ..Default::default() };
+            let answer = table.apply(&command).unwrap();
+            index = index.next();
+            names.apply(index, &command, &answer).unwrap();
+            answer
+        };
+        let volume = Configure { volume: 1, incarnation: 1, data_shards: 2, parity_shards: 1, ..Default::default() };
+        apply((0, 0, 0), Op::Configure(volume));
+        let session =
+            apply((0, 0, 0), Op::OpenSession(OpenSession { client_key: "key".into(), ..Default::default() })).session;
+        let (parent, last) = (InodeId::ROOT.0, SESSION_IN_FLIGHT_MAX as u64 + 2);
+        for sequence in 2..last {
+            let (name, kind) = (sequence.to_string().into(), Kind::File.into());
+            let create = CreateNode { parent, name, kind, exclusive: true, ..Default::default() };
+            assert_eq!(apply((session, sequence, 1), Op::Create(create)).code(), Code::Ok);
+        }
+        let rename = Op::Rename(Rename {
+            parent,
+            name: "2".into(),
+            new_parent: parent,
+            new_name: "new".into(),
+            ..Default::default()
+        });
+        assert_eq!(apply((session, last, 1), rename.clone()).code(), Code::Unavailable);
+        assert_eq!(apply((session, last, last), rename).code(), Code::Ok);
+        assert!(names.now(parent, b"new") != 0 && names.now(parent, b"2") == 0);
+    }
+}

@@ -6,12 +6,21 @@ use holdfast_common::{Incarnation, Random, VolumeId};
 use holdfast_metanode::Table;
 use holdfast_proto::control::Volume;
 
+use crate::machines::DATANODES;
+use crate::plan::{Mishap, Plan};
+use crate::scenario::{Feature, Scenario};
+
+/// Counts and sizes of the files of the bulk programs, for even and odd seeds. The first fills links, the second the queues of disks.
+const BULK_SHAPES: [(u64, u64); 2] = [(16, 4 << 20), (90, 256 << 10)];
 /// A grace period that outlasts most absences.
-pub(crate) const PATIENT_GRACE_MS: u64 = 20_000;
+const PATIENT_GRACE_MS: u64 = 20_000;
 
 /// Demands on a run, by its seed.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Demands {
+    pub(crate) features: Scenario,
+    /// Count and size of the files of the bulk programs.
+    pub(crate) bulk: (u64, u64),
     /// Most bytes of the volume; 0: as many as there are.
     pub(crate) quota_bytes: u64,
     /// Volumes are made and deleted.
@@ -22,8 +31,6 @@ pub(crate) struct Demands {
     pub(crate) grace_ms: u64,
     /// A client that is paused for longer than its lease has just sent a keep-alive.
     pub(crate) asks_before_silence: bool,
-    /// The segments of the metanodes' logs are so short that what a Raft group needs is carried forward in several batches.
-    pub(crate) short_segments: bool,
     /// Tables change their metanodes.
     pub(crate) moves: bool,
     /// The table begins with one replica, and a third metanode comes.
@@ -37,37 +44,28 @@ pub(crate) struct Demands {
 }
 
 impl Demands {
-    pub(crate) fn new(random: &mut Random) -> Self {
-        let quota_bytes = if random.one_in(4) { 100_000 + random.below(300_000) } else { 0 };
+    pub(crate) fn new(seed: u64, plan: &Plan) -> Self {
+        let (has, draw) = (|feature| plan.features.has(feature), |name| Random::stream(seed, name, &[]));
+        // Which disks may lack room is judged by the groups as they were.
+        let lacks_room = plan.full_disks.iter().any(|node| DATANODES.contains(node));
+        // As with leaders: no session would ever be expired. And an older copy is started among the three that a table was made on.
+        let moves = has(Feature::Moves) && !plan.long && !matches!(plan.mishap, Some(Mishap::OlderCopy));
+        let joins = has(Feature::Joins) && moves && !lacks_room;
+        let is_hasty = has(Feature::ShortGrace) && !lacks_room;
         Self {
-            quota_bytes,
-            volumes: random.one_in(4),
-            drains: false,
-            grace_ms: 0,
-            asks_before_silence: random.chance(60),
-            short_segments: random.one_in(12),
-            moves: false,
-            grows: false,
-            joins: false,
-            twins: false,
-            volmgrs: false,
+            features: plan.features,
+            bulk: if has(Feature::Bulk) { BULK_SHAPES[usize::from(seed % 2 == 1)] } else { (0, 0) },
+            quota_bytes: if has(Feature::Quota) { 100_000 + draw("quota size").below(300_000) } else { 0 },
+            volumes: has(Feature::Volumes),
+            drains: has(Feature::Drains),
+            grace_ms: if is_hasty { draw("grace").below(2_000) } else { PATIENT_GRACE_MS },
+            asks_before_silence: has(Feature::AsksBeforeSilence),
+            moves,
+            grows: plan.is_lone && has(Feature::Grows),
+            joins,
+            twins: joins && has(Feature::Twins),
+            volmgrs: has(Feature::Volmgrs),
         }
-        .with_grace(random)
-        .with_drains(random)
-        .with_members(random)
-    }
-
-    fn with_members(self, random: &mut Random) -> Self {
-        Self { moves: random.chance(40), volmgrs: random.chance(40), ..self }
-    }
-
-    fn with_drains(self, random: &mut Random) -> Self {
-        Self { drains: random.chance(30), ..self }
-    }
-
-    /// Mostly so short that any restart may cost a disk its slots.
-    fn with_grace(self, random: &mut Random) -> Self {
-        Self { grace_ms: if random.chance(70) { random.below(2_000) } else { PATIENT_GRACE_MS }, ..self }
     }
 }
 

@@ -11,6 +11,7 @@ use crate::coverage::Coverage;
 use crate::packet::{Answer, Packet, Request, Response};
 use crate::plan::Later;
 use crate::role::{Role, Wish};
+use crate::scenario::Feature;
 
 /// Percent of the requests to a table that go astray, and of the rare ones among them: those that attach, release or lock.
 const ASTRAY_PERCENT: u64 = 2;
@@ -26,8 +27,10 @@ impl World {
     /// Sends a request. Now and then a question to a table comes once more, and nobody waits for that answer. A mutation comes late
     /// instead, for its client must know of each attempt: it says which are repeats.
     pub(super) fn send_request(&mut self, caller: NodeId, to: NodeId, call: u64, request: Box<Request>) {
-        let can_stray = self.is_pressed() && !self.network.cut.contains((caller, to));
-        if !astray_percent(&request).is_some_and(|percent| can_stray && self.random.chance(percent)) {
+        let echoes = self.plan.on && self.plan.features.has(Feature::Echoes);
+        let can_stray = (self.is_pressed() || echoes) && !self.network.cut.contains((caller, to));
+        let percent = astray_percent(&request, echoes).filter(|_| can_stray);
+        if !percent.is_some_and(|percent| self.streams.link("astray", caller.0, to.0).chance(percent)) {
             return self.send(caller, to, Packet::Call(call, request));
         }
         let packet = if matches!(*request, Request::Mutate(_)) {
@@ -39,28 +42,31 @@ impl World {
             self.next_call += 1;
             Packet::Call(self.next_call - 1, request)
         };
-        let most_ns = [TRANSIT_NS_MAX, SLOW_TRANSIT_NS_MAX, LATE_TRANSIT_NS_MAX][self.random.index(3)];
-        let delay = self.random.below(most_ns);
+        let random = self.streams.link("astray", caller.0, to.0);
+        let most_ns = [TRANSIT_NS_MAX, SLOW_TRANSIT_NS_MAX, LATE_TRANSIT_NS_MAX][random.index(3)];
+        let delay = random.below(most_ns);
         self.after(delay, Event::Arrive { from: caller, to, packet });
     }
 
     /// The number of wishes after which a leader dies, if it does. The first one is then the answer to a change, and no recall is sent.
-    pub(super) fn dies_before_recalling(&mut self, wishes: &mut [Wish]) -> Option<usize> {
+    pub(super) fn dies_before_recalling(&mut self, node: NodeId, wishes: &mut [Wish]) -> Option<usize> {
         let at = wishes.iter().position(|wish| matches!(wish, Wish::Reply { answer, .. } if is_unsettled(answer)))?;
-        (self.is_pressed() && self.random.chance(DIES_UNSETTLED_PERCENT)).then(|| {
-            self.coverage.deaths_before_recalls += 1;
-            wishes.swap(0, at);
-            1
-        })
+        (self.is_pressed() && self.streams.of("death before a recall", node.0).chance(DIES_UNSETTLED_PERCENT)).then(
+            || {
+                self.coverage.deaths_before_recalls += 1;
+                wishes.swap(0, at);
+                1
+            },
+        )
     }
 
     /// Adds the order by which a volume manager balances leaders. With one busy table it seldom gives one itself.
     pub(super) fn order_hand_over(&mut self, node: NodeId, answer: &mut Answer) {
         let Ok(Response::Heartbeat(response)) = answer else { return };
         let Some(volume) = self.role(node).and_then(Role::volume) else { return };
-        if self.is_pressed() && self.leads(node) && self.random.chance(HAND_OVER_PERCENT) {
+        if self.is_pressed() && self.leads(node) && self.streams.of("hand-over", node.0).chance(HAND_OVER_PERCENT) {
             let others: Vec<NodeId> = self.metanodes().filter(|other| *other != node).collect();
-            let successor = others[self.random.index(others.len())];
+            let successor = others[self.streams.of("hand-over", node.0).index(others.len())];
             response.hand_overs.push(HandOver { volume: volume.0, to: successor.0 });
             self.later(HAND_OVER_NS, Later::Succession(successor));
         }
@@ -71,7 +77,7 @@ impl World {
     }
 }
 
-fn astray_percent(request: &Request) -> Option<u64> {
+fn astray_percent(request: &Request, echoes: bool) -> Option<u64> {
     let is_rare = match request {
         Request::Read(read) => match &read.op {
             Some(Op::Watch(watch)) => watch.attach.is_some() || !watch.kept.is_empty(),
@@ -80,7 +86,8 @@ fn astray_percent(request: &Request) -> Option<u64> {
         Request::Mutate(_) => false,
         _ => return None,
     };
-    Some(if is_rare { ASTRAY_RARE_PERCENT } else { ASTRAY_PERCENT })
+    let rare_percent = if echoes { 100 } else { ASTRAY_RARE_PERCENT };
+    Some(if is_rare { rare_percent } else { ASTRAY_PERCENT })
 }
 
 fn is_unsettled(answer: &Answer) -> bool {

@@ -1,0 +1,202 @@
+//! The features of a run. Its seed draws them, unless a scenario names them.
+
+use clap::ValueEnum;
+use holdfast_common::Random;
+
+/// One part of a run's workload, cluster or faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Feature {
+    /// Programs create, rename, remove and list names.
+    Names,
+    /// Programs write, truncate and read files.
+    Files,
+    /// Both clients use the same name, attributes, pages, lock and log.
+    Sharing,
+    /// Datanodes receive requests that no correct peer sends.
+    Stranger,
+    /// One client writes many large files at once, and the other reads them.
+    Bulk,
+    /// Programs sync one page again and again, as a database's log does.
+    PagedLogs,
+    /// The volume has a small quota.
+    Quota,
+    /// An operator creates, restores and deletes other volumes.
+    Volumes,
+    /// An operator drains datanodes.
+    Drains,
+    /// An operator moves the table between four metanodes.
+    Moves,
+    /// A fifth datanode joins; needs `moves`.
+    Joins,
+    /// It shares its host with another datanode; needs `joins`.
+    Twins,
+    /// There are three volume managers, and an operator changes which of them vote.
+    Volmgrs,
+    /// The table has one replica.
+    Lone,
+    /// It grows to three replicas; needs `lone`.
+    Grows,
+    /// A silent datanode loses its slots within two seconds.
+    ShortGrace,
+    /// Log segments are so short that a carry takes several batches.
+    ShortSegments,
+    /// Metanodes write a snapshot as often as they can.
+    FrequentSnapshots,
+    /// No chunk is repacked, so repacking hides no fault of healing.
+    NoRepacking,
+    /// Links carry 2 to 20 Mbit/s, and packets queue.
+    SlowLinks,
+    /// Disks do 100 operations a second, and requests queue.
+    SlowDisks,
+    /// Packets are lost all the time.
+    PacketLoss,
+    /// Processes die after sending some of a turn's messages.
+    DeathsInTurns,
+    /// One packet in eight is up to a second late.
+    Jitter,
+    /// The leader is left alone, and a client is silent for longer than its session's lease.
+    Silence,
+    /// That client has just sent a keep-alive; needs `silence`.
+    AsksBeforeSilence,
+    /// Clocks stand still while their processes are paused.
+    StandingClocks,
+    /// Requests come late or twice, and leaders hand over or die before a recall.
+    Pressed,
+    /// Every request that attaches, releases or locks comes twice.
+    Echoes,
+    /// One datanode's disk alters and loses data.
+    RottingDisk,
+    /// It loses many writes, and has no other fault; needs `rotting-disk`.
+    LostWrites,
+    /// One datanode's syncs fail.
+    FailingDisk,
+    /// One metanode's syncs fail.
+    FailingLog,
+    /// Several disks of any role become full.
+    FullDisks,
+    /// One datanode's disk becomes full.
+    OneFullDisk,
+    /// A metanode loses its log.
+    LogLost,
+    /// An older image of a metanode's directory is started.
+    OlderCopy,
+    /// Two datanodes are lost while no replacement can be chosen; then the choices overlap. Needs `twins`.
+    TwoOpenSlots,
+    /// Random processes die, pause and are cut off.
+    MixedFaults,
+    /// The leader is repeatedly cut off from the other metanodes.
+    DeposedLeaders,
+    /// The same, while each client reaches only one side.
+    DividedLeaders,
+    /// The leader is repeatedly killed, and restarts at once.
+    KilledLeaders,
+    /// Metanodes repeatedly die in disk operations.
+    CrashingMetanodes,
+    /// Datanodes repeatedly die or are cut off.
+    DatanodeFaults,
+    /// The leading volume manager is repeatedly paused while datanodes restart.
+    PausedVolmgrs,
+    /// Nothing fails, not even the small faults that all other runs have.
+    NoFaults,
+    /// The run ends with its faults, without the checks of a cluster at rest, such as that every node starts.
+    Brief,
+}
+
+impl Feature {
+    /// Percent of the runs without a scenario that draw it.
+    fn percent(self) -> u64 {
+        match self {
+            Self::Names | Self::Files | Self::Sharing | Self::Stranger | Self::MixedFaults => 100,
+            Self::Joins | Self::ShortGrace => 70,
+            Self::PacketLoss | Self::DeathsInTurns => 67,
+            Self::AsksBeforeSilence => 60,
+            Self::Twins | Self::Grows => 50,
+            Self::Moves | Self::Volmgrs | Self::FailingDisk | Self::FailingLog | Self::FullDisks => 40,
+            Self::RottingDisk => 36,
+            Self::Drains => 30,
+            Self::Quota | Self::Volumes | Self::NoRepacking | Self::Silence | Self::Pressed | Self::OlderCopy => 25,
+            Self::LogLost => 20,
+            Self::SlowLinks | Self::SlowDisks => 15,
+            Self::PagedLogs => 12,
+            Self::Lone | Self::StandingClocks => 10,
+            Self::ShortSegments => 8,
+            Self::Bulk
+            | Self::FrequentSnapshots
+            | Self::Jitter
+            | Self::LostWrites
+            | Self::Echoes
+            | Self::OneFullDisk
+            | Self::TwoOpenSlots
+            | Self::DeposedLeaders
+            | Self::DividedLeaders
+            | Self::KilledLeaders
+            | Self::CrashingMetanodes
+            | Self::DatanodeFaults
+            | Self::PausedVolmgrs
+            | Self::NoFaults
+            | Self::Brief => 0,
+        }
+    }
+
+    /// Its name on the command line.
+    #[must_use]
+    pub fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+}
+
+/// A set of features. A run with a scenario has exactly these; a run with the empty one draws its own.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct Scenario(u64);
+
+const _: () = assert!((Feature::Brief as u32) < u64::BITS);
+
+impl Scenario {
+    /// The set of these features.
+    #[must_use]
+    pub fn of(features: &[Feature]) -> Self {
+        Self(features.iter().fold(0, |bits, feature| bits | 1 << *feature as u32))
+    }
+
+    /// This scenario, or the features of a seed if it is empty. Each is drawn from a stream of its own, so a new feature changes no other.
+    pub(crate) fn or_drawn(self, seed: u64) -> Self {
+        if self != Self::default() {
+            return self;
+        }
+        let is_drawn = |feature: &Feature| Random::stream(seed, &feature.name(), &[]).chance(feature.percent());
+        Self::of(&Feature::value_variants().iter().copied().filter(is_drawn).collect::<Vec<_>>())
+    }
+
+    pub(crate) fn has(self, feature: Feature) -> bool {
+        self.0 >> feature as u32 & 1 == 1
+    }
+
+    /// The names of its features, separated by commas.
+    #[must_use]
+    pub fn names(self) -> String {
+        let features = Feature::value_variants().iter().filter(|feature| self.has(**feature));
+        features.map(|feature| feature.name()).collect::<Vec<_>>().join(",")
+    }
+}
+
+impl std::fmt::Debug for Scenario {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "[{}]", self.names())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scenario_replaces_the_features_of_the_seed() {
+        let scenario = Scenario::of(&[Feature::Brief, Feature::Names]);
+        assert_eq!(scenario.or_drawn(3).names(), "names,brief");
+        let drawn: Vec<Scenario> = (0..1000).map(|seed| Scenario::default().or_drawn(seed)).collect();
+        for feature in Feature::value_variants() {
+            let count = drawn.iter().filter(|scenario| scenario.has(*feature)).count() as u64;
+            assert!(count.abs_diff(10 * feature.percent()) < 60, "{feature:?}: {count}");
+        }
+    }
+}

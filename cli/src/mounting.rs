@@ -1,5 +1,7 @@
 //! A volume as a client's file system and a FUSE mount together, for `mount` and for `up`.
 
+mod unreachable;
+
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
@@ -94,9 +96,10 @@ impl Mounted {
             sabotage: Sabotage::None,
         };
         let (key, listener) = reserve(&config.client_key).await.unzip();
-        let file_system = tokio::time::timeout(MOUNT_DEADLINE, FileSystem::mount(config))
-            .await
-            .with_context(|| format!("volume '{}' does not answer", request.volume))??;
+        let file_system = tokio::select! {
+            mounted = FileSystem::mount(config) => mounted?,
+            error = Box::pin(unreachable::give_up(request.volmgr, request.volume, MOUNT_DEADLINE)) => return Err(error),
+        };
         let source = [request.volmgr, request.volume, request.subdirectory].join("/").trim_end_matches('/').to_owned();
         let (point, options, runtime) = (request.point.clone(), request.options, tokio::runtime::Handle::current());
         let served = file_system.clone();

@@ -292,7 +292,7 @@ impl Upkeep {
         if silent.is_empty() {
             return None;
         }
-        tracing::info!(volume = %view.volume(), sessions = ?silent, "sessions expired");
+        tracing::warn!(volume = %view.volume(), sessions = ?silent, "the sessions of silent clients expired");
         Some(Step::Propose(Op::ExpireSessions(ExpireSessions { sessions: silent })))
     }
 

@@ -19,6 +19,8 @@ const PROGRAMS: &str = "bash cat chattr chgrp chmod chown cmp cp dd df diff fall
     mkdir mkfifo mount mv rm rsync setfacl setfattr setpriv sh sqlite3 stat sync tail tar timeout touch truncate umount unshare xargs";
 /// Modules that the suites need, unless they are built in.
 const MODULES: [&str; 2] = ["fuse", "overlay"];
+/// The locale in which the suites run programs.
+const LOCALE: &str = "/usr/lib/locale/C.utf8";
 /// Last line of a guest whose suites have all passed.
 const PASSED: &str = "guest: all suites passed";
 
@@ -34,7 +36,7 @@ pub struct Guest {
 }
 
 impl Guest {
-    /// Boots, and runs this program once for each command line, such as `posix rename`. Builds the image in the directory `scratch`.
+    /// Boots, and runs shell command lines, in which this program is `e2e`. Builds the image in the directory `scratch`.
     ///
     /// # Panics
     /// If a suite fails, or the guest does not power off within `limit`. Its console is printed in any case.
@@ -46,7 +48,8 @@ impl Guest {
         let ended = Run::new("qemu-system-x86_64")
             .args(["-accel", "tcg", "-cpu", self.processor, "-smp", &self.cores_count.to_string(), "-m", "4G"])
             .args(["-nodefaults", "-display", "none", "-serial", "stdio", "-no-reboot"])
-            .args(["-append", "console=ttyS0 quiet panic=-1 mitigations=off", "-kernel"])
+            // At fixed addresses, the emulator translates a program once for all of its processes.
+            .args(["-append", "console=ttyS0 quiet panic=-1 mitigations=off norandmaps", "-kernel"])
             .arg(kernel.join("vmlinuz"))
             .arg("-initrd")
             .arg(&initramfs)
@@ -65,6 +68,7 @@ impl Guest {
         let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("torture");
         image.add(&scripts, &scripts);
         image.add(&kernel.join("modules"), Path::new("/modules"));
+        image.add(Path::new(LOCALE), Path::new(LOCALE));
         image.write("etc/passwd", "root:x:0:0::/:\ndaemon:x:1:1::/:\nnobody:x:65534:65534::/:\n");
         image.write("etc/group", "root:x:0:\ndaemon:x:1:\nnogroup:x:65534:\n");
         image.write("init", &self.init_script(command_lines));
@@ -72,11 +76,11 @@ impl Guest {
     }
 
     fn init_script(&self, command_lines: &[&str]) -> String {
-        let suites: String = command_lines.iter().map(|line| format!("e2e {line} || failed=yes\n")).collect();
+        let suites: String = command_lines.iter().map(|line| format!("{line} || failed=yes\n")).collect();
         let seed = std::env::var(variables::SEED).map(|seed| format!("{}={seed}", variables::SEED)).unwrap_or_default();
         format!(
             r#"#!/bin/bash
-export PATH=/bin:/busybox HOME=/ {binary}=/bin/holdfast {seed}
+export PATH=/bin:/busybox HOME=/ {binary}=/bin/holdfast {small}=yes {seed}
 mkdir -p /busybox /dev /proc /run /sys /tmp /var
 /bin/busybox --install -s /busybox
 mount -t proc proc /proc
@@ -97,6 +101,7 @@ stty sane
 poweroff -f
 "#,
             binary = variables::BINARY,
+            small = variables::SMALL,
             processor = self.processor,
             series = self.series,
         )

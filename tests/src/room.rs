@@ -45,7 +45,15 @@ impl Room {
     /// The room's cluster; started by the first claim that asks, and anew after a claim that failed.
     pub fn cluster(&mut self) -> &mut Cluster {
         assert!(self.plain.is_none(), "this claim needs a cluster, not {}", variables::PLAIN_DIRECTORY);
-        self.cluster.get_or_insert_with(|| Cluster::start(&[]))
+        self.cluster.get_or_insert_with(|| {
+            if std::env::var_os(variables::SMALL).is_none_or(|value| value.is_empty()) {
+                return Cluster::start(&[]);
+            }
+            let mut cluster = Cluster::prepare(&["--metanodes", "1"]);
+            cluster.set_one_process();
+            cluster.up();
+            cluster
+        })
     }
 
     /// Removes the shared cluster; the next claim that asks gets a new one.

@@ -22,6 +22,9 @@ pub(crate) const SEED: &str = "HOLDFAST_TEST_SEED";
 /// Damages that the room `damage` does, instead of a few.
 pub const DAMAGES: &str = "HOLDFAST_TEST_DAMAGES";
 
+/// Not empty: a suite's shared cluster is one process with one metanode, for machines as slow as an emulated guest.
+pub(crate) const SMALL: &str = "HOLDFAST_TEST_SMALL";
+
 /// Room that a process belongs to, by the number of its process.
 pub(crate) const ROOM: &str = "HOLDFAST_TEST_ROOM";
 

@@ -1,8 +1,9 @@
 //! Other suites on older kernels: Debian's own in a guest, and this machine's with FUSE capabilities disabled.
 
 use holdfast_tests::guest::{Guest, fetch_kernel};
+use holdfast_tests::variables::short_or_long;
 use holdfast_tests::wait::seconds;
-use holdfast_tests::{Claim, Room, Run, claims, variables};
+use holdfast_tests::{Claim, Room, Run, claims};
 
 const DISABLED: &[Claim] = &claims![
     900 => the_mount_works_without_the_capabilities_that_linux_5_14_lacks,
@@ -20,15 +21,21 @@ const LONG_GUESTS: &[Claim] = &claims![
 const DISABLE: &str = "HOLDFAST_FUSE_DISABLE";
 /// Those that the mount uses, and that are younger than Linux 5.14.
 const AFTER_5_14: &str = "HAS_EXPIRE_ONLY,DIRECT_IO_ALLOW_MMAP";
-const LONG_SUITES: [&str; 4] = ["page_cache", "posix", "two_mounts", "torture fsx"];
+const LONG_SUITES: [&str; 5] = [
+    "e2e page_cache",
+    "e2e posix --skip a_call_that_waits_for_the_cluster",
+    "e2e two_mounts",
+    "e2e torture fsx",
+    // It stops the processes of the metanodes.
+    "HOLDFAST_TEST_SMALL= e2e posix a_call_that_waits_for_the_cluster",
+];
 
 /// The series of kernels that this run boots, and the tests that do so. Guests run this machine's programs.
 fn guests() -> (&'static [&'static str], Vec<Claim>) {
-    match (cfg!(target_arch = "x86_64"), std::env::var_os(variables::WHOLE)) {
-        (false, _) => (&[], Vec::new()),
-        (true, None) => (&["6.1"], SHORT_GUESTS.to_vec()),
-        (true, Some(_)) => (&["6.1", "6.12"], [SHORT_GUESTS, LONG_GUESTS].concat()),
+    if !cfg!(target_arch = "x86_64") {
+        return (&[], Vec::new());
     }
+    short_or_long((&["6.1"][..], SHORT_GUESTS.to_vec()), (&["6.1", "6.12"][..], [SHORT_GUESTS, LONG_GUESTS].concat()))
 }
 
 pub(crate) fn claims() -> Vec<Claim> {
@@ -68,7 +75,7 @@ fn an_unsupported_kernel_is_named_at_mount_time(room: &mut Room) {
 
 fn the_page_cache_is_right_on_linux_6_1_without_avx2(room: &mut Room) {
     let guest = Guest { series: "6.1", processor: "Nehalem", cores_count: 1 };
-    guest.run(&["page_cache"], &room.local_directory(), seconds(900));
+    guest.run(&["e2e page_cache"], &room.local_directory(), seconds(900));
 }
 
 fn posix_two_mounts_and_fsx_pass_on_linux_6_1(room: &mut Room) {

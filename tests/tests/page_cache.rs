@@ -146,7 +146,7 @@ fn tail_follows_a_log_and_cp_copies_a_tree(room: &mut Room) {
         echo 0 > log
         coproc tail -f -s 0.05 log
         for number in $(seq 0 20); do
-            read -r line <&"${COPROC[0]}"
+            read -r -t 30 line <&"${COPROC[0]}" || true
             test "$line" = "$number" || { echo "line $number is '$line'" >&2; kill $!; exit 1; }
             echo $((number + 1)) >> log
         done

@@ -24,7 +24,7 @@ const READERS: usize = 2;
 const RECORD_BYTES: usize = 97;
 
 fn rounds(short: usize) -> usize {
-    if std::env::var_os(variables::WHOLE).is_some() { 20 * short } else { short }
+    variables::short_or_long(short, 20 * short)
 }
 
 /// Calls `write` for the rounds 1 to `rounds_count`. Meanwhile a thread for each reader calls `check` again and again, with the last

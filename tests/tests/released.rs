@@ -4,13 +4,17 @@
 //! `tests/released/` has a list for each release. To make one, run this suite with `HOLDFAST_BIN` set to the released binary and
 //! `HOLDFAST_TEST_RECORD` to the new file. Lists are never edited.
 
+mod library;
+
 use holdfast_tests::hosts::Hosts;
 use holdfast_tests::{Claim, Room, Run, claims};
+use library::deprecated_library_calls_still_work;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-const CLAIMS: &[Claim] = &claims![300 => every_released_interface_is_still_there];
+const CLAIMS: &[Claim] =
+    &claims![120 => deprecated_library_calls_still_work, 300 => every_released_interface_is_still_there];
 
 const RECORD: &str = "HOLDFAST_TEST_RECORD";
 /// JSON fields that are null or not depending on timing. Only their presence is listed.

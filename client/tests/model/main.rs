@@ -4,7 +4,6 @@
 mod amiss;
 mod budgets;
 mod cluster;
-mod deprecated;
 mod groups;
 mod interruptions;
 mod names;

@@ -79,7 +79,7 @@ impl VolumeManager {
         let answer =
             match tokio::time::timeout(if has_others { TRY_TIMEOUT } else { CALL_TIMEOUT }, call(channel)).await {
                 Ok(answer) => answer.map(Response::into_inner),
-                Err(_) => Err(Status::unavailable("the volume manager did not answer in time")),
+                Err(_) => Err(Status::unavailable(format!("no volume manager at {} answered in time", self.volmgrs))),
             };
         let is_silent = |status: &Status| {
             matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown)

@@ -14,7 +14,7 @@ pub enum Feature {
     Sharing,
     /// Datanodes receive requests that no correct peer sends.
     Stranger,
-    /// One client writes many large files at once, and the other reads them.
+    /// One client writes many large files at once, and the other reads them. Use it without other programs.
     Bulk,
     /// Programs sync one page again and again, as a database's log does.
     PagedLogs,

@@ -4,7 +4,7 @@ use holdfast_simulation::{Feature, Options, Report, Scenario, run};
 
 /// Runs the bulk programs, which fail the run if any call fails, and checks the bytes that they cause.
 fn overload(seed: u64, limits: &[Feature]) -> Report {
-    let scenario = Scenario::of(&[&[Feature::Bulk, Feature::NoFaults], limits].concat());
+    let scenario = Scenario::of(&[&[Feature::Bulk, Feature::NoFaults, Feature::Brief], limits].concat());
     let options = Options { scenario, ..Options::default() };
     let report = run(seed, options).unwrap_or_else(|why| panic!("{why}\n    {}", options.command(seed)));
     let (put, fetched) = (report.coverage.shard_bytes_put, report.coverage.shard_bytes_fetched);

@@ -31,3 +31,21 @@ fn each_injected_bug_is_found_by_its_cached_seed_or_a_bounded_search() {
     let errors: Vec<String> = outcomes.into_iter().filter_map(Result::err).collect();
     assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
+
+/// Cargo unifies features, so the release binary would contain the bugs if any of its crates enabled them.
+#[test]
+fn only_the_simulation_enables_injected_bugs_and_no_crate_depends_on_it() {
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let mentioning = |text: &str| {
+        let entries = std::fs::read_dir(root).unwrap().map(Result::unwrap);
+        let mentions = |entry: &std::fs::DirEntry| {
+            std::fs::read_to_string(entry.path().join("Cargo.toml")).is_ok_and(|manifest| manifest.contains(text))
+        };
+        let mut crates: Vec<_> = entries.filter(mentions).map(|entry| entry.file_name()).collect();
+        crates.sort();
+        crates
+    };
+    assert_eq!(mentioning("injected-bugs"), ["common", "simulation"]);
+    assert_eq!(mentioning("holdfast-simulation"), ["simulation"]);
+    assert!(!std::fs::read_to_string(root.join("Cargo.toml")).unwrap().contains("injected-bugs"));
+}

@@ -6,7 +6,7 @@ use std::time::Duration;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ClusterId, NodeId, VolumeId};
 use holdfast_consensus::{ExpectedLog, SteppedOptions};
-use holdfast_metanode::{MetanodeOptions, SteppedMetanode};
+use holdfast_metanode::{MetanodeOptions, Patience, SteppedMetanode};
 use holdfast_proto::metanode::Neighbours;
 use holdfast_storage::SimulatedDisk;
 use parking_lot::Mutex;
@@ -68,7 +68,8 @@ impl MetanodeIdentity {
             secret: self.secret.clone(),
             heartbeat_interval_ms: BEAT_MS,
             consensus: SteppedOptions { identity, log, ..consensus },
-            patience: PATIENCE,
+            // With the short delays, the floor would overtake chunks that wait for a saturated link.
+            patience: if self.features.has(Feature::Bulk) { Patience::default() } else { PATIENCE },
             sabotage: sabotage.metanode(),
         }
     }

@@ -1,5 +1,5 @@
-//! Golden data directories: what a former build wrote, kept in `tests/golden/` so that every later build opens it or refuses
-//! it with a sentence. `NAME.tar.xz` is the data directory of a cluster (sparse, without `run/`), `NAME.manifest` what
+//! Golden data directories: what a former build wrote, kept in `tests/golden/` so that every later build opens
+//! it. `NAME.tar.xz` is the data directory of a cluster (sparse, without `run/`), `NAME.manifest` what
 //! its volume held, one line a name. `NAME` is the commit of the build that made it.
 //!
 //! The content is plain numbered lines, which compress, shards and parity too.

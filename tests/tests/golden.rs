@@ -1,5 +1,4 @@
-//! Data directories that former builds wrote (`tests/golden/`): each opens and reads back equal, or is refused with one
-//! plain sentence.
+//! Data directories that former builds wrote (`tests/golden/`): each opens and reads back equal.
 
 use holdfast_tests::{Claim, Cluster, Room, claims, golden};
 use std::fs::{self, OpenOptions};
@@ -8,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
 const CLAIMS: &[Claim] = &claims![
-    180 => what_former_builds_wrote_reads_back_equal_or_is_refused_with_a_sentence,
+    270 => what_former_builds_wrote_reads_back_equal,
     60 => a_directory_of_a_newer_format_is_refused_with_a_sentence,
 ];
 
@@ -19,16 +18,14 @@ pub(crate) fn claims() -> Vec<Claim> {
     CLAIMS.to_vec()
 }
 
-fn what_former_builds_wrote_reads_back_equal_or_is_refused_with_a_sentence(room: &mut Room) {
+fn what_former_builds_wrote_reads_back_equal(room: &mut Room) {
     room.drop_cluster();
     for manifest in manifests() {
         eprintln!("{}", manifest.display());
         let mut cluster = Cluster::prepare(&[]);
         golden::unpack(&manifest.with_extension("tar.xz"), &cluster.data());
-        match cluster.try_up() {
-            Ok(()) => reads_back_equal(&mut cluster, &manifest),
-            Err(status) => is_refused_with_a_sentence(&cluster, status),
-        }
+        cluster.up();
+        reads_back_equal(&mut cluster, &manifest);
     }
 }
 

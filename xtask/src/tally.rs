@@ -46,7 +46,7 @@ impl Tally {
         let is_cause =
             |line: &&str| line.contains(" panicked at ") || line.starts_with("watchdog: ") || line.starts_with("error");
         let first = lines.iter().position(is_cause).unwrap_or(lines.len().saturating_sub(EXCERPT_LINES));
-        let excerpt = lines[first..].iter().take(EXCERPT_LINES);
+        let excerpt = lines[first..].iter().take(EXCERPT_LINES).take_while(|line| **line != "stack backtrace:");
         let excerpt = excerpt.map(|line| line.chars().take(EXCERPT_COLUMNS).collect()).collect();
         self.failures.push(Failure { name: name.to_owned(), excerpt });
     }

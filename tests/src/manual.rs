@@ -52,7 +52,10 @@ pub fn script(text: &str) -> String {
                 "until holdfast status || holdfast status | grep 'far slower'; do sleep 1; done\n".to_owned()
             }
             ("sh", ..) => format!("{line}\n"),
-            ("console", _, Some(command)) => format!("until {command}; do sleep 1; done\n"),
+            ("console", _, Some(command)) => {
+                let without_comment = command.split_once(" # ").map_or(command, |(command, _)| command);
+                format!("until {without_comment}; do sleep 1; done\n")
+            }
             _ if kind.starts_with("sh hosts=") || !line.trim_start_matches("$ ").starts_with("holdfast ") => continue,
             _ => panic!("no test runs this: {line}"),
         };

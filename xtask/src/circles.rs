@@ -116,7 +116,11 @@ mod tests {
     #[test]
     fn an_import_of_everything_is_named_outside_of_tests() {
         let tests = "#[cfg(test)]\nmod tests {\n    use super::*;\n}\n";
-        let sources = [source("x/src/a.rs", tests), source("x/src/b.rs", "use super::*;\nuse std::io::*;\n")];
+        let sources = [
+            source("x/src/a.rs", tests),
+            source("x/src/b.rs", "use super::*;\nuse std::io::*;\n"),
+            source("x/src/c.rs", "use crate::b::Kind::*;"),
+        ];
         assert_eq!(wrongs_of(&sources), ["x/src/b.rs: imports all of a module of its crate"]);
     }
 }

@@ -36,7 +36,9 @@ impl<'a> Tree<'a> {
     /// Files that import all of a module, which does not say what they use.
     pub(super) fn globs(&self) -> impl Iterator<Item = &str> {
         let is_glob = |module, named: &Named| {
-            named.words.last().is_some_and(|word| word == "*") && self.absolute(module, &named.words).is_some()
+            // An import of an enum's variants names its origin.
+            matches!(&named.words[..], [.., of, star] if star == "*" && !of.starts_with(char::is_uppercase))
+                && self.absolute(module, &named.words).is_some()
         };
         let files =
             self.files.iter().filter(move |(module, _, paths)| paths.iter().any(|named| is_glob(module, named)));

@@ -2,6 +2,9 @@
 //!
 //! The guest is emulated, so that it needs no virtualization support and has exactly the instructions of its processor. Its root is an
 //! initramfs with copies of this machine's programs.
+//!
+//! Its clock advances by a nanosecond for each instruction and skips idle time, so that no time-out in the guest depends on the
+//! speed or load of this machine. That requires a single emulator thread, and so the guest has one core.
 
 mod image;
 mod kernel;
@@ -31,8 +34,6 @@ pub struct Guest {
     pub series: &'static str,
     /// A model of `qemu-system-x86_64 -cpu help`.
     pub processor: &'static str,
-    /// Count of its cores.
-    pub cores_count: u32,
 }
 
 impl Guest {
@@ -46,10 +47,11 @@ impl Guest {
         let initramfs = scratch.join("initramfs");
         self.image(&kernel, command_lines, &scratch.join("root")).pack(&initramfs);
         let ended = Run::new("qemu-system-x86_64")
-            .args(["-accel", "tcg", "-cpu", self.processor, "-smp", &self.cores_count.to_string(), "-m", "4G"])
+            .args(["-accel", "tcg", "-cpu", self.processor, "-smp", "1", "-m", "4G"])
+            .args(["-icount", "shift=0,sleep=off", "-rtc", "clock=vm"])
             .args(["-nodefaults", "-display", "none", "-serial", "stdio", "-no-reboot"])
             // At fixed addresses, the emulator translates a program once for all of its processes.
-            .args(["-append", "console=ttyS0 quiet panic=-1 mitigations=off norandmaps", "-kernel"])
+            .args(["-append", "console=ttyS0 quiet panic=-1 mitigations=off no_timer_check norandmaps", "-kernel"])
             .arg(kernel.join("vmlinuz"))
             .arg("-initrd")
             .arg(&initramfs)

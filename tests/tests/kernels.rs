@@ -74,16 +74,16 @@ fn an_unsupported_kernel_is_named_at_mount_time(room: &mut Room) {
 }
 
 fn the_page_cache_is_right_on_linux_6_1_without_avx2(room: &mut Room) {
-    let guest = Guest { series: "6.1", processor: "Nehalem", cores_count: 1 };
+    let guest = Guest { series: "6.1", processor: "Nehalem" };
     guest.run(&["e2e page_cache"], &room.local_directory(), seconds(900));
 }
 
 fn posix_two_mounts_and_fsx_pass_on_linux_6_1(room: &mut Room) {
-    let guest = Guest { series: "6.1", processor: "max", cores_count: 2 };
+    let guest = Guest { series: "6.1", processor: "max" };
     guest.run(&LONG_SUITES, &room.local_directory(), seconds(3600));
 }
 
 fn posix_two_mounts_and_fsx_pass_on_linux_6_12(room: &mut Room) {
-    let guest = Guest { series: "6.12", processor: "max", cores_count: 2 };
+    let guest = Guest { series: "6.12", processor: "max" };
     guest.run(&LONG_SUITES, &room.local_directory(), seconds(3600));
 }

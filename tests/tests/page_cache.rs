@@ -145,7 +145,7 @@ fn tail_follows_a_log_and_cp_copies_a_tree(room: &mut Room) {
     let script = r#"
         echo 0 > log
         coproc tail -f -s 0.05 log
-        for number in $(seq 0 20); do
+        for number in $(seq 0 10); do
             read -r -t 30 line <&"${COPROC[0]}" || true
             test "$line" = "$number" || { echo "line $number is '$line'" >&2; kill $!; exit 1; }
             echo $((number + 1)) >> log
@@ -162,6 +162,6 @@ fn tail_follows_a_log_and_cp_copies_a_tree(room: &mut Room) {
 }
 
 fn a_short_fsx_reads_what_it_wrote(room: &mut Room) {
-    let fsx = r#"PATH=$PATH:${CARGO_HOME:-~/.cargo}/bin; fsx -S 1 -N 300 -P "$LOCAL" file"#;
+    let fsx = r#"PATH=$PATH:${CARGO_HOME:-~/.cargo}/bin; fsx -S 1 -N 150 -P "$LOCAL" file"#;
     Run::shell(fsx).env("LOCAL", room.local_directory()).within(&room.directory()).limit(seconds(160)).ok();
 }

@@ -58,8 +58,6 @@ coverage! {
     late_packets,
     /// Packets that found a slow link busy.
     queued_packets,
-    /// Calls whose time-out was extended because they waited in a link's queue.
-    extended_calls,
     /// Reads that a client abandoned before they were answered.
     cancelled_calls,
     /// Requests that waited for a slow disk.

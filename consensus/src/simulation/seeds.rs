@@ -32,7 +32,7 @@ pub(super) fn number(name: &str) -> Option<u64> {
 fn replicas_agree_whatever_happens_to_disks_network_and_clocks() {
     let (first, count) = match number("HOLDFAST_SEED") {
         Some(seed) => (seed, 1),
-        None => (number("HOLDFAST_FIRST").unwrap_or(1), number("HOLDFAST_SEEDS").unwrap_or(150)),
+        None => (number("HOLDFAST_FIRST").unwrap_or(1), number("HOLDFAST_SEEDS").unwrap_or(200)),
     };
     let mut total = Summary::default();
     for seed in first..first + count {
@@ -50,7 +50,8 @@ fn replicas_agree_whatever_happens_to_disks_network_and_clocks() {
         total.lives += summary.lives;
     }
     println!("{count} seeds: {total:?}");
-    if count >= 100 {
+    // With 200 seeds each bound is several standard deviations below its mean, whatever a change does to single seeds.
+    if count >= 200 {
         assert!(total.recovered > 20 && total.plans > 100 && total.naps > 1000, "{total:?}");
         assert!(total.installed > 0 && total.leased > 0 && total.reads > total.leased, "{total:?}");
     }

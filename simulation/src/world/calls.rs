@@ -120,7 +120,6 @@ impl World {
     pub(super) fn note_sent(&mut self, packet: &Packet) {
         let (Packet::Call(call, _) | Packet::Answer(call, _)) = packet else { return };
         let Some(open) = self.calls.get_mut(call) else { return };
-        self.coverage.extended_calls += u64::from(self.now > open.sent_at + open.wait_ns);
         if !open.is_answer_queued {
             open.sent_at = self.now;
         }

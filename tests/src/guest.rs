@@ -18,7 +18,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Programs that the suites need in full. Busybox stands in for all others.
-const PROGRAMS: &str = "bash cat chattr chgrp chmod chown cmp cp dd df diff fallocate find findmnt fsx getfacl getfattr ln ls lsattr \
+const PROGRAMS: &str = "bash cat chattr chgrp chmod chown cmp cp dd df diff fallocate find findmnt fsx getfacl getfattr id ln ls lsattr \
     mkdir mkfifo mount mv rm rsync setfacl setfattr setpriv sh sqlite3 stat sync tail tar timeout touch truncate umount unshare xargs";
 /// Modules that the suites need, unless they are built in.
 const MODULES: [&str; 2] = ["fuse", "overlay"];
@@ -89,6 +89,7 @@ mount -t proc proc /proc
 mount -t sysfs sysfs /sys
 mount -t devtmpfs devtmpfs /dev
 mount -t tmpfs -o size=64G tmpfs /tmp
+ln -s /bin /usr/bin
 ln -s /proc/self/fd /dev/fd
 ln -s /proc/mounts /etc/mtab
 for module in /modules/*.ko; do insmod "$module"; done

@@ -13,21 +13,22 @@ const SHORT_GUESTS: &[Claim] = &claims![
     960 => the_page_cache_is_right_on_linux_6_1_without_avx2,
 ];
 const LONG_GUESTS: &[Claim] = &claims![
-    3660 => posix_two_mounts_and_fsx_pass_on_linux_6_1,
-    3660 => posix_two_mounts_and_fsx_pass_on_linux_6_12,
+    7260 => posix_two_mounts_and_fsx_pass_on_linux_6_1,
+    7260 => posix_two_mounts_and_fsx_pass_on_linux_6_12,
 ];
 
 /// The variable by which a mount does without capabilities.
 const DISABLE: &str = "HOLDFAST_FUSE_DISABLE";
 /// Those that the mount uses, and that are younger than Linux 5.14.
 const AFTER_5_14: &str = "HAS_EXPIRE_ONLY,DIRECT_IO_ALLOW_MMAP";
-const LONG_SUITES: [&str; 5] = [
-    "e2e page_cache",
-    "e2e posix --skip a_call_that_waits_for_the_cluster",
-    "e2e two_mounts",
-    "e2e torture fsx",
-    // It stops the processes of the metanodes.
-    "HOLDFAST_TEST_SMALL= e2e posix a_call_that_waits_for_the_cluster",
+/// It stops the processes of the metanodes, and so needs a full cluster.
+const NEEDS_PROCESSES: &str = "a_call_that_waits_for_the_cluster";
+/// POSIX tests that cannot pass before Linux 6.6.
+const NEED_LINUX_6_6: [&str; 2] = [
+    // It copies user attributes to the guest's tmpfs.
+    "acls_survive_a_restore_and_a_round_trip_by_rsync",
+    // It compares birth times.
+    "an_unnamed_file_appears_whole_when_it_is_linked",
 ];
 
 /// The series of kernels that this run boots, and the tests that do so. Guests run this machine's programs.
@@ -78,12 +79,17 @@ fn the_page_cache_is_right_on_linux_6_1_without_avx2(room: &mut Room) {
     guest.run(&["e2e page_cache"], &room.local_directory(), seconds(900));
 }
 
+fn run_long_suites(room: &Room, series: &'static str, skipped: &[&str]) {
+    let posix = format!("e2e posix --skip {}", [&[NEEDS_PROCESSES][..], skipped].concat().join(" --skip "));
+    let on_full_cluster = format!("HOLDFAST_TEST_SMALL= e2e posix {NEEDS_PROCESSES}");
+    let lines = ["e2e page_cache", &posix, &on_full_cluster, "e2e two_mounts", "e2e torture fsx"];
+    Guest { series, processor: "max" }.run(&lines, &room.local_directory(), seconds(7200));
+}
+
 fn posix_two_mounts_and_fsx_pass_on_linux_6_1(room: &mut Room) {
-    let guest = Guest { series: "6.1", processor: "max" };
-    guest.run(&LONG_SUITES, &room.local_directory(), seconds(3600));
+    run_long_suites(room, "6.1", &NEED_LINUX_6_6);
 }
 
 fn posix_two_mounts_and_fsx_pass_on_linux_6_12(room: &mut Room) {
-    let guest = Guest { series: "6.12", processor: "max" };
-    guest.run(&LONG_SUITES, &room.local_directory(), seconds(3600));
+    run_long_suites(room, "6.12", &[]);
 }

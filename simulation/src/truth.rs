@@ -307,7 +307,8 @@ impl Truth {
         }
         let chunks = match op {
             Op::Commit(commit) => &commit.chunks[..],
-            Op::Repack(repack) => repack.chunk.as_slice(),
+            // Without moves it discards a chunk that could not be written whole: no file ever refers to it.
+            Op::Repack(repack) if !repack.moves.is_empty() => repack.chunk.as_slice(),
             _ => &[],
         };
         if !chunks.is_empty() {

@@ -119,10 +119,12 @@ impl Link {
         timeout: Duration,
         pick: impl FnOnce(Response) -> Option<T> + Send + 'static,
     ) -> Call<T> {
-        let (door, called) = (self.door.clone(), self.call(self.door.node(), request, timeout, pick));
+        let (door, asked) = (self.door.clone(), self.door.node());
+        let called = self.call(asked, request, timeout, pick);
         Box::pin(async move {
             let answer = called.await;
-            if answer.is_err() {
+            // Another call may have found a better one meanwhile.
+            if answer.is_err() && door.node() == asked {
                 door.pass_over();
             }
             answer

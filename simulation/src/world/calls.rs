@@ -12,6 +12,7 @@ use super::leases::count_leases;
 use super::{Event, TRANSIT_NS_MAX, World};
 use crate::clock::{MS, SECOND};
 use crate::machine::Deferred;
+use crate::machines::VOLMGRS;
 use crate::packet::{Answer, Packet, Request, Response};
 use crate::scenario::Feature;
 
@@ -57,7 +58,9 @@ impl World {
         let open =
             OpenCall { caller, life, ticket, to, expires, wait_ns, sent_at, is_answer_queued: false, served_ns: 0 };
         self.calls.insert(call, open);
-        if self.network.refused.contains((caller, to)) {
+        // Volume managers that the run lacks are registered all the same. The real connector skips such an address at once.
+        let is_absent = VOLMGRS.contains(&to) && !self.machines.contains_key(&to);
+        if is_absent || self.network.refused.contains((caller, to)) {
             let packet = Packet::Answer(call, Box::new(Err(RpcError::Disconnected.into())));
             self.after(TRANSIT_NS_MAX, Event::Arrive { from: to, to: caller, packet });
             return;

@@ -46,7 +46,8 @@ impl Guest {
         assert!(kernel.is_dir(), "Debian's kernel {} was not downloaded to {}", self.series, kernel.display());
         let initramfs = scratch.join("initramfs");
         self.image(&kernel, command_lines, &scratch.join("root")).pack(&initramfs);
-        let ended = Run::new("qemu-system-x86_64")
+        let ended = Run::new("setpriv")
+            .args(["--pdeathsig", "KILL", "qemu-system-x86_64"])
             .args(["-accel", "tcg", "-cpu", self.processor, "-smp", "1", "-m", "4G"])
             .args(["-icount", "shift=0,sleep=off", "-rtc", "clock=vm"])
             .args(["-nodefaults", "-display", "none", "-serial", "stdio", "-no-reboot"])

@@ -95,9 +95,9 @@ mod tests {
     use super::*;
 
     const COMMON: Bug<'_> = Bug {
-        name: "datanode-ProofsIgnored",
-        features: &[Feature::Stranger, Feature::Brief],
-        symptom: "is done without a proof",
+        name: "consensus-MissingLogMade",
+        features: &[Feature::LogLost],
+        symptom: "serves without the log that it had",
     };
 
     #[test]

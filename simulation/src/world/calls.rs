@@ -12,7 +12,7 @@ use super::leases::count_leases;
 use super::{Event, TRANSIT_NS_MAX, World};
 use crate::clock::{MS, SECOND};
 use crate::machine::Deferred;
-use crate::machines::VOLMGRS;
+use crate::machines::{VOLMGR, VOLMGRS};
 use crate::packet::{Answer, Packet, Request, Response};
 use crate::scenario::Feature;
 
@@ -49,6 +49,8 @@ fn tells_map(answer: &Answer) -> bool {
 
 impl World {
     pub(super) fn call(&mut self, caller: NodeId, ticket: u64, to: NodeId, request: Box<Request>, timeout: Duration) {
+        // Volume managers that the run lacks are registered all the same. The real connector skips their addresses.
+        let to = if VOLMGRS.contains(&to) && !self.machines.contains_key(&to) { VOLMGR } else { to };
         let call = self.next_call;
         self.next_call += 1;
         let machine = &self.machines[&caller];
@@ -58,9 +60,7 @@ impl World {
         let open =
             OpenCall { caller, life, ticket, to, expires, wait_ns, sent_at, is_answer_queued: false, served_ns: 0 };
         self.calls.insert(call, open);
-        // Volume managers that the run lacks are registered all the same. The real connector skips such an address at once.
-        let is_absent = VOLMGRS.contains(&to) && !self.machines.contains_key(&to);
-        if is_absent || self.network.refused.contains((caller, to)) {
+        if self.network.refused.contains((caller, to)) {
             let packet = Packet::Answer(call, Box::new(Err(RpcError::Disconnected.into())));
             self.after(TRANSIT_NS_MAX, Event::Arrive { from: to, to: caller, packet });
             return;

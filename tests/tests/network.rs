@@ -42,7 +42,7 @@ pub(crate) fn claims() -> Vec<Claim> {
 }
 
 fn sixteen_writers_and_readers_share_a_slow_link(_: &mut Room) {
-    Link::new(100).saturate(16, 1, 8);
+    assert_little_is_sent_twice(&Link::new(100).saturate(16, 1, 8));
 }
 
 fn one_to_96_writers_and_readers_share_20_megabits(_: &mut Room) {
@@ -54,9 +54,13 @@ fn one_to_96_writers_and_readers_share_a_gigabit(_: &mut Room) {
 }
 
 fn corners(megabits: usize) {
-    for (streams_count, mounts_count) in [(1, 1), (96, 1), (4, 4), (96, 4)] {
-        Link::new(megabits).saturate(streams_count, mounts_count, 30);
-    }
+    let corners = [(96, 4), (4, 4), (96, 1), (1, 1)];
+    let wire_percents = corners.map(|(streams, mounts)| Link::new(megabits).saturate(streams, mounts, 30));
+    assert_little_is_sent_twice(wire_percents.as_flattened());
+}
+
+fn assert_little_is_sent_twice(wire_percents: &[u64]) {
+    assert!(wire_percents.iter().all(|percent| (100..=WIRE_PERCENT_MAX).contains(percent)), "{wire_percents:?}");
 }
 
 fn small_files_are_synced_beside_a_bulk_copy(_: &mut Room) {
@@ -114,13 +118,14 @@ impl Link {
         (0..count).map(mount).collect()
     }
 
-    /// Writes files that take the link this long to read, and reads them through new mounts.
-    fn saturate(&mut self, streams_count: usize, mounts_count: usize, seconds: usize) {
+    /// Writes files that take the link this long to read, and reads them through new mounts. Returns the bytes on the wire
+    /// for each, in percent of the necessary ones.
+    fn saturate(&mut self, streams_count: usize, mounts_count: usize, seconds: usize) -> [u64; 2] {
         let blocks = blocks_count(self.megabits, seconds) / streams_count;
         let file_bytes = (blocks * streams_count * BLOCK_BYTES) as u64;
         let phases: [(_, _, _, Work); 2] =
             [("write", SERVERS, file_bytes * 3 / 2, write), ("read", CLIENTS, file_bytes, read)];
-        for (name, receiver, necessary_bytes, work) in phases {
+        phases.map(|(name, receiver, necessary_bytes, work)| {
             let mounts = self.mount(name, mounts_count);
             let (before, began) = (self.hosts.delivered_bytes(receiver), Instant::now());
             std::thread::scope(|scope| {
@@ -135,8 +140,8 @@ impl Link {
                  {link_percent} % of the link's rate",
                 self.megabits
             );
-            assert!((100..=WIRE_PERCENT_MAX).contains(&wire_percent));
-        }
+            wire_percent
+        })
     }
 }
 

@@ -189,7 +189,7 @@ fn read(file: &Path, volume: &Volume) -> Result<Metadata> {
     Ok(copy)
 }
 
-/// What a volume has after a copy was imported.
+/// Contents of a volume after this copy is imported.
 fn describe(copy: &Metadata) -> String {
     let stat = copy.stat_fs();
     format!(

@@ -1,4 +1,4 @@
-//! What the cluster will do about the shards that `fsck` misses, from the same facts that `status` shows. Pure.
+//! Predicts the repair of the shards that `fsck` misses, from the same facts that `status` shows. Pure.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -99,7 +99,7 @@ pub(super) struct Report {
     pub(super) stored_bytes: u64,
     pub(super) findings: Vec<Finding>,
     pub(super) files: Vec<ChunkFile>,
-    /// What the cluster does about the findings; empty if there are none.
+    /// State of the repair of the findings; empty if there are none.
     pub(super) outlook: String,
 }
 

@@ -30,7 +30,7 @@ pub(super) fn denied(roles: &[RoleConfig]) -> Option<Denied> {
     let has_no_disk = |role: &RoleConfig| !role.disks().is_empty() && role.disks().iter().all(|disk| is_denied(disk));
     let is_fatal = roles.iter().any(|role| is_denied(role.dir()) || has_no_disk(role));
     let user = name_of(Uid::current());
-    // What cannot even be examined lies below a directory that cannot be entered.
+    // If stat fails, an ancestor lacks search permission; report that one.
     let (path, metadata) = obstacle.ancestors().find_map(|path| Some((path, path.metadata().ok()?)))?;
     let (owner, mode) = (name_of(Uid::from_raw(metadata.uid())), metadata.mode() & 0o7777);
     let fix = if owner != user && directories.iter().any(|directory| path.starts_with(directory)) {

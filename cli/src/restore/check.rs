@@ -1,4 +1,4 @@
-//! What an import would lose, found before anything is changed.
+//! Finds the files that an import would lose, before anything is changed.
 
 use anyhow::{Result, bail};
 use holdfast_common::InodeId;

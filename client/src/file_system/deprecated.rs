@@ -12,7 +12,7 @@ impl FileSystem {
     /// the first name that is not a directory, and after 16 names.
     ///
     /// # Errors
-    /// What the table answers, or no answer.
+    /// The table's refusal, or a timeout.
     #[deprecated(note = "call `lookup` for each name: it is answered from the cache")]
     pub async fn walk(&self, start: InodeId, names: Vec<Bytes>) -> Result<(Attributes, Vec<Attributes>), Error> {
         let response = self.ask(read_request::Op::Walk(Walk { inode: start.0, names })).await?;

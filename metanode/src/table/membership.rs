@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::Included;
 
-/// What is known of one slot.
+/// Evidence about the member of one slot.
 #[derive(Debug)]
 struct Evidence {
     /// As the copy has it.
@@ -33,7 +33,7 @@ impl Evidence {
     /// The disk that may be the member without healing.
     fn confirmed(&self) -> Option<Member> {
         let told = self.told?;
-        // What was rebuilt for a slot that is still being healed would become garbage.
+        // Shards already rebuilt for a slot that is still healing would become garbage.
         let is_healing = self.slot.member.is_none() && self.slot.former == Some(told);
         let is_undisputed = self.slot.member.is_some_and(|member| member.1 == told.1) && !self.is_contradicted;
         (is_undisputed || (!is_healing && self.count_on(told) == self.needed_count)).then_some(told)

@@ -106,7 +106,7 @@ mod tests {
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         let sources = crate::source::all(root).unwrap();
         let trees = trees(&sources);
-        let consensus = &trees["consensus"].uses()[&Vec::new()];
+        let consensus = &trees["lib/consensus"].uses()[&Vec::new()];
         assert!(consensus.len() > 15 && trees.len() > 15, "{consensus:?}");
         let sees = |user: &str, used: &str| consensus[user].contains_key(used);
         assert!(sees("driver", "group") && sees("queue", "status"), "{consensus:?}");

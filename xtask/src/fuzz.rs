@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 /// Inputs that the tests run, a folder for each target.
-const CORPUS: &str = "fuzz/corpus";
+const CORPUS: &str = "tests/fuzz/corpus";
 /// Everything of libFuzzer's own: the build, and inputs that reach new code.
 const WORK: &str = "target/fuzz";
 /// What libFuzzer steers by: blocks of code that were reached, and values that were compared.
@@ -27,7 +27,7 @@ const GRACE: Duration = Duration::from_secs(300);
 /// Options of `cargo xtask fuzz`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Targets, as the folders of `fuzz/corpus` are called [default: all]
+    /// Targets, as the folders of `tests/fuzz/corpus` are called [default: all]
     targets: Vec<String>,
     /// Minutes for each target
     #[arg(long, value_name = "N", default_value_t = 1.0)]

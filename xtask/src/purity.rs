@@ -32,15 +32,15 @@ struct Room {
 }
 
 const ROOMS: &[Room] = &[
-    Room { modules: &["client/src/core", "locks/src"], also: &["Mutex"] },
+    Room { modules: &["lib/client/src/core", "lib/locks/src"], also: &["Mutex"] },
     Room {
         modules: &[
-            "consensus/src/core",
-            "consensus/src/turn",
-            "consensus/src/log/batch",
-            "consensus/src/log/pins",
-            "consensus/src/log/record",
-            "consensus/src/log/replay",
+            "lib/consensus/src/core",
+            "lib/consensus/src/turn",
+            "lib/consensus/src/log/batch",
+            "lib/consensus/src/log/pins",
+            "lib/consensus/src/log/record",
+            "lib/consensus/src/log/replay",
         ],
         also: &["std::time", "clock::", "static", "Mutex"],
     },
@@ -54,7 +54,7 @@ const ROOMS: &[Room] = &[
         ],
         also: &["static"],
     },
-    Room { modules: &["erasure/src"], also: &["std::time", "Mutex"] },
+    Room { modules: &["lib/erasure/src"], also: &["std::time", "Mutex"] },
     Room {
         modules: &["metanode/src/core", "metanode/src/machine", "metanode/src/stepped", "metanode/src/table"],
         // Applying an entry must give the same table on every replica, so that not even a float is let in.
@@ -114,11 +114,13 @@ mod tests {
     #[test]
     fn a_clock_in_a_module_that_decides_is_found_with_its_line() {
         let text = "//! No Instant.\nuse std::{time::Duration};\nfn f() { Instant::now() } // HashMap\n";
-        for name in ["client/src/core.rs", "client/src/core/deep/down.rs", "datanode/src/store/commit.rs"] {
+        for name in ["lib/client/src/core.rs", "lib/client/src/core/deep/down.rs", "datanode/src/store/commit.rs"] {
             assert_eq!(wrongs(name, text), ["3: a pure module must not name 'Instant'"], "{name}");
         }
         assert_eq!(wrongs("metanode/src/table.rs", text).len(), 2, "not even a duration");
-        for elsewhere in ["client/src/shell.rs", "client/src/core_like.rs", "client/src/core/tests/bench.rs"] {
+        for elsewhere in
+            ["lib/client/src/shell.rs", "lib/client/src/core_like.rs", "lib/client/src/core/tests/bench.rs"]
+        {
             assert_eq!(wrongs(elsewhere, text), Vec::<String>::new(), "{elsewhere}");
         }
     }
@@ -142,6 +144,6 @@ mod tests {
         let source = |module| Source::new(&format!("{module}/a.rs"), "").unwrap();
         let all: Vec<Source> = ROOMS.iter().flat_map(|room| room.modules).map(source).collect();
         assert_eq!(missing(&all), Vec::<String>::new());
-        assert_eq!(missing(&all[1..]), ["client/src/core: there is no such module to be kept pure"]);
+        assert_eq!(missing(&all[1..]), ["lib/client/src/core: there is no such module to be kept pure"]);
     }
 }

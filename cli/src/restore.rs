@@ -1,4 +1,4 @@
-//! `holdfast volume export-metadata`, `import-metadata` and `recover` ([decision 26](../../docs/decisions/0026-tables-that-are-restored.md)).
+//! `holdfast volume export-metadata`, `import-metadata` and `recover` ([decision 26](../../docs/internals/decisions/0026-tables-that-are-restored.md)).
 //!
 //! The file is [`MAGIC`], the cluster's id in 32 hexadecimal digits, and a snapshot of the table. All that can be wrong with it is found before the
 //! volume's table is given up.

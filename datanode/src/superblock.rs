@@ -1,5 +1,5 @@
 //! The superblocks of R28: the node's, and one of each of its disks. Framed as all superblocks are
-//! (`docs/disk-format/superblocks.md`).
+//! (`docs/internals/formats/superblocks.md`).
 
 use std::path::Path;
 

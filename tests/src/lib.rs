@@ -1,6 +1,6 @@
 //! The end-to-end tests' harness. A suite ([`room`]) is one process, one mount namespace, and a list of tests ([`Claim`]) that run
 //! one after another, mostly on one shared cluster. A test that hangs fails: a watchdog aborts the mounts
-//! and ends the processes. See `docs/TESTING.md`.
+//! and ends the processes. See `docs/internals/testing.md`.
 
 pub mod attribute;
 pub mod block;

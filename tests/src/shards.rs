@@ -1,5 +1,5 @@
 //! Shards that datanodes' disks still hold, counted from outside by the records of their segments (formats:
-//! `docs/disk-format/shard-store.md`).
+//! `docs/internals/formats/shard-store.md`).
 
 use crate::posix::data_extents;
 use std::collections::{BTreeMap, BTreeSet};

@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn what_is_there_passes() {
-        let text = "`xtask/src/documents.rs`, `xtask/` `cargo test\nxtask/src` [a](RULES.md#x) [b](../README.md)\n\
+        let text = "`xtask/src/documents.rs`, `xtask/` `cargo test\nxtask/src` [a](internals/invariants.md#x) [b](../README.md)\n\
             `a_name_of_a_test` `a_second_test_of_it`, `a_name_of_a_test` (`xtask/src/documents.rs`) (`xtask/src/rules.rs`)\n\
             `a_claim_of_a_room` `another_claim_of_a_room` (see `xtask/src/rules.rs`)\n\
             `core/deep` `/etc/a.rs` `target/tests/a.rs` `*.rs` `cap_sys_admin` xtask/none.rs\n\

@@ -10,7 +10,7 @@ pub(crate) const HELP: &str = "\
 Starts clusters of eight datanodes with volumes of code 4+2. Each is filled, and loses two
 datanodes for good: the first with nothing else to do, the second while a client writes and
 reads. The disk is measured in the same run. Prints lines of progress, and at the end the
-table of docs/BENCHMARKS.md, which says what each row means.
+table of docs/benchmarks.md, which says what each row means.
 
 Needs root, for mounts and the page cache, and free space: ten times the largest amount and
 8 GiB. An amount of 4G takes some ten minutes a round. Ctrl-C ends it, removes what was

@@ -1,4 +1,4 @@
-//! Checks that no tool of others makes: every rule and decision that the code cites is one of `docs/RULES.md`, and is cited
+//! Checks that no tool of others makes: every rule and decision that the code cites is one of `docs/internals/invariants.md`, and is cited
 //! where that page says that it is kept; every decision record that is named exists, and whatever the documents name; no
 //! file is too long to be read in one go, nine in ten functions are short, what only decides names nothing that does, and
 //! modules use each other one way.
@@ -14,7 +14,7 @@ use std::process::ExitCode;
 
 /// Lines of a file at most.
 const FILE_LINES_MAX: usize = 500;
-const RECORDS: &str = "docs/decisions/";
+const RECORDS: &str = "docs/internals/decisions/";
 
 /// Runs `cargo xtask house` on the current directory.
 pub(crate) fn run() -> Result<ExitCode> {
@@ -91,7 +91,10 @@ mod tests {
         let known = BTreeSet::from(["R1".to_owned()]);
         let text = format!("// R1, R2\nlet R9 = 1; // {RECORDS}0007-x.md and {RECORDS}0099");
         let wrongs = wrongs_of(&text, &known, |record| record == "0007");
-        assert_eq!(wrongs, ["1: R2 is not in docs/RULES.md", "2: there is no docs/decisions/0099"]);
+        assert_eq!(
+            wrongs,
+            ["1: R2 is not in docs/internals/invariants.md", "2: there is no docs/internals/decisions/0099"]
+        );
     }
 
     #[test]

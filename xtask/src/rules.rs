@@ -4,7 +4,7 @@ use crate::source::Source;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Their page.
-pub(crate) const PAGE: &str = "docs/RULES.md";
+pub(crate) const PAGE: &str = "docs/internals/invariants.md";
 /// Number of rules of each letter. Numbers are not given again.
 const COUNTS: [(char, usize); 2] = [('D', 13), ('R', 31)];
 /// Last words of a rule that no code keeps yet. What stands behind them would be a promise that something keeps.
@@ -153,7 +153,7 @@ mod tests {
         let others = [("Cargo.toml", "# What for (D2).")];
         let paths_of = |text: &str| text.split('`').skip(1).step_by(2).map(str::to_owned).collect();
         let wrongs = wrongs_of(&page(lines), &sources.map(source), &others.map(source), paths_of);
-        wrongs.iter().map(|wrong| wrong.trim_start_matches("docs/RULES.md: ").to_owned()).collect()
+        wrongs.iter().map(|wrong| wrong.trim_start_matches("docs/internals/invariants.md: ").to_owned()).collect()
     }
 
     #[test]

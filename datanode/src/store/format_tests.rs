@@ -1,4 +1,4 @@
-//! Golden bytes of every on-disk structure (`docs/disk-format/shard-store.md`), and what a decoder does with bytes that
+//! Golden bytes of every on-disk structure (`docs/internals/formats/shard-store.md`), and what a decoder does with bytes that
 //! are none. If a golden test fails, old disks no longer read: raise the version instead of changing the bytes.
 
 use std::fmt::Write;

@@ -1,5 +1,5 @@
 //! The record format: a header, padded to the segment's alignment, then the payload. The byte table is in
-//! `docs/disk-format/shard-store.md`.
+//! `docs/internals/formats/shard-store.md`.
 //!
 //! The header's CRC is seeded with the record's place (disk, segment, generation, offset), so that bytes left by a
 //! segment's former life, or copied elsewhere, never pass. Pure: bytes in, values out.

@@ -1,4 +1,4 @@
-//! A segment file: two copies of its header, then records. The byte table is in `docs/disk-format/shard-store.md`.
+//! A segment file: two copies of its header, then records. The byte table is in `docs/internals/formats/shard-store.md`.
 //!
 //! Both copies are written one after the other with a sync between, so that a torn write or one bad sector leaves a
 //! valid copy; the higher generation counts.

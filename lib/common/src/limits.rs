@@ -34,7 +34,7 @@ pub const LINKS_MAX: u32 = 1 << 20;
 pub const FILE_BYTES_MAX: u64 = i64::MAX as u64 - 4095;
 /// The highest feature level of tables that this build knows; `metanode/src/table/level.rs` says what each brings.
 pub const FEATURE_LEVEL: u32 = 13;
-/// Protocol level of this build, in every role; `docs/PROTOCOL.md` lists the levels. A build that reports none has level 0.
+/// Protocol level of this build, in every role; `docs/internals/protocol.md` lists the levels. A build that reports none has level 0.
 pub const PROTOCOL_LEVEL: u32 = 1;
 /// Requests of one session in flight (R8).
 pub const SESSION_IN_FLIGHT_MAX: usize = 256;
@@ -50,7 +50,7 @@ pub const SESSION_KEEPALIVE_MS: u32 = 1_000;
 pub const REQUEST_DEADLINE_MS: u32 = 60_000;
 /// Longest that a caller waits for its data to become durable, while data does.
 pub const FLUSH_DEADLINE_MS: u32 = 10 * REQUEST_DEADLINE_MS;
-/// A freed chunk is deleted this long after (docs/decisions/0008); a reader that comes later re-reads the map (R5).
+/// A freed chunk is deleted this long after (docs/internals/decisions/0008); a reader that comes later re-reads the map (R5).
 pub const FREED_CHUNK_DELAY_MS: u32 = 10_000;
 /// Most names of one walk; what a path has more is looked up by itself.
 pub const WALK_NAMES_MAX: usize = 16;

@@ -1,4 +1,4 @@
-//! The shared write-ahead log of all Raft groups of a process (R23 to R25, docs/disk-format/log.md).
+//! The shared write-ahead log of all Raft groups of a process (R23 to R25, docs/internals/formats/log.md).
 //!
 //! It is written by one thread: `append` batches, then `sync` once. Segments are filled with zeros before they are used
 //! and recycled afterwards, so that `append` and `sync` never change a file's length or blocks. After a failed write

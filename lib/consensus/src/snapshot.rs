@@ -1,4 +1,4 @@
-//! Snapshot files (docs/disk-format/log.md): a header that says whose state at which index, and a checksum over all.
+//! Snapshot files (docs/internals/formats/log.md): a header that says whose state at which index, and a checksum over all.
 
 use std::io::{self, BufWriter, Read, Write};
 use std::sync::Arc;

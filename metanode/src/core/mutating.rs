@@ -169,7 +169,7 @@ fn check_incarnation(table: &Table, incarnation: Incarnation) -> Result<(), Code
     }
 }
 
-/// Puts into the command what only heartbeats know (docs/decisions/0007), whatever the client wrote there.
+/// Puts into the command what only heartbeats know (docs/internals/decisions/0007), whatever the client wrote there.
 fn stamp(view: &impl View, table: &Table, op: &mut Op) {
     if let Op::Fallocate(op) = op {
         op.available_bytes = Some(view.on_disks_bytes(table));

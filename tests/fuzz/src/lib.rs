@@ -2,7 +2,7 @@
 //!
 //! Accepted input is written and read back equally, refused input changes nothing, a damaged disk never gives bytes that were
 //! not written to it, and no length from outside is believed before it was checked. `tests/corpus.rs` runs the targets over
-//! `corpus/` and what lies near it, `cargo xtask fuzz` lets libFuzzer look for more. See `docs/TESTING.md`.
+//! `corpus/` and what lies near it, `cargo xtask fuzz` lets libFuzzer look for more. See `docs/internals/testing.md`.
 
 mod damage;
 mod edits;

@@ -1,4 +1,4 @@
-//! A node's log and snapshots (`docs/disk-format/log.md`), of which a file is damaged when it starts.
+//! A node's log and snapshots (`docs/internals/formats/log.md`), of which a file is damaged when it starts.
 
 use std::io::{self, Read, Write};
 use std::sync::LazyLock;

@@ -1,4 +1,4 @@
-//! A datanode's disk (`docs/disk-format/shard-store.md`), of which a segment or the checkpoint is damaged when it starts.
+//! A datanode's disk (`docs/internals/formats/shard-store.md`), of which a segment or the checkpoint is damaged when it starts.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The small files that say whose a directory is (`docs/disk-format/superblocks.md`).
+//! The small files that say whose a directory is (`docs/internals/formats/superblocks.md`).
 
 use std::fmt::Debug;
 use std::path::Path;

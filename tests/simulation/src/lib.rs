@@ -1,6 +1,6 @@
 //! A whole cluster in one thread, from one seed: the real cores of consensus, tables, volume manager, datanode stores and
 //! clients, over simulated disks, network and clocks. Everything that can go wrong does, and everything that was promised is
-//! checked. See `docs/SIMULATION.md`.
+//! checked. See `docs/internals/simulation.md`.
 
 pub mod bugs;
 mod checks;

@@ -1,4 +1,4 @@
-//! Tables that change their metanodes ([decision 22](../../../docs/decisions/0022-replicas-that-move.md)).
+//! Tables that change their metanodes ([decision 22](../../../docs/internals/decisions/0022-replicas-that-move.md)).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

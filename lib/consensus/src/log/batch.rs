@@ -1,4 +1,4 @@
-//! The bytes of segment headers and batches, and what a segment's bytes mean (docs/disk-format/log.md). Pure.
+//! The bytes of segment headers and batches, and what a segment's bytes mean (docs/internals/formats/log.md). Pure.
 //!
 //! Checksums are seeded with (log, segment, offset), so that bytes of a recycled segment's former life never pass (R24).
 

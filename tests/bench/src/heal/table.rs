@@ -1,4 +1,4 @@
-//! Figures of healing as a table in Markdown, for `docs/BENCHMARKS.md`.
+//! Figures of healing as a table in Markdown, for `docs/benchmarks.md`.
 
 use std::fmt::Write as _;
 

@@ -14,9 +14,11 @@ mod request;
 
 use crate::block_cache::BlockCache;
 use crate::core::blocks::{BLOCK_BYTES, BlockKey, Looked};
+use crate::core::extent_map::WHOLE_CHUNK;
 use crate::shell::Shell;
 use crate::{Error, FileHandle};
 use bytes::Bytes;
+use holdfast_common::limits::PAGE_BYTES;
 use holdfast_common::{ChunkId, VolumeId};
 use holdfast_erasure::{Geometry, geometry};
 use holdfast_metrics::{Layer, count_bytes};
@@ -25,6 +27,7 @@ use holdfast_transport::Turn;
 use parking_lot::Mutex;
 pub(crate) use patience::Patience;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Bytes of a chunk that are loaded ahead of somebody who reads the small files in it.
@@ -36,6 +39,8 @@ pub(crate) struct ChunkRange {
     pub(crate) chunk: Arc<ChunkRecord>,
     pub(crate) offset: u32,
     pub(crate) length_bytes: u32,
+    /// Blocks are cut to this part of the chunk.
+    pub(crate) cacheable: Range<u64>,
 }
 
 /// Treatment of a read's requests.
@@ -60,16 +65,19 @@ struct ShardPart {
     shard: u8,
     offset: u32,
     length_bytes: u32,
+    /// The block of the shard that it lies in.
+    block: Range<u32>,
 }
 
 impl ShardPart {
     fn key(&self) -> BlockKey {
-        BlockKey { chunk: ChunkId(self.chunk.chunk), shard: self.shard, block: self.offset / BLOCK_BYTES }
+        let Range { start, end } = self.block;
+        BlockKey { chunk: ChunkId(self.chunk.chunk), shard: self.shard, offset: start, length_bytes: end - start }
     }
 
     /// This part of its whole block; nothing if the block is too short for it.
     fn of(&self, block: &Bytes) -> Option<Bytes> {
-        let skip = (self.offset % BLOCK_BYTES) as usize;
+        let skip = (self.offset - self.block.start) as usize;
         let end = skip + self.length_bytes as usize;
         (end <= block.len()).then(|| block.slice(skip..end))
     }
@@ -158,6 +166,9 @@ impl ChunkReader {
     /// The bytes behind a file's first range, if they are worth loading. Small files are packed in the order of their writing, and are often
     /// read so. A block that is here already shows that a neighbour was read.
     pub(crate) fn neighbours(&self, first: &ChunkRange) -> Option<ChunkRange> {
+        if first.cacheable != WHOLE_CHUNK {
+            return None;
+        }
         let length_bytes = NEIGHBOURS_BYTES.min(first.chunk.length_bytes.checked_sub(first.offset)?);
         let behind = ChunkRange { length_bytes, ..first.clone() };
         let looked = self.cache.look(pieces_of(&behind, true).ok()?.iter().map(|piece| piece.part.key()));
@@ -211,11 +222,21 @@ impl ChunkReader {
     }
 }
 
-/// The block that a part lies in, cut at the shard's end.
 fn whole_block(part: &ShardPart) -> ShardPart {
-    let offset = part.offset / BLOCK_BYTES * BLOCK_BYTES;
-    let length_bytes = BLOCK_BYTES.min(part.chunk.shard_length_bytes - offset);
-    ShardPart { offset, length_bytes, ..part.clone() }
+    ShardPart { offset: part.block.start, length_bytes: part.block.end - part.block.start, ..part.clone() }
+}
+
+/// The block around an offset of a shard, cut at the shard's end and to the pages that are cacheable.
+fn block_at(range: &ChunkRange, shard: u8, offset: u32) -> Range<u32> {
+    let shard_bytes = range.chunk.shard_length_bytes;
+    let in_shard = |at: u64| {
+        let at = at.saturating_sub(u64::from(shard) * u64::from(shard_bytes));
+        u32::try_from(at).unwrap_or(shard_bytes).min(shard_bytes)
+    };
+    let first = offset - offset % BLOCK_BYTES;
+    let start = first.max(in_shard(range.cacheable.start) / PAGE_BYTES * PAGE_BYTES);
+    let end = (first + BLOCK_BYTES).min(in_shard(range.cacheable.end).next_multiple_of(PAGE_BYTES));
+    start..end
 }
 
 /// Cuts a range at shards and blocks, and widens it to pages (or to blocks).
@@ -225,7 +246,8 @@ fn pieces_of(range: &ChunkRange, whole_blocks: bool) -> Result<Vec<Piece>, Error
     let wanted = range.offset..end;
     let piece = |piece: geometry::Piece| {
         let geometry::Piece { shard, offset, length_bytes, skip_bytes, take_bytes } = piece;
-        let part = ShardPart { chunk: Arc::clone(&range.chunk), shard, offset, length_bytes };
+        let block = block_at(range, shard, offset);
+        let part = ShardPart { chunk: Arc::clone(&range.chunk), shard, offset, length_bytes, block };
         let part = if whole_blocks { whole_block(&part) } else { part };
         let skip = (offset + skip_bytes - part.offset) as usize;
         Piece { part, skip, length: take_bytes as usize }
@@ -254,7 +276,7 @@ mod tests {
             shard_length_bytes,
             ..ChunkRecord::default()
         };
-        ChunkRange { chunk: Arc::new(chunk), offset, length_bytes }
+        ChunkRange { chunk: Arc::new(chunk), offset, length_bytes, cacheable: WHOLE_CHUNK }
     }
 
     fn shape(range: &ChunkRange, whole: bool) -> Vec<(u8, u32, u32, usize, usize)> {
@@ -281,6 +303,14 @@ mod tests {
     }
 
     #[test]
+    fn blocks_are_cut_to_the_pages_that_are_cacheable() {
+        const SHARD: u32 = 1 << 20;
+        let cacheable = u64::from(SHARD - 5000)..u64::from(SHARD + 100);
+        let range = ChunkRange { cacheable, ..range(SHARD - 100, 200) };
+        assert_eq!(shape(&range, true), [(0, SHARD - 8192, 8192, 8092, 100), (1, 0, 4096, 0, 100)]);
+    }
+
+    #[test]
     fn a_chunk_whose_geometry_is_impossible_is_not_read() {
         let mut range = range(0, 10);
         Arc::make_mut(&mut range.chunk).shard_length_bytes = 0;
@@ -297,7 +327,7 @@ mod tests {
         for part in [None, Some(Bytes::new()), Some(whole.slice(..4199))] {
             assert!(matches!(pieces[0].cut(part), Err(Error::Unreadable(_))));
         }
-        let part = ShardPart { offset: BLOCK_BYTES + 4096, length_bytes: 4096, ..pieces[0].part.clone() };
+        let part = ShardPart { offset: 4096, length_bytes: 4096, ..pieces[0].part.clone() };
         assert_eq!((part.of(&whole), part.of(&whole.slice(..8191))), (Some(whole.slice(4096..)), None));
     }
 

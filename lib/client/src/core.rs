@@ -18,7 +18,7 @@ mod changing;
 mod deltas;
 mod dirty;
 pub(crate) mod effects;
-mod extent_map;
+pub(crate) mod extent_map;
 mod files;
 mod flush;
 mod inlining;

@@ -17,7 +17,7 @@ use holdfast_common::ChunkId;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Bytes of a block: a part of one shard. Shorter at a shard's end.
+/// Bytes of a block: a part of one shard. Shorter at a shard's end, and at the ends of a long extent.
 pub(crate) const BLOCK_BYTES: u32 = 256 << 10;
 /// Memory of a block beside its bytes: its places in the tree and in its body's list, rounded up.
 const ENTRY_BYTES: usize = 256;
@@ -27,7 +27,8 @@ const ENTRY_BYTES: usize = 256;
 pub(crate) struct BlockKey {
     pub(crate) chunk: ChunkId,
     pub(crate) shard: u8,
-    pub(crate) block: u32,
+    pub(crate) offset: u32,
+    pub(crate) length_bytes: u32,
 }
 
 /// State of a block that is looked up.
@@ -184,7 +185,7 @@ mod tests {
     const BODY: usize = 10_000;
 
     fn key(block: u32) -> BlockKey {
-        BlockKey { chunk: ChunkId(1), shard: 0, block }
+        BlockKey { chunk: ChunkId(1), shard: 0, offset: block * BLOCK_BYTES, length_bytes: BLOCK_BYTES }
     }
 
     fn load(blocks: &mut Blocks<u32>, keys: &[u32], body_bytes: usize) {

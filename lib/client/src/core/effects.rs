@@ -20,6 +20,7 @@ use holdfast_proto::meta::{
 };
 use smallvec::SmallVec;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -113,8 +114,8 @@ pub(crate) enum PlanPiece {
     Bytes(Bytes),
     /// Nothing was ever written there.
     Zeros(u64),
-    /// `length_bytes` of a chunk, from `offset` in it on.
-    Chunk { chunk: Arc<ChunkRecord>, offset: u64, length_bytes: u64 },
+    /// `length_bytes` of a chunk, from `offset` in it on. They lie within `cacheable`, which may be loaded with them.
+    Chunk { chunk: Arc<ChunkRecord>, offset: u64, length_bytes: u64, cacheable: Range<u64> },
 }
 
 #[derive(Debug)]

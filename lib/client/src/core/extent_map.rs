@@ -8,6 +8,7 @@ use super::ranges::Ranges;
 use holdfast_common::{ChunkId, FileOffset};
 use holdfast_proto::meta::{ChunkRecord, Extent, FileMap};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Extents of one file kept at most; beyond, the cache starts anew. About 10 MB.
@@ -16,6 +17,10 @@ const CACHED_EXTENTS_MAX: usize = 1 << 16;
 const EXTENT_BYTES: usize = 64;
 const RECORD_BYTES: usize = 256;
 const KNOWN_BYTES: usize = 32;
+/// From this length on, an extent is worth a request of its own.
+const LONG_EXTENT_BYTES: u64 = 64 << 10;
+/// [`MappedRange::cacheable`] without a limit.
+pub(crate) const WHOLE_CHUNK: Range<u64> = 0..u64::MAX;
 
 /// A part of a chunk that stands somewhere in a file.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,6 +29,9 @@ pub(crate) struct MappedRange {
     pub(crate) length_bytes: u64,
     pub(crate) chunk: Arc<ChunkRecord>,
     pub(crate) chunk_offset: u64,
+    /// The part of the chunk that a sequential reader may load with this range. Beside a short extent, or a file's only one, lies
+    /// data that is likely to be read next. Beside a long extent of a longer file lie the files of concurrent writers.
+    pub(crate) cacheable: Range<u64>,
 }
 
 #[derive(Clone, Debug)]
@@ -164,11 +172,14 @@ impl ExtentMap {
                 let lo = from.max(*offset);
                 let hi = to.min(*offset + extent.length_bytes);
                 let chunk = &self.chunks.get(&extent.chunk)?.record;
+                let is_alone = self.extents.len() > 1 && extent.length_bytes >= LONG_EXTENT_BYTES;
+                let own = extent.chunk_offset..extent.chunk_offset + extent.length_bytes;
                 (lo < hi).then(|| MappedRange {
                     file_offset: lo,
                     length_bytes: hi - lo,
                     chunk: Arc::clone(chunk),
                     chunk_offset: extent.chunk_offset + (lo - *offset),
+                    cacheable: if is_alone { own } else { WHOLE_CHUNK },
                 })
             })
             .collect()

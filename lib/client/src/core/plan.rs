@@ -66,6 +66,7 @@ impl Plan {
                 chunk: range.chunk.clone(),
                 offset: range.chunk_offset + (lo - range.file_offset),
                 length_bytes: hi - lo,
+                cacheable: range.cacheable.clone(),
             };
             self.pieces.insert(lo, (hi, piece));
         }
@@ -101,6 +102,7 @@ mod tests {
             length_bytes,
             chunk: Arc::new(ChunkRecord::default()),
             chunk_offset,
+            cacheable: 0..200,
         }
     }
 
@@ -118,7 +120,7 @@ mod tests {
                 PlanPiece::Bytes(Bytes::from_static(b"de")),
                 PlanPiece::Bytes(Bytes::from_static(b"new")),
                 PlanPiece::Bytes(Bytes::from_static(b"der")),
-                PlanPiece::Chunk { chunk, offset: 102, length_bytes: 2 },
+                PlanPiece::Chunk { chunk, offset: 102, length_bytes: 2, cacheable: 0..200 },
                 PlanPiece::Zeros(10),
             ]
         );

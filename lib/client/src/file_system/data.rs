@@ -287,10 +287,11 @@ fn chunk_ranges(pieces: &[PlanPiece]) -> Vec<ChunkRange> {
     pieces
         .iter()
         .filter_map(|piece| match piece {
-            PlanPiece::Chunk { chunk, offset, length_bytes } => Some(ChunkRange {
+            PlanPiece::Chunk { chunk, offset, length_bytes, cacheable } => Some(ChunkRange {
                 chunk: Arc::clone(chunk),
                 offset: u32::try_from(*offset).expect("an offset in a chunk"),
                 length_bytes: u32::try_from(*length_bytes).expect("a part of a chunk"),
+                cacheable: cacheable.clone(),
             }),
             PlanPiece::Bytes(_) | PlanPiece::Zeros(_) => None,
         })
@@ -329,7 +330,12 @@ mod tests {
 
     #[test]
     fn pieces_keep_their_order() {
-        let chunk = || PlanPiece::Chunk { chunk: Arc::new(ChunkRecord::default()), offset: 0, length_bytes: 2 };
+        let chunk = || PlanPiece::Chunk {
+            chunk: Arc::new(ChunkRecord::default()),
+            offset: 0,
+            length_bytes: 2,
+            cacheable: 0..2,
+        };
         let pieces = vec![PlanPiece::Zeros(2), chunk(), PlanPiece::Bytes(Bytes::from_static(b"x")), chunk()];
         let parts = vec![vec![Bytes::from_static(b"a"), Bytes::from_static(b"b")], vec![Bytes::from_static(b"cd")]];
         assert_eq!(put_together(pieces, parts).concat(), b"\0\0abxcd");

@@ -102,6 +102,32 @@ fn small_files_that_are_read_in_a_row_are_loaded_ahead_and_a_single_one_brings_o
     });
 }
 
+#[test]
+fn a_reader_does_not_load_the_files_that_were_written_beside_its_own() {
+    const EXTENT_BYTES: u32 = 100 << 10;
+    in_virtual_time(async {
+        let cluster = Cluster::new(15, 0);
+        let (writer, reader) = (mount(&cluster, "a").await, mount(&cluster, "b").await);
+        let mut files = Vec::new();
+        for name in 0..16 {
+            files.push(create(&writer, &name.to_string()).await);
+        }
+        let offsets = || (0..10).map(|extent| extent * u64::from(EXTENT_BYTES));
+        for offset in offsets() {
+            for (_, handle) in &files {
+                write_zeros(&writer, *handle, offset, EXTENT_BYTES as usize).await.unwrap();
+            }
+            writer.sync_all().await.unwrap();
+        }
+        let handle = reader.open(files[7].0, READ).await.unwrap();
+        for offset in offsets() {
+            assert_eq!(reader.read(handle, offset, EXTENT_BYTES).await.unwrap().concat(), [7; EXTENT_BYTES as usize]);
+        }
+        let percent = reader.held_bytes() * 10 / u64::from(EXTENT_BYTES);
+        assert!((100..110).contains(&percent), "{percent} % of the file's size were loaded");
+    });
+}
+
 /// Files of many pieces are written, flushed and read from one end to the other by a mount that has room for few of them.
 #[test]
 fn what_a_mount_holds_stays_within_its_budget() {

@@ -281,7 +281,7 @@ fn found(inode: &mut Inode, table: &Mapped, from: u64, length: u64) -> Vec<u8> {
         let bytes = |piece: PlanPiece| match piece {
             PlanPiece::Bytes(bytes) => bytes.to_vec(),
             PlanPiece::Zeros(count) => vec![0; to_index(count)],
-            PlanPiece::Chunk { chunk, offset, length_bytes } => {
+            PlanPiece::Chunk { chunk, offset, length_bytes, .. } => {
                 table.chunks[&chunk.chunk][to_index(offset)..to_index(offset + length_bytes)].to_vec()
             }
         };

@@ -49,7 +49,6 @@ use std::future::Future;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
-use clap::Parser as _;
 
 use args::{Cli, Command, DebugCommand};
 use roles::Refused;
@@ -66,7 +65,7 @@ fn main() -> ExitCode {
     // Started again as a role through /proc/self/exe, the process would be listed as "exe".
     let _ = nix::sys::prctl::set_name(c"holdfast");
     allocator::keep_buffers();
-    let cli = Cli::parse_from(args::words_by_name(std::env::args_os().collect()));
+    let cli = Cli::from_process();
     match run(cli.command) {
         Ok(code) => code,
         Err(error) => {
@@ -91,7 +90,7 @@ fn run(command: Command) -> Result<ExitCode> {
     config::logging(command.served_config()).start()?;
     // Every role holds files and connections by the thousand.
     if let Err(error) = holdfast_storage::descriptors::raise_limit() {
-        tracing::warn!(%error, "the limit of open files cannot be raised");
+        tracing::warn!(%error, "cannot raise the open file limit");
     }
     let done = match command {
         Command::Status(args) => return block_on(status::run(args)),
@@ -115,12 +114,8 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::ResumeHealing(args) => block_on(healing::pause(args, false)),
         Command::Up(args) => block_on(up::run(args)),
         Command::Destroy(args) => destroy::run(&args),
-        Command::Mount(args) => {
-            return Ok(exit_code_of_mount(mount::run(&args)));
-        }
-        Command::Umount(args) => {
-            return Ok(exit_code_of_mount(umount::run(&args)));
-        }
+        Command::Mount(args) => return Ok(exit_code_of_mount(mount::run(&args))),
+        Command::Umount(args) => return Ok(exit_code_of_mount(umount::run(&args))),
         Command::Install(args) => install::run(&args),
         Command::Volume(args) => block_on(volume::run(args)),
         Command::Format(args) => block_on(host::format(args, None)),

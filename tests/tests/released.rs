@@ -64,11 +64,15 @@ fn every_released_interface_is_still_there(_: &mut Room) {
 fn add_command(words: &[&str], items: &mut Items) {
     let (help, name) = (Run::holdfast().args(words).arg("-h").ok(), [&["holdfast"], words].concat().join(" "));
     items.insert(format!("command {name}"));
-    let section = |heading: &'static str| {
-        help.lines().skip_while(move |line| *line != heading).skip(1).take_while(|line| !line.is_empty())
+    // The top level has several sections of commands, such as "Monitoring commands:".
+    let section = |headings: &'static [&'static str]| {
+        let sections = help.split("\n\n").filter_map(|section| section.split_once('\n'));
+        sections
+            .filter(move |(first, _)| headings.iter().any(|end| first.ends_with(end)))
+            .flat_map(|(_, rest)| rest.lines())
     };
     let mut flag = String::new();
-    for line in section("Options:").map(str::trim) {
+    for line in section(&["Options:"]).map(str::trim) {
         if line.starts_with('-') {
             let usage = line.split("  ").next().unwrap();
             let value = if usage.contains('<') { " VALUE" } else { "" };
@@ -81,7 +85,7 @@ fn add_command(words: &[&str], items: &mut Items) {
             items.extend(values.trim_end_matches(']').split(", ").map(|value| format!("{flag}={value}")));
         }
     }
-    for line in section("Commands:").filter(|line| !line.starts_with("   ")) {
+    for line in section(&["Commands:", " commands:"]).filter(|line| !line.starts_with("   ")) {
         let subcommand = line.split_whitespace().next().unwrap();
         if subcommand != "help" {
             add_command(&[words, &[subcommand]].concat(), items);

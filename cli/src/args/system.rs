@@ -1,64 +1,68 @@
-//! Arguments of the commands that put Holdfast into a system.
+//! Arguments of the commands for installation, mounts and diagnostics.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::care::AdminArgs;
+use super::cluster::AdminArgs;
 use crate::output::parse_duration;
 
 const INSTALL_HELP: &str = "\
-Links make the program act by its name: volmgr, metanode and datanode as these roles, /sbin/mount.holdfast,
-/sbin/mount.fuse.holdfast and /sbin/umount.fuse.holdfast for mount(8), umount(8) and fstab. A systemd generator
-orders fstab mounts after holdfast.service, and lets them wait for the cluster at boot.
+Also installs the links volmgr, metanode and datanode, which run those commands, and the helpers
+/sbin/mount.holdfast, /sbin/mount.fuse.holdfast and /sbin/umount.fuse.holdfast. A systemd generator
+orders fstab mounts after holdfast.service and lets them wait for the cluster at boot.
 
 Examples:
   holdfast install
-  holdfast install --prefix /usr --root ./package     for a package that is made of ./package";
+  holdfast install --prefix /usr --root ./package    # stage the files for a package";
 
 #[derive(Args, Debug)]
 #[command(after_help = INSTALL_HELP)]
 pub(crate) struct InstallArgs {
-    /// Directory for bin and share
+    /// Installation prefix
     #[arg(long, value_name = "DIR", default_value = "/usr/local")]
     pub(crate) prefix: PathBuf,
-    /// Directory to take for the root of the system
+    /// Install below this directory, like DESTDIR
     #[arg(long, value_name = "DIR", default_value = "/")]
     pub(crate) root: PathBuf,
-    /// Install nothing; write drop-ins for the mounts in fstab to DIR, as the systemd generator does
+    /// Only write systemd drop-ins for the mounts in fstab to DIR, as the generator does
     #[arg(long, value_name = "DIR", conflicts_with_all = ["prefix", "root"])]
     pub(crate) systemd_drop_ins: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  holdfast umount /mnt/photos")]
 pub(crate) struct UmountArgs {
-    /// The mount point
+    /// Mount point
     #[arg(value_name = "DIR")]
     pub(crate) target: PathBuf,
-    /// Out of the tree at once; it ends when nobody uses it any more
+    /// Detach the mount now, and clean up when it is no longer busy
     #[arg(short, long)]
     pub(crate) lazy: bool,
-    /// End it although requests wait in it; they fail
+    /// Force the unmount; pending requests fail
     #[arg(short, long)]
     pub(crate) force: bool,
-    /// As umount(8) passes it on; without effect
+    /// Ignored; passed by umount(8)
     #[arg(short = 't', hide = true)]
     pub(crate) fs_type: Option<String>,
-    /// As umount(8) passes it on; without effect
+    /// Ignored; passed by umount(8)
     #[arg(short = 'n', hide = true)]
     pub(crate) no_mtab: bool,
-    /// As umount(8) passes it on; without effect
+    /// Ignored; passed by umount(8)
     #[arg(short = 'r', hide = true)]
     pub(crate) read_only: bool,
-    /// As umount(8) passes it on; without effect
+    /// Ignored; passed by umount(8)
     #[arg(short = 'v', hide = true)]
     pub(crate) verbose: bool,
 }
 
 const CLIENT_EXAMPLES: &str = "\
+Evict a client whose host is down, or that must stop writing. If it is still running, it opens a new
+session automatically.
+
 Examples:
   holdfast client list photos
-  holdfast client evict photos 17    its host is gone, or it is to write no more";
+  holdfast client evict photos 17";
 
 #[derive(Args, Debug)]
 #[command(after_help = CLIENT_EXAMPLES)]
@@ -73,21 +77,21 @@ pub(crate) struct ClientArgs {
 pub(crate) enum ClientCommand {
     /// List the clients that have a volume mounted
     List {
-        /// Name of the volume
+        /// Volume name
         volume: String,
     },
-    /// Put one out at once: what it had not written yet is lost. One that lives mounts anew by itself
+    /// Evict a client; its unflushed writes are lost
     Evict {
-        /// Name of the volume
+        /// Volume name
         volume: String,
-        /// Its number, as 'holdfast client list' shows it
+        /// Client ID; see 'holdfast client list'
         client: u64,
     },
 }
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  holdfast lock list photos\n  find /mnt/photos -inum 4711    the path of a file in that list"
+    after_help = "Examples:\n  holdfast lock list photos\n  find /mnt/photos -inum 4711    # find the path of a locked inode"
 )]
 pub(crate) struct LockArgs {
     #[command(subcommand)]
@@ -98,17 +102,17 @@ pub(crate) struct LockArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LockCommand {
-    /// List the locks of flock(2) and fcntl(2) that all mounts hold
+    /// List the flock(2) and fcntl(2) locks of all clients
     List {
-        /// Name of the volume
+        /// Volume name
         volume: String,
     },
 }
 
 #[derive(Args, Debug)]
-#[command(after_help = "Examples:\n  cp -r photos /mnt/photos && holdfast sync /mnt/photos")]
+#[command(after_help = "sync(1) does not flush a FUSE mount.\n\nExamples:\n  holdfast sync /mnt/photos")]
 pub(crate) struct SyncArgs {
-    /// Any directory of the mount
+    /// Any directory in the mount
     #[arg(value_name = "DIR")]
     pub(crate) path: PathBuf,
     /// Print JSON
@@ -117,16 +121,17 @@ pub(crate) struct SyncArgs {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:\n  holdfast debug bundle\n  holdfast debug requests /mnt/photos")]
 pub(crate) enum DebugCommand {
-    /// Write how the cluster and this host are into one file, without data and secrets
+    /// Collect cluster status, configuration and logs in an archive, without file data or secrets
     Bundle(BundleArgs),
-    /// List the system calls that wait for a mount, the oldest first
+    /// List a mount's pending requests, oldest first
     Requests(RequestsArgs),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct RequestsArgs {
-    /// The mount point; it answers while the cluster does not
+    /// Mount point; works even if the cluster is unavailable
     #[arg(value_name = "DIR")]
     pub(crate) path: PathBuf,
     /// Print JSON
@@ -136,30 +141,32 @@ pub(crate) struct RequestsArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct BundleArgs {
-    /// The file
+    /// Output file
     #[arg(value_name = "FILE.tar.gz", default_value = "holdfast-bundle.tar.gz")]
     pub(crate) output: PathBuf,
-    /// Volume managers, any of them [default: as other commands]
+    /// Volume managers [default: $HOLDFAST_VOLMGR, the configuration file, or 127.0.0.1:7400]
     #[arg(long, value_name = "HOST[:PORT],...")]
     pub(crate) volmgr: Option<String>,
 }
 
 #[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  holdfast stats /mnt/photos --lines 10")]
 pub(crate) struct StatsArgs {
-    /// The mount, or anything in it
+    /// Mount point, or any path below it
     #[arg(value_name = "DIR")]
     pub(crate) path: PathBuf,
-    /// End after so many lines [default: when interrupted]
+    /// Exit after this many lines [default: run until interrupted]
     #[arg(long, value_name = "COUNT")]
     pub(crate) lines: Option<u64>,
-    /// Print a line of JSON each
+    /// Print one line of JSON per second
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 #[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  holdfast profile /mnt/photos --seconds 30")]
 pub(crate) struct ProfileArgs {
-    /// The mount, or anything in it
+    /// Mount point, or any path below it
     #[arg(value_name = "DIR")]
     pub(crate) path: PathBuf,
     /// Sampling time: seconds, or a duration such as 2min
@@ -172,5 +179,5 @@ pub(crate) struct ProfileArgs {
 
 fn parse_seconds(text: &str) -> Result<u64, &'static str> {
     let seconds = text.parse().ok().or_else(|| Some(parse_duration(text).ok()?.as_secs()));
-    seconds.filter(|seconds| (1..=3600).contains(seconds)).ok_or("expected a time from 1s to 1h")
+    seconds.filter(|seconds| (1..=3600).contains(seconds)).ok_or("expected a duration from 1s to 1h")
 }

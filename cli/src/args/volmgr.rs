@@ -5,94 +5,95 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 
-use super::care::AdminArgs;
+use super::cluster::AdminArgs;
 use super::host::ConfigFile;
 use super::{FormatFile, VOLMGR_DEFAULT, VolumeArgs};
 use crate::config::parse_listen;
 
 const FORMAT_HELP: &str = "\
-The first volume manager begins a cluster. Others join it, so that the cluster's state is on more than one disk:
+The first volume manager creates the cluster. Others join it to replicate the cluster's state.
 
+Examples:
   holdfast volmgr format --dir /srv/volmgr --join
   holdfast volmgr serve --dir /srv/volmgr --listen 10.0.0.2:7400 --volmgr 10.0.0.1:7400
-
-When three run, 'holdfast volmgr add' has all of them keep it.";
+  holdfast volmgr add    # once three are running";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum VolmgrCommand {
-    /// Make a directory the home of a volume manager: of a new cluster, or of one that is there
+    /// Format a directory for a volume manager of a new or existing cluster
     #[command(after_help = FORMAT_HELP)]
     Format {
         #[command(flatten)]
         file: FormatFile,
-        /// The directory; made if missing
+        /// State directory; created if missing
         #[arg(long, value_name = "DIR", required_unless_present = "config")]
         dir: Option<PathBuf>,
-        /// Join the cluster that 'serve' is told of, instead of beginning one
+        /// Join the cluster given to 'serve --volmgr' instead of creating one
         #[arg(long)]
         join: bool,
     },
-    /// Serve until told to stop
+    /// Run in the foreground until SIGINT or SIGTERM
     Serve {
         #[command(flatten)]
         file: ConfigFile,
-        /// The formatted directory
+        /// State directory, already formatted
         #[arg(long, value_name = "DIR", required_unless_present = "config")]
         dir: Option<PathBuf>,
-        /// Where to listen, reachable by all nodes and clients; port 0 takes a free one
+        /// Listen address, reachable by all nodes and clients; port 0 picks a free port
         #[arg(long, value_name = "ADDRESS", default_value = VOLMGR_DEFAULT, value_parser = parse_listen)]
         listen: SocketAddr,
-        /// Other volume managers of the cluster, for the first start of one that joins, or when all have moved
+        /// Other volume managers; needed when first joining, or after all their addresses have changed
         #[arg(long, value_name = "HOST[:PORT],...")]
         volmgr: Option<String>,
         /// Print one line of JSON when ready
         #[arg(long)]
         json: bool,
     },
-    /// List the volume managers
+    /// List volume managers
     List(AdminArgs),
     #[command(flatten)]
     Change(VolmgrChange),
-    /// Create, list, show and delete volumes
+    /// The same as 'holdfast volume'
     Volume(VolumeArgs),
 }
 
 const CHANGE_HELP: &str = "\
-A cluster has one volume manager, three, of which one may fail, or five, of which two may. Any of them takes any
-request. Mounted volumes go on without all of them; nothing is healed or created then.
+A cluster has 1, 3 or 5 volume managers, and tolerates the loss of 0, 1 or 2. Any of them accepts any
+request. Without a quorum, existing mounts keep working, but new mounts, rebuilds and volume changes
+do not.
 
 Examples:
-  holdfast volmgr add                  from one to three, when two others run
-  holdfast volmgr replace 1 --by 14    of three, one that is lost or is to go
-  holdfast volmgr remove 12 13         from three to one";
+  holdfast volmgr add                  # grow from 1 to 3, after starting two more
+  holdfast volmgr replace 1 --by 14
+  holdfast volmgr remove 12 13         # shrink from 3 to 1";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum VolmgrChange {
-    /// Have further volume managers keep the cluster's state
+    /// Add running volume managers to the quorum
     #[command(after_help = CHANGE_HELP)]
     Add {
-        /// Their numbers, as 'holdfast volmgr list' shows them [default: all that wait for it]
+        /// Node IDs; see 'holdfast volmgr list' [default: all that are waiting to join]
         #[arg(value_name = "NODE")]
         nodes: Vec<u64>,
         #[command(flatten)]
         admin: AdminArgs,
     },
-    /// Take volume managers out of the cluster; they stop by themselves
+    /// Remove volume managers from the cluster; they then stop
     #[command(after_help = CHANGE_HELP)]
     Remove {
-        /// Their numbers, as 'holdfast volmgr list' shows them
+        /// Node IDs; see 'holdfast volmgr list'
         #[arg(value_name = "NODE", required = true)]
         nodes: Vec<u64>,
         #[command(flatten)]
         admin: AdminArgs,
     },
-    /// Have one take the place of another
+    /// Replace a failed or retiring volume manager
     #[command(after_help = CHANGE_HELP)]
     Replace {
-        /// Number of the one that is to go, as 'holdfast volmgr list' shows it
+        /// ID of the volume manager to replace; see 'holdfast volmgr list'
         #[arg(value_name = "NODE")]
         node: u64,
-        /// Number of the one that takes its place
+        /// ID of the replacement
         #[arg(long, value_name = "NODE")]
         by: u64,
         #[command(flatten)]
@@ -100,10 +101,10 @@ pub(crate) enum VolmgrChange {
     },
 }
 
-/// Reads how many volume managers `up` is to run.
+/// Parses `up --volmgrs`.
 pub(super) fn parse_count(text: &str) -> Result<u32, String> {
     match text.parse() {
         Ok(count @ (1 | 3 | 5)) => Ok(count),
-        _ => Err("a cluster has one volume manager, three or five".to_owned()),
+        _ => Err("expected 1, 3 or 5".to_owned()),
     }
 }

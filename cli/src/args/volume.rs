@@ -8,21 +8,22 @@ use holdfast_erasure::CodeMode;
 use crate::output::parse_quota;
 
 const EXPORT_HELP: &str = "\
-The file has all names, attributes and data locations as of one moment; it has no data. The volume stays in use.
-It is for the loss of all metanodes of the volume: see 'holdfast volume import-metadata --help'.
+The export is a consistent snapshot of names, attributes and data locations. It does not back up file
+data. The volume stays online. If all its metanodes are lost, restore it with 'import-metadata'.
 
-Repacking moves the data of unchanged files. The export's hold keeps the old copies until it expires, so that these
-files can still be restored. Data that is deleted or overwritten is not kept.
+Repacking moves the data of unchanged files. The export's hold retains the old copies until it
+expires, so that these files stay restorable. Deleted or overwritten data is not retained.
 
 Examples:
   holdfast volume export-metadata photos photos.metadata
-  holdfast volume export-metadata photos photos.metadata --hold 2d
-  holdfast volume holds photos                         the holds, and the disk space that they take";
+  holdfast volume export-metadata photos photos.metadata --hold 2d";
 
 const IMPORT_HELP: &str = "\
-Everything that was written since the export is deleted. Files whose data was deleted or overwritten since, or was
-repacked after the export's hold ended, cannot be restored. The command counts them before it changes anything, and
-'holdfast fsck' names them afterwards. Mounts have to be made anew. An import that was interrupted is run again.
+Everything written after the export is deleted. A file cannot be restored if its data has since been
+deleted or overwritten, or was repacked after the export's hold ended. The command counts these files
+before it changes anything, and 'holdfast fsck' lists them afterwards.
+
+Clients must mount the volume again. If the import is interrupted, run it again.
 
 Examples:
   holdfast volume import-metadata photos photos.metadata --dry-run
@@ -36,19 +37,19 @@ Examples:
   holdfast volume release-hold photos --all";
 
 const RECOVER_HELP: &str = "\
-For a volume that has lost more than half of its metanodes for good. If they can be started again, do that instead.
-The command says how old the state of the one that is left is, keeps a copy of it in a file, and imports that.
-As many metanodes must run as the volume had: start new ones first. Mounts have to be made anew.
+Use this only if the lost metanodes cannot be restarted. The command shows the age of the surviving
+replica, saves it to a file, and imports that file. Start new metanodes first: the volume needs as
+many as it had before. Clients must mount the volume again.
 
-Example:
+Examples:
   holdfast volume recover photos --from 4";
 
 const VOLUME_EXAMPLES: &str = "\
 Examples:
-  holdfast volume create photos                        code 4+2, no quota
+  holdfast volume create photos                        # erasure code 4+2, no quota
   holdfast volume create scratch --code 2+1 --quota 500G
-  holdfast volume create copies --code 1+2             three copies
-  holdfast volume create safe --failure-domain rack    stands the loss of two racks; see 'holdfast node label'
+  holdfast volume create copies --code 1+2             # three copies
+  holdfast volume create safe --failure-domain rack    # survives two racks; see 'holdfast node label'
   holdfast volume list --json
   holdfast volume set photos --quota 2T
   holdfast volume delete scratch --volmgr 10.0.0.1:7400";
@@ -58,7 +59,7 @@ Examples:
 pub(crate) struct VolumeArgs {
     #[command(subcommand)]
     pub(crate) command: VolumeCommand,
-    /// Volume managers, any of them [default: $HOLDFAST_VOLMGR, else 127.0.0.1:7400]
+    /// Volume managers [default: $HOLDFAST_VOLMGR, the configuration file, or 127.0.0.1:7400]
     #[arg(long, global = true, value_name = "HOST[:PORT],...")]
     pub(crate) volmgr: Option<String>,
     /// Print JSON
@@ -68,14 +69,14 @@ pub(crate) struct VolumeArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct ImportArgs {
-    /// Its name
+    /// Volume name
     pub(crate) name: String,
-    /// The file that 'export-metadata' wrote
+    /// File written by 'holdfast volume export-metadata'
     pub(crate) file: PathBuf,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     pub(crate) yes: bool,
-    /// Although somebody has it mounted
+    /// Proceed even if the volume is mounted
     #[arg(long)]
     pub(crate) force: bool,
     /// Only count the files that cannot be restored; change nothing
@@ -86,7 +87,7 @@ pub(crate) struct ImportArgs {
     pub(crate) discard_unchanged_files: bool,
 }
 
-/// Kind of a failure domain: what fails as a whole.
+/// A set of disks that can fail together.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub(crate) enum FailureDomain {
     Disk,
@@ -97,96 +98,96 @@ pub(crate) enum FailureDomain {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum VolumeCommand {
-    /// Create a volume; returns when it can be mounted
+    /// Create a volume and wait until it can be mounted
     Create {
-        /// Its name: small letters, digits, '.', '_' and '-'
+        /// Volume name: lowercase letters, digits, '.', '_' and '-'
         name: String,
-        /// Data and parity shards: any M disks may fail; needs K+M disks
+        /// Erasure code: needs K+M disks and tolerates the loss of any M
         #[arg(long, value_name = "K+M", default_value = "4+2")]
         code: CodeMode,
-        /// Most data it may hold, as 500M, 10G, 2T
+        /// Maximum amount of data, such as 500M, 10G or 2T
         #[arg(long, value_name = "SIZE", value_parser = parse_quota)]
         quota: Option<u64>,
-        /// Failure domain: each shard of a chunk is in another one [default: the widest of which there are enough]
+        /// Put each shard of a chunk in a different domain [default: the widest possible]
         #[arg(long, value_name = "KIND")]
         failure_domain: Option<FailureDomain>,
     },
-    /// List all volumes
+    /// List volumes
     List,
-    /// Show one volume
+    /// Show a volume's settings and usage
     Show {
-        /// Its name
+        /// Volume name
         name: String,
     },
-    /// Rename a volume, or change what holds for it; what is not named stays
+    /// Rename a volume or change its settings
     #[command(group(ArgGroup::new("settings").required(true).multiple(true)))]
     Set {
-        /// Its name
+        /// Volume name
         name: String,
-        /// Another name; mounts of it stay as they are
+        /// New name; existing mounts are not affected
         #[arg(long, value_name = "NAME", group = "settings")]
         rename: Option<String>,
-        /// Most data it may hold, as 500M, 10G, 2T; 0 or none: as much as fits
+        /// Maximum amount of data, such as 500M, 10G or 2T; 0 or 'none' removes the quota
         #[arg(long, value_name = "SIZE", value_parser = parse_quota, group = "settings")]
         quota: Option<u64>,
-        /// Failure domain, for shards that are placed from now on
+        /// Failure domain for shards that are placed from now on
         #[arg(long, value_name = "KIND", group = "settings")]
         failure_domain: Option<FailureDomain>,
     },
-    /// Write a volume's metadata to a file
+    /// Back up a volume's metadata to a file
     #[command(after_help = EXPORT_HELP)]
     ExportMetadata {
-        /// Its name
+        /// Volume name
         name: String,
-        /// The file; one that is there is replaced when the new one is whole
+        /// Output file; an existing file is replaced atomically
         file: PathBuf,
-        /// How long unchanged files stay restorable, as 12h, 30d; 0: no hold [default: 7d]
+        /// How long unchanged files stay restorable, such as 12h or 30d; 0 for no hold [default: 7d]
         #[arg(long, value_name = "DURATION", value_parser = crate::output::parse_duration)]
         hold: Option<std::time::Duration>,
     },
-    /// List a volume's export holds and the disk space that they take
+    /// List a volume's export holds and the space that they retain
     Holds {
-        /// Its name
+        /// Volume name
         name: String,
     },
-    /// End an export's hold early, to free its disk space
+    /// Release an export hold early to free its space
     #[command(after_help = RELEASE_HELP)]
     ReleaseHold {
-        /// The volume's name
+        /// Volume name
         name: String,
-        /// The hold, as 'holdfast volume holds' lists it
+        /// Hold ID; see 'holdfast volume holds'
         #[arg(required_unless_present = "all")]
         hold: Option<String>,
-        /// All holds of the volume
+        /// Release all holds of the volume
         #[arg(long, conflicts_with = "hold")]
         all: bool,
     },
-    /// Take a volume back to the metadata that was exported of it
+    /// Restore a volume's metadata from an export
     #[command(after_help = IMPORT_HELP)]
     ImportMetadata(ImportArgs),
-    /// Go on with the metadata of one metanode, when the others are lost for good
+    /// Recover a volume from one surviving metanode after quorum is permanently lost
     #[command(after_help = RECOVER_HELP)]
     Recover {
-        /// Its name
+        /// Volume name
         name: String,
-        /// Number of the metanode that is left, as 'holdfast volume show' has it
+        /// ID of the surviving metanode; see 'holdfast volume show'
         #[arg(long, value_name = "NODE")]
         from: u64,
-        /// File for the copy of its metadata [default: NAME.recovered in this directory]
+        /// Where to save a copy of the metadata [default: ./NAME.recovered]
         #[arg(long, value_name = "FILE")]
         keep: Option<PathBuf>,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
-    /// Delete a volume and everything in it
+    /// Delete a volume and all its data
     Delete {
-        /// Its name
+        /// Volume name
         name: String,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
-        /// Although somebody has it mounted
+        /// Proceed even if the volume is mounted
         #[arg(long)]
         force: bool,
     },

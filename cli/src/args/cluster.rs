@@ -1,4 +1,4 @@
-//! Arguments of the commands that look after a cluster.
+//! Arguments of the commands that monitor and maintain a cluster.
 
 use std::path::PathBuf;
 
@@ -6,10 +6,10 @@ use clap::{ArgGroup, Args, Subcommand};
 
 use crate::output::parse_duration;
 
-/// Volume manager to ask, and form of the answer.
+/// Options of every command that queries the cluster.
 #[derive(Args, Debug)]
 pub(crate) struct AdminArgs {
-    /// Volume managers, any of them [default: $HOLDFAST_VOLMGR, else 127.0.0.1:7400]
+    /// Volume managers [default: $HOLDFAST_VOLMGR, the configuration file, or 127.0.0.1:7400]
     #[arg(long, global = true, value_name = "HOST[:PORT],...")]
     pub(crate) volmgr: Option<String>,
     /// Print JSON
@@ -18,30 +18,29 @@ pub(crate) struct AdminArgs {
 }
 
 const STATUS_HELP: &str = "\
-The first line says how the cluster is. What is wrong follows, with what is being done about it, or what you
-can do; then nodes and volumes.
+Prints a summary, then each problem with its remedy, then the nodes and volumes.
 
-CODE is K+M: data is spread over K+M disks, a block group, of which any M may fail. SURVIVES says how many may
-fail from now on. A file is cut into chunks, and a chunk into shards, one for a disk: the last table counts chunks by the
-shards that they lack.
+CODE is the erasure code K+M: each chunk of a file is stored as K+M shards on different disks, and any
+M of them may be lost. SURVIVES is the number of further failures that the volume tolerates. The last
+table counts chunks by their number of missing shards.
 
-Exit code:
-  0  all is as it should be
-  1  the volume manager does not answer
-  3  something is being mended, or waits for you; no data is in danger
-  4  data is in danger or out of reach, or none can be written
+Exit status:
+  0  healthy
+  1  no volume manager responds
+  3  degraded or in need of attention; no data at risk
+  4  data is at risk or unavailable, or writes are impossible
 
 Examples:
   holdfast status --watch
   holdfast status --json | jq -r '.problems[].text'
-  holdfast status >/tmp/status || mail -s 'the cluster' me </tmp/status";
+  holdfast status >/tmp/status || mail -s 'Cluster health' root </tmp/status";
 
 #[derive(Args, Debug)]
 #[command(after_help = STATUS_HELP)]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
-    /// Show it anew every 2 s, until interrupted
+    /// Refresh every 2 seconds until interrupted
     #[arg(long)]
     pub(crate) watch: bool,
 }
@@ -57,25 +56,25 @@ pub(crate) struct InfoArgs {
     /// Files on mounted volumes
     #[arg(required = true, value_name = "PATH")]
     pub(crate) paths: Vec<std::path::PathBuf>,
-    /// Print JSON, a list with an item a path
+    /// Print a JSON array with one element per path
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 const CLUSTER_EXAMPLES: &str = "\
 Examples:
-  holdfast cluster set --grace 30m    before machines are updated that take long to start
-  holdfast cluster set --grace 0      replace what is away at once
-  holdfast cluster set --scrub-period 30d    verify less, on disks that are busy";
+  holdfast cluster set --grace 30m           # allow for slow reboots
+  holdfast cluster set --grace 0             # rebuild offline disks immediately
+  holdfast cluster set --scrub-period 30d    # scrub less often";
 
 const LEVELS_HELP: &str = "\
 Each build has a protocol level. Builds of different levels work together until a minimum is required.
-A level can be required only when every node and every mounted client has reported it.
+A level can be required only after every node and every mounted client has reported it.
 
 Examples:
   holdfast cluster levels
-  holdfast cluster require-level 1                 after all nodes and mounts were upgraded
-  holdfast cluster require-level 1 --nodes-only    while older mounts remain";
+  holdfast cluster require-level 1                 # after upgrading all nodes and mounts
+  holdfast cluster require-level 1 --nodes-only    # while older mounts remain";
 
 #[derive(Args, Debug)]
 #[command(after_help = CLUSTER_EXAMPLES)]
@@ -88,26 +87,26 @@ pub(crate) struct ClusterArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Change settings; what is not named stays
+    /// Change cluster settings
     #[command(after_help = CLUSTER_EXAMPLES, group(ArgGroup::new("settings").required(true).multiple(true)))]
     Set {
-        /// Time for a silent datanode, or a disk that is away, to come back, as 30s, 5m, 2h or 0 [at first: 5m]
-        #[arg(long, value_name = "TIME", value_parser = parse_duration, group = "settings")]
+        /// How long a datanode or disk may be offline before it is rebuilt, such as 30m or 0 [initially: 5m]
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration, group = "settings")]
         grace: Option<std::time::Duration>,
-        /// Time in which all that disks hold is read and verified once, as 30d; 0: never [at first: 7d]
-        #[arg(long, value_name = "TIME", value_parser = parse_duration, group = "settings")]
+        /// Time in which all data is scrubbed once, such as 30d; 0 disables it [initially: 7d]
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration, group = "settings")]
         scrub_period: Option<std::time::Duration>,
-        /// Whether data moves to disks that have less than their part [at first: on]
+        /// Automatic rebalancing [initially: on]
         #[arg(long, value_name = "on|off", value_parser = parse_switch, group = "settings")]
         balance: Option<bool>,
     },
-    /// Show the lowest protocol level of each role, and name nodes and clients that run an older build
+    /// Show each role's lowest protocol level, and the nodes and clients that run older builds
     #[command(after_help = LEVELS_HELP)]
     Levels,
-    /// Refuse nodes and clients below a protocol level from now on; this cannot be undone
+    /// Reject nodes and clients below a protocol level; this cannot be undone
     #[command(after_help = LEVELS_HELP)]
     RequireLevel {
-        /// The level, as 'holdfast cluster levels' shows it
+        /// Minimum level; see 'holdfast cluster levels'
         #[arg(value_parser = clap::value_parser!(u32).range(1..))]
         level: u32,
         /// Keep admitting older mounts and commands
@@ -123,20 +122,20 @@ fn parse_switch(text: &str) -> Result<bool, &'static str> {
     match text {
         "on" => Ok(true),
         "off" => Ok(false),
-        _ => Err("it is 'on' or 'off'"),
+        _ => Err("expected 'on' or 'off'"),
     }
 }
 
 const FSCK_HELP: &str = "\
-Compares the volume's table with itself, and looks for every shard of every chunk on its disk, while the volume is
-used. With --verify-data the datanodes read and verify all of it. Nothing is changed: what is missing or damaged is
-mended by the cluster itself. Of each chunk, sixteen files are named at most.
+Checks that the metadata table is consistent and that every shard is on its disk. The volume stays
+online and is not modified; the cluster rebuilds missing and damaged shards automatically. At most 16
+files are listed per chunk.
 
-Exit code:
-  0  all is there
-  1  the check could not be made
-  3  shards are missing or damaged, and all data can be read
-  4  data cannot be read, or the table contradicts itself
+Exit status:
+  0  no errors
+  1  the check could not be completed
+  3  shards are missing or damaged, but all data is readable
+  4  some data is unreadable, or the metadata is inconsistent
 
 Examples:
   holdfast fsck photos
@@ -145,9 +144,9 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = FSCK_HELP)]
 pub(crate) struct FsckArgs {
-    /// Name of the volume
+    /// Volume name
     pub(crate) volume: String,
-    /// Read and verify all data where it is, instead of only looking for it
+    /// Also read all shards and verify their checksums
     #[arg(long)]
     pub(crate) verify_data: bool,
     #[command(flatten)]
@@ -155,8 +154,10 @@ pub(crate) struct FsckArgs {
 }
 
 const SCRUB_EXAMPLES: &str = "\
+A scrub reads every shard and verifies its checksums.
+
 Examples:
-  holdfast scrub start --wait    after work on machines, or before old disks are trusted with more
+  holdfast scrub start --wait
   holdfast scrub status";
 
 #[derive(Args, Debug)]
@@ -170,21 +171,21 @@ pub(crate) struct ScrubArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ScrubCommand {
-    /// Have every disk read and verify all that it holds now, as fast as clients allow
+    /// Scrub all disks now, as fast as client load allows
     Start(ScrubWait),
-    /// Say how far each disk is
+    /// Show the scrub progress of each disk
     Status(ScrubWait),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct ScrubWait {
-    /// Come back when all that is in reach is verified, with a bar on a terminal; fails if something was out of reach
+    /// Wait until the scrub ends; fail if some data was unavailable
     #[arg(long)]
     pub(crate) wait: bool,
 }
 
 const GROUP_EXAMPLES: &str = "\
-A block group is K+M disks that keep the shards of chunks together.
+A disk group, or block group, is a set of K+M disks. Each holds one shard of every chunk in the group.
 
 Examples:
   holdfast blockgroup list photos
@@ -201,16 +202,16 @@ pub(crate) struct GroupArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
-    /// List the block groups of a volume, with their disks
+    /// List a volume's disk groups and their disks
     List {
-        /// Name of the volume
+        /// Volume name
         volume: String,
     },
-    /// Show one: which disk has each slot, had it, or is being filled for it
+    /// Show the current, former and incoming disk of each slot in a group
     Show {
-        /// Name of the volume
+        /// Volume name
         volume: String,
-        /// Number of the block group
+        /// Disk group ID
         #[arg(value_name = "GROUP")]
         group: u64,
     },
@@ -219,8 +220,8 @@ pub(crate) enum GroupCommand {
 const NODE_EXAMPLES: &str = "\
 Examples:
   holdfast node list
-  holdfast node drain 7 --wait    datanode 7 is to be given back: what it has moves to others first
-  holdfast node remove 7          datanode 7 burnt: what it had is rebuilt on others";
+  holdfast node drain 7 --wait    # retire a working datanode
+  holdfast node remove 7          # remove a drained or failed datanode";
 
 #[derive(Args, Debug)]
 #[command(after_help = NODE_EXAMPLES)]
@@ -233,43 +234,43 @@ pub(crate) struct NodeArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
-    /// List metanodes and datanodes, with their numbers
+    /// List nodes and their IDs
     List,
-    /// Show one, with its disks
+    /// Show a node and its disks
     Show {
-        /// Its number
+        /// Node ID
         #[arg(value_name = "NODE")]
         node: u64,
     },
-    /// Empty a datanode that works: what it has moves to others, and nothing is missing meanwhile
+    /// Move all data off a running datanode without reducing redundancy
     #[command(after_help = DRAIN_HELP)]
     Drain {
-        /// Its number
+        /// Node ID
         #[arg(value_name = "NODE")]
         node: u64,
         #[command(flatten)]
         drain: DrainArgs,
     },
-    /// Say where a node stands: volumes keep shards in different zones, racks or hosts
+    /// Set a node's failure domains: zone, rack and host
     #[command(after_help = LABEL_HELP, group(ArgGroup::new("labels").required(true).multiple(true)))]
     Label {
-        /// Its number
+        /// Node ID
         #[arg(value_name = "NODE")]
         node: u64,
         /// Zone: nodes that share power, network or a building
         #[arg(long, group = "labels")]
         zone: Option<String>,
-        /// Rack in the zone
+        /// Rack within the zone
         #[arg(long, group = "labels")]
         rack: Option<String>,
-        /// Host in the rack [default: the host of the node's address]
+        /// Host within the rack [default: the host in the node's address]
         #[arg(long, group = "labels")]
         host: Option<String>,
     },
-    /// Give up a node that will not come back: what a datanode had is rebuilt on others at once
+    /// Remove a drained or permanently lost node, and rebuild its data now
     #[command(after_help = REMOVE_HELP)]
     Remove {
-        /// Its number
+        /// Node ID
         #[arg(value_name = "NODE")]
         node: u64,
     },
@@ -277,47 +278,47 @@ pub(crate) enum NodeCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct DrainArgs {
-    /// Come back when it is empty, with a bar on a terminal
+    /// Wait until the drain completes
     #[arg(long)]
     pub(crate) wait: bool,
 }
 
 const LABEL_HELP: &str = "\
-Labels are for volumes that are created later, and for disks that take the place of others. An empty label takes it away.
+Labels apply to new volumes and to the choice of replacement disks. An empty value removes a label.
 
 Examples:
   holdfast node label 7 --zone east --rack r12
   holdfast node label 7 --host ''";
 
 const DRAIN_HELP: &str = "\
-It serves until the last of its data has moved. Then 'holdfast status' shows it as drained, nothing depends on it, and it may be
-switched off; 'holdfast node remove' takes a datanode off the list. Until then, and after it, 'holdfast task cancel' takes it back
-into use.";
+It stays in service until all its data has moved. Once 'holdfast status' shows it as drained, it can
+be switched off, and a datanode can be removed with 'holdfast node remove'. 'holdfast task cancel'
+returns it to service, during or after the drain.";
 
 const DISK_EXAMPLES: &str = "\
 Examples:
   holdfast disk list
-  holdfast disk add --dir /srv/data --disk /disks/c           on the datanode's host: one more
-  holdfast disk replace 12 --dir /srv/data --disk /disks/c    likewise: in place of disk 12, whether that works or not
-  holdfast disk drain 12 --wait                               disk 12 is to be taken away";
+  holdfast disk add --dir /srv/data --disk /disks/c           # on the datanode's host
+  holdfast disk replace 12 --dir /srv/data --disk /disks/c    # disk 12 may be working or failed
+  holdfast disk drain 12 --wait";
 
 #[derive(Args, Debug)]
 pub(crate) struct NewDisk {
-    /// The datanode's own directory, on this host
+    /// State directory of the datanode on this host
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: PathBuf,
-    /// A directory on the new disk; made if missing
+    /// Data directory on the new disk; created if missing
     #[arg(long, value_name = "DIR")]
     pub(crate) disk: PathBuf,
 }
 
 const ADD_HELP: &str = "\
-It is in use from the next start of the datanode on, with one more '--disk'. The others notice as little of that start as of any: what is
-written meanwhile goes to other datanodes. It needs the volume manager, which gives the disk its number.";
+The volume manager must be reachable, because it assigns the disk ID. To use the disk, add it to the
+datanode's disks and restart the datanode. Writes go to other datanodes during the restart.";
 
 const REPLACE_HELP: &str = "\
-A disk that works is emptied while it serves; what one had that is out of service is rebuilt on others. Then the datanode is started with
-the new disk, as this command says.";
+A working disk is drained while it stays in service. The data of a failed disk is rebuilt on other
+disks. Afterwards, restart the datanode with the new disk, as the command's output describes.";
 
 #[derive(Args, Debug)]
 #[command(after_help = DISK_EXAMPLES)]
@@ -330,36 +331,36 @@ pub(crate) struct DiskArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DiskCommand {
-    /// List the disks of all datanodes, with their numbers
+    /// List disks and their IDs
     List,
-    /// Show one: what it holds, and how fast it is
+    /// Show a disk's usage and latency
     Show {
-        /// Its number
+        /// Disk ID
         #[arg(value_name = "DISK")]
         disk: u64,
     },
-    /// Format a directory as one more disk of a datanode of this host
+    /// Format a new disk for a datanode on this host
     #[command(after_help = ADD_HELP)]
     Add(NewDisk),
-    /// Format a directory that takes the place of a disk, and empty that one or give it up
+    /// Format a new disk, and drain or remove the old one
     #[command(after_help = REPLACE_HELP)]
     Replace {
-        /// Number of the old disk
-        #[arg(value_name = "NUMBER")]
+        /// ID of the old disk
+        #[arg(value_name = "DISK")]
         old: u64,
         #[command(flatten)]
         new: NewDisk,
     },
-    /// Give up a disk that is out of service and will not come back: what it had is rebuilt on others at once
+    /// Remove a failed disk, and rebuild its data now
     Remove {
-        /// Its number
+        /// Disk ID
         #[arg(value_name = "DISK")]
         disk: u64,
     },
-    /// Empty a disk that works: what it has moves to others, and nothing is missing meanwhile
+    /// Move all data off a working disk without reducing redundancy
     #[command(after_help = DRAIN_HELP)]
     Drain {
-        /// Its number
+        /// Disk ID
         #[arg(value_name = "DISK")]
         disk: u64,
         #[command(flatten)]
@@ -372,10 +373,10 @@ Examples:
   holdfast task list
   holdfast task show 3 --wait
   holdfast task show rebuild --wait
-  holdfast task cancel 3          what has moved stays where it is, and the disks are in use again
-  holdfast task cancel balance    until 'holdfast cluster set --balance on'";
+  holdfast task cancel 3          # the disks return to service; moved data is not moved back
+  holdfast task cancel balance    # until 'holdfast cluster set --balance on'";
 
-/// Numbers that stand for the balance and the rebuild among tasks; those of drains begin at 1.
+/// Task IDs of the rebalance and the rebuild. Those of drains start at 1.
 pub(crate) const BALANCE: u64 = 0;
 pub(crate) const REBUILD: u64 = u64::MAX;
 
@@ -384,7 +385,7 @@ fn parse_task(text: &str) -> Result<u64, &'static str> {
     match text {
         "balance" => Ok(BALANCE),
         "rebuild" => Ok(REBUILD),
-        _ => number.ok_or("it is a number from 1 on, 'balance' or 'rebuild'"),
+        _ => number.ok_or("expected a task ID, 'balance' or 'rebuild'"),
     }
 }
 
@@ -399,47 +400,49 @@ pub(crate) struct TaskArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TaskCommand {
-    /// List tasks: what they do, how far they are, how long they will take
+    /// List drains, rebuilds and rebalances, with their progress and time remaining
     List,
-    /// Show one
+    /// Show a task
     Show {
-        /// Its number, 'balance' or 'rebuild'
+        /// Task ID, 'balance' or 'rebuild'
         #[arg(value_name = "TASK", value_parser = parse_task)]
         task: u64,
-        /// Come back when it has ended, with a bar on a terminal
+        /// Wait until the task ends
         #[arg(long)]
         wait: bool,
     },
-    /// Set how much of a datanode's time healing, drains and balance take while clients are busy there
+    /// Limit the share of a datanode's time that background tasks use under client load
     #[command(after_help = RATE_HELP)]
     Rate {
-        /// 1 to 100 [at first: 25]
+        /// 1 to 100 [initially: 25]
         #[arg(value_name = "PERCENT")]
         percent: u32,
     },
-    /// Take a drain back, whether it runs or is done: its disks are in use again. Or stop the balance
+    /// Cancel a running or completed drain, or stop rebalancing
     Cancel {
-        /// Its number, or 'balance'
+        /// Task ID or 'balance'
         #[arg(value_name = "TASK", value_parser = parse_task)]
         task: u64,
     },
 }
 
 const RATE_HELP: &str = "\
-Without clients they take all of it, and what the next loss would take never waits.
+The limit does not apply to an idle datanode, or to the rebuild of data that has no redundancy left.
 
 Examples:
-  holdfast task rate 80    a weekend: let it be over soon
+  holdfast task rate 80    # favor background tasks
   holdfast task rate 25";
 
 const REMOVE_HELP: &str = "\
-Without this, what a silent datanode had is rebuilt after the grace period, and not at all while more than a third
-of them are silent. One that runs is refused; one that is started again later is a datanode of the cluster as before.
+Without this command, the data of an offline datanode is rebuilt after the grace period, and not at
+all while more than a third of the datanodes are offline. A running node cannot be
+removed. A removed datanode rejoins the cluster the next time it is started.
 
-A metanode can be given up when no volume needs it: 'holdfast metanode replace' has others take its metadata.";
+A metanode can be removed once it holds no replicas; see 'holdfast metanode replace'.";
 
 pub(super) const PAUSE_HELP: &str = "\
-Meanwhile 'holdfast status' says so, with exit code 3. Reads and writes go on as long as enough disks are there.
+While healing is paused, 'holdfast status' reports it and exits with status 3. Reads and writes
+continue as long as enough disks are online.
 
 Examples:
   holdfast pause-healing

@@ -1,0 +1,28 @@
+//! Groups the commands in `holdfast --help` by task. clap has headings for options, but not for subcommands.
+
+use std::fmt::Write as _;
+
+/// Every visible command is in exactly one group.
+pub(super) const GROUPS: [(&str, &[&str]); 7] = [
+    ("Local cluster", &["up", "destroy"]),
+    ("Volume and mount", &["volume", "mount", "umount", "sync", "client", "lock"]),
+    ("Deployment", &["install", "format", "serve"]),
+    ("Monitoring", &["status", "stats", "profile", "info", "blockgroup", "debug"]),
+    ("Maintenance", &["cluster", "host", "node", "disk", "task"]),
+    ("Data integrity", &["fsck", "scrub", "pause-healing", "resume-healing"]),
+    ("Server role", &["volmgr", "metanode", "datanode"]),
+];
+
+/// Replaces the flat list of commands in the help with [`GROUPS`].
+pub(super) fn grouped(root: clap::Command) -> clap::Command {
+    let width = root.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or(0);
+    let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
+    for (task, names) in GROUPS {
+        let _ = writeln!(template, "\n{task} commands:");
+        for name in names {
+            let about = root.find_subcommand(name).and_then(clap::Command::get_about).cloned().unwrap_or_default();
+            let _ = writeln!(template, "  {name:width$}  {about}");
+        }
+    }
+    root.help_template(template + "\nOptions:\n{options}{after-help}")
+}

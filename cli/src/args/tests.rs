@@ -1,0 +1,133 @@
+//! Parsing, the help, and the generated command reference.
+
+use std::fmt::Write as _;
+
+use super::*;
+
+fn parse(line: &str) -> Cli {
+    let words = line.split_whitespace().map(Into::into).collect();
+    Cli::try_parse_from(words_by_name(words)).unwrap_or_else(|error| panic!("{line}: {error}"))
+}
+
+#[test]
+fn the_command_line_is_consistent() {
+    Cli::command().debug_assert();
+}
+
+#[test]
+fn the_names_of_roles_act_as_them() {
+    assert!(matches!(parse("/usr/bin/volmgr volume list").command, Command::Volmgr(VolmgrCommand::Volume(_))));
+    assert!(matches!(parse("datanode serve --dir d --disk x").command, Command::Datanode(_)));
+    let mounted = parse("/sbin/mount.fuse.holdfast h:1/v /mnt -n -o rw,noauto -s");
+    let Command::Mount(mount) = mounted.command else { panic!("no mount") };
+    assert_eq!((mount.source.as_str(), &mount.options[..]), ("h:1/v", &["rw".to_owned(), "noauto".to_owned()][..]));
+    assert!(matches!(parse("holdfast volume create v --code 8+4 --json").command, Command::Volume(_)));
+}
+
+#[test]
+fn a_metanode_is_recovered_by_its_directory() {
+    assert!(Cli::try_parse_from(["holdfast", "metanode", "recover"]).is_err());
+    let Command::Metanode(MetanodeCommand::Recover(args)) = parse("metanode recover --dir d --json").command else {
+        panic!("no recovery")
+    };
+    assert!(args.json && args.volmgr.is_none());
+}
+
+#[test]
+fn up_wants_a_mount_point_or_to_be_told_that_there_is_none() {
+    assert!(Cli::try_parse_from(["holdfast", "up"]).is_err());
+    assert!(Cli::try_parse_from(["holdfast", "up", "--no-mount"]).is_ok());
+    assert!(Cli::try_parse_from(["holdfast", "up", "--no-mount", "--mount", "/m"]).is_err());
+}
+
+/// Set this variable to rewrite the command reference instead of comparing it.
+const UPDATE: &str = "HOLDFAST_UPDATE_DOCS";
+const REGENERATE: &str = "HOLDFAST_UPDATE_DOCS=1 cargo test -p holdfast --bin holdfast command_reference";
+
+fn built() -> clap::Command {
+    let mut command = overview::grouped(Cli::command());
+    command.build();
+    command
+}
+
+/// A command and all visible commands below it, in the order of the help.
+fn tree(command: &clap::Command) -> Vec<&clap::Command> {
+    let below = command.get_subcommands().filter(|command| !command.is_hide_set());
+    std::iter::once(command).chain(below.flat_map(tree)).collect()
+}
+
+#[test]
+fn every_visible_command_is_in_exactly_one_group() {
+    let command = Cli::command();
+    let visible = command.get_subcommands().filter(|command| !command.is_hide_set());
+    let mut visible: Vec<_> = visible.map(clap::Command::get_name).collect();
+    let mut grouped: Vec<_> = overview::GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+    visible.sort_unstable();
+    grouped.sort_unstable();
+    assert_eq!(grouped, visible);
+    let help = built().render_help().to_string();
+    assert!(visible.iter().all(|name| help.contains(&format!("\n  {name} "))), "{help}");
+}
+
+#[test]
+fn every_command_and_argument_has_help() {
+    for command in tree(&built()) {
+        assert!(command.get_about().is_some(), "{}", command.get_name());
+        for argument in command.get_arguments() {
+            assert!(argument.get_help().is_some(), "{} {argument}", command.get_name());
+        }
+    }
+}
+
+#[test]
+fn every_example_in_the_help_parses() {
+    let root = built();
+    let help: String =
+        tree(&root).iter().filter_map(|command| command.get_after_help()).map(|text| format!("{text}\n")).collect();
+    let examples: Vec<_> = help.lines().filter(|line| line.starts_with("  holdfast ")).collect();
+    assert!(!examples.is_empty());
+    for example in examples {
+        parse(example.split(['#', '|', '>']).next().unwrap());
+    }
+}
+
+/// The help of a command as a section of the reference.
+fn section(command: &clap::Command) -> String {
+    let name = command.get_bin_name().unwrap_or("holdfast");
+    let heading = "#".repeat(name.split(' ').count().max(2));
+    match name {
+        "holdfast volmgr volume" => format!("\n{heading} {name}\n\nThe same as [holdfast volume](#holdfast-volume).\n"),
+        _ if name.starts_with("holdfast volmgr volume ") => String::new(),
+        _ => {
+            let help = command.clone().render_help().to_string();
+            let help: Vec<_> = help.trim_end().lines().map(str::trim_end).collect();
+            format!("\n{heading} {name}\n\n```text\n{}\n```\n", help.join("\n"))
+        }
+    }
+}
+
+fn reference() -> String {
+    let root = built();
+    let mut text = format!(
+        "# Command reference\n\n<!-- Generated from cli/src/args. To update it, run: {REGENERATE} -->\n\n\
+         This page is the `--help` of every command. `holdfast install` installs the same text as man pages.\n\n\
+         | Task | Commands |\n|---|---|\n"
+    );
+    for (task, names) in overview::GROUPS {
+        let links: Vec<_> = names.iter().map(|name| format!("[{name}](#holdfast-{name})")).collect();
+        writeln!(text, "| {task} | {} |", links.join(", ")).unwrap();
+    }
+    let commands =
+        overview::GROUPS.iter().flat_map(|(_, names)| *names).map(|name| root.find_subcommand(name).unwrap());
+    text + &section(&root) + &commands.flat_map(tree).map(section).collect::<String>()
+}
+
+#[test]
+fn the_command_reference_is_up_to_date() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/commands.md");
+    if std::env::var_os(UPDATE).is_some() {
+        std::fs::write(&path, reference()).unwrap();
+    }
+    let is_current = std::fs::read_to_string(&path).unwrap() == reference();
+    assert!(is_current, "docs/commands.md is out of date; run: {REGENERATE}");
+}

@@ -1,4 +1,4 @@
-//! `holdfast debug bundle`: what somebody who is to help needs to know, in one file. No data, and no secret.
+//! `holdfast debug bundle`: collects diagnostics in one archive, without file data or secrets.
 
 use std::fs::{DirBuilder, File};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -48,7 +48,7 @@ pub(crate) fn run(args: &BundleArgs) -> Result<()> {
     // Leftovers in the temporary directory harm nobody.
     let _ = std::fs::remove_dir_all(&parent);
     made?;
-    println!("{} says how the cluster and this host are; it holds no data and no secret", args.output.display());
+    println!("wrote diagnostics to {}; it contains no file data or secrets", args.output.display());
     Ok(())
 }
 
@@ -88,8 +88,8 @@ fn pack(parent: &Path, name: &str, output: &Path) -> Result<()> {
     let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(output);
     let file = file.with_context(|| output.display().to_string())?;
     let packed = Command::new("tar").arg("-cz").arg("-C").arg(parent).arg(name).stdout(file).status();
-    if !packed.context("tar")?.success() {
-        bail!("{} could not be written", output.display());
+    if !packed.context("cannot run tar")?.success() {
+        bail!("cannot write {}: tar failed", output.display());
     }
     Ok(())
 }

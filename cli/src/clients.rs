@@ -21,18 +21,13 @@ pub(crate) async fn run(args: ClientArgs) -> Result<()> {
         ClientCommand::List { volume } => print(&volume, &clients, args.admin.json),
         ClientCommand::Evict { volume, client } => {
             let Some(found) = clients.into_iter().find(|found| found.session == client) else {
-                bail!(
-                    "volume '{volume}' has no client {client}; 'holdfast client list {volume}' shows those that there are"
-                )
+                bail!("volume '{volume}' has no client {client}; see 'holdfast client list {volume}'")
             };
             table.evict(found.client_key).await?;
             if args.admin.json {
                 println!("{}", json!({ "evicted": client }));
             } else {
-                println!(
-                    "client {client}, {}, is out: what it had not written yet is lost, and it is told so",
-                    found.description
-                );
+                println!("evicted client {client} at {}; its unflushed writes are lost", found.description);
             }
         }
     }
@@ -44,7 +39,7 @@ fn print(volume: &str, clients: &[SessionInfo], json: bool) {
         let line = |client: &SessionInfo| json!({ "id": client.session, "mount": client.description, "since_ns": client.opened_ns, "protocol_level": client.protocol_level });
         println!("{}", clients.iter().map(line).collect::<Value>());
     } else if clients.is_empty() {
-        println!("nobody has volume '{volume}' mounted");
+        println!("volume '{volume}' has no clients");
     } else {
         let rows = clients.iter().map(|client| {
             vec![client.session.to_string(), client.description.clone(), levels::cell(client.protocol_level)]

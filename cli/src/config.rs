@@ -89,7 +89,7 @@ impl Config {
     /// Reads a file. Its mistakes are told with their line.
     pub(crate) fn read(path: &Path) -> Result<Self> {
         let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-        Self::parse(&text).with_context(|| format!("{} is no configuration that can be used", path.display()))
+        Self::parse(&text).with_context(|| format!("invalid configuration file {}", path.display()))
     }
 
     fn parse(text: &str) -> Result<Self> {
@@ -119,9 +119,7 @@ impl Config {
         }
         let has_nodes = self.metanode.is_some() || !self.datanode.is_empty();
         let Some(volmgr) = known.or_else(|| (!has_nodes).then(String::new)) else {
-            bail!(
-                "nothing says where the cluster is: name its volume managers in 'volmgrs', or give this host a [volmgr]"
-            )
+            bail!("no volume manager is configured: set 'volmgrs', or add a [volmgr] section")
         };
         if let Some(Simple { dir, listen }) = self.metanode {
             roles.push(RoleConfig::Metanode { dir, listen: listen.resolve()?, volmgr: volmgr.clone() });
@@ -134,7 +132,7 @@ impl Config {
         }
         roles.retain(|role| only.is_none_or(|kind| role.kind() == kind));
         if roles.is_empty() {
-            bail!("it has no {}", only.map_or("role: [volmgr], [metanode] or [[datanode]]", RoleKind::name));
+            bail!("no {} section", only.map_or("[volmgr], [metanode] or [[datanode]]", RoleKind::name));
         }
         roles.iter().try_for_each(RoleConfig::check_listen)?;
         Ok(roles)
@@ -191,13 +189,13 @@ mod tests {
     fn what_cannot_be_meant_is_told() {
         let metanode = "[metanode]\ndir = \"/m\"\nlisten = \"10.0.0.1:7401\"\n";
         let cases = [
-            ("", "it has no role"),
-            ("[log]\nlevel = \"holdfast=loud\"", "is no level of the log"),
+            ("", "no [volmgr], [metanode] or [[datanode]] section"),
+            ("[log]\nlevel = \"holdfast=loud\"", "invalid log level"),
             ("# one\nvolmgrs =\u{a0}\"a\"", "this line contains a no-break space"),
             ("volmgrs = \u{201c}a\u{201d}", "a typographic quotation mark"),
             ("volmgrs = 7400", "a string or a list of strings"),
             (&metanode.replace(":7401", ""), "line 3"),
-            (metanode, "nothing says where the cluster is"),
+            (metanode, "no volume manager is configured"),
             (&format!("volmgrs = \"x y\"\n{metanode}"), "is no address of a volume manager"),
             (&format!("volmgrs = \"a\"\n{metanode}port = 3\n"), "port"),
             (&format!("volmgrs = \"a\"\n{}", metanode.replace("10.0.0.1", "0.0.0.0")), "one of this host's addresses"),

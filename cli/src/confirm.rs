@@ -10,11 +10,11 @@ use anyhow::{Context as _, Result, bail};
 /// There is no terminal.
 pub(crate) fn is_typed(question: &str, word: &str) -> Result<bool> {
     if !std::io::stdin().is_terminal() {
-        bail!("this needs an answer from a terminal, or --yes");
+        bail!("confirmation required: run this on a terminal, or use --yes");
     }
-    print!("{question} Type '{word}': ");
-    std::io::stdout().flush().context("terminal")?;
+    print!("{question} Type '{word}' to confirm: ");
+    std::io::stdout().flush().context("cannot write to the terminal")?;
     let mut answer = String::new();
-    std::io::stdin().lock().read_line(&mut answer).context("terminal")?;
+    std::io::stdin().lock().read_line(&mut answer).context("cannot read from the terminal")?;
     Ok(answer.trim() == word)
 }

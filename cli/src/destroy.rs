@@ -11,19 +11,20 @@ pub(crate) fn run(args: &DestroyArgs) -> Result<()> {
     let dir = args.dir.canonicalize().with_context(|| format!("cannot find {}", args.dir.display()))?;
     let layout = Layout::new(dir.clone());
     let Some(record) = layout.read()? else {
-        bail!("{} is empty: there is no cluster in it", dir.display());
+        bail!("no cluster in {}: the directory is empty", dir.display());
     };
     // Held until the end, so that nobody starts what is being removed.
     let _lock = DirectoryLock::acquire(&dir).context("the cluster is running; stop it first")?;
-    let name = record.cluster.map_or_else(|| "unfinished cluster".to_owned(), |cluster| format!("cluster {cluster}"));
-    if !args.yes && !confirm::is_typed(&format!("Remove {name} in {} with all its data?", dir.display()), "yes")? {
-        bail!("nothing was removed");
+    let name =
+        record.cluster.map_or_else(|| "the incomplete cluster".to_owned(), |cluster| format!("cluster {cluster}"));
+    if !args.yes && !confirm::is_typed(&format!("Remove {name} in {} and all its data?", dir.display()), "yes")? {
+        bail!("cancelled; nothing was removed");
     }
     if layout.remove_contents()? {
         std::fs::remove_dir(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
-        println!("{name} is removed");
+        println!("removed {name}");
     } else {
-        println!("{name} is removed; {} holds other files and stays", dir.display());
+        println!("removed {name}; kept {}, which contains other files", dir.display());
     }
     Ok(())
 }

@@ -36,13 +36,13 @@ pub(crate) async fn format(args: HostFormatArgs, only: Option<RoleKind>) -> Resu
     for role in &roles {
         let (kind, dir) = (role.kind().name(), role.dir().display().to_string());
         if superblock::exists(role.dir()) {
-            println!("{dir} is formatted already, and stays as it is");
+            println!("{dir} is already formatted; skipped");
             continue;
         }
         refuse_second_cluster(role).await?;
-        role.format().await.with_context(|| format!("the {kind} in {dir} cannot be made"))?;
+        role.format().await.with_context(|| format!("cannot format the {kind} in {dir}"))?;
         let founds = matches!(role, RoleConfig::Volmgr { joins: false, .. });
-        println!("{dir} is formatted for a {kind}{}", if founds { ", the first of a new cluster" } else { "" });
+        println!("formatted {dir} for a {kind}{}", if founds { " (new cluster)" } else { "" });
     }
     warn_if_owned_by_root(&roles);
     let role = only.map(|kind| format!(" {}", kind.name())).unwrap_or_default();
@@ -106,7 +106,7 @@ fn check_config(path: &Path, only: Option<RoleKind>, volmgrs: Option<String>, pu
     findings.errors.extend(mistake);
     findings.warnings.iter().for_each(|warning| eprintln!("holdfast: warning: {warning}"));
     check::refuse(path, &findings.errors)?;
-    println!("{} can be used{}:", path.display(), if findings.warnings.is_empty() { "" } else { ", with warnings" });
+    println!("{} is valid{}:", path.display(), if findings.warnings.is_empty() { "" } else { ", with warnings" });
     roles.iter().for_each(|role| println!("  {} in {} at {}", role.kind().name(), role.dir().display(), role.listen()));
     Ok(())
 }
@@ -146,7 +146,7 @@ pub(crate) async fn serve_roles(roles: Vec<RoleConfig>, json: bool) -> Result<()
         tokio::select! {
             biased;
             () = signals.next() => break Ok(()),
-            Some(role) = living.join_next() => match role.context("a role ended")?? {
+            Some(role) = living.join_next() => match role.context("a role exited unexpectedly")?? {
                 Some(why) if living.is_empty() => break Err(why.into()),
                 Some(why) => tracing::error!("{why}"),
                 None => {}
@@ -161,8 +161,8 @@ pub(crate) async fn serve_roles(roles: Vec<RoleConfig>, json: bool) -> Result<()
     stop.send_replace(true);
     let orderly = async { while living.join_next().await.is_some() {} };
     tokio::select! {
-        stopped = tokio::time::timeout(STOP_DEADLINE, orderly) => stopped.context("not all roles stopped in time")?,
-        () = signals.next() => bail!("stopped at once by a second signal"),
+        stopped = tokio::time::timeout(STOP_DEADLINE, orderly) => stopped.context("shutdown timed out")?,
+        () = signals.next() => bail!("aborted by a second signal"),
     }
     ended
 }
@@ -192,12 +192,12 @@ async fn live(
     };
     let role = match role {
         Err(error) if config.is_replaceable(&error) => {
-            return Ok(Some(Refused(format!("{name} does not serve: {error:#}"))));
+            return Ok(Some(Refused(format!("{name} is offline: {error:#}"))));
         }
         Err(error) => {
             // The host is never ready then.
             std::mem::forget(starting);
-            return Err(error.context(format!("{name} does not start")));
+            return Err(error.context(format!("{name} failed to start")));
         }
         Ok(role) => role,
     };
@@ -211,7 +211,7 @@ async fn live(
         tokio::spawn(report_second_cluster(address, others.clone()));
     }
     tokio::select! {
-        why = role.refused() => return Ok(Some(Refused(format!("{name} serves no more: {why}")))),
+        why = role.refused() => return Ok(Some(Refused(format!("{name} has stopped: {why}")))),
         () = told(&mut stop) => role.shutdown().await,
     }
     Ok(None)

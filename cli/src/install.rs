@@ -50,9 +50,9 @@ pub(crate) fn run(args: &InstallArgs) -> Result<()> {
     let manual = args.root.join(prefix).join(MANUAL);
     make_directory(&manual)?;
     clap_mangen::generate_to(command, &manual)
-        .with_context(|| format!("cannot write the manual to {}", manual.display()))?;
+        .with_context(|| format!("cannot write man pages to {}", manual.display()))?;
     println!(
-        "holdfast is installed as {}, with {}, the helpers of mount and umount, a systemd generator, its manual and completions",
+        "installed {}, the links {}, mount helpers, a systemd generator, man pages and shell completions",
         args.root.join(&program).display(),
         ROLES.join(", ")
     );
@@ -66,7 +66,7 @@ fn write_generator(program: &Path, at: &Path) -> Result<()> {
 }
 
 fn make_directory(directory: &Path) -> Result<()> {
-    fs::create_dir_all(directory).with_context(|| format!("cannot make {}", directory.display()))
+    fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))
 }
 
 fn write(path: &Path, bytes: &[u8]) -> Result<()> {
@@ -90,5 +90,5 @@ fn link(target: &Path, at: &Path) -> Result<()> {
     if fs::symlink_metadata(at).is_ok_and(|found| found.is_symlink()) {
         fs::remove_file(at).with_context(|| format!("cannot replace {}", at.display()))?;
     }
-    symlink(target, at).with_context(|| format!("cannot make {}", at.display()))
+    symlink(target, at).with_context(|| format!("cannot create {}", at.display()))
 }

@@ -29,7 +29,7 @@ pub(crate) async fn run(LockArgs { command: LockCommand::List { volume }, admin 
         };
         println!("{}", locks.iter().map(row).collect::<Value>());
     } else if locks.is_empty() {
-        println!("no file of volume '{volume}' is locked");
+        println!("volume '{volume}' has no file locks");
     } else {
         let row = |lock: &Lock| {
             let bytes = format!("{}-{}", lock.first, last(lock).map_or("end".to_owned(), |last| last.to_string()));

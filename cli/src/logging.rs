@@ -94,7 +94,7 @@ impl Logging {
     pub(crate) fn filter(&self) -> Result<EnvFilter> {
         let level = self.level.as_deref().unwrap_or_default();
         EnvFilter::try_new(self.complete_directives())
-            .with_context(|| format!("'{level}' is no level of the log, as 'info' or 'holdfast_metanode=debug'"))
+            .with_context(|| format!("invalid log level '{level}' (examples: info, holdfast_metanode=debug)"))
     }
 
     /// A word that the filter takes for the name of a module, and that was probably meant as a level.
@@ -110,7 +110,7 @@ impl Logging {
         match &self.dir {
             None => log.with_writer(std::io::stderr.with_filter(is_shown)).init(),
             Some(dir) => {
-                let failed = || format!("no log can be written in {}", dir.display());
+                let failed = || format!("cannot write log files in {}", dir.display());
                 std::fs::create_dir_all(dir).with_context(failed)?;
                 let files = RollingFileAppender::builder().rotation(Rotation::DAILY).max_log_files(FILES_MAX);
                 let files = files.filename_prefix(FILE_PREFIX).build(std::path::absolute(dir)?);

@@ -33,7 +33,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// # Errors
 /// Nothing can listen at the address.
 pub(crate) async fn serve(listen: SocketAddr, volmgrs: Vec<String>) -> Result<()> {
-    let listener = TcpListener::bind(listen).await.with_context(|| format!("metrics cannot be served at {listen}"))?;
+    let listener = TcpListener::bind(listen).await.with_context(|| format!("cannot serve metrics on {listen}"))?;
     tokio::spawn(accept(listener, volmgrs));
     Ok(())
 }
@@ -59,17 +59,17 @@ pub(crate) async fn accept(listener: TcpListener, volmgrs: Vec<String>) {
 
 async fn answer(request: Request<Incoming>, volmgrs: &[String]) -> Result<Response<Full<Bytes>>, Infallible> {
     if request.uri().path() != PATH {
-        let mut response = Response::new(Full::from(format!("Prometheus reads {PATH}\n")));
+        let mut response = Response::new(Full::from(format!("not found; metrics are at {PATH}\n")));
         *response.status_mut() = StatusCode::NOT_FOUND;
         return Ok(response);
     }
     let mut registry = Registry::default();
-    registry.register("holdfast_build", "Version of the program", Info::new([("version", env!("CARGO_PKG_VERSION"))]));
+    registry.register("holdfast_build", "Holdfast version", Info::new([("version", env!("CARGO_PKG_VERSION"))]));
     holdfast_metrics::register(&mut registry);
     if !volmgrs.is_empty() {
         let told = tokio::time::timeout(CLUSTER_MAX, status::measure(&mut registry, volmgrs)).await;
-        if let Err(error) = told.unwrap_or_else(|_| Err(anyhow::anyhow!("it does not answer in time"))) {
-            tracing::warn!(error = format!("{error:#}"), "the volume manager does not say how the cluster is");
+        if let Err(error) = told.unwrap_or_else(|_| Err(anyhow::anyhow!("timed out"))) {
+            tracing::warn!(error = format!("{error:#}"), "cannot get cluster metrics from the volume manager");
         }
     }
     let mut response = Response::new(Full::from(holdfast_metrics::text(&registry)));

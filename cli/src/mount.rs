@@ -65,22 +65,22 @@ pub(crate) fn run(args: &MountArgs) -> Result<()> {
         if args.json {
             println!("{}", json!({ "ready": true, "source": args.source, "mount": target, "pid": pid }));
         } else if args.verbose {
-            println!("{} is mounted at {} by process {pid}", args.source, target.display());
+            println!("{} is mounted at {} (pid {pid})", args.source, target.display());
         }
     };
     if args.foreground {
         return crate::block_on(serve(request, || ready(std::process::id())));
     }
-    let (reader, writer) = pipe2(OFlag::O_CLOEXEC).context("cannot make a pipe")?;
+    let (reader, writer) = pipe2(OFlag::O_CLOEXEC).context("cannot create a pipe")?;
     // SAFETY: no other thread exists yet, so that the child inherits no lock held by a thread that it does not have.
     match unsafe { fork() }.context("cannot fork")? {
         ForkResult::Parent { child } => {
             drop(writer);
             let mut word = String::new();
-            File::from(reader).read_to_string(&mut word).context("cannot read from the mounting process")?;
+            File::from(reader).read_to_string(&mut word).context("cannot read from the mount process")?;
             match word.as_str() {
                 READY => ready(child.as_raw().unsigned_abs()),
-                "" => bail!("the mounting process ended without a word"),
+                "" => bail!("the mount process exited unexpectedly"),
                 reason => bail!("{reason}"),
             }
             Ok(())
@@ -116,7 +116,8 @@ fn in_background(request: Request, writer: File) -> i32 {
             let _ = writer.write_all(READY.as_bytes());
         }
     };
-    let outcome = setsid().context("cannot leave the terminal").and_then(|_| crate::block_on(serve(request, on_ready)));
+    let outcome =
+        setsid().context("cannot detach from the terminal").and_then(|_| crate::block_on(serve(request, on_ready)));
     match (&outcome, writer) {
         (Err(error), Some(mut writer)) => drop(writer.write_all(format!("{error:#}").as_bytes())),
         (Err(error), None) => tracing::error!("{error:#}"),
@@ -129,7 +130,9 @@ fn in_background(request: Request, writer: File) -> i32 {
 /// Holds neither the terminal nor a directory that somebody wants to unmount. Standard error goes to the system log.
 fn leave_terminal(target: &Path) -> Option<SystemLog> {
     let _ = chdir("/");
-    let log = SystemLog::start(target).inspect_err(|error| tracing::warn!(%error, "this mount will have no log")).ok();
+    let log = SystemLog::start(target)
+        .inspect_err(|error| tracing::warn!(%error, "cannot open the system log; logging is disabled"))
+        .ok();
     if let Ok(null) = File::options().read(true).write(true).open("/dev/null") {
         let _ = dup2_stdin(&null).and_then(|()| dup2_stdout(&null));
         if log.is_none() {
@@ -140,7 +143,12 @@ fn leave_terminal(target: &Path) -> Option<SystemLog> {
 }
 
 fn request_of(args: &MountArgs) -> Result<Request> {
-    let problem = || format!("'{}' names no volume: HOST[:PORT][,HOST...]/VOLUME, as 127.0.0.1:7400/demo", args.source);
+    let problem = || {
+        format!(
+            "invalid source '{}': expected HOST[:PORT][,HOST...]/VOLUME (example: 127.0.0.1:7400/demo)",
+            args.source
+        )
+    };
     let (volmgr, volume, subdirectory) = mountinfo::parts_of(&args.source).with_context(problem)?;
     if volmgr.parse::<Volmgrs>().is_err() || volume.is_empty() {
         bail!(problem());
@@ -153,13 +161,14 @@ fn request_of(args: &MountArgs) -> Result<Request> {
             Some(("memory", size)) => {
                 let size = parse_size(size)?;
                 if size < MEMORY_BYTES_MIN {
-                    bail!("{option} is too little: at least 32M");
+                    bail!("{option} is too small: the minimum is 32M");
                 }
-                memory_bytes = usize::try_from(size).context("memory")?;
+                memory_bytes = usize::try_from(size).context("invalid mount option 'memory'")?;
             }
             Some(("metrics", address)) => {
-                let address =
-                    address.parse().with_context(|| format!("'{address}' is no address as 127.0.0.1:7410"))?;
+                let address = address
+                    .parse()
+                    .with_context(|| format!("invalid metrics address '{address}' (example: 127.0.0.1:7410)"))?;
                 metrics = Some(address);
             }
             Some(("retry", time)) => retry = Some(time.to_owned()),
@@ -172,12 +181,13 @@ fn request_of(args: &MountArgs) -> Result<Request> {
         volmgr: args.source.split('/').next().unwrap_or(volmgr).to_owned(),
         volume: volume.to_owned(),
         subdirectory: subdirectory.to_owned(),
-        target: std::path::absolute(&args.target).with_context(|| format!("'{}' is no path", args.target.display()))?,
+        target: std::path::absolute(&args.target)
+            .with_context(|| format!("invalid path '{}'", args.target.display()))?,
         options: MountOptions::parse(&options.join(","))?,
         memory_bytes,
         inlines,
         metrics,
-        retry: retry.as_deref().map_or(Ok(Duration::ZERO), parse_duration).context("retry")?,
+        retry: retry.as_deref().map_or(Ok(Duration::ZERO), parse_duration).context("invalid mount option 'retry'")?,
     })
 }
 
@@ -208,7 +218,7 @@ async fn serve(request: Request, on_ready: impl FnOnce()) -> Result<()> {
                 stopped = mounted.stop(say) => stopped,
                 () = signals.next() => {
                     mounted.abort();
-                    bail!("ended at once by a second signal; what was not flushed is lost")
+                    bail!("aborted by a second signal; unflushed writes are lost")
                 }
             }
         }
@@ -249,7 +259,7 @@ async fn bind_metrics(listen: SocketAddr) -> Result<TcpListener> {
     loop {
         match TcpListener::bind(listen).await {
             Err(error) if error.kind() == std::io::ErrorKind::AddrInUse && Instant::now() < deadline => {}
-            bound => return bound.with_context(|| format!("metrics cannot be served at {listen}")),
+            bound => return bound.with_context(|| format!("cannot serve metrics on {listen}")),
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

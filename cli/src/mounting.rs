@@ -28,7 +28,7 @@ const STOP_FLUSH_MAX: Duration = Duration::from_secs(12);
 /// Longest wait for the former mount at a place to exit, once it has flushed. One that was detached may live on.
 pub(crate) const FORMER_EXIT_MAX: Duration = Duration::from_secs(5);
 /// Result of a mount process that dies during its last flush.
-const KILLED: &str = "the mount process ended during its last flush; recent writes may be lost";
+const KILLED: &str = "the mount process exited during its last flush; recent writes may be lost";
 
 /// Volume to mount, and options of the mount.
 pub(crate) struct MountRequest<'a> {
@@ -110,7 +110,7 @@ impl Mounted {
             // mount(2) and the first request block.
             let mount =
                 tokio::task::spawn_blocking(move || Mount::start((served, root), &source, &point, &options, runtime));
-            Ok(mount.await.context("the mounting thread ended")??)
+            Ok(mount.await.context("the mount thread exited unexpectedly")??)
         };
         match mount.await {
             Ok(mount) => {
@@ -147,7 +147,7 @@ impl Mounted {
             flushed = self.file_system.sync_all() => if flushed.is_ok() { STOP_FLUSH_MAX } else { Duration::ZERO },
             () = stop => STOP_FLUSH_MAX,
         };
-        let flushed = self.file_system.shutdown_within(rest).await.context("what was written last may be lost");
+        let flushed = self.file_system.shutdown_within(rest).await.context("recent writes may be lost");
         report(&flushed.as_ref().err().map(|error| format!("{error:#}")).unwrap_or_default());
         flushed
     }
@@ -159,30 +159,30 @@ impl Mounted {
         let flushed = tokio::time::timeout_at(deadline, self.file_system.sync_all()).await;
         match &flushed {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => say(format!("flushing failed: {error}")),
-            Err(_) => say(format!("not everything was flushed within {} s", STOP_FLUSH_MAX.as_secs())),
+            Ok(Err(error)) => say(format!("flush failed: {error}")),
+            Err(_) => say(format!("flush timed out after {} s", STOP_FLUSH_MAX.as_secs())),
         }
         match self.mount.unmount(UnmountHow::IfUnused).await {
             Ok(()) => {}
             Err(error @ UnmountError::Busy { .. }) => {
-                say(format!("{error}; detaching it, those will get errors"));
+                say(format!("{error}; detaching it; processes that still use it will get errors"));
                 self.mount.unmount(UnmountHow::Lazily).await?;
             }
-            Err(error @ UnmountError::UsedElsewhere(_)) => say(format!("{error}, until this process ends")),
+            Err(error @ UnmountError::UsedElsewhere(_)) => say(format!("{error}, until this process exits")),
             Err(error) => {
                 say(format!("{error}; detaching it"));
                 self.mount.unmount(UnmountHow::Lazily).await?;
             }
         }
         let rest = deadline.saturating_duration_since(Instant::now());
-        self.file_system.shutdown_within(rest).await.context("what was written last may be lost")?;
-        flushed.unwrap_or(Ok(())).context("what was written last may be lost")
+        self.file_system.shutdown_within(rest).await.context("recent writes may be lost")?;
+        flushed.unwrap_or(Ok(())).context("recent writes may be lost")
     }
 
     /// Ends the mount at once; every request on it fails.
     pub(crate) fn abort(&self) {
         if let Err(error) = self.mount.abort() {
-            tracing::warn!(%error, "the mount could not be aborted");
+            tracing::warn!(%error, "cannot abort the mount");
         }
     }
 }

@@ -26,6 +26,6 @@ fn notify(state: &str) {
     };
     let sent = address.and_then(|address| UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address));
     if let Err(error) = sent {
-        tracing::warn!(%error, state, "the service manager was not told");
+        tracing::warn!(%error, state, "cannot notify the service manager");
     }
 }

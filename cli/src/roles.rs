@@ -92,9 +92,7 @@ pub(crate) struct Refused(pub(crate) String);
 pub(crate) fn warn_if_open<'a>(roles: impl IntoIterator<Item = &'a RoleConfig>) {
     if let Some(role) = roles.into_iter().find(|role| !role.listen().ip().is_loopback()) {
         let address = role.listen().ip();
-        tracing::warn!(
-            "whoever reaches {address} can read and change everything: keep it inside a network that you trust"
-        );
+        tracing::warn!("anyone who can reach {address} can read and modify all data; use a trusted network only");
     }
 }
 
@@ -156,7 +154,7 @@ impl RoleConfig {
         let listen = self.listen();
         if listen.ip().is_unspecified() {
             bail!(
-                "others have to find the {} at {listen}: let it listen at one of this host's addresses",
+                "the {} cannot listen on the wildcard address {listen}, because other nodes connect to it: use one of this host's addresses",
                 self.kind().name()
             );
         }
@@ -172,7 +170,7 @@ impl RoleConfig {
                     true => holdfast_volmgr::format_to_join(&dir),
                     false => holdfast_volmgr::format(&dir).map(|_| ()),
                 };
-                tokio::task::spawn_blocking(format).await.context("formatting")??;
+                tokio::task::spawn_blocking(format).await.context("formatting was interrupted")??;
             }
             Self::Metanode { dir, .. } => {
                 holdfast_metanode::format(dir).await?;

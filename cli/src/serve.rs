@@ -72,7 +72,7 @@ pub(crate) async fn format(config: RoleConfig) -> Result<()> {
     config.format().await?;
     host::warn_if_owned_by_root(roles);
     println!(
-        "{} is formatted; start it with: holdfast {} serve --dir {0} ...",
+        "formatted {}; start it with: holdfast {} serve --dir {0} ...",
         config.dir().display(),
         config.kind().name()
     );

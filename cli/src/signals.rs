@@ -13,7 +13,7 @@ pub(crate) struct Signals {
 impl Signals {
     /// From now on they do not end the process by themselves.
     pub(crate) fn listen() -> Result<Self> {
-        let open = |kind| signal(kind).context("cannot listen to signals");
+        let open = |kind| signal(kind).context("cannot install signal handlers");
         Ok(Self {
             interrupt: open(SignalKind::interrupt())?,
             terminate: open(SignalKind::terminate())?,

@@ -156,7 +156,7 @@ pub(crate) fn profile(args: &ProfileArgs) -> Result<()> {
         let more = [format!("{:.3}", done.milliseconds_each()), format!("{:.1}", done.bytes as f64 / MIB)];
         [vec![layer, operation], numbers.to_vec(), more.to_vec()].concat()
     };
-    print!("{}", listing(["LAYER", "OPERATION", "CALLS", "SECONDS", "MS EACH", "MIB"], rows.into_iter().map(row)));
+    print!("{}", listing(["LAYER", "OPERATION", "CALLS", "SECONDS", "MEAN MS", "MIB"], rows.into_iter().map(row)));
     Ok(())
 }
 
@@ -166,7 +166,7 @@ pub(crate) fn requests(args: &RequestsArgs) -> Result<()> {
         let row = |Request { operation, inode, thread, age_ms }| json!({ "operation": operation, "inode": inode, "thread": thread, "age_ms": age_ms });
         println!("{}", requests.into_iter().map(row).collect::<Value>());
     } else if requests.is_empty() {
-        println!("No request waits.");
+        println!("no pending requests");
     } else {
         let row = |Request { operation, inode, thread, age_ms }| {
             let program = std::fs::read_to_string(format!("/proc/{thread}/comm")).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `holdfast sync`: makes durable what a mount holds back.
+//! `holdfast sync`: flushes a mount's pending writes.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
@@ -13,7 +13,7 @@ pub(crate) fn run(args: &SyncArgs) -> Result<()> {
     }
     ensure!(
         lost.is_empty(),
-        "written data of the inodes {lost:?} was lost; the mount's log says why, and an fsync of each clears this"
+        "data written to inodes {lost:?} was lost; see the mount's log for the cause, and fsync each file to clear the error"
     );
     Ok(())
 }

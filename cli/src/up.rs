@@ -38,7 +38,9 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     logging::hide_routine_events(true);
     let asked = args.clone();
     // Looking at a mount point may block for seconds.
-    let mut plan = tokio::task::spawn_blocking(move || plan::prepare(&asked)).await.context("the checks ended")??;
+    let mut plan = tokio::task::spawn_blocking(move || plan::prepare(&asked))
+        .await
+        .context("the startup checks did not complete")??;
     let mut cluster = Cluster::new(args.separate_processes, &plan.layout)?;
     let came_up = tokio::select! {
         came_up = tokio::time::timeout(READY_DEADLINE, come_up(&mut cluster, &mut plan, &progress)) => came_up
@@ -50,7 +52,7 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
         Ok(came_up) => came_up,
         Err(error) => {
             if tokio::time::timeout(STOP_DEADLINE, cluster.stop()).await.is_err() {
-                tracing::warn!("the roles that had started did not stop in time");
+                tracing::warn!("timed out stopping the cluster");
             }
             plan.undo();
             return Err(error);
@@ -168,9 +170,9 @@ async fn stop(cluster: Cluster, mut standing: Standing, teller: &Teller, signals
     let forced = tokio::select! {
         stopped = tokio::time::timeout(STOP_DEADLINE, orderly) => match stopped {
             Ok(outcome) => return outcome,
-            Err(_) => anyhow!("not stopped within {} s; ended at once", STOP_DEADLINE.as_secs()),
+            Err(_) => anyhow!("shutdown timed out after {} s; aborted", STOP_DEADLINE.as_secs()),
         },
-        () = signals.next() => anyhow!("ended at once by a second signal; what was not flushed is lost"),
+        () = signals.next() => anyhow!("aborted by a second signal; unflushed writes are lost"),
     };
     // Whoever waits for the mount comes back with an error; the children die with this process.
     if let Standing::Mounted(mounted) = &standing {
@@ -214,15 +216,15 @@ impl Teller {
         }
         if !plan.nodes_ip.is_loopback() {
             self.say(&format!(
-                "whoever reaches {} can read and change everything: use it on a trusted network only",
+                "warning: anyone who can reach {} can read and modify all data; use a trusted network only",
                 plan.nodes_ip
             ));
         } else if !plan.listen.ip().is_loopback() {
-            self.say("other hosts can reach the volume manager but cannot mount, because the nodes listen on 127.0.0.1; see --remote-clients");
+            self.say("warning: other hosts can reach the volume manager but cannot mount, because the nodes listen on 127.0.0.1; see --remote-clients");
         }
         for Absent { role, reason } in &ready.absent {
             self.say(&format!(
-                "{} does not serve, and is started when it is back: {reason}",
+                "{} is offline and will start once it has recovered: {reason}",
                 role.kind.title(role.index)
             ));
         }
@@ -230,9 +232,9 @@ impl Teller {
 
     fn event(&self, event: &Event) {
         let (name, role, sentence) = match event {
-            Event::Died { role, how } => ("died", role, format!("{how}; starting it again")),
-            Event::Restarted { role } => ("restarted", role, "runs again".to_owned()),
-            Event::NotRestarted { role, reason } => ("not_restarted", role, format!("could not be started: {reason}")),
+            Event::Died { role, how } => ("died", role, format!("{how}; restarting it")),
+            Event::Restarted { role } => ("restarted", role, "was restarted".to_owned()),
+            Event::NotRestarted { role, reason } => ("not_restarted", role, format!("failed to restart: {reason}")),
         };
         let mut line = role.json();
         line["event"] = name.into();
@@ -244,13 +246,13 @@ impl Teller {
     fn unmounted(&self, plan: &Plan, ready: &Ready, end: &SessionEnd) {
         let place = plan.mount.as_ref().map(|point| point.path().display().to_string()).unwrap_or_default();
         let what = match end {
-            SessionEnd::Unmounted => format!("{place} was unmounted from outside"),
-            SessionEnd::Aborted => format!("the mount at {place} was aborted from outside"),
+            SessionEnd::Unmounted => format!("{place} was unmounted externally"),
+            SessionEnd::Aborted => format!("the mount at {place} was aborted externally"),
             SessionEnd::Failed(reason) => format!("the mount at {place} failed: {reason}"),
         };
         self.line(&json!({ "event": "unmounted", "mount": place, "detail": what }));
         self.say(&format!(
-            "{what}; the cluster goes on. Mount again with: holdfast mount {}/{} {place}",
+            "{what}; the cluster is still running. To mount again, run: holdfast mount {}/{} {place}",
             ready.volmgr, plan.volume
         ));
     }
@@ -267,7 +269,7 @@ fn ready_text(plan: &Plan, ready: &Ready) -> String {
         of_kind.map(|role| role.address.clone()).collect::<Vec<_>>().join(" ")
     };
     let volume = &ready.volume;
-    let made = if ready.created { "created" } else { "found" };
+    let made = if ready.created { "created" } else { "existing" };
     let mut text = format!(
         "ready\n  cluster         {}\n  data            {}\n  volume manager  {}\n  metanodes       {}\n  datanodes       {}\n  volume          {} ({made}), code {}+{}\n",
         ready.cluster,
@@ -281,14 +283,14 @@ fn ready_text(plan: &Plan, ready: &Ready) -> String {
     );
     let Some(point) = &plan.mount else {
         text.push_str(&format!(
-            "\nTry:\n  holdfast mount {}/{} DIR\n  holdfast volume list --volmgr {0}\n\nCtrl-C stops it.",
+            "\nTry:\n  holdfast mount {}/{} DIR\n  holdfast volume list --volmgr {0}\n\nPress Ctrl-C to stop.",
             ready.volmgr, volume.name
         ));
         return text;
     };
     let place = point.path().display();
     text.push_str(&format!(
-        "  mounted at      {place}\n\nTry:\n  cp -a /usr/include {place}/ && diff -r /usr/include {place}/include\n  df -h {place}\n  holdfast volume show {} --volmgr {}\n\nCtrl-C unmounts and stops; the next 'up' finds everything again.",
+        "  mounted at      {place}\n\nTry:\n  cp -a /usr/include {place}/ && diff -r /usr/include {place}/include\n  df -h {place}\n  holdfast volume show {} --volmgr {}\n\nPress Ctrl-C to unmount and stop. The data is kept for the next 'holdfast up'.",
         volume.name, ready.volmgr
     ));
     text

@@ -66,8 +66,8 @@ pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
             if !force {
                 check_unused(&mut admin, &name).await?;
             }
-            if !yes && !confirm::is_typed(&format!("Delete volume '{name}' and everything in it?"), &name)? {
-                bail!("nothing was deleted");
+            if !yes && !confirm::is_typed(&format!("Delete volume '{name}' and all its data?"), &name)? {
+                bail!("cancelled; nothing was deleted");
             }
             if !force && !yes {
                 // The answer took its time.
@@ -77,7 +77,7 @@ pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
             if args.json {
                 print_json(&json!({ "deleted": name }))
             } else {
-                println!("volume '{name}' is deleted; its space is freed in the background");
+                println!("deleted volume '{name}'; its space is freed in the background");
                 Ok(())
             }
         }
@@ -87,12 +87,15 @@ pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
 /// Refuses a volume that somebody has mounted.
 async fn check_unused(admin: &mut Admin, name: &str) -> Result<()> {
     let volume = volume_of(admin, name).await?;
-    let clients = Table::of(&volume)?.sessions().await.context("nobody says whether it is mounted (--force)")?;
+    let clients = Table::of(&volume)?
+        .sessions()
+        .await
+        .context("cannot check whether the volume is mounted (--force skips the check)")?;
     let mounts: Vec<&str> = clients.iter().map(|client| client.description.as_str()).collect();
     if mounts.is_empty() {
         return Ok(());
     }
-    bail!("volume '{name}' is mounted: {}; unmount it first, or take it away from them with --force", mounts.join(", "))
+    bail!("volume '{name}' is mounted: {}; unmount it first, or use --force", mounts.join(", "))
 }
 
 fn domain_of(asked: FailureDomain) -> Domain {
@@ -182,7 +185,7 @@ fn print_list(volumes: &[Volume], json: bool) -> Result<()> {
         return print_json(&Value::Array(volumes.iter().map(json_of).collect()));
     }
     if volumes.is_empty() {
-        println!("no volumes; make one with: holdfast volume create NAME");
+        println!("no volumes; create one with: holdfast volume create NAME");
         return Ok(());
     }
     let row = |v: &Volume| {
@@ -207,7 +210,7 @@ fn print_volume(volume: &Volume, json: bool) -> Result<()> {
     }
     let metanodes = volume.metanodes.iter().map(|m| {
         let role = if m.node == volume.leader_node { ", leader" } else { "" };
-        let dead = if m.alive { "" } else { ", dead" };
+        let dead = if m.alive { "" } else { ", offline" };
         format!("{} (node {}{role}{dead})", m.address, m.node)
     });
     let line = |key: &str, value: String| vec![key.to_owned(), value];
@@ -215,13 +218,13 @@ fn print_volume(volume: &Volume, json: bool) -> Result<()> {
         line("name", volume.name.clone()),
         line("state", state_name(volume).to_owned()),
         line("code", format!("{}+{}", volume.data_shards, volume.parity_shards)),
-        line("shards in different", domain_name(volume).map_or_else(|| "hosts".to_owned(), |name| name + "s")),
+        line("failure domain", domain_name(volume).unwrap_or_else(|| "host".to_owned())),
         line("used", show_size(volume.used_bytes)),
         line("available", show_size(volume.available_bytes)),
         line("quota", quota_of(volume)),
         line("inodes", volume.inodes_count.to_string()),
         line("export holds", holds_of(volume)),
-        line("block groups", volume.groups_count.to_string()),
+        line("disk groups", volume.groups_count.to_string()),
         line("metanodes", metanodes.collect::<Vec<_>>().join(", ")),
         line("cluster", volume.cluster.clone()),
     ];

@@ -58,7 +58,7 @@ fn wanted(value: Option<&OsStr>, by_default: bool) -> Result<bool> {
         None | Some("") => Ok(by_default),
         Some(YES) => Ok(true),
         Some("no") => Ok(false),
-        Some(other) => bail!("{VARIABLE} is '{other}'; it can be yes or no"),
+        Some(other) => bail!("invalid {VARIABLE} '{other}': expected yes or no"),
     }
 }
 
@@ -67,7 +67,7 @@ async fn watch() {
     if std::fs::read_to_string(IDLE_DRIVER).is_ok_and(|driver| driver.trim() == IDLE_DRIVER_OF_GUESTS)
         && let Err(error) = keep_awake_while_busy().await
     {
-        tracing::debug!(%error, "cores that have nothing to do halt");
+        tracing::debug!(%error, "cannot keep idle CPUs awake");
     }
 }
 
@@ -156,7 +156,10 @@ mod tests {
             assert_eq!(super::wanted(None, by_default).unwrap(), by_default);
             assert_eq!(wanted("").unwrap(), by_default);
             assert!(wanted("yes").unwrap() && !wanted("no").unwrap());
-            assert_eq!(wanted("maybe").unwrap_err().to_string(), "HOLDFAST_KEEP_AWAKE is 'maybe'; it can be yes or no");
+            assert_eq!(
+                wanted("maybe").unwrap_err().to_string(),
+                "invalid HOLDFAST_KEEP_AWAKE 'maybe': expected yes or no"
+            );
         }
     }
 

@@ -315,8 +315,11 @@ fn a_lock_of_another_mount_is_seen_listed_and_outlives_its_leader(room: &mut Roo
     killed.into_iter().for_each(|(index, pid)| cluster.wait_for_another("metanode", index, pid, seconds(30)));
     let seen = lock_bytes(&other, libc::F_GETLK, libc::F_RDLCK, (0, 0)).unwrap();
     assert_eq!((seen.l_type.into(), seen.l_start, seen.l_len, seen.l_pid), (libc::F_WRLCK, 10, 5, 0));
-    let listed = Run::holdfast().args(["lock", "list", "demo", "--volmgr", &cluster.ready().volmgr]).ok();
-    assert!(listed.contains("fcntl exclusive") && listed.contains("10-14"), "{listed}");
+    let listed = cluster.admin_json(&["lock", "list", "demo", "--json"]);
+    let is_held = |lock: &serde_json::Value| {
+        lock["family"] == "fcntl" && lock["kind"] == "exclusive" && lock["first_byte"] == 10 && lock["last_byte"] == 14
+    };
+    assert!(listed.as_array().unwrap().iter().any(is_held), "{listed}");
     drop(holder);
     lock_bytes(&other, libc::F_SETLK, libc::F_WRLCK, (0, 0)).unwrap();
 }

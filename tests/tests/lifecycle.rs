@@ -179,8 +179,7 @@ fn volumes_are_created_listed_shown_and_deleted(room: &mut Room) {
     let cluster = room.cluster();
     cluster.admin_ok(&["volume", "create", "photos", "--code", "2+1", "--quota", "10G"]);
     cluster.admin_ok(&["volmgr", "volume", "create", "copies", "--code", "1+2"]);
-    let json = |text: String| -> serde_json::Value { serde_json::from_str(&text).unwrap() };
-    let shown = json(cluster.admin_ok(&["volume", "show", "photos", "--json"]));
+    let shown = cluster.admin_json(&["volume", "show", "photos", "--json"]);
     assert_eq!((shown["code"].as_str(), shown["quota_bytes"].as_u64()), (Some("2+1"), Some(10 << 30)));
     let listed = cluster.admin_ok(&["volume", "list"]);
     assert!(["demo", "photos", "copies"].iter().all(|name| listed.contains(name)), "{listed}");
@@ -192,7 +191,12 @@ fn volumes_are_created_listed_shown_and_deleted(room: &mut Room) {
     }
     cluster.admin_ok(&["volume", "delete", "photos", "--yes"]);
     wait::for_state("the volume is gone from the list", seconds(30), || {
-        !cluster.admin_ok(&["volume", "list"]).contains("photos")
+        cluster
+            .admin_json(&["volume", "list", "--json"])
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|volume| volume["name"] != "photos")
     });
     cluster.admin_ok(&["volume", "create", "photos"]);
     let mounted = cluster.mount_again("photos");

@@ -124,10 +124,10 @@ fn a_wrong_configuration_and_a_wrong_owner_are_named(_: &mut Room) {
     let as_service = "setpriv --reuid holdfast --regid holdfast --clear-groups";
     host.refuses(&format!("{as_service} holdfast serve"), chown);
     host.ok(&format!(
-        "{chown}; holdfast serve --check-config | grep 'can be used:'
+        "{chown}; holdfast serve --check-config | grep 'is valid:'
         : > serve.log; {as_service} holdfast serve >> serve.log 2>&1 &
         until [ $(grep -c ready serve.log) = 4 ]; do kill -0 $!; sleep 0.1; done
-        grep 'WARN.*whoever reaches 10.0.0.1' serve.log; kill $!; wait $!"
+        grep 'WARN.*anyone who can reach 10.0.0.1' serve.log; kill $!; wait $!"
     ));
 }
 

@@ -152,7 +152,10 @@ fn a_mount_that_is_killed_while_a_recall_waits_for_a_page_lets_its_callers_go(ro
     let (one, two, second) = room.directory_twice();
     write_synced(&one.join("file"), &[1; 4096]).unwrap();
     let (file, cluster) = (File::open(two.join("file")).unwrap(), &*room.cluster());
-    let has_asked = || Run::holdfast().args(["debug", "requests"]).arg(second.point()).ok().contains("read");
+    let has_asked = || {
+        let requests = Run::holdfast().args(["debug", "requests", "--json"]).arg(second.point()).end().json();
+        requests.as_array().unwrap().iter().any(|request| request["operation"] == "read")
+    };
     let is_blocked = |task: fs::DirEntry| {
         fs::read_to_string(task.path().join("stat")).is_ok_and(|stat| stat.contains("(fuse-notify) D"))
     };

@@ -36,7 +36,7 @@ pub(super) fn refuse(path: &Path, errors: &[String]) -> Result<()> {
     if errors.is_empty() {
         return Ok(());
     }
-    bail!("{} cannot be used:\n  {}", path.display(), errors.join("\n  "))
+    bail!("invalid configuration file {}:\n  {}", path.display(), errors.join("\n  "))
 }
 
 fn name_of(role: &RoleConfig) -> String {

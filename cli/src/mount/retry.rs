@@ -37,7 +37,7 @@ async fn probe(volmgrs: &Volmgrs, name: &str) -> Result<()> {
     let request = ShowVolumeRequest { name: name.to_owned(), ..ShowVolumeRequest::default() };
     match admin.show_volume(request).await.map(tonic::Response::into_inner) {
         Ok(volume) if volume.state() != VolumeState::Deleting && !volume.asleep && volume.leader_node == 0 => {
-            bail!("no metanode leads volume '{name}'")
+            bail!("volume '{name}' has no leader")
         }
         Ok(volume) if volume.state() == VolumeState::Creating => bail!("volume '{name}' is being created"),
         Err(status) if status.code() != tonic::Code::NotFound => bail!("{volmgrs}: {}", status.message()),

@@ -31,16 +31,16 @@ pub(super) async fn give_up(volmgrs: &str, volume: &str, limit: Duration) -> Err
     };
     let found: Vec<String> = probes.iter().map(describe).collect();
     let advice = if probes.is_empty() {
-        format!("no volume manager at {volmgrs} names its metanodes")
+        format!("cannot get its metanodes from the volume managers at {volmgrs}")
     } else if is_local_to_another_host(&probes, volmgrs) {
         format!(
-            "{}. These are loopback addresses, which only the cluster's own host can reach: start it with 'holdfast up --listen ADDRESS:PORT --remote-clients', or give 'listen' a routable address",
+            "{}. These are loopback addresses, which other hosts cannot reach; start the cluster with 'holdfast up --listen ADDRESS:PORT --remote-clients', or set 'listen' to a routable address",
             found.join("; ")
         )
     } else {
         format!("{}. Check the network and the firewall, and see 'holdfast status'", found.join("; "))
     };
-    anyhow!("volume '{volume}' does not answer: {advice}")
+    anyhow!("volume '{volume}' is not responding: {advice}")
 }
 
 /// The volume's metanodes, each with the reason why it cannot be connected to.
@@ -50,7 +50,7 @@ async fn probe(volmgrs: &str, volume: &str) -> Vec<(Endpoint, Option<String>)> {
     let probe = |node: Endpoint| async move {
         let failure = match timeout(PROBE_TIMEOUT, TcpStream::connect(node.address.clone())).await {
             Ok(connected) => connected.err().map(|error| error.kind().to_string()),
-            Err(_) => Some("no answer".to_owned()),
+            Err(_) => Some("timed out".to_owned()),
         };
         (node, failure)
     };

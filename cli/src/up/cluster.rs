@@ -58,7 +58,7 @@ impl Cluster {
         let config = RoleConfig::Volmgr { dir: plan.layout.volmgr(0), listen: plan.listen, others: None, joins: false };
         format_if_new(&config).await?;
         let cluster = holdfast_volmgr::cluster_of(config.dir())?;
-        let cluster = cluster.with_context(|| format!("{} is of no cluster", config.dir().display()))?;
+        let cluster = cluster.with_context(|| format!("{} does not belong to a cluster", config.dir().display()))?;
         if plan.record.cluster.is_none() {
             plan.record.cluster = Some(cluster);
         }
@@ -71,7 +71,7 @@ impl Cluster {
         let addresses: Vec<&str> = volmgrs.iter().map(|role| role.address.as_str()).collect();
         let volmgr = addresses.join(",");
         if volmgrs.len() > 1 {
-            progress.say(format!("having {} volume managers keep the cluster's state", volmgrs.len()));
+            progress.say(format!("forming a quorum of {} volume managers", volmgrs.len()));
             see_to_volmgrs(&volmgr, volmgrs.len()).await?;
         }
         progress.say("starting nodes".to_owned());
@@ -144,7 +144,7 @@ async fn wait_for_nodes(admin: &mut Admin, nodes: &[RoleInfo], progress: &Progre
 /// Creates the volume unless it is there, and waits until its table has a leader. Answers whether it was created.
 async fn see_to_volume(admin: &mut Admin, plan: &Plan, progress: &Progress) -> Result<(Volume, bool)> {
     let show = ShowVolumeRequest { name: plan.volume.clone(), ..Default::default() };
-    progress.say(format!("looking for volume '{}'", plan.volume));
+    progress.say(format!("looking up volume '{}'", plan.volume));
     match admin.show_volume(show).await {
         Ok(_) => {}
         Err(status) if status.code() == Code::NotFound => {
@@ -167,9 +167,9 @@ async fn see_to_volume(admin: &mut Admin, plan: &Plan, progress: &Progress) -> R
             Ok(VolumeState::Active) if volume.leader_node != 0 => return Ok((volume, false)),
             Ok(VolumeState::Active | VolumeState::Creating) => {}
             Ok(VolumeState::Deleting) => bail!("volume '{}' is being deleted", plan.volume),
-            Err(_) => bail!("volume '{}' is in a state that this program is too old to know", plan.volume),
+            Err(_) => bail!("volume '{}' is in an unknown state; upgrade holdfast", plan.volume),
         }
-        progress.say(format!("waiting for the metadata table of volume '{}' to elect its leader", plan.volume));
+        progress.say(format!("waiting for volume '{}' to elect a leader", plan.volume));
         tokio::time::sleep(POLL_PAUSE).await;
     }
 }

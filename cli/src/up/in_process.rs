@@ -40,11 +40,11 @@ impl InProcess {
             let process = self.process.clone();
             starting.spawn(async move {
                 let name = config.kind().title(index);
-                format_if_new(&config).await.with_context(|| format!("{name} cannot be made"))?;
+                format_if_new(&config).await.with_context(|| format!("cannot format {name}"))?;
                 match start(&config, index, &process).await {
                     Err(error) if error.is::<Lost>() => Ok((index, config, Err(format!("{error:#}")))),
                     started => {
-                        anyhow::Ok((index, config, Ok(started.with_context(|| format!("{name} does not start"))?)))
+                        anyhow::Ok((index, config, Ok(started.with_context(|| format!("{name} failed to start"))?)))
                     }
                 }
             });
@@ -52,7 +52,7 @@ impl InProcess {
         let count = starting.len();
         let mut nodes = Started::default();
         while let Some(started) = starting.join_next().await {
-            match started.context("a node's start was interrupted")?? {
+            match started.context("node startup was interrupted")?? {
                 (_, _, Ok((role, info))) => {
                     self.nodes.push(role);
                     nodes.roles.push(info);
@@ -76,7 +76,7 @@ impl InProcess {
                     self.nodes.push(node);
                     return Event::Restarted { role };
                 }
-                Some(Err(error)) => tracing::error!(%error, "a metanode is tried no more"),
+                Some(Err(error)) => tracing::error!(%error, "gave up restarting a metanode"),
                 None => std::future::pending().await,
             }
         }
@@ -114,7 +114,7 @@ async fn start_when_back(config: RoleConfig, index: u32, process: Process) -> (R
             Ok(started) => return started,
             Err(error) => {
                 is_lost = error.is::<Lost>();
-                tracing::info!(%error, index, "a metanode is not back yet");
+                tracing::info!(%error, index, "metanode has not recovered yet");
             }
         }
     }

@@ -20,7 +20,7 @@ use holdfast_node::superblock::{self, FILE_NAME, Kind};
 use holdfast_proto::cluster::UpSuperblock;
 
 /// Superblock of an `up` directory.
-const KIND: Kind = Kind::superblock(*b"HOLDFSUP", "the directory of a cluster made by 'holdfast up'");
+const KIND: Kind = Kind::superblock(*b"HOLDFSUP", "a cluster directory created by 'holdfast up'");
 
 /// The paths of a cluster's directory.
 #[derive(Clone, Debug)]
@@ -91,7 +91,7 @@ impl Layout {
             _ => Some(ClusterId(
                 <[u8; 16]>::try_from(&record.cluster[..])
                     .ok()
-                    .with_context(|| format!("the superblock of {} names no cluster", self.dir.display()))?,
+                    .with_context(|| format!("invalid cluster ID in the superblock of {}", self.dir.display()))?,
             )),
         };
         let record = Record {
@@ -127,7 +127,7 @@ impl Layout {
     fn check_cluster(&self, cluster: ClusterId, dir: &Path, inside: Option<ClusterId>) -> Result<()> {
         match inside {
             Some(inside) if inside != cluster => bail!(
-                "{} belongs to cluster {inside}, but {} is of cluster {cluster}: a directory of another cluster was put there",
+                "{} belongs to cluster {inside}, but {} belongs to cluster {cluster}; was it moved here from another cluster?",
                 dir.display(),
                 self.dir.display()
             ),
@@ -223,6 +223,6 @@ mod tests {
         assert_eq!(layout.read().unwrap(), Some(record.clone()));
         layout.write(&Record { cluster: Some(ClusterId([9; 16])), ..record }).unwrap();
         let error = layout.read().unwrap_err().to_string();
-        assert!(error.contains("of another cluster"), "{error}");
+        assert!(error.contains("from another cluster"), "{error}");
     }
 }

@@ -86,7 +86,7 @@ fn nodes_ip(args: &UpArgs) -> Result<IpAddr> {
     match args.listen.ip() {
         _ if !args.remote_clients => Ok(Ipv4Addr::LOCALHOST.into()),
         ip if ip.is_loopback() || ip.is_unspecified() => {
-            bail!("--remote-clients needs --listen with the address by which other hosts reach this one, not {ip}")
+            bail!("--remote-clients needs --listen with an address that other hosts can reach, not {ip}")
         }
         ip => Ok(ip),
     }
@@ -114,7 +114,7 @@ fn claim_all(
             undo.made.extend(missing);
             // The roles' directories hold the cluster's secret and everybody's data.
             std::fs::set_permissions(layout.dir(), Permissions::from_mode(0o700))
-                .with_context(|| format!("cannot protect {}", layout.dir().display()))?;
+                .with_context(|| format!("cannot set the permissions of {}", layout.dir().display()))?;
             claim(layout.dir())?
         }
     };
@@ -128,7 +128,7 @@ impl Plan {
         if undo.first
             && let Err(error) = layout.remove_contents()
         {
-            tracing::warn!(%error, "what the failed start left could not be removed");
+            tracing::warn!(%error, "cannot clean up after the failed start");
         }
         undo.remove_directories();
     }
@@ -176,7 +176,7 @@ fn check_width(code: CodeMode, datanodes: u32) -> Result<()> {
     let width = code.width();
     if width > datanodes as usize {
         bail!(
-            "code {code} needs {width} disks, the cluster has {datanodes}: add --datanodes {width}, or a smaller --code"
+            "code {code} needs {width} disks, the cluster has {datanodes}: use --datanodes {width} or a smaller --code"
         );
     }
     Ok(())
@@ -188,7 +188,7 @@ fn check_port(listen: SocketAddr) -> Result<()> {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
             bail!(
-                "port {} of {} is in use: stop what uses it, or choose another with --listen",
+                "port {} on {} is in use: stop the process that uses it, or choose another with --listen",
                 listen.port(),
                 listen.ip()
             )
@@ -210,7 +210,7 @@ fn check_apart(dir: &Path, mount: &Path) -> Result<()> {
 /// The absolute path, with the links in its existing part resolved. The last part is not looked at: it may be a dead
 /// mount, which answers nobody.
 fn resolve(path: &Path) -> Result<PathBuf> {
-    let absolute = std::path::absolute(path).with_context(|| format!("'{}' is no path", path.display()))?;
+    let absolute = std::path::absolute(path).with_context(|| format!("invalid path '{}'", path.display()))?;
     let mut plain = PathBuf::new();
     for part in absolute.components() {
         match part {

@@ -95,7 +95,7 @@ impl Processes {
         let count = starting.len();
         let mut nodes = Started::default();
         while let Some(started) = starting.join_next().await {
-            match started.context("a node's start was interrupted")?? {
+            match started.context("node startup was interrupted")?? {
                 (_, config, Ok(running)) => {
                     nodes.roles.push(running.info.clone());
                     self.watch_over(config, running);
@@ -155,16 +155,16 @@ struct Running {
 impl Running {
     async fn start(spawner: &Spawner, config: &RoleConfig, index: u32) -> Result<Self> {
         let name = config.kind().title(index);
-        let mut child =
-            spawner.spawn(command_of(config)?).await.with_context(|| format!("{name} cannot be started"))?;
-        let output = child.stdout.take().ok_or_else(|| anyhow!("{name} has no output"))?;
+        let mut child = spawner.spawn(command_of(config)?).await.with_context(|| format!("cannot start {name}"))?;
+        let output = child.stdout.take().ok_or_else(|| anyhow!("{name} has no standard output"))?;
         let mut output = BufReader::new(output).lines();
-        let Some(line) = output.next_line().await.with_context(|| format!("{name} cannot be read from"))? else {
+        let Some(line) = output.next_line().await.with_context(|| format!("cannot read the output of {name}"))? else {
             let status = child.wait().await?;
             // Its own sentence is on standard error.
-            bail!("{name} did not start: it {}", how_it_ended(status));
+            bail!("{name} failed to start: it {}", how_it_ended(status));
         };
-        let first: FirstLine = serde_json::from_str(&line).with_context(|| format!("{name} says '{line}'"))?;
+        let first: FirstLine =
+            serde_json::from_str(&line).with_context(|| format!("unexpected output from {name}: '{line}'"))?;
         let (address, pid) = match first {
             FirstLine::Ready { address, pid } => (address, pid),
             FirstLine::Lost { lost } => {
@@ -174,7 +174,8 @@ impl Running {
             }
         };
         let info = RoleInfo::new(config, index, address, pid);
-        note_pid(&spawner.run, &info).with_context(|| format!("cannot write below {}", spawner.run.display()))?;
+        note_pid(&spawner.run, &info)
+            .with_context(|| format!("cannot write a PID file in {}", spawner.run.display()))?;
         Ok(Self { info, child, _output: output })
     }
 
@@ -185,7 +186,11 @@ impl Running {
             let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
         }
         if tokio::time::timeout(STOP_DEADLINE, self.child.wait()).await.is_err() {
-            tracing::warn!(role = self.info.kind.name(), index = self.info.index, "did not stop in time and is killed");
+            tracing::warn!(
+                role = self.info.kind.name(),
+                index = self.info.index,
+                "shutdown timed out; killing the process"
+            );
             let _ = self.child.kill().await;
         }
     }
@@ -202,12 +207,12 @@ fn note_pid(run: &Path, info: &RoleInfo) -> std::io::Result<()> {
 
 fn how_it_ended(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
-        (Some(code), _) => format!("ended with exit code {code}"),
+        (Some(code), _) => format!("exited with status {code}"),
         (None, Some(signal)) => match Signal::try_from(signal) {
             Ok(signal) => format!("was killed by {signal}"),
             Err(_) => format!("was killed by signal {signal}"),
         },
-        (None, None) => "ended".to_owned(),
+        (None, None) => "exited".to_owned(),
     }
 }
 
@@ -354,7 +359,7 @@ impl Spawner {
 
     async fn spawn(&self, command: std::process::Command) -> Spawned {
         let (answer, spawned) = oneshot::channel();
-        let gone = || std::io::Error::other("the thread that makes processes is gone");
+        let gone = || std::io::Error::other("the spawner thread has exited");
         self.requests.send((command, answer)).map_err(|_| gone())?;
         spawned.await.map_err(|_| gone())?
     }

@@ -47,7 +47,7 @@ fn what_is_refused_changes_nothing() {
     let port = taken.local_addr().unwrap();
     let cases = [
         (up(&dir, "--no-mount --code 8+4"), "code 8+4 needs 12 disks, the cluster has 6"),
-        (up(&dir, "--no-mount --remote-clients"), "--remote-clients needs --listen with the address"),
+        (up(&dir, "--no-mount --remote-clients"), "--remote-clients needs --listen with an address"),
         (up(&dir, "--no-mount --volume=-x"), "cannot be a volume's name"),
         (up(&dir, "--no-mount --volume a/b"), "cannot be a volume's name"),
         (args(&format!("up --no-mount --dir {} --listen {port}", dir.display())), "is in use"),

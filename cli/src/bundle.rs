@@ -1,7 +1,7 @@
 //! `holdfast debug bundle`: collects diagnostics in one archive, without file data or secrets.
 
-use std::fs::{DirBuilder, File};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::{DirBuilder, File, Permissions};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::process::Command;
 
@@ -38,16 +38,12 @@ const LOG_TAIL: &str = "16M";
 pub(crate) fn run(args: &BundleArgs) -> Result<()> {
     let name = args.output.file_name().and_then(|name| name.to_str()).and_then(|name| name.strip_suffix(".tar.gz"));
     let Some(name) = name else { bail!("'{}' does not end in .tar.gz", args.output.display()) };
-    let parent = std::env::temp_dir().join(format!("holdfast-bundle-{}", std::process::id()));
-    let directory = parent.join(name);
-    // One that is there already is somebody else's, and may have links in it.
-    for made in [&parent, &directory] {
-        DirBuilder::new().mode(0o700).create(made).with_context(|| made.display().to_string())?;
-    }
-    let made = fill(&directory, args).and_then(|()| pack(&parent, name, &args.output));
-    // Leftovers in the temporary directory harm nobody.
-    let _ = std::fs::remove_dir_all(&parent);
-    made?;
+    let parent =
+        tempfile::Builder::new().prefix("holdfast-bundle-").permissions(Permissions::from_mode(0o700)).tempdir()?;
+    let directory = parent.path().join(name);
+    DirBuilder::new().mode(0o700).create(&directory).with_context(|| directory.display().to_string())?;
+    fill(&directory, args)?;
+    pack(parent.path(), name, &args.output)?;
     println!("wrote diagnostics to {}; it contains no file data or secrets", args.output.display());
     Ok(())
 }

@@ -40,7 +40,7 @@ pub(crate) async fn format(args: HostFormatArgs, only: Option<RoleKind>) -> Resu
             continue;
         }
         refuse_second_cluster(role).await?;
-        role.format().await.with_context(|| format!("cannot format the {kind} in {dir}"))?;
+        role.format().await.with_context(|| format!("cannot format {}", role.title()))?;
         let founds = matches!(role, RoleConfig::Volmgr { joins: false, .. });
         println!("formatted {dir} for a {kind}{}", if founds { " (new cluster)" } else { "" });
     }
@@ -182,8 +182,7 @@ async fn live(
     starting: mpsc::Sender<Infallible>,
     json: bool,
 ) -> Result<Option<Refused>> {
-    let (kind, dir) = (config.kind().name(), config.dir());
-    let name = format!("the {kind} in {}", dir.display());
+    let (kind, dir, name) = (config.kind().name(), config.dir(), config.title());
     let told = async |stop: &mut watch::Receiver<bool>| drop(stop.wait_for(|stop| *stop).await);
     let mut starting = Some(starting);
     let role = tokio::select! {

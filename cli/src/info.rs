@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::admin::{cluster_of, connect, volume_of};
 use crate::args::InfoArgs;
 use crate::chunks::stored_bytes;
-use crate::mountinfo::{self, Line};
+use crate::mountinfo;
 use crate::output;
 use crate::table::Table;
 
@@ -48,7 +48,7 @@ pub(crate) async fn run(args: InfoArgs) -> Result<()> {
     let (mut answers, mut volumes) = (Vec::new(), BTreeMap::new());
     for path in &args.paths {
         let found = path.symlink_metadata().with_context(|| path.display().to_string())?;
-        let mounts = mountinfo::read().context("/proc/self/mountinfo")?;
+        let mounts = holdfast_client_fuse::mounted_volumes().context("cannot list mounts")?;
         let source = source_of(&mounts, found.dev())
             .ok_or_else(|| anyhow!("{} is on no volume of Holdfast that is mounted here", path.display()))?;
         let known = match volumes.entry(source) {
@@ -93,9 +93,10 @@ impl Known {
 }
 
 /// The volume that a device number stands for.
-fn source_of(mounts: &[Line], device: u64) -> Option<Source> {
+fn source_of(mounts: &[holdfast_client_fuse::MountEntry], device: u64) -> Option<Source> {
     let device = format!("{}:{}", nix::sys::stat::major(device), nix::sys::stat::minor(device));
-    let (volmgr, volume, _) = mountinfo::parts_of(&mounts.iter().find(|mount| mount.device == device)?.source)?;
+    let mount = mounts.iter().find(|mount| mount.device.to_string() == device)?;
+    let (volmgr, volume, _) = mountinfo::parts_of(mount.source.to_str()?)?;
     Some(Source { volmgr: volmgr.to_owned(), volume: volume.to_owned() })
 }
 

@@ -63,16 +63,9 @@ pub(crate) enum RoleConfig {
 }
 
 /// Reason why a metanode does not start that others can do without: it lost its log.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{0}")]
 pub(crate) struct Lost(pub(crate) String);
-
-impl std::fmt::Display for Lost {
-    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        to.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for Lost {}
 
 impl Lost {
     fn of(error: StartError) -> anyhow::Error {
@@ -115,6 +108,11 @@ impl RoleConfig {
     pub(crate) fn is_replaceable(&self, error: &anyhow::Error) -> bool {
         let is_lost = matches!(error.downcast_ref(), Some(holdfast_volmgr::StartError::Lost(_)));
         is_lost && matches!(self, Self::Volmgr { others: Some(_), .. })
+    }
+
+    /// How messages name it.
+    pub(crate) fn title(&self) -> String {
+        format!("the {} in {}", self.kind().name(), self.dir().display())
     }
 
     pub(crate) fn dir(&self) -> &Path {

@@ -1,17 +1,22 @@
 //! `holdfast volmgr|metanode|datanode format|serve`: one role in this process, until it is told to stop. `recover` is next door.
 
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
 use anyhow::Result;
 
 use crate::args::{DatanodeCommand, MetanodeCommand, ReplaceArgs, ServeArgs, VolmgrCommand, volmgr_address};
 use crate::roles::{RoleConfig, RoleKind};
 use crate::{host, nodes, recover, volmgrs, volume};
 
+/// Listen address of a role that is only formatted.
+const UNUSED: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+
 /// Runs `holdfast volmgr ...`, as far as it is about a role.
 pub(crate) async fn volmgr(command: VolmgrCommand) -> Result<()> {
     match command {
         VolmgrCommand::Format { dir: None, file, join } => host::format_one(RoleKind::Volmgr, file, join).await,
         VolmgrCommand::Format { dir: Some(dir), join, .. } => {
-            format(RoleConfig::Volmgr { dir, listen: unused_address(), others: None, joins: join }).await
+            format(RoleConfig::Volmgr { dir, listen: UNUSED, others: None, joins: join }).await
         }
         VolmgrCommand::Serve { dir: Some(dir), listen, volmgr, json, .. } => {
             serve(RoleConfig::Volmgr { dir, listen, others: volmgr, joins: false }, json).await
@@ -28,8 +33,7 @@ pub(crate) async fn metanode(command: MetanodeCommand) -> Result<()> {
     match command {
         MetanodeCommand::Format { dir: None, file } => host::format_one(RoleKind::Metanode, file, false).await,
         MetanodeCommand::Format { dir: Some(dir), .. } => {
-            let listen = unused_address();
-            format(RoleConfig::Metanode { dir, listen, volmgr: String::new() }).await
+            format(RoleConfig::Metanode { dir, listen: UNUSED, volmgr: String::new() }).await
         }
         MetanodeCommand::Serve(ServeArgs { dir: Some(dir), listen, volmgr, json, .. }) => {
             serve(RoleConfig::Metanode { dir, listen, volmgr: volmgr_address(volmgr) }, json).await
@@ -49,8 +53,7 @@ pub(crate) async fn datanode(command: DatanodeCommand) -> Result<()> {
     match command {
         DatanodeCommand::Format { dir: None, file, .. } => host::format_one(RoleKind::Datanode, file, false).await,
         DatanodeCommand::Format { dir: Some(dir), disks, .. } => {
-            let listen = unused_address();
-            format(RoleConfig::Datanode { dir, disks, listen, volmgr: String::new() }).await
+            format(RoleConfig::Datanode { dir, disks, listen: UNUSED, volmgr: String::new() }).await
         }
         DatanodeCommand::Serve { serve: ServeArgs { dir: Some(dir), listen, volmgr, json, .. }, disks } => {
             serve(RoleConfig::Datanode { dir, disks, listen, volmgr: volmgr_address(volmgr) }, json).await
@@ -59,10 +62,6 @@ pub(crate) async fn datanode(command: DatanodeCommand) -> Result<()> {
             host::serve_one(RoleKind::Datanode, args.file, args.volmgr, args.json).await
         }
     }
-}
-
-fn unused_address() -> std::net::SocketAddr {
-    (std::net::Ipv4Addr::LOCALHOST, 0).into()
 }
 
 /// Formats a role's directory and says so.

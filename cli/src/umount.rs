@@ -14,17 +14,18 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
+use holdfast_client_fuse::{Device, MountEntry, mounted_volumes};
 use nix::mount::MntFlags;
 
 use self::flush::{Client, Reply, SILENCE_MAX};
 use crate::args::UmountArgs;
-use crate::mountinfo::{self, Line};
+use crate::mountinfo;
 
 const PAUSE: Duration = Duration::from_millis(20);
 const HANGS: &str = "the mount process does not respond; recent writes may not be durable yet";
 
 /// The lock file of a mount that this user made.
-fn lock_of(device: &str) -> PathBuf {
+fn lock_of(device: Device) -> PathBuf {
     let user = nix::unistd::geteuid();
     let run = if user.is_root() { "/run".to_owned() } else { format!("/run/user/{user}") };
     format!("{run}/holdfast/mount-{device}").into()
@@ -42,8 +43,7 @@ pub(crate) struct Lock {
 
 impl Lock {
     pub(crate) fn take(point: &Path) -> Option<Self> {
-        let Line { device, .. } = mountinfo::at(point).ok().flatten()?;
-        let path = lock_of(&device);
+        let path = lock_of(mountinfo::at(point).ok().flatten()?.device);
         std::fs::create_dir_all(path.parent()?).ok()?;
         // The kernel reuses a device number at once, while the previous owner may still flush and hold its own file.
         remove(&path);
@@ -78,31 +78,31 @@ fn remove(lock: &Path) {
 
 /// Tells whether a file system is still mounted anywhere.
 struct Superblock {
-    device: String,
+    device: Device,
     /// A sysfs attribute that the kernel removes with the superblock. Unlike the list of mounts, it covers other namespaces.
     attribute: Option<File>,
 }
 
 impl Superblock {
-    fn of(device: String) -> Self {
+    fn of(device: Device) -> Self {
         Self { attribute: File::open(format!("/sys/class/bdi/{device}/read_ahead_kb")).ok(), device }
     }
 
     fn exists(&self) -> bool {
         match &self.attribute {
             Some(attribute) => attribute.read_at(&mut [0; 16], 0).is_ok(),
-            None => mountinfo::read().is_ok_and(|mounts| mounts.iter().any(|mount| mount.device == self.device)),
+            None => mounted_volumes().is_ok_and(|mounts| mounts.iter().any(|mount| mount.device == self.device)),
         }
     }
 }
 
 /// Runs the command.
 pub(crate) fn run(args: &UmountArgs) -> Result<()> {
-    let Some(Line { device, .. }) = mountinfo::at(&args.target)? else {
+    let Some(MountEntry { device, .. }) = mountinfo::at(&args.target)? else {
         bail!("no volume is mounted at {}", args.target.display())
     };
     // All three are opened first: after the unmount, the device number may belong to another mount.
-    let path = lock_of(&device);
+    let path = lock_of(device);
     let lock = File::open(&path).ok();
     let client = SocketAddr::from_pathname(socket_beside(&path)).ok().and_then(|address| Client::connect(&address));
     let superblock = Superblock::of(device);

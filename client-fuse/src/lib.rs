@@ -9,6 +9,6 @@ mod mount;
 
 pub use measured::{Request, measured, requests, sync};
 pub use mount::{
-    Holder, Holding, Mount, MountError, MountOptions, MountPoint, OptionError, SessionEnd, UnmountError, UnmountHow,
-    unmount,
+    Device, Holder, Holding, Mount, MountEntry, MountError, MountOptions, MountPoint, OptionError, SessionEnd,
+    UnmountError, UnmountHow, mounted_volumes, unmount,
 };

@@ -16,6 +16,7 @@ mod watchdog;
 
 pub use holders::{Holder, Holding};
 pub use kernel::unmount;
+pub use mountinfo::{Device, MountEntry, mounted_volumes};
 pub use options::{MountOptions, OptionError};
 pub use point::{MountError, MountPoint};
 
@@ -23,7 +24,6 @@ use crate::fuse::Adapter;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
 use holdfast_fuse::{Notifier, Operations, Session};
-use mountinfo::{Device, MountEntry};
 use nix::errno::Errno;
 use nix::mount::MntFlags;
 use std::io::{self, ErrorKind};

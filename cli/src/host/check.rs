@@ -39,12 +39,8 @@ pub(super) fn refuse(path: &Path, errors: &[String]) -> Result<()> {
     bail!("invalid configuration file {}:\n  {}", path.display(), errors.join("\n  "))
 }
 
-fn name_of(role: &RoleConfig) -> String {
-    format!("the {} in {}", role.kind().name(), role.dir().display())
-}
-
 fn listeners(roles: &[RoleConfig], metrics: Option<SocketAddr>) -> Vec<(SocketAddr, String)> {
-    let of_roles = roles.iter().map(|role| (role.listen(), name_of(role)));
+    let of_roles = roles.iter().map(|role| (role.listen(), role.title()));
     of_roles.chain(metrics.map(|address| (address, "'metrics'".to_owned()))).collect()
 }
 
@@ -65,7 +61,7 @@ pub(super) fn conflicts(roles: &[RoleConfig], metrics: Option<SocketAddr>) -> Ve
     let mut directories = Vec::new();
     for role in roles {
         directories.push((resolved(role.dir()), format!("the directory of a {}", role.kind().name())));
-        directories.extend(role.disks().iter().map(|disk| (resolved(disk), format!("a disk of {}", name_of(role)))));
+        directories.extend(role.disks().iter().map(|disk| (resolved(disk), format!("a disk of {}", role.title()))));
     }
     for ((path, first_use), (_, second_use)) in pairs(&directories).filter(|(first, second)| first.0 == second.0) {
         found.push(format!("{} is used twice: as {first_use} and as {second_use}", path.display()));
@@ -130,7 +126,7 @@ fn check_directories(role: &RoleConfig, is_strict: bool, findings: &mut Findings
         }
     }
     if is_strict && !is_formatted {
-        findings.warnings.push(format!("{} is not formatted yet: run 'holdfast format'", name_of(role)));
+        findings.warnings.push(format!("{} is not formatted yet: run 'holdfast format'", role.title()));
     }
 }
 

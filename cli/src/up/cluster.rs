@@ -22,14 +22,10 @@ use crate::volmgrs;
 /// Pause between two looks at whether everybody is there.
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
-enum Roles {
+/// The roles of a cluster that is starting or running.
+pub(crate) enum Cluster {
     InProcess(InProcess),
     Processes(Processes),
-}
-
-/// A cluster coming up or up.
-pub(crate) struct Cluster {
-    roles: Roles,
 }
 
 /// A cluster that came up.
@@ -44,12 +40,10 @@ pub(crate) struct Ready {
 
 impl Cluster {
     pub(crate) fn new(separate_processes: bool, layout: &Layout) -> Result<Self> {
-        let roles = if separate_processes {
-            Roles::Processes(Processes::new(layout.run())?)
-        } else {
-            Roles::InProcess(InProcess::default())
-        };
-        Ok(Self { roles })
+        Ok(match separate_processes {
+            true => Self::Processes(Processes::new(layout.run())?),
+            false => Self::InProcess(InProcess::default()),
+        })
     }
 
     /// Starts every role, waits until all are known to be alive, and sees to the volume. Metanodes that lost their log are done without.
@@ -75,9 +69,9 @@ impl Cluster {
             see_to_volmgrs(&volmgr, volmgrs.len()).await?;
         }
         progress.say("starting nodes".to_owned());
-        let nodes = match &mut self.roles {
-            Roles::InProcess(roles) => roles.start_nodes(plan, &volmgr, progress).await?,
-            Roles::Processes(roles) => roles.start_nodes(plan, &volmgr, progress).await?,
+        let nodes = match self {
+            Self::InProcess(roles) => roles.start_nodes(plan, &volmgr, progress).await?,
+            Self::Processes(roles) => roles.start_nodes(plan, &volmgr, progress).await?,
         };
         let mut admin = connect(&volmgr).await?;
         wait_for_nodes(&mut admin, &nodes.roles, progress).await?;
@@ -87,25 +81,25 @@ impl Cluster {
     }
 
     async fn start_volmgr(&mut self, config: RoleConfig, index: u32) -> Result<RoleInfo> {
-        match &mut self.roles {
-            Roles::InProcess(roles) => roles.start_volmgr(config, index).await,
-            Roles::Processes(roles) => roles.start(config, index).await,
+        match self {
+            Self::InProcess(roles) => roles.start_volmgr(config, index).await,
+            Self::Processes(roles) => roles.start(config, index).await,
         }
     }
 
     /// Waits for something worth telling: a role that died or came back. May be dropped while waiting.
     pub(crate) async fn next_event(&mut self) -> Event {
-        match &mut self.roles {
-            Roles::InProcess(roles) => roles.next_event().await,
-            Roles::Processes(roles) => roles.next_event().await,
+        match self {
+            Self::InProcess(roles) => roles.next_event().await,
+            Self::Processes(roles) => roles.next_event().await,
         }
     }
 
     /// Stops every role.
     pub(crate) async fn stop(self) {
-        match self.roles {
-            Roles::InProcess(roles) => roles.stop().await,
-            Roles::Processes(roles) => roles.stop().await,
+        match self {
+            Self::InProcess(roles) => roles.stop().await,
+            Self::Processes(roles) => roles.stop().await,
         }
     }
 }

@@ -57,7 +57,7 @@ pub(crate) fn prepare(args: &UpArgs) -> Result<Plan> {
         check_width(args.code, record.datanodes)?;
     }
     // A running cluster is told before its port is: that is the reason, the port only follows from it.
-    let early = known.is_some().then(|| claim(layout.dir())).transpose()?;
+    let early = known.is_some().then(|| DirectoryLock::acquire(layout.dir())).transpose()?;
     check_port(args.listen)?;
     let mut undo = Undo { first, made: Vec::new() };
     let claimed = claim_all(&layout, mount.as_deref(), early, &mut undo);
@@ -115,7 +115,7 @@ fn claim_all(
             // The roles' directories hold the cluster's secret and everybody's data.
             std::fs::set_permissions(layout.dir(), Permissions::from_mode(0o700))
                 .with_context(|| format!("cannot set the permissions of {}", layout.dir().display()))?;
-            claim(layout.dir())?
+            DirectoryLock::acquire(layout.dir())?
         }
     };
     Ok((mount, lock))
@@ -151,10 +151,6 @@ fn remove_empty(directory: &Path) {
     }
     // Fails when something is in it, and then it stays.
     let _ = std::fs::remove_dir(directory);
-}
-
-fn claim(dir: &Path) -> Result<DirectoryLock> {
-    Ok(DirectoryLock::acquire(dir)?)
 }
 
 fn counts(args: &UpArgs, known: Option<&Record>, dir: &Path) -> Result<Record> {

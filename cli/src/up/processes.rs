@@ -155,7 +155,7 @@ struct Running {
 impl Running {
     async fn start(spawner: &Spawner, config: &RoleConfig, index: u32) -> Result<Self> {
         let name = config.kind().title(index);
-        let mut child = spawner.spawn(command_of(config)?).await.with_context(|| format!("cannot start {name}"))?;
+        let mut child = spawner.spawn(command_of(config)).await.with_context(|| format!("cannot start {name}"))?;
         let output = child.stdout.take().ok_or_else(|| anyhow!("{name} has no standard output"))?;
         let mut output = BufReader::new(output).lines();
         let Some(line) = output.next_line().await.with_context(|| format!("cannot read the output of {name}"))? else {
@@ -217,27 +217,17 @@ fn how_it_ended(status: ExitStatus) -> String {
 }
 
 /// This binary again, as the role.
-fn command_of(config: &RoleConfig) -> Result<std::process::Command> {
+fn command_of(config: &RoleConfig) -> std::process::Command {
     // The file itself, so that a binary that was replaced meanwhile is not mixed into a running cluster.
     let mut command = std::process::Command::new("/proc/self/exe");
     command.arg0("holdfast").arg(config.kind().name()).arg("serve").arg("--json").arg("--dir").arg(config.dir());
     wakefulness::hand_down(&mut command);
-    match config {
-        RoleConfig::Volmgr { listen, others, .. } => {
-            command.arg("--listen").arg(listen.to_string());
-            if let Some(others) = others {
-                command.arg("--volmgr").arg(others);
-            }
-        }
-        RoleConfig::Metanode { listen, volmgr, .. } => {
-            command.arg("--listen").arg(listen.to_string()).arg("--volmgr").arg(volmgr);
-        }
-        RoleConfig::Datanode { listen, volmgr, disks, .. } => {
-            command.arg("--listen").arg(listen.to_string()).arg("--volmgr").arg(volmgr);
-            for disk in disks {
-                command.arg("--disk").arg(disk);
-            }
-        }
+    command.arg("--listen").arg(config.listen().to_string());
+    if let Some(volmgrs) = config.volmgrs() {
+        command.arg("--volmgr").arg(volmgrs);
+    }
+    for disk in config.disks() {
+        command.arg("--disk").arg(disk);
     }
     command.stdin(Stdio::null()).stdout(Stdio::piped()).process_group(0);
     let parent = Pid::this();
@@ -249,7 +239,7 @@ fn command_of(config: &RoleConfig) -> Result<std::process::Command> {
             if Pid::parent() == parent { Ok(()) } else { Err(std::io::ErrorKind::NotConnected.into()) }
         });
     }
-    Ok(command)
+    command
 }
 
 /// The task that keeps one role running.

@@ -52,7 +52,7 @@ fn mount_control() -> io::Result<()> {
 
 /// Widens the read-ahead. The mount works without it.
 pub(super) fn widen_read_ahead(device: Device) {
-    let file = format!("/sys/class/bdi/{}:{}/read_ahead_kb", device.major, device.minor);
+    let file = format!("/sys/class/bdi/{device}/read_ahead_kb");
     if let Err(error) = std::fs::write(&file, READ_AHEAD_KIB.to_string()) {
         tracing::debug!(%error, file, "the kernel's read-ahead stays as it is");
     }

@@ -11,25 +11,47 @@ const MOUNT_LIST: &str = "/proc/thread-self/mountinfo";
 
 /// A file system instance's device number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Device {
+pub struct Device {
     pub(super) major: u32,
     pub(super) minor: u32,
 }
 
+impl std::fmt::Display for Device {
+    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(to, "{}:{}", self.major, self.minor)
+    }
+}
+
+/// One line of the list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct MountEntry {
+pub struct MountEntry {
     pub(super) id: u64,
     pub(super) parent: u64,
-    pub(super) device: Device,
-    pub(super) point: PathBuf,
+    /// Displayed as `major:minor`.
+    pub device: Device,
+    /// The mount point.
+    pub point: PathBuf,
     /// With the subtype: `fuse.holdfast`.
     pub(super) kind: String,
-    pub(super) source: OsString,
+    /// For a volume, `HOST[:PORT][,HOST...]/VOLUME[/SUBDIR]`.
+    pub source: OsString,
 }
 
 /// All mounts this thread sees, a later one above an earlier one at the same place.
 pub(super) fn read() -> io::Result<Vec<MountEntry>> {
     Ok(parse(&std::fs::read(MOUNT_LIST)?))
+}
+
+/// The Holdfast mounts that this thread sees, the topmost last.
+///
+/// # Errors
+/// `/proc` cannot be read.
+pub fn mounted_volumes() -> io::Result<Vec<MountEntry>> {
+    read().map(only_volumes)
+}
+
+fn only_volumes(list: Vec<MountEntry>) -> Vec<MountEntry> {
+    list.into_iter().filter(|entry| entry.kind == super::FILE_SYSTEM_TYPE).collect()
 }
 
 /// Lines that do not look like mounts are left out.
@@ -111,6 +133,15 @@ mod tests {
             }
         );
         assert_eq!((list[2].kind.as_str(), list[2].source.to_str()), ("fuse.holdfast", Some("127.0.0.1:7400/demo")));
+    }
+
+    #[test]
+    fn only_volumes_are_listed_with_device_place_and_source() {
+        let other = b"45 36 0:54 / /mnt/other rw - fuse.sshfs host:/x rw\n";
+        let volumes = only_volumes(parse(&[LIST, other].concat()));
+        let shown =
+            |entry: &MountEntry| format!("{} {} {}", entry.device, entry.point.display(), entry.source.display());
+        assert_eq!(volumes.iter().map(shown).collect::<Vec<_>>(), ["0:52 /mnt/demo 127.0.0.1:7400/demo"]);
     }
 
     #[test]

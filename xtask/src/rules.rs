@@ -1,30 +1,19 @@
-//! The page of decisions and rules, and whether it and the code agree: each stands there once, and names files that cite it.
+//! Checks `docs/internals/invariants.md` against the code: each principle and invariant has one entry, which names files that cite it.
 
 use crate::source::Source;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Their page.
 pub(crate) const PAGE: &str = "docs/internals/invariants.md";
-/// Number of rules of each letter. Numbers are not given again.
+/// Highest number of the principles and of the invariants.
 const COUNTS: [(char, usize); 2] = [('D', 13), ('R', 31)];
-/// Last words of a rule that no code keeps yet. What stands behind them would be a promise that something keeps.
-const UNBUILT: &str = "ot built yet.";
+/// Numbers without an entry. They are never assigned again.
+const UNUSED: [&str; 1] = ["R21"];
 
-/// A row of the decisions or an item of the rules: its numbers, and its lines.
+/// A row of the principles or an item of the invariants: its numbers, and its lines.
 struct Entry<'a> {
     heads: Vec<String>,
     lines: Vec<&'a str>,
-}
-
-impl Entry<'_> {
-    fn text(&self) -> String {
-        self.lines.join("\n")
-    }
-
-    /// Whether the entry says nothing behind the words that no code keeps it yet.
-    fn is_unbuilt(&self) -> bool {
-        self.text().trim_end_matches([' ', '|']).ends_with(UNBUILT)
-    }
 }
 
 /// Every rule and decision of the page.
@@ -48,9 +37,9 @@ pub(crate) fn wrongs_of(
     let entries = entries(page);
     let mut wrongs = uncounted(&entries);
     for entry in &entries {
-        let (text, heads) = (entry.text(), entry.heads.join(", "));
+        let (text, heads) = (entry.lines.join("\n"), entry.heads.join(", "));
         let paths = paths_of(&text);
-        if paths.is_empty() && !entry.is_unbuilt() {
+        if paths.is_empty() {
             wrongs.push(format!("{heads}: names nothing that keeps it"));
         }
         for path in paths {
@@ -64,14 +53,19 @@ pub(crate) fn wrongs_of(
     wrongs.into_iter().map(|wrong| format!("{PAGE}: {wrong}")).collect()
 }
 
+/// The numbers that must have an entry.
+fn numbers() -> impl Iterator<Item = String> {
+    let all = COUNTS.iter().flat_map(|(letter, count)| (1..=*count).map(move |number| format!("{letter}{number}")));
+    all.filter(|number| !UNUSED.contains(&number.as_str()))
+}
+
 /// Rules that have no entry, or more than one, or that there are not to be.
 fn uncounted(entries: &[Entry<'_>]) -> Vec<String> {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for head in entries.iter().flat_map(|entry| &entry.heads) {
         *counts.entry(head.clone()).or_default() += 1;
     }
-    let wanted = COUNTS.iter().flat_map(|(letter, count)| (1..=*count).map(move |number| format!("{letter}{number}")));
-    let wanted: BTreeSet<String> = wanted.collect();
+    let wanted: BTreeSet<String> = numbers().collect();
     let all: BTreeSet<&String> = wanted.iter().chain(counts.keys()).collect();
     let wrong = all.into_iter().filter_map(|head| {
         let (count, expected) = (counts.get(head).copied().unwrap_or_default(), usize::from(wanted.contains(head)));
@@ -132,12 +126,8 @@ mod tests {
 
     /// The page with all that is to be there but D1, D2, R1 and R2, and these lines.
     fn page(lines: &str) -> String {
-        let rest: String = COUNTS
-            .iter()
-            .flat_map(|(letter, count)| {
-                (3..=*count).map(move |number| format!("- **{letter}{number}** Not built yet.\n"))
-            })
-            .collect();
+        let rest = numbers().filter(|number| !matches!(&number[1..], "1" | "2"));
+        let rest: String = rest.map(|number| format!("- **{number}** (`all.rs`)\n")).collect();
         format!("{rest}\n{lines}")
     }
 
@@ -145,7 +135,9 @@ mod tests {
         let source = |(name, text): (&str, &str)| Source::new(name, text).unwrap();
         let b =
             format!("//! R1, R2\n{}", "#[cfg(test)]\nmod tests {\n    // D2\n    #[test]\n    fn d1_holds() {}\n}\n");
+        let all = format!("//! {}", numbers().collect::<Vec<_>>().join(" "));
         let sources = [
+            ("all.rs", all.as_str()),
             ("a/one.rs", "//! One (D1).\nconst R9: u8 = 1;"),
             ("a/tests.rs", "#[test]\nfn r1_holds() {}"),
             ("b.rs", &b),
@@ -171,15 +163,17 @@ mod tests {
 
     #[test]
     fn a_rule_that_is_missing_doubled_or_too_many_is_named() {
-        let lines = "| D1 | x | `a/` |\n- **R1** (`b.rs`)\n- **R1, R2** (`b.rs`)\n- **R32** Not built yet.\n";
+        let lines = "| D1 | x | `a/` |\n- **R1** (`b.rs`)\n- **R1, R2** (`b.rs`)\n- **R21, R32** x\n";
         let said = ["D2: has 0 entries, and is to have 1", "R1: has 2 entries, and is to have 1"];
         assert_eq!(wrongs(lines)[..2], said);
-        assert_eq!(wrongs(lines)[2..], ["R32: has 1 entries, and is to have 0"]);
+        let said = ["R21: has 1 entries, and is to have 0", "R32: has 1 entries, and is to have 0"];
+        assert_eq!(wrongs(lines)[2..], [said[0], said[1], "R21, R32: names nothing that keeps it"]);
     }
 
     #[test]
-    fn a_rule_that_says_what_holds_until_it_is_built_is_to_name_what_keeps_that() {
-        let lines = "| D1 | Not built yet: x | |\n| D2 | x. Not built yet. | |\n- **R1** Not built yet.\n  x\n- **R2** x\n  is not built yet.\n";
+    fn a_rule_that_is_not_built_is_refused() {
+        let lines =
+            "| D1 | Not built yet. | |\n| D2 | x | `Cargo.toml` |\n- **R1** Not built yet.\n- **R2** (`b.rs`)\n";
         assert_eq!(wrongs(lines), ["D1: names nothing that keeps it", "R1: names nothing that keeps it"]);
     }
 

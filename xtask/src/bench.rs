@@ -31,6 +31,14 @@ pub(crate) struct Arguments {
     arguments: Vec<String>,
 }
 
+/// The option that all benchmarks with a table in the manual share.
+#[derive(clap::Args)]
+pub(crate) struct Docs {
+    /// Replace the table of this name in docs/benchmarks.md with the results
+    #[arg(long, value_name = "TABLE")]
+    write_docs: Option<String>,
+}
+
 /// Runs the benchmark and passes its exit code on.
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
     install::tools_of_bench()?;
@@ -61,12 +69,13 @@ fn run_once(arguments: &Arguments, release: &Path) -> Result<ExitCode> {
 }
 
 /// Becomes a benchmark, so that Ctrl-C reaches it alone, and the prompt is back when all is removed.
-pub(crate) fn become_bench(name: &str, dir: &Path, options: &[&str]) -> Result<ExitCode> {
+pub(crate) fn become_bench(name: &str, dir: &Path, options: &[&str], docs: &Docs) -> Result<ExitCode> {
     let packages = ["holdfast", "holdfast-bench", "holdfast-faulty"].map(|package| ["--package", package]);
     command::build(&[&["--release"], packages.as_flattened()].concat())?;
     let release = command::release_directory()?;
     let bench = release.join("holdfast-bench");
     let mut command = Command::new(&bench);
     command.arg(name).arg("--holdfast").arg(release.join("holdfast")).arg("--dir").arg(dir).args(options);
+    command.args(docs.write_docs.iter().flat_map(|table| ["--write-docs", table]));
     Err(command.exec()).with_context(|| format!("cannot run {}", bench.display()))
 }

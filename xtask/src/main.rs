@@ -50,20 +50,24 @@ enum Task {
     House,
     /// Build the benchmark and run it; arguments are passed on to `holdfast-bench run`
     Bench(bench::Arguments),
-    /// Measure how fast the data of a lost datanode is rebuilt, and what clients feel of it
+    /// Measure the rebuild of a lost datanode, and its effect on clients
     #[command(after_help = heal::HELP)]
     Heal(heal::Arguments),
-    /// Kill the leaders of a table and of the volume managers again and again, and measure how long a mount stands still
+    /// Measure how long a mount stalls when a metanode or volume manager leader is killed
     Failover {
         /// Kills of each
         #[arg(long, value_name = "N", default_value_t = 50)]
         kills: u32,
+        #[command(flatten)]
+        docs: bench::Docs,
     },
-    /// Measure what volumes cost that nobody uses
+    /// Measure the CPU and memory use of idle volumes
     Idle {
         /// Counts of volumes, one line of the table each
         #[arg(long, value_name = "N,...", default_value = "2000,10000")]
         volumes: String,
+        #[command(flatten)]
+        docs: bench::Docs,
     },
     /// Make a Debian package
     Package(package::Arguments),
@@ -88,10 +92,12 @@ fn main() -> ExitCode {
         Task::House => enter_root().and_then(|()| house::run()),
         Task::Bench(arguments) => bench::run(&arguments),
         Task::Heal(arguments) => heal::run(&arguments),
-        Task::Failover { kills } => {
-            bench::become_bench("failover", Path::new("target"), &["--kills", &kills.to_string()])
+        Task::Failover { kills, docs } => {
+            bench::become_bench("failover", Path::new("target"), &["--kills", &kills.to_string()], &docs)
         }
-        Task::Idle { volumes } => bench::become_bench("idle", Path::new("target"), &["--volumes", &volumes]),
+        Task::Idle { volumes, docs } => {
+            bench::become_bench("idle", Path::new("target"), &["--volumes", &volumes], &docs)
+        }
         Task::Package(arguments) => package::run(arguments),
         Task::Sim(arguments) => sim::run(&arguments),
         Task::Fuzz(arguments) => fuzz::run(&arguments),

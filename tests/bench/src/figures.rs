@@ -1,8 +1,9 @@
 //! Figures, their units, and how they are shown side by side.
 
-use std::fmt::Write as _;
-
 use serde::{Deserialize, Serialize};
+
+use crate::table::Table;
+use crate::workloads;
 
 /// Unit of a figure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,45 +118,53 @@ fn shown(outcome: Option<&Outcome>) -> String {
     match outcome {
         None => "-".to_owned(),
         Some(Outcome::Failed { .. }) => "failed".to_owned(),
-        Some(Outcome::Measured(Figure { value, .. })) if *value >= 100.0 => format!("{value:.0}"),
-        Some(Outcome::Measured(Figure { value, .. })) if *value < 1.0 => format!("{value:.3}"),
-        Some(Outcome::Measured(Figure { value, .. })) => format!("{value:.2}"),
+        Some(Outcome::Measured(Figure { value, .. })) => match value.round() {
+            whole if whole >= 1000.0 => format!("{:.0},{:03.0}", (whole / 1000.0).floor(), whole % 1000.0),
+            whole if whole >= 50.0 => format!("{whole:.0}"),
+            _ if *value < 1.0 => format!("{value:.3}"),
+            _ => format!("{value:.2}"),
+        },
     }
 }
 
-/// A table of all reports, one column each, and the ratios of the first to each other.
-pub(crate) fn table(reports: &[Report]) -> String {
+/// Another system's value, followed by the first system's speed relative to it.
+fn compared(first: Option<&Outcome>, other: Option<&Outcome>) -> String {
+    match first.zip(other).and_then(|(first, other)| ratio(first, other)) {
+        None => shown(other),
+        Some(ratio) if ratio >= 2.0 => format!("{} ({ratio:.1}×)", shown(other)),
+        Some(ratio) => format!("{} ({ratio:.2}×)", shown(other)),
+    }
+}
+
+fn heading(system: &str) -> &str {
+    match system {
+        "holdfast" => "Holdfast",
+        "gluster" => "GlusterFS",
+        "moose" => "MooseFS",
+        "ceiling" => "FUSE ceiling",
+        "local" => "Local",
+        label => label,
+    }
+}
+
+/// Adds a row for each figure, with a column for each system.
+pub(crate) fn tabulate(reports: &[Report], table: &mut Table) {
     let mut names: Vec<&str> = Vec::new();
     for (name, _) in reports.iter().flat_map(|report| &report.figures) {
         if !names.contains(&name.as_str()) {
             names.push(name);
         }
     }
-    let mut text = format!("{:<24} {:>6}", "figure", "unit");
-    for report in reports {
-        let _ = write!(text, " {:>12}", report.system);
-    }
-    for report in reports.iter().skip(1) {
-        let _ = write!(text, " {:>12}", format!("x {}", report.system));
-    }
-    text.push('\n');
+    table.row(["Workload", "Unit"].into_iter().chain(reports.iter().map(|report| heading(&report.system))));
     for name in names {
         let outcomes: Vec<_> = reports.iter().map(|report| report.figure(name)).collect();
         let unit = outcomes.iter().find_map(|outcome| match outcome {
             Some(Outcome::Measured(figure)) => Some(figure.unit.shown()),
             Some(Outcome::Failed { .. }) | None => None,
         });
-        let _ = write!(text, "{name:<24} {:>6}", unit.unwrap_or("-"));
-        for outcome in &outcomes {
-            let _ = write!(text, " {:>12}", shown(*outcome));
-        }
-        for other in outcomes.iter().skip(1) {
-            let ratio = outcomes[0].zip(*other).and_then(|(first, other)| ratio(first, other));
-            let _ = write!(text, " {:>12}", ratio.map_or("-".to_owned(), |ratio| format!("{ratio:.2}")));
-        }
-        text.push('\n');
+        let first = [workloads::title(name).to_owned(), unit.unwrap_or("-").to_owned(), shown(outcomes[0])];
+        table.row(first.into_iter().chain(outcomes[1..].iter().map(|other| compared(outcomes[0], *other))));
     }
-    text
 }
 
 #[cfg(test)]
@@ -176,7 +185,7 @@ mod tests {
         let failed = Outcome::Failed { error: "no".to_owned() };
         let ours = report(
             "ours",
-            &[("write", measured(300.0, Unit::MegabytesPerSecond)), ("untar", measured(2.0, Unit::Seconds))],
+            &[("write", measured(3004.6, Unit::MegabytesPerSecond)), ("untar", measured(2.0, Unit::Seconds))],
         );
         let theirs = report(
             "theirs",
@@ -186,15 +195,16 @@ mod tests {
                 ("stat", failed),
             ],
         );
-        let text = table(&[ours, theirs]);
-        let words: Vec<Vec<&str>> = text.lines().map(|line| line.split_whitespace().collect()).collect();
+        let mut table = Table::default();
+        tabulate(&[ours, theirs], &mut table);
         assert_eq!(
-            words,
+            table.lines(),
             [
-                vec!["figure", "unit", "ours", "theirs", "x", "theirs"],
-                vec!["write", "MB/s", "300", "100", "3.00"],
-                vec!["untar", "s", "2.00", "23.00", "11.50"],
-                vec!["stat", "-", "-", "failed", "-"],
+                "| Workload | Unit | ours | theirs |",
+                "|---|---|---|---|",
+                "| write | MB/s | 3,005 | 100 (30.0×) |",
+                "| Unpack an archive | s | 2.00 | 23.00 (11.5×) |",
+                "| stat | - | - | failed |",
             ]
         );
     }

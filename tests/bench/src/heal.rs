@@ -16,6 +16,7 @@ use std::time::Duration;
 use anyhow::Context;
 
 use crate::interrupt;
+use crate::table::Table;
 use crate::workloads::{HangWatch, System, drop_caches};
 use loss::Cluster;
 use table::{Column, Round};
@@ -42,13 +43,13 @@ pub(crate) struct Options {
     /// Clusters for each amount, of which medians are printed.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Instead: a client beside a disk that fails, is slow, or is full.
+    /// Instead, measure a client while a disk is failing, slow or full.
     #[arg(long, conflicts_with = "overwrite")]
     faulty: bool,
-    /// Instead: the room that a file of this size takes while it is overwritten at random.
+    /// Instead, measure the space that a file of this size uses under random overwrites.
     #[arg(long, value_parser = mebibytes)]
     overwrite: Option<u64>,
-    /// Instead: the room that so many files of 4 KiB take, for ten minutes after they were written.
+    /// Instead, measure the space that this many 4 KiB files use, for ten minutes.
     #[arg(long, conflicts_with_all = ["faulty", "overwrite"], value_parser = clap::value_parser!(u64).range(1..1 << 32))]
     small_files: Option<u64>,
 }
@@ -62,28 +63,28 @@ fn mebibytes(text: &str) -> Result<u64, String> {
     // Less is rebuilt between two looks at the cluster; more than 2^30 is no disk's.
     found
         .filter(|amount| (64..=1 << 30).contains(amount))
-        .ok_or_else(|| "give an amount as 256M or 4G, 64M at least".to_owned())
+        .ok_or_else(|| "invalid size (examples: 256M, 4G; minimum: 64M)".to_owned())
 }
 
 /// Measures, and prints the table of medians in Markdown.
-pub(crate) fn run(binary: &Path, directory: &Path, options: &Options) -> anyhow::Result<()> {
+pub(crate) fn run(binary: &Path, directory: &Path, options: &Options, table: &mut Table) -> anyhow::Result<()> {
     if options.faulty {
-        return faulty::run(binary, directory);
+        return faulty::run(binary, directory, table);
     }
     if let Some(files_count) = options.small_files {
         require_room(directory, files_count * PAGE_BYTES / MIB)?;
-        return small_files::run(binary, directory, files_count);
+        return small_files::run(binary, directory, files_count, table);
     }
     if let Some(size_mib) = options.overwrite {
         require_room(directory, size_mib)?;
-        return overwrite::run(binary, directory, size_mib);
+        return overwrite::run(binary, directory, size_mib, table);
     }
     require_room(directory, options.amounts.iter().copied().max().unwrap_or(0))?;
     let mut columns: Vec<Column> = options.amounts.iter().map(|amount| Column::new(*amount)).collect();
     let measured = measure_all(binary, directory, options.rounds, &mut columns);
     // Figures from before a failure are worth seeing.
     if columns.iter().any(|column| !column.rounds.is_empty()) {
-        print!("{}", table::table(&columns));
+        table::tabulate(&columns, table);
     }
     measured
 }
@@ -121,9 +122,9 @@ fn measure(binary: &Path, directory: &Path, amount_mib: u64) -> anyhow::Result<R
 
     drop_caches()?;
     let ceiling = ceiling::measure(&cluster.holdfast, amount_mib)?;
-    eprintln!("  the disk allows {ceiling:.0} MB/s");
+    eprintln!("  disk limit: {ceiling:.0} MB/s");
     let alone = cluster.lose(0)?;
-    eprintln!("  with nothing else to do: {alone}");
+    eprintln!("  idle cluster: {alone}");
     hangs.progress();
 
     cluster.settle()?;
@@ -132,7 +133,7 @@ fn measure(binary: &Path, directory: &Path, amount_mib: u64) -> anyhow::Result<R
         interrupt::pause(WARM_UP + BEFORE)?;
         cluster.lose(1)
     })?;
-    eprintln!("  beside a client: {beside}");
+    eprintln!("  busy cluster: {beside}");
     let before = work.between(beside.died - BEFORE, beside.died)?;
     let meanwhile = work.between(beside.noticed, beside.whole)?;
     cluster.stop()?;

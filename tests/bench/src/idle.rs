@@ -10,6 +10,7 @@ use crate::interrupt;
 use crate::stalls::SEPARATE;
 use crate::systems::holdfast::Holdfast;
 use crate::systems::{unmount, wait_for};
+use crate::table::Table;
 
 /// Time over which the processors' time is counted, in ticks of 10 ms.
 const WATCH: Duration = Duration::from_secs(30);
@@ -17,9 +18,17 @@ const WATCH: Duration = Duration::from_secs(30);
 const SLEEP_TIMEOUT: Duration = Duration::from_secs(600);
 /// Creations whose median is said: the last ones before each line.
 const TIMED: usize = 100;
+const HEADER: [&str; 6] = [
+    "Volumes",
+    "Create",
+    "CPU, three metanodes",
+    "CPU, volume manager",
+    "Memory, one metanode",
+    "Memory, volume manager",
+];
 
 /// Makes more and more volumes, and prints a line of a table at each of these counts.
-pub(crate) fn run(binary: &Path, directory: &Path, counts: &[usize]) -> Result<()> {
+pub(crate) fn run(binary: &Path, directory: &Path, counts: &[usize], table: &mut Table) -> Result<()> {
     let holdfast = Holdfast::start(binary, directory, &[SEPARATE.to_owned()])?;
     unmount(holdfast.mount())?;
     holdfast.ask(&["volume", "delete", "demo", "--yes", "--force"])?;
@@ -30,10 +39,7 @@ pub(crate) fn run(binary: &Path, directory: &Path, counts: &[usize]) -> Result<(
         .collect::<Result<Vec<_>>>()?;
     let all_ticks =
         || -> Result<[u64; 2]> { Ok([pids[..3].iter().map(|pid| ticks(*pid)).sum::<Result<_>>()?, ticks(pids[3])?]) };
-    println!(
-        "| volumes | `volume create` | three metanodes, of a core | volume manager | memory of a metanode | of the volume manager |"
-    );
-    println!("|---|---|---|---|---|---|");
+    table.row(HEADER);
     let mut creations = Vec::new();
     for count in counts {
         while creations.len() < *count {
@@ -54,13 +60,13 @@ pub(crate) fn run(binary: &Path, directory: &Path, counts: &[usize]) -> Result<(
         let before = all_ticks()?;
         std::thread::sleep(WATCH);
         let after = all_ticks()?;
-        let [metanodes, volmgr] = [0, 1].map(|at| (after[at] - before[at]) as f64 / WATCH.as_secs_f64());
+        let cpu = [0, 1].map(|at| format!("{:.2}%", (after[at] - before[at]) as f64 / WATCH.as_secs_f64()));
         let mut last = creations[creations.len().saturating_sub(TIMED)..].to_vec();
         last.sort_unstable();
         let creation =
             last.get(last.len() / 2).map_or_else(|| "-".to_owned(), |median| format!("{} ms", median.as_millis()));
-        let (of_metanode, of_volmgr) = (resident_mib(pids[0])?, resident_mib(pids[3])?);
-        println!("| {count} | {creation} | {metanodes:.2} % | {volmgr:.2} % | {of_metanode} MiB | {of_volmgr} MiB |");
+        let memory = [resident_mib(pids[0])?, resident_mib(pids[3])?].map(|mib| format!("{mib} MiB"));
+        table.row([[count.to_string(), creation], cpu, memory].concat());
     }
     holdfast.stop()
 }

@@ -8,6 +8,7 @@ mod interrupt;
 mod rpc;
 mod stalls;
 mod systems;
+mod table;
 mod workloads;
 
 use std::path::{Path, PathBuf};
@@ -20,6 +21,7 @@ use figures::Report;
 use systems::holdfast::Holdfast;
 use systems::mounted::{self, Mounted};
 use systems::{ceiling, peer::Peer};
+use table::Table;
 use workloads::Options;
 
 /// Measures file systems and Holdfast's transport.
@@ -28,6 +30,9 @@ use workloads::Options;
 struct Arguments {
     #[command(subcommand)]
     command: Command,
+    /// Replace the table of this name in docs/benchmarks.md with the results.
+    #[arg(long, global = true, value_name = "TABLE", value_parser = table::name_on_page)]
+    write_docs: Option<String>,
 }
 
 #[derive(Subcommand)]
@@ -61,7 +66,7 @@ enum Command {
         #[command(flatten)]
         options: Options,
     },
-    /// Lose datanodes of clusters on this host for good, and time the rebuild; `cargo xtask heal` explains it.
+    /// Destroy datanodes of local clusters and time the rebuild; `cargo xtask heal` explains it.
     Heal {
         #[command(flatten)]
         place: Place,
@@ -76,7 +81,7 @@ enum Command {
         #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
         kills: u32,
     },
-    /// Make volumes, and measure what they cost when nobody uses them.
+    /// Measure the CPU and memory use of idle volumes.
     Idle {
         #[command(flatten)]
         place: Place,
@@ -144,7 +149,9 @@ struct Systems {
 }
 
 fn main() -> ExitCode {
-    match execute(Arguments::parse().command) {
+    let Arguments { command, write_docs } = Arguments::parse();
+    let mut table = Table::default();
+    match execute(command, &mut table).and_then(|()| write_docs.map_or(Ok(()), |name| table.write_docs(&name))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let causes: Vec<String> = error.chain().map(ToString::to_string).collect();
@@ -154,7 +161,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn execute(command: Command) -> anyhow::Result<()> {
+fn execute(command: Command, table: &mut Table) -> anyhow::Result<()> {
     if !matches!(command, Command::Rpc { .. }) {
         interrupt::install()?;
     }
@@ -166,17 +173,17 @@ fn execute(command: Command) -> anyhow::Result<()> {
             let mut reports = Vec::new();
             let ran = (0..rounds).try_for_each(|_| run_all(&systems, &options, &mut reports));
             // Figures from before a failure are worth seeing.
-            let published = publish(&figures::medians(&reports), &options, json.as_deref());
+            let published = publish(&figures::medians(&reports), &options, json.as_deref(), table);
             ran.and(published)
         }
         Command::Dir { dir, remount, label, json, options } => {
             options.check(&figure_names())?;
             let report = workloads::run(&dir, &options, &mut Mounted { label, remount })?;
-            publish(&[report], &options, json.as_deref())
+            publish(&[report], &options, json.as_deref(), table)
         }
-        Command::Failover { place, kills } => stalls::failover(&place.holdfast, &place.dir, kills),
-        Command::Idle { place, volumes } => idle::run(&place.holdfast, &place.dir, &volumes),
-        Command::Heal { place: Place { holdfast, dir }, options } => heal::run(&holdfast, &dir, &options),
+        Command::Failover { place, kills } => stalls::failover(&place.holdfast, &place.dir, kills, table),
+        Command::Idle { place, volumes } => idle::run(&place.holdfast, &place.dir, &volumes, table),
+        Command::Heal { place: Place { holdfast, dir }, options } => heal::run(&holdfast, &dir, &options, table),
         Command::Rpc { seconds, threads, connections, json } => rpc::run(seconds, threads, connections, json),
         Command::InsidePeer { peer, work, options } => peer.run_inside(&work, &options),
     }
@@ -207,8 +214,8 @@ fn run_all(systems: &Systems, options: &Options, reports: &mut Vec<Report>) -> a
 }
 
 /// Prints the table, writes the JSON, and fails if a figure is missing.
-fn publish(reports: &[Report], options: &Options, json: Option<&Path>) -> anyhow::Result<()> {
-    print!("{}", figures::table(reports));
+fn publish(reports: &[Report], options: &Options, json: Option<&Path>, table: &mut Table) -> anyhow::Result<()> {
+    figures::tabulate(reports, table);
     if let Some(path) = json {
         let systems: Vec<_> = reports
             .iter()

@@ -14,6 +14,7 @@ use nix::unistd::Pid;
 use crate::figures::{Figure, Outcome, Unit};
 use crate::interrupt;
 use crate::systems::holdfast::Holdfast;
+use crate::table::Table;
 use crate::workloads::{Aligned, HangWatch, Options, System};
 
 /// Roles that die at the same time, one case after the other.
@@ -85,11 +86,11 @@ pub(crate) fn run(
 }
 
 /// Kills whichever metanode leads the volume so many times, then whichever volume manager leads, and prints a table of the stalls.
-pub(crate) fn failover(binary: &Path, directory: &Path, kills: u32) -> anyhow::Result<()> {
+pub(crate) fn failover(binary: &Path, directory: &Path, kills: u32, table: &mut Table) -> anyhow::Result<()> {
     let holdfast = Holdfast::start(binary, directory, &[SEPARATE, "--volmgrs", "3"].map(str::to_owned))?;
     fs::write(holdfast.mount().join("read"), vec![7; READ_BYTES])?;
-    println!("| leader that is killed | kills | shortest stall | median | longest |\n|---|---|---|---|---|");
-    for role in ["metanode", "volmgr"] {
+    table.row(["Leader killed", "Kills", "Shortest stall", "Median", "Longest"]);
+    for (role, title) in [("metanode", "Metanode"), ("volmgr", "Volume manager")] {
         let mut stalls = Vec::new();
         for kill in 1..=kills {
             interrupt::check()?;
@@ -99,8 +100,8 @@ pub(crate) fn failover(binary: &Path, directory: &Path, kills: u32) -> anyhow::R
             stalls.push(stall);
         }
         stalls.sort_unstable();
-        let [shortest, median, longest] = [0, stalls.len() / 2, stalls.len() - 1].map(|at| stalls[at].as_secs_f64());
-        println!("| {role} | {kills} | {shortest:.2} s | {median:.2} s | {longest:.2} s |");
+        let times = [0, stalls.len() / 2, stalls.len() - 1].map(|at| format!("{:.2} s", stalls[at].as_secs_f64()));
+        table.row([title.to_owned(), kills.to_string()].into_iter().chain(times));
     }
     holdfast.stop()
 }

@@ -97,6 +97,11 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     WORKLOADS.iter().map(|workload| workload.name)
 }
 
+/// A workload's label in tables. Other figures are labelled with their names.
+pub(crate) fn title(name: &str) -> &str {
+    WORKLOADS.iter().find(|workload| workload.name == name).map_or(name, |workload| workload.title)
+}
+
 /// Interface of the system under test to the workloads.
 pub(crate) trait System {
     /// Its name, as a column's head.
@@ -148,46 +153,47 @@ enum Phase {
 
 struct Workload {
     name: &'static str,
+    title: &'static str,
     phase: Phase,
     run: fn(&mut Bench<'_>) -> anyhow::Result<Figure>,
 }
 
 macro_rules! workloads {
-    ($($phase:ident $name:literal $run:expr;)*) => {
-        &[$(Workload { name: $name, phase: Phase::$phase, run: $run }),*]
+    ($($phase:ident $name:literal $title:literal $run:expr;)*) => {
+        &[$(Workload { name: $name, title: $title, phase: Phase::$phase, run: $run }),*]
     };
 }
 
 const WORKLOADS: &[Workload] = workloads![
-    Large "seq_write_1m" sequential::write;
-    Large "seq_read_1m_cold" sequential::read_cold;
-    Large "seq_read_1m_warm" sequential::read_warm;
-    Large "seq_read_1m_direct" sequential::read_direct;
-    Large "seq_write_4jobs" sequential::write_four;
-    Large "seq_read_4jobs_cold" sequential::read_four_cold;
-    Large "rand_read_4k_direct" random::read_direct;
-    Large "rand_read_4k_direct_8j" random::read_direct_eight;
-    Large "rand_write_4k_direct" random::write_direct;
-    Large "rand_write_4k_buffered" random::write_buffered;
-    Large "rand_write_4k_fsync" random::write_fsync;
-    Small "create_4k_1t" small_files::create_one;
-    Small "stat_cold_1t" small_files::stat_one;
-    Small "ls_l" small_files::list;
-    Small "read_4k_cold_1t" small_files::read_one;
-    Small "unlink_1t" small_files::unlink_one;
-    Small "create_4k_8p" small_files::create_eight;
-    Small "read_4k_cold_8p" small_files::read_eight;
-    Small "stat_cold_8p" small_files::stat_eight;
-    Small "unlink_8p" small_files::unlink_eight;
-    Small "create_4k_fsync_1t" small_files::create_fsync;
-    Small "mkdir_1t" small_files::make_directories;
-    Small "rename_1t" small_files::rename_directories;
-    Tree "untar" tree::unpack;
-    Tree "read_tree_cold" tree::read_cold;
-    Tree "rm_tree" tree::remove;
-    Programs "git_status_again" programs::git_status;
-    Programs "make_again" programs::make;
-    Programs "pgbench_4c" programs::pgbench;
+    Large "seq_write_1m" "Sequential write" sequential::write;
+    Large "seq_read_1m_cold" "Sequential read, cold" sequential::read_cold;
+    Large "seq_read_1m_warm" "Sequential read, warm" sequential::read_warm;
+    Large "seq_read_1m_direct" "Sequential read, direct" sequential::read_direct;
+    Large "seq_write_4jobs" "Sequential write, 4 jobs" sequential::write_four;
+    Large "seq_read_4jobs_cold" "Sequential read, cold, 4 jobs" sequential::read_four_cold;
+    Large "rand_read_4k_direct" "Random 4 KiB read, direct" random::read_direct;
+    Large "rand_read_4k_direct_8j" "Random 4 KiB read, direct, 8 jobs" random::read_direct_eight;
+    Large "rand_write_4k_direct" "Random 4 KiB write, direct" random::write_direct;
+    Large "rand_write_4k_buffered" "Random 4 KiB write, buffered" random::write_buffered;
+    Large "rand_write_4k_fsync" "Random 4 KiB write with fsync" random::write_fsync;
+    Small "create_4k_1t" "Create 4 KiB files" small_files::create_one;
+    Small "stat_cold_1t" "Stat, cold" small_files::stat_one;
+    Small "ls_l" "`ls -lR`, cold" small_files::list;
+    Small "read_4k_cold_1t" "Read 4 KiB files, cold" small_files::read_one;
+    Small "unlink_1t" "Unlink" small_files::unlink_one;
+    Small "create_4k_8p" "Create 4 KiB files, 8 jobs" small_files::create_eight;
+    Small "read_4k_cold_8p" "Read 4 KiB files, cold, 8 jobs" small_files::read_eight;
+    Small "stat_cold_8p" "Stat, cold, 8 jobs" small_files::stat_eight;
+    Small "unlink_8p" "Unlink, 8 jobs" small_files::unlink_eight;
+    Small "create_4k_fsync_1t" "Create 4 KiB files with fsync" small_files::create_fsync;
+    Small "mkdir_1t" "Create directories" small_files::make_directories;
+    Small "rename_1t" "Rename" small_files::rename_directories;
+    Tree "untar" "Unpack an archive" tree::unpack;
+    Tree "read_tree_cold" "Read the unpacked tree, cold" tree::read_cold;
+    Tree "rm_tree" "Remove the unpacked tree" tree::remove;
+    Programs "git_status_again" "`git status`, repeated" programs::git_status;
+    Programs "make_again" "`make`, nothing to do" programs::make;
+    Programs "pgbench_4c" "pgbench, 4 clients" programs::pgbench;
 ];
 
 /// Runs the workloads in `directory` and leaves it as it was.

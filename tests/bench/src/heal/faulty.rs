@@ -10,29 +10,28 @@ use super::loss::Cluster;
 use super::{BEFORE, WARM_UP};
 use crate::interrupt;
 use crate::systems::holdfast::Holdfast;
+use crate::table::Table;
 
 /// Data on each datanode.
 const AMOUNT_MIB: u64 = 256;
 /// Time that is measured from the first moment of a fault on.
 const MEANWHILE: Duration = Duration::from_secs(30);
 const FAULTS: [(Fault, &str); 4] = [
-    (Fault::Reads, "answers reads with EIO"),
-    (Fault::Writes, "answers writes with EIO"),
-    (Fault::Slow, "takes 300 ms longer for each call"),
-    (Fault::Full, "is full"),
+    (Fault::Reads, "Reads fail with EIO"),
+    (Fault::Writes, "Writes fail with EIO"),
+    (Fault::Slow, "Each call takes 300 ms longer"),
+    (Fault::Full, "Disk is full"),
 ];
 
-/// Prints a table in Markdown, a line for each fault.
-pub(super) fn run(binary: &Path, directory: &Path) -> anyhow::Result<()> {
-    println!(
-        "| the disk | calls that met it | read before, p99 | read meanwhile, p50 | p99 | write before | meanwhile |"
-    );
-    println!("|---|---|---|---|---|---|---|");
+/// Adds a row for each fault.
+pub(super) fn run(binary: &Path, directory: &Path, table: &mut Table) -> anyhow::Result<()> {
+    let reads = ["Read p99 before", "Read p50 during", "Read p99 during"];
+    table.row([&["Fault", "Calls affected"][..], &reads, &["Write before", "Write during"]].concat());
     for (fault, name) in FAULTS {
         let (met_count, before, meanwhile) = measure(binary, directory, fault)?;
         let reads = [before.read_p99_ms, meanwhile.read_p50_ms, meanwhile.read_p99_ms].map(|ms| format!("{ms:.1} ms"));
         let writes = [before, meanwhile].map(|felt| format!("{:.0} MB/s", felt.written_megabytes_per_s));
-        println!("| {name} | {met_count} | {} | {} |", reads.join(" | "), writes.join(" | "));
+        table.row([name.to_owned(), met_count.to_string()].into_iter().chain(reads).chain(writes));
     }
     Ok(())
 }

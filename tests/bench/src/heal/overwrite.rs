@@ -13,6 +13,7 @@ use super::{MIB, PAGE_BYTES};
 use crate::interrupt;
 use crate::stalls::SEPARATE;
 use crate::systems::holdfast::Holdfast;
+use crate::table::Table;
 use crate::workloads::Aligned;
 use crate::workloads::sequential::{BLOCK_BYTES, write_file};
 
@@ -25,18 +26,20 @@ const OVERWRITES: u64 = 2;
 /// Time that is watched after the last write.
 const REST: Duration = Duration::from_secs(240);
 
-/// Prints the curve as a table in Markdown.
-pub(super) fn run(binary: &Path, directory: &Path, size_mib: u64) -> anyhow::Result<()> {
+/// Reports the peak and the final ratio of live chunks to file size.
+pub(super) fn run(binary: &Path, directory: &Path, size_mib: u64, table: &mut Table) -> anyhow::Result<()> {
     let holdfast = Holdfast::start(binary, directory, &[SEPARATE.to_owned()])?;
     let (path, size_bytes) = (holdfast.mount().join("file"), size_mib * MIB);
     write_file(&path, usize::try_from(size_mib)?, &Aligned::new(BLOCK_BYTES))?;
     let (written, stop) = (AtomicU64::new(0), AtomicBool::new(false));
-    std::thread::scope(|scope| {
+    let ratios = std::thread::scope(|scope| {
         let writer = scope.spawn(|| overwrite(&path, size_bytes, &written, &stop));
         let watched = watch(&holdfast, size_bytes, &written, || writer.is_finished());
         stop.store(true, Ordering::Relaxed);
         writer.join().map_err(|_| anyhow::anyhow!("the writer panicked"))?.and(watched)
     })?;
+    table.row(["File size", "Peak", "4 minutes after the last write"]);
+    table.row(std::iter::once(format!("{size_mib} MiB")).chain(ratios.map(|ratio| format!("{ratio:.2}"))));
     holdfast.stop()
 }
 
@@ -51,18 +54,25 @@ fn overwrite(path: &Path, size_bytes: u64, written: &AtomicU64, stop: &AtomicBoo
     Ok(file.sync_all()?)
 }
 
-fn watch(holdfast: &Holdfast, size_bytes: u64, written: &AtomicU64, is_over: impl Fn() -> bool) -> anyhow::Result<()> {
-    println!("| time | overwritten, times its size | live chunks over its size |\n|---|---|---|");
+fn watch(
+    holdfast: &Holdfast,
+    size_bytes: u64,
+    written: &AtomicU64,
+    is_over: impl Fn() -> bool,
+) -> anyhow::Result<[f64; 2]> {
+    let (mut peak, mut last) = (0.0, 0.0);
     let begun = Instant::now();
     let mut wrote = begun;
     while wrote.elapsed() < REST {
         let stored = holdfast.ask(&["fsck", "demo"])?["stored_bytes"].as_u64().context("fsck names no bytes")?;
         let [written, stored] = [written.load(Ordering::Relaxed), stored].map(|bytes| bytes as f64 / size_bytes as f64);
-        println!("| {} s | {written:.2} | {:.2} |", begun.elapsed().as_secs(), stored / CODE_FACTOR);
+        last = stored / CODE_FACTOR;
+        peak = last.max(peak);
+        eprintln!("  {} s: overwritten {written:.2} times, ratio {last:.2}", begun.elapsed().as_secs());
         if !is_over() {
             wrote = Instant::now();
         }
         interrupt::pause(LOOK_PAUSE)?;
     }
-    Ok(())
+    Ok([peak, last])
 }

@@ -12,15 +12,14 @@ use super::PAGE_BYTES;
 use crate::interrupt;
 use crate::stalls::SEPARATE;
 use crate::systems::holdfast::Holdfast;
+use crate::table::Table;
 
 const WRITERS: u64 = 8;
-/// Pause between two points of the curve.
-const LOOK_PAUSE: Duration = Duration::from_secs(30);
-/// Time that is watched after the last write.
-const REST: Duration = Duration::from_secs(600);
+/// Times after the last write at which the space is measured.
+const SAMPLES_S: [u64; 3] = [0, 60, 600];
 
-/// Prints the curve as a table in Markdown.
-pub(super) fn run(binary: &Path, directory: &Path, files_count: u64) -> anyhow::Result<()> {
+/// Reports the ratio of used space to the size of the files.
+pub(super) fn run(binary: &Path, directory: &Path, files_count: u64, table: &mut Table) -> anyhow::Result<()> {
     let holdfast = Holdfast::start(binary, directory, &[SEPARATE.to_owned()])?;
     let (mount, begun) = (holdfast.mount(), Instant::now());
     std::thread::scope(|scope| {
@@ -28,17 +27,17 @@ pub(super) fn run(binary: &Path, directory: &Path, files_count: u64) -> anyhow::
             (0..WRITERS).map(|writer| scope.spawn(move || write(mount, writer, files_count))).collect();
         writers.into_iter().try_for_each(|writer| writer.join().map_err(|_| anyhow::anyhow!("a writer panicked"))?)
     })?;
-    eprintln!("{files_count} files were made in {} s", begun.elapsed().as_secs());
-    println!("| time since the last was written | bytes on the disks over size of the files |\n|---|---|");
-    let wrote = Instant::now();
-    loop {
-        let (rested, factor) = (wrote.elapsed(), used_bytes(&holdfast)? as f64 / (files_count * PAGE_BYTES) as f64);
-        println!("| {} s | {factor:.2} |", rested.as_secs());
-        if rested >= REST {
-            return holdfast.stop();
-        }
-        interrupt::pause(LOOK_PAUSE)?;
+    eprintln!("created {files_count} files in {} s", begun.elapsed().as_secs());
+    let (wrote, mut cells) = (Instant::now(), vec![files_count.to_string()]);
+    for seconds in SAMPLES_S {
+        interrupt::pause(Duration::from_secs(seconds).saturating_sub(wrote.elapsed()))?;
+        let ratio = used_bytes(&holdfast)? as f64 / (files_count * PAGE_BYTES) as f64;
+        eprintln!("  {seconds} s: ratio {ratio:.2}");
+        cells.push(format!("{ratio:.2}"));
     }
+    table.row(["Files", "After the last write", "After 1 minute", "After 10 minutes"]);
+    table.row(cells);
+    holdfast.stop()
 }
 
 /// Each file is synced, so that few share a chunk: the worst case.

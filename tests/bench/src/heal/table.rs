@@ -1,9 +1,8 @@
 //! Figures of healing as a table in Markdown, for `docs/benchmarks.md`.
 
-use std::fmt::Write as _;
-
 use super::clients::Felt;
 use super::loss::Rebuilt;
+use crate::table::Table;
 
 /// Everything measured on one cluster.
 pub(super) struct Round {
@@ -29,21 +28,21 @@ pub(super) struct Column {
 type Row = (&'static str, &'static str, &'static str, fn(&Round) -> f64);
 
 const ROWS: &[Row] = &[
-    ("rebuild that the disk allows", "MB/s", "", |round| round.ceiling),
-    ("rebuild, nothing else to do", "MB/s", "", |round| round.alone.megabytes_per_s()),
-    ("its part of what the disk allows", "", "0.5 at least", |round| round.alone.megabytes_per_s() / round.ceiling),
-    ("from the loss to the rebuild", "s", "", |round| (round.alone.noticed - round.alone.died).as_secs_f64()),
-    ("time of the rebuild", "s", "", |round| round.alone.seconds()),
-    ("rebuild beside a client", "MB/s", "", |round| round.beside.megabytes_per_s()),
-    ("sequential write before", "MB/s", "", |round| round.before.written_megabytes_per_s),
-    ("sequential write meanwhile", "MB/s", "", |round| round.meanwhile.written_megabytes_per_s),
-    ("part of its speed that it keeps", "", "0.5 at least", |round| {
+    ("Disk limit", "MB/s", "", |round| round.ceiling),
+    ("Rebuild rate, idle cluster", "MB/s", "", |round| round.alone.megabytes_per_s()),
+    ("Fraction of the disk limit", "", "at least 0.5", |round| round.alone.megabytes_per_s() / round.ceiling),
+    ("Time to detect the loss", "s", "", |round| (round.alone.noticed - round.alone.died).as_secs_f64()),
+    ("Time to rebuild", "s", "", |round| round.alone.seconds()),
+    ("Rebuild rate, busy cluster", "MB/s", "", |round| round.beside.megabytes_per_s()),
+    ("Client write rate before", "MB/s", "", |round| round.before.written_megabytes_per_s),
+    ("Client write rate during", "MB/s", "", |round| round.meanwhile.written_megabytes_per_s),
+    ("Fraction of the write rate kept", "", "at least 0.5", |round| {
         round.meanwhile.written_megabytes_per_s / round.before.written_megabytes_per_s
     }),
-    ("read of 4 KiB before, p50", "ms", "", |round| round.before.read_p50_ms),
-    ("read of 4 KiB before, p99", "ms", "", |round| round.before.read_p99_ms),
-    ("read of 4 KiB meanwhile, p50", "ms", "", |round| round.meanwhile.read_p50_ms),
-    ("read of 4 KiB meanwhile, p99", "ms", "200 at most", |round| round.meanwhile.read_p99_ms),
+    ("Read latency before, p50", "ms", "", |round| round.before.read_p50_ms),
+    ("Read latency before, p99", "ms", "", |round| round.before.read_p99_ms),
+    ("Read latency during, p50", "ms", "", |round| round.meanwhile.read_p50_ms),
+    ("Read latency during, p99", "ms", "at most 200", |round| round.meanwhile.read_p99_ms),
 ];
 
 impl Column {
@@ -60,15 +59,13 @@ impl Column {
 }
 
 /// Medians of all rounds, a column for each amount.
-pub(super) fn table(columns: &[Column]) -> String {
-    let titles: Vec<String> = columns.iter().map(Column::title).collect();
-    let mut text = format!("| figure | unit | goal | {} |\n", titles.join(" | "));
-    let _ = writeln!(text, "|---|---|---|{}", "---|".repeat(columns.len()));
-    for (name, unit, goal, of) in ROWS {
-        let cells: Vec<String> = columns.iter().map(|column| shown(column.rounds.iter().map(of).collect())).collect();
-        let _ = writeln!(text, "| {name} | {unit} | {goal} | {} |", cells.join(" | "));
+pub(super) fn tabulate(columns: &[Column], table: &mut Table) {
+    let header = ["Measurement", "Unit", "Target"].map(str::to_owned);
+    table.row(header.into_iter().chain(columns.iter().map(Column::title)));
+    for &(name, unit, target, of) in ROWS {
+        let cells = columns.iter().map(|column| shown(column.rounds.iter().map(of).collect()));
+        table.row([name, unit, target].map(str::to_owned).into_iter().chain(cells));
     }
-    text
 }
 
 fn shown(values: Vec<f64>) -> String {
@@ -105,13 +102,14 @@ mod tests {
     fn medians_stand_in_a_column_for_each_amount() {
         let columns =
             [Column { amount_mib: 256, rounds: [160.0, 1.0, 200.0, 250.0].map(round).into() }, Column::new(4096)];
-        let text = table(&columns);
-        let lines: Vec<&str> = text.lines().collect();
+        let mut table = Table::default();
+        tabulate(&columns, &mut table);
+        let lines = table.lines();
         assert_eq!(lines.len(), 2 + ROWS.len());
-        assert_eq!(lines[0], "| figure | unit | goal | 256 MiB | 4 GiB |");
+        assert_eq!(lines[0], "| Measurement | Unit | Target | 256 MiB | 4 GiB |");
         assert_eq!(lines[1], "|---|---|---|---|---|");
-        assert_eq!(lines[2], "| rebuild that the disk allows | MB/s |  | 180 | - |");
-        assert_eq!(lines[3], "| rebuild, nothing else to do | MB/s |  | 100 | - |");
-        assert!(lines.contains(&"| part of its speed that it keeps |  | 0.5 at least | 0.75 | - |"));
+        assert_eq!(lines[2], "| Disk limit | MB/s |  | 180 | - |");
+        assert_eq!(lines[3], "| Rebuild rate, idle cluster | MB/s |  | 100 | - |");
+        assert!(lines.contains(&"| Fraction of the write rate kept |  | at least 0.5 | 0.75 | - |"));
     }
 }

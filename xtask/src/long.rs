@@ -2,6 +2,7 @@
 
 use crate::command::{self, cargo};
 use crate::nextest::{self, Run};
+use crate::selection::Selection;
 use crate::stages::Stages;
 use crate::tally::Tally;
 use crate::{install, sim};
@@ -36,9 +37,8 @@ pub(crate) enum Part {
 /// Options of `cargo xtask long`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Run only this part; may be repeated
-    #[arg(long, value_enum)]
-    only: Vec<Part>,
+    #[command(flatten)]
+    selection: Selection<Part>,
     /// Repeat the run that printed this seed [default: a fresh one]
     #[arg(long)]
     seed: Option<u32>,
@@ -51,31 +51,21 @@ pub(crate) struct Arguments {
     /// Minutes for each fuzz target
     #[arg(long, value_name = "N", default_value_t = 5.0)]
     fuzz_minutes: f64,
-    /// End-to-end suites that run at once [default: 2]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
-    jobs: Option<u16>,
-    /// Run only the tests whose names contain one of these words, or the end-to-end suites of these names
-    filters: Vec<String>,
-}
-
-impl Arguments {
-    fn wants(&self, part: Part) -> bool {
-        self.only.is_empty() || self.only.contains(&part)
-    }
 }
 
 /// Runs `cargo xtask long`.
 pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let stages = Stages::new();
+    let selection = &arguments.selection;
     let seed = arguments.seed.map_or_else(fresh_seed, u64::from);
     println!("seed {seed}");
-    if prepare(&stages, arguments.wants(Part::E2e)) {
-        let stage = |part, name, body: &dyn Fn() -> Result<Tally>| arguments.wants(part) && stages.run(name, body);
+    if prepare(&stages, selection.wants(Part::E2e)) {
+        let stage = |part, name, body: &dyn Fn() -> Result<Tally>| selection.wants(part) && stages.run(name, body);
         let (soak, fuzz) = (arguments.soak_minutes, arguments.fuzz_minutes);
-        stage(Part::Unit, "unit", &|| models(seed).tests(&arguments.filters).results());
+        stage(Part::Unit, "unit", &|| models(seed).tests(&selection.filters).results());
         stage(Part::Sim, "simulation", &|| sim::campaign(seed, arguments.seeds));
         stage(Part::Bugs, "bugs", &|| sim::find_injected_bugs(seed));
-        stage(Part::E2e, "end to end", &|| suites(seed).jobs(arguments.jobs).suite_tests(&arguments.filters).results());
+        stage(Part::E2e, "end to end", &|| suites(seed).jobs(selection.jobs).suite_tests(&selection.filters).results());
         stage(Part::Soak, "soak", &|| task("soak", &format!("--strict --seed {seed} --minutes {soak}")));
         stage(Part::Fuzz, "fuzz", &|| task("fuzz", &format!("--jobs 2 --minutes {fuzz}")));
     }

@@ -19,6 +19,7 @@ mod package;
 mod paired;
 mod purity;
 mod rules;
+mod selection;
 mod sim;
 mod soak;
 mod source;

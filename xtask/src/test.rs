@@ -1,6 +1,7 @@
 //! `cargo xtask check` and `cargo xtask test`: the quick loop, and the full run of CI. Both use fixed seeds.
 
 use crate::nextest::{self, Run};
+use crate::selection::Selection;
 use crate::stages::Stages;
 use crate::{command, install, lint, sim};
 use std::process::ExitCode;
@@ -26,23 +27,7 @@ pub(crate) enum Part {
 }
 
 /// Options of `cargo xtask test`.
-#[derive(clap::Args)]
-pub(crate) struct Arguments {
-    /// Run only this part; may be repeated
-    #[arg(long, value_enum)]
-    only: Vec<Part>,
-    /// End-to-end suites that run at once [default: 4]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
-    jobs: Option<u16>,
-    /// Run only the tests whose names contain one of these words, or the end-to-end suites of these names
-    filters: Vec<String>,
-}
-
-impl Arguments {
-    fn wants(&self, part: Part) -> bool {
-        self.only.is_empty() || self.only.contains(&part)
-    }
-}
+pub(crate) type Arguments = Selection<Part>;
 
 /// Runs `cargo xtask check`.
 pub(crate) fn check() -> ExitCode {

@@ -3,7 +3,6 @@
 //!
 //! The disk's index is the progress: whatever ends an order, the next one finds here what this one has put.
 
-mod shard;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -11,11 +10,11 @@ use std::collections::BTreeMap;
 use std::iter::Enumerate;
 
 use bytes::Bytes;
-use holdfast_common::limits::SOURCES_MAX;
+use holdfast_chunk::{Fault, OwnShard, Recovery};
+use holdfast_common::limits::{PAGE_BYTES, SOURCES_MAX};
 use holdfast_common::{NodeId, Nonce};
-use holdfast_proto::data::{LostShard, ReadShardsRequest, ReadShardsResponse};
+use holdfast_proto::data::{LostShard, ReadShardsRequest, ReadShardsResponse, ShardRange, ShardSource};
 
-use self::shard::{Next, Rebuild};
 use crate::store::types::{Outcome, Purpose, Put, SessionKey, ShardError, ShardKey, ShardMeta, VolumeKey};
 use crate::store::units::to_usize;
 
@@ -66,6 +65,35 @@ impl Came {
     }
 }
 
+/// One lost shard, or a part of one, being recovered.
+struct Rebuild {
+    /// Without checksums of pages.
+    meta: ShardMeta,
+    /// The wanted pages. Sources are asked for the same pages of their shards.
+    range: ShardRange,
+    recovery: Recovery<ShardSource>,
+}
+
+impl Rebuild {
+    fn new(meta: ShardMeta, offset: u32, length_bytes: u32, sources: &[ShardSource]) -> Result<Self, &'static str> {
+        let geometry = meta.geometry()?;
+        let is_paged = offset.is_multiple_of(PAGE_BYTES) && length_bytes.is_multiple_of(PAGE_BYTES);
+        if !is_paged || offset.saturating_add(length_bytes) > meta.shard_length_bytes {
+            return Err("a part is whole pages of its shard");
+        }
+        if sources.len() > SOURCES_MAX {
+            return Err("a shard has 64 sources at most");
+        }
+        let shard_of = |source: &ShardSource| {
+            u8::try_from(source.shard).ok().filter(|shard| usize::from(*shard) < geometry.shards_count())
+        };
+        let sources: Option<Vec<_>> = sources.iter().map(|source| Some((shard_of(source)?, *source))).collect();
+        let sources = sources.ok_or("a source has a shard beyond the chunk's shards")?;
+        let recovery = Recovery::new(geometry, meta.key.shard, OwnShard::Copied, sources);
+        Ok(Self { range: holdfast_chunk::range(&meta.to_wire(), 0, offset, length_bytes), meta, recovery })
+    }
+}
+
 /// A request to get shards, under way.
 pub(crate) struct Order {
     volume: VolumeKey,
@@ -112,11 +140,13 @@ impl Order {
     /// The answer to a read, or `None` if none came in time. A second one changes nothing.
     pub(crate) fn came(&mut self, ticket: u64, answer: Option<(ReadShardsResponse, Bytes)>) {
         let (number, source) = (to_usize(ticket) / SOURCES_MAX, to_usize(ticket) % SOURCES_MAX);
-        if let Some(Some(rebuild)) = self.active.get_mut(&number)
-            && rebuild.came(source, answer)
-        {
-            self.advance(number);
-        }
+        let Some(Some(Rebuild { range, recovery, .. })) = self.active.get_mut(&number) else { return };
+        recovery.answered(source, |shard| {
+            let (response, body) = answer.ok_or(Fault::Unanswered)?;
+            let range = ShardRange { shard: shard.into(), ..*range };
+            holdfast_chunk::verify([range], &response, &body).next().unwrap_or(Err(Fault::Unanswered))
+        });
+        self.advance(number);
     }
 
     /// A shard that came is where it is wanted, or was refused.
@@ -135,17 +165,20 @@ impl Order {
 
     fn advance(&mut self, number: usize) {
         let Some(Some(rebuild)) = self.active.get_mut(&number) else { return };
-        match rebuild.next() {
-            Next::Read(reads) => self.work.extend(reads.into_iter().map(|(source, node, request)| {
-                Work::Read(SourceRead { ticket: (number * SOURCES_MAX + source) as u64, node, request })
+        if let Some(pages) = rebuild.recovery.pages() {
+            self.work.push(Work::Came(number, Came { meta: rebuild.meta.clone(), payload: pages.bytes }));
+            self.active.insert(number, None);
+            return;
+        }
+        match rebuild.recovery.next_reads() {
+            Ok(reads) => self.work.extend(reads.into_iter().map(|(source, _, ShardSource { shard, disk, node })| {
+                let ranges = vec![ShardRange { disk, shard, ..rebuild.range }];
+                let request = ReadShardsRequest { ranges, for_rebuild: true, verify_only: false };
+                Work::Read(SourceRead { ticket: (number * SOURCES_MAX + source) as u64, node: NodeId(node), request })
             })),
-            Next::Wait => {}
-            Next::Came(payload) => {
-                let came = Came { meta: rebuild.meta().clone(), payload };
-                self.active.insert(number, None);
-                self.work.push(Work::Came(number, came));
+            Err(error) => {
+                self.end(number, Err(if error.is_transient { ShardError::Busy } else { ShardError::NotFound }))
             }
-            Next::Fail(error) => self.end(number, Err(error)),
         }
     }
 
@@ -170,8 +203,7 @@ fn begin(
         Some(_) => Err(ShardError::Conflict),
         None => {
             let length_bytes = if lost.length_bytes == 0 { meta.shard_length_bytes } else { lost.length_bytes };
-            let part = lost.offset..lost.offset.saturating_add(length_bytes);
-            Rebuild::new(meta, part, &lost.sources).map(Some).map_err(ShardError::Invalid)
+            Rebuild::new(meta, lost.offset, length_bytes, &lost.sources).map(Some).map_err(ShardError::Invalid)
         }
     }
 }

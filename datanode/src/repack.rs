@@ -7,7 +7,7 @@ use bytes::Bytes;
 use holdfast_common::NodeId;
 use holdfast_common::checksum::crc32c;
 use holdfast_common::proof::Claim;
-use holdfast_erasure::{Geometry, encode};
+use holdfast_erasure::Geometry;
 use holdfast_proto::data::{
     Cut, InlinePart, LostShard, Proof, PutShardRequest, PutShardResponse, ReadShardsResponse, RepackRequest,
     RepackResponse, RepackedPart, ShardSource, Status,
@@ -16,7 +16,7 @@ use holdfast_transport::Refusal;
 
 use crate::protocol::{Denied, Judge, invalid, said};
 use crate::rebuild::{self, Order, SourceRead};
-use crate::store::types::{Done, ShardError, ShardKey, ShardMeta};
+use crate::store::types::{Done, ShardError, ShardMeta};
 use crate::store::units::to_usize;
 
 /// Most parts of one order.
@@ -84,15 +84,8 @@ impl Repack {
 
     fn begin(request: RepackRequest, judge: &Judge) -> Result<Self, Denied> {
         let RepackRequest { header, members, parts, inline_parts, proof, .. } = request;
-        let header = header.unwrap_or_default();
-        let geometry = Geometry::recorded(
-            header.data_shards,
-            header.parity_shards,
-            header.chunk_length_bytes,
-            header.shard_length_bytes,
-        );
-        let geometry = geometry.ok_or_else(|| invalid("no chunk has this geometry"))?;
-        let meta = ShardMeta::without_pages(header).map_err(invalid)?;
+        let meta = ShardMeta::without_pages(header.unwrap_or_default()).map_err(invalid)?;
+        let geometry = meta.geometry().map_err(invalid)?;
         let chunk = meta.key.chunk;
         judge.check(&chunk.volume, Claim::Repack(chunk.chunk, meta.nonce), proof.clone())?;
         if members.len() != geometry.shards_count() {
@@ -191,8 +184,8 @@ impl Repack {
 
     fn fill(&mut self, number: usize, payload: &Bytes) {
         for Cut { offset, length_bytes, chunk_offset } in &self.cuts[number].1 {
-            let [from, to, length] = [*offset, *chunk_offset, *length_bytes].map(|bytes| to_usize(bytes.into()));
-            self.data[to..to + length].copy_from_slice(&payload[from..from + length]);
+            let data = holdfast_chunk::decode(payload, *offset, *length_bytes).expect("cuts are inside their parts");
+            self.data[to_usize((*chunk_offset).into())..][..data.len()].copy_from_slice(&data);
         }
     }
 
@@ -212,22 +205,15 @@ impl Repack {
         for InlinePart { data, chunk_offset, .. } in &self.inline_parts {
             self.data[to_usize((*chunk_offset).into())..][..data.len()].copy_from_slice(data);
         }
-        let shards = encode(&self.geometry, &[std::mem::take(&mut self.data).into()]);
-        self.putting = Some((0u8..).take(shards.len()).collect());
-        (0u8..)
-            .zip(shards)
-            .zip(&self.members)
-            .map(|((shard, payload), member)| self.put_of(shard, payload, member))
-            .collect()
-    }
-
-    fn put_of(&self, shard: u8, payload: Bytes, member: &ShardSource) -> ShardPut {
-        let key = ShardKey { shard, ..self.meta.key };
-        let page_checksums = key.place().page_checksums(0, &payload).into();
-        let header = ShardMeta { key, page_checksums, ..self.meta.clone() }.to_wire();
-        let request =
-            PutShardRequest { disk: member.disk, header: Some(header), session: 0, proof: self.proof.clone() };
-        ShardPut { shard, node: NodeId(member.node), request, payload }
+        let shards =
+            holdfast_chunk::encode(self.meta.to_wire(), &self.geometry, &[std::mem::take(&mut self.data).into()]);
+        self.putting = Some((0u8..).take(self.members.len()).collect());
+        let puts = (0u8..).zip(shards).zip(&self.members).map(|((shard, (header, payload)), member)| {
+            let (header, proof) = (Some(header), self.proof.clone());
+            let request = PutShardRequest { disk: member.disk, header, session: 0, proof };
+            ShardPut { shard, node: NodeId(member.node), request, payload }
+        });
+        puts.collect()
     }
 }
 

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ChunkId, Nonce, Random};
-use holdfast_erasure::CodeMode;
+use holdfast_erasure::{CodeMode, encode};
 use holdfast_proto::data::{ShardData, ShardHeader, ShardRange};
 
 use super::*;
 use crate::rebuild::tests::Chunk;
 use crate::store::Sabotage;
 use crate::store::tests::VOLUME;
+use crate::store::types::ShardKey;
 
 const SECRET: ClusterSecret = ClusterSecret([5; 32]);
 const NEW: u64 = 900;

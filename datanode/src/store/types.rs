@@ -5,7 +5,7 @@ use holdfast_common::checksum::ShardPlace;
 use holdfast_common::limits::{PAGE_BYTES, SHARDS_MAX, SMALL_SHARD_BYTES};
 pub(crate) use holdfast_common::proof::ShardName;
 use holdfast_common::{ChunkId, Epoch, GroupId, Incarnation, Nonce, SessionId, VolumeId};
-use holdfast_erasure::geometry;
+use holdfast_erasure::{Geometry, geometry};
 use holdfast_proto::data;
 
 /// One life of a volume (R3).
@@ -115,6 +115,12 @@ impl ShardMeta {
     #[must_use]
     pub(crate) fn is_small(&self) -> bool {
         self.shard_length_bytes < SMALL_SHARD_BYTES
+    }
+
+    /// The stripe of its chunk. Shards from before feature level 1 may have none.
+    pub(crate) fn geometry(&self) -> Result<Geometry, &'static str> {
+        let (d, m) = (self.stripe.data_shards.into(), self.stripe.parity_shards.into());
+        Geometry::recorded(d, m, self.chunk_length_bytes, self.shard_length_bytes).ok_or("no chunk has this geometry")
     }
 
     /// The header that travels: what [`TryFrom`] takes.

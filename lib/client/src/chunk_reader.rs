@@ -8,7 +8,7 @@
 //! bounded by the reads that a caller has under way, which the kernel bounds.
 
 mod fetch;
-mod patience;
+mod hedging;
 mod rebuild;
 mod request;
 
@@ -18,14 +18,12 @@ use crate::core::extent_map::WHOLE_CHUNK;
 use crate::shell::Shell;
 use crate::{Error, FileHandle};
 use bytes::Bytes;
-use holdfast_common::limits::PAGE_BYTES;
+pub(crate) use hedging::Hedging;
 use holdfast_common::{ChunkId, VolumeId};
-use holdfast_erasure::{Geometry, geometry};
 use holdfast_metrics::{Layer, count_bytes};
 use holdfast_proto::meta::ChunkRecord;
 use holdfast_transport::Turn;
 use parking_lot::Mutex;
-pub(crate) use patience::Patience;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -83,29 +81,20 @@ impl ShardPart {
     }
 }
 
-/// The bytes of a part, and the allocation that they keep in memory.
-#[derive(Clone, Debug)]
-struct Fetched {
-    bytes: Bytes,
-    body: Bytes,
-}
-
 /// A piece of a wanted range: these bytes of that shard part.
 struct Piece {
     part: ShardPart,
-    skip: usize,
-    length: usize,
+    skip: u32,
+    length: u32,
 }
 
 impl Piece {
     /// Its bytes, out of its part.
     fn cut(&self, part: Option<Bytes>) -> Result<Bytes, Error> {
-        let end = self.skip + self.length;
-        let part = part.filter(|bytes| end <= bytes.len()).ok_or_else(|| {
+        part.and_then(|pages| holdfast_chunk::decode(&pages, self.skip, self.length)).ok_or_else(|| {
             let (chunk, shard) = (self.part.chunk.chunk, self.part.shard);
             Error::Unreadable(format!("chunk {chunk}: a part of shard {shard} is missing"))
-        })?;
-        Ok(part.slice(self.skip..end))
+        })
     }
 }
 
@@ -114,7 +103,7 @@ pub(crate) struct ChunkReader {
     pub(crate) shell: Arc<Shell>,
     pub(crate) volume: VolumeId,
     pub(crate) cache: BlockCache,
-    pub(crate) patience: Mutex<Patience>,
+    pub(crate) hedging: Mutex<Hedging>,
 }
 
 impl ChunkReader {
@@ -228,37 +217,28 @@ fn whole_block(part: &ShardPart) -> ShardPart {
 
 /// The block around an offset of a shard, cut at the shard's end and to the pages that are cacheable.
 fn block_at(range: &ChunkRange, shard: u8, offset: u32) -> Range<u32> {
-    let shard_bytes = range.chunk.shard_length_bytes;
-    let in_shard = |at: u64| {
-        let at = at.saturating_sub(u64::from(shard) * u64::from(shard_bytes));
-        u32::try_from(at).unwrap_or(shard_bytes).min(shard_bytes)
-    };
+    let cacheable = holdfast_chunk::locate_in_shard(&range.chunk, &range.cacheable, shard);
     let first = offset - offset % BLOCK_BYTES;
-    let start = first.max(in_shard(range.cacheable.start) / PAGE_BYTES * PAGE_BYTES);
-    let end = (first + BLOCK_BYTES).min(in_shard(range.cacheable.end).next_multiple_of(PAGE_BYTES));
-    start..end
+    first.max(cacheable.start)..(first + BLOCK_BYTES).min(cacheable.end)
 }
 
 /// Cuts a range at shards and blocks, and widens it to pages (or to blocks).
 fn pieces_of(range: &ChunkRange, whole_blocks: bool) -> Result<Vec<Piece>, Error> {
     let end = range.offset.checked_add(range.length_bytes).filter(|end| *end <= range.chunk.length_bytes);
     let end = end.ok_or_else(|| Error::Unreadable(format!("chunk {} is shorter than its file", range.chunk.chunk)))?;
-    let wanted = range.offset..end;
-    let piece = |piece: geometry::Piece| {
-        let geometry::Piece { shard, offset, length_bytes, skip_bytes, take_bytes } = piece;
+    let pieces = holdfast_chunk::locate(&range.chunk, range.offset..end, BLOCK_BYTES);
+    let piece = |holdfast_chunk::Piece { shard, offset, length_bytes, skip_bytes, take_bytes }| {
         let block = block_at(range, shard, offset);
         let part = ShardPart { chunk: Arc::clone(&range.chunk), shard, offset, length_bytes, block };
         let part = if whole_blocks { whole_block(&part) } else { part };
-        let skip = (offset + skip_bytes - part.offset) as usize;
-        Piece { part, skip, length: take_bytes as usize }
+        Piece { skip: offset + skip_bytes - part.offset, length: take_bytes, part }
     };
-    Ok(geometry_of(&range.chunk)?.pieces_by_block(wanted, BLOCK_BYTES).map(piece).collect())
+    Ok(pieces.ok_or_else(|| inconsistent(&range.chunk))?.map(piece).collect())
 }
 
-/// The stripe of a chunk, which the table has checked before it took the chunk in.
-fn geometry_of(chunk: &ChunkRecord) -> Result<Geometry, Error> {
-    Geometry::recorded(chunk.data_shards, chunk.parity_shards, chunk.length_bytes, chunk.shard_length_bytes)
-        .ok_or_else(|| Error::Unreadable(format!("chunk {}: its geometry is impossible", chunk.chunk)))
+/// The error for a record that the table should have refused.
+fn inconsistent(chunk: &ChunkRecord) -> Error {
+    Error::Unreadable(format!("chunk {}: its geometry is impossible", chunk.chunk))
 }
 
 #[cfg(test)]
@@ -279,7 +259,7 @@ mod tests {
         ChunkRange { chunk: Arc::new(chunk), offset, length_bytes, cacheable: WHOLE_CHUNK }
     }
 
-    fn shape(range: &ChunkRange, whole: bool) -> Vec<(u8, u32, u32, usize, usize)> {
+    fn shape(range: &ChunkRange, whole: bool) -> Vec<(u8, u32, u32, u32, u32)> {
         pieces_of(range, whole)
             .unwrap()
             .iter()

@@ -149,7 +149,7 @@ impl Mounted {
             shell: Arc::clone(&shell),
             volume: id,
             cache: BlockCache::new(cache_bytes),
-            patience: Mutex::default(),
+            hedging: Mutex::default(),
         });
         Ok(Arc::new(Self { read_only: config.read_only, volume: id, shell, reader }))
     }

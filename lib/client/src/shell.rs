@@ -12,12 +12,8 @@ use crate::kernel::{Invalidation, Kernel};
 use crate::lock_waits::LockWaits;
 use crate::network::Network;
 use crate::runtime::{Runtime, Work, within};
-use bytes::Bytes;
-use holdfast_common::checksum::ShardPlace;
-use holdfast_common::{Ascending, ChunkId, Incarnation, VolumeId};
-use holdfast_erasure::encode;
-use holdfast_proto::data::{PutShardRequest, ReserveSpaceRequest, ShardHeader};
-use holdfast_proto::meta::ChunkRecord;
+use holdfast_common::{Ascending, ChunkId, VolumeId};
+use holdfast_proto::data::{PutShardRequest, ReserveSpaceRequest};
 use holdfast_transport::{Gate, Turn};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
@@ -30,8 +26,6 @@ use tokio::sync::{Notify, oneshot};
 
 /// Longest sleep of the timer: only to notice that the mount has ended.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
-/// A shorter chunk does not wait for the window: it comes from an fsync or a close, and few jobs run at once.
-const BULK_CHUNK_BYTES_MIN: u32 = 1 << 20;
 
 type Outcome = Result<Answer, Error>;
 /// Mostly one.
@@ -260,12 +254,12 @@ impl Shell {
 
     /// Encodes a chunk and sends its shards as the window admits them.
     async fn put(self: Arc<Self>, put: PutChunk) {
-        let shards = encode(&put.geometry, &put.pieces);
+        let header = holdfast_chunk::header(self.volume, &put.record, 0);
+        let shards = holdfast_chunk::encode(header, &put.geometry, &put.pieces);
         let (write, chunk, timeout) = (put.write, ChunkId(put.record.chunk), put.timeout);
-        let turn = if put.record.length_bytes < BULK_CHUNK_BYTES_MIN { Turn::Now } else { Turn::Of(0) };
+        let turn = if put.is_small { Turn::Now } else { Turn::Of(0) };
         let mut works: Few<Work> = Few::with_capacity(put.members.len());
-        for ((shard, payload), member) in (0u8..).zip(shards).zip(&put.members) {
-            let header = self.header(&put.record, shard, &payload);
+        for ((shard, (header, payload)), member) in (0u8..).zip(shards).zip(&put.members) {
             let (disk, session) = (member.disk.0, put.session.0);
             let request = PutShardRequest { disk, header: Some(header), session, proof: None };
             let (shell, to) = (Arc::clone(&self), member.address);
@@ -283,25 +277,6 @@ impl Shell {
         }
         let mut carried = Carried { works, runtime: &self.runtime };
         std::future::poll_fn(|context| carried.poll(context)).await;
-    }
-
-    fn header(&self, record: &ChunkRecord, shard: u8, payload: &Bytes) -> ShardHeader {
-        let place = ShardPlace { volume: self.volume, chunk: ChunkId(record.chunk), shard };
-        ShardHeader {
-            volume: self.volume.0,
-            incarnation: Incarnation::FIRST.0,
-            chunk: record.chunk,
-            nonce: record.nonce,
-            group: record.group,
-            epoch: record.epoch,
-            shard: u32::from(shard),
-            data_shards: record.data_shards,
-            parity_shards: record.parity_shards,
-            slots: record.slots.clone(),
-            chunk_length_bytes: record.length_bytes,
-            shard_length_bytes: record.shard_length_bytes,
-            page_checksums: place.page_checksums(0, payload).into(),
-        }
     }
 
     /// Asks every datanode for reservations.

@@ -1,6 +1,4 @@
-//! Shape of a chunk's stripe: how many shards, how long, which bytes in which.
-
-use std::ops::Range;
+//! Shape of a chunk's stripe: the number and length of its shards.
 
 use holdfast_common::limits::{CHUNK_BYTES_MAX, PAGE_BYTES, SHARD_TARGET_BYTES, SHARDS_MAX};
 
@@ -13,21 +11,6 @@ pub struct Geometry {
     shard_length_bytes: u32,
     data_shards: u8,
     parity_shards: u8,
-}
-
-/// A part of a data shard that holds wanted bytes of the chunk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Piece {
-    /// Number of the shard in the chunk.
-    pub shard: u8,
-    /// Offset to read at in the shard: a multiple of 4 KiB.
-    pub offset: u32,
-    /// Bytes to read: a multiple of 4 KiB, not zero, within the shard.
-    pub length_bytes: u32,
-    /// Bytes of what was read before the wanted ones.
-    pub skip_bytes: u32,
-    /// Wanted bytes.
-    pub take_bytes: u32,
 }
 
 impl Geometry {
@@ -96,38 +79,6 @@ impl Geometry {
     #[must_use]
     pub fn shards_count(&self) -> usize {
         usize::from(self.data_shards) + usize::from(self.parity_shards)
-    }
-
-    /// Pieces to read for a range of the chunk, in the chunk's order, widened to whole pages. What lies beyond the
-    /// chunk's end is left out.
-    pub fn pieces(&self, range: Range<u32>) -> impl Iterator<Item = Piece> + use<> {
-        self.pieces_by_block(range, self.shard_length_bytes)
-    }
-
-    /// As [`Geometry::pieces`], with no piece across a multiple of `block_bytes` of its shard: a multiple of 4 KiB, not
-    /// zero.
-    pub fn pieces_by_block(&self, range: Range<u32>, block_bytes: u32) -> impl Iterator<Item = Piece> + use<> {
-        assert!(block_bytes > 0 && block_bytes.is_multiple_of(PAGE_BYTES), "a block is whole pages");
-        let shard_length = self.shard_length_bytes;
-        let end = range.end.min(self.length_bytes);
-        let mut at = range.start;
-        std::iter::from_fn(move || {
-            if at >= end {
-                return None;
-            }
-            let (shard, from) = (at / shard_length, at % shard_length);
-            let take_bytes = (end - at).min(shard_length - from).min(block_bytes - from % block_bytes);
-            at += take_bytes;
-            let offset = from - from % PAGE_BYTES;
-            let until = (from + take_bytes).next_multiple_of(PAGE_BYTES);
-            Some(Piece {
-                shard: u8::try_from(shard).expect("a byte of the chunk lies in one of its shards"),
-                offset,
-                length_bytes: until - offset,
-                skip_bytes: from - offset,
-                take_bytes,
-            })
-        })
     }
 }
 
@@ -206,28 +157,6 @@ mod tests {
     }
 
     #[test]
-    fn an_aligned_page_is_read_from_one_shard() {
-        let geometry = Geometry::new(mode("4+2"), (4 << 20) - 100, 6).unwrap();
-        for page in 0..1024 {
-            let pieces: Vec<_> = geometry.pieces(page * 4096..(page + 1) * 4096).collect();
-            assert_eq!(pieces.len(), 1, "page {page}");
-            assert_eq!((pieces[0].length_bytes, pieces[0].skip_bytes), (4096, 0));
-        }
-    }
-
-    #[test]
-    fn a_range_is_cut_at_blocks_and_shards() {
-        let geometry = Geometry::new(mode("4+2"), 4 << 20, 6).unwrap();
-        let block = 256 << 10;
-        let pieces: Vec<_> = geometry
-            .pieces_by_block((1 << 20) - block - 100..(1 << 20) + 200, block)
-            .map(|piece| (piece.shard, piece.offset, piece.length_bytes, piece.skip_bytes, piece.take_bytes))
-            .collect();
-        let last = (1 << 20) - block;
-        assert_eq!(pieces, [(0, last - 4096, 4096, 3996, 100), (0, last, block, 0, block), (1, 0, 4096, 0, 200)]);
-    }
-
-    #[test]
     fn numbers_that_do_not_belong_together_are_no_geometry() {
         assert!(Geometry::recorded(4, 2, 4 << 20, 1 << 20).is_some());
         for (d, m, length, shard) in [
@@ -275,29 +204,6 @@ mod tests {
             prop_assert!(shard % PAGE_BYTES == 0 && d * shard >= length && (d - 1) * shard < length);
             prop_assert_eq!(Geometry::recorded(d, u32::from(g.parity_shards()), length, shard), Some(g));
             prop_assert_eq!(holds(g.data_shards(), length, shard), Ok(()));
-        }
-
-        #[test]
-        fn pieces_cover_their_range_once_in_order_and_in_whole_pages(
-            k in 1..=16_u32, length in 1..=CHUNK_BYTES_MAX, a in 0..=CHUNK_BYTES_MAX, b in 0..=CHUNK_BYTES_MAX + 9,
-            blocks in 0..100_u32,
-        ) {
-            let g = Geometry::new(CodeMode::new(k, 2).unwrap(), length, 32).unwrap();
-            let mut at = a.min(b);
-            let end = a.max(b).min(length);
-            let block = if blocks == 0 { g.shard_length_bytes() } else { blocks * PAGE_BYTES };
-            for piece in g.pieces_by_block(a.min(b)..a.max(b), block) {
-                prop_assert_eq!(piece.offset / block, (piece.offset + piece.length_bytes - 1) / block);
-                prop_assert_eq!(u32::from(piece.shard) * g.shard_length_bytes() + piece.offset + piece.skip_bytes, at);
-                prop_assert!(piece.take_bytes > 0 && piece.skip_bytes < PAGE_BYTES);
-                prop_assert!(piece.offset % PAGE_BYTES == 0 && piece.length_bytes % PAGE_BYTES == 0);
-                let surplus = piece.length_bytes - piece.skip_bytes - piece.take_bytes;
-                prop_assert!(surplus < PAGE_BYTES);
-                prop_assert!(piece.offset + piece.length_bytes <= g.shard_length_bytes());
-                prop_assert!(piece.shard < g.data_shards());
-                at += piece.take_bytes;
-            }
-            prop_assert_eq!(at, end.max(a.min(b)));
         }
     }
 }

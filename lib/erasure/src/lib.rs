@@ -1,4 +1,4 @@
-//! Reed-Solomon coding and stripe geometry. Pure.
+//! Reed-Solomon coding and stripe geometry. Internal, and pure.
 //!
 //! A chunk of `n` bytes becomes d data shards, of which shard i holds bytes `[i*L, (i+1)*L)`, and m parity shards, all
 //! of length L. d follows the chunk's length and the members at hand, so a short chunk is a short stripe with the full
@@ -11,5 +11,5 @@ mod placement;
 
 pub use code_mode::{CodeMode, CodeModeError};
 pub use codec::{ReconstructError, encode, reconstruct};
-pub use geometry::{Geometry, Piece};
+pub use geometry::Geometry;
 pub use placement::{Stripe, choose_slots, choose_stripe};

@@ -3,9 +3,10 @@
 use super::sweep::issued;
 use super::view::View;
 use crate::table::{Member, Table};
+use holdfast_chunk::header;
 use holdfast_common::limits::SOURCES_MAX;
 use holdfast_common::proof::{Claim, ClusterSecret, ShardName};
-use holdfast_common::{ChunkId, Incarnation, NodeId, Nonce, VolumeId};
+use holdfast_common::{ChunkId, Incarnation, NodeId, Nonce};
 use holdfast_proto::data::{LostShard, RebuildShardsRequest, ShardHeader, ShardSource, SourceNode};
 use holdfast_proto::meta::ChunkRecord;
 use std::collections::BTreeSet;
@@ -60,25 +61,6 @@ pub(super) fn nodes<'a>(of: impl Iterator<Item = &'a ShardSource>, view: &impl V
 fn name(header: &ShardHeader) -> Option<ShardName> {
     let shard = u8::try_from(header.shard).ok()?;
     Some(ShardName { chunk: ChunkId(header.chunk), shard, nonce: Nonce(header.nonce) })
-}
-
-/// Description of a shard, without checksums.
-pub(super) fn header(volume: VolumeId, chunk: &ChunkRecord, shard: usize) -> ShardHeader {
-    ShardHeader {
-        volume: volume.0,
-        incarnation: Incarnation::FIRST.0,
-        chunk: chunk.chunk,
-        nonce: chunk.nonce,
-        group: chunk.group,
-        epoch: chunk.epoch,
-        shard: u32::try_from(shard).unwrap_or(u32::MAX),
-        data_shards: chunk.data_shards,
-        parity_shards: chunk.parity_shards,
-        slots: chunk.slots.clone(),
-        chunk_length_bytes: chunk.length_bytes,
-        shard_length_bytes: chunk.shard_length_bytes,
-        page_checksums: bytes::Bytes::new(),
-    }
 }
 
 /// Disks that may have shards of a chunk, the best first: those that serve, and of these one that has the lost shard itself, as it need only

@@ -397,10 +397,10 @@ impl Repacker {
             if !pass.wants(&table, &remnant) || !table.is_settled(remnant.inode) {
                 continue;
             }
-            let Some((record, geometry)) = table.readable(remnant.run.chunk) else { continue };
+            let Some(record) = table.readable(remnant.run.chunk) else { continue };
             let Some(fill) = table.fill(remnant.run.chunk) else { continue };
             let file_bytes = table.get_attr(remnant.inode).map_or(0, |attr| attr.size_bytes);
-            if !pass.batch.push(&remnant, &Source { record: &record, geometry: &geometry, fill, file_bytes }) {
+            if !pass.batch.push(&remnant, &Source { record: &record, fill, file_bytes }) {
                 pass.from = Some(place);
                 return Some(std::mem::take(&mut pass.batch));
             }

@@ -11,7 +11,7 @@ use super::{Broken, Fault, Outcome, Table};
 use crate::sabotage::Sabotage;
 use holdfast_common::limits::{COMMIT_EXTENTS_MAX, FILE_BYTES_MAX, PAGE_BYTES, SHARDS_MAX};
 use holdfast_common::{ChunkId, Epoch, GroupId, InodeId, Nonce, SessionId};
-use holdfast_erasure::{Geometry, geometry};
+use holdfast_erasure::geometry;
 use holdfast_proto::meta::{ChunkRecord, Code, Commit, CommitResult, Extent, FileCommit, Kind, MutateResponse};
 use std::collections::BTreeMap;
 
@@ -135,12 +135,10 @@ impl Table {
 
     /// From feature level 1 on exactly what readers accept; before, shards could be longer than they need be, or too many.
     fn is_stripe(&self, record: &ChunkRecord, data_shards: u8) -> bool {
-        let (length_bytes, shard_length_bytes) = (record.length_bytes, record.shard_length_bytes);
         if self.feature_level() >= 1 {
-            let (data_shards, parity_shards) = (record.data_shards, record.parity_shards);
-            return Geometry::recorded(data_shards, parity_shards, length_bytes, shard_length_bytes).is_some();
+            return holdfast_chunk::geometry(record).is_some();
         }
-        length_bytes > 0 && geometry::holds(data_shards, length_bytes, shard_length_bytes).is_ok()
+        record.length_bytes > 0 && geometry::holds(data_shards, record.length_bytes, record.shard_length_bytes).is_ok()
     }
 
     /// R12: none of its slots was vacated or filled again since the client chose them.

@@ -6,7 +6,6 @@ use super::{Broken, Counters, Outcome, Table};
 use crate::sabotage::Sabotage;
 use holdfast_common::limits::COMMIT_EXTENTS_MAX;
 use holdfast_common::{ChunkId, InodeId};
-use holdfast_erasure::Geometry;
 use holdfast_proto::meta::{ChunkRecord, Code, CommitResult, Move, MutateResponse, Repack};
 use std::ops::Bound;
 
@@ -165,9 +164,7 @@ impl Table {
     }
 
     /// A chunk that may be read by its record. Those from before feature level 1 may have shards that no reader accepts.
-    pub(crate) fn readable(&self, chunk: ChunkId) -> Option<(ChunkRecord, Geometry)> {
-        let record = self.chunk_record(chunk)?;
-        let (d, m) = (record.data_shards, record.parity_shards);
-        Some((record.clone(), Geometry::recorded(d, m, record.length_bytes, record.shard_length_bytes)?))
+    pub(crate) fn readable(&self, chunk: ChunkId) -> Option<ChunkRecord> {
+        self.chunk_record(chunk).filter(|record| holdfast_chunk::geometry(record).is_some())
     }
 }

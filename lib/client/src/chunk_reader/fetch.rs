@@ -1,16 +1,17 @@
 //! Fetches parts of shards from their members, and turns to other members for what is late or missing.
 
 use super::request::{Came, Request, gather, requests};
-use super::{ChunkReader, Effort, Fetched, ShardPart};
+use super::{ChunkReader, Effort, ShardPart};
 use crate::core::effects::Input;
 use crate::core::members::Member;
 use crate::runtime::within;
 use crate::{Error, task};
+use holdfast_chunk::Verified;
 use holdfast_transport::Turn;
 
 impl ChunkReader {
     /// Fetches parts; what fails is rebuilt.
-    pub(super) async fn fetch(&self, parts: &[ShardPart], effort: Effort) -> Result<Vec<Fetched>, Error> {
+    pub(super) async fn fetch(&self, parts: &[ShardPart], effort: Effort) -> Result<Vec<Verified>, Error> {
         let places: Vec<(usize, Member)> = self.shell.with(|core, now| {
             let members = &core.members;
             let place = |part: &ShardPart| members.locate(&part.chunk, part.shard.into());
@@ -37,12 +38,12 @@ impl ChunkReader {
         let mut asking = std::pin::pin!(self.send(request, pass, effort));
         let cost = |(_, part, _): &(usize, &ShardPart, Member)| part.length_bytes * part.chunk.data_shards;
         let cost_bytes = request.wanted.iter().map(cost).fold(0, u32::saturating_add);
-        let mut wait = self.patience.lock().hedge_after();
+        let mut wait = self.hedging.lock().hedge_after();
         loop {
             if let Some(came) = within(&*self.shell.runtime, wait, asking.as_mut()).await {
                 return came;
             }
-            if !self.shell.network.is_receiving(request.address) && self.patience.lock().hedge(cost_bytes) {
+            if !self.shell.network.is_receiving(request.address) && self.hedging.lock().hedge(cost_bytes) {
                 break;
             }
             wait *= 2;
@@ -56,7 +57,7 @@ impl ChunkReader {
             rebuilt = rebuilding => rebuilt,
         };
         let Ok(rebuilt) = rebuilt else { return asking.await };
-        let given_up = self.patience.lock().outrun(&request.disks().collect(), cost_bytes);
+        let given_up = self.hedging.lock().outrun(&request.disks().collect(), cost_bytes);
         given_up.into_iter().for_each(|disk| self.shell.put_in(Input::Outrun { disk }));
         rebuilt.into_iter().map(Some).collect()
     }

@@ -1,13 +1,12 @@
 //! Requests for parts of shards: grouped by node, sent within the window, and verified.
 
-use super::{ChunkReader, Effort, Fetched, ShardPart};
+use super::{ChunkReader, Effort, ShardPart};
 use crate::core::effects::Input;
 use crate::core::members::Member;
 use bytes::Bytes;
-use holdfast_common::checksum::ShardPlace;
-use holdfast_common::limits::PAGE_BYTES;
-use holdfast_common::{ChunkId, DiskId, Incarnation};
-use holdfast_proto::data::{ReadShardsRequest, ReadShardsResponse, ShardRange, Status};
+use holdfast_chunk::Verified;
+use holdfast_common::DiskId;
+use holdfast_proto::data::{ReadShardsRequest, ReadShardsResponse, ShardRange};
 use holdfast_transport::Pass;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,7 +28,7 @@ impl Request<'_> {
 }
 
 /// For each part of a request or a read, its bytes if they came and verified.
-pub(super) type Came = Vec<Option<Fetched>>;
+pub(super) type Came = Vec<Option<Verified>>;
 
 /// Groups parts by node, into requests of bounded answers.
 pub(super) fn requests<'a>(parts: &'a [ShardPart], wanted: &[(usize, Member)]) -> Vec<Request<'a>> {
@@ -69,22 +68,21 @@ impl ChunkReader {
     }
 
     pub(super) async fn send(&self, request: &Request<'_>, pass: Pass<'_>, effort: Effort) -> Came {
-        let ranges = request.wanted.iter().map(|(_, part, member)| self.shard_range(part, member)).collect();
-        let message = ReadShardsRequest { ranges, ..ReadShardsRequest::default() };
-        let (timeout, started) = (self.patience.lock().deadline(effort.is_retry), self.shell.now());
+        let message = ReadShardsRequest { ranges: self.ranges(request).collect(), ..ReadShardsRequest::default() };
+        let (timeout, started) = (self.hedging.lock().deadline(effort.is_retry), self.shell.now());
         let answer = self.shell.network.fetch_timed(request.address, message, timeout).await;
         let took = self.shell.now().since(started);
         match answer {
             Ok(((response, body), base_latency)) => {
                 pass.answered(took, base_latency);
-                let again = self.patience.lock().answered(took, request.length_bytes, request.disks());
+                let again = self.hedging.lock().answered(took, request.length_bytes, request.disks());
                 again.into_iter().for_each(|disk| self.shell.put_in(Input::AnswersAgain { disk }));
                 self.unpack(request, &response, &body)
             }
             Err(error) => {
                 tracing::debug!(address = %request.address, %error, "a datanode did not answer a read");
                 let disks = request.disks().collect();
-                self.patience.lock().unanswered(took, &disks);
+                self.hedging.lock().unanswered(took, &disks);
                 disks.into_iter().for_each(|disk| self.shell.put_in(Input::Unanswered { disk }));
                 Vec::new()
             }
@@ -92,50 +90,21 @@ impl ChunkReader {
     }
 
     fn unpack(&self, request: &Request<'_>, response: &ReadShardsResponse, body: &Bytes) -> Came {
-        let mut at = 0;
-        let mut came = Vec::with_capacity(request.wanted.len());
-        for ((_, part, member), data) in request.wanted.iter().zip(&response.results) {
-            // Not by the accessor, which takes a number that this version does not know for OK.
-            came.push(match Status::try_from(data.status) {
-                Ok(Status::Ok) => {
-                    let stop = at + data.length_bytes as usize;
-                    let bytes = (stop <= body.len()).then(|| body.slice(at..stop));
-                    at = stop;
-                    let right = bytes.filter(|b| self.verified(part, b, &data.page_checksums, member));
-                    right.map(|bytes| Fetched { bytes, body: body.clone() })
-                }
-                status => {
-                    tracing::warn!(
-                        chunk = part.chunk.chunk, shard = part.shard, address = %request.address, ?status,
-                        detail = data.detail, "a shard could not be read; it is rebuilt"
-                    );
-                    None
-                }
-            });
-        }
-        came
+        let results = holdfast_chunk::verify(self.ranges(request), response, body).enumerate();
+        let warn = |index: usize, fault| {
+            let ((_, part, member), detail) = (request.wanted[index], &response.results[index].detail);
+            tracing::warn!(
+                chunk = part.chunk.chunk, shard = part.shard, disk = %member.disk, address = %request.address, ?fault,
+                detail, "cannot read a shard; reconstructing it from the others"
+            );
+        };
+        results.map(|(index, result)| result.map_err(|fault| warn(index, fault)).ok()).collect()
     }
 
-    fn verified(&self, part: &ShardPart, bytes: &Bytes, checksums: &[u8], member: &Member) -> bool {
-        let place = ShardPlace { volume: self.volume, chunk: ChunkId(part.chunk.chunk), shard: part.shard };
-        let right = bytes.len() == part.length_bytes as usize
-            && place.verify(part.offset / PAGE_BYTES, bytes, checksums).is_ok();
-        if !right {
-            tracing::warn!(chunk = part.chunk.chunk, shard = part.shard, disk = %member.disk, "a shard arrived damaged");
-        }
-        right
-    }
-
-    fn shard_range(&self, part: &ShardPart, member: &Member) -> ShardRange {
-        ShardRange {
-            disk: member.disk.0,
-            volume: self.volume.0,
-            incarnation: Incarnation::FIRST.0,
-            chunk: part.chunk.chunk,
-            nonce: part.chunk.nonce,
-            shard: u32::from(part.shard),
-            offset: part.offset,
-            length_bytes: part.length_bytes,
-        }
+    fn ranges(&self, request: &Request<'_>) -> impl Iterator<Item = ShardRange> {
+        request.wanted.iter().map(|(_, part, member)| {
+            let header = holdfast_chunk::header(self.volume, &part.chunk, part.shard.into());
+            holdfast_chunk::range(&header, member.disk.0, part.offset, part.length_bytes)
+        })
     }
 }

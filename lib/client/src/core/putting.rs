@@ -3,7 +3,7 @@
 use super::Core;
 use super::effects::{Note, PutChunk, WriteId};
 use super::sabotage::Sabotage;
-use super::writeback::JobId;
+use super::writeback::{JobId, SMALL_JOB_BYTES};
 use super::writes::{self, AfterFull, Ended, Put};
 use crate::{CallFailed, Error};
 use holdfast_common::ChunkId;
@@ -64,6 +64,7 @@ impl Core {
             geometry: stripe.geometry,
             members: stripe.members,
             pieces,
+            is_small: (length_bytes as usize) < SMALL_JOB_BYTES,
             session: self.session_id(),
             timeout: (self.put_latency.estimate() * 8).clamp(SHARD_DEADLINE_MIN, SHARD_DEADLINE_MAX) * (1 << doublings),
         });

@@ -17,7 +17,7 @@ const JOB_BYTES_MAX: usize = 4 * CHUNK_BYTES_MAX as usize;
 /// Generations of one job at most: as many files as one commit answers for.
 const JOB_GENERATIONS_MAX: usize = 512;
 /// A job below this is small; fewer of them run at once, so that more files share one.
-const SMALL_JOB_BYTES: usize = 1 << 20;
+pub(super) const SMALL_JOB_BYTES: usize = 1 << 20;
 /// Jobs of each size that run at once.
 const LARGE_JOBS_MAX: usize = 4;
 const SMALL_JOBS_MAX: usize = 2;

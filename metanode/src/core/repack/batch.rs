@@ -47,7 +47,6 @@ pub(super) struct Batch {
 /// What is known of an extent's chunk and file.
 pub(super) struct Source<'a> {
     pub(super) record: &'a ChunkRecord,
-    pub(super) geometry: &'a Geometry,
     pub(super) fill: Fill,
     pub(super) file_bytes: u64,
 }
@@ -65,7 +64,8 @@ impl Batch {
             return false;
         }
         let mut to = at;
-        for piece in source.geometry.pieces(run.chunk_offset..run.chunk_offset + run.length_bytes) {
+        let range = run.chunk_offset..run.chunk_offset + run.length_bytes;
+        for piece in holdfast_chunk::locate(source.record, range, CHUNK_BYTES_MAX).expect("the chunk is readable") {
             let cut = Cut { offset: piece.skip_bytes, length_bytes: piece.take_bytes, chunk_offset: to };
             to += piece.take_bytes;
             self.add_part(Part {
@@ -168,8 +168,15 @@ mod tests {
         let run = Run { chunk: ChunkId(chunk), chunk_offset, length_bytes };
         let remnant = Remnant { inode: InodeId(inode), file_offset, run };
         let fill = Fill { stored_bytes: 6 << 20, needed_bytes: 6 << 20, live_bytes: 4 << 20 };
-        let (record, geometry) = (ChunkRecord { chunk, ..ChunkRecord::default() }, geometry(4 << 20));
-        batch.push(&remnant, &Source { record: &record, geometry: &geometry, fill, file_bytes })
+        let record = ChunkRecord {
+            chunk,
+            data_shards: 4,
+            parity_shards: 2,
+            length_bytes: 4 << 20,
+            shard_length_bytes: 1 << 20,
+            ..ChunkRecord::default()
+        };
+        batch.push(&remnant, &Source { record: &record, fill, file_bytes })
     }
 
     #[test]

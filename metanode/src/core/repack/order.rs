@@ -2,10 +2,11 @@
 
 use super::batch::{Batch, Part};
 use crate::core::heal::Question;
-use crate::core::rebuild::{header, nodes, sources};
+use crate::core::rebuild::{nodes, sources};
 use crate::core::sweep::issued;
 use crate::core::view::View;
 use crate::table::{Health, Table};
+use holdfast_chunk::header;
 use holdfast_common::proof::{Claim, ClusterSecret};
 use holdfast_common::{ChunkId, DiskId, Incarnation, NodeId, Nonce};
 use holdfast_erasure::{CodeMode, Geometry, Stripe, choose_stripe};

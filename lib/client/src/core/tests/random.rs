@@ -453,6 +453,7 @@ fn clone(put: &PutChunk) -> PutChunk {
         geometry: put.geometry,
         members: put.members.clone(),
         pieces: Vec::new(),
+        is_small: put.is_small,
         session: put.session,
         timeout: put.timeout,
     }

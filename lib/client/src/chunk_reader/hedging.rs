@@ -1,4 +1,4 @@
-//! Time that a reader gives to members, and members that kept it waiting. Pure.
+//! Read deadlines and hedging: when to read other shards besides a slow one, within which budget, and which disks to avoid. Pure.
 
 use crate::core::latency::Percentile99;
 use holdfast_common::DiskId;
@@ -21,7 +21,7 @@ const HEDGE_BYTES_MAX: u64 = 32 << 20;
 const WON_DIVISOR: u64 = 8;
 
 #[derive(Debug)]
-pub(crate) struct Patience {
+pub(crate) struct Hedging {
     latency: Percentile99,
     /// Disks that others have outrun since they answered last, and how often.
     outrun: BTreeMap<DiskId, u32>,
@@ -31,7 +31,7 @@ pub(crate) struct Patience {
     hedge_bytes: u64,
 }
 
-impl Default for Patience {
+impl Default for Hedging {
     fn default() -> Self {
         Self {
             latency: Percentile99::starting_at(DEADLINE_MAX / 8),
@@ -42,7 +42,7 @@ impl Default for Patience {
     }
 }
 
-impl Patience {
+impl Hedging {
     /// Time without progress after which a request has failed.
     pub(super) fn deadline(&self, is_retry: bool) -> Duration {
         if is_retry { DEADLINE_MAX } else { (self.latency.estimate() * 8).clamp(DEADLINE_MIN, DEADLINE_MAX) }
@@ -114,43 +114,40 @@ mod tests {
 
     #[test]
     fn a_disk_that_is_outrun_again_and_again_is_left_alone() {
-        let mut patience = Patience::default();
-        let mut outrun = |disks: &[DiskId]| patience.outrun(&disks.iter().copied().collect(), 0);
+        let mut hedging = Hedging::default();
+        let mut outrun = |disks: &[DiskId]| hedging.outrun(&disks.iter().copied().collect(), 0);
         assert_eq!((outrun(&[SLOW, QUICK]), outrun(&[SLOW])), (vec![], vec![]));
         assert_eq!(outrun(&[SLOW]), [SLOW]);
         assert_eq!((outrun(&[SLOW]), outrun(&[QUICK])), (vec![], vec![]), "it is asked again, and has its chances");
-        assert_eq!(patience.answered(Duration::from_millis(1), 0, [QUICK].into_iter()), []);
-        assert_eq!(patience.outrun(&BTreeSet::from([QUICK]), 0), []);
+        assert_eq!(hedging.answered(Duration::from_millis(1), 0, [QUICK].into_iter()), []);
+        assert_eq!(hedging.outrun(&BTreeSet::from([QUICK]), 0), []);
     }
 
     #[test]
     fn a_disk_that_answers_again_is_told_once() {
-        let (mut patience, took) = (Patience::default(), Duration::from_millis(1));
-        patience.unanswered(took, &BTreeSet::from([SLOW]));
-        assert_eq!(patience.answered(took, 0, [QUICK].into_iter()), []);
-        assert_eq!(patience.answered(took, 0, [SLOW, SLOW].into_iter()), [SLOW]);
-        assert_eq!(patience.answered(took, 0, [SLOW].into_iter()), []);
+        let (mut hedging, took) = (Hedging::default(), Duration::from_millis(1));
+        hedging.unanswered(took, &BTreeSet::from([SLOW]));
+        assert_eq!(hedging.answered(took, 0, [QUICK].into_iter()), []);
+        assert_eq!(hedging.answered(took, 0, [SLOW, SLOW].into_iter()), [SLOW]);
+        assert_eq!(hedging.answered(took, 0, [SLOW].into_iter()), []);
     }
 
     #[test]
     fn others_are_asked_long_before_a_request_has_failed() {
-        let mut patience = Patience::default();
-        assert_eq!(
-            (patience.hedge_after(), patience.deadline(false)),
-            (Duration::from_secs(1), Duration::from_secs(4))
-        );
-        (0..100_000).for_each(|_| drop(patience.answered(Duration::from_micros(200), 0, std::iter::empty())));
-        assert_eq!((patience.hedge_after(), patience.deadline(false)), (HEDGE_MIN, DEADLINE_MIN));
-        assert_eq!(patience.deadline(true), DEADLINE_MAX);
+        let mut hedging = Hedging::default();
+        assert_eq!((hedging.hedge_after(), hedging.deadline(false)), (Duration::from_secs(1), Duration::from_secs(4)));
+        (0..100_000).for_each(|_| drop(hedging.answered(Duration::from_micros(200), 0, std::iter::empty())));
+        assert_eq!((hedging.hedge_after(), hedging.deadline(false)), (HEDGE_MIN, DEADLINE_MIN));
+        assert_eq!(hedging.deadline(true), DEADLINE_MAX);
     }
 
     #[test]
     fn hedges_that_lose_add_a_twentieth_to_the_bytes_read() {
         const MIB: u32 = 1 << 20;
-        let mut patience = Patience::default();
+        let mut hedging = Hedging::default();
         let hedged = (0..8000).filter(|_| {
-            patience.answered(Duration::ZERO, MIB, std::iter::empty());
-            patience.hedge(4 * MIB)
+            hedging.answered(Duration::ZERO, MIB, std::iter::empty());
+            hedging.hedge(4 * MIB)
         });
         assert_eq!(hedged.count(), 100);
     }

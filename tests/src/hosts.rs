@@ -79,6 +79,8 @@ pub struct Hosts {
 pub struct Host {
     /// Variables of its service, from the next start on.
     pub environment: Vec<(&'static str, &'static str)>,
+    /// Values for the manual's placeholders, such as `NODE`.
+    pub placeholders: Vec<(&'static str, String)>,
     number: usize,
     service: Option<Child>,
     holder: Holder,
@@ -111,7 +113,7 @@ impl Hosts {
         let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("deploy");
         let setup = holder.enter("sh").args(["-ec", SYSTEM]).env("ROOT", &root).env("NUMBER", number.to_string());
         setup.env("PROGRAM", holdfast_binary()).env("DEPLOY", deploy).ok();
-        self.hosts.push(Host { environment: Vec::new(), number, service: None, holder });
+        self.hosts.push(Host { environment: Vec::new(), placeholders: Vec::new(), number, service: None, holder });
     }
 
     /// A host, by its number from 1.
@@ -154,7 +156,8 @@ impl Hosts {
     #[must_use]
     pub fn brought_up(count: usize) -> Self {
         let mut hosts = Self::new(count);
-        hosts.follow("Three hosts");
+        hosts.follow(manual::INSTALL_BINARY);
+        hosts.follow(manual::THREE_HOSTS);
         hosts
     }
 
@@ -163,25 +166,24 @@ impl Hosts {
         self.hosts[0].wait_until_well();
     }
 
-    /// Does what a section of a manual says: blocks that begin with "```sh hosts=1,2".
+    /// Types the commands of a [section](manual) of the manual, on those of its hosts that exist.
     ///
     /// # Panics
-    /// If something of it fails.
-    pub fn follow(&mut self, heading: &str) {
-        self.follow_on(heading, |_| true);
+    /// If one fails.
+    pub fn follow(&mut self, section: &str) {
+        let count = self.hosts.len();
+        self.follow_on(section, |number| number <= count);
     }
 
     /// As [`Self::follow`], on some hosts only.
     ///
     /// # Panics
-    /// If something of it fails.
-    pub fn follow_on(&mut self, heading: &str, is_meant: impl Fn(usize) -> bool) {
-        for (kind, lines) in manual::blocks(manual::section(&manual::operations(), &format!("## {heading}"))) {
-            let Some(hosts) = kind.strip_prefix("sh hosts=") else { continue };
-            let numbers = hosts.split(',').map(|number| number.parse().expect("the number of a host"));
-            for number in numbers.filter(|number| is_meant(*number)) {
+    /// If a command fails.
+    pub fn follow_on(&mut self, section: &str, is_meant: impl Fn(usize) -> bool) {
+        for block in manual::blocks(section) {
+            for number in block.hosts().filter(|number| is_meant(*number)) {
                 let host = self.host(number);
-                lines.lines().for_each(|line| host.type_in(line));
+                block.commands().for_each(|line| host.type_in(&line));
             }
         }
     }
@@ -195,7 +197,8 @@ impl Host {
     #[must_use]
     pub fn run(&self, line: &str) -> Ended {
         let line = format!("cd /srv/home; {line}");
-        self.holder.enter("bash").args(["-euo", "pipefail", "-c", &line]).limit(LINE_LIMIT).end()
+        let shell = self.placeholders.iter().fold(self.holder.enter("bash"), |run, (name, value)| run.env(name, value));
+        shell.args(["-euo", "pipefail", "-c", &line]).limit(LINE_LIMIT).end()
     }
 
     /// Runs a line of shell and demands success; its standard output.

@@ -1,64 +1,161 @@
-//! Commands that documents show, as scripts.
+//! The commands in the manual, for the tests that run them. Pages and scripts are read at run time, so editing them needs no rebuild.
+//!
+//! A section is named like a link, as `docs/deploy.md#three-hosts`, and ends at the next heading. Its commands are in fenced blocks:
+//!
+//! | fence | run by |
+//! |---|---|
+//! | `sh`, and the `$` lines of `console` | a [script](script) in `tests/manual/`, on one machine |
+//! | `sh hosts=1,2` | [`Hosts::follow`](crate::hosts::Hosts::follow), on these hosts |
+//!
+//! A word in capitals, such as `NODE`, is a placeholder. The test supplies it as a shell variable.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// A document, by its path from the repository's root. It is read at run time, so that editing it needs no rebuild.
-///
-/// # Panics
-/// If it cannot be read.
-#[must_use]
-pub fn read(name: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(name);
-    std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("cannot read {}: {error}", path.display()))
+/// Installs the Debian package on host 1.
+pub const INSTALL_PACKAGE: &str = "docs/install.md#debian-package";
+/// Installs the binary on every host, and the service on all but host 4.
+pub const INSTALL_BINARY: &str = "docs/install.md#install-without-a-package";
+/// Starts a cluster on hosts 1 to 3, and mounts `photos` on host 4.
+pub const THREE_HOSTS: &str = "docs/deploy.md#three-hosts";
+/// Replaces host 3 with host 5.
+pub const REPLACE_HOST: &str = "docs/maintenance.md#replace-a-host";
+/// Recovers `photos` from the metanode `NODE`.
+pub const LOST_QUORUM: &str = "docs/recovery.md#lost-metadata-quorum";
+
+/// The sections that tests follow on several hosts.
+const PROCEDURES: [&str; 5] = [INSTALL_PACKAGE, INSTALL_BINARY, THREE_HOSTS, REPLACE_HOST, LOST_QUORUM];
+
+/// Generated from `--help`; its blocks are synopses.
+const COMMAND_REFERENCE: &str = "docs/commands.md";
+
+/// A fenced block of a page.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Block {
+    section: String,
+    /// The words after the opening fence.
+    kind: String,
+    lines: Vec<String>,
 }
 
-/// The operator's manual.
-#[must_use]
-pub fn operations() -> String {
-    read("docs/OPERATIONS.md")
-}
-
-/// The section under a heading, as `## Volumes`, up to the next heading of the second level.
-///
-/// # Panics
-/// If there is none.
-#[must_use]
-pub fn section<'a>(document: &'a str, heading: &str) -> &'a str {
-    let (_, text) = document.split_once(&format!("\n{heading}\n")).expect("there is such a section");
-    text.split("\n## ").next().unwrap_or_default()
-}
-
-/// Fenced blocks: the words behind the first fence, and the lines.
-pub fn blocks(text: &str) -> impl Iterator<Item = (&str, &str)> {
-    text.split("```").skip(1).step_by(2).filter_map(|block| block.split_once('\n'))
-}
-
-/// All commands for one machine, in their order. As a person would, it waits until a program in the background has said that it is ready, and looks
-/// at a screen again until it is well.
-///
-/// # Panics
-/// If a command stands in a block that no test runs.
-#[must_use]
-pub fn script(text: &str) -> String {
-    let mut script = String::new();
-    for (kind, line) in blocks(text).flat_map(|(kind, lines)| lines.lines().map(move |line| (kind, line))) {
-        let said = format!("said-{}", script.len());
-        script += &match (kind, line.split_once(" &"), line.strip_prefix("$ ")) {
-            ("sh", Some((command, rest)), _) if !command.contains('>') => {
-                format!("{command} > {said} &{rest}\nuntil [ -s {said} ]; do kill -0 $!; sleep 0.2; done\n")
-            }
-            // See `health::wait_until_well`.
-            ("sh" | "console", _, command) if command.unwrap_or(line) == "holdfast status" => {
-                "until holdfast status || holdfast status | grep 'far slower'; do sleep 1; done\n".to_owned()
-            }
-            ("sh", ..) => format!("{line}\n"),
-            ("console", _, Some(command)) => {
-                let without_comment = command.split_once(" # ").map_or(command, |(command, _)| command);
-                format!("until {without_comment}; do sleep 1; done\n")
-            }
-            _ if kind.starts_with("sh hosts=") || !line.trim_start_matches("$ ").starts_with("holdfast ") => continue,
-            _ => panic!("no test runs this: {line}"),
-        };
+impl Block {
+    /// The hosts on which it is typed; none if it is for one machine.
+    ///
+    /// # Panics
+    /// If its fence has something else than numbers after `hosts=`.
+    pub fn hosts(&self) -> impl Iterator<Item = usize> {
+        let numbers = self.kind.strip_prefix("sh hosts=").into_iter().flat_map(|list| list.split(','));
+        numbers.map(|number| number.parse().expect("the number of a host"))
     }
-    script
+
+    /// Its commands, with shell variables for placeholders. Those of a `console` block are retried until they succeed.
+    pub fn commands(&self) -> impl Iterator<Item = String> {
+        self.lines.iter().filter_map(|line| match self.kind.split(' ').next() {
+            Some("sh") => Some(with_variables(line)),
+            Some("console") => line.strip_prefix("$ ").map(|line| format!("retry {}", with_variables(line))),
+            _ => None,
+        })
+    }
+
+    /// The lines that call `holdfast`, whatever the kind of the block.
+    fn holdfast_lines(&self) -> impl Iterator<Item = &String> {
+        self.lines.iter().filter(|line| {
+            let line = line.trim_start_matches(['$', ' ']).trim_start_matches("runuser -u holdfast -- ");
+            line.split_once(' ').is_some_and(|(program, _)| Path::new(program).ends_with("holdfast"))
+        })
+    }
+}
+
+fn with_variables(line: &str) -> String {
+    let is_placeholder = |word: &str| {
+        word.starts_with(|c: char| c.is_ascii_uppercase())
+            && word.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit())
+    };
+    let words = line.split(' ').map(|word| if is_placeholder(word) { format!("${word}") } else { word.to_owned() });
+    words.collect::<Vec<_>>().join(" ")
+}
+
+fn path_of(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(name)
+}
+
+fn read(name: &str) -> String {
+    std::fs::read_to_string(path_of(name)).unwrap_or_else(|error| panic!("cannot read {name}: {error}"))
+}
+
+/// The anchor of a heading, as GitHub makes it.
+fn anchor_of(heading: &str) -> String {
+    let words = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+    words.replace(|c: char| !c.is_alphanumeric() && c != '-', "")
+}
+
+fn blocks_of_page(page: &str) -> Vec<Block> {
+    let (text, mut section, mut blocks) = (read(page), String::new(), Vec::new());
+    let mut lines = text.lines().map(str::trim_start);
+    while let Some(line) = lines.next() {
+        if let Some(kind) = line.strip_prefix("```") {
+            let lines = lines.by_ref().take_while(|line| *line != "```").map(str::to_owned).collect();
+            blocks.push(Block { section: section.clone(), kind: kind.to_owned(), lines });
+        } else if line.starts_with('#') {
+            section = format!("{page}#{}", anchor_of(line));
+        }
+    }
+    blocks
+}
+
+/// The blocks of a section that have commands.
+///
+/// # Panics
+/// If there are none.
+#[must_use]
+pub fn blocks(section: &str) -> Vec<Block> {
+    let mut blocks = blocks_of_page(section.split('#').next().unwrap_or_default());
+    blocks.retain(|block| block.section == section && block.commands().next().is_some());
+    assert!(!blocks.is_empty(), "{section} has no commands");
+    blocks
+}
+
+/// The blocks that a script's line `follow SECTION [N]` names: all of the section, or the Nth.
+fn followed_by(line: &str) -> Option<Vec<Block>> {
+    let mut words = line.trim_start().strip_prefix("follow ")?.split_whitespace();
+    let mut blocks = blocks(words.next()?);
+    if let Some(number) = words.next() {
+        blocks = vec![blocks.remove(number.parse::<usize>().expect("the number of a block") - 1)];
+    }
+    Some(blocks)
+}
+
+fn read_script(name: &str) -> String {
+    read(&format!("tests/manual/{name}.sh"))
+}
+
+/// A script of `tests/manual/` after the common prelude, with the manual's commands in place of its `follow` lines.
+///
+/// # Panics
+/// If it names a block that does not exist.
+#[must_use]
+pub fn script(name: &str) -> String {
+    let expand = |line: &str| match followed_by(line) {
+        Some(blocks) => blocks.iter().flat_map(Block::commands).collect(),
+        None => vec![line.to_owned()],
+    };
+    let text = read_script("prelude") + &read_script(name);
+    text.lines().flat_map(expand).collect::<Vec<_>>().join("\n")
+}
+
+/// The `holdfast` commands in the README and the manual that neither these scripts nor a test with several hosts runs.
+///
+/// # Panics
+/// If a page cannot be read.
+#[must_use]
+pub fn untested_commands(scripts: &[&str]) -> Vec<String> {
+    let scripts: String = scripts.iter().copied().map(read_script).collect();
+    let on_hosts = PROCEDURES.into_iter().flat_map(blocks).filter(|block| block.hosts().next().is_some());
+    let tested: Vec<Block> = scripts.lines().filter_map(followed_by).flatten().chain(on_hosts).collect();
+
+    let entries = std::fs::read_dir(path_of("docs")).expect("docs can be listed").flatten();
+    let pages = entries.map(|entry| format!("docs/{}", entry.file_name().display())).chain(["README.md".to_owned()]);
+    let pages = pages.filter(|page| Path::new(page).extension() == Some("md".as_ref()) && page != COMMAND_REFERENCE);
+    let untested = pages.flat_map(|page| blocks_of_page(&page)).filter(|block| !tested.contains(block));
+    let named = |block: Block| block.holdfast_lines().map(|line| format!("{}: {line}", block.section)).collect();
+    untested.flat_map::<Vec<_>, _>(named).collect()
 }

@@ -1,11 +1,12 @@
-//! One machine, and what README and manual have people do on it: every command as it stands.
+//! The commands of the README and the manual that run on one machine, the Debian package, and less common set-ups.
 
 use holdfast_tests::command::holdfast_binary;
 use holdfast_tests::hosts::Hosts;
-use holdfast_tests::manual::{self, operations, script, section};
+use holdfast_tests::manual;
 use holdfast_tests::{Claim, Room, Run, claims};
 
 const CLAIMS: &[Claim] = &claims![
+    10 => every_command_of_the_manual_is_run_by_a_test,
     300 => the_lines_of_the_drill_do_what_they_say,
     300 => all_other_lines_of_the_manual_work_one_after_another,
     90 => the_lines_of_the_readme_work,
@@ -15,7 +16,10 @@ const CLAIMS: &[Claim] = &claims![
     120 => roles_run_one_by_one_from_a_file_and_a_mounted_volume_is_taken_away_by_force,
 ];
 
-const DRILL: &str = "### A drill";
+// The scripts in `tests/manual/`.
+const DRILL: &str = "drill";
+const TOUR: &str = "tour";
+const README: &str = "readme";
 
 pub(crate) fn claims() -> Vec<Claim> {
     CLAIMS.to_vec()
@@ -28,24 +32,24 @@ fn machine() -> Hosts {
     hosts
 }
 
-fn run(lines: &str, lines_min: usize) {
-    assert!(lines.lines().count() >= lines_min, "{lines}");
-    eprintln!("{}", machine().host(1).ok(&format!("set -x +o pipefail\n{lines}")));
+fn run(script: &str) {
+    eprintln!("{}", machine().host(1).ok(&manual::script(script)));
+}
+
+fn every_command_of_the_manual_is_run_by_a_test(_: &mut Room) {
+    assert_eq!(manual::untested_commands(&[DRILL, TOUR, README]), Vec::<String>::new());
 }
 
 fn the_lines_of_the_drill_do_what_they_say(_: &mut Room) {
-    run(&(script(section(&operations(), DRILL)) + "test ! -e /srv/drill"), 25);
+    run(DRILL);
 }
 
 fn all_other_lines_of_the_manual_work_one_after_another(_: &mut Room) {
-    run(&(script(&operations().replace(section(&operations(), DRILL), "")) + "test ! -e holdfast-data"), 60);
+    run(TOUR);
 }
 
-/// Without cargo: the program is built, and the tests are running.
 fn the_lines_of_the_readme_work(_: &mut Room) {
-    let readme = manual::read("README.md").replace("cargo xtask test\n", "").replace("target/release/", "");
-    let readme = readme.replace("cargo run --release -- up --mount /mnt/demo\n", "holdfast up --mount /mnt/demo &\n");
-    run(&(script(&readme) + "umount /mnt/backup; kill %1; wait %1"), 5);
+    run(README);
 }
 
 fn the_package_is_installed_and_removed(_: &mut Room) {
@@ -55,7 +59,7 @@ fn the_package_is_installed_and_removed(_: &mut Room) {
     // The host has a /var/lib of its own.
     Run::new("cp").args(["-a", "/var/lib/dpkg"]).arg(hosts.host(1).path("/var/lib")).ok();
     hosts.host(1).ok("rm -f /var/lib/dpkg/triggers/File /etc/dpkg/dpkg.cfg.d/*");
-    hosts.follow("Install");
+    hosts.follow(manual::INSTALL_PACKAGE);
     let host = hosts.host(1);
     let installed = [
         "/usr/bin/volmgr",
@@ -63,6 +67,9 @@ fn the_package_is_installed_and_removed(_: &mut Room) {
         "/lib/systemd/system/holdfast.service",
         "/usr/share/man/man1/holdfast.1",
         "/usr/share/bash-completion/completions/holdfast",
+        "/usr/share/doc/holdfast/copyright",
+        "/usr/share/doc/holdfast/docs/deploy.md",
+        "/usr/share/doc/holdfast/deploy/three-hosts/host1.toml",
     ];
     host.ok(&format!("ls -L {} && id holdfast", installed.join(" ")));
     host.ok("holdfast serve --check-config --config /usr/share/holdfast/three-hosts/host1.toml");

@@ -2,6 +2,7 @@
 
 use holdfast_tests::hosts::{Host, Hosts};
 use holdfast_tests::load::{PROGRESS_LIMIT, under_fio_at};
+use holdfast_tests::manual;
 use holdfast_tests::posix::{errno, try_flock, write_synced};
 use holdfast_tests::shards::Disk;
 use holdfast_tests::sharing::{number_in, open};
@@ -130,7 +131,7 @@ fn a_host_is_replaced_as_the_manual_says_while_its_volume_is_used(_: &mut Room) 
     under_fio_at(&mount, 1, |signal, _| {
         // With several volumes, the emptiest metanode would be given some for balance.
         hosts.host(1).ok("holdfast volume create more --code 1+2 && holdfast volume create most --code 1+2");
-        hosts.follow("A host that is replaced");
+        hosts.follow(manual::REPLACE_HOST);
         hosts.host(3).ok("rm -r /var/lib/holdfast /srv/disk1 /srv/disk2");
         wait_for_progress(signal, CALLS_WHILE_AWAY, PROGRESS_LIMIT, || {});
     });
@@ -201,7 +202,8 @@ fn a_metanode_is_formatted_anew_and_each_volume_manager_that_leads_is_killed(_: 
 fn hosts_are_upgraded_one_by_one_and_the_volume_follows_the_last(_: &mut Room) {
     let mut hosts = Hosts::new(4);
     (1..=3).for_each(|number| hosts.host(number).environment.push(("HOLDFAST_FEATURE_LEVEL", "3")));
-    hosts.follow("Three hosts");
+    hosts.follow(manual::INSTALL_BINARY);
+    hosts.follow(manual::THREE_HOSTS);
     hosts.host(1).ok("holdfast volume create asleep --code 2+1");
     let levels = |hosts: &mut Hosts| {
         let volumes = hosts.host(1).run("holdfast volume list --json").json();
@@ -335,7 +337,9 @@ fn a_volume_that_lost_two_logs_is_recovered_as_the_manual_says(_: &mut Room) {
     let says_how = || hosts.host(1).run("holdfast status").stdout.contains("holdfast volume recover");
     wait::for_state("status says what to do", seconds(60), says_how);
     hosts.host(2).ok("test ! -e /var/lib/holdfast/metanode/consensus");
-    hosts.follow("A volume that lost most of its metanodes");
+    let survivor = hosts.host(1).ok("holdfast metanode list | awk '/10.0.0.1:/ { print $1 }'");
+    hosts.host(1).placeholders.push(("NODE", survivor));
+    hosts.follow(manual::LOST_QUORUM);
     assert_eq!(photos(&mut hosts)["incarnation"], 2);
     hosts.wait_until_well();
     hosts.host(1).end(Signal::SIGKILL);
@@ -371,7 +375,7 @@ fn a_host_that_is_broken_for_good_is_removed_without_a_drain(_: &mut Room) {
     let mut hosts = Hosts::brought_up(5);
     let mount = hosts.host(4).path("/mnt/photos");
     under_fio_at(&mount, 1, |signal, _| {
-        hosts.follow_on("A host that is replaced", |number| number == 5);
+        hosts.follow_on(manual::REPLACE_HOST, |number| number == 5);
         let metanode = |number: u8| format!("$(holdfast metanode list | awk '/10.0.0.{number}:/ {{ print $1 }}')");
         hosts.host(1).ok(&format!("holdfast metanode move photos --from {} --to {}", metanode(2), metanode(5)));
         let has_moved = || !hosts.host(1).ok("holdfast volume show photos").contains("10.0.0.2");

@@ -16,6 +16,8 @@ const LEFT_BY_BUILDS: &str = "target";
 const ENDINGS: [&str; 4] = [".rs", ".md", ".sh", ".toml"];
 /// Underscores in a name at least that makes it a test's.
 const UNDERSCORES_MIN: usize = 4;
+/// Names of metrics can have as many.
+const METRIC_PREFIX: &str = "holdfast_";
 
 /// All documents, sorted by name.
 pub(crate) fn all(root: &Path) -> Result<Vec<Source>> {
@@ -132,6 +134,7 @@ fn words_of(span: &str) -> impl Iterator<Item = &str> {
 
 fn is_test(word: &str) -> bool {
     word.matches('_').count() >= UNDERSCORES_MIN
+        && !word.starts_with(METRIC_PREFIX)
         && word.starts_with(|c: char| c.is_ascii_lowercase())
         && word.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_')
 }

@@ -27,6 +27,7 @@ const TEST_PROGRAMS: &[(&str, &str)] = &[
     ("dpkg-shlibdeps", "dpkg-dev"),
     ("unshare", "util-linux"),
     ("shellcheck", "shellcheck"),
+    ("jq", "jq"),
 ];
 
 /// Programs that boot guest kernels. A dynamically linked busybox would not run in a guest, so that package is looked for by a file

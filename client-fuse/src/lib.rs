@@ -2,6 +2,8 @@
 //!
 //! `fuse` turns kernel requests into calls of [`holdfast_client::FileSystem`]; `mount` puts it into the file system
 //! tree and takes it out again.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod fuse;
 mod measured;

@@ -2,6 +2,8 @@
 //!
 //! `store` is one disk's shard store; [`format`], [`start`] and [`Datanode`] are the node's life around it.
 //! [`SteppedDatanode`] is the same node without its threads, for simulations.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod clock;
 mod disk;

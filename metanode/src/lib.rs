@@ -3,6 +3,8 @@
 //! `table` and `core` decide and do no I/O. Around them: `machine` puts the table into a Raft group, `outbox` and
 //! `inbox` carry Raft over transport, `service` answers clients, `upkeep`, `sweep`, `collect`, `heal` and `repack` do a leader's work once `leading` has started them, `heartbeat` talks
 //! to the volume manager, `server` starts and stops it all, `recover` brings back one that lost its log. `stepped` is a metanode without any of that, for simulations.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod collect;
 mod core;

@@ -3,6 +3,8 @@
 //! Three rooms: [`meta`], [`lease`] and [`data`] travel on the hot paths in transport frames (D7), [`control`] is the volume
 //! manager's gRPC, [`record`] is what a table's Raft entries hold, [`cluster`]
 //! what the volume manager's do. Fields are only ever added.
+//!
+//! This crate is internal: its API may change in any release, except for what `holdfast-client` exposes.
 
 #[allow(missing_docs, clippy::all, clippy::pedantic, clippy::unwrap_used, unreachable_pub)]
 pub mod meta {

@@ -2,6 +2,8 @@
 //!
 //! `state`, `placement`, `capacity`, `liveness`, `loss`, `slow`, `rebuilding` and the manager, which puts them together, decide and do no I/O.
 //! `machine` puts the state into a Raft group, and the server is the shell: gRPC, clock, disk.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod capacity;
 mod liveness;

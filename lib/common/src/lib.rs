@@ -1,4 +1,6 @@
 //! Ids, offsets, units, limits, checksums, proofs, pauses and random numbers: what every part of Holdfast shares.
+//!
+//! This crate is internal: its API may change in any release, except for what `holdfast-client` exposes.
 
 mod ascending;
 pub mod checksum;

@@ -1,4 +1,6 @@
 //! raft-rs as a sans-IO core, the shared write-ahead log, snapshots, and the driver of many Raft groups.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod config;
 mod core;

@@ -11,6 +11,8 @@
 //!
 //! Mounting is the caller's: it opens `/dev/fuse`, calls mount(2) or fusermount3, and gives the descriptor to
 //! [`Session::on_device`]. `examples/memory` is a whole file system.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod abi;
 pub mod answer;

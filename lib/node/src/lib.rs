@@ -1,5 +1,7 @@
 //! Common parts of every serving role: a superblock that says whose a directory is, an address to listen on, and
 //! the volume manager to register with.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod complaint;
 mod file_scrub;

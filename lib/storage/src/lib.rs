@@ -3,6 +3,8 @@
 //!
 //! Two facts hold on both: nothing written is durable before [`DiskFile::sync_data`] of its file returned, and no name
 //! before [`Directory::sync_names`] of its directory did.
+//!
+//! This crate is internal: its API may change in any release.
 
 pub mod descriptors;
 mod directories;

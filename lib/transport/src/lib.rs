@@ -4,6 +4,8 @@
 //! (`frame`), after an exchange of hellos (`handshake`). [`Client`] keeps connections to its peers and reconnects by
 //! itself; [`Server`] begins each request where it was read, or runs it as a task. Whatever a peer sends, the worst that
 //! happens is a typed error and a closed connection. A [`Gate`] bounds the bulk data that a caller has in flight.
+//!
+//! This crate is internal: its API may change in any release, except for what `holdfast-client` exposes.
 
 mod begin;
 mod cancellation;

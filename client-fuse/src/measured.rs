@@ -70,7 +70,7 @@ fn ask(path: &Path, name: &CStr) -> io::Result<String> {
     let length = unsafe { libc::getxattr(path.as_ptr(), name.as_ptr(), value.as_mut_ptr().cast(), value.len()) };
     let length = usize::try_from(length).map_err(|_| match io::Error::last_os_error() {
         error if matches!(error.raw_os_error(), Some(libc::ENOTSUP | libc::ENODATA)) => {
-            io::Error::new(io::ErrorKind::Unsupported, "this is in no volume that is mounted here")
+            io::Error::new(io::ErrorKind::Unsupported, "not on a mounted Holdfast volume")
         }
         error => error,
     })?;

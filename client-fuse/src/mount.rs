@@ -82,10 +82,10 @@ pub enum UnmountError {
         by: String,
     },
     /// It is out of this tree, and another mount namespace (a container) still has it.
-    #[error("{} is unmounted here, and another mount namespace still uses it", .0.display())]
+    #[error("{} was unmounted here but is still in use in another mount namespace", .0.display())]
     UsedElsewhere(PathBuf),
     /// umount(2) did not come back.
-    #[error("unmounting {} takes longer than {} s", .0.display(), UNMOUNT_LIMIT.as_secs())]
+    #[error("unmounting {} timed out after {} s", .0.display(), UNMOUNT_LIMIT.as_secs())]
     TimedOut(PathBuf),
     /// The kernel refuses for another reason.
     #[error("unmounting {} failed: {cause}", .point.display())]
@@ -153,7 +153,7 @@ impl Mount {
             Err(cause) => {
                 // Its connection is closed, so that this does not wait for anybody.
                 if let Err(error) = place.unmount(MntFlags::MNT_DETACH) {
-                    tracing::warn!(%error, "a mount that did not start is left behind");
+                    tracing::warn!(%error, "cannot unmount after a failed start");
                 }
                 Err(failed(cause))
             }
@@ -178,7 +178,7 @@ impl Mount {
         let mut ended = self.ended.clone();
         match ended.wait_for(Option::is_some).await {
             Ok(end) => end.clone().unwrap_or(SessionEnd::Unmounted),
-            Err(_) => SessionEnd::Failed("the session's thread is gone".into()),
+            Err(_) => SessionEnd::Failed("the FUSE session thread exited unexpectedly".into()),
         }
     }
 
@@ -221,8 +221,8 @@ impl Drop for Mount {
         let place = self.place.clone();
         match patience::within(UNMOUNT_LIMIT, move || place.unmount(MntFlags::MNT_DETACH)) {
             Some(Ok(())) => {}
-            Some(Err(error)) => tracing::warn!(%error, "a mount is left behind"),
-            None => tracing::warn!(mount_point = %self.place.point.display(), "detaching the mount hangs"),
+            Some(Err(error)) => tracing::warn!(%error, "cannot detach the mount"),
+            None => tracing::warn!(mount_point = %self.place.point.display(), "timed out detaching the mount"),
         }
     }
 }
@@ -248,7 +248,7 @@ impl Place {
         let mounts = mountinfo::read()?;
         let ours = mountinfo::topmost(&mounts, point).filter(|top| top.kind == FILE_SYSTEM_TYPE);
         let ours =
-            ours.ok_or_else(|| io::Error::new(ErrorKind::NotFound, "the new mount is not in the kernel's list"))?;
+            ours.ok_or_else(|| io::Error::new(ErrorKind::NotFound, "the new mount is missing from the mount table"))?;
         Ok(Self { id: ours.id, device: ours.device, point: point.to_owned() })
     }
 
@@ -266,9 +266,9 @@ impl Place {
                 Err(error) => SessionEnd::Failed(error.to_string()),
             };
             if left || matches!(end, SessionEnd::Failed(_)) {
-                tracing::warn!(mount_point = %self.point.display(), ?end, "the mount's session ended before its unmount");
+                tracing::warn!(mount_point = %self.point.display(), ?end, "the FUSE session ended before the unmount");
                 if let Err(error) = self.abort() {
-                    tracing::error!(%error, "a mount without a session is left behind");
+                    tracing::error!(%error, "cannot detach the mount after its FUSE session ended");
                 }
             }
             // Nobody may be left to hear it.

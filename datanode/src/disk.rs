@@ -40,7 +40,7 @@ const IDLE_AFTER: Duration = Duration::from_millis(200);
 const IDLE_SLEEP: Duration = Duration::from_secs(1);
 
 /// Reason of a disk whose writer met a broken invariant.
-const WRITER_PANICKED: &str = "its writer panicked; the next start of the node opens it again";
+const WRITER_PANICKED: &str = "its writer thread panicked; restart the datanode to reopen the disk";
 
 struct Job {
     request: Request,
@@ -187,7 +187,7 @@ impl Disk {
         self.reads.wake.notify_all();
         for thread in self.threads.lock().drain(..) {
             if thread.join().is_err() {
-                tracing::error!(disk = self.id.0, "a thread of the disk had panicked");
+                tracing::error!(disk = self.id.0, "a disk thread panicked");
             }
         }
     }
@@ -340,7 +340,7 @@ impl Writer {
             // The last chance to write down why.
             self.store.maintain(true);
         } else if self.store.checkpoint().is_err() {
-            tracing::warn!("no checkpoint could be written; the next start scans");
+            tracing::warn!("cannot write a checkpoint; the next start will scan the disk");
         }
     }
 
@@ -403,7 +403,7 @@ impl Writer {
             Ok(thread) => self.checkpointing = Some(thread),
             Err(error) => {
                 self.store.give_up_checkpoint();
-                tracing::warn!(%error, "no checkpoint is written for now");
+                tracing::warn!(%error, "checkpoint postponed");
             }
         }
     }
@@ -412,7 +412,7 @@ impl Writer {
         while let Ok((frozen, written)) = self.written.1.try_recv() {
             self.checkpointing = None;
             if let Err(error) = self.store.end_checkpoint(&frozen, written) {
-                tracing::warn!(%error, "a checkpoint could not be written, or segments not be used again");
+                tracing::warn!(%error, "cannot write a checkpoint or recycle segments");
             }
         }
     }

@@ -36,7 +36,7 @@ const KNOWN_DISKS: Kind = Kind {
     magic: *b"HFDISKS\n",
     version: 1,
     record_bytes_max: 1 << 20,
-    name: "a datanode's directory",
+    name: "a datanode directory",
 };
 
 /// A disk as a start finds it.
@@ -80,7 +80,7 @@ fn known(directory: &Path) -> KnownDisks {
         Ok(known) => known,
         Err(SuperblockError::NotFormatted { .. }) => KnownDisks::default(),
         Err(error) => {
-            tracing::error!(%error, "which disks the node has had is forgotten");
+            tracing::error!(%error, "cannot read the list of this node's known disks; starting with an empty list");
             KnownDisks::default()
         }
     }
@@ -161,7 +161,7 @@ pub(crate) fn claim(directory: &Path, node: &NodeSuperblock, paths: &[PathBuf]) 
 /// The descriptors that the disks may use: half of what the process may open, so that connections find some too.
 fn descriptors() -> Arc<Descriptors> {
     let limit = descriptors::raise_limit().unwrap_or_else(|error| {
-        tracing::warn!(%error, "the limit of open files cannot be raised");
+        tracing::warn!(%error, "cannot raise the open file limit");
         2 * DISK_DESCRIPTORS_MIN
     });
     let share = (limit / 2).clamp(DISK_DESCRIPTORS_MIN, DISK_DESCRIPTORS_MAX);
@@ -201,7 +201,7 @@ pub(crate) async fn open(
     for (path, id, opened) in opening {
         match opened.await? {
             Ok(disk) => {
-                tracing::info!(disk = id.0, path = %path.display(), "disk open");
+                tracing::info!(disk = id.0, path = %path.display(), "disk opened");
                 disks.push(disk);
             }
             Err(source @ OpenError::Unsupported { .. }) => return Err(StartError::Disk { path, source }),
@@ -244,7 +244,7 @@ pub(crate) fn open_store(
     surroundings: Surroundings,
 ) -> Result<Store, OpenError> {
     let (mut store, report) = Store::open(directory, id, options, surroundings)?;
-    tracing::info!(disk = id.0, ?report, "disk read");
+    tracing::info!(disk = id.0, ?report, "disk loaded");
     // What was set or dropped while it was away, before it takes the first put.
     let caught_up = store.learn(&memory.all());
     caught_up.map_err(|error| OpenError::Volumes(VolumesError::Io(std::io::Error::other(error))))?;

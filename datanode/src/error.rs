@@ -31,30 +31,30 @@ pub enum StartError {
     #[error("{}: {source}", path.display())]
     Disk { path: PathBuf, source: OpenError },
     /// The node's memory for disks that are away cannot be used.
-    #[error("{}: {source}; remove it only if no disk of this node was ever away", path.display())]
+    #[error("{}: {source}; remove it only if no disk of this node has ever been offline", path.display())]
     Memory { path: PathBuf, source: VolumesError },
     /// A node stores shards on disks.
-    #[error("a datanode needs a disk at least")]
+    #[error("a datanode requires at least one disk")]
     NoDisks,
     /// A disk named twice, or the node's own directory.
     #[error("{} cannot be used twice", path.display())]
     SharedDirectory { path: PathBuf },
     /// The disk was formatted with another node.
-    #[error("{} is a disk of another node or cluster", path.display())]
+    #[error("{} belongs to another node or cluster", path.display())]
     ForeignDisk { path: PathBuf },
     /// Formatting would overwrite shards.
-    #[error("{} holds files already; a disk is formatted in an empty directory", path.display())]
+    #[error("{} is not empty; a disk must be formatted in an empty directory", path.display())]
     NotEmpty { path: PathBuf },
     /// The volume manager's address makes no sense.
     #[error(transparent)]
     BadVolmgr(#[from] BadAddress),
     /// The volume manager refuses this node.
-    #[error("the volume manager refuses this node: {0}")]
+    #[error("the volume manager rejected this node: {0}")]
     Refused(String),
     /// The volume manager answered something malformed.
-    #[error("the volume manager's answer to the registration makes no sense")]
+    #[error("invalid registration response from the volume manager")]
     BadRegistration,
     /// A task ended before its time.
-    #[error("starting was interrupted: {0}")]
+    #[error("startup was interrupted: {0}")]
     Interrupted(#[from] JoinError),
 }

@@ -93,7 +93,7 @@ pub(crate) fn ordered_drops(response: &HeartbeatResponse) -> impl Iterator<Item 
 /// the volume manager refuses it for good, or its directory is gone or another.
 pub(crate) async fn run(heart: Heart, registered: bool) -> String {
     let interval = Duration::from_millis(heart.superblock.heartbeat_interval_ms.max(10).into());
-    let mut complaint = Complaint::patient("the volume manager does not answer");
+    let mut complaint = Complaint::patient("the volume manager is not responding");
     if !registered {
         let request = || async { registration(&heart.superblock, heart.address, &heart.service.statuses().await) };
         if let Err(status) = heart.volmgr.register_at_last(request, |status| complaint.about(status)).await {

@@ -20,11 +20,11 @@ pub(crate) struct Home {
 /// Reason why a disk's directory is not the one that it was opened from.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DiskLost {
-    #[error("{} is gone", .0.display())]
+    #[error("{} no longer exists", .0.display())]
     Gone(PathBuf),
-    #[error("another directory is at {}", .0.display())]
+    #[error("{} was replaced by another directory", .0.display())]
     Replaced(PathBuf),
-    #[error("{} is disk {disk} of node {node} now", path.display())]
+    #[error("{} is now disk {disk} of node {node}", path.display())]
     Taken { path: PathBuf, disk: DiskId, node: NodeId },
     #[error(transparent)]
     Superblock(#[from] SuperblockError),

@@ -200,7 +200,7 @@ async fn start_node(config: DatanodeConfig, options: StoreOptions, process: &Pro
     let serving = server.clone();
     let beating = tokio::spawn(async move {
         let why = heartbeat::run(heart, registered).await;
-        tracing::error!(reason = why, "this node stops serving");
+        tracing::error!(reason = why, "this node is shutting down");
         let running = serving.lock().take();
         if let Some(running) = running {
             running.shutdown().await;
@@ -247,7 +247,7 @@ async fn identify(
     let disks: Vec<_> = told.map(|disk| (disk.id, disk.first_look())).collect();
     let request = heartbeat::registration(&superblock, address, &disks);
     let answer = if newcomer {
-        let mut complaint = Complaint::new("waiting for the volume manager to register");
+        let mut complaint = Complaint::new("waiting for the volume manager to register this node");
         volmgr.register_at_last(|| ready(request.clone()), |status| complaint.about(status)).await
     } else {
         volmgr.register(request).await
@@ -329,7 +329,7 @@ impl Datanode {
         let service = self.service.clone();
         let stopped = tokio::task::spawn_blocking(move || service.disks().for_each(|disk| disk.stop())).await;
         if stopped.is_err() {
-            tracing::error!("a disk could not be stopped in order; its next start scans");
+            tracing::error!("a disk did not shut down cleanly; it will be scanned at the next start");
         }
     }
 }

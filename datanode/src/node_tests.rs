@@ -284,7 +284,7 @@ async fn unformatted_doubly_started_and_foreign_directories_are_refused_in_a_sen
     let rig = Rig::new().await;
     let bare = DatanodeConfig { directory: rig.path("nothing"), ..rig.config() };
     let error = start(bare).await.err().unwrap().to_string();
-    assert!(error.ends_with("nothing is not formatted as a datanode's directory"), "{error}");
+    assert!(error.ends_with("nothing is not formatted as a datanode directory"), "{error}");
     assert!(!rig.path("nothing").exists());
     let again = format(&rig.path("node"), &[rig.path("disk2")]).await.err().unwrap();
     assert!(matches!(again, StartError::Superblock(SuperblockError::Exists { .. })), "{again}");
@@ -303,13 +303,13 @@ async fn unformatted_doubly_started_and_foreign_directories_are_refused_in_a_sen
 
     let swapped = DatanodeConfig { disks: vec![rig.path("disk0"), rig.path("disk2")], ..rig.config() };
     let error = start(swapped).await.err().unwrap().to_string();
-    assert!(error.ends_with("disk2 is a disk of another node or cluster"), "{error}");
+    assert!(error.ends_with("disk2 belongs to another node or cluster"), "{error}");
     let error = format(&rig.path("node3"), &[rig.path("disk0")]).await.err().unwrap().to_string();
-    assert!(error.ends_with("disk0 is formatted already"), "{error}");
+    assert!(error.ends_with("disk0 is already formatted"), "{error}");
     std::fs::create_dir(rig.path("full")).unwrap();
     std::fs::write(rig.path("full").join("a"), b"x").unwrap();
     let error = format(&rig.path("node3"), &[rig.path("full")]).await.err().unwrap().to_string();
-    assert!(error.contains("holds files already"), "{error}");
+    assert!(error.contains("is not empty; a disk must be formatted"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -325,7 +325,7 @@ async fn a_node_that_the_volume_manager_refuses_does_not_serve() {
     assert!(asked.is_err());
     node.shutdown().await;
     let error = start(rig.config()).await.err().unwrap().to_string();
-    assert_eq!(error, "the volume manager refuses this node: a later start of this node is known");
+    assert_eq!(error, "the volume manager rejected this node: a later start of this node is known");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -134,7 +134,7 @@ impl Judge {
         if self.holds(volume, claim, &proof.unwrap_or_default().mac) {
             Ok(())
         } else {
-            Err(Denied(Status::Forbidden, "the proof does not hold".to_owned()))
+            Err(Denied(Status::Forbidden, "invalid proof of authorization".to_owned()))
         }
     }
 }
@@ -147,7 +147,7 @@ pub(crate) fn put<D>(
     find: impl FnOnce(u64) -> Result<D, Denied>,
 ) -> Result<(D, Request), Denied> {
     let disk = find(request.disk)?;
-    let header = request.header.ok_or_else(|| invalid("the shard's header is missing"))?;
+    let header = request.header.ok_or_else(|| invalid("the shard header is missing"))?;
     let meta = ShardMeta::try_from(header).map_err(invalid)?;
     let volume = meta.key.chunk.volume;
     let session = SessionKey { volume: volume.volume, session: SessionId(request.session) };
@@ -182,7 +182,7 @@ pub(crate) fn delete<D>(
         (0, chunks, []) => Claim::DeleteChunks(chunks),
         (0, chunks, shards) => Claim::DeleteShards(chunks, shards),
         (_, [], shards) => Claim::DeleteOrphans(looked_up, shards),
-        (_, _, _) => return Err(invalid("orphans are deleted by their names alone")),
+        (_, _, _) => return Err(invalid("orphans can be deleted only by shard name")),
     };
     judge.check(&volume, claim, request.proof)?;
     let table = Incarnation(request.table_incarnation).max(Incarnation::FIRST);
@@ -190,7 +190,7 @@ pub(crate) fn delete<D>(
 }
 
 fn shard_name(wire: &data::ShardName) -> Result<ShardName, Denied> {
-    let shard = u8::try_from(wire.shard).map_err(|_| invalid("no chunk has that many shards"))?;
+    let shard = u8::try_from(wire.shard).map_err(|_| invalid("too many shards for one chunk"))?;
     Ok(ShardName { chunk: ChunkId(wire.chunk), shard, nonce: Nonce(wire.nonce) })
 }
 
@@ -223,9 +223,9 @@ pub(crate) fn rebuild<D>(
 
 fn lost_name(lost: &LostShard) -> Result<ShardName, Denied> {
     if (lost.offset, lost.length_bytes) != (0, 0) {
-        return Err(invalid("a shard is rebuilt as a whole"));
+        return Err(invalid("a shard cannot be rebuilt in part"));
     }
-    let header = lost.header.as_ref().ok_or_else(|| invalid("a shard's header is missing"))?;
+    let header = lost.header.as_ref().ok_or_else(|| invalid("a shard header is missing"))?;
     shard_name(&data::ShardName { chunk: header.chunk, shard: header.shard, nonce: header.nonce })
 }
 
@@ -265,7 +265,7 @@ pub(crate) fn drop_volume_answer(result: &Result<(), Denied>) -> DropVolumeRespo
 pub(crate) fn ordered_drop(order: &VolumeDrop, judge: &Judge) -> Option<(VolumeKey, Request)> {
     let volume = volume_key(order.volume, order.incarnation);
     if !judge.holds(&volume, Claim::DropVolume, &order.mac) {
-        tracing::error!(?volume, "a drop without a valid proof was ignored");
+        tracing::error!(?volume, "ignored a request to drop a volume without a valid proof");
         return None;
     }
     Some((volume, Request::DropVolume { volume }))
@@ -300,7 +300,7 @@ impl Everywhere {
     /// All disks have answered, and it was remembered if it had to be.
     pub(crate) fn finish(self, remembered: io::Result<()>) -> Result<(), Denied> {
         if let Err(error) = remembered {
-            tracing::error!(%error, "what a disk that is away has to learn cannot be written down");
+            tracing::error!(%error, "cannot persist pending updates for an offline disk");
             return Err(ShardError::Busy.into());
         }
         self.denied.map_or(Ok(()), Err)
@@ -328,7 +328,7 @@ pub(crate) fn plan_read(request: &ReadShardsRequest) -> Result<ReadPlan, Refusal
         total_bytes += u64::from(range.length_bytes);
         match read_range(range) {
             _ if total_bytes > u64::from(BODY_BYTES_MAX) => {
-                results[number] = Some(Err(invalid("the answer would not fit a frame")));
+                results[number] = Some(Err(invalid("the response would exceed the maximum frame size")));
             }
             Ok(wanted) => by_disk.entry(range.disk).or_default().push((number, wanted)),
             Err(denied) => results[number] = Some(Err(denied)),
@@ -338,7 +338,7 @@ pub(crate) fn plan_read(request: &ReadShardsRequest) -> Result<ReadPlan, Refusal
 }
 
 fn read_range(range: &ShardRange) -> Result<ReadRange, Denied> {
-    let shard = u8::try_from(range.shard).map_err(|_| invalid("no chunk has that many shards"))?;
+    let shard = u8::try_from(range.shard).map_err(|_| invalid("too many shards for one chunk"))?;
     let chunk = ChunkKey { volume: volume_key(range.volume, range.incarnation), chunk: ChunkId(range.chunk) };
     let key = ShardKey { chunk, shard };
     Ok(ReadRange { key, nonce: Nonce(range.nonce), offset: range.offset, length_bytes: range.length_bytes })

@@ -126,7 +126,7 @@ impl Rebuilder {
                 Some(Ok(Done::Read(ticket, answer))) => order.came(ticket, answer),
                 Some(Ok(Done::Stored(number, outcome))) => order.stored(number, outcome),
                 Some(Ok(Done::Put(..))) => {}
-                Some(Err(error)) => tracing::error!(%error, "a part of a rebuild ended before its time"),
+                Some(Err(error)) => tracing::error!(%error, "a rebuild task ended unexpectedly"),
                 None => return,
             }
         }
@@ -148,7 +148,7 @@ impl Rebuilder {
                 Some(Ok(Done::Read(ticket, answer))) => repack.came(ticket, answer),
                 Some(Ok(Done::Put(shard, answer))) => repack.stored(shard, answer.as_ref()),
                 Some(Ok(Done::Stored(..))) => {}
-                Some(Err(error)) => tracing::error!(%error, "a part of a repacking ended before its time"),
+                Some(Err(error)) => tracing::error!(%error, "a repack task ended unexpectedly"),
                 None => return,
             }
         }

@@ -269,7 +269,7 @@ impl Store {
     /// The segment asked for by [`Store::plan_spare`] will not be made now.
     pub(crate) fn give_up_spare(&mut self, why: &std::io::Error) {
         self.spare_planned = false;
-        tracing::warn!(disk = self.shared.disk.0, error = %why, "no segment is prepared");
+        tracing::warn!(disk = self.shared.disk.0, error = %why, "cannot prepare a spare segment");
     }
 
     pub(crate) fn directory(&self) -> Arc<dyn Directory> {
@@ -286,7 +286,7 @@ impl Store {
             }
             Err(error) if is_no_space(&error) || is_out_of_descriptors(&error) => {
                 self.pause();
-                tracing::warn!(disk = self.shared.disk.0, %error, "no segment is prepared");
+                tracing::warn!(disk = self.shared.disk.0, %error, "cannot prepare a spare segment");
             }
             Err(error) => {
                 self.shared.trouble("preparing a segment", &error);
@@ -342,7 +342,7 @@ impl Store {
                 self.adopt(&segment, Phase::Spare);
                 Ok(segment)
             }
-            Err(error) => Err(self.shared.unchanged("making a segment", &error)),
+            Err(error) => Err(self.shared.unchanged("creating a segment", &error)),
         }
     }
 }

@@ -8,9 +8,9 @@ use holdfast_node::superblock::{self, Copies, Kind, SuperblockError};
 use holdfast_proto::node::DiskSuperblock as Record;
 
 /// Superblock of a datanode's directory.
-pub const NODE_KIND: Kind = Kind::superblock(*b"HFDATA\0\n", "a datanode's directory").with_second_copy();
+pub const NODE_KIND: Kind = Kind::superblock(*b"HFDATA\0\n", "a datanode directory").with_second_copy();
 /// Superblock of a disk's directory.
-pub(crate) const DISK_KIND: Kind = Kind::superblock(*b"HFDISK\0\n", "a datanode's disk").with_second_copy();
+pub(crate) const DISK_KIND: Kind = Kind::superblock(*b"HFDISK\0\n", "a datanode disk").with_second_copy();
 
 /// Identity of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -98,6 +98,6 @@ fn bytes_of(request: &RebuildShardsRequest, done: &RebuildShardsResponse) -> u64
 }
 
 fn replacement(volume: VolumeId, answer: Result<ReplaceMemberResponse, Status>) -> Option<Answer> {
-    let denied = |status: &Status| tracing::warn!(%volume, reason = status.message(), "a lost disk is not replaced");
+    let denied = |status: &Status| tracing::warn!(%volume, reason = status.message(), "cannot replace a lost disk");
     answer.inspect_err(denied).ok().map(Answer::Replaced)
 }

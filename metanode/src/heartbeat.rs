@@ -41,7 +41,7 @@ pub(crate) async fn run(
     registered: bool,
     interval: Duration,
 ) -> String {
-    let mut complaint = Complaint::patient("the volume manager does not answer");
+    let mut complaint = Complaint::patient("the volume manager is not responding");
     if !registered {
         let registration = context.identity.registration(Role::Metanode, address, Vec::new());
         let request = || ready(registration.clone());
@@ -123,8 +123,8 @@ async fn obey(context: &Arc<Context>, response: HeartbeatResponse, reporting: &m
     let (learner, news) = (Arc::clone(context), Arc::clone(&response));
     match tokio::task::spawn_blocking(move || learner.neighbours.learn(&news)).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::error!(%error, "addresses were not written down"),
-        Err(error) => tracing::error!(%error, "learning addresses failed"),
+        Ok(Err(error)) => tracing::error!(%error, "cannot save node addresses"),
+        Err(error) => tracing::error!(%error, "cannot update node addresses"),
     }
     let news = context.neighbours.take_news();
     let concerned = match news.of_nodes {
@@ -141,7 +141,7 @@ async fn obey(context: &Arc<Context>, response: HeartbeatResponse, reporting: &m
     let (until, mut is_done) = (Instant::now() + OBEYING_MAX, true);
     for assignment in &response.tables {
         if let Err(error) = take_up(context, assignment).await {
-            tracing::error!(volume = assignment.volume, %error, "the table's replica was not created");
+            tracing::error!(volume = assignment.volume, %error, "cannot create the metadata table replica");
             is_done = false;
         }
         if Instant::now() > until {
@@ -158,7 +158,7 @@ async fn obey(context: &Arc<Context>, response: HeartbeatResponse, reporting: &m
         match drop_table(context, order).await {
             Ok(true) => reporting.dropped(order),
             Ok(false) => {}
-            Err(error) => tracing::error!(volume = order.volume, %error, "the table was not dropped"),
+            Err(error) => tracing::error!(volume = order.volume, %error, "cannot drop the metadata table"),
         }
     }
     is_done
@@ -189,7 +189,7 @@ async fn take_up(context: &Arc<Context>, assignment: &TableAssignment) -> Result
         Duty::Replace(founding) => {
             tracing::warn!(
                 name = assignment.name,
-                "a replica begins anew: its volume is restored, or it differed from the others"
+                "resetting a replica: its volume is being restored, or it diverged from the others"
             );
             drop_replica(context, volume).await?;
             founding
@@ -197,7 +197,7 @@ async fn take_up(context: &Arc<Context>, assignment: &TableAssignment) -> Result
     };
     let (node, group) = (Arc::clone(&context.node), raft_group(volume, Incarnation(assignment.incarnation)));
     tokio::task::spawn_blocking(move || node.create_group(group, founding)).await??;
-    tracing::info!(%volume, name = assignment.name, "table created");
+    tracing::info!(%volume, name = assignment.name, "metadata table created");
     leading::host(context, group);
     Ok(())
 }
@@ -211,7 +211,7 @@ async fn drop_table(context: &Arc<Context>, order: &VolumeDrop) -> Result<bool, 
     drop_replica(context, volume).await?;
     let neighbours = Arc::clone(&context.neighbours);
     tokio::task::spawn_blocking(move || neighbours.forget_table(volume)).await??;
-    tracing::info!(%volume, "table dropped");
+    tracing::info!(%volume, "metadata table dropped");
     Ok(true)
 }
 

@@ -340,7 +340,7 @@ impl Seat<'_> {
         match tokio::time::timeout(UPKEEP_PROPOSE_TIMEOUT, self.hosted.group.propose(command)).await {
             Ok(answer) => command::own_answer(self.hosted.volume, answer),
             Err(_) => {
-                tracing::warn!(volume = %self.hosted.volume, "an entry of the leader's own was not answered in time");
+                tracing::warn!(volume = %self.hosted.volume, "an internal proposal timed out");
                 None
             }
         }

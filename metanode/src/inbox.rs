@@ -20,9 +20,9 @@ pub(crate) struct Inbox {
 /// Reason why a piece of a snapshot was not taken.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PieceRefused {
-    #[error("of an older start")]
+    #[error("the sender's generation is outdated")]
     OldStart,
-    #[error("no replica of this table here")]
+    #[error("this node has no replica of the metadata table")]
     NoReplica,
     #[error(transparent)]
     Piece(#[from] pieces::PieceRefused),
@@ -32,17 +32,17 @@ impl Inbox {
     /// Hands a batch to the node. Does not wait for the disk, but may apply entries.
     pub(crate) fn batch(&self, node: &Node<TableMachine>, header: &[u8], mut body: Bytes) {
         let Ok(batch) = RaftBatch::decode(header) else {
-            return tracing::warn!("a Raft batch does not decode");
+            return tracing::warn!("cannot decode a Raft batch");
         };
         let from = NodeId(batch.from);
         if !self.is_current(from, batch.generation) {
-            return tracing::warn!(%from, generation = batch.generation, "a batch of an older start was dropped");
+            return tracing::warn!(%from, generation = batch.generation, "dropped a Raft batch from an outdated generation");
         }
         let mut messages = Vec::with_capacity(batch.messages.len());
         for head in &batch.messages {
             let length = usize::try_from(head.length_bytes).unwrap_or(usize::MAX);
             if length > body.len() {
-                return tracing::warn!(%from, "a Raft batch is shorter than it says");
+                return tracing::warn!(%from, "a Raft batch is truncated");
             }
             messages.push(GroupMessage { group: RaftGroupId(head.group), bytes: body.split_to(length) });
         }

@@ -76,7 +76,8 @@ impl Snapshot for FrozenMachine {
 
 impl StateMachine for TableMachine {
     fn apply(&mut self, index: LogIndex, command: &[u8]) -> Result<Bytes, Broken> {
-        let command = TableCommand::decode(command).map_err(|error| Broken(format!("undecodable command: {error}")))?;
+        let command =
+            TableCommand::decode(command).map_err(|error| Broken(format!("cannot decode the command: {error}")))?;
         let answer = self.table.apply_encoded(&command).map_err(|broken| Broken(broken.0))?;
         self.last = Some(index);
         if index.0.is_multiple_of(DIGEST_INTERVAL) {

@@ -21,7 +21,7 @@ const NEIGHBOURS: Kind = Kind {
     version: 1,
     // A node or a table takes up to 200 bytes of it.
     record_bytes_max: 64 << 20,
-    name: "a metanode's directory",
+    name: "a metanode directory",
 };
 
 /// Pause after the file was written, for each hundred tables in it: a new volume must not cost as much as all others together.

@@ -46,10 +46,10 @@ pub enum RecoverFailed {
     #[error(transparent)]
     Start(#[from] StartError),
     /// There is nothing to be brought back. Nothing was changed.
-    #[error("the log of {} is whole: there is nothing to recover; start it with 'holdfast metanode serve'", .0.display())]
+    #[error("the log of {} is intact: there is nothing to recover; start it with 'holdfast metanode serve'", .0.display())]
     Healthy(PathBuf),
     /// It never hosted a table. Nothing was changed.
-    #[error("the metanode of {} never registered, so that it has nothing to recover: remove the directory and format it again", .0.display())]
+    #[error("the metanode in {} never registered, so it has nothing to recover: remove the directory and format it again", .0.display())]
     Unregistered(PathBuf),
     /// Something has to happen elsewhere first. Nothing was changed here, and it is worth another try.
     #[error("{0}")]

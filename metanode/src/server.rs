@@ -60,7 +60,7 @@ pub enum StartError {
     #[error(transparent)]
     Open(#[from] OpenError),
     /// This node's votes and promises are lost (R23). Nothing was hosted.
-    #[error("{}: {source}; this metanode comes back with a new log once its volumes go on without the old one", directory.display())]
+    #[error("{}: {source}; this metanode will rejoin with a new log once its volumes have a quorum without it", directory.display())]
     Lost {
         directory: PathBuf,
         /// Failure of its log to open.
@@ -70,13 +70,13 @@ pub enum StartError {
     #[error(transparent)]
     BadVolmgr(#[from] BadAddress),
     /// The volume manager refuses this node.
-    #[error("the volume manager refuses this node: {0}")]
+    #[error("the volume manager rejected this node: {0}")]
     Refused(String),
     /// The volume manager answered something malformed.
-    #[error("the volume manager's answer to the registration makes no sense")]
+    #[error("invalid registration response from the volume manager")]
     BadRegistration,
     /// A task ended before its time.
-    #[error("starting was interrupted: {0}")]
+    #[error("startup was interrupted: {0}")]
     Interrupted(#[from] JoinError),
 }
 
@@ -192,14 +192,14 @@ pub async fn start(config: MetanodeConfig) -> Result<Metanode, StartError> {
             why = heartbeat::run(Arc::clone(&beating), directory, address, registered, interval) => why,
             never = beating.files.run(|| beating.node.scrub()) => match never {},
         };
-        tracing::error!(reason = why, "this metanode stops serving");
+        tracing::error!(reason = why, "this metanode is shutting down");
         // The log first: from then on it neither votes nor answers for a table.
         stop_log(&beating).await;
         stop_server(&serving).await;
         let _ = stop.send(Some(why));
     });
     let heartbeat = heartbeat.abort_handle();
-    tracing::info!(node = %context.identity.node, %address, "metanode serves");
+    tracing::info!(node = %context.identity.node, %address, "metanode is serving");
     Ok(Metanode { context, address, server, heartbeat, stopped, _lock: lock })
 }
 
@@ -208,7 +208,7 @@ async fn stop_log(context: &Context) {
     context.unhost_all();
     let node = Arc::clone(&context.node);
     if let Err(error) = tokio::task::spawn_blocking(move || node.shutdown()).await {
-        tracing::error!(%error, "the log did not stop");
+        tracing::error!(%error, "the Raft log did not shut down cleanly");
     }
 }
 

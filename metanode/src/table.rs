@@ -78,7 +78,7 @@ pub const COMMAND_VERSION: u32 = 1;
 
 /// An invariant does not hold, or a command is not understood: the replica must stop this table (R26).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("metadata table broken: {0}")]
+#[error("metadata table is inconsistent: {0}")]
 pub struct Broken(pub String);
 
 /// Reason why an operation did not happen. `Refused` has changed nothing.
@@ -266,7 +266,7 @@ impl Table {
             return broken(format!("command version {}", command.version));
         }
         let Some(op) = command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()) else {
-            return broken("a command that this version does not know");
+            return broken("a command that this version does not support");
         };
         if let Op::Import(piece) = op {
             // Without a time: the digest is to be the one that the importer knows.

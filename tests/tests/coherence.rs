@@ -175,7 +175,7 @@ fn data_that_is_held_back_keeps_its_times_and_survives_a_sync_or_unmount(room: &
     second.unmount();
     assert_eq!(fs::read(one.join("closed")).unwrap(), b"last");
     let refused = Run::holdfast().arg("sync").arg(room.local_directory()).end();
-    assert!(refused.stderr.contains("in no volume"), "{}", refused.describe());
+    assert!(refused.stderr.contains("not on a mounted Holdfast volume"), "{}", refused.describe());
 }
 
 fn files_that_tar_unpacks_are_committed_together_and_keep_their_times(room: &mut Room) {

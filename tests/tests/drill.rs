@@ -95,7 +95,7 @@ fn mount_takes_its_flags_a_directory_of_a_volume_and_other_users_than_root(_: &m
     host.ok("mknod -m 666 /run/fuse c 10 229; mount --bind /run/fuse /dev/fuse; : > /etc/fuse.conf");
     let nobody = |line: &str| format!("cd /; runuser -u nobody -- sh -ec '{line}'");
     let for_all = nobody("holdfast mount localhost/demo/a/b /mnt/part -o allow_other");
-    host.refuses(&for_all, "needs the line 'user_allow_other' in /etc/fuse.conf");
+    host.refuses(&for_all, "requires 'user_allow_other' in /etc/fuse.conf");
     host.ok(
         "echo 'localhost,127.0.0.1/demo/a/b /mnt/part fuse.holdfast user,noauto,x-systemd.automount 0 0' >> /etc/fstab",
     );

@@ -289,7 +289,7 @@ fn a_metanode_that_is_gone_for_good_is_replaced_and_then_each_other_may_die(room
     cluster.admin_ok(&["node", "remove", &numbers[gone].to_string()]);
     wait_until_well(|| cluster.admin(&["status", "--json"]));
     let refused = cluster.admin(&["metanode", "replace", &hosts_of_table(&cluster).first().unwrap_or(&0).to_string()]);
-    assert!(refused.stderr.contains("start one more first"), "{}", refused.describe());
+    assert!(refused.stderr.contains("no other online metanode"), "{}", refused.describe());
 }
 
 fn a_volume_of_one_metanode_gets_two_more_and_then_the_first_may_die(room: &mut Room) {

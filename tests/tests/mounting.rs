@@ -232,7 +232,7 @@ fn an_fstab_mount_is_ordered_after_the_service_and_waits_for_the_cluster(room: &
         mkdir units; /usr/lib/systemd/system-generators/holdfast-generator units early late");
     assert_eq!(host.ok("ls units"), "mnt-a.mount.d\nmnt-b\\x20c.mount.d\n");
     host.ok("grep -x After=holdfast.service units/mnt-a.mount.d/holdfast.conf");
-    host.refuses("mount /mnt/a", "no volume manager answers");
+    host.refuses("mount /mnt/a", "cannot reach a volume manager");
     host.refuses("mount /mnt/a -o retry=1s", "still unavailable after 1 s");
 
     // The volume must exist when the cluster comes back, as after a reboot.

@@ -113,7 +113,7 @@ fn an_import_brings_a_volume_back_whose_metanodes_are_all_gone(_: &mut Room) {
         volumes(&cluster)[0]["metanodes"].as_array().unwrap().iter().all(is_silent)
     });
     let import = || cluster.admin(&["volume", "import-metadata", "demo", &file, "--yes"]);
-    assert!(import().stderr.contains("needs 3 living metanodes"));
+    assert!(import().stderr.contains("needs 3 online metanodes"));
     let _new = [(); 3].map(|()| cluster.add_metanode());
     wait::for_state("it is imported", seconds(60), || import().status.unwrap().success());
     let mounted = cluster.mount_again("demo");

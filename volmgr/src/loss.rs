@@ -56,12 +56,12 @@ pub(crate) enum HeldBack {
     Paused,
     /// Silence alone counts for nothing then.
     #[error(
-        "{silent} of {all} datanodes with data are silent, more than a third: they are more likely cut off than lost"
+        "{silent} of {all} datanodes with data are offline, more than a third: a network partition is more likely than a permanent failure"
     )]
     ManySilent { silent: usize, all: usize },
     /// Silence alone counts for nothing then.
     #[error(
-        "all {datanodes} datanodes of {kind} {name} are silent: the {kind} is more likely down for a while than lost"
+        "all {datanodes} datanodes of {kind} {name} are offline: a temporary outage of the {kind} is more likely than a permanent failure"
     )]
     DomainSilent { kind: &'static str, name: String, datanodes: usize },
 }

@@ -189,7 +189,7 @@ impl Manager {
             return Ok(());
         }
         let detail =
-            format!("this volume manager is of cluster {}, the node belongs to cluster {cluster}", self.cluster);
+            format!("this volume manager belongs to cluster {}, the node belongs to cluster {cluster}", self.cluster);
         Err(Denial { kind: DenialKind::Stranger, detail })
     }
 
@@ -197,7 +197,7 @@ impl Manager {
     fn registration(&self, now: Now, request: RegisterRequest, random: u64) -> Result<RegisterNode, Denial> {
         self.check_cluster(&request.cluster, request.node == 0)?;
         if request.address.rsplit_once(':').is_none_or(|(host, port)| host.is_empty() || port.parse::<u16>().is_err()) {
-            return Err(Denial::invalid(format!("'{}' is no address host:port", request.address)));
+            return Err(Denial::invalid(format!("invalid address '{}': expected HOST:PORT", request.address)));
         }
         let serves =
             |disk: &Disk| disk.healthy && request.disks.iter().any(|own| own.disk == disk.disk && own.total_bytes > 0);
@@ -205,7 +205,7 @@ impl Manager {
             self.disks.iter().filter(|(node, _)| node.0 != request.node && self.liveness.is_heard(now.ms(), **node));
         if let Some((other, _)) = others.find(|(_, reports)| reports.disks.iter().any(serves)) {
             return Err(Denial::busy(format!(
-                "datanode {other} serves one of these disks, or a copy of it; stop that first"
+                "datanode {other} is serving one of these disks, or a copy of it; stop that datanode first"
             )));
         }
         let record = |disk: Disk| DiskRecord {
@@ -384,7 +384,7 @@ impl Manager {
         let placed = place_groups(&candidates, width, groups, &spread, &view.copy_sets(width))
             .map_err(|error| Denial::busy(error.to_string()))?;
         for (group, members) in &placed {
-            let broken = |violation| Denial::internal(format!("block group {group} was placed wrongly: {violation}"));
+            let broken = |violation| Denial::internal(format!("invalid placement of disk group {group}: {violation}"));
             crate::placement::check(&candidates, width, members, &spread).map_err(broken)?;
         }
         let member = |m: &crate::state::Member| MemberRecord { disk: m.disk.0, node: m.node.0 };
@@ -417,7 +417,7 @@ impl Manager {
         }
         let replicas = place_table(&candidates, view.places());
         if replicas.is_empty() {
-            return Err(Denial::busy("too few metanodes are alive: a majority of the table's replicas must be"));
+            return Err(Denial::busy("too few metanodes are online for a quorum of the metadata table's replicas"));
         }
         Ok(CreateVolume {
             request: random,

@@ -36,7 +36,7 @@ use self::route::Route;
 use crate::machine::ClusterMachine;
 use crate::state::{VOLMGR_GROUP, VOLMGR_NODE};
 
-const KIND: Kind = Kind::superblock(*b"HFVOLMGR", "a volume manager's directory").with_second_copy();
+const KIND: Kind = Kind::superblock(*b"HFVOLMGR", "a volume manager directory").with_second_copy();
 /// Directory of its log and snapshots, below its own.
 const CONSENSUS_DIRECTORY: &str = "consensus";
 /// Longest wait for connections to end at a shutdown; what is in flight then is cut, as by a crash.
@@ -85,23 +85,23 @@ pub enum StartError {
     Open(#[from] OpenError),
     /// The state of the cluster is lost, and there is no other copy to make it from.
     #[error(
-        "{0}. No new log is made in its place. If other volume managers serve, format another directory with 'holdfast volmgr format --join', and have it take this one's place with 'holdfast volmgr replace'; else bring the directory back as it was, from a backup"
+        "{0}. The log will not be recreated. If other volume managers are running, format a new directory with 'holdfast volmgr format --join' and replace this one with 'holdfast volmgr replace'; otherwise restore the directory from a backup"
     )]
     Lost(OpenError),
     /// It is to join a cluster, and nobody said which.
-    #[error("{} is to join a cluster, and was never told which: start it with --volmgr and the address of a volume manager that serves", .0.display())]
+    #[error("{} was formatted to join a cluster, but no cluster was given: start it with --volmgr and the address of a running volume manager", .0.display())]
     NoCluster(PathBuf),
     /// The addresses of the others make no sense.
     #[error(transparent)]
     BadAddress(#[from] BadAddress),
     /// The others refuse it.
-    #[error("the cluster refuses this volume manager: {0}")]
+    #[error("the cluster rejected this volume manager: {0}")]
     Refused(String),
     /// The Raft group could not be made.
     #[error(transparent)]
     Group(#[from] GroupError),
     /// The Raft group does not answer.
-    #[error("the volume manager's log does not accept entries: {0}")]
+    #[error("the volume manager's log is not accepting entries: {0}")]
     Stuck(String),
 }
 
@@ -195,7 +195,7 @@ impl Running {
     async fn stop_log(&self) {
         let node = Arc::clone(&self.node);
         if let Err(error) = tokio::task::spawn_blocking(move || node.shutdown()).await {
-            tracing::error!(%error, "the volume manager's log did not stop");
+            tracing::error!(%error, "the volume manager's log did not shut down cleanly");
         }
     }
 }
@@ -267,7 +267,7 @@ fn run(
         });
     let server = tokio::spawn(async move {
         if let Err(error) = serving.await {
-            tracing::error!(%error, "the volume manager's server ended");
+            tracing::error!(%error, "the volume manager's server exited");
         }
     });
     Arc::new(Running { node, server: Mutex::new(Some((stop, server))), ticker })
@@ -287,12 +287,12 @@ async fn join(
         format_nonce: record.format_nonce,
         ..RegisterRequest::default()
     };
-    let mut complaint = Complaint::new("no volume manager of the cluster that is to be joined answers");
+    let mut complaint = Complaint::new("cannot reach a volume manager of the cluster to join");
     let register = VolumeManager::new(others)?;
     let answer = register.register_at_last(|| ready(request.clone()), |status| complaint.about(status)).await;
     let answer = answer.map_err(|status| StartError::Refused(status.message().to_owned()))?;
     let cluster: ClusterId =
-        answer.cluster.parse().map_err(|_| StartError::Refused("its answer makes no sense".to_owned()))?;
+        answer.cluster.parse().map_err(|_| StartError::Refused("invalid registration response".to_owned()))?;
     let record = VolmgrSuperblock { cluster: cluster.0.to_vec().into(), node: answer.node, ..record };
     let written = record.clone();
     blocking(&config.directory, move |directory| Ok(superblock::write(directory, KIND, &written)?)).await?;
@@ -312,7 +312,7 @@ fn watch_over(
             why = home::lost(&start, &directory) => why.to_string(),
             why = membership => why,
         };
-        tracing::error!(reason = why, "this volume manager stops serving");
+        tracing::error!(reason = why, "this volume manager is shutting down");
         // The log first: from then on nothing is acknowledged.
         running.stop_log().await;
         running.stop_server().await;

@@ -45,16 +45,16 @@ const FIRST_VOLUME: u64 = VOLMGR_GROUP.0 + 1;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BrokenCommand {
     /// Not a command at all.
-    #[error("an entry is no cluster command")]
+    #[error("an entry is not a cluster command")]
     Undecodable,
     /// Written by a newer program.
-    #[error("a command of version {0}, which this program does not know")]
+    #[error("unsupported command version {0}")]
     UnknownVersion(u32),
     /// Written by a newer program, or empty.
-    #[error("a command of a kind this program does not know")]
+    #[error("unsupported command type")]
     UnknownKind,
     /// A log of one cluster in the directory of another.
-    #[error("the log initialises cluster {got}, the state is of {have}")]
+    #[error("the log initialises cluster {got}, but the state belongs to cluster {have}")]
     OtherCluster {
         /// Cluster of the state.
         have: ClusterId,

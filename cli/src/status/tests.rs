@@ -116,10 +116,10 @@ fn metadata_without_a_copy_is_mentioned() {
 fn what_keeps_healing_back_is_said_with_what_to_do() {
     let no_disk = after(|_, volume| {
         volume.open_slots = 1;
-        volume.held_back = "no disk can take the place: one more disk on another host is needed".to_owned();
+        volume.held_back = "no replacement disk is available: one more disk on another host is needed".to_owned();
     });
     let text = "No data is in danger, but not all is as it should be:
-- volume 'demo': empty parts of disks which are gone wait to be rebuilt: no disk can take the place: one more disk on another host is needed";
+- volume 'demo': empty parts of disks which are gone wait to be rebuilt: no replacement disk is available: one more disk on another host is needed";
     assert_eq!(said(&no_disk), (text.to_owned(), 3));
     let paused = after(|cluster, _| {
         cluster.healing =

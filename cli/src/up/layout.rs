@@ -216,7 +216,7 @@ mod tests {
         let layout = Layout::new(dir.path().to_owned());
         superblock::write(dir.path(), Kind { version: 9, ..KIND }, &UpSuperblock::default()).unwrap();
         let error = layout.read().unwrap_err().to_string();
-        assert!(error.contains("has format version 9, this program knows up to 1"), "{error}");
+        assert!(error.contains("has format version 9, but the latest supported version is 1"), "{error}");
         let cluster = holdfast_volmgr::format(&layout.volmgr(0)).unwrap();
         let record = Record { cluster: Some(cluster), volmgrs: 1, metanodes: 3, datanodes: 6 };
         layout.write(&record).unwrap();

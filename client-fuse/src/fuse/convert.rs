@@ -28,7 +28,7 @@ pub(super) fn handle(raw: Handle) -> FileHandle {
 /// A program learns nothing from EIO: its reason is logged.
 pub(super) fn errno(error: Error) -> Errno {
     if error.errno() == libc::EIO {
-        tracing::warn!(%error, "an operation fails with an I/O error");
+        tracing::warn!(%error, "operation failed with an I/O error");
     }
     Errno::from_raw(error.errno())
 }

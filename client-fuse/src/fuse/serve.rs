@@ -33,7 +33,7 @@ pub(crate) fn begin_until(runtime: &Handle, call: Call, work: Work, deadline: Du
             biased;
             () = work => {}
             ended = tokio::time::timeout(deadline, let_die(&call)) => if ended.is_err() {
-                tracing::error!(operation, ?deadline, "the client did not end an operation within its deadline");
+                tracing::error!(operation, ?deadline, "the client did not complete an operation within its deadline");
             }
         }
     });

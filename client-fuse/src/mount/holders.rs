@@ -51,11 +51,13 @@ impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Process { pid, command, holding } => match holding {
-                Holding::WorkingDirectory(path) => write!(f, "{command} ({pid}) works in {}", path.display()),
+                Holding::WorkingDirectory(path) => {
+                    write!(f, "{command} ({pid}) has its working directory in {}", path.display())
+                }
                 Holding::RootDirectory => write!(f, "{command} ({pid}) has its root directory there"),
-                Holding::Program(path) => write!(f, "{command} ({pid}) runs {}", path.display()),
+                Holding::Program(path) => write!(f, "{command} ({pid}) is executing {}", path.display()),
                 Holding::OpenFile(path) => write!(f, "{command} ({pid}) has {} open", path.display()),
-                Holding::Mapping => write!(f, "{command} ({pid}) has mapped a file of it"),
+                Holding::Mapping => write!(f, "{command} ({pid}) has a memory-mapped file there"),
             },
             Self::Mount { point } => write!(f, "another file system is mounted at {}", point.display()),
         }

@@ -88,6 +88,6 @@ fn receive_descriptor(socket: &UnixStream) -> io::Result<OwnedFd> {
     match recvmsg::<()>(socket.as_raw_fd(), &mut data, Some(&mut control), flags)?.cmsgs()?.next() {
         // SAFETY: the kernel has just made this descriptor, and nothing else knows it.
         Some(ControlMessageOwned::ScmRights(sent)) if sent.len() == 1 => Ok(unsafe { OwnedFd::from_raw_fd(sent[0]) }),
-        _ => Err(io::Error::other("fusermount3 sent no device")),
+        _ => Err(io::Error::other("fusermount3 did not return a file descriptor")),
     }
 }

@@ -26,13 +26,11 @@ pub struct MountOptions {
 pub enum OptionError {
     /// Nobody knows it.
     #[error(
-        "mount option '{0}' is not known; there are ro, rw, [no]dev, [no]suid, [no]exec, [no]atime, [no]diratime, \
-         relatime, strictatime, [no]lazytime, sync, async, dirsync, acl, user_xattr, [no]allow_other, \
-         default_permissions, max_read=SIZE, transport=auto|dev|uring"
+        "unknown mount option '{0}'; supported options: ro, rw, [no]dev, [no]suid, [no]exec, [no]atime, [no]diratime, relatime, strictatime, [no]lazytime, sync, async, dirsync, acl, user_xattr, [no]allow_other, default_permissions, max_read=SIZE, transport=auto|dev|uring"
     )]
     Unknown(String),
     /// It takes a value, or another one.
-    #[error("mount option '{option}' needs a number of bytes from {READ_BYTES_MIN} to {REQUEST_BYTES_MAX}")]
+    #[error("mount option '{option}' requires a size from {READ_BYTES_MIN} to {REQUEST_BYTES_MAX} bytes")]
     Value {
         /// As it was given.
         option: String,
@@ -221,7 +219,7 @@ mod tests {
     fn an_unknown_option_is_named() {
         let error = MountOptions::parse("ro,subtype=x").unwrap_err();
         assert_eq!(error, OptionError::Unknown("subtype=x".into()));
-        assert!(error.to_string().contains("'subtype=x' is not known"));
+        assert!(error.to_string().contains("unknown mount option 'subtype=x'"));
     }
 
     #[test]

@@ -21,21 +21,21 @@ const DEAD_MOUNTS_MAX: usize = 64;
 pub enum MountError {
     /// No FUSE in this kernel or container.
     #[error(
-        "{FUSE_DEVICE} is not there: load the kernel's fuse module (modprobe fuse), or give the container the device"
+        "{FUSE_DEVICE} does not exist: load the fuse kernel module (modprobe fuse), or pass the device to the container"
     )]
     NoFuse,
     /// It is there and cannot be opened.
     #[error("{FUSE_DEVICE} cannot be opened: {0}")]
     FuseDevice(#[source] io::Error),
     /// mount(2) is not allowed, as in a container.
-    #[error("mounting is not permitted here: it needs the capability CAP_SYS_ADMIN")]
+    #[error("mounting is not permitted: CAP_SYS_ADMIN is required")]
     NotPermitted,
     /// Other users than root have no way to mount.
-    #[error("mounting needs root, or the program fusermount3: install the package fuse3")]
+    #[error("mounting requires root or fusermount3: install the package fuse3")]
     NoFusermount,
     /// The machine does not let users open their mounts to others.
     #[error(
-        "the option allow_other needs the line 'user_allow_other' in /etc/fuse.conf; have root add it, or mount without that option"
+        "the option allow_other requires 'user_allow_other' in /etc/fuse.conf; add that line as root, or mount without the option"
     )]
     OthersNotAllowed,
     /// There is no such directory.
@@ -52,21 +52,21 @@ pub enum MountError {
     #[error("the mount point {} is not a directory", .0.display())]
     NotADirectory(PathBuf),
     /// A mount would hide its entries.
-    #[error("the mount point {} is not empty: it holds '{entry}'", .path.display())]
+    #[error("the mount point {} is not empty: it contains '{entry}'", .path.display())]
     NotEmpty {
         path: PathBuf,
         /// The first of its entries.
         entry: String,
     },
     /// Something is mounted there.
-    #[error("something is mounted at {} already: {by}", .path.display())]
+    #[error("a file system is already mounted at {}: {by}", .path.display())]
     AlreadyMounted {
         path: PathBuf,
         /// Type and source of that mount.
         by: String,
     },
     /// Something on the way does not answer.
-    #[error("the mount point {} does not answer; 'umount --lazy' detaches a file system that hangs", .0.display())]
+    #[error("the mount point {} is not responding; 'umount --lazy' detaches a hung file system", .0.display())]
     Hangs(PathBuf),
     /// It cannot be looked at.
     #[error("the mount point {} cannot be used: {cause}", .path.display())]
@@ -155,7 +155,7 @@ fn detach_dead_mounts(path: &Path) -> Result<(), MountError> {
         if !is_dead(top)? {
             break;
         }
-        tracing::info!(mount_point = %path.display(), source = ?top.source, "detaching a dead mount that a crash left");
+        tracing::info!(mount_point = %path.display(), source = ?top.source, "detaching a stale mount left by a crash");
         umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)
             .map_err(|errno| unusable(path)(errno.into()))?;
     }
@@ -203,7 +203,7 @@ mod tests {
         let error = |path: &Path| MountPoint::prepare(path, true).unwrap_err().to_string();
         assert!(error(&file).ends_with("file is not a directory"), "{}", error(&file));
         assert!(error(&file.join("below")).contains("below is not a directory"), "{}", error(&file.join("below")));
-        assert!(error(&full).ends_with("full is not empty: it holds 'inside'"), "{}", error(&full));
+        assert!(error(&full).ends_with("full is not empty: it contains 'inside'"), "{}", error(&full));
         assert!(error(Path::new("/proc")).contains("already: proc (proc)"), "{}", error(Path::new("/proc")));
         let link = root.path().join("link");
         std::os::unix::fs::symlink(&empty, &link).unwrap();

@@ -108,7 +108,7 @@ async fn a_node_of_which_every_disk_is_away_says_why_and_does_not_start() {
         std::fs::create_dir(rig.path(disk)).unwrap();
     }
     let error = start(rig.config()).await.err().unwrap().to_string();
-    assert!(error.contains("is not formatted as a datanode's disk"), "{error}");
+    assert!(error.contains("is not formatted as a datanode disk"), "{error}");
     assert_eq!(rig.volmgr.0.lock().registrations.len(), 1, "the volume manager hears nothing of it");
 }
 

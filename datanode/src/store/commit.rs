@@ -80,7 +80,7 @@ impl Store {
     fn plan_put(&mut self, batch: &mut Batch, number: usize, put: &Put) -> Result<Option<Done>, ShardError> {
         let meta = &put.meta;
         if put.payload.len() as u64 != u64::from(meta.shard_length_bytes) {
-            return Err(ShardError::Invalid("the payload is not as long as the header says"));
+            return Err(ShardError::Invalid("the payload length does not match the header"));
         }
         if let Some(twin) = batch.shards.get(&meta.key).copied() {
             let Change::Put { meta: first, .. } = &batch.planned[twin].change else {
@@ -279,10 +279,10 @@ impl Store {
         match self.small.as_mut().map_or(Ok(()), Cursor::read_tail) {
             Ok(()) => Ok(()),
             Err(error) if is_out_of_descriptors(&error) => {
-                Err(self.shared.trouble("reading a page to write on", &error))
+                Err(self.shared.trouble("reading a page to append to", &error))
             }
             Err(error) => {
-                tracing::error!(disk = self.shared.disk.0, %error, "the end of a segment cannot be read; the next is begun");
+                tracing::error!(disk = self.shared.disk.0, %error, "cannot read the end of a segment; starting a new segment");
                 self.roll(SegmentKind::Small)
             }
         }

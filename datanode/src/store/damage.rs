@@ -66,7 +66,7 @@ impl Damage {
     pub(super) fn of(directory: &dyn Directory, disk: DiskId, index: &Index) -> Self {
         let damage = Self::default();
         if directory.read(DAMAGE_FILE).is_ok_and(|bytes| damage.recall(&bytes, index).is_none()) {
-            tracing::warn!(disk = disk.0, file = DAMAGE_FILE, "a damaged file is left unread");
+            tracing::warn!(disk = disk.0, file = DAMAGE_FILE, "skipping a damaged file");
         }
         damage
     }

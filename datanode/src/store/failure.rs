@@ -39,7 +39,7 @@ fn reason(bytes: &[u8]) -> String {
         let _ = (fields.u16()?, fields.u64()?);
         known.then(|| String::from_utf8_lossy(&body[16..]).into_owned())
     });
-    text.unwrap_or_else(|| "the note of it is damaged".to_owned())
+    text.unwrap_or_else(|| "the failure record is damaged".to_owned())
 }
 
 fn witness_file(disk: DiskId) -> String {
@@ -96,7 +96,7 @@ pub(super) fn find(
             Ok(bytes) => {
                 // Whoever wrote it may have died before its name was durable.
                 if let Err(error) = place.sync_names() {
-                    tracing::error!(disk = disk.0, %error, "the note of a failure may not be durable");
+                    tracing::error!(disk = disk.0, %error, "the failure record may not be durable");
                 }
                 return Ok(Some(reason(&bytes)));
             }

@@ -53,7 +53,7 @@ impl Store {
         let done = self.maintain_step(idle, &mut waits);
         waits |= done == Err(ShardError::NoSpace);
         if waits && !self.upkeep_waits {
-            tracing::warn!(disk = self.shared.disk.0, "upkeep waits for space");
+            tracing::warn!(disk = self.shared.disk.0, "disk maintenance is waiting for free space");
         }
         // A step that did something did not look at everything.
         self.upkeep_waits = waits || (self.upkeep_waits && done == Ok(true));
@@ -92,7 +92,7 @@ impl Store {
         let volumes = self.shared.state.read().volumes.clone();
         volumes
             .store(&*self.shared.directory)
-            .map_err(|error| self.shared.unchanged("replacing the floors", &error))?;
+            .map_err(|error| self.shared.unchanged("updating the volume floors", &error))?;
         self.shared.files_damaged.store(false, Ordering::Relaxed);
         Ok(true)
     }

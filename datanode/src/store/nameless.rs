@@ -67,7 +67,7 @@ impl Store {
                 tracing::error!(
                     disk = self.shared.disk.0,
                     ?kind,
-                    "the open segment was cut or removed; the next is begun"
+                    "the open segment was truncated or removed; starting a new segment"
                 );
                 self.seal(kind);
                 self.shared.report_nameless_segments();

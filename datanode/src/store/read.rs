@@ -42,7 +42,7 @@ impl Reader {
             return Err(ShardError::DiskFailed);
         }
         if range.length_bytes == 0 || !(range.offset | range.length_bytes).is_multiple_of(PAGE_BYTES) {
-            return Err(ShardError::Invalid("a range starts and ends at multiples of 4 KiB and is not empty"));
+            return Err(ShardError::Invalid("a range must be non-empty and aligned to 4 KiB"));
         }
         let state = shared.state.read();
         if state.volumes.get(&range.key.chunk.volume).dropped {
@@ -58,7 +58,7 @@ impl Reader {
         drop(state);
         let end = range.offset.checked_add(range.length_bytes);
         if end.is_none_or(|end| end > entry.shard_length_bytes) {
-            return Err(ShardError::Invalid("the range reaches beyond the shard"));
+            return Err(ShardError::Invalid("the range extends past the end of the shard"));
         }
         let read = read_verified(&segment, &entry, range, used, shared.sabotage).map_err(|error| match error {
             // A shard that was restored or moved counts as another place if it cannot be read.

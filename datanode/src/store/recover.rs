@@ -40,13 +40,15 @@ pub enum OpenError {
     #[error("cannot read the disk: {0}")]
     Io(#[from] io::Error),
     /// A segment of a newer version.
-    #[error("{file} was made by a newer version of Holdfast; start that one")]
+    #[error("{file} was written by a newer version of Holdfast; upgrade holdfast on this host")]
     Unsupported { file: String },
     /// Floors and drops are lost, so that nothing protects deleted data from coming back.
-    #[error("the file `volumes` of the disk cannot be used: {0}; take the disk out and let it be rebuilt")]
+    #[error("the disk's `volumes` file is unusable: {0}; remove the disk so that its data is rebuilt")]
     Volumes(VolumesError),
     /// It failed in an earlier life of its node, in a way that leaves open what is on it.
-    #[error("it failed before ({0}); what it holds is unknown for good: take the disk out and let it be rebuilt")]
+    #[error(
+        "the disk failed earlier ({0}) and its contents cannot be trusted; remove the disk so that its data is rebuilt"
+    )]
     FailedBefore(String),
 }
 
@@ -210,7 +212,12 @@ impl Recovery {
                 Ok(header) if header.kind == kind && header.number == number && header.disk == disk => {
                     let length_bytes = file.length_bytes()?;
                     if length_bytes < header.size_bytes {
-                        tracing::warn!(disk = disk.0, name, length_bytes, "a segment is shorter than it was made");
+                        tracing::warn!(
+                            disk = disk.0,
+                            name,
+                            length_bytes,
+                            "a segment is shorter than its recorded size"
+                        );
                         file.set_length(header.size_bytes)?;
                     }
                     found.next_sequence = found.next_sequence.max(header.generation + 1);
@@ -222,7 +229,7 @@ impl Recovery {
                     removed = true;
                 }
                 Ok(_) | Err(HeaderError::Damaged) => {
-                    tracing::error!(disk = disk.0, name, "segment with a damaged header left alone");
+                    tracing::error!(disk = disk.0, name, "skipping a segment with a damaged header");
                     found.report.damaged_segments += 1;
                 }
             }
@@ -244,7 +251,7 @@ impl Recovery {
         };
         let fitting = checkpoint::decode(&bytes, disk).and_then(|checkpoint| self.fit(checkpoint));
         let Some(checkpoint) = fitting else {
-            tracing::warn!(disk = disk.0, "checkpoint does not fit the disk; scanning everything");
+            tracing::warn!(disk = disk.0, "checkpoint does not match the disk; scanning everything");
             return remove_checkpoint(directory);
         };
         self.report.checkpoint_used = true;

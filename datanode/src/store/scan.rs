@@ -53,7 +53,7 @@ pub(super) struct SegmentScan {
 pub(super) enum ScanError {
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("it holds a record of a newer version of Holdfast")]
+    #[error("it contains a record from a newer version of Holdfast")]
     Unsupported,
 }
 

@@ -200,7 +200,7 @@ impl Reader {
                 Err(error) => error.kind() == io::ErrorKind::NotFound && name != CHECKPOINT_FILE,
             };
             if is_damaged {
-                tracing::error!(disk = self.shared.disk.0, file = name, "a damaged file is being replaced");
+                tracing::error!(disk = self.shared.disk.0, file = name, "replacing a damaged file");
             }
             is_damaged
         };

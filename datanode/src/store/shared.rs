@@ -95,7 +95,7 @@ impl Shared {
             };
             for (path, error) in self.note_failure() {
                 let path = path.display();
-                tracing::error!(disk = self.disk.0, %error, %path, "the failure cannot be written down here");
+                tracing::error!(disk = self.disk.0, %error, %path, "cannot record the disk failure at this path");
             }
         }
         ShardError::DiskFailed
@@ -118,7 +118,7 @@ impl Shared {
         let was_noted = self.is_failure_noted();
         self.note_failure();
         if !was_noted && self.is_failure_noted() {
-            tracing::warn!(disk = self.disk.0, "the failure is written down now");
+            tracing::warn!(disk = self.disk.0, "the disk failure has now been recorded");
         }
     }
 
@@ -144,14 +144,14 @@ impl Shared {
     /// on the disk.
     pub(crate) fn trouble(&self, what: &str, error: &std::io::Error) -> ShardError {
         if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR | libc::ESTALE)) {
-            self.retire(&format!("{what} failed, {error}: its directory was removed or another is in its place"));
+            self.retire(&format!("{what} failed, {error}: the disk's directory was removed or replaced"));
             return ShardError::DiskFailed;
         }
         if !is_out_of_descriptors(error) {
             return self.poison(what, error);
         }
         if !self.short_of_descriptors.swap(true, Ordering::Relaxed) {
-            tracing::warn!(disk = self.disk.0, %error, "requests wait: {what} needs a file descriptor");
+            tracing::warn!(disk = self.disk.0, %error, "out of file descriptors while {what}; requests are waiting");
         }
         ShardError::Busy
     }
@@ -175,7 +175,7 @@ impl Shared {
         // A file that was cut or removed says nothing of the disk, however many shards it had.
         let is_of_file = matches!(error.kind(), std::io::ErrorKind::UnexpectedEof | std::io::ErrorKind::NotFound);
         if !is_of_file && self.unread_places.note(format!("{key:?}")) {
-            return self.poison("reading one shard after another", error);
+            return self.poison("reading several shards", error);
         }
         ShardError::Corrupt
     }
@@ -189,7 +189,7 @@ impl Shared {
                 Ok(fresh) => *look = Look::new(now, fresh),
                 Err(error) if is_out_of_descriptors(&error) => return Err(self.trouble("statvfs", &error)),
                 // What was free a moment ago is the best guess; a write that does not fit says so itself.
-                Err(error) => tracing::warn!(disk = self.disk.0, %error, "the free space cannot be asked for"),
+                Err(error) => tracing::warn!(disk = self.disk.0, %error, "cannot query free space"),
             }
         }
         Ok(Budget::new(&look.space, used_bytes, self.limit_bytes))

@@ -407,7 +407,7 @@ fn a_segment_of_a_newer_version_is_refused_with_its_name() {
     sector[508..].copy_from_slice(&crc.to_le_bytes());
     file.write_at(0, &sector).unwrap();
     let error = Store::open(disk.root(), DISK, options(), alone()).err().unwrap();
-    assert!(error.to_string().contains("small-0000000001.seg was made by a newer version"), "{error}");
+    assert!(error.to_string().contains("small-0000000001.seg was written by a newer version"), "{error}");
 }
 
 #[test]

@@ -159,7 +159,7 @@ impl ShardMeta {
     pub(crate) fn check(&self) -> Result<(), &'static str> {
         self.check_shape()?;
         let is_whole = self.page_checksums.len() as u64 == u64::from(self.pages_count()) * 4;
-        if is_whole { Ok(()) } else { Err("one checksum for each page is needed") }
+        if is_whole { Ok(()) } else { Err("each page requires one checksum") }
     }
 
     fn check_shape(&self) -> Result<(), &'static str> {
@@ -168,9 +168,9 @@ impl ShardMeta {
         if self.key.chunk.volume.volume.0 == 0 || self.key.chunk.chunk.0 == 0 {
             Err("volume and chunk must not be zero")
         } else if stripe.data_shards == 0 || shards_count > SHARDS_MAX {
-            Err("a chunk has 1 data shard or more and 32 shards at most")
+            Err("a chunk must have at least 1 data shard and at most 32 shards")
         } else if usize::from(self.key.shard) >= shards_count {
-            Err("shard number beyond the chunk's shards")
+            Err("shard index out of range")
         } else if stripe.slots.len() != shards_count {
             Err("the slot set must name every shard of the chunk")
         } else if let Err(wrong) = geometry::holds(stripe.data_shards, self.chunk_length_bytes, self.shard_length_bytes)
@@ -182,7 +182,7 @@ impl ShardMeta {
     }
 
     fn decode(wire: data::ShardHeader) -> Result<Self, &'static str> {
-        let small = |n: u32| u8::try_from(n).map_err(|_| "shard numbers and counts fit a byte");
+        let small = |n: u32| u8::try_from(n).map_err(|_| "shard indexes and counts must fit in one byte");
         Ok(Self {
             key: ShardKey {
                 chunk: ChunkKey {
@@ -309,7 +309,7 @@ pub(crate) enum ShardError {
     #[error("the shard is damaged on disk")]
     Corrupt,
     /// Another content stands under this name (R1).
-    #[error("another shard stands under this name")]
+    #[error("a different shard with this name already exists")]
     Conflict,
     /// Not enough space for client writes (R29).
     #[error("no space for client writes on this disk")]

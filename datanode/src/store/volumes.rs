@@ -44,7 +44,7 @@ pub enum VolumesError {
     #[error("it is damaged")]
     Damaged,
     /// Of another version.
-    #[error("it was made by a newer version of Holdfast")]
+    #[error("it was written by a newer version of Holdfast")]
     Unsupported,
 }
 
@@ -131,7 +131,7 @@ impl Volumes {
             Err(error @ (VolumesError::Damaged | VolumesError::Io(_))) => match read(VOLUMES_COPY) {
                 Ok(copy) => {
                     let path = directory.path(VOLUMES_FILE);
-                    tracing::error!(path = %path.display(), %error, "its copy is used; look after the disk");
+                    tracing::error!(path = %path.display(), %error, "using the backup copy of this file; check the disk");
                     Ok(copy)
                 }
                 Err(_) => Err(error),

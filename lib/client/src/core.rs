@@ -393,7 +393,7 @@ fn code_of(number: i32) -> Result<Code, Error> {
 
 /// An answer that lacks what its request is for: a table of another version, or a bug.
 pub(crate) fn missing() -> Error {
-    Error::Refused { code: Code::Unavailable, detail: "the answer lacks what was asked for".to_owned() }
+    Error::Refused { code: Code::Unavailable, detail: "incomplete response".to_owned() }
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ pub enum CallFailed {
     #[error(transparent)]
     Rpc(#[from] RpcError),
     /// No answer of the volume manager within the time.
-    #[error("the volume manager did not answer in time")]
+    #[error("the volume manager did not respond in time")]
     VolmgrSilent,
     /// The volume manager cannot be reached, or refuses; in its words.
     #[error("{0}")]
@@ -28,12 +28,10 @@ pub enum Error {
     #[error("refused: {code:?} {detail}")]
     Refused { code: Code, detail: String },
     /// An answer of a number that this version does not know: nothing is taken for done, and it is not asked again.
-    #[error(
-        "a metanode answered with a {what} that this client does not know ({number}): is it older than the cluster?"
-    )]
+    #[error("a metanode returned an unknown {what} ({number}); this client may be older than the cluster")]
     Unknown { what: &'static str, number: i32 },
     /// No answer within the request's deadline.
-    #[error("no answer within the deadline: {0}")]
+    #[error("timed out: {0}")]
     TimedOut(String),
     /// Data could not be written anywhere, or a write-back failed before (R22).
     #[error("data was not written: {0}")]
@@ -48,16 +46,16 @@ pub enum Error {
     #[error("the session was closed by the cluster")]
     SessionLost,
     /// A lock is not given. `Later`: a signal has ended the wait for it.
-    #[error("no lock: {0:?}")]
+    #[error("lock not granted: {0:?}")]
     Lock(LockVerdict),
     /// The handle had a lock when the session was lost. It is of no use any more.
-    #[error("a lock of this open file was lost with the session")]
+    #[error("a lock on this open file was lost with the session")]
     LockLost,
     /// The disks are full.
     #[error("no space left on the volume's disks")]
     NoSpace,
     /// The volume's quota is used up.
-    #[error("the volume's quota is used up")]
+    #[error("volume quota exceeded")]
     Quota,
     /// The handle does not exist, or does not allow this.
     #[error("bad file handle")]
@@ -69,7 +67,7 @@ pub enum Error {
     #[error("invalid argument: {0}")]
     Invalid(&'static str),
     /// lseek beyond the end, or no data behind the offset.
-    #[error("no such offset")]
+    #[error("no data or hole at or after this offset")]
     NoSuchOffset,
     /// The offset or length is over what a file can have.
     #[error("file too large")]

@@ -275,7 +275,7 @@ mod tests {
         for kind in [0, 999, -1] {
             let error = attributes_of(&Attr { kind, ..Attr::default() }).unwrap_err();
             assert_eq!(error.errno(), libc::EIO, "kind {kind}");
-            assert!(error.to_string().contains("does not know"), "{error}");
+            assert!(error.to_string().contains("returned an unknown"), "{error}");
         }
     }
 }

@@ -74,7 +74,7 @@ async fn find_volume(config: &MountConfig, volmgrs: &Volmgrs) -> Result<Volume, 
             Error::Mount(format!("there is no volume named {} at {}", config.volume, config.volmgr))
         }
         tonic::Code::Unavailable | tonic::Code::Unimplemented => Error::Mount(status.message().to_owned()),
-        _ => Error::Mount(format!("the volume manager at {} refused: {}", config.volmgr, status.message())),
+        _ => Error::Mount(format!("the volume manager at {} refused the request: {}", config.volmgr, status.message())),
     })?;
     volmgrs.learn(&volume.volmgrs);
     may_mount(&volume)?;
@@ -86,7 +86,7 @@ fn may_mount(volume: &Volume) -> Result<(), Error> {
         Ok(VolumeState::Active) => return Ok(()),
         Ok(VolumeState::Creating) => "is still being created",
         Ok(VolumeState::Deleting) => "is being deleted",
-        Err(_) => "is in a state that this client is too old to know",
+        Err(_) => "is in a state that this client does not support; upgrade the client",
     };
     Err(Error::Mount(format!("volume {} {why}", volume.name)))
 }
@@ -96,7 +96,7 @@ impl Mounted {
         let volmgrs: Volmgrs = config.volmgr.parse().map_err(|error: BadAddress| Error::Mount(error.to_string()))?;
         let volume = find_volume(&config, &volmgrs).await?;
         let cluster: ClusterId = volume.cluster.parse().map_err(|_| {
-            Error::Mount(format!("the volume manager at {} answered an impossible cluster id", config.volmgr))
+            Error::Mount(format!("the volume manager at {} returned an invalid cluster id", config.volmgr))
         })?;
         let client = || Client::new(Identity { cluster }, ClientLimits::default());
         let network = RealNetwork {
@@ -185,7 +185,7 @@ mod tests {
             let volume = Volume { name: "v".to_owned(), state, ..Volume::default() };
             may_mount(&volume).err().map(|error| error.to_string())
         });
-        let parts = ["still being created", "being deleted", "too old to know"];
+        let parts = ["still being created", "being deleted", "does not support"];
         assert_eq!(said[0], None);
         for (said, part) in said[1..].iter().zip(parts) {
             assert!(said.as_ref().is_some_and(|said| said.contains(part)), "{said:?} without {part}");

@@ -327,10 +327,10 @@ fn say(note: &Note) {
     match note {
         Note::Lost { inode, bytes, error } => tracing::warn!(%inode, bytes, %error, "written data is lost"),
         Note::SessionLost(session) => {
-            tracing::warn!(%session, "the session was closed by the cluster; a new one is opened");
+            tracing::warn!(%session, "the session was closed by the cluster; opening a new one");
         }
         Note::SessionUnsure(session) => {
-            tracing::warn!(%session, "the session's lease has run out without an answer; it is tried on");
+            tracing::warn!(%session, "the session lease expired without a response; still retrying");
         }
         Note::Again(reason) => tracing::debug!(reason, "a request is tried again"),
     }
@@ -353,7 +353,7 @@ impl Future for Running<'_> {
         }
         let _ = self.carried.poll(context);
         let told = self.waits.poll(context);
-        told.map(|told| told.unwrap_or_else(|_| Err(Error::TimedOut("the mount has ended".to_owned()))))
+        told.map(|told| told.unwrap_or_else(|_| Err(Error::TimedOut("the mount has shut down".to_owned()))))
     }
 }
 

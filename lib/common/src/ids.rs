@@ -181,7 +181,7 @@ impl fmt::Debug for ClusterId {
 
 /// The text is not 32 hexadecimal digits.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error("a cluster id has 32 hexadecimal digits")]
+#[error("a cluster id must have 32 hexadecimal digits")]
 pub struct ParseClusterIdError;
 
 impl std::str::FromStr for ClusterId {

@@ -78,7 +78,7 @@ pub(crate) fn run<S: StateMachine>(seat: &Mutex<Option<Driver<S>>>, queue: &Queu
         Err(panic) => Some(Panicked::of(&*panic).into()),
     };
     if let Some(reason) = &failure {
-        tracing::error!(%reason, "this node takes part in no group any more; check its disk and restart it");
+        tracing::error!(%reason, "all Raft groups on this node have stopped; check its disk and restart it");
     }
     let reason = failure.unwrap_or(StopReason::ShutDown);
     queue.close();
@@ -232,9 +232,9 @@ impl<S: StateMachine> Driver<S> {
         self.log.append(records)?;
         match self.log.lack() {
             Some(lack) if is_out_of_descriptors(lack) => {
-                tracing::error!("no file descriptor is left for the log, and this node waits for one");
+                tracing::error!("out of file descriptors for the Raft log; waiting");
             }
-            Some(_) => tracing::error!("the disk of the log is full, and this node waits for room on it"),
+            Some(_) => tracing::error!("the Raft log disk is full; waiting for free space"),
             None => {}
         }
         while self.log.is_waiting() {

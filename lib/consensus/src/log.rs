@@ -246,7 +246,7 @@ impl Log {
     fn append_batch(&mut self, records: &[Record]) -> io::Result<()> {
         let room = batch_bytes(records);
         if room > self.batch_bytes_max() {
-            return Err(io::Error::other(format!("a batch of {room} bytes does not fit a segment")));
+            return Err(io::Error::other(format!("a batch of {room} bytes exceeds the segment size")));
         }
         let is_left = self.damaged == self.current.header.segment;
         if is_left || self.current.offset as usize + room > self.current.bytes as usize {

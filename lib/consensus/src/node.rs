@@ -235,7 +235,7 @@ impl<S> Node<S> {
         for thread in self.threads.lock().drain(..) {
             // The last handle may be let go by an outbox, on a thread of this node.
             if thread.thread().id() != std::thread::current().id() && thread.join().is_err() {
-                tracing::error!("a thread of the consensus node had panicked");
+                tracing::error!("a consensus thread panicked");
             }
         }
     }

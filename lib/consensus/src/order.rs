@@ -155,7 +155,9 @@ pub(crate) fn carry_forward<P, R>(core: &mut NodeCore<P, R>, log: &Log) -> Vec<R
     for group in core.carry_forward(&log.holders()) {
         match log.recall(group) {
             Ok(recalled) => records.extend(recalled),
-            Err(error) => tracing::error!(%group, %error, "a stopped group holds the log, which cannot read it"),
+            Err(error) => {
+                tracing::error!(%group, %error, "cannot read a stopped group's records; their log segments cannot be recycled")
+            }
         }
     }
     records

@@ -67,7 +67,7 @@ impl Reserve {
             Ok(()) => {}
             // Tried again with the next tick.
             Err(error) if is_no_space(&error) || is_out_of_descriptors(&error) => {}
-            Err(error) => tracing::warn!(%error, "room for the next snapshot cannot be kept"),
+            Err(error) => tracing::warn!(%error, "cannot reserve space for the next snapshot"),
         }
     }
 

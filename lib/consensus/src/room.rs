@@ -49,9 +49,12 @@ impl Room {
         if is_tight != self.is_tight {
             match is_tight {
                 true => {
-                    tracing::error!(available_bytes, "the disk of the log is nearly full: only what frees is taken")
+                    tracing::error!(
+                        available_bytes,
+                        "the Raft log disk is nearly full; accepting only operations that free space"
+                    )
                 }
-                false => tracing::warn!(available_bytes, "the disk of the log has room again"),
+                false => tracing::warn!(available_bytes, "the Raft log disk has free space again"),
             }
             self.is_tight = is_tight;
         }

@@ -39,7 +39,7 @@ pub(crate) enum SnapshotError {
     Io(#[from] io::Error),
     #[error("the snapshot is damaged: {0}")]
     Damaged(&'static str),
-    #[error("snapshot version {0} is newer than this program knows")]
+    #[error("snapshot version {0} is not supported; upgrade holdfast on this host")]
     NewerVersion(u32),
     #[error("the state machine refused the snapshot: {0}")]
     Refused(Broken),
@@ -107,12 +107,12 @@ fn read_header(file: &dyn DiskFile) -> Result<(SnapshotHeader, Payload), Snapsho
     let numbers = length.checked_sub(FIXED_BYTES + 4).filter(|bytes| bytes % 8 == 0).map(|bytes| bytes / 8);
     let outgoing = numbers.and_then(|numbers| numbers.checked_sub(named + usize::from(is_changed)));
     let outgoing = outgoing.filter(|outgoing| *outgoing <= usize::from(if is_changed { u16::MAX } else { 0 }));
-    let outgoing = outgoing.ok_or(SnapshotError::Damaged("length of its header"))?;
+    let outgoing = outgoing.ok_or(SnapshotError::Damaged("invalid header length"))?;
     let mut header = vec![0; length];
     if file.read_at(0, &mut header)? < length {
         return Err(SnapshotError::Damaged("short header"));
     }
-    let body = strip_crc32c(&header).ok_or(SnapshotError::Damaged("checksum of its header"))?;
+    let body = strip_crc32c(&header).ok_or(SnapshotError::Damaged("header checksum mismatch"))?;
     if version > SNAPSHOT_VERSION || features & !CHANGED_MEMBERS != 0 {
         return Err(SnapshotError::NewerVersion(version.max(SNAPSHOT_VERSION + 1)));
     }
@@ -191,7 +191,7 @@ pub(crate) fn verify(file: &dyn DiskFile) -> Result<(SnapshotHeader, u64), Snaps
         }
         crc = crc32c_append(crc, &buffer[..n]);
     }
-    if crc == payload.crc { Ok((header, total)) } else { Err(SnapshotError::Damaged("checksum of its content")) }
+    if crc == payload.crc { Ok((header, total)) } else { Err(SnapshotError::Damaged("content checksum mismatch")) }
 }
 
 /// Verifies a file and makes `machine`, which is fresh, its state.
@@ -246,7 +246,7 @@ fn is_of(header: &SnapshotHeader, group: RaftGroupId, mark: SnapshotMark) -> Res
     if (header.group, header.index, header.term) == (group, mark.index, mark.term) {
         Ok(())
     } else {
-        Err(SnapshotError::Damaged("it is another snapshot"))
+        Err(SnapshotError::Damaged("the file contains a different snapshot"))
     }
 }
 
@@ -262,7 +262,7 @@ pub(crate) fn receive<S: StateMachine>(
     let handle = disk.open(&name(group, file))?;
     let (header, bytes) = restore(&*handle, &mut machine)?;
     if header.group != group {
-        return Err(SnapshotError::Damaged("it is another group's"));
+        return Err(SnapshotError::Damaged("it belongs to another group"));
     }
     make_durable(disk, &*handle, sabotage)?;
     Ok((SnapshotMark { index: header.index, term: header.term, file, bytes }, machine))
@@ -294,7 +294,7 @@ pub(crate) fn write_frozen(
 pub(crate) fn remove(disk: &dyn Directory, group: RaftGroupId, file: u64) {
     match disk.remove(&name(group, file)).and_then(|()| disk.sync_names()) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(%group, file, %error, "an old snapshot could not be removed; the next start will");
+            tracing::warn!(%group, file, %error, "cannot remove an old snapshot; it will be removed at the next start");
         }
         _ => {}
     }

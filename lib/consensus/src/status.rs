@@ -81,7 +81,7 @@ pub enum ProposeError {
     #[error("too many proposals are waiting")]
     Overloaded,
     /// Certainly not executed: the disk of the leader's log is nearly full, and the command does not free anything.
-    #[error("the disk of the log is full")]
+    #[error("the Raft log disk is full")]
     NoSpace,
     /// Certainly not executed, and never will be: longer than [`crate::COMMAND_BYTES_MAX`].
     #[error("the command is too large")]
@@ -112,10 +112,10 @@ pub enum ReadError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
     /// There are no founders, or one is named twice, or is 0.
-    #[error("the founders of a group must be distinct and non-zero")]
+    #[error("the initial members of a group must be distinct and non-zero")]
     BadVoters,
     /// The group is there, with other founders, or another replica of it.
-    #[error("group {0} exists with other voters")]
+    #[error("group {0} already exists with different voters")]
     Exists(RaftGroupId),
     /// The node was shut down or its log failed.
     #[error("the node is stopped")]
@@ -141,13 +141,13 @@ pub enum OpenError {
         path: PathBuf,
     },
     /// Another log than the one expected: this replica must not vote and has to be rebuilt (R23).
-    #[error("{}: this is another log than this node's; this replica must be rebuilt from the others", path.display())]
+    #[error("{}: the log is not this node's current log; this replica must be rebuilt from the others", path.display())]
     Foreign {
         /// Directory that was looked in.
         path: PathBuf,
     },
     /// A log that holds something is no new one.
-    #[error("{}: there is a log in use; look whose it is, and move it away before a new one is made", path.display())]
+    #[error("{}: a non-empty log already exists; check which node owns it, and move it away before creating a new one", path.display())]
     InUse {
         /// Directory that was looked in.
         path: PathBuf,
@@ -161,7 +161,7 @@ pub enum OpenError {
         what: String,
     },
     /// Written by a newer version.
-    #[error("{}: format version {found} is newer than this program knows ({known})", path.display())]
+    #[error("{}: format version {found} is newer than the latest supported version ({known})", path.display())]
     NewerVersion {
         /// Directory that was worked in.
         path: PathBuf,

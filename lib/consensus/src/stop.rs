@@ -17,7 +17,7 @@ pub enum StopReason {
     #[error("shut down")]
     ShutDown,
     /// The node was shut down while records waited for room or a file descriptor: what they say was promised to nobody.
-    #[error("shut down while its log waited for room on the disk or a file descriptor")]
+    #[error("shut down while its log was waiting for free space or a file descriptor")]
     ShutDownWaiting,
     /// The log failed: nothing may be acknowledged or voted any more on this node.
     #[error("the log failed: {what}")]
@@ -26,13 +26,13 @@ pub enum StopReason {
         what: String,
     },
     /// The log has an entry whose kind only a newer version knows.
-    #[error("entry {0} is of a kind that this program does not know: use a newer one")]
+    #[error("entry {0} has an unknown type; upgrade holdfast on this host")]
     UnknownEntry(LogIndex),
     /// The state of a snapshot was gone when the snapshot became current.
     #[error("a delivered snapshot was lost")]
     SnapshotLost,
     /// A command met a broken invariant (R26).
-    #[error("apply of {index}: {broken}")]
+    #[error("applying entry {index}: {broken}")]
     Broken {
         /// Index of the command's entry.
         index: LogIndex,
@@ -40,7 +40,7 @@ pub enum StopReason {
         broken: Broken,
     },
     /// The state machine panicked over a command.
-    #[error("apply of {index}: {panicked}")]
+    #[error("applying entry {index}: {panicked}")]
     ApplyPanicked {
         /// Index of the command's entry.
         index: LogIndex,
@@ -73,7 +73,7 @@ impl Panicked {
     /// Takes the words out of a payload that [`std::panic::catch_unwind`] caught.
     pub(crate) fn of(panic: &(dyn Any + Send)) -> Self {
         let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-        Self(text.unwrap_or("without a text").to_owned())
+        Self(text.unwrap_or("no message").to_owned())
     }
 }
 
@@ -87,11 +87,11 @@ mod tests {
         let failed = LogFailed::from(std::io::Error::other("no such device"));
         assert_eq!(StopReason::from(&failed).to_string(), failed.to_string());
         let broken = StopReason::Broken { index, broken: Broken("inode 3 is not there".to_owned()) };
-        assert_eq!(broken.to_string(), "apply of 7: inode 3 is not there");
+        assert_eq!(broken.to_string(), "applying entry 7: inode 3 is not there");
         let caught = std::panic::catch_unwind(|| panic!("{} is too much", 8)).unwrap_err();
         let panicked = Panicked::of(&*caught);
         assert_eq!(StopReason::from(panicked.clone()).to_string(), "panicked: 8 is too much");
         let while_applying = StopReason::ApplyPanicked { index, panicked };
-        assert_eq!(while_applying.to_string(), "apply of 7: panicked: 8 is too much");
+        assert_eq!(while_applying.to_string(), "applying entry 7: panicked: 8 is too much");
     }
 }

@@ -9,7 +9,7 @@ const FORMER_MAX: usize = 5;
 
 /// A text that names no volume manager.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("'{0}' is no address of a volume manager: HOST[:PORT], or several with commas between them")]
+#[error("invalid volume manager address '{0}': expected HOST[:PORT], or a comma-separated list")]
 pub struct BadAddress(String);
 
 /// Addresses `host:port`; never empty.

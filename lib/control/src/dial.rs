@@ -42,7 +42,7 @@ impl Resolver {
         targets.rotate_left(first);
         let attempt = |target: SocketAddr| async move {
             let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await;
-            connected.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer")))
+            connected.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "no response")))
         };
         first_success(targets.into_iter().map(attempt).collect()).await
     }
@@ -64,7 +64,7 @@ impl Resolver {
         let reason = match timeout(if known.is_some() { STAGGER } else { RESOLVE_TIMEOUT }, lookup).await {
             Ok(Ok(Ok(found))) => return Ok(found),
             Ok(Ok(Err(error))) => error.to_string(),
-            Ok(Err(_)) | Err(_) => "the name server does not answer".to_owned(),
+            Ok(Err(_)) | Err(_) => "the name server is not responding".to_owned(),
         };
         known.ok_or_else(|| io::Error::other(format!("cannot resolve {name}: {reason}")))
     }

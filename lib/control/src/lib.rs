@@ -1,5 +1,7 @@
 //! The way to the volume managers. Any of them takes any request, so that one which answers is enough: a [`Channel`] that loses its connection
 //! makes another one to the next of them.
+//!
+//! This crate is internal: its API may change in any release, except for what `holdfast-client` exposes.
 
 mod addresses;
 mod dial;
@@ -43,7 +45,7 @@ pub struct Volmgrs {
 
 /// No volume manager answers.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no volume manager answers at {addresses} ({reason})")]
+#[error("cannot reach a volume manager at {addresses} ({reason})")]
 pub struct Unreachable {
     addresses: String,
     /// Of the last one that was tried.
@@ -153,7 +155,7 @@ impl Volmgrs {
         }
         let reason = match status.code() {
             // The cause varies from try to try (reset, broken pipe, end of file), and a node logs each new reason.
-            Code::Unknown => format!("the connection was closed; is the port right? The default is {VOLMGR_PORT}"),
+            Code::Unknown => format!("the connection was closed; check the port (the default is {VOLMGR_PORT})"),
             _ => root_cause(&status),
         };
         Status::new(status.code(), Unreachable { addresses: self.to_string(), reason }.to_string())

@@ -16,16 +16,16 @@ pub struct CodeMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodeModeError {
     /// Neither `K+M` nor `ECKPM`.
-    #[error("a code mode is written as data+parity, such as 4+2 or EC4P2")]
+    #[error("an erasure code is written as data+parity, such as 4+2 or EC4P2")]
     Malformed,
     /// No data shards.
-    #[error("a code mode needs at least one data shard")]
+    #[error("an erasure code needs at least one data shard")]
     NoData,
     /// No parity shards.
-    #[error("a code mode needs at least one parity shard, or a lost disk loses data")]
+    #[error("an erasure code needs at least one parity shard to survive a disk failure")]
     NoParity,
     /// Too many in all.
-    #[error("a code mode has at most {SHARDS_MAX} shards in all")]
+    #[error("an erasure code can have at most {SHARDS_MAX} shards in total")]
     TooWide,
 }
 

@@ -22,7 +22,7 @@ use matrix::Row;
 #[allow(missing_docs, reason = "the sentences name the fields")]
 pub enum ReconstructError {
     /// Fewer shards than data shards.
-    #[error("{present} shards are here and {needed} are needed")]
+    #[error("{present} shards are available and {needed} are needed")]
     TooFew {
         /// Shards that are here.
         present: usize,

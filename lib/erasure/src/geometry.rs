@@ -89,9 +89,9 @@ impl Geometry {
 /// What is wrong, in words.
 pub fn holds(data_shards: u8, length_bytes: u32, shard_length_bytes: u32) -> Result<(), &'static str> {
     if shard_length_bytes == 0 || !shard_length_bytes.is_multiple_of(PAGE_BYTES) {
-        Err("a shard's length is a multiple of 4 KiB and not zero")
+        Err("the shard length must be a non-zero multiple of 4 KiB")
     } else if shard_length_bytes > CHUNK_BYTES_MAX || length_bytes > CHUNK_BYTES_MAX {
-        Err("a shard or chunk is longer than the longest chunk")
+        Err("a shard or chunk exceeds the maximum chunk size")
     } else if u64::from(length_bytes) > u64::from(data_shards) * u64::from(shard_length_bytes) {
         Err("the data shards cannot hold the chunk")
     } else {

@@ -129,7 +129,7 @@ impl Call {
         let Err(error) = transport::send(&**queue, header.unique, code, body) else { return true };
         // ENOENT: the connection was aborted.
         if error.raw_os_error() != Some(libc::ENOENT) {
-            tracing::error!(operation, %error, "the kernel refuses an answer");
+            tracing::error!(operation, %error, "the kernel rejected a reply");
         }
         false
     }
@@ -161,7 +161,7 @@ impl Drop for Reply {
         if !self.is_done && self.call.state.listeners.lock().is_none() && self.call.is_dying() {
             self.call.fail(Errno::EINTR);
         } else if !self.is_done && self.call.send(-libc::EIO, &[]) {
-            tracing::error!(operation = self.call.operation(), "an operation was dropped; it is answered with EIO");
+            tracing::error!(operation = self.call.operation(), "an operation was dropped; replying with EIO");
         }
         // A waker may own work that owns the call. It is dropped behind the lock.
         let listeners = self.call.state.listeners.lock().as_mut().map(std::mem::take);

@@ -129,12 +129,12 @@ pub(crate) fn agree(
     let mut buffer = Vec::with_capacity(OTHER_BYTES_MAX);
     queue.receive(&mut buffer)?;
     let (unique, offer, offered) =
-        read_offer(&buffer).ok_or_else(|| io::Error::other("the kernel's first request is no INIT"))?;
+        read_offer(&buffer).ok_or_else(|| io::Error::other("the kernel's first request is not INIT"))?;
     let chosen = match offer {
         InitIn { major: abi::MAJOR, minor: abi::MINOR_MIN.., .. } => choose(offered),
-        InitIn { major, minor, .. } => {
-            Err(io::Error::other(format!("the kernel speaks FUSE {major}.{minor}; Linux 5.2 or later is needed")))
-        }
+        InitIn { major, minor, .. } => Err(io::Error::other(format!(
+            "the kernel supports only FUSE {major}.{minor}; Linux 5.2 or later is required"
+        ))),
     };
     let mut settings = chosen.inspect_err(|_| drop(transport::send(queue, unique, -libc::EPROTO, &[])))?;
     let always = Capabilities::BIG_WRITES | Capabilities::MAX_PAGES | Capabilities::INIT_EXT;

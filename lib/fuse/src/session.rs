@@ -112,7 +112,7 @@ impl<F: Operations> Session<F> {
             let opcode = message.header.opcode;
             // A panic drops the reply, which answers.
             if let Ok(Err(errno)) = catch_unwind(AssertUnwindSafe(|| self.handle(message, queue))) {
-                tracing::warn!(opcode, %errno, "a message that takes no answer was not understood");
+                tracing::warn!(opcode, %errno, "cannot parse a request that expects no reply");
             }
         }
         Ok(())

@@ -43,7 +43,7 @@ impl Transport {
                 .map_err(|error| io::Error::new(error.kind(), format!("io_uring cannot be used: {error}"))),
             Self::Uring => Err(io::Error::new(
                 io::ErrorKind::Unsupported,
-                "the kernel does not offer FUSE over io_uring; it takes Linux 6.14, and Y in /sys/module/fuse/parameters/enable_uring",
+                "the kernel does not offer FUSE over io_uring; it requires Linux 6.14 or later, and Y in /sys/module/fuse/parameters/enable_uring",
             )),
         }
     }

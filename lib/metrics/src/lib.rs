@@ -2,6 +2,8 @@
 //!
 //! There is one set of measurements for a process, whatever roles it has. One costs some 100 ns: it is for requests, not
 //! for pages or records.
+//!
+//! This crate is internal: its API may change in any release.
 
 use std::sync::LazyLock;
 use std::time::Instant;
@@ -112,15 +114,15 @@ pub fn count_bytes(layer: Layer, operation: &'static str, bytes: usize) {
 /// Adds all that was measured to what an endpoint shows.
 pub fn register(registry: &mut Registry) {
     let Measured { durations, bytes, queues } = &*MEASURED;
-    let help = "Time that operations took, by layer";
+    let help = "Duration of operations, by layer";
     registry.register_with_unit("holdfast_operation_duration", help, Unit::Seconds, durations.clone());
-    let help = "File data that operations carried, by layer";
+    let help = "Bytes of file data transferred by operations, by layer";
     registry.register_with_unit("holdfast_transferred", help, Unit::Bytes, bytes.clone());
     let lengths = Family::<Vec<(&str, &str)>, Gauge>::default();
     for layer in Layer::ALL {
         lengths.get_or_create(&vec![("layer", layer.name())]).set(queues[layer as usize].get());
     }
-    registry.register("holdfast_operations_in_flight", "Operations that wait or are being done, by layer", lengths);
+    registry.register("holdfast_operations_in_flight", "Operations queued or in progress, by layer", lengths);
 }
 
 /// The text that Prometheus reads (OpenMetrics 1.0).

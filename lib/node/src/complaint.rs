@@ -47,7 +47,7 @@ impl Complaint {
     /// Takes note of an answer: the next failure is news again, whatever its reason.
     pub fn end(&mut self) {
         if !self.reasons.is_empty() {
-            tracing::info!(target: EVENT_TARGET, "a volume manager answers again");
+            tracing::info!(target: EVENT_TARGET, "a volume manager is reachable again");
         }
         self.since = None;
         self.reasons.clear();
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn each_reason_is_told_once_until_there_was_an_answer() {
-        let mut complaint = Complaint::new("no answer");
+        let mut complaint = Complaint::new("no response");
         assert_eq!(
             ["refused", "refused", "late", "late", "refused"].map(|why| complaint.is_news(why)),
             [true, false, true, false, false]

@@ -84,7 +84,7 @@ impl FileScrub {
                     continue;
                 }
                 Ok(found) => {
-                    found.iter().for_each(|file| tracing::error!(%file, "a damaged file is being replaced"));
+                    found.iter().for_each(|file| tracing::error!(%file, "replacing a damaged file"));
                     self.damaged_count.fetch_add(u32::try_from(found.len()).unwrap_or(u32::MAX), Ordering::Relaxed);
                 }
                 Err(error) => tracing::warn!(%error, "files could not be verified"),

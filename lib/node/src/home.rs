@@ -13,7 +13,7 @@ use crate::superblock::{Copies, SuperblockError};
 #[allow(missing_docs, reason = "the sentences name the fields")]
 pub enum HomeLost {
     /// Another role, or another start of this one, is there.
-    #[error("{} holds {found} now, this is {mine}", path.display())]
+    #[error("{} now belongs to {found}, but this process is {mine}", path.display())]
     Taken {
         path: PathBuf,
         /// Start that the superblock tells of that is there now.
@@ -21,7 +21,7 @@ pub enum HomeLost {
         mine: String,
     },
     /// It is gone, or cannot be read.
-    #[error("its directory is not what it was: {0}")]
+    #[error("its directory was removed or changed: {0}")]
     Superblock(#[from] SuperblockError),
 }
 
@@ -68,10 +68,10 @@ mod tests {
             |errno| SuperblockError::Io { path: path.to_owned(), source: io::Error::from_raw_os_error(errno) };
         check_home(path, &"start 3", Ok(Copies::whole("start 3"))).unwrap();
         let taken = check_home(path, &"start 3", Ok(Copies::whole("start 4"))).unwrap_err();
-        assert_eq!(taken.to_string(), "/home holds start 4 now, this is start 3");
+        assert_eq!(taken.to_string(), "/home now belongs to start 4, but this process is start 3");
         let missing_descriptors = [io_error(libc::EMFILE), io_error(libc::ENFILE)];
         missing_descriptors.into_iter().for_each(|error| check_home(path, &"start 3", Err(error)).unwrap());
         let lost = check_home(path, &"start 3", Err(io_error(libc::EIO))).unwrap_err();
-        assert!(lost.to_string().starts_with("its directory is not what it was: /home: "), "{lost}");
+        assert!(lost.to_string().starts_with("its directory was removed or changed: /home: "), "{lost}");
     }
 }

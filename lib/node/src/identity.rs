@@ -46,7 +46,7 @@ struct Start {
 
 impl fmt::Display for Start {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "start {} of node {}", self.generation, self.node)
+        write!(f, "generation {} of node {}", self.generation, self.node)
     }
 }
 

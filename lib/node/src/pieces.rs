@@ -121,10 +121,10 @@ pub struct Arrivals(Mutex<Transfers>);
 #[derive(Debug, thiserror::Error)]
 pub enum PieceRefused {
     /// Its checksum is of something else.
-    #[error("the piece is damaged")]
+    #[error("the snapshot piece is damaged")]
     Damaged,
     /// One before it is missing.
-    #[error("the piece does not follow what came before")]
+    #[error("the snapshot piece is out of sequence")]
     Gap,
     /// It could not be written.
     #[error(transparent)]

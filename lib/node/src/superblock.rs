@@ -68,7 +68,7 @@ pub enum SuperblockError {
         name: &'static str,
     },
     /// There is one of another kind.
-    #[error("{} is not {name}: its {file} is of another kind", path.display())]
+    #[error("{} is not {name}: its {file} has a different type", path.display())]
     OtherKind {
         path: PathBuf,
         /// Kind that was expected.
@@ -76,7 +76,7 @@ pub enum SuperblockError {
         file: &'static str,
     },
     /// Written by a newer program.
-    #[error("{} has format version {found}, this program knows up to {known}: use a newer holdfast", path.display())]
+    #[error("{} has format version {found}, but the latest supported version is {known}; use a newer version of holdfast", path.display())]
     Newer {
         path: PathBuf,
         found: u32,
@@ -87,7 +87,7 @@ pub enum SuperblockError {
     #[error("the {file} of {} is damaged", path.display())]
     Damaged { path: PathBuf, file: &'static str },
     /// There is one already.
-    #[error("{} is formatted already", path.display())]
+    #[error("{} is already formatted", path.display())]
     Exists { path: PathBuf },
     /// The system refused.
     #[error("{}: {source}", path.display())]
@@ -158,7 +158,7 @@ impl<T> Copies<T> {
     pub fn mend(&self) {
         for path in &self.damaged {
             let written = replace_file(path, &self.bytes);
-            tracing::error!(path = %path.display(), ?written, "a damaged copy of the superblock is replaced");
+            tracing::error!(path = %path.display(), ?written, "replacing a damaged copy of the superblock");
         }
     }
 
@@ -166,7 +166,7 @@ impl<T> Copies<T> {
     pub fn complete(&self) {
         for path in &self.missing {
             let written = replace_file(path, &self.bytes);
-            tracing::warn!(path = %path.display(), ?written, "a missing copy of the superblock is replaced");
+            tracing::warn!(path = %path.display(), ?written, "replacing a missing copy of the superblock");
         }
     }
 }
@@ -199,7 +199,7 @@ pub fn read_copies<M: prost::Message + Default, K: Ord>(
     }
     let Some(newest) = valid.into_iter().max_by_key(|record| age(record)) else { return Err(problem) };
     if !matches!(problem, SuperblockError::NotFormatted { .. }) {
-        tracing::error!(error = %problem, "the other copy of this superblock is used; look after the disk");
+        tracing::error!(error = %problem, "using the other copy of this superblock; check the disk");
     }
     let bytes = if damaged.is_empty() && missing.is_empty() { Vec::new() } else { encode(kind, &newest) };
     Ok(Copies { newest, damaged, missing, bytes })
@@ -315,7 +315,7 @@ mod tests {
         write(path, Kind { version: 2, ..KIND }, &record()).unwrap();
         let newer = read(KIND);
         assert!(matches!(newer, SuperblockError::Newer { found: 2, known: 1, .. }));
-        assert!(newer.to_string().contains("has format version 2, this program knows up to 1"), "{newer}");
+        assert!(newer.to_string().contains("has format version 2, but the latest supported version is 1"), "{newer}");
         let good = encode(KIND, &record());
         for index in 0..good.len() {
             let mut bad = good.clone();

@@ -33,7 +33,7 @@ const REMEMBERED: Kind = Kind {
     magic: *b"HFVOLMGS",
     version: 1,
     record_bytes_max: 64 << 10,
-    name: "a node's directory",
+    name: "a node directory",
 };
 
 /// Connects when first called, and again whenever the connection broke.
@@ -79,7 +79,7 @@ impl VolumeManager {
         let answer =
             match tokio::time::timeout(if has_others { TRY_TIMEOUT } else { CALL_TIMEOUT }, call(channel)).await {
                 Ok(answer) => answer.map(Response::into_inner),
-                Err(_) => Err(Status::unavailable(format!("no volume manager at {} answered in time", self.volmgrs))),
+                Err(_) => Err(Status::unavailable(format!("no volume manager at {} responded in time", self.volmgrs))),
             };
         let is_silent = |status: &Status| {
             matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown)
@@ -102,7 +102,7 @@ impl VolumeManager {
         let known = KnownVolmgrs { addresses: self.volmgrs.all() };
         let written = tokio::task::spawn_blocking(move || superblock::write(&home, REMEMBERED, &known)).await;
         if let Ok(Err(error)) = written {
-            tracing::warn!(%error, "the addresses of the volume managers were not written down");
+            tracing::warn!(%error, "cannot save the volume manager addresses");
         }
     }
 

@@ -42,7 +42,7 @@ impl Answer {
     /// [`RpcError::Malformed`].
     pub fn message<M: Message + Default>(&mut self) -> Result<M, RpcError> {
         M::decode(std::mem::take(&mut self.header))
-            .map_err(|_| RpcError::Malformed("the response message does not decode"))
+            .map_err(|_| RpcError::Malformed("cannot decode the response message"))
     }
 }
 
@@ -151,7 +151,7 @@ impl Client {
             Err(_) => Err(RpcError::Connect {
                 to,
                 kind: std::io::ErrorKind::TimedOut,
-                detail: "no connection within the deadline".to_owned(),
+                detail: "connection timed out".to_owned(),
             }),
         }
     }

@@ -30,9 +30,9 @@ pub(crate) enum Ended {
     Handshake(#[from] HandshakeError),
     #[error("closed by the peer")]
     Closed,
-    #[error("the peer is silent")]
+    #[error("the peer is not responding")]
     Silent,
-    #[error("the peer does not read its answers")]
+    #[error("the peer is not reading responses")]
     NotReading,
 }
 

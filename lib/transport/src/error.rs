@@ -10,7 +10,7 @@ use crate::handshake::HandshakeError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// No such method here.
-    #[error("the server does not know the method")]
+    #[error("the server does not support the method")]
     UnknownMethod,
     /// The request does not decode; the text, which stays on the server's side, says what.
     #[error("malformed request: {0}")]
@@ -19,10 +19,10 @@ pub enum Refusal {
     #[error("the server is overloaded")]
     Overloaded,
     /// The deadline had passed.
-    #[error("the deadline had passed when the server came to it")]
+    #[error("the deadline expired before the server processed the request")]
     Deadline,
     /// The server failed in a way of its own; its log says how.
-    #[error("the server failed internally")]
+    #[error("internal server error")]
     Internal,
 }
 
@@ -41,7 +41,7 @@ impl Refusal {
     pub(crate) fn from_code(code: u16) -> Self {
         match code {
             1 => Self::UnknownMethod,
-            2 => Self::Malformed("the server could not read it"),
+            2 => Self::Malformed("the server could not parse it"),
             3 => Self::Overloaded,
             4 => Self::Deadline,
             _ => Self::Internal,
@@ -64,19 +64,19 @@ pub enum RpcError {
         detail: String,
     },
     /// The peer answered, and the two do not fit together.
-    #[error("{to} and this process cannot talk: {reason}")]
+    #[error("cannot communicate with {to}: {reason}")]
     Handshake { to: SocketAddr, reason: HandshakeError },
     /// The connection broke after the request may have been sent.
-    #[error("the connection broke before the answer came")]
+    #[error("the connection was lost before the response arrived")]
     Disconnected,
     /// No answer in time.
-    #[error("no answer within the deadline")]
+    #[error("the request timed out")]
     Deadline,
     /// All places for calls to this peer stayed taken until the deadline.
     #[error("too many calls to this peer are waiting")]
     QueueFull,
     /// The request is larger than a frame may be.
-    #[error("a request of {header_bytes} + {body_bytes} bytes does not fit a frame")]
+    #[error("a request of {header_bytes} + {body_bytes} bytes exceeds the maximum frame size")]
     TooLarge {
         /// Length of the encoded header.
         header_bytes: usize,
@@ -90,7 +90,7 @@ pub enum RpcError {
     #[error("malformed frame from the peer: {0}")]
     Frame(#[from] FrameError),
     /// The answer's header does not decode.
-    #[error("the answer does not decode: {0}")]
+    #[error("cannot decode the response: {0}")]
     Malformed(&'static str),
 }
 

@@ -90,7 +90,7 @@ pub enum FrameError {
     #[error("bad magic {0:#010x}")]
     BadMagic(u32),
     /// The frame was damaged.
-    #[error("bad checksum of the frame")]
+    #[error("frame checksum mismatch")]
     BadChecksum,
     /// A kind of a later version.
     #[error("unknown frame kind {0}")]

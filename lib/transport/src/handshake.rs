@@ -54,16 +54,16 @@ pub struct HelloRefused {
 #[allow(missing_docs, reason = "the sentences name the fields")]
 pub enum HandshakeError {
     /// Another protocol version.
-    #[error("it speaks protocol version {theirs}, this process {ours}")]
+    #[error("it uses protocol version {theirs}, this process uses {ours}")]
     WrongVersion { ours: u32, theirs: u32 },
     /// Another cluster.
     #[error("it belongs to cluster {theirs}, this process to {ours}")]
     WrongCluster { ours: ClusterId, theirs: ClusterId },
     /// One side requires features that the other does not know.
-    #[error("one side requires features {unknown:#x} that the other does not know")]
+    #[error("one side requires features {unknown:#x} that the other does not support")]
     UnknownFeatures { unknown: u64 },
     /// The hello does not decode.
-    #[error("its hello is malformed")]
+    #[error("its handshake is malformed")]
     Malformed,
     /// The server has as many connections as it takes.
     #[error("it has too many connections")]

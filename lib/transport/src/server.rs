@@ -85,7 +85,7 @@ impl Server {
         // The task owns the listener and the connections, so all are closed once it has ended.
         let _ = (&mut self.accepting).await;
         if tokio::time::timeout(self.drain_timeout, self.load.idle()).await.is_err() {
-            tracing::warn!(address = %self.local_addr, "requests still run after the server was stopped");
+            tracing::warn!(address = %self.local_addr, "requests are still running after the server was stopped");
         }
     }
 }
@@ -133,7 +133,7 @@ async fn accept<S: Service>(listener: TcpListener, shared: Arc<Shared<S>>) {
                     let full = connections.len() >= shared.limits.connections_max;
                     if connections.len() >= shared.limits.connections_max.saturating_mul(2) {
                         // Even saying no costs memory until the other side has heard it.
-                        tracing::warn!(%peer, "dropped a connection of far too many");
+                        tracing::warn!(%peer, "too many connections; dropped a new one");
                         continue;
                     }
                     connections.spawn(serve(stream, peer, Arc::clone(&shared), full));
@@ -155,7 +155,7 @@ async fn serve<S: Service>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shar
         Ok(Ok(agreed)) => agreed,
         Ok(Err(Ended::Closed)) => return,
         Ok(Err(why)) => return tracing::warn!(%peer, %why, "refused a connection"),
-        Err(_) => return tracing::warn!(%peer, "no hello in time"),
+        Err(_) => return tracing::warn!(%peer, "handshake timed out"),
     };
     let Agreed { incoming, writer, terms } = agreed;
     let link = Arc::new(Link {
@@ -314,7 +314,7 @@ impl Answering {
         let time = u32::try_from(took.as_micros()).unwrap_or(u32::MAX).max(1);
         let head = Head { time, ..Head::new(Kind::Response, self.head.method, self.head.stream) };
         Outgoing::framed(head, frame, body).unwrap_or_else(|error| {
-            tracing::error!(method = self.head.method, %error, "an answer does not fit a frame");
+            tracing::error!(method = self.head.method, %error, "a response exceeds the maximum frame size");
             refusal(&self.head, Refusal::Internal)
         })
     }

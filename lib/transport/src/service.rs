@@ -33,8 +33,7 @@ impl Call {
     /// # Errors
     /// [`Refusal::Malformed`].
     pub fn message<M: Message + Default>(&mut self) -> Result<M, Refusal> {
-        M::decode(std::mem::take(&mut self.header))
-            .map_err(|_| Refusal::Malformed("the request message does not decode"))
+        M::decode(std::mem::take(&mut self.header)).map_err(|_| Refusal::Malformed("cannot decode the request message"))
     }
 }
 

@@ -229,7 +229,7 @@ impl Collector {
             }
             (Proposed::Swept(member), Some(Code::Ok)) => self.end_visit(member, view.now_ms()),
             (Proposed::Floor(_) | Proposed::Swept(_), Some(code)) => {
-                tracing::error!(volume = %view.volume(), ?code, "the table refuses its leader's entry");
+                tracing::error!(volume = %view.volume(), ?code, "the metadata table rejected an entry from its leader");
                 self.asks = Some(ASKS_PER_ROUND_MAX);
             }
             (Proposed::Floor(_) | Proposed::Swept(_), None) => self.asks = Some(ASKS_PER_ROUND_MAX),

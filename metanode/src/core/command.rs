@@ -37,14 +37,14 @@ pub(crate) fn own_answer(volume: VolumeId, answer: Result<Bytes, ProposeError>) 
         Ok(answer) => answer,
         Err(ProposeError::NotLeader { .. }) => return None,
         Err(why) => {
-            tracing::warn!(%volume, %why, "an entry of the leader's own was not answered");
+            tracing::warn!(%volume, %why, "an internal proposal got no response");
             return None;
         }
     };
     match MutateResponse::decode(answer) {
         Ok(response) => Some(response),
         Err(error) => {
-            tracing::error!(%volume, %error, "apply answered what is no response");
+            tracing::error!(%volume, %error, "applying an entry returned an invalid response");
             None
         }
     }

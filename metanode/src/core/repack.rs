@@ -415,7 +415,7 @@ impl Repacker {
         let Some(pass) = self.pass.take_if(has_ended) else { return false };
         let Pass { chunks, stretches, failures, stuck_bytes, repacked_count, is_partial, is_out_of_space, .. } = pass;
         let (volume, chunks) = (view.volume(), chunks.len());
-        tracing::info!(%volume, chunks, repacked_count, failures, is_out_of_space, "repacking pass ended");
+        tracing::info!(%volume, chunks, repacked_count, failures, is_out_of_space, "repack pass finished");
         self.ready.take_if(|batch| !batch.is_spill());
         if !stretches.is_empty() {
             self.orderer.ended(view.now_ms(), std::mem::take(&mut self.unreadable), repacked_count == 0);

@@ -256,7 +256,7 @@ pub(crate) fn may_drop(order: &VolumeDrop, secret: &ClusterSecret, here: Option<
     let (volume, incarnation) = (VolumeId(order.volume), Incarnation(order.incarnation));
     let replica = Some(ReplicaId(order.replica)).filter(|replica| replica.0 != 0);
     if !secret.verify(volume, incarnation, replica.map_or(Claim::DropVolume, Claim::DropReplica), &order.mac) {
-        tracing::error!(%volume, "an order to drop a table carries no valid proof and is ignored");
+        tracing::error!(%volume, "ignored a request to drop a metadata table without a valid proof");
         return false;
     }
     replica.is_none_or(|replica| here <= Some((incarnation, replica)))

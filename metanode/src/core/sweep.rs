@@ -185,12 +185,12 @@ impl Sweep {
             answer.is_some_and(|answer| confirms(answer.status)) || self.sabotage == Sabotage::SilenceConfirms;
         if let Some(answer) = answer.filter(|_| !confirmed) {
             let (volume, disk, detail) = (view.volume(), member.1, &answer.detail);
-            tracing::warn!(%volume, %disk, status = ?answer.status(), detail, "not deleted");
+            tracing::warn!(%volume, %disk, status = ?answer.status(), detail, "cannot delete shards");
         }
         if let Some(answer) = answer.filter(|answer| answer.kept_count > 0) {
             // R1: not of this chunk. Collection finds it, should it be nobody's.
             let (volume, disk, kept_count) = (view.volume(), member.1, answer.kept_count);
-            tracing::warn!(%volume, %disk, kept_count, "shards of other attempts stand under the names of freed chunks");
+            tracing::warn!(%volume, %disk, kept_count, "kept shards from other write attempts that have the ids of freed chunks");
         }
         self.note(member.1, &names, confirmed, view.now_ms());
     }

@@ -158,20 +158,20 @@ impl Upkeep {
         let code = answer.map(MutateResponse::code);
         match (std::mem::take(&mut self.proposed), code) {
             (Proposed::Configure(wanted), Some(Code::Ok)) => {
-                tracing::info!(%volume, name = wanted.name, "table configured");
+                tracing::info!(%volume, name = wanted.name, "metadata table configured");
             }
             (Proposed::Configure(wanted), Some(code)) => {
-                tracing::error!(%volume, ?code, "the volume manager's configuration does not fit the table");
+                tracing::error!(%volume, ?code, "the volume manager's configuration does not match the metadata table");
                 self.refused = Some(wanted);
             }
             (Proposed::Level(level), Some(_)) => tracing::info!(%volume, level, "feature level raised"),
             (Proposed::Groups(count), Some(Code::Ok)) => {
-                tracing::info!(%volume, count, "groups added");
+                tracing::info!(%volume, count, "disk groups added");
                 self.groups_after_ms = view.now_ms();
                 self.report = self.had_no_group;
             }
             (Proposed::Groups(_), Some(code)) => {
-                tracing::error!(%volume, ?code, "the volume manager's groups do not fit the table");
+                tracing::error!(%volume, ?code, "the volume manager's disk groups do not match the metadata table");
             }
             (Proposed::Orphans(chosen), Some(_)) => forget_reaped(view, chosen),
             (Proposed::Orphans(_), None) => {
@@ -188,7 +188,9 @@ impl Upkeep {
     pub(crate) fn groups_given(&mut self, answer: Result<Vec<Group>, &str>, view: &impl View) {
         match answer {
             Ok(groups) => self.given = Some(groups.into_iter().map(block_group).collect()),
-            Err(reason) => tracing::warn!(volume = %view.volume(), reason, "the volume manager gave no groups"),
+            Err(reason) => {
+                tracing::warn!(volume = %view.volume(), reason, "cannot get disk groups from the volume manager")
+            }
         }
     }
 
@@ -256,7 +258,7 @@ impl Upkeep {
             self.stage = Stage::AskGroups;
             return None;
         };
-        tracing::info!(%volume, %group, full = state == GroupState::GroupFull, "group state");
+        tracing::info!(%volume, %group, full = state == GroupState::GroupFull, "disk group state changed");
         Some(Step::Propose(Op::SetGroupState(SetGroupState { group: group.0, state: state.into() })))
     }
 
@@ -292,7 +294,7 @@ impl Upkeep {
         if silent.is_empty() {
             return None;
         }
-        tracing::warn!(volume = %view.volume(), sessions = ?silent, "the sessions of silent clients expired");
+        tracing::warn!(volume = %view.volume(), sessions = ?silent, "sessions of unresponsive clients expired");
         Some(Step::Propose(Op::ExpireSessions(ExpireSessions { sessions: silent })))
     }
 

@@ -27,7 +27,7 @@ pub(super) async fn export(context: &Arc<Context>, request: ExportRequest) -> Re
         None => piece(&context, &request),
     });
     let failed = |error| {
-        let detail = format!("its metanode cannot keep a copy of it on its disk: {error}");
+        let detail = format!("the metanode cannot store a temporary copy on its disk: {error}");
         Reply::message(&ExportResponse { detail, ..refusal(Code::NoSpace) })
     };
     Ok(answer.await.map_err(|_| Refusal::Internal)?.unwrap_or_else(failed))

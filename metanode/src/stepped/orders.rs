@@ -56,7 +56,7 @@ impl SteppedMetanode {
             Duty::Follow(plan) => self.node.want(group, plan),
             Duty::Create(founding) => match self.node.create_group(group, founding) {
                 Ok(()) => drop(self.creating.insert(volume)),
-                Err(error) => tracing::error!(%volume, %error, "the table's replica was not created"),
+                Err(error) => tracing::error!(%volume, %error, "cannot create the metadata table replica"),
             },
             Duty::Replace(_) => {
                 self.drop_replica(volume, None);

@@ -80,7 +80,10 @@ impl Table {
     /// Never lowers: a proposal of a former leader may come late.
     pub(super) fn raise_feature_level(&mut self, op: &RaiseFeatureLevel) -> Outcome<MutateResponse> {
         if op.level > FEATURE_LEVEL {
-            return Ok(broken(format!("feature level {} was raised, this version knows {FEATURE_LEVEL}", op.level))?);
+            return Ok(broken(format!(
+                "feature level {} is in use, but this version supports levels up to {FEATURE_LEVEL}",
+                op.level
+            ))?);
         }
         self.counters.feature_level = self.counters.feature_level.max(op.level);
         Ok(MutateResponse::default())

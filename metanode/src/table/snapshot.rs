@@ -39,7 +39,7 @@ pub enum RestoreError {
     #[error("not a snapshot this version can read")]
     Version,
     /// The table behaves in a way that this version does not know (R26).
-    #[error("the table has feature level {0}, and this version knows levels up to {FEATURE_LEVEL}")]
+    #[error("the table has feature level {0}, but this version supports levels up to {FEATURE_LEVEL}")]
     FeatureLevel(u32),
     /// A block's checksum differs.
     #[error("a block of the snapshot is damaged")]

@@ -7,7 +7,7 @@ use holdfast_node::superblock::Kind;
 use holdfast_proto::meta::Code;
 use std::path::PathBuf;
 
-const KIND: Kind = Kind::superblock(*b"HFMETA\0\n", "a metanode's directory").with_second_copy();
+const KIND: Kind = Kind::superblock(*b"HFMETA\0\n", "a metanode directory").with_second_copy();
 
 impl Cluster {
     fn log(&self, index: usize) -> PathBuf {
@@ -17,7 +17,7 @@ impl Cluster {
     async fn refused(&self, index: usize) -> String {
         let error = start(self.config(index)).await.err().expect("it must not serve");
         assert!(matches!(error, StartError::Lost { .. }), "{error}");
-        assert!(error.to_string().contains("comes back with a new log"), "{error}");
+        assert!(error.to_string().contains("will rejoin with a new log"), "{error}");
         error.to_string()
     }
 }
@@ -39,7 +39,7 @@ async fn a_metanode_without_its_own_whole_log_serves_nothing_and_makes_none() {
 
     cluster.stop(1).await;
     std::fs::rename(cluster.log(1), &log).unwrap();
-    assert!(cluster.refused(0).await.contains("another log"));
+    assert!(cluster.refused(0).await.contains("not this node's current log"));
     std::fs::rename(&log, cluster.log(1)).unwrap();
     cluster.start(1).await;
 

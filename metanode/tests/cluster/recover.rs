@@ -7,7 +7,7 @@ use holdfast_node::superblock::Kind;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, SetXattr};
 
-const KIND: Kind = Kind::superblock(*b"HFMETA\0\n", "a metanode's directory").with_second_copy();
+const KIND: Kind = Kind::superblock(*b"HFMETA\0\n", "a metanode directory").with_second_copy();
 
 impl Cluster {
     fn recovery(&self, index: usize) -> RecoverConfig {
@@ -138,5 +138,5 @@ async fn what_cannot_be_recovered_is_refused_and_changes_nothing() {
     let never = refused(RecoverConfig { directory: fresh, ..cluster.recovery(0) }).await;
     assert!(matches!(never, RecoverFailed::Unregistered(_)), "{never}");
     let none = refused(RecoverConfig { directory: cluster.directory.path().to_owned(), ..cluster.recovery(0) }).await;
-    assert!(none.to_string().contains("is not formatted as a metanode's directory"), "{none}");
+    assert!(none.to_string().contains("is not formatted as a metanode directory"), "{none}");
 }

@@ -55,7 +55,7 @@ fn while_more_than_a_third_of_those_with_data_are_silent_none_is_lost_for_silenc
     let mut nodes = nine(4, PATIENCE_MS + 1);
     nodes[8].disks[0].health = Health::Failed;
     assert_eq!(lost(&nodes), [9]);
-    let said = "4 of 9 datanodes with data are silent, more than a third: they are more likely cut off than lost";
+    let said = "4 of 9 datanodes with data are offline, more than a third: a network partition is more likely than a permanent failure";
     assert_eq!(why(&nodes), said);
     nodes[..2].iter_mut().for_each(|node| node.holds_data = false);
     assert_eq!((why(&nodes).as_str(), lost(&nodes)), ("", vec![1, 2, 3, 4, 9]), "two of seven");
@@ -82,7 +82,10 @@ fn while_a_whole_host_of_several_is_silent_none_is_lost_for_silence() {
     let mut nodes = nine(2, PATIENCE_MS + 1);
     nodes[1].place.host = "a";
     assert_eq!(lost(&nodes), []);
-    assert_eq!(why(&nodes), "all 2 datanodes of host a are silent: the host is more likely down for a while than lost");
+    assert_eq!(
+        why(&nodes),
+        "all 2 datanodes of host a are offline: a temporary outage of the host is more likely than a permanent failure"
+    );
     nodes[2].place.host = "a";
     assert_eq!(lost(&nodes), [1, 2], "one of the host answers");
     nodes.iter_mut().for_each(|node| node.place.host = "a");
@@ -105,7 +108,7 @@ fn while_a_whole_rack_or_zone_is_silent_none_is_lost_for_silence() {
     assert_eq!(lost(&nodes), []);
     assert_eq!(
         why(&nodes),
-        "all 2 datanodes of rack r2 are silent: the rack is more likely down for a while than lost"
+        "all 2 datanodes of rack r2 are offline: a temporary outage of the rack is more likely than a permanent failure"
     );
     nodes[..2].iter_mut().for_each(|node| (node.place.zone, node.place.rack) = ("west", "r1"));
     assert!(why(&nodes).starts_with("all 2 datanodes of zone west are silent"));

@@ -247,7 +247,7 @@ impl Conversation {
                 Ok(Step::Propose(Op::CreateVolume(command)))
             }
             VolmgrRequest::SetHealing(SetHealingRequest { share_percent: Some(0 | 101..), .. }) => {
-                Err(Denial::invalid("healing takes 1 to 100 percent of a datanode's time"))
+                Err(Denial::invalid("the healing rate must be from 1 to 100 percent"))
             }
             VolmgrRequest::SetHealing(request) => {
                 let SetHealingRequest { grace_ms, paused, scrub_period_ms, share_percent, scrub_now, balance_off } =
@@ -257,7 +257,7 @@ impl Conversation {
                 Ok(Step::Propose(Op::SetHealing(set)))
             }
             VolmgrRequest::AllocateGroups(AllocateGroupsRequest { count, .. }) if count > GROUPS_PER_REQUEST_MAX => {
-                Err(Denial::invalid(format!("at most {GROUPS_PER_REQUEST_MAX} groups a request")))
+                Err(Denial::invalid(format!("at most {GROUPS_PER_REQUEST_MAX} disk groups per request")))
             }
             request if matches!(event, Event::Begun) && !manager.may_answer_unread(&request) => {
                 self.stage = Stage::Asked(request);
@@ -415,9 +415,7 @@ impl Conversation {
             return done(VolmgrResponse::ShowCluster(manager.show_cluster(now, state)));
         }
         if now.ms() >= until_ms {
-            return Err(Denial::busy(
-                "the volume managers are still changing; 'holdfast volmgr list' shows how far they are",
-            ));
+            return Err(Denial::busy("a change of volume managers is in progress; see 'holdfast volmgr list'"));
         }
         self.stage = Stage::ChangingVolmgrs { until_ms };
         Ok(Step::Wait { until_ms: until_ms.min(now.ms() + LOOK_MS) })

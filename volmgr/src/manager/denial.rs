@@ -52,18 +52,18 @@ impl Denial {
 
     /// Another volume manager leads by now.
     pub(crate) fn elsewhere() -> Self {
-        let detail = "another volume manager leads since a moment ago; look whether it was done, and try again";
+        let detail = "the volume manager leader changed; check whether the operation took effect, and try again";
         Self { kind: DenialKind::Elsewhere, detail: detail.to_owned() }
     }
 
     /// The log took no entry before the deadline.
     pub(crate) fn no_entry(last: &str) -> Self {
-        Self::busy(format!("the volume manager's log does not accept entries: {last}"))
+        Self::busy(format!("the volume manager's log is not accepting entries: {last}"))
     }
 
     /// The log allowed no read before the deadline.
     pub(crate) fn no_read(last: &str) -> Self {
-        Self::busy(format!("the volume manager's log does not answer: {last}"))
+        Self::busy(format!("the volume manager's log is not responding: {last}"))
     }
 
     pub(super) fn deleted(name: &str) -> Self {
@@ -72,7 +72,7 @@ impl Denial {
 
     pub(super) fn late(name: &str) -> Self {
         let detail =
-            format!("volume '{name}' exists, but its metadata table has no leader yet: look at it with 'volume show'");
+            format!("volume '{name}' exists, but its metadata table has no leader yet; see 'holdfast volume show'");
         Self { kind: DenialKind::Late, detail }
     }
 

@@ -99,7 +99,8 @@ impl Manager {
             candidates.iter_mut().for_each(|candidate| candidate.readiness = Readiness::Ready);
             replace_member(&candidates, &open)
         });
-        let broken = |violation| Denial::internal(format!("block group {} would be wrong: {violation}", request.group));
+        let broken =
+            |violation| Denial::internal(format!("invalid placement of disk group {}: {violation}", request.group));
         found.map_or(Ok(()), |member| check_member(&open, member)).map_err(broken)?;
         Ok(found)
     }
@@ -140,7 +141,7 @@ impl Manager {
             let serves = shown.alive && shown.disks.iter().any(|known| known.disk == disk.0 && known.healthy);
             return match serves {
                 true => Err(Denial::forbidden(format!(
-                    "disk {disk} of datanode {in_node} works; 'holdfast disk drain {disk}' empties it, and then its datanode is started without it"
+                    "disk {disk} of datanode {in_node} is in service; run 'holdfast disk drain {disk}', then restart the datanode without it"
                 ))),
                 false => Ok(RemoveNode { node: 0, disk: disk.0 }),
             };
@@ -151,8 +152,9 @@ impl Manager {
             }
             Some(known) if self.liveness.is_alive(now.ms(), node) => {
                 let (address, role) = (&known.address, known.role.title());
-                let text =
-                    format!("{role} {node} at {address} runs, or did a moment ago; stop it before it is removed");
+                let text = format!(
+                    "{role} {node} at {address} is running, or was until a moment ago; stop it before removing it"
+                );
                 Err(Denial::forbidden(text))
             }
             _ => Ok(RemoveNode { node: node.0, disk: 0 }),

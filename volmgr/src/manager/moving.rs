@@ -78,7 +78,7 @@ impl Manager {
         for id in [Some(node), by].into_iter().flatten() {
             let role = state.nodes().get(&id).ok_or(Refusal::UnknownNode(id))?.role;
             if role != Role::Metanode {
-                return Err(Denial::forbidden(format!("node {id} is no metanode, and has no tables")));
+                return Err(Denial::forbidden(format!("node {id} is not a metanode")));
             }
         }
         let view = View::new(self, state, now.ms());
@@ -126,12 +126,12 @@ impl Manager {
         let living_count = wanted.iter().filter(|id| is_alive(**id)).count();
         if 2 * living_count <= wanted.len() && !self.is_led_alone(now, id, info) {
             return Err(Denial::busy(format!(
-                "only {living_count} of {} metanodes of volume '{name}' are alive, and nothing was changed; its metadata can move when more than half are",
+                "only {living_count} of {} metanodes of volume '{name}' are online; nothing was changed, because moving its metadata requires a quorum",
                 wanted.len()
             )));
         }
         if info.state == VolumeState::Creating {
-            return Err(Denial::busy(format!("volume '{name}' is just being made; try again when it is there")));
+            return Err(Denial::busy(format!("volume '{name}' is still being created; try again later")));
         }
         let may = |candidate: &&mut TableCandidate| {
             let has_one = |nodes: &BTreeSet<NodeId>| nodes.contains(&candidate.node);
@@ -142,7 +142,7 @@ impl Manager {
             (neighbours(places, info, from, candidate.node), candidate.tables_count, candidate.node)
         }) else {
             return Err(Denial::forbidden(format!(
-                "no other living metanode can take the metadata of volume '{name}', and nothing was changed; start one more first, with 'holdfast metanode format' and 'holdfast metanode serve'"
+                "no other online metanode can take the metadata of volume '{name}'; nothing was changed. Add one with 'holdfast metanode format' and 'holdfast metanode serve'"
             )));
         };
         next.tables_count += 1;

@@ -44,7 +44,7 @@ pub(crate) fn verdict(outcome: Result<Bytes, ProposeError>) -> Verdict<ClusterRe
             Verdict::Decided(Err(Denial::internal(format!("the volume manager's log: {error}"))))
         }
         Err(error @ ProposeError::NoSpace) => Verdict::Decided(Err(Denial::busy(format!(
-            "the volume manager takes nothing new: {error}; make room on it"
+            "the volume manager is not accepting changes: {error}; free some space on it"
         )))),
         Err(ProposeError::NotLeader { leader: Some(_) }) => Verdict::Decided(Err(Denial::elsewhere())),
         Err(error @ (ProposeError::NotLeader { leader: None } | ProposeError::Unknown | ProposeError::Overloaded)) => {
@@ -65,7 +65,8 @@ pub(crate) fn read_verdict(outcome: Result<(), ReadError>) -> Verdict<(), ReadEr
 
 /// Decodes a reply; a refusal by apply is an error with its text.
 fn reply_of(bytes: &[u8]) -> Result<ClusterReply, Denial> {
-    let reply = ClusterReply::decode(bytes).map_err(|_| Denial::internal("apply answered what is no reply"))?;
+    let reply =
+        ClusterReply::decode(bytes).map_err(|_| Denial::internal("applying an entry returned an invalid reply"))?;
     if reply.refusal == 0 {
         return Ok(reply);
     }

@@ -26,7 +26,9 @@ impl Manager {
         self.check_cluster(&request.cluster, false)?;
         let node = NodeId(request.node);
         if self.liveness.is_alive(now.ms(), node) {
-            return Err(Denial::busy(format!("metanode {node} has not been silent for long: a copy of it may run")));
+            return Err(Denial::busy(format!(
+                "metanode {node} sent a heartbeat recently: another instance may still be running"
+            )));
         }
         let goes_on = |id: VolumeId, info: &VolumeInfo| {
             self.is_led(now, id, info)
@@ -36,7 +38,7 @@ impl Manager {
         match hosted.find(|(id, info)| !goes_on(*id, info)) {
             None => Ok(RenewNode { node: node.0, generation: request.generation }),
             Some((_, VolumeInfo { name, .. })) => Err(Denial::busy(format!(
-                "volume '{name}' does not go on without this log: start its other metanodes, or put the log back; if they are lost too, see 'holdfast volume recover --help'"
+                "volume '{name}' has no quorum without this log: start its other metanodes, or restore the log; if they are lost too, see 'holdfast volume recover --help'"
             ))),
         }
     }
@@ -67,7 +69,7 @@ impl Manager {
                 && self.settled.is_whole(*id, info)
                 && self.has_majority_without(now, *id, info, replica.node())
         })?;
-        tracing::error!(%volume, node = %replica.node(), "a replica differs from the others and is replaced; check that host's memory");
+        tracing::error!(%volume, node = %replica.node(), "a replica diverged from the others and is being replaced; check that host's memory");
         Some(VolumeKey { volume: volume.0, incarnation: incarnation.0, replica: replica.0 })
     }
 
@@ -87,12 +89,14 @@ impl Manager {
         }
         if only_if_lost && !self.is_lost(now, VolumeId(volume), info) {
             return Err(Denial::forbidden(format!(
-                "volume '{}' has a majority of its metanodes, and nothing was changed; 'holdfast volume import-metadata --force' replaces its metadata all the same",
+                "volume '{}' still has a quorum of metanodes; nothing was changed. To replace its metadata anyway, use 'holdfast volume import-metadata --force'",
                 info.name
             )));
         }
         if Incarnation(incarnation) >= Incarnation::LAST {
-            return Err(Denial::forbidden("this volume was restored too often; copy its files to a new one"));
+            return Err(Denial::forbidden(
+                "this volume has been restored too many times; copy its files to a new volume",
+            ));
         }
         let view = View::new(self, state, now.ms());
         let mut candidates = view.table_candidates();
@@ -102,7 +106,7 @@ impl Manager {
         let (replicas, wanted) = (place_table(&candidates, view.places()), info.replicas.wanted().len());
         if replicas.len() < wanted {
             return Err(Denial::forbidden(format!(
-                "volume '{}' needs {wanted} living metanodes of this version, there are {}, and nothing was changed; start new ones with 'holdfast metanode format' and 'serve', or give one that lost its log a new one with 'holdfast metanode recover --force'",
+                "volume '{}' needs {wanted} online metanodes of this version, but has {}; nothing was changed. Add metanodes with 'holdfast metanode format' and 'serve', or reset one that lost its log with 'holdfast metanode recover --force'",
                 info.name,
                 candidates.len()
             )));

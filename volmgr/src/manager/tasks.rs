@@ -66,7 +66,7 @@ impl Manager {
             let known = state.nodes().get(&node).ok_or(Refusal::UnknownNode(node))?;
             if known.role != Role::Datanode {
                 return Err(Denial::forbidden(format!(
-                    "node {node} is no datanode; only datanodes and their disks are drained"
+                    "node {node} is not a datanode; only datanodes and their disks can be drained"
                 )));
             }
             if known.removed {
@@ -91,7 +91,7 @@ impl Manager {
         if let Some(volume) = touched.find(|volume| volume.code.width() > others.len()) {
             let (name, code, width, left) = (&volume.name, volume.code, volume.code.width(), others.len());
             return Err(Denial::forbidden(format!(
-                "volume '{name}' ({code}) needs {width} disks, and {left} would be left that take data; add datanodes first"
+                "volume '{name}' ({code}) needs {width} disks, but only {left} writable disks would remain; add datanodes first"
             )));
         }
         let used = self.disks.values().flat_map(|reported| &reported.disks);
@@ -99,7 +99,7 @@ impl Manager {
         let free_bytes: u64 = others.iter().map(|candidate| candidate.free_bytes).sum();
         if used_bytes > free_bytes {
             return Err(Denial::forbidden(format!(
-                "the other disks have {free_bytes} bytes free, and {used_bytes} would have to go there; add datanodes first"
+                "the other disks have {free_bytes} bytes free, but {used_bytes} bytes must be moved; add datanodes first"
             )));
         }
         Ok(())
@@ -112,14 +112,17 @@ impl Manager {
         for (id, volume) in state.volumes().iter().filter(|(_, volume)| has_data(volume)) {
             let report = self.tables.get(&(*id, volume.incarnation)).map(|known| &known.report);
             let Some(report) = report else {
-                return Err(format!("volume '{}' has no leader that was heard", volume.name));
+                return Err(format!("no report from the metadata leader of volume '{}'", volume.name));
             };
             // Else it may not know of a group that one of the disks was given a place in.
             let knows_groups = report.groups_count >= volume.groups.len() as u64;
             for disk in &task.disks {
                 let said = report.leaving.iter().find(|leaving| leaving.disk == disk.0);
                 let Some(said) = said.filter(|_| knows_groups) else {
-                    return Err(format!("the metanodes of volume '{}' have not said yet what is there", volume.name));
+                    return Err(format!(
+                        "the metanodes of volume '{}' have not yet reported the data on these disks",
+                        volume.name
+                    ));
                 };
                 left.places_count += said.places_count;
                 left.volumes.extend((said.places_count > 0).then_some(*id));
@@ -200,7 +203,8 @@ impl Manager {
         let held_back = if state.healing().paused {
             "healing is paused".to_owned()
         } else if is_wounded() && task.disks.is_disjoint(&state.member_disks()) {
-            "other disks were lost, and the last copies of what they had may be here until it is rebuilt".to_owned()
+            "other disks were lost; these disks may hold the last copies of their data until the rebuild completes"
+                .to_owned()
         } else {
             reasons().find(|reason| !reason.is_empty()).unwrap_or_default()
         };

@@ -271,7 +271,7 @@ impl<'a> View<'a> {
             None => "a code with less parity may fit".to_owned(),
         };
         Err(Denial::forbidden(format!(
-            "code {code} needs datanodes in {} different {name}s, the cluster has {have}: {fitting}, or --failure-domain disk; 'holdfast node label' says where nodes stand",
+            "code {code} needs datanodes in {} different {name}s, the cluster has {have}: {fitting}, or use --failure-domain disk; set node locations with 'holdfast node label'",
             code.width()
         )))
     }

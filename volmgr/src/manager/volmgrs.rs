@@ -32,7 +32,7 @@ impl Manager {
             let known = state.nodes().get(id).filter(|node| node.role == Role::Volmgr);
             let node = known.ok_or(Refusal::NoVolmgr(*id))?;
             if !is_alive(id) {
-                let text = format!("volume manager {id} at {} does not answer, and nothing was changed", node.address);
+                let text = format!("volume manager {id} at {} is not responding; nothing was changed", node.address);
                 return Err(Denial::busy(text));
             }
         }
@@ -40,7 +40,7 @@ impl Manager {
         let living_count = wanted.iter().filter(|id| is_alive(id)).count();
         if !wanted.is_empty() && 2 * living_count <= wanted.len() {
             return Err(Denial::busy(format!(
-                "only {living_count} of the {} volume managers that there would be are alive, and nothing was changed",
+                "only {living_count} of the resulting {} volume managers are online; nothing was changed",
                 wanted.len()
             )));
         }

@@ -10,13 +10,13 @@ use crate::state::Member;
 /// Broken promise of a placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Violation {
-    #[error("it has not one member for each shard")]
+    #[error("it does not have one member for each shard")]
     Width,
-    #[error("it has disk {0} twice")]
+    #[error("it contains disk {0} twice")]
     SameDisk(DiskId),
-    #[error("disk {0} was not among those to choose from")]
+    #[error("disk {0} was not a candidate")]
     UnknownDisk(DiskId),
-    #[error("two of its members share a failure domain, though there are enough")]
+    #[error("two of its members share a failure domain, although enough domains are available")]
     SharedDomain,
 }
 

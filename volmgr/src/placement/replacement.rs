@@ -22,7 +22,7 @@ pub(crate) struct OpenSlot<'a> {
 
 /// No disk can take a slot; it says which one could.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no disk can take the place: one more disk{0} is needed")]
+#[error("no replacement disk is available: one more disk{0} is needed")]
 pub(crate) struct Unfilled(pub(crate) Apart);
 
 impl OpenSlot<'_> {

@@ -99,7 +99,7 @@ impl Core {
                 Ok(None)
             }
             Some(other) => Ok(Some(other)),
-            None => Err(again("the volume managers have no leader: more than half of them must run")),
+            None => Err(again("the volume managers have no leader: a majority of them must be running")),
         }
     }
 
@@ -238,7 +238,7 @@ async fn until_decided<T, E: std::fmt::Display, F: Future<Output = Verdict<T, E>
         let last = match tokio::time::timeout(PROPOSE_DEADLINE, attempt()).await {
             Ok(Verdict::Decided(result)) => return result,
             Ok(Verdict::Again(error)) => error.to_string(),
-            Err(_) => "no answer".to_owned(),
+            Err(_) => "no response".to_owned(),
         };
         if Instant::now() >= deadline {
             return Err(denial(&last));

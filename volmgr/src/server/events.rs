@@ -59,7 +59,9 @@ pub(super) fn of_request(request: &VolmgrRequest, response: &VolmgrResponse) -> 
             let addresses: Vec<&str> = members.map(|node| node.address.as_str()).collect();
             Info(format!("the volume managers are now {}", addresses.join(",")))
         }
-        (Request::Drain(_), Response::Task(task)) => Info(format!("task {} drains disks {:?}", task.task, task.disks)),
+        (Request::Drain(_), Response::Task(task)) => {
+            Info(format!("task {} is draining disks {:?}", task.task, task.disks))
+        }
         (Request::CancelTask(request), _) => Info(format!("task {} cancelled", request.task)),
         _ => return None,
     })
@@ -83,7 +85,7 @@ fn settings(volume: &Volume) -> String {
 
 fn healing_settings(healing: &Healing) -> String {
     format!(
-        "cluster settings changed: healing {}, grace period {} s, rate {}%, balancing {}, scrub period {} s, scrub round {}",
+        "cluster settings changed: healing {}, grace period {} s, rate {}%, rebalancing {}, scrub period {} s, scrub round {}",
         if healing.paused { "paused" } else { "on" },
         healing.grace_ms / 1000,
         healing.share_percent,
@@ -161,8 +163,8 @@ fn conditions(cluster: &Cluster) -> BTreeMap<Subject, Condition> {
     // A pause is logged with the request that begins it.
     all.extend(cluster.healing.as_ref().filter(|healing| !healing.paused).map(|healing| {
         let condition = match healing.held_back.as_str() {
-            "" => Condition { state: NORMAL, event: Event::Info("healing is no longer held back".to_owned()) },
-            why => Condition { state: "is held back", event: Event::Warning(format!("healing is held back: {why}")) },
+            "" => Condition { state: NORMAL, event: Event::Info("healing is no longer blocked".to_owned()) },
+            why => Condition { state: "is blocked", event: Event::Warning(format!("healing is blocked: {why}")) },
         };
         (Subject::Healing, condition)
     }));
@@ -171,7 +173,7 @@ fn conditions(cluster: &Cluster) -> BTreeMap<Subject, Condition> {
 
 fn liveness(name: &str, is_alive: bool, otherwise: &'static str) -> Condition {
     match is_alive {
-        true => Condition { state: NORMAL, event: Event::Info(format!("{name} is back")) },
+        true => Condition { state: NORMAL, event: Event::Info(format!("{name} is back online")) },
         false => Condition { state: otherwise, event: Event::Warning(format!("{name} {otherwise}")) },
     }
 }
@@ -182,7 +184,7 @@ fn state_of_disk(node: &Node, disk: &Disk) -> (&'static str, fn(String) -> Event
     match disk {
         _ if is_in(&node.leaving_disks) && !is_needed => ("is drained", Event::Info),
         _ if is_in(&node.lost_disks) && is_needed => {
-            ("is lost; its data is to be rebuilt on other disks", Event::Warning)
+            ("is lost; its data will be rebuilt on other disks", Event::Warning)
         }
         _ if is_in(&node.lost_disks) => ("is lost, and no data depends on it any more", Event::Info),
         Disk { healthy: false, .. } => ("is out of service", Event::Warning),

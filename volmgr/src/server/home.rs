@@ -24,7 +24,7 @@ pub(super) struct Start {
 
 impl fmt::Display for Start {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "start {} of the volume manager of cluster {}", self.generation, self.cluster)
+        write!(f, "generation {} of the volume manager of cluster {}", self.generation, self.cluster)
     }
 }
 

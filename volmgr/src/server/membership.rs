@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// Returns only when this volume manager must serve no more, with the reason: it was removed, or a later start of it was heard. `others` are
 /// addresses of volume managers, this one's among them.
 pub(super) async fn run(me: Sender, core: Arc<Core>, peers: Arc<Peers>, others: VolumeManager) -> String {
-    let mut complaint = Complaint::patient("the volume managers have no leader that answers");
+    let mut complaint = Complaint::patient("the volume managers have no reachable leader");
     let registration = RegisterRequest {
         cluster: me.cluster.to_string(),
         node: me.node.0,

@@ -150,12 +150,15 @@ impl Peers {
     /// Checks who speaks.
     fn check(&self, cluster: &str, from: u64, generation: u64, address: &str) -> Result<NodeId, Status> {
         if cluster != self.me.cluster.to_string() {
-            return Err(Status::failed_precondition(format!("this volume manager is of cluster {}", self.me.cluster)));
+            return Err(Status::failed_precondition(format!(
+                "this volume manager belongs to cluster {}",
+                self.me.cluster
+            )));
         }
         let from = NodeId(from);
         match self.book.note(from, generation, address) {
             true => Ok(from),
-            false => Err(Status::failed_precondition("a later start of this volume manager was heard")),
+            false => Err(Status::failed_precondition("a newer generation of this volume manager is known")),
         }
     }
 }

@@ -74,7 +74,7 @@ impl Route {
             answered = pass_on(channel, request) => answered.inspect_err(|_| *self.leader.lock() = None),
             // It may have gone with its host: nobody would say so.
             () = self.core.deposed(to) => Err(again(
-                "another volume manager leads since a moment ago; look whether it was done, and try again",
+                "the volume manager leader changed; check whether the operation took effect, and try again",
             )),
         }
     }
@@ -95,7 +95,7 @@ impl Route {
 async fn pass_on(mut channel: Channel, mut request: Request<Body>) -> Result<Response<Body>, Status> {
     let hops = request.headers().get(HOPS).and_then(|hops| hops.to_str().ok()?.parse::<u16>().ok()).unwrap_or(0);
     if hops >= HOPS_MAX {
-        return Err(again("the volume managers are choosing another leader; try again"));
+        return Err(again("the volume managers are electing a new leader; try again"));
     }
     request.headers_mut().insert(HOPS, HeaderValue::from(hops + 1));
     let answered = async {
@@ -104,7 +104,7 @@ async fn pass_on(mut channel: Channel, mut request: Request<Body>) -> Result<Res
     };
     answered.await.map_err(|error| {
         let reason = root_cause(&error);
-        again(format!("the volume manager that this was passed on to does not answer: {reason}"))
+        again(format!("the volume manager that the request was forwarded to is not responding: {reason}"))
     })
 }
 

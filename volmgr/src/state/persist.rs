@@ -25,10 +25,10 @@ pub enum RestoreError {
     #[error("the snapshot cannot be decoded")]
     Undecodable,
     /// Written by a newer program.
-    #[error("the snapshot has version {0}, which this program does not know")]
+    #[error("unsupported snapshot version {0}")]
     UnknownVersion(u32),
     /// A field has a value it cannot have.
-    #[error("the snapshot's {0} does not make sense")]
+    #[error("the snapshot has an invalid {0}")]
     Malformed(&'static str),
 }
 
@@ -181,7 +181,7 @@ fn volume_of(record: &VolumeRecord) -> Result<(VolumeId, VolumeInfo), RestoreErr
         name: record.name.clone(),
         state: state.ok_or(RestoreError::Malformed("volume state"))?,
         code: CodeMode::new(record.data_shards, record.parity_shards)
-            .map_err(|_| RestoreError::Malformed("code mode"))?,
+            .map_err(|_| RestoreError::Malformed("erasure code"))?,
         quota_bytes: record.quota_bytes,
         failure_domain: domain_of(record.failure_domain),
         replicas: Replicas::read_from(record),

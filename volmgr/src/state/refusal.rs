@@ -12,39 +12,35 @@ pub enum Refusal {
     #[error("node {0} is not known to this cluster")]
     UnknownNode(NodeId),
     /// The node registered with another role before.
-    #[error("node {0} registered in another role before")]
+    #[error("node {0} is already registered in another role")]
     OtherRole(NodeId),
     /// It was declared gone, and is not.
-    #[error("node {0} was removed from the cluster; start it again to bring it back")]
+    #[error("node {0} was removed from the cluster; restart it to rejoin")]
     Removed(NodeId),
     /// A metanode is removed when nobody needs it any more.
-    #[error(
-        "node {0} is a metanode, and volumes need it; 'holdfast metanode replace {0}' has others take their metadata first"
-    )]
+    #[error("metanode {0} still holds volume metadata; move it first with 'holdfast metanode replace {0}'")]
     HasTables(NodeId),
     /// Somebody else moved the table since this was planned, or one that is to take it is just dropping what it had of it.
-    #[error("the table of volume '{0}' was moved meanwhile; try again")]
+    #[error("the metadata table of volume '{0}' was moved concurrently; try again")]
     MovedMeanwhile(String),
     /// Neither volume manager, metanode nor datanode.
-    #[error("a node must say whether it is a volume manager, a metanode or a datanode")]
+    #[error("a node must register as a volume manager, a metanode or a datanode")]
     NoRole,
     /// A cluster has one volume manager, three or five.
-    #[error("there would be {0} volume managers, and nothing was changed; a cluster has one, three or five")]
+    #[error("a cluster must have one, three or five volume managers, not {0}; nothing was changed")]
     VolmgrsCount(usize),
     /// No volume manager of this id, or it was removed.
-    #[error("node {0} is no volume manager of this cluster; 'holdfast volmgr list' shows those that there are")]
+    #[error("node {0} is not a volume manager of this cluster; see 'holdfast volmgr list'")]
     NoVolmgr(NodeId),
     /// Somebody else changed them since this was planned.
-    #[error("the volume managers were changed meanwhile; try again")]
+    #[error("the set of volume managers was changed concurrently; try again")]
     VolmgrsChanged,
     /// A volume manager is removed by a change of them.
-    #[error(
-        "node {0} is one of the volume managers that keep the cluster's state; 'holdfast volmgr remove {0}' takes it out"
-    )]
+    #[error("node {0} is an active volume manager; remove it with 'holdfast volmgr remove {0}'")]
     IsVolmgr(NodeId),
     /// The node registered with a higher generation before: a copy or an old state of it (R28).
     #[error(
-        "node {node} starts as generation {got}, but generation {known} of it registered before: this is an old copy of its directory"
+        "node {node} started as generation {got}, but generation {known} has already registered: this is an old copy of its directory"
     )]
     OlderGeneration {
         node: NodeId,
@@ -54,14 +50,14 @@ pub enum Refusal {
         got: u64,
     },
     /// Another process of the same node is alive (R28).
-    #[error("node {node} is alive at {address}: two processes cannot be the same node")]
+    #[error("node {node} is already running at {address}: two processes cannot be the same node")]
     LivingElsewhere {
         node: NodeId,
         /// Address of the living one.
         address: String,
     },
     /// The disk is none of this node's.
-    #[error("disk {disk} is not known as a disk of node {node}")]
+    #[error("disk {disk} does not belong to node {node}")]
     UnknownDisk {
         disk: DiskId,
         /// Node that named it.
@@ -71,24 +67,24 @@ pub enum Refusal {
     #[error("no disk {0} in this cluster")]
     NoSuchDisk(DiskId),
     /// Another task empties some of these disks.
-    #[error("task {task} empties some of these disks, or did; 'holdfast task show {task}' says more")]
+    #[error("task {task} is draining or has drained some of these disks; see 'holdfast task show {task}'")]
     Leaving { task: u64 },
     /// No task of this id, or it is forgotten.
-    #[error("no task {0}; 'holdfast task list' shows those that there are")]
+    #[error("no task {0}; see 'holdfast task list'")]
     NoSuchTask(u64),
     /// Not a name a volume can have.
     #[error(
-        "'{0}' cannot be a volume's name: 1 to 63 of a-z, 0-9, '.', '_' and '-', starting with a letter or a digit"
+        "invalid volume name '{0}': use 1 to 63 characters from a-z, 0-9, '.', '_' and '-', starting with a letter or a digit"
     )]
     BadName(String),
     /// Not a text that says where a node stands.
-    #[error("'{0}' is no label: up to 64 of the letters a-z, A-Z, 0-9, '.', '_' and '-'")]
+    #[error("invalid label '{0}': use up to 64 characters from a-z, A-Z, 0-9, '.', '_' and '-'")]
     BadLabel(String),
     /// Not a code mode.
     #[error(transparent)]
     BadCode(#[from] CodeModeError),
     /// A volume of this name is there.
-    #[error("a volume '{0}' exists already")]
+    #[error("volume '{0}' already exists")]
     NameTaken(String),
     /// The code mode wants more disks than there are.
     #[error("code {code} needs {} disks, the cluster has {have}", code.width())]
@@ -98,7 +94,7 @@ pub enum Refusal {
         have: usize,
     },
     /// No metanodes to put the table on, or fewer than were chosen.
-    #[error("a volume's table needs a metanode, the cluster has none")]
+    #[error("a volume needs a metanode, but the cluster has none")]
     NoMetanodes,
     /// The proposal's replicas are no odd number of distinct metanodes.
     #[error("the replicas chosen for the table are not an odd number of distinct metanodes")]
@@ -110,16 +106,16 @@ pub enum Refusal {
     #[error("no volume with id {0} in this incarnation")]
     NoSuchVolumeId(VolumeId),
     /// The proposed group does not follow the last one.
-    #[error("group {0} does not follow the volume's last group")]
+    #[error("disk group {0} does not follow the volume's last disk group")]
     GroupGap(GroupId),
     /// The proposed members are no distinct known disks, or not as many as the code mode has shards.
-    #[error("the members chosen for group {0} are not distinct disks of the cluster, one for each shard")]
+    #[error("the members chosen for disk group {0} are not distinct disks of the cluster, one for each shard")]
     BadMembers(GroupId),
     /// No block group of this id was given to the volume.
-    #[error("the volume has no group {0}")]
+    #[error("the volume has no disk group {0}")]
     NoSuchGroup(GroupId),
     /// A member was replaced since by a table that was further: this question comes late.
-    #[error("a member of group {group} was replaced under epoch {known}, and this question is of epoch {got}")]
+    #[error("a member of disk group {group} was replaced in epoch {known}, but this request is from epoch {got}")]
     OlderEpoch {
         group: GroupId,
         /// Epoch of the last replacement.

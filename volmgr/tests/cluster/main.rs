@@ -267,7 +267,7 @@ async fn a_volume_that_does_not_fit_is_refused_and_nothing_is_made() {
     let refused = fixture.admin.create_volume(request("v", 4, 2)).await.unwrap_err();
     assert_eq!(refused.message(), "code 4+2 needs 6 disks, the cluster has 2");
     let refused = fixture.admin.create_volume(request("v", 1, 1)).await.unwrap_err();
-    assert_eq!(refused.message(), "a volume's table needs a metanode, the cluster has none");
+    assert_eq!(refused.message(), "a volume needs a metanode, but the cluster has none");
     let refused = fixture.admin.create_volume(request("-v", 1, 1)).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument);
     let cluster = fixture.admin.show_cluster(ShowClusterRequest {}).await.unwrap().into_inner();
@@ -281,11 +281,11 @@ async fn a_directory_that_is_unformatted_or_in_use_and_a_port_in_use_are_told_pl
     let listen: SocketAddr = "127.0.0.1:0".parse().unwrap();
     let config = VolmgrConfig { directory: directory.path().to_owned(), listen, others: None };
     let error = holdfast_volmgr::start(config.clone()).await.err().unwrap();
-    assert!(error.to_string().ends_with("is not formatted as a volume manager's directory"), "{error}");
+    assert!(error.to_string().ends_with("is not formatted as a volume manager directory"), "{error}");
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0, "nothing was made");
     holdfast_volmgr::format(directory.path()).unwrap();
     let error = holdfast_volmgr::format(directory.path()).unwrap_err();
-    assert!(error.to_string().ends_with("is formatted already"), "{error}");
+    assert!(error.to_string().ends_with("is already formatted"), "{error}");
     let running = holdfast_volmgr::start(config.clone()).await.unwrap();
     let error = holdfast_volmgr::start(config).await.err().unwrap();
     assert!(matches!(error, StartError::Lock(_)), "{error}");
@@ -387,7 +387,8 @@ async fn one_whose_directory_was_removed_or_replaced_stops_and_says_why() {
         }
         std::fs::rename(from, to).unwrap();
         let why = tokio::time::timeout(DEADLINE, fixture.volmgr.refused()).await.expect("it serves on");
-        let expected = if replaced { "holds start 0 of the volume manager of cluster" } else { "is not formatted" };
+        let expected =
+            if replaced { "now belongs to generation 0 of the volume manager of cluster" } else { "is not formatted" };
         assert!(why.contains(expected), "{why}");
         fixture.register(new_node(Role::Datanode, 12)).await.unwrap_err();
         let address = fixture.volmgr.local_addr();

@@ -114,7 +114,7 @@ async fn one_becomes_three_any_answers_and_each_may_be_away() {
     let mut rig = Rig::new(3).await;
     let ids = rig.ids().await;
     let refused = rig.change(0, &ids[1..2], &[]).await.unwrap_err();
-    assert!(refused.contains("there would be 2 volume managers"), "{refused}");
+    assert!(refused.contains("one, three or five volume managers, not 2"), "{refused}");
     assert_eq!(members_of(&rig.change(1, &ids, &[]).await.unwrap()), ids);
     for round in 1..4 {
         let leader = rig.leader(&ids, &[0, 1, 2]).await;
@@ -151,7 +151,7 @@ async fn one_that_is_lost_is_replaced_and_one_that_is_taken_out_stops() {
     let others: Vec<u64> = (1..4).filter(|index| *index != leader).map(|index| ids[index]).collect();
     let request = RemoveNodeRequest { node: others[0], disk: 0 };
     let refused = rig.ask(leader).await.remove_node(request).await.unwrap_err();
-    assert!(refused.message().contains("stop it before it is removed"), "{refused}");
+    assert!(refused.message().contains("stop it before removing it"), "{refused}");
     // The one that leads goes: it hands over, and whoever asked is answered by the next.
     let stays = (1..4).find(|index| *index != leader).unwrap();
     let leaving: Vec<u64> = (1..4).filter(|index| *index != stays).map(|index| ids[index]).collect();

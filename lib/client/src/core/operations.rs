@@ -244,9 +244,9 @@ impl Core {
             }
             let why = match &operation.state {
                 State::Writing(write) => write.wanting(),
-                State::Flushing { .. } => "written data is not on the disks yet; it is kept",
-                State::Settling(..) => "another mount did not drop its pages",
-                _ => "the metadata leader did not answer",
+                State::Flushing { .. } => "written data has not been flushed yet; it remains buffered",
+                State::Settling(..) => "another mount did not invalidate its cached pages",
+                _ => "the metadata leader did not respond",
             };
             self.abandon(op);
             self.out.outcomes.push((op, Err(Error::TimedOut(why.to_owned()))));

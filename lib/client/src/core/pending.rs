@@ -53,8 +53,8 @@ impl PendingWrite {
     /// Reason of its wait, as its timeout tells it.
     pub(super) fn wanting(&self) -> &'static str {
         match (self.space, self.share) {
-            (Space::Asked | Space::AskedAgain | Space::Flushing, _) => "the disks did not promise space in time",
-            (_, Share::Fresh) => "memory for written data is used up, and it does not reach the disks",
+            (Space::Asked | Space::AskedAgain | Space::Flushing, _) => "the disks did not reserve space in time",
+            (_, Share::Fresh) => "the write buffer is full and cannot be flushed",
             _ => "the metadata leader did not grant quota in time",
         }
     }

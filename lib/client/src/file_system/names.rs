@@ -247,7 +247,10 @@ impl FileSystem {
     /// Sets an extended attribute.
     pub async fn set_xattr(&self, inode: InodeId, name: &[u8], value: Bytes, mode: XattrMode) -> Result<(), Error> {
         if !XATTR_NAMESPACES.iter().any(|namespace| name.starts_with(namespace)) {
-            return Err(Error::Refused { code: Code::NotSupported, detail: "no such namespace".to_owned() });
+            return Err(Error::Refused {
+                code: Code::NotSupported,
+                detail: "unsupported extended attribute namespace".to_owned(),
+            });
         }
         let op = SetXattr {
             inode: inode.0,

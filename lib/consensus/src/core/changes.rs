@@ -166,7 +166,7 @@ impl<P, R> GroupCore<P, R> {
             }
             // The same on every replica, because their members are.
             Err(error) => {
-                return tracing::error!(group = %self.group, index = entry.index, %error, "a change of members is void");
+                return tracing::error!(group = %self.group, index = entry.index, %error, "ignoring an invalid membership change");
             }
         }
         if self.leads() && !self.members.all_voters().contains(&self.id) {

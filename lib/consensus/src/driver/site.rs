@@ -81,7 +81,7 @@ impl<S: StateMachine> Site<ProposeTicket, ReadTicket> for DriverSite<'_, S> {
     }
 
     fn broken(&mut self, group: RaftGroupId, reason: StopReason) {
-        tracing::error!(%group, %reason, "a group is stopped on this node; its other replicas go on");
+        tracing::error!(%group, %reason, "a Raft group has stopped on this node; its other replicas continue");
     }
 
     fn publish(&mut self, group: RaftGroupId, status: GroupStatus, lease_until_ns: u64) {

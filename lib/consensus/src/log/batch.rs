@@ -225,7 +225,7 @@ pub(crate) fn records(bytes: &Bytes, batch: &Batch) -> Result<Vec<Record>, Malfo
     for _ in 0..batch.records {
         records.push(Record::decode(&mut payload)?);
     }
-    if payload.is_empty() { Ok(records) } else { Err(Malformed("bytes behind the last record")) }
+    if payload.is_empty() { Ok(records) } else { Err(Malformed("trailing bytes after the last record")) }
 }
 
 #[cfg(test)]

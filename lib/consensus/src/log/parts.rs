@@ -56,13 +56,13 @@ impl Part {
         let mut bytes = vec![0; end as usize];
         let read = file.read_at(0, &mut bytes)?;
         if SegmentHeader::decode(&bytes[..read]) != Ok(header) {
-            return Err(damaged("its header"));
+            return Err(damaged("invalid header"));
         }
         if file.length_bytes()? < bytes_min.into() {
-            return Err(damaged("its end is cut off"));
+            return Err(damaged("it is truncated"));
         }
         let scan = scan(header, &bytes[..read], Sabotage::None);
         let whole = end == FIRST_BATCH || scan.batches.last().is_some_and(|batch| batch.end == end);
-        if whole { Ok(()) } else { Err(damaged("acknowledged bytes")) }
+        if whole { Ok(()) } else { Err(damaged("acknowledged data is unreadable")) }
     }
 }

@@ -36,7 +36,7 @@ pub(crate) enum RecoveryError {
     Io(#[from] io::Error),
     #[error("there is no log")]
     Missing,
-    #[error("it is the log of another node, or another log of this one")]
+    #[error("the log belongs to another node, or is not this node's current log")]
     Foreign,
     #[error("segment {segment:#x} of the log is damaged: {what}")]
     Damaged { segment: u64, what: &'static str },
@@ -85,7 +85,7 @@ impl Found {
         // The segments before the head say themselves which of them count.
         let head = extent.parts.last().map_or(0, |(segment, _)| *segment);
         if let Some(segment) = lost.into_iter().find(|segment| *segment > head) {
-            return Err(RecoveryError::Damaged { segment, what: "its header" });
+            return Err(RecoveryError::Damaged { segment, what: "invalid header" });
         }
         check_expected(&scans, options)?;
         let witness = Witness::among(&disk.list()?).filter(|_| !scans.is_empty());
@@ -225,9 +225,9 @@ fn check_head(disk: &dyn Directory, scans: &Scans, head: u64, witness: Witness) 
     match scans.get(&witness.segment) {
         _ if witness.segment < head => Ok(()),
         None => damaged("it is missing"),
-        Some(_) if witness.segment > head => damaged("acknowledged bytes"),
+        Some(_) if witness.segment > head => damaged("acknowledged data is unreadable"),
         Some((scan, size)) if *size < witness.bytes && is_cut_off(&read(disk, head)?, scan.end()) => {
-            damaged("its end is cut off")
+            damaged("it is truncated")
         }
         Some(_) => Ok(()),
     }
@@ -244,7 +244,7 @@ fn read(disk: &dyn Directory, segment: u64) -> io::Result<Bytes> {
 
 fn batch_records(segment: u64, bytes: &Bytes, batch: &Batch) -> Result<Vec<Record>, RecoveryError> {
     let found = records(bytes, batch).ok().filter(|records| records.iter().all(Record::is_possible));
-    found.ok_or(RecoveryError::Damaged { segment, what: "a batch that holds no records" })
+    found.ok_or(RecoveryError::Damaged { segment, what: "a batch contains no records" })
 }
 
 /// All segments with their sizes; and the numbers of those that nothing is left of, which may have held anything. A header says nothing that is
@@ -259,9 +259,9 @@ fn scan_all(disk: &dyn Directory, options: LogOptions) -> Result<(Scans, Vec<u64
         let Some(segment) = parse_name(&file) else { continue };
         let damaged = |what| RecoveryError::Damaged { segment, what };
         let bytes = read(disk, segment)?;
-        let size = u32::try_from(bytes.len()).map_err(|_| damaged("its length"))?;
+        let size = u32::try_from(bytes.len()).map_err(|_| damaged("invalid length"))?;
         match SegmentHeader::decode(&bytes) {
-            Ok(header) if header.segment != segment => return Err(damaged("it is another segment's file")),
+            Ok(header) if header.segment != segment => return Err(damaged("the file belongs to another segment")),
             Ok(header) if scans.values().next().is_some_and(|(other, _)| other.header.log != header.log) => {
                 return Err(damaged("it belongs to another log"));
             }
@@ -275,13 +275,13 @@ fn scan_all(disk: &dyn Directory, options: LogOptions) -> Result<(Scans, Vec<u64
     }
     let mut lost = Vec::new();
     for (segment, bytes, size) in headless {
-        let log = log.ok_or(RecoveryError::Damaged { segment, what: "its header" })?;
+        let log = log.ok_or(RecoveryError::Damaged { segment, what: "invalid header" })?;
         let header = SegmentHeader { log, segment };
         let scan = scan(header, &bytes, options.sabotage);
         if scan.batches.is_empty() && !is_nearly(&header, &bytes) {
             lost.push(segment);
         }
-        tracing::warn!(segment, "the header of a segment of the log is damaged; the others say what it said");
+        tracing::warn!(segment, "a log segment header is damaged; recovered it from the other segments");
         scans.insert(segment, (scan, size));
     }
     Ok((scans, lost))
@@ -341,12 +341,12 @@ fn extent(scans: &Scans) -> Result<Extent, RecoveryError> {
         }
         let damaged = |what| RecoveryError::Damaged { segment: before.segment, what };
         if before.segment >= segment {
-            return Err(damaged("a watermark that points ahead"));
+            return Err(damaged("a watermark points forward"));
         }
         let (scan, _) = scans.get(&before.segment).ok_or(damaged("it is missing"))?;
         let whole = scan.batches.iter().any(|batch| batch.end == before.offset);
         let Some(batch) = scan.batches.first().filter(|_| whole) else {
-            return Err(damaged("it ends before what was acknowledged"));
+            return Err(damaged("it ends before the last acknowledged write"));
         };
         parts.push((before.segment, before.offset));
         (segment, first) = (before.segment, *batch);
@@ -360,7 +360,7 @@ fn extent(scans: &Scans) -> Result<Extent, RecoveryError> {
     if start > head || (covered.segment >= start && !parts.iter().any(ends_a_batch)) {
         return Err(RecoveryError::Damaged {
             segment: head,
-            what: "its last batch names a place that the log does not have",
+            what: "its last batch refers to a position outside the log",
         });
     }
     parts.reverse();
@@ -370,9 +370,10 @@ fn extent(scans: &Scans) -> Result<Extent, RecoveryError> {
 /// Refuses a log in which a batch behind a gap says that more was durable than can be read.
 fn refuse_later(scans: &Scans, head: u64, end: Position) -> Result<(), RecoveryError> {
     match scans.range(head..).find(|(_, (scan, _))| scan.later_watermark > end) {
-        Some((_, (scan, _))) => {
-            Err(RecoveryError::Damaged { segment: scan.later_watermark.segment, what: "acknowledged bytes" })
-        }
+        Some((_, (scan, _))) => Err(RecoveryError::Damaged {
+            segment: scan.later_watermark.segment,
+            what: "acknowledged data is unreadable",
+        }),
         None => Ok(()),
     }
 }

@@ -261,7 +261,7 @@ fn stops_at_an_unknown_kind(snapshot: SnapshotMark) {
         effects
             .broken
             .iter()
-            .any(|(group, why)| *group == RaftGroupId(6) && why.to_string().contains("entry 2 is of a kind"))
+            .any(|(group, why)| *group == RaftGroupId(6) && why.to_string().contains("entry 2 has an unknown type"))
     );
     assert_eq!(role(&core), Role::Stopped);
     assert_eq!(

@@ -212,9 +212,8 @@ impl Ring {
 
     /// Puts an entry's request into the buffer, unless it is refused here.
     fn accept(&self, mut entry: Entry, buffer: &mut Vec<u8>) -> io::Result<()> {
-        let header = entry
-            .read_request(buffer)
-            .ok_or_else(|| io::Error::other("the lengths of a request contradict each other"))?;
+        let header =
+            entry.read_request(buffer).ok_or_else(|| io::Error::other("a request has inconsistent lengths"))?;
         let mut ours = self.ours.lock();
         let waits = ours.asked.values().filter(|(other, _)| other.opcode == opcode::SETLKW);
         if may_wait_for_lock(buffer) && waits.count() >= ENTRIES / 2 {

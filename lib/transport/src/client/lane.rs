@@ -67,7 +67,8 @@ impl Lane {
             Err(_) => None,
         };
         // Without a result the attempt's task ended with its runtime.
-        result.unwrap_or_else(|| Err(self.shared.error(std::io::ErrorKind::Interrupted, "the runtime shuts down")))
+        result
+            .unwrap_or_else(|| Err(self.shared.error(std::io::ErrorKind::Interrupted, "the runtime is shutting down")))
     }
 
     /// Whether there is a connection or one is being made.
@@ -154,7 +155,7 @@ impl Shared {
             Ok(Err(other @ (Ended::Closed | Ended::Silent | Ended::NotReading))) => {
                 Err(self.error(std::io::ErrorKind::ConnectionAborted, &other.to_string()))
             }
-            Err(_) => Err(self.error(std::io::ErrorKind::TimedOut, "no answer in time")),
+            Err(_) => Err(self.error(std::io::ErrorKind::TimedOut, "timed out waiting for a response")),
         };
         let mut state = self.state.lock();
         if let (Ok(link), State::Connecting { held, .. }) = (&result, &mut *state) {

@@ -161,7 +161,7 @@ impl Link {
     }
 
     fn not_sent(&self) -> RpcError {
-        let detail = "the connection broke before the request was sent".to_owned();
+        let detail = "the connection was lost before the request was sent".to_owned();
         RpcError::Connect { to: self.to, kind: io::ErrorKind::ConnectionReset, detail }
     }
 

@@ -64,7 +64,7 @@ impl Cluster {
 fn members_on_distinct_hosts_stay_so() {
     let spread = cluster(&["a", "b", "c", "c", "d"]).lose(0);
     assert_eq!(spread.replace_first(&[0, 1, 2], &[]), Ok(4), "3 is on the host of 2");
-    let said = "no disk can take the place: one more disk on another host is needed";
+    let said = "no replacement disk is available: one more disk on another host is needed";
     assert_eq!(spread.replace_first(&[0, 1, 2], &[4]), Err(said.to_owned()));
 }
 
@@ -73,7 +73,7 @@ fn members_on_distinct_nodes_of_few_hosts_stay_on_distinct_nodes() {
     let mut one_host = cluster(&["a"; 5]).lose(0);
     one_host.candidates[2].node = node_of(1);
     assert_eq!(one_host.replace_first(&[0, 1, 2], &[]), Ok(4), "3 is on the node of 1");
-    let said = "no disk can take the place: one more disk on another node is needed";
+    let said = "no replacement disk is available: one more disk on another node is needed";
     assert_eq!(one_host.replace_first(&[0, 1, 2], &[4]), Err(said.to_owned()));
 }
 
@@ -106,7 +106,7 @@ fn members_that_share_a_node_may_go_on_doing_so() {
     assert_eq!(replace_member(&one_node.candidates, &open).map(|chosen| chosen.disk), Ok(DiskId(3)));
     open.avoid = &[DiskId(0), DiskId(3)];
     let unfilled = replace_member(&one_node.candidates, &open).unwrap_err();
-    assert_eq!(unfilled.to_string(), "no disk can take the place: one more disk is needed");
+    assert_eq!(unfilled.to_string(), "no replacement disk is available: one more disk is needed");
 }
 
 #[test]

@@ -31,12 +31,12 @@ fn the_loss_and_the_return_of_a_host_are_logged_once() {
         "host a is down or unreachable",
         "datanode 1 at a:1 stopped sending heartbeats",
         "datanode 2 at a:2 stopped sending heartbeats",
-        "healing is held back: a host is silent",
+        "healing is blocked: a host is silent",
     ];
     assert_eq!(observer.observe(&down), lost.map(|text| Warning(text.into())));
     assert_eq!(observer.observe(&down), []);
     let back =
-        ["host a is back", "datanode 1 at a:1 is back", "datanode 2 at a:2 is back", "healing is no longer held back"];
+        ["host a is back", "datanode 1 at a:1 is back", "datanode 2 at a:2 is back", "healing is no longer blocked"];
     assert_eq!(observer.observe(&cluster()), back.map(|text| Info(text.into())));
 }
 
@@ -50,7 +50,7 @@ fn a_disk_is_followed_from_its_failure_to_the_end_of_its_rebuild() {
     };
     let disk = |state: &str| format!("disk 3 of datanode 3 at b:3 {state}");
     assert_eq!(after(|node| node.disks[0].healthy = false), [Warning(disk("is out of service"))]);
-    let lost = disk("is lost; its data is to be rebuilt on other disks");
+    let lost = disk("is lost; its data will be rebuilt on other disks");
     assert_eq!(after(|node| node.lost_disks = vec![3]), [Warning(lost)]);
     assert_eq!(after(|node| node.member_disks.clear()), [Info(disk("is lost, and no data depends on it any more"))]);
 }

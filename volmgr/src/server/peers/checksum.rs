@@ -22,8 +22,8 @@ pub(super) trait Checksummed: Sized {
 pub(super) fn verified<M: Checksummed>(mut message: M) -> Result<M, Status> {
     let sent = *message.field();
     if sent.is_some_and(|sent| sent != message.checksum()) {
-        tracing::warn!("a message of another volume manager has a wrong checksum and was dropped; check the network");
-        return Err(Status::data_loss("the message has a wrong checksum"));
+        tracing::warn!("dropped a message from another volume manager: checksum mismatch; check the network");
+        return Err(Status::data_loss("message checksum mismatch"));
     }
     Ok(message)
 }

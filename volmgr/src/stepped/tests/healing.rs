@@ -155,7 +155,7 @@ fn a_slot_gets_a_disk_of_a_node_that_was_heard_and_the_same_one_when_the_answer_
     rig.live(&others, 4_000);
     let request = first_slot(&volume, &group, 2);
     let refused = rig.replace(&request).unwrap_err();
-    assert_eq!(refused.detail, "no disk can take the place: one more disk on another host is needed");
+    assert_eq!(refused.detail, "no replacement disk is available: one more disk on another host is needed");
     assert!(!refused.is_final());
     assert_eq!(rig.volume().held_back, refused.detail);
     let spare = rig.register(Role::Datanode, 10, 1, 0).unwrap();
@@ -238,9 +238,9 @@ fn a_datanode_that_was_declared_gone_is_lost_at_once_until_it_registers_again() 
     let (gone, others) = nodes.split_last().unwrap();
     let remove = |rig: &mut Rig, node| rig.call(VolmgrRequest::RemoveNode(RemoveNodeRequest { node, disk: 0 }));
     let running = remove(&mut rig, gone.node).unwrap_err();
-    assert!(running.is_final() && running.detail.contains("stop it before it is removed"), "{}", running.detail);
+    assert!(running.is_final() && running.detail.contains("stop it before removing it"), "{}", running.detail);
     let metanode = remove(&mut rig, nodes[0].node).unwrap_err();
-    assert!(metanode.is_final() && metanode.detail.contains("is a metanode"), "{}", metanode.detail);
+    assert!(metanode.is_final() && metanode.detail.contains("still holds volume metadata"), "{}", metanode.detail);
     assert!(remove(&mut rig, 999).unwrap_err().is_final());
     rig.live(others, 4_000);
     assert_eq!(rig.lost(&nodes[0]), []);
@@ -250,7 +250,7 @@ fn a_datanode_that_was_declared_gone_is_lost_at_once_until_it_registers_again() 
     rig.live(others, 4_000);
     assert_eq!(rig.lost(&nodes[0]), gone.disks);
     let refused = rig.beat(heartbeat(gone)).unwrap_err();
-    assert!(refused.is_final() && refused.detail.contains("start it again to bring it back"), "{}", refused.detail);
+    assert!(refused.is_final() && refused.detail.contains("restart it to rejoin"), "{}", refused.detail);
     let again = RegisterRequest {
         cluster: CLUSTER.to_string(),
         node: gone.node,
@@ -313,7 +313,11 @@ fn a_disk_that_was_declared_gone_is_lost_at_once_and_forgotten_until_its_node_fi
     let remove = |rig: &mut Rig, disk| rig.call(VolmgrRequest::RemoveNode(RemoveNodeRequest { node: 0, disk }));
     rig.beat(heartbeat(&datanode)).unwrap();
     let working = remove(&mut rig, id).unwrap_err();
-    assert!(working.is_final() && working.detail.contains("works; 'holdfast disk drain"), "{}", working.detail);
+    assert!(
+        working.is_final() && working.detail.contains("is in service; run 'holdfast disk drain"),
+        "{}",
+        working.detail
+    );
     assert!(remove(&mut rig, 999).unwrap_err().is_final());
     let away =
         HeartbeatRequest { disks: vec![Disk { healthy: false, away: true, ..disk(id) }], ..heartbeat(&datanode) };

@@ -21,8 +21,8 @@ fn a_metanode_gives_its_tables_up_when_a_majority_of_the_new_ones_knows() {
     let nodes = rig.populate();
     let volume = rig.active(&nodes);
     let refused = rig.call(replace(nodes[1].node)).unwrap_err();
-    assert!(refused.to_string().contains("start one more first"), "{refused}");
-    assert!(rig.call(replace(nodes[5].node)).unwrap_err().to_string().contains("is no metanode"));
+    assert!(refused.to_string().contains("no other online metanode"), "{refused}");
+    assert!(rig.call(replace(nodes[5].node)).unwrap_err().to_string().contains("is not a metanode"));
     let fourth = rig.register(Role::Metanode, 10, 1, 0).unwrap();
     let VolmgrResponse::ReplaceMetanode(moved) = rig.call(replace(nodes[1].node)).unwrap() else { panic!() };
     assert_eq!(moved.volumes, ["demo"]);
@@ -49,7 +49,7 @@ fn a_metanode_gives_its_tables_up_when_a_majority_of_the_new_ones_knows() {
     assert!(!rig.answers.contains_key(&waiting), "it may say so in a moment");
     live(&mut rig, &[&nodes[0], &nodes[1], &nodes[2], &fourth], 5_500);
     let refused = rig.answers.remove(&waiting).unwrap().unwrap_err();
-    assert!(refused.to_string().contains("start one more first"), "{refused}");
+    assert!(refused.to_string().contains("no other online metanode"), "{refused}");
     let dropped = vec![DroppedVolume { volume: volume.volume, incarnation: 1, replica: order.replica }];
     rig.beat(HeartbeatRequest { dropped, ..heartbeat(&nodes[1]) }).unwrap();
     rig.crash();
@@ -81,7 +81,7 @@ fn a_metanode_without_tables_can_be_given_up_and_one_with_tables_cannot() {
         rig.call(VolmgrRequest::RemoveNode(holdfast_proto::control::RemoveNodeRequest { node, disk: 0 }))
     };
     let refused = remove(&mut rig, nodes[1].node).unwrap_err();
-    assert!(refused.to_string().contains("volumes need it"), "{refused}");
+    assert!(refused.to_string().contains("still holds volume metadata"), "{refused}");
     assert!(remove(&mut rig, fourth.node).unwrap_err().to_string().contains("stop it before"));
     rig.pass(5_000);
     assert!(matches!(remove(&mut rig, fourth.node), Ok(VolmgrResponse::Node(_))));

@@ -77,10 +77,10 @@ fn a_log_is_given_up_only_when_its_table_goes_on_without_it() {
     let mut table = Table::new();
     for others in [vec![leads(1)], vec![leads(1), stopped(0)], vec![follows(1), follows(1)]] {
         table.hear(&others);
-        assert!(table.renew_third().unwrap_err().to_string().contains("does not go on without this log"));
+        assert!(table.renew_third().unwrap_err().to_string().contains("has no quorum without this log"));
     }
     table.hear(&[leads(1), follows(1), follows(1)]);
-    assert!(table.renew_third().unwrap_err().to_string().contains("a copy of it may run"));
+    assert!(table.renew_third().unwrap_err().to_string().contains("another instance may still be running"));
     assert_eq!(table.renewals(), [0, 0, 0]);
     table.hear(&[leads(1), follows(1)]);
     table.renew_third().unwrap();
@@ -110,11 +110,11 @@ fn a_replica_is_replaced_if_a_majority_is_against_it() {
 fn a_volume_is_not_recovered_while_it_may_have_a_majority() {
     let mut table = Table::new();
     table.hear(&[follows(1), follows(1), stopped(0)]);
-    assert!(table.recover().unwrap_err().to_string().contains("has a majority"), "it elects");
+    assert!(table.recover().unwrap_err().to_string().contains("still has a quorum"), "it elects");
     table.rig.crash();
-    assert!(table.recover().unwrap_err().to_string().contains("has a majority"), "nobody was heard yet");
+    assert!(table.recover().unwrap_err().to_string().contains("still has a quorum"), "nobody was heard yet");
     table.hear(&[follows(1)]);
-    assert!(table.recover().unwrap_err().to_string().contains("needs 3 living metanodes"));
+    assert!(table.recover().unwrap_err().to_string().contains("needs 3 online metanodes"));
     table.hear(&[follows(1), stopped(0), stopped(0)]);
     let Ok(VolmgrResponse::RestoreVolume(told)) = table.recover() else { panic!("it is refused") };
     assert_eq!(told.volume.map(|volume| (volume.incarnation, volume.state())), Some((2, VolumeState::Creating)));

@@ -57,7 +57,7 @@ fn a_drain_ends_when_the_record_and_every_table_have_done_without_its_disks() {
     assert!(refused.is_final(), "{}", refused.detail);
     assert_eq!(
         refused.detail,
-        "volume 'demo' (4+2) needs 6 disks, and 5 would be left that take data; add datanodes first"
+        "volume 'demo' (4+2) needs 6 disks, but only 5 writable disks would remain; add datanodes first"
     );
     let spare = rig.register(Role::Datanode, 10, 1, 0).unwrap();
     let begun = rig.drain(leaving.node).unwrap();
@@ -69,7 +69,7 @@ fn a_drain_ends_when_the_record_and_every_table_have_done_without_its_disks() {
     rig.needs(&nodes, groups_count, None);
     assert_eq!(rig.task().held_back, "", "it was asked a moment ago");
     rig.now.wall_ns += 11_000_000_000;
-    assert!(rig.task().held_back.contains("have not said yet"), "{}", rig.task().held_back);
+    assert!(rig.task().held_back.contains("have not yet reported"), "{}", rig.task().held_back);
     rig.needs(&nodes, groups_count, Some((disk, 0, 0)));
     assert_eq!(rig.task().state(), TaskState::Running, "it stands in the record");
     rig.needs(&nodes, groups_count, Some((disk, 2, 9)));
@@ -121,7 +121,7 @@ fn what_cannot_be_drained_is_said_and_changes_nothing() {
     let mut rig = Rig::new(Sabotage::None);
     let nodes = rig.populate();
     for (request, said) in [
-        (DrainRequest { node: nodes[0].node, disk: 0, ..Default::default() }, "is no datanode"),
+        (DrainRequest { node: nodes[0].node, disk: 0, ..Default::default() }, "is not a datanode"),
         (DrainRequest { node: 99, disk: 0, ..Default::default() }, "node 99 is not known"),
         (DrainRequest { node: 0, disk: 99, ..Default::default() }, "no disk 99"),
     ] {

@@ -84,7 +84,7 @@ fn a_writer_that_waits_in_vain_ends_at_its_deadline_and_says_what_was_wanting() 
     let later = bench.write(handle, 9 << 20, MIB);
     bench.later(DEADLINE / 2);
     let Some(Err(Error::TimedOut(why))) = bench.done(waiting) else { panic!("it has ended") };
-    assert!(why.contains("memory"), "{why}");
+    assert!(why.contains("write buffer"), "{why}");
     assert_eq!(bench.done(later), None);
     bench.settle();
     assert_eq!(bench.done(later), Some(Ok(())), "the next one's turn has come");

@@ -161,15 +161,12 @@ pub async fn start_in(config: DatanodeConfig, process: &Process) -> Result<Datan
     start_node(config, StoreOptions::default(), process).await
 }
 
-/// [`start`], with other sizes of segments or an artificial size of the disks.
-///
-/// # Errors
-/// [`StartError`]; nothing serves then.
-pub async fn start_with(config: DatanodeConfig, options: StoreOptions) -> Result<Datanode, StartError> {
-    start_node(config, options, &Process::default()).await
-}
-
-async fn start_node(config: DatanodeConfig, options: StoreOptions, process: &Process) -> Result<Datanode, StartError> {
+/// [`start_in`], with other segment sizes or an artificial disk size.
+pub(crate) async fn start_node(
+    config: DatanodeConfig,
+    options: StoreOptions,
+    process: &Process,
+) -> Result<Datanode, StartError> {
     let (lock, found) = {
         let config = config.clone();
         tokio::task::spawn_blocking(move || claim(&config)).await??

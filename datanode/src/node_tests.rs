@@ -28,11 +28,10 @@ use holdfast_transport::{Client, ClientLimits, Identity};
 use parking_lot::Mutex;
 use tonic::transport::server::TcpIncoming;
 
+use crate::node::start_node;
 use crate::store::types::ShardKey;
 use crate::superblock::NODE_KIND;
-use crate::{
-    Datanode, DatanodeConfig, Process, StartError, StoreOptions, add_disk, format, start, start_in, start_with,
-};
+use crate::{Datanode, DatanodeConfig, Process, StartError, StoreOptions, add_disk, format, start, start_in};
 use holdfast_node::NodeSuperblock;
 use holdfast_node::superblock::SuperblockError;
 
@@ -439,7 +438,7 @@ async fn every_method_answers_with_its_status() {
 async fn many_puts_at_once_are_all_there_after_a_restart() {
     let rig = Rig::new().await;
     let options = StoreOptions { limit_bytes: Some(1 << 30), ..StoreOptions::default() };
-    let node = Arc::new(start_with(rig.config(), options).await.unwrap());
+    let node = Arc::new(start_node(rig.config(), options, &Process::default()).await.unwrap());
     let rig = Arc::new(rig);
     let mut tasks = tokio::task::JoinSet::new();
     for lane in 0..8u64 {

@@ -62,13 +62,6 @@ impl MountOptions {
         Ok(options)
     }
 
-    /// The same options for a mount on which nothing can be changed.
-    #[must_use]
-    pub fn read_only(mut self) -> Self {
-        self.flags |= MsFlags::MS_RDONLY;
-        self
-    }
-
     /// Whether the mount refuses changes.
     #[must_use]
     pub fn is_read_only(&self) -> bool {

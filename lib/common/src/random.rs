@@ -46,14 +46,6 @@ impl Random {
         words.fold(Self(seed).fork(), |state, word| Self(state.0 ^ word).fork())
     }
 
-    /// A sequence that nobody can repeat.
-    ///
-    /// # Errors
-    /// See [`random_bytes`].
-    pub fn from_system() -> io::Result<Self> {
-        random_bytes().map(|bytes| Self(u64::from_le_bytes(bytes)))
-    }
-
     /// The next 64 bits.
     pub fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
@@ -157,6 +149,5 @@ mod tests {
     #[test]
     fn the_systems_numbers_do_not_repeat() {
         assert_ne!(random_bytes::<16>().unwrap(), random_bytes::<16>().unwrap());
-        assert_ne!(Random::from_system().unwrap().bits(), Random::from_system().unwrap().bits());
     }
 }

@@ -196,7 +196,7 @@ mod tests {
             ("volmgrs = 7400", "a string or a list of strings"),
             (&metanode.replace(":7401", ""), "line 3"),
             (metanode, "no volume manager is configured"),
-            (&format!("volmgrs = \"x y\"\n{metanode}"), "is no address of a volume manager"),
+            (&format!("volmgrs = \"x y\"\n{metanode}"), "invalid volume manager address"),
             (&format!("volmgrs = \"a\"\n{metanode}port = 3\n"), "port"),
             (&format!("volmgrs = \"a\"\n{}", metanode.replace("10.0.0.1", "0.0.0.0")), "one of this host's addresses"),
             ("volmgrs = \"a\"\n[[datanode]]\ndir = \"/d\"\ndisks = []\nlisten = \"10.0.0.1:1\"\n", "has no disks"),

@@ -79,16 +79,16 @@ impl Rebuild {
         let geometry = meta.geometry()?;
         let is_paged = offset.is_multiple_of(PAGE_BYTES) && length_bytes.is_multiple_of(PAGE_BYTES);
         if !is_paged || offset.saturating_add(length_bytes) > meta.shard_length_bytes {
-            return Err("a part is whole pages of its shard");
+            return Err("a part must consist of whole pages of its shard");
         }
         if sources.len() > SOURCES_MAX {
-            return Err("a shard has 64 sources at most");
+            return Err("a shard can have at most 64 sources");
         }
         let shard_of = |source: &ShardSource| {
             u8::try_from(source.shard).ok().filter(|shard| usize::from(*shard) < geometry.shards_count())
         };
         let sources: Option<Vec<_>> = sources.iter().map(|source| Some((shard_of(source)?, *source))).collect();
-        let sources = sources.ok_or("a source has a shard beyond the chunk's shards")?;
+        let sources = sources.ok_or("a source's shard index is out of range")?;
         let recovery = Recovery::new(geometry, meta.key.shard, OwnShard::Copied, sources);
         Ok(Self { range: holdfast_chunk::range(&meta.to_wire(), 0, offset, length_bytes), meta, recovery })
     }
@@ -196,7 +196,7 @@ fn begin(
 ) -> Result<Option<Rebuild>, ShardError> {
     let meta = ShardMeta::without_pages(lost.header.unwrap_or_default()).map_err(ShardError::Invalid)?;
     if meta.key.chunk.volume != volume {
-        return Err(ShardError::Invalid("the shard is of another volume than the request"));
+        return Err(ShardError::Invalid("the shard belongs to a different volume than the request"));
     }
     match here(&meta.key)? {
         Some(nonce) if nonce == meta.nonce => Ok(None),

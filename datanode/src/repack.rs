@@ -77,7 +77,7 @@ impl Repack {
     /// Plans an order that is proven (R30).
     pub(crate) fn plan(request: RepackRequest, judge: &Judge) -> Result<Result<Self, Denied>, Refusal> {
         if request.parts.len().max(request.inline_parts.len()) > PARTS_MAX {
-            return Err(Refusal::Malformed("too many parts in one repacking"));
+            return Err(Refusal::Malformed("too many parts in one repack request"));
         }
         Ok(Self::begin(request, judge))
     }
@@ -92,14 +92,14 @@ impl Repack {
             return Err(invalid("each shard of the new chunk needs a disk"));
         }
         if !inline_parts.iter().all(|part| is_sound(part, geometry.length_bytes())) {
-            return Err(invalid("inline data that is damaged, or goes to outside the new chunk"));
+            return Err(invalid("inline data is damaged or lies outside the new chunk"));
         }
         let mut shards = Vec::with_capacity(parts.len());
         let mut cuts = Vec::with_capacity(parts.len());
         for RepackedPart { shard, cuts: of_part } in parts {
             let shard = shard.unwrap_or_default();
             if !of_part.iter().all(|cut| is_inside(cut, &shard, geometry.length_bytes())) {
-                return Err(invalid("bytes from outside their part, or to outside the new chunk"));
+                return Err(invalid("a range lies outside its part or outside the new chunk"));
             }
             cuts.push((shard.header.as_ref().map_or(0, |header| header.chunk), of_part));
             shards.push(shard);
@@ -161,7 +161,7 @@ impl Repack {
             Some(answer) if answer.status == i32::from(Status::Ok) => return,
             // The number of a status that this version does not know is no reason to give up for good.
             Some(answer) => Denied(Status::try_from(answer.status).unwrap_or(Status::Busy), answer.detail.clone()),
-            None => Denied(Status::Busy, format!("the disk for shard {shard} does not answer")),
+            None => Denied(Status::Busy, format!("the disk for shard {shard} is not responding")),
         };
         self.failure.get_or_insert(failure);
     }

@@ -174,7 +174,7 @@ mod tests {
     fn a_holder_is_named_in_a_sentence() {
         let holder =
             Holder::Process { pid: 7, command: "bash".into(), holding: Holding::WorkingDirectory("/mnt/x".into()) };
-        assert_eq!(holder.to_string(), "bash (7) works in /mnt/x");
+        assert_eq!(holder.to_string(), "bash (7) has its working directory in /mnt/x");
         assert_eq!(Holder::Mount { point: "/mnt/x".into() }.to_string(), "another file system is mounted at /mnt/x");
     }
 }

@@ -204,7 +204,11 @@ mod tests {
         assert!(error(&file).ends_with("file is not a directory"), "{}", error(&file));
         assert!(error(&file.join("below")).contains("below is not a directory"), "{}", error(&file.join("below")));
         assert!(error(&full).ends_with("full is not empty: it contains 'inside'"), "{}", error(&full));
-        assert!(error(Path::new("/proc")).contains("already: proc (proc)"), "{}", error(Path::new("/proc")));
+        assert!(
+            error(Path::new("/proc")).contains("already mounted at /proc: proc (proc)"),
+            "{}",
+            error(Path::new("/proc"))
+        );
         let link = root.path().join("link");
         std::os::unix::fs::symlink(&empty, &link).unwrap();
         let real = empty.canonicalize().unwrap();

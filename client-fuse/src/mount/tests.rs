@@ -146,7 +146,7 @@ fn a_busy_mount_names_its_holder_stays_and_is_then_detached_lazily() {
     let child = Command::new("sleep").arg("60").current_dir(point.path()).stdin(Stdio::null()).spawn().unwrap();
     let child = Killed(child);
     let error = unmounted(&mount, UnmountHow::IfUnused).unwrap_err();
-    let expected = format!("sleep ({}) works in {}", child.0.id(), point.path().display());
+    let expected = format!("sleep ({}) has its working directory in {}", child.0.id(), point.path().display());
     assert!(error.to_string().contains("is in use: ") && error.to_string().contains(&expected), "{error}");
     assert_eq!(std::fs::read(point.path().join("file")).unwrap(), tiny::CONTENT, "it still works");
     unmounted(&mount, UnmountHow::Lazily).unwrap();
@@ -246,7 +246,8 @@ fn a_living_mount_is_not_mounted_over() {
     let (_root, point) = place_to_mount();
     let (mount, _watchdog, _) = started(&point, "");
     let error = MountPoint::prepare(point.path(), true).unwrap_err();
-    assert!(error.to_string().contains("already: 127.0.0.1:7400/demo (fuse.holdfast)"), "{error}");
+    let text = error.to_string();
+    assert!(text.contains("already mounted at") && text.contains(": 127.0.0.1:7400/demo (fuse.holdfast)"), "{error}");
     unmount_unused(&mount);
 }
 

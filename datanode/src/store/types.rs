@@ -120,7 +120,7 @@ impl ShardMeta {
     /// The stripe of its chunk. Shards from before feature level 1 may have none.
     pub(crate) fn geometry(&self) -> Result<Geometry, &'static str> {
         let (d, m) = (self.stripe.data_shards.into(), self.stripe.parity_shards.into());
-        Geometry::recorded(d, m, self.chunk_length_bytes, self.shard_length_bytes).ok_or("no chunk has this geometry")
+        Geometry::recorded(d, m, self.chunk_length_bytes, self.shard_length_bytes).ok_or("invalid chunk geometry")
     }
 
     /// The header that travels: what [`TryFrom`] takes.

@@ -238,7 +238,7 @@ fn pieces_of(range: &ChunkRange, whole_blocks: bool) -> Result<Vec<Piece>, Error
 
 /// The error for a record that the table should have refused.
 fn inconsistent(chunk: &ChunkRecord) -> Error {
-    Error::Unreadable(format!("chunk {}: its geometry is impossible", chunk.chunk))
+    Error::Unreadable(format!("chunk {}: invalid geometry", chunk.chunk))
 }
 
 #[cfg(test)]

@@ -269,7 +269,7 @@ mod tests {
         mine.write(&path, KIND).unwrap();
         mine.check_home(&path, KIND).unwrap();
         NodeSuperblock { generation: 4, ..mine.clone() }.write(&path, KIND).unwrap();
-        assert!(mine.check_home(&path, KIND).unwrap_err().to_string().contains("holds start 4"));
+        assert!(mine.check_home(&path, KIND).unwrap_err().to_string().contains("now belongs to generation 4"));
         NodeSuperblock::fresh().unwrap().write(&path, KIND).unwrap();
         assert!(mine.check_home(&path, KIND).is_err());
         std::fs::remove_dir_all(&path).unwrap();

@@ -111,7 +111,7 @@ fn while_a_whole_rack_or_zone_is_silent_none_is_lost_for_silence() {
         "all 2 datanodes of rack r2 are offline: a temporary outage of the rack is more likely than a permanent failure"
     );
     nodes[..2].iter_mut().for_each(|node| (node.place.zone, node.place.rack) = ("west", "r1"));
-    assert!(why(&nodes).starts_with("all 2 datanodes of zone west are silent"));
+    assert!(why(&nodes).starts_with("all 2 datanodes of zone west are offline"));
     nodes[2].place.zone = "west";
     assert_eq!(lost(&nodes), [1, 2], "one of the rack answers");
 }

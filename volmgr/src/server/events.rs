@@ -173,7 +173,7 @@ fn conditions(cluster: &Cluster) -> BTreeMap<Subject, Condition> {
 
 fn liveness(name: &str, is_alive: bool, otherwise: &'static str) -> Condition {
     match is_alive {
-        true => Condition { state: NORMAL, event: Event::Info(format!("{name} is back online")) },
+        true => Condition { state: NORMAL, event: Event::Info(format!("{name} is back")) },
         false => Condition { state: otherwise, event: Event::Warning(format!("{name} {otherwise}")) },
     }
 }

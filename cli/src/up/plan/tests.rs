@@ -48,8 +48,8 @@ fn what_is_refused_changes_nothing() {
     let cases = [
         (up(&dir, "--no-mount --code 8+4"), "code 8+4 needs 12 disks, the cluster has 6"),
         (up(&dir, "--no-mount --remote-clients"), "--remote-clients needs --listen with an address"),
-        (up(&dir, "--no-mount --volume=-x"), "cannot be a volume's name"),
-        (up(&dir, "--no-mount --volume a/b"), "cannot be a volume's name"),
+        (up(&dir, "--no-mount --volume=-x"), "invalid volume name"),
+        (up(&dir, "--no-mount --volume a/b"), "invalid volume name"),
         (args(&format!("up --no-mount --dir {} --listen {port}", dir.display())), "is in use"),
         (up(&base.join("file"), "--no-mount"), "is not a directory"),
         (up(&base.join("full"), "--no-mount"), "is neither empty nor"),

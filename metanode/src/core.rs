@@ -1,6 +1,6 @@
 //! A metanode's decisions, as values and functions that are handed times and answers and say what is to be done. Nothing here
-//! names a runtime, a file, a clock, randomness or `HashMap` (`cargo xtask test --only lint` looks for them). The server awaits around them
-//! (`service`, `upkeep`, `sweep`, `collect`, `heal`, `repack`, `heartbeat`), the stepped form is driven by its caller.
+//! names a runtime, a file, a clock, randomness or `HashMap` (`cargo xtask test --only lint` looks for them). The code that waits is in
+//! `requests`, `leading` and `orders`.
 
 pub(crate) mod attendance;
 pub(crate) mod backoff;

@@ -6,28 +6,26 @@ use crate::core::idle::{Grounds, Idleness, Worker, must_wake};
 use crate::core::known::Known;
 use crate::core::leases::{LANES, Lessor, Waited};
 use crate::core::levels::SessionLevels;
-use crate::core::reporting::Here;
+use crate::core::patience::Patience;
+use crate::core::reporting::{Here, Reporter};
 use crate::core::view::View;
 use crate::core::{NotLed, led_term};
-use crate::exports::Exports;
-use crate::inbox::Inbox;
-use crate::machine::{TableMachine, incarnation_of, volume_of};
-use crate::neighbours::Neighbours;
+use crate::machine::{incarnation_of, volume_of};
+use crate::platform::{Platform, Replica, ScopedTask, within};
+use crate::sabotage::Sabotage;
 use crate::table::{Table, Wanting};
+use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{Incarnation, RaftGroupId, SessionId, Term, VolumeId};
-use holdfast_consensus::{Group, GroupStatus, Node, ReadError, Role};
-use holdfast_node::{FileScrub, NodeSuperblock, VolumeManager};
+use holdfast_consensus::{GroupStatus, ReadError, Role};
 use holdfast_proto::control::UnreachedDisk;
 use holdfast_proto::meta::MutateResponse;
 use holdfast_proto::meta::mutation::Op;
-use holdfast_transport::Client;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 use tokio::sync::{Notify, watch};
-use tokio::task::AbortHandle;
 
 /// Longest wait for an entry that the leader proposes for itself.
 const UPKEEP_PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,39 +34,29 @@ const UPKEEP_PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Parts of the node that its tasks share.
-pub(crate) struct Context {
-    pub(crate) identity: NodeSuperblock,
-    pub(crate) node: Arc<Node<TableMachine>>,
-    pub(crate) neighbours: Arc<Neighbours>,
-    pub(crate) client: Client,
-    pub(crate) volmgr: VolumeManager,
-    pub(crate) inbox: Inbox,
-    pub(crate) files: FileScrub,
-    pub(crate) exports: Exports,
+pub(crate) struct Context<P: Platform> {
+    pub(crate) platform: P,
+    pub(crate) reporter: Reporter,
+    pub(crate) secret: ClusterSecret,
+    pub(crate) patience: Patience,
+    pub(crate) sabotage: Sabotage,
     /// Something happened that the volume manager waits for: the next heartbeat goes at once.
     pub(crate) report: Notify,
     /// Tables of which there may be something new to report.
     pub(crate) stirred: Mutex<BTreeSet<VolumeId>>,
-    started: Instant,
-    hosted: RwLock<BTreeMap<VolumeId, Served>>,
+    hosted: RwLock<BTreeMap<VolumeId, Served<P>>>,
 }
 
 /// A table and the tasks that do its leader's work.
-struct Served {
-    hosted: Arc<Hosted>,
-    tasks: Vec<AbortHandle>,
-}
-
-impl Drop for Served {
-    fn drop(&mut self) {
-        self.tasks.iter().for_each(AbortHandle::abort);
-    }
+struct Served<P: Platform> {
+    hosted: Arc<Hosted<P>>,
+    _tasks: Vec<ScopedTask<P>>,
 }
 
 /// A table of which this node has a replica.
-pub(crate) struct Hosted {
+pub(crate) struct Hosted<P: Platform> {
     pub(crate) volume: VolumeId,
-    pub(crate) group: Group<TableMachine>,
+    pub(crate) group: P::Replica,
     attendance: Mutex<Attendance>,
     /// Requests that wait for leases. Made for the first one: most tables sleep.
     lanes: OnceLock<Vec<Notify>>,
@@ -79,6 +67,8 @@ pub(crate) struct Hosted {
     pub(crate) levels: Mutex<SessionLevels>,
     /// The last word of the collector.
     pub(crate) wanting: Mutex<Arc<Wanting>>,
+    /// Whether the repacker is putting badly split files in order.
+    pub(crate) is_ordering: AtomicBool,
 }
 
 /// Follows whether a replica leads, for what only a leader does.
@@ -88,8 +78,8 @@ pub(crate) struct Leadership {
 }
 
 impl Leadership {
-    pub(crate) fn of(hosted: &Hosted) -> Self {
-        Self { status: hosted.group.watch(), ended: false }
+    pub(crate) fn of(replica: &impl Replica) -> Self {
+        Self { status: replica.watch(), ended: false }
     }
 
     /// Waits until the replica leads and is awake, and says in which term; `None` once the table is dropped or stopped.
@@ -114,51 +104,34 @@ impl Leadership {
     }
 }
 
-impl Context {
+impl<P: Platform> Context<P> {
     pub(crate) fn new(
-        identity: NodeSuperblock,
-        node: Arc<Node<TableMachine>>,
-        neighbours: Arc<Neighbours>,
-        client: Client,
-        volmgr: VolumeManager,
+        platform: P,
+        reporter: Reporter,
+        secret: ClusterSecret,
+        patience: Patience,
+        sabotage: Sabotage,
     ) -> Self {
-        Self {
-            identity,
-            node,
-            neighbours,
-            client,
-            volmgr,
-            files: FileScrub::default(),
-            inbox: Inbox::default(),
-            exports: Exports::default(),
-            report: Notify::new(),
-            stirred: Mutex::default(),
-            started: Instant::now(),
-            hosted: RwLock::default(),
-        }
+        let (report, stirred, hosted) = Default::default();
+        Self { platform, reporter, secret, patience, sabotage, report, stirred, hosted }
     }
 
-    /// Monotonic milliseconds.
-    pub(crate) fn now_ms(&self) -> u64 {
-        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
-    }
-
-    pub(crate) fn hosted(&self, volume: VolumeId) -> Option<Arc<Hosted>> {
+    pub(crate) fn hosted(&self, volume: VolumeId) -> Option<Arc<Hosted<P>>> {
         self.hosted.read().get(&volume).map(|served| Arc::clone(&served.hosted))
     }
 
     /// The table of a volume in this life, and no other.
-    pub(crate) fn hosted_in(&self, volume: VolumeId, incarnation: Incarnation) -> Option<Arc<Hosted>> {
+    pub(crate) fn hosted_in(&self, volume: VolumeId, incarnation: Incarnation) -> Option<Arc<Hosted<P>>> {
         self.hosted(volume).filter(|hosted| incarnation_of(hosted.group.id()) == incarnation)
     }
 
-    pub(crate) fn all_hosted(&self) -> Vec<Arc<Hosted>> {
+    pub(crate) fn all_hosted(&self) -> Vec<Arc<Hosted<P>>> {
         self.hosted.read().values().map(|served| Arc::clone(&served.hosted)).collect()
     }
 
     /// Serves a replica that consensus has. `work` starts the tasks that do the leader's work; they end with the serving.
-    pub(crate) fn host(&self, id: RaftGroupId, work: impl FnOnce(&Arc<Hosted>) -> Vec<AbortHandle>) {
-        let (volume, Some(group)) = (volume_of(id), self.node.group(id)) else { return };
+    pub(crate) fn host(&self, id: RaftGroupId, work: impl FnOnce(&Arc<Hosted<P>>) -> Vec<ScopedTask<P>>) {
+        let (volume, Some(group)) = (volume_of(id), self.platform.replica(id)) else { return };
         let mut tables = self.hosted.write();
         if tables.contains_key(&volume) {
             return;
@@ -166,15 +139,15 @@ impl Context {
         let hosted = Arc::new(Hosted {
             volume,
             group,
-            attendance: Mutex::default(),
+            attendance: Mutex::new(Attendance::sabotaged(self.sabotage)),
             lanes: OnceLock::new(),
-            idleness: Mutex::default(),
+            idleness: Mutex::new(Idleness::new(self.patience)),
             rebuilt_bytes: Arc::default(),
             levels: Mutex::default(),
             wanting: Mutex::default(),
+            is_ordering: AtomicBool::new(false),
         });
-        let tasks = work(&hosted);
-        tables.insert(volume, Served { hosted, tasks });
+        tables.insert(volume, Served { _tasks: work(&hosted), hosted });
     }
 
     /// Serves it no more.
@@ -187,7 +160,11 @@ impl Context {
     }
 }
 
-impl Hosted {
+impl<P: Platform> Hosted<P> {
+    pub(crate) fn table<T>(&self, look: impl FnOnce(&Table) -> T) -> T {
+        self.group.machine(|machine| look(machine.table()))
+    }
+
     pub(crate) fn here(&self) -> Here {
         (incarnation_of(self.group.id()), self.group.status().replica)
     }
@@ -202,10 +179,10 @@ impl Hosted {
     }
 
     /// Wakes the table if the volume manager said something that it has to do something about.
-    pub(crate) fn hear_news(&self, neighbours: &Neighbours) {
+    pub(crate) fn hear_news(&self, platform: &P) {
         // Behind whoever lets it sleep without having heard of it.
         let _idleness = self.idleness.lock();
-        if must_wake(&self.group.status(), |node| neighbours.known(|known| known.is_alive(node))) {
+        if must_wake(&self.group.status(), |node| platform.known(|known| known.is_alive(node))) {
             self.group.wake();
         }
     }
@@ -214,6 +191,11 @@ impl Hosted {
     pub(crate) fn unreached(&self) -> Vec<UnreachedDisk> {
         let counts = self.attendance.lock().unreached();
         counts.into_iter().map(|(disk, clients_count)| UnreachedDisk { disk: disk.0, clients_count }).collect()
+    }
+
+    /// Sessions that are renewed no more, because they have left a recall unanswered (R20).
+    pub(crate) fn shunned(&self) -> Vec<SessionId> {
+        self.attendance.lock().shunned.iter().copied().collect()
     }
 
     /// The attendance of this term. Sessions that nobody told it of are taken from the table.
@@ -229,20 +211,18 @@ impl Hosted {
     }
 
     fn follow_sessions(&self, attendance: &mut Attendance, term: Term, now_ms: u64) {
-        let sessions: Vec<SessionId> = self.group.state().read().table().sessions();
-        attendance.follow(term, &sessions, now_ms);
+        attendance.follow(term, &self.table(Table::sessions), now_ms);
     }
 }
 
 /// A table as this node serves it in one term. Every look takes its lock and lets it go.
-#[derive(Clone, Copy)]
-pub(crate) struct Seat<'a> {
-    pub(crate) context: &'a Context,
-    pub(crate) hosted: &'a Hosted,
+pub(crate) struct Seat<'a, P: Platform> {
+    pub(crate) context: &'a Arc<Context<P>>,
+    pub(crate) hosted: &'a Hosted<P>,
     pub(crate) term: Term,
 }
 
-impl View for Seat<'_> {
+impl<P: Platform> View for Seat<'_, P> {
     fn volume(&self) -> VolumeId {
         self.hosted.volume
     }
@@ -252,19 +232,19 @@ impl View for Seat<'_> {
     }
 
     fn now_ms(&self) -> u64 {
-        self.context.now_ms()
+        self.context.platform.now_ms()
     }
 
     fn stamp_ns(&self) -> i64 {
-        self.context.neighbours.stamp_ns(wall_ns())
+        self.context.platform.stamp_ns()
     }
 
     fn table<T>(&self, look: impl FnOnce(&Table) -> T) -> T {
-        look(self.hosted.group.state().read().table())
+        self.hosted.table(look)
     }
 
     fn known<T>(&self, look: impl FnOnce(&Known) -> T) -> T {
-        self.context.neighbours.known(look)
+        self.context.platform.known(look)
     }
 
     fn leases<T>(&mut self, act: impl FnOnce(&mut Lessor<'_>) -> T) -> T {
@@ -290,10 +270,12 @@ impl View for Seat<'_> {
     }
 }
 
-impl Seat<'_> {
+impl<P: Platform> Seat<'_, P> {
     /// A read barrier that is passed in this very term.
     pub(crate) async fn barrier(&self) -> Result<(), ReadError> {
-        self.hosted.group.read_barrier().await?;
+        if self.context.sabotage != Sabotage::ReadsWithoutBarrier {
+            self.hosted.group.read_barrier().await?;
+        }
         if self.hosted.led_term() == Ok(self.term) { Ok(()) } else { Err(ReadError::NotLeader { leader: None }) }
     }
 
@@ -310,7 +292,7 @@ impl Seat<'_> {
             if let Some(outcome) = attempt(self, barrier, waited) {
                 return outcome;
             }
-            let _ = tokio::time::timeout(RETRY_INTERVAL, stirred).await;
+            within(&self.context.platform, RETRY_INTERVAL, stirred).await;
             waited.tried_ms = self.now_ms();
         }
     }
@@ -328,26 +310,21 @@ impl Seat<'_> {
     /// Lets the table sleep if nothing is left to do for it.
     pub(crate) fn rest_if_idle(&self) {
         let mut idleness = self.hosted.idleness.lock();
-        if let Some(index) = idleness.rests_at(self.grounds(), self.context.now_ms()) {
-            self.hosted.group.rest(index, self.context.neighbours.known(Known::dead_nodes));
+        if let Some(index) = idleness.rests_at(self.grounds(), self.now_ms()) {
+            self.hosted.group.rest(index, self.known(Known::dead_nodes));
         }
     }
 
     /// Proposes an entry of the leader's own; `None` if it is not known to have happened, which the log then tells.
     pub(crate) async fn propose(&self, op: Op) -> Option<MutateResponse> {
-        { *self }.leases(|leases| leases.announce(&op));
+        Self { ..*self }.leases(|leases| leases.announce(&op));
         let command = command::encode(self, op, Place::default());
-        match tokio::time::timeout(UPKEEP_PROPOSE_TIMEOUT, self.hosted.group.propose(command)).await {
-            Ok(answer) => command::own_answer(self.hosted.volume, answer),
-            Err(_) => {
+        match within(&self.context.platform, UPKEEP_PROPOSE_TIMEOUT, self.hosted.group.propose(command)).await {
+            Some(answer) => command::own_answer(self.hosted.volume, answer),
+            None => {
                 tracing::warn!(volume = %self.hosted.volume, "an internal proposal timed out");
                 None
             }
         }
     }
-}
-
-fn wall_ns() -> i64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
 }

@@ -1,48 +1,57 @@
 //! Serves a table on this node: its replica, and the tasks that do the leader's work whenever it leads.
 
+mod questions;
+mod rounds;
+
 use crate::core::collect::Collector;
 use crate::core::heal::Healer;
 use crate::core::idle::Worker;
 use crate::core::repack::Repacker;
 use crate::core::sweep::Sweep;
+use crate::core::upkeep::{self, Upkeep};
 use crate::core::view::View;
 use crate::hosted::{Context, Hosted, Leadership, Seat};
-use crate::upkeep;
+use crate::platform::{Platform, Replica, ScopedTask};
 use holdfast_common::RaftGroupId;
+use rounds::Shift;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::AbortHandle;
-use tokio::time::{MissedTickBehavior, interval};
 
-/// Work that a table's leader does for it in rounds.
-pub(crate) trait Shift: Default + Send + 'static {
-    /// Pause between rounds.
-    const INTERVAL_MS: u64;
-    const WORKER: Worker;
-
-    /// Works until there is nothing more to do, or this replica leads no more. In a new term all starts over.
-    fn round(&mut self, seat: &Seat<'_>) -> impl Future<Output = ()> + Send;
-
-    /// Whether the last round left nothing to do until somebody brings something.
-    fn is_idle(&self, seat: &Seat<'_>) -> bool;
+/// Spaces rounds by an interval. Rounds that were missed are not made up for.
+struct Pace {
+    interval_ms: u64,
+    due_ms: u64,
 }
 
-/// Serves a replica that consensus has, unless it is served already.
-pub(crate) fn host(context: &Arc<Context>, group: RaftGroupId) {
+impl Pace {
+    /// Waits until the next round is due. May be cancelled.
+    async fn tick(&mut self, platform: &impl Platform) {
+        platform.sleep(Duration::from_millis(self.due_ms.saturating_sub(platform.now_ms()))).await;
+        self.due_ms = platform.now_ms() + self.interval_ms;
+    }
+}
+
+/// Serves a replica that consensus has, unless it is served already. Its tasks run until the table is dropped or stopped, and are
+/// idle while another replica leads or the table sleeps.
+pub(crate) fn host<P: Platform>(context: &Arc<Context<P>>, group: RaftGroupId) {
+    let Context { platform, patience, sabotage, .. } = &**context;
     context.host(group, |hosted| {
+        let parts = || (Arc::clone(context), Arc::clone(hosted));
         vec![
-            tokio::spawn(upkeep::run(Arc::clone(context), Arc::clone(hosted))).abort_handle(),
-            tokio::spawn(note_changes(Arc::clone(context), Arc::clone(hosted))).abort_handle(),
-            work::<Sweep>(context, hosted),
-            work::<Collector>(context, hosted),
-            work::<Healer>(context, hosted),
-            work::<Repacker>(context, hosted),
+            ScopedTask::spawn(platform, keep_up(parts())),
+            ScopedTask::spawn(platform, note_changes(parts())),
+            ScopedTask::spawn(platform, work(parts(), Sweep::new(*patience, *sabotage))),
+            ScopedTask::spawn(platform, work(parts(), Collector::new(*patience, *sabotage))),
+            ScopedTask::spawn(platform, work(parts(), Healer::new(*patience, *sabotage))),
+            ScopedTask::spawn(platform, work(parts(), Repacker::new(*patience, *sabotage))),
         ]
     });
 }
 
+type Parts<P> = (Arc<Context<P>>, Arc<Hosted<P>>);
+
 /// Has the next heartbeat look at the table whenever its replica wakes, falls asleep or plays another part.
-async fn note_changes(context: Arc<Context>, hosted: Arc<Hosted>) {
+async fn note_changes<P: Platform>((context, hosted): Parts<P>) {
     let mut status = hosted.group.watch();
     status.mark_changed();
     while status.changed().await.is_ok() {
@@ -50,24 +59,38 @@ async fn note_changes(context: Arc<Context>, hosted: Arc<Hosted>) {
     }
 }
 
-/// Works until the table is dropped or stopped; idle while another replica leads, or the table sleeps.
-fn work<S: Shift>(context: &Arc<Context>, hosted: &Arc<Hosted>) -> AbortHandle {
-    let (context, hosted) = (Arc::clone(context), Arc::clone(hosted));
-    let working = async move {
-        let mut ticks = interval(Duration::from_millis(S::INTERVAL_MS));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut shift = S::default();
-        let mut leadership = Leadership::of(&hosted);
-        while let Some(term) = leadership.wait().await {
-            let seat = Seat { context: &context, hosted: &hosted, term };
+async fn keep_up<P: Platform>((context, hosted): Parts<P>) {
+    let mut pace = Pace { interval_ms: upkeep::ROUND_INTERVAL_MS, due_ms: 0 };
+    let mut upkeep = Upkeep::default();
+    let mut leadership = Leadership::of(&hosted.group);
+    while let Some(term) = leadership.wait().await {
+        // Nothing unless this replica leads and its state is complete.
+        if hosted.group.read_barrier().await.is_ok() {
+            let mut seat = Seat { context: &context, hosted: &hosted, term };
             let grounds = seat.grounds();
-            // One that is being imported has only a part of its records.
-            if seat.table(|table| table.configuration().is_some()) {
-                shift.round(&seat).await;
-                seat.note_idle(S::WORKER, grounds, shift.is_idle(&seat));
-            }
-            ticks.tick().await;
+            rounds::keep_up(&mut upkeep, &mut seat).await;
+            seat.note_idle(Worker::Upkeep, grounds, upkeep.is_idle(&seat));
+            seat.rest_if_idle();
         }
-    };
-    tokio::spawn(working).abort_handle()
+        tokio::select! {
+            biased;
+            () = leadership.changed() => {}
+            () = pace.tick(&context.platform) => {}
+        }
+    }
+}
+
+async fn work<P: Platform, S: Shift>((context, hosted): Parts<P>, mut shift: S) {
+    let mut pace = Pace { interval_ms: S::INTERVAL_MS, due_ms: 0 };
+    let mut leadership = Leadership::of(&hosted.group);
+    while let Some(term) = leadership.wait().await {
+        let seat = Seat { context: &context, hosted: &hosted, term };
+        let grounds = seat.grounds();
+        // One that is being imported has only a part of its records.
+        if seat.table(|table| table.configuration().is_some()) {
+            let is_idle = shift.round(&seat).await;
+            seat.note_idle(S::WORKER, grounds, is_idle);
+        }
+        pace.tick(&context.platform).await;
+    }
 }

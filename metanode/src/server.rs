@@ -1,5 +1,6 @@
 //! A metanode's life: formatted, started, served, stopped.
 
+use crate::core::patience::Patience;
 use crate::directory::{CONSENSUS_DIRECTORY, KIND};
 use crate::heartbeat;
 use crate::hosted::Context;
@@ -7,6 +8,8 @@ use crate::leading;
 use crate::machine::TableMachine;
 use crate::neighbours::Neighbours;
 use crate::outbox::RaftOutbox;
+use crate::platform::real::RealPlatform;
+use crate::sabotage::Sabotage;
 use crate::service::MetaService;
 use holdfast_common::{ClusterId, NodeId};
 use holdfast_consensus::{ExpectedLog, Node, NodeConfig, OpenError, format_log, release_reserve};
@@ -125,7 +128,7 @@ pub fn cluster_of(directory: &Path) -> Result<Option<ClusterId>, SuperblockError
 
 /// A running metanode. Dropping it stops serving; [`Metanode::shutdown`] does so in order.
 pub struct Metanode {
-    context: Arc<Context>,
+    context: Arc<Context<RealPlatform>>,
     address: SocketAddr,
     server: Arc<Mutex<Option<Server>>>,
     heartbeat: AbortHandle,
@@ -172,25 +175,27 @@ pub async fn start(config: MetanodeConfig) -> Result<Metanode, StartError> {
     let client = Client::new(holdfast_transport::Identity { cluster: identity.cluster }, limits);
     let (node, neighbours) = open(&config, &identity, &client).await?;
     identity = name_log(&directory, identity, node.log_identity()).await?;
-    let context = Arc::new(Context::new(identity, node, neighbours, client, volmgr));
-    let registered = newcomer || registered_at_once(&context, address).await?;
+    let (reporter, secret) = (heartbeat::reporter(&identity), identity.secret.clone());
+    let platform = RealPlatform::new(identity, node, neighbours, client, volmgr);
+    let context = Arc::new(Context::new(platform, reporter, secret, Patience::default(), Sabotage::None));
+    let registered = newcomer || registered_at_once(&context.platform, address).await?;
     let service = Arc::new(MetaService::new(Arc::clone(&context)));
-    let transport_identity = holdfast_transport::Identity { cluster: context.identity.cluster };
+    let transport_identity = holdfast_transport::Identity { cluster: reporter.cluster };
     // A mount has two connections: one is for its watch.
     let limits =
         ServerLimits { connections_max: 2 * ServerLimits::default().connections_max, ..ServerLimits::default() };
     let server = Server::serve(reserved.into_listener(), transport_identity, service, limits);
     let server = Arc::new(Mutex::new(Some(server.map_err(|source| ListenError { address, source })?)));
-    for group in context.node.groups() {
+    for group in context.platform.node.groups() {
         leading::host(&context, group);
     }
-    let interval = Duration::from_millis(context.identity.heartbeat_interval_ms.max(1).into());
+    let interval = Duration::from_millis(context.platform.identity.heartbeat_interval_ms.max(1).into());
     let (stop, stopped) = watch::channel(None);
     let (beating, serving) = (Arc::clone(&context), Arc::clone(&server));
     let heartbeat = tokio::spawn(async move {
         let why = tokio::select! {
             why = heartbeat::run(Arc::clone(&beating), directory, address, registered, interval) => why,
-            never = beating.files.run(|| beating.node.scrub()) => match never {},
+            never = beating.platform.files.run(|| beating.platform.node.scrub()) => match never {},
         };
         tracing::error!(reason = why, "this metanode is shutting down");
         // The log first: from then on it neither votes nor answers for a table.
@@ -199,14 +204,14 @@ pub async fn start(config: MetanodeConfig) -> Result<Metanode, StartError> {
         let _ = stop.send(Some(why));
     });
     let heartbeat = heartbeat.abort_handle();
-    tracing::info!(node = %context.identity.node, %address, "metanode is serving");
+    tracing::info!(node = %reporter.node, %address, "metanode is serving");
     Ok(Metanode { context, address, server, heartbeat, stopped, _lock: lock })
 }
 
 /// Serves no table any more and stops the log. Everything answered is durable anyway.
-async fn stop_log(context: &Context) {
+async fn stop_log(context: &Context<RealPlatform>) {
     context.unhost_all();
-    let node = Arc::clone(&context.node);
+    let node = Arc::clone(&context.platform.node);
     if let Err(error) = tokio::task::spawn_blocking(move || node.shutdown()).await {
         tracing::error!(%error, "the Raft log did not shut down cleanly");
     }
@@ -229,7 +234,7 @@ impl Metanode {
     /// Id that the volume manager gave it.
     #[must_use]
     pub fn node(&self) -> NodeId {
-        self.context.identity.node
+        self.context.reporter.node
     }
 
     /// Waits until this metanode stopped serving by itself, and says why: the volume manager refused it for good, or its
@@ -285,8 +290,8 @@ async fn first_registration(
 }
 
 /// Tells the volume manager the address, if it answers now. It may be dead; it may also know better who this is.
-async fn registered_at_once(context: &Context, address: SocketAddr) -> Result<bool, StartError> {
-    match context.volmgr.register(context.identity.registration(Role::Metanode, address, Vec::new())).await {
+async fn registered_at_once(platform: &RealPlatform, address: SocketAddr) -> Result<bool, StartError> {
+    match platform.volmgr.register(platform.identity.registration(Role::Metanode, address, Vec::new())).await {
         Ok(_) => Ok(true),
         Err(status) if is_final(&status) => Err(StartError::Refused(status.message().to_owned())),
         Err(_) => Ok(false),

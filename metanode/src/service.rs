@@ -1,11 +1,12 @@
-//! The framed service: dispatch by method. What the methods do is next door.
+//! The framed service: dispatch by method. Requests of clients are served by [`crate::requests`].
 
 mod export;
-mod mutate;
-mod read;
 
 use crate::core::known::Known;
 use crate::hosted::Context;
+use crate::platform::Platform;
+use crate::platform::real::RealPlatform;
+use crate::requests;
 use bytes::Bytes;
 use holdfast_metrics::{Layer, Stopwatch};
 use holdfast_node::pieces;
@@ -20,17 +21,17 @@ use std::task::Poll;
 
 /// Serves a metanode's port.
 pub(crate) struct MetaService {
-    context: Arc<Context>,
+    context: Arc<Context<RealPlatform>>,
 }
 
 impl MetaService {
-    pub(crate) fn new(context: Arc<Context>) -> Self {
+    pub(crate) fn new(context: Arc<Context<RealPlatform>>) -> Self {
         Self { context }
     }
 
     /// The answer to a client below the cluster's minimum protocol level, in a form that every build shows to its user.
     fn refuse_outdated(&self, call: &Call) -> Option<Reply> {
-        let minimum = self.context.neighbours.known(Known::minimum_client_level);
+        let minimum = self.context.platform.known(Known::minimum_client_level);
         let (code, detail) = (Code::NotPermitted.into(), outdated_client(call.peer_level, minimum)?);
         match call.method {
             method::META_MUTATE => Some(Reply::message(&MutateResponse { code, detail, ..MutateResponse::default() })),
@@ -43,7 +44,10 @@ impl MetaService {
     async fn snapshot_piece(&self, mut call: Call) -> Result<Reply, Refusal> {
         let piece: SnapshotPiece = call.message()?;
         let context = Arc::clone(&self.context);
-        let taken = tokio::task::spawn_blocking(move || context.inbox.piece(&context.node, &piece, &call.body)).await;
+        let taken = tokio::task::spawn_blocking(move || {
+            context.platform.inbox.piece(&context.platform.node, &piece, &call.body)
+        })
+        .await;
         Ok(Reply::message(&pieces::answer_of(taken.map_err(|_| Refusal::Internal)?)))
     }
 }
@@ -57,8 +61,10 @@ impl Service for MetaService {
         let deadline = call.deadline;
         let mut answer = pin!(async {
             match call.method {
-                method::META_MUTATE => mutate::mutate(&self.context, call.message()?).await,
-                method::META_READ => read::read(&self.context, call.message()?, call.peer_level).await,
+                method::META_MUTATE => Ok(Reply::message(&requests::mutate(&self.context, call.message()?).await)),
+                method::META_READ => {
+                    Ok(Reply::message(&requests::read(&self.context, call.message()?, call.peer_level).await))
+                }
                 method::RAFT_SNAPSHOT => self.snapshot_piece(call).await,
                 method::META_EXPORT => export::export(&self.context, call.message()?).await,
                 _ => Err(Refusal::UnknownMethod),
@@ -73,7 +79,7 @@ impl Service for MetaService {
 
     fn one_way(&self, method: u16, header: Bytes, body: Bytes) {
         if method == method::RAFT_MESSAGES {
-            self.context.inbox.batch(&self.context.node, &header, body);
+            self.context.platform.inbox.batch(&self.context.platform.node, &header, body);
         }
     }
 }

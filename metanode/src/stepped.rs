@@ -1,84 +1,58 @@
-//! A metanode without threads, sockets or clocks: a value that is handed events and times and says what it wants done. It
-//! shares every decision with [`crate::Metanode`]; for simulations of whole clusters.
+//! A metanode without threads, sockets or clocks, for simulations of whole clusters: a value that is handed events and times and
+//! says what it wants done. It runs the same async code as [`crate::Metanode`], on a platform of its own.
 //!
 //! A process that dies is a value that is dropped. A caller hands events to [`SteppedMetanode::handle`] and calls
-//! [`SteppedMetanode::turn`] while there is work, and [`SteppedMetanode::synced`] when a disk would have synced. What the real
-//! one keeps in its file of neighbours is the caller's to keep.
+//! [`SteppedMetanode::turn`] while there is work, and [`SteppedMetanode::synced`] when a disk would have synced. A sleep ends with
+//! the first call after its time. What the real one keeps in its file of neighbours is the caller's to keep.
 
-use crate::core::collect;
 use crate::core::known::Known;
-use crate::core::led_term;
-use crate::core::mutating;
 use crate::core::reporting::{Reporter, Reporting};
 use crate::core::starts::Starts;
+use crate::hosted::Context;
 use crate::machine::{TableMachine, volume_of};
+use crate::platform::{Platform, Replica, within};
 use crate::sabotage::Sabotage;
 use crate::table::{FEATURE_LEVEL, Table};
-use answers::Held;
-use bytes::Bytes;
-use holdfast_common::{NodeId, RaftGroupId, SessionId, Term, VolumeId};
-use holdfast_consensus::{
-    GroupMessage, GroupStatus, LogFailed, OpenError, ReadError, Role, SteppedNode, SteppedOptions, Turn,
-};
-use holdfast_proto::control::VolumeDrop;
+use crate::{leading, orders, requests};
+use executor::Task;
+use holdfast_common::limits::PROTOCOL_LEVEL;
+use holdfast_common::{SessionId, VolumeId};
+use holdfast_consensus::{GroupStatus, LogFailed, OpenError, SteppedNode, SteppedOptions, Turn};
 use holdfast_proto::metanode::Neighbours;
 use holdfast_storage::Directory;
-use requests::Asked;
-use seat::{Seat, Work};
-use std::collections::{BTreeMap, BTreeSet};
+use platform::SteppedPlatform;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-pub use types::{Event, MetanodeOptions, Now, Output};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+pub use types::{Answer, Event, MetanodeOptions, Now, Output, Question};
 
-mod answers;
-mod orders;
-mod requests;
-mod seat;
+mod executor;
+mod platform;
 #[cfg(test)]
 mod tests;
 mod types;
 
-/// Tickets of one start are told from those of others by what is above.
-const TICKET_BITS: u32 = 40;
+/// Pause before a heartbeat that the volume manager waits for.
+const URGENT_PAUSE_MS: u64 = 100;
 
-/// Purpose of an answer of consensus.
-enum Waiting {
-    Mutate {
-        volume: VolumeId,
-        term: Term,
-        /// `None` once it was given up.
-        ticket: Option<u64>,
-        proposed: mutating::Proposed,
-        refusal: Option<Bytes>,
-    },
-    /// A client's request, at its read barrier.
-    Barrier(Box<Asked>),
-    /// The leader's own work, of the term it was begun in.
-    Own { volume: VolumeId, term: Term, work: Work },
-}
+type SteppedContext = Arc<Context<Arc<SteppedPlatform>>>;
 
 /// A metanode that its caller steps.
 pub struct SteppedMetanode {
-    options: MetanodeOptions,
-    node: SteppedNode<TableMachine>,
-    known: Known,
+    context: SteppedContext,
+    platform: Arc<SteppedPlatform>,
     starts: Starts,
-    seats: BTreeMap<VolumeId, Seat>,
-    waiting: BTreeMap<u64, Waiting>,
-    /// Requests that wait for leases.
-    kept: Vec<Asked>,
-    /// Of consensus, of requests for block groups and of deletions alike.
-    next_ticket: u64,
-    reporting: Reporting,
-    /// A heartbeat was not answered yet.
-    reported: bool,
-    report_due_ms: u64,
-    /// Replicas that are not durable yet.
-    creating: BTreeSet<VolumeId>,
-    /// Replicas whose drop is not durable yet, with the order; one that gives way to a later one has none.
-    dropping: BTreeMap<VolumeId, Option<VolumeDrop>>,
+    /// Tasks of the requests that are not answered yet, by ticket.
+    requests: BTreeMap<u64, Arc<Task>>,
     refused: bool,
-    held: Held,
-    outputs: Vec<Output>,
+}
+
+impl Drop for SteppedMetanode {
+    /// The tasks and the platform own each other.
+    fn drop(&mut self) {
+        self.platform.executor.clear();
+    }
 }
 
 impl SteppedMetanode {
@@ -91,43 +65,27 @@ impl SteppedMetanode {
         log: Arc<dyn Directory>,
         snapshots: Arc<dyn Directory>,
     ) -> Result<Self, OpenError> {
-        let (patience, sabotage) = (options.patience, options.sabotage);
+        let MetanodeOptions { cluster, node, generation, secret, patience, sabotage, .. } = options;
         assert!(patience.is_ordered(), "times out of order: {patience:?}");
-        let consensus = SteppedOptions { node: options.node, ..options.consensus };
+        let reporter = Reporter { cluster, node, generation, feature_level: FEATURE_LEVEL };
+        let consensus = SteppedOptions { node, ..options.consensus };
         let node = SteppedNode::open(consensus, log, snapshots, move |_| TableMachine::sabotaged(sabotage))?;
-        let seats =
-            node.groups().into_iter().map(|group| (volume_of(group), Seat::new(group, patience, sabotage))).collect();
-        // An answer that was meant for a former start must find nobody.
-        let next_ticket = options.generation << TICKET_BITS;
-        Ok(Self {
-            options,
-            node,
-            known: Known::default(),
-            starts: Starts::sabotaged(sabotage),
-            seats,
-            waiting: BTreeMap::new(),
-            kept: Vec::new(),
-            next_ticket,
-            reporting: Reporting::default(),
-            reported: false,
-            report_due_ms: 0,
-            creating: BTreeSet::new(),
-            dropping: BTreeMap::new(),
-            refused: false,
-            held: Held::default(),
-            outputs: Vec::new(),
-        })
+        let (groups, platform) = (node.groups(), Arc::new(SteppedPlatform::new(node, generation)));
+        let context = Arc::new(Context::new(Arc::clone(&platform), reporter, secret, patience, sabotage));
+        groups.into_iter().for_each(|group| leading::host(&context, group));
+        platform.spawn(send_heartbeats(Arc::clone(&context), options.heartbeat_interval_ms));
+        Ok(Self { context, platform, starts: Starts::sabotaged(sabotage), requests: BTreeMap::new(), refused: false })
     }
 
     /// Record that the real one keeps in its file of neighbours.
     #[must_use]
     pub fn neighbours(&self) -> Neighbours {
-        self.known.record()
+        self.platform.known(Known::record)
     }
 
     /// Knows again what a former life kept, before its first heartbeat.
     pub fn recall(&mut self, neighbours: Neighbours) {
-        self.known = Known::recalled(neighbours);
+        *self.platform.known.write() = Known::recalled(neighbours);
     }
 
     /// Takes an event in. What follows from it comes with the next [`Self::turn`].
@@ -135,52 +93,60 @@ impl SteppedMetanode {
         if self.refused {
             return;
         }
+        let context = Arc::clone(&self.context);
         match event {
-            Event::Tick => {
-                self.node.tick();
-                std::mem::take(&mut self.kept).into_iter().for_each(|asked| self.try_again(now, asked));
-            }
-            Event::Look => self.look(now),
-            Event::Mutate { ticket, request } => self.mutate(now, ticket, request),
-            Event::Read { ticket, request } => self.read(now, ticket, request),
-            Event::GiveUp { ticket } => self.give_up(ticket),
+            Event::Tick => self.platform.node().tick(),
+            Event::Mutate { ticket, request } => self.serve(ticket, async move {
+                Output::Mutated { ticket, response: requests::mutate(&context, request).await }
+            }),
+            Event::Read { ticket, request } => self.serve(ticket, async move {
+                Output::Read { ticket, response: Box::new(requests::read(&context, request, PROTOCOL_LEVEL).await) }
+            }),
+            Event::GiveUp { ticket } => self.requests.remove(&ticket).iter().for_each(|task| task.abort()),
             Event::Raft { from, generation, message } => {
                 if self.starts.is_current(from, generation) {
-                    self.node.deliver(from, message);
+                    self.platform.node().deliver(from, message);
                 }
             }
-            Event::Snapshot { from, generation, message, bytes } => self.snapshot(from, generation, message, &bytes),
-            Event::SnapshotReported { to, group, ok } => self.node.report_snapshot(group, to, ok),
-            Event::Heartbeat(response) => self.heard(now, response),
-            Event::Refused => self.refused = self.options.sabotage != Sabotage::RefusedServesOn,
-            Event::Groups { ticket, groups } => self.own(now, ticket, |work| work.groups(groups)),
-            Event::Deleted { ticket, answer } => self.own(now, ticket, |work| work.deleted(answer)),
-            Event::FloorSet { ticket, answer } => {
-                self.own(now, ticket, |work| work.compared(answer.map(collect::Answer::FloorSet)));
+            Event::Snapshot { from, generation, message, bytes } => {
+                let (group, mut node) = (message.group, self.platform.node());
+                let accepted = self.starts.is_current(from, generation) && node.status(group).is_some();
+                if accepted {
+                    node.deliver_snapshot(from, message, &bytes);
+                }
+                self.platform.outputs.lock().push(Output::SnapshotTaken { from, group, accepted });
             }
-            Event::Healed { ticket, answer } => self.own(now, ticket, |work| work.healed(answer)),
-            Event::Listed { ticket, answer } => {
-                self.own(now, ticket, |work| work.compared(answer.map(collect::Answer::Listed)));
-            }
+            Event::SnapshotReported { to, group, ok } => self.platform.node().report_snapshot(group, to, ok),
+            Event::Refused => self.refused = context.sabotage != Sabotage::RefusedServesOn,
+            Event::Answered { ticket, answer } => self.platform.questions.answer(&ticket, answer),
+        }
+        self.advance(now);
+    }
+
+    /// Lets time pass: runs the tasks until all of them wait.
+    pub fn advance(&mut self, now: Now) {
+        if !self.refused {
+            self.platform.set_time(now);
+            self.platform.executor.run();
         }
     }
 
     /// Whether [`Self::turn`] would do or say anything.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        !self.refused && (self.node.has_work() || self.held.are_due() || !self.outputs.is_empty())
+        !self.refused && (self.platform.node().has_work() || !self.platform.outputs.lock().is_empty())
     }
 
     /// Whether [`Self::synced`] is due.
     #[must_use]
     pub fn is_syncing(&self) -> bool {
-        self.node.is_syncing()
+        self.platform.node().is_syncing()
     }
 
     /// Whether the log failed: the process would stop.
     #[must_use]
     pub fn is_failed(&self) -> bool {
-        self.node.is_failed()
+        self.platform.node().is_failed()
     }
 
     /// A turn of consensus, and everything that follows from it.
@@ -188,11 +154,7 @@ impl SteppedMetanode {
     /// # Errors
     /// The log failed: the process would stop.
     pub fn turn(&mut self, now: Now) -> Result<Vec<Output>, LogFailed> {
-        if self.refused {
-            return Ok(Vec::new());
-        }
-        let turn = self.node.turn(now.boottime_ns)?;
-        Ok(self.follow(now, turn))
+        self.step(now, |node| node.turn(now.boottime_ns))
     }
 
     /// Syncs the log, and everything that follows from it.
@@ -200,159 +162,116 @@ impl SteppedMetanode {
     /// # Errors
     /// The log failed: the process would stop.
     pub fn synced(&mut self, now: Now) -> Result<Vec<Output>, LogFailed> {
-        if self.refused {
-            return Ok(Vec::new());
-        }
-        let turn = self.node.synced()?;
-        Ok(self.follow(now, turn))
+        self.step(now, SteppedNode::synced)
     }
 
     /// Does one job that the threads of a node would do, as [`SteppedNode::write_snapshot`]. False if there is none.
     pub fn write_snapshot(&mut self) -> bool {
-        self.node.write_snapshot()
+        self.platform.node().write_snapshot()
     }
 
     /// Jobs that wait for [`Self::write_snapshot`].
     #[must_use]
     pub fn jobs(&self) -> usize {
-        self.node.jobs()
+        self.platform.node().jobs()
     }
 
-    /// The tables of this node, as its replicas have them.
-    pub fn tables(&self) -> impl Iterator<Item = (VolumeId, &Table, GroupStatus)> {
-        self.seats.keys().filter_map(|volume| {
-            let status = self.node.status(self.group(*volume))?;
-            Some((*volume, self.node.state(self.group(*volume))?.table(), status))
-        })
+    /// While held, creates that open their inode are not answered, and everything else goes on: in a server, the task of a request
+    /// may be scheduled long after its entry was applied.
+    pub fn hold_creates(&mut self, holds: bool) {
+        self.platform.holds_creates.send_replace(holds);
+    }
+
+    /// The volumes of which this node has a replica.
+    #[must_use]
+    pub fn volumes(&self) -> Vec<VolumeId> {
+        self.context.all_hosted().iter().map(|hosted| hosted.volume).collect()
+    }
+
+    /// Standing of this node's replica of a volume's table.
+    #[must_use]
+    pub fn status(&self, volume: VolumeId) -> Option<GroupStatus> {
+        Some(self.context.hosted(volume)?.group.status())
+    }
+
+    /// Reads this node's replica of a volume's table. `look` must not use this metanode.
+    pub fn table<T>(&self, volume: VolumeId, look: impl FnOnce(&Table) -> T) -> Option<T> {
+        Some(self.context.hosted(volume)?.table(look))
     }
 
     /// Sessions of a table that are renewed no more, because they have left a recall unanswered (R20).
-    pub fn shunned(&self, volume: VolumeId) -> impl Iterator<Item = SessionId> {
-        self.seats.get(&volume).into_iter().flat_map(|seat| seat.attendance.shunned.iter().copied())
+    #[must_use]
+    pub fn shunned(&self, volume: VolumeId) -> Vec<SessionId> {
+        self.context.hosted(volume).map_or_else(Vec::new, |hosted| hosted.shunned())
     }
 
     /// Whether the leader of a table is putting badly split files in order.
     #[must_use]
     pub fn is_ordering(&self, volume: VolumeId) -> bool {
-        self.seats.get(&volume).is_some_and(|seat| seat.repacker.is_ordering())
+        self.context.hosted(volume).is_some_and(|hosted| hosted.is_ordering.load(Ordering::Relaxed))
     }
 
-    fn look(&mut self, now: Now) {
-        let now_ms = now.now_ms();
-        for volume in self.seats.keys().copied().collect::<Vec<_>>() {
-            let status = self.node.status(self.group(volume)).filter(|status| !status.is_asleep);
-            let Some(term) = status.and_then(|status| led_term(&status).ok()) else {
-                continue;
-            };
-            let Some(seat) = self.seats.get_mut(&volume) else { continue };
-            let is_configured =
-                self.node.state(seat.group).is_some_and(|state| state.table().configuration().is_some());
-            let due = seat.look(term, now_ms, is_configured);
-            if due.upkeep {
-                let ticket = self.wait(Waiting::Own { volume, term, work: Work::Barrier });
-                self.node.read(now.boottime_ns, self.group(volume), ticket);
-            }
-            if due.sweep {
-                self.sweep(now, volume, term);
-            }
-            if due.collect {
-                self.collect(now, volume, term);
-            }
-            if due.heal {
-                self.heal(now, volume, term);
-            }
-            if due.repack {
-                self.repack(now, volume, term);
-            }
-        }
-        let due = self.reporting.is_urgent() || now_ms >= self.report_due_ms;
-        if due && !self.reported {
-            self.reported = true;
-            self.report_due_ms = now_ms + self.options.heartbeat_interval_ms;
-            let MetanodeOptions { cluster, node, generation, .. } = self.options;
-            let wait_ms = u32::try_from(self.options.heartbeat_interval_ms).unwrap_or(0);
-            let tables = self.reports();
-            let request = self.reporting.request(
-                Reporter { cluster, node, generation, feature_level: FEATURE_LEVEL },
-                None,
-                tables,
-                wait_ms,
-            );
-            self.outputs.push(Output::Report(request));
-        }
+    fn serve(&mut self, ticket: u64, answering: impl Future<Output = Output> + Send + 'static) {
+        let platform = Arc::clone(&self.platform);
+        let task = self.platform.spawn(async move {
+            let output = answering.await;
+            platform.outputs.lock().push(output);
+        });
+        self.requests.insert(ticket, task);
     }
 
-    fn snapshot(&mut self, from: NodeId, generation: u64, message: GroupMessage, bytes: &[u8]) {
-        let group = message.group;
-        let accepted = self.starts.is_current(from, generation) && self.served(volume_of(group)).is_some();
-        if accepted {
-            self.node.deliver_snapshot(from, message, bytes);
+    fn step(
+        &mut self,
+        now: Now,
+        step: impl FnOnce(&mut SteppedNode<TableMachine>) -> Result<Turn, LogFailed>,
+    ) -> Result<Vec<Output>, LogFailed> {
+        if self.refused {
+            return Ok(Vec::new());
         }
-        self.outputs.push(Output::SnapshotTaken { from, group, accepted });
+        self.advance(now);
+        let turn = step(&mut self.platform.node())?;
+        self.follow(turn);
+        self.platform.executor.run();
+        let outputs = std::mem::take(&mut *self.platform.outputs.lock());
+        for output in &outputs {
+            if let Output::Mutated { ticket, .. } | Output::Read { ticket, .. } = output {
+                self.requests.remove(ticket);
+            }
+        }
+        Ok(outputs)
     }
 
-    /// Everything that follows from a turn of consensus.
-    fn follow(&mut self, now: Now, turn: Turn) -> Vec<Output> {
-        let raft = |(to, messages)| Output::Raft { to, messages };
-        self.outputs.extend(turn.messages.into_iter().map(raft));
-        self.outputs.extend(turn.snapshots.into_iter().map(Output::Snapshot));
+    /// Puts out what a turn of consensus has for the caller, and wakes the tasks that waited for it.
+    fn follow(&self, turn: Turn) {
+        let (platform, mut outputs) = (&self.platform, self.platform.outputs.lock());
+        outputs.extend(turn.messages.into_iter().map(|(to, messages)| Output::Raft { to, messages }));
+        outputs.extend(turn.snapshots.into_iter().map(Output::Snapshot));
         for (group, index) in turn.installed {
-            self.outputs.push(Output::Installed { volume: volume_of(group), index });
+            outputs.push(Output::Installed { volume: volume_of(group), index });
         }
         for (group, index, command) in turn.applied {
-            self.outputs.push(Output::Applied { volume: volume_of(group), index, command });
-        }
-        for group in turn.created {
-            self.creating.remove(&volume_of(group));
-            self.seats
-                .entry(volume_of(group))
-                .or_insert_with(|| Seat::new(group, self.options.patience, self.options.sabotage));
-        }
-        self.answer_held(now);
-        for (ticket, answer) in turn.proposals {
-            self.proposed(now, ticket, answer);
+            outputs.push(Output::Applied { volume: volume_of(group), index, command });
         }
         for (group, reason) in turn.broken {
-            self.outputs.push(Output::Broken { volume: volume_of(group), reason });
+            outputs.push(Output::Broken { volume: volume_of(group), reason });
         }
-        for (ticket, barrier) in turn.reads {
-            self.read_allowed(now, ticket, barrier);
-        }
-        for volume in turn.dropped.into_iter().map(volume_of) {
-            if let Some(order) = self.dropping.remove(&volume).flatten() {
-                self.known.forget_table(volume);
-                self.reporting.dropped(&order);
-            }
-        }
-        self.try_stirred(now);
-        std::mem::take(&mut self.outputs)
+        turn.proposals.into_iter().for_each(|(ticket, outcome)| platform.proposals.answer(&ticket, outcome));
+        turn.reads.into_iter().for_each(|(ticket, outcome)| platform.reads.answer(&ticket, outcome));
+        turn.created.iter().chain(&turn.dropped).for_each(|group| platform.changes.answer(group, ()));
+        platform.publish();
     }
+}
 
-    fn read_allowed(&mut self, now: Now, ticket: u64, barrier: Result<(), ReadError>) {
-        match self.waiting.remove(&ticket) {
-            Some(Waiting::Barrier(asked)) => self.attempt(now, *asked, barrier),
-            Some(Waiting::Own { volume, term, work }) => self.barred(now, (volume, term), &work, barrier.is_ok()),
-            Some(Waiting::Mutate { .. }) | None => {}
+/// Sends a heartbeat in each interval, and sooner if the volume manager waits for one.
+async fn send_heartbeats(context: SteppedContext, interval_ms: u64) {
+    let (platform, mut reporting) = (&context.platform, Reporting::default());
+    loop {
+        let due_ms = platform.now_ms() + interval_ms;
+        let request = orders::report(&context, &mut reporting, None, Duration::from_millis(interval_ms));
+        if let Some(Answer::Heartbeat(response)) = platform.ask(Question::Heartbeat(request)).await {
+            orders::obey(&context, response, &mut reporting).await;
         }
-    }
-
-    /// The Raft group of a volume's table; one that is nowhere if the table is not here.
-    fn group(&self, volume: VolumeId) -> RaftGroupId {
-        self.seats.get(&volume).map_or(RaftGroupId(0), |seat| seat.group)
-    }
-
-    fn wait(&mut self, waiting: Waiting) -> u64 {
-        self.next_ticket += 1;
-        self.waiting.insert(self.next_ticket, waiting);
-        self.next_ticket
-    }
-
-    /// Standing of a replica that serves. A request to another one than the leader's wakes it.
-    fn served(&mut self, volume: VolumeId) -> Option<GroupStatus> {
-        let status = self.seats.get(&volume).and_then(|_| self.node.status(self.group(volume)))?;
-        if status.is_asleep && status.role != Role::Leader {
-            self.node.wake(self.group(volume));
-        }
-        Some(status)
+        let pause_ms = if reporting.is_urgent() { URGENT_PAUSE_MS } else { due_ms.saturating_sub(platform.now_ms()) };
+        within(platform, Duration::from_millis(pause_ms), context.report.notified()).await;
     }
 }

@@ -56,7 +56,7 @@ const ROOMS: &[Room] = &[
     },
     Room { modules: &["lib/chunk/src", "lib/erasure/src"], also: &["std::time", "Mutex"] },
     Room {
-        modules: &["metanode/src/core", "metanode/src/machine", "metanode/src/stepped", "metanode/src/table"],
+        modules: &["metanode/src/core", "metanode/src/machine", "metanode/src/table"],
         // Applying an entry must give the same table on every replica, so that not even a float is let in.
         also: &["std::time", "random", "f64", "static", "Mutex"],
     },

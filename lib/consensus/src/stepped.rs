@@ -165,7 +165,7 @@ pub struct SteppedNode<S> {
     log: Log,
     room: Room,
     site: SteppedSite<S>,
-    make: Box<dyn Fn(RaftGroupId) -> S>,
+    make: Box<dyn Fn(RaftGroupId) -> S + Send>,
     controls: VecDeque<Control>,
     ticked: bool,
     syncing: bool,
@@ -186,7 +186,7 @@ impl<S: StateMachine> SteppedNode<S> {
         options: SteppedOptions,
         log: Arc<dyn Directory>,
         snapshots: Arc<dyn Directory>,
-        make: impl Fn(RaftGroupId) -> S + 'static,
+        make: impl Fn(RaftGroupId) -> S + Send + 'static,
     ) -> Result<Self, OpenError> {
         let opened = opening::open(log, &snapshots, options.log_options(), &make)?;
         let held = opened.states.into_iter().map(|(group, state)| (group, Held::new(state, true)));

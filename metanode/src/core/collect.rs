@@ -49,15 +49,18 @@ const PAGE_SHARDS_MAX: u32 = 1024;
 
 /// A request to a datanode.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Question {
+#[allow(missing_docs, reason = "each is the request of its name")]
+pub enum Question {
     SetFloor(SetFloorRequest),
     List(ListShardsRequest),
     Delete(DeleteShardsRequest),
     Rebuild(RebuildShardsRequest),
 }
 
+/// The answer to a [`Question`].
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Answer {
+#[allow(missing_docs, reason = "each to the question of its name")]
+pub enum Answer {
     FloorSet(SetFloorResponse),
     Listed(ListShardsResponse),
     Deleted(DeleteShardsResponse),

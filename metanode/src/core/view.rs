@@ -1,5 +1,5 @@
-//! Grounds of the decisions about one table. The server takes a lock for every look, in the order attendance, table,
-//! known; the stepped form borrows.
+//! Grounds of the decisions about one table. A metanode takes a lock for every look, in the order attendance, table,
+//! known; unit tests borrow.
 
 use super::attendance::Attendance;
 use super::known::Known;
@@ -41,58 +41,5 @@ pub(crate) trait View {
         let volume = self.volume();
         let told = self.known(|known| known.assignment(volume).map(|assignment| assignment.available_bytes));
         told.unwrap_or_else(|| table.capacity().open_bytes)
-    }
-}
-
-/// A view of parts that the caller owns.
-pub(crate) struct Borrowed<'a> {
-    pub(crate) volume: VolumeId,
-    pub(crate) term: Term,
-    pub(crate) now_ms: u64,
-    pub(crate) stamp_ns: i64,
-    pub(crate) table: &'a Table,
-    pub(crate) known: &'a Known,
-    pub(crate) attendance: &'a mut Attendance,
-}
-
-impl View for Borrowed<'_> {
-    fn volume(&self) -> VolumeId {
-        self.volume
-    }
-
-    fn term(&self) -> Term {
-        self.term
-    }
-
-    fn now_ms(&self) -> u64 {
-        self.now_ms
-    }
-
-    fn stamp_ns(&self) -> i64 {
-        self.stamp_ns
-    }
-
-    fn table<T>(&self, look: impl FnOnce(&Table) -> T) -> T {
-        look(self.table)
-    }
-
-    fn leases<T>(&mut self, act: impl FnOnce(&mut Lessor<'_>) -> T) -> T {
-        act(&mut self.attendance.lessor(self.table, self.now_ms))
-    }
-
-    fn known<T>(&self, look: impl FnOnce(&Known) -> T) -> T {
-        look(self.known)
-    }
-
-    fn attendance<T>(&mut self, act: impl FnOnce(&mut Attendance) -> T) -> T {
-        if !self.attendance.is_of(self.term) {
-            self.attendance.follow(self.term, &self.table.sessions(), self.now_ms);
-        }
-        act(self.attendance)
-    }
-
-    fn fresh_attendance<T>(&mut self, act: impl FnOnce(&mut Attendance) -> T) -> T {
-        self.attendance.follow(self.term, &self.table.sessions(), self.now_ms);
-        act(self.attendance)
     }
 }

@@ -2,6 +2,8 @@
 
 use crate::core::reading;
 use crate::hosted::{Context, Hosted};
+use crate::platform::Platform;
+use crate::platform::real::RealPlatform;
 use crate::table::FrozenTable;
 use holdfast_common::{Incarnation, VolumeId, random_bytes};
 use holdfast_node::pieces::PIECE_BYTES;
@@ -13,7 +15,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-pub(super) async fn export(context: &Arc<Context>, request: ExportRequest) -> Result<Reply, Refusal> {
+pub(super) async fn export(context: &Arc<Context<RealPlatform>>, request: ExportRequest) -> Result<Reply, Refusal> {
     let frozen = match request.transfer {
         0 => match freeze(context, &request).await {
             Ok(frozen) => Some(frozen),
@@ -23,8 +25,8 @@ pub(super) async fn export(context: &Arc<Context>, request: ExportRequest) -> Re
     };
     let context = Arc::clone(context);
     let answer = tokio::task::spawn_blocking(move || match frozen {
-        Some(frozen) => write(&context, &frozen),
-        None => piece(&context, &request),
+        Some(frozen) => write(&context.platform, &frozen),
+        None => piece(&context.platform, &request),
     });
     let failed = |error| {
         let detail = format!("the metanode cannot store a temporary copy on its disk: {error}");
@@ -37,14 +39,14 @@ fn refusal(code: Code) -> ExportResponse {
     ExportResponse { code: code.into(), ..ExportResponse::default() }
 }
 
-async fn freeze(context: &Context, request: &ExportRequest) -> Result<FrozenTable, ExportResponse> {
+async fn freeze(context: &Context<RealPlatform>, request: &ExportRequest) -> Result<FrozenTable, ExportResponse> {
     let hosted = context.hosted_in(VolumeId(request.volume), Incarnation(request.incarnation));
     let hosted = hosted.ok_or_else(|| refusal(Code::NoSuchVolume))?;
     if request.any_replica {
         return with_whole_log(&hosted).await.ok_or_else(|| refusal(Code::Unavailable));
     }
     if let Err(why) = hosted.led_term() {
-        let said = context.neighbours.known(|known| reading::not_led(&why, known));
+        let said = context.platform.known(|known| reading::not_led(&why, known));
         return Err(ExportResponse { code: said.code, leader: said.leader, ..ExportResponse::default() });
     }
     hosted.group.read_barrier().await.map_err(|_| refusal(Code::Unavailable))?;
@@ -52,7 +54,7 @@ async fn freeze(context: &Context, request: &ExportRequest) -> Result<FrozenTabl
 }
 
 /// The table with all that this replica's log has: a follower hears of a commit late, and forgets it in a restart. `None` if it has changed meanwhile.
-async fn with_whole_log(hosted: &Hosted) -> Option<FrozenTable> {
+async fn with_whole_log(hosted: &Hosted<RealPlatform>) -> Option<FrozenTable> {
     let unapplied = hosted.group.unapplied().await;
     let mut table = hosted.group.state().read().table().clone();
     if hosted.group.unapplied().await != unapplied {
@@ -67,16 +69,16 @@ async fn with_whole_log(hosted: &Hosted) -> Option<FrozenTable> {
     Some(table.freeze())
 }
 
-fn write(context: &Context, table: &FrozenTable) -> io::Result<Reply> {
-    let mut file = tempfile::tempfile_in(context.node.snapshot_directory())?;
+fn write(platform: &RealPlatform, table: &FrozenTable) -> io::Result<Reply> {
+    let mut file = tempfile::tempfile_in(platform.node.snapshot_directory())?;
     table.write_to(&mut file)?;
     let (transfer, snapshot_bytes) = (u64::from_le_bytes(random_bytes()?) | 1, file.metadata()?.len());
-    context.exports.keep(transfer, file, context.now_ms());
+    platform.exports.keep(transfer, file, platform.now_ms());
     Ok(Reply::message(&ExportResponse { transfer, snapshot_bytes, ..ExportResponse::default() }))
 }
 
-fn piece(context: &Context, request: &ExportRequest) -> io::Result<Reply> {
-    let Some(file) = context.exports.get(request.transfer, context.now_ms()) else {
+fn piece(platform: &RealPlatform, request: &ExportRequest) -> io::Result<Reply> {
+    let Some(file) = platform.exports.get(request.transfer, platform.now_ms()) else {
         return Ok(Reply::message(&refusal(Code::Stale)));
     };
     let mut piece = vec![0; PIECE_BYTES];

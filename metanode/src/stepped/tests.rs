@@ -5,8 +5,9 @@ mod world;
 use super::*;
 use crate::core::testing::{commit_of, create, unlink};
 use crate::machine::raft_group;
-use holdfast_common::Incarnation;
-use holdfast_common::{ChunkId, InodeId, Random};
+use bytes::Bytes;
+use holdfast_common::{ChunkId, Incarnation, InodeId, NodeId, Random};
+use holdfast_consensus::GroupMessage;
 use holdfast_proto::data::ShardSummary;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, CreateNode, MutateRequest};
@@ -190,7 +191,7 @@ fn a_dropped_volume_is_gone_and_reported() {
     let ticket = world.ask(1, |ticket| Event::Mutate { ticket, request });
     world.pump();
     assert_eq!(world.mutated[&ticket].code(), Code::NoSuchVolume);
-    assert_eq!(world.nodes[&1].tables().count(), 0);
+    assert_eq!(world.nodes[&1].volumes(), []);
 }
 
 #[test]
@@ -205,7 +206,7 @@ fn a_request_that_was_given_up_is_not_answered_and_holds_up_nothing() {
     world.pump();
     world.cut.clear();
     (0..100).for_each(|_| world.step());
-    assert!(!world.nodes[&leader].waiting.values().any(|waiting| matches!(waiting, Waiting::Mutate { .. })));
+    assert!(world.nodes[&leader].platform.proposals.0.lock().is_empty());
     assert!(!world.mutated.contains_key(&ticket));
     world.sequence = 60;
     assert_eq!(world.mutate(session, unlink(b"f")).code(), Code::Ok, "it happened all the same");

@@ -1,16 +1,13 @@
 //! Inputs and outputs of a stepped metanode.
 
-use crate::core::heal::{Answer as HealAnswer, Question as HealQuestion};
 use crate::core::patience::Patience;
+use crate::core::{collect, heal};
 use crate::sabotage::Sabotage;
 use bytes::Bytes;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ClusterId, LogIndex, NodeId, RaftGroupId, VolumeId};
 use holdfast_consensus::{GroupMessage, SnapshotOut, SteppedOptions, StopReason};
 use holdfast_proto::control::{AllocateGroupsRequest, AllocateGroupsResponse, HeartbeatRequest, HeartbeatResponse};
-use holdfast_proto::data::{
-    DeleteShardsRequest, DeleteShardsResponse, ListShardsRequest, ListShardsResponse, SetFloorRequest, SetFloorResponse,
-};
 use holdfast_proto::meta::{MutateRequest, MutateResponse, ReadRequest, ReadResponse};
 
 /// Identity of a stepped metanode, and how it keeps its log.
@@ -45,19 +42,11 @@ pub struct Now {
     pub wall_ns: i64,
 }
 
-impl Now {
-    pub(super) fn now_ms(self) -> u64 {
-        self.monotonic_ns / 1_000_000
-    }
-}
-
 /// Event that steps a metanode. Tickets are the caller's for requests of clients, else those of an [`Output`].
 #[derive(Clone, Debug)]
 pub enum Event {
     /// A tick of consensus, at least [`SteppedOptions::tick`] after the last one.
     Tick,
-    /// Several times a second: upkeep, sweep, collection and heartbeat look whether they are due.
-    Look,
     /// A client's mutation.
     Mutate {
         /// Comes back with the answer.
@@ -106,45 +95,38 @@ pub enum Event {
         /// False also if nobody answered in time.
         ok: bool,
     },
-    /// The answer to an [`Output::Report`]; `None` if there is none. No further report comes before.
-    Heartbeat(Option<HeartbeatResponse>),
     /// The volume manager refuses the node for good: it serves no more, and says nothing from here on.
     Refused,
-    /// The answer to an [`Output::AskGroups`]; `None` if there is none.
-    Groups {
+    /// The end of an [`Output::Ask`].
+    Answered {
         /// Ticket of the question.
         ticket: u64,
-        /// Block groups; without them it asks again after a pause.
-        groups: Option<AllocateGroupsResponse>,
+        /// `None` if the question failed or timed out.
+        answer: Option<Answer>,
     },
-    /// The answer to an [`Output::Delete`]; `None` if there is none.
-    Deleted {
-        /// Ticket of the request.
-        ticket: u64,
-        /// As the datanode sent it.
-        answer: Option<DeleteShardsResponse>,
-    },
-    /// The answer to an [`Output::SetFloor`]; `None` if there is none.
-    FloorSet {
-        /// Ticket of the request.
-        ticket: u64,
-        /// As the datanode sent it.
-        answer: Option<SetFloorResponse>,
-    },
-    /// The answer to an [`Output::Heal`]; `None` if there is none.
-    Healed {
-        /// Ticket of the question.
-        ticket: u64,
-        /// As it was sent.
-        answer: Option<HealAnswer>,
-    },
-    /// The answer to an [`Output::List`]; `None` if there is none.
-    Listed {
-        /// Ticket of the request.
-        ticket: u64,
-        /// As the datanode sent it.
-        answer: Option<ListShardsResponse>,
-    },
+}
+
+/// A question of a metanode to another node.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Question {
+    /// To the volume manager. The next one is not sent before this one has ended.
+    Heartbeat(HeartbeatRequest),
+    /// To the volume manager, for block groups.
+    Groups(AllocateGroupsRequest),
+    /// To a datanode, about one of its disks.
+    Disk(NodeId, collect::Question),
+    /// To the node that the question names.
+    Heal(heal::Question),
+}
+
+/// The answer to a [`Question`].
+#[derive(Clone, Debug)]
+#[allow(missing_docs, reason = "each to the question of its name")]
+pub enum Answer {
+    Heartbeat(HeartbeatResponse),
+    Groups(AllocateGroupsResponse),
+    Disk(collect::Answer),
+    Heal(heal::Answer),
 }
 
 /// Work that a metanode wants done, and answers.
@@ -182,49 +164,13 @@ pub enum Output {
         /// False if the sender has started anew since, or the table is not served here.
         accepted: bool,
     },
-    /// A question to the volume manager, answered by [`Event::Groups`].
-    AskGroups {
+    /// A question to another node. Each must be ended by an [`Event::Answered`].
+    Ask {
         /// Comes back with the answer.
         ticket: u64,
-        /// Count of block groups wanted, and the id of the first.
-        request: AllocateGroupsRequest,
+        /// The question, which says whom it is for.
+        question: Question,
     },
-    /// A request to a datanode, answered by [`Event::Deleted`].
-    Delete {
-        /// Comes back with the answer.
-        ticket: u64,
-        /// The datanode to send it to.
-        node: NodeId,
-        /// To be sent as it is.
-        request: DeleteShardsRequest,
-    },
-    /// A request to a datanode, answered by [`Event::FloorSet`].
-    SetFloor {
-        /// Comes back with the answer.
-        ticket: u64,
-        /// The datanode to send it to.
-        node: NodeId,
-        /// To be sent as it is.
-        request: SetFloorRequest,
-    },
-    /// A request to a datanode, answered by [`Event::Listed`].
-    List {
-        /// Comes back with the answer.
-        ticket: u64,
-        /// The datanode to send it to.
-        node: NodeId,
-        /// To be sent as it is.
-        request: ListShardsRequest,
-    },
-    /// A question of healing, to whom it says, answered by [`Event::Healed`].
-    Heal {
-        /// Comes back with the answer.
-        ticket: u64,
-        /// The question.
-        question: HealQuestion,
-    },
-    /// A heartbeat that is due, answered by [`Event::Heartbeat`].
-    Report(HeartbeatRequest),
     /// A command of the log was applied; an empty one changes nothing.
     Applied {
         /// Volume of the table.

@@ -2,6 +2,7 @@
 
 mod deposed;
 mod identity;
+mod questions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,9 +10,7 @@ use std::time::Duration;
 
 use holdfast_common::{LogIndex, NodeId, RaftGroupId, Random, VolumeId};
 use holdfast_consensus::{GroupStatus, Role as RaftRole};
-use holdfast_metanode::{Event, HealAnswer, HealQuestion, Now, Output, SteppedMetanode, frees};
-use holdfast_proto::control::{HeartbeatRequest, RegisterRequest, Role as NodeRole};
-use holdfast_proto::data::{DiskReport, Status};
+use holdfast_metanode::{Event, Now, Output, SteppedMetanode, Table, frees};
 use holdfast_proto::meta::Code;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_storage::SimulatedDisk;
@@ -20,38 +19,21 @@ use parking_lot::Mutex;
 use deposed::DeposedReads;
 pub(crate) use identity::MetanodeIdentity;
 use identity::TICK;
+use questions::Asked;
 
 use crate::clock::Times;
 use crate::disk::{Waits, log_directories};
-use crate::packet::{Answer, Packet, Request, Response, address_of};
+use crate::packet::{Packet, Request, Response};
 use crate::role::{Moment, Role, Timer, Wish};
 use crate::sabotage::Sabotage;
 use crate::truth::{Stage, Truth};
 
-/// Interval at which upkeep, sweep and heartbeat may look.
+/// Interval at which the answers to creates may be held.
 const LOOK: Duration = Duration::from_millis(250);
 /// Once in so many looks the answers to creates are held, for at most a round of upkeep and what follows from it.
 const HOLDS_ONE_IN: u64 = 10;
 const HOLD_MS_MAX: u64 = 700;
-const BEAT_TIMEOUT: Duration = Duration::from_secs(3);
-const GROUPS_TIMEOUT: Duration = Duration::from_secs(5);
-/// No longer than a request is believed to be under way here.
-const DELETE_TIMEOUT: Duration = Duration::from_secs(2);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
-const REBUILD_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Purpose of an answer.
-enum Asked {
-    Registration,
-    Heartbeat,
-    Groups(u64),
-    Deletion(u64),
-    Floor(u64),
-    List(u64),
-    Heal(u64),
-    Probe { ticket: u64, node: NodeId },
-    Snapshot { to: NodeId, group: RaftGroupId },
-}
 
 /// A sign of life of a session.
 #[derive(Clone, Copy, Debug)]
@@ -102,17 +84,6 @@ fn now(times: Times) -> Now {
     Now { monotonic_ns, boottime_ns: monotonic_ns, wall_ns: times.wall_ns }
 }
 
-/// The answer to a question of healing.
-fn healed(answer: Response) -> Option<HealAnswer> {
-    match answer {
-        Response::Probed(response) => Some(HealAnswer::Probed(response)),
-        Response::MemberReplaced(response) => Some(HealAnswer::Replaced(response)),
-        Response::Rebuilt(response) => Some(HealAnswer::Rebuilt(response)),
-        Response::Repacked(response) => Some(HealAnswer::Repacked(response)),
-        _ => None,
-    }
-}
-
 impl MetanodeRole {
     pub(crate) fn start(
         identity: MetanodeIdentity,
@@ -147,35 +118,6 @@ impl MetanodeRole {
         Ok(role)
     }
 
-    fn ask(&mut self, asked: Asked, to: NodeId, request: Request, timeout: Duration) {
-        let ticket = self.next_ticket;
-        self.next_ticket += 1;
-        self.asked.insert(ticket, asked);
-        self.wishes.push(Wish::Call { ticket, to, request: Box::new(request), timeout });
-    }
-
-    fn register(&mut self) {
-        let identity = &self.identity;
-        let request = RegisterRequest {
-            cluster: identity.cluster.to_string(),
-            node: identity.node.0,
-            role: NodeRole::Metanode.into(),
-            address: address_of(identity.node).to_string(),
-            generation: identity.generation,
-            disks: Vec::new(),
-            format_nonce: identity.node.0,
-            protocol_level: holdfast_common::limits::PROTOCOL_LEVEL,
-        };
-        self.ask(Asked::Registration, identity.door.node(), Request::Register(request), BEAT_TIMEOUT);
-    }
-
-    fn report(&mut self, request: HeartbeatRequest) {
-        if !self.registered {
-            self.register();
-        }
-        self.ask(Asked::Heartbeat, self.identity.door.node(), Request::Heartbeat(request), BEAT_TIMEOUT);
-    }
-
     fn called(&mut self, times: Times, from: NodeId, call: u64, request: Request) {
         let now = now(times);
         match request {
@@ -205,60 +147,6 @@ impl MetanodeRole {
                 self.node.handle(now, Event::Snapshot { from, generation, message, bytes: bytes.into() });
             }
             _ => {}
-        }
-    }
-
-    fn answered(&mut self, times: Times, ticket: u64, answer: Answer) {
-        let now = now(times);
-        let Some(asked) = self.asked.remove(&ticket) else { return };
-        if let (Asked::Registration | Asked::Heartbeat, Ok(Response::Denied(_))) = (&asked, &answer)
-            && self.refused == Refused::No
-        {
-            self.refused = Refused::Now;
-            self.node.handle(now, Event::Refused);
-        }
-        if matches!(asked, Asked::Registration | Asked::Heartbeat | Asked::Groups(_)) && answer.is_err() {
-            self.identity.door.pass_over();
-        }
-        match asked {
-            Asked::Registration => self.registered |= answer.is_ok_and(|answer| answer.registered().is_some()),
-            Asked::Heartbeat => {
-                let response = answer.ok().and_then(Response::heartbeat);
-                response.iter().for_each(|response| self.identity.door.learn(&response.volmgrs));
-                self.node.handle(now, Event::Heartbeat(response));
-                *self.identity.neighbours.lock() = self.node.neighbours();
-            }
-            Asked::Groups(ticket) => {
-                let groups = answer.ok().and_then(Response::groups);
-                self.node.handle(now, Event::Groups { ticket, groups });
-            }
-            Asked::Deletion(ticket) => {
-                let answer = answer.ok().and_then(Response::deleted);
-                self.node.handle(now, Event::Deleted { ticket, answer });
-            }
-            Asked::Floor(ticket) => {
-                let answer = answer.ok().and_then(Response::floor_set);
-                self.node.handle(now, Event::FloorSet { ticket, answer });
-            }
-            Asked::List(ticket) => {
-                let answer = answer.ok().and_then(Response::listed);
-                self.node.handle(now, Event::Listed { ticket, answer });
-            }
-            Asked::Heal(ticket) => {
-                let answer = answer.ok().and_then(healed);
-                self.node.handle(now, Event::Healed { ticket, answer });
-            }
-            Asked::Probe { ticket, node } => {
-                let serves = |disk: &DiskReport| disk.status() == Status::Ok;
-                if !matches!(&answer, Ok(Response::Probed(response)) if response.disks.iter().any(serves)) {
-                    self.failed_probes.push(node);
-                }
-                self.node.handle(now, Event::Healed { ticket, answer: answer.ok().and_then(healed) });
-            }
-            Asked::Snapshot { to, group } => {
-                let ok = answer.is_ok_and(|response| matches!(response, Response::SnapshotTaken(true)));
-                self.node.handle(now, Event::SnapshotReported { to, group, ok });
-            }
         }
     }
 
@@ -299,21 +187,7 @@ impl MetanodeRole {
                     self.reply(call, Response::SnapshotTaken(accepted));
                 }
             }
-            Output::AskGroups { ticket, request } => {
-                let volmgr = self.identity.door.node();
-                self.ask(Asked::Groups(ticket), volmgr, Request::AllocateGroups(request), GROUPS_TIMEOUT);
-            }
-            Output::Delete { ticket, node, request } => {
-                self.ask(Asked::Deletion(ticket), node, Request::Delete(request), DELETE_TIMEOUT);
-            }
-            Output::SetFloor { ticket, node, request } => {
-                self.ask(Asked::Floor(ticket), node, Request::SetFloor(request), DELETE_TIMEOUT);
-            }
-            Output::List { ticket, node, request } => {
-                self.ask(Asked::List(ticket), node, Request::List(request), DELETE_TIMEOUT);
-            }
-            Output::Heal { ticket, question } => self.heal(ticket, question, truth),
-            Output::Report(request) => self.report(request),
+            Output::Ask { ticket, question } => self.put_question(ticket, question, truth),
             Output::Applied { volume, index, command } if volume == self.identity.volume => {
                 truth.applied(self.identity.node, index, &command);
             }
@@ -324,26 +198,6 @@ impl MetanodeRole {
                 if truth.registered_starts.get(&self.identity.node) > Some(&self.identity.generation)
                     && reason.to_string().contains("is out of range") => {}
             Output::Broken { reason, .. } => panic!("{}: a replica is broken: {reason}", self.identity.node),
-        }
-    }
-
-    fn heal(&mut self, ticket: u64, question: HealQuestion, truth: &mut Truth) {
-        let (asked, volume) = (Asked::Heal(ticket), self.identity.volume);
-        match question {
-            HealQuestion::Probe(node) => self.ask(Asked::Probe { ticket, node }, node, Request::Probe, DELETE_TIMEOUT),
-            HealQuestion::Replace(request) => {
-                if request.volume == volume.0 {
-                    truth.slots.asks(truth.now, &request);
-                }
-                self.ask(asked, self.identity.door.node(), Request::ReplaceMember(request), GROUPS_TIMEOUT);
-            }
-            HealQuestion::Rebuild(node, request) => self.ask(asked, node, Request::Rebuild(request), REBUILD_TIMEOUT),
-            HealQuestion::Repack(node, request) => {
-                if self.node.is_ordering(volume) {
-                    truth.chunks.ordering.extend(request.header.as_ref().map(|header| header.chunk));
-                }
-                self.ask(asked, node, Request::Repack(request), REBUILD_TIMEOUT);
-            }
         }
     }
 
@@ -382,18 +236,19 @@ impl MetanodeRole {
     }
 
     fn status(&self) -> Option<GroupStatus> {
-        let mut tables = self.node.tables();
-        tables.find(|(volume, ..)| *volume == self.identity.volume).map(|(.., status)| status)
+        self.node.status(self.identity.volume)
     }
 
     /// Shows this replica to the truth.
     fn compare(&self, truth: &mut Truth) {
-        for (volume, table, status) in self.node.tables() {
+        for volume in self.node.volumes() {
+            let Some(status) = self.node.status(volume) else { continue };
             if volume != self.identity.volume {
-                truth.volumes.hosted(table, status.role == RaftRole::Leader);
+                self.node.table(volume, |table| truth.volumes.hosted(table, status.role == RaftRole::Leader));
                 continue;
             }
-            let compared = truth.log.compare(status.applied, table.digest());
+            let digest = self.node.table(volume, Table::digest).expect("the volume is hosted");
+            let compared = truth.log.compare(status.applied, digest);
             compared.unwrap_or_else(|wrong| panic!("{}: {wrong}", self.identity.node));
             if status.role == RaftRole::Leader {
                 truth.leads(self.identity.node, status.term);
@@ -437,7 +292,6 @@ impl Role for MetanodeRole {
         let true_now = truth.now;
         self.failed_probes.drain(..).for_each(|node| truth.slots.probe_failed(true_now, node));
         if std::mem::take(&mut self.looks) {
-            self.node.handle(now, Event::Look);
             self.wishes.push(Wish::Arm { timer: Timer::Look, after: LOOK });
             self.may_hold_creates(moment.random, &mut truth);
         }
@@ -456,7 +310,7 @@ impl Role for MetanodeRole {
             Err(failed) => return vec![Wish::Die(failed.to_string())],
         }
         self.check_refused(&outputs, &mut truth);
-        let shunned = self.node.shunned(self.identity.volume).filter(|_| self.leads());
+        let shunned = self.node.shunned(self.identity.volume).into_iter().filter(|_| self.leads());
         shunned.for_each(|session| truth.leases.shun(session.0, true_now));
         outputs.into_iter().for_each(|output| self.put_out(output, &mut truth));
         if self.node.is_failed() {
@@ -482,6 +336,6 @@ impl Role for MetanodeRole {
     }
 
     fn other_tables(&self) -> usize {
-        self.node.tables().filter(|(volume, ..)| *volume != self.identity.volume).count()
+        self.node.volumes().into_iter().filter(|volume| *volume != self.identity.volume).count()
     }
 }

@@ -140,9 +140,6 @@ picks! {
     read: Read -> ReadResponse;
     put: Put -> PutShardResponse;
     reserved: Reserved -> ReserveSpaceResponse;
-    deleted: Deleted -> DeleteShardsResponse;
-    floor_set: FloorSet -> SetFloorResponse;
-    listed: Listed -> ListShardsResponse;
     registered: Registered -> RegisterResponse;
     heartbeat: Heartbeat -> HeartbeatResponse;
     groups: Groups -> AllocateGroupsResponse;

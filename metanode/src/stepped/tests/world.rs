@@ -1,13 +1,16 @@
 //! Three stepped metanodes, a volume manager and datanodes that do as they are told, and a network that can be cut.
 
 use super::super::*;
-use crate::core::heal::{Answer as HealAnswer, Question as HealQuestion};
+use crate::core::collect::{Answer as DiskAnswer, Question as DiskQuestion};
+use crate::core::heal::Question as HealQuestion;
+use crate::core::led_term;
 use crate::core::patience::Patience;
 use crate::core::testing::{assignment, question, request};
 use holdfast_common::proof::{Claim, ClusterSecret};
-use holdfast_common::{ClusterId, Incarnation, Random};
+use holdfast_common::{ClusterId, Incarnation, NodeId, Random};
 use holdfast_proto::control::{
     AllocateGroupsResponse, Endpoint, Group, GroupMember, HeartbeatRequest, HeartbeatResponse, TableAssignment,
+    VolumeDrop,
 };
 use holdfast_proto::data::{DeleteShardsResponse, ListShardsResponse, RebuildShardsResponse, ShardSummary};
 use holdfast_proto::meta::mutation::Op;
@@ -122,7 +125,7 @@ impl World {
             if ticks {
                 node.handle(now, Event::Tick);
             }
-            node.handle(now, Event::Look);
+            node.advance(now);
             while node.write_snapshot() {}
         }
         self.pump();
@@ -165,46 +168,54 @@ impl World {
             Output::SnapshotTaken { from: source, group, accepted } => {
                 self.mail.push_back((from, source.0, Event::SnapshotReported { to: sender, group, ok: accepted }));
             }
-            Output::AskGroups { ticket, request } => {
-                let members = || (1..=6).map(|i| GroupMember { disk: i, node: 100 + i }).collect();
-                let ids = request.first_group..request.first_group + u64::from(request.count);
-                let groups = ids.map(|group| Group { group, members: members(), capacity_bytes: 32 << 30 }).collect();
-                let groups = Some(AllocateGroupsResponse { groups });
-                self.mail.push_back((from, from, Event::Groups { ticket, groups }));
-            }
-            Output::Delete { ticket, node, request } => {
-                assert_eq!(node.0, 100 + request.disk);
-                let answers = request.disk != self.silent_disk;
-                self.deleted.push((request.disk, request.shards.iter().map(|name| name.chunk).collect()));
-                let answer = answers.then(DeleteShardsResponse::default);
-                self.mail.push_back((from, from, Event::Deleted { ticket, answer }));
-            }
-            Output::SetFloor { ticket, request, .. } => {
-                self.floors.push(request.floor);
-                self.mail.push_back((from, from, Event::FloorSet { ticket, answer: Some(Default::default()) }));
-            }
-            Output::List { ticket, .. } => {
-                let answer = Some(ListShardsResponse { end: true, shards: self.listed.clone(), ..Default::default() });
-                self.mail.push_back((from, from, Event::Listed { ticket, answer }));
-            }
-            Output::Heal { ticket, question: HealQuestion::Rebuild(_, request) } => {
-                let results = vec![0; request.shards.len()];
-                let chunks = request.shards.into_iter().filter_map(|lost| Some(lost.header?.chunk)).collect();
-                self.rebuilt.push((request.disk, chunks));
-                let answer = HealAnswer::Rebuilt(RebuildShardsResponse { results, ..Default::default() });
-                self.mail.push_back((from, from, Event::Healed { ticket, answer: Some(answer) }));
-            }
-            Output::Heal { ticket, question: HealQuestion::Repack(..) } => {
-                self.mail.push_back((from, from, Event::Healed { ticket, answer: None }));
-            }
-            Output::Heal { question, .. } => panic!("no disk is lost: {question:?}"),
-            Output::Report(report) => {
-                let response = (!self.cut.contains(&from)).then(|| self.heartbeat());
-                self.reports.insert(from, report);
-                self.mail.push_back((from, from, Event::Heartbeat(response)));
+            Output::Ask { ticket, question } => {
+                let answer = self.answer(from, question);
+                self.mail.push_back((from, from, Event::Answered { ticket, answer }));
             }
             Output::Applied { volume, .. } | Output::Installed { volume, .. } => assert_eq!(volume, VOLUME),
             Output::Broken { reason, .. } => panic!("node {from} stopped: {reason}"),
+        }
+    }
+
+    fn answer(&mut self, from: u64, question: Question) -> Option<Answer> {
+        match question {
+            Question::Groups(request) => {
+                let members = || (1..=6).map(|i| GroupMember { disk: i, node: 100 + i }).collect();
+                let ids = request.first_group..request.first_group + u64::from(request.count);
+                let groups = ids.map(|group| Group { group, members: members(), capacity_bytes: 32 << 30 }).collect();
+                Some(Answer::Groups(AllocateGroupsResponse { groups }))
+            }
+            Question::Disk(node, question) => self.answer_of_disk(node, question).map(Answer::Disk),
+            Question::Heal(HealQuestion::Repack(..)) => None,
+            Question::Heal(question) => panic!("no disk is lost: {question:?}"),
+            Question::Heartbeat(report) => {
+                self.reports.insert(from, report);
+                (!self.cut.contains(&from)).then(|| Answer::Heartbeat(self.heartbeat()))
+            }
+        }
+    }
+
+    fn answer_of_disk(&mut self, node: NodeId, question: DiskQuestion) -> Option<DiskAnswer> {
+        match question {
+            DiskQuestion::Delete(request) => {
+                assert_eq!(node.0, 100 + request.disk);
+                self.deleted.push((request.disk, request.shards.iter().map(|name| name.chunk).collect()));
+                (request.disk != self.silent_disk).then(|| DiskAnswer::Deleted(DeleteShardsResponse::default()))
+            }
+            DiskQuestion::SetFloor(request) => {
+                self.floors.push(request.floor);
+                Some(DiskAnswer::FloorSet(Default::default()))
+            }
+            DiskQuestion::List(_) => {
+                let shards = self.listed.clone();
+                Some(DiskAnswer::Listed(ListShardsResponse { end: true, shards, ..Default::default() }))
+            }
+            DiskQuestion::Rebuild(request) => {
+                let results = vec![0; request.shards.len()];
+                let chunks = request.shards.into_iter().filter_map(|lost| Some(lost.header?.chunk)).collect();
+                self.rebuilt.push((request.disk, chunks));
+                Some(DiskAnswer::Rebuilt(RebuildShardsResponse { results, ..Default::default() }))
+            }
         }
     }
 
@@ -256,7 +267,7 @@ impl World {
 
     /// A node that leads and is not cut off.
     pub(crate) fn leader(&self) -> Option<u64> {
-        let leads = |node: &SteppedMetanode| node.tables().any(|(_, _, status)| led_term(&status).is_ok());
+        let leads = |node: &SteppedMetanode| node.status(VOLUME).is_some_and(|status| led_term(&status).is_ok());
         self.nodes.iter().find(|(id, node)| !self.cut.contains(id) && leads(node)).map(|(id, _)| *id)
     }
 
@@ -305,7 +316,7 @@ impl World {
         self.reads.remove(&ticket).unwrap()
     }
 
-    pub(crate) fn table(&self, node: u64) -> &Table {
-        self.nodes[&node].tables().next().unwrap().1
+    pub(crate) fn table(&self, node: u64) -> Table {
+        self.nodes[&node].table(VOLUME, Table::clone).unwrap()
     }
 }

@@ -1,0 +1,141 @@
+//! The content of heartbeats: the report of this node's tables, and the execution of the orders that answer it.
+
+use crate::core::led_term;
+use crate::core::reporting::{self, Duty, Reporting};
+use crate::hosted::{Context, Hosted};
+use crate::leading;
+use crate::machine::{TableMachine, raft_group};
+use crate::platform::{OrderFailed, Platform, Replica};
+use holdfast_common::{Incarnation, NodeId, VolumeId};
+use holdfast_proto::control::{
+    FileScrub, HeartbeatRequest, HeartbeatResponse, TableAssignment, TableReport, VolumeDrop,
+};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Longest time that replicas are made, or dropped, between two heartbeats. Each takes a sync, and a node that is silent for 3 s counts as dead.
+const OBEYING_MS_MAX: u64 = 500;
+
+/// The next heartbeat.
+pub(crate) fn report<P: Platform>(
+    context: &Context<P>,
+    reporting: &mut Reporting,
+    files: Option<FileScrub>,
+    interval: Duration,
+) -> HeartbeatRequest {
+    let platform = &context.platform;
+    let wait_ms = u32::try_from(interval.as_millis()).unwrap_or(0);
+    let stirred = std::mem::take(&mut *context.stirred.lock());
+    let all = || context.all_hosted().iter().map(|hosted| hosted.volume).collect();
+    let due = reporting.due(stirred, platform.now_ms(), u64::from(wait_ms / 2), all);
+    let table_report = |hosted: Arc<Hosted<P>>| {
+        let (group, status) = (hosted.group.id(), hosted.group.status());
+        if !platform.known(|known| reporting.tells(hosted.volume, &status, known)) {
+            return None;
+        }
+        let (unreached, rebuilt_bytes) = (hosted.unreached(), hosted.rebuilt_bytes.load(Ordering::Relaxed));
+        let wanting = Arc::clone(&hosted.wanting.lock());
+        Some(hosted.group.machine(|state: &TableMachine| {
+            let clients = led_term(&status).ok().map(|_| hosted.levels.lock().report(state.table().session_infos()));
+            let report = platform.known(|known| reporting::table_report(group, &status, state, known, &wanting));
+            TableReport { unreached, rebuilt_bytes, clients, ..report }
+        }))
+    };
+    let tables = due.into_iter().filter_map(|volume| context.hosted(volume)).filter_map(table_report).collect();
+    reporting.request(context.reporter, files, tables, wait_ms)
+}
+
+/// Carries out the answer to a heartbeat. Says whether all replicas that were assigned are there.
+pub(crate) async fn obey<P: Platform>(
+    context: &Arc<Context<P>>,
+    response: HeartbeatResponse,
+    reporting: &mut Reporting,
+) -> bool {
+    reporting.answered(&response);
+    let (platform, response) = (&context.platform, Arc::new(response));
+    let news = platform.learn(Arc::clone(&response)).await;
+    let concerned = match news.of_nodes {
+        true => context.all_hosted(),
+        false => news.tables.iter().filter_map(|volume| context.hosted(*volume)).collect(),
+    };
+    concerned.iter().for_each(|hosted| hosted.hear_news(platform));
+    context.stirred.lock().extend(concerned.iter().map(|hosted| hosted.volume));
+    for order in &response.hand_overs {
+        if let Some(hosted) = context.hosted(VolumeId(order.volume)) {
+            hosted.group.hand_over(NodeId(order.to));
+        }
+    }
+    let (until_ms, mut is_done) = (platform.now_ms() + OBEYING_MS_MAX, true);
+    for assignment in &response.tables {
+        if let Err(error) = take_up(context, assignment).await {
+            tracing::error!(volume = assignment.volume, %error, "cannot create the metadata table replica");
+            is_done = false;
+        }
+        if platform.now_ms() > until_ms {
+            is_done = false;
+            context.report.notify_one();
+            break;
+        }
+    }
+    if !is_done {
+        reporting.ask_again();
+    }
+    let until_ms = platform.now_ms() + OBEYING_MS_MAX;
+    for order in response.drops.iter().take_while(|_| platform.now_ms() < until_ms) {
+        match drop_table(context, order).await {
+            Ok(true) => reporting.dropped(order),
+            Ok(false) => {}
+            Err(error) => tracing::error!(volume = order.volume, %error, "cannot drop the metadata table"),
+        }
+    }
+    is_done
+}
+
+/// Sees to it that this node has the replica that it is assigned.
+async fn take_up<P: Platform>(context: &Arc<Context<P>>, assignment: &TableAssignment) -> Result<(), OrderFailed> {
+    let volume = VolumeId(assignment.volume);
+    let hosted = context.hosted(volume);
+    let here = hosted.as_deref().map(Hosted::here);
+    let founding = match reporting::duty(assignment, context.reporter.node, here, &context.secret) {
+        Duty::Nothing => return Ok(()),
+        Duty::Follow(plan) => {
+            hosted.inspect(|hosted| hosted.group.want(plan));
+            return Ok(());
+        }
+        Duty::Create(founding) => founding,
+        Duty::Replace(founding) => {
+            tracing::warn!(
+                name = assignment.name,
+                "resetting a replica: its volume is being restored, or it diverged from the others"
+            );
+            drop_replica(context, volume).await?;
+            founding
+        }
+    };
+    let group = raft_group(volume, Incarnation(assignment.incarnation));
+    context.platform.create(group, founding).await?;
+    tracing::info!(%volume, name = assignment.name, "metadata table created");
+    leading::host(context, group);
+    Ok(())
+}
+
+/// Drops a replica that the volume manager proves to want gone. True if nothing of it is here any more.
+async fn drop_table<P: Platform>(context: &Context<P>, order: &VolumeDrop) -> Result<bool, OrderFailed> {
+    let volume = VolumeId(order.volume);
+    if !reporting::may_drop(order, &context.secret, context.hosted(volume).as_deref().map(Hosted::here)) {
+        return Ok(false);
+    }
+    drop_replica(context, volume).await?;
+    context.platform.forget_table(volume).await?;
+    tracing::info!(%volume, "metadata table dropped");
+    Ok(true)
+}
+
+/// It stays hosted until the drop is durable: one that is not hosted counts as gone.
+async fn drop_replica<P: Platform>(context: &Context<P>, volume: VolumeId) -> Result<(), OrderFailed> {
+    let Some(hosted) = context.hosted(volume) else { return Ok(()) };
+    context.platform.remove(hosted.group.id()).await?;
+    context.unhost(volume);
+    Ok(())
+}

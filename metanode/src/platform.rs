@@ -1,0 +1,113 @@
+//! The seam between a metanode's async code and what it runs on: clock, tasks, Raft and other nodes
+//! ([decision 38](../../docs/internals/decisions/0038-one-request-loop.md)).
+//!
+//! Code that is generic over [`Platform`] runs in the server and in the simulation. To stay deterministic it must take time and
+//! tasks from the platform, never from tokio, and every `select!` must be `biased`.
+
+pub(crate) mod real;
+
+use crate::core::known::{Known, News};
+use crate::core::{collect, heal};
+use crate::machine::TableMachine;
+use bytes::Bytes;
+use holdfast_common::{LogIndex, NodeId, RaftGroupId, VolumeId};
+use holdfast_consensus::{Founding, GroupError, GroupStatus, Plan, ProposeError, ReadError};
+use holdfast_node::superblock::SuperblockError;
+use holdfast_proto::control::{AllocateGroupsRequest, AllocateGroupsResponse, HeartbeatResponse};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinError;
+
+/// The answer of another node, or the reason why there is none.
+pub(crate) type Answered<T> = Result<T, String>;
+
+/// Reason why an order of the volume manager was not carried out.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OrderFailed {
+    #[error(transparent)]
+    Group(#[from] GroupError),
+    #[error(transparent)]
+    Addresses(#[from] SuperblockError),
+    #[error(transparent)]
+    Interrupted(#[from] JoinError),
+}
+
+/// Everything that a metanode waits for.
+pub(crate) trait Platform: Send + Sync + Sized + 'static {
+    type Replica: Replica;
+    /// Handle of a task. Dropping it leaves the task running.
+    type Task: Send + Sync;
+
+    /// Monotonic milliseconds.
+    fn now_ms(&self) -> u64;
+    /// [`Known::stamp_ns`] of the present.
+    fn stamp_ns(&self) -> i64;
+    /// Ends after `duration`, or somewhat later.
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send;
+
+    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> Self::Task;
+    fn abort(task: &Self::Task);
+    /// Runs long work without delaying other tasks; `None` if it panicked.
+    fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
+    -> impl Future<Output = Option<T>> + Send;
+
+    /// Reads what the volume manager said. Nothing else may be locked meanwhile.
+    fn known<T>(&self, look: impl FnOnce(&Known) -> T) -> T;
+    /// Takes in the answer to a heartbeat, and returns what has changed.
+    fn learn(&self, response: Arc<HeartbeatResponse>) -> impl Future<Output = News> + Send;
+    fn forget_table(&self, volume: VolumeId) -> impl Future<Output = Result<(), OrderFailed>> + Send;
+
+    fn replica(&self, group: RaftGroupId) -> Option<Self::Replica>;
+    /// Returns when the replica is durable.
+    fn create(&self, group: RaftGroupId, founding: Founding) -> impl Future<Output = Result<(), OrderFailed>> + Send;
+    /// Returns when the removal of the replica is durable.
+    fn remove(&self, group: RaftGroupId) -> impl Future<Output = Result<(), OrderFailed>> + Send;
+
+    fn ask_groups(&self, ask: AllocateGroupsRequest) -> impl Future<Output = Answered<AllocateGroupsResponse>> + Send;
+    fn ask_disk(&self, to: NodeId, ask: &collect::Question) -> impl Future<Output = Answered<collect::Answer>> + Send;
+    fn ask_healing(&self, ask: &heal::Question) -> impl Future<Output = Answered<heal::Answer>> + Send;
+}
+
+/// This node's replica of a table. The methods are those of [`holdfast_consensus::Group`].
+pub(crate) trait Replica: Send + Sync + 'static {
+    fn id(&self) -> RaftGroupId;
+    fn status(&self) -> GroupStatus;
+    fn watch(&self) -> watch::Receiver<GroupStatus>;
+    /// Reads the state machine. No other method of a replica may be called meanwhile.
+    fn machine<T>(&self, look: impl FnOnce(&TableMachine) -> T) -> T;
+    fn read_barrier(&self) -> impl Future<Output = Result<(), ReadError>> + Send;
+    fn propose(&self, command: Bytes) -> impl Future<Output = Result<Bytes, ProposeError>> + Send;
+    fn want(&self, plan: Plan);
+    fn rest(&self, index: LogIndex, absent: Vec<NodeId>);
+    fn wake(&self);
+    fn hand_over(&self, to: NodeId);
+}
+
+/// A task that ends when this value is dropped.
+pub(crate) struct ScopedTask<P: Platform>(P::Task);
+
+impl<P: Platform> ScopedTask<P> {
+    pub(crate) fn spawn(platform: &P, work: impl Future<Output = ()> + Send + 'static) -> Self {
+        Self(platform.spawn(work))
+    }
+}
+
+impl<P: Platform> Drop for ScopedTask<P> {
+    fn drop(&mut self) {
+        P::abort(&self.0);
+    }
+}
+
+/// Waits for `work` at most `duration`. No timer is made for work that is ready at once.
+pub(crate) async fn within<T>(
+    platform: &impl Platform,
+    duration: Duration,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        outcome = work => Some(outcome),
+        () = platform.sleep(duration) => None,
+    }
+}

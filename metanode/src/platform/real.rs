@@ -1,0 +1,204 @@
+//! The platform of a server: tokio, the threaded Raft node, and the network.
+
+use super::{Answered, OrderFailed, Platform, Replica};
+use crate::core::known::{Known, News};
+use crate::core::{collect, heal};
+use crate::exports::Exports;
+use crate::inbox::Inbox;
+use crate::machine::TableMachine;
+use crate::neighbours::Neighbours;
+use bytes::Bytes;
+use holdfast_common::{LogIndex, NodeId, RaftGroupId, VolumeId};
+use holdfast_consensus::{Founding, Group, GroupStatus, Node, Plan, ProposeError, ReadError};
+use holdfast_node::{FileScrub, NodeSuperblock, VolumeManager};
+use holdfast_proto::control::{AllocateGroupsRequest, AllocateGroupsResponse, HeartbeatResponse};
+use holdfast_proto::data::ProbeRequest;
+use holdfast_proto::method::{DATA_DELETE, DATA_LIST, DATA_PROBE, DATA_REBUILD, DATA_REPACK, DATA_SET_FLOOR};
+use holdfast_transport::Client;
+use prost::Message;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, spawn_blocking};
+
+/// A disk syncs what it promises before it answers, and may be busy.
+const DISK_TIMEOUT: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// An order has 16 MiB of shards to be read from others, rebuilt and synced, beside everything else that disks do.
+const REBUILD_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The parts of a metanode that only a server has.
+pub(crate) struct RealPlatform {
+    pub(crate) identity: NodeSuperblock,
+    pub(crate) node: Arc<Node<TableMachine>>,
+    pub(crate) volmgr: VolumeManager,
+    pub(crate) inbox: Inbox,
+    pub(crate) files: FileScrub,
+    pub(crate) exports: Exports,
+    neighbours: Arc<Neighbours>,
+    client: Client,
+    runtime: Handle,
+    started: Instant,
+}
+
+impl RealPlatform {
+    /// Must be called inside a tokio runtime.
+    pub(crate) fn new(
+        identity: NodeSuperblock,
+        node: Arc<Node<TableMachine>>,
+        neighbours: Arc<Neighbours>,
+        client: Client,
+        volmgr: VolumeManager,
+    ) -> Self {
+        let (inbox, files, exports) = Default::default();
+        let (runtime, started) = (Handle::current(), Instant::now());
+        Self { identity, node, volmgr, inbox, files, exports, neighbours, client, runtime, started }
+    }
+
+    async fn call<R: Message + Default>(
+        &self,
+        to: NodeId,
+        method: u16,
+        request: &impl Message,
+        timeout: Duration,
+    ) -> Answered<R> {
+        let address = self.neighbours.address(to).ok_or("the node's address is unknown")?;
+        self.client.unary(address, method, request, timeout).await.map_err(|error| error.to_string())
+    }
+}
+
+impl Platform for RealPlatform {
+    type Replica = Group<TableMachine>;
+    type Task = AbortHandle;
+
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn stamp_ns(&self) -> i64 {
+        let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        self.neighbours.stamp_ns(i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        tokio::time::sleep(duration).await;
+    }
+
+    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
+        self.runtime.spawn(work).abort_handle()
+    }
+
+    fn abort(task: &AbortHandle) {
+        task.abort();
+    }
+
+    async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+        spawn_blocking(work).await.ok()
+    }
+
+    fn known<T>(&self, look: impl FnOnce(&Known) -> T) -> T {
+        self.neighbours.known(look)
+    }
+
+    async fn learn(&self, response: Arc<HeartbeatResponse>) -> News {
+        let neighbours = Arc::clone(&self.neighbours);
+        match spawn_blocking(move || neighbours.learn(&response)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::error!(%error, "cannot save node addresses"),
+            Err(error) => tracing::error!(%error, "cannot update node addresses"),
+        }
+        self.neighbours.take_news()
+    }
+
+    async fn forget_table(&self, volume: VolumeId) -> Result<(), OrderFailed> {
+        let neighbours = Arc::clone(&self.neighbours);
+        Ok(spawn_blocking(move || neighbours.forget_table(volume)).await??)
+    }
+
+    fn replica(&self, group: RaftGroupId) -> Option<Self::Replica> {
+        self.node.group(group)
+    }
+
+    async fn create(&self, group: RaftGroupId, founding: Founding) -> Result<(), OrderFailed> {
+        let node = Arc::clone(&self.node);
+        Ok(spawn_blocking(move || node.create_group(group, founding)).await??)
+    }
+
+    async fn remove(&self, group: RaftGroupId) -> Result<(), OrderFailed> {
+        let node = Arc::clone(&self.node);
+        Ok(spawn_blocking(move || node.drop_group(group)).await??)
+    }
+
+    async fn ask_groups(&self, ask: AllocateGroupsRequest) -> Answered<AllocateGroupsResponse> {
+        self.volmgr.allocate_groups(ask).await.map_err(|status| status.message().to_owned())
+    }
+
+    async fn ask_disk(&self, to: NodeId, ask: &collect::Question) -> Answered<collect::Answer> {
+        use collect::{Answer, Question};
+        match ask {
+            Question::SetFloor(ask) => self.call(to, DATA_SET_FLOOR, ask, DISK_TIMEOUT).await.map(Answer::FloorSet),
+            Question::List(ask) => self.call(to, DATA_LIST, ask, DISK_TIMEOUT).await.map(Answer::Listed),
+            Question::Delete(ask) => self.call(to, DATA_DELETE, ask, DISK_TIMEOUT).await.map(Answer::Deleted),
+            // The datanode answers in time with what it has got by then.
+            Question::Rebuild(ask) => self.call(to, DATA_REBUILD, ask, DISK_TIMEOUT).await.map(Answer::Rebuilt),
+        }
+    }
+
+    async fn ask_healing(&self, ask: &heal::Question) -> Answered<heal::Answer> {
+        use heal::{Answer, Question};
+        match ask {
+            Question::Replace(ask) => {
+                let answer = self.volmgr.replace_member(ask.clone()).await;
+                answer.map(Answer::Replaced).map_err(|status| status.message().to_owned())
+            }
+            Question::Probe(to) => {
+                self.call(*to, DATA_PROBE, &ProbeRequest {}, PROBE_TIMEOUT).await.map(Answer::Probed)
+            }
+            Question::Rebuild(to, ask) => self.call(*to, DATA_REBUILD, ask, REBUILD_TIMEOUT).await.map(Answer::Rebuilt),
+            Question::Repack(to, ask) => self.call(*to, DATA_REPACK, ask, REBUILD_TIMEOUT).await.map(Answer::Repacked),
+        }
+    }
+}
+
+impl Replica for Group<TableMachine> {
+    fn id(&self) -> RaftGroupId {
+        Group::id(self)
+    }
+
+    fn status(&self) -> GroupStatus {
+        Group::status(self)
+    }
+
+    fn watch(&self) -> watch::Receiver<GroupStatus> {
+        Group::watch(self)
+    }
+
+    fn machine<T>(&self, look: impl FnOnce(&TableMachine) -> T) -> T {
+        look(&self.state().read())
+    }
+
+    fn read_barrier(&self) -> impl Future<Output = Result<(), ReadError>> + Send {
+        Group::read_barrier(self)
+    }
+
+    fn propose(&self, command: Bytes) -> impl Future<Output = Result<Bytes, ProposeError>> + Send {
+        Group::propose(self, command)
+    }
+
+    fn want(&self, plan: Plan) {
+        Group::want(self, plan);
+    }
+
+    fn rest(&self, index: LogIndex, absent: Vec<NodeId>) {
+        Group::rest(self, index, absent);
+    }
+
+    fn wake(&self) {
+        Group::wake(self);
+    }
+
+    fn hand_over(&self, to: NodeId) {
+        Group::hand_over(self, to);
+    }
+}

@@ -1,0 +1,86 @@
+//! Requests of clients, from their arrival to their answer. [`mutating`] and [`reading`] decide; this code waits for the read
+//! barrier, for recalls and for the log.
+
+use crate::core::leases::{BLOCKED_LANE, Waited};
+use crate::core::{mutating, reading};
+use crate::hosted::{Context, Seat};
+use crate::platform::{Platform, Replica};
+use crate::table::refusal;
+use holdfast_common::{Incarnation, SessionId, VolumeId};
+use holdfast_consensus::ProposeError;
+use holdfast_proto::meta::read_request::Op;
+use holdfast_proto::meta::{Code, MutateRequest, MutateResponse, ReadRequest, ReadResponse};
+use std::pin::Pin;
+use std::sync::Arc;
+
+/// A proposal. If its request is given up it goes on as a task: its claim must last until the entry is applied, and no longer.
+struct UnderWay<'a, P: Platform> {
+    platform: &'a P,
+    rest: Option<Pin<Box<dyn Future<Output = MutateResponse> + Send>>>,
+}
+
+impl<P: Platform> Drop for UnderWay<'_, P> {
+    fn drop(&mut self) {
+        if let Some(rest) = self.rest.take() {
+            self.platform.spawn(async { drop(rest.await) });
+        }
+    }
+}
+
+pub(crate) async fn mutate<P: Platform>(context: &Arc<Context<P>>, mut request: MutateRequest) -> MutateResponse {
+    let platform = &context.platform;
+    let Some(hosted) = context.hosted_in(VolumeId(request.volume), Incarnation(request.incarnation)) else {
+        return refusal(Code::NoSuchVolume);
+    };
+    let term = match hosted.led_term() {
+        Ok(term) => term,
+        Err(why) => return platform.known(|known| mutating::not_led(&why, known)),
+    };
+    let admit =
+        |seat: &mut Seat<'_, P>, barrier, waited| mutating::admit(seat, &mut request, barrier, waited).transpose();
+    let (entry, proposed) = match (Seat { context, hosted: &hosted, term }).keep_trying(BLOCKED_LANE, admit).await {
+        Ok(admitted) => admitted,
+        Err(refusal) => return *refusal,
+    };
+    let context = Arc::clone(context);
+    let proposing = async move {
+        let outcome = match (hosted.group.propose(entry.command).await, entry.refusal) {
+            (Err(ProposeError::NoSpace), Some(refusal)) => hosted.group.propose(refusal).await,
+            (outcome, _) => outcome,
+        };
+        mutating::conclude(&mut Seat { context: &context, hosted: &hosted, term }, proposed, outcome)
+    };
+    let mut under_way = UnderWay { platform, rest: None };
+    let response = under_way.rest.insert(Box::pin(proposing)).await;
+    under_way.rest = None;
+    response
+}
+
+/// `level` is the caller's protocol level.
+pub(crate) async fn read<P: Platform>(context: &Arc<Context<P>>, request: ReadRequest, level: u32) -> ReadResponse {
+    let Some(hosted) = context.hosted(VolumeId(request.volume)) else {
+        return reading::refusal(Code::NoSuchVolume);
+    };
+    let term = match hosted.led_term() {
+        Ok(term) => term,
+        Err(why) => return context.platform.known(|known| reading::not_led(&why, known)),
+    };
+    if matches!(request.op, Some(Op::KeepAlive(_))) {
+        hosted.levels.lock().note(SessionId(request.session), level);
+    }
+    let mut seat = Seat { context, hosted: &hosted, term };
+    if !reading::reads_all(&request) {
+        let lane = reading::lane(&request);
+        let mut response =
+            seat.keep_trying(lane, |seat, barrier, waited| reading::attempt(seat, &request, barrier, waited)).await;
+        if !response.sessions.is_empty() {
+            hosted.levels.lock().describe(&mut response.sessions);
+        }
+        return response;
+    }
+    let (context, barrier) = (Arc::clone(context), seat.barrier().await);
+    let answering = P::blocking(move || {
+        reading::attempt(&mut Seat { context: &context, hosted: &hosted, term }, &request, barrier, Waited::default())
+    });
+    answering.await.flatten().unwrap_or_else(|| reading::refusal(Code::Unavailable))
+}

@@ -1,77 +1,75 @@
-//! The volume managers, as commands ask them.
+//! What the administrative commands share: the connection, the choice of text or JSON, and the display of progress.
 
-pub(crate) mod survey;
+use std::io::Write as _;
+use std::time::Duration;
 
-use std::time::{Duration, Instant};
+use anyhow::{Context as _, Result};
+use holdfast_admin::cluster::volmgr_list;
+use holdfast_admin::text::{show_duration, show_size};
+use holdfast_admin::{Admin, Event};
+use serde_json::Value;
 
-use anyhow::{Result, anyhow};
-use holdfast_control::{Patient, Volmgrs};
-use holdfast_proto::control::admin_client::AdminClient;
-use holdfast_proto::control::{Cluster, ListVolumesRequest, ShowClusterRequest, ShowVolumeRequest, Volume};
+use crate::args::{AdminArgs, volmgr_address};
+use crate::progress::Progress;
 
-/// Longest wait for an answer: creating a volume may take 20 s.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Longest answer: a list has some 300 bytes of each volume.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
-
-/// The volume managers, as commands ask them.
-pub(crate) type Admin = AdminClient<Patient>;
-
-/// Connects to the first volume manager that answers.
-pub(crate) async fn connect(addresses: &str) -> Result<Admin> {
-    let channel = addresses.parse::<Volmgrs>()?.patient(REQUEST_TIMEOUT).await;
-    Ok(AdminClient::new(
-        channel.map_err(|why| anyhow!("{why}: is 'holdfast up' running, or is it elsewhere (--volmgr)?"))?,
-    )
-    .max_decoding_message_size(ANSWER_BYTES_MAX))
-}
-
-/// Refusal of a volume manager, as a sentence.
-pub(crate) fn refused(status: &tonic::Status) -> anyhow::Error {
-    match status.message() {
-        "" => anyhow!("the volume manager refuses: {}", status.code().description()),
-        message => anyhow!("{message}"),
+impl AdminArgs {
+    pub(crate) async fn connect(&self) -> Result<Admin> {
+        Ok(Admin::connect(&volmgr_address(self.volmgr.clone())).await?)
     }
 }
 
-/// The cluster and its nodes.
-pub(crate) async fn cluster_of(admin: &mut Admin) -> Result<Cluster> {
-    Ok(admin.show_cluster(ShowClusterRequest {}).await.map_err(|status| refused(&status))?.into_inner())
+/// Prints a result as JSON or as text, ending with one newline.
+pub(crate) fn print(json: bool, value: impl Into<Value>, text: impl AsRef<str>) -> Result<()> {
+    let text = if json { &value.into().to_string() } else { text.as_ref().trim_end_matches('\n') };
+    writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")
 }
 
-/// All volumes.
-pub(crate) async fn volumes_of(admin: &mut Admin) -> Result<Vec<Volume>> {
-    Ok(admin.list_volumes(ListVolumesRequest {}).await.map_err(|status| refused(&status))?.into_inner().volumes)
+/// A table cell, "-" if there is no value.
+pub(crate) fn cell(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// A volume by its name.
-pub(crate) async fn volume_of(admin: &mut Admin, name: &str) -> Result<Volume> {
-    let request = ShowVolumeRequest { name: name.to_owned(), ..ShowVolumeRequest::default() };
-    Ok(admin.show_volume(request).await.map_err(|status| refused(&status))?.into_inner())
+/// A table cell, "-" for zero.
+pub(crate) fn nonzero(value: u64) -> String {
+    cell(std::num::NonZero::new(value))
 }
 
-/// Looks at something that is waited for, a second apart. They go on while the volume manager is started anew.
-#[derive(Default)]
-pub(crate) struct Looks {
-    has_looked: bool,
-}
-
-impl Looks {
-    const PAUSE: Duration = Duration::from_secs(1);
-    /// Longest silence of the volume manager.
-    const SILENCE_MAX: Duration = Duration::from_secs(120);
-
-    /// The next answer.
-    pub(crate) async fn next<T>(&mut self, mut look: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-        let since = Instant::now();
-        loop {
-            if std::mem::replace(&mut self.has_looked, true) {
-                tokio::time::sleep(Self::PAUSE).await;
+/// Shows an operation's progress on a terminal until it is dropped, and its warnings on standard error.
+pub(crate) fn observer(json: bool) -> impl FnMut(Event<'_>) + Send {
+    let mut line = Progress::begin(json);
+    move |event| {
+        let notice = match event {
+            Event::Checked(done, all, took) => return line.show(|_| checked(done, all, took)),
+            Event::Downloaded(done, all) => {
+                return line.show(|_| format!("read {} of {} of metadata", show_size(done), show_size(all)));
             }
-            match look().await {
-                Err(_) if since.elapsed() < Self::SILENCE_MAX => {}
-                answer => return answer,
-            }
-        }
+            Event::Imported(bytes) => return line.show(|_| format!("imported {}", show_size(bytes))),
+            Event::TaskRunning(_) | Event::TaskEnded(_) => return,
+            Event::Warning(text) => format!("holdfast: warning: {text}"),
+            Event::VolmgrRemoved(cluster) => format!(
+                "the volume managers are now {}. Running nodes and mounts follow automatically; update 'volmgrs' in each host's configuration, $HOLDFAST_VOLMGR and fstab",
+                volmgr_list(cluster)
+            ),
+        };
+        // Replacing the line erases it.
+        line = Progress::begin(json);
+        eprintln!("{notice}");
+    }
+}
+
+fn checked(done: u64, all: u64, took: Duration) -> String {
+    let per_s = u64::try_from(u128::from(done) * 1000 / took.as_millis().max(1)).unwrap_or(u64::MAX);
+    let left = Duration::from_secs(all.saturating_sub(done) / per_s.max(1));
+    format!("checked {done} of {all} chunks, {per_s}/s, ETA {}", show_duration(left))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_progress_of_a_check_includes_the_remaining_time() {
+        assert_eq!(checked(100, 700, Duration::from_secs(2)), "checked 100 of 700 chunks, 50/s, ETA 12 s");
+        assert_eq!(checked(0, 700, Duration::ZERO), "checked 0 of 700 chunks, 0/s, ETA 11 min 40 s");
     }
 }

@@ -9,9 +9,8 @@ mod volmgr;
 mod volume;
 
 pub(crate) use cluster::{
-    AdminArgs, BALANCE, ClusterArgs, ClusterCommand, DiskArgs, DiskCommand, DrainArgs, FsckArgs, GroupArgs,
-    GroupCommand, InfoArgs, NewDisk, NodeArgs, NodeCommand, REBUILD, ScrubArgs, ScrubCommand, ScrubWait, StatusArgs,
-    TaskArgs, TaskCommand,
+    AdminArgs, ClusterArgs, ClusterCommand, DiskArgs, DiskCommand, FsckArgs, GroupArgs, GroupCommand, InfoArgs,
+    NewDisk, NodeArgs, NodeCommand, ScrubArgs, ScrubCommand, ScrubWait, StatusArgs, TaskArgs, TaskCommand,
 };
 pub(crate) use host::{ConfigFile, FormatFile, HostArgs, HostCommand, HostFormatArgs, HostServeArgs};
 pub(crate) use system::{

@@ -1,20 +1,19 @@
 //! `holdfast client ...`: who has a volume mounted.
 
 use anyhow::{Result, bail};
+use holdfast_admin::Table;
 use holdfast_proto::meta::SessionInfo;
 use serde_json::{Value, json};
 
-use crate::admin::{connect, volume_of};
-use crate::args::{ClientArgs, ClientCommand, volmgr_address};
-use crate::levels;
+use crate::admin::cell;
+use crate::args::{ClientArgs, ClientCommand};
 use crate::output::listing;
-use crate::table::Table;
 
 /// Runs the command.
 pub(crate) async fn run(args: ClientArgs) -> Result<()> {
-    let mut admin = connect(&volmgr_address(args.admin.volmgr)).await?;
+    let admin = args.admin.connect().await?;
     let (ClientCommand::List { volume: name } | ClientCommand::Evict { volume: name, .. }) = &args.command;
-    let volume = volume_of(&mut admin, name).await?;
+    let volume = admin.volume(name).await?;
     let mut table = Table::of(&volume)?;
     let clients = table.sessions().await?;
     match args.command {
@@ -41,9 +40,9 @@ fn print(volume: &str, clients: &[SessionInfo], json: bool) {
     } else if clients.is_empty() {
         println!("volume '{volume}' has no clients");
     } else {
-        let rows = clients.iter().map(|client| {
-            vec![client.session.to_string(), client.description.clone(), levels::cell(client.protocol_level)]
-        });
+        let rows = clients
+            .iter()
+            .map(|client| vec![client.session.to_string(), client.description.clone(), cell(client.protocol_level)]);
         print!("{}", listing(["CLIENT", "MOUNT", "LEVEL"], rows));
     }
 }

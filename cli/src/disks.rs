@@ -1,168 +1,122 @@
-//! `holdfast disk ...`: disks of datanodes, listed, added, emptied, replaced and given up.
+//! `holdfast disk ...`: lists, adds, drains, replaces and removes the disks of datanodes.
 
-use std::path::Path;
-
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, ensure};
+use holdfast_admin::cluster::{disks_of, name_of};
+use holdfast_admin::text::show_size;
+use holdfast_admin::{Admin, Error};
 use holdfast_datanode::NODE_KIND;
 use holdfast_node::NodeSuperblock;
 use holdfast_proto::control::{Disk, DrainRequest, Node, RemoveNodeRequest, TaskState};
 use serde_json::{Value, json};
 
-use crate::admin::{connect, refused};
-use crate::args::{AdminArgs, DiskArgs, DiskCommand, NewDisk, volmgr_address};
-use crate::nodes::show;
-use crate::output::show_size;
-use crate::status::{disk_state, disks_text, json_of_disks};
+use crate::admin::print;
+use crate::args::{DiskArgs, DiskCommand, NewDisk};
+use crate::nodes::removal_of;
+use crate::status::{disk_json, disk_state, disks_text};
 use crate::tasks;
 
-/// Runs the command.
 pub(crate) async fn run(args: DiskArgs) -> Result<()> {
-    let json = args.admin.json;
+    // Not awaited for `add`, which works without a cluster.
+    let (admin, json) = (args.admin.connect(), args.admin.json);
     match args.command {
         DiskCommand::List => {
-            let nodes = show(args.admin).await?.nodes;
-            let all = || nodes.iter().flat_map(json_of_disks).collect::<Value>();
-            print!("{}", if json { format!("{}\n", all()) } else { disks_text(&nodes) });
+            let nodes = admin.await?.cluster().await?.nodes;
+            print(json, disks_of(&nodes).map(disk_json).collect::<Value>(), disks_text(&nodes))
         }
         DiskCommand::Show { disk } => {
-            let (node, at) = find(args.admin, disk).await?;
-            println!("{}", if json { json_of_disks(&node)[at].to_string() } else { text_of(&node, &node.disks[at]) });
+            let (node, disk) = find(&admin.await?, disk).await?;
+            print(json, disk_json((&node, &disk)), text_of(&node, &disk))
         }
         DiskCommand::Add(new) => {
-            let node = add(&new).await?;
-            match json {
-                true => println!("{}", json!({ "node": node, "path": new.disk })),
-                false => println!("{}", next_start(node, &new.disk, "beside its others")),
-            }
+            holdfast_datanode::add_disk(&new.dir, &new.disk).await?;
+            let node = NodeSuperblock::read(&new.dir, NODE_KIND)?.node.0;
+            print(
+                json,
+                json!({ "node": node, "path": new.disk }),
+                formatted(node, &new, "in addition to its other disks"),
+            )
         }
         DiskCommand::Drain { disk, drain } => {
-            tasks::drain(args.admin, DrainRequest { disk, ..Default::default() }, drain).await?
+            tasks::drain(&admin.await?, DrainRequest { disk, ..Default::default() }, drain.wait, json).await
         }
-        DiskCommand::Replace { old, new } => replace(args.admin, old, &new).await?,
+        DiskCommand::Replace { old, new } => replace(&admin.await?, old, &new, json).await,
         DiskCommand::Remove { disk } => {
-            let depends = remove(args.admin, disk).await?;
-            match json {
-                true => println!("{}", json!({ "disk": disk, "held_data": depends })),
-                false => println!("disk {disk} is removed: {}", fate(depends)),
-            }
+            let (held_data, text) = remove(&admin.await?, disk).await?;
+            print(json, json!({ "disk": disk, "held_data": held_data }), text)
         }
     }
-    Ok(())
 }
 
-/// The datanode of a disk, and the disk's place among its disks.
-async fn find(args: AdminArgs, disk: u64) -> Result<(Node, usize)> {
-    for node in show(args).await?.nodes {
-        if let Some(at) = node.disks.iter().position(|known| known.disk == disk) {
-            return Ok((node, at));
-        }
-    }
-    bail!("no disk {disk} in this cluster; 'holdfast disk list' shows those that there are")
+async fn find(admin: &Admin, id: u64) -> Result<(Node, Disk)> {
+    let nodes = admin.cluster().await?.nodes;
+    let found = disks_of(&nodes).find(|(_, disk)| disk.disk == id).map(|(node, disk)| (node.clone(), *disk));
+    found.with_context(|| format!("no disk {id} in this cluster; see 'holdfast disk list'"))
 }
 
 fn text_of(node: &Node, disk: &Disk) -> String {
-    let use_of = if node.member_disks.contains(&disk.disk) { "holds data" } else { "nothing depends on it" };
-    let sizes = [disk.used_bytes, disk.available_bytes, disk.total_bytes].map(show_size);
+    let Disk { disk: id, shards_count, damaged_shards, scrub_passes, .. } = disk;
+    let usage = if node.member_disks.contains(id) { "holds data" } else { "no data depends on it" };
+    let [used, free, total, scrubbed] =
+        [disk.used_bytes, disk.available_bytes, disk.total_bytes, disk.scrubbed_bytes].map(show_size);
     let latency = match disk.latency_us {
-        0 => "nothing was written or read of late".to_owned(),
-        us => format!("a write or read takes {:.1} ms", f64::from(us) / 1000.0),
+        0 => "no recent I/O".to_owned(),
+        us => format!("{:.1} ms", f64::from(us) / 1000.0),
     };
-    let damaged = disk.damaged_shards;
     format!(
-        "disk {} of datanode {} at {}: {}, {use_of}\n\
-         {} used, {} free of {}\n\
-         {} shards, {damaged} of them damaged; verified {} times as a whole, and {} of them since\n\
-         {latency}",
-        disk.disk,
-        node.node,
-        node.address,
+        "disk {id} of {}: {}, {usage}\n\
+         space: {used} used, {free} free of {total}\n\
+         shards: {shards_count}, {damaged_shards} damaged\n\
+         scrub: {scrub_passes} full passes, {scrubbed} of the current one\n\
+         latency: {latency}",
+        name_of(node),
         disk_state(node, disk),
-        sizes[0],
-        sizes[1],
-        sizes[2],
-        disk.shards_count,
-        disk.scrub_passes,
-        show_size(disk.scrubbed_bytes),
     )
 }
 
-/// Formats a disk for a datanode; gives the datanode's number, 0 if it has none yet.
-async fn add(new: &NewDisk) -> Result<u64> {
+/// Says how to put a newly formatted disk into service. `node` is 0 if the datanode has never started.
+fn formatted(node: u64, new: &NewDisk, how: &str) -> String {
+    let start = if node == 0 { "start the datanode".to_owned() } else { format!("restart datanode {node}") };
+    format!("formatted {0}; {start} with '--disk {0}' {how}", new.disk.display())
+}
+
+/// Returns whether the disk held data, and a message.
+async fn remove(admin: &Admin, disk: u64) -> Result<(bool, String)> {
+    let held_data = admin.remove_node(RemoveNodeRequest { node: 0, disk }).await?.member_disks.contains(&disk);
+    Ok((held_data, removal_of(&format!("disk {disk}"), held_data)))
+}
+
+/// Formats the new disk, and drains the old one, or removes it if it is out of service.
+async fn replace(admin: &Admin, disk: u64, new: &NewDisk, json: bool) -> Result<()> {
+    let (owner, old) = find(admin, disk).await?;
+    let node = NodeSuperblock::read(&new.dir, NODE_KIND)?.node.0;
+    ensure!(
+        node == owner.node,
+        "disk {disk} belongs to datanode {}, but {} is datanode {node}",
+        owner.node,
+        new.dir.display()
+    );
+    ensure!(owner.alive, "datanode {node} is offline; start it first, so that the data on disk {disk} can be used");
     holdfast_datanode::add_disk(&new.dir, &new.disk).await?;
-    Ok(NodeSuperblock::read(&new.dir, NODE_KIND)?.node.0)
-}
-
-fn next_start(node: u64, disk: &Path, how: &str) -> String {
-    let disk = disk.display();
-    let datanode = if node == 0 { "the datanode".to_owned() } else { format!("datanode {node} anew") };
-    format!("{disk} is formatted; start {datanode} with '--disk {disk}' {how}")
-}
-
-async fn remove(args: AdminArgs, disk: u64) -> Result<bool> {
-    let mut admin = connect(&volmgr_address(args.volmgr)).await?;
-    let request = RemoveNodeRequest { node: 0, disk };
-    let node = admin.remove_node(request).await.map_err(|status| refused(&status))?.into_inner();
-    Ok(node.member_disks.contains(&disk))
-}
-
-fn fate(depends: bool) -> &'static str {
-    match depends {
-        true => "what it had is to be rebuilt on others; 'holdfast status' shows how far that is",
-        false => "nothing was on it that is needed",
+    if !old.healthy {
+        let (held_data, removed) = remove(admin, disk).await?;
+        let value = json!({ "node": node, "path": new.disk, "disk": disk, "held_data": held_data });
+        return print(json, value, format!("{removed}\n{}", formatted(node, new, "instead of the old disk")));
     }
-}
-
-/// Formats the new disk, and empties the old one or gives it up.
-async fn replace(args: AdminArgs, disk: u64, new: &NewDisk) -> Result<()> {
-    let AdminArgs { volmgr, json } = args;
-    let admin = || AdminArgs { volmgr: volmgr.clone(), json };
-    let (node, at) = find(admin(), disk).await?;
-    let theirs = NodeSuperblock::read(&new.dir, NODE_KIND)?.node.0;
-    if theirs != node.node {
-        bail!("disk {disk} is one of datanode {}, and {} is datanode {theirs}", node.node, new.dir.display());
-    }
-    if !node.alive {
-        bail!("datanode {theirs} is silent; start it first, and what disk {disk} has is used");
-    }
-    let serves = node.disks[at].healthy;
-    add(new).await?;
-    if !serves {
-        let depends = remove(admin(), disk).await?;
-        match json {
-            true => println!("{}", json!({ "node": theirs, "path": new.disk, "disk": disk, "held_data": depends })),
-            false => {
-                println!("disk {disk} is given up: {}", fate(depends));
-                println!("{}", next_start(theirs, &new.disk, "in place of the old one"));
-            }
-        }
-        return Ok(());
-    }
-    let mut volmgr = connect(&volmgr_address(volmgr)).await?;
-    let task = match volmgr.drain(DrainRequest { disk, ..Default::default() }).await {
-        Ok(task) => Ok(task.into_inner()),
-        // It takes the new disk to have room for what is on the old one.
-        Err(status) if status.code() == tonic::Code::FailedPrecondition => Err(status.message().to_owned()),
-        Err(status) => return Err(refused(&status)),
+    let task = match admin.drain(DrainRequest { disk, ..Default::default() }).await {
+        // There may be no space for the old disk's data until the new one is in service.
+        Err(Error::Volmgr(tonic::Code::FailedPrecondition, reason)) => Err(reason),
+        task => Ok(task?),
     };
-    if json {
-        let (task, held_back) = (task.as_ref().ok().map(tasks::json_of), task.as_ref().err());
-        println!("{}", json!({ "node": theirs, "path": new.disk, "disk": disk, "task": task, "held_back": held_back }));
-        return Ok(());
-    }
-    println!("{}", next_start(theirs, &new.disk, "beside the old one"));
-    match task {
-        Ok(task) if task.state() == TaskState::Done => {
-            println!("disk {disk} is empty already; start it without that one")
+    let next = match &task {
+        Ok(task) if task.state() == TaskState::Done => format!("disk {disk} is already empty and can be left out"),
+        Ok(task) => {
+            format!("draining disk {disk}; when 'holdfast task show {} --wait' returns, restart without it", task.task)
         }
-        Ok(task) => println!(
-            "disk {disk} is being emptied; when 'holdfast task show {} --wait' comes back, start it without that one",
-            task.task
-        ),
-        Err(reason) => {
-            println!("then 'holdfast disk drain {disk} --wait' empties the old one; not before, because {reason}")
-        }
-    }
-    Ok(())
+        Err(reason) => format!("then run 'holdfast disk drain {disk} --wait'; it cannot be drained yet: {reason}"),
+    };
+    let (task, held_back) = (task.as_ref().ok().map(tasks::json_of), task.as_ref().err());
+    let value = json!({ "node": node, "path": new.disk, "disk": disk, "task": task, "held_back": held_back });
+    print(json, value, format!("{}\n{next}", formatted(node, new, "in addition to the old disk")))
 }
 
 #[cfg(test)]
@@ -182,12 +136,21 @@ mod tests {
             ..Disk::default()
         };
         let address = "10.0.0.9:7402".to_owned();
-        let node = Node { node: 9, address, alive: true, disks: vec![disk], member_disks: vec![12], ..Node::default() };
+        let node = Node {
+            node: 9,
+            role: holdfast_proto::control::Role::Datanode.into(),
+            address,
+            alive: true,
+            disks: vec![disk],
+            member_disks: vec![12],
+            ..Node::default()
+        };
         let shown = "\
 disk 12 of datanode 9 at 10.0.0.9:7402: healthy, holds data
-3.0 GiB used, 60 GiB free of 100 GiB
-700 shards, 0 of them damaged; verified 0 times as a whole, and 0 B of them since
-a write or read takes 3.5 ms";
+space: 3.0 GiB used, 60 GiB free of 100 GiB
+shards: 700, 0 damaged
+scrub: 0 full passes, 0 B of the current one
+latency: 3.5 ms";
         assert_eq!(text_of(&node, &disk), shown);
     }
 }

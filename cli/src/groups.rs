@@ -1,36 +1,25 @@
 //! `holdfast blockgroup ...`: the block groups of a volume, and the disks in their slots.
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
+use holdfast_admin::Table;
+use holdfast_admin::text::show_size;
 use holdfast_proto::meta::{BlockGroup, GroupSlot, GroupState};
 use serde_json::{Value, json};
 
-use crate::admin::{connect, volume_of};
-use crate::args::{GroupArgs, GroupCommand, volmgr_address};
-use crate::output::{listing, show_size, table};
-use crate::table::Table;
+use crate::admin::print;
+use crate::args::{GroupArgs, GroupCommand};
+use crate::output::listing;
 
-/// Runs the command.
 pub(crate) async fn run(args: GroupArgs) -> Result<()> {
-    let mut admin = connect(&volmgr_address(args.admin.volmgr)).await?;
-    let (GroupCommand::List { volume: name } | GroupCommand::Show { volume: name, .. }) = &args.command;
-    let volume = volume_of(&mut admin, name).await?;
-    let mut table = Table::of(&volume)?;
+    let (GroupCommand::List { volume } | GroupCommand::Show { volume, .. }) = &args.command;
+    let mut table = Table::of(&args.admin.connect().await?.volume(volume).await?)?;
     let groups = table.groups().await?;
-    let json = args.admin.json;
-    match args.command {
-        GroupCommand::List { .. } if json => println!("{}", groups.values().map(json_of).collect::<Value>()),
-        GroupCommand::List { .. } => print!("{}", list_of(groups.values())),
-        GroupCommand::Show { group, volume } => {
-            let Some(found) = groups.get(&group) else {
-                bail!(
-                    "volume '{volume}' has no block group {group}; 'holdfast blockgroup list {volume}' shows those that it has"
-                )
-            };
-            let text = if json { format!("{}\n", json_of(found)) } else { text_of(found) };
-            std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes()).context("standard output")?;
-        }
-    }
-    Ok(())
+    let GroupCommand::Show { group, .. } = args.command else {
+        return print(args.admin.json, groups.values().map(json_of).collect::<Value>(), list_of(groups.values()));
+    };
+    let unknown = || format!("volume '{volume}' has no block group {group}; see 'holdfast blockgroup list {volume}'");
+    let found = groups.get(&group).with_context(unknown)?;
+    print(args.admin.json, json_of(found), text_of(found))
 }
 
 fn state_name(group: &BlockGroup) -> &'static str {
@@ -67,8 +56,7 @@ fn text_of(group: &BlockGroup) -> String {
             place(slot.next_disk, slot.next_node),
         ]
     };
-    let columns = ["SLOT", "DISK", "FORMER", "BEING FILLED"].map(str::to_owned).to_vec();
-    head + &table(&std::iter::once(columns).chain(group.slots.iter().enumerate().map(row)).collect::<Vec<_>>())
+    head + &listing(["SLOT", "DISK", "PREVIOUS", "MOVING TO"], group.slots.iter().enumerate().map(row))
 }
 
 fn json_of(group: &BlockGroup) -> Value {

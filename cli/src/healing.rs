@@ -1,15 +1,15 @@
-//! `holdfast cluster set`, `pause-healing` and `resume-healing`: what people decide about healing, and how it is said what is so.
+//! `holdfast cluster set`, `pause-healing` and `resume-healing`: the settings of rebuild, scrub and rebalancing.
 
 use std::time::Duration;
 
 use anyhow::Result;
+use holdfast_admin::text::show_ms;
 use holdfast_proto::control::{Healing, RequireLevelRequest, SetHealingRequest};
 use serde_json::{Value, json};
 
-use crate::admin::{connect, refused};
-use crate::args::{AdminArgs, ClusterArgs, ClusterCommand, volmgr_address};
+use crate::admin::print;
+use crate::args::{AdminArgs, ClusterArgs, ClusterCommand};
 use crate::levels;
-use crate::output::show_duration;
 
 /// Runs `holdfast cluster ...`.
 pub(crate) async fn run(args: ClusterArgs) -> Result<()> {
@@ -33,10 +33,8 @@ pub(crate) async fn pause(args: AdminArgs, paused: bool) -> Result<()> {
 }
 
 async fn change(args: AdminArgs, request: SetHealingRequest) -> Result<()> {
-    let mut admin = connect(&volmgr_address(args.volmgr)).await?;
-    let healing = admin.set_healing(request).await.map_err(|status| refused(&status))?.into_inner();
-    println!("{}", if args.json { json_of(&healing).to_string() } else { sentence(&healing) });
-    Ok(())
+    let healing = args.connect().await?.set_healing(request).await?;
+    print(args.json, json_of(&healing), text_of(&healing))
 }
 
 pub(crate) fn json_of(healing: &Healing) -> Value {
@@ -59,23 +57,23 @@ pub(crate) fn json_of(healing: &Healing) -> Value {
     })
 }
 
-fn sentence(healing: &Healing) -> String {
-    let grace = match healing.grace_ms {
-        0 => "at once, too".to_owned(),
-        ms => format!("after {}", show_duration(Duration::from_millis(ms))),
+fn text_of(healing: &Healing) -> String {
+    let state = match healing.held_back.as_str() {
+        _ if healing.paused => "paused; nothing is rebuilt until 'holdfast resume-healing'".to_owned(),
+        "" => "on".to_owned(),
+        reason => format!("blocked: {reason}"),
     };
-    let rule = format!("a disk that failed is replaced at once, one that is away or whose node is silent {grace}");
-    let scrub = match healing.scrub_period_ms {
-        0 => "what disks hold is verified only when it is read".to_owned(),
-        ms => format!("all that disks hold is verified once in {}", show_duration(Duration::from_millis(ms))),
-    };
-    let scrub = if healing.balance_off { format!("no data moves for balance; {scrub}") } else { scrub };
-    match healing.held_back.as_str() {
-        _ if healing.paused => {
-            format!("healing is paused, and nothing is rebuilt; once it is resumed, {rule}; {scrub}")
-        }
-        "" => format!("healing is on: {rule}; {scrub}"),
-        reason => format!("healing is on: {rule}; held back at present, because {reason}; {scrub}"),
+    let (grace, balance) = (show_ms(healing.grace_ms), if healing.balance_off { "off" } else { "on" });
+    format!(
+        "healing: {state}\ngrace period: {grace} for offline disks and nodes, none for failed disks\nrebalancing: {balance}\n{}",
+        scrub_period_of(healing)
+    )
+}
+
+pub(crate) fn scrub_period_of(healing: &Healing) -> String {
+    match healing.scrub_period_ms {
+        0 => "scrub period: off; data is verified only when it is read, or by 'holdfast scrub start'".to_owned(),
+        ms => format!("scrub period: {}", show_ms(ms)),
     }
 }
 
@@ -95,19 +93,17 @@ mod tests {
     }
 
     #[test]
-    fn one_sentence_says_what_is_so_now() {
-        let rule = "a disk that failed is replaced at once, one that is away or whose node is silent";
-        for (healing, said) in [
-            (healing(300_000, false, ""), format!("healing is on: {rule} after 5 min")),
-            (healing(0, false, ""), format!("healing is on: {rule} at once, too")),
-            (healing(30_000, false, "X"), format!("healing is on: {rule} after 30 s; held back at present, because X")),
-            (
-                healing(300_000, true, "healing is paused"),
-                format!("healing is paused, and nothing is rebuilt; once it is resumed, {rule} after 5 min"),
-            ),
+    fn the_text_shows_every_setting() {
+        for (healing, state, grace) in [
+            (healing(300_000, false, ""), "on", "5 min"),
+            (healing(0, false, ""), "on", "0 s"),
+            (healing(30_000, false, "X"), "blocked: X", "30 s"),
+            (healing(300_000, true, "X"), "paused; nothing is rebuilt until 'holdfast resume-healing'", "5 min"),
         ] {
-            assert_eq!(sentence(&healing), format!("{said}; all that disks hold is verified once in 7 d"));
+            let grace = format!("grace period: {grace} for offline disks and nodes, none for failed disks");
+            assert_eq!(text_of(&healing), format!("healing: {state}\n{grace}\nrebalancing: on\nscrub period: 7 d"));
         }
+        assert!(scrub_period_of(&Healing::default()).starts_with("scrub period: off"));
     }
 
     #[test]

@@ -9,6 +9,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use holdfast_admin::Admin;
+use holdfast_admin::survey::{survey, two_clusters};
 use holdfast_datanode::Process;
 use holdfast_node::superblock;
 use holdfast_proto::control::Cluster;
@@ -17,8 +19,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use self::check::Purpose;
-use crate::admin::survey::{survey, two_clusters};
-use crate::admin::{cluster_of, connect};
 use crate::args::{ConfigFile, FormatFile, HostFormatArgs, HostServeArgs};
 use crate::config::{Config, volmgrs_of_environment};
 use crate::roles::{Lost, Refused, Role, RoleConfig, RoleKind, STOP_DEADLINE, warn_if_open};
@@ -82,7 +82,7 @@ async fn refuse_second_cluster(role: &RoleConfig) -> Result<()> {
 /// Logs an error if the volume manager at `own` and some in its list belong to different clusters. Of hosts that were all formatted
 /// before any was started, the one that starts later finds out.
 async fn report_second_cluster(own: String, others: String) {
-    let Ok(cluster) = async { cluster_of(&mut connect(&own).await?).await }.await else { return };
+    let Ok(cluster) = async { Admin::connect(&own).await?.cluster().await }.await else { return };
     for (address, other) in survey(&others, &cluster, SURVEY_LIMIT).await.others {
         tracing::error!("{}", two_clusters((&own, &cluster), (&address, &other)));
     }

@@ -1,4 +1,4 @@
-//! `holdfast info`: where the bytes of a mounted file lie, as the volume's table has it.
+//! `holdfast info`: the layout of a mounted file: its extents, chunks and disks.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -7,16 +7,17 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow};
+use holdfast_admin::text::show_size;
+use holdfast_admin::volume::stored_bytes;
+use holdfast_admin::{Admin, Table, slots_of};
 use holdfast_proto::control::{Node, Volume};
 use holdfast_proto::meta::{Attr, BlockGroup, ChunkRecord, Extent, GroupSlot};
 use serde_json::{Value, json};
 
-use crate::admin::{cluster_of, connect, volume_of};
+use crate::admin::nonzero;
 use crate::args::InfoArgs;
-use crate::chunks::stored_bytes;
 use crate::mountinfo;
-use crate::output;
-use crate::table::Table;
+use crate::output::listing;
 
 /// A volume that is mounted here.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,7 +51,7 @@ pub(crate) async fn run(args: InfoArgs) -> Result<()> {
         let found = path.symlink_metadata().with_context(|| path.display().to_string())?;
         let mounts = holdfast_client_fuse::mounted_volumes().context("cannot list mounts")?;
         let source = source_of(&mounts, found.dev())
-            .ok_or_else(|| anyhow!("{} is on no volume of Holdfast that is mounted here", path.display()))?;
+            .ok_or_else(|| anyhow!("{} is not on a mounted Holdfast volume", path.display()))?;
         let known = match volumes.entry(source) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(place) => {
@@ -73,11 +74,9 @@ pub(crate) async fn run(args: InfoArgs) -> Result<()> {
 
 impl Known {
     async fn ask(source: &Source) -> Result<Self> {
-        let mut admin = connect(&source.volmgr).await?;
-        let volume = volume_of(&mut admin, &source.volume).await?;
-        let cluster = cluster_of(&mut admin).await?;
-        let table = Table::of(&volume)?;
-        Ok(Self { volume, nodes: cluster.nodes, table })
+        let admin = Admin::connect(&source.volmgr).await?;
+        let volume = admin.volume(&source.volume).await?;
+        Ok(Self { nodes: admin.cluster().await?.nodes, table: Table::of(&volume)?, volume })
     }
 
     async fn look_up<'a>(&'a mut self, path: &'a Path, found: &Metadata) -> Result<Layout<'a>> {
@@ -100,13 +99,6 @@ fn source_of(mounts: &[holdfast_client_fuse::MountEntry], device: u64) -> Option
     Some(Source { volmgr: volmgr.to_owned(), volume: volume.to_owned() })
 }
 
-/// Slots of a chunk's shards, in their order.
-fn shards_of(layout: &Layout<'_>, chunk: &ChunkRecord) -> Vec<GroupSlot> {
-    let group = layout.groups.get(&chunk.group);
-    let slot = |slot: &u8| group.and_then(|group| group.slots.get(usize::from(*slot))).copied().unwrap_or_default();
-    chunk.slots.iter().map(slot).collect()
-}
-
 fn address_of<'a>(layout: &Layout<'a>, node: u64) -> &'a str {
     layout.nodes.iter().find(|known| known.node == node).map_or("", |known| &known.address)
 }
@@ -125,7 +117,7 @@ fn json_of(layout: &Layout<'_>) -> Value {
             "data_shards": chunk.data_shards,
             "parity_shards": chunk.parity_shards,
             "shard_bytes": chunk.shard_length_bytes,
-            "shards": shards_of(layout, chunk).into_iter().map(shard).collect::<Vec<_>>(),
+            "shards": slots_of(layout.groups, chunk).into_iter().map(shard).collect::<Vec<_>>(),
         })
     };
     let extent = |extent: &Extent| {
@@ -151,34 +143,28 @@ fn text_of(layout: &Layout<'_>) -> String {
     let Layout { path, volume, attr, extents, chunks, .. } = layout;
     let head = format!("{}: inode {} of volume '{}'", path.display(), attr.inode, volume.name);
     if extents.is_empty() {
-        return format!("{head}, without data of its own\n");
+        return format!("{head}, no data\n");
     }
-    let stored = output::show_size(chunks.values().map(stored_bytes).sum());
-    let size = output::show_size(attr.size_bytes);
-    let mut rows = vec![["OFFSET", "LENGTH", "CHUNK", "SHARDS", "ON DISKS"].map(str::to_owned).to_vec()];
-    for extent in extents {
-        let Some(chunk) = chunks.get(&extent.chunk) else { continue };
-        let disk = |slot: &GroupSlot| if slot.disk == 0 { "-".to_owned() } else { slot.disk.to_string() };
-        rows.push(vec![
-            extent.file_offset.to_string(),
-            output::show_size(extent.length_bytes),
-            chunk.chunk.to_string(),
-            chunk.inline.as_ref().map_or(format!("{}+{}", chunk.data_shards, chunk.parity_shards), |_| "inline".into()),
-            shards_of(layout, chunk).iter().map(disk).collect::<Vec<_>>().join(" "),
-        ]);
-    }
-    format!("{head}, {size}; its chunks take {stored} on the disks\n\n{}\n{}", output::table(&rows), disks_of(layout))
+    let stored = show_size(chunks.values().map(stored_bytes).sum());
+    let size = show_size(attr.size_bytes);
+    let row = |extent: &Extent| {
+        let chunk = chunks.get(&extent.chunk)?;
+        let code = if chunk.inline.is_some() {
+            "inline".into()
+        } else {
+            format!("{}+{}", chunk.data_shards, chunk.parity_shards)
+        };
+        let disks = slots_of(layout.groups, chunk).iter().map(|slot| nonzero(slot.disk)).collect::<Vec<_>>().join(" ");
+        Some(vec![extent.file_offset.to_string(), show_size(extent.length_bytes), chunk.chunk.to_string(), code, disks])
+    };
+    let rows = listing(["OFFSET", "LENGTH", "CHUNK", "CODE", "DISKS"], extents.iter().filter_map(row));
+    format!("{head}, {size}; its chunks use {stored} of disk space\n\n{rows}\n{}", disks_of(layout))
 }
 
 /// The disks that have shards of a file, with their datanodes.
 fn disks_of(layout: &Layout<'_>) -> String {
-    let mut slots: Vec<GroupSlot> = layout.chunks.values().flat_map(|chunk| shards_of(layout, chunk)).collect();
-    slots.retain(|slot| slot.disk != 0);
-    slots.sort_by_key(|slot| slot.disk);
-    slots.dedup_by_key(|slot| slot.disk);
-    let mut rows = vec![["DISK", "DATANODE", "ADDRESS"].map(str::to_owned).to_vec()];
-    let row =
-        |slot: GroupSlot| vec![slot.disk.to_string(), slot.node.to_string(), address_of(layout, slot.node).to_owned()];
-    rows.extend(slots.into_iter().map(row));
-    output::table(&rows)
+    let slots = layout.chunks.values().flat_map(|chunk| slots_of(layout.groups, chunk));
+    let disks: BTreeMap<u64, u64> = slots.filter(|slot| slot.disk != 0).map(|slot| (slot.disk, slot.node)).collect();
+    let row = |(disk, node): (u64, u64)| vec![disk.to_string(), node.to_string(), address_of(layout, node).to_owned()];
+    listing(["DISK", "DATANODE", "ADDRESS"], disks.into_iter().map(row))
 }

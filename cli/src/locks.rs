@@ -1,17 +1,16 @@
 //! `holdfast lock list`: the file locks that the leader of a volume knows.
 
 use anyhow::Result;
+use holdfast_admin::Table;
 use holdfast_proto::lease::Lock;
 use serde_json::{Value, json};
 
-use crate::admin::{connect, volume_of};
-use crate::args::{LockArgs, LockCommand, volmgr_address};
+use crate::args::{LockArgs, LockCommand};
 use crate::output::listing;
-use crate::table::Table;
 
 /// Runs the command.
 pub(crate) async fn run(LockArgs { command: LockCommand::List { volume }, admin }: LockArgs) -> Result<()> {
-    let mut table = Table::of(&volume_of(&mut connect(&volmgr_address(admin.volmgr)).await?, &volume).await?)?;
+    let mut table = Table::of(&admin.connect().await?.volume(&volume).await?)?;
     let (locks, clients) = (table.locks().await?, table.sessions().await?);
     let mount = |lock: &Lock| {
         clients.iter().find(|client| client.session == lock.session).map_or("", |client| &client.description)

@@ -37,7 +37,6 @@ mod signals;
 mod stats;
 mod status;
 mod sync;
-mod table;
 mod tasks;
 mod umount;
 mod up;

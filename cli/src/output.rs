@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-const UNITS: [(char, u32); 6] = [('K', 10), ('M', 20), ('G', 30), ('T', 40), ('P', 50), ('E', 60)];
+pub(crate) use holdfast_admin::text::{show_duration, show_size};
 
 /// A text that is not a size.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,21 +22,6 @@ pub(crate) fn parse_quota(text: &str) -> Result<u64, NoSize> {
     if is_none { Ok(0) } else { parse_size(text) }
 }
 
-/// A size for people, with one digit behind the point below ten.
-pub(crate) fn show_size(bytes: u64) -> String {
-    let Some((letter, shift)) = UNITS.iter().rev().find(|(_, shift)| bytes >= 1 << shift) else {
-        return format!("{bytes} B");
-    };
-    let whole = bytes >> shift;
-    if whole >= 10 {
-        return format!("{whole} {letter}iB");
-    }
-    let tenths = ((bytes - (whole << shift)) >> (shift - 10)) * 10 / 1024;
-    format!("{whole}.{tenths} {letter}iB")
-}
-
-const TIMES: [(&str, &str, u64); 4] = [("d", "d", 86_400), ("h", "h", 3_600), ("m", "min", 60), ("s", "s", 1)];
-
 /// A text that is not a duration.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid duration '{0}' (whole seconds; examples: 30s, 10min, 1h30m, 1w, 0)")]
@@ -49,18 +34,6 @@ pub(crate) struct NoDuration(String);
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, NoDuration> {
     let duration = humantime::parse_duration(text).ok();
     duration.filter(|time| time.subsec_nanos() == 0 && !text.contains('M')).ok_or_else(|| NoDuration(text.to_owned()))
-}
-
-/// A duration for people, in its largest unit and the next.
-pub(crate) fn show_duration(duration: Duration) -> String {
-    let seconds = duration.as_secs();
-    let largest = TIMES.iter().position(|(.., unit)| seconds >= *unit).unwrap_or(TIMES.len() - 1);
-    let (_, name, unit) = TIMES[largest];
-    let rest = TIMES.get(largest + 1).map(|(_, name, smaller)| (seconds % unit / smaller, name));
-    match rest.filter(|(count, _)| *count > 0) {
-        Some((count, smaller)) => format!("{} {name} {count} {smaller}", seconds / unit),
-        None => format!("{} {name}", seconds / unit),
-    }
 }
 
 /// Lines of aligned columns; the first row is the head.

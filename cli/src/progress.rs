@@ -3,8 +3,6 @@
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
-use crate::output::{show_duration, show_size};
-
 const BAR_CELLS: u128 = 24;
 /// Pause between two lines.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -62,12 +60,6 @@ impl Pace {
     }
 }
 
-/// Rate and time left, as the end of a sentence; empty while the rate is not known.
-pub(crate) fn outlook(left_bytes: u64, bytes_per_s: u64) -> String {
-    let Some(seconds) = left_bytes.checked_div(bytes_per_s) else { return String::new() };
-    format!(", {}/s, {} more", show_size(bytes_per_s), show_duration(Duration::from_secs(seconds)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -78,7 +70,6 @@ mod tests {
         let seen = [(0, 500), (1, 900), (2, 900), (3, 700), (5, 100)];
         let measured = seen.map(|(second, left_bytes)| pace.measure(Duration::from_secs(second), left_bytes));
         assert_eq!(measured, [0, 0, 0, 100, 200]);
-        assert_eq!((outlook(700, 0), outlook(700, 100)), (String::new(), ", 100 B/s, 7 s more".to_owned()));
         assert_eq!(bar(2, 8), "[######..................]");
     }
 }

@@ -7,6 +7,7 @@ use holdfast_common::Pauses;
 use holdfast_metanode::{RecoverConfig, RecoverFailed, Recovered, recover};
 use serde_json::json;
 
+use crate::admin::print;
 use crate::args::{RecoverArgs, volmgr_address};
 use crate::roles::RoleConfig;
 use crate::signals::Signals;
@@ -20,22 +21,17 @@ pub(crate) async fn run(args: RecoverArgs) -> Result<()> {
     let config = RecoverConfig { directory: args.dir, volmgr: volmgr_address(args.volmgr), force: args.force };
     let recovered = tokio::select! {
         recovered = until_decided(config, |why| eprintln!("waiting: {why}")) => recovered?,
-        () = signals.next() => bail!("interrupted; to go on, run the same command again"),
+        () = signals.next() => bail!("interrupted; run the same command again to continue"),
     };
-    match args.json {
-        true => {
-            println!("{}", json!({ "recovered": true, "node": recovered.node.0, "set_aside": recovered.set_aside }))
-        }
-        false => println!("{}", sentence(&recovered)),
-    }
-    Ok(())
+    let value = json!({ "recovered": true, "node": recovered.node.0, "set_aside": recovered.set_aside });
+    print(args.json, value, sentence(&recovered))
 }
 
 /// Waits until a metanode that lost its log has one again: a new one, or its own that somebody put back.
 pub(crate) async fn until_back(role: &RoleConfig) {
     let RoleConfig::Metanode { dir, volmgr, .. } = role else { return };
     let config = RecoverConfig { directory: dir.clone(), volmgr: volmgr.clone(), force: false };
-    let tell = |why: &str| tracing::warn!(directory = %dir.display(), "a metanode without its log waits: {why}");
+    let tell = |why: &str| tracing::warn!(directory = %dir.display(), "metanode has lost its log and is waiting to recover: {why}");
     loop {
         match until_decided(config.clone(), tell).await {
             Ok(recovered) => return tracing::warn!("{}", sentence(&recovered)),
@@ -64,9 +60,9 @@ async fn until_decided(config: RecoverConfig, tell: impl Fn(&str)) -> Result<Rec
 }
 
 fn sentence(Recovered { node, set_aside }: &Recovered) -> String {
-    let kept = set_aside.as_ref().map(|path| format!("; the old one is kept at {}", path.display()));
+    let kept = set_aside.as_ref().map(|path| format!("; the old log is kept at {}", path.display()));
     format!(
-        "metanode {node} has a new log, and gets its volumes' metadata back when it starts{}",
+        "metanode {node} has a new log and will resynchronize its metadata when it starts{}",
         kept.unwrap_or_default()
     )
 }

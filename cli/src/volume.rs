@@ -1,21 +1,23 @@
 //! `holdfast volume ...`: asks a volume manager, and prints its answer.
 
 use anyhow::{Context as _, Result, bail};
+use holdfast_admin::restore::{Export, Import, salvage};
+use holdfast_admin::volume::{domain_name, is_served, state_name};
+use holdfast_admin::{Admin, Table};
 use holdfast_proto::control::{
-    CreateVolumeRequest, DeleteVolumeRequest, FailureDomain as Domain, SetVolumeRequest, Volume, VolumeState,
+    CreateVolumeRequest, DeleteVolumeRequest, FailureDomain as Domain, SetVolumeRequest, Volume,
 };
 use serde_json::{Value, json};
 
-use crate::admin::{Admin, connect, refused, volume_of, volumes_of};
+use crate::admin::observer;
 use crate::args::{FailureDomain, VolumeArgs, VolumeCommand, volmgr_address};
 use crate::confirm;
 use crate::output::{listing, show_size, table};
-use crate::restore::{self, Manner, holds};
-use crate::table::Table;
+use crate::restore;
 
 /// Runs a volume command.
 pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
-    let mut admin = connect(&volmgr_address(args.volmgr)).await?;
+    let admin = Admin::connect(&volmgr_address(args.volmgr)).await?;
     match args.command {
         VolumeCommand::Create { name, code, quota, failure_domain } => {
             let request = CreateVolumeRequest {
@@ -25,55 +27,56 @@ pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
                 quota_bytes: quota.unwrap_or(0),
                 failure_domain: failure_domain.map_or(Domain::Widest, domain_of).into(),
             };
-            let volume = admin.create_volume(request).await.map_err(|s| refused(&s))?.into_inner();
+            let volume = admin.create_volume(request).await?;
             print_volume(&volume, args.json)
         }
-        VolumeCommand::List => print_list(&volumes_of(&mut admin).await?, args.json),
-        VolumeCommand::Show { name } => print_volume(&volume_of(&mut admin, &name).await?, args.json),
+        VolumeCommand::List => print_list(&admin.volumes().await?, args.json),
+        VolumeCommand::Show { name } => print_volume(&admin.volume(&name).await?, args.json),
         VolumeCommand::Set { name, rename, quota, failure_domain } => {
             let failure_domain = failure_domain.map(|domain| domain_of(domain).into());
             let request = SetVolumeRequest { name, new_name: rename, quota_bytes: quota, failure_domain };
-            let volume = admin.set_volume(request).await.map_err(|s| refused(&s))?.into_inner();
+            let volume = admin.set_volume(request).await?;
             print_volume(&volume, args.json)
         }
         VolumeCommand::ExportMetadata { name, file, hold } => {
-            restore::export(&volume_of(&mut admin, &name).await?, &file, hold, args.json).await
+            restore::export(&admin.volume(&name).await?, &file, hold, args.json).await
         }
-        VolumeCommand::Holds { name } => holds::list(&volume_of(&mut admin, &name).await?, args.json).await,
+        VolumeCommand::Holds { name } => restore::list_holds(&admin.volume(&name).await?, args.json).await,
         VolumeCommand::ReleaseHold { name, hold, all: _ } => {
-            holds::release(&volume_of(&mut admin, &name).await?, hold.as_deref(), args.json).await
+            restore::release_holds(&admin.volume(&name).await?, hold.as_deref(), args.json).await
         }
-        VolumeCommand::ImportMetadata(import) => {
-            let volume = volume_of(&mut admin, &import.name).await?;
-            let (yes, discards_unchanged) = (import.yes, import.discard_unchanged_files);
-            let only_if_lost = !import.force && !restore::is_served(&volume);
-            let manner = Manner { yes, json: args.json, only_if_lost, discards_unchanged };
-            if import.dry_run {
-                return restore::dry_run(&mut admin, &volume, &import.file, manner).await;
+        VolumeCommand::ImportMetadata(asked) => {
+            let volume = admin.volume(&asked.name).await?;
+            let (only_if_lost, discards_unchanged) =
+                (!asked.force && !is_served(&volume), asked.discard_unchanged_files);
+            let import = Import { admin: &admin, volume: &volume, only_if_lost, discards_unchanged };
+            if asked.dry_run {
+                return restore::dry_run(&import, &Export::read(&asked.file, &volume)?, args.json).await;
             }
-            if !import.force && restore::is_served(&volume) {
-                check_unused(&mut admin, &import.name).await?;
+            if !asked.force && is_served(&volume) {
+                check_unused(&admin, &asked.name).await?;
             }
-            Box::pin(restore::import(&mut admin, &volume, &import.file, manner)).await
+            Box::pin(restore::import(&import, Export::read(&asked.file, &volume)?, asked.yes, args.json)).await
         }
         VolumeCommand::Recover { name, from, keep, yes } => {
             let (volume, file) =
-                (volume_of(&mut admin, &name).await?, keep.unwrap_or_else(|| format!("{name}.recovered").into()));
-            let manner = Manner { yes, json: args.json, only_if_lost: true, discards_unchanged: false };
-            restore::recover(&mut admin, &volume, from, &file, manner).await
+                (admin.volume(&name).await?, keep.unwrap_or_else(|| format!("{name}.recovered").into()));
+            let export = salvage(&volume, from, &file, &mut observer(args.json)).await?;
+            let import = Import { admin: &admin, volume: &volume, only_if_lost: true, discards_unchanged: false };
+            Box::pin(restore::import(&import, export, yes, args.json)).await
         }
         VolumeCommand::Delete { name, yes, force } => {
             if !force {
-                check_unused(&mut admin, &name).await?;
+                check_unused(&admin, &name).await?;
             }
             if !yes && !confirm::is_typed(&format!("Delete volume '{name}' and all its data?"), &name)? {
                 bail!("cancelled; nothing was deleted");
             }
             if !force && !yes {
                 // The answer took its time.
-                check_unused(&mut admin, &name).await?;
+                check_unused(&admin, &name).await?;
             }
-            admin.delete_volume(DeleteVolumeRequest { name: name.clone() }).await.map_err(|s| refused(&s))?;
+            admin.delete_volume(DeleteVolumeRequest { name: name.clone() }).await?;
             if args.json {
                 print_json(&json!({ "deleted": name }))
             } else {
@@ -85,8 +88,8 @@ pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
 }
 
 /// Refuses a volume that somebody has mounted.
-async fn check_unused(admin: &mut Admin, name: &str) -> Result<()> {
-    let volume = volume_of(admin, name).await?;
+async fn check_unused(admin: &Admin, name: &str) -> Result<()> {
+    let volume = admin.volume(name).await?;
     let clients = Table::of(&volume)?
         .sessions()
         .await
@@ -107,30 +110,9 @@ fn domain_of(asked: FailureDomain) -> Domain {
     }
 }
 
-/// Name of a volume's failure domain; none of one that was made before there were any.
-pub(crate) fn domain_name(volume: &Volume) -> Option<String> {
-    let domain = Domain::try_from(volume.failure_domain).ok().filter(|domain| *domain != Domain::Widest)?;
-    Some(domain.as_str_name().to_lowercase())
-}
-
 fn print_json(value: &Value) -> Result<()> {
     println!("{}", serde_json::to_string(value).context("JSON")?);
     Ok(())
-}
-
-/// Whether a volume is in use, and none of its metanodes leads.
-pub(crate) fn is_headless(volume: &Volume) -> bool {
-    volume.state() == VolumeState::Active && volume.leader_node == 0
-}
-
-pub(crate) fn state_name(volume: &Volume) -> &'static str {
-    match VolumeState::try_from(volume.state) {
-        Ok(VolumeState::Creating) if volume.incarnation > 1 => "restoring",
-        Ok(VolumeState::Creating) => "creating",
-        Ok(VolumeState::Active) => "active",
-        Ok(VolumeState::Deleting) => "deleting",
-        Err(_) => "unknown",
-    }
 }
 
 pub(crate) fn json_of(volume: &Volume) -> Value {

@@ -21,10 +21,15 @@ async fn exit_codes_say_how_the_cluster_is_and_settings_say_what_they_are_now() 
     let volmgr = holdfast_volmgr::start(config).await.unwrap();
     let address = volmgr.local_addr().to_string();
     let run = |words| holdfast(&address, words);
-    let (said, code) = run("status");
-    assert!(said.starts_with("The cluster is healthy: 0 metanodes, 0 datanodes and 0 volumes.") && code == 0, "{said}");
-    let (said, code) = run("pause-healing");
-    assert!(said.starts_with("healing is paused") && code == 0, "{said}");
+    let field = |words, pointer| {
+        let (said, code) = run(words);
+        assert_eq!(code, 0, "{said}");
+        serde_json::from_str::<serde_json::Value>(&said).unwrap().pointer(pointer).unwrap().clone()
+    };
+    assert_eq!(run("status").1, 0);
+    assert_eq!(field("status --json", "/state"), "healthy");
+    assert_eq!(field("status --json", "/problems/0/kind"), "no_nodes");
+    assert_eq!(field("pause-healing --json", "/paused"), true);
     assert_eq!(run("status").1, 3);
     let set = r#"{"balance":null,"balance_off":false,"balancing":false,"grace_ms":0,"held_back":"healing is paused","paused":true,"scrub_period_ms":604800000,"share_percent":25}"#;
     assert_eq!(run("cluster set --grace 0 --json"), (set.to_owned(), 0));
@@ -35,12 +40,11 @@ async fn exit_codes_say_how_the_cluster_is_and_settings_say_what_they_are_now() 
     assert_eq!(run("status --json").1, 0);
     assert_eq!(run("cluster set --grace soon").1, 2);
     assert_eq!(run("cluster set").1, 2);
-    let (said, code) = run("cluster set --scrub-period 0");
-    assert!(said.ends_with("what disks hold is verified only when it is read") && code == 0, "{said}");
-    assert_eq!(run("task show balance"), ("balance: no data is moving for it now".to_owned(), 0));
-    let (said, code) = run("task cancel balance");
-    assert!(said.starts_with("the balance is cancelled") && code == 0, "{said}");
-    assert!(run("task list").0.contains("\nbalance  cancelled") && run("status").0.contains("--balance on"));
+    assert_eq!(field("cluster set --scrub-period 0 --json", "/scrub_period_ms"), 0);
+    assert_eq!(field("task show balance --json", "/state"), "done");
+    assert_eq!(field("task cancel balance --json", "/state"), "cancelled");
+    assert_eq!([field("task list --json", "/0/kind"), field("task list --json", "/0/state")], ["balance", "cancelled"]);
+    assert!(run("status").0.contains("--balance on"));
     assert_eq!(run("task show balance --wait").1, 1);
     assert_eq!((run("cluster set --balance on").1, run("task list --json").0.as_str()), (0, "[]"));
     assert_eq!((run("cluster set --balance later").1, run("task cancel 0").1), (2, 2));

@@ -273,8 +273,8 @@ fn a_metanode_that_is_gone_for_good_is_replaced_and_then_each_other_may_die(room
     under_load(&cluster, 10, |signal, reads| {
         cluster.destroy("metanode", gone as u64);
         let since = Instant::now();
-        let said = cluster.admin_ok(&["metanode", "replace", &numbers[gone].to_string()]);
-        assert!(said.contains("demo"), "{said}");
+        let said = cluster.admin_json(&["metanode", "replace", &numbers[gone].to_string(), "--json"]);
+        assert_eq!(said["volumes"], serde_json::json!(["demo"]));
         wait::for_state("another one has the table", seconds(60), || {
             let hosts = hosts_of_table(&cluster);
             hosts.len() == 3 && !hosts.contains(&numbers[gone])
@@ -284,8 +284,8 @@ fn a_metanode_that_is_gone_for_good_is_replaced_and_then_each_other_may_die(room
             kill_and_let_come_back(&cluster, &[("metanode", index as u64)], signal, reads);
         }
     });
-    let again = cluster.admin_ok(&["metanode", "replace", &numbers[gone].to_string()]);
-    assert!(again.contains("has no metadata of any volume"), "{again}");
+    let again = cluster.admin_json(&["metanode", "replace", &numbers[gone].to_string(), "--json"]);
+    assert_eq!(again["volumes"], serde_json::json!([]));
     cluster.admin_ok(&["node", "remove", &numbers[gone].to_string()]);
     wait_until_well(|| cluster.admin(&["status", "--json"]));
     let refused = cluster.admin(&["metanode", "replace", &hosts_of_table(&cluster).first().unwrap_or(&0).to_string()]);
@@ -295,7 +295,8 @@ fn a_metanode_that_is_gone_for_good_is_replaced_and_then_each_other_may_die(room
 fn a_volume_of_one_metanode_gets_two_more_and_then_the_first_may_die(room: &mut Room) {
     room.drop_cluster();
     let cluster = Cluster::start(&["--metanodes", "1"]);
-    assert!(cluster.admin_ok(&["status"]).contains("on one metanode only"));
+    let status = cluster.admin_json(&["status", "--json"]);
+    assert!(status["problems"].as_array().unwrap().iter().any(|problem| problem["kind"] == "lone_replica"), "{status}");
     let mut added = Vec::new();
     under_load(&cluster, 14, |signal, reads| {
         added.extend([cluster.add_metanode(), cluster.add_metanode()]);
@@ -381,8 +382,8 @@ fn two_datanodes_join_two_others_are_emptied_under_load_and_thrown_away_and_two_
         eprintln!("two datanodes had their part within {:.1} s", since.elapsed().as_secs_f64());
         for (index, number) in GONE.into_iter().zip(numbers) {
             let since = Instant::now();
-            let said = cluster.admin_ok(&["node", "drain", &number.to_string(), "--wait"]);
-            assert!(said.contains("nothing depends on it any more"), "{said}");
+            let said = cluster.admin_json(&["node", "drain", &number.to_string(), "--wait", "--json"]);
+            assert_eq!(said["state"], "done");
             assert!(!holds_data(&cluster, number) && is_whole(&status_of(&cluster)));
             eprintln!("a datanode was emptied within {:.1} s", since.elapsed().as_secs_f64());
             cluster.destroy("datanode", index);
@@ -391,8 +392,8 @@ fn two_datanodes_join_two_others_are_emptied_under_load_and_thrown_away_and_two_
     });
     assert!(fullest_over_mean(&big, 6) <= 1.05);
     assert!(read_uncached(&big).expect("it can be read") == bytes, "other bytes than were written");
-    let said = cluster.admin_ok(&["fsck", "demo", "--verify-data"]);
-    assert!(said.ends_with("are there and verified\n"), "{said}");
+    let said = cluster.admin_json(&["fsck", "demo", "--verify-data", "--json"]);
+    assert!(said["verified"] == true && said["findings"] == serde_json::json!([]), "{said}");
     let refused = cluster.admin(&["node", "drain", &number_of(&cluster, 0).to_string()]);
     assert!(refused.stderr.contains("add datanodes first"), "{}", refused.describe());
     for number in numbers {

@@ -127,9 +127,8 @@ impl Trial {
     /// Whether all that was on the disk is on others, and status names it.
     fn is_replaced(&self, status: &Value) -> bool {
         let disk = disk_of(status, self.datanode);
-        let name = format!("disk {} of datanode {} ", disk["id"], self.datanode);
-        let problems = status["problems"].as_array().into_iter().flatten();
-        let is_named = problems.filter_map(|problem| problem["text"].as_str()).any(|text| text.starts_with(&name));
+        let mut problems = status["problems"].as_array().into_iter().flatten();
+        let is_named = problems.any(|problem| problem["disk"] == disk["id"] && problem["node"] == self.datanode);
         is_named && disk["holds_data"] == false && is_whole(status)
     }
 

@@ -140,7 +140,7 @@ fn a_host_is_replaced_as_the_manual_says_while_its_volume_is_used(_: &mut Room) 
     assert!(listed.contains("10.0.0.5") && !listed.contains("10.0.0.3"), "{listed}");
     hosts.host(5).end(Signal::SIGKILL);
     let refused = hosts.host(1).run("holdfast host remove 10.0.0.2");
-    assert!(refused.stderr.contains("host 10.0.0.2 runs"), "{}", refused.describe());
+    assert!(refused.stderr.contains("holdfast host drain 10.0.0.2"), "{}", refused.describe());
 }
 
 /// By `status`, and by the segment files: each chunk of each file is on as many hosts as it has shards.

@@ -295,7 +295,7 @@ fn info_names_the_disks_that_have_a_files_shards(room: &mut Room) {
     let text = Run::holdfast().arg("info").arg(&path).ok();
     assert!(text.contains("of volume 'demo', 8.5 MiB"), "{text}");
     let elsewhere = Run::holdfast().arg("info").arg("/proc/self/status").end();
-    assert!(elsewhere.stderr.contains("is on no volume of Holdfast"), "{}", elsewhere.describe());
+    assert!(elsewhere.stderr.contains("not on a mounted Holdfast volume"), "{}", elsewhere.describe());
 }
 
 fn a_mount_command_returns_when_it_is_mounted_and_ends_with_umount(room: &mut Room) {

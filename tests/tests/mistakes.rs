@@ -3,6 +3,7 @@
 use holdfast_tests::hosts::{Host, Hosts};
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Room, claims};
+use serde_json::{Value, json};
 
 const CLAIMS: &[Claim] = &claims![
     240 => forgotten_steps_of_the_setup_are_named_and_events_are_logged,
@@ -67,18 +68,25 @@ fn forgotten_steps_of_the_setup_are_named_and_events_are_logged(_: &mut Room) {
         (hosts.host(3), "the one at 10.0.0.3:7400 has no volumes. If it was formatted without --join");
     start(third, "serve", "volmgr serve --config /etc/holdfast/holdfast.toml", 1);
     wait_for(third, "cat serve.log", advice);
-    wait_for(third, "holdfast status --volmgr 10.0.0.3", "no metanode or datanode has joined this cluster");
+    wait_for(third, "holdfast status --volmgr 10.0.0.3 --json", r#""kind":"no_nodes""#);
     wait_for(third, "holdfast status", advice);
     stop(third, "serve");
     third.ok("rm -r /var/lib/holdfast/volmgr; holdfast format --join");
     start(third, "serve", "serve", 4);
 
     let first = hosts.host(1);
-    wait_for(first, "holdfast status", "the others were never added; run 'holdfast volmgr add ");
+    wait_for(first, "holdfast status", "holdfast volmgr add ");
     assert_eq!(first.run("holdfast status").status.unwrap().code(), Some(3));
     first.ok("$(holdfast status | grep -o 'holdfast volmgr add [0-9 ]*' || true)");
-    wait_for(first, "holdfast status", "The cluster is healthy: 3 metanodes, 6 datanodes and 0 volumes.\n\n");
-    wait_for(first, "holdfast status --volmgr 10.0.0.1,10.0.0.1:7777", "has 10.0.0.1:7777, where none of this cluster");
+    wait::for_state("all nodes are online, and there is no problem", seconds(60), || {
+        let status: Value = serde_json::from_str(&first.run("holdfast status --json").stdout).unwrap_or_default();
+        let nodes = || status["nodes"].as_array().into_iter().flatten();
+        let online = |role| nodes().filter(|node| node["role"] == role && node["alive"] == true).count();
+        status["problems"] == json!([])
+            && status["volumes"] == json!([])
+            && ["metanode", "datanode"].map(online) == [3, 6]
+    });
+    wait_for(first, "holdfast status --volmgr 10.0.0.1,10.0.0.1:7777", "includes 10.0.0.1:7777,");
 
     first.ok("holdfast volume create old --code 2+1; holdfast volume delete old --yes
         holdfast volume create photos --code 2+1 --failure-domain host
@@ -94,12 +102,9 @@ fn forgotten_steps_of_the_setup_are_named_and_events_are_logged(_: &mut Room) {
     {
         wait_for(first, &format!("cat {logs}"), event);
     }
-    wait_for(first, "holdfast status", "nothing is replaced for silence");
-    wait_for(
-        first,
-        "holdfast fsck photos",
-        "all data can be read; the shards that are out of reach are not being rebuilt: ",
-    );
+    wait_for(first, "holdfast status --json", r#""kind":"held_back""#);
+    wait_for(first, "holdfast fsck photos", "holdfast host remove");
+    assert_eq!(first.run("holdfast fsck photos").status.unwrap().code(), Some(3), "all data is readable");
 }
 
 fn a_wrong_configuration_and_a_wrong_owner_are_named(_: &mut Room) {
@@ -186,7 +191,7 @@ fn a_mount_outlives_the_only_volume_manager_that_it_was_given(_: &mut Room) {
     wait_for(host, "cat old.log", "was removed from the cluster");
     // Only the new volume manager can tell the mount where the metanodes have gone.
     METANODES.iter().for_each(|name| stop(host, name));
-    wait_for(host, "holdfast metanode list --volmgr 127.0.0.1:7500 | grep -c silent", "3");
+    wait_for(host, r#"holdfast metanode list --volmgr 127.0.0.1:7500 --json | grep -o '"alive":false' | wc -l"#, "3");
     start_metanodes(host, 7500);
     host.ok("mkdir /mnt/v/after; umount /mnt/v");
 }

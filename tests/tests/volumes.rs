@@ -131,12 +131,12 @@ fn an_import_that_cannot_work_is_refused_and_changes_nothing(_: &mut Room) {
     };
     refused(&["demo", &demo, "--yes"], "is mounted");
     refused(&["other", &other], "--yes");
-    refused(&["other", &demo, "--yes"], "of another volume, which was called 'demo'");
+    refused(&["other", &demo, "--yes"], "another volume, then named 'demo'");
     let whole = fs::read(&other).unwrap();
     let flipped = |at: usize| [&whole[..at], &[!whole[at]], &whole[at + 1..]].concat();
     let cut = whole[..whole.len() - 1].to_vec();
     for (bytes, words) in
-        [(vec![], "did not write it"), (flipped(9), "another cluster"), (flipped(99), "damaged"), (cut, "damaged")]
+        [(vec![], "export-metadata"), (flipped(9), "another cluster"), (flipped(99), "damaged"), (cut, "damaged")]
     {
         fs::write(&other, bytes).unwrap();
         refused(&["other", &other, "--yes"], words);

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
+use holdfast_admin::tasks::{BALANCE, REBUILD};
 
 use crate::output::parse_duration;
 
@@ -375,10 +376,6 @@ Examples:
   holdfast task show rebuild --wait
   holdfast task cancel 3          # the disks return to service; moved data is not moved back
   holdfast task cancel balance    # until 'holdfast cluster set --balance on'";
-
-/// Task IDs of the rebalance and the rebuild. Those of drains start at 1.
-pub(crate) const BALANCE: u64 = 0;
-pub(crate) const REBUILD: u64 = u64::MAX;
 
 fn parse_task(text: &str) -> Result<u64, &'static str> {
     let number = text.parse().ok().filter(|number| ![BALANCE, REBUILD].contains(number));

@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Error, anyhow};
+use holdfast_admin::Admin;
 use holdfast_control::Volmgrs;
 use holdfast_proto::control::Endpoint;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::admin::{connect, volume_of};
 use crate::config::is_local;
 
 /// A mount that takes longer is examined; an election is over by then.
@@ -45,7 +45,7 @@ pub(super) async fn give_up(volmgrs: &str, volume: &str, limit: Duration) -> Err
 
 /// The volume's metanodes, each with the reason why it cannot be connected to.
 async fn probe(volmgrs: &str, volume: &str) -> Vec<(Endpoint, Option<String>)> {
-    let asked = timeout(PROBE_TIMEOUT, async { volume_of(&mut connect(volmgrs).await?, volume).await }).await;
+    let asked = timeout(PROBE_TIMEOUT, async { Admin::connect(volmgrs).await?.volume(volume).await }).await;
     let Ok(Ok(volume)) = asked else { return Vec::new() };
     let probe = |node: Endpoint| async move {
         let failure = match timeout(PROBE_TIMEOUT, TcpStream::connect(node.address.clone())).await {

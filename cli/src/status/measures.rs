@@ -3,19 +3,19 @@
 use std::sync::atomic::AtomicU64;
 
 use anyhow::Result;
+use holdfast_admin::Admin;
+use holdfast_admin::cluster::disks_of;
+use holdfast_admin::health::{Grade, Status};
 use holdfast_proto::control::{Disk, Node, VolmgrPart, Volume, VolumeState};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::{Grade, Status};
-use crate::admin::connect;
-
 type Labels = Vec<(&'static str, String)>;
 
 /// Adds it, if one of these volume managers leads.
 pub(crate) async fn measure(registry: &mut Registry, volmgrs: &[String]) -> Result<()> {
-    let status = Status::ask(&mut connect(&volmgrs.join(",")).await?).await?;
+    let status = Status::query(&Admin::connect(&volmgrs.join(",")).await?).await?;
     let leads = |node: &Node| node.part() == VolmgrPart::Leader && volmgrs.contains(&node.address);
     if status.cluster.nodes.iter().any(leads) {
         add(registry, &status);
@@ -34,40 +34,36 @@ fn add(registry: &mut Registry, status: &Status) {
             None => registry.register(name, help, family),
         }
     };
-    let graded = [Grade::Mending, Grade::Danger, Grade::OutOfReach].map(|grade| {
+    let graded = [Grade::Degraded, Grade::AtRisk, Grade::Unavailable].map(|grade| {
         let count = status.problems.iter().filter(|problem| problem.grade == grade).count();
         (vec![("grade", grade.name().to_owned())], count as u64)
     });
-    gauge("holdfast_problems", "Problems that 'holdfast status' names, by their grade", None, graded.to_vec());
+    gauge("holdfast_problems", "Problems reported by 'holdfast status', by severity", None, graded.to_vec());
 
     let left = status.tasks.iter().map(|task| task.bytes_left).sum();
     let of_drains = |value| vec![(vec![("kind", "drain".to_owned())], value)];
-    gauge("holdfast_tasks_running", "Tasks that are under way", None, of_drains(status.tasks.len() as u64));
-    gauge("holdfast_tasks_left", "Data that they have still to move", Some(Unit::Bytes), of_drains(left));
+    gauge("holdfast_tasks_running", "Running tasks", None, of_drains(status.tasks.len() as u64));
+    gauge("holdfast_tasks_left", "Data that running tasks have left to move", Some(Unit::Bytes), of_drains(left));
 
     let nodes = &status.cluster.nodes;
     let mut of_nodes = |name: &str, help: &str, value: fn(&Node) -> u64| {
         gauge(name, help, None, nodes.iter().map(|node| (labels_of(node), value(node))).collect());
     };
-    of_nodes("holdfast_node_up", "1: the node was heard a moment ago", |node| node.alive.into());
-    of_nodes("holdfast_node_cut_off_clients", "Clients that do not reach a datanode", |node| {
+    of_nodes("holdfast_node_up", "1 if the node is online", |node| node.alive.into());
+    of_nodes("holdfast_node_cut_off_clients", "Clients that cannot reach the datanode", |node| {
         node.cut_off_clients_count.into()
     });
 
     let mut of_disks = |name: &str, help: &str, unit: Option<Unit>, value: fn(&Disk) -> u64| {
         let labels = |node: &Node, disk: &Disk| [labels_of(node), vec![("disk", disk.disk.to_string())]].concat();
-        let disks = nodes.iter().flat_map(|node| node.disks.iter().map(move |disk| (labels(node, disk), value(disk))));
+        let disks = disks_of(nodes).map(|(node, disk)| (labels(node, disk), value(disk)));
         gauge(name, help, unit, disks.collect());
     };
-    of_disks("holdfast_disk_up", "1: the disk is in service", None, |disk| disk.healthy.into());
+    of_disks("holdfast_disk_up", "1 if the disk is in service", None, |disk| disk.healthy.into());
     of_disks("holdfast_disk_size", "Size of a disk's file system", Some(Unit::Bytes), |disk| disk.total_bytes);
-    of_disks("holdfast_disk_available", "Free space of it", Some(Unit::Bytes), |disk| disk.available_bytes);
-    of_disks("holdfast_disk_damaged_shards", "Damaged shards that are not replaced yet", None, |disk| {
-        disk.damaged_shards
-    });
-    of_disks("holdfast_disk_latency_microseconds", "Mean time of a write or read of late", None, |disk| {
-        disk.latency_us.into()
-    });
+    of_disks("holdfast_disk_available", "Free space on the disk", Some(Unit::Bytes), |disk| disk.available_bytes);
+    of_disks("holdfast_disk_damaged_shards", "Damaged shards awaiting rebuild", None, |disk| disk.damaged_shards);
+    of_disks("holdfast_disk_latency_microseconds", "Recent mean I/O latency", None, |disk| disk.latency_us.into());
 
     let mut of_volumes = |name: &str, help: &str, unit: Option<Unit>, value: fn(&Volume) -> u64| {
         let labels = |volume: &Volume| vec![("volume", volume.name.clone())];
@@ -76,26 +72,21 @@ fn add(registry: &mut Registry, status: &Status) {
         gauge(name, help, unit, there.map(|volume| (labels(volume), value(volume))).collect());
     };
     of_volumes("holdfast_volume_used", "File data of a volume", Some(Unit::Bytes), |volume| volume.used_bytes);
-    of_volumes("holdfast_volume_available", "File data that still fits", Some(Unit::Bytes), |volume| {
+    of_volumes("holdfast_volume_available", "Free space for file data", Some(Unit::Bytes), |volume| {
         volume.available_bytes
     });
     of_volumes("holdfast_volume_inodes", "Files, directories and links of a volume", None, |volume| {
         volume.inodes_count
     });
-    of_volumes(
-        "holdfast_volume_to_rebuild",
-        "Data that is to be rebuilt on other disks",
-        Some(Unit::Bytes),
-        |volume| volume.open_bytes,
-    );
-    of_volumes("holdfast_volume_leader", "Metanode that leads its Raft group; 0: none", None, |volume| {
+    of_volumes("holdfast_volume_to_rebuild", "Data awaiting rebuild", Some(Unit::Bytes), |volume| volume.open_bytes);
+    of_volumes("holdfast_volume_leader", "ID of the leader metanode; 0 if there is none", None, |volume| {
         volume.leader_node
     });
-    of_volumes("holdfast_volume_asleep", "1: nobody uses the volume", None, |volume| volume.asleep.into());
-    of_volumes("holdfast_volume_bare_groups", "Block groups that stand no further loss", None, |volume| {
+    of_volumes("holdfast_volume_asleep", "1 if the volume is idle", None, |volume| volume.asleep.into());
+    of_volumes("holdfast_volume_bare_groups", "Block groups with no redundancy left", None, |volume| {
         volume.bare_groups
     });
-    of_volumes("holdfast_volume_unreadable_groups", "Block groups whose data is out of reach", None, |volume| {
+    of_volumes("holdfast_volume_unreadable_groups", "Block groups whose data is unavailable", None, |volume| {
         volume.unreadable_groups
     });
 }

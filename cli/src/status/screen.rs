@@ -1,141 +1,128 @@
-//! A judged cluster as a screen for people and as JSON for programs.
+//! Cluster health, nodes and disks as text and as JSON.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 
-use holdfast_proto::control::{Disk, Node, Role, Volume, VolumeState};
+use holdfast_admin::cluster::{disks_of, nodes_of};
+use holdfast_admin::health::{DiskState, Grade, Health, Problem, Status};
+use holdfast_admin::text::{counted, show_ms, show_size};
+use holdfast_admin::volume::{is_served, missing_shards, state_name};
+use holdfast_proto::control::{Disk, Node, Role, Volume};
 use serde_json::{Value, json};
 
-use super::Status;
-use super::health::{Health, STATES, state_of};
-use super::problems::{Grade, Problem, silence_of};
-use crate::output::{listing, show_size};
+use crate::admin::{cell, nonzero};
+use crate::output::listing;
 use crate::{chunks, healing, levels, tasks, volume};
 
-/// Problems on a screen: of a hundred datanodes that are silent at once nobody wants to read each.
+/// Problems listed as text; a large outage may cause hundreds.
 const PROBLEMS_SHOWN_MAX: usize = 12;
 
-const NODE_COLUMNS: [&str; 8] = ["NODE", "ROLE", "ADDRESS", "STATE", "DISKS", "USED", "FREE", "LEVEL"];
-
 pub(super) fn text_of(status: &Status) -> String {
-    let volumes = if status.volumes.is_empty() { String::new() } else { format!("\n{}", volumes_of(&status.volumes)) };
-    let nodes =
-        if status.cluster.nodes.is_empty() { String::new() } else { format!("\n{}", nodes_of(&status.cluster.nodes)) };
-    let tasks = if status.tasks.is_empty() { String::new() } else { format!("\n{}", tasks::table_of(&status.tasks)) };
-    let chunks = chunks::matrix_of(&status.volumes).map(|matrix| format!("\n{matrix}")).unwrap_or_default();
-    format!("{}{}{nodes}{volumes}{chunks}{tasks}", verdict_of(status), list_of(&status.problems))
+    let Status { cluster, volumes, tasks, problems } = status;
+    let mut summary = format!("{}\n", verdict_of(status));
+    summary.extend(problems.iter().take(PROBLEMS_SHOWN_MAX).map(|problem| format!("- {}\n", problem.text)));
+    if problems.len() > PROBLEMS_SHOWN_MAX {
+        summary += &format!("- and {} more; --json lists all\n", problems.len() - PROBLEMS_SHOWN_MAX);
+    }
+    let sections = [
+        Some(summary),
+        (!cluster.nodes.is_empty()).then(|| nodes_text(&cluster.nodes)),
+        (!volumes.is_empty()).then(|| volumes_text(volumes)),
+        chunks::matrix_of(volumes),
+        (!tasks.is_empty()).then(|| tasks::table_of(tasks)),
+    ];
+    sections.into_iter().flatten().collect::<Vec<_>>().join("\n")
 }
 
 fn verdict_of(status: &Status) -> String {
-    let verdict = match status.grade() {
-        Grade::Note => return format!("The cluster is healthy: {}.\n", extent_of(status)),
-        Grade::Mending => "No data is in danger, but not all is as it should be:",
-        Grade::Danger => "DATA IS IN DANGER, and all of it can still be read:",
-        Grade::OutOfReach => "SOME DATA CANNOT BE READ OR WRITTEN:",
-    };
-    format!("{verdict}\n")
-}
-
-fn extent_of(status: &Status) -> String {
-    let nodes = |role| status.cluster.nodes.iter().filter(|node| node.role() == role && node.alive).count();
-    let count = |count: usize, name: &str| format!("{count} {name}{}", if count == 1 { "" } else { "s" });
-    let (metanodes, datanodes) = (nodes(Role::Metanode), nodes(Role::Datanode));
-    let volumes = count(status.volumes.len(), "volume");
-    format!("{}, {} and {volumes}", count(metanodes, "metanode"), count(datanodes, "datanode"))
-}
-
-fn list_of(problems: &[Problem]) -> String {
-    let mut lines: Vec<String> =
-        problems.iter().take(PROBLEMS_SHOWN_MAX).map(|problem| format!("- {}\n", problem.text)).collect();
-    if let Some(more) = problems.len().checked_sub(PROBLEMS_SHOWN_MAX).filter(|more| *more > 0) {
-        lines.push(format!("- and {more} more, which --json lists\n"));
+    let online = |role| counted(nodes_of(&status.cluster, role).filter(|node| node.alive).count() as u64, role.title());
+    let volumes = counted(status.volumes.len() as u64, "volume");
+    match status.grade() {
+        Grade::Note => format!("HEALTHY: {}, {}, {volumes}", online(Role::Metanode), online(Role::Datanode)),
+        Grade::Degraded => "DEGRADED: no data at risk".to_owned(),
+        Grade::AtRisk => "AT RISK: all data is readable, but another failure may lose data".to_owned(),
+        Grade::Unavailable => "UNAVAILABLE: some data cannot be read or written".to_owned(),
     }
-    lines.concat()
 }
 
-fn row<const N: usize>(cells: [&str; N]) -> Vec<String> {
-    cells.map(str::to_owned).to_vec()
+/// A variant's name in lower case.
+fn word(variant: impl Debug) -> String {
+    format!("{variant:?}").to_lowercase()
 }
 
-/// Metanodes first.
-pub(crate) fn nodes_of(nodes: &[Node]) -> String {
+pub(crate) fn node_state(node: &Node) -> String {
+    if node.alive { "online".to_owned() } else { format!("offline for {}", show_ms(node.last_seen_ms_ago)) }
+}
+
+pub(crate) fn disk_state(node: &Node, disk: &Disk) -> String {
+    word(DiskState::of(node, disk))
+}
+
+/// Ordered by role.
+pub(crate) fn nodes_text(nodes: &[Node]) -> String {
     let mut nodes: Vec<&Node> = nodes.iter().collect();
     nodes.sort_by_key(|node| (node.role, node.node));
-    let line = |node: &&Node| {
-        let state = if node.alive { "alive".to_owned() } else { format!("silent for {}", silence_of(node)) };
-        let mut cells = row([&node.node.to_string(), node.role().title(), &node.address, &state]);
-        if node.role() == Role::Datanode {
-            let (used, free) = space_of(node);
-            cells.extend([disks_of(node), show_size(used), show_size(free)]);
-        }
-        cells.resize(NODE_COLUMNS.len() - 1, String::new());
-        cells.push(levels::cell(node.protocol_level));
-        cells
+    let row = |node: &Node| {
+        let [disks, used, free] = if node.role() == Role::Datanode { disk_cells(node) } else { Default::default() };
+        let (role, level) = (node.role().title().to_owned(), cell(node.protocol_level));
+        vec![node.node.to_string(), role, node.address.clone(), node_state(node), disks, used, free, level]
     };
-    listing(NODE_COLUMNS, nodes.iter().map(line))
+    listing(["NODE", "ROLE", "ADDRESS", "STATE", "DISKS", "USED", "FREE", "LEVEL"], nodes.into_iter().map(row))
 }
 
-/// A node's disks by their states, as in "3 healthy, 1 failed".
-fn disks_of(node: &Node) -> String {
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    node.disks.iter().for_each(|disk| *counts.entry(state_of(node, disk)).or_default() += 1);
-    let shown = STATES.into_iter().filter_map(|state| Some((state, counts.get(state)?)));
-    shown.map(|(state, count)| format!("{count} {state}")).collect::<Vec<_>>().join(", ")
-}
-
-/// Each disk by itself.
-pub(crate) fn disks_of_all(nodes: &[Node]) -> String {
-    let line = |(node, disk): (&Node, &Disk)| {
-        let (number, datanode) = (disk.disk.to_string(), node.node.to_string());
-        let (used, free) = (show_size(disk.used_bytes), show_size(disk.available_bytes));
-        let damaged = if disk.damaged_shards == 0 { "-".to_owned() } else { disk.damaged_shards.to_string() };
-        let health = Health::of_disk(node, disk).name();
-        row([&number, &datanode, &node.address, health, state_of(node, disk), &used, &free, &damaged])
-    };
-    let disks = nodes.iter().flat_map(|node| node.disks.iter().map(move |disk| (node, disk)));
-    listing(["DISK", "DATANODE", "ADDRESS", "HEALTH", "STATE", "USED", "FREE", "DAMAGED"], disks.map(line))
-}
-
-/// Used and free bytes of a node; disks that share a file system share its free space.
-fn space_of(node: &Node) -> (u64, u64) {
+/// A node's disks by state ("3 healthy, 1 failed"), and their used and free space. Disks on one file system share its free space.
+fn disk_cells(node: &Node) -> [String; 3] {
+    let mut counts: BTreeMap<DiskState, usize> = BTreeMap::new();
+    node.disks.iter().for_each(|disk| *counts.entry(DiskState::of(node, disk)).or_default() += 1);
+    let states: Vec<String> = counts.iter().map(|(state, count)| format!("{count} {}", word(state))).collect();
     let key = |disk: &Disk| if disk.file_system == 0 { (0, disk.disk) } else { (disk.file_system, 0) };
     let free: BTreeMap<_, u64> = node.disks.iter().map(|disk| (key(disk), disk.available_bytes)).collect();
-    (node.disks.iter().map(|disk| disk.used_bytes).sum(), free.into_values().sum())
+    let used = node.disks.iter().map(|disk| disk.used_bytes).sum();
+    [states.join(", "), show_size(used), show_size(free.into_values().sum())]
 }
 
-fn volumes_of(volumes: &[Volume]) -> String {
-    let line = |volume: &Volume| {
+pub(crate) fn disks_text(nodes: &[Node]) -> String {
+    let row = |(node, disk): (&Node, &Disk)| {
+        let (id, datanode, address) = (disk.disk.to_string(), node.node.to_string(), node.address.clone());
+        let (health, state) = (word(Health::of_disk(node, disk)), disk_state(node, disk));
+        let (used, free) = (show_size(disk.used_bytes), show_size(disk.available_bytes));
+        vec![id, datanode, address, health, state, used, free, nonzero(disk.damaged_shards)]
+    };
+    listing(["DISK", "DATANODE", "ADDRESS", "HEALTH", "STATE", "USED", "FREE", "DAMAGED"], disks_of(nodes).map(row))
+}
+
+fn volumes_text(volumes: &[Volume]) -> String {
+    let row = |volume: &Volume| {
         let code = format!("{}+{}", volume.data_shards, volume.parity_shards);
         let (used, available) = (show_size(volume.used_bytes), show_size(volume.available_bytes));
-        row([&volume.name, volume::state_name(volume), &code, &used, &available, &margin_of(volume)])
+        // Only a leader counts shards.
+        let tolerance = cell(is_served(volume).then(|| tolerance_of(volume)));
+        vec![volume.name.clone(), state_name(volume).to_owned(), code, used, available, tolerance]
     };
-    listing(["VOLUME", "STATE", "CODE", "USED", "AVAILABLE", "SURVIVES"], volumes.iter().map(line))
+    listing(["VOLUME", "STATE", "CODE", "USED", "AVAILABLE", "FAULT TOLERANCE"], volumes.iter().map(row))
 }
 
-/// Failures that all of a volume's data bears from now on. Only a leader counts them.
-fn margin_of(volume: &Volume) -> String {
-    if volume.state() != VolumeState::Active || volume.leader_node == 0 {
-        return "-".to_owned();
-    }
+/// Further disk failures that all of a volume's data survives.
+fn tolerance_of(volume: &Volume) -> String {
     let by_groups = match volume {
         Volume { unreadable_groups: 1.., .. } => volume.parity_shards + 1,
         Volume { bare_groups: 1.., .. } => volume.parity_shards,
         _ => 0,
     };
-    match volume.parity_shards.checked_sub(chunks::most_missing(&volume.chunks).max(by_groups)) {
-        None => "too much has failed".to_owned(),
-        Some(0) => "no further failure".to_owned(),
-        Some(1) => "the loss of 1 more disk".to_owned(),
-        Some(disks) => format!("the loss of {disks} more disks"),
+    match volume.parity_shards.checked_sub(volume.chunks.iter().map(missing_shards).fold(by_groups, u32::max)) {
+        None => "exceeded".to_owned(),
+        Some(0) => "none".to_owned(),
+        Some(disks) => counted(disks.into(), "disk"),
     }
 }
 
 pub(super) fn json_of(status: &Status) -> Value {
-    let problem = |p: &Problem| json!({ "grade": p.grade.name(), "kind": p.kind, "text": p.text });
+    let problem = |p: &Problem| json!({ "grade": p.grade.name(), "kind": p.kind, "text": p.text, "volume": p.volume, "node": p.node, "disk": p.disk });
     json!({
         "state": status.grade().name(),
         "problems": status.problems.iter().map(problem).collect::<Vec<_>>(),
         "healing": status.cluster.healing.as_ref().map(healing::json_of),
-        "nodes": status.cluster.nodes.iter().map(json_of_node).collect::<Vec<_>>(),
+        "nodes": status.cluster.nodes.iter().map(node_json).collect::<Vec<_>>(),
         "volumes": status.volumes.iter().map(volume::json_of).collect::<Vec<_>>(),
         "tasks": status.tasks.iter().map(tasks::json_of).collect::<Vec<_>>(),
         "levels": status.cluster.levels.as_ref().map(levels::json_of),
@@ -143,36 +130,39 @@ pub(super) fn json_of(status: &Status) -> Value {
     })
 }
 
-pub(crate) fn json_of_disks(node: &Node) -> Vec<Value> {
-    let disk = |disk: &Disk| {
-        json!({
-            "id": disk.disk,
-            "node": node.node,
-            "health": Health::of_disk(node, disk).name(),
-            "state": state_of(node, disk),
-            "holds_data": node.member_disks.contains(&disk.disk),
-            "total_bytes": disk.total_bytes,
-            "available_bytes": disk.available_bytes,
-            "used_bytes": disk.used_bytes,
-            "damaged_shards": disk.damaged_shards,
-            "scrub_passes": disk.scrub_passes,
-            "scrubbed_bytes": disk.scrubbed_bytes,
-            "latency_us": Some(disk.latency_us).filter(|latency| *latency > 0),
-        })
+pub(crate) fn disk_json((node, disk): (&Node, &Disk)) -> Value {
+    // Two states were released under other names.
+    let state = match DiskState::of(node, disk) {
+        DiskState::Missing => "away".to_owned(),
+        DiskState::Offline => "silent".to_owned(),
+        state => word(state),
     };
-    node.disks.iter().map(disk).collect()
+    json!({
+        "id": disk.disk,
+        "node": node.node,
+        "health": word(Health::of_disk(node, disk)),
+        "state": state,
+        "holds_data": node.member_disks.contains(&disk.disk),
+        "total_bytes": disk.total_bytes,
+        "available_bytes": disk.available_bytes,
+        "used_bytes": disk.used_bytes,
+        "damaged_shards": disk.damaged_shards,
+        "scrub_passes": disk.scrub_passes,
+        "scrubbed_bytes": disk.scrubbed_bytes,
+        "latency_us": Some(disk.latency_us).filter(|latency| *latency > 0),
+    })
 }
 
-pub(crate) fn json_of_node(node: &Node) -> Value {
+pub(crate) fn node_json(node: &Node) -> Value {
     json!({
         "id": node.node,
         "role": node.role().as_str_name().to_lowercase(),
         "address": node.address,
-        "health": Health::of_node(node).name(),
+        "health": word(Health::of_node(node)),
         "alive": node.alive,
         "silent_ms": node.last_seen_ms_ago,
         "removed": node.removed,
         "protocol_level": node.protocol_level,
-        "disks": json_of_disks(node),
+        "disks": node.disks.iter().map(|disk| disk_json((node, disk))).collect::<Value>(),
     })
 }

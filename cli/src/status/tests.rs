@@ -1,6 +1,8 @@
 //! Screens of clusters with something wrong, as a person reads them, and the exit codes that go with them.
 
-use holdfast_proto::control::{ChunkCount, Disk, Endpoint, FailureDomain, Healing, Node, Role, VolumeState};
+use holdfast_proto::control::{
+    ChunkCount, Cluster, Disk, Endpoint, FailureDomain, Healing, Node, Role, Volume, VolumeState,
+};
 
 use super::*;
 
@@ -48,50 +50,49 @@ fn silence(cluster: &mut Cluster, id: u64, ms: u64) {
 
 /// What is said above the tables, and the exit code.
 fn said(status: &Status) -> (String, u8) {
-    let text = status.text(false);
-    (text.split("\n\n").next().unwrap().to_owned(), status.grade().exit_code())
+    let text = render(status, false);
+    (text.split("\n\n").next().unwrap().to_owned(), exit_code(status.grade()))
 }
 
 #[test]
 fn a_screen_says_first_how_the_cluster_is_and_then_what_it_consists_of() {
     let screen = "\
-The cluster is healthy: 3 metanodes, 6 datanodes and 1 volume.
+HEALTHY: 3 metanodes, 6 datanodes, 1 volume
 
-NODE  ROLE      ADDRESS         STATE  DISKS      USED     FREE    LEVEL
-2     metanode  10.0.0.2:7402   alive                              -
-3     metanode  10.0.0.3:7402   alive                              -
-4     metanode  10.0.0.4:7402   alive                              -
-5     datanode  10.0.0.5:7402   alive  1 healthy  3.0 GiB  60 GiB  -
-6     datanode  10.0.0.6:7402   alive  1 healthy  3.0 GiB  60 GiB  -
-7     datanode  10.0.0.7:7402   alive  1 healthy  3.0 GiB  60 GiB  -
-8     datanode  10.0.0.8:7402   alive  1 healthy  3.0 GiB  60 GiB  -
-9     datanode  10.0.0.9:7402   alive  1 healthy  3.0 GiB  60 GiB  -
-10    datanode  10.0.0.10:7402  alive  1 healthy  3.0 GiB  60 GiB  -
+NODE  ROLE      ADDRESS         STATE   DISKS      USED     FREE    LEVEL
+2     metanode  10.0.0.2:7402   online                              -
+3     metanode  10.0.0.3:7402   online                              -
+4     metanode  10.0.0.4:7402   online                              -
+5     datanode  10.0.0.5:7402   online  1 healthy  3.0 GiB  60 GiB  -
+6     datanode  10.0.0.6:7402   online  1 healthy  3.0 GiB  60 GiB  -
+7     datanode  10.0.0.7:7402   online  1 healthy  3.0 GiB  60 GiB  -
+8     datanode  10.0.0.8:7402   online  1 healthy  3.0 GiB  60 GiB  -
+9     datanode  10.0.0.9:7402   online  1 healthy  3.0 GiB  60 GiB  -
+10    datanode  10.0.0.10:7402  online  1 healthy  3.0 GiB  60 GiB  -
 
-VOLUME  STATE   CODE  USED    AVAILABLE  SURVIVES
-demo    active  4+2   12 GiB  240 GiB    the loss of 2 more disks
+VOLUME  STATE   CODE  USED    AVAILABLE  FAULT TOLERANCE
+demo    active  4+2   12 GiB  240 GiB    2 disks
 ";
-    assert_eq!(healthy().text(false), screen);
-    assert_eq!(healthy().grade().exit_code(), 0);
+    assert_eq!(render(&healthy(), false), screen);
+    assert_eq!(exit_code(healthy().grade()), 0);
 }
 
 #[test]
 fn a_silent_datanode_is_waited_for_and_then_its_data_is_rebuilt() {
     let waits = after(|cluster, _| silence(cluster, 7, 42_000));
-    let silent =
-        "No data is in danger, but not all is as it should be:\n- datanode 7 at 10.0.0.7:7402 has been silent for";
+    let silent = "DEGRADED: no data at risk\n- datanode 7 at 10.0.0.7:7402 has been offline for";
     let text =
-        format!("{silent} 42 s; if it is not back within 4 min 18 s, the rebuild of its 3.0 GiB on other disks begins");
+        format!("{silent} 42 s; unless it returns within 4 min 18 s, its 3.0 GiB will be rebuilt on other disks");
     assert_eq!(said(&waits), (text, 3));
     let rebuilt = after(|cluster, volume| {
         silence(cluster, 7, 360_000);
         (volume.open_slots, volume.open_bytes, volume.rebuilt_bytes_per_s) = (4, 3 * GIB, 50 << 20);
     });
-    let text = "No data is in danger, but not all is as it should be:
-- volume 'demo': about 3.0 GiB that were on disks which are gone are being rebuilt on others, 50 MiB/s, 1 min 1 s more
-- datanode 7 at 10.0.0.7:7402 has been silent for 6 min; what it had is to be rebuilt on other disks";
+    let text = "DEGRADED: no data at risk
+- volume 'demo': rebuilding about 3.0 GiB from lost disks, 50 MiB/s, ETA 1 min 1 s
+- datanode 7 at 10.0.0.7:7402 has been offline for 6 min; its data will be rebuilt on other disks";
     assert_eq!(said(&rebuilt), (text.to_owned(), 3));
-    assert!(rebuilt.text(false).contains("silent for 6 min  1 silent"), "{}", rebuilt.text(false));
+    assert!(render(&rebuilt, false).contains("offline for 6 min  1 offline"), "{}", render(&rebuilt, false));
 }
 
 #[test]
@@ -100,15 +101,15 @@ fn a_lost_datanode_on_which_nothing_depends_any_more_is_mentioned_and_no_problem
         silence(cluster, 7, 7_200_000);
         cluster.nodes[5].member_disks.clear();
     });
-    let text = "The cluster is healthy: 3 metanodes, 5 datanodes and 1 volume.
-- datanode 7 at 10.0.0.7:7402 has been silent for 2 h; nothing depends on it";
+    let text = "HEALTHY: 3 metanodes, 5 datanodes, 1 volume
+- datanode 7 at 10.0.0.7:7402 has been offline for 2 h; no data depends on it";
     assert_eq!(said(&healed), (text.to_owned(), 0));
 }
 
 #[test]
 fn metadata_without_a_copy_is_mentioned() {
-    let text = "The cluster is healthy: 3 metanodes, 6 datanodes and 1 volume.
-- the metadata of volume 'demo' is on one metanode only; it is copied as soon as three run";
+    let text = "HEALTHY: 3 metanodes, 6 datanodes, 1 volume
+- volume 'demo': metadata has only one replica; it is replicated once three metanodes are online";
     assert_eq!(said(&after(|_, volume| volume.metanodes.truncate(1))), (text.to_owned(), 0));
 }
 
@@ -118,15 +119,15 @@ fn what_keeps_healing_back_is_said_with_what_to_do() {
         volume.open_slots = 1;
         volume.held_back = "no replacement disk is available: one more disk on another host is needed".to_owned();
     });
-    let text = "No data is in danger, but not all is as it should be:
-- volume 'demo': empty parts of disks which are gone wait to be rebuilt: no replacement disk is available: one more disk on another host is needed";
+    let text = "DEGRADED: no data at risk
+- volume 'demo': rebuild of empty slots of lost disks is blocked: no replacement disk is available: one more disk on another host is needed";
     assert_eq!(said(&no_disk), (text.to_owned(), 3));
     let paused = after(|cluster, _| {
         cluster.healing =
             Some(Healing { paused: true, held_back: "healing is paused".to_owned(), ..Healing::default() });
     });
-    let text = "No data is in danger, but not all is as it should be:
-- healing is paused, nothing is rebuilt; 'holdfast resume-healing' ends that";
+    let text = "DEGRADED: no data at risk
+- healing is paused, so nothing is rebuilt; run 'holdfast resume-healing'";
     assert_eq!(said(&paused), (text.to_owned(), 3));
 }
 
@@ -138,9 +139,9 @@ fn disks_that_failed_or_are_away_are_named_with_their_node() {
         cluster.nodes[4].disks[0] = Disk { healthy: false, away: true, ..cluster.nodes[4].disks[0] };
         cluster.nodes[4].lost_in_ms = Some(240_000);
     });
-    let text = "No data is in danger, but not all is as it should be:
-- disk 5 of datanode 5 at 10.0.0.5:7402 failed; what it had is to be rebuilt on other disks
-- disk 6 of datanode 6 at 10.0.0.6:7402 is away (is its file system mounted?); if it is not back within 4 min, the rebuild of its 3.0 GiB on other disks begins";
+    let text = "DEGRADED: no data at risk
+- disk 5 of datanode 5 at 10.0.0.5:7402 has failed; its data will be rebuilt on other disks
+- disk 6 of datanode 6 at 10.0.0.6:7402 is missing (is its file system mounted?); unless it returns within 4 min, its 3.0 GiB will be rebuilt on other disks";
     assert_eq!(said(&out), (text.to_owned(), 3));
 }
 
@@ -152,8 +153,8 @@ fn a_disk_with_damaged_shards_is_named_until_they_are_restored() {
             cluster.healing = Some(Healing { paused, ..Healing::default() });
         })
     };
-    let text = "No data is in danger, but not all is as it should be:
-- disk 5 of datanode 5 at 10.0.0.5:7402 has 2 damaged shards; each is rebuilt if enough other shards of its chunk are whole";
+    let text = "DEGRADED: no data at risk
+- disk 5 of datanode 5 at 10.0.0.5:7402 has 2 damaged shards; each is rebuilt if its chunk has enough intact shards";
     assert_eq!(said(&damaged(2, false)), (text.to_owned(), 3));
     assert!(said(&damaged(1, true)).0.ends_with("has 1 damaged shard"));
     assert_eq!(said(&damaged(0, false)).1, 0);
@@ -162,17 +163,17 @@ fn a_disk_with_damaged_shards_is_named_until_they_are_restored() {
 #[test]
 fn data_in_danger_and_out_of_reach_come_first_and_have_an_exit_code_of_their_own() {
     let bare = after(|_, volume| volume.bare_groups = 3);
-    let text = "DATA IS IN DANGER, and all of it can still be read:
-- volume 'demo': the next disk that fails may take data with it, in 3 of its 4 block groups (sets of disks)";
+    let text = "AT RISK: all data is readable, but another failure may lose data
+- volume 'demo': 3 of 4 block groups have no redundancy left; another disk failure may lose data";
     assert_eq!(said(&bare), (text.to_owned(), 4));
     let unreadable = after(|cluster, volume| {
         (volume.bare_groups, volume.unreadable_groups) = (4, 1);
-        cluster.healing = Some(Healing { held_back: "3 of 6 are silent".to_owned(), ..Healing::default() });
+        cluster.healing = Some(Healing { held_back: "3 of 6 are offline".to_owned(), ..Healing::default() });
     });
-    let text = "SOME DATA CANNOT BE READ OR WRITTEN:
-- volume 'demo': data in 1 of its 4 block groups (sets of disks) is out of reach until missing datanodes or disks are back
-- volume 'demo': the next disk that fails may take data with it, in 3 of its 4 block groups (sets of disks)
-- 3 of 6 are silent. Start them again; until some answer, nothing is replaced for silence. 'holdfast node remove' gives up one that will not come back";
+    let text = "UNAVAILABLE: some data cannot be read or written
+- volume 'demo': 1 of 4 block groups are unreadable; bring the offline datanodes or disks back
+- volume 'demo': 3 of 4 block groups have no redundancy left; another disk failure may lose data
+- 3 of 6 are offline. Offline nodes are not replaced until some return: restart them, or run 'holdfast node remove' for any that is lost";
     assert_eq!(said(&unreadable), (text.to_owned(), 4));
 }
 
@@ -183,9 +184,9 @@ fn a_removed_datanode_is_a_problem_until_what_it_had_is_elsewhere_and_none_at_al
         cluster.nodes[5].removed = true;
         (volume.parity_shards, volume.unwritable) = (2, true);
     });
-    let text = "SOME DATA CANNOT BE READ OR WRITTEN:
-- volume 'demo' takes no new data: none of its 4 block groups has the 3 disks in service that this needs
-- datanode 7 at 10.0.0.7:7402 was removed; what it had is to be rebuilt on other disks";
+    let text = "UNAVAILABLE: some data cannot be read or written
+- volume 'demo': not writable: none of its 4 block groups has the required 3 disks online
+- datanode 7 at 10.0.0.7:7402 was removed; its data will be rebuilt on other disks";
     assert_eq!(said(&removed), (text.to_owned(), 4));
 }
 
@@ -197,7 +198,7 @@ fn a_volume_without_a_leader_names_the_metanodes_to_start() {
         silence(cluster, 4, 5_000);
     });
     let (text, code) = said(&headless);
-    let first = "- volume 'demo' cannot be used: a majority of its metanodes must run; start metanode 3 at 10.0.0.3:7402 and metanode 4 at 10.0.0.4:7402, or see 'holdfast volume recover --help'";
+    let first = "- volume 'demo': unavailable: its metanodes have no quorum; start metanode 3 at 10.0.0.3:7402 and metanode 4 at 10.0.0.4:7402, or see 'holdfast volume recover --help'";
     assert_eq!((text.lines().nth(1), code), (Some(first), 4));
     let electing = after(|cluster, volume| {
         volume.leader_node = 0;
@@ -208,10 +209,9 @@ fn a_volume_without_a_leader_names_the_metanodes_to_start() {
         (volume.leader_node, volume.replicas_change) = (0, true);
         silence(cluster, 3, 5_000);
     });
-    let both = "elect no leader; start metanode 3 at 10.0.0.3:7402, or see 'holdfast volume recover --help'\n";
+    let both = "cannot elect a leader; start metanode 3 at 10.0.0.3:7402, or see 'holdfast volume recover --help'\n";
     assert!(said(&growing).0.contains(both));
-    let is_worth_a_wait = |status: &Status| problems::is_electing(&status.cluster, &status.volumes);
-    assert_eq!([&headless, &electing, &healthy()].map(is_worth_a_wait), [false, true, false]);
+    assert_eq!([&headless, &electing, &healthy()].map(Status::is_electing), [false, true, false]);
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn of_very_many_problems_only_some_are_listed() {
         (5..105).for_each(|id| silence(cluster, id, 5_000));
     });
     let (text, _) = said(&many);
-    assert!(text.lines().count() == 14 && text.ends_with("- and 88 more, which --json lists"), "{text}");
+    assert!(text.lines().count() == 14 && text.ends_with("- and 88 more; --json lists all"), "{text}");
 }
 
 #[test]
@@ -230,8 +230,10 @@ fn programs_find_state_problems_and_every_disk() {
         cluster.nodes[3].disks[0].healthy = false;
         volume.open_slots = 2;
     });
-    let json: serde_json::Value = serde_json::from_str(&out.text(true)).unwrap();
+    let json: serde_json::Value = serde_json::from_str(&render(&out, true)).unwrap();
     assert_eq!((json["state"].as_str(), json["problems"][0]["kind"].as_str()), (Some("mending"), Some("open_slots")));
+    let subject = |at: usize| serde_json::json!(["volume", "node", "disk"].map(|key| &json["problems"][at][key]));
+    assert_eq!([subject(0).to_string(), subject(1).to_string()], [r#"["demo",null,null]"#, "[null,5,5]"]);
     let disk = &json["nodes"][3]["disks"][0];
     assert_eq!((disk["state"].as_str(), disk["holds_data"].as_bool()), (Some("failed"), Some(true)));
     assert_eq!((&json["volumes"][0]["open_slots"], &json["healing"]["grace_ms"]), (&2.into(), &300_000.into()));
@@ -239,7 +241,7 @@ fn programs_find_state_problems_and_every_disk() {
 
 #[test]
 fn a_watched_screen_stands_in_place_of_the_last_one() {
-    assert_eq!(over_the_last("a\nb\n"), "\x1b[Ha\x1b[K\nb\x1b[K\n\x1b[J");
+    assert_eq!(redrawn("a\nb\n"), "\x1b[Ha\x1b[K\nb\x1b[K\n\x1b[J");
 }
 
 #[test]
@@ -251,12 +253,12 @@ fn slow_disks_and_datanodes_that_clients_do_not_reach_are_named() {
     let (text, code) = said(&status);
     assert_eq!(
         text,
-        "No data is in danger, but not all is as it should be:\n\
-         - 2 clients do not reach datanode 7 at 10.0.0.7:7402, which lives; look at the network between them. They read and write without it\n\
-         - disk 6 of datanode 6 at 10.0.0.6:7402 is far slower than the others, as many are that soon fail; clients do without it where they can, 'holdfast disk drain 6' empties it"
+        "DEGRADED: no data at risk\n\
+         - datanode 7 at 10.0.0.7:7402 is online but unreachable from 2 clients; I/O continues without it; check the network\n\
+         - disk 6 of datanode 6 at 10.0.0.6:7402 is far slower than the others and may be failing; clients avoid it where possible; consider 'holdfast disk drain 6'"
     );
     assert_eq!(code, 3);
-    assert!(status.text(false).contains("1 slow"));
+    assert!(render(&status, false).contains("1 slow"));
     let leaving = after(|cluster, _| {
         (cluster.nodes[4].slow_disks, cluster.nodes[4].leaving_disks) = (vec![6], vec![6]);
     });
@@ -275,11 +277,12 @@ fn with_chunks(counts: &[(u32, u32, u64)], damaged_count: usize) -> Status {
 
 #[test]
 fn chunks_are_shown_by_the_shards_that_they_want_and_have() {
-    let screen = with_chunks(&[(3, 2, 4), (3, 3, 20), (6, 1, 1), (6, 3, 2), (6, 4, 7), (6, 6, 3000)], 5).text(false);
+    let screen =
+        render(&with_chunks(&[(3, 2, 4), (3, 3, 20), (6, 1, 1), (6, 3, 2), (6, 4, 7), (6, 6, 3000)], 5), false);
     let matrix = "
-VOLUME  SHARDS PER CHUNK  WHOLE CHUNKS  1 MISSING  2 MISSING  TOO FEW LEFT
-demo    6                 3000          -          7          3
-demo    3                 20            4          -          -
+VOLUME  SHARDS PER CHUNK  HEALTHY CHUNKS  1 MISSING  2 MISSING  UNREADABLE
+demo    6                 3000            -          7          3
+demo    3                 20              4          -          -
 ";
     assert!(screen.ends_with(matrix), "{screen}");
 }
@@ -288,32 +291,35 @@ demo    3                 20            4          -          -
 fn damage_weighs_by_the_shards_that_a_chunk_has_left() {
     let with = |present| {
         let (text, code) = said(&with_chunks(&[(6, present, 2), (6, 4, 8), (6, 6, 90)], 1));
-        let text = text.split_once("volume 'demo': damage in 2 of its 100 chunks: ").unwrap().1;
-        (text.strip_suffix("; 'holdfast fsck demo' names the files").unwrap().to_owned(), code)
+        let text = text.split_once("volume 'demo': 2 of 100 chunks are damaged: ").unwrap().1;
+        (text.strip_suffix("; 'holdfast fsck demo' lists the files").unwrap().to_owned(), code)
     };
-    assert_eq!(with(5), ("their shards are being rebuilt".to_owned(), 3));
-    assert_eq!(with(4), ("they can lose no further shard; the damaged ones are being rebuilt".to_owned(), 4));
-    let lost = "too few whole shards are left, and reads may fail; this does not heal: save what can be read, or restore from a backup";
+    assert_eq!(with(5), ("rebuilding".to_owned(), 3));
+    assert_eq!(with(4), ("no redundancy left, rebuilding".to_owned(), 4));
+    let lost = "too few intact shards are left and reads may fail; they cannot be rebuilt: copy what is readable, or restore from a backup";
     assert_eq!(with(3), (lost.to_owned(), 4));
     let Status { mut cluster, volumes, .. } = with_chunks(&[(6, 3, 2)], 1);
     silence(&mut cluster, 7, 5_000);
-    assert!(said(&Status::new(cluster, volumes, vec![])).0.contains("may heal if the disks that are out of service"));
+    assert!(said(&Status::new(cluster, volumes, vec![])).0.contains("rebuilt only if the offline disks return"));
 }
 
 #[test]
 fn a_volume_survives_what_its_worst_chunk_does() {
-    for (present, margin) in [(5, "the loss of 1 more disk"), (4, "no further failure"), (3, "too much has failed")] {
-        let screen = with_chunks(&[(6, present, 1), (6, 6, 90)], 0).text(false);
+    for (present, margin) in [(5, "1 disk"), (4, "none"), (3, "exceeded")] {
+        let screen = render(&with_chunks(&[(6, present, 1), (6, 6, 90)], 0), false);
         assert!(screen.contains(&format!("240 GiB    {margin}\n")), "{screen}");
     }
-    assert!(after(|_, volume| volume.leader_node = 0).text(false).ends_with("240 GiB    -\n"), "nobody has counted");
+    assert!(
+        render(&after(|_, volume| volume.leader_node = 0), false).ends_with("240 GiB    -\n"),
+        "nobody has counted"
+    );
 }
 
 #[test]
 fn block_groups_that_break_their_failure_domain_are_mentioned() {
     let (text, code) =
         said(&after(|_, volume| (volume.failure_domain, volume.crowded_groups) = (FailureDomain::Rack.into(), 3)));
-    assert!(text.contains("3 of its 4 block groups have several disks in one rack") && code == 0, "{text}");
+    assert!(text.contains("3 of 4 block groups have several disks in one rack") && code == 0, "{text}");
 }
 
 #[test]
@@ -324,7 +330,7 @@ fn the_time_of_a_silent_datanode_counts_from_the_start_of_the_volume_manager() {
     });
     let (text, _) = said(&started);
     assert!(
-        text.contains("silent since the volume manager started, 42 s ago; if it is not back within 4 min"),
+        text.contains("offline since the volume manager started 42 s ago; unless it returns within 4 min"),
         "{text}"
     );
 }
@@ -335,9 +341,25 @@ fn older_builds_and_replicas_in_one_rack_are_mentioned() {
         cluster.levels = Some(holdfast_proto::control::Levels { current: 1, datanodes: Some(0), ..Default::default() });
         (volume.failure_domain, volume.crowded_replicas) = (FailureDomain::Rack.into(), true);
     }));
-    assert!(
-        text.contains("replicas of its metadata are in one rack") && text.contains("lowest: datanodes 0"),
-        "{text}"
-    );
+    assert!(text.contains("metadata replicas are in one rack") && text.contains("lowest: datanodes 0"), "{text}");
     assert_eq!(code, 0);
+}
+
+#[test]
+fn json_keeps_the_released_names_of_disk_states_and_health() {
+    let names = |change: fn(&mut Node)| {
+        let mut node = node(5, Role::Datanode);
+        change(&mut node);
+        let json = disk_json((&node, &node.disks[0]));
+        format!("{} {}", json["state"].as_str().unwrap(), json["health"].as_str().unwrap())
+    };
+    assert_eq!(names(|_| {}), "healthy healthy");
+    assert_eq!(names(|node| node.disks[0].available_bytes = 0), "full healthy");
+    assert_eq!(names(|node| node.disks[0].damaged_shards = 1), "damaged suspect");
+    assert_eq!(names(|node| node.slow_disks = vec![5]), "slow suspect");
+    assert_eq!(names(|node| node.leaving_disks = vec![5]), "draining draining");
+    assert_eq!(names(|node| (node.leaving_disks, node.member_disks) = (vec![5], vec![])), "drained gone");
+    assert_eq!(names(|node| (node.disks[0].healthy, node.disks[0].away) = (false, true)), "away suspect");
+    assert_eq!(names(|node| node.disks[0].healthy = false), "failed failed");
+    assert_eq!(names(|node| node.alive = false), "silent suspect");
 }

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use holdfast_admin::cluster::spare_volmgrs;
+use holdfast_admin::{Admin, Error};
 use holdfast_common::ClusterId;
-use holdfast_proto::control::{
-    ChangeVolmgrsRequest, CreateVolumeRequest, Role, ShowVolumeRequest, Volume, VolumeState,
-};
+use holdfast_proto::control::{ChangeVolmgrsRequest, CreateVolumeRequest, Role, Volume, VolumeState};
 use tonic::Code;
 
 use super::in_process::InProcess;
@@ -15,9 +15,7 @@ use super::members::{Absent, Event, RoleInfo, format_if_new, further_volmgrs};
 use super::plan::Plan;
 use super::processes::Processes;
 use super::progress::Progress;
-use crate::admin::{Admin, cluster_of, connect, refused, volume_of};
 use crate::roles::RoleConfig;
-use crate::volmgrs;
 
 /// Pause between two looks at whether everybody is there.
 const POLL_PAUSE: Duration = Duration::from_millis(50);
@@ -73,9 +71,9 @@ impl Cluster {
             Self::InProcess(roles) => roles.start_nodes(plan, &volmgr, progress).await?,
             Self::Processes(roles) => roles.start_nodes(plan, &volmgr, progress).await?,
         };
-        let mut admin = connect(&volmgr).await?;
-        wait_for_nodes(&mut admin, &nodes.roles, progress).await?;
-        let (volume, created) = see_to_volume(&mut admin, plan, progress).await?;
+        let admin = Admin::connect(&volmgr).await?;
+        wait_for_nodes(&admin, &nodes.roles, progress).await?;
+        let (volume, created) = see_to_volume(&admin, plan, progress).await?;
         let roles = volmgrs.into_iter().chain(nodes.roles).collect();
         Ok(Ready { cluster, volmgr, roles, absent: nodes.absent, volume, created })
     }
@@ -106,14 +104,14 @@ impl Cluster {
 
 /// Waits until all volume managers have registered, and has those that are new keep the cluster's state.
 async fn see_to_volmgrs(volmgr: &str, count: usize) -> Result<()> {
-    let mut admin = connect(volmgr).await?;
+    let admin = Admin::connect(volmgr).await?;
     loop {
-        let cluster = cluster_of(&mut admin).await?;
+        let cluster = admin.cluster().await?;
         let alive = cluster.nodes.iter().filter(|node| node.role() == Role::Volmgr && node.alive).count();
         if alive >= count {
-            let add = volmgrs::waiting(&cluster);
+            let add: Vec<u64> = spare_volmgrs(&cluster).map(|node| node.node).collect();
             if !add.is_empty() {
-                volmgrs::ask(volmgr, ChangeVolmgrsRequest { add, remove: Vec::new() }).await?;
+                admin.change_volmgrs(ChangeVolmgrsRequest { add, remove: Vec::new() }).await?;
             }
             return Ok(());
         }
@@ -122,9 +120,9 @@ async fn see_to_volmgrs(volmgr: &str, count: usize) -> Result<()> {
 }
 
 /// Waits until every node is known at the address where it listens now: after a restart that means that it spoke.
-async fn wait_for_nodes(admin: &mut Admin, nodes: &[RoleInfo], progress: &Progress) -> Result<()> {
+async fn wait_for_nodes(admin: &Admin, nodes: &[RoleInfo], progress: &Progress) -> Result<()> {
     loop {
-        let cluster = cluster_of(admin).await?;
+        let cluster = admin.cluster().await?;
         let known = |info: &&RoleInfo| cluster.nodes.iter().any(|n| n.alive && n.address == info.address);
         let missing: Vec<String> = nodes.iter().filter(|n| !known(n)).map(|n| n.kind.title(n.index)).collect();
         if missing.is_empty() {
@@ -136,12 +134,11 @@ async fn wait_for_nodes(admin: &mut Admin, nodes: &[RoleInfo], progress: &Progre
 }
 
 /// Creates the volume unless it is there, and waits until its table has a leader. Answers whether it was created.
-async fn see_to_volume(admin: &mut Admin, plan: &Plan, progress: &Progress) -> Result<(Volume, bool)> {
-    let show = ShowVolumeRequest { name: plan.volume.clone(), ..Default::default() };
+async fn see_to_volume(admin: &Admin, plan: &Plan, progress: &Progress) -> Result<(Volume, bool)> {
     progress.say(format!("looking up volume '{}'", plan.volume));
-    match admin.show_volume(show).await {
+    match admin.volume(&plan.volume).await {
         Ok(_) => {}
-        Err(status) if status.code() == Code::NotFound => {
+        Err(Error::Volmgr(Code::NotFound, _)) => {
             progress.say(format!("creating volume '{}' with code {}", plan.volume, plan.code));
             let request = CreateVolumeRequest {
                 name: plan.volume.clone(),
@@ -150,13 +147,13 @@ async fn see_to_volume(admin: &mut Admin, plan: &Plan, progress: &Progress) -> R
                 quota_bytes: plan.quota_bytes,
                 ..CreateVolumeRequest::default()
             };
-            let volume = admin.create_volume(request).await.map_err(|s| refused(&s))?.into_inner();
+            let volume = admin.create_volume(request).await?;
             return Ok((volume, true));
         }
-        Err(status) => return Err(refused(&status)),
+        Err(error) => return Err(error.into()),
     }
     loop {
-        let volume = volume_of(admin, &plan.volume).await?;
+        let volume = admin.volume(&plan.volume).await?;
         match VolumeState::try_from(volume.state) {
             Ok(VolumeState::Active) if volume.leader_node != 0 => return Ok((volume, false)),
             Ok(VolumeState::Active | VolumeState::Creating) => {}

@@ -1,10 +1,13 @@
-//! The rebuild and the balance as tasks. Nobody begins them and they never end for good: they follow from the state of the cluster. Pure.
+//! The rebuild and the rebalance as tasks. They are permanent, and their state is derived from that of the cluster. Pure.
 
 use holdfast_proto::control::{Cluster, Node, Task, TaskState, Volume};
 
-use crate::args::{BALANCE, REBUILD};
-use crate::volume::is_headless;
+use crate::volume::is_leaderless;
 
+/// The task ID of the rebalance. Those of drains start at 1.
+pub const BALANCE: u64 = 0;
+/// The task ID of the rebuild.
+pub const REBUILD: u64 = u64::MAX;
 const NO_LEADER: &str = "a volume has no leader";
 
 /// The task of this number, if it is one of the two.
@@ -20,8 +23,8 @@ fn balance_of(cluster: Cluster, volumes: &[Volume]) -> Task {
     let healing = cluster.healing.unwrap_or_default();
     let is_drained = |node: &Node| node.leaving_disks.iter().any(|disk| node.member_disks.contains(disk));
     let held_back = if cluster.nodes.iter().any(is_drained) || volumes.iter().any(|volume| volume.open_slots > 0) {
-        "rebuilds and drains come first".to_owned()
-    } else if volumes.iter().any(is_headless) {
+        "rebuilds and drains take priority".to_owned()
+    } else if volumes.iter().any(is_leaderless) {
         NO_LEADER.to_owned()
     } else {
         healing.held_back
@@ -44,13 +47,13 @@ fn rebuild_of(cluster: Cluster, volumes: &[Volume]) -> Task {
     let missed = cluster.nodes.iter().find(is_missed);
     let held_back = match (open().find(|volume| !volume.held_back.is_empty()), missed) {
         (_, None) if places_left == 0 => String::new(),
-        _ if volumes.iter().any(is_headless) => NO_LEADER.to_owned(),
+        _ if volumes.iter().any(is_leaderless) => NO_LEADER.to_owned(),
         _ if healing.paused => "healing is paused".to_owned(),
         (Some(volume), _) => volume.held_back.clone(),
         (None, Some(_)) if places_left == 0 && !healing.held_back.is_empty() => healing.held_back,
         (None, Some(node)) if places_left == 0 => {
             let is_lost = node.removed || node.member_disks.iter().any(|disk| node.lost_disks.contains(disk));
-            let fate = if is_lost { "lost, and a volume still depends on it" } else { "away, and not given up yet" };
+            let fate = if is_lost { "lost and still in use" } else { "offline, but not yet considered lost" };
             format!("a disk of datanode {} is {fate}", node.node)
         }
         (None, _) => String::new(),
@@ -89,14 +92,14 @@ mod tests {
         let of = |node| balance_of(cluster(node), &[]);
         assert_eq!(of(Node { leaving_disks: vec![7], ..Node::default() }).state(), TaskState::Done);
         let waits = of(Node { leaving_disks: vec![7], member_disks: vec![7], ..Node::default() });
-        assert_eq!(sentence(&waits), "balance: held back: rebuilds and drains come first");
+        assert_eq!(sentence(&waits), "balance: blocked: rebuilds and drains take priority");
     }
 
     #[test]
     fn a_rebuild_runs_from_the_silence_of_a_disk_until_nothing_depends_on_it() {
         let silent = Node { node: 5, member_disks: vec![7], ..Node::default() };
         let of = |node: &Node, volumes: &[Volume]| sentence(&rebuild_of(cluster(node.clone()), volumes));
-        assert_eq!(of(&silent, &[]), "rebuild: held back: a disk of datanode 5 is away, and not given up yet");
+        assert_eq!(of(&silent, &[]), "rebuild: blocked: a disk of datanode 5 is offline, but not yet considered lost");
         let open = Volume {
             leader_node: 2,
             open_slots: 3,
@@ -105,9 +108,9 @@ mod tests {
             ..Volume::default()
         };
         let said = of(&silent, &[open.clone(), open.clone()]);
-        assert_eq!(said, "rebuild: 6 parts to go, about 6.0 MiB left, 2.0 MiB/s, 3 s more");
+        assert_eq!(said, "rebuild: 6 slots to rebuild, about 6.0 MiB left, 2.0 MiB/s, ETA 3 s");
         let said = of(&silent, &[Volume { held_back: "one more disk is needed".into(), ..open }]);
-        assert!(said.ends_with("held back: one more disk is needed"), "{said}");
-        assert_eq!(of(&Node::default(), &[]), "rebuild: no data depends on a disk that is gone");
+        assert!(said.ends_with("blocked: one more disk is needed"), "{said}");
+        assert_eq!(of(&Node::default(), &[]), "rebuild: idle; no data depends on a lost disk");
     }
 }

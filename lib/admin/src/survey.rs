@@ -6,21 +6,21 @@ use std::time::Duration;
 
 use holdfast_control::Volmgrs;
 use holdfast_proto::control::admin_client::AdminClient;
-use holdfast_proto::control::{Cluster, Role, ShowClusterRequest, VolmgrPart};
+use holdfast_proto::control::{Cluster, Role, ShowClusterRequest};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 /// Entries of a list that are not volume managers of a cluster.
 #[derive(Debug, Default)]
-pub(crate) struct Survey {
+pub struct Survey {
     /// Other clusters, each with an address at which it answered.
-    pub(crate) others: Vec<(String, Cluster)>,
+    pub others: Vec<(String, Cluster)>,
     /// Entries at which no volume manager answered.
-    pub(crate) unknown: Vec<String>,
+    pub unknown: Vec<String>,
 }
 
 /// Asks the addresses of `list` that `cluster` does not know, all at once and for at most `limit`.
-pub(crate) async fn survey(list: &str, cluster: &Cluster, limit: Duration) -> Survey {
+pub async fn survey(list: &str, cluster: &Cluster, limit: Duration) -> Survey {
     let deadline = Instant::now() + limit;
     let is_known =
         |address: &str| cluster.nodes.iter().any(|node| node.role() == Role::Volmgr && node.address == address);
@@ -61,17 +61,11 @@ async fn ask(address: &str, limit: Duration) -> Option<Cluster> {
     Some(AdminClient::new(channel).show_cluster(ShowClusterRequest {}).await.ok()?.into_inner())
 }
 
-/// Addresses of the volume managers that hold the cluster's state, as a list for `volmgrs`.
-pub(crate) fn members_of(cluster: &Cluster) -> String {
-    let members = cluster.nodes.iter().filter(|node| node.role() == Role::Volmgr && node.part() != VolmgrPart::Waiting);
-    members.map(|node| node.address.as_str()).collect::<Vec<_>>().join(",")
-}
-
 /// How a volume manager that was formatted without `--join` gets into the intended cluster.
 pub(crate) const REJOIN: &str = "run 'holdfast format --join', start the service, and run 'holdfast volmgr add'";
 
 /// Says that two addresses belong to different clusters, and what to do. It never advises to delete a cluster that has a volume.
-pub(crate) fn two_clusters(first: (&str, &Cluster), second: (&str, &Cluster)) -> String {
+pub fn two_clusters(first: (&str, &Cluster), second: (&str, &Cluster)) -> String {
     let nodes_count = |cluster: &Cluster| cluster.nodes.iter().filter(|node| node.role() != Role::Volmgr).count();
     let mut both = [first, second];
     both.sort_by_key(|(address, cluster)| (Reverse((cluster.volumes_count, nodes_count(cluster))), *address));

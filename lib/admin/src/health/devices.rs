@@ -1,56 +1,72 @@
-//! Condition of disks and nodes: in detail, and as one of five kinds of health.
+//! The state and the health of disks and nodes. Pure.
 
 use holdfast_proto::control::{Disk, Node};
 
-/// States of a disk, the best first.
-pub(super) const STATES: [&str; 9] =
-    ["healthy", "full", "damaged", "slow", "draining", "drained", "away", "failed", "silent"];
+/// The state of a disk, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(missing_docs, reason = "`DiskState::of` defines each in a line")]
+pub enum DiskState {
+    Healthy,
+    Full,
+    Damaged,
+    Slow,
+    Draining,
+    Drained,
+    Missing,
+    Failed,
+    Offline,
+}
 
-/// Condition of a disk, in a word.
-pub(crate) fn state_of(node: &Node, disk: &Disk) -> &'static str {
-    let is_leaving = node.leaving_disks.contains(&disk.disk);
-    match disk {
-        _ if !node.alive => "silent",
-        Disk { healthy: false, away: true, .. } => "away",
-        Disk { healthy: false, .. } => "failed",
-        _ if is_leaving && node.member_disks.contains(&disk.disk) => "draining",
-        _ if is_leaving => "drained",
-        Disk { damaged_shards: 1.., .. } => "damaged",
-        Disk { available_bytes: 0, .. } => "full",
-        _ if node.slow_disks.contains(&disk.disk) => "slow",
-        _ => "healthy",
+impl DiskState {
+    /// The state of one of a node's disks.
+    pub fn of(node: &Node, disk: &Disk) -> Self {
+        let is_leaving = node.leaving_disks.contains(&disk.disk);
+        match disk {
+            _ if !node.alive => Self::Offline,
+            Disk { healthy: false, away: true, .. } => Self::Missing,
+            Disk { healthy: false, .. } => Self::Failed,
+            _ if is_leaving && node.member_disks.contains(&disk.disk) => Self::Draining,
+            _ if is_leaving => Self::Drained,
+            Disk { damaged_shards: 1.., .. } => Self::Damaged,
+            Disk { available_bytes: 0, .. } => Self::Full,
+            _ if node.slow_disks.contains(&disk.disk) => Self::Slow,
+            _ => Self::Healthy,
+        }
     }
 }
 
-/// Trust that the cluster has in a disk or a node.
+/// How far the cluster relies on a disk or a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Health {
+pub enum Health {
+    /// In service.
     Healthy,
-    /// Something is wrong that may pass; it keeps its slots.
+    /// It has a fault that may be temporary, and keeps its slots.
     Suspect,
-    /// Given up: its shards are rebuilt on others.
+    /// Its shards are being rebuilt elsewhere.
     Failed,
+    /// Its data is being moved off.
     Draining,
-    /// Out of use, and nothing depends on it.
+    /// Out of service, and no data depends on it.
     Gone,
 }
 
 impl Health {
-    pub(super) fn of_disk(node: &Node, disk: &Disk) -> Self {
+    /// The health of one of a node's disks.
+    pub fn of_disk(node: &Node, disk: &Disk) -> Self {
         let is_given_up = node.removed || node.lost_disks.contains(&disk.disk);
         let is_needed = node.member_disks.contains(&disk.disk);
-        match state_of(node, disk) {
+        match DiskState::of(node, disk) {
             _ if !is_needed && node.leaving_disks.contains(&disk.disk) => Self::Gone,
-            "healthy" | "full" if node.cut_off_clients_count == 0 => Self::Healthy,
-            "draining" => Self::Draining,
-            state if state != "failed" && !is_given_up => Self::Suspect,
+            DiskState::Healthy | DiskState::Full if node.cut_off_clients_count == 0 => Self::Healthy,
+            DiskState::Draining => Self::Draining,
+            state if state != DiskState::Failed && !is_given_up => Self::Suspect,
             _ if is_needed => Self::Failed,
             _ => Self::Gone,
         }
     }
 
-    /// One bad disk among others is no fault of its node.
-    pub(super) fn of_node(node: &Node) -> Self {
+    /// The health of a node. One bad disk among good ones does not affect it.
+    pub fn of_node(node: &Node) -> Self {
         let disks: Vec<Self> = node.disks.iter().map(|disk| Self::of_disk(node, disk)).collect();
         let is_all_leaving = !disks.is_empty() && !disks.contains(&Self::Healthy) && !disks.contains(&Self::Suspect);
         if is_all_leaving {
@@ -63,16 +79,6 @@ impl Health {
             Self::Draining
         } else {
             Self::Healthy
-        }
-    }
-
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Healthy => "healthy",
-            Self::Suspect => "suspect",
-            Self::Failed => "failed",
-            Self::Draining => "draining",
-            Self::Gone => "gone",
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Predicts the repair of the shards that `fsck` misses, from the same facts that `status` shows. Pure.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use holdfast_proto::control::{Cluster, Node, Volume};
 
-use crate::output::show_duration;
+use crate::cluster::name_of;
+use crate::text::show_ms;
 
 /// `unreached` are the disks that did not answer `fsck`.
 pub(super) fn of(cluster: &Cluster, volume: &Volume, unreached: &BTreeSet<u64>) -> String {
@@ -19,21 +19,18 @@ pub(super) fn of(cluster: &Cluster, volume: &Volume, unreached: &BTreeSet<u64>) 
         "nothing is rebuilt while healing is paused: run 'holdfast resume-healing'".to_owned()
     } else if !awaited.is_empty() && !healing.held_back.is_empty() {
         format!(
-            "the shards that are out of reach are not being rebuilt: {}. Start them again, or give them up with 'holdfast host remove' or 'holdfast node remove'",
+            "unreachable shards are not being rebuilt: {}. Restart the nodes, or remove them with 'holdfast host remove' or 'holdfast node remove'",
             healing.held_back
         )
     } else if !volume.held_back.is_empty() {
-        format!("the rebuild waits: {}", volume.held_back)
+        format!("the rebuild is blocked: {}", volume.held_back)
     } else if let Some(left_ms) = awaited.iter().filter_map(|node| node.lost_in_ms).min() {
-        let left = show_duration(Duration::from_millis(left_ms));
-        format!("the disks that are out of reach count as lost in {left} unless they return; their rebuild begins then")
+        format!("the rebuild starts in {} unless the unreachable disks return", show_ms(left_ms))
     } else if let Some(node) = awaited.first() {
-        format!(
-            "the shards that are out of reach are not being rebuilt, because the volume manager still hears datanode {} at {}: check the network between this host and it",
-            node.node, node.address
-        )
+        let node = name_of(node);
+        format!("unreachable shards are not being rebuilt because {node} is online; check the network from this host")
     } else {
-        "what is missing is rebuilt by itself, and 'holdfast status' says how far that is".to_owned()
+        "the shards are rebuilt automatically; 'holdfast status' shows the progress".to_owned()
     }
 }
 
@@ -52,14 +49,14 @@ mod tests {
     #[test]
     fn a_rebuild_is_promised_only_when_nothing_holds_it_back() {
         let cases = [
-            (outlook(|node, _, _| node.lost_disks = vec![1]), "is rebuilt by itself"),
+            (outlook(|node, _, _| node.lost_disks = vec![1]), "rebuilt automatically"),
             (outlook(|_, healing, _| healing.paused = true), "'holdfast resume-healing'"),
-            (outlook(|_, healing, _| healing.held_back = "a host".into()), "not being rebuilt: a host. Start"),
-            (outlook(|node, _, _| node.lost_in_ms = Some(42_000)), "count as lost in 42 s"),
+            (outlook(|_, healing, _| healing.held_back = "a host".into()), "not being rebuilt: a host. Restart"),
+            (outlook(|node, _, _| node.lost_in_ms = Some(42_000)), "starts in 42 s"),
             (outlook(|node, _, _| node.alive = true), "check the network"),
             (
                 outlook(|node, _, volume| (node.lost_disks, volume.held_back) = (vec![1], "no disk".into())),
-                "the rebuild waits: no disk",
+                "the rebuild is blocked: no disk",
             ),
         ];
         for (said, wanted) in cases {

@@ -1,24 +1,26 @@
-//! Questions to the table of a volume, asked of whichever metanode leads it.
+//! Requests to a volume's metadata table without a mount. Unlike a mount's, they need no session, may scan the whole table, and
+//! fail if no leader is found in time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
-use holdfast_common::ClusterId;
 use holdfast_proto::control::Volume;
 use holdfast_proto::lease::{ListLocks, Lock};
 use holdfast_proto::meta::change_hold::Change;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{
     Attr, BlockGroup, ChangeHold, CheckTable, ChunkFile, ChunkRecord, CloseSession, Code, ExportRequest,
-    ExportResponse, Extent, FindFiles, GetAttr, GetGroups, HoldList, Import, ListChunks, ListHolds, ListSessions,
-    MutateRequest, MutateResponse, Mutation, OpenSession, ReadMap, ReadRequest, ReadResponse, SessionInfo, mutation,
+    ExportResponse, Extent, FindFiles, GetAttr, GetGroups, GroupSlot, HoldList, Import, ListChunks, ListHolds,
+    ListSessions, MutateRequest, MutateResponse, Mutation, OpenSession, ReadMap, ReadRequest, ReadResponse,
+    SessionInfo, mutation,
 };
 use holdfast_proto::method::{META_EXPORT, META_MUTATE, META_READ};
 use holdfast_transport::{Client, ClientLimits, Identity};
 use prost::Message;
+
+use crate::error::{Error, Result};
 
 /// Longest wait for one answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,9 +34,9 @@ const PIECE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Extents of one answer.
 const EXTENTS_MAX: u32 = 4096;
 
-/// A volume's table.
-pub(crate) struct Table {
-    client: Client,
+/// A connection to a volume's metadata table.
+pub struct Table {
+    pub(crate) client: Client,
     volume: u64,
     incarnation: u64,
     /// Replicas; the first one is asked first.
@@ -45,8 +47,9 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    pub(crate) fn of(volume: &Volume) -> Result<Self> {
-        let cluster: ClusterId = volume.cluster.parse().context("the volume manager names no cluster")?;
+    /// Connects on first use.
+    pub fn of(volume: &Volume) -> Result<Self> {
+        let cluster = volume.cluster.parse().map_err(|_| Error::BadResponse("cluster ID"))?;
         let client = Client::new(Identity { cluster }, ClientLimits::default());
         let replicas = volume.metanodes.iter().filter_map(|replica| replica.address.parse().ok()).collect();
         let (groups, cursor) = (BTreeMap::new(), (0, 0));
@@ -69,12 +72,8 @@ impl Table {
         self.call(META_READ, &request, timeout, judge).await
     }
 
-    async fn change(&mut self, session: u64, op: mutation::Op) -> Result<MutateResponse> {
-        self.try_change(session, op, ASK_TIMEOUT, &[]).await
-    }
-
     /// The refusals in `expected` are answers, and not errors.
-    async fn try_change(
+    async fn change(
         &mut self,
         session: u64,
         op: mutation::Op,
@@ -105,16 +104,16 @@ impl Table {
             match asked.map(|answer| (judge(&answer), answer)) {
                 // The last piece of an import finds the table there when it is repeated.
                 Ok(((Code::Ok | Code::Exists, ..), answer)) => return Ok(answer),
-                Ok(((Code::NotFound | Code::Stale, ..), _)) => bail!("the file is gone"),
+                Ok(((Code::NotFound | Code::Stale, ..), _)) => return Err(Error::NoSuchFile),
                 Ok(((Code::NotLeader | Code::Unavailable | Code::NoSuchVolume | Code::TableStopped, leader, _), _)) => {
                     self.turn_to(leader.parse().ok());
                 }
-                Ok(((code, _, detail), _)) => bail!("the volume's table refuses: {code:?} {detail}"),
+                Ok(((code, _, detail), _)) => return Err(Error::Table(code, detail)),
                 Err(_) => self.turn_to(None),
             }
             tokio::time::sleep(PAUSE).await;
         }
-        bail!("no metanode leads the volume's table; 'holdfast status' says more")
+        Err(Error::NoLeader)
     }
 
     /// To the leader that was named, or to the next replica.
@@ -125,17 +124,18 @@ impl Table {
         }
     }
 
-    pub(crate) async fn attributes(&mut self, inode: u64) -> Result<Attr> {
-        self.ask(Op::GetAttr(GetAttr { inode })).await?.attr.context("the answer has no attributes")
+    /// The attributes of an inode.
+    pub async fn attributes(&mut self, inode: u64) -> Result<Attr> {
+        self.ask(Op::GetAttr(GetAttr { inode })).await?.attr.ok_or(Error::BadResponse("attributes"))
     }
 
     /// Extents of a file, ascending, and the chunks that they name, by id.
-    pub(crate) async fn map(&mut self, attr: &Attr) -> Result<(Vec<Extent>, BTreeMap<u64, ChunkRecord>)> {
+    pub async fn map(&mut self, attr: &Attr) -> Result<(Vec<Extent>, BTreeMap<u64, ChunkRecord>)> {
         let (mut extents, mut chunks, mut offset) = (Vec::<Extent>::new(), BTreeMap::new(), 0);
         while offset < attr.size_bytes {
             let length_bytes = attr.size_bytes - offset;
             let op = ReadMap { inode: attr.inode, offset, length_bytes, max_extents: EXTENTS_MAX };
-            let map = self.ask(Op::ReadMap(op)).await?.map.context("the answer has no map")?;
+            let map = self.ask(Op::ReadMap(op)).await?.map.ok_or(Error::BadResponse("extent map"))?;
             // One that reaches over the end of a page comes with both.
             let last = extents.last().map(|extent| extent.file_offset);
             extents.extend(map.extents.into_iter().filter(|extent| last.is_none_or(|last| extent.file_offset > last)));
@@ -154,9 +154,10 @@ impl Table {
         Ok((answer.chunks, answer.more_chunks, answer.chunks_count))
     }
 
-    /// First contradiction between the table's records; empty if there is none.
-    pub(crate) async fn check(&mut self) -> Result<String> {
-        Ok(self.ask_within(Op::CheckTable(CheckTable {}), READ_ALL_TIMEOUT).await?.detail)
+    /// The first inconsistency between the table's records.
+    pub(crate) async fn check(&mut self) -> Result<Option<String>> {
+        Ok(Some(self.ask_within(Op::CheckTable(CheckTable {}), READ_ALL_TIMEOUT).await?.detail)
+            .filter(|it| !it.is_empty()))
     }
 
     /// Files that have bytes in these chunks.
@@ -186,36 +187,43 @@ impl Table {
 
     /// A piece of it, from the metanode that made it.
     pub(crate) async fn exported_piece(&self, request: &ExportRequest) -> Result<Bytes> {
-        let from = *self.replicas.front().context("the volume has no metanode")?;
+        let from = *self.replicas.front().ok_or(Error::NoLeader)?;
         let answer = self.client.call(from, META_EXPORT, request, Vec::new(), LEADER_TIMEOUT).await;
         let piece = answer.ok().map(|answer| answer.body).filter(|piece| !piece.is_empty());
-        piece.with_context(|| format!("the metanode at {from} stopped sending; run the command again"))
+        piece.ok_or(Error::ExportInterrupted(from))
     }
 
     pub(crate) async fn import(&mut self, piece: Import) -> Result<()> {
-        self.try_change(0, mutation::Op::Import(piece), PIECE_TIMEOUT, &[]).await.map(drop)
+        self.change(0, mutation::Op::Import(piece), PIECE_TIMEOUT, &[]).await.map(drop)
     }
 
     /// Answers the table's verdict. A metanode that does not know holds says `INVALID`.
     pub(crate) async fn change_hold(&mut self, hold: u64, change: Change) -> Result<Code> {
         let op = mutation::Op::ChangeHold(ChangeHold { hold, change: Some(change) });
         let refusals = [Code::Invalid, Code::NotSupported, Code::NotFound, Code::TooBig];
-        Ok(self.try_change(0, op, ASK_TIMEOUT, &refusals).await?.code())
+        Ok(self.change(0, op, ASK_TIMEOUT, &refusals).await?.code())
     }
 
     /// Export holds, and the space that they take.
-    pub(crate) async fn holds(&mut self) -> Result<HoldList> {
-        let answer = self.ask_within(Op::ListHolds(ListHolds {}), READ_ALL_TIMEOUT).await;
-        Ok(answer.context("cannot list the export holds (they require upgraded metanodes)")?.holds.unwrap_or_default())
+    pub async fn holds(&mut self) -> Result<HoldList> {
+        Ok(self.ask_within(Op::ListHolds(ListHolds {}), READ_ALL_TIMEOUT).await?.holds.unwrap_or_default())
+    }
+
+    /// Releases an export hold. It may have expired meanwhile, or the request may have been repeated.
+    pub async fn release_hold(&mut self, hold: u64) -> Result<()> {
+        match self.change_hold(hold, Change::Release(true)).await? {
+            Code::Ok | Code::NotFound => Ok(()),
+            code => Err(Error::Table(code, format!("(releasing hold {hold:016x})"))),
+        }
     }
 
     /// Mounted clients.
-    pub(crate) async fn sessions(&mut self) -> Result<Vec<SessionInfo>> {
+    pub async fn sessions(&mut self) -> Result<Vec<SessionInfo>> {
         Ok(self.ask(Op::ListSessions(ListSessions {})).await?.sessions)
     }
 
     /// File locks of all clients, by inode.
-    pub(crate) async fn locks(&mut self) -> Result<Vec<Lock>> {
+    pub async fn locks(&mut self) -> Result<Vec<Lock>> {
         let mut all: Vec<Lock> = Vec::new();
         loop {
             let page = self
@@ -229,21 +237,17 @@ impl Table {
         }
     }
 
-    /// Ends a client's session, as a later mount at its place would: who opens one under its key fences it.
-    pub(crate) async fn evict(&mut self, client_key: Bytes) -> Result<()> {
+    /// Evicts a client as a remount would: opening a session under its key fences the old one.
+    pub async fn evict(&mut self, client_key: Bytes) -> Result<()> {
         let open = OpenSession { client_key, description: "evicted".to_owned(), fences_below: None };
-        let session = self.change(0, mutation::Op::OpenSession(open)).await?.session;
-        // Else it ends by itself.
-        let _ = self.change(session, mutation::Op::CloseSession(CloseSession {})).await;
+        let session = self.change(0, mutation::Op::OpenSession(open), ASK_TIMEOUT, &[]).await?.session;
+        // If this fails, the session expires.
+        let _ = self.change(session, mutation::Op::CloseSession(CloseSession {}), ASK_TIMEOUT, &[]).await;
         Ok(())
     }
 
-    pub(crate) fn client(&self) -> &Client {
-        &self.client
-    }
-
     /// All block groups, by id. Only those that changed since the last call are asked for.
-    pub(crate) async fn groups(&mut self) -> Result<&BTreeMap<u64, BlockGroup>> {
+    pub async fn groups(&mut self) -> Result<&BTreeMap<u64, BlockGroup>> {
         loop {
             let (since, after_group) = self.cursor;
             let answer = self.ask(Op::GetGroups(GetGroups { since: Some(since), after_group })).await?;
@@ -254,4 +258,10 @@ impl Table {
             }
         }
     }
+}
+
+/// The slots that hold a chunk's shards, in shard order. An unknown slot has disk 0.
+pub fn slots_of(groups: &BTreeMap<u64, BlockGroup>, chunk: &ChunkRecord) -> Vec<GroupSlot> {
+    let slots = groups.get(&chunk.group).map(|group| &group.slots[..]).unwrap_or_default();
+    chunk.slots.iter().map(|slot| slots.get(usize::from(*slot)).copied().unwrap_or_default()).collect()
 }

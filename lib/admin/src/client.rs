@@ -1,0 +1,128 @@
+//! Requests to the volume managers. `holdfast-control` finds one that answers, and repeats a request whose response was lost.
+
+use std::time::{Duration, Instant};
+
+use holdfast_control::{Patient, Volmgrs};
+use holdfast_proto::control::admin_client::AdminClient;
+use holdfast_proto::control::{self as rpc, Cluster, Healing, Node, Task, Volume};
+use tonic::Code;
+
+use crate::error::{Error, Result};
+
+/// Creating a volume may take 20 s.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// A volume list takes about 300 bytes per volume.
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
+/// How long a membership change is retried: the leader may be the one that is being removed.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+const CHANGE_PAUSE: Duration = Duration::from_millis(500);
+
+/// A connection to the volume managers of a cluster.
+#[derive(Clone, Debug)]
+pub struct Admin {
+    rpc: AdminClient<Patient>,
+    pub(crate) addresses: String,
+}
+
+macro_rules! requests {
+    ($($name:ident($request:ident) -> $response:ty;)*) => {$(
+        #[doc = concat!("Sends a [`rpc::", stringify!($request), "`].")]
+        pub async fn $name(&self, request: rpc::$request) -> Result<$response> {
+            Ok(self.rpc.clone().$name(request).await?.into_inner())
+        }
+    )*};
+}
+
+impl Admin {
+    /// Connects to the first of `HOST[:PORT][,HOST...]` that answers.
+    pub async fn connect(addresses: &str) -> Result<Self> {
+        let channel = addresses.parse::<Volmgrs>()?.patient(REQUEST_TIMEOUT).await.map_err(Error::Unreachable)?;
+        let rpc = AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
+        Ok(Self { rpc, addresses: addresses.to_owned() })
+    }
+
+    requests! {
+        create_volume(CreateVolumeRequest) -> Volume;
+        set_volume(SetVolumeRequest) -> Volume;
+        delete_volume(DeleteVolumeRequest) -> rpc::DeleteVolumeResponse;
+        restore_volume(RestoreVolumeRequest) -> rpc::RestoreVolumeResponse;
+        set_healing(SetHealingRequest) -> Healing;
+        require_level(RequireLevelRequest) -> Cluster;
+        label_node(LabelNodeRequest) -> Node;
+        remove_node(RemoveNodeRequest) -> Node;
+        drain(DrainRequest) -> Task;
+        cancel_task(CancelTaskRequest) -> Task;
+    }
+
+    /// The cluster and its nodes.
+    pub async fn cluster(&self) -> Result<Cluster> {
+        Ok(self.rpc.clone().show_cluster(rpc::ShowClusterRequest {}).await?.into_inner())
+    }
+
+    /// All volumes.
+    pub async fn volumes(&self) -> Result<Vec<Volume>> {
+        Ok(self.rpc.clone().list_volumes(rpc::ListVolumesRequest {}).await?.into_inner().volumes)
+    }
+
+    /// The volume with this name.
+    pub async fn volume(&self, name: &str) -> Result<Volume> {
+        let request = rpc::ShowVolumeRequest { name: name.to_owned(), ..Default::default() };
+        Ok(self.rpc.clone().show_volume(request).await?.into_inner())
+    }
+
+    /// All drain tasks. A volume manager that predates them has none.
+    pub async fn drains(&self) -> Result<Vec<Task>> {
+        match self.rpc.clone().list_tasks(rpc::ListTasksRequest {}).await {
+            Err(status) if status.code() == Code::Unimplemented => Ok(Vec::new()),
+            response => Ok(response?.into_inner().tasks),
+        }
+    }
+
+    /// Starts to move a metanode's replicas, and returns the names of their volumes. If the request names no volume, the metanode is
+    /// also marked as leaving: as the emptiest one it would otherwise receive replicas again.
+    pub async fn replace_metanode(&self, request: rpc::ReplaceMetanodeRequest) -> Result<Vec<String>> {
+        let (node, leaves) = (request.node, request.volume.is_empty());
+        let volumes = self.rpc.clone().replace_metanode(request).await?.into_inner().volumes;
+        if leaves {
+            self.label_node(rpc::LabelNodeRequest { node, leaving: Some(true), ..Default::default() }).await?;
+        }
+        Ok(volumes)
+    }
+
+    /// Adds and removes volume managers, and waits for the change. The request is idempotent.
+    pub async fn change_volmgrs(&self, request: rpc::ChangeVolmgrsRequest) -> Result<Cluster> {
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
+        loop {
+            match Self::connect(&self.addresses).await?.rpc.change_volmgrs(request.clone()).await {
+                Err(status) if status.code() == Code::Unavailable && Instant::now() < deadline => {}
+                response => return Ok(response?.into_inner()),
+            }
+            tokio::time::sleep(CHANGE_PAUSE).await;
+        }
+    }
+}
+
+/// Repeats a query once a second, and tolerates a restart of the volume manager.
+#[derive(Debug, Default)]
+pub struct Poller {
+    has_polled: bool,
+}
+
+impl Poller {
+    const PAUSE: Duration = Duration::from_secs(1);
+    const OUTAGE_MAX: Duration = Duration::from_secs(120);
+
+    /// The next response.
+    pub async fn next<T, F: Future<Output = Result<T>>>(&mut self, query: impl Fn() -> F) -> Result<T> {
+        let since = Instant::now();
+        loop {
+            if std::mem::replace(&mut self.has_polled, true) {
+                tokio::time::sleep(Self::PAUSE).await;
+            }
+            match query().await {
+                Err(_) if since.elapsed() < Self::OUTAGE_MAX => {}
+                response => return response,
+            }
+        }
+    }
+}

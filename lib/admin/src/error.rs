@@ -1,0 +1,63 @@
+//! Errors of administrative operations. Each message is complete without a chain of causes.
+
+use holdfast_control::{BadAddress, Unreachable};
+use holdfast_proto::meta::Code;
+
+/// Result of an administrative operation.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why an administrative operation failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The list of volume managers is malformed.
+    #[error(transparent)]
+    Address(#[from] BadAddress),
+    /// No volume manager accepts a connection.
+    #[error("{0}; start the cluster ('holdfast up'), or give its address with --volmgr")]
+    Unreachable(Unreachable),
+    /// A request to the volume managers failed.
+    #[error("{1}")]
+    Volmgr(tonic::Code, String),
+    /// No metanode of the volume answered as its leader in time.
+    #[error("the volume's metadata table has no leader; see 'holdfast status'")]
+    NoLeader,
+    /// The metadata table refused a request.
+    #[error("the volume's metadata table refused the request: {0:?} {1}")]
+    Table(Code, String),
+    /// The inode was deleted.
+    #[error("the file no longer exists")]
+    NoSuchFile,
+    /// A response lacks this field.
+    #[error("invalid response from the server: no {0}")]
+    BadResponse(&'static str),
+    /// The download of a snapshot broke off.
+    #[error("the metanode at {0} stopped sending the export; run the command again")]
+    ExportInterrupted(std::net::SocketAddr),
+    /// No task has this ID.
+    #[error("no task {0}; see 'holdfast task list'")]
+    NoSuchTask(u64),
+    /// The awaited task was cancelled.
+    #[error("task {0} was cancelled")]
+    TaskCancelled(String),
+    /// No node has this host label.
+    #[error("no host '{0}' in this cluster; see 'holdfast host list'")]
+    NoSuchHost(String),
+    /// The host to be removed is running.
+    #[error("host {0} is online; run 'holdfast host drain {0}' and stop its service first")]
+    HostOnline(String),
+    /// The host has a volume manager that cannot be replaced.
+    #[error(
+        "no spare volume manager can replace the one on host {0}; start one on another host ('holdfast volmgr format --join'), or go back to a single one ('holdfast volmgr remove')"
+    )]
+    NoSpareVolmgr(String),
+}
+
+impl From<tonic::Status> for Error {
+    fn from(status: tonic::Status) -> Self {
+        let message = match status.message() {
+            "" => format!("the volume manager refused the request: {}", status.code().description()),
+            message => message.to_owned(),
+        };
+        Self::Volmgr(status.code(), message)
+    }
+}

@@ -1,0 +1,138 @@
+//! The result of a check. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_proto::meta::{ChunkFile, ChunkRecord};
+
+use crate::health::Grade;
+use crate::volume::stored_bytes;
+
+/// Why a shard is unusable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// The disk does not have it.
+    Missing,
+    /// It failed verification.
+    Damaged,
+    /// The disk does not respond.
+    Unreachable,
+}
+
+/// An unusable shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fault {
+    /// Its index in the chunk.
+    pub shard: u32,
+    /// The disk that should have it.
+    pub disk: u64,
+    /// What is wrong with it.
+    pub reason: Reason,
+}
+
+/// A degraded chunk.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Finding {
+    /// Its record in the metadata table.
+    pub chunk: ChunkRecord,
+    /// Its unusable shards.
+    pub faults: Vec<Fault>,
+}
+
+impl Finding {
+    /// Number of usable shards.
+    pub fn shards_left(&self) -> usize {
+        self.chunk.slots.len().saturating_sub(self.faults.len())
+    }
+
+    /// Whether they are enough to decode the chunk.
+    pub fn is_readable(&self) -> bool {
+        self.shards_left() as u64 >= u64::from(self.chunk.data_shards)
+    }
+}
+
+/// Merges two looks at the chunks that are still live: all faults of the second, and damage seen in the first even if it was repaired since.
+pub(super) fn confirmed(first: &[Finding], live: Vec<ChunkRecord>, second: &[Finding]) -> Vec<Finding> {
+    let faults_in = |findings: &[Finding], chunk: u64| {
+        findings.iter().find(|finding| finding.chunk.chunk == chunk).map_or(Vec::new(), |found| found.faults.clone())
+    };
+    let finding = |chunk: ChunkRecord| {
+        let mut faults = faults_in(second, chunk.chunk);
+        for fault in faults_in(first, chunk.chunk) {
+            if fault.reason == Reason::Damaged && faults.iter().all(|known| known.shard != fault.shard) {
+                faults.push(fault);
+            }
+        }
+        (!faults.is_empty()).then_some(Finding { chunk, faults })
+    };
+    live.into_iter().filter_map(finding).collect()
+}
+
+/// The result of a check.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// The first inconsistency in the metadata table.
+    pub inconsistency: Option<String>,
+    /// Chunks checked.
+    pub chunks_count: u64,
+    /// Their shards.
+    pub shards_count: u64,
+    /// The size of those shards.
+    pub stored_bytes: u64,
+    /// Degraded chunks, ascending.
+    pub findings: Vec<Finding>,
+    /// The files that use them, by chunk.
+    pub files: BTreeMap<u64, Vec<ChunkFile>>,
+    /// Whether and when they will be rebuilt.
+    pub outlook: Option<String>,
+}
+
+impl Report {
+    pub(super) fn add(&mut self, chunks: &[ChunkRecord], findings: Vec<Finding>) {
+        self.chunks_count += chunks.len() as u64;
+        self.shards_count += chunks.iter().map(|chunk| chunk.slots.len() as u64).sum::<u64>();
+        self.stored_bytes += chunks.iter().map(stored_bytes).sum::<u64>();
+        self.findings.extend(findings);
+    }
+
+    /// The faults of all findings.
+    pub fn faults(&self) -> impl Iterator<Item = &Fault> {
+        self.findings.iter().flat_map(|finding| &finding.faults)
+    }
+
+    pub(super) fn unreachable_disks(&self) -> BTreeSet<u64> {
+        self.faults().filter(|fault| fault.reason == Reason::Unreachable).map(|fault| fault.disk).collect()
+    }
+
+    /// Number of chunks that cannot be decoded.
+    pub fn unreadable_count(&self) -> usize {
+        self.findings.iter().filter(|finding| !finding.is_readable()).count()
+    }
+
+    /// The overall severity. Inconsistent metadata counts as unavailable data.
+    pub fn grade(&self) -> Grade {
+        match self.findings.len() {
+            _ if self.unreadable_count() > 0 || self.inconsistency.is_some() => Grade::Unavailable,
+            0 => Grade::Note,
+            _ => Grade::Degraded,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn finding(chunk: u64, faults: &[(u32, Reason)]) -> Finding {
+        let faults = faults.iter().map(|&(shard, reason)| Fault { shard, disk: u64::from(shard) + 10, reason });
+        Finding { chunk: ChunkRecord { chunk, ..ChunkRecord::default() }, faults: faults.collect() }
+    }
+
+    #[test]
+    fn only_damage_counts_though_it_is_gone_at_the_second_look() {
+        let first = [finding(3, &[(1, Reason::Missing), (2, Reason::Damaged)]), finding(4, &[(0, Reason::Missing)])];
+        let live = || first.iter().map(|finding| finding.chunk.clone()).collect::<Vec<_>>();
+        assert_eq!(confirmed(&first, live(), &[]), [finding(3, &[(2, Reason::Damaged)])]);
+        assert_eq!(confirmed(&first, live(), &first), first);
+        assert_eq!(confirmed(&first, Vec::new(), &[]), []);
+    }
+}

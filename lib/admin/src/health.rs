@@ -1,0 +1,84 @@
+//! Cluster health: a snapshot of the cluster, and the problems found in it.
+
+mod devices;
+mod problem;
+mod problems;
+mod setup;
+
+use std::time::{Duration, Instant};
+
+use holdfast_proto::control::{Cluster, Task, TaskState, Volume};
+
+pub use self::devices::{DiskState, Health};
+pub use self::problem::{Grade, Problem};
+use crate::client::Admin;
+use crate::error::Result;
+use crate::survey::survey;
+
+/// Longest wait for a volume's leader to be elected, or to be reported to a volume manager that has just started.
+const LEADER_WAIT: Duration = Duration::from_secs(3);
+const LEADER_PAUSE: Duration = Duration::from_millis(200);
+/// Longest wait for listed addresses that the cluster does not know.
+const SURVEY_LIMIT: Duration = Duration::from_secs(1);
+
+/// The health of a cluster at one moment.
+#[derive(Debug)]
+pub struct Status {
+    /// Nodes and settings.
+    pub cluster: Cluster,
+    /// All volumes.
+    pub volumes: Vec<Volume>,
+    /// Running drains.
+    pub tasks: Vec<Task>,
+    /// The most severe first.
+    pub problems: Vec<Problem>,
+}
+
+impl Status {
+    /// Finds the problems. Pure.
+    pub fn new(cluster: Cluster, volumes: Vec<Volume>, mut tasks: Vec<Task>) -> Self {
+        tasks.retain(|task| task.state() == TaskState::Running);
+        let problems = problems::of_cluster(&cluster, &volumes, &tasks);
+        let of_setup = setup::of_cluster(&cluster).collect();
+        Self { cluster, volumes, tasks, problems }.with(of_setup)
+    }
+
+    fn with(mut self, problems: Vec<Problem>) -> Self {
+        self.problems.extend(problems);
+        self.problems.sort_by_key(|problem| std::cmp::Reverse(problem.grade));
+        self
+    }
+
+    /// Queries the volume managers once.
+    pub async fn query(admin: &Admin) -> Result<Self> {
+        Ok(Self::new(admin.cluster().await?, admin.volumes().await?, admin.drains().await?))
+    }
+
+    /// Like [`Self::query`], but waits briefly for elections to finish.
+    pub async fn query_settled(admin: &Admin) -> Result<Self> {
+        let deadline = Instant::now() + LEADER_WAIT;
+        loop {
+            let status = Self::query(admin).await?;
+            if !status.is_electing() || Instant::now() >= deadline {
+                return Ok(status);
+            }
+            tokio::time::sleep(LEADER_PAUSE).await;
+        }
+    }
+
+    /// Adds the problems of the caller's list of volume managers: outdated entries, or those of another cluster.
+    pub async fn with_list(self, list: &str) -> Self {
+        let problems = setup::of_list(&self.cluster, &survey(list, &self.cluster, SURVEY_LIMIT).await);
+        self.with(problems)
+    }
+
+    /// Whether a volume has no leader although a quorum of its metanodes is online.
+    pub fn is_electing(&self) -> bool {
+        self.volumes.iter().any(|volume| problems::is_electing(volume, &self.cluster.nodes))
+    }
+
+    /// The grade of the most severe problem.
+    pub fn grade(&self) -> Grade {
+        self.problems.first().map_or(Grade::Note, |problem| problem.grade)
+    }
+}

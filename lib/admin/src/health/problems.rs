@@ -1,0 +1,310 @@
+//! Finds the problems of volumes, nodes and disks, and words them. Pure.
+
+use holdfast_proto::control::{
+    ChunkCount, Cluster, Disk, Healing, Levels, Node, Role, Task, VolmgrPart, Volume, VolumeState,
+};
+
+use super::problem::Grade::{AtRisk, Degraded, Note, Unavailable};
+use super::problem::Problem;
+use crate::cluster::{disks_of, name_of};
+use crate::tasks::{progress, sentence};
+use crate::text::{counted, rate_and_eta, show_ms, show_size};
+use crate::volume::{domain_name, has_replica_on, is_leaderless, missing_shards, state_name};
+
+pub(super) fn of_cluster(cluster: &Cluster, volumes: &[Volume], tasks: &[Task]) -> Vec<Problem> {
+    let (nodes, healing) = (&cluster.nodes, cluster.healing.clone().unwrap_or_default());
+    let mut problems: Vec<Problem> = volumes.iter().flat_map(|volume| of_volume(volume, nodes, &healing)).collect();
+    problems.extend(of_healing(&healing));
+    problems.extend(of_single_replicas(volumes));
+    problems.extend(cluster.levels.as_ref().and_then(of_levels));
+    let blocked = tasks.iter().filter(|task| !task.held_back.is_empty() && !healing.paused);
+    problems.extend(blocked.map(|task| Degraded.of("held_back_task", sentence(task))));
+    let about = |node: &Node, disk, problem| Problem { node: Some(node.node), disk, ..problem };
+    let (online, offline): (Vec<&Node>, Vec<&Node>) = nodes.iter().partition(|node| node.alive);
+    problems.extend(offline.into_iter().map(|node| about(node, None, of_offline_node(node, volumes))));
+    problems.extend(online.into_iter().filter_map(|node| Some(about(node, None, of_cut_off(node)?))));
+    for (node, disk) in disks_of(nodes).filter(|(node, _)| node.alive) {
+        let name = format!("disk {} of {}", disk.disk, name_of(node));
+        let fault = of_disk(&name, node, disk).or_else(|| of_damage(&name, disk, &healing));
+        let found = fault.into_iter().chain(of_slowness(&name, node, disk.disk));
+        problems.extend(found.map(|problem| about(node, Some(disk.disk), problem)));
+    }
+    problems
+}
+
+fn of_volume(volume: &Volume, nodes: &[Node], healing: &Healing) -> Vec<Problem> {
+    let problems = match volume.state() {
+        VolumeState::Active => vec![
+            of_leader(volume, nodes).or_else(|| of_replicas(volume)),
+            of_space(volume).filter(|_| !volume.unwritable),
+            of_unreadable(volume),
+            of_unwritable(volume),
+            of_redundancy(volume),
+            of_rebuild(volume, healing),
+            of_damaged_chunks(volume, nodes, healing),
+            of_group_placement(volume),
+            of_replica_placement(volume),
+        ],
+        _ => vec![of_restoring(volume)],
+    };
+    let named = |problem: Problem| Problem {
+        text: format!("volume '{}': {}", volume.name, problem.text),
+        volume: Some(volume.name.clone()),
+        ..problem
+    };
+    problems.into_iter().flatten().map(named).collect()
+}
+
+fn of_restoring(volume: &Volume) -> Option<Problem> {
+    let text = "restore in progress; if it was interrupted, run 'holdfast volume import-metadata' with the same file";
+    (state_name(volume) == "restoring").then(|| Unavailable.of("restoring", text))
+}
+
+fn of_replicas(volume: &Volume) -> Option<Problem> {
+    if volume.replicas_differ {
+        let text = "metadata replicas are inconsistent; the bad one is replaced once all are online and two agree";
+        return Some(AtRisk.of("replicas_differ", text));
+    }
+    let text = "a metadata replica is being copied; keep the other metanodes running until it is complete";
+    volume.replicas_change.then(|| Degraded.of("replicas_change", text))
+}
+
+fn of_single_replicas(volumes: &[Volume]) -> Option<Problem> {
+    let is_single = |volume: &&Volume| volume.state() == VolumeState::Active && volume.metanodes.len() == 1;
+    let subject = match volumes.iter().filter(is_single).collect::<Vec<_>>()[..] {
+        [] => return None,
+        [volume] => format!("volume '{}'", volume.name),
+        ref several => format!("{} volumes", several.len()),
+    };
+    let text = format!("{subject}: metadata has only one replica; it is replicated once three metanodes are online");
+    Some(Note.of("lone_replica", text))
+}
+
+fn of_unreadable(Volume { groups_count, unreadable_groups, .. }: &Volume) -> Option<Problem> {
+    let text = format!(
+        "{unreadable_groups} of {groups_count} block groups are unreadable; bring the offline datanodes or disks back"
+    );
+    (*unreadable_groups > 0).then(|| Unavailable.of("unreadable_groups", text))
+}
+
+fn of_unwritable(volume: &Volume) -> Option<Problem> {
+    let (groups, disks) = (volume.groups_count, volume.parity_shards + 1);
+    let text = format!("not writable: none of its {groups} block groups has the required {disks} disks online");
+    volume.unwritable.then(|| Unavailable.of("unwritable", text))
+}
+
+fn of_redundancy(volume: &Volume) -> Option<Problem> {
+    let (bare, all) = (volume.bare_groups.saturating_sub(volume.unreadable_groups), volume.groups_count);
+    let text = format!("{bare} of {all} block groups have no redundancy left; another disk failure may lose data");
+    (bare > 0).then(|| AtRisk.of("bare_groups", text))
+}
+
+/// Number of chunks whose count of missing shards matches.
+fn chunks_missing(counts: &[ChunkCount], matches: impl Fn(u32) -> bool) -> u64 {
+    counts.iter().filter(|count| matches(missing_shards(count))).map(|count| count.chunks_count).sum()
+}
+
+/// Shards that are damaged or missing on online disks. Those of offline disks are reported by block group.
+fn of_damaged_chunks(volume: &Volume, nodes: &[Node], healing: &Healing) -> Option<Problem> {
+    let Volume { name, parity_shards, damaged, .. } = volume;
+    let broken = chunks_missing(damaged, |missing| missing > *parity_shards);
+    let bare = chunks_missing(damaged, |missing| missing == *parity_shards);
+    let rebuild = if healing.paused { "rebuild paused" } else { "rebuilding" };
+    let (grade, kind, count, state) = match chunks_missing(damaged, |_| true) {
+        0 => return None,
+        _ if broken > 0 => (Unavailable, "unreadable_chunks", broken, outlook_of_broken(nodes).to_owned()),
+        _ if bare > 0 => (AtRisk, "bare_chunks", bare, format!("no redundancy left, {rebuild}")),
+        count => (Degraded, "damaged_chunks", count, rebuild.to_owned()),
+    };
+    let all = chunks_missing(&volume.chunks, |_| true);
+    Some(
+        grade.of(kind, format!("{count} of {all} chunks are damaged: {state}; 'holdfast fsck {name}' lists the files")),
+    )
+}
+
+fn outlook_of_broken(nodes: &[Node]) -> &'static str {
+    if disks_of(nodes).any(|(node, disk)| (!node.alive || !disk.healthy) && node.member_disks.contains(&disk.disk)) {
+        "too few intact shards are available and reads may fail; they may be rebuilt only if the offline disks return"
+    } else {
+        "too few intact shards are left and reads may fail; they cannot be rebuilt: copy what is readable, or restore from a backup"
+    }
+}
+
+fn of_group_placement(volume: &Volume) -> Option<Problem> {
+    let Volume { name, crowded_groups, groups_count, .. } = volume;
+    let domain = domain_name(volume).filter(|_| *crowded_groups > 0)?;
+    let text = format!(
+        "{crowded_groups} of {groups_count} block groups have several disks in one {domain}, so its failure would lose several shards of a chunk; see 'holdfast blockgroup list {name}'"
+    );
+    Some(Note.of("crowded_groups", text))
+}
+
+fn of_replica_placement(volume: &Volume) -> Option<Problem> {
+    let domain = domain_name(volume).filter(|_| volume.crowded_replicas)?;
+    let text = format!(
+        "several metadata replicas are in one {domain}, so its failure would make the volume unavailable; run metanodes in three {domain}s to spread them"
+    );
+    Some(Note.of("crowded_replicas", text))
+}
+
+fn of_rebuild(volume: &Volume, healing: &Healing) -> Option<Problem> {
+    let what = match volume.open_bytes {
+        0 => "empty slots of lost disks".to_owned(),
+        bytes => format!("about {} from lost disks", show_size(bytes)),
+    };
+    let text = match volume.held_back.as_str() {
+        _ if healing.paused => format!("rebuild of {what} is paused"),
+        "" => format!("rebuilding {what}{}", rate_and_eta(volume.open_bytes, volume.rebuilt_bytes_per_s)),
+        reason => format!("rebuild of {what} is blocked: {reason}"),
+    };
+    (volume.open_slots > 0).then(|| Degraded.of("open_slots", text))
+}
+
+fn of_space(volume: &Volume) -> Option<Problem> {
+    let has_quota_left = volume.quota_bytes == 0 || volume.used_bytes < volume.quota_bytes;
+    let text = "no free space on the disks; delete files or add datanodes";
+    (volume.available_bytes == 0 && has_quota_left).then(|| Unavailable.of("no_room", text))
+}
+
+pub(super) fn is_electing(volume: &Volume, nodes: &[Node]) -> bool {
+    is_leaderless(volume) && offline_metanodes(volume, nodes).len() * 2 < volume.metanodes.len().max(1)
+}
+
+fn offline_metanodes(volume: &Volume, nodes: &[Node]) -> Vec<String> {
+    nodes.iter().filter(|node| !node.alive && has_replica_on(volume, node.node)).map(name_of).collect()
+}
+
+fn of_leader(volume: &Volume, nodes: &[Node]) -> Option<Problem> {
+    const RECOVER: &str = "see 'holdfast volume recover --help'";
+    let offline = is_leaderless(volume).then(|| offline_metanodes(volume, nodes))?;
+    let start = format!("start {}, or {RECOVER}", offline.join(" and "));
+    let reason = if !is_electing(volume, nodes) {
+        format!("have no quorum; {start}")
+    } else if !volume.replicas_change {
+        "are electing a leader".to_owned()
+    } else if offline.is_empty() {
+        format!("cannot elect a leader; if a majority lost their log, {RECOVER}")
+    } else {
+        // Replicas that are still being copied do not vote.
+        format!("cannot elect a leader; {start}")
+    };
+    Some(Unavailable.of("no_leader", format!("unavailable: its metanodes {reason}")))
+}
+
+fn of_healing(healing: &Healing) -> Option<Problem> {
+    let text = match healing.held_back.as_str() {
+        _ if healing.paused => "healing is paused, so nothing is rebuilt; run 'holdfast resume-healing'".to_owned(),
+        "" if healing.balancing => {
+            let progress = healing.balance.as_ref().map(|task| format!(": {}", progress(task))).unwrap_or_default();
+            return Some(Note.of("balancing", format!("rebalancing{progress}; redundancy is not affected")));
+        }
+        "" if healing.balance_off => {
+            let text = "rebalancing is off, so added disks receive only new data; enable it with 'holdfast cluster set --balance on'";
+            return Some(Note.of("balance_off", text));
+        }
+        "" => return None,
+        reason => format!(
+            "{reason}. Offline nodes are not replaced until some return: restart them, or run 'holdfast node remove' for any that is lost"
+        ),
+    };
+    Some(Degraded.of("held_back", text))
+}
+
+fn of_levels(levels: &Levels) -> Option<Problem> {
+    let Levels { current, volmgrs, metanodes, datanodes, clients, .. } = *levels;
+    let roles =
+        [("volume managers", volmgrs), ("metanodes", metanodes), ("datanodes", datanodes), ("clients", clients)];
+    let older = |(role, lowest): (&str, Option<u32>)| Some(format!("{role} {}", lowest.filter(|it| *it < current)?));
+    let older = roles.into_iter().filter_map(older).collect::<Vec<_>>().join(", ");
+    let text = format!(
+        "older versions are running (current protocol level: {current}; lowest: {older}); see 'holdfast cluster levels'"
+    );
+    (!older.is_empty()).then(|| Note.of("older_builds", text))
+}
+
+fn of_offline_node(node: &Node, volumes: &[Volume]) -> Problem {
+    let (name, time) = (name_of(node), show_ms(node.last_seen_ms_ago));
+    if node.removed {
+        return Degraded.of("removed_datanode", format!("{name} was removed; its data will be rebuilt on other disks"));
+    }
+    let offline = match node.unheard {
+        true => format!("{name} has been offline since the volume manager started {time} ago"),
+        false => format!("{name} has been offline for {time}"),
+    };
+    if node.role() == Role::Metanode && volumes.iter().any(|volume| has_replica_on(volume, node.node)) {
+        let outlook = match node.lost_in_ms {
+            None => String::new(),
+            Some(0) => ", or start another metanode to replace it".to_owned(),
+            Some(left) => format!(", or it will be replaced in {}", show_ms(left)),
+        };
+        let text = format!("{offline}; its volumes are missing a metadata replica: restart it{outlook}");
+        return Degraded.of("silent_metanode", text);
+    }
+    if node.role() == Role::Volmgr && node.part() != VolmgrPart::Waiting {
+        let text = format!("{offline}; restart it, or replace it with 'holdfast volmgr replace'");
+        return Degraded.of("silent_volume_manager", text);
+    }
+    if node.member_disks.is_empty() {
+        return Note.of("silent_idle_node", format!("{offline}; no data depends on it"));
+    }
+    let used_bytes = node.disks.iter().map(|disk| disk.used_bytes).sum();
+    let is_lost = node.member_disks.iter().all(|disk| node.lost_disks.contains(disk));
+    Degraded.of("silent_datanode", format!("{offline}{}", rebuild_outlook(node, used_bytes, is_lost)))
+}
+
+/// When the data on a node's offline disks will be rebuilt.
+fn rebuild_outlook(node: &Node, used_bytes: u64, is_lost: bool) -> String {
+    let data = if used_bytes == 0 { "data".to_owned() } else { show_size(used_bytes) };
+    match node.lost_in_ms {
+        _ if is_lost => "; its data will be rebuilt on other disks".to_owned(),
+        None => String::new(),
+        Some(left) => {
+            format!("; unless it returns within {}, its {data} will be rebuilt on other disks", show_ms(left))
+        }
+    }
+}
+
+fn of_cut_off(node: &Node) -> Option<Problem> {
+    let (name, clients) = (name_of(node), counted(node.cut_off_clients_count.into(), "client"));
+    let text = format!("{name} is online but unreachable from {clients}; I/O continues without it; check the network");
+    (node.cut_off_clients_count > 0).then(|| Degraded.of("cut_off_datanode", text))
+}
+
+fn of_damage(name: &str, disk: &Disk, healing: &Healing) -> Option<Problem> {
+    let outlook = if healing.paused { "" } else { "; each is rebuilt if its chunk has enough intact shards" };
+    let text = format!("{name} has {}{outlook}", counted(disk.damaged_shards, "damaged shard"));
+    (disk.damaged_shards > 0).then(|| Degraded.of("damaged_shards", text))
+}
+
+fn of_slowness(name: &str, node: &Node, disk: u64) -> Option<Problem> {
+    let text = format!(
+        "{name} is far slower than the others and may be failing; clients avoid it where possible; consider 'holdfast disk drain {disk}'"
+    );
+    (node.slow_disks.contains(&disk) && !node.leaving_disks.contains(&disk)).then(|| Degraded.of("slow_disk", text))
+}
+
+fn of_disk(name: &str, node: &Node, disk: &Disk) -> Option<Problem> {
+    let (kind, state, hint) = match (disk.healthy, disk.away) {
+        (true, _) => return None,
+        (false, true) => ("away_disk", "is missing", " (is its file system mounted?)"),
+        (false, false) => ("failed_disk", "has failed", ""),
+    };
+    if !node.member_disks.contains(&disk.disk) {
+        return Some(Note.of(kind, format!("{name} {state}; no data depends on it")));
+    }
+    let outlook = rebuild_outlook(node, disk.used_bytes, node.lost_disks.contains(&disk.disk));
+    Some(Degraded.of(kind, format!("{name} {state}{hint}{outlook}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn older_versions_are_reported_by_role() {
+        let current = Levels { current: 1, volmgrs: Some(1), metanodes: Some(1), ..Levels::default() };
+        assert_eq!(of_levels(&current), None);
+        let mixed = of_levels(&Levels { clients: Some(0), ..current }).unwrap();
+        assert!(mixed.text.contains("(current protocol level: 1; lowest: clients 0)"), "{}", mixed.text);
+    }
+}

@@ -1,0 +1,111 @@
+//! Drains and removes a host with all of its roles. If a step fails, the earlier ones stay in effect, and the operation can be repeated.
+
+use std::time::Duration;
+
+use holdfast_proto::control::{
+    CancelTaskRequest, ChangeVolmgrsRequest, Cluster, DrainRequest, LabelNodeRequest, Node, RemoveNodeRequest,
+    ReplaceMetanodeRequest, Role, TaskState, Volume, VolumeState,
+};
+
+use crate::client::Admin;
+use crate::cluster::{member_volmgrs, nodes_of, spare_volmgrs};
+use crate::error::{Error, Result};
+use crate::event::{Event, Observer};
+use crate::tasks;
+use crate::volume::has_replica_on;
+
+const POLL_PAUSE: Duration = Duration::from_millis(500);
+/// Polls until a stopped host must count as offline: longer than the volume manager takes to notice.
+const OFFLINE_POLLS_MAX: usize = 12;
+
+/// Moves all state, metadata and data off a host, and waits until nothing depends on it.
+pub async fn drain(admin: &Admin, host: &str, observer: Observer<'_>) -> Result<()> {
+    let cluster = cluster_with(admin, host).await?;
+    let metanodes = replace_roles(admin, &cluster, host, observer).await?;
+    let nodes = ids_on(host, nodes_of(&cluster, Role::Datanode));
+    if !nodes.is_empty() {
+        let task = admin.drain(DrainRequest { nodes, ..Default::default() }).await?;
+        tasks::wait(admin, task.task, observer).await?;
+    }
+    wait_for_replicas(admin, &metanodes).await
+}
+
+/// Cancels a drain: the host keeps what it still has, and receives data and metadata again.
+pub async fn cancel_drain(admin: &Admin, host: &str) -> Result<()> {
+    let cluster = cluster_with(admin, host).await?;
+    for node in ids_on(host, nodes_of(&cluster, Role::Metanode)) {
+        admin.label_node(LabelNodeRequest { node, leaving: Some(false), ..Default::default() }).await?;
+    }
+    let datanodes = ids_on(host, nodes_of(&cluster, Role::Datanode));
+    for task in admin.drains().await? {
+        if task.state() != TaskState::Cancelled && task.nodes.iter().all(|node| datanodes.contains(node)) {
+            admin.cancel_task(CancelTaskRequest { task: task.task }).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes an offline host, and returns its nodes. Data on their `member_disks` is still to be rebuilt.
+pub async fn remove(admin: &Admin, host: &str, observer: Observer<'_>) -> Result<Vec<Node>> {
+    let cluster = wait_until_offline(admin, host).await?;
+    let metanodes = replace_roles(admin, &cluster, host, observer).await?;
+    wait_for_replicas(admin, &metanodes).await?;
+    let mut removed = Vec::new();
+    for node in ids_on(host, cluster.nodes.iter()) {
+        removed.push(admin.remove_node(RemoveNodeRequest { node, disk: 0 }).await?);
+    }
+    Ok(removed)
+}
+
+/// The cluster, provided that it has this host.
+async fn cluster_with(admin: &Admin, host: &str) -> Result<Cluster> {
+    let cluster = admin.cluster().await?;
+    let is_known = cluster.nodes.iter().any(|node| node.host == host);
+    is_known.then_some(cluster).ok_or_else(|| Error::NoSuchHost(host.to_owned()))
+}
+
+fn ids_on<'a>(host: &str, nodes: impl Iterator<Item = &'a Node>) -> Vec<u64> {
+    nodes.filter(|node| node.host == host).map(|node| node.node).collect()
+}
+
+/// Replaces the host's volume managers, starts to replace its metanodes, and returns the latter.
+async fn replace_roles(admin: &Admin, cluster: &Cluster, host: &str, observer: Observer<'_>) -> Result<Vec<u64>> {
+    let remove = ids_on(host, member_volmgrs(cluster));
+    let spares = spare_volmgrs(cluster).filter(|node| node.host != host);
+    let add: Vec<u64> = spares.map(|node| node.node).take(remove.len()).collect();
+    if add.len() < remove.len() {
+        return Err(Error::NoSpareVolmgr(host.to_owned()));
+    }
+    if !remove.is_empty() {
+        let changed = admin.change_volmgrs(ChangeVolmgrsRequest { add, remove }).await?;
+        observer(Event::VolmgrRemoved(&changed));
+    }
+    let metanodes = ids_on(host, nodes_of(cluster, Role::Metanode));
+    for node in &metanodes {
+        admin.replace_metanode(ReplaceMetanodeRequest { node: *node, ..Default::default() }).await?;
+    }
+    Ok(metanodes)
+}
+
+/// Waits until these metanodes have no replicas. Those of a deleted volume are never moved.
+async fn wait_for_replicas(admin: &Admin, metanodes: &[u64]) -> Result<()> {
+    let needs_them = |volume: &Volume| {
+        volume.state() != VolumeState::Deleting && metanodes.iter().any(|node| has_replica_on(volume, *node))
+    };
+    while admin.volumes().await?.iter().any(needs_them) {
+        tokio::time::sleep(POLL_PAUSE).await;
+    }
+    Ok(())
+}
+
+/// A service that was stopped a moment ago still counts as online.
+async fn wait_until_offline(admin: &Admin, host: &str) -> Result<Cluster> {
+    for _ in 0..OFFLINE_POLLS_MAX {
+        let cluster = cluster_with(admin, host).await?;
+        if !cluster.nodes.iter().any(|node| node.host == host && node.alive) {
+            return Ok(cluster);
+        }
+        tokio::time::sleep(POLL_PAUSE).await;
+    }
+    Err(Error::HostOnline(host.to_owned()))
+}

@@ -1,0 +1,24 @@
+//! Cluster administration for the command line and other front ends. Internal: its API may change in any release.
+//!
+//! [`Admin`] talks to the volume managers and [`Table`] to the metadata table of one volume. Operations return typed values and errors,
+//! and report progress to an [`Observer`]. Nothing here prints or prompts.
+
+mod client;
+pub mod cluster;
+mod disk;
+mod error;
+mod event;
+pub mod fsck;
+pub mod health;
+pub mod hosts;
+pub mod restore;
+pub mod survey;
+mod table;
+pub mod tasks;
+pub mod text;
+pub mod volume;
+
+pub use client::{Admin, Poller};
+pub use error::{Error, Result};
+pub use event::{Event, Observer};
+pub use table::{Table, slots_of};

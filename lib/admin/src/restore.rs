@@ -1,0 +1,156 @@
+//! Exports a volume's metadata to a file, and restores the volume from one
+//! ([decision 26](../../../docs/internals/decisions/0026-tables-that-are-restored.md)).
+//!
+//! Everything that can be wrong with a file is found before the volume's table is discarded.
+
+mod error;
+mod file;
+mod holds;
+mod loss;
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use holdfast_common::Incarnation;
+use holdfast_metanode::Table as Metadata;
+use holdfast_proto::control::{RestoreVolumeRequest, RestoreVolumeResponse, Volume, VolumeState};
+use tonic::Code;
+
+use self::error::Result;
+pub use self::error::{Error, Unusable};
+pub use self::file::Export;
+use self::holds::OpenHold;
+pub use self::loss::Loss;
+use crate::client::Admin;
+use crate::error::Error as RequestError;
+use crate::event::{Event, Observer};
+use crate::table::Table;
+use crate::volume::is_served;
+
+/// How long an export is protected from repacking by default.
+pub const DEFAULT_HOLD: Duration = Duration::from_secs(7 * 86_400);
+/// Keeps repacking from freeing chunks between an import's check and its start.
+const CHECK_HOLD: Duration = Duration::from_secs(3600);
+/// Longest wait for a fully imported table to be reported.
+const ACTIVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Longest wait for the first heartbeats of new metanodes.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_PAUSE: Duration = Duration::from_millis(100);
+
+/// Exports a volume's metadata, and returns the file with the ID of its hold. If an explicit `hold` is refused, the export fails; if
+/// the default one is, it is made without a hold. A zero duration asks for none.
+pub async fn export(
+    volume: &Volume,
+    path: &Path,
+    hold: Option<Duration>,
+    observer: Observer<'_>,
+) -> Result<(Export, Option<u64>)> {
+    let open = match hold.unwrap_or(DEFAULT_HOLD) {
+        Duration::ZERO => None,
+        duration => match OpenHold::open(volume, duration).await {
+            Err(Error::NoHold(reason)) if hold.is_none() => {
+                observer(Event::Warning(format!("this export is not protected from repacking: {reason}")));
+                None
+            }
+            open => Some(open?),
+        },
+    };
+    match (Export::write(path, volume, false, observer).await, open) {
+        (Ok(export), Some(open)) => {
+            let id = open.close(export.metadata.next_chunk()).await;
+            Ok((export, Some(id.map_err(|error| Error::Unprotected(path.to_owned(), error.into()))?)))
+        }
+        (Err(error), Some(open)) => {
+            open.abandon().await;
+            Err(error)
+        }
+        (export, None) => Ok((export?, None)),
+    }
+}
+
+/// Exports the replica on metanode `from` of a volume that has lost its quorum.
+pub async fn salvage(volume: &Volume, from: u64, path: &Path, observer: Observer<'_>) -> Result<Export> {
+    if is_served(volume) {
+        return Err(Error::NotLost(volume.name.clone(), volume.leader_node));
+    }
+    let replica = volume.metanodes.iter().find(|replica| replica.node == from && replica.alive);
+    let replica = replica.ok_or_else(|| Error::NoSuchReplica(volume.name.clone(), from))?;
+    Export::write(path, &Volume { metanodes: vec![replica.clone()], ..volume.clone() }, true, observer).await
+}
+
+/// The replacement of a volume's metadata with an export.
+pub struct Import<'a> {
+    /// The cluster.
+    pub admin: &'a Admin,
+    /// The volume to restore.
+    pub volume: &'a Volume,
+    /// Fail if the volume has a leader again. For callers that could not check whether it is mounted.
+    pub only_if_lost: bool,
+    /// Proceed even if that destroys files which are unchanged since the export.
+    pub discards_unchanged: bool,
+}
+
+impl Import<'_> {
+    /// Finds the files that cannot be restored. Changes nothing.
+    pub async fn check(&self, export: &Export, observer: Observer<'_>) -> Result<Loss> {
+        Loss::find(self.admin, self.volume, &export.metadata, observer).await
+    }
+
+    /// Fails if the import would be refused because of this loss.
+    pub fn accept(&self, mut loss: Loss) -> Result<Loss> {
+        loss.objection.take().filter(|_| !self.discards_unchanged).map_or(Ok(loss), |why| Err(Error::WouldDestroy(why)))
+    }
+
+    /// Checks again, since an earlier result may be stale, and imports. Returns the loss and the volume's new incarnation.
+    pub async fn run(&self, export: Export, observer: Observer<'_>) -> Result<(Loss, u64)> {
+        // A table that accepts no hold may be the reason for the import.
+        let hold = if is_served(self.volume) { OpenHold::open(self.volume, CHECK_HOLD).await.ok() } else { None };
+        let begun = Box::pin(self.discard_table(&export, observer)).await;
+        if let Some(hold) = hold.filter(|_| begun.is_err()) {
+            hold.abandon().await;
+        }
+        let (loss, empty) = begun?;
+        let filled = Box::pin(self.fill(export.metadata, empty, observer)).await;
+        Ok((loss, filled.map_err(|error| Error::Incomplete(self.volume.name.clone(), export.path, error.into()))?))
+    }
+
+    async fn discard_table(&self, export: &Export, observer: Observer<'_>) -> Result<(Loss, RestoreVolumeResponse)> {
+        let loss = self.accept(self.check(export, observer).await?)?;
+        let Volume { volume, incarnation, .. } = *self.volume;
+        let request = RestoreVolumeRequest { volume, incarnation, only_if_lost: self.only_if_lost };
+        let deadline = Instant::now() + HEARTBEAT_TIMEOUT;
+        loop {
+            match self.admin.restore_volume(request).await {
+                // Metanodes that were started for this restore may not have registered yet.
+                Err(RequestError::Volmgr(Code::FailedPrecondition, _)) if Instant::now() < deadline => {}
+                response => return Ok((loss, response?)),
+            }
+            tokio::time::sleep(POLL_PAUSE).await;
+        }
+    }
+
+    /// Sends all pieces to the empty table, and waits until the volume can be mounted.
+    async fn fill(&self, mut copy: Metadata, empty: RestoreVolumeResponse, observer: Observer<'_>) -> Result<u64> {
+        let volume = empty.volume.ok_or(RequestError::BadResponse("volume"))?;
+        // Slots may have moved since the check.
+        let (inventory, _) = loss::inventory(self.admin, &volume).await?;
+        copy.reincarnate(Incarnation(volume.incarnation), &empty.groups, &inventory)
+            .map_err(|error| Error::BadSnapshot(Unusable::Inconsistent(error.to_string())))?;
+        drop(inventory);
+        let (mut table, mut done_bytes) = (Table::of(&volume)?, 0);
+        for piece in copy.pieces() {
+            let piece = piece.map_err(|error| Error::BadSnapshot(error.into()))?;
+            done_bytes += piece.records.len() as u64;
+            table.import(piece).await?;
+            observer(Event::Imported(done_bytes));
+        }
+        let deadline = Instant::now() + ACTIVE_TIMEOUT;
+        while self.admin.volume(&volume.name).await?.state() != VolumeState::Active {
+            if Instant::now() >= deadline {
+                return Err(Error::NotActive);
+            }
+            tokio::time::sleep(POLL_PAUSE).await;
+        }
+        Ok(volume.incarnation)
+    }
+}

@@ -1,0 +1,41 @@
+//! Export holds, which protect the chunks of an export from repacking.
+
+use std::time::Duration;
+
+use holdfast_common::{ChunkId, random_bytes};
+use holdfast_proto::control::Volume;
+use holdfast_proto::meta::Code;
+use holdfast_proto::meta::change_hold::Change;
+
+use super::error::{Error, Result};
+use crate::table::Table;
+
+/// A hold that covers all chunks. It expires within two hours unless it is closed.
+pub(super) struct OpenHold {
+    table: Table,
+    id: u64,
+}
+
+impl OpenHold {
+    pub(super) async fn open(volume: &Volume, duration: Duration) -> Result<Self> {
+        let id = u64::from_le_bytes(random_bytes().map_err(|error| Error::NoHold(error.to_string()))?);
+        let (mut table, duration_ms) = (Table::of(volume)?, u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
+        let reason = match table.change_hold(id, Change::OpenMs(duration_ms)).await? {
+            Code::Ok => return Ok(Self { table, id }),
+            Code::TooBig => "the volume has too many holds (see 'holdfast volume release-hold')",
+            _ => "holds require all metanodes of the volume to be upgraded",
+        };
+        Err(Error::NoHold(reason.to_owned()))
+    }
+
+    /// Limits the hold to the chunks below an ID, and returns its own ID.
+    pub(super) async fn close(mut self, below: ChunkId) -> Result<u64> {
+        let code = self.table.change_hold(self.id, Change::CloseBelow(below.0)).await?;
+        if code == Code::Ok { Ok(self.id) } else { Err(Error::HoldEnded) }
+    }
+
+    /// Ignores a failure: the hold expires anyway.
+    pub(super) async fn abandon(mut self) {
+        let _ = self.table.release_hold(self.id).await;
+    }
+}

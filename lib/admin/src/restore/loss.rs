@@ -1,0 +1,97 @@
+//! Finds the files that an import would lose, before anything is changed.
+
+use std::io::Write as _;
+
+use holdfast_common::{DiskId, InodeId, NodeId};
+use holdfast_metanode::{Inventory, Table as Metadata};
+use holdfast_proto::control::{Role, Volume};
+use tokio::task::JoinSet;
+
+use super::error::{Error, Result};
+use super::file::download;
+use crate::client::Admin;
+use crate::cluster::disks_of;
+use crate::disk::RemoteDisk;
+use crate::event::Observer;
+use crate::table::Table;
+use crate::text::counted;
+use crate::volume::is_served;
+
+/// Files that a message names.
+const EXAMPLES_MAX: usize = 5;
+
+/// What an import would lose.
+#[derive(Debug)]
+pub struct Loss {
+    /// Files whose data was not found.
+    pub files_count: usize,
+    /// Those of them that are unchanged since the export and readable now.
+    pub unchanged_count: usize,
+    /// Disks that did not respond.
+    pub offline_disks_count: usize,
+    /// All of this in one sentence, with example paths.
+    pub summary: String,
+    /// Why the import is refused by default.
+    pub(super) objection: Option<String>,
+}
+
+impl Loss {
+    pub(super) async fn find(admin: &Admin, volume: &Volume, copy: &Metadata, observer: Observer<'_>) -> Result<Self> {
+        // The current table is read first, so that the disks list every shard that it refers to.
+        let current = current_table(volume, observer).await;
+        let (inventory, offline_disks_count) = inventory(admin, volume).await?;
+        let loss = copy.import_loss(&inventory, current.as_ref().ok().and_then(Option::as_ref));
+        let (files_count, unchanged_count) = (loss.files.len(), loss.destroyed.len());
+        let lost = format!("{} cannot be restored", counted(files_count as u64, "file"));
+        let summary = match (files_count, offline_disks_count) {
+            (0, _) => "the data of all files was found".to_owned(),
+            (_, 0) => format!("{lost} ({})", examples(copy, &loss.files)),
+            (_, disks) => {
+                format!("{lost} ({}); offline disks that may have the data: {disks}", examples(copy, &loss.files))
+            }
+        };
+        let objection = match current {
+            Err(error) if files_count > 0 => {
+                Some(format!("{summary}, and may be intact now: cannot read the volume's current metadata ({error})"))
+            }
+            _ if unchanged_count == 0 => None,
+            _ => Some(format!(
+                "the import would destroy {}, unchanged and still readable ({}): their data has been repacked, and no hold protects this export. In total, {lost}",
+                counted(unchanged_count as u64, "file"),
+                examples(copy, &loss.destroyed),
+            )),
+        };
+        Ok(Self { files_count, unchanged_count, offline_disks_count, summary, objection })
+    }
+}
+
+fn examples(copy: &Metadata, files: &[InodeId]) -> String {
+    let paths = copy.paths(&files[..files.len().min(EXAMPLES_MAX)]);
+    let paths = paths.iter().map(|path| String::from_utf8_lossy(path).escape_debug().to_string());
+    paths.chain((files.len() > EXAMPLES_MAX).then(|| "...".to_owned())).collect::<Vec<_>>().join(", ")
+}
+
+/// The volume's current metadata, if it is served.
+async fn current_table(volume: &Volume, observer: Observer<'_>) -> Result<Option<Metadata>> {
+    if !is_served(volume) {
+        return Ok(None);
+    }
+    let mut snapshot = Vec::new();
+    let sink = |piece: &[u8]| snapshot.write_all(piece).map_err(|error| Error::BadSnapshot(error.into()));
+    download(volume, false, observer, sink).await?;
+    Metadata::restore(&mut &snapshot[..]).map(Some).map_err(|error| Error::BadSnapshot(error.into()))
+}
+
+/// The volume's shards on all disks of the cluster, and the number of disks that did not respond.
+pub(super) async fn inventory(admin: &Admin, volume: &Volume) -> Result<(Inventory, usize)> {
+    let (client, nodes, mut listings) = (Table::of(volume)?.client, admin.cluster().await?.nodes, JoinSet::new());
+    for (node, disk) in disks_of(&nodes).filter(|(node, _)| node.role() == Role::Datanode && !node.removed) {
+        let address = node.address.parse().ok().filter(|_| node.alive || node.unheard);
+        let remote = RemoteDisk { client: client.clone(), address, volume: volume.volume, disk: disk.disk };
+        let member = (NodeId(node.node), DiskId(disk.disk));
+        listings.spawn(async move { Some((member, remote.list(1..=u64::MAX).await?)) });
+    }
+    let listings = listings.join_all().await;
+    let offline_count = listings.iter().filter(|listing| listing.is_none()).count();
+    Ok((listings.into_iter().flatten().collect(), offline_count))
+}

@@ -1,0 +1,45 @@
+//! Views of the volume manager's description of a volume. Pure.
+
+use holdfast_proto::control::{ChunkCount, FailureDomain, Volume, VolumeState};
+use holdfast_proto::meta::ChunkRecord;
+
+/// Whether the metadata table has a leader, as far as the volume manager knows.
+pub fn is_served(volume: &Volume) -> bool {
+    volume.state() == VolumeState::Active && volume.leader_node != 0
+}
+
+pub(crate) fn is_leaderless(volume: &Volume) -> bool {
+    volume.state() == VolumeState::Active && volume.leader_node == 0
+}
+
+/// Whether this metanode has a replica of the metadata table.
+pub fn has_replica_on(volume: &Volume, node: u64) -> bool {
+    volume.metanodes.iter().any(|replica| replica.node == node)
+}
+
+/// The state, as released in JSON.
+pub fn state_name(volume: &Volume) -> &'static str {
+    match VolumeState::try_from(volume.state) {
+        Ok(VolumeState::Creating) if volume.incarnation > 1 => "restoring",
+        Ok(VolumeState::Creating) => "creating",
+        Ok(VolumeState::Active) => "active",
+        Ok(VolumeState::Deleting) => "deleting",
+        Err(_) => "unknown",
+    }
+}
+
+/// The failure domain; `None` for a volume that predates failure domains.
+pub fn domain_name(volume: &Volume) -> Option<String> {
+    let domain = FailureDomain::try_from(volume.failure_domain).ok().filter(|it| *it != FailureDomain::Widest)?;
+    Some(domain.as_str_name().to_lowercase())
+}
+
+/// Shards that each of these chunks is missing.
+pub fn missing_shards(count: &ChunkCount) -> u32 {
+    count.wanted_shards.saturating_sub(count.present_shards)
+}
+
+/// Bytes of all shards of a chunk.
+pub fn stored_bytes(chunk: &ChunkRecord) -> u64 {
+    chunk.slots.len() as u64 * u64::from(chunk.shard_length_bytes)
+}

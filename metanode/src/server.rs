@@ -177,7 +177,9 @@ pub async fn start(config: MetanodeConfig) -> Result<Metanode, StartError> {
     identity = name_log(&directory, identity, node.log_identity()).await?;
     let (reporter, secret) = (heartbeat::reporter(&identity), identity.secret.clone());
     let platform = RealPlatform::new(identity, node, neighbours, client, volmgr);
-    let context = Arc::new(Context::new(platform, reporter, secret, Patience::default(), Sabotage::None));
+    let timers =
+        if std::env::var_os("HOLDFAST_SHORT_TIMERS").is_some() { Patience::SHORT } else { Patience::default() };
+    let context = Arc::new(Context::new(platform, reporter, secret, timers, Sabotage::None));
     let registered = newcomer || registered_at_once(&context.platform, address).await?;
     let service = Arc::new(MetaService::new(Arc::clone(&context)));
     let transport_identity = holdfast_transport::Identity { cluster: reporter.cluster };

@@ -72,6 +72,7 @@ pub struct Cluster {
     separate: bool,
     json: bool,
     forgetful: bool,
+    short_timers: bool,
     faulty: Option<FaultyDisk>,
     part: String,
     arguments: Vec<OsString>,
@@ -88,6 +89,20 @@ impl Cluster {
     #[must_use]
     pub fn start(arguments: &[&str]) -> Self {
         let mut cluster = Self::prepare(arguments);
+        cluster.up();
+        cluster
+    }
+
+    /// A cluster for a test that waits for repacking or collection. Its metanodes wait seconds instead of minutes, except in the
+    /// long form.
+    ///
+    /// # Panics
+    /// As [`Self::start`].
+    #[track_caller]
+    #[must_use]
+    pub fn start_with_short_timers() -> Self {
+        let mut cluster = Self::prepare(&[]);
+        cluster.short_timers = variables::short_or_long(true, false);
         cluster.up();
         cluster
     }
@@ -109,6 +124,7 @@ impl Cluster {
             separate: true,
             json: true,
             forgetful: false,
+            short_timers: false,
             faulty: None,
             part,
             arguments,
@@ -224,6 +240,7 @@ impl Cluster {
             command.env("LD_PRELOAD", forgetful::library());
             command.env(forgetful::ROOT_VARIABLE, self.data()).env(forgetful::JOURNAL_VARIABLE, self.journal());
         }
+        command.envs(self.short_timers.then_some(("HOLDFAST_SHORT_TIMERS", "1")));
         command.envs(self.faulty.iter().flat_map(FaultyDisk::environment));
         command
     }

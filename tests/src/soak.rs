@@ -32,6 +32,8 @@ const END_LIMIT: Duration = seconds(300);
 /// Longest wait for deleted data to be gone: the floor follows two request deadlines behind (120 s), noted every 10 s and raised once
 /// a minute; then every disk is compared, one that did not answer after a pause of up to a minute; and room.
 const SETTLE_LIMIT: Duration = seconds(300);
+/// A run this short would spend most of its time waiting for the default timers.
+const SHORT_RUN: Duration = seconds(60);
 /// Files of segments that a disk of an empty volume may keep: one open of each kind, and two spare ones.
 const SEGMENTS_KEPT: usize = 4;
 /// Shorter runs say nothing of memory: caches still fill.
@@ -90,7 +92,8 @@ pub struct Options {
 /// If the cluster cannot be started, or the results cannot be written.
 #[must_use]
 pub fn run(options: &Options) -> Vec<Finding> {
-    let mut cluster = Cluster::start(&[]);
+    let mut cluster =
+        if options.duration <= SHORT_RUN { Cluster::start_with_short_timers() } else { Cluster::start(&[]) };
     let mut soak =
         Soak { memory: Memory::default(), deaths: BTreeMap::new(), findings: Vec::new(), text: String::new() };
     let started = Instant::now();

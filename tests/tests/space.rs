@@ -268,7 +268,8 @@ fn wait_until_packed(cluster: &Cluster, volume: &str, file_bytes: u64) {
 fn small_files_of_many_writers_are_packed_until_they_take_little_more_than_their_parity(room: &mut Room) {
     const WRITERS: u64 = 8;
     const FILES: u64 = 600;
-    let cluster = room.cluster();
+    room.drop_cluster();
+    let cluster = &Cluster::start_with_short_timers();
     cluster.admin_ok(&["volume", "create", "small"]);
     let mounted = cluster.mount_again("small");
     let path = |file: u64| mounted.point().join(file.to_string());
@@ -293,7 +294,8 @@ fn small_files_of_many_writers_are_packed_until_they_take_little_more_than_their
 
 fn a_file_that_was_overwritten_at_random_takes_little_more_than_its_parity_in_the_end(room: &mut Room) {
     const BLOCKS: u64 = 16_384;
-    let cluster = room.cluster();
+    room.drop_cluster();
+    let cluster = &Cluster::start_with_short_timers();
     cluster.admin_ok(&["volume", "create", "overwritten"]);
     let mounted = cluster.mount_again("overwritten");
     let path = mounted.point().join("file");
@@ -323,8 +325,10 @@ fn a_file_that_was_overwritten_at_random_takes_little_more_than_its_parity_in_th
 
 fn a_file_that_was_written_once_in_random_order_is_put_in_order(room: &mut Room) {
     const BLOCKS: u64 = 4096;
-    let cluster = room.cluster();
+    room.drop_cluster();
+    let cluster = &Cluster::start_with_short_timers();
     cluster.admin_ok(&["volume", "create", "split"]);
+    cluster.admin_ok(&["pause-healing"]);
     let mounted = cluster.mount_again("split");
     let path = mounted.point().join("file");
     let file = File::create(&path).unwrap();
@@ -337,6 +341,7 @@ fn a_file_that_was_written_once_in_random_order_is_put_in_order(room: &mut Room)
     drop(file);
     let extents_count = || info_of(&path)["extents"].as_array().unwrap().len();
     assert!(extents_count() > 1000);
+    cluster.admin_ok(&["resume-healing"]);
     wait::for_state("the file is in order", seconds(250), || extents_count() <= 16);
     mounted.unmount();
     let cold = cluster.mount_again("split");

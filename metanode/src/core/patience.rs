@@ -32,6 +32,16 @@ impl Patience {
         split_extents_min: 64,
     };
 
+    /// For end-to-end tests that wait for repacking or collection. Safe on any cluster: a write that is slower than these timers is
+    /// refused at its commit and repeated.
+    pub(crate) const SHORT: Self = Self {
+        request_deadline_ms: 10_000,
+        raise_interval_ms: 10_000,
+        mark_interval_ms: 2_000,
+        pause_ms_max: 10_000,
+        ..Self::REAL
+    };
+
     /// Time by which the floor stays behind the ids that are given out: a request ends within one deadline, and the ids
     /// it uses were given out at most one before.
     #[must_use]
@@ -68,7 +78,7 @@ impl Patience {
     }
 }
 
-const _: () = assert!(Patience::REAL.is_ordered());
+const _: () = assert!(Patience::REAL.is_ordered() && Patience::SHORT.is_ordered());
 
 impl Default for Patience {
     fn default() -> Self {

@@ -56,7 +56,7 @@ impl Exported {
 }
 
 pub(super) fn a_held_export_restores_repacked_files_and_one_without_a_hold_is_refused(_: &mut Room) {
-    let cluster = Cluster::start(&[]);
+    let cluster = Cluster::start_with_short_timers();
     // Nothing is repacked before its export.
     cluster.admin_ok(&["pause-healing"]);
     let held = Exported::new(&cluster, "held", &[]);

@@ -1,6 +1,6 @@
 //! The log of a process: to standard error, or to a file a day. Times are RFC 3339 in UTC.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, Result};
@@ -32,6 +32,13 @@ static HIDES_ROUTINE_EVENTS: AtomicBool = AtomicBool::new(false);
 /// Keeps cluster events below `warn` off standard error: for `up`, which reports its own start.
 pub(crate) fn hide_routine_events(hide: bool) {
     HIDES_ROUTINE_EVENTS.store(hide, Ordering::Relaxed);
+}
+
+/// One log file a day in a directory, which is created if missing.
+pub(crate) fn daily_files(dir: &Path, prefix: &str) -> Result<RollingFileAppender> {
+    std::fs::create_dir_all(dir)?;
+    let files = RollingFileAppender::builder().rotation(Rotation::DAILY).max_log_files(FILES_MAX);
+    Ok(files.filename_prefix(prefix).build(std::path::absolute(dir)?)?)
 }
 
 fn is_shown(line: &Metadata<'_>) -> bool {
@@ -110,11 +117,8 @@ impl Logging {
         match &self.dir {
             None => log.with_writer(std::io::stderr.with_filter(is_shown)).init(),
             Some(dir) => {
-                let failed = || format!("cannot write log files in {}", dir.display());
-                std::fs::create_dir_all(dir).with_context(failed)?;
-                let files = RollingFileAppender::builder().rotation(Rotation::DAILY).max_log_files(FILES_MAX);
-                let files = files.filename_prefix(FILE_PREFIX).build(std::path::absolute(dir)?);
-                log.with_writer(files.with_context(failed)?).init();
+                let files = daily_files(dir, FILE_PREFIX);
+                log.with_writer(files.with_context(|| format!("cannot write log files in {}", dir.display()))?).init();
             }
         }
         if let Some(mistake) = self.mistake() {

@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use nix::unistd::dup2_stderr;
-use tracing_appender::rolling::{RollingFileAppender, Rotation};
+use tracing_appender::rolling::RollingFileAppender;
 
 /// Syslog tag, and name of the fallback directory.
 const TAG: &str = "holdfast-mount";
@@ -19,8 +19,6 @@ const SOCKET: &str = "/dev/log";
 const FACILITY: u8 = 3 << 3;
 /// Longest wait for a log daemon that does not read.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
-/// Daily fallback files that are kept.
-const FILES_MAX: usize = 14;
 
 /// Forwards standard error until it is dropped.
 pub(super) struct SystemLog(Option<JoinHandle<()>>);
@@ -73,10 +71,7 @@ fn severity(line: &str) -> u8 {
 fn fallback_file() -> Option<RollingFileAppender> {
     let parent: PathBuf =
         if nix::unistd::geteuid().is_root() { "/var/log".into() } else { std::env::home_dir()?.join(".local/state") };
-    let directory = parent.join(TAG);
-    std::fs::create_dir_all(&directory).ok()?;
-    let files = RollingFileAppender::builder().rotation(Rotation::DAILY).max_log_files(FILES_MAX);
-    files.filename_prefix("mount.log").build(directory).ok()
+    crate::logging::daily_files(&parent.join(TAG), "mount.log").ok()
 }
 
 #[cfg(test)]

@@ -51,9 +51,7 @@ impl Cluster {
         format_if_new(&config).await?;
         let cluster = holdfast_volmgr::cluster_of(config.dir())?;
         let cluster = cluster.with_context(|| format!("{} does not belong to a cluster", config.dir().display()))?;
-        if plan.record.cluster.is_none() {
-            plan.record.cluster = Some(cluster);
-        }
+        plan.record.cluster.get_or_insert(cluster);
         plan.layout.write(&plan.record)?;
         let mut volmgrs = vec![self.start_volmgr(config, 0).await?];
         for (index, config) in further_volmgrs(plan, &volmgrs[0].address) {

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result};
 use holdfast_datanode::Process;
 use tokio::task::JoinSet;
 
-use super::members::{Absent, Event, RoleInfo, Started, format_if_new, role_configs};
+use super::members::{self, Event, RoleInfo, Started};
 use super::plan::Plan;
 use super::progress::Progress;
 use crate::recover;
@@ -35,37 +35,15 @@ impl InProcess {
 
     /// Formats what is new and starts all nodes at once.
     pub(crate) async fn start_nodes(&mut self, plan: &Plan, volmgr: &str, progress: &Progress) -> Result<Started> {
-        let mut starting = JoinSet::new();
-        for (index, config) in role_configs(plan, volmgr) {
-            let process = self.process.clone();
-            starting.spawn(async move {
-                let name = config.kind().title(index);
-                format_if_new(&config).await.with_context(|| format!("cannot format {name}"))?;
-                match start(&config, index, &process).await {
-                    Err(error) if error.is::<Lost>() => Ok((index, config, Err(format!("{error:#}")))),
-                    started => {
-                        anyhow::Ok((index, config, Ok(started.with_context(|| format!("{name} failed to start"))?)))
-                    }
-                }
-            });
-        }
-        let count = starting.len();
-        let mut nodes = Started::default();
-        while let Some(started) = starting.join_next().await {
-            match started.context("node startup was interrupted")?? {
-                (_, _, Ok((role, info))) => {
-                    self.nodes.push(role);
-                    nodes.roles.push(info);
-                }
-                (index, config, Err(reason)) => {
-                    nodes.absent.push(Absent { role: RoleInfo::absent(&config, index), reason });
-                    self.absent.spawn(start_when_back(config, index, self.process.clone()));
-                }
-            }
-            progress.say(format!("starting nodes, {} of {count}", nodes.count()));
-        }
-        nodes.sort();
-        Ok(nodes)
+        let start = |config: RoleConfig, index| {
+            let (name, process) = (config.kind().title(index), self.process.clone());
+            async move { start(&config, index, &process).await.with_context(|| format!("{name} failed to start")) }
+        };
+        let adopt = |config, role: RoleInfo, node| match node {
+            Some(node) => self.nodes.push(node),
+            None => drop(self.absent.spawn(start_when_back(config, role.index, self.process.clone()))),
+        };
+        members::start_nodes(plan, volmgr, progress, start, adopt).await
     }
 
     /// Waits for a metanode that is back. May be dropped while waiting.

@@ -86,14 +86,9 @@ impl Layout {
             bail!("{} is neither empty nor {}: choose another --dir", self.dir.display(), KIND.name);
         }
         let record: UpSuperblock = superblock::read(&self.dir, KIND)?;
-        let cluster = match record.cluster.len() {
-            0 => None,
-            _ => Some(ClusterId(
-                <[u8; 16]>::try_from(&record.cluster[..])
-                    .ok()
-                    .with_context(|| format!("invalid cluster ID in the superblock of {}", self.dir.display()))?,
-            )),
-        };
+        let invalid = || format!("invalid cluster ID in the superblock of {}", self.dir.display());
+        let id = (!record.cluster.is_empty()).then(|| <[u8; 16]>::try_from(&record.cluster[..]));
+        let cluster = id.transpose().with_context(invalid)?.map(ClusterId);
         let record = Record {
             cluster,
             volmgrs: record.volmgrs_count.max(1),

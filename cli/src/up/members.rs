@@ -2,12 +2,14 @@
 
 use std::net::SocketAddr;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use holdfast_node::superblock;
 use serde_json::{Value, json};
+use tokio::task::JoinSet;
 
 use super::plan::Plan;
-use crate::roles::{RoleConfig, RoleKind};
+use super::progress::Progress;
+use crate::roles::{Lost, RoleConfig, RoleKind};
 
 /// One running role, as the ready line shows it.
 #[derive(Clone, Debug)]
@@ -23,11 +25,6 @@ pub(crate) struct RoleInfo {
 impl RoleInfo {
     pub(crate) fn new(config: &RoleConfig, index: u32, address: String, pid: u32) -> Self {
         Self { kind: config.kind(), index, address, pid, directory: config.dir().to_owned() }
-    }
-
-    /// One that does not serve yet.
-    pub(crate) fn absent(config: &RoleConfig, index: u32) -> Self {
-        Self::new(config, index, String::new(), 0)
     }
 
     pub(crate) fn json(&self) -> Value {
@@ -53,7 +50,7 @@ pub(crate) fn further_volmgrs(plan: &Plan, first: &str) -> Vec<(u32, RoleConfig)
 }
 
 /// The metanodes and datanodes of a cluster, by index.
-pub(crate) fn role_configs(plan: &Plan, volmgr: &str) -> Vec<(u32, RoleConfig)> {
+fn role_configs(plan: &Plan, volmgr: &str) -> Vec<(u32, RoleConfig)> {
     let listen = SocketAddr::from((plan.nodes_ip, 0));
     let metanode = |index| RoleConfig::Metanode { dir: plan.layout.metanode(index), listen, volmgr: volmgr.to_owned() };
     let datanode = |index| RoleConfig::Datanode {
@@ -78,24 +75,48 @@ pub(crate) struct Absent {
     pub(crate) reason: String,
 }
 
-/// The nodes of a cluster after their start.
+/// The nodes of a cluster after their start, by index, metanodes first.
 #[derive(Default)]
 pub(crate) struct Started {
     pub(crate) roles: Vec<RoleInfo>,
     pub(crate) absent: Vec<Absent>,
 }
 
-impl Started {
-    /// In the order of indices, metanodes first.
-    pub(crate) fn sort(&mut self) {
-        let place = |role: &RoleInfo| (role.kind == RoleKind::Datanode, role.index);
-        self.roles.sort_by_key(place);
-        self.absent.sort_by_key(|absent| place(&absent.role));
+/// Formats the new nodes and starts all nodes at once. `adopt` gets each as it comes up, with `None` for a metanode that lost its log.
+pub(crate) async fn start_nodes<T: Send + 'static, F: Future<Output = Result<(T, RoleInfo)>> + Send + 'static>(
+    plan: &Plan,
+    volmgr: &str,
+    progress: &Progress,
+    start: impl Fn(RoleConfig, u32) -> F,
+    mut adopt: impl FnMut(RoleConfig, RoleInfo, Option<T>),
+) -> Result<Started> {
+    let mut starting = JoinSet::new();
+    for (index, config) in role_configs(plan, volmgr) {
+        let start = Box::pin(start(config.clone(), index));
+        starting.spawn(async move {
+            format_if_new(&config).await.with_context(|| format!("cannot format {}", config.kind().title(index)))?;
+            anyhow::Ok((index, config, start.await))
+        });
     }
-
-    pub(crate) fn count(&self) -> usize {
-        self.roles.len() + self.absent.len()
+    let (count, mut nodes) = (starting.len(), Started::default());
+    while let Some(joined) = starting.join_next().await {
+        match joined.context("node startup was interrupted")?? {
+            (_, config, Ok((node, role))) => {
+                nodes.roles.push(role.clone());
+                adopt(config, role, Some(node));
+            }
+            (index, config, Err(error)) => {
+                let (Lost(reason), role) = (error.downcast()?, RoleInfo::new(&config, index, String::new(), 0));
+                nodes.absent.push(Absent { role: role.clone(), reason });
+                adopt(config, role, None);
+            }
+        }
+        progress.say(format!("starting nodes, {} of {count}", count - starting.len()));
     }
+    let place = |role: &RoleInfo| (role.kind == RoleKind::Datanode, role.index);
+    nodes.roles.sort_by_key(place);
+    nodes.absent.sort_by_key(|absent| place(&absent.role));
+    Ok(nodes)
 }
 
 /// End or return of a role while the cluster was up.

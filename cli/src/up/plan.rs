@@ -232,11 +232,8 @@ fn resolve(path: &Path) -> Result<PathBuf> {
 /// The topmost part of a path that does not exist; `None` if all of it does. Asked by readlink(2), which the kernel answers
 /// by itself even for the root of a mount that hangs.
 fn topmost_missing(path: &Path) -> Option<PathBuf> {
+    let is_not_found = |error: std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
     path.ancestors().take_while(|part| part.read_link().is_err_and(is_not_found)).last().map(Path::to_owned)
-}
-
-fn is_not_found(error: std::io::Error) -> bool {
-    error.kind() == std::io::ErrorKind::NotFound
 }
 
 #[cfg(test)]

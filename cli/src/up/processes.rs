@@ -20,7 +20,7 @@ use tokio::process::{Child, ChildStdout};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use super::members::{Absent, Event, RoleInfo, Started, format_if_new, role_configs};
+use super::members::{self, Event, RoleInfo, Started};
 use super::plan::Plan;
 use super::progress::Progress;
 use crate::recover;
@@ -81,36 +81,20 @@ impl Processes {
 
     /// Formats what is new and starts all nodes at once.
     pub(crate) async fn start_nodes(&mut self, plan: &Plan, volmgr: &str, progress: &Progress) -> Result<Started> {
-        let mut starting = JoinSet::new();
-        for (index, config) in role_configs(plan, volmgr) {
-            let spawner = self.spawner.clone();
-            starting.spawn(async move {
-                format_if_new(&config).await?;
-                match Running::start(&spawner, &config, index).await {
-                    Err(error) if error.is::<Lost>() => Ok((index, config, Err(error.to_string()))),
-                    started => anyhow::Ok((index, config, Ok(started?))),
-                }
-            });
-        }
-        let count = starting.len();
-        let mut nodes = Started::default();
-        while let Some(started) = starting.join_next().await {
-            match started.context("node startup was interrupted")?? {
-                (_, config, Ok(running)) => {
-                    nodes.roles.push(running.info.clone());
-                    self.watch_over(config, running);
-                }
-                (index, config, Err(reason)) => {
-                    let role = RoleInfo::absent(&config, index);
-                    nodes.absent.push(Absent { role: role.clone(), reason });
-                    let watcher = self.watcher(config);
-                    self.nodes.spawn(watcher.run_when_back(role, self.stop_nodes.subscribe()));
-                }
+        let spawner = self.spawner.clone();
+        let start = |config, index| {
+            let spawner = spawner.clone();
+            async move {
+                let running = Running::start(&spawner, &config, index).await?;
+                let role = running.info.clone();
+                Ok((running, role))
             }
-            progress.say(format!("starting nodes, {} of {count}", nodes.count()));
-        }
-        nodes.sort();
-        Ok(nodes)
+        };
+        let adopt = |config, role, running| match running {
+            Some(running) => self.watch_over(config, running),
+            None => drop(self.nodes.spawn(self.watcher(config).run_when_back(role, self.stop_nodes.subscribe()))),
+        };
+        members::start_nodes(plan, volmgr, progress, start, adopt).await
     }
 
     fn watcher(&self, config: RoleConfig) -> Watcher {

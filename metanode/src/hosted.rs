@@ -22,7 +22,7 @@ use holdfast_proto::meta::MutateResponse;
 use holdfast_proto::meta::mutation::Op;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -34,14 +34,15 @@ const UPKEEP_PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Parts of the node that its tasks share.
-pub(crate) struct Context<P: Platform> {
-    pub(crate) platform: P,
+pub struct Context<P: Platform> {
+    /// What the tasks run on.
+    pub platform: P,
     pub(crate) reporter: Reporter,
     pub(crate) secret: ClusterSecret,
     pub(crate) patience: Patience,
     pub(crate) sabotage: Sabotage,
     /// Something happened that the volume manager waits for: the next heartbeat goes at once.
-    pub(crate) report: Notify,
+    pub report: Notify,
     /// Tables of which there may be something new to report.
     pub(crate) stirred: Mutex<BTreeSet<VolumeId>>,
     hosted: RwLock<BTreeMap<VolumeId, Served<P>>>,
@@ -105,13 +106,8 @@ impl Leadership {
 }
 
 impl<P: Platform> Context<P> {
-    pub(crate) fn new(
-        platform: P,
-        reporter: Reporter,
-        secret: ClusterSecret,
-        patience: Patience,
-        sabotage: Sabotage,
-    ) -> Self {
+    /// A node that hosts no table yet. A server passes the default patience and no injected bug.
+    pub fn new(platform: P, reporter: Reporter, secret: ClusterSecret, patience: Patience, sabotage: Sabotage) -> Self {
         let (report, stirred, hosted) = Default::default();
         Self { platform, reporter, secret, patience, sabotage, report, stirred, hosted }
     }
@@ -160,6 +156,19 @@ impl<P: Platform> Context<P> {
     }
 }
 
+/// What the simulation's checks look at.
+impl<P: Platform> Context<P> {
+    /// Sessions of a table that are renewed no more, because they have left a recall unanswered (R20).
+    pub fn shunned(&self, volume: VolumeId) -> BTreeSet<SessionId> {
+        self.hosted(volume).map(|hosted| hosted.attendance.lock().shunned.clone()).unwrap_or_default()
+    }
+
+    /// Whether the leader of a table is putting badly split files in order.
+    pub fn is_ordering(&self, volume: VolumeId) -> bool {
+        self.hosted(volume).is_some_and(|hosted| hosted.is_ordering.load(Ordering::Relaxed))
+    }
+}
+
 impl<P: Platform> Hosted<P> {
     pub(crate) fn table<T>(&self, look: impl FnOnce(&Table) -> T) -> T {
         self.group.machine(|machine| look(machine.table()))
@@ -191,11 +200,6 @@ impl<P: Platform> Hosted<P> {
     pub(crate) fn unreached(&self) -> Vec<UnreachedDisk> {
         let counts = self.attendance.lock().unreached();
         counts.into_iter().map(|(disk, clients_count)| UnreachedDisk { disk: disk.0, clients_count }).collect()
-    }
-
-    /// Sessions that are renewed no more, because they have left a recall unanswered (R20).
-    pub(crate) fn shunned(&self) -> Vec<SessionId> {
-        self.attendance.lock().shunned.iter().copied().collect()
     }
 
     /// The attendance of this term. Sessions that nobody told it of are taken from the table.

@@ -33,7 +33,7 @@ impl Pace {
 
 /// Serves a replica that consensus has, unless it is served already. Its tasks run until the table is dropped or stopped, and are
 /// idle while another replica leads or the table sleeps.
-pub(crate) fn host<P: Platform>(context: &Arc<Context<P>>, group: RaftGroupId) {
+pub fn host<P: Platform>(context: &Arc<Context<P>>, group: RaftGroupId) {
     let Context { platform, patience, sabotage, .. } = &**context;
     context.host(group, |hosted| {
         let parts = || (Arc::clone(context), Arc::clone(hosted));

@@ -17,12 +17,12 @@ const DIGEST_INTERVAL: u64 = 4096;
 const DIGESTS_MAX: usize = 8;
 
 /// The Raft group of a life of a volume's table (D4). Each life has its own, so that replicas which were given up never reach the new ones.
-pub(crate) fn raft_group(volume: VolumeId, incarnation: Incarnation) -> RaftGroupId {
+pub fn raft_group(volume: VolumeId, incarnation: Incarnation) -> RaftGroupId {
     RaftGroupId(incarnation.first_id() | volume.0)
 }
 
 /// The volume whose table a Raft group of a metanode is.
-pub(crate) fn volume_of(group: RaftGroupId) -> VolumeId {
+pub fn volume_of(group: RaftGroupId) -> VolumeId {
     VolumeId(group.0 - incarnation_of(group).first_id())
 }
 
@@ -44,7 +44,7 @@ pub struct TableMachine {
 
 impl TableMachine {
     /// An empty one that breaks a rule.
-    pub(crate) fn sabotaged(sabotage: Sabotage) -> Self {
+    pub fn sabotaged(sabotage: Sabotage) -> Self {
         let mut table = Table::new();
         table.break_rule(sabotage);
         Self { table, sabotage, ..Self::default() }

@@ -18,7 +18,7 @@ use std::time::Duration;
 const OBEYING_MS_MAX: u64 = 500;
 
 /// The next heartbeat.
-pub(crate) fn report<P: Platform>(
+pub fn report<P: Platform>(
     context: &Context<P>,
     reporting: &mut Reporting,
     files: Option<FileScrub>,
@@ -47,7 +47,7 @@ pub(crate) fn report<P: Platform>(
 }
 
 /// Carries out the answer to a heartbeat. Says whether all replicas that were assigned are there.
-pub(crate) async fn obey<P: Platform>(
+pub async fn obey<P: Platform>(
     context: &Arc<Context<P>>,
     response: HeartbeatResponse,
     reporting: &mut Reporting,

@@ -20,21 +20,25 @@ use tokio::sync::watch;
 use tokio::task::JoinError;
 
 /// The answer of another node, or the reason why there is none.
-pub(crate) type Answered<T> = Result<T, String>;
+pub type Answered<T> = Result<T, String>;
 
 /// Reason why an order of the volume manager was not carried out.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum OrderFailed {
+pub enum OrderFailed {
+    /// Consensus refused.
     #[error(transparent)]
     Group(#[from] GroupError),
+    /// The file of addresses was not written.
     #[error(transparent)]
     Addresses(#[from] SuperblockError),
+    /// A thread ended before its time.
     #[error(transparent)]
     Interrupted(#[from] JoinError),
 }
 
 /// Everything that a metanode waits for.
-pub(crate) trait Platform: Send + Sync + Sized + 'static {
+pub trait Platform: Send + Sync + Sized + 'static {
+    /// Handle of a Raft group.
     type Replica: Replica;
     /// Handle of a task. Dropping it leaves the task running.
     type Task: Send + Sync;
@@ -46,7 +50,9 @@ pub(crate) trait Platform: Send + Sync + Sized + 'static {
     /// Ends after `duration`, or somewhat later.
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send;
 
+    /// Starts a task.
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> Self::Task;
+    /// Drops a task at its next wait.
     fn abort(task: &Self::Task);
     /// Runs long work without delaying other tasks; `None` if it panicked.
     fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
@@ -56,21 +62,27 @@ pub(crate) trait Platform: Send + Sync + Sized + 'static {
     fn known<T>(&self, look: impl FnOnce(&Known) -> T) -> T;
     /// Takes in the answer to a heartbeat, and returns what has changed.
     fn learn(&self, response: Arc<HeartbeatResponse>) -> impl Future<Output = News> + Send;
+    /// Forgets what the volume manager said of a table.
     fn forget_table(&self, volume: VolumeId) -> impl Future<Output = Result<(), OrderFailed>> + Send;
 
+    /// The replica of a Raft group, if this node has one.
     fn replica(&self, group: RaftGroupId) -> Option<Self::Replica>;
     /// Returns when the replica is durable.
     fn create(&self, group: RaftGroupId, founding: Founding) -> impl Future<Output = Result<(), OrderFailed>> + Send;
     /// Returns when the removal of the replica is durable.
     fn remove(&self, group: RaftGroupId) -> impl Future<Output = Result<(), OrderFailed>> + Send;
 
+    /// Asks the volume manager for block groups.
     fn ask_groups(&self, ask: AllocateGroupsRequest) -> impl Future<Output = Answered<AllocateGroupsResponse>> + Send;
+    /// Asks a datanode about one of its disks.
     fn ask_disk(&self, to: NodeId, ask: &collect::Question) -> impl Future<Output = Answered<collect::Answer>> + Send;
+    /// Asks the node that the question names.
     fn ask_healing(&self, ask: &heal::Question) -> impl Future<Output = Answered<heal::Answer>> + Send;
 }
 
 /// This node's replica of a table. The methods are those of [`holdfast_consensus::Group`].
-pub(crate) trait Replica: Send + Sync + 'static {
+#[allow(missing_docs, reason = "see the methods of the same names")]
+pub trait Replica: Send + Sync + 'static {
     fn id(&self) -> RaftGroupId;
     fn status(&self) -> GroupStatus;
     fn watch(&self) -> watch::Receiver<GroupStatus>;
@@ -100,11 +112,7 @@ impl<P: Platform> Drop for ScopedTask<P> {
 }
 
 /// Waits for `work` at most `duration`. No timer is made for work that is ready at once.
-pub(crate) async fn within<T>(
-    platform: &impl Platform,
-    duration: Duration,
-    work: impl Future<Output = T>,
-) -> Option<T> {
+pub async fn within<T>(platform: &impl Platform, duration: Duration, work: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
         outcome = work => Some(outcome),

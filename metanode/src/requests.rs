@@ -1,4 +1,4 @@
-//! Requests of clients, from their arrival to their answer. [`mutating`] and [`reading`] decide; this code waits for the read
+//! Requests of clients, from their arrival to their answer. `core::mutating` and `core::reading` decide; this code waits for the read
 //! barrier, for recalls and for the log.
 
 use crate::core::leases::{BLOCKED_LANE, Waited};
@@ -27,7 +27,8 @@ impl<P: Platform> Drop for UnderWay<'_, P> {
     }
 }
 
-pub(crate) async fn mutate<P: Platform>(context: &Arc<Context<P>>, mut request: MutateRequest) -> MutateResponse {
+/// Answers a mutation. It may take effect even if the future is dropped.
+pub async fn mutate<P: Platform>(context: &Arc<Context<P>>, mut request: MutateRequest) -> MutateResponse {
     let platform = &context.platform;
     let Some(hosted) = context.hosted_in(VolumeId(request.volume), Incarnation(request.incarnation)) else {
         return refusal(Code::NoSuchVolume);
@@ -56,8 +57,8 @@ pub(crate) async fn mutate<P: Platform>(context: &Arc<Context<P>>, mut request: 
     response
 }
 
-/// `level` is the caller's protocol level.
-pub(crate) async fn read<P: Platform>(context: &Arc<Context<P>>, request: ReadRequest, level: u32) -> ReadResponse {
+/// Answers a read. `level` is the caller's protocol level.
+pub async fn read<P: Platform>(context: &Arc<Context<P>>, request: ReadRequest, level: u32) -> ReadResponse {
     let Some(hosted) = context.hosted(VolumeId(request.volume)) else {
         return reading::refusal(Code::NoSuchVolume);
     };

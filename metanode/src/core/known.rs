@@ -17,7 +17,7 @@ pub(crate) const ADDRESSES_PAGE_BYTES_MAX: usize = 256 << 10;
 
 /// Addresses, liveness, assignments and the volume manager's clock.
 #[derive(Debug, Default)]
-pub(crate) struct Known {
+pub struct Known {
     nodes: BTreeMap<NodeId, Place>,
     tables: BTreeMap<VolumeId, TableAssignment>,
     /// Equal for equal addresses, liveness and health of disks, on every metanode.
@@ -38,7 +38,7 @@ pub(crate) struct Known {
 
 /// Changes that tables may have to do something about.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct News {
+pub struct News {
     /// Of nodes or disks: all tables are concerned.
     pub(crate) of_nodes: bool,
     /// Those that are assigned otherwise.
@@ -71,7 +71,7 @@ impl Place {
 
 impl Known {
     /// Takes over what a former run wrote down.
-    pub(crate) fn recalled(record: Record) -> Self {
+    pub fn recalled(record: Record) -> Self {
         // Nodes may have come back with an older build since: what they know must be heard in this run.
         let unheard = |table: TableAssignment| TableAssignment { feature_level: 0, moves: Vec::new(), ..table };
         let tables = record.tables.into_iter().map(|table| (VolumeId(table.volume), unheard(table))).collect();
@@ -81,7 +81,7 @@ impl Known {
     }
 
     /// Record to be written down.
-    pub(crate) fn record(&self) -> Record {
+    pub fn record(&self) -> Record {
         let endpoint = |(node, place): (&NodeId, &Place)| Endpoint {
             node: node.0,
             address: place.address.clone(),
@@ -101,7 +101,7 @@ impl Known {
     }
 
     /// Takes a heartbeat's answer in. Whether there is something new to be written down.
-    pub(crate) fn learn(&mut self, response: &HeartbeatResponse, now_ns: u64) -> bool {
+    pub fn learn(&mut self, response: &HeartbeatResponse, now_ns: u64) -> bool {
         let mut changed = self.note_nodes(&response.nodes);
         if response.minimum_client_level > self.minimum_client_level {
             (self.minimum_client_level, changed) = (response.minimum_client_level, true);
@@ -128,7 +128,7 @@ impl Known {
     }
 
     /// Returns whether it was known.
-    pub(crate) fn forget_table(&mut self, volume: VolumeId) -> bool {
+    pub fn forget_table(&mut self, volume: VolumeId) -> bool {
         self.news.1.remove(&volume);
         self.tables.remove(&volume).is_some()
     }
@@ -231,7 +231,7 @@ impl Known {
     }
 
     /// News since the last call: tables that sleep are to be woken for it.
-    pub(crate) fn take_news(&mut self) -> News {
+    pub fn take_news(&mut self) -> News {
         std::mem::take(&mut self.unheard)
     }
 
@@ -289,9 +289,9 @@ impl Known {
         self.tables.get(&volume)
     }
 
-    /// This node's clock as it may be stamped into an entry: at most [`CLOCK_AHEAD_NS_MAX`] ahead of the volume manager's. Table
+    /// This node's clock as it may be stamped into an entry: at most an hour ahead of the volume manager's. Table
     /// time never goes back, so that one leader's clock far ahead would hold it there for ever.
-    pub(crate) fn stamp_ns(&self, wall_ns: i64, now_ns: u64) -> i64 {
+    pub fn stamp_ns(&self, wall_ns: i64, now_ns: u64) -> i64 {
         let Some((heard_ns, at_ns)) = self.clock else { return wall_ns };
         let ahead_ns = now_ns.saturating_sub(at_ns).saturating_add(CLOCK_AHEAD_NS_MAX);
         wall_ns.min(heard_ns.saturating_add_unsigned(ahead_ns))

@@ -17,17 +17,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The node that reports, as of this start.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reporter {
-    pub(crate) cluster: ClusterId,
-    pub(crate) node: NodeId,
-    pub(crate) generation: u64,
+pub struct Reporter {
+    /// Its cluster.
+    pub cluster: ClusterId,
+    /// Its id.
+    pub node: NodeId,
+    /// Number of this start.
+    pub generation: u64,
     /// Highest one that it lets its tables take up (R26).
-    pub(crate) feature_level: u32,
+    pub feature_level: u32,
 }
 
 /// Contents of a report besides the tables.
 #[derive(Debug, Default)]
-pub(crate) struct Reporting {
+pub struct Reporting {
     dropped: BTreeSet<(VolumeId, Incarnation, ReplicaId)>,
     /// Number of the last answer that was heard; 0: everything is to be said.
     heard: u64,
@@ -142,7 +145,7 @@ impl Reporting {
     }
 
     /// Whether the next heartbeat goes at once: the volume's deletion waits for it.
-    pub(crate) fn is_urgent(&self) -> bool {
+    pub fn is_urgent(&self) -> bool {
         !self.dropped.is_empty()
     }
 }

@@ -47,7 +47,7 @@ impl Table {
     }
 
     /// Number of the next inode that is made.
-    pub(crate) fn next_inode(&self) -> InodeId {
+    pub fn next_inode(&self) -> InodeId {
         InodeId(self.counters.next_inode)
     }
 }

@@ -3,6 +3,7 @@
 mod deposed;
 mod identity;
 mod questions;
+mod stepped;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use holdfast_common::{LogIndex, NodeId, RaftGroupId, Random, VolumeId};
 use holdfast_consensus::{GroupStatus, Role as RaftRole};
-use holdfast_metanode::{Event, Now, Output, SteppedMetanode, Table, frees};
+use holdfast_metanode::{Table, frees};
 use holdfast_proto::meta::Code;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_storage::SimulatedDisk;
@@ -20,6 +21,7 @@ use deposed::DeposedReads;
 pub(crate) use identity::MetanodeIdentity;
 use identity::TICK;
 use questions::Asked;
+use stepped::{Event, Now, Output, SteppedMetanode};
 
 use crate::clock::Times;
 use crate::disk::{Waits, log_directories};
@@ -197,7 +199,9 @@ impl MetanodeRole {
             Output::Broken { reason, .. }
                 if truth.registered_starts.get(&self.identity.node) > Some(&self.identity.generation)
                     && reason.to_string().contains("is out of range") => {}
-            Output::Broken { reason, .. } => panic!("{}: a replica is broken: {reason}", self.identity.node),
+            Output::Broken { volume, reason } => {
+                panic!("{}: a replica is broken: {reason} (volume {volume})", self.identity.node)
+            }
         }
     }
 

@@ -6,11 +6,12 @@ use std::time::Duration;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ClusterId, NodeId, VolumeId};
 use holdfast_consensus::{ExpectedLog, SteppedOptions};
-use holdfast_metanode::{MetanodeOptions, Patience, SteppedMetanode};
+use holdfast_metanode::Patience;
 use holdfast_proto::metanode::Neighbours;
 use holdfast_storage::SimulatedDisk;
 use parking_lot::Mutex;
 
+use super::stepped::{MetanodeOptions, SteppedMetanode};
 use crate::disk::{log_directories, log_identity, log_options};
 use crate::door::Door;
 use crate::sabotage::Sabotage;

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use holdfast_common::{NodeId, RaftGroupId};
-use holdfast_metanode::{Answer as NodeAnswer, DiskAnswer, DiskQuestion, Event, HealAnswer, HealQuestion, Question};
+use holdfast_metanode::{DiskAnswer, DiskQuestion, HealAnswer, HealQuestion};
 use holdfast_proto::control::{RegisterRequest, Role as NodeRole};
 use holdfast_proto::data::{DiskReport, Status};
 
+use super::stepped::{Answer as NodeAnswer, Event, Question};
 use super::{MetanodeRole, Refused, now};
 use crate::clock::Times;
 use crate::packet::{Answer, Request, Response, address_of};

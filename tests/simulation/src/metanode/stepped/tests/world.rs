@@ -1,20 +1,18 @@
 //! Three stepped metanodes, a volume manager and datanodes that do as they are told, and a network that can be cut.
 
 use super::super::*;
-use crate::core::collect::{Answer as DiskAnswer, Question as DiskQuestion};
-use crate::core::heal::Question as HealQuestion;
-use crate::core::led_term;
-use crate::core::patience::Patience;
-use crate::core::testing::{assignment, question, request};
+use super::messages::assignment;
 use holdfast_common::proof::{Claim, ClusterSecret};
 use holdfast_common::{ClusterId, Incarnation, NodeId, Random};
+use holdfast_consensus::Role;
+use holdfast_metanode::{DiskAnswer, DiskQuestion, HealQuestion, Patience};
 use holdfast_proto::control::{
     AllocateGroupsResponse, Endpoint, Group, GroupMember, HeartbeatRequest, HeartbeatResponse, TableAssignment,
     VolumeDrop,
 };
 use holdfast_proto::data::{DeleteShardsResponse, ListShardsResponse, RebuildShardsResponse, ShardSummary};
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Code, MutateRequest, MutateResponse, ReadRequest, ReadResponse, read_request};
+use holdfast_proto::meta::{Code, MutateRequest, MutateResponse, Mutation, ReadRequest, ReadResponse, read_request};
 use holdfast_storage::SimulatedDisk;
 use std::collections::{BTreeSet, VecDeque};
 
@@ -267,7 +265,7 @@ impl World {
 
     /// A node that leads and is not cut off.
     pub(crate) fn leader(&self) -> Option<u64> {
-        let leads = |node: &SteppedMetanode| node.status(VOLUME).is_some_and(|status| led_term(&status).is_ok());
+        let leads = |node: &SteppedMetanode| node.status(VOLUME).is_some_and(|status| status.role == Role::Leader);
         self.nodes.iter().find(|(id, node)| !self.cut.contains(id) && leads(node)).map(|(id, _)| *id)
     }
 
@@ -279,7 +277,16 @@ impl World {
     }
 
     pub(crate) fn mutation(&self, session: u64, sequence: u64, op: Op) -> MutateRequest {
-        request(VOLUME, session, sequence, op)
+        let (volume, mutation) = (VOLUME.0, Some(Mutation { op: Some(op) }));
+        MutateRequest {
+            volume,
+            incarnation: 1,
+            session,
+            sequence,
+            acknowledged_below: sequence,
+            mutation,
+            ..MutateRequest::default()
+        }
     }
 
     /// A new operation, at whoever leads.
@@ -304,7 +311,14 @@ impl World {
     }
 
     pub(crate) fn read_request(session: u64, op: read_request::Op) -> ReadRequest {
-        ReadRequest { volume: VOLUME.0, ..question(session, op) }
+        ReadRequest {
+            knows_inline: true,
+            volume: VOLUME.0,
+            incarnation: 1,
+            session,
+            op: Some(op),
+            ..ReadRequest::default()
+        }
     }
 
     /// At whoever leads.

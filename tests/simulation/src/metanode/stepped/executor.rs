@@ -13,7 +13,7 @@ use std::task::{Context, Wake, Waker};
 type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Handle and waker of a task.
-pub(crate) struct Task {
+pub(super) struct Task {
     number: u64,
     is_aborted: AtomicBool,
     ready: Arc<Mutex<BTreeSet<u64>>>,

@@ -1,31 +1,24 @@
-//! A metanode without threads, sockets or clocks, for simulations of whole clusters: a value that is handed events and times and
-//! says what it wants done. It runs the same async code as [`crate::Metanode`], on a platform of its own.
+//! A metanode without threads, sockets or clocks: a value that is handed events and times and
+//! says what it wants done. It runs the same async code as [`holdfast_metanode::Metanode`], on a platform of its own.
 //!
 //! A process that dies is a value that is dropped. A caller hands events to [`SteppedMetanode::handle`] and calls
 //! [`SteppedMetanode::turn`] while there is work, and [`SteppedMetanode::synced`] when a disk would have synced. A sleep ends with
 //! the first call after its time. What the real one keeps in its file of neighbours is the caller's to keep.
 
-use crate::core::known::Known;
-use crate::core::reporting::{Reporter, Reporting};
-use crate::core::starts::Starts;
-use crate::hosted::Context;
-use crate::machine::{TableMachine, volume_of};
-use crate::platform::{Platform, Replica, within};
-use crate::sabotage::Sabotage;
-use crate::table::{FEATURE_LEVEL, Table};
-use crate::{leading, orders, requests};
 use executor::Task;
 use holdfast_common::limits::PROTOCOL_LEVEL;
-use holdfast_common::{SessionId, VolumeId};
+use holdfast_common::{RaftGroupId, SessionId, VolumeId};
 use holdfast_consensus::{GroupStatus, LogFailed, OpenError, SteppedNode, SteppedOptions, Turn};
+use holdfast_metanode::platform::{Platform, within};
+use holdfast_metanode::{Context, FEATURE_LEVEL, Known, Reporter, Reporting, Sabotage, Starts, Table, TableMachine};
+use holdfast_metanode::{leading, orders, requests, volume_of};
 use holdfast_proto::metanode::Neighbours;
 use holdfast_storage::Directory;
 use platform::SteppedPlatform;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
-pub use types::{Answer, Event, MetanodeOptions, Now, Output, Question};
+pub(crate) use types::{Answer, Event, MetanodeOptions, Now, Output, Question};
 
 mod executor;
 mod platform;
@@ -36,15 +29,14 @@ mod types;
 /// Pause before a heartbeat that the volume manager waits for.
 const URGENT_PAUSE_MS: u64 = 100;
 
-type SteppedContext = Arc<Context<Arc<SteppedPlatform>>>;
-
 /// A metanode that its caller steps.
-pub struct SteppedMetanode {
-    context: SteppedContext,
-    platform: Arc<SteppedPlatform>,
+pub(crate) struct SteppedMetanode {
+    context: Arc<Context<SteppedPlatform>>,
+    platform: SteppedPlatform,
     starts: Starts,
     /// Tasks of the requests that are not answered yet, by ticket.
     requests: BTreeMap<u64, Arc<Task>>,
+    sabotage: Sabotage,
     refused: bool,
 }
 
@@ -60,7 +52,7 @@ impl SteppedMetanode {
     ///
     /// # Errors
     /// See [`OpenError`].
-    pub fn open(
+    pub(crate) fn open(
         options: MetanodeOptions,
         log: Arc<dyn Directory>,
         snapshots: Arc<dyn Directory>,
@@ -70,26 +62,32 @@ impl SteppedMetanode {
         let reporter = Reporter { cluster, node, generation, feature_level: FEATURE_LEVEL };
         let consensus = SteppedOptions { node, ..options.consensus };
         let node = SteppedNode::open(consensus, log, snapshots, move |_| TableMachine::sabotaged(sabotage))?;
-        let (groups, platform) = (node.groups(), Arc::new(SteppedPlatform::new(node, generation)));
-        let context = Arc::new(Context::new(Arc::clone(&platform), reporter, secret, patience, sabotage));
+        let (groups, platform) = (node.groups(), SteppedPlatform::new(node, generation));
+        let context = Arc::new(Context::new(platform.clone(), reporter, secret, patience, sabotage));
         groups.into_iter().for_each(|group| leading::host(&context, group));
         platform.spawn(send_heartbeats(Arc::clone(&context), options.heartbeat_interval_ms));
-        Ok(Self { context, platform, starts: Starts::sabotaged(sabotage), requests: BTreeMap::new(), refused: false })
+        Ok(Self {
+            context,
+            platform,
+            starts: Starts::sabotaged(sabotage),
+            requests: BTreeMap::new(),
+            sabotage,
+            refused: false,
+        })
     }
 
     /// Record that the real one keeps in its file of neighbours.
-    #[must_use]
-    pub fn neighbours(&self) -> Neighbours {
+    pub(crate) fn neighbours(&self) -> Neighbours {
         self.platform.known(Known::record)
     }
 
     /// Knows again what a former life kept, before its first heartbeat.
-    pub fn recall(&mut self, neighbours: Neighbours) {
+    pub(crate) fn recall(&mut self, neighbours: Neighbours) {
         *self.platform.known.write() = Known::recalled(neighbours);
     }
 
     /// Takes an event in. What follows from it comes with the next [`Self::turn`].
-    pub fn handle(&mut self, now: Now, event: Event) {
+    pub(crate) fn handle(&mut self, now: Now, event: Event) {
         if self.refused {
             return;
         }
@@ -117,14 +115,14 @@ impl SteppedMetanode {
                 self.platform.outputs.lock().push(Output::SnapshotTaken { from, group, accepted });
             }
             Event::SnapshotReported { to, group, ok } => self.platform.node().report_snapshot(group, to, ok),
-            Event::Refused => self.refused = context.sabotage != Sabotage::RefusedServesOn,
+            Event::Refused => self.refused = self.sabotage != Sabotage::RefusedServesOn,
             Event::Answered { ticket, answer } => self.platform.questions.answer(&ticket, answer),
         }
         self.advance(now);
     }
 
     /// Lets time pass: runs the tasks until all of them wait.
-    pub fn advance(&mut self, now: Now) {
+    pub(crate) fn advance(&mut self, now: Now) {
         if !self.refused {
             self.platform.set_time(now);
             self.platform.executor.run();
@@ -132,20 +130,18 @@ impl SteppedMetanode {
     }
 
     /// Whether [`Self::turn`] would do or say anything.
-    #[must_use]
-    pub fn has_work(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn has_work(&self) -> bool {
         !self.refused && (self.platform.node().has_work() || !self.platform.outputs.lock().is_empty())
     }
 
     /// Whether [`Self::synced`] is due.
-    #[must_use]
-    pub fn is_syncing(&self) -> bool {
+    pub(crate) fn is_syncing(&self) -> bool {
         self.platform.node().is_syncing()
     }
 
     /// Whether the log failed: the process would stop.
-    #[must_use]
-    pub fn is_failed(&self) -> bool {
+    pub(crate) fn is_failed(&self) -> bool {
         self.platform.node().is_failed()
     }
 
@@ -153,7 +149,7 @@ impl SteppedMetanode {
     ///
     /// # Errors
     /// The log failed: the process would stop.
-    pub fn turn(&mut self, now: Now) -> Result<Vec<Output>, LogFailed> {
+    pub(crate) fn turn(&mut self, now: Now) -> Result<Vec<Output>, LogFailed> {
         self.step(now, |node| node.turn(now.boottime_ns))
     }
 
@@ -161,58 +157,59 @@ impl SteppedMetanode {
     ///
     /// # Errors
     /// The log failed: the process would stop.
-    pub fn synced(&mut self, now: Now) -> Result<Vec<Output>, LogFailed> {
+    pub(crate) fn synced(&mut self, now: Now) -> Result<Vec<Output>, LogFailed> {
         self.step(now, SteppedNode::synced)
     }
 
     /// Does one job that the threads of a node would do, as [`SteppedNode::write_snapshot`]. False if there is none.
-    pub fn write_snapshot(&mut self) -> bool {
+    pub(crate) fn write_snapshot(&mut self) -> bool {
         self.platform.node().write_snapshot()
     }
 
     /// Jobs that wait for [`Self::write_snapshot`].
-    #[must_use]
-    pub fn jobs(&self) -> usize {
+    pub(crate) fn jobs(&self) -> usize {
         self.platform.node().jobs()
     }
 
     /// While held, creates that open their inode are not answered, and everything else goes on: in a server, the task of a request
     /// may be scheduled long after its entry was applied.
-    pub fn hold_creates(&mut self, holds: bool) {
+    pub(crate) fn hold_creates(&mut self, holds: bool) {
         self.platform.holds_creates.send_replace(holds);
     }
 
     /// The volumes of which this node has a replica.
-    #[must_use]
-    pub fn volumes(&self) -> Vec<VolumeId> {
-        self.context.all_hosted().iter().map(|hosted| hosted.volume).collect()
+    pub(crate) fn volumes(&self) -> Vec<VolumeId> {
+        self.platform.node().groups().into_iter().map(volume_of).collect()
     }
 
     /// Standing of this node's replica of a volume's table.
-    #[must_use]
-    pub fn status(&self, volume: VolumeId) -> Option<GroupStatus> {
-        Some(self.context.hosted(volume)?.group.status())
+    pub(crate) fn status(&self, volume: VolumeId) -> Option<GroupStatus> {
+        let group = self.group(volume)?;
+        self.platform.node().status(group)
     }
 
     /// Reads this node's replica of a volume's table. `look` must not use this metanode.
-    pub fn table<T>(&self, volume: VolumeId, look: impl FnOnce(&Table) -> T) -> Option<T> {
-        Some(self.context.hosted(volume)?.table(look))
+    pub(crate) fn table<T>(&self, volume: VolumeId, look: impl FnOnce(&Table) -> T) -> Option<T> {
+        let group = self.group(volume)?;
+        self.platform.node().state(group).map(|machine| look(machine.table()))
     }
 
     /// Sessions of a table that are renewed no more, because they have left a recall unanswered (R20).
-    #[must_use]
-    pub fn shunned(&self, volume: VolumeId) -> Vec<SessionId> {
-        self.context.hosted(volume).map_or_else(Vec::new, |hosted| hosted.shunned())
+    pub(crate) fn shunned(&self, volume: VolumeId) -> BTreeSet<SessionId> {
+        self.context.shunned(volume)
     }
 
     /// Whether the leader of a table is putting badly split files in order.
-    #[must_use]
-    pub fn is_ordering(&self, volume: VolumeId) -> bool {
-        self.context.hosted(volume).is_some_and(|hosted| hosted.is_ordering.load(Ordering::Relaxed))
+    pub(crate) fn is_ordering(&self, volume: VolumeId) -> bool {
+        self.context.is_ordering(volume)
+    }
+
+    fn group(&self, volume: VolumeId) -> Option<RaftGroupId> {
+        self.platform.node().groups().into_iter().find(|group| volume_of(*group) == volume)
     }
 
     fn serve(&mut self, ticket: u64, answering: impl Future<Output = Output> + Send + 'static) {
-        let platform = Arc::clone(&self.platform);
+        let platform = self.platform.clone();
         let task = self.platform.spawn(async move {
             let output = answering.await;
             platform.outputs.lock().push(output);
@@ -246,9 +243,7 @@ impl SteppedMetanode {
         let (platform, mut outputs) = (&self.platform, self.platform.outputs.lock());
         outputs.extend(turn.messages.into_iter().map(|(to, messages)| Output::Raft { to, messages }));
         outputs.extend(turn.snapshots.into_iter().map(Output::Snapshot));
-        for (group, index) in turn.installed {
-            outputs.push(Output::Installed { volume: volume_of(group), index });
-        }
+        outputs.extend(turn.installed.into_iter().map(|(group, _)| Output::Installed { volume: volume_of(group) }));
         for (group, index, command) in turn.applied {
             outputs.push(Output::Applied { volume: volume_of(group), index, command });
         }
@@ -263,7 +258,7 @@ impl SteppedMetanode {
 }
 
 /// Sends a heartbeat in each interval, and sooner if the volume manager waits for one.
-async fn send_heartbeats(context: SteppedContext, interval_ms: u64) {
+async fn send_heartbeats(context: Arc<Context<SteppedPlatform>>, interval_ms: u64) {
     let (platform, mut reporting) = (&context.platform, Reporting::default());
     loop {
         let due_ms = platform.now_ms() + interval_ms;

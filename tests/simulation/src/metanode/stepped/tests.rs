@@ -1,18 +1,18 @@
 //! What the callers of a stepped metanode rely on.
 
+mod messages;
 mod world;
 
 use super::*;
-use crate::core::testing::{commit_of, create, unlink};
-use crate::machine::raft_group;
 use bytes::Bytes;
 use holdfast_common::{ChunkId, Incarnation, InodeId, NodeId, Random};
 use holdfast_consensus::GroupMessage;
+use holdfast_metanode::raft_group;
 use holdfast_proto::data::ShardSummary;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, CreateNode, MutateRequest};
 use holdfast_proto::meta::{GetAttr, KeepAlive, Lookup, OpenSession, ReserveChunks, SetAttr, read_request};
-use std::collections::BTreeSet;
+use messages::{commit_of, create, unlink};
 use world::{VOLUME, World};
 
 fn open_session(world: &mut World) -> u64 {
@@ -33,7 +33,7 @@ fn keep_alive(released: &[u64], open: Option<&[u64]>) -> read_request::Op {
 fn written_file(world: &mut World, session: u64) -> u64 {
     let inode = world.mutate(session, create(b"f", false)).attr.unwrap().inode;
     world.mutate(session, Op::ReserveChunks(ReserveChunks { count: 1 }));
-    let committed = world.mutate(session, Op::Commit(commit_of(inode, 1, 0)));
+    let committed = world.mutate(session, Op::Commit(commit_of(inode)));
     assert_eq!(committed.commits[0].code, 0);
     inode
 }

@@ -1,50 +1,48 @@
 //! Inputs and outputs of a stepped metanode.
 
-use crate::core::patience::Patience;
-use crate::core::{collect, heal};
-use crate::sabotage::Sabotage;
 use bytes::Bytes;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ClusterId, LogIndex, NodeId, RaftGroupId, VolumeId};
 use holdfast_consensus::{GroupMessage, SnapshotOut, SteppedOptions, StopReason};
+use holdfast_metanode::{DiskAnswer, DiskQuestion, HealAnswer, HealQuestion, Patience, Sabotage};
 use holdfast_proto::control::{AllocateGroupsRequest, AllocateGroupsResponse, HeartbeatRequest, HeartbeatResponse};
 use holdfast_proto::meta::{MutateRequest, MutateResponse, ReadRequest, ReadResponse};
 
 /// Identity of a stepped metanode, and how it keeps its log.
 #[derive(Clone, Debug)]
-pub struct MetanodeOptions {
+pub(crate) struct MetanodeOptions {
     /// Cluster it belongs to; proofs are made for it.
-    pub cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     /// Its id, also in every Raft group, whatever [`Self::consensus`] says.
-    pub node: NodeId,
+    pub(crate) node: NodeId,
     /// Number of this start, higher than all before.
-    pub generation: u64,
+    pub(crate) generation: u64,
     /// The cluster's secret, for proofs.
-    pub secret: ClusterSecret,
+    pub(crate) secret: ClusterSecret,
     /// Milliseconds between heartbeats.
-    pub heartbeat_interval_ms: u64,
+    pub(crate) heartbeat_interval_ms: u64,
     /// Settings of the log and of elections.
-    pub consensus: SteppedOptions,
+    pub(crate) consensus: SteppedOptions,
     /// Waits of the leader's collecting.
-    pub patience: Patience,
+    pub(crate) patience: Patience,
     /// Rule that this metanode breaks.
-    pub sabotage: Sabotage,
+    pub(crate) sabotage: Sabotage,
 }
 
 /// The node's clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Now {
+pub(crate) struct Now {
     /// Counts from anywhere, never goes back, may stand still while the machine sleeps.
-    pub monotonic_ns: u64,
+    pub(crate) monotonic_ns: u64,
     /// As monotonic, and goes on while the machine sleeps: leases are counted by it.
-    pub boottime_ns: u64,
+    pub(crate) boottime_ns: u64,
     /// Since the Unix epoch; may be wrong, and jump.
-    pub wall_ns: i64,
+    pub(crate) wall_ns: i64,
 }
 
 /// Event that steps a metanode. Tickets are the caller's for requests of clients, else those of an [`Output`].
 #[derive(Clone, Debug)]
-pub enum Event {
+pub(crate) enum Event {
     /// A tick of consensus, at least [`SteppedOptions::tick`] after the last one.
     Tick,
     /// A client's mutation.
@@ -62,6 +60,7 @@ pub enum Event {
         request: ReadRequest,
     },
     /// The deadline of a client's request has passed; it is answered no more. A mutation may happen all the same.
+    #[cfg_attr(not(test), expect(dead_code, reason = "calls in a whole cluster time out at the caller alone"))]
     GiveUp {
         /// Ticket of the request.
         ticket: u64,
@@ -108,30 +107,29 @@ pub enum Event {
 
 /// A question of a metanode to another node.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Question {
+pub(crate) enum Question {
     /// To the volume manager. The next one is not sent before this one has ended.
     Heartbeat(HeartbeatRequest),
     /// To the volume manager, for block groups.
     Groups(AllocateGroupsRequest),
     /// To a datanode, about one of its disks.
-    Disk(NodeId, collect::Question),
+    Disk(NodeId, DiskQuestion),
     /// To the node that the question names.
-    Heal(heal::Question),
+    Heal(HealQuestion),
 }
 
 /// The answer to a [`Question`].
 #[derive(Clone, Debug)]
-#[allow(missing_docs, reason = "each to the question of its name")]
-pub enum Answer {
+pub(crate) enum Answer {
     Heartbeat(HeartbeatResponse),
     Groups(AllocateGroupsResponse),
-    Disk(collect::Answer),
-    Heal(heal::Answer),
+    Disk(DiskAnswer),
+    Heal(HealAnswer),
 }
 
 /// Work that a metanode wants done, and answers.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Output {
+pub(crate) enum Output {
     /// Answers a mutation.
     Mutated {
         /// Ticket of the request.
@@ -180,12 +178,10 @@ pub enum Output {
         /// A `TableCommand`, encoded.
         command: Bytes,
     },
-    /// The state is a snapshot of the leader now.
+    /// The state of a replica is a snapshot of its leader now.
     Installed {
         /// Volume of the table.
         volume: VolumeId,
-        /// Index of the last command in it.
-        index: LogIndex,
     },
     /// A replica met a broken invariant and stands still.
     Broken {

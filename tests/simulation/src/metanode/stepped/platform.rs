@@ -2,19 +2,18 @@
 
 use super::executor::{Executor, Task};
 use super::{Answer, Now, Output, Question};
-use crate::core::known::{Known, News};
-use crate::core::{collect, heal};
-use crate::machine::TableMachine;
-use crate::platform::{Answered, OrderFailed, Platform, Replica};
 use bytes::Bytes;
 use holdfast_common::{LogIndex, NodeId, RaftGroupId, VolumeId};
 use holdfast_consensus::{Founding, GroupStatus, Plan, ProposeError, ReadError, Role, SteppedNode};
+use holdfast_metanode::platform::{Answered, OrderFailed, Platform, Replica};
+use holdfast_metanode::{DiskAnswer, DiskQuestion, HealAnswer, HealQuestion, Known, News, TableMachine};
 use holdfast_proto::control::{AllocateGroupsRequest, AllocateGroupsResponse, HeartbeatResponse};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::record::TableCommand;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use prost::Message;
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -46,7 +45,18 @@ impl<K: Ord, T> Waiters<K, T> {
 }
 
 /// State that a stepped metanode shares with its tasks.
-pub(crate) struct SteppedPlatform {
+#[derive(Clone)]
+pub(super) struct SteppedPlatform(Arc<Shared>);
+
+impl Deref for SteppedPlatform {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.0
+    }
+}
+
+pub(super) struct Shared {
     now: Mutex<Now>,
     node: Mutex<SteppedNode<TableMachine>>,
     next_ticket: AtomicU64,
@@ -66,7 +76,7 @@ pub(crate) struct SteppedPlatform {
 
 impl SteppedPlatform {
     pub(super) fn new(node: SteppedNode<TableMachine>, generation: u64) -> Self {
-        Self {
+        Self(Arc::new(Shared {
             now: Mutex::default(),
             node: Mutex::new(node),
             // An answer that was meant for a former start must find nobody.
@@ -81,7 +91,7 @@ impl SteppedPlatform {
             known: RwLock::default(),
             executor: Executor::default(),
             outputs: Mutex::default(),
-        }
+        }))
     }
 
     pub(super) fn node(&self) -> MutexGuard<'_, SteppedNode<TableMachine>> {
@@ -124,7 +134,7 @@ impl SteppedPlatform {
     }
 }
 
-impl Platform for Arc<SteppedPlatform> {
+impl Platform for SteppedPlatform {
     type Replica = SteppedReplica;
     type Task = Arc<Task>;
 
@@ -172,7 +182,7 @@ impl Platform for Arc<SteppedPlatform> {
     fn replica(&self, id: RaftGroupId) -> Option<SteppedReplica> {
         let (watched, status) = watch::channel(self.node().status(id)?);
         self.statuses.lock().insert(id, watched);
-        Some(SteppedReplica { id, status, platform: Arc::clone(self) })
+        Some(SteppedReplica { id, status, platform: self.clone() })
     }
 
     async fn create(&self, group: RaftGroupId, founding: Founding) -> Result<(), OrderFailed> {
@@ -194,14 +204,14 @@ impl Platform for Arc<SteppedPlatform> {
         Ok(answer)
     }
 
-    async fn ask_disk(&self, to: NodeId, ask: &collect::Question) -> Answered<collect::Answer> {
+    async fn ask_disk(&self, to: NodeId, ask: &DiskQuestion) -> Answered<DiskAnswer> {
         let Some(Answer::Disk(answer)) = self.ask(Question::Disk(to, ask.clone())).await else {
             return Err(NO_ANSWER.into());
         };
         Ok(answer)
     }
 
-    async fn ask_healing(&self, ask: &heal::Question) -> Answered<heal::Answer> {
+    async fn ask_healing(&self, ask: &HealQuestion) -> Answered<HealAnswer> {
         let Some(Answer::Heal(answer)) = self.ask(Question::Heal(ask.clone())).await else {
             return Err(NO_ANSWER.into());
         };
@@ -210,10 +220,10 @@ impl Platform for Arc<SteppedPlatform> {
 }
 
 /// One Raft group of the stepped node.
-pub(crate) struct SteppedReplica {
+pub(super) struct SteppedReplica {
     id: RaftGroupId,
     status: watch::Receiver<GroupStatus>,
-    platform: Arc<SteppedPlatform>,
+    platform: SteppedPlatform,
 }
 
 impl Replica for SteppedReplica {

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use crate::table::Table;
-use crate::workloads;
 
 /// Unit of a figure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -147,8 +146,8 @@ fn heading(system: &str) -> &str {
     }
 }
 
-/// Adds a row for each figure, with a column for each system.
-pub(crate) fn tabulate(reports: &[Report], table: &mut Table) {
+/// Adds a row for each figure, labeled by `title`, with a column for each system.
+pub(crate) fn tabulate(reports: &[Report], title: fn(&str) -> &str, table: &mut Table) {
     let mut names: Vec<&str> = Vec::new();
     for (name, _) in reports.iter().flat_map(|report| &report.figures) {
         if !names.contains(&name.as_str()) {
@@ -162,7 +161,7 @@ pub(crate) fn tabulate(reports: &[Report], table: &mut Table) {
             Some(Outcome::Measured(figure)) => Some(figure.unit.shown()),
             Some(Outcome::Failed { .. }) | None => None,
         });
-        let first = [workloads::title(name).to_owned(), unit.unwrap_or("-").to_owned(), shown(outcomes[0])];
+        let first = [title(name).to_owned(), unit.unwrap_or("-").to_owned(), shown(outcomes[0])];
         table.row(first.into_iter().chain(outcomes[1..].iter().map(|other| compared(outcomes[0], *other))));
     }
 }
@@ -196,14 +195,14 @@ mod tests {
             ],
         );
         let mut table = Table::default();
-        tabulate(&[ours, theirs], &mut table);
+        tabulate(&[ours, theirs], |name| name, &mut table);
         assert_eq!(
             table.lines(),
             [
                 "| Workload | Unit | ours | theirs |",
                 "|---|---|---|---|",
                 "| write | MB/s | 3,005 | 100 (30.0×) |",
-                "| Unpack an archive | s | 2.00 | 23.00 (11.5×) |",
+                "| untar | s | 2.00 | 23.00 (11.5×) |",
                 "| stat | - | - | failed |",
             ]
         );

@@ -215,7 +215,7 @@ fn run_all(systems: &Systems, options: &Options, reports: &mut Vec<Report>) -> a
 
 /// Prints the table, writes the JSON, and fails if a figure is missing.
 fn publish(reports: &[Report], options: &Options, json: Option<&Path>, table: &mut Table) -> anyhow::Result<()> {
-    figures::tabulate(reports, table);
+    figures::tabulate(reports, workloads::title, table);
     if let Some(path) = json {
         let systems: Vec<_> = reports
             .iter()

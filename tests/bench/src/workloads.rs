@@ -97,7 +97,7 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     WORKLOADS.iter().map(|workload| workload.name)
 }
 
-/// A workload's label in tables. Other figures are labelled with their names.
+/// A workload's label in tables. Other figures are labeled with their names.
 pub(crate) fn title(name: &str) -> &str {
     WORKLOADS.iter().find(|workload| workload.name == name).map_or(name, |workload| workload.title)
 }

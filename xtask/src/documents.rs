@@ -1,4 +1,4 @@
-//! Files, folders and tests of the repository that the documents name in back-ticks, and pages that they lead to: all are there.
+//! Checks the documents: every file, test, page and heading that they refer to exists, and no page is too long.
 //!
 //! A test is known by its attribute or by a room's list of claims. Only the form "`test` (`file.rs`)", or a list of tests before the
 //! file, says where a test is: elsewhere a test in any file will do, and a test of few words is not seen as one.
@@ -9,7 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// Places of documents that speak of the tree as it is; `CHANGELOG.md` speaks of what it was, too.
-const PLACES: [&str; 2] = ["README.md", "docs"];
+const PLACES: [&str; 3] = ["README.md", "CONTRIBUTING.md", "docs"];
+/// Maximum length of a page, in words.
+const WORDS_MAX: usize = 2300;
+/// The generated command reference, which may be longer.
+const REFERENCE: &str = "docs/commands.md";
 /// Folder of the tree that no commit holds.
 const LEFT_BY_BUILDS: &str = "target";
 /// Endings of names that are files of the tree wherever they stand.
@@ -40,7 +44,6 @@ pub(crate) fn all(root: &Path) -> Result<Vec<Source>> {
 /// Names in a document of what is not there.
 pub(crate) fn wrongs_of(document: &Source, repository: &Repository<'_>) -> Vec<String> {
     let Source { name, text, .. } = document;
-    let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
     let mut wrongs = Vec::new();
     let spans = spans(text);
     if spans.len().is_multiple_of(2) {
@@ -50,8 +53,11 @@ pub(crate) fn wrongs_of(document: &Source, repository: &Repository<'_>) -> Vec<S
         repository.paths_of(text).into_iter().filter(|path| !repository.is_there(path)).map(|path| missing(&path)),
     );
     wrongs.extend(tests(&spans).into_iter().filter_map(|(test, file)| repository.missing_test(test, file)));
-    let links = links(text).filter(|link| !repository.is_there(&joined(folder, link)));
-    wrongs.extend(links.map(missing));
+    wrongs.extend(links(text).filter(|link| !repository.has_target(document, link)).map(missing));
+    let words_count = text.split_whitespace().filter(|word| word.contains(char::is_alphanumeric)).count();
+    if words_count > WORDS_MAX && name != REFERENCE {
+        wrongs.push(format!("{words_count} words, but the limit is {WORDS_MAX}"));
+    }
     wrongs.into_iter().map(|wrong| format!("{name}: {wrong}")).collect()
 }
 
@@ -104,23 +110,43 @@ impl<'a> Repository<'a> {
         Some(missing(&format!("test {test} in {file}")))
     }
 
+    /// Whether the file that a link names exists, and has the heading that the link names, if any.
+    fn has_target(&self, from: &Source, link: &str) -> bool {
+        let (page, anchor) = link.split_once('#').unwrap_or((link, ""));
+        let path = self.root.join(&from.name).with_file_name(page);
+        match (page, anchor) {
+            (_, "") => path.exists(),
+            ("", _) => has_anchor(&from.text, anchor),
+            _ => std::fs::read_to_string(path).is_ok_and(|text| has_anchor(&text, anchor)),
+        }
+    }
+
     fn is_there(&self, path: &str) -> bool {
         self.root.join(path).exists()
     }
 }
 
-/// A text's parts by its back-ticks, blocks of code left out: every second one stands between two.
-fn spans(text: &str) -> Vec<String> {
+/// The lines outside fenced code blocks.
+fn prose(text: &str) -> impl Iterator<Item = &str> {
     let mut is_code = false;
-    let mut outside = String::new();
-    for line in text.lines() {
+    text.lines().filter(move |line| {
         let is_fence = line.trim_start().starts_with("```");
         is_code ^= is_fence;
-        if !is_code && !is_fence {
-            outside.extend([line, "\n"]);
-        }
-    }
-    outside.split('`').map(str::to_owned).collect()
+        !is_code && !is_fence
+    })
+}
+
+/// The prose split at its back-ticks: every second part is inline code.
+fn spans(text: &str) -> Vec<String> {
+    prose(text).collect::<Vec<_>>().join("\n").split('`').map(str::to_owned).collect()
+}
+
+/// Whether a heading has this anchor. GitHub derives it in lower case, without punctuation, with hyphens for spaces.
+fn has_anchor(text: &str, anchor: &str) -> bool {
+    prose(text).filter(|line| line.starts_with('#')).any(|line| {
+        let heading = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        heading.chars().filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_')).eq(anchor.chars())
+    })
 }
 
 /// Words in back-ticks, without the signs around them.
@@ -157,15 +183,10 @@ fn tests(spans: &[String]) -> Vec<(&str, Option<&str>)> {
     tests
 }
 
-/// Pages of this tree that a document leads to.
+/// A document's links to files and headings of the repository.
 fn links(text: &str) -> impl Iterator<Item = &str> {
     let links = text.split("](").skip(1).filter_map(|link| link.split_once(')'));
-    let pages = links.map(|(link, _)| link.split('#').next().unwrap_or_default());
-    pages.filter(|page| !page.is_empty() && !page.contains("://"))
-}
-
-fn joined(folder: &str, link: &str) -> String {
-    Path::new(folder).join(link).display().to_string()
+    links.map(|(link, _)| link).filter(|link| !link.contains("://"))
 }
 
 #[cfg(test)]
@@ -185,10 +206,10 @@ mod tests {
 
     #[test]
     fn what_is_there_passes() {
-        let text = "`xtask/src/documents.rs`, `xtask/` `cargo test\nxtask/src` [a](internals/invariants.md#x) [b](../README.md)\n\
+        let text = "`xtask/src/documents.rs`, `xtask/` `cargo test\nxtask/src` [a](internals/invariants.md#chunks) [b](../README.md)\n\
             `a_name_of_a_test` `a_second_test_of_it`, `a_name_of_a_test` (`xtask/src/documents.rs`) (`xtask/src/rules.rs`)\n\
             `a_claim_of_a_room` `another_claim_of_a_room` (see `xtask/src/rules.rs`)\n\
-            `core/deep` `/etc/a.rs` `target/tests/a.rs` `*.rs` `cap_sys_admin` xtask/none.rs\n\
+            `core/deep` `/etc/a.rs` `target/tests/a.rs` `*.rs` `cap_sys_admin` `holdfast_a_long_metric_name` xtask/none.rs\n\
             ```\nxtask/none.rs `a_test_that_is_gone`\n```\n[c](https://a.b/c)";
         assert_eq!(wrongs(text), Vec::<String>::new());
     }
@@ -217,6 +238,22 @@ mod tests {
             "a_claim_of_a_room in xtask/src/rules.rs",
         ];
         assert_eq!(wrongs(text), missing.map(|missing| format!("docs/A.md: there is no test {missing}")));
+    }
+
+    #[test]
+    fn a_link_needs_the_heading_that_it_names() {
+        let text = "## The `up` command, v2.0\n```\n# Code\n```\n\
+            [a](#the-up-command-v20) [b](#code) [c](internals/invariants.md#none)";
+        assert_eq!(
+            wrongs(text),
+            ["docs/A.md: there is no #code", "docs/A.md: there is no internals/invariants.md#none"]
+        );
+    }
+
+    #[test]
+    fn a_long_page_is_named_and_table_rules_are_no_words() {
+        assert_eq!(wrongs(&"word | ".repeat(WORDS_MAX)), Vec::<String>::new());
+        assert_eq!(wrongs(&"word ".repeat(WORDS_MAX + 1)), ["docs/A.md: 2301 words, but the limit is 2300"]);
     }
 
     #[test]

@@ -1,7 +1,5 @@
-//! Checks that no tool of others makes: every rule and decision that the code cites is one of `docs/internals/invariants.md`, and is cited
-//! where that page says that it is kept; every decision record that is named exists, and whatever the documents name; no
-//! file is too long to be read in one go, nine in ten functions are short, what only decides names nothing that does, and
-//! modules use each other one way.
+//! The house rules, which no standard lint checks: citations of invariants and decision records resolve, documents refer only to
+//! what exists, files, functions and pages are short, pure modules do no I/O, and sibling modules have no dependency cycles.
 
 use crate::documents::{self, Repository};
 use crate::rules::{self, PAGE, citations};

@@ -69,7 +69,7 @@ fn main() {
     }
     let mut random = Random::new(1);
     let data = [(0..CHUNK_BYTES_MAX / 8).flat_map(|_| random.bits().to_le_bytes()).collect::<Bytes>()];
-    println!("| code | operation | Holdfast, GB/s | ISA-L, GB/s | ratio |\n|---|---|---|---|---|");
+    println!("| Code | Operation | Holdfast, GB/s | ISA-L, GB/s | Ratio |\n|---|---|---|---|---|");
     for (k, m) in [(4_u8, 2_u8), (8, 4), (16, 4)] {
         let geometry = Geometry::recorded(k.into(), m.into(), CHUNK_BYTES_MAX, CHUNK_BYTES_MAX / u32::from(k));
         let geometry = geometry.expect("these codes exist");

@@ -103,7 +103,7 @@ pub(crate) enum Command {
     Fsck(FsckArgs),
     /// Start a scrub or show its progress
     Scrub(ScrubArgs),
-    /// List a volume's disk groups
+    /// List a volume's block groups
     #[command(name = "blockgroup")]
     BlockGroup(GroupArgs),
     /// Change cluster settings and protocol levels

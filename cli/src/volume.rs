@@ -206,7 +206,7 @@ fn print_volume(volume: &Volume, json: bool) -> Result<()> {
         line("quota", quota_of(volume)),
         line("inodes", volume.inodes_count.to_string()),
         line("export holds", holds_of(volume)),
-        line("disk groups", volume.groups_count.to_string()),
+        line("block groups", volume.groups_count.to_string()),
         line("metanodes", metanodes.collect::<Vec<_>>().join(", ")),
         line("cluster", volume.cluster.clone()),
     ];

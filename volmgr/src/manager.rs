@@ -384,7 +384,7 @@ impl Manager {
         let placed = place_groups(&candidates, width, groups, &spread, &view.copy_sets(width))
             .map_err(|error| Denial::busy(error.to_string()))?;
         for (group, members) in &placed {
-            let broken = |violation| Denial::internal(format!("invalid placement of disk group {group}: {violation}"));
+            let broken = |violation| Denial::internal(format!("invalid placement of block group {group}: {violation}"));
             crate::placement::check(&candidates, width, members, &spread).map_err(broken)?;
         }
         let member = |m: &crate::state::Member| MemberRecord { disk: m.disk.0, node: m.node.0 };

@@ -53,7 +53,7 @@ pub(crate) enum Readiness {
 
 /// The candidates cannot give a group of this width.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a disk group needs {width} disks, {have} are in service")]
+#[error("a block group needs {width} disks, {have} are in service")]
 pub(crate) struct TooFew {
     /// Members wanted.
     pub(crate) width: usize,

@@ -186,7 +186,7 @@ pub(crate) struct ScrubWait {
 }
 
 const GROUP_EXAMPLES: &str = "\
-A disk group, or block group, is a set of K+M disks. Each holds one shard of every chunk in the group.
+A block group is a set of K+M disks. Each holds one shard of every chunk in the group.
 
 Examples:
   holdfast blockgroup list photos
@@ -203,7 +203,7 @@ pub(crate) struct GroupArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
-    /// List a volume's disk groups and their disks
+    /// List a volume's block groups and their disks
     List {
         /// Volume name
         volume: String,
@@ -212,7 +212,7 @@ pub(crate) enum GroupCommand {
     Show {
         /// Volume name
         volume: String,
-        /// Disk group ID
+        /// Block group ID
         #[arg(value_name = "GROUP")]
         group: u64,
     },

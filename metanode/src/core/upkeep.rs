@@ -166,12 +166,12 @@ impl Upkeep {
             }
             (Proposed::Level(level), Some(_)) => tracing::info!(%volume, level, "feature level raised"),
             (Proposed::Groups(count), Some(Code::Ok)) => {
-                tracing::info!(%volume, count, "disk groups added");
+                tracing::info!(%volume, count, "block groups added");
                 self.groups_after_ms = view.now_ms();
                 self.report = self.had_no_group;
             }
             (Proposed::Groups(_), Some(code)) => {
-                tracing::error!(%volume, ?code, "the volume manager's disk groups do not match the metadata table");
+                tracing::error!(%volume, ?code, "the volume manager's block groups do not match the metadata table");
             }
             (Proposed::Orphans(chosen), Some(_)) => forget_reaped(view, chosen),
             (Proposed::Orphans(_), None) => {
@@ -189,7 +189,7 @@ impl Upkeep {
         match answer {
             Ok(groups) => self.given = Some(groups.into_iter().map(block_group).collect()),
             Err(reason) => {
-                tracing::warn!(volume = %view.volume(), reason, "cannot get disk groups from the volume manager")
+                tracing::warn!(volume = %view.volume(), reason, "cannot get block groups from the volume manager")
             }
         }
     }
@@ -258,7 +258,7 @@ impl Upkeep {
             self.stage = Stage::AskGroups;
             return None;
         };
-        tracing::info!(%volume, %group, full = state == GroupState::GroupFull, "disk group state changed");
+        tracing::info!(%volume, %group, full = state == GroupState::GroupFull, "block group state changed");
         Some(Step::Propose(Op::SetGroupState(SetGroupState { group: group.0, state: state.into() })))
     }
 

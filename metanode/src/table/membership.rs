@@ -81,7 +81,7 @@ impl Table {
             return Ok(());
         };
         let changed = self.change_slot((id.0, group.epoch.0, index), |_, _| Ok(new));
-        changed.map(drop).or_else(|fault| broken(format!("disk group {id}: {fault:?}")))
+        changed.map(drop).or_else(|fault| broken(format!("block group {id}: {fault:?}")))
     }
 
     fn gather_evidence(

@@ -257,7 +257,7 @@ impl Conversation {
                 Ok(Step::Propose(Op::SetHealing(set)))
             }
             VolmgrRequest::AllocateGroups(AllocateGroupsRequest { count, .. }) if count > GROUPS_PER_REQUEST_MAX => {
-                Err(Denial::invalid(format!("at most {GROUPS_PER_REQUEST_MAX} disk groups per request")))
+                Err(Denial::invalid(format!("at most {GROUPS_PER_REQUEST_MAX} block groups per request")))
             }
             request if matches!(event, Event::Begun) && !manager.may_answer_unread(&request) => {
                 self.stage = Stage::Asked(request);

@@ -100,7 +100,7 @@ impl Manager {
             replace_member(&candidates, &open)
         });
         let broken =
-            |violation| Denial::internal(format!("invalid placement of disk group {}: {violation}", request.group));
+            |violation| Denial::internal(format!("invalid placement of block group {}: {violation}", request.group));
         found.map_or(Ok(()), |member| check_member(&open, member)).map_err(broken)?;
         Ok(found)
     }

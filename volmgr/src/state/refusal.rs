@@ -106,16 +106,16 @@ pub enum Refusal {
     #[error("no volume with id {0} in this incarnation")]
     NoSuchVolumeId(VolumeId),
     /// The proposed group does not follow the last one.
-    #[error("disk group {0} does not follow the volume's last disk group")]
+    #[error("block group {0} does not follow the volume's last block group")]
     GroupGap(GroupId),
     /// The proposed members are no distinct known disks, or not as many as the code mode has shards.
-    #[error("the members chosen for disk group {0} are not distinct disks of the cluster, one for each shard")]
+    #[error("the members chosen for block group {0} are not distinct disks of the cluster, one for each shard")]
     BadMembers(GroupId),
     /// No block group of this id was given to the volume.
-    #[error("the volume has no disk group {0}")]
+    #[error("the volume has no block group {0}")]
     NoSuchGroup(GroupId),
     /// A member was replaced since by a table that was further: this question comes late.
-    #[error("a member of disk group {group} was replaced in epoch {known}, but this request is from epoch {got}")]
+    #[error("a member of block group {group} was replaced in epoch {known}, but this request is from epoch {got}")]
     OlderEpoch {
         group: GroupId,
         /// Epoch of the last replacement.

@@ -224,7 +224,7 @@ fn a_replaced_member_counts_no_more_and_a_question_of_an_older_epoch_is_refused(
     let before = state.clone();
     let late = apply(&mut state, Op::ReplaceMember(replace(2, 0, 5)));
     assert_eq!(kind(&late), Some(RefusalKind::Busy));
-    assert_eq!(late.detail, "a member of disk group 1 was replaced in epoch 3, but this request is from epoch 2");
+    assert_eq!(late.detail, "a member of block group 1 was replaced in epoch 3, but this request is from epoch 2");
     for (wrong, refusal) in [
         (replace(4, 2, 5), RefusalKind::Busy),
         (replace(4, 0, 99), RefusalKind::Busy),

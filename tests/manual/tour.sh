@@ -8,7 +8,7 @@ node_at() {
 }
 
 follow docs/deploy.md#one-machine
-head -c 9M /dev/urandom > /mnt/demo/film
+head -c 12M /dev/urandom > /mnt/demo/video.mp4
 follow docs/mounts.md#flush-pending-writes
 follow docs/monitoring.md#inspect-a-mount
 follow docs/monitoring.md#collect-diagnostics

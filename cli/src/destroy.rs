@@ -10,7 +10,7 @@ use crate::up::layout::Layout;
 pub(crate) fn run(args: &DestroyArgs) -> Result<()> {
     let dir = args.dir.canonicalize().with_context(|| format!("cannot find {}", args.dir.display()))?;
     let layout = Layout::new(dir.clone());
-    let Some(record) = layout.read()? else {
+    let Some(record) = layout.read_remains()? else {
         bail!("no cluster in {}: the directory is empty", dir.display());
     };
     // Held until the end, so that nobody starts what is being removed.

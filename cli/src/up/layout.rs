@@ -70,6 +70,15 @@ impl Layout {
 
     /// Reads the superblock; `None` if the directory is missing or empty.
     pub(crate) fn read(&self) -> Result<Option<Record>> {
+        self.read_checked(|_| true)
+    }
+
+    /// As [`Self::read`], but the first volume manager and disks may be missing, as after a disk loss or an interrupted removal.
+    pub(crate) fn read_remains(&self) -> Result<Option<Record>> {
+        self.read_checked(superblock::exists)
+    }
+
+    fn read_checked(&self, is_checked: fn(&Path) -> bool) -> Result<Option<Record>> {
         match std::fs::read_dir(&self.dir) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) if error.kind() == std::io::ErrorKind::NotADirectory => {
@@ -95,16 +104,16 @@ impl Layout {
             metanodes: record.metanodes_count,
             datanodes: record.datanodes_count,
         };
-        self.check_roles(&record)?;
+        self.check_roles(&record, is_checked)?;
         Ok(Some(record))
     }
 
     /// Every role inside must be of the same cluster and of a known format, before any of them is started and changed:
     /// somebody may have moved directories about, or a newer program may have run here.
-    fn check_roles(&self, record: &Record) -> Result<()> {
+    fn check_roles(&self, record: &Record, is_checked: fn(&Path) -> bool) -> Result<()> {
         let Some(cluster) = record.cluster else { return Ok(()) };
         for dir in (0..record.volmgrs).map(|index| self.volmgr(index)) {
-            if dir == self.volmgr(0) || superblock::exists(&dir) {
+            if (dir == self.volmgr(0) && is_checked(&dir)) || superblock::exists(&dir) {
                 self.check_cluster(cluster, &dir, holdfast_volmgr::cluster_of(&dir)?)?;
             }
         }
@@ -114,7 +123,9 @@ impl Layout {
         for index in (0..record.datanodes).filter(|index| superblock::exists(&self.datanode(*index))) {
             let (dir, disk) = (self.datanode(index), self.disk(index));
             self.check_cluster(cluster, &dir, NodeSuperblock::read(&dir, NODE_KIND)?.cluster())?;
-            self.check_cluster(cluster, &disk, DiskSuperblock::read(&disk)?.cluster())?;
+            if is_checked(&disk) {
+                self.check_cluster(cluster, &disk, DiskSuperblock::read(&disk)?.cluster())?;
+            }
         }
         Ok(())
     }
@@ -219,5 +230,8 @@ mod tests {
         layout.write(&Record { cluster: Some(ClusterId([9; 16])), ..record }).unwrap();
         let error = layout.read().unwrap_err().to_string();
         assert!(error.contains("from another cluster"), "{error}");
+        assert_eq!(layout.read_remains().unwrap_err().to_string(), error);
+        std::fs::remove_dir_all(layout.volmgr(0)).unwrap();
+        assert!(layout.read().is_err() && layout.read_remains().unwrap().is_some());
     }
 }

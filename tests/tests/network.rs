@@ -3,6 +3,7 @@
 
 use holdfast_common::Random;
 use holdfast_tests::hosts::Hosts;
+use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Room, claims, variables};
 use std::fs::File;
 use std::io::{Read, Write};
@@ -31,12 +32,19 @@ const CLUSTER: &str = r#"
 until ./holdfast volume create demo --code 4+2 --volmgr 10.0.0.1; do kill -0 $!; sleep 0.5; done
 "#;
 
+/// A seventh datanode, on the other host.
+const SPARE: &str = "
+./holdfast datanode format --dir /srv/node --disk /srv/spare
+./holdfast datanode serve --dir /srv/node --disk /srv/spare --listen 10.0.0.2:7411 --volmgr 10.0.0.1 > serve.log 2>&1 &
+";
+
 pub(crate) fn claims() -> Vec<Claim> {
     let short = claims![300 => sixteen_writers_and_readers_share_a_slow_link];
     let long = claims![
         1200 => one_to_96_writers_and_readers_share_20_megabits,
         1200 => one_to_96_writers_and_readers_share_a_gigabit,
         300 => small_files_are_synced_beside_a_bulk_copy,
+        600 => a_lost_disk_is_rebuilt_across_20_megabits,
     ];
     [&short[..], if std::env::var_os(variables::WHOLE).is_some() { &long } else { &[] }].concat()
 }
@@ -89,6 +97,30 @@ fn small_files_are_synced_beside_a_bulk_copy(_: &mut Room) {
             times.len()
         );
     }
+}
+
+/// The transfer takes longer than the deadline of a rebuild order, which is one minute.
+fn a_lost_disk_is_rebuilt_across_20_megabits(_: &mut Room) {
+    let Link { mut hosts, megabits } = Link::new(20);
+    let blocks = blocks_count(megabits, 80);
+    let server = hosts.host(SERVERS);
+    server.ok("./holdfast cluster set --grace 0 --balance off --volmgr 10.0.0.1");
+    server.ok("mkdir /mnt/local; ./holdfast mount 10.0.0.1/demo /mnt/local");
+    write(&server.path("/mnt/local/file"), 0, blocks);
+    server.ok("rm -r /srv/disk1");
+    let is_intact = |hosts: &mut Hosts| {
+        let fsck = hosts.host(SERVERS).run("./holdfast fsck demo --volmgr 10.0.0.1");
+        fsck.status.is_some_and(|status| status.success())
+    };
+    wait::for_state("the disk is missed", seconds(60), || !is_intact(&mut hosts));
+    let (before, began) = (hosts.delivered_bytes(CLIENTS), Instant::now());
+    hosts.host(CLIENTS).ok(SPARE);
+    wait::for_state("the disk is rebuilt", seconds(400), || is_intact(&mut hosts));
+    // At 4+2 a disk holds a quarter of the file's size, and four shards are read for each of its shards.
+    let wire_percent = (hosts.delivered_bytes(CLIENTS) - before) * 100 / (blocks * BLOCK_BYTES) as u64;
+    eprintln!("{megabits} Mbit/s, rebuild: {wire_percent} % of the necessary bytes, in {:.0?}", began.elapsed());
+    assert_little_is_sent_twice(&[wire_percent]);
+    hosts.host(SERVERS).ok("./holdfast fsck demo --verify-data --volmgr 10.0.0.1");
 }
 
 /// Writes or reads a file, given its stream's number and its count of blocks.

@@ -59,16 +59,17 @@ struct Trial {
 impl Trial {
     /// A disk that is away counts as lost at once.
     fn open(room: &mut Room) -> Self {
-        let trial = Self::open_with_grace(room);
+        let trial = Self::open_with_grace(room, "on");
         trial.cluster.admin_ok(&["cluster", "set", "--grace", "0"]);
         trial
     }
 
-    fn open_with_grace(room: &mut Room) -> Self {
+    fn open_with_grace(room: &mut Room, balance: &str) -> Self {
         room.drop_cluster();
         let mut cluster = Cluster::prepare(&["--datanodes", "9"]);
         let disk = cluster.set_faulty(VICTIM);
         cluster.up();
+        cluster.admin_ok(&["cluster", "set", "--balance", balance]);
         // 128 MiB, or 256 MiB.
         let big = run_of_blocks(77, 0, variables::short_or_long(32_768, 65_536), 1);
         write_synced(&cluster.mount().join("big"), &big).expect("a file can be written");
@@ -181,7 +182,8 @@ fn a_datanode_that_is_killed_and_deleted_is_replaced_and_two_more_may_die_right_
 
 fn a_datanode_that_is_away_for_a_minute_is_sent_no_shard_and_loses_what_was_deleted(room: &mut Room) {
     const AWAY: Duration = seconds(60);
-    let trial = Trial::open_with_grace(room);
+    // Rebalancing would move shards from and to the datanode whether or not it was away.
+    let trial = Trial::open_with_grace(room, "off");
     let cluster = &trial.cluster;
     let (home, aside) = (cluster.role_directory("datanode", VICTIM), cluster.root().join("aside"));
     let (doomed, mut of_big) = (cluster.mount().join("doomed"), shards_on(cluster, VICTIM).live_chunks());

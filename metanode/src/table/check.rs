@@ -135,7 +135,7 @@ impl Table {
             })?;
         }
         let orphan = self.orphans.iter().find(|(id, ())| !self.inodes.contains(*id));
-        ensure(orphan.is_none(), || format!("orphan {orphan:?} is no inode"))
+        ensure(orphan.is_none(), || format!("orphan {orphan:?} is not an inode"))
     }
 
     fn check_inodes(&self) -> Check {
@@ -223,7 +223,7 @@ impl Table {
                 format!("allocated pages of inode {id} are not apart at page {start}")
             })?;
             let file = self.inodes.get(id).is_some_and(|inode| inode.kind == Kind::File);
-            ensure(file, || format!("inode {id} has allocated pages and is no file"))?;
+            ensure(file, || format!("inode {id} has allocated pages but is not a file"))?;
             let touching = self.live(*id, start * PAGE, end * PAGE).next();
             ensure(touching.is_none(), || format!("inode {id} has an extent in allocated pages: {touching:?}"))?;
             *pages.entry(*id).or_default() += end - start;

@@ -138,7 +138,7 @@ impl Table {
     ) -> Result<(), Broken> {
         let mut directory = self.known_mut(parent)?;
         let Body::Directory { next_cookie, .. } = &mut directory.body else {
-            return broken(format!("inode {parent} has an entry and is no directory"));
+            return broken(format!("inode {parent} has an entry but is not a directory"));
         };
         let cookie = *next_cookie;
         *next_cookie += 1;

@@ -153,7 +153,7 @@ impl Table {
                     directory = parent;
                 }
                 Body::Directory { .. } => return Ok(false),
-                Body::Plain | Body::Symlink(_) => return broken(format!("parent {directory} is no directory")),
+                Body::Plain | Body::Symlink(_) => return broken(format!("parent {directory} is not a directory")),
             }
         }
         broken(format!("the parents of directory {directory} form a ring"))

@@ -1,4 +1,4 @@
-//! What the administrative commands share: the connection, the choice of text or JSON, and the display of progress.
+//! Shared parts of the administrative commands: the connection, the choice of text or JSON, and the display of progress.
 
 use std::io::Write as _;
 use std::time::Duration;

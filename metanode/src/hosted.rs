@@ -35,7 +35,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Parts of the node that its tasks share.
 pub struct Context<P: Platform> {
-    /// What the tasks run on.
+    /// Clock, tasks, Raft and network: real or simulated.
     pub platform: P,
     pub(crate) reporter: Reporter,
     pub(crate) secret: ClusterSecret,
@@ -156,7 +156,7 @@ impl<P: Platform> Context<P> {
     }
 }
 
-/// What the simulation's checks look at.
+/// Accessors for the simulation's checks.
 impl<P: Platform> Context<P> {
     /// Sessions of a table that are renewed no more, because they have left a recall unanswered (R20).
     pub fn shunned(&self, volume: VolumeId) -> BTreeSet<SessionId> {

@@ -25,7 +25,7 @@ pub struct Fault {
     pub shard: u32,
     /// The disk that should have it.
     pub disk: u64,
-    /// What is wrong with it.
+    /// The cause of the fault.
     pub reason: Reason,
 }
 

@@ -36,7 +36,7 @@ pub struct Problem {
     pub grade: Grade,
     /// Stable identifier for programs.
     pub kind: &'static str,
-    /// What happened, to what, and what to do.
+    /// Description for the administrator, with the remedy.
     pub text: String,
     /// The volume that it is about, if any.
     pub volume: Option<String>,

@@ -20,7 +20,7 @@ use crate::volume::is_served;
 /// Files that a message names.
 const EXAMPLES_MAX: usize = 5;
 
-/// What an import would lose.
+/// The loss that an import would cause.
 #[derive(Debug)]
 pub struct Loss {
     /// Files whose data was not found.

@@ -82,6 +82,12 @@ pub enum Sabotage {
     HeldDataNotFetched,
     /// A write returns while others still have the former pages.
     PagesNotAwaited,
+    /// A read or write passes data that another session buffers in a range.
+    RangesNotRecalled,
+    /// A range is leased although another session may have cached its pages.
+    CachedRangesLeased,
+    /// A new leader does not take over the ranges that the former one leased.
+    RangesNotReclaimed,
     /// A new leader does not recall the pages of open files.
     PagesKeptOverTerms,
     /// A release takes away what was granted after it.
@@ -104,7 +110,7 @@ holdfast_common::injected_bugs!(Sabotage);
 
 impl Sabotage {
     /// Every rule that can be broken.
-    pub const ALL: [Self; 46] = [
+    pub const ALL: [Self; 49] = [
         Self::ReadsWithoutBarrier,
         Self::RepliesForgotten,
         Self::TimeGoesBack,
@@ -143,6 +149,9 @@ impl Sabotage {
         Self::MovedNamesForgotten,
         Self::HeldDataNotFetched,
         Self::PagesNotAwaited,
+        Self::RangesNotRecalled,
+        Self::CachedRangesLeased,
+        Self::RangesNotReclaimed,
         Self::PagesKeptOverTerms,
         Self::LateReleasesTaken,
         Self::FormerLeasesIgnored,

@@ -61,6 +61,41 @@ impl meta::Inline {
     }
 }
 
+impl lease::ByteRange {
+    /// No byte.
+    pub const EMPTY: Self = Self { start: 0, end: 0 };
+    /// A whole file, however it grows.
+    pub const ALL: Self = Self { start: 0, end: u64::MAX };
+
+    /// Whether it has no byte.
+    #[must_use]
+    pub fn is_empty(self) -> bool {
+        self.start >= self.end
+    }
+
+    /// Whether the two have a byte in common.
+    #[must_use]
+    pub fn overlaps(self, other: Self) -> bool {
+        self.start.max(other.start) < self.end.min(other.end)
+    }
+
+    /// Whether the other lies within this one.
+    #[must_use]
+    pub fn covers(self, other: Self) -> bool {
+        self.start <= other.start && other.end <= self.end
+    }
+
+    /// The smallest range that contains both.
+    #[must_use]
+    pub fn hull(self, other: Self) -> Self {
+        match (self.is_empty(), other.is_empty()) {
+            (true, _) => other,
+            (_, true) => self,
+            _ => Self { start: self.start.min(other.start), end: self.end.max(other.end) },
+        }
+    }
+}
+
 impl control::Role {
     /// As people call a node of it.
     #[must_use]

@@ -12,6 +12,7 @@
 mod admission;
 mod asking;
 pub(crate) mod blocks;
+mod buffering;
 mod cache;
 mod cached;
 mod changing;

@@ -29,12 +29,16 @@ bitflags::bitflags! {
         const CACHE = 1 << 2;
         /// Written data may stay in memory. No other session has any right.
         const HOLD_BACK = 1 << 3;
+        /// Data written to one range of a shared file may stay in memory. No other session caches or buffers those bytes (decision 42).
+        const HOLD_RANGE = 1 << 4;
     }
 }
 
 impl Rights {
-    /// Those that a recall takes away. The others end when their file is closed.
+    /// Those that a recall of the cache takes away.
     pub const RECALLABLE: Self = Self::CACHE.union(Self::HOLD_BACK);
+    /// Those of a writer that has a file to itself.
+    pub const EXCLUSIVE: Self = Self::RECALLABLE.union(Self::READ).union(Self::WRITE);
 
     /// Those that an open file needs.
     #[must_use]

@@ -44,6 +44,8 @@ pub const SESSION_LEASE_MS: u32 = 10_000;
 pub const CACHE_VALIDITY_MS: u32 = 1_000;
 /// Most inodes that a session caches.
 pub const SESSION_LEASES_MAX: usize = 1 << 17;
+/// Time after the last conflicting change of a directory for which a mount withholds its names from the kernel (decision 42).
+pub const NAMES_WITHHELD_MS: u64 = 30_000;
 /// Interval at which a client renews.
 pub const SESSION_KEEPALIVE_MS: u32 = 1_000;
 /// Longest any request waits, all retries included, before its caller is answered with an error.

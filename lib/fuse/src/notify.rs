@@ -14,8 +14,8 @@ use std::sync::{Arc, mpsc};
 use std::{io, thread};
 use zerocopy::IntoBytes;
 
-/// Most notifications about pages that are under way at once. One that waits behind a blocked one may be what that waits for.
-const PAGE_THREADS_MAX: usize = 256;
+/// Most notifications about pages, and about names, that are under way at once. One that waits behind a blocked one may be what that waits for.
+const THREADS_MAX: usize = 256;
 /// Most notifications of one kind that wait for a thread.
 const WAITING_MAX: usize = 4096;
 
@@ -131,8 +131,8 @@ impl Notifier {
     pub(crate) fn start(queue: &Arc<dyn Queue>) -> io::Result<Self> {
         Ok(Self {
             queue: Arc::clone(queue),
-            names: Lane::start(queue, 1)?,
-            pages: Lane::start(queue, PAGE_THREADS_MAX)?,
+            names: Lane::start(queue, THREADS_MAX)?,
+            pages: Lane::start(queue, THREADS_MAX)?,
             others: Lane::start(queue, 1)?,
         })
     }
@@ -146,7 +146,7 @@ impl Notifier {
     }
 
     /// Has a notification sent, and returns at once. `done` is called when it has had its effect, or with ENOENT if the kernel had
-    /// nothing of it, EINVAL if it does not know the kind, `WouldBlock` if too many wait. Only those about names keep their order.
+    /// nothing of it, EINVAL if it does not know the kind, `WouldBlock` if too many wait. They may overtake each other.
     pub fn post(&self, notification: Notification, done: impl FnOnce(io::Result<()>) + Send + 'static) {
         let lane = match notification {
             Notification::Entry(..) | Notification::Expire(..) | Notification::Delete(..) => &self.names,

@@ -6,8 +6,10 @@
 
 mod claims;
 mod contests;
+mod directories;
 mod grants;
 pub(crate) mod needs;
+mod ranges;
 #[cfg(test)]
 mod tests;
 mod watching;
@@ -19,11 +21,14 @@ use crate::sabotage::Sabotage;
 use crate::table::Table;
 use bytes::Bytes;
 use contests::Contests;
+use directories::Directories;
 use holdfast_common::limits::{CACHE_VALIDITY_MS, SESSION_LEASE_MS};
 use holdfast_common::{InodeId, Rights, SessionId, Term};
 use holdfast_locks::LockTable;
-use holdfast_proto::lease::{LockAnswer, Recall, RecallKind};
+use holdfast_proto::lease::{ByteRange, LockAnswer, Recall, RecallKind};
 use holdfast_proto::meta::Kind;
+use needs::Need;
+use ranges::Ranges;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A renewal has run out after this, also by a clock that is a tenth slower.
@@ -82,6 +87,8 @@ struct Lease {
 #[derive(Debug, Default)]
 struct Holder {
     is_attached: bool,
+    /// Its client tracks loans by name, and takes leases on ranges.
+    is_fine_grained: bool,
     /// Its last renewal has run out by then.
     believes_until_ms: u64,
     inodes: BTreeSet<InodeId>,
@@ -101,6 +108,8 @@ struct Pending {
     issued_ms: u64,
     /// From then on the session's cache is not believed without this recall: every later renewal carries it.
     lapses_ms: u64,
+    /// For a recall of pages: the bytes that may be cached until it is acknowledged.
+    cached: ByteRange,
 }
 
 /// A directory of which a session has no lease, while its kernel may still show names.
@@ -122,8 +131,11 @@ pub(crate) struct Leases {
     recalls: BTreeMap<(InodeId, u64), Pending>,
     fading: BTreeMap<(InodeId, SessionId), Fading>,
     /// Inodes and names that entries in the log are about to change, each with a stamp of its own.
-    claims: BTreeMap<(InodeId, u64), (SessionId, Option<Bytes>)>,
+    claims: BTreeMap<(InodeId, u64), (SessionId, Need)>,
     contests: Contests,
+    directories: Directories,
+    /// Only for leases on shared files; any other lease has the default.
+    ranges: BTreeMap<(InodeId, SessionId), Ranges>,
     /// Sessions from former terms that have not attached. They may hold anything of files below `first_new`.
     absent: BTreeSet<SessionId>,
     first_new: InodeId,
@@ -172,6 +184,7 @@ impl Leases {
         let Some(holder) = self.holders.get_mut(&session) else { return };
         if lease.rights.is_empty() {
             self.leases.remove(&(inode, session));
+            self.ranges.remove(&(inode, session));
             holder.inodes.remove(&inode);
         } else if self.leases.insert((inode, session), lease).is_none() {
             holder.inodes.insert(inode);
@@ -193,8 +206,12 @@ impl Leases {
         self.pending(inode, kind).any(|pending| pending.session == session)
     }
 
-    fn claims_on(&self, inode: InodeId) -> impl Iterator<Item = &(SessionId, Option<Bytes>)> {
+    fn claims_on(&self, inode: InodeId) -> impl Iterator<Item = &(SessionId, Need)> {
         self.claims.range((inode, 0)..=(inode, u64::MAX)).map(|(_, claim)| claim)
+    }
+
+    fn is_fine_grained(&self, session: SessionId) -> bool {
+        self.holders.get(&session).is_some_and(|holder| holder.is_fine_grained)
     }
 
     fn believes_until_ms(&self, session: SessionId) -> u64 {
@@ -245,11 +262,12 @@ impl Lessor<'_> {
         self.all.fading.retain(|_, fading| now_ms < fading.until_ms);
         self.all.former.retain(|_, until_ms| now_ms < *until_ms);
         self.all.contests.tidy(now_ms);
+        self.all.directories.tidy(now_ms);
         if self.all.leases.len() > LEASES_MAX / 8 * 7
             && let Some((&session, largest)) = self.all.holders.iter().max_by_key(|(_, holder)| holder.inodes.len())
         {
             let oldest: Vec<InodeId> = largest.inodes.iter().copied().take(ASKED_BACK_MAX).collect();
-            oldest.into_iter().for_each(|inode| self.ask_back(session, inode));
+            oldest.into_iter().for_each(|inode| self.send_once(session, inode, RecallKind::Unused));
         }
         let overdue = self.all.recalls.values().filter(|pending| now_ms > pending.issued_ms + PATIENCE_MS);
         let absent = self.all.absent.iter().filter(|_| self.all.absent_for_ms > PATIENCE_MS);
@@ -259,15 +277,15 @@ impl Lessor<'_> {
     /// Whether no session can have opened an orphan under a lease. Holders are asked to give it up.
     pub(crate) fn may_reap(&mut self, orphan: InodeId) -> bool {
         let holders: Vec<_> = self.all.others(SessionId(0), orphan, Rights::READ).collect();
-        holders.iter().for_each(|session| self.ask_back(*session, orphan));
+        holders.iter().for_each(|session| self.send_once(*session, orphan, RecallKind::Unused));
         let breaks = |rule| self.all.breaks(rule);
         let is_known = !self.is_in_doubt(SessionId(0), orphan) || breaks(Sabotage::ReapedBeforeAttached);
         (holders.is_empty() && is_known) || breaks(Sabotage::OpenFilesReaped)
     }
 
-    fn ask_back(&mut self, session: SessionId, inode: InodeId) {
-        if !self.all.is_recalled(session, inode, RecallKind::Unused) {
-            self.send(session, recall_of(RecallKind::Unused, inode));
+    fn send_once(&mut self, session: SessionId, inode: InodeId, kind: RecallKind) {
+        if !self.all.is_recalled(session, inode, kind) {
+            self.send(session, recall_of(kind, inode));
         }
     }
 
@@ -280,6 +298,7 @@ impl Lessor<'_> {
         for (session, holder) in all.holders.extract_if(.., |session, _| !table.has_session(*session)) {
             holder.inodes.into_iter().for_each(|inode| _ = all.leases.remove(&(inode, session)));
             holder.recalls.into_iter().for_each(|(stamp, inode)| _ = all.recalls.remove(&(inode, stamp)));
+            all.ranges.retain(|(_, holder), _| *holder != session);
             all.locks.leave(session.0);
             all.stirred |= 1 << lane_of(session);
         }
@@ -299,9 +318,11 @@ impl Lessor<'_> {
         let Some(holder) = self.all.holders.get_mut(&session) else { return };
         holder.recalls.insert(stamp, inode);
         let (issued_ms, lapses_ms) = (self.now_ms, holder.believes_until_ms);
-        self.all
-            .recalls
-            .insert((inode, stamp), Pending { session, recall: Recall { stamp, ..recall }, issued_ms, lapses_ms });
+        let cached = self.all.ranges_of(session, inode).cached;
+        self.all.recalls.insert(
+            (inode, stamp),
+            Pending { session, recall: Recall { stamp, ..recall }, issued_ms, lapses_ms, cached },
+        );
         self.all.stirred |= 1 << lane_of(session);
     }
 

@@ -21,7 +21,7 @@
 //! | 10 | changes of attributes and ACLs that hold for one owner only; commits that no truncation refuses |
 //! | 11 | a request for a session says which sessions it may end |
 //! | 12 | commits that bring their data inline |
-//! | 13 | export holds: chunks that an export names are retained when they are repacked |
+//! | 13 | export holds: chunks that an export names are retained when they are repacked. Leaders lease byte ranges |
 
 use super::{Outcome, Table, broken};
 use holdfast_proto::meta::mutation::Op;
@@ -44,6 +44,11 @@ impl Table {
     /// Whether every replica that may lead heeds the leases of a former leader (decision 29).
     pub(crate) fn gives_leases(&self) -> bool {
         self.feature_level() >= 9
+    }
+
+    /// Whether they also heed leases on byte ranges (decision 42).
+    pub(crate) fn leases_ranges(&self) -> bool {
+        self.feature_level() >= 13
     }
 
     #[must_use]

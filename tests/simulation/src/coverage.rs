@@ -134,6 +134,8 @@ coverage! {
     recalled_names,
     /// Those of pages.
     recalled_pages,
+    /// Those of byte ranges.
+    recalled_ranges,
     /// Changes of a size by a kernel, during which it could drop no pages.
     resizes,
     /// Waits for a lock that were told to ask again.

@@ -88,6 +88,7 @@ fn live(seed: u64, options: Options) -> Report {
     world.trace.note(0, || format!("{:?}", world.plan));
     world.truth.lock().shards.rotting = world.plan.rotting();
     world.truth.lock().sharing.is_pressed = world.plan.presses_leases || features.has(Feature::Echoes);
+    world.truth.lock().sharing.has_regions = features.has(Feature::Regions);
     world.truth.lock().pages_logs = world.plan.pages_logs;
     cluster::build(&mut world, options.sabotage, demands);
     wait(&mut world, "all clients mount", MOUNT_NS_MAX, |world| world.truth.lock().mounted() == CLIENTS);

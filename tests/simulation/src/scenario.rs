@@ -12,6 +12,8 @@ pub enum Feature {
     Files,
     /// Both clients use the same name, attributes, pages, lock and log.
     Sharing,
+    /// Both also write several files that they seldom read, mostly in a region each; needs `sharing`.
+    Regions,
     /// Datanodes receive requests that no correct peer sends.
     Stranger,
     /// One client writes many large files at once, and the other reads them. Use it without other programs.
@@ -115,7 +117,7 @@ impl Feature {
             Self::RottingDisk => 36,
             Self::Drains => 30,
             Self::Quota | Self::Volumes | Self::NoRepacking | Self::Silence | Self::Pressed | Self::OlderCopy => 25,
-            Self::LogLost => 20,
+            Self::LogLost | Self::Regions => 20,
             Self::SlowLinks | Self::SlowDisks => 15,
             Self::PagedLogs => 12,
             Self::Lone | Self::StandingClocks => 10,

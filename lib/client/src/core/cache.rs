@@ -3,19 +3,21 @@
 //! Answers overtake each other and recalls. The leader's stamps put them in order again: a grant is void if it is from before the
 //! last recall, release or own change of its inode.
 
+mod loans;
 mod names;
 
 use super::sabotage::Sabotage;
 use super::time::Moment;
 use crate::kernel::DIGESTION;
+use holdfast_common::limits::NAMES_WITHHELD_MS;
 use holdfast_common::{InodeId, Rights};
-use holdfast_proto::lease::Kept;
+use holdfast_proto::lease::{ByteRange, Kept};
 use holdfast_proto::meta::{Attr, Grant, Kind};
+use loans::{Loan, Loans};
 pub(crate) use names::Names;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-const LOANS_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Leases without rights that stay for their stamps.
 const ENDED_MAX: usize = 1024;
 /// Leases that are looked at in one go, for some to be given up: more than an answer brings.
@@ -42,6 +44,10 @@ pub(super) struct Lease {
     pub(super) has_right_pages: bool,
     /// Held data is being committed for a recall: no more is held.
     pub(super) is_yielding: bool,
+    /// The same for its range.
+    pub(super) is_yielding_range: bool,
+    /// A recall has dropped pages since the last write into its range.
+    pub(super) has_lost_pages: bool,
     stamp: u64,
     void_through: u64,
     facts: Option<Box<Facts>>,
@@ -56,27 +62,23 @@ impl Lease {
         3 * size_of::<Self>() + self.facts.as_deref().map_or(0, of_facts)
     }
 
-    fn take_facts(&mut self, grant: &Grant, is_newest: bool) {
-        let Some(attr) = grant.attr else { return self.facts = None };
+    fn take_facts(&mut self, grant: &Grant, is_newest: bool, withheld_until: Moment) {
+        let is_cached = Rights::from_bits_truncate(grant.rights).contains(Rights::CACHE);
+        let Some(attr) = grant.attr.filter(|_| is_cached) else { return self.facts = None };
         if is_newest {
             let known = self.facts.take().and_then(|facts| facts.names);
             let mut names = (attr.kind() == Kind::Directory).then(|| known.unwrap_or_default());
-            names
-                .iter_mut()
-                .for_each(|names| (names.parent, names.next_cookie) = (InodeId(grant.parent), grant.next_cookie));
+            if let Some(names) = &mut names {
+                (names.parent, names.next_cookie) = (InodeId(grant.parent), grant.next_cookie);
+                names.withheld_until = [grant.withholds_files, grant.withholds_directories]
+                    .map(|is_withheld| is_withheld.then_some(withheld_until));
+            }
             self.facts = Some(Box::new(Facts { attr, has_xattrs: grant.has_xattrs, map: grant.map[..].into(), names }));
         }
         if let Some(names) = self.facts.as_mut().and_then(|facts| facts.names.as_mut()) {
             names.learn(grant);
         }
     }
-}
-
-/// Names or attributes of an inode that the kernel was allowed to believe.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Loan {
-    pub(super) ends: Moment,
-    pub(super) digested: Moment,
 }
 
 #[derive(Debug, Default)]
@@ -90,9 +92,9 @@ pub(super) struct Cache {
     /// Counts of own changes under way. Others may have seen their effect already.
     changing: BTreeMap<InodeId, u32>,
     /// They outlast terms.
-    loans: BTreeMap<InodeId, Loan>,
-    /// Those that have ended are forgotten then.
-    loans_swept_at: Moment,
+    pub(super) loans: Loans,
+    /// For the leases with the right HOLD_RANGE.
+    ranges: BTreeMap<InodeId, ByteRange>,
     /// Releases that the leader is to be told.
     pub(super) kept: Vec<Kept>,
     bytes: usize,
@@ -111,6 +113,7 @@ impl Cache {
         *self = Self { changing: former.changing, loans: former.loans, ..Self::new(former.sabotage) };
         for file in open {
             self.change(InodeId(file.inode), |lease| lease.rights = Rights::from_bits_truncate(file.rights));
+            self.ranges.extend(file.range.map(|range| (InodeId(file.inode), range)));
         }
     }
 
@@ -126,6 +129,16 @@ impl Cache {
         self.leases.get(&inode).is_some_and(|lease| lease.rights.contains(Rights::HOLD_BACK) && !lease.is_yielding)
     }
 
+    /// The leased range of a shared file, also while it is being recalled.
+    pub(super) fn range(&self, inode: InodeId) -> Option<ByteRange> {
+        self.ranges.get(&inode).copied()
+    }
+
+    pub(super) fn may_hold_range(&self, inode: InodeId, bytes: ByteRange) -> bool {
+        self.range(inode).is_some_and(|range| range.covers(bytes))
+            && self.leases.get(&inode).is_some_and(|lease| !lease.is_yielding_range)
+    }
+
     /// Facts that may be believed now.
     pub(super) fn facts(&self, inode: InodeId, now: Moment) -> Option<&Facts> {
         let lease = self.leases.get(&inode).filter(|_| now < self.valid_until)?;
@@ -139,7 +152,22 @@ impl Cache {
         self.leases.get(&directory)?.facts.as_ref()?.names.as_deref()
     }
 
-    /// Likewise.
+    /// Whether so many of these inodes have lost their leases that a page of new ones is cheaper than a request for each.
+    pub(super) fn lacks_leases(&self, inodes: impl Iterator<Item = u64>) -> bool {
+        let (count, missing_count) = inodes.fold((0, 0), |(count, missing_count), inode| {
+            (count + 1, missing_count + usize::from(self.rights(InodeId(inode)).is_empty()))
+        });
+        missing_count >= names::page_cost(count)
+    }
+
+    /// See [`Names::page_for_lookup`].
+    pub(super) fn page_for_lookup(&mut self, directory: InodeId, name: &[u8]) -> Option<u64> {
+        let known = self.names(directory)?.get(name);
+        let is_evicted = known.is_some_and(|inode| self.rights(inode).is_empty());
+        self.leases.get_mut(&directory)?.facts.as_mut()?.names.as_mut()?.page_for_lookup(is_evicted.then_some(name))
+    }
+
+    /// Attributes of an inode, whether they may be believed or not.
     pub(super) fn last_attributes(&self, inode: InodeId) -> Option<Attr> {
         Some(self.leases.get(&inode)?.facts.as_ref()?.attr)
     }
@@ -147,13 +175,15 @@ impl Cache {
     /// Takes a grant in; `follows_change`: it came with the answer to an own change.
     pub(super) fn take(&mut self, grant: &Grant, stamp: u64, follows_change: bool) {
         let takes_void = self.sabotage == Sabotage::VoidGrantsTaken;
-        self.change(InodeId(grant.inode), |lease| {
+        // No grant comes when the changes end.
+        let withheld_until = self.valid_until + Duration::from_millis(NAMES_WITHHELD_MS);
+        let range = self.change(InodeId(grant.inode), |lease| {
             if stamp <= lease.void_through && !takes_void {
                 // Only this grant could have told what the change did.
                 lease.facts.take_if(|_| follows_change);
-                return;
+                return None;
             }
-            lease.take_facts(grant, stamp >= lease.stamp || takes_void);
+            lease.take_facts(grant, stamp >= lease.stamp || takes_void, withheld_until);
             lease.rights |= Rights::from_bits_truncate(grant.rights);
             if stamp >= lease.stamp {
                 (lease.stamp, lease.is_shared, lease.is_only_writer) = (stamp, grant.is_shared, grant.is_only_writer);
@@ -163,7 +193,9 @@ impl Cache {
             if follows_change {
                 lease.void_through = stamp;
             }
+            grant.range
         });
+        self.ranges.extend(range.map(|range| (InodeId(grant.inode), range)));
     }
 
     /// Keeps no other rights than these, of all grants up to `stamp` or the last one.
@@ -175,8 +207,12 @@ impl Cache {
             lease.facts.take_if(|_| !rights.contains(Rights::CACHE));
             lease.has_right_pages &= rights.contains(Rights::READ);
             lease.is_yielding &= rights.contains(Rights::HOLD_BACK);
-            Kept { inode: inode.0, rights: lease.rights.bits(), stamp: lease.stamp }
+            lease.is_yielding_range &= rights.contains(Rights::HOLD_RANGE);
+            Kept { inode: inode.0, rights: lease.rights.bits(), stamp: lease.stamp, range: None }
         });
+        if !rights.contains(Rights::HOLD_RANGE) {
+            self.ranges.remove(&inode);
+        }
         self.kept.push(kept);
     }
 
@@ -191,22 +227,9 @@ impl Cache {
     }
 
     /// Time for which the kernel may believe facts of an inode that may be believed here.
-    pub(super) fn lend(&mut self, inode: InodeId, now: Moment) -> Duration {
-        self.extend_loan(inode, Loan { ends: self.valid_until, digested: now + DIGESTION });
+    pub(super) fn lend(&mut self, inode: InodeId, name: Option<&[u8]>, now: Moment) -> Duration {
+        self.loans.extend(inode, name, Loan { ends: self.valid_until, digested: now + DIGESTION });
         self.valid_until.since(if self.sabotage == Sabotage::DigestionIgnored { now } else { now + DIGESTION })
-    }
-
-    pub(super) fn extend_loan(&mut self, inode: InodeId, loan: Loan) {
-        self.loans.entry(inode).and_modify(|known| *known = loan.max(*known)).or_insert(loan);
-    }
-
-    pub(super) fn loan(&self, inode: InodeId, now: Moment) -> Option<Loan> {
-        self.loans.get(&inode).copied().filter(|loan| now < loan.ends)
-    }
-
-    /// Time until all loans have ended.
-    pub(super) fn lent_for(&self, now: Moment) -> Duration {
-        self.loans.values().map(|loan| loan.ends.since(now)).max().unwrap_or_default()
     }
 
     /// Gives leases up, in turn, while there are too many. Those that the kernel believes stay, for a second at most.
@@ -216,10 +239,7 @@ impl Cache {
         now: Moment,
         is_open: impl Fn(InodeId) -> bool,
     ) {
-        if now >= self.loans_swept_at {
-            self.loans.retain(|_, loan| now < loan.ends);
-            self.loans_swept_at = now + LOANS_SWEEP_INTERVAL;
-        }
+        self.loans.sweep(now);
         for _ in 0..SWEPT_MAX.min(self.leases.len()) {
             if self.bytes <= bytes_max && self.leases.len() <= count_max {
                 return;
@@ -227,7 +247,7 @@ impl Cache {
             let next = self.leases.range(InodeId(self.swept_through.0 + 1)..).next();
             let inode = next.map_or(InodeId(0), |(inode, _)| *inode);
             self.swept_through = inode;
-            if !self.rights(inode).is_empty() && !is_open(inode) && self.loan(inode, now).is_none() {
+            if !self.rights(inode).is_empty() && !is_open(inode) && self.loans.of_inode(inode, now).is_none() {
                 self.keep(inode, Rights::empty(), 0);
             }
         }

@@ -4,8 +4,9 @@ use super::time::Moment;
 use super::{Core, Names};
 use crate::kernel::Paging;
 use crate::{Error, FileHandle};
-use holdfast_common::limits::NAME_BYTES_MAX;
+use holdfast_common::limits::{LISTED_MAX, NAME_BYTES_MAX};
 use holdfast_common::{InodeId, Rights};
+use holdfast_proto::lease::ByteRange;
 use holdfast_proto::meta::{Attr, Code, FileMap, Kind, ReadResponse, mutation, read_request};
 use prost::Message;
 use smallvec::SmallVec;
@@ -34,6 +35,9 @@ impl Core {
                 let directory = facts(op.inode)?;
                 let names = directory.names.as_ref()?;
                 (response.entries, response.end_of_directory) = names.page(op.after_cookie, op.max_entries as usize)?;
+                if self.cache.lacks_leases(response.entries.iter().map(|entry| entry.inode)) {
+                    return None;
+                }
                 (response.attr, response.next_cookie) = (Some(directory.attr), names.next_cookie);
             }
             Op::GetXattr(op) if (1..=NAME_BYTES_MAX).contains(&op.name.len()) && !facts(op.inode)?.has_xattrs => {
@@ -52,9 +56,9 @@ impl Core {
     }
 
     /// Cookie behind which the answer to a question is to bring a page of its directory.
-    pub(super) fn list_after(&self, question: &read_request::Op) -> Option<u64> {
+    pub(super) fn list_after(&mut self, question: &read_request::Op) -> Option<u64> {
         match question {
-            read_request::Op::Lookup(op) => self.cache.names(InodeId(op.parent))?.wanted_after(),
+            read_request::Op::Lookup(op) => self.cache.page_for_lookup(InodeId(op.parent), &op.name),
             read_request::Op::ReadDirectory(op) => self.watching.is_on.then_some(op.after_cookie),
             _ => None,
         }
@@ -87,11 +91,11 @@ impl Core {
         changed.iter().for_each(|inode| self.cache.begin_change(*inode));
         if let Op::Rename(op) = change {
             // The kernel moves a name together with its validity.
-            for (from, to) in [(op.parent, op.new_parent), (op.new_parent, op.parent)] {
-                self.cache
-                    .loan(InodeId(from), self.now)
-                    .into_iter()
-                    .for_each(|loan| self.cache.extend_loan(InodeId(to), loan));
+            let (old, new) = ((InodeId(op.parent), &op.name), (InodeId(op.new_parent), &op.new_name));
+            for (from, to) in [(old, new), (new, old)] {
+                if let Some(loan) = self.cache.loans.of_name(from.0, from.1, self.now) {
+                    self.cache.loans.extend(to.0, Some(to.1), loan);
+                }
             }
         }
         changed
@@ -99,8 +103,9 @@ impl Core {
 
     /// Whether the size and map that are known of an open file are the table's. Before leases they count until it is opened anew.
     pub(super) fn knows_content(&self, inode: InodeId) -> bool {
-        let is_held =
-            self.cache.rights(inode).contains(Rights::HOLD_BACK) && self.session.lease_left(self.now).is_some();
+        let is_alone =
+            self.cache.rights(inode).contains(Rights::HOLD_BACK) || self.cache.range(inode) == Some(ByteRange::ALL);
+        let is_held = is_alone && self.session.lease_left(self.now).is_some();
         !self.watching.is_on || is_held || self.cache.facts(inode, self.now).is_some()
     }
 
@@ -113,7 +118,7 @@ impl Core {
             let is_dense = [attr, shown].iter().all(|attr| attr.mapped_bytes >= attr.size_bytes);
             attr = (is_dense && self.cache.may_hold_back(inode)).then_some(shown)?;
         }
-        Some((attr, self.cache.lend(inode, now)))
+        Some((attr, self.cache.lend(inode, None, now)))
     }
 
     /// Attributes and names of a directory, if all of them may be believed.
@@ -123,21 +128,26 @@ impl Core {
     }
 
     pub(crate) fn lacks_page(&self, directory: InodeId, after_cookie: u64) -> bool {
-        self.cache.names(directory).is_some_and(|names| names.ends_at(after_cookie))
+        self.cache.names(directory).is_some_and(|names| {
+            let page = names.behind(after_cookie).take(LISTED_MAX).map(|(_, listed)| listed.inode);
+            names.ends_at(after_cookie) || self.cache.lacks_leases(page)
+        })
     }
 
     pub(crate) fn is_lent(&self, inode: InodeId, now: Moment) -> bool {
-        self.cache.loan(inode, now).is_some()
+        self.cache.loans.of_inode(inode, now).is_some()
     }
 
     pub(crate) fn is_newly_lent(&self, inode: InodeId, now: Moment) -> bool {
-        self.cache.loan(inode, now).is_some_and(|loan| loan.ends.since(now) >= NEW_LOAN_LEFT)
+        self.cache.loans.of_inode(inode, now).is_some_and(|loan| loan.ends.since(now) >= NEW_LOAN_LEFT)
     }
 
     /// Time for which the kernel may believe that a name leads to this inode; 0 stands for none.
     pub(crate) fn lend_name(&mut self, directory: InodeId, name: &[u8], inode: InodeId, now: Moment) -> Duration {
-        let known = self.cache.facts(directory, now).and_then(|facts| facts.names.as_ref()?.get(name));
-        if known == Some(inode) { self.cache.lend(directory, now) } else { Duration::ZERO }
+        let names = self.cache.facts(directory, now).and_then(|facts| facts.names.as_ref());
+        let is_lent = names.is_some_and(|names| names.get(name) == Some(inode) && !names.is_withheld(name, now))
+            && self.cache.loans.admit(directory, name, inode != InodeId(0), now);
+        if is_lent { self.cache.lend(directory, Some(name), now) } else { Duration::ZERO }
     }
 
     pub(crate) fn paging(&mut self, handle: FileHandle) -> Paging {

@@ -30,6 +30,7 @@ impl Core {
     pub(super) fn begin_change(&mut self, op: OpId, inode: InodeId, change: Box<mutation::Op>) {
         self.set(op, State::Changing(inode, Some(change)));
         self.files.changes(inode).waiting.push_back(op);
+        self.flush_range(inode);
         self.next_barrier(inode);
     }
 
@@ -46,7 +47,7 @@ impl Core {
 
     /// Lets the next change of an inode go, if nothing is in its way.
     pub(super) fn next_barrier(&mut self, id: InodeId) {
-        if self.files.inode(id).is_some_and(|inode| inode.committing) {
+        if self.files.inode(id).is_some_and(|inode| inode.committing || inode.in_range_through() > 0) {
             return;
         }
         let changes = self.files.changes(id);

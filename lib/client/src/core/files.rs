@@ -268,9 +268,14 @@ impl Files {
         self.changes.get(&id).is_some_and(|changes| changes.under_way.is_some())
     }
 
+    /// Whether a change of the inode is under way or waits for its turn.
+    pub(crate) fn has_changes(&self, id: InodeId) -> bool {
+        self.changes.get(&id).is_some_and(|changes| changes.under_way.is_some() || !changes.waiting.is_empty())
+    }
+
     /// Drops the record of changes if there are none.
     pub(crate) fn forget_unchanged(&mut self, id: InodeId) {
-        if self.changes.get(&id).is_some_and(|changes| changes.under_way.is_none() && changes.waiting.is_empty()) {
+        if !self.has_changes(id) {
             self.changes.remove(&id);
         }
     }

@@ -50,7 +50,7 @@ impl Core {
         for generation in generations {
             if let Some(frozen) = inode.frozen(generation) {
                 let (bytes, pieces_count) = (frozen.ranges.bytes(), frozen.ranges.ranges.len());
-                self.writeback.push(Work { inode: id, generation, bytes, pieces_count });
+                self.writeback.push(Work { inode: id, generation, bytes, pieces_count }, frozen.is_in_range);
             }
         }
     }
@@ -158,7 +158,7 @@ impl Core {
     fn file_commit(&self, work: &Work, extents: Vec<Extent>, is_inline: bool) -> FileCommit {
         let inode = self.files.get(work.inode).expect("an inode stays while something of it is unflushed");
         let frozen = inode.frozen(work.generation).expect("a generation stays until its job has ended it");
-        let was_held_back = self.cache.rights(work.inode).contains(Rights::HOLD_BACK);
+        let was_held_back = frozen.is_in_range || self.cache.rights(work.inode).contains(Rights::HOLD_BACK);
         let (inline_extent, inline) = is_inline.then(|| self.inline_of(inode, &frozen.ranges)).unzip();
         FileCommit {
             inode: work.inode.0,

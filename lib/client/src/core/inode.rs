@@ -6,8 +6,12 @@
 //! their order, and a generation holds ascending offsets, so that a crash never shows a byte of a file without those
 //! that the application wrote before it at lower offsets.
 
+mod generations;
+
+pub(crate) use generations::{Dropped, Freeze, Frozen, Waiter, Written};
+
 use super::admission::Charges;
-use super::dirty::{DirtyMap, FrozenRanges};
+use super::dirty::DirtyMap;
 use super::effects::{OpId, PlanPiece};
 use super::extent_map::ExtentMap;
 use super::loss::Loss;
@@ -31,30 +35,6 @@ const GENERATION_BYTES_MAX: usize = 4 * CHUNK_BYTES_MAX as usize;
 /// Ranges of one generation at most: half a commit, as cutting at chunk ends adds some.
 const GENERATION_PIECES_MAX: usize = COMMIT_EXTENTS_MAX / 2;
 
-/// A generation of written data on its way to the disks.
-#[derive(Debug)]
-pub(crate) struct Frozen {
-    pub(crate) generation: u64,
-    pub(crate) ranges: Arc<FrozenRanges>,
-    bytes: usize,
-    /// End of the last range. Each write asks all generations for it.
-    end: FileOffset,
-    pub(crate) mtime_ns: i64,
-    pub(crate) kill_suid_sgid: bool,
-    /// The table places it at the end of the file. Its offsets mean nothing, and nobody sees it before.
-    pub(crate) appends: bool,
-    /// Bytes of quota that its writes were charged.
-    pub(crate) charged_bytes: u64,
-}
-
-/// Part of the dirty data that is to be flushed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Freeze {
-    /// Only data that fills chunks.
-    FullChunks,
-    All,
-}
-
 /// Result of a look for data without the network.
 #[derive(Debug)]
 pub(crate) enum Found {
@@ -62,31 +42,6 @@ pub(crate) enum Found {
     MapUnknown { offset: FileOffset },
     /// Everything; nothing at or behind the end of the file.
     Pieces(Vec<PlanPiece>),
-}
-
-/// Waits for generations to end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Waiter {
-    Op(OpId),
-    /// So many handles that were closed: the table is told only when nothing needs the inode any more.
-    Releases(usize),
-}
-
-/// Change of the dirty map by a write.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Written {
-    pub(crate) replaced_bytes: usize,
-    pub(crate) dirty_bytes: usize,
-    pub(crate) pieces_count: usize,
-    /// The inode had nothing dirty before.
-    pub(crate) first: bool,
-}
-
-/// Data that was given up.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Dropped {
-    pub(crate) bytes: usize,
-    pub(crate) charged_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -98,6 +53,8 @@ pub(crate) struct Inode {
     pub(crate) handles: BTreeSet<u64>,
     dirty: DirtyMap,
     dirty_since: Option<Moment>,
+    /// The dirty data is buffered in the leased range of a shared file.
+    pub(crate) is_dirty_in_range: bool,
     mtime_ns: i64,
     kill_suid_sgid: bool,
     /// Quota charged for the writes that are dirty now.
@@ -136,6 +93,7 @@ impl Inode {
             handles: BTreeSet::new(),
             dirty: DirtyMap::default(),
             dirty_since: None,
+            is_dirty_in_range: false,
             mtime_ns: 0,
             kill_suid_sgid: false,
             charges: Charges::default(),
@@ -294,6 +252,7 @@ impl Inode {
                 kill_suid_sgid: std::mem::take(&mut self.kill_suid_sgid),
                 charged_bytes,
                 appends: false,
+                is_in_range: self.is_dirty_in_range,
             });
             self.next_generation += 1;
         }
@@ -310,6 +269,16 @@ impl Inode {
 
     pub(crate) fn is_appending(&self) -> bool {
         self.flushing.iter().any(|f| f.appends)
+    }
+
+    /// Whether all unflushed data, if there is any, was buffered in a leased range.
+    pub(crate) fn is_all_in_range(&self) -> bool {
+        (self.is_dirty_in_range || self.dirty.is_empty()) && self.flushing.iter().all(|f| f.is_in_range)
+    }
+
+    /// One past the last generation of such data; 0 if there is none.
+    pub(crate) fn in_range_through(&self) -> u64 {
+        self.flushing.iter().rfind(|f| f.is_in_range).map_or(0, |f| f.generation + 1)
     }
 
     /// A generation that has not ended.

@@ -20,6 +20,8 @@ use std::time::Duration;
 const VALIDITY: Duration = Duration::from_millis(CACHE_VALIDITY_MS as u64);
 /// Most files, locks or releases of one request.
 const PAGE_MAX: usize = 8192;
+/// Releases that are sent at once. The leader counts them against the session's limit until then.
+const RELEASES_URGENT: usize = SESSION_LEASES_MAX / 32;
 /// An invalidation of pages that takes this long, while an own change of the file waits for other mounts, is taken to wait for that
 /// change. The kernel ends it right after the change's answer (R17).
 const BLOCKED_AFTER: Duration = Duration::from_secs(1);
@@ -86,7 +88,8 @@ impl Core {
     /// Keeps one watch under way.
     pub(super) fn watch(&mut self) {
         let Watching { is_on, term, heard, request, paused_until, .. } = self.watching;
-        let has_news = self.watching.is_urgent || !self.watching.done.is_empty();
+        let has_news =
+            self.watching.is_urgent || !self.watching.done.is_empty() || self.cache.kept.len() >= RELEASES_URGENT;
         let is_due = is_on && self.now >= paused_until && request.is_none_or(|(_, is_held)| is_held && has_news);
         if !is_due || !matches!(self.session.phase, Phase::Live | Phase::Unsure) {
             return;
@@ -133,8 +136,13 @@ impl Core {
         self.forget_request(request.map(|(id, _)| id));
         let downgrading = self.forget_lock_request();
         let kept = |inode: InodeId| {
-            let held = if term == 0 { Rights::empty() } else { self.cache.rights(inode) & Rights::HOLD_BACK };
-            Kept { inode: inode.0, rights: (self.files.needs(inode) | held).bits(), stamp: 0 }
+            let held = if term == 0 {
+                Rights::empty()
+            } else {
+                self.cache.rights(inode) & (Rights::HOLD_BACK | Rights::HOLD_RANGE)
+            };
+            let range = self.cache.range(inode).filter(|_| held.contains(Rights::HOLD_RANGE));
+            Kept { inode: inode.0, rights: (self.files.needs(inode) | held).bits(), stamp: 0, range }
         };
         let files: Vec<Kept> = self.files.ids().map(kept).filter(|file| file.rights != 0).collect();
         self.cache.restart(&files);
@@ -142,8 +150,14 @@ impl Core {
         let of_files = files.chunks(PAGE_MAX).map(|page| Attach { files: page.to_vec(), ..Attach::default() });
         let of_locks = locks.chunks(PAGE_MAX).map(|page| Attach { locks: page.to_vec(), ..Attach::default() });
         let mut attach: VecDeque<_> = of_files.chain(of_locks).collect();
-        let believes_ms = u32::try_from(self.cache.lent_for(self.now).as_millis()).unwrap_or(u32::MAX);
-        let last = Attach { believes_ms, downgrading, is_last: true, ..attach.pop_back().unwrap_or_default() };
+        let believes_ms = u32::try_from(self.cache.loans.remaining(self.now).as_millis()).unwrap_or(u32::MAX);
+        let last = Attach {
+            believes_ms,
+            downgrading,
+            is_last: true,
+            is_fine_grained: true,
+            ..attach.pop_back().unwrap_or_default()
+        };
         attach.push_back(last);
         let Watching { is_on, settling, next_number, .. } = std::mem::take(&mut self.watching);
         self.watching = Watching { is_on, term, attach, settling, next_number, ..Watching::default() };
@@ -186,7 +200,7 @@ impl Core {
         {
             kept |= Rights::CACHE | Rights::READ;
         }
-        kept.set(Rights::HOLD_BACK, kept.contains(Rights::WRITE));
+        kept.set(Rights::HOLD_BACK | Rights::HOLD_RANGE, kept.contains(Rights::WRITE));
         if !kept.contains(held) {
             self.cache.keep(inode, kept, 0);
             self.watching.is_urgent |= !held.intersects(Rights::RECALLABLE);
@@ -196,7 +210,10 @@ impl Core {
     fn obey(&mut self, recall: Recall) {
         let (inode, number) = (InodeId(recall.inode), self.watching.number());
         self.watching.heard = recall.stamp;
-        let loan = self.cache.loan(inode, self.now);
+        let loan = match recall.kind() {
+            RecallKind::Name => self.cache.loans.of_name(inode, &recall.name, self.now),
+            _ => self.cache.loans.of_inode(inode, self.now),
+        };
         let digested_in = loan.map_or(Duration::ZERO, |loan| loan.digested.since(self.now));
         let mut flushed_through = 0;
         let invalidation = match recall.kind() {
@@ -209,6 +226,10 @@ impl Core {
                     flushed_through = self.files.get(inode).map_or(0, |state| state.frozen_through());
                 }
                 loan.map(|loan| (Invalidation::Attributes { inode, digested_in }, loan.ends))
+            }
+            RecallKind::Range => {
+                flushed_through = self.yield_range(inode, recall.stamp);
+                None
             }
             RecallKind::Name => {
                 let (name, names_directory) = (recall.name.clone(), recall.names_directory);
@@ -246,8 +267,14 @@ impl Core {
         let ended: Vec<_> = duties.extract_if(keys, |_, duty| self.is_done(duty)).collect();
         self.watching.duties = duties;
         for ((inode, _), Duty { recall, .. }) in ended {
-            if recall.kind() == RecallKind::Cache {
-                self.cache.keep(inode, self.files.needs(inode), 0);
+            match recall.kind() {
+                RecallKind::Cache => {
+                    self.cache.keep(inode, self.files.needs(inode) | Rights::HOLD_RANGE, 0);
+                    self.trim(inode);
+                }
+                RecallKind::Range => self.cache.keep(inode, !Rights::HOLD_RANGE, 0),
+                RecallKind::Pages => self.cache.lease(inode).into_iter().for_each(|lease| lease.has_lost_pages = true),
+                RecallKind::Name | RecallKind::Unused | RecallKind::Wake => {}
             }
             self.watching.done.push(recall.stamp);
         }

@@ -3,6 +3,8 @@
 //! Jobs are built from the queue in its order and run at the same time, but a generation commits only after those of its
 //! inode before it (R8). While small jobs are under way, what else is to be flushed gathers in the queue and shares the next
 //! job: group commit for small files. A short file that somebody waits for goes to the front, and does not share a job with bulk data.
+//!
+//! Data of leased ranges has its own queue and its own jobs. Other commits may wait for a mount that is waiting for this data (R17).
 
 use super::packer::PlannedChunk;
 use super::time::Moment;
@@ -76,6 +78,7 @@ pub(crate) struct Job {
     pub(crate) payload: Payload,
     pub(crate) state: JobState,
     is_small: bool,
+    lane: usize,
     pauses: Pauses,
 }
 
@@ -146,27 +149,17 @@ impl Job {
     }
 }
 
-/// The queue and the jobs of one mount.
+/// Generations that wait for a job.
 #[derive(Debug, Default)]
-pub(crate) struct WriteBack {
+struct Lane {
     queue: VecDeque<Work>,
     /// Works at the front of the queue that were expedited.
     expedited_count: usize,
-    jobs: BTreeMap<JobId, Job>,
-    next_job: u64,
 }
 
-impl WriteBack {
-    pub(crate) fn push(&mut self, work: Work) {
-        self.queue.push_back(work);
-    }
-
-    pub(crate) fn is_idle(&self) -> bool {
-        self.jobs.is_empty()
-    }
-
+impl Lane {
     /// Moves an inode's works ahead of all that were not expedited, if they are short.
-    pub(crate) fn expedite(&mut self, inode: InodeId) {
+    fn expedite(&mut self, inode: InodeId) {
         let own = self.queue.iter().filter(|work| work.inode == inode);
         if own.map(|work| work.bytes).sum::<usize>() > EXPEDITED_BYTES_MAX {
             return;
@@ -181,28 +174,19 @@ impl WriteBack {
         }
     }
 
-    /// The next job that may run now. Jobs always take from the front, so that none waits for a generation that has no job yet.
-    pub(crate) fn start_job(&mut self) -> Option<(JobId, &mut Job)> {
+    /// The works of the next job, beside so many that run, and whether it is small. Jobs always take from the front, so that none
+    /// waits for a generation of its lane that has no job yet.
+    fn next_works(&mut self, small_count: usize, large_count: usize) -> Option<(bool, Vec<Work>)> {
         let bytes: usize = self.queue.iter().take(JOB_GENERATIONS_MAX).map(|work| work.bytes).sum();
-        let small_count = self.jobs.values().filter(|job| job.is_small).count();
         let (is_small, count) = match (bytes >= SMALL_JOB_BYTES, small_count < SMALL_JOBS_MAX) {
             (false, true) if !self.queue.is_empty() => (true, JOB_GENERATIONS_MAX),
             (true, true) if self.expedited_count > 0 => (true, self.expedited_count.min(JOB_GENERATIONS_MAX)),
-            (true, _) if self.jobs.len() - small_count < LARGE_JOBS_MAX => (false, JOB_GENERATIONS_MAX),
+            (true, _) if large_count < LARGE_JOBS_MAX => (false, JOB_GENERATIONS_MAX),
             _ => return None,
         };
         let works = self.take_works(count);
         self.expedited_count = self.expedited_count.saturating_sub(works.len());
-        let id = JobId(self.next_job);
-        self.next_job += 1;
-        let job = Job {
-            works,
-            payload: Payload::Chunks(Vec::new()),
-            state: JobState::Writing { left: 0 },
-            is_small,
-            pauses: Pauses::new(REWRITE_PAUSE, REWRITE_PAUSE_MAX),
-        };
-        Some((id, self.jobs.entry(id).or_insert(job)))
+        Some((is_small, works))
     }
 
     /// Takes from the front of the queue what fits one job, but always one generation, and never two of one inode: the
@@ -221,6 +205,54 @@ impl WriteBack {
             works.extend(self.queue.pop_front());
         }
         works
+    }
+
+    fn forget_from(&mut self, lost: &Work) {
+        self.expedited_count -= self.queue.iter().take(self.expedited_count).filter(|work| work.follows(lost)).count();
+        self.queue.retain(|work| !work.follows(lost));
+    }
+}
+
+/// The queues and the jobs of one mount.
+#[derive(Debug, Default)]
+pub(crate) struct WriteBack {
+    /// For ordinary data, and for that of leased ranges.
+    lanes: [Lane; 2],
+    jobs: BTreeMap<JobId, Job>,
+    next_job: u64,
+}
+
+impl WriteBack {
+    pub(crate) fn push(&mut self, work: Work, is_in_range: bool) {
+        self.lanes[usize::from(is_in_range)].queue.push_back(work);
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.jobs.is_empty()
+    }
+
+    pub(crate) fn expedite(&mut self, inode: InodeId) {
+        self.lanes.iter_mut().for_each(|lane| lane.expedite(inode));
+    }
+
+    /// The next job that may run now.
+    pub(crate) fn start_job(&mut self) -> Option<(JobId, &mut Job)> {
+        let (lane, (is_small, works)) = self.lanes.iter_mut().enumerate().find_map(|(index, lane)| {
+            let running =
+                |is_small| self.jobs.values().filter(|job| (job.lane, job.is_small) == (index, is_small)).count();
+            Some((index, lane.next_works(running(true), running(false))?))
+        })?;
+        let id = JobId(self.next_job);
+        self.next_job += 1;
+        let job = Job {
+            works,
+            payload: Payload::Chunks(Vec::new()),
+            state: JobState::Writing { left: 0 },
+            is_small,
+            lane,
+            pauses: Pauses::new(REWRITE_PAUSE, REWRITE_PAUSE_MAX),
+        };
+        Some((id, self.jobs.entry(id).or_insert(job)))
     }
 
     pub(crate) fn job(&mut self, id: JobId) -> Option<&mut Job> {
@@ -262,8 +294,7 @@ impl WriteBack {
     /// Forgets the later works of a lost one's inode; none of them is being committed. Ends the jobs that held nothing else, and
     /// returns them.
     pub(crate) fn forget_from(&mut self, lost: &Work) -> Vec<JobId> {
-        self.expedited_count -= self.queue.iter().take(self.expedited_count).filter(|work| work.follows(lost)).count();
-        self.queue.retain(|work| !work.follows(lost));
+        self.lanes.iter_mut().for_each(|lane| lane.forget_from(lost));
         self.jobs.values_mut().for_each(|job| job.forget_from(lost));
         self.jobs.extract_if(.., |_, job| job.works.is_empty()).map(|(id, _)| id).collect()
     }
@@ -292,30 +323,38 @@ mod tests {
     fn small_files_share_a_job_and_two_generations_of_one_do_not() {
         let mut back = WriteBack::default();
         for work in [work(1, 0, 10), work(2, 0, 10), work(1, 1, 10), work(3, 0, 10)] {
-            back.push(work);
+            back.push(work, false);
         }
         assert_eq!(works(&mut back), [(1, 0), (2, 0)]);
         assert_eq!(works(&mut back), [(1, 1), (3, 0)]);
     }
 
     #[test]
+    fn data_of_a_leased_range_neither_shares_a_job_with_other_data_nor_waits_for_one() {
+        let mut back = WriteBack::default();
+        (0..3).for_each(|generation| back.push(work(1, generation, 10), false));
+        back.push(work(2, 0, 10), true);
+        assert_eq!([(); 4].map(|()| works(&mut back)), [vec![(1, 0)], vec![(1, 1)], vec![(2, 0)], vec![]]);
+    }
+
+    #[test]
     fn two_small_or_four_large_jobs_run_at_once() {
         let mut back = WriteBack::default();
-        (0..6).for_each(|inode| back.push(work(inode, 0, JOB_BYTES_MAX)));
+        (0..6).for_each(|inode| back.push(work(inode, 0, JOB_BYTES_MAX), false));
         let ids: Vec<_> = std::iter::from_fn(|| back.start_job().map(|(id, _)| id)).collect();
         assert_eq!(ids.len(), 4);
         back.end(ids[0]);
         assert_eq!(works(&mut back), [(4, 0)]);
         let mut back = WriteBack::default();
-        (0..3).for_each(|generation| back.push(work(1, generation, 10)));
+        (0..3).for_each(|generation| back.push(work(1, generation, 10), false));
         assert_eq!(std::iter::from_fn(|| back.start_job().map(|_| ())).count(), 2);
     }
 
     #[test]
     fn a_short_file_that_is_waited_for_passes_bulk_data_in_a_job_of_its_own() {
         let mut back = WriteBack::default();
-        (0..6).for_each(|generation| back.push(work(1, generation, SMALL_JOB_BYTES)));
-        (2..5).for_each(|inode| back.push(work(inode, 0, 10)));
+        (0..6).for_each(|generation| back.push(work(1, generation, SMALL_JOB_BYTES), false));
+        (2..5).for_each(|inode| back.push(work(inode, 0, 10), false));
         assert_eq!(std::iter::from_fn(|| back.start_job().map(|_| ())).count(), LARGE_JOBS_MAX);
         [1, 4, 3, 4].into_iter().for_each(|inode| back.expedite(InodeId(inode)));
         assert_eq!((works(&mut back), works(&mut back)), (vec![(4, 0), (3, 0)], vec![]));
@@ -324,18 +363,18 @@ mod tests {
     #[test]
     fn a_job_is_bounded_by_its_bytes_pieces_and_generations_and_never_empty() {
         let mut back = WriteBack::default();
-        back.push(work(1, 0, JOB_BYTES_MAX * 2));
-        back.push(work(2, 0, JOB_BYTES_MAX));
-        back.push(work(3, 0, 1));
+        back.push(work(1, 0, JOB_BYTES_MAX * 2), false);
+        back.push(work(2, 0, JOB_BYTES_MAX), false);
+        back.push(work(3, 0, 1), false);
         assert_eq!(works(&mut back), [(1, 0)], "one that is too large goes alone");
         assert_eq!(works(&mut back), [(2, 0)]);
         let mut back = WriteBack::default();
         for inode in 1..=3 {
-            back.push(Work { pieces_count: COMMIT_EXTENTS_MAX / 4, ..work(inode, 0, 10) });
+            back.push(Work { pieces_count: COMMIT_EXTENTS_MAX / 4, ..work(inode, 0, 10) }, false);
         }
         assert_eq!(works(&mut back), [(1, 0), (2, 0)], "half of what a commit takes, as cutting adds some");
         let mut back = WriteBack::default();
-        (0..JOB_GENERATIONS_MAX as u64 + 5).for_each(|inode| back.push(work(inode, 0, 1)));
+        (0..JOB_GENERATIONS_MAX as u64 + 5).for_each(|inode| back.push(work(inode, 0, 1), false));
         assert_eq!((works(&mut back).len(), works(&mut back).len()), (JOB_GENERATIONS_MAX, 5));
     }
 }

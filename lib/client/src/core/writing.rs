@@ -3,6 +3,7 @@
 use super::admission::{Granted, charge, is_counted};
 use super::admission::{OVERHEAD_DIVISOR, QUOTA_SLACK_BYTES, SPACE_LEASE, SPACE_SLACK_BYTES};
 use super::admission::{SPACE_TIMEOUT, SPACE_TIMEOUT_OF_DEAD};
+use super::buffering::Buffering;
 use super::effects::{Answer, OpId, Reserve};
 use super::inode::Freeze;
 use super::operations::{State, Then};
@@ -330,16 +331,19 @@ impl Core {
             Err(error) => return self.finish(op, Err(error)),
         };
         let (id, sync, losses_count) = (inode.id, file.mode.sync, inode.losses_count);
-        let is_held = self.cache.may_hold_back(id) && !inode.is_appending();
-        let is_shared = self.watching.is_on && !is_held && self.settings.sabotage != Sabotage::UnleasedWritesHeld;
+        let inode = self.files.get(id).expect("a handle keeps its inode");
+        let buffering = self.buffering(inode, at, length);
+        let (is_in_range, is_shared) = (buffering == Buffering::Range, buffering == Buffering::Through);
+        let is_held = is_in_range || buffering == Buffering::Exclusive;
         // It becomes the time of change too, which must rise.
         let mtime_ns = if is_held { mtime_ns.max(inode.attributes().ctime_ns.saturating_add(1)) } else { mtime_ns };
         let appends = is_shared && matches!(at, WriteAt::End { .. });
-        if appends {
+        if appends || inode.is_dirty_in_range != is_in_range {
             self.freeze(id, Freeze::All);
         }
         self.note_use(id);
         let inode = self.files.inode(id).expect("a handle keeps its inode");
+        inode.is_dirty_in_range = is_in_range;
         let (offset, generation) = (inode.offset_of(at), inode.frozen_through());
         let written = match inode.write(offset, data, mtime_ns, kill_suid_sgid, charge_bytes, now) {
             Ok(written) => written,
@@ -368,7 +372,7 @@ impl Core {
         }
         if matches!(at, WriteAt::Mapped(_)) {
             self.finish(op, Ok(Answer::Done));
-        } else if is_shared {
+        } else if is_shared || (is_in_range && self.take_lost_pages(id)) {
             self.flush(op, id, Then::Written(id, losses_count));
         } else if sync {
             self.flush(op, id, Then::Report { handle, closing: false });

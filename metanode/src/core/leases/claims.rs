@@ -3,12 +3,13 @@
 //! Attributes and names are recalled *before* a change. Pages are recalled *after* it: a READ holds a page's lock, and a recall
 //! waits for that lock, so a READ must never wait for a recall of pages.
 
+use super::directories::STALL_MS;
 use super::needs::{self, Need};
 use super::{BLOCKED_LANE, Lessor, recall_of};
 use crate::sabotage::Sabotage;
 use bytes::Bytes;
 use holdfast_common::{InodeId, Rights, SessionId};
-use holdfast_proto::lease::{Recall, RecallKind};
+use holdfast_proto::lease::{ByteRange, Recall, RecallKind};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Grants, Kind, MutateResponse};
 use std::collections::BTreeMap;
@@ -50,10 +51,24 @@ impl Lessor<'_> {
         let mut claim = Claim::new(session, op, needs);
         for (inode, need) in claim.needs.iter().filter(|(_, need)| !matches!(need, Need::Touch | Need::Look)) {
             let key = (*inode, self.all.next_stamp());
-            self.all.claims.insert(key, (session, if let Need::Name(name) = need { Some(name.clone()) } else { None }));
+            self.all.claims.insert(key, (session, need.clone()));
+            self.note_claim(session, *inode, need);
             claim.entered.push(key);
         }
         Some(claim)
+    }
+
+    fn note_claim(&mut self, session: SessionId, inode: InodeId, need: &Need) {
+        self.all.contests.served(session, inode);
+        match need {
+            Need::Name(name) => {
+                let names_directory = || self.table.entry(inode, name).kind() == Kind::Directory;
+                self.all.directories.changed(session, inode, names_directory, self.now_ms);
+            }
+            // Before the entry is applied: the next writer's may be concluded first.
+            Need::Write(range) => self.all.expose(session, inode, *range),
+            Need::Look | Need::Touch | Need::Attributes | Need::Content => {}
+        }
     }
 
     /// For an entry that changes nothing, and so is in nobody's way: else the refusals of many that want one name would keep it taken.
@@ -78,7 +93,11 @@ impl Lessor<'_> {
             let (names, is_unsettled) = changed.entry(inode).or_default();
             match need {
                 Need::Name(name) => names.push(name),
-                Need::Content => *is_unsettled = self.recall_pages(session, inode),
+                Need::Content => *is_unsettled = self.recall_pages(session, inode, ByteRange::ALL),
+                Need::Write(range) => {
+                    *is_unsettled |= self.recall_pages(session, inode, range);
+                    self.offer_range(session, inode, range);
+                }
                 Need::Touch => self.touch(session, inode),
                 Need::Look | Need::Attributes => {}
             }
@@ -107,8 +126,13 @@ impl Lessor<'_> {
 
     /// Whether the table has all that others have written to an inode. If not, it is being fetched.
     pub(crate) fn may_look(&mut self, session: SessionId, inode: InodeId) -> bool {
-        let is_held = self.all.others(session, inode, Rights::HOLD_BACK).next().is_some();
-        if is_held && !self.all.breaks(Sabotage::HeldDataNotFetched) {
+        self.is_committed(session, inode, ByteRange::ALL)
+    }
+
+    fn is_committed(&mut self, session: SessionId, inode: InodeId, bytes: ByteRange) -> bool {
+        let is_held = self.all.others(session, inode, Rights::HOLD_BACK).next().is_some()
+            && !self.all.breaks(Sabotage::HeldDataNotFetched);
+        if self.recall_ranges(session, inode, bytes) || is_held {
             self.recall(session, inode, Rights::HOLD_BACK);
             self.all.contests.want(session, inode, self.now_ms);
             return false;
@@ -118,9 +142,13 @@ impl Lessor<'_> {
 
     /// Whether no other session believes anything of an inode but its pages and names. If one does, it is being recalled.
     pub(crate) fn may_change(&mut self, session: SessionId, inode: InodeId) -> bool {
+        self.may_write(session, inode, ByteRange::ALL)
+    }
+
+    fn may_write(&mut self, session: SessionId, inode: InodeId, bytes: ByteRange) -> bool {
         self.recall(session, inode, Rights::RECALLABLE);
         let is_believed = self.awaits(session, inode, RecallKind::Cache, &[], u64::MAX);
-        self.may_look(session, inode) && !is_believed && !self.is_former_believed(session)
+        self.is_committed(session, inode, bytes) && !is_believed && !self.is_former_believed(session)
     }
 
     /// Whether all other sessions have dropped the pages of a file that were recalled until `since_ms`.
@@ -135,7 +163,7 @@ impl Lessor<'_> {
         match need {
             Need::Touch => true,
             Need::Look => self.may_look(session, inode),
-            Need::Attributes | Need::Content => self.may_change(session, inode),
+            Need::Attributes | Need::Content | Need::Write(_) => self.may_write(session, inode, need.bytes()),
             // Both recalls go out together.
             Need::Name(name) => self.may_change(session, inode) & self.may_change_name(session, inode, name),
         }
@@ -143,7 +171,7 @@ impl Lessor<'_> {
 
     /// One change of a name at a time is in the log: else it is not known which inode the second one meets.
     fn may_change_name(&mut self, session: SessionId, directory: InodeId, name: &Bytes) -> bool {
-        if self.all.claims_on(directory).any(|(_, claimed)| claimed.as_ref() == Some(name)) {
+        if self.all.claims_on(directory).any(|(_, need)| matches!(need, Need::Name(claimed) if claimed == name)) {
             return false;
         }
         let (mut told, mut faded_ms) = (Vec::new(), 0);
@@ -164,14 +192,19 @@ impl Lessor<'_> {
 
     /// Whether a recall from another session is neither acknowledged nor has lapsed, as it does at `until_ms` at the latest.
     fn awaits(&mut self, session: SessionId, inode: InodeId, kind: RecallKind, name: &[u8], until_ms: u64) -> bool {
-        let awaits = self
-            .all
-            .pending(inode, kind)
-            .any(|it| it.session != session && it.recall.name == name && self.now_ms < it.lapses_ms.min(until_ms));
-        if awaits {
-            self.all.contests.contest(session, inode, self.now_ms);
+        let now_ms = self.now_ms;
+        let awaited: Vec<_> = (self.all.pending(inode, kind))
+            .filter(|it| it.session != session && it.recall.name == name && now_ms < it.lapses_ms.min(until_ms))
+            .map(|it| (it.session, it.issued_ms, it.recall.names_directory))
+            .collect();
+        for &(holder, issued_ms, names_directory) in &awaited {
+            if !self.all.is_fine_grained(holder) || self.table.kind_of(inode) != Some(Kind::Directory) {
+                self.all.contests.contest(session, inode, now_ms);
+            } else if kind == RecallKind::Name && now_ms >= issued_ms + STALL_MS {
+                self.all.directories.stalled(holder, inode, names_directory, now_ms);
+            }
         }
-        awaits && !self.all.breaks(Sabotage::RecallsNotAwaited)
+        !awaited.is_empty() && !self.all.breaks(Sabotage::RecallsNotAwaited)
     }
 
     /// The kernel moves a name together with its validity, also into a directory of which the session has no lease.
@@ -185,13 +218,6 @@ impl Lessor<'_> {
             fading.until_ms = fading.until_ms.max(until_ms);
             fading.recalled.remove(name);
         }
-    }
-
-    /// False if nobody else can have any.
-    fn recall_pages(&mut self, session: SessionId, inode: InodeId) -> bool {
-        let readers: Vec<_> = self.all.others(session, inode, Rights::READ).collect();
-        readers.iter().for_each(|reader| self.send(*reader, recall_of(RecallKind::Pages, inode)));
-        (!readers.is_empty() || self.is_in_doubt(session, inode)) && !self.all.breaks(Sabotage::PagesNotAwaited)
     }
 
     /// A writer is left alone: its next commit tells it.

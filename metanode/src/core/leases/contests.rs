@@ -9,49 +9,78 @@ const PERIOD_MS_MAX: u64 = 30_000;
 /// A request that waits is tried again within this. It is short, so that a look at a file costs its writer little.
 const WANTED_MS: u64 = 150;
 
+/// A time without caching.
+#[derive(Debug, Default)]
+pub(super) struct Backoff {
+    until_ms: u64,
+    period_ms: u64,
+}
+
+impl Backoff {
+    pub(super) fn extend(&mut self, now_ms: u64) {
+        if self.is_over(now_ms) {
+            self.period_ms = (2 * self.period_ms).clamp(PERIOD_MS_MIN, PERIOD_MS_MAX);
+        }
+        self.until_ms = now_ms + self.period_ms;
+    }
+
+    pub(super) fn is_over(&self, now_ms: u64) -> bool {
+        now_ms >= self.until_ms
+    }
+
+    /// Whether another conflict would still double it.
+    pub(super) fn is_recent(&self, now_ms: u64) -> bool {
+        now_ms < self.until_ms + self.period_ms
+    }
+}
+
 #[derive(Debug)]
 struct Contest {
     /// The only session that has changed it: that one may cache on.
     winner: Option<SessionId>,
-    until_ms: u64,
-    period_ms: u64,
+    backoff: Backoff,
 }
 
 /// Each entry stands for a recall of the last minute, or a request that waits.
 #[derive(Debug, Default)]
 pub(super) struct Contests {
     changed: BTreeMap<InodeId, Contest>,
-    /// The last session that waited, and the end of its turn.
-    wanted: BTreeMap<InodeId, (SessionId, u64)>,
+    /// Sessions that wait, each with the end of its turn.
+    wanted: BTreeMap<(InodeId, SessionId), u64>,
 }
 
 impl Contests {
     /// A change waits for the inode.
     pub(super) fn contest(&mut self, by: SessionId, inode: InodeId, now_ms: u64) {
-        let contest = self.changed.entry(inode).or_insert(Contest { winner: Some(by), until_ms: 0, period_ms: 0 });
-        if now_ms >= contest.until_ms {
-            contest.period_ms = (2 * contest.period_ms).clamp(PERIOD_MS_MIN, PERIOD_MS_MAX);
-        }
+        let contest = self.changed.entry(inode).or_insert(Contest { winner: Some(by), backoff: Backoff::default() });
+        contest.backoff.extend(now_ms);
         contest.winner = contest.winner.filter(|winner| *winner == by);
-        contest.until_ms = now_ms + contest.period_ms;
         self.want(by, inode, now_ms);
     }
 
     /// Any request waits for the inode.
     pub(super) fn want(&mut self, by: SessionId, inode: InodeId, now_ms: u64) {
-        self.wanted.insert(inode, (by, now_ms + WANTED_MS));
+        self.wanted.insert((inode, by), now_ms + WANTED_MS);
+    }
+
+    /// Ends a session's turn early. If it has another request that waits, that one's next attempt starts a new turn.
+    pub(super) fn served(&mut self, session: SessionId, inode: InodeId) {
+        self.wanted.remove(&(inode, session));
     }
 
     pub(super) fn may_cache(&self, session: SessionId, inode: InodeId, now_ms: u64) -> bool {
-        self.changed.get(&inode).is_none_or(|contest| contest.winner == Some(session) || now_ms >= contest.until_ms)
+        self.changed
+            .get(&inode)
+            .is_none_or(|contest| contest.winner == Some(session) || contest.backoff.is_over(now_ms))
     }
 
-    pub(super) fn may_hold_back(&self, session: SessionId, inode: InodeId, now_ms: u64) -> bool {
-        self.wanted.get(&inode).is_none_or(|(by, until_ms)| *by == session || now_ms >= *until_ms)
+    pub(super) fn is_wanted_by_other(&self, than: SessionId, inode: InodeId, now_ms: u64) -> bool {
+        let mut waiting = self.wanted.range((inode, SessionId(0))..=(inode, SessionId(u64::MAX)));
+        waiting.any(|((_, by), until_ms)| *by != than && now_ms < *until_ms)
     }
 
     pub(super) fn tidy(&mut self, now_ms: u64) {
-        self.changed.retain(|_, contest| now_ms < contest.until_ms + contest.period_ms);
-        self.wanted.retain(|_, (_, until_ms)| now_ms < *until_ms);
+        self.changed.retain(|_, contest| contest.backoff.is_recent(now_ms));
+        self.wanted.retain(|_, until_ms| now_ms < *until_ms);
     }
 }

@@ -4,7 +4,7 @@ use super::{LEASES_MAX, Lease, Lessor};
 use crate::sabotage::Sabotage;
 use holdfast_common::limits::{FIRST_COOKIE, LISTED_MAX, SESSION_LEASES_MAX};
 use holdfast_common::{InodeId, Rights, SessionId};
-use holdfast_proto::lease::RecallKind;
+use holdfast_proto::lease::{ByteRange, RecallKind};
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{Grant, Grants, Kind, ReadRequest};
 
@@ -31,7 +31,12 @@ impl Lessor<'_> {
         let (session, inode) = (SessionId(request.session), InodeId(inode));
         let mut grants = self.begin_grants(session)?;
         let mut grant = self.grant(session, inode, needed);
-        if let Some(after) = request.list_after.filter(|_| grant.attr.is_some())
+        if matches!(request.op, Some(Op::ReadMap(_))) {
+            self.all.expose(session, inode, ByteRange::ALL);
+        }
+        let lists = matches!(request.op, Some(Op::ReadDirectory(_)))
+            || !self.all.directories.is_changing(session, inode, self.now_ms);
+        if let Some(after) = request.list_after.filter(|_| lists && grant.attr.is_some())
             && let Ok(page) = self.table.read_directory(inode, after, listed_max(request), false)
         {
             let last = page.entries.last().filter(|_| !page.end);
@@ -72,11 +77,32 @@ impl Lessor<'_> {
             Some(_) => {}
         }
         self.all.set(session, inode, Lease { rights, stamp: self.all.stamp });
+        if kind == Some(Kind::File) {
+            self.all.contests.served(session, inode);
+        }
+        if !needed.is_empty() || rights.intersects(Rights::RECALLABLE) {
+            self.all.expose(session, inode, ByteRange::ALL);
+        }
         if is_recalled {
             rights -= Rights::RECALLABLE;
         }
+        if self.all.is_recalled(session, inode, RecallKind::Range) {
+            rights -= Rights::HOLD_RANGE;
+        }
+        Grant { is_shared, is_only_writer, ..self.describe(session, inode, rights) }
+    }
+
+    /// A grant of these rights, with the state that they cover.
+    fn describe(&self, session: SessionId, inode: InodeId, rights: Rights) -> Grant {
         let facts = rights.contains(Rights::CACHE).then(|| self.table.facts(inode)).flatten();
-        Grant { inode: inode.0, rights: rights.bits(), is_shared, is_only_writer, ..facts.unwrap_or_default() }
+        let mut grant = Grant { inode: inode.0, rights: rights.bits(), ..facts.unwrap_or_default() };
+        [grant.withholds_files, grant.withholds_directories] =
+            self.all.directories.withheld(session, inode, self.now_ms);
+        if rights.contains(Rights::HOLD_RANGE) {
+            (grant.range, grant.attr) =
+                (Some(self.all.ranges_of(session, inode).held), self.table.get_attr(inode).ok());
+        }
+        grant
     }
 
     fn spare_rights(&self, session: SessionId, inode: InodeId, kind: Kind, held: Rights) -> Rights {
@@ -84,17 +110,17 @@ impl Lessor<'_> {
         let is_claimed = all.claims_on(inode).any(|(by, _)| *by != session) && !all.breaks(Sabotage::ClaimedGranted);
         let has_room = all.leases.len() < LEASES_MAX
             && all.holders.get(&session).is_some_and(|holder| holder.inodes.len() < SESSION_LEASES_MAX);
+        let is_wanted = all.contests.is_wanted_by_other(session, inode, now_ms);
         if is_claimed || self.is_in_doubt(session, inode) || (held.is_empty() && !has_room) {
             Rights::empty()
-        } else if held.contains(Rights::WRITE)
-            && all.contests.may_hold_back(session, inode, now_ms)
-            && !self.is_former_believed(session)
-        {
-            Rights::all()
+        } else if held.contains(Rights::WRITE) && !is_wanted && !self.is_former_believed(session) {
+            Rights::EXCLUSIVE
         } else if !all.contests.may_cache(session, inode, now_ms) {
             Rights::empty()
         } else if kind == Kind::File {
             Rights::CACHE | Rights::READ
+        } else if is_wanted || !all.directories.may_cache(session, inode, now_ms) {
+            Rights::empty()
         } else {
             Rights::CACHE
         }

@@ -3,6 +3,8 @@
 use crate::table::Table;
 use bytes::Bytes;
 use holdfast_common::InodeId;
+use holdfast_proto::lease::ByteRange;
+use holdfast_proto::meta::FileCommit;
 use holdfast_proto::meta::mutation::Op;
 
 /// Use that an operation makes of an inode.
@@ -16,8 +18,28 @@ pub(crate) enum Need {
     Attributes,
     /// Changes attributes and content.
     Content,
+    /// Changes attributes, and content within this range.
+    Write(ByteRange),
     /// Changes attributes and this name of a directory.
     Name(Bytes),
+}
+
+impl Need {
+    /// Bytes that no other session may buffer meanwhile.
+    pub(super) fn bytes(&self) -> ByteRange {
+        if let Self::Write(range) = self { *range } else { ByteRange::ALL }
+    }
+}
+
+/// The table refuses extents that do not ascend. An append may land anywhere, because a truncation may precede it.
+fn written(file: &FileCommit) -> ByteRange {
+    match file.extents.first().zip(file.extents.last()).filter(|_| !file.appends) {
+        Some((first, last)) => ByteRange {
+            start: first.file_offset,
+            end: last.file_offset.saturating_add(last.length_bytes).max(file.size_at_least),
+        },
+        None => ByteRange::ALL,
+    }
 }
 
 /// Needs of an operation, by the inodes that its names lead to now.
@@ -40,7 +62,7 @@ pub(crate) fn of(op: &Op, table: &Table) -> Vec<(InodeId, Need)> {
         Op::RemoveXattr(op) => vec![(op.inode, Need::Attributes)],
         Op::SetAcl(op) => vec![(op.inode, Need::Attributes)],
         Op::Protect(op) => vec![(op.inode, Need::Attributes)],
-        Op::Commit(op) => op.files.iter().map(|file| (file.inode, Need::Content)).collect(),
+        Op::Commit(op) => op.files.iter().map(|file| (file.inode, Need::Write(written(file)))).collect(),
         Op::Fallocate(op) => vec![(op.inode, Need::Content)],
         Op::CopyRange(op) => vec![(op.inode, Need::Content), (op.from_inode, Need::Look)],
         Op::NoteAccesses(op) => op.accesses.iter().map(|access| (access.inode, Need::Touch)).collect(),

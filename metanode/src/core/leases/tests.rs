@@ -1,5 +1,7 @@
 //! Orders and times that the simulation seldom meets, and the bounds.
 
+mod sharing;
+
 use super::grants::FIRST_LISTED_MAX;
 use super::*;
 use crate::core::testing::{Rig, create, unlink};
@@ -302,10 +304,14 @@ fn a_release_does_not_take_what_was_granted_after_it() {
     let stamps =
         [(); 2].map(|()| ask(&mut rig, session, read_request::Op::Open(Open { inode, writes: true })).unwrap().stamp);
     let left = stamps.map(|stamp| {
-        watch(&mut rig, session, Watch { kept: vec![Kept { inode, rights: 0, stamp }], ..Watch::default() });
+        watch(
+            &mut rig,
+            session,
+            Watch { kept: vec![Kept { inode, rights: 0, stamp, range: None }], ..Watch::default() },
+        );
         rig.attendance.leases.rights(SessionId(session), InodeId(inode))
     });
-    assert_eq!(left, [Rights::all(), Rights::empty()]);
+    assert_eq!(left, [Rights::EXCLUSIVE, Rights::empty()]);
 }
 
 #[test]
@@ -318,7 +324,7 @@ fn a_new_leader_serves_names_after_a_lapse_new_files_at_once_and_old_files_when_
     rig.now_ms += LAPSE_MS;
     let new = rig.mutate(present, create(b"new", true)).attr.unwrap().inode;
     assert_eq!([1, new, old].map(|inode| look(&mut rig, present, inode)), [Some(true), Some(true), None]);
-    attach(&mut rig, absent, vec![Kept { inode: old, rights: Rights::READ.bits(), stamp: 0 }]);
+    attach(&mut rig, absent, vec![Kept { inode: old, rights: Rights::READ.bits(), stamp: 0, range: None }]);
     let is_settled = |rig: &mut Rig| rig.view().leases(|leases| leases.is_settled(SessionId(present), InodeId(old), 0));
     assert!(look(&mut rig, present, old).is_some() && !is_settled(&mut rig));
     assert_eq!((obey(&mut rig, absent), is_settled(&mut rig)), (vec![RecallKind::Pages], true));

@@ -1,5 +1,6 @@
 //! A session's own requests about its leases and locks.
 
+use super::ranges::Ranges;
 use super::{BLOCKED_LANE, LAPSE_MS, Lease, Lessor, Waited, lane_of, recall_of};
 use crate::sabotage::Sabotage;
 use holdfast_common::limits::CACHE_VALIDITY_MS;
@@ -7,6 +8,7 @@ use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::{
     Attach, Kept, Lock, LockAction, LockAnswer, LockRequest, LockVerdict, RecallKind, Watch, Watched,
 };
+use holdfast_proto::meta::Kind;
 
 /// A watch without recalls is answered after this.
 const RENEWAL_MS: u64 = 300;
@@ -92,10 +94,14 @@ impl Lessor<'_> {
     }
 
     fn attach(&mut self, session: SessionId, page: &Attach) {
-        self.all.holders.entry(session).or_default().is_attached = page.is_last;
+        let holder = self.all.holders.entry(session).or_default();
+        (holder.is_attached, holder.is_fine_grained) = (page.is_last, page.is_fine_grained);
         for file in &page.files {
             let (inode, rights) = (InodeId(file.inode), Rights::from_bits_truncate(file.rights));
             self.all.set(session, inode, Lease { rights, stamp: 0 });
+            if let Some(held) = file.range.filter(|_| !self.all.breaks(Sabotage::RangesNotReclaimed)) {
+                self.all.ranges.insert((inode, session), Ranges { held, ..Ranges::default() });
+            }
             if !rights.contains(Rights::HOLD_BACK) && !self.all.breaks(Sabotage::PagesKeptOverTerms) {
                 // The former leader may have died between a change and its recall.
                 self.send(session, recall_of(RecallKind::Pages, inode));
@@ -114,9 +120,22 @@ impl Lessor<'_> {
     fn acknowledge(&mut self, session: SessionId, stamp: u64) -> Option<()> {
         let inode = self.all.holders.get_mut(&session)?.recalls.remove(&stamp)?;
         self.all.stirred |= 1 << BLOCKED_LANE;
-        self.all.recalls.remove(&(inode, stamp)).filter(|pending| pending.recall.kind() == RecallKind::Cache)?;
+        let pending = self.all.recalls.remove(&(inode, stamp))?;
+        if self.table.kind_of(inode) == Some(Kind::Directory) {
+            self.all.directories.acknowledged(
+                session,
+                inode,
+                self.now_ms.saturating_sub(pending.issued_ms),
+                self.now_ms,
+            );
+        }
+        let recalled = match pending.recall.kind() {
+            RecallKind::Cache => Rights::RECALLABLE,
+            RecallKind::Range => Rights::HOLD_RANGE,
+            RecallKind::Name | RecallKind::Pages | RecallKind::Unused | RecallKind::Wake => return None,
+        };
         let lease = *self.all.leases.get(&(inode, session))?;
-        self.all.set(session, inode, Lease { rights: lease.rights - Rights::RECALLABLE, ..lease });
+        self.all.set(session, inode, Lease { rights: lease.rights - recalled, ..lease });
         Some(())
     }
 

@@ -33,6 +33,9 @@ pub(crate) async fn share(mut desk: Desk) {
         use_pages(process(), kernel, file),
         lock_and_append(process(), log),
         use_sizes(process(), kernel, top),
+        write_regions(process(), kernel, top, "regions0"),
+        write_regions(process(), kernel, top, "regions1"),
+        write_regions(process(), kernel, top, "regions2"),
     );
     hear_losses(&desk, file).await;
 }
@@ -164,6 +167,43 @@ async fn use_pages(mut desk: Desk, kernel: &Model, inode: InodeId) {
             desk.pause(LOOK_PAUSE_MS / 2).await;
         }
         let _ = kernel.close(file).await;
+    }
+}
+
+/// Mostly writes this client's page. Now and then it writes the other's, reads, or changes the size.
+async fn write_regions(mut desk: Desk, kernel: &Model, top: InodeId, name: &str) {
+    if !desk.truth().sharing.has_regions {
+        return;
+    }
+    let inode = make(&desk, top, name, NewNode::File).await;
+    while desk.goes_on() {
+        desk.pause(LOOK_PAUSE_MS).await;
+        let Ok(file) = kernel.open(inode, true).await else { continue };
+        while desk.goes_on() && !desk.random.chance(2) {
+            let (own, any) = (desk.client as u64, desk.random.below(PAGES));
+            match desk.random.below(100) {
+                0..2 => drop(kernel.resize(file, desk.random.below(1000)).await),
+                2..12 => read_page(&desk, kernel, (inode, any), file).await,
+                12..30 => write_page(&desk, kernel, (inode, any), file).await,
+                _ => write_page(&desk, kernel, (inode, own), file).await,
+            }
+            desk.pause(LOOK_PAUSE_MS).await;
+        }
+        let _ = kernel.close(file).await;
+    }
+    hear_losses(&desk, inode).await;
+}
+
+async fn write_page(desk: &Desk, kernel: &Model, (inode, page): (InodeId, u64), file: OpenFile) {
+    let cell = Cell::Page(inode, page);
+    if !desk.truth().sharing.being_written.insert(cell) {
+        return;
+    }
+    let (number, writer) = (desk.truth().sharing.number().into(), writer(desk));
+    if kernel.write(file, page, number).await.is_ok() {
+        let sharing = &mut desk.truth().sharing;
+        sharing.raised(cell, number, writer);
+        sharing.being_written.remove(&cell);
     }
 }
 

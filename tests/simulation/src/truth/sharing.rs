@@ -45,6 +45,10 @@ pub(crate) struct Sharing {
     pub(crate) second_changes_count: u64,
     /// See [`crate::plan::Plan::presses_leases`].
     pub(crate) is_pressed: bool,
+    /// See [`crate::scenario::Feature::Regions`].
+    pub(crate) has_regions: bool,
+    /// Cells with a write that has not succeeded. Nobody else writes them, so that their numbers ascend.
+    pub(crate) being_written: BTreeSet<Cell>,
 }
 
 impl Sharing {

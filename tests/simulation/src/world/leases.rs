@@ -103,6 +103,7 @@ pub(super) fn count_leases(coverage: &mut Coverage, answer: &Answer) {
             RecallKind::Cache => &mut coverage.recalled_caches,
             RecallKind::Name => &mut coverage.recalled_names,
             RecallKind::Pages => &mut coverage.recalled_pages,
+            RecallKind::Range => &mut coverage.recalled_ranges,
             RecallKind::Wake => &mut coverage.woken_waiters,
             RecallKind::Unused => continue,
         } += 1;

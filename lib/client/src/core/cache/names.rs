@@ -1,9 +1,10 @@
 //! The known part of a directory. Pure.
 
+use crate::core::time::Moment;
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_common::limits::{FIRST_COOKIE, LISTED_MAX, NAME_BYTES_MAX};
-use holdfast_proto::meta::{DirectoryEntry, Grant};
+use holdfast_proto::meta::{DirectoryEntry, Grant, Kind};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -14,6 +15,11 @@ const BYTES_MAX: usize = 8 << 20;
 const ENTRY_BYTES: usize = 200;
 /// Look-ups bring pages of a directory until this many names are known. Beyond that they do while they follow the order of its cookies.
 const FETCHED_AHEAD_MAX: usize = 4096;
+
+/// Cost of a page of so many names with their leases, in lookups of one name.
+pub(super) fn page_cost(names_count: usize) -> usize {
+    2 + names_count.min(LISTED_MAX) / 32
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Entry {
@@ -41,6 +47,10 @@ pub(crate) struct Names {
     listed_through: u64,
     /// The last name that came alone is of the next page.
     is_followed: bool,
+    /// Lookups of known names without a lease, since the last page that they brought.
+    evicted_count: usize,
+    /// The kernel is not lent names until then: other names, and those of subdirectories.
+    pub(super) withheld_until: [Option<Moment>; 2],
     bytes: usize,
 }
 
@@ -51,7 +61,12 @@ impl Names {
 
     pub(super) fn learn(&mut self, grant: &Grant) {
         if self.bytes > BYTES_MAX {
-            *self = Self { parent: self.parent, next_cookie: self.next_cookie, ..Self::default() };
+            *self = Self {
+                parent: self.parent,
+                next_cookie: self.next_cookie,
+                withheld_until: self.withheld_until,
+                ..Self::default()
+            };
         }
         if grant.next_cookie == FIRST_COOKIE {
             self.listed_through = u64::MAX;
@@ -117,8 +132,22 @@ impl Names {
         self.listed_through == cookie
     }
 
-    /// Cookie behind which a look-up is to bring a page. The first one brings none: most directories are only walked through.
-    pub(crate) fn wanted_after(&self) -> Option<u64> {
+    pub(crate) fn is_withheld(&self, name: &[u8], now: Moment) -> bool {
+        let withheld = self.withheld_until.map(|until| Some(now) < until);
+        let listed = || self.by_cookie.get(&self.entries.get(name)?.cookie);
+        withheld.contains(&true)
+            && withheld[usize::from(listed().is_some_and(|it| it.kind == i32::from(Kind::Directory)))]
+    }
+
+    /// Cookie behind which a lookup is to bring a page. Names whose leases were `evicted` bring one when they have cost as much as that.
+    pub(super) fn page_for_lookup(&mut self, evicted: Option<&[u8]>) -> Option<u64> {
+        let Some(entry) = evicted.and_then(|name| self.entries.get(name)) else { return self.wanted_after() };
+        self.evicted_count = (self.evicted_count + 1) % page_cost(self.by_cookie.len());
+        (self.evicted_count == 0).then_some(if self.by_cookie.len() <= LISTED_MAX { 0 } else { entry.cookie })
+    }
+
+    /// The same for an unknown name. The first one brings none: most directories are only walked through.
+    fn wanted_after(&self) -> Option<u64> {
         let is_wanted = self.is_followed || (1..FETCHED_AHEAD_MAX).contains(&self.entries.len());
         (is_wanted && !self.is_complete()).then_some(self.listed_through)
     }

@@ -15,7 +15,11 @@ fn held(bench: &mut Bench) -> FileHandle {
     bench.core.inlining.is_on = true;
     let handle = bench.open(FILE.0, BOTH);
     let attr = Some(*bench.attributes(FILE.0));
-    bench.core.cache.take(&Grant { inode: FILE.0, rights: Rights::all().bits(), attr, ..Grant::default() }, 1, false);
+    bench.core.cache.take(
+        &Grant { inode: FILE.0, rights: Rights::EXCLUSIVE.bits(), attr, ..Grant::default() },
+        1,
+        false,
+    );
     handle
 }
 

@@ -40,7 +40,7 @@ fn a_grant_of_a_former_term_is_void() {
         [(Sabotage::None, TERM, true), (Sabotage::None, TERM - 1, false), (Sabotage::FormerGrantsTaken, TERM - 1, true)]
     {
         let (mut bench, _) = attached(sabotage);
-        let grants = vec![Grant { inode: FILE.0, rights: Rights::all().bits(), ..Grant::default() }];
+        let grants = vec![Grant { inode: FILE.0, rights: Rights::EXCLUSIVE.bits(), ..Grant::default() }];
         bench.core.take_grants(&Grants { session: bench.session, term, stamp: 9, grants }, false);
         assert_eq!(bench.core.cache.may_hold_back(FILE), is_taken, "{sabotage:?} in term {term}");
     }

@@ -1,0 +1,106 @@
+//! Attributes and names that the kernel was allowed to cache, and until when. Pure.
+//!
+//! Invalidating a name takes its directory's lock, which a call of this mount may hold while it waits for another mount. So the kernel
+//! is notified only of the names that it has (decision 42).
+
+use crate::core::time::Moment;
+use holdfast_common::InodeId;
+use holdfast_common::checksum::crc32c;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// Lookups of an absent name that are not lent. A program that creates a name looks it up once or twice first, and two mounts that
+/// create the same name must not wait for each other's loan.
+const UNLENT_MISSES: u8 = 2;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Loan {
+    pub(crate) ends: Moment,
+    /// The kernel has processed the last reply by then.
+    pub(crate) digested: Moment,
+}
+
+/// A directory and the checksum of a name. A collision only causes a needless notification.
+type NameKey = (InodeId, u32);
+
+#[derive(Debug, Default)]
+pub(crate) struct Loans {
+    /// A directory's loan also covers those of its names.
+    inodes: BTreeMap<InodeId, Loan>,
+    names: BTreeMap<NameKey, Loan>,
+    /// Counts of consecutive lookups that found nothing, with the time of the last.
+    misses: BTreeMap<NameKey, (u8, Moment)>,
+    sweep_at: Moment,
+}
+
+fn extend<K: Ord>(loans: &mut BTreeMap<K, Loan>, key: K, loan: Loan) {
+    let known = loans.entry(key).or_default();
+    *known = loan.max(*known);
+}
+
+impl Loans {
+    /// Records the loan of an inode's attributes, or of one of its names.
+    pub(crate) fn extend(&mut self, inode: InodeId, name: Option<&[u8]>, loan: Loan) {
+        extend(&mut self.inodes, inode, loan);
+        if let Some(name) = name {
+            extend(&mut self.names, (inode, crc32c(name)), loan);
+        }
+    }
+
+    pub(crate) fn of_inode(&self, inode: InodeId, now: Moment) -> Option<Loan> {
+        self.inodes.get(&inode).copied().filter(|loan| now < loan.ends)
+    }
+
+    pub(crate) fn of_name(&self, directory: InodeId, name: &[u8], now: Moment) -> Option<Loan> {
+        self.names.get(&(directory, crc32c(name))).copied().filter(|loan| now < loan.ends)
+    }
+
+    /// Counts a lookup, and says whether its result is worth lending.
+    pub(crate) fn admit(&mut self, directory: InodeId, name: &[u8], exists: bool, now: Moment) -> bool {
+        let key = (directory, crc32c(name));
+        if exists {
+            self.misses.remove(&key);
+            return true;
+        }
+        let (count, last) = self.misses.entry(key).or_default();
+        (*count, *last) = (count.saturating_add(1), now);
+        *count > UNLENT_MISSES
+    }
+
+    /// Time until all loans have ended.
+    pub(crate) fn remaining(&self, now: Moment) -> Duration {
+        self.inodes.values().map(|loan| loan.ends.since(now)).max().unwrap_or_default()
+    }
+
+    pub(super) fn sweep(&mut self, now: Moment) {
+        if now >= self.sweep_at {
+            self.inodes.retain(|_, loan| now < loan.ends);
+            self.names.retain(|_, loan| now < loan.ends);
+            self.misses.retain(|_, (_, last)| now < *last + 2 * SWEEP_INTERVAL);
+            self.sweep_at = now + SWEEP_INTERVAL;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_absent_name_is_lent_from_its_third_consecutive_lookup() {
+        let mut loans = Loans::default();
+        let found = [false, false, true, false, false, false];
+        let lent = found.map(|exists| loans.admit(InodeId::ROOT, b"name", exists, Moment::default()));
+        assert_eq!(lent, [false, false, true, false, false, true]);
+    }
+
+    #[test]
+    fn the_loan_of_a_name_covers_its_directory_and_no_other_name() {
+        let (mut loans, now) = (Loans::default(), Moment::default());
+        let loan = Loan { ends: now + SWEEP_INTERVAL, digested: now };
+        loans.extend(InodeId::ROOT, Some(b"a"), loan);
+        assert_eq!([b"a", b"b"].map(|name| loans.of_name(InodeId::ROOT, name, now)), [Some(loan), None]);
+        assert_eq!([now, loan.ends].map(|at| loans.of_inode(InodeId::ROOT, at)), [Some(loan), None]);
+    }
+}

@@ -1,0 +1,127 @@
+//! Byte ranges of shared files: which bytes a session may have cached, and which it may buffer (decision 42).
+//!
+//! A session without the right CACHE asks the leader before every read, and commits every write. So once its pages are dropped, the
+//! leader knows every byte that its kernel can cache. A writer may buffer the bytes that no other session can show.
+
+use super::{Lease, Leases, Lessor, recall_of};
+use crate::sabotage::Sabotage;
+use holdfast_common::{InodeId, Rights, SessionId};
+use holdfast_proto::lease::{ByteRange, RecallKind};
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ranges {
+    /// Covers the pages that were filled since the last recall of pages was issued.
+    pub(super) cached: ByteRange,
+    /// Counts only with the right HOLD_RANGE, and never shrinks while that lasts.
+    pub(super) held: ByteRange,
+}
+
+impl Default for Ranges {
+    fn default() -> Self {
+        Self { cached: ByteRange::ALL, held: ByteRange::EMPTY }
+    }
+}
+
+impl Leases {
+    pub(super) fn ranges_of(&self, session: SessionId, inode: InodeId) -> Ranges {
+        let Some(&ranges) = self.ranges.get(&(inode, session)) else { return Ranges::default() };
+        let is_held = self.rights(session, inode).contains(Rights::HOLD_RANGE);
+        Ranges { held: if is_held { ranges.held } else { ByteRange::EMPTY }, ..ranges }
+    }
+
+    /// The session's kernel may cache these bytes from now on.
+    pub(super) fn expose(&mut self, session: SessionId, inode: InodeId, bytes: ByteRange) {
+        if let Some(ranges) = self.ranges.get_mut(&(inode, session)) {
+            ranges.cached = ranges.cached.hull(bytes);
+        }
+    }
+
+    /// Whether the session may fill pages without asking the leader.
+    fn reads_unasked(&self, session: SessionId, inode: InodeId) -> bool {
+        self.rights(session, inode).intersects(Rights::RECALLABLE)
+            || self.ranges_of(session, inode).held == ByteRange::ALL
+    }
+
+    /// Pages that other sessions were told to drop, and may still have.
+    fn being_dropped(&self, asker: SessionId, inode: InodeId) -> impl Iterator<Item = ByteRange> {
+        self.pending(inode, RecallKind::Pages).filter(move |it| it.session != asker).map(|it| it.cached)
+    }
+
+    /// Bytes that other sessions may have cached, may buffer, or are changing.
+    fn used_by_others(&self, asker: SessionId, inode: InodeId) -> Vec<ByteRange> {
+        let claimed = self.claims_on(inode).filter(|(by, _)| *by != asker).map(|(_, need)| need.bytes());
+        let others = || self.others(asker, inode, Rights::all()).map(|other| self.ranges_of(other, inode));
+        let cached = others().map(|ranges| ranges.cached).chain(self.being_dropped(asker, inode));
+        let cached = cached.filter(|_| !self.breaks(Sabotage::CachedRangesLeased));
+        claimed.chain(others().map(|ranges| ranges.held)).chain(cached).filter(|range| !range.is_empty()).collect()
+    }
+}
+
+impl Lessor<'_> {
+    /// Recalls the ranges of other sessions that overlap these bytes. False if there are none.
+    pub(super) fn recall_ranges(&mut self, asker: SessionId, inode: InodeId, bytes: ByteRange) -> bool {
+        let overlaps = |holder: &SessionId| {
+            self.all.ranges_of(*holder, inode).held.overlaps(bytes) && !self.all.breaks(Sabotage::RangesNotRecalled)
+        };
+        let holders: Vec<_> = self.all.others(asker, inode, Rights::HOLD_RANGE).filter(overlaps).collect();
+        holders.iter().for_each(|holder| self.send_once(*holder, inode, RecallKind::Range));
+        !holders.is_empty()
+    }
+
+    /// Recalls the pages of every other session that may have cached these bytes. False if the writer need not wait.
+    pub(super) fn recall_pages(&mut self, session: SessionId, inode: InodeId, bytes: ByteRange) -> bool {
+        let overlaps = |reader: &SessionId| self.all.ranges_of(*reader, inode).cached.overlaps(bytes);
+        for reader in self.all.others(session, inode, Rights::READ).filter(overlaps).collect::<Vec<_>>() {
+            self.send(reader, recall_of(RecallKind::Pages, inode));
+            if !self.all.reads_unasked(reader, inode) {
+                self.all.ranges.entry((inode, reader)).or_default().cached = ByteRange::EMPTY;
+            }
+        }
+        let is_shown = self.all.being_dropped(session, inode).any(|cached| cached.overlaps(bytes));
+        (is_shown || self.is_in_doubt(session, inode)) && !self.all.breaks(Sabotage::PagesNotAwaited)
+    }
+
+    /// Leases the unused range around the bytes that a session has just committed to a shared file.
+    pub(super) fn offer_range(&mut self, session: SessionId, inode: InodeId, written: ByteRange) {
+        let Some(size_bytes) = self.size_if_leasable(session, inode) else { return };
+        let own = self.all.ranges_of(session, inode);
+        let used = self.all.used_by_others(session, inode);
+        if let Some(held) = free_range(written.hull(own.held), own.cached.start, &used, size_bytes) {
+            let cached = if held == ByteRange::ALL { held } else { own.cached };
+            let rights = self.all.rights(session, inode) | Rights::HOLD_RANGE;
+            self.all.set(session, inode, Lease { rights, stamp: self.all.stamp });
+            self.all.ranges.insert((inode, session), Ranges { cached, held });
+        } else if !own.held.is_empty() && !own.held.covers(written) {
+            // The writer has moved elsewhere, and a session has only one range.
+            self.send_once(session, inode, RecallKind::Range);
+        }
+    }
+
+    fn size_if_leasable(&self, session: SessionId, inode: InodeId) -> Option<u64> {
+        let all = &*self.all;
+        let is_leasable = all.others(session, inode, Rights::all()).next().is_some()
+            && all.is_fine_grained(session)
+            && self.table.leases_ranges()
+            && all.rights(session, inode).contains(Rights::WRITE)
+            && !all.is_recalled(session, inode, RecallKind::Range)
+            && !all.contests.is_wanted_by_other(session, inode, self.now_ms)
+            && !self.is_in_doubt(session, inode)
+            && !self.is_former_believed(session);
+        Some(is_leasable.then(|| self.table.get_attr(inode))?.ok()?.size_bytes)
+    }
+}
+
+/// Extends `wanted` up to the next used range, and down to `lowest` at most: the space below is ahead of the previous writer.
+///
+/// A range either lies within the file or contains all of its growth. Otherwise another writer could extend the file over buffered
+/// bytes, which a crash would turn into zeros.
+fn free_range(wanted: ByteRange, lowest: u64, used: &[ByteRange], size_bytes: u64) -> Option<ByteRange> {
+    if wanted.is_empty() || used.iter().any(|range| range.overlaps(wanted)) {
+        return None;
+    }
+    let below = used.iter().map(|range| range.end).filter(|end| *end <= wanted.start).max();
+    let above = used.iter().map(|range| range.start).filter(|start| *start >= wanted.end).min();
+    let start = below.map_or(0, |end| lowest.clamp(end, wanted.start));
+    let free = ByteRange { start, end: above.map_or(u64::MAX, |start| start.min(size_bytes)) };
+    (start <= size_bytes && free.covers(wanted)).then_some(free)
+}

@@ -155,6 +155,7 @@ between runs. Ctrl-C flushes, unmounts and stops; a second Ctrl-C exits without 
 
 Examples:
   holdfast up --mount /mnt/demo
+  holdfast up --mount /mnt/demo --asyncdirs    # faster with many small files
   holdfast up --dir /srv/hf --mount /mnt/a --volume a --code 2+1 --datanodes 3
   holdfast up --no-mount --separate-processes
   holdfast up --no-mount --listen 10.0.0.1:7400 --remote-clients    # others mount 10.0.0.1/demo";
@@ -186,6 +187,9 @@ pub(crate) struct UpArgs {
     /// Quota of a new volume, such as 100G
     #[arg(long, value_name = "SIZE", value_parser = parse_quota)]
     pub(crate) quota: Option<u64>,
+    /// Batch directory changes: faster, but a crash can lose those not yet synced; the volume keeps this setting
+    #[arg(long)]
+    pub(crate) asyncdirs: bool,
     /// Number of volume managers: 1, 3 or 5 [default: as in the last run, or 1]
     #[arg(long, value_name = "COUNT", value_parser = volmgr::parse_count)]
     pub(crate) volmgrs: Option<u32>,
@@ -225,6 +229,9 @@ Mount options:
   retry=DURATION     Wait this long for an unavailable cluster [default: $HOLDFAST_MOUNT_RETRY, or 0]
   [no]inline         Send small synchronous writes to the metanodes first, which is faster [default: on]
   sync, async        Make every write synchronous, or not [default: async]
+  [no]asyncdirs      Batch directory changes: faster, but a crash can lose those not yet synced
+                     [default: the volume's setting]
+  dirsync            Make every directory change synchronous; like sync, it overrides asyncdirs
   relatime, strictatime, [no]atime, [no]diratime
                      When to update access times; see mount(8) [default: relatime]
   [no]dev, [no]suid, [no]exec
@@ -234,7 +241,7 @@ Mount options:
   transport=MODE     dev (/dev/fuse), uring (io_uring), or auto (io_uring if available) [default: dev]
   remount            Change the flags of an existing mount, such as ro or rw
 
-Generic fstab options (defaults, nofail, _netdev, user, x-*) are accepted. acl, user_xattr, dirsync,
+Generic fstab options (defaults, nofail, _netdev, user, x-*) are accepted. acl, user_xattr,
 [no]lazytime and default_permissions are accepted and change nothing.
 
 Users other than root need fusermount3. A background mount logs to syslog as holdfast-mount or, if
@@ -245,6 +252,7 @@ After 'holdfast install', mount(8) and fstab accept the types holdfast and fuse.
 
 Examples:
   holdfast mount 127.0.0.1:7400/demo /mnt/demo
+  holdfast mount node1/builds /mnt/builds -o asyncdirs
   holdfast mount node1,node2,node3/photos/2024 /mnt/photos -o ro,memory=256M";
 
 #[derive(Args, Debug)]

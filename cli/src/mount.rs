@@ -103,6 +103,10 @@ fn remount(args: &MountArgs) -> Result<()> {
     if args.fake {
         return Ok(());
     }
+    // Not an error: mount(8) also repeats the options in fstab, which the mount may already have.
+    if options.async_directories().is_some() {
+        eprintln!("holdfast: a remount does not change sync, dirsync or asyncdirs; to change them, unmount first");
+    }
     options.remount(&args.target).with_context(|| format!("cannot remount {}", args.target.display()))
 }
 

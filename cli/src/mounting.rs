@@ -96,8 +96,12 @@ impl Mounted {
             sabotage: Sabotage::None,
         };
         let (key, listener) = reserve(&config.client_key).await.unzip();
+        let mut builder = FileSystem::builder(config);
+        if let Some(is_on) = request.options.async_directories() {
+            builder = builder.async_directories(is_on);
+        }
         let file_system = tokio::select! {
-            mounted = FileSystem::mount(config) => mounted?,
+            mounted = builder.mount() => mounted?,
             error = Box::pin(unreachable::give_up(request.volmgr, request.volume, MOUNT_DEADLINE)) => return Err(error),
         };
         let source = [request.volmgr, request.volume, request.subdirectory].join("/").trim_end_matches('/').to_owned();

@@ -1,6 +1,6 @@
 //! `holdfast volume ...`: asks a volume manager, and prints its answer.
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use holdfast_admin::restore::{Export, Import, salvage};
 use holdfast_admin::volume::{domain_name, is_served, state_name};
 use holdfast_admin::{Admin, Table};
@@ -19,23 +19,27 @@ use crate::restore;
 pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
     let admin = Admin::connect(&volmgr_address(args.volmgr)).await?;
     match args.command {
-        VolumeCommand::Create { name, code, quota, failure_domain } => {
+        VolumeCommand::Create { name, code, quota, failure_domain, asyncdirs } => {
             let request = CreateVolumeRequest {
                 name,
                 data_shards: code.k().into(),
                 parity_shards: code.m().into(),
                 quota_bytes: quota.unwrap_or(0),
+                async_dirs: asyncdirs,
                 failure_domain: failure_domain.map_or(Domain::Widest, domain_of).into(),
             };
             let volume = admin.create_volume(request).await?;
+            check_async_dirs(&volume, asyncdirs)?;
             print_volume(&volume, args.json)
         }
         VolumeCommand::List => print_list(&admin.volumes().await?, args.json),
         VolumeCommand::Show { name } => print_volume(&admin.volume(&name).await?, args.json),
-        VolumeCommand::Set { name, rename, quota, failure_domain } => {
+        VolumeCommand::Set { name, rename, quota, failure_domain, asyncdirs } => {
             let failure_domain = failure_domain.map(|domain| domain_of(domain).into());
-            let request = SetVolumeRequest { name, new_name: rename, quota_bytes: quota, failure_domain };
+            let request =
+                SetVolumeRequest { name, new_name: rename, quota_bytes: quota, failure_domain, async_dirs: asyncdirs };
             let volume = admin.set_volume(request).await?;
+            check_async_dirs(&volume, asyncdirs == Some(true))?;
             print_volume(&volume, args.json)
         }
         VolumeCommand::ExportMetadata { name, file, hold } => {
@@ -87,6 +91,17 @@ pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
     }
 }
 
+/// An older volume manager ignores the setting, and carries out the rest of the request.
+fn check_async_dirs(volume: &Volume, is_wanted: bool) -> Result<()> {
+    let name = &volume.name;
+    ensure!(
+        volume.async_dirs || !is_wanted,
+        "volume '{name}' has the requested settings except asyncdirs, which the volume managers do not support; \
+         upgrade them, then run: holdfast volume set {name} --asyncdirs on"
+    );
+    Ok(())
+}
+
 /// Refuses a volume that somebody has mounted.
 async fn check_unused(admin: &Admin, name: &str) -> Result<()> {
     let volume = admin.volume(name).await?;
@@ -126,6 +141,7 @@ pub(crate) fn json_of(volume: &Volume) -> Value {
         "code": format!("{}+{}", volume.data_shards, volume.parity_shards),
         "quota_bytes": if volume.quota_bytes == 0 { Value::Null } else { volume.quota_bytes.into() },
         "failure_domain": domain_name(volume),
+        "asyncdirs": volume.async_dirs,
         "used_bytes": volume.used_bytes,
         "available_bytes": volume.available_bytes,
         "inodes": volume.inodes_count,
@@ -201,6 +217,7 @@ fn print_volume(volume: &Volume, json: bool) -> Result<()> {
         line("state", state_name(volume).to_owned()),
         line("code", format!("{}+{}", volume.data_shards, volume.parity_shards)),
         line("failure domain", domain_name(volume).unwrap_or_else(|| "host".to_owned())),
+        line("asyncdirs", if volume.async_dirs { "on" } else { "off" }.to_owned()),
         line("used", show_size(volume.used_bytes)),
         line("available", show_size(volume.available_bytes)),
         line("quota", quota_of(volume)),

@@ -393,9 +393,8 @@ impl Operations for Adapter {
         Ok(request.listing)
     }
 
-    async fn fsyncdir(&self, _: &Call, _: Fsync) -> Result<()> {
-        // Every change of a directory is durable before it is answered (D3, D6).
-        Ok(())
+    async fn fsyncdir(&self, call: &Call, _: Fsync) -> Result<()> {
+        self.file_system.sync_directory(self.inode(call.node())).await.map_err(errno)
     }
 
     async fn releasedir(&self, _: &Call, directory: Handle) -> Result<()> {

@@ -88,6 +88,10 @@ pub enum Sabotage {
     CachedRangesLeased,
     /// A new leader does not take over the ranges that the former one leased.
     RangesNotReclaimed,
+    /// An inode is served although another session may have deferred changes of it (R21).
+    DeferredNotFetched,
+    /// A new leader serves directories before the sessions that defer changes have attached (R21).
+    DeferringNotAwaited,
     /// A new leader does not recall the pages of open files.
     PagesKeptOverTerms,
     /// A release takes away what was granted after it.
@@ -110,7 +114,7 @@ holdfast_common::injected_bugs!(Sabotage);
 
 impl Sabotage {
     /// Every rule that can be broken.
-    pub const ALL: [Self; 49] = [
+    pub const ALL: [Self; 51] = [
         Self::ReadsWithoutBarrier,
         Self::RepliesForgotten,
         Self::TimeGoesBack,
@@ -152,6 +156,8 @@ impl Sabotage {
         Self::RangesNotRecalled,
         Self::CachedRangesLeased,
         Self::RangesNotReclaimed,
+        Self::DeferredNotFetched,
+        Self::DeferringNotAwaited,
         Self::PagesKeptOverTerms,
         Self::LateReleasesTaken,
         Self::FormerLeasesIgnored,

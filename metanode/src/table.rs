@@ -8,6 +8,7 @@
 mod acl;
 mod allocate;
 mod attributes;
+mod batch;
 mod census;
 mod check;
 mod commit;
@@ -288,7 +289,9 @@ impl Table {
     fn execute(&mut self, op: &Op, session: SessionId, now_ns: i64) -> Result<MutateResponse, Broken> {
         match self.dispatch(op, session, now_ns) {
             Ok(response) => {
-                self.counters.last_time_ns = now_ns;
+                // A batch may have brought later times.
+                let brought_ns = if matches!(op, Op::Batch(_)) { self.counters.last_time_ns } else { now_ns };
+                self.counters.last_time_ns = brought_ns.max(now_ns);
                 Ok(response)
             }
             Err(Fault::Refused(code)) => Ok(refusal(code)),
@@ -315,6 +318,8 @@ impl Table {
             Op::CopyRange(op) => self.copy_range(op, now_ns),
             Op::NoteAccesses(op) => self.note_accesses(op, now_ns),
             Op::ReserveChunks(op) => self.reserve_chunks(op, session),
+            Op::ReserveInodes(op) => self.reserve_inodes(op, session),
+            Op::Batch(op) => self.batch(op, session, now_ns),
             Op::ReserveQuota(op) => self.reserve_quota(op, session),
             Op::Refuse(op) if op.is_recalling && self.gives_leases() => Err(Code::Recalling.into()),
             Op::Refuse(_) => Err(Code::NoSpace.into()),
@@ -378,6 +383,8 @@ pub fn is_leader_only(op: &Op) -> bool {
         | Op::CopyRange(_)
         | Op::NoteAccesses(_)
         | Op::ReserveChunks(_)
+        | Op::ReserveInodes(_)
+        | Op::Batch(_)
         | Op::ReserveQuota(_)
         | Op::Import(_)
         | Op::ChangeHold(_)
@@ -386,8 +393,8 @@ pub fn is_leader_only(op: &Op) -> bool {
 }
 
 /// Whether this is taken although a metanode's disk is nearly full, because it does not make the table larger by much: it deletes
-/// or changes what is there, or ends what was begun. Commits are bounded by the chunk ids that sessions reserved before, unless they are inline. A
-/// session is what deleting begins with.
+/// or changes what is there, or ends what was begun. Commits are bounded by the chunk ids that sessions reserved before, unless they are inline.
+/// Batches are bounded by reserved inode numbers. A session is what deleting begins with.
 #[must_use]
 pub fn frees(op: &Op) -> bool {
     match op {
@@ -415,6 +422,7 @@ pub fn frees(op: &Op) -> bool {
         | Op::NoteAccesses(_)
         | Op::ChangeHold(_)
         | Op::ExpireHolds(_)
+        | Op::Batch(_)
         | Op::Refuse(_) => true,
         Op::Commit(op) => op.files.iter().all(|file| file.inline.is_none()),
         Op::Fallocate(op) => op.mode() == FallocateMode::PunchHole,
@@ -427,6 +435,7 @@ pub fn frees(op: &Op) -> bool {
         | Op::SetXattr(_)
         | Op::SetAcl(_)
         | Op::CopyRange(_)
+        | Op::ReserveInodes(_)
         | Op::ReserveChunks(_) => false,
     }
 }

@@ -61,6 +61,14 @@ impl meta::Inline {
     }
 }
 
+impl meta::Deferred {
+    /// Its operation, if this version knows it.
+    #[must_use]
+    pub fn op(&self) -> Option<&meta::mutation::Op> {
+        self.mutation.as_ref()?.op.as_ref()
+    }
+}
+
 impl lease::ByteRange {
     /// No byte.
     pub const EMPTY: Self = Self { start: 0, end: 0 };

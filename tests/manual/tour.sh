@@ -15,6 +15,8 @@ follow docs/monitoring.md#collect-diagnostics
 
 follow docs/volumes.md#create-a-volume
 follow docs/volumes.md#change-or-delete-a-volume
+follow docs/volumes.md#asynchronous-directory-operations
+holdfast volume delete builds --yes
 follow docs/mounts.md#mount-a-volume
 follow docs/mounts.md#clients-and-locks
 follow docs/mounts.md#unmount

@@ -3,6 +3,7 @@
 mod mixed;
 mod previous;
 
+use holdfast_common::limits::PROTOCOL_LEVEL;
 use holdfast_tests::command::{Ended, holdfast_binary};
 use holdfast_tests::load::{PROGRESS_LIMIT, under_fio_at};
 use holdfast_tests::wait::{self, seconds};
@@ -60,7 +61,7 @@ fn a_cluster_is_upgraded_under_an_old_mount_and_then_refuses_old_builds(room: &m
         upgrade(&mut cluster, (3..ROLES.len()).rev(), signal);
         assert_refused(&require("--yes").end(), "upgrade it first");
         upgrade(&mut cluster, 0..3, signal);
-        wait_for_levels([1, 1, 1, 0].map(Some));
+        wait_for_levels([PROTOCOL_LEVEL, PROTOCOL_LEVEL, PROTOCOL_LEVEL, 0].map(Some));
         assert_refused(&require("--yes").end(), "of volume 'demo' (");
         wait::for_state("all nodes have reported", seconds(30), || {
             require("--yes --nodes-only").end().stderr.is_empty()
@@ -72,7 +73,7 @@ fn a_cluster_is_upgraded_under_an_old_mount_and_then_refuses_old_builds(room: &m
     admin(&old, "fsck demo --verify-data").ok();
 
     Run::new("umount").arg(&old_mount).ok();
-    wait_for_levels([Some(1); 4]);
+    wait_for_levels([Some(PROTOCOL_LEVEL); 4]);
     wait::for_state("the minimum is recorded", seconds(30), || require("--yes").end().stderr.is_empty());
     assert_old_builds_are_refused(&cluster, &old);
     load.verify(&new_mount);
@@ -104,7 +105,7 @@ fn a_new_mount_works_on_an_old_cluster_whose_volume_managers_are_upgraded_first(
     // Hosts with all roles in one service meet this order too.
     let mut second = under_fio_at(&new_mount, 2, |signal, _| {
         upgrade(&mut cluster, 0..3, signal);
-        wait_for_levels([Some(1), Some(0), Some(0), None]);
+        wait_for_levels([Some(PROTOCOL_LEVEL), Some(0), Some(0), None]);
         assert_refused(&require("--yes").end(), "metanode");
         upgrade(&mut cluster, 3..ROLES.len(), signal);
     });

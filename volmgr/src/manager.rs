@@ -406,6 +406,9 @@ impl Manager {
         random: u64,
     ) -> Result<CreateVolume, Denial> {
         check_volume_name(&request.name)?;
+        if request.async_dirs {
+            self.admit_async_dirs(state)?;
+        }
         let code = CodeMode::new(request.data_shards, request.parity_shards).map_err(Refusal::from)?;
         let view = View::new(self, state, now.ms());
         let failed = view.failed_disks();
@@ -425,6 +428,7 @@ impl Manager {
             data_shards: request.data_shards,
             parity_shards: request.parity_shards,
             quota_bytes: request.quota_bytes,
+            async_dirs: request.async_dirs,
             replicas: replicas.into_iter().map(|node| node.0).collect(),
             failed_disks: failed.into_iter().map(|disk| disk.0).collect(),
             failure_domain: (failure_domain as i32).unsigned_abs(),
@@ -459,12 +463,16 @@ impl Manager {
 
     fn plan_settings(&self, now: Now, state: &ClusterState, request: SetVolumeRequest) -> Result<SetVolume, Denial> {
         let asked = request.failure_domain.map(|_| request.failure_domain());
-        let SetVolumeRequest { name, new_name, quota_bytes, .. } = request;
+        let SetVolumeRequest { name, new_name, quota_bytes, async_dirs, .. } = request;
+        if async_dirs == Some(true) {
+            self.admit_async_dirs(state)?;
+        }
         new_name.as_deref().map(check_volume_name).transpose()?;
         let (volume, info) = state.volume_named(&name).ok_or(Refusal::NoSuchVolume(name))?;
         let domain = |asked| View::new(self, state, now.ms()).failure_domain(asked, info.code);
         let failure_domain = asked.map(domain).transpose()?.map(|domain| (domain as i32).unsigned_abs());
-        Ok(SetVolume { volume: volume.0, incarnation: info.incarnation.0, name: new_name, quota_bytes, failure_domain })
+        let (volume, incarnation) = (volume.0, info.incarnation.0);
+        Ok(SetVolume { volume, incarnation, name: new_name, quota_bytes, failure_domain, async_dirs })
     }
 
     fn volumes(&self, now: Now, state: &ClusterState) -> ListVolumesResponse {

@@ -142,6 +142,8 @@ pub struct VolumeInfo {
     pub code: CodeMode,
     /// Most logical bytes mapped; 0: no quota.
     pub quota_bytes: u64,
+    /// Whether mounts use asynchronous directory operations by default.
+    pub async_dirs: bool,
     /// What no two members of its block groups share, as long as there are enough.
     pub failure_domain: FailureDomain,
     /// Metanodes that host its table.

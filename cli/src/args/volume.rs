@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
 use holdfast_erasure::CodeMode;
 
@@ -50,8 +51,10 @@ Examples:
   holdfast volume create scratch --code 2+1 --quota 500G
   holdfast volume create copies --code 1+2             # three copies
   holdfast volume create safe --failure-domain rack    # survives two racks; see 'holdfast node label'
+  holdfast volume create builds --asyncdirs            # faster with many small files
   holdfast volume list --json
   holdfast volume set photos --quota 2T
+  holdfast volume set builds --asyncdirs off
   holdfast volume delete scratch --volmgr 10.0.0.1:7400";
 
 #[derive(Args, Debug)]
@@ -87,6 +90,10 @@ pub(crate) struct ImportArgs {
     pub(crate) discard_unchanged_files: bool,
 }
 
+fn on_or_off() -> impl TypedValueParser<Value = bool> {
+    PossibleValuesParser::new(["on", "off"]).map(|state| state == "on")
+}
+
 /// A set of disks that can fail together.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub(crate) enum FailureDomain {
@@ -111,6 +118,9 @@ pub(crate) enum VolumeCommand {
         /// Put each shard of a chunk in a different domain [default: the widest possible]
         #[arg(long, value_name = "KIND")]
         failure_domain: Option<FailureDomain>,
+        /// Batch directory changes: faster, but a client's crash can lose those not yet synced
+        #[arg(long)]
+        asyncdirs: bool,
     },
     /// List volumes
     List,
@@ -133,6 +143,9 @@ pub(crate) enum VolumeCommand {
         /// Failure domain for shards that are placed from now on
         #[arg(long, value_name = "KIND", group = "settings")]
         failure_domain: Option<FailureDomain>,
+        /// Whether new mounts batch directory changes; existing mounts are not affected
+        #[arg(long, value_name = "STATE", value_parser = on_or_off(), group = "settings")]
+        asyncdirs: Option<bool>,
     },
     /// Back up a volume's metadata to a file
     #[command(after_help = EXPORT_HELP)]

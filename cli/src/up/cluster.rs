@@ -6,7 +6,9 @@ use anyhow::{Context as _, Result, bail};
 use holdfast_admin::cluster::spare_volmgrs;
 use holdfast_admin::{Admin, Error};
 use holdfast_common::ClusterId;
-use holdfast_proto::control::{ChangeVolmgrsRequest, CreateVolumeRequest, Role, Volume, VolumeState};
+use holdfast_proto::control::{
+    ChangeVolmgrsRequest, CreateVolumeRequest, Node, Role, SetVolumeRequest, Volume, VolumeState,
+};
 use tonic::Code;
 
 use super::in_process::InProcess;
@@ -71,7 +73,10 @@ impl Cluster {
         };
         let admin = Admin::connect(&volmgr).await?;
         wait_for_nodes(&admin, &nodes.roles, progress).await?;
-        let (volume, created) = see_to_volume(&admin, plan, progress).await?;
+        let (mut volume, created) = see_to_volume(&admin, plan, progress).await?;
+        if plan.async_dirs && !volume.async_dirs {
+            volume = turn_on_async_dirs(&admin, &plan.volume, progress).await?;
+        }
         let roles = volmgrs.into_iter().chain(nodes.roles).collect();
         Ok(Ready { cluster, volmgr, roles, absent: nodes.absent, volume, created })
     }
@@ -129,6 +134,17 @@ async fn wait_for_nodes(admin: &Admin, nodes: &[RoleInfo], progress: &Progress) 
         progress.say(format!("waiting for {}", missing.join(", ")));
         tokio::time::sleep(POLL_PAUSE).await;
     }
+}
+
+/// Turns the volume's setting on, once every volume manager has reported its protocol level.
+async fn turn_on_async_dirs(admin: &Admin, name: &str, progress: &Progress) -> Result<Volume> {
+    progress.say(format!("turning on asyncdirs for volume '{name}'"));
+    let is_unreported = |node: &Node| node.role() == Role::Volmgr && node.alive && node.protocol_level.is_none();
+    while admin.cluster().await?.nodes.iter().any(is_unreported) {
+        tokio::time::sleep(POLL_PAUSE).await;
+    }
+    let request = SetVolumeRequest { name: name.to_owned(), async_dirs: Some(true), ..SetVolumeRequest::default() };
+    Ok(admin.set_volume(request).await?)
 }
 
 /// Creates the volume unless it is there, and waits until its table has a leader. Answers whether it was created.

@@ -15,6 +15,9 @@ const READ_BYTES_MIN: u32 = 4096;
 pub struct MountOptions {
     flags: MsFlags,
     sync_writes: bool,
+    sync_directories: bool,
+    /// `None`: the volume's setting.
+    async_directories: Option<bool>,
     /// `None`: on for root, off for other users.
     allow_other: Option<bool>,
     max_read_bytes: u32,
@@ -26,7 +29,7 @@ pub struct MountOptions {
 pub enum OptionError {
     /// Nobody knows it.
     #[error(
-        "unknown mount option '{0}'; supported options: ro, rw, [no]dev, [no]suid, [no]exec, [no]atime, [no]diratime, relatime, strictatime, [no]lazytime, sync, async, dirsync, acl, user_xattr, [no]allow_other, default_permissions, max_read=SIZE, transport=auto|dev|uring"
+        "unknown mount option '{0}'; supported options: ro, rw, [no]dev, [no]suid, [no]exec, [no]atime, [no]diratime, relatime, strictatime, [no]lazytime, sync, async, dirsync, [no]asyncdirs, acl, user_xattr, [no]allow_other, default_permissions, max_read=SIZE, transport=auto|dev|uring"
     )]
     Unknown(String),
     /// It takes a value, or another one.
@@ -43,6 +46,8 @@ impl Default for MountOptions {
         Self {
             flags: MsFlags::empty(),
             sync_writes: false,
+            sync_directories: false,
+            async_directories: None,
             allow_other: None,
             max_read_bytes: REQUEST_BYTES_MAX,
             // Faster than io_uring while nearly every request waits for the network (decision 27).
@@ -68,6 +73,12 @@ impl MountOptions {
         self.flags.contains(MsFlags::MS_RDONLY)
     }
 
+    /// Whether directory operations are asynchronous; `None` leaves it to the volume. `dirsync` and `sync` override `asyncdirs`.
+    #[must_use]
+    pub fn async_directories(&self) -> Option<bool> {
+        if self.sync_directories || self.sync_writes { Some(false) } else { self.async_directories }
+    }
+
     fn apply(&mut self, option: &str) -> Result<(), OptionError> {
         const ATIMES: MsFlags = MsFlags::MS_NOATIME.union(MsFlags::MS_RELATIME).union(MsFlags::MS_STRICTATIME);
         match option {
@@ -87,14 +98,17 @@ impl MountOptions {
             "diratime" => self.flags -= MsFlags::MS_NODIRATIME,
             "sync" => self.sync_writes = true,
             "async" => self.sync_writes = false,
+            "dirsync" => self.sync_directories = true,
+            "asyncdirs" => self.async_directories = Some(true),
+            "noasyncdirs" => self.async_directories = Some(false),
             "allow_other" => self.allow_other = Some(true),
             "noallow_other" => self.allow_other = Some(false),
             "transport=auto" => self.transport = Transport::Auto,
             "transport=dev" => self.transport = Transport::Device,
             "transport=uring" => self.transport = Transport::Uring,
             "defaults" => *self = Self::default(),
-            // Always so: permissions are the kernel's to check, changes of directories are durable when answered.
-            "default_permissions" | "dirsync" => {}
+            // The kernel always checks permissions.
+            "default_permissions" => {}
             // ACLs and user attributes are always on, and access times are always written in batches.
             "acl" | "user_xattr" | "lazytime" | "nolazytime" => {}
             // For mount(8) and systemd, which hand them on.
@@ -199,6 +213,15 @@ mod tests {
     fn options_for_what_is_always_on_are_accepted_and_their_opposites_are_not() {
         assert_eq!(MountOptions::parse("acl,user_xattr,lazytime,nolazytime"), Ok(MountOptions::default()));
         assert_eq!(MountOptions::parse("noacl"), Err(OptionError::Unknown("noacl".into())));
+    }
+
+    #[test]
+    fn dirsync_and_sync_override_asyncdirs_in_any_order() {
+        let mode = |list: &str| MountOptions::parse(list).unwrap().async_directories();
+        assert_eq!(["", "async", "sync,async", "asyncdirs,defaults"].map(mode), [None; 4]);
+        assert_eq!(["asyncdirs", "noasyncdirs,asyncdirs", "sync,asyncdirs,async"].map(mode), [Some(true); 3]);
+        assert_eq!(["asyncdirs,noasyncdirs", "dirsync", "sync", "dirsync,async"].map(mode), [Some(false); 4]);
+        assert_eq!(["dirsync,asyncdirs", "asyncdirs,dirsync", "sync,asyncdirs"].map(mode), [Some(false); 3]);
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod buffering;
 mod cache;
 mod cached;
 mod changing;
+mod deferring;
 mod deltas;
 mod dirty;
 pub(crate) mod effects;
@@ -24,6 +25,7 @@ mod files;
 mod flush;
 mod inlining;
 mod inode;
+mod journal;
 pub(crate) mod latency;
 mod locking;
 mod loss;
@@ -34,6 +36,7 @@ mod operations;
 mod packer;
 mod pending;
 mod plan;
+mod prediction;
 mod putting;
 mod questions;
 mod ranges;
@@ -43,6 +46,7 @@ mod requests;
 mod rhythm;
 pub(crate) mod sabotage;
 mod session;
+mod shipping;
 pub(crate) mod throttle;
 pub(crate) mod time;
 mod upkeep;
@@ -56,12 +60,14 @@ use admission::{Cover, Memory, Quota};
 use asking::{Asked, Asker};
 use cache::Cache;
 pub(crate) use cache::Names;
+use deferring::Deferring;
 use effects::{Answer, Call, Effects, Input, Note, OpId, RequestId};
 use files::Files;
 use holdfast_common::{Ascending, Incarnation, InodeId, NodeId, Random, SessionId, VolumeId};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::meta::Code;
 use inlining::Inlining;
+use journal::Journal;
 use latency::Percentile99;
 use locking::Locks;
 use members::Members;
@@ -70,6 +76,7 @@ use operations::Operation;
 use requests::Requests;
 use sabotage::Sabotage;
 use session::Session;
+use shipping::LostChanges;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 use throttle::Throttle;
@@ -101,6 +108,8 @@ pub(crate) struct Settings {
     pub(crate) lease_bytes: usize,
     /// Most data of a commit that goes inline.
     pub(crate) inline_bytes_max: usize,
+    /// Changes of names and attributes may be deferred.
+    pub(crate) async_directories: bool,
     /// Nonces and keys are drawn from it.
     pub(crate) seed: u64,
     /// The rule that is broken; real mounts break none.
@@ -122,6 +131,9 @@ pub(crate) struct Core {
     files: Files,
     cache: Cache,
     watching: Watching,
+    deferring: Deferring,
+    journal: Journal,
+    lost_changes: LostChanges,
     locks: Locks,
     looked_up: LookedUp,
     /// Boxed, as requests are.
@@ -175,6 +187,9 @@ impl Core {
             files: Files::new(sabotage),
             cache: Cache::new(sabotage),
             watching: Watching::default(),
+            deferring: Deferring::default(),
+            journal: Journal::default(),
+            lost_changes: LostChanges::default(),
             locks: Locks::default(),
             looked_up: LookedUp::default(),
             operations: Ascending::default(),
@@ -222,6 +237,7 @@ impl Core {
             self.tick();
             self.due = self.next_due();
         } else {
+            self.ship();
             self.skip_tick();
         }
         self.take_effects()
@@ -265,7 +281,7 @@ impl Core {
     /// In place of a tick, after an input that does not stir. Only the deadline or the next try of its operation may fall due sooner
     /// than what was known. In tests the tick is made all the same, and must do nothing.
     fn skip_tick(&mut self) {
-        let sooner = [self.due, self.requests.wake(), self.next_deadline()];
+        let sooner = [self.due, self.requests.wake(), self.next_deadline(), self.journal.wake()];
         self.due = sooner.into_iter().flatten().min();
         if cfg!(any(test, debug_assertions)) {
             let counts = |out: &Effects| {
@@ -291,6 +307,7 @@ impl Core {
         self.admit_writers();
         self.start_jobs();
         self.commit_ready();
+        self.ship();
         self.files.bound_maps(self.settings.map_bytes);
         self.most_held_bytes = self.most_held_bytes.max(self.held_bytes());
     }
@@ -321,6 +338,7 @@ impl Core {
             self.dirty.first().map(|(since, _)| *since + flush::DIRTY_AGE_MAX),
             self.writes.paused.first().map(|(at, _)| *at),
             self.writeback.wake(),
+            self.journal.wake(),
         ];
         moments.into_iter().flatten().min()
     }

@@ -1,5 +1,6 @@
 //! The file system as callers see it: one method an operation, none of them names FUSE.
 
+mod builder;
 mod cached;
 mod data;
 mod deprecated;
@@ -9,6 +10,7 @@ mod names;
 // Paths of earlier releases.
 pub use crate::mount::MountConfig;
 pub use crate::types::FileHandle;
+pub use builder::MountBuilder;
 pub use cached::{CachedDirectory, CachedEntry};
 
 use crate::core::effects::{Answer, Call};
@@ -43,7 +45,7 @@ impl FileSystem {
     /// # Errors
     /// [`Error::Mount`] with a sentence for people, or what the metadata table answered.
     pub async fn mount(config: MountConfig) -> Result<Self, Error> {
-        Ok(Self { mounted: Mounted::new(config).await? })
+        Self::builder(config).mount().await
     }
 
     /// Mounts a volume that is known over a network of the caller's, for tests. Must run inside a tokio runtime.
@@ -70,7 +72,7 @@ impl FileSystem {
         network: Arc<dyn Network>,
         seed: u64,
     ) -> Result<Self, Error> {
-        Ok(Self { mounted: Mounted::over(config, volume, network, runtime, seed).await? })
+        Self::builder(config).mount_in(runtime, volume, network, seed).await
     }
 
     /// Flushes everything and closes the session. Later calls fail.
@@ -92,9 +94,19 @@ impl FileSystem {
     /// Makes everything written so far durable. A lost write stays with its file, to be reported there.
     ///
     /// # Errors
-    /// [`Error::TimedOut`] if not everything could be flushed; it is kept.
+    /// [`Error::TimedOut`] if not everything could be flushed; it is kept. [`Error::SessionLost`] once after asynchronous directory
+    /// operations were lost.
     pub async fn sync_all(&self) -> Result<(), Error> {
         self.run(Call::Sync).await.map(|_| ())
+    }
+
+    /// fsync(2) of a directory: makes all earlier changes of names and attributes durable. Only needed with
+    /// [`MountBuilder::async_directories`].
+    ///
+    /// # Errors
+    /// As [`FileSystem::sync_all`]. Each directory with lost changes reports them once too.
+    pub async fn sync_directory(&self, inode: InodeId) -> Result<(), Error> {
+        self.run(Call::SyncDirectory(inode)).await.map(drop)
     }
 
     /// Sizes for statfs(2).
@@ -185,6 +197,12 @@ impl FileSystem {
     }
 
     fn run(&self, call: Call) -> Running<'_> {
+        if self.mounted.async_directories
+            && matches!(call, Call::Mutate(_) | Call::Barrier { .. } | Call::Create { .. })
+        {
+            let wall_ns = self.mounted.shell.runtime.wall_ns();
+            self.mounted.shell.with(|core, _| core.set_wall_clock(wall_ns));
+        }
         self.mounted.shell.run(call)
     }
 

@@ -24,7 +24,7 @@ pub mod types;
 
 pub use crate::core::sabotage::public::Sabotage;
 pub use error::{CallFailed, Error, UnflushedFile};
-pub use file_system::{CachedDirectory, CachedEntry, FileSystem};
+pub use file_system::{CachedDirectory, CachedEntry, FileSystem, MountBuilder};
 pub use holdfast_proto::lease::Lock;
 pub use holdfast_transport::begin;
 pub use mount::MountConfig;

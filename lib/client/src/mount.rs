@@ -57,6 +57,7 @@ pub struct MountConfig {
 
 pub(crate) struct Mounted {
     pub(crate) read_only: bool,
+    pub(crate) async_directories: bool,
     pub(crate) volume: VolumeId,
     pub(crate) shell: Arc<Shell>,
     pub(crate) reader: Arc<ChunkReader>,
@@ -92,7 +93,7 @@ fn may_mount(volume: &Volume) -> Result<(), Error> {
 }
 
 impl Mounted {
-    pub(crate) async fn new(config: MountConfig) -> Result<Arc<Self>, Error> {
+    pub(crate) async fn new(config: MountConfig, async_directories: Option<bool>) -> Result<Arc<Self>, Error> {
         let volmgrs: Volmgrs = config.volmgr.parse().map_err(|error: BadAddress| Error::Mount(error.to_string()))?;
         let volume = find_volume(&config, &volmgrs).await?;
         let cluster: ClusterId = volume.cluster.parse().map_err(|_| {
@@ -109,18 +110,21 @@ impl Mounted {
         };
         // Seeded by the process: nobody outside can tell a nonce beforehand.
         let seed = RandomState::new().hash_one(&config.client_key);
-        Self::over(config, &volume, Arc::new(network), Arc::new(TokioRuntime::on_boot_clock()), seed).await
+        Self::over(config, async_directories, &volume, Arc::new(network), Arc::new(TokioRuntime::on_boot_clock()), seed)
+            .await
     }
 
     /// Mounts a volume that is known over a network that stands.
     pub(crate) async fn over(
         config: MountConfig,
+        async_directories: Option<bool>,
         volume: &Volume,
         network: Arc<dyn Network>,
         runtime: Arc<dyn Runtime>,
         seed: u64,
     ) -> Result<Arc<Self>, Error> {
         let (id, incarnation) = (VolumeId(volume.volume), Incarnation(volume.incarnation));
+        let async_directories = async_directories.unwrap_or(volume.async_dirs);
         let dirty_bytes = config.memory_bytes / DIRTY_SHARE;
         let map_bytes = config.memory_bytes / MAP_SHARE;
         let cache_bytes = config.memory_bytes - dirty_bytes - 2 * map_bytes;
@@ -138,6 +142,7 @@ impl Mounted {
             map_bytes,
             lease_bytes: map_bytes,
             inline_bytes_max: config.inline_bytes_max.min(INLINE_BYTES_MAX),
+            async_directories,
             seed,
             sabotage: config.sabotage.into(),
         };
@@ -151,14 +156,14 @@ impl Mounted {
             cache: BlockCache::new(cache_bytes),
             hedging: Mutex::default(),
         });
-        Ok(Arc::new(Self { read_only: config.read_only, volume: id, shell, reader }))
+        Ok(Arc::new(Self { read_only: config.read_only, async_directories, volume: id, shell, reader }))
     }
 
     /// Flushes, ends the session.
     pub(crate) async fn shutdown(&self, flush_max: Duration) -> Result<(), Error> {
         let runtime = &*self.shell.runtime;
         let flushed = within(runtime, flush_max, self.shell.run(Call::Sync)).await;
-        let mut unflushed = self.shell.with(|core, _| [core.unflushed(), core.untold()].concat());
+        let mut unflushed = self.shell.with(|core, _| [core.unflushed(), core.unshipped(), core.untold()].concat());
         unflushed.sort_unstable();
         unflushed.dedup();
         let mut files: Vec<_> = unflushed.iter().map(|inode| UnflushedFile { inode: *inode, path: None }).collect();
@@ -169,6 +174,7 @@ impl Mounted {
         self.reader.cache.clear();
         match flushed {
             Some(Ok(Answer::Done)) if files.is_empty() => Ok(()),
+            Some(Err(error)) if files.is_empty() && self.async_directories => Err(error),
             _ => Err(Error::Unflushed(files)),
         }
     }

@@ -326,6 +326,8 @@ async fn run_timer(shell: Weak<Shell>) {
 fn say(note: &Note) {
     match note {
         Note::Lost { inode, bytes, error } => tracing::warn!(%inode, bytes, %error, "written data is lost"),
+        Note::ChangesLost(count) => tracing::warn!(count, "unsynced directory operations are lost"),
+        Note::BatchRefused(error) => tracing::error!(%error, "an asynchronous directory operation was refused"),
         Note::SessionLost(session) => {
             tracing::warn!(%session, "the session was closed by the cluster; opening a new one");
         }

@@ -31,6 +31,8 @@ bitflags::bitflags! {
         const HOLD_BACK = 1 << 3;
         /// Data written to one range of a shared file may stay in memory. No other session caches or buffers those bytes (decision 42).
         const HOLD_RANGE = 1 << 4;
+        /// Changes of names and attributes may stay in memory. No other session has any right (decision 44).
+        const DEFER = 1 << 5;
     }
 }
 
@@ -39,6 +41,13 @@ impl Rights {
     pub const RECALLABLE: Self = Self::CACHE.union(Self::HOLD_BACK);
     /// Those of a writer that has a file to itself.
     pub const EXCLUSIVE: Self = Self::RECALLABLE.union(Self::READ).union(Self::WRITE);
+
+    /// Those that a session has to an inode from the moment of its deferred creation.
+    #[must_use]
+    pub fn of_deferred_create(is_file: bool, opens: bool) -> Self {
+        let of_file = if opens { Self::EXCLUSIVE } else { Self::READ };
+        Self::DEFER | Self::CACHE | if is_file { of_file } else { Self::empty() }
+    }
 
     /// Those that an open file needs.
     #[must_use]

@@ -33,9 +33,9 @@ pub const LINKS_MAX: u32 = 1 << 20;
 /// Largest file: the largest offset that fits Linux's signed 64-bit loff_t, rounded down to a page.
 pub const FILE_BYTES_MAX: u64 = i64::MAX as u64 - 4095;
 /// The highest feature level of tables that this build knows; `metanode/src/table/level.rs` says what each brings.
-pub const FEATURE_LEVEL: u32 = 13;
+pub const FEATURE_LEVEL: u32 = 14;
 /// Protocol level of this build, in every role; `docs/internals/protocol.md` lists the levels. A build that reports none has level 0.
-pub const PROTOCOL_LEVEL: u32 = 1;
+pub const PROTOCOL_LEVEL: u32 = 2;
 /// Requests of one session in flight (R8).
 pub const SESSION_IN_FLIGHT_MAX: usize = 256;
 /// A session that was not renewed for this long is expired by the leader. Others wait so long for its files and locks (R20).
@@ -58,6 +58,12 @@ pub const FREED_CHUNK_DELAY_MS: u32 = 10_000;
 pub const WALK_NAMES_MAX: usize = 16;
 /// First readdir cookie of a directory; below are "." and "..".
 pub const FIRST_COOKIE: u64 = 16;
+/// `st_size` of every directory: what most file systems say of a small one.
+pub const DIRECTORY_BYTES: u64 = 4096;
+/// Most deferred changes in one batch. The grants for their inodes must fit a frame's header.
+pub const BATCH_CHANGES_MAX: usize = 256;
+/// Most inode numbers that a session reserves. It bounds the growth of a table that refuses new reservations.
+pub const RESERVED_INODES_MAX: u32 = 1 << 14;
 /// Data bytes a block group takes.
 pub const GROUP_CAPACITY_BYTES: u64 = 32 << 30;
 /// A table asks for more groups when its open ones could take less than this (a dead volume manager stops nobody).

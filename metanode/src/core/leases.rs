@@ -6,6 +6,7 @@
 
 mod claims;
 mod contests;
+mod deferring;
 mod directories;
 mod grants;
 pub(crate) mod needs;
@@ -276,11 +277,15 @@ impl Lessor<'_> {
 
     /// Whether no session can have opened an orphan under a lease. Holders are asked to give it up.
     pub(crate) fn may_reap(&mut self, orphan: InodeId) -> bool {
-        let holders: Vec<_> = self.all.others(SessionId(0), orphan, Rights::READ).collect();
+        let holders: Vec<_> = self.all.others(SessionId(0), orphan, Rights::READ | Rights::DEFER).collect();
         holders.iter().for_each(|session| self.send_once(*session, orphan, RecallKind::Unused));
         let breaks = |rule| self.all.breaks(rule);
         let is_known = !self.is_in_doubt(SessionId(0), orphan) || breaks(Sabotage::ReapedBeforeAttached);
         (holders.is_empty() && is_known) || breaks(Sabotage::OpenFilesReaped)
+    }
+
+    fn add_rights(&mut self, session: SessionId, inode: InodeId, rights: Rights) {
+        self.all.set(session, inode, Lease { rights: self.all.rights(session, inode) | rights, stamp: self.all.stamp });
     }
 
     fn send_once(&mut self, session: SessionId, inode: InodeId, kind: RecallKind) {
@@ -339,12 +344,15 @@ impl Lessor<'_> {
         }
     }
 
-    /// Whether another session that has not attached may have the file open (R19).
+    /// Whether another session that has not attached may have the file open (R19), or may have deferred changes of the inode (R21).
     fn is_in_doubt(&self, asker: SessionId, inode: InodeId) -> bool {
-        self.all.absent.iter().any(|session| *session != asker)
-            && inode < self.all.first_new
-            && self.table.kind_of(inode) == Some(Kind::File)
-            && !self.all.rights(asker, inode).contains(Rights::HOLD_BACK)
+        let may_use = |session| {
+            self.table.kind_of(inode) == Some(Kind::File)
+                || (self.table.may_defer(session) && !self.all.breaks(Sabotage::DeferringNotAwaited))
+        };
+        inode < self.all.first_new
+            && self.all.absent.iter().any(|session| *session != asker && may_use(*session))
+            && !self.all.rights(asker, inode).intersects(Rights::HOLD_BACK | Rights::DEFER)
             && !self.all.breaks(Sabotage::AbsentNotAwaited)
     }
 

@@ -198,6 +198,8 @@ fn note_before(view: &mut impl View, op: &Op, session: SessionId) -> Note {
             | Op::CopyRange(_)
             | Op::NoteAccesses(_)
             | Op::ReserveChunks(_)
+            | Op::ReserveInodes(_)
+            | Op::Batch(_)
             | Op::ReserveQuota(_)
             | Op::Import(_)
             | Op::ChangeHold(_)

@@ -96,7 +96,9 @@ impl<V: View> Reader<'_, V> {
             Op::Lookup(_) | Op::GetAttr(_) | Op::Walk(_) | Op::ReadDirectory(_) | Op::ReadMap(_) => {
                 self.leased(request, response)
             }
-            Op::Watch(_) | Op::Settle(_) | Op::Lock(_) | Op::ListLocks(_) => self.leased(request, response),
+            Op::Watch(_) | Op::Settle(_) | Op::Lock(_) | Op::ListLocks(_) | Op::Acquire(_) => {
+                self.leased(request, response)
+            }
             Op::CheckTable(_) => {
                 // A frozen copy: nobody waits while it is read.
                 let checked = self.view.table(Table::clone).check();
@@ -187,10 +189,14 @@ impl<V: View> Reader<'_, V> {
                 Op::Settle(op) => wait_for(leases.is_settled(session, InodeId(op.inode), waited.came_ms))?,
                 Op::Lock(op) => response.lock = Some(leases.lock(session, op).ok_or(NOT_YET)?),
                 Op::ListLocks(op) => response.locks = leases.locks_after(op.after_inode),
+                Op::Acquire(op) => response.grants = leases.acquire(session, op),
                 op => look(leases, request, op, response)?,
             }
             Ok(())
         })?;
+        if response.watched.is_some() {
+            response.time_ns = self.view.stamp_ns();
+        }
         if response.map.is_some() {
             self.view.table(|table| self.say_versions(table, response));
         }
@@ -233,6 +239,7 @@ impl<V: View> Reader<'_, V> {
         response.nodes_version = addresses;
         response.gives_leases = table.gives_leases();
         response.takes_inline = table.takes_inline();
+        response.takes_batches = table.takes_batches();
     }
 
     /// Available is the less of what the quota and what the disks leave, without what is allocated and not yet written.
@@ -252,7 +259,14 @@ fn look(leases: &mut Lessor<'_>, request: &ReadRequest, op: &Op, response: &mut 
     // Each name beyond those that the grant lists would be looked up by itself.
     let listed_max = if request.list_after.is_some() { listed_max(request) } else { usize::MAX };
     let (session, found) = (SessionId(request.session), find(leases.table, op, listed_max, response));
-    let shown = response.attr.iter().chain(response.entries.iter().filter_map(|entry| entry.attr.as_ref()));
+    if let Op::Lookup(op) = op {
+        wait_for(leases.may_look(session, InodeId(op.parent)))?;
+    }
+    let shown = response
+        .attr
+        .iter()
+        .chain(&response.walked)
+        .chain(response.entries.iter().filter_map(|entry| entry.attr.as_ref()));
     let may = if matches!(op, Op::Open(open) if open.writes) { Lessor::may_change } else { Lessor::may_look };
     wait_for(shown.filter(|attr| !may(leases, session, InodeId(attr.inode))).count() == 0)?;
     if matches!(found, Ok(()) | Err(Code::NotFound)) {

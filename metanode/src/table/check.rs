@@ -318,6 +318,9 @@ impl Table {
             })?;
             let lowest = session.replies.first().map_or(u64::MAX, |(sequence, _)| *sequence);
             ensure(lowest >= session.acknowledged_below, || format!("session {id} keeps acknowledged replies"))?;
+            ensure(session.inodes.end <= self.counters.next_inode, || {
+                format!("session {id} has inode numbers that were never given")
+            })?;
             reserved += session.reserved_bytes;
             ranges.extend(session.chunk_ranges.iter().cloned());
         }

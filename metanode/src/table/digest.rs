@@ -104,8 +104,16 @@ impl Digest for Chunk {
 
 impl Digest for Session {
     fn feed(&self, to: &mut Hasher) {
-        let Self { client_key, description, opened_ns, acknowledged_below, replies, chunk_ranges, reserved_bytes } =
-            self;
+        let Self {
+            client_key,
+            description,
+            opened_ns,
+            acknowledged_below,
+            replies,
+            chunk_ranges,
+            reserved_bytes,
+            inodes,
+        } = self;
         to.bytes(client_key);
         to.bytes(description.as_bytes());
         opened_ns.feed(to);
@@ -116,6 +124,9 @@ impl Digest for Session {
             (*start, *end).feed(to);
         }
         to.word(*reserved_bytes);
+        if inodes.end != 0 {
+            (inodes.start, inodes.end).feed(to);
+        }
     }
 }
 

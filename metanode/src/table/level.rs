@@ -21,7 +21,8 @@
 //! | 10 | changes of attributes and ACLs that hold for one owner only; commits that no truncation refuses |
 //! | 11 | a request for a session says which sessions it may end |
 //! | 12 | commits that bring their data inline |
-//! | 13 | export holds: chunks that an export names are retained when they are repacked. Leaders lease byte ranges |
+//! | 13 | export holds: chunks that an export names are retained when they are repacked |
+//! | 14 | reserved inode numbers and batches of deferred changes. Leaders lease byte ranges |
 
 use super::{Outcome, Table, broken};
 use holdfast_proto::meta::mutation::Op;
@@ -39,6 +40,8 @@ pub(super) const FENCING_LEVEL: u32 = 11;
 pub(super) const INLINE_LEVEL: u32 = 12;
 /// The level of decision 34.
 pub(super) const HOLDS_LEVEL: u32 = 13;
+/// The level of decisions 42 and 44.
+pub(super) const BATCH_LEVEL: u32 = 14;
 
 impl Table {
     /// Whether every replica that may lead heeds the leases of a former leader (decision 29).
@@ -48,7 +51,7 @@ impl Table {
 
     /// Whether they also heed leases on byte ranges (decision 42).
     pub(crate) fn leases_ranges(&self) -> bool {
-        self.feature_level() >= 13
+        self.feature_level() >= BATCH_LEVEL
     }
 
     #[must_use]
@@ -64,6 +67,7 @@ impl Table {
             Op::SetAcl(_) | Op::Protect(_) | Op::CopyRange(_) | Op::NoteAccesses(_) => POSIX_LEVEL,
             Op::Commit(op) if op.files.iter().any(|file| file.inline.is_some()) => INLINE_LEVEL,
             Op::ChangeHold(_) => HOLDS_LEVEL,
+            Op::ReserveInodes(_) | Op::Batch(_) => BATCH_LEVEL,
             _ => 0,
         };
         if self.feature_level() < needed { Err(Code::NotSupported) } else { Ok(()) }

@@ -1,10 +1,10 @@
 //! Names: create, link, unlink, and the dentry plumbing under them and rename.
 
 use super::key::{NameKey, NameProbe, dentry_probe};
-use super::records::{Body, DIRECTORY_BYTES, Dentry, Inode};
+use super::records::{Body, Dentry, Inode};
 use super::tree::Changing;
 use super::{Broken, Outcome, Table, broken};
-use holdfast_common::limits::{FIRST_COOKIE, LINKS_MAX, SYMLINK_BYTES_MAX};
+use holdfast_common::limits::{DIRECTORY_BYTES, FIRST_COOKIE, LINKS_MAX, SYMLINK_BYTES_MAX};
 use holdfast_common::mode::SET_GID;
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::{Attr, Code, CreateNode, Kind, Link, MutateResponse, Unlink};
@@ -15,12 +15,22 @@ impl Table {
         if op.unnamed {
             return self.create_unnamed(op, now_ns);
         }
+        self.create_named(op, None, now_ns)
+    }
+
+    /// The inode gets the `reserved` number, or else the next one.
+    pub(super) fn create_named(
+        &mut self,
+        op: &CreateNode,
+        reserved: Option<InodeId>,
+        now_ns: i64,
+    ) -> Outcome<MutateResponse> {
         let parent = InodeId(op.parent);
         let probe = dentry_probe(parent, &op.name)?;
         if let Some(existing) = self.dentries.get(probe.as_bytes()) {
             return self.open_existing(op, *existing);
         }
-        let id = self.add_inode(op, now_ns)?;
+        let id = self.add_inode(op, reserved, now_ns)?;
         self.add_name(parent, probe.to_key(), id, op.kind(), now_ns)?;
         Ok(with_attr(self.known(id)?.attr(id)))
     }
@@ -30,13 +40,13 @@ impl Table {
         if op.kind() != Kind::File {
             return Err(Code::Invalid.into());
         }
-        let id = self.add_inode(op, now_ns)?;
+        let id = self.add_inode(op, None, now_ns)?;
         self.known_mut(id)?.flags |= InodeFlags::LINKABLE;
         Ok(with_attr(self.drop_link(id, now_ns)?))
     }
 
     /// Makes an inode with what its directory passes on.
-    fn add_inode(&mut self, op: &CreateNode, now_ns: i64) -> Outcome<InodeId> {
+    fn add_inode(&mut self, op: &CreateNode, reserved: Option<InodeId>, now_ns: i64) -> Outcome<InodeId> {
         let parent = self.directory(InodeId(op.parent))?;
         if parent.nlink == 0 {
             return Err(Code::NotFound.into());
@@ -48,8 +58,8 @@ impl Table {
                 inode.mode |= SET_GID;
             }
         }
-        let id = InodeId(self.counters.next_inode);
-        self.counters.next_inode += 1;
+        let id = reserved.unwrap_or(InodeId(self.counters.next_inode));
+        self.counters.next_inode += u64::from(reserved.is_none());
         self.inodes.insert(id, inode);
         self.inherit_acl(id, op)?;
         Ok(id)

@@ -9,9 +9,6 @@ use holdfast_proto::meta::{Attr, BlockGroup, ChunkRecord, GroupSlot, GroupState,
 use std::ops::{AddAssign, Range, SubAssign};
 use std::sync::Arc;
 
-/// `st_size` of every directory: what most file systems say of a small one.
-pub(crate) const DIRECTORY_BYTES: u64 = 4096;
-
 /// A file of any kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Inode {
@@ -188,6 +185,8 @@ pub(crate) struct Session {
     pub(crate) chunk_ranges: Arc<[Range<u64>]>,
     /// Quota set aside for what it has not committed yet.
     pub(crate) reserved_bytes: u64,
+    /// Reserved inode numbers that it has not used; `0..0` if it never reserved any.
+    pub(crate) inodes: Range<u64>,
 }
 
 /// Debt of a disk: shards of chunks that were forgotten before it confirmed their deletion.

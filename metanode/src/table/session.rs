@@ -97,6 +97,7 @@ impl Table {
             replies: Tree::default(),
             chunk_ranges: Arc::new([]),
             reserved_bytes: 0,
+            inodes: 0..0,
         };
         self.sessions.insert(id, session);
         Ok(MutateResponse { session: id.0, session_lease_ms: SESSION_LEASE_MS, ..MutateResponse::default() })

@@ -288,6 +288,7 @@ impl Table {
             replies,
             chunk_ranges: record.ranges.iter().map(|range| range.first..range.end).collect(),
             reserved_bytes: record.reserved_bytes,
+            inodes: record.inodes_start..record.inodes_end,
         };
         self.sessions.insert(id, session);
     }
@@ -439,6 +440,8 @@ fn session_record(id: SessionId, session: &Session) -> SessionRecord {
         replies: replies.map(|(&sequence, response)| Reply { sequence, response: response.clone() }).collect(),
         ranges: session.chunk_ranges.iter().map(|range| ChunkRange { first: range.start, end: range.end }).collect(),
         opened_ns: session.opened_ns,
+        inodes_start: session.inodes.start,
+        inodes_end: session.inodes.end,
     }
 }
 

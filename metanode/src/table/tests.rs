@@ -1,6 +1,7 @@
 //! Tests of the table: against a plain model of a file system, and one scenario for each rule.
 
 mod allocations;
+mod batch;
 mod bounds;
 mod claims;
 mod commits;

@@ -5,11 +5,11 @@ use holdfast_common::limits::{INLINE_BYTES_MAX, PAGE_BYTES};
 use holdfast_metanode::FEATURE_LEVEL;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
-    Access, AddGroups, AssignSlot, BlockGroup, ChunkRecord, CloseSession, Commit, Configure, CopyRange, CreateNode,
-    ExpireSessions, Extent, Fallocate, FileCommit, FillSlot, ForgetChunks, FreeDead, GroupSlot, Inline, Link, Move,
-    MoveDisk, NoteAccesses, OpenSession, OwnerIds, Protect, RaiseFeatureLevel, RaiseFloor, ReapOrphans, RemoveXattr,
-    Rename, Repack, ReserveChunks, ReserveQuota, SetAcl, SetAttr, SetGroupState, SetXattr, Swept, TakeChunks, Unlink,
-    VacateSlot,
+    Access, AddGroups, AssignSlot, Batch, BlockGroup, ChunkRecord, CloseSession, Commit, Configure, CopyRange,
+    CreateNode, Deferred, ExpireSessions, Extent, Fallocate, FileCommit, FillSlot, ForgetChunks, FreeDead, GroupSlot,
+    Inline, Link, Move, MoveDisk, Mutation, NoteAccesses, OpenSession, OwnerIds, Protect, RaiseFeatureLevel,
+    RaiseFloor, ReapOrphans, RemoveXattr, Rename, Repack, ReserveChunks, ReserveInodes, ReserveQuota, SetAcl, SetAttr,
+    SetGroupState, SetXattr, Swept, TakeChunks, Unlink, VacateSlot,
 };
 
 use crate::input::Input;
@@ -33,7 +33,20 @@ fn kind(input: &mut Input<'_>) -> i32 {
 
 /// Anything that a client may send.
 pub(crate) fn of_client(input: &mut Input<'_>) -> Op {
+    match input.byte() {
+        244..248 => Op::ReserveInodes(ReserveInodes { count: input.number32() }),
+        248.. => Op::Batch(Batch { changes: input.list(4, deferred), inodes: Vec::new() }),
+        choice => single(input, choice),
+    }
+}
+
+fn deferred(input: &mut Input<'_>) -> Deferred {
     let choice = input.byte();
+    let mutation = Some(Mutation { op: Some(single(input, choice)) });
+    Deferred { mutation, time_ns: signed(input.number()), new_inode: input.number() }
+}
+
+fn single(input: &mut Input<'_>, choice: u8) -> Op {
     if choice >= 208 {
         return of_level_8(input);
     }

@@ -169,6 +169,7 @@ pub(crate) fn coverage(world: &World) -> Coverage {
     coverage.truncated_by_another = truth.meddled;
     (coverage.cached_answers, coverage.locks) = (truth.sharing.cached_count, truth.sharing.locks_count);
     (coverage.resizes, coverage.extensions) = (truth.sharing.resizes_count, truth.sharing.extensions_count);
+    (coverage.deferred_changes, coverage.lost_suffixes) = (truth.names.deferred_count, truth.trees.lost_count);
     coverage.second_changes = truth.sharing.second_changes_count;
     coverage.appends = truth.sharing.appended.len() as u64;
     coverage.ranges_copied = truth.chunks.copied;

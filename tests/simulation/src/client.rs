@@ -19,8 +19,8 @@ use crate::machines::{CLIENTS, key_of};
 use crate::packet::{Packet, address_of};
 use crate::programs::{
     Ask, Desk, Lines, admit_third_metanode, audit, clear, clear_volumes, name_burnt_chunks, share, take_over,
-    use_bulk_file, watch_names, work_on_drains, work_on_files, work_on_names, work_on_tables, work_on_volmgrs,
-    work_on_volumes, write_until_lost,
+    use_bulk_file, watch_names, work_on_drains, work_on_files, work_on_names, work_on_tables, work_on_trees,
+    work_on_volmgrs, work_on_volumes, write_until_lost,
 };
 use crate::role::{Moment, Role, Timer, Wish};
 use crate::sabotage::Sabotage;
@@ -195,6 +195,9 @@ async fn live(
 
 /// Begins the programs of the run's workload, each with a random stream of its own.
 fn begin_all(link: &Link, demands: Demands, desk: impl Fn(&str, u64) -> Desk) {
+    if demands.features.defers() {
+        return begin(desk("trees", 0), work_on_trees);
+    }
     if demands.features.has(Feature::Names) {
         (0..2).for_each(|number| begin(desk("names", number), work_on_names));
         begin(desk("watcher", 0), watch_names);
@@ -286,7 +289,8 @@ async fn mount(client: usize, (sabotage, features): (Sabotage, Scenario), link: 
             && volume.state() == VolumeState::Active
         {
             let (runtime, network) = (Arc::new(link.clone()), Arc::new(link.clone()));
-            if let Ok(fs) = FileSystem::mount_in(runtime, config.clone(), &volume, network, seed).await {
+            let builder = FileSystem::builder(config.clone()).async_directories(features.defers());
+            if let Ok(fs) = builder.mount_in(runtime, &volume, network, seed).await {
                 return fs;
             }
         }

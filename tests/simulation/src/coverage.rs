@@ -136,6 +136,12 @@ coverage! {
     recalled_pages,
     /// Those of byte ranges.
     recalled_ranges,
+    /// Those of deferred changes.
+    recalled_journals,
+    /// Changes that reached the table in batches.
+    deferred_changes,
+    /// Trees of which changes that had returned were lost with a session.
+    lost_suffixes,
     /// Changes of a size by a kernel, during which it could drop no pages.
     resizes,
     /// Waits for a lock that were told to ask again.

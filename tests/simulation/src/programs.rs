@@ -9,6 +9,7 @@ mod names;
 mod remove;
 mod sharing;
 mod takeover;
+mod trees;
 mod volumes;
 
 pub(crate) use bulk::use_bulk_file;
@@ -19,6 +20,7 @@ pub(crate) use members::{admit_third_metanode, work_on_tables, work_on_volmgrs};
 pub(crate) use names::{clear, watch_names, work_on_names};
 pub(crate) use sharing::share;
 pub(crate) use takeover::{take_over, write_until_lost};
+pub(crate) use trees::work_on_trees;
 pub(crate) use volumes::{Ask, clear_volumes, work_on_volumes};
 
 use std::future::Future;

@@ -14,6 +14,8 @@ pub enum Feature {
     Sharing,
     /// Both also write several files that they seldom read, mostly in a region each; needs `sharing`.
     Regions,
+    /// Mounts defer changes of names, and each looks at the other's. It replaces the other programs.
+    AsyncDirs,
     /// Datanodes receive requests that no correct peer sends.
     Stranger,
     /// One client writes many large files at once, and the other reads them. Use it without other programs.
@@ -119,7 +121,7 @@ impl Feature {
             Self::Quota | Self::Volumes | Self::NoRepacking | Self::Silence | Self::Pressed | Self::OlderCopy => 25,
             Self::LogLost | Self::Regions => 20,
             Self::SlowLinks | Self::SlowDisks => 15,
-            Self::PagedLogs => 12,
+            Self::PagedLogs | Self::AsyncDirs => 12,
             Self::Lone | Self::StandingClocks => 10,
             Self::ShortSegments => 8,
             Self::Bulk
@@ -171,6 +173,11 @@ impl Scenario {
 
     pub(crate) fn has(self, feature: Feature) -> bool {
         self.0 >> feature as u32 & 1 == 1
+    }
+
+    /// A batch would not fit a short segment.
+    pub(crate) fn defers(self) -> bool {
+        self.has(Feature::AsyncDirs) && !self.has(Feature::ShortSegments)
     }
 
     /// The names of its features, separated by commas.

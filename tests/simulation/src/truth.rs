@@ -15,6 +15,7 @@ pub(crate) mod shards;
 mod sharing;
 mod slots;
 pub(crate) mod takeovers;
+pub(crate) mod trees;
 pub(crate) mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -99,6 +100,7 @@ pub(crate) struct Truth {
     /// Sessions of each client that ended without being closed by it.
     lost_sessions: BTreeMap<Vec<u8>, u64>,
     keys: BTreeMap<u64, Vec<u8>>,
+    pub(crate) trees: trees::Trees,
     pub(crate) operations: u64,
     pub(crate) told_losses: u64,
     pub(crate) expiries: u64,
@@ -162,6 +164,7 @@ impl Truth {
             observed: LogIndex::ZERO,
             lost_sessions: BTreeMap::new(),
             keys: BTreeMap::new(),
+            trees: trees::Trees::default(),
             operations: 0,
             told_losses: 0,
             expiries: 0,
@@ -293,6 +296,7 @@ impl Truth {
         let judged = self.names.apply(index, &command, &answer);
         judged.unwrap_or_else(|wrong| panic!("entry {index}: {wrong}"));
         self.compare_names(index, &command, &answer);
+        self.trees.follow(self.log.table(), |session| self.names.has_session(session));
         self.follow_chunks(index, &command, &answer);
         let (used, quota) = (self.log.table().stat_fs().used_bytes, self.demands.quota_bytes);
         assert!(quota == 0 || used <= quota, "entry {index}: {used} bytes are used, the quota is {quota}");

@@ -38,3 +38,18 @@ fn slow_disks_behind_a_saturated_link_fail_no_call() {
         overload(seed, &[Feature::SlowLinks, Feature::SlowDisks]);
     }
 }
+
+/// A deadlock would end with an expired session.
+#[test]
+fn writers_that_recall_each_others_ranges_never_deadlock() {
+    let scenario = Scenario::of(&[Feature::Sharing, Feature::Regions, Feature::NoFaults]);
+    let options = Options { scenario, ..Options::default() };
+    for seed in 0..10 {
+        let report = run(seed, options).unwrap_or_else(|why| panic!("{why}\n    {}", options.command(seed)));
+        assert!(
+            report.coverage.recalled_ranges > 0 && report.coverage.session_expiries == 0,
+            "{}",
+            options.command(seed)
+        );
+    }
+}

@@ -11,6 +11,8 @@ use crate::state::{ClusterState, NodeState};
 
 /// Most participants that an answer names. A refusal travels in an HTTP/2 header, which holds 16 KiB.
 const NAMED_MAX: usize = 12;
+/// The level from which volume managers store the volume setting `async_dirs`.
+const ASYNC_DIRS_LEVEL: u32 = 2;
 
 /// Refuses a node whose build is below the minimum. The denial is final: the node exits with it.
 pub(super) fn admit(state: &ClusterState, level: u32) -> Result<(), Denial> {
@@ -75,6 +77,31 @@ impl Manager {
             )));
         }
         Ok(MinimumLevels { nodes: level, clients: if nodes_only { 0 } else { level } })
+    }
+
+    /// Refuses to turn `async_dirs` on beside a member that would apply the entry without it.
+    pub(super) fn admit_async_dirs(&self, state: &ClusterState) -> Result<(), Denial> {
+        let mut members = state.nodes_of(Role::Volmgr).filter(|(id, _)| state.volmgrs().has(*id));
+        members.try_for_each(|(id, node)| self.check_stores_async_dirs(state, id, node))
+    }
+
+    /// Refuses a volume manager that is not known to store `async_dirs`.
+    pub(super) fn check_stores_async_dirs(
+        &self,
+        state: &ClusterState,
+        id: NodeId,
+        node: &NodeState,
+    ) -> Result<(), Denial> {
+        if id == self.me || state.minimum_levels().nodes >= ASYNC_DIRS_LEVEL {
+            return Ok(());
+        }
+        let address = &node.address;
+        let need = format!("asyncdirs needs protocol level {ASYNC_DIRS_LEVEL}, and volume manager {id} at {address}");
+        match self.protocol_level_of(id, node) {
+            Some(level) if level >= ASYNC_DIRS_LEVEL => Ok(()),
+            Some(level) => Err(Denial::forbidden(format!("{need} has level {level}; upgrade it first"))),
+            None => Err(Denial::busy(format!("{need} has not reported its level; start or remove it first"))),
+        }
     }
 
     /// Names the nodes that are not known to have this level.

@@ -35,6 +35,9 @@ impl Manager {
                 let text = format!("volume manager {id} at {} is not responding; nothing was changed", node.address);
                 return Err(Denial::busy(text));
             }
+            if state.has_async_dirs() && !state.volmgrs().has(*id) {
+                self.check_stores_async_dirs(state, *id, node)?;
+            }
         }
         let wanted = &(state.volmgrs().wanted() | &added) - &removed;
         let living_count = wanted.iter().filter(|id| is_alive(id)).count();

@@ -17,6 +17,8 @@ use super::{ClusterState, DiskState, HealingSettings, Labels, NodeState, Replica
 const SNAPSHOT_VERSION: u32 = 1;
 /// Version of a snapshot with minimum levels. Builds of protocol level 0 refuse it; they would forget the minimum.
 const LEVELS_VERSION: u32 = 2;
+/// Version of a snapshot in which a volume has `async_dirs`. Builds below protocol level 2 refuse it; they would forget the setting.
+const ASYNC_DIRS_VERSION: u32 = 3;
 
 /// A snapshot that cannot be read back.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -38,7 +40,11 @@ impl ClusterState {
     pub fn to_snapshot(&self) -> Vec<u8> {
         let minimum_levels = Some(self.minimum_levels).filter(|levels| *levels != MinimumLevels::default());
         let mut record = ClusterSnapshot {
-            version: if minimum_levels.is_some() { LEVELS_VERSION } else { SNAPSHOT_VERSION },
+            version: match minimum_levels {
+                _ if self.has_async_dirs() => ASYNC_DIRS_VERSION,
+                Some(_) => LEVELS_VERSION,
+                None => SNAPSHOT_VERSION,
+            },
             minimum_levels,
             cluster: self.cluster.map(|c| Bytes::copy_from_slice(&c.0)).unwrap_or_default(),
             secret: self.secret.as_ref().map(|s| Bytes::copy_from_slice(&s.0)).unwrap_or_default(),
@@ -67,7 +73,7 @@ impl ClusterState {
     /// [`RestoreError`].
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, RestoreError> {
         let record = ClusterSnapshot::decode(bytes).map_err(|_| RestoreError::Undecodable)?;
-        if !(SNAPSHOT_VERSION..=LEVELS_VERSION).contains(&record.version) {
+        if !(SNAPSHOT_VERSION..=ASYNC_DIRS_VERSION).contains(&record.version) {
             return Err(RestoreError::UnknownVersion(record.version));
         }
         let cluster = optional(&record.cluster).map_err(|()| RestoreError::Malformed("cluster id"))?;
@@ -162,6 +168,7 @@ fn volume_record(id: VolumeId, volume: &VolumeInfo) -> VolumeRecord {
         data_shards: volume.code.k().into(),
         parity_shards: volume.code.m().into(),
         quota_bytes: volume.quota_bytes,
+        async_dirs: volume.async_dirs,
         next_group: volume.next_group.0,
         groups: volume.groups.iter().map(|(group, info)| group_record(*group, info)).collect(),
         created_ns: volume.created_ns,
@@ -183,6 +190,7 @@ fn volume_of(record: &VolumeRecord) -> Result<(VolumeId, VolumeInfo), RestoreErr
         code: CodeMode::new(record.data_shards, record.parity_shards)
             .map_err(|_| RestoreError::Malformed("erasure code"))?,
         quota_bytes: record.quota_bytes,
+        async_dirs: record.async_dirs,
         failure_domain: domain_of(record.failure_domain),
         replicas: Replicas::read_from(record),
         next_group: GroupId(record.next_group),

@@ -61,6 +61,7 @@ fn create(name: &str, k: u32, m: u32) -> CreateVolume {
         replicas: vec![2, 3, 4],
         failed_disks: vec![],
         failure_domain: 0,
+        async_dirs: false,
     }
 }
 
@@ -402,7 +403,23 @@ proptest! {
 #[test]
 fn a_snapshot_of_a_newer_version_or_of_rubbish_is_refused() {
     let mut newer = cluster_of(1).to_snapshot();
-    newer[1] = 3;
+    newer[1] = 4;
     assert!(ClusterState::from_snapshot(&newer).is_err());
     assert!(ClusterState::from_snapshot(&[0xff; 9]).is_err());
+}
+
+#[test]
+fn a_restored_volume_keeps_async_dirs() {
+    let mut state = cluster_of(6);
+    apply(&mut state, Op::CreateVolume(CreateVolume { async_dirs: true, ..create("v", 4, 2) }));
+    let volume = state.volume_named("v").unwrap().0.0;
+    let restore = holdfast_proto::cluster::RestoreVolume {
+        volume,
+        incarnation: 1,
+        replicas: vec![2, 3, 4],
+        ..Default::default()
+    };
+    apply(&mut state, Op::RestoreVolume(restore));
+    let (_, info) = state.volume_named("v").unwrap();
+    assert_eq!((info.incarnation.0, info.async_dirs), (2, true));
 }

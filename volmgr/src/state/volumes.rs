@@ -62,6 +62,7 @@ impl ClusterState {
                 state: VolumeState::Creating,
                 code,
                 quota_bytes: command.quota_bytes,
+                async_dirs: command.async_dirs,
                 failure_domain: domain_of(command.failure_domain),
                 replicas: Replicas::founded(replicas),
                 next_group: FIRST_GROUP,
@@ -113,6 +114,11 @@ impl ClusterState {
         Ok(reply)
     }
 
+    /// Whether any volume has the setting `async_dirs` on.
+    pub(crate) fn has_async_dirs(&self) -> bool {
+        self.volumes.values().any(|info| info.async_dirs)
+    }
+
     /// Renames a volume, or changes what holds for it. Its table follows.
     pub(super) fn set_volume(&mut self, command: SetVolume) -> Result<ClusterReply, Refusal> {
         let volume = VolumeId(command.volume);
@@ -125,6 +131,7 @@ impl ClusterState {
         let info = self.living_volume(volume, Incarnation(command.incarnation))?;
         info.name = command.name.unwrap_or_else(|| std::mem::take(&mut info.name));
         info.quota_bytes = command.quota_bytes.unwrap_or(info.quota_bytes);
+        info.async_dirs = command.async_dirs.unwrap_or(info.async_dirs);
         info.failure_domain = command.failure_domain.map_or(info.failure_domain, domain_of);
         Ok(ClusterReply { volume: volume.0, ..ClusterReply::default() })
     }

@@ -248,7 +248,7 @@ fn settings_change_alone_and_a_name_that_is_taken_or_no_name_changes_nothing() {
     let volume = rig.active(&nodes);
     let mut set = |name: &str, new_name: Option<&str>, quota_bytes| {
         let new_name = new_name.map(str::to_owned);
-        let request = SetVolumeRequest { name: name.into(), new_name, quota_bytes, failure_domain: None };
+        let request = SetVolumeRequest { name: name.into(), new_name, quota_bytes, ..Default::default() };
         match rig.call(VolmgrRequest::SetVolume(request)) {
             Ok(VolmgrResponse::Volume(volume)) => Ok((volume.name, volume.quota_bytes)),
             Ok(other) => panic!("{other:?}"),

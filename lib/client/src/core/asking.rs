@@ -2,6 +2,7 @@
 
 use super::cached::Changed;
 use super::effects::{AttemptId, OpId, RequestId, Response};
+use super::journal::Follower;
 use super::questions::Question;
 use super::requests::{Body, Outcome};
 use super::session::OpeningId;
@@ -52,6 +53,10 @@ pub(super) enum Asker {
     },
     Settle(InodeId, u64),
     Lock,
+    /// Rights for deferring an operation's change, whose answer is for the inner asker.
+    Acquire(OpId, Box<(mutation::Op, Asker)>),
+    Inodes,
+    Batch,
 }
 
 /// A change of an inode that was sent.
@@ -75,19 +80,33 @@ impl Core {
     pub(super) fn ask(&mut self, op: read_request::Op, asker: Asker) -> RequestId {
         let asked = Asked { asker, question: self.files.begin_question(), changed: Changed::new() };
         let list_after = self.list_after(&op);
-        self.requests.start(Body::Question(op, list_after), asked, self.now, &self.members, &mut self.out)
+        self.request(Body::Question(op, list_after), asked)
     }
 
     pub(super) fn mutate(&mut self, op: mutation::Op, asker: Asker) -> RequestId {
         let asked = Asked { asker, question: self.files.begin_question(), changed: self.begin_changes(&op) };
-        self.requests.start(Body::Mutation(op), asked, self.now, &self.members, &mut self.out)
+        self.request(Body::Mutation(op), asked)
+    }
+
+    fn request(&mut self, body: Body, asked: Asked) -> RequestId {
+        let position = self.position_before(&body);
+        if self.journal.has_applied(position) {
+            return self.requests.start(body, asked, self.now, &self.members, &mut self.out);
+        }
+        let id = self.requests.hold(body, asked);
+        self.journal.follow(position, Follower::Request(id));
+        id
     }
 
     /// Hands an answer to whom it is for.
     pub(super) fn answered(&mut self, asked: Asked, answer: Result<Response, Error>) {
-        let question = asked.question;
         asked.changed.iter().for_each(|inode| self.cache.end_change(*inode));
-        match asked.asker {
+        self.deliver(asked.asker, answer);
+        self.files.end_question(asked.question);
+    }
+
+    pub(super) fn deliver(&mut self, asker: Asker, answer: Result<Response, Error>) {
+        match asker {
             Asker::Op(op) => self.op_answered(op, answer),
             Asker::Barrier(change) => self.barrier_answered(change, answer),
             Asker::Create(op, opening) => self.create_answered(op, opening, answer.and_then(mutated)),
@@ -105,9 +124,11 @@ impl Core {
             Asker::Watch { sent } => self.watched(sent, answer.and_then(read)),
             Asker::Settle(inode, number) => self.settled(inode, number),
             Asker::Lock => self.lock_answered(answer.and_then(read)),
+            Asker::Acquire(op, waiting) => self.acquired(op, waiting.0, waiting.1),
+            Asker::Inodes => self.inodes_reserved(answer.and_then(mutated)),
+            Asker::Batch => self.batch_answered(answer.and_then(mutated)),
             Asker::Refused(job) => self.refused_answered(job, answer.and_then(read)),
         }
-        self.files.end_question(question);
     }
 
     /// Answers whether it stirs.
@@ -120,6 +141,13 @@ impl Core {
         match self.requests.answered(attempt, answer, self.now, &self.members, &mut self.out) {
             Outcome::Answered(asked, answer) => {
                 let stirs = !matches!(asked.asker, Asker::Op(_) | Asker::Lock);
+                if self.deferring.is_on && follow_change && answer.is_ok() && grants.is_none() {
+                    // The term has ended, and nothing tells the cache of this change. No prediction may rest on it.
+                    self.cache.valid_until = self.now;
+                }
+                if matches!(asked.asker, Asker::Batch) && answer.is_ok() {
+                    self.batch_applied();
+                }
                 grants.iter().for_each(|grants| self.take_grants(grants, follow_change));
                 self.answered(asked, answer);
                 grants.iter().for_each(|grants| self.trim_grants(grants));
@@ -133,6 +161,7 @@ impl Core {
 
     /// Gives a request up, unless it is a mutation that may still be executed.
     pub(super) fn forget_request(&mut self, request: Option<RequestId>) {
+        request.into_iter().for_each(|id| self.journal.forget(Follower::Request(id)));
         if let Some(asked) = request.and_then(|id| self.requests.forget_unsent(id)) {
             asked.changed.iter().for_each(|inode| self.cache.end_change(*inode));
             self.files.end_question(asked.question);

@@ -3,12 +3,14 @@
 //! Answers overtake each other and recalls. The leader's stamps put them in order again: a grant is void if it is from before the
 //! last recall, release or own change of its inode.
 
+mod deferred;
 mod loans;
 mod names;
 
 use super::sabotage::Sabotage;
 use super::time::Moment;
 use crate::kernel::DIGESTION;
+use deferred::Ahead;
 use holdfast_common::limits::NAMES_WITHHELD_MS;
 use holdfast_common::{InodeId, Rights};
 use holdfast_proto::lease::{ByteRange, Kept};
@@ -95,6 +97,10 @@ pub(super) struct Cache {
     pub(super) loans: Loans,
     /// For the leases with the right HOLD_RANGE.
     ranges: BTreeMap<InodeId, ByteRange>,
+    /// Inodes whose changes may be deferred, each with the first sweep since its last use.
+    deferrable: BTreeMap<InodeId, Option<Moment>>,
+    /// They outlast terms.
+    pub(super) ahead: BTreeMap<InodeId, Ahead>,
     /// Releases that the leader is to be told.
     pub(super) kept: Vec<Kept>,
     bytes: usize,
@@ -110,7 +116,8 @@ impl Cache {
     /// Begins a term with nothing but the rights of these open files.
     pub(super) fn restart(&mut self, open: &[Kept]) {
         let former = std::mem::take(self);
-        *self = Self { changing: former.changing, loans: former.loans, ..Self::new(former.sabotage) };
+        *self =
+            Self { changing: former.changing, loans: former.loans, ahead: former.ahead, ..Self::new(former.sabotage) };
         for file in open {
             self.change(InodeId(file.inode), |lease| lease.rights = Rights::from_bits_truncate(file.rights));
             self.ranges.extend(file.range.map(|range| (InodeId(file.inode), range)));
@@ -143,7 +150,7 @@ impl Cache {
     pub(super) fn facts(&self, inode: InodeId, now: Moment) -> Option<&Facts> {
         let lease = self.leases.get(&inode).filter(|_| now < self.valid_until)?;
         // Nobody else sees a file that is held here.
-        let is_changing = self.changing.contains_key(&inode) && !lease.rights.contains(Rights::HOLD_BACK);
+        let is_changing = self.is_changing(inode) && !lease.rights.contains(Rights::HOLD_BACK);
         lease.facts.as_deref().filter(|_| !is_changing || self.sabotage == Sabotage::OwnChangesUnheeded)
     }
 
@@ -177,13 +184,17 @@ impl Cache {
         let takes_void = self.sabotage == Sabotage::VoidGrantsTaken;
         // No grant comes when the changes end.
         let withheld_until = self.valid_until + Duration::from_millis(NAMES_WITHHELD_MS);
-        let range = self.change(InodeId(grant.inode), |lease| {
+        let inode = InodeId(grant.inode);
+        let is_ahead = self.ahead.contains_key(&inode) && self.sabotage != Sabotage::DeferredOverwritten;
+        let is_taken = self.change(inode, |lease| {
             if stamp <= lease.void_through && !takes_void {
                 // Only this grant could have told what the change did.
-                lease.facts.take_if(|_| follows_change);
-                return None;
+                lease.facts.take_if(|_| follows_change && !is_ahead);
+                return false;
             }
-            lease.take_facts(grant, stamp >= lease.stamp || takes_void, withheld_until);
+            if !is_ahead {
+                lease.take_facts(grant, stamp >= lease.stamp || takes_void, withheld_until);
+            }
             lease.rights |= Rights::from_bits_truncate(grant.rights);
             if stamp >= lease.stamp {
                 (lease.stamp, lease.is_shared, lease.is_only_writer) = (stamp, grant.is_shared, grant.is_only_writer);
@@ -193,13 +204,23 @@ impl Cache {
             if follows_change {
                 lease.void_through = stamp;
             }
-            grant.range
+            true
         });
-        self.ranges.extend(range.map(|range| (InodeId(grant.inode), range)));
+        self.ranges.extend(grant.range.filter(|_| is_taken).map(|range| (inode, range)));
+        match Rights::from_bits_truncate(grant.rights).contains(Rights::DEFER) {
+            true if is_taken => _ = self.deferrable.entry(inode).or_default(),
+            // Otherwise the leader would keep the right until somebody recalls it.
+            true if !self.may_defer(inode) => self.yield_deferring(inode, 0),
+            _ => {}
+        }
     }
 
     /// Keeps no other rights than these, of all grants up to `stamp` or the last one.
-    pub(super) fn keep(&mut self, inode: InodeId, rights: Rights, stamp: u64) {
+    pub(super) fn keep(&mut self, inode: InodeId, mut rights: Rights, stamp: u64) {
+        if !rights.contains(Rights::DEFER) {
+            self.deferrable.remove(&inode);
+            rights.set(Rights::DEFER, self.ahead.contains_key(&inode));
+        }
         let kept = self.change(inode, |lease| {
             lease.rights &= rights;
             lease.stamp = lease.stamp.max(stamp);
@@ -218,6 +239,10 @@ impl Cache {
 
     pub(super) fn begin_change(&mut self, inode: InodeId) {
         *self.changing.entry(inode).or_default() += 1;
+    }
+
+    pub(super) fn is_changing(&self, inode: InodeId) -> bool {
+        self.changing.contains_key(&inode)
     }
 
     pub(super) fn end_change(&mut self, inode: InodeId) {
@@ -247,7 +272,11 @@ impl Cache {
             let next = self.leases.range(InodeId(self.swept_through.0 + 1)..).next();
             let inode = next.map_or(InodeId(0), |(inode, _)| *inode);
             self.swept_through = inode;
-            if !self.rights(inode).is_empty() && !is_open(inode) && self.loans.of_inode(inode, now).is_none() {
+            if !self.rights(inode).is_empty()
+                && !is_open(inode)
+                && !self.ahead.contains_key(&inode)
+                && self.loans.of_inode(inode, now).is_none()
+            {
                 self.keep(inode, Rights::empty(), 0);
             }
         }

@@ -15,6 +15,9 @@ use std::time::Duration;
 /// A loan with this much left outlasts a program's pass over what it has listed.
 const NEW_LOAN_LEFT: Duration = Duration::from_millis(400);
 
+/// Among the changed inodes of a request that may move or remove one which the cache cannot name.
+pub(super) const UNKNOWN_INODE: InodeId = InodeId(0);
+
 /// Inodes that a request changes.
 pub(super) type Changed = SmallVec<[InodeId; 2]>;
 
@@ -71,7 +74,7 @@ impl Core {
             self.cache.names(InodeId(parent)).and_then(|names| names.get(name)).unwrap_or_default().0
         };
         let of = |inodes: &[u64]| inodes.iter().copied().filter(|inode| *inode != 0).map(InodeId).collect();
-        let changed: Changed = match change {
+        let mut changed: Changed = match change {
             Op::Create(op) => of(&[op.parent]),
             Op::Link(op) => of(&[op.parent, op.inode]),
             Op::Unlink(op) => of(&[op.parent, named(op.parent, &op.name)]),
@@ -88,9 +91,24 @@ impl Core {
             Op::Commit(op) => op.files.iter().map(|file| InodeId(file.inode)).collect(),
             _ => Changed::new(),
         };
+        let is_unknown = |parent: u64, name: &[u8]| {
+            let facts = self.cache.facts(InodeId(parent), self.now).filter(|_| self.cache.may_defer(InodeId(parent)));
+            facts.and_then(|facts| facts.names.as_ref()?.get(name)).is_none()
+        };
+        let meets_unknown = match change {
+            Op::Unlink(op) => is_unknown(op.parent, &op.name),
+            Op::Rename(op) => is_unknown(op.parent, &op.name) || is_unknown(op.new_parent, &op.new_name),
+            _ => false,
+        };
+        changed.extend((meets_unknown && self.deferring.is_on).then_some(UNKNOWN_INODE));
         changed.iter().for_each(|inode| self.cache.begin_change(*inode));
-        if let Op::Rename(op) = change {
-            // The kernel moves a name together with its validity.
+        self.move_loans(change);
+        changed
+    }
+
+    /// The kernel moves a name together with its validity.
+    pub(super) fn move_loans(&mut self, change: &mutation::Op) {
+        if let mutation::Op::Rename(op) = change {
             let (old, new) = ((InodeId(op.parent), &op.name), (InodeId(op.new_parent), &op.new_name));
             for (from, to) in [(old, new), (new, old)] {
                 if let Some(loan) = self.cache.loans.of_name(from.0, from.1, self.now) {
@@ -98,7 +116,6 @@ impl Core {
                 }
             }
         }
-        changed
     }
 
     /// Whether the size and map that are known of an open file are the table's. Before leases they count until it is opened anew.

@@ -6,8 +6,8 @@ use super::operations::{State, Then};
 use super::sabotage::Sabotage;
 use super::{Asker, Core};
 use crate::Error;
-use holdfast_common::InodeId;
 use holdfast_common::mode::SUID_SGID;
+use holdfast_common::{InodeId, Rights};
 use holdfast_proto::meta::mutation;
 
 impl Core {
@@ -40,9 +40,13 @@ impl Core {
             _ => None,
         };
         let Some(change) = change else { return self.end_barrier(op, inode) };
+        if self.cache.range(inode).is_some() {
+            // It is flushed, and may lie beyond the end after this change.
+            self.cache.keep(inode, !Rights::HOLD_RANGE, 0);
+        }
         let sets_mtime = matches!(&*change, mutation::Op::SetAttr(set) if set.mtime_ns.is_some() || set.mtime_now);
         let overrules_ns = self.files.get(inode).filter(|_| sets_mtime).map(|state| state.written_ns());
-        self.mutate(*change, Asker::Barrier(Change { op, inode, overrules_ns }));
+        self.submit(op, *change, Asker::Barrier(Change { op, inode, overrules_ns }));
     }
 
     /// Lets the next change of an inode go, if nothing is in its way.

@@ -85,6 +85,8 @@ pub(crate) enum Call {
     Secure(InodeId),
     /// One request about locks.
     Lock(LockRequest),
+    /// fsync(2) of a directory.
+    SyncDirectory(InodeId),
     /// Flushes all inodes.
     Sync,
     /// Ends the session for good: no other is opened.
@@ -224,6 +226,10 @@ pub(crate) struct Effects {
 pub(crate) enum Note {
     /// Written data will never reach the disks.
     Lost { inode: InodeId, bytes: u64, error: Error },
+    /// So many deferred changes may never reach the table.
+    ChangesLost(usize),
+    /// The table has refused a deferred change.
+    BatchRefused(Error),
     /// The table has ended the session.
     SessionLost(SessionId),
     /// The session's lease ran out without an answer.

@@ -22,7 +22,8 @@ pub(crate) struct OpenFile {
     error: Option<Error>,
     /// The write was lost before the handle was opened: only fsync tells of it. If close did, every reader of the file would fail.
     is_inherited: bool,
-    pub(crate) has_lost_lock: bool,
+    /// The error of every further read, write and lock.
+    pub(crate) revoked: Option<Error>,
 }
 
 /// Files that nobody has open and that are remembered for a lost write which no fsync has told of. Some 500 bytes each.
@@ -81,8 +82,7 @@ impl Files {
         if is_inherited {
             self.remembered.retain(|remembered| *remembered != id);
         }
-        let file =
-            OpenFile { inode: id, mode, readahead: Readahead::default(), error, is_inherited, has_lost_lock: false };
+        let file = OpenFile { inode: id, mode, readahead: Readahead::default(), error, is_inherited, revoked: None };
         self.handles.insert(handle, file);
         (FileHandle(handle), inode)
     }
@@ -101,8 +101,8 @@ impl Files {
     /// [`Error::BadHandle`], [`Error::LockLost`].
     pub(crate) fn opened(&mut self, handle: FileHandle) -> Result<(&mut OpenFile, &mut Inode), Error> {
         let file = self.handles.get_mut(&handle.0).ok_or(Error::BadHandle)?;
-        if file.has_lost_lock {
-            return Err(Error::LockLost);
+        if let Some(error) = &file.revoked {
+            return Err(error.clone());
         }
         let inode = self.inodes.get_mut(&file.inode).expect("a handle keeps its inode");
         Ok((file, inode))
@@ -319,10 +319,23 @@ impl Files {
     /// As [`Files::see_read`]. What was changed is acknowledged now: an answer to a question from before must not go behind it.
     pub(crate) fn see_mutated(&mut self, response: &mut MutateResponse) {
         for attributes in response.attr.iter_mut().chain(&mut response.other_attr) {
-            *attributes = self.see(*attributes);
-            if !self.inodes.contains_key(&InodeId(attributes.inode)) {
-                self.questions.let_go(*attributes);
-            }
+            *attributes = self.see_changed(*attributes);
+        }
+    }
+
+    /// The same for one inode.
+    pub(crate) fn see_changed(&mut self, attributes: Attr) -> Attr {
+        let shown = self.see(attributes);
+        if !self.inodes.contains_key(&InodeId(shown.inode)) {
+            self.questions.let_go(shown);
+        }
+        shown
+    }
+
+    /// Fails all further reads and writes through the open handles of an inode.
+    pub(crate) fn revoke_handles(&mut self, id: InodeId) {
+        for handle in self.inodes.get(&id).into_iter().flat_map(|inode| &inode.handles) {
+            self.handles.entry(*handle).and_modify(|file| file.revoked = Some(Error::SessionLost));
         }
     }
 }

@@ -141,6 +141,11 @@ impl Inode {
         self.doubtful = true;
     }
 
+    /// Deferred changes were lost: the table's attributes count although they are older.
+    pub(crate) fn forget_change_time(&mut self) {
+        self.attributes.ctime_ns = 0;
+    }
+
     /// Whether its size and map wait to be told again.
     pub(crate) fn is_doubtful(&self) -> bool {
         self.doubtful

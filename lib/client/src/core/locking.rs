@@ -89,7 +89,7 @@ impl Core {
             return;
         }
         for lock in self.locks.all() {
-            self.files.file(FileHandle(lock.handle)).into_iter().for_each(|file| file.has_lost_lock = true);
+            self.files.file(FileHandle(lock.handle)).into_iter().for_each(|file| file.revoked = Some(Error::LockLost));
         }
         self.locks.own = LockTable::default();
         for (op, request) in std::mem::take(&mut self.locks.queue) {

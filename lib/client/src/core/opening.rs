@@ -15,7 +15,7 @@ impl Core {
         let opening = self.session.begin_opening();
         let name = Name { parent: InodeId(request.parent), name: request.name.clone() };
         self.set(op, State::Opening(mode, Some(name).filter(|_| !request.unnamed)));
-        self.mutate(mutation::Op::Create(request), Asker::Create(op, opening));
+        self.submit(op, mutation::Op::Create(request), Asker::Create(op, opening));
     }
 
     pub(super) fn create_answered(&mut self, op: OpId, opening: OpeningId, answer: Result<MutateResponse, Error>) {

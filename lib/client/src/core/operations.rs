@@ -2,6 +2,7 @@
 
 use super::effects::{Answer, Call, OpId, RequestId, Response};
 use super::inode::{Freeze, Waiter};
+use super::journal::Follower;
 use super::naming::Name;
 use super::pending::PendingWrite;
 use super::readahead::Advice;
@@ -51,6 +52,8 @@ pub(super) enum State {
     },
     /// Other mounts, to drop their pages.
     Settling(InodeId, Then),
+    /// Deferred changes, to become durable.
+    Draining(Then),
     /// Its turn among the requests about locks, and the answer.
     Locking,
     /// Its turn to change an inode, or the answer.
@@ -80,9 +83,19 @@ pub(super) enum Then {
         closing: bool,
     },
     Secured(InodeId),
+    /// Makes deferred changes durable too.
+    Drain,
+    /// Reports lost changes, in particular those of this inode, or else gives this answer.
+    Drained(Option<InodeId>, Answer),
+    /// Reports both lost writes and lost changes.
+    Synced(FileHandle),
     Change(InodeId, Box<mutation::Op>),
     /// Ends a write that had to be committed; so many writes of the inode had been lost before it.
-    Written(InodeId, u64),
+    Written {
+        inode: InodeId,
+        losses_count: u64,
+        sync: bool,
+    },
     /// Asks for the map, and goes on in this state.
     Plan(InodeId, Box<State>),
     Answer(Result<Answer, Error>),
@@ -127,6 +140,7 @@ impl Core {
                 self.begin_write(op, handle, at, data, mtime_ns, kill_suid_sgid)
             }
             Call::Flush { handle, closing } => self.files.file(handle).map(|file| file.inode).map(|inode| {
+                self.journal.hurry(if closing { 0 } else { self.journal.end() });
                 let flush = if closing { Self::flush_for_close } else { Self::flush };
                 flush(self, op, inode, Then::Report { handle, closing });
                 // Not left to the tick: an inline commit is then sent by the caller's own thread.
@@ -149,6 +163,10 @@ impl Core {
             Call::Seek { handle, offset, whence } => self.files.file(handle).map(|file| file.inode).map(|inode| {
                 self.flush(op, inode, Then::Seek { handle, offset, whence });
             }),
+            Call::SyncDirectory(inode) => {
+                self.drain(op, Then::Drained(Some(inode), Answer::Done));
+                Ok(())
+            }
             Call::Sync => {
                 self.sync(op);
                 Ok(())
@@ -185,6 +203,7 @@ impl Core {
             State::Changing(inode, Some(_)) => {
                 self.files.changes(inode).waiting.retain(|waiting| *waiting != op);
             }
+            State::Draining(_) => self.journal.forget(Follower::Op(op)),
             State::Writing(_) => self.writers.retain(|waiting| *waiting != op),
             // The kernel takes the change for failed, and keeps its pages.
             State::Settling(inode, _) => self.drop_pages(inode),
@@ -208,6 +227,7 @@ impl Core {
                 }
             }
             Ok(Answer::Told(handle, error)) => self.files.tell_again(handle, error),
+            Err(Error::SessionLost) => self.lost_changes.report_again(),
             Ok(_) | Err(_) => {}
         }
     }
@@ -262,6 +282,7 @@ impl Core {
     pub(super) fn outcome_of(&mut self, op: OpId, answer: Result<Response, Error>) -> Result<Answer, Error> {
         answer.map(|response| match response {
             Response::Read(mut response) => {
+                self.show_deferred(&mut response);
                 self.files.see_read(&mut response);
                 self.see_name(op, &response);
                 Answer::Read(response)
@@ -319,8 +340,8 @@ impl Core {
 
     fn begin_mutation(&mut self, op: OpId, change: mutation::Op) {
         self.foresee(&change);
-        let id = self.mutate(change, Asker::Op(op));
-        self.set(op, State::Asked(Some(id), None));
+        self.set(op, State::Asked(None, None));
+        self.submit(op, change, Asker::Op(op));
     }
 
     /// Waits until everything written to the inode before has ended.
@@ -351,9 +372,10 @@ impl Core {
     }
 
     fn sync(&mut self, op: OpId) {
+        self.journal.hurry(self.journal.end());
         self.freeze_everything();
         let left = self.unflushed().into_iter().map(|inode| self.wait_for(op, inode)).sum();
-        self.set(op, State::Flushing { left, then: Then::Nothing });
+        self.set(op, State::Flushing { left, then: Then::Drain });
         if left == 0 {
             self.after_flush(op);
         }
@@ -376,7 +398,7 @@ impl Core {
     fn after_flush(&mut self, op: OpId) {
         let Some(State::Flushing { then, .. }) = self.take_state(op) else { return };
         match then {
-            Then::Written(inode, _) => self.settle(op, inode, then),
+            Then::Written { inode, .. } => self.settle(op, inode, then),
             Then::Report { handle, .. } => {
                 let inode = self.files.file(handle).map_or(InodeId(0), |file| file.inode);
                 self.settle(op, inode, then);
@@ -388,12 +410,15 @@ impl Core {
     pub(super) fn go_on(&mut self, op: OpId, then: Then) {
         match then {
             Then::Answer(outcome) => self.finish(op, outcome),
-            Then::Written(inode, losses_count) => {
+            Then::Written { inode, losses_count, sync } => {
                 let hit = self.files.get(inode).filter(|state| state.losses_count > losses_count);
                 let error = hit.map(|state| {
                     state.loss.as_ref().map_or(Error::WriteLost("see the log".into()), |loss| loss.error.clone())
                 });
-                self.finish(op, error.map_or(Ok(Answer::WrittenThrough), Err));
+                match error {
+                    None if sync => self.drain(op, Then::Drained(Some(inode), Answer::WrittenThrough)),
+                    error => self.finish(op, error.map_or(Ok(Answer::WrittenThrough), Err)),
+                }
             }
             Then::Plan(inode, state) => self.plan_anew(op, inode, *state),
             Then::Secured(inode) => {
@@ -401,8 +426,26 @@ impl Core {
                 self.finish(op, unheard.map_or(Ok(Answer::Done), Err));
             }
             Then::Nothing => self.finish(op, Ok(Answer::Done)),
-            Then::Report { handle, closing } => {
-                let outcome = self.report(handle, closing);
+            Then::Report { handle, closing: true } => {
+                let outcome = self.report(handle, true);
+                self.finish(op, outcome);
+            }
+            Then::Report { handle, closing: false } => self.drain(op, Then::Synced(handle)),
+            Then::Synced(handle) => {
+                let changes = self.lost_changes.report(op, self.files.of_handle(handle).map(|inode| inode.id));
+                let outcome = match self.report(handle, false) {
+                    // The file itself may be lost.
+                    Ok(Answer::Done) if matches!(self.files.opened(handle), Err(Error::SessionLost)) => {
+                        Err(Error::SessionLost)
+                    }
+                    Ok(Answer::Done) => changes.map(|()| Answer::Done),
+                    lost => lost,
+                };
+                self.finish(op, outcome);
+            }
+            Then::Drain => self.drain(op, Then::Drained(None, Answer::Done)),
+            Then::Drained(inode, answer) => {
+                let outcome = self.lost_changes.report(op, inode).map(|()| answer);
                 self.finish(op, outcome);
             }
             Then::Change(inode, change) => self.begin_change(op, inode, change),

@@ -4,7 +4,8 @@
 //! executes it exactly once (R8). A number counts as acknowledged only when its answer was taken in. Questions may be
 //! dropped at any time.
 
-use super::code_of;
+mod verdict;
+
 use super::effects::{AttemptId, Effects, Note, RequestId, Response, Send, Wire};
 use super::members::Members;
 use super::sabotage::Sabotage;
@@ -16,6 +17,7 @@ use holdfast_proto::meta::{Code, MutateRequest, Mutation, ReadRequest, mutation,
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
+use verdict::{Verdict, judge};
 
 /// First attempt at one metanode: above a sync on a busy disk, and no more than the others take to elect a leader when this one was
 /// cut off. A retry under the same number is harmless.
@@ -87,51 +89,6 @@ pub(crate) struct Requests<A> {
     sabotage: Sabotage,
 }
 
-/// Meaning of an answer's code.
-enum Verdict {
-    Done,
-    Expired,
-    /// This one leads: it is asked next.
-    Follow(SocketAddr),
-    /// Ask another one, after a pause.
-    Another,
-    /// Ask the same one again, after a pause.
-    Again,
-    /// Its number is used up: ask again under another one, behind those that wait for theirs.
-    Anew,
-}
-
-fn judge(code: Code, leader: &str) -> Verdict {
-    match code {
-        Code::NotLeader => leader.parse().map_or(Verdict::Another, Verdict::Follow),
-        Code::NoSuchVolume | Code::TableStopped => Verdict::Another,
-        Code::Unavailable => Verdict::Again,
-        Code::Recalling => Verdict::Anew,
-        Code::SessionExpired => Verdict::Expired,
-        Code::Ok
-        | Code::NotFound
-        | Code::Exists
-        | Code::NotDirectory
-        | Code::IsDirectory
-        | Code::NotEmpty
-        | Code::Invalid
-        | Code::NameTooLong
-        | Code::TooManyLinks
-        | Code::NoData
-        | Code::TooBig
-        | Code::FileTooLarge
-        | Code::NoSpace
-        | Code::Quota
-        | Code::Stale
-        | Code::NotSupported
-        | Code::NotPermitted
-        | Code::SequenceStale
-        | Code::RewriteChunk
-        | Code::Truncated
-        | Code::Changed => Verdict::Done,
-    }
-}
-
 /// Whether this lists what is open. It is not sent again: another leader would take an old list for the whole one, and reap what
 /// was opened since, under its predecessor. The next keep-alive asks whether a list is needed.
 fn lists_open(body: &Body) -> bool {
@@ -146,36 +103,6 @@ fn aim_fence(body: &mut Body, response: &Response) -> bool {
             true
         }
         _ => false,
-    }
-}
-
-impl Response {
-    fn code(&self) -> Result<Code, Error> {
-        code_of(match self {
-            Self::Mutate(response) => response.code,
-            Self::Read(response) => response.code,
-        })
-    }
-
-    fn leader(&self) -> &str {
-        match self {
-            Self::Mutate(response) => &response.leader,
-            Self::Read(response) => &response.leader,
-        }
-    }
-
-    fn detail(&self) -> &str {
-        match self {
-            Self::Mutate(response) => &response.detail,
-            Self::Read(response) => &response.detail,
-        }
-    }
-
-    fn checked(self) -> Result<Self, Error> {
-        match self.code()? {
-            Code::Ok => Ok(self),
-            code => Err(Error::Refused { code, detail: self.detail().to_owned() }),
-        }
     }
 }
 
@@ -234,6 +161,13 @@ impl<A> Requests<A> {
         members: &Members,
         out: &mut Effects,
     ) -> RequestId {
+        let id = self.hold(body, asker);
+        self.release(id, now, members, out);
+        id
+    }
+
+    /// Makes a request that is not sent before it is [released](Self::release).
+    pub(crate) fn hold(&mut self, body: Body, asker: A) -> RequestId {
         let id = RequestId(self.next_id);
         self.next_id += 1;
         let request = Request {
@@ -247,10 +181,13 @@ impl<A> Requests<A> {
             sent_to: None,
         };
         self.requests.insert(id, Box::new(request));
+        id
+    }
+
+    pub(crate) fn release(&mut self, id: RequestId, now: Moment, members: &Members, out: &mut Effects) {
         if !self.dispatch(id, now, members, out) {
             self.waiting.push_back(id);
         }
-        id
     }
 
     /// Forgets a question, or a mutation that was never sent, and gives back who asked it. A mutation that was sent goes on until
@@ -383,9 +320,7 @@ impl<A> Requests<A> {
             if let Some(request) = self.requests.get_mut(&id) {
                 request.retry_at = None;
             }
-            if !self.dispatch(id, now, members, out) {
-                self.waiting.push_back(id);
-            }
+            self.release(id, now, members, out);
         }
     }
 
@@ -462,9 +397,7 @@ impl<A> Requests<A> {
             // Of a session that was replaced meanwhile.
             return self.remove(id).map_or(Outcome::Pending, |r| Outcome::Answered(r.asker, Err(Error::SessionLost)));
         }
-        if !self.dispatch(id, now, members, out) {
-            self.waiting.push_back(id);
-        }
+        self.release(id, now, members, out);
         Outcome::Pending
     }
 

@@ -86,4 +86,10 @@ bugs! {
     MapKeptUnderInline,
     /// An inline write leaves out what the last one had, although the file has changed since.
     OlderBasesBelieved,
+    /// A grant replaces the cached results of deferred changes.
+    DeferredOverwritten,
+    /// A synchronous change does not wait for the deferred ones before it (R21).
+    JournalOvertaken,
+    /// An fsync does not wait for deferred changes (R21).
+    JournalNotSynced,
 }

@@ -76,6 +76,7 @@ impl Core {
         self.note(Note::SessionLost(session));
         self.forget_keep_alive();
         self.losses += 1;
+        self.drop_journal();
         self.drop_unflushed();
         self.drop_all_pages();
         self.lose_locks();
@@ -89,6 +90,7 @@ impl Core {
         for asked in askers {
             self.answered(asked, Err(Error::SessionLost));
         }
+        self.release_followers();
         self.reopen_at = Some(self.now);
     }
 

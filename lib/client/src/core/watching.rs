@@ -13,7 +13,7 @@ use holdfast_common::limits::{CACHE_VALIDITY_MS, SESSION_LEASES_MAX};
 use holdfast_common::{InodeId, Rights};
 use holdfast_proto::lease::{Attach, Kept, Recall, RecallKind, Settle, Watch};
 use holdfast_proto::meta::{Grants, ReadResponse, read_request};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeBounds;
 use std::time::Duration;
 
@@ -82,6 +82,7 @@ impl Core {
     pub(super) fn heed_level(&mut self, response: &ReadResponse) {
         self.watching.is_on |= response.gives_leases;
         self.inlining.is_on |= response.takes_inline;
+        self.deferring.is_on |= response.takes_batches && self.settings.async_directories;
         self.requests.caches = self.watching.is_on;
     }
 
@@ -112,6 +113,7 @@ impl Core {
 
     pub(super) fn watched(&mut self, sent: Moment, answer: Result<ReadResponse, Error>) {
         self.watching.request = None;
+        answer.iter().for_each(|response| self.tend_deferring(response.time_ns));
         let Some(watched) =
             answer.ok().and_then(|response| response.watched).filter(|it| it.term >= self.watching.term)
         else {
@@ -141,10 +143,12 @@ impl Core {
             } else {
                 self.cache.rights(inode) & (Rights::HOLD_BACK | Rights::HOLD_RANGE)
             };
+            let held = if self.cache.ahead.contains_key(&inode) { held | Rights::DEFER } else { held };
             let range = self.cache.range(inode).filter(|_| held.contains(Rights::HOLD_RANGE));
             Kept { inode: inode.0, rights: (self.files.needs(inode) | held).bits(), stamp: 0, range }
         };
-        let files: Vec<Kept> = self.files.ids().map(kept).filter(|file| file.rights != 0).collect();
+        let inodes: BTreeSet<InodeId> = self.files.ids().chain(self.unshipped()).collect();
+        let files: Vec<Kept> = inodes.into_iter().map(kept).filter(|file| file.rights != 0).collect();
         self.cache.restart(&files);
         let locks = self.locks.all();
         let of_files = files.chunks(PAGE_MAX).map(|page| Attach { files: page.to_vec(), ..Attach::default() });
@@ -199,6 +203,7 @@ impl Core {
             && !(kept.is_empty() && self.cache.last_attributes(inode).is_some_and(|attr| attr.nlink == 0))
         {
             kept |= Rights::CACHE | Rights::READ;
+            kept.set(Rights::DEFER, self.cache.may_defer(inode));
         }
         kept.set(Rights::HOLD_BACK | Rights::HOLD_RANGE, kept.contains(Rights::WRITE));
         if !kept.contains(held) {
@@ -226,6 +231,12 @@ impl Core {
                     flushed_through = self.files.get(inode).map_or(0, |state| state.frozen_through());
                 }
                 loan.map(|loan| (Invalidation::Attributes { inode, digested_in }, loan.ends))
+            }
+            RecallKind::Deferred => {
+                self.cache.yield_deferring(inode, recall.stamp);
+                self.deferring.pause(inode, self.now);
+                self.journal.hurry(self.position_of(inode.0));
+                None
             }
             RecallKind::Range => {
                 flushed_through = self.yield_range(inode, recall.stamp);
@@ -272,6 +283,10 @@ impl Core {
                     self.cache.keep(inode, self.files.needs(inode) | Rights::HOLD_RANGE, 0);
                     self.trim(inode);
                 }
+                RecallKind::Deferred => {
+                    self.cache.yield_deferring(inode, 0);
+                    self.cache.yield_entries(inode);
+                }
                 RecallKind::Range => self.cache.keep(inode, !Rights::HOLD_RANGE, 0),
                 RecallKind::Pages => self.cache.lease(inode).into_iter().for_each(|lease| lease.has_lost_pages = true),
                 RecallKind::Name | RecallKind::Unused | RecallKind::Wake => {}
@@ -282,6 +297,9 @@ impl Core {
 
     fn is_done(&self, duty: &Duty) -> bool {
         let (inode, sabotage) = (InodeId(duty.recall.inode), self.settings.sabotage);
+        if duty.recall.kind() == RecallKind::Deferred {
+            return !self.cache.ahead.contains_key(&inode);
+        }
         let mut settling = self.watching.settling.range((inode, 0)..=(inode, u64::MAX));
         let is_blocked = settling.any(|(_, waiting)| !waiting.is_empty()) && sabotage != Sabotage::BlockedDropsAwaited;
         let may_lapse = duty.recall.kind() != RecallKind::Pages || is_blocked;

@@ -8,7 +8,6 @@ use super::effects::{Answer, OpId, Reserve};
 use super::inode::Freeze;
 use super::operations::{State, Then};
 use super::pending::{PendingWrite, Share, Space};
-use super::sabotage::Sabotage;
 use super::{Asker, Core};
 use crate::{Error, FileHandle, WriteAt};
 use bytes::Bytes;
@@ -373,7 +372,7 @@ impl Core {
         if matches!(at, WriteAt::Mapped(_)) {
             self.finish(op, Ok(Answer::Done));
         } else if is_shared || (is_in_range && self.take_lost_pages(id)) {
-            self.flush(op, id, Then::Written(id, losses_count));
+            self.flush(op, id, Then::Written { inode: id, losses_count, sync });
         } else if sync {
             self.flush(op, id, Then::Report { handle, closing: false });
         } else {

@@ -37,6 +37,9 @@ impl Claim {
 impl Lessor<'_> {
     /// Claims all that an operation needs, or nothing: then what is in its way is being recalled.
     pub(crate) fn claim(&mut self, session: SessionId, op: &Op) -> Option<Claim> {
+        if let Op::Batch(batch) = op {
+            self.lease_created(session, batch);
+        }
         let needs = if self.table.has_session(session) { needs::of(op, self.table) } else { Vec::new() };
         let blocked_count = needs.iter().filter(|(inode, need)| !self.clear(session, *inode, need)).count();
         if blocked_count > 0 {
@@ -67,7 +70,8 @@ impl Lessor<'_> {
             }
             // Before the entry is applied: the next writer's may be concluded first.
             Need::Write(range) => self.all.expose(session, inode, *range),
-            Need::Look | Need::Touch | Need::Attributes | Need::Content => {}
+            Need::Content => self.revoke_own_range(session, inode),
+            Need::Look | Need::Touch | Need::Attributes => {}
         }
     }
 
@@ -105,6 +109,8 @@ impl Lessor<'_> {
         let mut grants = self.begin_grants(session)?;
         for (inode, (names, is_unsettled)) in changed {
             let opens = claim.opens && reply.attr.is_some_and(|attr| attr.inode == inode.0);
+            // A repeated create may find its file in another session's hands. Its client then opens the file again.
+            let opens = opens && self.all.others(session, inode, Rights::DEFER).next().is_none();
             let mut grant = self.grant(session, inode, if opens { Rights::of_open(true) } else { Rights::empty() });
             grant.names = names.iter().map(|name| self.table.entry(inode, name)).collect();
             grant.is_unsettled = is_unsettled;
@@ -132,7 +138,7 @@ impl Lessor<'_> {
     fn is_committed(&mut self, session: SessionId, inode: InodeId, bytes: ByteRange) -> bool {
         let is_held = self.all.others(session, inode, Rights::HOLD_BACK).next().is_some()
             && !self.all.breaks(Sabotage::HeldDataNotFetched);
-        if self.recall_ranges(session, inode, bytes) || is_held {
+        if self.recall_deferred(session, inode) | self.recall_ranges(session, inode, bytes) || is_held {
             self.recall(session, inode, Rights::HOLD_BACK);
             self.all.contests.want(session, inode, self.now_ms);
             return false;
@@ -171,7 +177,10 @@ impl Lessor<'_> {
 
     /// One change of a name at a time is in the log: else it is not known which inode the second one meets.
     fn may_change_name(&mut self, session: SessionId, directory: InodeId, name: &Bytes) -> bool {
-        if self.all.claims_on(directory).any(|(_, need)| matches!(need, Need::Name(claimed) if claimed == name)) {
+        let is_deferred = self.all.others(session, directory, Rights::DEFER).next().is_some();
+        if is_deferred
+            || self.all.claims_on(directory).any(|(_, need)| matches!(need, Need::Name(claimed) if claimed == name))
+        {
             return false;
         }
         let (mut told, mut faded_ms) = (Vec::new(), 0);

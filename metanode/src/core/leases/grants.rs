@@ -89,6 +89,9 @@ impl Lessor<'_> {
         if self.all.is_recalled(session, inode, RecallKind::Range) {
             rights -= Rights::HOLD_RANGE;
         }
+        if self.all.is_recalled(session, inode, RecallKind::Deferred) {
+            rights -= Rights::DEFER;
+        }
         Grant { is_shared, is_only_writer, ..self.describe(session, inode, rights) }
     }
 
@@ -111,7 +114,8 @@ impl Lessor<'_> {
         let has_room = all.leases.len() < LEASES_MAX
             && all.holders.get(&session).is_some_and(|holder| holder.inodes.len() < SESSION_LEASES_MAX);
         let is_wanted = all.contests.is_wanted_by_other(session, inode, now_ms);
-        if is_claimed || self.is_in_doubt(session, inode) || (held.is_empty() && !has_room) {
+        let is_deferred = all.others(session, inode, Rights::DEFER).next().is_some();
+        if is_claimed || is_deferred || self.is_in_doubt(session, inode) || (held.is_empty() && !has_room) {
             Rights::empty()
         } else if held.contains(Rights::WRITE) && !is_wanted && !self.is_former_believed(session) {
             Rights::EXCLUSIVE

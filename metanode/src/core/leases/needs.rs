@@ -67,10 +67,12 @@ pub(crate) fn of(op: &Op, table: &Table) -> Vec<(InodeId, Need)> {
         Op::CopyRange(op) => vec![(op.inode, Need::Content), (op.from_inode, Need::Look)],
         Op::NoteAccesses(op) => op.accesses.iter().map(|access| (access.inode, Need::Touch)).collect(),
         Op::Repack(op) => op.moves.iter().map(|moved| (moved.inode, Need::Touch)).collect(),
+        Op::Batch(op) => op.inodes.iter().map(|inode| (*inode, Need::Attributes)).collect(),
         Op::FreeDead(op) => op.inodes.iter().map(|inode| (*inode, Need::Attributes)).collect(),
         Op::OpenSession(_)
         | Op::CloseSession(_)
         | Op::ReserveChunks(_)
+        | Op::ReserveInodes(_)
         | Op::ReserveQuota(_)
         | Op::Refuse(_)
         | Op::Import(_)

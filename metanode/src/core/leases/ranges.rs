@@ -3,7 +3,7 @@
 //! A session without the right CACHE asks the leader before every read, and commits every write. So once its pages are dropped, the
 //! leader knows every byte that its kernel can cache. A writer may buffer the bytes that no other session can show.
 
-use super::{Lease, Leases, Lessor, recall_of};
+use super::{Leases, Lessor, recall_of};
 use crate::sabotage::Sabotage;
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::{ByteRange, RecallKind};
@@ -88,11 +88,18 @@ impl Lessor<'_> {
         let used = self.all.used_by_others(session, inode);
         if let Some(held) = free_range(written.hull(own.held), own.cached.start, &used, size_bytes) {
             let cached = if held == ByteRange::ALL { held } else { own.cached };
-            let rights = self.all.rights(session, inode) | Rights::HOLD_RANGE;
-            self.all.set(session, inode, Lease { rights, stamp: self.all.stamp });
+            self.add_rights(session, inode, Rights::HOLD_RANGE);
             self.all.ranges.insert((inode, session), Ranges { cached, held });
         } else if !own.held.is_empty() && !own.held.covers(written) {
             // The writer has moved elsewhere, and a session has only one range.
+            self.send_once(session, inode, RecallKind::Range);
+        }
+    }
+
+    /// A truncation may leave the session's range beyond the end. Until that is released, nobody else may extend the file.
+    pub(super) fn revoke_own_range(&mut self, session: SessionId, inode: InodeId) {
+        if self.all.rights(session, inode).contains(Rights::HOLD_RANGE) {
+            self.all.ranges.entry((inode, session)).or_default().held = ByteRange::ALL;
             self.send_once(session, inode, RecallKind::Range);
         }
     }

@@ -102,7 +102,7 @@ impl Lessor<'_> {
             if let Some(held) = file.range.filter(|_| !self.all.breaks(Sabotage::RangesNotReclaimed)) {
                 self.all.ranges.insert((inode, session), Ranges { held, ..Ranges::default() });
             }
-            if !rights.contains(Rights::HOLD_BACK) && !self.all.breaks(Sabotage::PagesKeptOverTerms) {
+            if !rights.intersects(Rights::HOLD_BACK | Rights::DEFER) && !self.all.breaks(Sabotage::PagesKeptOverTerms) {
                 // The former leader may have died between a change and its recall.
                 self.send(session, recall_of(RecallKind::Pages, inode));
             }
@@ -132,6 +132,7 @@ impl Lessor<'_> {
         let recalled = match pending.recall.kind() {
             RecallKind::Cache => Rights::RECALLABLE,
             RecallKind::Range => Rights::HOLD_RANGE,
+            RecallKind::Deferred => Rights::DEFER,
             RecallKind::Name | RecallKind::Pages | RecallKind::Unused | RecallKind::Wake => return None,
         };
         let lease = *self.all.leases.get(&(inode, session))?;
@@ -148,6 +149,9 @@ impl Lessor<'_> {
         }
         if lease.stamp <= kept.stamp || self.all.breaks(Sabotage::LateReleasesTaken) {
             self.all.set(session, inode, Lease { rights: lease.rights & rights, ..lease });
+        } else if (lease.rights - rights).contains(Rights::DEFER) {
+            // The session may never have received the later grant, and would then never release the right.
+            self.send_once(session, inode, RecallKind::Deferred);
         }
     }
 }

@@ -22,12 +22,14 @@ pub(super) fn apply_claimed(table: &mut Table, command: &TableCommand) -> Mutate
         let is_enough = |need: &Need| match need {
             Need::Look => false,
             Need::Touch | Need::Attributes => !is_resized,
-            Need::Content | Need::Name(_) => true,
+            Need::Content | Need::Write(_) | Need::Name(_) => true,
         };
         assert!(has(inode, &is_enough), "{inode} is changed unclaimed by {op:?}");
     }
     for (key, _) in before.dentries.iter().chain(table.dentries.iter()) {
-        let is_its_name = |need: &Need| matches!(need, Need::Name(name) if name == key.name());
+        // A batch changes only directories of which no other kernel has a name.
+        let is_its_name =
+            |need: &Need| matches!(op, Op::Batch(_)) || matches!(need, Need::Name(name) if name == key.name());
         let is_same = before.dentries.get(key) == table.dentries.get(key);
         assert!(is_same || has(key.inode(), &is_its_name), "a name is changed unclaimed by {op:?}");
     }

@@ -126,6 +126,7 @@ fn changes() -> Vec<Change> {
         session, by => session.replies.insert(by, Bytes::new());
         session, by => session.chunk_ranges = std::iter::once(by..u64::MAX).collect();
         session, by => session.reserved_bytes ^= by;
+        session, by => session.inodes.end ^= by;
     });
     all.extend(fields! { client_keys: session, by => session.0 ^= by; });
     all.extend(fields! { groups:

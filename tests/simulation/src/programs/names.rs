@@ -152,6 +152,10 @@ async fn list(desk: &mut Desk, parent: InodeId) {
 pub(crate) async fn clear(desk: &Desk) {
     let mut waiting = vec![(InodeId::ROOT, false)];
     while let Some((directory, emptied)) = waiting.pop() {
+        if desk.truth().demands.features.defers() {
+            // It may have lost changes to report.
+            let _ = desk.fs.sync_directory(directory).await;
+        }
         let entries = desk.fs.read_directory(directory, 0, LISTING_MAX, true).await.expect("a listing").entries;
         let mut deeper = Vec::new();
         for entry in entries {

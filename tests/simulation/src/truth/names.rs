@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_common::limits::SESSION_IN_FLIGHT_MAX;
 use holdfast_common::{InodeId, LogIndex};
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Code, CreateNode, Kind, Link, MutateResponse, Rename, Unlink};
+use holdfast_proto::meta::{Attr, Code, CreateNode, Kind, Link, MutateResponse, Rename, Unlink};
 use holdfast_proto::record::TableCommand;
 
 /// A name in a directory.
@@ -28,6 +28,8 @@ pub(crate) struct Names {
     executed: BTreeSet<(u64, u64)>,
     /// Entries whose request had come before.
     repeated: u64,
+    /// Changes that came in batches.
+    pub(crate) deferred_count: u64,
     history: BTreeMap<Place, Versions>,
 }
 
@@ -48,6 +50,7 @@ impl Default for Names {
             sessions: BTreeMap::new(),
             executed: BTreeSet::new(),
             repeated: 0,
+            deferred_count: 0,
             history: BTreeMap::new(),
         }
     }
@@ -78,6 +81,22 @@ impl Names {
                 return Ok(());
             }
         }
+        let Op::Batch(batch) = op else { return self.execute(index, op, answer) };
+        if answer.code() != Code::Ok {
+            return Err(format!("deferred changes are refused with {:?}: {batch:?}", answer.code()));
+        }
+        for (change, op) in batch.changes.iter().filter_map(|change| Some((change, change.op()?))) {
+            let attr = Some(Attr { inode: change.new_inode, ..Attr::default() });
+            self.execute(index, op, &MutateResponse { attr, ..MutateResponse::default() })?;
+            if matches!(op, Op::Create(create) if create.kind() == Kind::Directory) {
+                self.made_directory(change.new_inode);
+            }
+            self.deferred_count += 1;
+        }
+        Ok(())
+    }
+
+    fn execute(&mut self, index: LogIndex, op: &Op, answer: &MutateResponse) -> Result<(), String> {
         let happened = answer.code() == Code::Ok;
         match (self.judge(op, answer), happened) {
             (Verdict::Changes(changes), true) => {

@@ -104,6 +104,7 @@ pub(super) fn count_leases(coverage: &mut Coverage, answer: &Answer) {
             RecallKind::Name => &mut coverage.recalled_names,
             RecallKind::Pages => &mut coverage.recalled_pages,
             RecallKind::Range => &mut coverage.recalled_ranges,
+            RecallKind::Deferred => &mut coverage.recalled_journals,
             RecallKind::Wake => &mut coverage.woken_waiters,
             RecallKind::Unused => continue,
         } += 1;

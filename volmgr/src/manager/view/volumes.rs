@@ -49,6 +49,7 @@ impl View<'_> {
             data_shards: info.code.k().into(),
             parity_shards: info.code.m().into(),
             quota_bytes: info.quota_bytes,
+            async_dirs: info.async_dirs,
             metanodes: info.replicas.hosts().into_iter().map(|node| self.endpoint(node)).collect(),
             leader_node: leader.map_or(0, |node| node.0),
             used_bytes: report.used_bytes,

@@ -1,14 +1,17 @@
 //! Protocol levels, and the minimum.
 
+use holdfast_common::limits::PROTOCOL_LEVEL;
 use holdfast_proto::cluster::ClusterSnapshot;
-use holdfast_proto::control::{ClientLevels, Levels, OlderClient, RemoveNodeRequest, RequireLevelRequest};
+use holdfast_proto::control::{
+    ChangeVolmgrsRequest, ClientLevels, Levels, OlderClient, RemoveNodeRequest, RequireLevelRequest,
+};
 use prost::Message as _;
 
 use super::*;
 use crate::state::ClusterState;
 
 fn upgraded(node: &RegisterResponse) -> HeartbeatRequest {
-    HeartbeatRequest { protocol_level: 1, ..heartbeat(node) }
+    HeartbeatRequest { protocol_level: PROTOCOL_LEVEL, ..heartbeat(node) }
 }
 
 fn upgrade(rig: &mut Rig, nodes: &[RegisterResponse]) {
@@ -40,7 +43,10 @@ fn a_minimum_is_refused_while_a_node_is_older_or_has_not_reported() {
     upgrade(&mut rig, &nodes[..8]);
     rig.beat(heartbeat(&volmgr)).unwrap();
     let shown = levels(&mut rig);
-    assert_eq!([shown.volmgrs, shown.metanodes, shown.datanodes, shown.clients], [Some(0), Some(1), Some(1), None]);
+    assert_eq!(
+        [shown.volmgrs, shown.metanodes, shown.datanodes, shown.clients],
+        [Some(0), Some(PROTOCOL_LEVEL), Some(PROTOCOL_LEVEL), None]
+    );
     let older = ["volume manager 1 at host99:1 (level 0)", "datanode 10 at host9:1 (level not reported)"];
     assert_eq!(shown.older, older);
     let refused = require(&mut rig, 1, false).unwrap_err();
@@ -106,4 +112,39 @@ fn an_older_node_is_refused_for_good_once_a_minimum_is_recorded() {
     assert_eq!(rig.beat(upgraded(&nodes[3])).unwrap().minimum_client_level, 1);
     let state = rig.volmgr.cluster_state();
     assert_eq!((version(&rig), &ClusterState::from_snapshot(&state.to_snapshot()).unwrap()), (2, state));
+}
+
+fn set_async_dirs(rig: &mut Rig, async_dirs: Option<bool>) -> bool {
+    let request = SetVolumeRequest { name: "demo".into(), async_dirs, ..Default::default() };
+    let Ok(VolmgrResponse::Volume(volume)) = rig.call(VolmgrRequest::SetVolume(request)) else { panic!() };
+    volume.async_dirs
+}
+
+#[test]
+fn async_dirs_survives_a_crash_and_older_builds_refuse_its_snapshot() {
+    let mut rig = Rig::new(Sabotage::None);
+    let nodes = rig.populate();
+    assert!(!rig.active(&nodes).async_dirs);
+    for (is_on, version) in [(true, 3), (false, 1)] {
+        assert_eq!(set_async_dirs(&mut rig, Some(is_on)), is_on);
+        rig.crash();
+        assert_eq!(set_async_dirs(&mut rig, None), is_on);
+        let state = rig.volmgr.cluster_state();
+        let snapshot = state.to_snapshot();
+        assert_eq!(ClusterSnapshot::decode(&snapshot[..]).unwrap().version, version);
+        assert_eq!(&ClusterState::from_snapshot(&snapshot).unwrap(), state);
+    }
+}
+
+#[test]
+fn an_older_volume_manager_is_not_added_while_a_volume_has_async_dirs() {
+    let mut rig = Rig::new(Sabotage::None);
+    let nodes = rig.populate();
+    rig.active(&nodes);
+    let spare = rig.register(Role::Volmgr, 99, 1, 0).unwrap();
+    assert!(set_async_dirs(&mut rig, Some(true)), "only members count");
+    rig.beat(HeartbeatRequest { protocol_level: 1, ..heartbeat(&spare) }).unwrap();
+    let request = ChangeVolmgrsRequest { add: vec![spare.node], remove: vec![] };
+    let refusal = rig.call(VolmgrRequest::ChangeVolmgrs(request)).unwrap_err();
+    assert!(refusal.detail.ends_with("at host99:1 has level 1; upgrade it first"), "{refusal}");
 }

@@ -35,8 +35,13 @@ impl Racks {
 
     fn create(&mut self, name: &str) {
         let failure_domain = FailureDomain::Rack.into();
-        let request =
-            CreateVolumeRequest { name: name.into(), data_shards: 4, parity_shards: 2, failure_domain, quota_bytes: 0 };
+        let request = CreateVolumeRequest {
+            name: name.into(),
+            data_shards: 4,
+            parity_shards: 2,
+            failure_domain,
+            ..Default::default()
+        };
         self.rig.ask(VolmgrRequest::CreateVolume(request));
     }
 

@@ -59,7 +59,12 @@ impl Names {
         size_of::<Self>() + self.bytes
     }
 
-    pub(super) fn learn(&mut self, grant: &Grant) {
+    /// Those of a new directory.
+    pub(super) fn empty(parent: InodeId) -> Self {
+        Self { parent, next_cookie: FIRST_COOKIE, listed_through: u64::MAX, ..Self::default() }
+    }
+
+    fn bound(&mut self) {
         if self.bytes > BYTES_MAX {
             *self = Self {
                 parent: self.parent,
@@ -68,6 +73,22 @@ impl Names {
                 ..Self::default()
             };
         }
+    }
+
+    /// Applies a deferred change.
+    pub(super) fn change(&mut self, entry: &DirectoryEntry) {
+        self.bound();
+        self.next_cookie = self.next_cookie.max(entry.cookie + 1);
+        self.set(entry);
+    }
+
+    /// The cookie of a known name.
+    pub(crate) fn cookie(&self, name: &[u8]) -> u64 {
+        self.entries.get(name).map_or(0, |entry| entry.cookie)
+    }
+
+    pub(super) fn learn(&mut self, grant: &Grant) {
+        self.bound();
         if grant.next_cookie == FIRST_COOKIE {
             self.listed_through = u64::MAX;
         } else if grant.listed_after <= self.listed_through.max(FIRST_COOKIE - 1) {

@@ -65,6 +65,7 @@ pub(super) fn settings() -> Settings {
         readahead_bytes: 32 << 20,
         map_bytes: 1 << 20,
         inline_bytes_max: 1000,
+        async_directories: false,
         seed: 1,
         sabotage: Sabotage::None,
     }

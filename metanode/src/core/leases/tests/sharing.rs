@@ -122,6 +122,8 @@ fn a_range_below_another_writer_ends_within_the_file() {
         obey(&mut rig, other);
     }
     assert_eq!(held(write(&mut rig, low, inode, 10)), Some((0, SIZE_BYTES)));
+    rig.mutate(low, mutation::Op::SetAttr(SetAttr { inode, size_bytes: Some(0), ..SetAttr::default() }));
+    assert!(write(&mut rig, high, inode, 2 * SIZE_BYTES).is_none(), "the truncation has left the range outside");
 }
 
 #[test]

@@ -1,0 +1,151 @@
+//! The ordered log of deferred changes: they have returned to their callers, and the table lacks them (R21, decision 44). Pure.
+//!
+//! One batch is in flight at a time, so the table always has a prefix. A *position* counts the changes before it.
+
+use super::effects::{OpId, RequestId};
+use super::time::Moment;
+use holdfast_common::InodeId;
+use holdfast_common::limits::BATCH_CHANGES_MAX;
+use holdfast_proto::meta::{Batch, Deferred};
+use prost::Message;
+use smallvec::SmallVec;
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+/// A change that nobody waits for is sent after this.
+const DELAY: Duration = Duration::from_millis(200);
+/// Beyond this many, a change is synchronous, and so waits for all before it.
+const CHANGES_MAX: usize = 8 * BATCH_CHANGES_MAX;
+/// A batch takes no further change beyond this.
+const BATCH_BYTES_MAX: usize = 128 << 10;
+
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) change: Deferred,
+    pub(super) inodes: SmallVec<[InodeId; 4]>,
+    pub(super) made: Moment,
+}
+
+/// Waits until the table has the journal up to a position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Follower {
+    Request(RequestId),
+    Op(OpId),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Journal {
+    entries: VecDeque<Entry>,
+    /// Position of the first entry.
+    start: u64,
+    /// Entries in the batch that is in flight.
+    sent_count: usize,
+    /// Entries before this position are sent without delay.
+    hurried: u64,
+    followers: Vec<(u64, Follower)>,
+}
+
+impl Journal {
+    pub(super) fn end(&self) -> u64 {
+        self.start + self.entries.len() as u64
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.entries.len() >= CHANGES_MAX
+    }
+
+    pub(super) fn has_applied(&self, position: u64) -> bool {
+        position <= self.start
+    }
+
+    pub(super) fn push(&mut self, entry: Entry) {
+        self.entries.push_back(entry);
+    }
+
+    pub(super) fn hurry(&mut self, position: u64) {
+        self.hurried = self.hurried.max(position);
+    }
+
+    pub(super) fn follow(&mut self, position: u64, follower: Follower) {
+        self.hurry(position);
+        self.followers.push((position, follower));
+    }
+
+    pub(super) fn forget(&mut self, follower: Follower) {
+        self.followers.retain(|(_, other)| *other != follower);
+    }
+
+    /// Time at which the next batch is due at the latest.
+    pub(super) fn wake(&self) -> Option<Moment> {
+        self.entries.front().filter(|_| self.sent_count == 0).map(|first| first.made + DELAY)
+    }
+
+    /// The next batch, if it is due.
+    pub(super) fn next_batch(&mut self, now: Moment) -> Option<Batch> {
+        if now < self.wake()? && self.has_applied(self.hurried) && self.entries.len() < BATCH_CHANGES_MAX {
+            return None;
+        }
+        let (mut changes, mut inodes, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+        for entry in self.entries.iter().take(BATCH_CHANGES_MAX) {
+            changes.push(entry.change.clone());
+            inodes.extend(entry.inodes.iter().map(|inode| inode.0));
+            bytes += entry.change.encoded_len();
+            if bytes >= BATCH_BYTES_MAX {
+                break;
+            }
+        }
+        self.sent_count = changes.len();
+        Some(Batch { changes, inodes: inodes.into_iter().collect() })
+    }
+
+    /// Removes the batch in flight.
+    pub(super) fn take_sent(&mut self) -> Vec<Entry> {
+        self.start += self.sent_count as u64;
+        self.entries.drain(..std::mem::take(&mut self.sent_count)).collect()
+    }
+
+    pub(super) fn take_all(&mut self) -> Vec<Entry> {
+        self.sent_count = self.entries.len();
+        self.take_sent()
+    }
+
+    /// Removes the followers whose wait is over.
+    pub(super) fn take_followers(&mut self) -> Vec<Follower> {
+        self.followers.extract_if(.., |(position, _)| *position <= self.start).map(|(_, follower)| follower).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Moment = Moment(0);
+
+    fn with_changes(count: usize) -> Journal {
+        let mut journal = Journal::default();
+        (0..count)
+            .for_each(|_| journal.push(Entry { change: Deferred::default(), inodes: SmallVec::new(), made: NOW }));
+        journal
+    }
+
+    #[test]
+    fn a_batch_is_sent_when_it_is_full_or_old_and_only_after_the_previous_one() {
+        let mut journal = with_changes(BATCH_CHANGES_MAX + 1);
+        assert_eq!(journal.next_batch(NOW).unwrap().changes.len(), BATCH_CHANGES_MAX);
+        assert_eq!(journal.next_batch(NOW + DELAY), None);
+        journal.take_sent();
+        assert_eq!(journal.next_batch(NOW), None);
+        assert_eq!(journal.next_batch(NOW + DELAY).unwrap().changes.len(), 1);
+    }
+
+    #[test]
+    fn a_follower_hurries_all_batches_before_it_and_goes_on_after_the_last() {
+        let (mut journal, follower) = (with_changes(BATCH_CHANGES_MAX + 1), Follower::Op(OpId(1)));
+        journal.follow(journal.end(), follower);
+        for released in [vec![], vec![follower]] {
+            assert!(journal.next_batch(NOW).is_some());
+            journal.take_sent();
+            assert_eq!(journal.take_followers(), released);
+        }
+    }
+}

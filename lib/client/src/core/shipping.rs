@@ -1,0 +1,178 @@
+//! Sends the journal, holds back whatever must not overtake it, and reports its loss (R21).
+
+use super::effects::{Note, OpId};
+use super::journal::Follower;
+use super::operations::{State, Then};
+use super::requests::Body;
+use super::sabotage::Sabotage;
+use super::{Asker, Core};
+use crate::Error;
+use holdfast_common::InodeId;
+use holdfast_proto::meta::{MutateResponse, ReadResponse, mutation, read_request};
+use std::collections::BTreeMap;
+
+/// Inodes that are remembered for lost changes: as many as two full journals can have.
+const LOST_MAX: usize = 1 << 14;
+
+/// Lost changes that no fsync has reported. The mount's next one does, and the next one of each changed inode.
+#[derive(Debug, Default)]
+pub(super) struct LostChanges {
+    is_unreported: bool,
+    /// Each with whether a change of it, or the fsync of any of them, has failed for the loss.
+    inodes: BTreeMap<InodeId, bool>,
+    /// The newest operation that was under way at the last loss. It and all before it may depend on what was lost.
+    last_op: Option<OpId>,
+}
+
+impl LostChanges {
+    pub(super) fn report(&mut self, op: OpId, inode: Option<InodeId>) -> Result<(), Error> {
+        let is_hit = inode.is_some_and(|inode| self.inodes.remove(&inode).is_some());
+        if is_hit {
+            self.inodes.values_mut().for_each(|is_heard| *is_heard = true);
+        }
+        if std::mem::take(&mut self.is_unreported) || is_hit || Some(op) <= self.last_op {
+            Err(Error::SessionLost)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// A report may not have reached its caller.
+    pub(super) fn report_again(&mut self) {
+        self.is_unreported |= self.last_op.is_some();
+    }
+
+    /// Whether a change must fail, so that its program does not build on lost ones unawares.
+    pub(super) fn refuses(&mut self, op: OpId, inodes: impl Iterator<Item = InodeId>) -> bool {
+        let unheard =
+            inodes.filter(|inode| self.inodes.get_mut(inode).is_some_and(|heard| !std::mem::replace(heard, true)));
+        unheard.count() > 0 || Some(op) <= self.last_op
+    }
+}
+
+impl Core {
+    pub(super) fn ship(&mut self) {
+        if let Some(batch) = self.journal.next_batch(self.now) {
+            self.mutate(mutation::Op::Batch(batch), Asker::Batch);
+        }
+    }
+
+    /// Position in the journal after an inode's last change; 0 if the table has all of them.
+    pub(super) fn position_of(&self, inode: u64) -> u64 {
+        self.cache.ahead.get(&InodeId(inode)).map_or(0, |ahead| ahead.position)
+    }
+
+    /// Position that the table must have reached before a request is sent.
+    pub(super) fn position_before(&self, body: &Body) -> u64 {
+        use mutation::Op;
+        match body {
+            Body::Question(question, _) => self.position_before_question(question),
+            Body::Mutation(Op::Commit(op)) => {
+                op.files.iter().map(|file| self.position_of(file.inode)).max().unwrap_or(0)
+            }
+            Body::Mutation(Op::Batch(_) | Op::OpenSession(_) | Op::ReserveChunks(_) | Op::ReserveQuota(_)) => 0,
+            Body::Mutation(_) if self.settings.sabotage == Sabotage::JournalOvertaken => 0,
+            Body::Mutation(_) => self.journal.end(),
+        }
+    }
+
+    fn position_before_question(&self, question: &read_request::Op) -> u64 {
+        use read_request::Op;
+        match question {
+            Op::Lookup(op) => self.position_of(op.parent),
+            Op::GetAttr(op) => self.position_of(op.inode),
+            Op::Open(op) => self.position_of(op.inode),
+            Op::ReadDirectory(op) => self.position_of(op.inode),
+            Op::ReadMap(op) => self.position_of(op.inode),
+            Op::ReadLink(op) => self.position_of(op.inode),
+            Op::GetXattr(op) => self.position_of(op.inode),
+            Op::ListXattr(op) => self.position_of(op.inode),
+            Op::Acquire(op) => op.places.iter().map(|place| self.position_of(place.inode)).max().unwrap_or(0),
+            Op::Walk(_) | Op::StatFs(_) => self.journal.end(),
+            _ => 0,
+        }
+    }
+
+    /// A lookup or listing may lead to inodes that are ahead of the table.
+    pub(super) fn show_deferred(&self, response: &mut ReadResponse) {
+        let entries = response.entries.iter_mut().filter_map(|entry| entry.attr.as_mut());
+        for attr in response.attr.iter_mut().chain(entries) {
+            *attr = self.cache.ahead.get(&InodeId(attr.inode)).map_or(*attr, |ahead| ahead.attr);
+        }
+    }
+
+    /// Goes on with an operation once all deferred changes so far are durable.
+    pub(super) fn drain(&mut self, op: OpId, then: Then) {
+        if self.journal.has_applied(self.journal.end()) || self.settings.sabotage == Sabotage::JournalNotSynced {
+            return self.go_on(op, then);
+        }
+        self.journal.follow(self.journal.end(), Follower::Op(op));
+        self.set(op, State::Draining(then));
+    }
+
+    /// The table has the batch. Precedes its grants, which describe the inodes that are no longer ahead.
+    pub(super) fn batch_applied(&mut self) {
+        for inode in self.journal.take_sent().into_iter().flat_map(|entry| entry.inodes) {
+            if self.journal.has_applied(self.position_of(inode.0))
+                && let Some(ahead) = self.cache.ahead.remove(&inode)
+            {
+                self.files.see_changed(ahead.attr);
+            }
+        }
+    }
+
+    pub(super) fn batch_answered(&mut self, answer: Result<MutateResponse, Error>) {
+        match answer {
+            Ok(_) => {
+                self.release_followers();
+                self.end_duties(..);
+            }
+            Err(Error::SessionLost) => {}
+            // The cache shows what the table will never have. Only a new session discards all that was built on it.
+            Err(error) => {
+                self.note(Note::BatchRefused(error));
+                self.session_lost(self.session_id());
+            }
+        }
+    }
+
+    pub(super) fn release_followers(&mut self) {
+        for follower in self.journal.take_followers() {
+            match follower {
+                Follower::Request(id) => self.requests.release(id, self.now, &self.members, &mut self.out),
+                Follower::Op(op) => {
+                    if let Some(State::Draining(then)) = self.take_state(op) {
+                        self.go_on(op, then);
+                    }
+                }
+            }
+        }
+    }
+
+    /// The journal belongs to the session that has ended. The table may have its first batch.
+    pub(super) fn drop_journal(&mut self) {
+        self.deferring.inodes = 0..0;
+        let entries = self.journal.take_all();
+        if entries.is_empty() {
+            return;
+        }
+        self.note(Note::ChangesLost(entries.len()));
+        // The table would answer their commits as those of removed files, which succeed.
+        entries.iter().for_each(|entry| self.files.revoke_handles(InodeId(entry.change.new_inode)));
+        let lost = &mut self.lost_changes;
+        lost.is_unreported = true;
+        lost.last_op = Some(self.operations.iter().last().map_or(OpId(0), |(op, _)| *op));
+        for inode in std::mem::take(&mut self.cache.ahead).into_keys() {
+            self.files.inode(inode).into_iter().for_each(|open| open.forget_change_time());
+            lost.inodes.insert(inode, false);
+        }
+        while lost.inodes.len() > LOST_MAX {
+            lost.inodes.pop_first();
+        }
+    }
+
+    /// Inodes with changes that the table lacks.
+    pub(crate) fn unshipped(&self) -> Vec<InodeId> {
+        self.cache.ahead.keys().copied().collect()
+    }
+}

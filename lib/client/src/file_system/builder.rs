@@ -1,0 +1,55 @@
+//! Settings of a mount beyond [`MountConfig`], whose fields are fixed.
+
+use super::FileSystem;
+use crate::mount::Mounted;
+use crate::network::Network;
+use crate::runtime::Runtime;
+use crate::{Error, MountConfig};
+use holdfast_proto::control::Volume;
+use std::sync::Arc;
+
+/// A mount that is being configured; see [`FileSystem::builder`].
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct MountBuilder {
+    config: MountConfig,
+    async_directories: Option<bool>,
+}
+
+impl FileSystem {
+    /// Starts to configure a mount. Settings that are not given are those of the volume.
+    pub fn builder(config: MountConfig) -> MountBuilder {
+        MountBuilder { config, async_directories: None }
+    }
+}
+
+impl MountBuilder {
+    /// Whether changes of names and attributes may return before they are durable. [`FileSystem::fsync`],
+    /// [`FileSystem::sync_directory`] and [`FileSystem::sync_all`] then make all earlier ones durable.
+    pub fn async_directories(self, is_on: bool) -> Self {
+        Self { async_directories: Some(is_on), ..self }
+    }
+
+    /// See [`FileSystem::mount`].
+    ///
+    /// # Errors
+    /// As that function.
+    pub async fn mount(self) -> Result<FileSystem, Error> {
+        Ok(FileSystem { mounted: Mounted::new(self.config, self.async_directories).await? })
+    }
+
+    /// See [`FileSystem::mount_in`].
+    ///
+    /// # Errors
+    /// As that function.
+    pub async fn mount_in(
+        self,
+        runtime: Arc<dyn Runtime>,
+        volume: &Volume,
+        network: Arc<dyn Network>,
+        seed: u64,
+    ) -> Result<FileSystem, Error> {
+        let mounted = Mounted::over(self.config, self.async_directories, volume, network, runtime, seed).await?;
+        Ok(FileSystem { mounted })
+    }
+}

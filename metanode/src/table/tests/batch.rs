@@ -1,0 +1,46 @@
+//! Batches of deferred changes.
+
+use super::*;
+use holdfast_proto::meta::{Batch, CloseSession, Deferred, ReserveInodes};
+
+fn batch(changes: Vec<(Op, u64)>, time_ns: i64) -> Op {
+    let inodes = changes.iter().map(|(_, inode)| *inode).chain([ROOT]).collect();
+    let deferred = |(op, new_inode)| Deferred { mutation: Some(Mutation { op: Some(op) }), time_ns, new_inode };
+    Op::Batch(Batch { changes: changes.into_iter().map(deferred).collect(), inodes })
+}
+
+fn with_reservation() -> (Fixture, u64) {
+    let mut fixture = Fixture::new();
+    let first = fixture.ok(Op::ReserveInodes(ReserveInodes { count: 3 })).first_inode;
+    (fixture, first)
+}
+
+#[test]
+fn a_batch_brings_its_numbers_and_times_and_later_changes_get_higher_ones() {
+    let (mut fixture, first) = with_reservation();
+    let changes = vec![(create(ROOT, b"d", Kind::Directory), first), (create(first, b"f", Kind::File), first + 1)];
+    fixture.ok(batch(changes, 5_000_000));
+    let file = fixture.table.lookup(first.into(), b"f").unwrap();
+    assert_eq!((file.inode, file.btime_ns), (first + 1, 5_000_000));
+    let next = fixture.create(ROOT, b"g", Kind::File);
+    assert_eq!((next, fixture.attr(next).btime_ns), (first + 3, 5_000_001));
+}
+
+#[test]
+fn a_refused_change_undoes_its_batch() {
+    let (mut fixture, first) = with_reservation();
+    let changes = [b"a", b"a", b"b"].into_iter().map(|name| create(ROOT, name, Kind::File)).zip(first..).collect();
+    fixture.refused(batch(changes, 2000), Code::Exists);
+}
+
+#[test]
+fn numbers_that_are_used_or_not_reserved_and_other_operations_are_refused() {
+    let (mut fixture, first) = with_reservation();
+    fixture.ok(batch(vec![(create(ROOT, b"a", Kind::File), first)], 2000));
+    for number in [0, ROOT, first, first + 3] {
+        fixture.refused(batch(vec![(create(ROOT, b"b", Kind::File), number)], 2000), Code::Invalid);
+    }
+    for op in [Op::CloseSession(CloseSession {}), batch(Vec::new(), 0), configure(1)] {
+        fixture.refused(batch(vec![(op, 0)], 2000), Code::Invalid);
+    }
+}

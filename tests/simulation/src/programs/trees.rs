@@ -1,0 +1,214 @@
+//! Asynchronous directory operations: each client changes a small tree, syncs now and then, and looks at the trees of all.
+
+use holdfast_client::{Attributes, Error, NewNode, NodeKind, RenameMode, SetAttributes, SetTime};
+use holdfast_common::{AclKind, InodeId, Owner};
+use holdfast_proto::meta::Code;
+
+use super::{Desk, RETRY_PAUSE, for_all};
+use crate::kernel::{Place, session_of};
+use crate::truth::trees::{Owners, Tree, owners_in};
+
+const CHANGES_MAX: u64 = 120;
+const CHANGE_PAUSE_MS: u64 = 80;
+/// Long enough for a directory to become its writer's alone again.
+const LOOK_PAUSE_MS: u64 = 3_000;
+const MODES: [u32; 4] = [0o644, 0o2755, 0o6710, 0o2600];
+
+/// Runs until the programs are to stop.
+pub(crate) async fn work_on_trees(mut desk: Desk) {
+    let mut looker = Desk { random: desk.random.fork(), ..desk.clone() };
+    let looking = async {
+        while looker.goes_on() {
+            looker.pause(LOOK_PAUSE_MS).await;
+            let numbers: Vec<u32> = looker.truth().trees.live.keys().copied().collect();
+            for number in numbers {
+                look(&mut looker, number).await;
+            }
+        }
+    };
+    tokio::join!(biased; looking, work(&mut desk));
+}
+
+async fn work(desk: &mut Desk) {
+    while desk.goes_on() {
+        let number = desk.truth().sharing.number();
+        if let Err(error) = change_tree(desk, number).await {
+            let is_wrong =
+                matches!(error, Error::Refused { code, .. } if ![Code::NoSpace, Code::Quota].contains(&code));
+            let truth = desk.truth();
+            assert!(
+                !is_wrong || !truth.trees.live.contains_key(&number) || !truth.is_coherent(),
+                "a valid change fails: {error}"
+            );
+        }
+        desk.truth().trees.live.remove(&number);
+        desk.pause(CHANGE_PAUSE_MS).await;
+    }
+    while desk.fs.sync_all().await.is_err() {
+        desk.runtime.sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn change_tree(desk: &mut Desk, number: u32) -> Result<(), Error> {
+    let (fs, session, owner) = (desk.fs.clone(), session_of(&desk.fs), Owner { uid: 0, gid: 9 });
+    let top =
+        fs.create_node(InodeId::ROOT, number.to_string().as_bytes(), NewNode::Directory, 0o755, owner).await?.inode;
+    let below = fs.create_node(top, b"below", NewNode::Directory, 0o2755, owner).await?.inode;
+    let tree = Tree::new([top, below], session);
+    let (places, mut owners) = (tree.places.clone(), Owners::new());
+    if desk.truth().names.has_session(session) {
+        desk.truth().trees.live.insert(number, tree);
+    }
+    for _ in 0..desk.random.below(CHANGES_MAX) {
+        let [place, other] = [(); 2].map(|()| &places[desk.random.index(places.len())]);
+        let change = choose(desk, &mut owners, place, other).await?;
+        desk.truth().trees.live.entry(number).and_modify(|tree| tree.states.push(owners.clone()));
+        make(desk, change, place, other).await?;
+        desk.truth().trees.live.entry(number).and_modify(|tree| tree.returned += 1);
+        if session == 0 || session != session_of(&fs) || !desk.goes_on() {
+            break;
+        }
+        desk.pause(CHANGE_PAUSE_MS).await;
+        look(desk, number).await;
+        if desk.random.chance(5) {
+            sync(desk, &places, &owners).await?;
+        }
+    }
+    Ok(())
+}
+
+enum Change {
+    Create(u32),
+    Chown(InodeId, u32),
+    Chmod(InodeId),
+    Link(InodeId),
+    Rename,
+    Remove(NodeKind),
+}
+
+async fn find(desk: &Desk, place: &Place) -> Result<Option<Attributes>, Error> {
+    match desk.fs.lookup(place.0, &place.1).await {
+        Err(Error::Refused { code: Code::NotFound, .. }) => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+/// Chooses a change that must succeed, and applies it to the model.
+async fn choose(desk: &mut Desk, owners: &mut Owners, place: &Place, other: &Place) -> Result<Change, Error> {
+    let (target, uid) = (find(desk, other).await?, desk.truth().sharing.number());
+    let Some(found) = find(desk, place).await? else {
+        owners.insert(place.clone(), uid);
+        return Ok(Change::Create(uid));
+    };
+    let is_directory = |found: Attributes| found.kind == NodeKind::Directory;
+    Ok(match desk.random.below(10) {
+        0 if target.is_none() && !is_directory(found) => {
+            owners.insert(other.clone(), found.uid);
+            Change::Link(found.inode)
+        }
+        1 if found.kind != NodeKind::Symlink => Change::Chmod(found.inode),
+        2..6 if target.is_none_or(|it| it.inode != found.inode && is_directory(it) == is_directory(found)) => {
+            owners.remove(place);
+            owners.insert(other.clone(), found.uid);
+            Change::Rename
+        }
+        6..8 => {
+            owners.remove(place);
+            Change::Remove(found.kind)
+        }
+        _ => {
+            owners.values_mut().filter(|owner| **owner == found.uid).for_each(|owner| *owner = uid);
+            desk.truth().trees.replaced.insert(uid, found.uid);
+            Change::Chown(found.inode, uid)
+        }
+    })
+}
+
+async fn make(desk: &mut Desk, change: Change, (parent, name): &Place, other: &Place) -> Result<(), Error> {
+    let (mode, kills) = (MODES[desk.random.index(MODES.len())], desk.random.chance(50));
+    match change {
+        Change::Create(uid) => create(desk, (*parent, name), mode, Owner { uid, gid: 1 }).await,
+        Change::Chown(inode, uid) => {
+            let [atime, mtime] =
+                [(); 2].map(|()| [None, Some(SetTime::Now), Some(SetTime::At(7))][desk.random.index(3)]);
+            let (uid, mode) = (Some(uid), desk.random.chance(50).then_some(mode));
+            let set = SetAttributes { uid, mode, atime, mtime, kill_suid_sgid: kills, ..SetAttributes::default() };
+            desk.fs.set_attributes(inode, set).await.map(drop)
+        }
+        Change::Chmod(inode) => {
+            let entries = [(1, 7), (4, 5), (32, 1)].into_iter().flat_map(|(tag, bits)| [tag, 0, bits, 0, 0, 0, 0, 0]);
+            desk.fs
+                .set_acl(inode, AclKind::Access, [2, 0, 0, 0].into_iter().chain(entries).collect(), kills, None)
+                .await
+        }
+        Change::Link(inode) => desk.fs.link(inode, other.0, &other.1).await.map(drop),
+        Change::Rename => desk.fs.rename(*parent, name, other.0, &other.1, RenameMode::Replace).await,
+        Change::Remove(NodeKind::Directory) => desk.fs.remove_directory(*parent, name).await,
+        Change::Remove(_) => desk.fs.unlink(*parent, name).await,
+    }
+}
+
+async fn create(desk: &mut Desk, (parent, name): (InodeId, &[u8]), mode: u32, owner: Owner) -> Result<(), Error> {
+    let nodes = [NewNode::Directory, NewNode::Symlink("target".into()), NewNode::CharDevice(5), NewNode::File];
+    if let Some(node) = nodes.get(desk.random.index(nodes.len() + 1)) {
+        return desk.fs.create_node(parent, name, node.clone(), mode, owner).await.map(drop);
+    }
+    let (made, handle) = desk.fs.create(parent, name, mode, owner, false, for_all()).await?;
+    let written = desk.fs.write(handle, 0, "data".into(), false).await;
+    let synced = desk.sync(handle).await.and(written);
+    let size_bytes = desk.truth().log.table().get_attr(made.inode).map(|attr| attr.size_bytes);
+    assert!(synced.is_err() || size_bytes == Ok(4), "a synced file has the size {size_bytes:?}");
+    desk.fs.release(handle).await.and(synced)
+}
+
+/// After a sync the table has every change, with exactly the attributes and cookies that the mount has shown.
+async fn sync(desk: &Desk, places: &[Place], owners: &Owners) -> Result<(), Error> {
+    let mut shown = Vec::new();
+    for (directory, _) in [&places[0], &places[places.len() - 1]] {
+        for entry in desk.fs.read_directory(*directory, 0, 100, false).await?.entries {
+            shown.push((*directory, entry.cookie, desk.fs.get_attributes(entry.inode).await?));
+        }
+    }
+    desk.fs.sync_directory(places[0].0).await?;
+    let truth = desk.truth();
+    if !truth.is_coherent() {
+        return Ok(());
+    }
+    assert_eq!(owners_in(truth.log.table(), places), *owners, "synced changes are missing");
+    for (directory, cookie, it) in shown {
+        let entry =
+            truth.log.table().read_directory(directory, cookie - 1, 1, true).expect("it is there").entries.remove(0);
+        let attr = entry.attr.unwrap_or_default();
+        assert_eq!(
+            (
+                [cookie, it.inode.0, it.size_bytes],
+                [it.mode, it.nlink, it.uid, it.gid, it.rdev],
+                [it.atime_ns, it.mtime_ns, it.ctime_ns, it.btime_ns]
+            ),
+            (
+                [entry.cookie, attr.inode, attr.size_bytes],
+                [attr.mode, attr.nlink, attr.uid, attr.gid, attr.rdev],
+                [attr.atime_ns, attr.mtime_ns, attr.ctime_ns, attr.btime_ns]
+            ),
+            "the mount has predicted other attributes"
+        );
+    }
+    Ok(())
+}
+
+/// A lookup on any mount sees every change that has returned, unless that was lost with its session.
+async fn look(desk: &mut Desk, number: u32) -> Option<()> {
+    let (places, returned) = desk.truth().trees.live.get(&number).map(|tree| (tree.places.clone(), tree.returned))?;
+    let place = &places[desk.random.index(places.len())];
+    let seen = find(desk, place).await.ok()?.map(|found| found.uid);
+    let truth = desk.truth();
+    let states = &truth.trees.live.get(&number).filter(|_| truth.is_coherent())?.states[returned..];
+    // As in stat(2), the attributes may be from after the name was resolved.
+    let mut owners = std::iter::successors(Some(seen), |owner| truth.trees.replaced.get(&(*owner)?).copied().map(Some));
+    assert!(
+        owners.any(|owner| states.iter().any(|state| state.get(place) == owner.as_ref())),
+        "client {}: a change that has returned is not seen: {place:?} has {seen:?} in {states:?}",
+        desk.client
+    );
+    Some(())
+}

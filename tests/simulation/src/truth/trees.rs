@@ -1,0 +1,65 @@
+//! Trees that one process changes by asynchronous operations. The table must always show a prefix of them (R21).
+
+use std::collections::BTreeMap;
+
+use holdfast_common::InodeId;
+use holdfast_metanode::Table;
+
+use crate::kernel::Place;
+
+/// Names in each directory of a tree.
+pub(crate) const NAMES: u8 = 3;
+
+/// The owner of the inode under each name. Every create and chown uses a new one.
+pub(crate) type Owners = BTreeMap<Place, u32>;
+
+pub(crate) struct Tree {
+    pub(crate) places: Vec<Place>,
+    pub(crate) session: u64,
+    /// The empty tree, and the state after each change that has begun.
+    pub(crate) states: Vec<Owners>,
+    /// Index of the state after the last change that has returned.
+    pub(crate) returned: usize,
+    /// The table has reached this one at least.
+    applied: usize,
+}
+
+impl Tree {
+    pub(crate) fn new(directories: [InodeId; 2], session: u64) -> Self {
+        let places =
+            directories.into_iter().flat_map(|directory| (0..NAMES).map(move |name| (directory, vec![b'a' + name])));
+        Self { places: places.collect(), session, states: vec![Owners::new()], returned: 0, applied: 0 }
+    }
+}
+
+pub(crate) fn owners_in(table: &Table, places: &[Place]) -> Owners {
+    places.iter().filter_map(|place| Some((place.clone(), table.lookup(place.0, &place.1).ok()?.uid))).collect()
+}
+
+#[derive(Default)]
+pub(crate) struct Trees {
+    /// By a number of their own, until they are finished or their session ends.
+    pub(crate) live: BTreeMap<u32, Tree>,
+    /// For each owner that a chown has set, the one that it replaced.
+    pub(crate) replaced: BTreeMap<u32, u32>,
+    pub(crate) lost_count: u64,
+}
+
+impl Trees {
+    /// Follows each entry of the log.
+    pub(super) fn follow(&mut self, table: &Table, has_session: impl Fn(u64) -> bool) {
+        self.live.retain(|_, tree| {
+            let owners = owners_in(table, &tree.places);
+            let Some(steps) = tree.states[tree.applied..].iter().position(|state| *state == owners) else {
+                panic!(
+                    "the table has {owners:?}, which is no prefix of the changes {:?}",
+                    &tree.states[tree.applied..]
+                );
+            };
+            tree.applied += steps;
+            let lives = has_session(tree.session);
+            self.lost_count += u64::from(!lives && !tree.states[tree.returned..].contains(&owners));
+            lives
+        });
+    }
+}

@@ -37,6 +37,8 @@ macro_rules! claims {
 pub struct Room {
     root: PathBuf,
     cluster: Option<Cluster>,
+    /// Additional arguments of `up` for the shared cluster.
+    arguments: &'static [&'static str],
     plain: Option<PathBuf>,
     claim: &'static str,
 }
@@ -47,9 +49,9 @@ impl Room {
         assert!(self.plain.is_none(), "this claim needs a cluster, not {}", variables::PLAIN_DIRECTORY);
         self.cluster.get_or_insert_with(|| {
             if std::env::var_os(variables::SMALL).is_none_or(|value| value.is_empty()) {
-                return Cluster::start(&[]);
+                return Cluster::start(self.arguments);
             }
-            let mut cluster = Cluster::prepare(&["--metanodes", "1"]);
+            let mut cluster = Cluster::prepare(&[self.arguments, &["--metanodes", "1"]].concat());
             cluster.set_one_process();
             cluster.up();
             cluster
@@ -81,9 +83,17 @@ impl Room {
     /// # Panics
     /// If it cannot be made or mounted.
     pub fn directory_twice(&mut self) -> (PathBuf, PathBuf, Mounted) {
+        self.directory_twice_with(&[])
+    }
+
+    /// The same, with additional arguments for the second mount.
+    ///
+    /// # Panics
+    /// If it cannot be made or mounted.
+    pub fn directory_twice_with(&mut self, arguments: &[&str]) -> (PathBuf, PathBuf, Mounted) {
         let one = self.directory();
         let cluster = self.cluster();
-        let second = cluster.mount_again("demo");
+        let second = cluster.mount_with("demo", arguments);
         let two = second.point().join(one.strip_prefix(cluster.mount()).expect("it is on the mount"));
         (one, two, second)
     }
@@ -103,8 +113,9 @@ impl Room {
 pub type Suite = (&'static str, fn() -> Vec<Claim>);
 
 /// Runs the suite that the first argument names. Without one, lists the suites in libtest's format.
+/// `up_arguments` gives the additional arguments of a suite's shared cluster.
 #[must_use]
-pub fn run(suites: &[Suite]) -> ExitCode {
+pub fn run(suites: &[Suite], up_arguments: fn(&str) -> &'static [&'static str]) -> ExitCode {
     let names: Vec<&str> = suites.iter().map(|(name, _)| *name).collect();
     let inherited = std::env::var(variables::FILTER).unwrap_or_default();
     let selection = Selection::parse(std::env::args().skip(1), &inherited, &names);
@@ -129,7 +140,7 @@ pub fn run(suites: &[Suite]) -> ExitCode {
     }
     let plain = std::env::var_os(variables::PLAIN_DIRECTORY).map(PathBuf::from);
     let root = crate::cluster::room_directory();
-    let mut room = Room { root: root.clone(), cluster: None, plain, claim: "" };
+    let mut room = Room { root: root.clone(), cluster: None, arguments: up_arguments(name), plain, claim: "" };
     let failed = run_all(&mut room, &wanted, claims.len() - wanted.len());
     room.drop_cluster();
     leave(&root, room.plain.as_deref());

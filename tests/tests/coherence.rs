@@ -1,6 +1,6 @@
 //! Mounts that use the same names, files and locks at the same time: a call sees all that had returned before it began.
 
-mod histories;
+pub(crate) mod histories;
 mod owners;
 
 use holdfast_tests::posix::{Aligned, Mapping, lock_bytes, seek};

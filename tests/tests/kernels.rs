@@ -15,6 +15,7 @@ const SHORT_GUESTS: &[Claim] = &claims![
 const LONG_GUESTS: &[Claim] = &claims![
     7260 => posix_two_mounts_and_fsx_pass_on_linux_6_1,
     7260 => posix_two_mounts_and_fsx_pass_on_linux_6_12,
+    3660 => mounts_share_efficiently_on_linux_6_1,
 ];
 
 /// The variable by which a mount does without capabilities.
@@ -92,4 +93,8 @@ fn posix_two_mounts_and_fsx_pass_on_linux_6_1(room: &mut Room) {
 
 fn posix_two_mounts_and_fsx_pass_on_linux_6_12(room: &mut Room) {
     run_long_suites(room, "6.12", &[]);
+}
+
+fn mounts_share_efficiently_on_linux_6_1(room: &mut Room) {
+    Guest { series: "6.1", processor: "max" }.run(&["e2e sharing"], &room.local_directory(), seconds(3600));
 }

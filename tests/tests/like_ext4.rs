@@ -31,15 +31,15 @@ pub(crate) fn claims() -> Vec<Claim> {
 }
 
 fn random_calls_end_as_on_ext4(room: &mut Room) {
-    compare(&[room.directory()], &room.local_directory());
+    compare(&[room.directory()], &room.local_directory(), sequences());
 }
 
 fn random_calls_on_two_mounts_end_as_on_ext4(room: &mut Room) {
     let (one, two, _second) = room.directory_twice();
-    compare(&[one, two], &room.local_directory());
+    compare(&[one, two], &room.local_directory(), sequences());
 }
 
-fn compare(ours: &[PathBuf], local: &Path) {
+pub(crate) fn compare(ours: &[PathBuf], local: &Path, sequences_count: u64) {
     Run::shell("mkfs.ext4 -q -b 4096 image 256M; mkdir ext4; mount -o loop image ext4").within(local).ok();
     let ext4 = vec![local.join("ext4"); ours.len()];
     let difference = |steps: &[u64]| {
@@ -47,7 +47,7 @@ fn compare(ours: &[PathBuf], local: &Path) {
         let at = wanted.iter().zip(&seen).position(|(wanted, seen)| wanted != seen)?;
         Some(format!("{}\next4: {}\nours: {}", wanted[..at].join("\n"), wanted[at], seen[at]))
     };
-    for seed in 0..sequences() {
+    for seed in 0..sequences_count {
         let mut random = Random::new(seed);
         let steps: Vec<u64> = (0..STEPS).map(|_| random.bits()).collect();
         if let Some(found) = difference(&steps) {

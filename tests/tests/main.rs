@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
 mod appends;
+mod asyncdirs;
 mod bad_input;
 mod big_file;
 mod bitrot;
@@ -26,6 +27,7 @@ mod posix;
 mod programs;
 mod recalls;
 mod released;
+mod sharing;
 mod soak;
 mod space;
 mod torture;
@@ -39,6 +41,7 @@ use std::process::ExitCode;
 
 const SUITES: &[Suite] = &[
     ("appends", appends::claims),
+    ("asyncdirs", asyncdirs::claims),
     ("bad_input", bad_input::claims),
     ("big_file", big_file::claims),
     ("bitrot", bitrot::claims),
@@ -63,6 +66,7 @@ const SUITES: &[Suite] = &[
     ("programs", programs::claims),
     ("recalls", recalls::claims),
     ("released", released::claims),
+    ("sharing", sharing::claims),
     ("soak", soak::claims),
     ("space", space::claims),
     ("torture", torture::claims),
@@ -72,7 +76,11 @@ const SUITES: &[Suite] = &[
     ("volumes", volumes::claims),
 ];
 
+fn up_arguments(suite: &str) -> &'static [&'static str] {
+    if suite == "asyncdirs" { &["--asyncdirs"] } else { &[] }
+}
+
 fn main() -> ExitCode {
     kernels::prepare();
-    room::run(SUITES)
+    room::run(SUITES, up_arguments)
 }

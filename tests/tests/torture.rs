@@ -36,7 +36,7 @@ fn limit_s() -> u64 {
     if is_whole() { 7200 } else { 400 }
 }
 
-fn run(room: &mut Room, script: &str) {
+pub(crate) fn run(room: &mut Room, script: &str) {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("torture").join(script);
     // `cargo install` puts programs there, on the path or not.
     let line = format!("PATH=$PATH:${{CARGO_HOME:-~/.cargo}}/bin; . '{}'", script.display());

@@ -24,11 +24,46 @@ impl ChunkReader {
         let failed: Vec<usize> = (0..parts.len()).filter(|index| results[*index].is_none()).collect();
         if !failed.is_empty() {
             let wanted: Vec<&ShardPart> = failed.iter().map(|index| &parts[*index]).collect();
-            for (index, rebuilt) in failed.iter().zip(self.rebuild(&wanted, effort).await?) {
+            let was_asked = places.iter().any(|(index, _)| results[*index].is_none());
+            let rebuilt = match was_asked {
+                true => self.rebuild(&wanted, effort).await?,
+                false => Box::pin(self.rebuild_hedged(&wanted, effort)).await?,
+            };
+            for (index, rebuilt) in failed.iter().zip(rebuilt) {
                 results[*index] = Some(rebuilt);
             }
         }
         Ok(results.into_iter().flatten().collect())
+    }
+
+    /// Rebuilds parts whose members are being avoided. If that is late, they are asked after all: another disk may be the slow one now.
+    async fn rebuild_hedged(&self, parts: &[&ShardPart], effort: Effort) -> Result<Vec<Verified>, Error> {
+        let mut rebuilding = std::pin::pin!(self.rebuild(parts, effort));
+        let wait = self.hedging.lock().hedge_after();
+        if let Some(rebuilt) = within(&*self.shell.runtime, wait, rebuilding.as_mut()).await {
+            return rebuilt;
+        }
+        tokio::select! {
+            biased;
+            rebuilt = rebuilding => rebuilt,
+            Some(fetched) = self.ask_avoided(parts, effort) => Ok(fetched),
+        }
+    }
+
+    /// All parts from their own members, if none of those is dead or silent, the budget of hedges allows it, and they answer.
+    async fn ask_avoided(&self, parts: &[&ShardPart], effort: Effort) -> Option<Vec<Verified>> {
+        let parts: Vec<ShardPart> = parts.iter().copied().cloned().collect();
+        let members: Vec<Member> = self.shell.with(|core, _| {
+            let place = |part: &ShardPart| core.members.locate(&part.chunk, part.shard.into());
+            parts.iter().map(|part| place(part).filter(|member| member.alive)).collect::<Option<_>>()
+        })?;
+        let cost_bytes = parts.iter().map(|part| part.length_bytes).fold(0, u32::saturating_add);
+        if !self.hedging.lock().hedge_with(members.iter().map(|member| member.disk), cost_bytes) {
+            return None;
+        }
+        let requests = requests(&parts, &members.into_iter().enumerate().collect::<Vec<_>>());
+        let answers = task::all(requests.iter().map(|request| self.ask(request, effort))).await;
+        gather(parts.len(), &requests, answers).into_iter().collect()
     }
 
     /// As [`Self::ask`]. If the answer is late and not because of the link, the parts are also rebuilt from other members, as far as

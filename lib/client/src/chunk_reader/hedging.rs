@@ -10,6 +10,8 @@ const DEADLINE_MIN: Duration = Duration::from_millis(300);
 const DEADLINE_MAX: Duration = Duration::from_secs(4);
 /// Least time after which others are asked besides: nobody notices less, and a busy core alone may take it.
 const HEDGE_MIN: Duration = Duration::from_millis(5);
+/// Requests from which on the slowest one bounds the 99th percentile. Its estimate takes thousands to fall from its initial value.
+const SAMPLES_MIN: u32 = 64;
 /// A disk that others outran so many times in a row is left alone for a while.
 const OUTRUN_MAX: u32 = 3;
 /// Hedges may fetch one byte for every so many that were answered.
@@ -23,6 +25,8 @@ const WON_DIVISOR: u64 = 8;
 #[derive(Debug)]
 pub(crate) struct Hedging {
     latency: Percentile99,
+    slowest: Duration,
+    samples_count: u32,
     /// Disks that others have outrun since they answered last, and how often.
     outrun: BTreeMap<DiskId, u32>,
     /// Disks that did not answer the last request.
@@ -35,6 +39,8 @@ impl Default for Hedging {
     fn default() -> Self {
         Self {
             latency: Percentile99::starting_at(DEADLINE_MAX / 8),
+            slowest: Duration::ZERO,
+            samples_count: 0,
             outrun: BTreeMap::new(),
             silent: BTreeSet::new(),
             hedge_bytes: HEDGE_BYTES_FIRST,
@@ -57,6 +63,11 @@ impl Hedging {
         is_allowed
     }
 
+    /// As [`Self::hedge`], but false if one of the disks to be asked left its last request unanswered.
+    pub(super) fn hedge_with(&mut self, mut disks: impl Iterator<Item = DiskId>, cost_bytes: u32) -> bool {
+        !disks.any(|disk| self.silent.contains(&disk)) && self.hedge(cost_bytes)
+    }
+
     fn credit(&mut self, bytes: u64) {
         self.hedge_bytes = (self.hedge_bytes + bytes).min(HEDGE_BYTES_MAX);
     }
@@ -64,13 +75,20 @@ impl Hedging {
     /// Time after which others are asked for what is missing: twice the 99th percentile, since a read waits for the slowest of several
     /// members, and whoever asks others reads d times as much.
     pub(super) fn hedge_after(&self) -> Duration {
-        (self.latency.estimate() * 2).max(HEDGE_MIN)
+        let bound = if self.samples_count < SAMPLES_MIN { Duration::MAX } else { self.slowest };
+        (self.latency.estimate().min(bound) * 2).max(HEDGE_MIN)
+    }
+
+    fn measure(&mut self, took: Duration) {
+        self.latency.add(took);
+        self.slowest = self.slowest.max(took);
+        self.samples_count = self.samples_count.saturating_add(1);
     }
 
     /// A request to these disks was answered. Gives those that had not answered the one before.
     pub(super) fn answered(&mut self, took: Duration, bytes: u32, disks: impl Iterator<Item = DiskId>) -> Vec<DiskId> {
         self.credit(u64::from(bytes) / HEDGE_DIVISOR);
-        self.latency.add(took);
+        self.measure(took);
         if self.outrun.is_empty() && self.silent.is_empty() {
             return Vec::new();
         }
@@ -84,7 +102,7 @@ impl Hedging {
 
     /// A request to these disks was not answered.
     pub(super) fn unanswered(&mut self, took: Duration, disks: &BTreeSet<DiskId>) {
-        self.latency.add(took);
+        self.measure(took);
         self.silent.extend(disks);
     }
 

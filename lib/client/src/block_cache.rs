@@ -39,6 +39,12 @@ impl BlockCache {
         keys.map(|key| blocks.look(&key)).collect()
     }
 
+    /// Length of those blocks that nobody has or loads.
+    pub(crate) fn absent_bytes<'a>(&self, keys: impl Iterator<Item = &'a BlockKey>) -> u64 {
+        let mut blocks = self.blocks.lock();
+        keys.filter(|key| matches!(blocks.look(key), Looked::Absent)).map(|key| u64::from(key.length_bytes)).sum()
+    }
+
     /// Claims the loading of those blocks that nobody has or loads, as far as there is room. The claim ends when it is dropped.
     pub(crate) fn claim(&self, wanted: impl Iterator<Item = (BlockKey, usize)>) -> Claim<'_> {
         let mut blocks = self.blocks.lock();

@@ -15,6 +15,7 @@ mod request;
 use crate::block_cache::BlockCache;
 use crate::core::blocks::{BLOCK_BYTES, BlockKey, Looked};
 use crate::core::extent_map::WHOLE_CHUNK;
+use crate::core::readahead::{Advice, Allowance};
 use crate::shell::Shell;
 use crate::{Error, FileHandle};
 use bytes::Bytes;
@@ -24,7 +25,7 @@ use holdfast_metrics::{Layer, count_bytes};
 use holdfast_proto::meta::ChunkRecord;
 use holdfast_transport::Turn;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -104,9 +105,27 @@ pub(crate) struct ChunkReader {
     pub(crate) volume: VolumeId,
     pub(crate) cache: BlockCache,
     pub(crate) hedging: Mutex<Hedging>,
+    pub(crate) allowance: Mutex<Allowance>,
 }
 
 impl ChunkReader {
+    /// Whether a read is to fetch whole blocks. Those of a small file are charged to the allowance.
+    pub(crate) fn wants_blocks(&self, ranges: &[ChunkRange], advice: Advice) -> bool {
+        if !advice.is_small_file {
+            return advice.sequential;
+        }
+        let pieces: Vec<Piece> = ranges.iter().filter_map(|range| pieces_of(range, false).ok()).flatten().collect();
+        self.allowance.lock().earn(pieces.iter().map(|piece| u64::from(piece.part.length_bytes)).sum());
+        self.affords(&pieces)
+    }
+
+    /// Charges the pieces' absent blocks to the allowance, if it covers them.
+    fn affords(&self, pieces: &[Piece]) -> bool {
+        let keys: BTreeSet<BlockKey> = pieces.iter().map(|piece| piece.part.key()).collect();
+        let absent_bytes = self.cache.absent_bytes(keys.iter());
+        self.allowance.lock().spend(absent_bytes)
+    }
+
     /// The bytes of each range, in pieces. With `whole_blocks` whole blocks are fetched and kept for the next readers.
     pub(crate) async fn read(
         &self,
@@ -160,8 +179,9 @@ impl ChunkReader {
         }
         let length_bytes = NEIGHBOURS_BYTES.min(first.chunk.length_bytes.checked_sub(first.offset)?);
         let behind = ChunkRange { length_bytes, ..first.clone() };
-        let looked = self.cache.look(pieces_of(&behind, true).ok()?.iter().map(|piece| piece.part.key()));
-        matches!(looked[..], [Looked::Here(_), .., Looked::Absent]).then_some(behind)
+        let pieces = pieces_of(&behind, true).ok()?;
+        let looked = self.cache.look(pieces.iter().map(|piece| piece.part.key()));
+        (matches!(looked[..], [Looked::Here(_), .., Looked::Absent]) && self.affords(&pieces)).then_some(behind)
     }
 
     fn cached(&self, parts: &[&ShardPart]) -> Vec<Option<Bytes>> {

@@ -144,8 +144,7 @@ pub(crate) struct Core {
     writers: VecDeque<OpId>,
     memory: Memory,
     throttle: Throttle,
-    /// Bytes that all handles have read sequentially.
-    streamed_bytes: u64,
+    readers: readahead::Readers,
     /// The most that was held at the end of a step.
     most_held_bytes: u64,
     quota: Quota,
@@ -197,7 +196,7 @@ impl Core {
             writers: VecDeque::new(),
             memory: Memory::new(settings.dirty_bytes),
             throttle: Throttle::new(settings.dirty_first_bytes, settings.dirty_bytes),
-            streamed_bytes: 0,
+            readers: readahead::Readers::default(),
             most_held_bytes: 0,
             quota: Quota::new(settings.limited),
             quota_asked: false,

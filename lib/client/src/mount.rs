@@ -155,6 +155,7 @@ impl Mounted {
             volume: id,
             cache: BlockCache::new(cache_bytes),
             hedging: Mutex::default(),
+            allowance: Mutex::default(),
         });
         Ok(Arc::new(Self { read_only: config.read_only, async_directories, volume: id, shell, reader }))
     }

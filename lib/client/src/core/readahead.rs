@@ -1,4 +1,6 @@
-//! When to read ahead of a reader, and how far. Pure.
+//! When to fetch more than a reader asks for, and how much (decision 41). Pure.
+//!
+//! The reads of an open file are grouped into *runs*. A run earns whole blocks, and then readahead, by the amount that it has read.
 
 use holdfast_common::FileOffset;
 
@@ -6,76 +8,205 @@ use holdfast_common::FileOffset;
 const WINDOW_FIRST_BYTES: u64 = 1 << 20;
 /// Largest window: two chunks at full width, so that one is being consumed while the next arrives.
 const WINDOW_MAX_BYTES: u64 = 8 << 20;
+/// Largest window, as a multiple of what its run has read.
+const WINDOW_FACTOR_MAX: u64 = 16;
 /// The kernel's own readahead runs in parallel and may arrive out of order by this much.
 const DISORDER_BYTES: u64 = 1 << 20;
+/// Gap that a read may leave in its run, as a multiple of its length.
+const GAP_FACTOR: u64 = 3;
+/// The same in a sequential run, where several threads may take turns.
+const SEQUENTIAL_GAP_FACTOR: u64 = 7;
+/// Length from which a run gets readahead. Of a shorter one, up to eight ninths are the kernel's own readahead.
+const STREAM_BYTES_MIN: u64 = 1 << 20;
+/// Reads after which a shorter run gets whole blocks. Only direct reads stay small for so long.
+const SEQUENTIAL_READS_MIN: u64 = 16;
+/// Runs that are tracked for one open file.
+const RUNS_MAX: usize = 8;
+/// Size up to which a file fills only a small part of its block.
+const SMALL_FILE_BYTES_MAX: u64 = 64 << 10;
+/// Initial and largest [`Allowance`].
+const ALLOWANCE_BYTES_MAX: u64 = 4 << 20;
+/// Bytes that the [`Allowance`] gains for each byte read.
+const ALLOWANCE_FACTOR: u64 = 4;
+
+/// State that all readers of a mount share.
+#[derive(Debug, Default)]
+pub(crate) struct Readers {
+    /// Total of their sequential reads.
+    streamed_bytes: u64,
+    /// A file was begun, and none has been read through since: the program may want headers only.
+    skims: bool,
+}
 
 /// One open file's reading pattern.
 #[derive(Debug, Default)]
 pub(crate) struct Readahead {
-    /// One past the furthest byte read in this run.
+    /// The most recently used last.
+    runs: Vec<Run>,
+}
+
+/// Reads that follow each other closely, forwards or backwards.
+#[derive(Debug, Default)]
+struct Run {
+    start: FileOffset,
+    /// One past the furthest byte read.
     next_offset: FileOffset,
     /// One past the furthest byte asked for ahead.
     ahead_to: FileOffset,
+    /// Length and count of the reads that extended it.
+    read_bytes: u64,
+    reads_count: u64,
+    /// It is taken for a stream from its first read on.
+    is_presumed: bool,
     window_bytes: u64,
     share: Share,
 }
 
-/// A reader's recent part in the sequential reads of its mount.
-#[derive(Clone, Copy, Debug, Default)]
+/// A run's recent part in the sequential reads of its mount.
+#[derive(Debug, Default)]
 struct Share {
     own_bytes: u64,
     all_bytes: u64,
-    /// The mount's total behind this reader's last read.
+    /// The mount's total behind this run's last read.
     seen_bytes: Option<u64>,
-    window_bytes_max: Option<u64>,
 }
 
-/// Advice for one read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Advice for one read. The default is to fetch only its pages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Advice {
     /// Fetch whole blocks: neighbours will be wanted.
     pub(crate) sequential: bool,
+    /// The rest of those blocks belongs to other files, so they are subject to the [`Allowance`].
+    pub(crate) is_small_file: bool,
     /// Load this range ahead.
     pub(crate) ahead: Option<(FileOffset, FileOffset)>,
 }
 
 impl Readahead {
-    /// Limits the window to this reader's share of `budget_bytes`, so that the cache does not evict blocks before they are read.
-    /// `streamed_bytes` is the total of the mount's sequential reads before this one.
-    pub(crate) fn share(&mut self, length: u64, streamed_bytes: u64, budget_bytes: u64) {
-        let share = &mut self.share;
-        let seen = share.seen_bytes.replace(streamed_bytes + length).unwrap_or(streamed_bytes);
-        // Bounded, so that a reader that has paused soon gets its share back.
-        let of_others = streamed_bytes.saturating_sub(seen).min(4 * budget_bytes);
-        (share.own_bytes, share.all_bytes) = (share.own_bytes + length, share.all_bytes + length + of_others);
-        share.window_bytes_max = Some(budget_bytes.saturating_mul(share.own_bytes) / share.all_bytes.max(1));
-        if share.own_bytes > WINDOW_MAX_BYTES {
-            (share.own_bytes, share.all_bytes) = (share.own_bytes / 2, share.all_bytes / 2);
+    /// Takes note of a read and advises. The windows of all readers together stay within `budget_bytes`, so that the cache does not
+    /// evict blocks before they are read.
+    pub(crate) fn read(
+        &mut self,
+        readers: &mut Readers,
+        (offset, length): (FileOffset, u64),
+        size_bytes: u64,
+        budget_bytes: u64,
+    ) -> Advice {
+        let is_small_file = size_bytes <= SMALL_FILE_BYTES_MAX.max(length);
+        if self.runs.is_empty() && Run::default().admits(offset, length) {
+            let is_presumed = is_small_file || !std::mem::replace(&mut readers.skims, true);
+            self.runs = vec![Run { is_presumed, ..Run::default() }];
         }
+        let run = self.run_of(offset, length);
+        let advances = offset + length > run.next_offset;
+        let was_read_through = run.is_read_through(size_bytes);
+        run.extend(offset, length);
+        if !is_small_file && !was_read_through && run.is_read_through(size_bytes) {
+            readers.skims = false;
+        }
+        if !run.is_sequential() {
+            return Advice::default();
+        }
+        let share_bytes = run.share.of(budget_bytes, length, readers);
+        let reads_ahead = advances && run.is_stream() && !is_small_file;
+        let ahead = if reads_ahead { run.move_window(share_bytes, size_bytes) } else { None };
+        Advice { sequential: true, is_small_file, ahead }
     }
 
-    /// Takes note of a read and advises.
-    pub(crate) fn read(&mut self, offset: FileOffset, length: u64, size_bytes: u64) -> Advice {
+    /// The run that a read continues, or a new one in place of the least recently used.
+    fn run_of(&mut self, offset: FileOffset, length: u64) -> &mut Run {
+        let run = match self.runs.iter().rposition(|run| run.admits(offset, length)) {
+            Some(index) => self.runs.remove(index),
+            None => Run { start: offset, next_offset: offset, ..Run::default() },
+        };
+        if self.runs.len() == RUNS_MAX {
+            self.runs.remove(0);
+        }
+        self.runs.push_mut(run)
+    }
+}
+
+impl Run {
+    fn admits(&self, offset: FileOffset, length: u64) -> bool {
         let stop = offset + length;
-        let sequential = offset <= self.next_offset + DISORDER_BYTES && stop + DISORDER_BYTES >= self.next_offset;
-        if !sequential {
-            *self = Self { next_offset: stop, ahead_to: stop, window_bytes: 0, share: self.share };
-            return Advice { sequential: false, ahead: None };
+        if offset < self.start {
+            return stop >= self.start;
         }
-        self.next_offset = self.next_offset.max(stop);
-        self.ahead_to = self.ahead_to.max(stop);
-        if self.window_bytes > 0 && self.ahead_to > self.next_offset + self.window_bytes / 2 {
-            return Advice { sequential: true, ahead: None };
+        let factor = if self.is_sequential() { SEQUENTIAL_GAP_FACTOR } else { GAP_FACTOR };
+        offset <= self.next_offset + (factor * length).min(DISORDER_BYTES) && stop + DISORDER_BYTES >= self.next_offset
+    }
+
+    fn extend(&mut self, offset: FileOffset, length: u64) {
+        let (start, next_offset) = (self.start.min(offset), self.next_offset.max(offset + length));
+        let new_bytes = length.min((self.start - start) + (next_offset - self.next_offset));
+        (self.start, self.next_offset) = (start, next_offset);
+        self.ahead_to = self.ahead_to.max(next_offset);
+        self.read_bytes += new_bytes;
+        self.reads_count += u64::from(new_bytes > 0);
+    }
+
+    fn is_long(&self) -> bool {
+        self.reads_count > 1 && self.read_bytes >= STREAM_BYTES_MIN
+    }
+
+    fn is_stream(&self) -> bool {
+        self.is_presumed || self.is_long()
+    }
+
+    fn is_sequential(&self) -> bool {
+        self.is_stream() || self.reads_count > SEQUENTIAL_READS_MIN
+    }
+
+    /// Whether readahead from the file's first byte on was, or would have been, of use.
+    fn is_read_through(&self, size_bytes: u64) -> bool {
+        self.start == FileOffset(0) && (self.is_long() || self.next_offset >= FileOffset(size_bytes))
+    }
+
+    /// The range to load, once half of the window is consumed.
+    fn move_window(&mut self, share_bytes: u64, size_bytes: u64) -> Option<(FileOffset, FileOffset)> {
+        if self.ahead_to > self.next_offset + self.window_bytes / 2 {
+            return None;
         }
-        self.window_bytes = (self.window_bytes * 2).clamp(WINDOW_FIRST_BYTES, WINDOW_MAX_BYTES);
-        self.window_bytes = self.window_bytes.min(self.share.window_bytes_max.unwrap_or(u64::MAX));
-        let from = self.ahead_to;
-        let to = (self.next_offset + self.window_bytes).min(FileOffset(size_bytes));
-        if from >= to {
-            return Advice { sequential: true, ahead: None };
+        let doubled = (self.window_bytes * 2).clamp(WINDOW_FIRST_BYTES, WINDOW_MAX_BYTES);
+        self.window_bytes = doubled.min(share_bytes).min(self.read_bytes.saturating_mul(WINDOW_FACTOR_MAX));
+        let (from, to) = (self.ahead_to, (self.next_offset + self.window_bytes).min(FileOffset(size_bytes)));
+        self.ahead_to = from.max(to);
+        (from < to).then_some((from, to))
+    }
+}
+
+impl Share {
+    /// Counts a sequential read, and returns the run's part of the budget.
+    fn of(&mut self, budget_bytes: u64, length: u64, readers: &mut Readers) -> u64 {
+        // Bounded, so that a reader that has paused soon gets its share back.
+        let of_others = self.seen_bytes.map_or(0, |seen| readers.streamed_bytes.saturating_sub(seen)).min(4 * budget_bytes);
+        readers.streamed_bytes += length;
+        self.seen_bytes = Some(readers.streamed_bytes);
+        (self.own_bytes, self.all_bytes) = (self.own_bytes + length, self.all_bytes + length + of_others);
+        if self.own_bytes > WINDOW_MAX_BYTES {
+            (self.own_bytes, self.all_bytes) = (self.own_bytes / 2, self.all_bytes / 2);
         }
-        self.ahead_to = to;
-        Advice { sequential: true, ahead: Some((from, to)) }
+        budget_bytes.saturating_mul(self.own_bytes) / self.all_bytes.max(1)
+    }
+}
+
+/// Bounds what a mount fetches of the files that were packed beside the small files that it reads. A reader in the order of writing uses
+/// every block, and never runs out.
+#[derive(Debug, Default)]
+pub(crate) struct Allowance {
+    spent_bytes: u64,
+}
+
+impl Allowance {
+    pub(crate) fn earn(&mut self, read_bytes: u64) {
+        self.spent_bytes = self.spent_bytes.saturating_sub(read_bytes * ALLOWANCE_FACTOR);
+    }
+
+    /// Takes all of `bytes`, or nothing.
+    pub(crate) fn spend(&mut self, bytes: u64) -> bool {
+        let suffices = self.spent_bytes + bytes <= ALLOWANCE_BYTES_MAX;
+        self.spent_bytes += if suffices { bytes } else { 0 };
+        suffices
     }
 }
 
@@ -84,9 +215,10 @@ mod tests {
     use super::*;
 
     const MIB: u64 = 1 << 20;
+    const BUDGET: u64 = 40 * MIB;
 
     fn read(readahead: &mut Readahead, offset: u64, length: u64, size_bytes: u64) -> Advice {
-        readahead.read(FileOffset(offset), length, size_bytes)
+        readahead.read(&mut Readers::default(), (FileOffset(offset), length), size_bytes, BUDGET)
     }
 
     fn ahead(advice: &Advice) -> Option<(u64, u64)> {
@@ -111,17 +243,15 @@ mod tests {
 
     #[test]
     fn many_readers_together_stay_within_the_budget_and_one_alone_gets_its_full_window() {
-        const BUDGET: u64 = 40 * MIB;
         let ahead_bytes = |readers_count| {
             let mut readers: Vec<Readahead> = std::iter::repeat_with(Readahead::default).take(readers_count).collect();
-            let (mut streamed, mut most) = (0, 0);
+            let (mut all, mut most) = (Readers::default(), 0);
             for at in 0..400 {
                 for reader in &mut readers {
-                    reader.share(MIB / 8, streamed, BUDGET);
-                    streamed += MIB / 8;
-                    read(reader, at * MIB / 8, MIB / 8, 1000 * MIB);
+                    reader.read(&mut all, (FileOffset(at * MIB / 8), MIB / 8), 1000 * MIB, BUDGET);
                 }
-                let ahead: u64 = readers.iter().map(|reader| reader.ahead_to - reader.next_offset).sum();
+                let ahead: u64 =
+                    readers.iter().map(|reader| reader.runs[0].ahead_to - reader.runs[0].next_offset).sum();
                 most = if at < 50 { 0 } else { ahead.max(most) };
             }
             most
@@ -137,15 +267,40 @@ mod tests {
         let mut readahead = Readahead::default();
         for i in [50u64, 10, 90, 30] {
             let advice = read(&mut readahead, i * MIB, 4096, 100 * MIB);
-            assert_eq!(advice, Advice { sequential: false, ahead: None });
+            assert_eq!(advice, Advice::default());
         }
+    }
+
+    #[test]
+    fn streams_that_share_a_handle_with_random_reads_each_get_readahead() {
+        let (mut readahead, mut asked_to) = (Readahead::default(), [0; 4]);
+        for step in 0..32 {
+            for (stream, asked_to) in (1..).zip(&mut asked_to) {
+                let offset = stream * 100 * MIB + step * MIB / 4;
+                *asked_to = ahead(&read(&mut readahead, offset, MIB / 4, 1000 * MIB)).map_or(*asked_to, |(_, to)| to);
+                assert!(step < 3 || *asked_to > offset + MIB / 4, "stream {stream}, step {step}");
+            }
+            assert_eq!(read(&mut readahead, (600 + step) * MIB, 4096, 1000 * MIB), Advice::default());
+        }
+        assert_eq!(readahead.runs.len(), RUNS_MAX);
+    }
+
+    #[test]
+    fn a_file_is_read_ahead_from_its_start_if_the_one_before_was_read_through() {
+        let mut readers = Readers::default();
+        let starts = [8, 1, 1, 8, 8].map(|reads_count| {
+            let mut file = Readahead::default();
+            let read = |at| file.read(&mut readers, (FileOffset(at * MIB / 16), MIB / 16), MIB / 2, BUDGET);
+            (0..reads_count).map(read).collect::<Vec<_>>()[0].ahead.is_some()
+        });
+        assert_eq!(starts, [true, true, false, false, true]);
     }
 
     #[test]
     fn nothing_is_asked_behind_the_end() {
         let mut readahead = Readahead::default();
-        assert_eq!(ahead(&read(&mut readahead, 0, 4096, 10_000)), Some((4096, 10_000)));
-        assert_eq!(ahead(&read(&mut readahead, 4096, 4096, 10_000)), None);
+        assert_eq!(ahead(&read(&mut readahead, 0, 40_960, 100_000)), Some((40_960, 100_000)));
+        assert_eq!(ahead(&read(&mut readahead, 40_960, 40_960, 100_000)), None);
     }
 
     #[test]
@@ -159,7 +314,7 @@ mod tests {
         }
         assert_eq!(windows[..4], [MIB, 2 * MIB, 4 * MIB, 8 * MIB]);
         assert!(windows[4..].iter().all(|window| *window == WINDOW_MAX_BYTES));
-        assert_eq!(read(&mut readahead, 500 * MIB, MIB, 1000 * MIB), Advice { sequential: false, ahead: None });
+        assert_eq!(read(&mut readahead, 500 * MIB, MIB, 1000 * MIB), Advice::default());
         let advice = read(&mut readahead, 501 * MIB, MIB, 1000 * MIB);
         assert_eq!(ahead(&advice), Some((502 * MIB, 502 * MIB + WINDOW_FIRST_BYTES)));
     }

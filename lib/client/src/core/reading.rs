@@ -31,12 +31,10 @@ impl Core {
         }
         let advice = match reading {
             Reading::Wanted => {
-                file.readahead.share(length_bytes, self.streamed_bytes, self.settings.readahead_bytes);
-                let advice = file.readahead.read(offset, length_bytes, inode.size_bytes());
-                self.streamed_bytes += if advice.sequential { length_bytes } else { 0 };
-                advice
+                let budget_bytes = self.settings.readahead_bytes;
+                file.readahead.read(&mut self.readers, (offset, length_bytes), inode.size_bytes(), budget_bytes)
             }
-            Reading::Again | Reading::Ahead => Advice { sequential: false, ahead: None },
+            Reading::Again | Reading::Ahead => Advice::default(),
         };
         let id = inode.id;
         if reading == Reading::Again {

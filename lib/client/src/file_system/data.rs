@@ -97,9 +97,9 @@ impl FileSystem {
             let (pieces, advice) = self.plan(handle, FileOffset(offset), u64::from(length_bytes), reading).await?;
             let ranges = chunk_ranges(&pieces);
             if reading == Reading::Wanted {
-                sequential = advice.sequential;
+                sequential = self.mounted.reader.wants_blocks(&ranges, advice);
                 self.read_ahead(handle, advice);
-                if let ([only], 0, None) = (&ranges[..], offset, advice.ahead) {
+                if let ([only], 0, true) = (&ranges[..], offset, advice.is_small_file) {
                     self.read_neighbours(handle, only);
                 }
             }

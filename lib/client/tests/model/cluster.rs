@@ -68,6 +68,7 @@ pub(crate) struct State {
     /// Puts below it.
     pub(crate) refused_puts: u64,
     pub(crate) executed: u64,
+    pub(crate) fetched_bytes: u64,
     pub(crate) shards: BTreeMap<(u64, u64, u32), (ShardHeader, Bytes)>,
     started: Instant,
 }
@@ -101,6 +102,7 @@ impl Cluster {
             amiss: None,
             refused_puts: 0,
             executed: 0,
+            fetched_bytes: 0,
             shards: BTreeMap::new(),
             started: Instant::now(),
         };
@@ -357,6 +359,7 @@ impl State {
             let pages = index(range.offset / PAGE) * 4..index((range.offset + range.length_bytes) / PAGE) * 4;
             let page_checksums = header.page_checksums.slice(pages);
             body.extend_from_slice(part);
+            self.fetched_bytes += u64::from(range.length_bytes);
             if self.random.chance(self.faults.damaged) {
                 let last = body.len() - 1;
                 body[last] ^= 1;

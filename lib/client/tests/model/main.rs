@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // Helpers of tests, too, end the test when something is not as it must be.
 mod amiss;
+mod amplification;
 mod budgets;
 mod cluster;
 mod groups;

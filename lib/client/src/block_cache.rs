@@ -39,6 +39,12 @@ impl BlockCache {
         keys.map(|key| blocks.look(&key)).collect()
     }
 
+    /// See [`Blocks::consume`].
+    pub(crate) fn consume(&self, taken: impl Iterator<Item = (BlockKey, u32)>) {
+        let mut blocks = self.blocks.lock();
+        taken.for_each(|(key, length_bytes)| blocks.consume(key, length_bytes));
+    }
+
     /// Length of those blocks that nobody has or loads.
     pub(crate) fn absent_bytes<'a>(&self, keys: impl Iterator<Item = &'a BlockKey>) -> u64 {
         let mut blocks = self.blocks.lock();

@@ -110,7 +110,7 @@ pub(crate) struct ChunkReader {
 
 impl ChunkReader {
     /// Whether a read is to fetch whole blocks. Those of a small file are charged to the allowance.
-    pub(crate) fn wants_blocks(&self, ranges: &[ChunkRange], advice: Advice) -> bool {
+    fn wants_blocks(&self, ranges: &[ChunkRange], advice: Advice) -> bool {
         if !advice.is_small_file {
             return advice.sequential;
         }
@@ -126,13 +126,14 @@ impl ChunkReader {
         self.allowance.lock().spend(absent_bytes)
     }
 
-    /// The bytes of each range, in pieces. With `whole_blocks` whole blocks are fetched and kept for the next readers.
+    /// The bytes of each range, in pieces. Whole blocks are fetched and kept for the next reads if that is advised.
     pub(crate) async fn read(
         &self,
         ranges: &[ChunkRange],
-        whole_blocks: bool,
+        advice: Advice,
         effort: Effort,
     ) -> Result<Vec<Vec<Bytes>>, Error> {
+        let whole_blocks = self.wants_blocks(ranges, advice);
         let pieces: Vec<Vec<Piece>> = ranges.iter().map(|r| pieces_of(r, whole_blocks)).collect::<Result<_, _>>()?;
         let parts: Vec<&ShardPart> = pieces.iter().flatten().map(|p| &p.part).collect();
         let mut found = self.cached(&parts);
@@ -153,6 +154,9 @@ impl ChunkReader {
             for (index, fetched) in missing.into_iter().zip(self.fetch(&wanted, effort).await?) {
                 found[index] = Some(fetched.bytes);
             }
+        }
+        if advice.is_scan {
+            self.cache.consume(pieces.iter().flatten().map(|piece| (piece.part.key(), piece.length)));
         }
         let mut found = found.into_iter();
         pieces.iter().map(|range| range.iter().map(|piece| piece.cut(found.next().flatten())).collect()).collect()

@@ -4,6 +4,7 @@ use crate::block_cache::BlockCache;
 use crate::chunk_reader::ChunkReader;
 use crate::core::effects::{Answer, Call};
 use crate::core::members::Members;
+use crate::core::readahead::READAHEAD_SHARE;
 use crate::core::sabotage::public::Sabotage;
 use crate::core::{Core, Settings, throttle};
 use crate::network::{Network, RealNetwork, ask_volmgr};
@@ -25,8 +26,6 @@ use std::time::Duration;
 const DIRTY_SHARE: usize = 2;
 /// The extent maps' share; names and attributes get as much.
 const MAP_SHARE: usize = 12;
-/// Share of the block cache that may be read ahead. Blocks that were used stay twice as long as those that wait for their reader.
-const READAHEAD_SHARE: usize = 4;
 /// Longest flush at the end, unless said otherwise; what is not flushed then is reported.
 pub(crate) const SHUTDOWN_FLUSH_MAX: Duration = Duration::from_secs(15);
 /// Looking up the paths of what was not flushed is a courtesy.

@@ -21,6 +21,8 @@ use std::collections::{BTreeMap, VecDeque};
 pub(crate) const BLOCK_BYTES: u32 = 256 << 10;
 /// Memory of a block beside its bytes: its places in the tree and in its body's list, rounded up.
 const ENTRY_BYTES: usize = 256;
+/// Blocks that stay after a scan has consumed them, for a reader that follows closely.
+const CONSUMED_BLOCKS_MAX: usize = 16;
 
 /// Name of a block: a part of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,8 +47,13 @@ pub(crate) enum Looked<B> {
 enum Slot<B> {
     /// Bytes that it is counted with until they are here.
     Loading(usize),
-    /// The bytes, and whether they were used since eviction last passed them.
-    Ready(B, bool),
+    Ready {
+        bytes: B,
+        /// It was used since eviction last passed it.
+        used: bool,
+        /// Bytes that no scan has taken yet.
+        unread_bytes: u32,
+    },
 }
 
 /// Blocks that came in one answer, and go together.
@@ -62,6 +69,8 @@ pub(crate) struct Blocks<B> {
     slots: BTreeMap<BlockKey, Slot<B>>,
     /// Eviction order: oldest first, second chance for the used.
     bodies: VecDeque<Body>,
+    /// Blocks that scans have read completely, oldest first.
+    consumed: VecDeque<BlockKey>,
     ready_bytes: usize,
     loading_bytes: usize,
     most_held_bytes: usize,
@@ -73,6 +82,7 @@ impl<B: Clone> Blocks<B> {
         Self {
             slots: BTreeMap::new(),
             bodies: VecDeque::new(),
+            consumed: VecDeque::new(),
             ready_bytes: 0,
             loading_bytes: 0,
             most_held_bytes: 0,
@@ -97,7 +107,7 @@ impl<B: Clone> Blocks<B> {
 
     pub(crate) fn look(&mut self, key: &BlockKey) -> Looked<B> {
         match self.slots.get_mut(key) {
-            Some(Slot::Ready(bytes, used)) => {
+            Some(Slot::Ready { bytes, used, .. }) => {
                 *used = true;
                 Looked::Here(bytes.clone())
             }
@@ -128,7 +138,7 @@ impl<B: Clone> Blocks<B> {
                 && let Slot::Loading(counted) = slot
             {
                 self.loading_bytes -= *counted;
-                *slot = Slot::Ready(bytes, false);
+                *slot = Slot::Ready { bytes, used: false, unread_bytes: key.length_bytes };
                 keys.push(key);
             }
         }
@@ -146,6 +156,33 @@ impl<B: Clone> Blocks<B> {
         if let Some(Slot::Loading(counted)) = self.slots.get(key) {
             self.loading_bytes -= counted;
             self.slots.remove(key);
+        }
+    }
+
+    /// Notes that a scan, which will not come back, has taken so many bytes of a block. Consumed blocks go early: the next ones then
+    /// reuse their memory, and do not displace the rest of the cache.
+    pub(crate) fn consume(&mut self, key: BlockKey, length_bytes: u32) {
+        let Some(Slot::Ready { unread_bytes: unread_bytes @ 1.., .. }) = self.slots.get_mut(&key) else { return };
+        *unread_bytes = unread_bytes.saturating_sub(length_bytes);
+        if *unread_bytes == 0 {
+            self.consumed.push_back(key);
+        }
+        if self.consumed.len() > CONSUMED_BLOCKS_MAX
+            && let Some(oldest) = self.consumed.pop_front()
+        {
+            self.remove(&oldest);
+        }
+    }
+
+    /// Removes a block that is here. Its body is counted until its last block goes.
+    fn remove(&mut self, key: &BlockKey) {
+        let Some(index) = self.bodies.iter().rposition(|body| body.keys.contains(key)) else { return };
+        self.slots.remove(key);
+        let body = &mut self.bodies[index];
+        body.keys.retain(|other| other != key);
+        if body.keys.is_empty() {
+            self.ready_bytes -= body.held_bytes;
+            self.bodies.remove(index);
         }
     }
 
@@ -169,7 +206,7 @@ impl<B: Clone> Blocks<B> {
     fn take_used(&mut self, keys: &[BlockKey]) -> bool {
         let mut was_used = false;
         for key in keys {
-            if let Some(Slot::Ready(_, used)) = self.slots.get_mut(key) {
+            if let Some(Slot::Ready { used, .. }) = self.slots.get_mut(key) {
                 was_used |= std::mem::take(used);
             }
         }
@@ -194,7 +231,7 @@ mod tests {
     }
 
     fn here(blocks: &mut Blocks<u32>, keys: std::ops::Range<u32>) -> Vec<u32> {
-        keys.filter(|n| matches!(blocks.slots.get(&key(*n)), Some(Slot::Ready(..)))).collect()
+        keys.filter(|n| matches!(blocks.slots.get(&key(*n)), Some(Slot::Ready { .. }))).collect()
     }
 
     #[test]
@@ -243,7 +280,7 @@ mod tests {
     proptest! {
         /// Random loads, looks and failures: the budget holds after every one, and nothing is counted that is not there.
         #[test]
-        fn the_budget_holds(ops in proptest::collection::vec((0u8..4, 0u32..30, 1u32..4, 1usize..4000), 1..200)) {
+        fn the_budget_holds(ops in proptest::collection::vec((0u8..5, 0u32..30, 1u32..4, 1usize..4000), 1..200)) {
             let mut blocks = Blocks::new(BODY);
             let mut loading: Vec<(BlockKey, usize)> = Vec::new();
             for (kind, first, count, length) in ops {
@@ -257,6 +294,7 @@ mod tests {
                         let body_bytes = some.iter().map(|(_, length)| length).sum::<usize>() + length / 8;
                         blocks.fill(body_bytes, some.into_iter().map(|(key, _)| (key, first)).collect());
                     }
+                    3 => (0..first).for_each(|block| blocks.consume(key(block), BLOCK_BYTES / count)),
                     _ => {
                         let _ = blocks.look(&key(first));
                         loading.pop().iter().for_each(|(key, _)| blocks.abandon(key));

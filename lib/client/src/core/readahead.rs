@@ -4,6 +4,8 @@
 
 use holdfast_common::FileOffset;
 
+/// Share of the block cache that may be read ahead. Blocks that were used stay twice as long as those that wait for their reader.
+pub(crate) const READAHEAD_SHARE: usize = 4;
 /// Window of a reader that just became sequential.
 const WINDOW_FIRST_BYTES: u64 = 1 << 20;
 /// Largest window: two chunks at full width, so that one is being consumed while the next arrives.
@@ -78,6 +80,8 @@ pub(crate) struct Advice {
     pub(crate) sequential: bool,
     /// The rest of those blocks belongs to other files, so they are subject to the [`Allowance`].
     pub(crate) is_small_file: bool,
+    /// It belongs to a stream through a file that the cache could not hold anyway.
+    pub(crate) is_scan: bool,
     /// Load this range ahead.
     pub(crate) ahead: Option<(FileOffset, FileOffset)>,
 }
@@ -110,7 +114,9 @@ impl Readahead {
         let share_bytes = run.share.of(budget_bytes, length, readers);
         let reads_ahead = advances && run.is_stream() && !is_small_file;
         let ahead = if reads_ahead { run.move_window(share_bytes, size_bytes) } else { None };
-        Advice { sequential: true, is_small_file, ahead }
+        let is_scan =
+            run.next_offset - run.start > WINDOW_MAX_BYTES && size_bytes > budget_bytes * READAHEAD_SHARE as u64;
+        Advice { sequential: true, is_small_file, is_scan, ahead }
     }
 
     /// The run that a read continues, or a new one in place of the least recently used.
@@ -179,7 +185,8 @@ impl Share {
     /// Counts a sequential read, and returns the run's part of the budget.
     fn of(&mut self, budget_bytes: u64, length: u64, readers: &mut Readers) -> u64 {
         // Bounded, so that a reader that has paused soon gets its share back.
-        let of_others = self.seen_bytes.map_or(0, |seen| readers.streamed_bytes.saturating_sub(seen)).min(4 * budget_bytes);
+        let of_others =
+            self.seen_bytes.map_or(0, |seen| readers.streamed_bytes.saturating_sub(seen)).min(4 * budget_bytes);
         readers.streamed_bytes += length;
         self.seen_bytes = Some(readers.streamed_bytes);
         (self.own_bytes, self.all_bytes) = (self.own_bytes + length, self.all_bytes + length + of_others);

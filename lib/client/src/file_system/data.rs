@@ -90,21 +90,21 @@ impl FileSystem {
     /// At most `length_bytes`, less only at the end of the file. Pieces in order.
     pub async fn read(&self, handle: FileHandle, offset: u64, length_bytes: u32) -> Result<Vec<Bytes>, Error> {
         let mut reading = Reading::Wanted;
-        let mut sequential = false;
+        let mut first_advice = Advice::default();
         let runtime = &self.mounted.shell.runtime;
         let last_start = runtime.now() + READ_AGAIN_WITHIN;
         for attempt in 1.. {
             let (pieces, advice) = self.plan(handle, FileOffset(offset), u64::from(length_bytes), reading).await?;
             let ranges = chunk_ranges(&pieces);
             if reading == Reading::Wanted {
-                sequential = self.mounted.reader.wants_blocks(&ranges, advice);
+                first_advice = advice;
                 self.read_ahead(handle, advice);
                 if let ([only], 0, true) = (&ranges[..], offset, advice.is_small_file) {
                     self.read_neighbours(handle, only);
                 }
             }
             let effort = Effort { is_retry: attempt > 1, ..Effort::of(handle) };
-            let read = self.mounted.reader.read(&ranges, sequential, effort).await;
+            let read = self.mounted.reader.read(&ranges, first_advice, effort).await;
             // The first attempt may have waited long for a slow link.
             let may_repeat = attempt == 1 || attempt < READ_ATTEMPTS_MAX && runtime.now() < last_start;
             match read {

@@ -1,8 +1,9 @@
 //! Bytes fetched from datanodes for each byte that a reader asks for.
 
 use crate::cluster::{Cluster, in_virtual_time};
-use crate::scenarios::{READ, create, mount};
+use crate::scenarios::{READ, config, create, mount, mount_by};
 use bytes::Bytes;
+use holdfast_client::MountConfig;
 use holdfast_common::InodeId;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -116,5 +117,22 @@ fn sequential_readers_fetch_each_byte_once_and_seldom_wait() {
         let backwards = (0..4096).rev().map(|index| index * 16 * KIB);
         let Cost { percent, waits_count } = cost(&cluster, &files, backwards, 16 * KIB).await;
         assert!(percent == 100 && waits_count < 300, "backwards: {percent} %, {waits_count} waits for 256 blocks");
+    });
+}
+
+#[test]
+fn a_scan_keeps_a_file_that_fits_the_cache_and_little_of_a_larger_one() {
+    in_virtual_time(async {
+        for (cache_mib, held_mib) in [(80, 64..65), (48, 0..16)] {
+            let (cluster, files) = cluster_with(1, FILE_BYTES).await;
+            let reader = mount_by(&cluster, MountConfig { memory_bytes: (3 * cache_mib) << 20, ..config("b") }).await;
+            let handle = reader.open(files[0], READ).await.unwrap();
+            // Pairs of reads arrive in the wrong order.
+            for offset in (0..512).map(|index| (index ^ 1) * 128 * KIB) {
+                reader.read(handle, offset.into(), 128 * KIB).await.unwrap();
+            }
+            assert_eq!(cluster.state().fetched_bytes, u64::from(FILE_BYTES));
+            assert!(held_mib.contains(&(reader.held_bytes() >> 20)), "{} bytes", reader.held_bytes());
+        }
     });
 }

@@ -1,5 +1,6 @@
 //! Other programs: to install them, and to run them.
 
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::Context;
@@ -31,4 +32,14 @@ pub(crate) fn run(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
         String::from_utf8_lossy(&output.stderr).trim()
     );
     Ok(text)
+}
+
+/// Runs a bash script in a directory, without the user's git configuration.
+pub(crate) fn shell(directory: &Path, script: &str) -> anyhow::Result<String> {
+    run("env", &["-C", utf8(directory)?, "GIT_CONFIG_GLOBAL=/dev/null", "bash", "-ec", script])
+}
+
+/// A path as an argument.
+pub(crate) fn utf8(path: &Path) -> anyhow::Result<&str> {
+    path.to_str().with_context(|| format!("the path {} is not UTF-8", path.display()))
 }

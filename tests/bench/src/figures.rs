@@ -140,6 +140,7 @@ fn heading(system: &str) -> &str {
         "holdfast" => "Holdfast",
         "gluster" => "GlusterFS",
         "moose" => "MooseFS",
+        "seaweed" => "SeaweedFS",
         "ceiling" => "FUSE ceiling",
         "local" => "Local",
         label => label,

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
+use crate::host::{processor_time, unmount, wait_for};
 use crate::interrupt;
 use crate::stalls::SEPARATE;
 use crate::systems::holdfast::Holdfast;
-use crate::systems::{unmount, wait_for};
 use crate::table::Table;
 
 /// Time over which the processors' time is counted, in ticks of 10 ms.
@@ -37,8 +37,9 @@ pub(crate) fn run(binary: &Path, directory: &Path, counts: &[usize], table: &mut
         .map(find)
         .into_iter()
         .collect::<Result<Vec<_>>>()?;
-    let all_ticks =
-        || -> Result<[u64; 2]> { Ok([pids[..3].iter().map(|pid| ticks(*pid)).sum::<Result<_>>()?, ticks(pids[3])?]) };
+    let times = || -> Result<[Duration; 2]> {
+        Ok([pids[..3].iter().map(|pid| processor_time(*pid)).sum::<Result<_>>()?, processor_time(pids[3])?])
+    };
     table.row(HEADER);
     let mut creations = Vec::new();
     for count in counts {
@@ -57,10 +58,10 @@ pub(crate) fn run(binary: &Path, directory: &Path, counts: &[usize], table: &mut
                 .flatten()
                 .all(|volume| volume["asleep"] == true))
         })?;
-        let before = all_ticks()?;
+        let before = times()?;
         std::thread::sleep(WATCH);
-        let after = all_ticks()?;
-        let cpu = [0, 1].map(|at| format!("{:.2}%", (after[at] - before[at]) as f64 / WATCH.as_secs_f64()));
+        let after = times()?;
+        let cpu = [0, 1].map(|at| format!("{:.2}%", 100.0 * (after[at] - before[at]).div_duration_f64(WATCH)));
         let mut last = creations[creations.len().saturating_sub(TIMED)..].to_vec();
         last.sort_unstable();
         let creation =
@@ -69,12 +70,6 @@ pub(crate) fn run(binary: &Path, directory: &Path, counts: &[usize], table: &mut
         table.row([[count.to_string(), creation], cpu, memory].concat());
     }
     holdfast.stop()
-}
-
-/// User and system time of a process so far: fields 14 and 15 of proc_pid_stat(5).
-fn ticks(pid: u32) -> Result<u64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    stat.split(' ').skip(13).take(2).map(|field| Ok(field.parse::<u64>()?)).sum()
 }
 
 fn resident_mib(pid: u32) -> Result<u64> {

@@ -3,6 +3,7 @@
 mod command;
 mod figures;
 mod heal;
+mod host;
 mod idle;
 mod interrupt;
 mod rpc;
@@ -57,6 +58,12 @@ enum Command {
         /// Shell command that unmounts and mounts the directory's file system, for cold caches.
         #[arg(long)]
         remount: Option<String>,
+        /// Shell command that flushes the file system's client, if sync(2) does not.
+        #[arg(long)]
+        sync: Option<String>,
+        /// The same directory through another mount, for the two-mount workloads.
+        #[arg(long)]
+        second: Option<PathBuf>,
         /// Name of the column.
         #[arg(long, default_value = "directory")]
         label: String,
@@ -176,9 +183,10 @@ fn execute(command: Command, table: &mut Table) -> anyhow::Result<()> {
             let published = publish(&figures::medians(&reports), &options, json.as_deref(), table);
             ran.and(published)
         }
-        Command::Dir { dir, remount, label, json, options } => {
+        Command::Dir { dir, remount, sync, second, label, json, options } => {
             options.check(&figure_names())?;
-            let report = workloads::run(&dir, &options, &mut Mounted { label, remount })?;
+            let report =
+                workloads::run(&dir, &options, &mut Mounted { label, remount, sync, second, is_minimal: false })?;
             publish(&[report], &options, json.as_deref(), table)
         }
         Command::Failover { place, kills } => stalls::failover(&place.holdfast, &place.dir, kills, table),
@@ -197,7 +205,7 @@ fn figure_names() -> Vec<&'static str> {
 /// One report a system, in `reports` as soon as it is there.
 fn run_all(systems: &Systems, options: &Options, reports: &mut Vec<Report>) -> anyhow::Result<()> {
     let Systems { holdfast, dir, peers, ceiling, local, up_arguments } = systems;
-    let _awake = systems::keep_cores_awake();
+    let _awake = host::keep_cores_awake();
     if let Some(binary) = holdfast {
         let mut holdfast = Holdfast::start(binary, dir, up_arguments)?;
         let mount = holdfast.mount().to_owned();

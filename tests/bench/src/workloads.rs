@@ -3,9 +3,11 @@
 //! Writes are timed to the end of their last fsync. "Cold" makes the system under test forget first ([`System`]) and
 //! drops the kernel's caches. Each workload makes what it needs if it is not there, so that any can run alone.
 
+mod find;
 mod programs;
 mod random;
 pub(crate) mod sequential;
+mod sharing;
 mod small_files;
 mod tree;
 
@@ -19,6 +21,10 @@ use holdfast_common::Random;
 
 use crate::figures::{Figure, Outcome, Report, Unit};
 use crate::interrupt;
+use sharing::{Ancestor, Layout, Mounts, Reader};
+
+/// The directory that holds all files of a run.
+const ROOT: &str = "holdfast-bench";
 
 /// Sizes and choices, the same for every system of a run.
 #[derive(Clone, Debug, clap::Args)]
@@ -29,7 +35,10 @@ pub(crate) struct Options {
     /// Number of small files.
     #[arg(long, default_value_t = 5000)]
     pub(crate) files: usize,
-    /// Seconds for each random workload, for warm reads and for pgbench.
+    /// Number of files that `find` searches [default: as --files].
+    #[arg(long)]
+    pub(crate) find_files: Option<usize>,
+    /// Seconds for each random or two-mount workload, for warm reads and for pgbench.
     #[arg(long, default_value_t = 10.0)]
     pub(crate) runtime: f64,
     /// Only these figures, separated by commas.
@@ -38,7 +47,7 @@ pub(crate) struct Options {
     /// Seconds after which a workload that does not end counts as hanging, and its system is ended.
     #[arg(long, default_value_t = 900)]
     pub(crate) hang_timeout: u64,
-    /// An archive to unpack, read and remove.
+    /// An archive with the tree to unpack, copy, clone, read and remove [default: a generated tree of --files files].
     #[arg(long)]
     pub(crate) tar: Option<PathBuf>,
     /// Run git and make in a tree of twice as many files, and PostgreSQL. User nobody must be able to reach the directory.
@@ -56,17 +65,14 @@ impl Options {
             format!("--hang-timeout={}", self.hang_timeout),
         ];
         arguments.extend(self.only.iter().map(|name| format!("--only={name}")));
+        arguments.extend(self.find_files.map(|count| format!("--find-files={count}")));
         arguments.extend(self.tar.iter().map(|tar| format!("--tar={}", tar.display())));
         arguments.extend(self.programs.then(|| "--programs".to_owned()));
         arguments
     }
 
     fn includes(&self, phase: Phase) -> bool {
-        match phase {
-            Phase::Large | Phase::Small => true,
-            Phase::Tree => self.tar.is_some(),
-            Phase::Programs => self.programs,
-        }
+        phase != Phase::Programs || self.programs
     }
 
     /// Whether a figure was asked for.
@@ -112,6 +118,22 @@ pub(crate) trait System {
     fn forget(&mut self) -> anyhow::Result<()>;
     /// What to do, from another thread, when an operation hangs: end the processes that owe the kernel an answer.
     fn hang_breaker(&self) -> Box<dyn Fn() + Send>;
+    /// Whether it can run these workloads.
+    fn supports(&self, _phase: Phase) -> bool {
+        true
+    }
+    /// Makes its client send what it holds back, if sync(2) does not.
+    fn flush(&self) -> anyhow::Result<()> {
+        Ok(())
+    }
+    /// The directory under test, through another client. The first call mounts it.
+    fn second_mount(&mut self) -> anyhow::Result<PathBuf> {
+        anyhow::bail!("{} has no second mount", self.name())
+    }
+    /// The process that serves the mount, and does nothing else, after [`Self::forget`].
+    fn client_process(&self) -> anyhow::Result<u32> {
+        anyhow::bail!("the client process of {} is unknown", self.name())
+    }
 }
 
 /// A directory under test.
@@ -119,11 +141,23 @@ pub(crate) struct Bench<'a> {
     root: PathBuf,
     options: &'a Options,
     system: &'a mut dyn System,
+    source: Option<tree::Source>,
 }
 
 impl Bench<'_> {
     fn path(&self, name: &str) -> PathBuf {
         self.root.join(name)
+    }
+
+    fn runtime(&self) -> Duration {
+        Duration::from_secs_f64(self.options.runtime)
+    }
+
+    /// Makes everything durable. sync(2) covers the servers too, for they run on this host.
+    fn sync(&self) -> anyhow::Result<()> {
+        self.system.flush()?;
+        nix::unistd::sync();
+        Ok(())
     }
 
     /// Cold caches, as far as can be.
@@ -143,12 +177,16 @@ impl Bench<'_> {
     }
 }
 
+/// A group of workloads that share their files.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Phase {
+pub(crate) enum Phase {
     Large,
+    Processor,
     Small,
     Tree,
     Programs,
+    /// The last, so that no other workload runs beside a second mount.
+    Sharing,
 }
 
 struct Workload {
@@ -169,6 +207,7 @@ const WORKLOADS: &[Workload] = workloads![
     Large "seq_read_1m_cold" "Sequential read, cold" sequential::read_cold;
     Large "seq_read_1m_warm" "Sequential read, warm" sequential::read_warm;
     Large "seq_read_1m_direct" "Sequential read, direct" sequential::read_direct;
+    Large "seq_read_1m_direct_cold" "Sequential read, direct, cold" sequential::read_direct_cold;
     Large "seq_write_4jobs" "Sequential write, 4 jobs" sequential::write_four;
     Large "seq_read_4jobs_cold" "Sequential read, cold, 4 jobs" sequential::read_four_cold;
     Large "rand_read_4k_direct" "Random 4 KiB read, direct" random::read_direct;
@@ -176,6 +215,8 @@ const WORKLOADS: &[Workload] = workloads![
     Large "rand_write_4k_direct" "Random 4 KiB write, direct" random::write_direct;
     Large "rand_write_4k_buffered" "Random 4 KiB write, buffered" random::write_buffered;
     Large "rand_write_4k_fsync" "Random 4 KiB write with fsync" random::write_fsync;
+    Processor "cpu_write_gb" "Mount's CPU time per GB written" sequential::processor_time_of_write;
+    Processor "cpu_read_gb" "Mount's CPU time per GB read" sequential::processor_time_of_read;
     Small "create_4k_1t" "Create 4 KiB files" small_files::create_one;
     Small "stat_cold_1t" "Stat, cold" small_files::stat_one;
     Small "ls_l" "`ls -lR`, cold" small_files::list;
@@ -189,24 +230,40 @@ const WORKLOADS: &[Workload] = workloads![
     Small "mkdir_1t" "Create directories" small_files::make_directories;
     Small "rename_1t" "Rename" small_files::rename_directories;
     Tree "untar" "Unpack an archive" tree::unpack;
+    Tree "cp_tree" "`cp -a`" tree::copy;
+    Tree "git_clone" "`git clone`" tree::clone;
     Tree "read_tree_cold" "Read the unpacked tree, cold" tree::read_cold;
-    Tree "rm_tree" "Remove the unpacked tree" tree::remove;
+    Tree "rm_tree" "`rm -rf`" tree::remove;
+    Tree "find_cold" "`find`, cold" find::cold;
+    Tree "find_again" "`find`, repeated" find::again;
     Programs "git_status_again" "`git status`, repeated" programs::git_status;
     Programs "make_again" "`make`, nothing to do" programs::make;
     Programs "pgbench_4c" "pgbench, 4 clients" programs::pgbench;
+    Sharing "create_one_mount" "Create in one directory, one mount" |bench| sharing::create(bench, Mounts::One);
+    Sharing "create_two_mounts" "Create in one directory, two mounts" |bench| sharing::create(bench, Mounts::Two);
+    Sharing "log_alone" "Append to a log" |bench| sharing::log(bench, Reader::Absent);
+    Sharing "log_idle_reader" "Append to a log, idle reader" |bench| sharing::log(bench, Reader::Idle);
+    Sharing "log_followed" "Append to a log, follower" |bench| sharing::log(bench, Reader::Following);
+    Sharing "regions_one_mount" "Write a region each, one mount" |bench| sharing::write(bench, Mounts::One, Layout::Regions);
+    Sharing "regions_two_mounts" "Write a region each, two mounts" |bench| sharing::write(bench, Mounts::Two, Layout::Regions);
+    Sharing "interleaved_one_mount" "Write interleaved, one mount" |bench| sharing::write(bench, Mounts::One, Layout::Interleaved);
+    Sharing "interleaved_two_mounts" "Write interleaved, two mounts" |bench| sharing::write(bench, Mounts::Two, Layout::Interleaved);
+    Sharing "lookup_quiet" "Look up paths" |bench| sharing::look_up(bench, Ancestor::Quiet);
+    Sharing "lookup_changing" "Look up paths, ancestor changing" |bench| sharing::look_up(bench, Ancestor::Changing);
 ];
 
 /// Runs the workloads in `directory` and leaves it as it was.
 pub(crate) fn run(directory: &Path, options: &Options, system: &mut dyn System) -> anyhow::Result<Report> {
-    let root = directory.join("holdfast-bench");
+    let root = directory.join(ROOT);
     fs::create_dir(&root).with_context(|| format!("cannot make {}", root.display()))?;
     let hangs = HangWatch::start(Duration::from_secs(options.hang_timeout), system.hang_breaker());
-    let mut bench = Bench { root, options, system };
+    let mut bench = Bench { root, options, system, source: None };
     small_files::warm_up(&bench).context("cannot write the first files")?;
     let mut figures = Vec::new();
     let mut phase = Phase::Large;
     for workload in WORKLOADS {
-        if !options.wants(workload.name) || !options.includes(workload.phase) {
+        if !options.wants(workload.name) || !options.includes(workload.phase) || !bench.system.supports(workload.phase)
+        {
             continue;
         }
         interrupt::check()?;
@@ -341,100 +398,4 @@ impl Aligned {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[derive(Default)]
-    struct Stub {
-        forgot_count: usize,
-    }
-
-    impl System for Stub {
-        fn name(&self) -> &str {
-            "stub"
-        }
-
-        fn cold_by(&self) -> &'static str {
-            "nothing"
-        }
-
-        fn forget(&mut self) -> anyhow::Result<()> {
-            self.forgot_count += 1;
-            anyhow::bail!("not here")
-        }
-
-        fn hang_breaker(&self) -> Box<dyn Fn() + Send> {
-            Box::new(|| {})
-        }
-    }
-
-    fn options(only: &[&str]) -> Options {
-        let only = only.iter().map(|name| (*name).to_owned()).collect();
-        Options { size_mb: 4, files: 16, runtime: 0.01, only, hang_timeout: 60, tar: None, programs: true }
-    }
-
-    #[test]
-    fn buffers_of_one_length_have_one_content() {
-        let buffers: Vec<_> = (0..5).map(|_| Aligned::new(4096)).collect();
-        assert!(buffers.iter().all(|buffer| buffer.bytes() == buffers[0].bytes()));
-        assert!(buffers.iter().all(|buffer| buffer.bytes().as_ptr().align_offset(4096) == 0));
-    }
-
-    #[test]
-    fn a_failed_workload_is_reported_and_the_others_run_and_the_directory_is_left_empty() {
-        let directory = std::env::temp_dir().join(format!("holdfast-bench-test-{}", std::process::id()));
-        fs::create_dir(&directory).unwrap();
-        let mut stub = Stub::default();
-        let options = options(&["unlink_8p", "seq_read_1m_cold", "rename_1t"]);
-        let report = run(&directory, &options, &mut stub).unwrap();
-        fs::remove_dir(&directory).unwrap();
-        let names: Vec<_> = report.figures.iter().map(|(name, _)| name.as_str()).collect();
-        assert_eq!(names, ["seq_read_1m_cold", "unlink_8p", "rename_1t"]);
-        assert_eq!((report.failures(), stub.forgot_count), (1, 1));
-        assert!(matches!(&report.figures[0].1, Outcome::Failed { error } if error == "not here"));
-    }
-
-    #[test]
-    fn a_hang_is_broken_and_progress_is_none() {
-        let (sender, broken) = mpsc::channel();
-        let hangs = HangWatch::start(
-            Duration::from_millis(20),
-            Box::new(move || {
-                let _ = sender.send(());
-            }),
-        );
-        broken.recv_timeout(Duration::from_secs(10)).expect("nothing ended for 20 ms");
-        drop(hangs);
-        let (sender, broken) = mpsc::channel();
-        let hangs = HangWatch::start(
-            Duration::from_secs(60),
-            Box::new(move || {
-                let _ = sender.send(());
-            }),
-        );
-        hangs.progress();
-        drop(hangs);
-        assert_eq!(broken.recv(), Err(mpsc::RecvError), "the thread ended without breaking anything");
-    }
-
-    #[test]
-    fn options_survive_being_arguments() {
-        #[derive(clap::Parser)]
-        struct Outer {
-            #[command(flatten)]
-            options: Options,
-        }
-        let mut before = options(&["seq_write_1m", "untar"]);
-        before.tar = Some("/tmp/x y.tar".into());
-        let arguments = std::iter::once("bench".to_owned()).chain(before.arguments());
-        let after = <Outer as clap::Parser>::parse_from(arguments).options;
-        assert_eq!(format!("{after:?}"), format!("{before:?}"));
-    }
-
-    #[test]
-    fn an_unknown_figure_is_refused_before_anything_starts() {
-        let figures: Vec<_> = names().collect();
-        assert!(options(&["seq_wrte"]).check(&figures).unwrap_err().to_string().contains("seq_write_1m"));
-        assert!(options(&[]).check(&figures).is_ok());
-    }
-}
+mod tests;

@@ -8,9 +8,9 @@ use anyhow::Context;
 use serde_json::Value;
 
 use super::MIB;
+use crate::host::wait_for;
 use crate::interrupt;
 use crate::systems::holdfast::{Environment, Holdfast};
-use crate::systems::wait_for;
 use crate::workloads::sequential::{BLOCK_BYTES, write_file};
 use crate::workloads::{Aligned, System, drop_caches};
 

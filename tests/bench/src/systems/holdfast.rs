@@ -13,7 +13,8 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use serde::Deserialize;
 
-use super::{MOUNT_TIMEOUT, WorkDirectory, is_mounted, unmount, wait_for};
+use crate::command::{run, utf8};
+use crate::host::{MOUNT_TIMEOUT, WorkDirectory, is_mounted, tail, unmount, wait_for};
 use crate::workloads::System;
 
 /// Longest wait for `up` to be ready.
@@ -29,7 +30,9 @@ pub(crate) struct Holdfast {
     up: Child,
     /// The client of the last remount; before the first, `up` itself is the client.
     client: Option<Child>,
-    /// Process groups that the hang breaker ends: those of `up` and of the current client.
+    /// The client of the second mount.
+    second: Option<Child>,
+    /// Process groups that the hang breaker ends: those of `up` and of the current clients.
     groups: Arc<Mutex<Vec<Pid>>>,
     log: PathBuf,
     // Last, so that it is removed when all else is gone.
@@ -94,7 +97,7 @@ impl Holdfast {
             }
         };
         let groups = Arc::new(Mutex::new(vec![pid(&up)?]));
-        Ok(Self { binary, ready, processes, up, client: None, groups, log, work })
+        Ok(Self { binary, ready, processes, up, client: None, second: None, groups, log, work })
     }
 
     pub(crate) fn mount(&self) -> &Path {
@@ -150,6 +153,11 @@ impl Holdfast {
 
     /// Stops it in the orderly way and says if that did not work.
     pub(crate) fn stop(mut self) -> anyhow::Result<()> {
+        let point = self.second_point();
+        if let Some(second) = &mut self.second {
+            unmount(&point)?;
+            wait_for("stopping the second client", STOP_TIMEOUT, || Ok(second.try_wait()?.is_some()))?;
+        }
         if self.client.is_some() {
             self.unmount_client()?;
         }
@@ -162,13 +170,32 @@ impl Holdfast {
         Ok(())
     }
 
+    fn second_point(&self) -> PathBuf {
+        self.work().join("second")
+    }
+
+    /// Mounts the volume with a client process of its own.
+    fn start_client(&self, point: &Path) -> anyhow::Result<Child> {
+        let mut command = Command::new(&self.binary);
+        command.arg("mount").arg(format!("{}/{}", self.ready.volmgr, self.ready.volume)).arg(point).arg("--foreground");
+        let mut client = spawn(command, &self.log, Stdio::null())?;
+        let mounted = wait_for("mounting", MOUNT_TIMEOUT, || match client.try_wait()? {
+            Some(status) => anyhow::bail!("holdfast mount ended with {status}"),
+            None => Ok(is_mounted(point)),
+        });
+        mounted.inspect_err(|_| stop(&mut client)).with_context(|| tail(&self.log))?;
+        self.groups.lock().unwrap_or_else(PoisonError::into_inner).push(pid(&client)?);
+        Ok(client)
+    }
+
     /// Unmounts, and waits for the client's process to have flushed and gone.
     fn unmount_client(&mut self) -> anyhow::Result<()> {
         unmount(&self.ready.mount)?;
         if let Some(mut client) = self.client.take() {
             let ended = wait_for("stopping the client", STOP_TIMEOUT, || Ok(client.try_wait()?.is_some()));
             // Its number may become another process's.
-            *self.groups.lock().unwrap_or_else(PoisonError::into_inner) = vec![pid(&self.up)?];
+            let ended_group = pid(&client)?;
+            self.groups.lock().unwrap_or_else(PoisonError::into_inner).retain(|group| *group != ended_group);
             if ended.is_err() {
                 stop(&mut client);
             }
@@ -198,30 +225,36 @@ impl System for Holdfast {
 
     fn forget(&mut self) -> anyhow::Result<()> {
         self.unmount_client()?;
-        let mut command = Command::new(&self.binary);
-        command.arg("mount").arg(format!("{}/{}", self.ready.volmgr, self.ready.volume));
-        command.arg(&self.ready.mount).arg("--foreground");
-        let client = self.client.insert(spawn(command, &self.log, Stdio::null())?);
-        let groups = vec![pid(&self.up)?, pid(client)?];
-        *self.groups.lock().unwrap_or_else(PoisonError::into_inner) = groups;
-        wait_for("mounting again", MOUNT_TIMEOUT, || {
-            if let Some(status) = client.try_wait()? {
-                anyhow::bail!("holdfast mount ended with {status}");
-            }
-            Ok(is_mounted(&self.ready.mount))
-        })
-        .with_context(|| tail(&self.log))
+        self.client = Some(self.start_client(&self.ready.mount)?);
+        Ok(())
+    }
+
+    fn flush(&self) -> anyhow::Result<()> {
+        run(utf8(&self.binary)?, &["sync", utf8(&self.ready.mount)?]).map(drop)
+    }
+
+    fn second_mount(&mut self) -> anyhow::Result<PathBuf> {
+        let point = self.second_point();
+        if self.second.is_none() {
+            std::fs::create_dir_all(&point)?;
+            self.second = Some(self.start_client(&point)?);
+        }
+        Ok(point)
+    }
+
+    fn client_process(&self) -> anyhow::Result<u32> {
+        self.client.as_ref().map(Child::id).context("the mount has no process of its own")
     }
 }
 
 impl Drop for Holdfast {
     fn drop(&mut self) {
-        if let Some(client) = &mut self.client {
-            stop(client);
-        }
+        self.client.iter_mut().chain(&mut self.second).for_each(stop);
         stop(&mut self.up);
-        if is_mounted(&self.ready.mount) {
-            detach(&self.ready.mount);
+        for point in [&self.ready.mount, &self.second_point()] {
+            if is_mounted(point) {
+                detach(point);
+            }
         }
         let _ = &self.work;
     }
@@ -281,15 +314,5 @@ fn stop(child: &mut Child) {
 fn detach(mount: &Path) {
     if let Err(error) = nix::mount::umount2(mount, nix::mount::MntFlags::MNT_DETACH) {
         eprintln!("cannot detach {}: {error}", mount.display());
-    }
-}
-
-/// The end of a log, for an error message.
-fn tail(log: &Path) -> String {
-    let text = std::fs::read_to_string(log).unwrap_or_default();
-    let lines: Vec<_> = text.lines().rev().take(20).collect();
-    match lines.is_empty() {
-        true => "its log is empty".to_owned(),
-        false => format!("its log ends with:\n{}", lines.into_iter().rev().collect::<Vec<_>>().join("\n")),
     }
 }

@@ -2,10 +2,11 @@
 //!
 //! Everything of it lives in network, mount and process namespaces of its own, of which this program is process 1: when
 //! it ends, in whichever way, the kernel ends the daemons and drops mounts, addresses and the bridge. What remains is a
-//! work directory, which the outer process removes. The peers refuse loopback addresses, hence the bridge.
+//! work directory, which the outer process removes. Some peers refuse loopback addresses, hence the bridge.
 
 mod gluster;
 mod moose;
+mod seaweed;
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -13,12 +14,13 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
+use holdfast_tests::processes::open_files;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::{WorkDirectory, unmount};
-use crate::command::{install, run};
+use crate::command::{run, utf8};
 use crate::figures::Report;
+use crate::host::{WorkDirectory, is_mounted, unmount};
 use crate::workloads::{self, Options, System};
 
 const BRIDGE: &str = "hfbench0";
@@ -32,13 +34,15 @@ pub(crate) enum Peer {
     Gluster,
     /// MooseFS, three copies. It never syncs.
     Moose,
+    /// SeaweedFS, three copies. It is installed with micromamba.
+    Seaweed,
 }
 
 /// The way to run a peer.
 struct Recipe {
     name: &'static str,
-    /// Of Debian.
-    packages: &'static [&'static str],
+    /// Installs its programs if they are missing.
+    install: fn() -> anyhow::Result<()>,
     /// Starts the servers, with their data below a directory.
     start: fn(&Path) -> anyhow::Result<()>,
     mount: fn(&str) -> anyhow::Result<()>,
@@ -49,13 +53,14 @@ impl Peer {
         match self {
             Self::Gluster => &gluster::RECIPE,
             Self::Moose => &moose::RECIPE,
+            Self::Seaweed => &seaweed::RECIPE,
         }
     }
 
     /// Starts it below `parent`, runs the workloads, and removes it.
     pub(crate) fn run_in_namespaces(self, parent: &Path, options: &Options) -> anyhow::Result<Report> {
-        let Recipe { name, packages, .. } = self.recipe();
-        install(packages)?;
+        let Recipe { name, install, .. } = self.recipe();
+        install()?;
         let work = WorkDirectory::new(parent, name)?;
         let mut command = Command::new("unshare");
         command.args(["--mount", "--net", "--pid", "--fork", "--kill-child=SIGKILL", "--mount-proc", "--"]);
@@ -100,7 +105,7 @@ struct Client {
 
 impl Client {
     fn mount(&self) -> anyhow::Result<()> {
-        (self.recipe.mount)(self.point.to_str().context("the work directory's name is not UTF-8")?)
+        (self.recipe.mount)(utf8(&self.point)?)
     }
 }
 
@@ -116,6 +121,22 @@ impl System for Client {
     fn forget(&mut self) -> anyhow::Result<()> {
         unmount(&self.point)?;
         self.mount()
+    }
+
+    fn second_mount(&mut self) -> anyhow::Result<PathBuf> {
+        let point = self.point.with_file_name("second");
+        if !is_mounted(&point) {
+            std::fs::create_dir_all(&point)?;
+            (self.recipe.mount)(utf8(&point)?)?;
+        }
+        Ok(point)
+    }
+
+    /// The newest process of the namespace that has the FUSE device open. The client before it may still be ending.
+    fn client_process(&self) -> anyhow::Result<u32> {
+        let all = std::fs::read_dir("/proc")?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+        let clients = all.filter(|pid| open_files(*pid).iter().any(|file| file == Path::new("/dev/fuse")));
+        clients.max().context("no process has /dev/fuse open")
     }
 
     fn hang_breaker(&self) -> Box<dyn Fn() + Send> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 
 use super::{Bench, seconds, timed};
-use crate::command::{install, run};
+use crate::command::{install, shell};
 use crate::figures::{Figure, Unit, percentile};
 
 const FILES_IN_DIRECTORY: usize = 100;
@@ -76,9 +76,4 @@ fn grow(tree: &Path, files_count: usize) -> anyhow::Result<()> {
     fs::write(tree.join("Makefile"), "built: $(wildcard */*.c)\n\techo made | tee built\n")?;
     let commit = "git -c user.name=Bench -c user.email=bench@example.invalid commit -q -m Sources";
     shell(tree, &format!("make; git init -q; git add .; {commit}")).map(drop)
-}
-
-fn shell(directory: &Path, script: &str) -> anyhow::Result<String> {
-    let directory = directory.to_str().context("the directory's name is not UTF-8")?;
-    run("env", &["-C", directory, "GIT_CONFIG_GLOBAL=/dev/null", "bash", "-ec", script])
 }

@@ -4,10 +4,11 @@ use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use super::{Aligned, Bench, at_once, megabytes_per_s, repeat, timed};
+use super::{Aligned, Bench, at_once, megabytes_per_s, repeat, seconds, timed};
 use crate::figures::Figure;
+use crate::host::processor_time;
 
 /// Bytes of one read or write.
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;
@@ -32,13 +33,42 @@ pub(super) fn read_warm(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
     let (path, blocks) = (bench.path("big"), bench.options.size_mb);
     read_file(&path, blocks, 0)?;
     let began = Instant::now();
-    let passes = repeat(Duration::from_secs_f64(bench.options.runtime), || read_file(&path, blocks, 0))?;
+    let passes = repeat(bench.runtime(), || read_file(&path, blocks, 0))?;
     Ok(megabytes_per_s(passes.len() * blocks, began.elapsed()))
 }
 
 pub(super) fn read_direct(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
     require_large_file(bench)?;
     read_once(bench, libc::O_DIRECT)
+}
+
+/// [`read_direct`] may be served from the caches of the client and the servers; this is not.
+pub(super) fn read_direct_cold(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
+    require_large_file(bench)?;
+    bench.make_cold()?;
+    read_once(bench, libc::O_DIRECT)
+}
+
+pub(super) fn processor_time_of_write(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
+    processor_time_per_gigabyte(bench, write)
+}
+
+pub(super) fn processor_time_of_read(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
+    require_large_file(bench)?;
+    processor_time_per_gigabyte(bench, |bench| read_once(bench, 0))
+}
+
+/// User and system time of a new client process for one pass over the large file.
+fn processor_time_per_gigabyte(
+    bench: &mut Bench<'_>,
+    pass: fn(&mut Bench<'_>) -> anyhow::Result<Figure>,
+) -> anyhow::Result<Figure> {
+    bench.make_cold()?;
+    let client = bench.system.client_process()?;
+    let before = processor_time(client)?;
+    pass(bench)?;
+    let gigabytes = (bench.options.size_mb * BLOCK_BYTES) as f64 / 1e9;
+    Ok(seconds((processor_time(client)? - before).div_f64(gigabytes)))
 }
 
 pub(super) fn write_four(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {

@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use super::{ADDRESS, Recipe, START_TIMEOUT};
-use crate::command::run;
-use crate::systems::wait_for;
+use crate::command::{install, run};
+use crate::host::wait_for;
 
 const VOLUME: &str = "bench";
 const BRICKS: usize = 6;
 
 pub(super) const RECIPE: Recipe =
-    Recipe { name: "gluster", packages: &["glusterfs-server", "glusterfs-client"], start, mount };
+    Recipe { name: "gluster", install: || install(&["glusterfs-server", "glusterfs-client"]), start, mount };
 
 fn start(work: &Path) -> anyhow::Result<()> {
     for directory in ["/run", "/var/lib/glusterd", "/var/log/glusterfs"] {

@@ -4,14 +4,18 @@ use std::fs;
 use std::path::Path;
 
 use super::{ADDRESS, Recipe, START_TIMEOUT};
-use crate::command::run;
-use crate::systems::wait_for;
+use crate::command::{install, run};
+use crate::host::wait_for;
 
 const COPIES: u16 = 3;
 const FIRST_PORT: u16 = 9521;
 
-pub(super) const RECIPE: Recipe =
-    Recipe { name: "moose", packages: &["moosefs-master", "moosefs-chunkserver", "moosefs-client"], start, mount };
+pub(super) const RECIPE: Recipe = Recipe {
+    name: "moose",
+    install: || install(&["moosefs-master", "moosefs-chunkserver", "moosefs-client"]),
+    start,
+    mount,
+};
 
 fn start(work: &Path) -> anyhow::Result<()> {
     let master = work.join("master");

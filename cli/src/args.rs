@@ -238,6 +238,7 @@ Mount options:
                      Allow device files, set-user-ID bits and execution; see mount(8)
   [no]allow_other    Let other users access the mount [default: on for root only]
   max_read=SIZE      Maximum size of a read request from the kernel
+  readahead=SIZE     How much the kernel reads ahead, and around a page fault [default: 256K]
   transport=MODE     dev (/dev/fuse), uring (io_uring), or auto (io_uring if available) [default: dev]
   remount            Change the flags of an existing mount, such as ro or rw
 

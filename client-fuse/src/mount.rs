@@ -147,7 +147,7 @@ impl Mount {
         });
         match started {
             Ok(ended) => {
-                control::widen_read_ahead(place.device);
+                control::set_read_ahead(place.device, options.readahead_bytes());
                 Ok(Self { place, ended, watchdog: None })
             }
             Err(cause) => {

@@ -11,9 +11,6 @@ use std::path::{Path, PathBuf};
 
 /// Usual mount point of the control file system.
 const CONTROL_DIRECTORY: &str = "/sys/fs/fuse/connections";
-/// Bytes that the kernel reads ahead of a sequential reader: a request of the largest size. Its default is 128 KiB, and
-/// what is agreed on when the mount begins can only lower it.
-const READ_AHEAD_KIB: u32 = crate::fuse::REQUEST_BYTES_MAX / 1024;
 
 /// The file which, written to, aborts the connection. There only where the control file system is mounted.
 pub(super) fn abort_file(device: Device) -> PathBuf {
@@ -50,10 +47,10 @@ fn mount_control() -> io::Result<()> {
     }
 }
 
-/// Widens the read-ahead. The mount works without it.
-pub(super) fn widen_read_ahead(device: Device) {
+/// Sets the kernel's read-ahead, which the handshake could only lower from 128 KiB. The mount works without it.
+pub(super) fn set_read_ahead(device: Device, bytes: u32) {
     let file = format!("/sys/class/bdi/{device}/read_ahead_kb");
-    if let Err(error) = std::fs::write(&file, READ_AHEAD_KIB.to_string()) {
+    if let Err(error) = std::fs::write(&file, (bytes / 1024).to_string()) {
         tracing::debug!(%error, file, "the kernel's read-ahead stays as it is");
     }
 }

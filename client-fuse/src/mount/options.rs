@@ -9,6 +9,8 @@ use std::path::Path;
 
 /// Smallest read request that makes sense: a page. The kernel raises less to it anyway.
 const READ_BYTES_MIN: u32 = 4096;
+/// The kernel reads this much ahead of a reader, but also around every fault of a mapping (decision 41).
+const READAHEAD_BYTES: u32 = 256 << 10;
 
 /// Options of a mount.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +23,7 @@ pub struct MountOptions {
     /// `None`: on for root, off for other users.
     allow_other: Option<bool>,
     max_read_bytes: u32,
+    readahead_bytes: u32,
     transport: Transport,
 }
 
@@ -29,7 +32,7 @@ pub struct MountOptions {
 pub enum OptionError {
     /// Nobody knows it.
     #[error(
-        "unknown mount option '{0}'; supported options: ro, rw, [no]dev, [no]suid, [no]exec, [no]atime, [no]diratime, relatime, strictatime, [no]lazytime, sync, async, dirsync, [no]asyncdirs, acl, user_xattr, [no]allow_other, default_permissions, max_read=SIZE, transport=auto|dev|uring"
+        "unknown mount option '{0}'; supported options: ro, rw, [no]dev, [no]suid, [no]exec, [no]atime, [no]diratime, relatime, strictatime, [no]lazytime, sync, async, dirsync, [no]asyncdirs, acl, user_xattr, [no]allow_other, default_permissions, max_read=SIZE, readahead=SIZE, transport=auto|dev|uring"
     )]
     Unknown(String),
     /// It takes a value, or another one.
@@ -50,6 +53,7 @@ impl Default for MountOptions {
             async_directories: None,
             allow_other: None,
             max_read_bytes: REQUEST_BYTES_MAX,
+            readahead_bytes: READAHEAD_BYTES,
             // Faster than io_uring while nearly every request waits for the network (decision 27).
             transport: Transport::Device,
         }
@@ -120,16 +124,16 @@ impl MountOptions {
     }
 
     fn apply_value(&mut self, option: &str) -> Result<(), OptionError> {
-        match option.split_once('=').unwrap_or((option, "")) {
-            ("max_read", value) => {
-                let size = parse_size::Config::new().with_binary().parse_size(value.strip_prefix('+').unwrap_or(value));
-                let bytes = size.ok().and_then(|size| u32::try_from(size).ok());
-                let bytes = bytes.filter(|bytes| (READ_BYTES_MIN..=REQUEST_BYTES_MAX).contains(bytes));
-                self.max_read_bytes = bytes.ok_or_else(|| OptionError::Value { option: option.to_owned() })?;
-                Ok(())
-            }
-            _ => Err(OptionError::Unknown(option.to_owned())),
-        }
+        let (setting, value) = match option.split_once('=').unwrap_or((option, "")) {
+            ("max_read", value) => (&mut self.max_read_bytes, value),
+            ("readahead", value) => (&mut self.readahead_bytes, value),
+            _ => return Err(OptionError::Unknown(option.to_owned())),
+        };
+        let size = parse_size::Config::new().with_binary().parse_size(value.strip_prefix('+').unwrap_or(value));
+        let bytes = size.ok().and_then(|size| u32::try_from(size).ok());
+        let bytes = bytes.filter(|bytes| (READ_BYTES_MIN..=REQUEST_BYTES_MAX).contains(bytes));
+        *setting = bytes.ok_or_else(|| OptionError::Value { option: option.to_owned() })?;
+        Ok(())
     }
 
     /// Gives a mount that stands these flags, as far as the kernel keeps them: ro, noexec and such.
@@ -144,6 +148,10 @@ impl MountOptions {
     /// Flags for mount(2).
     pub(super) fn flags(&self) -> MsFlags {
         self.flags
+    }
+
+    pub(super) fn readahead_bytes(&self) -> u32 {
+        self.readahead_bytes
     }
 
     pub(super) fn transport(&self) -> Transport {

@@ -105,7 +105,7 @@ fn a_mount_is_shown_as_ours_works_and_ends_by_unmount() {
     assert!(!line.contains("nodev") && !line.contains("nosuid"), "{line}");
     assert_eq!(std::fs::read(point.path().join("file")).unwrap(), tiny::CONTENT);
     let read_ahead = std::fs::read_to_string(format!("/sys/class/bdi/0:{}/read_ahead_kb", mount.place.device.minor));
-    assert_eq!(read_ahead.unwrap().trim(), "1024");
+    assert_eq!(read_ahead.unwrap().trim(), "256");
     unmount_unused(&mount);
     assert_eq!(wait(mount.wait_unmounted()), SessionEnd::Unmounted);
     assert_eq!(entry_at(&point), None);

@@ -1,6 +1,7 @@
 //! The end-to-end tests: `e2e SUITE [FILTER]...` runs one suite, in a process and a mount namespace of its own.
 #![allow(clippy::unwrap_used, reason = "every function here is a test")]
 
+mod amplification;
 mod appends;
 mod asyncdirs;
 mod bad_input;
@@ -40,6 +41,7 @@ use holdfast_tests::room::{self, Suite};
 use std::process::ExitCode;
 
 const SUITES: &[Suite] = &[
+    ("amplification", amplification::claims),
     ("appends", appends::claims),
     ("asyncdirs", asyncdirs::claims),
     ("bad_input", bad_input::claims),

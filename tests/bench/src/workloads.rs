@@ -207,7 +207,7 @@ const WORKLOADS: &[Workload] = workloads![
     Large "seq_read_1m_cold" "Sequential read, cold" sequential::read_cold;
     Large "seq_read_1m_warm" "Sequential read, warm" sequential::read_warm;
     Large "seq_read_1m_direct" "Sequential read, direct" sequential::read_direct;
-    Large "seq_read_1m_direct_cold" "Sequential read, direct, cold" sequential::read_direct_cold;
+    Large "direct_read_1m_cold" "Sequential read, direct, cold" sequential::read_direct_cold;
     Large "seq_write_4jobs" "Sequential write, 4 jobs" sequential::write_four;
     Large "seq_read_4jobs_cold" "Sequential read, cold, 4 jobs" sequential::read_four_cold;
     Large "rand_read_4k_direct" "Random 4 KiB read, direct" random::read_direct;

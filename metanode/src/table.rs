@@ -29,6 +29,7 @@ mod level;
 mod membership;
 mod namespace;
 mod owed;
+mod packing;
 mod protection;
 mod read;
 mod records;
@@ -72,7 +73,7 @@ use key::NameKey;
 pub(crate) use records::Owed;
 use records::{Chunk, Dentry, Group, Inode, Room, Session};
 use repack::Taken;
-use tree::Tree;
+use tree::{PackedTree, Tree};
 
 /// The version of [`TableCommand`] that this table understands; any other halts the replica (R26).
 pub const COMMAND_VERSION: u32 = 1;
@@ -126,20 +127,20 @@ pub struct Configuration {
 pub struct Table {
     configuration: Option<Configuration>,
     counters: Counters,
-    inodes: Tree<InodeId, Inode>,
-    dentries: Tree<NameKey, Dentry>,
+    inodes: PackedTree<InodeId, Inode>,
+    dentries: PackedTree<NameKey, Dentry>,
     /// (parent, cookie) to (parent, name): readdir in an order that no change disturbs.
-    cookies: Tree<(InodeId, u64), NameKey>,
+    cookies: PackedTree<(InodeId, u64), NameKey>,
     extents: Runs,
     /// (inode, from) to the end: where extents count no more and the leader has not freed them yet.
-    dead: Tree<(InodeId, u64), u64>,
+    dead: PackedTree<(InodeId, u64), u64>,
     /// Extents that were committed into dead intervals.
     fresh: Runs,
     /// (inode, first page) to the page behind the last: set aside by fallocate, touched by no extent.
-    allocated: Tree<(InodeId, u64), u64>,
-    chunks: Tree<ChunkId, Chunk>,
+    allocated: PackedTree<(InodeId, u64), u64>,
+    chunks: PackedTree<ChunkId, Chunk>,
     /// The same chunks: what a slot has is a range.
-    chunks_by_group: Tree<(GroupId, ChunkId), ()>,
+    chunks_by_group: PackedTree<(GroupId, ChunkId), ()>,
     /// Sum over the live ones of them.
     room: Room,
     stripes: Stripes,
@@ -149,14 +150,14 @@ pub struct Table {
     inline_bytes: u64,
     /// Chunks without live bytes by (time freed, id), until they are deleted on the datanodes and forgotten.
     freed: Freed,
-    xattrs: Tree<NameKey, Bytes>,
+    xattrs: PackedTree<NameKey, Bytes>,
     /// Inodes without a name, until the leader knows that nobody has them open.
-    orphans: Tree<InodeId, ()>,
+    orphans: PackedTree<InodeId, ()>,
     sessions: Tree<SessionId, Session>,
     client_keys: Tree<Bytes, SessionId>,
     groups: Tree<GroupId, Group>,
     /// (last change, block group): what a client has not seen yet is a range.
-    group_changes: Tree<(u64, GroupId), ()>,
+    group_changes: PackedTree<(u64, GroupId), ()>,
     /// Members of which chunks were forgotten before they confirmed.
     owed: Tree<DiskId, Owed>,
     /// Disks that were in a slot of some block group and left it: they may have shards of it still.

@@ -129,7 +129,7 @@ impl Table {
 
     fn acl(&self, id: InodeId, kind: AclKind) -> Option<Acl> {
         self.inodes.get(&id).filter(|inode| inode.flags.contains(kind.flag()))?;
-        Acl::parse(self.xattrs.get(NameProbe::new(id, kind.xattr()).ok()?.as_bytes())?).ok()
+        Acl::parse(&self.xattrs.get(&NameProbe::new(id, kind.xattr()).ok()?)?).ok()
     }
 
     /// Makes this the access ACL. One that a mode can say is kept as the mode alone.
@@ -142,7 +142,7 @@ impl Table {
     fn keep_acl(&mut self, id: InodeId, kind: AclKind, acl: Option<Acl>) -> Outcome<()> {
         let probe = NameProbe::new(id, kind.xattr())?;
         self.known_mut(id)?.flags.set(kind.flag(), acl.is_some());
-        self.xattrs.remove(probe.as_bytes());
+        self.xattrs.remove(&probe);
         if let Some(acl) = acl {
             self.xattrs.insert(probe.to_key(), acl.encode());
         }

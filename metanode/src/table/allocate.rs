@@ -137,12 +137,12 @@ impl Table {
     /// The intervals that have pages in the range, whole, ascending.
     fn allocated_in(&self, inode: InodeId, pages: Range<u64>) -> impl Iterator<Item = Range<u64>> {
         let first = match self.allocated.at_or_before(&(inode, pages.start)) {
-            Some(((owner, start), end)) if *owner == inode && *end > pages.start => *start,
+            Some(((owner, start), end)) if owner == inode && end > pages.start => start,
             _ => pages.start,
         };
         let (first, last) = ((inode, first.min(pages.end)), (inode, pages.end));
         let intervals = self.allocated.range(Bound::Included(&first), Bound::Excluded(&last));
-        intervals.map(|((_, start), end)| *start..*end)
+        intervals.map(|((_, start), end)| start..end)
     }
 
     pub(super) fn count_allocated(&self, inode: InodeId, pages: Range<u64>) -> u64 {
@@ -156,7 +156,7 @@ impl Table {
             pages.end = end;
         }
         match self.allocated.at_or_before(&(inode, pages.start)) {
-            Some(((owner, start), end)) if *owner == inode && *end == pages.start => pages.start = *start,
+            Some(((owner, start), end)) if owner == inode && end == pages.start => pages.start = start,
             _ => {}
         }
         self.allocated.insert((inode, pages.start), pages.end);

@@ -41,7 +41,7 @@ impl Table {
     }
 
     /// A mount has judged its caller by this owner.
-    pub(super) fn inode_of_owner(&self, id: InodeId, owner: Option<OwnerIds>) -> Outcome<&Inode> {
+    pub(super) fn inode_of_owner(&self, id: InodeId, owner: Option<OwnerIds>) -> Outcome<Inode> {
         let inode = self.inode(id)?;
         if owner.is_none_or(|ids| (ids.uid, ids.gid) == (inode.uid, inode.gid)) {
             Ok(inode)

@@ -3,8 +3,9 @@
 //! The table keeps a count for each set of slots that chunks of a block group use. So a census reads no chunk, but for those of which a
 //! shard was found wanting.
 
+use super::hasher::Digest;
 use super::records::{Chunk, Group};
-use super::tree::Tree;
+use super::tree::{PackedTree, Unpack};
 use super::{Member, Table};
 use holdfast_common::limits::SHARDS_MAX;
 use holdfast_common::{ChunkId, DiskId, GroupId};
@@ -22,8 +23,8 @@ pub(crate) type Wanting = BTreeMap<DiskId, BTreeSet<ChunkId>>;
 /// Counts of live chunks. Derived from the chunks: in no snapshot, and in no digest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Stripes {
-    by_slots: Tree<(GroupId, SlotSet), u64>,
-    by_width: Tree<u64, u64>,
+    by_slots: PackedTree<(GroupId, SlotSet), u64>,
+    by_width: PackedTree<u64, u64>,
 }
 
 /// Outcome of a count.
@@ -49,8 +50,8 @@ fn slots_where(group: &Group, is_it: impl Fn(Member) -> bool) -> SlotSet {
 impl Stripes {
     /// A chunk has got its first live byte, or lost its last one.
     pub(super) fn count(&mut self, chunk: &Chunk, lives: bool) {
-        fn change<K: Ord + Clone + super::hasher::Digest>(counts: &mut Tree<K, u64>, key: K, lives: bool) {
-            match counts.get(&key).copied().unwrap_or(0).saturating_add_signed(if lives { 1 } else { -1 }) {
+        fn change<K: Unpack + Digest>(counts: &mut PackedTree<K, u64>, key: K, lives: bool) {
+            match counts.get(&key).unwrap_or(0).saturating_add_signed(if lives { 1 } else { -1 }) {
                 0 => drop(counts.remove(&key)),
                 count => counts.insert(key, count),
             }
@@ -74,7 +75,7 @@ impl Table {
     #[must_use]
     pub(crate) fn census(&self, serves: impl Fn(Member) -> bool, wanting: &Wanting) -> Census {
         let whole =
-            |(width, count): (&u64, &u64)| Some(((u32::try_from(*width).ok()?, u32::try_from(*width).ok()?), *count));
+            |(width, count): (u64, u64)| Some(((u32::try_from(width).ok()?, u32::try_from(width).ok()?), count));
         let mut census =
             Census { chunks: self.stripes.by_width.iter().filter_map(whole).collect(), damaged: BTreeMap::new() };
         for (id, group) in self.groups.iter() {
@@ -84,7 +85,7 @@ impl Table {
             }
             for ((_, slots), count) in self.stripes.by_slots.range(Included(&(*id, 0)), Included(&(*id, SlotSet::MAX)))
             {
-                census.shift(slots.count_ones(), (slots.count_ones(), (slots & served).count_ones()), *count);
+                census.shift(slots.count_ones(), (slots.count_ones(), (slots & served).count_ones()), count);
             }
         }
         for id in wanting.values().flatten().collect::<BTreeSet<_>>() {
@@ -118,7 +119,7 @@ impl Table {
         id: ChunkId,
         serves: &impl Fn(Member) -> bool,
         wanting: &Wanting,
-    ) -> Option<(&Chunk, u32, u32)> {
+    ) -> Option<(Chunk, u32, u32)> {
         let chunk = self.chunks.get(&id).filter(|chunk| chunk.live_bytes > 0)?;
         let group = self.groups.get(&chunk.group)?;
         let served = set_of(chunk.slots.iter().copied()) & slots_where(group, serves);

@@ -10,6 +10,7 @@ use holdfast_common::limits::{FILE_BYTES_MAX, FIRST_COOKIE, SESSION_IN_FLIGHT_MA
 use holdfast_common::{ChunkId, GroupId, InodeId};
 use holdfast_proto::meta::Kind;
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included};
 use std::ops::Range;
 
 /// An invariant that does not hold.
@@ -63,7 +64,7 @@ impl Table {
     }
 
     /// The digest says what the trees hold.
-    fn check_sums(&self) -> Check {
+    pub(super) fn check_sums(&self) -> Check {
         let sums = [
             ("inodes", self.inodes.sum_is_right()),
             ("dentries", self.dentries.sum_is_right()),
@@ -94,10 +95,10 @@ impl Table {
         ensure(self.cookies.len() == self.dentries.len(), || "dentries and cookies differ in number".into())?;
         for (key, dentry) in self.dentries.iter() {
             let back = self.cookies.get(&(key.inode(), dentry.cookie));
-            ensure(back == Some(key), || format!("{key:?} is not under its cookie {}", dentry.cookie))?;
-            let parent = self.inodes.get(&key.inode()).map(|inode| &inode.body);
+            ensure(back.as_ref() == Some(&key), || format!("{key:?} is not under its cookie {}", dentry.cookie))?;
+            let parent = self.inodes.get(&key.inode()).map(|inode| inode.body);
             let next = match parent {
-                Some(Body::Directory { next_cookie, .. }) => *next_cookie,
+                Some(Body::Directory { next_cookie, .. }) => next_cookie,
                 _ => return Err(CheckError(format!("{key:?} is in no directory"))),
             };
             ensure((FIRST_COOKIE..next).contains(&dentry.cookie), || format!("{key:?} has a cookie never given"))?;
@@ -110,31 +111,33 @@ impl Table {
         let mut directories_in: BTreeMap<InodeId, u32> = BTreeMap::new();
         for (key, dentry) in self.dentries.iter() {
             let inode = self.inodes.get(&dentry.inode);
-            ensure(inode.is_some_and(|inode| inode.kind == dentry.kind), || format!("{key:?} leads to no such inode"))?;
+            ensure(inode.as_ref().is_some_and(|inode| inode.kind == dentry.kind), || {
+                format!("{key:?} leads to no such inode")
+            })?;
             *names.entry(dentry.inode).or_default() += 1;
-            if let Some(Body::Directory { parent, .. }) = inode.map(|inode| &inode.body) {
-                ensure(*parent == key.inode(), || {
+            if let Some(Body::Directory { parent, .. }) = inode.map(|inode| inode.body) {
+                ensure(parent == key.inode(), || {
                     format!("directory {} has another parent than its name", dentry.inode)
                 })?;
-                *directories_in.entry(*parent).or_default() += 1;
+                *directories_in.entry(parent).or_default() += 1;
             }
         }
         for (id, inode) in self.inodes.iter() {
-            let names = names.get(id).copied().unwrap_or(0) + u32::from(*id == InodeId::ROOT);
+            let names = names.get(&id).copied().unwrap_or(0) + u32::from(id == InodeId::ROOT);
             let nlink = match inode.kind {
-                Kind::Directory if names == 1 => 2 + directories_in.get(id).copied().unwrap_or(0),
+                Kind::Directory if names == 1 => 2 + directories_in.get(&id).copied().unwrap_or(0),
                 Kind::Directory => {
-                    ensure(names == 0 && self.is_empty_directory(*id), || format!("directory {id} has {names} names"))?;
+                    ensure(names == 0 && self.is_empty_directory(id), || format!("directory {id} has {names} names"))?;
                     0
                 }
                 _ => names,
             };
             ensure(inode.nlink == nlink, || format!("inode {id} says nlink {}, has {nlink}", inode.nlink))?;
-            ensure(self.orphans.contains(id) == (nlink == 0), || {
+            ensure(self.orphans.contains(&id) == (nlink == 0), || {
                 format!("inode {id} with nlink {nlink} as an orphan")
             })?;
         }
-        let orphan = self.orphans.iter().find(|(id, ())| !self.inodes.contains(*id));
+        let orphan = self.orphans.iter().find(|(id, ())| !self.inodes.contains(id));
         ensure(orphan.is_none(), || format!("orphan {orphan:?} is not an inode"))
     }
 
@@ -142,7 +145,7 @@ impl Table {
         let mut pages = 0;
         for (id, inode) in self.inodes.iter() {
             ensure(id.0 < self.counters.next_inode, || format!("inode {id} was never given"))?;
-            ensure(self.acls_fit(*id, inode), || format!("inode {id} contradicts its ACLs"))?;
+            ensure(self.acls_fit(id, &inode), || format!("inode {id} contradicts its ACLs"))?;
             let body_fits = match (&inode.body, inode.kind) {
                 (Body::Directory { .. }, kind) => kind == Kind::Directory,
                 (Body::Symlink(target), kind) => kind == Kind::Symlink && inode.size_bytes == target.len() as u64,
@@ -164,7 +167,7 @@ impl Table {
         }
         self.check_dead()?;
         for (id, inode) in self.inodes.iter() {
-            let end = self.live(*id, 0, u64::MAX).last().map_or(0, |live| live.run.end(live.offset));
+            let end = self.live(id, 0, u64::MAX).last().map_or(0, |live| live.run.end(live.offset));
             ensure(end == 0 || (inode.kind == Kind::File && end <= inode.size_bytes), || {
                 format!("inode {id} has bytes at {end}")
             })?;
@@ -177,13 +180,13 @@ impl Table {
     fn check_layer(&self, layer: Layer, pages: &mut BTreeMap<InodeId, u64>) -> Check {
         let mut last = (InodeId(0), 0, 0);
         for ((id, offset), run) in self.layer(layer).iter() {
-            let (last_id, last_end, last_page) = if last.0 == *id { last } else { (*id, 0, 0) };
-            let end = run.end(*offset);
-            ensure(*offset >= last_end, || format!("extents of inode {last_id} overlap at {offset}"))?;
-            ensure(self.inodes.contains(id), || format!("extents of inode {id}, which is not there"))?;
+            let (last_id, last_end, last_page) = if last.0 == id { last } else { (id, 0, 0) };
+            let end = run.end(offset);
+            ensure(offset >= last_end, || format!("extents of inode {last_id} overlap at {offset}"))?;
+            ensure(self.inodes.contains(&id), || format!("extents of inode {id}, which is not there"))?;
             let inline = self.inline.get(&run.chunk);
             let inline =
-                inline.filter(|chunk| chunk.inode == *id && chunk.span.start <= *offset && end <= chunk.span.end);
+                inline.filter(|chunk| chunk.inode == id && chunk.span.start <= offset && end <= chunk.span.end);
             let chunk_bytes = self.chunks.get(&run.chunk).map(|chunk| chunk.length_bytes as usize);
             let chunk_bytes = chunk_bytes.or(inline.map(|chunk| chunk.inline.data.len()));
             ensure(
@@ -192,8 +195,8 @@ impl Table {
             )?;
             ensure(run.length_bytes > 0, || format!("inode {id} has an empty extent at {offset}"))?;
             let (first_page, end_page) = ((offset / PAGE).max(last_page), end.div_ceil(PAGE));
-            *pages.entry(*id).or_default() += end_page.saturating_sub(first_page);
-            last = (*id, end, end_page.max(last_page));
+            *pages.entry(id).or_default() += end_page.saturating_sub(first_page);
+            last = (id, end, end_page.max(last_page));
         }
         Ok(())
     }
@@ -202,15 +205,15 @@ impl Table {
     fn check_dead(&self) -> Check {
         let mut last = (InodeId(0), 0);
         for ((id, from), to) in self.dead.iter() {
-            ensure(from < to && (last.0 != *id || last.1 < *from), || {
+            ensure(from < to && (last.0 != id || last.1 < from), || {
                 format!("dead intervals of inode {id} are not apart at {from}")
             })?;
-            ensure(self.inodes.contains(id), || format!("inode {id} is not there and has dead intervals"))?;
-            last = (*id, *to);
+            ensure(self.inodes.contains(&id), || format!("inode {id} is not there and has dead intervals"))?;
+            last = (id, to);
         }
-        let outside = self.fresh.iter().find(|((id, offset), run)| {
-            let end = run.end(*offset);
-            !self.dead_in(*id, *offset..end).any(|dead| dead.start <= *offset && end <= dead.end)
+        let outside = self.fresh.iter().find(|&((id, offset), run)| {
+            let end = run.end(offset);
+            !self.dead_in(id, offset..end).any(|dead| dead.start <= offset && end <= dead.end)
         });
         ensure(outside.is_none(), || format!("a fresh extent outside dead intervals: {outside:?}"))
     }
@@ -219,16 +222,16 @@ impl Table {
         let mut total = 0;
         let mut last = (InodeId(0), 0);
         for ((id, start), end) in self.allocated.iter() {
-            ensure(start < end && (last.0 != *id || last.1 < *start), || {
+            ensure(start < end && (last.0 != id || last.1 < start), || {
                 format!("allocated pages of inode {id} are not apart at page {start}")
             })?;
-            let file = self.inodes.get(id).is_some_and(|inode| inode.kind == Kind::File);
+            let file = self.inodes.get(&id).is_some_and(|inode| inode.kind == Kind::File);
             ensure(file, || format!("inode {id} has allocated pages but is not a file"))?;
-            let touching = self.live(*id, start * PAGE, end * PAGE).next();
+            let touching = self.live(id, start * PAGE, end * PAGE).next();
             ensure(touching.is_none(), || format!("inode {id} has an extent in allocated pages: {touching:?}"))?;
-            *pages.entry(*id).or_default() += end - start;
+            *pages.entry(id).or_default() += end - start;
             total += end - start;
-            last = (*id, *end);
+            last = (id, end);
         }
         ensure(total == self.counters.allocated_pages, || "allocated pages do not add up".into())
     }
@@ -258,17 +261,17 @@ impl Table {
         let mut used: BTreeMap<GroupId, u64> = BTreeMap::new();
         let (mut freed, mut room, mut stripes) = (0, Room::default(), Stripes::default());
         for (id, chunk) in self.chunks.iter() {
-            let bytes = live.get(id).copied().unwrap_or(0);
+            let bytes = live.get(&id).copied().unwrap_or(0);
             ensure(chunk.live_bytes == bytes, || format!("chunk {id} says {}, has {bytes}", chunk.live_bytes))?;
             ensure(id.0 < self.counters.next_chunk, || format!("chunk {id} was never given"))?;
-            let on_list = self.freed.contains(&(chunk.freed_ns, *id));
+            let on_list = self.freed.contains(&(chunk.freed_ns, id));
             ensure(on_list == (bytes == 0), || format!("chunk {id} with {bytes} live bytes, freed: {on_list}"))?;
             freed += usize::from(on_list);
             room += chunk.shared_room();
             if bytes > 0 {
-                stripes.count(chunk, true);
+                stripes.count(&chunk, true);
             }
-            let is_listed = self.chunks_by_group.contains(&(chunk.group, *id));
+            let is_listed = self.chunks_by_group.contains(&(chunk.group, id));
             ensure(is_listed, || format!("chunk {id} is not listed in its group"))?;
             *used.entry(chunk.group).or_default() += u64::from(chunk.length_bytes);
         }
@@ -331,7 +334,7 @@ impl Table {
             ensure(range.start >= next_free && range.start < range.end, || format!("chunk range {range:?} overlaps"))?;
             next_free = range.end;
             ensure(range.end <= self.counters.next_chunk, || format!("chunk range {range:?} was never given"))?;
-            let known = self.chunks.iter().find(|(id, _)| range.contains(&id.0));
+            let known = self.chunks.range(Included(&ChunkId(range.start)), Excluded(&ChunkId(range.end))).next();
             ensure(known.is_none(), || format!("chunk {known:?} is used and still reserved"))?;
         }
         Ok(())

@@ -167,7 +167,7 @@ impl Table {
         if inode.kind != Kind::File {
             return Err(Code::Invalid.into());
         }
-        let appended = (file.appends && self.gives_leases()).then(|| at_end(file, inode));
+        let appended = (file.appends && self.gives_leases()).then(|| at_end(file, &inode));
         let file = appended.as_ref().unwrap_or(file);
         let was_held_back = file.was_held_back && self.gives_leases();
         // Else a mount that truncates again and again would starve the writers of all others.

@@ -94,18 +94,18 @@ impl Table {
     /// The dead intervals that have bytes in the range, whole, ascending.
     pub(super) fn dead_in(&self, inode: InodeId, bytes: Range<u64>) -> impl Iterator<Item = Range<u64>> {
         let first = match self.dead.at_or_before(&(inode, bytes.start)) {
-            Some(((owner, start), end)) if *owner == inode && *end > bytes.start => *start,
+            Some(((owner, start), end)) if owner == inode && end > bytes.start => start,
             Some(_) | None => bytes.start,
         };
         let (first, last) = ((inode, first.min(bytes.end)), (inode, bytes.end));
         let intervals = self.dead.range(Bound::Included(&first), Bound::Excluded(&last));
-        intervals.map(|((_, start), end)| *start..*end)
+        intervals.map(|((_, start), end)| start..end)
     }
 
     /// End of the last dead interval that begins at or before `at`, which is in none; 0 if there is none.
     fn dead_until(&self, inode: InodeId, at: u64) -> u64 {
         match self.dead.at_or_before(&(inode, at)) {
-            Some(((owner, _), end)) if *owner == inode => *end,
+            Some(((owner, _), end)) if owner == inode => end,
             Some(_) | None => 0,
         }
     }
@@ -190,7 +190,7 @@ impl Table {
         self.cut(Layer::Fresh, inode, from, to, emptied)?;
         // Behind the last extent there is nothing to free.
         let mut interval = match self.extents.at_or_before(&(inode, u64::MAX)) {
-            Some(((owner, offset), run)) if *owner == inode => from..run.end(*offset).min(to),
+            Some(((owner, offset), run)) if owner == inode => from..run.end(offset).min(to),
             Some(_) | None => return Ok(()),
         };
         if interval.is_empty() {
@@ -257,7 +257,6 @@ impl Table {
         let Some(((_, start), _)) = before else {
             return self.insert_run(Layer::Base, inode, offset, run);
         };
-        let start = *start;
         let mut joined = run;
         for (_, before) in self.take_runs(Layer::Base, inode, start, offset)? {
             joined.chunk_offset = before.chunk_offset;
@@ -283,7 +282,7 @@ impl Table {
         let mut from = (InodeId(0), 0);
         while inodes.len() < max_count {
             let next = self.dead.range(Bound::Included(&from), Bound::Unbounded).next();
-            let Some((inode, _)) = next.map(|(key, _)| *key) else { break };
+            let Some(((inode, _), _)) = next else { break };
             inodes.push(inode);
             from = (InodeId(inode.0 + 1), 0);
         }

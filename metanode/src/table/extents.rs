@@ -5,7 +5,7 @@
 //! chunk on the freed list. Which extents readers see is next door (`dead`).
 
 use super::records::Run;
-use super::tree::Tree;
+use super::tree::PackedTree;
 use super::{Broken, Outcome, Table, broken};
 use crate::sabotage::Sabotage;
 use holdfast_common::limits::PAGE_BYTES;
@@ -16,7 +16,7 @@ use std::ops::{Bound, Range};
 pub(super) const PAGE: u64 = PAGE_BYTES as u64;
 
 /// Extents by (inode, file offset).
-pub(super) type Runs = Tree<(InodeId, u64), Run>;
+pub(super) type Runs = PackedTree<(InodeId, u64), Run>;
 
 /// Tree that an extent is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,14 +50,14 @@ impl Run {
 pub(super) fn intersecting(runs: &Runs, inode: InodeId, from: u64, to: u64) -> impl Iterator<Item = (u64, Run)> {
     let last_until = |byte| {
         let ((owner, offset), run) = runs.at_or_before(&(inode, byte))?;
-        (*owner == inode && run.end(*offset) > from).then_some((*offset, *run))
+        (owner == inode && run.end(offset) > from).then_some((offset, run))
     };
     let last = to.checked_sub(1).and_then(last_until);
     let before = last.filter(|(offset, _)| *offset > from).map(|(offset, _)| {
         let first = last_until(from).map_or(from, |(first, _)| first);
         runs.range(Bound::Included(&(inode, first)), Bound::Excluded(&(inode, offset)))
     });
-    before.into_iter().flatten().map(|((_, offset), run)| (*offset, *run)).chain(last)
+    before.into_iter().flatten().map(|((_, offset), run)| (offset, run)).chain(last)
 }
 
 /// Count of the pages of `from..to` that no extent touches, given that none has bytes in the range: only the first and

@@ -34,7 +34,7 @@ impl Table {
     /// The entry of a name; its inode is 0 if there is none.
     pub(crate) fn entry(&self, parent: InodeId, name: &Bytes) -> DirectoryEntry {
         let absent = DirectoryEntry { name: name.clone(), ..DirectoryEntry::default() };
-        match NameProbe::new(parent, name).ok().and_then(|probe| self.dentries.get(probe.as_bytes()).copied()) {
+        match NameProbe::new(parent, name).ok().and_then(|probe| self.dentries.get(&probe)) {
             Some(dentry) => {
                 DirectoryEntry { inode: dentry.inode.0, kind: dentry.kind.into(), cookie: dentry.cookie, ..absent }
             }

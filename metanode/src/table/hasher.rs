@@ -43,6 +43,17 @@ pub(crate) trait Digest {
     fn feed(&self, to: &mut Hasher);
 }
 
+pub(super) fn hash_key<Q: Digest + ?Sized>(key: &Q) -> Hasher {
+    let mut hasher = Hasher::new();
+    key.feed(&mut hasher);
+    hasher
+}
+
+pub(super) fn hash_record<V: Digest>(mut key: Hasher, value: &V) -> u64 {
+    value.feed(&mut key);
+    key.finish()
+}
+
 macro_rules! feed_as_words {
     ($($type:ty: $value:ident => $word:expr;)*) => {
         $(impl Digest for $type {

@@ -155,7 +155,7 @@ impl Table {
     /// To be called before a repack moves data out of a chunk. An export contains its inline chunks.
     pub(super) fn retain_if_held(&mut self, id: ChunkId, now_ns: i64) -> Result<(), Broken> {
         let held = self.chunks.get(&id).filter(|_| id < self.holds.below);
-        let Some(stored_bytes) = held.map(Chunk::stored_bytes) else { return Ok(()) };
+        let Some(stored_bytes) = held.map(|chunk| chunk.stored_bytes()) else { return Ok(()) };
         if !self.holds.retained.contains(&id) {
             self.acquire(id, 1)?;
             self.holds.retained_bytes += stored_bytes;
@@ -169,7 +169,7 @@ impl Table {
         if self.holds.retained.remove(&id).is_none() {
             return Ok(());
         }
-        self.holds.retained_bytes -= self.chunks.get(&id).map_or(0, Chunk::stored_bytes);
+        self.holds.retained_bytes -= self.chunks.get(&id).map_or(0, |chunk| chunk.stored_bytes());
         let mut emptied = Vec::new();
         self.release(id, 1, &mut emptied)?;
         self.free_emptied(&emptied, now_ns)
@@ -246,7 +246,7 @@ impl Table {
     /// Whether the derived values and the sums of hashes match the records.
     pub(super) fn holds_are_consistent(&self) -> bool {
         let holds = &self.holds;
-        let bytes = holds.retained_chunks().map(|id| self.chunks.get(&id).map(Chunk::stored_bytes));
+        let bytes = holds.retained_chunks().map(|id| self.chunks.get(&id).map(|chunk| chunk.stored_bytes()));
         bytes.sum::<Option<u64>>() == Some(holds.retained_bytes)
             && holds.below == holds.highest_below()
             && holds.by_id.sum_is_right()

@@ -20,7 +20,7 @@ impl Table {
     /// Live chunks behind one, ascending, and whether others follow.
     pub(crate) fn live_chunks(&self, after: ChunkId, max_count: usize) -> (Vec<ChunkRecord>, bool) {
         let behind = self.chunks.range(Bound::Excluded(&after), Bound::Unbounded);
-        let mut live = behind.filter(|(_, chunk)| chunk.live_bytes > 0).map(|(id, chunk)| chunk.record(*id));
+        let mut live = behind.filter(|(_, chunk)| chunk.live_bytes > 0).map(|(id, chunk)| chunk.record(id));
         let page = live.by_ref().take(max_count.clamp(1, CHUNKS_PAGE_MAX)).collect();
         (page, live.next().is_some())
     }
@@ -33,7 +33,7 @@ impl Table {
     /// A page of the files that have bytes in these chunks, each with one of its paths. Reads all extents and names.
     pub(crate) fn files_of(&self, chunks: &BTreeSet<ChunkId>, after: (ChunkId, InodeId)) -> Vec<ChunkFile> {
         let mut found = BTreeSet::new();
-        let pairs = self.extents.iter().chain(self.fresh.iter()).map(|((inode, _), run)| (run.chunk, *inode));
+        let pairs = self.extents.iter().chain(self.fresh.iter()).map(|((inode, _), run)| (run.chunk, inode));
         for pair in pairs.filter(|pair| *pair > after && chunks.contains(&pair.0)) {
             found.insert(pair);
             if found.len() > FILES_PAGE_MAX {

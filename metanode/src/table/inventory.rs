@@ -65,15 +65,15 @@ impl Table {
         let stays = |chunk| present.is_none_or(|present| present.is_live(chunk));
         let mut loss = ImportLoss::default();
         for (id, inode) in self.inodes.iter().filter(|(_, inode)| inode.kind == Kind::File && inode.nlink > 0) {
-            if self.chunks_of_file(*id).all(|chunk| stays(chunk) && self.is_found(chunk, inventory)) {
+            if self.chunks_of_file(id).all(|chunk| stays(chunk) && self.is_found(chunk, inventory)) {
                 continue;
             }
-            loss.files.push(*id);
+            loss.files.push(id);
             let is_intact = |present: &Self| {
-                present.inodes.get(id).is_some_and(|now| is_unchanged(inode, now))
-                    && present.chunks_of_file(*id).all(|chunk| present.is_found(chunk, inventory))
+                present.inodes.get(&id).is_some_and(|now| is_unchanged(&inode, &now))
+                    && present.chunks_of_file(id).all(|chunk| present.is_found(chunk, inventory))
             };
-            loss.destroyed.extend(present.is_some_and(is_intact).then_some(*id));
+            loss.destroyed.extend(present.is_some_and(is_intact).then_some(id));
         }
         loss
     }

@@ -2,15 +2,15 @@
 //! (inode, name) order and a lookup borrows a key from the stack.
 
 use super::hasher::{Digest, Hasher};
+use super::tree::{Pack, Probe, Reader, Unpack, Writer};
 use holdfast_common::InodeId;
 use holdfast_common::limits::NAME_BYTES_MAX;
 use holdfast_proto::meta::Code;
-use std::borrow::Borrow;
 use std::sync::Arc;
 
 const PREFIX_BYTES: usize = 8;
 
-/// A stored (inode, name). Clones share the bytes.
+/// An owned (inode, name). Clones share the bytes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NameKey(Arc<[u8]>);
 
@@ -30,10 +30,22 @@ impl Digest for NameKey {
     }
 }
 
-impl Borrow<[u8]> for NameKey {
-    fn borrow(&self) -> &[u8] {
-        &self.0
+impl Pack for NameKey {
+    fn pack(&self, to: &mut Writer) {
+        pack_name(&self.0, to);
     }
+}
+
+impl Unpack for NameKey {
+    fn unpack(from: &mut Reader<'_>) -> Self {
+        NameProbe::build(InodeId::unpack(from), from.rest()).to_key()
+    }
+}
+
+fn pack_name(bytes: &[u8], to: &mut Writer) {
+    let (inode, name) = bytes.split_first_chunk().expect("a key begins with its inode");
+    to.number(u64::from_be_bytes(*inode));
+    to.rest(name);
 }
 
 /// An (inode, name) on the stack, to look up with.
@@ -67,12 +79,26 @@ impl NameProbe {
         Self { bytes, length: PREFIX_BYTES + name.len() }
     }
 
-    pub(crate) fn as_bytes(&self) -> &[u8] {
+    fn as_bytes(&self) -> &[u8] {
         &self.bytes[..self.length]
     }
 
     pub(crate) fn to_key(&self) -> NameKey {
         NameKey(self.as_bytes().into())
+    }
+}
+
+impl Probe<NameKey> for NameProbe {}
+
+impl Pack for NameProbe {
+    fn pack(&self, to: &mut Writer) {
+        pack_name(self.as_bytes(), to);
+    }
+}
+
+impl Digest for NameProbe {
+    fn feed(&self, to: &mut Hasher) {
+        self.as_bytes().feed(to);
     }
 }
 
@@ -99,7 +125,7 @@ mod tests {
         assert!(sorted.is_sorted());
         assert_eq!(sorted[4].inode(), InodeId(256));
         assert_eq!(sorted[1].name(), b"ab");
-        assert!(NameProbe::before_names(InodeId(2)).as_bytes() > <NameKey as Borrow<[u8]>>::borrow(&sorted[2]));
+        assert!(NameProbe::before_names(InodeId(2)).to_key() > sorted[2]);
     }
 
     #[test]

@@ -97,8 +97,8 @@ impl Table {
         let mut slots: Vec<Evidence> = group.slots.iter().enumerate().map(evidence).collect();
         let chunks = self.chunks_by_group.range(Included(&(id, ChunkId(0))), Included(&(id, ChunkId(u64::MAX))));
         for ((_, id), ()) in chunks {
-            if let Some(chunk) = self.chunks.get(id).filter(|chunk| chunk.live_bytes > 0) {
-                count_shards(&mut slots, chunk, &inventory.copies(*id, chunk.nonce).collect::<Vec<_>>(), inventory);
+            if let Some(chunk) = self.chunks.get(&id).filter(|chunk| chunk.live_bytes > 0) {
+                count_shards(&mut slots, &chunk, &inventory.copies(id, chunk.nonce).collect::<Vec<_>>(), inventory);
             }
         }
         slots

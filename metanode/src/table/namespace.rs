@@ -2,7 +2,7 @@
 
 use super::key::{NameKey, NameProbe, dentry_probe};
 use super::records::{Body, Dentry, Inode};
-use super::tree::Changing;
+use super::tree::Unpacked;
 use super::{Broken, Outcome, Table, broken};
 use holdfast_common::limits::{DIRECTORY_BYTES, FIRST_COOKIE, LINKS_MAX, SYMLINK_BYTES_MAX};
 use holdfast_common::mode::SET_GID;
@@ -27,8 +27,8 @@ impl Table {
     ) -> Outcome<MutateResponse> {
         let parent = InodeId(op.parent);
         let probe = dentry_probe(parent, &op.name)?;
-        if let Some(existing) = self.dentries.get(probe.as_bytes()) {
-            return self.open_existing(op, *existing);
+        if let Some(existing) = self.dentries.get(&probe) {
+            return self.open_existing(op, existing);
         }
         let id = self.add_inode(op, reserved, now_ns)?;
         self.add_name(parent, probe.to_key(), id, op.kind(), now_ns)?;
@@ -83,7 +83,7 @@ impl Table {
         let (id, parent_id) = (InodeId(op.inode), InodeId(op.parent));
         let probe = dentry_probe(parent_id, &op.name)?;
         let parent = self.directory(parent_id)?;
-        if self.dentries.contains(probe.as_bytes()) {
+        if self.dentries.contains(&probe) {
             return Err(Code::Exists.into());
         }
         let inode = self.inode(id)?;
@@ -112,7 +112,7 @@ impl Table {
         let parent_id = InodeId(op.parent);
         let probe = dentry_probe(parent_id, &op.name)?;
         self.directory(parent_id)?;
-        let dentry = *self.dentries.get(probe.as_bytes()).ok_or(Code::NotFound)?;
+        let dentry = self.dentries.get(&probe).ok_or(Code::NotFound)?;
         match (op.directory, dentry.kind == Kind::Directory) {
             (true, false) => return Err(Code::NotDirectory.into()),
             (false, true) => return Err(Code::IsDirectory.into()),
@@ -164,7 +164,7 @@ impl Table {
 
     /// Removes a dentry that is there, not its inode.
     pub(super) fn remove_name(&mut self, parent: InodeId, probe: &NameProbe, now_ns: i64) -> Result<Dentry, Broken> {
-        let Some(dentry) = self.dentries.remove(probe.as_bytes()) else {
+        let Some(dentry) = self.dentries.remove(probe) else {
             return broken(format!("a checked entry of directory {parent} is not there"));
         };
         self.cookies.remove(&(parent, dentry.cookie));
@@ -181,26 +181,26 @@ impl Table {
         self.cookies
             .range(Bound::Included(&from), Bound::Unbounded)
             .next()
-            .is_none_or(|((parent, _), _)| *parent != directory)
+            .is_none_or(|((parent, _), _)| parent != directory)
     }
 
     /// An inode that a request names.
-    pub(super) fn inode(&self, id: InodeId) -> Result<&Inode, Code> {
+    pub(super) fn inode(&self, id: InodeId) -> Result<Inode, Code> {
         self.inodes.get(&id).ok_or(Code::Stale)
     }
 
     /// A directory that a request names.
-    pub(super) fn directory(&self, id: InodeId) -> Result<&Inode, Code> {
+    pub(super) fn directory(&self, id: InodeId) -> Result<Inode, Code> {
         let inode = self.inode(id)?;
         if inode.is_directory() { Ok(inode) } else { Err(Code::NotDirectory) }
     }
 
     /// An inode that the table itself names.
-    pub(super) fn known(&self, id: InodeId) -> Result<&Inode, Broken> {
+    pub(super) fn known(&self, id: InodeId) -> Result<Inode, Broken> {
         self.inodes.get(&id).ok_or_else(|| Broken(format!("inode {id} is not there")))
     }
 
-    pub(super) fn known_mut(&mut self, id: InodeId) -> Result<Changing<'_, Inode>, Broken> {
+    pub(super) fn known_mut(&mut self, id: InodeId) -> Result<Unpacked<'_, Inode>, Broken> {
         self.inodes.get_mut(&id).ok_or_else(|| Broken(format!("inode {id} is not there")))
     }
 }

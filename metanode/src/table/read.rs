@@ -2,8 +2,8 @@
 
 use super::dead::LiveRun;
 use super::key::NameProbe;
-use super::records::{Body, Dentry, Session};
-use super::tree::Tree;
+use super::records::{Body, Session};
+use super::tree::PackedTree;
 use super::{Configuration, Table};
 use bytes::Bytes;
 use holdfast_common::limits::{PAGE_BYTES, WALK_NAMES_MAX};
@@ -61,7 +61,7 @@ pub struct FreedChunk {
 }
 
 /// Freed chunks, by the time of the table at which they were.
-pub(crate) type Freed = Tree<(i64, ChunkId), ()>;
+pub(crate) type Freed = PackedTree<(i64, ChunkId), ()>;
 
 impl Table {
     /// The volume manager's decisions; `None` before the first entry.
@@ -92,7 +92,7 @@ impl Table {
         match (name, &directory.body) {
             (b".", _) => Ok(directory.attr(parent)),
             (b"..", Body::Directory { parent, .. }) => self.get_attr(*parent),
-            _ => self.get_attr(self.dentries.get(probe.as_bytes()).ok_or(Code::NotFound)?.inode),
+            _ => self.get_attr(self.dentries.get(&probe).ok_or(Code::NotFound)?.inode),
         }
     }
 
@@ -125,20 +125,20 @@ impl Table {
         let mut page = DirectoryPage { next_cookie, ..DirectoryPage::default() };
         let mut bytes = 0;
         for ((parent, cookie), key) in self.cookies.range(Bound::Excluded(&from), Bound::Unbounded) {
-            if *parent != directory {
+            if parent != directory {
                 break;
             }
             if page.entries.len() >= max_entries || bytes >= READ_DIRECTORY_BYTES_MAX {
                 return Ok(page);
             }
-            let dentry: Dentry = *self.dentries.get(key).ok_or(Code::TableStopped)?;
+            let dentry = self.dentries.get(&key).ok_or(Code::TableStopped)?;
             let attr = if with_attributes { Some(self.get_attr(dentry.inode)?) } else { None };
             bytes += key.name().len() + ENTRY_BYTES;
             page.entries.push(DirectoryEntry {
                 name: Bytes::copy_from_slice(key.name()),
                 inode: dentry.inode.0,
                 kind: dentry.kind.into(),
-                cookie: *cookie,
+                cookie,
                 attr,
             });
         }
@@ -216,7 +216,7 @@ impl Table {
     pub fn get_xattr(&self, inode: InodeId, name: &[u8]) -> Result<Bytes, Code> {
         let probe = NameProbe::new(inode, name)?;
         self.inode(inode)?;
-        self.xattrs.get(probe.as_bytes()).cloned().ok_or(Code::NoData)
+        self.xattrs.get(&probe).ok_or(Code::NoData)
     }
 
     /// Names of an inode's extended attributes, ascending.
@@ -267,7 +267,7 @@ impl Table {
             let Some(group) = self.group(key.1) else { continue };
             bytes += group.encoded_len();
             page.groups.push(group);
-            page.cursor = *key;
+            page.cursor = key;
         }
         if self.feature_level() < 1 {
             page.cursor = (0, GroupId(0));
@@ -309,7 +309,7 @@ impl Table {
     /// Orphans above `after`, at most `max_count`.
     #[must_use]
     pub fn orphans(&self, after: InodeId, max_count: usize) -> Vec<InodeId> {
-        self.orphans.range(Bound::Excluded(&after), Bound::Unbounded).map(|(id, ())| *id).take(max_count).collect()
+        self.orphans.range(Bound::Excluded(&after), Bound::Unbounded).map(|(id, ())| id).take(max_count).collect()
     }
 
     /// Freed chunks behind `after` in (time freed, id) order, oldest first.
@@ -327,10 +327,9 @@ impl Table {
     /// Those of some freed chunks that are not forgotten yet, behind `after`, oldest first.
     #[must_use]
     pub(crate) fn still_freed(&self, of: &Freed, after: (i64, ChunkId), max_count: usize) -> Vec<FreedChunk> {
-        let left = of.range(Bound::Excluded(&after), Bound::Unbounded).filter(|(key, ())| self.freed.contains(*key));
-        let freed = left.filter_map(|((freed_ns, id), ())| {
-            Some(FreedChunk { record: self.chunk_record(*id)?, freed_ns: *freed_ns })
-        });
+        let left = of.range(Bound::Excluded(&after), Bound::Unbounded).filter(|(key, ())| self.freed.contains(key));
+        let freed =
+            left.filter_map(|((freed_ns, id), ())| Some(FreedChunk { record: self.chunk_record(id)?, freed_ns }));
         freed.take(max_count).collect()
     }
 }

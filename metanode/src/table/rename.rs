@@ -34,8 +34,8 @@ impl Table {
         let to = Place { parent: InodeId(op.new_parent), probe: dentry_probe(InodeId(op.new_parent), &op.new_name)? };
         self.directory(from.parent)?;
         let new_parent_dead = self.directory(to.parent)?.nlink == 0;
-        let source = *self.dentries.get(from.probe.as_bytes()).ok_or(Code::NotFound)?;
-        let target = self.dentries.get(to.probe.as_bytes()).copied();
+        let source = self.dentries.get(&from.probe).ok_or(Code::NotFound)?;
+        let target = self.dentries.get(&to.probe);
         if new_parent_dead {
             return Err(Code::NotFound.into());
         }
@@ -116,7 +116,7 @@ impl Table {
 
     /// Lets a name that is there lead elsewhere; it keeps its cookie.
     fn redirect(&mut self, place: &Place, to: Dentry, now_ns: i64) -> Result<(), Broken> {
-        let Some(mut dentry) = self.dentries.get_mut(place.probe.as_bytes()) else {
+        let Some(mut dentry) = self.dentries.get_mut(&place.probe) else {
             return broken(format!("a checked entry of directory {} is not there", place.parent));
         };
         *dentry = Dentry { cookie: dentry.cookie, ..to };

@@ -127,12 +127,12 @@ impl Table {
     /// Chunks above `after` that files use, ascending.
     pub(crate) fn fills(&self, after: ChunkId) -> impl Iterator<Item = (ChunkId, Fill)> {
         let behind = self.chunks.range(Bound::Excluded(&after), Bound::Unbounded);
-        let fills = behind.map(|(id, chunk)| (*id, self.fill_of(self.holds.room_of(*id, chunk))));
+        let fills = behind.map(|(id, chunk)| (id, self.fill_of(self.holds.room_of(id, &chunk))));
         fills.filter(|(_, fill)| fill.live_bytes > 0)
     }
 
     pub(crate) fn fill(&self, id: ChunkId) -> Option<Fill> {
-        self.chunks.get(&id).map(|chunk| self.fill_of(self.holds.room_of(id, chunk)))
+        self.chunks.get(&id).map(|chunk| self.fill_of(self.holds.room_of(id, &chunk)))
     }
 
     /// Of all live chunks, except those retained for exports.
@@ -155,7 +155,7 @@ impl Table {
     /// Extents from a place on, in the order of files.
     pub(crate) fn remnants(&self, from: (InodeId, u64)) -> impl Iterator<Item = Remnant> {
         let extents = self.extents.range(Bound::Included(&from), Bound::Unbounded);
-        extents.map(|((inode, file_offset), run)| Remnant { inode: *inode, file_offset: *file_offset, run: *run })
+        extents.map(|((inode, file_offset), run)| Remnant { inode, file_offset, run })
     }
 
     /// Whether nothing of a file waits to be freed.

@@ -282,7 +282,7 @@ impl Table {
             let is_here =
                 |slot: &u8| slots.get(usize::from(*slot)).and_then(|slot| slot.member).is_some_and(|m| m.1 == disk);
             let shard = u8::try_from(chunk.slots.iter().position(is_here)?).ok()?;
-            Some(ShardName { chunk: *id, shard, nonce: chunk.nonce })
+            Some(ShardName { chunk: id, shard, nonce: chunk.nonce })
         })
     }
 
@@ -290,9 +290,9 @@ impl Table {
     pub fn shards_of(&self, (group, slot): (GroupId, u8)) -> impl Iterator<Item = ShardName> {
         let range = (Bound::Included((group, ChunkId(0))), Bound::Included((group, ChunkId(u64::MAX))));
         self.chunks_by_group.range(range.0.as_ref(), range.1.as_ref()).filter_map(move |((_, id), ())| {
-            let chunk = self.chunks.get(id).filter(|chunk| chunk.live_bytes > 0)?;
+            let chunk = self.chunks.get(&id).filter(|chunk| chunk.live_bytes > 0)?;
             let shard = u8::try_from(chunk.slots.iter().position(|of| *of == slot)?).ok()?;
-            Some(ShardName { chunk: *id, shard, nonce: chunk.nonce })
+            Some(ShardName { chunk: id, shard, nonce: chunk.nonce })
         })
     }
 
@@ -329,10 +329,10 @@ impl Table {
             }
             let range = (Bound::Excluded((*group, after)), Bound::Included((*group, to)));
             let of_slot = self.chunks_by_group.range(range.0.as_ref(), range.1.as_ref()).filter_map(|((_, id), ())| {
-                let chunk = self.chunks.get(id).filter(|chunk| chunk.live_bytes > 0)?;
+                let chunk = self.chunks.get(&id).filter(|chunk| chunk.live_bytes > 0)?;
                 let shard = chunk.slots.iter().position(|of| of == slot)?;
-                let name = ShardName { chunk: *id, shard: u8::try_from(shard).ok()?, nonce: chunk.nonce };
-                (!there.contains(&name)).then(|| (chunk.record(*id), shard))
+                let name = ShardName { chunk: id, shard: u8::try_from(shard).ok()?, nonce: chunk.nonce };
+                (!there.contains(&name)).then(|| (chunk.record(id), shard))
             });
             lacked.extend(of_slot.take(most));
             // The other slots are read only as far as they can still count: a disk may lack millions.

@@ -319,25 +319,25 @@ impl Table {
 
     /// All records between header and end, in the order in which they can be restored.
     pub(super) fn records(&self) -> impl Iterator<Item = Record> {
-        let inodes = self.inodes.iter().map(|(id, inode)| Record::Inode(inode_record(*id, inode)));
+        let inodes = self.inodes.iter().map(|(id, inode)| Record::Inode(inode_record(id, &inode)));
         let dentries = self.dentries.iter().map(|(key, dentry)| {
             let (parent, name) = (key.inode().0, Bytes::copy_from_slice(key.name()));
             Record::Dentry(DentryRecord { parent, name, inode: dentry.inode.0, cookie: dentry.cookie })
         });
-        let extents = self.extents.iter().map(|((inode, at), run)| Record::Extent(extent_record(*inode, *at, run)));
-        let dead = self.dead.iter().map(|(&(inode, from), &to)| Record::Dead(DeadRecord { inode: inode.0, from, to }));
-        let fresh = self.fresh.iter().map(|((inode, at), run)| Record::FreshExtent(extent_record(*inode, *at, run)));
-        let allocated = self.allocated.iter().map(|(&(inode, first_page), end)| {
+        let extents = self.extents.iter().map(|((inode, at), run)| Record::Extent(extent_record(inode, at, &run)));
+        let dead = self.dead.iter().map(|((inode, from), to)| Record::Dead(DeadRecord { inode: inode.0, from, to }));
+        let fresh = self.fresh.iter().map(|((inode, at), run)| Record::FreshExtent(extent_record(inode, at, &run)));
+        let allocated = self.allocated.iter().map(|((inode, first_page), end)| {
             Record::Allocation(AllocationRecord { inode: inode.0, first_page, pages_count: end - first_page })
         });
         let chunks = self.chunks.iter().map(|(id, chunk)| {
             let (live_bytes, freed_ns) = (chunk.live_bytes, chunk.freed_ns);
-            Record::Chunk(ChunkState { chunk: Some(chunk.record(*id)), live_bytes, freed_ns })
+            Record::Chunk(ChunkState { chunk: Some(chunk.record(id)), live_bytes, freed_ns })
         });
         let inline = self.inline.iter().map(|(id, chunk)| Record::Inline(inline_record(*id, chunk)));
         let xattrs = self.xattrs.iter().map(|(key, value)| {
             let name = Bytes::copy_from_slice(key.name());
-            Record::Xattr(XattrRecord { inode: key.inode().0, name, value: value.clone() })
+            Record::Xattr(XattrRecord { inode: key.inode().0, name, value })
         });
         let sessions = self.sessions.iter().map(|(id, session)| Record::Session(session_record(*id, session)));
         let groups = self.groups.iter().map(|(id, group)| {

@@ -32,16 +32,16 @@ impl Table {
         if op.value.len() > XATTR_VALUE_BYTES_MAX {
             return Err(Code::TooBig.into());
         }
-        let former = self.xattrs.get(probe.as_bytes()).map(Bytes::len);
+        let former = self.xattrs.get(&probe).map(|value| value.len());
         match former {
             Some(_) if op.create => return Err(Code::Exists.into()),
             None if op.replace => return Err(Code::NoData.into()),
             Some(_) | None => {}
         }
         let (mut list_bytes, mut value_bytes) = (0, op.value.len());
-        for (key, value) in self.xattrs_of(id) {
+        for (key, length) in self.xattrs_of(id) {
             list_bytes += key.name().len() + 1;
-            value_bytes += value.len();
+            value_bytes += length;
         }
         if former.is_none() {
             list_bytes += op.name.len() + 1;
@@ -59,7 +59,7 @@ impl Table {
         let probe = NameProbe::new(id, &op.name)?;
         self.inode(id)?;
         self.refuse_acl(&op.name)?;
-        if self.xattrs.remove(probe.as_bytes()).is_none() {
+        if self.xattrs.remove(&probe).is_none() {
             return Err(Code::NoData.into());
         }
         self.known_mut(id)?.ctime_ns = now_ns;
@@ -70,22 +70,24 @@ impl Table {
     /// also covers a capability that another mount set after the writer's kernel had looked for one.
     pub(super) fn kill_capability(&mut self, id: InodeId) {
         if let Ok(probe) = NameProbe::new(id, CAPABILITY_XATTR) {
-            self.xattrs.remove(probe.as_bytes());
+            self.xattrs.remove(&probe);
         }
     }
 
     /// The inode is going.
     pub(super) fn drop_xattrs(&mut self, id: InodeId) {
-        let keys: Vec<NameKey> = self.xattrs_of(id).map(|(key, _)| key.clone()).collect();
+        let keys: Vec<NameKey> = self.xattrs_of(id).map(|(key, _)| key).collect();
         for key in keys {
             self.xattrs.remove(&key);
         }
     }
 
-    pub(super) fn xattrs_of(&self, id: InodeId) -> impl Iterator<Item = (&NameKey, &Bytes)> {
+    /// The names of an inode's attributes, with the lengths of their values.
+    pub(super) fn xattrs_of(&self, id: InodeId) -> impl Iterator<Item = (NameKey, usize)> {
         let probe = NameProbe::before_names(id);
         self.xattrs
-            .range(Bound::Excluded(probe.as_bytes()), Bound::Unbounded)
+            .range(Bound::Excluded(&probe), Bound::Unbounded)
+            .lengths()
             .take_while(move |(key, _)| key.inode() == id)
     }
 }

@@ -17,7 +17,9 @@ pub(super) fn apply_claimed(table: &mut Table, command: &TableCommand) -> Mutate
         let is_reaped = matches!(op, Op::ReapOrphans(_)) && before.is_orphan(inode);
         is_reaped || !before.inodes.contains(&inode) || needs.iter().any(|(its, need)| *its == inode && is_enough(need))
     };
-    for (&inode, former) in before.inodes.iter().filter(|(inode, former)| table.inodes.get(*inode) != Some(*former)) {
+    for (inode, former) in
+        before.inodes.iter().filter(|(inode, former)| table.inodes.get(inode).as_ref() != Some(former))
+    {
         let is_resized = table.inodes.get(&inode).is_some_and(|now| now.size_bytes != former.size_bytes);
         let is_enough = |need: &Need| match need {
             Need::Look => false,
@@ -30,7 +32,7 @@ pub(super) fn apply_claimed(table: &mut Table, command: &TableCommand) -> Mutate
         // A batch changes only directories of which no other kernel has a name.
         let is_its_name =
             |need: &Need| matches!(op, Op::Batch(_)) || matches!(need, Need::Name(name) if name == key.name());
-        let is_same = before.dentries.get(key) == table.dentries.get(key);
+        let is_same = before.dentries.get(&key) == table.dentries.get(&key);
         assert!(is_same || has(key.inode(), &is_its_name), "a name is changed unclaimed by {op:?}");
     }
     response

@@ -3,10 +3,8 @@
 
 use super::persistence::{full_table, image};
 use super::{Fixture, ROOT, create};
-use crate::table::hasher::Digest;
 use crate::table::key::NameProbe;
 use crate::table::records::{Body, Slot};
-use crate::table::tree::Tree;
 use crate::table::{HEALING_LEVEL, Member, Table};
 use bytes::Bytes;
 use holdfast_common::{DiskId, GroupId, InodeId, NodeId};
@@ -16,16 +14,21 @@ use proptest::prelude::*;
 /// Changes one field of one record, chosen by the first number, by the second, which is not 0.
 type Change = fn(&mut Table, usize, u64);
 
-fn nth<K: Ord + Clone, V: Clone>(tree: &Tree<K, V>, n: usize) -> (K, V) {
-    let (key, value) = tree.iter().nth(n % tree.len()).unwrap();
-    (key.clone(), value.clone())
+/// The key of a record, in either kind of tree.
+macro_rules! nth_key {
+    ($tree:expr, $n:expr) => {
+        $tree.iter().nth($n % $tree.len()).unwrap().0.to_owned()
+    };
 }
 
 /// Puts a record under another key.
-fn rekey<K: Ord + Clone + Digest, V: Clone + Digest>(tree: &mut Tree<K, V>, n: usize, other: impl Fn(K) -> K) {
-    let (key, value) = nth(tree, n);
-    tree.remove(&key);
-    tree.insert(other(key), value);
+macro_rules! rekey {
+    ($tree:expr, $n:expr, |$key:pat_param| $other:expr) => {{
+        let key = nth_key!($tree, $n);
+        let value = $tree.remove(&key).unwrap();
+        let $key = key;
+        $tree.insert($other, value);
+    }};
 }
 
 fn longer(bytes: &[u8], by: u64) -> Bytes {
@@ -49,7 +52,7 @@ macro_rules! fields {
     ($tree:ident: $($record:ident, $by:ident => $change:expr;)*) => {
         [$({
             let change: Change = |table, n, $by| {
-                let (key, _) = nth(&table.$tree, n);
+                let key = nth_key!(table.$tree, n);
                 let mut $record = table.$tree.get_mut(&key).unwrap();
                 $change;
             };
@@ -174,34 +177,34 @@ fn slots(slots: &[Slot], change: impl Fn(&mut Slot)) -> std::sync::Arc<[Slot]> {
 
 fn keys() -> Vec<Change> {
     vec![
-        |table, n, by| rekey(&mut table.inodes, n, |key| InodeId(key.0 ^ by)),
+        |table, n, by| rekey!(table.inodes, n, |key| InodeId(key.0 ^ by)),
         |table, n, by| {
-            rekey(&mut table.dentries, n, |key| NameProbe::new(InodeId(by), key.name()).unwrap().to_key());
+            rekey!(table.dentries, n, |key| NameProbe::new(InodeId(by), key.name()).unwrap().to_key());
         },
-        |table, n, by| rekey(&mut table.cookies, n, |(inode, cookie)| (InodeId(inode.0 ^ by), cookie)),
-        |table, n, by| rekey(&mut table.cookies, n, |(inode, cookie)| (inode, cookie ^ by)),
-        |table, n, by| rekey(&mut table.extents, n, |(inode, offset)| (InodeId(inode.0 ^ by), offset)),
-        |table, n, by| rekey(&mut table.extents, n, |(inode, offset)| (inode, offset ^ by)),
-        |table, n, by| rekey(&mut table.dead, n, |(inode, from)| (inode, from ^ by)),
-        |table, n, by| rekey(&mut table.fresh, n, |(inode, offset)| (inode, offset ^ by)),
-        |table, n, by| rekey(&mut table.allocated, n, |(inode, page)| (InodeId(inode.0 ^ by), page)),
-        |table, n, by| rekey(&mut table.allocated, n, |(inode, page)| (inode, page ^ by)),
-        |table, n, by| rekey(&mut table.chunks, n, |key| (key.0 ^ by).into()),
-        |table, n, by| rekey(&mut table.freed, n, |(time_ns, chunk)| (time_ns ^ signed(by), chunk)),
-        |table, n, by| rekey(&mut table.freed, n, |(time_ns, chunk)| (time_ns, (chunk.0 ^ by).into())),
-        |table, n, by| rekey(&mut table.owed, n, |key| DiskId(key.0 ^ by)),
-        |table, n, by| rekey(&mut table.departed, n, |key| DiskId(key.0 ^ by)),
-        |table, n, by| rekey(&mut table.orphans, n, |key| InodeId(key.0 ^ by)),
-        |table, n, by| rekey(&mut table.sessions, n, |key| (key.0 ^ by).into()),
-        |table, n, by| rekey(&mut table.client_keys, n, |key| longer(&key, by)),
-        |table, n, by| rekey(&mut table.group_changes, n, |(changed, group)| (changed ^ by, group)),
-        |table, n, by| rekey(&mut table.group_changes, n, |(changed, group)| (changed, GroupId(group.0 ^ by))),
-        |table, n, by| rekey(&mut table.groups, n, |key| GroupId(key.0 ^ by)),
+        |table, n, by| rekey!(table.cookies, n, |(inode, cookie)| (InodeId(inode.0 ^ by), cookie)),
+        |table, n, by| rekey!(table.cookies, n, |(inode, cookie)| (inode, cookie ^ by)),
+        |table, n, by| rekey!(table.extents, n, |(inode, offset)| (InodeId(inode.0 ^ by), offset)),
+        |table, n, by| rekey!(table.extents, n, |(inode, offset)| (inode, offset ^ by)),
+        |table, n, by| rekey!(table.dead, n, |(inode, from)| (inode, from ^ by)),
+        |table, n, by| rekey!(table.fresh, n, |(inode, offset)| (inode, offset ^ by)),
+        |table, n, by| rekey!(table.allocated, n, |(inode, page)| (InodeId(inode.0 ^ by), page)),
+        |table, n, by| rekey!(table.allocated, n, |(inode, page)| (inode, page ^ by)),
+        |table, n, by| rekey!(table.chunks, n, |key| (key.0 ^ by).into()),
+        |table, n, by| rekey!(table.freed, n, |(time_ns, chunk)| (time_ns ^ signed(by), chunk)),
+        |table, n, by| rekey!(table.freed, n, |(time_ns, chunk)| (time_ns, (chunk.0 ^ by).into())),
+        |table, n, by| rekey!(table.owed, n, |key| DiskId(key.0 ^ by)),
+        |table, n, by| rekey!(table.departed, n, |key| DiskId(key.0 ^ by)),
+        |table, n, by| rekey!(table.orphans, n, |key| InodeId(key.0 ^ by)),
+        |table, n, by| rekey!(table.sessions, n, |key| (key.0 ^ by).into()),
+        |table, n, by| rekey!(table.client_keys, n, |key| longer(&key, by)),
+        |table, n, by| rekey!(table.group_changes, n, |(changed, group)| (changed ^ by, group)),
+        |table, n, by| rekey!(table.group_changes, n, |(changed, group)| (changed, GroupId(group.0 ^ by))),
+        |table, n, by| rekey!(table.groups, n, |key| GroupId(key.0 ^ by)),
         |table, n, by| {
-            rekey(&mut table.xattrs, n, |key| NameProbe::new(key.inode(), &longer(key.name(), by)).unwrap().to_key());
+            rekey!(table.xattrs, n, |key| NameProbe::new(key.inode(), &longer(key.name(), by)).unwrap().to_key());
         },
         |table, n, by| {
-            let (id, _) = nth(&table.sessions, n);
+            let id = nth_key!(table.sessions, n);
             table.sessions.get_mut(&id).unwrap().replies.insert(u64::MAX, longer(b"reply", by));
         },
     ]
@@ -243,6 +246,8 @@ proptest! {
             let mut changed = table.clone();
             change(&mut changed, n, by);
             prop_assert!(changed.digest() != digest, "change {} of record {} by {}", index, n, by);
+            // The sums were taken before the record was packed.
+            prop_assert_eq!(changed.check_sums(), Ok(()), "change {} is not stored as it was made", index);
         }
     }
 }

@@ -1,0 +1,151 @@
+//! The encoding of records in packed trees. It exists only in memory, so it may change freely, and reading it cannot fail.
+//!
+//! A number takes one byte for each 7 bits, and at most nine. It is big-endian, and the leading ones of its first byte count the
+//! bytes that follow, so encoded numbers sort as the numbers do.
+
+use bytes::Bytes;
+use holdfast_common::{ChunkId, GroupId, InodeId};
+use smallvec::SmallVec;
+
+/// Encodes every field. The encodings of a type that serves as a key must sort as its values do.
+pub(crate) trait Pack {
+    fn pack(&self, to: &mut Writer);
+}
+
+/// Decodes what [`Pack`] wrote.
+pub(crate) trait Unpack: Pack {
+    fn unpack(from: &mut Reader<'_>) -> Self;
+}
+
+/// An encoded key or value; on the stack, except for long names and attributes.
+pub(crate) struct Writer(SmallVec<[u8; 96]>);
+
+impl Writer {
+    pub(super) fn of(value: &dyn Pack) -> Self {
+        let mut writer = Self(SmallVec::new());
+        value.pack(&mut writer);
+        writer
+    }
+
+    pub(super) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    pub(crate) fn number(&mut self, number: u64) {
+        if let Ok(byte @ ..0x80) = u8::try_from(number) {
+            return self.0.push(byte);
+        }
+        let following = (number.ilog2() / 7).min(8) as usize;
+        let bytes = number.to_le_bytes();
+        let [_, marker] = (0xFF00_u16 >> following).to_be_bytes();
+        self.0.push(marker | bytes.get(following).unwrap_or(&0));
+        for byte in bytes[..following].iter().rev() {
+            self.0.push(*byte);
+        }
+    }
+
+    /// A number that is short if it is near `base`, on either side. Not for keys.
+    pub(crate) fn delta(&mut self, number: i64, base: i64) {
+        let delta = number.wrapping_sub(base);
+        self.number(((delta << 1) ^ (delta >> 63)).cast_unsigned());
+    }
+
+    /// Bytes without a length: nothing may follow them.
+    pub(crate) fn rest(&mut self, bytes: &[u8]) {
+        self.0.extend_from_slice(bytes);
+    }
+}
+
+/// The unread part of an encoded key or value.
+pub(crate) struct Reader<'a>(pub(super) &'a [u8]);
+
+impl<'a> Reader<'a> {
+    #[inline]
+    pub(crate) fn number(&mut self) -> u64 {
+        let first = self.0[0];
+        if first < 0x80 {
+            self.0 = &self.0[1..];
+            return first.into();
+        }
+        let following = first.leading_ones() as usize;
+        let mut number = u64::from(first) & (0x7F >> following);
+        for byte in &self.0[1..1 + following] {
+            number = number << 8 | u64::from(*byte);
+        }
+        self.0 = &self.0[1 + following..];
+        number
+    }
+
+    /// A number that was written from a narrower type.
+    pub(crate) fn narrow<T: TryFrom<u64, Error: std::fmt::Debug>>(&mut self) -> T {
+        T::try_from(self.number()).expect("a field is read as the type that it was written from")
+    }
+
+    pub(crate) fn delta(&mut self, base: i64) -> i64 {
+        let number = self.number();
+        base.wrapping_add((number >> 1).cast_signed() ^ -(number & 1).cast_signed())
+    }
+
+    pub(crate) fn rest(&mut self) -> &'a [u8] {
+        std::mem::take(&mut self.0)
+    }
+}
+
+macro_rules! pack_as_numbers {
+    ($($type:ty: $value:ident => $packed:expr, $unpacked:expr;)*) => {
+        $(impl Pack for $type {
+            fn pack(&self, to: &mut Writer) {
+                let $value = *self;
+                to.number($packed);
+            }
+        }
+
+        impl Unpack for $type {
+            fn unpack(from: &mut Reader<'_>) -> Self {
+                let $value = from.number();
+                $unpacked
+            }
+        })*
+    };
+}
+
+pack_as_numbers! {
+    u64: value => value, value;
+    i64: value => (value ^ i64::MIN).cast_unsigned(), value.cast_signed() ^ i64::MIN;
+    InodeId: id => id.0, Self(id);
+    ChunkId: id => id.0, Self(id);
+    GroupId: id => id.0, Self(id);
+}
+
+impl Pack for () {
+    fn pack(&self, _: &mut Writer) {}
+}
+
+impl Unpack for () {
+    fn unpack(_: &mut Reader<'_>) {}
+}
+
+impl<A: Pack, B: Pack> Pack for (A, B) {
+    fn pack(&self, to: &mut Writer) {
+        self.0.pack(to);
+        self.1.pack(to);
+    }
+}
+
+impl<A: Unpack, B: Unpack> Unpack for (A, B) {
+    fn unpack(from: &mut Reader<'_>) -> Self {
+        (A::unpack(from), B::unpack(from))
+    }
+}
+
+impl Pack for Bytes {
+    fn pack(&self, to: &mut Writer) {
+        to.rest(self);
+    }
+}
+
+impl Unpack for Bytes {
+    fn unpack(from: &mut Reader<'_>) -> Self {
+        Self::copy_from_slice(from.rest())
+    }
+}

@@ -22,6 +22,8 @@ const CHANGED_MEMBERS: u32 = 1;
 /// Bytes of a header without its members and checksum.
 const FIXED_BYTES: usize = 56;
 const BUFFER_BYTES: usize = 256 << 10;
+/// A snapshot is synced in steps of this size, because a sync of the log waits for whatever its disk is flushing.
+const UNSYNCED_BYTES_MAX: usize = 4 << 20;
 
 /// Raft group and time of a state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -144,6 +146,29 @@ impl<W: Write> Write for Summing<W> {
     }
 }
 
+/// Appends to a file, and syncs it after each [`UNSYNCED_BYTES_MAX`].
+struct Syncing<'a> {
+    file: &'a dyn DiskFile,
+    cursor: Cursor<'a>,
+    unsynced_bytes: usize,
+}
+
+impl Write for Syncing<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.unsynced_bytes == UNSYNCED_BYTES_MAX {
+            self.file.sync_data()?;
+            self.unsynced_bytes = 0;
+        }
+        let length = self.cursor.write(&bytes[..bytes.len().min(UNSYNCED_BYTES_MAX - self.unsynced_bytes)])?;
+        self.unsynced_bytes += length;
+        Ok(length)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 /// Writes a snapshot file; durable, name and all, when it returns its length.
 pub(crate) fn write(
     disk: &dyn Directory,
@@ -155,7 +180,8 @@ pub(crate) fn write(
     let name = name(header.group, file);
     let handle = disk.create_empty(&name)?;
     let offset = header.encode(0, 0).len() as u64;
-    let buffered = BufWriter::with_capacity(BUFFER_BYTES, Cursor::new(&*handle, offset));
+    let syncing = Syncing { file: &*handle, cursor: Cursor::new(&*handle, offset), unsynced_bytes: 0 };
+    let buffered = BufWriter::with_capacity(BUFFER_BYTES, syncing);
     let mut summing = Summing { inner: buffered, crc: 0, bytes: 0 };
     state.write_to(&mut summing)?;
     summing.flush()?;

@@ -61,6 +61,17 @@ fn the_bytes_of_a_snapshot_file_are_pinned() {
 }
 
 #[test]
+fn a_large_snapshot_leaves_little_to_its_last_sync() {
+    let (disk, name) = (SimulatedDisk::default(), name(RaftGroupId(7), 1));
+    let state = Text(holdfast_common::Random::new(1).bytes(2 * UNSYNCED_BYTES_MAX + 1000));
+    let length = write(&disk, 1, &header(), &state, Sabotage::SnapshotUnsynced).unwrap();
+    assert_eq!(verify(&*disk.open(&name).unwrap()).unwrap(), (header(), length));
+    disk.sync_names().unwrap();
+    disk.lose_unsynced();
+    assert_eq!(disk.bytes(&name).len() as u64, length - 1000);
+}
+
+#[test]
 fn a_snapshot_survives_a_loss_of_power_right_after_it_was_written() {
     let disk = written();
     disk.lose_power(&mut holdfast_common::Random::new(3));

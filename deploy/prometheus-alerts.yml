@@ -22,6 +22,11 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations: { summary: "The disks are more than 85% full; add disks with 'holdfast disk add'" }
+      - alert: HoldfastMetadataMemory
+        expr: holdfast_metadata_memory_bytes / holdfast_metadata_memory_limit_bytes > 0.85
+        for: 10m
+        labels: { severity: warning }
+        annotations: { summary: "A metanode is above 85% of its memory limit; delete files or raise the limit" }
       - alert: HoldfastSilent
         expr: absent(holdfast_problems)
         for: 2m

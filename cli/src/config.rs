@@ -9,11 +9,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use holdfast_control::Volmgrs;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 
 use self::listen::Listen;
 pub(crate) use self::listen::{is_local, parse_listen};
 use crate::logging::Logging;
+use crate::output::parse_size;
 use crate::roles::{RoleConfig, RoleKind};
 
 /// Roles of a host.
@@ -27,17 +28,30 @@ pub(crate) struct Config {
     metrics: Option<Listen>,
     #[serde(default)]
     pub(crate) log: Logging,
-    volmgr: Option<Simple>,
-    metanode: Option<Simple>,
+    volmgr: Option<Volmgr>,
+    metanode: Option<Metanode>,
     #[serde(default)]
     datanode: Vec<Datanode>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Simple {
+struct Volmgr {
     dir: PathBuf,
     listen: Listen,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Metanode {
+    dir: PathBuf,
+    listen: Listen,
+    #[serde(default, deserialize_with = "size")]
+    memory: Option<u64>,
+}
+
+fn size<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    parse_size(&String::deserialize(from)?).map(Some).map_err(serde::de::Error::custom)
 }
 
 #[derive(Debug, Deserialize)]
@@ -114,15 +128,16 @@ impl Config {
             known.parse::<Volmgrs>()?;
         }
         let mut roles = Vec::new();
-        if let Some(Simple { dir, listen }) = self.volmgr {
+        if let Some(Volmgr { dir, listen }) = self.volmgr {
             roles.push(RoleConfig::Volmgr { dir, listen: listen.resolve()?, others: volmgrs, joins });
         }
         let has_nodes = self.metanode.is_some() || !self.datanode.is_empty();
         let Some(volmgr) = known.or_else(|| (!has_nodes).then(String::new)) else {
             bail!("no volume manager is configured: set 'volmgrs', or add a [volmgr] section")
         };
-        if let Some(Simple { dir, listen }) = self.metanode {
-            roles.push(RoleConfig::Metanode { dir, listen: listen.resolve()?, volmgr: volmgr.clone() });
+        if let Some(Metanode { dir, listen, memory }) = self.metanode {
+            let (listen, volmgr) = (listen.resolve()?, volmgr.clone());
+            roles.push(RoleConfig::Metanode { dir, listen, volmgr, memory_limit_bytes: memory });
         }
         for Datanode { dir, disks, listen } in self.datanode {
             if disks.is_empty() {
@@ -183,6 +198,16 @@ mod tests {
         let last = roles(&text, None).unwrap().pop().unwrap();
         assert_eq!((last.volmgrs(), last.listen().to_string()), (Some("10.0.0.1,node2:7500"), "127.0.0.1:7403".into()));
         assert_eq!(last.disks(), [PathBuf::from("/disks/c")]);
+    }
+
+    #[test]
+    fn a_metanode_takes_its_memory_limit_from_the_file() {
+        let with =
+            |line: &str| roles(&ALL.replace("[metanode]", &format!("[metanode]\n{line}")), Some(RoleKind::Metanode));
+        assert!(matches!(with("").unwrap()[..], [RoleConfig::Metanode { memory_limit_bytes: None, .. }]));
+        let limited = with("memory = '2M'").unwrap();
+        assert!(matches!(limited[..], [RoleConfig::Metanode { memory_limit_bytes: Some(0x20_0000), .. }]));
+        assert!(with("memory = 'much'").unwrap_err().to_string().contains("invalid size 'much'"));
     }
 
     #[test]

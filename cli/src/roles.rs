@@ -53,6 +53,8 @@ pub(crate) enum RoleConfig {
         dir: PathBuf,
         listen: SocketAddr,
         volmgr: String,
+        /// `None`: the metanode's default.
+        memory_limit_bytes: Option<u64>,
     },
     Datanode {
         dir: PathBuf,
@@ -186,8 +188,8 @@ impl RoleConfig {
             Self::Volmgr { dir, listen, others, .. } => {
                 Role::Volmgr(holdfast_volmgr::start(VolmgrConfig { directory: dir, listen, others }).await?)
             }
-            Self::Metanode { dir, listen, volmgr } => {
-                let config = MetanodeConfig { directory: dir, listen, volmgr };
+            Self::Metanode { dir, listen, volmgr, memory_limit_bytes } => {
+                let config = MetanodeConfig { directory: dir, listen, volmgr, memory_limit_bytes };
                 Role::Metanode(holdfast_metanode::start(config).await.map_err(Lost::of)?)
             }
             Self::Datanode { dir, disks, listen, volmgr } => {

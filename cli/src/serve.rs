@@ -33,10 +33,11 @@ pub(crate) async fn metanode(command: MetanodeCommand) -> Result<()> {
     match command {
         MetanodeCommand::Format { dir: None, file } => host::format_one(RoleKind::Metanode, file, false).await,
         MetanodeCommand::Format { dir: Some(dir), .. } => {
-            format(RoleConfig::Metanode { dir, listen: UNUSED, volmgr: String::new() }).await
+            format(RoleConfig::Metanode { dir, listen: UNUSED, volmgr: String::new(), memory_limit_bytes: None }).await
         }
         MetanodeCommand::Serve(ServeArgs { dir: Some(dir), listen, volmgr, json, .. }) => {
-            serve(RoleConfig::Metanode { dir, listen, volmgr: volmgr_address(volmgr) }, json).await
+            let volmgr = volmgr_address(volmgr);
+            serve(RoleConfig::Metanode { dir, listen, volmgr, memory_limit_bytes: None }, json).await
         }
         MetanodeCommand::Serve(args) => host::serve_one(RoleKind::Metanode, args.file, args.volmgr, args.json).await,
         MetanodeCommand::Recover(args) => recover::run(args).await,

@@ -7,6 +7,7 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+mod budget;
 mod core;
 mod directory;
 mod exports;

@@ -1,11 +1,13 @@
 //! The table as consensus drives it: commands and snapshots as bytes.
 
+use crate::budget::Share;
 use crate::sabotage::Sabotage;
-use crate::table::{FrozenTable, Table, frees};
+use crate::table::{FrozenTable, Pressure, Table, frees};
 use bytes::Bytes;
 use holdfast_common::{Incarnation, LogIndex, RaftGroupId, VolumeId};
 use holdfast_consensus::{Broken, Snapshot, StateMachine};
 use holdfast_proto::control::TableDigest;
+use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::record::TableCommand;
 use prost::Message;
 use std::collections::VecDeque;
@@ -40,6 +42,8 @@ pub struct TableMachine {
     /// At the last fixed indices.
     digests: VecDeque<TableDigest>,
     sabotage: Sabotage,
+    /// Apply reports to it, and never depends on it.
+    memory: Option<Share>,
 }
 
 impl TableMachine {
@@ -48,6 +52,23 @@ impl TableMachine {
         let mut table = Table::new();
         table.break_rule(sabotage);
         Self { table, sabotage, ..Self::default() }
+    }
+
+    /// An empty one that counts against a memory limit.
+    pub(crate) fn within(share: Share) -> Self {
+        Self { memory: Some(share), ..Self::default() }
+    }
+
+    /// Whether the memory limit allows a command to be proposed.
+    pub(crate) fn has_memory_for(&self, command: &[u8]) -> bool {
+        let pressure = self.memory.as_ref().map_or(Pressure::Normal, Share::pressure);
+        pressure == Pressure::Normal || op_of(command).is_some_and(|op| pressure.admits(&op))
+    }
+
+    fn count_memory(&mut self) {
+        if let Some(share) = &mut self.memory {
+            share.set(self.table.memory_bytes());
+        }
     }
 
     /// Digests to be compared with those of other replicas. A quiet table passes no fixed index, but its replicas come to the same last command.
@@ -66,6 +87,10 @@ impl TableMachine {
     }
 }
 
+fn op_of(command: &[u8]) -> Option<Op> {
+    TableCommand::decode(command).ok()?.mutation?.op
+}
+
 struct FrozenMachine(FrozenTable);
 
 impl Snapshot for FrozenMachine {
@@ -80,6 +105,7 @@ impl StateMachine for TableMachine {
             TableCommand::decode(command).map_err(|error| Broken(format!("cannot decode the command: {error}")))?;
         let answer = self.table.apply_encoded(&command).map_err(|broken| Broken(broken.0))?;
         self.last = Some(index);
+        self.count_memory();
         if index.0.is_multiple_of(DIGEST_INTERVAL) {
             self.digests.extend(self.last_digest());
             self.digests.drain(..self.digests.len().saturating_sub(DIGESTS_MAX));
@@ -94,12 +120,12 @@ impl StateMachine for TableMachine {
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Broken> {
         self.table = Table::restore(from).map_err(|error| Broken(error.to_string()))?;
         self.table.break_rule(self.sabotage);
+        self.count_memory();
         Ok(())
     }
 
     fn frees(command: &[u8]) -> bool {
-        let op = TableCommand::decode(command).ok().and_then(|command| command.mutation?.op);
-        op.is_some_and(|op| frees(&op))
+        op_of(command).is_some_and(|op| frees(&op))
     }
 
     fn digest(&self) -> u64 {

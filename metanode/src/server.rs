@@ -1,5 +1,6 @@
 //! A metanode's life: formatted, started, served, stopped.
 
+use crate::budget::{Budget, default_limit_bytes};
 use crate::core::patience::Patience;
 use crate::directory::{CONSENSUS_DIRECTORY, KIND};
 use crate::heartbeat;
@@ -37,6 +38,8 @@ pub struct MetanodeConfig {
     pub listen: SocketAddr,
     /// Volume managers, `HOST[:PORT][,HOST...]`: any of them; others are learnt.
     pub volmgr: String,
+    /// Memory of all its tables at which they refuse to grow; by default, half of what the process may use.
+    pub memory_limit_bytes: Option<u64>,
 }
 
 /// Reason why a metanode was not formatted or did not start.
@@ -313,11 +316,13 @@ async fn open(
     let peer = holdfast_transport::Identity { cluster: identity.cluster };
     let outbox = RaftOutbox::new(identity.node, identity.generation, peer, client.clone(), Arc::clone(&neighbours));
     let outbox = Arc::new(outbox);
+    let budget = Budget::new(node_id, config.memory_limit_bytes.unwrap_or_else(default_limit_bytes));
+    let make = move |_| TableMachine::within(budget.share());
     // Whichever log is there is its own in a directory from before identities were written down.
     let log = identity.log.map_or(ExpectedLog::Any, ExpectedLog::Identity);
     let config = NodeConfig { log, ..NodeConfig::new(node_id, directory.join(CONSENSUS_DIRECTORY)) };
     let carrier = Arc::clone(&outbox);
-    let opened = tokio::task::spawn_blocking(move || Node::open(config, carrier, |_| TableMachine::default())).await?;
+    let opened = tokio::task::spawn_blocking(move || Node::open(config, carrier, make)).await?;
     let node = opened.map_err(|error| match error.is_lost() {
         true => StartError::Lost { directory, source: error },
         false => StartError::Open(error),

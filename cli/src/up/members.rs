@@ -52,7 +52,12 @@ pub(crate) fn further_volmgrs(plan: &Plan, first: &str) -> Vec<(u32, RoleConfig)
 /// The metanodes and datanodes of a cluster, by index.
 fn role_configs(plan: &Plan, volmgr: &str) -> Vec<(u32, RoleConfig)> {
     let listen = SocketAddr::from((plan.nodes_ip, 0));
-    let metanode = |index| RoleConfig::Metanode { dir: plan.layout.metanode(index), listen, volmgr: volmgr.to_owned() };
+    let metanode = |index| RoleConfig::Metanode {
+        dir: plan.layout.metanode(index),
+        listen,
+        volmgr: volmgr.to_owned(),
+        memory_limit_bytes: None,
+    };
     let datanode = |index| RoleConfig::Datanode {
         dir: plan.layout.datanode(index),
         disks: vec![plan.layout.disk(index)],

@@ -67,11 +67,18 @@ struct Operation {
     operation: &'static str,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Node {
+    node: u64,
+}
+
 struct Measured {
     durations: Family<Operation, Histogram, fn() -> Histogram>,
     bytes: Family<Operation, Counter>,
     /// By layer: operations that have begun and not ended.
     queues: [Gauge; Layer::ALL.len()],
+    metadata: Family<Node, Gauge>,
+    metadata_limits: Family<Node, Gauge>,
 }
 
 static MEASURED: LazyLock<Measured> = LazyLock::new(|| Measured {
@@ -79,6 +86,8 @@ static MEASURED: LazyLock<Measured> = LazyLock::new(|| Measured {
     durations: Family::new_with_constructor(|| Histogram::new(exponential_buckets(16e-6, 2.0, 21))),
     bytes: Family::default(),
     queues: Default::default(),
+    metadata: Family::default(),
+    metadata_limits: Family::default(),
 });
 
 /// Measures an operation from now until this is dropped.
@@ -111,9 +120,29 @@ pub fn count_bytes(layer: Layer, operation: &'static str, bytes: usize) {
     MEASURED.bytes.get_or_create(&Operation { layer: layer.name(), operation }).inc_by(bytes as u64);
 }
 
+/// Reports the memory of a metanode's tables.
+#[derive(Debug)]
+pub struct MetadataMemory(Gauge);
+
+impl MetadataMemory {
+    /// Reports the node's limit, and no use yet.
+    #[must_use]
+    pub fn new(node: u64, limit_bytes: u64) -> Self {
+        MEASURED.metadata_limits.get_or_create(&Node { node }).set(limit_bytes.try_into().unwrap_or(i64::MAX));
+        // An earlier start of the node in this process may still be dropping its tables.
+        MEASURED.metadata.remove(&Node { node });
+        Self(MEASURED.metadata.get_or_create(&Node { node }).clone())
+    }
+
+    /// Reports the present use.
+    pub fn set(&self, bytes: u64) {
+        self.0.set(bytes.try_into().unwrap_or(i64::MAX));
+    }
+}
+
 /// Adds all that was measured to what an endpoint shows.
 pub fn register(registry: &mut Registry) {
-    let Measured { durations, bytes, queues } = &*MEASURED;
+    let Measured { durations, bytes, queues, metadata, metadata_limits } = &*MEASURED;
     let help = "Duration of operations, by layer";
     registry.register_with_unit("holdfast_operation_duration", help, Unit::Seconds, durations.clone());
     let help = "Bytes of file data transferred by operations, by layer";
@@ -123,6 +152,10 @@ pub fn register(registry: &mut Registry) {
         lengths.get_or_create(&vec![("layer", layer.name())]).set(queues[layer as usize].get());
     }
     registry.register("holdfast_operations_in_flight", "Operations queued or in progress, by layer", lengths);
+    let help = "Estimated memory of a metanode's metadata tables";
+    registry.register_with_unit("holdfast_metadata_memory", help, Unit::Bytes, metadata.clone());
+    let help = "Memory at which a metanode's metadata tables refuse to grow";
+    registry.register_with_unit("holdfast_metadata_memory_limit", help, Unit::Bytes, metadata_limits.clone());
 }
 
 /// The text that Prometheus reads (OpenMetrics 1.0).
@@ -146,6 +179,16 @@ pub fn sums() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_metanode_reports_its_memory_beside_its_limit() {
+        MetadataMemory::new(7, 1000).set(600);
+        let mut registry = Registry::default();
+        register(&mut registry);
+        let text = text(&registry);
+        assert!(text.contains("holdfast_metadata_memory_bytes{node=\"7\"} 600\n"), "{text}");
+        assert!(text.contains("holdfast_metadata_memory_limit_bytes{node=\"7\"} 1000\n"), "{text}");
+    }
 
     #[test]
     fn an_operation_is_counted_when_it_ends_with_its_time_and_its_bytes() {

@@ -182,8 +182,12 @@ impl Replica for Group<TableMachine> {
         Group::read_barrier(self)
     }
 
-    fn propose(&self, command: Bytes) -> impl Future<Output = Result<Bytes, ProposeError>> + Send {
-        Group::propose(self, command)
+    /// At the memory limit it refuses as on a full disk, so callers answer a repeated request through the log (R8).
+    async fn propose(&self, command: Bytes) -> Result<Bytes, ProposeError> {
+        if !self.machine(|machine| machine.has_memory_for(&command)) {
+            return Err(ProposeError::NoSpace);
+        }
+        Group::propose(self, command).await
     }
 
     fn want(&self, plan: Plan) {

@@ -12,6 +12,7 @@ mod import;
 mod inline;
 mod inspect;
 mod membership;
+mod memory;
 mod model;
 mod names;
 mod owed;

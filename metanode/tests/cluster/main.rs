@@ -4,6 +4,7 @@
 
 mod levels;
 mod lost;
+mod memory;
 mod recover;
 mod support;
 

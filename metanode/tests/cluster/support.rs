@@ -227,7 +227,12 @@ impl Cluster {
     }
 
     pub(crate) fn config(&self, index: usize) -> MetanodeConfig {
-        MetanodeConfig { directory: self.path(index), listen: ANY.parse().unwrap(), volmgr: self.volmgr.clone() }
+        MetanodeConfig {
+            directory: self.path(index),
+            listen: ANY.parse().unwrap(),
+            volmgr: self.volmgr.clone(),
+            memory_limit_bytes: None,
+        }
     }
 
     pub(crate) fn kill_volmgr(&self) {

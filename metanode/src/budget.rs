@@ -1,0 +1,98 @@
+//! The memory that all tables of a metanode take together, with its metrics and log messages. [`Pressure`] decides what follows.
+
+mod host;
+
+pub(crate) use host::default_limit_bytes;
+
+use crate::table::Pressure;
+use holdfast_common::NodeId;
+use holdfast_metrics::MetadataMemory;
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+#[derive(Debug)]
+pub(crate) struct Budget {
+    limit_bytes: u64,
+    usage: Mutex<Usage>,
+    metrics: MetadataMemory,
+}
+
+#[derive(Debug, Default)]
+struct Usage {
+    bytes: u64,
+    /// The log says that the limit is reached.
+    is_reported: bool,
+}
+
+/// One table's part of the budget, given back when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Share {
+    budget: Arc<Budget>,
+    bytes: u64,
+}
+
+impl Budget {
+    pub(crate) fn new(node: NodeId, limit_bytes: u64) -> Arc<Self> {
+        Arc::new(Self { limit_bytes, usage: Mutex::default(), metrics: MetadataMemory::new(node.0, limit_bytes) })
+    }
+
+    pub(crate) fn share(self: &Arc<Self>) -> Share {
+        Share { budget: Arc::clone(self), bytes: 0 }
+    }
+
+    fn replace(&self, former_bytes: u64, bytes: u64) {
+        let mut usage = self.usage.lock();
+        usage.bytes = usage.bytes - former_bytes + bytes;
+        let (used_bytes, limit_bytes) = (usage.bytes, self.limit_bytes);
+        self.metrics.set(used_bytes);
+        if used_bytes >= limit_bytes && !usage.is_reported {
+            usage.is_reported = true;
+            tracing::error!(
+                used_bytes,
+                limit_bytes,
+                "metadata has reached this metanode's memory limit; the volumes that it leads refuse new files with ENOSPC: \
+                 delete files, or raise 'memory' in the [metanode] section of the configuration"
+            );
+        } else if used_bytes < limit_bytes - limit_bytes / 100 {
+            // With a margin, or a program that deletes and creates at the limit would flood the log.
+            usage.is_reported = false;
+        }
+    }
+}
+
+impl Share {
+    pub(crate) fn set(&mut self, bytes: u64) {
+        self.budget.replace(std::mem::replace(&mut self.bytes, bytes), bytes);
+    }
+
+    /// Of the whole budget.
+    pub(crate) fn pressure(&self) -> Pressure {
+        Pressure::of(self.budget.usage.lock().bytes, self.budget.limit_bytes)
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_share_one_limit_and_a_dropped_table_gives_its_part_back() {
+        let budget = Budget::new(NodeId(1), 1000);
+        let (mut one, mut other) = (budget.share(), budget.share());
+        one.set(600);
+        for (bytes, pressure) in
+            [(399, Pressure::Normal), (400, Pressure::Full), (649, Pressure::Full), (650, Pressure::Overrun)]
+        {
+            other.set(bytes);
+            assert_eq!(one.pressure(), pressure);
+        }
+        drop(other);
+        assert_eq!(one.pressure(), Pressure::Normal);
+    }
+}

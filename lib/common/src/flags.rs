@@ -31,7 +31,7 @@ bitflags::bitflags! {
         const HOLD_BACK = 1 << 3;
         /// Data written to one range of a shared file may stay in memory. No other session caches or buffers those bytes (decision 42).
         const HOLD_RANGE = 1 << 4;
-        /// Changes of names and attributes may stay in memory. No other session has any right (decision 44).
+        /// Changes of names and attributes may stay in memory. No other session has any right (decision 43).
         const DEFER = 1 << 5;
     }
 }

@@ -1,4 +1,4 @@
-//! Deferred changes of a mount, applied in order as one entry (R21, decision 44).
+//! Deferred changes of a mount, applied in order as one entry (R21, decision 43).
 //!
 //! The mount has already shown their results, so it chooses their inode numbers and times.
 

@@ -40,7 +40,7 @@ pub(super) const FENCING_LEVEL: u32 = 11;
 pub(super) const INLINE_LEVEL: u32 = 12;
 /// The level of decision 34.
 pub(super) const HOLDS_LEVEL: u32 = 13;
-/// The level of decisions 42 and 44.
+/// The level of decisions 42 and 43.
 pub(super) const BATCH_LEVEL: u32 = 14;
 
 impl Table {

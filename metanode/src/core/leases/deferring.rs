@@ -1,4 +1,4 @@
-//! The right DEFER: a session changes inodes in its memory, and sends the changes later (R21, decision 44).
+//! The right DEFER: a session changes inodes in its memory, and sends the changes later (R21, decision 43).
 
 use super::Lessor;
 use crate::sabotage::Sabotage;

@@ -84,7 +84,7 @@ pub enum Sabotage {
     PagesNotAwaited,
     /// A read or write passes data that another session buffers in a range.
     RangesNotRecalled,
-    /// A range is leased although another session may have cached its pages.
+    /// A range is leased although another session has read the file since its pages were dropped.
     CachedRangesLeased,
     /// A new leader does not take over the ranges that the former one leased.
     RangesNotReclaimed,

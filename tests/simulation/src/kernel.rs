@@ -239,10 +239,11 @@ impl Model {
         Ok(Seen { value, is_cached: false })
     }
 
-    /// A page that is there is changed first. One that is not stays locked until the write is answered.
+    /// A page that is there, or is written whole, is changed first. Any other stays locked until the write is answered.
     pub(crate) async fn write(&self, file: OpenFile, page: u64, value: u64) -> Result<(), Error> {
         let (key, locked) = ((file.inode, page), self.lock(file.inode, page).await);
-        let is_kept = self.state.lock().pages.remove(&key).is_some() && !file.is_direct;
+        let is_whole = self.state.lock().random.chance(50);
+        let is_kept = (self.state.lock().pages.remove(&key).is_some() || is_whole) && !file.is_direct;
         self.state.lock().pages.extend(is_kept.then_some((key, value)));
         let _locked = (!is_kept && !file.is_direct).then_some(locked);
         let (at, data) = (WriteAt::Offset(page * u64::from(PAGE_BYTES)), value.to_le_bytes().to_vec().into());

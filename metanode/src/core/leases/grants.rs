@@ -31,7 +31,7 @@ impl Lessor<'_> {
         let (session, inode) = (SessionId(request.session), InodeId(inode));
         let mut grants = self.begin_grants(session)?;
         let mut grant = self.grant(session, inode, needed);
-        if matches!(request.op, Some(Op::ReadMap(_))) {
+        if matches!(request.op, Some(Op::ReadMap(_))) && !self.all.breaks(Sabotage::CachedRangesLeased) {
             self.all.expose(session, inode, ByteRange::ALL);
         }
         let lists = matches!(request.op, Some(Op::ReadDirectory(_)))

@@ -52,7 +52,6 @@ impl Leases {
         let claimed = self.claims_on(inode).filter(|(by, _)| *by != asker).map(|(_, need)| need.bytes());
         let others = || self.others(asker, inode, Rights::all()).map(|other| self.ranges_of(other, inode));
         let cached = others().map(|ranges| ranges.cached).chain(self.being_dropped(asker, inode));
-        let cached = cached.filter(|_| !self.breaks(Sabotage::CachedRangesLeased));
         claimed.chain(others().map(|ranges| ranges.held)).chain(cached).filter(|range| !range.is_empty()).collect()
     }
 }

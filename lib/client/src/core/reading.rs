@@ -8,6 +8,7 @@ use super::readahead::Advice;
 use super::sabotage::Sabotage;
 use super::{Asker, Core, missing};
 use crate::{Error, FileHandle, Whence, WriteAt};
+use holdfast_common::limits::FILE_BYTES_MAX;
 use holdfast_common::{FileOffset, InodeId};
 use holdfast_proto::meta::{ReadMap, ReadResponse, read_request};
 
@@ -30,11 +31,11 @@ impl Core {
             return Err(Error::BadHandle);
         }
         let advice = match reading {
-            Reading::Wanted => {
+            Reading::Wanted if offset.0 <= FILE_BYTES_MAX => {
                 let budget_bytes = self.settings.readahead_bytes;
                 file.readahead.read(&mut self.readers, (offset, length_bytes), inode.size_bytes(), budget_bytes)
             }
-            Reading::Again | Reading::Ahead => Advice::default(),
+            Reading::Wanted | Reading::Again | Reading::Ahead => Advice::default(),
         };
         let id = inode.id;
         if reading == Reading::Again {

@@ -371,3 +371,11 @@ fn a_search_that_comes_no_further_ends() {
     assert!(bench.told.is_empty() && bench.sends.is_empty());
     bench.later(Duration::from_secs(1));
 }
+
+#[test]
+fn a_read_beyond_the_largest_offset_finds_the_end_of_the_file() {
+    let mut bench = Bench::mounted();
+    let handle = bench.open(5, BOTH);
+    let read = plan(&mut bench, handle, u64::MAX, PAGE);
+    assert_eq!(pages(&mut bench, read).as_deref(), Some(""));
+}

@@ -59,6 +59,8 @@ pub(crate) struct Session {
     /// Until when they are used: the floor follows the ids that are given out, two request deadlines behind.
     chunks_until: Moment,
     pub(crate) reserving_chunks: bool,
+    /// The table had no space for more chunk ids. Until then, no data is accepted that could not be flushed.
+    pub(crate) full_until: Moment,
 }
 
 impl Session {
@@ -74,6 +76,7 @@ impl Session {
             chunks: 0..0,
             chunks_until: Moment(0),
             reserving_chunks: false,
+            full_until: Moment(0),
         }
     }
 

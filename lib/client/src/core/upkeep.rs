@@ -11,8 +11,8 @@ use crate::core::time::Moment;
 use holdfast_common::limits::SESSION_KEEPALIVE_MS;
 use holdfast_common::{SessionId, Term};
 use holdfast_proto::meta::{
-    GetGroups, GetNodes, KeepAlive, MutateResponse, OpenSession, ReadResponse, ReserveChunks, ReserveQuota, mutation,
-    read_request,
+    Code, GetGroups, GetNodes, KeepAlive, MutateResponse, OpenSession, ReadResponse, ReserveChunks, ReserveQuota,
+    mutation, read_request,
 };
 use std::time::Duration;
 
@@ -251,6 +251,8 @@ impl Core {
 
     pub(super) fn chunks_reserved(&mut self, asked: Moment, answer: Result<MutateResponse, Error>) {
         self.session.reserving_chunks = false;
+        let is_full = matches!(answer, Err(Error::Refused { code: Code::NoSpace, .. }));
+        self.session.full_until = if is_full { self.now + 2 * REOPEN_PAUSE } else { self.now };
         match answer {
             Ok(response) => self.session.add_chunks(response.first_chunk, CHUNK_RANGE_COUNT, asked),
             Err(Error::SessionLost) => return,

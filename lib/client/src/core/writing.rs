@@ -59,6 +59,10 @@ impl Core {
             self.finish(op, Ok(Answer::Done));
             return Ok(());
         }
+        // A mapped page was accepted when it was stored to.
+        if self.now < self.session.full_until && !matches!(at, WriteAt::Mapped(_)) {
+            return Err(Error::NoSpace);
+        }
         let charge_bytes = if self.quota.limited { charge(charged_from, length) } else { 0 };
         let (space, share) = (Space::Fresh, Share::Fresh);
         let write =

@@ -29,7 +29,12 @@ fn a_restored_table_counts_for_the_same_memory() {
 #[test]
 fn names_are_refused_before_data_and_deleting_never_is() {
     let admitted = |op: &Op| [Pressure::Normal, Pressure::Full, Pressure::Overrun].map(|pressure| pressure.admits(op));
-    for op in [create(ROOT, b"a", Kind::File), Op::Link(Default::default()), Op::SetXattr(Default::default())] {
+    for op in [
+        create(ROOT, b"a", Kind::File),
+        Op::Link(Default::default()),
+        Op::SetXattr(Default::default()),
+        Op::ReserveInodes(Default::default()),
+    ] {
         assert_eq!(admitted(&op), [true, false, false], "{op:?}");
     }
     for op in [Op::ReserveChunks(Default::default()), Op::ReserveQuota(ReserveQuota { bytes: 1 })] {
@@ -40,6 +45,7 @@ fn names_are_refused_before_data_and_deleting_never_is() {
         Op::Unlink(Default::default()),
         Op::ReapOrphans(Default::default()),
         Op::Commit(Default::default()),
+        Op::Batch(Default::default()),
         Op::Refuse(Default::default()),
         Op::Import(Default::default()),
         configure(0),

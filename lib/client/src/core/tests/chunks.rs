@@ -211,6 +211,23 @@ fn a_refusal_of_chunk_ids_is_not_asked_about_without_a_pause() {
     assert_eq!(bench.done(fsync), Some(Ok(())));
 }
 
+#[test]
+fn writes_are_refused_while_the_table_has_no_space_for_chunk_ids() {
+    let mut bench = Bench::mounted();
+    bench.held = vec!["ReserveChunks"];
+    let handle = bench.open(5, BOTH);
+    bench.written(handle, 0, 10);
+    let (fsync, ids) = (bench.fsync(handle), bench.take("ReserveChunks"));
+    bench.mutated(&ids, mutate_says(Code::NoSpace));
+    let write = bench.write(handle, 10, 10);
+    assert_eq!(bench.done(write), Some(Err(Error::NoSpace)));
+    bench.held.clear();
+    bench.later(Duration::from_secs(1));
+    bench.settle();
+    assert_eq!(bench.done(fsync), Some(Ok(())));
+    bench.written(handle, 10, 10);
+}
+
 /// Slow: the deadline of a put follows what puts take, and is never short nor long.
 #[test]
 fn the_deadline_of_a_put_follows_the_latency_within_its_bounds() {

@@ -10,7 +10,7 @@ use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Batch, Code, Deferred, MutateResponse, ReserveInodes};
 
 /// Furthest that a change may be ahead of the table's clock. Mounts follow the leader's clock, but the leader may have changed.
-const AHEAD_NS_MAX: i64 = 3_600_000_000_000;
+const CLOCK_SKEW_NS_MAX: i64 = 3_600_000_000_000;
 
 impl Table {
     pub(crate) fn takes_batches(&self) -> bool {
@@ -39,7 +39,7 @@ impl Table {
         }
         let before = self.clone();
         for change in &op.changes {
-            let time_ns = change.time_ns.min(now_ns.saturating_add(AHEAD_NS_MAX));
+            let time_ns = change.time_ns.min(now_ns.saturating_add(CLOCK_SKEW_NS_MAX));
             if let Err(fault) = self.apply_deferred(change, session, time_ns) {
                 *self = before;
                 return Err(fault);

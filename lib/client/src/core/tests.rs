@@ -4,6 +4,7 @@ mod admission;
 mod bench;
 mod chunks;
 mod deadlines;
+mod deferred;
 mod flush;
 mod inline;
 mod leases;

@@ -84,6 +84,7 @@ pub(super) fn name(wire: &Wire) -> &'static str {
             Change::OpenSession(_) => "OpenSession",
             Change::CloseSession(_) => "CloseSession",
             Change::ReserveChunks(_) => "ReserveChunks",
+            Change::Batch(_) => "Batch",
             Change::ReserveQuota(_) => "ReserveQuota",
             Change::Commit(_) => "Commit",
             Change::SetAttr(_) => "SetAttr",

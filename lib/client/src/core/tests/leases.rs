@@ -25,7 +25,7 @@ fn renew(bench: &mut Bench, recalls: Vec<Recall>) -> Vec<u64> {
 }
 
 /// A mount that has attached with one open file.
-fn attached(sabotage: Sabotage) -> (Bench, FileHandle) {
+pub(super) fn attached(sabotage: Sabotage) -> (Bench, FileHandle) {
     let mut bench = Bench::with(Settings { sabotage, ..settings() });
     let handle = bench.open(FILE.0, BOTH);
     bench.core.watching.is_on = true;

@@ -1,0 +1,64 @@
+//! Syncs and losses of deferred changes, in orders that the simulation's single writer does not produce.
+
+use super::super::*;
+use super::bench::{BOTH, Bench, mutate_says};
+use super::leases::attached;
+use holdfast_common::Rights;
+use holdfast_common::limits::FIRST_COOKIE;
+use holdfast_proto::meta::{Attr, CreateNode, Grant, Kind, mutation};
+
+const LOST: Option<Result<(), Error>> = Some(Err(Error::SessionLost));
+
+fn create(name: &'static str) -> CreateNode {
+    CreateNode {
+        parent: InodeId::ROOT.0,
+        name: name.into(),
+        kind: Kind::File.into(),
+        open: true,
+        ..CreateNode::default()
+    }
+}
+
+/// A mount with the handles of a shared file, and of one whose creation is deferred.
+fn with_deferred_file() -> (Bench, FileHandle, FileHandle) {
+    let (mut bench, shared) = attached(Sabotage::None);
+    let attr = Attr { inode: InodeId::ROOT.0, kind: Kind::Directory.into(), nlink: 2, ..Attr::default() };
+    let rights = (Rights::CACHE | Rights::DEFER).bits();
+    let grant = Grant { inode: attr.inode, rights, attr: Some(attr), next_cookie: FIRST_COOKIE, ..Grant::default() };
+    bench.core.cache.take(&grant, 1, false);
+    (bench.core.deferring.is_on, bench.core.deferring.inodes) = (true, 100..200);
+    let op = bench.begin(Call::Create { request: create("new"), mode: BOTH });
+    let Some(Ok(Answer::Opened(_, new))) = bench.told.remove(&op) else { panic!("the create is not deferred") };
+    (bench, shared, new)
+}
+
+#[test]
+fn a_synchronous_write_to_a_shared_file_waits_for_earlier_changes() {
+    let (mut bench, shared, _) = with_deferred_file();
+    bench.core.files.file(shared).unwrap().mode.sync = true;
+    let write = bench.write(shared, 0, 1);
+    bench.store_all();
+    let commit = bench.take("Commit");
+    bench.committed(&commit);
+    assert_eq!(bench.done(write), None);
+    let batch = bench.take("Batch");
+    bench.mutated(&batch, mutate_says(Code::Ok));
+    assert!(matches!(bench.told.remove(&write), Some(Ok(Answer::WrittenThrough))));
+}
+
+#[test]
+fn a_loss_fails_every_waiting_sync_the_next_change_and_every_sync_of_a_lost_file() {
+    for code in [Code::SessionExpired, Code::Exists] {
+        let (mut bench, shared, new) = with_deferred_file();
+        let syncs = [bench.fsync(shared), bench.begin(Call::Sync)];
+        let batch = bench.take("Batch");
+        bench.mutated(&batch, mutate_says(code));
+        assert_eq!(syncs.map(|op| bench.done(op)), [LOST; 2]);
+        let next = bench.begin(Call::Mutate(mutation::Op::Create(create("next"))));
+        assert_eq!(bench.done(next), LOST);
+        for of_directory in [LOST, Some(Ok(()))] {
+            let syncs = [bench.fsync(shared), bench.fsync(new), bench.begin(Call::SyncDirectory(InodeId::ROOT))];
+            assert_eq!(syncs.map(|op| bench.done(op)), [Some(Ok(())), LOST, of_directory]);
+        }
+    }
+}

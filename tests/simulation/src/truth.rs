@@ -296,7 +296,10 @@ impl Truth {
         let judged = self.names.apply(index, &command, &answer);
         judged.unwrap_or_else(|wrong| panic!("entry {index}: {wrong}"));
         self.compare_names(index, &command, &answer);
-        self.trees.follow(self.log.table(), |session| self.names.has_session(session));
+        // A killed mount's session may outlive the programs, and its tree is then removed with everything else.
+        if self.stage != Stage::Clear {
+            self.trees.follow(self.log.table(), |session| self.names.has_session(session));
+        }
         self.follow_chunks(index, &command, &answer);
         let (used, quota) = (self.log.table().stat_fs().used_bytes, self.demands.quota_bytes);
         assert!(quota == 0 || used <= quota, "entry {index}: {used} bytes are used, the quota is {quota}");

@@ -13,7 +13,11 @@ pub const FOUND: &[Bug<'static>] = &[
     bug("client-BurntChunkUsedAgain", &[], "chunk's id was used before"),
     bug("client-CommitNotAwaited", &[Sharing, Brief], "stale page"),
     bug("client-CommitsBeforeDurable", &[], "is not durable"),
-    bug("client-DeferredOverwritten", &[AsyncDirs, Jitter, Brief], "has returned is not seen"),
+    bug(
+        "client-DeferredOverwritten",
+        &[AsyncDirs, SlowLinks, SlowDisks, PacketLoss, Brief],
+        "has returned is not seen",
+    ),
     bug("client-DigestionIgnored", &[Sharing, MixedFaults, Brief], "stale attributes"),
     bug("client-FrozenWrittenUnderNext", &[Files, Silence], "came behind what its successor synced"),
     bug("client-JournalNotSynced", &[AsyncDirs, Brief], "synced changes are missing"),

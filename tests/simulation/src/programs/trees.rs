@@ -153,11 +153,17 @@ async fn create(desk: &mut Desk, (parent, name): (InodeId, &[u8]), mode: u32, ow
     if let Some(node) = nodes.get(desk.random.index(nodes.len() + 1)) {
         return desk.fs.create_node(parent, name, node.clone(), mode, owner).await.map(drop);
     }
-    let (made, handle) = desk.fs.create(parent, name, mode, owner, false, for_all()).await?;
+    let losses = desk.lost_sessions();
+    let created = desk.fs.create(parent, name, mode, owner, false, for_all()).await;
+    let (made, handle) = created.inspect_err(|_| desk.truth().not_opened(desk.client))?;
+    let is_tracked = desk.truth().opened(made.inode, &desk.key, losses);
     let written = desk.fs.write(handle, 0, "data".into(), false).await;
     let synced = desk.sync(handle).await.and(written);
     let size_bytes = desk.truth().log.table().get_attr(made.inode).map(|attr| attr.size_bytes);
     assert!(synced.is_err() || size_bytes == Ok(4), "a synced file has the size {size_bytes:?}");
+    if is_tracked {
+        desk.truth().closes(made.inode, desk.client);
+    }
     desk.fs.release(handle).await.and(synced)
 }
 

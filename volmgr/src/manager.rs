@@ -103,7 +103,7 @@ pub(crate) struct Manager {
     /// Below their soft threshold, or not yet far enough above it.
     full_disks: BTreeSet<DiskId>,
     slow_disks: SlowDisks,
-    tables: BTreeMap<(VolumeId, Incarnation), LeaderReport>,
+    tables: BTreeMap<(VolumeId, Incarnation), Box<LeaderReport>>,
     /// The highest feature level of tables that each metanode's build knows (R26).
     feature_levels: BTreeMap<NodeId, u32>,
     /// Protocol level of each node's build, behind the generation that reported it.
@@ -314,13 +314,14 @@ impl Manager {
             }
             return None;
         }
-        let known = self.tables.get(&(volume, incarnation));
+        let known = self.tables.get(&(volume, incarnation)).map(Box::as_ref);
         if known.is_none_or(|known| known.report.term <= report.term) {
             // Each leader counts what it has had rebuilt.
             let is_same = |known: &&LeaderReport| known.node == node && known.report.term == report.term;
             let rebuilding = known.filter(is_same).map(|known| known.rebuilding).unwrap_or_default();
             let rebuilding = rebuilding.follow(now.ms(), report);
-            self.tables.insert((volume, incarnation), LeaderReport { node, report: report.clone(), rebuilding });
+            self.tables
+                .insert((volume, incarnation), Box::new(LeaderReport { node, report: report.clone(), rebuilding }));
             let is_whole = report.open_slots == 0 && report.leaving.iter().all(|disk| disk.places_count == 0);
             self.unfilled.retain(|(of, ..), _| !is_whole || *of != volume);
         }

@@ -6,6 +6,7 @@
 
 mod groups;
 mod healing;
+mod index;
 mod nodes;
 mod persist;
 mod refusal;
@@ -182,6 +183,7 @@ pub struct ClusterState {
     volumes: BTreeMap<VolumeId, VolumeInfo>,
     /// Follows from the volumes.
     disk_sets: DiskSets,
+    index: index::VolumeIndex,
     revision: Revision,
     healing: HealingSettings,
     tasks: Tasks,
@@ -200,6 +202,7 @@ impl Default for ClusterState {
             nodes: BTreeMap::new(),
             volumes: BTreeMap::new(),
             disk_sets: DiskSets::default(),
+            index: Default::default(),
             revision: Revision::default(),
             healing: HealingSettings::default(),
             tasks: Tasks::default(),
@@ -219,8 +222,8 @@ impl ClusterState {
             return Err(BrokenCommand::UnknownVersion(command.version));
         }
         let op = command.op.ok_or(BrokenCommand::UnknownKind)?;
-        self.revision.0 +=
-            u64::from(!matches!(op, Op::CreateVolume(_) | Op::ActivateVolume(_) | Op::AllocateGroups(_)));
+        let revises = !matches!(op, Op::CreateVolume(_) | Op::ActivateVolume(_) | Op::AllocateGroups(_));
+        self.revision.0 += u64::from(revises);
         let result = match op {
             Op::Initialise(initialise) => return self.initialise(&initialise),
             Op::RegisterNode(register) => self.register_node(register),
@@ -246,6 +249,9 @@ impl ClusterState {
             Op::EndVolmgrChange(end) => Ok(self.end_volmgr_change(end.plan)),
             Op::RequireLevels(levels) => Ok(self.require_levels(levels)),
         };
+        if revises {
+            self.index = Default::default();
+        }
         Ok(result.unwrap_or_else(|refusal| ClusterReply {
             refusal: refusal.kind() as u32,
             detail: refusal.to_string(),
@@ -311,12 +317,6 @@ impl ClusterState {
     #[must_use]
     pub fn volumes(&self) -> &BTreeMap<VolumeId, VolumeInfo> {
         &self.volumes
-    }
-
-    /// The volume of this name that is not being deleted.
-    #[must_use]
-    pub fn volume_named(&self, name: &str) -> Option<(VolumeId, &VolumeInfo)> {
-        self.volumes.iter().find(|(_, v)| v.name == name && v.state != VolumeState::Deleting).map(|(id, v)| (*id, v))
     }
 
     /// The volume of this id and incarnation.

@@ -195,10 +195,9 @@ impl Manager {
             }
         };
         let bytes_per_s = self.paces.bytes_per_s(id);
-        let has_open_slots = |((volume, _), known): (&(VolumeId, _), &LeaderReport)| {
-            left.volumes.contains(volume) && known.report.open_slots > 0
-        };
-        let is_wounded = || self.tables.iter().any(has_open_slots);
+        let has_open_slots =
+            |volume: &VolumeId, known: &LeaderReport| left.volumes.contains(volume) && known.report.open_slots > 0;
+        let is_wounded = || self.tables.iter().any(|((volume, _), known)| has_open_slots(volume, known));
         let reasons = || left.volumes.iter().map(|volume| self.unfilled_reason(*volume, now.ms()));
         let held_back = if state.healing().paused {
             "healing is paused".to_owned()

@@ -153,14 +153,4 @@ impl ClusterState {
         // Groups are many and disks few: soon nearly all are found, and the rest is a look into a small set.
         members.filter(|member| idle.remove(&member.disk)).map(|member| member.disk).collect()
     }
-
-    /// Count of tables by metanode.
-    #[must_use]
-    pub fn tables_per_node(&self) -> BTreeMap<NodeId, u64> {
-        let mut counts = BTreeMap::new();
-        for node in self.volumes.values().flat_map(|v| v.replicas.wanted()) {
-            *counts.entry(*node).or_default() += 1;
-        }
-        counts
-    }
 }

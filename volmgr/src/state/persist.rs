@@ -87,6 +87,7 @@ impl ClusterState {
             next_volume: record.next_volume,
             nodes: record.nodes.iter().map(node_of).collect::<Result<_, _>>()?,
             disk_sets: DiskSets::of(&volumes),
+            index: Default::default(),
             revision: super::Revision::default(),
             volumes,
             healing: HealingSettings {

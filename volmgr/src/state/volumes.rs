@@ -54,7 +54,7 @@ impl ClusterState {
         let replicas = self.check_replicas(&command.replicas)?;
         let volume = VolumeId(self.next_volume);
         self.next_volume += 1;
-        self.volumes.insert(
+        self.add_volume(
             volume,
             VolumeInfo {
                 incarnation: Incarnation::FIRST,

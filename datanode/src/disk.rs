@@ -17,7 +17,7 @@ use crate::home::Home;
 use crate::latency::{Latency, READ_MIN};
 use crate::store::checkpoint::Frozen;
 use crate::store::segment::Segment;
-use crate::store::types::{Outcome, Request, ShardError};
+use crate::store::types::{Outcome, ReadData, ReadRange, Request, ShardError};
 use crate::store::{Reader, Store, make_segment};
 
 /// Requests waiting for the writer; more are answered `Busy`.
@@ -79,6 +79,8 @@ pub(crate) struct Disk {
     writes: Arc<WriteSide>,
     reads: Arc<ReadSide>,
     latency: Arc<Mutex<Latency>>,
+    /// Each queued or running read holds a reference.
+    unfinished_reads: Arc<()>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -123,7 +125,16 @@ impl Disk {
             let side = reads.clone();
             threads.push(named(format!("disk{id}-read")).spawn(move || side.run())?);
         }
-        Ok(Arc::new(Self { id, home, reader, writes, reads, latency, threads: Mutex::new(threads) }))
+        Ok(Arc::new(Self {
+            id,
+            home,
+            reader,
+            writes,
+            reads,
+            latency,
+            unfinished_reads: Arc::default(),
+            threads: Mutex::new(threads),
+        }))
     }
 
     /// Takes the disk out of service if its directory is gone or another. Blocks.
@@ -158,6 +169,12 @@ impl Disk {
         if outcome == Err(ShardError::Busy) && self.reader.is_failed() { Err(ShardError::DiskFailed) } else { outcome }
     }
 
+    /// Reads on the calling thread, if the page cache has the range. A miss starts the disk read, which could block on the full queue
+    /// of a hanging disk, so nothing is tried while another read is unfinished.
+    pub(crate) fn read_cached(&self, range: &ReadRange) -> Option<ReadData> {
+        (Arc::strong_count(&self.unfinished_reads) == 1).then(|| self.reader.read_cached(range))?
+    }
+
     /// Runs `work` on a thread that may block on the disk.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
@@ -172,9 +189,11 @@ impl Disk {
         work: impl FnOnce(&Reader) -> T + Send + 'static,
     ) -> Result<oneshot::Receiver<T>, ShardError> {
         let (reply, answer) = oneshot::channel();
-        let reader = self.reader.clone();
+        let (reader, unfinished) = (self.reader.clone(), Arc::clone(&self.unfinished_reads));
         self.reads.push(Box::new(move || {
-            let _ = reply.send(work(&reader));
+            let outcome = work(&reader);
+            drop(unfinished);
+            let _ = reply.send(outcome);
         }))?;
         Ok(answer)
     }

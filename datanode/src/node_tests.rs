@@ -260,6 +260,20 @@ async fn a_node_gets_its_ids_once_and_serves_without_the_volume_manager_afterwar
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_short_read_is_checked_alike_from_the_disk_and_from_the_page_cache() {
+    let rig = Rig::new().await;
+    let node = rig.start().await;
+    rig.put(&node, 11, 1, 128 * KIB).await;
+    for offset in [0, 0, 124 * KIB, 124 * KIB] {
+        let page = range(11, 1, offset, 4 * KIB);
+        assert_eq!(rig.read(&node, vec![page]).await.1, shard(1, 128 * KIB).1[offset..][..4 * KIB]);
+        for invalid in [ShardRange { nonce: 8, ..page }, range(11, 1, 128 * KIB, 4 * KIB), range(11, 1, 1, 4 * KIB)] {
+            assert!(rig.read(&node, vec![invalid]).await.1.is_empty());
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_first_start_waits_for_the_volume_manager() {
     let rig = Rig::new().await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -156,7 +156,16 @@ impl DataService {
 
     async fn read(&self, request: ReadShardsRequest, cancellation: &Cancellation) -> Result<Reply, Refusal> {
         let _asking = (!request.for_rebuild).then(|| self.rebuilder.pace().client_asks());
-        let ReadPlan { mut results, by_disk } = protocol::plan_read(&request)?;
+        let ReadPlan { mut results, mut by_disk } = protocol::plan_read(&request)?;
+        // Waking a disk's thread, and being woken by it, takes longer than a short read from the page cache.
+        if let [result] = &mut results[..]
+            && !request.verify_only
+            && let Some((disk, ranges)) = by_disk.iter().next()
+            && let Some(data) = self.disks.find(*disk).ok().and_then(|disk| disk.read_cached(&ranges[0].1))
+        {
+            *result = Some(Ok(data));
+            by_disk.clear();
+        }
         let parts = by_disk.into_iter().flat_map(|(disk, ranges)| split(ranges).into_iter().map(move |p| (disk, p)));
         let read = if request.for_rebuild || request.verify_only { Reader::read_once } else { Reader::read };
         let running: Vec<_> =

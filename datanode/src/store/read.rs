@@ -20,11 +20,14 @@ use super::{Reader, Sabotage};
 /// A header and a range this close behind it are read at once.
 const ONE_READ_BYTES: u32 = 64 << 10;
 
-/// Whether bytes are worth a place in the page cache.
+/// How a read uses the page cache.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Use {
+    /// The bytes are not worth a place there.
     Once,
     Again,
+    /// The read fails unless they are there.
+    CachedOnly,
 }
 
 impl Reader {
@@ -34,6 +37,22 @@ impl Reader {
     /// See [`ShardError`]; bytes that do not verify are never returned.
     pub(crate) fn read(&self, range: &ReadRange) -> Result<ReadData, ShardError> {
         self.read_for(range, Use::Again)
+    }
+
+    /// A short [read](Self::read) that waits for neither disk nor lock. `None` leaves it, and any error, to a normal read.
+    pub(crate) fn read_cached(&self, range: &ReadRange) -> Option<ReadData> {
+        let state = self.shared.state.try_read()?;
+        let entry = state.index.get(&range.key).filter(|entry| entry.nonce == range.nonce)?.clone();
+        let is_valid = (1..=ONE_READ_BYTES).contains(&range.length_bytes)
+            && (range.offset | range.length_bytes).is_multiple_of(PAGE_BYTES)
+            && range.offset.checked_add(range.length_bytes)? <= entry.shard_length_bytes;
+        if !is_valid || self.is_failed() || state.volumes.get(&range.key.chunk.volume).dropped {
+            return None;
+        }
+        let segment = state.segments[&entry.at.segment].clone();
+        let _pin = segment.readers.try_read()?;
+        drop(state);
+        read_verified(&segment, &entry, range, Use::CachedOnly, self.shared.sabotage).ok()
     }
 
     fn read_for(&self, range: &ReadRange, used: Use) -> Result<ReadData, ShardError> {
@@ -178,14 +197,18 @@ impl From<std::io::Error> for ReadError {
     }
 }
 
-fn read_bytes(segment: &Segment, offset: u64, count: usize, is_direct: bool) -> std::io::Result<Bytes> {
-    if is_direct {
+fn read_bytes(segment: &Segment, offset: u64, count: usize, used: Use) -> std::io::Result<Bytes> {
+    if used == Use::Once {
         let mut buffer = AlignedBuffer::new(count);
         segment.file.read_direct(offset, buffer.range_mut(0, count))?;
         return Ok(buffer.into_bytes(count));
     }
     let mut bytes = vec![0; count];
-    segment.file.read_exact_at(offset, &mut bytes)?;
+    if used == Use::Again {
+        segment.file.read_exact_at(offset, &mut bytes)?;
+    } else if !segment.file.read_cached(offset, &mut bytes) {
+        return Err(std::io::ErrorKind::WouldBlock.into());
+    }
     Ok(bytes.into())
 }
 
@@ -199,17 +222,15 @@ fn read_verified(
     let alignment = segment.header.kind.alignment_bytes();
     let area = shard_header_area_bytes(&entry.stripe, entry.shard_length_bytes, alignment);
     let length = to_usize(range.length_bytes.into());
+    let is_whole_bulk = segment.header.kind == SegmentKind::Bulk && range.length_bytes == entry.shard_length_bytes;
+    let used = if used == Use::Once && !is_whole_bulk { Use::Again } else { used };
     let (header_bytes, bytes): (Bytes, Bytes) = if range.offset <= ONE_READ_BYTES {
         let skipped = to_usize(area + u64::from(range.offset));
-        let is_whole_bulk = segment.header.kind == SegmentKind::Bulk && range.length_bytes == entry.shard_length_bytes;
-        let all = read_bytes(segment, entry.at.offset, skipped + length, used == Use::Once && is_whole_bulk)?;
+        let all = read_bytes(segment, entry.at.offset, skipped + length, used)?;
         (all.slice(..to_usize(area)), all.slice(skipped..))
     } else {
-        let mut header = vec![0; to_usize(area)];
-        segment.file.read_exact_at(entry.at.offset, &mut header)?;
-        let mut bytes = vec![0; length];
-        segment.file.read_exact_at(entry.at.offset + area + u64::from(range.offset), &mut bytes)?;
-        (header.into(), bytes.into())
+        let header = read_bytes(segment, entry.at.offset, to_usize(area), used)?;
+        (header, read_bytes(segment, entry.at.offset + area + u64::from(range.offset), length, used)?)
     };
     let place = segment.place(entry.at.offset);
     let Ok(Header { body: Body::Shard(meta), version, .. }) = decode(&header_bytes, &place, alignment) else {

@@ -234,6 +234,16 @@ impl DiskFile for RealFile {
         Ok(done)
     }
 
+    fn read_cached(&self, offset: u64, into: &mut [u8]) -> bool {
+        // Opening the file again could wait for the disk.
+        let file = self.descriptors.get(&self.slots, &self.slots.buffered, || Err(io::ErrorKind::WouldBlock.into()));
+        let (Ok(file), Ok(offset)) = (file, offset.try_into()) else { return false };
+        let vector = libc::iovec { iov_base: into.as_mut_ptr().cast(), iov_len: into.len() };
+        // SAFETY: the descriptor is open for as long as `file`, and `vector` describes `into`, which is borrowed mutably.
+        let read = unsafe { libc::preadv2(file.as_raw_fd(), &raw const vector, 1, offset, libc::RWF_NOWAIT) };
+        usize::try_from(read) == Ok(into.len())
+    }
+
     fn read_direct(&self, offset: u64, into: &mut [u8]) -> io::Result<()> {
         // The buffered descriptor may be open where another cannot be had: the file was removed, or descriptors are short.
         let Ok(Some(direct)) = self.direct() else { return self.read_exact_at(offset, into) };

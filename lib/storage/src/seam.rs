@@ -147,6 +147,11 @@ pub trait DiskFile: Send + Sync + 'static {
     /// # Errors
     /// Any I/O error.
     fn occupied_bytes(&self) -> io::Result<u64>;
+    /// Fills `into` from the page cache, without waiting for the disk. Returns whether that was possible.
+    fn read_cached(&self, offset: u64, into: &mut [u8]) -> bool {
+        let _ = (offset, into);
+        false
+    }
     /// Reads until `into` is full or the file ends; says how much it read.
     ///
     /// # Errors

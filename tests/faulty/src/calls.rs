@@ -94,3 +94,9 @@ unsafe extern "C" fn statvfs(path: *const c_char, into: *mut libc::statvfs64) ->
     }
     result
 }
+
+/// Nothing counts as cached, so that every read meets the disk's faults.
+#[unsafe(no_mangle)]
+extern "C" fn preadv2(_: c_int, _: *const c_void, _: c_int, _: off_t, _: c_int) -> ssize_t {
+    0
+}

@@ -1,8 +1,11 @@
 //! A table on this node, and what everything on the node shares.
 
+mod catalog;
+pub(crate) mod work;
+
 use crate::core::attendance::Attendance;
 use crate::core::command::{self, Place};
-use crate::core::idle::{Grounds, Idleness, Worker, must_wake};
+use crate::core::idle::{Grounds, Idleness, Worker};
 use crate::core::known::Known;
 use crate::core::leases::{LANES, Lessor, Waited};
 use crate::core::levels::SessionLevels;
@@ -10,22 +13,24 @@ use crate::core::patience::Patience;
 use crate::core::reporting::{Here, Reporter};
 use crate::core::view::View;
 use crate::core::{NotLed, led_term};
-use crate::machine::{incarnation_of, volume_of};
-use crate::platform::{Platform, Replica, ScopedTask, within};
+use crate::machine::incarnation_of;
+use crate::platform::{Platform, Replica, within};
 use crate::sabotage::Sabotage;
 use crate::table::{Table, Wanting};
+use catalog::Catalog;
 use holdfast_common::proof::ClusterSecret;
-use holdfast_common::{Incarnation, RaftGroupId, SessionId, Term, VolumeId};
-use holdfast_consensus::{GroupStatus, ReadError, Role};
+use holdfast_common::{SessionId, Term, VolumeId};
+use holdfast_consensus::{ReadError, Role};
 use holdfast_proto::control::UnreachedDisk;
 use holdfast_proto::meta::MutateResponse;
 use holdfast_proto::meta::mutation::Op;
 use parking_lot::{Mutex, MutexGuard, RwLock};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
+use work::Work;
 
 /// Longest wait for an entry that the leader proposes for itself.
 const UPKEEP_PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,13 +50,7 @@ pub struct Context<P: Platform> {
     pub report: Notify,
     /// Tables of which there may be something new to report.
     pub(crate) stirred: Mutex<BTreeSet<VolumeId>>,
-    hosted: RwLock<BTreeMap<VolumeId, Served<P>>>,
-}
-
-/// A table and the tasks that do its leader's work.
-struct Served<P: Platform> {
-    hosted: Arc<Hosted<P>>,
-    _tasks: Vec<ScopedTask<P>>,
+    catalog: RwLock<Catalog<P>>,
 }
 
 /// A table of which this node has a replica.
@@ -70,89 +69,14 @@ pub(crate) struct Hosted<P: Platform> {
     pub(crate) wanting: Mutex<Arc<Wanting>>,
     /// Whether the repacker is putting badly split files in order.
     pub(crate) is_ordering: AtomicBool,
-}
-
-/// Follows whether a replica leads, for what only a leader does.
-pub(crate) struct Leadership {
-    status: watch::Receiver<GroupStatus>,
-    ended: bool,
-}
-
-impl Leadership {
-    pub(crate) fn of(replica: &impl Replica) -> Self {
-        Self { status: replica.watch(), ended: false }
-    }
-
-    /// Waits until the replica leads and is awake, and says in which term; `None` once the table is dropped or stopped.
-    pub(crate) async fn wait(&mut self) -> Option<Term> {
-        while !self.ended {
-            let (role, term, is_asleep) = {
-                let status = self.status.borrow_and_update();
-                (status.role, status.term, status.is_asleep)
-            };
-            match role {
-                Role::Leader if !is_asleep => return Some(term),
-                Role::Stopped => return None,
-                Role::Leader | Role::Follower | Role::Candidate => self.changed().await,
-            }
-        }
-        None
-    }
-
-    /// Waits for another role or term.
-    pub(crate) async fn changed(&mut self) {
-        self.ended = self.status.changed().await.is_err();
-    }
+    pub(crate) work: Mutex<Work<P>>,
 }
 
 impl<P: Platform> Context<P> {
     /// A node that hosts no table yet. A server passes the default patience and no injected bug.
     pub fn new(platform: P, reporter: Reporter, secret: ClusterSecret, patience: Patience, sabotage: Sabotage) -> Self {
-        let (report, stirred, hosted) = Default::default();
-        Self { platform, reporter, secret, patience, sabotage, report, stirred, hosted }
-    }
-
-    pub(crate) fn hosted(&self, volume: VolumeId) -> Option<Arc<Hosted<P>>> {
-        self.hosted.read().get(&volume).map(|served| Arc::clone(&served.hosted))
-    }
-
-    /// The table of a volume in this life, and no other.
-    pub(crate) fn hosted_in(&self, volume: VolumeId, incarnation: Incarnation) -> Option<Arc<Hosted<P>>> {
-        self.hosted(volume).filter(|hosted| incarnation_of(hosted.group.id()) == incarnation)
-    }
-
-    pub(crate) fn all_hosted(&self) -> Vec<Arc<Hosted<P>>> {
-        self.hosted.read().values().map(|served| Arc::clone(&served.hosted)).collect()
-    }
-
-    /// Serves a replica that consensus has. `work` starts the tasks that do the leader's work; they end with the serving.
-    pub(crate) fn host(&self, id: RaftGroupId, work: impl FnOnce(&Arc<Hosted<P>>) -> Vec<ScopedTask<P>>) {
-        let (volume, Some(group)) = (volume_of(id), self.platform.replica(id)) else { return };
-        let mut tables = self.hosted.write();
-        if tables.contains_key(&volume) {
-            return;
-        }
-        let hosted = Arc::new(Hosted {
-            volume,
-            group,
-            attendance: Mutex::new(Attendance::sabotaged(self.sabotage)),
-            lanes: OnceLock::new(),
-            idleness: Mutex::new(Idleness::new(self.patience)),
-            rebuilt_bytes: Arc::default(),
-            levels: Mutex::default(),
-            wanting: Mutex::default(),
-            is_ordering: AtomicBool::new(false),
-        });
-        tables.insert(volume, Served { _tasks: work(&hosted), hosted });
-    }
-
-    /// Serves it no more.
-    pub(crate) fn unhost(&self, volume: VolumeId) {
-        drop(self.hosted.write().remove(&volume));
-    }
-
-    pub(crate) fn unhost_all(&self) {
-        self.hosted.write().clear();
+        let (report, stirred, catalog) = Default::default();
+        Self { platform, reporter, secret, patience, sabotage, report, stirred, catalog }
     }
 }
 
@@ -160,12 +84,12 @@ impl<P: Platform> Context<P> {
 impl<P: Platform> Context<P> {
     /// Sessions of a table that are renewed no more, because they have left a recall unanswered (R20).
     pub fn shunned(&self, volume: VolumeId) -> BTreeSet<SessionId> {
-        self.hosted(volume).map(|hosted| hosted.attendance.lock().shunned.clone()).unwrap_or_default()
+        self.loaded(volume).map(|hosted| hosted.attendance.lock().shunned.clone()).unwrap_or_default()
     }
 
     /// Whether the leader of a table is putting badly split files in order.
     pub fn is_ordering(&self, volume: VolumeId) -> bool {
-        self.hosted(volume).is_some_and(|hosted| hosted.is_ordering.load(Ordering::Relaxed))
+        self.loaded(volume).is_some_and(|hosted| hosted.is_ordering.load(Ordering::Relaxed))
     }
 }
 
@@ -185,15 +109,6 @@ impl<P: Platform> Hosted<P> {
             self.group.wake();
         }
         led_term(&status)
-    }
-
-    /// Wakes the table if the volume manager said something that it has to do something about.
-    pub(crate) fn hear_news(&self, platform: &P) {
-        // Behind whoever lets it sleep without having heard of it.
-        let _idleness = self.idleness.lock();
-        if must_wake(&self.group.status(), |node| platform.known(|known| known.is_alive(node))) {
-            self.group.wake();
-        }
     }
 
     /// Disks that clients do not reach, as they told this leader.

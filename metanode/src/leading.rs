@@ -1,7 +1,4 @@
-//! Serves a table on this node: its replica, and the tasks that do the leader's work whenever it leads.
-//!
-//! A task is as large as its largest state, and most tables sleep. So each round is boxed, and a worker's state is made only when
-//! the replica first leads.
+//! The background work of a table's leader. It is one task, which exists only while the replica leads and is awake.
 
 mod questions;
 mod rounds;
@@ -14,96 +11,141 @@ use crate::core::repack::Repacker;
 use crate::core::sweep::Sweep;
 use crate::core::upkeep::{self, Upkeep};
 use crate::core::view::View;
-use crate::hosted::{Context, Hosted, Leadership, Seat};
-use crate::platform::{Platform, Replica, ScopedTask};
+use crate::hosted::work::{Progress, Work};
+use crate::hosted::{Context, Hosted, Seat};
+use crate::machine::volume_of;
+use crate::platform::{Platform, Replica};
 use crate::sabotage::Sabotage;
-use holdfast_common::RaftGroupId;
+use crate::table::Table;
+use holdfast_common::{ChunkId, RaftGroupId, Term};
+use holdfast_consensus::Role;
 use rounds::Shift;
+use std::convert::Infallible;
+use std::future::{pending, poll_fn};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
-/// Spaces rounds by an interval. Rounds that were missed are not made up for.
-struct Pace {
-    interval_ms: u64,
-    due_ms: u64,
-}
-
-impl Pace {
-    /// Waits until the next round is due. May be cancelled.
-    async fn tick(&mut self, platform: &impl Platform) {
-        platform.sleep(Duration::from_millis(self.due_ms.saturating_sub(platform.now_ms()))).await;
-        self.due_ms = platform.now_ms() + self.interval_ms;
-    }
-}
-
-/// Serves a replica that consensus has, unless it is served already. Its tasks run until the table is dropped or stopped, and are
-/// idle while another replica leads or the table sleeps.
+/// Serves a replica that consensus has, unless it is served already.
 pub fn host<P: Platform>(context: &Arc<Context<P>>, group: RaftGroupId) {
-    let platform = &context.platform;
-    context.host(group, |hosted| {
-        let parts = || (Arc::clone(context), Arc::clone(hosted));
-        vec![
-            ScopedTask::spawn(platform, keep_up(parts())),
-            ScopedTask::spawn(platform, note_changes(parts())),
-            ScopedTask::spawn(platform, work(parts(), Sweep::new)),
-            ScopedTask::spawn(platform, work(parts(), Collector::new)),
-            ScopedTask::spawn(platform, work(parts(), Healer::new)),
-            ScopedTask::spawn(platform, work(parts(), Repacker::new)),
-        ]
-    });
+    context.host(group);
+    follow(context, group);
 }
 
-type Parts<P> = (Arc<Context<P>>, Arc<Hosted<P>>);
-
-/// Has the next heartbeat look at the table whenever its replica wakes, falls asleep or plays another part.
-async fn note_changes<P: Platform>((context, hosted): Parts<P>) {
-    let mut status = hosted.group.watch();
-    status.mark_changed();
-    while status.changed().await.is_ok() {
-        context.stirred.lock().insert(hosted.volume);
+/// Starts the background work of each table that begins to lead or wakes. Never ends.
+pub async fn supervise<P: Platform>(context: Arc<Context<P>>) {
+    loop {
+        context.platform.changed().await.into_iter().for_each(|group| follow(&context, group));
     }
 }
 
-async fn keep_up<P: Platform>((context, hosted): Parts<P>) {
-    let mut pace = Pace { interval_ms: upkeep::ROUND_INTERVAL_MS, due_ms: 0 };
-    let mut upkeep = Upkeep::default();
-    let mut leadership = Leadership::of(&hosted.group);
-    while let Some(term) = leadership.wait().await {
-        Box::pin(async {
-            // Nothing unless this replica leads and its state is complete.
-            if hosted.group.read_barrier().await.is_ok() {
-                let mut seat = Seat { context: &context, hosted: &hosted, term };
+/// Has the next heartbeat report a table, and starts its task if it needs one.
+fn follow<P: Platform>(context: &Arc<Context<P>>, group: RaftGroupId) {
+    let volume = volume_of(group);
+    context.stirred.lock().insert(volume);
+    let term = context.platform.replica(group).as_ref().and_then(active_term);
+    let Some(hosted) = term.and_then(|_| context.hosted(volume)) else { return };
+    let mut work = hosted.work.lock();
+    if let Work::Paused(progress) = &mut *work {
+        let task = lead(Arc::clone(context), Arc::clone(&hosted), std::mem::take(progress));
+        *work = Work::Running(context.platform.spawn(task));
+    }
+}
+
+/// The term in which a replica leads, unless it sleeps.
+fn active_term(replica: &impl Replica) -> Option<Term> {
+    let status = replica.status();
+    (status.role == Role::Leader && !status.is_asleep).then_some(status.term)
+}
+
+async fn lead<P: Platform>(context: Arc<Context<P>>, hosted: Arc<Hosted<P>>, mut progress: Progress) {
+    let crew = Crew { context: &context, hosted: &hosted, busy_count: AtomicUsize::new(0) };
+    let (mut sweep, mut healer) = (None, None);
+    tokio::select! {
+        biased;
+        () = crew.keep_up() => {}
+        never = crew.work(&mut sweep, Sweep::new) => match never {},
+        never = crew.work(&mut progress.collector, Collector::new) => match never {},
+        never = crew.work(&mut healer, Healer::new) => match never {},
+        never = crew.work(&mut progress.repacker, Repacker::new) => match never {},
+    }
+    // Progress counts for one term, and is about chunks.
+    if hosted.group.status().role != Role::Leader || hosted.table(Table::next_chunk) == ChunkId(1) {
+        progress = Progress::default();
+    }
+    if let work @ Work::Running(_) = &mut *hosted.work.lock() {
+        *work = Work::Paused(progress);
+    }
+    // It may have woken while this task still counted as running.
+    follow(&context, hosted.group.id());
+}
+
+/// The workers of one table. Their rounds are boxed, because a round is much larger than the pause after it.
+struct Crew<'a, P: Platform> {
+    context: &'a Arc<Context<P>>,
+    hosted: &'a Hosted<P>,
+    /// Workers in the middle of a round, which must not be cancelled.
+    busy_count: AtomicUsize,
+}
+
+impl<P: Platform> Crew<'_, P> {
+    fn seat(&self) -> Option<Seat<'_, P>> {
+        active_term(&self.hosted.group).map(|term| Seat { context: self.context, hosted: self.hosted, term })
+    }
+
+    async fn sleep_until(&self, due_ms: u64) {
+        let platform = &self.context.platform;
+        platform.sleep(Duration::from_millis(due_ms.saturating_sub(platform.now_ms()))).await;
+    }
+
+    /// Ends when the replica sleeps or no longer leads, and no worker is in a round.
+    async fn keep_up(&self) {
+        let mut upkeep = Upkeep::default();
+        while self.seat().is_some() || self.busy_count.load(Ordering::Relaxed) > 0 {
+            let due_ms = self.context.platform.now_ms() + upkeep::ROUND_INTERVAL_MS;
+            // The barrier waits until the state is complete.
+            if let Some(mut seat) = self.seat()
+                && self.hosted.group.read_barrier().await.is_ok()
+            {
                 let grounds = seat.grounds();
-                rounds::keep_up(&mut upkeep, &mut seat).await;
+                Box::pin(rounds::keep_up(&mut upkeep, &mut seat)).await;
                 seat.note_idle(Worker::Upkeep, grounds, upkeep.is_idle(&seat));
                 seat.rest_if_idle();
             }
-            tokio::select! {
-                biased;
-                () = leadership.changed() => {}
-                () = pace.tick(&context.platform) => {}
+            self.sleep_until(due_ms).await;
+        }
+    }
+
+    async fn work<S: Shift>(&self, shift: &mut Option<Box<S>>, new: fn(Patience, Sabotage) -> S) -> Infallible {
+        loop {
+            let due_ms = self.context.platform.now_ms() + S::INTERVAL_MS;
+            // A table that is being imported has only a part of its records.
+            if let Some(seat) = self.seat().filter(|seat| seat.table(|table| table.configuration().is_some())) {
+                let grounds = seat.grounds();
+                let worker = shift.get_or_insert_with(|| Box::new(new(self.context.patience, self.context.sabotage)));
+                self.busy_count.fetch_add(1, Ordering::Relaxed);
+                let outcome = unless_panicking::<P, _>(Box::pin(worker.round(&seat))).await;
+                self.busy_count.fetch_sub(1, Ordering::Relaxed);
+                let Some(is_idle) = outcome else {
+                    tracing::error!(volume = %self.hosted.volume, worker = ?S::WORKER, "a background worker panicked");
+                    *shift = None;
+                    return pending().await;
+                };
+                seat.note_idle(S::WORKER, grounds, is_idle);
             }
-        })
-        .await;
+            self.sleep_until(due_ms).await;
+        }
     }
 }
 
-async fn work<P: Platform, S: Shift>((context, hosted): Parts<P>, new: fn(Patience, Sabotage) -> S) {
-    let mut shift = None;
-    let mut pace = Pace { interval_ms: S::INTERVAL_MS, due_ms: 0 };
-    let mut leadership = Leadership::of(&hosted.group);
-    while let Some(term) = leadership.wait().await {
-        Box::pin(async {
-            let seat = Seat { context: &context, hosted: &hosted, term };
-            let grounds = seat.grounds();
-            // One that is being imported has only a part of its records.
-            if seat.table(|table| table.configuration().is_some()) {
-                let shift = shift.get_or_insert_with(|| Box::new(new(context.patience, context.sabotage)));
-                let is_idle = shift.round(&seat).await;
-                seat.note_idle(S::WORKER, grounds, is_idle);
-            }
-            pace.tick(&context.platform).await;
-        })
-        .await;
-    }
+/// `None` if the round panics. The other workers of the task must go on: they expire sessions and rebuild shards.
+async fn unless_panicking<P: Platform, T>(mut round: impl Future<Output = T> + Unpin) -> Option<T> {
+    poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| std::pin::Pin::new(&mut round).poll(context))) {
+        Ok(polled) => polled.map(Some),
+        Err(_) if P::SURVIVES_PANICS => Poll::Ready(None),
+        Err(panic) => std::panic::resume_unwind(panic),
+    })
+    .await
 }

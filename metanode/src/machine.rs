@@ -12,11 +12,14 @@ use holdfast_proto::record::TableCommand;
 use prost::Message;
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
+use std::sync::OnceLock;
 
 /// Entries between two fixed indices at which replicas note their digest (R26).
 const DIGEST_INTERVAL: u64 = 4096;
 /// Digests kept: those of a second of the busiest table, so that the reports of all replicas have one in common.
 const DIGESTS_MAX: usize = 8;
+/// Largest table that is unloaded. It loads in a millisecond, and in a larger one the fixed overhead hardly counts.
+const UNLOADED_BYTES_MAX: u64 = 64 << 10;
 
 /// The Raft group of a life of a volume's table (D4). Each life has its own, so that replicas which were given up never reach the new ones.
 pub fn raft_group(volume: VolumeId, incarnation: Incarnation) -> RaftGroupId {
@@ -36,7 +39,10 @@ pub(crate) fn incarnation_of(group: RaftGroupId) -> Incarnation {
 /// One replica of a metadata table: takes entries of the log and snapshots as the bytes that they come as.
 #[derive(Debug, Default)]
 pub struct TableMachine {
-    table: Table,
+    /// Empty while it is unloaded.
+    table: OnceLock<Box<Table>>,
+    /// The table as a compressed snapshot, from its unloading until its next change.
+    packed: Option<Box<[u8]>>,
     /// Index of the last command, if one was applied since the last snapshot was read.
     last: Option<LogIndex>,
     /// At the last fixed indices.
@@ -49,9 +55,7 @@ pub struct TableMachine {
 impl TableMachine {
     /// An empty one that breaks a rule.
     pub fn sabotaged(sabotage: Sabotage) -> Self {
-        let mut table = Table::new();
-        table.break_rule(sabotage);
-        Self { table, sabotage, ..Self::default() }
+        Self { sabotage, ..Self::default() }
     }
 
     /// An empty one that counts against a memory limit.
@@ -66,8 +70,9 @@ impl TableMachine {
     }
 
     fn count_memory(&mut self) {
+        let bytes = self.packed.as_ref().map_or_else(|| self.table().memory_bytes(), |packed| packed.len() as u64);
         if let Some(share) = &mut self.memory {
-            share.set(self.table.memory_bytes());
+            share.set(bytes);
         }
     }
 
@@ -77,14 +82,42 @@ impl TableMachine {
     }
 
     fn last_digest(&self) -> Option<TableDigest> {
-        self.last.map(|index| TableDigest { index: index.0, digest: self.table.digest() })
+        self.last.map(|index| TableDigest { index: index.0, digest: self.table().digest() })
     }
 
     /// The table as of the last entry or snapshot.
     #[must_use]
     pub fn table(&self) -> &Table {
-        &self.table
+        self.table.get_or_init(|| {
+            let mut table = self.packed.as_deref().map_or_else(Table::new, unpack);
+            table.break_rule(self.sabotage);
+            Box::new(table)
+        })
     }
+
+    fn table_mut(&mut self) -> &mut Table {
+        let _ = self.table();
+        self.packed = None;
+        self.table.get_mut().expect("it was just loaded")
+    }
+
+    /// Keeps a small table only as the bytes of its snapshot. The next use loads it again.
+    pub fn unload(&mut self) {
+        if self.packed.is_none() {
+            let mut bytes = Vec::new();
+            if self.table().memory_bytes() > UNLOADED_BYTES_MAX || self.table().freeze().write_to(&mut bytes).is_err() {
+                return;
+            }
+            self.packed = Some(lz4_flex::compress_prepend_size(&bytes)[..].into());
+        }
+        self.table.take();
+        self.count_memory();
+    }
+}
+
+fn unpack(packed: &[u8]) -> Table {
+    let snapshot = lz4_flex::decompress_size_prepended(packed).expect("this process compressed it");
+    Table::restore(&mut &snapshot[..]).expect("this process encoded it")
 }
 
 fn op_of(command: &[u8]) -> Option<Op> {
@@ -103,7 +136,7 @@ impl StateMachine for TableMachine {
     fn apply(&mut self, index: LogIndex, command: &[u8]) -> Result<Bytes, Broken> {
         let command =
             TableCommand::decode(command).map_err(|error| Broken(format!("cannot decode the command: {error}")))?;
-        let answer = self.table.apply_encoded(&command).map_err(|broken| Broken(broken.0))?;
+        let answer = self.table_mut().apply_encoded(&command).map_err(|broken| Broken(broken.0))?;
         self.last = Some(index);
         self.count_memory();
         if index.0.is_multiple_of(DIGEST_INTERVAL) {
@@ -114,12 +147,15 @@ impl StateMachine for TableMachine {
     }
 
     fn snapshot(&self) -> Box<dyn Snapshot> {
-        Box::new(FrozenMachine(self.table.freeze()))
+        // An unloaded table stays unloaded.
+        let unpacked = self.packed.as_deref().map(unpack);
+        Box::new(FrozenMachine(unpacked.as_ref().unwrap_or_else(|| self.table()).freeze()))
     }
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Broken> {
-        self.table = Table::restore(from).map_err(|error| Broken(error.to_string()))?;
-        self.table.break_rule(self.sabotage);
+        let mut table = Table::restore(from).map_err(|error| Broken(error.to_string()))?;
+        table.break_rule(self.sabotage);
+        (self.table, self.packed) = (Box::new(table).into(), None);
         self.count_memory();
         Ok(())
     }
@@ -129,6 +165,38 @@ impl StateMachine for TableMachine {
     }
 
     fn digest(&self) -> u64 {
-        self.table.digest()
+        self.table().digest()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_proto::meta::{Configure, Mutation};
+
+    #[test]
+    fn a_table_that_is_unloaded_between_commands_equals_one_that_is_not() {
+        let (mut unloaded, mut loaded) = (TableMachine::default(), TableMachine::default());
+        for index in 1..=3 {
+            let configure = Configure {
+                volume: 9,
+                incarnation: 1,
+                data_shards: 4,
+                parity_shards: 2,
+                quota_bytes: index << 20,
+                ..Configure::default()
+            };
+            let mutation = Some(Mutation { op: Some(Op::Configure(configure)) });
+            let command = TableCommand { version: crate::table::COMMAND_VERSION, mutation, ..TableCommand::default() }
+                .encode_to_vec();
+            assert_eq!(unloaded.apply(LogIndex(index), &command), loaded.apply(LogIndex(index), &command));
+            unloaded.unload();
+            let mut snapshot = Vec::new();
+            unloaded.snapshot().write_to(&mut snapshot).unwrap();
+            assert!(unloaded.table.get().is_none());
+            assert_eq!(&Table::restore(&mut &snapshot[..]).unwrap(), loaded.table());
+        }
+        assert_eq!(unloaded.table().configuration().unwrap().quota_bytes, 3 << 20);
+        assert_eq!(unloaded.digests(), loaded.digests());
     }
 }

@@ -172,7 +172,7 @@ mod tests {
 
     impl Neighbours {
         fn assignment(&self, volume: VolumeId) -> Option<TableAssignment> {
-            self.known(|known| known.assignment(volume).cloned())
+            self.known(|known| known.assignment(volume))
         }
 
         fn fingerprint(&self) -> u64 {

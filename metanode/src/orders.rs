@@ -27,7 +27,7 @@ pub fn report<P: Platform>(
     let platform = &context.platform;
     let wait_ms = u32::try_from(interval.as_millis()).unwrap_or(0);
     let stirred = std::mem::take(&mut *context.stirred.lock());
-    let all = || context.all_hosted().iter().map(|hosted| hosted.volume).collect();
+    let all = || context.volumes();
     let due = reporting.due(stirred, platform.now_ms(), u64::from(wait_ms / 2), all);
     let table_report = |hosted: Arc<Hosted<P>>| {
         let (group, status) = (hosted.group.id(), hosted.group.status());
@@ -43,6 +43,7 @@ pub fn report<P: Platform>(
         }))
     };
     let tables = due.into_iter().filter_map(|volume| context.hosted(volume)).filter_map(table_report).collect();
+    context.unload_idle();
     reporting.request(context.reporter, files, tables, wait_ms)
 }
 
@@ -56,11 +57,11 @@ pub async fn obey<P: Platform>(
     let (platform, response) = (&context.platform, Arc::new(response));
     let news = platform.learn(Arc::clone(&response)).await;
     let concerned = match news.of_nodes {
-        true => context.all_hosted(),
-        false => news.tables.iter().filter_map(|volume| context.hosted(*volume)).collect(),
+        true => context.volumes(),
+        false => news.tables.into_iter().collect(),
     };
-    concerned.iter().for_each(|hosted| hosted.hear_news(platform));
-    context.stirred.lock().extend(concerned.iter().map(|hosted| hosted.volume));
+    concerned.iter().for_each(|volume| context.hear_news(*volume));
+    context.stirred.lock().extend(concerned);
     for order in &response.hand_overs {
         if let Some(hosted) = context.hosted(VolumeId(order.volume)) {
             hosted.group.hand_over(NodeId(order.to));

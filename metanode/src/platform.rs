@@ -14,9 +14,9 @@ use holdfast_common::{LogIndex, NodeId, RaftGroupId, VolumeId};
 use holdfast_consensus::{Founding, GroupError, GroupStatus, Plan, ProposeError, ReadError};
 use holdfast_node::superblock::SuperblockError;
 use holdfast_proto::control::{AllocateGroupsRequest, AllocateGroupsResponse, HeartbeatResponse};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::task::JoinError;
 
 /// The answer of another node, or the reason why there is none.
@@ -42,6 +42,8 @@ pub trait Platform: Send + Sync + Sized + 'static {
     type Replica: Replica;
     /// Handle of a task. Dropping it leaves the task running.
     type Task: Send + Sync;
+    /// Whether the panic of a background worker stops only that worker. In a simulation it must fail the run.
+    const SURVIVES_PANICS: bool = false;
 
     /// Monotonic milliseconds.
     fn now_ms(&self) -> u64;
@@ -67,6 +69,8 @@ pub trait Platform: Send + Sync + Sized + 'static {
 
     /// The replica of a Raft group, if this node has one.
     fn replica(&self, group: RaftGroupId) -> Option<Self::Replica>;
+    /// See [`holdfast_consensus::Node::changed`].
+    fn changed(&self) -> impl Future<Output = BTreeSet<RaftGroupId>> + Send;
     /// Returns when the replica is durable.
     fn create(&self, group: RaftGroupId, founding: Founding) -> impl Future<Output = Result<(), OrderFailed>> + Send;
     /// Returns when the removal of the replica is durable.
@@ -85,7 +89,8 @@ pub trait Platform: Send + Sync + Sized + 'static {
 pub trait Replica: Send + Sync + 'static {
     fn id(&self) -> RaftGroupId;
     fn status(&self) -> GroupStatus;
-    fn watch(&self) -> watch::Receiver<GroupStatus>;
+    /// See [`TableMachine::unload`].
+    fn unload(&self);
     /// Reads the state machine. No other method of a replica may be called meanwhile.
     fn machine<T>(&self, look: impl FnOnce(&TableMachine) -> T) -> T;
     fn read_barrier(&self) -> impl Future<Output = Result<(), ReadError>> + Send;
@@ -93,6 +98,7 @@ pub trait Replica: Send + Sync + 'static {
     fn want(&self, plan: Plan);
     fn rest(&self, index: LogIndex, absent: Vec<NodeId>);
     fn wake(&self);
+    fn wake_soon(&self);
     fn hand_over(&self, to: NodeId);
 }
 

@@ -36,6 +36,7 @@ mod sleep;
 mod snapshots;
 mod standing;
 mod store;
+pub(crate) mod unloaded;
 mod wire;
 
 /// Uncommitted bytes above which a leader refuses proposals.
@@ -121,12 +122,24 @@ impl<P, R> GroupCore<P, R> {
     pub(crate) fn new(group: RaftGroupId, options: CoreOptions, replayed: Replayed, resumed: bool) -> Self {
         let again = options.sabotage == Sabotage::AppliedAgain;
         let applied = if again { replayed.before.0 } else { replayed.state.snapshot.index };
+        // Entries behind the snapshot may have changed members, or may yet.
+        let may_change = replayed.entries.iter().any(|entry| entry.kind != wire::COMMAND);
+        let mut core = Self::follower(group, options, replayed, applied);
+        if core.members.all_voters().into_iter().eq([core.id]) && !may_change {
+            if !core.is_stopped() {
+                core.campaign();
+            }
+        } else if resumed && options.sabotage != Sabotage::RestartedVotesAtOnce {
+            core.quiet_ticks = ELECTION_TICKS;
+        }
+        core
+    }
+
+    /// A replica without a leader, whose state machine has the entries up to `applied`.
+    fn follower(group: RaftGroupId, options: CoreOptions, replayed: Replayed, applied: LogIndex) -> Self {
         let logged = replayed.state.hard;
         let id = ReplicaId::new(NodeId(options.node), replayed.state.earlier_count);
         let members = replayed.state.members.clone();
-        // Entries behind the snapshot may have changed members, or may yet.
-        let may_change = replayed.entries.iter().any(|entry| entry.kind != wire::COMMAND);
-        let alone = members.all_voters().into_iter().eq([id]) && !may_change;
         let (store, unknown) = EntryStore::new(replayed);
         let config = Config {
             id: id.0,
@@ -163,11 +176,7 @@ impl<P, R> GroupCore<P, R> {
             random: Random::new(options.seed ^ group.0.rotate_left(32)),
             patience_ticks: 0,
             knock_ticks: 0,
-            quiet_ticks: if resumed && !alone && options.sabotage != Sabotage::RestartedVotesAtOnce {
-                ELECTION_TICKS
-            } else {
-                0
-            },
+            quiet_ticks: 0,
             ticks_to_beat: HEARTBEAT_TICKS,
             proposals: BTreeMap::new(),
             proposals_term: Term::ZERO,
@@ -190,9 +199,6 @@ impl<P, R> GroupCore<P, R> {
             stopped,
         };
         core.draw_patience();
-        if alone && !core.is_stopped() {
-            core.campaign();
-        }
         core
     }
 

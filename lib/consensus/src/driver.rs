@@ -13,7 +13,7 @@ use holdfast_metrics::{Layer, Stopwatch};
 use parking_lot::{Mutex, RwLock};
 
 use crate::core::effects::Effects;
-use crate::group::Group;
+use crate::group::{Common, Group};
 use crate::log::Log;
 use crate::log::record::Record;
 use crate::machine::StateMachine;
@@ -49,7 +49,7 @@ pub(crate) struct Driver<S> {
     pub(crate) make: Make<S>,
     pub(crate) restored: Restored<S>,
     pub(crate) tick: Duration,
-    pub(crate) command_bytes_max: usize,
+    pub(crate) common: Arc<Common>,
     /// Records of a visitor's turn, which ends when they are durable; or what his panic said: nothing can be relied on then.
     pub(crate) left: Result<Vec<Record>, Panicked>,
 }
@@ -170,6 +170,7 @@ impl<S: StateMachine> Driver<S> {
             Item::Want { group, plan } => Input::Want { group, plan },
             Item::Rest { group, index, absent } => Input::Rest { group, index, absent },
             Item::Wake { group } => Input::Wake { group },
+            Item::WakeSoon { group } => Input::WakeSoon { group },
             Item::Create { group, founding, ticket } => {
                 self.create(group, &founding, ticket, controls);
                 return None;
@@ -202,7 +203,7 @@ impl<S: StateMachine> Driver<S> {
             Ok(new) => {
                 if new {
                     let state = (self.make.lock())(group);
-                    let handle = Group::new(group, state, Arc::clone(&self.queue), self.command_bytes_max);
+                    let handle = Group::new(group, state, Arc::clone(&self.common));
                     controls.created.insert(group, handle);
                 }
                 controls.tickets.push(ticket);

@@ -1,13 +1,14 @@
 //! The handle of one Raft group on this node: propose, read, look.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use holdfast_common::{LogIndex, NodeId, RaftGroupId, clock};
 use holdfast_metrics::{Layer, Stopwatch};
-use parking_lot::RwLock;
-use tokio::sync::{oneshot, watch};
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::{Notify, oneshot, watch};
 
 use crate::machine::StateMachine;
 use crate::members::Plan;
@@ -15,15 +16,38 @@ use crate::queue::{Item, Queue};
 use crate::status::{GroupStatus, ProposeError, ReadError, Unapplied};
 use crate::stop::StopReason;
 
+/// State that all Raft groups of a node share.
+pub(crate) struct Common {
+    queue: Arc<Queue>,
+    command_bytes_max: usize,
+    changed: Mutex<BTreeSet<RaftGroupId>>,
+    change: Notify,
+}
+
+impl Common {
+    pub(crate) fn new(queue: Arc<Queue>, command_bytes_max: usize) -> Self {
+        Self { queue, command_bytes_max, changed: Mutex::default(), change: Notify::new() }
+    }
+
+    pub(crate) async fn take_changed(&self) -> BTreeSet<RaftGroupId> {
+        self.change.notified().await;
+        std::mem::take(&mut self.changed.lock())
+    }
+}
+
 /// State of a Raft group that its handles share with the driver.
 pub(crate) struct Shared<S> {
+    id: RaftGroupId,
+    common: Arc<Common>,
     pub(crate) state: RwLock<S>,
     applied: AtomicU64,
     commit: AtomicU64,
     /// Until when reads go ahead without asking the driver (CLOCK_BOOTTIME). Everything committed before the lease was
     /// granted is in the state by then.
     lease_until_ns: AtomicU64,
-    status: watch::Sender<GroupStatus>,
+    status: RwLock<GroupStatus>,
+    /// Made for the first watcher: a channel is larger than all the rest.
+    watched: OnceLock<watch::Sender<GroupStatus>>,
 }
 
 impl<S> Shared<S> {
@@ -32,14 +56,18 @@ impl<S> Shared<S> {
         self.note_applied(status.applied);
         self.commit.store(status.commit.0, Ordering::Release);
         self.lease_until_ns.store(lease_until_ns, Ordering::Release);
-        self.status.send_if_modified(|old| {
-            let same = (old.role, old.term, old.leader, old.is_asleep, &old.stopped, &old.members)
-                == (status.role, status.term, status.leader, status.is_asleep, &status.stopped, &status.members);
-            if !same {
-                *old = status;
+        let mut old = self.status.write();
+        let is_same = (old.role, old.term, old.leader, old.is_asleep, &old.stopped, &old.members)
+            == (status.role, status.term, status.leader, status.is_asleep, &status.stopped, &status.members);
+        *old = status;
+        if !is_same {
+            if let Some(watched) = self.watched.get() {
+                watched.send_replace(old.clone());
             }
-            !same
-        });
+            drop(old);
+            self.common.changed.lock().insert(self.id);
+            self.common.change.notify_one();
+        }
     }
 
     /// The state holds the command at this index, and all before it.
@@ -56,35 +84,34 @@ impl<S> Shared<S> {
     fn status(&self) -> GroupStatus {
         let applied = LogIndex(self.applied.load(Ordering::Acquire));
         let commit = LogIndex(self.commit.load(Ordering::Acquire));
-        GroupStatus { applied, commit: commit.max(applied), ..self.status.borrow().clone() }
+        GroupStatus { applied, commit: commit.max(applied), ..self.status.read().clone() }
     }
 }
 
 /// A handle on a group of this node; cheap to clone.
 pub struct Group<S> {
-    id: RaftGroupId,
     shared: Arc<Shared<S>>,
-    queue: Arc<Queue>,
-    command_bytes_max: usize,
 }
 
 impl<S> Clone for Group<S> {
     fn clone(&self) -> Self {
-        let (shared, queue) = (Arc::clone(&self.shared), Arc::clone(&self.queue));
-        Self { id: self.id, shared, queue, command_bytes_max: self.command_bytes_max }
+        Self { shared: Arc::clone(&self.shared) }
     }
 }
 
 impl<S: StateMachine> Group<S> {
-    pub(crate) fn new(id: RaftGroupId, state: S, queue: Arc<Queue>, command_bytes_max: usize) -> Self {
+    pub(crate) fn new(id: RaftGroupId, state: S, common: Arc<Common>) -> Self {
         let shared = Shared {
+            id,
+            common,
             state: RwLock::new(state),
             applied: AtomicU64::new(0),
             commit: AtomicU64::new(0),
             lease_until_ns: AtomicU64::new(0),
-            status: watch::Sender::new(GroupStatus::default()),
+            status: RwLock::default(),
+            watched: OnceLock::new(),
         };
-        Self { id, shared: Arc::new(shared), queue, command_bytes_max }
+        Self { shared: Arc::new(shared) }
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared<S>> {
@@ -94,7 +121,7 @@ impl<S: StateMachine> Group<S> {
     /// Id of the Raft group.
     #[must_use]
     pub fn id(&self) -> RaftGroupId {
-        self.id
+        self.shared.id
     }
 
     /// Proposes a command and waits for its answer: committed by a majority's stable storage and applied here. An empty
@@ -104,12 +131,12 @@ impl<S: StateMachine> Group<S> {
     /// # Errors
     /// See [`ProposeError`]; only [`ProposeError::Unknown`] leaves open whether it happens.
     pub async fn propose(&self, command: Bytes) -> Result<Bytes, ProposeError> {
-        if command.len() > self.command_bytes_max {
+        if command.len() > self.shared.common.command_bytes_max {
             return Err(ProposeError::TooLarge);
         }
         let _measuring = Stopwatch::start(Layer::Raft, "propose");
         let (ticket, answer) = oneshot::channel();
-        self.queue.push(Item::Propose { group: self.id, command, ticket })?;
+        self.shared.common.queue.push(Item::Propose { group: self.id(), command, ticket })?;
         answer.await.unwrap_or(Err(ProposeError::Unknown))
     }
 
@@ -120,27 +147,32 @@ impl<S: StateMachine> Group<S> {
         if self.status().members.fulfil(&plan) {
             return;
         }
-        let _ = self.queue.push_always(Item::Want { group: self.id, plan });
+        let _ = self.shared.common.queue.push_always(Item::Want { group: self.id(), plan });
     }
 
     /// Says that nothing is left to do for this Raft group, as of the state that had applied `index`. If this replica leads, and nothing has come since,
     /// the group sleeps: it costs nothing, and notices nothing, until somebody brings something to one of its replicas, or [wakes](Self::wake) it.
     /// Every voter must have all entries, except those of the `absent` nodes: the caller wakes the group when one of them returns.
     pub fn rest(&self, index: LogIndex, absent: Vec<NodeId>) {
-        let _ = self.queue.push_always(Item::Rest { group: self.id, index, absent });
+        let _ = self.shared.common.queue.push_always(Item::Rest { group: self.id(), index, absent });
     }
 
     /// Wakes the Raft group if it sleeps. A replica that does not lead then finds out whether its leader lives. Proposals, reads and messages need no
     /// such call.
     pub fn wake(&self) {
         // Also if it seems to be awake: a call of `rest` may be on its way.
-        let _ = self.queue.push_always(Item::Wake { group: self.id });
+        let _ = self.shared.common.queue.push_always(Item::Wake { group: self.id() });
+    }
+
+    /// Like [`Self::wake`], for background work: if many groups are to wake, they take turns.
+    pub fn wake_soon(&self) {
+        let _ = self.shared.common.queue.push_always(Item::WakeSoon { group: self.id() });
     }
 
     /// Passes leadership on to the voter of another node, once that has kept up for two seconds. Nothing happens if this replica does not lead, if
     /// voters are changing, or if the other one does not keep up.
     pub fn hand_over(&self, to: NodeId) {
-        let _ = self.queue.push_always(Item::HandOver { group: self.id, to });
+        let _ = self.shared.common.queue.push_always(Item::HandOver { group: self.id(), to });
     }
 
     /// Waits until [`Self::state`] holds everything acknowledged before this call, by any node. Costs nothing under the
@@ -153,14 +185,14 @@ impl<S: StateMachine> Group<S> {
             return Ok(());
         }
         let (ticket, answer) = oneshot::channel();
-        self.queue.push(Item::Read { group: self.id, ticket })?;
+        self.shared.common.queue.push(Item::Read { group: self.id(), ticket })?;
         answer.await.unwrap_or(Err(ReadError::Stopped))
     }
 
     /// Commands that this replica has in its log and not in its state. `None` if it is stopped.
     pub async fn unapplied(&self) -> Option<Unapplied> {
         let (ticket, answer) = oneshot::channel();
-        self.queue.push_always(Item::Unapplied { group: self.id, ticket }).ok()?;
+        self.shared.common.queue.push_always(Item::Unapplied { group: self.id(), ticket }).ok()?;
         answer.await.ok()?
     }
 
@@ -181,6 +213,7 @@ impl<S: StateMachine> Group<S> {
     /// Follows changes of role, term, leader, members, sleep and stop; `applied` and `commit` are as of the last such change.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<GroupStatus> {
-        self.shared.status.subscribe()
+        let status = self.shared.status.read();
+        self.shared.watched.get_or_init(|| watch::Sender::new(status.clone())).subscribe()
     }
 }

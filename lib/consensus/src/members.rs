@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use holdfast_common::{NodeId, ReplicaId};
 
 /// Replicas of a Raft group by the part they play, each list ascending.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Members {
     /// A majority of these decides.
     pub voters: Vec<ReplicaId>,

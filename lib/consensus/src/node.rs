@@ -1,5 +1,6 @@
 //! A node: the log, the snapshots and the driver of all Raft groups of a process.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
@@ -13,7 +14,7 @@ use crate::config::{ExpectedLog, LOG_DIRECTORY, NodeConfig, SNAPSHOT_DIRECTORY};
 use crate::core::CoreOptions;
 use crate::driver::worker::{Job, Make, Restored, WORKERS, Worker};
 use crate::driver::{self, Driver, Groups, Seat};
-use crate::group::Group;
+use crate::group::{Common, Group};
 use crate::log::LogOptions;
 use crate::log::segment::Preparation;
 use crate::machine::StateMachine;
@@ -32,6 +33,7 @@ use holdfast_storage::{Directory, RealDirectory, create_directories};
 /// All Raft groups of this process, their shared log and their driver. Dropping it shuts it down.
 pub struct Node<S> {
     queue: Arc<Queue>,
+    common: Arc<Common>,
     groups: Groups<S>,
     snapshot_directory: PathBuf,
     reserve: Arc<Reserve>,
@@ -78,8 +80,8 @@ impl<S: StateMachine> Node<S> {
         let identity = log.identity();
         let queue = Arc::new(Queue::new(config.queue_bytes_max, config.queue_inputs_max));
         let make: Make<S> = Arc::new(Mutex::new(make));
-        let command_bytes_max = config.command_bytes_max();
-        let new_group = |id, state| Group::new(id, state, Arc::clone(&queue), command_bytes_max);
+        let common = Arc::new(Common::new(Arc::clone(&queue), config.command_bytes_max()));
+        let new_group = |id, state| Group::new(id, state, Arc::clone(&common));
         let groups = opened.states.into_iter().map(|(id, state)| (id, new_group(id, state))).collect();
 
         let reserve = opened.reserve;
@@ -115,7 +117,7 @@ impl<S: StateMachine> Node<S> {
             make,
             restored,
             tick: config.tick,
-            command_bytes_max,
+            common: Arc::clone(&common),
             left: Ok(Vec::new()),
         };
         for (id, group) in &*groups.read() {
@@ -138,7 +140,7 @@ impl<S: StateMachine> Node<S> {
         let threads = Mutex::new(threads.map_err(io_error(&config.directory))?);
         // Only now: what visits holds the driver until its thread ends.
         queue.let_visitors(Box::new(move |items| driver::visit(&visited, items)));
-        Ok(Self { queue, groups, snapshot_directory, reserve, identity, threads })
+        Ok(Self { queue, common, groups, snapshot_directory, reserve, identity, threads })
     }
 
     /// Creates this node's replica of a group; durable when it returns. Every replica is created with the same
@@ -181,6 +183,11 @@ impl<S: StateMachine> Node<S> {
     #[must_use]
     pub fn group(&self, group: RaftGroupId) -> Option<Group<S>> {
         self.groups.read().get(&group).cloned()
+    }
+
+    /// Waits for groups whose role, term, leader, members or sleep have changed since the last call. For one caller.
+    pub async fn changed(&self) -> BTreeSet<RaftGroupId> {
+        self.common.take_changed().await
     }
 
     /// Takes messages in that another node's outbox sent, and may drive (see [`Group::state`]). Does not wait for the disk; drops

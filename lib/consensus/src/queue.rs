@@ -50,6 +50,7 @@ pub(crate) enum Item {
     Want { group: RaftGroupId, plan: Plan },
     Rest { group: RaftGroupId, index: LogIndex, absent: Vec<NodeId> },
     Wake { group: RaftGroupId },
+    WakeSoon { group: RaftGroupId },
     Create { group: RaftGroupId, founding: Founding, ticket: ControlTicket },
     Drop { group: RaftGroupId, ticket: ControlTicket },
     Unapplied { group: RaftGroupId, ticket: oneshot::Sender<Option<Unapplied>> },

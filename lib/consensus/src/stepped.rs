@@ -236,6 +236,16 @@ impl<S: StateMachine> SteppedNode<S> {
         self.site.inbox.push_back(Input::Wake { group });
     }
 
+    /// As [`crate::Group::wake_soon`].
+    pub fn wake_soon(&mut self, group: RaftGroupId) {
+        self.site.inbox.push_back(Input::WakeSoon { group });
+    }
+
+    /// The state machine, for changes of its representation.
+    pub fn state_mut(&mut self, group: RaftGroupId) -> Option<&mut S> {
+        self.site.groups.get_mut(&group).map(|held| &mut held.state)
+    }
+
     /// Drops this node's replica of a group in the next turn, with its snapshots; durable when a [`Turn`] names it.
     pub fn drop_group(&mut self, group: RaftGroupId) {
         self.controls.push_back(Control::Drop { group });

@@ -15,6 +15,9 @@ use crate::members::{Founding, Plan};
 use crate::sabotage::Sabotage;
 use crate::status::{GroupError, GroupStatus, ProposeError, ReadError, Unapplied};
 use crate::stop::{Panicked, StopReason};
+use replicas::Replicas;
+
+mod replicas;
 
 /// Most live entries of one Raft group that are written again when it pins the log; one with more is snapshot instead.
 const CARRY_BYTES_MAX: u64 = 256 << 10;
@@ -73,6 +76,10 @@ pub(crate) enum Input<P, R> {
     Wake {
         group: RaftGroupId,
     },
+    /// A Raft group is to wake in its turn.
+    WakeSoon {
+        group: RaftGroupId,
+    },
     /// A snapshot's way to a follower ended.
     SnapshotReported {
         group: RaftGroupId,
@@ -94,11 +101,7 @@ impl<P, R> Input<P, R> {
 /// The Raft groups of a node.
 pub(crate) struct NodeCore<P, R> {
     options: CoreOptions,
-    groups: BTreeMap<RaftGroupId, GroupCore<P, R>>,
-    /// Those for which time passes: they neither sleep nor are stopped.
-    awake: BTreeSet<RaftGroupId>,
-    /// Length of the longest snapshot that one of the others has; `None` if another one fell asleep or woke since it was known.
-    sleeping_bytes_max: Option<u64>,
+    groups: Replicas<P, R>,
     /// Those that want a look in the next step, though nothing came for them.
     stirred: BTreeSet<RaftGroupId>,
     /// Number of the next snapshot file.
@@ -115,24 +118,11 @@ pub(crate) struct NodeCore<P, R> {
 impl<P, R> NodeCore<P, R> {
     /// Starts with the Raft groups as the log has them. `next_file` is above all snapshot files there are.
     pub(crate) fn new(options: CoreOptions, groups: BTreeMap<RaftGroupId, Replayed>, next_file: u64) -> Self {
-        let groups: BTreeMap<RaftGroupId, GroupCore<P, R>> =
-            groups.into_iter().map(|(id, replayed)| (id, GroupCore::new(id, options, replayed, true))).collect();
+        let groups = Replicas::resume(options, groups);
         let (recorded, mut out) = (BTreeSet::new(), Effects::default());
-        let stopped = groups.iter().filter_map(|(id, core)| Some((*id, core.stopped()?.clone())));
-        out.broken = stopped.collect();
-        let (awake, stirred) = (groups.keys().copied().collect(), groups.keys().copied().collect());
-        Self {
-            options,
-            groups,
-            awake,
-            sleeping_bytes_max: None,
-            stirred,
-            next_file,
-            now: 0,
-            recorded,
-            is_tight: false,
-            out,
-        }
+        out.broken = groups.loaded().filter_map(|(id, core)| Some((id, core.stopped()?.clone()))).collect();
+        let stirred = groups.loaded().map(|(id, _)| id).collect();
+        Self { options, groups, stirred, next_file, now: 0, recorded, is_tight: false, out }
     }
 
     /// Says whether the disks have room for what grows.
@@ -147,25 +137,18 @@ impl<P, R> NodeCore<P, R> {
 
     /// Length of the longest snapshot that a group may have to write next, about.
     pub(crate) fn snapshot_bytes_max(&mut self) -> u64 {
-        let sleeping = self.sleeping_bytes_max.unwrap_or_else(|| {
-            let sleeping = self.groups.iter().filter(|(group, _)| !self.awake.contains(group));
-            sleeping.map(|(_, core)| core.snapshot_bytes()).max().unwrap_or(0)
-        });
-        self.sleeping_bytes_max = Some(sleeping);
-        let awake = self.awake.iter().filter_map(|group| self.groups.get(group)).map(GroupCore::snapshot_bytes);
-        awake.max().unwrap_or(0).max(sleeping)
+        self.groups.snapshot_bytes_max()
     }
 
     /// Current snapshots of the groups that go on; those in the state they were created with have none.
     pub(crate) fn snapshots(&self) -> Vec<(RaftGroupId, SnapshotMark)> {
-        let going = self.groups.iter().filter(|(_, core)| !core.is_stopped());
-        going.map(|(group, core)| (*group, core.mark())).filter(|(_, mark)| mark.index != LogIndex::ZERO).collect()
+        self.groups.snapshots()
     }
 
     /// Has the snapshot of a group written anew if this file, which is damaged, is the current one. Says whether it is.
     pub(crate) fn replace_damaged(&mut self, group: RaftGroupId, file: u64) -> bool {
         self.stirred.insert(group);
-        self.groups.get_mut(&group).is_some_and(|core| core.replace_damaged(file))
+        self.groups.load(group).is_some_and(|core| core.replace_damaged(file))
     }
 
     /// A number for a snapshot file that comes from elsewhere.
@@ -175,7 +158,7 @@ impl<P, R> NodeCore<P, R> {
     }
 
     /// Says whether a replica may be made, and is not there.
-    pub(crate) fn may_create(&self, group: RaftGroupId, founding: &Founding) -> Result<bool, GroupError> {
+    pub(crate) fn may_create(&mut self, group: RaftGroupId, founding: &Founding) -> Result<bool, GroupError> {
         let members = founding.members();
         if founding.founders.is_empty()
             || founding.founders.contains(&NodeId(0))
@@ -183,7 +166,7 @@ impl<P, R> NodeCore<P, R> {
         {
             return Err(GroupError::BadVoters);
         }
-        let Some(core) = self.groups.get(&group) else { return Ok(true) };
+        let Some(core) = self.groups.load(group) else { return Ok(true) };
         let is_same = core.id().earlier_count() == founding.earlier_count
             && (core.members().plan > 0 || core.members().voters == members.voters);
         if is_same { Ok(false) } else { Err(GroupError::Exists(group)) }
@@ -211,11 +194,9 @@ impl<P, R> NodeCore<P, R> {
 
     /// Drops a group, durably with this turn's records. Says whether it was there.
     pub(crate) fn drop_group(&mut self, group: RaftGroupId) -> bool {
-        let Some(mut core) = self.groups.remove(&group) else { return false };
+        let Some(mut core) = self.groups.remove(group) else { return false };
         core.stop(StopReason::Dropped, &mut self.out);
         self.recorded.remove(&group);
-        self.awake.remove(&group);
-        self.sleeping_bytes_max = None;
         self.out.records.push(Record::Drop(group));
         true
     }
@@ -224,13 +205,17 @@ impl<P, R> NodeCore<P, R> {
     pub(crate) fn step(&mut self, now: u64, inputs: Vec<Input<P, R>>) -> Effects<P, R> {
         self.now = now;
         let mut touched = std::mem::take(&mut self.stirred);
+        // Before any input: a replica must have no output pending when it is unloaded.
+        if inputs.iter().any(|input| matches!(input, Input::Tick)) {
+            touched.extend(self.groups.unload_drowsy(!self.is_tight));
+        }
         let mut proposals: BTreeMap<RaftGroupId, Vec<(Bytes, P)>> = BTreeMap::new();
         let mut refused = Vec::new();
         for input in inputs {
             match input {
                 Input::Propose { group, command, ticket, frees } => {
                     // Whoever does not lead says so: the leader may have room.
-                    let leads = self.groups.get(&group).is_some_and(|core| core.leads() && !core.is_stopped());
+                    let leads = self.groups.load(group).is_some_and(|core| core.leads() && !core.is_stopped());
                     let is_taken = frees && self.options.sabotage != Sabotage::FreeingRefused;
                     match self.is_tight && !is_taken && leads {
                         true => refused.push((ticket, ProposeError::NoSpace)),
@@ -238,7 +223,10 @@ impl<P, R> NodeCore<P, R> {
                     }
                 }
                 Input::Tick => {
-                    for group in self.awake.iter().copied().collect::<Vec<_>>() {
+                    for group in self.groups.take_waking() {
+                        touched.extend(self.take(Input::Wake { group }));
+                    }
+                    for group in self.groups.awake.iter().copied().collect::<Vec<_>>() {
                         touched.insert(group);
                         self.with(group, |core, _, _| core.tick(now));
                     }
@@ -250,7 +238,7 @@ impl<P, R> NodeCore<P, R> {
         // After the messages, so that proposals do not meet a leader that was just deposed.
         for (group, commands) in proposals {
             touched.insert(group);
-            if self.groups.get(&group).is_some_and(|core| !core.is_stopped()) {
+            if self.groups.load(group).is_some_and(|core| !core.is_stopped()) {
                 self.with(group, |core, _, out| core.propose(now, commands, out));
             } else {
                 self.out.failed.extend(commands.into_iter().map(|(_, ticket)| (ticket, ProposeError::Stopped)));
@@ -260,28 +248,16 @@ impl<P, R> NodeCore<P, R> {
         let effects = self.collect(touched.clone());
         for group in touched {
             self.with(group, |core, _, _| core.fall_asleep(now));
-            self.note_awake(group);
+            self.groups.note_awake(group);
         }
         effects
-    }
-
-    /// Time passes for a Raft group as long as it neither sleeps nor is stopped.
-    fn note_awake(&mut self, group: RaftGroupId) {
-        let ticks = |core: &GroupCore<P, R>| !core.is_asleep() && !core.is_stopped();
-        let has_changed = match self.groups.get(&group).is_some_and(ticks) {
-            true => self.awake.insert(group),
-            false => self.awake.remove(&group),
-        };
-        if has_changed {
-            self.sleeping_bytes_max = None;
-        }
     }
 
     fn take(&mut self, input: Input<P, R>) -> Option<RaftGroupId> {
         let now = self.now;
         match input {
             Input::Read { group, ticket } => {
-                if self.groups.get(&group).is_some_and(|core| !core.is_stopped()) {
+                if self.groups.load(group).is_some_and(|core| !core.is_stopped()) {
                     self.with(group, |core, _, out| core.read(now, ticket, out));
                     return Some(group);
                 }
@@ -312,6 +288,10 @@ impl<P, R> NodeCore<P, R> {
                 self.with(group, |core, _, out| core.rest(now, index, &absent, out))
             }
             Input::Wake { group } => self.with(group, |core, _, out| core.wake(now, out)),
+            Input::WakeSoon { group } => {
+                self.groups.wake_soon(group);
+                None
+            }
             Input::SnapshotReported { group, to, ok } => self.with(group, |core, _, _| core.snapshot_reported(to, ok)),
             Input::Tick | Input::Propose { .. } => None,
         }
@@ -324,7 +304,7 @@ impl<P, R> NodeCore<P, R> {
         let mut to_recall = Vec::new();
         for group in groups.iter().take(CARRY_GROUPS_MAX) {
             // A stopped group too: it must not hold the log for ever.
-            let Some(core) = self.groups.get_mut(group) else { continue };
+            let Some(core) = self.groups.load(*group) else { continue };
             let carried = core.carry_forward(CARRY_BYTES_MAX, &mut self.out);
             self.stirred.insert(*group);
             to_recall.extend((!carried).then_some(*group));
@@ -351,7 +331,7 @@ impl<P, R> NodeCore<P, R> {
             }
         }
         for (group, reason) in std::mem::take(&mut self.out.broken) {
-            if let Some(core) = self.groups.get_mut(&group) {
+            if let Some(core) = self.groups.load(group) {
                 core.stop(reason.clone(), &mut self.out);
             }
             self.out.broken.push((group, reason));
@@ -361,7 +341,7 @@ impl<P, R> NodeCore<P, R> {
 
     /// Takes a group out on this node (R26); the others go on.
     pub(crate) fn stop(&mut self, group: RaftGroupId, reason: StopReason) {
-        if let Some(core) = self.groups.get_mut(&group).filter(|core| !core.is_stopped()) {
+        if let Some(core) = self.groups.load(group).filter(|core| !core.is_stopped()) {
             core.stop(reason.clone(), &mut self.out);
             self.out.broken.push((group, reason));
         }
@@ -374,7 +354,7 @@ impl<P, R> NodeCore<P, R> {
         group: RaftGroupId,
         action: impl FnOnce(&mut GroupCore<P, R>, &mut u64, &mut Effects<P, R>),
     ) -> Option<RaftGroupId> {
-        let core = self.groups.get_mut(&group).filter(|core| !core.is_stopped())?;
+        let core = self.groups.load(group).filter(|core| !core.is_stopped())?;
         let (next_file, out) = (&mut self.next_file, &mut self.out);
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| action(core, next_file, out))) {
             core.distrust();
@@ -384,12 +364,12 @@ impl<P, R> NodeCore<P, R> {
     }
 
     /// `None` if the Raft group is not here, or stopped.
-    pub(crate) fn unapplied(&self, group: RaftGroupId) -> Option<Unapplied> {
-        self.groups.get(&group).filter(|core| !core.is_stopped()).map(GroupCore::unapplied)
+    pub(crate) fn unapplied(&mut self, group: RaftGroupId) -> Option<Unapplied> {
+        self.groups.load(group).filter(|core| !core.is_stopped()).map(|core| core.unapplied())
     }
 
     pub(crate) fn status(&self, group: RaftGroupId) -> Option<(GroupStatus, u64)> {
-        self.groups.get(&group).map(|core| (core.status(), core.lease_until_ns()))
+        self.groups.status(group)
     }
 }
 

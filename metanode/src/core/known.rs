@@ -19,7 +19,9 @@ pub(crate) const ADDRESSES_PAGE_BYTES_MAX: usize = 256 << 10;
 #[derive(Debug, Default)]
 pub struct Known {
     nodes: BTreeMap<NodeId, Place>,
-    tables: BTreeMap<VolumeId, TableAssignment>,
+    /// Encoded, which takes a fifth of the memory, and without their moves.
+    tables: BTreeMap<VolumeId, Box<[u8]>>,
+    moves: BTreeMap<VolumeId, Vec<SlotMove>>,
     /// Equal for equal addresses, liveness and health of disks, on every metanode.
     fingerprint: u64,
     /// People have said that nothing is to be healed. Not written down.
@@ -73,7 +75,7 @@ impl Known {
     /// Takes over what a former run wrote down.
     pub fn recalled(record: Record) -> Self {
         // Nodes may have come back with an older build since: what they know must be heard in this run.
-        let unheard = |table: TableAssignment| TableAssignment { feature_level: 0, moves: Vec::new(), ..table };
+        let unheard = |table: TableAssignment| pack(TableAssignment { feature_level: 0, ..table });
         let tables = record.tables.into_iter().map(|table| (VolumeId(table.volume), unheard(table))).collect();
         let mut known = Self { tables, minimum_client_level: record.minimum_client_level, ..Self::default() };
         known.note_nodes(&record.nodes);
@@ -95,7 +97,7 @@ impl Known {
         };
         Record {
             nodes: self.nodes.iter().map(endpoint).collect(),
-            tables: self.tables.values().cloned().collect(),
+            tables: self.tables.keys().filter_map(|volume| self.assignment(*volume)).collect(),
             minimum_client_level: self.minimum_client_level,
         }
     }
@@ -113,7 +115,12 @@ impl Known {
         // What is not mentioned stays (R7).
         for table in &response.tables {
             let volume = VolumeId(table.volume);
-            let former = self.tables.insert(volume, table.clone());
+            let former = self.assignment(volume);
+            self.tables.insert(volume, pack(table.clone()));
+            match table.moves.is_empty() {
+                true => self.moves.remove(&volume),
+                false => self.moves.insert(volume, table.moves.clone()),
+            };
             let has_work = former
                 .as_ref()
                 .is_none_or(|former| former.moves != table.moves || former.feature_level < table.feature_level);
@@ -130,6 +137,7 @@ impl Known {
     /// Returns whether it was known.
     pub fn forget_table(&mut self, volume: VolumeId) -> bool {
         self.news.1.remove(&volume);
+        self.moves.remove(&volume);
         self.tables.remove(&volume).is_some()
     }
 
@@ -196,7 +204,7 @@ impl Known {
 
     /// Slots of a volume that are to change their disk for balance.
     pub(crate) fn moves(&self, volume: VolumeId) -> &[SlotMove] {
-        self.tables.get(&volume).map_or(&[], |table| &table.moves)
+        self.moves.get(&volume).map_or(&[], Vec::as_slice)
     }
 
     /// Disks that are to be emptied.
@@ -285,8 +293,9 @@ impl Known {
         self.fingerprint
     }
 
-    pub(crate) fn assignment(&self, volume: VolumeId) -> Option<&TableAssignment> {
-        self.tables.get(&volume)
+    pub(crate) fn assignment(&self, volume: VolumeId) -> Option<TableAssignment> {
+        let table = TableAssignment::decode(&**self.tables.get(&volume)?).expect("this process encoded it");
+        Some(TableAssignment { moves: self.moves(volume).to_vec(), ..table })
     }
 
     /// This node's clock as it may be stamped into an entry: at most an hour ahead of the volume manager's. Table
@@ -296,6 +305,10 @@ impl Known {
         let ahead_ns = now_ns.saturating_sub(at_ns).saturating_add(CLOCK_AHEAD_NS_MAX);
         wall_ns.min(heard_ns.saturating_add_unsigned(ahead_ns))
     }
+}
+
+fn pack(table: TableAssignment) -> Box<[u8]> {
+    TableAssignment { moves: Vec::new(), ..table }.encode_to_vec().into()
 }
 
 /// Free space changes with every heartbeat, and a feature level is not believed from the file: no reasons to write it.

@@ -125,7 +125,7 @@ struct Fading {
 pub(crate) struct Leases {
     term: Term,
     /// Orders all grants and recalls.
-    stamp: u64,
+    pub(crate) stamp: u64,
     leases: BTreeMap<(InodeId, SessionId), Lease>,
     holders: BTreeMap<SessionId, Holder>,
     /// By inode and stamp.
@@ -156,6 +156,15 @@ pub(crate) struct Leases {
 impl Leases {
     pub(crate) fn sabotaged(sabotage: Sabotage) -> Self {
         Self { sabotage, ..Self::default() }
+    }
+
+    /// Whether a session that has ended may still rely on its cache.
+    pub(crate) fn has_promises(&self, now_ms: u64) -> bool {
+        self.fading
+            .values()
+            .map(|fading| &fading.until_ms)
+            .chain(self.former.values())
+            .any(|until_ms| now_ms < *until_ms)
     }
 
     /// Lanes whose requests may go on since the last call, a bit for each.

@@ -196,7 +196,12 @@ pub(crate) fn table_report(
         clients: None,
         rebuilt_bytes: 0,
         asleep: status.is_asleep,
-        replica: status.replica.0,
+        // One that has not started since a restart may yet break on its log, so it must not count for a majority.
+        replica: if status.is_asleep && status.leader.is_none() && status.stopped.is_none() {
+            0
+        } else {
+            status.replica.0
+        },
         sits_out: status.role == Role::Stopped || !status.members.voters.contains(&status.replica),
         broken_at: match status.stopped {
             Some(StopReason::Broken { index, .. } | StopReason::ApplyPanicked { index, .. }) => index.0,
@@ -206,6 +211,7 @@ pub(crate) fn table_report(
         digests: if status.role == Role::Stopped { Vec::new() } else { machine.digests() },
         plan: known
             .assignment(volume)
+            .as_ref()
             .and_then(plan_of)
             .filter(|plan| status.members.fulfil(plan))
             .map_or(0, |p| p.number),

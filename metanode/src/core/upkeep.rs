@@ -197,7 +197,7 @@ impl Upkeep {
     /// Configures the table: its first entry, and later what the volume manager changed since.
     fn configure(&mut self, view: &impl View) -> Option<Step> {
         self.stage = Stage::RaiseLevel;
-        let wanted = view.known(|known| known.assignment(view.volume()).map(configure))?;
+        let wanted = view.known(|known| known.assignment(view.volume()).as_ref().map(configure))?;
         // What a former run wrote down may be older than what the table has.
         let is_recalled = !view.known(Known::is_told);
         let fits = |present: &Configuration| {

@@ -16,10 +16,10 @@ use holdfast_proto::data::ProbeRequest;
 use holdfast_proto::method::{DATA_DELETE, DATA_LIST, DATA_PROBE, DATA_REBUILD, DATA_REPACK, DATA_SET_FLOOR};
 use holdfast_transport::Client;
 use prost::Message;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 use tokio::task::{AbortHandle, spawn_blocking};
 
 /// A disk syncs what it promises before it answers, and may be busy.
@@ -71,6 +71,7 @@ impl RealPlatform {
 impl Platform for RealPlatform {
     type Replica = Group<TableMachine>;
     type Task = AbortHandle;
+    const SURVIVES_PANICS: bool = true;
 
     fn now_ms(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
@@ -118,6 +119,10 @@ impl Platform for RealPlatform {
 
     fn replica(&self, group: RaftGroupId) -> Option<Self::Replica> {
         self.node.group(group)
+    }
+
+    async fn changed(&self) -> BTreeSet<RaftGroupId> {
+        self.node.changed().await
     }
 
     async fn create(&self, group: RaftGroupId, founding: Founding) -> Result<(), OrderFailed> {
@@ -170,8 +175,8 @@ impl Replica for Group<TableMachine> {
         Group::status(self)
     }
 
-    fn watch(&self) -> watch::Receiver<GroupStatus> {
-        Group::watch(self)
+    fn unload(&self) {
+        self.state().write().unload();
     }
 
     fn machine<T>(&self, look: impl FnOnce(&TableMachine) -> T) -> T {
@@ -200,6 +205,10 @@ impl Replica for Group<TableMachine> {
 
     fn wake(&self) {
         Group::wake(self);
+    }
+
+    fn wake_soon(&self) {
+        Group::wake_soon(self);
     }
 
     fn hand_over(&self, to: NodeId) {

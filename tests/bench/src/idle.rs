@@ -5,6 +5,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use holdfast_admin::Admin;
+use holdfast_proto::control::CreateVolumeRequest;
+use tokio::task::JoinSet;
 
 use crate::host::{processor_time, unmount, wait_for};
 use crate::interrupt;
@@ -18,6 +21,8 @@ const WATCH: Duration = Duration::from_secs(30);
 const SLEEP_TIMEOUT: Duration = Duration::from_secs(600);
 /// Creations whose median is said: the last ones before each line.
 const TIMED: usize = 100;
+/// Concurrent creations of the volumes before those.
+const PARALLEL: usize = 32;
 const HEADER: [&str; 6] = [
     "Volumes",
     "Create",
@@ -41,28 +46,22 @@ pub(crate) fn run(binary: &Path, directory: &Path, counts: &[usize], table: &mut
         Ok([pids[..3].iter().map(|pid| processor_time(*pid)).sum::<Result<_>>()?, processor_time(pids[3])?])
     };
     table.row(HEADER);
-    let mut creations = Vec::new();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let admin = runtime.block_on(Admin::connect(holdfast.volmgr()))?;
+    let mut created = 0;
     for count in counts {
-        while creations.len() < *count {
-            interrupt::check()?;
-            let begun = Instant::now();
-            holdfast.ask(&["volume", "create", &format!("idle-{}", creations.len())])?;
-            creations.push(begun.elapsed());
-        }
+        let first_timed = count.saturating_sub(TIMED).max(created);
+        runtime.block_on(create(&admin, created..first_timed, PARALLEL))?;
+        let mut last = runtime.block_on(create(&admin, first_timed..*count, 1))?;
+        created = created.max(*count);
         wait_for("all volumes to sleep", SLEEP_TIMEOUT, || {
-            std::thread::sleep(Duration::from_secs(2));
-            Ok(holdfast
-                .ask(&["volume", "list"])?
-                .as_array()
-                .into_iter()
-                .flatten()
-                .all(|volume| volume["asleep"] == true))
+            std::thread::sleep(Duration::from_secs(10));
+            Ok(runtime.block_on(admin.volumes())?.iter().all(|volume| volume.asleep))
         })?;
         let before = times()?;
         std::thread::sleep(WATCH);
         let after = times()?;
         let cpu = [0, 1].map(|at| format!("{:.2}%", 100.0 * (after[at] - before[at]).div_duration_f64(WATCH)));
-        let mut last = creations[creations.len().saturating_sub(TIMED)..].to_vec();
         last.sort_unstable();
         let creation =
             last.get(last.len() / 2).map_or_else(|| "-".to_owned(), |median| format!("{} ms", median.as_millis()));
@@ -70,6 +69,21 @@ pub(crate) fn run(binary: &Path, directory: &Path, counts: &[usize], table: &mut
         table.row([[count.to_string(), creation], cpu, memory].concat());
     }
     holdfast.stop()
+}
+
+/// Creates the volumes with these numbers, and returns how long each took.
+async fn create(admin: &Admin, mut numbers: std::ops::Range<usize>, parallel: usize) -> Result<Vec<Duration>> {
+    let (mut running, mut times) = (JoinSet::new(), Vec::new());
+    loop {
+        interrupt::check()?;
+        for number in numbers.by_ref().take(parallel - running.len()) {
+            let (admin, name, begun) = (admin.clone(), format!("idle-{number}"), Instant::now());
+            let request = CreateVolumeRequest { name, data_shards: 4, parity_shards: 2, ..Default::default() };
+            running.spawn(async move { admin.create_volume(request).await.map(|_| begun.elapsed()) });
+        }
+        let Some(done) = running.join_next().await else { return Ok(times) };
+        times.push(done??);
+    }
 }
 
 fn resident_mib(pid: u32) -> Result<u64> {

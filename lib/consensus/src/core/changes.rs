@@ -65,6 +65,15 @@ impl<P, R> GroupCore<P, R> {
         is_settled && !self.members.is_joint() && !self.course.yields && self.course.successor.is_none()
     }
 
+    pub(super) fn has_plan(&self) -> bool {
+        self.course.plan.number != 0
+    }
+
+    /// Restores the plan that the members fulfil, so that older plans are still ignored.
+    pub(super) fn recall_plan(&mut self) {
+        self.course.plan = Plan::new(self.members.plan, &self.members.voters);
+    }
+
     /// A member said something.
     pub(super) fn note_heard(&mut self, from: ReplicaId) {
         if let Some(pace) = self.course.others.get_mut(&from) {

@@ -40,7 +40,7 @@ pub(super) struct Reads<R> {
     /// When the last round began that was confirmed and applied: reads that came before it may go ahead.
     confirmed_ns: Option<u64>,
     rounds: VecDeque<Round>,
-    next_context: u64,
+    pub(super) next_context: u64,
     /// With the times at which they came.
     waiting: Vec<(u64, R)>,
     pub(super) round_wanted: bool,

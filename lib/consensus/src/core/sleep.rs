@@ -26,7 +26,7 @@ const GOOD_NIGHT: &[u8; 8] = b"sleep\0\0\0";
 #[derive(Debug, Default)]
 pub(super) struct Sleep {
     /// Since when it sleeps, by this node's clock.
-    since_ns: Option<u64>,
+    pub(super) since_ns: Option<u64>,
     /// Last entry that the leader has which sends it to sleep; until the end of the turn.
     told: Option<LogIndex>,
 }

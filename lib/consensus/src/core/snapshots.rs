@@ -20,6 +20,11 @@ const RESTORE_TICK_BYTES: u64 = 512 << 10;
 /// Ticks between two tries to write a snapshot that the log asks for: a large state is not written in vain all the time.
 const FREEZE_PAUSE_TICKS: usize = 3 * ELECTION_TICKS;
 
+/// Applied entries after which a snapshot is due, however short they are: each takes about 250 bytes of memory beside its data.
+const ENTRIES_MAX: u64 = 64 << 10;
+/// A large state may have one entry for this many bytes of its snapshot instead.
+const SNAPSHOT_BYTES_PER_ENTRY: u64 = 512;
+
 /// Factor by which snapshots are written more often on a nearly full disk.
 const TIGHT_SNAPSHOTS: u64 = 4;
 
@@ -137,7 +142,10 @@ impl<P, R> GroupCore<P, R> {
         let due = often.max(self.freeze_at_bytes);
         let store = self.raw.store();
         let is_missed = store.take_missed() && self.freeze_pause_ticks == 0;
-        let wanted = std::mem::take(&mut self.freeze_wanted) || is_missed || store.bytes_above_snapshot() >= due;
+        let entries_max = ENTRIES_MAX.max(store.mark().bytes / SNAPSHOT_BYTES_PER_ENTRY);
+        let are_many = self.freeze_at_bytes == 0 && self.applied >= store.mark().index + entries_max;
+        let is_long = are_many || store.bytes_above_snapshot() >= due;
+        let wanted = std::mem::take(&mut self.freeze_wanted) || is_missed || is_long;
         let is_damaged = self.damaged_file == Some(store.mark().file) && self.freeze_pause_ticks == 0;
         let is_due = is_damaged || (wanted && self.applied > store.mark().index);
         if is_due && self.freezing.is_none() && self.written.is_none() {

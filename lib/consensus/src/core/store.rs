@@ -59,7 +59,7 @@ impl EntryStore {
         (store, unknown)
     }
 
-    fn above_snapshot(&self) -> impl Iterator<Item = &Entry> {
+    pub(super) fn above_snapshot(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter().skip(self.offset(self.snapshot.index.next()))
     }
 
@@ -126,6 +126,7 @@ impl EntryStore {
             let last_dropped = &self.entries[count - 1];
             self.before = (LogIndex(last_dropped.index), Term(last_dropped.term));
             self.entries.drain(..count);
+            self.entries.shrink_to_fit();
         }
     }
 

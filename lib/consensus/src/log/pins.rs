@@ -33,6 +33,8 @@ impl Pins {
             self.runs.pop_back();
         }
         if self.runs.back().is_none_or(|(_, s)| *s != segment) {
+            // Most groups are idle, and never have a second run.
+            self.runs.reserve_exact(1);
             self.runs.push_back((first, segment));
         }
         self.last = first + (count - 1);
@@ -64,7 +66,7 @@ impl Pins {
 /// Needs of all Raft groups.
 #[derive(Debug, Default)]
 pub(crate) struct AllPins {
-    groups: BTreeMap<RaftGroupId, Pins>,
+    groups: BTreeMap<RaftGroupId, Box<Pins>>,
     /// Oldest need of each. Every append asks, and ten thousand groups may sleep.
     by_age: BTreeSet<(u64, RaftGroupId)>,
 }

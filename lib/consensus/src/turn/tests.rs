@@ -270,3 +270,17 @@ fn stops_at_an_unknown_kind(snapshot: SnapshotMark) {
         "its entries must be recalled, not written from memory"
     );
 }
+
+#[test]
+fn many_short_entries_are_replaced_by_a_snapshot() {
+    let group = RaftGroupId(6);
+    let mut core: Core = NodeCore::new(CoreOptions { snapshot_log_bytes: 64 << 20, ..options(1) }, BTreeMap::new(), 1);
+    core.create(group, &Founding::of(&[NodeId(1)])).unwrap();
+    turn(&mut core, 0, Vec::new());
+    let propose = |ticket| Input::Propose { group, command: Bytes::from_static(b"x"), ticket, frees: false };
+    let freezes = [60_000, 10_000].map(|count| {
+        core.step(0, (0..count).map(propose).collect());
+        core.persisted().freezes.len()
+    });
+    assert_eq!(freezes, [0, 1]);
+}

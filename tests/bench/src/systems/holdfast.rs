@@ -151,6 +151,11 @@ impl Holdfast {
         })
     }
 
+    /// Address of the volume manager.
+    pub(crate) fn volmgr(&self) -> &str {
+        &self.ready.volmgr
+    }
+
     /// Stops it in the orderly way and says if that did not work.
     pub(crate) fn stop(mut self) -> anyhow::Result<()> {
         let point = self.second_point();

@@ -65,6 +65,7 @@ impl SteppedMetanode {
         let (groups, platform) = (node.groups(), SteppedPlatform::new(node, generation));
         let context = Arc::new(Context::new(platform.clone(), reporter, secret, patience, sabotage));
         groups.into_iter().for_each(|group| leading::host(&context, group));
+        context.platform.spawn(leading::supervise(Arc::clone(&context)));
         platform.spawn(send_heartbeats(Arc::clone(&context), options.heartbeat_interval_ms));
         Ok(Self {
             context,

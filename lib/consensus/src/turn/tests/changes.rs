@@ -52,7 +52,7 @@ fn members_are_told_when_a_restart_would_find_them() {
     let learners = |core: &Core| core.status(GROUP).unwrap().0.members.learners.clone();
     let mut effects = one.step(TICK_NS, vec![plan(1, &[1, 2]), Input::Tick]);
     while !effects.records.is_empty() {
-        let is_applied = !one.groups[&GROUP].members().learners.is_empty();
+        let is_applied = !one.groups.load(GROUP).unwrap().members().learners.is_empty();
         assert!(!is_applied || learners(&one).is_empty(), "it is applied, and not durable yet");
         effects = one.persisted();
     }

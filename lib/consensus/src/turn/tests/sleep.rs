@@ -95,3 +95,67 @@ fn a_promise_not_to_vote_outlives_a_short_sleep() {
     assert!(!ticks(&mut two, &mut later, until).iter().any(asks));
     assert!(turn(&mut one, now, vec![Input::Read { group: GROUP, ticket: 1 }]).reads.len() == 1);
 }
+
+fn is_loaded(core: &Core) -> bool {
+    core.groups.loaded().any(|(group, _)| group == GROUP)
+}
+
+#[test]
+fn an_unloaded_group_keeps_its_status_and_commits_in_the_same_term() {
+    let (mut one, mut two, mut now) = asleep();
+    for core in [&mut one, &mut two] {
+        let before = core.status(GROUP);
+        ticks(core, &mut now, 1);
+        assert!(!is_loaded(core));
+        assert_eq!(core.status(GROUP), before);
+    }
+    let before = one.status(GROUP).unwrap().0;
+    let propose = Input::Propose { group: GROUP, command: vec![7; 4096].into(), ticket: 1, frees: false };
+    let out = turn(&mut one, now, vec![propose]);
+    let answers = turn(&mut two, now, from(1, out.messages, 2));
+    turn(&mut one, now, from(2, answers.messages, 1));
+    let after = one.status(GROUP).unwrap().0;
+    assert_eq!((after.term, after.applied), (before.term, before.applied.next()));
+
+    turn(&mut one, now, vec![Input::Rest { group: GROUP, index: after.applied, absent: vec![NodeId(3)] }]);
+    let mark = one.step(now, vec![Input::Tick]).freezes.pop().expect("a long log is replaced by a snapshot").mark;
+    assert!(is_loaded(&one));
+    turn(&mut one, now, vec![Input::SnapshotWritten { group: GROUP, mark, ok: true }]);
+    ticks(&mut one, &mut now, 1);
+    assert!(!is_loaded(&one));
+    assert_eq!(one.snapshots(), [(GROUP, mark)]);
+}
+
+#[test]
+fn an_answer_from_before_the_unloading_gives_no_lease() {
+    let (mut one, mut two, mut now) = asleep();
+    let mut late = Vec::new();
+    for ticket in 0..2 {
+        ticks(&mut one, &mut now, 50);
+        assert!(!is_loaded(&one));
+        let out = turn(&mut one, now, vec![Input::Read { group: GROUP, ticket }]);
+        assert!(turn(&mut one, now, late).reads.is_empty());
+        let answers = turn(&mut two, now, from(1, out.messages, 2)).messages;
+        late = from(2, answers.clone(), 1);
+        assert_eq!(turn(&mut one, now, from(2, answers, 1)).reads.len(), 1);
+        let index = one.status(GROUP).unwrap().0.applied;
+        turn(&mut one, now, vec![Input::Rest { group: GROUP, index, absent: vec![NodeId(3)] }]);
+    }
+}
+
+#[test]
+fn after_a_restart_many_groups_start_in_turns_and_a_needed_one_starts_at_once() {
+    let replayed = |id| {
+        let (hard, snapshot, members) =
+            (HardState::default(), SnapshotMark::default(), Founding::of(&[NodeId(1)]).members());
+        let state = GroupState { hard, snapshot, installed: false, earlier_count: 0, members };
+        (RaftGroupId(id), Replayed { state, before: (LogIndex::ZERO, Term::ZERO), entries: Vec::new() })
+    };
+    let last = replicas::AWAKE_MAX as u64 + 20;
+    let mut core: Core = NodeCore::new(options(1), (1..=last).map(replayed).collect(), 1);
+    assert_eq!(core.groups.loaded().count(), replicas::AWAKE_MAX);
+    turn(&mut core, 0, vec![Input::Wake { group: RaftGroupId(last) }]);
+    assert_eq!(core.groups.awake.len(), replicas::AWAKE_MAX + 1);
+    ticks(&mut core, &mut 0, 4 * ELECTION_TICKS);
+    assert!((1..=last).all(|id| core.status(RaftGroupId(id)).unwrap().0.role == Role::Leader));
+}

@@ -12,12 +12,12 @@ use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::record::TableCommand;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use prost::Message;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
 /// Tickets of one start are told from those of others by what is above.
 const TICKET_BITS: u32 = 40;
@@ -60,7 +60,9 @@ pub(super) struct Shared {
     now: Mutex<Now>,
     node: Mutex<SteppedNode<TableMachine>>,
     next_ticket: AtomicU64,
-    statuses: Mutex<BTreeMap<RaftGroupId, watch::Sender<GroupStatus>>>,
+    statuses: Mutex<BTreeMap<RaftGroupId, GroupStatus>>,
+    changed: Mutex<BTreeSet<RaftGroupId>>,
+    change: Notify,
     /// By monotonic nanoseconds and ticket.
     sleeps: Waiters<(u64, u64), ()>,
     pub(super) proposals: Waiters<u64, Result<Bytes, ProposeError>>,
@@ -82,6 +84,8 @@ impl SteppedPlatform {
             // An answer that was meant for a former start must find nobody.
             next_ticket: AtomicU64::new(generation << TICKET_BITS),
             statuses: Mutex::default(),
+            changed: Mutex::default(),
+            change: Notify::new(),
             sleeps: Waiters::new(),
             proposals: Waiters::new(),
             reads: Waiters::new(),
@@ -106,16 +110,15 @@ impl SteppedPlatform {
         }
     }
 
-    /// Wakes the tasks that watch a replica whose standing has changed, as [`holdfast_consensus::Group::watch`] does.
+    /// Notes the replicas whose standing has changed, for [`Platform::changed`].
     pub(super) fn publish(&self) {
-        self.statuses.lock().retain(|group, watched| {
-            let status = self.status(*group);
-            let is_stopped = status.role == Role::Stopped;
-            watched.send_if_modified(|old| {
-                let status = GroupStatus { applied: old.applied, commit: old.commit, ..status };
-                std::mem::replace(old, status) != *old
-            });
-            !is_stopped
+        self.statuses.lock().retain(|group, old| {
+            let status = GroupStatus { applied: old.applied, commit: old.commit, ..self.status(*group) };
+            if std::mem::replace(old, status) != *old {
+                self.changed.lock().insert(*group);
+                self.change.notify_one();
+            }
+            old.role != Role::Stopped
         });
     }
 
@@ -180,9 +183,14 @@ impl Platform for SteppedPlatform {
     }
 
     fn replica(&self, id: RaftGroupId) -> Option<SteppedReplica> {
-        let (watched, status) = watch::channel(self.node().status(id)?);
-        self.statuses.lock().insert(id, watched);
-        Some(SteppedReplica { id, status, platform: self.clone() })
+        let status = self.node().status(id)?;
+        self.statuses.lock().entry(id).or_insert(status);
+        Some(SteppedReplica { id, platform: self.clone() })
+    }
+
+    async fn changed(&self) -> BTreeSet<RaftGroupId> {
+        self.change.notified().await;
+        std::mem::take(&mut self.changed.lock())
     }
 
     async fn create(&self, group: RaftGroupId, founding: Founding) -> Result<(), OrderFailed> {
@@ -222,7 +230,6 @@ impl Platform for SteppedPlatform {
 /// One Raft group of the stepped node.
 pub(super) struct SteppedReplica {
     id: RaftGroupId,
-    status: watch::Receiver<GroupStatus>,
     platform: SteppedPlatform,
 }
 
@@ -235,8 +242,10 @@ impl Replica for SteppedReplica {
         self.platform.status(self.id)
     }
 
-    fn watch(&self) -> watch::Receiver<GroupStatus> {
-        self.status.clone()
+    fn unload(&self) {
+        if let Some(machine) = self.platform.node().state_mut(self.id) {
+            machine.unload();
+        }
     }
 
     fn machine<T>(&self, look: impl FnOnce(&TableMachine) -> T) -> T {
@@ -273,6 +282,10 @@ impl Replica for SteppedReplica {
 
     fn wake(&self) {
         self.platform.node().wake(self.id);
+    }
+
+    fn wake_soon(&self) {
+        self.platform.node().wake_soon(self.id);
     }
 
     fn hand_over(&self, to: NodeId) {

@@ -430,13 +430,13 @@ pub fn frees(op: &Op) -> bool {
         Op::Commit(op) => op.files.iter().all(|file| file.inline.is_none()),
         Op::Fallocate(op) => op.mode() == FallocateMode::PunchHole,
         Op::ReserveQuota(op) => op.bytes == 0,
+        Op::SetAcl(op) => op.value.is_empty(),
         Op::AddGroups(_)
         | Op::Configure(_)
         | Op::Import(_)
         | Op::Create(_)
         | Op::Link(_)
         | Op::SetXattr(_)
-        | Op::SetAcl(_)
         | Op::CopyRange(_)
         | Op::ReserveInodes(_)
         | Op::ReserveChunks(_) => false,

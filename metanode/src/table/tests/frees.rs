@@ -3,8 +3,8 @@
 use crate::table::frees;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
-    AddGroups, CloseSession, CreateNode, Fallocate, FallocateMode, OpenSession, ReserveChunks, ReserveQuota, SetAttr,
-    SetXattr, Unlink,
+    AddGroups, CloseSession, CreateNode, Fallocate, FallocateMode, OpenSession, ReserveChunks, ReserveQuota, SetAcl,
+    SetAttr, SetXattr, Unlink,
 };
 
 #[test]
@@ -15,6 +15,7 @@ fn who_mounts_to_delete_may_and_what_grows_may_not() {
         Op::OpenSession(OpenSession::default()),
         Op::Unlink(Unlink::default()),
         Op::SetAttr(truncate),
+        Op::SetAcl(SetAcl::default()),
         Op::Fallocate(punch),
         Op::ReserveQuota(ReserveQuota { bytes: 0 }),
         Op::CloseSession(CloseSession {}),
@@ -23,6 +24,7 @@ fn who_mounts_to_delete_may_and_what_grows_may_not() {
     let refused = [
         Op::Create(CreateNode::default()),
         Op::SetXattr(SetXattr::default()),
+        Op::SetAcl(SetAcl { value: vec![2, 0, 0, 0].into(), ..SetAcl::default() }),
         Op::Fallocate(Fallocate::default()),
         Op::ReserveChunks(ReserveChunks { count: 1 }),
         Op::ReserveQuota(ReserveQuota { bytes: 1 }),

@@ -1,4 +1,4 @@
-//! What follows from the volumes, so that creating one does not visit all the others.
+//! An index of the volumes, so that creating one does not visit all the others.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;

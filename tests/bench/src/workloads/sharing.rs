@@ -30,7 +30,7 @@ pub(super) enum Mounts {
     Two,
 }
 
-/// What the second mount does with a log.
+/// The second mount's use of a log.
 #[derive(Clone, Copy)]
 pub(super) enum Reader {
     Absent,
@@ -45,7 +45,7 @@ pub(super) enum Layout {
     Interleaved,
 }
 
-/// What the second mount does in an ancestor of the paths that are looked up.
+/// The second mount's activity in an ancestor of the paths that are looked up.
 #[derive(Clone, Copy)]
 pub(super) enum Ancestor {
     Quiet,

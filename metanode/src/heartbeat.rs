@@ -15,7 +15,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
+
+/// Pause between heartbeats while urgent reports follow each other.
+const BURST_PAUSE: Duration = Duration::from_millis(10);
 
 /// The node as its heartbeats name it. `HOLDFAST_FEATURE_LEVEL` holds its feature level down: one build then stands for two in a test
 /// of upgrades.
@@ -44,16 +47,27 @@ pub(crate) async fn run(
         }
     }
     let mut reporting = Reporting::default();
+    let mut burst_until = Instant::now();
     loop {
         if let Err(why) = check_home(&context, &home).await {
             return why.to_string();
         }
         platform.exports.expire(platform.now_ms());
-        let request = orders::report(&context, &mut reporting, Some(platform.files.report()), interval);
+        let mut request = orders::report(&context, &mut reporting, Some(platform.files.report()), interval);
+        // Cancelling a request may lose its answer, and then all tables must be reported again. So during a burst of urgent reports,
+        // requests do not wait for news, and are not cancelled.
+        let is_burst = Instant::now() < burst_until;
+        if is_burst {
+            request.wait_ms = 0;
+        }
+        let waits = request.wait_ms > 0;
         let answer = tokio::select! {
             answer = platform.volmgr.heartbeat(request) => answer,
             // The volume manager waits to say something new, and this node has something to say.
-            () = context.report.notified() => continue,
+            () = context.report.notified(), if waits => {
+                burst_until = Instant::now() + interval;
+                continue;
+            }
         };
         // One that numbers its answers waits itself.
         let mut waited = false;
@@ -67,10 +81,10 @@ pub(crate) async fn run(
             Err(status) if is_final(&status) => return status.message().to_owned(),
             Err(status) => complaint.about(&status),
         }
-        if !waited && !reporting.is_urgent() {
+        if (is_burst || !waited) && !reporting.is_urgent() {
             tokio::select! {
-                () = sleep(interval) => {}
-                () = context.report.notified() => {}
+                () = sleep(if waited { BURST_PAUSE } else { interval }) => {}
+                () = context.report.notified() => burst_until = Instant::now() + interval,
             }
         }
     }

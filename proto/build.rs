@@ -12,9 +12,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "metanode.proto",
         "node.proto",
         "raft.proto",
+        "security.proto",
         "snapshot.proto",
     ];
     let descriptors = protox::compile(files, ["schema"])?;
-    tonic_prost_build::configure().bytes(".").compile_fds(descriptors)?;
+    let secrets = [".holdfast.security.AuthorityKey", ".holdfast.security.EnrollRequest"];
+    tonic_prost_build::configure().bytes(".").skip_debug(secrets).compile_fds(descriptors)?;
     Ok(())
 }

@@ -10,12 +10,18 @@ use holdfast_admin::{Admin, Event};
 use serde_json::Value;
 
 use crate::args::{AdminArgs, volmgr_address};
+use crate::identity;
 use crate::progress::Progress;
 
 impl AdminArgs {
     pub(crate) async fn connect(&self) -> Result<Admin> {
-        Ok(Admin::connect(&volmgr_address(self.volmgr.clone())).await?)
+        connect(&volmgr_address(self.volmgr.clone())).await
     }
+}
+
+/// Connects with the command's credential.
+pub(crate) async fn connect(volmgrs: &str) -> Result<Admin> {
+    Ok(Admin::connect(volmgrs, &identity::of_command()?).await?)
 }
 
 /// Prints a result as JSON or as text, ending with one newline.

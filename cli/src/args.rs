@@ -4,6 +4,7 @@
 mod cluster;
 mod host;
 mod overview;
+mod security;
 mod system;
 mod volmgr;
 mod volume;
@@ -13,6 +14,10 @@ pub(crate) use cluster::{
     NewDisk, NodeArgs, NodeCommand, ScrubArgs, ScrubCommand, ScrubWait, StatusArgs, TaskArgs, TaskCommand,
 };
 pub(crate) use host::{ConfigFile, FormatFile, HostArgs, HostCommand, HostFormatArgs, HostServeArgs};
+pub(crate) use security::{
+    AuditArgs, CredentialArgs, CredentialCommand, GrantArgs, LocalNodes, SecurityArgs, SecurityCommand, TokenRole,
+    TokenSource,
+};
 pub(crate) use system::{
     BundleArgs, ClientArgs, ClientCommand, DebugCommand, InstallArgs, LockArgs, LockCommand, ProfileArgs, RequestsArgs,
     StatsArgs, SyncArgs, UmountArgs,
@@ -42,6 +47,7 @@ Examples:
 Environment:
   HOLDFAST_VOLMGR      Volume managers, as HOST[:PORT][,HOST...]; any subset is enough
                        [default: from /etc/holdfast/holdfast.toml, or 127.0.0.1:7400]
+  HOLDFAST_CREDENTIAL  Credential file for a secure cluster
   HOLDFAST_LOG         Log level: error, warn, info, debug, trace, off or MODULE=LEVEL
                        [default: warnings and cluster events]
   HOLDFAST_LOG_DIR     Write daily log files to this directory instead of standard error
@@ -56,6 +62,9 @@ Run 'holdfast COMMAND --help' for the options of a command.";
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
+    /// Credential for a secure cluster, or 'none'; see 'holdfast credential --help'
+    #[arg(long, global = true, value_name = "FILE", display_order = 900)]
+    pub(crate) credential: Option<PathBuf>,
 }
 
 impl Cli {
@@ -95,6 +104,12 @@ pub(crate) enum Command {
     Install(InstallArgs),
     /// Manage volumes; back up and restore their metadata
     Volume(VolumeArgs),
+    /// Secure a cluster, enroll hosts, or rotate the CA
+    Security(SecurityArgs),
+    /// Create, renew, list or revoke credentials
+    Credential(CredentialArgs),
+    /// Show administrative changes and denied requests
+    Audit(AuditArgs),
     /// Show cluster health
     Status(StatusArgs),
     /// Show a file's layout: chunks, shards and disks
@@ -175,9 +190,12 @@ pub(crate) struct UpArgs {
     /// Listen address of the volume manager; port 0 picks a free port
     #[arg(long, value_name = "ADDRESS", default_value = VOLMGR_DEFAULT, value_parser = parse_listen)]
     pub(crate) listen: SocketAddr,
-    /// Allow mounts from other hosts: all roles listen on the IP address of --listen, unauthenticated
+    /// Allow mounts from other hosts: all roles listen on the IP address of --listen; see --secure
     #[arg(long)]
     pub(crate) remote_clients: bool,
+    /// Require credentials and encrypt all traffic; a new cluster keeps this setting
+    #[arg(long)]
+    pub(crate) secure: bool,
     /// Volume to mount; created if missing
     #[arg(long, value_name = "NAME", default_value = "demo")]
     pub(crate) volume: String,
@@ -224,8 +242,11 @@ pub(crate) struct DestroyArgs {
 const MOUNT_EXAMPLES: &str = "\
 Mount options:
   ro, rw             Mount read-only or read-write [default: rw]
+  credential=FILE    Credential for a secure cluster
+                     [default: $HOLDFAST_CREDENTIAL, or /etc/holdfast/credentials/VOLUME.pem]
   memory=SIZE        Memory for caches and pending writes, at least 32M [default: 512M]
   metrics=ADDRESS    Serve Prometheus metrics at http://ADDRESS/metrics
+  open_metrics       Serve the metrics to everyone, although the mount has a credential
   retry=DURATION     Wait this long for an unavailable cluster [default: $HOLDFAST_MOUNT_RETRY, or 0]
   [no]inline         Send small synchronous writes to the metanodes first, which is faster [default: on]
   sync, async        Make every write synchronous, or not [default: async]

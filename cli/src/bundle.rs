@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::args::BundleArgs;
 use crate::config::{self, CONFIG_DEFAULT};
+use crate::identity;
 use crate::logging::FILE_PREFIX;
 
 /// Commands whose answers go into it, by the names of their files.
@@ -51,7 +52,7 @@ pub(crate) fn run(args: &BundleArgs) -> Result<()> {
 fn fill(directory: &Path, args: &BundleArgs) -> Result<()> {
     for (file, words) in ANSWERS {
         let mut command = Command::new("/proc/self/exe");
-        command.args(words);
+        command.args(words).envs(identity::named().map(|path| (identity::VARIABLE, path)));
         if let Some(volmgr) = args.volmgr.as_ref().filter(|_| words.len() > 1 || words == ["status"]) {
             command.arg("--volmgr").arg(volmgr);
         }

@@ -14,7 +14,7 @@ pub(crate) async fn run(args: ClientArgs) -> Result<()> {
     let admin = args.admin.connect().await?;
     let (ClientCommand::List { volume: name } | ClientCommand::Evict { volume: name, .. }) = &args.command;
     let volume = admin.volume(name).await?;
-    let mut table = Table::of(&volume)?;
+    let mut table = Table::of(&admin, &volume)?;
     let clients = table.sessions().await?;
     match args.command {
         ClientCommand::List { volume } => print(&volume, &clients, args.admin.json),
@@ -35,14 +35,19 @@ pub(crate) async fn run(args: ClientArgs) -> Result<()> {
 
 fn print(volume: &str, clients: &[SessionInfo], json: bool) {
     if json {
-        let line = |client: &SessionInfo| json!({ "id": client.session, "mount": client.description, "since_ns": client.opened_ns, "protocol_level": client.protocol_level });
+        let line = |client: &SessionInfo| json!({ "id": client.session, "mount": client.description, "since_ns": client.opened_ns, "protocol_level": client.protocol_level, "credential": client.credential });
         println!("{}", clients.iter().map(line).collect::<Value>());
     } else if clients.is_empty() {
         println!("volume '{volume}' has no clients");
     } else {
-        let rows = clients
-            .iter()
-            .map(|client| vec![client.session.to_string(), client.description.clone(), cell(client.protocol_level)]);
-        print!("{}", listing(["CLIENT", "MOUNT", "LEVEL"], rows));
+        let rows = clients.iter().map(|client| {
+            vec![
+                client.session.to_string(),
+                client.description.clone(),
+                cell(client.protocol_level),
+                cell(client.credential.as_ref()),
+            ]
+        });
+        print!("{}", listing(["CLIENT", "MOUNT", "LEVEL", "CREDENTIAL"], rows));
     }
 }

@@ -26,6 +26,12 @@ pub(crate) struct Config {
     volmgrs: Option<String>,
     /// Where Prometheus reads `/metrics`.
     metrics: Option<Listen>,
+    /// A new cluster is secure, and a node without a certificate does not start.
+    #[serde(default)]
+    pub(crate) secure: bool,
+    /// The metrics need no credential, even in a secure cluster.
+    #[serde(default)]
+    pub(crate) open_metrics: bool,
     #[serde(default)]
     pub(crate) log: Logging,
     volmgr: Option<Volmgr>,
@@ -84,6 +90,11 @@ pub(crate) fn volmgrs_of_host() -> Option<String> {
     config.volmgrs.or_else(|| config.volmgr.map(|volmgr| volmgr.listen.as_str().to_owned()))
 }
 
+/// The directory of this host's volume manager, if it has one.
+pub(crate) fn volmgr_dir_of_host() -> Option<PathBuf> {
+    Config::read(Path::new(CONFIG_DEFAULT)).ok()?.volmgr_dir()
+}
+
 /// Settings of the log, by a configuration and the environment. Mistakes in the file are told by the command that uses it.
 pub(crate) fn logging(path: Option<&Path>) -> Logging {
     path.and_then(|path| Config::read(path).ok()).map(|config| config.log).unwrap_or_default().with_environment()
@@ -100,6 +111,10 @@ fn lookalike_in(text: &str, error: Option<Range<usize>>) -> Option<&'static str>
 }
 
 impl Config {
+    pub(crate) fn volmgr_dir(&self) -> Option<PathBuf> {
+        self.volmgr.as_ref().map(|volmgr| volmgr.dir.clone())
+    }
+
     /// Reads a file. Its mistakes are told with their line.
     pub(crate) fn read(path: &Path) -> Result<Self> {
         let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;

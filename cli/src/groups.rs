@@ -12,7 +12,8 @@ use crate::output::listing;
 
 pub(crate) async fn run(args: GroupArgs) -> Result<()> {
     let (GroupCommand::List { volume } | GroupCommand::Show { volume, .. }) = &args.command;
-    let mut table = Table::of(&args.admin.connect().await?.volume(volume).await?)?;
+    let admin = args.admin.connect().await?;
+    let mut table = Table::of(&admin, &admin.volume(volume).await?)?;
     let groups = table.groups().await?;
     let GroupCommand::Show { group, .. } = args.command else {
         return print(args.admin.json, groups.values().map(json_of).collect::<Value>(), list_of(groups.values()));

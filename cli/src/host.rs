@@ -2,6 +2,7 @@
 
 mod check;
 mod ownership;
+mod securing;
 
 use std::convert::Infallible;
 use std::io::Write as _;
@@ -10,10 +11,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use holdfast_admin::Admin;
-use holdfast_admin::survey::{survey, two_clusters};
+use holdfast_admin::survey::{foreign_volmgr, survey, two_clusters};
 use holdfast_datanode::Process;
+use holdfast_node::security::{NodeSecurity, is_enrolled};
 use holdfast_node::superblock;
 use holdfast_proto::control::Cluster;
+use holdfast_security::Keyring;
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -21,6 +24,7 @@ use tokio::task::JoinSet;
 use self::check::Purpose;
 use crate::args::{ConfigFile, FormatFile, HostFormatArgs, HostServeArgs};
 use crate::config::{Config, volmgrs_of_environment};
+use crate::enrollment::LocalAuthority;
 use crate::roles::{Lost, Refused, Role, RoleConfig, RoleKind, STOP_DEADLINE, warn_if_open};
 use crate::signals::Signals;
 use crate::{metrics, readiness, recover, wakefulness};
@@ -30,9 +34,16 @@ const SURVEY_LIMIT: Duration = Duration::from_secs(2);
 
 /// Formats what is not formatted yet.
 pub(crate) async fn format(args: HostFormatArgs, only: Option<RoleKind>) -> Result<()> {
-    let roles = Config::read(&args.config)?.roles(only, None, args.join)?;
+    let (config, token) = (Config::read(&args.config)?, args.token.read()?);
+    let is_secure = args.secure || config.secure || token.is_some();
+    let keeper = config.volmgr_dir().filter(|dir| is_enrolled(dir));
+    let roles = config.roles(only, None, args.join || token.is_some())?;
+    let is_secure = is_secure || roles.iter().any(|role| is_enrolled(role.dir()));
     check::refuse(&args.config, &check::conflicts(&roles, None))?;
     require_access(&roles)?;
+    if is_secure {
+        securing::check(&roles, keeper.as_deref(), token.is_some())?;
+    }
     for role in &roles {
         let (kind, dir) = (role.kind().name(), role.dir().display().to_string());
         if superblock::exists(role.dir()) {
@@ -40,9 +51,15 @@ pub(crate) async fn format(args: HostFormatArgs, only: Option<RoleKind>) -> Resu
             continue;
         }
         refuse_second_cluster(role).await?;
-        role.format().await.with_context(|| format!("cannot format {}", role.title()))?;
         let founds = matches!(role, RoleConfig::Volmgr { joins: false, .. });
+        if founds && is_secure {
+            LocalAuthority::prepare_new(role.dir())?;
+        }
+        role.format().await.with_context(|| format!("cannot format {}", role.title()))?;
         println!("formatted {dir} for a {kind}{}", if founds { " (new cluster)" } else { "" });
+    }
+    if is_secure {
+        Box::pin(securing::enroll(&roles, keeper.as_deref(), token)).await?;
     }
     warn_if_owned_by_root(&roles);
     let role = only.map(|kind| format!(" {}", kind.name())).unwrap_or_default();
@@ -70,8 +87,9 @@ pub(crate) fn warn_if_owned_by_root(roles: &[RoleConfig]) {
 /// Fails if this volume manager would found a cluster although its configuration names one that runs.
 async fn refuse_second_cluster(role: &RoleConfig) -> Result<()> {
     let RoleConfig::Volmgr { joins: false, others: Some(others), listen, .. } = role else { return Ok(()) };
-    let found = survey(others, &Cluster::default(), SURVEY_LIMIT).await.others;
-    if let Some((address, _)) = found.iter().find(|(address, _)| *address != listen.to_string()) {
+    let found = survey(others, &Keyring::default(), &Cluster::default(), SURVEY_LIMIT).await;
+    let mut running = found.others.into_iter().map(|(address, _)| address).chain(found.denying);
+    if let Some(address) = running.find(|address| *address != listen.to_string()) {
         bail!(
             "a cluster already runs at {address}, which 'volmgrs' lists; nothing was formatted. To join it, repeat this command with --join. To create a separate cluster, remove its addresses from 'volmgrs'"
         );
@@ -81,9 +99,11 @@ async fn refuse_second_cluster(role: &RoleConfig) -> Result<()> {
 
 /// Logs an error if the volume manager at `own` and some in its list belong to different clusters. Of hosts that were all formatted
 /// before any was started, the one that starts later finds out.
-async fn report_second_cluster(own: String, others: String) {
-    let Ok(cluster) = async { Admin::connect(&own).await?.cluster().await }.await else { return };
-    for (address, other) in survey(&others, &cluster, SURVEY_LIMIT).await.others {
+async fn report_second_cluster(own: String, others: String, keyring: Keyring) {
+    let Ok(cluster) = async { Admin::connect(&own, &keyring).await?.cluster().await }.await else { return };
+    let found = survey(&others, &keyring, &cluster, SURVEY_LIMIT).await;
+    found.denying.iter().for_each(|address| tracing::error!("{}", foreign_volmgr(address)));
+    for (address, other) in found.others {
         tracing::error!("{}", two_clusters((&own, &cluster), (&address, &other)));
     }
 }
@@ -93,7 +113,7 @@ pub(crate) async fn format_one(kind: RoleKind, file: FormatFile, join: bool) -> 
     let config = file.config.unwrap_or_default();
     match file.check_config {
         true => check_config(&config, Some(kind), volmgrs_of_environment(), Purpose::Format),
-        false => format(HostFormatArgs { config, join }, Some(kind)).await,
+        false => format(HostFormatArgs { config, join, secure: false, token: Default::default() }, Some(kind)).await,
     }
 }
 
@@ -101,9 +121,11 @@ pub(crate) async fn format_one(kind: RoleKind, file: FormatFile, join: bool) -> 
 fn check_config(path: &Path, only: Option<RoleKind>, volmgrs: Option<String>, purpose: Purpose) -> Result<()> {
     let config = Config::read(path)?;
     let (metrics, mistake) = (if only.is_none() { config.metrics()? } else { None }, config.log.mistake());
+    let needs_certificates = config.secure && matches!(purpose, Purpose::Serve);
     let roles = config.roles(only, volmgrs, false).with_context(|| path.display().to_string())?;
     let mut findings = check::inspect(&roles, metrics, purpose);
     findings.errors.extend(mistake);
+    findings.errors.extend(securing::unenrolled(&roles).filter(|_| needs_certificates));
     findings.warnings.iter().for_each(|warning| eprintln!("holdfast: warning: {warning}"));
     check::refuse(path, &findings.errors)?;
     println!("{} is valid{}:", path.display(), if findings.warnings.is_empty() { "" } else { ", with warnings" });
@@ -119,11 +141,15 @@ pub(crate) async fn serve(args: HostServeArgs, only: Option<RoleKind>) -> Result
     }
     let config = Config::read(&args.config)?;
     let measured_at = if only.is_none() { config.metrics()? } else { None };
+    let (is_secure, open_metrics) = (config.secure, config.open_metrics);
     let roles = config.roles(only, volmgrs, false).with_context(|| args.config.display().to_string())?;
     check::refuse(&args.config, &check::conflicts(&roles, measured_at))?;
+    check::refuse(&args.config, &Vec::from_iter(securing::unenrolled(&roles).filter(|_| is_secure)))?;
     if let Some(listen) = measured_at {
         let volmgrs = roles.iter().filter(|role| role.kind() == RoleKind::Volmgr).map(|role| role.listen().to_string());
-        metrics::serve(listen, volmgrs.collect()).await?;
+        // The certificate of a directory that belongs to another user would fail with a less helpful message.
+        require_access(&roles)?;
+        metrics::serve(listen, volmgrs.collect(), roles[0].dir(), open_metrics).await?;
     }
     serve_roles(roles, args.json).await
 }
@@ -207,7 +233,7 @@ async fn live(
     }
     drop(starting);
     if let RoleConfig::Volmgr { others: Some(others), .. } = &config {
-        tokio::spawn(report_second_cluster(address, others.clone()));
+        tokio::spawn(report_second_cluster(address, others.clone(), NodeSecurity::load(dir)?.keyring().clone()));
     }
     tokio::select! {
         why = role.refused() => return Ok(Some(Refused(format!("{name} has stopped: {why}")))),

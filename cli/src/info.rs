@@ -9,7 +9,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result, anyhow};
 use holdfast_admin::text::show_size;
 use holdfast_admin::volume::stored_bytes;
-use holdfast_admin::{Admin, Table, slots_of};
+use holdfast_admin::{Table, slots_of};
 use holdfast_proto::control::{Node, Volume};
 use holdfast_proto::meta::{Attr, BlockGroup, ChunkRecord, Extent, GroupSlot};
 use serde_json::{Value, json};
@@ -74,9 +74,9 @@ pub(crate) async fn run(args: InfoArgs) -> Result<()> {
 
 impl Known {
     async fn ask(source: &Source) -> Result<Self> {
-        let admin = Admin::connect(&source.volmgr).await?;
+        let admin = crate::admin::connect(&source.volmgr).await?;
         let volume = admin.volume(&source.volume).await?;
-        Ok(Self { nodes: admin.cluster().await?.nodes, table: Table::of(&volume)?, volume })
+        Ok(Self { nodes: admin.cluster().await?.nodes, table: Table::of(&admin, &volume)?, volume })
     }
 
     async fn look_up<'a>(&'a mut self, path: &'a Path, found: &Metadata) -> Result<Layout<'a>> {

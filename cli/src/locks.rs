@@ -10,7 +10,8 @@ use crate::output::listing;
 
 /// Runs the command.
 pub(crate) async fn run(LockArgs { command: LockCommand::List { volume }, admin }: LockArgs) -> Result<()> {
-    let mut table = Table::of(&admin.connect().await?.volume(&volume).await?)?;
+    let cluster = admin.connect().await?;
+    let mut table = Table::of(&cluster, &cluster.volume(&volume).await?)?;
     let (locks, clients) = (table.locks().await?, table.sessions().await?);
     let mount = |lock: &Lock| {
         clients.iter().find(|client| client.session == lock.session).map_or("", |client| &client.description)

@@ -3,18 +3,22 @@
 mod admin;
 mod allocator;
 mod args;
+mod audit;
 mod bundle;
 mod chunks;
 mod clients;
 mod config;
 mod confirm;
+mod credential;
 mod destroy;
 mod disks;
+mod enrollment;
 mod fsck;
 mod groups;
 mod healing;
 mod host;
 mod hosts;
+mod identity;
 mod info;
 mod install;
 mod levels;
@@ -32,6 +36,7 @@ mod recover;
 mod restore;
 mod roles;
 mod scrub;
+mod security;
 mod serve;
 mod signals;
 mod stats;
@@ -65,6 +70,7 @@ fn main() -> ExitCode {
     let _ = nix::sys::prctl::set_name(c"holdfast");
     allocator::keep_buffers();
     let cli = Cli::from_process();
+    identity::set_option(cli.credential);
     match run(cli.command) {
         Ok(code) => code,
         Err(error) => {
@@ -94,6 +100,9 @@ fn run(command: Command) -> Result<ExitCode> {
     let done = match command {
         Command::Status(args) => return block_on(status::run(args)),
         Command::Fsck(args) => return block_on(fsck::run(args)),
+        Command::Security(args) => block_on(security::run(args)),
+        Command::Credential(args) => block_on(credential::run(args)),
+        Command::Audit(args) => block_on(audit::run(args)),
         Command::Scrub(args) => block_on(scrub::run(args)),
         Command::BlockGroup(args) => block_on(groups::run(args)),
         Command::Info(args) => block_on(info::run(args)),

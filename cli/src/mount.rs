@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use self::system_log::SystemLog;
 use crate::args::MountArgs;
+use crate::identity::MountIdentity;
 use crate::mounting::{FORMER_EXIT_MAX, MEMORY_BYTES_DEFAULT, MountRequest, Mounted};
 use crate::output::{parse_duration, parse_size};
 use crate::signals::Signals;
@@ -47,6 +48,8 @@ struct Request {
     memory_bytes: usize,
     inlines: bool,
     metrics: Option<SocketAddr>,
+    open_metrics: bool,
+    identity: MountIdentity,
     /// Longest wait for a cluster that does not serve the volume yet.
     retry: Duration,
 }
@@ -159,6 +162,7 @@ fn request_of(args: &MountArgs) -> Result<Request> {
     }
     let mut memory_bytes = MEMORY_BYTES_DEFAULT;
     let (mut options, mut metrics, mut inlines) = (Vec::new(), None, true);
+    let (mut credential, mut open_metrics) = (None, false);
     let mut retry = std::env::var(retry::VARIABLE).ok().filter(|time| !time.is_empty());
     for option in &args.options {
         match option.split_once('=') {
@@ -175,6 +179,8 @@ fn request_of(args: &MountArgs) -> Result<Request> {
                     .with_context(|| format!("invalid metrics address '{address}' (example: 127.0.0.1:7410)"))?;
                 metrics = Some(address);
             }
+            Some(("credential", file)) => credential = Some(file),
+            None if option == "open_metrics" => open_metrics = true,
             Some(("retry", time)) => retry = Some(time.to_owned()),
             None if option == "inline" || option == "noinline" => inlines = option == "inline",
             _ if args.sloppy && MountOptions::parse(option).is_err() => {}
@@ -191,6 +197,8 @@ fn request_of(args: &MountArgs) -> Result<Request> {
         memory_bytes,
         inlines,
         metrics,
+        open_metrics,
+        identity: MountIdentity::find(credential, volume),
         retry: retry.as_deref().map_or(Ok(Duration::ZERO), parse_duration).context("invalid mount option 'retry'")?,
     })
 }
@@ -237,13 +245,19 @@ async fn start(request: Request, endpoint: &mut JoinSet<()>) -> Result<Mounted> 
     };
     let mut point = prepare().await?;
     if !request.retry.is_zero() {
-        retry::wait_for_volume(&mountinfo::volmgrs_of(&request.volmgr).parse()?, &request.volume, request.retry)
-            .await?;
+        let volmgrs =
+            mountinfo::volmgrs_of(&request.volmgr).parse::<Volmgrs>()?.with_keyring(&request.identity.keyring()?);
+        retry::wait_for_volume(&volmgrs, &request.volume, request.retry).await?;
         // Something may have been mounted there meanwhile.
         point = prepare().await?;
     }
     if let Some(listen) = request.metrics {
-        endpoint.spawn(metrics::accept(bind_metrics(listen).await?, Vec::new()));
+        let own = metrics::Endpoint {
+            volmgrs: Vec::new(),
+            keyring: request.identity.keyring()?,
+            is_open: request.open_metrics,
+        };
+        endpoint.spawn(metrics::accept(bind_metrics(listen).await?, own));
     }
     let mounting = Mounted::start(MountRequest {
         volmgr: &request.volmgr,
@@ -253,6 +267,7 @@ async fn start(request: Request, endpoint: &mut JoinSet<()>) -> Result<Mounted> 
         options: request.options,
         memory_bytes: request.memory_bytes,
         inlines: request.inlines,
+        identity: request.identity,
     });
     mounting.await
 }

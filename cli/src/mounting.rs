@@ -16,6 +16,7 @@ use holdfast_common::InodeId;
 use holdfast_common::limits::INLINE_BYTES_MAX;
 use tokio::time::Instant;
 
+use crate::identity::MountIdentity;
 use crate::mountinfo;
 use crate::umount::{Lock, flush};
 
@@ -42,6 +43,7 @@ pub(crate) struct MountRequest<'a> {
     pub(crate) memory_bytes: usize,
     /// Small synced writes go to the metanodes first.
     pub(crate) inlines: bool,
+    pub(crate) identity: MountIdentity,
 }
 
 pub(crate) struct Mounted {
@@ -96,21 +98,22 @@ impl Mounted {
             sabotage: Sabotage::None,
         };
         let (key, listener) = reserve(&config.client_key).await.unzip();
-        let mut builder = FileSystem::builder(config);
+        let mut builder = request.identity.configure(FileSystem::builder(config));
         if let Some(is_on) = request.options.async_directories() {
             builder = builder.async_directories(is_on);
         }
         let file_system = tokio::select! {
             mounted = builder.mount() => mounted?,
-            error = Box::pin(unreachable::give_up(request.volmgr, request.volume, MOUNT_DEADLINE)) => return Err(error),
+            error = Box::pin(unreachable::give_up(request.volmgr, &request.identity, request.volume, MOUNT_DEADLINE)) => return Err(error),
         };
         let source = [request.volmgr, request.volume, request.subdirectory].join("/").trim_end_matches('/').to_owned();
-        let (point, options, runtime) = (request.point.clone(), request.options, tokio::runtime::Handle::current());
+        let (point, mut options, runtime) = (request.point.clone(), request.options, tokio::runtime::Handle::current());
+        if file_system.is_read_only() {
+            options.set_read_only();
+        }
         let served = file_system.clone();
         let mount = async {
-            let root = directory_at(&served, request.subdirectory)
-                .await
-                .with_context(|| format!("volume '{}' has no directory '{}'", request.volume, request.subdirectory))?;
+            let root = directory_at(&served, request.volume, request.subdirectory).await?;
             // mount(2) and the first request block.
             let mount =
                 tokio::task::spawn_blocking(move || Mount::start((served, root), &source, &point, &options, runtime));
@@ -191,12 +194,25 @@ impl Mounted {
     }
 }
 
-/// The directory at a path from the volume's root. Symbolic links are not followed.
-async fn directory_at(file_system: &FileSystem, path: &str) -> Result<InodeId> {
-    let mut directory = InodeId::ROOT;
-    for name in path.split('/').filter(|name| !name.is_empty()) {
-        let found = file_system.lookup(directory, name.as_bytes()).await?;
-        ensure!(found.kind == NodeKind::Directory, "'{name}' is not a directory");
+/// The directory at a path from the volume's root; without a path, the top one that the credential allows. Symbolic links are not followed.
+async fn directory_at(file_system: &FileSystem, volume: &str, path: &str) -> Result<InodeId> {
+    let (mut directory, allowed) = file_system.root();
+    let [names, prefix] = [path, allowed].map(|path| Vec::from_iter(path.split('/').filter(|name| !name.is_empty())));
+    ensure!(
+        names.is_empty() || names.starts_with(&prefix),
+        "access denied: the credential allows only {allowed} in volume '{volume}'"
+    );
+    if !prefix.is_empty() {
+        let found = file_system.get_attributes(directory).await;
+        ensure!(
+            found.is_ok_and(|it| it.nlink > 0),
+            "the credential's directory {allowed} was deleted; create a new credential"
+        );
+    }
+    let missing = || format!("volume '{volume}' has no directory '{path}'");
+    for name in names.iter().skip(prefix.len()) {
+        let found = file_system.lookup(directory, name.as_bytes()).await.with_context(missing)?;
+        ensure!(found.kind == NodeKind::Directory, "{}: '{name}' is not a directory", missing());
         directory = found.inode;
     }
     Ok(directory)

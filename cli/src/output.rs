@@ -36,6 +36,13 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, NoDuration> {
     duration.filter(|time| time.subsec_nanos() == 0 && !text.contains('M')).ok_or_else(|| NoDuration(text.to_owned()))
 }
 
+/// A path that can be pasted into a shell.
+pub(crate) fn shell_quoted(path: &std::path::Path) -> String {
+    let text = path.to_string_lossy();
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '/' | '.' | '-' | '_'));
+    if is_plain { text.into_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
 /// Lines of aligned columns; the first row is the head.
 pub(crate) fn table(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);

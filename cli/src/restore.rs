@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, bail};
-use holdfast_admin::Table;
 use holdfast_admin::restore::{self, DEFAULT_HOLD, Export, Import, Loss};
 use holdfast_admin::text::{show_duration, show_size};
+use holdfast_admin::{Admin, Table};
 use holdfast_proto::control::Volume;
 use holdfast_proto::meta::{ExportHold, HoldList};
 use serde_json::{Value, json};
@@ -17,8 +17,14 @@ use crate::output::listing;
 
 const NO_HOLDS: &str = "cannot list the export holds (they require upgraded metanodes)";
 
-pub(crate) async fn export(volume: &Volume, file: &Path, hold: Option<Duration>, json: bool) -> Result<()> {
-    let (export, id) = restore::export(volume, file, hold, &mut observer(json)).await?;
+pub(crate) async fn export(
+    admin: &Admin,
+    volume: &Volume,
+    file: &Path,
+    hold: Option<Duration>,
+    json: bool,
+) -> Result<()> {
+    let (export, id) = restore::export(admin, volume, file, hold, &mut observer(json)).await?;
     let (name, inodes, bytes) = (&volume.name, export.metadata.stat_fs().inodes, file.metadata()?.len());
     let (id, duration) = (id.map(show_id), hold.unwrap_or(DEFAULT_HOLD));
     let protection = match &id {
@@ -85,8 +91,9 @@ fn ago(time_ns: i64) -> String {
     format!("{} ago", show_duration(time_of(time_ns).elapsed().unwrap_or_default()))
 }
 
-pub(crate) async fn list_holds(volume: &Volume, json: bool) -> Result<()> {
-    let HoldList { holds, retained_bytes, unreclaimed_bytes } = Table::of(volume)?.holds().await.context(NO_HOLDS)?;
+pub(crate) async fn list_holds(admin: &Admin, volume: &Volume, json: bool) -> Result<()> {
+    let HoldList { holds, retained_bytes, unreclaimed_bytes } =
+        Table::of(admin, volume)?.holds().await.context(NO_HOLDS)?;
     let held_bytes = retained_bytes + unreclaimed_bytes;
     let entry =
         |it: &ExportHold| json!({ "id": show_id(it.hold), "created_ns": it.created_ns, "expires_ns": it.expires_ns });
@@ -114,8 +121,8 @@ pub(crate) async fn list_holds(volume: &Volume, json: bool) -> Result<()> {
 }
 
 /// Releases one hold, or all of them.
-pub(crate) async fn release_holds(volume: &Volume, hold: Option<&str>, json: bool) -> Result<()> {
-    let (mut table, name) = (Table::of(volume)?, &volume.name);
+pub(crate) async fn release_holds(admin: &Admin, volume: &Volume, hold: Option<&str>, json: bool) -> Result<()> {
+    let (mut table, name) = (Table::of(admin, volume)?, &volume.name);
     let all = table.holds().await.context(NO_HOLDS)?.holds.into_iter().map(|hold| hold.hold);
     let chosen: Vec<u64> = all.filter(|id| hold.is_none_or(|hold| hold == show_id(*id))).collect();
     if let Some(hold) = hold.filter(|_| chosen.is_empty()) {

@@ -7,6 +7,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use holdfast_datanode::{Datanode, DatanodeConfig, Process};
 use holdfast_metanode::{Metanode, MetanodeConfig, StartError};
+use holdfast_node::security::NodeSecurity;
+use holdfast_proto::security::Mode;
 use holdfast_volmgr::{Volmgr, VolmgrConfig};
 
 /// Longest a role may take to stop; then it is ended as by a crash, which it survives.
@@ -83,11 +85,16 @@ impl Lost {
 #[error("{0}")]
 pub(crate) struct Refused(pub(crate) String);
 
+/// Whether the node in a directory accepts connections without a credential.
+pub(crate) fn is_open(dir: &Path) -> bool {
+    NodeSecurity::load(dir).is_ok_and(|security| security.keyring().mode() != Mode::Required)
+}
+
 /// Says so if others than this host itself reach one of these.
 pub(crate) fn warn_if_open<'a>(roles: impl IntoIterator<Item = &'a RoleConfig>) {
-    if let Some(role) = roles.into_iter().find(|role| !role.listen().ip().is_loopback()) {
+    if let Some(role) = roles.into_iter().find(|role| !role.listen().ip().is_loopback() && is_open(role.dir())) {
         let address = role.listen().ip();
-        tracing::warn!("anyone who can reach {address} can read and modify all data; use a trusted network only");
+        tracing::warn!("anyone who can reach {address} can read and modify all data; see 'holdfast security --help'");
     }
 }
 

@@ -2,19 +2,20 @@
 
 mod measures;
 mod screen;
+pub(crate) mod security;
 
 use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use holdfast_admin::Admin;
 use holdfast_admin::health::{Grade, Status};
 use holdfast_control::Volmgrs;
 use serde_json::json;
 
 pub(crate) use self::measures::measure;
 pub(crate) use self::screen::{disk_json, disk_state, disks_text, node_json, node_state, nodes_text};
+use crate::admin::connect;
 use crate::args::{StatusArgs, volmgr_address};
 use crate::signals::Signals;
 
@@ -32,7 +33,8 @@ pub(crate) async fn run(args: StatusArgs) -> Result<ExitCode> {
             () = signals.next() => Ok(ExitCode::SUCCESS),
         };
     }
-    let status = Status::query_settled(&Admin::connect(&address).await?).await?.with_list(&address).await;
+    let admin = connect(&address).await?;
+    let status = Status::query_settled(&admin).await?.with_list(&admin).await;
     print!("{}", render(&status, args.admin.json));
     Ok(exit_code(status.grade()).into())
 }
@@ -54,11 +56,14 @@ fn render(status: &Status, json: bool) -> String {
 async fn watch(address: &str, json: bool) -> Result<ExitCode> {
     let on_terminal = std::io::stdout().is_terminal() && !json;
     loop {
-        let query = async { anyhow::Ok(Status::query(&Admin::connect(address).await?).await?) };
+        let query = async {
+            let admin = connect(address).await?;
+            anyhow::Ok((Status::query(&admin).await?, admin))
+        };
         let queried = tokio::time::timeout(WATCH_TIMEOUT, query).await;
         let text = match queried.with_context(|| format!("no response within {} s", WATCH_TIMEOUT.as_secs())).flatten()
         {
-            Ok(status) => render(&status.with_list(address).await, json),
+            Ok((status, admin)) => render(&status.with_list(&admin).await, json),
             Err(error) if json => format!("{}\n", json!({ "error": error.to_string() })),
             Err(error) => format!("UNKNOWN: cannot query the volume manager: {error}\n"),
         };

@@ -21,7 +21,10 @@ use self::members::{Absent, Event, RoleInfo};
 use self::plan::Plan;
 use self::progress::Progress;
 use crate::args::UpArgs;
+use crate::identity::{self, MountIdentity};
 use crate::mounting::{MEMORY_BYTES_DEFAULT, MountRequest, Mounted};
+use crate::output::shell_quoted;
+use crate::roles::is_open;
 use crate::signals::Signals;
 use crate::{logging, metrics, wakefulness};
 
@@ -61,7 +64,9 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     if let Some(listen) = args.metrics {
         let volmgrs = ready.volmgr.split(',').map(str::to_owned).collect();
         // The cluster works all the same.
-        metrics::serve(listen, volmgrs).await.unwrap_or_else(|error| eprintln!("holdfast: {error:#}"));
+        metrics::serve(listen, volmgrs, &plan.layout.volmgr(0), false)
+            .await
+            .unwrap_or_else(|error| eprintln!("holdfast: {error:#}"));
     }
     let teller = Teller { json: args.json };
     logging::hide_routine_events(false);
@@ -72,7 +77,7 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
 }
 
 async fn come_up(cluster: &mut Cluster, plan: &mut Plan, progress: &Progress) -> Result<(Ready, Option<Mounted>)> {
-    let ready = cluster.bring_up(plan, progress).await?;
+    let ready = Box::pin(cluster.bring_up(plan, progress)).await?;
     let Some(point) = &plan.mount else { return Ok((ready, None)) };
     progress.say(format!("mounting at {}", point.path().display()));
     let request = MountRequest {
@@ -83,6 +88,7 @@ async fn come_up(cluster: &mut Cluster, plan: &mut Plan, progress: &Progress) ->
         options: MountOptions::default(),
         memory_bytes: MEMORY_BYTES_DEFAULT,
         inlines: true,
+        identity: plan.admin_credential().map_or_else(|| MountIdentity::awaited(&plan.volume), MountIdentity::File),
     };
     let mounted = Mounted::start(request).await?;
     Ok((ready, Some(mounted)))
@@ -206,6 +212,7 @@ impl Teller {
             "volmgr": ready.volmgr,
             "volume": ready.volume.name,
             "mount": mount,
+            "credential": plan.admin_credential(),
             "pid": std::process::id(),
             "processes": ready.roles.iter().map(RoleInfo::json).collect::<Vec<_>>(),
             "absent": ready.absent.iter().map(absent_json).collect::<Vec<_>>(),
@@ -214,12 +221,12 @@ impl Teller {
         if !self.json {
             let _ = writeln!(std::io::stdout(), "{}", ready_text(plan, ready));
         }
-        if !plan.nodes_ip.is_loopback() {
+        if !plan.nodes_ip.is_loopback() && is_open(&plan.layout.volmgr(0)) {
             self.say(&format!(
-                "warning: anyone who can reach {} can read and modify all data; use a trusted network only",
+                "warning: anyone who can reach {} can read and modify all data; use a trusted network only, or --secure",
                 plan.nodes_ip
             ));
-        } else if !plan.listen.ip().is_loopback() {
+        } else if plan.nodes_ip.is_loopback() && !plan.listen.ip().is_loopback() {
             self.say("warning: other hosts can reach the volume manager but cannot mount, because the nodes listen on 127.0.0.1; see --remote-clients");
         }
         for Absent { role, reason } in &ready.absent {
@@ -281,16 +288,20 @@ fn ready_text(plan: &Plan, ready: &Ready) -> String {
         volume.data_shards,
         volume.parity_shards,
     );
+    let export = plan
+        .admin_credential()
+        .map(|file| format!("  export {}={}\n", identity::VARIABLE, shell_quoted(&file)))
+        .unwrap_or_default();
     let Some(point) = &plan.mount else {
         text.push_str(&format!(
-            "\nTry:\n  holdfast mount {}/{} DIR\n  holdfast volume list --volmgr {0}\n\nPress Ctrl-C to stop.",
+            "\nTry:\n{export}  holdfast mount {}/{} DIR\n  holdfast volume list --volmgr {0}\n\nPress Ctrl-C to stop.",
             ready.volmgr, volume.name
         ));
         return text;
     };
     let place = point.path().display();
     text.push_str(&format!(
-        "  mounted at      {place}\n\nTry:\n  cp -a /usr/include {place}/ && diff -r /usr/include {place}/include\n  df -h {place}\n  holdfast volume show {} --volmgr {}\n\nPress Ctrl-C to unmount and stop. The data is kept for the next 'holdfast up'.",
+        "  mounted at      {place}\n\nTry:\n{export}  cp -a /usr/include {place}/ && diff -r /usr/include {place}/include\n  df -h {place}\n  holdfast volume show {} --volmgr {}\n\nPress Ctrl-C to unmount and stop. The data is kept for the next 'holdfast up'.",
         volume.name, ready.volmgr
     ));
     text

@@ -17,7 +17,7 @@ use crate::restore;
 
 /// Runs a volume command.
 pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
-    let admin = Admin::connect(&volmgr_address(args.volmgr)).await?;
+    let admin = crate::admin::connect(&volmgr_address(args.volmgr)).await?;
     match args.command {
         VolumeCommand::Create { name, code, quota, failure_domain, asyncdirs } => {
             let request = CreateVolumeRequest {
@@ -43,11 +43,11 @@ pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
             print_volume(&volume, args.json)
         }
         VolumeCommand::ExportMetadata { name, file, hold } => {
-            restore::export(&admin.volume(&name).await?, &file, hold, args.json).await
+            restore::export(&admin, &admin.volume(&name).await?, &file, hold, args.json).await
         }
-        VolumeCommand::Holds { name } => restore::list_holds(&admin.volume(&name).await?, args.json).await,
+        VolumeCommand::Holds { name } => restore::list_holds(&admin, &admin.volume(&name).await?, args.json).await,
         VolumeCommand::ReleaseHold { name, hold, all: _ } => {
-            restore::release_holds(&admin.volume(&name).await?, hold.as_deref(), args.json).await
+            restore::release_holds(&admin, &admin.volume(&name).await?, hold.as_deref(), args.json).await
         }
         VolumeCommand::ImportMetadata(asked) => {
             let volume = admin.volume(&asked.name).await?;
@@ -65,7 +65,7 @@ pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
         VolumeCommand::Recover { name, from, keep, yes } => {
             let (volume, file) =
                 (admin.volume(&name).await?, keep.unwrap_or_else(|| format!("{name}.recovered").into()));
-            let export = salvage(&volume, from, &file, &mut observer(args.json)).await?;
+            let export = salvage(&admin, &volume, from, &file, &mut observer(args.json)).await?;
             let import = Import { admin: &admin, volume: &volume, only_if_lost: true, discards_unchanged: false };
             Box::pin(restore::import(&import, export, yes, args.json)).await
         }
@@ -105,7 +105,7 @@ fn check_async_dirs(volume: &Volume, is_wanted: bool) -> Result<()> {
 /// Refuses a volume that somebody has mounted.
 async fn check_unused(admin: &Admin, name: &str) -> Result<()> {
     let volume = admin.volume(name).await?;
-    let clients = Table::of(&volume)?
+    let clients = Table::of(admin, &volume)?
         .sessions()
         .await
         .context("cannot check whether the volume is mounted (--force skips the check)")?;

@@ -15,6 +15,7 @@ mod page_cache;
 mod pages;
 mod resizing;
 mod serve;
+mod squash;
 mod xattr;
 
 pub(crate) use access::AccessPolicy;
@@ -29,17 +30,17 @@ use convert::{errno, handle};
 use directory::Directories;
 use holdfast_client::{Attributes, FileHandle, FileSystem, NodeKind, SetAttributes};
 use holdfast_common::mode::SUID_SGID;
-use holdfast_common::{AclKind, InodeFlags, InodeId, Owner};
+use holdfast_common::{AclKind, InodeFlags, InodeId};
 use holdfast_fuse::answer::{self, Entry, Listing, Opened, Space, Xattr};
 use holdfast_fuse::request::{
     self, Allocate, Control, CopyRange, Create, Flush, Fsync, GetXattr, Link, Locking, MakeNode, Open, Read,
     ReadDirectory, Rename, Room, Seek, SetXattr, Write,
 };
 use holdfast_fuse::{Call, Capabilities, Errno, Handle, Lock, NodeId, Operations, Result, Settings, Work};
-use ownership::is_root;
 use page_cache::Growth;
 use parking_lot::Mutex;
 use resizing::{Resize, Resizing};
+use squash::{READ, SEARCH, WRITE};
 use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
@@ -198,10 +199,6 @@ impl Adapter {
     }
 }
 
-fn owner(call: &Call) -> Owner {
-    Owner { uid: call.uid(), gid: call.gid() }
-}
-
 impl Operations for Adapter {
     fn init(&mut self, offered: Capabilities) -> io::Result<Settings> {
         self.capabilities = offered - capabilities::disabled()?;
@@ -226,6 +223,7 @@ impl Operations for Adapter {
         if name == "." || name == ".." {
             return Ok(self.entry(&self.find_exported(parent, &name).await?));
         }
+        self.check_squashed(call, SEARCH).await?;
         let entry = match self.file_system.lookup(parent, &name).await.map_err(errno) {
             Ok(found) => self.show(&found).await,
             Err(Errno::ENOENT) => Entry::default(),
@@ -245,6 +243,7 @@ impl Operations for Adapter {
             self.access_times.forget(inode).await;
         }
         let changes = convert::changes(&set);
+        self.check_squashed_change(call, &changes).await?;
         let _resize = changes.size_bytes.map(|size_bytes| self.resize_to(inode, size_bytes));
         Ok(self.shown(&self.set_attributes(call, inode, changes).await?))
     }
@@ -254,23 +253,28 @@ impl Operations for Adapter {
     }
 
     async fn mknod(&self, call: &Call, request: MakeNode) -> Result<Entry> {
+        self.check_squashed(call, WRITE | SEARCH).await?;
         let (parent, node) = (self.inode(call.node()), convert::new_node(&request)?);
         let mode = convert::new_mode(request.mode, request.umask);
         let mode = ownership::restrict_new_mode(&self.file_system, call, parent, mode).await?;
-        let made = self.file_system.create_node(parent, &request.name, node, mode, owner(call)).await;
+        let made = self.file_system.create_node(parent, &request.name, node, mode, self.owner(call)).await;
         Ok(self.named(call, &request.name, self.entry(&self.changed(call, made.map_err(errno))?)))
     }
 
     async fn unlink(&self, call: &Call, name: Bytes) -> Result<()> {
+        self.check_squashed_removal(call, self.inode(call.node()), &name).await?;
         self.changed(call, self.file_system.unlink(self.inode(call.node()), &name).await.map_err(errno))
     }
 
     async fn rmdir(&self, call: &Call, name: Bytes) -> Result<()> {
+        self.check_squashed_removal(call, self.inode(call.node()), &name).await?;
         self.changed(call, self.file_system.remove_directory(self.inode(call.node()), &name).await.map_err(errno))
     }
 
     async fn rename(&self, call: &Call, Rename { name, new_parent, new_name, flags }: Rename) -> Result<()> {
-        let mode = convert::rename_mode(flags, owner(call))?;
+        self.check_squashed_removal(call, self.inode(call.node()), &name).await?;
+        self.check_squashed_removal(call, self.inode(new_parent), &new_name).await?;
+        let mode = convert::rename_mode(flags, self.owner(call))?;
         let moved =
             self.file_system.rename(self.inode(call.node()), &name, self.inode(new_parent), &new_name, mode).await;
         self.caches.changed(new_parent);
@@ -278,26 +282,29 @@ impl Operations for Adapter {
     }
 
     async fn link(&self, call: &Call, Link { node, name }: Link) -> Result<Entry> {
+        self.check_squashed(call, WRITE | SEARCH).await?;
         let linked = self.file_system.link(self.inode(node), self.inode(call.node()), &name).await;
         Ok(self.named(call, &name, self.entry(&self.changed(call, linked.map_err(errno))?)))
     }
 
     async fn open(&self, call: &Call, Open { flags, .. }: Open) -> Result<Opened> {
+        self.check_squashed(call, squash::to_open(flags)).await?;
         let file = self.file_system.open(self.inode(call.node()), convert::open_mode(flags, self.sync_writes)).await;
         self.opened(file.map_err(errno)?, flags)
     }
 
     async fn create(&self, call: &Call, Create { name, mode, umask, open }: Create) -> Result<(Entry, Opened)> {
+        self.check_squashed(call, WRITE | SEARCH).await?;
         let parent = self.inode(call.node());
         let (mode, open_mode) = (convert::new_mode(mode, umask), convert::open_mode(open.flags, self.sync_writes));
         let mode = ownership::restrict_new_mode(&self.file_system, call, parent, mode).await?;
         let created = match &name {
             Some(name) => {
                 self.file_system
-                    .create(parent, name, mode, owner(call), open.flags & libc::O_EXCL != 0, open_mode)
+                    .create(parent, name, mode, self.owner(call), open.flags & libc::O_EXCL != 0, open_mode)
                     .await
             }
-            None => self.file_system.create_unnamed(parent, mode, owner(call), open_mode).await,
+            None => self.file_system.create_unnamed(parent, mode, self.owner(call), open_mode).await,
         };
         let (mut made, file) = self.changed(call, created.map_err(errno))?;
         if name.is_none() {
@@ -355,7 +362,7 @@ impl Operations for Adapter {
     }
 
     async fn ioctl(&self, call: &Call, request: Control) -> Result<Bytes> {
-        match chattr::serve(&self.file_system, is_root(call), self.inode(call.node()), request).await {
+        match chattr::serve(&self.file_system, self.is_privileged(call), self.inode(call.node()), request).await {
             // Only those that set something have no answer.
             Ok(answer) if answer.is_empty() => self.changed(call, Ok(answer)),
             other => other,
@@ -377,7 +384,8 @@ impl Operations for Adapter {
         outcome.map_err(errno)
     }
 
-    async fn opendir(&self, _: &Call, _: Open) -> Result<Opened> {
+    async fn opendir(&self, call: &Call, _: Open) -> Result<Opened> {
+        self.check_squashed(call, READ).await?;
         Ok(Opened { handle: self.directories.open(), ..Opened::default() })
     }
 
@@ -403,6 +411,7 @@ impl Operations for Adapter {
     }
 
     async fn setxattr(&self, call: &Call, request: SetXattr) -> Result<()> {
+        self.check_squashed_xattr(call, &request.name).await?;
         self.changed(call, xattr::set(&self.file_system, call, self.inode(call.node()), request).await)
     }
 
@@ -416,10 +425,11 @@ impl Operations for Adapter {
     }
 
     async fn listxattr(&self, call: &Call, room: Room) -> Result<Xattr> {
-        room.fill(xattr::list(&self.file_system, is_root(call), self.inode(call.node())).await?)
+        room.fill(xattr::list(&self.file_system, self.is_privileged(call), self.inode(call.node())).await?)
     }
 
     async fn removexattr(&self, call: &Call, name: Bytes) -> Result<()> {
+        self.check_squashed_xattr(call, &name).await?;
         self.changed(call, xattr::remove(&self.file_system, call, self.inode(call.node()), &name).await)
     }
 

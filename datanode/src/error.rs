@@ -15,6 +15,9 @@ use crate::store::volumes::VolumesError;
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the sentences name the fields")]
 pub enum StartError {
+    /// The node is enrolled, and its credential cannot be used.
+    #[error(transparent)]
+    Security(#[from] holdfast_node::security::SecurityError),
     /// A directory is not what it should be.
     #[error(transparent)]
     Superblock(#[from] SuperblockError),

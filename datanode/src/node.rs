@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use holdfast_common::{DiskId, NodeId};
+use holdfast_node::security::{NodeSecurity, Upkeep};
 use holdfast_node::superblock::{self, SuperblockError};
 use holdfast_node::{Complaint, ListenError, NodeSuperblock, Reserved, VolumeManager, is_final};
 use holdfast_proto::control::RegisterResponse;
@@ -132,6 +133,14 @@ fn check_empty(disk: &Path) -> Result<(), StartError> {
     Ok(())
 }
 
+/// The id of the datanode in a directory; 0 if it has never registered.
+///
+/// # Errors
+/// [`SuperblockError`].
+pub fn node_in(directory: &Path) -> Result<NodeId, SuperblockError> {
+    Ok(NodeSuperblock::read(directory, NODE_KIND)?.node)
+}
+
 /// A running datanode. Dropping it stops serving; [`Datanode::shutdown`] does so in order.
 pub struct Datanode {
     node: NodeId,
@@ -141,6 +150,7 @@ pub struct Datanode {
     heartbeat: AbortHandle,
     scrubbing: AbortHandle,
     stopped: watch::Receiver<Option<String>>,
+    _security: Upkeep,
     _lock: DirectoryLock,
 }
 
@@ -171,7 +181,9 @@ pub(crate) async fn start_node(
         let config = config.clone();
         tokio::task::spawn_blocking(move || claim(&config)).await??
     };
-    let volmgr = VolumeManager::remembered_in(&config.directory, &config.volmgr)?;
+    let security = NodeSecurity::load(&config.directory)?;
+    let volmgr = VolumeManager::remembered_in(&config.directory, &config.volmgr, security.keyring())?;
+    let (keyring, _security) = (security.keyring().clone(), security.maintain(&volmgr));
     let reserved = Reserved::take(config.listen)?;
     let address = reserved.address();
     let superblock = {
@@ -187,9 +199,9 @@ pub(crate) async fn start_node(
     let (disks, lost) = disks::open(found, &memory, &options, process).await?;
     let (node, secret) = (superblock.node, superblock.secret.clone());
     let identity = Identity { cluster: superblock.cluster };
-    let client = Client::new(identity, ClientLimits::default());
-    let service = Arc::new(DataService::new(node, secret, disks, lost, memory, client));
-    let server = Server::serve(reserved.into_listener(), identity, service.clone(), ServerLimits::default());
+    let client = Client::with_keyring(identity, keyring.clone(), ClientLimits::default());
+    let service = Arc::new(DataService::new(node, secret, disks, lost, memory, client, keyring.clone()));
+    let server = Server::serve(reserved.into_listener(), identity, keyring, service.clone(), ServerLimits::default());
     let server = Arc::new(Mutex::new(Some(server.map_err(|source| ListenError { address, source })?)));
     let (stop, stopped) = watch::channel(None);
     let directory = config.directory.clone();
@@ -206,7 +218,7 @@ pub(crate) async fn start_node(
     });
     let heartbeat = beating.abort_handle();
     let scrubbing = tokio::spawn(scrubbing::run(service.clone())).abort_handle();
-    Ok(Datanode { node, local_addr: address, service, server, heartbeat, scrubbing, stopped, _lock: lock })
+    Ok(Datanode { node, local_addr: address, service, server, heartbeat, scrubbing, stopped, _security, _lock: lock })
 }
 
 /// Remembers the disks that are there, and what the node remembers for those that are not. Blocks.

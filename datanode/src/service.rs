@@ -16,7 +16,8 @@ use holdfast_proto::data::{
     RebuildShardsRequest, RebuildShardsResponse, RepackRequest, RepackResponse, ReserveSpaceRequest,
     ReserveSpaceResponse, SetFloorRequest,
 };
-use holdfast_proto::{method, outdated_client};
+use holdfast_proto::{DataRequest, method, outdated_client};
+use holdfast_security::{Action, Keyring};
 use holdfast_transport::{Call, Cancellation, Client, Refusal, Reply, Service};
 use tokio::task::JoinSet;
 
@@ -40,6 +41,7 @@ const READ_PART_BYTES_MIN: u64 = 256 << 10;
 /// Serves the shard protocol.
 pub(crate) struct DataService {
     judge: Judge,
+    keyring: Keyring,
     disks: NodeDisks<Arc<Disk>>,
     memory: Arc<Memory>,
     rebuilder: Rebuilder,
@@ -57,11 +59,13 @@ impl DataService {
         lost: Vec<(DiskId, DiskStatus)>,
         memory: Arc<Memory>,
         client: Client,
+        keyring: Keyring,
     ) -> Self {
         let disks = NodeDisks::new(node, disks.into_iter().map(|disk| (disk.id, disk)), lost);
         let scrub_period_ms = AtomicU64::new(SCRUB_PERIOD_MS);
         Self {
             judge: Judge::new(secret, Sabotage::None),
+            keyring,
             disks,
             memory,
             rebuilder: Rebuilder::new(client),
@@ -299,29 +303,31 @@ impl Service for DataService {
             return levels::refuse(call, reason);
         }
         let _measuring = Stopwatch::start(Layer::Datanode, method::name(call.method));
-        Ok(match call.method {
-            method::DATA_PUT => {
+        let request = call.request(DataRequest::decode)?;
+        if let Err(denied) = self.keyring.permit(&call.caller, Action::Data(&request)) {
+            return Ok(Reply::denial(&denied));
+        }
+        Ok(match request {
+            DataRequest::Put(request) => {
                 count_bytes(Layer::Datanode, "put", call.body.len());
-                let put = self.put(call.message()?, call.body, deadline).await;
-                Reply::message(&protocol::put_answer(put))
+                Reply::message(&protocol::put_answer(self.put(request, call.body, deadline).await))
             }
-            method::DATA_READ => self.read(call.message()?, &call.cancellation).await?,
-            method::DATA_DELETE => {
-                Reply::message(&protocol::delete_answer(self.delete(call.message()?, deadline).await))
+            DataRequest::Read(request) => self.read(request, &call.cancellation).await?,
+            DataRequest::Delete(request) => {
+                Reply::message(&protocol::delete_answer(self.delete(request, deadline).await))
             }
-            method::DATA_SET_FLOOR => {
-                Reply::message(&protocol::set_floor_answer(&self.set_floor(call.message()?, deadline).await))
+            DataRequest::SetFloor(request) => {
+                Reply::message(&protocol::set_floor_answer(&self.set_floor(request, deadline).await))
             }
             // Rare, and larger than the others.
-            method::DATA_REBUILD => Reply::message(&Box::pin(self.rebuild(call.message()?, deadline)).await?),
-            method::DATA_REPACK => Reply::message(&Box::pin(self.repack(call.message()?, deadline)).await?),
-            method::DATA_LIST => Reply::message(&self.list(call.message()?).await),
-            method::DATA_DROP_VOLUME => {
-                Reply::message(&protocol::drop_volume_answer(&self.drop_volume(call.message()?, deadline).await))
+            DataRequest::Rebuild(request) => Reply::message(&Box::pin(self.rebuild(request, deadline)).await?),
+            DataRequest::Repack(request) => Reply::message(&Box::pin(self.repack(request, deadline)).await?),
+            DataRequest::List(request) => Reply::message(&self.list(request).await),
+            DataRequest::DropVolume(request) => {
+                Reply::message(&protocol::drop_volume_answer(&self.drop_volume(request, deadline).await))
             }
-            method::DATA_RESERVE => Reply::message(&self.reserve(call.message()?).await?),
-            method::DATA_PROBE => Reply::message(&protocol::probe_answer(self.disks.node(), self.statuses().await)),
-            _ => return Err(Refusal::UnknownMethod),
+            DataRequest::Reserve(request) => Reply::message(&self.reserve(request).await?),
+            DataRequest::Probe(_) => Reply::message(&protocol::probe_answer(self.disks.node(), self.statuses().await)),
         })
     }
 }

@@ -13,6 +13,7 @@ pub(crate) mod leases;
 pub(crate) mod levels;
 pub(crate) mod marks;
 pub(crate) mod mutating;
+pub(crate) mod ownership;
 pub(crate) mod patience;
 pub(crate) mod reading;
 pub(crate) mod rebuild;

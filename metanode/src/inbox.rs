@@ -8,7 +8,6 @@ use holdfast_consensus::{GroupMessage, Node};
 use holdfast_node::pieces::{self, Arrivals};
 use holdfast_proto::raft::{RaftBatch, SnapshotPiece};
 use parking_lot::Mutex;
-use prost::Message;
 
 /// Messages and snapshots from other metanodes that are not whole yet.
 #[derive(Debug, Default)]
@@ -30,10 +29,7 @@ pub(crate) enum PieceRefused {
 
 impl Inbox {
     /// Hands a batch to the node. Does not wait for the disk, but may apply entries.
-    pub(crate) fn batch(&self, node: &Node<TableMachine>, header: &[u8], mut body: Bytes) {
-        let Ok(batch) = RaftBatch::decode(header) else {
-            return tracing::warn!("cannot decode a Raft batch");
-        };
+    pub(crate) fn batch(&self, node: &Node<TableMachine>, batch: &RaftBatch, mut body: Bytes) {
         let from = NodeId(batch.from);
         if !self.is_current(from, batch.generation) {
             return tracing::warn!(%from, generation = batch.generation, "dropped a Raft batch from an outdated generation");

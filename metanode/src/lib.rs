@@ -37,7 +37,7 @@ pub use hosted::Context;
 pub use machine::{TableMachine, raft_group, volume_of};
 pub use recover::{RecoverConfig, RecoverFailed, Recovered, recover};
 pub use sabotage::Sabotage;
-pub use server::{Metanode, MetanodeConfig, StartError, cluster_of, format, start};
+pub use server::{Metanode, MetanodeConfig, StartError, cluster_of, format, node_in, start};
 pub use table::{
     COMMAND_VERSION, FEATURE_LEVEL, ImportLoss, Inventory, Member, Placed, RestoreError, Table, frees, is_leader_only,
     refusal,

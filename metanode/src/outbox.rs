@@ -9,7 +9,7 @@ use holdfast_consensus::{GroupMessage, MESSAGE_BYTES_MAX, Node, Outbox};
 use holdfast_node::pieces;
 use holdfast_proto::method::{RAFT_MESSAGES, RAFT_SNAPSHOT};
 use holdfast_proto::raft::{GroupMessage as Head, RaftBatch, SnapshotPiece};
-use holdfast_transport::{BODY_BYTES_MAX, Client, ClientLimits, Identity, RpcError};
+use holdfast_transport::{BODY_BYTES_MAX, Client, RpcError};
 use prost::Message;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -41,18 +41,12 @@ struct Shared {
 }
 
 impl RaftOutbox {
-    pub(crate) fn new(
-        from: NodeId,
-        generation: u64,
-        identity: Identity,
-        client: Client,
-        neighbours: Arc<Neighbours>,
-    ) -> Self {
+    pub(crate) fn new(from: NodeId, generation: u64, client: Client, neighbours: Arc<Neighbours>) -> Self {
         let shared = Shared {
             from,
             generation,
+            appends: client.sibling(),
             client,
-            appends: Client::new(identity, ClientLimits::default()),
             neighbours,
             node: OnceLock::new(),
             sending: Semaphore::new(SNAPSHOTS_MAX),
@@ -160,6 +154,7 @@ mod tests {
     use holdfast_proto::control::{Endpoint, HeartbeatResponse};
     use holdfast_proto::raft::SnapshotPieceAnswer;
     use holdfast_transport::{Call, Refusal, Reply, Server, ServerLimits, Service};
+    use holdfast_transport::{ClientLimits, Identity};
     use parking_lot::Mutex;
 
     const IDENTITY: Identity = Identity { cluster: ClusterId([1; 16]) };
@@ -195,7 +190,7 @@ mod tests {
         let neighbours = Neighbours::load(directory).unwrap();
         let endpoint = Endpoint { node: 2, address: address.to_string(), alive: true, ..Default::default() };
         neighbours.learn(&HeartbeatResponse { nodes: vec![endpoint], ..HeartbeatResponse::default() }).unwrap();
-        RaftOutbox::new(NodeId(1), 1, IDENTITY, Client::new(IDENTITY, ClientLimits::default()), Arc::new(neighbours))
+        RaftOutbox::new(NodeId(1), 1, Client::new(IDENTITY, ClientLimits::default()), Arc::new(neighbours))
     }
 
     /// Passes the bodies of one-way frames on.
@@ -206,7 +201,7 @@ mod tests {
             Err(Refusal::UnknownMethod)
         }
 
-        fn one_way(&self, _: u16, _: Bytes, body: Bytes) {
+        fn one_way(&self, _: &holdfast_security::Caller, _: u16, _: Bytes, body: Bytes) {
             let _ = self.0.send(body);
         }
     }

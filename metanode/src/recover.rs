@@ -62,7 +62,8 @@ pub enum RecoverFailed {
 /// [`RecoverFailed`].
 pub async fn recover(config: RecoverConfig) -> Result<Recovered, RecoverFailed> {
     let RecoverConfig { directory, volmgr, force } = config;
-    let volmgr = VolumeManager::remembered_in(&directory, &volmgr).map_err(StartError::from)?;
+    let security = holdfast_node::security::NodeSecurity::load(&directory).map_err(StartError::from)?;
+    let volmgr = VolumeManager::remembered_in(&directory, &volmgr, security.keyring()).map_err(StartError::from)?;
     let home = directory.clone();
     let (identity, lock) = tokio::task::spawn_blocking(move || claim_lost(home)).await.map_err(StartError::from)??;
     let NodeSuperblock { cluster, node, generation, .. } = identity;

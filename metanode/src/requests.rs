@@ -2,14 +2,16 @@
 //! barrier, for recalls and for the log.
 
 use crate::core::leases::{BLOCKED_LANE, Waited};
+use crate::core::ownership::{self, Standing};
 use crate::core::{mutating, reading};
 use crate::hosted::{Context, Seat};
 use crate::platform::{Platform, Replica};
-use crate::table::refusal;
+use crate::table::{Denial, refusal};
 use holdfast_common::{Incarnation, SessionId, VolumeId};
 use holdfast_consensus::ProposeError;
 use holdfast_proto::meta::read_request::Op;
-use holdfast_proto::meta::{Code, MutateRequest, MutateResponse, ReadRequest, ReadResponse};
+use holdfast_proto::meta::{Code, MutateRequest, MutateResponse, ReadRequest, ReadResponse, mutation};
+use holdfast_security::Peer;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -27,8 +29,25 @@ impl<P: Platform> Drop for UnderWay<'_, P> {
     }
 }
 
-/// Answers a mutation. It may take effect even if the future is dropped.
-pub async fn mutate<P: Platform>(context: &Arc<Context<P>>, mut request: MutateRequest) -> MutateResponse {
+/// Checks that a session is the peer's, and binds it if it has no owner yet.
+async fn claim_session<P: Platform>(seat: Seat<'_, P>, session: u64, peer: &Peer) -> Result<(), Denial> {
+    let standing = || seat.hosted.table(|table| ownership::standing(table, SessionId(session), peer));
+    if *peer == Peer::Open || standing() == Standing::Allowed {
+        return Ok(());
+    }
+    seat.barrier().await.map_err(|_| Code::NotLeader)?;
+    if let Standing::Unbound(bind) = standing() {
+        Box::pin(seat.propose(mutation::Op::BindSession(bind))).await;
+    }
+    match standing() {
+        Standing::Allowed => Ok(()),
+        Standing::Unbound(_) => Err(Code::Unavailable.into()),
+        Standing::Refused(denial) => Err(denial),
+    }
+}
+
+/// Answers a mutation that is authorized. It may take effect even if the future is dropped.
+pub async fn mutate<P: Platform>(context: &Arc<Context<P>>, mut request: MutateRequest, peer: &Peer) -> MutateResponse {
     let platform = &context.platform;
     let Some(hosted) = context.hosted_in(VolumeId(request.volume), Incarnation(request.incarnation)) else {
         return refusal(Code::NoSuchVolume);
@@ -37,6 +56,12 @@ pub async fn mutate<P: Platform>(context: &Arc<Context<P>>, mut request: MutateR
         Ok(term) => term,
         Err(why) => return platform.known(|known| mutating::not_led(&why, known)),
     };
+    if let Err(denial) = claim_session(Seat { context, hosted: &hosted, term }, request.session, peer).await {
+        return denial.into();
+    }
+    if let Some(mutation::Op::OpenSession(open)) = request.mutation.as_mut().and_then(|mutation| mutation.op.as_mut()) {
+        ownership::stamp(open, peer);
+    }
     let admit =
         |seat: &mut Seat<'_, P>, barrier, waited| mutating::admit(seat, &mut request, barrier, waited).transpose();
     let (entry, proposed) = match (Seat { context, hosted: &hosted, term }).keep_trying(BLOCKED_LANE, admit).await {
@@ -57,8 +82,13 @@ pub async fn mutate<P: Platform>(context: &Arc<Context<P>>, mut request: MutateR
     response
 }
 
-/// Answers a read. `level` is the caller's protocol level.
-pub async fn read<P: Platform>(context: &Arc<Context<P>>, request: ReadRequest, level: u32) -> ReadResponse {
+/// Answers a read that is authorized. `level` is the caller's protocol level.
+pub async fn read<P: Platform>(
+    context: &Arc<Context<P>>,
+    request: ReadRequest,
+    peer: &Peer,
+    level: u32,
+) -> ReadResponse {
     let Some(hosted) = context.hosted(VolumeId(request.volume)) else {
         return reading::refusal(Code::NoSuchVolume);
     };
@@ -66,14 +96,19 @@ pub async fn read<P: Platform>(context: &Arc<Context<P>>, request: ReadRequest, 
         Ok(term) => term,
         Err(why) => return context.platform.known(|known| reading::not_led(&why, known)),
     };
+    if let Err(denial) = claim_session(Seat { context, hosted: &hosted, term }, request.session, peer).await {
+        return denial.into();
+    }
+    let limits = peer.limits();
     if matches!(request.op, Some(Op::KeepAlive(_))) {
         hosted.levels.lock().note(SessionId(request.session), level);
     }
     let mut seat = Seat { context, hosted: &hosted, term };
     if !reading::reads_all(&request) {
         let lane = reading::lane(&request);
-        let mut response =
-            seat.keep_trying(lane, |seat, barrier, waited| reading::attempt(seat, &request, barrier, waited)).await;
+        let mut response = seat
+            .keep_trying(lane, |seat, barrier, waited| reading::attempt(seat, &request, limits, barrier, waited))
+            .await;
         if !response.sessions.is_empty() {
             hosted.levels.lock().describe(&mut response.sessions);
         }
@@ -81,7 +116,13 @@ pub async fn read<P: Platform>(context: &Arc<Context<P>>, request: ReadRequest, 
     }
     let (context, barrier) = (Arc::clone(context), seat.barrier().await);
     let answering = P::blocking(move || {
-        reading::attempt(&mut Seat { context: &context, hosted: &hosted, term }, &request, barrier, Waited::default())
+        reading::attempt(
+            &mut Seat { context: &context, hosted: &hosted, term },
+            &request,
+            limits,
+            barrier,
+            Waited::default(),
+        )
     });
     answering.await.flatten().unwrap_or_else(|| reading::refusal(Code::Unavailable))
 }

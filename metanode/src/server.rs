@@ -14,6 +14,7 @@ use crate::sabotage::Sabotage;
 use crate::service::MetaService;
 use holdfast_common::{ClusterId, NodeId};
 use holdfast_consensus::{ExpectedLog, Node, NodeConfig, OpenError, format_log, release_reserve};
+use holdfast_node::security::{NodeSecurity, SecurityError, Upkeep};
 use holdfast_node::superblock::{self, SuperblockError};
 use holdfast_node::{BadAddress, Complaint, ListenError, NodeSuperblock, Reserved, VolumeManager, is_final};
 use holdfast_proto::control::Role;
@@ -46,6 +47,9 @@ pub struct MetanodeConfig {
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the sentences name the fields")]
 pub enum StartError {
+    /// The node is enrolled, and its credential cannot be used.
+    #[error(transparent)]
+    Security(#[from] SecurityError),
     /// The directory is not what it should be.
     #[error(transparent)]
     Superblock(#[from] SuperblockError),
@@ -129,6 +133,14 @@ pub fn cluster_of(directory: &Path) -> Result<Option<ClusterId>, SuperblockError
     Ok(NodeSuperblock::read(directory, KIND)?.cluster())
 }
 
+/// The id of the metanode in a directory; 0 if it has never registered.
+///
+/// # Errors
+/// [`SuperblockError`].
+pub fn node_in(directory: &Path) -> Result<NodeId, SuperblockError> {
+    Ok(NodeSuperblock::read(directory, KIND)?.node)
+}
+
 /// A running metanode. Dropping it stops serving; [`Metanode::shutdown`] does so in order.
 pub struct Metanode {
     context: Arc<Context<RealPlatform>>,
@@ -136,6 +148,7 @@ pub struct Metanode {
     server: Arc<Mutex<Option<Server>>>,
     heartbeat: AbortHandle,
     stopped: watch::Receiver<Option<String>>,
+    _security: Upkeep,
     _lock: DirectoryLock,
 }
 
@@ -157,7 +170,9 @@ pub async fn start(config: MetanodeConfig) -> Result<Metanode, StartError> {
         let directory = directory.clone();
         tokio::task::spawn_blocking(move || claim(&directory)).await??.1
     };
-    let volmgr = VolumeManager::remembered_in(&config.directory, &config.volmgr)?;
+    let security = NodeSecurity::load(&directory)?;
+    let volmgr = VolumeManager::remembered_in(&directory, &config.volmgr, security.keyring())?;
+    let (keyring, _security) = (security.keyring().clone(), security.maintain(&volmgr));
     let reserved = Reserved::take(config.listen)?;
     let address = reserved.address();
     let mut identity = {
@@ -175,7 +190,8 @@ pub async fn start(config: MetanodeConfig) -> Result<Metanode, StartError> {
     }
     // Pieces of snapshots take the second connection, so that no heartbeat of Raft queues behind them.
     let limits = ClientLimits { connections_per_peer: 2, ..ClientLimits::default() };
-    let client = Client::new(holdfast_transport::Identity { cluster: identity.cluster }, limits);
+    let cluster = holdfast_transport::Identity { cluster: identity.cluster };
+    let client = Client::with_keyring(cluster, keyring.clone(), limits);
     let (node, neighbours) = open(&config, &identity, &client).await?;
     identity = name_log(&directory, identity, node.log_identity()).await?;
     let (reporter, secret) = (heartbeat::reporter(&identity), identity.secret.clone());
@@ -185,11 +201,9 @@ pub async fn start(config: MetanodeConfig) -> Result<Metanode, StartError> {
     let context = Arc::new(Context::new(platform, reporter, secret, timers, Sabotage::None));
     let registered = newcomer || registered_at_once(&context.platform, address).await?;
     let service = Arc::new(MetaService::new(Arc::clone(&context)));
-    let transport_identity = holdfast_transport::Identity { cluster: reporter.cluster };
     // A mount has two connections: one is for its watch.
-    let limits =
-        ServerLimits { connections_max: 2 * ServerLimits::default().connections_max, ..ServerLimits::default() };
-    let server = Server::serve(reserved.into_listener(), transport_identity, service, limits);
+    let limits = ServerLimits::with_connections(2 * ServerLimits::default().admission.connections_max);
+    let server = Server::serve(reserved.into_listener(), cluster, keyring, service, limits);
     let server = Arc::new(Mutex::new(Some(server.map_err(|source| ListenError { address, source })?)));
     for group in context.platform.node.groups() {
         leading::host(&context, group);
@@ -211,7 +225,7 @@ pub async fn start(config: MetanodeConfig) -> Result<Metanode, StartError> {
     });
     let heartbeat = heartbeat.abort_handle();
     tracing::info!(node = %reporter.node, %address, "metanode is serving");
-    Ok(Metanode { context, address, server, heartbeat, stopped, _lock: lock })
+    Ok(Metanode { context, address, server, heartbeat, stopped, _security, _lock: lock })
 }
 
 /// Serves no table any more and stops the log. Everything answered is durable anyway.
@@ -314,8 +328,7 @@ async fn open(
     let at = directory.clone();
     let neighbours = tokio::task::spawn_blocking(move || Neighbours::load(&at)).await??;
     let neighbours = Arc::new(neighbours);
-    let peer = holdfast_transport::Identity { cluster: identity.cluster };
-    let outbox = RaftOutbox::new(identity.node, identity.generation, peer, client.clone(), Arc::clone(&neighbours));
+    let outbox = RaftOutbox::new(identity.node, identity.generation, client.clone(), Arc::clone(&neighbours));
     let outbox = Arc::new(outbox);
     let budget = Budget::new(node_id, config.memory_limit_bytes.unwrap_or_else(default_limit_bytes));
     let make = move |_| TableMachine::within(budget.share());

@@ -1,5 +1,6 @@
 //! The framed service: dispatch by method. Requests of clients are served by [`crate::requests`].
 
+mod audit;
 mod export;
 
 use crate::core::known::Known;
@@ -12,7 +13,8 @@ use holdfast_metrics::{Layer, Stopwatch};
 use holdfast_node::pieces;
 use holdfast_proto::meta::{Code, ExportResponse, MutateResponse, ReadResponse};
 use holdfast_proto::raft::SnapshotPiece;
-use holdfast_proto::{method, outdated_client};
+use holdfast_proto::{DENIED, MetaRequest, method, outdated_client};
+use holdfast_security::{Action, Caller, Keyring};
 use holdfast_transport::{Call, Refusal, Reply, Service};
 use std::future::poll_fn;
 use std::pin::pin;
@@ -32,23 +34,56 @@ impl MetaService {
     /// The answer to a client below the cluster's minimum protocol level, in a form that every build shows to its user.
     fn refuse_outdated(&self, call: &Call) -> Option<Reply> {
         let minimum = self.context.platform.known(Known::minimum_client_level);
-        let (code, detail) = (Code::NotPermitted.into(), outdated_client(call.peer_level, minimum)?);
-        match call.method {
-            method::META_MUTATE => Some(Reply::message(&MutateResponse { code, detail, ..MutateResponse::default() })),
-            method::META_READ => Some(Reply::message(&ReadResponse { code, detail, ..ReadResponse::default() })),
-            method::META_EXPORT => Some(Reply::message(&ExportResponse { code, detail, ..ExportResponse::default() })),
-            _ => None,
+        refusal(call.method, outdated_client(call.peer_level, minimum)?)
+    }
+
+    fn keyring(&self) -> &Keyring {
+        self.context.platform.volmgr.keyring()
+    }
+
+    /// Answers a request that is authorized.
+    async fn answer(&self, request: MetaRequest, call: Call) -> Result<Reply, Refusal> {
+        let (context, caller) = (&self.context, &call.caller);
+        let action = caller.peer.is_admin().then(|| audit::action_of(context, &request)).flatten();
+        let record = |code: Code, detail: &str| match (detail.strip_prefix(DENIED), &action) {
+            (Some(reason), _) => self.keyring().record_denial(caller, reason),
+            (None, Some(action)) if code == Code::Ok => self.keyring().record_action(caller, action),
+            (None, _) => {}
+        };
+        match request {
+            MetaRequest::Mutate(request) => {
+                let response = requests::mutate(context, request, &caller.peer).await;
+                record(response.code(), &response.detail);
+                Ok(Reply::message(&response))
+            }
+            MetaRequest::Read(request) => {
+                let response = requests::read(context, request, &caller.peer, call.peer_level).await;
+                record(response.code(), &response.detail);
+                Ok(Reply::message(&response))
+            }
+            MetaRequest::Export(request) => export::export(context, request).await.inspect(|_| record(Code::Ok, "")),
+            MetaRequest::Snapshot(piece) => self.snapshot_piece(piece, call.body).await,
+            MetaRequest::Raft(_) => Err(Refusal::UnknownMethod),
         }
     }
 
-    async fn snapshot_piece(&self, mut call: Call) -> Result<Reply, Refusal> {
-        let piece: SnapshotPiece = call.message()?;
+    async fn snapshot_piece(&self, piece: SnapshotPiece, body: Bytes) -> Result<Reply, Refusal> {
         let context = Arc::clone(&self.context);
-        let taken = tokio::task::spawn_blocking(move || {
-            context.platform.inbox.piece(&context.platform.node, &piece, &call.body)
-        })
-        .await;
+        let taken =
+            tokio::task::spawn_blocking(move || context.platform.inbox.piece(&context.platform.node, &piece, &body))
+                .await;
         Ok(Reply::message(&pieces::answer_of(taken.map_err(|_| Refusal::Internal)?)))
+    }
+}
+
+/// A refusal as a response message, for the methods that clients call.
+fn refusal(method: u16, detail: String) -> Option<Reply> {
+    let code = Code::NotPermitted.into();
+    match method {
+        method::META_MUTATE => Some(Reply::message(&MutateResponse { code, detail, ..MutateResponse::default() })),
+        method::META_READ => Some(Reply::message(&ReadResponse { code, detail, ..ReadResponse::default() })),
+        method::META_EXPORT => Some(Reply::message(&ExportResponse { code, detail, ..ExportResponse::default() })),
+        _ => None,
     }
 }
 
@@ -58,18 +93,12 @@ impl Service for MetaService {
         if let Some(refusal) = self.refuse_outdated(&call) {
             return Ok(refusal);
         }
-        let deadline = call.deadline;
-        let mut answer = pin!(async {
-            match call.method {
-                method::META_MUTATE => Ok(Reply::message(&requests::mutate(&self.context, call.message()?).await)),
-                method::META_READ => {
-                    Ok(Reply::message(&requests::read(&self.context, call.message()?, call.peer_level).await))
-                }
-                method::RAFT_SNAPSHOT => self.snapshot_piece(call).await,
-                method::META_EXPORT => export::export(&self.context, call.message()?).await,
-                _ => Err(Refusal::UnknownMethod),
-            }
-        });
+        let (deadline, request) = (call.deadline, call.request(MetaRequest::decode)?);
+        if let Err(denied) = self.keyring().permit(&call.caller, Action::Meta(&request)) {
+            // A mount takes a transport-level denial for the end of its credential.
+            return Ok(refusal(call.method, denied.to_string()).unwrap_or_else(|| Reply::denial(&denied)));
+        }
+        let mut answer = pin!(self.answer(request, call));
         // Most questions are answered at once: a timer would be made for nothing.
         if let Poll::Ready(answered) = poll_fn(|context| Poll::Ready(answer.as_mut().poll(context))).await {
             return answered;
@@ -77,9 +106,12 @@ impl Service for MetaService {
         tokio::time::timeout_at(deadline, answer).await.unwrap_or(Err(Refusal::Deadline))
     }
 
-    fn one_way(&self, method: u16, header: Bytes, body: Bytes) {
-        if method == method::RAFT_MESSAGES {
-            self.context.platform.inbox.batch(&self.context.platform.node, &header, body);
+    fn one_way(&self, caller: &Caller, method: u16, header: Bytes, body: Bytes) {
+        if let Some(Ok(request)) = MetaRequest::decode(method, header)
+            && self.keyring().permit(caller, Action::Meta(&request)).is_ok()
+            && let MetaRequest::Raft(batch) = &request
+        {
+            self.context.platform.inbox.batch(&self.context.platform.node, batch, body);
         }
     }
 }

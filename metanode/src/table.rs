@@ -5,8 +5,10 @@
 //! first of them and is refused (decision 12). Nothing here names a clock, a file, randomness or a hash map; time, ids and
 //! choices ride in the command. Readers return what a linearizable read may answer once a read barrier has passed.
 
+mod access;
 mod acl;
 mod allocate;
+mod ancestry;
 mod attributes;
 mod batch;
 mod census;
@@ -44,6 +46,7 @@ mod tests;
 mod tree;
 mod xattr;
 
+pub(crate) use access::Denial;
 pub(crate) use census::{Census, Wanting};
 pub use inventory::{ImportLoss, Inventory};
 pub use level::FEATURE_LEVEL;
@@ -89,11 +92,17 @@ pub struct Broken(pub String);
 #[derive(Debug, PartialEq, Eq)]
 enum Fault {
     Refused(Code),
+    Denied(Denial),
     Broken(Broken),
 }
 impl From<Code> for Fault {
     fn from(code: Code) -> Self {
         Self::Refused(code)
+    }
+}
+impl From<Denial> for Fault {
+    fn from(denial: Denial) -> Self {
+        Self::Denied(denial)
     }
 }
 impl From<Broken> for Fault {
@@ -155,6 +164,7 @@ pub struct Table {
     xattrs: PackedTree<NameKey, Bytes>,
     /// Inodes without a name, until the leader knows that nobody has them open.
     orphans: PackedTree<InodeId, ()>,
+    ancestry: ancestry::Ancestry,
     sessions: Tree<SessionId, Session>,
     client_keys: Tree<Bytes, SessionId>,
     groups: Tree<GroupId, Group>,
@@ -298,14 +308,17 @@ impl Table {
                 Ok(response)
             }
             Err(Fault::Refused(code)) => Ok(refusal(code)),
+            Err(Fault::Denied(denial)) => Ok(denial.into()),
             Err(Fault::Broken(broken)) => Err(broken),
         }
     }
 
     fn dispatch(&mut self, op: &Op, session: SessionId, now_ns: i64) -> Outcome<MutateResponse> {
+        self.access_of(session).check_change(op)?;
         self.check_protection(op)?;
         match op {
             Op::OpenSession(op) => self.open_session(op, now_ns),
+            Op::BindSession(op) => self.bind_session(op),
             Op::CloseSession(_) => self.close_session(session),
             Op::Create(op) => self.create(op, now_ns),
             Op::Link(op) => self.link(op, now_ns),
@@ -369,6 +382,7 @@ pub fn is_leader_only(op: &Op) -> bool {
         | Op::MoveDisk(_)
         | Op::TakeChunks(_)
         | Op::ExpireHolds(_)
+        | Op::BindSession(_)
         | Op::Repack(_) => true,
         Op::OpenSession(_)
         | Op::CloseSession(_)
@@ -425,6 +439,7 @@ pub fn frees(op: &Op) -> bool {
         | Op::NoteAccesses(_)
         | Op::ChangeHold(_)
         | Op::ExpireHolds(_)
+        | Op::BindSession(_)
         | Op::Batch(_)
         | Op::Refuse(_) => true,
         Op::Commit(op) => op.files.iter().all(|file| file.inline.is_none()),

@@ -46,6 +46,16 @@ pub mod raft {
 pub mod snapshot {
     tonic::include_proto!("holdfast.snapshot");
 }
+#[allow(missing_docs, clippy::all, clippy::pedantic, clippy::unwrap_used, unreachable_pub)]
+pub mod security {
+    tonic::include_proto!("holdfast.security");
+}
+
+mod claims;
+mod requests;
+
+pub use claims::DENIED;
+pub use requests::{DataRequest, MetaRequest, SecurityRequest, VolmgrRequest};
 
 impl meta::Inline {
     /// Data with its checksum.
@@ -158,6 +168,12 @@ pub mod method {
     pub const DATA_REBUILD: u16 = 0x0208;
     /// [`crate::data::RepackRequest`] to [`crate::data::RepackResponse`].
     pub const DATA_REPACK: u16 = 0x0209;
+
+    /// The role that answers a method.
+    #[must_use]
+    pub const fn server(method: u16) -> crate::control::Role {
+        if method >> 8 == META_MUTATE >> 8 { crate::control::Role::Metanode } else { crate::control::Role::Datanode }
+    }
 
     /// As measurements name it, beside the role that answers it.
     #[must_use]

@@ -230,6 +230,7 @@ impl Cluster {
         let mut command = tagged_command(holdfast_binary(), &self.part);
         command.arg("up").arg("--dir").arg(self.data()).arg("--mount").arg(self.mount());
         command.args(["--listen", "127.0.0.1:0"]).args(&self.arguments);
+        command.env("HOLDFAST_CREDENTIAL_DIR", &self.root);
         if self.json {
             command.arg("--json");
         }
@@ -336,6 +337,12 @@ impl Cluster {
         wait_or_kill(&mut child, limit)
     }
 
+    /// The admin credential, once security is enabled.
+    #[must_use]
+    pub fn admin_credential(&self) -> Option<PathBuf> {
+        Some(self.role_directory("volmgr", 0).join("admin.pem")).filter(|file| file.exists())
+    }
+
     /// Runs a `holdfast` command against this cluster's volume manager.
     ///
     /// # Panics
@@ -343,7 +350,12 @@ impl Cluster {
     #[track_caller]
     #[must_use]
     pub fn admin(&self, arguments: &[&str]) -> Ended {
-        Run::holdfast().args(arguments).args(["--volmgr", &self.ready().volmgr]).end()
+        let credential = self.admin_credential().unwrap_or_default();
+        Run::holdfast()
+            .env("HOLDFAST_CREDENTIAL", credential)
+            .args(arguments)
+            .args(["--volmgr", &self.ready().volmgr])
+            .end()
     }
 
     /// The same, which has to succeed; its standard output.

@@ -73,6 +73,7 @@ pub struct Hosts {
     root: PathBuf,
     hosts: Vec<Host>,
     switch: Holder,
+    is_open: bool,
 }
 
 /// A host.
@@ -96,8 +97,20 @@ impl Hosts {
         let root = room_directory().join("hosts");
         let switch = Holder::new();
         switch.enter("sh").args(["-ec", "ip link add br0 type bridge; ip link set br0 up"]).ok();
-        let mut hosts = Self { root, hosts: Vec::new(), switch };
+        let mut hosts = Self { root, hosts: Vec::new(), switch, is_open: false };
         (0..count).for_each(|_| hosts.add());
+        hosts
+    }
+
+    /// Makes hosts whose sample configurations are for an open cluster. The manual's commands about credentials are omitted on them.
+    #[must_use]
+    pub fn open(count: usize) -> Self {
+        let mut hosts = Self::new(count);
+        hosts.is_open = true;
+        for host in &mut hosts.hosts {
+            host.ok("sed -i '/^secure = true/d' deploy/three-hosts/*");
+            host.placeholders.push(("TOKEN", String::new()));
+        }
         hosts
     }
 
@@ -182,9 +195,28 @@ impl Hosts {
     pub fn follow_on(&mut self, section: &str, is_meant: impl Fn(usize) -> bool) {
         for block in manual::blocks(section) {
             for number in block.hosts().filter(|number| is_meant(*number)) {
-                let host = self.host(number);
-                block.commands().for_each(|line| host.type_in(&line));
+                let is_open = self.is_open;
+                let lines =
+                    block.commands().filter(|line| !is_open || !(line.contains("credential") || line.contains(".pem")));
+                lines.for_each(|line| self.type_in(number, &line));
             }
+        }
+    }
+
+    /// Types a command on a host. A join token that it prints becomes `$TOKEN` on all hosts. There is no sshd here, so `scp` is `cp`.
+    ///
+    /// # Panics
+    /// If it fails.
+    pub fn type_in(&mut self, number: usize, line: &str) {
+        if let Some((from, to)) = line.strip_prefix("scp ").and_then(|rest| rest.split_once(" 10.0.0.")) {
+            let (other, path) = to.split_once(':').expect("a host and a path");
+            let to =
+                self.host(other.parse().expect("a host")).path(&Path::new("/srv/home").join(path).to_string_lossy());
+            return drop(self.host(number).ok(&format!("cp {from} {}", to.display())));
+        }
+        let output = self.host(number).type_in(line);
+        if let Some(token) = output.split_whitespace().find_map(|word| word.strip_prefix("HOLDFAST_JOIN_TOKEN=")) {
+            self.hosts.iter_mut().for_each(|host| host.placeholders.push(("TOKEN", token.to_owned())));
         }
     }
 }
@@ -228,13 +260,14 @@ impl Host {
     }
 
     /// As the manual has it. There is no systemd here: the service is started by the line of its unit.
-    fn type_in(&mut self, line: &str) {
+    fn type_in(&mut self, line: &str) -> String {
         match line {
             "systemctl enable --now holdfast" | "systemctl start holdfast" => self.start(),
             "systemctl disable --now holdfast" | "systemctl stop holdfast" => self.end(Signal::SIGTERM),
             "holdfast status" => self.wait_until_well(),
-            line => drop(self.ok(line)),
+            line => return self.ok(line),
         }
+        String::new()
     }
 
     /// A path of this host, as others see it.

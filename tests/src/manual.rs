@@ -70,7 +70,11 @@ fn with_variables(line: &str) -> String {
         word.starts_with(|c: char| c.is_ascii_uppercase())
             && word.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit())
     };
-    let words = line.split(' ').map(|word| if is_placeholder(word) { format!("${word}") } else { word.to_owned() });
+    let words = line.split(' ').map(|word| match word.split_once('=') {
+        Some((variable, value)) if is_placeholder(value) => format!("{variable}=${value}"),
+        _ if is_placeholder(word) => format!("${word}"),
+        _ => word.to_owned(),
+    });
     words.collect::<Vec<_>>().join(" ")
 }
 

@@ -116,7 +116,8 @@ fn a_host_serves_over_ipv6_and_logs_to_files_that_are_rotated(_: &mut Room) {
         holdfast serve > said 2>&1 &
         until [ $(grep -c ready said) = 4 ]; do kill -0 $!; sleep 0.2; done
         holdfast volume create six --code 1+1
-        mount -t fuse.holdfast '[::1]/six' /mnt && cp deploy/holdfast.service /mnt && umount /mnt
+        holdfast credential create six --volume six
+        mount -t fuse.holdfast '[::1]/six' /mnt -o credential=six.pem && cp deploy/holdfast.service /mnt && umount /mnt
         holdfast fsck six --verify-data
         holdfast debug bundle"#);
     let log = host.ok("tar -xzOf holdfast-bundle.tar.gz --wildcards '*/holdfast.log.*'");
@@ -133,6 +134,7 @@ fn roles_run_one_by_one_from_a_file_and_a_mounted_volume_is_taken_away_by_force(
             $role format $file --check-config
             test ! -e /var/lib/holdfast/$role
             $role format $file
+            export HOLDFAST_CREDENTIAL=/var/lib/holdfast/volmgr/admin.pem
             $role serve $file --check-config
             HOLDFAST_LOG_DIR=/srv/log-$role $role serve $file > said-$role 2>&1 &
             until grep -q ready said-$role; do kill -0 $!; sleep 0.2; done
@@ -144,7 +146,12 @@ fn roles_run_one_by_one_from_a_file_and_a_mounted_volume_is_taken_away_by_force(
         mkdir /mnt/before /mnt/after; holdfast mount 10.0.0.1/one /mnt/before; touch /mnt/before/file");
     host.refuses("holdfast volume import-metadata one empty --yes", "is mounted");
     host.ok("holdfast volume import-metadata one empty --yes --force");
-    assert_eq!(host.ok("holdfast mount 10.0.0.1/one /mnt/after; ls /mnt/after"), "");
+    assert_eq!(
+        host.ok(
+            "holdfast mount 10.0.0.1/one /mnt/after -o credential=/var/lib/holdfast/volmgr/admin.pem; ls /mnt/after"
+        ),
+        ""
+    );
     host.refuses("holdfast volume delete one --yes", "is mounted");
     host.ok("holdfast volume delete one --yes --force");
     host.ok(". /usr/share/bash-completion/completions/holdfast; complete -p holdfast");

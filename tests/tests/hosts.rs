@@ -24,7 +24,7 @@ const CLAIMS: &[Claim] = &claims![
     300 => any_host_may_be_killed_cut_off_or_restarted_and_comes_back,
     300 => a_host_is_replaced_as_the_manual_says_while_its_volume_is_used,
     300 => a_metanode_is_formatted_anew_and_each_volume_manager_that_leads_is_killed,
-    300 => hosts_are_upgraded_one_by_one_and_the_volume_follows_the_last,
+    300 => hosts_are_upgraded_one_by_one_and_then_made_secure,
     400 => in_every_partition_a_minority_answers_nothing_old_and_it_heals,
     200 => a_mount_that_is_cut_off_gives_way_shows_nothing_old_and_is_told_its_losses,
     200 => a_volume_that_lost_two_logs_is_recovered_as_the_manual_says,
@@ -45,6 +45,8 @@ fn three_hosts_come_up_as_the_manual_says_and_a_fourth_mounts_by_fstab(_: &mut R
     assert!(refused.stderr.contains("1+2 would fit"), "{}", refused.describe());
     let checked = hosts.host(3).ok("holdfast serve --check-config");
     assert!(checked.contains("datanode in /var/lib/holdfast/datanode2 at 10.0.0.3:7403"), "{checked}");
+    hosts.type_in(1, "holdfast credential create prometheus --viewer");
+    hosts.type_in(1, "scp -p prometheus.pem 10.0.0.4:prometheus.pem");
 
     let client = hosts.host(4);
     assert!(client.ok("findmnt -no SOURCE /mnt/photos").starts_with("10.0.0.1,10.0.0.2,10.0.0.3/photos"));
@@ -68,11 +70,18 @@ fn three_hosts_come_up_as_the_manual_says_and_a_fourth_mounts_by_fstab(_: &mut R
 }
 
 fn every_metric_of_the_dashboard_and_the_alerts_is_there(host: &Host) {
-    let read = |number: u64| {
-        let ask =
-            format!("exec 3<>/dev/tcp/10.0.0.{number}/7409; printf 'GET /metrics HTTP/1.0\\r\\n\\r\\n' >&3; cat <&3");
-        host.ok(&ask)
+    let curl = |number: u64| {
+        let name = if number == 4 { "client.holdfast:7409" } else { "node.holdfast:7409" };
+        format!(
+            "curl -fsS --noproxy '*' --cacert prometheus.pem --resolve {name}:10.0.0.{number} https://{name}/metrics"
+        )
     };
+    let read = |number| host.ok(&format!("{} --cert prometheus.pem", curl(number)));
+    for number in [1, 4] {
+        host.refuses(&format!("curl -fsS --noproxy '*' http://10.0.0.{number}:7409/metrics"), "403");
+        host.refuses(&curl(number), "403");
+        host.refuses(&format!("{} --cert web.pem", curl(number)), "403");
+    }
     // An election between two of these reads shows no leader, or two.
     let mut all = String::new();
     wait::for_state("the cluster is told by the volume manager that leads, and by no other", seconds(30), || {
@@ -199,8 +208,8 @@ fn a_metanode_is_formatted_anew_and_each_volume_manager_that_leads_is_killed(_: 
     assert_fully_redundant(&mut hosts, &[1, 2, 3]);
 }
 
-fn hosts_are_upgraded_one_by_one_and_the_volume_follows_the_last(_: &mut Room) {
-    let mut hosts = Hosts::new(4);
+fn hosts_are_upgraded_one_by_one_and_then_made_secure(_: &mut Room) {
+    let mut hosts = Hosts::open(4);
     (1..=3).for_each(|number| hosts.host(number).environment.push(("HOLDFAST_FEATURE_LEVEL", "3")));
     hosts.follow(manual::INSTALL_BINARY);
     hosts.follow(manual::THREE_HOSTS);
@@ -223,8 +232,23 @@ fn hosts_are_upgraded_one_by_one_and_the_volume_follows_the_last(_: &mut Room) {
         wait::for_state("the volumes are at the new level", seconds(30), || {
             levels(&mut hosts).iter().all(|level| *level >= 7)
         });
+        hosts.type_in(2, "for _ in $(seq 30); do holdfast security enable && exit; sleep 1; done; false");
+        [1, 3]
+            .into_iter()
+            .for_each(|number| hosts.type_in(number, "HOLDFAST_JOIN_TOKEN=$TOKEN holdfast security join"));
+        hosts.type_in(2, "scp -p /var/lib/holdfast/volmgr/admin.pem 10.0.0.1:/etc/holdfast/admin.pem");
+        hosts.type_in(1, "holdfast credential create web --volume photos");
+        give_credential(&mut hosts, 4);
+        hosts.type_in(1, "for _ in 1 2 3; do holdfast security require && exit; done; false");
+        hosts.host(3).refuses("holdfast volume list", "requires a credential");
     });
     assert_fully_redundant(&mut hosts, &[1, 2, 3]);
+}
+
+/// Installs the credential of `photos`, which host 1 has created.
+fn give_credential(hosts: &mut Hosts, number: usize) {
+    hosts.type_in(number, "mkdir -p /etc/holdfast/credentials");
+    hosts.type_in(1, &format!("scp -p web.pem 10.0.0.{number}:/etc/holdfast/credentials/photos.pem"));
 }
 
 /// Each host has a mount, and `word` is a symbolic link: the table alone says what it is.
@@ -241,6 +265,7 @@ fn in_every_partition_a_minority_answers_nothing_old_and_it_heals(_: &mut Room) 
     ];
     let mut hosts = Hosts::brought_up(4);
     (1..=3).for_each(|number| {
+        give_credential(&mut hosts, number);
         drop(hosts.host(number).ok("mkdir /mnt/photos; holdfast mount 10.0.0.1,10.0.0.2,10.0.0.3/photos /mnt/photos"))
     });
     let read = |host: &mut Host| {
@@ -267,6 +292,7 @@ fn in_every_partition_a_minority_answers_nothing_old_and_it_heals(_: &mut Room) 
     hosts.set_cuts(&[(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)]);
     let made = hosts.host(4).path("/mnt/photos/made");
     let writer = std::thread::spawn(move || std::fs::create_dir(made));
+    hosts.type_in(1, "scp -p /var/lib/holdfast/volmgr/admin.pem 10.0.0.4:/etc/holdfast/admin.pem");
     hosts.host(4).refuses("holdfast task rate 50 --volmgr 10.0.0.1,10.0.0.2,10.0.0.3", "volume manager");
     assert!(!writer.is_finished(), "a change is answered without a majority: {:?}", writer.join());
     hosts.set_cuts(&[]);
@@ -277,6 +303,7 @@ fn in_every_partition_a_minority_answers_nothing_old_and_it_heals(_: &mut Room) 
 
 fn a_mount_that_is_cut_off_gives_way_shows_nothing_old_and_is_told_its_losses(_: &mut Room) {
     let mut hosts = Hosts::brought_up(4);
+    give_credential(&mut hosts, 1);
     hosts.host(1).ok("mkdir /mnt/photos; holdfast mount 10.0.0.1/photos /mnt/photos");
     let [there, here] = [1, 4].map(|number| hosts.host(number).path("/mnt/photos"));
     let ((cut, cuts), (done, dones)) = (mpsc::channel(), mpsc::channel());
@@ -375,6 +402,7 @@ fn a_host_that_is_broken_for_good_is_removed_without_a_drain(_: &mut Room) {
     let mut hosts = Hosts::brought_up(5);
     let mount = hosts.host(4).path("/mnt/photos");
     under_fio_at(&mount, 1, |signal, _| {
+        hosts.type_in(1, "holdfast security token --roles volmgr,metanode,datanode");
         hosts.follow_on(manual::REPLACE_HOST, |number| number == 5);
         let metanode = |number: u8| format!("$(holdfast metanode list | awk '/10.0.0.{number}:/ {{ print $1 }}')");
         hosts.host(1).ok(&format!("holdfast metanode move photos --from {} --to {}", metanode(2), metanode(5)));

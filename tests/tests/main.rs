@@ -28,6 +28,7 @@ mod posix;
 mod programs;
 mod recalls;
 mod released;
+mod security;
 mod sharing;
 mod soak;
 mod space;
@@ -68,6 +69,7 @@ const SUITES: &[Suite] = &[
     ("programs", programs::claims),
     ("recalls", recalls::claims),
     ("released", released::claims),
+    ("security", security::claims),
     ("sharing", sharing::claims),
     ("soak", soak::claims),
     ("space", space::claims),
@@ -79,7 +81,11 @@ const SUITES: &[Suite] = &[
 ];
 
 fn up_arguments(suite: &str) -> &'static [&'static str] {
-    if suite == "asyncdirs" { &["--asyncdirs"] } else { &[] }
+    match suite {
+        "asyncdirs" => &["--asyncdirs"],
+        "security" => &["--secure"],
+        _ => &[],
+    }
 }
 
 fn main() -> ExitCode {

@@ -18,7 +18,7 @@ pub(crate) fn claims() -> Vec<Claim> {
 
 /// Hosts on which the program is installed, each with its example configuration and a mount point.
 fn installed(count: usize) -> Hosts {
-    let mut hosts = Hosts::new(count);
+    let mut hosts = Hosts::open(count);
     for number in 1..=count {
         hosts.host(number).ok(&format!(
             "./holdfast install --prefix /usr; mkdir /mnt/v

@@ -19,6 +19,6 @@ mod stepped;
 
 pub use machine::ClusterMachine;
 pub use manager::{Denial, DenialKind, Now, Sabotage, VolmgrRequest, VolmgrResponse};
-pub use server::{StartError, Volmgr, VolmgrConfig, cluster_of, format, format_to_join, start};
+pub use server::{KeyStore, StartError, Volmgr, VolmgrConfig, cluster_of, format, format_to_join, node_in, start};
 pub use state::{ClusterState, check_volume_name};
 pub use stepped::{Answers, SteppedOpenError, SteppedVolmgr, VolmgrOptions, VolmgrOutput};

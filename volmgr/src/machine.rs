@@ -69,6 +69,7 @@ impl StateMachine for ClusterMachine {
                 | Op::RenewReplica(_)
                 | Op::RestoreVolume(_)
                 | Op::RequireLevels(_)
+                | Op::Security(_)
                 | Op::ChooseVolmgrs(_)
                 | Op::EndVolmgrChange(_),
             ) => true,

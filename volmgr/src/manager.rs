@@ -5,6 +5,7 @@
 //! A [`Conversation`](conversation::Conversation) is one request from its first check to its answer, in steps; between two
 //! of them the log accepts an entry.
 
+mod audit;
 mod balancing;
 pub(crate) mod conversation;
 mod denial;
@@ -15,15 +16,19 @@ mod levels;
 mod moving;
 mod orders;
 mod proposal;
+mod registration;
 mod renewing;
+mod response;
 mod sabotage;
+mod security;
 mod tasks;
 mod view;
 mod volmgrs;
 
-pub use conversation::{VolmgrRequest, VolmgrResponse};
 pub use denial::{Denial, DenialKind};
+pub use holdfast_proto::VolmgrRequest;
 pub(crate) use proposal::{PROPOSE_DEADLINE, PROPOSE_PAUSE, Verdict, command_of, initialising, read_verdict, verdict};
+pub use response::VolmgrResponse;
 pub use sabotage::Sabotage;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -31,13 +36,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use holdfast_common::{ClusterId, DiskId, GroupId, Incarnation, LogIndex, NodeId, Term, VolumeId};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::cluster::{
-    ActivateVolume, AllocateGroups, ClusterReply, ConfirmDrops, CreateVolume, DeleteVolume, DiskRecord, GroupRecord,
-    MemberRecord, RegisterNode, SetVolume, VolumeKey,
+    ActivateVolume, AllocateGroups, ConfirmDrops, CreateVolume, DeleteVolume, GroupRecord, MemberRecord, SetVolume,
+    VolumeKey,
 };
 use holdfast_proto::control::{
     AllocateGroupsRequest, Cluster, CreateVolumeRequest, Disk, DroppedVolume, FileScrub, HeartbeatRequest,
-    ListVolumesResponse, RegisterRequest, RegisterResponse, SetVolumeRequest, ShowVolumeRequest, TableReport, Volume,
-    VolumeState,
+    ListVolumesResponse, SetVolumeRequest, ShowVolumeRequest, TableReport, Volume, VolumeState,
 };
 
 use crate::liveness::Liveness;
@@ -69,6 +73,10 @@ pub struct Now {
 }
 
 impl Now {
+    fn wall_s(&self) -> i64 {
+        self.wall_ns / 1_000_000_000
+    }
+
     pub(crate) fn ms(&self) -> u64 {
         self.monotonic_ns / 1_000_000
     }
@@ -121,6 +129,7 @@ pub(crate) struct Manager {
     volmgr_plans: BTreeMap<NodeId, u64>,
     paces: Paces,
     answers: Answers,
+    security_reports: BTreeMap<NodeId, security::Reported>,
 }
 
 /// A heartbeat that was heard, and what of it the log does not know yet.
@@ -171,6 +180,7 @@ impl Manager {
             volmgr_plans: BTreeMap::new(),
             paces: Paces::default(),
             answers: Answers::default(),
+            security_reports: BTreeMap::new(),
         }
     }
 
@@ -191,53 +201,6 @@ impl Manager {
         let detail =
             format!("this volume manager belongs to cluster {}, the node belongs to cluster {cluster}", self.cluster);
         Err(Denial { kind: DenialKind::Stranger, detail })
-    }
-
-    /// Makes the entry of a registration. `random` names a node that brings no nonce of its own.
-    fn registration(&self, now: Now, request: RegisterRequest, random: u64) -> Result<RegisterNode, Denial> {
-        self.check_cluster(&request.cluster, request.node == 0)?;
-        if request.address.rsplit_once(':').is_none_or(|(host, port)| host.is_empty() || port.parse::<u16>().is_err()) {
-            return Err(Denial::invalid(format!("invalid address '{}': expected HOST:PORT", request.address)));
-        }
-        let serves =
-            |disk: &Disk| disk.healthy && request.disks.iter().any(|own| own.disk == disk.disk && own.total_bytes > 0);
-        let mut others =
-            self.disks.iter().filter(|(node, _)| node.0 != request.node && self.liveness.is_heard(now.ms(), **node));
-        if let Some((other, _)) = others.find(|(_, reports)| reports.disks.iter().any(serves)) {
-            return Err(Denial::busy(format!(
-                "datanode {other} is serving one of these disks, or a copy of it; stop that datanode first"
-            )));
-        }
-        let record = |disk: Disk| DiskRecord {
-            disk: disk.disk,
-            total_bytes: disk.total_bytes,
-            available_bytes: disk.available_bytes,
-            file_system: disk.file_system,
-            removed: false,
-        };
-        Ok(RegisterNode {
-            node: request.node,
-            role: u32::try_from(request.role).unwrap_or(0),
-            address: request.address,
-            generation: request.generation,
-            disks: request.disks.into_iter().map(record).collect(),
-            // Without a nonce of the node's own, one of ours makes at least our own repetitions find the same node.
-            format_nonce: if request.format_nonce == 0 { random } else { request.format_nonce },
-            living_elsewhere: self.liveness.is_heard(now.ms(), NodeId(request.node)),
-        })
-    }
-
-    /// Answers a registration that is in the log.
-    fn registered(&mut self, now: Now, state: &ClusterState, reply: ClusterReply) -> RegisterResponse {
-        self.liveness.registered(now.ms(), NodeId(reply.node));
-        reply.disks.iter().for_each(|disk| self.liveness.met(now.ms(), DiskId(*disk)));
-        RegisterResponse {
-            cluster: self.cluster.to_string(),
-            node: reply.node,
-            disks: reply.disks,
-            secret: state.secret().map(|secret| secret.0.to_vec()).unwrap_or_default().into(),
-            heartbeat_interval_ms: HEARTBEAT_INTERVAL_MS,
-        }
     }
 
     /// Takes a heartbeat in.
@@ -488,6 +451,7 @@ impl Manager {
             volumes_count: u32::try_from(state.volumes().len()).unwrap_or(u32::MAX),
             healing: Some(view.healing()),
             levels: Some(self.levels(now, state)),
+            security: Some(self.security_overview(now, state)),
         }
     }
 }

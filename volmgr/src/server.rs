@@ -3,6 +3,9 @@
 mod core;
 mod events;
 mod home;
+mod issuing;
+mod keys;
+mod listener;
 mod membership;
 mod peers;
 mod route;
@@ -19,18 +22,22 @@ use std::time::Duration;
 
 use holdfast_common::{ClusterId, NodeId, random_bytes};
 use holdfast_consensus::{ExpectedLog, Founding, GroupError, Node, NodeConfig, OpenError, format_log, release_reserve};
+use holdfast_node::security::{NodeSecurity, SecurityError, Upkeep};
 use holdfast_node::superblock::{self, Kind, SuperblockError};
 use holdfast_node::{BadAddress, Complaint, ListenError, VolumeManager};
 use holdfast_proto::cluster::VolmgrSuperblock;
 use holdfast_proto::control::{RegisterRequest, Role};
+use holdfast_security::Keyring;
 use holdfast_storage::{DirectoryLock, LockError, is_no_space, sync_parent};
 use parking_lot::Mutex;
-use tokio::sync::{oneshot, watch};
-use tokio::task::{AbortHandle, JoinHandle};
-use tonic::transport::server::TcpIncoming;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
 use self::core::Core;
 use self::home::Start;
+use self::issuing::Issuer;
+pub use self::keys::KeyStore;
 use self::peers::{Peers, Sender, Way};
 use self::route::Route;
 use crate::machine::ClusterMachine;
@@ -41,10 +48,6 @@ const KIND: Kind = Kind::superblock(*b"HFVOLMGR", "a volume manager directory").
 const CONSENSUS_DIRECTORY: &str = "consensus";
 /// Longest wait for connections to end at a shutdown; what is in flight then is cut, as by a crash.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
-/// Requests of one connection at work at once; more wait in the connection. A client has a handful.
-const REQUESTS_PER_CONNECTION_MAX: usize = 256;
-/// Interval at which a silent connection is asked whether it lives, so that those of lost hosts do not pile up.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval at which time is told to the liveness.
 const LIVENESS_TICK: Duration = Duration::from_millis(250);
 
@@ -64,6 +67,9 @@ pub struct VolmgrConfig {
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the sentences name the fields")]
 pub enum StartError {
+    /// The node is enrolled, and its credential cannot be used.
+    #[error(transparent)]
+    Security(#[from] SecurityError),
     /// The directory is not what it should be.
     #[error(transparent)]
     Superblock(#[from] SuperblockError),
@@ -156,6 +162,15 @@ pub fn cluster_of(directory: &Path) -> Result<Option<ClusterId>, SuperblockError
     if record.cluster.is_empty() { Ok(None) } else { cluster_id(directory, &record).map(Some) }
 }
 
+/// The id of the volume manager in a directory; 0 if it has not joined its cluster yet.
+///
+/// # Errors
+/// [`SuperblockError`].
+pub fn node_in(directory: &Path) -> Result<NodeId, SuperblockError> {
+    let record = home::read(directory)?;
+    Ok(if record.cluster.is_empty() { NodeId(0) } else { node_of(&record) })
+}
+
 fn cluster_id(directory: &Path, record: &VolmgrSuperblock) -> Result<ClusterId, SuperblockError> {
     <[u8; 16]>::try_from(&record.cluster[..]).map(ClusterId).map_err(|_| SuperblockError::damaged(directory))
 }
@@ -168,6 +183,7 @@ pub struct Volmgr {
     watch: AbortHandle,
     /// Reason why it serves no more, once it does not.
     stopped: watch::Receiver<Option<String>>,
+    _security: Upkeep,
     _lock: DirectoryLock,
 }
 
@@ -175,7 +191,7 @@ pub struct Volmgr {
 struct Running {
     node: Arc<Node<ClusterMachine>>,
     /// Sender of the order to end, and the server that waits for it; none once it was sent.
-    server: Mutex<Option<(oneshot::Sender<()>, JoinHandle<()>)>>,
+    server: Mutex<Option<(watch::Sender<()>, JoinHandle<()>)>>,
     ticker: AbortHandle,
 }
 
@@ -214,12 +230,13 @@ pub async fn start(config: VolmgrConfig) -> Result<Volmgr, StartError> {
     })
     .await?;
     let listen_error = |source| ListenError { address: config.listen, source };
-    // TCP_NODELAY belongs on the incoming itself: on the server builder it is lost, and small answers stall 40 ms.
-    let incoming = TcpIncoming::bind(config.listen).map_err(listen_error)?.with_nodelay(Some(true));
+    let security = NodeSecurity::load(directory)?;
+    let keyring = security.keyring().clone();
+    let incoming = TcpListener::bind(config.listen).await.map_err(listen_error)?;
     let local_addr = incoming.local_addr().map_err(listen_error)?;
     let (mut record, log) = blocking(directory, raise_generation).await?;
     if record.cluster.is_empty() {
-        record = join(&config, record, local_addr).await?;
+        record = join(&config, record, local_addr, &keyring).await?;
     }
     let start = Start::of(directory, &record)?;
     let me = Sender {
@@ -227,16 +244,18 @@ pub async fn start(config: VolmgrConfig) -> Result<Volmgr, StartError> {
         node: node_of(&record),
         generation: record.generation,
         address: local_addr.to_string(),
+        keyring: keyring.clone(),
     };
-    let peers = Arc::new(Peers::new(me.clone()));
+    let peers = Arc::new(Peers::new(me.clone(), KeyStore::new(directory)));
     let node = Arc::new(open_consensus(directory, me.node, log, Arc::clone(&peers)).await?);
     peers.deliver_to(&node);
     let group = node.group(VOLMGR_GROUP).ok_or(GroupError::Stopped)?;
-    let core = Arc::new(Core::new(me.cluster, me.node, group));
+    let core = Arc::new(Core::new(me.cluster, me.node, group, keyring.clone()));
     let known = config.others.into_iter().chain([me.address.clone()]).collect::<Vec<_>>().join(",");
-    let others = VolumeManager::remembered_in(directory, &known)?;
-    let route = Route::new(Arc::clone(&core), Arc::clone(&peers), others.known().clone());
-    let running = run(Arc::clone(&core), Arc::clone(&peers), node, (incoming, route));
+    let others = VolumeManager::remembered_in(directory, &known, &keyring)?;
+    let issuer = Arc::new(Issuer { core: Arc::clone(&core), peers: Arc::clone(&peers) });
+    let running = run(issuer, node, incoming, &others);
+    let _security = security.maintain(&others);
     if let Err(denial) = core.initialise().await {
         running.stop_log().await;
         running.stop_server().await;
@@ -244,32 +263,26 @@ pub async fn start(config: VolmgrConfig) -> Result<Volmgr, StartError> {
     }
     let membership = membership::run(me, core, peers, others);
     let (watch, stopped) = watch_over(start.clone(), config.directory, Arc::clone(&running), membership);
-    Ok(Volmgr { local_addr, cluster: start.cluster, running, watch, stopped, _lock: lock })
+    Ok(Volmgr { local_addr, cluster: start.cluster, running, watch, stopped, _security, _lock: lock })
 }
 
 /// Starts what serves.
 fn run(
-    core: Arc<Core>,
-    peers: Arc<Peers>,
+    issuer: Arc<Issuer>,
     node: Arc<Node<ClusterMachine>>,
-    (incoming, route): (TcpIncoming, Route),
+    incoming: TcpListener,
+    others: &VolumeManager,
 ) -> Arc<Running> {
-    let files = Arc::clone(&node);
-    let upkeep =
-        async move { tokio::join!(tick(&core, &peers), core.log_changes(), core.files().run(|| files.scrub())) };
+    let (route, files) = (Route::new(Arc::clone(&issuer), others.known().clone()), Arc::clone(&node));
+    let upkeep = async move {
+        let (core, fetching) = (&issuer.core, Arc::clone(&issuer));
+        // A task of its own, because it waits for the disk.
+        let _keys = JoinSet::from_iter([async move { fetching.keep_keys().await }]);
+        tokio::join!(tick(core, &issuer.peers), core.log_changes(), core.files().run(|| files.scrub()))
+    };
     let ticker = tokio::spawn(upkeep).abort_handle();
-    let (stop, stopped) = oneshot::channel::<()>();
-    let serving = tonic::transport::Server::builder()
-        .concurrency_limit_per_connection(REQUESTS_PER_CONNECTION_MAX)
-        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-        .serve_with_incoming_shutdown(route, incoming, async move {
-            let _ = stopped.await;
-        });
-    let server = tokio::spawn(async move {
-        if let Err(error) = serving.await {
-            tracing::error!(%error, "the volume manager's server exited");
-        }
-    });
+    let (stop, stopped) = watch::channel(());
+    let server = tokio::spawn(listener::serve(incoming, others.keyring().clone(), route, stopped));
     Arc::new(Running { node, server: Mutex::new(Some((stop, server))), ticker })
 }
 
@@ -278,6 +291,7 @@ async fn join(
     config: &VolmgrConfig,
     record: VolmgrSuperblock,
     address: SocketAddr,
+    keyring: &Keyring,
 ) -> Result<VolmgrSuperblock, StartError> {
     let others = config.others.as_deref().ok_or_else(|| StartError::NoCluster(config.directory.clone()))?;
     let request = RegisterRequest {
@@ -288,7 +302,7 @@ async fn join(
         ..RegisterRequest::default()
     };
     let mut complaint = Complaint::new("cannot reach a volume manager of the cluster to join");
-    let register = VolumeManager::new(others)?;
+    let register = VolumeManager::new(others, keyring)?;
     let answer = register.register_at_last(|| ready(request.clone()), |status| complaint.about(status)).await;
     let answer = answer.map_err(|status| StartError::Refused(status.message().to_owned()))?;
     let cluster: ClusterId =

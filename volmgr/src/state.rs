@@ -4,6 +4,7 @@
 //! part of it; a decision that used such knowledge carries it in its command, and apply checks what must hold whatever
 //! was proposed. A refused command leaves the state as it was. Ids ascend and are never reused (R3).
 
+mod audit;
 mod groups;
 mod healing;
 mod index;
@@ -11,14 +12,16 @@ mod nodes;
 mod persist;
 mod refusal;
 mod replicas;
+mod security;
 mod tasks;
 mod volmgrs;
 mod volumes;
 
 use groups::DiskSets;
 pub(crate) use healing::HealingSettings;
-pub(crate) use refusal::{Refusal, RefusalKind};
+pub(crate) use refusal::{Refusal, RefusalKind, SecurityRefusal};
 pub(crate) use replicas::Replicas;
+pub(crate) use security::SECURITY_LEVEL;
 pub(crate) use tasks::{Task, Tasks};
 pub(crate) use volmgrs::Volmgrs;
 pub use volumes::check_volume_name;
@@ -189,6 +192,7 @@ pub struct ClusterState {
     tasks: Tasks,
     volmgrs: Volmgrs,
     minimum_levels: MinimumLevels,
+    security: security::Security,
 }
 
 impl Default for ClusterState {
@@ -208,6 +212,7 @@ impl Default for ClusterState {
             tasks: Tasks::default(),
             volmgrs: Volmgrs::default(),
             minimum_levels: MinimumLevels::default(),
+            security: Default::default(),
         }
     }
 }
@@ -222,7 +227,8 @@ impl ClusterState {
             return Err(BrokenCommand::UnknownVersion(command.version));
         }
         let op = command.op.ok_or(BrokenCommand::UnknownKind)?;
-        let revises = !matches!(op, Op::CreateVolume(_) | Op::ActivateVolume(_) | Op::AllocateGroups(_));
+        let revises =
+            !matches!(op, Op::CreateVolume(_) | Op::ActivateVolume(_) | Op::AllocateGroups(_) | Op::Security(_));
         self.revision.0 += u64::from(revises);
         let result = match op {
             Op::Initialise(initialise) => return self.initialise(&initialise),
@@ -248,7 +254,14 @@ impl ClusterState {
             Op::ChooseVolmgrs(choose) => self.choose_volmgrs(&choose),
             Op::EndVolmgrChange(end) => Ok(self.end_volmgr_change(end.plan)),
             Op::RequireLevels(levels) => Ok(self.require_levels(levels)),
+            Op::Security(security) => {
+                let change = security.change.ok_or(BrokenCommand::UnknownKind)?;
+                self.change_security(change, command.time_ns / 1_000_000_000).map_err(Refusal::from)
+            }
         };
+        if let Some(record) = command.audit.filter(|_| result.is_ok()) {
+            self.security.record(record);
+        }
         if revises {
             self.index = Default::default();
         }

@@ -16,6 +16,7 @@ use holdfast_consensus::{
     StateMachine, SteppedNode, SteppedOptions, Turn,
 };
 use holdfast_proto::cluster::ClusterReply;
+use holdfast_security::{Caller, Peer};
 use holdfast_storage::Directory;
 
 use crate::machine::ClusterMachine;
@@ -163,19 +164,25 @@ impl SteppedVolmgr {
         self.phase = Phase::Initialising;
         let mut secret = [0; 32];
         secret.chunks_exact_mut(8).for_each(|part| part.copy_from_slice(&self.random.bits().to_le_bytes()));
-        let command = command_of(initialising(self.manager.cluster(), secret), now);
+        let command = command_of(initialising(self.manager.cluster(), secret), None, now);
         self.ask(now, OWN, Asked::Entry(command));
     }
 
     /// Takes a request in. Its answer comes with a later turn; before the start is over it is that there is nobody.
     pub fn handle(&mut self, now: Now, ticket: u64, request: VolmgrRequest) {
+        self.handle_as(now, ticket, request, Peer::Open);
+    }
+
+    /// As [`Self::handle`], for a peer that may have a credential.
+    pub fn handle_as(&mut self, now: Now, ticket: u64, request: VolmgrRequest, peer: Peer) {
         if self.phase != Phase::Serving {
             return self.answers.push((ticket, Err(Denial::busy("the volume manager is starting"))));
         }
         if !self.leads() {
             return self.answers.push((ticket, Err(Denial::elsewhere())));
         }
-        let conversation = Conversation::new(request, self.random.bits());
+        let conversation =
+            Conversation::new(request, Caller { peer, address: ([127, 0, 0, 1], 0).into() }, self.random.bits());
         self.talks.insert(ticket, Talk { conversation, waits_until_ms: None });
         self.proceed(now, ticket, Event::Begun);
     }
@@ -368,7 +375,10 @@ impl SteppedVolmgr {
         talk.waits_until_ms = None;
         match talk.conversation.step(World { manager: &mut self.manager, state, applied: status.applied, now }, event) {
             Step::Read => self.ask(now, Some(ticket), Asked::Read),
-            Step::Propose(op) => self.ask(now, Some(ticket), Asked::Entry(command_of(op, now))),
+            Step::Propose(op) => {
+                let command = command_of(op, talk.conversation.audit.clone(), now);
+                self.ask(now, Some(ticket), Asked::Entry(command));
+            }
             Step::Wait { until_ms } => talk.waits_until_ms = Some(until_ms),
             Step::Done(result) => {
                 self.talks.remove(&ticket);

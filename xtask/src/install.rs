@@ -28,6 +28,7 @@ const TEST_PROGRAMS: &[(&str, &str)] = &[
     ("unshare", "util-linux"),
     ("shellcheck", "shellcheck"),
     ("jq", "jq"),
+    ("curl", "curl"),
 ];
 
 /// Programs that boot guest kernels. A dynamically linked busybox would not run in a guest, so that package is looked for by a file

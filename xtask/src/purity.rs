@@ -54,7 +54,7 @@ const ROOMS: &[Room] = &[
         ],
         also: &["static"],
     },
-    Room { modules: &["lib/chunk/src", "lib/erasure/src"], also: &["std::time", "Mutex"] },
+    Room { modules: &["lib/chunk/src", "lib/erasure/src", "lib/security/src/access"], also: &["std::time", "Mutex"] },
     Room {
         modules: &["metanode/src/core", "metanode/src/machine", "metanode/src/table"],
         // Applying an entry must give the same table on every replica, so that not even a float is let in.

@@ -5,12 +5,14 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::cluster::AdminArgs;
+use super::security::TokenSource;
 use crate::config::CONFIG_DEFAULT;
 
 const FILE: &str = "\
 The configuration file lists the roles of this host:
 
   volmgrs = \"10.0.0.1,10.0.0.2,10.0.0.3\"  # a string or a list; the default port is 7400
+  secure = true                           # require credentials, and encrypt all traffic
   metrics = \"10.0.0.1:7409\"               # optional Prometheus endpoint
 
   [log]                                   # optional; $HOLDFAST_LOG and $HOLDFAST_LOG_DIR override it
@@ -31,8 +33,8 @@ The configuration file lists the roles of this host:
   listen = \"10.0.0.1:7402\"
 
 Examples:
-  holdfast format           # on the first host
-  holdfast format --join    # on every other host
+  holdfast format                                      # on the first host; prints the next line
+  HOLDFAST_JOIN_TOKEN=hf1... holdfast format --join    # on every other host
   holdfast serve --check-config";
 
 #[derive(Args, Debug)]
@@ -54,6 +56,11 @@ pub(crate) struct HostFormatArgs {
     /// Join the cluster listed in 'volmgrs' instead of creating one
     #[arg(long)]
     pub(crate) join: bool,
+    /// Create a secure cluster, as 'secure = true' in the configuration file does
+    #[arg(long)]
+    pub(crate) secure: bool,
+    #[command(flatten)]
+    pub(crate) token: TokenSource,
 }
 
 #[derive(Args, Debug)]

@@ -3,10 +3,11 @@
 use std::fmt::Write as _;
 
 /// Every visible command is in exactly one group.
-pub(super) const GROUPS: [(&str, &[&str]); 7] = [
+pub(super) const GROUPS: [(&str, &[&str]); 8] = [
     ("Local cluster", &["up", "destroy"]),
     ("Volume and mount", &["volume", "mount", "umount", "sync", "client", "lock"]),
     ("Deployment", &["install", "format", "serve"]),
+    ("Security", &["security", "credential", "audit"]),
     ("Monitoring", &["status", "stats", "profile", "info", "blockgroup", "debug"]),
     ("Maintenance", &["cluster", "host", "node", "disk", "task"]),
     ("Data integrity", &["fsck", "scrub", "pause-healing", "resume-healing"]),

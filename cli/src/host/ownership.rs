@@ -8,6 +8,7 @@ use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::unistd::{AccessFlags, Uid, User, faccessat};
 
+use crate::output::shell_quoted;
 use crate::roles::RoleConfig;
 
 /// The user of deploy/holdfast.service.
@@ -76,12 +77,7 @@ fn name_of(user: Uid) -> String {
 
 /// A command that can be pasted into a shell.
 fn chown<'a>(user: &str, directories: impl Iterator<Item = &'a Path>) -> String {
-    let quoted = |path: &Path| {
-        let text = path.to_string_lossy();
-        let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '/' | '.' | '-' | '_'));
-        if is_plain { text.into_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
-    };
-    format!("chown -R {user} {}", directories.map(quoted).collect::<Vec<_>>().join(" "))
+    format!("chown -R {user} {}", directories.map(shell_quoted).collect::<Vec<_>>().join(" "))
 }
 
 #[cfg(test)]

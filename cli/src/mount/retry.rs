@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use holdfast_control::Volmgrs;
-use holdfast_proto::control::admin_client::AdminClient;
 use holdfast_proto::control::{ShowVolumeRequest, VolumeState};
 use tokio::time::Instant;
 
@@ -14,10 +13,9 @@ use crate::output::show_duration;
 
 /// Default of the option. The systemd generator sets it for fstab mounts.
 pub(crate) const VARIABLE: &str = "HOLDFAST_MOUNT_RETRY";
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Returns when the volume has a leader, or when the cluster says that it does not exist, which the mount then reports.
+/// Returns when the volume has a leader, or when the cluster denies access or says that it does not exist, which the mount then reports.
 pub(super) async fn wait_for_volume(volmgrs: &Volmgrs, volume: &str, limit: Duration) -> Result<()> {
     let (started, mut has_warned) = (Instant::now(), false);
     while let Err(reason) = probe(volmgrs, volume).await {
@@ -33,14 +31,14 @@ pub(super) async fn wait_for_volume(volmgrs: &Volmgrs, volume: &str, limit: Dura
 }
 
 async fn probe(volmgrs: &Volmgrs, name: &str) -> Result<()> {
-    let mut admin = AdminClient::new(volmgrs.patient(REQUEST_TIMEOUT).await?);
-    let request = ShowVolumeRequest { name: name.to_owned(), ..ShowVolumeRequest::default() };
-    match admin.show_volume(request).await.map(tonic::Response::into_inner) {
+    match volmgrs.look_up(&ShowVolumeRequest { name: name.to_owned(), volume: 0 }).await {
         Ok(volume) if volume.state() != VolumeState::Deleting && !volume.asleep && volume.leader_node == 0 => {
             bail!("volume '{name}' has no leader")
         }
         Ok(volume) if volume.state() == VolumeState::Creating => bail!("volume '{name}' is being created"),
-        Err(status) if status.code() != tonic::Code::NotFound => bail!("{volmgrs}: {}", status.message()),
+        Err(status) if !matches!(status.code(), tonic::Code::NotFound | tonic::Code::Unauthenticated) => {
+            bail!("{}", status.message())
+        }
         _ => Ok(()),
     }
 }

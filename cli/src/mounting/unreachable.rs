@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Error, anyhow};
-use holdfast_admin::Admin;
 use holdfast_control::Volmgrs;
-use holdfast_proto::control::Endpoint;
+use holdfast_proto::control::{Endpoint, ShowVolumeRequest};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::config::is_local;
+use crate::identity::MountIdentity;
 
 /// A mount that takes longer is examined; an election is over by then.
 const FIRST_LOOK: Duration = Duration::from_secs(3);
@@ -18,13 +18,13 @@ const FIRST_LOOK: Duration = Duration::from_secs(3);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs beside a mount, and returns the error with which to give it up: at `limit`, or earlier if waiting cannot help.
-pub(super) async fn give_up(volmgrs: &str, volume: &str, limit: Duration) -> Error {
+pub(super) async fn give_up(volmgrs: &str, identity: &MountIdentity, volume: &str, limit: Duration) -> Error {
     let deadline = Instant::now() + limit;
     sleep(FIRST_LOOK).await;
-    let mut probes = probe(volmgrs, volume).await;
+    let mut probes = probe(volmgrs, identity, volume).await;
     if !is_local_to_another_host(&probes, volmgrs) {
         sleep_until(deadline).await;
-        probes = probe(volmgrs, volume).await;
+        probes = probe(volmgrs, identity, volume).await;
     }
     let describe = |(node, failure): &(Endpoint, Option<String>)| {
         format!("metanode {} at {}: {}", node.node, node.address, failure.as_deref().unwrap_or("reachable"))
@@ -44,8 +44,11 @@ pub(super) async fn give_up(volmgrs: &str, volume: &str, limit: Duration) -> Err
 }
 
 /// The volume's metanodes, each with the reason why it cannot be connected to.
-async fn probe(volmgrs: &str, volume: &str) -> Vec<(Endpoint, Option<String>)> {
-    let asked = timeout(PROBE_TIMEOUT, async { Admin::connect(volmgrs).await?.volume(volume).await }).await;
+async fn probe(volmgrs: &str, identity: &MountIdentity, volume: &str) -> Vec<(Endpoint, Option<String>)> {
+    let wanted = ShowVolumeRequest { name: volume.to_owned(), volume: 0 };
+    let look_up =
+        async { anyhow::Ok(volmgrs.parse::<Volmgrs>()?.with_keyring(&identity.keyring()?).look_up(&wanted).await?) };
+    let asked = timeout(PROBE_TIMEOUT, look_up).await;
     let Ok(Ok(volume)) = asked else { return Vec::new() };
     let probe = |node: Endpoint| async move {
         let failure = match timeout(PROBE_TIMEOUT, TcpStream::connect(node.address.clone())).await {

@@ -7,6 +7,8 @@ use holdfast_admin::Admin;
 use holdfast_admin::cluster::disks_of;
 use holdfast_admin::health::{Grade, Status};
 use holdfast_proto::control::{Disk, Node, VolmgrPart, Volume, VolumeState};
+use holdfast_proto::security::Mode;
+use holdfast_security::Keyring;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
@@ -14,8 +16,8 @@ use prometheus_client::registry::{Registry, Unit};
 type Labels = Vec<(&'static str, String)>;
 
 /// Adds it, if one of these volume managers leads.
-pub(crate) async fn measure(registry: &mut Registry, volmgrs: &[String]) -> Result<()> {
-    let status = Status::query(&Admin::connect(&volmgrs.join(",")).await?).await?;
+pub(crate) async fn measure(registry: &mut Registry, volmgrs: &[String], keyring: &Keyring) -> Result<()> {
+    let status = Status::query(&Admin::connect(&volmgrs.join(","), keyring).await?).await?;
     let leads = |node: &Node| node.part() == VolmgrPart::Leader && volmgrs.contains(&node.address);
     if status.cluster.nodes.iter().any(leads) {
         add(registry, &status);
@@ -39,6 +41,16 @@ fn add(registry: &mut Registry, status: &Status) {
         (vec![("grade", grade.name().to_owned())], count as u64)
     });
     gauge("holdfast_problems", "Problems reported by 'holdfast status', by severity", None, graded.to_vec());
+
+    let security = status.cluster.security.clone().unwrap_or_default();
+    let (is_secure, expiring_count) = (security.mode() == Mode::Required, security.expiring.len() as u64);
+    gauge("holdfast_secure", "1 if every connection needs a credential", None, vec![(vec![], is_secure.into())]);
+    gauge(
+        "holdfast_credentials_expiring",
+        "Credentials that expire soon, up to 16",
+        None,
+        vec![(vec![], expiring_count)],
+    );
 
     let left = status.tasks.iter().map(|task| task.bytes_left).sum();
     let of_drains = |value| vec![(vec![("kind", "drain".to_owned())], value)];

@@ -10,6 +10,7 @@ use holdfast_admin::volume::{is_served, missing_shards, state_name};
 use holdfast_proto::control::{Disk, Node, Role, Volume};
 use serde_json::{Value, json};
 
+use super::security;
 use crate::admin::{cell, nonzero};
 use crate::output::listing;
 use crate::{chunks, healing, levels, tasks, volume};
@@ -125,6 +126,7 @@ pub(super) fn json_of(status: &Status) -> Value {
         "nodes": status.cluster.nodes.iter().map(node_json).collect::<Vec<_>>(),
         "volumes": status.volumes.iter().map(volume::json_of).collect::<Vec<_>>(),
         "tasks": status.tasks.iter().map(tasks::json_of).collect::<Vec<_>>(),
+        "security": status.cluster.security.as_ref().map(security::json_of),
         "levels": status.cluster.levels.as_ref().map(levels::json_of),
         "cluster": status.cluster.cluster,
     })

@@ -13,10 +13,11 @@ use tonic::Code;
 
 use super::in_process::InProcess;
 use super::layout::Layout;
-use super::members::{Absent, Event, RoleInfo, format_if_new, further_volmgrs};
+use super::members::{Absent, Event, RoleInfo, enroll_if_new, format_if_new, further_volmgrs};
 use super::plan::Plan;
 use super::processes::Processes;
 use super::progress::Progress;
+use crate::enrollment::LocalAuthority;
 use crate::roles::RoleConfig;
 
 /// Pause between two looks at whether everybody is there.
@@ -50,28 +51,37 @@ impl Cluster {
     pub(crate) async fn bring_up(&mut self, plan: &mut Plan, progress: &Progress) -> Result<Ready> {
         progress.say("starting the volume manager".to_owned());
         let config = RoleConfig::Volmgr { dir: plan.layout.volmgr(0), listen: plan.listen, others: None, joins: false };
+        if plan.is_secure && !holdfast_node::superblock::exists(config.dir()) {
+            LocalAuthority::prepare_new(config.dir())?;
+        }
+        let authority = LocalAuthority::among(&[config.dir().to_owned()]);
+        let keyring = authority.as_ref().map(LocalAuthority::keyring).transpose()?.unwrap_or_default();
         format_if_new(&config).await?;
         let cluster = holdfast_volmgr::cluster_of(config.dir())?;
         let cluster = cluster.with_context(|| format!("{} does not belong to a cluster", config.dir().display()))?;
         plan.record.cluster.get_or_insert(cluster);
         plan.layout.write(&plan.record)?;
         let mut volmgrs = vec![self.start_volmgr(config, 0).await?];
+        if let Some(new) = authority.filter(LocalAuthority::is_new) {
+            new.establish(&Admin::connect(&volmgrs[0].address, &keyring).await?).await?;
+        }
         for (index, config) in further_volmgrs(plan, &volmgrs[0].address) {
             format_if_new(&config).await?;
+            enroll_if_new(plan, &volmgrs[0].address, [&config]).await?;
             volmgrs.push(self.start_volmgr(config, index).await?);
         }
         let addresses: Vec<&str> = volmgrs.iter().map(|role| role.address.as_str()).collect();
         let volmgr = addresses.join(",");
+        let admin = Admin::connect(&volmgr, &keyring).await?;
         if volmgrs.len() > 1 {
             progress.say(format!("forming a quorum of {} volume managers", volmgrs.len()));
-            see_to_volmgrs(&volmgr, volmgrs.len()).await?;
+            see_to_volmgrs(&admin, volmgrs.len()).await?;
         }
         progress.say("starting nodes".to_owned());
         let nodes = match self {
             Self::InProcess(roles) => roles.start_nodes(plan, &volmgr, progress).await?,
             Self::Processes(roles) => roles.start_nodes(plan, &volmgr, progress).await?,
         };
-        let admin = Admin::connect(&volmgr).await?;
         wait_for_nodes(&admin, &nodes.roles, progress).await?;
         let (mut volume, created) = see_to_volume(&admin, plan, progress).await?;
         if plan.async_dirs && !volume.async_dirs {
@@ -106,8 +116,7 @@ impl Cluster {
 }
 
 /// Waits until all volume managers have registered, and has those that are new keep the cluster's state.
-async fn see_to_volmgrs(volmgr: &str, count: usize) -> Result<()> {
-    let admin = Admin::connect(volmgr).await?;
+async fn see_to_volmgrs(admin: &Admin, count: usize) -> Result<()> {
     loop {
         let cluster = admin.cluster().await?;
         let alive = cluster.nodes.iter().filter(|node| node.role() == Role::Volmgr && node.alive).count();

@@ -68,6 +68,14 @@ impl Layout {
         self.datanode(index).join("disk")
     }
 
+    /// The directories of all nodes; `None` if this is not a cluster's directory.
+    pub(crate) fn nodes(&self) -> Option<Vec<PathBuf>> {
+        let record = self.read().ok()??;
+        let volmgrs = (0..record.volmgrs).map(|index| self.volmgr(index));
+        let metanodes = (0..record.metanodes).map(|index| self.metanode(index));
+        Some(volmgrs.chain(metanodes).chain((0..record.datanodes).map(|index| self.datanode(index))).collect())
+    }
+
     /// Reads the superblock; `None` if the directory is missing or empty.
     pub(crate) fn read(&self) -> Result<Option<Record>> {
         self.read_checked(|_| true)

@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 
 use super::plan::Plan;
 use super::progress::Progress;
+use crate::enrollment;
 use crate::roles::{Lost, RoleConfig, RoleKind};
 
 /// One running role, as the ready line shows it.
@@ -73,6 +74,23 @@ pub(crate) async fn format_if_new(config: &RoleConfig) -> Result<()> {
     if superblock::exists(config.dir()) { Ok(()) } else { config.format().await }
 }
 
+/// In a secure cluster, formats and enrolls those of the nodes that are new.
+pub(crate) async fn enroll_if_new(
+    plan: &Plan,
+    volmgr: &str,
+    configs: impl IntoIterator<Item = &RoleConfig>,
+) -> Result<()> {
+    if !plan.is_secure {
+        return Ok(());
+    }
+    let mut dirs = vec![plan.layout.volmgr(0)];
+    for config in configs {
+        format_if_new(config).await?;
+        dirs.push(config.dir().to_owned());
+    }
+    Box::pin(enrollment::join(&dirs, volmgr, None)).await.map(drop)
+}
+
 /// A metanode that the cluster comes up without, and why: it is started as soon as it is back.
 #[derive(Clone, Debug)]
 pub(crate) struct Absent {
@@ -96,7 +114,9 @@ pub(crate) async fn start_nodes<T: Send + 'static, F: Future<Output = Result<(T,
     mut adopt: impl FnMut(RoleConfig, RoleInfo, Option<T>),
 ) -> Result<Started> {
     let mut starting = JoinSet::new();
-    for (index, config) in role_configs(plan, volmgr) {
+    let configs = role_configs(plan, volmgr);
+    enroll_if_new(plan, volmgr, configs.iter().map(|(_, config)| config)).await?;
+    for (index, config) in configs {
         let start = Box::pin(start(config.clone(), index));
         starting.spawn(async move {
             format_if_new(&config).await.with_context(|| format!("cannot format {}", config.kind().title(index)))?;

@@ -29,6 +29,7 @@ pub(crate) struct Plan {
     pub(crate) code: CodeMode,
     pub(crate) quota_bytes: u64,
     pub(crate) async_dirs: bool,
+    pub(crate) is_secure: bool,
     pub(crate) mount: Option<MountPoint>,
     _lock: DirectoryLock,
     undo: Undo,
@@ -57,6 +58,14 @@ pub(crate) fn prepare(args: &UpArgs) -> Result<Plan> {
     if first {
         check_width(args.code, record.datanodes)?;
     }
+    let is_enrolled = holdfast_node::security::is_enrolled(&layout.volmgr(0));
+    if args.secure && !is_enrolled && holdfast_node::superblock::exists(&layout.volmgr(0)) {
+        bail!(
+            "{0} holds an open cluster; start it without --secure, then run 'holdfast security enable --dir {0}'",
+            layout.dir().display()
+        );
+    }
+    let is_secure = args.secure || is_enrolled;
     // A running cluster is told before its port is: that is the reason, the port only follows from it.
     let early = known.is_some().then(|| DirectoryLock::acquire(layout.dir())).transpose()?;
     check_port(args.listen)?;
@@ -72,6 +81,7 @@ pub(crate) fn prepare(args: &UpArgs) -> Result<Plan> {
         code: args.code,
         quota_bytes: args.quota.unwrap_or(0),
         async_dirs: args.asyncdirs,
+        is_secure,
         mount,
         _lock: lock,
         undo,
@@ -124,6 +134,10 @@ fn claim_all(
 }
 
 impl Plan {
+    pub(crate) fn admin_credential(&self) -> Option<PathBuf> {
+        self.is_secure.then(|| self.layout.volmgr(0).join(crate::identity::ADMIN_FILE))
+    }
+
     /// Takes back what this `up` made, if it was the first; to be called when everything is stopped.
     pub(crate) fn undo(self) {
         let Self { layout, undo, .. } = self;

@@ -2,7 +2,7 @@
 
 use super::Adapter;
 use super::convert::{self, errno, handle};
-use super::ownership::{self, is_root};
+use super::ownership;
 use super::page_cache::Growth;
 use super::pages::Access;
 use super::resizing::Resize;
@@ -141,7 +141,7 @@ impl Adapter {
 
     pub(super) async fn allocate(&self, call: &Call, request: Allocate) -> Result<()> {
         let mode = convert::fallocate_mode(request.mode).ok_or(Errno::EOPNOTSUPP)?;
-        let (file, kills) = (handle(request.handle), !is_root(call));
+        let (file, kills) = (handle(request.handle), !self.is_privileged(call));
         let (_, known) = self.file_system.open_file(file).map_err(errno)?;
         let may_extend = request.mode & libc::FALLOC_FL_KEEP_SIZE == 0;
         let _extending = may_extend.then(|| self.extend(&known, request.offset.saturating_add(request.length_bytes)));
@@ -151,7 +151,7 @@ impl Adapter {
 
     pub(super) async fn copy(&self, call: &Call, CopyRange { from, to, length_bytes, .. }: CopyRange) -> Result<u64> {
         self.note_read(from.0, 0);
-        let (target, kills) = (handle(to.0), !is_root(call));
+        let (target, kills) = (handle(to.0), !self.is_privileged(call));
         let (_, known) = self.file_system.open_file(target).map_err(errno)?;
         let _extending = self.extend(&known, to.1.saturating_add(length_bytes));
         let copied = self.file_system.copy_range((handle(from.0), from.1), (target, to.1), length_bytes, kills);

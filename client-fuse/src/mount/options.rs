@@ -77,6 +77,11 @@ impl MountOptions {
         self.flags.contains(MsFlags::MS_RDONLY)
     }
 
+    /// Adds `ro`.
+    pub fn set_read_only(&mut self) {
+        self.flags |= MsFlags::MS_RDONLY;
+    }
+
     /// Whether directory operations are asynchronous; `None` leaves it to the volume. `dirsync` and `sync` override `asyncdirs`.
     #[must_use]
     pub fn async_directories(&self) -> Option<bool> {

@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 use holdfast_control::{Patient, Volmgrs};
 use holdfast_proto::control::admin_client::AdminClient;
 use holdfast_proto::control::{self as rpc, Cluster, Healing, Node, Task, Volume};
+use holdfast_proto::security::security_client::SecurityClient;
+use holdfast_security::Keyring;
 use tonic::Code;
 
 use crate::error::{Error, Result};
@@ -21,6 +23,8 @@ const CHANGE_PAUSE: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug)]
 pub struct Admin {
     rpc: AdminClient<Patient>,
+    pub(crate) security: SecurityClient<Patient>,
+    pub(crate) keyring: Keyring,
     pub(crate) addresses: String,
 }
 
@@ -35,10 +39,11 @@ macro_rules! requests {
 
 impl Admin {
     /// Connects to the first of `HOST[:PORT][,HOST...]` that answers.
-    pub async fn connect(addresses: &str) -> Result<Self> {
-        let channel = addresses.parse::<Volmgrs>()?.patient(REQUEST_TIMEOUT).await.map_err(Error::Unreachable)?;
+    pub async fn connect(addresses: &str, keyring: &Keyring) -> Result<Self> {
+        let channel = addresses.parse::<Volmgrs>()?.with_keyring(keyring).patient(REQUEST_TIMEOUT).await?;
+        let security = SecurityClient::new(channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let rpc = AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
-        Ok(Self { rpc, addresses: addresses.to_owned() })
+        Ok(Self { rpc, security, keyring: keyring.clone(), addresses: addresses.to_owned() })
     }
 
     requests! {
@@ -93,7 +98,7 @@ impl Admin {
     pub async fn change_volmgrs(&self, request: rpc::ChangeVolmgrsRequest) -> Result<Cluster> {
         let deadline = Instant::now() + CHANGE_TIMEOUT;
         loop {
-            match Self::connect(&self.addresses).await?.rpc.change_volmgrs(request.clone()).await {
+            match Self::connect(&self.addresses, &self.keyring).await?.rpc.change_volmgrs(request.clone()).await {
                 Err(status) if status.code() == Code::Unavailable && Instant::now() < deadline => {}
                 response => return Ok(response?.into_inner()),
             }
@@ -120,7 +125,7 @@ impl Poller {
                 tokio::time::sleep(Self::PAUSE).await;
             }
             match query().await {
-                Err(_) if since.elapsed() < Self::OUTAGE_MAX => {}
+                Err(error) if !matches!(error, Error::Denied(_)) && since.elapsed() < Self::OUTAGE_MAX => {}
                 response => return response,
             }
         }

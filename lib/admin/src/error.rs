@@ -15,6 +15,15 @@ pub enum Error {
     /// No volume manager accepts a connection.
     #[error("{0}; start the cluster ('holdfast up'), or give its address with --volmgr")]
     Unreachable(Unreachable),
+    /// The credential is missing or refused, or the server is not trusted.
+    #[error("{0}")]
+    Denied(String),
+    /// A credential cannot be made.
+    #[error(transparent)]
+    Credential(#[from] holdfast_security::CredentialError),
+    /// A path does not lead to a directory of the volume.
+    #[error("the volume has no directory '{0}'; create it first, and name it without '..' or symbolic links")]
+    NoSuchDirectory(String),
     /// A request to the volume managers failed.
     #[error("{1}")]
     Volmgr(tonic::Code, String),
@@ -58,6 +67,15 @@ impl From<tonic::Status> for Error {
             "" => format!("the volume manager refused the request: {}", status.code().description()),
             message => message.to_owned(),
         };
-        Self::Volmgr(status.code(), message)
+        match status.code() {
+            tonic::Code::Unauthenticated => Self::Denied(message),
+            code => Self::Volmgr(code, message),
+        }
+    }
+}
+
+impl From<Unreachable> for Error {
+    fn from(error: Unreachable) -> Self {
+        if let Unreachable::Denied(reason) = error { Self::Denied(reason) } else { Self::Unreachable(error) }
     }
 }

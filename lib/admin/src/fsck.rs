@@ -28,7 +28,7 @@ const FILES_PAGE_CHUNKS: usize = 32 << 10;
 /// Checks a volume. With `verify_data`, the datanodes also read every shard and verify its checksums.
 pub async fn check(admin: &Admin, name: &str, verify_data: bool, observer: Observer<'_>) -> Result<Report> {
     let (volume, cluster) = (admin.volume(name).await?, admin.cluster().await?);
-    let mut table = Table::of(&volume)?;
+    let mut table = Table::of(admin, &volume)?;
     let mut report = Report { inconsistency: table.check().await?, ..Report::default() };
     let disks = Disks { volume: volume.volume, nodes: &cluster.nodes, verify_data };
     let (started, mut after) = (Instant::now(), 0);

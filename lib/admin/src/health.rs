@@ -3,6 +3,7 @@
 mod devices;
 mod problem;
 mod problems;
+mod security;
 mod setup;
 
 use std::time::{Duration, Instant};
@@ -39,7 +40,7 @@ impl Status {
     pub fn new(cluster: Cluster, volumes: Vec<Volume>, mut tasks: Vec<Task>) -> Self {
         tasks.retain(|task| task.state() == TaskState::Running);
         let problems = problems::of_cluster(&cluster, &volumes, &tasks);
-        let of_setup = setup::of_cluster(&cluster).collect();
+        let of_setup = setup::of_cluster(&cluster).chain(security::of_cluster(&cluster)).collect();
         Self { cluster, volumes, tasks, problems }.with(of_setup)
     }
 
@@ -67,8 +68,9 @@ impl Status {
     }
 
     /// Adds the problems of the caller's list of volume managers: outdated entries, or those of another cluster.
-    pub async fn with_list(self, list: &str) -> Self {
-        let problems = setup::of_list(&self.cluster, &survey(list, &self.cluster, SURVEY_LIMIT).await);
+    pub async fn with_list(self, admin: &Admin) -> Self {
+        let problems =
+            setup::of_list(&self.cluster, &survey(&admin.addresses, &admin.keyring, &self.cluster, SURVEY_LIMIT).await);
         self.with(problems)
     }
 

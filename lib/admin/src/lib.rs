@@ -12,6 +12,7 @@ pub mod fsck;
 pub mod health;
 pub mod hosts;
 pub mod restore;
+pub mod security;
 pub mod survey;
 mod table;
 pub mod tasks;

@@ -40,6 +40,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(100);
 /// Exports a volume's metadata, and returns the file with the ID of its hold. If an explicit `hold` is refused, the export fails; if
 /// the default one is, it is made without a hold. A zero duration asks for none.
 pub async fn export(
+    admin: &Admin,
     volume: &Volume,
     path: &Path,
     hold: Option<Duration>,
@@ -47,7 +48,7 @@ pub async fn export(
 ) -> Result<(Export, Option<u64>)> {
     let open = match hold.unwrap_or(DEFAULT_HOLD) {
         Duration::ZERO => None,
-        duration => match OpenHold::open(volume, duration).await {
+        duration => match OpenHold::open(admin, volume, duration).await {
             Err(Error::NoHold(reason)) if hold.is_none() => {
                 observer(Event::Warning(format!("this export is not protected from repacking: {reason}")));
                 None
@@ -55,7 +56,7 @@ pub async fn export(
             open => Some(open?),
         },
     };
-    match (Export::write(path, volume, false, observer).await, open) {
+    match (Export::write(admin, path, volume, false, observer).await, open) {
         (Ok(export), Some(open)) => {
             let id = open.close(export.metadata.next_chunk()).await;
             Ok((export, Some(id.map_err(|error| Error::Unprotected(path.to_owned(), error.into()))?)))
@@ -69,13 +70,13 @@ pub async fn export(
 }
 
 /// Exports the replica on metanode `from` of a volume that has lost its quorum.
-pub async fn salvage(volume: &Volume, from: u64, path: &Path, observer: Observer<'_>) -> Result<Export> {
+pub async fn salvage(admin: &Admin, volume: &Volume, from: u64, path: &Path, observer: Observer<'_>) -> Result<Export> {
     if is_served(volume) {
         return Err(Error::NotLost(volume.name.clone(), volume.leader_node));
     }
     let replica = volume.metanodes.iter().find(|replica| replica.node == from && replica.alive);
     let replica = replica.ok_or_else(|| Error::NoSuchReplica(volume.name.clone(), from))?;
-    Export::write(path, &Volume { metanodes: vec![replica.clone()], ..volume.clone() }, true, observer).await
+    Export::write(admin, path, &Volume { metanodes: vec![replica.clone()], ..volume.clone() }, true, observer).await
 }
 
 /// The replacement of a volume's metadata with an export.
@@ -104,7 +105,8 @@ impl Import<'_> {
     /// Checks again, since an earlier result may be stale, and imports. Returns the loss and the volume's new incarnation.
     pub async fn run(&self, export: Export, observer: Observer<'_>) -> Result<(Loss, u64)> {
         // A table that accepts no hold may be the reason for the import.
-        let hold = if is_served(self.volume) { OpenHold::open(self.volume, CHECK_HOLD).await.ok() } else { None };
+        let hold =
+            if is_served(self.volume) { OpenHold::open(self.admin, self.volume, CHECK_HOLD).await.ok() } else { None };
         let begun = Box::pin(self.discard_table(&export, observer)).await;
         if let Some(hold) = hold.filter(|_| begun.is_err()) {
             hold.abandon().await;
@@ -137,7 +139,7 @@ impl Import<'_> {
         copy.reincarnate(Incarnation(volume.incarnation), &empty.groups, &inventory)
             .map_err(|error| Error::BadSnapshot(Unusable::Inconsistent(error.to_string())))?;
         drop(inventory);
-        let (mut table, mut done_bytes) = (Table::of(&volume)?, 0);
+        let (mut table, mut done_bytes) = (Table::of(self.admin, &volume)?, 0);
         for piece in copy.pieces() {
             let piece = piece.map_err(|error| Error::BadSnapshot(error.into()))?;
             done_bytes += piece.records.len() as u64;

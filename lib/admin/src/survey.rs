@@ -7,20 +7,24 @@ use std::time::Duration;
 use holdfast_control::Volmgrs;
 use holdfast_proto::control::admin_client::AdminClient;
 use holdfast_proto::control::{Cluster, Role, ShowClusterRequest};
+use holdfast_security::Keyring;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
+use tonic::{Code, Status};
 
 /// Entries of a list that are not volume managers of a cluster.
 #[derive(Debug, Default)]
 pub struct Survey {
     /// Other clusters, each with an address at which it answered.
     pub others: Vec<(String, Cluster)>,
+    /// Addresses of volume managers that do not accept the credential, or the lack of one.
+    pub denying: Vec<String>,
     /// Entries at which no volume manager answered.
     pub unknown: Vec<String>,
 }
 
 /// Asks the addresses of `list` that `cluster` does not know, all at once and for at most `limit`.
-pub async fn survey(list: &str, cluster: &Cluster, limit: Duration) -> Survey {
+pub async fn survey(list: &str, keyring: &Keyring, cluster: &Cluster, limit: Duration) -> Survey {
     let deadline = Instant::now() + limit;
     let is_known =
         |address: &str| cluster.nodes.iter().any(|node| node.role() == Role::Volmgr && node.address == address);
@@ -32,21 +36,30 @@ pub async fn survey(list: &str, cluster: &Cluster, limit: Duration) -> Survey {
             survey.unknown.push(entry.clone());
         }
         for address in addresses.into_iter().filter(|address| !is_known(address)) {
-            let entry = entry.clone();
+            let (entry, keyring) = (entry.clone(), keyring.clone());
             asking.spawn(async move {
-                let answer = timeout_at(deadline, ask(&address, limit)).await.ok()??;
-                Some((entry, address, answer))
+                let answer = timeout_at(deadline, ask(&address, &keyring, limit)).await.ok()?;
+                answer
+                    .as_ref()
+                    .err()
+                    .is_none_or(|status| status.code() == Code::Unauthenticated)
+                    .then_some((entry, address, answer))
             });
         }
     }
     for (entry, address, answer) in asking.join_all().await.into_iter().flatten() {
         survey.unknown.retain(|unknown| *unknown != entry);
+        let Ok(answer) = answer else {
+            survey.denying.push(address);
+            continue;
+        };
         if answer.cluster != cluster.cluster && survey.others.iter().all(|(_, other)| other.cluster != answer.cluster) {
             survey.others.push((address, answer));
         }
     }
     survey.others.sort_by(|a, b| a.0.cmp(&b.0));
     survey.unknown.sort();
+    survey.denying.sort();
     survey
 }
 
@@ -56,9 +69,17 @@ async fn resolve(entry: String, deadline: Instant) -> Option<(String, Vec<String
     Some((entry, found.into_iter().flatten().map(|address| address.to_string()).collect()))
 }
 
-async fn ask(address: &str, limit: Duration) -> Option<Cluster> {
-    let channel = address.parse::<Volmgrs>().ok()?.connect(limit).await.ok()?;
-    Some(AdminClient::new(channel).show_cluster(ShowClusterRequest {}).await.ok()?.into_inner())
+async fn ask(address: &str, keyring: &Keyring, limit: Duration) -> Result<Cluster, Status> {
+    let volmgr = address.parse::<Volmgrs>().map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let channel = volmgr.with_keyring(keyring).connect(limit).await?;
+    Ok(AdminClient::new(channel).show_cluster(ShowClusterRequest {}).await?.into_inner())
+}
+
+/// Describes an address of [`Survey::denying`].
+pub fn foreign_volmgr(address: &str) -> String {
+    format!(
+        "the list of volume managers includes {address}, which does not share this cluster's CA; was that host formatted without the join line?"
+    )
 }
 
 /// How a volume manager that was formatted without `--join` gets into the intended cluster.

@@ -6,20 +6,23 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_common::InodeId;
+use holdfast_proto::DENIED;
 use holdfast_proto::control::Volume;
 use holdfast_proto::lease::{ListLocks, Lock};
 use holdfast_proto::meta::change_hold::Change;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{
     Attr, BlockGroup, ChangeHold, CheckTable, ChunkFile, ChunkRecord, CloseSession, Code, ExportRequest,
-    ExportResponse, Extent, FindFiles, GetAttr, GetGroups, GroupSlot, HoldList, Import, ListChunks, ListHolds,
-    ListSessions, MutateRequest, MutateResponse, Mutation, OpenSession, ReadMap, ReadRequest, ReadResponse,
+    ExportResponse, Extent, FindFiles, GetAttr, GetGroups, GroupSlot, HoldList, Import, Kind, ListChunks, ListHolds,
+    ListSessions, Lookup, MutateRequest, MutateResponse, Mutation, OpenSession, ReadMap, ReadRequest, ReadResponse,
     SessionInfo, mutation,
 };
 use holdfast_proto::method::{META_EXPORT, META_MUTATE, META_READ};
 use holdfast_transport::{Client, ClientLimits, Identity};
 use prost::Message;
 
+use crate::client::Admin;
 use crate::error::{Error, Result};
 
 /// Longest wait for one answer.
@@ -48,9 +51,9 @@ pub struct Table {
 
 impl Table {
     /// Connects on first use.
-    pub fn of(volume: &Volume) -> Result<Self> {
+    pub fn of(admin: &Admin, volume: &Volume) -> Result<Self> {
         let cluster = volume.cluster.parse().map_err(|_| Error::BadResponse("cluster ID"))?;
-        let client = Client::new(Identity { cluster }, ClientLimits::default());
+        let client = Client::with_keyring(Identity { cluster }, admin.keyring.clone(), ClientLimits::default());
         let replicas = volume.metanodes.iter().filter_map(|replica| replica.address.parse().ok()).collect();
         let (groups, cursor) = (BTreeMap::new(), (0, 0));
         Ok(Self { client, volume: volume.volume, incarnation: volume.incarnation, replicas, groups, cursor })
@@ -108,6 +111,8 @@ impl Table {
                 Ok(((Code::NotLeader | Code::Unavailable | Code::NoSuchVolume | Code::TableStopped, leader, _), _)) => {
                     self.turn_to(leader.parse().ok());
                 }
+                Ok(((_, _, detail), _)) if detail.starts_with(DENIED) => return Err(Error::Denied(detail)),
+                Err(error) if error.denial().is_some() => return Err(Error::Denied(error.to_string())),
                 Ok(((code, _, detail), _)) => return Err(Error::Table(code, detail)),
                 Err(_) => self.turn_to(None),
             }
@@ -127,6 +132,22 @@ impl Table {
     /// The attributes of an inode.
     pub async fn attributes(&mut self, inode: u64) -> Result<Attr> {
         self.ask(Op::GetAttr(GetAttr { inode })).await?.attr.ok_or(Error::BadResponse("attributes"))
+    }
+
+    /// The directory that these names lead to from the volume's root. Symbolic links are not followed.
+    pub(crate) async fn directory(&mut self, names: &[&str]) -> Result<Attr> {
+        let mut directory = self.attributes(InodeId::ROOT.0).await?;
+        for name in names {
+            directory = match self
+                .ask(Op::Lookup(Lookup { parent: directory.inode, name: name.to_string().into() }))
+                .await
+            {
+                Ok(ReadResponse { attr: Some(found), .. }) if found.kind() == Kind::Directory && *name != ".." => found,
+                Ok(_) | Err(Error::NoSuchFile) => return Err(Error::NoSuchDirectory(format!("/{}", names.join("/")))),
+                Err(error) => return Err(error),
+            };
+        }
+        Ok(directory)
     }
 
     /// Extents of a file, ascending, and the chunks that they name, by id.
@@ -239,7 +260,7 @@ impl Table {
 
     /// Evicts a client as a remount would: opening a session under its key fences the old one.
     pub async fn evict(&mut self, client_key: Bytes) -> Result<()> {
-        let open = OpenSession { client_key, description: "evicted".to_owned(), fences_below: None };
+        let open = OpenSession { client_key, description: "evicted".to_owned(), ..OpenSession::default() };
         let session = self.change(0, mutation::Op::OpenSession(open), ASK_TIMEOUT, &[]).await?.session;
         // If this fails, the session expires.
         let _ = self.change(session, mutation::Op::CloseSession(CloseSession {}), ASK_TIMEOUT, &[]).await;

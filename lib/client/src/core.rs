@@ -110,8 +110,9 @@ pub(crate) struct Settings {
     pub(crate) inline_bytes_max: usize,
     /// Changes of names and attributes may be deferred.
     pub(crate) async_directories: bool,
-    /// Nonces and keys are drawn from it.
+    /// Keys of later sessions are drawn from it.
     pub(crate) seed: u64,
+    pub(crate) nonce_key: holdfast_common::proof::NonceKey,
     /// The rule that is broken; real mounts break none.
     pub(crate) sabotage: Sabotage,
 }
@@ -160,6 +161,8 @@ pub(crate) struct Core {
     put_latency: Percentile99,
     /// A session was open once.
     mounted: bool,
+    /// The metanodes refuse the credential. Operations fail with this until a session is opened again.
+    denied: Option<Error>,
     /// Sessions that were lost.
     losses: u64,
     /// When another session is opened, after one was lost.
@@ -208,6 +211,7 @@ impl Core {
             writes: ChunkWrites::default(),
             put_latency: Percentile99::starting_at(putting::SHARD_DEADLINE_MAX / 8),
             mounted: false,
+            denied: None,
             losses: 0,
             reopen_at: None,
             keep_alive: None,
@@ -342,7 +346,7 @@ impl Core {
         moments.into_iter().flatten().min()
     }
 
-    /// A number that nobody outside can tell beforehand.
+    /// A number that differs from those of other mounts. It is not secret.
     fn draw(&mut self) -> u64 {
         self.random.bits()
     }

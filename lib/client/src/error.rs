@@ -20,6 +20,13 @@ pub enum CallFailed {
     Volmgr(String),
 }
 
+impl CallFailed {
+    /// The message, if the credential was refused.
+    pub(crate) fn denial(&self) -> Option<&str> {
+        if let Self::Rpc(error) = self { error.denial() } else { None }
+    }
+}
+
 /// Failure of a file system operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the sentences name the fields")]
@@ -119,6 +126,11 @@ impl Error {
     #[must_use]
     pub fn errno(&self) -> i32 {
         match self {
+            Self::Refused { code: Code::NotPermitted, detail } | Self::Mount(detail)
+                if detail.starts_with(holdfast_proto::DENIED) =>
+            {
+                libc::EACCES
+            }
             Self::Refused { code, .. } => errno_of(*code),
             Self::Unknown { .. }
             | Self::TimedOut(_)

@@ -109,6 +109,25 @@ impl FileSystem {
         self.run(Call::SyncDirectory(inode)).await.map(drop)
     }
 
+    /// The top directory that the credential gives access to, and its path when the credential was created. For a whole volume these are
+    /// [`InodeId::ROOT`] and an empty path.
+    #[must_use]
+    pub fn root(&self) -> (InodeId, &str) {
+        (InodeId(self.mounted.grant.limits.unwrap_or_default().directory).max(InodeId::ROOT), &self.mounted.grant.path)
+    }
+
+    /// Whether the configuration or the credential forbids changes.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.mounted.read_only
+    }
+
+    /// Whether the credential denies root's privileges. The cluster then refuses new inodes of user or group 0.
+    #[must_use]
+    pub fn squashes_root(&self) -> bool {
+        self.mounted.grant.limits.unwrap_or_default().root_squash
+    }
+
     /// Sizes for statfs(2).
     ///
     /// # Errors

@@ -6,6 +6,7 @@
 mod block_cache;
 mod chunk_reader;
 mod core;
+mod credentials;
 #[doc(hidden)]
 pub mod error;
 #[doc(hidden)]

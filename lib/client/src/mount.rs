@@ -7,20 +7,23 @@ use crate::core::members::Members;
 use crate::core::readahead::READAHEAD_SHARE;
 use crate::core::sabotage::public::Sabotage;
 use crate::core::{Core, Settings, throttle};
-use crate::network::{Network, RealNetwork, ask_volmgr};
+use crate::credentials::{Credentials, Source, grant_of};
+use crate::network::{Network, RealNetwork};
 use crate::runtime::{Runtime, TokioRuntime, within};
 use crate::shell::Shell;
 use crate::{Error, UnflushedFile, paths};
 use holdfast_common::limits::INLINE_BYTES_MAX;
-use holdfast_common::{ClusterId, Incarnation, NodeId, VolumeId};
+use holdfast_common::proof::NonceKey;
+use holdfast_common::{ClusterId, Incarnation, NodeId, VolumeId, random_bytes};
 use holdfast_control::{BadAddress, Volmgrs};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::control::{ShowVolumeRequest, Volume, VolumeState};
+use holdfast_proto::security::ClientGrant;
 use holdfast_transport::{Client, ClientLimits, Identity};
 use parking_lot::Mutex;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinSet;
 
 /// Dirty data's share of the memory budget; the rest is for readahead, cached blocks and maps.
 const DIRTY_SHARE: usize = 2;
@@ -54,7 +57,29 @@ pub struct MountConfig {
     pub sabotage: Sabotage,
 }
 
+/// What a mount gets from its credential and from the random source.
+pub(crate) struct Identification {
+    grant: ClientGrant,
+    seed: u64,
+    nonce_key: NonceKey,
+    following: JoinSet<()>,
+}
+
+impl Identification {
+    /// For tests and simulations: unrestricted, and repeatable.
+    pub(crate) fn seeded(seed: u64) -> Self {
+        Self {
+            grant: ClientGrant::default(),
+            seed,
+            nonce_key: NonceKey::derive(&seed.to_le_bytes()),
+            following: JoinSet::new(),
+        }
+    }
+}
+
 pub(crate) struct Mounted {
+    pub(crate) grant: ClientGrant,
+    _following: JoinSet<()>,
     pub(crate) read_only: bool,
     pub(crate) async_directories: bool,
     pub(crate) volume: VolumeId,
@@ -67,18 +92,24 @@ fn code_of(volume: &Volume) -> Result<CodeMode, Error> {
         .map_err(|e| Error::Mount(format!("volume {}: {e}", volume.name)))
 }
 
-async fn find_volume(config: &MountConfig, volmgrs: &Volmgrs) -> Result<Volume, Error> {
-    let request = ShowVolumeRequest { name: config.volume.clone(), volume: 0 };
-    let volume = ask_volmgr(volmgrs, &request).await.map_err(|status| match status.code() {
+async fn find_volume(
+    config: &MountConfig,
+    source: Option<&Source>,
+    volmgrs: &Volmgrs,
+) -> Result<(Volume, JoinSet<()>), Error> {
+    let found = Box::pin(Credentials::load(source, volmgrs.clone())?.start(&config.volume)).await;
+    let (volume, following) = found.map_err(|status| match status.code() {
         tonic::Code::NotFound => {
             Error::Mount(format!("there is no volume named {} at {}", config.volume, config.volmgr))
         }
-        tonic::Code::Unavailable | tonic::Code::Unimplemented => Error::Mount(status.message().to_owned()),
+        tonic::Code::Unavailable | tonic::Code::Unimplemented | tonic::Code::Unauthenticated => {
+            Error::Mount(status.message().to_owned())
+        }
         _ => Error::Mount(format!("the volume manager at {} refused the request: {}", config.volmgr, status.message())),
     })?;
     volmgrs.learn(&volume.volmgrs);
     may_mount(&volume)?;
-    Ok(volume)
+    Ok((volume, following))
 }
 
 fn may_mount(volume: &Volume) -> Result<(), Error> {
@@ -92,13 +123,18 @@ fn may_mount(volume: &Volume) -> Result<(), Error> {
 }
 
 impl Mounted {
-    pub(crate) async fn new(config: MountConfig, async_directories: Option<bool>) -> Result<Arc<Self>, Error> {
+    pub(crate) async fn new(
+        config: MountConfig,
+        async_directories: Option<bool>,
+        source: Option<Source>,
+    ) -> Result<Arc<Self>, Error> {
         let volmgrs: Volmgrs = config.volmgr.parse().map_err(|error: BadAddress| Error::Mount(error.to_string()))?;
-        let volume = find_volume(&config, &volmgrs).await?;
+        let (volume, following) = find_volume(&config, source.as_ref(), &volmgrs).await?;
         let cluster: ClusterId = volume.cluster.parse().map_err(|_| {
             Error::Mount(format!("the volume manager at {} returned an invalid cluster id", config.volmgr))
         })?;
-        let client = || Client::new(Identity { cluster }, ClientLimits::default());
+        let keyring = volmgrs.keyring().clone();
+        let client = || Client::with_keyring(Identity { cluster }, keyring.clone(), ClientLimits::default());
         let network = RealNetwork {
             transport: client(),
             watches: client(),
@@ -107,10 +143,20 @@ impl Mounted {
             cluster,
             volume: ShowVolumeRequest { name: config.volume.clone(), volume: volume.volume },
         };
-        // Seeded by the process: nobody outside can tell a nonce beforehand.
-        let seed = RandomState::new().hash_one(&config.client_key);
-        Self::over(config, async_directories, &volume, Arc::new(network), Arc::new(TokioRuntime::on_boot_clock()), seed)
-            .await
+        let no_random = |error| Error::Mount(format!("cannot get random numbers: {error}"));
+        let (seed, key) =
+            (u64::from_le_bytes(random_bytes().map_err(no_random)?), random_bytes::<32>().map_err(no_random)?);
+        let identification =
+            Identification { grant: grant_of(&keyring), seed, nonce_key: NonceKey::derive(&key), following };
+        Self::over(
+            config,
+            async_directories,
+            &volume,
+            Arc::new(network),
+            Arc::new(TokioRuntime::on_boot_clock()),
+            identification,
+        )
+        .await
     }
 
     /// Mounts a volume that is known over a network that stands.
@@ -120,10 +166,11 @@ impl Mounted {
         volume: &Volume,
         network: Arc<dyn Network>,
         runtime: Arc<dyn Runtime>,
-        seed: u64,
+        Identification { grant, seed, nonce_key, following }: Identification,
     ) -> Result<Arc<Self>, Error> {
         let (id, incarnation) = (VolumeId(volume.volume), Incarnation(volume.incarnation));
-        let async_directories = async_directories.unwrap_or(volume.async_dirs);
+        let may_defer = !grant.read_only && !grant.limits.unwrap_or_default().root_squash;
+        let async_directories = may_defer && async_directories.unwrap_or(volume.async_dirs);
         let dirty_bytes = config.memory_bytes / DIRTY_SHARE;
         let map_bytes = config.memory_bytes / MAP_SHARE;
         let cache_bytes = config.memory_bytes - dirty_bytes - 2 * map_bytes;
@@ -143,6 +190,7 @@ impl Mounted {
             inline_bytes_max: config.inline_bytes_max.min(INLINE_BYTES_MAX),
             async_directories,
             seed,
+            nonce_key,
             sabotage: config.sabotage.into(),
         };
         let mut members = Members::default();
@@ -156,7 +204,15 @@ impl Mounted {
             hedging: Mutex::default(),
             allowance: Mutex::default(),
         });
-        Ok(Arc::new(Self { read_only: config.read_only, async_directories, volume: id, shell, reader }))
+        Ok(Arc::new(Self {
+            read_only: config.read_only || grant.read_only,
+            grant,
+            _following: following,
+            async_directories,
+            volume: id,
+            shell,
+            reader,
+        }))
     }
 
     /// Flushes, ends the session.

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use holdfast_common::ClusterId;
 use holdfast_control::{EVENT_TARGET, Volmgrs};
 use holdfast_metrics::{Layer, Stopwatch, count_bytes};
-use holdfast_proto::control::admin_client::AdminClient;
 use holdfast_proto::control::{ShowVolumeRequest, Volume};
 use holdfast_proto::data::{
     PutShardRequest, PutShardResponse, ReadShardsRequest, ReadShardsResponse, ReserveSpaceRequest, ReserveSpaceResponse,
@@ -19,7 +18,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
-const VOLMGR_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const VOLMGR_TIMEOUT: Duration = Duration::from_secs(2);
 /// Payload from which a call takes the connection for bulk data.
 const BULK_BYTES_MIN: u64 = 64 << 10;
 
@@ -197,7 +196,7 @@ impl Network for RealNetwork {
     fn volume(&self) -> Call<Volume> {
         let (volmgrs, cluster, volume) = (self.volmgrs.clone(), self.cluster, self.volume.clone());
         Box::pin(async move {
-            let answer = match tokio::time::timeout(VOLMGR_TIMEOUT, ask_volmgr(&volmgrs, &volume)).await {
+            let answer = match tokio::time::timeout(VOLMGR_TIMEOUT, volmgrs.look_up(&volume)).await {
                 Ok(Ok(volume)) => accept(&volmgrs, cluster, volume),
                 Ok(Err(status)) => Err(CallFailed::Volmgr(status.message().to_owned())),
                 Err(_) => Err(CallFailed::VolmgrSilent),
@@ -221,13 +220,6 @@ fn accept(volmgrs: &Volmgrs, cluster: ClusterId, volume: Volume) -> Result<Volum
         tracing::info!(target: EVENT_TARGET, "known volume managers: {volmgrs}");
     }
     Ok(volume)
-}
-
-/// Asks a volume manager for a volume.
-pub(crate) async fn ask_volmgr(volmgrs: &Volmgrs, volume: &ShowVolumeRequest) -> Result<Volume, tonic::Status> {
-    let channel = volmgrs.patient(VOLMGR_TIMEOUT).await.map_err(|why| tonic::Status::unavailable(why.to_string()))?;
-    let mut admin = AdminClient::new(channel);
-    Ok(admin.show_volume(volume.clone()).await?.into_inner())
 }
 
 #[cfg(test)]
@@ -262,7 +254,7 @@ mod tests {
     #[tokio::test]
     async fn a_watch_whose_connection_is_refused_takes_that_of_the_other_calls() {
         let identity = Identity { cluster: ClusterId([1; 16]) };
-        let limits = ServerLimits { connections_max: 1, ..ServerLimits::default() };
+        let limits = ServerLimits::with_connections(1);
         let server = Server::bind("127.0.0.1:0".parse().unwrap(), identity, Arc::new(Answers), limits).unwrap();
         let client = || Client::new(identity, ClientLimits::default());
         let (volmgrs, volume) = ("127.0.0.1:1".parse().unwrap(), ShowVolumeRequest::default());

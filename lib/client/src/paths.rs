@@ -28,6 +28,10 @@ async fn path_of(shell: &Arc<Shell>, inode: InodeId) -> Option<Bytes> {
     let (mut directory, mut names) = (opened.parent, vec![opened.name]);
     while directory != InodeId::ROOT {
         let parent = look_up(shell, directory, b"..").await?;
+        // A credential's directory is its own parent.
+        if parent == directory {
+            break;
+        }
         names.push(name_in(shell, parent, directory).await?);
         directory = parent;
     }

@@ -326,6 +326,7 @@ async fn run_timer(shell: Weak<Shell>) {
 fn say(note: &Note) {
     match note {
         Note::Lost { inode, bytes, error } => tracing::warn!(%inode, bytes, %error, "written data is lost"),
+        Note::Denied(error) => tracing::error!(%error, "the cluster refuses this mount's credential"),
         Note::ChangesLost(count) => tracing::warn!(count, "unsynced directory operations are lost"),
         Note::BatchRefused(error) => tracing::error!(%error, "an asynchronous directory operation was refused"),
         Note::SessionLost(session) => {

@@ -54,6 +54,31 @@ pub enum Claim<'a> {
     Supersede(ReplicaId),
 }
 
+/// The key from which a writer derives chunk nonces. Reading a shard requires its nonce, so one nonce must not reveal another.
+#[derive(Clone)]
+pub struct NonceKey([u8; 32]);
+
+impl std::fmt::Debug for NonceKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("NonceKey(..)")
+    }
+}
+
+impl NonceKey {
+    /// A key that is as secret as `material`.
+    #[must_use]
+    pub fn derive(material: &[u8]) -> Self {
+        Self(blake3::derive_key("holdfast chunk nonces 1", material))
+    }
+
+    /// The nonce of one attempt to write a chunk. `attempt` must differ between attempts.
+    #[must_use]
+    pub fn nonce(&self, chunk: ChunkId, attempt: u64) -> Nonce {
+        let hash = blake3::keyed_hash(&self.0, [chunk.0, attempt].map(u64::to_le_bytes).as_flattened());
+        Nonce(u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes")))
+    }
+}
+
 impl ClusterSecret {
     /// The MAC of a claim on a volume.
     #[must_use]

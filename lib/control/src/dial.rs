@@ -74,7 +74,7 @@ async fn look_up(name: String) -> io::Result<Vec<SocketAddr>> {
     Ok(tokio::net::lookup_host(name).await?.collect())
 }
 
-/// Starts the attempts in order, each when the one before has failed or used up its head start. Returns the first success, or the last error.
+/// Starts the attempts in order, each when the one before has failed or used up its head start. Returns the first success, or a denial, or else the last error.
 pub(crate) async fn first_success<T, F>(attempts: Vec<F>) -> io::Result<T>
 where
     T: Send + 'static,
@@ -90,6 +90,7 @@ where
             biased;
             ended = running.join_next() => match ended {
                 Some(Ok(Ok(success))) => return Ok(success),
+                Some(Ok(Err(_))) if holdfast_security::Denied::within(&last).is_some() => {}
                 Some(Ok(Err(error))) => last = error,
                 Some(Err(error)) => last = io::Error::other(error),
                 None => return Err(last),

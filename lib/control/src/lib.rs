@@ -13,9 +13,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use holdfast_proto::control::admin_client::AdminClient;
+use holdfast_proto::control::{Role, ShowVolumeRequest, Volume};
+use holdfast_proto::security::Mode;
+use holdfast_security::{Denied, Keyring, Stream};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use tokio::net::TcpStream;
 use tonic::codegen::http::Uri;
 use tonic::codegen::{BoxFuture, Service};
 use tonic::transport::{Channel, Endpoint};
@@ -31,6 +34,8 @@ pub const EVENT_TARGET: &str = "holdfast::event";
 
 /// Longest time in which a request is sent again: elections take two seconds, many of them while hosts come up.
 const PATIENCE: Duration = Duration::from_secs(15);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which a volume manager that owes an answer is asked whether it lives.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest wait for it to say so.
@@ -41,15 +46,27 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Volmgrs {
     known: Arc<Mutex<Addresses>>,
     resolver: Resolver,
+    keyring: Keyring,
+    /// The mode from which TLS is used.
+    tls_from: Mode,
 }
 
 /// No volume manager answers.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("cannot reach a volume manager at {addresses} ({reason})")]
-pub struct Unreachable {
-    addresses: String,
-    /// Of the last one that was tried.
-    reason: String,
+pub enum Unreachable {
+    /// The addresses, and why the last one failed.
+    #[error("cannot reach a volume manager at {0} ({1})")]
+    Failed(String, String),
+    /// One answers, but this process does not trust it.
+    #[error("{0}")]
+    Denied(String),
+}
+
+impl From<Unreachable> for Status {
+    fn from(error: Unreachable) -> Self {
+        let code = if matches!(error, Unreachable::Denied(_)) { Code::Unauthenticated } else { Code::Unavailable };
+        Self::new(code, error.to_string())
+    }
 }
 
 impl FromStr for Volmgrs {
@@ -57,7 +74,12 @@ impl FromStr for Volmgrs {
 
     /// Reads `HOST[:PORT][,HOST...]`.
     fn from_str(text: &str) -> Result<Self, BadAddress> {
-        Ok(Self { known: Arc::new(Mutex::new(text.parse()?)), resolver: Resolver::default() })
+        Ok(Self {
+            known: Arc::new(Mutex::new(text.parse()?)),
+            resolver: Resolver::default(),
+            keyring: Keyring::default(),
+            tls_from: Mode::Enrolling,
+        })
     }
 }
 
@@ -68,6 +90,24 @@ impl std::fmt::Display for Volmgrs {
 }
 
 impl Volmgrs {
+    /// Uses TLS whenever the keyring has a credential or a token.
+    #[must_use]
+    pub fn with_keyring(self, keyring: &Keyring) -> Self {
+        Self { keyring: keyring.clone(), ..self }
+    }
+
+    /// Uses TLS only once all nodes are enrolled. Raft must reach those that are not.
+    #[must_use]
+    pub fn for_raft(self) -> Self {
+        Self { tls_from: Mode::Mixed, ..self }
+    }
+
+    /// The keyring of its connections.
+    #[must_use]
+    pub fn keyring(&self) -> &Keyring {
+        &self.keyring
+    }
+
     /// Takes in what a volume manager said of all of them. Says whether it was news.
     pub fn learn(&self, told: &[String]) -> bool {
         self.known.lock().learn(told)
@@ -98,7 +138,13 @@ impl Volmgrs {
     /// A channel that connects when it is first used, and again whenever the connection broke. `timeout` is the longest wait for an answer.
     #[must_use]
     pub fn channel(&self, timeout: Duration) -> Channel {
-        Channel::new(Connector(self.clone()), endpoint(timeout))
+        self.channel_with(timeout, |endpoint| endpoint)
+    }
+
+    /// As [`Self::channel`], with other HTTP/2 settings.
+    #[must_use]
+    pub fn channel_with(&self, timeout: Duration, adjust: impl FnOnce(Endpoint) -> Endpoint) -> Channel {
+        Channel::new(Connector(self.clone()), adjust(endpoint(timeout)))
     }
 
     /// A channel that is connected.
@@ -107,7 +153,9 @@ impl Volmgrs {
     /// [`Unreachable`].
     pub async fn connect(&self, timeout: Duration) -> Result<Channel, Unreachable> {
         let connected = Channel::connect(Connector(self.clone()), endpoint(timeout)).await;
-        connected.map_err(|error| Unreachable { addresses: self.to_string(), reason: root_cause(&error) })
+        connected.map_err(|error| {
+            denial_in(&error).unwrap_or_else(|| Unreachable::Failed(self.to_string(), root_cause(&error)))
+        })
     }
 
     /// A connected channel for people's requests, which are sent again when their volume manager goes.
@@ -118,20 +166,43 @@ impl Volmgrs {
         Ok(Patient::new(self.clone(), self.connect(timeout).await?, timeout, PATIENCE))
     }
 
+    /// Looks up a volume for a mount. A client credential gets its own volume, whatever is asked.
+    ///
+    /// # Errors
+    /// The volume manager's refusal, or [`Unreachable`] as a status.
+    pub async fn look_up(&self, wanted: &ShowVolumeRequest) -> Result<Volume, Status> {
+        let own = self.keyring.claims().and_then(|claims| Some(claims.client()?.volume));
+        let request = own.map_or_else(|| wanted.clone(), |volume| ShowVolumeRequest { name: String::new(), volume });
+        Ok(AdminClient::new(self.patient(LOOKUP_TIMEOUT).await?).show_volume(request).await?.into_inner())
+    }
+
     /// Connects to the first that answers, beginning with the one that did last.
-    async fn dial(self) -> io::Result<TokioIo<TcpStream>> {
+    async fn dial(self) -> io::Result<TokioIo<Stream>> {
         let (addresses, rounds) = {
             let known = self.known.lock();
             (known.in_turn(), known.rounds())
         };
         let attempt = |address: String| {
-            let resolver = self.resolver.clone();
-            async move { resolver.connect(&address, rounds).await.map(|stream| (address, stream)) }
+            let this = self.clone();
+            async move { this.dial_one(&address, rounds).await.map(|stream| (address, stream)) }
         };
         let (address, stream) = dial::first_success(addresses.into_iter().map(attempt).collect()).await?;
         self.known.lock().prefer(&address);
-        stream.set_nodelay(true)?;
         Ok(TokioIo::new(stream))
+    }
+
+    async fn dial_one(&self, address: &str, rounds: usize) -> io::Result<Stream> {
+        let connecting = self.keyring.connect(self.resolver.connect(address, rounds).await?, self.tls_from);
+        let (stream, dialed) = tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting)
+            .await
+            .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+        if dialed.role().is_some_and(|role| role != Role::Volmgr) {
+            let text = format!(
+                "the server at {address} is not a volume manager: check the port (the default is {VOLMGR_PORT})"
+            );
+            return Err(Denied(text).into());
+        }
+        Ok(stream)
     }
 
     /// An address at which another kind of server listens, provided that every other address is like it or refuses connections.
@@ -153,13 +224,20 @@ impl Volmgrs {
         if std::error::Error::source(&status).is_none() {
             return status;
         }
+        if let Some(denied) = denial_in(&status) {
+            return denied.into();
+        }
         let reason = match status.code() {
             // The cause varies from try to try (reset, broken pipe, end of file), and a node logs each new reason.
             Code::Unknown => format!("the connection was closed; check the port (the default is {VOLMGR_PORT})"),
             _ => root_cause(&status),
         };
-        Status::new(status.code(), Unreachable { addresses: self.to_string(), reason }.to_string())
+        Status::new(status.code(), Unreachable::Failed(self.to_string(), reason).to_string())
     }
+}
+
+fn denial_in(error: &dyn std::error::Error) -> Option<Unreachable> {
+    Some(root_cause(error)).filter(|cause| cause.starts_with(holdfast_proto::DENIED)).map(Unreachable::Denied)
 }
 
 /// The innermost reason of an error, which is what a person can act on.
@@ -184,7 +262,7 @@ fn endpoint(timeout: Duration) -> Endpoint {
 struct Connector(Volmgrs);
 
 impl Service<Uri> for Connector {
-    type Response = TokioIo<TcpStream>;
+    type Response = TokioIo<Stream>;
     type Error = io::Error;
     type Future = BoxFuture<Self::Response, Self::Error>;
 
@@ -209,7 +287,9 @@ mod tests {
         let (first, second) = (first.unwrap(), second.unwrap());
         let addresses = [first.local_addr().unwrap().to_string(), second.local_addr().unwrap().to_string()];
         let volmgrs: Volmgrs = addresses.join(",").parse().unwrap();
-        let dial = || async { volmgrs.clone().dial().await.unwrap().inner().peer_addr().unwrap().to_string() };
+        let dial = || async {
+            volmgrs.clone().dial().await.unwrap().into_inner().into_parts().0.peer_addr().unwrap().to_string()
+        };
         assert_eq!(dial().await, addresses[0]);
         drop(first);
         assert_eq!([dial().await, dial().await], [addresses[1].clone(), addresses[1].clone()]);

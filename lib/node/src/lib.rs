@@ -9,6 +9,7 @@ mod home;
 mod identity;
 mod listen;
 pub mod pieces;
+pub mod security;
 mod stopped;
 pub mod superblock;
 mod volmgr;

@@ -11,6 +11,7 @@ use holdfast_proto::control::{
     RegisterResponse, RenewRequest, ReplaceMemberRequest, ReplaceMemberResponse,
 };
 use holdfast_proto::node::KnownVolmgrs;
+use holdfast_security::Keyring;
 use parking_lot::Mutex;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
@@ -40,8 +41,8 @@ const REMEMBERED: Kind = Kind {
 #[derive(Clone, Debug)]
 pub struct VolumeManager {
     volmgrs: Volmgrs,
-    /// Replaced when whoever is at its other end does not help.
-    channel: Arc<Mutex<Channel>>,
+    /// Replaced when whoever is at its other end does not help, or when the keyring is past this epoch.
+    channel: Arc<Mutex<(Channel, u64)>>,
     /// Directory in which addresses are remembered.
     home: Option<PathBuf>,
 }
@@ -49,9 +50,9 @@ pub struct VolumeManager {
 impl VolumeManager {
     /// # Errors
     /// The text names no volume managers.
-    pub fn new(addresses: &str) -> Result<Self, BadAddress> {
-        let volmgrs: Volmgrs = addresses.parse()?;
-        let channel = Arc::new(Mutex::new(volmgrs.channel(CALL_TIMEOUT)));
+    pub fn new(addresses: &str, keyring: &Keyring) -> Result<Self, BadAddress> {
+        let volmgrs = addresses.parse::<Volmgrs>()?.with_keyring(keyring);
+        let channel = Arc::new(Mutex::new((volmgrs.channel(CALL_TIMEOUT), keyring.epoch())));
         Ok(Self { volmgrs, channel, home: None })
     }
 
@@ -59,10 +60,10 @@ impl VolumeManager {
     ///
     /// # Errors
     /// The text names no volume managers.
-    pub fn remembered_in(home: &Path, addresses: &str) -> Result<Self, BadAddress> {
+    pub fn remembered_in(home: &Path, addresses: &str, keyring: &Keyring) -> Result<Self, BadAddress> {
         let remembered = superblock::read::<KnownVolmgrs>(home, REMEMBERED).map(|known| known.addresses);
         let all = [&[addresses.to_owned()], &remembered.unwrap_or_default()[..]].concat();
-        Ok(Self { home: Some(home.to_owned()), ..Self::new(&all.join(","))? })
+        Ok(Self { home: Some(home.to_owned()), ..Self::new(&all.join(","), keyring)? })
     }
 
     /// Those that are known.
@@ -71,10 +72,27 @@ impl VolumeManager {
         &self.volmgrs
     }
 
+    /// The node's credential and policy.
+    #[must_use]
+    pub fn keyring(&self) -> &Keyring {
+        self.volmgrs.keyring()
+    }
+
+    fn current_channel(&self) -> Channel {
+        let (mut channel, epoch) = (self.channel.lock(), self.keyring().epoch());
+        if channel.1 != epoch {
+            *channel = (self.volmgrs.channel(CALL_TIMEOUT), epoch);
+        }
+        channel.0.clone()
+    }
+
     /// Has one of them answer. Every request may safely be repeated.
-    async fn ask<T>(&self, call: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status>) -> Result<T, Status> {
+    pub(crate) async fn ask<T>(
+        &self,
+        call: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status>,
+    ) -> Result<T, Status> {
         let has_others = self.volmgrs.all().len() > 1;
-        let channel = self.channel.lock().clone();
+        let channel = self.current_channel();
         // The channel's own timeout does not cover waiting for a connection.
         let answer =
             match tokio::time::timeout(if has_others { TRY_TIMEOUT } else { CALL_TIMEOUT }, call(channel)).await {
@@ -82,13 +100,16 @@ impl VolumeManager {
                 Err(_) => Err(Status::unavailable(format!("no volume manager at {} responded in time", self.volmgrs))),
             };
         let is_silent = |status: &Status| {
-            matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown)
+            matches!(
+                status.code(),
+                Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown | Code::Unauthenticated
+            )
         };
         // Another cluster may have a known address by now: no reason to leave one's own.
         let is_stranger = |status: &Status| status.code() == Code::PermissionDenied;
         if has_others && answer.as_ref().is_err_and(|status| is_silent(status) || is_stranger(status)) {
             self.volmgrs.pass_over();
-            *self.channel.lock() = self.volmgrs.channel(CALL_TIMEOUT);
+            self.channel.lock().0 = self.volmgrs.channel(CALL_TIMEOUT);
         }
         answer.map_err(|status| match has_others && is_stranger(&status) {
             true => Status::unavailable(status.message()),

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_security::Keyring;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::runtime::Handle;
@@ -53,6 +54,7 @@ pub struct Client {
 }
 
 struct Inner {
+    keyring: Keyring,
     identity: Identity,
     limits: ClientLimits,
     runtime: Handle,
@@ -60,14 +62,26 @@ struct Inner {
 }
 
 impl Client {
-    /// A client without connections; they are made when first needed.
+    /// A plaintext client without connections; they are made when first needed.
     ///
     /// # Panics
     /// Outside a tokio runtime: connections run on the one this is called in.
     #[must_use]
     pub fn new(identity: Identity, limits: ClientLimits) -> Self {
+        Self::with_keyring(identity, Keyring::default(), limits)
+    }
+
+    /// A client of the same cluster and keyring, with connections of its own.
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        Self::with_keyring(self.inner.identity, self.inner.keyring.clone(), ClientLimits::default())
+    }
+
+    /// As [`Client::new`], with TLS when the keyring calls for it. Connections are replaced when its credential changes.
+    #[must_use]
+    pub fn with_keyring(identity: Identity, keyring: Keyring, limits: ClientLimits) -> Self {
         let runtime = Handle::current();
-        Self { inner: Arc::new(Inner { identity, limits, runtime, peers: Mutex::default() }) }
+        Self { inner: Arc::new(Inner { keyring, identity, limits, runtime, peers: Mutex::default() }) }
     }
 
     /// Calls `method` at `to` and waits for the answer. Dropping the future cancels the call.
@@ -89,6 +103,7 @@ impl Client {
         let limits = &self.inner.limits;
         let bulk = body.iter().map(Bytes::len).sum::<usize>() >= limits.bulk_bytes;
         let link = self.link(to, bulk, deadline).await?;
+        link.check_role(method)?;
         let _place = match link.places.try_acquire() {
             Ok(place) => place,
             Err(_) => match timeout_at(deadline, link.places.acquire()).await {
@@ -163,7 +178,9 @@ impl Client {
         }
         let lanes = peers.entry(to).or_insert_with(|| {
             let count = self.inner.limits.connections_per_peer.max(1);
-            (0..count).map(|_| Lane::new(to, self.inner.identity, self.inner.limits)).collect()
+            (0..count)
+                .map(|_| Lane::new(to, self.inner.identity, self.inner.keyring.clone(), self.inner.limits))
+                .collect()
         });
         Arc::clone(lanes)
     }

@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_security::{Accepted, Denied, Place, Stream};
 use prost::Message;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::MissedTickBehavior;
 
+use crate::error::{DENIED_CODE, denial_in};
 use crate::frame::{Decoder, Frame, FrameError, Head, Kind};
 use crate::handshake::{self, HandshakeError, Hello, HelloRefused, Identity};
 use crate::life::Life;
 use crate::limits::{BODY_BYTES_MAX, HEADER_BYTES_MAX, HELLO_BYTES_MAX, SILENT_INTERVALS_MAX};
 use crate::outbox::{Outbox, Outgoing, PushError, QueueMax};
+use crate::wire::{self, Reader, Writer};
 
 /// Unacknowledged bytes from which a connection has a backlog; pings alone never reach it.
 const BACKLOG_BYTES_MIN: u64 = 4096;
@@ -28,6 +29,8 @@ pub(crate) enum Ended {
     Frame(#[from] FrameError),
     #[error("{0}")]
     Handshake(#[from] HandshakeError),
+    #[error("{0}")]
+    Denied(#[from] Denied),
     #[error("closed by the peer")]
     Closed,
     #[error("the peer is not responding")]
@@ -37,14 +40,14 @@ pub(crate) enum Ended {
 }
 
 /// Frames of one connection.
-pub(crate) struct Incoming<R> {
-    reader: R,
+pub(crate) struct Incoming {
+    reader: Reader,
     decoder: Decoder,
     pub(crate) life: Arc<Life>,
 }
 
-impl<R: AsyncRead + Unpin> Incoming<R> {
-    fn new(reader: R) -> Self {
+impl Incoming {
+    fn new(reader: Reader) -> Self {
         Self { reader, decoder: Decoder::new(HELLO_BYTES_MAX, 0), life: Arc::default() }
     }
 
@@ -55,7 +58,7 @@ impl<R: AsyncRead + Unpin> Incoming<R> {
                 return Ok(frame);
             }
             self.life.note_read(self.decoder.finish().is_err());
-            if self.reader.read_buf(&mut self.decoder.space()).await? == 0 {
+            if self.reader.read(&mut self.decoder.space()).await? == 0 {
                 self.decoder.finish()?;
                 return Err(Ended::Closed);
             }
@@ -63,16 +66,10 @@ impl<R: AsyncRead + Unpin> Incoming<R> {
     }
 }
 
-impl<R> Incoming<R> {
-    fn with_reader<R2>(self, reader: R2) -> Incoming<R2> {
-        Incoming { reader, decoder: self.decoder, life: self.life }
-    }
-}
-
 /// Connection whose peers have agreed to talk.
 pub(crate) struct Agreed {
-    pub(crate) incoming: Incoming<tokio::net::tcp::OwnedReadHalf>,
-    pub(crate) writer: tokio::net::tcp::OwnedWriteHalf,
+    pub(crate) incoming: Incoming,
+    pub(crate) writer: Writer,
     pub(crate) terms: Terms,
 }
 
@@ -96,58 +93,62 @@ impl Terms {
 }
 
 /// Handshake of the connecting side: say hello, hear hello or a refusal.
-pub(crate) async fn greet(mut stream: TcpStream, identity: Identity) -> Result<Agreed, Ended> {
-    stream.set_nodelay(true)?;
-    stream.write_all(&frame_bytes(Kind::Hello, 0, &handshake::hello(identity))).await?;
-    let mut incoming = Incoming::new(&mut stream);
+pub(crate) async fn greet(stream: Stream, identity: Identity) -> Result<Agreed, Ended> {
+    let (reader, writer) = wire::split(stream);
+    send(&writer, Kind::Hello, 0, &handshake::hello(identity).encode_to_vec()).await?;
+    let mut incoming = Incoming::new(reader);
     let frame = incoming.next().await?;
     let terms = match frame.head.kind {
         Kind::Hello => Terms::of(identity, &frame.header)?,
+        Kind::Refusal if frame.head.method == DENIED_CODE => return Err(denial_in(&frame.header).into()),
         Kind::Refusal => return Err(handshake::explain(identity, frame.head.method, &frame.header).into()),
         other => return Err(FrameError::Unexpected(other).into()),
     };
-    let incoming = incoming.with_reader(());
-    Ok(agree(stream, incoming, terms))
+    Ok(agree(incoming, writer, terms))
 }
 
-/// Handshake of the accepting side: hear hello, answer with hello or a refusal. `full` refuses whoever it is.
-pub(crate) async fn welcome(mut stream: TcpStream, identity: Identity, full: bool) -> Result<Agreed, Ended> {
-    stream.set_nodelay(true)?;
-    let mut incoming = Incoming::new(&mut stream);
+/// Handshake of the accepting side: hear hello, answer with hello or a refusal.
+pub(crate) async fn welcome(
+    (stream, accepted): (Stream, Result<Accepted, Denied>),
+    identity: Identity,
+    place: &mut Place,
+) -> Result<(Agreed, Accepted), Ended> {
+    let (reader, writer) = wire::split(stream);
+    let mut incoming = Incoming::new(reader);
     let frame = incoming.next().await?;
     if frame.head.kind != Kind::Hello {
         return Err(FrameError::Unexpected(frame.head.kind).into());
     }
-    let incoming = incoming.with_reader(());
-    let judged = match full {
-        true => Err(HandshakeError::TooManyConnections),
-        false => Terms::of(identity, &frame.header),
+    let accepted = match accepted.and_then(Accepted::unless_anonymous) {
+        Ok(accepted) => accepted,
+        Err(denied) => {
+            send(&writer, Kind::Refusal, DENIED_CODE, denied.0.as_bytes()).await?;
+            return Err(denied.into());
+        }
     };
+    let judged =
+        if place.establish() { Terms::of(identity, &frame.header) } else { Err(HandshakeError::TooManyConnections) };
     let ours = handshake::hello(identity);
     let terms = match judged {
         Ok(terms) => terms,
         Err(refused) => {
-            let bytes = frame_bytes(Kind::Refusal, refused.code(), &HelloRefused { hello: Some(ours) });
-            stream.write_all(&bytes).await?;
-            stream.shutdown().await?;
+            send(&writer, Kind::Refusal, refused.code(), &HelloRefused { hello: Some(ours) }.encode_to_vec()).await?;
             return Err(refused.into());
         }
     };
-    stream.write_all(&frame_bytes(Kind::Hello, 0, &ours)).await?;
-    Ok(agree(stream, incoming, terms))
+    send(&writer, Kind::Hello, 0, &ours.encode_to_vec()).await?;
+    Ok((agree(incoming, writer, terms), accepted))
 }
 
-fn agree(stream: TcpStream, mut incoming: Incoming<()>, terms: Terms) -> Agreed {
+fn agree(mut incoming: Incoming, writer: Writer, terms: Terms) -> Agreed {
     incoming.decoder.set_limits(HEADER_BYTES_MAX, BODY_BYTES_MAX);
-    let (reader, writer) = stream.into_split();
-    Agreed { incoming: incoming.with_reader(reader), writer, terms }
+    Agreed { incoming, writer, terms }
 }
 
-fn frame_bytes(kind: Kind, method: u16, message: &impl Message) -> Vec<u8> {
-    let header = message.encode_to_vec();
-    let header_bytes = u32::try_from(header.len()).expect("a hello is a few dozen bytes");
+async fn send(writer: &Writer, kind: Kind, method: u16, header: &[u8]) -> io::Result<()> {
+    let header_bytes = u32::try_from(header.len()).expect("a hello or its refusal is short");
     let head = Head { header_bytes, ..Head::new(kind, method, 0) };
-    [&head.encode()[..], &header].concat()
+    writer.write_all(&[&head.encode()[..], header].concat()).await
 }
 
 /// Pings a peer that is silent for an interval; returns when it stays so. A peer that keeps acknowledging a backlog is not

@@ -3,8 +3,17 @@
 use std::io;
 use std::net::SocketAddr;
 
+use holdfast_security::Denied;
+
 use crate::frame::FrameError;
 use crate::handshake::HandshakeError;
+
+/// Reason in a refusal frame, of a hello or a request, whose header is the text of a [`Denied`].
+pub(crate) const DENIED_CODE: u16 = 6;
+
+pub(crate) fn denial_in(header: &[u8]) -> Denied {
+    Denied(String::from_utf8_lossy(header).replace(char::is_control, " "))
+}
 
 /// Reason why a server did not answer a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -95,6 +104,19 @@ pub enum RpcError {
 }
 
 impl RpcError {
+    pub(crate) fn denied(to: SocketAddr, denied: &Denied) -> Self {
+        Self::Connect { to, kind: io::ErrorKind::PermissionDenied, detail: denied.to_string() }
+    }
+
+    /// The message, if the connection or the request was denied for lack of a suitable credential. Repeating it will not help.
+    #[must_use]
+    pub fn denial(&self) -> Option<&str> {
+        match self {
+            Self::Connect { detail, .. } if detail.starts_with(holdfast_proto::DENIED) => Some(detail),
+            _ => None,
+        }
+    }
+
     /// Whether the request certainly never left this process, so that repeating it elsewhere is no repetition.
     #[must_use]
     pub fn certainly_not_executed(&self) -> bool {

@@ -1,6 +1,6 @@
 //! Framed RPC for Holdfast's hot paths (D7).
 //!
-//! One TCP connection carries many calls at once: frames of a fixed 32-byte header, a protobuf header and a raw body
+//! One TCP connection, with TLS in a secure cluster, carries many calls at once: frames of a fixed 32-byte header, a protobuf header and a raw body
 //! (`frame`), after an exchange of hellos (`handshake`). [`Client`] keeps connections to its peers and reconnects by
 //! itself; [`Server`] begins each request where it was read, or runs it as a task. Whatever a peer sends, the worst that
 //! happens is a typed error and a closed connection. A [`Gate`] bounds the bulk data that a caller has in flight.
@@ -22,6 +22,7 @@ mod server;
 mod service;
 mod tcp_info;
 mod window;
+mod wire;
 
 pub use begin::begin;
 pub use cancellation::Cancellation;

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use holdfast_security::AdmissionLimits;
+
 /// Largest protobuf header of a frame: a commit of 4096 extents or a long directory listing is some 200 KiB.
 pub const HEADER_BYTES_MAX: u32 = 1 << 20;
 /// Largest body of a frame: four of the largest chunks.
@@ -66,8 +68,10 @@ impl Default for ClientLimits {
 /// Limits of a server.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerLimits {
-    /// Connections at once; more are refused in the handshake.
-    pub connections_max: usize,
+    /// Connections and handshakes at once.
+    pub admission: AdmissionLimits,
+    /// Requests of all connections from one address; more are refused as overload.
+    pub in_flight_per_peer_max: usize,
     /// Requests of one connection from arrival until their answer is written; more are refused as overload.
     pub in_flight_per_connection_max: usize,
     /// Requests of all connections together; more are refused as overload.
@@ -84,10 +88,19 @@ pub struct ServerLimits {
     pub drain_timeout: Duration,
 }
 
+impl ServerLimits {
+    /// The defaults, with another number of connections.
+    #[must_use]
+    pub fn with_connections(connections_max: usize) -> Self {
+        Self { admission: AdmissionLimits { connections_max, ..AdmissionLimits::default() }, ..Self::default() }
+    }
+}
+
 impl Default for ServerLimits {
     fn default() -> Self {
         Self {
-            connections_max: 4096,
+            admission: AdmissionLimits::default(),
+            in_flight_per_peer_max: 8 << 10,
             in_flight_per_connection_max: 1024,
             in_flight_max: 16 << 10,
             request_bytes_max: 1 << 30,

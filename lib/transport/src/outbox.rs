@@ -12,13 +12,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
 
 use crate::error::RpcError;
 use crate::frame::{CHECKSUM_BYTES, FIXED_BYTES, Head, Kind};
 use crate::limits::{BODY_BYTES_MAX, HEADER_BYTES_MAX, WRITE_SLICES_MAX};
 use crate::tcp_info::TcpInfo;
+use crate::wire::Writer;
 
 /// Longest encoded header that is copied behind the fixed header rather than written as a piece of its own.
 const INLINE_HEADER_BYTES: usize = 16 << 10;
@@ -100,6 +100,10 @@ impl<T> Outgoing<T> {
         }
     }
 
+    pub(crate) fn method(&self) -> u16 {
+        self.head.method
+    }
+
     /// Its length on the wire.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
@@ -171,7 +175,7 @@ struct Queue<T> {
     bytes: usize,
     busy: bool,
     /// `None` once closed.
-    writer: Option<Arc<OwnedWriteHalf>>,
+    writer: Option<Arc<Writer>>,
 }
 
 enum Piece<T> {
@@ -181,7 +185,7 @@ enum Piece<T> {
 }
 
 impl<T> Outbox<T> {
-    pub(crate) fn new(writer: OwnedWriteHalf, with_checksums: bool) -> Self {
+    pub(crate) fn new(writer: Writer, with_checksums: bool) -> Self {
         let queue = Queue {
             pieces: VecDeque::new(),
             spare: VecDeque::new(),
@@ -201,7 +205,7 @@ impl<T> Outbox<T> {
     /// The kernel's view of the connection; zeros once it is closed.
     pub(crate) fn tcp_info(&self) -> TcpInfo {
         let writer = self.queue.lock().writer.clone();
-        writer.map(|writer| TcpInfo::of((*writer).as_ref())).unwrap_or_default()
+        writer.map(|writer| writer.tcp_info()).unwrap_or_default()
     }
 
     /// Queues a frame unless as much as `max` is waiting. `alone` says that no other frame is expected soon.
@@ -238,7 +242,7 @@ impl<T> Outbox<T> {
     }
 
     /// Writes as much as goes without waiting and leaves the rest to the task.
-    fn write_now(&self, mut pieces: VecDeque<Piece<T>>, writer: &OwnedWriteHalf) {
+    fn write_now(&self, mut pieces: VecDeque<Piece<T>>, writer: &Writer) {
         let (mut ended, mut taken) = (0, 0);
         while !pieces.is_empty() {
             // Errors are met again by the task, which ends the connection.
@@ -298,7 +302,7 @@ impl<T> Outbox<T> {
         }
     }
 
-    async fn write_all(&self, pieces: &mut VecDeque<Piece<T>>, writer: &OwnedWriteHalf) -> io::Result<()> {
+    async fn write_all(&self, pieces: &mut VecDeque<Piece<T>>, writer: &Writer) -> io::Result<()> {
         while !pieces.is_empty() {
             match write_some(pieces, writer) {
                 Ok(written) => {
@@ -327,7 +331,7 @@ impl<T> Queue<T> {
 }
 
 /// One system call's worth from the front, without waiting; 0 if there is nothing but ends of frames.
-fn write_some<T>(pieces: &VecDeque<Piece<T>>, writer: &OwnedWriteHalf) -> io::Result<usize> {
+fn write_some<T>(pieces: &VecDeque<Piece<T>>, writer: &Writer) -> io::Result<usize> {
     let mut bytes = pieces.iter().filter_map(|piece| match piece {
         Piece::Bytes(bytes) => Some(bytes),
         Piece::End(_) => None,
@@ -335,7 +339,7 @@ fn write_some<T>(pieces: &VecDeque<Piece<T>>, writer: &OwnedWriteHalf) -> io::Re
     let Some(first) = bytes.next() else { return Ok(0) };
     let written = match bytes.next() {
         // Mostly; it saves the list.
-        None => writer.try_write(first)?,
+        None => writer.try_write(&[IoSlice::new(first)])?,
         Some(second) => {
             let mut slices = [IoSlice::new(&[]); WRITE_SLICES_MAX];
             let mut used = 0;
@@ -343,7 +347,7 @@ fn write_some<T>(pieces: &VecDeque<Piece<T>>, writer: &OwnedWriteHalf) -> io::Re
                 *slice = IoSlice::new(bytes);
                 used += 1;
             }
-            writer.try_write_vectored(&slices[..used])?
+            writer.try_write(&slices[..used])?
         }
     };
     match written {

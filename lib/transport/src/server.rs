@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use holdfast_security::{Admission, Caller, Keyring, Peer, Place};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -15,7 +16,7 @@ use tokio::time::Instant;
 use crate::begin::begin_within;
 use crate::cancellation::Cancellations;
 use crate::connection::{self, Agreed, Ended, Incoming};
-use crate::error::Refusal;
+use crate::error::{DENIED_CODE, Refusal};
 use crate::frame::{Frame, FrameError, Head, Kind};
 use crate::handshake::{CHECKSUMS, Identity};
 use crate::limits::ServerLimits;
@@ -40,7 +41,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Binds and serves from now on.
+    /// Binds, and serves everyone in plaintext from now on.
     ///
     /// # Errors
     /// The address cannot be bound.
@@ -50,7 +51,7 @@ impl Server {
         service: Arc<S>,
         limits: ServerLimits,
     ) -> io::Result<Self> {
-        Self::serve(std::net::TcpListener::bind(addr)?, identity, service, limits)
+        Self::serve(std::net::TcpListener::bind(addr)?, identity, Keyring::default(), service, limits)
     }
 
     /// Serves from now on at an address that is bound already.
@@ -60,6 +61,7 @@ impl Server {
     pub fn serve<S: Service>(
         listener: std::net::TcpListener,
         identity: Identity,
+        keyring: Keyring,
         service: Arc<S>,
         limits: ServerLimits,
     ) -> io::Result<Self> {
@@ -67,8 +69,14 @@ impl Server {
         let listener = TcpListener::from_std(listener)?;
         let local_addr = listener.local_addr()?;
         let load = Arc::new(Load::default());
-        let shared =
-            Arc::new(Shared { identity, service, limits, load: Arc::clone(&load), runtime: Handle::current() });
+        let shared = Arc::new(Shared {
+            identity,
+            keyring,
+            service,
+            limits,
+            load: Arc::clone(&load),
+            runtime: Handle::current(),
+        });
         let accepting = tokio::spawn(accept(listener, shared));
         Ok(Self { local_addr, accepting, load, drain_timeout: limits.drain_timeout })
     }
@@ -117,6 +125,7 @@ impl Load {
 }
 
 struct Shared<S> {
+    keyring: Keyring,
     identity: Identity,
     service: Arc<S>,
     limits: ServerLimits,
@@ -125,19 +134,17 @@ struct Shared<S> {
 }
 
 async fn accept<S: Service>(listener: TcpListener, shared: Arc<Shared<S>>) {
-    let mut connections = JoinSet::new();
+    let (mut connections, admission) = (JoinSet::new(), Admission::new(shared.limits.admission));
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
-                Ok((stream, peer)) => {
-                    let full = connections.len() >= shared.limits.connections_max;
-                    if connections.len() >= shared.limits.connections_max.saturating_mul(2) {
-                        // Even saying no costs memory until the other side has heard it.
-                        tracing::warn!(%peer, "too many connections; dropped a new one");
-                        continue;
+                Ok((stream, address)) => match admission.enter(address.ip()) {
+                    Some(place) => _ = connections.spawn(serve(stream, address, Arc::clone(&shared), place)),
+                    None => {
+                        let caller = Caller { peer: Peer::Anonymous, address };
+                        shared.keyring.record_denial(&caller, "too many unfinished handshakes");
                     }
-                    connections.spawn(serve(stream, peer, Arc::clone(&shared), full));
-                }
+                },
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -148,14 +155,15 @@ async fn accept<S: Service>(listener: TcpListener, shared: Arc<Shared<S>>) {
     }
 }
 
-async fn serve<S: Service>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shared<S>>, full: bool) {
-    let welcomed =
-        tokio::time::timeout(shared.limits.handshake_timeout, connection::welcome(stream, shared.identity, full)).await;
-    let agreed = match welcomed {
-        Ok(Ok(agreed)) => agreed,
-        Ok(Err(Ended::Closed)) => return,
-        Ok(Err(why)) => return tracing::warn!(%peer, %why, "refused a connection"),
-        Err(_) => return tracing::warn!(%peer, "handshake timed out"),
+async fn serve<S: Service>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shared<S>>, mut place: Place) {
+    let welcome =
+        async { connection::welcome(shared.keyring.accept(stream).await?, shared.identity, &mut place).await };
+    let (agreed, mut accepted) = match tokio::time::timeout(shared.limits.handshake_timeout, welcome).await {
+        Ok(Ok(welcomed)) => welcomed,
+        Ok(Err(why @ Ended::Handshake(_))) => return tracing::warn!(%peer, %why, "refused a connection"),
+        // Anyone can cause these, so they must not fill the log. Denials are recorded within a rate limit.
+        Ok(Err(why)) => return tracing::debug!(%peer, %why, "handshake failed"),
+        Err(_) => return tracing::debug!(%peer, "handshake timed out"),
     };
     let Agreed { incoming, writer, terms } = agreed;
     let link = Arc::new(Link {
@@ -163,8 +171,11 @@ async fn serve<S: Service>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shar
         requests: AtomicUsize::new(0),
         cancellations: Arc::default(),
         peer_level: terms.peer_level,
+        caller: accepted.caller.clone(),
+        peer_requests: Arc::clone(&place.peer_requests),
     });
     let mut tasks = JoinSet::new();
+    tasks.spawn(async move { Ended::from(accepted.lapsed().await) });
     let for_writer = Arc::clone(&link);
     tasks.spawn(async move {
         match for_writer.outbox.write().await {
@@ -193,6 +204,8 @@ struct Link {
     requests: AtomicUsize,
     cancellations: Arc<Cancellations>,
     peer_level: u32,
+    caller: Caller,
+    peer_requests: Arc<AtomicUsize>,
 }
 
 /// Guard of a connection: answers of requests that still run are dropped, whichever way its task ends.
@@ -205,11 +218,7 @@ impl Drop for CloseOnDrop {
     }
 }
 
-async fn read<S: Service>(
-    mut incoming: Incoming<tokio::net::tcp::OwnedReadHalf>,
-    shared: &Arc<Shared<S>>,
-    link: &Arc<Link>,
-) -> Ended {
+async fn read<S: Service>(mut incoming: Incoming, shared: &Arc<Shared<S>>, link: &Arc<Link>) -> Ended {
     loop {
         let frame = match incoming.next().await {
             Ok(frame) => frame,
@@ -218,7 +227,7 @@ async fn read<S: Service>(
         let pushed = match frame.head.kind {
             Kind::Request => start(frame, shared, link),
             Kind::OneWay => {
-                shared.service.one_way(frame.head.method, frame.header, frame.body);
+                shared.service.one_way(&link.caller, frame.head.method, frame.header, frame.body);
                 Ok(())
             }
             Kind::Ping => link.outbox.push(
@@ -258,7 +267,8 @@ fn start<S: Service>(frame: Frame, shared: &Arc<Shared<S>>, link: &Arc<Link>) ->
         );
     };
     let (arrived, cancellation, peer_level) = (Instant::now(), link.cancellations.of(head.stream), link.peer_level);
-    let call = Call { method: head.method, header, body, deadline: arrived + timeout, cancellation, peer_level };
+    let (deadline, caller) = (arrived + timeout, link.caller.clone());
+    let call = Call { method: head.method, header, body, deadline, cancellation, peer_level, caller };
     let answering = Answering { link: Arc::clone(link), head, arrived, ticket: Some(ticket) };
     let service = Arc::clone(&shared.service);
     let here = call.body.len() <= BEGUN_HERE_BYTES_MAX && answering.is_alone();
@@ -310,9 +320,10 @@ impl Answering {
         self.send(frame, ticket);
     }
 
-    fn response(&self, Reply { frame, body }: Reply, took: Duration) -> Outgoing<Ticket> {
+    fn response(&self, Reply { frame, body, is_denial }: Reply, took: Duration) -> Outgoing<Ticket> {
         let time = u32::try_from(took.as_micros()).unwrap_or(u32::MAX).max(1);
-        let head = Head { time, ..Head::new(Kind::Response, self.head.method, self.head.stream) };
+        let (kind, method) = if is_denial { (Kind::Refusal, DENIED_CODE) } else { (Kind::Response, self.head.method) };
+        let head = Head { time, ..Head::new(kind, method, self.head.stream) };
         Outgoing::framed(head, frame, body).unwrap_or_else(|error| {
             tracing::error!(method = self.head.method, %error, "a response exceeds the maximum frame size");
             refusal(&self.head, Refusal::Internal)
@@ -351,11 +362,13 @@ impl Ticket {
         let load = &shared.load;
         // Counted first and judged after: the ticket gives back what it counted if it is refused.
         let of_link = link.requests.fetch_add(1, Ordering::Relaxed);
+        let of_peer = link.peer_requests.fetch_add(1, Ordering::Relaxed);
         let of_all = load.requests.fetch_add(1, Ordering::Relaxed);
         let bytes = load.body_bytes.fetch_add(body_bytes, Ordering::Relaxed);
         let ticket = Self { load: Arc::clone(load), link: Arc::clone(link), body_bytes };
         let limits = &shared.limits;
         let granted = of_link < limits.in_flight_per_connection_max
+            && of_peer < limits.in_flight_per_peer_max
             && of_all < limits.in_flight_max
             && bytes.saturating_add(body_bytes) <= limits.request_bytes_max;
         granted.then_some(ticket)
@@ -365,6 +378,7 @@ impl Ticket {
 impl Drop for Ticket {
     fn drop(&mut self) {
         self.link.requests.fetch_sub(1, Ordering::Relaxed);
+        self.link.peer_requests.fetch_sub(1, Ordering::Relaxed);
         self.load.body_bytes.fetch_sub(self.body_bytes, Ordering::Relaxed);
         if self.load.requests.fetch_sub(1, Ordering::Release) == 1 {
             self.load.ended.notify_waiters();

@@ -3,6 +3,7 @@
 use std::future::Future;
 
 use bytes::Bytes;
+use holdfast_security::{Caller, Denied};
 use prost::Message;
 use tokio::time::Instant;
 
@@ -25,9 +26,23 @@ pub struct Call {
     pub cancellation: Cancellation,
     /// Protocol level of the caller's build.
     pub peer_level: u32,
+    /// Who sent it.
+    pub caller: Caller,
 }
 
 impl Call {
+    /// Decodes the request by its method, and takes the header away.
+    ///
+    /// # Errors
+    /// [`Refusal::UnknownMethod`] or [`Refusal::Malformed`].
+    pub fn request<R>(
+        &mut self,
+        decode: fn(u16, Bytes) -> Option<Result<R, prost::DecodeError>>,
+    ) -> Result<R, Refusal> {
+        let decoded = decode(self.method, std::mem::take(&mut self.header)).ok_or(Refusal::UnknownMethod)?;
+        decoded.map_err(|_| Refusal::Malformed("cannot decode the request message"))
+    }
+
     /// Decodes the request message, and takes it away.
     ///
     /// # Errors
@@ -44,6 +59,8 @@ pub struct Reply {
     pub(crate) frame: Framed,
     /// The raw body in pieces; they are written one after another without being copied together.
     pub(crate) body: Vec<Bytes>,
+    /// The frame holds the reason for a denial instead of a message.
+    pub(crate) is_denial: bool,
 }
 
 impl Reply {
@@ -56,7 +73,13 @@ impl Reply {
     /// A response with a body in pieces.
     #[must_use]
     pub fn with_body(message: &impl Message, body: Vec<Bytes>) -> Self {
-        Self { frame: Framed::message(message), body }
+        Self { frame: Framed::message(message), body, is_denial: false }
+    }
+
+    /// Denies the request. The caller gets an error with a [`crate::RpcError::denial`].
+    #[must_use]
+    pub fn denial(denied: &Denied) -> Self {
+        Self { frame: Framed::encoded(denied.0.as_bytes()), body: Vec::new(), is_denial: true }
     }
 }
 
@@ -68,7 +91,7 @@ pub trait Service: Send + Sync + 'static {
     fn call(&self, call: Call) -> impl Future<Output = Result<Reply, Refusal>> + Send;
 
     /// Takes a one-way frame, in order of arrival. Must not block: it runs where the connection is read.
-    fn one_way(&self, method: u16, header: Bytes, body: Bytes) {
-        let _ = (method, header, body);
+    fn one_way(&self, caller: &Caller, method: u16, header: Bytes, body: Bytes) {
+        let _ = (caller, method, header, body);
     }
 }

@@ -35,15 +35,16 @@ impl SessionLevels {
         self.0.retain(|id, _| sessions.binary_search_by_key(&id.0, |info| info.session).is_ok());
         self.describe(&mut sessions);
         sessions.sort_by_key(|info| info.protocol_level);
-        let older = |info: &SessionInfo| {
-            let level = info.protocol_level.filter(|level| *level < PROTOCOL_LEVEL)?;
+        let named = |info: &SessionInfo| {
             let description = info.description.chars().take(DESCRIPTION_CHARS_MAX).collect();
-            Some(OlderClient { session: info.session, level, description })
+            OlderClient { session: info.session, level: info.protocol_level.unwrap_or(0), description }
         };
+        let is_older = |info: &&SessionInfo| info.protocol_level.is_some_and(|level| level < PROTOCOL_LEVEL);
         ClientLevels {
             lowest: sessions.iter().find_map(|info| info.protocol_level),
             incomplete: sessions.iter().any(|info| info.protocol_level.is_none()),
-            older: sessions.iter().filter_map(older).take(NAMED_MAX).collect(),
+            older: sessions.iter().filter(is_older).map(named).take(NAMED_MAX).collect(),
+            unbound: sessions.iter().filter(|info| info.credential.is_none()).map(named).take(NAMED_MAX).collect(),
         }
     }
 }
@@ -53,7 +54,13 @@ mod tests {
     use super::*;
 
     fn sessions(ids: std::ops::RangeInclusive<u64>) -> Vec<SessionInfo> {
-        ids.map(|session| SessionInfo { session, description: "ä".repeat(2000), ..SessionInfo::default() }).collect()
+        ids.map(|session| SessionInfo {
+            session,
+            description: "ä".repeat(2000),
+            credential: (session != 7).then(String::new),
+            ..SessionInfo::default()
+        })
+        .collect()
     }
 
     #[test]
@@ -65,6 +72,7 @@ mod tests {
         assert_eq!((report.lowest, report.incomplete), (Some(0), true));
         assert_eq!(report.older.iter().map(|client| client.session).collect::<Vec<_>>(), [2, 3, 4, 5]);
         assert_eq!(report.older[0].description, "ä".repeat(DESCRIPTION_CHARS_MAX));
+        assert_eq!(report.unbound.iter().map(|client| client.session).collect::<Vec<_>>(), [7]);
         let current = ClientLevels { lowest: Some(PROTOCOL_LEVEL), ..ClientLevels::default() };
         assert_eq!(levels.report(sessions(1..=1)), current);
         assert_eq!((levels.report(Vec::new()), levels.0.len()), (ClientLevels::default(), 0));

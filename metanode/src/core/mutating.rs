@@ -220,6 +220,7 @@ fn note_before(view: &mut impl View, op: &Op, session: SessionId) -> Note {
             | Op::FillSlot(_)
             | Op::MoveDisk(_)
             | Op::ExpireHolds(_)
+            | Op::BindSession(_)
             | Op::TakeChunks(_)
             | Op::Repack(_) => Note::Nothing,
         }

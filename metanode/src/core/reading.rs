@@ -6,19 +6,20 @@ use super::known::Known;
 use super::leases::{BLOCKED_LANE, Lessor, Waited, lane_of, listed_max};
 use super::repack::FULL_PERCENT;
 use super::view::View;
-use crate::table::Table;
+use crate::table::{Denial, Table};
 use holdfast_common::{ChunkId, FileOffset, GroupId, Incarnation, InodeId, NodeId, SessionId, Term};
 use holdfast_consensus::ReadError;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{Code, FileMap, FsStat, KeepAlive, Kind, ReadRequest, ReadResponse};
+use holdfast_proto::security::Limits;
 
 /// A file's whole map comes with its open if it has at most this many extents: small files need no further request.
 const OPEN_MAP_EXTENTS_MAX: usize = 16;
 
 /// `Ok`: the answer was filled in. `Err`: a refusal takes its place.
-type Outcome = Result<(), Code>;
+type Outcome = Result<(), Denial>;
 /// Outcome of a request that has to wait. No reader is told this code.
-const NOT_YET: Code = Code::Recalling;
+const NOT_YET: Denial = Denial::of(Code::Recalling);
 
 pub(crate) fn refusal(code: Code) -> ReadResponse {
     ReadResponse { code: code.into(), ..ReadResponse::default() }
@@ -41,6 +42,7 @@ fn not_leader(leader: Option<NodeId>, known: &Known) -> ReadResponse {
 pub(crate) fn attempt(
     view: &mut impl View,
     request: &ReadRequest,
+    limits: Limits,
     barrier: Result<(), ReadError>,
     waited: Waited,
 ) -> Option<ReadResponse> {
@@ -50,12 +52,12 @@ pub(crate) fn attempt(
         Err(ReadError::Overloaded) => return Some(refusal(Code::Unavailable)),
         Err(ReadError::Stopped) => return Some(refusal(Code::TableStopped)),
     }
-    let mut reader = Reader { view, session: SessionId(request.session), waited };
+    let mut reader = Reader { view, session: SessionId(request.session), limits, waited };
     let mut response = ReadResponse::default();
     match reader.answer(request, &mut response).and_then(|()| withhold_inline(request, &mut response)) {
         Ok(()) => Some(response),
         Err(NOT_YET) => waited.is_over().then(|| refusal(Code::Unavailable)),
-        Err(code) => Some(ReadResponse { grants: response.grants, ..refusal(code) }),
+        Err(denial) => Some(ReadResponse { grants: response.grants, ..denial.into() }),
     }
 }
 
@@ -63,7 +65,7 @@ pub(crate) fn attempt(
 fn withhold_inline(request: &ReadRequest, response: &mut ReadResponse) -> Outcome {
     let has_inline = |map: &mut FileMap| map.chunks.iter().any(|chunk| chunk.inline.is_some());
     let is_withheld = !request.knows_inline && response.map.take_if(has_inline).is_some();
-    if is_withheld && matches!(request.op, Some(Op::ReadMap(_))) { Err(Code::Unavailable) } else { Ok(()) }
+    if is_withheld && matches!(request.op, Some(Op::ReadMap(_))) { Err(Code::Unavailable.into()) } else { Ok(()) }
 }
 
 pub(crate) fn lane(request: &ReadRequest) -> usize {
@@ -78,6 +80,7 @@ pub(crate) fn reads_all(request: &ReadRequest) -> bool {
 struct Reader<'a, V> {
     view: &'a mut V,
     session: SessionId,
+    limits: Limits,
     waited: Waited,
 }
 
@@ -120,6 +123,7 @@ impl<V: View> Reader<'_, V> {
     }
 
     fn answer_from(&self, table: &Table, op: &Op, response: &mut ReadResponse) -> Outcome {
+        table.access(self.limits).check_read(op)?;
         match op {
             Op::ReadLink(op) => response.value = table.read_link(InodeId(op.inode))?,
             Op::GetXattr(op) => response.value = table.get_xattr(InodeId(op.inode), &op.name)?,
@@ -151,7 +155,7 @@ impl<V: View> Reader<'_, V> {
                 (response.chunks, response.more_chunks) = table.live_chunks(ChunkId(op.after_chunk), max_count);
                 response.chunks_count = table.live_count();
             }
-            _ => return Err(Code::Invalid),
+            _ => return Err(Code::Invalid.into()),
         }
         Ok(())
     }
@@ -162,13 +166,14 @@ impl<V: View> Reader<'_, V> {
         let registered = session != SessionId(0);
         if registered {
             self.check_session()?;
+            self.view.table(|table| request.op.iter().try_for_each(|op| table.access(self.limits).check_read(op)))?;
             let now_ms = self.view.now_ms();
             if !self.view.attendance(|attendance| attendance.open(session, inode, now_ms)) {
-                return Err(Code::Stale);
+                return Err(Code::Stale.into());
             }
         }
         let opened = self.leased(request, response);
-        if opened == Err(Code::Stale) && registered {
+        if opened.is_err_and(|denial| denial.code == Code::Stale) && registered {
             self.view.attendance(|attendance| attendance.close(session, inode));
         }
         opened
@@ -176,21 +181,23 @@ impl<V: View> Reader<'_, V> {
 
     /// A request that leases bear on.
     fn leased(&mut self, request: &ReadRequest, response: &mut ReadResponse) -> Outcome {
-        let (session, term, waited) = (self.session, self.view.term(), self.waited);
-        self.view.leases(|leases| {
+        let (session, term, limits, waited) = (self.session, self.view.term(), self.limits, self.waited);
+        self.view.leases(|leases| -> Outcome {
             let watches = matches!(request.op, Some(Op::Watch(_)));
             if (request.caches || watches) && !leases.table.has_session(session) {
-                return Err(Code::SessionExpired);
+                return Err(Code::SessionExpired.into());
             }
             wait_for(leases.lead(term) && (watches || !request.caches || leases.is_attached(session)))?;
-            match request.op.as_ref().ok_or(Code::Invalid)? {
-                Op::Watch(_) if !leases.table.gives_leases() => return Err(Code::NotSupported),
+            let op = request.op.as_ref().ok_or(Code::Invalid)?;
+            leases.table.access(limits).check_read(op)?;
+            match op {
+                Op::Watch(_) if !leases.table.gives_leases() => return Err(Code::NotSupported.into()),
                 Op::Watch(op) => response.watched = Some(leases.watch(session, op, waited).ok_or(NOT_YET)?),
                 Op::Settle(op) => wait_for(leases.is_settled(session, InodeId(op.inode), waited.came_ms))?,
                 Op::Lock(op) => response.lock = Some(leases.lock(session, op).ok_or(NOT_YET)?),
                 Op::ListLocks(op) => response.locks = leases.locks_after(op.after_inode),
                 Op::Acquire(op) => response.grants = leases.acquire(session, op),
-                op => look(leases, request, op, response)?,
+                op => look(leases, request, (op, limits), response)?,
             }
             Ok(())
         })?;
@@ -255,10 +262,16 @@ fn wait_for(is_ready: bool) -> Outcome {
 }
 
 /// Answers with attributes, once nobody else holds data of their inodes back.
-fn look(leases: &mut Lessor<'_>, request: &ReadRequest, op: &Op, response: &mut ReadResponse) -> Outcome {
+fn look(
+    leases: &mut Lessor<'_>,
+    request: &ReadRequest,
+    (op, limits): (&Op, Limits),
+    response: &mut ReadResponse,
+) -> Outcome {
     // Each name beyond those that the grant lists would be looked up by itself.
     let listed_max = if request.list_after.is_some() { listed_max(request) } else { usize::MAX };
     let (session, found) = (SessionId(request.session), find(leases.table, op, listed_max, response));
+    leases.table.access(limits).redact(op, response);
     if let Op::Lookup(op) = op {
         wait_for(leases.may_look(session, InodeId(op.parent)))?;
     }
@@ -269,7 +282,7 @@ fn look(leases: &mut Lessor<'_>, request: &ReadRequest, op: &Op, response: &mut 
         .chain(response.entries.iter().filter_map(|entry| entry.attr.as_ref()));
     let may = if matches!(op, Op::Open(open) if open.writes) { Lessor::may_change } else { Lessor::may_look };
     wait_for(shown.filter(|attr| !may(leases, session, InodeId(attr.inode))).count() == 0)?;
-    if matches!(found, Ok(()) | Err(Code::NotFound)) {
+    if found.err().is_none_or(|denial| denial.code == Code::NotFound) {
         response.grants = leases.grants_for(request);
     }
     found
@@ -305,7 +318,7 @@ fn find(table: &Table, op: &Op, listed_max: usize, response: &mut ReadResponse) 
                 response.map = Some(map).filter(|map| map.covered_bytes == attr.size_bytes);
             }
         }
-        _ => return Err(Code::Invalid),
+        _ => return Err(Code::Invalid.into()),
     }
     Ok(())
 }

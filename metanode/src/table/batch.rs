@@ -51,6 +51,7 @@ impl Table {
 
     fn apply_deferred(&mut self, change: &Deferred, session: SessionId, time_ns: i64) -> Outcome<()> {
         let op = change.op().ok_or(Code::Invalid)?;
+        self.access_of(session).check_change(op)?;
         self.check_protection(op)?;
         match op {
             Op::Create(op)

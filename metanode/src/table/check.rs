@@ -36,6 +36,7 @@ impl Table {
         ensure(self.inodes.contains(&InodeId::ROOT), || "there is no root".into())?;
         self.check_cookies()?;
         self.check_links()?;
+        ensure(self.ancestry_is_consistent(), || "the index of parents does not match the names".into())?;
         self.check_inodes()?;
         self.check_extents()?;
         let live = self.named_bytes();

@@ -42,6 +42,7 @@ impl Table {
             commits.push(match self.commit_file(file, session, &verdicts, (&mut budget, &mut touched), now_ns) {
                 Ok(attr) => attr,
                 Err(Fault::Refused(code)) => self.refused_file(InodeId(file.inode), code),
+                Err(Fault::Denied(denial)) => CommitResult { code: denial.code.into(), attr: None },
                 Err(Fault::Broken(broken)) => return Err(broken.into()),
             });
         }
@@ -163,6 +164,7 @@ impl Table {
         now_ns: i64,
     ) -> Outcome<CommitResult> {
         let id = InodeId(file.inode);
+        self.access_of(session).check_write(id.0)?;
         let inode = self.inode(id)?;
         if inode.kind != Kind::File {
             return Err(Code::Invalid.into());

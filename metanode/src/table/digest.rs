@@ -113,6 +113,7 @@ impl Digest for Session {
             chunk_ranges,
             reserved_bytes,
             inodes,
+            owner,
         } = self;
         to.bytes(client_key);
         to.bytes(description.as_bytes());
@@ -126,6 +127,9 @@ impl Digest for Session {
         to.word(*reserved_bytes);
         if inodes.end != 0 {
             (inodes.start, inodes.end).feed(to);
+        }
+        if let Some(owner) = owner {
+            to.bytes(&prost::Message::encode_to_vec(&**owner));
         }
     }
 }
@@ -230,6 +234,7 @@ impl Table {
             freed,
             xattrs,
             orphans,
+            ancestry,
             sessions,
             client_keys,
             groups,
@@ -270,6 +275,9 @@ impl Table {
         }
         if counters.feature_level >= HOLDS_LEVEL {
             holds.feed(&mut to);
+        }
+        if self.has_owners() {
+            ancestry.feed(&mut to);
         }
         to.finish()
     }

@@ -257,6 +257,7 @@ impl Table {
             }
             self.drop_xattrs(id);
             self.orphans.remove(&id);
+            self.ancestry.remove_orphan(id);
             self.inodes.remove(&id);
         }
         Ok(MutateResponse::default())

@@ -23,6 +23,7 @@
 //! | 12 | commits that bring their data inline |
 //! | 13 | export holds: chunks that an export names are retained when they are repacked |
 //! | 14 | reserved inode numbers and batches of deferred changes. Leaders lease byte ranges |
+//! | 15 | sessions belong to credentials, which may limit them to a directory or squash root |
 
 use super::{Outcome, Table, broken};
 use holdfast_proto::meta::mutation::Op;
@@ -42,8 +43,14 @@ pub(super) const INLINE_LEVEL: u32 = 12;
 pub(super) const HOLDS_LEVEL: u32 = 13;
 /// The level of decisions 42 and 43.
 pub(super) const BATCH_LEVEL: u32 = 14;
+/// The level of decision 44.
+const OWNERS_LEVEL: u32 = 15;
 
 impl Table {
+    pub(crate) fn has_owners(&self) -> bool {
+        self.feature_level() >= OWNERS_LEVEL
+    }
+
     /// Whether every replica that may lead heeds the leases of a former leader (decision 29).
     pub(crate) fn gives_leases(&self) -> bool {
         self.feature_level() >= 9
@@ -62,6 +69,8 @@ impl Table {
     /// Keeps a client's operation out of the log while a replica may not know it: that one would stop, or leave a field out.
     pub(crate) fn check_level(&self, op: &Op) -> Result<(), Code> {
         let needed = match op {
+            // A secure cluster has no older replica, so the level is about to be raised.
+            Op::OpenSession(op) if op.owner.is_some() && !self.has_owners() => return Err(Code::Unavailable),
             Op::Create(op) if op.unnamed => POSIX_LEVEL,
             Op::Rename(op) if op.whiteout.is_some() => POSIX_LEVEL,
             Op::SetAcl(_) | Op::Protect(_) | Op::CopyRange(_) | Op::NoteAccesses(_) => POSIX_LEVEL,

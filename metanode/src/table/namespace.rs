@@ -42,7 +42,7 @@ impl Table {
         }
         let id = self.add_inode(op, None, now_ns)?;
         self.known_mut(id)?.flags |= InodeFlags::LINKABLE;
-        Ok(with_attr(self.drop_link(id, now_ns)?))
+        Ok(with_attr(self.drop_link(id, InodeId(op.parent), now_ns)?))
     }
 
     /// Makes an inode with what its directory passes on.
@@ -104,6 +104,7 @@ impl Table {
         let attr = inode.attr(id);
         drop(inode);
         self.orphans.remove(&id);
+        self.ancestry.remove_orphan(id);
         self.add_name(parent_id, probe.to_key(), id, kind, now_ns)?;
         Ok(with_attr(attr))
     }
@@ -120,12 +121,12 @@ impl Table {
             (true, true) | (false, false) => {}
         }
         self.remove_name(parent_id, &probe, now_ns)?;
-        let attr = self.drop_link(dentry.inode, now_ns)?;
+        let attr = self.drop_link(dentry.inode, parent_id, now_ns)?;
         Ok(MutateResponse { other_attr: Some(attr), ..MutateResponse::default() })
     }
 
     /// Takes one name's link away; the last one makes an orphan, always: only the leader knows who has it open.
-    pub(super) fn drop_link(&mut self, id: InodeId, now_ns: i64) -> Result<Attr, Broken> {
+    pub(super) fn drop_link(&mut self, id: InodeId, parent: InodeId, now_ns: i64) -> Result<Attr, Broken> {
         let mut inode = self.known_mut(id)?;
         inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
         inode.ctime_ns = now_ns;
@@ -133,6 +134,7 @@ impl Table {
         drop(inode);
         if attr.nlink == 0 {
             self.orphans.insert(id, ());
+            self.ancestry.add_orphan(id, parent);
         }
         Ok(attr)
     }
@@ -159,6 +161,7 @@ impl Table {
         drop(directory);
         self.cookies.insert((parent, cookie), key.clone());
         self.dentries.insert(key, Dentry { inode, kind, cookie });
+        self.ancestry.count_name(inode, parent, 1);
         Ok(())
     }
 
@@ -168,6 +171,7 @@ impl Table {
             return broken(format!("a checked entry of directory {parent} is not there"));
         };
         self.cookies.remove(&(parent, dentry.cookie));
+        self.ancestry.count_name(dentry.inode, parent, -1);
         let mut directory = self.known_mut(parent)?;
         if dentry.kind == Kind::Directory {
             directory.nlink -= 1;

@@ -302,6 +302,7 @@ impl Table {
             description: session.description.to_string(),
             opened_ns: session.opened_ns,
             protocol_level: None,
+            credential: session.owner.as_ref().map(|owner| owner.name.clone()),
         };
         self.sessions.iter().map(info).collect()
     }

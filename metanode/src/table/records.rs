@@ -5,7 +5,7 @@ use bytes::Bytes;
 use holdfast_common::limits::PAGE_BYTES;
 use holdfast_common::mode::without_suid_sgid;
 use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, InodeFlags, InodeId, NodeId, Nonce};
-use holdfast_proto::meta::{Attr, BlockGroup, ChunkRecord, GroupSlot, GroupState, Kind};
+use holdfast_proto::meta::{Attr, BlockGroup, ChunkRecord, GroupSlot, GroupState, Kind, SessionOwner};
 use std::ops::{AddAssign, Range, SubAssign};
 use std::sync::Arc;
 
@@ -187,6 +187,8 @@ pub(crate) struct Session {
     pub(crate) reserved_bytes: u64,
     /// Reserved inode numbers that it has not used; `0..0` if it never reserved any.
     pub(crate) inodes: Range<u64>,
+    /// `None` while it has been used only in plaintext.
+    pub(crate) owner: Option<Arc<SessionOwner>>,
 }
 
 /// Debt of a disk: shards of chunks that were forgotten before it confirmed their deletion.

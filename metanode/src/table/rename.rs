@@ -83,7 +83,7 @@ impl Table {
         self.remove_name(from.parent, &from.probe, now_ns)?;
         // The kinds agree, so the new parent keeps its count: the replaced directory goes, the moved one comes.
         self.redirect(to, source, now_ns)?;
-        let replaced = self.drop_link(target.inode, now_ns)?;
+        let replaced = self.drop_link(target.inode, to.parent, now_ns)?;
         let response = self.moved(source.inode, to.parent, now_ns)?;
         Ok(MutateResponse { other_attr: Some(replaced), ..response })
     }
@@ -119,6 +119,8 @@ impl Table {
         let Some(mut dentry) = self.dentries.get_mut(&place.probe) else {
             return broken(format!("a checked entry of directory {} is not there", place.parent));
         };
+        self.ancestry.count_name(dentry.inode, place.parent, -1);
+        self.ancestry.count_name(to.inode, place.parent, 1);
         *dentry = Dentry { cookie: dentry.cookie, ..to };
         drop(dentry);
         self.known_mut(place.parent)?.touch(now_ns);

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use holdfast_common::SessionId;
 use holdfast_common::limits::{PAGE_BYTES, SESSION_IN_FLIGHT_MAX, SESSION_LEASE_MS};
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Code, ExpireSessions, MutateResponse, OpenSession, ReserveChunks, ReserveQuota};
+use holdfast_proto::meta::{
+    BindSession, Code, ExpireSessions, MutateResponse, OpenSession, ReserveChunks, ReserveQuota, SessionOwner,
+};
 use holdfast_proto::record::TableCommand;
 use prost::Message;
 use std::ops::Range;
@@ -19,6 +21,8 @@ const SESSIONS_MAX: usize = 1 << 16;
 /// Longest client key and longest description.
 const CLIENT_KEY_BYTES_MAX: usize = 1024;
 const DESCRIPTION_BYTES_MAX: usize = 4096;
+/// What the leader puts before the key of a session that has an owner.
+const OWNER_PREFIX_BYTES: usize = 17;
 /// Most chunk ids by one `ReserveChunks`: 256 GiB of full chunks.
 const RESERVE_CHUNKS_MAX: u32 = 1 << 16;
 /// Most runs of unused chunk ids a session keeps; past it the lowest are given up, whose chunks are then rewritten.
@@ -70,7 +74,7 @@ impl Table {
 
     pub(super) fn open_session(&mut self, op: &OpenSession, now_ns: i64) -> Outcome<MutateResponse> {
         if op.client_key.is_empty()
-            || op.client_key.len() > CLIENT_KEY_BYTES_MAX
+            || op.client_key.len() > CLIENT_KEY_BYTES_MAX + if op.owner.is_some() { OWNER_PREFIX_BYTES } else { 0 }
             || op.description.len() > DESCRIPTION_BYTES_MAX
         {
             return Err(Code::Invalid.into());
@@ -98,9 +102,35 @@ impl Table {
             chunk_ranges: Arc::new([]),
             reserved_bytes: 0,
             inodes: 0..0,
+            owner: self.adopt(op.owner.as_ref()),
         };
         self.sessions.insert(id, session);
         Ok(MutateResponse { session: id.0, session_lease_ms: SESSION_LEASE_MS, ..MutateResponse::default() })
+    }
+
+    /// The first owner stays.
+    pub(super) fn bind_session(&mut self, op: &BindSession) -> Outcome<MutateResponse> {
+        let id = SessionId(op.session);
+        if self.sessions.get(&id).ok_or(Code::SessionExpired)?.owner.is_none() {
+            let owner = self.adopt(op.owner.as_ref());
+            self.session_mut(id)?.owner = owner;
+        }
+        Ok(MutateResponse::default())
+    }
+
+    /// Counts the owner of one more session.
+    pub(super) fn adopt(&mut self, owner: Option<&SessionOwner>) -> Option<Arc<SessionOwner>> {
+        let owner = owner.filter(|_| self.has_owners())?;
+        self.ancestry.count_session(owner, 1);
+        Some(Arc::new(owner.clone()))
+    }
+
+    pub(crate) fn owner_of(&self, session: SessionId) -> Option<&SessionOwner> {
+        self.sessions.get(&session)?.owner.as_deref()
+    }
+
+    pub(crate) fn session_of(&self, client_key: &Bytes) -> Option<SessionId> {
+        self.client_keys.get(client_key).copied()
     }
 
     pub(super) fn close_session(&mut self, session: SessionId) -> Outcome<MutateResponse> {
@@ -122,6 +152,7 @@ impl Table {
             return broken(format!("session {id} is not there"));
         };
         self.client_keys.remove(&session.client_key);
+        session.owner.iter().for_each(|owner| self.ancestry.count_session(owner, -1));
         match self.counters.reserved_bytes.checked_sub(session.reserved_bytes) {
             Some(rest) => self.counters.reserved_bytes = rest,
             None => return broken("reservations do not add up"),

@@ -144,6 +144,7 @@ impl Table {
             Record::Allocation(record) => self.restore_allocation(&record),
             Record::Chunk(record) => self.restore_chunk(record),
             Record::Inline(record) => self.restore_inline(record),
+            Record::OrphanScope(record) => self.restore_orphan_scope(record),
             Record::Hold(record) => self.restore_hold(&record),
             Record::Retained(record) => self.restore_retained(record),
             Record::Xattr(record) => {
@@ -222,6 +223,7 @@ impl Table {
         let key = probe(record.parent, &record.name)?.to_key();
         self.cookies.insert((InodeId(record.parent), record.cookie), key.clone());
         self.dentries.insert(key, Dentry { inode, kind, cookie: record.cookie });
+        self.ancestry.count_name(inode, InodeId(record.parent), 1);
         Ok(())
     }
 
@@ -289,6 +291,7 @@ impl Table {
             chunk_ranges: record.ranges.iter().map(|range| range.first..range.end).collect(),
             reserved_bytes: record.reserved_bytes,
             inodes: record.inodes_start..record.inodes_end,
+            owner: self.adopt(record.owner.as_ref()),
         };
         self.sessions.insert(id, session);
     }
@@ -350,7 +353,13 @@ impl Table {
             .map(|(disk, owed)| Record::Owed(OwedRecord { disk: disk.0, chunk: owed.chunk.0, entries: owed.entries }));
         let departed =
             self.departed.iter().map(|(disk, node)| Record::Departed(DepartedRecord { disk: disk.0, node: node.0 }));
-        let files = inodes.chain(dentries).chain(extents).chain(dead).chain(fresh).chain(allocated);
+        let files = inodes
+            .chain(dentries)
+            .chain(extents)
+            .chain(dead)
+            .chain(fresh)
+            .chain(allocated)
+            .chain(self.ancestry.records());
         let disks = groups.chain(owed).chain(departed);
         files.chain(chunks).chain(inline).chain(xattrs).chain(sessions).chain(disks).chain(self.holds.records())
     }
@@ -442,6 +451,7 @@ fn session_record(id: SessionId, session: &Session) -> SessionRecord {
         opened_ns: session.opened_ns,
         inodes_start: session.inodes.start,
         inodes_end: session.inodes.end,
+        owner: session.owner.as_deref().cloned(),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests of the table: against a plain model of a file system, and one scenario for each rule.
 
+mod access;
 mod allocations;
 mod batch;
 mod bounds;
@@ -62,7 +63,7 @@ impl Fixture {
     }
 
     pub(super) fn open_session(&mut self, key: &'static [u8]) -> u64 {
-        let op = OpenSession { client_key: key.into(), description: "test".into(), fences_below: None };
+        let op = OpenSession { client_key: key.into(), description: "test".into(), ..OpenSession::default() };
         self.lead(Op::OpenSession(op)).session
     }
 

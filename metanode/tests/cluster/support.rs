@@ -288,7 +288,7 @@ impl MetaClient {
 
     pub(crate) async fn open_session(cluster: &Cluster, key: &'static [u8]) -> Self {
         let mut client = Self::new();
-        let op = OpenSession { client_key: key.into(), description: "test".into(), fences_below: None };
+        let op = OpenSession { client_key: key.into(), description: "test".into(), ..OpenSession::default() };
         client.session = client.mutate(cluster, Op::OpenSession(op)).await.session;
         client
     }

@@ -47,7 +47,7 @@ pub(crate) fn run(binary: &Path, directory: &Path, counts: &[usize], table: &mut
     };
     table.row(HEADER);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let admin = runtime.block_on(Admin::connect(holdfast.volmgr()))?;
+    let admin = runtime.block_on(Admin::connect(holdfast.volmgr(), &Default::default()))?;
     let mut created = 0;
     for count in counts {
         let first_timed = count.saturating_sub(TIMED).max(created);

@@ -150,6 +150,9 @@ struct Systems {
     /// Compare with the file system of --dir itself too.
     #[arg(long)]
     local: bool,
+    /// Compare with a secure Holdfast cluster too.
+    #[arg(long, requires = "holdfast")]
+    secure: bool,
     /// Further arguments of `holdfast up`, for example --up=--code --up=4+2.
     #[arg(long = "up", allow_hyphen_values = true)]
     up_arguments: Vec<String>,
@@ -204,9 +207,10 @@ fn figure_names() -> Vec<&'static str> {
 
 /// One report a system, in `reports` as soon as it is there.
 fn run_all(systems: &Systems, options: &Options, reports: &mut Vec<Report>) -> anyhow::Result<()> {
-    let Systems { holdfast, dir, peers, ceiling, local, up_arguments } = systems;
+    let Systems { holdfast, dir, peers, ceiling, local, secure, up_arguments } = systems;
     let _awake = host::keep_cores_awake();
-    if let Some(binary) = holdfast {
+    let with_tls = secure.then(|| [&up_arguments[..], &["--secure".to_owned()]].concat());
+    for (binary, up_arguments) in holdfast.iter().cycle().zip(std::iter::once(up_arguments).chain(&with_tls)) {
         let mut holdfast = Holdfast::start(binary, dir, up_arguments)?;
         let mount = holdfast.mount().to_owned();
         let report = reports.push_mut(workloads::run(&mount, options, &mut holdfast)?);

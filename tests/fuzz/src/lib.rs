@@ -4,6 +4,7 @@
 //! not written to it, and no length from outside is believed before it was checked. `tests/corpus.rs` runs the targets over
 //! `corpus/` and what lies near it, `cargo xtask fuzz` lets libFuzzer look for more. See `docs/internals/testing.md`.
 
+mod credential;
 mod damage;
 mod edits;
 mod frames;
@@ -37,6 +38,7 @@ const fn target(name: &'static str, run: fn(&[u8]), allocation_bytes_max: usize,
 
 /// All targets.
 pub const TARGETS: &[Target] = &[
+    target("credential", credential::run, 1 << 20, 300),
     // A body may be as long as the transport's limit.
     target("frames", frames::run, 17 << 20, 1000),
     target("fuse", fuse::run, 2 << 20, 300),

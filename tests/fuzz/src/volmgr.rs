@@ -47,7 +47,7 @@ pub(crate) fn new() -> ClusterMachine {
 
 /// The answer; none if the command stops the replica.
 fn apply(machine: &mut ClusterMachine, op: Op) -> Option<ClusterReply> {
-    let command = ClusterCommand { version: 1, time_ns: 1, op: Some(op) };
+    let command = ClusterCommand { version: 1, time_ns: 1, op: Some(op), audit: None };
     let answer = machine.apply(LogIndex(1), &command.encode_to_vec()).ok()?;
     Some(ClusterReply::decode(answer).expect("an answer is a reply"))
 }
@@ -198,6 +198,7 @@ fn register(input: &mut Input<'_>) -> Op {
         disks: input.list(4, disk),
         format_nonce: input.number(),
         living_elsewhere: input.is_set(),
+        enrolled: 0,
     })
 }
 

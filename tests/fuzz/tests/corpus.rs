@@ -65,6 +65,11 @@ fn hostile_frames_are_refused_or_taken_as_they_were_sent() {
 }
 
 #[test]
+fn a_damaged_credential_or_token_is_refused_or_usable() {
+    hold("credential");
+}
+
+#[test]
 fn a_hostile_hello_is_judged_by_what_it_says() {
     hold("hello");
 }

@@ -140,6 +140,11 @@ fn response_of(response: VolmgrResponse) -> Response {
         VolmgrResponse::ListVolumes(_) | VolmgrResponse::Renew(_) => Response::Done,
         VolmgrResponse::RestoreVolume(response) => Response::Restoring(response),
         VolmgrResponse::ShowCluster(response) => Response::Cluster(response),
+        VolmgrResponse::Security(_)
+        | VolmgrResponse::Issued(_)
+        | VolmgrResponse::Credentials(_)
+        | VolmgrResponse::Audit(_)
+        | VolmgrResponse::Report(_) => Response::Done,
     }
 }
 

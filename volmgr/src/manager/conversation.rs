@@ -5,18 +5,20 @@ use std::collections::VecDeque;
 
 use holdfast_common::limits::GROUP_CAPACITY_BYTES;
 use holdfast_common::{DiskId, LogIndex, NodeId, VolumeId};
+use holdfast_proto::SecurityRequest;
 use holdfast_proto::cluster::cluster_command::Op;
 use holdfast_proto::cluster::{ClusterReply, EndTask, GroupRecord, LabelNode, MemberRecord, MoveTable, SetHealing};
 use holdfast_proto::control::{
-    AllocateGroupsRequest, AllocateGroupsResponse, CancelTaskRequest, ChangeVolmgrsRequest, Cluster,
-    CreateVolumeRequest, DeleteVolumeRequest, DeleteVolumeResponse, DrainRequest, Group, GroupMember, Healing,
-    HeartbeatRequest, HeartbeatResponse, LabelNodeRequest, ListTasksResponse, ListVolumesResponse, Node,
-    RegisterRequest, RegisterResponse, RemoveNodeRequest, RenewRequest, RenewResponse, ReplaceMemberRequest,
-    ReplaceMemberResponse, ReplaceMetanodeRequest, ReplaceMetanodeResponse, RequireLevelRequest, RestoreVolumeRequest,
-    RestoreVolumeResponse, SetHealingRequest, SetVolumeRequest, ShowVolumeRequest, Task, Volume,
+    AllocateGroupsRequest, AllocateGroupsResponse, CancelTaskRequest, DeleteVolumeResponse, Group, GroupMember,
+    LabelNodeRequest, ListTasksResponse, RemoveNodeRequest, RenewResponse, ReplaceMemberResponse,
+    ReplaceMetanodeRequest, ReplaceMetanodeResponse, SetHealingRequest, ShowVolumeRequest,
 };
+use holdfast_proto::security::{AuditRecord, Command};
+use holdfast_security::Caller;
 
-use super::{Denial, GROUPS_PER_REQUEST_MAX, Heard, Manager, Now, levels};
+use super::{
+    Denial, GROUPS_PER_REQUEST_MAX, Heard, Manager, Now, VolmgrRequest, VolmgrResponse, audit, levels, security,
+};
 use crate::state::{ClusterState, Refusal};
 
 /// Longest wait of a volume's creation for its table: an election and a few entries, many times over.
@@ -25,58 +27,6 @@ const READY_DEADLINE_MS: u64 = 20_000;
 const CHANGED_DEADLINE_MS: u64 = 20_000;
 /// Pause between two looks at what only heartbeats tell.
 const LOOK_MS: u64 = 100;
-
-/// A request to the volume manager, of a node or of a person.
-#[derive(Clone, Debug)]
-#[allow(missing_docs)]
-pub enum VolmgrRequest {
-    Register(RegisterRequest),
-    Heartbeat(HeartbeatRequest),
-    Renew(RenewRequest),
-    AllocateGroups(AllocateGroupsRequest),
-    ReplaceMember(ReplaceMemberRequest),
-    /// Answered when the volume can be mounted.
-    CreateVolume(CreateVolumeRequest),
-    ShowVolume(ShowVolumeRequest),
-    SetVolume(SetVolumeRequest),
-    DeleteVolume(DeleteVolumeRequest),
-    RestoreVolume(RestoreVolumeRequest),
-    ListVolumes,
-    ShowCluster,
-    SetHealing(SetHealingRequest),
-    RemoveNode(RemoveNodeRequest),
-    LabelNode(LabelNodeRequest),
-    ReplaceMetanode(ReplaceMetanodeRequest),
-    /// Answered when the change is over, by the cluster. It may safely be repeated.
-    ChangeVolmgrs(ChangeVolmgrsRequest),
-    Drain(DrainRequest),
-    ListTasks,
-    CancelTask(CancelTaskRequest),
-    /// Answered by the cluster.
-    RequireLevel(RequireLevelRequest),
-}
-
-/// Answer to the request of the same name; a volume to those that make or show one, a task to those that begin or end one.
-#[derive(Clone, Debug, PartialEq)]
-#[allow(missing_docs)]
-pub enum VolmgrResponse {
-    Register(RegisterResponse),
-    Heartbeat(HeartbeatResponse),
-    Renew(RenewResponse),
-    AllocateGroups(AllocateGroupsResponse),
-    ReplaceMember(ReplaceMemberResponse),
-    Volume(Volume),
-    DeleteVolume(DeleteVolumeResponse),
-    RestoreVolume(RestoreVolumeResponse),
-    ListVolumes(ListVolumesResponse),
-    ShowCluster(Cluster),
-    SetHealing(Healing),
-    /// Also to one that labels a node.
-    Node(Node),
-    ReplaceMetanode(ReplaceMetanodeResponse),
-    Task(Task),
-    ListTasks(ListTasksResponse),
-}
 
 /// Next wait of a conversation.
 #[expect(clippy::large_enum_variant, reason = "each is taken apart as soon as it is returned")]
@@ -131,6 +81,7 @@ enum Stage {
     ChangingVolmgrs { until_ms: u64 },
     ChangingTask,
     RequiringLevel,
+    ChangingSecurity(SecurityRequest),
     Over,
 }
 
@@ -148,11 +99,14 @@ pub(crate) struct Conversation {
     stage: Stage,
     /// Drawn for this request alone: it tells repetitions of its proposal.
     random: u64,
+    caller: Caller,
+    /// Goes with each of its entries.
+    pub(crate) audit: Option<AuditRecord>,
 }
 
 impl Conversation {
-    pub(crate) fn new(request: VolmgrRequest, random: u64) -> Self {
-        Self { stage: Stage::Asked(request), random }
+    pub(crate) fn new(request: VolmgrRequest, caller: Caller, random: u64) -> Self {
+        Self { stage: Stage::Asked(request), random, caller, audit: None }
     }
 
     /// Goes on after what the last step waited for.
@@ -161,7 +115,12 @@ impl Conversation {
         manager.applied = applied;
         let stage = std::mem::replace(&mut self.stage, Stage::Over);
         let next = match (stage, event) {
-            (Stage::Asked(request), event) => self.ask(manager, state, now, request, &event),
+            (Stage::Asked(request), event) => {
+                self.admit(state, now, &request).and_then(|()| self.ask(manager, state, now, request, &event))
+            }
+            (Stage::ChangingSecurity(request), Event::Proposed(_)) => {
+                manager.answer_security(now, state, request, &self.caller.peer).and_then(done)
+            }
             (Stage::Registering, Event::Proposed(reply)) => {
                 done(VolmgrResponse::Register(manager.registered(now, state, reply)))
             }
@@ -224,6 +183,31 @@ impl Conversation {
         next.unwrap_or_else(|denial| Step::Done(Err(denial)))
     }
 
+    fn admit(&mut self, state: &ClusterState, now: Now, request: &VolmgrRequest) -> Result<(), Denial> {
+        security::admit(state, &self.caller.peer, request)?;
+        self.audit = audit::record_of(state, &self.caller, request).map(|record| AuditRecord {
+            id: self.random,
+            time_ns: now.wall_ns,
+            ..record
+        });
+        Ok(())
+    }
+
+    fn ask_security(
+        &mut self,
+        manager: &mut Manager,
+        state: &ClusterState,
+        now: Now,
+        request: SecurityRequest,
+    ) -> Result<Step, Denial> {
+        let change = manager.plan_security(now, state, &request, &self.caller.peer)?;
+        if change.is_none() {
+            return done(manager.answer_security(now, state, request, &self.caller.peer)?);
+        }
+        self.stage = Stage::ChangingSecurity(request);
+        Ok(Step::Propose(Op::Security(Command { change })))
+    }
+
     /// Checks and plans. What needs to see everything acknowledged before comes here twice, the second time after the read.
     fn ask(
         &mut self,
@@ -236,7 +220,7 @@ impl Conversation {
         match request {
             VolmgrRequest::Register(request) => {
                 let level = request.protocol_level;
-                let command = manager.registration(now, request, self.random)?;
+                let command = manager.registration(now, request, &self.caller.peer, self.random)?;
                 levels::admit(state, level)?;
                 self.stage = Stage::Registering;
                 Ok(Step::Propose(Op::RegisterNode(command)))
@@ -335,6 +319,7 @@ impl Conversation {
                 Ok(Step::Propose(Op::SetVolume(command)))
             }
             VolmgrRequest::ShowVolume(request) => done(VolmgrResponse::Volume(manager.volume(now, state, request)?)),
+            VolmgrRequest::Security(request) => self.ask_security(manager, state, now, request),
             VolmgrRequest::ListVolumes => done(VolmgrResponse::ListVolumes(manager.volumes(now, state))),
             VolmgrRequest::ShowCluster => done(VolmgrResponse::ShowCluster(manager.show_cluster(now, state))),
         }

@@ -1,6 +1,8 @@
 //! Reasons why a request was not done, in words and in a kind that a program decides by.
 
-use crate::state::{Refusal, RefusalKind};
+use holdfast_security::Denied;
+
+use crate::state::{Refusal, RefusalKind, SecurityRefusal};
 
 /// A request that was not done.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -25,6 +27,8 @@ pub enum DenialKind {
     Elsewhere,
     /// The node belongs to another cluster than this volume manager.
     Stranger,
+    /// The caller has no suitable credential. A node tries again, because it may be given one.
+    Unauthorized,
     /// The volume manager itself does not work.
     Internal,
 }
@@ -90,5 +94,17 @@ impl Denial {
 impl From<Refusal> for Denial {
     fn from(refusal: Refusal) -> Self {
         Self::of(refusal.kind(), refusal.to_string())
+    }
+}
+
+impl From<SecurityRefusal> for Denial {
+    fn from(refusal: SecurityRefusal) -> Self {
+        Refusal::from(refusal).into()
+    }
+}
+
+impl From<Denied> for Denial {
+    fn from(denied: Denied) -> Self {
+        Self { kind: DenialKind::Unauthorized, detail: denied.to_string() }
     }
 }

@@ -79,6 +79,11 @@ impl Manager {
         Ok(MinimumLevels { nodes: level, clients: if nodes_only { 0 } else { level } })
     }
 
+    /// Names the nodes and clients that are not known to have this level.
+    pub(super) fn participants_below(&self, now: Now, state: &ClusterState, level: u32) -> Vec<String> {
+        abridged([self.nodes_below(state, level), clients_below(&self.clients(now, state), level)].concat())
+    }
+
     /// Refuses to turn `async_dirs` on beside a member that would apply the entry without it.
     pub(super) fn admit_async_dirs(&self, state: &ClusterState) -> Result<(), Denial> {
         let mut members = state.nodes_of(Role::Volmgr).filter(|(id, _)| state.volmgrs().has(*id));
@@ -118,7 +123,7 @@ impl Manager {
     }
 
     /// The name of each volume that can be mounted, with its leader's report of its clients.
-    fn clients<'a>(&'a self, now: Now, state: &'a ClusterState) -> Vec<(&'a str, Option<&'a ClientLevels>)> {
+    pub(super) fn clients<'a>(&'a self, now: Now, state: &'a ClusterState) -> Vec<(&'a str, Option<&'a ClientLevels>)> {
         let active = state.volumes().iter().filter(|(_, info)| info.state == VolumeState::Active);
         let reports = active.map(|(id, info)| {
             let last = self.tables.get(&(*id, info.incarnation)).filter(|_| self.is_led(now, *id, info));
@@ -146,7 +151,7 @@ fn clients_below(volumes: &[(&str, Option<&ClientLevels>)], wanted: u32) -> Vec<
     names
 }
 
-fn abridged(mut names: Vec<String>) -> Vec<String> {
+pub(super) fn abridged(mut names: Vec<String>) -> Vec<String> {
     if names.len() > NAMED_MAX {
         let rest = names.split_off(NAMED_MAX);
         names.push(format!("{} more", rest.len()));

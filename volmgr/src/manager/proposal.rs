@@ -7,6 +7,7 @@ use holdfast_common::ClusterId;
 use holdfast_consensus::{ProposeError, ReadError};
 use holdfast_proto::cluster::cluster_command::Op;
 use holdfast_proto::cluster::{ClusterCommand, ClusterReply, Initialise};
+use holdfast_proto::security::AuditRecord;
 use prost::Message;
 
 use super::{Denial, Now};
@@ -18,8 +19,8 @@ pub(crate) const PROPOSE_DEADLINE: Duration = Duration::from_secs(10);
 pub(crate) const PROPOSE_PAUSE: Duration = Duration::from_millis(50);
 
 /// Encodes the entry of an operation.
-pub(crate) fn command_of(op: Op, now: Now) -> Bytes {
-    let command = ClusterCommand { version: COMMAND_VERSION, time_ns: now.wall_ns, op: Some(op) };
+pub(crate) fn command_of(op: Op, audit: Option<AuditRecord>, now: Now) -> Bytes {
+    let command = ClusterCommand { version: COMMAND_VERSION, time_ns: now.wall_ns, op: Some(op), audit };
     command.encode_to_vec().into()
 }
 

@@ -5,9 +5,12 @@ use std::time::{Duration, Instant, SystemTime};
 
 use holdfast_common::{ClusterId, NodeId, random_bytes};
 use holdfast_consensus::{Group, Role};
-use holdfast_node::{FileScrub, again};
+use holdfast_node::{EVENT_TARGET, FileScrub, again};
+use holdfast_proto::DENIED;
 use holdfast_proto::cluster::ClusterReply;
 use holdfast_proto::cluster::cluster_command::Op;
+use holdfast_proto::security::{AuditRecord, Authority};
+use holdfast_security::{Caller, Keyring, Peer};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::Status;
@@ -27,9 +30,12 @@ const LEADER_WAIT: Duration = Duration::from_secs(5);
 /// Interval at which the leader compares the cluster with what it saw last, to log the changes.
 const OBSERVE_INTERVAL: Duration = Duration::from_secs(1);
 
+const HANDOVER_INTERVAL_S: u64 = 3;
+
 /// The shared part of the volume manager's services.
 pub(super) struct Core {
     me: NodeId,
+    pub(super) keyring: Keyring,
     group: Group<ClusterMachine>,
     told_member: Mutex<Option<bool>>,
     /// Whether the log knows its cluster.
@@ -42,9 +48,10 @@ pub(super) struct Core {
 }
 
 impl Core {
-    pub(super) fn new(cluster: ClusterId, me: NodeId, group: Group<ClusterMachine>) -> Self {
+    pub(super) fn new(cluster: ClusterId, me: NodeId, group: Group<ClusterMachine>, keyring: Keyring) -> Self {
         Self {
             me,
+            keyring,
             group,
             told_member: Mutex::default(),
             initialised: watch::Sender::new(false),
@@ -61,7 +68,7 @@ impl Core {
         if self.me == VOLMGR_NODE && is_alone {
             let secret = random_bytes().map_err(|error| Denial::internal(error.to_string()))?;
             let cluster = self.manager.lock().cluster();
-            self.propose(initialising(cluster, secret)).await?;
+            self.propose(initialising(cluster, secret), None).await?;
         }
         self.initialised.send_replace(true);
         Ok(())
@@ -74,6 +81,37 @@ impl Core {
 
     pub(super) fn volmgr_addresses(&self) -> Vec<String> {
         self.group.state().read().state().volmgr_addresses()
+    }
+
+    pub(super) fn authorities(&self) -> Vec<Authority> {
+        self.group.state().read().state().security().policy.authorities.clone()
+    }
+
+    fn own_caller(&self) -> Caller {
+        Caller { peer: self.keyring.claims().map_or(Peer::Open, Peer::Holder), address: ([127, 0, 0, 1], 0).into() }
+    }
+
+    /// While security is being enabled, requests that came over TLS can be forwarded only to a leader that has a certificate.
+    fn yield_unless_enrolled(&self) {
+        if self.keyring.claims().is_some() || !self.leads() {
+            return;
+        }
+        let enrolled: Vec<_> = {
+            let machine = self.group.state().read();
+            let nodes = machine.state().security().unrevoked().filter_map(|claims| Some(NodeId(claims.node()?.node)));
+            nodes.filter(|node| machine.state().volmgrs().has(*node) && *node != self.me).collect()
+        };
+        // One of them may be down, and a handover blocks proposals until it times out.
+        let second = self.started.elapsed().as_secs();
+        if second.is_multiple_of(HANDOVER_INTERVAL_S)
+            && let Some(turn) = (second / HANDOVER_INTERVAL_S).checked_rem(enrolled.len() as u64)
+        {
+            enrolled
+                .iter()
+                .zip(0..)
+                .filter(|(_, index)| *index == turn)
+                .for_each(|(node, _)| self.group.hand_over(*node));
+        }
     }
 
     pub(super) fn leads(&self) -> bool {
@@ -109,10 +147,16 @@ impl Core {
     }
 
     /// Has a request answered. `number`: its sender's, by which repetitions are known.
-    pub(super) async fn converse(&self, request: VolmgrRequest, number: Option<u64>) -> Result<VolmgrResponse, Denial> {
+    pub(super) async fn converse(
+        &self,
+        request: VolmgrRequest,
+        caller: Caller,
+        number: Option<u64>,
+    ) -> Result<VolmgrResponse, Denial> {
         let random = random_bytes().map_err(|error| Denial::internal(error.to_string()))?;
-        let logged = (!matches!(request, VolmgrRequest::Heartbeat(_))).then(|| request.clone());
-        let mut conversation = Conversation::new(request, number.unwrap_or(u64::from_le_bytes(random)));
+        let logged =
+            (!matches!(request, VolmgrRequest::Heartbeat(_) | VolmgrRequest::Security(_))).then(|| request.clone());
+        let mut conversation = Conversation::new(request, caller.clone(), number.unwrap_or(u64::from_le_bytes(random)));
         let mut changes = self.changes.subscribe();
         let mut event = Event::Begun;
         loop {
@@ -122,7 +166,9 @@ impl Core {
                     self.read_barrier().await?;
                     Event::Read
                 }
-                Step::Propose(op) => self.propose(op).await.map_or_else(Event::Denied, Event::Proposed),
+                Step::Propose(op) => {
+                    self.propose(op, conversation.audit.clone()).await.map_or_else(Event::Denied, Event::Proposed)
+                }
                 Step::Wait { until_ms } => {
                     let left = Duration::from_millis(until_ms.saturating_sub(self.now().ms()));
                     if let Ok(Err(_)) = tokio::time::timeout(left, changes.changed()).await {
@@ -131,6 +177,17 @@ impl Core {
                     Event::Changed
                 }
                 Step::Done(result) => {
+                    match (&result, &conversation.audit) {
+                        (Err(denial), _) => denial
+                            .detail
+                            .strip_prefix(DENIED)
+                            .into_iter()
+                            .for_each(|reason| self.keyring.record_denial(&caller, reason)),
+                        (Ok(_), Some(AuditRecord { actor, address, action, .. })) => {
+                            tracing::info!(target: EVENT_TARGET, actor, address, action, "audit")
+                        }
+                        (Ok(_), None) => {}
+                    }
                     if let Some(event) = logged.and_then(|request| events::of_request(&request, result.as_ref().ok()?))
                     {
                         event.log();
@@ -149,7 +206,7 @@ impl Core {
             if !self.leads() {
                 observer = Observer::default();
             } else if let Ok(VolmgrResponse::ShowCluster(cluster)) =
-                self.converse(VolmgrRequest::ShowCluster, None).await
+                self.converse(VolmgrRequest::ShowCluster, self.own_caller(), None).await
             {
                 observer.observe(&cluster).iter().for_each(events::Event::log);
             }
@@ -172,8 +229,8 @@ impl Core {
 
     /// Proposes until the entry was applied or the deadline is over. Every command may safely be proposed twice, so
     /// that an unknown outcome is simply tried again. A refusal is an error with its text.
-    async fn propose(&self, op: Op) -> Result<ClusterReply, Denial> {
-        let command = command_of(op, self.now());
+    async fn propose(&self, op: Op, audit: Option<AuditRecord>) -> Result<ClusterReply, Denial> {
+        let command = command_of(op, audit, self.now());
         let attempt = || async {
             let verdict = verdict(self.group.propose(command.clone()).await);
             if matches!(verdict, Verdict::Decided(_)) {
@@ -211,6 +268,7 @@ impl Core {
 
     /// To be called several times a second.
     pub(super) fn tick(&self, peers: &Peers) {
+        self.yield_unless_enrolled();
         let plan = {
             let machine = self.group.state().read();
             peers.learn(machine.state());

@@ -16,12 +16,16 @@ use holdfast_proto::control::volmgrs_client::VolmgrsClient;
 use holdfast_proto::control::volmgrs_server::Volmgrs;
 use holdfast_proto::control::{Delivered, Delivery, Role, SnapshotDelivery};
 use holdfast_proto::raft::{SnapshotPiece, SnapshotPieceAnswer};
+use holdfast_proto::security::{AuthorityKey, AuthorityKeys, FetchKeysRequest};
+use holdfast_security::{Action, Keyring};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 
+use super::keys::KeyStore;
+use super::listener::{caller_of, status_of};
 use crate::machine::ClusterMachine;
 use crate::state::{ClusterState, VOLMGR_GROUP};
 use checksum::Checksummed as _;
@@ -47,6 +51,7 @@ pub(super) struct Sender {
     pub(super) generation: u64,
     /// Where it listens.
     pub(super) address: String,
+    pub(super) keyring: Keyring,
 }
 
 /// Addresses of the others, each with the start that it is of: the latest counts.
@@ -74,6 +79,7 @@ type Lane = mpsc::Sender<Vec<Bytes>>;
 /// The other volume managers.
 pub(super) struct Peers {
     me: Sender,
+    pub(super) keys: KeyStore,
     book: Arc<Book>,
     /// By receiver, and by whether they carry appends.
     lanes: Mutex<BTreeMap<(NodeId, bool), Lane>>,
@@ -82,19 +88,17 @@ pub(super) struct Peers {
     runtime: Handle,
 }
 
-/// A client that connects when it is first used.
-fn client(address: &str) -> Option<VolmgrsClient<Channel>> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
-    let endpoint = endpoint.connect_timeout(BATCH_TIMEOUT).timeout(PIECE_TIMEOUT).tcp_nodelay(true);
-    let endpoint = endpoint.http2_keep_alive_interval(PING_TIMEOUT).keep_alive_timeout(PING_TIMEOUT);
-    Some(VolmgrsClient::new(endpoint.connect_lazy()))
+/// For connections on which a ping may wait behind large messages.
+pub(super) fn patient_pings(endpoint: Endpoint) -> Endpoint {
+    endpoint.http2_keep_alive_interval(PING_TIMEOUT).keep_alive_timeout(PING_TIMEOUT)
 }
 
 impl Peers {
     /// Must be called inside a tokio runtime.
-    pub(super) fn new(me: Sender) -> Self {
+    pub(super) fn new(me: Sender, keys: KeyStore) -> Self {
         Self {
             me,
+            keys,
             book: Arc::default(),
             lanes: Mutex::default(),
             arrivals: Arrivals::default(),
@@ -128,7 +132,7 @@ impl Peers {
     /// Says at these addresses where this volume manager listens: they may know another address of it, and have no leader to tell them.
     pub(super) async fn greet(&self, addresses: Vec<String>) {
         for address in addresses.into_iter().filter(|address| *address != self.me.address) {
-            let Some(mut client) = client(&address) else { continue };
+            let Some(mut client) = self.me.client(&address) else { continue };
             let greeted = tokio::time::timeout(BATCH_TIMEOUT, client.deliver(self.me.delivery(Vec::new()))).await;
             if let Ok(Err(status)) = greeted {
                 tracing::debug!(%address, reason = status.message(), "a volume manager was not greeted");
@@ -145,6 +149,23 @@ impl Peers {
             lane
         };
         lanes.entry((to, is_for_appends)).or_insert_with(make).clone()
+    }
+
+    /// The CA keys of the volume manager at an address.
+    pub(super) async fn keys_at(&self, address: &str) -> Option<Vec<AuthorityKey>> {
+        let mut client = VolmgrsClient::new(self.me.route_to(address)?.channel(BATCH_TIMEOUT));
+        Some(
+            tokio::time::timeout(BATCH_TIMEOUT, client.fetch_keys(FetchKeysRequest {}))
+                .await
+                .ok()?
+                .ok()?
+                .into_inner()
+                .keys,
+        )
+    }
+
+    fn permit<T>(&self, request: &Request<T>, action: Action<'_>) -> Result<(), Status> {
+        self.me.keyring.permit(&caller_of(request)?, action).map_err(status_of)
     }
 
     /// Checks who speaks.
@@ -164,6 +185,15 @@ impl Peers {
 }
 
 impl Sender {
+    fn route_to(&self, address: &str) -> Option<holdfast_node::Volmgrs> {
+        Some(address.parse::<holdfast_node::Volmgrs>().ok()?.with_keyring(&self.keyring))
+    }
+
+    /// A client for Raft that connects when it is first used.
+    fn client(&self, address: &str) -> Option<VolmgrsClient<Channel>> {
+        Some(VolmgrsClient::new(self.route_to(address)?.for_raft().channel_with(PIECE_TIMEOUT, patient_pings)))
+    }
+
     fn delivery(&self, messages: Vec<Bytes>) -> Delivery {
         let (cluster, address) = (self.cluster.to_string(), self.address.clone());
         Delivery { cluster, from: self.node.0, generation: self.generation, address, messages, crc: None }.sealed()
@@ -172,7 +202,7 @@ impl Sender {
 
 /// Sends batches one after another, so that messages come in their order.
 async fn run_lane(me: Sender, book: Arc<Book>, to: NodeId, mut batches: mpsc::Receiver<Vec<Bytes>>) {
-    let mut connected: Option<(String, VolmgrsClient<Channel>)> = None;
+    let mut connected: Option<((String, u64), VolmgrsClient<Channel>)> = None;
     while let Some(mut messages) = batches.recv().await {
         while messages.iter().map(Bytes::len).sum::<usize>() < BATCH_BYTES
             && let Ok(more) = batches.try_recv()
@@ -180,8 +210,9 @@ async fn run_lane(me: Sender, book: Arc<Book>, to: NodeId, mut batches: mpsc::Re
             messages.extend(more);
         }
         let Some(address) = book.address(to) else { continue };
-        if connected.as_ref().is_none_or(|(known, _)| *known != address) {
-            connected = client(&address).map(|client| (address, client));
+        let wanted = (address, me.keyring.epoch());
+        if connected.as_ref().is_none_or(|(known, _)| *known != wanted) {
+            connected = me.client(&wanted.0).map(|client| (wanted, client));
         }
         let Some((_, client)) = &mut connected else { continue };
         let transfer_ms = messages.iter().map(Bytes::len).sum::<usize>() / BATCH_BYTES_PER_MS;
@@ -225,7 +256,7 @@ impl Outbox for Way {
 
 impl Peers {
     async fn ship(&self, to: NodeId, message: GroupMessage, file: PathBuf) -> Result<(), pieces::ShipFailed<Status>> {
-        let client = self.address(to).and_then(|address| client(&address));
+        let client = self.address(to).and_then(|address| self.me.client(&address));
         let client = client.ok_or_else(|| pieces::ShipFailed::Call(Status::unavailable("its address is not known")))?;
         let (from, generation, group) = (self.me.node.0, self.me.generation, message.group.0);
         let head = SnapshotPiece { from, generation, group, message: message.bytes, ..SnapshotPiece::default() };
@@ -241,7 +272,15 @@ impl Peers {
 
 #[tonic::async_trait]
 impl Volmgrs for Peers {
+    async fn fetch_keys(&self, request: Request<FetchKeysRequest>) -> Result<Response<AuthorityKeys>, Status> {
+        self.permit(&request, Action::FetchKeys)?;
+        let keys =
+            tokio::task::block_in_place(|| self.keys.all()).map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(AuthorityKeys { keys }))
+    }
+
     async fn deliver(&self, request: Request<Delivery>) -> Result<Response<Delivered>, Status> {
+        self.permit(&request, Action::VolmgrRaft(request.get_ref().from))?;
         let Delivery { cluster, from, generation, address, messages, .. } = checksum::verified(request.into_inner())?;
         let from = self.check(&cluster, from, generation, &address)?;
         let message = |bytes| GroupMessage { group: VOLMGR_GROUP, bytes };
@@ -253,6 +292,7 @@ impl Volmgrs for Peers {
         &self,
         request: Request<SnapshotDelivery>,
     ) -> Result<Response<SnapshotPieceAnswer>, Status> {
+        self.permit(&request, Action::VolmgrRaft(request.get_ref().piece.as_ref().map_or(0, |piece| piece.from)))?;
         let SnapshotDelivery { cluster, address, piece, body, .. } = checksum::verified(request.into_inner())?;
         let piece = piece.unwrap_or_default();
         let from = self.check(&cluster, piece.from, piece.generation, &address)?;

@@ -1,29 +1,39 @@
-//! Hands a request to the service its path names: tonic's own router would bring axum along for three services. What is for the volume manager
-//! that leads, and came to another one, is passed on to it as it is.
+//! Hands a request to the service its path names: tonic's own router would bring axum along for four services. A request for the leader that
+//! came to another volume manager is forwarded in its caller's name.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use holdfast_common::NodeId;
 use holdfast_node::{Volmgrs, again, root_cause};
 use holdfast_proto::control::admin_server::{AdminServer, SERVICE_NAME as ADMIN};
-use holdfast_proto::control::nodes_server::NodesServer;
+use holdfast_proto::control::nodes_server::{NodesServer, SERVICE_NAME as NODES};
 use holdfast_proto::control::volmgrs_server::{SERVICE_NAME as VOLMGRS, VolmgrsServer};
+use holdfast_proto::security::Forwarded;
+use holdfast_proto::security::security_server::SecurityServer;
+use holdfast_security::{Action, Caller, Denied, Keyring, Peer};
 use parking_lot::Mutex;
+use prost::Message as _;
 use tonic::Status;
 use tonic::body::Body;
+use tonic::codegen::Service as _;
 use tonic::codegen::http::{HeaderValue, Request, Response};
-use tonic::codegen::{BoxFuture, Service};
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
 use super::core::Core;
-use super::peers::{DELIVERY_BYTES_MAX, Peers};
+use super::issuing::Issuer;
+use super::listener::{Handler, status_of};
+use super::peers::{DELIVERY_BYTES_MAX, Peers, patient_pings};
 
 /// Largest heartbeat. Metanodes of protocol level 0 report all their tables at once.
 const HEARTBEAT_BYTES_MAX: usize = 64 << 20;
+/// Largest request of a peer that is no node, and of the service `Security`.
+const REQUEST_BYTES_MAX: usize = 256 << 10;
+/// The only method for a peer without a certificate.
+const ENROLL: &str = "/holdfast.security.Security/Enroll";
+/// Header of a forwarded request: its [`Forwarded`] in hexadecimal.
+const CALLER: &str = "holdfast-caller";
 /// Header of a request that was passed on: how often.
 const HOPS: &str = "holdfast-hops";
 /// Most volume managers that a request is passed on by.
@@ -31,47 +41,105 @@ const HOPS_MAX: u16 = 3;
 /// Longest time that a request which was passed on may take: creating a volume is answered when it is ready.
 const PASSED_ON_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// A channel, with the address and the keyring's epoch that it was made for.
+type Cached = Option<((String, u64), Channel)>;
+
 /// The services of a volume manager.
 #[derive(Clone)]
 pub(super) struct Route {
     core: Arc<Core>,
     peers: Arc<Peers>,
+    issuer: Arc<Issuer>,
     members: Volmgrs,
-    admin: AdminServer<Core>,
-    nodes: NodesServer<Core>,
-    volmgrs: VolmgrsServer<Peers>,
-    /// Channel to the leader, and its address.
-    leader: Arc<Mutex<Option<(String, Channel)>>>,
+    /// Channels to the leader: with TLS, and in plaintext.
+    leader: Arc<Mutex<[Cached; 2]>>,
+}
+
+fn service_of(request: &Request<Body>) -> &str {
+    request.uri().path().trim_start_matches('/').split('/').next().unwrap_or_default()
+}
+
+impl Handler for Route {
+    async fn handle(self, caller: Caller, mut request: Request<Body>) -> Result<Response<Body>, Status> {
+        let caller = self.original(caller, request.headers_mut().remove(CALLER))?;
+        if caller.peer == Peer::Anonymous && request.uri().path() != ENROLL {
+            self.core.keyring.record_denial(&caller, &Denied::missing().0);
+            return Err(status_of(Denied::missing()));
+        }
+        if service_of(&request) == VOLMGRS {
+            return Ok(self.answer(caller, request).await);
+        }
+        // One that only waits to be a member hears of no leader, but of members. One that leads may have been told that it is none: while it
+        // gives its part away, or before the last of those who were asked said otherwise.
+        if !self.core.leads() && !self.core.is_member() {
+            let members = self.members.clone().with_keyring(&self.keyring_for(&caller));
+            return pass_on(members.channel(PASSED_ON_TIMEOUT), &caller, request).await;
+        }
+        match self.core.leader().await? {
+            None => Ok(self.answer(caller, request).await),
+            Some(leader) => self.pass_to_leader(leader, &caller, request).await,
+        }
+    }
 }
 
 impl Route {
-    pub(super) fn new(core: Arc<Core>, peers: Arc<Peers>, members: Volmgrs) -> Self {
-        let volmgrs = VolmgrsServer::from_arc(Arc::clone(&peers)).max_decoding_message_size(DELIVERY_BYTES_MAX);
-        let admin = AdminServer::from_arc(Arc::clone(&core));
-        let nodes = NodesServer::from_arc(Arc::clone(&core)).max_decoding_message_size(HEARTBEAT_BYTES_MAX);
-        Self { core, peers, members, admin, nodes, volmgrs, leader: Arc::default() }
+    pub(super) fn new(issuer: Arc<Issuer>, members: Volmgrs) -> Self {
+        Self {
+            core: Arc::clone(&issuer.core),
+            peers: Arc::clone(&issuer.peers),
+            issuer,
+            members,
+            leader: Arc::default(),
+        }
     }
 
-    async fn answer(mut self, request: Request<Body>, is_admin: bool) -> Result<Response<Body>, Infallible> {
-        // One that only waits to be a member hears of no leader, but of members. One that leads may have been told that it is none: while it
-        // gives its part away, or before the last of those who were asked said otherwise.
-        let answered = if self.core.leads() || self.core.is_member() {
-            match self.core.leader().await {
-                Ok(None) if is_admin => return self.admin.call(request).await,
-                Ok(None) => return self.nodes.call(request).await,
-                Ok(Some(other)) => self.pass_to_leader(other, request).await,
-                Err(status) => Err(status),
-            }
-        } else {
-            pass_on(self.members.channel(PASSED_ON_TIMEOUT), request).await
+    /// The caller in whose name a request was forwarded, or else the sender.
+    fn original(&self, sender: Caller, header: Option<HeaderValue>) -> Result<Caller, Status> {
+        let Some(header) = header else { return Ok(sender) };
+        self.core.keyring.permit(&sender, Action::Forward).map_err(status_of)?;
+        let decode = || {
+            let Forwarded { claims, address } = Forwarded::decode(&hex::decode(header).ok()?[..]).ok()?;
+            Some(Caller {
+                peer: claims.map_or(Peer::Anonymous, |claims| Peer::Holder(claims.into())),
+                address: address.parse().ok()?,
+            })
         };
-        Ok(answered.unwrap_or_else(Status::into_http))
+        decode().ok_or_else(|| Status::internal("the caller of a forwarded request is malformed"))
     }
 
-    async fn pass_to_leader(&self, to: NodeId, request: Request<Body>) -> Result<Response<Body>, Status> {
-        let channel = self.channel(to).ok_or_else(|| again("the leader's address is not known"))?;
+    async fn answer(self, caller: Caller, mut request: Request<Body>) -> Response<Body> {
+        let is_node = caller.peer == Peer::Open || caller.peer.claims().is_some_and(|claims| claims.node().is_some());
+        let limit = |of_nodes| if is_node { of_nodes } else { REQUEST_BYTES_MAX };
+        request.extensions_mut().insert(caller);
+        let answering = match service_of(&request) {
+            VOLMGRS => {
+                VolmgrsServer::from_arc(self.peers).max_decoding_message_size(limit(DELIVERY_BYTES_MAX)).call(request)
+            }
+            NODES => {
+                NodesServer::from_arc(self.core).max_decoding_message_size(limit(HEARTBEAT_BYTES_MAX)).call(request)
+            }
+            ADMIN => AdminServer::from_arc(self.core).max_decoding_message_size(REQUEST_BYTES_MAX).call(request),
+            // It answers an unknown path with UNIMPLEMENTED.
+            _ => SecurityServer::from_arc(self.issuer).max_decoding_message_size(REQUEST_BYTES_MAX).call(request),
+        };
+        let Ok(response) = answering.await;
+        response
+    }
+
+    /// A plaintext request stays one, so that the leader judges it by its own mode. All others use TLS.
+    fn keyring_for(&self, caller: &Caller) -> Keyring {
+        if caller.peer == Peer::Open { Keyring::default() } else { self.core.keyring.clone() }
+    }
+
+    async fn pass_to_leader(
+        &self,
+        to: NodeId,
+        caller: &Caller,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, Status> {
+        let channel = self.channel(to, caller).ok_or_else(|| again("the leader's address is not known"))?;
         tokio::select! {
-            answered = pass_on(channel, request) => answered.inspect_err(|_| *self.leader.lock() = None),
+            answered = pass_on(channel, caller, request) => answered.inspect_err(|_| *self.leader.lock() = [None, None]),
             // It may have gone with its host: nobody would say so.
             () = self.core.deposed(to) => Err(again(
                 "the volume manager leader changed; check whether the operation took effect, and try again",
@@ -79,25 +147,37 @@ impl Route {
         }
     }
 
-    fn channel(&self, to: NodeId) -> Option<Channel> {
-        let address = self.peers.address(to)?;
-        let mut leader = self.leader.lock();
-        if let Some((_, channel)) = leader.as_ref().filter(|(known, _)| *known == address) {
-            return Some(channel.clone());
+    fn channel(&self, to: NodeId, caller: &Caller) -> Option<Channel> {
+        let wanted = (self.peers.address(to)?, self.core.keyring.epoch());
+        let cached = &mut self.leader.lock()[usize::from(caller.peer == Peer::Open)];
+        if cached.as_ref().is_none_or(|(made_for, _)| *made_for != wanted) {
+            let leader = wanted.0.parse::<Volmgrs>().ok()?.with_keyring(&self.keyring_for(caller));
+            *cached = Some((wanted, leader.channel_with(PASSED_ON_TIMEOUT, patient_pings)));
         }
-        let channel = Endpoint::from_shared(format!("http://{address}")).ok()?.tcp_nodelay(true).connect_lazy();
-        *leader = Some((address, channel.clone()));
-        Some(channel)
+        cached.as_ref().map(|(_, channel)| channel.clone())
     }
 }
 
 /// Has another volume manager answer. A few times at most: two that take each other for the leader would go on for ever.
-async fn pass_on(mut channel: Channel, mut request: Request<Body>) -> Result<Response<Body>, Status> {
+async fn pass_on(mut channel: Channel, caller: &Caller, mut request: Request<Body>) -> Result<Response<Body>, Status> {
     let hops = request.headers().get(HOPS).and_then(|hops| hops.to_str().ok()?.parse::<u16>().ok()).unwrap_or(0);
     if hops >= HOPS_MAX {
         return Err(again("the volume managers are electing a new leader; try again"));
     }
-    request.headers_mut().insert(HOPS, HeaderValue::from(hops + 1));
+    // Only known headers pass: `Connection`, for one, would let the caller have its own name removed.
+    let received = std::mem::take(request.headers_mut());
+    let headers = request.headers_mut();
+    for name in ["content-type", "te", "grpc-timeout", "holdfast-request"] {
+        received.get(name).map(|value| headers.insert(name, value.clone()));
+    }
+    headers.insert(HOPS, HeaderValue::from(hops + 1));
+    if caller.peer != Peer::Open {
+        let forwarded = Forwarded { claims: caller.peer.claims().cloned(), address: caller.address.to_string() };
+        headers.insert(
+            CALLER,
+            hex::encode(forwarded.encode_to_vec()).try_into().expect("hexadecimal digits are a valid value"),
+        );
+    }
     let answered = async {
         poll_fn(|context| channel.poll_ready(context)).await?;
         channel.call(request).await
@@ -106,24 +186,4 @@ async fn pass_on(mut channel: Channel, mut request: Request<Body>) -> Result<Res
         let reason = root_cause(&error);
         again(format!("the volume manager that the request was forwarded to is not responding: {reason}"))
     })
-}
-
-impl Service<Request<Body>> for Route {
-    type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<Self::Response, Self::Error>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        // A path of none of them is answered UNIMPLEMENTED by any.
-        let service = request.uri().path().trim_start_matches('/').split('/').next().unwrap_or_default();
-        if service == VOLMGRS {
-            return self.volmgrs.call(request);
-        }
-        let is_admin = service == ADMIN;
-        Box::pin(self.clone().answer(request, is_admin))
-    }
 }

@@ -14,6 +14,7 @@ use holdfast_proto::control::{
 use tonic::{Code, Request, Response, Status};
 
 use super::core::Core;
+use super::listener::caller_of;
 use crate::manager::{Denial, DenialKind, VolmgrRequest, VolmgrResponse};
 use crate::state::RefusalKind;
 
@@ -26,6 +27,7 @@ impl From<Denial> for Status {
             DenialKind::Refused(RefusalKind::Exists) => Code::AlreadyExists,
             DenialKind::Refused(RefusalKind::Forbidden) => Code::FailedPrecondition,
             DenialKind::Refused(RefusalKind::Busy) => Code::Unavailable,
+            DenialKind::Unauthorized => Code::Unauthenticated,
             DenialKind::Stranger => Code::PermissionDenied,
             DenialKind::Deleted => Code::Aborted,
             DenialKind::Late => Code::DeadlineExceeded,
@@ -38,11 +40,11 @@ impl From<Denial> for Status {
 /// Has a request answered by the answer of its kind.
 macro_rules! converse {
     ($core:expr, $request:expr, $question:ident, $answer:ident) => {{
-        let number = number_of($request.metadata());
-        answered!($core.converse(VolmgrRequest::$question($request.into_inner()), number), $answer)
+        let (caller, number) = (caller_of(&$request)?, number_of($request.metadata()));
+        answered!($core.converse(VolmgrRequest::$question($request.into_inner()), caller, number), $answer)
     }};
-    ($core:expr, $question:ident, $answer:ident) => {
-        answered!($core.converse(VolmgrRequest::$question, None), $answer)
+    ($core:expr, $request:expr, $query:ident) => {
+        answered!($core.converse(VolmgrRequest::$query, caller_of(&$request)?, None), $query)
     };
 }
 
@@ -90,8 +92,11 @@ impl Admin for Core {
         converse!(self, request, CreateVolume, Volume)
     }
 
-    async fn list_volumes(&self, _: Request<ListVolumesRequest>) -> Result<Response<ListVolumesResponse>, Status> {
-        converse!(self, ListVolumes, ListVolumes)
+    async fn list_volumes(
+        &self,
+        request: Request<ListVolumesRequest>,
+    ) -> Result<Response<ListVolumesResponse>, Status> {
+        converse!(self, request, ListVolumes)
     }
 
     async fn show_volume(&self, request: Request<ShowVolumeRequest>) -> Result<Response<Volume>, Status> {
@@ -116,8 +121,8 @@ impl Admin for Core {
         converse!(self, request, RestoreVolume, RestoreVolume)
     }
 
-    async fn show_cluster(&self, _: Request<ShowClusterRequest>) -> Result<Response<Cluster>, Status> {
-        converse!(self, ShowCluster, ShowCluster)
+    async fn show_cluster(&self, request: Request<ShowClusterRequest>) -> Result<Response<Cluster>, Status> {
+        converse!(self, request, ShowCluster)
     }
 
     async fn set_healing(&self, request: Request<SetHealingRequest>) -> Result<Response<Healing>, Status> {
@@ -151,8 +156,8 @@ impl Admin for Core {
         converse!(self, request, Drain, Task)
     }
 
-    async fn list_tasks(&self, _: Request<ListTasksRequest>) -> Result<Response<ListTasksResponse>, Status> {
-        converse!(self, ListTasks, ListTasks)
+    async fn list_tasks(&self, request: Request<ListTasksRequest>) -> Result<Response<ListTasksResponse>, Status> {
+        converse!(self, request, ListTasks)
     }
 
     async fn cancel_task(&self, request: Request<CancelTaskRequest>) -> Result<Response<Task>, Status> {

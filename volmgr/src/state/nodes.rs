@@ -25,7 +25,9 @@ impl ClusterState {
         if let Some(node) = self.node_of_registration(&command) {
             self.register_known(node, role, command)
         } else if command.node == 0 {
-            self.register_new(NodeId(self.next_node), role, command)
+            // Enrollment has set an id aside.
+            let is_reserved = (1..self.next_node).contains(&command.enrolled);
+            self.register_new(NodeId(if is_reserved { command.enrolled } else { self.next_node }), role, command)
         } else if (command.node, role) == (VOLMGR_NODE.0, Role::Volmgr) {
             // It began the log, and no registration gave it its id.
             self.register_new(VOLMGR_NODE, role, command)
@@ -37,8 +39,8 @@ impl ClusterState {
     /// Known node that a registration comes from: by its id, or by the nonce of an earlier registration whose answer
     /// was lost.
     fn node_of_registration(&self, command: &RegisterNode) -> Option<NodeId> {
-        if command.node != 0 {
-            return Some(NodeId(command.node)).filter(|node| self.nodes.contains_key(node));
+        if let Some(id) = [command.node, command.enrolled].into_iter().find(|id| *id != 0) {
+            return Some(NodeId(id)).filter(|node| self.nodes.contains_key(node));
         }
         let nonce = Some(FormatNonce(command.format_nonce)).filter(|nonce| *nonce != FormatNonce::NONE)?;
         self.nodes.iter().find(|(_, known)| known.format_nonce == nonce).map(|(node, _)| *node)

@@ -11,6 +11,7 @@ use holdfast_proto::control::{Role, VolumeState};
 use prost::Message;
 
 use super::groups::{DiskSets, group_of, group_record};
+use super::security::Security;
 use super::volumes::domain_of;
 use super::{ClusterState, DiskState, HealingSettings, Labels, NodeState, Replicas, Tasks, Volmgrs, VolumeInfo};
 
@@ -19,6 +20,8 @@ const SNAPSHOT_VERSION: u32 = 1;
 const LEVELS_VERSION: u32 = 2;
 /// Version of a snapshot in which a volume has `async_dirs`. Builds below protocol level 2 refuse it; they would forget the setting.
 const ASYNC_DIRS_VERSION: u32 = 3;
+/// Version of a snapshot with security enabled. Builds below protocol level 3 refuse it; they would serve everyone.
+const SECURITY_VERSION: u32 = 4;
 
 /// A snapshot that cannot be read back.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,13 +42,16 @@ impl ClusterState {
     #[must_use]
     pub fn to_snapshot(&self) -> Vec<u8> {
         let minimum_levels = Some(self.minimum_levels).filter(|levels| *levels != MinimumLevels::default());
+        let security = self.security.to_snapshot();
         let mut record = ClusterSnapshot {
             version: match minimum_levels {
+                _ if security.is_some() => SECURITY_VERSION,
                 _ if self.has_async_dirs() => ASYNC_DIRS_VERSION,
                 Some(_) => LEVELS_VERSION,
                 None => SNAPSHOT_VERSION,
             },
             minimum_levels,
+            security,
             cluster: self.cluster.map(|c| Bytes::copy_from_slice(&c.0)).unwrap_or_default(),
             secret: self.secret.as_ref().map(|s| Bytes::copy_from_slice(&s.0)).unwrap_or_default(),
             next_node: self.next_node,
@@ -73,7 +79,7 @@ impl ClusterState {
     /// [`RestoreError`].
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, RestoreError> {
         let record = ClusterSnapshot::decode(bytes).map_err(|_| RestoreError::Undecodable)?;
-        if !(SNAPSHOT_VERSION..=ASYNC_DIRS_VERSION).contains(&record.version) {
+        if !(SNAPSHOT_VERSION..=SECURITY_VERSION).contains(&record.version) {
             return Err(RestoreError::UnknownVersion(record.version));
         }
         let cluster = optional(&record.cluster).map_err(|()| RestoreError::Malformed("cluster id"))?;
@@ -101,6 +107,10 @@ impl ClusterState {
             tasks: Tasks::recalled(record.last_task, &record.tasks).ok_or(RestoreError::Malformed("task"))?,
             volmgrs: Volmgrs::read_from(&record),
             minimum_levels: record.minimum_levels.unwrap_or_default(),
+            security: record
+                .security
+                .map_or_else(|| Some(Security::default()), Security::from_snapshot)
+                .ok_or(RestoreError::Malformed("security state"))?,
         })
     }
 }

@@ -8,6 +8,8 @@ use holdfast_erasure::{CodeMode, CodeModeError};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the sentences name the fields")]
 pub enum Refusal {
+    #[error(transparent)]
+    Security(#[from] SecurityRefusal),
     /// A node of this id never registered.
     #[error("node {0} is not known to this cluster")]
     UnknownNode(NodeId),
@@ -125,6 +127,31 @@ pub enum Refusal {
     },
 }
 
+/// A refused change of credentials or of the security policy.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SecurityRefusal {
+    #[error("security is not enabled in this cluster; see 'holdfast security enable --help'")]
+    NotEnabled,
+    #[error("security was already enabled on another volume manager; enroll this host with 'holdfast security join'")]
+    AlreadyEnabled,
+    #[error("credential '{0}' already exists; to replace it, run 'holdfast credential revoke {0}' first")]
+    NameTaken(String),
+    #[error("no credential '{0}', or it was revoked; see 'holdfast credential list'")]
+    NoSuchCredential(String),
+    #[error("a cluster can have at most {1} {0}")]
+    TooMany(&'static str, usize),
+    #[error("the join token is not known to this cluster; create one with 'holdfast security token'")]
+    UnknownToken,
+    #[error("the join token has expired; create another with 'holdfast security token'")]
+    ExpiredToken,
+    #[error("the join token was already used; create another with 'holdfast security token'")]
+    UsedToken,
+    #[error("the join token does not allow a {0}; see --roles in 'holdfast security token --help'")]
+    RoleNotAllowed(&'static str),
+    #[error("{0} is not a node of this cluster, or was named twice")]
+    NoSuchNode(String),
+}
+
 /// Kind of a [`Refusal`], by which programs decide; its numbers are answered by apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
@@ -155,6 +182,9 @@ impl Refusal {
     #[must_use]
     pub fn kind(&self) -> RefusalKind {
         match self {
+            Self::Security(SecurityRefusal::NameTaken(_)) => RefusalKind::Exists,
+            Self::Security(SecurityRefusal::NoSuchCredential(_)) => RefusalKind::NotFound,
+            Self::Security(_) => RefusalKind::Forbidden,
             Self::NoRole | Self::VolmgrsCount(_) | Self::BadName(_) | Self::BadLabel(_) | Self::BadCode(_) => {
                 RefusalKind::Invalid
             }

@@ -12,7 +12,9 @@ use super::*;
 const CLUSTER: [u8; 16] = [9; 16];
 
 fn apply(state: &mut ClusterState, op: Op) -> ClusterReply {
-    state.apply(ClusterCommand { version: COMMAND_VERSION, time_ns: 77, op: Some(op) }).expect("a sound command")
+    state
+        .apply(ClusterCommand { version: COMMAND_VERSION, time_ns: 77, op: Some(op), audit: None })
+        .expect("a sound command")
 }
 
 fn kind(reply: &ClusterReply) -> Option<RefusalKind> {
@@ -35,6 +37,7 @@ fn node(id: u64, role: Role, address: &str, generation: u64, disks: &[u64]) -> R
             .collect(),
         format_nonce: 0,
         living_elsewhere: false,
+        enrolled: 0,
     }
 }
 
@@ -322,7 +325,7 @@ fn settings_of_healing_stay_until_they_are_set_anew_and_no_grace_at_all_is_one_o
 fn what_no_sound_volume_manager_proposes_stops_the_replica() {
     let mut state = cluster_of(0);
     let before = state.clone();
-    let command = |version, op| ClusterCommand { version, time_ns: 0, op };
+    let command = |version, op| ClusterCommand { version, time_ns: 0, op, audit: None };
     assert_eq!(state.apply(command(2, Some(initialise()))), Err(BrokenCommand::UnknownVersion(2)));
     assert_eq!(state.apply(command(1, None)), Err(BrokenCommand::UnknownKind));
     let other = Op::Initialise(Initialise { cluster: vec![8; 16].into(), secret: vec![1; 32].into() });

@@ -7,6 +7,7 @@ mod moving;
 mod paging;
 mod racks;
 mod renewing;
+mod security;
 mod tasks;
 
 use holdfast_common::proof::{Claim, ClusterSecret};

@@ -4,7 +4,7 @@ use holdfast_proto::control::{Cluster, Node, Role};
 
 use super::problem::{Grade, Problem};
 use crate::cluster::{member_volmgrs, name_of, spare_volmgrs, volmgr_list};
-use crate::survey::{REJOIN, Survey, two_clusters};
+use crate::survey::{REJOIN, Survey, foreign_volmgr, two_clusters};
 
 pub(super) fn of_cluster(cluster: &Cluster) -> impl Iterator<Item = Problem> {
     of_waiting(cluster).into_iter().chain(of_empty(cluster))
@@ -53,7 +53,8 @@ pub(super) fn of_list(cluster: &Cluster, survey: &Survey) -> Vec<Problem> {
         "the list of volume managers includes {unknown}, where none of this cluster responds; the current ones are {members}: update 'volmgrs', $HOLDFAST_VOLMGR and fstab"
     );
     let outdated = (!unknown.is_empty()).then(|| Grade::Note.of("outdated_list", text));
-    survey.others.iter().map(of_other).chain(outdated).collect()
+    let denying = survey.denying.iter().map(|address| Grade::Degraded.of("second_cluster", foreign_volmgr(address)));
+    survey.others.iter().map(of_other).chain(denying).chain(outdated).collect()
 }
 
 #[cfg(test)]

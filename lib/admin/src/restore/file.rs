@@ -8,6 +8,7 @@ use holdfast_metanode::Table as Metadata;
 use holdfast_proto::control::Volume;
 
 use super::error::{Error, Result, Unusable};
+use crate::client::Admin;
 use crate::event::{Event, Observer};
 use crate::table::Table;
 
@@ -29,14 +30,20 @@ impl Export {
     }
 
     /// Writes the file durably. It is renamed into place only after it has been read back: an earlier one may be the only good copy.
-    pub(super) async fn write(path: &Path, volume: &Volume, any_replica: bool, observer: Observer<'_>) -> Result<Self> {
+    pub(super) async fn write(
+        admin: &Admin,
+        path: &Path,
+        volume: &Volume,
+        any_replica: bool,
+        observer: Observer<'_>,
+    ) -> Result<Self> {
         let failed = |error| Error::Write(path.to_owned(), error);
         let target = std::path::absolute(path).map_err(failed)?;
         let directory = target.parent().filter(|_| target.is_file() || !target.exists());
         let directory = directory.ok_or_else(|| failed(io::Error::other("not a regular file")))?;
         let mut new = tempfile::NamedTempFile::new_in(directory).map_err(failed)?;
         new.write_all(&[MAGIC, volume.cluster.as_bytes()].concat()).map_err(failed)?;
-        download(volume, any_replica, observer, |piece| new.write_all(piece).map_err(failed)).await?;
+        download(admin, volume, any_replica, observer, |piece| new.write_all(piece).map_err(failed)).await?;
         let metadata = read(new.path(), volume).map_err(Error::BadSnapshot)?;
         new.as_file().sync_all().map_err(failed)?;
         new.persist(&target).map_err(|error| failed(error.error))?;
@@ -47,12 +54,13 @@ impl Export {
 
 /// Passes a snapshot of the volume's table to `sink`, piece by piece.
 pub(super) async fn download(
+    admin: &Admin,
     volume: &Volume,
     any_replica: bool,
     observer: Observer<'_>,
     mut sink: impl FnMut(&[u8]) -> Result<()>,
 ) -> Result<()> {
-    let mut table = Table::of(volume)?;
+    let mut table = Table::of(admin, volume)?;
     let (mut request, bytes) = table.begin_export(any_replica).await?;
     while request.offset < bytes {
         let piece = table.exported_piece(&request).await?;

@@ -8,6 +8,7 @@ use holdfast_proto::meta::Code;
 use holdfast_proto::meta::change_hold::Change;
 
 use super::error::{Error, Result};
+use crate::client::Admin;
 use crate::table::Table;
 
 /// A hold that covers all chunks. It expires within two hours unless it is closed.
@@ -17,9 +18,10 @@ pub(super) struct OpenHold {
 }
 
 impl OpenHold {
-    pub(super) async fn open(volume: &Volume, duration: Duration) -> Result<Self> {
+    pub(super) async fn open(admin: &Admin, volume: &Volume, duration: Duration) -> Result<Self> {
         let id = u64::from_le_bytes(random_bytes().map_err(|error| Error::NoHold(error.to_string()))?);
-        let (mut table, duration_ms) = (Table::of(volume)?, u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
+        let (mut table, duration_ms) =
+            (Table::of(admin, volume)?, u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
         let reason = match table.change_hold(id, Change::OpenMs(duration_ms)).await? {
             Code::Ok => return Ok(Self { table, id }),
             Code::TooBig => "the volume has too many holds (see 'holdfast volume release-hold')",

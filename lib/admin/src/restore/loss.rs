@@ -38,7 +38,7 @@ pub struct Loss {
 impl Loss {
     pub(super) async fn find(admin: &Admin, volume: &Volume, copy: &Metadata, observer: Observer<'_>) -> Result<Self> {
         // The current table is read first, so that the disks list every shard that it refers to.
-        let current = current_table(volume, observer).await;
+        let current = current_table(admin, volume, observer).await;
         let (inventory, offline_disks_count) = inventory(admin, volume).await?;
         let loss = copy.import_loss(&inventory, current.as_ref().ok().and_then(Option::as_ref));
         let (files_count, unchanged_count) = (loss.files.len(), loss.destroyed.len());
@@ -72,19 +72,20 @@ fn examples(copy: &Metadata, files: &[InodeId]) -> String {
 }
 
 /// The volume's current metadata, if it is served.
-async fn current_table(volume: &Volume, observer: Observer<'_>) -> Result<Option<Metadata>> {
+async fn current_table(admin: &Admin, volume: &Volume, observer: Observer<'_>) -> Result<Option<Metadata>> {
     if !is_served(volume) {
         return Ok(None);
     }
     let mut snapshot = Vec::new();
     let sink = |piece: &[u8]| snapshot.write_all(piece).map_err(|error| Error::BadSnapshot(error.into()));
-    download(volume, false, observer, sink).await?;
+    download(admin, volume, false, observer, sink).await?;
     Metadata::restore(&mut &snapshot[..]).map(Some).map_err(|error| Error::BadSnapshot(error.into()))
 }
 
 /// The volume's shards on all disks of the cluster, and the number of disks that did not respond.
 pub(super) async fn inventory(admin: &Admin, volume: &Volume) -> Result<(Inventory, usize)> {
-    let (client, nodes, mut listings) = (Table::of(volume)?.client, admin.cluster().await?.nodes, JoinSet::new());
+    let (client, nodes, mut listings) =
+        (Table::of(admin, volume)?.client, admin.cluster().await?.nodes, JoinSet::new());
     for (node, disk) in disks_of(&nodes).filter(|(node, _)| node.role() == Role::Datanode && !node.removed) {
         let address = node.address.parse().ok().filter(|_| node.alive || node.unheard);
         let remote = RemoteDisk { client: client.clone(), address, volume: volume.volume, disk: disk.disk };

@@ -154,6 +154,7 @@ impl Core {
                 return stirs;
             }
             Outcome::Expired(session) => self.session_lost(session),
+            Outcome::Denied(error) => self.access_denied(&error),
             Outcome::Pending => {}
         }
         true

@@ -224,8 +224,13 @@ pub(crate) struct Effects {
 /// Event that is logged for people.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Note {
+    Denied(Error),
     /// Written data will never reach the disks.
-    Lost { inode: InodeId, bytes: u64, error: Error },
+    Lost {
+        inode: InodeId,
+        bytes: u64,
+        error: Error,
+    },
     /// So many deferred changes may never reach the table.
     ChangesLost(usize),
     /// The table has refused a deferred change.

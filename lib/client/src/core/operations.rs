@@ -113,6 +113,9 @@ impl Core {
         if self.session.phase == Phase::Closed {
             return self.finish(op, Err(Error::SessionLost));
         }
+        if let Some(error) = self.denial_of(&call) {
+            return self.finish(op, Err(error));
+        }
         let begun = match call {
             Call::Start => Ok(()),
             Call::Ask(question) => {
@@ -180,6 +183,11 @@ impl Core {
         if let Err(error) = begun {
             self.finish(op, Err(error));
         }
+    }
+
+    /// A mount without access can still close files, and be unmounted.
+    fn denial_of(&self, call: &Call) -> Option<Error> {
+        self.denied.as_ref().filter(|_| !matches!(call, Call::Release { .. } | Call::Sync | Call::Close)).cloned()
     }
 
     pub(super) fn set(&mut self, op: OpId, state: State) {

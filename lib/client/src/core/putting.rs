@@ -40,9 +40,10 @@ impl Core {
         if self.settings.sabotage == Sabotage::ParityNarrowed {
             parity_shards = stripe.widen(code, length_bytes);
         }
+        let attempt = self.draw();
         let record = ChunkRecord {
             chunk: chunk.0,
-            nonce: self.draw(),
+            nonce: self.settings.nonce_key.nonce(chunk, attempt).0,
             group: stripe.group.group,
             epoch: stripe.group.epoch,
             length_bytes,

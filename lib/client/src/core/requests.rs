@@ -14,7 +14,7 @@ use crate::{CallFailed, Error};
 use holdfast_common::limits::SESSION_IN_FLIGHT_MAX;
 use holdfast_common::{Ascending, Incarnation, NodeId, Pauses, SessionId, VolumeId};
 use holdfast_proto::meta::{Code, MutateRequest, Mutation, ReadRequest, mutation, read_request};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 use verdict::{Verdict, judge};
@@ -27,6 +27,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause between attempts while there is no leader; doubles. The longest is what a mount stands still for beyond the election.
 const RETRY_PAUSE: Duration = Duration::from_millis(30);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(100);
+/// Pause while the credential is refused. It may be replaced.
+const DENIED_PAUSE: Duration = Duration::from_secs(1);
 /// Pause before a named leader is asked: two replicas that name each other during an election must not make a busy loop.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(1);
 
@@ -58,6 +60,8 @@ pub(crate) enum Outcome<A> {
     Answered(A, Result<Response, Error>),
     /// The table says that this session has ended. The request waits for the next one, or has ended with [`Self::Answered`].
     Expired(SessionId),
+    /// The metanodes refuse the credential. The request goes on.
+    Denied(Error),
     /// It goes on.
     Pending,
 }
@@ -86,6 +90,8 @@ pub(crate) struct Requests<A> {
     waiting: VecDeque<RequestId>,
     /// The mount takes leases.
     pub(crate) caches: bool,
+    /// Metanodes that have refused the credential since the last response of any.
+    deniers: BTreeSet<SocketAddr>,
     sabotage: Sabotage,
 }
 
@@ -121,6 +127,7 @@ impl<A> Requests<A> {
             retries: Ascending::default(),
             waiting: VecDeque::new(),
             caches: false,
+            deniers: BTreeSet::new(),
             sabotage,
         }
     }
@@ -336,6 +343,11 @@ impl<A> Requests<A> {
         let id = attempt.request;
         let request = self.requests.get_mut(&id).filter(|request| request.attempts == attempt.attempt);
         let Some(asked) = request.and_then(|request| request.sent_to.take()) else { return Outcome::Pending };
+        if let Some(error) = self.denial(asked, &answer) {
+            self.turn_from(asked, members);
+            self.retry_at(id, now + DENIED_PAUSE);
+            return Outcome::Denied(error);
+        }
         let verdict = match &answer {
             Ok(response)
                 if self.requests.get_mut(&id).is_some_and(|request| aim_fence(&mut request.body, response)) =>
@@ -381,6 +393,17 @@ impl<A> Requests<A> {
             return ended.map_or(Outcome::Pending, |asker| Outcome::Answered(asker, Err(Error::TimedOut(reason))));
         }
         Outcome::Pending
+    }
+
+    /// The error, once a majority of the replicas refuse the credential. One alone may have a wrong clock.
+    fn denial(&mut self, from: SocketAddr, answer: &Result<Response, CallFailed>) -> Option<Error> {
+        let Err(failed) = answer else {
+            self.deniers.clear();
+            return None;
+        };
+        let detail = failed.denial()?.to_owned();
+        self.deniers.insert(from);
+        (2 * self.deniers.len() > self.replicas.len()).then_some(Error::Refused { code: Code::NotPermitted, detail })
     }
 
     fn expired(&mut self, id: RequestId, now: Moment, members: &Members, out: &mut Effects) -> Outcome<A> {

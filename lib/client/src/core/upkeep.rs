@@ -35,7 +35,7 @@ impl Core {
     pub(super) fn open_session(&mut self, client_key: Vec<u8>) {
         let description = self.settings.description.clone();
         // It fences nobody at first: it may arrive when the next mount of this key runs.
-        let op = OpenSession { client_key: client_key.into(), description, fences_below: Some(0) };
+        let op = OpenSession { client_key: client_key.into(), description, fences_below: Some(0), owner: None };
         let sent = self.now;
         self.mutate(mutation::Op::OpenSession(op), Asker::OpenSession { sent });
     }
@@ -44,6 +44,7 @@ impl Core {
         match answer {
             Ok(response) => {
                 self.renewed(sent);
+                self.denied = None;
                 self.mounted = true;
                 let session = SessionId(response.session);
                 self.requests.set_session(session, self.now, &self.members, &mut self.out);
@@ -92,6 +93,18 @@ impl Core {
         }
         self.release_followers();
         self.reopen_at = Some(self.now);
+    }
+
+    /// The credential is revoked or has expired: everything that waits fails, and the caches are dropped with the session.
+    pub(super) fn access_denied(&mut self, error: &Error) {
+        if self.denied.replace(error.clone()).is_none() && self.mounted {
+            self.note(Note::Denied(error.clone()));
+        }
+        for op in self.operations.iter().map(|(op, _)| *op).collect::<Vec<_>>() {
+            self.abandon(op);
+            self.out.outcomes.push((op, Err(error.clone())));
+        }
+        self.session_lost(self.session_id());
     }
 
     /// Opens the session that takes the place of a lost one, when it is time.

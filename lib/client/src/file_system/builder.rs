@@ -1,11 +1,13 @@
 //! Settings of a mount beyond [`MountConfig`], whose fields are fixed.
 
 use super::FileSystem;
-use crate::mount::Mounted;
+use crate::credentials::Source;
+use crate::mount::{Identification, Mounted};
 use crate::network::Network;
 use crate::runtime::Runtime;
 use crate::{Error, MountConfig};
 use holdfast_proto::control::Volume;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// A mount that is being configured; see [`FileSystem::builder`].
@@ -14,12 +16,13 @@ use std::sync::Arc;
 pub struct MountBuilder {
     config: MountConfig,
     async_directories: Option<bool>,
+    credential: Option<Source>,
 }
 
 impl FileSystem {
     /// Starts to configure a mount. Settings that are not given are those of the volume.
     pub fn builder(config: MountConfig) -> MountBuilder {
-        MountBuilder { config, async_directories: None }
+        MountBuilder { config, async_directories: None, credential: None }
     }
 }
 
@@ -30,12 +33,22 @@ impl MountBuilder {
         Self { async_directories: Some(is_on), ..self }
     }
 
+    /// The credential file, which a secure cluster requires. It is read again whenever it changes.
+    pub fn credential(self, path: impl Into<PathBuf>) -> Self {
+        Self { credential: Some(Source { path: path.into(), may_be_absent: false }), ..self }
+    }
+
+    /// As [`MountBuilder::credential`], but plaintext is used until the file exists. Such a mount keeps running while its cluster is secured.
+    pub fn credential_if_present(self, path: impl Into<PathBuf>) -> Self {
+        Self { credential: Some(Source { path: path.into(), may_be_absent: true }), ..self }
+    }
+
     /// See [`FileSystem::mount`].
     ///
     /// # Errors
     /// As that function.
     pub async fn mount(self) -> Result<FileSystem, Error> {
-        Ok(FileSystem { mounted: Mounted::new(self.config, self.async_directories).await? })
+        Ok(FileSystem { mounted: Mounted::new(self.config, self.async_directories, self.credential).await? })
     }
 
     /// See [`FileSystem::mount_in`].
@@ -49,7 +62,9 @@ impl MountBuilder {
         network: Arc<dyn Network>,
         seed: u64,
     ) -> Result<FileSystem, Error> {
-        let mounted = Mounted::over(self.config, self.async_directories, volume, network, runtime, seed).await?;
+        let mounted =
+            Mounted::over(self.config, self.async_directories, volume, network, runtime, Identification::seeded(seed))
+                .await?;
         Ok(FileSystem { mounted })
     }
 }

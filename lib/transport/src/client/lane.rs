@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use holdfast_common::Pauses;
+use holdfast_proto::security::Mode;
+use holdfast_security::{Dialed, Keyring};
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -30,6 +32,7 @@ pub(super) struct Lane {
 struct Shared {
     to: SocketAddr,
     identity: Identity,
+    keyring: Keyring,
     limits: ClientLimits,
     state: Mutex<State>,
 }
@@ -47,12 +50,12 @@ enum State {
         /// To be sent first.
         held: Vec<Outgoing<NoTicket>>,
     },
-    Up(Arc<Link>),
+    Up(Arc<Link>, Dialed),
 }
 
 impl Lane {
-    pub(super) fn new(to: SocketAddr, identity: Identity, limits: ClientLimits) -> Self {
-        Self { shared: Arc::new(Shared { to, identity, limits, state: Mutex::new(State::Down) }) }
+    pub(super) fn new(to: SocketAddr, identity: Identity, keyring: Keyring, limits: ClientLimits) -> Self {
+        Self { shared: Arc::new(Shared { to, identity, keyring, limits, state: Mutex::new(State::Down) }) }
     }
 
     /// A living connection; waits for the attempt that is under way or starts one.
@@ -74,14 +77,14 @@ impl Lane {
     /// Whether there is a connection or one is being made.
     pub(super) fn is_up(&self) -> bool {
         match &*self.shared.state.lock() {
-            State::Up(link) => link.is_open(),
+            State::Up(link, _) => link.is_open(),
             State::Connecting { .. } => true,
             State::Down | State::Resting { .. } => false,
         }
     }
 
     pub(super) fn is_receiving(&self) -> bool {
-        matches!(&*self.shared.state.lock(), State::Up(link) if link.is_open() && link.is_receiving())
+        matches!(&*self.shared.state.lock(), State::Up(link, _) if link.is_open() && link.is_receiving())
     }
 
     /// Sends a frame that wants no answer. One that comes before its connection waits for it: followers of a Raft group say nothing to
@@ -98,7 +101,7 @@ impl Lane {
                         held.push(frame);
                     }
                 }
-                State::Up(link) => link.send_one_way(frame, limits),
+                State::Up(link, _) => link.send_one_way(frame, limits),
                 State::Connecting { .. } | State::Down | State::Resting { .. } => {}
             },
         }
@@ -122,8 +125,14 @@ enum Current {
 impl Shared {
     fn current(self: &Arc<Self>, runtime: &Handle) -> Current {
         let mut state = self.state.lock();
+        // An outdated connection closes when its last call has ended.
+        if let State::Up(link, dialed) = &mut *state
+            && link.is_open()
+            && dialed.is_current(&self.keyring)
+        {
+            return Current::Link(Arc::clone(link));
+        }
         let pauses = match &*state {
-            State::Up(link) if link.is_open() => return Current::Link(Arc::clone(link)),
             State::Connecting { outcome, .. } if outcome.has_changed().is_ok() => {
                 return Current::Connecting(outcome.clone());
             }
@@ -131,7 +140,7 @@ impl Shared {
                 return Current::Resting(error.clone());
             }
             State::Resting { pauses, .. } => *pauses,
-            State::Up(_) | State::Down | State::Connecting { .. } => {
+            State::Up(..) | State::Down | State::Connecting { .. } => {
                 Pauses::new(self.limits.backoff_min, self.limits.backoff_max)
             }
         };
@@ -144,11 +153,12 @@ impl Shared {
 
     async fn connect(self: Arc<Self>, outcome: watch::Sender<Outcome>, mut pauses: Pauses) {
         let attempt = async {
-            let stream = TcpStream::connect(self.to).await?;
-            connection::greet(stream, self.identity).await
+            let (stream, dialed) = self.keyring.connect(TcpStream::connect(self.to).await?, Mode::Mixed).await?;
+            Ok((connection::greet(stream, self.identity).await?, dialed))
         };
         let result = match tokio::time::timeout(self.limits.connect_timeout, attempt).await {
-            Ok(Ok(agreed)) => Ok(Link::start(agreed, self.to, &self.limits)),
+            Ok(Ok((agreed, dialed))) => Ok((Link::start(agreed, self.to, dialed.role(), &self.limits), dialed)),
+            Ok(Err(Ended::Denied(denied))) => Err(RpcError::denied(self.to, &denied)),
             Ok(Err(Ended::Handshake(reason))) => Err(RpcError::Handshake { to: self.to, reason }),
             Ok(Err(Ended::Frame(error))) => Err(self.error(std::io::ErrorKind::InvalidData, &error.to_string())),
             Ok(Err(Ended::Io(error))) => Err(self.error(error.kind(), &error.to_string())),
@@ -158,18 +168,19 @@ impl Shared {
             Err(_) => Err(self.error(std::io::ErrorKind::TimedOut, "timed out waiting for a response")),
         };
         let mut state = self.state.lock();
-        if let (Ok(link), State::Connecting { held, .. }) = (&result, &mut *state) {
+        if let (Ok((link, _)), State::Connecting { held, .. }) = (&result, &mut *state) {
             held.drain(..).for_each(|frame| link.send_one_way(frame, &self.limits));
         }
-        *state = match &result {
-            Ok(link) => State::Up(Arc::clone(link)),
+        let told = result.as_ref().map(|(link, _)| Arc::clone(link)).map_err(Clone::clone);
+        *state = match result {
+            Ok((link, dialed)) => State::Up(link, dialed),
             Err(error) => {
                 let retry_at = Instant::now() + pauses.next_pause();
-                State::Resting { error: error.clone(), retry_at, pauses }
+                State::Resting { error, retry_at, pauses }
             }
         };
         drop(state);
-        outcome.send_replace(Some(result));
+        outcome.send_replace(Some(told));
     }
 
     fn error(&self, kind: std::io::ErrorKind, detail: &str) -> RpcError {

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use holdfast_common::Ascending;
+use holdfast_proto::control::Role;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::task::AbortHandle;
@@ -17,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Answer;
 use super::deadline::{Deadline, Progress};
 use crate::connection::{self, Agreed, Ended, Incoming};
-use crate::error::{Refusal, RpcError};
+use crate::error::{DENIED_CODE, Refusal, RpcError, denial_in};
 use crate::frame::{Frame, FrameError, Kind};
 use crate::handshake::{CANCELLATION, CHECKSUMS};
 use crate::life::Life;
@@ -36,6 +37,8 @@ pub(super) type NoTicket = ();
 pub(super) struct Link {
     pub(super) places: Semaphore,
     to: SocketAddr,
+    /// The role in the server's certificate.
+    role: Option<Role>,
     shared: Arc<Shared>,
     tasks: [AbortHandle; 3],
 }
@@ -95,7 +98,7 @@ impl Calls {
 
 impl Link {
     /// Runs an agreed connection on the current runtime.
-    pub(super) fn start(agreed: Agreed, to: SocketAddr, limits: &ClientLimits) -> Arc<Self> {
+    pub(super) fn start(agreed: Agreed, to: SocketAddr, role: Option<Role>, limits: &ClientLimits) -> Arc<Self> {
         let Agreed { incoming, writer, terms } = agreed;
         let shared = Arc::new(Shared {
             outbox: Outbox::new(writer, terms.has(CHECKSUMS)),
@@ -109,7 +112,7 @@ impl Link {
         });
         let limits = *limits;
         let tasks = [
-            Shared::run(&shared, to, async move |shared| shared.read(incoming, &limits).await),
+            Shared::run(&shared, to, async move |shared| shared.read(incoming, to, &limits).await),
             Shared::run(&shared, to, async |shared| {
                 shared.outbox.write().await.map_or_else(Ended::from, |()| Ended::Closed)
             }),
@@ -121,7 +124,17 @@ impl Link {
                 }
             }),
         ];
-        Arc::new(Self { places: Semaphore::new(limits.in_flight_max), to, shared, tasks })
+        Arc::new(Self { places: Semaphore::new(limits.in_flight_max), to, role, shared, tasks })
+    }
+
+    /// Nothing is sent to a server whose certificate is for another role. That is no denial: addresses are reused.
+    pub(super) fn check_role(&self, method: u16) -> Result<(), RpcError> {
+        let wanted = holdfast_proto::method::server(method);
+        if self.role.is_none_or(|role| role == wanted) {
+            return Ok(());
+        }
+        let detail = format!("its certificate is not that of a {}", wanted.title());
+        Err(RpcError::Connect { to: self.to, kind: io::ErrorKind::InvalidData, detail })
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -168,7 +181,9 @@ impl Link {
     pub(super) fn send_one_way(&self, frame: Outgoing<NoTicket>, limits: &ClientLimits) {
         let max = QueueMax::frames_and_bytes(limits.one_way_queue_max, limits.one_way_bytes_max);
         // Lossy by contract.
-        let _ = self.shared.outbox.push(frame, max, true);
+        if self.check_role(frame.method()).is_ok() {
+            let _ = self.shared.outbox.push(frame, max, true);
+        }
     }
 }
 
@@ -200,9 +215,12 @@ impl Shared {
             tracing::debug!(%to, %why, "connection ended");
             ending.0.end(match why {
                 Ended::Frame(error) => error.into(),
-                Ended::Io(_) | Ended::Handshake(_) | Ended::Closed | Ended::Silent | Ended::NotReading => {
-                    RpcError::Disconnected
-                }
+                Ended::Io(_)
+                | Ended::Denied(_)
+                | Ended::Handshake(_)
+                | Ended::Closed
+                | Ended::Silent
+                | Ended::NotReading => RpcError::Disconnected,
             });
         });
         task.abort_handle()
@@ -233,7 +251,7 @@ impl Shared {
         }
     }
 
-    async fn read(&self, mut incoming: Incoming<tokio::net::tcp::OwnedReadHalf>, limits: &ClientLimits) -> Ended {
+    async fn read(&self, mut incoming: Incoming, to: SocketAddr, limits: &ClientLimits) -> Ended {
         let mut round_trip = (self.outbox.tcp_info().round_trip_min, Instant::now());
         loop {
             let Frame { head, header, body } = match incoming.next().await {
@@ -247,6 +265,9 @@ impl Shared {
                     }
                     let base_latency = (head.time > 0).then(|| Duration::from_micros(head.time.into()) + round_trip.0);
                     self.complete(head.stream, Ok(Answer { header, body, base_latency }));
+                }
+                Kind::Refusal if head.method == DENIED_CODE => {
+                    self.complete(head.stream, Err(RpcError::denied(to, &denial_in(&header))))
                 }
                 Kind::Refusal => self.complete(head.stream, Err(Refusal::from_code(head.method).into())),
                 Kind::Ping => {

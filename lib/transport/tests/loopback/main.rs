@@ -4,6 +4,7 @@
 
 mod probe;
 mod slow_link;
+mod tls;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -168,7 +169,7 @@ async fn a_broken_connection_fails_its_calls_at_once_and_the_next_call_reconnect
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_first_calls_share_one_connection() {
-    let (server, _) = server(ServerLimits { connections_max: 1, ..ServerLimits::default() }).await;
+    let (server, _) = server(ServerLimits::with_connections(1)).await;
     let (client, to) = (client(), server.local_addr());
     let calls: Vec<_> = (0..20)
         .map(|value| {
@@ -183,7 +184,7 @@ async fn concurrent_first_calls_share_one_connection() {
 
 #[tokio::test]
 async fn one_connection_too_many_is_refused_with_the_reason() {
-    let (server, _) = server(ServerLimits { connections_max: 1, ..ServerLimits::default() }).await;
+    let (server, _) = server(ServerLimits::with_connections(1)).await;
     let to = server.local_addr();
     let first = client();
     echo(&first, to, 1, Bytes::new()).await.unwrap();
@@ -412,7 +413,7 @@ async fn a_shutdown_waits_for_running_requests() {
 
 #[tokio::test]
 async fn dropping_the_last_client_closes_its_connections() {
-    let (server, _) = server(ServerLimits { connections_max: 1, ..ServerLimits::default() }).await;
+    let (server, _) = server(ServerLimits::with_connections(1)).await;
     let to = server.local_addr();
     let first = client();
     echo(&first, to, 1, Bytes::new()).await.unwrap();

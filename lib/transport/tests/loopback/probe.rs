@@ -63,7 +63,7 @@ impl Service for Probe {
         Ok(reply)
     }
 
-    fn one_way(&self, _method: u16, header: Bytes, _body: Bytes) {
+    fn one_way(&self, _: &holdfast_security::Caller, _method: u16, header: Bytes, _body: Bytes) {
         self.one_ways.lock().push(Number::decode(header).unwrap().value);
     }
 }

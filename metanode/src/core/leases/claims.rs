@@ -112,7 +112,9 @@ impl Lessor<'_> {
             // A repeated create may find its file in another session's hands. Its client then opens the file again.
             let opens = opens && self.all.others(session, inode, Rights::DEFER).next().is_none();
             let mut grant = self.grant(session, inode, if opens { Rights::of_open(true) } else { Rights::empty() });
-            grant.names = names.iter().map(|name| self.table.entry(inode, name)).collect();
+            if !names.is_empty() && self.table.access_of(session).may_search(inode) {
+                grant.names = names.iter().map(|name| self.table.entry(inode, name)).collect();
+            }
             grant.is_unsettled = is_unsettled;
             grants.grants.push(grant);
         }

@@ -54,7 +54,8 @@ impl Lessor<'_> {
     /// Draws the stamp of the grants that follow. Nothing for a session that takes no leases.
     pub(super) fn begin_grants(&mut self, session: SessionId) -> Option<Grants> {
         let term = self.all.term.0;
-        self.is_attached(session).then(|| Grants {
+        // The limits of a session end with it.
+        (self.is_attached(session) && self.table.has_session(session)).then(|| Grants {
             session: session.0,
             term,
             stamp: self.all.next_stamp(),
@@ -68,11 +69,13 @@ impl Lessor<'_> {
         let is_recalled = self.all.is_recalled(session, inode, RecallKind::Cache);
         let rivals = if rights.contains(Rights::WRITE) { Rights::all() } else { Rights::WRITE };
         // An orphan that is being reaped gets no lease: its holder could open it without asking.
-        let kind = self.table.kind_of(inode).filter(|_| !self.reaping.contains(&inode));
+        let access = self.table.access_of(session);
+        let kind = self.table.kind_of(inode).filter(|_| !self.reaping.contains(&inode) && access.reaches(inode));
         let is_shared = kind == Some(Kind::File) && self.all.others(session, inode, rivals).next().is_some();
         let is_only_writer = is_shared && self.all.others(session, inode, Rights::WRITE).next().is_none();
         match kind {
             None => rights = Rights::empty(),
+            Some(_) if !access.may_cache(inode) => rights &= Rights::of_open(true),
             Some(kind) if !is_shared && !is_recalled => rights |= self.spare_rights(session, inode, kind, rights),
             Some(_) => {}
         }
@@ -99,6 +102,9 @@ impl Lessor<'_> {
     fn describe(&self, session: SessionId, inode: InodeId, rights: Rights) -> Grant {
         let facts = rights.contains(Rights::CACHE).then(|| self.table.facts(inode)).flatten();
         let mut grant = Grant { inode: inode.0, rights: rights.bits(), ..facts.unwrap_or_default() };
+        if grant.parent != 0 && self.table.access_of(session).is_root(inode) {
+            grant.parent = inode.0;
+        }
         [grant.withholds_files, grant.withholds_directories] =
             self.all.directories.withheld(session, inode, self.now_ms);
         if rights.contains(Rights::HOLD_RANGE) {

@@ -78,6 +78,7 @@ pub(crate) fn of(op: &Op, table: &Table) -> Vec<(InodeId, Need)> {
         | Op::Import(_)
         | Op::ChangeHold(_)
         | Op::ExpireHolds(_)
+        | Op::BindSession(_)
         | Op::ExpireSessions(_)
         | Op::ReapOrphans(_)
         | Op::AddGroups(_)

@@ -54,7 +54,8 @@ fn obey(rig: &mut Rig, session: u64) -> Vec<RecallKind> {
 
 fn ask(rig: &mut Rig, session: u64, op: read_request::Op) -> Option<Grants> {
     let request = ReadRequest { incarnation: 1, session, op: Some(op), caches: true, ..ReadRequest::default() };
-    reading::attempt(&mut rig.view(), &request, Ok(()), Waited::default()).map(|answer| answer.grants.unwrap())
+    reading::attempt(&mut rig.view(), &request, Default::default(), Ok(()), Waited::default())
+        .map(|answer| answer.grants.unwrap())
 }
 
 /// Whether a look at an inode may be cached; nothing if it has to wait.
@@ -105,7 +106,7 @@ fn every_name_of_a_listing_comes_with_its_lease() {
         let all = ReadDirectory { inode: 1, after_cookie, max_entries: u32::MAX, ..ReadDirectory::default() };
         let (op, list_after) = (Some(read_request::Op::ReadDirectory(all)), Some(after_cookie));
         let request = ReadRequest { incarnation: 1, session, op, list_after, caches: true, ..ReadRequest::default() };
-        let page = reading::attempt(&mut rig.view(), &request, Ok(()), Waited::default()).unwrap();
+        let page = reading::attempt(&mut rig.view(), &request, Default::default(), Ok(()), Waited::default()).unwrap();
         assert_eq!((page.entries.len(), page.end_of_directory), (count, is_last));
         assert_eq!(page.grants.unwrap().grants.len(), count + 1);
         after_cookie = page.entries[count - 1].cookie;

@@ -39,6 +39,14 @@ impl Lessor<'_> {
         }
         let unheard = holder.recalls.range(watch.heard.saturating_add(1)..).take(RECALLS_MAX);
         watched.recalls = unheard.map(|(stamp, inode)| self.all.recalls[&(*inode, *stamp)].recall.clone()).collect();
+        // The directory may have been moved out of the session's reach since it was leased.
+        let access = self.table.access_of(session);
+        let is_hidden = |inode| !access.reaches(inode) || !access.may_cache(inode);
+        for recall in
+            watched.recalls.iter_mut().filter(|it| it.kind() == RecallKind::Name && is_hidden(InodeId(it.inode)))
+        {
+            recall.name = "?".into();
+        }
         let is_kept = watched.recalls.is_empty() && watch.may_wait && waited.ms() < RENEWAL_MS;
         holder.last_watch = (watch.number, is_kept);
         if is_kept {
@@ -96,7 +104,8 @@ impl Lessor<'_> {
     fn attach(&mut self, session: SessionId, page: &Attach) {
         let holder = self.all.holders.entry(session).or_default();
         (holder.is_attached, holder.is_fine_grained) = (page.is_last, page.is_fine_grained);
-        for file in &page.files {
+        let access = self.table.access_of(session);
+        for file in page.files.iter().filter(|file| access.reaches(InodeId(file.inode))) {
             let (inode, rights) = (InodeId(file.inode), Rights::from_bits_truncate(file.rights));
             self.all.set(session, inode, Lease { rights, stamp: 0 });
             if let Some(held) = file.range.filter(|_| !self.all.breaks(Sabotage::RangesNotReclaimed)) {
@@ -107,7 +116,8 @@ impl Lessor<'_> {
                 self.send(session, recall_of(RecallKind::Pages, inode));
             }
         }
-        for lock in page.locks.iter().filter(|_| self.all.sabotage != Sabotage::LocksNotReclaimed) {
+        let locks = page.locks.iter().filter(|lock| access.reaches(InodeId(lock.inode)));
+        for lock in locks.filter(|_| self.all.sabotage != Sabotage::LocksNotReclaimed) {
             self.all.locks.follow(LockAction::Try, Lock { session: session.0, ..*lock }, LockVerdict::Done);
         }
         if page.is_last {

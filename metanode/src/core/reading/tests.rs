@@ -15,7 +15,7 @@ use prost::Message;
 use std::collections::BTreeMap;
 
 fn answer(view: &mut impl View, request: &ReadRequest, barrier: Result<(), ReadError>) -> ReadResponse {
-    attempt(view, request, barrier, Waited::default()).unwrap()
+    attempt(view, request, Default::default(), barrier, Waited::default()).unwrap()
 }
 
 fn read(rig: &mut Rig, session: u64, op: Op) -> ReadResponse {

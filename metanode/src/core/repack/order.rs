@@ -7,7 +7,7 @@ use crate::core::sweep::issued;
 use crate::core::view::View;
 use crate::table::{Health, Table};
 use holdfast_chunk::header;
-use holdfast_common::proof::{Claim, ClusterSecret};
+use holdfast_common::proof::{Claim, ClusterSecret, NonceKey};
 use holdfast_common::{ChunkId, DiskId, Incarnation, NodeId, Nonce};
 use holdfast_erasure::{CodeMode, Geometry, Stripe, choose_stripe};
 use holdfast_proto::data::{LostShard, RepackRequest, RepackedPart, ShardSource};
@@ -59,8 +59,7 @@ pub(super) fn request(
     let volume = view.volume();
     let record = ChunkRecord {
         chunk: chunk.0,
-        // The id is used once: any number does.
-        nonce: view.stamp_ns().cast_unsigned() ^ chunk.0,
+        nonce: NonceKey::derive(&secret.0).nonce(chunk, view.stamp_ns().cast_unsigned()).0,
         group: group.group,
         epoch: group.epoch,
         length_bytes: batch.length_bytes,

@@ -45,6 +45,7 @@ struct Ready {
     volmgr: String,
     volume: String,
     mount: PathBuf,
+    credential: Option<PathBuf>,
     #[serde(default)]
     processes: Vec<Process>,
 }
@@ -143,7 +144,7 @@ impl Holdfast {
 
     /// Answer of a `holdfast` command to this cluster. An exit code that judges the cluster is no error.
     pub(crate) fn ask(&self, arguments: &[&str]) -> anyhow::Result<serde_json::Value> {
-        let mut command = Command::new(&self.binary);
+        let mut command = self.command();
         command.args(arguments).arg("--json").env("HOLDFAST_VOLMGR", &self.ready.volmgr).stdin(Stdio::null());
         let output = command.output().with_context(|| format!("cannot run {}", self.binary.display()))?;
         serde_json::from_slice(&output.stdout).with_context(|| {
@@ -175,13 +176,19 @@ impl Holdfast {
         Ok(())
     }
 
+    fn command(&self) -> Command {
+        let mut command = Command::new(&self.binary);
+        command.envs(self.ready.credential.iter().map(|file| ("HOLDFAST_CREDENTIAL", file)));
+        command
+    }
+
     fn second_point(&self) -> PathBuf {
         self.work().join("second")
     }
 
     /// Mounts the volume with a client process of its own.
     fn start_client(&self, point: &Path) -> anyhow::Result<Child> {
-        let mut command = Command::new(&self.binary);
+        let mut command = self.command();
         command.arg("mount").arg(format!("{}/{}", self.ready.volmgr, self.ready.volume)).arg(point).arg("--foreground");
         let mut client = spawn(command, &self.log, Stdio::null())?;
         let mounted = wait_for("mounting", MOUNT_TIMEOUT, || match client.try_wait()? {
@@ -212,7 +219,7 @@ impl Holdfast {
 
 impl System for Holdfast {
     fn name(&self) -> &str {
-        "holdfast"
+        if self.ready.credential.is_some() { "secure" } else { "holdfast" }
     }
 
     fn cold_by(&self) -> &'static str {

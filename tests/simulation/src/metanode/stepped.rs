@@ -13,6 +13,7 @@ use holdfast_metanode::platform::{Platform, within};
 use holdfast_metanode::{Context, FEATURE_LEVEL, Known, Reporter, Reporting, Sabotage, Starts, Table, TableMachine};
 use holdfast_metanode::{leading, orders, requests, volume_of};
 use holdfast_proto::metanode::Neighbours;
+use holdfast_security::Peer;
 use holdfast_storage::Directory;
 use platform::SteppedPlatform;
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,10 +97,13 @@ impl SteppedMetanode {
         match event {
             Event::Tick => self.platform.node().tick(),
             Event::Mutate { ticket, request } => self.serve(ticket, async move {
-                Output::Mutated { ticket, response: requests::mutate(&context, request).await }
+                Output::Mutated { ticket, response: requests::mutate(&context, request, &Peer::Open).await }
             }),
             Event::Read { ticket, request } => self.serve(ticket, async move {
-                Output::Read { ticket, response: Box::new(requests::read(&context, request, PROTOCOL_LEVEL).await) }
+                Output::Read {
+                    ticket,
+                    response: Box::new(requests::read(&context, request, &Peer::Open, PROTOCOL_LEVEL).await),
+                }
             }),
             Event::GiveUp { ticket } => self.requests.remove(&ticket).iter().for_each(|task| task.abort()),
             Event::Raft { from, generation, message } => {

@@ -71,13 +71,13 @@ fn a_minimum_for_clients_waits_until_every_session_has_reported_that_level() {
     let nodes = rig.populate();
     rig.active(&nodes);
     upgrade(&mut rig, &nodes);
-    for unknown in [None, Some(ClientLevels { lowest: Some(1), incomplete: true, older: vec![] })] {
+    for unknown in [None, Some(ClientLevels { lowest: Some(1), incomplete: true, ..ClientLevels::default() })] {
         report_clients(&mut rig, &nodes, unknown);
         let refused = require(&mut rig, 1, false).unwrap_err();
         assert!(refused.ends_with(": clients of volume 'demo' (level not reported)"), "{refused}");
     }
     let older = vec![OlderClient { session: 7, level: 0, description: "host:/mnt".into() }];
-    report_clients(&mut rig, &nodes, Some(ClientLevels { lowest: Some(0), incomplete: false, older }));
+    report_clients(&mut rig, &nodes, Some(ClientLevels { lowest: Some(0), older, ..ClientLevels::default() }));
     assert_eq!(levels(&mut rig).clients, Some(0));
     let refused = require(&mut rig, 1, false).unwrap_err();
     assert!(refused.ends_with(": client 7 of volume 'demo' (host:/mnt, level 0)"), "{refused}");

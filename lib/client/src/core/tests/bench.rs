@@ -53,6 +53,7 @@ pub(super) struct Bench {
 pub(super) fn settings() -> Settings {
     Settings {
         lease_bytes: 1 << 20,
+        nonce_key: holdfast_common::proof::NonceKey::derive(b"test"),
         volume: VolumeId(7),
         incarnation: Incarnation(1),
         replicas: vec![NodeId(1), NodeId(2), NodeId(3)],

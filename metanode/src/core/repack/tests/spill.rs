@@ -81,7 +81,7 @@ fn an_older_mount_waits_for_the_spill() {
         let op =
             Some(read_request::Op::ReadMap(ReadMap { inode: world.inode, length_bytes: PAGE, ..ReadMap::default() }));
         let request = ReadRequest { volume: VOLUME.0, incarnation: 1, op, knows_inline, ..ReadRequest::default() };
-        attempt(&mut world.rig.view(), &request, Ok(()), Waited::default()).unwrap().code()
+        attempt(&mut world.rig.view(), &request, Default::default(), Ok(()), Waited::default()).unwrap().code()
     };
     assert_eq!([code(&mut world, true), code(&mut world, false)], [Code::Ok, Code::Unavailable]);
     world.run(11_000);

@@ -1,0 +1,49 @@
+//! `holdfast audit`: administrative changes and denied requests.
+
+use anyhow::Result;
+use holdfast_proto::security::AuditRecord;
+use holdfast_security::{now_s, show_time};
+use serde_json::{Value, json};
+
+use crate::admin::{cell, nonzero, print};
+use crate::args::AuditArgs;
+use crate::output::listing;
+
+fn time_s(record: &AuditRecord) -> i64 {
+    record.time_ns / 1_000_000_000
+}
+
+pub(crate) async fn run(args: AuditArgs) -> Result<()> {
+    let from_s = args.since.map_or(i64::MIN, |period| now_s().saturating_sub_unsigned(period.as_secs()));
+    let mut records = args.admin.connect().await?.audit().await?;
+    records.retain(|it| {
+        (it.denied || !args.denied) && time_s(it) >= from_s && args.actor.iter().all(|actor| *actor == it.actor)
+    });
+    let row = |it: &AuditRecord| {
+        let [actor, address] = [&it.actor, &it.address].map(|text| cell(Some(text).filter(|text| !text.is_empty())));
+        vec![
+            show_time(time_s(it)),
+            actor,
+            address,
+            nonzero(it.node),
+            if it.denied { "denied" } else { "done" }.to_owned(),
+            it.action.clone(),
+        ]
+    };
+    let value = |it: &AuditRecord| {
+        json!({
+            "time_ns": it.time_ns,
+            "actor": it.actor,
+            "address": it.address,
+            "node": (it.node != 0).then_some(it.node),
+            "denied": it.denied,
+            "action": it.action,
+            "suppressed": it.suppressed_count,
+        })
+    };
+    print(
+        args.admin.json,
+        records.iter().map(value).collect::<Value>(),
+        listing(["TIME", "ACTOR", "FROM", "NODE", "RESULT", "ACTION"], records.iter().map(row)),
+    )
+}

@@ -1,0 +1,99 @@
+//! Finds the credential that a command or a mount presents.
+
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use anyhow::Result;
+use holdfast_client::MountBuilder;
+use holdfast_security::{Credential, Keyring};
+
+use crate::config;
+
+pub(crate) const VARIABLE: &str = "HOLDFAST_CREDENTIAL";
+/// Replaces [`MOUNTS_DIRECTORY`], for users who cannot write there.
+const DIRECTORY_VARIABLE: &str = "HOLDFAST_CREDENTIAL_DIR";
+const MOUNTS_DIRECTORY: &str = "/etc/holdfast/credentials";
+const ADMIN_DEFAULT: &str = "/etc/holdfast/admin.pem";
+/// The first admin credential, in the directory of the volume manager that created the CA.
+pub(crate) const ADMIN_FILE: &str = "admin.pem";
+/// As a file name: use plaintext, whatever the defaults are.
+const NONE: &str = "none";
+
+/// The global option `--credential`.
+static OPTION: OnceLock<Option<PathBuf>> = OnceLock::new();
+
+pub(crate) fn set_option(path: Option<PathBuf>) {
+    OPTION.get_or_init(|| path);
+}
+
+fn path_in(variable: &str) -> Option<PathBuf> {
+    std::env::var_os(variable).filter(|value| !value.is_empty()).map(PathBuf::from)
+}
+
+/// The file that the option or the environment names.
+pub(crate) fn named() -> Option<PathBuf> {
+    OPTION.get().cloned().flatten().or_else(|| path_in(VARIABLE))
+}
+
+/// For an administrative command.
+pub(crate) fn of_command() -> Result<Keyring> {
+    let existing = |path: PathBuf| path.exists().then_some(path);
+    let path = named()
+        .or_else(|| existing(ADMIN_DEFAULT.into()))
+        .or_else(|| existing(config::volmgr_dir_of_host()?.join(ADMIN_FILE)));
+    Ok(match path.filter(|path| path != Path::new(NONE)) {
+        Some(path) => Credential::read(&path)?.into(),
+        None => Keyring::default(),
+    })
+}
+
+/// The credential of a mount.
+#[derive(Clone, Debug)]
+pub(crate) enum MountIdentity {
+    Plaintext,
+    File(PathBuf),
+    /// Plaintext until this file appears.
+    Expected(PathBuf),
+}
+
+impl MountIdentity {
+    /// `option` is the value of the mount option `credential`.
+    pub(crate) fn find(option: Option<&str>, volume: &str) -> Self {
+        match option.map(PathBuf::from).or_else(named) {
+            Some(path) if path == Path::new(NONE) => Self::Plaintext,
+            Some(path) => Self::File(path),
+            None => Self::default_for(volume),
+        }
+    }
+
+    /// For a cluster that is known to be open. A file that exists already belongs to another cluster.
+    pub(crate) fn awaited(volume: &str) -> Self {
+        match Self::default_for(volume) {
+            Self::Expected(path) if path.exists() => Self::Plaintext,
+            identity => identity,
+        }
+    }
+
+    fn default_for(volume: &str) -> Self {
+        Self::Expected(
+            path_in(DIRECTORY_VARIABLE).unwrap_or_else(|| MOUNTS_DIRECTORY.into()).join(format!("{volume}.pem")),
+        )
+    }
+
+    pub(crate) fn configure(&self, builder: MountBuilder) -> MountBuilder {
+        match self {
+            Self::Plaintext => builder,
+            Self::File(path) => builder.credential(path),
+            Self::Expected(path) => builder.credential_if_present(path),
+        }
+    }
+
+    /// A keyring that follows the file.
+    pub(crate) fn keyring(&self) -> Result<Keyring> {
+        Ok(match self {
+            Self::Plaintext => Keyring::default(),
+            Self::File(path) => Keyring::following(path, false)?,
+            Self::Expected(path) => Keyring::following(path, true)?,
+        })
+    }
+}

@@ -1,0 +1,147 @@
+//! `holdfast security ...`: makes a running cluster secure, enrolls hosts, and rotates the CA.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, bail};
+use holdfast_admin::Admin;
+use holdfast_admin::security::TokenTerms;
+use holdfast_admin::text::{counted, show_duration};
+use holdfast_proto::control::Role;
+use holdfast_proto::security::Mode;
+use holdfast_security::Keyring;
+use serde_json::json;
+
+use crate::admin::print;
+use crate::args::{AdminArgs, LocalNodes, SecurityArgs, SecurityCommand, TokenRole, volmgr_address};
+use crate::config::{Config, volmgrs_of_environment};
+use crate::enrollment::{self, LocalAuthority, TOKEN_VARIABLE, node_in};
+use crate::status::security::{json_of, text_of};
+use crate::up::layout::Layout;
+
+pub(crate) async fn run(SecurityArgs { command, admin: args }: SecurityArgs) -> Result<()> {
+    let overview = match command {
+        SecurityCommand::Status => args.connect().await?.security().await?,
+        SecurityCommand::Enable(nodes) => return Box::pin(enable(&nodes, &args)).await,
+        SecurityCommand::Token { hosts, roles, valid_for, certificate_lifetime } => {
+            let roles = BTreeSet::from_iter(roles).into_iter().map(role_of).collect();
+            return token(
+                &TokenTerms { roles, hosts_count: hosts, valid: valid_for, certificate_valid: certificate_lifetime },
+                &args,
+            )
+            .await;
+        }
+        SecurityCommand::Join { nodes, token } => {
+            let (dirs, volmgrs) = nodes.find(&args)?;
+            let names = enrollment::join(&dirs, &volmgrs, token.read()?).await?;
+            let text = if names.is_empty() {
+                "these nodes are already enrolled".to_owned()
+            } else {
+                format!("enrolled {}", names.join(", "))
+            };
+            return print(args.json, json!({ "enrolled": names }), text);
+        }
+        SecurityCommand::Require { force } => {
+            let admin = args.connect().await?;
+            admin
+                .await_security(|it| {
+                    it.mode() != Mode::Enrolling && (force || it.unconfirmed.is_empty() && it.plaintext.is_empty())
+                })
+                .await?;
+            admin.require_security(force).await?;
+            admin.await_security(|it| it.unconfirmed.is_empty()).await?
+        }
+        SecurityCommand::RotateCa { finish, force } => {
+            let admin = args.connect().await?;
+            let rotated = admin.rotate_authority(finish, force).await?;
+            // A forced finish may have ended the caller's own credential.
+            admin.await_security(|it| it.unconfirmed.is_empty()).await.unwrap_or(rotated)
+        }
+        SecurityCommand::ResetAdmin(nodes) => {
+            let (dirs, volmgrs) = nodes.find(&args)?;
+            let local = LocalAuthority::among(&dirs)
+                .context("cannot read the CA key; run this as root on the host of an active volume manager")?;
+            let path = local.reset_admin(&local.admin(&volmgrs).await?).await?;
+            return print(
+                args.json,
+                json!({ "file": path }),
+                format!("revoked the credential 'admin', and wrote a new one to {}", path.display()),
+            );
+        }
+    };
+    print(args.json, json_of(&overview), text_of(&overview))
+}
+
+fn role_of(role: TokenRole) -> Role {
+    match role {
+        TokenRole::Volmgr => Role::Volmgr,
+        TokenRole::Metanode => Role::Metanode,
+        TokenRole::Datanode => Role::Datanode,
+    }
+}
+
+impl LocalNodes {
+    /// The nodes' directories, and the volume managers.
+    fn find(&self, args: &AdminArgs) -> Result<(Vec<PathBuf>, String)> {
+        if self.dirs.is_empty() {
+            let roles =
+                Config::read(&self.config)?.roles(None, args.volmgr.clone().or_else(volmgrs_of_environment), false)?;
+            let volmgrs = roles[0].volmgrs().map_or_else(|| roles[0].listen().to_string(), str::to_owned);
+            return Ok((roles.iter().map(|role| role.dir().to_owned()).collect(), volmgrs));
+        }
+        let expanded =
+            self.dirs.iter().flat_map(|dir| Layout::new(dir.clone()).nodes().unwrap_or_else(|| vec![dir.clone()]));
+        Ok((expanded.collect(), volmgr_address(args.volmgr.clone())))
+    }
+}
+
+async fn enable(nodes: &LocalNodes, args: &AdminArgs) -> Result<()> {
+    let (dirs, mut volmgrs) = nodes.find(args)?;
+    let own = dirs.iter().map(|dir| node_in(dir)).collect::<Result<Vec<_>>>()?;
+    let Some((dir, founder)) = dirs.iter().zip(&own).find(|(_, node)| node.role() == Role::Volmgr) else {
+        bail!("run this on the host of a volume manager, which will keep the CA key")
+    };
+    let local = match LocalAuthority::among(&dirs) {
+        Some(local) => local,
+        None => {
+            let open = Admin::connect(&volmgrs, &Keyring::default()).await?;
+            let cluster = open.cluster().await?;
+            if holdfast_volmgr::cluster_of(dir)?.is_none_or(|id| id.to_string() != cluster.cluster) {
+                bail!("{} does not belong to the cluster at {volmgrs}; see --volmgr", dir.display());
+            }
+            // No other volume manager has a certificate yet.
+            volmgrs =
+                cluster.nodes.into_iter().find(|node| node.node == founder.node).map_or(volmgrs, |node| node.address);
+            LocalAuthority::enable(dir, &open).await?
+        }
+    };
+    enrollment::join(&dirs, &volmgrs, None).await?;
+    let admin = local.admin(&volmgrs).await?;
+    let known: Vec<_> = admin.credentials().await?.into_iter().filter_map(|record| record.claims).collect();
+    if known.iter().all(|claims| claims.node().is_some()) {
+        local.reset_admin(&admin).await?;
+    }
+    let (mut others, file) = (admin.cluster().await?.nodes, Some(local.admin_file()).filter(|file| file.exists()));
+    others.retain(|node| {
+        !node.removed && !known.iter().any(|claims| claims.node().is_some_and(|it| it.node == node.node))
+    });
+    let hosts: BTreeSet<&str> = others.iter().map(|node| node.host.as_str()).collect();
+    let token = if hosts.is_empty() { None } else { Some(enrollment::invite(&admin, hosts.len()).await?.reveal()) };
+    let mut text = "security is enabled, and this host is enrolled\n".to_owned();
+    text.extend(file.as_ref().map(|file| format!("the admin credential is {}\n", file.display())));
+    text += &match &token {
+        Some(token) => format!(
+            "within an hour, run this on {}:\n  {TOKEN_VARIABLE}={token} holdfast security join",
+            Vec::from_iter(hosts).join(", ")
+        ),
+        None => text_of(&admin.await_security(|it| it.mode() != Mode::Enrolling && it.unconfirmed.is_empty()).await?),
+    };
+    print(args.json, json!({ "admin_credential": file, "token": token }), text)
+}
+
+async fn token(terms: &TokenTerms, args: &AdminArgs) -> Result<()> {
+    let token = args.connect().await?.create_token(terms).await?.reveal();
+    let (hosts, valid) = (counted(terms.hosts_count.into(), "host"), show_duration(terms.valid));
+    let text = format!("within {valid}, run this on {hosts}:\n  {TOKEN_VARIABLE}={token} holdfast format --join");
+    print(args.json, json!({ "token": token }), text)
+}

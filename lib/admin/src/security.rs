@@ -1,0 +1,150 @@
+//! Credentials, join tokens and the security policy. Private keys and token secrets are generated here, not on a server.
+
+use std::time::{Duration, Instant};
+
+use holdfast_proto::control::Role;
+use holdfast_proto::security::claims::Grant;
+use holdfast_proto::security::{
+    self as rpc, AuditRecord, Claims, ClientGrant, CredentialRecord, Limits, NodeGrant, Overview, Policy,
+};
+use holdfast_security::{Credential, CredentialError, Keyring, PrivateKey, Token};
+
+use crate::client::Admin;
+use crate::error::{Error, Result};
+use crate::table::Table;
+
+/// Nodes report every second. Taking up a change and confirming it needs a few reports.
+const CONFIRMATION_WAIT: Duration = Duration::from_secs(8);
+const POLL_PAUSE: Duration = Duration::from_millis(200);
+
+/// What a join token allows.
+#[derive(Clone, Debug)]
+pub struct TokenTerms {
+    /// The roles that a host may enroll.
+    pub roles: Vec<Role>,
+    /// How many hosts may use it, once each.
+    pub hosts_count: u32,
+    /// Its lifetime.
+    pub valid: Duration,
+    /// The lifetime of the nodes' certificates.
+    pub certificate_valid: Duration,
+}
+
+/// Exchanges a join token for a credential for each node of a host. A node with id 0 is given a new one.
+pub async fn enroll(addresses: &str, token: &Token, nodes: &[NodeGrant]) -> Result<(Vec<Credential>, Policy)> {
+    let keys = nodes.iter().map(|_| PrivateKey::generate()).collect::<Result<Vec<_>, _>>()?;
+    let applicant = |(node, key): (&NodeGrant, &PrivateKey)| rpc::Applicant {
+        role: node.role,
+        node: node.node,
+        public_key: key.public(),
+    };
+    let request =
+        rpc::EnrollRequest { secret: token.secret(), nodes: nodes.iter().zip(&keys).map(applicant).collect() };
+    let issued =
+        Admin::connect(addresses, &Keyring::joining(token)).await?.security.enroll(request).await?.into_inner();
+    let credentials = keys.iter().map(|key| key.credential_in(&issued)).collect::<Result<_, _>>()?;
+    Ok((credentials, issued.policy.ok_or(Error::BadResponse("policy"))?))
+}
+
+impl Admin {
+    /// The security status. A volume manager that predates it is open.
+    pub async fn security(&self) -> Result<Overview> {
+        Ok(self.cluster().await?.security.unwrap_or_default())
+    }
+
+    /// The security status once it satisfies `is_done`, or after a few seconds.
+    pub async fn await_security(&self, is_done: impl Fn(&Overview) -> bool) -> Result<Overview> {
+        let deadline = Instant::now() + CONFIRMATION_WAIT;
+        loop {
+            let overview = self.security().await?;
+            if is_done(&overview) || Instant::now() >= deadline {
+                return Ok(overview);
+            }
+            tokio::time::sleep(POLL_PAUSE).await;
+        }
+    }
+
+    /// Registers the cluster's first CA.
+    pub async fn enable_security(&self, request: rpc::EnableRequest) -> Result<Overview> {
+        Ok(self.security.clone().enable(request).await?.into_inner())
+    }
+
+    /// Makes all nodes refuse plaintext. Without `force`, this fails while someone still uses it.
+    pub async fn require_security(&self, force: bool) -> Result<Overview> {
+        Ok(self.security.clone().require(rpc::RequireRequest { force }).await?.into_inner())
+    }
+
+    /// Adds a CA or, with `finish`, removes all but the newest.
+    pub async fn rotate_authority(&self, finish: bool, force: bool) -> Result<Overview> {
+        let current = self.security().await?.authorities.last().map_or(0, |authority| authority.number);
+        Ok(self.security.clone().rotate(rpc::RotateRequest { current, finish, force, next: None }).await?.into_inner())
+    }
+
+    /// Creates a join token. It names the oldest CA, which verifies the certificates of the newer ones too.
+    pub async fn create_token(&self, terms: &TokenTerms) -> Result<Token> {
+        let authority = self.security().await?.authorities.into_iter().next().unwrap_or_default();
+        let token = Token::generate(&authority).map_err(CredentialError::from)?;
+        let request = rpc::CreateTokenRequest {
+            hash: Token::hash(&token.secret()),
+            roles: terms.roles.iter().map(|role| i32::from(*role)).collect(),
+            hosts_count: terms.hosts_count,
+            valid_s: terms.valid.as_secs(),
+            certificate_valid_s: terms.certificate_valid.as_secs(),
+        };
+        self.security.clone().create_token(request).await?;
+        Ok(token)
+    }
+
+    /// The grant for reading and writing a directory of a volume; an empty path or `/` is the whole volume.
+    pub async fn client_grant(&self, volume: &str, path: &str) -> Result<ClientGrant> {
+        let volume = self.volume(volume).await?;
+        let names: Vec<&str> = path.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
+        let mut grant =
+            ClientGrant { volume: volume.volume, volume_name: volume.name.clone(), ..ClientGrant::default() };
+        if !names.is_empty() {
+            let found = Table::of(self, &volume)?.directory(&names).await?;
+            grant.limits =
+                Some(Limits { directory: found.inode, directory_btime_ns: found.btime_ns, root_squash: false });
+            grant.path = format!("/{}", names.join("/"));
+        }
+        Ok(grant)
+    }
+
+    /// Creates a credential.
+    pub async fn create_credential(&self, name: &str, grant: Grant, valid: Duration) -> Result<Credential> {
+        let (key, claims) =
+            (PrivateKey::generate()?, Claims { name: name.to_owned(), grant: Some(grant), ..Claims::default() });
+        let request =
+            rpc::CreateCredentialRequest { claims: Some(claims), valid_s: valid.as_secs(), public_key: key.public() };
+        Ok(key.credential_in(self.security.clone().create_credential(request).await?.get_ref())?)
+    }
+
+    /// Issues another certificate for a credential, by default with the same lifetime. Earlier ones stay valid.
+    pub async fn renew_credential(&self, name: &str, valid: Option<Duration>) -> Result<Credential> {
+        let (key, valid_s) = (PrivateKey::generate()?, valid.unwrap_or_default().as_secs());
+        let request = rpc::RenewCredentialRequest { name: name.to_owned(), valid_s, public_key: key.public() };
+        Ok(key.credential_in(self.security.clone().renew_credential(request).await?.get_ref())?)
+    }
+
+    /// Revokes all certificates of a credential.
+    pub async fn revoke_credential(&self, name: &str) -> Result<Overview> {
+        Ok(self
+            .security
+            .clone()
+            .revoke_credential(rpc::RevokeCredentialRequest { name: name.to_owned() })
+            .await?
+            .into_inner())
+    }
+
+    /// All credentials, including those of nodes and revoked ones.
+    pub async fn credentials(&self) -> Result<Vec<CredentialRecord>> {
+        Ok(self.security.clone().list_credentials(rpc::ListCredentialsRequest {}).await?.into_inner().credentials)
+    }
+
+    /// The audit log, oldest first.
+    pub async fn audit(&self) -> Result<Vec<AuditRecord>> {
+        let mut records = self.security.clone().list_audit(rpc::ListAuditRequest {}).await?.into_inner().records;
+        records.sort_by_key(|record| record.time_ns);
+        Ok(records)
+    }
+}

@@ -1,0 +1,113 @@
+//! The credential of a mount, and the lookup of its volume.
+
+use crate::Error;
+use crate::network::VOLMGR_TIMEOUT;
+use holdfast_control::{EVENT_TARGET, Volmgrs};
+use holdfast_proto::control::{ShowVolumeRequest, Volume};
+use holdfast_proto::security::claims::Grant;
+use holdfast_proto::security::security_client::SecurityClient;
+use holdfast_proto::security::{ClientGrant, DelegateRequest};
+use holdfast_security::{Credential, CredentialError, Keyring, PrivateKey};
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tonic::Status;
+
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The file that a mount reads its credential from.
+#[derive(Clone, Debug)]
+pub(crate) struct Source {
+    pub(crate) path: PathBuf,
+    pub(crate) may_be_absent: bool,
+}
+
+pub(crate) struct Credentials {
+    file: Keyring,
+    /// Its keyring has what the mount presents to all servers.
+    pub(crate) volmgrs: Volmgrs,
+}
+
+/// The restrictions of a mount; none for an administrator, and in an open cluster.
+pub(crate) fn grant_of(keyring: &Keyring) -> ClientGrant {
+    keyring.claims().and_then(|claims| claims.client().cloned()).unwrap_or_default()
+}
+
+impl Credentials {
+    pub(crate) fn load(source: Option<&Source>, volmgrs: Volmgrs) -> Result<Self, Error> {
+        let file = source.map(|source| Keyring::following(&source.path, source.may_be_absent)).transpose();
+        Ok(Self { file: file.map_err(|error| Error::Mount(error.to_string()))?.unwrap_or_default(), volmgrs })
+    }
+
+    /// Looks the volume up with the file's credential. Datanodes know volumes only by id, so a service first exchanges its credential for
+    /// a client certificate.
+    async fn look_up(&self, wanted: &ShowVolumeRequest) -> Result<(Option<Credential>, Volume), Status> {
+        let mut credential = self.file.credential();
+        if let Some(service) = credential.as_mut().filter(|it| matches!(it.claims().grant, Some(Grant::Service(_)))) {
+            let internal = |error: CredentialError| Status::internal(error.to_string());
+            let key = PrivateKey::generate().map_err(internal)?;
+            let mut client =
+                SecurityClient::new(self.volmgrs.clone().with_keyring(&self.file).patient(VOLMGR_TIMEOUT).await?);
+            let issued =
+                client.delegate(DelegateRequest { volume: wanted.name.clone(), public_key: key.public() }).await?;
+            *service = key.credential_in(issued.get_ref()).map_err(internal)?;
+        }
+        let keyring = credential.clone().map(Keyring::from).unwrap_or_default();
+        Ok((credential, self.volmgrs.clone().with_keyring(&keyring).look_up(wanted).await?))
+    }
+
+    /// Finds the volume. The task that is returned follows the file until it is dropped.
+    pub(crate) async fn start(self, name: &str) -> Result<(Volume, JoinSet<()>), Status> {
+        let epoch = self.file.epoch();
+        let (credential, volume) = self.look_up(&ShowVolumeRequest { name: name.to_owned(), volume: 0 }).await?;
+        if let Some(credential) = credential {
+            if volume.name != name {
+                let (holder, other) = (&credential.claims().name, &volume.name);
+                return Err(Status::unauthenticated(format!(
+                    "access denied: credential '{holder}' is for volume '{other}', not '{name}'"
+                )));
+            }
+            self.volmgrs.keyring().set(credential, None);
+        }
+        Ok((volume.clone(), JoinSet::from_iter([self.follow(volume, epoch)])))
+    }
+
+    async fn follow(self, mounted: Volume, mut epoch: u64) {
+        let mut last_error = String::new();
+        loop {
+            tokio::time::sleep(FOLLOW_INTERVAL).await;
+            let current = self.file.epoch();
+            if current == epoch {
+                continue;
+            }
+            let Err(error) = self.switch(&mounted).await else {
+                epoch = current;
+                continue;
+            };
+            if error != last_error {
+                tracing::warn!(error, "the new credential is not used");
+            }
+            last_error = error;
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// A wrong file must not break a running mount, so the new credential is tried first.
+    async fn switch(&self, mounted: &Volume) -> Result<(), String> {
+        let wanted = ShowVolumeRequest { name: mounted.name.clone(), volume: mounted.volume };
+        let (credential, found) = self.look_up(&wanted).await.map_err(|status| status.message().to_owned())?;
+        let is_same = (&found.cluster, found.volume) == (&mounted.cluster, mounted.volume);
+        let credential = credential.filter(|_| is_same).ok_or("it is for another volume")?;
+        let restrictions = |grant: ClientGrant| (grant.read_only, grant.limits.unwrap_or_default());
+        match &credential.claims().grant {
+            Some(Grant::Client(grant))
+                if restrictions(grant.clone()) == restrictions(grant_of(self.volmgrs.keyring())) => {}
+            Some(Grant::Admin(_)) => {}
+            _ => return Err("it has other restrictions than this mount; unmount, and mount again".to_owned()),
+        }
+        tracing::info!(target: EVENT_TARGET, "using credential '{}'", credential.claims().name);
+        self.volmgrs.keyring().set(credential, None);
+        Ok(())
+    }
+}

@@ -1,0 +1,207 @@
+//! A node's credential and policy: their files, and the task that keeps them current.
+//!
+//! Both are stored in the node's directory, so that a node enforces them while no volume manager runs.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use holdfast_proto::security::security_client::SecurityClient;
+use holdfast_proto::security::{Policy, RenewCredentialRequest, ReportRequest};
+use holdfast_security::{Credential, CredentialError, Keyring, PrivateKey};
+use tokio::task::{JoinSet, spawn_blocking};
+
+use crate::superblock::{self, Kind, SuperblockError};
+use crate::volmgr::VolumeManager;
+
+/// The node's credential, in its directory.
+pub const CREDENTIAL_FILE: &str = "node.pem";
+const POLICY: Kind = Kind {
+    file: "security",
+    second: None,
+    magic: *b"HFPOLICY",
+    version: 1,
+    record_bytes_max: 1 << 20,
+    name: "a node directory",
+};
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A node's credential or policy cannot be read or written.
+#[derive(Debug, thiserror::Error)]
+pub enum SecurityError {
+    /// The credential is missing or invalid.
+    #[error("{0}; to enroll this node again, see 'holdfast security join --help'")]
+    Credential(#[from] CredentialError),
+    /// A file operation failed.
+    #[error(transparent)]
+    File(#[from] SuperblockError),
+}
+
+/// Whether the node in this directory belongs to a secure cluster.
+#[must_use]
+pub fn is_enrolled(directory: &Path) -> bool {
+    directory.join(CREDENTIAL_FILE).exists()
+}
+
+/// The stored policy, if it can be read. Blocks.
+#[must_use]
+pub fn policy_in(directory: &Path) -> Option<Policy> {
+    superblock::read(directory, POLICY).ok()
+}
+
+/// Stores a node's credential and policy, which a running node then takes up. The credential comes last, because it marks the node as enrolled.
+pub fn enroll(directory: &Path, credential: &Credential, policy: &Policy) -> Result<(), SuperblockError> {
+    superblock::write(directory, POLICY, policy)?;
+    give_to_owner(directory, POLICY.file)?;
+    store_credential(directory, CREDENTIAL_FILE, credential)
+}
+
+/// Writes a credential into a node's directory, with mode 0600.
+pub fn store_credential(directory: &Path, name: &str, credential: &Credential) -> Result<(), SuperblockError> {
+    let path = directory.join(name);
+    holdfast_storage::replace_file(&path, credential.secret_pem())
+        .map_err(|source| SuperblockError::Io { path, source })?;
+    give_to_owner(directory, name)
+}
+
+/// Gives a file that root has written to the user who runs the node.
+pub fn give_to_owner(directory: &Path, name: &str) -> Result<(), SuperblockError> {
+    let path = directory.join(name);
+    let give = || {
+        let owner = directory.join(superblock::FILE_NAME).metadata().or_else(|_| directory.metadata())?;
+        match path.symlink_metadata()?.uid() {
+            0 if owner.uid() != 0 => std::os::unix::fs::lchown(&path, Some(owner.uid()), Some(owner.gid())),
+            _ => Ok(()),
+        }
+    };
+    give().map_err(|source| SuperblockError::Io { path, source })
+}
+
+/// The security state of a node.
+#[derive(Debug)]
+pub struct NodeSecurity {
+    directory: PathBuf,
+    keyring: Keyring,
+    credential: Option<Credential>,
+    policy: Option<Policy>,
+    /// The version of the policy that is durable.
+    stored_version: u64,
+}
+
+/// Keeps a node's keyring current until it is dropped.
+#[derive(Debug)]
+pub struct Upkeep(#[expect(dead_code, reason = "dropping it ends the task")] JoinSet<()>);
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+impl NodeSecurity {
+    /// Reads the files. A node that has lost its policy requires TLS; one that has lost its credential does not start. Blocks.
+    pub fn load(directory: &Path) -> Result<Self, SecurityError> {
+        let mut loaded = Self {
+            directory: directory.to_owned(),
+            keyring: Keyring::default(),
+            credential: None,
+            policy: None,
+            stored_version: 0,
+        };
+        if is_enrolled(directory) || directory.join(POLICY.file).exists() {
+            loaded.take_up(Credential::read(&directory.join(CREDENTIAL_FILE))?);
+        }
+        Ok(loaded)
+    }
+
+    /// For the node's listeners and connections.
+    #[must_use]
+    pub fn keyring(&self) -> &Keyring {
+        &self.keyring
+    }
+
+    /// Follows the node's files, reports to the volume managers, and renews the certificate.
+    #[must_use]
+    pub fn maintain(mut self, volmgr: &VolumeManager) -> Upkeep {
+        let volmgr = volmgr.clone();
+        let task = async move {
+            let mut last_error = String::new();
+            loop {
+                let error = self.round(&volmgr).await.err().map(|error| error.to_string()).unwrap_or_default();
+                if !error.is_empty() && error != last_error {
+                    tracing::warn!(error, "cannot update this node's certificate or security policy");
+                }
+                last_error = error;
+                tokio::time::sleep(REPORT_INTERVAL).await;
+            }
+        };
+        Upkeep(JoinSet::from_iter([task]))
+    }
+
+    /// Only follows the files that the node itself maintains, for another listener beside it.
+    #[must_use]
+    pub fn mirror(mut self) -> Upkeep {
+        let task = async move {
+            loop {
+                tokio::time::sleep(REPORT_INTERVAL).await;
+                let directory = self.directory.clone();
+                if let Ok(Ok(Self { credential: Some(credential), policy, .. })) =
+                    spawn_blocking(move || Self::load(&directory)).await
+                {
+                    self.apply(credential, policy);
+                }
+            }
+        };
+        Upkeep(JoinSet::from_iter([task]))
+    }
+
+    /// Uses this credential, and the stored policy if that is newer.
+    fn take_up(&mut self, credential: Credential) {
+        let stored = policy_in(&self.directory);
+        self.stored_version = stored.as_ref().map_or(0, |policy| policy.version);
+        self.apply(credential, stored);
+    }
+
+    fn apply(&mut self, credential: Credential, policy: Option<Policy>) {
+        let newer = policy.filter(|policy| self.policy.as_ref().is_none_or(|known| policy.version > known.version));
+        if newer.is_some() || self.credential.as_ref() != Some(&credential) {
+            self.policy = newer.or(self.policy.take());
+            self.keyring.set(credential.clone(), self.policy.as_ref());
+            self.credential = Some(credential);
+        }
+    }
+
+    async fn round(&mut self, volmgr: &VolumeManager) -> Result<(), Failure> {
+        let path = self.directory.join(CREDENTIAL_FILE);
+        let read = spawn_blocking(move || path.exists().then(|| Credential::read(&path))).await?.transpose();
+        if let Ok(Some(credential)) = &read
+            && self.credential.as_ref() != Some(credential)
+        {
+            self.take_up(credential.clone());
+        }
+        let Some(credential) = self.credential.clone() else { return Ok(read.map(drop)?) };
+        let records = self.keyring.unreported();
+        let (count, request) = (records.len(), ReportRequest { policy_version: self.stored_version, records });
+        // Heartbeats report an unreachable volume manager.
+        let Ok(response) = volmgr.ask(async |channel| SecurityClient::new(channel).report(request).await).await else {
+            return Ok(());
+        };
+        self.keyring.confirm_reported(count);
+        if let Some(policy) = response.policy {
+            // A full disk must not delay a revocation.
+            self.apply(credential, Some(policy.clone()));
+            let (directory, version) = (self.directory.clone(), policy.version);
+            spawn_blocking(move || superblock::write(&directory, POLICY, &policy)).await??;
+            self.stored_version = version;
+        }
+        // A renewal also replaces a file that is damaged or gone.
+        if response.renew || !matches!(read, Ok(Some(_))) { self.renew(volmgr).await } else { Ok(()) }
+    }
+
+    async fn renew(&mut self, volmgr: &VolumeManager) -> Result<(), Failure> {
+        let key = PrivateKey::generate()?;
+        let request = RenewCredentialRequest { public_key: key.public(), ..RenewCredentialRequest::default() };
+        let issued = volmgr.ask(async |channel| SecurityClient::new(channel).renew_credential(request).await).await;
+        let credential = key.credential_in(&issued.map_err(|status| status.message().to_owned())?)?;
+        let (directory, stored) = (self.directory.clone(), credential.clone());
+        spawn_blocking(move || store_credential(&directory, CREDENTIAL_FILE, &stored)).await??;
+        self.apply(credential, None);
+        Ok(())
+    }
+}

@@ -1,0 +1,195 @@
+//! Every method against every kind of peer.
+
+use holdfast_proto::security::{AdminGrant, ClientGrant, NodeGrant, ServiceGrant, ViewerGrant};
+use holdfast_proto::{data, lease, meta};
+
+use super::*;
+
+/// The volume that requests name. The client `stranger` and the service `rival` have other volumes.
+const VOLUME: u64 = 7;
+const NAME: &str = "pvc-a";
+/// Every node has this id, so that only its role can be the reason for a denial.
+const NODE: u64 = 3;
+
+const ADMINS: &str = "open admin";
+const VIEWERS: &str = "open admin viewer volmgr";
+const MANAGERS: &str = "open admin service";
+const NODES: &str = "volmgr metanode datanode";
+const READERS: &str = "open admin client directory squashed read-only";
+const WRITERS: &str = "open admin client directory squashed";
+const DEFERRERS: &str = "open admin client directory";
+
+fn peers() -> Vec<(&'static str, Peer)> {
+    let node = |role: Role| Grant::Node(NodeGrant { role: role.into(), node: NODE });
+    let client = |volume, read_only, directory, root_squash| {
+        let limits = Some(Limits { directory, root_squash, ..Limits::default() });
+        Grant::Client(ClientGrant { volume, read_only, limits, ..ClientGrant::default() })
+    };
+    let grants = [
+        ("admin", Grant::Admin(AdminGrant {})),
+        ("viewer", Grant::Viewer(ViewerGrant {})),
+        ("volmgr", node(Role::Volmgr)),
+        ("metanode", node(Role::Metanode)),
+        ("datanode", node(Role::Datanode)),
+        ("service", Grant::Service(ServiceGrant { volumes: "pvc-*".into() })),
+        ("rival", Grant::Service(ServiceGrant { volumes: "pvc-".into() })),
+        ("client", client(VOLUME, false, 0, false)),
+        ("directory", client(VOLUME, false, 9, false)),
+        ("squashed", client(VOLUME, false, 0, true)),
+        ("read-only", client(VOLUME, true, 0, false)),
+        ("stranger", client(VOLUME + 1, false, 0, false)),
+    ];
+    let holder = |grant| Peer::Holder(Claims { grant, ..Claims::default() }.into());
+    let others = [("open", Peer::Open), ("anonymous", Peer::Anonymous), ("unknown", holder(None))];
+    others.into_iter().chain(grants.map(|(name, grant)| (name, holder(Some(grant))))).collect()
+}
+
+#[track_caller]
+fn check(action: Action<'_>, expected: &str) {
+    let allowed = peers().into_iter().filter(|(_, peer)| authorize(peer, action).is_ok()).map(|(name, _)| name);
+    assert_eq!(allowed.collect::<Vec<_>>().join(" "), expected, "{action:?}");
+}
+
+/// Each row gives variants with the fields that differ from the default, and exactly who is allowed. A table does not compile unless it
+/// has every variant, apart from those after `except`, which the test checks in another way.
+macro_rules! table {
+    ($kind:ident $(except $($other:ident)|+)?, $check:expr; $($($variant:ident $({ $($field:ident: $value:expr),+ })?)|+ => $allowed:expr,)+) => {
+        #[allow(unreachable_patterns, reason = "a variant may have several rows")]
+        let _is_exhaustive = |request: $kind| match request {
+            $($($kind::$other { .. } |)+)? $($($kind::$variant(_))|+)|+ => (),
+        };
+        $($(
+            let request = $kind::$variant(Default::default());
+            $(
+                let $kind::$variant(mut message) = request else { unreachable!() };
+                $(message.$field = $value;)+
+                let request = $kind::$variant(message);
+            )?
+            $check(request, $allowed);
+        )+)+
+    };
+}
+
+#[test]
+fn requests_to_volume_managers() {
+    let check = |request, allowed| check(Action::Volmgr(&request), allowed);
+    let datanode = Role::Datanode.into();
+    table! { VolmgrRequest except ListVolumes | ShowCluster | ListTasks | Security, check;
+        Register { role: datanode } | Register { role: datanode, node: NODE } => "open datanode",
+        Register { role: datanode, node: NODE + 1 } | Heartbeat { node: NODE + 1 } | Renew { node: NODE + 1 } => "open",
+        Heartbeat { node: NODE } => "open volmgr metanode datanode",
+        Heartbeat { node: NODE, tables: vec![Default::default()] } => "open metanode",
+        Heartbeat { node: NODE, disks: vec![Default::default()] } => "open datanode",
+        Renew { node: NODE } | AllocateGroups | ReplaceMember => "open metanode",
+        CreateVolume { name: NAME.into() } | SetVolume { name: NAME.into() } | DeleteVolume { name: NAME.into() } => MANAGERS,
+        SetVolume { name: NAME.into(), new_name: Some("home".into()) } => ADMINS,
+        ShowVolume { name: NAME.into() } => "open admin viewer volmgr service",
+        ShowVolume { volume: VOLUME } => "open admin viewer volmgr client directory squashed read-only",
+        ShowVolume { volume: VOLUME, name: NAME.into() } => VIEWERS,
+        RestoreVolume | SetHealing | RemoveNode | LabelNode | ReplaceMetanode => ADMINS,
+        ChangeVolmgrs | Drain | CancelTask | RequireLevel => ADMINS,
+    }
+    for request in [VolmgrRequest::ListVolumes, VolmgrRequest::ShowCluster, VolmgrRequest::ListTasks] {
+        check(request, VIEWERS);
+    }
+}
+
+#[test]
+fn requests_about_credentials() {
+    let with_tls = peers().into_iter().skip(1).map(|(name, _)| name).collect::<Vec<_>>().join(" ");
+    table! { SecurityRequest, |request, allowed| check(Action::Volmgr(&VolmgrRequest::Security(request)), allowed);
+        Enable => ADMINS,
+        Enable { is_new: true } | Require | Rotate | CreateToken | ListAudit => "admin",
+        CreateCredential | RenewCredential { name: "web".into() } | RevokeCredential | ListCredentials => "admin",
+        Enroll => &with_tls,
+        RenewCredential | Report => NODES,
+        RenewCredential { valid_s: 1 } => "",
+        Delegate { volume: NAME.into() } => "service",
+    }
+}
+
+#[test]
+fn mutations() {
+    use mutation::Op;
+    let check = |op, allowed| {
+        let mutation = Some(meta::Mutation { op: Some(op) });
+        check(
+            Action::Meta(&MetaRequest::Mutate(MutateRequest { volume: VOLUME, mutation, ..Default::default() })),
+            allowed,
+        );
+    };
+    table! { Op, check;
+        OpenSession | CloseSession => READERS,
+        Create | Link | Unlink | Rename | SetAttr | Commit | Fallocate | SetXattr | RemoveXattr | SetAcl => WRITERS,
+        Protect | CopyRange | NoteAccesses | ReserveChunks | ReserveQuota => WRITERS,
+        ReserveInodes | Batch => DEFERRERS,
+        Import | ChangeHold => ADMINS,
+        Refuse | BindSession | ExpireSessions | ReapOrphans | AddGroups | VacateSlot | SetGroupState => "open",
+        ForgetChunks | RaiseFloor | Configure | RaiseFeatureLevel | FreeDead | Swept | AssignSlot | FillSlot => "open",
+        TakeChunks | Repack | MoveDisk | ExpireHolds => "open",
+    }
+}
+
+#[test]
+fn reads() {
+    use read_request::Op;
+    let check = |op, allowed| {
+        check(
+            Action::Meta(&MetaRequest::Read(ReadRequest { volume: VOLUME, op: Some(op), ..Default::default() })),
+            allowed,
+        );
+    };
+    let holding = |rights: Rights| {
+        let files = vec![lease::Kept { rights: rights.bits(), ..Default::default() }];
+        Some(lease::Attach { files, ..Default::default() })
+    };
+    table! { Op, check;
+        Lookup | GetAttr | Open | ReadDirectory | ReadMap | ReadLink | GetXattr | ListXattr | StatFs => READERS,
+        GetGroups | GetNodes | KeepAlive | Watch { attach: holding(Rights::READ) } | Settle | Lock => READERS,
+        Open { writes: true } | Watch { attach: holding(Rights::WRITE) } => WRITERS,
+        Acquire => DEFERRERS,
+        Walk => "open admin client read-only",
+        ListChunks | CheckTable | FindFiles | ListSessions | ListLocks | ListHolds => ADMINS,
+    }
+}
+
+#[test]
+fn other_requests_to_metanodes() {
+    table! { MetaRequest, |request, allowed| check(Action::Meta(&request), allowed);
+        Mutate { volume: VOLUME } | Read { volume: VOLUME } => READERS,
+        Export { volume: VOLUME } => ADMINS,
+        Raft { from: NODE } | Snapshot { from: NODE } => "open metanode",
+        Raft { from: NODE + 1 } | Snapshot { from: NODE + 1 } => "open",
+    }
+}
+
+#[test]
+fn requests_to_datanodes() {
+    let header = || Some(data::ShardHeader { volume: VOLUME, ..Default::default() });
+    let range = |volume| data::ShardRange { volume, ..Default::default() };
+    table! { DataRequest, |request, allowed| check(Action::Data(&request), allowed);
+        Put { header: header() } | Reserve { volume: VOLUME } => WRITERS,
+        Put { header: header(), proof: Some(Default::default()) } => "open datanode",
+        Put | Reserve => ADMINS,
+        Read { ranges: vec![range(VOLUME)] } => "open admin datanode client directory squashed read-only",
+        Read | Read { ranges: vec![range(VOLUME), range(VOLUME + 1)] } => "open admin datanode",
+        List { volume: VOLUME } | Probe => "open admin metanode",
+        Delete { volume: VOLUME } | SetFloor { volume: VOLUME } | DropVolume { volume: VOLUME } => "open metanode",
+        Rebuild { volume: VOLUME } | Repack { header: header() } => "open metanode",
+    }
+}
+
+#[test]
+fn actions_without_a_request() {
+    for action in [Action::VolmgrRaft(NODE), Action::VolmgrRaft(0), Action::Forward, Action::FetchKeys, Action::Metrics]
+    {
+        let allowed = match action {
+            Action::VolmgrRaft(NODE) => "open volmgr",
+            Action::VolmgrRaft(_) => "open",
+            Action::Forward | Action::FetchKeys => "volmgr",
+            Action::Metrics => VIEWERS,
+            Action::Volmgr(_) | Action::Meta(_) | Action::Data(_) => unreachable!("they have tables"),
+        };
+        check(action, allowed);
+    }
+}

@@ -1,0 +1,169 @@
+//! The credential of a node or client, and whom it trusts. Both can change while it runs.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use holdfast_proto::security::{AuditRecord, Claims, Mode, Policy};
+use parking_lot::Mutex;
+use rustls::pki_types::CertificateDer;
+use tokio::sync::watch;
+
+use crate::access::{Action, authorize};
+use crate::credential::{Credential, CredentialError};
+use crate::journal::Journal;
+use crate::peer::{Caller, Denied};
+use crate::time::now_ns;
+use crate::token::Token;
+
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Shared by all clones. The default has no credential: it uses plaintext, and accepts everyone.
+#[derive(Clone, Debug, Default)]
+pub struct Keyring(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    trust: watch::Sender<Arc<Trust>>,
+    epoch: AtomicU64,
+    journal: Mutex<Journal>,
+}
+
+/// The contents of a keyring at one moment.
+#[derive(Debug, Default)]
+pub(crate) struct Trust {
+    pub(crate) credential: Option<Credential>,
+    pub(crate) mode: Mode,
+    pub(crate) authorities: Vec<CertificateDer<'static>>,
+    pub(crate) revoked: BTreeSet<u64>,
+    /// The fingerprint of the only trusted CA, for a host that enrolls.
+    pub(crate) pinned: Option<[u8; 32]>,
+}
+
+impl From<Credential> for Keyring {
+    fn from(credential: Credential) -> Self {
+        let keyring = Self::default();
+        keyring.set(credential, None);
+        keyring
+    }
+}
+
+impl Keyring {
+    /// For a host that has only a join token.
+    #[must_use]
+    pub fn joining(token: &Token) -> Self {
+        let keyring = Self::default();
+        keyring.replace(Trust { mode: Mode::Required, pinned: Some(token.fingerprint), ..Trust::default() });
+        keyring
+    }
+
+    /// Reads a credential, and reloads it whenever the file changes. With `may_be_absent`, plaintext is used until the file appears.
+    /// Must be called inside a tokio runtime.
+    pub fn following(path: &Path, may_be_absent: bool) -> Result<Self, CredentialError> {
+        let keyring = if may_be_absent && !path.exists() { Self::default() } else { Credential::read(path)?.into() };
+        tokio::spawn(follow(Arc::downgrade(&keyring.0), std::path::absolute(path)?));
+        Ok(keyring)
+    }
+
+    /// Replaces the contents. Without a policy, TLS is required and the credential's own CAs are trusted.
+    pub fn set(&self, credential: Credential, policy: Option<&Policy>) {
+        let trust = match policy {
+            None => Trust { mode: Mode::Required, authorities: credential.authorities(), ..Trust::default() },
+            Some(policy) => Trust {
+                mode: Mode::try_from(policy.mode).unwrap_or(Mode::Required),
+                authorities: policy.authorities.iter().map(|authority| authority.certificate.to_vec().into()).collect(),
+                revoked: policy.revoked.iter().copied().collect(),
+                ..Trust::default()
+            },
+        };
+        self.replace(Trust { credential: Some(credential), ..trust });
+    }
+
+    fn replace(&self, trust: Trust) {
+        self.0.trust.send_replace(Arc::new(trust));
+        self.0.epoch.fetch_add(1, Ordering::Release);
+    }
+
+    pub(crate) fn trust(&self) -> Arc<Trust> {
+        Arc::clone(&self.0.trust.borrow())
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<Trust>> {
+        self.0.trust.subscribe()
+    }
+
+    /// Counts the changes of the contents.
+    #[must_use]
+    pub fn epoch(&self) -> u64 {
+        self.0.epoch.load(Ordering::Acquire)
+    }
+
+    /// Its credential.
+    #[must_use]
+    pub fn credential(&self) -> Option<Credential> {
+        self.trust().credential.clone()
+    }
+
+    /// The claims of its credential.
+    #[must_use]
+    pub fn claims(&self) -> Option<Arc<Claims>> {
+        self.trust().credential.as_ref().map(|credential| Arc::clone(credential.claims()))
+    }
+
+    /// The mode that it enforces.
+    #[must_use]
+    pub fn mode(&self) -> Mode {
+        self.0.trust.borrow().mode
+    }
+
+    /// Calls [`authorize`], and records a denial.
+    pub fn permit(&self, caller: &Caller, action: Action<'_>) -> Result<(), Denied> {
+        authorize(&caller.peer, action).inspect_err(|denied| self.record_denial(caller, &denied.0))
+    }
+
+    /// Records a denial in the local log and for the audit log, within a rate limit.
+    pub fn record_denial(&self, caller: &Caller, reason: &str) {
+        self.0.journal.lock().deny(caller, reason, now_ns());
+    }
+
+    /// Records an administrative action that the volume managers do not see.
+    pub fn record_action(&self, caller: &Caller, action: &str) {
+        if self.mode() != Mode::Open {
+            self.0.journal.lock().record(caller, action, now_ns());
+        }
+    }
+
+    /// The oldest records that the volume managers have not confirmed.
+    #[must_use]
+    pub fn unreported(&self) -> Vec<AuditRecord> {
+        self.0.journal.lock().unreported(now_ns())
+    }
+
+    /// The volume managers have stored this many of them.
+    pub fn confirm_reported(&self, count: usize) {
+        self.0.journal.lock().confirm(count);
+    }
+}
+
+/// Ends with the keyring. A file that is missing or invalid leaves the credential in use.
+async fn follow(shared: std::sync::Weak<Shared>, path: PathBuf) {
+    let mut last_error = String::new();
+    loop {
+        tokio::time::sleep(RELOAD_INTERVAL).await;
+        let file = path.clone();
+        let read = tokio::task::spawn_blocking(move || file.exists().then(|| Credential::read(&file))).await;
+        let Some(keyring) = shared.upgrade().map(Keyring) else { return };
+        match read.ok().flatten() {
+            Some(Ok(credential)) if keyring.trust().credential.as_ref() != Some(&credential) => {
+                keyring.set(credential, None);
+            }
+            Some(Err(error)) if error.to_string() != last_error => {
+                last_error = error.to_string();
+                tracing::warn!("{error}");
+            }
+            _ => {}
+        }
+    }
+}

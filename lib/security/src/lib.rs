@@ -1,0 +1,30 @@
+//! Certificates, mutual TLS and authorization ([decision 44](../../../docs/internals/decisions/0044-certificates-are-capabilities.md)).
+//!
+//! A [`Keyring`] holds a process's [`Credential`] and the cluster's policy. It makes and accepts connections, and says which [`Peer`] is at the
+//! other end. [`authorize`] decides whether that peer may make a request.
+//!
+//! This crate is internal: its API may change in any release.
+
+mod access;
+mod admission;
+pub mod authority;
+mod certificate;
+mod connection;
+mod credential;
+mod journal;
+mod keyring;
+mod peer;
+mod stream;
+mod time;
+mod tls;
+mod token;
+
+pub use access::{Action, authorize};
+pub use admission::{Admission, AdmissionLimits, Place};
+pub use connection::{Accepted, Dialed};
+pub use credential::{Credential, CredentialError, PrivateKey, credential_id};
+pub use keyring::Keyring;
+pub use peer::{Caller, Denied, Peer};
+pub use stream::Stream;
+pub use time::{now_s, show_time};
+pub use token::{BadToken, Token};

@@ -1,0 +1,93 @@
+//! Accessors and display forms of the security messages.
+
+use std::fmt;
+
+use crate::control::Role;
+use crate::security::claims::Grant;
+use crate::security::{AuthorityKey, Claims, ClientGrant, EnrollRequest, Mode, NodeGrant};
+
+/// Begins the text of every authorization failure. Released error enums cannot gain a variant, so denials are recognized by it.
+pub const DENIED: &str = "access denied: ";
+
+impl NodeGrant {
+    /// The role; unknown numbers give [`Role::Unknown`].
+    #[must_use]
+    pub fn role(&self) -> Role {
+        Role::try_from(self.role).unwrap_or(Role::Unknown)
+    }
+
+    /// The name of the node's credential, such as `datanode-7`.
+    #[must_use]
+    pub fn name(&self) -> String {
+        format!("{}-{}", self.role().as_str_name().to_lowercase(), self.node)
+    }
+}
+
+impl Claims {
+    /// The kind of credential, as commands and JSON name it.
+    #[must_use]
+    pub fn kind(&self) -> &'static str {
+        match self.grant {
+            Some(Grant::Node(_)) => "node",
+            Some(Grant::Admin(_)) => "admin",
+            Some(Grant::Viewer(_)) => "viewer",
+            Some(Grant::Service(_)) => "service",
+            Some(Grant::Client(_)) => "client",
+            None => "unknown",
+        }
+    }
+
+    /// The grant of a node.
+    #[must_use]
+    pub fn node(&self) -> Option<NodeGrant> {
+        if let Some(Grant::Node(node)) = self.grant { Some(node) } else { None }
+    }
+
+    /// The grant of a client.
+    #[must_use]
+    pub fn client(&self) -> Option<&ClientGrant> {
+        if let Some(Grant::Client(client)) = &self.grant { Some(client) } else { None }
+    }
+
+    /// Time from issue to expiry.
+    #[must_use]
+    pub fn lifetime_s(&self) -> u64 {
+        self.expires_s.abs_diff(self.issued_s)
+    }
+
+    /// What the credential gives access to.
+    #[must_use]
+    pub fn scope(&self) -> String {
+        match &self.grant {
+            Some(Grant::Service(service)) => format!("volumes {}", service.volumes),
+            Some(Grant::Client(client)) => format!(
+                "{}{}{}{}",
+                client.volume_name,
+                client.path.escape_debug(),
+                if client.read_only { ", read-only" } else { "" },
+                if client.limits.is_some_and(|limits| limits.root_squash) { ", root squash" } else { "" }
+            ),
+            Some(Grant::Node(_) | Grant::Admin(_) | Grant::Viewer(_)) | None => "cluster".to_owned(),
+        }
+    }
+}
+
+impl Mode {
+    /// As commands and JSON name it.
+    #[must_use]
+    pub fn name(self) -> String {
+        self.as_str_name().to_lowercase()
+    }
+}
+
+impl fmt::Debug for AuthorityKey {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.debug_struct("AuthorityKey").field("authority", &self.authority).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for EnrollRequest {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.debug_struct("EnrollRequest").field("nodes", &self.nodes).finish_non_exhaustive()
+    }
+}

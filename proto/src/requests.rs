@@ -1,0 +1,109 @@
+//! The requests of each server as one enum, so that authorization and dispatch must both decide every method.
+
+use bytes::Bytes;
+use prost::{DecodeError, Message};
+
+use crate::control::{
+    AllocateGroupsRequest, CancelTaskRequest, ChangeVolmgrsRequest, CreateVolumeRequest, DeleteVolumeRequest,
+    DrainRequest, HeartbeatRequest, LabelNodeRequest, RegisterRequest, RemoveNodeRequest, RenewRequest,
+    ReplaceMemberRequest, ReplaceMetanodeRequest, RequireLevelRequest, RestoreVolumeRequest, SetHealingRequest,
+    SetVolumeRequest, ShowVolumeRequest,
+};
+use crate::{data, meta, method, raft, security};
+
+/// A request to the volume manager, of a node or of a person.
+#[derive(Clone, Debug)]
+#[allow(missing_docs)]
+pub enum VolmgrRequest {
+    Register(RegisterRequest),
+    Heartbeat(HeartbeatRequest),
+    Renew(RenewRequest),
+    AllocateGroups(AllocateGroupsRequest),
+    ReplaceMember(ReplaceMemberRequest),
+    /// Answered when the volume can be mounted.
+    CreateVolume(CreateVolumeRequest),
+    ShowVolume(ShowVolumeRequest),
+    SetVolume(SetVolumeRequest),
+    DeleteVolume(DeleteVolumeRequest),
+    RestoreVolume(RestoreVolumeRequest),
+    ListVolumes,
+    ShowCluster,
+    SetHealing(SetHealingRequest),
+    RemoveNode(RemoveNodeRequest),
+    LabelNode(LabelNodeRequest),
+    ReplaceMetanode(ReplaceMetanodeRequest),
+    /// Answered when the change is over, by the cluster. It may safely be repeated.
+    ChangeVolmgrs(ChangeVolmgrsRequest),
+    Drain(DrainRequest),
+    ListTasks,
+    CancelTask(CancelTaskRequest),
+    /// Answered by the cluster.
+    RequireLevel(RequireLevelRequest),
+    Security(SecurityRequest),
+}
+
+/// A request of the volume managers' service `Security`.
+#[derive(Clone, Debug)]
+#[allow(missing_docs)]
+pub enum SecurityRequest {
+    Enable(security::EnableRequest),
+    Require(security::RequireRequest),
+    Rotate(security::RotateRequest),
+    CreateToken(security::CreateTokenRequest),
+    Enroll(security::EnrollRequest),
+    CreateCredential(security::CreateCredentialRequest),
+    RenewCredential(security::RenewCredentialRequest),
+    Delegate(security::DelegateRequest),
+    RevokeCredential(security::RevokeCredentialRequest),
+    ListCredentials(security::ListCredentialsRequest),
+    ListAudit(security::ListAuditRequest),
+    Report(security::ReportRequest),
+}
+
+macro_rules! framed_requests {
+    ($(#[$doc:meta])* $name:ident { $($method:ident => $variant:ident($message:ty),)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Debug)]
+        #[allow(missing_docs)]
+        pub enum $name {
+            $($variant($message),)*
+        }
+
+        impl $name {
+            /// Decodes the header of a frame; `None` for a method of another server.
+            pub fn decode(number: u16, header: Bytes) -> Option<Result<Self, DecodeError>> {
+                match number {
+                    $(method::$method => Some(<$message>::decode(header).map(Self::$variant)),)*
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+framed_requests! {
+    /// A request to a metanode.
+    MetaRequest {
+        META_MUTATE => Mutate(meta::MutateRequest),
+        META_READ => Read(meta::ReadRequest),
+        META_EXPORT => Export(meta::ExportRequest),
+        RAFT_MESSAGES => Raft(raft::RaftBatch),
+        RAFT_SNAPSHOT => Snapshot(raft::SnapshotPiece),
+    }
+}
+
+framed_requests! {
+    /// A request to a datanode.
+    DataRequest {
+        DATA_PUT => Put(data::PutShardRequest),
+        DATA_READ => Read(data::ReadShardsRequest),
+        DATA_DELETE => Delete(data::DeleteShardsRequest),
+        DATA_SET_FLOOR => SetFloor(data::SetFloorRequest),
+        DATA_LIST => List(data::ListShardsRequest),
+        DATA_DROP_VOLUME => DropVolume(data::DropVolumeRequest),
+        DATA_RESERVE => Reserve(data::ReserveSpaceRequest),
+        DATA_PROBE => Probe(data::ProbeRequest),
+        DATA_REBUILD => Rebuild(data::RebuildShardsRequest),
+        DATA_REPACK => Repack(data::RepackRequest),
+    }
+}

@@ -1,0 +1,36 @@
+//! The responses of the volume manager.
+
+use holdfast_proto::control::{
+    AllocateGroupsResponse, Cluster, DeleteVolumeResponse, Healing, HeartbeatResponse, ListTasksResponse,
+    ListVolumesResponse, Node, RegisterResponse, RenewResponse, ReplaceMemberResponse, ReplaceMetanodeResponse,
+    RestoreVolumeResponse, Task, Volume,
+};
+use holdfast_proto::security::{AuditList, CredentialList, Issued, Overview, ReportResponse};
+
+/// Answer to the request of the same name; a volume to those that make or show one, a task to those that begin or end one.
+#[derive(Clone, Debug, PartialEq)]
+#[allow(missing_docs)]
+pub enum VolmgrResponse {
+    Register(RegisterResponse),
+    Heartbeat(HeartbeatResponse),
+    Renew(RenewResponse),
+    AllocateGroups(AllocateGroupsResponse),
+    ReplaceMember(ReplaceMemberResponse),
+    Volume(Volume),
+    DeleteVolume(DeleteVolumeResponse),
+    RestoreVolume(RestoreVolumeResponse),
+    ListVolumes(ListVolumesResponse),
+    ShowCluster(Cluster),
+    SetHealing(Healing),
+    /// Also to one that labels a node.
+    Node(Node),
+    ReplaceMetanode(ReplaceMetanodeResponse),
+    Task(Task),
+    ListTasks(ListTasksResponse),
+    Security(Overview),
+    /// The certificates are not signed yet.
+    Issued(Issued),
+    Credentials(CredentialList),
+    Audit(AuditList),
+    Report(ReportResponse),
+}

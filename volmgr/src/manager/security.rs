@@ -1,0 +1,239 @@
+//! Decisions about credentials and the security policy. The server signs the certificates that are decided here.
+
+mod overview;
+mod validation;
+
+use holdfast_common::NodeId;
+use holdfast_proto::security::claims::Grant;
+use holdfast_proto::security::command::Change;
+use holdfast_proto::security::{
+    AuditList, AuditRecord, Certificate, Claims, ClientGrant, CredentialList, EnableRequest, Enrollment, Issued, Mode,
+    Renewal, ReportRequest, ReportResponse, RotateRequest,
+};
+use holdfast_proto::{SecurityRequest, VolmgrRequest};
+use holdfast_security::{Action, Denied, Peer, Token, authorize, credential_id};
+
+use super::audit::sanitized;
+use super::{Denial, Manager, Now, VolmgrResponse};
+use crate::state::{ClusterState, Refusal, SECURITY_LEVEL, SecurityRefusal, VOLMGR_NODE};
+
+/// CAs that can be trusted at once. Each one lengthens every certificate chain.
+const AUTHORITIES_MAX: usize = 3;
+
+/// A node's last report.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reported {
+    policy_version: u64,
+    /// The CA of the certificate that it used.
+    authority: u32,
+}
+
+/// Authorizes a request. The listener that accepted the peer may not have the latest policy, so that is checked again.
+pub(super) fn admit(state: &ClusterState, peer: &Peer, request: &VolmgrRequest) -> Result<(), Denied> {
+    let mode = state.security().mode();
+    match (peer, request) {
+        (Peer::Holder(claims), _) if state.security().is_revoked(claims.id) => Err(Denied::revoked(claims)),
+        (Peer::Open, _) if mode == Mode::Required => Err(Denied::missing()),
+        (Peer::Open, VolmgrRequest::Register(it))
+            if mode == Mode::Mixed || (mode == Mode::Enrolling && it.node == 0) =>
+        {
+            Err(Denied("this node is not enrolled; see 'holdfast security join --help'".to_owned()))
+        }
+        _ => authorize(peer, Action::Volmgr(request)),
+    }
+}
+
+fn unless_any(names: &[String], what: &str) -> Result<(), Denial> {
+    if names.is_empty() { Ok(()) } else { Err(Denial::forbidden(format!("{what}: {}", names.join(", ")))) }
+}
+
+/// The credential of this name; without a name, the peer's own.
+fn subject<'a>(state: &'a ClusterState, name: &str, peer: &'a Peer) -> Result<&'a Claims, SecurityRefusal> {
+    let found = if name.is_empty() { peer.claims() } else { state.security().named(name) };
+    found.ok_or_else(|| SecurityRefusal::NoSuchCredential(sanitized(name)))
+}
+
+impl Manager {
+    /// The entry for a request, if it needs one.
+    pub(super) fn plan_security(
+        &mut self,
+        now: Now,
+        state: &ClusterState,
+        request: &SecurityRequest,
+        peer: &Peer,
+    ) -> Result<Option<Change>, Denial> {
+        use SecurityRequest as Request;
+        validation::check(state, request)?;
+        let (mode, overview) = (state.security().mode(), || self.security_overview(now, state));
+        let unenrolled = "these nodes must be enrolled first ('holdfast security join'), or removed";
+        Ok(Some(match request {
+            Request::Enable(request) => self.plan_enabling(now, state, request)?,
+            _ if mode == Mode::Open => return Err(SecurityRefusal::NotEnabled.into()),
+            Request::Require(request) => {
+                if mode == Mode::Enrolling {
+                    unless_any(&overview().unconfirmed, unenrolled)?;
+                }
+                if mode != Mode::Required && !request.force {
+                    unless_any(&overview().unconfirmed, "these nodes have not confirmed that they use TLS")?;
+                    unless_any(
+                        &overview().plaintext,
+                        "these clients would lose access; give them credentials, or unmount them",
+                    )?;
+                }
+                Change::Advance(Mode::Required.into())
+            }
+            Request::Rotate(request) => return self.plan_rotation(now, state, request),
+            Request::CreateToken(request) => Change::CreateToken(request.clone()),
+            Request::Enroll(request) => {
+                // Anyone can send this, so a bad token must not reach the log.
+                let enrollment = Enrollment { token_hash: Token::hash(&request.secret), nodes: request.nodes.clone() };
+                let token =
+                    state.check_enrollment(&enrollment, now.wall_s()).map_err(|refusal| Denied(refusal.to_string()))?;
+                return Ok(token.map(|_| Change::Enroll(enrollment)));
+            }
+            Request::CreateCredential(request) => {
+                // A mount with a credential cannot reach a node without one.
+                let grant = request.claims.as_ref().and_then(|claims| claims.grant.as_ref());
+                if mode == Mode::Enrolling && matches!(grant, Some(Grant::Client(_) | Grant::Service(_))) {
+                    unless_any(&overview().unconfirmed, unenrolled)?;
+                }
+                Change::Create(request.clone())
+            }
+            Request::RenewCredential(request) => {
+                let claims = subject(state, &request.name, peer)?;
+                if claims.node().is_some() && !request.name.is_empty() {
+                    return Err(Denial::forbidden("nodes renew their own credentials"));
+                }
+                let valid_s = if request.valid_s == 0 { claims.lifetime_s() } else { request.valid_s };
+                Change::Renew(Renewal { claims: Some(claims.clone()), valid_s })
+            }
+            Request::RevokeCredential(request) => return plan_revocation(state, &request.name),
+            Request::Report(request) => return Ok(self.hear_report(state, request, peer)),
+            Request::Delegate(_) | Request::ListCredentials(_) | Request::ListAudit(_) => return Ok(None),
+        }))
+    }
+
+    fn plan_enabling(&self, now: Now, state: &ClusterState, request: &EnableRequest) -> Result<Change, Denial> {
+        let founder = request.founder.as_ref().and_then(Claims::node).unwrap_or_default();
+        if !state.volmgrs().has(NodeId(founder.node)) {
+            return Err(Denial::forbidden("security must be enabled on an active volume manager, not on a spare"));
+        }
+        if state.security().mode() == Mode::Open {
+            if !request.is_new {
+                let what = format!("security needs protocol level {SECURITY_LEVEL}; upgrade, start or remove");
+                unless_any(&self.participants_below(now, state, SECURITY_LEVEL), &what)?;
+            } else if state.nodes().keys().any(|node| *node != VOLMGR_NODE) {
+                return Err(Denial::forbidden("this cluster is not new; see 'holdfast security enable --help'"));
+            }
+        }
+        Ok(Change::Enable(request.clone()))
+    }
+
+    fn plan_rotation(&self, now: Now, state: &ClusterState, request: &RotateRequest) -> Result<Option<Change>, Denial> {
+        let security = state.security();
+        if request.finish {
+            if !request.force {
+                let what = "these credentials would stop working; renew or revoke them, or wait for the nodes";
+                unless_any(&self.security_overview(now, state).outdated, what)?;
+            }
+            // Without its volume managers, nothing could be repaired.
+            let members = state.volmgrs().wanted().iter().filter(|node| !self.has_renewed(state, **node));
+            unless_any(
+                &members.map(NodeId::to_string).collect::<Vec<_>>(),
+                "these volume managers have not renewed their certificates",
+            )?;
+            return Ok(Some(Change::DropAuthoritiesBelow(request.current)));
+        }
+        if request.current != security.authority() {
+            return Ok(None);
+        }
+        if security.policy.authorities.len() >= AUTHORITIES_MAX {
+            return Err(Denial::forbidden(
+                "finish the earlier rotations first: 'holdfast security rotate-ca --finish'",
+            ));
+        }
+        Ok(request.next.clone().map(Change::AddAuthority))
+    }
+
+    fn hear_report(&mut self, state: &ClusterState, request: &ReportRequest, peer: &Peer) -> Option<Change> {
+        let claims = peer.claims()?;
+        let node = claims.node()?.node;
+        self.security_reports
+            .insert(NodeId(node), Reported { policy_version: request.policy_version, authority: claims.authority });
+        let stamped = |record: &AuditRecord| {
+            let [actor, address, action] = [&record.actor, &record.address, &record.action].map(|text| sanitized(text));
+            AuditRecord { actor, address, action, node, ..*record }
+        };
+        if !request.records.is_empty() {
+            return Some(Change::Record(AuditList { records: request.records.iter().map(stamped).collect() }));
+        }
+        let are_all_enrolled = state.security().mode() == Mode::Enrolling && self.unconfirmed(state).is_empty();
+        are_all_enrolled.then_some(Change::Advance(Mode::Mixed.into()))
+    }
+
+    /// The response, once the entry is applied.
+    pub(super) fn answer_security(
+        &self,
+        now: Now,
+        state: &ClusterState,
+        request: SecurityRequest,
+        peer: &Peer,
+    ) -> Result<VolmgrResponse, Denial> {
+        use SecurityRequest as Request;
+        let security = state.security();
+        let issued =
+            |certificates| VolmgrResponse::Issued(Issued { certificates, policy: Some(security.policy.clone()) });
+        let certificate =
+            |id, public_key| Certificate { claims: security.claims(id).cloned(), public_key, ..Certificate::default() };
+        Ok(match request {
+            Request::Enable(_)
+            | Request::Require(_)
+            | Request::Rotate(_)
+            | Request::CreateToken(_)
+            | Request::RevokeCredential(_) => VolmgrResponse::Security(self.security_overview(now, state)),
+            Request::Enroll(it) => issued(
+                it.nodes.into_iter().map(|it| certificate(credential_id(&it.public_key), it.public_key)).collect(),
+            ),
+            Request::CreateCredential(it) => issued(vec![certificate(credential_id(&it.public_key), it.public_key)]),
+            Request::RenewCredential(it) => {
+                issued(vec![certificate(subject(state, &it.name, peer)?.id, it.public_key)])
+            }
+            Request::Delegate(it) => {
+                let (volume, info) = state.volume_named(&it.volume).ok_or(Refusal::NoSuchVolume(it.volume))?;
+                let grant = Grant::Client(ClientGrant {
+                    volume: volume.0,
+                    volume_name: info.name.clone(),
+                    ..ClientGrant::default()
+                });
+                // The same CA signs it, so that it ends with the service's own certificate.
+                let claims = Claims { grant: Some(grant), ..subject(state, "", peer)?.clone() };
+                issued(vec![Certificate { claims: Some(claims), public_key: it.public_key, ..Certificate::default() }])
+            }
+            Request::ListCredentials(_) => {
+                VolmgrResponse::Credentials(CredentialList { credentials: security.records().cloned().collect() })
+            }
+            Request::ListAudit(_) => VolmgrResponse::Audit(AuditList { records: security.audit.records() }),
+            Request::Report(it) => {
+                let claims = subject(state, "", peer)?;
+                // A certificate that was issued locally is recorded by its renewal.
+                let is_current = claims.authority == security.authority() && security.claims(claims.id).is_some();
+                let renew = !is_current || now.wall_s() >= claims.issued_s.midpoint(claims.expires_s);
+                let policy = (it.policy_version < security.policy.version).then(|| security.policy.clone());
+                VolmgrResponse::Report(ReportResponse { policy, renew })
+            }
+        })
+    }
+}
+
+fn plan_revocation(state: &ClusterState, name: &str) -> Result<Option<Change>, Denial> {
+    let security = state.security();
+    let Some(claims) = security.named(name) else {
+        let is_repeated =
+            security.records().any(|record| record.claims.as_ref().is_some_and(|claims| claims.name == name));
+        return if is_repeated { Ok(None) } else { Err(SecurityRefusal::NoSuchCredential(sanitized(name)).into()) };
+    };
+    match claims.node().map(|grant| NodeId(grant.node)).filter(|node| state.volmgrs().has(*node)) {
+        Some(member) => Err(Refusal::IsVolmgr(member).into()),
+        None => Ok(Some(Change::Revoke(claims.id))),
+    }
+}

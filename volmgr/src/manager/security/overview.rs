@@ -1,0 +1,64 @@
+//! The security status: who is behind the policy, and what expires soon.
+
+use holdfast_common::NodeId;
+use holdfast_proto::control::ClientLevels;
+use holdfast_proto::security::{Claims, Mode, Overview};
+
+use crate::manager::levels::abridged;
+use crate::manager::{Manager, Now};
+use crate::state::ClusterState;
+
+/// A credential is reported this long before it expires, or in the last third of its lifetime if that is shorter.
+const WARNING_S: u64 = 30 * 24 * 3600;
+const EXPIRING_MAX: usize = 16;
+
+impl Manager {
+    pub(in crate::manager) fn security_overview(&self, now: Now, state: &ClusterState) -> Overview {
+        let (security, now_s) = (state.security(), now.wall_s());
+        if security.mode() == Mode::Open {
+            return Overview::default();
+        }
+        let is_expiring = |claims: &&Claims| {
+            claims.expires_s.saturating_sub_unsigned(WARNING_S.min(claims.lifetime_s() / 3)) <= now_s
+        };
+        let mut expiring: Vec<_> = security.unrevoked().filter(is_expiring).collect();
+        expiring.sort_by_key(|claims| (claims.expires_s < now_s, claims.expires_s));
+        // A node may not have received the certificate that is on record.
+        let is_outdated = |claims: &&Claims| match claims.node().map(|grant| NodeId(grant.node)) {
+            _ if claims.expires_s < now_s || security.policy.authorities.len() < 2 => false,
+            Some(node) if state.nodes().contains_key(&node) => !self.has_renewed(state, node),
+            _ => claims.authority < security.authority(),
+        };
+        let clients = if security.mode() == Mode::Required { Vec::new() } else { self.clients(now, state) };
+        Overview {
+            mode: security.policy.mode,
+            authorities: security.policy.authorities.clone(),
+            unconfirmed: self.unconfirmed(state),
+            plaintext: abridged(clients.into_iter().flat_map(plaintext).collect()),
+            expiring: expiring.into_iter().take(EXPIRING_MAX).cloned().collect(),
+            outdated: abridged(security.unrevoked().filter(is_outdated).map(|claims| claims.name.clone()).collect()),
+            now_s,
+        }
+    }
+
+    pub(super) fn has_renewed(&self, state: &ClusterState, node: NodeId) -> bool {
+        self.security_reports.get(&node).is_some_and(|report| report.authority == state.security().authority())
+    }
+
+    /// Names the nodes that have not stored the current policy.
+    pub(super) fn unconfirmed(&self, state: &ClusterState) -> Vec<String> {
+        let has_confirmed =
+            |id| self.security_reports.get(id).is_some_and(|it| it.policy_version >= state.security().policy.version);
+        let behind = state.nodes().iter().filter(|(id, node)| !node.removed && !has_confirmed(*id));
+        abridged(behind.map(|(id, node)| format!("{} {id} at {}", node.role.title(), node.address)).collect())
+    }
+}
+
+fn plaintext((volume, clients): (&str, Option<&ClientLevels>)) -> Vec<String> {
+    let Some(clients) = clients else { return vec![format!("clients of volume '{volume}' (not reported)")] };
+    clients
+        .unbound
+        .iter()
+        .map(|client| format!("client {} of volume '{volume}' at {}", client.session, client.description))
+        .collect()
+}

@@ -1,0 +1,84 @@
+//! The form and the limits of security requests.
+
+use holdfast_common::VolumeId;
+use holdfast_proto::SecurityRequest;
+use holdfast_proto::security::Claims;
+use holdfast_proto::security::claims::Grant;
+use holdfast_security::authority::{CERTIFICATE_LIFETIME_S, is_public_key};
+
+use crate::manager::Denial;
+use crate::state::{ClusterState, check_volume_name};
+
+const TOKEN_LIFETIME_S_MAX: u64 = 7 * 24 * 3600;
+/// A node renews at half of this, and looks once a second.
+const NODE_LIFETIME_S_MIN: u64 = 10;
+const NODES_PER_HOST_MAX: usize = 256;
+const REPORT_RECORDS_MAX: usize = 64;
+const PATH_BYTES_MAX: usize = 1024;
+
+fn require(holds: bool, message: &str) -> Result<(), Denial> {
+    if holds { Ok(()) } else { Err(Denial::invalid(message)) }
+}
+
+pub(super) fn check(state: &ClusterState, request: &SecurityRequest) -> Result<(), Denial> {
+    use SecurityRequest as Request;
+    let key = |key: &[u8]| require(is_public_key(key), "invalid public key");
+    let lifetime = |valid_s, min_s| {
+        let message = format!("the lifetime of a certificate must be from {min_s} s to 10 years");
+        require((min_s..=CERTIFICATE_LIFETIME_S.unsigned_abs()).contains(&valid_s), &message)
+    };
+    match request {
+        Request::Enable(it) => require(it.authority.as_ref().is_some_and(|it| it.number == 1), "invalid CA"),
+        Request::CreateToken(it) => {
+            require(
+                it.hash.len() == 32 && (1..=3).contains(&it.roles.len()) && it.hosts_count > 0,
+                "a token needs a role and a host",
+            )?;
+            require(
+                (1..=TOKEN_LIFETIME_S_MAX).contains(&it.valid_s),
+                "the lifetime of a token must be from 1 s to 7 days",
+            )?;
+            lifetime(it.certificate_valid_s, NODE_LIFETIME_S_MIN)
+        }
+        Request::Enroll(it) => {
+            require((1..=NODES_PER_HOST_MAX).contains(&it.nodes.len()), "a host can enroll from 1 to 256 nodes")?;
+            it.nodes.iter().try_for_each(|node| key(&node.public_key))
+        }
+        Request::CreateCredential(it) => {
+            check_claims(state, it.claims.as_ref().unwrap_or(&Claims::default()))?;
+            key(&it.public_key).and(lifetime(it.valid_s, 1))
+        }
+        Request::RenewCredential(it) => key(&it.public_key).and(lifetime(it.valid_s.max(1), 1)),
+        Request::Delegate(it) => key(&it.public_key),
+        Request::Report(it) => require(it.records.len() <= REPORT_RECORDS_MAX, "too many audit records"),
+        Request::Require(_)
+        | Request::Rotate(_)
+        | Request::RevokeCredential(_)
+        | Request::ListCredentials(_)
+        | Request::ListAudit(_) => Ok(()),
+    }
+}
+
+fn check_claims(state: &ClusterState, claims: &Claims) -> Result<(), Denial> {
+    require(
+        check_volume_name(&claims.name).is_ok(),
+        "invalid credential name: use 1 to 63 characters from a-z, 0-9, '.', '_' and '-', starting with a letter or a digit",
+    )?;
+    require(
+        !["volmgr-", "metanode-", "datanode-"].iter().any(|prefix| claims.name.starts_with(prefix)),
+        "names that start with 'volmgr-', 'metanode-' or 'datanode-' are reserved for nodes",
+    )?;
+    match &claims.grant {
+        Some(Grant::Admin(_) | Grant::Viewer(_)) => Ok(()),
+        Some(Grant::Service(it)) => require(
+            it.volumes == "*" || check_volume_name(it.volumes.strip_suffix('*').unwrap_or(&it.volumes)).is_ok(),
+            "invalid volume pattern: use a volume name, or the beginning of one followed by '*'",
+        ),
+        Some(Grant::Client(it)) => {
+            require(it.path.len() <= PATH_BYTES_MAX, "the path of the directory is longer than 1,024 bytes")?;
+            let volume = state.volumes().get(&VolumeId(it.volume));
+            require(volume.is_some_and(|volume| volume.name == it.volume_name), "the volume was renamed or deleted")
+        }
+        Some(Grant::Node(_)) | None => Err(Denial::invalid("unsupported kind of credential")),
+    }
+}

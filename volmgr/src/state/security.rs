@@ -1,0 +1,272 @@
+//! The security policy, the credentials that were issued, and the join tokens. None of it is secret. Every command may be applied twice.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use holdfast_common::NodeId;
+use holdfast_proto::cluster::{ClusterReply, MinimumLevels};
+use holdfast_proto::control::Role;
+use holdfast_proto::security::claims::Grant;
+use holdfast_proto::security::command::Change;
+use holdfast_proto::security::{
+    Applicant, AuditRecord, Claims, CreateCredentialRequest, CreateTokenRequest, CredentialRecord, EnableRequest,
+    Enrollment, Mode, NodeGrant, Policy, Renewal, State, TokenRecord,
+};
+use holdfast_security::credential_id;
+
+use super::ClusterState;
+use super::audit::AuditLog;
+use super::refusal::SecurityRefusal as Refusal;
+
+/// The protocol level that knows credentials.
+pub(crate) const SECURITY_LEVEL: u32 = 3;
+const CREDENTIALS_MAX: usize = 1 << 16;
+const TOKENS_MAX: usize = 1024;
+/// Expired records are kept this long: a refusal can name the cause, and a revocation outlasts clocks that are behind.
+const RETENTION_S: i64 = 7 * 24 * 3600;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Security {
+    pub(crate) policy: Policy,
+    credentials: BTreeMap<u64, CredentialRecord>,
+    tokens: BTreeMap<Bytes, TokenRecord>,
+    pub(crate) audit: AuditLog,
+}
+
+impl Eq for Security {}
+
+impl Security {
+    pub(crate) fn mode(&self) -> Mode {
+        self.policy.mode()
+    }
+
+    /// Number of the CA that signs.
+    pub(crate) fn authority(&self) -> u32 {
+        self.policy.authorities.last().map_or(0, |authority| authority.number)
+    }
+
+    pub(crate) fn records(&self) -> impl Iterator<Item = &CredentialRecord> {
+        self.credentials.values()
+    }
+
+    pub(crate) fn claims(&self, id: u64) -> Option<&Claims> {
+        self.credentials.get(&id)?.claims.as_ref()
+    }
+
+    pub(crate) fn is_revoked(&self, id: u64) -> bool {
+        self.credentials.get(&id).is_some_and(|record| record.revoked)
+    }
+
+    /// The credentials that are not revoked, including expired ones.
+    pub(crate) fn unrevoked(&self) -> impl Iterator<Item = &Claims> {
+        self.records().filter(|record| !record.revoked).filter_map(|record| record.claims.as_ref())
+    }
+
+    pub(crate) fn named(&self, name: &str) -> Option<&Claims> {
+        self.unrevoked().find(|claims| claims.name == name)
+    }
+
+    pub(super) fn record(&mut self, record: AuditRecord) {
+        if self.mode() != Mode::Open {
+            self.audit.append(record);
+        }
+    }
+
+    pub(super) fn to_snapshot(&self) -> Option<State> {
+        (self.mode() != Mode::Open).then(|| State {
+            policy: Some(self.policy.clone()),
+            credentials: self.records().cloned().collect(),
+            tokens: self.tokens.values().cloned().collect(),
+            audit: self.audit.records(),
+        })
+    }
+
+    pub(super) fn from_snapshot(state: State) -> Option<Self> {
+        Some(Self {
+            policy: state.policy.filter(|policy| policy.mode() != Mode::Open)?,
+            credentials: state
+                .credentials
+                .into_iter()
+                .map(|record| Some((record.claims.as_ref()?.id, record)))
+                .collect::<Option<_>>()?,
+            tokens: state.tokens.into_iter().map(|token| (token.hash.clone(), token)).collect(),
+            audit: AuditLog::restore(state.audit),
+        })
+    }
+
+    fn change_policy(&mut self, change: impl FnOnce(&mut Policy)) {
+        let before = self.policy.clone();
+        change(&mut self.policy);
+        self.policy.version = before.version.saturating_add((self.policy != before).into());
+    }
+
+    fn publish_revoked(&mut self) {
+        let revoked = self.credentials.iter().filter(|(_, record)| record.revoked).map(|(id, _)| *id).collect();
+        self.change_policy(|policy| policy.revoked = revoked);
+    }
+
+    fn has_key(&self, public_key: &Bytes) -> bool {
+        self.credentials.get(&credential_id(public_key)).is_some_and(|record| record.public_key == *public_key)
+    }
+
+    fn check_new(&self, name: &str, public_key: &[u8], now_s: i64) -> Result<(), Refusal> {
+        if self.named(name).is_some() || self.credentials.contains_key(&credential_id(public_key)) {
+            return Err(Refusal::NameTaken(name.to_owned()));
+        }
+        let kept_count = self.records().filter(|record| is_kept(record.valid_until_s, now_s)).count();
+        if kept_count < CREDENTIALS_MAX { Ok(()) } else { Err(Refusal::TooMany("credentials", CREDENTIALS_MAX)) }
+    }
+
+    /// Records a new certificate of a credential, which may be new too.
+    fn issue(&mut self, claims: Claims, public_key: Bytes, valid_s: u64, issued_s: i64) {
+        let (expires_s, authority) = (issued_s.saturating_add_unsigned(valid_s), self.authority());
+        let record =
+            self.credentials.entry(claims.id).or_insert_with(|| CredentialRecord { public_key, ..Default::default() });
+        record.claims = Some(Claims { issued_s, expires_s, authority, ..claims });
+        record.valid_until_s = record.valid_until_s.max(expires_s);
+        self.credentials.retain(|_, record| is_kept(record.valid_until_s, issued_s));
+    }
+
+    fn create(
+        &mut self,
+        CreateCredentialRequest { claims, valid_s, public_key }: CreateCredentialRequest,
+        now_s: i64,
+    ) -> Result<(), Refusal> {
+        if !self.has_key(&public_key) {
+            let claims = Claims { id: credential_id(&public_key), ..claims.unwrap_or_default() };
+            self.check_new(&claims.name, &public_key, now_s)?;
+            self.issue(claims, public_key, valid_s, now_s);
+        }
+        Ok(())
+    }
+
+    fn create_token(&mut self, request: CreateTokenRequest, now_s: i64) -> Result<(), Refusal> {
+        let CreateTokenRequest { hash, roles, hosts_count, valid_s, certificate_valid_s } = request;
+        if self.tokens.values().filter(|token| token.expires_s > now_s).count() >= TOKENS_MAX {
+            return Err(Refusal::TooMany("unexpired join tokens", TOKENS_MAX));
+        }
+        self.tokens.retain(|_, token| is_kept(token.expires_s, now_s));
+        let expires_s = now_s.saturating_add_unsigned(valid_s);
+        self.tokens.entry(hash.clone()).or_insert(TokenRecord {
+            hash,
+            roles,
+            hosts_left: hosts_count,
+            expires_s,
+            certificate_valid_s,
+        });
+        Ok(())
+    }
+}
+
+fn is_kept(expires_s: i64, now_s: i64) -> bool {
+    expires_s.saturating_add(RETENTION_S) > now_s
+}
+
+impl ClusterState {
+    pub(crate) fn security(&self) -> &Security {
+        &self.security
+    }
+
+    pub(super) fn change_security(&mut self, change: Change, now_s: i64) -> Result<ClusterReply, Refusal> {
+        let security = &mut self.security;
+        let newest = security.authority();
+        match change {
+            Change::Enable(request) => self.enable_security(request)?,
+            _ if security.mode() == Mode::Open => return Err(Refusal::NotEnabled),
+            Change::Advance(mode) => {
+                security.change_policy(|policy| {
+                    policy.set_mode(policy.mode().max(Mode::try_from(mode).unwrap_or_default()))
+                });
+            }
+            Change::AddAuthority(next) => {
+                security
+                    .change_policy(|policy| policy.authorities.extend(Some(next).filter(|next| next.number > newest)));
+            }
+            Change::DropAuthoritiesBelow(number) => {
+                security.change_policy(|policy| {
+                    policy.authorities.retain(|authority| authority.number >= number.min(newest))
+                });
+            }
+            Change::CreateToken(request) => security.create_token(request, now_s)?,
+            Change::Enroll(enrollment) => self.enroll(enrollment, now_s)?,
+            Change::Create(request) => security.create(request, now_s)?,
+            Change::Renew(Renewal { claims, valid_s }) => match claims.unwrap_or_default() {
+                claims if security.is_revoked(claims.id) => return Err(Refusal::NoSuchCredential(claims.name)),
+                claims => security.issue(claims, Bytes::new(), valid_s, now_s),
+            },
+            Change::Revoke(id) => {
+                security.credentials.entry(id).and_modify(|record| record.revoked = true);
+                security.publish_revoked();
+            }
+            Change::Record(list) => list.records.into_iter().for_each(|record| security.record(record)),
+        }
+        Ok(ClusterReply::default())
+    }
+
+    fn enable_security(&mut self, EnableRequest { authority, founder, is_new }: EnableRequest) -> Result<(), Refusal> {
+        let (authority, founder) = (authority.unwrap_or_default(), founder.unwrap_or_default());
+        if self.security.mode() != Mode::Open {
+            return if self.security.policy.authorities.contains(&authority) {
+                Ok(())
+            } else {
+                Err(Refusal::AlreadyEnabled)
+            };
+        }
+        self.require_levels(MinimumLevels { nodes: SECURITY_LEVEL, clients: SECURITY_LEVEL });
+        let mode = if is_new { Mode::Required } else { Mode::Enrolling };
+        self.security.policy =
+            Policy { version: 1, mode: mode.into(), authorities: vec![authority], revoked: Vec::new() };
+        let (valid_s, issued_s) = (founder.lifetime_s(), founder.issued_s);
+        self.security.issue(founder, Bytes::new(), valid_s, issued_s);
+        Ok(())
+    }
+
+    /// The token, or `None` if this enrollment has been applied already.
+    pub(crate) fn check_enrollment(
+        &self,
+        enrollment: &Enrollment,
+        now_s: i64,
+    ) -> Result<Option<&TokenRecord>, Refusal> {
+        let token = self.security.tokens.get(&enrollment.token_hash).ok_or(Refusal::UnknownToken)?;
+        if token.expires_s <= now_s {
+            return Err(Refusal::ExpiredToken);
+        }
+        let is_enrolled = |Applicant { public_key, .. }: &Applicant| {
+            self.security.has_key(public_key)
+                && self.security.credentials[&credential_id(public_key)].token_hash == token.hash
+        };
+        if enrollment.nodes.iter().all(is_enrolled) {
+            return Ok(None);
+        }
+        if token.hosts_left == 0 {
+            return Err(Refusal::UsedToken);
+        }
+        let (mut ids, mut keys) = (BTreeSet::new(), BTreeSet::new());
+        for Applicant { role, node, public_key } in &enrollment.nodes {
+            let grant = NodeGrant { role: *role, node: *node };
+            if !token.roles.contains(role) || grant.role() == Role::Unknown {
+                return Err(Refusal::RoleNotAllowed(grant.role().title()));
+            }
+            let is_known = || self.nodes.get(&NodeId(*node)).is_some_and(|known| known.role == grant.role());
+            if !keys.insert(credential_id(public_key)) || (*node != 0 && !(ids.insert(*node) && is_known())) {
+                return Err(Refusal::NoSuchNode(grant.name()));
+            }
+            self.security.check_new(&grant.name(), public_key, now_s)?;
+        }
+        Ok(Some(token))
+    }
+
+    fn enroll(&mut self, enrollment: Enrollment, now_s: i64) -> Result<(), Refusal> {
+        let Some(token) = self.check_enrollment(&enrollment, now_s)?.cloned() else { return Ok(()) };
+        for Applicant { role, node, public_key } in enrollment.nodes {
+            let (id, grant) =
+                (credential_id(&public_key), NodeGrant { role, node: if node == 0 { self.next_node } else { node } });
+            self.next_node += u64::from(node == 0);
+            let claims = Claims { id, name: grant.name(), grant: Some(Grant::Node(grant)), ..Claims::default() };
+            self.security.issue(claims, public_key, token.certificate_valid_s, now_s);
+            self.security.credentials.entry(id).and_modify(|record| record.token_hash = token.hash.clone());
+        }
+        self.security.tokens.insert(token.hash.clone(), TokenRecord { hosts_left: token.hosts_left - 1, ..token });
+        Ok(())
+    }
+}

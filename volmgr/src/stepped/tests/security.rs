@@ -1,0 +1,164 @@
+//! Enabling security, join tokens, revocation and the audit log.
+
+use holdfast_common::limits::PROTOCOL_LEVEL;
+use holdfast_proto::SecurityRequest as Request;
+use holdfast_proto::control::{ClientLevels, OlderClient};
+use holdfast_proto::security::claims::Grant;
+use holdfast_proto::security::{
+    AdminGrant, Applicant, AuditRecord, Authority, Claims, CreateCredentialRequest, CreateTokenRequest, EnableRequest,
+    EnrollRequest, Mode, NodeGrant, ReportRequest, RequireRequest, RevokeCredentialRequest,
+};
+use holdfast_security::Token;
+
+use super::*;
+use crate::state::ClusterState;
+
+const SECRET: &[u8] = b"sixteen bytes...";
+
+fn admin() -> Claims {
+    Claims { name: "root".into(), grant: Some(Grant::Admin(AdminGrant {})), ..Claims::default() }
+}
+
+fn founder() -> Claims {
+    let grant = NodeGrant { role: Role::Volmgr.into(), node: 1 };
+    Claims { id: 1, name: grant.name(), expires_s: 1 << 28, authority: 1, grant: Some(Grant::Node(grant)), issued_s: 0 }
+}
+
+fn key(number: u8) -> bytes::Bytes {
+    [&[4][..], &[number; 64]].concat().into()
+}
+
+fn enabling(is_new: bool) -> Request {
+    let authority = Some(Authority { number: 1, ..Authority::default() });
+    Request::Enable(EnableRequest { authority, founder: Some(founder()), is_new })
+}
+
+impl Rig {
+    fn secure() -> Self {
+        let mut rig = Self::new(Sabotage::None);
+        rig.by(admin(), enabling(true)).unwrap();
+        rig
+    }
+
+    fn call_as(&mut self, peer: Peer, request: Request) -> Result<VolmgrResponse, String> {
+        self.volmgr.handle_as(self.now, 0, VolmgrRequest::Security(request), peer);
+        self.settle();
+        self.answers.remove(&0).unwrap().map_err(|denial| denial.detail)
+    }
+
+    fn by(&mut self, claims: Claims, request: Request) -> Result<VolmgrResponse, String> {
+        self.call_as(Peer::Holder(claims.into()), request)
+    }
+
+    fn invite(&mut self, hosts_count: u32) {
+        let (hash, roles) = (Token::hash(SECRET), vec![Role::Datanode.into()]);
+        let request = CreateTokenRequest { hash, roles, hosts_count, valid_s: 60, certificate_valid_s: 1000 };
+        self.by(admin(), Request::CreateToken(request)).unwrap();
+    }
+
+    fn enroll(&mut self, role: Role, node: u64, key_number: u8) -> Result<Claims, String> {
+        let nodes = vec![Applicant { role: role.into(), node, public_key: key(key_number) }];
+        self.call_as(Peer::Anonymous, Request::Enroll(EnrollRequest { secret: SECRET.into(), nodes })).map(issued)
+    }
+}
+
+fn issued(response: VolmgrResponse) -> Claims {
+    let VolmgrResponse::Issued(mut issued) = response else { panic!("{response:?}") };
+    issued.certificates.remove(0).claims.unwrap()
+}
+
+#[track_caller]
+fn refused<T: std::fmt::Debug>(result: Result<T, String>, words: &str) {
+    assert!(result.as_ref().is_err_and(|text| text.contains(words)), "'{words}' is expected: {result:?}");
+}
+
+#[test]
+fn enabling_names_the_nodes_and_clients_that_are_too_old() {
+    let mut rig = Rig::new(Sabotage::None);
+    let nodes = rig.populate();
+    rig.active(&nodes);
+    let report = rig.report_of(&nodes, true);
+    let run_at = |rig: &mut Rig, level, older| {
+        for (index, node) in nodes.iter().enumerate() {
+            rig.beat(HeartbeatRequest {
+                protocol_level: if index == 8 { level } else { PROTOCOL_LEVEL },
+                ..heartbeat(node)
+            })
+            .unwrap();
+        }
+        let mut report = HeartbeatRequest { protocol_level: PROTOCOL_LEVEL, ..report.clone() };
+        report.tables[0].clients = Some(ClientLevels { lowest: Some(level), older, ..ClientLevels::default() });
+        rig.beat(report).unwrap();
+    };
+    run_at(&mut rig, 2, vec![OlderClient { session: 7, level: 2, description: "host:/mnt".into() }]);
+    let names = ": datanode 10 at host9:1 (level 2), client 7 of volume 'demo' (host:/mnt, level 2)";
+    refused(rig.call_as(Peer::Open, enabling(false)), names);
+    refused(rig.by(admin(), enabling(true)), "not new");
+    assert_eq!(rig.volmgr.cluster_state().security().mode(), Mode::Open);
+
+    run_at(&mut rig, PROTOCOL_LEVEL, vec![]);
+    (0..2).for_each(|_| drop(rig.call_as(Peer::Open, enabling(false)).unwrap()));
+    assert!(rig.beat(HeartbeatRequest { protocol_level: 2, ..heartbeat(&nodes[8]) }).is_err());
+    refused(rig.by(admin(), Request::Require(RequireRequest { force: true })), "metanode 2 at host1:1");
+
+    // A token can claim an existing node once, and only in that node's role.
+    rig.invite(5);
+    assert_eq!(rig.enroll(Role::Datanode, 10, 1).unwrap().name, "datanode-10");
+    refused(rig.enroll(Role::Datanode, 10, 2), "datanode-10");
+    refused(rig.enroll(Role::Datanode, 2, 2), "datanode-2");
+}
+
+#[test]
+fn a_token_is_used_once_even_if_requests_are_repeated_across_a_crash() {
+    let mut rig = Rig::secure();
+    refused(rig.enroll(Role::Datanode, 0, 1), "token");
+    rig.invite(1);
+    refused(rig.enroll(Role::Volmgr, 0, 1), "volume manager");
+    let first = rig.enroll(Role::Datanode, 0, 1).unwrap();
+    rig.crash();
+    rig.invite(1);
+    assert_eq!(rig.enroll(Role::Datanode, 0, 1), Ok(first));
+    refused(rig.enroll(Role::Datanode, 0, 2), "used");
+    rig.now.wall_ns += 60_000_000_000;
+    refused(rig.enroll(Role::Datanode, 0, 1), "expired");
+    let snapshot = rig.volmgr.cluster_state().to_snapshot();
+    assert!(!snapshot.windows(SECRET.len()).any(|bytes| bytes == SECRET));
+    assert_eq!(&ClusterState::from_snapshot(&snapshot).unwrap(), rig.volmgr.cluster_state());
+}
+
+#[test]
+fn a_revocation_survives_a_crash_and_the_reuse_of_the_name() {
+    let mut rig = Rig::secure();
+    let create = |number| {
+        let claims = Some(Claims { name: "ops".into(), ..admin() });
+        Request::CreateCredential(CreateCredentialRequest { claims, valid_s: 1000, public_key: key(number) })
+    };
+    let revoke = |name: &str| Request::RevokeCredential(RevokeCredentialRequest { name: name.into() });
+    let first = issued(rig.by(admin(), create(1)).unwrap());
+    refused(rig.by(admin(), create(2)), "'ops'");
+    (0..2).for_each(|_| drop(rig.by(admin(), revoke("ops")).unwrap()));
+    rig.crash();
+    let second = issued(rig.by(admin(), create(2)).unwrap());
+    assert_eq!(rig.volmgr.cluster_state().security().policy.revoked, [first.id]);
+    refused(rig.by(first, revoke("ops")), "was revoked");
+    refused(rig.by(second, revoke("volmgr-1")), "volume manager");
+    assert!(rig.register(Role::Datanode, 1, 1, 0).unwrap_err().detail.contains("requires a credential"));
+}
+
+#[test]
+fn denials_are_recorded_once_and_do_not_displace_changes() {
+    let mut rig = Rig::secure();
+    rig.invite(1);
+    let changes = rig.volmgr.cluster_state().security().audit.records();
+    assert_eq!(changes.iter().map(|record| &record.actor[..]).collect::<Vec<_>>(), ["root", "root"]);
+    for batch in (0..70).chain([69]) {
+        let denial =
+            |number| AuditRecord { id: batch * 64 + number, denied: true, action: "a\nb".into(), ..Default::default() };
+        rig.by(founder(), Request::Report(ReportRequest { policy_version: 1, records: (0..64).map(denial).collect() }))
+            .unwrap();
+    }
+    let records = rig.volmgr.cluster_state().security().audit.records();
+    assert_eq!(records[..2], changes);
+    assert!(records[2..].iter().map(|record| record.id).eq(6 * 64..70 * 64));
+    assert!(records[2..].iter().all(|record| record.node == 1 && !record.action.contains('\n')));
+}

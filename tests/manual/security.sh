@@ -1,0 +1,65 @@
+#!/bin/bash
+# The manual's examples for security: first on a new secure cluster, then on an open one that is secured while it is mounted.
+
+fails() {
+    ! "$@"
+}
+
+follow docs/security.md#create-a-secure-cluster
+fails holdfast volume list --credential none
+follow docs/security.md#enroll-nodes
+
+follow docs/credentials.md#create-a-credential
+follow docs/credentials.md#use-a-credential
+query 'any(.credential == "web")' client list demo
+follow docs/monitoring.md#metrics-in-a-secure-cluster
+
+follow docs/credentials.md#restrictions
+echo hello > /mnt/web/public/file
+grep hello /mnt/public/file
+fails touch /mnt/public/file
+follow docs/credentials.md#revoke-a-credential
+retry fails cat /mnt/public/file
+umount /mnt/public
+
+follow docs/credentials.md#expiry-and-renewal
+follow docs/credentials.md#rotate-the-ca 1
+follow docs/credentials.md#rotate-the-ca 2
+retry query '.outdated_credentials == []' security status
+follow docs/credentials.md#rotate-the-ca 3
+retry touch /mnt/web/rotated
+umount /mnt/web /mnt/demo
+
+follow docs/credentials.md#replace-a-lost-admin-credential
+follow docs/security.md#audit-log
+query 'any(.actor == "admin" and (.action | test("revoke.*guests")))' audit
+stop_all
+unset HOLDFAST_CREDENTIAL
+rm web.pem
+
+# The separate datanode stands in for a second host.
+cat > /etc/holdfast/holdfast.toml << END
+volmgr = { dir = "/srv/open/volmgr", listen = "127.0.0.1:7400" }
+metanode = { dir = "/srv/open/metanode", listen = "127.0.0.1:7401" }
+datanode = [{ dir = "/srv/open/datanode1", disks = "/srv/open/disk1", listen = "127.0.0.1:7402" }]
+END
+mkdir -p /srv/open/disk1 /mnt/photos
+holdfast format
+start holdfast serve
+holdfast datanode format --dir /srv/open/datanode2 --disk /srv/open/disk2
+holdfast datanode serve --dir /srv/open/datanode2 --disk /srv/open/disk2 --listen 127.0.0.1:7403
+retry holdfast volume create photos --code 1+1
+holdfast mount 127.0.0.1:7400/photos /mnt/photos
+echo before > /mnt/photos/file
+
+{
+    follow docs/security.md#secure-a-running-cluster 1
+} > enabled
+HOLDFAST_JOIN_TOKEN=$(grep -o 'hf1\.[0-9a-f.]*' enabled) holdfast security join --dir /srv/open/datanode2
+follow docs/security.md#secure-a-running-cluster 2
+follow docs/security.md#secure-a-running-cluster 3
+follow docs/security.md#secure-a-running-cluster 4
+fails holdfast volume list --credential none
+echo after >> /mnt/photos/file
+umount /mnt/photos
+stop_all

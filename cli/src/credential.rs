@@ -72,22 +72,24 @@ struct Output {
 impl Output {
     fn prepare(path: Option<PathBuf>, name: &str, may_replace: bool) -> Result<Self> {
         let path = path.unwrap_or_else(|| format!("{name}.pem").into());
+        if path == Path::new("-") {
+            bail!("a credential is written only to a file; name one with --out");
+        }
         if path.symlink_metadata().is_ok()
             && !(may_replace && Credential::read(&path).is_ok_and(|former| former.claims().name == name))
         {
             bail!("{} already exists; name another file with --out", path.display());
         }
         let open = || {
-            let temporary = NamedTempFile::new_in(std::path::absolute(&path)?.parent().unwrap_or(Path::new("/")))?;
+            let temporary =
+                NamedTempFile::new_in(std::path::absolute(&path)?.parent().unwrap_or(Path::new("/")).canonicalize()?)?;
             if let Ok(former) = path.metadata() {
                 std::os::unix::fs::fchown(&temporary, Some(former.uid()), Some(former.gid()))?;
                 temporary.as_file().set_permissions(former.permissions())?;
             }
             std::io::Result::Ok(temporary)
         };
-        let temporary = open()
-            .map_err(|error| std::io::Error::from(error.kind()))
-            .with_context(|| format!("cannot write {}", path.display()))?;
+        let temporary = open().with_context(|| format!("cannot write {}", path.display()))?;
         Ok(Self { path, temporary })
     }
 

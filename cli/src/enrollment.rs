@@ -28,6 +28,8 @@ const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(CERTIFICATE_LIFETIME_
 const LOCAL_ADMIN: &str = "(CA key)";
 const LOCAL_ADMIN_LIFETIME_S: i64 = 600;
 const ADMIN: &str = "admin";
+/// Exists in the first volume manager's directory until a new secure cluster is set up.
+const UNFINISHED_FILE: &str = "security-unfinished";
 /// The volume manager that creates a cluster.
 const FOUNDER: NodeGrant = NodeGrant { role: Role::Volmgr as i32, node: 1 };
 /// Longest wait for a running volume manager to take up its certificate.
@@ -140,13 +142,21 @@ impl LocalAuthority {
     /// Prepares the directory of a new cluster's first volume manager before it is formatted, so that it never serves without TLS.
     pub(crate) fn prepare_new(dir: &Path) -> Result<()> {
         holdfast_storage::create_directories(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        holdfast_storage::replace_file(&dir.join(UNFINISHED_FILE), &[])?;
+        security::give_to_owner(dir, UNFINISHED_FILE)?;
         let created = Self::create(dir, Mode::Required)?;
         Ok(security::enroll(dir, &created.issue_own(FOUNDER)?, &created.policy)?)
     }
 
-    /// Whether [`Self::establish`] is still to be called.
+    /// Whether [`Self::establish`] and [`Self::finish`] are still to be called.
     pub(crate) fn is_new(&self) -> bool {
-        self.policy.version == 0 && self.policy.mode() == Mode::Required && !self.admin_file().exists()
+        self.dir.join(UNFINISHED_FILE).exists()
+    }
+
+    pub(crate) fn finish(&self) -> Result<()> {
+        let marker = self.dir.join(UNFINISHED_FILE);
+        std::fs::remove_file(&marker)?;
+        Ok(holdfast_storage::sync_parent(&marker)?)
     }
 
     /// Registers the CA of a new cluster, whose volume manager now runs. Returns the path of the admin credential.

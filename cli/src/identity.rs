@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use anyhow::Result;
-use holdfast_client::MountBuilder;
+use anyhow::{Result, anyhow};
+use holdfast_client::{Error, MountBuilder};
+use holdfast_proto::DENIED;
 use holdfast_security::{Credential, Keyring};
 
 use crate::config;
@@ -85,6 +86,16 @@ impl MountIdentity {
             Self::Plaintext => builder,
             Self::File(path) => builder.credential(path),
             Self::Expected(path) => builder.credential_if_present(path),
+        }
+    }
+
+    /// Adds the file to a denial.
+    pub(crate) fn explain(&self, error: Error) -> anyhow::Error {
+        match (self, error.to_string().split_once(DENIED)) {
+            (Self::File(path) | Self::Expected(path), Some((_, reason))) => {
+                anyhow!("{DENIED}{reason} ({} {})", if path.exists() { "using" } else { "cannot find" }, path.display())
+            }
+            _ => error.into(),
         }
     }
 

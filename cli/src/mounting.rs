@@ -103,7 +103,7 @@ impl Mounted {
             builder = builder.async_directories(is_on);
         }
         let file_system = tokio::select! {
-            mounted = builder.mount() => mounted?,
+            mounted = builder.mount() => mounted.map_err(|error| request.identity.explain(error))?,
             error = Box::pin(unreachable::give_up(request.volmgr, &request.identity, request.volume, MOUNT_DEADLINE)) => return Err(error),
         };
         let source = [request.volmgr, request.volume, request.subdirectory].join("/").trim_end_matches('/').to_owned();

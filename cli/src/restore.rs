@@ -15,7 +15,7 @@ use crate::admin::{observer, print};
 use crate::confirm;
 use crate::output::listing;
 
-const NO_HOLDS: &str = "cannot list the export holds (they require upgraded metanodes)";
+const NO_HOLDS: &str = "cannot list the export holds (they require upgraded metanodes, and admin rights)";
 
 pub(crate) async fn export(
     admin: &Admin,

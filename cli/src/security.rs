@@ -45,7 +45,7 @@ pub(crate) async fn run(SecurityArgs { command, admin: args }: SecurityArgs) -> 
             let admin = args.connect().await?;
             admin
                 .await_security(|it| {
-                    it.mode() != Mode::Enrolling && (force || it.unconfirmed.is_empty() && it.plaintext.is_empty())
+                    it.mode() != Mode::Enrolling && it.unconfirmed.is_empty() && (force || it.plaintext.is_empty())
                 })
                 .await?;
             admin.require_security(force).await?;
@@ -54,6 +54,11 @@ pub(crate) async fn run(SecurityArgs { command, admin: args }: SecurityArgs) -> 
         SecurityCommand::RotateCa { finish, force } => {
             let admin = args.connect().await?;
             let rotated = admin.rotate_authority(finish, force).await?;
+            if finish {
+                eprintln!(
+                    "holdfast: clients trust servers of the earlier CA until their credentials are renewed once more"
+                );
+            }
             // A forced finish may have ended the caller's own credential.
             admin.await_security(|it| it.unconfirmed.is_empty()).await.unwrap_or(rotated)
         }

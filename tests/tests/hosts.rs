@@ -154,6 +154,7 @@ fn a_host_is_replaced_as_the_manual_says_while_its_volume_is_used(_: &mut Room) 
 
 /// By `status`, and by the segment files: each chunk of each file is on as many hosts as it has shards.
 fn assert_fully_redundant(hosts: &mut Hosts, serving: &[usize]) {
+    make_client_admin(hosts);
     hosts.wait_until_well();
     // Chunks may be packed anew between the two looks.
     wait::for_state("every shard is on a host of its own", seconds(30), || {
@@ -236,13 +237,22 @@ fn hosts_are_upgraded_one_by_one_and_then_made_secure(_: &mut Room) {
         [1, 3]
             .into_iter()
             .for_each(|number| hosts.type_in(number, "HOLDFAST_JOIN_TOKEN=$TOKEN holdfast security join"));
-        hosts.type_in(2, "scp -p /var/lib/holdfast/volmgr/admin.pem 10.0.0.1:/etc/holdfast/admin.pem");
+        for number in [1, 2] {
+            hosts.type_in(
+                2,
+                &format!("scp -p /var/lib/holdfast/volmgr/admin.pem 10.0.0.{number}:/etc/holdfast/admin.pem"),
+            );
+        }
         hosts.type_in(1, "holdfast credential create web --volume photos");
         give_credential(&mut hosts, 4);
         hosts.type_in(1, "for _ in 1 2 3; do holdfast security require && exit; done; false");
         hosts.host(3).refuses("holdfast volume list", "requires a credential");
     });
     assert_fully_redundant(&mut hosts, &[1, 2, 3]);
+}
+
+fn make_client_admin(hosts: &mut Hosts) {
+    hosts.type_in(2, "scp -p /etc/holdfast/admin.pem 10.0.0.4:/etc/holdfast/admin.pem");
 }
 
 /// Installs the credential of `photos`, which host 1 has created.
@@ -292,7 +302,7 @@ fn in_every_partition_a_minority_answers_nothing_old_and_it_heals(_: &mut Room) 
     hosts.set_cuts(&[(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)]);
     let made = hosts.host(4).path("/mnt/photos/made");
     let writer = std::thread::spawn(move || std::fs::create_dir(made));
-    hosts.type_in(1, "scp -p /var/lib/holdfast/volmgr/admin.pem 10.0.0.4:/etc/holdfast/admin.pem");
+    make_client_admin(&mut hosts);
     hosts.host(4).refuses("holdfast task rate 50 --volmgr 10.0.0.1,10.0.0.2,10.0.0.3", "volume manager");
     assert!(!writer.is_finished(), "a change is answered without a majority: {:?}", writer.join());
     hosts.set_cuts(&[]);
@@ -394,6 +404,7 @@ fn a_disk_moves_to_another_host_with_its_data(_: &mut Room) {
     let check = "holdfast fsck photos --verify-data";
     wait::for_state("all shards are found", seconds(90), || hosts.host(1).run(check).status.unwrap().success());
     hosts.host(4).ok(spread);
+    make_client_admin(&mut hosts);
     assert!(!hosts.host(4).ok("holdfast info /mnt/photos/*").contains("10.0.0.3"));
     hosts.host(1).ok(check);
 }

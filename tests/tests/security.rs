@@ -10,7 +10,7 @@ use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Room, Run, claims, processes};
 use serde_json::Value;
 use std::fs::{self, File};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
 const CLAIMS: &[Claim] = &claims![
@@ -128,7 +128,8 @@ fn a_join_token_works_once_and_no_secret_is_exposed(room: &mut Room) {
 
 fn a_revoked_mount_loses_access(room: &mut Room) {
     let cluster = room.cluster();
-    let mounted = mount_as(cluster, &credential(cluster, "web", "--volume demo"), "demo");
+    let file = credential(cluster, "web", "--volume demo");
+    let mounted = mount_as(cluster, &file, "demo");
     let path = mounted.point().join("revoked");
     write_synced(&path, b"before").unwrap();
     assert!(cluster.admin_ok(&words("client list demo")).contains("web"));
@@ -137,7 +138,13 @@ fn a_revoked_mount_loses_access(room: &mut Room) {
     wait::for_state("its cache is not served", seconds(10), || fs::read(&path).is_err());
     assert!(mounted.said().contains("credential 'web' was revoked"), "{}", mounted.said());
     assert_eq!(fs::read(cluster.mount().join("revoked")).unwrap(), b"before");
-    assert!(mounted.terminate().0.is_some());
+
+    // Another credential is taken up only if the mount has nothing to lose.
+    fs::rename(credential(cluster, "web-2", "--volume demo"), &file).unwrap();
+    wait::for_state("it has access again", seconds(30), || write_synced(&path, b"after").is_ok());
+    fs::rename(credential(cluster, "web-3", "--volume demo"), &file).unwrap();
+    wait::for_state("it keeps its credential", seconds(30), || mounted.said().contains("not a renewal"));
+    mounted.unmount();
 }
 
 fn a_read_only_mount_reads_and_changes_nothing(room: &mut Room) {
@@ -172,10 +179,13 @@ fn a_limited_mount_sees_only_its_directory(room: &mut Room) {
         let tree = "cp -a /usr/include/linux/netfilter t; mv t u; sync u; diff -r /usr/include/linux/netfilter u";
         shell(own, &format!("{tree}; exec 3> u/open; rm -r u; echo late >&3; sync /dev/fd/3; mkdir leaves")).ok();
         let held = File::open(own.join("leaves")).unwrap();
+        let log = File::create(own.join("leaves/log")).unwrap();
+        log.sync_all().unwrap();
         fs::rename(all.join("team/a/leaves"), all.join(options)).unwrap();
         assert!(nix::sys::stat::mkdirat(&held, "new", nix::sys::stat::Mode::S_IRWXU).is_err(), "{options}");
-        drop(held);
-        mounted.unmount();
+        assert!(log.write_all_at(b"lost", 0).and_then(|()| log.sync_all()).is_err(), "{options}");
+        drop((held, log));
+        assert!(mounted.terminate().0.is_some());
     }
 }
 
@@ -220,7 +230,7 @@ fn viewers_and_services_stay_within_their_rights(room: &mut Room) {
     let mounted = mount_as(cluster, &service, "pvc-1");
     write_synced(&mounted.point().join("file"), &vec![1; 1 << 20]).unwrap();
     mounted.unmount();
-    allowed(&service, "volume delete pvc-1 --yes");
+    allowed(&service, "volume delete pvc-1 --yes --force");
     for file in [&viewer, &service] {
         for line in
             ["volume create home", "volume delete demo --yes --force", "pause-healing", "security token", "audit"]

@@ -299,6 +299,7 @@ async fn join(
         address: address.to_string(),
         generation: record.generation,
         format_nonce: record.format_nonce,
+        protocol_level: holdfast_common::limits::PROTOCOL_LEVEL,
         ..RegisterRequest::default()
     };
     let mut complaint = Complaint::new("cannot reach a volume manager of the cluster to join");

@@ -57,6 +57,7 @@ pub(super) async fn enroll(roles: &[RoleConfig], keeper: Option<&Path>, token: O
     let hosts_count = listed_count.saturating_sub(1).max(1);
     let token = enrollment::invite(&admin, hosts_count).await?;
     volmgr.shutdown().await;
+    local.finish()?;
     println!("the cluster is secure; its admin credential is {}", file.display());
     println!("once this host is running, {hosts_count} more can join within an hour with:");
     println!("  {TOKEN_VARIABLE}={} holdfast format --join", token.reveal());

@@ -37,7 +37,8 @@ fn add(registry: &mut Registry, status: &Status) {
         }
     };
     let graded = [Grade::Degraded, Grade::AtRisk, Grade::Unavailable].map(|grade| {
-        let count = status.problems.iter().filter(|problem| problem.grade == grade).count();
+        let count =
+            status.problems.iter().filter(|problem| problem.grade == grade && problem.kind != "open_cluster").count();
         (vec![("grade", grade.name().to_owned())], count as u64)
     });
     gauge("holdfast_problems", "Problems reported by 'holdfast status', by severity", None, graded.to_vec());

@@ -121,7 +121,8 @@ pub(super) fn json_of(status: &Status) -> Value {
     let problem = |p: &Problem| json!({ "grade": p.grade.name(), "kind": p.kind, "text": p.text, "volume": p.volume, "node": p.node, "disk": p.disk });
     json!({
         "state": status.grade().name(),
-        "problems": status.problems.iter().map(problem).collect::<Vec<_>>(),
+        // An upgrade must not alarm scripts that expect none. The field `security` has the mode.
+        "problems": status.problems.iter().filter(|it| it.kind != "open_cluster").map(problem).collect::<Vec<_>>(),
         "healing": status.cluster.healing.as_ref().map(healing::json_of),
         "nodes": status.cluster.nodes.iter().map(node_json).collect::<Vec<_>>(),
         "volumes": status.volumes.iter().map(volume::json_of).collect::<Vec<_>>(),

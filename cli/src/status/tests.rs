@@ -3,6 +3,7 @@
 use holdfast_proto::control::{
     ChunkCount, Cluster, Disk, Endpoint, FailureDomain, Healing, Node, Role, Volume, VolumeState,
 };
+use holdfast_proto::security::{Mode, Overview};
 
 use super::*;
 
@@ -32,7 +33,8 @@ fn healthy() -> Status {
         ..Volume::default()
     };
     let healing = Some(Healing { grace_ms: 300_000, ..Healing::default() });
-    Status::new(Cluster { nodes, healing, ..Cluster::default() }, vec![volume], vec![])
+    let security = Some(Overview { mode: Mode::Required.into(), ..Overview::default() });
+    Status::new(Cluster { nodes, healing, security, ..Cluster::default() }, vec![volume], vec![])
 }
 
 /// The healthy cluster after a change, judged anew.
@@ -362,4 +364,15 @@ fn json_keeps_the_released_names_of_disk_states_and_health() {
     assert_eq!(names(|node| (node.disks[0].healthy, node.disks[0].away) = (false, true)), "away suspect");
     assert_eq!(names(|node| node.disks[0].healthy = false), "failed failed");
     assert_eq!(names(|node| node.alive = false), "silent suspect");
+}
+
+#[test]
+fn an_open_cluster_is_mentioned_unless_it_is_on_loopback() {
+    let (text, code) = said(&after(|cluster, _| cluster.security = None));
+    assert!(text.contains("this cluster is open: anyone who can reach 10.0.0.2") && code == 0, "{text}");
+    let local = after(|cluster, _| {
+        cluster.security = None;
+        cluster.nodes.iter_mut().for_each(|node| node.address = format!("127.0.0.1:{}", node.node));
+    });
+    assert_eq!(said(&local), said(&healthy()));
 }

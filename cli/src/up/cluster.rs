@@ -54,7 +54,7 @@ impl Cluster {
         if plan.is_secure && !holdfast_node::superblock::exists(config.dir()) {
             LocalAuthority::prepare_new(config.dir())?;
         }
-        let authority = LocalAuthority::among(&[config.dir().to_owned()]);
+        let authority = LocalAuthority::among(&[config.dir().to_owned()]).filter(|_| plan.is_secure);
         let keyring = authority.as_ref().map(LocalAuthority::keyring).transpose()?.unwrap_or_default();
         format_if_new(&config).await?;
         let cluster = holdfast_volmgr::cluster_of(config.dir())?;
@@ -64,6 +64,7 @@ impl Cluster {
         let mut volmgrs = vec![self.start_volmgr(config, 0).await?];
         if let Some(new) = authority.filter(LocalAuthority::is_new) {
             new.establish(&Admin::connect(&volmgrs[0].address, &keyring).await?).await?;
+            new.finish()?;
         }
         for (index, config) in further_volmgrs(plan, &volmgrs[0].address) {
             format_if_new(&config).await?;

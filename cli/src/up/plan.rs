@@ -8,6 +8,8 @@ use std::path::{Component, Path, PathBuf};
 use anyhow::{Context as _, Result, bail};
 use holdfast_client_fuse::MountPoint;
 use holdfast_erasure::CodeMode;
+use holdfast_node::security;
+use holdfast_proto::security::Mode;
 use holdfast_storage::DirectoryLock;
 use holdfast_volmgr::check_volume_name;
 
@@ -58,7 +60,9 @@ pub(crate) fn prepare(args: &UpArgs) -> Result<Plan> {
     if first {
         check_width(args.code, record.datanodes)?;
     }
-    let is_enrolled = holdfast_node::security::is_enrolled(&layout.volmgr(0));
+    // After an interrupted `security enable`, the cluster starts as an open one, so that the command can be repeated.
+    let is_enrolling = security::policy_in(&layout.volmgr(0)).is_some_and(|policy| policy.mode() == Mode::Enrolling);
+    let is_enrolled = security::is_enrolled(&layout.volmgr(0)) && !is_enrolling;
     if args.secure && !is_enrolled && holdfast_node::superblock::exists(&layout.volmgr(0)) {
         bail!(
             "{0} holds an open cluster; start it without --secure, then run 'holdfast security enable --dir {0}'",

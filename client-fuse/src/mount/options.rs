@@ -32,7 +32,7 @@ pub struct MountOptions {
 pub enum OptionError {
     /// Nobody knows it.
     #[error(
-        "unknown mount option '{0}'; supported options: ro, rw, [no]dev, [no]suid, [no]exec, [no]atime, [no]diratime, relatime, strictatime, [no]lazytime, sync, async, dirsync, [no]asyncdirs, acl, user_xattr, [no]allow_other, default_permissions, max_read=SIZE, readahead=SIZE, transport=auto|dev|uring"
+        "unknown mount option '{0}'; supported options: ro, rw, [no]dev, [no]suid, [no]exec, [no]atime, [no]diratime, relatime, strictatime, [no]lazytime, sync, async, dirsync, [no]asyncdirs, acl, user_xattr, [no]allow_other, default_permissions, max_read=SIZE, readahead=SIZE, transport=auto|dev|uring, and those in 'holdfast mount --help'"
     )]
     Unknown(String),
     /// It takes a value, or another one.

@@ -99,11 +99,21 @@ impl Credentials {
         let (credential, found) = self.look_up(&wanted).await.map_err(|status| status.message().to_owned())?;
         let is_same = (&found.cluster, found.volume) == (&mounted.cluster, mounted.volume);
         let credential = credential.filter(|_| is_same).ok_or("it is for another volume")?;
+        let current = self.volmgrs.keyring().claims();
+        // The session belongs to the current credential, and buffered writes would be lost with it.
+        if current.as_ref().is_some_and(|current| current.id != credential.claims().id) {
+            let refusal = self.volmgrs.look_up(&wanted).await.err();
+            if !refusal.is_some_and(|status| status.message().contains(holdfast_proto::DENIED)) {
+                return Err("it is not a renewal of this mount's credential; unmount, and mount again".to_owned());
+            }
+        }
         let restrictions = |grant: ClientGrant| (grant.read_only, grant.limits.unwrap_or_default());
         match &credential.claims().grant {
             Some(Grant::Client(grant))
                 if restrictions(grant.clone()) == restrictions(grant_of(self.volmgrs.keyring())) => {}
-            Some(Grant::Admin(_)) => {}
+            Some(Grant::Admin(_)) if current.is_some() => {}
+            // Unlike the others, it exists before every node can use TLS.
+            Some(Grant::Admin(_)) => return Err("a mount that uses plaintext needs a client credential".to_owned()),
             _ => return Err("it has other restrictions than this mount; unmount, and mount again".to_owned()),
         }
         tracing::info!(target: EVENT_TARGET, "using credential '{}'", credential.claims().name);

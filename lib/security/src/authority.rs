@@ -110,7 +110,7 @@ impl Signer {
         Ok(Bytes::copy_from_slice(parameters.signed_by(&Point(public_key), &self.issuer)?.der()))
     }
 
-    /// Issues a credential without the cluster's knowledge. Its id follows from the CA and the name, and it trusts `authorities`.
+    /// Issues a credential without the cluster's knowledge. It trusts `authorities`.
     pub fn issue(
         &self,
         name: &str,
@@ -120,7 +120,7 @@ impl Signer {
     ) -> Result<Credential, CredentialError> {
         let (key, issued_s) = (PrivateKey::generate()?, now_s());
         let claims = Claims {
-            id: credential_id(&[&self.authority.certificate[..], name.as_bytes()].concat()),
+            id: credential_id(&key.public()),
             name: name.to_owned(),
             issued_s,
             expires_s: issued_s + valid_s,

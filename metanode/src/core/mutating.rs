@@ -169,10 +169,12 @@ fn check_incarnation(table: &Table, incarnation: Incarnation) -> Result<(), Code
     }
 }
 
-/// Puts into the command what only heartbeats know (docs/internals/decisions/0007), whatever the client wrote there.
+/// Puts into the command what only the leader knows (docs/internals/decisions/0007), whatever the client wrote there.
 fn stamp(view: &impl View, table: &Table, op: &mut Op) {
-    if let Op::Fallocate(op) = op {
-        op.available_bytes = Some(view.on_disks_bytes(table));
+    match op {
+        Op::Fallocate(op) => op.available_bytes = Some(view.on_disks_bytes(table)),
+        Op::Batch(op) => table.limit_times(op, view.stamp_ns()),
+        _ => {}
     }
 }
 

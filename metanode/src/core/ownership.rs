@@ -3,13 +3,16 @@
 use crate::table::{Denial, Table};
 use holdfast_common::SessionId;
 use holdfast_proto::meta::{BindSession, Code, OpenSession, SessionOwner};
+use holdfast_proto::security::Limits;
 use holdfast_security::Peer;
+
+const FOREIGN: Denial = Denial::new(Code::SessionExpired, "the session belongs to another credential");
 
 /// Whether a peer may use a session.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Standing {
     Allowed,
-    /// The session was opened in plaintext. It belongs to the first credential that uses it.
+    /// The session was opened in plaintext. It belongs to the first credential without restrictions that uses it.
     Unbound(BindSession),
     Refused(Denial),
 }
@@ -28,8 +31,11 @@ pub(crate) fn standing(table: &Table, session: SessionId, peer: &Peer) -> Standi
     match table.owner_of(session) {
         Some(owner) if owner.credential == claims.id => Standing::Allowed,
         // A mount whose credential was replaced by another one then opens a new session.
-        Some(_) => Standing::Refused(Denial::new(Code::SessionExpired, "the session belongs to another credential")),
+        Some(_) => Standing::Refused(FOREIGN),
         None if !table.has_session(session) => Standing::Refused(Code::SessionExpired.into()),
+        None if peer.limits() != Limits::default() || claims.client().is_some_and(|it| it.read_only) => {
+            Standing::Refused(FOREIGN)
+        }
         None if table.has_owners() => Standing::Unbound(BindSession { session: session.0, owner: owner_of(peer) }),
         None => Standing::Refused(Code::Unavailable.into()),
     }

@@ -41,6 +41,11 @@ impl Denial {
         Self { code, reason: None }
     }
 
+    /// A client takes `Stale` from a commit to mean that the file is gone, and would not report the lost write.
+    pub(super) fn commit_code(self) -> Code {
+        if self == Self::OUTSIDE { Code::NotPermitted } else { self.code }
+    }
+
     fn detail(self) -> String {
         self.reason.map(|reason| format!("{DENIED}{reason}")).unwrap_or_default()
     }

@@ -42,7 +42,7 @@ impl Table {
             commits.push(match self.commit_file(file, session, &verdicts, (&mut budget, &mut touched), now_ns) {
                 Ok(attr) => attr,
                 Err(Fault::Refused(code)) => self.refused_file(InodeId(file.inode), code),
-                Err(Fault::Denied(denial)) => CommitResult { code: denial.code.into(), attr: None },
+                Err(Fault::Denied(denial)) => CommitResult { code: denial.commit_code().into(), attr: None },
                 Err(Fault::Broken(broken)) => return Err(broken.into()),
             });
         }

@@ -16,6 +16,10 @@ pub enum Feature {
     Regions,
     /// Mounts defer changes of names, and each looks at the other's. It replaces the other programs.
     AsyncDirs,
+    /// Clients begin to use a credential after they have opened their sessions.
+    Credentials,
+    /// They use it from the start, and it is limited to the root directory; needs `credentials`.
+    Limited,
     /// Datanodes receive requests that no correct peer sends.
     Stranger,
     /// One client writes many large files at once, and the other reads them. Use it without other programs.
@@ -114,10 +118,10 @@ impl Feature {
             Self::Joins | Self::ShortGrace => 70,
             Self::PacketLoss | Self::DeathsInTurns => 67,
             Self::AsksBeforeSilence => 60,
-            Self::Twins | Self::Grows => 50,
+            Self::Twins | Self::Grows | Self::Limited => 50,
             Self::Moves | Self::Volmgrs | Self::FailingDisk | Self::FailingLog | Self::FullDisks => 40,
             Self::RottingDisk => 36,
-            Self::Drains => 30,
+            Self::Drains | Self::Credentials => 30,
             Self::Quota | Self::Volumes | Self::NoRepacking | Self::Silence | Self::Pressed | Self::OlderCopy => 25,
             Self::LogLost | Self::Regions => 20,
             Self::SlowLinks | Self::SlowDisks => 15,

@@ -24,8 +24,7 @@ fn repeat_until_done(cluster: &Cluster, line: &str) {
 fn an_open_cluster_becomes_secure_and_rotates_its_ca_under_fio(room: &mut Room) {
     room.drop_cluster();
     let mut cluster = Cluster::start(&["--volmgrs", "3", "--asyncdirs"]);
-    let session =
-        |cluster: &Cluster| cluster.admin_json(&words("client list demo --json"))[0]["session"].as_u64().unwrap();
+    let session = |cluster: &Cluster| cluster.admin_json(&words("client list demo --json"))[0]["id"].as_u64().unwrap();
     let before = session(&cluster);
     let mut load = under_fio_at(&cluster.mount(), 1, |signal, _| {
         repeat_until_done(&cluster, &format!("security enable --dir {}", cluster.data().display()));
@@ -78,14 +77,14 @@ fn a_node_renews_its_certificate(_: &mut Room) {
     let place = format!("--dir {0} --disk {0}/disk", dir.display());
     Run::holdfast().args(words(&format!("datanode format {place}"))).ok();
     let serve = format!("datanode serve {place} --listen 127.0.0.1:0 --volmgr {volmgr}");
-    refused(&Run::holdfast().args(words(&serve)).end(), "requires a credential");
+    let mut node = tagged_command(holdfast_binary(), "renewal").args(words(&serve)).spawn().unwrap();
+    wait_for_audit(&cluster, "(unauthenticated)", true, "requires a credential");
 
     let token = cluster.admin_json(&words("security token --certificate-lifetime 24s --json"));
     let join = Run::holdfast().args(["security", "join", "--volmgr", volmgr, "--dir"]).arg(&dir);
     join.env("HOLDFAST_JOIN_TOKEN", token["token"].as_str().unwrap()).ok();
     let claims = || std::sync::Arc::clone(Credential::read(&dir.join("node.pem")).unwrap().claims());
-    let (first, mut node) =
-        (claims(), tagged_command(holdfast_binary(), "renewal").args(words(&serve)).spawn().unwrap());
+    let first = claims();
     wait::for_state("it has outlived its first certificate", seconds(60), || claims().issued_s >= first.expires_s);
     assert_eq!((claims().id, claims().lifetime_s()), (first.id, 24));
     wait_until_well(|| cluster.admin(&["status", "--json"]));

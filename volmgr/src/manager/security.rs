@@ -19,6 +19,7 @@ use crate::state::{ClusterState, Refusal, SECURITY_LEVEL, SecurityRefusal, VOLMG
 
 /// CAs that can be trusted at once. Each one lengthens every certificate chain.
 const AUTHORITIES_MAX: usize = 3;
+const UNENROLLED: &str = "these nodes must be enrolled first ('holdfast security join'), or removed";
 
 /// A node's last report.
 #[derive(Clone, Copy, Debug)]
@@ -34,6 +35,11 @@ pub(super) fn admit(state: &ClusterState, peer: &Peer, request: &VolmgrRequest) 
     match (peer, request) {
         (Peer::Holder(claims), _) if state.security().is_revoked(claims.id) => Err(Denied::revoked(claims)),
         (Peer::Open, _) if mode == Mode::Required => Err(Denied::missing()),
+        (Peer::Open, VolmgrRequest::Security(it))
+            if mode == Mode::Open && !matches!(it, SecurityRequest::Enable(_)) =>
+        {
+            Err(Denied(SecurityRefusal::NotEnabled.to_string()))
+        }
         (Peer::Open, VolmgrRequest::Register(it))
             if mode == Mode::Mixed || (mode == Mode::Enrolling && it.node == 0) =>
         {
@@ -65,22 +71,16 @@ impl Manager {
         use SecurityRequest as Request;
         validation::check(state, request)?;
         let (mode, overview) = (state.security().mode(), || self.security_overview(now, state));
-        let unenrolled = "these nodes must be enrolled first ('holdfast security join'), or removed";
         Ok(Some(match request {
             Request::Enable(request) => self.plan_enabling(now, state, request)?,
             _ if mode == Mode::Open => return Err(SecurityRefusal::NotEnabled.into()),
-            Request::Require(request) => {
-                if mode == Mode::Enrolling {
-                    unless_any(&overview().unconfirmed, unenrolled)?;
-                }
-                if mode != Mode::Required && !request.force {
-                    unless_any(&overview().unconfirmed, "these nodes have not confirmed that they use TLS")?;
-                    unless_any(
-                        &overview().plaintext,
-                        "these clients would lose access; give them credentials, or unmount them",
-                    )?;
-                }
-                Change::Advance(Mode::Required.into())
+            Request::Require(request) => self.plan_requirement(now, state, request.force)?,
+            Request::Rotate(it)
+                if it.finish && !it.force && peer.claims().is_some_and(|own| own.authority < it.current) =>
+            {
+                return Err(Denial::forbidden(
+                    "the credential of this command would stop working; renew it with 'holdfast credential renew NAME --out FILE'",
+                ));
             }
             Request::Rotate(request) => return self.plan_rotation(now, state, request),
             Request::CreateToken(request) => Change::CreateToken(request.clone()),
@@ -95,7 +95,7 @@ impl Manager {
                 // A mount with a credential cannot reach a node without one.
                 let grant = request.claims.as_ref().and_then(|claims| claims.grant.as_ref());
                 if mode == Mode::Enrolling && matches!(grant, Some(Grant::Client(_) | Grant::Service(_))) {
-                    unless_any(&overview().unconfirmed, unenrolled)?;
+                    unless_any(&overview().unconfirmed, UNENROLLED)?;
                 }
                 Change::Create(request.clone())
             }
@@ -127,6 +127,33 @@ impl Manager {
             }
         }
         Ok(Change::Enable(request.clone()))
+    }
+
+    fn plan_requirement(&self, now: Now, state: &ClusterState, force: bool) -> Result<Change, Denial> {
+        let overview = self.security_overview(now, state);
+        match state.security().mode() {
+            Mode::Open | Mode::Enrolling => {
+                unless_any(&overview.unconfirmed, UNENROLLED)?;
+                return Err(Denial::busy("the nodes are switching to TLS"));
+            }
+            // One that still sends Raft messages in plaintext could not help to elect a leader, and only a leader can tell it to stop.
+            Mode::Mixed if force => {
+                let behind = state.volmgrs().wanted().iter().filter(|node| !self.has_confirmed(state, **node));
+                unless_any(
+                    &Vec::from_iter(behind.map(NodeId::to_string)),
+                    "start or remove these volume managers first",
+                )?;
+            }
+            Mode::Mixed => {
+                unless_any(&overview.unconfirmed, "these nodes have not confirmed that they use TLS")?;
+                unless_any(
+                    &overview.plaintext,
+                    "these clients would lose access; give them credentials, or unmount them",
+                )?;
+            }
+            Mode::Required => {}
+        }
+        Ok(Change::Advance(Mode::Required.into()))
     }
 
     fn plan_rotation(&self, now: Now, state: &ClusterState, request: &RotateRequest) -> Result<Option<Change>, Denial> {
@@ -232,7 +259,10 @@ fn plan_revocation(state: &ClusterState, name: &str) -> Result<Option<Change>, D
             security.records().any(|record| record.claims.as_ref().is_some_and(|claims| claims.name == name));
         return if is_repeated { Ok(None) } else { Err(SecurityRefusal::NoSuchCredential(sanitized(name)).into()) };
     };
-    match claims.node().map(|grant| NodeId(grant.node)).filter(|node| state.volmgrs().has(*node)) {
+    // Raft does not use certificates yet, and a join that was interrupted must be repeatable.
+    let may_rejoin = security.mode() == Mode::Enrolling
+        && security.records().any(|it| it.claims.as_ref() == Some(claims) && !it.token_hash.is_empty());
+    match claims.node().map(|grant| NodeId(grant.node)).filter(|node| state.volmgrs().has(*node) && !may_rejoin) {
         Some(member) => Err(Refusal::IsVolmgr(member).into()),
         None => Ok(Some(Change::Revoke(claims.id))),
     }

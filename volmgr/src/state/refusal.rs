@@ -134,7 +134,7 @@ pub enum SecurityRefusal {
     NotEnabled,
     #[error("security was already enabled on another volume manager; enroll this host with 'holdfast security join'")]
     AlreadyEnabled,
-    #[error("credential '{0}' already exists; to replace it, run 'holdfast credential revoke {0}' first")]
+    #[error("credential '{0}' already exists; renew it, or revoke it first: see 'holdfast credential --help'")]
     NameTaken(String),
     #[error("no credential '{0}', or it was revoked; see 'holdfast credential list'")]
     NoSuchCredential(String),

@@ -100,7 +100,8 @@ impl Security {
         self.policy.version = before.version.saturating_add((self.policy != before).into());
     }
 
-    fn publish_revoked(&mut self) {
+    fn revoke(&mut self, id: u64) {
+        self.credentials.entry(id).and_modify(|record| record.revoked = true);
         let revoked = self.credentials.iter().filter(|(_, record)| record.revoked).map(|(id, _)| *id).collect();
         self.change_policy(|policy| policy.revoked = revoked);
     }
@@ -169,7 +170,7 @@ impl ClusterState {
 
     pub(super) fn change_security(&mut self, change: Change, now_s: i64) -> Result<ClusterReply, Refusal> {
         let security = &mut self.security;
-        let newest = security.authority();
+        let (newest, version) = (security.authority(), security.policy.version);
         match change {
             Change::Enable(request) => self.enable_security(request)?,
             _ if security.mode() == Mode::Open => return Err(Refusal::NotEnabled),
@@ -192,30 +193,40 @@ impl ClusterState {
             Change::Create(request) => security.create(request, now_s)?,
             Change::Renew(Renewal { claims, valid_s }) => match claims.unwrap_or_default() {
                 claims if security.is_revoked(claims.id) => return Err(Refusal::NoSuchCredential(claims.name)),
-                claims => security.issue(claims, Bytes::new(), valid_s, now_s),
+                claims => {
+                    // A volume manager that has enrolled itself again replaces its former credential.
+                    if let Some(former) = security.named(&claims.name).map(|it| it.id).filter(|id| *id != claims.id) {
+                        security.revoke(former);
+                    }
+                    security.issue(claims, Bytes::new(), valid_s, now_s);
+                }
             },
-            Change::Revoke(id) => {
-                security.credentials.entry(id).and_modify(|record| record.revoked = true);
-                security.publish_revoked();
-            }
+            Change::Revoke(id) => security.revoke(id),
             Change::Record(list) => list.records.into_iter().for_each(|record| security.record(record)),
+        }
+        // After a restore from a backup, the nodes may have versions that this state has not reached by counting.
+        if self.security.policy.version != version {
+            self.security.policy.version = self.security.policy.version.max(now_s.try_into().unwrap_or(0));
         }
         Ok(ClusterReply::default())
     }
 
     fn enable_security(&mut self, EnableRequest { authority, founder, is_new }: EnableRequest) -> Result<(), Refusal> {
         let (authority, founder) = (authority.unwrap_or_default(), founder.unwrap_or_default());
-        if self.security.mode() != Mode::Open {
-            return if self.security.policy.authorities.contains(&authority) {
-                Ok(())
-            } else {
-                Err(Refusal::AlreadyEnabled)
-            };
+        if self.security.policy.authorities.contains(&authority) {
+            return Ok(());
         }
+        // Enrollment may begin again if the CA key was lost with the only volume manager that had it.
+        let has_key = self.security.unrevoked().filter_map(Claims::node).any(|it| self.volmgrs().has(NodeId(it.node)));
+        if has_key || self.security.mode() > Mode::Enrolling {
+            return Err(Refusal::AlreadyEnabled);
+        }
+        (self.security.credentials, self.security.tokens) = Default::default();
         self.require_levels(MinimumLevels { nodes: SECURITY_LEVEL, clients: SECURITY_LEVEL });
         let mode = if is_new { Mode::Required } else { Mode::Enrolling };
-        self.security.policy =
-            Policy { version: 1, mode: mode.into(), authorities: vec![authority], revoked: Vec::new() };
+        self.security.change_policy(|policy| {
+            *policy = Policy { mode: mode.into(), authorities: vec![authority], ..Policy::default() }
+        });
         let (valid_s, issued_s) = (founder.lifetime_s(), founder.issued_s);
         self.security.issue(founder, Bytes::new(), valid_s, issued_s);
         Ok(())

@@ -97,7 +97,7 @@ async fn a_client_accepts_only_a_node_of_its_cluster_and_never_plaintext() {
     secure.denies(Keyring::joining(&Token::generate(foreign.authority()).unwrap()), "unknown CA").await;
     let web = issue(&secure.signer, "web", ADMIN);
     secure.keyring.set(issue(&secure.signer, "other", ADMIN), None);
-    secure.denies(web.clone(), "").await;
+    assert!(secure.call(web.clone()).await.unwrap_err().to_string().contains("not that of a datanode"));
     let (open, probe) = server(ServerLimits::default()).await;
     let error = echo(&client_of(web), open.local_addr(), 1, Bytes::new()).await.unwrap_err();
     assert!(error.to_string().contains("does not use TLS"), "{error}");

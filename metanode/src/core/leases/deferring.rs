@@ -64,7 +64,7 @@ impl Lessor<'_> {
         for change in &batch.changes {
             let inode = InodeId(change.new_inode);
             if let Some(Op::Create(op)) = change.op()
-                && self.table.kind_of(inode).is_none()
+                && self.table.is_reserved_for(session, inode)
             {
                 self.add_rights(session, inode, Rights::of_deferred_create(op.kind() == Kind::File, op.open));
             }

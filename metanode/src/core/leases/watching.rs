@@ -84,7 +84,8 @@ impl Lessor<'_> {
         if request.number > last.0 || self.all.sabotage == Sabotage::LocksExecutedAgain {
             *last = (request.number, self.all.locks.execute(session.0, request, self.now_ms));
         }
-        let answer = last.1;
+        let conflict = last.1.conflict.filter(|lock| self.table.access_of(session).reaches(InodeId(lock.inode)));
+        let answer = LockAnswer { conflict, ..last.1 };
         self.wake_waiters();
         Some(answer)
     }
@@ -121,7 +122,8 @@ impl Lessor<'_> {
             self.all.locks.follow(LockAction::Try, Lock { session: session.0, ..*lock }, LockVerdict::Done);
         }
         if page.is_last {
-            self.all.downgrading.extend((page.downgrading != 0).then_some((session, InodeId(page.downgrading))));
+            let downgrading = Some(InodeId(page.downgrading)).filter(|inode| inode.0 != 0 && access.reaches(*inode));
+            self.all.downgrading.extend(downgrading.map(|inode| (session, inode)));
             self.excuse(session);
             self.all.former.insert(session, self.now_ms + (u64::from(page.believes_ms) * 11 / 10).min(LAPSE_MS));
         }

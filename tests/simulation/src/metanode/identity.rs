@@ -67,6 +67,7 @@ impl MetanodeIdentity {
             node: self.node,
             generation: self.generation,
             secret: self.secret.clone(),
+            features: self.features,
             heartbeat_interval_ms: BEAT_MS,
             consensus: SteppedOptions { identity, log, ..consensus },
             // With the short delays, the floor would overtake chunks that wait for a saturated link.

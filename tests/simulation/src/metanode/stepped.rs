@@ -5,6 +5,7 @@
 //! [`SteppedMetanode::turn`] while there is work, and [`SteppedMetanode::synced`] when a disk would have synced. A sleep ends with
 //! the first call after its time. What the real one keeps in its file of neighbours is the caller's to keep.
 
+use crate::scenario::Scenario;
 use executor::Task;
 use holdfast_common::limits::PROTOCOL_LEVEL;
 use holdfast_common::{RaftGroupId, SessionId, VolumeId};
@@ -13,7 +14,6 @@ use holdfast_metanode::platform::{Platform, within};
 use holdfast_metanode::{Context, FEATURE_LEVEL, Known, Reporter, Reporting, Sabotage, Starts, Table, TableMachine};
 use holdfast_metanode::{leading, orders, requests, volume_of};
 use holdfast_proto::metanode::Neighbours;
-use holdfast_security::Peer;
 use holdfast_storage::Directory;
 use platform::SteppedPlatform;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 pub(crate) use types::{Answer, Event, MetanodeOptions, Now, Output, Question};
 
+mod credentials;
 mod executor;
 mod platform;
 #[cfg(test)]
@@ -35,6 +36,7 @@ pub(crate) struct SteppedMetanode {
     context: Arc<Context<SteppedPlatform>>,
     platform: SteppedPlatform,
     starts: Starts,
+    features: Scenario,
     /// Tasks of the requests that are not answered yet, by ticket.
     requests: BTreeMap<u64, Arc<Task>>,
     sabotage: Sabotage,
@@ -72,6 +74,7 @@ impl SteppedMetanode {
             context,
             platform,
             starts: Starts::sabotaged(sabotage),
+            features: options.features,
             requests: BTreeMap::new(),
             sabotage,
             refused: false,
@@ -93,16 +96,16 @@ impl SteppedMetanode {
         if self.refused {
             return;
         }
-        let context = Arc::clone(&self.context);
+        let (context, peer) = (Arc::clone(&self.context), self.peer_of(&event));
         match event {
             Event::Tick => self.platform.node().tick(),
             Event::Mutate { ticket, request } => self.serve(ticket, async move {
-                Output::Mutated { ticket, response: requests::mutate(&context, request, &Peer::Open).await }
+                Output::Mutated { ticket, response: requests::mutate(&context, request, &peer).await }
             }),
             Event::Read { ticket, request } => self.serve(ticket, async move {
                 Output::Read {
                     ticket,
-                    response: Box::new(requests::read(&context, request, &Peer::Open, PROTOCOL_LEVEL).await),
+                    response: Box::new(requests::read(&context, request, &peer, PROTOCOL_LEVEL).await),
                 }
             }),
             Event::GiveUp { ticket } => self.requests.remove(&ticket).iter().for_each(|task| task.abort()),

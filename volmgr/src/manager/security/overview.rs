@@ -45,11 +45,13 @@ impl Manager {
         self.security_reports.get(&node).is_some_and(|report| report.authority == state.security().authority())
     }
 
+    pub(super) fn has_confirmed(&self, state: &ClusterState, node: NodeId) -> bool {
+        self.security_reports.get(&node).is_some_and(|it| it.policy_version >= state.security().policy.version)
+    }
+
     /// Names the nodes that have not stored the current policy.
     pub(super) fn unconfirmed(&self, state: &ClusterState) -> Vec<String> {
-        let has_confirmed =
-            |id| self.security_reports.get(id).is_some_and(|it| it.policy_version >= state.security().policy.version);
-        let behind = state.nodes().iter().filter(|(id, node)| !node.removed && !has_confirmed(*id));
+        let behind = state.nodes().iter().filter(|(id, node)| !node.removed && !self.has_confirmed(state, **id));
         abridged(behind.map(|(id, node)| format!("{} {id} at {}", node.role.title(), node.address)).collect())
     }
 }

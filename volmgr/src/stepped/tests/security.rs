@@ -6,7 +6,7 @@ use holdfast_proto::control::{ClientLevels, OlderClient};
 use holdfast_proto::security::claims::Grant;
 use holdfast_proto::security::{
     AdminGrant, Applicant, AuditRecord, Authority, Claims, CreateCredentialRequest, CreateTokenRequest, EnableRequest,
-    EnrollRequest, Mode, NodeGrant, ReportRequest, RequireRequest, RevokeCredentialRequest,
+    EnrollRequest, Mode, NodeGrant, RenewCredentialRequest, ReportRequest, RequireRequest, RevokeCredentialRequest,
 };
 use holdfast_security::Token;
 
@@ -151,7 +151,7 @@ fn denials_are_recorded_once_and_do_not_displace_changes() {
     rig.invite(1);
     let changes = rig.volmgr.cluster_state().security().audit.records();
     assert_eq!(changes.iter().map(|record| &record.actor[..]).collect::<Vec<_>>(), ["root", "root"]);
-    for batch in (0..70).chain([69]) {
+    for batch in (0..70_u64).chain([69]) {
         let denial =
             |number| AuditRecord { id: batch * 64 + number, denied: true, action: "a\nb".into(), ..Default::default() };
         rig.by(founder(), Request::Report(ReportRequest { policy_version: 1, records: (0..64).map(denial).collect() }))
@@ -161,4 +161,20 @@ fn denials_are_recorded_once_and_do_not_displace_changes() {
     assert_eq!(records[..2], changes);
     assert!(records[2..].iter().map(|record| record.id).eq(6 * 64..70 * 64));
     assert!(records[2..].iter().all(|record| record.node == 1 && !record.action.contains('\n')));
+}
+
+#[test]
+fn a_new_policy_outranks_those_that_a_restored_backup_has_missed() {
+    let mut rig = Rig::secure();
+    rig.now.wall_ns += 100_000_000_000;
+    // It has enrolled itself again, which revokes its former credential.
+    let again = Claims { id: 2, ..founder() };
+    rig.by(
+        again.clone(),
+        Request::RenewCredential(RenewCredentialRequest { public_key: key(1), ..Default::default() }),
+    )
+    .unwrap();
+    let report = Request::Report(ReportRequest { policy_version: 50, records: vec![] });
+    let Ok(VolmgrResponse::Report(response)) = rig.by(again, report) else { panic!() };
+    assert_eq!(response.policy.unwrap().revoked, [founder().id]);
 }

@@ -19,6 +19,8 @@ pub(crate) struct MetanodeOptions {
     pub(crate) generation: u64,
     /// The cluster's secret, for proofs.
     pub(crate) secret: ClusterSecret,
+    /// Decides which credential the clients have.
+    pub(crate) features: crate::scenario::Scenario,
     /// Milliseconds between heartbeats.
     pub(crate) heartbeat_interval_ms: u64,
     /// Settings of the log and of elections.

@@ -90,6 +90,7 @@ impl World {
             node: NodeId(node),
             generation: *generation,
             secret: SECRET,
+            features: Default::default(),
             heartbeat_interval_ms: 500,
             consensus: SteppedOptions::small(NodeId(node), node * 100 + *generation),
             patience: Patience::default(),

@@ -440,7 +440,8 @@ fn is_strange(command: &TableCommand) -> bool {
     command.sequence >= STRANGE_SEQUENCES
 }
 
-/// A client's key, without what a mount adds for each further session.
+/// A client's key, without its credential's prefix and what a mount adds for each further session.
 fn base_key(key: &[u8]) -> Vec<u8> {
+    let key = key.strip_prefix(b"0000000000000001/").unwrap_or(key);
     key[..key.len().min(BASE_KEY_BYTES)].to_vec()
 }

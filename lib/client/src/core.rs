@@ -161,8 +161,10 @@ pub(crate) struct Core {
     put_latency: Percentile99,
     /// A session was open once.
     mounted: bool,
-    /// The metanodes refuse the credential. Operations fail with this until a session is opened again.
-    denied: Option<Error>,
+    /// The metanodes refuse the credential, or a loss has stopped the mount. Operations fail with this until a session is opened again.
+    pub(crate) denied: Option<Error>,
+    /// See [`crate::FileSystem::stop_on_loss`].
+    pub(crate) stops_on_loss: bool,
     /// Sessions that were lost.
     losses: u64,
     /// When another session is opened, after one was lost.
@@ -212,6 +214,7 @@ impl Core {
             put_latency: Percentile99::starting_at(putting::SHARD_DEADLINE_MAX / 8),
             mounted: false,
             denied: None,
+            stops_on_loss: false,
             losses: 0,
             reopen_at: None,
             keep_alive: None,

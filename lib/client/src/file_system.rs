@@ -160,6 +160,18 @@ impl FileSystem {
         self.mounted.shell.with(|core, now| core.lease(now))
     }
 
+    /// From now on, losing the session or a buffered write is permanent: pending and later operations fail, and no new session is opened.
+    /// By default a loss is reported once, and a pending `fallocate` or truncation continues in the next session.
+    pub fn stop_on_loss(&self) {
+        self.mounted.shell.with(|core, _| core.stops_on_loss = true);
+    }
+
+    /// The error with which operations fail after a [loss](Self::stop_on_loss), or while the credential is refused.
+    #[must_use]
+    pub fn failure(&self) -> Option<Error> {
+        self.mounted.shell.with(|core, _| core.denied.clone())
+    }
+
     /// Names the caches above this mount, once, before anything is lent to them.
     pub fn set_kernel(&self, kernel: Weak<dyn Kernel>) {
         self.mounted.shell.kernel.get_or_init(|| kernel);

@@ -52,6 +52,8 @@ pub(crate) enum Reading {
     Again,
     /// Ahead of a reader.
     Ahead,
+    /// No data is read, so readahead is not affected.
+    Layout,
 }
 
 /// Operation that a caller begins.

@@ -311,6 +311,7 @@ impl Core {
     /// Gives up a generation, and with it all later data of its file: a later commit would extend the file over the lost
     /// bytes, and readers would get zeros for them.
     fn lose(&mut self, work: Work, error: &Error) {
+        self.stop_for_loss(error);
         let Some(inode) = self.files.inode(work.inode) else { return };
         if let Some(since) = inode.dirty_since() {
             self.dirty.remove(&(since, work.inode));

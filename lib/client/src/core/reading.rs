@@ -35,7 +35,7 @@ impl Core {
                 let budget_bytes = self.settings.readahead_bytes;
                 file.readahead.read(&mut self.readers, (offset, length_bytes), inode.size_bytes(), budget_bytes)
             }
-            Reading::Wanted | Reading::Again | Reading::Ahead => Advice::default(),
+            Reading::Wanted | Reading::Again | Reading::Ahead | Reading::Layout => Advice::default(),
         };
         let id = inode.id;
         if reading == Reading::Again {

@@ -74,7 +74,10 @@ impl Core {
         if self.session.phase == Phase::Closed {
             return self.end_closed();
         }
-        self.note(Note::SessionLost(session));
+        if !self.stops_on_loss {
+            self.note(Note::SessionLost(session));
+        }
+        self.stop_for_loss(&Error::SessionLost);
         self.forget_keep_alive();
         self.losses += 1;
         self.drop_journal();
@@ -92,7 +95,7 @@ impl Core {
             self.answered(asked, Err(Error::SessionLost));
         }
         self.release_followers();
-        self.reopen_at = Some(self.now);
+        self.reopen_at = (!self.stops_on_loss).then_some(self.now);
     }
 
     /// The credential is revoked or has expired: everything that waits fails, and the caches are dropped with the session.
@@ -100,11 +103,23 @@ impl Core {
         if self.denied.replace(error.clone()).is_none() && self.mounted {
             self.note(Note::Denied(error.clone()));
         }
+        self.fail_all(error);
+        self.session_lost(self.session_id());
+    }
+
+    /// Must precede the release of the operations that wait for the lost data, which would otherwise continue.
+    pub(super) fn stop_for_loss(&mut self, error: &Error) {
+        if self.stops_on_loss && self.denied.is_none() {
+            self.denied = Some(error.clone());
+            self.fail_all(error);
+        }
+    }
+
+    fn fail_all(&mut self, error: &Error) {
         for op in self.operations.iter().map(|(op, _)| *op).collect::<Vec<_>>() {
             self.abandon(op);
             self.out.outcomes.push((op, Err(error.clone())));
         }
-        self.session_lost(self.session_id());
     }
 
     /// Opens the session that takes the place of a lost one, when it is time.

@@ -13,6 +13,7 @@ use holdfast_common::limits::{FILE_BYTES_MAX, SESSION_LEASE_MS};
 use holdfast_common::{FileOffset, InodeId, Owner};
 use holdfast_proto::lease::LockAction;
 use holdfast_proto::meta::{Code, CopyRange, CreateNode, Fallocate, FallocateMode as ProtoMode, mutation};
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -272,6 +273,26 @@ impl FileSystem {
         let op =
             CopyRange { inode: inode.0, offset: to.1, from_inode, from_offset: from.1, length_bytes, kill_suid_sgid };
         Ok(self.change_after_writes(inode, mutation::Op::CopyRange(op)).await?.covered_bytes)
+    }
+
+    /// The parts of a range that hold data, including unflushed writes, in order; they may be adjacent. Unlike [`Self::seek`] it uses the cached map.
+    /// As for a read, the range should be a few MiB at most, so that its map fits the memory budget.
+    pub async fn data_ranges(
+        &self,
+        handle: FileHandle,
+        mut offset: u64,
+        length_bytes: u32,
+    ) -> Result<Vec<Range<u64>>, Error> {
+        let (pieces, _) = self.plan(handle, FileOffset(offset), length_bytes.into(), Reading::Layout).await?;
+        let ranges = pieces.iter().filter_map(|piece| {
+            let start = offset;
+            offset += match piece {
+                PlanPiece::Bytes(bytes) => bytes.len() as u64,
+                PlanPiece::Chunk { length_bytes, .. } | PlanPiece::Zeros(length_bytes) => *length_bytes,
+            };
+            (!matches!(piece, PlanPiece::Zeros(_))).then_some(start..offset)
+        });
+        Ok(ranges.collect())
     }
 
     /// lseek(2) for data and holes.

@@ -9,7 +9,7 @@ use holdfast_common::InodeId;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-const ALL: [u64; 4] = [1, 2, 3, 4];
+pub(crate) const ALL: [u64; 4] = [1, 2, 3, 4];
 
 async fn fill(fs: &FileSystem, handle: FileHandle, offset: u64, length: usize) -> Result<(), Error> {
     fs.write(handle, WriteAt::Offset(offset), Bytes::from(vec![7; length]), false).await

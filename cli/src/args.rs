@@ -3,6 +3,7 @@
 
 mod cluster;
 mod host;
+mod nbd;
 mod overview;
 mod security;
 mod system;
@@ -14,6 +15,7 @@ pub(crate) use cluster::{
     NewDisk, NodeArgs, NodeCommand, ScrubArgs, ScrubCommand, ScrubWait, StatusArgs, TaskArgs, TaskCommand,
 };
 pub(crate) use host::{ConfigFile, FormatFile, HostArgs, HostCommand, HostFormatArgs, HostServeArgs};
+pub(crate) use nbd::{ImageArgs, ImageCommand, NbdCommand};
 pub(crate) use security::{
     AuditArgs, CredentialArgs, CredentialCommand, GrantArgs, LocalNodes, SecurityArgs, SecurityCommand, TokenRole,
     TokenSource,
@@ -81,7 +83,7 @@ pub(crate) enum Command {
     Up(UpArgs),
     /// Format the directories of all roles in this host's configuration
     Format(HostFormatArgs),
-    /// Run all roles in this host's configuration
+    /// Run all roles and gateways in this host's configuration
     Serve(HostServeArgs),
     /// Delete a cluster created by 'holdfast up', with all its data
     Destroy(DestroyArgs),
@@ -104,6 +106,11 @@ pub(crate) enum Command {
     Install(InstallArgs),
     /// Manage volumes; back up and restore their metadata
     Volume(VolumeArgs),
+    /// Manage disk images
+    Image(ImageArgs),
+    /// Export disk images as network block devices
+    #[command(subcommand)]
+    Nbd(NbdCommand),
     /// Secure a cluster, enroll hosts, or rotate the CA
     Security(SecurityArgs),
     /// Create, renew, list or revoke credentials

@@ -2,6 +2,7 @@
 
 mod list;
 mod listen;
+mod nbd;
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -13,6 +14,7 @@ use serde::{Deserialize, Deserializer};
 
 use self::listen::Listen;
 pub(crate) use self::listen::{is_local, parse_listen};
+pub(crate) use self::nbd::{NbdConfig, VolumePath};
 use crate::logging::Logging;
 use crate::output::parse_size;
 use crate::roles::{RoleConfig, RoleKind};
@@ -38,6 +40,8 @@ pub(crate) struct Config {
     metanode: Option<Metanode>,
     #[serde(default)]
     datanode: Vec<Datanode>,
+    #[serde(default)]
+    pub(crate) nbd: Vec<NbdConfig>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -135,21 +139,30 @@ impl Config {
         self.metrics.as_ref().map(Listen::resolve).transpose()
     }
 
+    fn has_gateways(&self) -> bool {
+        !self.nbd.is_empty()
+    }
+
+    /// The volume managers for nodes and gateways. `volmgrs` overrides the file.
+    pub(crate) fn required_volmgrs(&self, volmgrs: Option<String>) -> Result<String> {
+        let own = || self.volmgr.as_ref().map(|volmgr| volmgr.listen.as_str().to_owned());
+        let known = volmgrs.or_else(|| self.volmgrs.clone()).or_else(own);
+        let known = known.context("no volume manager is configured: set 'volmgrs', or add a [volmgr] section")?;
+        known.parse::<Volmgrs>()?;
+        Ok(known)
+    }
+
     /// The roles, all or those of one kind. `volmgrs` takes the place of what the file says; `joins`: its volume manager begins no cluster.
+    /// A host with gateways may have none.
     pub(crate) fn roles(self, only: Option<RoleKind>, volmgrs: Option<String>, joins: bool) -> Result<Vec<RoleConfig>> {
+        let has_roles = self.volmgr.is_some() || self.metanode.is_some() || !self.datanode.is_empty();
+        let volmgr = if has_roles { self.required_volmgrs(volmgrs.clone())? } else { String::new() };
+        let needs_role = only.is_some() || !self.has_gateways();
         let volmgrs = volmgrs.or(self.volmgrs);
-        let known = volmgrs.clone().or_else(|| self.volmgr.as_ref().map(|volmgr| volmgr.listen.as_str().to_owned()));
-        if let Some(known) = &known {
-            known.parse::<Volmgrs>()?;
-        }
         let mut roles = Vec::new();
         if let Some(Volmgr { dir, listen }) = self.volmgr {
             roles.push(RoleConfig::Volmgr { dir, listen: listen.resolve()?, others: volmgrs, joins });
         }
-        let has_nodes = self.metanode.is_some() || !self.datanode.is_empty();
-        let Some(volmgr) = known.or_else(|| (!has_nodes).then(String::new)) else {
-            bail!("no volume manager is configured: set 'volmgrs', or add a [volmgr] section")
-        };
         if let Some(Metanode { dir, listen, memory }) = self.metanode {
             let (listen, volmgr) = (listen.resolve()?, volmgr.clone());
             roles.push(RoleConfig::Metanode { dir, listen, volmgr, memory_limit_bytes: memory });
@@ -161,7 +174,7 @@ impl Config {
             roles.push(RoleConfig::Datanode { dir, disks, listen: listen.resolve()?, volmgr: volmgr.clone() });
         }
         roles.retain(|role| only.is_none_or(|kind| role.kind() == kind));
-        if roles.is_empty() {
+        if roles.is_empty() && needs_role {
             bail!("no {} section", only.map_or("[volmgr], [metanode] or [[datanode]]", RoleKind::name));
         }
         roles.iter().try_for_each(RoleConfig::check_listen)?;

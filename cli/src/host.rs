@@ -1,11 +1,13 @@
 //! `holdfast format` and `holdfast serve`: the roles of a host, as its configuration says, in one process.
 
 mod check;
+mod gateways;
 mod ownership;
 mod securing;
 
 use std::convert::Infallible;
 use std::io::Write as _;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -22,6 +24,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use self::check::Purpose;
+use self::gateways::Gateways;
 use crate::args::{ConfigFile, FormatFile, HostFormatArgs, HostServeArgs};
 use crate::config::{Config, volmgrs_of_environment};
 use crate::enrollment::LocalAuthority;
@@ -38,6 +41,10 @@ pub(crate) async fn format(args: HostFormatArgs, only: Option<RoleKind>) -> Resu
     let is_secure = args.secure || config.secure || token.is_some();
     let keeper = config.volmgr_dir().filter(|dir| is_enrolled(dir));
     let roles = config.roles(only, None, args.join || token.is_some())?;
+    if roles.is_empty() {
+        println!("this host has only gateways; nothing to format");
+        return Ok(());
+    }
     let is_secure = is_secure || roles.iter().any(|role| is_enrolled(role.dir()));
     check::refuse(&args.config, &check::conflicts(&roles, None))?;
     require_access(&roles)?;
@@ -117,12 +124,25 @@ pub(crate) async fn format_one(kind: RoleKind, file: FormatFile, join: bool) -> 
     }
 }
 
+/// The roles and gateways of a host. The command of a single role runs no gateways.
+fn services(
+    config: Config,
+    only: Option<RoleKind>,
+    volmgrs: Option<String>,
+    metrics: Option<SocketAddr>,
+) -> Result<(Vec<RoleConfig>, Gateways)> {
+    let gateways = if only.is_none() { Gateways::of(&config, volmgrs.clone())? } else { Gateways::default() };
+    let roles = config.roles(only, volmgrs, false)?;
+    gateways.check_addresses(roles.iter().map(RoleConfig::listen).chain(metrics))?;
+    Ok((roles, gateways))
+}
+
 /// Runs `--check-config`.
 fn check_config(path: &Path, only: Option<RoleKind>, volmgrs: Option<String>, purpose: Purpose) -> Result<()> {
     let config = Config::read(path)?;
     let (metrics, mistake) = (if only.is_none() { config.metrics()? } else { None }, config.log.mistake());
     let needs_certificates = config.secure && matches!(purpose, Purpose::Serve);
-    let roles = config.roles(only, volmgrs, false).with_context(|| path.display().to_string())?;
+    let (roles, gateways) = services(config, only, volmgrs, metrics).with_context(|| path.display().to_string())?;
     let mut findings = check::inspect(&roles, metrics, purpose);
     findings.errors.extend(mistake);
     findings.errors.extend(securing::unenrolled(&roles).filter(|_| needs_certificates));
@@ -130,6 +150,7 @@ fn check_config(path: &Path, only: Option<RoleKind>, volmgrs: Option<String>, pu
     check::refuse(path, &findings.errors)?;
     println!("{} is valid{}:", path.display(), if findings.warnings.is_empty() { "" } else { ", with warnings" });
     roles.iter().for_each(|role| println!("  {} in {} at {}", role.kind().name(), role.dir().display(), role.listen()));
+    gateways.titles().for_each(|title| println!("  {title}"));
     Ok(())
 }
 
@@ -142,20 +163,28 @@ pub(crate) async fn serve(args: HostServeArgs, only: Option<RoleKind>) -> Result
     let config = Config::read(&args.config)?;
     let measured_at = if only.is_none() { config.metrics()? } else { None };
     let (is_secure, open_metrics) = (config.secure, config.open_metrics);
-    let roles = config.roles(only, volmgrs, false).with_context(|| args.config.display().to_string())?;
+    let (roles, gateways) =
+        services(config, only, volmgrs, measured_at).with_context(|| args.config.display().to_string())?;
     check::refuse(&args.config, &check::conflicts(&roles, measured_at))?;
     check::refuse(&args.config, &Vec::from_iter(securing::unenrolled(&roles).filter(|_| is_secure)))?;
     if let Some(listen) = measured_at {
         let volmgrs = roles.iter().filter(|role| role.kind() == RoleKind::Volmgr).map(|role| role.listen().to_string());
         // The certificate of a directory that belongs to another user would fail with a less helpful message.
         require_access(&roles)?;
-        metrics::serve(listen, volmgrs.collect(), roles[0].dir(), open_metrics).await?;
+        match roles.first() {
+            Some(role) => metrics::serve(listen, volmgrs.collect(), role.dir(), open_metrics).await?,
+            None => metrics::serve_as_client(listen, gateways.keyring()?, open_metrics).await?,
+        }
     }
-    serve_roles(roles, args.json).await
+    serve_all(roles, gateways, args.json).await
 }
 
 /// Serves with these roles until it is told to stop, or none of them is left.
 pub(crate) async fn serve_roles(roles: Vec<RoleConfig>, json: bool) -> Result<()> {
+    serve_all(roles, Gateways::default(), json).await
+}
+
+async fn serve_all(roles: Vec<RoleConfig>, mut gateways: Gateways, json: bool) -> Result<()> {
     require_access(&roles)?;
     warn_if_open(&roles);
     wakefulness::start(false)?;
@@ -172,25 +201,32 @@ pub(crate) async fn serve_roles(roles: Vec<RoleConfig>, json: bool) -> Result<()
         tokio::select! {
             biased;
             () = signals.next() => break Ok(()),
-            Some(role) = living.join_next() => match role.context("a role exited unexpectedly")?? {
-                Some(why) if living.is_empty() => break Err(why.into()),
-                Some(why) => tracing::error!("{why}"),
-                None => {}
+            Some(role) = living.join_next() => match role.context("a role exited unexpectedly").flatten() {
+                Ok(Some(why)) if living.is_empty() && gateways.is_empty() => break Err(why.into()),
+                Ok(Some(why)) => tracing::error!("{why}"),
+                Ok(None) => {}
+                Err(error) if is_ready && !gateways.is_empty() => break Err(error),
+                Err(error) => return Err(error),
             },
             None = starts.recv(), if !is_ready => {
                 is_ready = true;
+                gateways.start(json);
                 readiness::ready();
             }
         }
     };
     readiness::stopping();
+    let flushed = tokio::select! {
+        flushed = gateways.stop() => flushed,
+        () = signals.next() => bail!("aborted by a second signal"),
+    };
     stop.send_replace(true);
     let orderly = async { while living.join_next().await.is_some() {} };
     tokio::select! {
         stopped = tokio::time::timeout(STOP_DEADLINE, orderly) => stopped.context("shutdown timed out")?,
         () = signals.next() => bail!("aborted by a second signal"),
     }
-    ended
+    ended.and(flushed)
 }
 
 /// As [`serve`], of one role whose command was given the file.

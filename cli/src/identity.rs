@@ -81,6 +81,14 @@ impl MountIdentity {
         )
     }
 
+    pub(crate) fn has_credential(&self) -> bool {
+        match self {
+            Self::Plaintext => false,
+            Self::File(_) => true,
+            Self::Expected(path) => path.exists(),
+        }
+    }
+
     pub(crate) fn configure(&self, builder: MountBuilder) -> MountBuilder {
         match self {
             Self::Plaintext => builder,

@@ -19,6 +19,7 @@ mod healing;
 mod host;
 mod hosts;
 mod identity;
+mod image;
 mod info;
 mod install;
 mod levels;
@@ -28,6 +29,7 @@ mod metrics;
 mod mount;
 mod mountinfo;
 mod mounting;
+mod nbd;
 mod nodes;
 mod output;
 mod progress;
@@ -126,6 +128,8 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Umount(args) => return Ok(exit_code_of_mount(umount::run(&args))),
         Command::Install(args) => install::run(&args),
         Command::Volume(args) => block_on(volume::run(args)),
+        Command::Image(args) => block_on(image::run(args)),
+        Command::Nbd(command) => block_on(nbd::run(command)),
         Command::Format(args) => block_on(host::format(args, None)),
         Command::Serve(args) => block_on(host::serve(args, None)),
         Command::Volmgr(command) => block_on(serve::volmgr(command)),

@@ -45,7 +45,7 @@ pub(crate) struct Endpoint {
 /// # Errors
 /// Nothing can listen at the address.
 pub(crate) async fn serve(listen: SocketAddr, volmgrs: Vec<String>, dir: &Path, is_open: bool) -> Result<()> {
-    let listener = TcpListener::bind(listen).await.with_context(|| format!("cannot serve metrics on {listen}"))?;
+    let listener = bind(listen).await?;
     let security = NodeSecurity::load(dir)?;
     let endpoint = Endpoint { volmgrs, keyring: security.keyring().clone(), is_open };
     tokio::spawn(async move {
@@ -53,6 +53,16 @@ pub(crate) async fn serve(listen: SocketAddr, volmgrs: Vec<String>, dir: &Path, 
         accept(listener, endpoint).await;
     });
     Ok(())
+}
+
+/// As [`serve`], for a process that has a client's credential and no node.
+pub(crate) async fn serve_as_client(listen: SocketAddr, keyring: Keyring, is_open: bool) -> Result<()> {
+    tokio::spawn(accept(bind(listen).await?, Endpoint { volmgrs: Vec::new(), keyring, is_open }));
+    Ok(())
+}
+
+async fn bind(listen: SocketAddr) -> Result<TcpListener> {
+    TcpListener::bind(listen).await.with_context(|| format!("cannot serve metrics on {listen}"))
 }
 
 /// Serves on a bound socket until the future is dropped.
@@ -109,6 +119,7 @@ async fn answer(request: Request<Incoming>, Endpoint { volmgrs, keyring, .. }: &
     let mut registry = Registry::default();
     registry.register("holdfast_build", "Holdfast version", Info::new([("version", env!("CARGO_PKG_VERSION"))]));
     holdfast_metrics::register(&mut registry);
+    holdfast_nbd::metrics::register(&mut registry);
     if !volmgrs.is_empty() {
         let told = tokio::time::timeout(CLUSTER_MAX, status::measure(&mut registry, volmgrs, keyring)).await;
         if let Err(error) = told.unwrap_or_else(|_| Err(anyhow::anyhow!("timed out"))) {

@@ -16,6 +16,7 @@ use holdfast_common::InodeId;
 use holdfast_common::limits::INLINE_BYTES_MAX;
 use tokio::time::Instant;
 
+pub(crate) use self::unreachable::give_up;
 use crate::identity::MountIdentity;
 use crate::mountinfo;
 use crate::umount::{Lock, flush};
@@ -23,7 +24,7 @@ use crate::umount::{Lock, flush};
 /// Budget of one mount unless told otherwise (D12).
 pub(crate) const MEMORY_BYTES_DEFAULT: usize = 512 << 20;
 /// Longest wait for a volume to answer when it is being mounted.
-const MOUNT_DEADLINE: Duration = Duration::from_secs(30);
+pub(crate) const MOUNT_DEADLINE: Duration = Duration::from_secs(30);
 /// Longest flush of a mount that is told to stop: with all that follows it ends within 20 s.
 const STOP_FLUSH_MAX: Duration = Duration::from_secs(12);
 /// Longest wait for the former mount at a place to exit, once it has flushed. One that was detached may live on.
@@ -104,7 +105,7 @@ impl Mounted {
         }
         let file_system = tokio::select! {
             mounted = builder.mount() => mounted.map_err(|error| request.identity.explain(error))?,
-            error = Box::pin(unreachable::give_up(request.volmgr, &request.identity, request.volume, MOUNT_DEADLINE)) => return Err(error),
+            error = Box::pin(give_up(request.volmgr, &request.identity, request.volume, MOUNT_DEADLINE)) => return Err(error),
         };
         let source = [request.volmgr, request.volume, request.subdirectory].join("/").trim_end_matches('/').to_owned();
         let (point, mut options, runtime) = (request.point.clone(), request.options, tokio::runtime::Handle::current());

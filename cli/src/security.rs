@@ -91,7 +91,8 @@ impl LocalNodes {
         if self.dirs.is_empty() {
             let roles =
                 Config::read(&self.config)?.roles(None, args.volmgr.clone().or_else(volmgrs_of_environment), false)?;
-            let volmgrs = roles[0].volmgrs().map_or_else(|| roles[0].listen().to_string(), str::to_owned);
+            let first = roles.first().context("this host has no nodes; gateways use client credentials")?;
+            let volmgrs = first.volmgrs().map_or_else(|| first.listen().to_string(), str::to_owned);
             return Ok((roles.iter().map(|role| role.dir().to_owned()).collect(), volmgrs));
         }
         let expanded =

@@ -11,6 +11,7 @@ const CLAIMS: &[Claim] = &claims![
     300 => all_other_lines_of_the_manual_work_one_after_another,
     90 => the_lines_of_the_readme_work,
     240 => the_commands_of_the_security_pages_work,
+    120 => the_commands_of_the_nbd_page_work,
     180 => the_package_is_installed_and_removed,
     90 => mount_takes_its_flags_a_directory_of_a_volume_and_other_users_than_root,
     90 => a_host_serves_over_ipv6_and_logs_to_files_that_are_rotated,
@@ -21,6 +22,7 @@ const CLAIMS: &[Claim] = &claims![
 const DRILL: &str = "drill";
 const TOUR: &str = "tour";
 const README: &str = "readme";
+const NBD: &str = "nbd";
 const SECURITY: &str = "security";
 
 pub(crate) fn claims() -> Vec<Claim> {
@@ -39,7 +41,7 @@ fn run(script: &str) {
 }
 
 fn every_command_of_the_manual_is_run_by_a_test(_: &mut Room) {
-    assert_eq!(manual::untested_commands(&[DRILL, TOUR, README, SECURITY]), Vec::<String>::new());
+    assert_eq!(manual::untested_commands(&[DRILL, TOUR, README, NBD, SECURITY]), Vec::<String>::new());
 }
 
 fn the_lines_of_the_drill_do_what_they_say(_: &mut Room) {
@@ -56,6 +58,10 @@ fn the_lines_of_the_readme_work(_: &mut Room) {
 
 fn the_commands_of_the_security_pages_work(_: &mut Room) {
     run(SECURITY);
+}
+
+fn the_commands_of_the_nbd_page_work(_: &mut Room) {
+    run(NBD);
 }
 
 fn the_package_is_installed_and_removed(_: &mut Room) {

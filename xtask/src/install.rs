@@ -29,6 +29,9 @@ const TEST_PROGRAMS: &[(&str, &str)] = &[
     ("shellcheck", "shellcheck"),
     ("jq", "jq"),
     ("curl", "curl"),
+    ("qemu-img", "qemu-utils"),
+    ("nbdcopy", "libnbd-bin"),
+    ("openssl", "openssl"),
 ];
 
 /// Programs that boot guest kernels. A dynamically linked busybox would not run in a guest, so that package is looked for by a file

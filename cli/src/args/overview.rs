@@ -3,9 +3,10 @@
 use std::fmt::Write as _;
 
 /// Every visible command is in exactly one group.
-pub(super) const GROUPS: [(&str, &[&str]); 8] = [
+pub(super) const GROUPS: [(&str, &[&str]); 9] = [
     ("Local cluster", &["up", "destroy"]),
     ("Volume and mount", &["volume", "mount", "umount", "sync", "client", "lock"]),
+    ("Gateway", &["nbd", "image"]),
     ("Deployment", &["install", "format", "serve"]),
     ("Security", &["security", "credential", "audit"]),
     ("Monitoring", &["status", "stats", "profile", "info", "blockgroup", "debug"]),

@@ -18,7 +18,7 @@ const FIRST_LOOK: Duration = Duration::from_secs(3);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs beside a mount, and returns the error with which to give it up: at `limit`, or earlier if waiting cannot help.
-pub(super) async fn give_up(volmgrs: &str, identity: &MountIdentity, volume: &str, limit: Duration) -> Error {
+pub(crate) async fn give_up(volmgrs: &str, identity: &MountIdentity, volume: &str, limit: Duration) -> Error {
     let deadline = Instant::now() + limit;
     sleep(FIRST_LOOK).await;
     let mut probes = probe(volmgrs, identity, volume).await;

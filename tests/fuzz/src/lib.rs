@@ -14,6 +14,7 @@ mod input;
 mod log;
 mod memory;
 mod mutations;
+mod nbd;
 mod requests;
 mod snapshot;
 mod store;
@@ -45,6 +46,7 @@ pub const TARGETS: &[Target] = &[
     target("hello", hello::run, 1 << 16, 1000),
     // rust-protobuf reserves up to 10 MB for a field that it does not know, before it finds that the entry is shorter.
     target("log", log::run, 10_000_000, 300),
+    target("nbd", nbd::run, 1 << 16, 3000),
     // A datanode reads as much at once as a frame takes.
     target("segments", store::run_segments, 17 << 20, 300),
     target("checkpoint", store::run_checkpoint, 17 << 20, 300),

@@ -125,3 +125,8 @@ fn every_target_is_run_here() {
 fn every_request_of_a_hostile_kernel_is_answered_once() {
     hold("fuse");
 }
+
+#[test]
+fn an_nbd_client_stays_within_its_export() {
+    hold("nbd");
+}

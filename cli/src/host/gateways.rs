@@ -1,0 +1,133 @@
+//! The gateways of a host. They are clients of the cluster, so they start after the host's roles and stop before them.
+//!
+//! A gateway that cannot start is retried, and never stops the host: its volume may depend on these roles, or may not exist yet.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use holdfast_common::Pauses;
+use holdfast_nbd::Address;
+use holdfast_security::Keyring;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::config::Config;
+use crate::nbd::NbdGateway;
+
+const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(500);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
+
+enum Gateway {
+    Nbd(NbdGateway),
+}
+
+impl Gateway {
+    fn title(&self) -> String {
+        match self {
+            Self::Nbd(nbd) => format!("NBD gateway at {}", nbd.address),
+        }
+    }
+
+    fn address(&self) -> Address {
+        match self {
+            Self::Nbd(nbd) => nbd.address.clone(),
+        }
+    }
+
+    fn keyring(&self) -> Result<Keyring> {
+        match self {
+            Self::Nbd(nbd) => nbd.keyring(),
+        }
+    }
+
+    /// After `stop`, it must flush and return within a deadline of its own.
+    async fn serve(&self, json: bool, stop: impl Future<Output = ()>) -> Result<()> {
+        match self {
+            Self::Nbd(nbd) => Box::pin(nbd.serve(json, || (), stop)).await,
+        }
+    }
+
+    async fn run(self, json: bool, stop: watch::Receiver<bool>) -> Result<()> {
+        let (mut pauses, mut logged) = (Pauses::new(RETRY_PAUSE_FIRST, RETRY_PAUSE_MAX), String::new());
+        loop {
+            let reason = match self.serve(json, stopped(stop.clone())).await {
+                Err(error) if !*stop.borrow() => format!("{error:#}"),
+                ended => return ended,
+            };
+            if reason != logged {
+                tracing::error!("the {} cannot start, and keeps trying: {reason}", self.title());
+                logged = reason;
+            }
+            if tokio::time::timeout(pauses.next_pause(), stopped(stop.clone())).await.is_ok() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+async fn stopped(mut stop: watch::Receiver<bool>) {
+    let _ = stop.wait_for(|stop| *stop).await;
+}
+
+/// All gateways of a configuration.
+#[derive(Default)]
+pub(super) struct Gateways {
+    waiting: Vec<Gateway>,
+    running: JoinSet<Result<()>>,
+    stop: watch::Sender<bool>,
+}
+
+impl Gateways {
+    /// Checks their sections. `volmgrs` overrides the file.
+    pub(super) fn of(config: &Config, volmgrs: Option<String>) -> Result<Self> {
+        let mut waiting = Vec::new();
+        for (section, number) in config.nbd.iter().zip(1..) {
+            let gateway = NbdGateway::new(section.clone(), config.required_volmgrs(volmgrs.clone())?);
+            waiting.push(Gateway::Nbd(gateway.with_context(|| format!("[[nbd]] section {number}"))?));
+        }
+        Ok(Self { waiting, ..Self::default() })
+    }
+
+    /// Fails if a gateway's address is used twice. `others` are those of the roles and the metrics.
+    pub(super) fn check_addresses(&self, others: impl Iterator<Item = SocketAddr>) -> Result<()> {
+        let mut used: Vec<_> = others.map(Address::Tcp).collect();
+        for address in self.waiting.iter().map(Gateway::address) {
+            if used.contains(&address) && !matches!(address, Address::Tcp(address) if address.port() == 0) {
+                bail!("{address} is used twice; give each gateway its own socket or port");
+            }
+            used.push(address);
+        }
+        Ok(())
+    }
+
+    pub(super) fn titles(&self) -> impl Iterator<Item = String> {
+        self.waiting.iter().map(Gateway::title)
+    }
+
+    /// For the metrics of a host that has no node certificate.
+    pub(super) fn keyring(&self) -> Result<Keyring> {
+        self.waiting.first().context("no gateway is configured")?.keyring()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.running.is_empty()
+    }
+
+    pub(super) fn start(&mut self, json: bool) {
+        for gateway in self.waiting.drain(..) {
+            self.running.spawn(gateway.run(json, self.stop.subscribe()));
+        }
+    }
+
+    /// Fails if a gateway could not flush.
+    pub(super) async fn stop(mut self) -> Result<()> {
+        self.stop.send_replace(true);
+        let mut failures = Vec::new();
+        while let Some(ended) = self.running.join_next().await {
+            failures.extend(ended.context("a gateway exited unexpectedly").flatten().err().map(|it| format!("{it:#}")));
+        }
+        ensure!(failures.is_empty(), "{}", failures.join("; "));
+        Ok(())
+    }
+}

@@ -1,0 +1,115 @@
+//! `holdfast image`: creates, lists, resizes, deletes and releases disk images.
+
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, ensure};
+use holdfast_common::Owner;
+use holdfast_nbd::{Connector, Error, Image, ImageInfo, Session, Usage};
+use serde_json::{Value, json};
+
+use crate::args::{ImageArgs, ImageCommand, volmgr_address};
+use crate::config::VolumePath;
+use crate::confirm;
+use crate::identity::MountIdentity;
+use crate::mounting::{MEMORY_BYTES_DEFAULT, MOUNT_DEADLINE, give_up};
+use crate::output::{listing, show_size};
+
+/// Opens a session with the volume of an image.
+pub(crate) async fn connect(
+    volmgr: &str,
+    image: &VolumePath,
+    identity: &MountIdentity,
+    memory_bytes: usize,
+) -> Result<Session> {
+    let (host, own) = (std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default(), identity.clone());
+    let connector = Connector {
+        volmgr: volmgr.to_owned(),
+        volume: image.volume.clone(),
+        description: format!("{}:nbd:{} (pid {})", host.trim(), image.file_name(), std::process::id()),
+        memory_bytes,
+        authenticate: Arc::new(move |builder| own.configure(builder)),
+    };
+    tokio::select! {
+        session = connector.connect() => session.map_err(|error| match error {
+            Error::Volume(error) => identity.explain(error),
+            error => error.into(),
+        }),
+        error = Box::pin(give_up(volmgr, identity, &image.volume, MOUNT_DEADLINE)) => Err(error),
+    }
+}
+
+pub(crate) async fn run(ImageArgs { command, admin }: ImageArgs) -> Result<()> {
+    let (verb, target) = match &command {
+        ImageCommand::Create { name, .. } => ("create", &name.image),
+        ImageCommand::List { path } => ("list", path),
+        ImageCommand::Resize { name, .. } => ("resize", &name.image),
+        ImageCommand::Delete { name, .. } => ("delete", &name.image),
+        ImageCommand::Release { name, .. } => ("release", &name.image),
+    };
+    let identity = MountIdentity::find(None, &target.volume);
+    let session = connect(&volmgr_address(admin.volmgr), target, &identity, MEMORY_BYTES_DEFAULT).await?;
+    let outcome = Box::pin(execute(&command, &session, target)).await;
+    session.close().await;
+    let (text, value) = outcome.with_context(|| format!("cannot {verb} {target}"))?;
+    println!("{}", if admin.json { value.to_string() } else { text });
+    Ok(())
+}
+
+/// Returns the output as text and as JSON.
+async fn execute(command: &ImageCommand, session: &Session, target: &VolumePath) -> Result<(String, Value)> {
+    let find = || Image::find(session, &target.path);
+    match *command {
+        ImageCommand::Create { size, block_size, .. } => {
+            let owner = Owner { uid: nix::unistd::geteuid().as_raw(), gid: nix::unistd::getegid().as_raw() };
+            let image = Image::create(session, &target.path, size, block_size, owner).await?;
+            Ok((format!("created {target} ({})", show_size(size)), json_of(&image.info().await?)))
+        }
+        ImageCommand::List { .. } => {
+            let images = Image::list(session, &target.path).await?;
+            let text = listing(["NAME", "SIZE", "USED", "BLOCK SIZE", "STATE", "SERVER"], images.iter().map(row_of));
+            Ok((text.trim_end().to_owned(), images.iter().map(json_of).collect()))
+        }
+        ImageCommand::Resize { size, shrink, .. } => {
+            let image = find().await?;
+            image.resize(size, shrink).await?;
+            Ok((format!("resized {target} to {}", show_size(size)), json_of(&image.info().await?)))
+        }
+        ImageCommand::Delete { yes, .. } => {
+            confirmed(session, target, yes, "This deletes the image and all its data.").await?.delete().await?;
+            Ok((format!("deleted {target}"), json!({ "deleted": target.to_string() })))
+        }
+        ImageCommand::Release { yes, .. } => {
+            let warning = "The image's NBD client must be stopped; its unflushed writes are lost.";
+            confirmed(session, target, yes, warning).await?.release().await?;
+            Ok((format!("released {target}"), json!({ "released": target.to_string() })))
+        }
+    }
+}
+
+/// Looks the image up after the question, because it may be replaced meanwhile.
+async fn confirmed(session: &Session, target: &VolumePath, yes: bool, warning: &str) -> Result<Image> {
+    ensure!(yes || confirm::is_typed(warning, target.file_name())?, "not confirmed");
+    Ok(Image::find(session, &target.path).await?)
+}
+
+fn state_of(image: &ImageInfo) -> (&str, Option<&str>) {
+    match &image.usage {
+        Usage::Idle => ("idle", None),
+        Usage::Exported(server) => ("exported", Some(server)),
+        Usage::Unclean => ("unclean", None),
+    }
+}
+
+fn row_of(image: &ImageInfo) -> Vec<String> {
+    let [size, used, block] = [image.size_bytes, image.used_bytes, image.block_size.bytes().into()].map(show_size);
+    let (state, server) = state_of(image);
+    vec![image.name.replace(char::is_control, "?"), size, used, block, state.into(), server.unwrap_or("-").into()]
+}
+
+fn json_of(image: &ImageInfo) -> Value {
+    let (state, server) = state_of(image);
+    json!({
+        "name": image.name, "size_bytes": image.size_bytes, "used_bytes": image.used_bytes,
+        "block_size_bytes": image.block_size.bytes(), "state": state, "server": server,
+    })
+}

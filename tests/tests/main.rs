@@ -22,6 +22,7 @@ mod lifecycle;
 mod like_ext4;
 mod mistakes;
 mod mounting;
+mod nbd;
 mod network;
 mod page_cache;
 mod posix;
@@ -63,6 +64,7 @@ const SUITES: &[Suite] = &[
     ("like_ext4", like_ext4::claims),
     ("mistakes", mistakes::claims),
     ("mounting", mounting::claims),
+    ("nbd", nbd::claims),
     ("network", network::claims),
     ("page_cache", page_cache::claims),
     ("posix", posix::claims),

@@ -70,6 +70,8 @@ enum Task {
         #[command(flatten)]
         docs: bench::Docs,
     },
+    /// Compare the NBD gateway with qemu-nbd on a file of the mount
+    Nbd(bench::Docs),
     /// Make a Debian package
     Package(package::Arguments),
     /// Run seeds of the simulation of a whole cluster; exit code 0 only if all hold
@@ -99,6 +101,7 @@ fn main() -> ExitCode {
         Task::Idle { volumes, docs } => {
             bench::become_bench("idle", Path::new("target"), &["--volumes", &volumes], &docs)
         }
+        Task::Nbd(docs) => bench::become_bench("nbd", Path::new("target"), &[], &docs),
         Task::Package(arguments) => package::run(arguments),
         Task::Sim(arguments) => sim::run(&arguments),
         Task::Fuzz(arguments) => fuzz::run(&arguments),

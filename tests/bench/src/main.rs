@@ -6,6 +6,7 @@ mod heal;
 mod host;
 mod idle;
 mod interrupt;
+mod nbd;
 mod rpc;
 mod stalls;
 mod systems;
@@ -95,6 +96,13 @@ enum Command {
         /// Counts of volumes, ascending.
         #[arg(long, value_delimiter = ',')]
         volumes: Vec<usize>,
+    },
+    /// Compare the NBD gateway with qemu-nbd on a file of the mount.
+    Nbd {
+        #[command(flatten)]
+        place: Place,
+        #[command(flatten)]
+        options: nbd::Options,
     },
     /// CPU time of the transport, both ends together.
     Rpc {
@@ -195,6 +203,7 @@ fn execute(command: Command, table: &mut Table) -> anyhow::Result<()> {
         Command::Failover { place, kills } => stalls::failover(&place.holdfast, &place.dir, kills, table),
         Command::Idle { place, volumes } => idle::run(&place.holdfast, &place.dir, &volumes, table),
         Command::Heal { place: Place { holdfast, dir }, options } => heal::run(&holdfast, &dir, &options, table),
+        Command::Nbd { place, options } => nbd::run(&place.holdfast, &place.dir, &options, table),
         Command::Rpc { seconds, threads, connections, json } => rpc::run(seconds, threads, connections, json),
         Command::InsidePeer { peer, work, options } => peer.run_inside(&work, &options),
     }

@@ -25,6 +25,8 @@ pub(crate) struct Register {
 pub(crate) struct Sharing {
     last_number: u32,
     registers: BTreeMap<Cell, Register>,
+    /// A mount that reads its own write does not make it durable, even if another mount has written since.
+    written: BTreeSet<(Cell, u64, usize)>,
     /// For each shared name the entry of its last change that has returned.
     renamed: BTreeMap<Place, LogIndex>,
     /// True time at which that was.
@@ -64,6 +66,7 @@ impl Sharing {
 
     /// A write of a number has returned.
     pub(crate) fn raised(&mut self, cell: Cell, returned: u64, (writer, session): (usize, u64)) {
+        self.written.insert((cell, returned, writer));
         self.registers.insert(cell, Register { returned, writer, session, ..self.register(cell) });
         self.has_news = true;
     }
@@ -105,7 +108,8 @@ impl Truth {
             value >= least || !self.is_coherent(),
             "client {client}: stale {what}: {cell:?} has {value}, after {before:?}"
         );
-        if client != before.writer && value <= before.returned {
+        if client != before.writer && !self.sharing.written.contains(&(cell, value, client)) && value <= before.returned
+        {
             self.sharing.registers.entry(cell).and_modify(|register| register.shown = register.shown.max(value));
         }
     }

@@ -11,12 +11,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "cluster.proto",
         "metanode.proto",
         "node.proto",
+        "object.proto",
         "raft.proto",
         "security.proto",
         "snapshot.proto",
     ];
     let descriptors = protox::compile(files, ["schema"])?;
-    let secrets = [".holdfast.security.AuthorityKey", ".holdfast.security.EnrollRequest"];
+    let secrets =
+        [".holdfast.security.AccessKey", ".holdfast.security.AuthorityKey", ".holdfast.security.EnrollRequest"];
     tonic_prost_build::configure().bytes(".").skip_debug(secrets).compile_fds(descriptors)?;
     Ok(())
 }

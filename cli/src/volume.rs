@@ -80,7 +80,7 @@ pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
                 // The answer took its time.
                 check_unused(&admin, &name).await?;
             }
-            admin.delete_volume(DeleteVolumeRequest { name: name.clone() }).await?;
+            admin.delete_volume(DeleteVolumeRequest { name: name.clone(), volume: 0 }).await?;
             if args.json {
                 print_json(&json!({ "deleted": name }))
             } else {

@@ -17,6 +17,7 @@ mod commit;
 mod copy;
 mod dead;
 mod digest;
+mod events;
 mod extents;
 mod facts;
 mod groups;
@@ -27,6 +28,7 @@ mod inline;
 mod inspect;
 mod inventory;
 mod key;
+mod keys;
 mod level;
 mod membership;
 mod memory;
@@ -43,6 +45,7 @@ mod slots;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod transact;
 mod tree;
 mod xattr;
 
@@ -165,6 +168,8 @@ pub struct Table {
     /// Inodes without a name, until the leader knows that nobody has them open.
     orphans: PackedTree<InodeId, ()>,
     ancestry: ancestry::Ancestry,
+    /// Encoded events by sequence number.
+    events: PackedTree<u64, Bytes>,
     sessions: Tree<SessionId, Session>,
     client_keys: Tree<Bytes, SessionId>,
     groups: Tree<GroupId, Group>,
@@ -336,6 +341,7 @@ impl Table {
             Op::ReserveChunks(op) => self.reserve_chunks(op, session),
             Op::ReserveInodes(op) => self.reserve_inodes(op, session),
             Op::Batch(op) => self.batch(op, session, now_ns),
+            Op::Transact(op) => self.transact(op, session, now_ns),
             Op::ReserveQuota(op) => self.reserve_quota(op, session),
             Op::Refuse(op) if op.is_recalling && self.gives_leases() => Err(Code::Recalling.into()),
             Op::Refuse(_) => Err(Code::NoSpace.into()),
@@ -401,6 +407,7 @@ pub fn is_leader_only(op: &Op) -> bool {
         | Op::NoteAccesses(_)
         | Op::ReserveChunks(_)
         | Op::ReserveInodes(_)
+        | Op::Transact(_)
         | Op::Batch(_)
         | Op::ReserveQuota(_)
         | Op::Import(_)
@@ -442,6 +449,7 @@ pub fn frees(op: &Op) -> bool {
         | Op::BindSession(_)
         | Op::Batch(_)
         | Op::Refuse(_) => true,
+        Op::Transact(op) => op.ops().all(|op| frees(&op)),
         Op::Commit(op) => op.files.iter().all(|file| file.inline.is_none()),
         Op::Fallocate(op) => op.mode() == FallocateMode::PunchHole,
         Op::ReserveQuota(op) => op.bytes == 0,

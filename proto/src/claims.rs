@@ -4,10 +4,16 @@ use std::fmt;
 
 use crate::control::Role;
 use crate::security::claims::Grant;
-use crate::security::{AuthorityKey, Claims, ClientGrant, EnrollRequest, Mode, NodeGrant};
+use crate::security::{AccessKey, AuthorityKey, Claims, ClientGrant, EnrollRequest, Mode, NodeGrant};
 
 /// Begins the text of every authorization failure. Released error enums cannot gain a variant, so denials are recognized by it.
 pub const DENIED: &str = "access denied: ";
+
+/// Whether a pattern of volume names includes a name, or all that another pattern matches. A pattern is a name, or a prefix followed by `*`.
+#[must_use]
+pub fn pattern_covers(pattern: &str, other: &str) -> bool {
+    pattern.strip_suffix('*').map_or(pattern == other, |prefix| other.starts_with(prefix))
+}
 
 impl NodeGrant {
     /// The role; unknown numbers give [`Role::Unknown`].
@@ -89,5 +95,11 @@ impl fmt::Debug for AuthorityKey {
 impl fmt::Debug for EnrollRequest {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         to.debug_struct("EnrollRequest").field("nodes", &self.nodes).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for AccessKey {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.debug_struct("AccessKey").field("name", &self.name).finish_non_exhaustive()
     }
 }

@@ -47,15 +47,21 @@ pub mod snapshot {
     tonic::include_proto!("holdfast.snapshot");
 }
 #[allow(missing_docs, clippy::all, clippy::pedantic, clippy::unwrap_used, unreachable_pub)]
+pub mod object {
+    tonic::include_proto!("holdfast.object");
+}
+#[allow(missing_docs, clippy::all, clippy::pedantic, clippy::unwrap_used, unreachable_pub)]
 pub mod security {
     tonic::include_proto!("holdfast.security");
 }
 
 mod claims;
 mod requests;
+mod transact;
 
-pub use claims::DENIED;
+pub use claims::{DENIED, pattern_covers};
 pub use requests::{DataRequest, MetaRequest, SecurityRequest, VolmgrRequest};
+pub use transact::{CREATED_INODE, RECORD_XATTR};
 
 impl meta::Inline {
     /// Data with its checksum.

@@ -58,6 +58,9 @@ pub enum SecurityRequest {
     ListCredentials(security::ListCredentialsRequest),
     ListAudit(security::ListAuditRequest),
     Report(security::ReportRequest),
+    CreateKey(security::AccessKey),
+    RevokeKey(security::RevokeKeyRequest),
+    ListKeys(security::ListKeysRequest),
 }
 
 macro_rules! framed_requests {

@@ -40,8 +40,8 @@ use holdfast_proto::cluster::{
     VolumeKey,
 };
 use holdfast_proto::control::{
-    AllocateGroupsRequest, Cluster, CreateVolumeRequest, Disk, DroppedVolume, FileScrub, HeartbeatRequest,
-    ListVolumesResponse, SetVolumeRequest, ShowVolumeRequest, TableReport, Volume, VolumeState,
+    AllocateGroupsRequest, Cluster, CreateVolumeRequest, DeleteVolumeRequest, Disk, DroppedVolume, FileScrub,
+    HeartbeatRequest, ListVolumesResponse, SetVolumeRequest, ShowVolumeRequest, TableReport, Volume, VolumeState,
 };
 
 use crate::liveness::Liveness;
@@ -408,11 +408,12 @@ impl Manager {
     }
 
     /// `random` tells a repetition, whose first part has deleted it, from another request for what is deleted.
-    fn plan_deletion(state: &ClusterState, name: String, random: u64) -> Result<DeleteVolume, Denial> {
+    fn plan_deletion(state: &ClusterState, request: DeleteVolumeRequest, random: u64) -> Result<DeleteVolume, Denial> {
+        let name = request.name;
         let is_it = |info: &VolumeInfo| {
             info.name == name && (info.state != VolumeState::Deleting || (random != 0 && info.request == random))
         };
-        let found = state.volumes().iter().find(|(_, info)| is_it(info));
+        let found = state.volumes().iter().find(|(id, info)| is_it(info) && [0, id.0].contains(&request.volume));
         let (volume, info) = found.ok_or(Refusal::NoSuchVolume(name))?;
         Ok(DeleteVolume { volume: volume.0, incarnation: info.incarnation.0, request: random })
     }

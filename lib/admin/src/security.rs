@@ -47,6 +47,26 @@ pub async fn enroll(addresses: &str, token: &Token, nodes: &[NodeGrant]) -> Resu
 }
 
 impl Admin {
+    /// Creates an S3 key with a random id and secret.
+    pub async fn create_key(&self, name: &str, buckets: &str, read_only: bool) -> Result<rpc::AccessKey> {
+        let random: [u8; 29] = holdfast_common::random_bytes().map_err(holdfast_security::CredentialError::from)?;
+        let (id, secret) = (format!("HF{}", hex::encode_upper(&random[..9])), hex::encode(&random[9..]));
+        let key =
+            rpc::AccessKey { id, secret, name: name.to_owned(), buckets: buckets.to_owned(), read_only, created_s: 0 };
+        self.security.clone().create_key(key.clone()).await?;
+        Ok(key)
+    }
+
+    /// Deletes the S3 key with this id, if there is one.
+    pub async fn revoke_key(&self, id: &str) -> Result<()> {
+        Ok(self.security.clone().revoke_key(rpc::RevokeKeyRequest { id: id.to_owned() }).await.map(drop)?)
+    }
+
+    /// The S3 keys with their secrets, and optionally the volumes that they give access to.
+    pub async fn keys(&self, with_buckets: bool) -> Result<rpc::KeyList> {
+        Ok(self.security.clone().list_keys(rpc::ListKeysRequest { with_buckets }).await?.into_inner())
+    }
+
     /// The security status. A volume manager that predates it is open.
     pub async fn security(&self) -> Result<Overview> {
         Ok(self.cluster().await?.security.unwrap_or_default())

@@ -4,6 +4,7 @@ mod builder;
 mod cached;
 mod data;
 mod deprecated;
+mod gateway;
 mod locks;
 mod names;
 

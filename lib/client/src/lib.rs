@@ -3,6 +3,7 @@
 //! [`core`] decides and does no I/O; [`shell`] steps it and performs what it wants; [`network`] is the seam to the
 //! cluster, [`runtime`] the one to what carries it. The hidden modules are public only as paths of earlier releases.
 
+pub mod blob;
 mod block_cache;
 mod chunk_reader;
 mod core;
@@ -20,12 +21,14 @@ pub mod runtime;
 mod shell;
 #[doc(hidden)]
 pub mod task;
+pub mod tree;
 #[doc(hidden)]
 pub mod types;
 
 pub use crate::core::sabotage::public::Sabotage;
 pub use error::{CallFailed, Error, UnflushedFile};
 pub use file_system::{CachedDirectory, CachedEntry, FileSystem, MountBuilder};
+pub use holdfast_common::Owner;
 pub use holdfast_proto::lease::Lock;
 pub use holdfast_transport::begin;
 pub use mount::MountConfig;

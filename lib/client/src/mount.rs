@@ -83,6 +83,7 @@ pub(crate) struct Mounted {
     pub(crate) read_only: bool,
     pub(crate) async_directories: bool,
     pub(crate) volume: VolumeId,
+    pub(crate) cluster: ClusterId,
     pub(crate) shell: Arc<Shell>,
     pub(crate) reader: Arc<ChunkReader>,
 }
@@ -209,6 +210,7 @@ impl Mounted {
             grant,
             _following: following,
             async_directories,
+            cluster: volume.cluster.parse().unwrap_or(ClusterId([0; 16])),
             volume: id,
             shell,
             reader,

@@ -39,11 +39,22 @@ pub enum Layer {
     Raft,
     /// Batches that a datanode writes to a disk and syncs.
     Disk,
+    /// Requests that an S3 gateway answers.
+    S3,
 }
 
 impl Layer {
-    const ALL: [Self; 8] =
-        [Self::Fuse, Self::Metadata, Self::Shards, Self::Metanode, Self::Datanode, Self::Cache, Self::Raft, Self::Disk];
+    const ALL: [Self; 9] = [
+        Self::Fuse,
+        Self::Metadata,
+        Self::Shards,
+        Self::Metanode,
+        Self::Datanode,
+        Self::Cache,
+        Self::Raft,
+        Self::Disk,
+        Self::S3,
+    ];
 
     /// As labels have it.
     #[must_use]
@@ -57,6 +68,7 @@ impl Layer {
             Self::Cache => "cache",
             Self::Raft => "raft",
             Self::Disk => "disk",
+            Self::S3 => "s3",
         }
     }
 }

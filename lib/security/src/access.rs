@@ -8,7 +8,7 @@ use holdfast_proto::control::Role;
 use holdfast_proto::meta::{MutateRequest, ReadRequest, mutation, read_request};
 use holdfast_proto::security::claims::Grant;
 use holdfast_proto::security::{Claims, Limits};
-use holdfast_proto::{DataRequest, MetaRequest, SecurityRequest, VolmgrRequest};
+use holdfast_proto::{DataRequest, MetaRequest, SecurityRequest, VolmgrRequest, pattern_covers};
 
 use crate::peer::{Denied, Peer};
 
@@ -89,9 +89,8 @@ impl<'a> Who<'a> {
     }
 
     fn manages(self, volume: &str) -> bool {
-        let matches =
-            |pattern: &str| pattern.strip_suffix('*').map_or(pattern == volume, |prefix| volume.starts_with(prefix));
-        self.is_admin() || matches!(self.grant(), Some(Grant::Service(service)) if matches(&service.volumes))
+        self.is_admin()
+            || matches!(self.grant(), Some(Grant::Service(service)) if pattern_covers(&service.volumes, volume))
     }
 
     fn reads(self, volume: u64) -> bool {
@@ -143,7 +142,7 @@ fn volmgr(who: Who<'_>, request: &VolmgrRequest) -> Verdict {
     }
 }
 
-/// Open peers are refused here: what they obtained would outlast the time in which the cluster is open.
+/// Open peers are refused certificates and tokens: what they obtained would outlast the time in which the cluster is open.
 fn security(who: Who<'_>, request: &SecurityRequest) -> Verdict {
     use SecurityRequest as Request;
     let (is_admin, is_node) =
@@ -154,6 +153,8 @@ fn security(who: Who<'_>, request: &SecurityRequest) -> Verdict {
         Request::RenewCredential(it) if it.name.is_empty() => (is_node && it.valid_s == 0, "renew itself"),
         Request::Delegate(it) => (!who.is_admin() && who.manages(&it.volume), "use this volume as a service"),
         Request::Report(_) => (is_node, "report as a node"),
+        Request::CreateKey(_) | Request::RevokeKey(_) => (who.is_admin(), "manage S3 keys"),
+        Request::ListKeys(_) => (who.is_admin() || matches!(who.grant(), Some(Grant::Service(_))), "read S3 keys"),
         Request::ListAudit(_) => (is_admin, "read the audit log"),
         Request::Require(_)
         | Request::Rotate(_)
@@ -197,6 +198,7 @@ fn mutate(who: Who<'_>, request: &MutateRequest) -> Verdict {
         | Op::Protect(_)
         | Op::CopyRange(_)
         | Op::NoteAccesses(_)
+        | Op::Transact(_)
         | Op::ReserveChunks(_)
         | Op::ReserveQuota(_) => (who.writes(volume), "write to this volume"),
         Op::ReserveInodes(_) | Op::Batch(_) => (who.defers(volume), "use asyncdirs on this volume"),
@@ -252,16 +254,17 @@ fn read(who: Who<'_>, request: &ReadRequest) -> Verdict {
             | Op::Lock(_),
         )
         | None => (who.reads(volume), "read this volume"),
-        // The deprecated `Walk` is not checked step by step.
-        Some(Op::Walk(_)) => (who.reads(volume) && who.0.limits() == Limits::default(), "walk paths in this volume"),
-        Some(
-            Op::ListChunks(_)
-            | Op::CheckTable(_)
-            | Op::FindFiles(_)
-            | Op::ListSessions(_)
-            | Op::ListLocks(_)
-            | Op::ListHolds(_),
-        ) => (who.is_admin(), "inspect a whole volume"),
+        // A gateway deletes no bucket that is mounted.
+        Some(Op::ListSessions(_)) => {
+            (who.writes(volume) && who.0.limits() == Limits::default(), "list the clients of this volume")
+        }
+        // These are not checked step by step.
+        Some(Op::Walk(_) | Op::Resolve(_) | Op::ListKeys(_) | Op::ReadEvents(_)) => {
+            (who.reads(volume) && who.0.limits() == Limits::default(), "walk paths in this volume")
+        }
+        Some(Op::ListChunks(_) | Op::CheckTable(_) | Op::FindFiles(_) | Op::ListLocks(_) | Op::ListHolds(_)) => {
+            (who.is_admin(), "inspect a whole volume")
+        }
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) enum Note {
     Nothing,
     Entered,
     Left(SessionId),
-    Linked(InodeId),
+    Linked(Vec<InodeId>),
     Opened { session: SessionId, ticket: CreateTicket },
 }
 
@@ -169,12 +169,10 @@ fn check_incarnation(table: &Table, incarnation: Incarnation) -> Result<(), Code
     }
 }
 
-/// Puts into the command what only the leader knows (docs/internals/decisions/0007), whatever the client wrote there.
+/// Puts into the command what only heartbeats know (docs/internals/decisions/0007), whatever the client wrote there.
 fn stamp(view: &impl View, table: &Table, op: &mut Op) {
-    match op {
-        Op::Fallocate(op) => op.available_bytes = Some(view.on_disks_bytes(table)),
-        Op::Batch(op) => table.limit_times(op, view.stamp_ns()),
-        _ => {}
+    if let Op::Fallocate(op) = op {
+        op.available_bytes = Some(view.on_disks_bytes(table));
     }
 }
 
@@ -186,7 +184,12 @@ fn note_before(view: &mut impl View, op: &Op, session: SessionId) -> Note {
             Op::OpenSession(_) => Note::Entered,
             Op::CloseSession(_) => Note::Left(session),
             Op::Create(create) if create.open => Note::Opened { session, ticket: attendance.begin_create() },
-            Op::Link(link) => Note::Linked(InodeId(link.inode)),
+            Op::Link(link) => Note::Linked(vec![InodeId(link.inode)]),
+            Op::Transact(op) => Note::Linked(
+                op.ops()
+                    .filter_map(|op| if let Op::Link(link) = op { Some(InodeId(link.inode)) } else { None })
+                    .collect(),
+            ),
             Op::Create(_)
             | Op::Unlink(_)
             | Op::Rename(_)
@@ -238,7 +241,7 @@ fn note_after(view: &mut impl View, note: &Note, response: &MutateResponse) {
         Note::Nothing => {}
         Note::Entered => attendance.enter(SessionId(response.session), now_ms),
         Note::Left(session) => attendance.leave(*session),
-        Note::Linked(inode) => attendance.linked(*inode),
+        Note::Linked(inodes) => inodes.iter().for_each(|inode| attendance.linked(*inode)),
         Note::Opened { session, .. } => {
             if let Some(attr) = &response.attr {
                 // Refused only for what is going already: the answer of a repeated request may be that late.

@@ -10,13 +10,15 @@ use crate::table::{Denial, Table};
 use holdfast_common::{ChunkId, FileOffset, GroupId, Incarnation, InodeId, NodeId, SessionId, Term};
 use holdfast_consensus::ReadError;
 use holdfast_proto::meta::read_request::Op;
-use holdfast_proto::meta::{Code, FileMap, FsStat, KeepAlive, Kind, ReadRequest, ReadResponse};
+use holdfast_proto::meta::{Code, FileMap, FsStat, KeepAlive, KeyPage, Kind, ReadRequest, ReadResponse};
 use holdfast_proto::security::Limits;
 
 /// A file's whole map comes with its open if it has at most this many extents: small files need no further request.
 const OPEN_MAP_EXTENTS_MAX: usize = 16;
 
 /// `Ok`: the answer was filled in. `Err`: a refusal takes its place.
+const PAGE_EVENTS: usize = 256;
+
 type Outcome = Result<(), Denial>;
 /// Outcome of a request that has to wait. No reader is told this code.
 const NOT_YET: Denial = Denial::of(Code::Recalling);
@@ -102,6 +104,7 @@ impl<V: View> Reader<'_, V> {
             Op::Watch(_) | Op::Settle(_) | Op::Lock(_) | Op::ListLocks(_) | Op::Acquire(_) => {
                 self.leased(request, response)
             }
+            Op::Resolve(_) | Op::ListKeys(_) => self.leased(request, response),
             Op::CheckTable(_) => {
                 // A frozen copy: nobody waits while it is read.
                 let checked = self.view.table(Table::clone).check();
@@ -128,6 +131,7 @@ impl<V: View> Reader<'_, V> {
             Op::ReadLink(op) => response.value = table.read_link(InodeId(op.inode))?,
             Op::GetXattr(op) => response.value = table.get_xattr(InodeId(op.inode), &op.name)?,
             Op::ListXattr(op) => response.names = table.list_xattr(InodeId(op.inode))?,
+            Op::ReadEvents(op) => response.events = table.events_after(op.after).take(PAGE_EVENTS).collect(),
             Op::ListSessions(_) => response.sessions = table.session_infos(),
             Op::StatFs(_) => response.stat = Some(self.stat_fs(table)),
             Op::GetGroups(op) => {
@@ -197,6 +201,10 @@ impl<V: View> Reader<'_, V> {
                 Op::Lock(op) => response.lock = Some(leases.lock(session, op).ok_or(NOT_YET)?),
                 Op::ListLocks(op) => response.locks = leases.locks_after(op.after_inode),
                 Op::Acquire(op) => response.grants = leases.acquire(session, op),
+                Op::Resolve(op) => {
+                    response.keys = Some(settled(leases, session, (leases.table.resolve(op)?, Vec::new()))?)
+                }
+                Op::ListKeys(op) => response.keys = Some(settled(leases, session, leases.table.list_keys(op)?)?),
                 op => look(leases, request, (op, limits), response)?,
             }
             Ok(())
@@ -259,6 +267,17 @@ impl<V: View> Reader<'_, V> {
 
 fn wait_for(is_ready: bool) -> Outcome {
     if is_ready { Ok(()) } else { Err(NOT_YET) }
+}
+
+/// The page, once no other session holds back changes of its entries or of the directories that were read. It grants no lease.
+fn settled(
+    leases: &mut Lessor<'_>,
+    session: SessionId,
+    (page, read): (KeyPage, Vec<InodeId>),
+) -> Result<KeyPage, Denial> {
+    let inodes = page.entries.iter().filter_map(|entry| Some(InodeId(entry.attr?.inode))).chain(read);
+    wait_for(inodes.filter(|inode| !leases.may_look(session, *inode)).count() == 0)?;
+    Ok(page)
 }
 
 /// Answers with attributes, once nobody else holds data of their inodes back.

@@ -20,7 +20,7 @@ pub(crate) trait View {
     /// This node's clock as it may be stamped into an entry, nanoseconds since the epoch.
     fn stamp_ns(&self) -> i64;
 
-    /// A look at the table. Of what is here only [`Self::known`] and [`Self::stamp_ns`] may be called meanwhile.
+    /// A look at the table. Of what is here only [`Self::known`] may be called meanwhile.
     fn table<T>(&self, look: impl FnOnce(&Table) -> T) -> T;
 
     /// A look at what the volume manager said. Nothing that is here may be called meanwhile.

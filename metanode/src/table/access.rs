@@ -230,6 +230,8 @@ impl Access<'_> {
             }
             // Each file and each change is checked when its turn comes.
             Op::Commit(_) | Op::Batch(_) => Ok(()),
+            // Its event could name any key.
+            Op::Transact(_) => Err(Denial::OUTSIDE),
             // These name no inode.
             Op::CloseSession(_) | Op::ReserveChunks(_) | Op::ReserveQuota(_) | Op::ReserveInodes(_) | Op::Refuse(_) => {
                 Ok(())
@@ -272,6 +274,9 @@ impl Access<'_> {
             | Op::GetGroups(_)
             | Op::GetNodes(_) => Ok(()),
             Op::Walk(_)
+            | Op::Resolve(_)
+            | Op::ListKeys(_)
+            | Op::ReadEvents(_)
             | Op::ListChunks(_)
             | Op::CheckTable(_)
             | Op::FindFiles(_)

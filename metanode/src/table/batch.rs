@@ -27,12 +27,6 @@ impl Table {
         self.session(session).is_ok_and(|session| session.inodes.contains(&inode.0))
     }
 
-    /// Bounds the times of a batch by the leader's clock. The table's own bound rises with every batch that reaches it.
-    pub(crate) fn limit_times(&self, batch: &mut Batch, leader_ns: i64) {
-        let latest_ns = leader_ns.saturating_add(CLOCK_SKEW_NS_MAX).max(self.counters.last_time_ns);
-        batch.changes.iter_mut().for_each(|change| change.time_ns = change.time_ns.min(latest_ns));
-    }
-
     pub(super) fn reserve_inodes(&mut self, op: &ReserveInodes, session: SessionId) -> Outcome<MutateResponse> {
         if !self.takes_batches() || !(1..=RESERVED_INODES_MAX).contains(&op.count) {
             return Err(Code::Invalid.into());

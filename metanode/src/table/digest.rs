@@ -7,7 +7,7 @@
 //! It guards against faults, not against somebody who makes collisions.
 
 use super::hasher::{Digest, Hasher};
-use super::level::HOLDS_LEVEL;
+use super::level::{HOLDS_LEVEL, OBJECTS_LEVEL};
 use super::records::{Body, Chunk, Dentry, Group, Inode, Owed, Run, Session, Slot};
 use super::repack::Taken;
 use super::{Configuration, Counters, HEALING_LEVEL, Table};
@@ -235,6 +235,7 @@ impl Table {
             xattrs,
             orphans,
             ancestry,
+            events,
             sessions,
             client_keys,
             groups,
@@ -278,6 +279,9 @@ impl Table {
         }
         if self.has_owners() {
             ancestry.feed(&mut to);
+        }
+        if counters.feature_level >= OBJECTS_LEVEL {
+            events.feed(&mut to);
         }
         to.finish()
     }

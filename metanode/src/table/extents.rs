@@ -245,6 +245,10 @@ impl Table {
             }
             // A file that has lost a part must get no name.
             self.known_mut(id)?.flags -= InodeFlags::LINKABLE;
+            // A gateway that opens it under the next leader must not take the holes for its content.
+            if self.feature_level() >= super::level::OBJECTS_LEVEL {
+                self.known_mut(id)?.data_version += 1;
+            }
             for layer in [Layer::Base, Layer::Fresh] {
                 budget -= self.drop_runs(layer, id, budget, now_ns)?;
             }

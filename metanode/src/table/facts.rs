@@ -16,7 +16,7 @@ impl Table {
     /// A grant without rights and names.
     pub(crate) fn facts(&self, id: InodeId) -> Option<Grant> {
         let inode = self.inode(id).ok()?;
-        let has_xattrs = self.xattrs_of(id).next().is_some();
+        let has_xattrs = self.listed_xattrs(id).next().is_some();
         let mut grant = Grant { attr: Some(inode.attr(id)), has_xattrs, ..Grant::default() };
         if let Body::Directory { parent, next_cookie, .. } = inode.body {
             (grant.parent, grant.next_cookie) = (parent.0, next_cookie);

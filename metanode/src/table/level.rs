@@ -24,6 +24,7 @@
 //! | 13 | export holds: chunks that an export names are retained when they are repacked |
 //! | 14 | reserved inode numbers and batches of deferred changes. Leaders lease byte ranges |
 //! | 15 | sessions belong to credentials, which may limit them to a directory or squash root |
+//! | 16 | transactions, object records and events |
 
 use super::{Outcome, Table, broken};
 use holdfast_proto::meta::mutation::Op;
@@ -45,6 +46,8 @@ pub(super) const HOLDS_LEVEL: u32 = 13;
 pub(super) const BATCH_LEVEL: u32 = 14;
 /// The level of decision 44.
 const OWNERS_LEVEL: u32 = 15;
+/// The level of decision 45.
+pub(super) const OBJECTS_LEVEL: u32 = 16;
 
 impl Table {
     pub(crate) fn has_owners(&self) -> bool {
@@ -77,6 +80,7 @@ impl Table {
             Op::Commit(op) if op.files.iter().any(|file| file.inline.is_some()) => INLINE_LEVEL,
             Op::ChangeHold(_) => HOLDS_LEVEL,
             Op::ReserveInodes(_) | Op::Batch(_) => BATCH_LEVEL,
+            Op::Transact(_) => OBJECTS_LEVEL,
             _ => 0,
         };
         if self.feature_level() < needed { Err(Code::NotSupported) } else { Ok(()) }

@@ -15,7 +15,7 @@ impl Table {
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         let files = self.inodes.bytes() + self.orphans.bytes() + self.xattrs.bytes();
-        let names = self.dentries.bytes() + self.cookies.bytes() + self.ancestry.bytes();
+        let names = self.dentries.bytes() + self.cookies.bytes() + self.ancestry.bytes() + self.events.bytes();
         let maps = self.extents.bytes() + self.fresh.bytes() + self.dead.bytes() + self.allocated.bytes();
         let chunks = self.chunks.bytes() + self.chunks_by_group.bytes() + self.freed.bytes();
         let packed_bytes = (files + names + maps + chunks) as u64;

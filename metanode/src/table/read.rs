@@ -225,7 +225,7 @@ impl Table {
     /// `STALE`.
     pub fn list_xattr(&self, inode: InodeId) -> Result<Vec<Bytes>, Code> {
         self.inode(inode)?;
-        Ok(self.xattrs_of(inode).map(|(key, _)| Bytes::copy_from_slice(key.name())).collect())
+        Ok(self.listed_xattrs(inode).map(|key| Bytes::copy_from_slice(key.name())).collect())
     }
 
     /// Counts of the volume. `available_bytes` is what the quota leaves (`u64::MAX` without one); the disks' part is

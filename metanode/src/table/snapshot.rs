@@ -145,6 +145,7 @@ impl Table {
             Record::Chunk(record) => self.restore_chunk(record),
             Record::Inline(record) => self.restore_inline(record),
             Record::OrphanScope(record) => self.restore_orphan_scope(record),
+            Record::Event(event) => self.restore_event(&event),
             Record::Hold(record) => self.restore_hold(&record),
             Record::Retained(record) => self.restore_retained(record),
             Record::Xattr(record) => {
@@ -359,7 +360,8 @@ impl Table {
             .chain(dead)
             .chain(fresh)
             .chain(allocated)
-            .chain(self.ancestry.records());
+            .chain(self.ancestry.records())
+            .chain(self.events_after(0).map(Record::Event));
         let disks = groups.chain(owed).chain(departed);
         files.chain(chunks).chain(inline).chain(xattrs).chain(sessions).chain(disks).chain(self.holds.records())
     }

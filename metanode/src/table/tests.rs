@@ -16,6 +16,7 @@ mod membership;
 mod memory;
 mod model;
 mod names;
+mod objects;
 mod owed;
 mod persistence;
 mod posix;

@@ -74,6 +74,11 @@ impl Table {
         }
     }
 
+    /// An object's record is not listed: `cp -a` would try to copy it.
+    pub(super) fn listed_xattrs(&self, id: InodeId) -> impl Iterator<Item = NameKey> {
+        self.xattrs_of(id).map(|(key, _)| key).filter(|key| key.name() != holdfast_proto::RECORD_XATTR)
+    }
+
     /// The inode is going.
     pub(super) fn drop_xattrs(&mut self, id: InodeId) {
         let keys: Vec<NameKey> = self.xattrs_of(id).map(|(key, _)| key).collect();

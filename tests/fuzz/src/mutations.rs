@@ -4,12 +4,13 @@ use bytes::Bytes;
 use holdfast_common::limits::{INLINE_BYTES_MAX, PAGE_BYTES};
 use holdfast_metanode::FEATURE_LEVEL;
 use holdfast_proto::meta::mutation::Op;
+use holdfast_proto::meta::step::Change;
 use holdfast_proto::meta::{
     Access, AddGroups, AssignSlot, Batch, BlockGroup, ChunkRecord, CloseSession, Commit, Configure, CopyRange,
     CreateNode, Deferred, ExpireSessions, Extent, Fallocate, FileCommit, FillSlot, ForgetChunks, FreeDead, GroupSlot,
     Inline, Link, Move, MoveDisk, Mutation, NoteAccesses, OpenSession, OwnerIds, Protect, RaiseFeatureLevel,
     RaiseFloor, ReapOrphans, RemoveXattr, Rename, Repack, ReserveChunks, ReserveInodes, ReserveQuota, SetAcl, SetAttr,
-    SetGroupState, SetXattr, Swept, TakeChunks, Unlink, VacateSlot,
+    SetGroupState, SetRecord, SetXattr, Step, Swept, TakeChunks, Transact, Unlink, VacateSlot,
 };
 
 use crate::input::Input;
@@ -34,10 +35,30 @@ fn kind(input: &mut Input<'_>) -> i32 {
 /// Anything that a client may send.
 pub(crate) fn of_client(input: &mut Input<'_>) -> Op {
     match input.byte() {
+        240..244 => transaction(input),
         244..248 => Op::ReserveInodes(ReserveInodes { count: input.number32() }),
         248.. => Op::Batch(Batch { changes: input.list(4, deferred), inodes: Vec::new() }),
         choice => single(input, choice),
     }
+}
+
+fn transaction(input: &mut Input<'_>) -> Op {
+    let step = |input: &mut Input<'_>| {
+        let choice = input.byte();
+        let change = match single(input, choice) {
+            Op::Create(op) => Change::Create(op),
+            Op::Link(op) => Change::Link(op),
+            Op::Unlink(op) => Change::Unlink(op),
+            Op::Rename(op) => Change::Rename(op),
+            _ => Change::Record(SetRecord { inode: input.number(), record: name(input) }),
+        };
+        Step { change: Some(change) }
+    };
+    Op::Transact(Transact {
+        steps: input.list(4, step),
+        event: input.is_set().then(Default::default),
+        ..Transact::default()
+    })
 }
 
 fn deferred(input: &mut Input<'_>) -> Deferred {

@@ -107,7 +107,7 @@ fn request_of(request: Request) -> Option<VolmgrRequest> {
         Request::Renew(request) => Some(VolmgrRequest::Renew(request)),
         Request::RestoreVolume(request) => Some(VolmgrRequest::RestoreVolume(request)),
         Request::ShowCluster => Some(VolmgrRequest::ShowCluster),
-        Request::DeleteVolume(name) => Some(VolmgrRequest::DeleteVolume(DeleteVolumeRequest { name })),
+        Request::DeleteVolume(name) => Some(VolmgrRequest::DeleteVolume(DeleteVolumeRequest { name, volume: 0 })),
         Request::Drain(node) => {
             Some(VolmgrRequest::Drain(DrainRequest { node: node.0, disk: 0, ..Default::default() }))
         }
@@ -143,6 +143,7 @@ fn response_of(response: VolmgrResponse) -> Response {
         VolmgrResponse::Security(_)
         | VolmgrResponse::Issued(_)
         | VolmgrResponse::Credentials(_)
+        | VolmgrResponse::Keys(_)
         | VolmgrResponse::Audit(_)
         | VolmgrResponse::Report(_) => Response::Done,
     }

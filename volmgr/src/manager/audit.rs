@@ -110,6 +110,12 @@ fn security_action_of(request: &SecurityRequest) -> Option<String> {
         Request::RenewCredential(it) if it.name.is_empty() => return None,
         Request::RenewCredential(it) => format!("renew credential '{}'", it.name),
         Request::RevokeCredential(it) => format!("revoke credential '{}'", it.name),
-        Request::Delegate(_) | Request::ListCredentials(_) | Request::ListAudit(_) | Request::Report(_) => return None,
+        Request::CreateKey(it) => format!("create S3 key '{}' ({}) for buckets {}", it.name, it.id, it.buckets),
+        Request::RevokeKey(it) => format!("revoke S3 key {}", it.id),
+        Request::ListKeys(_)
+        | Request::Delegate(_)
+        | Request::ListCredentials(_)
+        | Request::ListAudit(_)
+        | Request::Report(_) => return None,
     })
 }

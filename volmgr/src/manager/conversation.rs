@@ -298,7 +298,7 @@ impl Conversation {
                 done(VolmgrResponse::ListTasks(ListTasksResponse { tasks: manager.tasks(now, state) }))
             }
             VolmgrRequest::DeleteVolume(request) => {
-                let command = Manager::plan_deletion(state, request.name, self.random)?;
+                let command = Manager::plan_deletion(state, request, self.random)?;
                 self.stage = Stage::DeletingVolume;
                 Ok(Step::Propose(Op::DeleteVolume(command)))
             }

@@ -110,7 +110,7 @@ impl Manager {
     }
 
     /// Names the nodes that are not known to have this level.
-    fn nodes_below(&self, state: &ClusterState, wanted: u32) -> Vec<String> {
+    pub(super) fn nodes_below(&self, state: &ClusterState, wanted: u32) -> Vec<String> {
         let name = |(id, node): (&NodeId, &NodeState)| {
             let level = match self.protocol_level_of(*id, node) {
                 Some(level) if level >= wanted => return None,

@@ -5,7 +5,7 @@ use holdfast_proto::control::{
     ListVolumesResponse, Node, RegisterResponse, RenewResponse, ReplaceMemberResponse, ReplaceMetanodeResponse,
     RestoreVolumeResponse, Task, Volume,
 };
-use holdfast_proto::security::{AuditList, CredentialList, Issued, Overview, ReportResponse};
+use holdfast_proto::security::{AuditList, CredentialList, Issued, KeyList, Overview, ReportResponse};
 
 /// Answer to the request of the same name; a volume to those that make or show one, a task to those that begin or end one.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,4 +33,5 @@ pub enum VolmgrResponse {
     Credentials(CredentialList),
     Audit(AuditList),
     Report(ReportResponse),
+    Keys(KeyList),
 }

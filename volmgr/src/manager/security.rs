@@ -1,5 +1,6 @@
 //! Decisions about credentials and the security policy. The server signs the certificates that are decided here.
 
+mod keys;
 mod overview;
 mod validation;
 
@@ -36,7 +37,9 @@ pub(super) fn admit(state: &ClusterState, peer: &Peer, request: &VolmgrRequest) 
         (Peer::Holder(claims), _) if state.security().is_revoked(claims.id) => Err(Denied::revoked(claims)),
         (Peer::Open, _) if mode == Mode::Required => Err(Denied::missing()),
         (Peer::Open, VolmgrRequest::Security(it))
-            if mode == Mode::Open && !matches!(it, SecurityRequest::Enable(_)) =>
+            if mode == Mode::Open
+                && !matches!(it, SecurityRequest::Enable(_))
+                && authorize(peer, Action::Volmgr(request)).is_err() =>
         {
             Err(Denied(SecurityRefusal::NotEnabled.to_string()))
         }
@@ -73,6 +76,11 @@ impl Manager {
         let (mode, overview) = (state.security().mode(), || self.security_overview(now, state));
         Ok(Some(match request {
             Request::Enable(request) => self.plan_enabling(now, state, request)?,
+            Request::CreateKey(key) => self.plan_key(state, key)?,
+            Request::RevokeKey(it) => {
+                return Ok(state.security().keys.contains_key(&it.id).then(|| Change::RevokeKey(it.id.clone())));
+            }
+            Request::ListKeys(_) => return Ok(None),
             _ if mode == Mode::Open => return Err(SecurityRefusal::NotEnabled.into()),
             Request::Require(request) => self.plan_requirement(now, state, request.force)?,
             Request::Rotate(it)
@@ -239,6 +247,8 @@ impl Manager {
             Request::ListCredentials(_) => {
                 VolmgrResponse::Credentials(CredentialList { credentials: security.records().cloned().collect() })
             }
+            Request::CreateKey(_) | Request::RevokeKey(_) => VolmgrResponse::Keys(Default::default()),
+            Request::ListKeys(it) => VolmgrResponse::Keys(keys::list(state, peer, it.with_buckets)),
             Request::ListAudit(_) => VolmgrResponse::Audit(AuditList { records: security.audit.records() }),
             Request::Report(it) => {
                 let claims = subject(state, "", peer)?;

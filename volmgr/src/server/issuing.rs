@@ -9,9 +9,10 @@ use holdfast_node::{again, number_of};
 use holdfast_proto::SecurityRequest;
 use holdfast_proto::security::security_server::Security;
 use holdfast_proto::security::{
-    AuditList, CreateCredentialRequest, CreateTokenRequest, CredentialList, DelegateRequest, EnableRequest,
-    EnrollRequest, Issued, ListAuditRequest, ListCredentialsRequest, Overview, RenewCredentialRequest, ReportRequest,
-    ReportResponse, RequireRequest, RevokeCredentialRequest, RotateRequest,
+    AccessKey, AuditList, CreateCredentialRequest, CreateTokenRequest, CredentialList, DelegateRequest, EnableRequest,
+    EnrollRequest, Issued, KeyList, ListAuditRequest, ListCredentialsRequest, ListKeysRequest, Overview,
+    RenewCredentialRequest, ReportRequest, ReportResponse, RequireRequest, RevokeCredentialRequest, RevokeKeyRequest,
+    RotateRequest,
 };
 use holdfast_security::Action;
 use holdfast_security::authority::Signer;
@@ -157,6 +158,18 @@ impl Security for Issuer {
 
     async fn report(&self, request: Request<ReportRequest>) -> Result<Response<ReportResponse>, Status> {
         answer!(self, request, Report, Report)
+    }
+
+    async fn create_key(&self, request: Request<AccessKey>) -> Result<Response<KeyList>, Status> {
+        answer!(self, request, CreateKey, Keys)
+    }
+
+    async fn revoke_key(&self, request: Request<RevokeKeyRequest>) -> Result<Response<KeyList>, Status> {
+        answer!(self, request, RevokeKey, Keys)
+    }
+
+    async fn list_keys(&self, request: Request<ListKeysRequest>) -> Result<Response<KeyList>, Status> {
+        answer!(self, request, ListKeys, Keys)
     }
 
     async fn rotate(&self, mut request: Request<RotateRequest>) -> Result<Response<Overview>, Status> {

@@ -138,6 +138,8 @@ pub enum SecurityRefusal {
     NameTaken(String),
     #[error("no credential '{0}', or it was revoked; see 'holdfast credential list'")]
     NoSuchCredential(String),
+    #[error("S3 key '{0}' already exists; revoke it, or choose another name")]
+    KeyTaken(String),
     #[error("a cluster can have at most {1} {0}")]
     TooMany(&'static str, usize),
     #[error("the join token is not known to this cluster; create one with 'holdfast security token'")]

@@ -1,4 +1,4 @@
-//! The security policy, the credentials that were issued, and the join tokens. None of it is secret. Every command may be applied twice.
+//! The security policy, the credentials that were issued, the join tokens, and the S3 keys. Only those keys are secret. Every command may be applied twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +9,8 @@ use holdfast_proto::control::Role;
 use holdfast_proto::security::claims::Grant;
 use holdfast_proto::security::command::Change;
 use holdfast_proto::security::{
-    Applicant, AuditRecord, Claims, CreateCredentialRequest, CreateTokenRequest, CredentialRecord, EnableRequest,
-    Enrollment, Mode, NodeGrant, Policy, Renewal, State, TokenRecord,
+    AccessKey, Applicant, AuditRecord, Claims, CreateCredentialRequest, CreateTokenRequest, CredentialRecord,
+    EnableRequest, Enrollment, Mode, NodeGrant, Policy, Renewal, State, TokenRecord,
 };
 use holdfast_security::credential_id;
 
@@ -22,6 +22,7 @@ use super::refusal::SecurityRefusal as Refusal;
 pub(crate) const SECURITY_LEVEL: u32 = 3;
 const CREDENTIALS_MAX: usize = 1 << 16;
 const TOKENS_MAX: usize = 1024;
+const KEYS_MAX: usize = 4096;
 /// Expired records are kept this long: a refusal can name the cause, and a revocation outlasts clocks that are behind.
 const RETENTION_S: i64 = 7 * 24 * 3600;
 
@@ -31,6 +32,7 @@ pub(crate) struct Security {
     credentials: BTreeMap<u64, CredentialRecord>,
     tokens: BTreeMap<Bytes, TokenRecord>,
     pub(crate) audit: AuditLog,
+    pub(crate) keys: BTreeMap<String, AccessKey>,
 }
 
 impl Eq for Security {}
@@ -73,7 +75,8 @@ impl Security {
     }
 
     pub(super) fn to_snapshot(&self) -> Option<State> {
-        (self.mode() != Mode::Open).then(|| State {
+        (*self != Self::default()).then(|| State {
+            keys: self.keys.values().cloned().collect(),
             policy: Some(self.policy.clone()),
             credentials: self.records().cloned().collect(),
             tokens: self.tokens.values().cloned().collect(),
@@ -83,7 +86,8 @@ impl Security {
 
     pub(super) fn from_snapshot(state: State) -> Option<Self> {
         Some(Self {
-            policy: state.policy.filter(|policy| policy.mode() != Mode::Open)?,
+            policy: state.policy.filter(|policy| Mode::try_from(policy.mode).is_ok())?,
+            keys: state.keys.into_iter().map(|key| (key.id.clone(), key)).collect(),
             credentials: state
                 .credentials
                 .into_iter()
@@ -173,6 +177,8 @@ impl ClusterState {
         let (newest, version) = (security.authority(), security.policy.version);
         match change {
             Change::Enable(request) => self.enable_security(request)?,
+            Change::CreateKey(key) => self.create_key(AccessKey { created_s: now_s, ..key })?,
+            Change::RevokeKey(id) => _ = security.keys.remove(&id),
             _ if security.mode() == Mode::Open => return Err(Refusal::NotEnabled),
             Change::Advance(mode) => {
                 security.change_policy(|policy| {
@@ -209,6 +215,19 @@ impl ClusterState {
             self.security.policy.version = self.security.policy.version.max(now_s.try_into().unwrap_or(0));
         }
         Ok(ClusterReply::default())
+    }
+
+    fn create_key(&mut self, key: AccessKey) -> Result<(), Refusal> {
+        let keys = &mut self.security.keys;
+        if keys.values().any(|known| (known.name == key.name) != (known.id == key.id)) {
+            return Err(Refusal::KeyTaken(key.name));
+        }
+        if keys.len() >= KEYS_MAX && !keys.contains_key(&key.id) {
+            return Err(Refusal::TooMany("S3 keys", KEYS_MAX));
+        }
+        keys.entry(key.id.clone()).or_insert(key);
+        self.require_levels(MinimumLevels { nodes: SECURITY_LEVEL, clients: 0 });
+        Ok(())
     }
 
     fn enable_security(&mut self, EnableRequest { authority, founder, is_new }: EnableRequest) -> Result<(), Refusal> {

@@ -194,7 +194,7 @@ fn a_volume_lives_from_creation_over_crashes_to_its_last_confirmed_drop() {
     assert_eq!(rig.call(groups(&volume)).unwrap(), given, "a retry gets the same groups");
     let show = || VolmgrRequest::ShowVolume(ShowVolumeRequest { name: "demo".into(), ..Default::default() });
     assert!(matches!(rig.call(show()).unwrap(), VolmgrResponse::Volume(v) if v.groups_count == 2));
-    rig.call(VolmgrRequest::DeleteVolume(DeleteVolumeRequest { name: "demo".into() })).unwrap();
+    rig.call(VolmgrRequest::DeleteVolume(DeleteVolumeRequest { name: "demo".into(), volume: 0 })).unwrap();
     let gone = rig.call(show()).unwrap_err();
     assert!(gone.is_final() && gone.kind == DenialKind::Refused(RefusalKind::NotFound));
     let secret = ClusterSecret(nodes[0].secret[..].try_into().unwrap());
@@ -217,7 +217,7 @@ fn a_report_of_a_table_whose_volume_is_deleted_meanwhile_is_no_fault_of_its_node
         let nodes = rig.populate();
         rig.create();
         let report = rig.report_of(&nodes, true);
-        let delete = VolmgrRequest::DeleteVolume(DeleteVolumeRequest { name: "demo".into() });
+        let delete = VolmgrRequest::DeleteVolume(DeleteVolumeRequest { name: "demo".into(), volume: 0 });
         rig.volmgr.handle(rig.now, 100, delete);
         for _ in 0..turns {
             let done = if rig.volmgr.is_syncing() { rig.volmgr.synced(rig.now) } else { rig.volmgr.turn(rig.now) };
@@ -344,7 +344,7 @@ fn r7_a_deleted_volume_is_forgotten_though_no_node_dropped_it() {
         let mut rig = Rig::new(sabotage);
         let nodes = rig.populate();
         rig.active(&nodes);
-        rig.call(VolmgrRequest::DeleteVolume(DeleteVolumeRequest { name: "demo".into() })).unwrap();
+        rig.call(VolmgrRequest::DeleteVolume(DeleteVolumeRequest { name: "demo".into(), volume: 0 })).unwrap();
         nodes.iter().for_each(|node| drop(rig.beat(heartbeat(node)).unwrap()));
         rig.volmgr.cluster_state().volumes().is_empty()
     });

@@ -70,6 +70,9 @@ impl Core {
     /// Nothing that a mutation may change is believed until it is answered.
     pub(super) fn begin_changes(&mut self, change: &mutation::Op) -> Changed {
         use mutation::Op;
+        if let Op::Transact(transaction) = change {
+            return transaction.ops().flat_map(|step| self.begin_changes(&step)).collect();
+        }
         let named = |parent, name: &[u8]| {
             self.cache.names(InodeId(parent)).and_then(|names| names.get(name)).unwrap_or_default().0
         };

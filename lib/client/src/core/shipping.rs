@@ -88,7 +88,7 @@ impl Core {
             Op::GetXattr(op) => self.position_of(op.inode),
             Op::ListXattr(op) => self.position_of(op.inode),
             Op::Acquire(op) => op.places.iter().map(|place| self.position_of(place.inode)).max().unwrap_or(0),
-            Op::Walk(_) | Op::StatFs(_) => self.journal.end(),
+            Op::Walk(_) | Op::Resolve(_) | Op::ListKeys(_) | Op::StatFs(_) => self.journal.end(),
             _ => 0,
         }
     }

@@ -98,7 +98,8 @@ fn requests_to_volume_managers() {
 fn requests_about_credentials() {
     let with_tls = peers().into_iter().skip(1).map(|(name, _)| name).collect::<Vec<_>>().join(" ");
     table! { SecurityRequest, |request, allowed| check(Action::Volmgr(&VolmgrRequest::Security(request)), allowed);
-        Enable => ADMINS,
+        Enable | CreateKey | RevokeKey => ADMINS,
+        ListKeys => "open admin service rival",
         Enable { is_new: true } | Require | Rotate | CreateToken | ListAudit => "admin",
         CreateCredential | RenewCredential { name: "web".into() } | RevokeCredential | ListCredentials => "admin",
         Enroll => &with_tls,
@@ -121,7 +122,7 @@ fn mutations() {
     table! { Op, check;
         OpenSession | CloseSession => READERS,
         Create | Link | Unlink | Rename | SetAttr | Commit | Fallocate | SetXattr | RemoveXattr | SetAcl => WRITERS,
-        Protect | CopyRange | NoteAccesses | ReserveChunks | ReserveQuota => WRITERS,
+        Protect | CopyRange | NoteAccesses | ReserveChunks | ReserveQuota | Transact => WRITERS,
         ReserveInodes | Batch => DEFERRERS,
         Import | ChangeHold => ADMINS,
         Refuse | BindSession | ExpireSessions | ReapOrphans | AddGroups | VacateSlot | SetGroupState => "open",
@@ -148,8 +149,9 @@ fn reads() {
         GetGroups | GetNodes | KeepAlive | Watch { attach: holding(Rights::READ) } | Settle | Lock => READERS,
         Open { writes: true } | Watch { attach: holding(Rights::WRITE) } => WRITERS,
         Acquire => DEFERRERS,
-        Walk => "open admin client read-only",
-        ListChunks | CheckTable | FindFiles | ListSessions | ListLocks | ListHolds => ADMINS,
+        Walk | Resolve | ListKeys | ReadEvents => "open admin client read-only",
+        ListSessions => "open admin client",
+        ListChunks | CheckTable | FindFiles | ListLocks | ListHolds => ADMINS,
     }
 }
 

@@ -67,6 +67,10 @@ pub(crate) fn of(op: &Op, table: &Table) -> Vec<(InodeId, Need)> {
         Op::CopyRange(op) => vec![(op.inode, Need::Content), (op.from_inode, Need::Look)],
         Op::NoteAccesses(op) => op.accesses.iter().map(|access| (access.inode, Need::Touch)).collect(),
         Op::Repack(op) => op.moves.iter().map(|moved| (moved.inode, Need::Touch)).collect(),
+        Op::Transact(op) => {
+            let steps = op.ops().flat_map(|step| of(&step, table)).map(|(inode, need)| (inode.0, need));
+            steps.chain(op.guarded().map(|inode| (inode, Need::Look))).collect()
+        }
         Op::Batch(op) => op.inodes.iter().map(|inode| (*inode, Need::Attributes)).collect(),
         Op::FreeDead(op) => op.inodes.iter().map(|inode| (*inode, Need::Attributes)).collect(),
         Op::OpenSession(_)

@@ -3,9 +3,8 @@
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::read_request::Op as Read;
 use holdfast_proto::meta::{
-    Access, Batch, CopyRange, Deferred, Fallocate, GetAttr, GetXattr, Link, ListXattr, Lookup, NoteAccesses, Open,
-    Protect, ReadDirectory, ReadLink, ReadMap, RemoveXattr, Rename, ReserveInodes, SessionOwner, SetAcl, SetAttr,
-    SetXattr, Unlink,
+    Access, CopyRange, Fallocate, GetAttr, GetXattr, Link, ListXattr, Lookup, NoteAccesses, Open, Protect,
+    ReadDirectory, ReadLink, ReadMap, RemoveXattr, Rename, SessionOwner, SetAcl, SetAttr, SetXattr, Unlink,
 };
 use holdfast_proto::security::Limits;
 
@@ -170,20 +169,4 @@ fn a_squashed_session_neither_uses_nor_gains_the_rights_of_root() {
     );
     fixture.ok(op!(Op::SetAttr { inode: own, mode: Some(0o600) }));
     fixture.ok(unlink(ROOT, "own", false));
-}
-
-#[test]
-fn batches_cannot_advance_the_clock_without_bound() {
-    let mut fixture = Fixture::new();
-    fixture.ok(Op::ReserveInodes(ReserveInodes { count: 1 }));
-    let mutation = Some(Mutation { op: Some(op!(Op::SetAttr { inode: ROOT, mode: Some(0o755) })) });
-    for _ in 0..3 {
-        let mut batch = Batch {
-            changes: vec![Deferred { mutation: mutation.clone(), time_ns: i64::MAX, new_inode: 0 }],
-            inodes: vec![ROOT],
-        };
-        fixture.table.limit_times(&mut batch, 0);
-        fixture.ok(Op::Batch(batch));
-        assert_eq!(fixture.attr(ROOT).ctime_ns / 1_000_000_000, 3600);
-    }
 }

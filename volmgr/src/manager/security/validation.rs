@@ -51,7 +51,15 @@ pub(super) fn check(state: &ClusterState, request: &SecurityRequest) -> Result<(
         Request::RenewCredential(it) => key(&it.public_key).and(lifetime(it.valid_s.max(1), 1)),
         Request::Delegate(it) => key(&it.public_key),
         Request::Report(it) => require(it.records.len() <= REPORT_RECORDS_MAX, "too many audit records"),
-        Request::Require(_)
+        Request::CreateKey(it) => {
+            require(check_volume_name(&it.name).is_ok(), "invalid key name: the rules for volume names apply")?;
+            let is_plain =
+                |text: &str| (16..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
+            require(is_plain(&it.id) && is_plain(&it.secret), "invalid access key").and(check_pattern(&it.buckets))
+        }
+        Request::RevokeKey(_)
+        | Request::ListKeys(_)
+        | Request::Require(_)
         | Request::Rotate(_)
         | Request::RevokeCredential(_)
         | Request::ListCredentials(_)
@@ -70,10 +78,7 @@ fn check_claims(state: &ClusterState, claims: &Claims) -> Result<(), Denial> {
     )?;
     match &claims.grant {
         Some(Grant::Admin(_) | Grant::Viewer(_)) => Ok(()),
-        Some(Grant::Service(it)) => require(
-            it.volumes == "*" || check_volume_name(it.volumes.strip_suffix('*').unwrap_or(&it.volumes)).is_ok(),
-            "invalid volume pattern: use a volume name, or the beginning of one followed by '*'",
-        ),
+        Some(Grant::Service(it)) => check_pattern(&it.volumes),
         Some(Grant::Client(it)) => {
             require(it.path.len() <= PATH_BYTES_MAX, "the path of the directory is longer than 1,024 bytes")?;
             let volume = state.volumes().get(&VolumeId(it.volume));
@@ -81,4 +86,11 @@ fn check_claims(state: &ClusterState, claims: &Claims) -> Result<(), Denial> {
         }
         Some(Grant::Node(_)) | None => Err(Denial::invalid("unsupported kind of credential")),
     }
+}
+
+fn check_pattern(pattern: &str) -> Result<(), Denial> {
+    require(
+        pattern == "*" || check_volume_name(pattern.strip_suffix('*').unwrap_or(pattern)).is_ok(),
+        "invalid volume pattern: use a volume name, or the beginning of one followed by '*'",
+    )
 }

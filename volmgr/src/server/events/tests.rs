@@ -64,7 +64,7 @@ fn requests_that_change_the_cluster_are_logged_and_queries_are_not() {
     };
     assert_eq!(register(0), Some(Info("metanode 7 at a:1 joined the cluster".into())));
     assert_eq!(register(7), Some(Info("metanode 7 at a:1 started".into())));
-    let delete = VolmgrRequest::DeleteVolume(DeleteVolumeRequest { name: "photos".to_owned() });
+    let delete = VolmgrRequest::DeleteVolume(DeleteVolumeRequest { name: "photos".to_owned(), volume: 0 });
     let deleted = of_request(&delete, &VolmgrResponse::DeleteVolume(DeleteVolumeResponse {}));
     assert_eq!(deleted, Some(Warning("volume 'photos' deleted".into())));
     assert_eq!(of_request(&VolmgrRequest::ShowCluster, &VolmgrResponse::ShowCluster(cluster())), None);

@@ -93,7 +93,7 @@ fn a_lost_metanode_can_be_given_up_once_its_volumes_are_deleted() {
     let mut rig = Rig::new(Sabotage::None);
     let nodes = rig.populate();
     rig.active(&nodes);
-    rig.call(VolmgrRequest::DeleteVolume(DeleteVolumeRequest { name: "demo".into() })).unwrap();
+    rig.call(VolmgrRequest::DeleteVolume(DeleteVolumeRequest { name: "demo".into(), volume: 0 })).unwrap();
     rig.pass(5_000);
     let remove = holdfast_proto::control::RemoveNodeRequest { node: nodes[1].node, disk: 0 };
     assert!(matches!(rig.call(VolmgrRequest::RemoveNode(remove)), Ok(VolmgrResponse::Node(_))));

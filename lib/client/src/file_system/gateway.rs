@@ -1,0 +1,51 @@
+//! Requests for the project's own gateways. They are not part of the stable API, and a mount with a kernel must not use them.
+
+use super::{FileSystem, missing};
+use crate::Error;
+use holdfast_common::{ClusterId, InodeId, VolumeId};
+use holdfast_proto::meta::read_request::Op;
+use holdfast_proto::meta::{
+    Attr, Event, GetAttr, KeyPage, ListKeys, ListSessions, ReadEvents, Resolve, SessionInfo, Transact, mutation,
+};
+
+#[doc(hidden)]
+impl FileSystem {
+    #[must_use]
+    pub fn identity(&self) -> (ClusterId, VolumeId) {
+        (self.mounted.cluster, self.mounted.volume)
+    }
+
+    /// Files that it links must have been synced.
+    pub async fn transact(&self, transaction: Transact) -> Result<(), Error> {
+        self.mutate(mutation::Op::Transact(transaction)).await.map(drop)
+    }
+
+    pub async fn resolve(&self, path: Resolve) -> Result<KeyPage, Error> {
+        self.ask(Op::Resolve(path)).await?.keys.ok_or_else(missing)
+    }
+
+    pub async fn list_keys(&self, range: ListKeys) -> Result<KeyPage, Error> {
+        self.ask(Op::ListKeys(range)).await?.keys.ok_or_else(missing)
+    }
+
+    pub async fn events_after(&self, after: u64) -> Result<Vec<Event>, Error> {
+        Ok(self.ask(Op::ReadEvents(ReadEvents { after })).await?.events)
+    }
+
+    pub async fn sessions(&self) -> Result<Vec<SessionInfo>, Error> {
+        Ok(self.ask(Op::ListSessions(ListSessions {})).await?.sessions)
+    }
+
+    /// Attributes with the data version. They may come from the cache.
+    pub async fn raw_attributes(&self, inode: InodeId) -> Result<Attr, Error> {
+        self.ask(Op::GetAttr(GetAttr { inode: inode.0 })).await?.attr.ok_or_else(missing)
+    }
+}
+
+impl FileSystem {
+    /// For destructors, which cannot wait.
+    pub(crate) fn release_later(&self, handle: crate::FileHandle) {
+        let file_system = self.clone();
+        self.mounted.shell.runtime.spawn(Box::pin(async move { drop(file_system.release(handle).await) }));
+    }
+}

@@ -1,0 +1,68 @@
+//! Conditional changes of several names in one entry, and the records of objects
+//! ([decision 45](../../../docs/internals/decisions/0045-objects-are-files.md)).
+
+use super::events::EVENT_BYTES_MAX;
+use super::level::OBJECTS_LEVEL;
+use super::{Outcome, Table};
+use holdfast_common::{InodeId, SessionId};
+use holdfast_proto::RECORD_XATTR;
+use holdfast_proto::meta::mutation::Op;
+use holdfast_proto::meta::{Code, KeyEntry, MutateResponse, NameGuard, StateGuard, Transact};
+use prost::Message as _;
+
+/// A key has up to 512 components, and a new directory takes two steps.
+const STEPS_MAX: usize = 2048;
+
+impl Table {
+    pub(super) fn transact(&mut self, op: &Transact, session: SessionId, now_ns: i64) -> Outcome<MutateResponse> {
+        let is_bounded = op.steps.len() + op.guarded().count() <= STEPS_MAX
+            && op.event.iter().all(|event| event.encoded_len() <= EVENT_BYTES_MAX);
+        if self.feature_level() < OBJECTS_LEVEL || !is_bounded {
+            return Err(Code::Invalid.into());
+        }
+        let has_name = |guard: &NameGuard| self.entry(InodeId(guard.parent), &guard.name).inode == guard.inode;
+        let has_state = |guard: &StateGuard| {
+            self.inode(InodeId(guard.inode))
+                .is_ok_and(|it| (it.ctime_ns, it.data_version) == (guard.ctime_ns, guard.data_version))
+        };
+        if !op.names.iter().all(has_name) || !op.states.iter().all(has_state) {
+            return Err(Code::Changed.into());
+        }
+        let before = self.clone();
+        self.apply_steps(op, session, now_ns).inspect_err(|_| *self = before)?;
+        op.event.iter().for_each(|event| self.append_event(event, now_ns));
+        Ok(MutateResponse::default())
+    }
+
+    fn apply_steps(&mut self, transaction: &Transact, session: SessionId, now_ns: i64) -> Outcome<()> {
+        let mut created = 0;
+        for step in &transaction.steps {
+            let mut op = step.op(created).ok_or(Code::Invalid)?;
+            match &mut op {
+                Op::Create(_) => created = self.counters.next_inode,
+                Op::SetXattr(record) => {
+                    let version = self.inode(InodeId(record.inode))?.data_version;
+                    record.value = [&version.to_le_bytes()[..], &record.value].concat().into();
+                }
+                _ => {}
+            }
+            self.dispatch(&op, session, now_ns)?;
+        }
+        Ok(())
+    }
+
+    /// An inode with its record.
+    pub(super) fn key_entry(&self, id: InodeId) -> Result<KeyEntry, Code> {
+        let (inode, stored) = (self.inode(id)?, self.get_xattr(id, RECORD_XATTR).unwrap_or_default());
+        let (version, record) = stored
+            .split_first_chunk()
+            .map_or((None, &[][..]), |(version, record)| (Some(u64::from_le_bytes(*version)), record));
+        Ok(KeyEntry {
+            key: String::new(),
+            attr: Some(inode.attr(id)),
+            record: stored.slice_ref(record),
+            is_modified: !inode.is_directory() && version != Some(inode.data_version),
+            is_empty: inode.is_directory() && self.is_empty_directory(id),
+        })
+    }
+}

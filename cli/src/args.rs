@@ -5,6 +5,7 @@ mod cluster;
 mod host;
 mod nbd;
 mod overview;
+mod s3;
 mod security;
 mod system;
 mod volmgr;
@@ -16,6 +17,7 @@ pub(crate) use cluster::{
 };
 pub(crate) use host::{ConfigFile, FormatFile, HostArgs, HostCommand, HostFormatArgs, HostServeArgs};
 pub(crate) use nbd::{ImageArgs, ImageCommand, NbdCommand};
+pub(crate) use s3::{BlobArgs, BlobCommand, KeyCommand, S3Args, S3Command};
 pub(crate) use security::{
     AuditArgs, CredentialArgs, CredentialCommand, GrantArgs, LocalNodes, SecurityArgs, SecurityCommand, TokenRole,
     TokenSource,
@@ -106,6 +108,10 @@ pub(crate) enum Command {
     Install(InstallArgs),
     /// Manage volumes; back up and restore their metadata
     Volume(VolumeArgs),
+    /// Serve volumes as S3 buckets; manage access keys
+    S3(S3Args),
+    /// Store, read or delete blobs
+    Blob(BlobArgs),
     /// Manage disk images
     Image(ImageArgs),
     /// Export disk images as network block devices
@@ -203,6 +209,9 @@ pub(crate) struct UpArgs {
     /// Require credentials and encrypt all traffic; a new cluster keeps this setting
     #[arg(long)]
     pub(crate) secure: bool,
+    /// Run an S3 gateway at this address, and print a key for it
+    #[arg(long, value_name = "ADDRESS", value_parser = crate::config::parse_listen)]
+    pub(crate) s3: Option<SocketAddr>,
     /// Volume to mount; created if missing
     #[arg(long, value_name = "NAME", default_value = "demo")]
     pub(crate) volume: String,

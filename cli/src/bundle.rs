@@ -62,7 +62,9 @@ fn fill(directory: &Path, args: &BundleArgs) -> Result<()> {
         note(&directory.join(file), Command::new(words[0]).args(&words[1..]))?;
     }
     // A host without a configuration has none to show.
-    let _ = std::fs::copy(CONFIG_DEFAULT, directory.join("holdfast.toml"));
+    if let Ok(text) = std::fs::read(CONFIG_DEFAULT) {
+        std::fs::write(directory.join("holdfast.toml"), without_urls(&String::from_utf8_lossy(&text)))?;
+    }
     let logs = config::logging(Some(Path::new(CONFIG_DEFAULT))).dir.and_then(|dir| std::fs::read_dir(dir).ok());
     for log in
         logs.into_iter().flatten().flatten().filter(|log| log.file_name().to_string_lossy().starts_with(FILE_PREFIX))
@@ -70,6 +72,14 @@ fn fill(directory: &Path, args: &BundleArgs) -> Result<()> {
         note(&directory.join(log.file_name()), Command::new("tail").args(["--bytes", LOG_TAIL]).arg(log.path()))?;
     }
     Ok(())
+}
+
+/// The URL of a webhook may contain a token.
+fn without_urls(config: &str) -> String {
+    config
+        .lines()
+        .flat_map(|line| line.split_once("://").map_or([line, "\n"], |(before, _)| [before, "://(removed)\n"]))
+        .collect()
 }
 
 /// Keeps what a program says; that it fails is worth knowing, too.

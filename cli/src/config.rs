@@ -3,6 +3,7 @@
 mod list;
 mod listen;
 mod nbd;
+mod s3;
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -15,6 +16,7 @@ use serde::{Deserialize, Deserializer};
 use self::listen::Listen;
 pub(crate) use self::listen::{is_local, parse_listen};
 pub(crate) use self::nbd::{NbdConfig, VolumePath};
+pub(crate) use self::s3::S3Config;
 use crate::logging::Logging;
 use crate::output::parse_size;
 use crate::roles::{RoleConfig, RoleKind};
@@ -42,6 +44,7 @@ pub(crate) struct Config {
     datanode: Vec<Datanode>,
     #[serde(default)]
     pub(crate) nbd: Vec<NbdConfig>,
+    pub(crate) s3: Option<S3Config>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -140,7 +143,7 @@ impl Config {
     }
 
     fn has_gateways(&self) -> bool {
-        !self.nbd.is_empty()
+        !self.nbd.is_empty() || self.s3.is_some()
     }
 
     /// The volume managers for nodes and gateways. `volmgrs` overrides the file.

@@ -18,7 +18,7 @@ const ADMIN_DEFAULT: &str = "/etc/holdfast/admin.pem";
 /// The first admin credential, in the directory of the volume manager that created the CA.
 pub(crate) const ADMIN_FILE: &str = "admin.pem";
 /// As a file name: use plaintext, whatever the defaults are.
-const NONE: &str = "none";
+pub(crate) const NONE: &str = "none";
 
 /// The global option `--credential`.
 static OPTION: OnceLock<Option<PathBuf>> = OnceLock::new();

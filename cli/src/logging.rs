@@ -100,7 +100,8 @@ impl Logging {
 
     pub(crate) fn filter(&self) -> Result<EnvFilter> {
         let level = self.level.as_deref().unwrap_or_default();
-        EnvFilter::try_new(self.complete_directives())
+        // s3s logs every 404 as an error, and signatures at the level debug.
+        EnvFilter::try_new(self.complete_directives() + ",s3s=off")
             .with_context(|| format!("invalid log level '{level}' (examples: info, holdfast_metanode=debug)"))
     }
 

@@ -4,6 +4,7 @@ mod admin;
 mod allocator;
 mod args;
 mod audit;
+mod blob;
 mod bundle;
 mod chunks;
 mod clients;
@@ -37,6 +38,7 @@ mod readiness;
 mod recover;
 mod restore;
 mod roles;
+mod s3;
 mod scrub;
 mod security;
 mod serve;
@@ -128,6 +130,8 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Umount(args) => return Ok(exit_code_of_mount(umount::run(&args))),
         Command::Install(args) => install::run(&args),
         Command::Volume(args) => block_on(volume::run(args)),
+        Command::S3(args) => block_on(s3::run(args)),
+        Command::Blob(args) => block_on(blob::run(args)),
         Command::Image(args) => block_on(image::run(args)),
         Command::Nbd(command) => block_on(nbd::run(command)),
         Command::Format(args) => block_on(host::format(args, None)),

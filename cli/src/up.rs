@@ -1,6 +1,7 @@
 //! `holdfast up`: a complete cluster on this machine, brought up, mounted, watched, and stopped in good order.
 
 mod cluster;
+mod gateway;
 mod in_process;
 pub(crate) mod layout;
 mod members;
@@ -17,6 +18,7 @@ use serde_json::json;
 use tokio::task::JoinHandle;
 
 use self::cluster::{Cluster, Ready};
+use self::gateway::Gateway;
 use self::members::{Absent, Event, RoleInfo};
 use self::plan::Plan;
 use self::progress::Progress;
@@ -46,12 +48,12 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
         .context("the startup checks did not complete")??;
     let mut cluster = Cluster::new(args.separate_processes, &plan.layout)?;
     let came_up = tokio::select! {
-        came_up = tokio::time::timeout(READY_DEADLINE, come_up(&mut cluster, &mut plan, &progress)) => came_up
+        came_up = tokio::time::timeout(READY_DEADLINE, come_up(&mut cluster, &mut plan, &args, &progress)) => came_up
             .unwrap_or_else(|_| Err(anyhow!("not ready within {} s: {}", READY_DEADLINE.as_secs(), progress.step()))),
         () = signals.next() => Err(anyhow!("interrupted while {}", progress.step())),
     };
     progress.clear();
-    let (ready, mounted) = match came_up {
+    let (ready, gateway, mounted) = match came_up {
         Ok(came_up) => came_up,
         Err(error) => {
             if tokio::time::timeout(STOP_DEADLINE, cluster.stop()).await.is_err() {
@@ -70,15 +72,24 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     }
     let teller = Teller { json: args.json };
     logging::hide_routine_events(false);
-    teller.ready(&plan, &ready);
+    teller.ready(&plan, &ready, gateway.as_ref());
     let standing = mounted.map_or(Standing::Nothing, Standing::Mounted);
     let standing = watch(&mut cluster, standing, &plan, &ready, &teller, &mut signals).await;
-    stop(cluster, standing, &teller, &mut signals).await
+    stop(cluster, gateway, standing, &teller, &mut signals).await
 }
 
-async fn come_up(cluster: &mut Cluster, plan: &mut Plan, progress: &Progress) -> Result<(Ready, Option<Mounted>)> {
+async fn come_up(
+    cluster: &mut Cluster,
+    plan: &mut Plan,
+    args: &UpArgs,
+    progress: &Progress,
+) -> Result<(Ready, Option<Gateway>, Option<Mounted>)> {
     let ready = Box::pin(cluster.bring_up(plan, progress)).await?;
-    let Some(point) = &plan.mount else { return Ok((ready, None)) };
+    let gateway = match args.s3 {
+        Some(listen) => Some(Box::pin(Gateway::start(listen, plan, &ready.volmgr)).await?),
+        None => None,
+    };
+    let Some(point) = &plan.mount else { return Ok((ready, gateway, None)) };
     progress.say(format!("mounting at {}", point.path().display()));
     let request = MountRequest {
         subdirectory: "",
@@ -91,7 +102,7 @@ async fn come_up(cluster: &mut Cluster, plan: &mut Plan, progress: &Progress) ->
         identity: plan.admin_credential().map_or_else(|| MountIdentity::awaited(&plan.volume), MountIdentity::File),
     };
     let mounted = Mounted::start(request).await?;
-    Ok((ready, Some(mounted)))
+    Ok((ready, gateway, Some(mounted)))
 }
 
 /// The volume's mount during the life of a cluster.
@@ -161,15 +172,25 @@ async fn watch(
 }
 
 /// Flushes, unmounts and stops; a second signal, or the deadline, forces.
-async fn stop(cluster: Cluster, mut standing: Standing, teller: &Teller, signals: &mut Signals) -> Result<()> {
+async fn stop(
+    cluster: Cluster,
+    gateway: Option<Gateway>,
+    mut standing: Standing,
+    teller: &Teller,
+    signals: &mut Signals,
+) -> Result<()> {
     let is_mounted = matches!(standing, Standing::Mounted(_));
     teller.say(if is_mounted { "flushing, unmounting and stopping" } else { "stopping" });
     let orderly = async {
+        let closed = gateway.map(|gateway| tokio::spawn(gateway.server.shutdown()));
         let flushed = match &mut standing {
             Standing::Nothing => Ok(()),
             Standing::Mounted(mounted) => mounted.stop(|sentence| teller.say(&sentence)).await,
             Standing::Finishing(task) => joined(task.await),
         };
+        if let Some(closed) = closed {
+            let _ = closed.await;
+        }
         cluster.stop().await;
         flushed
     };
@@ -205,7 +226,7 @@ impl Teller {
         }
     }
 
-    fn ready(&self, plan: &Plan, ready: &Ready) {
+    fn ready(&self, plan: &Plan, ready: &Ready, gateway: Option<&Gateway>) {
         let mount = plan.mount.as_ref().map(|point| point.path());
         self.line(&json!({
             "ready": true,
@@ -213,6 +234,7 @@ impl Teller {
             "volume": ready.volume.name,
             "mount": mount,
             "credential": plan.admin_credential(),
+            "s3": gateway.map(Gateway::json),
             "pid": std::process::id(),
             "processes": ready.roles.iter().map(RoleInfo::json).collect::<Vec<_>>(),
             "absent": ready.absent.iter().map(absent_json).collect::<Vec<_>>(),
@@ -220,6 +242,7 @@ impl Teller {
         }));
         if !self.json {
             let _ = writeln!(std::io::stdout(), "{}", ready_text(plan, ready));
+            gateway.iter().for_each(|gateway| _ = writeln!(std::io::stdout(), "{}", gateway.text()));
         }
         if !plan.nodes_ip.is_loopback() && is_open(&plan.layout.volmgr(0)) {
             self.say(&format!(

@@ -10,6 +10,7 @@ const CLAIMS: &[Claim] = &claims![
     300 => the_lines_of_the_drill_do_what_they_say,
     300 => all_other_lines_of_the_manual_work_one_after_another,
     90 => the_lines_of_the_readme_work,
+    240 => the_commands_of_the_s3_pages_work,
     240 => the_commands_of_the_security_pages_work,
     120 => the_commands_of_the_nbd_page_work,
     180 => the_package_is_installed_and_removed,
@@ -22,6 +23,7 @@ const CLAIMS: &[Claim] = &claims![
 const DRILL: &str = "drill";
 const TOUR: &str = "tour";
 const README: &str = "readme";
+const S3: &str = "s3";
 const NBD: &str = "nbd";
 const SECURITY: &str = "security";
 
@@ -41,7 +43,7 @@ fn run(script: &str) {
 }
 
 fn every_command_of_the_manual_is_run_by_a_test(_: &mut Room) {
-    assert_eq!(manual::untested_commands(&[DRILL, TOUR, README, NBD, SECURITY]), Vec::<String>::new());
+    assert_eq!(manual::untested_commands(&[DRILL, TOUR, README, NBD, S3, SECURITY]), Vec::<String>::new());
 }
 
 fn the_lines_of_the_drill_do_what_they_say(_: &mut Room) {
@@ -62,6 +64,11 @@ fn the_commands_of_the_security_pages_work(_: &mut Room) {
 
 fn the_commands_of_the_nbd_page_work(_: &mut Room) {
     run(NBD);
+}
+
+fn the_commands_of_the_s3_pages_work(_: &mut Room) {
+    let path = concat!("PATH=", env!("CARGO_MANIFEST_DIR"), "/../target/python/bin:$PATH");
+    eprintln!("{}", machine().host(1).ok(&format!("{path}\n{}", manual::script(S3))));
 }
 
 fn the_package_is_installed_and_removed(_: &mut Room) {
@@ -131,7 +138,9 @@ fn a_host_serves_over_ipv6_and_logs_to_files_that_are_rotated(_: &mut Room) {
         holdfast credential create six --volume six
         mount -t fuse.holdfast '[::1]/six' /mnt -o credential=six.pem && cp deploy/holdfast.service /mnt && umount /mnt
         holdfast fsck six --verify-data
+        echo '# https://hook.example/secret-token' >> /etc/holdfast/holdfast.toml
         holdfast debug bundle"#);
+    assert!(!host.ok("tar -xzOf holdfast-bundle.tar.gz --wildcards '*/holdfast.toml'").contains("secret-token"));
     let log = host.ok("tar -xzOf holdfast-bundle.tar.gz --wildcards '*/holdfast.log.*'");
     assert!(log.contains("Z  INFO holdfast_metanode") && !log.contains("INFO holdfast_datanode"), "{log}");
     assert_eq!(host.ok("ls /srv/log | wc -l"), "14\n");

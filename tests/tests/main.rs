@@ -29,6 +29,7 @@ mod posix;
 mod programs;
 mod recalls;
 mod released;
+mod s3;
 mod security;
 mod sharing;
 mod soak;
@@ -71,6 +72,7 @@ const SUITES: &[Suite] = &[
     ("programs", programs::claims),
     ("recalls", recalls::claims),
     ("released", released::claims),
+    ("s3", s3::claims),
     ("security", security::claims),
     ("sharing", sharing::claims),
     ("soak", soak::claims),

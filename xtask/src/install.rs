@@ -29,6 +29,9 @@ const TEST_PROGRAMS: &[(&str, &str)] = &[
     ("shellcheck", "shellcheck"),
     ("jq", "jq"),
     ("curl", "curl"),
+    ("rclone", "rclone"),
+    ("restic", "restic"),
+    ("/usr/share/doc/python3-venv", "python3-venv"),
     ("qemu-img", "qemu-utils"),
     ("nbdcopy", "libnbd-bin"),
     ("openssl", "openssl"),
@@ -63,10 +66,13 @@ const NEXTEST: (&str, &str) = ("cargo-nextest", "0.9.143");
 const CARGO_DENY: (&str, &str) = ("cargo-deny", "0.20.2");
 const SUITE_CRATES: [(&str, &str); 2] = [("pjdfstest", "0.2.2"), ("fsx", "0.3.2")];
 
+pub(crate) const PYTHON_DIRECTORY: &str = "target/python";
+
 /// Programs of `cargo xtask check`.
 pub(crate) fn tools_of_check() -> Result<()> {
     debian_packages(TEST_PROGRAMS)?;
     toolchain_components()?;
+    python_packages()?;
     // This fails if nextest is missing, or older than its configuration requires.
     let version = cargo().args(["nextest", "show-config", "version"]).output().context("cannot run cargo")?;
     if version.status.success() { Ok(()) } else { install_crate(NEXTEST) }
@@ -136,6 +142,23 @@ fn debian_packages(programs: &[(&str, &'static str)]) -> Result<()> {
             .args(["install", "-y", "-qq", "--no-install-recommends"])
             .args(packages),
     )
+}
+
+/// Current S3 clients, and the tools for the tests that use them. Debian's predate the checksums that SDKs now send.
+fn python_packages() -> Result<()> {
+    let python = format!("{PYTHON_DIRECTORY}/bin/python");
+    if !std::path::Path::new(&python).exists() {
+        require(Command::new("python3").args(["-m", "venv", PYTHON_DIRECTORY]))?;
+    }
+    require(Command::new(python).args([
+        "-m",
+        "pip",
+        "install",
+        "--quiet",
+        "--disable-pip-version-check",
+        "-r",
+        "tests/s3/requirements.txt",
+    ]))
 }
 
 fn toolchain_components() -> Result<()> {

@@ -7,7 +7,7 @@ use anyhow::Result;
 use std::path::Path;
 use std::process::Command;
 
-/// The lints that compile nothing: rustfmt, the house rules and shellcheck.
+/// The lints that compile nothing: rustfmt, the house rules, shellcheck and ruff.
 pub(crate) fn sources() -> Result<Tally> {
     let root = Path::new(".");
     let mut tally = command::check("rustfmt", cargo().args(["fmt", "--all", "--check"]))?;
@@ -15,6 +15,9 @@ pub(crate) fn sources() -> Result<Tally> {
     violations.iter().for_each(|violation| println!("{violation}"));
     tally.add("house rules", violations.is_empty(), &violations.join("\n"));
     tally += command::check("shellcheck", Command::new("shellcheck").arg("--format=gcc").args(source::scripts(root)?))?;
+    let ruff = format!("{}/bin/ruff", crate::install::PYTHON_DIRECTORY);
+    tally += command::check("ruff check", Command::new(&ruff).args(["check", "--no-cache", "tests/s3"]))?;
+    tally += command::check("ruff format", Command::new(&ruff).args(["format", "--check", "--no-cache", "tests/s3"]))?;
     Ok(tally)
 }
 

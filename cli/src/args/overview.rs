@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 pub(super) const GROUPS: [(&str, &[&str]); 9] = [
     ("Local cluster", &["up", "destroy"]),
     ("Volume and mount", &["volume", "mount", "umount", "sync", "client", "lock"]),
-    ("Gateway", &["nbd", "image"]),
+    ("Gateway", &["s3", "blob", "nbd", "image"]),
     ("Deployment", &["install", "format", "serve"]),
     ("Security", &["security", "credential", "audit"]),
     ("Monitoring", &["status", "stats", "profile", "info", "blockgroup", "debug"]),

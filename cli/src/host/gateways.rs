@@ -14,29 +14,34 @@ use tokio::task::JoinSet;
 
 use crate::config::Config;
 use crate::nbd::NbdGateway;
+use crate::s3::S3Gateway;
 
 const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(500);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 enum Gateway {
     Nbd(NbdGateway),
+    S3(S3Gateway),
 }
 
 impl Gateway {
     fn title(&self) -> String {
         match self {
+            Self::S3(s3) => format!("S3 gateway at {}", s3.config.listen),
             Self::Nbd(nbd) => format!("NBD gateway at {}", nbd.address),
         }
     }
 
     fn address(&self) -> Address {
         match self {
+            Self::S3(s3) => Address::Tcp(s3.config.listen),
             Self::Nbd(nbd) => nbd.address.clone(),
         }
     }
 
     fn keyring(&self) -> Result<Keyring> {
         match self {
+            Self::S3(s3) => s3.keyring(),
             Self::Nbd(nbd) => nbd.keyring(),
         }
     }
@@ -44,6 +49,7 @@ impl Gateway {
     /// After `stop`, it must flush and return within a deadline of its own.
     async fn serve(&self, json: bool, stop: impl Future<Output = ()>) -> Result<()> {
         match self {
+            Self::S3(s3) => Box::pin(s3.serve(json, || (), stop)).await,
             Self::Nbd(nbd) => Box::pin(nbd.serve(json, || (), stop)).await,
         }
     }
@@ -85,6 +91,10 @@ impl Gateways {
         for (section, number) in config.nbd.iter().zip(1..) {
             let gateway = NbdGateway::new(section.clone(), config.required_volmgrs(volmgrs.clone())?);
             waiting.push(Gateway::Nbd(gateway.with_context(|| format!("[[nbd]] section {number}"))?));
+        }
+        if let Some(section) = config.s3.clone() {
+            waiting
+                .push(Gateway::S3(S3Gateway::new(section, config.required_volmgrs(volmgrs)?).context("[s3] section")?));
         }
         Ok(Self { waiting, ..Self::default() })
     }

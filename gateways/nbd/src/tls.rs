@@ -17,6 +17,12 @@ use crate::Error;
 pub struct Tls(pub(crate) TlsAcceptor);
 
 impl Tls {
+    /// For another listener.
+    #[must_use]
+    pub fn config(&self) -> Arc<ServerConfig> {
+        Arc::clone(self.0.config())
+    }
+
     /// Reads PEM files. Without `client_ca`, clients are not authenticated.
     pub fn load(certificate: &Path, key: &Path, client_ca: Option<&Path>) -> Result<Self, Error> {
         #[expect(deprecated, reason = "ring has no post-quantum key exchange; docs/nbd.md says so")]

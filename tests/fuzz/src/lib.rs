@@ -16,6 +16,7 @@ mod memory;
 mod mutations;
 mod nbd;
 mod requests;
+mod s3;
 mod snapshot;
 mod store;
 mod superblock;
@@ -51,6 +52,7 @@ pub const TARGETS: &[Target] = &[
     target("segments", store::run_segments, 17 << 20, 300),
     target("checkpoint", store::run_checkpoint, 17 << 20, 300),
     target("requests", store::run_requests, 17 << 20, 300),
+    target("s3", s3::run, 16 << 20, 1000),
     target("snapshot", snapshot::run, 1 << 20, 300),
     target("superblock", superblock::run, 1 << 20, 300),
     target("table", table::run, 1 << 20, 300),

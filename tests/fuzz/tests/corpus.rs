@@ -70,6 +70,11 @@ fn a_damaged_credential_or_token_is_refused_or_usable() {
 }
 
 #[test]
+fn chunked_bodies_policies_and_locations_are_refused_or_kept() {
+    hold("s3");
+}
+
+#[test]
 fn a_hostile_hello_is_judged_by_what_it_says() {
     hold("hello");
 }

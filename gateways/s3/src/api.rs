@@ -1,0 +1,205 @@
+//! The operations of the S3 API. One table gives each its handler and its policy action; all others answer NotImplemented.
+
+mod buckets;
+mod list;
+mod metadata;
+mod multipart;
+mod read;
+mod settings;
+mod write;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use holdfast_metrics::{Layer, Stopwatch};
+use hyper::{HeaderMap, Method};
+use parking_lot::Mutex;
+use s3s::access::{S3Access, S3AccessContext};
+use s3s::auth::{S3Auth, SecretKey};
+use s3s::{S3, S3Request, S3Response, S3Result, TrailingHeaders, dto, s3_error};
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::access::{Caller, for_version};
+use crate::error::require;
+use crate::gateway::Gateway;
+use crate::guard::{self, header, parameter};
+use crate::store::{Actor, Bucket, Condition};
+use crate::transfer::TRANSFER_BYTES;
+
+/// Enough for 10,000 parts with checksums.
+pub(crate) const XML_BYTES_MAX: usize = 3 << 20;
+
+#[derive(Clone)]
+pub(crate) struct Api(pub(crate) Arc<Gateway>);
+
+/// The result of the access check.
+struct Admitted {
+    caller: Caller,
+    bucket: Option<Arc<Bucket>>,
+    _memory: Option<OwnedSemaphorePermit>,
+}
+
+/// A request, apart from its parsed input.
+struct Context<'a> {
+    gateway: &'a Gateway,
+    admitted: Arc<Admitted>,
+    headers: HeaderMap,
+    trailers: Option<TrailingHeaders>,
+    /// Added to the response.
+    reply_headers: Mutex<HeaderMap>,
+}
+
+impl Context<'_> {
+    fn bucket(&self) -> &Arc<Bucket> {
+        self.admitted.bucket.as_ref().expect("the access check has opened it")
+    }
+
+    fn caller(&self) -> &Caller {
+        &self.admitted.caller
+    }
+
+    fn actor(&self, condition: Condition) -> Actor<'_> {
+        Actor { principal: self.caller().name(), condition }
+    }
+
+    /// For a further action in the same bucket.
+    fn permit(&self, action: &str, key: &str) -> crate::error::Result<()> {
+        self.caller().permit(&self.bucket().known_settings().policy, action, &self.bucket().name, Some(key))
+    }
+}
+
+macro_rules! operations {
+    ($($method:ident($input:ident) -> $output:ident = $handler:path, $action:literal;)*) => {
+        const ACTIONS: &[&str] = &[$($action),*];
+
+        fn action_of(operation: &str) -> Option<&'static str> {
+            let all = [$((stringify!($input), $action)),*];
+            all.into_iter().find(|(input, _)| input.strip_suffix("Input") == Some(operation)).map(|(_, action)| action)
+        }
+
+        #[async_trait]
+        impl S3 for Api {$(
+            async fn $method(&self, mut request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
+                let _measuring = Stopwatch::start(Layer::S3, stringify!($method));
+                let admitted = request.extensions.remove().ok_or_else(|| s3_error!(AccessDenied))?;
+                let (headers, trailers) = (request.headers, request.trailing_headers);
+                let context = Context { gateway: &self.0, admitted, headers, trailers, reply_headers: Mutex::default() };
+                let output = Box::pin($handler(&context, request.input)).await?;
+                Ok(S3Response::with_headers(output, context.reply_headers.into_inner()))
+            }
+        )*}
+    };
+}
+
+operations! {
+    list_buckets(ListBucketsInput) -> ListBucketsOutput = buckets::list, "ListAllMyBuckets";
+    create_bucket(CreateBucketInput) -> CreateBucketOutput = buckets::create, "CreateBucket";
+    delete_bucket(DeleteBucketInput) -> DeleteBucketOutput = buckets::delete, "DeleteBucket";
+    head_bucket(HeadBucketInput) -> HeadBucketOutput = buckets::exists, "ListBucket";
+    get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput = buckets::exists, "GetBucketLocation";
+    get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput = settings::get_versioning, "GetBucketVersioning";
+    put_bucket_versioning(PutBucketVersioningInput) -> PutBucketVersioningOutput = settings::put_versioning, "PutBucketVersioning";
+    get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput = settings::get_policy, "GetBucketPolicy";
+    put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput = settings::put_policy, "PutBucketPolicy";
+    delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput = settings::delete_policy, "DeleteBucketPolicy";
+    get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput = settings::get_cors, "GetBucketCORS";
+    put_bucket_cors(PutBucketCorsInput) -> PutBucketCorsOutput = settings::put_cors, "PutBucketCORS";
+    delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput = settings::delete_cors, "PutBucketCORS";
+    get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput = settings::get_tags, "GetBucketTagging";
+    put_bucket_tagging(PutBucketTaggingInput) -> PutBucketTaggingOutput = settings::put_tags, "PutBucketTagging";
+    delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput = settings::delete_tags, "PutBucketTagging";
+    get_bucket_lifecycle_configuration(GetBucketLifecycleConfigurationInput) -> GetBucketLifecycleConfigurationOutput = settings::get_lifecycle, "GetLifecycleConfiguration";
+    put_bucket_lifecycle_configuration(PutBucketLifecycleConfigurationInput) -> PutBucketLifecycleConfigurationOutput = settings::put_lifecycle, "PutLifecycleConfiguration";
+    delete_bucket_lifecycle(DeleteBucketLifecycleInput) -> DeleteBucketLifecycleOutput = settings::delete_lifecycle, "PutLifecycleConfiguration";
+    get_bucket_notification_configuration(GetBucketNotificationConfigurationInput) -> GetBucketNotificationConfigurationOutput = settings::get_notification, "GetBucketNotification";
+    put_bucket_notification_configuration(PutBucketNotificationConfigurationInput) -> PutBucketNotificationConfigurationOutput = settings::put_notification, "PutBucketNotification";
+    list_objects(ListObjectsInput) -> ListObjectsOutput = list::objects, "ListBucket";
+    list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output = list::objects_v2, "ListBucket";
+    list_object_versions(ListObjectVersionsInput) -> ListObjectVersionsOutput = list::versions, "ListBucketVersions";
+    list_multipart_uploads(ListMultipartUploadsInput) -> ListMultipartUploadsOutput = list::uploads, "ListBucketMultipartUploads";
+    get_object(GetObjectInput) -> GetObjectOutput = read::get, "GetObject";
+    head_object(HeadObjectInput) -> HeadObjectOutput = read::head, "GetObject";
+    get_object_attributes(GetObjectAttributesInput) -> GetObjectAttributesOutput = read::attributes, "GetObject";
+    get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput = read::tags, "GetObjectTagging";
+    put_object(PutObjectInput) -> PutObjectOutput = write::put, "PutObject";
+    copy_object(CopyObjectInput) -> CopyObjectOutput = write::copy, "PutObject";
+    delete_object(DeleteObjectInput) -> DeleteObjectOutput = write::delete, "DeleteObject";
+    delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput = write::delete_many, "DeleteObject";
+    put_object_tagging(PutObjectTaggingInput) -> PutObjectTaggingOutput = write::put_tags, "PutObjectTagging";
+    delete_object_tagging(DeleteObjectTaggingInput) -> DeleteObjectTaggingOutput = write::delete_tags, "DeleteObjectTagging";
+    create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput = multipart::create, "PutObject";
+    upload_part(UploadPartInput) -> UploadPartOutput = multipart::put_part, "PutObject";
+    upload_part_copy(UploadPartCopyInput) -> UploadPartCopyOutput = multipart::copy_part, "PutObject";
+    list_parts(ListPartsInput) -> ListPartsOutput = multipart::list_parts, "ListMultipartUploadParts";
+    complete_multipart_upload(CompleteMultipartUploadInput) -> CompleteMultipartUploadOutput = multipart::complete, "PutObject";
+    abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput = multipart::abort, "AbortMultipartUpload";
+}
+
+#[async_trait]
+impl S3Auth for Api {
+    async fn get_secret_key(&self, id: &str) -> S3Result<SecretKey> {
+        self.0.keys.find(id).await.map(|key| key.secret.as_str().into()).ok_or_else(|| s3_error!(InvalidAccessKeyId))
+    }
+}
+
+/// The memory for the body of a request, or for a listing.
+fn body_bytes(operation: &str, headers: &HeaderMap) -> S3Result<u64> {
+    // For a chunked body, s3s has put the length here that the client merely claims.
+    let length =
+        header(headers, "content-length").and_then(|text| text.parse().ok()).filter(|_| !guard::is_chunked(headers));
+    let length = length.unwrap_or(if headers.contains_key("transfer-encoding") || guard::is_chunked(headers) {
+        XML_BYTES_MAX as u64
+    } else {
+        0
+    });
+    match operation {
+        _ if operation.starts_with("List") => Ok(2 * TRANSFER_BYTES),
+        "CopyObject" | "UploadPartCopy" => Ok(TRANSFER_BYTES),
+        "PutObject" | "UploadPart" => Ok(length.min(TRANSFER_BYTES)),
+        _ if length > XML_BYTES_MAX as u64 => {
+            Err(s3_error!(MaxMessageLengthExceeded, "A request document can have at most 3 MiB."))
+        }
+        _ => Ok(2 * length),
+    }
+}
+
+#[async_trait]
+impl S3Access for Api {
+    async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
+        let address = request.extensions_mut().get::<SocketAddr>().expect("the server sets it").ip();
+        let (gateway, operation, uri) = (&self.0, request.s3_op().name(), request.uri());
+        let action =
+            action_of(operation).ok_or_else(|| s3_error!(NotImplemented, "{} is not supported.", operation))?;
+        let action = for_version(action, parameter(uri, "versionId").is_some());
+        if matches!(operation, "CreateBucket" | "DeleteBucket" | "PutObject" | "CopyObject" | "DeleteObject") {
+            guard::check_plain(uri)?;
+        }
+        let key = match request.credentials() {
+            Some(credentials) => {
+                Some(gateway.keys.find(&credentials.access_key).await.ok_or_else(|| s3_error!(InvalidAccessKeyId))?)
+            }
+            None => None,
+        };
+        let caller = Caller::new(key, (address, gateway.config.tls.is_some()), uri, request.headers());
+        let bucket = match (operation, request.s3_path().get_bucket_name()) {
+            (_, None) => caller.key.as_ref().map(|_| None).ok_or_else(|| s3_error!(AccessDenied))?,
+            ("CreateBucket", Some(name)) => caller.permit(&Default::default(), action, name, None).map(|()| None)?,
+            // Each key is checked by itself. Strangers must not make the gateway buffer a document.
+            ("DeleteObjects", Some(name)) => {
+                let found = gateway.bucket(name).await?;
+                let settings = found.as_ref().map(|it| it.known_settings()).unwrap_or_default();
+                let is_invited =
+                    [action, for_version(action, true)].iter().any(|it| settings.policy.may_allow(caller.name(), it));
+                require!(caller.owns(name, action) || is_invited, AccessDenied);
+                Some(found.ok_or_else(|| s3_error!(NoSuchBucket))?)
+            }
+            (_, Some(name)) => Some(caller.admit(gateway, action, name, request.s3_path().get_object_key()).await?),
+        };
+        let needs_memory = [Method::PUT, Method::POST].contains(request.method()) || operation.starts_with("List");
+        let _memory =
+            if needs_memory { Some(gateway.reserve(body_bytes(operation, request.headers())?).await?) } else { None };
+        request.extensions_mut().insert(Arc::new(Admitted { caller, bucket, _memory }));
+        Ok(())
+    }
+}

@@ -1,0 +1,85 @@
+//! Lists, creates and deletes buckets.
+
+use holdfast_proto::control::{CreateVolumeRequest, DeleteVolumeRequest};
+use s3s::{S3ErrorCode, dto};
+
+use super::{Context, metadata};
+use crate::error::{Failure, Result, require};
+use crate::store::signed;
+
+pub(super) async fn list(context: &Context<'_>, input: dto::ListBucketsInput) -> Result<dto::ListBucketsOutput> {
+    let count = input.max_buckets.map_or(usize::MAX, |count| count.try_into().unwrap_or(0));
+    require!(count > 0, InvalidArgument, "max-buckets must be positive.");
+    let mut all = context.gateway.admin.keys(true).await?.buckets;
+    all.retain(|it| {
+        context.caller().owns(&it.name, "ListBucket")
+            && s3s::path::check_bucket_name(&it.name)
+            && input.prefix.iter().all(|prefix| it.name.starts_with(prefix))
+            && Some(&it.name) > input.continuation_token.as_ref()
+    });
+    all.sort_by(|a, b| a.name.cmp(&b.name));
+    let continuation_token = (all.len() > count).then(|| all[count - 1].name.clone());
+    let buckets = all.into_iter().take(count).map(|it| dto::Bucket {
+        name: Some(it.name),
+        creation_date: metadata::time(signed(it.created_ns)),
+        bucket_region: None,
+    });
+    Ok(dto::ListBucketsOutput {
+        buckets: Some(buckets.collect()),
+        continuation_token,
+        owner: metadata::owner(),
+        prefix: input.prefix,
+    })
+}
+
+/// As in the region us-east-1, creating one's own bucket again succeeds.
+pub(super) async fn create(context: &Context<'_>, input: dto::CreateBucketInput) -> Result<dto::CreateBucketOutput> {
+    let (gateway, name) = (context.gateway, input.bucket);
+    require!(s3s::path::check_bucket_name(&name) && !name.contains(".-") && !name.contains("-."), InvalidBucketName);
+    require!(
+        input.create_bucket_configuration.is_none_or(|it| it.bucket.is_none() && it.location.is_none()),
+        NotImplemented,
+        "Directory buckets are not supported."
+    );
+    match gateway.bucket(&name).await? {
+        Some(existing) => {
+            require!(
+                !existing.known_settings().stored.is_sealed,
+                OperationAborted,
+                "The bucket is being deleted; repeat the deletion first."
+            );
+        }
+        None => {
+            let created = gateway
+                .admin
+                .create_volume(CreateVolumeRequest { name: name.clone(), ..gateway.config.template })
+                .await;
+            created
+                .map_err(Failure::from)
+                .err()
+                .filter(|failure| !failure.is(&S3ErrorCode::BucketAlreadyOwnedByYou))
+                .map_or(Ok(()), Err)?;
+        }
+    }
+    Ok(dto::CreateBucketOutput { location: Some(format!("/{name}")) })
+}
+
+pub(super) async fn delete(context: &Context<'_>, input: dto::DeleteBucketInput) -> Result<dto::DeleteBucketOutput> {
+    let bucket = context.bucket();
+    let is_unused =
+        bucket.fs.sessions().await?.iter().all(|it| it.description.starts_with(crate::buckets::DESCRIPTION));
+    require!(is_unused, InvalidBucketState, "The volume is mounted; see 'holdfast client list'.");
+    bucket.seal().await?;
+    context
+        .gateway
+        .admin
+        .delete_volume(DeleteVolumeRequest { name: input.bucket, volume: bucket.fs.identity().1.0 })
+        .await?;
+    context.gateway.buckets.verify(bucket).await;
+    Ok(Default::default())
+}
+
+/// The access check has found the bucket, and an empty location means us-east-1.
+pub(super) async fn exists<Input, Output: Default>(_: &Context<'_>, _: Input) -> Result<Output> {
+    Ok(Output::default())
+}

@@ -1,0 +1,102 @@
+//! The headers and tags of objects, between requests, records and responses.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use holdfast_proto::object::{Header, Record, Tag};
+use s3s::dto::{self, ETag, Timestamp, TimestampFormat};
+
+use super::Context;
+use crate::error::{Result, require};
+use crate::guard::header;
+use crate::settings::lifecycle::Standing;
+use crate::store::{Bucket, Entry};
+
+pub(super) const STORED_HEADERS: [&str; 6] =
+    ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"];
+const HEADERS_BYTES_MAX: usize = 8 << 10;
+pub(super) const OBJECT_TAGS_MAX: usize = 10;
+const DAY_NS: i64 = 24 * 3600 * 1_000_000_000;
+
+/// In whole seconds, so that listings and headers agree.
+pub(super) fn time(time_ns: i64) -> Option<Timestamp> {
+    Some((UNIX_EPOCH + Duration::from_secs(time_ns.max(0).unsigned_abs() / 1_000_000_000)).into())
+}
+
+pub(super) fn etag(record: &Record) -> Option<ETag> {
+    Some(ETag::Strong(record.etag.clone()))
+}
+
+/// Objects have no owner of their own.
+pub(super) fn owner() -> Option<dto::Owner> {
+    Some(dto::Owner { display_name: Some("holdfast".into()), id: Some("holdfast".into()) })
+}
+
+pub(super) fn version(bucket: &Bucket, entry: &Entry) -> Option<String> {
+    bucket.known_settings().is_versioned().then(|| entry.version().to_owned())
+}
+
+/// The ID of a version that was just created; the null version is not reported.
+pub(super) fn new_version(entry: &Entry) -> Option<String> {
+    Some(entry.record.version.clone()).filter(|id| !id.is_empty())
+}
+
+/// The header `x-amz-expiration`.
+pub(super) fn expiration(bucket: &Bucket, entry: &Entry) -> Option<String> {
+    let (settings, mut date) = (bucket.known_settings(), Vec::new());
+    let (due_ns, rule) =
+        entry.candidate(Standing::Current).expiry(&settings.lifecycle, DAY_NS).filter(|_| entry.name.is_empty())?;
+    time(due_ns.saturating_add(999_999_999))?.format(TimestampFormat::HttpDate, &mut date).ok()?;
+    Some(format!("expiry-date=\"{}\", rule-id=\"{}\"", String::from_utf8_lossy(&date), urlencoding::encode(rule)))
+}
+
+pub(super) fn stored_tags(tags: impl IntoIterator<Item = dto::Tag>, count_max: usize) -> Result<Vec<Tag>> {
+    let mut tags: Vec<_> = tags
+        .into_iter()
+        .map(|tag| Tag { key: tag.key.unwrap_or_default(), value: tag.value.unwrap_or_default() })
+        .collect();
+    tags.sort_by(|a, b| a.key.cmp(&b.key));
+    require!(tags.len() <= count_max, InvalidTag, "There can be at most {} tags.", count_max);
+    let is_valid = |tag: &Tag| (1..=128).contains(&tag.key.chars().count()) && tag.value.chars().count() <= 256;
+    require!(
+        tags.iter().all(is_valid) && tags.is_sorted_by(|a, b| a.key < b.key),
+        InvalidTag,
+        "Tags need distinct keys of 1 to 128 characters, and values of at most 256."
+    );
+    Ok(tags)
+}
+
+pub(super) fn shown_tags(tags: &[Tag]) -> Vec<dto::Tag> {
+    tags.iter().map(|tag| dto::Tag { key: Some(tag.key.clone()), value: Some(tag.value.clone()) }).collect()
+}
+
+/// A record with the headers and tags of a request. Values are kept byte for byte.
+pub(super) fn of_request(context: &Context<'_>, key: &str) -> Result<Record> {
+    let mut headers = Vec::new();
+    for (name, value) in context
+        .headers
+        .iter()
+        .filter(|(name, _)| name.as_str().starts_with("x-amz-meta-") || STORED_HEADERS.contains(&name.as_str()))
+    {
+        let mut value = value.as_bytes().to_vec();
+        if name == "content-encoding" {
+            let codings: Vec<_> =
+                value.split(|byte| *byte == b',').filter(|coding| coding.trim_ascii() != b"aws-chunked").collect();
+            if codings.is_empty() {
+                continue;
+            }
+            value = codings.join(&b',').trim_ascii().to_vec();
+        }
+        headers.push(Header { name: name.to_string(), value: value.into() });
+    }
+    let size_bytes: usize = headers.iter().map(|header| header.name.len() + header.value.len()).sum();
+    require!(size_bytes <= HEADERS_BYTES_MAX, MetadataTooLarge, "An object can have at most 8 KiB of headers.");
+    let pairs = form_urlencoded::parse(header(&context.headers, "x-amz-tagging").unwrap_or_default().as_bytes());
+    let tags = stored_tags(
+        pairs.map(|(key, value)| dto::Tag { key: Some(key.into()), value: Some(value.into()) }),
+        OBJECT_TAGS_MAX,
+    )?;
+    if !tags.is_empty() {
+        context.permit("PutObjectTagging", key)?;
+    }
+    Ok(Record { headers, tags, ..Record::default() })
+}

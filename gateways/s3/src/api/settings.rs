@@ -1,0 +1,172 @@
+//! Reads and changes the settings of a bucket.
+
+use holdfast_proto::object::{Settings, Versioning};
+use s3s::{dto, s3_error};
+
+use super::{ACTIONS, Context, metadata};
+use crate::access::for_version;
+use crate::error::{Result, require};
+use crate::settings::policy::Policy;
+use crate::settings::{cors, lifecycle, notification, to_xml};
+
+const BUCKET_TAGS_MAX: usize = 50;
+
+async fn change<Output: Default>(context: &Context<'_>, change: impl Fn(&mut Settings)) -> Result<Output> {
+    context.bucket().change_settings(change).await.map(|()| Output::default())
+}
+
+pub(super) async fn get_versioning(
+    context: &Context<'_>,
+    _: dto::GetBucketVersioningInput,
+) -> Result<dto::GetBucketVersioningOutput> {
+    let status = match context.bucket().known_settings().stored.versioning() {
+        Versioning::Unversioned => None,
+        Versioning::Enabled => Some("Enabled"),
+        Versioning::Suspended => Some("Suspended"),
+    };
+    Ok(dto::GetBucketVersioningOutput {
+        status: status.map(dto::BucketVersioningStatus::from_static),
+        mfa_delete: None,
+    })
+}
+
+pub(super) async fn put_versioning(
+    context: &Context<'_>,
+    input: dto::PutBucketVersioningInput,
+) -> Result<dto::PutBucketVersioningOutput> {
+    let dto::VersioningConfiguration { mfa_delete, status } = input.versioning_configuration;
+    require!(mfa_delete.is_none_or(|it| it.as_str() == "Disabled"), NotImplemented, "MFA delete is not supported.");
+    let status = status.as_ref().map_or("", |it| it.as_str());
+    require!(matches!(status, "Enabled" | "Suspended"), MalformedXML, "The status must be Enabled or Suspended.");
+    change(context, |it| {
+        it.set_versioning(if status == "Enabled" { Versioning::Enabled } else { Versioning::Suspended })
+    })
+    .await
+}
+
+pub(super) async fn get_policy(
+    context: &Context<'_>,
+    _: dto::GetBucketPolicyInput,
+) -> Result<dto::GetBucketPolicyOutput> {
+    let policy = context.bucket().known_settings().stored.policy.clone();
+    require!(!policy.is_empty(), NoSuchBucketPolicy);
+    Ok(dto::GetBucketPolicyOutput { policy: Some(policy) })
+}
+
+pub(super) async fn put_policy(
+    context: &Context<'_>,
+    input: dto::PutBucketPolicyInput,
+) -> Result<dto::PutBucketPolicyOutput> {
+    let policy: Policy = input.policy.parse().map_err(|error| s3_error!(MalformedPolicy, "{}", error))?;
+    let actions: Vec<_> = ACTIONS.iter().flat_map(|action| [*action, for_version(action, true)]).collect();
+    require!(
+        !policy.has_void_denial(&input.bucket, &actions),
+        MalformedPolicy,
+        "A Deny statement names no supported action, or no resource of this bucket."
+    );
+    change(context, |it| it.policy = input.policy.clone()).await
+}
+
+pub(super) async fn delete_policy(
+    context: &Context<'_>,
+    _: dto::DeleteBucketPolicyInput,
+) -> Result<dto::DeleteBucketPolicyOutput> {
+    change(context, |it| it.policy.clear()).await
+}
+
+pub(super) async fn get_cors(context: &Context<'_>, _: dto::GetBucketCorsInput) -> Result<dto::GetBucketCorsOutput> {
+    let rules = context.bucket().known_settings().cors.cors_rules.clone();
+    require!(!rules.is_empty(), NoSuchCORSConfiguration);
+    Ok(dto::GetBucketCorsOutput { cors_rules: Some(rules) })
+}
+
+pub(super) async fn put_cors(
+    context: &Context<'_>,
+    input: dto::PutBucketCorsInput,
+) -> Result<dto::PutBucketCorsOutput> {
+    cors::check(&input.cors_configuration)?;
+    let document = to_xml(&input.cors_configuration)?;
+    change(context, |it| it.cors = document.clone()).await
+}
+
+pub(super) async fn delete_cors(
+    context: &Context<'_>,
+    _: dto::DeleteBucketCorsInput,
+) -> Result<dto::DeleteBucketCorsOutput> {
+    change(context, |it| it.cors.clear()).await
+}
+
+pub(super) async fn get_tags(
+    context: &Context<'_>,
+    _: dto::GetBucketTaggingInput,
+) -> Result<dto::GetBucketTaggingOutput> {
+    let tag_set = metadata::shown_tags(&context.bucket().known_settings().stored.tags);
+    require!(!tag_set.is_empty(), NoSuchTagSet);
+    Ok(dto::GetBucketTaggingOutput { tag_set })
+}
+
+pub(super) async fn put_tags(
+    context: &Context<'_>,
+    input: dto::PutBucketTaggingInput,
+) -> Result<dto::PutBucketTaggingOutput> {
+    let tags = metadata::stored_tags(input.tagging.tag_set, BUCKET_TAGS_MAX)?;
+    change(context, |it| it.tags = tags.clone()).await
+}
+
+pub(super) async fn delete_tags(
+    context: &Context<'_>,
+    _: dto::DeleteBucketTaggingInput,
+) -> Result<dto::DeleteBucketTaggingOutput> {
+    change(context, |it| it.tags.clear()).await
+}
+
+pub(super) async fn get_lifecycle(
+    context: &Context<'_>,
+    _: dto::GetBucketLifecycleConfigurationInput,
+) -> Result<dto::GetBucketLifecycleConfigurationOutput> {
+    let rules = context.bucket().known_settings().lifecycle.rules.clone();
+    require!(!rules.is_empty(), NoSuchLifecycleConfiguration);
+    Ok(dto::GetBucketLifecycleConfigurationOutput { rules: Some(rules), ..Default::default() })
+}
+
+pub(super) async fn put_lifecycle(
+    context: &Context<'_>,
+    input: dto::PutBucketLifecycleConfigurationInput,
+) -> Result<dto::PutBucketLifecycleConfigurationOutput> {
+    let mut lifecycle = input.lifecycle_configuration.unwrap_or_default();
+    for (number, rule) in lifecycle.rules.iter_mut().enumerate() {
+        rule.id.get_or_insert_with(|| format!("unnamed-{number}"));
+    }
+    lifecycle::check(&lifecycle)?;
+    let document = to_xml(&lifecycle)?;
+    change(context, |it| it.lifecycle = document.clone()).await
+}
+
+pub(super) async fn delete_lifecycle(
+    context: &Context<'_>,
+    _: dto::DeleteBucketLifecycleInput,
+) -> Result<dto::DeleteBucketLifecycleOutput> {
+    change(context, |it| it.lifecycle.clear()).await
+}
+
+pub(super) async fn get_notification(
+    context: &Context<'_>,
+    _: dto::GetBucketNotificationConfigurationInput,
+) -> Result<dto::GetBucketNotificationConfigurationOutput> {
+    let dto::NotificationConfiguration { queue_configurations, topic_configurations, .. } =
+        context.bucket().known_settings().notification.clone();
+    Ok(dto::GetBucketNotificationConfigurationOutput {
+        queue_configurations,
+        topic_configurations,
+        ..Default::default()
+    })
+}
+
+pub(super) async fn put_notification(
+    context: &Context<'_>,
+    input: dto::PutBucketNotificationConfigurationInput,
+) -> Result<dto::PutBucketNotificationConfigurationOutput> {
+    notification::check(&input.notification_configuration, |name| context.gateway.config.webhooks.contains_key(name))?;
+    let document = to_xml(&input.notification_configuration)?;
+    change(context, |it| it.notification = document.clone()).await
+}

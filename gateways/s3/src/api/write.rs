@@ -1,0 +1,209 @@
+//! Puts, copies, tags and deletes objects.
+
+use std::sync::Arc;
+
+use futures::{StreamExt as _, stream};
+use holdfast_proto::object::{Record, Tag};
+use s3s::{dto, s3_error};
+
+use super::{Context, metadata, read};
+use crate::access::for_version;
+use crate::checksum::{self, with_checksum};
+use crate::error::{Result, require};
+use crate::guard::header;
+use crate::settings::lifecycle::seconds_of;
+use crate::settings::notification::{COPY, PUT, REMOVED};
+use crate::store::{Actor, Condition, Path};
+use crate::transfer::{self, Incoming};
+
+const DELETED_MAX: usize = 1000;
+/// Deletions of one request that run concurrently.
+const DELETIONS_MAX: usize = 32;
+
+/// Finds the place of a new object. Its conditions are checked here to spare the transfer, and again when it is published.
+pub(super) async fn prepare<'a>(context: &'a Context<'_>, key: &str) -> Result<(Path, Actor<'a>)> {
+    let etag = |name| {
+        header(&context.headers, name)
+            .map(str::parse)
+            .transpose()
+            .map_err(|_| s3_error!(InvalidArgument, "Invalid ETag in a condition."))
+    };
+    let condition =
+        Condition { if_match: etag("if-match")?, if_none_match: etag("if-none-match")?, ..Condition::default() };
+    let path = context.bucket().locate(key).await?;
+    condition.check(path.object(&context.bucket().known_settings()).as_ref())?;
+    Ok((path, context.actor(condition)))
+}
+
+pub(super) async fn put(context: &Context<'_>, input: dto::PutObjectInput) -> Result<dto::PutObjectOutput> {
+    let (bucket, incoming) = (context.bucket(), Incoming::of(&context.headers)?);
+    let (Record { headers, tags, .. }, (path, actor)) =
+        (metadata::of_request(context, &input.key)?, prepare(context, &input.key).await?);
+    let file = bucket.stage(&path).await?;
+    let record = Record { headers, tags, ..incoming.receive(&file, input.body, context.trailers.clone()).await? };
+    let new = bucket.publish(path, (&file, record), (PUT, &actor), None).await?;
+    let output = dto::PutObjectOutput {
+        e_tag: metadata::etag(&new.record),
+        version_id: metadata::new_version(&new),
+        expiration: metadata::expiration(bucket, &new),
+        checksum_type: checksum::type_of(&new.record),
+        ..Default::default()
+    };
+    Ok(with_checksum!(&new.record, output))
+}
+
+fn replaces(context: &Context<'_>, directive: &str) -> Result<bool> {
+    let value = header(&context.headers, directive).unwrap_or("COPY");
+    require!(matches!(value, "COPY" | "REPLACE"), InvalidArgument, "{} must be COPY or REPLACE.", directive);
+    Ok(value == "REPLACE")
+}
+
+pub(super) async fn copy(context: &Context<'_>, input: dto::CopyObjectInput) -> Result<dto::CopyObjectOutput> {
+    let (bucket, source, given) = (
+        context.bucket(),
+        read::open_copy_source(context, &input.copy_source).await?,
+        metadata::of_request(context, &input.key)?,
+    );
+    let (former, size_bytes, copy_source_version_id) =
+        (source.entry.record.clone(), source.entry.attr.size_bytes, metadata::version(&source.bucket, &source.entry));
+    let (new_headers, new_tags) =
+        (replaces(context, "x-amz-metadata-directive")?, replaces(context, "x-amz-tagging-directive")?);
+    let (algorithm, is_local) = (checksum::requested(&context.headers)?, Arc::ptr_eq(bucket, &source.bucket));
+    let is_itself = is_local
+        && matches!(&input.copy_source, dto::CopySource::Bucket { key, version_id: None, .. } if **key == input.key);
+    require!(
+        !is_itself || new_headers || new_tags || algorithm.is_some(),
+        InvalidRequest,
+        "A copy of an object to itself must change its metadata."
+    );
+    let (path, actor) = prepare(context, &input.key).await?;
+    let (file, known) = (bucket.stage(&path).await?, former.checksum.as_ref().map(|it| it.algorithm()));
+    let content = if is_local && algorithm.or(known) == known {
+        source.share(&file, 0).await.map(|()| former.clone())?
+    } else {
+        transfer::fill(&file, source.pieces(0..size_bytes), size_bytes, algorithm.or(known)).await?
+    };
+    let record = Record {
+        headers: if new_headers { given.headers } else { former.headers },
+        tags: if new_tags { given.tags } else { former.tags },
+        version: String::new(),
+        upload: String::new(),
+        ..content
+    };
+    let new = bucket.publish(path, (&file, record), (COPY, &actor), None).await?;
+    let result = dto::CopyObjectResult {
+        e_tag: metadata::etag(&new.record),
+        last_modified: metadata::time(new.attr.mtime_ns),
+        checksum_type: checksum::type_of(&new.record),
+        ..Default::default()
+    };
+    Ok(dto::CopyObjectOutput {
+        copy_object_result: Some(with_checksum!(&new.record, result)),
+        copy_source_version_id,
+        version_id: metadata::new_version(&new),
+        expiration: metadata::expiration(bucket, &new),
+        ..Default::default()
+    })
+}
+
+/// Returns the version of the delete marker that was created or deleted.
+async fn delete_one(
+    context: &Context<'_>,
+    key: &str,
+    version: Option<&str>,
+    condition: Condition,
+) -> Result<Option<String>> {
+    context.permit(for_version("DeleteObject", version.is_some()), key)?;
+    let outcome = context.bucket().delete(key, version, REMOVED, &context.actor(condition)).await?;
+    Ok(outcome.filter(|entry| entry.record.is_delete_marker).map(|marker| marker.version().to_owned()))
+}
+
+pub(super) async fn delete(context: &Context<'_>, input: dto::DeleteObjectInput) -> Result<dto::DeleteObjectOutput> {
+    let condition = Condition {
+        if_match: input.if_match,
+        size_bytes: input.if_match_size,
+        modified_s: input.if_match_last_modified_time.as_ref().map(seconds_of),
+        ..Condition::default()
+    };
+    let marker = delete_one(context, &input.key, input.version_id.as_deref(), condition).await?;
+    Ok(dto::DeleteObjectOutput {
+        delete_marker: marker.as_ref().map(|_| true),
+        version_id: input.version_id.or(marker),
+        ..Default::default()
+    })
+}
+
+pub(super) async fn delete_many(
+    context: &Context<'_>,
+    input: dto::DeleteObjectsInput,
+) -> Result<dto::DeleteObjectsOutput> {
+    require!(
+        (1..=DELETED_MAX).contains(&input.delete.objects.len()),
+        MalformedXML,
+        "A request can delete 1 to 1,000 objects."
+    );
+    let deletions = stream::iter(input.delete.objects).map(|it: dto::ObjectIdentifier| async move {
+        let if_match = it
+            .e_tag
+            .map(|etag| if etag.value() == "*" { dto::ETagCondition::Any } else { dto::ETagCondition::ETag(etag) });
+        let condition = Condition {
+            if_match,
+            size_bytes: it.size,
+            modified_s: it.last_modified_time.as_ref().map(seconds_of),
+            ..Condition::default()
+        };
+        (delete_one(context, &it.key, it.version_id.as_deref(), condition).await, Some(it.key), it.version_id)
+    });
+    let (mut deleted, mut errors) = (Vec::new(), Vec::new());
+    for (outcome, key, version_id) in deletions.buffered(DELETIONS_MAX).collect::<Vec<_>>().await {
+        match outcome {
+            Ok(marker) => deleted.push(dto::DeletedObject {
+                key,
+                version_id,
+                delete_marker: marker.as_ref().map(|_| true),
+                delete_marker_version_id: marker,
+            }),
+            Err(failure) => errors.push(dto::Error {
+                key,
+                version_id,
+                code: Some(failure.0.code().as_str().into()),
+                message: Some(failure.to_string()),
+            }),
+        }
+    }
+    Ok(dto::DeleteObjectsOutput {
+        deleted: (input.delete.quiet != Some(true)).then_some(deleted),
+        errors: Some(errors),
+        ..Default::default()
+    })
+}
+
+async fn set_tags(context: &Context<'_>, key: &str, version: Option<&str>, tags: Vec<Tag>) -> Result<Option<String>> {
+    for _ in 0..16 {
+        let mut entry = read::find(context.bucket(), key, version).await?;
+        entry.record.tags.clone_from(&tags);
+        if context.bucket().store_record(&entry).await? {
+            return Ok(metadata::version(context.bucket(), &entry));
+        }
+    }
+    Err(s3_error!(OperationAborted, "The object keeps changing; try again.").into())
+}
+
+pub(super) async fn put_tags(
+    context: &Context<'_>,
+    input: dto::PutObjectTaggingInput,
+) -> Result<dto::PutObjectTaggingOutput> {
+    let tags = metadata::stored_tags(input.tagging.tag_set, metadata::OBJECT_TAGS_MAX)?;
+    Ok(dto::PutObjectTaggingOutput {
+        version_id: set_tags(context, &input.key, input.version_id.as_deref(), tags).await?,
+    })
+}
+
+pub(super) async fn delete_tags(
+    context: &Context<'_>,
+    input: dto::DeleteObjectTaggingInput,
+) -> Result<dto::DeleteObjectTaggingOutput> {
+    Ok(dto::DeleteObjectTaggingOutput {
+        version_id: set_tags(context, &input.key, input.version_id.as_deref(), Vec::new()).await?,
+    })
+}

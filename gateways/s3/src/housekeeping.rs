@@ -1,0 +1,224 @@
+//! Background work: events, lifecycle rules, and what a dead gateway has left behind. Every gateway takes part, and each step may be repeated.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use holdfast_client::{Error, Lock};
+use holdfast_metrics::{Layer, Stopwatch};
+use holdfast_proto::meta::Event;
+use s3s::{S3ErrorCode, StdError};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::sleep;
+
+use crate::error::Result;
+use crate::gateway::Gateway;
+use crate::settings::lifecycle::{Candidate, Standing};
+use crate::settings::notification::{self, EXPIRED};
+use crate::store::{Actor, Bucket, Condition, Cursor, Entry, Scope, Versions, key};
+
+const ROUND: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+const SWEEPS_PER_DAY: u32 = 24;
+/// The files in `.s3`: the lock and position of delivery, and the time of the last sweep.
+const DELIVERY: &str = "delivery";
+const SWEEP: &str = "sweep";
+
+fn now_ns() -> i64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos().try_into().unwrap_or(i64::MAX)
+}
+
+/// Delivers the events of the open buckets, and closes those that are idle or gone.
+pub(crate) async fn tend(gateway: Arc<Gateway>) {
+    let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<_, AbortHandle>::new());
+    loop {
+        sleep(ROUND).await;
+        while tasks.try_join_next().is_some() {}
+        running.retain(|_, task| !task.is_finished());
+        for bucket in gateway.buckets.all() {
+            running
+                .entry(bucket.fs.identity().1)
+                .or_insert_with(|| tasks.spawn(tend_bucket(Arc::clone(&gateway), bucket)));
+        }
+    }
+}
+
+async fn tend_bucket(gateway: Arc<Gateway>, bucket: Arc<Bucket>) {
+    if gateway.buckets.verify(&bucket).await
+        && let Err(error) = deliver(&gateway, &bucket, usize::MAX).await
+    {
+        tracing::warn!(bucket = bucket.name, %error, "cannot deliver events; they are kept");
+        drop(bucket);
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn deliver(gateway: &Gateway, bucket: &Bucket, pages_max: usize) -> std::result::Result<(), StdError> {
+    if bucket.known_settings().stored.notification.is_empty() {
+        return Ok(());
+    }
+    let state = bucket.task_file(DELIVERY).await?;
+    if bucket.fs.events_after(state.record.delivered).await?.is_empty() {
+        return Ok(());
+    }
+    gateway.buckets.touch(&bucket.name);
+    let Some(file) = bucket.open(&state).await? else { return Ok(()) };
+    let handle = file.handle().0;
+    let lock = Lock {
+        inode: file.inode().0,
+        owner: handle,
+        handle,
+        is_flock: true,
+        is_exclusive: true,
+        last: i64::MAX.unsigned_abs(),
+        ..Lock::default()
+    };
+    match bucket.fs.try_lock(lock).await {
+        Err(Error::Lock(_)) => return Ok(()),
+        locked => locked?,
+    }
+    for _ in 0..pages_max {
+        let mut state = bucket.task_file(DELIVERY).await?;
+        let (position, events) = (state.record.delivered, bucket.fs.events_after(state.record.delivered).await?);
+        let outcome = post(gateway, bucket, &events, &mut state.record.delivered).await;
+        if state.record.delivered == position || !bucket.store_record(&state).await? || outcome.is_err() {
+            return outcome;
+        }
+    }
+    Ok(())
+}
+
+/// Stops at the first failure, so that the order is kept.
+async fn post(
+    gateway: &Gateway,
+    bucket: &Bucket,
+    events: &[Event],
+    delivered: &mut u64,
+) -> std::result::Result<(), StdError> {
+    let settings = bucket.settings().await?;
+    let rules: Vec<_> = notification::rules(&settings.notification).collect();
+    for event in events {
+        if event.sequence > *delivered + 1 {
+            drop(Stopwatch::start(Layer::S3, "event_overflow"));
+            tracing::error!(
+                bucket = bucket.name,
+                lost = event.sequence - *delivered - 1,
+                "the event queue has overflowed"
+            );
+            *delivered = event.sequence - 1;
+        }
+        for rule in &rules {
+            if event.object.as_ref().is_some_and(|it| rule.matches(&it.name, &it.key)) {
+                let _measuring = Stopwatch::start(Layer::S3, "webhook");
+                let webhook = gateway
+                    .config
+                    .webhooks
+                    .get(rule.webhook)
+                    .ok_or_else(|| format!("this gateway has no webhook '{}'", rule.webhook))?;
+                webhook
+                    .deliver(&bucket.name, rule.id, event)
+                    .await
+                    .map_err(|error| format!("webhook '{}': {error}", rule.webhook))?;
+            }
+        }
+        *delivered = event.sequence;
+    }
+    Ok(())
+}
+
+/// Visits all buckets, at the start and then every hour.
+pub(crate) async fn sweep_all(gateway: Arc<Gateway>) {
+    loop {
+        for bucket in gateway.admin.keys(true).await.unwrap_or_default().buckets {
+            if let Err(error) = Box::pin(sweep(&gateway, &bucket.name)).await {
+                tracing::warn!(bucket = bucket.name, %error, "housekeeping failed");
+            }
+        }
+        sleep((gateway.config.day / SWEEPS_PER_DAY).max(ROUND)).await;
+    }
+}
+
+async fn sweep(gateway: &Gateway, name: &str) -> std::result::Result<(), StdError> {
+    let has_work =
+        |bucket: &Arc<Bucket>| bucket.known_settings().directory.is_some() && !bucket.known_settings().stored.is_sealed;
+    let Some(bucket) = gateway.bucket(name).await?.filter(has_work) else { return Ok(()) };
+    let work = async {
+        let last = bucket.task_file(SWEEP).await?;
+        let is_due = last.attr.ctime_ns == last.attr.btime_ns
+            || now_ns().abs_diff(last.attr.ctime_ns) > gateway.day_ns().unsigned_abs() / u64::from(2 * SWEEPS_PER_DAY);
+        // Of several gateways, the one that renews the time does the work.
+        if is_due && bucket.store_record(&last).await? {
+            bucket.remove_abandoned_parts().await?;
+            if !bucket.known_settings().lifecycle.rules.is_empty() {
+                let sweep = Sweep { bucket: &bucket, day_ns: gateway.day_ns() };
+                sweep.expire_uploads().await?;
+                Box::pin(sweep.expire_versions()).await?;
+            }
+        }
+        deliver(gateway, &bucket, 1).await
+    };
+    tokio::select! {
+        outcome = work => outcome,
+        () = gateway.buckets.replaced(&bucket) => Ok(()),
+    }
+}
+
+struct Sweep<'a> {
+    bucket: &'a Bucket,
+    day_ns: i64,
+}
+
+impl Sweep<'_> {
+    /// By the rules of this moment: a sweep can take long.
+    async fn is_due(&self, candidate: Candidate<'_>) -> Result<bool> {
+        Ok(candidate
+            .expiry(&self.bucket.settings().await?.lifecycle, self.day_ns)
+            .is_some_and(|(due_ns, _)| due_ns <= now_ns()))
+    }
+
+    async fn expire_uploads(&self) -> Result<()> {
+        let mut uploads = Cursor::indexed(self.bucket, key::UPLOADS, &Scope::default()).await?;
+        while let Some(upload) = uploads.next().await? {
+            if self.is_due(upload.candidate(Standing::Upload)).await? {
+                unless_refused(self.bucket.abort_upload(&upload.key, &upload.name).await)?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn expire_versions(&self) -> Result<()> {
+        let mut versions = Versions::new(self.bucket, Scope::default(), None).await?;
+        let (mut next, mut newer, mut newer_count) = (versions.next().await?, None::<Entry>, 0);
+        while let Some((entry, is_latest)) = next {
+            next = versions.next().await?;
+            let is_oldest = next.as_ref().is_none_or(|(next, _)| next.key != entry.key);
+            let candidate = match (is_latest, entry.record.is_delete_marker) {
+                (true, true) => is_oldest.then(|| entry.candidate(Standing::LoneMarker)),
+                (true, false) => Some(entry.candidate(Standing::Current)),
+                (false, _) => {
+                    // Moving a file among the older versions sets its change time; a marker is there from the start.
+                    let since_ns = entry.attr.ctime_ns.max(newer.map_or(0, |newer| newer.attr.btime_ns));
+                    Some(Candidate { since_ns, ..entry.candidate(Standing::Noncurrent { newer_count }) })
+                }
+            };
+            if let Some(candidate) = candidate
+                && self.is_due(candidate).await?
+            {
+                let actor = Actor {
+                    principal: "lifecycle",
+                    condition: Condition { unchanged: Some(entry.attr), ..Condition::default() },
+                };
+                let version = (!entry.name.is_empty()).then(|| entry.version());
+                unless_refused(self.bucket.delete(&entry.key, version, EXPIRED, &actor).await.map(drop))?;
+            }
+            (newer, newer_count) =
+                if is_oldest { (None, 0) } else { (Some(entry), newer_count + i32::from(!is_latest)) };
+        }
+        Ok(())
+    }
+}
+
+/// An object that has changed, is gone or is immutable does not stop the sweep.
+fn unless_refused(outcome: Result<()>) -> Result<()> {
+    outcome.or_else(|failure| if failure.is(&S3ErrorCode::ServiceUnavailable) { Err(failure) } else { Ok(()) })
+}

@@ -1,0 +1,29 @@
+//! The S3 gateway: a bucket is a volume, and a key is a path ([decision 45](../../../docs/internals/decisions/0045-objects-are-files.md)).
+//!
+//! A request passes `server`, `guard`, s3s (signatures, routing, XML), `access` and `api`. `store` turns it into transactions of the
+//! volume's table. The gateway itself stores nothing.
+//!
+//! This crate is internal: its API may change in any release.
+
+mod access;
+mod api;
+mod blobs;
+mod buckets;
+mod checksum;
+pub mod chunked;
+mod config;
+mod error;
+mod gateway;
+mod guard;
+mod housekeeping;
+mod keys;
+mod server;
+mod settings;
+mod store;
+mod transfer;
+mod webhook;
+
+pub use config::Config;
+pub use server::{Server, StartError};
+pub use settings::policy::Policy;
+pub use webhook::Webhook;

@@ -1,0 +1,56 @@
+//! The settings of a bucket, parsed. Everything here is pure.
+
+pub(crate) mod cors;
+pub(crate) mod lifecycle;
+pub(crate) mod notification;
+pub(crate) mod policy;
+
+use bytes::Bytes;
+use holdfast_proto::meta::Attr;
+use holdfast_proto::object;
+use s3s::{dto, s3_error, xml};
+
+use crate::error::{Result, unavailable};
+
+#[derive(Default)]
+pub(crate) struct Settings {
+    /// The directory that holds them, when they were read.
+    pub(crate) directory: Option<Attr>,
+    pub(crate) stored: object::Settings,
+    pub(crate) policy: policy::Policy,
+    pub(crate) cors: dto::CORSConfiguration,
+    pub(crate) lifecycle: dto::BucketLifecycleConfiguration,
+    pub(crate) notification: dto::NotificationConfiguration,
+}
+
+impl Settings {
+    pub(crate) fn parse(directory: Option<Attr>, stored: object::Settings) -> Result<Self> {
+        let policy = if stored.policy.is_empty() { Ok(Default::default()) } else { stored.policy.parse() };
+        Ok(Self {
+            directory,
+            policy: policy.map_err(|error| s3_error!(MalformedPolicy, "{}", error))?,
+            cors: from_xml(&stored.cors)?,
+            lifecycle: from_xml(&stored.lifecycle)?,
+            notification: from_xml(&stored.notification)?,
+            stored,
+        })
+    }
+
+    pub(crate) fn is_versioned(&self) -> bool {
+        self.stored.versioning() != object::Versioning::Unversioned
+    }
+}
+
+fn from_xml<T: Default + for<'a> xml::Deserialize<'a>>(text: &[u8]) -> Result<T> {
+    if text.is_empty() {
+        Ok(T::default())
+    } else {
+        Ok(T::deserialize(&mut xml::Deserializer::new(text)).map_err(|_| s3_error!(MalformedXML))?)
+    }
+}
+
+pub(crate) fn to_xml(document: &impl xml::Serialize) -> Result<Bytes> {
+    let mut text = Vec::new();
+    document.serialize(&mut xml::Serializer::new(&mut text)).map_err(unavailable)?;
+    Ok(text.into())
+}

@@ -1,0 +1,52 @@
+//! Cross-origin resource sharing.
+
+use hyper::HeaderMap;
+use hyper::header::HeaderName;
+use s3s::dto::{CORSConfiguration, CORSRule};
+use wildmatch::WildMatch;
+
+use crate::error::{Result, require};
+use crate::guard::header;
+
+pub(crate) fn check(cors: &CORSConfiguration) -> Result<()> {
+    require!((1..=100).contains(&cors.cors_rules.len()), MalformedXML, "A CORS configuration has 1 to 100 rules.");
+    let mut methods = cors.cors_rules.iter().flat_map(|rule| &rule.allowed_methods);
+    require!(
+        methods.all(|it| matches!(&it[..], "GET" | "HEAD" | "PUT" | "POST" | "DELETE")),
+        InvalidRequest,
+        "A CORS rule has an unsupported method."
+    );
+    Ok(())
+}
+
+/// The response headers of the first rule that allows the request.
+pub(crate) fn grant(cors: &CORSConfiguration, method: &str, request: &HeaderMap) -> Option<HeaderMap> {
+    let (origin, method) =
+        (header(request, "origin")?, header(request, "access-control-request-method").unwrap_or(method));
+    let wanted = header(request, "access-control-request-headers");
+    let any_matches =
+        |patterns: &[String], text| patterns.iter().any(|it| WildMatch::new_case_insensitive(it).matches(text));
+    let allows = |rule: &&CORSRule| {
+        let mut names = wanted.iter().flat_map(|list| list.split_terminator(','));
+        any_matches(&rule.allowed_origins, origin)
+            && rule.allowed_methods.iter().any(|it| it == method)
+            && names.all(|name| any_matches(rule.allowed_headers.as_deref().unwrap_or_default(), name.trim()))
+    };
+    let rule = cors.cors_rules.iter().find(allows)?;
+    let is_public = rule.allowed_origins.iter().any(|it| it == "*");
+    let headers = [
+        ("access-control-allow-origin", Some(if is_public { "*" } else { origin }.to_owned())),
+        ("access-control-allow-credentials", (!is_public).then(|| "true".to_owned())),
+        ("access-control-allow-methods", Some(rule.allowed_methods.join(", "))),
+        ("access-control-allow-headers", wanted.map(str::to_owned)),
+        ("access-control-expose-headers", rule.expose_headers.as_ref().map(|names| names.join(", "))),
+        ("access-control-max-age", rule.max_age_seconds.map(|it| it.to_string())),
+        ("vary", Some("Origin, Access-Control-Request-Headers, Access-Control-Request-Method".to_owned())),
+    ];
+    Some(
+        headers
+            .into_iter()
+            .filter_map(|(name, value)| Some((HeaderName::from_static(name), value?.try_into().ok()?)))
+            .collect(),
+    )
+}

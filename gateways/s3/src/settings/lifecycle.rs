@@ -1,0 +1,143 @@
+//! When objects, old versions and uploads expire.
+
+use std::collections::BTreeSet;
+
+use holdfast_proto::object::Tag;
+use s3s::dto::{self, BucketLifecycleConfiguration, LifecycleRule, Timestamp, TimestampFormat};
+
+use crate::error::{Result, require};
+
+const SECOND_NS: i64 = 1_000_000_000;
+
+/// Whole seconds since the epoch.
+pub(crate) fn seconds_of(time: &Timestamp) -> i64 {
+    let mut text = Vec::new();
+    let _ = time.format(TimestampFormat::EpochSeconds, &mut text);
+    String::from_utf8_lossy(&text).split('.').next().and_then(|digits| digits.parse().ok()).unwrap_or(i64::MAX)
+}
+
+/// All parts must hold.
+fn filter_of(rule: &LifecycleRule) -> dto::LifecycleRuleAndOperator {
+    let dto::LifecycleRuleFilter { and, object_size_greater_than, object_size_less_than, prefix, tag } =
+        rule.filter.clone().unwrap_or_default();
+    let (prefix, tags) = (prefix.or(rule.prefix.clone()), tag.map(|tag| vec![tag]));
+    and.unwrap_or(dto::LifecycleRuleAndOperator { object_size_greater_than, object_size_less_than, prefix, tags })
+}
+
+pub(crate) fn check(lifecycle: &BucketLifecycleConfiguration) -> Result<()> {
+    require!(!lifecycle.rules.is_empty(), MalformedXML, "A lifecycle configuration needs a rule.");
+    let mut ids = BTreeSet::new();
+    for rule in &lifecycle.rules {
+        require!(
+            rule.id.iter().all(|id| id.len() <= 255 && ids.insert(id)),
+            InvalidArgument,
+            "Rule IDs must be unique, and have at most 255 bytes."
+        );
+        require!(
+            matches!(rule.status.as_str(), "Enabled" | "Disabled"),
+            MalformedXML,
+            "The status must be Enabled or Disabled."
+        );
+        require!(
+            rule.transitions.is_none() && rule.noncurrent_version_transitions.is_none(),
+            NotImplemented,
+            "Transitions are not supported."
+        );
+        // Ignoring a part of a filter would delete too much.
+        let is_clear = |it: &dto::LifecycleRuleFilter| {
+            rule.prefix.is_none()
+                && (it.and.is_none() || *it == dto::LifecycleRuleFilter { and: it.and.clone(), ..Default::default() })
+        };
+        require!(
+            rule.filter.iter().all(is_clear),
+            MalformedXML,
+            "A rule has either a prefix or a filter, and nothing beside And."
+        );
+        let (old, upload) = (&rule.noncurrent_version_expiration, &rule.abort_incomplete_multipart_upload);
+        require!(
+            rule.expiration.is_some() || old.is_some() || upload.is_some(),
+            InvalidRequest,
+            "A rule needs an action."
+        );
+        let is_valid = rule.expiration.iter().all(|it| match (it.days, &it.date, it.expired_object_delete_marker) {
+            (Some(days), None, None | Some(false)) => days > 0,
+            (None, Some(date), None | Some(false)) => seconds_of(date) % (24 * 3600) == 0,
+            (days, date, marker) => days.is_none() && date.is_none() && marker.is_some(),
+        });
+        require!(
+            is_valid,
+            InvalidArgument,
+            "An expiration has one of: positive Days, a Date at midnight UTC, ExpiredObjectDeleteMarker."
+        );
+        let is_positive = old
+            .iter()
+            .all(|it| it.noncurrent_days > Some(0) && it.newer_noncurrent_versions.is_none_or(|count| count > 0))
+            && upload.iter().all(|it| it.days_after_initiation > Some(0));
+        require!(is_positive, InvalidArgument, "Days and counts must be positive.");
+    }
+    Ok(())
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Standing {
+    Current,
+    Noncurrent {
+        newer_count: i32,
+    },
+    /// A delete marker that is its key's only version.
+    LoneMarker,
+    Upload,
+}
+
+pub(crate) struct Candidate<'a> {
+    pub(crate) key: &'a str,
+    pub(crate) size_bytes: i64,
+    pub(crate) tags: &'a [Tag],
+    pub(crate) standing: Standing,
+    /// When it got that standing.
+    pub(crate) since_ns: i64,
+}
+
+impl Candidate<'_> {
+    fn matches(&self, rule: &LifecycleRule) -> bool {
+        let filter = filter_of(rule);
+        let has = |tag: &dto::Tag| {
+            self.tags
+                .iter()
+                .any(|it| tag.key.as_ref() == Some(&it.key) && tag.value.as_deref().unwrap_or_default() == it.value)
+        };
+        rule.status.as_str() == "Enabled"
+            && filter.prefix.iter().all(|prefix| self.key.starts_with(prefix))
+            && filter.tags.iter().flatten().all(has)
+            && filter.object_size_greater_than.is_none_or(|bound| self.size_bytes > bound)
+            && filter.object_size_less_than.is_none_or(|bound| self.size_bytes < bound)
+    }
+
+    fn due_ns(&self, rule: &LifecycleRule, day_ns: i64) -> Option<i64> {
+        let days = match (self.standing, &rule.expiration) {
+            (Standing::LoneMarker, Some(it)) if it.expired_object_delete_marker == Some(true) => 0,
+            (Standing::Current, Some(dto::LifecycleExpiration { date: Some(date), .. })) => {
+                return Some(seconds_of(date).saturating_mul(SECOND_NS));
+            }
+            (Standing::Current | Standing::LoneMarker, expiration) => expiration.as_ref()?.days?,
+            (Standing::Noncurrent { newer_count }, _) => {
+                rule.noncurrent_version_expiration
+                    .as_ref()
+                    .filter(|it| newer_count >= it.newer_noncurrent_versions.unwrap_or(0))?
+                    .noncurrent_days?
+            }
+            (Standing::Upload, _) => rule.abort_incomplete_multipart_upload.as_ref()?.days_after_initiation?,
+        };
+        Some(self.since_ns.saturating_add(day_ns.saturating_mul(days.into())))
+    }
+
+    /// The earliest time at which a rule deletes it, and that rule's ID.
+    pub(crate) fn expiry<'a>(
+        &self,
+        lifecycle: &'a BucketLifecycleConfiguration,
+        day_ns: i64,
+    ) -> Option<(i64, &'a str)> {
+        let matching = lifecycle.rules.iter().filter(|rule| self.matches(rule));
+        matching.filter_map(|rule| Some((self.due_ns(rule, day_ns)?, rule.id.as_deref().unwrap_or_default()))).min()
+    }
+}

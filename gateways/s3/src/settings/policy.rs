@@ -1,0 +1,285 @@
+//! Bucket policies. Whatever is not understood is refused when the policy is stored, so evaluation never skips a part.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::str::FromStr;
+
+use ipnet::IpNet;
+use serde::de::Error as _;
+use serde_json::{Error, Map, Value};
+use wildmatch::WildMatch;
+
+const POLICY_BYTES_MAX: usize = 20 << 10;
+/// The condition keys, in lower case.
+pub(crate) const FACTS: [&str; 11] = [
+    "aws:sourceip",
+    "aws:securetransport",
+    "aws:referer",
+    "aws:useragent",
+    "s3:prefix",
+    "s3:delimiter",
+    "s3:max-keys",
+    "s3:x-amz-copy-source",
+    "s3:x-amz-metadata-directive",
+    "s3:if-match",
+    "s3:if-none-match",
+];
+
+/// A parsed policy.
+#[derive(Debug, Default)]
+pub struct Policy(Vec<Statement>);
+
+#[derive(Debug)]
+struct Statement {
+    allows: bool,
+    principals: Patterns,
+    actions: Patterns,
+    resources: Patterns,
+    conditions: Vec<Condition>,
+}
+
+#[derive(Debug)]
+struct Patterns {
+    patterns: Vec<WildMatch>,
+    is_negated: bool,
+}
+
+#[derive(Debug)]
+struct Condition {
+    key: String,
+    tests: Vec<Test>,
+    is_negated: bool,
+    if_exists: bool,
+}
+
+#[derive(Debug)]
+enum Test {
+    Equals(String),
+    Like(WildMatch),
+    Within(IpNet),
+    IsAbsent(bool),
+}
+
+fn invalid(what: &str) -> Error {
+    Error::custom(format!("invalid or unsupported in a policy: {}", what.escape_debug()))
+}
+
+fn one_or_more(value: &Value) -> &[Value] {
+    value.as_array().filter(|list| !list.is_empty()).map_or(std::slice::from_ref(value), Vec::as_slice)
+}
+
+fn texts(value: &Value) -> Result<Vec<String>, Error> {
+    let text = |value: &Value| match value {
+        Value::String(text) if !text.contains("${") => Ok(text.clone()),
+        Value::Bool(_) | Value::Number(_) => Ok(value.to_string()),
+        _ => Err(invalid(&value.to_string())),
+    };
+    one_or_more(value).iter().map(text).collect()
+}
+
+fn object<'a>(value: &'a Value, fields: &[&str]) -> Result<&'a Map<String, Value>, Error> {
+    let map = value.as_object().ok_or_else(|| invalid(&value.to_string()))?;
+    map.keys()
+        .find(|key| !fields.is_empty() && !fields.contains(&key.as_str()))
+        .map_or(Ok(map), |key| Err(invalid(key)))
+}
+
+impl Patterns {
+    /// Reads the field `name`, or its negation.
+    fn parse(statement: &Value, name: &str, pattern_of: fn(&str) -> Option<WildMatch>) -> Result<Self, Error> {
+        let (plain, negated) = (statement.get(name), statement.get(format!("Not{name}")));
+        let mut value =
+            plain.xor(negated).ok_or_else(|| invalid(&format!("a statement needs either {name} or Not{name}")))?;
+        if name == "Principal" && value.is_object() {
+            value = object(value, &["AWS"]).map(|_| &value["AWS"])?;
+        }
+        let patterns =
+            texts(value)?.iter().map(|text| pattern_of(text).ok_or_else(|| invalid(text))).collect::<Result<_, _>>()?;
+        Ok(Self { patterns, is_negated: negated.is_some() })
+    }
+
+    fn matches(&self, text: &str) -> bool {
+        self.patterns.iter().any(|pattern| pattern.matches(text)) != self.is_negated
+    }
+}
+
+impl Condition {
+    fn parse(operator: &str, key: &str, values: &Value) -> Result<Self, Error> {
+        let test = |text: &String| match operator.strip_suffix("IfExists").unwrap_or(operator) {
+            "StringEquals" | "StringNotEquals" => Some(Test::Equals(text.clone())),
+            "StringLike" | "StringNotLike" => Some(Test::Like(WildMatch::new(text))),
+            "IpAddress" | "NotIpAddress" => {
+                text.parse().ok().or(text.parse::<IpAddr>().ok().map(IpNet::from)).map(Test::Within)
+            }
+            "Bool" => text.to_lowercase().parse().ok().map(|value: bool| Test::Equals(value.to_string())),
+            "Null" => text.to_lowercase().parse().ok().map(Test::IsAbsent),
+            _ => None,
+        };
+        Ok(Self {
+            key: Some(key.to_lowercase()).filter(|key| FACTS.contains(&key.as_str())).ok_or_else(|| invalid(key))?,
+            tests: texts(values)?
+                .iter()
+                .map(|text| test(text).ok_or_else(|| invalid(&format!("{operator} {text}"))))
+                .collect::<Result<_, _>>()?,
+            is_negated: operator.contains("Not"),
+            if_exists: operator.ends_with("IfExists"),
+        })
+    }
+
+    fn holds(&self, fact: Option<&String>) -> bool {
+        let passes = |test: &Test| match (test, fact) {
+            (Test::IsAbsent(expected), _) => fact.is_none() == *expected,
+            (_, None) => false,
+            (Test::Equals(expected), Some(fact)) => fact == expected,
+            (Test::Like(pattern), Some(fact)) => pattern.matches(fact),
+            (Test::Within(network), Some(fact)) => fact.parse().is_ok_and(|address: IpAddr| network.contains(&address)),
+        };
+        (self.if_exists && fact.is_none()) || self.tests.iter().any(passes) != self.is_negated
+    }
+}
+
+impl Statement {
+    fn parse(value: &Value) -> Result<Self, Error> {
+        object(
+            value,
+            &[
+                "Sid",
+                "Effect",
+                "Principal",
+                "NotPrincipal",
+                "Action",
+                "NotAction",
+                "Resource",
+                "NotResource",
+                "Condition",
+            ],
+        )?;
+        let mut conditions = Vec::new();
+        for (operator, keys) in value.get("Condition").map(|all| object(all, &[])).transpose()?.into_iter().flatten() {
+            for (key, values) in object(keys, &[])? {
+                conditions.push(Condition::parse(operator, key, values)?);
+            }
+        }
+        let principal = |text: &str| {
+            Some(text.split_once(":user/").map_or(text, |(_, name)| name))
+                .filter(|name| text == "*" || !(name.is_empty() || name.contains([':', '*', '?'])))
+                .map(WildMatch::new)
+        };
+        Ok(Self {
+            allows: match value["Effect"].as_str() {
+                Some("Allow") if value.get("NotPrincipal").is_none() => true,
+                Some("Deny") => false,
+                _ => return Err(invalid("the effect must be Deny, or Allow with a Principal")),
+            },
+            principals: Patterns::parse(value, "Principal", principal)?,
+            actions: Patterns::parse(value, "Action", |text| {
+                text.strip_prefix("s3:").or((text == "*").then_some(text)).map(WildMatch::new_case_insensitive)
+            })?,
+            resources: Patterns::parse(value, "Resource", |text| {
+                text.strip_prefix("arn:aws:s3:::").or((text == "*").then_some(text)).map(WildMatch::new)
+            })?,
+            conditions,
+        })
+    }
+}
+
+impl FromStr for Policy {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        if text.len() > POLICY_BYTES_MAX {
+            return Err(invalid("more than 20 KiB"));
+        }
+        let document = serde_json::from_str(text.trim_start_matches('\u{feff}'))?;
+        let statements = object(&document, &["Version", "Id", "Statement"])?
+            .get("Statement")
+            .ok_or_else(|| invalid("no Statement"))?;
+        one_or_more(statements).iter().map(Statement::parse).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+impl Policy {
+    /// Whether a denial can never apply, which is probably a typing error.
+    pub(crate) fn has_void_denial(&self, bucket: &str, actions: &[&str]) -> bool {
+        let may_match = |pattern: &WildMatch| {
+            WildMatch::new(
+                pattern.to_string().split_inclusive(['/', '*']).next().unwrap_or_default().trim_end_matches('/'),
+            )
+            .matches(bucket)
+        };
+        let applies = |it: &Statement| {
+            actions.iter().any(|action| it.actions.matches(action))
+                && (it.resources.is_negated || it.resources.patterns.iter().any(may_match))
+        };
+        self.0.iter().any(|it| !it.allows && !applies(it))
+    }
+
+    /// Whether some statement allows the action, for whatever resource.
+    pub(crate) fn may_allow(&self, principal: &str, action: &str) -> bool {
+        self.0.iter().any(|it| it.allows && it.principals.matches(principal) && it.actions.matches(action))
+    }
+
+    /// False if a statement denies the request, else true if one allows it. An anonymous `principal` is empty.
+    #[must_use]
+    pub fn decide(
+        &self,
+        principal: &str,
+        action: &str,
+        resource: &str,
+        facts: &BTreeMap<&str, String>,
+    ) -> Option<bool> {
+        let applies = |it: &&Statement| {
+            it.principals.matches(principal)
+                && it.actions.matches(action)
+                && it.resources.matches(resource)
+                && it.conditions.iter().all(|condition| condition.holds(facts.get(condition.key.as_str())))
+        };
+        self.0.iter().filter(applies).map(|statement| statement.allows).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const POLICY: &str = r#"{"Statement": [
+        {"Effect": "Allow", "Principal": "*", "Action": "s3:get*", "Resource": "arn:aws:s3:::b/public/*"},
+        {"Effect": "Allow", "Principal": {"AWS": ["arn:aws:iam:::user/app"]}, "NotAction": "s3:Delete*", "Resource": "*"},
+        {"Effect": "Deny", "Principal": "*", "Action": "*", "Resource": "*", "Condition": {"NotIpAddress": {"aws:SourceIp": "10.0.0.0/8"}}}]}"#;
+
+    #[test]
+    fn a_denial_outranks_a_permission() {
+        let policy: Policy = POLICY.parse().unwrap();
+        for (principal, action, resource, address, expected) in [
+            ("", "GetObject", "b/public/a", "10.1.1.1", Some(true)),
+            ("", "GetObject", "b/Public/a", "10.1.1.1", None),
+            ("", "PutObject", "b/public/a", "10.1.1.1", None),
+            ("app", "PutObject", "b/a", "10.1.1.1", Some(true)),
+            ("app", "DeleteObject", "b/a", "10.1.1.1", None),
+            ("app", "GetObject", "b/public/a", "::1", Some(false)),
+        ] {
+            assert_eq!(
+                policy.decide(principal, action, resource, &[("aws:sourceip", address.into())].into()),
+                expected,
+                "{principal} {action} {resource}"
+            );
+        }
+    }
+
+    #[test]
+    fn nothing_unknown_is_skipped() {
+        for (from, to) in [
+            ("Condition", "Conditions"),
+            ("NotIpAddress", "DateLessThan"),
+            ("SourceIp", "SourceVpc"),
+            ("/8", "/99"),
+            ("AWS", "Service"),
+            ("user/app", "root"),
+            ("user/app", "user/*"),
+            ("public", "${aws:username}"),
+            ("Deny", "deny"),
+        ] {
+            assert!(POLICY.replace(from, to).parse::<Policy>().is_err(), "{to}");
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! A volume as a bucket.
+//!
+//! Every change reads what it depends on, and sends one transaction whose guards repeat what was read. If another gateway or a mount was
+//! faster, it starts again. `docs/internals/formats/objects.md` describes the directory `.s3`.
+
+mod entry;
+pub(crate) mod key;
+mod listing;
+mod objects;
+mod transaction;
+mod uploads;
+
+pub(crate) use entry::{Entry, Path, signed};
+pub(crate) use listing::{Cursor, Scope, Versions};
+pub(crate) use objects::{Actor, Condition};
+pub(crate) use uploads::Upload;
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_client::tree::File;
+use holdfast_client::{Error, FileSystem};
+use holdfast_common::{InodeFlags, InodeId, random_bytes};
+use holdfast_proto::meta::step::Change;
+use holdfast_proto::meta::{Code, Kind, ListKeys, Protect, Resolve};
+use holdfast_proto::object::{self, Record};
+use hyper::StatusCode;
+use parking_lot::Mutex;
+use s3s::s3_error;
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::error::{Result, custom, require, unavailable};
+use crate::settings::Settings;
+use key::STORE;
+use transaction::Transaction;
+
+const ATTEMPTS_MAX: u64 = 64;
+const TURNS_COUNT: usize = 1024;
+
+/// Lets the requests of one gateway for the same name take turns.
+pub(crate) struct Turns(Vec<tokio::sync::Mutex<()>>, RandomState);
+
+impl Turns {
+    pub(crate) fn new() -> Self {
+        Self((0..TURNS_COUNT).map(|_| Default::default()).collect(), RandomState::new())
+    }
+
+    pub(crate) async fn take(&self, name: &str) -> tokio::sync::MutexGuard<'_, ()> {
+        self.0[usize::try_from(self.1.hash_one(name) % TURNS_COUNT as u64).unwrap_or(0)].lock().await
+    }
+}
+
+fn random_id() -> Result<String> {
+    random_bytes::<12>().map(hex::encode).map_err(unavailable)
+}
+
+pub(crate) struct Bucket {
+    pub(crate) name: String,
+    pub(crate) fs: FileSystem,
+    settings: Mutex<Arc<Settings>>,
+    reading_settings: tokio::sync::Mutex<()>,
+    turns: Turns,
+    /// Its place among the open buckets.
+    place: Option<OwnedSemaphorePermit>,
+}
+
+impl Drop for Bucket {
+    /// Nothing that was acknowledged is unflushed.
+    fn drop(&mut self) {
+        let (fs, place) = (self.fs.clone(), self.place.take());
+        tokio::spawn(async move {
+            // A deleted volume never answers.
+            let closing = tokio::spawn(async move { fs.shutdown_within(Duration::ZERO).await });
+            drop((tokio::time::timeout(Duration::from_millis(200), closing).await, place));
+        });
+    }
+}
+
+impl Bucket {
+    pub(crate) fn new(name: &str, fs: FileSystem, place: OwnedSemaphorePermit) -> Self {
+        Self {
+            name: name.to_owned(),
+            fs,
+            settings: Mutex::default(),
+            reading_settings: Default::default(),
+            turns: Turns::new(),
+            place: Some(place),
+        }
+    }
+
+    async fn resolve(&self, inode: u64, names: &[String]) -> Result<Vec<Entry>> {
+        let page =
+            self.fs.resolve(Resolve { inode, names: names.iter().map(|name| name.clone().into()).collect() }).await?;
+        Ok(page.entries.into_iter().map(Entry::from).collect())
+    }
+
+    async fn path(&self, path: &str) -> Result<Path> {
+        let names: Vec<_> = path.split_terminator('/').map(str::to_owned).collect();
+        Ok(Path { found: self.resolve(InodeId::ROOT.0, &names).await?, names, key: path.to_owned() })
+    }
+
+    pub(crate) async fn locate(&self, key: &str) -> Result<Path> {
+        key::check(key)?;
+        self.path(key).await
+    }
+
+    /// As they were last read.
+    pub(crate) fn known_settings(&self) -> Arc<Settings> {
+        Arc::clone(&self.settings.lock())
+    }
+
+    /// The current settings. While the client library has a lease on their directory, this sends no request.
+    pub(crate) async fn settings(&self) -> Result<Arc<Settings>> {
+        let known = self.known_settings();
+        let now = match known.directory {
+            Some(attr) => self.fs.raw_attributes(InodeId(attr.inode)).await.map(|now| now == attr),
+            None => self.fs.lookup(InodeId::ROOT, STORE.as_bytes()).await.map(|_| false),
+        };
+        match now {
+            Ok(true) | Err(Error::Refused { code: Code::NotFound, .. }) => return Ok(known),
+            Ok(false) | Err(Error::Refused { code: Code::Stale, .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+        // Otherwise an older answer could be stored last.
+        let _reading = self.reading_settings.lock().await;
+        // Anything else of that name was made through a mount, and is not trusted.
+        let stored =
+            self.path(STORE).await?.target().map(|it| it.record.settings.clone().map(|stored| (it.attr, stored)));
+        let settings = Arc::new(match stored {
+            None => Settings::default(),
+            Some(Some((attr, stored))) => Settings::parse(Some(attr), stored)?,
+            Some(None) => {
+                return Err(s3_error!(
+                    InvalidBucketState,
+                    "The volume has a file or directory named .s3 that no gateway created; rename it."
+                )
+                .into());
+            }
+        });
+        *self.settings.lock() = Arc::clone(&settings);
+        Ok(settings)
+    }
+
+    /// Begins the next attempt of a change, which holds only under the settings that it sees.
+    async fn attempt(&self, count: &mut u64) -> Result<Transaction<'_>> {
+        if *count >= ATTEMPTS_MAX {
+            return Err(custom(
+                StatusCode::CONFLICT,
+                "ConditionalRequestConflict",
+                "The object keeps changing; try again.",
+            ));
+        }
+        if *count > 1 {
+            tokio::time::sleep(Duration::from_millis(RandomState::new().hash_one(()) % *count)).await;
+        }
+        let settings = if *count == 0 { self.known_settings() } else { self.settings().await? };
+        *count += 1;
+        require!(!settings.stored.is_sealed, NoSuchBucket);
+        Ok(Transaction::new(&self.fs, settings))
+    }
+
+    pub(crate) async fn change_settings(&self, change: impl Fn(&mut object::Settings)) -> Result<()> {
+        let mut count = 0;
+        loop {
+            let mut transaction = self.attempt(&mut count).await?;
+            let mut stored = transaction.settings.stored.clone();
+            change(&mut stored);
+            transaction.store_settings(&self.path(STORE).await?, Settings::parse(None, stored)?.stored);
+            if transaction.commit().await? {
+                return self.settings().await.map(drop);
+            }
+        }
+    }
+
+    /// Makes an empty bucket refuse all changes, of mounts too, so that its volume can be deleted.
+    pub(crate) async fn seal(&self) -> Result<()> {
+        require!(Cursor::objects(self, &Scope::default()).expecting(1).next().await?.is_none(), BucketNotEmpty);
+        let mut next = Some(Default::default());
+        while let Some(from) = next {
+            let page = self
+                .fs
+                .list_keys(ListKeys { inode: InodeId::ROOT.0, from, max_entries: u32::MAX, ..ListKeys::default() })
+                .await?;
+            for entry in &page.entries {
+                require!(entry.key.ends_with('/') || !entry.key.starts_with(key::VERSIONS), BucketNotEmpty);
+                if entry.is_empty {
+                    self.prune_where(&entry.key, |_, _| true).await;
+                }
+            }
+            next = page.next;
+        }
+        let mut count = 0;
+        while !self.settings().await?.stored.is_sealed {
+            let (mut transaction, path) = (self.attempt(&mut count).await?, self.path(key::VERSIONS).await?);
+            let names = self.fs.read_directory(InodeId::ROOT, 0, 2, false).await?.entries;
+            let has_versions = Cursor::indexed(self, key::VERSIONS, &Scope::default()).await?.next().await?.is_some();
+            require!(names.iter().all(|entry| entry.name == STORE) && !has_versions, BucketNotEmpty);
+            path.found.iter().for_each(|entry| transaction.guard_state(&entry.attr));
+            transaction.store_settings(&path, object::Settings { is_sealed: true, ..Default::default() });
+            transaction.push(Change::Protect(Protect { inode: InodeId::ROOT.0, flags: InodeFlags::IMMUTABLE.bits() }));
+            transaction.commit().await?;
+        }
+        Ok(())
+    }
+
+    /// A file without a name, with the owner and default ACL of the deepest existing directory of the path.
+    pub(crate) async fn stage(&self, path: &Path) -> Result<File> {
+        for directory in path.found.iter().rev().filter(|entry| entry.is_directory()) {
+            match File::create_unnamed(&self.fs, InodeId(directory.attr.inode), directory.owner()).await {
+                Err(Error::Refused { code: Code::NotFound | Code::Stale, .. }) => {}
+                created => return Ok(created?),
+            }
+        }
+        Err(unavailable("cannot create a file"))
+    }
+
+    /// `None` if it has been deleted since it was found.
+    pub(crate) async fn open(&self, entry: &Entry) -> Result<Option<File>> {
+        match File::open(&self.fs, InodeId(entry.attr.inode), File::READ).await {
+            Err(Error::Refused { code: Code::Stale, .. }) => Ok(None),
+            opened => Ok(Some(opened?)),
+        }
+    }
+
+    /// Fails if a mount has written to an open file since it was found.
+    pub(crate) async fn check_unmodified(&self, entry: &Entry) -> Result<()> {
+        let (inode, version) = (entry.attr.inode, entry.attr.data_version);
+        let is_same = self.fs.raw_attributes(InodeId(inode)).await?.data_version == version
+            || self.resolve(inode, &[]).await?.iter().all(|now| now.attr.data_version == version);
+        require!(is_same, SlowDown, "The file was modified while it was being read.");
+        Ok(())
+    }
+
+    /// Removes the directories of a path that are implicit and empty, from below. A failure leaves them for the next time.
+    /// One whose access a mount has restricted stays, because the next put would create it without the restriction.
+    async fn prune(&self, path: &str) {
+        self.prune_where(path, |parent, it| {
+            it.owner() == parent.owner() && (it.attr.mode == parent.attr.mode || it.attr.mode & 0o777 == 0o755)
+        })
+        .await;
+    }
+
+    async fn prune_where(&self, path: &str, may_go: fn(&Entry, &Entry) -> bool) {
+        let kept_count = if path.starts_with(key::STORE_PREFIX) { 3 } else { 1 };
+        while let Ok(path) = self.path(path).await
+            && let [.., parent, last] = &path.found[..]
+            && path.found.len() > kept_count
+            && last.is_empty
+            && last.record.is_implicit
+            && may_go(parent, last)
+        {
+            let mut transaction = Transaction::unconditional(&self.fs, self.known_settings());
+            transaction.guard_path(&path);
+            transaction.guard_state(&last.attr);
+            transaction.unlink(parent.attr.inode, &path.names[path.found.len() - 2], last);
+            if !transaction.commit().await.is_ok_and(|is_done| is_done) {
+                return;
+            }
+        }
+    }
+
+    /// An empty file in `.s3`, whose record holds the state of a background task.
+    pub(crate) async fn task_file(&self, name: &str) -> Result<Entry> {
+        let mut count = 0;
+        loop {
+            let (mut transaction, path) =
+                (self.attempt(&mut count).await?, self.path(&format!("{STORE}/{name}")).await?);
+            if let Some(entry) = path.target() {
+                return Ok(entry.clone());
+            }
+            let parent = transaction.make_parents(&path)?;
+            transaction.create((parent, name), Kind::File, &path, &Record::default());
+            transaction.commit().await?;
+        }
+    }
+
+    /// False if the entry has changed.
+    pub(crate) async fn store_record(&self, entry: &Entry) -> Result<bool> {
+        let mut transaction = Transaction::unconditional(&self.fs, self.known_settings());
+        transaction.guard_state(&entry.attr);
+        transaction.record(entry.attr.inode, &entry.record);
+        transaction.commit().await
+    }
+}

@@ -1,0 +1,137 @@
+//! Inodes as objects. Pure.
+
+use holdfast_common::Owner;
+use holdfast_proto::meta::{Attr, KeyEntry, Kind};
+use holdfast_proto::object::{Checksum, Record};
+use prost::Message as _;
+
+use crate::settings::Settings;
+use crate::settings::lifecycle::{Candidate, Standing};
+
+/// The MD5 of no bytes.
+const EMPTY_ETAG: &str = "d41d8cd98f00b204e9800998ecf8427e";
+
+/// S3 has signed sizes.
+pub(crate) fn signed(size: u64) -> i64 {
+    size.try_into().unwrap_or(i64::MAX)
+}
+
+/// An inode with its record, or in a listing a common prefix.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Entry {
+    pub(crate) key: String,
+    /// Its name in the directory of its key's versions or uploads; empty if it is not there.
+    pub(crate) name: String,
+    pub(crate) attr: Attr,
+    pub(crate) record: Record,
+    pub(super) is_empty: bool,
+    pub(super) is_modified: bool,
+}
+
+impl From<KeyEntry> for Entry {
+    /// A file that a mount has written keeps its headers and tags. The suffix of its ETag tells clients that this is no MD5.
+    fn from(KeyEntry { key, attr, record, is_modified, is_empty }: KeyEntry) -> Self {
+        let (mut attr, mut record) = (attr.unwrap_or_default(), Record::decode(record).unwrap_or_default());
+        if is_modified {
+            let Record { version, headers, tags, .. } = record;
+            record = Record { etag: fingerprint(&attr) + "-1", version, headers, tags, ..Record::default() };
+        }
+        if attr.kind() == Kind::Directory && record.settings.is_none() {
+            attr.size_bytes = 0;
+            if is_empty && !record.is_implicit {
+                record.etag = EMPTY_ETAG.to_owned();
+            }
+        }
+        Self { key, name: String::new(), attr, record, is_empty, is_modified }
+    }
+}
+
+/// The times tell apart what a restored table numbers alike.
+fn fingerprint(attr: &Attr) -> String {
+    let words =
+        [attr.inode, attr.data_version, attr.size_bytes, attr.btime_ns.cast_unsigned(), attr.mtime_ns.cast_unsigned()];
+    hex::encode(&blake3::hash(words.map(u64::to_le_bytes).as_flattened()).as_bytes()[..16])
+}
+
+impl Entry {
+    pub(crate) fn is_prefix(&self) -> bool {
+        self.attr.inode == 0
+    }
+
+    pub(crate) fn is_directory(&self) -> bool {
+        self.attr.kind() == Kind::Directory
+    }
+
+    pub(super) fn owner(&self) -> Owner {
+        Owner { uid: self.attr.uid, gid: self.attr.gid }
+    }
+
+    /// Without the parts of its record that can be large, and that no listing shows.
+    pub(crate) fn abridged(self) -> Self {
+        let Record { etag, version, checksum, is_delete_marker, .. } = self.record;
+        // The value would keep the whole response in memory.
+        let checksum = checksum.map(|it| Checksum { value: it.value.to_vec().into(), ..it });
+        Self { record: Record { etag, version, checksum, is_delete_marker, ..Record::default() }, ..self }
+    }
+
+    pub(crate) fn version(&self) -> &str {
+        if self.record.version.is_empty() { "null" } else { &self.record.version }
+    }
+
+    /// As the current version of its key. A directory is an object only if it was put, or if a mount has made it and it is empty.
+    pub(super) fn current(mut self, settings: &Settings) -> Option<Self> {
+        if self.is_modified {
+            self.record.version = if settings.is_versioned() { fingerprint(&self.attr) } else { String::new() };
+        }
+        let is_object = if self.key.ends_with('/') {
+            self.is_directory() && !self.record.etag.is_empty()
+        } else {
+            self.attr.kind() == Kind::File
+        };
+        is_object.then_some(self)
+    }
+
+    /// A file's age does not go back to a modification time that was copied with it.
+    pub(crate) fn candidate(&self, standing: Standing) -> Candidate<'_> {
+        let since_ns = self.attr.mtime_ns.max(self.attr.btime_ns);
+        Candidate {
+            key: &self.key,
+            size_bytes: signed(self.attr.size_bytes),
+            tags: &self.record.tags,
+            standing,
+            since_ns,
+        }
+    }
+}
+
+/// A path, as far as it exists.
+#[derive(Debug)]
+pub(crate) struct Path {
+    pub(crate) key: String,
+    pub(super) names: Vec<String>,
+    /// The root, and an entry for each name that exists.
+    pub(super) found: Vec<Entry>,
+}
+
+impl Path {
+    pub(super) fn target(&self) -> Option<&Entry> {
+        self.found.get(self.names.len())
+    }
+
+    pub(super) fn deepest(&self) -> &Entry {
+        self.found.last().expect("the root exists")
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.names.last().map_or("", String::as_str)
+    }
+
+    /// The directory of a target that exists.
+    pub(super) fn parent(&self) -> u64 {
+        self.found[self.names.len() - 1].attr.inode
+    }
+
+    pub(crate) fn object(&self, settings: &Settings) -> Option<Entry> {
+        Entry { key: self.key.clone(), ..self.target()?.clone() }.current(settings)
+    }
+}

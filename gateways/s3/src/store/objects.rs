@@ -1,0 +1,266 @@
+//! Finds, publishes and deletes objects and their versions. The current version is the file; the others are below `.s3/versions`.
+
+use holdfast_client::tree::File;
+use holdfast_common::InodeId;
+use holdfast_proto::meta::{Attr, Kind};
+use holdfast_proto::object::{Record, Versioning};
+use s3s::dto::ETagCondition;
+
+use super::entry::{Entry, Path, signed};
+use super::listing::Cursor;
+use super::transaction::{Transaction, path_conflict};
+use super::uploads::Upload;
+use super::{Bucket, key, random_id};
+use crate::error::{Result, require};
+
+/// What must hold of the object that a change replaces or deletes.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Condition {
+    pub(crate) if_match: Option<ETagCondition>,
+    pub(crate) if_none_match: Option<ETagCondition>,
+    pub(crate) size_bytes: Option<i64>,
+    pub(crate) modified_s: Option<i64>,
+    /// It is exactly as it was seen.
+    pub(crate) unchanged: Option<Attr>,
+}
+
+impl Condition {
+    pub(crate) fn check(&self, object: Option<&Entry>) -> Result<()> {
+        let Some(Entry { attr, record, .. }) = object else {
+            require!(self.if_match.is_none(), NoSuchKey);
+            return Ok(());
+        };
+        let matches = |condition: &ETagCondition| condition.as_etag().is_none_or(|etag| etag.value() == record.etag);
+        let holds = self.if_match.iter().all(matches)
+            && !self.if_none_match.iter().any(matches)
+            && self.size_bytes.is_none_or(|size| size == signed(attr.size_bytes))
+            && self.modified_s.is_none_or(|time_s| time_s == attr.mtime_ns.div_euclid(1_000_000_000))
+            && self.unchanged.is_none_or(|seen| seen == *attr);
+        require!(holds, PreconditionFailed);
+        Ok(())
+    }
+}
+
+/// Who makes a change, for its event, and under which condition.
+pub(crate) struct Actor<'a> {
+    pub(crate) principal: &'a str,
+    pub(crate) condition: Condition,
+}
+
+/// Newer versions have lower names, so they are listed first.
+fn name_before(name: &str) -> String {
+    format!("{:016x}", u64::from_str_radix(name, 16).map_or(u64::MAX, |number| number.saturating_sub(1)))
+}
+
+fn history_of(key: &str) -> String {
+    format!("{}/{}", key::VERSIONS, key::directory_of(key))
+}
+
+impl Bucket {
+    /// A version, or the latest. It may be a delete marker.
+    pub(crate) async fn find(&self, key: &str, version: Option<&str>) -> Result<Option<Entry>> {
+        let settings = self.known_settings();
+        let is_wanted = |entry: &Entry| version.is_none_or(|version| entry.version() == version);
+        let current = self.locate(key).await?.object(&settings).filter(is_wanted);
+        if current.is_some() || !settings.is_versioned() {
+            return Ok(current);
+        }
+        let mut older = Cursor::directory(self, &self.path(&history_of(key)).await?, key, "").expecting(4);
+        let found = match version {
+            Some(version) => older.find_version(version).await?,
+            None => older.next().await?.filter(|entry| entry.record.is_delete_marker),
+        };
+        // It may have become current between the two reads.
+        if found.is_some() { Ok(found) } else { Ok(self.locate(key).await?.object(&settings).filter(is_wanted)) }
+    }
+
+    /// The directory of a key's older versions, and those versions. The transaction holds only while they stay.
+    async fn history(&self, transaction: &mut Transaction<'_>, key: &str) -> Result<(Path, Cursor<'_>)> {
+        let path = self.path(&history_of(key)).await?;
+        transaction.guard_path(&path);
+        path.target().iter().for_each(|directory| transaction.guard_state(&directory.attr));
+        let older = Cursor::directory(self, &path, key, "").expecting(2);
+        Ok((path, older))
+    }
+
+    /// Frees the key's name for a new version, and sets that version's ID. A delete marker is also stored.
+    async fn supersede(&self, transaction: &mut Transaction<'_>, path: &Path, new: &mut Record) -> Result<()> {
+        let (mut current, versioning) = (path.object(&transaction.settings), transaction.settings.stored.versioning());
+        new.version = if versioning == Versioning::Enabled { random_id()? } else { String::new() };
+        if let Some(replaced) =
+            current.take_if(|it| versioning == Versioning::Unversioned || it.record.version == new.version)
+        {
+            transaction.unlink(path.parent(), path.name(), &replaced);
+        }
+        if versioning == Versioning::Unversioned {
+            return Ok(());
+        }
+        let (history, mut older) = self.history(transaction, &path.key).await?;
+        let name = name_before(older.peek().await?.map_or("", |newest| &newest.name));
+        if new.version.is_empty()
+            && let Some(null) = older.find_version("null").await?
+        {
+            transaction.unlink(history.deepest().attr.inode, &null.name, &null);
+        }
+        if current.is_some() || new.is_delete_marker {
+            let directory = transaction.make_directory(&history)?;
+            if let Some(current) = current {
+                transaction.guard_state(&current.attr);
+                transaction.record(current.attr.inode, &current.record);
+                transaction.rename((path.parent(), path.name()), (directory, &name));
+            }
+            if new.is_delete_marker {
+                transaction.create((directory, &name_before(&name)), Kind::File, &history, new);
+            }
+        }
+        Ok(())
+    }
+
+    /// Syncs a staged file and makes it the current version. With an upload, it also ends that. `path` may be outdated.
+    pub(crate) async fn publish(
+        &self,
+        mut path: Path,
+        (file, record): (&File, Record),
+        (event, actor): (&str, &Actor<'_>),
+        upload: Option<&Upload>,
+    ) -> Result<Entry> {
+        file.sync().await?;
+        let mut new = Entry {
+            key: path.key.clone(),
+            attr: self.fs.raw_attributes(file.inode()).await?,
+            record,
+            ..Entry::default()
+        };
+        let (_turn, mut count) = (self.turns.take(&new.key).await, 0);
+        loop {
+            let mut transaction = self.attempt(&mut count).await?;
+            let current = path.object(&transaction.settings);
+            actor.condition.check(current.as_ref())?;
+            current
+                .iter()
+                .filter(|_| actor.condition != Condition::default())
+                .for_each(|it| transaction.guard_state(&it.attr));
+            if let Some(upload) = upload {
+                self.upload(&new.key, &upload.entry.name).await?.end(&mut transaction);
+            }
+            if new.key.ends_with('/') {
+                require!(
+                    new.attr.size_bytes == 0,
+                    InvalidRequest,
+                    "A key that ends with '/' is a directory, and can have no content."
+                );
+                let directory = transaction.make_directory(&path)?;
+                transaction.record(directory, &new.record);
+            } else {
+                self.supersede(&mut transaction, &path, &mut new.record).await?;
+                let parent = make_place(&mut transaction, &path)?;
+                transaction.link(InodeId(new.attr.inode), (parent, path.name()), &new.record);
+            }
+            transaction.announce(event, actor.principal, &new);
+            if transaction.commit().await? {
+                return Ok(new);
+            }
+            path = self.locate(&new.key).await?;
+        }
+    }
+
+    /// Returns what was deleted, or the new delete marker. `events` has the names for these two cases.
+    pub(crate) async fn delete(
+        &self,
+        key: &str,
+        version: Option<&str>,
+        events: [&str; 2],
+        actor: &Actor<'_>,
+    ) -> Result<Option<Entry>> {
+        let (_turn, mut count) = (self.turns.take(key).await, 0);
+        loop {
+            let (mut transaction, path) = (self.attempt(&mut count).await?, self.locate(key).await?);
+            let (current, is_versioned) =
+                (path.object(&transaction.settings), transaction.settings.is_versioned() && !key.ends_with('/'));
+            transaction.guard_path(&path);
+            let is_exact = version.is_some() || actor.condition != Condition::default();
+            current.iter().filter(|it| is_exact || it.is_directory()).for_each(|it| transaction.guard_state(&it.attr));
+            let marks = is_versioned && version.is_none() && (current.is_some() || !is_exact);
+            let (subject, outcome) = match version {
+                Some(version) if is_versioned => {
+                    let deleted =
+                        self.plan_version_deletion(&mut transaction, &path, version, &actor.condition).await?;
+                    (deleted.clone(), deleted)
+                }
+                _ if marks => {
+                    let mut record = Record { is_delete_marker: true, ..Record::default() };
+                    self.supersede(&mut transaction, &path, &mut record).await?;
+                    (current, Some(Entry { key: key.to_owned(), record, ..Entry::default() }))
+                }
+                // A condition is compared with the delete marker, if there is one.
+                None if is_versioned => (self.find(key, None).await?, None),
+                _ => {
+                    let deleted = current.filter(|it| version.is_none_or(|version| it.version() == version));
+                    deleted.iter().for_each(|entry| remove(&mut transaction, &path, entry));
+                    (deleted.clone(), deleted)
+                }
+            };
+            subject.iter().try_for_each(|subject| actor.condition.check(Some(subject)))?;
+            outcome.iter().for_each(|entry| transaction.announce(events[usize::from(marks)], actor.principal, entry));
+            // That a version is absent is known only if both places were as they were read.
+            if (outcome.is_none() && !is_versioned) || transaction.commit().await? {
+                if path.found.iter().any(|entry| entry.record.is_implicit) {
+                    self.prune(key).await;
+                }
+                if is_versioned && !marks {
+                    self.prune(&history_of(key)).await;
+                }
+                return Ok(outcome);
+            }
+        }
+    }
+
+    /// If it was the latest, the next one becomes current.
+    async fn plan_version_deletion(
+        &self,
+        transaction: &mut Transaction<'_>,
+        path: &Path,
+        version: &str,
+        condition: &Condition,
+    ) -> Result<Option<Entry>> {
+        let (history, mut older) = self.history(transaction, &path.key).await?;
+        let (current, directory) = (path.object(&transaction.settings), history.deepest().attr.inode);
+        let newest = older.peek().await?.filter(|newest| newest.record.is_delete_marker);
+        let was_latest = current.as_ref().or(newest).is_some_and(|latest| latest.version() == version);
+        let deleted = match current.filter(|_| was_latest) {
+            Some(current) => Some(current).inspect(|it| transaction.unlink(path.parent(), path.name(), it)),
+            None => older.find_version(version).await?.inspect(|it| {
+                transaction.guard_state(&it.attr);
+                transaction.unlink(directory, &it.name, it);
+            }),
+        };
+        if was_latest && let Some(next) = older.next().await?.filter(|next| !next.record.is_delete_marker) {
+            // A lifecycle rule has seen a newer version, and must not bring an object back.
+            require!(condition.unchanged.is_none(), PreconditionFailed);
+            let parent = make_place(transaction, path)?;
+            transaction.rename((directory, &next.name), (parent, path.name()));
+        }
+        Ok(deleted)
+    }
+}
+
+/// A directory that has entries stays, and goes with the last of them.
+fn remove(transaction: &mut Transaction<'_>, path: &Path, entry: &Entry) {
+    match entry.is_directory() && !entry.is_empty {
+        true => transaction.record(entry.attr.inode, &Record { is_implicit: true, ..Record::default() }),
+        false => transaction.unlink(path.parent(), path.name(), entry),
+    }
+}
+
+/// The directory for a file at this path. The caller has removed a file that is there.
+fn make_place(transaction: &mut Transaction<'_>, path: &Path) -> Result<u64> {
+    match path.target().filter(|entry| entry.attr.kind() != Kind::File) {
+        Some(left) if left.is_empty && left.record.is_implicit => {
+            transaction.guard_state(&left.attr);
+            transaction.unlink(path.parent(), path.name(), left);
+        }
+        Some(_) => return Err(path_conflict()),
+        None => {}
+    }
+    transaction.make_parents(path)
+}

@@ -1,0 +1,167 @@
+//! Builds one transaction.
+
+use std::sync::Arc;
+
+use holdfast_client::{Error, FileSystem};
+use holdfast_common::{InodeId, Owner};
+use holdfast_proto::CREATED_INODE;
+use holdfast_proto::meta::step::Change;
+use holdfast_proto::meta::{
+    Attr, Code, CreateNode, Kind, Link, NameGuard, ObjectEvent, Rename, SetRecord, StateGuard, Step, Transact, Unlink,
+};
+use holdfast_proto::object::{self, Record};
+use hyper::StatusCode;
+use prost::Message as _;
+
+use super::entry::{Entry, Path};
+use super::key::STORE;
+use crate::error::{Failure, Result, custom, require};
+use crate::settings::{Settings, notification};
+
+/// A directory and a name.
+type Place<'a> = (u64, &'a str);
+
+pub(super) fn path_conflict() -> Failure {
+    custom(
+        StatusCode::CONFLICT,
+        "PathConflict",
+        "Keys are paths: a name cannot be both an object and a directory, and links are not followed.",
+    )
+}
+
+pub(super) struct Transaction<'a> {
+    fs: &'a FileSystem,
+    pub(super) settings: Arc<Settings>,
+    request: Transact,
+}
+
+impl<'a> Transaction<'a> {
+    pub(super) fn unconditional(fs: &'a FileSystem, settings: Arc<Settings>) -> Self {
+        Self { fs, settings, request: Transact::default() }
+    }
+
+    /// It holds only while these settings do.
+    pub(super) fn new(fs: &'a FileSystem, settings: Arc<Settings>) -> Self {
+        let mut transaction = Self::unconditional(fs, settings);
+        match transaction.settings.directory {
+            Some(attr) => transaction.guard_state(&attr),
+            None => transaction.request.names.push(NameGuard { parent: InodeId::ROOT.0, name: STORE.into(), inode: 0 }),
+        }
+        transaction
+    }
+
+    /// The path leads where it did, and no further.
+    pub(super) fn guard_path(&mut self, path: &Path) {
+        for (depth, (parent, name)) in path.found.iter().zip(&path.names).enumerate() {
+            let inode = path.found.get(depth + 1).map_or(0, |entry| entry.attr.inode);
+            self.request.names.push(NameGuard { parent: parent.attr.inode, name: name.clone().into(), inode });
+        }
+    }
+
+    /// The inode has the same content, record and names.
+    pub(super) fn guard_state(&mut self, attr: &Attr) {
+        self.request.states.push(StateGuard {
+            inode: attr.inode,
+            ctime_ns: attr.ctime_ns,
+            data_version: attr.data_version,
+        });
+    }
+
+    pub(super) fn push(&mut self, change: Change) {
+        self.request.steps.push(Step { change: Some(change) });
+    }
+
+    pub(super) fn record(&mut self, inode: u64, record: &Record) {
+        self.push(Change::Record(SetRecord { inode, record: record.encode_to_vec().into() }));
+    }
+
+    /// The new inode has the owner of what exists of the path.
+    pub(super) fn create(&mut self, (parent, name): Place<'_>, kind: Kind, path: &Path, record: &Record) {
+        let Owner { uid, gid } = path.deepest().owner();
+        let (mode, masked_mode) = match kind {
+            Kind::Directory if path.names[0] == STORE => (0o700, 0),
+            Kind::Directory => (0o755, 0o022),
+            _ => (0o600, 0),
+        };
+        self.push(Change::Create(CreateNode {
+            parent,
+            name: name.to_owned().into(),
+            kind: kind.into(),
+            mode,
+            masked_mode,
+            uid,
+            gid,
+            ..CreateNode::default()
+        }));
+        self.record(CREATED_INODE, record);
+    }
+
+    /// Guards the path, and makes its first `depth` names directories. Returns the last, which can be used until the next `create`.
+    fn make_to(&mut self, path: &Path, depth: usize) -> Result<u64> {
+        require!(
+            path.names[0] != STORE || path.found.len() > 1,
+            OperationAborted,
+            "The directory .s3 was removed; try again."
+        );
+        self.guard_path(path);
+        let existing = path.found.get(depth).unwrap_or(path.deepest());
+        let mut directory = existing.is_directory().then_some(existing.attr.inode).ok_or_else(path_conflict)?;
+        for name in path.names[..depth].iter().skip(path.found.len() - 1) {
+            self.create((directory, name), Kind::Directory, path, &Record { is_implicit: true, ..Record::default() });
+            directory = CREATED_INODE;
+        }
+        Ok(directory)
+    }
+
+    pub(super) fn make_parents(&mut self, path: &Path) -> Result<u64> {
+        self.make_to(path, path.names.len() - 1)
+    }
+
+    pub(super) fn make_directory(&mut self, path: &Path) -> Result<u64> {
+        self.make_to(path, path.names.len())
+    }
+
+    pub(super) fn link(&mut self, inode: InodeId, (parent, name): Place<'_>, record: &Record) {
+        self.record(inode.0, record);
+        self.push(Change::Link(Link { inode: inode.0, parent, name: name.to_owned().into() }));
+    }
+
+    pub(super) fn unlink(&mut self, parent: u64, name: &str, entry: &Entry) {
+        self.push(Change::Unlink(Unlink { parent, name: name.to_owned().into(), directory: entry.is_directory() }));
+    }
+
+    pub(super) fn rename(&mut self, (parent, name): Place<'_>, (new_parent, new_name): Place<'_>) {
+        let (name, new_name) = (name.to_owned().into(), new_name.to_owned().into());
+        self.push(Change::Rename(Rename { parent, name, new_parent, new_name, no_replace: true, ..Rename::default() }));
+    }
+
+    /// `path` begins with `.s3`.
+    pub(super) fn store_settings(&mut self, path: &Path, settings: object::Settings) {
+        let record = Record { settings: Some(settings), ..Record::default() };
+        match self.settings.directory {
+            Some(attr) => self.record(attr.inode, &record),
+            None => self.create((InodeId::ROOT.0, STORE), Kind::Directory, path, &record),
+        }
+    }
+
+    /// Adds an event, if a rule wants it.
+    pub(super) fn announce(&mut self, name: &str, principal: &str, entry: &Entry) {
+        let is_wanted = notification::rules(&self.settings.notification).any(|rule| rule.matches(name, &entry.key));
+        self.request.event = is_wanted.then(|| ObjectEvent {
+            name: name.to_owned(),
+            key: entry.key.clone(),
+            size_bytes: entry.attr.size_bytes,
+            etag: entry.record.etag.clone(),
+            version: entry.record.version.clone(),
+            principal: principal.to_owned(),
+        });
+    }
+
+    /// False if a guard did not hold.
+    pub(super) async fn commit(self) -> Result<bool> {
+        match self.fs.transact(self.request).await {
+            Err(Error::Refused { code: Code::Changed, .. }) => Ok(false),
+            done => Ok(done.map(|()| true)?),
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! The S3 gateway and blobs. The tests are in `tests/s3/`, in Python, because they use boto3.
+
+use holdfast_tests::cluster::room_directory;
+use holdfast_tests::command::holdfast_binary;
+use holdfast_tests::wait::seconds;
+use holdfast_tests::{Claim, Room, Run, claims};
+use std::path::Path;
+
+const CLAIMS: &[Claim] = &claims![
+    420 => objects_are_files_and_the_api_behaves_as_s3,
+    420 => versions_lifecycle_policies_and_events_work,
+    420 => unsafe_and_oversized_requests_are_refused,
+    420 => real_clients_work_with_their_defaults,
+    420 => races_and_failures_leave_whole_objects,
+    420 => secure_clusters_and_blobs_are_served,
+];
+
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
+}
+
+fn pytest(name: &str) {
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let python = Run::new(tests.with_file_name("target/python/bin/python")).env("HOLDFAST_BIN", holdfast_binary());
+    let pytest = python
+        .args(["-B", "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--basetemp"])
+        .arg(room_directory().join(name));
+    eprintln!("{}", pytest.arg(tests.join(format!("s3/test_{name}.py"))).limit(seconds(400)).ok());
+}
+
+fn objects_are_files_and_the_api_behaves_as_s3(_: &mut Room) {
+    pytest("objects");
+}
+
+fn versions_lifecycle_policies_and_events_work(_: &mut Room) {
+    pytest("settings");
+}
+
+fn unsafe_and_oversized_requests_are_refused(_: &mut Room) {
+    pytest("guards");
+}
+
+fn real_clients_work_with_their_defaults(_: &mut Room) {
+    pytest("clients");
+}
+
+fn races_and_failures_leave_whole_objects(_: &mut Room) {
+    pytest("faults");
+}
+
+fn secure_clusters_and_blobs_are_served(_: &mut Room) {
+    pytest("deployment");
+}

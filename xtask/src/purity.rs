@@ -32,8 +32,7 @@ struct Room {
 }
 
 const ROOMS: &[Room] = &[
-    Room { modules: &["gateways/nbd/src/protocol"], also: &["Mutex"] },
-    Room { modules: &["lib/client/src/core", "lib/locks/src"], also: &["Mutex"] },
+    Room { modules: &["lib/client/src/core", "lib/locks/src", "gateways/nbd/src/protocol"], also: &["Mutex"] },
     Room {
         modules: &[
             "lib/consensus/src/core",

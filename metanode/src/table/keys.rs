@@ -97,12 +97,15 @@ impl Table {
             if is_due && !key.starts_with(prefix) {
                 break;
             }
-            if key > from
+            // A page must not end within a common prefix: the next one would skip it.
+            let listed_as =
+                str::from_utf8(&key).ok().and_then(|key| common_prefix(key, op)).map_or(&key[..], str::as_bytes);
+            if listed_as > &from[..]
                 && (page.entries.len() >= op.max_entries.max(1) as usize
                     || page_bytes > PAGE_BYTES_MAX
                     || examined > EXAMINED_MAX)
             {
-                page.next = Some(key.into());
+                page.next = Some(listed_as.to_vec().into());
                 break;
             }
             let is_listed = |key: &&str| {

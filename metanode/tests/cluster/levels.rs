@@ -11,9 +11,10 @@ use crate::{create, keep_alive, lookup};
 async fn a_leader_reports_and_lists_the_level_of_a_session_once_it_has_heard_its_keep_alive() {
     let cluster = Cluster::with_volume(1).await;
     let mut client = MetaClient::open_session(&cluster, b"a").await;
-    let unbound = vec![OlderClient { session: client.session, level: 0, description: "test".into() }];
+    let session = client.session;
     let reports = |wanted: &ClientLevels| {
-        let wanted = &ClientLevels { unbound: unbound.clone(), ..wanted.clone() };
+        let unbound = vec![OlderClient { session, level: wanted.lowest.unwrap_or(0), description: "test".into() }];
+        let wanted = &ClientLevels { unbound, ..wanted.clone() };
         cluster.known().reports.values().flatten().any(|report| report.clients.as_ref() == Some(wanted))
     };
     until("the session is unheard", || reports(&ClientLevels { incomplete: true, ..ClientLevels::default() })).await;

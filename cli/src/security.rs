@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use holdfast_admin::Admin;
@@ -18,6 +19,9 @@ use crate::config::{Config, volmgrs_of_environment};
 use crate::enrollment::{self, LocalAuthority, TOKEN_VARIABLE, node_in};
 use crate::status::security::{json_of, text_of};
 use crate::up::layout::Layout;
+
+/// Time for mounts and gateways to take up credential files that were replaced just before a rotation is finished.
+const SWITCH_GRACE: Duration = Duration::from_secs(3);
 
 pub(crate) async fn run(SecurityArgs { command, admin: args }: SecurityArgs) -> Result<()> {
     let overview = match command {
@@ -53,6 +57,9 @@ pub(crate) async fn run(SecurityArgs { command, admin: args }: SecurityArgs) -> 
         }
         SecurityCommand::RotateCa { finish, force } => {
             let admin = args.connect().await?;
+            if finish && !force {
+                tokio::time::sleep(SWITCH_GRACE).await;
+            }
             let rotated = admin.rotate_authority(finish, force).await?;
             if finish {
                 eprintln!(

@@ -41,6 +41,8 @@ fn an_open_cluster_becomes_secure_and_rotates_its_ca_under_fio(room: &mut Room) 
         refused(&cluster.admin(&words("security rotate-ca --finish")), "would stop working");
         cluster.admin_ok(&words(&format!("credential renew demo --out {file}")));
         cluster.admin_ok(&words(&format!("credential renew admin --out {}", admin.display())));
+        let switches = || cluster.said().matches("using credential 'demo'").count();
+        wait::for_state("the mount uses its renewed credential", seconds(60), || switches() == 2);
         repeat_until_done(&cluster, "security rotate-ca --finish");
         refused(&try_mount(&cluster, &old, "demo"), "CA");
     });

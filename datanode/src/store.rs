@@ -19,6 +19,7 @@ pub(crate) mod index;
 mod maintain;
 mod nameless;
 mod read;
+mod recent;
 mod record;
 pub(crate) mod recover;
 mod sabotage;

@@ -19,6 +19,8 @@ use super::{Reader, Sabotage};
 
 /// A header and a range this close behind it are read at once.
 const ONE_READ_BYTES: u32 = 64 << 10;
+/// A range of a bulk shard may bypass the page cache from this length on: the block of a streaming client.
+const LONG_BYTES_MIN: u32 = 256 << 10;
 
 /// How a read uses the page cache.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,7 +38,8 @@ impl Reader {
     /// # Errors
     /// See [`ShardError`]; bytes that do not verify are never returned.
     pub(crate) fn read(&self, range: &ReadRange) -> Result<ReadData, ShardError> {
-        self.read_for(range, Use::Again)
+        let is_new = range.length_bytes >= LONG_BYTES_MIN && !self.shared.recent_reads.note(range);
+        self.read_for(range, if is_new { Use::Once } else { Use::Again })
     }
 
     /// A short [read](Self::read) that waits for neither disk nor lock. `None` leaves it, and any error, to a normal read.
@@ -222,14 +225,17 @@ fn read_verified(
     let alignment = segment.header.kind.alignment_bytes();
     let area = shard_header_area_bytes(&entry.stripe, entry.shard_length_bytes, alignment);
     let length = to_usize(range.length_bytes.into());
-    let is_whole_bulk = segment.header.kind == SegmentKind::Bulk && range.length_bytes == entry.shard_length_bytes;
-    let used = if used == Use::Once && !is_whole_bulk { Use::Again } else { used };
+    let is_long_bulk =
+        segment.header.kind == SegmentKind::Bulk && range.length_bytes >= entry.shard_length_bytes.min(LONG_BYTES_MIN);
+    let used = if used == Use::Once && !is_long_bulk { Use::Again } else { used };
     let (header_bytes, bytes): (Bytes, Bytes) = if range.offset <= ONE_READ_BYTES {
         let skipped = to_usize(area + u64::from(range.offset));
         let all = read_bytes(segment, entry.at.offset, skipped + length, used)?;
         (all.slice(..to_usize(area)), all.slice(skipped..))
     } else {
-        let header = read_bytes(segment, entry.at.offset, to_usize(area), used)?;
+        // The other ranges of the shard need it too.
+        let header =
+            read_bytes(segment, entry.at.offset, to_usize(area), if used == Use::Once { Use::Again } else { used })?;
         (header, read_bytes(segment, entry.at.offset + area + u64::from(range.offset), length, used)?)
     };
     let place = segment.place(entry.at.offset);

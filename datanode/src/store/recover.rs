@@ -154,6 +154,7 @@ impl Store {
             unapplied_bytes: AtomicU64::new(0),
             corrupt_reads: AtomicU64::new(0),
             unread_places: Unread::default(),
+            recent_reads: Default::default(),
             scrubbed: Mutex::default(),
             files_damaged: AtomicBool::new(false),
             failure: Mutex::default(),

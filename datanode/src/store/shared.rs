@@ -69,6 +69,7 @@ pub(crate) struct Shared {
     pub(crate) corrupt_reads: AtomicU64,
     pub(crate) damage: Damage,
     pub(super) unread_places: Unread,
+    pub(super) recent_reads: super::recent::RecentReads,
     pub(super) scrubbed: Mutex<Place>,
     /// Upkeep is to write the disk's small files anew: one was found damaged.
     pub(super) files_damaged: AtomicBool,

@@ -72,6 +72,8 @@ enum Task {
     },
     /// Compare the NBD gateway with qemu-nbd on a file of the mount
     Nbd(bench::Docs),
+    /// Compare the S3 gateway with MinIO and SeaweedFS
+    S3(bench::Docs),
     /// Make a Debian package
     Package(package::Arguments),
     /// Run seeds of the simulation of a whole cluster; exit code 0 only if all hold
@@ -102,6 +104,7 @@ fn main() -> ExitCode {
             bench::become_bench("idle", Path::new("target"), &["--volumes", &volumes], &docs)
         }
         Task::Nbd(docs) => bench::become_bench("nbd", Path::new("target"), &[], &docs),
+        Task::S3(docs) => bench::become_bench("s3", Path::new("target"), &[], &docs),
         Task::Package(arguments) => package::run(arguments),
         Task::Sim(arguments) => sim::run(&arguments),
         Task::Fuzz(arguments) => fuzz::run(&arguments),

@@ -1,6 +1,6 @@
 //! Other programs: to install them, and to run them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::Context;
@@ -14,6 +14,18 @@ pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
         run("apt-get", &[&["install", "-y", "--no-install-recommends"], packages].concat())?;
     }
     Ok(())
+}
+
+/// A program of a conda-forge package, which is installed beside this program if it is missing.
+pub(crate) fn conda_program(package: &str, program: &str) -> anyhow::Result<PathBuf> {
+    let prefix = std::env::current_exe()?.with_file_name(package);
+    let path = prefix.join("bin").join(program);
+    if !path.exists() {
+        eprintln!("installing {package} from conda-forge");
+        run("micromamba", &["create", "-y", "-p", utf8(&prefix)?, "-c", "conda-forge", package])
+            .with_context(|| format!("install micromamba, or put {program} at {}", path.display()))?;
+    }
+    Ok(path)
 }
 
 /// Runs a command to its end; its output is part of the error.

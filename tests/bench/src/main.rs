@@ -8,6 +8,7 @@ mod idle;
 mod interrupt;
 mod nbd;
 mod rpc;
+mod s3;
 mod stalls;
 mod systems;
 mod table;
@@ -103,6 +104,20 @@ enum Command {
         place: Place,
         #[command(flatten)]
         options: nbd::Options,
+    },
+    /// Compare the S3 gateway with MinIO and SeaweedFS.
+    S3 {
+        #[command(flatten)]
+        place: Place,
+        #[command(flatten)]
+        options: s3::Options,
+    },
+    #[command(hide = true)]
+    InsideS3 {
+        store: s3::Store,
+        keys: u32,
+        #[command(flatten)]
+        place: Place,
     },
     /// CPU time of the transport, both ends together.
     Rpc {
@@ -204,6 +219,8 @@ fn execute(command: Command, table: &mut Table) -> anyhow::Result<()> {
         Command::Idle { place, volumes } => idle::run(&place.holdfast, &place.dir, &volumes, table),
         Command::Heal { place: Place { holdfast, dir }, options } => heal::run(&holdfast, &dir, &options, table),
         Command::Nbd { place, options } => nbd::run(&place.holdfast, &place.dir, &options, table),
+        Command::S3 { place, options } => s3::run(&place.holdfast, &place.dir, &options, table),
+        Command::InsideS3 { store, keys, place } => s3::run_inside(store, keys, &place.holdfast, &place.dir),
         Command::Rpc { seconds, threads, connections, json } => rpc::run(seconds, threads, connections, json),
         Command::InsidePeer { peer, work, options } => peer.run_inside(&work, &options),
     }

@@ -6,7 +6,7 @@
 
 mod gluster;
 mod moose;
-mod seaweed;
+pub(crate) mod seaweed;
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -62,22 +62,12 @@ impl Peer {
         let Recipe { name, install, .. } = self.recipe();
         install()?;
         let work = WorkDirectory::new(parent, name)?;
-        let mut command = Command::new("unshare");
-        command.args(["--mount", "--net", "--pid", "--fork", "--kill-child=SIGKILL", "--mount-proc", "--"]);
-        command.arg(std::env::current_exe()?).args(["inside-peer", name]).arg(work.path()).args(options.arguments());
-        command.stdin(Stdio::null()).stdout(Stdio::piped());
-        // SAFETY: prctl is async-signal-safe and touches no memory of ours.
-        unsafe {
-            command.pre_exec(|| Ok(nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?));
-        }
-        let output = command.spawn().context("cannot run unshare")?.wait_with_output()?;
-        anyhow::ensure!(output.status.success(), "the run of {name} ended with {}", output.status);
-        serde_json::from_slice(&output.stdout).with_context(|| format!("the report of {name} does not parse"))
+        let command = ["inside-peer", name, utf8(work.path())?].map(str::to_owned);
+        in_namespaces(name, &[&command[..], &options.arguments()].concat())
     }
 
     /// Runs as process 1 of the namespaces, and prints the report as JSON.
     pub(crate) fn run_inside(self, work: &Path, options: &Options) -> anyhow::Result<()> {
-        anyhow::ensure!(std::process::id() == 1, "this command is started by `run --peers` only");
         network()?;
         (self.recipe().start)(work)?;
         let point = work.join("mount");
@@ -90,7 +80,23 @@ impl Peer {
     }
 }
 
-fn network() -> anyhow::Result<()> {
+/// Runs this program as process 1 of new namespaces, and parses the JSON that it prints.
+pub(crate) fn in_namespaces<T: serde::de::DeserializeOwned>(name: &str, arguments: &[String]) -> anyhow::Result<T> {
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "--net", "--pid", "--fork", "--kill-child=SIGKILL", "--mount-proc", "--"]);
+    command.arg(std::env::current_exe()?).args(arguments);
+    command.stdin(Stdio::null()).stdout(Stdio::piped());
+    // SAFETY: prctl is async-signal-safe and touches no memory of ours.
+    unsafe {
+        command.pre_exec(|| Ok(nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?));
+    }
+    let output = command.spawn().context("cannot run unshare")?.wait_with_output()?;
+    anyhow::ensure!(output.status.success(), "the run of {name} ended with {}", output.status);
+    serde_json::from_slice(&output.stdout).with_context(|| format!("the report of {name} does not parse"))
+}
+
+pub(crate) fn network() -> anyhow::Result<()> {
+    anyhow::ensure!(std::process::id() == 1, "this command runs only in namespaces of its own");
     run("ip", &["link", "set", "lo", "up"])?;
     run("ip", &["link", "add", BRIDGE, "type", "bridge"])?;
     run("ip", &["address", "add", &format!("{ADDRESS}/24"), "dev", BRIDGE])?;

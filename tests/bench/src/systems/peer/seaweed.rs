@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use anyhow::Context;
 
 use super::{Recipe, START_TIMEOUT};
-use crate::command::{run, utf8};
+use crate::command::conda_program;
 use crate::host::{is_mounted, wait_for};
 
 const HOST: &str = "127.0.0.1";
@@ -17,31 +17,25 @@ const MASTER_PORT: u16 = 9333;
 const FILER_PORT: u16 = 8888;
 const VOLUME_PORTS: [u16; 3] = [8081, 8082, 8083];
 
-pub(super) const RECIPE: Recipe = Recipe { name: "seaweed", install, start, mount };
+pub(super) const RECIPE: Recipe = Recipe { name: "seaweed", install, start: |work| start_with(work, &[]), mount };
 
-/// The conda environment, beside this program.
-fn prefix() -> anyhow::Result<PathBuf> {
-    Ok(std::env::current_exe()?.with_file_name("seaweedfs"))
+pub(crate) fn install() -> anyhow::Result<()> {
+    conda_program("seaweedfs", "weed").map(drop)
 }
 
-fn install() -> anyhow::Result<()> {
-    let prefix = prefix()?;
-    if !prefix.join("bin/weed").exists() {
-        eprintln!("installing seaweedfs from conda-forge");
-        run("micromamba", &["create", "-y", "-p", utf8(&prefix)?, "-c", "conda-forge", "seaweedfs"])
-            .with_context(|| format!("install micromamba, or put SeaweedFS at {}/bin/weed", prefix.display()))?;
-    }
-    Ok(())
-}
-
-fn start(work: &Path) -> anyhow::Result<()> {
+pub(crate) fn start_with(work: &Path, filer_settings: &[&str]) -> anyhow::Result<()> {
     let settings = ["-mdir=.", "-peers=none", "-defaultReplication=002", "-volumeSizeLimitMB=1024", "-telemetry=false"];
     serve(work, "master", MASTER_PORT, &settings)?;
     let master = format!("-master={HOST}:{MASTER_PORT}");
     for port in VOLUME_PORTS {
         serve(work, "volume", port, &[&master, "-dir=.", "-max=100"])?;
     }
-    serve(work, "filer", FILER_PORT, &[&master, "-defaultStoreDir=.", "-localSocket=socket"])
+    serve(
+        work,
+        "filer",
+        FILER_PORT,
+        &[&[&master, "-defaultStoreDir=.", "-localSocket=socket"], filer_settings].concat(),
+    )
 }
 
 fn serve(work: &Path, role: &str, port: u16, settings: &[&str]) -> anyhow::Result<()> {
@@ -68,7 +62,7 @@ fn mount(point: &str) -> anyhow::Result<()> {
 fn spawn(home: &Path, arguments: &[&str], is_ready: impl Fn() -> bool) -> anyhow::Result<()> {
     fs::create_dir(home)?;
     let log = home.join("log");
-    let mut command = Command::new(prefix()?.join("bin/weed"));
+    let mut command = Command::new(conda_program("seaweedfs", "weed")?);
     command.args(arguments).current_dir(home).env("TMPDIR", home);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(&log)?);
     let mut child = command.spawn().context("cannot run weed")?;

@@ -1,0 +1,132 @@
+//! The S3 gateway beside MinIO and SeaweedFS. Each system runs alone, in namespaces of its own.
+
+mod client;
+mod servers;
+
+use std::path::Path;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, ensure};
+use bytes::Bytes;
+use futures::future::try_join_all;
+
+use crate::command::utf8;
+use crate::host::{self, WorkDirectory};
+use crate::systems::peer;
+use crate::table::Table;
+use client::{Connection, Endpoint};
+pub(crate) use servers::Store;
+
+const SMALL_CONNECTIONS: u32 = 32;
+const LARGE_CONNECTIONS: u32 = 4;
+const LARGE_COUNT: u32 = 32;
+const LARGE_MIB: u32 = 64;
+const DIRECTORIES_COUNT: u32 = 100;
+/// A prime, so its multiples visit every key once.
+const STRIDE: u64 = 2_654_435_761;
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// The systems to measure.
+    #[arg(long, value_delimiter = ',', default_value = "holdfast,minio,seaweed")]
+    stores: Vec<Store>,
+    /// Number of small objects.
+    #[arg(long, default_value_t = 100_000)]
+    keys: u32,
+}
+
+pub(crate) fn run(
+    binary: &Path,
+    directory: &Path,
+    Options { stores, keys }: &Options,
+    table: &mut Table,
+) -> Result<()> {
+    let (_awake, mut columns) = (host::keep_cores_awake(), Vec::<[f64; 5]>::new());
+    for store in stores {
+        store.install()?;
+        let (work, name) = (WorkDirectory::new(directory, "s3")?, format!("{store:?}").to_lowercase());
+        nix::unistd::sync();
+        let arguments =
+            ["inside-s3", &name, &keys.to_string(), "--holdfast", utf8(binary)?, "--dir", utf8(work.path())?];
+        columns.push(peer::in_namespaces(store.title(), &arguments.map(str::to_owned))?);
+    }
+    let titles = [
+        format!("PUT, 4 KiB, {SMALL_CONNECTIONS} connections (objects/s)"),
+        format!("GET, 4 KiB, {SMALL_CONNECTIONS} connections (objects/s)"),
+        format!("List {keys} keys (keys/s)"),
+        format!("PUT, {LARGE_MIB} MiB, {LARGE_CONNECTIONS} connections (MiB/s)"),
+        format!("GET, {LARGE_MIB} MiB, {LARGE_CONNECTIONS} connections (MiB/s)"),
+    ];
+    table.row(std::iter::once("Workload").chain(stores.iter().map(|store| store.title())));
+    for (index, title) in titles.into_iter().enumerate() {
+        table.row(std::iter::once(title).chain(columns.iter().map(|rates| format!("{:.0}", rates[index]))));
+    }
+    Ok(())
+}
+
+/// Runs as process 1 of the namespaces, and prints the rates as JSON.
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn run_inside(store: Store, keys: u32, binary: &Path, work: &Path) -> Result<()> {
+    peer::network()?;
+    let servers = store.start(binary, work)?;
+    let (writer, reader) = (&servers.writer, &servers.reader);
+    let mut data = vec![0; (LARGE_MIB as usize) << 20];
+    blake3::Hasher::new().finalize_xof().fill(&mut data);
+    let (large, mib) = (Bytes::from(data), f64::from(LARGE_MIB));
+    let small = |index: u32| {
+        (
+            format!("{:02}/{index:08}", index % DIRECTORIES_COUNT),
+            large.slice(index as usize % (1 << 20)..).slice(..4096),
+        )
+    };
+    let shuffled = |index: u32| small(u32::try_from(u64::from(index) * STRIDE % u64::from(keys)).unwrap_or(0));
+    let large = |index: u32| (format!("large{index}"), large.clone());
+    Connection::prepare(writer, small(0)).await?;
+    Connection::prepare(reader, small(0)).await?;
+    let rates = [
+        rate(writer, SMALL_CONNECTIONS, keys, async |to, index| to.put(small(index)).await).await?,
+        rate(reader, SMALL_CONNECTIONS, keys / 2, async |to, index| to.verify(shuffled(index)).await).await?,
+        f64::from(keys) * rate(reader, 1, 1, async |to, _| list(to, keys).await).await?,
+        mib * rate(writer, LARGE_CONNECTIONS, LARGE_COUNT, async |to, index| to.put(large(index)).await).await?,
+        mib * rate(reader, LARGE_CONNECTIONS, LARGE_COUNT, async |to, index| to.verify(large(index)).await).await?,
+    ];
+    println!("{rates:?}");
+    Ok(())
+}
+
+/// Operations per second.
+async fn rate(
+    endpoint: &Endpoint,
+    connections: u32,
+    count: u32,
+    operation: impl AsyncFn(&mut Connection, u32) -> Result<()>,
+) -> Result<f64> {
+    // What the previous workload left unwritten is not charged to this one.
+    nix::unistd::sync();
+    let (next, begun) = (AtomicU32::new(0), Instant::now());
+    let work = async |_| {
+        let mut connection = Connection::open(endpoint).await?;
+        while let Some(index) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|index| *index < count) {
+            operation(&mut connection, index).await?;
+        }
+        anyhow::Ok(())
+    };
+    try_join_all((0..connections).map(work)).await?;
+    eprintln!("{count} operations in {:.2?}", begun.elapsed());
+    Ok(f64::from(count) / begun.elapsed().as_secs_f64())
+}
+
+async fn list(connection: &mut Connection, keys: u32) -> Result<()> {
+    let (mut query, mut listed) = (String::new(), 0);
+    loop {
+        let page = connection.list(&(query + "list-type=2&max-keys=1000")).await?;
+        listed += page.matches("<Key>").count();
+        if !page.contains("<IsTruncated>true") {
+            ensure!(listed == keys as usize, "{listed} of {keys} keys were listed");
+            return Ok(());
+        }
+        let token = page.split_once("<NextContinuationToken>").and_then(|(_, rest)| rest.split('<').next());
+        query = format!("continuation-token={}&", urlencoding::encode(token.context("no continuation token")?));
+    }
+}

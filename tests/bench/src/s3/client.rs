@@ -1,0 +1,112 @@
+//! A minimal S3 client. An SDK would take more processor time than the servers that share the machine with it.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper::{Method, Request};
+use hyper_util::rt::TokioIo;
+use ring::{digest, hmac};
+use tokio::net::TcpStream;
+
+use crate::host::MOUNT_TIMEOUT;
+
+const BUCKET: &str = "/bench";
+const PAYLOAD: &str = "UNSIGNED-PAYLOAD";
+const SIGNED: &str = "host;x-amz-content-sha256;x-amz-date";
+
+#[derive(Clone)]
+pub(super) struct Endpoint {
+    pub(super) address: String,
+    pub(super) key: String,
+    pub(super) secret: String,
+}
+
+pub(super) struct Connection {
+    endpoint: Endpoint,
+    sender: http1::SendRequest<Full<Bytes>>,
+}
+
+impl Connection {
+    pub(super) async fn open(endpoint: &Endpoint) -> Result<Self> {
+        let socket = TcpStream::connect(&endpoint.address).await?;
+        socket.set_nodelay(true)?;
+        let (sender, connection) = http1::handshake(TokioIo::new(socket)).await?;
+        tokio::spawn(connection);
+        Ok(Self { endpoint: endpoint.clone(), sender })
+    }
+
+    /// Returns once the server has the bucket, and has accepted an object.
+    pub(super) async fn prepare(endpoint: &Endpoint, object: (String, Bytes)) -> Result<()> {
+        let attempt = async || {
+            // It may exist already.
+            drop(Self::open(endpoint).await?.send(Method::PUT, BUCKET, "", Bytes::new()).await);
+            Self::open(endpoint).await?.put(object.clone()).await
+        };
+        let begun = Instant::now();
+        while let Err(error) = attempt().await {
+            ensure!(begun.elapsed() < MOUNT_TIMEOUT, "the server is not ready: {error}");
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn put(&mut self, (key, data): (String, Bytes)) -> Result<()> {
+        self.send(Method::PUT, &format!("{BUCKET}/{key}"), "", data).await?.collect().await?;
+        Ok(())
+    }
+
+    /// Reads an object and compares it.
+    pub(super) async fn verify(&mut self, (key, data): (String, Bytes)) -> Result<()> {
+        let (mut body, mut rest) =
+            (self.send(Method::GET, &format!("{BUCKET}/{key}"), "", Bytes::new()).await?, &data[..]);
+        while let Some(frame) = body.frame().await {
+            rest = rest
+                .strip_prefix(&frame?.into_data().unwrap_or_default()[..])
+                .with_context(|| format!("{key} differs"))?;
+        }
+        ensure!(rest.is_empty(), "{key} is too short");
+        Ok(())
+    }
+
+    pub(super) async fn list(&mut self, query: &str) -> Result<String> {
+        Ok(String::from_utf8(
+            self.send(Method::GET, BUCKET, query, Bytes::new()).await?.collect().await?.to_bytes().into(),
+        )?)
+    }
+
+    /// Signs with Signature Version 4. The path and the query must be in canonical form.
+    async fn send(&mut self, method: Method, path: &str, query: &str, body: Bytes) -> Result<Incoming> {
+        let Endpoint { address, key, secret } = &self.endpoint;
+        let time = humantime::format_rfc3339_seconds(SystemTime::now()).to_string().replace(['-', ':'], "");
+        let scope = format!("{}/us-east-1/s3/aws4_request", &time[..8]);
+        let headers = format!("host:{address}\nx-amz-content-sha256:{PAYLOAD}\nx-amz-date:{time}\n");
+        let canonical = format!("{method}\n{path}\n{query}\n{headers}\n{SIGNED}\n{PAYLOAD}");
+        let hash = hex::encode(digest::digest(&digest::SHA256, canonical.as_bytes()));
+        let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{hash}");
+        let sign = |key: Vec<u8>, part: &str| {
+            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes()).as_ref().to_vec()
+        };
+        let signature = hex::encode(scope.split('/').chain([&*text]).fold(format!("AWS4{secret}").into(), sign));
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("{path}?{query}").trim_end_matches('?'))
+            .header("host", address)
+            .header("content-length", body.len())
+            .header("x-amz-content-sha256", PAYLOAD)
+            .header("x-amz-date", time)
+            .header(
+                "authorization",
+                format!("AWS4-HMAC-SHA256 Credential={key}/{scope}, SignedHeaders={SIGNED}, Signature={signature}"),
+            );
+        self.sender.ready().await?;
+        let (head, body) = self.sender.send_request(request.body(Full::new(body))?).await?.into_parts();
+        if !head.status.is_success() {
+            bail!("{path}: {} {:?}", head.status, body.collect().await?.to_bytes());
+        }
+        Ok(body)
+    }
+}

@@ -1,0 +1,97 @@
+//! Starts the object stores. They end with the process namespace.
+
+use std::fs::File;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, Result};
+use serde_json::json;
+
+use super::client::Endpoint;
+use crate::command::conda_program;
+use crate::systems::holdfast::Holdfast;
+use crate::systems::peer::seaweed;
+
+const PORT: u16 = 9000;
+/// The peers' access key and secret.
+const KEY: &str = "benchmark";
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub(crate) enum Store {
+    /// Code 4+2, each role a process.
+    Holdfast,
+    /// One process on six directories, with two parity shards.
+    Minio,
+    /// Three copies. It never syncs.
+    Seaweed,
+}
+
+pub(super) struct Servers {
+    pub(super) writer: Endpoint,
+    /// For Holdfast a second gateway, whose cache has not seen the writes.
+    pub(super) reader: Endpoint,
+    _cluster: Option<Holdfast>,
+}
+
+fn spawn(command: &mut Command, work: &Path) -> Result<()> {
+    let log = File::options().append(true).create(true).open(work.join("log"))?;
+    Ok(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().map(drop)?)
+}
+
+impl Store {
+    pub(super) fn title(self) -> &'static str {
+        match self {
+            Self::Holdfast => "Holdfast",
+            Self::Minio => "MinIO",
+            Self::Seaweed => "SeaweedFS",
+        }
+    }
+
+    pub(super) fn install(self) -> Result<()> {
+        match self {
+            Self::Holdfast => Ok(()),
+            Self::Minio => conda_program("minio-server", "minio").map(drop),
+            Self::Seaweed => seaweed::install(),
+        }
+    }
+
+    pub(super) fn start(self, binary: &Path, work: &Path) -> Result<Servers> {
+        let endpoint = Endpoint { address: format!("127.0.0.1:{PORT}"), key: KEY.into(), secret: KEY.into() };
+        match self {
+            Self::Holdfast => return start_holdfast(binary, work),
+            Self::Minio => {
+                let mut minio = Command::new(conda_program("minio-server", "minio")?);
+                minio.args(["server", "--address", &endpoint.address]).arg(work.join("disk{1...6}")).env("HOME", work);
+                minio.envs([
+                    ("MINIO_ROOT_USER", KEY),
+                    ("MINIO_ROOT_PASSWORD", KEY),
+                    ("MINIO_STORAGE_CLASS_STANDARD", "EC:2"),
+                ]);
+                // MINIO_CI_CD lets it use directories of the root file system.
+                spawn(minio.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off"), ("MINIO_CI_CD", "1")]), work)?;
+            }
+            Self::Seaweed => {
+                let identity =
+                    json!({"name": KEY, "credentials": [{"accessKey": KEY, "secretKey": KEY}], "actions": ["Admin"]});
+                std::fs::write(work.join("s3.json"), json!({"identities": [identity]}).to_string())?;
+                seaweed::start_with(
+                    work,
+                    &["-s3", &format!("-s3.port={PORT}"), "-s3.config=../s3.json", "-s3.localSocket=s3"],
+                )?;
+            }
+        }
+        Ok(Servers { writer: endpoint.clone(), reader: endpoint, _cluster: None })
+    }
+}
+
+fn start_holdfast(binary: &Path, work: &Path) -> Result<Servers> {
+    let cluster = Holdfast::start(binary, work, &["--separate-processes".to_owned()])?;
+    let created = cluster.ask(&["s3", "key", "create", "bench", "--buckets", "bench"])?;
+    let field = |name: &str| created[name].as_str().map(str::to_owned).context("no access key");
+    let gateway = |port: u16| {
+        let address = format!("127.0.0.1:{port}");
+        spawn(Command::new(binary).args(["s3", "serve", "--volmgr", cluster.volmgr(), "--listen", &address]), work)?;
+        anyhow::Ok(Endpoint { address, key: field("access_key_id")?, secret: field("secret_access_key")? })
+    };
+    Ok(Servers { writer: gateway(PORT)?, reader: gateway(PORT + 1)?, _cluster: Some(cluster) })
+}

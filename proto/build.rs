@@ -15,10 +15,15 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "raft.proto",
         "security.proto",
         "snapshot.proto",
+        "volume.proto",
     ];
     let descriptors = protox::compile(files, ["schema"])?;
     let secrets =
         [".holdfast.security.AccessKey", ".holdfast.security.AuthorityKey", ".holdfast.security.EnrollRequest"];
-    tonic_prost_build::configure().bytes(".").skip_debug(secrets).compile_fds(descriptors)?;
+    tonic_prost_build::configure()
+        .bytes(".")
+        .boxed(".holdfast.meta.ReadResponse.report")
+        .skip_debug(secrets)
+        .compile_fds(descriptors)?;
     Ok(())
 }

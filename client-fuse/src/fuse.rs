@@ -433,7 +433,7 @@ impl Operations for Adapter {
         self.changed(call, xattr::remove(&self.file_system, call, self.inode(call.node()), &name).await)
     }
 
-    async fn statfs(&self, _: &Call, (): ()) -> Result<Space> {
-        Ok(convert::space(self.file_system.stat_file_system().await.map_err(errno)?))
+    async fn statfs(&self, call: &Call, (): ()) -> Result<Space> {
+        Ok(convert::space(self.file_system.stat_file_system_at(self.inode(call.node())).await.map_err(errno)?))
     }
 }

@@ -4,6 +4,7 @@
 
 pub(crate) mod attendance;
 pub(crate) mod backoff;
+mod chores;
 pub(crate) mod collect;
 pub(crate) mod command;
 pub(crate) mod heal;
@@ -18,6 +19,7 @@ pub(crate) mod patience;
 pub(crate) mod reading;
 pub(crate) mod rebuild;
 pub(crate) mod repack;
+mod replica;
 pub(crate) mod reporting;
 pub(crate) mod starts;
 pub(crate) mod sweep;

@@ -108,13 +108,17 @@ pub enum Sabotage {
     OldStartsHeard,
     /// A node that the volume manager refused for good goes on (R28).
     RefusedServesOn,
+    /// A barrier is passed before the mounts have flushed.
+    BarrierNotAwaited,
+    /// A snapshot keeps a hole in place of data that is overwritten.
+    PastExtentsDropped,
 }
 
 holdfast_common::injected_bugs!(Sabotage);
 
 impl Sabotage {
     /// Every rule that can be broken.
-    pub const ALL: [Self; 51] = [
+    pub const ALL: [Self; 53] = [
         Self::ReadsWithoutBarrier,
         Self::RepliesForgotten,
         Self::TimeGoesBack,
@@ -166,7 +170,10 @@ impl Sabotage {
         Self::LocksExecutedAgain,
         Self::OldStartsHeard,
         Self::RefusedServesOn,
+        Self::BarrierNotAwaited,
+        Self::PastExtentsDropped,
     ];
 }
 
-const _: () = assert!(Sabotage::ALL.len() == Sabotage::RefusedServesOn as usize, "every value but none stands in ALL");
+const _: () =
+    assert!(Sabotage::ALL.len() == Sabotage::PastExtentsDropped as usize, "every value but none stands in ALL");

@@ -20,22 +20,31 @@ mod digest;
 mod events;
 mod extents;
 mod facts;
+mod feed;
 mod groups;
 mod hasher;
+mod history;
 mod holds;
 mod import;
 mod inline;
 mod inspect;
 mod inventory;
+mod item;
 mod key;
 mod keys;
+mod kinds;
 mod level;
+mod manage;
 mod membership;
 mod memory;
+mod modes;
 mod namespace;
 mod owed;
 mod packing;
+mod paths;
 mod protection;
+mod query;
+mod quota;
 mod read;
 mod records;
 mod rename;
@@ -46,18 +55,19 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 mod transact;
+mod trash;
 mod tree;
 mod xattr;
 
 pub(crate) use access::Denial;
 pub(crate) use census::{Census, Wanting};
 pub use inventory::{ImportLoss, Inventory};
+pub use kinds::{frees, is_leader_only};
 pub use level::FEATURE_LEVEL;
 pub(crate) use memory::Pressure;
 pub use owed::Placed;
 pub(crate) use read::{Freed, FreedChunk};
 pub use records::Member;
-#[cfg(test)]
 pub(crate) use records::Run;
 pub(crate) use repack::{Fill, REPACKING_LEVEL, Remnant, TAKEN_CHUNKS};
 #[cfg(test)]
@@ -73,7 +83,7 @@ use dead::PiecesMax;
 use extents::Runs;
 use holdfast_common::{ChunkId, DiskId, GroupId, Incarnation, InodeId, NodeId, SessionId, VolumeId};
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Code, FallocateMode, MutateResponse};
+use holdfast_proto::meta::{Code, MutateResponse};
 use holdfast_proto::record::TableCommand;
 use holds::Holds;
 use inline::InlineChunk;
@@ -81,6 +91,7 @@ use key::NameKey;
 pub(crate) use records::Owed;
 use records::{Chunk, Dentry, Group, Inode, Room, Session};
 use repack::Taken;
+use std::collections::BTreeMap;
 use tree::{PackedTree, Tree};
 
 /// The version of [`TableCommand`] that this table understands; any other halts the replica (R26).
@@ -180,8 +191,24 @@ pub struct Table {
     /// Disks that were in a slot of some block group and left it: they may have shards of it still.
     departed: Tree<DiskId, NodeId>,
     holds: Holds,
+    governance: manage::Shared,
+    quotas: quota::Quotas,
+    trash: trash::Trash,
+    history: history::History,
+    scratch: Scratch,
     pieces_max: PiecesMax,
     broken_rule: BrokenRule,
+}
+
+/// State of the entry that is being applied; empty between entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Scratch {
+    /// The entry moves data without changing any file.
+    is_relocating: bool,
+    /// The last search for the snapshot that keeps a file's data, and its result.
+    keeper: Option<((InodeId, u64), Option<u64>)>,
+    /// Of the inodes that it has changed, from before.
+    footprints: BTreeMap<InodeId, quota::Footprint>,
 }
 
 /// Of the process, not of the contents.
@@ -305,7 +332,17 @@ impl Table {
 
     /// Runs the operation; a refusal becomes its response.
     fn execute(&mut self, op: &Op, session: SessionId, now_ns: i64) -> Result<MutateResponse, Broken> {
-        match self.dispatch(op, session, now_ns) {
+        let before = self.is_limited(op).then(|| self.clone());
+        let outcome = self.dispatch(op, session, now_ns);
+        let footprints = std::mem::take(&mut self.scratch).footprints;
+        if !self.book(footprints)?
+            && outcome.is_ok()
+            && let Some(before) = before
+        {
+            *self = before;
+            return Ok(refusal(Code::Quota));
+        }
+        match outcome {
             Ok(response) => {
                 // A batch may have brought later times.
                 let brought_ns = if matches!(op, Op::Batch(_)) { self.counters.last_time_ns } else { now_ns };
@@ -320,8 +357,10 @@ impl Table {
 
     fn dispatch(&mut self, op: &Op, session: SessionId, now_ns: i64) -> Outcome<MutateResponse> {
         self.access_of(session).check_change(op)?;
+        self.check_mode(op, session, false)?;
         self.check_protection(op)?;
-        match op {
+        let response = match op {
+            Op::Manage(op) | Op::Maintain(op) => self.manage(op, now_ns),
             Op::OpenSession(op) => self.open_session(op, now_ns),
             Op::BindSession(op) => self.bind_session(op),
             Op::CloseSession(_) => self.close_session(session),
@@ -364,105 +403,9 @@ impl Table {
             Op::ChangeHold(op) => self.change_hold(op, now_ns),
             Op::ExpireHolds(op) => self.expire_holds(op, now_ns),
             Op::Import(_) => Ok(broken("an import has a session")?),
-        }
-    }
-}
-
-/// Whether only the leader itself may propose this: a client that sends it is refused.
-#[must_use]
-pub fn is_leader_only(op: &Op) -> bool {
-    match op {
-        Op::ExpireSessions(_)
-        | Op::ReapOrphans(_)
-        | Op::AddGroups(_)
-        | Op::VacateSlot(_)
-        | Op::SetGroupState(_)
-        | Op::ForgetChunks(_)
-        | Op::RaiseFloor(_)
-        | Op::Configure(_)
-        | Op::RaiseFeatureLevel(_)
-        | Op::FreeDead(_)
-        | Op::Swept(_)
-        | Op::AssignSlot(_)
-        | Op::FillSlot(_)
-        | Op::MoveDisk(_)
-        | Op::TakeChunks(_)
-        | Op::ExpireHolds(_)
-        | Op::BindSession(_)
-        | Op::Repack(_) => true,
-        Op::OpenSession(_)
-        | Op::CloseSession(_)
-        | Op::Create(_)
-        | Op::Link(_)
-        | Op::Unlink(_)
-        | Op::Rename(_)
-        | Op::SetAttr(_)
-        | Op::Commit(_)
-        | Op::Fallocate(_)
-        | Op::SetXattr(_)
-        | Op::RemoveXattr(_)
-        | Op::SetAcl(_)
-        | Op::Protect(_)
-        | Op::CopyRange(_)
-        | Op::NoteAccesses(_)
-        | Op::ReserveChunks(_)
-        | Op::ReserveInodes(_)
-        | Op::Transact(_)
-        | Op::Batch(_)
-        | Op::ReserveQuota(_)
-        | Op::Import(_)
-        | Op::ChangeHold(_)
-        | Op::Refuse(_) => false,
-    }
-}
-
-/// Whether this is taken although a metanode's disk is nearly full, because it does not make the table larger by much: it deletes
-/// or changes what is there, or ends what was begun. Commits are bounded by the chunk ids that sessions reserved before, unless they are inline.
-/// Batches are bounded by reserved inode numbers. A session is what deleting begins with.
-#[must_use]
-pub fn frees(op: &Op) -> bool {
-    match op {
-        Op::ExpireSessions(_)
-        | Op::ReapOrphans(_)
-        | Op::VacateSlot(_)
-        | Op::SetGroupState(_)
-        | Op::ForgetChunks(_)
-        | Op::Swept(_)
-        | Op::RaiseFloor(_)
-        | Op::RaiseFeatureLevel(_)
-        | Op::FreeDead(_)
-        | Op::AssignSlot(_)
-        | Op::FillSlot(_)
-        | Op::MoveDisk(_)
-        | Op::TakeChunks(_)
-        | Op::Repack(_)
-        | Op::OpenSession(_)
-        | Op::CloseSession(_)
-        | Op::Unlink(_)
-        | Op::Rename(_)
-        | Op::SetAttr(_)
-        | Op::RemoveXattr(_)
-        | Op::Protect(_)
-        | Op::NoteAccesses(_)
-        | Op::ChangeHold(_)
-        | Op::ExpireHolds(_)
-        | Op::BindSession(_)
-        | Op::Batch(_)
-        | Op::Refuse(_) => true,
-        Op::Transact(op) => op.ops().all(|op| frees(&op)),
-        Op::Commit(op) => op.files.iter().all(|file| file.inline.is_none()),
-        Op::Fallocate(op) => op.mode() == FallocateMode::PunchHole,
-        Op::ReserveQuota(op) => op.bytes == 0,
-        Op::SetAcl(op) => op.value.is_empty(),
-        Op::AddGroups(_)
-        | Op::Configure(_)
-        | Op::Import(_)
-        | Op::Create(_)
-        | Op::Link(_)
-        | Op::SetXattr(_)
-        | Op::CopyRange(_)
-        | Op::ReserveInodes(_)
-        | Op::ReserveChunks(_) => false,
+        }?;
+        self.feed(op, &response, now_ns);
+        Ok(response)
     }
 }
 

@@ -54,14 +54,31 @@ pub mod object {
 pub mod security {
     tonic::include_proto!("holdfast.security");
 }
+#[allow(missing_docs, clippy::all, clippy::pedantic, clippy::unwrap_used, unreachable_pub)]
+pub mod volume {
+    tonic::include_proto!("holdfast.volume");
+}
 
 mod claims;
+mod replication;
 mod requests;
+pub mod snapshots;
 mod transact;
 
 pub use claims::{DENIED, pattern_covers};
 pub use requests::{DataRequest, MetaRequest, SecurityRequest, VolmgrRequest};
 pub use transact::{CREATED_INODE, RECORD_XATTR};
+
+/// Begins the detail of a `NOT_PERMITTED` that means EROFS.
+pub const READ_ONLY: &str = "read-only: ";
+/// Begins the detail of a `NOT_SUPPORTED` that means EXDEV.
+pub const CROSSING: &str = "cannot move or link: ";
+
+impl From<volume::manage::Change> for volume::Manage {
+    fn from(change: volume::manage::Change) -> Self {
+        Self { change: Some(change) }
+    }
+}
 
 impl meta::Inline {
     /// Data with its checksum.

@@ -66,6 +66,7 @@ impl AccessTimes {
     pub(super) fn is_due(&self, read: &Attributes, flags: i32) -> bool {
         flags & libc::O_NOATIME == 0
             && self.policy.is_due(read.kind, self.of(read), read.mtime_ns.max(read.ctime_ns), wall_ns())
+            && !self.file_system.is_frozen(read.inode)
     }
 
     /// An inode is read through such a handle.

@@ -83,12 +83,13 @@ pub(super) fn changes(set: &request::SetAttributes) -> SetAttributes {
     }
 }
 
-pub(super) fn space(stat: FileSystemStat) -> Space {
+pub(super) fn space((stat, limit_inodes): (FileSystemStat, Option<u64>)) -> Space {
     let [blocks, free_blocks] = [stat.total_bytes, stat.available_bytes].map(|bytes| bytes / u64::from(PAGE_BYTES));
     // A file with data needs a block of it at least.
-    let inodes = stat.inodes.saturating_add(free_blocks);
+    let free_inodes = limit_inodes.map_or(free_blocks, |limit| limit.saturating_sub(stat.inodes));
+    let inodes = stat.inodes.saturating_add(free_inodes);
     let name_bytes_max = u32::try_from(NAME_BYTES_MAX).unwrap_or(u32::MAX);
-    Space { block_bytes: PAGE_BYTES, blocks, free_blocks, inodes, free_inodes: free_blocks, name_bytes_max }
+    Space { block_bytes: PAGE_BYTES, blocks, free_blocks, inodes, free_inodes, name_bytes_max }
 }
 
 pub(super) fn new_mode(mode: u32, umask: u32) -> NewMode {

@@ -34,6 +34,7 @@ pub(crate) mod naming;
 mod opening;
 mod operations;
 mod packer;
+mod paying;
 mod pending;
 mod plan;
 mod prediction;
@@ -44,6 +45,7 @@ pub(crate) mod readahead;
 mod reading;
 mod requests;
 mod rhythm;
+mod rules;
 pub(crate) mod sabotage;
 mod session;
 mod shipping;
@@ -148,7 +150,10 @@ pub(crate) struct Core {
     readers: readahead::Readers,
     /// The most that was held at the end of a step.
     most_held_bytes: u64,
+    /// For files that have only the volume's quota.
     quota: Quota,
+    payers: paying::Payers,
+    heeding: rules::Heeding,
     /// A change of the reservation is under way. One at a time: each names the whole, and two could pass each other.
     quota_asked: bool,
     cover: Cover,
@@ -205,6 +210,8 @@ impl Core {
             most_held_bytes: 0,
             quota: Quota::new(settings.limited),
             quota_asked: false,
+            payers: paying::Payers::default(),
+            heeding: rules::Heeding::default(),
             cover: Cover::default(),
             reserving_space: false,
             dirty: BTreeSet::new(),
@@ -338,7 +345,7 @@ impl Core {
             self.keeps_alive().then_some(self.keep_alive_at),
             self.reopen_at,
             self.session.unsure_at(),
-            (self.quota.limited).then_some(self.quota_return_at),
+            (self.quota.limited || !self.payers.quotas.is_empty()).then_some(self.quota_return_at),
             // Who waits asks for space again.
             self.cover.stale_at(self.now).filter(|_| !self.writers.is_empty()),
             self.dirty.first().map(|(since, _)| *since + flush::DIRTY_AGE_MAX),

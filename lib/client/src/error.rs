@@ -61,8 +61,8 @@ pub enum Error {
     /// The disks are full.
     #[error("no space left on the volume's disks")]
     NoSpace,
-    /// The volume's quota is used up.
-    #[error("volume quota exceeded")]
+    /// A quota is used up.
+    #[error("quota exceeded")]
     Quota,
     /// The handle does not exist, or does not allow this.
     #[error("bad file handle")]
@@ -130,6 +130,12 @@ impl Error {
                 if detail.starts_with(holdfast_proto::DENIED) =>
             {
                 libc::EACCES
+            }
+            Self::Refused { code: Code::NotPermitted, detail } if detail.starts_with(holdfast_proto::READ_ONLY) => {
+                libc::EROFS
+            }
+            Self::Refused { code: Code::NotSupported, detail } if detail.starts_with(holdfast_proto::CROSSING) => {
+                libc::EXDEV
             }
             Self::Refused { code, .. } => errno_of(*code),
             Self::Unknown { .. }

@@ -6,6 +6,7 @@ mod data;
 mod deprecated;
 mod gateway;
 mod locks;
+mod manage;
 mod names;
 
 // Paths of earlier releases.
@@ -123,6 +124,12 @@ impl FileSystem {
         self.mounted.read_only
     }
 
+    /// Whether an inode is in a snapshot, or the volume's mode forbids all changes as far as this mount has heard.
+    #[must_use]
+    pub fn is_frozen(&self, inode: InodeId) -> bool {
+        holdfast_proto::snapshots::tag_of(inode) != 0 || self.mounted.shell.with(|core, _| core.is_frozen())
+    }
+
     /// Whether the credential denies root's privileges. The cluster then refuses new inodes of user or group 0.
     #[must_use]
     pub fn squashes_root(&self) -> bool {
@@ -134,11 +141,22 @@ impl FileSystem {
     /// # Errors
     /// What the table answers, or no answer.
     pub async fn stat_file_system(&self) -> Result<FileSystemStat, Error> {
-        let stat = self.ask(read_request::Op::StatFs(StatFs {})).await?.stat.unwrap_or_default();
+        self.stat_file_system_at(InodeId(0)).await.map(|(stat, _)| stat)
+    }
+
+    /// The same within the directory quotas around an inode, with their limit of inodes if there is one.
+    ///
+    /// # Errors
+    /// What the table answers, or no answer.
+    pub async fn stat_file_system_at(&self, inode: InodeId) -> Result<(FileSystemStat, Option<u64>), Error> {
+        let stat = self.ask(read_request::Op::StatFs(StatFs { inode: inode.0 })).await?.stat.unwrap_or_default();
         let left = if stat.quota_bytes == 0 { u64::MAX } else { stat.quota_bytes.saturating_sub(stat.used_bytes) };
         let available_bytes = stat.available_bytes.min(left);
         let total_bytes = stat.used_bytes.saturating_add(available_bytes);
-        Ok(FileSystemStat { total_bytes, available_bytes, inodes: stat.inodes })
+        Ok((
+            FileSystemStat { total_bytes, available_bytes, inodes: stat.inodes },
+            Some(stat.limit_inodes).filter(|it| *it > 0),
+        ))
     }
 
     /// Bytes of memory held for written data, for maps of files, and for blocks that were read or are being read to be kept.

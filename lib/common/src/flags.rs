@@ -14,6 +14,10 @@ bitflags::bitflags! {
         const DEFAULT_ACL = 1 << 3;
         /// It was made by O_TMPFILE, and may get its first name.
         const LINKABLE = 1 << 4;
+        /// The directory has snapshots or a schedule, and so an entry `.snapshots`.
+        const SNAPSHOTS = 1 << 5;
+        /// It has left the trash, and is about to be freed.
+        const PURGED = 1 << 6;
     }
 }
 

@@ -203,6 +203,7 @@ fn mutate(who: Who<'_>, request: &MutateRequest) -> Verdict {
         | Op::ReserveQuota(_) => (who.writes(volume), "write to this volume"),
         Op::ReserveInodes(_) | Op::Batch(_) => (who.defers(volume), "use asyncdirs on this volume"),
         Op::Import(_) | Op::ChangeHold(_) => (who.is_admin(), "back up or restore metadata"),
+        Op::Manage(_) => (who.is_admin(), "manage modes, quotas, trash and snapshots"),
         // The table refuses these from open peers too.
         Op::Refuse(_)
         | Op::BindSession(_)
@@ -222,6 +223,7 @@ fn mutate(who: Who<'_>, request: &MutateRequest) -> Verdict {
         | Op::TakeChunks(_)
         | Op::Repack(_)
         | Op::MoveDisk(_)
+        | Op::Maintain(_)
         | Op::ExpireHolds(_) => (who.is_open(), "send an internal operation"),
     }
 }
@@ -259,7 +261,11 @@ fn read(who: Who<'_>, request: &ReadRequest) -> Verdict {
             (who.writes(volume) && who.0.limits() == Limits::default(), "list the clients of this volume")
         }
         // These are not checked step by step.
-        Some(Op::Walk(_) | Op::Resolve(_) | Op::ListKeys(_) | Op::ReadEvents(_)) => {
+        Some(Op::ReadEvents(_) | Op::Query(_)) => (
+            who.reads(volume) && who.0.limits() == Limits::default(),
+            "list the changes, snapshots, trash or quotas of this volume",
+        ),
+        Some(Op::Walk(_) | Op::Resolve(_) | Op::ListKeys(_)) => {
             (who.reads(volume) && who.0.limits() == Limits::default(), "walk paths in this volume")
         }
         Some(Op::ListChunks(_) | Op::CheckTable(_) | Op::FindFiles(_) | Op::ListLocks(_) | Op::ListHolds(_)) => {

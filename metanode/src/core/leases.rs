@@ -4,6 +4,7 @@
 //! tries again when the table is [stirred](Leases::take_stirred) or time has passed. So a request that is lost, doubled or given up
 //! leaves nothing to clean up, and holds up no other (R17).
 
+mod barrier;
 mod claims;
 mod contests;
 mod deferring;
@@ -99,6 +100,7 @@ struct Holder {
     last_watch: (u64, bool),
     /// Number and answer of its last request about locks.
     last_lock: (u64, LockAnswer),
+    progress: barrier::Progress,
 }
 
 /// A recall that is not acknowledged.
@@ -148,6 +150,8 @@ pub(crate) struct Leases {
     locks: LockTable,
     /// Files of which a session may have made a lock shared in a former term, unheard. Nobody else locks them before it asks again.
     downgrading: BTreeMap<SessionId, InodeId>,
+    /// The last barrier for which all watches were woken.
+    announced_barrier: u64,
     /// A bit for each lane.
     stirred: u64,
     sabotage: Sabotage,

@@ -208,6 +208,7 @@ fn note_before(view: &mut impl View, op: &Op, session: SessionId) -> Note {
             | Op::ReserveQuota(_)
             | Op::Import(_)
             | Op::ChangeHold(_)
+            | Op::Manage(_)
             | Op::Refuse(_) => Note::Nothing,
             // Not taken from clients.
             Op::ExpireSessions(_)
@@ -225,6 +226,7 @@ fn note_before(view: &mut impl View, op: &Op, session: SessionId) -> Note {
             | Op::FillSlot(_)
             | Op::MoveDisk(_)
             | Op::ExpireHolds(_)
+            | Op::Maintain(_)
             | Op::BindSession(_)
             | Op::TakeChunks(_)
             | Op::Repack(_) => Note::Nothing,

@@ -5,6 +5,7 @@ use super::attendance::OpenList;
 use super::known::Known;
 use super::leases::{BLOCKED_LANE, Lessor, Waited, lane_of, listed_max};
 use super::repack::FULL_PERCENT;
+use super::replica;
 use super::view::View;
 use crate::table::{Denial, Table};
 use holdfast_common::{ChunkId, FileOffset, GroupId, Incarnation, InodeId, NodeId, SessionId, Term};
@@ -12,13 +13,15 @@ use holdfast_consensus::ReadError;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{Code, FileMap, FsStat, KeepAlive, KeyPage, Kind, ReadRequest, ReadResponse};
 use holdfast_proto::security::Limits;
+use prost::Message as _;
 
 /// A file's whole map comes with its open if it has at most this many extents: small files need no further request.
 const OPEN_MAP_EXTENTS_MAX: usize = 16;
 
-/// `Ok`: the answer was filled in. `Err`: a refusal takes its place.
 const PAGE_EVENTS: usize = 256;
+const PAGE_EVENTS_BYTES: usize = 512 << 10;
 
+/// `Ok`: the answer was filled in. `Err`: a refusal takes its place.
 type Outcome = Result<(), Denial>;
 /// Outcome of a request that has to wait. No reader is told this code.
 const NOT_YET: Denial = Denial::of(Code::Recalling);
@@ -88,13 +91,24 @@ struct Reader<'a, V> {
 
 impl<V: View> Reader<'_, V> {
     fn answer(&mut self, request: &ReadRequest, response: &mut ReadResponse) -> Outcome {
-        self.view.table(|table| match table.configuration() {
+        let shown = self.view.table(|table| match table.configuration() {
             None => Err(Code::Unavailable),
             Some(configuration) if configuration.incarnation != Incarnation(request.incarnation) => {
                 Err(Code::NoSuchVolume)
             }
-            Some(_) => Ok(()),
+            Some(_) => Ok(table.shown_root(self.session)),
         })?;
+        let Some(shown) = shown else { return self.dispatch(request, response) };
+        let redirected =
+            replica::redirect(request.clone(), shown, || self.view.table(|table| replica::hides_index(table, shown)))?;
+        self.dispatch(&redirected, response)?;
+        if redirected != *request {
+            replica::restore_root(response, shown);
+        }
+        Ok(())
+    }
+
+    fn dispatch(&mut self, request: &ReadRequest, response: &mut ReadResponse) -> Outcome {
         match request.op.as_ref().ok_or(Code::Invalid)? {
             Op::Open(op) => self.open(InodeId(op.inode), request, response),
             Op::KeepAlive(op) => self.keep_alive(op, request.caches, response),
@@ -131,9 +145,21 @@ impl<V: View> Reader<'_, V> {
             Op::ReadLink(op) => response.value = table.read_link(InodeId(op.inode))?,
             Op::GetXattr(op) => response.value = table.get_xattr(InodeId(op.inode), &op.name)?,
             Op::ListXattr(op) => response.names = table.list_xattr(InodeId(op.inode))?,
-            Op::ReadEvents(op) => response.events = table.events_after(op.after).take(PAGE_EVENTS).collect(),
+            Op::ReadEvents(op) => {
+                let page = table.events_after(op.after).take(PAGE_EVENTS).scan(0, |bytes, event| {
+                    *bytes += event.encoded_len();
+                    (*bytes <= PAGE_EVENTS_BYTES).then_some(event)
+                });
+                response.events = page.collect();
+            }
+            Op::Query(op) => response.report = Some(Box::new(table.query(op)?)),
             Op::ListSessions(_) => response.sessions = table.session_infos(),
-            Op::StatFs(_) => response.stat = Some(self.stat_fs(table)),
+            Op::StatFs(op) => {
+                let inode =
+                    Some(InodeId(op.inode)).filter(|it| table.access(self.limits).reaches(*it)).unwrap_or_default();
+                (response.stat, response.payer) =
+                    (Some(table.narrow_stat(inode, self.stat_fs(table))), table.payer_of(inode));
+            }
             Op::GetGroups(op) => {
                 match op.since {
                     Some(since) => {
@@ -168,6 +194,9 @@ impl<V: View> Reader<'_, V> {
     fn open(&mut self, inode: InodeId, request: &ReadRequest, response: &mut ReadResponse) -> Outcome {
         let session = self.session;
         let registered = session != SessionId(0);
+        if matches!(request.op, Some(Op::Open(op)) if op.writes) {
+            self.view.table(|table| table.check_open_for_writing(session, inode.0))?;
+        }
         if registered {
             self.check_session()?;
             self.view.table(|table| request.op.iter().try_for_each(|op| table.access(self.limits).check_read(op)))?;

@@ -6,8 +6,12 @@
 //! Inline chunks are spilled in the same way. Their batches come first when an order has ended.
 
 mod batch;
+mod census;
+mod gather;
+mod hidden;
 mod order;
 mod pacing;
+mod spans;
 mod spill;
 mod splits;
 mod survey;
@@ -20,17 +24,19 @@ use super::marks::Marks;
 use super::patience::Patience;
 use super::view::View;
 use crate::sabotage::Sabotage;
-use crate::table::{Fill, REPACKING_LEVEL, Remnant, TAKEN_CHUNKS, Table};
-use batch::{Batch, Source};
+use crate::table::{Fill, REPACKING_LEVEL, TAKEN_CHUNKS, Table};
+use batch::Batch;
+use gather::Gatherer;
+use hidden::HiddenWaste;
 use holdfast_common::proof::ClusterSecret;
-use holdfast_common::{ChunkId, InodeId, Term};
+use holdfast_common::{ChunkId, Term};
 use holdfast_proto::data::{RepackResponse, Status};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{ChunkRecord, Code, MutateResponse, Repack, TakeChunks};
 use order::{is_widest, place, request};
 use pacing::{Outcome, Pacing};
 use spill::Spill;
-use splits::{Orderer, Stretch};
+use splits::Orderer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 pub(super) use survey::FULL_PERCENT;
@@ -40,8 +46,6 @@ use survey::{Aims, Survey};
 pub(crate) const ROUND_INTERVAL_MS: u64 = 1_000;
 /// New chunks on their way at the same time.
 const ORDERS_AT_ONCE: usize = 4;
-/// Extents looked at in one round of a pass that finds nothing.
-const LOOKS_PER_ROUND_MAX: usize = 65_536;
 /// Orders of one pass that may fail: then something is wrong that time may mend.
 const FAILURES_MAX: usize = 8;
 /// Part of a mark's interval after which this core notes another.
@@ -68,13 +72,7 @@ pub(crate) enum Step {
 /// A walk over the extents, to gather those of some chunks.
 #[derive(Debug, Default)]
 struct Pass {
-    /// Ascending.
-    chunks: Vec<ChunkId>,
-    /// Instead of chunks: parts of files that are put in order, ascending.
-    stretches: Vec<Stretch>,
-    /// Place from which the walk goes on; `None` at the end.
-    from: Option<(InodeId, u64)>,
-    batch: Batch,
+    gatherer: Gatherer,
     failures: usize,
     /// Room that it found it could not give back.
     stuck_bytes: u64,
@@ -103,6 +101,7 @@ pub(crate) struct Repacker {
     /// The next chunk id at moments: chunks below are that old.
     marks: Marks<ChunkId>,
     survey: Option<Survey>,
+    hidden: HiddenWaste,
     orderer: Orderer,
     pass: Option<Pass>,
     spill: Spill,
@@ -135,14 +134,14 @@ impl Repacker {
 
     /// Whether the pass that is under way puts files in order.
     pub(crate) fn is_ordering(&self) -> bool {
-        self.pass.as_ref().is_some_and(|pass| !pass.stretches.is_empty())
+        self.pass.as_ref().is_some_and(|pass| pass.gatherer.is_ordering())
     }
 
     /// Whether all chunks there are were old enough for the last survey, and nothing came of it.
     pub(crate) fn is_idle(&self, view: &impl View) -> bool {
         let is_surveyed = |table: &Table| {
             let is_same = self.surveyed == Some((table.last_time_ns(), table.next_chunk()));
-            table.inline_bytes() == 0 && (table.live_count() == 0 || is_same)
+            table.inline_bytes() == 0 && (table.live_count() == 0 || (is_same && self.hidden.is_current(table)))
         };
         let is_looking = self.survey.is_some() || !self.orderer.is_idle() || self.has_deferred;
         let is_free = self.pass.is_none() && !is_looking && self.under_way.is_empty();
@@ -161,13 +160,17 @@ impl Repacker {
         if self.proposed != Proposed::Nothing {
             return Step::Wait;
         }
-        if let Some((chunk, batch)) = self.written.pop() {
+        if let Some((chunk, mut batch)) = self.written.pop() {
             self.proposed = match &batch {
                 batch if batch.moves.is_empty() => Proposed::Discard,
                 batch if batch.is_spill() => Proposed::Spill,
                 _ => Proposed::Repack,
             };
-            return Step::Propose(Op::Repack(Repack { chunk: Some(chunk), moves: batch.moves }));
+            let moves = batch.take_entry();
+            if !batch.moves.is_empty() {
+                self.written.push((chunk.clone(), batch));
+            }
+            return Step::Propose(Op::Repack(Repack { chunk: Some(chunk), moves }));
         }
         let step = self.go_on(view, secret);
         if step == Step::Rest {
@@ -264,7 +267,13 @@ impl Repacker {
         if self.marks.is_due(now_ms, self.patience.mark_interval_ms / MARK_PART) {
             self.marks.note(now_ms, view.table(Table::next_chunk));
         }
-        let whole = view.table(Table::whole_fill);
+        if self.pass.is_none() && self.hidden.measure(view, self.patience.raise_interval_ms / URGENT_PART) {
+            self.surveyed = None;
+        }
+        if self.pass.is_none() && self.survey.is_none() && now_ms >= self.pacing.next_survey_ms {
+            self.hidden.recount(&view.table(Table::clone));
+        }
+        let whole = self.hidden.correct_whole(view.table(Table::whole_fill));
         let left_bytes = view.table(|table| view.on_disks_bytes(table));
         let aims = if self.pacing.is_recovering() { Aims::TIGHT } else { Aims::of(&whole, left_bytes) };
         if self.pacing.observe(now_ms, &whole, left_bytes) {
@@ -277,7 +286,7 @@ impl Repacker {
             self.orderer.stop();
             // It wants all that is sparse, and in its own time.
             if let Some(pass) = &mut self.pass {
-                pass.from = None;
+                pass.gatherer.stop();
             }
         }
         if self.pass.is_none() && now_ms >= self.pacing.next_survey_ms {
@@ -299,7 +308,7 @@ impl Repacker {
             return;
         }
         let mut survey = self.survey.take().unwrap_or_else(|| Survey::new(aims).with_holds(&table, left_bytes));
-        if !survey.step(&table, young) {
+        if !survey.step(&table, young, |chunk, fill| self.hidden.correct(chunk, fill)) {
             self.survey = Some(survey);
             return;
         }
@@ -313,8 +322,8 @@ impl Repacker {
         self.pacing.surveyed(now_ms + self.patience.raise_interval_ms / part, !chunks.is_empty(), left_bytes);
         if !chunks.is_empty() {
             tracing::debug!(volume = %view.volume(), chunks = chunks.len(), urgent = self.urgent, ?whole, "repacking begins");
-            let from = Some((InodeId(0), 0));
-            self.pass = Some(Pass { chunks, from, urgent: self.urgent, is_partial, ..Pass::default() });
+            let gatherer = Gatherer::new(&table, chunks, Vec::new());
+            self.pass = Some(Pass { gatherer, urgent: self.urgent, is_partial, ..Pass::default() });
         } else if !self.urgent {
             self.orderer.plan(now_ms, young, whole.live_bytes, left_bytes);
         }
@@ -325,9 +334,11 @@ impl Repacker {
         if self.pass.is_some() || self.survey.is_some() || self.orderer.is_idle() {
             return;
         }
-        let stretches = self.orderer.step(&view.table(Table::clone)).unwrap_or_default();
-        let from = stretches.first().map(|first| (first.inode, first.bytes.start));
-        self.pass = from.map(|from| Pass { stretches, from: Some(from), ..Pass::default() });
+        let table = view.table(Table::clone);
+        if let Some(found) = self.orderer.step(&table).filter(|found| !found.stretches.is_empty()) {
+            self.pass =
+                Some(Pass { gatherer: Gatherer::new(&table, found.chunks, found.stretches), ..Pass::default() });
+        }
     }
 
     /// Orders new chunks, as many as may be under way. `None` if there is nothing to order now.
@@ -348,7 +359,7 @@ impl Repacker {
                 return Some(Step::Propose(Op::TakeChunks(TakeChunks {})));
             }
             let (chunk, pass) = (ChunkId(self.ids.1.start), self.pass.as_mut().filter(|_| !batch.is_spill()));
-            let is_ordering = pass.as_ref().is_some_and(|pass| !pass.stretches.is_empty());
+            let is_ordering = pass.as_ref().is_some_and(|pass| pass.gatherer.is_ordering());
             let placed = place(chunk, batch.length_bytes, view);
             let Some((group, stripe)) =
                 placed.filter(|(_, stripe)| !is_ordering || is_widest(stripe, batch.length_bytes, view))
@@ -380,47 +391,27 @@ impl Repacker {
         if let Some(batch) = ready.or_else(|| self.spill.next_batch(view)) {
             return Some(batch);
         }
-        let pass = pass?;
-        let from = pass.from.filter(|_| self.looks < LOOKS_PER_ROUND_MAX)?;
         // A frozen copy: nobody waits while it is read.
-        let table = view.table(Table::clone);
-        for remnant in table.remnants(from) {
-            let place = (remnant.inode, remnant.file_offset);
-            if pass.stretches.last().is_some_and(|last| (last.inode, last.bytes.end) <= place) {
-                break;
-            }
-            self.looks += 1;
-            if self.looks > LOOKS_PER_ROUND_MAX {
-                pass.from = Some(place);
-                return None;
-            }
-            if !pass.wants(&table, &remnant) || !table.is_settled(remnant.inode) {
-                continue;
-            }
-            let Some(record) = table.readable(remnant.run.chunk) else { continue };
-            let Some(fill) = table.fill(remnant.run.chunk) else { continue };
-            let file_bytes = table.get_attr(remnant.inode).map_or(0, |attr| attr.size_bytes);
-            if !pass.batch.push(&remnant, &Source { record: &record, fill, file_bytes }) {
-                pass.from = Some(place);
-                return Some(std::mem::take(&mut pass.batch));
-            }
-        }
-        pass.from = None;
-        Some(std::mem::take(&mut pass.batch)).filter(|batch| !batch.moves.is_empty())
+        pass?.gatherer.next_batch(&view.table(Table::clone), &mut self.looks)
     }
 
     /// Ends a pass that has nothing more to order, or of which too much has failed. True if the next one is to follow at once.
     fn end_pass(&mut self, view: &impl View) -> bool {
-        let has_ended = |pass: &mut Pass| pass.from.is_none() || pass.failures > FAILURES_MAX;
+        let has_ended = |pass: &mut Pass| pass.gatherer.is_done() || pass.failures > FAILURES_MAX;
         let Some(pass) = self.pass.take_if(has_ended) else { return false };
-        let Pass { chunks, stretches, failures, stuck_bytes, repacked_count, is_partial, is_out_of_space, .. } = pass;
-        let (volume, chunks) = (view.volume(), chunks.len());
+        let Pass { gatherer, failures, stuck_bytes, repacked_count, is_partial, is_out_of_space, .. } = pass;
+        let (volume, chunks) = (view.volume(), gatherer.chunks_count());
         tracing::info!(%volume, chunks, repacked_count, failures, is_out_of_space, "repack pass finished");
         self.ready.take_if(|batch| !batch.is_spill());
-        if !stretches.is_empty() {
-            self.orderer.ended(view.now_ms(), std::mem::take(&mut self.unreadable), repacked_count == 0);
+        if gatherer.is_ordering() {
+            let has_shared = !gatherer.shared.is_empty();
+            // Shared chunks may have crowded out other files, which the next look finds.
+            self.surveyed.take_if(|_| has_shared);
+            let excluded = std::mem::take(&mut self.unreadable).into_iter().chain(gatherer.shared);
+            self.orderer.ended(view.now_ms(), excluded, repacked_count == 0 && !has_shared);
             return false;
         }
+        self.hidden.recount(&view.table(Table::clone));
         self.stuck_bytes = stuck_bytes;
         let outcome = Outcome { has_repacked: repacked_count > 0, is_out_of_space, is_partial };
         self.pacing.ended(view.now_ms(), outcome, &self.patience)
@@ -434,12 +425,5 @@ impl Repacker {
         if let Some(pass) = &mut self.pass {
             pass.failures = FAILURES_MAX + 1;
         }
-    }
-}
-
-impl Pass {
-    fn wants(&self, table: &Table, remnant: &Remnant) -> bool {
-        self.chunks.binary_search(&remnant.run.chunk).is_ok()
-            || (splits::is_within(&self.stretches, remnant) && splits::is_movable(table, remnant))
     }
 }

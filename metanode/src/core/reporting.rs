@@ -181,6 +181,7 @@ pub(crate) fn table_report(
         inodes_count: stat.inodes,
         holds_count: table.holds_count(),
         retained_bytes: table.retained_bytes(),
+        replications: table.policy().replication_reports(),
         groups_count: capacity.groups_count,
         ready: table.configuration().is_some() && capacity.open_bytes > 0,
         feature_level: table.feature_level(),

@@ -1,6 +1,7 @@
 //! A leader's work for its table: configuration, spare block groups, silent sessions, orphans. Pulled: each step is
 //! done by the caller, its outcome told, the next step asked for, until the round rests.
 
+use super::chores::Chores;
 use super::known::Known;
 use super::view::View;
 use crate::table::{Configuration, FEATURE_LEVEL, MOVED_DISKS_LEVEL, Member, Table};
@@ -12,6 +13,7 @@ use holdfast_proto::meta::{
     AddGroups, BlockGroup, Code, Configure, ExpireHolds, ExpireSessions, FreeDead, GroupSlot, GroupState, MoveDisk,
     MutateResponse, RaiseFeatureLevel, ReapOrphans, SetGroupState,
 };
+use holdfast_proto::volume::manage::Change;
 use std::collections::VecDeque;
 
 /// Pause between a leader's rounds.
@@ -63,6 +65,7 @@ enum Stage {
     FindOrphans,
     Reap,
     FreeDead,
+    Chores,
     Rest,
 }
 
@@ -76,6 +79,8 @@ enum Proposed {
     Groups(usize),
     Orphans(Vec<u64>),
     Dead,
+    Snapshot(String),
+    Chore,
 }
 
 /// The upkeep of one table. A round begins with the first [`Upkeep::next`] after a rest, behind a read barrier: the state is
@@ -100,6 +105,7 @@ pub(crate) struct Upkeep {
     /// Retained chunk after which the next round goes on.
     retained_after: ChunkId,
     dead_entries: usize,
+    chores: Chores,
     /// Versions of block groups and of news by which no disk had moved.
     followed: (u64, u64),
     /// Configuration that the table refused: it is proposed and complained of once.
@@ -127,6 +133,7 @@ impl Upkeep {
                 Stage::FindOrphans => self.find_orphans(view),
                 Stage::Reap => self.reap(view),
                 Stage::FreeDead => self.free_dead(view),
+                Stage::Chores => self.next_chore(view),
                 Stage::Rest => {
                     (self.stage, self.dead_entries) = (Stage::Configure, 0);
                     return Step::Rest;
@@ -147,6 +154,7 @@ impl Upkeep {
                 && table.inodes_with_dead(1).is_empty()
                 // No timer wakes a sleeping table when a hold expires.
                 && table.retained_bytes() == 0
+                && !table.has_chores()
                 && table.groups_to_switch().is_empty()
         };
         self.stage == Stage::Configure && view.table(is_quiet) && groups_wanted(view).is_none()
@@ -179,7 +187,12 @@ impl Upkeep {
                 self.stage = Stage::FreeDead;
             }
             (Proposed::Dead, None) => self.stage = Stage::Rest,
-            (Proposed::Nothing | Proposed::Dead, _)
+            (Proposed::Snapshot(_) | Proposed::Chore, None) => self.chores.end_round(),
+            (Proposed::Snapshot(name), Some(code)) if !matches!(code, Code::Ok | Code::Unavailable) => {
+                tracing::warn!(%volume, name, ?code, reason = answer.map(|it| &it.detail), "cannot take a scheduled snapshot");
+                self.chores.pause_snapshots(view.now_ms());
+            }
+            (Proposed::Nothing | Proposed::Dead | Proposed::Snapshot(_) | Proposed::Chore, _)
             | (Proposed::Configure(_) | Proposed::Level(_) | Proposed::Groups(_), None) => {}
         }
     }
@@ -341,11 +354,21 @@ impl Upkeep {
         None
     }
 
+    fn next_chore(&mut self, view: &mut impl View) -> Option<Step> {
+        let Some(change) = self.chores.next(view) else {
+            self.stage = Stage::Rest;
+            return None;
+        };
+        self.proposed =
+            if let Change::TakeSnapshot(it) = &change { Proposed::Snapshot(it.name.clone()) } else { Proposed::Chore };
+        Some(Step::Propose(Op::Maintain(change.into())))
+    }
+
     /// Frees in steps what truncations and commits of badly split files left (docs/internals/decisions/0012).
     fn free_dead(&mut self, view: &impl View) -> Option<Step> {
         let inodes = view.table(|table| table.inodes_with_dead(DEAD_INODES_PER_ENTRY_MAX));
         if inodes.is_empty() || self.dead_entries == DEAD_ENTRIES_PER_ROUND_MAX {
-            self.stage = Stage::Rest;
+            self.stage = Stage::Chores;
             return None;
         }
         self.dead_entries += 1;

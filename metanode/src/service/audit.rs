@@ -7,6 +7,7 @@ use holdfast_common::VolumeId;
 use holdfast_proto::MetaRequest;
 use holdfast_proto::meta::change_hold::Change;
 use holdfast_proto::meta::mutation::Op;
+use holdfast_proto::volume::{Account, manage};
 
 /// `None` for a request that is not recorded. The volume managers record the beginning of an import.
 pub(super) fn action_of(context: &Context<RealPlatform>, request: &MetaRequest) -> Option<String> {
@@ -27,8 +28,41 @@ pub(super) fn action_of(context: &Context<RealPlatform>, request: &MetaRequest) 
             Op::ChangeHold(hold) if matches!(hold.change, Some(Change::Release(_))) => {
                 describe(request.volume, &|_| Some(format!("release hold {:016x}", hold.hold)))
             }
+            Op::Manage(op) => describe(request.volume, &|table| managed(op.change.as_ref()?, table)),
             _ => None,
         },
         _ => None,
+    }
+}
+
+/// The rounds of replication are left out: they would fill the log.
+fn managed(change: &manage::Change, table: &Table) -> Option<String> {
+    use manage::Change::*;
+    let account = |it: Account| format!("{:?} {}", it.kind(), it.id).to_lowercase();
+    let snapshot = |verb, it: &holdfast_proto::volume::Snapshot| {
+        (!it.origin.starts_with("replication")).then(|| format!("{verb} snapshot {:?}", it.name))
+    };
+    match change {
+        SetPolicy(new) => {
+            let [old, new] = [table.policy(), new].map(|it| {
+                let names = Vec::from_iter(it.replications.iter().map(|it| &it.name));
+                format!(
+                    "set mode {}, trash {} s, feed {} and replications {names:?}",
+                    it.mode().as_str_name(),
+                    it.trash_s,
+                    it.has_feed
+                )
+            });
+            (old != new).then_some(new)
+        }
+        SetQuota(it) => {
+            Some(format!("limit to {} bytes and {} inodes {}", it.limit_bytes, it.limit_inodes, account(it.account?)))
+        }
+        RemoveQuota(it) => Some(format!("remove the quota of {}", account(*it))),
+        TakeSnapshot(it) => snapshot("create", it),
+        DeleteSnapshot(id) => snapshot("delete", table.snapshots_from(*id).next().filter(|it| it.id == *id)?),
+        SetSchedule(it) => Some(format!("keep {} snapshots in schedule {:?}", it.keep_count, it.name)),
+        Purge(it) => Some(format!("purge {} entries from the trash", it.ids.len())),
+        RaiseBarrier(_) | PassBarrier(_) | Restore(_) | CountQuota(_) | MergeHistory(_) => None,
     }
 }

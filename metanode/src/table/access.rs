@@ -9,23 +9,25 @@ use super::records::Inode;
 use bytes::Bytes;
 use holdfast_common::mode::{SET_GID, SUID_SGID};
 use holdfast_common::{InodeFlags, InodeId, SessionId};
-use holdfast_proto::DENIED;
 use holdfast_proto::lease::LockAction;
 use holdfast_proto::meta::{
     Code, CreateNode, Kind, MutateResponse, ReadResponse, Rename, SetAttr, mutation, read_request,
 };
 use holdfast_proto::security::Limits;
+use holdfast_proto::snapshots::tag_of;
+use holdfast_proto::{CROSSING, DENIED, READ_ONLY};
 
 const READ: u32 = 4;
 const WRITE: u32 = 2;
 const SEARCH: u32 = 1;
 const STICKY: u32 = 0o1000;
 
-/// A refusal, with a reason if a credential's limits are the cause.
+/// A refusal, with a reason if its code says too little.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Denial {
     pub(crate) code: Code,
-    reason: Option<&'static str>,
+    /// A prefix that selects the errno, and a text.
+    reason: Option<(&'static str, &'static str)>,
 }
 
 impl Denial {
@@ -34,7 +36,19 @@ impl Denial {
     const SQUASHED: Self = Self::new(Code::NotPermitted, "the credential has no root privileges");
 
     pub(crate) const fn new(code: Code, reason: &'static str) -> Self {
-        Self { code, reason: Some(reason) }
+        Self { code, reason: Some((DENIED, reason)) }
+    }
+
+    pub(super) fn read_only(reason: &'static str) -> Self {
+        Self { code: Code::NotPermitted, reason: Some((READ_ONLY, reason)) }
+    }
+
+    pub(super) fn crossing(reason: &'static str) -> Self {
+        Self { code: Code::NotSupported, reason: Some((CROSSING, reason)) }
+    }
+
+    pub(super) fn unless(holds: bool, code: Code, reason: &'static str) -> Check {
+        if holds { Ok(()) } else { Err(Self { code, reason: Some(("", reason)) }) }
     }
 
     pub(crate) const fn of(code: Code) -> Self {
@@ -47,7 +61,7 @@ impl Denial {
     }
 
     fn detail(self) -> String {
-        self.reason.map(|reason| format!("{DENIED}{reason}")).unwrap_or_default()
+        self.reason.map(|(prefix, text)| format!("{prefix}{text}")).unwrap_or_default()
     }
 }
 
@@ -117,6 +131,9 @@ impl Access<'_> {
 
     pub(crate) fn reaches(self, inode: InodeId) -> bool {
         let scope = InodeId(self.limits.directory);
+        if tag_of(inode) != 0 && !self.is_unlimited() {
+            return self.table.entrance_of(inode).is_some_and(|entrance| self.may_search(entrance));
+        }
         let is_same = |directory: Inode| directory.btime_ns == self.limits.directory_btime_ns;
         scope.0 == 0 || (self.table.ancestry.is_within(inode, scope) && self.table.directory(scope).is_ok_and(is_same))
     }
@@ -236,7 +253,7 @@ impl Access<'_> {
             Op::CloseSession(_) | Op::ReserveChunks(_) | Op::ReserveQuota(_) | Op::ReserveInodes(_) | Op::Refuse(_) => {
                 Ok(())
             }
-            // The others are applied without a session.
+            // The others are for administrators, or are applied without a session.
             _ => Err(Code::Invalid.into()),
         }
     }
@@ -277,6 +294,7 @@ impl Access<'_> {
             | Op::Resolve(_)
             | Op::ListKeys(_)
             | Op::ReadEvents(_)
+            | Op::Query(_)
             | Op::ListChunks(_)
             | Op::CheckTable(_)
             | Op::FindFiles(_)

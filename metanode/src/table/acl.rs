@@ -142,9 +142,9 @@ impl Table {
     fn keep_acl(&mut self, id: InodeId, kind: AclKind, acl: Option<Acl>) -> Outcome<()> {
         let probe = NameProbe::new(id, kind.xattr())?;
         self.known_mut(id)?.flags.set(kind.flag(), acl.is_some());
-        self.xattrs.remove(&probe);
+        self.take_xattr(id, kind.xattr());
         if let Some(acl) = acl {
-            self.xattrs.insert(probe.to_key(), acl.encode());
+            self.put_xattr(probe.to_key(), acl.encode());
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
-//! The way from an inode up to its directories, for sessions that are limited to one.
+//! The way from an inode up to its directories, for paths, quotas, and sessions that are limited to a directory.
 
 use super::hasher::{Digest, Hasher};
-use super::tree::{PackedTree, Unpack};
+use super::paths::Link;
+use super::tree::PackedTree;
 use super::{RestoreError, Table};
 use holdfast_common::InodeId;
 use holdfast_proto::meta::SessionOwner;
@@ -11,9 +12,9 @@ use std::ops::Bound::{Included, Unbounded};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ancestry {
-    /// (inode, directory) to the number of its names there. Derived from the dentries.
-    parents: PackedTree<(InodeId, InodeId), u64>,
-    /// The directories to which sessions are limited, with the number of those sessions. Derived from the sessions.
+    /// The names of each inode. Derived from the dentries.
+    parents: PackedTree<(InodeId, Link), ()>,
+    /// The directories that have a quota or to which sessions are limited, with the number of these. Derived.
     scopes: PackedTree<InodeId, u64>,
     /// (orphan, scope that held its last name). Its last parent would not do: that may be removed while the orphan is open.
     orphans: PackedTree<(InodeId, InodeId), ()>,
@@ -25,55 +26,90 @@ impl Digest for Ancestry {
     }
 }
 
-fn count<K: Unpack + Digest + Copy>(counts: &mut PackedTree<K, u64>, key: K, change: i64) {
-    match counts.get(&key).unwrap_or(0).saturating_add_signed(change) {
-        0 => _ = counts.remove(&key),
-        count => counts.insert(key, count),
-    }
-}
-
-/// The second parts of the keys that begin with `inode`.
-fn paired_with<V: Unpack + Digest>(
-    tree: &PackedTree<(InodeId, InodeId), V>,
-    inode: InodeId,
-) -> impl Iterator<Item = InodeId> {
-    tree.range(Included(&(inode, InodeId(0))), Unbounded)
-        .map_while(move |((first, second), _)| (first == inode).then_some(second))
-}
+/// Orphans that are searched for a scope.
+const SEARCHED_MAX: usize = 1 << 16;
 
 impl Ancestry {
-    pub(super) fn count_name(&mut self, inode: InodeId, parent: InodeId, change: i64) {
-        count(&mut self.parents, (inode, parent), change);
+    pub(super) fn add_link(&mut self, inode: InodeId, link: Link) {
+        self.parents.insert((inode, link), ());
+    }
+
+    pub(super) fn remove_link(&mut self, inode: InodeId, link: Link) {
+        self.parents.remove(&(inode, link));
+    }
+
+    pub(super) fn links(&self, inode: InodeId, from: Link) -> impl Iterator<Item = Link> {
+        self.parents
+            .range(Included(&(inode, from)), Unbounded)
+            .map_while(move |((owner, link), ())| (owner == inode).then_some(link))
+    }
+
+    /// Each directory once.
+    pub(super) fn parents_of(&self, inode: InodeId) -> impl Iterator<Item = InodeId> {
+        let mut from = Some(0);
+        std::iter::from_fn(move || {
+            let (parent, _) = self.links(inode, (InodeId(from?), 0)).next()?;
+            from = parent.0.checked_add(1);
+            Some(parent)
+        })
+    }
+
+    pub(super) fn count_scope(&mut self, directory: InodeId, change: i64) {
+        match self.scopes.get(&directory).unwrap_or(0).saturating_add_signed(change) {
+            0 => _ = self.scopes.remove(&directory),
+            count => self.scopes.insert(directory, count),
+        }
     }
 
     pub(super) fn count_session(&mut self, owner: &SessionOwner, change: i64) {
         if let Some(limits) = owner.limits.filter(|limits| limits.directory != 0) {
-            count(&mut self.scopes, InodeId(limits.directory), change);
+            self.count_scope(InodeId(limits.directory), change);
         }
+    }
+
+    /// The scopes among a directory and those above it.
+    pub(super) fn scopes_above(&self, directory: InodeId) -> impl Iterator<Item = InodeId> {
+        (self.scopes.len() > 0)
+            .then(|| self.upward(directory))
+            .into_iter()
+            .flatten()
+            .filter(|above| self.scopes.contains(above))
+    }
+
+    /// The scopes above an inode's names, or above its last one. They may repeat.
+    pub(super) fn scopes_of(&self, inode: InodeId) -> impl Iterator<Item = InodeId> {
+        self.parents_of(inode).flat_map(|parent| self.scopes_above(parent)).chain(self.last_scopes(inode))
+    }
+
+    fn last_scopes(&self, orphan: InodeId) -> impl Iterator<Item = InodeId> {
+        self.orphans
+            .range(Included(&(orphan, InodeId(0))), Unbounded)
+            .map_while(move |((owner, scope), ())| (owner == orphan).then_some(scope))
+    }
+
+    pub(super) fn may_have_orphans(&self, scope: InodeId) -> bool {
+        self.orphans.len() > SEARCHED_MAX || self.orphans.iter().any(|((_, its), ())| its == scope)
     }
 
     /// A directory and those above it. The bound guards against a cycle in a damaged table.
     fn upward(&self, directory: InodeId) -> impl Iterator<Item = InodeId> {
-        std::iter::successors(Some(directory), |below| paired_with(&self.parents, *below).next())
-            .take(self.parents.len() + 1)
+        std::iter::successors(Some(directory), |below| self.parents_of(*below).next()).take(self.parents.len() + 1)
     }
 
     /// Whether an inode is `scope`, has a name below it, or lost its last name there.
     pub(super) fn is_within(&self, inode: InodeId, scope: InodeId) -> bool {
         inode == scope
-            || paired_with(&self.parents, inode).any(|parent| self.upward(parent).any(|above| above == scope))
+            || self.parents_of(inode).any(|parent| self.upward(parent).any(|above| above == scope))
             || self.orphans.contains(&(inode, scope))
     }
 
     pub(super) fn add_orphan(&mut self, inode: InodeId, last_parent: InodeId) {
-        if self.scopes.len() > 0 {
-            let scopes: Vec<_> = self.upward(last_parent).filter(|above| self.scopes.contains(above)).collect();
-            scopes.into_iter().for_each(|scope| self.orphans.insert((inode, scope), ()));
-        }
+        let scopes: Vec<_> = self.scopes_above(last_parent).collect();
+        scopes.into_iter().for_each(|scope| self.orphans.insert((inode, scope), ()));
     }
 
     pub(super) fn remove_orphan(&mut self, inode: InodeId) {
-        let scopes: Vec<_> = paired_with(&self.orphans, inode).collect();
+        let scopes: Vec<_> = self.last_scopes(inode).collect();
         scopes.into_iter().for_each(|scope| _ = self.orphans.remove(&(inode, scope)));
     }
 
@@ -102,11 +138,13 @@ impl Table {
 
     pub(super) fn ancestry_is_consistent(&self) -> bool {
         let mut derived = Ancestry { orphans: self.ancestry.orphans.clone(), ..Ancestry::default() };
-        self.dentries.iter().for_each(|(key, dentry)| derived.count_name(dentry.inode, key.inode(), 1));
+        self.dentries.iter().for_each(|(key, dentry)| derived.add_link(dentry.inode, (key.inode(), dentry.cookie)));
+        self.quotas.directories().for_each(|directory| derived.count_scope(directory, 1));
         self.sessions
             .iter()
             .filter_map(|(_, session)| session.owner.as_ref())
             .for_each(|owner| derived.count_session(owner, 1));
-        derived == self.ancestry && derived.orphans.iter().all(|((inode, _), ())| self.is_orphan(inode))
+        derived == self.ancestry
+            && derived.orphans.iter().all(|((inode, _), ())| self.inodes.get(&inode).is_some_and(|it| it.nlink == 0))
     }
 }

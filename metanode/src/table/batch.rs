@@ -57,20 +57,23 @@ impl Table {
     fn apply_deferred(&mut self, change: &Deferred, session: SessionId, time_ns: i64) -> Outcome<()> {
         let op = change.op().ok_or(Code::Invalid)?;
         self.access_of(session).check_change(op)?;
+        self.check_mode(op, session, true)?;
         self.check_protection(op)?;
-        match op {
+        let response = match op {
             Op::Create(op)
                 if op.exclusive && !op.unnamed && self.session(session)?.inodes.contains(&change.new_inode) =>
             {
-                self.create_named(op, Some(InodeId(change.new_inode)), time_ns)?;
+                let created = self.create_named(op, Some(InodeId(change.new_inode)), time_ns)?;
                 self.session_mut(session)?.inodes.start = change.new_inode + 1;
-                Ok(())
+                Ok(created)
             }
-            Op::Unlink(op) => self.unlink(op, time_ns).map(drop),
-            Op::Rename(op) if op.whiteout.is_none() => self.rename(op, time_ns).map(drop),
-            Op::SetAttr(op) if op.size_bytes.is_none() => self.set_attr(op, time_ns).map(drop),
-            Op::SetAcl(op) => self.set_acl(op, time_ns).map(drop),
+            Op::Unlink(op) => self.unlink(op, time_ns),
+            Op::Rename(op) if op.whiteout.is_none() => self.rename(op, time_ns),
+            Op::SetAttr(op) if op.size_bytes.is_none() => self.set_attr(op, time_ns),
+            Op::SetAcl(op) => self.set_acl(op, time_ns),
             _ => Err(Code::Invalid.into()),
-        }
+        }?;
+        self.feed(op, &response, time_ns);
+        Ok(())
     }
 }

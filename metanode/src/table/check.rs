@@ -3,7 +3,7 @@
 use super::census::Stripes;
 use super::extents::{Layer, PAGE};
 use super::inline::{INLINE_ROOM_BYTES, weight};
-use super::records::{Body, Room};
+use super::records::{Body, Room, Run};
 use super::repack::Taken;
 use super::{HEALING_LEVEL, TAKEN_CHUNKS, Table};
 use holdfast_common::limits::{FILE_BYTES_MAX, FIRST_COOKIE, SESSION_IN_FLIGHT_MAX};
@@ -46,6 +46,10 @@ impl Table {
         self.check_taken()?;
         self.check_owed()?;
         ensure(self.holds_are_consistent(), || "export holds do not match their totals".into())?;
+        ensure(self.quotas_are_consistent(), || "the usage of a quota differs from a recount".into())?;
+        ensure(self.history_is_consistent(), || "the records of snapshots do not match".into())?;
+        let is_known = |inode| self.inodes.contains(&InodeId(inode));
+        ensure(self.trash.entries_from(0).all(|it| is_known(it.inode)), || "the trash names a missing inode".into())?;
         self.check_sums()
     }
 
@@ -134,7 +138,7 @@ impl Table {
                 _ => names,
             };
             ensure(inode.nlink == nlink, || format!("inode {id} says nlink {}, has {nlink}", inode.nlink))?;
-            ensure(self.orphans.contains(&id) == (nlink == 0), || {
+            ensure(self.orphans.contains(&id) == (nlink == 0 && !self.trash.has(id)), || {
                 format!("inode {id} with nlink {nlink} as an orphan")
             })?;
         }
@@ -185,21 +189,24 @@ impl Table {
             let end = run.end(offset);
             ensure(offset >= last_end, || format!("extents of inode {last_id} overlap at {offset}"))?;
             ensure(self.inodes.contains(&id), || format!("extents of inode {id}, which is not there"))?;
-            let inline = self.inline.get(&run.chunk);
-            let inline =
-                inline.filter(|chunk| chunk.inode == id && chunk.span.start <= offset && end <= chunk.span.end);
-            let chunk_bytes = self.chunks.get(&run.chunk).map(|chunk| chunk.length_bytes as usize);
-            let chunk_bytes = chunk_bytes.or(inline.map(|chunk| chunk.inline.data.len()));
-            ensure(
-                chunk_bytes.is_some_and(|bytes| run.chunk_offset as usize + run.length_bytes as usize <= bytes),
-                || format!("inode {id} at {offset} lies outside chunk {}", run.chunk),
-            )?;
+            ensure(self.lies_in_chunk(id, offset, run), || {
+                format!("inode {id} at {offset} lies outside chunk {}", run.chunk)
+            })?;
             ensure(run.length_bytes > 0, || format!("inode {id} has an empty extent at {offset}"))?;
             let (first_page, end_page) = ((offset / PAGE).max(last_page), end.div_ceil(PAGE));
             *pages.entry(id).or_default() += end_page.saturating_sub(first_page);
             last = (id, end, end_page.max(last_page));
         }
         Ok(())
+    }
+
+    pub(super) fn lies_in_chunk(&self, id: InodeId, offset: u64, run: Run) -> bool {
+        let inline = self.inline.get(&run.chunk);
+        let inline =
+            inline.filter(|chunk| chunk.inode == id && chunk.span.start <= offset && run.end(offset) <= chunk.span.end);
+        let chunk_bytes = self.chunks.get(&run.chunk).map(|chunk| chunk.length_bytes as usize);
+        let chunk_bytes = chunk_bytes.or(inline.map(|chunk| chunk.inline.data.len()));
+        chunk_bytes.is_some_and(|bytes| run.chunk_offset as usize + run.length_bytes as usize <= bytes)
     }
 
     /// Dead intervals are apart and not adjacent, and each fresh extent lies in one.
@@ -240,7 +247,7 @@ impl Table {
     /// Bytes of each chunk that extents name, and one for export holds if it is retained.
     fn named_bytes(&self) -> BTreeMap<ChunkId, u64> {
         let mut live: BTreeMap<ChunkId, u64> = BTreeMap::new();
-        for (_, run) in self.extents.iter().chain(self.fresh.iter()) {
+        for (_, run) in self.extents.iter().chain(self.fresh.iter()).chain(self.history.data_from(Default::default())) {
             *live.entry(run.chunk).or_default() += u64::from(run.length_bytes);
         }
         self.holds.retained_chunks().for_each(|chunk| *live.entry(chunk).or_default() += 1);
@@ -310,7 +317,7 @@ impl Table {
     }
 
     fn check_sessions(&self) -> Check {
-        let mut reserved = 0;
+        let mut reserved: u64 = self.quotas.reservations().map(|it| it.bytes).sum();
         let mut next_free = 0;
         let mut ranges: Vec<_> = Vec::new();
         for (id, session) in self.sessions.iter() {

@@ -9,7 +9,7 @@ use super::level::CONTENTION_LEVEL;
 use super::records::{Chunk, Group, Inode, Run};
 use super::{Broken, Fault, Outcome, Table};
 use crate::sabotage::Sabotage;
-use holdfast_common::limits::{COMMIT_EXTENTS_MAX, FILE_BYTES_MAX, PAGE_BYTES, SHARDS_MAX};
+use holdfast_common::limits::{COMMIT_EXTENTS_MAX, FILE_BYTES_MAX, SHARDS_MAX};
 use holdfast_common::{ChunkId, Epoch, GroupId, InodeId, Nonce, SessionId};
 use holdfast_erasure::geometry;
 use holdfast_proto::meta::{ChunkRecord, Code, Commit, CommitResult, Extent, FileCommit, Kind, MutateResponse};
@@ -187,9 +187,8 @@ impl Table {
             None => check_extents(&file.extents, size_bytes, verdicts)?,
         }
         let ranges = file.extents.iter().map(|extent| (extent.file_offset, extent.file_offset + extent.length_bytes));
-        // Counting takes a descent of the tree for each extent.
-        let more_pages = if self.quota_bytes() > 0 { self.newly_mapped_pages(id, ranges.clone()) } else { 0 };
-        self.consume_quota(session, file.quota_bytes, more_pages)?;
+        self.check_commit(session, file)?;
+        self.consume_quota(session, file)?;
         for extent in &file.extents {
             let length_bytes = u32::try_from(extent.length_bytes).map_err(|_| Code::Invalid)?;
             let span = extent.file_offset..extent.file_offset + extent.length_bytes;
@@ -214,20 +213,6 @@ impl Table {
         }
         Ok(CommitResult { code: Code::Ok.into(), attr: Some(inode.attr(id)) })
     }
-
-    /// Turns reservation into use. What the reservation covers is never refused; what goes beyond it must fit.
-    fn consume_quota(&mut self, session: SessionId, offered_bytes: u64, more_pages: u64) -> Outcome<()> {
-        let reserved = self.session(session)?.reserved_bytes;
-        let consumed = offered_bytes.min(reserved);
-        let rest = self.counters.reserved_bytes - consumed;
-        let covered = more_pages.saturating_mul(PAGE_BYTES.into()) <= consumed;
-        if !covered && !self.fits_quota(rest, more_pages) {
-            return Err(Code::Quota.into());
-        }
-        self.counters.reserved_bytes = rest;
-        self.session_mut(session)?.reserved_bytes = reserved - consumed;
-        Ok(())
-    }
 }
 
 /// The commit, shifted so that it begins where the file ends.
@@ -243,6 +228,7 @@ fn at_end(file: &FileCommit, inode: &Inode) -> FileCommit {
             .collect(),
         size_at_least: shift(file.size_at_least),
         inline: file.inline.clone(),
+        payer: file.payer.clone(),
         ..*file
     }
 }

@@ -9,6 +9,7 @@ use super::records::Run;
 use super::{Outcome, Table};
 use holdfast_common::InodeId;
 use holdfast_proto::meta::{Code, CopyRange, MutateResponse};
+use holdfast_proto::snapshots::tag_of;
 
 /// Most extents that one entry copies: 4 GiB of a file that was written in one go.
 const EXTENTS_MAX: usize = 1024;
@@ -44,6 +45,10 @@ impl Table {
     fn plan_copy(&self, op: &CopyRange) -> Outcome<(Vec<(u64, Run)>, u64)> {
         let (id, from) = (InodeId(op.inode), InodeId(op.from_inode));
         let source = self.inode(from)?;
+        // A snapshot holds no data outside its directory.
+        if tag_of(from) != 0 && self.entrance_of(from).is_none() {
+            return Err(Code::Stale.into());
+        }
         may_have_size(source.kind, 0)?;
         let wanted_bytes = op.length_bytes.min(source.size_bytes.saturating_sub(op.from_offset));
         may_have_size(self.inode(id)?.kind, op.offset.saturating_add(wanted_bytes))?;

@@ -12,6 +12,7 @@ use super::records::Run;
 use super::{Broken, Outcome, Table, broken};
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_proto::meta::{Code, FreeDead, MutateResponse};
+use holdfast_proto::snapshots::tag_of;
 use std::ops::{Bound, Range};
 
 /// Most pieces of files that one entry takes away: some milliseconds of apply. Of the build, not of the contents.
@@ -79,7 +80,12 @@ impl Table {
         let base = (!is_masked).then(|| intersecting(&self.extents, inode, from, to));
         let base = base.into_iter().flatten().map(|(offset, run)| LiveRun { offset, run, layer: Layer::Base });
         let masked = is_masked.then_some(Masked { table: self, inode, at: from, to });
-        base.chain(masked.into_iter().flatten())
+        let past = (tag_of(inode) != 0).then(|| self.past_runs(inode, from..to)).into_iter().flatten();
+        base.chain(masked.into_iter().flatten()).chain(past.map(|(offset, run)| LiveRun {
+            offset,
+            run,
+            layer: Layer::Base,
+        }))
     }
 
     pub(super) fn has_dead(&self, inode: InodeId) -> bool {
@@ -254,15 +260,12 @@ impl Table {
             let goes_on = before.chunk_offset + before.length_bytes == run.chunk_offset;
             *owner == inode && before.end(*start) == offset && before.chunk == run.chunk && goes_on
         });
-        let Some(((_, start), _)) = before else {
-            return self.insert_run(Layer::Base, inode, offset, run);
-        };
-        let mut joined = run;
-        for (_, before) in self.take_runs(Layer::Base, inode, start, offset)? {
-            joined.chunk_offset = before.chunk_offset;
-            joined.length_bytes += before.length_bytes;
+        self.insert_run(Layer::Base, inode, offset, run)?;
+        if let Some((key, before)) = before {
+            self.extents.remove(&(inode, offset));
+            self.extents.insert(key, Run { length_bytes: before.length_bytes + run.length_bytes, ..before });
         }
-        self.insert_run(Layer::Base, inode, start, joined)
+        Ok(())
     }
 
     /// Takes away at most so many dead intervals of an inode that is going and has no extents, and says whether none is

@@ -243,6 +243,11 @@ impl Table {
             owed,
             departed,
             holds,
+            governance,
+            quotas,
+            trash,
+            history,
+            scratch: _,
             pieces_max: _,
             broken_rule: _,
         } = self;
@@ -282,6 +287,12 @@ impl Table {
         }
         if counters.feature_level >= OBJECTS_LEVEL {
             events.feed(&mut to);
+        }
+        if self.has_rules() {
+            governance.feed(&mut to);
+            quotas.feed(&mut to);
+            trash.feed(&mut to);
+            history.feed(&mut to);
         }
         to.finish()
     }

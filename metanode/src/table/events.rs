@@ -3,7 +3,7 @@
 
 use super::level::OBJECTS_LEVEL;
 use super::{RestoreError, Table};
-use holdfast_proto::meta::{Event, ObjectEvent};
+use holdfast_proto::meta::Event;
 use prost::Message as _;
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -12,13 +12,13 @@ pub(super) const EVENTS_MAX: u64 = 1 << 16;
 pub(super) const EVENT_BYTES_MAX: usize = 1536;
 
 impl Table {
-    fn last_event(&self) -> u64 {
+    pub(super) fn last_event(&self) -> u64 {
         self.events.at_or_before(&u64::MAX).map_or(0, |(sequence, _)| sequence)
     }
 
-    pub(super) fn append_event(&mut self, object: &ObjectEvent, time_ns: i64) {
+    pub(super) fn append_event(&mut self, event: Event) {
         let sequence = self.last_event().saturating_add(1);
-        self.events.insert(sequence, Event { sequence, time_ns, object: Some(object.clone()) }.encode_to_vec().into());
+        self.events.insert(sequence, Event { sequence, ..event }.encode_to_vec().into());
         self.events.remove(&sequence.saturating_sub(EVENTS_MAX));
     }
 

@@ -4,7 +4,8 @@
 //! allocated (R29). Live bytes of a chunk are the bytes that extents name (R11); the operation that takes the last one puts the
 //! chunk on the freed list. Which extents readers see is next door (`dead`).
 
-use super::records::Run;
+use super::item::Part;
+use super::records::{HOLE, Run};
 use super::tree::PackedTree;
 use super::{Broken, Outcome, Table, broken};
 use crate::sabotage::Sabotage;
@@ -60,6 +61,24 @@ pub(super) fn intersecting(runs: &Runs, inode: InodeId, from: u64, to: u64) -> i
     before.into_iter().flatten().map(|((_, offset), run)| (offset, run)).chain(last)
 }
 
+/// Removes the part of an extent that lies in the range, and returns it.
+pub(super) fn split_off(
+    runs: &mut Runs,
+    inode: InodeId,
+    (offset, run): (u64, Run),
+    Range { start: from, end: to }: Range<u64>,
+) -> Result<(u64, Run), Broken> {
+    if offset < from {
+        runs.insert((inode, offset), run.part(offset, offset, from)?.1);
+    } else {
+        runs.remove(&(inode, offset));
+    }
+    if run.end(offset) > to {
+        runs.insert((inode, to), run.part(offset, to, run.end(offset))?.1);
+    }
+    run.part(offset, from, to)
+}
+
 /// Count of the pages of `from..to` that no extent touches, given that none has bytes in the range: only the first and
 /// the last page can be touched from outside.
 fn pages_of_hole(runs: &Runs, inode: InodeId, from: u64, to: u64) -> u64 {
@@ -94,6 +113,9 @@ impl Table {
     /// Adds an extent where its tree has none. Live bytes of the chunk are the caller's.
     pub(super) fn insert_run(&mut self, layer: Layer, inode: InodeId, offset: u64, run: Run) -> Result<(), Broken> {
         let pages = pages_of_hole(self.layer(layer), inode, offset, run.end(offset));
+        if layer == Layer::Base {
+            self.preserve_run(inode, offset, Run { chunk: HOLE, ..run })?;
+        }
         self.layer_mut(layer).insert((inode, offset), run);
         self.change_mapped_pages(inode, pages, 0)
     }
@@ -116,19 +138,13 @@ impl Table {
         &mut self,
         layer: Layer,
         inode: InodeId,
-        (offset, run): (u64, Run),
-        Range { start: from, end: to }: Range<u64>,
+        extent: (u64, Run),
+        bytes: Range<u64>,
     ) -> Result<(u64, Run), Broken> {
-        let runs = self.layer_mut(layer);
-        if offset < from {
-            runs.insert((inode, offset), run.part(offset, offset, from)?.1);
-        } else {
-            runs.remove(&(inode, offset));
+        let (start, part) = split_off(self.layer_mut(layer), inode, extent, bytes)?;
+        if layer == Layer::Base {
+            self.preserve_run(inode, start, part)?;
         }
-        if run.end(offset) > to {
-            runs.insert((inode, to), run.part(offset, to, run.end(offset))?.1);
-        }
-        let (start, part) = run.part(offset, from, to)?;
         let pages = pages_of_hole(self.layer(layer), inode, start, part.end(start));
         self.change_mapped_pages(inode, 0, pages)?;
         Ok((start, part))
@@ -263,6 +279,7 @@ impl Table {
             self.orphans.remove(&id);
             self.ancestry.remove_orphan(id);
             self.inodes.remove(&id);
+            self.history.removed(id, Part::Inode, &[]);
         }
         Ok(MutateResponse::default())
     }

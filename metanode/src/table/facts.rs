@@ -1,7 +1,6 @@
 //! State of an inode as the holder of a lease caches it.
 
 use super::Table;
-use super::key::NameProbe;
 use super::records::Body;
 use bytes::Bytes;
 use holdfast_common::{FileOffset, InodeId};
@@ -34,7 +33,7 @@ impl Table {
     /// The entry of a name; its inode is 0 if there is none.
     pub(crate) fn entry(&self, parent: InodeId, name: &Bytes) -> DirectoryEntry {
         let absent = DirectoryEntry { name: name.clone(), ..DirectoryEntry::default() };
-        match NameProbe::new(parent, name).ok().and_then(|probe| self.dentries.get(&probe)) {
+        match self.dentry(parent, name) {
             Some(dentry) => {
                 DirectoryEntry { inode: dentry.inode.0, kind: dentry.kind.into(), cookie: dentry.cookie, ..absent }
             }

@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use holdfast_common::{ChunkId, DiskId, GroupId, InodeId, NodeId, SessionId};
 use holdfast_proto::meta::{GroupState, Kind};
+use holdfast_proto::snapshot::Governance;
+use holdfast_proto::volume::{Quota, Schedule, Snapshot};
 
 /// Odd, of no pattern: SplitMix64's.
 const MULTIPLIER: u64 = 0xBF58_476D_1CE4_E5B9;
@@ -100,3 +102,23 @@ impl Digest for Bytes {
         to.bytes(self);
     }
 }
+
+impl Digest for Option<Bytes> {
+    fn feed(&self, to: &mut Hasher) {
+        to.word(self.is_some().into());
+        self.iter().for_each(|bytes| bytes.feed(to));
+    }
+}
+
+/// A new field of one of these needs a feature level.
+macro_rules! feed_as_encoded {
+    ($($type:ty),*) => {
+        $(impl Digest for $type {
+            fn feed(&self, to: &mut Hasher) {
+                to.bytes(&prost::Message::encode_to_vec(self));
+            }
+        })*
+    };
+}
+
+feed_as_encoded!(Governance, Quota, Schedule, Snapshot);

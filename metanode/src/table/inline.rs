@@ -118,8 +118,11 @@ impl Table {
         for (id, InlineChunk { inode, span, .. }) in
             self.inline.iter().filter(|(_, chunk)| self.is_settled(chunk.inode))
         {
-            let own = intersecting(&self.extents, *inode, span.start, span.end).filter(|(_, run)| run.chunk == *id);
-            remnants.extend(own.map(|(file_offset, run)| Remnant { inode: *inode, file_offset, run }));
+            let past = self.history.all_layers(*inode).map(|layer| (&self.history.extents, layer));
+            for (runs, inode) in past.chain([(&self.extents, *inode)]) {
+                let own = intersecting(runs, inode, span.start, span.end).filter(|(_, run)| run.chunk == *id);
+                remnants.extend(own.map(|(file_offset, run)| Remnant { inode, file_offset, run }));
+            }
         }
         remnants.sort_unstable_by_key(|remnant| (remnant.inode, remnant.file_offset));
         remnants

@@ -78,11 +78,10 @@ impl Table {
         loss
     }
 
-    /// One path of each of these files. Reads all names.
+    /// One path of each of these files.
     #[must_use]
     pub fn paths(&self, files: &[InodeId]) -> Vec<Bytes> {
-        let names = self.names_above(&files.iter().copied().collect());
-        files.iter().map(|inode| super::inspect::path(*inode, &names)).collect()
+        files.iter().map(|inode| self.path_of(*inode).map(super::inspect::absolute).unwrap_or_default()).collect()
     }
 
     /// Without its inline chunks, which the table itself contains.

@@ -83,6 +83,10 @@ impl NameProbe {
         &self.bytes[..self.length]
     }
 
+    pub(crate) fn name(&self) -> &[u8] {
+        &self.as_bytes()[PREFIX_BYTES..]
+    }
+
     pub(crate) fn to_key(&self) -> NameKey {
         NameKey(self.as_bytes().into())
     }

@@ -53,7 +53,7 @@ impl Table {
     ) -> Children<impl Iterator<Item = (NameKey, Dentry)> + use<'a>> {
         let head = &from[..from.iter().position(|byte| *byte == b'/').map_or(from.len(), |slash| slash + 1)];
         let passed = (1..head.len()).filter(|length| head[*length] <= b'/').filter_map(|length| {
-            let dentry = self.dentries.get(&NameProbe::new(directory, &head[..length]).ok()?)?;
+            let dentry = self.dentry(directory, &head[..length])?;
             (dentry.kind == Kind::Directory).then(|| ([&head[..length], b"/"].concat(), dentry))
         });
         let start = NameProbe::new(directory, &head[..head.len().min(NAME_BYTES_MAX)])
@@ -62,6 +62,7 @@ impl Table {
             .dentries
             .range(Included(&start), Unbounded)
             .take_while(move |(key, _)| key.inode() == directory)
+            .chain(self.past_names(directory, start.name()))
             .peekable();
         // The probe may have been cut.
         names.next_if(|(key, _)| key.name() < head);

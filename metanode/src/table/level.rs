@@ -25,6 +25,7 @@
 //! | 14 | reserved inode numbers and batches of deferred changes. Leaders lease byte ranges |
 //! | 15 | sessions belong to credentials, which may limit them to a directory or squash root |
 //! | 16 | transactions, object records and events |
+//! | 17 | modes, barriers, quotas of directories and owners, trash, snapshots, the change feed |
 
 use super::{Outcome, Table, broken};
 use holdfast_proto::meta::mutation::Op;
@@ -48,6 +49,8 @@ pub(super) const BATCH_LEVEL: u32 = 14;
 const OWNERS_LEVEL: u32 = 15;
 /// The level of decision 45.
 pub(super) const OBJECTS_LEVEL: u32 = 16;
+/// The level of decisions 47 and 48.
+pub(super) const RULES_LEVEL: u32 = 17;
 
 impl Table {
     pub(crate) fn has_owners(&self) -> bool {
@@ -81,6 +84,8 @@ impl Table {
             Op::ChangeHold(_) => HOLDS_LEVEL,
             Op::ReserveInodes(_) | Op::Batch(_) => BATCH_LEVEL,
             Op::Transact(_) => OBJECTS_LEVEL,
+            Op::Manage(_) => RULES_LEVEL,
+            Op::ReserveQuota(op) if !op.payer.is_empty() => RULES_LEVEL,
             _ => 0,
         };
         if self.feature_level() < needed { Err(Code::NotSupported) } else { Ok(()) }
@@ -95,6 +100,7 @@ impl Table {
                 *if_owner = None;
             }
             Op::OpenSession(open) if self.feature_level() < FENCING_LEVEL => open.fences_below = None,
+            Op::Commit(op) if !self.has_rules() => op.files.iter_mut().for_each(|file| file.payer = None),
             _ => {}
         }
     }

@@ -1,5 +1,6 @@
 //! Names: create, link, unlink, and the dentry plumbing under them and rename.
 
+use super::item::{Item, Part};
 use super::key::{NameKey, NameProbe, dentry_probe};
 use super::records::{Body, Dentry, Inode};
 use super::tree::Unpacked;
@@ -8,6 +9,8 @@ use holdfast_common::limits::{DIRECTORY_BYTES, FIRST_COOKIE, LINKS_MAX, SYMLINK_
 use holdfast_common::mode::SET_GID;
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::{Attr, Code, CreateNode, Kind, Link, MutateResponse, Unlink};
+use holdfast_proto::snapshots::tag_of;
+use holdfast_proto::volume::{Account, AccountKind};
 use std::ops::Bound;
 
 impl Table {
@@ -58,8 +61,13 @@ impl Table {
                 inode.mode |= SET_GID;
             }
         }
+        // Higher numbers belong to snapshots.
+        if tag_of(reserved.unwrap_or(self.next_inode())) != 0 {
+            return Err(Code::NoSpace.into());
+        }
         let id = reserved.unwrap_or(InodeId(self.counters.next_inode));
         self.counters.next_inode += u64::from(reserved.is_none());
+        self.before_change(id);
         self.inodes.insert(id, inode);
         self.inherit_acl(id, op)?;
         Ok(id)
@@ -117,15 +125,16 @@ impl Table {
         match (op.directory, dentry.kind == Kind::Directory) {
             (true, false) => return Err(Code::NotDirectory.into()),
             (false, true) => return Err(Code::IsDirectory.into()),
-            (true, true) if !self.is_empty_directory(dentry.inode) => return Err(Code::NotEmpty.into()),
+            (true, true) if !self.is_removable(dentry.inode) => return Err(Code::NotEmpty.into()),
             (true, true) | (false, false) => {}
         }
         self.remove_name(parent_id, &probe, now_ns)?;
+        self.trash_name(parent_id, &op.name, dentry.inode, now_ns);
         let attr = self.drop_link(dentry.inode, parent_id, now_ns)?;
         Ok(MutateResponse { other_attr: Some(attr), ..MutateResponse::default() })
     }
 
-    /// Takes one name's link away; the last one makes an orphan, always: only the leader knows who has it open.
+    /// Takes one name's link away; the last one makes an orphan, unless the trash has it: only the leader knows who has it open.
     pub(super) fn drop_link(&mut self, id: InodeId, parent: InodeId, now_ns: i64) -> Result<Attr, Broken> {
         let mut inode = self.known_mut(id)?;
         inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
@@ -133,8 +142,13 @@ impl Table {
         let attr = inode.attr(id);
         drop(inode);
         if attr.nlink == 0 {
-            self.orphans.insert(id, ());
+            if !self.trash.has(id) {
+                self.orphans.insert(id, ());
+            }
             self.ancestry.add_orphan(id, parent);
+        }
+        if self.quotas.limits_directory(id) {
+            self.remove_quota(Account { kind: AccountKind::Directory.into(), id: id.0 });
         }
         Ok(attr)
     }
@@ -159,19 +173,24 @@ impl Table {
         }
         directory.touch(now_ns);
         drop(directory);
+        self.before_naming(parent, key.name(), cookie, inode);
         self.cookies.insert((parent, cookie), key.clone());
         self.dentries.insert(key, Dentry { inode, kind, cookie });
-        self.ancestry.count_name(inode, parent, 1);
+        self.ancestry.add_link(inode, (parent, cookie));
         Ok(())
     }
 
     /// Removes a dentry that is there, not its inode.
     pub(super) fn remove_name(&mut self, parent: InodeId, probe: &NameProbe, now_ns: i64) -> Result<Dentry, Broken> {
-        let Some(dentry) = self.dentries.remove(probe) else {
+        let Some(dentry) = self.dentries.get(probe) else {
             return broken(format!("a checked entry of directory {parent} is not there"));
         };
+        self.before_naming(parent, probe.name(), dentry.cookie, dentry.inode);
+        self.dentries.remove(probe);
         self.cookies.remove(&(parent, dentry.cookie));
-        self.ancestry.count_name(dentry.inode, parent, -1);
+        self.history.removed(parent, Part::Name, probe.name());
+        self.history.removed(parent, Part::Cookie, &dentry.cookie.to_be_bytes());
+        self.remove_link(dentry, parent);
         let mut directory = self.known_mut(parent)?;
         if dentry.kind == Kind::Directory {
             directory.nlink -= 1;
@@ -180,7 +199,45 @@ impl Table {
         Ok(dentry)
     }
 
+    pub(super) fn remove_link(&mut self, Dentry { inode, cookie, .. }: Dentry, parent: InodeId) {
+        self.ancestry.remove_link(inode, (parent, cookie));
+        self.history.removed(inode, Part::Link, &Item::link_key((parent, cookie)));
+    }
+
+    /// Lets quotas and snapshots note an inode that is about to change.
+    fn before_change(&mut self, id: InodeId) {
+        if !self.scratch.is_relocating {
+            self.note_footprint(id);
+            self.preserve(id, Part::Inode, &[]);
+        }
+    }
+
+    /// The same for a name that an inode is about to gain or lose.
+    pub(super) fn before_naming(&mut self, parent: InodeId, name: &[u8], cookie: u64, inode: InodeId) {
+        self.note_footprint(inode);
+        self.preserve(parent, Part::Name, name);
+        self.preserve(parent, Part::Cookie, &cookie.to_be_bytes());
+        self.preserve(inode, Part::Link, &Item::link_key((parent, cookie)));
+    }
+
+    pub(super) fn is_removable(&self, directory: InodeId) -> bool {
+        self.is_empty_directory(directory)
+            && self.inode(directory).is_ok_and(|it| !it.flags.contains(InodeFlags::SNAPSHOTS))
+    }
+
+    /// Of a live directory, or of one in a snapshot.
+    pub(super) fn dentry(&self, parent: InodeId, name: &[u8]) -> Option<Dentry> {
+        if tag_of(parent) == 0 {
+            self.dentries.get(&NameProbe::new(parent, name).ok()?)
+        } else {
+            self.past_dentry(parent, name)
+        }
+    }
+
     pub(super) fn is_empty_directory(&self, directory: InodeId) -> bool {
+        if tag_of(directory) != 0 {
+            return self.read_directory(directory, 0, 1, false).is_ok_and(|page| page.entries.is_empty());
+        }
         let from = (directory, 0);
         self.cookies
             .range(Bound::Included(&from), Bound::Unbounded)
@@ -188,9 +245,9 @@ impl Table {
             .is_none_or(|((parent, _), _)| parent != directory)
     }
 
-    /// An inode that a request names.
+    /// An inode that a request names. It may be in a snapshot; `check_mode` keeps changes away from those.
     pub(super) fn inode(&self, id: InodeId) -> Result<Inode, Code> {
-        self.inodes.get(&id).ok_or(Code::Stale)
+        if tag_of(id) == 0 { self.inodes.get(&id) } else { self.past_inode(id) }.ok_or(Code::Stale)
     }
 
     /// A directory that a request names.
@@ -205,6 +262,7 @@ impl Table {
     }
 
     pub(super) fn known_mut(&mut self, id: InodeId) -> Result<Unpacked<'_, Inode>, Broken> {
+        self.before_change(id);
         self.inodes.get_mut(&id).ok_or_else(|| Broken(format!("inode {id} is not there")))
     }
 }

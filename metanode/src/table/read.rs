@@ -1,16 +1,18 @@
 //! Readers. Each answers from the state as it is; the caller has passed a read barrier.
 
 use super::dead::LiveRun;
+use super::item::Part;
 use super::key::NameProbe;
 use super::records::{Body, Session};
 use super::tree::PackedTree;
 use super::{Configuration, Table};
 use bytes::Bytes;
 use holdfast_common::limits::{PAGE_BYTES, WALK_NAMES_MAX};
-use holdfast_common::{ChunkId, FileOffset, GroupId, InodeId, SessionId};
+use holdfast_common::{ChunkId, FileOffset, GroupId, InodeFlags, InodeId, SessionId};
 use holdfast_proto::meta::{
     Attr, BlockGroup, ChunkRecord, Code, DirectoryEntry, Extent, FileMap, FsStat, Kind, SessionInfo,
 };
+use holdfast_proto::snapshots::{DIRECTORY_NAME, INDEX_TAG, tag_of, tagged};
 use prost::Message;
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -87,12 +89,18 @@ impl Table {
     /// # Errors
     /// `STALE`, `NOT_DIRECTORY`, `NOT_FOUND`, `NAME_TOO_LONG`, `INVALID` for an empty name.
     pub fn lookup(&self, parent: InodeId, name: &[u8]) -> Result<Attr, Code> {
-        let probe = NameProbe::new(parent, name)?;
+        NameProbe::new(parent, name)?;
         let directory = self.directory(parent)?;
         match (name, &directory.body) {
             (b".", _) => Ok(directory.attr(parent)),
             (b"..", Body::Directory { parent, .. }) => self.get_attr(*parent),
-            _ => self.get_attr(self.dentries.get(&probe).ok_or(Code::NotFound)?.inode),
+            _ => match self.dentry(parent, name) {
+                Some(dentry) => self.get_attr(dentry.inode),
+                None if name == DIRECTORY_NAME && directory.flags.contains(InodeFlags::SNAPSHOTS) => {
+                    self.get_attr(tagged(INDEX_TAG, parent))
+                }
+                None => Err(Code::NotFound),
+            },
         }
     }
 
@@ -124,21 +132,22 @@ impl Table {
         let from = (directory, after_cookie);
         let mut page = DirectoryPage { next_cookie, ..DirectoryPage::default() };
         let mut bytes = 0;
-        for ((parent, cookie), key) in self.cookies.range(Bound::Excluded(&from), Bound::Unbounded) {
-            if parent != directory {
-                break;
-            }
+        let live = self.cookies.range(Bound::Excluded(&from), Bound::Unbounded);
+        let live =
+            live.map_while(|((parent, _), key)| (parent == directory).then(|| Bytes::copy_from_slice(key.name())));
+        let past = (tag_of(directory) != 0).then(|| self.past_listing(directory, after_cookie, next_cookie));
+        for name in live.chain(past.into_iter().flatten()) {
             if page.entries.len() >= max_entries || bytes >= READ_DIRECTORY_BYTES_MAX {
                 return Ok(page);
             }
-            let dentry = self.dentries.get(&key).ok_or(Code::TableStopped)?;
+            let dentry = self.dentry(directory, &name).ok_or(Code::TableStopped)?;
             let attr = if with_attributes { Some(self.get_attr(dentry.inode)?) } else { None };
-            bytes += key.name().len() + ENTRY_BYTES;
+            bytes += name.len() + ENTRY_BYTES;
             page.entries.push(DirectoryEntry {
-                name: Bytes::copy_from_slice(key.name()),
+                name,
                 inode: dentry.inode.0,
                 kind: dentry.kind.into(),
-                cookie,
+                cookie: dentry.cookie,
                 attr,
             });
         }
@@ -216,7 +225,7 @@ impl Table {
     pub fn get_xattr(&self, inode: InodeId, name: &[u8]) -> Result<Bytes, Code> {
         let probe = NameProbe::new(inode, name)?;
         self.inode(inode)?;
-        self.xattrs.get(&probe).ok_or(Code::NoData)
+        self.xattrs.get(&probe).or_else(|| self.past_value(inode, Part::Xattr, name)).ok_or(Code::NoData)
     }
 
     /// Names of an inode's extended attributes, ascending.
@@ -238,7 +247,7 @@ impl Table {
             0 => u64::MAX,
             quota => quota.saturating_sub(used_bytes).saturating_sub(self.counters.reserved_bytes),
         };
-        FsStat { used_bytes, quota_bytes, available_bytes, inodes: self.inodes.len() as u64 }
+        FsStat { used_bytes, quota_bytes, available_bytes, inodes: self.inodes.len() as u64, limit_inodes: 0 }
     }
 
     /// Changes when a block group's membership or state does.

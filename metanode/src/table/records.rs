@@ -9,6 +9,9 @@ use holdfast_proto::meta::{Attr, BlockGroup, ChunkRecord, GroupSlot, GroupState,
 use std::ops::{AddAssign, Range, SubAssign};
 use std::sync::Arc;
 
+/// The chunk of a past extent that stands for a hole.
+pub(crate) const HOLE: ChunkId = ChunkId(0);
+
 /// A file of any kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Inode {

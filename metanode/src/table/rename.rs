@@ -77,12 +77,13 @@ impl Table {
         match (source.kind == Kind::Directory, target.kind == Kind::Directory) {
             (true, false) => return Err(Code::NotDirectory.into()),
             (false, true) => return Err(Code::IsDirectory.into()),
-            (true, true) if !self.is_empty_directory(target.inode) => return Err(Code::NotEmpty.into()),
+            (true, true) if !self.is_removable(target.inode) => return Err(Code::NotEmpty.into()),
             (true, true) | (false, false) => {}
         }
         self.remove_name(from.parent, &from.probe, now_ns)?;
         // The kinds agree, so the new parent keeps its count: the replaced directory goes, the moved one comes.
         self.redirect(to, source, now_ns)?;
+        self.trash_name(to.parent, to.probe.name(), target.inode, now_ns);
         let replaced = self.drop_link(target.inode, to.parent, now_ns)?;
         let response = self.moved(source.inode, to.parent, now_ns)?;
         Ok(MutateResponse { other_attr: Some(replaced), ..response })
@@ -116,13 +117,15 @@ impl Table {
 
     /// Lets a name that is there lead elsewhere; it keeps its cookie.
     fn redirect(&mut self, place: &Place, to: Dentry, now_ns: i64) -> Result<(), Broken> {
-        let Some(mut dentry) = self.dentries.get_mut(&place.probe) else {
+        let Some(dentry) = self.dentries.get(&place.probe) else {
             return broken(format!("a checked entry of directory {} is not there", place.parent));
         };
-        self.ancestry.count_name(dentry.inode, place.parent, -1);
-        self.ancestry.count_name(to.inode, place.parent, 1);
-        *dentry = Dentry { cookie: dentry.cookie, ..to };
-        drop(dentry);
+        for inode in [dentry.inode, to.inode] {
+            self.before_naming(place.parent, place.probe.name(), dentry.cookie, inode);
+        }
+        self.remove_link(dentry, place.parent);
+        self.ancestry.add_link(to.inode, (place.parent, dentry.cookie));
+        self.dentries.insert(place.probe.to_key(), Dentry { cookie: dentry.cookie, ..to });
         self.known_mut(place.parent)?.touch(now_ns);
         Ok(())
     }

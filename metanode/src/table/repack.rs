@@ -1,12 +1,13 @@
 //! Chunks that the leader makes out of what is left of others (R10, decision 18): their ids, and the extents that pass to them.
 
 use super::extents::{Layer, intersecting};
-use super::records::{Room, Run};
+use super::records::{HOLE, Room, Run};
 use super::{Broken, Counters, Outcome, Table};
 use crate::sabotage::Sabotage;
 use holdfast_common::limits::COMMIT_EXTENTS_MAX;
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_proto::meta::{ChunkRecord, Code, CommitResult, Move, MutateResponse, Repack};
+use holdfast_proto::snapshots::tag_of;
 use std::ops::Bound;
 
 /// The feature level from which on chunks are repacked.
@@ -73,6 +74,7 @@ impl Table {
         if self.feature_level() < REPACKING_LEVEL || op.moves.len() > COMMIT_EXTENTS_MAX {
             return Err(Code::Invalid.into());
         }
+        self.scratch.is_relocating = true;
         let mut touched = Vec::new();
         let verdict = self.accept_chunk(record, None, &mut touched)?;
         let (mut budget, mut covered_bytes) = (self.pieces_budget(), 0);
@@ -103,10 +105,12 @@ impl Table {
         if !self.is_settled(inode) {
             return Ok(0);
         }
-        let pieces: Vec<(u64, Run)> = intersecting(&self.extents, inode, step.file_offset, end).take(*budget).collect();
+        let is_past = tag_of(inode) != 0;
+        let runs = if is_past { &self.history.extents } else { &self.extents };
+        let pieces: Vec<(u64, Run)> = intersecting(runs, inode, step.file_offset, end).take(*budget).collect();
         *budget -= pieces.len();
         let mut passed = 0;
-        for (offset, run) in pieces {
+        for (offset, run) in pieces.into_iter().filter(|(_, run)| run.chunk != HOLE) {
             let (start, part) = run.part(offset, offset.max(step.file_offset), run.end(offset).min(end))?;
             let Ok(skipped) = u32::try_from(start - step.file_offset) else { continue };
             let is_there =
@@ -115,9 +119,13 @@ impl Table {
                 continue;
             }
             self.retain_if_held(part.chunk, now_ns)?;
-            self.cut(Layer::Base, inode, start, part.end(start), touched)?;
             let moved = Run { chunk: ChunkId(chunk.chunk), chunk_offset: step.chunk_offset + skipped, ..part };
-            self.move_over(inode, start, moved)?;
+            if is_past {
+                self.relocate_past(inode, (offset, run), (start, moved), touched)?;
+            } else {
+                self.cut(Layer::Base, inode, start, part.end(start), touched)?;
+                self.move_over(inode, start, moved)?;
+            }
             self.acquire(moved.chunk, moved.length_bytes.into())?;
             passed += u64::from(moved.length_bytes);
         }
@@ -152,9 +160,9 @@ impl Table {
         self.counters.last_time_ns
     }
 
-    /// Extents from a place on, in the order of files.
+    /// Extents from a place on, in the order of files. Those that snapshots hold come last, under tagged numbers.
     pub(crate) fn remnants(&self, from: (InodeId, u64)) -> impl Iterator<Item = Remnant> {
-        let extents = self.extents.range(Bound::Included(&from), Bound::Unbounded);
+        let extents = self.extents.range(Bound::Included(&from), Bound::Unbounded).chain(self.history.data_from(from));
         extents.map(|((inode, file_offset), run)| Remnant { inode, file_offset, run })
     }
 

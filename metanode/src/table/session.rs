@@ -1,4 +1,4 @@
-//! Sessions: fencing, replies remembered exactly once (R8), ranges of chunk ids (R3), reservations of quota (R29).
+//! Sessions: fencing, replies remembered exactly once (R8), ranges of chunk ids (R3).
 
 use super::records::Session;
 use super::tree::{Changing, Tree};
@@ -9,7 +9,7 @@ use holdfast_common::SessionId;
 use holdfast_common::limits::{PAGE_BYTES, SESSION_IN_FLIGHT_MAX, SESSION_LEASE_MS};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
-    BindSession, Code, ExpireSessions, MutateResponse, OpenSession, ReserveChunks, ReserveQuota, SessionOwner,
+    BindSession, Code, ExpireSessions, MutateResponse, OpenSession, ReserveChunks, SessionOwner,
 };
 use holdfast_proto::record::TableCommand;
 use prost::Message;
@@ -148,15 +148,12 @@ impl Table {
     }
 
     pub(super) fn end_session(&mut self, id: SessionId) -> Result<(), Broken> {
+        self.end_reservations(id)?;
         let Some(session) = self.sessions.remove(&id) else {
             return broken(format!("session {id} is not there"));
         };
         self.client_keys.remove(&session.client_key);
         session.owner.iter().for_each(|owner| self.ancestry.count_session(owner, -1));
-        match self.counters.reserved_bytes.checked_sub(session.reserved_bytes) {
-            Some(rest) => self.counters.reserved_bytes = rest,
-            None => return broken("reservations do not add up"),
-        }
         Ok(())
     }
 
@@ -171,19 +168,6 @@ impl Table {
             self.counters.next_chunk = end;
         }
         Ok(MutateResponse { first_chunk: first, ..MutateResponse::default() })
-    }
-
-    pub(super) fn reserve_quota(&mut self, op: &ReserveQuota, session: SessionId) -> Outcome<MutateResponse> {
-        let held = self.session(session)?.reserved_bytes;
-        let others = self.counters.reserved_bytes - held;
-        let total = others.checked_add(op.bytes).ok_or(Code::Quota)?;
-        // Giving back never fails.
-        if op.bytes > held && !self.fits_quota(total, 0) {
-            return Err(Code::Quota.into());
-        }
-        self.counters.reserved_bytes = total;
-        self.session_mut(session)?.reserved_bytes = op.bytes;
-        Ok(MutateResponse { reserved_bytes: op.bytes, ..MutateResponse::default() })
     }
 
     /// Whether the mapped pages, these many more, and `reserved_bytes` stay inside the quota.

@@ -5,23 +5,25 @@
 //! next door (`blocks`).
 
 mod blocks;
+mod convert;
+
+pub(super) use convert::{extent_record, inode_of, inode_record, run};
 
 use super::inline::{InlineChunk, detached};
 use super::key::NameProbe;
-use super::records::{Body, Chunk, Dentry, Group, Inode, Owed, Run, Session, Slot};
+use super::records::{Chunk, Dentry, Group, Owed, Session, Slot};
 use super::repack::Taken;
 use super::tree::Tree;
 use super::{Configuration, Counters, FEATURE_LEVEL, HEALING_LEVEL, Table};
 use blocks::{BlockReader, BlockWriter, VERSION_PLAIN, VERSION_WITH_LEVEL};
 use bytes::{Buf, Bytes};
-use holdfast_common::{
-    ChunkId, DiskId, Epoch, GroupId, Incarnation, InodeFlags, InodeId, NodeId, Nonce, SessionId, VolumeId,
-};
-use holdfast_proto::meta::{GroupState, Kind};
+use convert::{inline_record, session_record};
+use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, Incarnation, InodeId, NodeId, Nonce, SessionId, VolumeId};
+use holdfast_proto::meta::GroupState;
 use holdfast_proto::snapshot::snapshot_record::Record;
 use holdfast_proto::snapshot::{
-    AllocationRecord, ChunkRange, ChunkState, DeadRecord, DentryRecord, DepartedRecord, ExtentRecord, GroupRecord,
-    Header, InlineRecord, InodeRecord, OwedRecord, Reply, SessionRecord, SnapshotRecord, XattrRecord,
+    AllocationRecord, ChunkState, DeadRecord, DentryRecord, DepartedRecord, GroupRecord, Header, InlineRecord,
+    InodeRecord, OwedRecord, SessionRecord, SnapshotRecord, XattrRecord,
 };
 use prost::Message;
 use std::io::{self, Read, Write};
@@ -146,6 +148,16 @@ impl Table {
             Record::Inline(record) => self.restore_inline(record),
             Record::OrphanScope(record) => self.restore_orphan_scope(record),
             Record::Event(event) => self.restore_event(&event),
+            Record::Governance(_)
+            | Record::Quota(_)
+            | Record::Reservation(_)
+            | Record::Trashed(_)
+            | Record::Snapshot(_)
+            | Record::Schedule(_)
+            | Record::Version(_)
+            | Record::PastExtent(_) => self
+                .restore_managed(record)
+                .ok_or(RestoreError::Malformed("an impossible quota, trash entry or snapshot")),
             Record::Hold(record) => self.restore_hold(&record),
             Record::Retained(record) => self.restore_retained(record),
             Record::Xattr(record) => {
@@ -176,43 +188,15 @@ impl Table {
     }
 
     fn restore_inode(&mut self, record: InodeRecord) -> Result<(), RestoreError> {
-        let attr = record.attr.ok_or(RestoreError::Malformed("an inode without attributes"))?;
-        let kind = attr.kind();
-        let body = match kind {
-            Kind::Directory => Body::Directory { parent: InodeId(record.parent), next_cookie: record.next_cookie },
-            Kind::Symlink => Body::Symlink(record.target.as_ref().into()),
-            Kind::File | Kind::Fifo | Kind::Socket | Kind::CharDevice | Kind::BlockDevice => Body::Plain,
-            // Also the number of a kind that this version does not know.
-            Kind::Unknown => return Err(RestoreError::Malformed("an inode of an unknown kind")),
-        };
-        let id = InodeId(attr.inode);
-        let mapped_pages = attr.mapped_bytes / u64::from(holdfast_common::limits::PAGE_BYTES);
+        let (id, inode) = inode_of(&record)?;
         self.counters.mapped_pages = self
             .counters
             .mapped_pages
-            .checked_add(mapped_pages)
+            .checked_add(inode.mapped_pages)
             .ok_or(RestoreError::Malformed("mapped pages overflow"))?;
-        if attr.nlink == 0 {
+        if inode.nlink == 0 {
             self.orphans.insert(id, ());
         }
-        let inode = Inode {
-            kind,
-            mode: attr.mode,
-            nlink: attr.nlink,
-            uid: attr.uid,
-            gid: attr.gid,
-            rdev: attr.rdev,
-            flags: InodeFlags::from_bits_retain(attr.flags),
-            size_bytes: attr.size_bytes,
-            mapped_pages,
-            atime_ns: attr.atime_ns,
-            mtime_ns: attr.mtime_ns,
-            ctime_ns: attr.ctime_ns,
-            btime_ns: attr.btime_ns,
-            truncate_generation: attr.truncate_generation,
-            data_version: attr.data_version,
-            body,
-        };
         self.inodes.insert(id, inode);
         Ok(())
     }
@@ -224,7 +208,7 @@ impl Table {
         let key = probe(record.parent, &record.name)?.to_key();
         self.cookies.insert((InodeId(record.parent), record.cookie), key.clone());
         self.dentries.insert(key, Dentry { inode, kind, cookie: record.cookie });
-        self.ancestry.count_name(inode, InodeId(record.parent), 1);
+        self.ancestry.add_link(inode, (InodeId(record.parent), record.cookie));
         Ok(())
     }
 
@@ -363,7 +347,14 @@ impl Table {
             .chain(self.ancestry.records())
             .chain(self.events_after(0).map(Record::Event));
         let disks = groups.chain(owed).chain(departed);
-        files.chain(chunks).chain(inline).chain(xattrs).chain(sessions).chain(disks).chain(self.holds.records())
+        files
+            .chain(chunks)
+            .chain(inline)
+            .chain(xattrs)
+            .chain(sessions)
+            .chain(disks)
+            .chain(self.holds.records())
+            .chain(self.managed_records())
     }
 
     pub(super) fn header(&self) -> Header {
@@ -405,55 +396,6 @@ impl FrozenTable {
         blocks.put(Record::Header(table.header()))?;
         table.records().try_for_each(|record| blocks.put(record))?;
         blocks.finish()
-    }
-}
-
-fn extent_record(inode: InodeId, file_offset: u64, run: &Run) -> ExtentRecord {
-    ExtentRecord {
-        inode: inode.0,
-        file_offset,
-        length_bytes: run.length_bytes,
-        chunk: run.chunk.0,
-        chunk_offset: run.chunk_offset,
-    }
-}
-
-fn run(record: &ExtentRecord) -> Run {
-    Run { length_bytes: record.length_bytes, chunk_offset: record.chunk_offset, chunk: ChunkId(record.chunk) }
-}
-
-fn inline_record(id: ChunkId, chunk: &InlineChunk) -> InlineRecord {
-    let InlineChunk { inode, span, live_bytes, inline } = chunk.clone();
-    InlineRecord { chunk: id.0, inode: inode.0, from: span.start, to: span.end, live_bytes, inline: Some(inline) }
-}
-
-fn inode_record(id: InodeId, inode: &Inode) -> InodeRecord {
-    let mut record = InodeRecord { attr: Some(inode.attr(id)), ..InodeRecord::default() };
-    match &inode.body {
-        Body::Plain => {}
-        Body::Directory { parent, next_cookie } => {
-            record.parent = parent.0;
-            record.next_cookie = *next_cookie;
-        }
-        Body::Symlink(target) => record.target = Bytes::copy_from_slice(target),
-    }
-    record
-}
-
-fn session_record(id: SessionId, session: &Session) -> SessionRecord {
-    let replies = session.replies.iter();
-    SessionRecord {
-        session: id.0,
-        client_key: session.client_key.clone(),
-        description: session.description.to_string(),
-        acknowledged_below: session.acknowledged_below,
-        reserved_bytes: session.reserved_bytes,
-        replies: replies.map(|(&sequence, response)| Reply { sequence, response: response.clone() }).collect(),
-        ranges: session.chunk_ranges.iter().map(|range| ChunkRange { first: range.start, end: range.end }).collect(),
-        opened_ns: session.opened_ns,
-        inodes_start: session.inodes.start,
-        inodes_end: session.inodes.end,
-        owner: session.owner.as_deref().cloned(),
     }
 }
 

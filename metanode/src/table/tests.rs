@@ -8,6 +8,7 @@ mod claims;
 mod commits;
 mod digest;
 mod frees;
+mod history;
 mod holds;
 mod import;
 mod inline;
@@ -22,6 +23,7 @@ mod persistence;
 mod posix;
 mod random;
 mod repack;
+mod rules;
 mod sabotage;
 mod sessions;
 mod slots;
@@ -31,9 +33,11 @@ use holdfast_common::limits::PAGE_BYTES;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
     AddGroups, Attr, BlockGroup, ChunkRecord, Code, Commit, Configure, CreateNode, Extent, FileCommit, GroupSlot, Kind,
-    MutateResponse, Mutation, OpenSession, RaiseFeatureLevel, ReserveChunks,
+    MutateResponse, Mutation, OpenSession, RaiseFeatureLevel, ReapOrphans, ReserveChunks,
 };
 use holdfast_proto::record::TableCommand;
+use holdfast_proto::volume::manage::Change;
+use holdfast_proto::volume::{Policy, Snapshot};
 
 pub(super) const ROOT: u64 = 1;
 
@@ -114,6 +118,31 @@ impl Fixture {
         self.ok(create(parent, name, kind)).attr.unwrap().inode
     }
 
+    pub(super) fn manage(&mut self, change: Change) -> u64 {
+        self.ok(Op::Manage(change.into())).number
+    }
+
+    pub(super) fn set_policy(&mut self, policy: Policy) -> u64 {
+        self.manage(Change::SetPolicy(Policy { version: self.table.policy().version, ..policy }))
+    }
+
+    pub(super) fn take_snapshot(&mut self, directory: u64) -> u64 {
+        self.manage(Change::TakeSnapshot(Snapshot {
+            directory,
+            name: self.sequence.to_string(),
+            ..Snapshot::default()
+        }))
+    }
+
+    /// Does the leader's background work.
+    pub(super) fn settle(&mut self) {
+        while let Some(change) = self.table.chores(self.time_ns).next() {
+            self.lead(Op::Maintain(change.into()));
+        }
+        let inodes = self.table.orphans(0.into(), usize::MAX).iter().map(|inode| inode.0).collect();
+        self.lead(Op::ReapOrphans(ReapOrphans { inodes, max_extents: u32::MAX }));
+    }
+
     pub(super) fn attr(&self, inode: u64) -> Attr {
         self.table.get_attr(inode.into()).unwrap()
     }
@@ -189,6 +218,7 @@ pub(super) fn file_commit(inode: u64, file_offset: u64, length_bytes: u64, chunk
         mtime_ns: 0,
         quota_bytes: 0,
         kill_suid_sgid: false,
+        payer: None,
         inline: None,
     }
 }

@@ -7,7 +7,7 @@ use super::{Outcome, Table};
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::RECORD_XATTR;
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Code, KeyEntry, MutateResponse, NameGuard, StateGuard, Transact};
+use holdfast_proto::meta::{Code, Event, KeyEntry, MutateResponse, NameGuard, StateGuard, Transact};
 use prost::Message as _;
 
 /// A key has up to 512 components, and a new directory takes two steps.
@@ -30,7 +30,9 @@ impl Table {
         }
         let before = self.clone();
         self.apply_steps(op, session, now_ns).inspect_err(|_| *self = before)?;
-        op.event.iter().for_each(|event| self.append_event(event, now_ns));
+        op.event
+            .iter()
+            .for_each(|it| self.append_event(Event { time_ns: now_ns, object: Some(it.clone()), ..Event::default() }));
         Ok(MutateResponse::default())
     }
 
@@ -62,7 +64,7 @@ impl Table {
             attr: Some(inode.attr(id)),
             record: stored.slice_ref(record),
             is_modified: !inode.is_directory() && version != Some(inode.data_version),
-            is_empty: inode.is_directory() && self.is_empty_directory(id),
+            is_empty: inode.is_directory() && self.is_empty_directory(id) && !self.quotas.limits_directory(id),
         })
     }
 }

@@ -1,11 +1,13 @@
 //! Extended attributes, with the limits Linux has.
 
+use super::item::Part;
 use super::key::{NameKey, NameProbe};
 use super::{Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_common::limits::{CAPABILITY_XATTR, XATTR_LIST_BYTES_MAX, XATTR_VALUE_BYTES_MAX};
 use holdfast_proto::meta::{Code, MutateResponse, RemoveXattr, SetXattr};
+use holdfast_proto::snapshots::tag_of;
 use std::ops::Bound;
 
 /// Most bytes of values on one inode: sixteen of the largest. Keeps one inode's share of memory bounded (D12).
@@ -49,7 +51,7 @@ impl Table {
         if list_bytes > XATTR_LIST_BYTES_MAX || value_bytes - former.unwrap_or(0) > XATTR_TOTAL_BYTES_MAX {
             return Err(Code::NoSpace.into());
         }
-        self.xattrs.insert(probe.to_key(), Bytes::copy_from_slice(&op.value));
+        self.put_xattr(probe.to_key(), op.value.clone());
         self.known_mut(id)?.ctime_ns = now_ns;
         Ok(MutateResponse::default())
     }
@@ -59,7 +61,7 @@ impl Table {
         let probe = NameProbe::new(id, &op.name)?;
         self.inode(id)?;
         self.refuse_acl(&op.name)?;
-        if self.xattrs.remove(&probe).is_none() {
+        if self.take_xattr(id, probe.name()).is_none() {
             return Err(Code::NoData.into());
         }
         self.known_mut(id)?.ctime_ns = now_ns;
@@ -69,21 +71,34 @@ impl Table {
     /// A file whose content changes loses its capabilities, whoever changes it, as FUSE_HANDLE_KILLPRIV_V2 demands. This
     /// also covers a capability that another mount set after the writer's kernel had looked for one.
     pub(super) fn kill_capability(&mut self, id: InodeId) {
-        if let Ok(probe) = NameProbe::new(id, CAPABILITY_XATTR) {
-            self.xattrs.remove(&probe);
-        }
+        self.take_xattr(id, CAPABILITY_XATTR);
+    }
+
+    pub(super) fn put_xattr(&mut self, key: NameKey, value: Bytes) {
+        self.preserve(key.inode(), Part::Xattr, key.name());
+        self.xattrs.insert(key, value);
+    }
+
+    pub(super) fn take_xattr(&mut self, id: InodeId, name: &[u8]) -> Option<Bytes> {
+        let probe = NameProbe::new(id, name).ok().filter(|probe| self.xattrs.contains(probe))?;
+        self.preserve(id, Part::Xattr, name);
+        self.history.removed(id, Part::Xattr, name);
+        self.xattrs.remove(&probe)
     }
 
     /// An object's record is not listed: `cp -a` would try to copy it.
     pub(super) fn listed_xattrs(&self, id: InodeId) -> impl Iterator<Item = NameKey> {
-        self.xattrs_of(id).map(|(key, _)| key).filter(|key| key.name() != holdfast_proto::RECORD_XATTR)
+        let past = (tag_of(id) != 0).then(|| self.past_items(id, Part::Xattr, &[])).into_iter().flatten();
+        let past =
+            past.filter_map(move |(name, value)| value.and(NameProbe::new(id, &name).ok())).map(|probe| probe.to_key());
+        self.xattrs_of(id).map(|(key, _)| key).chain(past).filter(|key| key.name() != holdfast_proto::RECORD_XATTR)
     }
 
     /// The inode is going.
     pub(super) fn drop_xattrs(&mut self, id: InodeId) {
         let keys: Vec<NameKey> = self.xattrs_of(id).map(|(key, _)| key).collect();
         for key in keys {
-            self.xattrs.remove(&key);
+            self.take_xattr(id, key.name());
         }
     }
 

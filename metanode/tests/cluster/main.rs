@@ -79,7 +79,7 @@ async fn what_the_leader_answers_is_there_and_followers_name_the_leader() {
     assert_eq!(client.read(&cluster, read_request::Op::GetGroups(next)).await.groups.len(), 0);
     let nodes = client.read(&cluster, read_request::Op::GetNodes(GetNodes { after_node: 1 })).await;
     assert_eq!((nodes.nodes.len(), nodes.more_nodes, nodes.nodes_version), (2, false, alive.nodes_version));
-    let stat = client.read(&cluster, read_request::Op::StatFs(StatFs {})).await.stat.unwrap();
+    let stat = client.read(&cluster, read_request::Op::StatFs(StatFs::default())).await.stat.unwrap();
     assert_eq!((stat.available_bytes, stat.inodes), (1 << 40, 2));
 }
 
@@ -167,7 +167,9 @@ async fn a_changed_quota_reaches_the_table_and_a_dropped_volume_is_gone() {
     let mut client = MetaClient::open_session(&cluster, b"a").await;
     cluster.known().quota_bytes = 1 << 30;
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
-    while client.read(&cluster, read_request::Op::StatFs(StatFs {})).await.stat.unwrap().available_bytes != 1 << 30 {
+    while client.read(&cluster, read_request::Op::StatFs(StatFs::default())).await.stat.unwrap().available_bytes
+        != 1 << 30
+    {
         assert!(std::time::Instant::now() < deadline);
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }

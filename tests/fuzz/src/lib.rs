@@ -22,6 +22,7 @@ mod store;
 mod superblock;
 mod table;
 mod volmgr;
+mod volume;
 
 /// A target: bytes from outside, and what must hold of them.
 pub struct Target {

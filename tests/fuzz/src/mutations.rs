@@ -12,6 +12,7 @@ use holdfast_proto::meta::{
     RaiseFloor, ReapOrphans, RemoveXattr, Rename, Repack, ReserveChunks, ReserveInodes, ReserveQuota, SetAcl, SetAttr,
     SetGroupState, SetRecord, SetXattr, Step, Swept, TakeChunks, Transact, Unlink, VacateSlot,
 };
+use holdfast_proto::snapshots::{DIRECTORY_NAME, INDEX_TAG, tagged};
 
 use crate::input::Input;
 
@@ -20,7 +21,15 @@ const NAMES: [&[u8]; 12] =
 
 /// A name of a file or an attribute, or what is none.
 pub(crate) fn name(input: &mut Input<'_>) -> Bytes {
-    Bytes::from_static(input.pick(&NAMES))
+    Bytes::from_static(match input.byte() {
+        u8::MAX => DIRECTORY_NAME,
+        byte => NAMES[usize::from(byte) % NAMES.len()],
+    })
+}
+
+/// That of the live tree, of one of the first snapshots, or of `.snapshots`.
+pub(crate) fn tag(input: &mut Input<'_>) -> u64 {
+    input.pick(&[0, 1, 2, 3, 4, INDEX_TAG])
 }
 
 fn signed(number: u64) -> i64 {
@@ -40,6 +49,32 @@ pub(crate) fn of_client(input: &mut Input<'_>) -> Op {
         248.. => Op::Batch(Batch { changes: input.list(4, deferred), inodes: Vec::new() }),
         choice => single(input, choice),
     }
+}
+
+/// Makes an operation refer to a snapshot, or name a payer.
+pub(crate) fn of_level_17(mut op: Op, input: &mut Input<'_>) -> Op {
+    let tag = tag(input);
+    let retag = |inode: &mut u64| *inode = tagged(tag, (*inode).into()).0;
+    match &mut op {
+        Op::CopyRange(CopyRange { from_inode: inode, .. })
+        | Op::Create(CreateNode { parent: inode, .. })
+        | Op::Fallocate(Fallocate { inode, .. })
+        | Op::Link(Link { inode, .. })
+        | Op::Rename(Rename { parent: inode, .. })
+        | Op::SetAttr(SetAttr { inode, .. })
+        | Op::SetXattr(SetXattr { inode, .. })
+        | Op::Unlink(Unlink { parent: inode, .. }) => retag(inode),
+        Op::Repack(repack) => repack.moves.iter_mut().for_each(|step| retag(&mut step.inode)),
+        Op::ReserveQuota(op) => (op.payer, op.slack_bytes) = (input.list(30, Input::byte).into(), input.number()),
+        Op::Commit(commit) => {
+            for file in &mut commit.files {
+                retag(&mut file.inode);
+                file.payer = Some(input.list(30, Input::byte).into());
+            }
+        }
+        _ => {}
+    }
+    op
 }
 
 fn transaction(input: &mut Input<'_>) -> Op {
@@ -105,7 +140,7 @@ fn single(input: &mut Input<'_>, choice: u8) -> Op {
         }),
         10 => Op::RemoveXattr(RemoveXattr { inode: input.number(), name: name(input) }),
         11 => Op::ReserveChunks(ReserveChunks { count: input.number32() }),
-        12 => Op::ReserveQuota(ReserveQuota { bytes: input.number() }),
+        12 => Op::ReserveQuota(ReserveQuota { bytes: input.number(), ..ReserveQuota::default() }),
         _ => Op::Commit(Commit { chunks: input.list(3, chunk), files: input.list(3, file) }),
     }
 }
@@ -235,6 +270,7 @@ fn file(input: &mut Input<'_>) -> FileCommit {
         was_held_back: input.is_set(),
         is_written_through: input.is_set(),
         inline: None,
+        payer: None,
     };
     // Chunk 0 stands for inline data. It is too short for a long extent.
     let inline = file.extents.first().filter(|extent| extent.chunk == 0).map(|extent| {

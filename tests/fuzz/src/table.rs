@@ -1,5 +1,6 @@
 //! A volume's metadata table, under whatever clients send to its leader, with entries of the leader between.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 
 use bytes::Bytes;
@@ -11,10 +12,14 @@ use holdfast_proto::meta::{
     AddGroups, Code, Extent, MutateResponse, Mutation, OpenSession, RaiseFeatureLevel, Refuse, ReserveChunks,
 };
 use holdfast_proto::record::TableCommand;
+use holdfast_proto::snapshots::tagged;
+use holdfast_proto::volume::Manage;
+use holdfast_proto::volume::manage::Change;
 use prost::Message;
 
 use crate::input::Input;
-use crate::mutations::{block_group, configuration, name, of_client, of_leader, offset};
+use crate::mutations::{block_group, configuration, name, of_client, of_leader, of_level_17, offset, tag};
+use crate::volume::{check_snapshot, manage, query};
 
 /// A table with a block group, a session and some chunk ids that it may use.
 pub(crate) fn new() -> TableMachine {
@@ -60,7 +65,7 @@ pub(crate) fn run(bytes: &[u8]) {
 /// False if a command stops the table.
 fn run_encoded(machine: &mut TableMachine, mut input: Input<'_>) -> bool {
     while let Some(command) = decoded(&mut input) {
-        if !step(machine, &command) {
+        if step(machine, &command).is_none() {
             return false;
         }
     }
@@ -70,23 +75,42 @@ fn run_encoded(machine: &mut TableMachine, mut input: Input<'_>) -> bool {
 /// False if a command stops the table.
 fn run_made(machine: &mut TableMachine, mut input: Input<'_>) -> bool {
     // The table that is new has answered the first one.
-    let mut sequence = 1;
+    let (mut sequence, mut taken) = (1, BTreeMap::new());
     while !input.is_empty() {
         let command = match input.byte() {
             0..64 => TableCommand { time_ns: input.number().cast_signed(), ..command(of_leader(&mut input), 0, 0) },
-            64..80 => {
-                look(machine.table(), &mut input);
+            kind @ (64..80 | 176) => {
+                let tag = (kind == 176).then(|| tag(&mut input));
+                look(machine.table(), tag, &mut input);
                 continue;
+            }
+            177 => {
+                query(machine.table(), &mut input);
+                continue;
+            }
+            178 => command(Op::Maintain(manage(&mut input)), 0, 0),
+            179 => command(of_level_17(of_leader(&mut input), &mut input), 0, 0),
+            kind @ 180..184 => {
+                sequence += 1;
+                let op = match kind {
+                    180 => of_level_17(of_client(&mut input), &mut input),
+                    _ => Op::Manage(manage(&mut input)),
+                };
+                TableCommand { acknowledged_below: sequence, ..command(op, 1, sequence) }
             }
             kind => {
                 sequence += 1;
                 of_session(&mut input, kind < 96, sequence)
             }
         };
-        if !step(machine, &command) {
-            return false;
+        let Some(response) = step(machine, &command) else { return false };
+        if let Some(Op::Manage(Manage { change: Some(Change::TakeSnapshot(_)) })) =
+            command.mutation.and_then(|it| it.op)
+        {
+            taken.entry(response.number).or_insert_with(|| machine.table().clone());
         }
     }
+    taken.iter().for_each(|(id, then)| check_snapshot(machine.table(), *id, then));
     true
 }
 
@@ -106,8 +130,9 @@ fn of_session(input: &mut Input<'_>, is_any: bool, next_sequence: u64) -> TableC
 }
 
 /// Reads something. A map says nothing but of the range that was asked for.
-fn look(table: &Table, input: &mut Input<'_>) {
+fn look(table: &Table, tag: Option<u64>, input: &mut Input<'_>) {
     let (kind, inode) = (input.byte() % 8, InodeId(input.number()));
+    let inode = tag.map_or(inode, |tag| tagged(tag, inode));
     match kind {
         0 => drop(table.lookup(inode, &name(input))),
         1 => drop(table.walk(inode, &input.list(4, name))),
@@ -127,8 +152,8 @@ fn look(table: &Table, input: &mut Input<'_>) {
     }
 }
 
-/// Applies a command. False if it stops the table, as no client's may.
-fn step(machine: &mut TableMachine, command: &TableCommand) -> bool {
+/// Applies a command. `None` if it stops the table, as no client's may.
+fn step(machine: &mut TableMachine, command: &TableCommand) -> Option<MutateResponse> {
     let before = machine.table().clone();
     let op = command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref());
     let is_of_client = command.version == COMMAND_VERSION && op.is_some_and(|op| !is_leader_only(op));
@@ -139,11 +164,11 @@ fn step(machine: &mut TableMachine, command: &TableCommand) -> bool {
                 let same = without_reply(machine.table(), command) == without_reply(&before, command);
                 assert!(same, "a refused command changed the table: {command:?}");
             }
-            true
+            Some(response)
         }
         Err(broken) => {
             assert!(!is_of_client, "a client stops the table: {broken} after {command:?}");
-            false
+            None
         }
     }
 }
@@ -176,6 +201,14 @@ pub(crate) fn restored<S: StateMachine + Default>(from: &mut dyn Read) -> Result
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bytes_take_snapshots_of_files() {
+        let mut machine = new();
+        assert!(run_made(&mut machine, Input::new(&include_bytes!("../corpus/table/snapshots")[1..])));
+        let (_, map) = machine.table().read_map(tagged(1, InodeId(3)), FileOffset(0), u64::MAX, 0).unwrap();
+        assert_eq!(map.extents.iter().map(|extent| extent.length_bytes).sum::<u64>(), 20 * 2048);
+    }
 
     #[test]
     fn bytes_make_files_and_write_to_them() {

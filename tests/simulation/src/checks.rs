@@ -157,6 +157,7 @@ pub(crate) fn state(world: &World) -> String {
 pub(crate) fn coverage(world: &World) -> Coverage {
     let mut coverage = world.coverage;
     let truth = world.truth.lock();
+    coverage.add(&truth.counts);
     coverage.operations = truth.operations;
     coverage.entries = truth.log.last() - LogIndex::ZERO;
     coverage.repeated_mutations = truth.names.repeated();

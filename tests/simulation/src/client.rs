@@ -18,8 +18,9 @@ use crate::door::Door;
 use crate::machines::{CLIENTS, key_of};
 use crate::packet::{Packet, address_of};
 use crate::programs::{
-    Ask, Desk, Lines, admit_third_metanode, audit, clear, clear_volumes, name_burnt_chunks, share, take_over,
-    use_bulk_file, watch_names, work_on_drains, work_on_files, work_on_names, work_on_tables, work_on_trees,
+    Ask, Desk, Lines, admit_third_metanode, audit, clear, clear_history, clear_volumes, name_burnt_chunks,
+    read_snapshots, replace_names, share, switch_modes, take_over, use_bulk_file, watch_names, work_on_drains,
+    work_on_files, work_on_names, work_on_quotas, work_on_snapshots, work_on_tables, work_on_trash, work_on_trees,
     work_on_volmgrs, work_on_volumes, write_until_lost,
 };
 use crate::role::{Moment, Role, Timer, Wish};
@@ -173,6 +174,9 @@ async fn live(
         losses,
     };
     begin_all(link, demands, desk);
+    if demands.features.manages() {
+        begin_administrators(demands.features, desk);
+    }
     // One operator of each kind.
     if client == 0 && demands.volumes {
         begin(desk("volumes", 0), |desk| work_on_volumes(desk, operator(link), lines(link)));
@@ -201,6 +205,9 @@ fn begin_all(link: &Link, demands: Demands, desk: impl Fn(&str, u64) -> Desk) {
     if demands.features.has(Feature::Names) {
         (0..2).for_each(|number| begin(desk("names", number), work_on_names));
         begin(desk("watcher", 0), watch_names);
+        if demands.features.has(Feature::Transactions) {
+            begin(desk("transactions", 0), replace_names);
+        }
     }
     if demands.features.has(Feature::Files) {
         (0..2).for_each(|number| begin(desk("files", number), work_on_files));
@@ -212,6 +219,22 @@ fn begin_all(link: &Link, demands: Demands, desk: impl Fn(&str, u64) -> Desk) {
         begin(desk("sharing", 0), share);
     }
     (0..demands.bulk.0).for_each(|file| begin(desk("bulk", file), |desk| use_bulk_file(desk, file)));
+}
+
+fn begin_administrators(features: Scenario, desk: impl Fn(&str, u64) -> Desk) {
+    if features.has(Feature::Snapshots) {
+        begin(desk("snapshots", 0), work_on_snapshots);
+        begin(desk("snapshots", 1), read_snapshots);
+    }
+    if features.has(Feature::Accounts) {
+        begin(desk("quotas", 0), work_on_quotas);
+    }
+    if features.has(Feature::Modes) {
+        begin(desk("modes", 0), switch_modes);
+    }
+    if features.has(Feature::Trash) {
+        begin(desk("trash", 0), work_on_trash);
+    }
 }
 
 /// Does what is asked of a client at each stage of the run, until it has left.
@@ -230,6 +253,9 @@ async fn follow_stages(link: &Link, desk: &Desk) {
             }
             Stage::Clear if desk.client == 0 => {
                 clear_volumes(desk, &operator(link)).await;
+                if desk.truth().demands.features.manages() {
+                    clear_history(desk).await;
+                }
                 clear(desk).await;
                 // What a program had let go of may have happened meanwhile.
                 desk.runtime.sleep(CLEAR_PAUSE).await;

@@ -114,6 +114,28 @@ coverage! {
     truncated_by_another,
     /// Writes refused for want of quota.
     over_quota,
+    /// Writes refused because of the volume's mode.
+    barred_writes,
+    /// Quotas set on directories, users and groups.
+    quotas_set,
+    /// Snapshots that clients took.
+    snapshots_taken,
+    /// Snapshots that a schedule took.
+    snapshots_scheduled,
+    /// Files whose unsynced writes a snapshot had to hold.
+    unsynced_files_in_snapshots,
+    /// Files of snapshots that a client read and compared.
+    snapshot_files_read,
+    /// Repacked extents that only snapshots held.
+    past_extents_repacked,
+    /// Repacked extents that went to the same place as another.
+    shared_extents_repacked,
+    /// Names restored from the trash.
+    names_restored,
+    /// Events read from the change feed.
+    feed_events,
+    /// Transactions that succeeded.
+    transactions,
     /// Ranges that came to share the chunks of others.
     ranges_copied,
     /// Writes that came inline.

@@ -6,8 +6,10 @@ mod data;
 mod drains;
 mod members;
 mod names;
+mod policies;
 mod remove;
 mod sharing;
+mod snapshots;
 mod takeover;
 mod trees;
 mod volumes;
@@ -17,8 +19,10 @@ pub(crate) use burnt::{Lines, name_burnt_chunks};
 pub(crate) use data::{audit, work_on_files};
 pub(crate) use drains::work_on_drains;
 pub(crate) use members::{admit_third_metanode, work_on_tables, work_on_volmgrs};
-pub(crate) use names::{clear, watch_names, work_on_names};
+pub(crate) use names::{clear, replace_names, watch_names, work_on_names};
+pub(crate) use policies::{clear_history, switch_modes, work_on_quotas, work_on_trash};
 pub(crate) use sharing::share;
+pub(crate) use snapshots::{read_snapshots, work_on_snapshots};
 pub(crate) use takeover::{take_over, write_until_lost};
 pub(crate) use trees::work_on_trees;
 pub(crate) use volumes::{Ask, clear_volumes, work_on_volumes};
@@ -55,6 +59,11 @@ pub(crate) struct Desk {
 /// Mode in which programs open files.
 fn for_all() -> OpenMode {
     OpenMode { read: true, write: true, ..OpenMode::default() }
+}
+
+/// Whether it is a refusal because of the volume's mode.
+fn is_barred(error: &Error) -> bool {
+    [libc::EROFS, libc::EPERM].contains(&error.errno())
 }
 
 impl Desk {

@@ -12,6 +12,7 @@ use crate::plan::Plan;
 use crate::sabotage::Sabotage;
 use crate::scenario::{Feature, Scenario};
 use crate::trace::Trace;
+use crate::truth::log::Log;
 use crate::truth::volumes::Demands;
 use crate::truth::{Stage, Truth};
 use crate::world::World;
@@ -90,6 +91,9 @@ fn live(seed: u64, options: Options) -> Report {
     world.truth.lock().sharing.is_pressed = world.plan.presses_leases || features.has(Feature::Echoes);
     world.truth.lock().sharing.has_regions = features.has(Feature::Regions);
     world.truth.lock().pages_logs = world.plan.pages_logs;
+    if options.sabotage.metanode() == holdfast_metanode::Sabotage::PastExtentsDropped {
+        world.truth.lock().log = Log::sharing_bug(options.sabotage.metanode());
+    }
     cluster::build(&mut world, options.sabotage, demands);
     wait(&mut world, "all clients mount", MOUNT_NS_MAX, |world| world.truth.lock().mounted() == CLIENTS);
     if !features.has(Feature::NoFaults) {

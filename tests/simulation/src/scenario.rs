@@ -28,6 +28,16 @@ pub enum Feature {
     PagedLogs,
     /// The volume has a small quota.
     Quota,
+    /// Clients take, schedule, read and delete snapshots. This and the next three exclude `credentials`.
+    Snapshots,
+    /// Clients set and remove quotas of directories, users and groups.
+    Accounts,
+    /// Clients make the volume read-only or append-only for a while.
+    Modes,
+    /// Clients switch the trash and the change feed, and restore and purge names.
+    Trash,
+    /// Programs replace names by guarded transactions; needs `names`.
+    Transactions,
     /// An operator creates, restores and deletes other volumes.
     Volumes,
     /// An operator drains datanodes.
@@ -121,12 +131,12 @@ impl Feature {
             Self::Twins | Self::Grows | Self::Limited => 50,
             Self::Moves | Self::Volmgrs | Self::FailingDisk | Self::FailingLog | Self::FullDisks => 40,
             Self::RottingDisk => 36,
-            Self::Drains | Self::Credentials => 30,
+            Self::Drains | Self::Credentials | Self::Snapshots => 30,
             Self::Quota | Self::Volumes | Self::NoRepacking | Self::Silence | Self::Pressed | Self::OlderCopy => 25,
             Self::LogLost | Self::Regions => 20,
-            Self::SlowLinks | Self::SlowDisks => 15,
+            Self::SlowLinks | Self::SlowDisks | Self::Accounts | Self::Trash => 15,
             Self::PagedLogs | Self::AsyncDirs => 12,
-            Self::Lone | Self::StandingClocks => 10,
+            Self::Lone | Self::StandingClocks | Self::Modes | Self::Transactions => 10,
             Self::ShortSegments => 8,
             Self::Bulk
             | Self::FrequentSnapshots
@@ -182,6 +192,12 @@ impl Scenario {
     /// A batch would not fit a short segment.
     pub(crate) fn defers(self) -> bool {
         self.has(Feature::AsyncDirs) && !self.has(Feature::ShortSegments)
+    }
+
+    /// Whether clients act as administrators, which their credentials would not allow.
+    pub(crate) fn manages(self) -> bool {
+        let features = [Feature::Snapshots, Feature::Accounts, Feature::Modes, Feature::Trash];
+        features.into_iter().any(|feature| self.has(feature)) && !self.has(Feature::Credentials)
     }
 
     /// The names of its features, separated by commas.

@@ -11,9 +11,11 @@ pub(crate) mod log;
 pub(crate) mod names;
 mod opens;
 mod room;
+mod rules;
 pub(crate) mod shards;
 mod sharing;
 mod slots;
+pub(crate) mod snapshots;
 pub(crate) mod takeovers;
 pub(crate) mod trees;
 pub(crate) mod volumes;
@@ -27,6 +29,8 @@ use holdfast_common::{DiskId, GroupId, InodeId, LogIndex, NodeId, Term};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, Kind, MutateResponse};
 use holdfast_proto::record::TableCommand;
+use holdfast_proto::volume::Manage;
+use holdfast_proto::volume::manage::Change;
 use leases::{Lease, Leases};
 use log::{Applied, Log};
 use names::Names;
@@ -36,6 +40,7 @@ use shards::Shards;
 use takeovers::Takeovers;
 use volumes::{Demands, Volumes};
 
+use crate::coverage::Coverage;
 use crate::machines::{BASE_KEY_BYTES, STRANGE_SEQUENCES, key_of};
 
 /// Stage of a run, by which clients act.
@@ -55,6 +60,8 @@ pub(crate) enum Stage {
 struct Client {
     life: u64,
     mounted: bool,
+    /// Sessions that it had lost when it last mounted.
+    losses: u64,
     programs: usize,
 }
 
@@ -70,6 +77,8 @@ pub(crate) struct Truth {
     pub(crate) log: Log,
     pub(crate) names: Names,
     pub(crate) files: Files,
+    pub(crate) snapshots: snapshots::Snapshots,
+    pub(crate) counts: Coverage,
     pub(crate) sharing: sharing::Sharing,
     pub(crate) takeovers: Takeovers,
     /// The session under which a file that was opened with its creation was made.
@@ -144,6 +153,8 @@ impl Truth {
             log: Log::default(),
             names: Names::default(),
             files: Files::default(),
+            snapshots: snapshots::Snapshots::default(),
+            counts: Coverage::default(),
             sharing: sharing::Sharing::default(),
             takeovers: Takeovers::default(),
             made_under: BTreeMap::new(),
@@ -190,6 +201,7 @@ impl Truth {
     pub(crate) fn client_mounted(&mut self, client: usize) {
         self.files.fenced(client);
         self.clients[client].mounted = true;
+        self.clients[client].losses = self.losses_of(&key_of(client));
     }
 
     /// A client was killed.
@@ -199,7 +211,7 @@ impl Truth {
         self.takeovers.killed(client);
         let client = &mut self.clients[client];
         self.programs -= client.programs;
-        *client = Client { life: client.life + 1, ..Client::default() };
+        *client = Client { life: client.life + 1, losses: client.losses, ..Client::default() };
     }
 
     /// A client was told that it has an inode open. False if it is gone already: the answer of a repeated create may be that late.
@@ -292,6 +304,7 @@ impl Truth {
         let applied = self.log.applied(index, bytes).unwrap_or_else(|wrong| panic!("{node}: {wrong}"));
         let Some(Applied { index, command, answer }) = applied else { return };
         let (command, answer) = (command.clone(), answer.clone());
+        let takes_effect = answer.code() == Code::Ok && !self.names.has_executed(&command);
         self.follow_sessions(&command, &answer);
         let judged = self.names.apply(index, &command, &answer);
         judged.unwrap_or_else(|wrong| panic!("entry {index}: {wrong}"));
@@ -301,6 +314,12 @@ impl Truth {
             self.trees.follow(self.log.table(), |session| self.names.has_session(session));
         }
         self.follow_chunks(index, &command, &answer);
+        if let Some(op) = command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()).filter(|_| takes_effect) {
+            rules::count(op, &mut self.counts);
+            if self.demands.features.manages() {
+                self.follow_snapshots(index, op, &answer).unwrap_or_else(|wrong| panic!("entry {index}: {wrong}"));
+            }
+        }
         let (used, quota) = (self.log.table().stat_fs().used_bytes, self.demands.quota_bytes);
         assert!(quota == 0 || used <= quota, "entry {index}: {used} bytes are used, the quota is {quota}");
     }
@@ -397,6 +416,8 @@ impl Truth {
                 }
                 touched.push((op.parent, &op.name));
             }
+            Some(Op::Transact(op)) => touched.extend(op.names.iter().map(|guard| (guard.parent, &guard.name))),
+            Some(Op::Manage(Manage { change: Some(Change::Restore(op)) })) => touched.push((op.parent, &op.name)),
             Some(Op::Link(op)) => touched.push((op.parent, &op.name)),
             Some(Op::Unlink(op)) => touched.push((op.parent, &op.name)),
             Some(Op::Rename(op)) => touched.extend([(op.parent, &op.name), (op.new_parent, &op.new_name)]),

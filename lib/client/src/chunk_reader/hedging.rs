@@ -33,6 +33,7 @@ pub(crate) struct Hedging {
     silent: BTreeSet<DiskId>,
     /// Budget of hedges.
     hedge_bytes: u64,
+    pub(crate) is_enabled: bool,
 }
 
 impl Default for Hedging {
@@ -44,6 +45,7 @@ impl Default for Hedging {
             outrun: BTreeMap::new(),
             silent: BTreeSet::new(),
             hedge_bytes: HEDGE_BYTES_FIRST,
+            is_enabled: true,
         }
     }
 }
@@ -56,7 +58,7 @@ impl Hedging {
 
     /// Charges a hedge that fetches this many bytes. False if the budget is used up.
     pub(super) fn hedge(&mut self, cost_bytes: u32) -> bool {
-        let is_allowed = self.hedge_bytes >= u64::from(cost_bytes);
+        let is_allowed = self.is_enabled && self.hedge_bytes >= u64::from(cost_bytes);
         if is_allowed {
             self.hedge_bytes -= u64::from(cost_bytes);
         }

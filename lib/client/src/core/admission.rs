@@ -8,6 +8,7 @@
 
 use super::ranges::Ranges;
 use super::time::Moment;
+use bytes::Bytes;
 use holdfast_common::FileOffset;
 use holdfast_common::limits::PAGE_BYTES;
 use holdfast_erasure::CodeMode;
@@ -111,7 +112,7 @@ impl Memory {
     }
 }
 
-/// The session's reservation of the volume's quota.
+/// One of the session's reservations of quota.
 #[derive(Debug, Default)]
 pub(crate) struct Quota {
     /// False without a limit: nothing is reserved then.
@@ -169,6 +170,10 @@ impl Quota {
             (self.reserved_bytes, self.holds) = (0, false);
         }
         unused
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.holds && self.charged_bytes == 0
     }
 
     /// A new session holds nothing.
@@ -286,6 +291,15 @@ fn shared_once(granted: &[(IpAddr, DiskGrant)]) -> Vec<u64> {
             bytes - bytes / (OVERHEAD_DIVISOR + 1)
         })
         .collect()
+}
+
+/// The payer of one file.
+#[derive(Debug, Default)]
+pub(crate) struct Payer {
+    /// For all its unflushed data.
+    pub(super) charged: Bytes,
+    /// The leader's last answer, which holds under this barrier and until then.
+    pub(super) told: Option<(Bytes, u64, Moment)>,
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use super::time::Moment;
 use super::writeback::JobId;
 use super::{Core, missing};
 use crate::{CallFailed, Error};
+use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::{MutateResponse, ReadResponse, mutation, read_request};
 
@@ -28,8 +29,11 @@ pub(super) enum Asker {
     MapFor(OpId),
     Quota {
         op: OpId,
+        payer: Bytes,
         flushed_before: u64,
     },
+    /// The payer of a file, under the rules of this barrier.
+    Payer(OpId, InodeId, u64),
     QuotaReturn,
     OpenSession {
         sent: Moment,
@@ -113,8 +117,11 @@ impl Core {
             Asker::Open(op, opening) => self.open_answered(op, opening, answer.and_then(read)),
             Asker::Map(inode, losses) => self.map_answered(inode, losses, answer.and_then(read)),
             Asker::MapFor(op) => self.map_for_answered(op, answer.and_then(read)),
-            Asker::Quota { op, flushed_before } => self.quota_answered(op, flushed_before, answer.and_then(mutated)),
-            Asker::QuotaReturn => self.quota_asked = false,
+            Asker::Quota { op, payer, flushed_before } => {
+                self.quota_answered(op, &payer, flushed_before, answer.and_then(mutated))
+            }
+            Asker::Payer(op, inode, barrier) => self.payer_answered(op, inode, barrier, answer.and_then(read)),
+            Asker::QuotaReturn => self.quota_returned(),
             Asker::OpenSession { sent } => self.session_opened(sent, answer.and_then(mutated)),
             Asker::KeepAlive { sent, attach } => self.kept_alive(sent, attach, answer.and_then(read)),
             Asker::Chunks { asked } => self.chunks_reserved(asked, answer.and_then(mutated)),

@@ -8,6 +8,8 @@ use holdfast_common::limits::{LISTED_MAX, NAME_BYTES_MAX};
 use holdfast_common::{InodeId, Rights};
 use holdfast_proto::lease::ByteRange;
 use holdfast_proto::meta::{Attr, Code, FileMap, Kind, ReadResponse, mutation, read_request};
+use holdfast_proto::snapshots::DIRECTORY_NAME;
+use holdfast_proto::volume::{Manage, manage};
 use prost::Message;
 use smallvec::SmallVec;
 use std::time::Duration;
@@ -30,6 +32,8 @@ impl Core {
         let mut response = ReadResponse::default();
         match question {
             Op::GetAttr(op) => response.attr = Some(facts(op.inode)?.attr),
+            // It is in no listing.
+            Op::Lookup(op) if op.name == DIRECTORY_NAME => return None,
             Op::Lookup(op) => match facts(op.parent)?.names.as_ref()?.get(&op.name)? {
                 InodeId(0) => return refusal(Code::NotFound),
                 inode => response.attr = Some(facts(inode.0)?.attr),
@@ -47,6 +51,7 @@ impl Core {
                 return refusal(Code::NoData);
             }
             Op::ListXattr(op) if !facts(op.inode)?.has_xattrs => {}
+            Op::Open(op) if op.writes && self.is_frozen() => return None,
             Op::Open(op) if !op.writes || self.cache.may_hold_back(InodeId(op.inode)) => {
                 // An orphan may be on its way out.
                 let file = facts(op.inode).filter(|facts| facts.attr.kind() == Kind::File && facts.attr.nlink > 0)?;
@@ -91,6 +96,8 @@ impl Core {
             Op::SetAcl(op) => of(&[op.inode]),
             Op::Protect(op) => of(&[op.inode]),
             Op::CopyRange(op) => of(&[op.inode]),
+            Op::Manage(Manage { change: Some(manage::Change::Restore(op)) }) => of(&[op.parent]),
+            Op::Manage(Manage { change: Some(manage::Change::TakeSnapshot(op)) }) => of(&[op.directory]),
             Op::Commit(op) => op.files.iter().map(|file| InodeId(file.inode)).collect(),
             _ => Changed::new(),
         };
@@ -166,6 +173,7 @@ impl Core {
     pub(crate) fn lend_name(&mut self, directory: InodeId, name: &[u8], inode: InodeId, now: Moment) -> Duration {
         let names = self.cache.facts(directory, now).and_then(|facts| facts.names.as_ref());
         let is_lent = names.is_some_and(|names| names.get(name) == Some(inode) && !names.is_withheld(name, now))
+            && name != DIRECTORY_NAME
             && self.cache.loans.admit(directory, name, inode != InodeId(0), now);
         if is_lent { self.cache.lend(directory, Some(name), now) } else { Duration::ZERO }
     }

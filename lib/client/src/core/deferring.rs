@@ -134,7 +134,7 @@ impl Core {
     }
 
     fn predict(&self, change: &Op) -> Result<Prediction, Obstacle> {
-        if self.deferring.inodes.is_empty() || self.journal.is_full() {
+        if self.deferring.inodes.is_empty() || self.journal.is_full() || !self.heeding.may_defer(change) {
             return Err(Obstacle::Unsuitable);
         }
         predict(&self.cache, change, self.deferring.inodes.start, self.now, self.deferring.time_ns(self.now))

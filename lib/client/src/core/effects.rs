@@ -52,7 +52,7 @@ pub(crate) enum Reading {
     Again,
     /// Ahead of a reader.
     Ahead,
-    /// No data is read, so readahead is not affected.
+    /// It neither causes readahead nor counts towards it.
     Layout,
 }
 

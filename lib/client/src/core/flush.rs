@@ -166,7 +166,8 @@ impl Core {
             extents: inline_extent.map_or(extents, |only| vec![only]),
             size_at_least: frozen.ranges.end().0,
             mtime_ns: frozen.mtime_ns,
-            quota_bytes: if self.quota.limited { frozen.charged_bytes } else { 0 },
+            quota_bytes: frozen.charged_bytes,
+            payer: Some(inode.payer.charged.clone()),
             kill_suid_sgid: frozen.kill_suid_sgid,
             appends: frozen.appends,
             was_held_back,
@@ -236,7 +237,7 @@ impl Core {
                 let extents = if keeps_map { &[] } else { extents };
                 let commit = |inode: &mut Inode| inode.committed(work.generation, result.attr, chunks, extents);
                 let ended = self.files.change_map(work.inode, commit);
-                self.release(ended.unwrap_or_default());
+                self.release(work.inode, ended.unwrap_or_default());
                 self.flushed_at = self.now;
                 true
             }
@@ -245,7 +246,7 @@ impl Core {
             // Nobody can read it any more.
             Code::NotFound | Code::Stale => {
                 let ended = self.files.inode(work.inode).map(|inode| inode.end(work.generation));
-                self.release(ended.unwrap_or_default());
+                self.release(work.inode, ended.unwrap_or_default());
                 true
             }
             code => {
@@ -318,7 +319,7 @@ impl Core {
         }
         let ended = inode.drop_from(work.generation);
         self.writeback.forget_from(&work).into_iter().for_each(|job| self.writes.forget_job(job));
-        self.release(ended);
+        self.release(work.inode, ended);
         self.doubt_after(work.inode, error);
         self.files.lost(work.inode, error);
         self.drop_pages(work.inode);
@@ -342,7 +343,7 @@ impl Core {
         self.inlining.bases.clear();
         for id in self.unflushed() {
             let dropped = self.files.inode(id).map(|inode| inode.drop_unflushed()).unwrap_or_default();
-            self.release(dropped);
+            self.release(id, dropped);
             self.files.lost(id, &Error::SessionLost);
             if self.settings.sabotage == Sabotage::FrozenWrittenUnderNext {
                 let through = self.files.inode(id).map_or(0, |inode| inode.frozen_through());
@@ -353,11 +354,13 @@ impl Core {
         }
     }
 
-    fn release(&mut self, ended: Dropped) {
+    fn release(&mut self, id: InodeId, ended: Dropped) {
         self.memory.give_back(ended.bytes);
         self.cover.flushed(ended.bytes);
-        if self.quota.limited {
-            self.quota.flush(ended.charged_bytes);
+        if let Some(payer) =
+            self.files.get(id).filter(|_| ended.charged_bytes > 0).map(|inode| inode.payer.charged.clone())
+        {
+            self.quota_of(&payer).flush(ended.charged_bytes);
         }
     }
 

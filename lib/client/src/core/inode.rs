@@ -10,7 +10,7 @@ mod generations;
 
 pub(crate) use generations::{Dropped, Freeze, Frozen, Waiter, Written};
 
-use super::admission::Charges;
+use super::admission::{Charges, Payer};
 use super::dirty::DirtyMap;
 use super::effects::{OpId, PlanPiece};
 use super::extent_map::ExtentMap;
@@ -59,6 +59,7 @@ pub(crate) struct Inode {
     kill_suid_sgid: bool,
     /// Quota charged for the writes that are dirty now.
     charges: Charges,
+    pub(crate) payer: Payer,
     flushing: VecDeque<Frozen>,
     next_generation: u64,
     map: ExtentMap,
@@ -97,6 +98,7 @@ impl Inode {
             mtime_ns: 0,
             kill_suid_sgid: false,
             charges: Charges::default(),
+            payer: Payer::default(),
             flushing: VecDeque::new(),
             next_generation: 0,
             map: ExtentMap::default(),

@@ -8,9 +8,10 @@ use super::time::Moment;
 use bytes::Bytes;
 use holdfast_common::limits::{DIRECTORY_BYTES, NAME_BYTES_MAX, SYMLINK_BYTES_MAX};
 use holdfast_common::mode::{SET_GID, without_suid_sgid};
-use holdfast_common::{InodeId, Rights};
+use holdfast_common::{InodeFlags, InodeId, Rights};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Attr, CreateNode, DirectoryEntry, Kind, OwnerIds, Rename, SetAcl, SetAttr, Unlink};
+use holdfast_proto::snapshots::tag_of;
 
 /// Reason why a change is not deferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,9 +63,9 @@ struct Predictor<'a> {
 impl<'a> Predictor<'a> {
     /// Inodes with ACLs or `chattr` flags are left to the table.
     fn read(&mut self, inode: u64) -> Outcome<&'a Facts> {
-        require(!self.cache.is_changing(InodeId(inode)))?;
+        require(!self.cache.is_changing(InodeId(inode)) && tag_of(InodeId(inode)) == 0)?;
         let facts = self.cache.facts(InodeId(inode), self.now).ok_or(Obstacle::Unleased)?;
-        require(facts.attr.flags == 0 && facts.attr.nlink > 0)?;
+        require(facts.attr.flags & !InodeFlags::SNAPSHOTS.bits() == 0 && facts.attr.nlink > 0)?;
         self.out.time_ns = self.out.time_ns.max(facts.attr.ctime_ns.saturating_add(1));
         self.cache.may_defer(InodeId(inode)).then_some(facts).ok_or(Obstacle::Unleased)
     }
@@ -116,7 +117,7 @@ impl<'a> Predictor<'a> {
     fn unlink(&mut self, op: &Unlink) -> Outcome<()> {
         let child = self.find(op.parent, &op.name)?.0.ok_or(Obstacle::Unsuitable)?;
         let is_empty = child.names.as_ref().map(|names| names.is_complete() && names.behind(0).next().is_none());
-        require(is_empty == op.directory.then_some(true))?;
+        require(is_empty == op.directory.then_some(true) && child.attr.flags == 0)?;
         self.set_name(op.parent, &op.name, &child.attr, None)?;
         self.change(child.attr).nlink = if op.directory { 0 } else { child.attr.nlink - 1 };
         Ok(())

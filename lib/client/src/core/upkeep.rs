@@ -1,4 +1,4 @@
-//! Work that a mount does by itself: the session, keep-alives, groups and addresses, unused quota.
+//! Work that a mount does by itself: the session, keep-alives, groups and addresses.
 
 use super::effects::Note;
 use super::inode::Inode;
@@ -11,8 +11,8 @@ use crate::core::time::Moment;
 use holdfast_common::limits::SESSION_KEEPALIVE_MS;
 use holdfast_common::{SessionId, Term};
 use holdfast_proto::meta::{
-    Code, GetGroups, GetNodes, KeepAlive, MutateResponse, OpenSession, ReadResponse, ReserveChunks, ReserveQuota,
-    mutation, read_request,
+    Code, GetGroups, GetNodes, KeepAlive, MutateResponse, OpenSession, ReadResponse, ReserveChunks, mutation,
+    read_request,
 };
 use std::time::Duration;
 
@@ -21,8 +21,6 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(SESSION_KEEPALIVE_MS
 pub(super) const VOLMGR_INTERVAL: Duration = Duration::from_secs(1);
 /// It is asked at least this often, because its answer names the current volume managers. Those that the mount knows may all be replaced.
 const VOLMGR_REFRESH: Duration = Duration::from_secs(10);
-/// Reserved quota that nothing dirty needs is given back this often.
-const QUOTA_RETURN_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause before another session is asked for, after one was refused.
 const REOPEN_PAUSE: Duration = Duration::from_secs(1);
 /// Bytes of the mount's key that go into the key of a later session; with eight bytes more it is within the table's
@@ -91,6 +89,8 @@ impl Core {
         self.session.lost();
         self.cover.forget();
         self.quota.forget();
+        self.payers.quotas.values_mut().for_each(|quota| quota.forget());
+        self.heeding.forget_barriers();
         for asked in askers {
             self.answered(asked, Err(Error::SessionLost));
         }
@@ -294,19 +294,6 @@ impl Core {
         }
         for write in std::mem::take(&mut self.writes.without_id) {
             self.attempt(write);
-        }
-    }
-
-    /// Gives quota back that nothing dirty needs: an idle mount keeps none from others.
-    pub(super) fn return_quota(&mut self) {
-        if self.now < self.quota_return_at {
-            return;
-        }
-        self.quota_return_at = self.now + QUOTA_RETURN_INTERVAL;
-        let idle = self.writers.is_empty() && !self.quota_asked && self.requests.session().is_some();
-        if idle && self.quota.take_unused() {
-            self.quota_asked = true;
-            self.mutate(mutation::Op::ReserveQuota(ReserveQuota { bytes: 0 }), Asker::QuotaReturn);
         }
     }
 }

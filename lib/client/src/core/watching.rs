@@ -88,6 +88,7 @@ impl Core {
 
     /// Keeps one watch under way.
     pub(super) fn watch(&mut self) {
+        self.watching.is_urgent |= self.advance_barrier();
         let Watching { is_on, term, heard, request, paused_until, .. } = self.watching;
         let has_news =
             self.watching.is_urgent || !self.watching.done.is_empty() || self.cache.kept.len() >= RELEASES_URGENT;
@@ -97,7 +98,8 @@ impl Core {
         }
         self.forget_request(request.map(|(id, _)| id));
         let (number, attach) = (self.watching.number(), self.watching.attach.front().cloned());
-        let mut watch = Watch { term, number, heard, attach, ..Watch::default() };
+        let mut watch =
+            Watch { term, number, heard, attach, barriers: Some(self.heeding.barriers()), ..Watch::default() };
         if self.watching.is_attached() {
             watch.kept = self.cache.kept.drain(..self.cache.kept.len().min(PAGE_MAX)).collect();
             (watch.done, self.watching.is_urgent) = (std::mem::take(&mut self.watching.done), false);
@@ -119,6 +121,7 @@ impl Core {
         else {
             return self.watching.paused_until = self.now + VALIDITY;
         };
+        self.heeding.rules = watched.rules.unwrap_or_default();
         if watched.term > self.watching.term {
             return self.enter_term(watched.term);
         }

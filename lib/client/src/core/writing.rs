@@ -1,20 +1,19 @@
 //! Takes data in, once there is memory, space and quota for it.
 
+use super::Core;
 use super::admission::{Granted, charge, is_counted};
-use super::admission::{OVERHEAD_DIVISOR, QUOTA_SLACK_BYTES, SPACE_LEASE, SPACE_SLACK_BYTES};
+use super::admission::{OVERHEAD_DIVISOR, SPACE_LEASE, SPACE_SLACK_BYTES};
 use super::admission::{SPACE_TIMEOUT, SPACE_TIMEOUT_OF_DEAD};
 use super::buffering::Buffering;
 use super::effects::{Answer, OpId, Reserve};
 use super::inode::Freeze;
 use super::operations::{State, Then};
 use super::pending::{PendingWrite, Share, Space};
-use super::{Asker, Core};
 use crate::{Error, FileHandle, WriteAt};
 use bytes::Bytes;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, FILE_BYTES_MAX, PAGE_BYTES};
 use holdfast_common::{FileOffset, GroupId};
 use holdfast_proto::data::{DiskGrant, DiskReservation};
-use holdfast_proto::meta::{Code, MutateResponse, ReadResponse, ReserveQuota, mutation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
@@ -22,7 +21,7 @@ use std::net::{IpAddr, SocketAddr};
 const DIRTY_PIECES_MAX: usize = COMMIT_EXTENTS_MAX / 2;
 
 /// Next step of a waiting write.
-enum Step {
+pub(super) enum Step {
     Admitted,
     Waits,
     Fails(Error),
@@ -63,10 +62,20 @@ impl Core {
         if self.now < self.session.full_until && !matches!(at, WriteAt::Mapped(_)) {
             return Err(Error::NoSpace);
         }
-        let charge_bytes = if self.quota.limited { charge(charged_from, length) } else { 0 };
+        let charge_bytes = charge(charged_from, length);
         let (space, share) = (Space::Fresh, Share::Fresh);
-        let write =
-            PendingWrite { handle, at, data, mtime_ns, kill_suid_sgid, charge_bytes, space, share, is_throttled: true };
+        let write = PendingWrite {
+            handle,
+            at,
+            data,
+            mtime_ns,
+            kill_suid_sgid,
+            payer: Bytes::new(),
+            charge_bytes,
+            space,
+            share,
+            is_throttled: true,
+        };
         self.set(op, State::Writing(Box::new(write)));
         self.writers.push_back(op);
         Ok(())
@@ -120,6 +129,9 @@ impl Core {
         if let Some(inode) = self.end_unknown(write.handle, write.at) {
             self.ask_map(inode, FileOffset(0));
             return Step::Waits;
+        }
+        if let Err(error) = self.check_mode(write) {
+            return Step::Fails(error);
         }
         match self.find_space(write) {
             Step::Admitted => self.find_quota(op, write),
@@ -202,123 +214,6 @@ impl Core {
         }
     }
 
-    fn find_quota(&mut self, op: OpId, write: &mut PendingWrite) -> Step {
-        if self.quota.fits(write.charge_bytes) {
-            return Step::Admitted;
-        }
-        match write.share {
-            // Another change of the reservation is under way: this one follows its answer.
-            Share::Fresh if self.quota_asked => {}
-            Share::Fresh => {
-                write.share = Share::AskedMore;
-                self.ask_quota(op, write.charge_bytes + QUOTA_SLACK_BYTES);
-            }
-            Share::Flushing if self.quota.charged_bytes() == 0 => {
-                let inode = match self.files.opened(write.handle) {
-                    Ok((_, inode)) => inode,
-                    Err(error) => return Step::Fails(error),
-                };
-                let (id, from) = (inode.id, inode.offset_of(write.at).0);
-                let at = FileOffset(from - from % u64::from(PAGE_BYTES));
-                write.share = Share::Counting { at, unmapped: 0 };
-                let length = write.data.len() as u64 + u64::from(PAGE_BYTES) * 2;
-                self.ask_map_for(op, id, at, length);
-            }
-            Share::AskedMore | Share::Asked | Share::Flushing | Share::Counting { .. } | Share::AskedExactly => {}
-        }
-        Step::Waits
-    }
-
-    fn ask_quota(&mut self, op: OpId, more_bytes: u64) {
-        let bytes = self.quota.charged_bytes() + more_bytes;
-        let flushed_before = self.quota.flushed_bytes();
-        let asker = Asker::Quota { op, flushed_before };
-        self.quota_asked = true;
-        self.mutate(mutation::Op::ReserveQuota(ReserveQuota { bytes }), asker);
-    }
-
-    pub(super) fn pending(&mut self, op: OpId) -> Option<&mut PendingWrite> {
-        match self.operations.get_mut(&op).map(|operation| &mut operation.state) {
-            Some(State::Writing(write)) => Some(write),
-            _ => None,
-        }
-    }
-
-    pub(super) fn quota_answered(&mut self, op: OpId, flushed_before: u64, answer: Result<MutateResponse, Error>) {
-        self.quota_asked = false;
-        let refused = match answer {
-            Ok(response) => {
-                self.quota.raised(response.reserved_bytes, flushed_before);
-                false
-            }
-            Err(Error::Refused { code: Code::Quota, .. }) => true,
-            Err(error) => return self.fail(op, error),
-        };
-        let Some(write) = self.pending(op) else { return };
-        let (share, charge_bytes) = (write.share, write.charge_bytes);
-        match share {
-            // Raised, and yet too little: commits crossed it.
-            Share::AskedMore | Share::Asked | Share::AskedExactly if !refused => write.share = Share::Fresh,
-            Share::AskedMore => {
-                write.share = Share::Asked;
-                self.ask_quota(op, charge_bytes);
-            }
-            Share::Asked => {
-                write.share = Share::Flushing;
-                self.freeze_everything();
-            }
-            Share::AskedExactly => self.fail(op, Error::Quota),
-            Share::Fresh | Share::Flushing | Share::Counting { .. } => {}
-        }
-    }
-
-    /// A part of the map tells how much of the write is mapped already.
-    pub(super) fn exact_charge(&mut self, op: OpId, response: &ReadResponse) {
-        let page = u64::from(PAGE_BYTES);
-        let Some(write) = self.pending(op) else { return };
-        let (handle, write_at, length) = (write.handle, write.at, write.data.len() as u64);
-        let Share::Counting { at: FileOffset(mut at), mut unmapped } = write.share else { return };
-        let inode = match self.files.opened(handle) {
-            Ok((_, inode)) => inode,
-            Err(error) => return self.fail(op, error),
-        };
-        let (id, from) = (inode.id, inode.offset_of(write_at).0);
-        let end = (from + length).next_multiple_of(page);
-        let Some(map) = &response.map else { return self.fail(op, super::missing()) };
-        if end < at {
-            // The file was cut meanwhile, and an append goes elsewhere: it is counted anew.
-            if let Some(write) = self.pending(op) {
-                write.share = Share::Fresh;
-            }
-            return;
-        }
-        let covered_to = map.offset.saturating_add(map.covered_bytes).max(at + page);
-        for extent in &map.extents {
-            let first = (extent.file_offset / page * page).clamp(at, end);
-            unmapped += first - at;
-            at = (extent.file_offset + extent.length_bytes).next_multiple_of(page).clamp(first, end);
-        }
-        let stop = (covered_to / page * page).clamp(at, end);
-        unmapped += stop - at;
-        if stop < end {
-            if let Some(write) = self.pending(op) {
-                write.share = Share::Counting { at: FileOffset(stop), unmapped };
-            }
-            return self.ask_map_for(op, id, FileOffset(stop), end - stop);
-        }
-        if let Some(write) = self.pending(op) {
-            (write.share, write.charge_bytes) = (Share::AskedExactly, unmapped);
-        }
-        if unmapped > 0 && !self.quota_asked {
-            self.ask_quota(op, unmapped);
-        } else if unmapped > 0
-            && let Some(write) = self.pending(op)
-        {
-            // Counted again behind the change that is under way.
-            write.share = Share::Flushing;
-        }
-    }
-
     /// Ends an operation that waits for something it will not get.
     pub(super) fn fail(&mut self, op: OpId, error: Error) {
         self.writers.retain(|waiting| *waiting != op);
@@ -327,7 +222,8 @@ impl Core {
 
     /// Takes the data of an admitted write in, in the same step: nobody can take what it was promised.
     fn take_in(&mut self, op: OpId, write: PendingWrite) {
-        let PendingWrite { handle, at, data, mtime_ns, kill_suid_sgid, charge_bytes, .. } = write;
+        let PendingWrite { handle, at, data, mtime_ns, kill_suid_sgid, payer, charge_bytes, .. } = write;
+        let charge_bytes = if self.quota_of(&payer).limited { charge_bytes } else { 0 };
         let (length, now) = (data.len(), self.now);
         let (file, inode) = match self.files.opened(handle) {
             Ok(opened) => opened,
@@ -355,7 +251,7 @@ impl Core {
         inode.rhythm.note_write();
         self.memory.take(length);
         self.memory.give_back(written.replaced_bytes);
-        self.quota.charge(charge_bytes);
+        self.quota_of(&payer).charge(charge_bytes);
         if written.first {
             self.dirty.insert((now, id));
         }

@@ -17,12 +17,13 @@ pub struct MountBuilder {
     config: MountConfig,
     async_directories: Option<bool>,
     credential: Option<Source>,
+    hedged_reads: bool,
 }
 
 impl FileSystem {
     /// Starts to configure a mount. Settings that are not given are those of the volume.
     pub fn builder(config: MountConfig) -> MountBuilder {
-        MountBuilder { config, async_directories: None, credential: None }
+        MountBuilder { config, async_directories: None, credential: None, hedged_reads: true }
     }
 }
 
@@ -31,6 +32,11 @@ impl MountBuilder {
     /// [`FileSystem::sync_directory`] and [`FileSystem::sync_all`] then make all earlier ones durable.
     pub fn async_directories(self, is_on: bool) -> Self {
         Self { async_directories: Some(is_on), ..self }
+    }
+
+    /// Whether a slow read also fetches other shards, which trades traffic for latency. On by default.
+    pub fn hedged_reads(self, is_on: bool) -> Self {
+        Self { hedged_reads: is_on, ..self }
     }
 
     /// The credential file, which a secure cluster requires. It is read again whenever it changes.
@@ -48,7 +54,9 @@ impl MountBuilder {
     /// # Errors
     /// As that function.
     pub async fn mount(self) -> Result<FileSystem, Error> {
-        Ok(FileSystem { mounted: Mounted::new(self.config, self.async_directories, self.credential).await? })
+        let mounted = Mounted::new(self.config, self.async_directories, self.credential).await?;
+        mounted.reader.hedging.lock().is_enabled = self.hedged_reads;
+        Ok(FileSystem { mounted })
     }
 
     /// See [`FileSystem::mount_in`].
@@ -65,6 +73,7 @@ impl MountBuilder {
         let mounted =
             Mounted::over(self.config, self.async_directories, volume, network, runtime, Identification::seeded(seed))
                 .await?;
+        mounted.reader.hedging.lock().is_enabled = self.hedged_reads;
         Ok(FileSystem { mounted })
     }
 }

@@ -90,7 +90,27 @@ impl FileSystem {
 
     /// At most `length_bytes`, less only at the end of the file. Pieces in order.
     pub async fn read(&self, handle: FileHandle, offset: u64, length_bytes: u32) -> Result<Vec<Bytes>, Error> {
-        let mut reading = Reading::Wanted;
+        self.read_as(Reading::Wanted, handle, offset, length_bytes).await
+    }
+
+    /// As [`Self::read`], but fetches only the pages of the range. It is not part of the stable API.
+    #[doc(hidden)]
+    pub async fn read_without_readahead(
+        &self,
+        handle: FileHandle,
+        offset: u64,
+        length_bytes: u32,
+    ) -> Result<Vec<Bytes>, Error> {
+        self.read_as(Reading::Layout, handle, offset, length_bytes).await
+    }
+
+    async fn read_as(
+        &self,
+        mut reading: Reading,
+        handle: FileHandle,
+        offset: u64,
+        length_bytes: u32,
+    ) -> Result<Vec<Bytes>, Error> {
         let mut first_advice = Advice::default();
         let runtime = &self.mounted.shell.runtime;
         let last_start = runtime.now() + READ_AGAIN_WITHIN;

@@ -124,10 +124,10 @@ fn mutations() {
         Create | Link | Unlink | Rename | SetAttr | Commit | Fallocate | SetXattr | RemoveXattr | SetAcl => WRITERS,
         Protect | CopyRange | NoteAccesses | ReserveChunks | ReserveQuota | Transact => WRITERS,
         ReserveInodes | Batch => DEFERRERS,
-        Import | ChangeHold => ADMINS,
+        Import | ChangeHold | Manage => ADMINS,
         Refuse | BindSession | ExpireSessions | ReapOrphans | AddGroups | VacateSlot | SetGroupState => "open",
         ForgetChunks | RaiseFloor | Configure | RaiseFeatureLevel | FreeDead | Swept | AssignSlot | FillSlot => "open",
-        TakeChunks | Repack | MoveDisk | ExpireHolds => "open",
+        TakeChunks | Repack | MoveDisk | ExpireHolds | Maintain => "open",
     }
 }
 
@@ -149,7 +149,7 @@ fn reads() {
         GetGroups | GetNodes | KeepAlive | Watch { attach: holding(Rights::READ) } | Settle | Lock => READERS,
         Open { writes: true } | Watch { attach: holding(Rights::WRITE) } => WRITERS,
         Acquire => DEFERRERS,
-        Walk | Resolve | ListKeys | ReadEvents => "open admin client read-only",
+        Walk | Resolve | ListKeys | ReadEvents | Query => "open admin client read-only",
         ListSessions => "open admin client",
         ListChunks | CheckTable | FindFiles | ListLocks | ListHolds => ADMINS,
     }

@@ -12,6 +12,8 @@ use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::{ByteRange, Recall, RecallKind};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Grants, Kind, MutateResponse};
+use holdfast_proto::volume::Manage;
+use holdfast_proto::volume::manage::Change;
 use std::collections::BTreeMap;
 
 /// Leave to propose an entry. Others get no lease on what it changes, until it is [concluded](Lessor::conclude).
@@ -37,6 +39,11 @@ impl Claim {
 impl Lessor<'_> {
     /// Claims all that an operation needs, or nothing: then what is in its way is being recalled.
     pub(crate) fn claim(&mut self, session: SessionId, op: &Op) -> Option<Claim> {
+        if let Op::Manage(Manage { change: Some(Change::PassBarrier(number)) }) = op
+            && !self.has_passed(*number)
+        {
+            return None;
+        }
         if let Op::Batch(batch) = op {
             self.lease_created(session, batch);
         }

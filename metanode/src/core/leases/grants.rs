@@ -75,7 +75,9 @@ impl Lessor<'_> {
         let is_only_writer = is_shared && self.all.others(session, inode, Rights::WRITE).next().is_none();
         match kind {
             None => rights = Rights::empty(),
-            Some(_) if !access.may_cache(inode) => rights &= Rights::of_open(true),
+            Some(_) if !access.may_cache(inode) || !self.table.is_leasable(session, inode) => {
+                rights &= Rights::of_open(true)
+            }
             Some(kind) if !is_shared && !is_recalled => rights |= self.spare_rights(session, inode, kind, rights),
             Some(_) => {}
         }

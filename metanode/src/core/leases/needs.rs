@@ -6,6 +6,8 @@ use holdfast_common::InodeId;
 use holdfast_proto::lease::ByteRange;
 use holdfast_proto::meta::FileCommit;
 use holdfast_proto::meta::mutation::Op;
+use holdfast_proto::snapshots::DIRECTORY_NAME;
+use holdfast_proto::volume::manage::Change;
 
 /// Use that an operation makes of an inode.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +73,10 @@ pub(crate) fn of(op: &Op, table: &Table) -> Vec<(InodeId, Need)> {
             let steps = op.ops().flat_map(|step| of(&step, table)).map(|(inode, need)| (inode.0, need));
             steps.chain(op.guarded().map(|inode| (inode, Need::Look))).collect()
         }
+        Op::Manage(op) => op.change.iter().flat_map(|change| managed(change, table)).collect(),
+        Op::Maintain(op) => {
+            op.change.iter().filter(|it| matches!(it, Change::Purge(_))).flat_map(|it| managed(it, table)).collect()
+        }
         Op::Batch(op) => op.inodes.iter().map(|inode| (*inode, Need::Attributes)).collect(),
         Op::FreeDead(op) => op.inodes.iter().map(|inode| (*inode, Need::Attributes)).collect(),
         Op::OpenSession(_)
@@ -99,4 +105,25 @@ pub(crate) fn of(op: &Op, table: &Table) -> Vec<(InodeId, Need)> {
         | Op::MoveDisk(_) => Vec::new(),
     };
     needs.into_iter().filter(|(inode, _)| *inode != 0).map(|(inode, need)| (InodeId(inode), need)).collect()
+}
+
+fn managed(change: &Change, table: &Table) -> Vec<(u64, Need)> {
+    let index = |directory| vec![(directory, Need::Name(DIRECTORY_NAME.into()))];
+    let trashed = |id: &u64| table.trashed_inode(*id).unwrap_or_default().0;
+    match change {
+        // The root of a replica is not leased.
+        Change::SetPolicy(new) if new.replica.is_some() => vec![(InodeId::ROOT.0, Need::Attributes)],
+        Change::TakeSnapshot(it) => index(it.directory),
+        Change::SetSchedule(it) => index(it.directory),
+        Change::DeleteSnapshot(id) => index(table.snapshots_from(*id).next().map_or(0, |it| it.directory)),
+        Change::Restore(op) => vec![(op.parent, Need::Name(op.name.clone())), (trashed(&op.id), Need::Attributes)],
+        Change::Purge(op) => op.ids.iter().map(|id| (trashed(id), Need::Touch)).collect(),
+        Change::SetPolicy(_)
+        | Change::RaiseBarrier(_)
+        | Change::PassBarrier(_)
+        | Change::SetQuota(_)
+        | Change::RemoveQuota(_)
+        | Change::CountQuota(_)
+        | Change::MergeHistory(_) => Vec::new(),
+    }
 }

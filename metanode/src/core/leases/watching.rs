@@ -20,7 +20,8 @@ const LISTED_LOCKS_MAX: usize = 1024;
 impl Lessor<'_> {
     /// Takes in what a session gives back. Nothing while there is nothing to tell it.
     pub(crate) fn watch(&mut self, session: SessionId, watch: &Watch, waited: Waited) -> Option<Watched> {
-        let mut watched = Watched { term: self.all.term.0, ..Watched::default() };
+        let mut watched = Watched { term: self.all.term.0, rules: self.table.rules_for(session), ..Watched::default() };
+        watch.barriers.into_iter().for_each(|barriers| self.note_barriers(session, barriers));
         if let Some(page) = watch.attach.as_ref().filter(|_| watch.term == watched.term && !self.is_attached(session)) {
             self.attach(session, page);
         }
@@ -47,7 +48,8 @@ impl Lessor<'_> {
         {
             recall.name = "?".into();
         }
-        let is_kept = watched.recalls.is_empty() && watch.may_wait && waited.ms() < RENEWAL_MS;
+        let has_heard = watch.barriers.is_none_or(|it| it.heard == self.table.barrier());
+        let is_kept = has_heard && watched.recalls.is_empty() && watch.may_wait && waited.ms() < RENEWAL_MS;
         holder.last_watch = (watch.number, is_kept);
         if is_kept {
             return None;

@@ -29,7 +29,7 @@ fn open(inode: u64) -> Op {
 #[test]
 fn nothing_is_answered_without_the_barrier() {
     let mut rig = Rig::configured();
-    let request = question(0, Op::StatFs(StatFs {}));
+    let request = question(0, Op::StatFs(StatFs::default()));
     let mut refused = |why| answer(&mut rig.view(), &request, Err(why));
     let moved = refused(ReadError::NotLeader { leader: Some(NodeId(2)) });
     assert_eq!((moved.code(), moved.leader.as_str(), moved.stat), (Code::NotLeader, "there:1", None));
@@ -94,7 +94,7 @@ fn a_new_leader_asks_for_the_list_of_open_files() {
 fn free_space_is_what_the_disks_leave_and_versions_follow_addresses() {
     let mut rig = Rig::configured();
     rig.learn(TableAssignment { available_bytes: 77, ..assignment() });
-    assert_eq!(read(&mut rig, 0, Op::StatFs(StatFs {})).stat.unwrap().available_bytes, 77);
+    assert_eq!(read(&mut rig, 0, Op::StatFs(StatFs::default())).stat.unwrap().available_bytes, 77);
     let session = rig.open_session(b"a");
     let versions = |rig: &mut Rig| {
         let alive = read(rig, session, Op::KeepAlive(KeepAlive::default()));

@@ -3,18 +3,20 @@
 //! Bytes of small files lie one behind another. Those of large ones lie in their pages as in the file, so that an aligned read touches
 //! one shard (R14).
 
-use crate::table::{Fill, Remnant};
+use crate::table::{Fill, Remnant, Run, Table};
 use holdfast_common::checksum::crc32c;
-use holdfast_common::limits::{CHUNK_BYTES_MAX, PAGE_BYTES};
+use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, PAGE_BYTES};
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_erasure::Geometry;
 use holdfast_proto::data::{Cut, InlinePart};
 use holdfast_proto::meta::{ChunkRecord, Inline, Move};
 use std::collections::BTreeMap;
 
-/// Most extents, and most parts of shards, of one batch: a request names each with its sources, and has to fit a frame's header.
-const MOVES_MAX: usize = 2048;
+/// Most runs, and most parts of shards, of one batch: a request names each with its sources, and has to fit a frame's header.
+const RUNS_MAX: usize = 2048;
 const PARTS_MAX: usize = 2048;
+/// Most moves of one entry. The rest of its budget is for extents that were split meanwhile.
+const ENTRY_MOVES_MAX: usize = COMMIT_EXTENTS_MAX / 2;
 /// Length at which a batch of inline data is full: the data has to fit a frame's header too. It is a stripe of full width up to k = 8.
 pub(super) const INLINE_BATCH_BYTES: u32 = 512 << 10;
 /// Files from this size on are read in pages; smaller ones as a whole.
@@ -42,6 +44,10 @@ pub(super) struct Batch {
     /// Room on the disks that the extents take now: of each chunk the part that its live bytes have in it.
     pub(super) stored_bytes: u64,
     pub(super) needed_bytes: u64,
+    /// Ranges that are copied, each for one move or more.
+    runs_count: usize,
+    /// The place in a file at which the last of them ends.
+    end: Option<(InodeId, u64)>,
 }
 
 /// What is known of an extent's chunk and file.
@@ -51,16 +57,26 @@ pub(super) struct Source<'a> {
     pub(super) file_bytes: u64,
 }
 
+/// The size of an extent's file. For an extent of a deleted snapshot it is a lower bound.
+pub(super) fn file_bytes(table: &Table, Remnant { inode, file_offset, run }: &Remnant) -> u64 {
+    table.get_attr(*inode).map_or(file_offset + u64::from(run.length_bytes), |attr| attr.size_bytes)
+}
+
+/// The place that a run would have in the file of a reference within it. It wraps around if that is before the start of the file.
+fn place_of(run: Run, reference: &Remnant) -> (InodeId, u64) {
+    (reference.inode, reference.file_offset.wrapping_sub((reference.run.chunk_offset - run.chunk_offset).into()))
+}
+
 impl Batch {
-    /// Adds an extent; false if there is no room for it.
-    pub(super) fn push(&mut self, remnant: &Remnant, source: &Source<'_>) -> bool {
-        let Remnant { inode, file_offset, run } = *remnant;
+    /// Adds a run with the extents that lie in it, aligned for the first of them; false if there is no room for it.
+    pub(super) fn push(&mut self, run: Run, references: &[Remnant], source: &Source<'_>) -> bool {
+        let (inode, file_offset) = place_of(run, &references[0]);
         let padding = self.padding(inode, file_offset, source.file_bytes);
         // The first one may be as long as a chunk.
         let is_alone = self.moves.is_empty() && padding + run.length_bytes > CHUNK_BYTES_MAX;
         let at = if is_alone { 0 } else { self.length_bytes + padding };
         let is_in = at.checked_add(run.length_bytes).is_some_and(|end| end <= CHUNK_BYTES_MAX);
-        if !is_in || self.moves.len() >= MOVES_MAX || self.parts.len() >= PARTS_MAX {
+        if !is_in || self.runs_count >= RUNS_MAX || self.parts.len() >= PARTS_MAX {
             return false;
         }
         let mut to = at;
@@ -77,7 +93,7 @@ impl Batch {
             });
         }
         self.chunks.entry(run.chunk).or_insert_with(|| source.record.clone());
-        self.add_move(remnant, at);
+        self.add_moves(run, references, at);
         let share = |bytes: u64| bytes.saturating_mul(run.length_bytes.into()) / source.fill.live_bytes.max(1);
         self.stored_bytes += share(source.fill.stored_bytes);
         self.needed_bytes += share(source.fill.needed_bytes);
@@ -88,7 +104,7 @@ impl Batch {
     pub(super) fn push_inline(&mut self, remnant: &Remnant, inline: &Inline, file_bytes: u64) -> bool {
         let Remnant { inode, file_offset, run } = *remnant;
         let at = self.length_bytes + self.padding(inode, file_offset, file_bytes);
-        if at + run.length_bytes > INLINE_BATCH_BYTES || self.moves.len() >= MOVES_MAX {
+        if at + run.length_bytes > INLINE_BATCH_BYTES || self.runs_count >= RUNS_MAX {
             return false;
         }
         let part = run.chunk_offset as usize..run.chunk_offset as usize + run.length_bytes as usize;
@@ -98,7 +114,7 @@ impl Batch {
             return true;
         };
         self.inline_parts.push(InlinePart { checksum: crc32c(&data), data, chunk_offset: at });
-        self.add_move(remnant, at);
+        self.add_moves(run, std::slice::from_ref(remnant), at);
         true
     }
 
@@ -107,23 +123,29 @@ impl Batch {
         !self.inline_parts.is_empty()
     }
 
-    fn add_move(&mut self, Remnant { inode, file_offset, run }: &Remnant, at: u32) {
-        self.moves.push(Move {
-            inode: inode.0,
-            file_offset: *file_offset,
-            length_bytes: run.length_bytes,
+    /// Takes the moves of the next entry.
+    pub(super) fn take_entry(&mut self) -> Vec<Move> {
+        self.moves.drain(..self.moves.len().min(ENTRY_MOVES_MAX)).collect()
+    }
+
+    fn add_moves(&mut self, run: Run, references: &[Remnant], at: u32) {
+        self.moves.extend(references.iter().map(|reference| Move {
+            inode: reference.inode.0,
+            file_offset: reference.file_offset,
+            length_bytes: reference.run.length_bytes,
             from_chunk: run.chunk.0,
-            from_offset: run.chunk_offset,
-            chunk_offset: at,
-        });
+            from_offset: reference.run.chunk_offset,
+            chunk_offset: at + (reference.run.chunk_offset - run.chunk_offset),
+        }));
+        let (inode, file_offset) = place_of(run, &references[0]);
+        self.end = Some((inode, file_offset.wrapping_add(run.length_bytes.into())));
+        self.runs_count += 1;
         self.length_bytes = at + run.length_bytes;
     }
 
     /// Zeros before an extent.
     fn padding(&self, inode: InodeId, file_offset: u64, file_bytes: u64) -> u32 {
-        let goes_on =
-            |last: &Move| last.inode == inode.0 && last.file_offset + u64::from(last.length_bytes) == file_offset;
-        if file_bytes < LARGE_FILE_BYTES || self.moves.last().is_some_and(goes_on) {
+        if file_bytes < LARGE_FILE_BYTES || self.end == Some((inode, file_offset)) {
             return 0;
         }
         let in_page = u32::try_from(file_offset % u64::from(PAGE_BYTES)).unwrap_or(0);
@@ -154,7 +176,6 @@ impl Batch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::Run;
     use holdfast_common::Random;
     use holdfast_erasure::CodeMode;
 
@@ -176,7 +197,7 @@ mod tests {
             shard_length_bytes: 1 << 20,
             ..ChunkRecord::default()
         };
-        batch.push(&remnant, &Source { record: &record, fill, file_bytes })
+        batch.push(run, &[remnant], &Source { record: &record, fill, file_bytes })
     }
 
     #[test]
@@ -213,7 +234,7 @@ mod tests {
         assert!(!push(&mut batch, 3, 0, (9, 0, 1), 1));
         let mut batch = Batch::default();
         let taken = (0..).take_while(|inode| push(&mut batch, *inode, 0, (7, 0, 10), 10)).count();
-        assert_eq!((taken, batch.moves.len()), (MOVES_MAX, MOVES_MAX));
+        assert_eq!((taken, batch.moves.len()), (RUNS_MAX, RUNS_MAX));
     }
 
     /// What the parts' cuts bring is, byte by byte, what the moves name.

@@ -1,7 +1,7 @@
 //! Decides when inline chunks leave the table for the datanodes, and gathers them into batches (decision 31).
 
 use super::ROUND_INTERVAL_MS;
-use super::batch::{Batch, INLINE_BATCH_BYTES};
+use super::batch::{Batch, INLINE_BATCH_BYTES, file_bytes};
 use crate::core::view::View;
 use crate::table::{Remnant, Table};
 
@@ -43,10 +43,9 @@ impl Spill {
         self.left.last()?;
         let (table, mut batch) = (view.table(Table::clone), Batch::default());
         while let Some(remnant) = self.left.last() {
-            let file_bytes = table.get_attr(remnant.inode).map_or(0, |attr| attr.size_bytes);
             // One that is gone was overwritten meanwhile.
             let inline = table.inline_of(remnant.run.chunk);
-            if inline.is_some_and(|inline| !batch.push_inline(remnant, inline, file_bytes)) {
+            if inline.is_some_and(|inline| !batch.push_inline(remnant, inline, file_bytes(&table, remnant))) {
                 break;
             }
             self.left.pop();

@@ -3,6 +3,7 @@
 
 use crate::table::{Remnant, Table};
 use holdfast_common::{ChunkId, InodeId};
+use holdfast_proto::snapshots::tag_of;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -24,6 +25,15 @@ pub(super) struct Stretch {
     pub(super) bytes: Range<u64>,
 }
 
+/// The result of a look.
+#[derive(Debug, Default)]
+pub(super) struct Found {
+    /// Ascending.
+    pub(super) stretches: Vec<Stretch>,
+    /// The chunks that they lie in.
+    pub(super) chunks: BTreeSet<ChunkId>,
+}
+
 /// Whether an extent begins in one of some ascending stretches.
 pub(super) fn is_within(stretches: &[Stretch], remnant: &Remnant) -> bool {
     let place = (remnant.inode, remnant.file_offset);
@@ -33,7 +43,7 @@ pub(super) fn is_within(stretches: &[Stretch], remnant: &Remnant) -> bool {
 
 /// Whether an extent is short, and may be led elsewhere.
 pub(super) fn is_movable(table: &Table, Remnant { inode, run, .. }: &Remnant) -> bool {
-    // Bytes that several files share would be stored once for each.
+    // Bytes that several files share would be stored once for each. The census of the pass finds the less obvious cases.
     let is_own = || table.fill(run.chunk).is_some_and(|fill| fill.needed_bytes <= fill.stored_bytes);
     // So would those of a chunk that is held for an export, until the hold ends.
     run.length_bytes <= SHORT_BYTES_MAX && run.chunk >= table.held_below() && is_own() && table.is_settled(*inode)
@@ -47,8 +57,8 @@ pub(super) struct Orderer {
     under_way: Option<Look>,
     /// It follows, since the table has changed.
     next: Option<Look>,
-    /// Chunks of which a pass could not read something: they stay as they are.
-    unreadable: BTreeSet<ChunkId>,
+    /// Chunks that a pass found shared or unreadable: they stay as they are.
+    excluded: BTreeSet<ChunkId>,
     /// No look is planned before: the last pass was in vain.
     pauses_until_ms: u64,
 }
@@ -66,8 +76,8 @@ impl Orderer {
     pub(super) fn plan(&mut self, now_ms: u64, young: ChunkId, live_bytes: u64, left_bytes: u64) {
         let room_bytes = (live_bytes / ORDERED_PART).max(ORDERED_BYTES_MIN);
         if now_ms >= self.pauses_until_ms && room_bytes <= left_bytes / 2 {
-            let (count_min, unreadable) = (self.count_min, self.unreadable.clone());
-            self.next = Some(Look { count_min, young, unreadable, room_bytes, ..Look::default() });
+            let (count_min, excluded) = (self.count_min, self.excluded.clone());
+            self.next = Some(Look { count_min, young, excluded, room_bytes, ..Look::default() });
         }
     }
 
@@ -76,8 +86,8 @@ impl Orderer {
         (self.under_way, self.next) = (None, None);
     }
 
-    /// Goes on. At the end of a look: the stretches, ascending.
-    pub(super) fn step(&mut self, table: &Table) -> Option<Vec<Stretch>> {
+    /// Goes on. Returns the result at the end of a look.
+    pub(super) fn step(&mut self, table: &Table) -> Option<Found> {
         let mut look = self.under_way.take().or_else(|| self.next.take())?;
         let found = look.step(table);
         self.under_way = found.is_none().then_some(look);
@@ -85,9 +95,9 @@ impl Orderer {
     }
 
     /// A pass is over.
-    pub(super) fn ended(&mut self, now_ms: u64, unreadable: BTreeSet<ChunkId>, is_in_vain: bool) {
+    pub(super) fn ended(&mut self, now_ms: u64, excluded: impl Iterator<Item = ChunkId>, is_in_vain: bool) {
         self.stop();
-        self.unreadable.extend(unreadable);
+        self.excluded.extend(excluded);
         if is_in_vain {
             self.pauses_until_ms = now_ms + PAUSE_MS;
         }
@@ -100,25 +110,26 @@ struct Look {
     count_min: u64,
     /// Chunks from this one on stay as they are.
     young: ChunkId,
-    unreadable: BTreeSet<ChunkId>,
+    excluded: BTreeSet<ChunkId>,
     /// Bytes that may still be found.
     room_bytes: u64,
     from: (InodeId, u64),
     /// The stretch that the next extent may go on with, and the count of its extents.
     open: Option<(Stretch, u64)>,
-    found: Vec<Stretch>,
+    open_chunks: BTreeSet<ChunkId>,
+    found: Found,
 }
 
 impl Look {
-    /// Looks at the next extents. At the end: the stretches, ascending.
-    fn step(&mut self, table: &Table) -> Option<Vec<Stretch>> {
-        for (looks, remnant) in table.remnants(self.from).enumerate() {
+    /// Looks at the next extents. Those that only snapshots hold come last, and are not worth it.
+    fn step(&mut self, table: &Table) -> Option<Found> {
+        for (looks, remnant) in table.remnants(self.from).take_while(|it| tag_of(it.inode) == 0).enumerate() {
             if looks == LOOKS_MAX {
                 self.from = (remnant.inode, remnant.file_offset);
                 return None;
             }
             let chunk = remnant.run.chunk;
-            if chunk < self.young && !self.unreadable.contains(&chunk) && is_movable(table, &remnant) {
+            if chunk < self.young && !self.excluded.contains(&chunk) && is_movable(table, &remnant) {
                 self.note(&remnant);
             }
             if self.open.as_ref().is_some_and(|(open, _)| open.bytes.end - open.bytes.start >= self.room_bytes) {
@@ -140,12 +151,15 @@ impl Look {
                 self.open = Some((Stretch { inode, bytes: file_offset..end }, 1));
             }
         }
+        self.open_chunks.insert(run.chunk);
     }
 
     fn close(&mut self) {
+        let chunks = std::mem::take(&mut self.open_chunks);
         if let Some((stretch, _)) = self.open.take().filter(|(_, count)| *count >= self.count_min) {
             self.room_bytes = self.room_bytes.saturating_sub(stretch.bytes.end - stretch.bytes.start);
-            self.found.push(stretch);
+            self.found.stretches.push(stretch);
+            self.found.chunks.extend(chunks);
         }
     }
 }

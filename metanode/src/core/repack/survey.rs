@@ -11,7 +11,7 @@ pub(crate) const FULL_PERCENT: u64 = 80;
 /// Chunks looked at in one step.
 const LOOKS_MAX: usize = 65_536;
 /// Most chunks of one pass.
-const CHUNKS_MAX: usize = 65_536;
+pub(super) const CHUNKS_MAX: usize = 65_536;
 
 /// A chunk that is worth packing anew.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,6 +44,10 @@ impl Aims {
     /// `whole` is the room of all chunks; `left_bytes` what the disks can take of clients still.
     pub(super) fn of(whole: &Fill, left_bytes: u64) -> Self {
         if left_bytes < whole.live_bytes / TIGHT_PART { Self::TIGHT } else { Self::ROOMY }
+    }
+
+    pub(super) fn is_sparse(self, chunk: &Fill) -> bool {
+        chunk.needed_bytes * 100 < chunk.stored_bytes * self.full
     }
 
     pub(super) fn is_urgent(self, whole: &Fill) -> bool {
@@ -83,8 +87,8 @@ impl Survey {
         self.emptiest.iter().map(|sparse| sparse.needed_bytes).sum()
     }
 
-    /// Looks at the next chunks, without those from `young` on. True at the end.
-    pub(super) fn step(&mut self, table: &Table, young: ChunkId) -> bool {
+    /// Looks at the next chunks, without those from `young` on. `correct` discounts shared bytes. True at the end.
+    pub(super) fn step(&mut self, table: &Table, young: ChunkId, correct: impl Fn(ChunkId, Fill) -> Fill) -> bool {
         for (looks, (chunk, fill)) in table.fills(self.after).enumerate() {
             if chunk >= young {
                 return true;
@@ -93,13 +97,14 @@ impl Survey {
                 return false;
             }
             self.after = chunk;
-            self.note(chunk, fill);
+            self.note(chunk, correct(chunk, fill));
         }
         true
     }
 
-    fn note(&mut self, chunk: ChunkId, Fill { stored_bytes, needed_bytes, .. }: Fill) {
-        if needed_bytes * 100 >= stored_bytes * self.aims.full {
+    fn note(&mut self, chunk: ChunkId, fill: Fill) {
+        let Fill { stored_bytes, needed_bytes, .. } = fill;
+        if !self.aims.is_sparse(&fill) {
             return;
         }
         if chunk < self.held.0 {

@@ -1,5 +1,6 @@
 //! The repacker's decisions, on a table of two groups whose members are the disks 11 to 16 of the nodes 101 to 106.
 
+mod sharing;
 mod space;
 mod spill;
 
@@ -185,7 +186,7 @@ fn young_chunks_are_counted_and_not_chosen() {
     assert!(Aims::ROOMY.is_urgent(&whole));
     let chosen = |young| {
         let mut survey = Survey::new(Aims::ROOMY);
-        assert!(survey.step(table, young));
+        assert!(survey.step(table, young, |_, fill| fill));
         survey.choose(&whole, u64::MAX, 0)
     };
     assert!(chosen(first).is_empty());

@@ -170,3 +170,18 @@ fn a_squashed_session_neither_uses_nor_gains_the_rights_of_root() {
     fixture.ok(op!(Op::SetAttr { inode: own, mode: Some(0o600) }));
     fixture.ok(unlink(ROOT, "own", false));
 }
+
+#[test]
+fn a_limited_session_reads_only_the_snapshots_of_its_own_directories() {
+    let mut fixture = Fixture::new();
+    let (top, secret) = (fixture.create(ROOT, b"top", Kind::Directory), fixture.create(ROOT, b"secret", Kind::File));
+    let own = fixture.create(top, b"own", Kind::File);
+    let [whole, part] = [ROOT, top].map(|directory| fixture.take_snapshot(directory));
+    // What the file held while it was outside stays out of reach.
+    fixture.ok(rename(ROOT, "secret", top));
+    fixture.limit(top, false);
+    let access = fixture.table.access_of(SessionId(fixture.session));
+    let reaches = |(id, inode): (u64, u64)| access.reaches(holdfast_proto::snapshots::tagged(id, inode.into()));
+    assert_eq!([(part, top), (part, own)].map(reaches), [true; 2]);
+    assert_eq!([(part, secret), (part, ROOT), (whole, ROOT), (whole, secret), (whole, own)].map(reaches), [false; 5]);
+}

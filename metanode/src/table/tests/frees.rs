@@ -17,7 +17,7 @@ fn who_mounts_to_delete_may_and_what_grows_may_not() {
         Op::SetAttr(truncate),
         Op::SetAcl(SetAcl::default()),
         Op::Fallocate(punch),
-        Op::ReserveQuota(ReserveQuota { bytes: 0 }),
+        Op::ReserveQuota(ReserveQuota { bytes: 0, ..Default::default() }),
         Op::CloseSession(CloseSession {}),
     ];
     assert!(taken.iter().all(frees));
@@ -27,7 +27,7 @@ fn who_mounts_to_delete_may_and_what_grows_may_not() {
         Op::SetAcl(SetAcl { value: vec![2, 0, 0, 0].into(), ..SetAcl::default() }),
         Op::Fallocate(Fallocate::default()),
         Op::ReserveChunks(ReserveChunks { count: 1 }),
-        Op::ReserveQuota(ReserveQuota { bytes: 1 }),
+        Op::ReserveQuota(ReserveQuota { bytes: 1, ..Default::default() }),
         Op::AddGroups(AddGroups::default()),
     ];
     assert!(!refused.iter().any(frees));

@@ -37,7 +37,8 @@ fn names_are_refused_before_data_and_deleting_never_is() {
     ] {
         assert_eq!(admitted(&op), [true, false, false], "{op:?}");
     }
-    for op in [Op::ReserveChunks(Default::default()), Op::ReserveQuota(ReserveQuota { bytes: 1 })] {
+    for op in [Op::ReserveChunks(Default::default()), Op::ReserveQuota(ReserveQuota { bytes: 1, ..Default::default() })]
+    {
         assert_eq!(admitted(&op), [true, true, false], "{op:?}");
     }
     for op in [

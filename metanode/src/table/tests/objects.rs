@@ -62,7 +62,13 @@ fn a_transaction_applies_all_steps_with_its_event_or_nothing() {
 fn the_last_events_survive_a_snapshot_and_count_in_the_digest() {
     let mut table = Fixture::new().table;
     let empty = table.digest();
-    (0..EVENTS_MAX + 2).for_each(|_| table.append_event(&ObjectEvent::default(), 5));
+    (0..EVENTS_MAX + 2).for_each(|_| {
+        table.append_event(holdfast_proto::meta::Event {
+            object: Some(ObjectEvent::default()),
+            time_ns: 5,
+            ..Default::default()
+        })
+    });
     let restored = Table::restore(&mut image(&table).as_slice()).unwrap();
     assert!(restored == table && restored.digest() != empty);
     assert!(restored.events_after(0).map(|event| event.sequence).eq(3..=EVENTS_MAX + 2));

@@ -173,7 +173,7 @@ pub(super) fn full_table() -> Fixture {
     leave_dead(&mut fixture, directory);
     let value = b"value"[..].into();
     fixture.ok(Op::SetXattr(SetXattr { inode, name: b"user.x"[..].into(), value, create: true, replace: false }));
-    fixture.ok(Op::ReserveQuota(ReserveQuota { bytes: 12345 }));
+    fixture.ok(Op::ReserveQuota(ReserveQuota { bytes: 12345, ..Default::default() }));
     fixture.create(ROOT, b"orphan", Kind::File);
     fixture.ok(Op::Unlink(Unlink { parent: ROOT, name: b"orphan"[..].into(), directory: false }));
     fixture.open_session(b"other");

@@ -303,7 +303,7 @@ impl Run {
             64..66 => Op::RemoveXattr(RemoveXattr { inode: self.inode(), name: b"user.a"[..].into() }),
             66..74 => Op::ReserveChunks(ReserveChunks { count: 1 }),
             74..94 => self.random_commit(),
-            94..96 => Op::ReserveQuota(ReserveQuota { bytes: self.random.below(20) * 4096 }),
+            94..96 => Op::ReserveQuota(ReserveQuota { bytes: self.random.below(20) * 4096, ..Default::default() }),
             96..98 => {
                 let inodes = self.model.nodes.keys().copied().filter(|_| self.random.one_in(3)).collect();
                 Op::ReapOrphans(ReapOrphans { inodes, max_extents: 1 << 20 })
@@ -416,6 +416,7 @@ impl Run {
             quota_bytes: self.random.below(4) * 4096,
             kill_suid_sgid: self.random.one_in(5),
             inline: None,
+            payer: None,
         }
     }
 

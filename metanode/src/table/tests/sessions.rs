@@ -52,7 +52,7 @@ fn at_most_256_replies_are_kept_and_acknowledging_makes_room() {
 fn a_session_of_the_same_client_fences_the_former_one() {
     let mut fixture = Fixture::new();
     let former = fixture.session;
-    fixture.ok(Op::ReserveQuota(ReserveQuota { bytes: 1 << 20 }));
+    fixture.ok(Op::ReserveQuota(ReserveQuota { bytes: 1 << 20, ..Default::default() }));
     let late = fixture.next_command(create(ROOT, b"late", Kind::File));
     let session = fixture.open_session(b"client");
     assert_ne!(session, former);
@@ -86,11 +86,11 @@ fn a_late_request_for_a_session_ends_no_later_session() {
 #[test]
 fn closed_and_expired_sessions_give_back_what_they_held() {
     let mut fixture = Fixture::with_quota(1 << 20);
-    fixture.ok(Op::ReserveQuota(ReserveQuota { bytes: 1 << 20 }));
+    fixture.ok(Op::ReserveQuota(ReserveQuota { bytes: 1 << 20, ..Default::default() }));
     fixture.ok(Op::CloseSession(CloseSession {}));
     assert_eq!(fixture.run(create(ROOT, b"x", Kind::File)).code(), Code::SessionExpired);
     fixture.session = fixture.open_session(b"other");
-    (fixture.sequence, _) = (0, fixture.ok(Op::ReserveQuota(ReserveQuota { bytes: 1 << 20 })));
+    (fixture.sequence, _) = (0, fixture.ok(Op::ReserveQuota(ReserveQuota { bytes: 1 << 20, ..Default::default() })));
     let expired = fixture.session;
     fixture.lead(Op::ExpireSessions(ExpireSessions { sessions: vec![expired, 999] }));
     assert_eq!(fixture.table.stat_fs().available_bytes, 1 << 20);
@@ -100,10 +100,10 @@ fn closed_and_expired_sessions_give_back_what_they_held() {
 fn a_reservation_over_the_quota_is_refused_and_what_it_covers_is_never_refused() {
     let mut fixture = Fixture::with_quota(3 * 4096);
     let inode = fixture.create(ROOT, b"f", Kind::File);
-    fixture.refused(Op::ReserveQuota(ReserveQuota { bytes: 3 * 4096 + 1 }), Code::Quota);
-    fixture.ok(Op::ReserveQuota(ReserveQuota { bytes: 2 * 4096 }));
+    fixture.refused(Op::ReserveQuota(ReserveQuota { bytes: 3 * 4096 + 1, ..Default::default() }), Code::Quota);
+    fixture.ok(Op::ReserveQuota(ReserveQuota { bytes: 2 * 4096, ..Default::default() }));
     let other = fixture.open_session(b"other");
-    let beyond = command(Op::ReserveQuota(ReserveQuota { bytes: 2 * 4096 }), 0, other, 1);
+    let beyond = command(Op::ReserveQuota(ReserveQuota { bytes: 2 * 4096, ..Default::default() }), 0, other, 1);
     assert_eq!(fixture.table.apply(&beyond).unwrap().code(), Code::Quota);
     // Covered: two pages. The third is free; a fourth is not.
     let id = fixture.reserve_chunk();

@@ -149,3 +149,16 @@ impl Unpack for Bytes {
         Self::copy_from_slice(from.rest())
     }
 }
+
+impl<T: Pack> Pack for Option<T> {
+    fn pack(&self, to: &mut Writer) {
+        to.number(self.is_some().into());
+        self.iter().for_each(|value| value.pack(to));
+    }
+}
+
+impl<T: Unpack> Unpack for Option<T> {
+    fn unpack(from: &mut Reader<'_>) -> Self {
+        (from.number() != 0).then(|| T::unpack(from))
+    }
+}

@@ -10,7 +10,7 @@ use holdfast_proto::meta::Code;
 
 use super::remove::remove;
 use super::takeover::audit_taken_over;
-use super::{Desk, RETRY_PAUSE, for_all};
+use super::{Desk, RETRY_PAUSE, for_all, is_barred};
 use crate::truth::files::Change;
 
 /// Names of files that programs work on.
@@ -199,6 +199,15 @@ async fn write_at(desk: &mut Desk, held: &Held, offset: u64, data: Bytes) {
     let writing = async move { fs.write(handle, WriteAt::Offset(offset), data, false).await };
     let outcome = desk.unless_interrupted(5, 500, writing).await;
     desk.truth().over_quota += u64::from(matches!(outcome, Some(Err(Error::Quota))));
+    if let Some(Err(error)) = &outcome
+        && desk.truth().demands.features.manages()
+        && (is_barred(error) || error.errno() == libc::EDQUOT)
+    {
+        // No doubt arises, so all that was accepted before must still be there.
+        note(desk, held.inode, format!("refused: {error}"));
+        desk.truth().counts.barred_writes += u64::from(is_barred(error));
+        return desk.truth().files.file(held.inode).withdraw();
+    }
     changed(desk, held, outcome.is_some_and(|outcome| outcome.is_ok()));
 }
 
@@ -275,7 +284,7 @@ async fn copy(desk: &mut Desk, held: &mut Held) {
     intend(desk, held, Change::Write { offset: index(to), data: content.slice(index(from)..index(from + length)) });
     while let Err(error) = desk.fs.copy_range((held.handle, from), (held.handle, to), length, false).await {
         failed(desk, held, &error);
-        if held.gone || matches!(error, Error::Quota | Error::Refused { .. }) {
+        if held.gone || matches!(error, Error::Quota | Error::ReadOnly | Error::Refused { .. }) {
             return changed(desk, held, false);
         }
         desk.runtime.sleep(RETRY_PAUSE).await;
@@ -338,6 +347,9 @@ async fn sync(desk: &mut Desk, held: &mut Held) {
                 held.untold = false;
                 let is_allowed = error != Error::NoSpace || desk.truth().room.may_run_out;
                 assert!(is_allowed, "{}: given up for want of space, and enough disks have room", held.inode);
+                if is_barred(&error) || error.errno() == libc::EDQUOT || !may_have_lost(desk) {
+                    wrong(desk, held.inode, &format!("an accepted write is lost: {error}"));
+                }
                 let mut truth = desk.truth();
                 truth.told_losses += 1;
                 truth.files.file(held.inode).doubt();

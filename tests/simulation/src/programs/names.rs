@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use holdfast_client::{NewNode, RenameMode};
 use holdfast_common::{InodeId, Owner};
-use holdfast_proto::meta::Kind;
 use holdfast_proto::meta::mutation::Op;
+use holdfast_proto::meta::step::Change;
+use holdfast_proto::meta::{Kind, Link, NameGuard, Step, Transact, Unlink};
 
 use super::Desk;
 use super::data::{FILES, meddle};
 use super::remove::{remove, told};
 
-const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
+pub(super) const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 /// Once in this many steps, names of files that hold data.
 const FILES_ONE_IN: u64 = 24;
 /// Entries asked for at once: directories here are smaller.
@@ -37,6 +38,31 @@ pub(crate) async fn watch_names(mut desk: Desk) {
             look(&mut desk, InodeId::ROOT, name).await;
         }
         desk.pause(200).await;
+    }
+}
+
+/// Replaces names with links to other inodes, unless they have changed meanwhile. If the link fails, the removal must be undone.
+pub(crate) async fn replace_names(mut desk: Desk) {
+    while desk.goes_on() {
+        let (parent, names) = (directory(&mut desk).0, [(); 2].map(|()| name(&mut desk)));
+        let [old, new] = names.map(|name| desk.truth().names.now(parent, name.as_bytes()));
+        desk.pause(300).await;
+        let name = || Bytes::from(names[0]);
+        let unlink = (old != 0).then(|| Change::Unlink(Unlink { parent, name: name(), directory: false }));
+        let changes = unlink.into_iter().chain([Change::Link(Link { inode: new, parent, name: name() })]);
+        let transaction = Transact {
+            names: vec![NameGuard { parent, name: name(), inode: old }],
+            steps: changes.map(|change| Step { change: Some(change) }).collect(),
+            ..Transact::default()
+        };
+        let low = desk.truth().observed;
+        let outcome = desk.fs.transact(transaction.clone()).await;
+        desk.truth().told(
+            "transact",
+            low,
+            told(&outcome),
+            |_, op, _| matches!(op, Op::Transact(op) if *op == transaction),
+        );
     }
 }
 
@@ -76,7 +102,7 @@ fn name(desk: &mut Desk) -> &'static str {
 }
 
 /// The root, or a directory that is in it just now.
-fn directory(desk: &mut Desk) -> InodeId {
+pub(super) fn directory(desk: &mut Desk) -> InodeId {
     let listing: Vec<u64> = desk.truth().names.listing(InodeId::ROOT.0).into_values().collect();
     if listing.is_empty() || desk.random.chance(60) {
         return InodeId::ROOT;

@@ -4,8 +4,9 @@ use holdfast_client::{Attributes, Error, NewNode, NodeKind, RenameMode, SetAttri
 use holdfast_common::{AclKind, InodeId, Owner};
 use holdfast_proto::meta::Code;
 
-use super::{Desk, RETRY_PAUSE, for_all};
+use super::{Desk, RETRY_PAUSE, for_all, is_barred};
 use crate::kernel::{Place, session_of};
+use crate::scenario::Feature;
 use crate::truth::trees::{Owners, Tree, owners_in};
 
 const CHANGES_MAX: u64 = 120;
@@ -36,8 +37,9 @@ async fn work(desk: &mut Desk) {
             let is_wrong =
                 matches!(error, Error::Refused { code, .. } if ![Code::NoSpace, Code::Quota].contains(&code));
             let truth = desk.truth();
+            let is_ruled_out = is_barred(&error) && truth.demands.features.has(Feature::Modes);
             assert!(
-                !is_wrong || !truth.trees.live.contains_key(&number) || !truth.is_coherent(),
+                !is_wrong || is_ruled_out || !truth.trees.live.contains_key(&number) || !truth.is_coherent(),
                 "a valid change fails: {error}"
             );
         }

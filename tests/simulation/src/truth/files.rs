@@ -61,10 +61,22 @@ pub(crate) struct File {
     pending: Vec<Change>,
     /// Changes before those.
     former: Vec<Change>,
+    /// Count of all changes up to the last one that has returned.
+    returned_count: usize,
     /// Pending changes may be lost, whole or in parts.
     doubtful: bool,
     /// Last events, for people.
     last: VecDeque<String>,
+}
+
+/// What a snapshot that is requested now must hold of a file, unless later changes replace it.
+pub(super) struct Promise {
+    pub(super) inode: InodeId,
+    /// The client with writes that have returned, and are neither synced nor in doubt.
+    pub(super) writer: Option<usize>,
+    /// Contents, each with the count of changes that led to it.
+    durable: (Vec<u8>, usize),
+    current: (Vec<u8>, usize),
 }
 
 /// Notes that a file keeps.
@@ -87,6 +99,16 @@ impl Files {
             (file.holder, file.meddled) = (Some(client), file.meddler.is_some());
         }
         free
+    }
+
+    pub(super) fn promises(&self) -> Vec<Promise> {
+        let promise = |(inode, file): (&u64, &File)| Promise {
+            inode: InodeId(*inode),
+            writer: file.holder.filter(|_| !file.doubtful && file.returned_count > file.former.len()),
+            durable: (file.durable.clone(), file.former.len()),
+            current: (file.current.clone(), file.returned_count),
+        };
+        self.0.iter().map(promise).collect()
     }
 
     pub(crate) fn let_go(&mut self, inode: InodeId) {
@@ -156,6 +178,20 @@ impl File {
         if let Some(change) = self.pending.last() {
             change.apply(&mut self.current);
         }
+        self.returned_count = self.former.len() + self.pending.len();
+    }
+
+    /// The last change that was intended was refused, and must leave no trace.
+    pub(crate) fn withdraw(&mut self) {
+        // In doubt, the last one may be another client's.
+        self.pending.pop_if(|_| !self.doubtful);
+    }
+
+    /// Whether the content in a snapshot is what was promised, with some of the later changes.
+    pub(super) fn keeps(&self, promise: &Promise, content: &[u8], with_unsynced: bool) -> Result<(), String> {
+        let (before, count) = if with_unsynced { &promise.current } else { &promise.durable };
+        let kept = is_left_by(&self.former.iter().chain(&self.pending).skip(*count), before, content);
+        kept.map_err(|why| format!("inode {}: {why}{}", promise.inode, self.notes()))
     }
 
     /// Pending changes may have happened or not.

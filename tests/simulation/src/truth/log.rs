@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_common::LogIndex;
-use holdfast_metanode::Table;
+use holdfast_metanode::{Sabotage, Table, TableMachine};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse};
 use holdfast_proto::record::TableCommand;
@@ -35,6 +35,11 @@ pub(crate) struct Log {
 }
 
 impl Log {
+    /// With a bug that the models must find unaided, as they would if it were real: no digest differs then.
+    pub(crate) fn sharing_bug(sabotage: Sabotage) -> Self {
+        Self { table: TableMachine::sabotaged(sabotage).table().clone(), ..Self::default() }
+    }
+
     /// The highest index that any replica applied.
     pub(crate) fn last(&self) -> LogIndex {
         LogIndex::ZERO + self.entries.len() as u64

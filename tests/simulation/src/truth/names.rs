@@ -5,8 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_common::limits::SESSION_IN_FLIGHT_MAX;
 use holdfast_common::{InodeId, LogIndex};
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Attr, Code, CreateNode, Kind, Link, MutateResponse, Rename, Unlink};
+use holdfast_proto::meta::{Attr, Code, CreateNode, Kind, Link, MutateResponse, Rename, Transact, Unlink};
 use holdfast_proto::record::TableCommand;
+use holdfast_proto::volume::Restore;
+use holdfast_proto::volume::manage::Change;
+
+use super::rules::{Rules, change_of};
 
 /// A name in a directory.
 pub(crate) type Place = (u64, Vec<u8>);
@@ -31,6 +35,9 @@ pub(crate) struct Names {
     /// Changes that came in batches.
     pub(crate) deferred_count: u64,
     history: BTreeMap<Place, Versions>,
+    rules: Rules,
+    /// Entries of the trash that a program means to restore: the inode, and whether it is a directory.
+    pub(crate) trashed: BTreeMap<u64, (u64, bool)>,
 }
 
 /// The model's verdict on an entry: a change of names, or that it must be refused.
@@ -52,6 +59,8 @@ impl Default for Names {
             repeated: 0,
             deferred_count: 0,
             history: BTreeMap::new(),
+            rules: Rules::default(),
+            trashed: BTreeMap::new(),
         }
     }
 }
@@ -81,7 +90,7 @@ impl Names {
                 return Ok(());
             }
         }
-        let Op::Batch(batch) = op else { return self.execute(index, op, answer) };
+        let Op::Batch(batch) = op else { return self.execute_under_rules(index, op, answer) };
         if answer.code() != Code::Ok {
             return Err(format!("deferred changes are refused with {:?}: {batch:?}", answer.code()));
         }
@@ -92,6 +101,45 @@ impl Names {
                 self.made_directory(change.new_inode);
             }
             self.deferred_count += 1;
+        }
+        Ok(())
+    }
+
+    fn execute_under_rules(&mut self, index: LogIndex, op: &Op, answer: &MutateResponse) -> Result<(), String> {
+        let happened = answer.code() == Code::Ok;
+        match change_of(op).filter(|_| happened) {
+            Some(Change::Restore(restore)) => return self.restore(index, restore),
+            Some(change) => self.rules.follow(change, answer),
+            None => {}
+        }
+        let removed = match op {
+            Op::Transact(transaction) => return self.transact(index, transaction, answer),
+            Op::Unlink(op) => self.now(op.parent, &op.name),
+            Op::Rename(op) if !op.exchange => self.now(op.new_parent, &op.new_name),
+            _ => 0,
+        };
+        let has_effect = || matches!(self.judge(op, answer), Verdict::Changes(changes) if !changes.is_empty());
+        if happened && self.rules.forbids(op, removed) && has_effect() {
+            return Err(format!("done against the mode or a snapshot: {op:?}"));
+        }
+        if self.rules.excuses(answer.code(), removed) { Ok(()) } else { self.execute(index, op, answer) }
+    }
+
+    fn transact(&mut self, index: LogIndex, transaction: &Transact, answer: &MutateResponse) -> Result<(), String> {
+        let holds = transaction.names.iter().all(|guard| self.now(guard.parent, &guard.name) == guard.inode);
+        match (answer.code(), holds) {
+            (Code::Ok, true) => transaction.ops().try_for_each(|op| self.execute_under_rules(index, &op, answer)),
+            (Code::Ok, false) | (Code::Changed, true) => Err(format!("guards are misjudged: {transaction:?}")),
+            _ => Ok(()),
+        }
+    }
+
+    fn restore(&mut self, index: LogIndex, restore: &Restore) -> Result<(), String> {
+        let entry = self.trashed.remove(&restore.id).filter(|_| self.now(restore.parent, &restore.name) == 0);
+        let (inode, is_directory) = entry.ok_or_else(|| format!("done, and should have been refused: {restore:?}"))?;
+        self.set(index, (restore.parent, restore.name.to_vec()), inode);
+        if is_directory {
+            self.made_directory(inode);
         }
         Ok(())
     }

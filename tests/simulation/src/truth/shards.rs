@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use holdfast_common::{DiskId, NodeId, Nonce, Random, proof};
 use holdfast_datanode::{ChunkKey, DataRequest, DataResponse, HeldShard, ShardKey, VolumeKey};
+use holdfast_metanode::Table;
 use holdfast_proto::data::{
     LostShard, PutShardRequest, ReadShardsRequest, ReadShardsResponse, RebuildShardsResponse, ShardHeader, ShardRange,
     Status,
@@ -38,6 +39,17 @@ pub(crate) struct Shards {
 impl Shards {
     fn disk(&mut self, node: NodeId) -> (&mut Disk, bool) {
         (self.disks.entry(node).or_default(), self.rotting != Some(node))
+    }
+
+    /// The data of a table's chunk, as it was put.
+    pub(super) fn data_of(&self, table: &Table, record: &ChunkRecord) -> Option<Vec<u8>> {
+        if let Some(inline) = &record.inline {
+            return Some(inline.data.to_vec());
+        }
+        let volume = table.configuration().map(|it| VolumeKey { volume: it.volume, incarnation: it.incarnation })?;
+        let chunk = ChunkKey { volume, chunk: record.chunk.into() };
+        let payload = |shard| self.contents.get(&(ShardKey { chunk, shard }, Nonce(record.nonce))).cloned();
+        Some((0..u8::try_from(record.data_shards).ok()?).map(payload).collect::<Option<Vec<_>>>()?.concat())
     }
 
     /// Requests are about to be executed. Whatever becomes of those whose proof holds may have happened.

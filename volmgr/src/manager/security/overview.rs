@@ -16,7 +16,7 @@ impl Manager {
     pub(in crate::manager) fn security_overview(&self, now: Now, state: &ClusterState) -> Overview {
         let (security, now_s) = (state.security(), now.wall_s());
         if security.mode() == Mode::Open {
-            return Overview::default();
+            return Overview { now_s, ..Overview::default() };
         }
         let is_expiring = |claims: &&Claims| {
             claims.expires_s.saturating_sub_unsigned(WARNING_S.min(claims.lifetime_s() / 3)) <= now_s

@@ -75,6 +75,7 @@ impl View<'_> {
             replicas_differ: self.manager.digests.differ(id, info),
             chunks: report.chunks,
             damaged: report.damaged,
+            replications: report.replications,
             crowded_groups: self.crowded_groups(info),
             crowded_replicas: is_crowded(self.places(), info.failure_domain, info.replicas.wanted()),
         }

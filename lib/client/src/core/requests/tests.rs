@@ -40,7 +40,7 @@ impl Bench {
     }
 
     fn question(&mut self, asker: u32) -> RequestId {
-        self.start(Body::Question(read_request::Op::StatFs(StatFs {}), None), asker)
+        self.start(Body::Question(read_request::Op::StatFs(StatFs::default()), None), asker)
     }
 
     fn sent(&mut self) -> Vec<Send> {

@@ -316,7 +316,7 @@ impl Bench {
 
     /// The table ends the session.
     pub(super) fn expire(&mut self) {
-        let op = self.begin(Call::Ask(read_request::Op::StatFs(holdfast_proto::meta::StatFs {})));
+        let op = self.begin(Call::Ask(read_request::Op::StatFs(holdfast_proto::meta::StatFs::default())));
         let send = self.take("another question");
         self.read(&send, read_says(Code::SessionExpired));
         self.abandon(op);

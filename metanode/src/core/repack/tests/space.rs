@@ -21,7 +21,7 @@ impl World {
         world
     }
 
-    fn punch(&mut self, offset: u64, length_bytes: u64) {
+    pub(super) fn punch(&mut self, offset: u64, length_bytes: u64) {
         let (inode, mode) = (self.inode, FallocateMode::PunchHole.into());
         let hole = Fallocate { inode, offset, length_bytes, mode, keep_size: true, ..Fallocate::default() };
         assert_eq!(self.rig.mutate(self.session, Op::Fallocate(hole)).code(), Code::Ok);

@@ -1,0 +1,235 @@
+//! Reserves quota before a write is accepted, and returns what is unused (R29). A *payer* stands for the quotas of a file (decision 47).
+
+use super::admission::{QUOTA_SLACK_BYTES, Quota};
+use super::effects::OpId;
+use super::inode::Freeze;
+use super::operations::State;
+use super::pending::{PendingWrite, Share};
+use super::writing::Step;
+use super::{Asker, Core};
+use crate::Error;
+use bytes::Bytes;
+use holdfast_common::limits::PAGE_BYTES;
+use holdfast_common::{FileOffset, InodeId};
+use holdfast_proto::meta::{Code, MutateResponse, ReadResponse, ReserveQuota, StatFs, mutation, read_request};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Reserved quota that nothing dirty needs is given back this often.
+const QUOTA_RETURN_INTERVAL: Duration = Duration::from_secs(1);
+/// A file may have been moved, or have a new owner.
+const PAYER_VALIDITY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Payers {
+    pub(super) quotas: BTreeMap<Bytes, Quota>,
+    is_asking: bool,
+}
+
+impl Core {
+    pub(super) fn quota_of(&mut self, payer: &Bytes) -> &mut Quota {
+        if payer.is_empty() {
+            &mut self.quota
+        } else {
+            self.payers.quotas.entry(payer.clone()).or_insert_with(|| Quota::new(true))
+        }
+    }
+
+    /// `None` while the leader is asked, or data that was charged to another payer is flushed.
+    fn find_payer(&mut self, op: OpId, write: &PendingWrite) -> Result<Option<Bytes>, Error> {
+        let (rules, (_, file)) = (self.heeding.rules, self.files.opened(write.handle)?);
+        let (id, told) = (
+            file.id,
+            file.payer.told.clone().filter(|(_, barrier, until)| *barrier == rules.barrier && self.now < *until),
+        );
+        match if rules.has_quotas { told.map(|(payer, ..)| payer) } else { Some(Bytes::new()) } {
+            Some(payer) if payer == file.payer.charged || file.is_clean() => {
+                file.payer.charged.clone_from(&payer);
+                return Ok(Some(payer));
+            }
+            Some(_) => self.freeze(id, Freeze::All),
+            None if std::mem::replace(&mut self.payers.is_asking, true) => {}
+            None => _ = self.ask(read_request::Op::StatFs(StatFs { inode: id.0 }), Asker::Payer(op, id, rules.barrier)),
+        }
+        Ok(None)
+    }
+
+    pub(super) fn payer_answered(
+        &mut self,
+        op: OpId,
+        inode: InodeId,
+        barrier: u64,
+        answer: Result<ReadResponse, Error>,
+    ) {
+        self.payers.is_asking = false;
+        match (answer, self.files.inode(inode)) {
+            // A copy, so that it does not keep the whole response in memory.
+            (Ok(it), Some(file)) => {
+                file.payer.told = Some((Bytes::copy_from_slice(&it.payer), barrier, self.now + PAYER_VALIDITY))
+            }
+            (Err(error), _) if self.writers.contains(&op) => self.fail(op, error),
+            _ => {}
+        }
+    }
+
+    pub(super) fn find_quota(&mut self, op: OpId, write: &mut PendingWrite) -> Step {
+        match self.find_payer(op, write) {
+            Ok(Some(payer)) if payer == write.payer => {}
+            Ok(Some(payer)) => (write.payer, write.share) = (payer, Share::Fresh),
+            Ok(None) => return Step::Waits,
+            Err(error) => return Step::Fails(error),
+        }
+        if self.quota_of(&write.payer).fits(write.charge_bytes) {
+            return Step::Admitted;
+        }
+        match write.share {
+            // Another change of the reservation is under way: this one follows its answer.
+            Share::Fresh if self.quota_asked => {}
+            Share::Fresh => {
+                write.share = Share::AskedMore;
+                self.ask_quota(op, &write.payer, write.charge_bytes, QUOTA_SLACK_BYTES);
+            }
+            Share::Flushing if self.quota_of(&write.payer).charged_bytes() == 0 => {
+                let inode = match self.files.opened(write.handle) {
+                    Ok((_, inode)) => inode,
+                    Err(error) => return Step::Fails(error),
+                };
+                let (id, from) = (inode.id, inode.offset_of(write.at).0);
+                let at = FileOffset(from - from % u64::from(PAGE_BYTES));
+                write.share = Share::Counting { at, unmapped: 0 };
+                let length = write.data.len() as u64 + u64::from(PAGE_BYTES) * 2;
+                self.ask_map_for(op, id, at, length);
+            }
+            Share::AskedMore | Share::Asked | Share::Flushing | Share::Counting { .. } | Share::AskedExactly => {}
+        }
+        Step::Waits
+    }
+
+    fn ask_quota(&mut self, op: OpId, payer: &Bytes, more_bytes: u64, slack_bytes: u64) {
+        let quota = self.quota_of(payer);
+        let asker = Asker::Quota { op, payer: payer.clone(), flushed_before: quota.flushed_bytes() };
+        // The table adds slack only for a payer.
+        let bytes = quota.charged_bytes() + more_bytes + if payer.is_empty() { slack_bytes } else { 0 };
+        self.quota_asked = true;
+        self.mutate(mutation::Op::ReserveQuota(ReserveQuota { bytes, payer: payer.clone(), slack_bytes }), asker);
+    }
+
+    pub(super) fn pending(&mut self, op: OpId) -> Option<&mut PendingWrite> {
+        match self.operations.get_mut(&op).map(|operation| &mut operation.state) {
+            Some(State::Writing(write)) => Some(write),
+            _ => None,
+        }
+    }
+
+    pub(super) fn quota_answered(
+        &mut self,
+        op: OpId,
+        payer: &Bytes,
+        flushed_before: u64,
+        answer: Result<MutateResponse, Error>,
+    ) {
+        self.quota_asked = false;
+        let refused = match answer {
+            Ok(response) => {
+                self.quota_of(payer).raised(response.reserved_bytes, flushed_before);
+                false
+            }
+            Err(Error::Refused { code: Code::Quota, .. }) => true,
+            Err(error) => return self.fail(op, error),
+        };
+        let Some(write) = self.pending(op) else { return };
+        let (share, charge_bytes) = (write.share, write.charge_bytes);
+        match share {
+            // Raised, and yet too little: commits crossed it.
+            Share::AskedMore | Share::Asked | Share::AskedExactly if !refused => write.share = Share::Fresh,
+            Share::AskedMore => {
+                write.share = Share::Asked;
+                self.ask_quota(op, payer, charge_bytes, 0);
+            }
+            Share::Asked => {
+                write.share = Share::Flushing;
+                self.freeze_everything();
+            }
+            Share::AskedExactly => self.fail(op, Error::Quota),
+            Share::Fresh | Share::Flushing | Share::Counting { .. } => {}
+        }
+    }
+
+    /// A part of the map tells how much of the write is mapped already.
+    pub(super) fn exact_charge(&mut self, op: OpId, response: &ReadResponse) {
+        let page = u64::from(PAGE_BYTES);
+        let Some(write) = self.pending(op) else { return };
+        let (payer, handle, write_at, length) = (write.payer.clone(), write.handle, write.at, write.data.len() as u64);
+        let Share::Counting { at: FileOffset(mut at), mut unmapped } = write.share else { return };
+        let inode = match self.files.opened(handle) {
+            Ok((_, inode)) => inode,
+            Err(error) => return self.fail(op, error),
+        };
+        let (id, from) = (inode.id, inode.offset_of(write_at).0);
+        let end = (from + length).next_multiple_of(page);
+        let Some(map) = &response.map else { return self.fail(op, super::missing()) };
+        if end < at {
+            // The file was cut meanwhile, and an append goes elsewhere: it is counted anew.
+            if let Some(write) = self.pending(op) {
+                write.share = Share::Fresh;
+            }
+            return;
+        }
+        let covered_to = map.offset.saturating_add(map.covered_bytes).max(at + page);
+        for extent in &map.extents {
+            let first = (extent.file_offset / page * page).clamp(at, end);
+            unmapped += first - at;
+            at = (extent.file_offset + extent.length_bytes).next_multiple_of(page).clamp(first, end);
+        }
+        let stop = (covered_to / page * page).clamp(at, end);
+        unmapped += stop - at;
+        if stop < end {
+            if let Some(write) = self.pending(op) {
+                write.share = Share::Counting { at: FileOffset(stop), unmapped };
+            }
+            return self.ask_map_for(op, id, FileOffset(stop), end - stop);
+        }
+        if let Some(write) = self.pending(op) {
+            (write.share, write.charge_bytes) = (Share::AskedExactly, unmapped);
+        }
+        if unmapped > 0 && !self.quota_asked {
+            self.ask_quota(op, &payer, unmapped, 0);
+        } else if unmapped > 0
+            && let Some(write) = self.pending(op)
+        {
+            // Counted again behind the change that is under way.
+            write.share = Share::Flushing;
+        }
+    }
+
+    /// An idle mount keeps no quota from others.
+    pub(super) fn return_quota(&mut self) {
+        if self.now < self.quota_return_at {
+            return;
+        }
+        self.quota_return_at = self.now + QUOTA_RETURN_INTERVAL;
+        if self.quota_asked || self.requests.session().is_none() {
+            return;
+        }
+        self.payers.quotas.retain(|_, quota| !quota.is_empty());
+        let waiting = self.writers.front().copied().and_then(|op| self.pending(op)).map(|write| write.payer.clone());
+        let mut others = self.payers.quotas.iter_mut().filter(|(payer, _)| Some(*payer) != waiting.as_ref());
+        let plain = (self.writers.is_empty() && self.quota.take_unused()).then(Bytes::new);
+        if let Some(payer) =
+            plain.or_else(|| others.find_map(|(payer, quota)| quota.take_unused().then(|| payer.clone())))
+        {
+            self.quota_asked = true;
+            self.mutate(
+                mutation::Op::ReserveQuota(ReserveQuota { payer, ..ReserveQuota::default() }),
+                Asker::QuotaReturn,
+            );
+        }
+    }
+
+    pub(super) fn quota_returned(&mut self) {
+        self.quota_asked = false;
+        if !self.payers.quotas.is_empty() {
+            self.quota_return_at = self.now;
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Modes, quotas, trash and snapshots, for the project's own commands. These methods are not part of the stable API.
+
+use super::{FileSystem, missing};
+use crate::Error;
+use bytes::Bytes;
+use holdfast_common::InodeId;
+use holdfast_proto::meta::{mutation, read_request};
+use holdfast_proto::volume::manage::Change;
+use holdfast_proto::volume::query::Subject;
+use holdfast_proto::volume::{Policy, Query, Report, Snapshot, Summary};
+
+#[doc(hidden)]
+impl FileSystem {
+    /// Returns the barrier number, or the id of a new snapshot.
+    pub async fn manage(&self, change: Change) -> Result<u64, Error> {
+        Ok(self.mutate(mutation::Op::Manage(change.into())).await?.number)
+    }
+
+    /// Waits until every mount heeds the rules of this number, and has committed what it accepted before.
+    pub async fn pass_barrier(&self, number: u64) -> Result<(), Error> {
+        self.manage(Change::PassBarrier(number)).await.map(drop)
+    }
+
+    /// Changes the current policy, unless `change` fails. Returns the barrier number.
+    pub async fn change_policy<E: From<Error>>(
+        &self,
+        mut change: impl FnMut(&mut Policy) -> Result<(), E>,
+    ) -> Result<u64, E> {
+        loop {
+            let mut policy = self.summary().await?.policy.unwrap_or_default();
+            change(&mut policy)?;
+            match self.manage(Change::SetPolicy(policy)).await {
+                Err(error) if error.is_outdated() => {}
+                outcome => return Ok(outcome?),
+            }
+        }
+    }
+
+    /// Takes a snapshot with every write that has returned on any mount. Returns its id.
+    pub async fn take_snapshot(&self, directory: InodeId, name: &str, origin: &str) -> Result<u64, Error> {
+        self.pass_barrier(self.manage(Change::RaiseBarrier(true)).await?).await?;
+        let snapshot =
+            Snapshot { directory: directory.0, name: name.into(), origin: origin.into(), ..Snapshot::default() };
+        self.manage(Change::TakeSnapshot(snapshot)).await
+    }
+
+    /// One page. The first has an empty cursor.
+    pub async fn query(&self, subject: Subject, cursor: Bytes) -> Result<Report, Error> {
+        self.ask(read_request::Op::Query(Query { cursor, subject: Some(subject) }))
+            .await?
+            .report
+            .map(|it| *it)
+            .ok_or_else(missing)
+    }
+
+    /// The items of all pages.
+    pub async fn query_all<T>(&self, subject: Subject, items: impl Fn(Report) -> Vec<T>) -> Result<Vec<T>, Error> {
+        let (mut all, mut next) = (Vec::new(), Some(Bytes::new()));
+        while let Some(cursor) = next {
+            let mut page = self.query(subject, cursor).await?;
+            next = page.next.take();
+            all.extend(items(page));
+        }
+        Ok(all)
+    }
+
+    pub async fn summary(&self) -> Result<Summary, Error> {
+        self.query(Subject::Summary(true), Bytes::new()).await?.summary.ok_or_else(missing)
+    }
+}

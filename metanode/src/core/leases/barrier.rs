@@ -1,0 +1,67 @@
+//! Waits until all sessions have committed what they accepted before a barrier (decision 47).
+
+use super::{BLOCKED_LANE, Lessor};
+use crate::sabotage::Sabotage;
+use holdfast_common::{Rights, SessionId};
+use holdfast_proto::lease::{Barriers, RecallKind};
+
+/// How far a session has come.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Progress {
+    /// Its client knows no barriers.
+    #[default]
+    Unaware,
+    /// Likewise; its data was recalled for this barrier, up to this stamp.
+    Recalled(u64, u64),
+    Flushed(u64),
+}
+
+impl Lessor<'_> {
+    /// Called for every watch, also before the session attaches: the answer tells it rules that may become outdated.
+    pub(super) fn note_barriers(&mut self, session: SessionId, Barriers { flushed, .. }: Barriers) {
+        let progress = &mut self.all.holders.entry(session).or_default().progress;
+        if !matches!(*progress, Progress::Flushed(known) if known >= flushed) {
+            *progress = Progress::Flushed(flushed);
+            self.all.stirred |= 1 << BLOCKED_LANE;
+        }
+    }
+
+    pub(crate) fn has_passed(&mut self, barrier: u64) -> bool {
+        let barrier = barrier.min(self.table.barrier());
+        if std::mem::replace(&mut self.all.announced_barrier, self.table.barrier()) != self.table.barrier() {
+            self.all.stirred = u64::MAX;
+        }
+        let sessions: Vec<_> = self
+            .all
+            .holders
+            .keys()
+            .chain(&self.all.absent)
+            .copied()
+            .filter(|it| self.table.precedes_barrier(*it))
+            .collect();
+        sessions.into_iter().filter(|session| !self.has_flushed(*session, barrier)).count() == 0
+            || self.all.breaks(Sabotage::BarrierNotAwaited)
+    }
+
+    fn has_flushed(&mut self, session: SessionId, barrier: u64) -> bool {
+        let Some(holder) = self.all.holders.get(&session).filter(|_| !self.all.absent.contains(&session)) else {
+            return false;
+        };
+        match holder.progress {
+            Progress::Flushed(number) => number >= barrier,
+            Progress::Recalled(number, stamp) if number >= barrier => holder.recalls.range(..=stamp).next().is_none(),
+            Progress::Unaware | Progress::Recalled(..) => {
+                let held: Vec<_> = holder
+                    .inodes
+                    .iter()
+                    .copied()
+                    .filter(|it| self.all.rights(session, *it).contains(Rights::HOLD_BACK))
+                    .collect();
+                held.into_iter().for_each(|inode| self.send_once(session, inode, RecallKind::Cache));
+                let stamp = self.all.stamp;
+                self.all.holders.entry(session).or_default().progress = Progress::Recalled(barrier, stamp);
+                self.has_flushed(session, barrier)
+            }
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The paths of an inode, from the volume's root or from the directory of its snapshot.
+
+use super::Table;
+use super::item::{Item, Part};
+use bytes::Bytes;
+use holdfast_common::InodeId;
+use holdfast_proto::snapshots::{live, tag_of, tagged};
+
+/// The trash and the feed store no longer path.
+pub(super) const PATH_BYTES_MAX: usize = 4096;
+
+/// The directory and the cookie of a name.
+pub(super) type Link = (InodeId, u64);
+
+impl Table {
+    pub(super) fn links_from(&self, inode: InodeId, from: Link) -> Box<dyn Iterator<Item = Link> + '_> {
+        if tag_of(inode) == 0 {
+            return Box::new(self.ancestry.links(inode, from));
+        }
+        let keys = self
+            .past_items(inode, Part::Link, &Item::link_key((live(from.0), from.1)))
+            .filter_map(|(key, value)| value.and(Some(key)));
+        Box::new(keys.map(move |key| (tagged(tag_of(inode), InodeId(Item::number(&key, 0))), Item::number(&key, 1))))
+    }
+
+    pub(super) fn is_top(&self, inode: InodeId) -> bool {
+        inode == InodeId::ROOT
+            || (tag_of(inode) != 0 && self.history.snapshot_of(inode).is_some_and(|it| it.root() == inode))
+    }
+
+    /// `None` if the name is outside its snapshot's directory.
+    pub(super) fn path_through(&self, mut link: Link) -> Option<Bytes> {
+        let mut names = Vec::new();
+        // The bound guards against a cycle in a damaged table.
+        while names.len() <= self.inodes.len() + self.history.bytes() {
+            names.push(match tag_of(link.0) {
+                0 => Bytes::copy_from_slice(self.cookies.get(&link)?.name()),
+                _ => self.past_value(link.0, Part::Cookie, &link.1.to_be_bytes())?,
+            });
+            if self.is_top(link.0) {
+                names.reverse();
+                return Some(names.join(&b'/').into());
+            }
+            link = self.links_from(link.0, Link::default()).next()?;
+        }
+        None
+    }
+
+    /// One of its paths.
+    pub(super) fn path_of(&self, inode: InodeId) -> Option<Bytes> {
+        self.is_top(inode)
+            .then(Bytes::new)
+            .or_else(|| self.links_from(inode, Link::default()).find_map(|link| self.path_through(link)))
+    }
+
+    pub(super) fn path_in(&self, directory: u64, name: &[u8]) -> Option<Bytes> {
+        let above = self.path_of(InodeId(directory))?;
+        Some([&above[..], if above.is_empty() { b"" } else { b"/" }, name].concat().into())
+    }
+
+    /// The path from the volume's root to the file of a past extent, in the latest snapshot that shows it.
+    pub(super) fn path_of_past(&self, layer: InodeId) -> Option<Bytes> {
+        let keeper = self.snapshots_from(0).find(|it| tag_of(it.root()) == tag_of(layer))?.id;
+        let older: Vec<_> = self.snapshots_from(0).take_while(|it| it.id <= keeper).collect();
+        older.into_iter().rev().find_map(|it| {
+            let names =
+                [holdfast_proto::snapshots::DIRECTORY_NAME, it.name.as_bytes(), &self.path_of(tagged(it.id, layer))?]
+                    .join(&b'/');
+            self.path_in(it.directory, &names)
+        })
+    }
+}
+
+/// Whether it belongs to an unfinished S3 upload, which is neither protected nor reported.
+pub(super) fn is_upload(path: &[u8]) -> bool {
+    path.starts_with(b".s3/uploads/") || path.starts_with(b".s3/parts/")
+}

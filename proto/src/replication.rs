@@ -1,0 +1,36 @@
+//! The state of replication that is reported, and its lag.
+
+use crate::volume::{Freshness, Mode, Policy, Replica, ReplicationReport};
+
+impl Policy {
+    /// Present while the volume is a replica.
+    #[must_use]
+    pub fn incoming(&self) -> Option<&Replica> {
+        self.replica.as_ref().filter(|_| self.mode() == Mode::Replica)
+    }
+
+    /// The volume's source, if it is a replica, and its destinations.
+    #[must_use]
+    pub fn replication_reports(&self) -> Vec<ReplicationReport> {
+        let incoming = self.incoming().map(|it| (&it.source, true, it.freshness));
+        let all = incoming.into_iter().chain(self.replications.iter().map(|it| (&it.name, false, it.freshness)));
+        all.map(|(peer, is_incoming, freshness)| ReplicationReport { peer: peer.clone(), is_incoming, freshness })
+            .collect()
+    }
+}
+
+impl ReplicationReport {
+    /// The age of the replica's data. Before the first round has ended, the age of the replication.
+    #[must_use]
+    pub fn lag_s(&self, now_s: i64) -> u64 {
+        let Freshness { created_ns, synced_ns, .. } = self.freshness.unwrap_or_default();
+        let since_ns = if synced_ns == 0 { created_ns } else { synced_ns };
+        now_s.saturating_sub(since_ns / 1_000_000_000).try_into().unwrap_or(0)
+    }
+
+    /// Whether the lag exceeds its limit.
+    #[must_use]
+    pub fn is_late(&self, now_s: i64) -> bool {
+        self.freshness.is_some_and(|it| self.lag_s(now_s) > it.max_lag_s)
+    }
+}

@@ -1,0 +1,60 @@
+//! Inode numbers within snapshots: a 20-bit tag above the 44-bit live number. The tag is the low part of the snapshot's id.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use holdfast_common::InodeId;
+
+use crate::volume::{Schedule, Snapshot};
+
+/// The unlisted entry of a directory that leads to its snapshots.
+pub const DIRECTORY_NAME: &[u8] = b".snapshots";
+/// Starts the origin of a snapshot that a command uses internally. It may hold a half-changed tree, so `.snapshots` omits it.
+pub const TEMPORARY_ORIGIN: &str = "temporary:";
+/// Starts the name of an unfinished clone, which bypasses the trash.
+pub const CLONE_PREFIX: &str = ".holdfast-clone-";
+const LIVE_BITS: u32 = 44;
+/// The tag of the `.snapshots` directories. Live inodes have tag 0.
+pub const INDEX_TAG: u64 = u64::MAX >> LIVE_BITS;
+
+/// The number of an inode within a snapshot, given by its id or tag.
+#[must_use]
+pub fn tagged(snapshot: u64, inode: InodeId) -> InodeId {
+    InodeId(snapshot << LIVE_BITS | live(inode).0)
+}
+
+/// 0 for a live inode.
+#[must_use]
+pub fn tag_of(inode: InodeId) -> u64 {
+    inode.0 >> LIVE_BITS
+}
+
+/// The number without its tag.
+#[must_use]
+pub fn live(inode: InodeId) -> InodeId {
+    InodeId(inode.0 & !(u64::MAX << LIVE_BITS))
+}
+
+impl Snapshot {
+    /// Its top directory.
+    #[must_use]
+    pub fn root(&self) -> InodeId {
+        tagged(self.id, InodeId(self.directory))
+    }
+}
+
+impl Schedule {
+    /// The origin of its snapshots.
+    #[must_use]
+    pub fn origin(&self) -> String {
+        format!("schedule:{}", self.name)
+    }
+
+    /// The request for its snapshot at this time.
+    #[must_use]
+    pub fn snapshot_at(&self, time_ns: i64) -> Snapshot {
+        let time =
+            humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_nanos(time_ns.unsigned_abs())).to_string();
+        let name = format!("{}-{}", self.name, time.replace(['-', ':', 'Z'], "").replace('T', "-"));
+        Snapshot { name, directory: self.directory, origin: self.origin(), ..Snapshot::default() }
+    }
+}

@@ -1,0 +1,122 @@
+//! Changes of and queries about modes, quotas, the trash and snapshots, made of a fuzzer's bytes.
+
+use bytes::Bytes;
+use holdfast_common::{FileOffset, InodeId};
+use holdfast_metanode::Table;
+use holdfast_proto::meta::Attr;
+use holdfast_proto::snapshots::{live, tagged};
+use holdfast_proto::volume::manage::Change;
+use holdfast_proto::volume::query::Subject;
+use holdfast_proto::volume::{
+    Account, Diff, Manage, Policy, Purge, Query, Quota, Replica, Report, Restore, Schedule, Snapshot,
+};
+use std::ops::Range;
+
+use crate::input::Input;
+use crate::mutations::{name, offset, tag};
+
+/// No input makes a list of more pages.
+const PAGES_MAX: usize = 1000;
+
+pub(crate) fn manage(input: &mut Input<'_>) -> Manage {
+    let change = match input.byte() % 13 {
+        0 => Change::RaiseBarrier(true),
+        1 => Change::PassBarrier(input.number()),
+        2 => Change::SetPolicy(Policy {
+            version: input.number(),
+            mode: i32::from(input.byte() % 5),
+            trash_s: input.number(),
+            has_feed: input.is_set(),
+            replica: input.maybe().map(|receiver| Replica { receiver, shown: input.number(), ..Replica::default() }),
+            ..Policy::default()
+        }),
+        3 => Change::SetQuota(Quota {
+            account: input.is_set().then(|| account(input)),
+            limit_bytes: offset(input),
+            limit_inodes: input.number(),
+            used_bytes: input.number(),
+            ..Quota::default()
+        }),
+        4 => Change::RemoveQuota(account(input)),
+        5 => Change::TakeSnapshot(Snapshot { directory: input.number(), name: text(input), ..Snapshot::default() }),
+        6 => Change::DeleteSnapshot(input.number()),
+        7 => Change::SetSchedule(Schedule {
+            directory: input.number(),
+            name: text(input),
+            period_s: input.number(),
+            keep_count: input.number32(),
+        }),
+        8 => Change::Restore(Restore { id: input.number(), parent: input.number(), name: name(input) }),
+        9 => Change::Purge(Purge { ids: input.list(3, Input::number) }),
+        10 => Change::CountQuota(true),
+        11 => Change::MergeHistory(true),
+        _ => return Manage::default(),
+    };
+    change.into()
+}
+
+fn account(input: &mut Input<'_>) -> Account {
+    Account { kind: i32::from(input.byte() % 4), id: input.number() }
+}
+
+fn text(input: &mut Input<'_>) -> String {
+    String::from_utf8_lossy(&name(input)).into_owned()
+}
+
+/// Asks for a list from any cursor. It must come to an end.
+pub(crate) fn query(table: &Table, input: &mut Input<'_>) {
+    let subject = match input.byte() % 8 {
+        0 => Some(Subject::Summary(true)),
+        1 => Some(Subject::Quotas(true)),
+        2 => Some(Subject::Snapshots(true)),
+        3 => Some(Subject::Schedules(true)),
+        4 => Some(Subject::Trash(true)),
+        5 => Some(Subject::Paths(tagged(tag(input), InodeId(input.number())).0)),
+        6 => Some(Subject::Diff(Diff { from: input.number(), to: input.number(), inode: input.number() })),
+        _ => None,
+    };
+    let first = Bytes::from(input.list(48, Input::byte));
+    let next = |cursor: &Bytes| table.query(&Query { cursor: cursor.clone(), subject }).ok()?.next;
+    assert!(std::iter::successors(Some(first), next).nth(PAGES_MAX).is_none(), "{subject:?} never ends");
+}
+
+/// Unless it was deleted, a snapshot shows what the live tree of `then` does.
+pub(crate) fn check_snapshot(table: &Table, id: u64, then: &Table) {
+    let query = Query { subject: Some(Subject::Snapshots(true)), ..Query::default() };
+    let Report { snapshots, .. } = table.query(&query).expect("snapshots are listed");
+    let mut waiting: Vec<_> = snapshots.iter().filter(|it| it.id == id && !it.is_deleted).map(Snapshot::root).collect();
+    while let Some(inode) = waiting.pop() {
+        let shown = describe(table, inode);
+        assert_eq!(shown, describe(then, live(inode)), "snapshot {id} has changed");
+        waiting.extend(shown.names.iter().map(|(_, child)| tagged(id, *child)));
+    }
+}
+
+#[derive(Debug, PartialEq)]
+struct Description {
+    attr: Option<Attr>,
+    names: Vec<(Bytes, InodeId)>,
+    xattrs: Vec<(Option<Bytes>, Bytes)>,
+    /// Without their chunks, which repacking changes.
+    data: Vec<Range<u64>>,
+}
+
+fn describe(table: &Table, inode: InodeId) -> Description {
+    let entries = table.read_directory(inode, 0, usize::MAX, false).into_iter().flat_map(|page| page.entries);
+    let xattrs = table.list_xattr(inode).into_iter().flatten();
+    let (mut data, mut from): (Vec<Range<u64>>, _) = (Vec::new(), 0);
+    while let Some((_, map)) = table.read_map(inode, FileOffset(from), u64::MAX, 0).ok().filter(|_| from < u64::MAX) {
+        from += map.covered_bytes;
+        for extent in map.extents {
+            let start =
+                data.pop_if(|last| last.end == extent.file_offset).map_or(extent.file_offset, |last| last.start);
+            data.push(start..extent.file_offset + extent.length_bytes);
+        }
+    }
+    Description {
+        attr: table.get_attr(inode).ok().map(|attr| Attr { inode: 0, atime_ns: 0, flags: 0, ..attr }),
+        names: entries.map(|entry| (entry.name, live(InodeId(entry.inode)))).collect(),
+        xattrs: xattrs.map(|name| (table.get_xattr(inode, &name).ok(), name)).collect(),
+        data,
+    }
+}

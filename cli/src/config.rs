@@ -3,6 +3,7 @@
 mod list;
 mod listen;
 mod nbd;
+mod replication;
 mod s3;
 
 use std::net::SocketAddr;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Deserializer};
 use self::listen::Listen;
 pub(crate) use self::listen::{is_local, parse_listen};
 pub(crate) use self::nbd::{NbdConfig, VolumePath};
+pub(crate) use self::replication::{SenderConfig, VolumeAddress};
 pub(crate) use self::s3::S3Config;
 use crate::logging::Logging;
 use crate::output::parse_size;
@@ -45,6 +47,8 @@ pub(crate) struct Config {
     #[serde(default)]
     pub(crate) nbd: Vec<NbdConfig>,
     pub(crate) s3: Option<S3Config>,
+    #[serde(default)]
+    pub(crate) replication: Vec<SenderConfig>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -143,7 +147,7 @@ impl Config {
     }
 
     fn has_gateways(&self) -> bool {
-        !self.nbd.is_empty() || self.s3.is_some()
+        !self.nbd.is_empty() || self.s3.is_some() || !self.replication.is_empty()
     }
 
     /// The volume managers for nodes and gateways. `volmgrs` overrides the file.

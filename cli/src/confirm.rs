@@ -2,7 +2,7 @@
 
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
 /// Whether a person types this word. Without a terminal nobody can.
 ///
@@ -17,4 +17,16 @@ pub(crate) fn is_typed(question: &str, word: &str) -> Result<bool> {
     let mut answer = String::new();
     std::io::stdin().lock().read_line(&mut answer).context("cannot read from the terminal")?;
     Ok(answer.trim() == word)
+}
+
+/// Fails unless `yes` is set or a person agrees to the warning. Signals are handled meanwhile.
+pub(crate) async fn require(yes: bool, warning: String) -> Result<()> {
+    if !yes {
+        ensure!(std::io::stdin().is_terminal(), "{warning} To confirm, run this on a terminal, or use --yes");
+        ensure!(
+            tokio::task::spawn_blocking(move || is_typed(&warning, "yes")).await??,
+            "cancelled; nothing was changed"
+        );
+    }
+    Ok(())
 }

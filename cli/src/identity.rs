@@ -36,13 +36,16 @@ pub(crate) fn named() -> Option<PathBuf> {
     OPTION.get().cloned().flatten().or_else(|| path_in(VARIABLE))
 }
 
+fn admin_file() -> Option<PathBuf> {
+    let existing = |path: PathBuf| path.exists().then_some(path);
+    named()
+        .or_else(|| existing(ADMIN_DEFAULT.into()))
+        .or_else(|| existing(config::volmgr_dir_of_host()?.join(ADMIN_FILE)))
+}
+
 /// For an administrative command.
 pub(crate) fn of_command() -> Result<Keyring> {
-    let existing = |path: PathBuf| path.exists().then_some(path);
-    let path = named()
-        .or_else(|| existing(ADMIN_DEFAULT.into()))
-        .or_else(|| existing(config::volmgr_dir_of_host()?.join(ADMIN_FILE)));
-    Ok(match path.filter(|path| path != Path::new(NONE)) {
+    Ok(match admin_file().filter(|path| path != Path::new(NONE)) {
         Some(path) => Credential::read(&path)?.into(),
         None => Keyring::default(),
     })
@@ -60,7 +63,16 @@ pub(crate) enum MountIdentity {
 impl MountIdentity {
     /// `option` is the value of the mount option `credential`.
     pub(crate) fn find(option: Option<&str>, volume: &str) -> Self {
-        match option.map(PathBuf::from).or_else(named) {
+        Self::of_file(option.map(PathBuf::from).or_else(named), volume)
+    }
+
+    /// For an administrative command that opens a session.
+    pub(crate) fn of_command(volume: &str) -> Self {
+        Self::of_file(admin_file(), volume)
+    }
+
+    fn of_file(file: Option<PathBuf>, volume: &str) -> Self {
+        match file {
             Some(path) if path == Path::new(NONE) => Self::Plaintext,
             Some(path) => Self::File(path),
             None => Self::default_for(volume),

@@ -16,15 +16,8 @@ use serde_json::{Value, json};
 
 use crate::admin::nonzero;
 use crate::args::InfoArgs;
-use crate::mountinfo;
+use crate::mountinfo::Source;
 use crate::output::listing;
-
-/// A volume that is mounted here.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Source {
-    volmgr: String,
-    volume: String,
-}
 
 /// A volume that was asked for: many paths are of one.
 struct Known {
@@ -49,8 +42,7 @@ pub(crate) async fn run(args: InfoArgs) -> Result<()> {
     let (mut answers, mut volumes) = (Vec::new(), BTreeMap::new());
     for path in &args.paths {
         let found = path.symlink_metadata().with_context(|| path.display().to_string())?;
-        let mounts = holdfast_client_fuse::mounted_volumes().context("cannot list mounts")?;
-        let source = source_of(&mounts, found.dev())
+        let source = Source::of_device(found.dev())?
             .ok_or_else(|| anyhow!("{} is not on a mounted Holdfast volume", path.display()))?;
         let known = match volumes.entry(source) {
             Entry::Occupied(known) => known.into_mut(),
@@ -89,14 +81,6 @@ impl Known {
         let groups = self.table.groups().await?;
         Ok(Layout { path, volume: &self.volume, nodes: &self.nodes, groups, attr, extents, chunks })
     }
-}
-
-/// The volume that a device number stands for.
-fn source_of(mounts: &[holdfast_client_fuse::MountEntry], device: u64) -> Option<Source> {
-    let device = format!("{}:{}", nix::sys::stat::major(device), nix::sys::stat::minor(device));
-    let mount = mounts.iter().find(|mount| mount.device.to_string() == device)?;
-    let (volmgr, volume, _) = mountinfo::parts_of(mount.source.to_str()?)?;
-    Some(Source { volmgr: volmgr.to_owned(), volume: volume.to_owned() })
 }
 
 fn address_of<'a>(layout: &Layout<'a>, node: u64) -> &'a str {

@@ -8,6 +8,7 @@ mod blob;
 mod bundle;
 mod chunks;
 mod clients;
+mod clone;
 mod config;
 mod confirm;
 mod credential;
@@ -23,7 +24,9 @@ mod identity;
 mod image;
 mod info;
 mod install;
+mod job;
 mod levels;
+mod location;
 mod locks;
 mod logging;
 mod metrics;
@@ -33,9 +36,12 @@ mod mounting;
 mod nbd;
 mod nodes;
 mod output;
+mod place;
 mod progress;
+mod quota;
 mod readiness;
 mod recover;
+mod replication;
 mod restore;
 mod roles;
 mod s3;
@@ -43,15 +49,18 @@ mod scrub;
 mod security;
 mod serve;
 mod signals;
+mod snapshot;
 mod stats;
 mod status;
 mod sync;
 mod tasks;
+mod trash;
 mod umount;
 mod up;
 mod volmgrs;
 mod volume;
 mod wakefulness;
+mod watch;
 
 use std::future::Future;
 use std::process::ExitCode;
@@ -130,6 +139,12 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Umount(args) => return Ok(exit_code_of_mount(umount::run(&args))),
         Command::Install(args) => install::run(&args),
         Command::Volume(args) => block_on(volume::run(args)),
+        Command::Snapshot(args) => block_on(snapshot::run(args)),
+        Command::Clone(args) => block_on(clone::run(args)),
+        Command::Replication(args) => block_on(replication::run(args)),
+        Command::Trash(args) => block_on(trash::run(args)),
+        Command::Quota(args) => block_on(quota::run(args)),
+        Command::Watch(args) => block_on(watch::run(args)),
         Command::S3(args) => block_on(s3::run(args)),
         Command::Blob(args) => block_on(blob::run(args)),
         Command::Image(args) => block_on(image::run(args)),

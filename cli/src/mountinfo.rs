@@ -2,8 +2,27 @@
 
 use std::path::Path;
 
+use anyhow::{Context as _, Result};
 use holdfast_client_fuse::{MountEntry, mounted_volumes};
 use holdfast_control::Volmgrs;
+
+/// A volume, and the volume managers that know it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Source {
+    pub(crate) volmgr: String,
+    pub(crate) volume: String,
+}
+
+impl Source {
+    /// The mounted volume that a device number stands for.
+    pub(crate) fn of_device(device: u64) -> Result<Option<Self>> {
+        let device = format!("{}:{}", nix::sys::stat::major(device), nix::sys::stat::minor(device));
+        let mounts = mounted_volumes().context("cannot list mounts")?;
+        let parts =
+            mounts.iter().find(|it| it.device.to_string() == device).and_then(|it| parts_of(it.source.to_str()?));
+        Ok(parts.map(|(volmgr, volume, _)| Self { volmgr: volmgr.to_owned(), volume: volume.to_owned() }))
+    }
+}
 
 /// Volume managers, volume and directory that a source names: `HOST[:PORT][,HOST...]/VOLUME[/SUBDIR]`.
 pub(crate) fn parts_of(source: &str) -> Option<(&str, &str, &str)> {

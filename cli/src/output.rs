@@ -1,9 +1,11 @@
 //! Text for people and from them: sizes, durations, tables.
 
 use std::fmt::Write as _;
+use std::path::Path;
 use std::time::Duration;
 
 pub(crate) use holdfast_admin::text::{show_duration, show_size};
+use serde_json::Value;
 
 /// A text that is not a size.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -37,10 +39,37 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, NoDuration> {
 }
 
 /// A path that can be pasted into a shell.
-pub(crate) fn shell_quoted(path: &std::path::Path) -> String {
+pub(crate) fn shell_quoted(path: &Path) -> String {
     let text = path.to_string_lossy();
     let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '/' | '.' | '-' | '_'));
     if is_plain { text.into_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+/// A path on one line: backslashes, control characters and invalid UTF-8 are escaped.
+pub(crate) fn show_path(path: &Path) -> String {
+    let mut text = String::new();
+    for chunk in path.as_os_str().as_encoded_bytes().utf8_chunks() {
+        for it in chunk.valid().chars() {
+            if it.is_control() || it == '\\' { text.extend(it.escape_default()) } else { text.push(it) }
+        }
+        text.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+    text
+}
+
+/// Adds a path from a volume's root to a JSON object, with a leading slash. Unless it is UTF-8, `KEY_hex` has its exact bytes.
+pub(crate) fn with_path(mut object: Value, key: &str, path: &Path) -> Value {
+    let path = Path::new("/").join(path);
+    object[key] = path.to_string_lossy().into();
+    if path.to_str().is_none() {
+        object[format!("{key}_hex")] = hex::encode(path.as_os_str().as_encoded_bytes()).into();
+    }
+    object
+}
+
+/// RFC 3339, in whole seconds.
+pub(crate) fn show_time_ns(time_ns: i64) -> String {
+    holdfast_security::show_time(time_ns / 1_000_000_000)
 }
 
 /// Lines of aligned columns; the first row is the head.

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 const BAR_CELLS: u128 = 24;
 /// Pause between two lines.
 const PAUSE: Duration = Duration::from_millis(200);
+/// A barrier that takes longer is waiting for a busy or dead mount.
+const BARRIER_NOTICE: Duration = Duration::from_secs(2);
 
 pub(crate) struct Progress {
     on_terminal: bool,
@@ -33,6 +35,16 @@ impl Drop for Progress {
             eprint!("\r\x1b[K");
         }
     }
+}
+
+/// Awaits an operation that passes a barrier, and explains a delay.
+pub(crate) async fn waiting_for_mounts<T>(operation: impl Future<Output = T>) -> T {
+    let mut operation = Box::pin(operation);
+    if let Ok(outcome) = tokio::time::timeout(BARRIER_NOTICE, &mut operation).await {
+        return outcome;
+    }
+    eprintln!("waiting for all mounts to flush; see 'holdfast client list'");
+    operation.await
 }
 
 /// A bar, of which a part is filled.

@@ -1,6 +1,7 @@
 //! `holdfast status`: cluster health, once or continuously.
 
 mod measures;
+pub(crate) mod replication;
 mod screen;
 pub(crate) mod security;
 

@@ -1,12 +1,16 @@
 //! `holdfast volume ...`: asks a volume manager, and prints its answer.
 
+mod policy;
+
 use anyhow::{Context as _, Result, bail, ensure};
 use holdfast_admin::restore::{Export, Import, salvage};
+use holdfast_admin::text::counted;
 use holdfast_admin::volume::{domain_name, is_served, state_name};
 use holdfast_admin::{Admin, Table};
 use holdfast_proto::control::{
     CreateVolumeRequest, DeleteVolumeRequest, FailureDomain as Domain, SetVolumeRequest, Volume,
 };
+use holdfast_proto::volume::Summary;
 use serde_json::{Value, json};
 
 use crate::admin::observer;
@@ -17,7 +21,8 @@ use crate::restore;
 
 /// Runs a volume command.
 pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
-    let admin = crate::admin::connect(&volmgr_address(args.volmgr)).await?;
+    let volmgr = volmgr_address(args.volmgr);
+    let admin = crate::admin::connect(&volmgr).await?;
     match args.command {
         VolumeCommand::Create { name, code, quota, failure_domain, asyncdirs } => {
             let request = CreateVolumeRequest {
@@ -30,17 +35,18 @@ pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
             };
             let volume = admin.create_volume(request).await?;
             check_async_dirs(&volume, asyncdirs)?;
-            print_volume(&volume, args.json)
+            print_volume(&volume, Some(Summary::default()), args.json)
         }
         VolumeCommand::List => print_list(&admin.volumes().await?, args.json),
-        VolumeCommand::Show { name } => print_volume(&admin.volume(&name).await?, args.json),
-        VolumeCommand::Set { name, rename, quota, failure_domain, asyncdirs } => {
+        VolumeCommand::Show { name } => show(&admin, &admin.volume(&name).await?, args.json).await,
+        VolumeCommand::Set { name, rename, quota, failure_domain, asyncdirs, policy } => {
+            policy::set(&volmgr, &name, &policy).await?;
             let failure_domain = failure_domain.map(|domain| domain_of(domain).into());
             let request =
                 SetVolumeRequest { name, new_name: rename, quota_bytes: quota, failure_domain, async_dirs: asyncdirs };
             let volume = admin.set_volume(request).await?;
             check_async_dirs(&volume, asyncdirs == Some(true))?;
-            print_volume(&volume, args.json)
+            show(&admin, &volume, args.json).await
         }
         VolumeCommand::ExportMetadata { name, file, hold } => {
             restore::export(&admin, &admin.volume(&name).await?, &file, hold, args.json).await
@@ -73,7 +79,7 @@ pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
             if !force {
                 check_unused(&admin, &name).await?;
             }
-            if !yes && !confirm::is_typed(&format!("Delete volume '{name}' and all its data?"), &name)? {
+            if !yes && !confirm::is_typed(&deletion_question(&admin, &name).await?, &name)? {
                 bail!("cancelled; nothing was deleted");
             }
             if !force && !yes {
@@ -89,6 +95,17 @@ pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
             }
         }
     }
+}
+
+async fn show(admin: &Admin, volume: &Volume, json: bool) -> Result<()> {
+    print_volume(volume, Table::try_summary(admin, volume).await, json)
+}
+
+async fn deletion_question(admin: &Admin, name: &str) -> Result<String> {
+    Ok(match Table::try_summary(admin, &admin.volume(name).await?).await.map_or(0, |it| it.snapshots_count) {
+        0 => format!("Delete volume '{name}' and all its data?"),
+        count => format!("Delete volume '{name}' and all its data, including {}?", counted(count, "snapshot")),
+    })
 }
 
 /// An older volume manager ignores the setting, and carries out the rest of the request.
@@ -202,9 +219,12 @@ fn print_list(volumes: &[Volume], json: bool) -> Result<()> {
     Ok(())
 }
 
-fn print_volume(volume: &Volume, json: bool) -> Result<()> {
+fn print_volume(volume: &Volume, summary: Option<Summary>, json: bool) -> Result<()> {
+    let facts = policy::facts(summary);
     if json {
-        return print_json(&json_of(volume));
+        let mut value = json_of(volume);
+        facts.into_iter().for_each(|fact| value[fact.key] = fact.value);
+        return print_json(&value);
     }
     let metanodes = volume.metanodes.iter().map(|m| {
         let role = if m.node == volume.leader_node { ", leader" } else { "" };
@@ -212,12 +232,14 @@ fn print_volume(volume: &Volume, json: bool) -> Result<()> {
         format!("{} (node {}{role}{dead})", m.address, m.node)
     });
     let line = |key: &str, value: String| vec![key.to_owned(), value];
-    let rows = [
+    let settings = [
         line("name", volume.name.clone()),
         line("state", state_name(volume).to_owned()),
         line("code", format!("{}+{}", volume.data_shards, volume.parity_shards)),
         line("failure domain", domain_name(volume).unwrap_or_else(|| "host".to_owned())),
         line("asyncdirs", if volume.async_dirs { "on" } else { "off" }.to_owned()),
+    ];
+    let usage = [
         line("used", show_size(volume.used_bytes)),
         line("available", show_size(volume.available_bytes)),
         line("quota", quota_of(volume)),
@@ -227,6 +249,6 @@ fn print_volume(volume: &Volume, json: bool) -> Result<()> {
         line("metanodes", metanodes.collect::<Vec<_>>().join(", ")),
         line("cluster", volume.cluster.clone()),
     ];
-    print!("{}", table(&rows));
+    print!("{}", table(&[&settings[..], &facts.map(|fact| line(fact.label, fact.text)), &usage].concat()));
     Ok(())
 }

@@ -13,6 +13,8 @@ const CLAIMS: &[Claim] = &claims![
     240 => the_commands_of_the_s3_pages_work,
     240 => the_commands_of_the_security_pages_work,
     120 => the_commands_of_the_nbd_page_work,
+    240 => the_commands_of_the_clone_and_replication_pages_work,
+    120 => the_commands_for_snapshots_trash_and_quotas_work,
     180 => the_package_is_installed_and_removed,
     90 => mount_takes_its_flags_a_directory_of_a_volume_and_other_users_than_root,
     90 => a_host_serves_over_ipv6_and_logs_to_files_that_are_rotated,
@@ -25,6 +27,8 @@ const TOUR: &str = "tour";
 const README: &str = "readme";
 const S3: &str = "s3";
 const NBD: &str = "nbd";
+const REPLICATION: &str = "replication";
+const SAFETY: &str = "safety";
 const SECURITY: &str = "security";
 
 pub(crate) fn claims() -> Vec<Claim> {
@@ -43,7 +47,10 @@ fn run(script: &str) {
 }
 
 fn every_command_of_the_manual_is_run_by_a_test(_: &mut Room) {
-    assert_eq!(manual::untested_commands(&[DRILL, TOUR, README, NBD, S3, SECURITY]), Vec::<String>::new());
+    assert_eq!(
+        manual::untested_commands(&[DRILL, TOUR, README, NBD, REPLICATION, S3, SAFETY, SECURITY]),
+        Vec::<String>::new()
+    );
 }
 
 fn the_lines_of_the_drill_do_what_they_say(_: &mut Room) {
@@ -62,8 +69,16 @@ fn the_commands_of_the_security_pages_work(_: &mut Room) {
     run(SECURITY);
 }
 
+fn the_commands_for_snapshots_trash_and_quotas_work(_: &mut Room) {
+    run(SAFETY);
+}
+
 fn the_commands_of_the_nbd_page_work(_: &mut Room) {
     run(NBD);
+}
+
+fn the_commands_of_the_clone_and_replication_pages_work(_: &mut Room) {
+    run(REPLICATION);
 }
 
 fn the_commands_of_the_s3_pages_work(_: &mut Room) {

@@ -20,6 +20,7 @@ mod hosts;
 mod kernels;
 mod lifecycle;
 mod like_ext4;
+mod mirror;
 mod mistakes;
 mod mounting;
 mod nbd;
@@ -30,8 +31,10 @@ mod programs;
 mod recalls;
 mod released;
 mod s3;
+mod safety;
 mod security;
 mod sharing;
+mod site;
 mod soak;
 mod space;
 mod torture;
@@ -63,6 +66,7 @@ const SUITES: &[Suite] = &[
     ("kernels", kernels::claims),
     ("lifecycle", lifecycle::claims),
     ("like_ext4", like_ext4::claims),
+    ("mirror", mirror::claims),
     ("mistakes", mistakes::claims),
     ("mounting", mounting::claims),
     ("nbd", nbd::claims),
@@ -73,6 +77,7 @@ const SUITES: &[Suite] = &[
     ("recalls", recalls::claims),
     ("released", released::claims),
     ("s3", s3::claims),
+    ("safety", safety::claims),
     ("security", security::claims),
     ("sharing", sharing::claims),
     ("soak", soak::claims),
@@ -87,7 +92,7 @@ const SUITES: &[Suite] = &[
 fn up_arguments(suite: &str) -> &'static [&'static str] {
     match suite {
         "asyncdirs" => &["--asyncdirs"],
-        "security" => &["--secure"],
+        "safety" | "security" => &["--secure"],
         _ => &[],
     }
 }

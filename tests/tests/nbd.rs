@@ -12,7 +12,8 @@ use holdfast_tests::{Claim, Cluster, Room, claims, processes};
 use libc::{EINVAL, EIO, ENOSPC, EPERM};
 use nix::sys::signal::Signal;
 
-use self::harness::{Client, FLUSH, FUA, Process, READ, Site, TRIM, WRITE, WRITE_ZEROES, header};
+use self::harness::{Client, FLUSH, FUA, READ, TRIM, WRITE, WRITE_ZEROES, header};
+use crate::site::{Process, Site};
 
 const CLAIMS: &[Claim] = &claims![
     120 => images_are_created_listed_resized_and_deleted,
@@ -25,6 +26,7 @@ const CLAIMS: &[Claim] = &claims![
     120 => a_frozen_server_changes_nothing_after_a_takeover,
     120 => invalid_requests_change_nothing,
     120 => a_full_quota_refuses_writes_until_a_trim,
+    120 => modes_refuse_writes_and_a_snapshot_is_exported_for_reading,
     120 => a_deep_queue_and_a_thousand_connections_use_bounded_memory,
     120 => a_host_with_only_a_gateway_waits_for_its_image_and_has_metrics,
     120 => a_host_flushes_its_gateway_before_its_roles_stop,
@@ -239,6 +241,28 @@ fn a_full_quota_refuses_writes_until_a_trim(room: &mut Room) {
     assert_eq!([client.write(0, 0, &data), client.write(0, 1 << 20, &data), client.call(FLUSH, 0, 0)], [0, ENOSPC, 0]);
     assert_eq!([client.call(TRIM, 0, 1 << 20), client.write(FUA, 1 << 20, &data)], [0, 0]);
     assert!(server.stop());
+}
+
+fn modes_refuse_writes_and_a_snapshot_is_exported_for_reading(room: &mut Room) {
+    room.cluster().admin_ok(&["volume", "create", "ruled"]);
+    let site = Site::with_image(room, "ruled/disk");
+    let server = site.serve("ruled/disk --socket s");
+    let mut client = server.connect();
+    site.ok("holdfast quota set ruled --size 4K");
+    assert_eq!([client.write(0, 1 << 20, &[1; 8192]), client.write(0, 0, b"old")], [ENOSPC, 0]);
+    for mode in ["append-only", "read-only"] {
+        site.ok(&format!("holdfast volume set ruled --mode {mode}"));
+        assert_eq!(
+            [client.write(0, 0, b"new"), client.call(TRIM, 0, 4096), client.call(FLUSH, 0, 0)],
+            [EPERM, EPERM, 0]
+        );
+    }
+    site.fails("holdfast nbd serve ruled/disk --socket t", "read-only");
+    site.ok("holdfast snapshot create ruled s; holdfast volume set ruled --mode read-write");
+    assert_eq!(client.write(FUA, 0, b"new"), 0);
+    let reader = site.serve("ruled/.snapshots/s/disk --socket r --read-only");
+    assert_eq!(reader.connect().read(0, 3), b"old");
+    assert!(reader.stop() && server.stop());
 }
 
 fn a_deep_queue_and_a_thousand_connections_use_bounded_memory(room: &mut Room) {

@@ -10,9 +10,11 @@ const CLAIMS: &[Claim] = &claims![
     420 => objects_are_files_and_the_api_behaves_as_s3,
     420 => versions_lifecycle_policies_and_events_work,
     420 => unsafe_and_oversized_requests_are_refused,
+    420 => modes_quotas_and_snapshots_apply_to_buckets,
     420 => real_clients_work_with_their_defaults,
     420 => races_and_failures_leave_whole_objects,
     420 => secure_clusters_and_blobs_are_served,
+    420 => metadata_and_versions_are_replicated_and_rolled_back,
 ];
 
 pub(crate) fn claims() -> Vec<Claim> {
@@ -40,6 +42,10 @@ fn unsafe_and_oversized_requests_are_refused(_: &mut Room) {
     pytest("guards");
 }
 
+fn modes_quotas_and_snapshots_apply_to_buckets(_: &mut Room) {
+    pytest("protection");
+}
+
 fn real_clients_work_with_their_defaults(_: &mut Room) {
     pytest("clients");
 }
@@ -50,4 +56,8 @@ fn races_and_failures_leave_whole_objects(_: &mut Room) {
 
 fn secure_clusters_and_blobs_are_served(_: &mut Room) {
     pytest("deployment");
+}
+
+fn metadata_and_versions_are_replicated_and_rolled_back(_: &mut Room) {
+    pytest("replication");
 }

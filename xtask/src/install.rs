@@ -11,6 +11,7 @@ const TEST_PROGRAMS: &[(&str, &str)] = &[
     ("git", "git"),
     ("fio", "fio"),
     ("sqlite3", "sqlite3"),
+    ("pg_ctlcluster", "postgresql"),
     ("setfattr", "attr"),
     ("setfacl", "acl"),
     ("rsync", "rsync"),
@@ -53,7 +54,6 @@ const FUZZ_PROGRAMS: &[(&str, &str)] = &[("c++", "build-essential")];
 
 /// Programs that only the long forms of the suites run.
 const LONG_PROGRAMS: &[(&str, &str)] = &[
-    ("pg_ctlcluster", "postgresql"),
     ("mariadbd", "mariadb-server"),
     ("ganesha.nfsd", "nfs-ganesha-vfs"),
     ("nfs-cp", "libnfs-utils"),

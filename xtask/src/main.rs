@@ -74,6 +74,14 @@ enum Task {
     Nbd(bench::Docs),
     /// Compare the S3 gateway with MinIO and SeaweedFS
     S3(bench::Docs),
+    /// Measure snapshots, clones and replication
+    Snapshots {
+        /// Numbers of files, separated by commas
+        #[arg(long, default_value = "100000,1000000")]
+        files: String,
+        #[command(flatten)]
+        docs: bench::Docs,
+    },
     /// Make a Debian package
     Package(package::Arguments),
     /// Run seeds of the simulation of a whole cluster; exit code 0 only if all hold
@@ -105,6 +113,9 @@ fn main() -> ExitCode {
         }
         Task::Nbd(docs) => bench::become_bench("nbd", Path::new("target"), &[], &docs),
         Task::S3(docs) => bench::become_bench("s3", Path::new("target"), &[], &docs),
+        Task::Snapshots { files, docs } => {
+            bench::become_bench("snapshots", Path::new("target"), &["--files", &files], &docs)
+        }
         Task::Package(arguments) => package::run(arguments),
         Task::Sim(arguments) => sim::run(&arguments),
         Task::Fuzz(arguments) => fuzz::run(&arguments),

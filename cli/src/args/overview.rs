@@ -3,9 +3,10 @@
 use std::fmt::Write as _;
 
 /// Every visible command is in exactly one group.
-pub(super) const GROUPS: [(&str, &[&str]); 9] = [
+pub(super) const GROUPS: [(&str, &[&str]); 10] = [
     ("Local cluster", &["up", "destroy"]),
     ("Volume and mount", &["volume", "mount", "umount", "sync", "client", "lock"]),
+    ("Data management", &["snapshot", "clone", "replication", "trash", "quota", "watch"]),
     ("Gateway", &["s3", "blob", "nbd", "image"]),
     ("Deployment", &["install", "format", "serve"]),
     ("Security", &["security", "credential", "audit"]),

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
 use holdfast_erasure::CodeMode;
+use holdfast_proto::volume::Mode;
 
-use crate::output::parse_quota;
+use crate::output::{NoDuration, parse_duration, parse_quota};
 
 const EXPORT_HELP: &str = "\
 The export is a consistent snapshot of names, attributes and data locations. It does not back up file
@@ -54,6 +55,8 @@ Examples:
   holdfast volume create builds --asyncdirs            # faster with many small files
   holdfast volume list --json
   holdfast volume set photos --quota 2T
+  holdfast volume set photos --trash 7d
+  holdfast volume set logs --mode append-only
   holdfast volume set builds --asyncdirs off
   holdfast volume delete scratch --volmgr 10.0.0.1:7400";
 
@@ -88,6 +91,31 @@ pub(crate) struct ImportArgs {
     /// Import even if that destroys unchanged files that are readable now
     #[arg(long)]
     pub(crate) discard_unchanged_files: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct PolicyArgs {
+    /// Which changes mounts and gateways may make
+    #[arg(long, value_parser = modes(), group = "settings")]
+    pub(crate) mode: Option<Mode>,
+    /// Keep deleted files for this long, such as 7d; 'off' empties the trash
+    #[arg(long = "trash", value_name = "DURATION", value_parser = parse_retention_s, group = "settings")]
+    pub(crate) trash_s: Option<u64>,
+    /// Whether changes are recorded for 'holdfast watch'
+    #[arg(long, value_name = "STATE", value_parser = on_or_off(), group = "settings")]
+    pub(crate) change_feed: Option<bool>,
+    /// Do not ask for confirmation if --trash deletes entries
+    #[arg(long)]
+    pub(crate) yes: bool,
+}
+
+fn modes() -> impl TypedValueParser<Value = Mode> {
+    PossibleValuesParser::new(["read-write", "append-only", "read-only"])
+        .try_map(|name| Mode::from_str_name(&name.to_uppercase().replace('-', "_")).ok_or("unknown mode"))
+}
+
+fn parse_retention_s(text: &str) -> Result<u64, NoDuration> {
+    if text == "off" { Ok(0) } else { parse_duration(text).map(|time| time.as_secs()) }
 }
 
 fn on_or_off() -> impl TypedValueParser<Value = bool> {
@@ -146,6 +174,8 @@ pub(crate) enum VolumeCommand {
         /// Whether new mounts batch directory changes; existing mounts are not affected
         #[arg(long, value_name = "STATE", value_parser = on_or_off(), group = "settings")]
         asyncdirs: Option<bool>,
+        #[command(flatten)]
+        policy: PolicyArgs,
     },
     /// Back up a volume's metadata to a file
     #[command(after_help = EXPORT_HELP)]
@@ -155,7 +185,7 @@ pub(crate) enum VolumeCommand {
         /// Output file; an existing file is replaced atomically
         file: PathBuf,
         /// How long unchanged files stay restorable, such as 12h or 30d; 0 for no hold [default: 7d]
-        #[arg(long, value_name = "DURATION", value_parser = crate::output::parse_duration)]
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
         hold: Option<std::time::Duration>,
     },
     /// List a volume's export holds and the space that they retain

@@ -1,4 +1,4 @@
-//! The gateways of a host. They are clients of the cluster, so they start after the host's roles and stop before them.
+//! The gateways and replication senders of a host. They are clients of the cluster, so they start after the host's roles and stop before them.
 //!
 //! A gateway that cannot start is retried, and never stops the host: its volume may depend on these roles, or may not exist yet.
 
@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 
 use crate::config::Config;
 use crate::nbd::NbdGateway;
+use crate::replication::Sender;
 use crate::s3::S3Gateway;
 
 const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(500);
@@ -22,6 +23,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
 enum Gateway {
     Nbd(NbdGateway),
     S3(S3Gateway),
+    Sender(Sender),
 }
 
 impl Gateway {
@@ -29,13 +31,15 @@ impl Gateway {
         match self {
             Self::S3(s3) => format!("S3 gateway at {}", s3.config.listen),
             Self::Nbd(nbd) => format!("NBD gateway at {}", nbd.address),
+            Self::Sender(sender) => format!("replication of {}", sender.source),
         }
     }
 
-    fn address(&self) -> Address {
+    fn address(&self) -> Option<Address> {
         match self {
-            Self::S3(s3) => Address::Tcp(s3.config.listen),
-            Self::Nbd(nbd) => nbd.address.clone(),
+            Self::S3(s3) => Some(Address::Tcp(s3.config.listen)),
+            Self::Nbd(nbd) => Some(nbd.address.clone()),
+            Self::Sender(_) => None,
         }
     }
 
@@ -43,6 +47,7 @@ impl Gateway {
         match self {
             Self::S3(s3) => s3.keyring(),
             Self::Nbd(nbd) => nbd.keyring(),
+            Self::Sender(sender) => sender.source.identity.keyring(),
         }
     }
 
@@ -51,6 +56,10 @@ impl Gateway {
         match self {
             Self::S3(s3) => Box::pin(s3.serve(json, || (), stop)).await,
             Self::Nbd(nbd) => Box::pin(nbd.serve(json, || (), stop)).await,
+            Self::Sender(sender) => {
+                Box::pin(sender.serve(stop, |_| ())).await;
+                Ok(())
+            }
         }
     }
 
@@ -92,6 +101,10 @@ impl Gateways {
             let gateway = NbdGateway::new(section.clone(), config.required_volmgrs(volmgrs.clone())?);
             waiting.push(Gateway::Nbd(gateway.with_context(|| format!("[[nbd]] section {number}"))?));
         }
+        for section in &config.replication {
+            let volmgr = config.required_volmgrs(section.source.volmgr.clone().or_else(|| volmgrs.clone()))?;
+            waiting.push(Gateway::Sender(Sender::new(section.clone(), &volmgr)));
+        }
         if let Some(section) = config.s3.clone() {
             waiting
                 .push(Gateway::S3(S3Gateway::new(section, config.required_volmgrs(volmgrs)?).context("[s3] section")?));
@@ -102,7 +115,7 @@ impl Gateways {
     /// Fails if a gateway's address is used twice. `others` are those of the roles and the metrics.
     pub(super) fn check_addresses(&self, others: impl Iterator<Item = SocketAddr>) -> Result<()> {
         let mut used: Vec<_> = others.map(Address::Tcp).collect();
-        for address in self.waiting.iter().map(Gateway::address) {
+        for address in self.waiting.iter().filter_map(Gateway::address) {
             if used.contains(&address) && !matches!(address, Address::Tcp(address) if address.port() == 0) {
                 bail!("{address} is used twice; give each gateway its own socket or port");
             }

@@ -13,6 +13,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
+use super::replication::direction_of;
+
 type Labels = Vec<(&'static str, String)>;
 
 /// Adds it, if one of these volume managers leads.
@@ -58,6 +60,8 @@ fn add(registry: &mut Registry, status: &Status) {
     gauge("holdfast_tasks_running", "Running tasks", None, of_drains(status.tasks.len() as u64));
     gauge("holdfast_tasks_left", "Data that running tasks have left to move", Some(Unit::Bytes), of_drains(left));
 
+    gauge("holdfast_replication_lag", "Age of a replica's data", Some(Unit::Seconds), lags_of(status));
+
     let nodes = &status.cluster.nodes;
     let mut of_nodes = |name: &str, help: &str, value: fn(&Node) -> u64| {
         gauge(name, help, None, nodes.iter().map(|node| (labels_of(node), value(node))).collect());
@@ -102,6 +106,14 @@ fn add(registry: &mut Registry, status: &Status) {
     of_volumes("holdfast_volume_unreadable_groups", "Block groups whose data is unavailable", None, |volume| {
         volume.unreadable_groups
     });
+}
+
+fn lags_of(status: &Status) -> Vec<(Labels, u64)> {
+    let lags = status.replications().map(|(volume, it)| {
+        let labels = [("volume", volume), ("peer", &it.peer), ("direction", direction_of(it))];
+        (labels.map(|(name, value)| (name, value.to_owned())).to_vec(), it.lag_s(status.now_s()))
+    });
+    lags.collect()
 }
 
 fn labels_of(node: &Node) -> Labels {

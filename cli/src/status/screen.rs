@@ -10,7 +10,7 @@ use holdfast_admin::volume::{is_served, missing_shards, state_name};
 use holdfast_proto::control::{Disk, Node, Role, Volume};
 use serde_json::{Value, json};
 
-use super::security;
+use super::{replication, security};
 use crate::admin::{cell, nonzero};
 use crate::output::listing;
 use crate::{chunks, healing, levels, tasks, volume};
@@ -30,6 +30,7 @@ pub(super) fn text_of(status: &Status) -> String {
         (!cluster.nodes.is_empty()).then(|| nodes_text(&cluster.nodes)),
         (!volumes.is_empty()).then(|| volumes_text(volumes)),
         chunks::matrix_of(volumes),
+        replication::text_of(status),
         (!tasks.is_empty()).then(|| tasks::table_of(tasks)),
     ];
     sections.into_iter().flatten().collect::<Vec<_>>().join("\n")
@@ -126,6 +127,7 @@ pub(super) fn json_of(status: &Status) -> Value {
         "healing": status.cluster.healing.as_ref().map(healing::json_of),
         "nodes": status.cluster.nodes.iter().map(node_json).collect::<Vec<_>>(),
         "volumes": status.volumes.iter().map(volume::json_of).collect::<Vec<_>>(),
+        "replications": status.replications().map(|(volume, it)| replication::json_of(volume, it, status.now_s())).collect::<Value>(),
         "tasks": status.tasks.iter().map(tasks::json_of).collect::<Vec<_>>(),
         "security": status.cluster.security.as_ref().map(security::json_of),
         "levels": status.cluster.levels.as_ref().map(levels::json_of),

@@ -46,8 +46,12 @@ impl From<holdfast_client::Error> for Error {
 
 fn describe(error: &holdfast_client::Error) -> String {
     match error {
-        holdfast_client::Error::ReadOnly => "the credential is read-only".to_owned(),
-        holdfast_client::Error::Refused { detail, .. } if error.errno() == libc::EACCES => detail.clone(),
+        holdfast_client::Error::ReadOnly => "the credential or the volume is read-only".to_owned(),
+        holdfast_client::Error::Refused { detail, .. }
+            if matches!(error.errno(), libc::EACCES | libc::EROFS | libc::EPERM) && !detail.is_empty() =>
+        {
+            detail.clone()
+        }
         holdfast_client::Error::Refused { .. } if error.errno() != libc::EIO => {
             std::io::Error::from_raw_os_error(error.errno()).to_string()
         }

@@ -68,13 +68,14 @@ impl From<holdfast_client::Error> for Failure {
             libc::EDQUOT => custom(
                 StatusCode::FORBIDDEN,
                 "QuotaExceeded",
-                "The bucket's quota is exhausted. Completing a multipart upload briefly needs its size twice.",
+                "A quota of the bucket is exhausted. Completing a multipart upload briefly needs its size twice.",
             ),
             libc::ENOSPC => {
                 custom(StatusCode::INSUFFICIENT_STORAGE, "InsufficientStorage", "The cluster has no free space.")
             }
-            libc::EPERM | libc::EROFS => {
-                s3_error!(AccessDenied, "The file or its directory is immutable or read-only.").into()
+            libc::EROFS => s3_error!(AccessDenied, "The bucket is read-only or a replica.").into(),
+            libc::EPERM => {
+                s3_error!(AccessDenied, "The bucket is append-only, or the file or its directory is immutable.").into()
             }
             libc::E2BIG => {
                 s3_error!(MetadataTooLarge, "The metadata of an object, or the settings of a bucket, exceed 64 KiB.")

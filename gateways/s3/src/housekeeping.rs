@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use holdfast_client::{Error, Lock};
+use holdfast_common::InodeId;
 use holdfast_metrics::{Layer, Stopwatch};
 use holdfast_proto::meta::Event;
+use holdfast_proto::volume::Mode;
 use s3s::{S3ErrorCode, StdError};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
@@ -20,6 +22,8 @@ use crate::store::{Actor, Bucket, Condition, Cursor, Entry, Scope, Versions, key
 const ROUND: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const SWEEPS_PER_DAY: u32 = 24;
+/// Fewer events than any full page has.
+const IGNORED_MAX: usize = 32;
 /// The files in `.s3`: the lock and position of delivery, and the time of the last sweep.
 const DELIVERY: &str = "delivery";
 const SWEEP: &str = "sweep";
@@ -54,11 +58,12 @@ async fn tend_bucket(gateway: Arc<Gateway>, bucket: Arc<Bucket>) {
 }
 
 async fn deliver(gateway: &Gateway, bucket: &Bucket, pages_max: usize) -> std::result::Result<(), StdError> {
-    if bucket.known_settings().stored.notification.is_empty() {
+    // A position that cannot be stored would have the same events sent again and again.
+    if bucket.known_settings().stored.notification.is_empty() || bucket.fs.is_frozen(InodeId::ROOT) {
         return Ok(());
     }
     let state = bucket.task_file(DELIVERY).await?;
-    if bucket.fs.events_after(state.record.delivered).await?.is_empty() {
+    if can_wait(&bucket.fs.events_after(state.record.delivered).await?) {
         return Ok(());
     }
     gateway.buckets.touch(&bucket.name);
@@ -80,12 +85,20 @@ async fn deliver(gateway: &Gateway, bucket: &Bucket, pages_max: usize) -> std::r
     for _ in 0..pages_max {
         let mut state = bucket.task_file(DELIVERY).await?;
         let (position, events) = (state.record.delivered, bucket.fs.events_after(state.record.delivered).await?);
+        if can_wait(&events) {
+            break;
+        }
         let outcome = post(gateway, bucket, &events, &mut state.record.delivered).await;
         if state.record.delivered == position || !bucket.store_record(&state).await? || outcome.is_err() {
             return outcome;
         }
     }
     Ok(())
+}
+
+/// The position is not stored for a few events of the change feed: storing it is a change too.
+fn can_wait(events: &[Event]) -> bool {
+    events.len() <= IGNORED_MAX && events.iter().all(|event| event.object.is_none())
 }
 
 /// Stops at the first failure, so that the order is kept.
@@ -143,6 +156,10 @@ async fn sweep(gateway: &Gateway, name: &str) -> std::result::Result<(), StdErro
         |bucket: &Arc<Bucket>| bucket.known_settings().directory.is_some() && !bucket.known_settings().stored.is_sealed;
     let Some(bucket) = gateway.bucket(name).await?.filter(has_work) else { return Ok(()) };
     let work = async {
+        let mode = bucket.mode().await?;
+        if mode >= Mode::ReadOnly {
+            return Ok(());
+        }
         let last = bucket.task_file(SWEEP).await?;
         let is_due = last.attr.ctime_ns == last.attr.btime_ns
             || now_ns().abs_diff(last.attr.ctime_ns) > gateway.day_ns().unsigned_abs() / u64::from(2 * SWEEPS_PER_DAY);
@@ -152,7 +169,9 @@ async fn sweep(gateway: &Gateway, name: &str) -> std::result::Result<(), StdErro
             if !bucket.known_settings().lifecycle.rules.is_empty() {
                 let sweep = Sweep { bucket: &bucket, day_ns: gateway.day_ns() };
                 sweep.expire_uploads().await?;
-                Box::pin(sweep.expire_versions()).await?;
+                if mode == Mode::ReadWrite {
+                    Box::pin(sweep.expire_versions()).await?;
+                }
             }
         }
         deliver(gateway, &bucket, 1).await

@@ -7,6 +7,7 @@ mod entry;
 pub(crate) mod key;
 mod listing;
 mod objects;
+mod protection;
 mod transaction;
 mod uploads;
 
@@ -114,7 +115,7 @@ impl Bucket {
     pub(crate) async fn settings(&self) -> Result<Arc<Settings>> {
         let known = self.known_settings();
         let now = match known.directory {
-            Some(attr) => self.fs.raw_attributes(InodeId(attr.inode)).await.map(|now| now == attr),
+            Some(attr) => self.is_current(attr).await,
             None => self.fs.lookup(InodeId::ROOT, STORE.as_bytes()).await.map(|_| false),
         };
         match now {
@@ -176,6 +177,8 @@ impl Bucket {
     /// Makes an empty bucket refuse all changes, of mounts too, so that its volume can be deleted.
     pub(crate) async fn seal(&self) -> Result<()> {
         require!(Cursor::objects(self, &Scope::default()).expecting(1).next().await?.is_none(), BucketNotEmpty);
+        // The last object may just have gone to the trash.
+        self.check_unprotected().await?;
         let mut next = Some(Default::default());
         while let Some(from) = next {
             let page = self

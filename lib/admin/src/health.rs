@@ -3,6 +3,7 @@
 mod devices;
 mod problem;
 mod problems;
+mod replication;
 mod security;
 mod setup;
 
@@ -41,7 +42,7 @@ impl Status {
         tasks.retain(|task| task.state() == TaskState::Running);
         let problems = problems::of_cluster(&cluster, &volumes, &tasks);
         let of_setup = setup::of_cluster(&cluster).chain(security::of_cluster(&cluster)).collect();
-        Self { cluster, volumes, tasks, problems }.with(of_setup)
+        Self { cluster, volumes, tasks, problems }.with(of_setup).with_late_replications()
     }
 
     fn with(mut self, problems: Vec<Problem>) -> Self {

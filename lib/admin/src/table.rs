@@ -19,11 +19,15 @@ use holdfast_proto::meta::{
     SessionInfo, mutation,
 };
 use holdfast_proto::method::{META_EXPORT, META_MUTATE, META_READ};
+use holdfast_proto::security::claims::Grant;
+use holdfast_proto::volume::query::Subject;
+use holdfast_proto::volume::{Query, Summary};
 use holdfast_transport::{Client, ClientLimits, Identity};
 use prost::Message;
 
 use crate::client::Admin;
 use crate::error::{Error, Result};
+use crate::volume::is_served;
 
 /// Longest wait for one answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,6 +38,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 const READ_ALL_TIMEOUT: Duration = Duration::from_secs(600);
 /// Longest wait for a piece of an import, which the leader may have to replicate over a slow link. Another replica is still tried after it.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Longest wait for what a command can do without.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Extents of one answer.
 const EXTENTS_MAX: u32 = 4096;
 
@@ -127,6 +133,17 @@ impl Table {
             Some(at) => self.replicas.rotate_left(at),
             None => self.replicas.rotate_left(1),
         }
+    }
+
+    /// The policy and counts of a volume, if its leader answers promptly. A credential that would be denied does not ask.
+    pub async fn try_summary(admin: &Admin, volume: &Volume) -> Option<Summary> {
+        let may_ask = admin.keyring.claims().is_none_or(|it| matches!(it.grant, Some(Grant::Admin(_))));
+        let mut table = Self::of(admin, volume).ok().filter(|_| may_ask && is_served(volume))?;
+        table.turn_to(
+            volume.metanodes.iter().find(|it| it.node == volume.leader_node).and_then(|it| it.address.parse().ok()),
+        );
+        let query = Op::Query(Query { subject: Some(Subject::Summary(true)), ..Query::default() });
+        tokio::time::timeout(OPTIONAL_TIMEOUT, table.ask(query)).await.ok()?.ok()?.report?.summary
     }
 
     /// The attributes of an inode.

@@ -9,6 +9,7 @@ mod interrupt;
 mod nbd;
 mod rpc;
 mod s3;
+mod snapshots;
 mod stalls;
 mod systems;
 mod table;
@@ -119,6 +120,13 @@ enum Command {
         #[command(flatten)]
         place: Place,
     },
+    /// Measure snapshots, clones and replication.
+    Snapshots {
+        #[command(flatten)]
+        place: Place,
+        #[command(flatten)]
+        options: snapshots::Options,
+    },
     /// CPU time of the transport, both ends together.
     Rpc {
         /// Time per case.
@@ -221,6 +229,7 @@ fn execute(command: Command, table: &mut Table) -> anyhow::Result<()> {
         Command::Nbd { place, options } => nbd::run(&place.holdfast, &place.dir, &options, table),
         Command::S3 { place, options } => s3::run(&place.holdfast, &place.dir, &options, table),
         Command::InsideS3 { store, keys, place } => s3::run_inside(store, keys, &place.holdfast, &place.dir),
+        Command::Snapshots { place, options } => snapshots::run(&place.holdfast, &place.dir, &options, table),
         Command::Rpc { seconds, threads, connections, json } => rpc::run(seconds, threads, connections, json),
         Command::InsidePeer { peer, work, options } => peer.run_inside(&work, &options),
     }

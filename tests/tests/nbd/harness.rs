@@ -1,16 +1,13 @@
 //! A gateway process, and a minimal client that sends exactly what a test tells it to.
 
-use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
-use std::process::Child;
 
-use holdfast_tests::command::{holdfast_binary, tagged_command, wait_or_kill};
-use holdfast_tests::wait::{self, seconds};
-use holdfast_tests::{Cluster, Room, Run, processes};
-use nix::sys::signal::Signal;
+use holdfast_tests::Room;
+use holdfast_tests::wait::seconds;
 use serde_json::Value;
+
+use crate::site::{Process, Site};
 
 pub(super) const READ: u32 = 0;
 pub(super) const WRITE: u32 = 1;
@@ -19,22 +16,7 @@ pub(super) const TRIM: u32 = 4;
 pub(super) const WRITE_ZEROES: u32 = 6;
 pub(super) const FUA: u32 = 1 << 16;
 
-/// Runs commands against one cluster, in a directory whose path is short enough for sockets.
-pub(super) struct Site {
-    directory: tempfile::TempDir,
-    pub(super) volmgr: String,
-    credential: PathBuf,
-}
-
 impl Site {
-    pub(super) fn at(volmgr: &str, credential: PathBuf) -> Self {
-        Self { directory: tempfile::tempdir().unwrap(), volmgr: volmgr.to_owned(), credential }
-    }
-
-    pub(super) fn of(cluster: &Cluster) -> Self {
-        Self::at(&cluster.ready().volmgr, cluster.admin_credential().unwrap_or("none".into()))
-    }
-
     /// On the shared cluster, with a new image of 64 MiB.
     pub(super) fn with_image(room: &mut Room, image: &str) -> Self {
         let site = Self::of(room.cluster());
@@ -42,37 +24,8 @@ impl Site {
         site
     }
 
-    pub(super) fn path(&self) -> &Path {
-        self.directory.path()
-    }
-
-    fn script(&self, line: &str) -> String {
-        let (binary, credential) = (holdfast_binary(), self.credential.display());
-        let (directory, programs) = (self.path().display(), binary.parent().unwrap().display());
-        let variables = format!("HOLDFAST_VOLMGR={} HOLDFAST_CREDENTIAL='{credential}'", self.volmgr);
-        format!("set -e; cd '{directory}'; export PATH=\"{programs}:$PATH\" {variables}\n{line}")
-    }
-
-    #[track_caller]
-    pub(super) fn ok(&self, line: &str) -> String {
-        Run::shell(&self.script(line)).limit(seconds(120)).ok()
-    }
-
-    #[track_caller]
-    pub(super) fn fails(&self, line: &str, message: &str) {
-        let ended = Run::shell(&self.script(line)).end();
-        assert!(ended.status.is_some_and(|it| !it.success()) && ended.stderr.contains(message), "{}", ended.describe());
-    }
-
     pub(super) fn info(&self, image: &str) -> Value {
         serde_json::from_str::<Value>(&self.ok(&format!("holdfast image list {image} --json"))).unwrap()[0].take()
-    }
-
-    pub(super) fn spawn(&self, line: &str) -> Process {
-        let (file, output): (File, _) = tempfile::NamedTempFile::new_in(self.path()).unwrap().keep().unwrap();
-        let mut command = tagged_command("sh", "nbd");
-        command.args(["-c", &self.script(&format!("exec {line}"))]).stdout(file.try_clone().unwrap()).stderr(file);
-        Process { child: command.spawn().unwrap(), output }
     }
 
     pub(super) fn serve(&self, arguments: &str) -> Process {
@@ -82,25 +35,7 @@ impl Site {
     }
 }
 
-/// Killed when it is dropped.
-pub(super) struct Process {
-    child: Child,
-    output: PathBuf,
-}
-
 impl Process {
-    pub(super) fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    #[track_caller]
-    pub(super) fn wait_for_line(&self, part: &str) -> String {
-        let output = || fs::read_to_string(&self.output).unwrap();
-        let find = || output().split_inclusive('\n').find(|it| it.contains(part) && it.ends_with('\n')).map(Into::into);
-        wait::until(seconds(60), || (processes::has_ended(self.pid()) || find().is_some()).then_some(()));
-        find().unwrap_or_else(|| panic!("no '{part}' in:\n{}", output()))
-    }
-
     pub(super) fn ready(&self) -> Value {
         serde_json::from_str(&self.wait_for_line(r#""role":"nbd""#)).unwrap()
     }
@@ -123,21 +58,6 @@ impl Process {
         client.0.write_all(b"\0\0\0\x03IHAVEOPT\0\0\0\x01\0\0\0\0").unwrap();
         client.receive(10);
         client
-    }
-
-    /// Whether it exits with 0 after SIGTERM.
-    pub(super) fn stop(mut self) -> bool {
-        processes::signal(self.pid(), Signal::SIGTERM);
-        wait_or_kill(&mut self.child, seconds(40)).unwrap().success()
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill().and_then(|()| self.child.wait());
-        if std::thread::panicking() {
-            eprintln!("{}", fs::read_to_string(&self.output).unwrap_or_default());
-        }
     }
 }
 

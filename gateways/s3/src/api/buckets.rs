@@ -69,6 +69,7 @@ pub(super) async fn delete(context: &Context<'_>, input: dto::DeleteBucketInput)
     let is_unused =
         bucket.fs.sessions().await?.iter().all(|it| it.description.starts_with(crate::buckets::DESCRIPTION));
     require!(is_unused, InvalidBucketState, "The volume is mounted; see 'holdfast client list'.");
+    bucket.check_unprotected().await?;
     bucket.seal().await?;
     context
         .gateway

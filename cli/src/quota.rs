@@ -1,0 +1,176 @@
+//! `holdfast quota`: sets, lists and removes the quotas of directories, users and groups.
+
+use std::num::NonZero;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, ensure};
+use holdfast_common::InodeId;
+use holdfast_proto::volume::manage::Change;
+use holdfast_proto::volume::query::Subject;
+use holdfast_proto::volume::{Account, AccountKind, Quota};
+use nix::unistd::{Group, User};
+use serde_json::{Value, json};
+
+use crate::admin::{cell, nonzero, print};
+use crate::args::{AccountArgs, QuotaArgs, QuotaCommand};
+use crate::output::{listing, show_size, with_path};
+use crate::place::{Place, Sessions, path_of, with_sessions};
+use crate::progress::{Progress, bar, waiting_for_mounts};
+
+/// `counted_below` of a quota whose usage is complete.
+const COUNTED: u64 = u64::MAX;
+const HEAD: [&str; 7] = ["KIND", "NAME", "USED", "LIMIT", "INODES", "INODE LIMIT", "STATE"];
+
+pub(crate) async fn run(QuotaArgs { command, admin }: QuotaArgs) -> Result<()> {
+    let json = admin.json;
+    with_sessions(admin.volmgr, async |sessions| match &command {
+        QuotaCommand::Set { account, size, inodes, no_wait } => {
+            let (place, account) = account_of(sessions, account).await?;
+            set(&place, account, *size, *inodes).await.context("cannot set the quota")?;
+            let row = Row { quota: count(&place, account, *no_wait, json).await?, path: place.path.clone() };
+            print(json, row.json(), listing(HEAD, [row.cells(&place)]))
+        }
+        QuotaCommand::List(at) => list(&sessions.locate(&at.path).await?, json).await,
+        QuotaCommand::Remove(account) => {
+            let (place, account) = account_of(sessions, account).await?;
+            let row = Row { quota: existing(&place, account).await?, path: place.path.clone() };
+            place.fs.manage(Change::RemoveQuota(account)).await?;
+            print(
+                json,
+                json!({ "removed": row.json() }),
+                format!("removed the quota of {} {}", row.kind(), row.name(&place)),
+            )
+        }
+    })
+    .await
+}
+
+async fn account_of(sessions: &Sessions, args: &AccountArgs) -> Result<(Place, Account)> {
+    let place = sessions.locate(&args.at.path).await?;
+    let directory = place.live_directory().await?;
+    let (kind, id) = match (args.user, args.group) {
+        (Some(uid), _) => (AccountKind::User, uid.into()),
+        (_, Some(gid)) => (AccountKind::Group, gid.into()),
+        _ => (AccountKind::Directory, directory.0),
+    };
+    ensure!(
+        kind == AccountKind::Directory || directory == InodeId::ROOT,
+        "user and group quotas apply to a whole volume; give '{}' as the path",
+        place.volume
+    );
+    Ok((place, Account { kind: kind.into(), id }))
+}
+
+async fn all(place: &Place) -> Result<Vec<Quota>> {
+    Ok(place.fs.query_all(Subject::Quotas(true), |page| page.quotas).await?)
+}
+
+async fn find(place: &Place, account: Account) -> Result<Option<Quota>> {
+    Ok(all(place).await?.into_iter().find(|it| it.account == Some(account)))
+}
+
+async fn existing(place: &Place, account: Account) -> Result<Quota> {
+    find(place, account).await?.with_context(|| format!("no such quota; see 'holdfast quota list {}'", place.volume))
+}
+
+/// A limit that is not given stays as it is.
+async fn set(place: &Place, account: Account, size: Option<u64>, inodes: Option<u64>) -> Result<()> {
+    let former = find(place, account).await?.unwrap_or_default();
+    let (limit_bytes, limit_inodes) = (size.unwrap_or(former.limit_bytes), inodes.unwrap_or(former.limit_inodes));
+    let quota = Quota { account: Some(account), limit_bytes, limit_inodes, ..Quota::default() };
+    let barrier = place.fs.manage(Change::SetQuota(quota)).await?;
+    waiting_for_mounts(place.fs.pass_barrier(barrier)).await.context("it takes effect once all mounts have flushed")
+}
+
+/// The leader counts too, but pauses between its rounds.
+async fn count(place: &Place, account: Account, no_wait: bool, json: bool) -> Result<Quota> {
+    let (mut line, end) = (Progress::begin(json), place.fs.summary().await?.next_inode);
+    loop {
+        let quota = existing(place, account).await?;
+        if no_wait || quota.counted_below == COUNTED {
+            return Ok(quota);
+        }
+        line.show(|_| format!("counting existing files {}", bar(quota.counted_below, end)));
+        place.fs.manage(Change::CountQuota(true)).await?;
+    }
+}
+
+async fn list(place: &Place, json: bool) -> Result<()> {
+    place.existing()?;
+    let mut rows = Vec::new();
+    for quota in all(place).await? {
+        let path = match quota.account.filter(|it| it.kind() == AccountKind::Directory) {
+            Some(account) => path_of(&place.fs, InodeId(account.id)).await?,
+            None => Some(PathBuf::new()),
+        };
+        rows.extend(
+            path.filter(|it| it.starts_with(&place.path) || place.path.starts_with(it)).map(|path| Row { quota, path }),
+        );
+    }
+    rows.sort_by_cached_key(|row| (row.account().kind, row.path.clone()));
+    let text = if rows.is_empty() {
+        format!("{place} has no quotas")
+    } else {
+        listing(HEAD, rows.iter().map(|row| row.cells(place)))
+    };
+    print(json, rows.iter().map(Row::json).collect::<Value>(), text)
+}
+
+struct Row {
+    quota: Quota,
+    /// The root for a user or group.
+    path: PathBuf,
+}
+
+impl Row {
+    fn account(&self) -> Account {
+        self.quota.account.unwrap_or_default()
+    }
+
+    fn kind(&self) -> String {
+        self.account().kind().as_str_name().to_lowercase()
+    }
+
+    fn name(&self, place: &Place) -> String {
+        let id = u32::try_from(self.account().id).unwrap_or(u32::MAX);
+        let known = match self.account().kind() {
+            AccountKind::Directory => Some(place.show(&self.path)),
+            AccountKind::User => User::from_uid(id.into()).ok().flatten().map(|it| it.name),
+            AccountKind::Group => Group::from_gid(id.into()).ok().flatten().map(|it| it.name),
+        };
+        known.unwrap_or_else(|| id.to_string())
+    }
+
+    fn state(&self) -> &'static str {
+        match self.quota {
+            it if it.counted_below != COUNTED => "counting",
+            it if (1..=it.used_bytes).contains(&it.limit_bytes) || (1..=it.used_inodes).contains(&it.limit_inodes) => {
+                "full"
+            }
+            _ => "ok",
+        }
+    }
+
+    fn cells(&self, place: &Place) -> Vec<String> {
+        let Quota { used_bytes, limit_bytes, used_inodes, limit_inodes, .. } = self.quota;
+        let limit = cell((limit_bytes > 0).then(|| show_size(limit_bytes)));
+        vec![
+            self.kind(),
+            self.name(place),
+            show_size(used_bytes),
+            limit,
+            used_inodes.to_string(),
+            nonzero(limit_inodes),
+            self.state().into(),
+        ]
+    }
+
+    fn json(&self) -> Value {
+        let value = json!({
+            "kind": self.kind(), "id": self.account().id, "state": self.state(),
+            "used_bytes": self.quota.used_bytes, "limit_bytes": NonZero::new(self.quota.limit_bytes),
+            "used_inodes": self.quota.used_inodes, "limit_inodes": NonZero::new(self.quota.limit_inodes),
+        });
+        with_path(value, "path", &self.path)
+    }
+}

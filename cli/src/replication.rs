@@ -1,0 +1,112 @@
+//! `holdfast replication`: creates, promotes and deletes replicas.
+
+mod end;
+mod list;
+mod sender;
+
+pub(crate) use sender::Sender;
+
+use anyhow::{Context as _, Result, ensure};
+use holdfast_mirror::Error;
+use holdfast_mirror::replication::{self, Setup};
+use holdfast_proto::volume::{Freshness, Replication};
+use holdfast_security::now_s;
+use serde_json::json;
+
+use self::end::{End, choose, policy};
+use crate::admin::print;
+use crate::args::{NewReplication, ReplicationArgs, ReplicationCommand, volmgr_address};
+use crate::output::show_time_ns;
+use crate::place::{Sessions, with_sessions};
+use crate::progress::waiting_for_mounts;
+use crate::{confirm, job};
+
+const INTERVAL_DEFAULT_S: u64 = 60;
+/// The default allowance for the duration of rounds, and for short outages.
+const LAG_ALLOWANCE_S: u64 = 15 * 60;
+
+pub(crate) async fn run(ReplicationArgs { command, admin }: ReplicationArgs) -> Result<()> {
+    let (volmgr, json) = (volmgr_address(admin.volmgr), admin.json);
+    if let ReplicationCommand::Run { config, once: false } = command {
+        return Box::pin(Sender::new(config, &volmgr).run(json)).await;
+    }
+    let end = |address| End::new(address, &volmgr, None);
+    with_sessions(Some(volmgr.clone()), async |sessions| match command {
+        ReplicationCommand::Create(args) => Box::pin(create(sessions, &volmgr, args, json)).await,
+        ReplicationCommand::Run { config, .. } => {
+            Box::pin(Sender::new(config, &volmgr).round(sessions, json)).await?.print(json)
+        }
+        ReplicationCommand::List { volume } => Box::pin(list::run(sessions, &volmgr, volume, json)).await,
+        ReplicationCommand::Promote { volume, yes } => promote(sessions, &end(volume), yes, json).await,
+        ReplicationCommand::Delete { source, destination, yes } => {
+            delete(sessions, &end(source), destination.as_deref(), yes, json).await
+        }
+    })
+    .await
+}
+
+async fn create(sessions: &Sessions, volmgr: &str, args: NewReplication, json: bool) -> Result<()> {
+    ensure!(args.every.is_none_or(|it| !it.is_zero()), "--every must be at least 1s");
+    let from = End::new(args.source.clone(), volmgr, None);
+    let to = from.destination(args.destination.clone(), volmgr, args.destination_credential.as_deref());
+    let (source, destination) = (from.open(sessions).await?, to.open(sessions).await?);
+    let failed = || format!("cannot replicate {from} to {to}");
+    let setup = Setup::plan(&source, &destination).await.with_context(failed)?;
+    if let Some(time) = setup.rolls_back_to_ns().map(show_time_ns) {
+        let warning = format!(
+            "This makes {to} read-only and returns it to {time}. Its later changes are kept only in a snapshot named before-failback-*."
+        );
+        confirm::require(args.yes, warning).await?;
+    }
+    let settings = Replication { name: to.to_string(), ..settings(&args, setup.existing.clone()) };
+    waiting_for_mounts(Box::pin(setup.create(&job::unlimited(), &from.to_string(), settings)))
+        .await
+        .with_context(failed)?;
+    let text =
+        format!("{to} is a replica of {from}; 'holdfast replication run' or a [[replication]] section sends the data");
+    print(json, json!({ "source": from.to_string(), "destination": to.to_string() }), text)
+}
+
+/// Options that are not given keep their values. A default limit of the lag follows the interval.
+fn settings(args: &NewReplication, existing: Option<Replication>) -> Replication {
+    let old = existing.unwrap_or_else(|| Replication { interval_s: INTERVAL_DEFAULT_S, ..Replication::default() });
+    let default_lag_s = |interval_s: u64| interval_s.saturating_mul(2).saturating_add(LAG_ALLOWANCE_S);
+    let interval_s = args.every.map_or(old.interval_s, |it| it.as_secs());
+    let chosen_s = old.freshness.map(|it| it.max_lag_s).filter(|it| *it != default_lag_s(old.interval_s));
+    let max_lag_s = args.max_lag.map(|it| it.as_secs()).or(chosen_s).unwrap_or(default_lag_s(interval_s));
+    let freshness = Some(Freshness { created_ns: now_s().saturating_mul(1_000_000_000), synced_ns: 0, max_lag_s });
+    Replication { interval_s, bytes_per_s: args.rate.unwrap_or(old.bytes_per_s), freshness, ..old }
+}
+
+async fn promote(sessions: &Sessions, end: &End, yes: bool, json: bool) -> Result<()> {
+    let (fs, job, failed) = (end.open(sessions).await?, job::unlimited(), || format!("cannot promote {end}"));
+    let replica = policy(&fs).await?.incoming().cloned().ok_or(Error::NotReplica).with_context(failed)?;
+    let content = |synced_ns| match synced_ns {
+        0 => "is empty, because no round has finished".to_owned(),
+        _ => format!("has the data of {}", show_time_ns(synced_ns)),
+    };
+    let (source, known) = (&replica.source, content(replica.freshness.unwrap_or_default().synced_ns));
+    confirm::require(
+        yes,
+        format!("This ends replication from {source} and discards any unfinished round. {end} {known}."),
+    )
+    .await?;
+    let synced_ns = job::watch(&job, json, Box::pin(replication::promote(&job, &fs))).await.with_context(failed)?;
+    let value = json!({ "promoted": end.volume, "synced_ns": (synced_ns != 0).then_some(synced_ns) });
+    print(json, value, format!("{end} is writable and {}", content(synced_ns)))
+}
+
+async fn delete(sessions: &Sessions, end: &End, destination: Option<&str>, yes: bool, json: bool) -> Result<()> {
+    let fs = end.open(sessions).await?;
+    let Replication { name, destination_id, .. } = choose(end, policy(&fs).await?, destination)?;
+    let warning = format!(
+        "This deletes the snapshots that {end} has in common with {name}. Replicating again, or failing back, then needs a full copy."
+    );
+    confirm::require(yes, warning).await?;
+    replication::delete(&fs, &destination_id).await?;
+    print(
+        json,
+        json!({ "deleted": name }),
+        format!("deleted the replication; {name} keeps its data, and is read-only until it is promoted"),
+    )
+}

@@ -1,0 +1,72 @@
+//! One end of a replication: a volume of any cluster, and the credential for it.
+
+use anyhow::{Context as _, Result, bail};
+use holdfast_client::FileSystem;
+use holdfast_proto::volume::{Policy, Replication};
+
+use crate::config::VolumeAddress;
+use crate::identity::{MountIdentity, NONE};
+use crate::place::Sessions;
+
+pub(crate) struct End {
+    pub(super) volmgr: String,
+    pub(super) volume: String,
+    pub(crate) identity: MountIdentity,
+    /// Added to a denial.
+    hint: &'static str,
+}
+
+impl std::fmt::Display for End {
+    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(to, "{}/{}", self.volmgr, self.volume)
+    }
+}
+
+impl End {
+    /// The defaults are `local` and the command's credential.
+    pub(super) fn new(VolumeAddress { volmgr, volume }: VolumeAddress, local: &str, credential: Option<&str>) -> Self {
+        let identity = if credential.is_some() {
+            MountIdentity::find(credential, &volume)
+        } else {
+            MountIdentity::of_command(&volume)
+        };
+        Self { volmgr: volmgr.unwrap_or_else(|| local.to_owned()), volume, identity, hint: "" }
+    }
+
+    /// The source's credential is presented only at the source's own address.
+    pub(super) fn destination(&self, address: VolumeAddress, local: &str, credential: Option<&str>) -> Self {
+        let end =
+            Self { hint: " (see --destination-credential)", ..Self::new(address, local, credential.or(Some(NONE))) };
+        if credential.is_none() && end.volmgr == self.volmgr {
+            Self { identity: self.identity.clone(), ..end }
+        } else {
+            end
+        }
+    }
+
+    pub(super) async fn open(&self, sessions: &Sessions) -> Result<FileSystem> {
+        let opened = Box::pin(sessions.open(&self.volmgr, &self.volume, &self.identity)).await;
+        let is_denied = opened.as_ref().is_err_and(|error| error.to_string().contains(holdfast_proto::DENIED));
+        opened
+            .inspect(FileSystem::stop_on_loss)
+            .with_context(|| format!("cannot open {self}{}", if is_denied { self.hint } else { "" }))
+    }
+}
+
+pub(super) async fn policy(fs: &FileSystem) -> Result<Policy> {
+    Ok(fs.summary().await?.policy.unwrap_or_default())
+}
+
+/// The replication to this destination, or the only one.
+pub(super) fn choose(source: &End, policy: Policy, destination: Option<&str>) -> Result<Replication> {
+    let names = policy.replications.iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(" and ");
+    let is_meant = |it: &&Replication| {
+        destination.is_none_or(|name| it.name == name || it.name == format!("{}/{name}", source.volmgr))
+    };
+    match (&policy.replications.iter().filter(is_meant).collect::<Vec<_>>()[..], policy.incoming()) {
+        ([only], _) => Ok((*only).clone()),
+        ([], Some(replica)) => bail!("{source} is a replica; name its source, {}, or promote it", replica.source),
+        _ if names.is_empty() => bail!("{source} is not replicated; see 'holdfast replication create'"),
+        _ => bail!("{source} is replicated to {names}; name the destination in this form"),
+    }
+}

@@ -1,0 +1,131 @@
+//! `holdfast trash`: lists and purges deleted names.
+
+mod rebuild;
+mod restore;
+mod selection;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anyhow::Result;
+use holdfast_admin::text::counted;
+use holdfast_common::InodeId;
+use holdfast_proto::volume::manage::Change;
+use holdfast_proto::volume::query::Subject;
+use holdfast_proto::volume::{Purge, TrashEntry, Trashed};
+use serde_json::{Value, json};
+
+use crate::admin::{cell, print};
+use crate::args::{TrashArgs, TrashCommand};
+use crate::confirm;
+use crate::output::{listing, show_size, show_time_ns, with_path};
+use crate::place::{Place, as_path, with_sessions};
+use crate::progress::{Progress, bar};
+
+/// The limit of one request.
+const PURGED_MAX: usize = 1024;
+
+#[derive(Debug, Default)]
+struct Entry {
+    id: u64,
+    removed_ns: i64,
+    inode: InodeId,
+    parent: InodeId,
+    path: PathBuf,
+    is_directory: bool,
+    uid: u32,
+    size_bytes: u64,
+}
+
+impl From<TrashEntry> for Entry {
+    fn from(TrashEntry { trashed, is_directory, uid, size_bytes }: TrashEntry) -> Self {
+        let Trashed { id, removed_ns, inode, path, parent } = trashed.unwrap_or_default();
+        let size_bytes = if is_directory { 0 } else { size_bytes };
+        Self {
+            id,
+            removed_ns,
+            inode: InodeId(inode),
+            parent: InodeId(parent),
+            path: as_path(&path).into(),
+            is_directory,
+            uid,
+            size_bytes,
+        }
+    }
+}
+
+pub(crate) async fn run(TrashArgs { command, admin }: TrashArgs) -> Result<()> {
+    let json = admin.json;
+    with_sessions(admin.volmgr, async |sessions| match &command {
+        TrashCommand::List { at, since_ns } => {
+            let place = sessions.locate(&at.path).await?;
+            let found =
+                entries(&place, |it| it.path.starts_with(&place.path) && Some(it.removed_ns) >= *since_ns).await?;
+            if found.is_empty() {
+                print(json, json!([]), nothing(&place).await?)
+            } else {
+                list(&place, found.iter(), json)
+            }
+        }
+        TrashCommand::Restore(args) => restore::run(sessions, args, json).await,
+        TrashCommand::Empty { at, before_ns, yes } => {
+            empty(&sessions.locate(&at.path).await?, before_ns.unwrap_or(i64::MAX), *yes, json).await
+        }
+    })
+    .await
+}
+
+/// In the order of their removal.
+async fn entries(place: &Place, is_wanted: impl Fn(&Entry) -> bool) -> Result<Vec<Entry>> {
+    Ok(place
+        .fs
+        .query_all(Subject::Trash(true), |page| page.trash.into_iter().map(Entry::from).filter(&is_wanted).collect())
+        .await?)
+}
+
+/// Says why no entry was found.
+async fn nothing(place: &Place) -> Result<String> {
+    Ok(match place.fs.summary().await?.policy.unwrap_or_default().trash_s {
+        0 => format!("the trash is off; turn it on with: holdfast volume set {} --trash 7d", place.volume),
+        _ => format!("the trash has no matching entries for {place}"),
+    })
+}
+
+fn list<'a>(place: &Place, entries: impl Iterator<Item = &'a Entry>, json: bool) -> Result<()> {
+    let value = |Entry { id, removed_ns, inode, path, is_directory, uid, size_bytes, .. }: &Entry| {
+        let value = json!({
+            "id": id, "deleted_ns": removed_ns, "inode": inode.0, "is_directory": is_directory, "uid": uid, "size_bytes": size_bytes,
+        });
+        with_path(value, "path", path)
+    };
+    let row = |it: &Entry| {
+        let (size, slash) = if it.is_directory { (None, "/") } else { (Some(show_size(it.size_bytes)), "") };
+        vec![
+            it.id.to_string(),
+            show_time_ns(it.removed_ns),
+            it.uid.to_string(),
+            cell(size),
+            place.show(&it.path) + slash,
+        ]
+    };
+    if json {
+        print(json, entries.map(value).collect::<Value>(), "")
+    } else {
+        print(json, (), listing(["ID", "DELETED", "UID", "SIZE", "PATH"], entries.map(row)))
+    }
+}
+
+async fn empty(place: &Place, before_ns: i64, yes: bool, json: bool) -> Result<()> {
+    let found = entries(place, |it| it.path.starts_with(&place.path) && it.removed_ns < before_ns).await?;
+    let sizes: BTreeMap<_, _> = found.iter().map(|it| (it.inode, it.size_bytes)).collect();
+    let (count, size_bytes) = (found.len() as u64, sizes.into_values().fold(0, u64::saturating_add));
+    let what = format!("{} ({}) from the trash of {place}", counted(count, "item"), show_size(size_bytes));
+    confirm::require(yes || count == 0, format!("This permanently deletes {what}.")).await?;
+    let mut line = Progress::begin(json);
+    for (done, batch) in (0..).step_by(PURGED_MAX).zip(found.chunks(PURGED_MAX)) {
+        line.show(|_| format!("deleting {}", bar(done, count)));
+        place.fs.manage(Change::Purge(Purge { ids: batch.iter().map(|it| it.id).collect() })).await?;
+    }
+    drop(line);
+    print(json, json!({ "deleted": count, "size_bytes": size_bytes }), format!("deleted {what}"))
+}

@@ -1,0 +1,49 @@
+//! What the volume's mode, snapshots and trash mean for a bucket.
+
+use holdfast_client::Error;
+use holdfast_common::InodeId;
+use holdfast_proto::meta::{Attr, Code};
+use holdfast_proto::snapshots::tag_of;
+use holdfast_proto::volume::{Mode, Summary};
+
+use super::Bucket;
+use super::key::STORE;
+use crate::error::{Result, require};
+
+impl Bucket {
+    async fn summary(&self) -> Result<Summary> {
+        match self.fs.summary().await {
+            // The table is below feature level 17.
+            Err(Error::Refused { code: Code::NotSupported | Code::Invalid, .. }) => Ok(Summary::default()),
+            summary => Ok(summary?),
+        }
+    }
+
+    pub(crate) async fn mode(&self) -> Result<Mode> {
+        Ok(self.summary().await?.policy.unwrap_or_default().mode())
+    }
+
+    /// An access key must not undo what an administrator has set up against deletion.
+    pub(crate) async fn check_unprotected(&self) -> Result<()> {
+        let Summary { policy, snapshots_count, trash_count, .. } = self.summary().await?;
+        require!(
+            policy.unwrap_or_default().mode() == Mode::ReadWrite,
+            InvalidBucketState,
+            "The volume's mode forbids deletion."
+        );
+        require!(snapshots_count == 0, BucketNotEmpty, "The volume has snapshots; see 'holdfast snapshot list'.");
+        require!(trash_count == 0, BucketNotEmpty, "The volume's trash is not empty; see 'holdfast trash list'.");
+        Ok(())
+    }
+
+    /// Whether `.s3` is still as it was. That of a replica never changes, but gives way to that of the next snapshot.
+    pub(super) async fn is_current(&self, store: Attr) -> std::result::Result<bool, Error> {
+        if tag_of(InodeId(store.inode)) == 0 {
+            return Ok(self.fs.raw_attributes(InodeId(store.inode)).await? == store);
+        }
+        match self.fs.lookup(InodeId::ROOT, STORE.as_bytes()).await {
+            Err(Error::Refused { code: Code::NotFound, .. }) => Ok(false),
+            found => Ok(found?.inode.0 == store.inode),
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Copies everything of an inode but its data and names.
+//!
+//! The order matters. Setting the size outdates the S3 record and the times, and setting the size or the owner removes capabilities.
+//! The mode follows the ACL, or it would grant access for a moment that the ACL denies.
+
+use super::{Applier, UNFINISHED_MODE};
+use crate::error::Result;
+use crate::names::{Inode, stat};
+use bytes::Bytes;
+use holdfast_client::{FileSystem, SetAttributes, SetTime, XattrMode};
+use holdfast_common::{AclKind, InodeFlags, InodeId};
+use holdfast_proto::RECORD_XATTR;
+use holdfast_proto::meta::step::Change;
+use holdfast_proto::meta::{Attr, Kind, SetRecord, Step, Transact};
+use std::collections::BTreeMap;
+
+/// Its record is a position in one table's events, which means nothing in another table or at another time.
+const DELIVERY_PATH: &[u8] = b".s3/delivery";
+
+type Xattrs = BTreeMap<Bytes, Bytes>;
+
+async fn xattrs_of(fs: &FileSystem, inode: InodeId) -> Result<Xattrs> {
+    let mut all = Xattrs::new();
+    for name in fs.list_xattr(inode).await? {
+        all.insert(name.clone(), fs.get_xattr(inode, &name).await?);
+    }
+    Ok(all)
+}
+
+async fn permissions(fs: &FileSystem, inode: &Inode) -> Result<([u32; 3], Option<Bytes>)> {
+    let Attr { mode, uid, gid, flags, .. } = inode.attr;
+    let acl = match flags & InodeFlags::ACCESS_ACL.bits() {
+        0 => None,
+        _ => Some(fs.get_xattr(inode.id, b"system.posix_acl_access").await?),
+    };
+    Ok(([mode, uid, gid], acl))
+}
+
+impl Applier<'_> {
+    pub(super) async fn update_attributes(&self, wanted: &Inode, copy: InodeId, path: &[u8]) -> Result<()> {
+        self.set_attributes(wanted, copy, path, false).await
+    }
+
+    /// Leaves an inode to root if its permissions will change, so that users never get one state's data with the other's permissions.
+    pub(super) async fn restrict(&self, present: &Inode, wanted: InodeId) -> Result<()> {
+        let wanted = stat(self.from, wanted).await?;
+        if present.attr.kind() != Kind::Symlink
+            && permissions(self.to, present).await? != permissions(self.from, &wanted).await?
+        {
+            let set = SetAttributes { uid: Some(0), mode: Some(UNFINISHED_MODE), ..SetAttributes::default() };
+            self.to.set_attributes(present.id, set).await?;
+        }
+        Ok(())
+    }
+
+    /// A new inode has no extended attributes except inherited ACLs.
+    pub(super) async fn set_attributes(&self, wanted: &Inode, copy: InodeId, path: &[u8], is_new: bool) -> Result<()> {
+        let mut present = stat(self.to, copy).await?;
+        if wanted.attr.kind() == Kind::File && present.attr.size_bytes != wanted.attr.size_bytes {
+            self.set_size(wanted, copy).await?;
+            present = stat(self.to, copy).await?;
+        }
+        if present.record != wanted.record && (self.top, path) != (InodeId::ROOT, DELIVERY_PATH) {
+            self.set_record(wanted, copy).await?;
+        }
+        let Attr { mode, uid, gid, atime_ns, mtime_ns, .. } = wanted.attr;
+        if (uid, gid) != (present.attr.uid, present.attr.gid) {
+            let set = SetAttributes {
+                uid: Some(uid),
+                gid: Some(gid),
+                mode: Some(UNFINISHED_MODE),
+                ..SetAttributes::default()
+            };
+            self.to.set_attributes(copy, set).await?;
+        }
+        let has_acl = present.attr.flags & (InodeFlags::ACCESS_ACL | InodeFlags::DEFAULT_ACL).bits() != 0;
+        let present = if is_new && !has_acl { Xattrs::new() } else { xattrs_of(self.to, copy).await? };
+        self.set_xattrs(copy, present, xattrs_of(self.from, wanted.id).await?).await?;
+        let (atime, mtime) = (Some(SetTime::At(atime_ns)), Some(SetTime::At(mtime_ns)));
+        self.to
+            .set_attributes(copy, SetAttributes { mode: Some(mode), atime, mtime, ..SetAttributes::default() })
+            .await?;
+        if !wanted.protection().is_empty() {
+            self.protections.lock().push((copy, wanted.protection()));
+        }
+        self.job.totals.lock().files_count += 1;
+        Ok(())
+    }
+
+    async fn set_size(&self, wanted: &Inode, copy: InodeId) -> Result<()> {
+        let set = SetAttributes { size_bytes: Some(wanted.attr.size_bytes), ..SetAttributes::default() };
+        Ok(self.to.set_attributes(copy, set).await.map(drop)?)
+    }
+
+    async fn set_record(&self, wanted: &Inode, copy: InodeId) -> Result<()> {
+        let Some((record, is_modified)) = wanted.record.clone() else {
+            return Ok(self.to.remove_xattr(copy, RECORD_XATTR).await?);
+        };
+        let step = Step { change: Some(Change::Record(SetRecord { inode: copy.0, record })) };
+        self.to.transact(Transact { steps: vec![step], ..Transact::default() }).await?;
+        if is_modified && wanted.attr.kind() == Kind::File { self.set_size(wanted, copy).await } else { Ok(()) }
+    }
+
+    /// Removes first, because an inode's attributes have a total limit.
+    async fn set_xattrs(&self, copy: InodeId, present: Xattrs, mut wanted: Xattrs) -> Result<()> {
+        for (name, value) in present {
+            match AclKind::of_xattr(&name) {
+                _ if wanted.get(&name) == Some(&value) => _ = wanted.remove(&name),
+                Some(_) if wanted.contains_key(&name) => {}
+                Some(kind) => self.to.set_acl(copy, kind, Bytes::new(), false, None).await?,
+                None => self.to.remove_xattr(copy, &name).await?,
+            }
+        }
+        for (name, value) in wanted {
+            match AclKind::of_xattr(&name) {
+                Some(kind) => self.to.set_acl(copy, kind, value, false, None).await?,
+                None => self.to.set_xattr(copy, &name, value, XattrMode::Any).await?,
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,122 @@
+//! Creates subtrees, and adopts what an earlier attempt has created.
+
+use super::{Applier, UNFINISHED_MODE};
+use crate::error::{Error, Result, unless};
+use crate::names::{Inode, find, join, link, list, remove, require, split, stat, unprotect};
+use crate::tasks::{Rest, walk};
+use bytes::Bytes;
+use futures::FutureExt as _;
+use holdfast_client::{NewNode, Owner};
+use holdfast_common::InodeId;
+use holdfast_proto::meta::{Code, Kind};
+use std::sync::Arc;
+
+#[derive(Clone, Copy)]
+enum Stage {
+    Name,
+    Entries { cookie: u64 },
+    Attributes,
+}
+
+#[derive(Clone)]
+pub(super) struct Creation {
+    stage: Stage,
+    source: InodeId,
+    /// In the destination: the parent at first, and then the copy.
+    directory: InodeId,
+    path: Bytes,
+}
+
+impl Creation {
+    pub(super) fn name(source: InodeId, parent: InodeId, path: Bytes) -> Self {
+        Self { stage: Stage::Name, source, directory: parent, path }
+    }
+
+    pub(super) fn contents(source: InodeId, copy: InodeId, path: Bytes) -> Self {
+        Self { stage: Stage::Entries { cookie: 0 }, source, directory: copy, path }
+    }
+}
+
+impl Applier<'_> {
+    pub(super) async fn create_all(&self, first: Vec<Creation>) -> Result<()> {
+        walk(first, |task| async move { self.advance(&task).await.map_err(|error| error.at(&task.path)) }.boxed()).await
+    }
+
+    async fn advance(&self, task: &Creation) -> Result<Rest<Creation>> {
+        let Creation { stage, source, directory, ref path } = *task;
+        if let Stage::Entries { cookie } = stage {
+            let (entries, next) = list(self.from, source, cookie).await?;
+            let children =
+                entries.iter().rev().map(|it| Creation::name(it.inode, directory, join(path, &it.name))).collect();
+            let stage = next.map_or(Stage::Attributes, |cookie| Stage::Entries { cookie });
+            return Ok(Rest { children, then: Some(Creation { stage, ..task.clone() }) });
+        }
+        let wanted = stat(self.from, source).await?;
+        match stage {
+            Stage::Attributes => self.update_attributes(&wanted, directory, path).await?,
+            _ if wanted.is_directory() => {
+                let (copy, _) = self.create_node(&wanted, directory, path).await?;
+                return Ok(Rest { children: Vec::new(), then: Some(Creation::contents(source, copy, path.clone())) });
+            }
+            _ if wanted.attr.nlink > 1 => self.create_link(&wanted, directory, path).await?,
+            _ => _ = self.create_file(&wanted, directory, path).await?,
+        }
+        Ok(Rest::NONE)
+    }
+
+    /// Returns the inode, and its size if it was adopted.
+    async fn create_node(&self, wanted: &Inode, parent: InodeId, path: &Bytes) -> Result<(InodeId, Option<u64>)> {
+        let node = match wanted.attr.kind() {
+            Kind::File => NewNode::File,
+            Kind::Directory => NewNode::Directory,
+            Kind::Symlink => NewNode::Symlink(self.from.read_link(wanted.id).await?),
+            Kind::Fifo => NewNode::Fifo,
+            Kind::Socket => NewNode::Socket,
+            Kind::CharDevice => NewNode::CharDevice(wanted.attr.rdev),
+            Kind::BlockDevice => NewNode::BlockDevice(wanted.attr.rdev),
+            Kind::Unknown => Err(holdfast_client::Error::Unknown { what: "kind of inode", number: wanted.attr.kind })?,
+        };
+        let (name, owner) = (split(path).1, Owner { uid: wanted.attr.uid, gid: wanted.attr.gid });
+        if let Some(made) =
+            unless(Code::Exists, self.to.create_node(parent, &name, node, UNFINISHED_MODE, owner).await)?
+        {
+            return Ok((made.inode, None));
+        }
+        let present =
+            find(self.to, parent, &name).await?.filter(|it| self.is_resumed(it.id)).ok_or(Error::Interfered)?;
+        unprotect(self.to, &present).await?;
+        Ok((present.id, Some(present.attr.size_bytes)))
+    }
+
+    /// Creates anything but a directory.
+    async fn create_file(&self, wanted: &Inode, parent: InodeId, path: &Bytes) -> Result<InodeId> {
+        let (copy, adopted_bytes) = self.create_node(wanted, parent, path).await?;
+        if wanted.attr.kind() == Kind::File && wanted.attr.size_bytes > 0 {
+            self.create_content(wanted, copy, adopted_bytes.unwrap_or(0)).await?;
+        }
+        self.set_attributes(wanted, copy, path, adopted_bytes.is_none()).await?;
+        Ok(copy)
+    }
+
+    async fn create_link(&self, wanted: &Inode, parent: InodeId, path: &Bytes) -> Result<()> {
+        let shared = Arc::clone(self.copies.lock().entry(wanted.id).or_default());
+        let mut known = shared.lock().await;
+        if let (None, Some(diff)) = (*known, self.diff)
+            && let Some(stable) = diff.stable_path(wanted.id).await?
+        {
+            *known = Some(require(self.to, self.top, &stable).await?.id);
+        }
+        let Some(copy) = *known else {
+            *known = Some(self.create_file(wanted, parent, path).await?);
+            return Ok(());
+        };
+        let name = split(path).1;
+        match find(self.to, parent, &name).await?.map(|it| it.id) {
+            Some(present) if present == copy => return Ok(()),
+            // An earlier attempt began with this name, and the present one with another.
+            Some(present) if self.is_resumed(present) => remove(self.to, vec![(parent, name.clone())]).await?,
+            _ => {}
+        }
+        link(self.to, copy, parent, name).await
+    }
+}

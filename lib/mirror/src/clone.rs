@@ -1,0 +1,44 @@
+//! Writable copies that share their data.
+
+use crate::apply::Applier;
+use crate::catalog::{hidden_name, require_writable, session, take_for_clone};
+use crate::error::{Error, Result, unless};
+use crate::job::Job;
+use crate::names::{paths_of, require, split, stat};
+use holdfast_client::{FileSystem, RenameMode};
+use holdfast_common::InodeId;
+use holdfast_proto::meta::Code;
+use holdfast_proto::snapshots::tag_of;
+
+/// Copies a file or a tree, live or in a snapshot, as of one moment. The new name appears when the copy is complete.
+/// [`clean_up`](crate::clean_up) must follow, also after a failure.
+pub async fn clone(job: &Job, fs: &FileSystem, source: InodeId, parent: InodeId, name: &[u8]) -> Result<()> {
+    require_writable(fs).await?;
+    // The lookup also checks the name.
+    if unless(Code::NotFound, fs.lookup(parent, name).await)?.is_some() {
+        return Err(Error::Exists);
+    }
+    if !stat(fs, parent).await?.protection().is_empty() {
+        return Err(Error::Protected);
+    }
+    let frozen = freeze(fs, source, parent).await?;
+    let (applier, hidden) = (Applier::new(job, fs, parent, None), hidden_name(session(fs)?));
+    applier.copy(frozen, hidden.clone()).await?;
+    unless(Code::Exists, fs.rename(parent, &hidden, parent, name, RenameMode::NoReplace).await)?
+        .ok_or(Error::Exists)?;
+    applier.finish().await
+}
+
+/// The source within a snapshot. One is taken in any case, because it records the unfinished clone.
+async fn freeze(fs: &FileSystem, source: InodeId, parent: InodeId) -> Result<InodeId> {
+    let is_directory = stat(fs, source).await?.is_directory();
+    if tag_of(source) != 0 {
+        return take_for_clone(fs, parent, parent).await.map(|_| source);
+    }
+    if is_directory {
+        return Ok(take_for_clone(fs, source, parent).await?.root());
+    }
+    let (above, name) = split(&paths_of(fs, source).await?.pop().ok_or(Error::Interfered)?);
+    let snapshot = take_for_clone(fs, require(fs, InodeId::ROOT, &above).await?.id, parent).await?;
+    Ok(require(fs, snapshot.root(), &name).await?.id)
+}

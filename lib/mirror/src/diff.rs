@@ -1,0 +1,168 @@
+//! The paths at which two snapshots of a directory differ. The work is proportional to the volume's changes between them.
+
+use crate::error::{Error, Result, unless};
+use crate::names::{Inode, Trail, join, list, paths_of, trail};
+use crate::tasks::{Rest, each, walk};
+use bytes::Bytes;
+use futures::FutureExt as _;
+use holdfast_client::{FileSystem, NodeKind};
+use holdfast_common::InodeId;
+use holdfast_proto::meta::Code;
+use holdfast_proto::snapshots::{live, tagged};
+use holdfast_proto::volume::query::Subject;
+use holdfast_proto::volume::{self, Snapshot};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// A listing starts again when a snapshot between the two is deleted.
+const ATTEMPTS_MAX: usize = 32;
+
+/// What a path leads to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Node {
+    /// Its live number.
+    pub inode: InodeId,
+    /// Whether it is a directory.
+    pub is_directory: bool,
+}
+
+/// A path that was added, removed, replaced or modified.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    /// Relative to the snapshots' directory.
+    pub path: Bytes,
+    /// In the base.
+    pub old: Option<Node>,
+    /// In the target.
+    pub new: Option<Node>,
+}
+
+impl Change {
+    /// Whether the path has the same inode in both snapshots.
+    pub fn is_in_place(&self) -> bool {
+        self.old.is_some() && self.old == self.new
+    }
+}
+
+/// Two snapshots of one directory. Either may be the older one.
+#[derive(Clone, Copy, Debug)]
+pub struct Diff<'a> {
+    /// Their volume.
+    pub fs: &'a FileSystem,
+    /// The state before.
+    pub base: &'a Snapshot,
+    /// The state after.
+    pub target: &'a Snapshot,
+}
+
+impl Diff<'_> {
+    /// The changes, ordered by path, without the contents of directories that were added, removed or replaced.
+    pub(crate) async fn changes(self) -> Result<Vec<Change>> {
+        let dirty = self.dirty().await?;
+        let paths = each(Vec::from_iter(&dirty), |(inode, names)| self.dirty_paths(*inode, names).boxed()).await?;
+        let paths = Vec::from_iter(BTreeSet::from_iter(paths.into_iter().flatten()));
+        let compared = each(paths, |path| self.compare(path).boxed()).await?;
+        let differs = |it: &Change| it.old != it.new || it.new.is_some_and(|node| dirty.contains_key(&node.inode));
+        let mut changes: Vec<_> = compared.into_iter().flatten().filter(differs).collect();
+        changes.sort_by(|a, b| a.path.cmp(&b.path));
+        Ok(changes)
+    }
+
+    /// Every path that differs, in order.
+    pub async fn all_changes(self) -> Result<Vec<Change>> {
+        let (changes, mut tops) = (self.changes().await?, Vec::new());
+        for change in changes.iter().filter(|it| !it.is_in_place()) {
+            for (is_new, node) in [(false, change.old), (true, change.new)] {
+                tops.extend(node.and_then(|node| Page::first(&change.path, node, is_new)));
+            }
+        }
+        let all = Mutex::new(changes.into_iter().map(|it| (it.path.clone(), it)).collect());
+        walk(tops, |page| self.expand(page, &all).boxed()).await?;
+        Ok(all.into_inner().into_values().collect())
+    }
+
+    async fn expand(self, page: Page, all: &Mutex<BTreeMap<Bytes, Change>>) -> Result<Rest<Page>> {
+        let snapshot = if page.is_new { self.target } else { self.base };
+        let (entries, next) = list(self.fs, tagged(snapshot.id, page.directory), page.cookie).await?;
+        let (mut all, mut children) = (all.lock(), Vec::new());
+        for entry in entries {
+            let path = join(&page.path, &entry.name);
+            let node = Node { inode: live(entry.inode), is_directory: entry.kind == NodeKind::Directory };
+            children.extend(Page::first(&path, node, page.is_new));
+            let change = all.entry(path.clone()).or_insert(Change { path, old: None, new: None });
+            *(if page.is_new { &mut change.new } else { &mut change.old }) = Some(node);
+        }
+        Ok(Rest { children, then: next.map(|cookie| Page { cookie, ..page }) })
+    }
+
+    fn subject(self, inode: InodeId) -> Subject {
+        Subject::Diff(volume::Diff { from: self.base.id, to: self.target.id, inode: live(inode).0 })
+    }
+
+    /// The changed inodes with their changed entries. The empty name stands for the inode itself.
+    async fn dirty(self) -> Result<BTreeMap<InodeId, Vec<Bytes>>> {
+        for _ in 0..ATTEMPTS_MAX {
+            let listed = self.fs.query_all(self.subject(InodeId(0)), |page| page.differences).await;
+            let Some(differences) = unless(Code::Changed, listed)? else { continue };
+            let mut dirty = BTreeMap::new();
+            for it in differences {
+                dirty.entry(InodeId(it.inode)).or_insert_with(|| vec![Bytes::new()]).push(it.name);
+            }
+            return Ok(dirty);
+        }
+        Err(Error::SnapshotGone)
+    }
+
+    async fn dirty_paths(self, inode: InodeId, names: &[Bytes]) -> Result<Vec<Bytes>> {
+        let paths = paths_of(self.fs, tagged(self.target.id, inode)).await?;
+        Ok(paths.iter().flat_map(|path| names.iter().map(|name| join(path, name))).collect())
+    }
+
+    /// `None` if a directory above the path differs, whose change covers this one.
+    async fn compare(self, path: Bytes) -> Result<Option<Change>> {
+        let old = trail(self.fs, self.base.root(), &path).await?;
+        let new = trail(self.fs, self.target.root(), &path).await?;
+        let above = |trail: &Trail| Vec::from_iter(trail.above.iter().copied().map(live));
+        let node = |it: Inode| Node { inode: live(it.id), is_directory: it.is_directory() };
+        let both = old.zip(new).filter(|(old, new)| above(old) == above(new));
+        Ok(both.map(|(old, new)| Change { path, old: old.last.map(node), new: new.last.map(node) }))
+    }
+
+    pub(crate) async fn base_paths(self, inode: InodeId) -> Result<Vec<Bytes>> {
+        if live(inode).0 >= self.base.next_inode {
+            return Ok(Vec::new());
+        }
+        paths_of(self.fs, tagged(self.base.id, inode)).await
+    }
+
+    /// A path of the inode that no change removes.
+    pub(crate) async fn stable_path(self, inode: InodeId) -> Result<Option<Bytes>> {
+        for path in self.base_paths(inode).await? {
+            if let Some(change) = self.compare(path).await?.filter(Change::is_in_place) {
+                return Ok(Some(change.path));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The changed ranges of a file that both snapshots have, in order.
+    pub(crate) async fn ranges(self, inode: InodeId) -> Result<Vec<Range<u64>>> {
+        let spans = self.fs.query_all(self.subject(inode), |page| page.ranges).await?;
+        Ok(spans.into_iter().map(|span| span.start..span.end).collect())
+    }
+}
+
+/// Part of a directory that only one snapshot has at this path.
+struct Page {
+    path: Bytes,
+    directory: InodeId,
+    cookie: u64,
+    is_new: bool,
+}
+
+impl Page {
+    fn first(path: &Bytes, node: Node, is_new: bool) -> Option<Self> {
+        node.is_directory.then(|| Self { path: path.clone(), directory: node.inode, cookie: 0, is_new })
+    }
+}

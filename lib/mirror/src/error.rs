@@ -1,0 +1,78 @@
+//! Failures, with their remedies.
+
+use holdfast_proto::meta::Code;
+
+/// The result of this crate's operations.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why a clone, a rollback or a step of replication has failed.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages explain them")]
+pub enum Error {
+    #[error("{}", describe(.0))]
+    Volume(holdfast_client::Error),
+    #[error("'{path}': {cause}")]
+    At { path: String, cause: Box<Self> },
+    #[error("it was changed or removed meanwhile")]
+    Interfered,
+    #[error("a snapshot was deleted while it was in use")]
+    SnapshotGone,
+    #[error("the destination exists")]
+    Exists,
+    #[error("the volume is not in read-write mode")]
+    NotWritable,
+    #[error("the destination's directory is immutable or append-only")]
+    Protected,
+    #[error("'.snapshots' cannot be cloned; name a snapshot in it")]
+    SnapshotIndex,
+    #[error("directory '{0}' would be removed, but has snapshots or schedules; delete them first")]
+    NestedSnapshots(String),
+    #[error("a volume cannot be replicated to itself")]
+    SameVolume,
+    #[error("the source is a replica; promote it first")]
+    SourceIsReplica,
+    #[error("a volume can have at most {0} replications")]
+    TooMany(usize),
+    #[error("the destination is not empty and has no snapshot in common with the source; use an empty volume")]
+    Unrelated,
+    #[error("the destination is a replica of another volume, {0}")]
+    OtherSource(String),
+    #[error("the source has lost the snapshot that the replica shows; run 'holdfast replication create' again")]
+    BaseLost,
+    #[error("the destination was promoted or replaced, and is no longer a replica of this volume")]
+    Promoted,
+    #[error("another process has taken over the replica")]
+    Fenced,
+    #[error("the volume is not a replica")]
+    NotReplica,
+    #[error("the volume has no replication to this destination; see 'holdfast replication list'")]
+    NotConfigured,
+}
+
+fn describe(error: &holdfast_client::Error) -> String {
+    match error {
+        holdfast_client::Error::Refused { detail, .. } if !detail.is_empty() => detail.clone(),
+        holdfast_client::Error::Refused { .. } => std::io::Error::from_raw_os_error(error.errno()).to_string(),
+        other => other.to_string(),
+    }
+}
+
+impl From<holdfast_client::Error> for Error {
+    fn from(error: holdfast_client::Error) -> Self {
+        Self::Volume(error)
+    }
+}
+
+impl Error {
+    pub(crate) fn at(self, path: &[u8]) -> Self {
+        Self::At { path: String::from_utf8_lossy(if path.is_empty() { b"." } else { path }).into(), cause: self.into() }
+    }
+}
+
+/// Turns one refusal into `None`.
+pub(crate) fn unless<T>(expected: Code, outcome: Result<T, holdfast_client::Error>) -> Result<Option<T>> {
+    match outcome {
+        Err(holdfast_client::Error::Refused { code, .. }) if code == expected => Ok(None),
+        other => Ok(Some(other?)),
+    }
+}

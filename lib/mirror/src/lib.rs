@@ -1,0 +1,23 @@
+//! Differences between snapshots, and their application to a directory: clones, rollback and replication
+//! ([decision 49](../../../docs/internals/decisions/0049-one-diff-and-one-applier.md)).
+//!
+//! Everything is done with a client's ordinary operations. The crate spawns no task and reads no clock. Its sessions must
+//! [stop on a loss](holdfast_client::FileSystem::stop_on_loss), and should be closed after a failure, which may leave files open.
+
+mod apply;
+mod catalog;
+mod clone;
+mod diff;
+mod error;
+mod job;
+mod names;
+pub mod replication;
+mod rollback;
+mod tasks;
+
+pub use catalog::{clean_up, delete_snapshot, require_writable, take_snapshot, take_temporary_snapshot};
+pub use clone::clone;
+pub use diff::{Change, Diff, Node};
+pub use error::{Error, Result};
+pub use job::{Environment, Job, Totals};
+pub use rollback::Rollback;

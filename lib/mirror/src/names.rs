@@ -1,0 +1,188 @@
+//! Looks up paths, and adds and removes names in spite of chattr(1) flags. Paths are relative; the empty one is the top.
+
+use crate::error::{Error, Result, unless};
+use crate::tasks::{Rest, walk};
+use bytes::Bytes;
+use futures::FutureExt as _;
+use holdfast_client::{DirectoryEntry, FileSystem};
+use holdfast_common::{InodeFlags, InodeId};
+use holdfast_proto::meta::step::Change;
+use holdfast_proto::meta::{Attr, Code, KeyEntry, Kind, Link, Protect, Resolve, StateGuard, Step, Transact, Unlink};
+use holdfast_proto::snapshots::{INDEX_TAG, tag_of};
+use holdfast_proto::volume::query::Subject;
+
+/// So many of the largest records fit one answer.
+const RESOLVED_MAX: usize = 8;
+const PAGE_ENTRIES: u32 = 512;
+
+/// An inode's attributes and its S3 record.
+#[derive(Clone, Debug)]
+pub(crate) struct Inode {
+    pub(crate) id: InodeId,
+    pub(crate) attr: Attr,
+    /// With whether the content has changed since it was set.
+    pub(crate) record: Option<(Bytes, bool)>,
+}
+
+impl From<KeyEntry> for Inode {
+    fn from(KeyEntry { attr, record, is_modified, .. }: KeyEntry) -> Self {
+        let attr = attr.unwrap_or_default();
+        let has_record = !record.is_empty() || (attr.kind() == Kind::File && !is_modified);
+        Self { id: InodeId(attr.inode), attr, record: has_record.then_some((record, is_modified)) }
+    }
+}
+
+impl Inode {
+    pub(crate) fn is_directory(&self) -> bool {
+        self.attr.kind() == Kind::Directory
+    }
+
+    pub(crate) fn protection(&self) -> InodeFlags {
+        InodeFlags::from_bits_retain(self.attr.flags) & InodeFlags::PROTECTION
+    }
+}
+
+pub(crate) fn join(directory: &[u8], name: &[u8]) -> Bytes {
+    [directory, if directory.is_empty() || name.is_empty() { b"" } else { b"/" }, name].concat().into()
+}
+
+/// The directory and the name.
+pub(crate) fn split(path: &Bytes) -> (Bytes, Bytes) {
+    let slash = path.iter().rposition(|byte| *byte == b'/');
+    (path.slice(..slash.unwrap_or(0)), path.slice(slash.map_or(0, |at| at + 1)..))
+}
+
+/// The inodes along a path.
+pub(crate) struct Trail {
+    /// From the top to the parent.
+    pub(crate) above: Vec<InodeId>,
+    pub(crate) last: Option<Inode>,
+}
+
+/// `None` if the parent does not exist. It takes no leases, and so never lists a directory.
+pub(crate) async fn trail(fs: &FileSystem, top: InodeId, path: &[u8]) -> Result<Option<Trail>> {
+    let names: Vec<_> =
+        path.split(|byte| *byte == b'/').filter(|it| !it.is_empty()).map(Bytes::copy_from_slice).collect();
+    let (mut above, mut inode) = (Vec::new(), top);
+    loop {
+        let end = names.len().min(above.len() + RESOLVED_MAX);
+        let page = fs.resolve(Resolve { inode: inode.0, names: names[above.len()..end].to_vec() }).await?;
+        let mut found: Vec<_> =
+            page.entries.into_iter().map(Inode::from).take_while(|it| tag_of(it.id) != INDEX_TAG).collect();
+        let last = found.pop().ok_or(Error::SnapshotIndex)?;
+        above.extend(found.iter().map(|it| it.id));
+        if above.len() >= names.len() {
+            return Ok(Some(Trail { above, last: Some(last) }));
+        }
+        if above.len() < end {
+            above.push(last.id);
+            return Ok((above.len() == names.len()).then_some(Trail { above, last: None }));
+        }
+        inode = last.id;
+    }
+}
+
+pub(crate) async fn find(fs: &FileSystem, top: InodeId, path: &[u8]) -> Result<Option<Inode>> {
+    Ok(trail(fs, top, path).await?.and_then(|trail| trail.last))
+}
+
+pub(crate) async fn require(fs: &FileSystem, top: InodeId, path: &[u8]) -> Result<Inode> {
+    find(fs, top, path).await?.ok_or(Error::Interfered)
+}
+
+pub(crate) async fn stat(fs: &FileSystem, inode: InodeId) -> Result<Inode> {
+    require(fs, inode, b"").await
+}
+
+pub(crate) async fn paths_of(fs: &FileSystem, inode: InodeId) -> Result<Vec<Bytes>> {
+    Ok(fs.query_all(Subject::Paths(inode.0), |page| page.paths).await?)
+}
+
+/// Some entries, and the cookie of the next page.
+pub(crate) async fn list(
+    fs: &FileSystem,
+    directory: InodeId,
+    cookie: u64,
+) -> Result<(Vec<DirectoryEntry>, Option<u64>)> {
+    let page = fs.read_directory(directory, cookie, PAGE_ENTRIES, false).await?;
+    let next = page.entries.last().filter(|_| !page.is_last).map(|entry| entry.cookie);
+    Ok((page.entries, next))
+}
+
+pub(crate) async fn unprotect(fs: &FileSystem, inode: &Inode) -> Result<()> {
+    if !inode.protection().is_empty() {
+        fs.protect(inode.id, InodeFlags::empty()).await?;
+    }
+    Ok(())
+}
+
+/// Lifts the flags only within one transaction, because the inode may have other names that nothing else visits.
+async fn change_names(fs: &FileSystem, mut inode: Inode, change: Change) -> Result<()> {
+    loop {
+        let (Attr { inode: id, ctime_ns, data_version, .. }, flags) = (inode.attr, inode.protection().bits());
+        let protect = |flags| Change::Protect(Protect { inode: id, flags });
+        let (states, changes) = match flags {
+            0 => (vec![], vec![change.clone()]),
+            _ => (
+                vec![StateGuard { inode: id, ctime_ns, data_version }],
+                vec![protect(0), change.clone(), protect(flags)],
+            ),
+        };
+        let steps = changes.into_iter().map(|change| Step { change: Some(change) }).collect();
+        if unless(Code::Changed, fs.transact(Transact { states, steps, ..Transact::default() }).await)?.is_some() {
+            return Ok(());
+        }
+        inode = stat(fs, inode.id).await?;
+    }
+}
+
+pub(crate) async fn link(fs: &FileSystem, inode: InodeId, parent: InodeId, name: Bytes) -> Result<()> {
+    change_names(fs, stat(fs, inode).await?, Change::Link(Link { inode: inode.0, parent: parent.0, name })).await
+}
+
+enum Removal {
+    Name(InodeId, Bytes),
+    Entries(InodeId, u64),
+    Emptied(InodeId, Bytes),
+}
+
+/// Removes the names, if they exist, with everything below them.
+pub(crate) async fn remove(fs: &FileSystem, names: Vec<(InodeId, Bytes)>) -> Result<()> {
+    let first = names.into_iter().map(|(parent, name)| Removal::Name(parent, name)).collect();
+    walk(first, |task| remove_one(fs, task).boxed()).await
+}
+
+async fn remove_one(fs: &FileSystem, task: Removal) -> Result<Rest<Removal>> {
+    match task {
+        Removal::Name(parent, name) => match find(fs, parent, &name).await? {
+            Some(inode) if inode.is_directory() => {
+                unprotect(fs, &inode).await?;
+                return Ok(Rest {
+                    children: vec![Removal::Entries(inode.id, 0)],
+                    then: Some(Removal::Emptied(parent, name)),
+                });
+            }
+            Some(inode) if inode.protection().is_empty() => fs.unlink(parent, &name).await?,
+            Some(inode) => {
+                change_names(fs, inode, Change::Unlink(Unlink { parent: parent.0, name, directory: false })).await?
+            }
+            None => {}
+        },
+        Removal::Entries(directory, cookie) => {
+            let (entries, next) = list(fs, directory, cookie).await?;
+            let children = entries.into_iter().map(|entry| Removal::Name(directory, entry.name)).collect();
+            return Ok(Rest { children, then: next.map(|cookie| Removal::Entries(directory, cookie)) });
+        }
+        Removal::Emptied(parent, name) => {
+            if let Err(error) = fs.remove_directory(parent, &name).await {
+                let is_pinned = require(fs, parent, &name).await?.attr.flags & InodeFlags::SNAPSHOTS.bits() != 0;
+                return Err(if is_pinned {
+                    Error::NestedSnapshots(String::from_utf8_lossy(&name).into())
+                } else {
+                    Error::from(error).at(&name)
+                });
+            }
+        }
+    }
+    Ok(Rest::NONE)
+}

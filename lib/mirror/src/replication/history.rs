@@ -1,0 +1,61 @@
+//! The snapshots that a volume keeps for one peer. Their origin is `replication:PEER:TOKEN`, and equal tokens mean equal trees.
+
+use crate::catalog::{delete_snapshot, snapshots, take_snapshot};
+use crate::error::Result;
+use crate::job::Job;
+use holdfast_client::FileSystem;
+use holdfast_common::InodeId;
+use holdfast_proto::volume::Snapshot;
+
+/// The token of a new replica's first snapshot, which the source does not have.
+pub(super) const EMPTY: &str = "empty";
+
+/// Identifies a volume across renames and changes of address.
+pub(super) fn id_of(fs: &FileSystem) -> String {
+    let (cluster, volume) = fs.identity();
+    format!("{cluster}/{}", volume.0)
+}
+
+pub(super) fn token_of(snapshot: &Snapshot) -> &str {
+    snapshot.origin.rsplit(':').next().unwrap_or_default()
+}
+
+pub(super) struct History<'a> {
+    fs: &'a FileSystem,
+    prefix: String,
+}
+
+impl<'a> History<'a> {
+    pub(super) fn new(fs: &'a FileSystem, peer_id: &str) -> Self {
+        Self { fs, prefix: format!("replication:{peer_id}:") }
+    }
+
+    /// Newest first.
+    pub(super) async fn list(&self) -> Result<Vec<Snapshot>> {
+        Ok(snapshots(self.fs).await?.into_iter().rev().filter(|it| it.origin.starts_with(&self.prefix)).collect())
+    }
+
+    pub(super) async fn find(&self, token: &str) -> Result<Option<Snapshot>> {
+        Ok(self.list().await?.into_iter().find(|it| token_of(it) == token))
+    }
+
+    /// The name is not the token, which a replica may have twice.
+    pub(super) async fn take(&self, job: &Job, token: &str) -> Result<Snapshot> {
+        take_snapshot(
+            self.fs,
+            InodeId::ROOT,
+            &format!("replication-{}", job.token()),
+            &format!("{}{token}", self.prefix),
+        )
+        .await
+    }
+
+    /// Deletes the snapshots whose ids match, except the newest `kept_count` of them.
+    pub(super) async fn release(&self, kept_count: usize, matches: impl Fn(u64) -> bool) -> Result<()> {
+        let released: Vec<_> = self.list().await?.into_iter().filter(|it| matches(it.id)).skip(kept_count).collect();
+        for snapshot in released.into_iter().rev() {
+            delete_snapshot(self.fs, &snapshot).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,141 @@
+//! The one session that may change a replica, and promotion.
+//!
+//! A receiver is replaced only after its session has ended. Otherwise it could write again once a promotion has opened the volume to all.
+
+use super::history::{History, token_of};
+use crate::catalog::{clean_up, policy, session, snapshot, take_snapshot, take_temporary_snapshot};
+use crate::diff::Diff;
+use crate::error::{Error, Result};
+use crate::job::Job;
+use crate::rollback::Rollback;
+use holdfast_client::FileSystem;
+use holdfast_common::InodeId;
+use holdfast_proto::volume::{Mode, Policy, Replica, Snapshot};
+use std::time::Duration;
+
+const POLL_PAUSE: Duration = Duration::from_millis(500);
+
+pub(super) struct Receiver<'a> {
+    job: &'a Job,
+    pub(super) fs: &'a FileSystem,
+    pub(super) history: History<'a>,
+    pub(super) state: Replica,
+    pub(super) shown: Snapshot,
+}
+
+pub(super) fn following(policy: &Policy, source_id: &str) -> Result<Replica> {
+    policy.incoming().filter(|it| it.source_id == source_id && !it.is_promoting).cloned().ok_or(Error::Promoted)
+}
+
+/// Ends with an error when a promotion waits for this sender.
+pub(super) async fn until_promotion<T>(job: &Job, fs: &FileSystem, source_id: &str) -> Result<T> {
+    loop {
+        job.environment.sleep(POLL_PAUSE).await;
+        following(&policy(fs).await?, source_id)?;
+    }
+}
+
+/// The replica's state, unless another process has changed more than its settings.
+fn unchanged(policy: &Policy, known: &Replica) -> Result<Replica> {
+    let essence = |it: &Replica| (it.receiver, it.shown, it.is_diverged, it.is_promoting);
+    policy.incoming().filter(|it| essence(it) == essence(known)).cloned().ok_or(Error::Fenced)
+}
+
+impl<'a> Receiver<'a> {
+    /// Waits for its turn, as long as `check` accepts the policy.
+    pub(super) async fn acquire(
+        job: &'a Job,
+        fs: &'a FileSystem,
+        check: impl Fn(&Policy) -> Result<Replica>,
+    ) -> Result<Self> {
+        loop {
+            let state = check(&policy(fs).await?)?;
+            if state.receiver == session(fs)? || fs.sessions().await?.iter().all(|it| it.session != state.receiver) {
+                match Self::succeed(job, fs, &state).await {
+                    Err(Error::Fenced) => {}
+                    outcome => return outcome,
+                }
+            }
+            job.environment.sleep(POLL_PAUSE).await;
+        }
+    }
+
+    async fn succeed(job: &'a Job, fs: &'a FileSystem, former: &Replica) -> Result<Self> {
+        let (receiver, mut state) = (session(fs)?, Replica::default());
+        let changing = fs.change_policy::<Error>(|policy| {
+            state = policy.replica.insert(Replica { receiver, ..unchanged(policy, former)? }).clone();
+            Ok(())
+        });
+        fs.pass_barrier(changing.await?).await?;
+        Ok(Self {
+            job,
+            fs,
+            history: History::new(fs, &state.source_id),
+            shown: snapshot(fs, state.shown).await?,
+            state,
+        })
+    }
+
+    pub(super) async fn update(&mut self, change: impl Fn(&mut Replica)) -> Result<()> {
+        let known = self.state.clone();
+        let changing = self.fs.change_policy(|policy| {
+            self.state = unchanged(policy, &known)?;
+            change(&mut self.state);
+            policy.replica = Some(self.state.clone());
+            Ok(())
+        });
+        changing.await.map(drop)
+    }
+
+    /// Shows the live tree, which now equals the source's snapshot with this token, and is as old as `synced_ns`.
+    pub(super) async fn publish(&mut self, token: &str, synced_ns: i64) -> Result<()> {
+        self.shown = self.history.take(self.job, token).await?;
+        let shown = self.shown.id;
+        self.update(|state| {
+            (state.shown, state.receiving, state.is_diverged) = (shown, String::new(), false);
+            state.freshness.get_or_insert_default().synced_ns = synced_ns;
+        })
+        .await?;
+        clean_up(self.fs).await
+    }
+
+    /// Returns the live tree to the shown snapshot. Changes by users are saved in a snapshot.
+    pub(super) async fn restore(&mut self) -> Result<()> {
+        if self.state.receiving.is_empty() && !self.state.is_diverged {
+            return Ok(());
+        }
+        let (present, shown) = (take_temporary_snapshot(self.fs, InodeId::ROOT).await?, self.shown.clone());
+        let rollback = Rollback::plan(Diff { fs: self.fs, base: &present, target: &shown }).await?;
+        if self.state.is_diverged && !rollback.is_empty() {
+            take_snapshot(self.fs, InodeId::ROOT, &format!("before-failback-{}", present.id), "").await?;
+        }
+        // No snapshot has this token, so an interrupted rollback is repeated, and never taken for a partial round.
+        let token = self.job.token();
+        self.update(|state| (state.receiving, state.is_diverged) = (token.clone(), false)).await?;
+        rollback.run(self.job).await?;
+        // The next round must be the only change since its base.
+        self.publish(token_of(&shown), self.state.freshness.unwrap_or_default().synced_ns).await
+    }
+}
+
+/// Stops the sender, undoes its unfinished round, and makes the replica writable. It can be repeated after an interruption.
+/// Returns the time of the source's state that the volume has; 0 if it has received none.
+pub async fn promote(job: &Job, fs: &FileSystem) -> Result<i64> {
+    let announcing = fs.change_policy::<Error>(|policy| {
+        policy.replica = Some(Replica { is_promoting: true, ..policy.incoming().ok_or(Error::NotReplica)?.clone() });
+        Ok(())
+    });
+    announcing.await?;
+    let promoting = |policy: &Policy| policy.incoming().filter(|it| it.is_promoting).cloned().ok_or(Error::Fenced);
+    let mut receiver = Receiver::acquire(job, fs, promoting).await?;
+    Box::pin(receiver.restore()).await?;
+    // The last one stays for failback.
+    receiver.history.release(0, |id| id < receiver.shown.id).await?;
+    let opening = fs.change_policy::<Error>(|policy| {
+        unchanged(policy, &receiver.state)?;
+        (policy.mode, policy.replica) = (Mode::ReadWrite.into(), None);
+        Ok(())
+    });
+    fs.pass_barrier(opening.await?).await?;
+    Ok(receiver.state.freshness.unwrap_or_default().synced_ns)
+}

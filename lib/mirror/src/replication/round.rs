@@ -1,0 +1,127 @@
+//! One round: takes a snapshot of the source, applies its changes to the replica, and shows the result.
+//!
+//! A sender may lose its turn at any moment without knowing. So it deletes only snapshots that are older than one which the replica has accepted.
+
+use super::history::{EMPTY, History, id_of, token_of};
+use super::receiver::{Receiver, following, until_promotion};
+use crate::apply::{Applier, Remote};
+use crate::catalog::{delete_snapshot, policy, take_temporary_snapshot};
+use crate::diff::Diff;
+use crate::error::{Error, Result};
+use crate::job::Job;
+use futures::FutureExt as _;
+use futures::future::select;
+use holdfast_client::FileSystem;
+use holdfast_common::InodeId;
+use holdfast_proto::volume::{Replication, Snapshot};
+
+/// Snapshots before the shown one that stay for programs which still have their files open.
+const KEPT_FOR_READERS: usize = 3;
+/// Keeps the errors of all replications within the size of a policy.
+const ERROR_CHARS_MAX: usize = 500;
+
+/// Finishes an interrupted round, and then brings the replica up to the present. Returns the time of the state that it shows.
+/// Other senders and promotion wait until the destination's session is closed.
+pub async fn replicate(job: &Job, source: &FileSystem, destination: &FileSystem) -> Result<i64> {
+    let source_id = id_of(source);
+    let receiver = Receiver::acquire(job, destination, |policy| following(policy, &source_id)).await?;
+    let promotion = until_promotion(job, destination, &source_id).boxed();
+    select(catch_up(job, source, receiver).boxed(), promotion).await.factor_first().0
+}
+
+async fn catch_up(job: &Job, source: &FileSystem, receiver: Receiver<'_>) -> Result<i64> {
+    let (policy, id) = (policy(source).await?, id_of(receiver.fs));
+    if policy.incoming().is_some() {
+        return Err(Error::SourceIsReplica);
+    }
+    policy.replications.iter().find(|it| it.destination_id == id).ok_or(Error::NotConfigured)?;
+    let mut sender = Sender { job, source, history: History::new(source, &id), receiver };
+    sender.resume().boxed().await?;
+    sender.advance().boxed().await
+}
+
+/// Stores the reason of a failed round in the source's policy.
+pub async fn record_failure(source: &FileSystem, destination_id: &str, reason: &str) -> Result<()> {
+    record(source, destination_id, |it| it.error = reason.chars().take(ERROR_CHARS_MAX).collect()).await
+}
+
+async fn record(source: &FileSystem, id: &str, change: impl Fn(&mut Replication)) -> Result<()> {
+    let changing = source.change_policy(|policy| {
+        policy.replications.iter_mut().find(|it| it.destination_id == id).map(&change).ok_or(Error::NotConfigured)
+    });
+    changing.await.map(drop)
+}
+
+struct Sender<'a> {
+    job: &'a Job,
+    source: &'a FileSystem,
+    history: History<'a>,
+    receiver: Receiver<'a>,
+}
+
+impl Sender<'_> {
+    /// The source's copy of the shown snapshot.
+    async fn base(&self) -> Result<Option<Snapshot>> {
+        match token_of(&self.receiver.shown) {
+            EMPTY => Ok(None),
+            token => self.history.find(token).await?.ok_or(Error::BaseLost).map(Some),
+        }
+    }
+
+    async fn resume(&mut self) -> Result<()> {
+        let Some(target) = self.history.find(&self.receiver.state.receiving).await? else {
+            return self.receiver.restore().await;
+        };
+        let base = self.base().await?;
+        let progress = take_temporary_snapshot(self.receiver.fs, InodeId::ROOT).await?;
+        self.send(base.as_ref(), &target, Some(&progress)).await
+    }
+
+    async fn advance(&mut self) -> Result<i64> {
+        let base = self.base().await?;
+        let target = self.history.take(self.job, &self.job.token()).await?;
+        // From here on, a failed round is resumed instead of leaving another snapshot.
+        self.receiver.update(|state| state.receiving = token_of(&target).into()).await?;
+        self.send(base.as_ref(), &target, None).await.map(|()| target.created_ns)
+    }
+
+    async fn send(&mut self, base: Option<&Snapshot>, target: &Snapshot, progress: Option<&Snapshot>) -> Result<()> {
+        let remote = Remote { fs: self.receiver.fs, base: &self.receiver.shown, progress };
+        let applier = Applier::new(self.job, self.source, InodeId::ROOT, Some(remote));
+        match base.map(|base| Diff { fs: self.source, base, target }) {
+            None => applier.fill(target.root()).await?,
+            Some(diff) => match diff.changes().await? {
+                changes if changes.is_empty() && progress.is_none() => return self.skip(target).await,
+                changes => applier.apply(diff, changes).await?,
+            },
+        }
+        self.receiver.publish(token_of(target), target.created_ns).await?;
+        self.history.release(0, |id| id < target.id).await?;
+        self.receiver.history.release(KEPT_FOR_READERS, |id| id < self.receiver.shown.id).await?;
+        self.record(target).await
+    }
+
+    /// Nothing has changed, so readers of the replica keep their snapshot.
+    async fn skip(&mut self, target: &Snapshot) -> Result<()> {
+        let updating = self.receiver.update(|state| {
+            state.receiving.clear();
+            state.freshness.get_or_insert_default().synced_ns = target.created_ns;
+        });
+        updating.await?;
+        delete_snapshot(self.source, target).await?;
+        self.record(target).await
+    }
+
+    async fn record(&self, target: &Snapshot) -> Result<()> {
+        let change = |it: &mut Replication| {
+            (it.sent_bytes, it.error) = (self.job.totals().sent_bytes, String::new());
+            it.freshness.get_or_insert_default().synced_ns = target.created_ns;
+        };
+        let recorded = record(self.source, &id_of(self.receiver.fs), change).await;
+        // It was deleted during the round. After a failback, the snapshot belongs to the other direction.
+        if matches!(recorded, Err(Error::NotConfigured)) && policy(self.source).await?.incoming().is_none() {
+            delete_snapshot(self.source, target).await?;
+        }
+        recorded
+    }
+}

@@ -1,0 +1,104 @@
+//! Runs lists and trees of tasks concurrently within one future. Nothing recurses, so trees may have any depth.
+
+use crate::error::Result;
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use holdfast_common::limits::SESSION_IN_FLIGHT_MAX;
+use std::collections::BTreeMap;
+
+/// Leaves most of a session's requests to commits and maps.
+const RUNNING_MAX: usize = SESSION_IN_FLIGHT_MAX / 4;
+
+/// What a task leaves to do.
+pub(crate) struct Rest<T> {
+    /// The last one starts first.
+    pub(crate) children: Vec<T>,
+    /// Starts when the children and all their descendants have ended.
+    pub(crate) then: Option<T>,
+}
+
+impl<T> Rest<T> {
+    pub(crate) const NONE: Self = Self { children: Vec::new(), then: None };
+}
+
+struct Join<T> {
+    left_count: usize,
+    then: Option<T>,
+    parent: u64,
+}
+
+/// Depth first, which keeps it short. Each task has the key of the join that waits for it, or 0.
+struct Agenda<T> {
+    ready: Vec<(u64, T)>,
+    joins: BTreeMap<u64, Join<T>>,
+    last_key: u64,
+}
+
+impl<T> Agenda<T> {
+    fn finish(&mut self, mut parent: u64, Rest { children, mut then }: Rest<T>) {
+        if !children.is_empty() {
+            self.last_key += 1;
+            self.joins.insert(self.last_key, Join { left_count: children.len(), then, parent });
+            return self.ready.extend(children.into_iter().map(|child| (self.last_key, child)));
+        }
+        while then.is_none() {
+            let Some(join) = self.joins.remove(&parent) else { return };
+            if join.left_count > 1 {
+                self.joins.insert(parent, Join { left_count: join.left_count - 1, ..join });
+                return;
+            }
+            (parent, then) = (join.parent, join.then);
+        }
+        self.ready.extend(then.map(|task| (parent, task)));
+    }
+}
+
+/// Runs the tasks and all that they leave. The first failure cancels the others.
+pub(crate) async fn walk<'a, T>(first: Vec<T>, run: impl Fn(T) -> BoxFuture<'a, Result<Rest<T>>>) -> Result<()> {
+    let ready = first.into_iter().rev().map(|task| (0, task)).collect();
+    let (mut agenda, mut running) = (Agenda { ready, joins: BTreeMap::new(), last_key: 0 }, FuturesUnordered::new());
+    loop {
+        while let Some((parent, task)) = agenda.ready.pop_if(|_| running.len() < RUNNING_MAX) {
+            let work = run(task);
+            running.push(async move { (parent, work.await) });
+        }
+        let Some((parent, rest)) = running.next().await else { return Ok(()) };
+        agenda.finish(parent, rest?);
+    }
+}
+
+/// The results for all items, in any order.
+pub(crate) async fn each<'a, T, R>(mut items: Vec<T>, run: impl Fn(T) -> BoxFuture<'a, Result<R>>) -> Result<Vec<R>> {
+    let (mut results, mut running) = (Vec::new(), FuturesUnordered::new());
+    loop {
+        while let Some(item) = items.pop_if(|_| running.len() < RUNNING_MAX) {
+            running.push(run(item));
+        }
+        let Some(result) = running.next().await else { return Ok(results) };
+        results.push(result?);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt as _;
+    use std::cell::RefCell;
+
+    #[test]
+    fn a_deep_tree_is_finished_from_the_bottom() {
+        const DEPTH: i32 = 50_000;
+        let order = RefCell::new(Vec::new());
+        let run = |level: i32| {
+            order.borrow_mut().extend((level < 0).then_some(level));
+            let rest = match level {
+                1..=DEPTH => Rest { children: vec![0, level + 1, 0], then: (level % 2 == 0).then_some(-level) },
+                _ => Rest::NONE,
+            };
+            async { Ok(rest) }.boxed()
+        };
+        walk(vec![1], run).now_or_never().unwrap().unwrap();
+        assert!(order.into_inner().into_iter().eq((-DEPTH..0).step_by(2)));
+    }
+}

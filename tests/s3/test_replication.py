@@ -1,0 +1,60 @@
+"""Objects keep their metadata and versions in a replica and through a rollback."""
+
+from support import MIB, Bucket, refused
+
+
+def state(bucket):
+    def described(version):
+        which = {"Key": version["Key"], "VersionId": version["VersionId"]}
+        found = bucket.get_object(**which, ChecksumMode="ENABLED")
+        tags = bucket.get_object_tagging(**which)["TagSet"]
+        return version, found | {"Body": found["Body"].read(), "ResponseMetadata": None}, tags
+
+    versions = [described(version) for version in bucket.listed("list_object_versions", "Versions")]
+    return versions, bucket.listed("list_object_versions", "DeleteMarkers"), bucket.get_bucket_versioning()["Status"]
+
+
+def replicate(cluster, bucket):
+    replica = Bucket(bucket.client, f"{bucket.name}-replica")
+    cluster.ask("volume", "create", replica.name)
+    cluster.ask("replication", "create", bucket.name, replica.name)
+    cluster.ask("replication", "run", bucket.name, "--once")
+    return replica
+
+
+def test_versions_and_metadata_are_kept(cluster, bucket):
+    bucket.put_bucket_versioning(VersioningConfiguration={"Status": "Enabled"})
+    for body in [b"one", b"", b"three"]:
+        bucket.put("a/b", body, Metadata={"size": str(len(body))}, ContentType="text/x-test", Tagging="k=v")
+    upload = {"Key": "large", "UploadId": bucket.create_multipart_upload(Key="large")["UploadId"]}
+    parts = [
+        {"PartNumber": number, "ETag": bucket.upload_part(**upload, PartNumber=number, Body=bytes(5 * MIB))["ETag"]}
+        for number in [1, 2]
+    ]
+    bucket.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+    first, replica = state(bucket), replicate(cluster, bucket)
+    assert len(first[0]) == 4 and state(replica) == first
+
+    cluster.ask("snapshot", "create", bucket.name, "first")
+    bucket.put_object_tagging(Key="a/b", Tagging={"TagSet": [{"Key": "other", "Value": "tag"}]})
+    bucket.delete_object(Key="large")
+    bucket.put("c", b"new")
+    assert cluster.ask("replication", "run", bucket.name, "--once")["sent_bytes"] == 3
+    second = state(bucket)
+    assert state(replica) == second != first
+    with refused("AccessDenied"):
+        replica.put("c", b"refused")
+
+    cluster.ask("snapshot", "rollback", bucket.name, "first", "--yes")
+    assert state(bucket) == first
+    cluster.ask("replication", "promote", replica.name, "--yes")
+    assert state(replica) == second
+    replica.put("c", b"accepted")
+    assert len(state(replica)[0]) == len(second[0]) + 1
+
+
+def test_an_object_that_a_mount_has_changed_does_not_regain_its_etag(cluster, demo):
+    etag = demo.put("changed", b"old", Metadata={"k": "v"})["ETag"]
+    (cluster.mount / "changed").write_bytes(b"new")
+    found = replicate(cluster, demo).get_object(Key="changed")
+    assert (found["Body"].read(), found["Metadata"]) == (b"new", {"k": "v"}) and found["ETag"] != etag

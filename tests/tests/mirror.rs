@@ -1,0 +1,50 @@
+//! Clones, rollback and replication. Each test is a script of `tests/mirror/`, which starts its clusters on a host of its own.
+
+use holdfast_tests::hosts::Hosts;
+use holdfast_tests::{Claim, Room, claims, random, variables};
+
+const CLAIMS: &[Claim] = &claims![
+    300 => random_changes_are_cloned_replicated_and_rolled_back,
+    300 => postgresql_recovers_on_the_clone_of_a_snapshot_under_load,
+    300 => a_replica_stays_whole_while_sender_receiver_and_link_fail,
+    300 => only_changed_data_crosses_the_link,
+    300 => refused_and_interrupted_commands_lose_nothing,
+];
+
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
+}
+
+fn run(script: &str) {
+    let mut hosts = Hosts::new(1);
+    let host = hosts.host(1);
+    host.placeholders.extend([
+        ("TESTS", env!("CARGO_MANIFEST_DIR").to_owned()),
+        ("SEED", random::fresh(script).bits().to_string()),
+        ("ROUNDS", variables::short_or_long(4, 20).to_string()),
+    ]);
+    eprint!(
+        "{}",
+        host.ok(&format!(r#"for it in manual/prelude mirror/common mirror/{script}; do . "$TESTS/$it.sh"; done"#))
+    );
+}
+
+fn random_changes_are_cloned_replicated_and_rolled_back(_: &mut Room) {
+    run("random");
+}
+
+fn postgresql_recovers_on_the_clone_of_a_snapshot_under_load(_: &mut Room) {
+    run("postgresql");
+}
+
+fn a_replica_stays_whole_while_sender_receiver_and_link_fail(_: &mut Room) {
+    run("failures");
+}
+
+fn only_changed_data_crosses_the_link(_: &mut Room) {
+    run("traffic");
+}
+
+fn refused_and_interrupted_commands_lose_nothing(_: &mut Room) {
+    run("refusals");
+}

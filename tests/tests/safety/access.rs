@@ -1,0 +1,82 @@
+//! Snapshots, the trash and the feed reveal nothing that permissions or a credential deny.
+
+use holdfast_tests::posix::{Exported, errno};
+use holdfast_tests::{Claim, Room, claims};
+
+use super::Volume;
+
+pub(super) const CLAIMS: &[Claim] = &claims![
+    60 => permissions_hold_in_snapshots_and_after_a_restore,
+    90 => a_limited_credential_gains_nothing_from_snapshots_trash_or_feed,
+];
+
+const AS_USER: &str = "setpriv --reuid 7 --regid 7 --clear-groups";
+const DENIED: &str = "Permission denied";
+
+fn permissions_hold_in_snapshots_and_after_a_restore(room: &mut Room) {
+    let mut volume = Volume::new(room, "users");
+    volume.ok("holdfast volume set users --trash 1d; cd a; chmod 1777 .; mkdir -p closed/d; mkdir -m 700 gone
+        echo x | tee public private listed closed/d/f gone/f; chmod 700 private closed; setfacl -m u:7:- listed
+        holdfast snapshot create . s; holdfast snapshot create ./closed/d t; setfacl -b listed; chmod 644 private");
+    assert_eq!(volume.ok(&format!("cd b; {AS_USER} cat .snapshots/s/public")), "x\n");
+    for path in [".snapshots/s/private", ".snapshots/s/listed", ".snapshots/s/closed/d/f", "closed/d/.snapshots/t/f"] {
+        volume.fails(&format!("cd b; cat {path}; {AS_USER} cat {path}"), DENIED);
+    }
+    volume.ok(&format!("cd a; rm -r gone; {AS_USER} mkdir -m 700 gone"));
+    volume.fails("holdfast trash restore users/gone --yes", "skipped");
+    volume.fails("holdfast trash restore users/gone/f", "skipped");
+    volume.fails("holdfast trash restore users/gone --id 1", "skipped");
+    volume.ok(&format!("cd a; rm closed/d/f; mv closed moved; {AS_USER} mkdir -p closed/d"));
+    volume.fails("holdfast trash restore users/closed/d/f", "skipped");
+    assert_eq!(volume.ok("find a/gone a/closed -type f"), "");
+
+    // A rollback that stops half-way has restored data, but not yet the permissions that protected it.
+    volume.ok("cd a; mkdir -p r/d; chmod 700 r/d; echo x | tee r/d/1 r/d/2; holdfast snapshot create ./r s
+        rm r/d/*; chmod 755 r/d; holdfast quota set ./r --inodes 2");
+    volume.fails("holdfast snapshot rollback users/r s --yes", "quota");
+    volume.fails(&format!("cd b; {AS_USER} ls r/d"), DENIED);
+    volume.ok("holdfast quota remove users/r; holdfast snapshot rollback users/r s --yes; cat b/r/d/1 b/r/d/2");
+    volume.unmount();
+}
+
+fn a_limited_credential_gains_nothing_from_snapshots_trash_or_feed(room: &mut Room) {
+    let mut volume = Volume::new(room, "limited");
+    volume.ok("holdfast volume set limited --trash 1d --change-feed on; mkdir a/team
+        echo x | tee a/secret a/team/own; chmod 600 a/secret
+        holdfast snapshot create limited all; holdfast snapshot create limited/team own
+        holdfast credential create team --volume limited --directory /team
+        holdfast credential create squashed --volume limited --root-squash
+        holdfast credential create whole --volume limited; holdfast credential create viewer --viewer");
+    for name in ["team", "squashed"] {
+        volume.mount(room, name, "limited", &format!("credential={}.pem", volume.join(name).display()));
+    }
+    assert_eq!(
+        volume.ok("ls team/.snapshots; cat team/.snapshots/own/own squashed/.snapshots/all/team/own"),
+        "own\nx\nx\n"
+    );
+    volume.fails("cat squashed/.snapshots/all/secret", DENIED);
+    let handles =
+        ["a/secret", "a/.snapshots", "a/.snapshots/all/secret"].map(|path| Exported::of(&volume.join(path)).unwrap());
+    volume.ok("rm a/secret");
+    assert_eq!(handles.map(|handle| errno(handle.open(&volume.join("team/")))), [libc::ESTALE; 3]);
+
+    for command in ["trash list limited", "snapshot list limited", "quota list limited", "watch limited --once"] {
+        volume.ok(&format!("holdfast {command} --credential whole.pem"));
+        for name in ["team", "squashed", "viewer"] {
+            volume.fails(&format!("holdfast {command} --credential {name}.pem"), "access denied");
+        }
+    }
+    for command in [
+        "trash restore limited/secret",
+        "trash empty limited --yes",
+        "snapshot create limited",
+        "snapshot delete limited all --yes",
+        "quota set limited --size 1",
+        "volume set limited --mode read-only",
+    ] {
+        volume.fails(&format!("holdfast {command} --credential whole.pem"), "access denied");
+    }
+    assert_eq!(volume.query("volume show limited --credential viewer.pem", ".name"), "limited");
+    assert_eq!(volume.query("volume show limited", ".mode, .snapshots, .trash_items"), "read-write 2 1");
+    volume.unmount();
+}

@@ -34,7 +34,7 @@ pub(crate) struct Arguments {
 /// The option that all benchmarks with a table in the manual share.
 #[derive(clap::Args)]
 pub(crate) struct Docs {
-    /// Replace the table of this name in docs/benchmarks.md with the results
+    /// Replace the table of this name in the benchmark pages with the results
     #[arg(long, value_name = "TABLE")]
     write_docs: Option<String>,
 }

@@ -34,7 +34,7 @@ use workloads::Options;
 struct Arguments {
     #[command(subcommand)]
     command: Command,
-    /// Replace the table of this name in docs/benchmarks.md with the results.
+    /// Replace the table of this name in the benchmark pages with the results.
     #[arg(long, global = true, value_name = "TABLE", value_parser = table::name_on_page)]
     write_docs: Option<String>,
 }

@@ -1,8 +1,11 @@
-//! Markdown tables of results, and their places in `docs/benchmarks.md`.
+//! Markdown tables of results, and their places in the benchmark pages.
 
 use anyhow::{Context, Result};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/benchmarks.md");
+const PAGES: [&str; 2] = [
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/benchmarks.md"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/gateway-benchmarks.md"),
+];
 
 /// A table that prints each row as it is added, so that an interrupted run still shows its results.
 #[derive(Default)]
@@ -23,9 +26,9 @@ impl Table {
     /// Replaces the page's table of this name.
     pub(crate) fn write_docs(&self, name: &str) -> Result<()> {
         anyhow::ensure!(!self.text.is_empty(), "this command produces no table for --write-docs");
-        let page = read_page()?;
+        let (path, page) = page_with(name)?;
         let (before, after) = around(&page, name)?;
-        std::fs::write(PAGE, [before, &self.text, after].concat()).with_context(|| format!("cannot write {PAGE}"))
+        std::fs::write(path, [before, &self.text, after].concat()).with_context(|| format!("cannot write {path}"))
     }
 
     #[cfg(test)]
@@ -36,17 +39,28 @@ impl Table {
 
 /// Parses the value of `--write-docs`, so that a wrong name fails before the benchmark runs.
 pub(crate) fn name_on_page(name: &str) -> Result<String> {
-    around(&read_page()?, name).map(|_| name.to_owned())
+    page_with(name).map(|_| name.to_owned())
 }
 
-fn read_page() -> Result<String> {
-    std::fs::read_to_string(PAGE).with_context(|| format!("cannot read {PAGE}"))
+/// The path and text of the page that has this table.
+fn page_with(name: &str) -> Result<(&'static str, String)> {
+    for path in PAGES {
+        let page = read_page(path)?;
+        if around(&page, name).is_ok() {
+            return Ok((path, page));
+        }
+    }
+    anyhow::bail!("no benchmark page has a table named '{name}'")
+}
+
+fn read_page(path: &str) -> Result<String> {
+    std::fs::read_to_string(path).with_context(|| format!("cannot read {path}"))
 }
 
 /// The text before and after the table that follows the line `<!-- table: NAME -->`.
 fn around<'a>(page: &'a str, name: &str) -> Result<(&'a str, &'a str)> {
     let marker = format!("<!-- table: {name} -->\n");
-    let start = page.find(&marker).with_context(|| format!("docs/benchmarks.md has no table named '{name}'"))?;
+    let start = page.find(&marker).with_context(|| format!("the page has no table named '{name}'"))?;
     let (before, rest) = page.split_at(start + marker.len());
     let length: usize = rest.split_inclusive('\n').take_while(|line| line.starts_with('|')).map(str::len).sum();
     Ok((before, &rest[length..]))
@@ -60,12 +74,12 @@ mod tests {
     fn only_the_named_table_is_replaced() {
         let page = "<!-- table: ab -->\n| 1 |\n\n<!-- table: a -->\n| 2 |\n| 3 |\n\n| 4 |\n";
         assert_eq!(around(page, "a").unwrap(), ("<!-- table: ab -->\n| 1 |\n\n<!-- table: a -->\n", "\n| 4 |\n"));
-        assert_eq!(around(page, "b").unwrap_err().to_string(), "docs/benchmarks.md has no table named 'b'");
+        assert_eq!(around(page, "b").unwrap_err().to_string(), "the page has no table named 'b'");
     }
 
     #[test]
     fn every_command_on_the_page_names_one_of_its_tables() {
-        let page = read_page().unwrap();
+        let page = PAGES.map(|path| read_page(path).unwrap()).concat();
         let commands = page.lines().filter(|line| line.starts_with("cargo xtask "));
         let names: Vec<_> = commands.filter_map(|line| Some(line.split_once(" --write-docs ")?.1)).collect();
         assert_eq!(names.len(), page.matches("<!-- table: ").count());

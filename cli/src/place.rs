@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use holdfast_client::{Attributes, Error, FileSystem, NodeKind};
 use holdfast_common::InodeId;
+use holdfast_mirror::snapshots;
 use holdfast_proto::meta::Code;
 use holdfast_proto::snapshots::{DIRECTORY_NAME, INDEX_TAG, live, tag_of};
 use holdfast_proto::volume::query::Subject;
@@ -96,12 +97,6 @@ impl Place {
 /// A path as the table sends it.
 pub(crate) fn as_path(bytes: &[u8]) -> &Path {
     OsStr::from_bytes(bytes).as_ref()
-}
-
-/// Oldest first, without the deleted ones.
-pub(crate) async fn snapshots(fs: &FileSystem) -> Result<Vec<Snapshot>, Error> {
-    fs.query_all(Subject::Snapshots(true), |page| page.snapshots.into_iter().filter(|it| !it.is_deleted).collect())
-        .await
 }
 
 /// Symbolic links are not followed.

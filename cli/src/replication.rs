@@ -7,13 +7,13 @@ mod sender;
 pub(crate) use sender::Sender;
 
 use anyhow::{Context as _, Result, ensure};
-use holdfast_mirror::Error;
 use holdfast_mirror::replication::{self, Setup};
+use holdfast_mirror::{Error, policy};
 use holdfast_proto::volume::{Freshness, Replication};
 use holdfast_security::now_s;
 use serde_json::json;
 
-use self::end::{End, choose, policy};
+use self::end::{End, choose};
 use crate::admin::print;
 use crate::args::{NewReplication, ReplicationArgs, ReplicationCommand, volmgr_address};
 use crate::output::show_time_ns;

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use holdfast_admin::text::counted;
+use holdfast_mirror::snapshots;
 use holdfast_proto::volume::Snapshot;
 use holdfast_proto::volume::manage::Change;
 use holdfast_security::{now_s, show_time};
@@ -18,7 +19,7 @@ use crate::admin::{cell, print};
 use crate::args::{SnapshotArgs, SnapshotCommand};
 use crate::confirm;
 use crate::output::{listing, show_size, show_time_ns, with_path};
-use crate::place::{Place, snapshots, with_sessions};
+use crate::place::{Place, with_sessions};
 use crate::progress::waiting_for_mounts;
 
 pub(crate) async fn run(SnapshotArgs { command, admin }: SnapshotArgs) -> Result<()> {

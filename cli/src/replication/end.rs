@@ -53,10 +53,6 @@ impl End {
     }
 }
 
-pub(super) async fn policy(fs: &FileSystem) -> Result<Policy> {
-    Ok(fs.summary().await?.policy.unwrap_or_default())
-}
-
 /// The replication to this destination, or the only one.
 pub(super) fn choose(source: &End, policy: Policy, destination: Option<&str>) -> Result<Replication> {
     let names = policy.replications.iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(" and ");

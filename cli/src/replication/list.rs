@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use holdfast_mirror::policy;
 use holdfast_proto::control::VolumeState;
 use holdfast_proto::volume::Policy;
 use holdfast_security::now_s;
 use serde_json::Value;
 
-use super::end::{End, policy};
+use super::end::End;
 use crate::admin::{cell, connect, print};
 use crate::config::VolumeAddress;
 use crate::output::{listing, show_duration, show_size};

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use holdfast_client::FileSystem;
 use holdfast_common::Pauses;
-use holdfast_mirror::Job;
 use holdfast_mirror::replication::{record_failure, replicate};
+use holdfast_mirror::{Job, policy};
 use holdfast_proto::volume::Replication;
 use serde_json::json;
 
-use super::end::{End, choose, policy};
+use super::end::{End, choose};
 use crate::admin::print;
 use crate::config::SenderConfig;
 use crate::output::show_time_ns;

@@ -2,14 +2,14 @@
 
 use anyhow::{Context as _, Result};
 use holdfast_admin::text::counted;
-use holdfast_mirror::{Diff, Rollback, delete_snapshot, require_writable, take_snapshot};
+use holdfast_mirror::{Diff, Rollback, delete_snapshot, require_writable, snapshots, take_snapshot};
 use holdfast_proto::volume::Snapshot;
 use serde_json::json;
 
 use super::diff::changes;
 use crate::admin::print;
 use crate::output::show_time_ns;
-use crate::place::{Place, snapshots};
+use crate::place::Place;
 use crate::progress::waiting_for_mounts;
 use crate::{confirm, job};
 

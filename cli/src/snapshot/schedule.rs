@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use holdfast_admin::text::counted;
 use holdfast_client::Error;
+use holdfast_mirror::snapshots;
 use holdfast_proto::meta::Code;
 use holdfast_proto::volume::Schedule;
 use holdfast_proto::volume::manage::Change;
@@ -16,7 +17,7 @@ use crate::admin::print;
 use crate::args::ScheduleArgs;
 use crate::confirm;
 use crate::output::{listing, show_duration, with_path};
-use crate::place::{Place, snapshots};
+use crate::place::Place;
 
 pub(super) async fn run(place: &Place, args: &ScheduleArgs, json: bool) -> Result<()> {
     let directory = place.live_directory().await?.0;
@@ -32,7 +33,7 @@ pub(super) async fn run(place: &Place, args: &ScheduleArgs, json: bool) -> Resul
 
 async fn set(place: &Place, schedule: &Schedule, yes: bool, json: bool) -> Result<()> {
     let Schedule { directory, name, keep_count, .. } = schedule;
-    let origin = format!("schedule:{name}");
+    let origin = schedule.origin();
     let count =
         snapshots(&place.fs).await?.iter().filter(|it| it.directory == *directory && it.origin == origin).count();
     let excess = (count as u64).saturating_sub((*keep_count).into());

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use futures::{StreamExt as _, stream};
 use holdfast_client::{Attributes, Error, NewNode, NodeKind, Owner, XattrMode};
-use holdfast_common::InodeId;
+use holdfast_common::{AclKind, InodeId};
 use holdfast_proto::meta::Code;
 use holdfast_proto::volume::Restore;
 use holdfast_proto::volume::manage::Change;
@@ -169,7 +169,7 @@ impl<'a> Rebuild<'a> {
     }
 
     async fn acl(&self, inode: InodeId) -> Result<Vec<u8>, Error> {
-        match self.target.fs.get_xattr(inode, b"system.posix_acl_access").await {
+        match self.target.fs.get_xattr(inode, AclKind::Access.xattr()).await {
             Err(Error::Refused { code: Code::NoData, .. }) => Ok(Vec::new()),
             value => value.map(Vec::from),
         }

@@ -20,7 +20,8 @@ pub(crate) fn session(fs: &FileSystem) -> Result<u64> {
     Ok(fs.session_lease().ok_or(holdfast_client::Error::SessionLost)?.0.0)
 }
 
-pub(crate) async fn policy(fs: &FileSystem) -> Result<Policy> {
+/// The volume's current policy.
+pub async fn policy(fs: &FileSystem) -> Result<Policy, holdfast_client::Error> {
     Ok(fs.summary().await?.policy.unwrap_or_default())
 }
 
@@ -29,8 +30,8 @@ pub async fn require_writable(fs: &FileSystem) -> Result<()> {
     if policy(fs).await?.mode() == Mode::ReadWrite { Ok(()) } else { Err(Error::NotWritable) }
 }
 
-/// Oldest first.
-pub(crate) async fn snapshots(fs: &FileSystem) -> Result<Vec<Snapshot>> {
+/// The volume's snapshots, oldest first, without the deleted ones.
+pub async fn snapshots(fs: &FileSystem) -> Result<Vec<Snapshot>, holdfast_client::Error> {
     let all = fs.query_all(Subject::Snapshots(true), |page| page.snapshots).await?;
     Ok(all.into_iter().filter(|it| !it.is_deleted).collect())
 }

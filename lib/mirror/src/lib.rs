@@ -15,7 +15,9 @@ pub mod replication;
 mod rollback;
 mod tasks;
 
-pub use catalog::{clean_up, delete_snapshot, require_writable, take_snapshot, take_temporary_snapshot};
+pub use catalog::{
+    clean_up, delete_snapshot, policy, require_writable, snapshots, take_snapshot, take_temporary_snapshot,
+};
 pub use clone::clone;
 pub use diff::{Change, Diff, Node};
 pub use error::{Error, Result};

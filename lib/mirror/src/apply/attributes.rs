@@ -31,7 +31,7 @@ async fn permissions(fs: &FileSystem, inode: &Inode) -> Result<([u32; 3], Option
     let Attr { mode, uid, gid, flags, .. } = inode.attr;
     let acl = match flags & InodeFlags::ACCESS_ACL.bits() {
         0 => None,
-        _ => Some(fs.get_xattr(inode.id, b"system.posix_acl_access").await?),
+        _ => Some(fs.get_xattr(inode.id, AclKind::Access.xattr()).await?),
     };
     Ok(([mode, uid, gid], acl))
 }

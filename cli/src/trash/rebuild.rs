@@ -26,7 +26,7 @@ const MARK_XATTR: &[u8] = b"trusted.holdfast.restore";
 pub(super) struct Report {
     pub(super) restored_count: u64,
     pub(super) created: Vec<PathBuf>,
-    /// What is below these paths is skipped too.
+    /// Skipped paths, with the reason. Their contents are skipped too.
     pub(super) skipped: BTreeMap<PathBuf, &'static str>,
 }
 
@@ -157,7 +157,7 @@ impl<'a> Rebuild<'a> {
         Ok(is_private || self.is_alike(&new, entry.parent).await?)
     }
 
-    /// Whoever created a directory of the same name must not gain access to the contents of the former one.
+    /// Compares owners and permissions, because a recreated directory must not expose the former one's contents.
     async fn is_alike(&self, new: &Attributes, former: InodeId) -> Result<bool, Error> {
         let old = match self.target.fs.get_attributes(former).await {
             Err(Error::Refused { code: Code::Stale, .. }) => return Ok(false),

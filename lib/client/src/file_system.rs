@@ -147,7 +147,7 @@ impl FileSystem {
     /// The same within the directory quotas around an inode, with their limit of inodes if there is one.
     ///
     /// # Errors
-    /// What the table answers, or no answer.
+    /// A refusal by the metanodes, or a timeout.
     pub async fn stat_file_system_at(&self, inode: InodeId) -> Result<(FileSystemStat, Option<u64>), Error> {
         let stat = self.ask(read_request::Op::StatFs(StatFs { inode: inode.0 })).await?.stat.unwrap_or_default();
         let left = if stat.quota_bytes == 0 { u64::MAX } else { stat.quota_bytes.saturating_sub(stat.used_bytes) };

@@ -59,7 +59,7 @@ pub(crate) async fn take_for_clone(fs: &FileSystem, directory: InodeId, parent: 
     if snapshots(fs).await?.iter().any(|it| owner_of(it).is_some()) {
         // The barrier outlasts the session of a process that has just died.
         fs.pass_barrier(fs.manage(Change::RaiseBarrier(true)).await?).await?;
-        // What cannot be removed now, say in a read-only volume, must not block other work.
+        // A failed cleanup, as in a read-only volume, must not block other work.
         clean_up(fs).await.ok();
     }
     let session = session(fs)?;

@@ -18,7 +18,7 @@ use std::ops::Range;
 /// A listing starts again when a snapshot between the two is deleted.
 const ATTEMPTS_MAX: usize = 32;
 
-/// What a path leads to.
+/// The inode at a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Node {
     /// Its live number.

@@ -4,7 +4,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::time::Duration;
 
-/// What a simulation would replace.
+/// The clock and the random source, which tests replace.
 pub trait Environment: Send + Sync {
     /// Monotonic time.
     fn now(&self) -> Duration;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// Leaves most of a session's requests to commits and maps.
 const RUNNING_MAX: usize = SESSION_IN_FLIGHT_MAX / 4;
 
-/// What a task leaves to do.
+/// The remaining work of a task.
 pub(crate) struct Rest<T> {
     /// The last one starts first.
     pub(crate) children: Vec<T>,

@@ -38,7 +38,7 @@ impl Digest for Quotas {
     }
 }
 
-/// What an inode adds to each of its accounts, besides itself.
+/// The accounts of an inode, and the bytes that it adds to each.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Footprint {
     accounts: BTreeSet<u64>,
@@ -81,7 +81,7 @@ impl Quotas {
         self.accounts.iter().filter_map(|(_, quota)| directory_of(quota))
     }
 
-    /// What is neither used nor reserved. `None` if the limit is exceeded.
+    /// Bytes that are neither used nor reserved. `None` if the limit is exceeded.
     fn free_bytes(&self, account: u64) -> Option<u64> {
         let Some(quota) = self.accounts.get(&account).filter(|it| it.limit_bytes > 0) else { return Some(u64::MAX) };
         quota.limit_bytes.checked_sub(quota.used_bytes)?.checked_sub(self.reserved.get(&account).unwrap_or(0))

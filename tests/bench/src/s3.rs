@@ -102,7 +102,7 @@ async fn rate(
     count: u32,
     operation: impl AsyncFn(&mut Connection, u32) -> Result<()>,
 ) -> Result<f64> {
-    // What the previous workload left unwritten is not charged to this one.
+    // Dirty pages of the previous workload are not charged to this one.
     nix::unistd::sync();
     let (next, begun) = (AtomicU32::new(0), Instant::now());
     let work = async |_| {

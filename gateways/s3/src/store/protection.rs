@@ -1,4 +1,4 @@
-//! What the volume's mode, snapshots and trash mean for a bucket.
+//! The effects of the volume's mode, snapshots and trash on a bucket.
 
 use holdfast_client::Error;
 use holdfast_common::InodeId;

@@ -41,9 +41,9 @@ pub(super) struct PendingWrite {
     pub(super) data: Bytes,
     pub(super) mtime_ns: i64,
     pub(super) kill_suid_sgid: bool,
-    /// Whose reservation it uses.
+    /// The payer whose reservation it uses.
     pub(super) payer: Bytes,
-    /// What it is charged, if that payer has a limit.
+    /// Its charge, if that payer has a limit.
     pub(super) charge_bytes: u64,
     pub(super) space: Space,
     pub(super) share: Share,

@@ -9,7 +9,7 @@ use holdfast_proto::meta::Code;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::volume::{Mode, Rules};
 
-/// What was unflushed when work on a barrier began.
+/// The changes that were unflushed when work on a barrier began.
 #[derive(Debug)]
 struct Flush {
     barrier: u64,

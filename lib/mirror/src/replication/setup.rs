@@ -12,7 +12,7 @@ use holdfast_proto::volume::{Freshness, Mode, Policy, Replica, Replication, Snap
 /// Of one volume. Each is in every heartbeat.
 const REPLICATIONS_MAX: usize = 8;
 
-/// What the destination starts from.
+/// The initial state of the destination.
 enum Start {
     /// It is this source's replica already.
     Following,

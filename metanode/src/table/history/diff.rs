@@ -1,4 +1,4 @@
-//! What has changed between two snapshots: the records saved under the older one and those in between.
+//! The changes between two snapshots: the records saved under the older one and those in between.
 
 use super::{Item, Part};
 use crate::table::Table;

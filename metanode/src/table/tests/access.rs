@@ -177,7 +177,7 @@ fn a_limited_session_reads_only_the_snapshots_of_its_own_directories() {
     let (top, secret) = (fixture.create(ROOT, b"top", Kind::Directory), fixture.create(ROOT, b"secret", Kind::File));
     let own = fixture.create(top, b"own", Kind::File);
     let [whole, part] = [ROOT, top].map(|directory| fixture.take_snapshot(directory));
-    // What the file held while it was outside stays out of reach.
+    // Its contents from while it was outside stay inaccessible.
     fixture.ok(rename(ROOT, "secret", top));
     fixture.limit(top, false);
     let access = fixture.table.access_of(SessionId(fixture.session));

@@ -69,7 +69,7 @@ pub(crate) struct File {
     last: VecDeque<String>,
 }
 
-/// What a snapshot that is requested now must hold of a file, unless later changes replace it.
+/// The file content that a snapshot requested now must hold, unless later changes replace it.
 pub(super) struct Promise {
     pub(super) inode: InodeId,
     /// The client with writes that have returned, and are neither synced nor in doubt.

@@ -1,4 +1,4 @@
-//! What each snapshot must show: a full copy of the live tree, made by the entry that took it.
+//! The expected contents of each snapshot: a full copy of the live tree, made by the entry that took it.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub(crate) struct Node {
 /// A tree, by live inode numbers.
 pub(crate) type Image = BTreeMap<InodeId, Node>;
 
-/// What had returned when a snapshot was requested.
+/// The changes that had returned when a snapshot was requested.
 struct Request {
     files: Vec<Promise>,
     /// Sessions that each client had lost when it mounted. With a further one it may lose writes.

@@ -227,6 +227,14 @@ impl Core {
                 return true;
             }
         };
+        let tentative = self.files.get(work.inode).and_then(|inode| inode.frozen(work.generation)?.tentative);
+        if let (Code::Quota, Some(op)) = (code, tentative) {
+            // The write was never accepted, so nothing is lost and later generations stay.
+            self.discard(work);
+            self.drop_pages(work.inode);
+            self.finish(op, Err(Error::Quota));
+            return true;
+        }
         match code {
             Code::Ok => {
                 let is_inline = chunks.is_empty();
@@ -245,8 +253,7 @@ impl Core {
             Code::Truncated | Code::RewriteChunk => false,
             // Nobody can read it any more.
             Code::NotFound | Code::Stale => {
-                let ended = self.files.inode(work.inode).map(|inode| inode.end(work.generation));
-                self.release(work.inode, ended.unwrap_or_default());
+                self.discard(work);
                 true
             }
             code => {
@@ -254,6 +261,12 @@ impl Core {
                 true
             }
         }
+    }
+
+    /// Ends a generation without a commit, and without a loss to report.
+    fn discard(&mut self, work: &Work) {
+        let ended = self.files.inode(work.inode).map(|inode| inode.end(work.generation));
+        self.release(work.inode, ended.unwrap_or_default());
     }
 
     /// Arranges that what was refused is written anew: after a pause, when it is known what holds now: attributes,

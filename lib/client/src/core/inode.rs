@@ -258,6 +258,7 @@ impl Inode {
                 mtime_ns: self.mtime_ns,
                 kill_suid_sgid: std::mem::take(&mut self.kill_suid_sgid),
                 charged_bytes,
+                tentative: None,
                 appends: false,
                 is_in_range: self.is_dirty_in_range,
             });
@@ -269,9 +270,9 @@ impl Inode {
         first..self.next_generation
     }
 
-    /// Leaves the place of all generations from this one on to the table.
-    pub(crate) fn append_from(&mut self, first: u64) {
-        self.flushing.iter_mut().filter(|f| f.generation >= first).for_each(|f| f.appends = true);
+    /// This generation and all later ones.
+    pub(crate) fn frozen_from(&mut self, first: u64) -> impl Iterator<Item = &mut Frozen> {
+        self.flushing.iter_mut().filter(move |f| f.generation >= first)
     }
 
     pub(crate) fn is_appending(&self) -> bool {

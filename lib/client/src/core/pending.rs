@@ -1,8 +1,10 @@
 //! A write that waits to be admitted, and how far it has come. Pure.
 
+use super::admission::charge;
 use crate::{FileHandle, WriteAt};
 use bytes::Bytes;
 use holdfast_common::FileOffset;
+use holdfast_common::limits::PAGE_BYTES;
 
 /// Progress of the search for space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +53,20 @@ pub(super) struct PendingWrite {
     pub(super) is_throttled: bool,
 }
 
+/// The offset for the full charge. An append may begin anywhere in a page, so it is charged from the last byte of one.
+pub(super) fn charged_from(at: WriteAt) -> FileOffset {
+    match at {
+        WriteAt::Offset(offset) | WriteAt::Mapped(offset) => FileOffset(offset),
+        WriteAt::End { .. } => FileOffset(u64::from(PAGE_BYTES) - 1),
+    }
+}
+
 impl PendingWrite {
+    /// Whether its charge relies on the file's map or size, which may change before the commit.
+    pub(super) fn is_undercharged(&self) -> bool {
+        self.charge_bytes < charge(charged_from(self.at), self.data.len() as u64)
+    }
+
     /// Reason of its wait, as its timeout tells it.
     pub(super) fn wanting(&self) -> &'static str {
         match (self.space, self.share) {

@@ -8,10 +8,10 @@ use super::buffering::Buffering;
 use super::effects::{Answer, OpId, Reserve};
 use super::inode::Freeze;
 use super::operations::{State, Then};
-use super::pending::{PendingWrite, Share, Space};
+use super::pending::{PendingWrite, Share, Space, charged_from};
 use crate::{Error, FileHandle, WriteAt};
 use bytes::Bytes;
-use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, FILE_BYTES_MAX, PAGE_BYTES};
+use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, FILE_BYTES_MAX};
 use holdfast_common::{FileOffset, GroupId};
 use holdfast_proto::data::{DiskGrant, DiskReservation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,12 +46,7 @@ impl Core {
             at => at,
         };
         let length = data.len() as u64;
-        // Where an append begins in its page is not known yet; it touches as many pages as from the last byte of one.
-        let charged_from = match at {
-            WriteAt::Offset(offset) | WriteAt::Mapped(offset) => FileOffset(offset),
-            WriteAt::End { .. } => FileOffset(u64::from(PAGE_BYTES) - 1),
-        };
-        if charged_from.0.checked_add(length).is_none_or(|end| end > FILE_BYTES_MAX) {
+        if charged_from(at).0.checked_add(length).is_none_or(|end| end > FILE_BYTES_MAX) {
             return Err(Error::FileTooLarge);
         }
         if length == 0 {
@@ -62,7 +57,7 @@ impl Core {
         if self.now < self.session.full_until && !matches!(at, WriteAt::Mapped(_)) {
             return Err(Error::NoSpace);
         }
-        let charge_bytes = charge(charged_from, length);
+        let charge_bytes = charge(charged_from(at), length);
         let (space, share) = (Space::Fresh, Share::Fresh);
         let write = PendingWrite {
             handle,
@@ -222,6 +217,8 @@ impl Core {
 
     /// Takes the data of an admitted write in, in the same step: nobody can take what it was promised.
     fn take_in(&mut self, op: OpId, write: PendingWrite) {
+        // Only the volume's quota refuses commits. A mapped page was accepted when it was stored to.
+        let is_tentative = self.quota.limited && write.is_undercharged() && !matches!(write.at, WriteAt::Mapped(_));
         let PendingWrite { handle, at, data, mtime_ns, kill_suid_sgid, payer, charge_bytes, .. } = write;
         let charge_bytes = if self.quota_of(&payer).limited { charge_bytes } else { 0 };
         let (length, now) = (data.len(), self.now);
@@ -231,13 +228,13 @@ impl Core {
         };
         let (id, sync, losses_count) = (inode.id, file.mode.sync, inode.losses_count);
         let inode = self.files.get(id).expect("a handle keeps its inode");
-        let buffering = self.buffering(inode, at, length);
-        let (is_in_range, is_shared) = (buffering == Buffering::Range, buffering == Buffering::Through);
+        let buffering = if is_tentative { Buffering::Through } else { self.buffering(inode, at, length) };
+        let (is_in_range, is_through) = (buffering == Buffering::Range, buffering == Buffering::Through);
         let is_held = is_in_range || buffering == Buffering::Exclusive;
         // It becomes the time of change too, which must rise.
         let mtime_ns = if is_held { mtime_ns.max(inode.attributes().ctime_ns.saturating_add(1)) } else { mtime_ns };
-        let appends = is_shared && matches!(at, WriteAt::End { .. });
-        if appends || inode.is_dirty_in_range != is_in_range {
+        let appends = is_through && self.watching.is_on && matches!(at, WriteAt::End { .. });
+        if appends || is_tentative || inode.is_dirty_in_range != is_in_range {
             self.freeze(id, Freeze::All);
         }
         self.note_use(id);
@@ -255,9 +252,11 @@ impl Core {
         if written.first {
             self.dirty.insert((now, id));
         }
-        if is_shared {
+        if is_through {
             self.freeze(id, Freeze::All);
-            self.files.inode(id).into_iter().filter(|_| appends).for_each(|inode| inode.append_from(generation));
+            for frozen in self.files.inode(id).into_iter().flat_map(|inode| inode.frozen_from(generation)) {
+                (frozen.appends, frozen.tentative) = (appends, is_tentative.then_some(op));
+            }
         } else if is_counted(offset, length as u64, charge_bytes) {
             // Which of its pages it was charged for is not known: what is written later goes into other generations.
             self.freeze(id, Freeze::All);
@@ -271,7 +270,7 @@ impl Core {
         }
         if matches!(at, WriteAt::Mapped(_)) {
             self.finish(op, Ok(Answer::Done));
-        } else if is_shared || (is_in_range && self.take_lost_pages(id)) {
+        } else if is_through || (is_in_range && self.take_lost_pages(id)) {
             self.flush(op, id, Then::Written { inode: id, losses_count, sync });
         } else if sync {
             self.flush(op, id, Then::Report { handle, closing: false });

@@ -21,6 +21,8 @@ pub(crate) struct Frozen {
     pub(crate) is_in_range: bool,
     /// Bytes of quota that its writes were charged.
     pub(crate) charged_bytes: u64,
+    /// Its only write, if that is accepted only when the quota has admitted the commit.
+    pub(crate) tentative: Option<OpId>,
 }
 
 /// Part of the dirty data that is to be flushed.

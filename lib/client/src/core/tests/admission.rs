@@ -340,15 +340,41 @@ fn a_write_over_mapped_pages_needs_no_quota_and_one_over_a_hole_only_the_holes()
             assert_eq!(asked_bytes(&raise), needed * PAGE);
             bench.mutated(&raise, MutateResponse { reserved_bytes: needed * PAGE, ..MutateResponse::default() });
         }
-        assert_eq!(bench.done(op), Some(Ok(())), "{mapped:?}");
+        assert_eq!(bench.told.contains_key(&op), needed == 3, "{mapped:?}");
         assert_eq!(bench.core.quota.charged_bytes(), needed * PAGE);
-        // Which of its pages it was charged for is not known: a generation of its own takes them along.
-        assert_eq!(bench.puts.len(), usize::from(0 < needed && needed < 3), "{mapped:?}");
+        // A write with less than the full charge is committed before it returns.
+        assert_eq!(bench.puts.len(), usize::from(needed < 3), "{mapped:?}");
         bench.settle();
+        assert_eq!(bench.done(op), Some(Ok(())), "{mapped:?}");
         bench.later(Duration::from_secs(1));
         bench.settle();
         assert_eq!(bench.core.quota.charged_bytes(), 0);
     }
+}
+
+/// Interleaving: the file is truncated after its mapped pages were counted, and another mount takes the freed quota.
+#[test]
+fn an_overwrite_whose_commit_exceeds_the_quota_fails_alone() {
+    let mut bench = Bench::with(limited());
+    let (handle, overwrite) = refused_twice(&mut bench);
+    let question = bench.take("ReadMap");
+    bench.read(&question, ReadResponse { map: map(0, 5 * PAGE, &[(0, 3)]), ..ReadResponse::default() });
+    assert_eq!(bench.done(overwrite), None);
+    bench.store_all();
+    let commit = bench.take("Commit");
+
+    let later = bench.write(handle, PAGE, 10);
+    let raise = bench.take("ReserveQuota");
+    bench.mutated(&raise, MutateResponse { reserved_bytes: PAGE, ..MutateResponse::default() });
+    assert_eq!(bench.done(later), Some(Ok(())));
+
+    bench.commit_says(&commit, &[Code::Quota]);
+    assert_eq!(bench.done(overwrite), Some(Err(Error::Quota)));
+    let fsync = bench.fsync(handle);
+    bench.settle();
+    assert_eq!(bench.done(fsync), Some(Ok(())));
+    assert_eq!(bench.attributes(5).size_bytes, PAGE + 10);
+    bench.assert_empty();
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! in time, all that was held has come back, and a file has what was written to it last.
 
 use super::super::effects::{Call, Input, PutChunk, Response, Send, Wire};
+use super::super::operations::State;
 use super::super::*;
 use super::bench::{BOTH, Bench, DEADLINE, commit_of, mutate_says, question_of, read_says, settings};
 use crate::WriteAt;
@@ -72,6 +73,8 @@ enum Doing {
         length: usize,
         stamp: u8,
     },
+    /// A write that is in its file's log.
+    Logged,
     /// With its file's log and the length of it at that time.
     Sync {
         inode: u64,
@@ -156,8 +159,21 @@ impl Run {
         }
     }
 
+    /// Logs writes in the order of their admission. One that waits for its commit returns after later ones.
+    fn log_writes(&mut self) {
+        for (op, (_, doing)) in &mut self.doing {
+            let Doing::Write { inode, offset, length, stamp } = *doing else { continue };
+            let state = self.bench.core.operations.get(op).map(|operation| &operation.state);
+            if matches!(state, Some(State::Flushing { .. })) || self.bench.told.get(op).is_some_and(Result::is_ok) {
+                self.table.files.get_mut(&inode).unwrap().log.push(Event::Written { offset, length, stamp });
+                *doing = Doing::Logged;
+            }
+        }
+    }
+
     /// Takes in all that was told.
     fn observe(&mut self) {
+        self.log_writes();
         for (op, outcome) in std::mem::take(&mut self.bench.told) {
             let (begun, doing) = self.doing.remove(&op).expect("it was begun and not told before");
             self.told_count += 1;
@@ -167,17 +183,11 @@ impl Run {
                 "seed {}: {op:?} took {age:?}",
                 self.seed
             );
-            match (doing, &outcome) {
-                (Doing::Write { inode, offset, length, stamp }, Ok(_)) => {
-                    self.table.files.get_mut(&inode).unwrap().log.push(Event::Written { offset, length, stamp });
+            if let (Doing::Sync { inode, events }, Ok(Answer::Done)) = (doing, &outcome) {
+                let file = &self.table.files[&inode];
+                if !file.unsure && file.log.len() == events {
+                    self.check(inode, "after a sync");
                 }
-                (Doing::Sync { inode, events }, Ok(Answer::Done)) => {
-                    let file = &self.table.files[&inode];
-                    if !file.unsure && file.log.len() == events {
-                        self.check(inode, "after a sync");
-                    }
-                }
-                _ => {}
             }
         }
     }

@@ -40,9 +40,9 @@ pub(crate) async fn share(mut desk: Desk) {
     hear_losses(&desk, file).await;
 }
 
-/// A write that was lost behind its close is still to be told.
+/// A write that was lost behind its close is still to be told. The volume may be read-only.
 async fn hear_losses(desk: &Desk, file: InodeId) {
-    while let Ok(handle) = desk.fs.open(file, for_all()).await {
+    while let Ok(handle) = desk.fs.open(file, OpenMode { write: false, ..for_all() }).await {
         let synced = desk.sync(handle).await;
         if desk.fs.release(handle).await.is_ok() && synced.is_ok() {
             return;

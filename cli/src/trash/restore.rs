@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 use anyhow::{Context as _, Result, bail, ensure};
 use holdfast_admin::text::counted;
 use holdfast_client::NodeKind;
-use holdfast_proto::volume::manage::Change;
 use serde_json::json;
 
 use super::rebuild::{Rebuild, Report, unfinished};
@@ -21,7 +20,7 @@ use crate::progress::waiting_for_mounts;
 pub(super) async fn run(sessions: &Sessions, args: &RestoreArgs, json: bool) -> Result<()> {
     let place = sessions.locate(&args.at.path).await?;
     // Mounts may still hold deletions back.
-    waiting_for_mounts(place.fs.pass_barrier(place.fs.manage(Change::RaiseBarrier(true)).await?)).await?;
+    waiting_for_mounts(place.fs.flush_all_mounts()).await?;
     let target = sessions.locate(args.to.as_ref().unwrap_or(&args.at.path)).await?;
     ensure!(target.fs.identity() == place.fs.identity(), "--to must be in volume '{}'", place.volume);
     if args.to.is_some() && target.found.is_none() {

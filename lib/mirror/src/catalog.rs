@@ -58,7 +58,7 @@ pub async fn take_temporary_snapshot(fs: &FileSystem, directory: InodeId) -> Res
 pub(crate) async fn take_for_clone(fs: &FileSystem, directory: InodeId, parent: InodeId) -> Result<Snapshot> {
     if snapshots(fs).await?.iter().any(|it| owner_of(it).is_some()) {
         // The barrier outlasts the session of a process that has just died.
-        fs.pass_barrier(fs.manage(Change::RaiseBarrier(true)).await?).await?;
+        fs.flush_all_mounts().await?;
         // A failed cleanup, as in a read-only volume, must not block other work.
         clean_up(fs).await.ok();
     }

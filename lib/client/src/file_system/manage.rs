@@ -21,6 +21,11 @@ impl FileSystem {
         self.manage(Change::PassBarrier(number)).await.map(drop)
     }
 
+    /// Raises a barrier and passes it.
+    pub async fn flush_all_mounts(&self) -> Result<(), Error> {
+        self.pass_barrier(self.manage(Change::RaiseBarrier(true)).await?).await
+    }
+
     /// Changes the current policy, unless `change` fails. Returns the barrier number.
     pub async fn change_policy<E: From<Error>>(
         &self,
@@ -38,7 +43,7 @@ impl FileSystem {
 
     /// Takes a snapshot with every write that has returned on any mount. Returns its id.
     pub async fn take_snapshot(&self, directory: InodeId, name: &str, origin: &str) -> Result<u64, Error> {
-        self.pass_barrier(self.manage(Change::RaiseBarrier(true)).await?).await?;
+        self.flush_all_mounts().await?;
         let snapshot =
             Snapshot { directory: directory.0, name: name.into(), origin: origin.into(), ..Snapshot::default() };
         self.manage(Change::TakeSnapshot(snapshot)).await

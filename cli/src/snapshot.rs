@@ -10,9 +10,10 @@ use std::path::Path;
 use anyhow::{Context as _, Result, ensure};
 use holdfast_admin::text::counted;
 use holdfast_mirror::snapshots;
+use holdfast_proto::snapshots::timestamp;
 use holdfast_proto::volume::Snapshot;
 use holdfast_proto::volume::manage::Change;
-use holdfast_security::{now_s, show_time};
+use holdfast_security::now_s;
 use serde_json::{Value, json};
 
 use crate::admin::{cell, print};
@@ -43,7 +44,7 @@ pub(crate) async fn run(SnapshotArgs { command, admin }: SnapshotArgs) -> Result
 }
 
 async fn create(place: &Place, name: Option<String>, json: bool) -> Result<()> {
-    let name = name.unwrap_or_else(|| show_time(now_s()).replace(['-', ':', 'Z'], "").replace('T', "-"));
+    let name = name.unwrap_or_else(|| timestamp(now_s()));
     let taken = waiting_for_mounts(place.fs.take_snapshot(place.directory()?, &name, "")).await;
     taken.with_context(|| format!("cannot create snapshot '{name}' of {place}"))?;
     print(json, json_of(&place.snapshot(&name).await?, &place.path), format!("created {place}/.snapshots/{name}"))

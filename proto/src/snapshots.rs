@@ -34,6 +34,13 @@ pub fn live(inode: InodeId) -> InodeId {
     InodeId(inode.0 & !(u64::MAX << LIVE_BITS))
 }
 
+/// A Unix time as it appears in the names of snapshots: `YYYYMMDD-HHMMSS`, in UTC.
+#[must_use]
+pub fn timestamp(time_s: i64) -> String {
+    let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(time_s.unsigned_abs()));
+    time.to_string().replace(['-', ':', 'Z'], "").replace('T', "-")
+}
+
 impl Snapshot {
     /// Its top directory.
     #[must_use]
@@ -52,9 +59,7 @@ impl Schedule {
     /// The request for its snapshot at this time.
     #[must_use]
     pub fn snapshot_at(&self, time_ns: i64) -> Snapshot {
-        let time =
-            humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_nanos(time_ns.unsigned_abs())).to_string();
-        let name = format!("{}-{}", self.name, time.replace(['-', ':', 'Z'], "").replace('T', "-"));
+        let name = format!("{}-{}", self.name, timestamp(time_ns / 1_000_000_000));
         Snapshot { name, directory: self.directory, origin: self.origin(), ..Snapshot::default() }
     }
 }

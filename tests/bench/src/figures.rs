@@ -73,6 +73,13 @@ pub(crate) fn percentile(values: &mut [f64], percent: usize) -> Option<f64> {
     values.get(values.len() * percent / 100).copied()
 }
 
+/// The middle value, or the mean of both.
+pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
+    values.sort_unstable_by(f64::total_cmp);
+    let upper = values.get(values.len() / 2)?;
+    Some(values[(values.len() - 1) / 2].midpoint(*upper))
+}
+
 /// One report a system, with the median of each figure. A figure that failed in any round has failed.
 pub(crate) fn medians(reports: &[Report]) -> Vec<Report> {
     let mut firsts: Vec<Report> = Vec::new();
@@ -84,14 +91,14 @@ pub(crate) fn medians(reports: &[Report]) -> Vec<Report> {
     for Report { system, figures, .. } in &mut firsts {
         for (name, outcome) in figures {
             let rounds = reports.iter().filter(|report| report.system == *system);
-            *outcome = median(rounds.filter_map(|report| report.figure(name)));
+            *outcome = median_outcome(rounds.filter_map(|report| report.figure(name)));
         }
     }
     firsts
 }
 
 /// Of one outcome at least.
-fn median<'a>(outcomes: impl Iterator<Item = &'a Outcome>) -> Outcome {
+fn median_outcome<'a>(outcomes: impl Iterator<Item = &'a Outcome>) -> Outcome {
     let mut figures = Vec::new();
     for outcome in outcomes {
         match outcome {

@@ -13,6 +13,7 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use crate::figures::median;
 use crate::host::{self, wait_for};
 use crate::interrupt;
 use crate::stalls::SEPARATE;
@@ -67,7 +68,7 @@ pub(crate) fn run(binary: &Path, directory: &Path, options: &Options, table: &mu
         bench.snapshots()?;
         bench.clones(options.size_mb)?;
         bench.live_operations()?;
-        bench.replication(Holdfast::start(binary, directory, &[])?)?;
+        bench.replication(Holdfast::start(binary, bench.holdfast.work(), &[])?)?;
         bench.holdfast.stop()?;
         columns.push(bench.figures);
     }
@@ -76,11 +77,6 @@ pub(crate) fn run(binary: &Path, directory: &Path, options: &Options, table: &mu
         table.row(std::iter::once(title.clone()).chain(columns.iter().map(|column| format!("{:.2}", column[row].1))));
     }
     Ok(())
-}
-
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
 }
 
 /// In seconds.
@@ -153,7 +149,7 @@ impl Bench {
             .iter()
             .map(|name| timed(|| self.holdfast.ask(&["snapshot", "create", "demo", name])))
             .collect::<Result<_>>()?;
-        self.note("`snapshot create` (ms)", median(times) * 1e3);
+        self.note("`snapshot create` (ms)", median(times).context("no rounds")? * 1e3);
         let (after, restarted) = (self.memory_bytes()?, self.memory_bytes_after_restart()?);
         for (index, what) in ["Table memory", "Metanode RSS"].into_iter().enumerate() {
             let percent = |bytes: [f64; 2]| (bytes[index] / before[index] - 1.0) * 100.0;
@@ -178,7 +174,7 @@ impl Bench {
         (0..4 * i64::from(size_mb))
             .try_for_each(|block| fallocate(&sparse, punch, 4 * block * quarter, 3 * quarter))?;
         let times = (0..CLONES).map(|name| timed(|| clone("sparse", &name.to_string()))).collect::<Result<_>>()?;
-        self.note(&format!("`clone` of {size_mb} MiB (ms)"), median(times) * 1e3);
+        self.note(&format!("`clone` of {size_mb} MiB (ms)"), median(times).context("no rounds")? * 1e3);
         let stored_bytes = self.stored_bytes_after(|| fs::remove_file(directory.join("full")))?;
         self.note(
             "Space of a file and ten clones after repacking, in files",
@@ -218,7 +214,7 @@ impl Bench {
                 self.holdfast.ask(&["snapshot", "delete", "demo", "live", "--yes"]).map(|_| without_s / with_s)
             };
             let ratios = (0..ROUNDS).map(pair).collect::<Result<_>>()?;
-            self.note(&format!("Relative speed with a snapshot: {title}"), median(ratios));
+            self.note(&format!("Relative speed with a snapshot: {title}"), median(ratios).context("no rounds")?);
         }
         Ok(())
     }
@@ -235,7 +231,7 @@ impl Bench {
             times.push(timed(|| round().map(|bytes| sent_bytes += bytes))?);
         }
         self.note("First replication (files/s)", f64::from(self.files_count) / first_s);
-        self.note("Replication of 100 changed files (ms)", median(times) * 1e3);
+        self.note("Replication of 100 changed files (ms)", median(times).context("no rounds")? * 1e3);
         self.note(
             "File data sent for each changed byte, without headers",
             sent_bytes / f64::from(ROUNDS * CHANGED_FILES) / CHANGED_BYTES as f64,

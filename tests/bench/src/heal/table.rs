@@ -2,6 +2,7 @@
 
 use super::clients::Felt;
 use super::loss::Rebuilt;
+use crate::figures::median;
 use crate::table::Table;
 
 /// Everything measured on one cluster.
@@ -75,13 +76,6 @@ fn shown(values: Vec<f64>) -> String {
         Some(value) if value >= 10.0 => format!("{value:.1}"),
         Some(value) => format!("{value:.2}"),
     }
-}
-
-/// The middle value, or the mean of both.
-fn median(mut values: Vec<f64>) -> Option<f64> {
-    values.sort_unstable_by(f64::total_cmp);
-    let upper = values.get(values.len() / 2)?;
-    Some(values[(values.len() - 1) / 2].midpoint(*upper))
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ pub fn under_load_at(mount: &Path, seed: u64, faults: impl FnOnce(&Signal, &Atom
     let mut longest = Duration::ZERO;
     std::thread::scope(|scope| {
         let reader = scope.spawn(|| read_old_files(&old, &reads, &stop));
-        let guard = StopReader(&stop);
+        let guard = StopGuard(&stop);
         let ((), ends) = crew.work(&top, |signal| {
             wait_for_progress(signal, 50, PROGRESS_LIMIT, || {});
             faults(signal, &reads);
@@ -72,7 +72,7 @@ pub fn under_fio_at(mount: &Path, seed: u64, faults: impl FnOnce(&Signal, &Atomi
                 Run::new("fio").args(JOB.split(' ')).args(own).limit(seconds(120)).ok();
             }
         });
-        let _guard = StopReader(&stop);
+        let _guard = StopGuard(&stop);
         under_load_at(mount, seed, faults)
     })
 }
@@ -143,9 +143,10 @@ fn check_old_file(directory: &Path, file: u64) -> Duration {
     taken
 }
 
-struct StopReader<'a>(&'a AtomicBool);
+/// Sets a stop flag when it is dropped, so that scoped threads end after a panic too.
+pub struct StopGuard<'a>(pub &'a AtomicBool);
 
-impl Drop for StopReader<'_> {
+impl Drop for StopGuard<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }

@@ -3,8 +3,10 @@
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::thread::ScopedJoinHandle;
 
+use holdfast_tests::load::StopGuard;
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Room, claims};
 
@@ -22,9 +24,10 @@ const BLOCK_BYTES: usize = 4096;
 const FILE_BLOCKS: u8 = 40;
 
 /// Writes files until a call fails with `errno`. Returns what was accepted for each.
-fn write_until(errno: i32, directory: &Path, files_count: &AtomicUsize) -> Vec<Vec<u8>> {
+fn write_until(errno: i32, directory: &Path, files_count: &AtomicUsize, stop: &AtomicBool) -> Vec<Vec<u8>> {
     let mut accepted = Vec::new();
     loop {
+        assert!(!stop.load(Relaxed), "stopped before a write was refused");
         let written = File::create_new(directory.join(accepted.len().to_string())).and_then(|mut file| {
             let data = accepted.push_mut(Vec::new());
             let mut blocks = (1..=FILE_BLOCKS).map(|byte| [byte; BLOCK_BYTES]);
@@ -44,9 +47,12 @@ fn write_until(errno: i32, directory: &Path, files_count: &AtomicUsize) -> Vec<V
 fn write_on_both(volume: &Volume, errno: i32, meanwhile: impl FnOnce(&[AtomicUsize; 2])) -> usize {
     volume.ok("mkdir -p a/d/0 b/d/1");
     let (counts, paths) = (&[0, 0].map(AtomicUsize::new), &["a/d/0", "b/d/1"].map(|path| volume.join(path)));
+    let stop = &AtomicBool::new(false);
     let accepted = std::thread::scope(|scope| {
-        let writers = [0, 1].map(|at| scope.spawn(move || write_until(errno, &paths[at], &counts[at])));
+        let _guard = StopGuard(stop);
+        let writers = [0, 1].map(|at| scope.spawn(move || write_until(errno, &paths[at], &counts[at], stop)));
         meanwhile(counts);
+        wait::for_state("both writers are refused", seconds(90), || writers.iter().all(ScopedJoinHandle::is_finished));
         writers.map(|writer| writer.join().unwrap())
     });
     volume.ok("holdfast sync a/; holdfast sync b/");

@@ -4,13 +4,15 @@ use std::fs::File;
 use std::io::Write as _;
 
 use holdfast_tests::manifest::Manifest;
-use holdfast_tests::{Claim, Cluster, Room, claims, tree};
+use holdfast_tests::{Claim, Cluster, Room, claims, processes, tree};
+use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
 
 use super::Volume;
 use crate::site::Site;
 
 pub(super) const CLAIMS: &[Claim] = &claims![
     60 => a_snapshot_holds_the_unsynced_writes_of_all_mounts,
+    120 => a_snapshot_waits_for_closed_files_that_cannot_be_flushed_yet,
     60 => a_path_on_any_mount_names_the_right_directory,
     90 => a_schedule_rotates_only_its_own_snapshots,
     180 => snapshots_and_settings_survive_a_restart_and_a_metadata_import,
@@ -41,6 +43,25 @@ fn a_snapshot_holds_the_unsynced_writes_of_all_mounts(room: &mut Room) {
     volume.ok("cp -a b/d/.snapshots/s b/copy; holdfast snapshot delete unsynced/d s --yes");
     assert_eq!(volume.ok("test ! -e a/d/.snapshots/s; rmdir b/d; cat a/copy/y/f"), "deferred\n");
     volume.unmount();
+}
+
+/// The stopped datanodes keep the mount's own timer from committing the file first.
+fn a_snapshot_waits_for_closed_files_that_cannot_be_flushed_yet(_: &mut Room) {
+    let mut cluster = Cluster::start(&["--metanodes", "1", "--datanodes", "3", "--code", "2+1"]);
+    let site = Site::of(&cluster);
+    let signal_datanodes =
+        |signal| (0..3).for_each(|index| assert!(processes::signal(cluster.pid("datanode", index).unwrap(), signal)));
+    std::os::unix::fs::symlink(cluster.mount(), site.path().join("a")).unwrap();
+    // The first write reserves disk space, without which a close waits for its data.
+    site.ok("head -c 1M /dev/urandom > data; echo x > a/first");
+    signal_datanodes(SIGSTOP);
+    site.ok("cp data a/closed");
+    let command = site.spawn("holdfast snapshot create demo s");
+    command.wait_for_line("waiting for all mounts to flush");
+    signal_datanodes(SIGCONT);
+    command.wait_for_line("created");
+    site.ok("rm a/closed; cmp data a/.snapshots/s/closed");
+    cluster.stop();
 }
 
 fn a_path_on_any_mount_names_the_right_directory(room: &mut Room) {

@@ -15,14 +15,22 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "raft.proto",
         "security.proto",
         "snapshot.proto",
+        "storage.proto",
         "volume.proto",
     ];
     let descriptors = protox::compile(files, ["schema"])?;
-    let secrets =
-        [".holdfast.security.AccessKey", ".holdfast.security.AuthorityKey", ".holdfast.security.EnrollRequest"];
+    let secrets = [
+        ".holdfast.security.AccessKey",
+        ".holdfast.security.AuthorityKey",
+        ".holdfast.security.EnrollRequest",
+        ".holdfast.storage.Secret",
+    ];
     tonic_prost_build::configure()
         .bytes(".")
         .boxed(".holdfast.meta.ReadResponse.report")
+        .boxed(".holdfast.meta.ReadResponse.storage")
+        .boxed(".holdfast.meta.ChunkRecord.encoding")
+        .type_attribute(".holdfast.storage.Storage", "#[derive(Eq)]")
         .skip_debug(secrets)
         .compile_fds(descriptors)?;
     Ok(())

@@ -58,8 +58,13 @@ pub mod security {
 pub mod volume {
     tonic::include_proto!("holdfast.volume");
 }
+#[allow(missing_docs, clippy::all, clippy::pedantic, clippy::unwrap_used, unreachable_pub)]
+pub mod storage {
+    tonic::include_proto!("holdfast.storage");
+}
 
 mod claims;
+pub mod classes;
 mod replication;
 mod requests;
 pub mod snapshots;

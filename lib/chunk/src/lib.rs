@@ -4,14 +4,22 @@
 //! - Read: [`locate`] finds the stored pages of a range, [`range`] requests them, [`verify`] checks the response,
 //!   [`Recovery`] replaces pages that failed, and [`decode`] turns the pages into data.
 //!
-//! Only `layout.rs` knows how data maps to stored bytes, so compression and encryption belong there.
+//! These work on stored bytes. With compression or encryption, [`pack`] comes before them when writing; when reading,
+//! [`frames`] finds the stored bytes of a range, and an [`Unpacker`] turns them into data.
 
+mod cipher;
+mod compression;
+mod frames;
 mod layout;
+mod packing;
 mod recovery;
 mod shard;
 #[cfg(test)]
 mod tests;
 
+pub use cipher::{ChunkKey, SALT_BYTES, Seal, VolumeKey};
+pub use frames::{Frame, frames, is_consistent, is_verbatim, stored_range};
 pub use layout::{Piece, decode, encode, geometry, locate, locate_in_shard};
+pub use packing::{Packed, UnpackError, Unpacker, pack};
 pub use recovery::{OwnShard, Recovery, TooFewShards};
 pub use shard::{Fault, Verified, header, range, verify};

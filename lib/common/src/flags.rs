@@ -18,6 +18,10 @@ bitflags::bitflags! {
         const SNAPSHOTS = 1 << 5;
         /// It has left the trash, and is about to be freed.
         const PURGED = 1 << 6;
+        /// The number of its storage class.
+        const CLASS = 0xf << 8;
+        /// The number of its compression; 0 follows the volume.
+        const COMPRESSION = 0x3 << 12;
     }
 }
 
@@ -63,6 +67,8 @@ impl Rights {
 impl InodeFlags {
     /// Those that chattr(1) sets. The table keeps the others.
     pub const PROTECTION: Self = Self::IMMUTABLE.union(Self::APPEND_ONLY);
+    /// The storage settings, which a new inode inherits from its directory.
+    pub const STORAGE: Self = Self::CLASS.union(Self::COMPRESSION);
 
     /// Whether bytes may be written: anywhere, or only at the end.
     #[must_use]

@@ -4,12 +4,14 @@
 pub const PAGE_BYTES: u32 = 4096;
 /// Most data in one chunk. 4 MiB at 4+2 gives shards of 1 MiB: large enough that a request's fixed cost vanishes (D7's table).
 pub const CHUNK_BYTES_MAX: u32 = 4 << 20;
+/// Longest chunk after encoding: encryption adds a tag to each frame.
+pub const ENCODED_BYTES_MAX: u32 = CHUNK_BYTES_MAX + PAGE_BYTES;
 /// Data per shard below which a chunk uses fewer data shards than k (D2).
 pub const SHARD_TARGET_BYTES: u32 = 64 << 10;
 /// A shard below this lives in a segment of small shards, reclaimed by copying; from this on it is punched (R14).
 pub const SMALL_SHARD_BYTES: u32 = 64 << 10;
 /// Most shards of a chunk, data and parity together.
-pub const SHARDS_MAX: usize = 32;
+pub const SHARDS_MAX: usize = 64;
 /// Most disks that an order to rebuild a shard names as sources: for each of the chunk's slots a member, or a former and a next disk.
 pub const SOURCES_MAX: usize = 2 * SHARDS_MAX;
 /// Longest name of a directory entry, as Linux has it (NAME_MAX).
@@ -33,9 +35,9 @@ pub const LINKS_MAX: u32 = 1 << 20;
 /// Largest file: the largest offset that fits Linux's signed 64-bit loff_t, rounded down to a page.
 pub const FILE_BYTES_MAX: u64 = i64::MAX as u64 - 4095;
 /// The highest feature level of tables that this build knows; `metanode/src/table/level.rs` says what each brings.
-pub const FEATURE_LEVEL: u32 = 17;
+pub const FEATURE_LEVEL: u32 = 18;
 /// Protocol level of this build, in every role; `docs/internals/protocol.md` lists the levels. A build that reports none has level 0.
-pub const PROTOCOL_LEVEL: u32 = 3;
+pub const PROTOCOL_LEVEL: u32 = 4;
 /// Requests of one session in flight (R8).
 pub const SESSION_IN_FLIGHT_MAX: usize = 256;
 /// A session that was not renewed for this long is expired by the leader. Others wait so long for its files and locks (R20).

@@ -5,6 +5,7 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+mod assembly;
 mod clock;
 mod disk;
 mod disks;

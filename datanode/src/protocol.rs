@@ -111,7 +111,7 @@ impl<D> NodeDisks<D> {
     }
 }
 
-fn volume_key(volume: u64, incarnation: u64) -> VolumeKey {
+pub(crate) fn volume_key(volume: u64, incarnation: u64) -> VolumeKey {
     VolumeKey { volume: VolumeId(volume), incarnation: Incarnation(incarnation) }
 }
 
@@ -128,6 +128,11 @@ impl Judge {
 
     fn holds(&self, volume: &VolumeKey, claim: Claim<'_>, mac: &[u8]) -> bool {
         self.sabotage == Sabotage::ProofsIgnored || self.secret.verify(volume.volume, volume.incarnation, claim, mac)
+    }
+
+    /// A proof for a claim that follows from one that was checked.
+    pub(crate) fn reissue(&self, volume: &VolumeKey, claim: Claim<'_>, checked: Proof) -> Proof {
+        Proof { mac: self.secret.prove(volume.volume, volume.incarnation, claim).to_vec().into(), ..checked }
     }
 
     pub(crate) fn check(&self, volume: &VolumeKey, claim: Claim<'_>, proof: Option<Proof>) -> Result<(), Denied> {

@@ -7,16 +7,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_metrics::{Layer, count_bytes};
 use holdfast_proto::data::{PutShardResponse, ReadShardsResponse, SourceNode};
 use holdfast_proto::method::{DATA_PUT, DATA_READ};
 use holdfast_transport::{Answer, Client, Gate, RpcError, Turn};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
+use crate::assembly::Failures;
 use crate::disk::Disk;
 use crate::pace::Pace;
 use crate::rebuild::{Order, SourceRead, Work};
-use crate::repack::{self, Repack, ShardPut};
+use crate::repack::{self, Encoded, Repack, ShardPut};
 use crate::store::types::{Outcome, Request};
 
 /// Longest wait without progress for a shard of another node.
@@ -49,6 +51,7 @@ struct Links {
 enum Done {
     Read(u64, Option<(ReadShardsResponse, Bytes)>),
     Stored(usize, Outcome),
+    Encoded(Result<Box<Encoded>, Failures>),
     Put(u8, Option<PutShardResponse>),
 }
 
@@ -77,8 +80,7 @@ impl Rebuilder {
         (nodes, urgent): (&[SourceNode], bool),
         deadline: Instant,
     ) {
-        let addresses = addresses(nodes);
-        self.in_turn(&self.turns, self.rebuild(order, disk, &addresses, deadline), urgent, deadline).await;
+        self.in_turn(&self.turns, self.rebuild(order, disk, nodes, deadline), urgent, deadline).await;
     }
 
     /// Works on an order to repack chunks, [in its turn](Self::in_turn).
@@ -109,12 +111,16 @@ impl Rebuilder {
         self.repack_turns.close();
     }
 
-    async fn rebuild(&self, order: &mut Order, disk: &Arc<Disk>, addresses: &Addresses, deadline: Instant) {
+    async fn rebuild(&self, order: &mut Order, disk: &Arc<Disk>, nodes: &[SourceNode], deadline: Instant) {
+        let addresses = addresses(nodes);
         let mut under_way = JoinSet::new();
         while !self.turns.is_closed() {
             for work in order.next(|key| disk.reader().attempt(key)) {
                 match work {
-                    Work::Read(read) => self.read(&mut under_way, addresses, read),
+                    Work::Read(read) => {
+                        count_read(&read, nodes);
+                        self.read(&mut under_way, &addresses, read);
+                    }
                     Work::Came(number, came) => {
                         let disk = disk.clone();
                         let put = async move { disk.write(Request::Put(came.put()), deadline).await };
@@ -125,7 +131,7 @@ impl Rebuilder {
             match under_way.join_next().await {
                 Some(Ok(Done::Read(ticket, answer))) => order.came(ticket, answer),
                 Some(Ok(Done::Stored(number, outcome))) => order.stored(number, outcome),
-                Some(Ok(Done::Put(..))) => {}
+                Some(Ok(Done::Encoded(_) | Done::Put(..))) => {}
                 Some(Err(error)) => tracing::error!(%error, "a rebuild task ended unexpectedly"),
                 None => return,
             }
@@ -138,14 +144,17 @@ impl Rebuilder {
             for work in repack.next() {
                 match work {
                     repack::Work::Read(read) => self.read(&mut under_way, addresses, read),
-                    repack::Work::Put(put) => {
-                        let (links, address) = (Arc::clone(&self.links), addresses.get(&put.node.0).copied());
-                        under_way.spawn(async move { Done::Put(put.shard, store(&links, address, *put).await) });
-                    }
+                    repack::Work::Encode(job) => _ = under_way.spawn_blocking(move || Done::Encoded(job.run())),
                 }
             }
             match under_way.join_next().await {
                 Some(Ok(Done::Read(ticket, answer))) => repack.came(ticket, answer),
+                Some(Ok(Done::Encoded(result))) => {
+                    for put in repack.encoded(result) {
+                        let (links, address) = (Arc::clone(&self.links), addresses.get(&put.node.0).copied());
+                        under_way.spawn(async move { Done::Put(put.shard, store(&links, address, put).await) });
+                    }
+                }
                 Some(Ok(Done::Put(shard, answer))) => repack.stored(shard, answer.as_ref()),
                 Some(Ok(Done::Stored(..))) => {}
                 Some(Err(error)) => tracing::error!(%error, "a repack task ended unexpectedly"),
@@ -157,6 +166,17 @@ impl Rebuilder {
     fn read(&self, under_way: &mut JoinSet<Done>, addresses: &Addresses, read: SourceRead) {
         let (links, address) = (Arc::clone(&self.links), addresses.get(&read.node.0).copied());
         under_way.spawn(async move { Done::Read(read.ticket, ask(&links, address, &read).await) });
+    }
+}
+
+fn length_of(read: &SourceRead) -> usize {
+    read.request.ranges.iter().map(|range| range.length_bytes as usize).sum()
+}
+
+fn count_read(read: &SourceRead, nodes: &[SourceNode]) {
+    count_bytes(Layer::Datanode, "rebuild", length_of(read));
+    if nodes.iter().any(|node| node.node == read.node.0 && node.is_remote) {
+        count_bytes(Layer::Datanode, "rebuild_cross_zone", length_of(read));
     }
 }
 
@@ -174,7 +194,7 @@ async fn through(
 
 /// Reads a shard at another node; `None` if no answer comes.
 async fn ask(links: &Links, address: Option<SocketAddr>, read: &SourceRead) -> Option<(ReadShardsResponse, Bytes)> {
-    let (to, bytes) = (address?, read.request.ranges.iter().map(|range| range.length_bytes as usize).sum());
+    let (to, bytes) = (address?, length_of(read));
     let call = links.client.call(to, DATA_READ, &read.request, Vec::new(), READ_TIMEOUT);
     let called = through(&links.reads, to, bytes, call).await;
     match called.and_then(|mut answer| Ok((answer.message()?, answer.body))) {

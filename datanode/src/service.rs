@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use holdfast_common::limits::SCRUB_PERIOD_MS;
 use holdfast_common::proof::ClusterSecret;
-use holdfast_common::{DiskId, NodeId};
+use holdfast_common::{DiskId, NodeId, Nonce};
 use holdfast_metrics::{Layer, Stopwatch, count_bytes};
 use holdfast_proto::control::VolumeDrop;
 use holdfast_proto::data::{
     DeleteShardsRequest, DropVolumeRequest, ListShardsRequest, ListShardsResponse, PutShardRequest, ReadShardsRequest,
     RebuildShardsRequest, RebuildShardsResponse, RepackRequest, RepackResponse, ReserveSpaceRequest,
-    ReserveSpaceResponse, SetFloorRequest,
+    ReserveSpaceResponse, SetFloorRequest, Status,
 };
 use holdfast_proto::{DataRequest, method, outdated_client};
 use holdfast_security::{Action, Keyring};
@@ -240,7 +240,10 @@ impl DataService {
 
     async fn repack(&self, mut request: RepackRequest, deadline: Instant) -> Result<RepackResponse, Refusal> {
         let (nodes, urgent) = (std::mem::take(&mut request.nodes), request.urgent);
-        Ok(match Repack::plan(request, &self.judge)? {
+        let Ok(nonce) = holdfast_common::random_bytes().map(u64::from_le_bytes) else {
+            return Ok(repack::denial(Denied(Status::Busy, "the kernel provides no random bytes".to_owned())));
+        };
+        Ok(match Repack::plan(request, &self.judge, Nonce(nonce))? {
             Ok(mut repack) => {
                 self.rebuilder.repack(&mut repack, (&nodes, urgent), deadline).await;
                 repack.answer()

@@ -1,17 +1,20 @@
 //! Claims about orders to repack: the new chunk holds exactly the bytes that were cut, on the disks that were named, or nothing is put.
 
+mod rewrite;
+
 use std::collections::BTreeMap;
 
+use holdfast_common::Random;
 use holdfast_common::proof::ClusterSecret;
-use holdfast_common::{ChunkId, Nonce, Random};
-use holdfast_erasure::{CodeMode, encode};
-use holdfast_proto::data::{ShardData, ShardHeader, ShardRange};
+use holdfast_erasure::{CodeMode, Geometry, encode};
+use holdfast_proto::data::{Cut, LostShard, Proof, RepackedPart, ShardData, ShardHeader, ShardRange, ShardSource};
 
 use super::*;
 use crate::rebuild::tests::Chunk;
 use crate::store::Sabotage;
 use crate::store::tests::VOLUME;
 use crate::store::types::ShardKey;
+use crate::store::units::to_usize;
 
 const SECRET: ClusterSecret = ClusterSecret([5; 32]);
 const NEW: u64 = 900;
@@ -33,6 +36,7 @@ fn request(length_bytes: u32, parts: Vec<RepackedPart>) -> RepackRequest {
         proof: proof(),
         urgent: false,
         inline_parts: Vec::new(),
+        rewrite: None,
     }
 }
 
@@ -65,7 +69,7 @@ fn answer(chunks: &[&Chunk], read: &SourceRead, missing: &[u32]) -> Option<(Read
 }
 
 fn plan(request: RepackRequest) -> Result<Repack, Denied> {
-    Repack::plan(request, &Judge::new(SECRET, Sabotage::None)).unwrap()
+    Repack::plan(request, &Judge::new(SECRET, Sabotage::None), Nonce(77)).unwrap()
 }
 
 /// Carries an order out: what was put, by shard, and the answer.
@@ -77,10 +81,12 @@ fn carry_out(mut repack: Repack, chunks: &[&Chunk], missing: &[u32]) -> (BTreeMa
         for work in work {
             match work {
                 Work::Read(read) => repack.came(read.ticket, answer(chunks, &read, missing)),
-                Work::Put(put) => {
-                    assert_eq!(repack.answer().status(), Status::Busy, "not before all are durable");
-                    repack.stored(put.shard, Some(&PutShardResponse::default()));
-                    puts.insert(put.shard, *put);
+                Work::Encode(job) => {
+                    for put in repack.encoded(job.run()) {
+                        assert_eq!(repack.answer().status(), Status::Busy, "not before all are durable");
+                        repack.stored(put.shard, Some(&PutShardResponse::default()));
+                        puts.insert(put.shard, put);
+                    }
                 }
             }
         }
@@ -141,7 +147,8 @@ fn one_disk_that_refuses_or_is_silent_fails_the_order() {
         let mut repack = plan(request(4096, vec![part(&chunk, 0, (0, 1), 0)])).unwrap();
         let Some(Work::Read(read)) = repack.next().pop() else { panic!("it reads first") };
         repack.came(read.ticket, answer(&[&chunk], &read, &[]));
-        let puts = repack.next();
+        let Some(Work::Encode(job)) = repack.next().pop() else { panic!("then it encodes") };
+        let puts = repack.encoded(job.run());
         assert_eq!(puts.len(), 3);
         repack.stored(1, said.as_ref());
         repack.stored(1, Some(&PutShardResponse::default()));
@@ -183,7 +190,7 @@ fn what_makes_no_sense_or_is_not_proven_is_refused() {
         assert_eq!(denied, Some(status));
     }
     let many = RepackRequest { parts: vec![RepackedPart::default(); PARTS_MAX + 1], ..honest };
-    assert!(Repack::plan(many, &Judge::new(SECRET, Sabotage::None)).is_err());
+    assert!(Repack::plan(many, &Judge::new(SECRET, Sabotage::None), Nonce(77)).is_err());
 }
 
 /// Each byte of the new chunk is the one that a cut names, or zero, whatever the cuts are.

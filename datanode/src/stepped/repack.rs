@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_common::Nonce;
 use holdfast_proto::data::{PutShardResponse, ReadShardsResponse, RepackRequest, RepackResponse};
 use holdfast_transport::Refusal;
 
@@ -27,13 +28,18 @@ pub struct RepackStep {
 }
 
 impl SteppedDatanode {
-    /// Begins to repack chunks.
+    /// Begins to repack chunks. `nonce` must differ between runs of an order.
     ///
     /// # Errors
     /// The request as a whole makes no sense; the transport answers it with an error.
-    pub fn begin_repack(&mut self, now: Duration, request: RepackRequest) -> Result<SteppedRepack, Refusal> {
+    pub fn begin_repack(
+        &mut self,
+        now: Duration,
+        request: RepackRequest,
+        nonce: Nonce,
+    ) -> Result<SteppedRepack, Refusal> {
         self.clock.set(now);
-        Repack::plan(request, &self.judge).map(SteppedRepack)
+        Repack::plan(request, &self.judge, nonce).map(SteppedRepack)
     }
 }
 
@@ -51,7 +57,7 @@ impl SteppedRepack {
         for work in repack.next() {
             match work {
                 Work::Read(read) => step.reads.push(read),
-                Work::Put(put) => step.puts.push(*put),
+                Work::Encode(job) => step.puts = repack.encoded(job.run()),
             }
         }
         step.response = repack.has_ended().then(|| repack.answer());

@@ -7,6 +7,7 @@ use holdfast_common::limits::PAGE_BYTES;
 use holdfast_common::{ChunkId, Incarnation, VolumeId};
 use holdfast_proto::data::{ReadShardsResponse, ShardHeader, ShardRange, Status};
 use holdfast_proto::meta::ChunkRecord;
+use holdfast_proto::storage::Encoding;
 
 /// Pages of a shard that passed verification, or were reconstructed from such.
 #[derive(Clone, Debug)]
@@ -49,6 +50,24 @@ pub fn header(volume: VolumeId, record: &ChunkRecord, shard: usize) -> ShardHead
         chunk_length_bytes: record.length_bytes,
         shard_length_bytes: record.shard_length_bytes,
         page_checksums: Bytes::new(),
+    }
+}
+
+/// The inverse of [`header`]. Shards do not record their chunk's encoding.
+#[must_use]
+pub fn record(header: &ShardHeader, encoding: Option<Encoding>) -> ChunkRecord {
+    ChunkRecord {
+        chunk: header.chunk,
+        nonce: header.nonce,
+        group: header.group,
+        epoch: header.epoch,
+        length_bytes: header.chunk_length_bytes,
+        data_shards: header.data_shards,
+        parity_shards: header.parity_shards,
+        slots: header.slots.clone(),
+        shard_length_bytes: header.shard_length_bytes,
+        inline: None,
+        encoding: encoding.map(Box::new),
     }
 }
 

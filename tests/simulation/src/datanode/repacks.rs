@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use holdfast_common::{Nonce, Random};
 use holdfast_datanode::{SteppedDatanode, SteppedRepack};
 use holdfast_proto::data::RepackRequest;
 use holdfast_transport::RpcError;
@@ -50,7 +51,8 @@ impl Repacks {
         let mut wishes = Vec::new();
         let mut reply = |call, answer: Answer| wishes.push(Wish::Reply { call, answer: Box::new(answer), after_ns: 0 });
         for (call, request) in std::mem::take(&mut self.orders) {
-            match node.begin_repack(now, request) {
+            let nonce = Nonce(Random::stream(call, "repack", &[now.subsec_nanos().into()]).bits());
+            match node.begin_repack(now, request, nonce) {
                 Ok(repack) => drop(self.under_way.insert(call, repack)),
                 Err(refusal) => reply(call, Err(RpcError::Refused(refusal).into())),
             }

@@ -24,6 +24,7 @@ use holdfast_consensus::{ReadError, Role};
 use holdfast_proto::control::UnreachedDisk;
 use holdfast_proto::meta::MutateResponse;
 use holdfast_proto::meta::mutation::Op;
+use holdfast_proto::storage::Conversion;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -50,6 +51,8 @@ pub struct Context<P: Platform> {
     pub report: Notify,
     /// Tables of which there may be something new to report.
     pub(crate) stirred: Mutex<BTreeSet<VolumeId>>,
+    /// Times at which tables have work even if nothing changes, in nanoseconds since the epoch.
+    alarms: Mutex<BTreeSet<(i64, VolumeId)>>,
     catalog: RwLock<Catalog<P>>,
 }
 
@@ -69,14 +72,16 @@ pub(crate) struct Hosted<P: Platform> {
     pub(crate) wanting: Mutex<Arc<Wanting>>,
     /// Whether the repacker is putting badly split files in order.
     pub(crate) is_ordering: AtomicBool,
+    /// The last word of the repacker.
+    pub(crate) conversion: Mutex<Conversion>,
     pub(crate) work: Mutex<Work<P>>,
 }
 
 impl<P: Platform> Context<P> {
     /// A node that hosts no table yet. A server passes the default patience and no injected bug.
     pub fn new(platform: P, reporter: Reporter, secret: ClusterSecret, patience: Patience, sabotage: Sabotage) -> Self {
-        let (report, stirred, catalog) = Default::default();
-        Self { platform, reporter, secret, patience, sabotage, report, stirred, catalog }
+        let (report, stirred, alarms, catalog) = Default::default();
+        Self { platform, reporter, secret, patience, sabotage, report, stirred, alarms, catalog }
     }
 }
 

@@ -39,10 +39,12 @@ pub fn report<P: Platform>(
         Some(hosted.group.machine(|state: &TableMachine| {
             let clients = led_term(&status).ok().map(|_| hosted.levels.lock().report(state.table().session_infos()));
             let report = platform.known(|known| reporting::table_report(group, &status, state, known, &wanting));
-            TableReport { unreached, rebuilt_bytes, clients, ..report }
+            let conversion = reporting::conversion(state.table(), &hosted.conversion.lock()).filter(|_| report.leader);
+            TableReport { unreached, rebuilt_bytes, clients, conversion, ..report }
         }))
     };
     let tables = due.into_iter().filter_map(|volume| context.hosted(volume)).filter_map(table_report).collect();
+    context.ring_alarms();
     context.unload_idle();
     reporting.request(context.reporter, files, tables, wait_ms)
 }

@@ -62,6 +62,7 @@ impl<P: Platform> Context<P> {
             levels: Mutex::default(),
             wanting: Mutex::new(progress.wanting()),
             is_ordering: AtomicBool::new(false),
+            conversion: Mutex::new(progress.repacker.as_ref().map(|it| it.conversion()).unwrap_or_default()),
             work: Mutex::new(progress.into()),
         });
         catalog.loaded.insert(volume, Arc::clone(&hosted));
@@ -102,6 +103,29 @@ impl<P: Platform> Context<P> {
         let _idleness = hosted.as_ref().map(|hosted| hosted.idleness.lock());
         if must_wake(&group.status(), |node| self.platform.known(|known| known.is_alive(node))) {
             group.wake_soon();
+        }
+    }
+
+    /// Moves an alarm of a table. One that is left over from an earlier term only costs a wake-up.
+    pub(crate) fn set_alarm(&self, volume: VolumeId, former_ns: Option<i64>, due_ns: Option<i64>) {
+        if let Some(former_ns) = former_ns {
+            self.alarms.lock().remove(&(former_ns, volume));
+        }
+        if let Some(due_ns) = due_ns {
+            self.alarms.lock().insert((due_ns, volume));
+        }
+    }
+
+    /// Wakes the tables whose alarm is due.
+    pub(crate) fn ring_alarms(&self) {
+        let last = (self.platform.stamp_ns(), VolumeId(u64::MAX));
+        let due: Vec<_> = self.alarms.lock().extract_if(..=last, |_| true).collect();
+        for (_, volume) in due {
+            // Otherwise it could sleep again before its workers have looked.
+            if let Some(hosted) = self.loaded(volume) {
+                *hosted.idleness.lock() = Idleness::new(self.patience);
+            }
+            self.hear_news(volume);
         }
     }
 

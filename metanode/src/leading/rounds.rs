@@ -127,12 +127,14 @@ impl Shift for Repacker {
     const WORKER: Worker = Worker::Repacker;
 
     async fn round<P: Platform>(&mut self, seat: &Seat<'_, P>) -> bool {
+        let former_due_ns = self.due_ns();
         self.follow(seat.term);
         let (context, interval) = (seat.context, Duration::from_millis(Self::INTERVAL_MS));
         let mut asked = Questions::new();
         loop {
             let step = self.next(seat, &context.secret);
             seat.hosted.is_ordering.store(self.is_ordering(), Ordering::Relaxed);
+            *seat.hosted.conversion.lock() = self.conversion();
             match step {
                 repack::Step::Propose(op) => self.proposed(seat.propose(op).await.as_ref(), seat),
                 repack::Step::Ask(questions) => asked.ask_healing(seat, questions),
@@ -146,6 +148,7 @@ impl Shift for Repacker {
                 repack::Step::Rest => break,
             }
         }
+        context.set_alarm(seat.hosted.volume, former_due_ns, self.due_ns());
         self.is_idle(seat)
     }
 }

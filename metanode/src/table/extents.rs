@@ -188,12 +188,13 @@ impl Table {
         let Some(mut chunk) = self.chunks.get_mut(&id) else {
             return broken(format!("chunk {id} is not there"));
         };
-        self.room -= chunk.shared_room();
         if chunk.live_bytes == 0 && bytes > 0 {
             self.stripes.count(&chunk, true);
         }
         chunk.live_bytes += bytes;
-        self.room += chunk.shared_room();
+        let changed = chunk.clone();
+        drop(chunk);
+        self.count_fill(&changed, changed.live_bytes - bytes);
         Ok(())
     }
 
@@ -210,12 +211,13 @@ impl Table {
         let Some(rest) = chunk.live_bytes.checked_sub(bytes) else {
             return broken(format!("chunk {id} has fewer live bytes than its extents"));
         };
-        self.room -= chunk.shared_room();
         if chunk.live_bytes > 0 && rest == 0 {
             self.stripes.count(&chunk, false);
         }
         chunk.live_bytes = rest;
-        self.room += chunk.shared_room();
+        let changed = chunk.clone();
+        drop(chunk);
+        self.count_fill(&changed, rest + bytes);
         if rest == 0 {
             emptied.push(id);
         }

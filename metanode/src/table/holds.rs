@@ -6,7 +6,6 @@
 
 use super::hasher::{Digest, Hasher};
 use super::level::HOLDS_LEVEL;
-use super::records::{Chunk, Room};
 use super::tree::Tree;
 use super::{Broken, Outcome, RestoreError, Table};
 use holdfast_common::ChunkId;
@@ -91,15 +90,8 @@ impl Holds {
         self.retained.iter().map(|(chunk, _)| *chunk)
     }
 
-    /// A chunk's space as repacking sees it: without the byte that holds own.
-    pub(super) fn room_of(&self, id: ChunkId, chunk: &Chunk) -> Room {
-        Room { live_bytes: chunk.live_bytes.saturating_sub(self.retained.contains(&id).into()), ..chunk.room() }
-    }
-
-    /// The same of all chunks. The retained ones are left out: repacking cannot reclaim their space.
-    pub(super) fn exclude_from(&self, mut all: Room) -> Room {
-        all -= Room { stored_bytes: self.retained_bytes, live_bytes: self.retained.len() as u64 };
-        all
+    pub(super) fn retains(&self, id: ChunkId) -> bool {
+        self.retained.contains(&id)
     }
 
     pub(super) fn records(&self) -> impl Iterator<Item = Record> {
@@ -159,6 +151,7 @@ impl Table {
         if !self.holds.retained.contains(&id) {
             self.acquire(id, 1)?;
             self.holds.retained_bytes += stored_bytes;
+            self.count_retained(id, true);
         }
         self.holds.retained.insert(id, now_ns);
         Ok(())
@@ -170,6 +163,7 @@ impl Table {
             return Ok(());
         }
         self.holds.retained_bytes -= self.chunks.get(&id).map_or(0, |chunk| chunk.stored_bytes());
+        self.count_retained(id, false);
         let mut emptied = Vec::new();
         self.release(id, 1, &mut emptied)?;
         self.free_emptied(&emptied, now_ns)

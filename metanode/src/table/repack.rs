@@ -1,7 +1,7 @@
 //! Chunks that the leader makes out of what is left of others (R10, decision 18): their ids, and the extents that pass to them.
 
 use super::extents::{Layer, intersecting};
-use super::records::{HOLE, Room, Run};
+use super::records::{HOLE, Run};
 use super::{Broken, Counters, Outcome, Table};
 use crate::sabotage::Sabotage;
 use holdfast_common::limits::COMMIT_EXTENTS_MAX;
@@ -36,16 +36,6 @@ impl Taken {
     pub(super) fn burn(&mut self, chunk: ChunkId) {
         self.unused &= !self.bit(chunk);
     }
-}
-
-/// Room that chunks take on the disks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Fill {
-    /// Of all their shards.
-    pub(crate) stored_bytes: u64,
-    /// That their live bytes would take in full stripes.
-    pub(crate) needed_bytes: u64,
-    pub(crate) live_bytes: u64,
 }
 
 /// An extent that leads to a chunk.
@@ -91,7 +81,7 @@ impl Table {
 
     /// Leads to the new chunk what is still where it was when it was read, and answers how many bytes. A file of which something waits to be
     /// freed is left as it is, and so is what is beyond the entry's bound.
-    fn pass_over(
+    pub(super) fn pass_over(
         &mut self,
         step: &Move,
         chunk: &ChunkRecord,
@@ -100,7 +90,7 @@ impl Table {
     ) -> Result<u64, Broken> {
         let inode = InodeId(step.inode);
         let end = step.file_offset.checked_add(step.length_bytes.into());
-        let chunk_end = step.chunk_offset.checked_add(step.length_bytes).filter(|end| *end <= chunk.length_bytes);
+        let chunk_end = step.chunk_offset.checked_add(step.length_bytes).filter(|end| *end <= chunk.plain_bytes());
         let (Some(end), Some(_)) = (end, chunk_end) else { return Ok(0) };
         if !self.is_settled(inode) {
             return Ok(0);
@@ -130,28 +120,6 @@ impl Table {
             passed += u64::from(moved.length_bytes);
         }
         Ok(passed)
-    }
-
-    /// Chunks above `after` that files use, ascending.
-    pub(crate) fn fills(&self, after: ChunkId) -> impl Iterator<Item = (ChunkId, Fill)> {
-        let behind = self.chunks.range(Bound::Excluded(&after), Bound::Unbounded);
-        let fills = behind.map(|(id, chunk)| (id, self.fill_of(self.holds.room_of(id, &chunk))));
-        fills.filter(|(_, fill)| fill.live_bytes > 0)
-    }
-
-    pub(crate) fn fill(&self, id: ChunkId) -> Option<Fill> {
-        self.chunks.get(&id).map(|chunk| self.fill_of(self.holds.room_of(id, &chunk)))
-    }
-
-    /// Of all live chunks, except those retained for exports.
-    pub(crate) fn whole_fill(&self) -> Fill {
-        self.fill_of(self.holds.exclude_from(self.room))
-    }
-
-    fn fill_of(&self, Room { stored_bytes, live_bytes }: Room) -> Fill {
-        let code = self.configuration.as_ref().map(|code| (u64::from(code.data_shards), u64::from(code.parity_shards)));
-        let (k, m) = code.unwrap_or((1, 0));
-        Fill { stored_bytes, needed_bytes: live_bytes.saturating_mul(k + m) / k, live_bytes }
     }
 
     /// Time of the last change.

@@ -3,18 +3,27 @@
 //! Bytes of small files lie one behind another. Those of large ones lie in their pages as in the file, so that an aligned read touches
 //! one shard (R14).
 
-use crate::table::{Fill, Remnant, Run, Table};
+use crate::table::{Fill, Remnant, Run, Table, stripe_bytes};
 use holdfast_common::checksum::crc32c;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, PAGE_BYTES};
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_erasure::Geometry;
+use holdfast_proto::classes::Target;
 use holdfast_proto::data::{Cut, InlinePart};
 use holdfast_proto::meta::{ChunkRecord, Inline, Move};
-use std::collections::BTreeMap;
+use prost::Message;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Most runs, and most parts of shards, of one batch: a request names each with its sources, and has to fit a frame's header.
 const RUNS_MAX: usize = 2048;
 const PARTS_MAX: usize = 2048;
+/// Wide stripes and encodings reach this estimate of the request's size first.
+const NAMES_BYTES_MAX: usize = 768 << 10;
+/// For that estimate: a shard's header with a key, and each of its sources.
+const HEADER_BYTES: usize = 144;
+const SOURCE_BYTES: usize = 27;
+/// Stored bytes of frames at which a batch is full: the datanode holds them in memory, and a short run costs a whole frame.
+const FRAMES_BYTES_MAX: usize = 16 << 20;
 /// Most moves of one entry. The rest of its budget is for extents that were split meanwhile.
 const ENTRY_MOVES_MAX: usize = COMMIT_EXTENTS_MAX / 2;
 /// Length at which a batch of inline data is full: the data has to fit a frame's header too. It is a stripe of full width up to k = 8.
@@ -32,20 +41,51 @@ pub(super) struct Part {
     pub(super) cuts: Vec<Cut>,
 }
 
+/// The reason for a new chunk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// To free sparse chunks.
+    #[default]
+    Reclaim,
+    Defragment,
+    /// To take inline data out of the table.
+    Spill,
+    /// To bring data to its target.
+    Convert,
+    /// The same for data with reduced parity.
+    Protect,
+}
+
+impl Purpose {
+    pub(super) fn converts(self) -> bool {
+        matches!(self, Self::Convert | Self::Protect)
+    }
+}
+
 /// Content of a new chunk.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Batch {
+    pub(super) purpose: Purpose,
+    pub(super) target: Target,
     pub(super) moves: Vec<Move>,
+    /// Of the chunks that are not encoded, for datanodes below protocol level 4.
     pub(super) parts: Vec<Part>,
     /// Instead of parts: data that the table has.
     pub(super) inline_parts: Vec<InlinePart>,
-    pub(super) chunks: BTreeMap<ChunkId, ChunkRecord>,
+    /// The sources, with the ranges of their data.
+    pub(super) chunks: BTreeMap<ChunkId, (ChunkRecord, Vec<Cut>)>,
     pub(super) length_bytes: u32,
     /// Room on the disks that the extents take now: of each chunk the part that its live bytes have in it.
     pub(super) stored_bytes: u64,
     pub(super) needed_bytes: u64,
     /// Ranges that are copied, each for one move or more.
     runs_count: usize,
+    /// Their length, and their share of the sources' encoded lengths in units of 2^-16 bytes.
+    pub(super) copied_bytes: u64,
+    encoded_share: u64,
+    names_bytes: usize,
+    frames: BTreeSet<(ChunkId, u32)>,
+    frames_bytes: usize,
     /// The place in a file at which the last of them ends.
     end: Option<(InodeId, u64)>,
 }
@@ -68,6 +108,10 @@ fn place_of(run: Run, reference: &Remnant) -> (InodeId, u64) {
 }
 
 impl Batch {
+    pub(super) fn new(purpose: Purpose, target: Target) -> Self {
+        Self { purpose, target, ..Self::default() }
+    }
+
     /// Adds a run with the extents that lie in it, aligned for the first of them; false if there is no room for it.
     pub(super) fn push(&mut self, run: Run, references: &[Remnant], source: &Source<'_>) -> bool {
         let (inode, file_offset) = place_of(run, &references[0]);
@@ -76,12 +120,35 @@ impl Batch {
         let is_alone = self.moves.is_empty() && padding + run.length_bytes > CHUNK_BYTES_MAX;
         let at = if is_alone { 0 } else { self.length_bytes + padding };
         let is_in = at.checked_add(run.length_bytes).is_some_and(|end| end <= CHUNK_BYTES_MAX);
-        if !is_in || self.runs_count >= RUNS_MAX || self.parts.len() >= PARTS_MAX {
+        let is_large = self.names_bytes >= NAMES_BYTES_MAX || self.frames_bytes >= FRAMES_BYTES_MAX;
+        if !is_in || is_large || self.runs_count >= RUNS_MAX || self.parts.len() >= PARTS_MAX {
             return false;
         }
-        let mut to = at;
+        self.add_reads(run, source.record, at);
+        self.add_moves(run, references, at);
+        let share = |bytes: u64| bytes.saturating_mul(run.length_bytes.into()) / source.fill.live_bytes.max(1);
+        self.stored_bytes += share(source.fill.stored_bytes);
+        self.needed_bytes += share(source.fill.needed_bytes);
+        true
+    }
+
+    fn add_reads(&mut self, run: Run, record: &ChunkRecord, mut to: u32) {
+        let (_, cuts) = self.chunks.entry(run.chunk).or_insert_with(|| (record.clone(), Vec::new()));
+        cuts.push(Cut { offset: run.chunk_offset, length_bytes: run.length_bytes, chunk_offset: to });
+        self.copied_bytes += u64::from(run.length_bytes);
+        self.encoded_share +=
+            (u64::from(run.length_bytes) << 16) * u64::from(record.length_bytes) / u64::from(record.plain_bytes());
         let range = run.chunk_offset..run.chunk_offset + run.length_bytes;
-        for piece in holdfast_chunk::locate(source.record, range, CHUNK_BYTES_MAX).expect("the chunk is readable") {
+        let name_bytes = HEADER_BYTES + record.slots.len() * SOURCE_BYTES;
+        if let Some(encoding) = &record.encoding {
+            self.names_bytes += if cuts.len() == 1 { name_bytes + encoding.encoded_len() } else { 0 };
+            let new =
+                holdfast_chunk::frames(encoding, range).filter(|frame| self.frames.insert((run.chunk, frame.number)));
+            self.frames_bytes += new.map(|frame| frame.stored.len()).sum::<usize>();
+            return;
+        }
+        let parts_count = self.parts.len();
+        for piece in holdfast_chunk::locate(record, range, CHUNK_BYTES_MAX).expect("the chunk is readable") {
             let cut = Cut { offset: piece.skip_bytes, length_bytes: piece.take_bytes, chunk_offset: to };
             to += piece.take_bytes;
             self.add_part(Part {
@@ -92,12 +159,13 @@ impl Batch {
                 cuts: vec![cut],
             });
         }
-        self.chunks.entry(run.chunk).or_insert_with(|| source.record.clone());
-        self.add_moves(run, references, at);
-        let share = |bytes: u64| bytes.saturating_mul(run.length_bytes.into()) / source.fill.live_bytes.max(1);
-        self.stored_bytes += share(source.fill.stored_bytes);
-        self.needed_bytes += share(source.fill.needed_bytes);
-        true
+        self.names_bytes += (self.parts.len() - parts_count) * name_bytes;
+    }
+
+    /// Its length after encoding, if it compresses as its sources did.
+    pub(super) fn expected_bytes(&self) -> u32 {
+        let bytes = (self.encoded_share / self.copied_bytes.max(1) * u64::from(self.length_bytes)).div_ceil(1 << 16);
+        u32::try_from(bytes).unwrap_or(u32::MAX).max(1)
     }
 
     /// Adds an extent of an inline chunk; false if there is no room for it.
@@ -120,7 +188,7 @@ impl Batch {
 
     /// Whether it takes inline data out of the table.
     pub(super) fn is_spill(&self) -> bool {
-        !self.inline_parts.is_empty()
+        self.purpose == Purpose::Spill
     }
 
     /// Takes the moves of the next entry.
@@ -168,8 +236,7 @@ impl Batch {
 
     /// Whether its new stripe stores a sixteenth less than its extents take now, at least.
     pub(super) fn is_worth(&self, geometry: &Geometry) -> bool {
-        let stored_bytes = geometry.shards_count() as u64 * u64::from(geometry.shard_length_bytes());
-        stored_bytes * 16 <= self.stored_bytes * 15
+        stripe_bytes(geometry) * 16 <= self.stored_bytes * 15
     }
 }
 

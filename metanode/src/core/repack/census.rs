@@ -3,13 +3,13 @@
 //! A chunk counts its live bytes once for each reference, and has no back references, so only a walk shows sharing. The table changes between
 //! the steps: an error in the result costs space, never data.
 
-use crate::table::{Run, Table};
+use crate::table::{Remnant, Run, Table};
 use holdfast_common::{ChunkId, InodeId};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::Range;
 
-/// Most ranges in memory, 8 bytes each. The chunks that do not fit are left to another walk.
+/// Most ranges in memory, 8 bytes each without their labels. The chunks that do not fit are left to another walk.
 const RANGES_MAX: usize = if cfg!(test) { 1 << 15 } else { 1 << 21 };
 /// The memory of a chunk's entry, counted in ranges.
 const ENTRY_RANGES: usize = 16;
@@ -17,44 +17,47 @@ const NO_LIMIT: ChunkId = ChunkId(u64::MAX);
 
 /// The references to one chunk that were seen so far.
 #[derive(Debug, Default)]
-struct Coverage {
-    /// Their union, ascending.
-    ranges: Vec<Range<u32>>,
+pub(super) struct Coverage<L> {
+    /// Their union, ascending. Each range has the least label of its references.
+    pub(super) ranges: Vec<(Range<u32>, L)>,
     seen_bytes: u64,
     live_bytes: u64,
 }
 
-impl Coverage {
-    fn add(&mut self, run: Run) {
-        let new = run.chunk_offset..run.chunk_offset + run.length_bytes;
-        let first = self.ranges.partition_point(|range| range.end < new.start);
-        let touched = first..self.ranges.partition_point(|range| range.start <= new.end);
-        let join = |all: Range<u32>, range: &Range<u32>| all.start.min(range.start)..all.end.max(range.end);
-        let joined = self.ranges[touched.clone()].iter().fold(new, join);
+impl<L: Copy + Ord> Coverage<L> {
+    fn add(&mut self, run: Run, label: L, joins_neighbors: bool) {
+        let (new, reach) = (run.chunk_offset..run.chunk_offset + run.length_bytes, u32::from(joins_neighbors));
+        let first = self.ranges.partition_point(|(range, _)| range.end + reach <= new.start);
+        let touched = first..self.ranges.partition_point(|(range, _)| range.start < new.end + reach);
+        let joined = self.ranges[touched.clone()].iter().fold((new, label), |(all, least), (range, label)| {
+            (all.start.min(range.start)..all.end.max(range.end), least.min(*label))
+        });
         self.ranges.splice(touched, [joined]);
         self.seen_bytes += u64::from(run.length_bytes);
     }
 
     /// The bytes in use, if any is used twice. References that were not seen count in full.
     fn distinct_bytes(&self) -> Option<u64> {
-        let covered_bytes: u64 = self.ranges.iter().map(|range| u64::from(range.end - range.start)).sum();
+        let covered_bytes: u64 = self.ranges.iter().map(|(range, _)| u64::from(range.end - range.start)).sum();
         (covered_bytes < self.seen_bytes).then(|| covered_bytes + self.live_bytes.saturating_sub(self.seen_bytes))
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Census {
+pub(super) struct Census<L = ()> {
+    /// Ranges that only touch become one, which saves memory.
+    joins_neighbors: bool,
     /// The chunks of this walk.
     window: Range<ChunkId>,
     from: (InodeId, u64),
     /// Chunks with references that are still to come.
-    open: BTreeMap<ChunkId, Coverage>,
+    open: BTreeMap<ChunkId, Coverage<L>>,
     ranges_count: usize,
 }
 
 impl Census {
     pub(super) fn new() -> Self {
-        Self { window: ChunkId(0)..NO_LIMIT, from: (InodeId(0), 0), open: BTreeMap::new(), ranges_count: 0 }
+        Self { joins_neighbors: true, ..Self::of_spans() }
     }
 
     /// Looks at the next extents, and tells `found` of each wanted chunk that is shared, with its distinct bytes. True at the end.
@@ -65,35 +68,65 @@ impl Census {
         wants: impl Fn(ChunkId) -> bool,
         mut found: impl FnMut(ChunkId, u64),
     ) -> bool {
-        let mut report = |(chunk, coverage): (ChunkId, Coverage)| {
+        let label = |remnant: &Remnant| wants(remnant.run.chunk).then_some(());
+        self.walk(table, looks_max, label, |chunk, coverage| {
             coverage.distinct_bytes().into_iter().for_each(|bytes| found(chunk, bytes));
-        };
+        })
+    }
+}
+
+impl<L: Copy + Ord> Census<L> {
+    /// A census that joins only references that overlap.
+    pub(super) fn of_spans() -> Self {
+        Self {
+            joins_neighbors: false,
+            window: ChunkId(0)..NO_LIMIT,
+            from: (InodeId(0), 0),
+            open: BTreeMap::new(),
+            ranges_count: 0,
+        }
+    }
+
+    /// Looks at the next extents, and tells `found` of each chunk whose extents got a label. True at the end.
+    pub(super) fn walk(
+        &mut self,
+        table: &Table,
+        looks_max: usize,
+        mut label: impl FnMut(&Remnant) -> Option<L>,
+        mut found: impl FnMut(ChunkId, &Coverage<L>),
+    ) -> bool {
+        let mut report = |(chunk, coverage): (ChunkId, Coverage<L>)| found(chunk, &coverage);
         for (looks, remnant) in table.remnants(self.from).enumerate() {
             if looks == looks_max {
                 self.from = (remnant.inode, remnant.file_offset);
                 return false;
             }
-            if self.window.contains(&remnant.run.chunk) && wants(remnant.run.chunk) {
-                self.note(table, remnant.run).into_iter().for_each(&mut report);
+            if self.window.contains(&remnant.run.chunk)
+                && let Some(label) = label(&remnant)
+            {
+                self.note(table, remnant.run, label).into_iter().for_each(&mut report);
                 self.narrow_window();
             }
         }
-        let next = Self { window: self.window.end..NO_LIMIT, ..Self::new() };
+        let next =
+            Self { window: self.window.end..NO_LIMIT, joins_neighbors: self.joins_neighbors, ..Self::of_spans() };
         std::mem::replace(self, next).open.into_iter().for_each(report);
         self.window.is_empty()
     }
 
     /// Returns the chunk's coverage if this was its last reference.
-    fn note(&mut self, table: &Table, run: Run) -> Option<(ChunkId, Coverage)> {
+    fn note(&mut self, table: &Table, run: Run, label: L) -> Option<(ChunkId, Coverage<L>)> {
         let mut entry = match self.open.entry(run.chunk) {
             Entry::Occupied(entry) => entry,
-            Entry::Vacant(entry) => {
-                entry.insert_entry(Coverage { live_bytes: table.fill(run.chunk)?.live_bytes, ..Coverage::default() })
-            }
+            Entry::Vacant(entry) => entry.insert_entry(Coverage {
+                live_bytes: table.fill(run.chunk)?.live_bytes,
+                ranges: Vec::new(),
+                seen_bytes: 0,
+            }),
         };
         let coverage = entry.get_mut();
         self.ranges_count -= coverage.ranges.len();
-        coverage.add(run);
+        coverage.add(run, label, self.joins_neighbors);
         if coverage.seen_bytes >= coverage.live_bytes {
             return Some(entry.remove_entry());
         }
@@ -125,7 +158,7 @@ mod tests {
             let mut overlaps = false;
             for _ in 0..20 {
                 let [chunk_offset, length_bytes] = [100, 12].map(|most| u32::try_from(random.below(most)).unwrap() + 1);
-                coverage.add(Run { chunk: ChunkId(1), chunk_offset, length_bytes });
+                coverage.add(Run { chunk: ChunkId(1), chunk_offset, length_bytes }, (), seed % 2 == 0);
                 (chunk_offset..chunk_offset + length_bytes).for_each(|byte| overlaps |= !bytes.insert(byte));
                 assert_eq!(coverage.distinct_bytes(), overlaps.then_some(bytes.len() as u64), "seed {seed}");
             }

@@ -2,13 +2,17 @@
 //!
 //! A census first tells which of its chunks are shared. A walk in the order of files then batches the extents of the others at once. Those of shared
 //! chunks wait for the end of the walk, when all their references are known.
+//! Data keeps its layout and compression unless the pass converts it.
 
-use super::batch::{Batch, Source, file_bytes};
+use super::FAILURES_MAX;
+use super::batch::{Batch, Purpose, Source, file_bytes};
 use super::census::Census;
 use super::spans::{References, Span};
 use super::splits::{self, Stretch};
-use crate::table::{Fill, Remnant, Table};
+use super::targets::{Targets, form_of};
+use crate::table::{Fill, Remnant, Run, Table};
 use holdfast_common::{ChunkId, InodeId};
+use holdfast_proto::classes::Target;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Extents that the walk looks at in one round.
@@ -34,14 +38,29 @@ pub(super) struct Gatherer {
     /// If there are any, only these parts of files are taken, and nothing of shared chunks. Ascending.
     stretches: Vec<Stretch>,
     pub(super) shared: BTreeSet<ChunkId>,
+    pub(super) failures: usize,
     stage: Stage,
-    batch: Batch,
+    purpose: Purpose,
+    /// Of a conversion: the layout for which it takes data, and the time by which files have aged.
+    conversion: Option<(u32, i64)>,
+    /// None is empty.
+    batches: BTreeMap<Target, Batch>,
 }
 
 impl Gatherer {
     pub(super) fn new(table: &Table, chunks: impl IntoIterator<Item = ChunkId>, stretches: Vec<Stretch>) -> Self {
         let chunks = chunks.into_iter().filter_map(|chunk| Some((chunk, table.fill(chunk)?.live_bytes))).collect();
-        Self { chunks, stretches, stage: Stage::Census(Census::new()), ..Self::default() }
+        let purpose = if stretches.is_empty() { Purpose::Reclaim } else { Purpose::Defragment };
+        Self { chunks, stretches, purpose, stage: Stage::Census(Census::new()), ..Self::default() }
+    }
+
+    /// Takes only the data that has to be rewritten to this layout.
+    pub(super) fn converting(self, purpose: Purpose, layout: u32, now_ns: i64) -> Self {
+        Self { purpose, conversion: Some((layout, now_ns)), ..self }
+    }
+
+    pub(super) fn takes(&self, chunk: ChunkId) -> bool {
+        self.chunks.contains_key(&chunk)
     }
 
     pub(super) fn chunks_count(&self) -> usize {
@@ -60,18 +79,27 @@ impl Gatherer {
         self.stage = Stage::Done;
     }
 
+    /// Counts failed orders, and stops if there are too many.
+    pub(super) fn fail(&mut self, count: usize) {
+        self.failures += count;
+        if self.failures > FAILURES_MAX {
+            self.stop();
+        }
+    }
+
     /// The next full batch, or the last one. `looks` counts the work of this round.
     pub(super) fn next_batch(&mut self, table: &Table, looks: &mut usize) -> Option<Batch> {
+        let targets = &mut Targets::new(table, self.conversion.map_or(0, |(_, now_ns)| now_ns));
         while *looks < LOOKS_PER_ROUND_MAX {
-            let is_ready;
-            (self.stage, is_ready) = match std::mem::take(&mut self.stage) {
-                Stage::Census(census) => (self.count(table, census, looks), false),
-                Stage::Walk(from, references) => self.walk(table, from, references, looks),
-                Stage::Spans(spans) => (self.take_spans(table, spans), true),
+            let ready;
+            (self.stage, ready) = match std::mem::take(&mut self.stage) {
+                Stage::Census(census) => (self.count(table, census, looks), None),
+                Stage::Walk(from, references) => self.walk(targets, from, references, looks),
+                Stage::Spans(spans) => self.take_spans(targets, spans),
                 Stage::Done => return None,
             };
-            if is_ready && !self.batch.moves.is_empty() {
-                return Some(std::mem::take(&mut self.batch));
+            if ready.is_some() {
+                return ready;
             }
         }
         None
@@ -87,14 +115,15 @@ impl Gatherer {
         Stage::Walk(from.unwrap_or_default(), References::default())
     }
 
-    /// Also returns whether the batch is full.
+    /// Stops at a batch that is full.
     fn walk(
         &mut self,
-        table: &Table,
+        targets: &mut Targets<'_>,
         from: (InodeId, u64),
         mut shared: References,
         looks: &mut usize,
-    ) -> (Stage, bool) {
+    ) -> (Stage, Option<Batch>) {
+        let table = targets.table;
         for remnant in table.remnants(from) {
             let (place, chunk) = ((remnant.inode, remnant.file_offset), remnant.run.chunk);
             if self.stretches.last().is_some_and(|last| (last.inode, last.bytes.end) <= place) {
@@ -102,7 +131,7 @@ impl Gatherer {
             }
             *looks += 1;
             if *looks > LOOKS_PER_ROUND_MAX {
-                return (Stage::Walk(place, shared), false);
+                return (Stage::Walk(place, shared), None);
             }
             if !self.wants(table, &remnant) {
                 continue;
@@ -111,27 +140,46 @@ impl Gatherer {
                 if !shared.add(remnant) {
                     self.chunks.remove(&chunk);
                 }
-            } else if let (Some(fill), Some(record)) = (self.fill_unless_copied(table, chunk), table.readable(chunk)) {
-                let source = Source { record: &record, fill, file_bytes: file_bytes(table, &remnant) };
-                if !self.batch.push(remnant.run, &[remnant], &source) {
-                    return (Stage::Walk(place, shared), true);
-                }
+            } else if let Some(full) = self.take(targets, remnant.run, &[remnant], None) {
+                return (Stage::Walk(place, shared), Some(full));
             }
         }
-        (Stage::Spans(shared.into_spans(table)), false)
+        (Stage::Spans(shared.into_spans(table)), None)
     }
 
-    fn take_spans(&mut self, table: &Table, mut spans: Vec<Span>) -> Stage {
+    /// After the last span, returns the remaining batches one by one.
+    fn take_spans(&mut self, targets: &mut Targets<'_>, mut spans: Vec<Span>) -> (Stage, Option<Batch>) {
         while let Some(Span { run, references, fill }) = spans.last() {
-            if let Some(record) = self.fill_unless_copied(table, run.chunk).and(table.readable(run.chunk)) {
-                let source = Source { record: &record, fill: *fill, file_bytes: file_bytes(table, &references[0]) };
-                if !self.batch.push(*run, references, &source) {
-                    return Stage::Spans(spans);
-                }
+            if let Some(full) = self.take(targets, *run, references, Some(*fill)) {
+                return (Stage::Spans(spans), Some(full));
             }
             spans.pop();
         }
-        Stage::Done
+        let batch = self.batches.pop_first().map(|(_, batch)| batch);
+        (if self.batches.is_empty() { Stage::Done } else { Stage::Spans(spans) }, batch)
+    }
+
+    /// Adds a run to the batch of its target, unless it stays. Returns that batch instead if it is full. `distinct`: the fill of a shared chunk.
+    fn take(
+        &mut self,
+        targets: &mut Targets<'_>,
+        run: Run,
+        references: &[Remnant],
+        distinct: Option<Fill>,
+    ) -> Option<Batch> {
+        let table = targets.table;
+        let (fill, record) = (self.fill_unless_copied(table, run.chunk)?, table.readable(run.chunk)?);
+        let target = match self.conversion {
+            Some((layout, _)) => {
+                let hottest = references.iter().map(|reference| targets.demand(reference.inode)).min()?;
+                targets.destination(hottest, &record).filter(|target| target.layout == layout)?
+            }
+            None => form_of(table, &record),
+        };
+        let source =
+            Source { record: &record, fill: distinct.unwrap_or(fill), file_bytes: file_bytes(table, &references[0]) };
+        let batch = self.batches.entry(target).or_insert_with(|| Batch::new(self.purpose, target));
+        if batch.push(run, references, &source) { None } else { self.batches.remove(&target) }
     }
 
     fn wants(&self, table: &Table, remnant: &Remnant) -> bool {
@@ -140,8 +188,7 @@ impl Gatherer {
                 && splits::is_movable(table, remnant)
                 && !self.shared.contains(&remnant.run.chunk)
         };
-        self.chunks.contains_key(&remnant.run.chunk)
-            && if self.is_ordering() { is_split() } else { table.is_settled(remnant.inode) }
+        self.takes(remnant.run.chunk) && if self.is_ordering() { is_split() } else { table.is_settled(remnant.inode) }
     }
 
     /// A chunk whose live bytes have grown has references that this pass may not know. It is left to the next one.

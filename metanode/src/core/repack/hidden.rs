@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// Extents looked at in one round.
 const LOOKS_MAX: usize = 65_536;
 /// The pause after a census is at least this many times its duration.
-const PAUSE_FACTOR: u64 = 4;
+pub(super) const PAUSE_FACTOR: u64 = 4;
 
 /// A fill with at most so many live bytes.
 pub(super) fn capped(fill: Fill, live_bytes: u64) -> Fill {
@@ -26,8 +26,8 @@ pub(super) fn capped(fill: Fill, live_bytes: u64) -> Fill {
 pub(super) struct HiddenWaste {
     /// Of chunks that are shared and sparse. A copy adds no distinct byte, so an old value is an upper bound.
     distinct_bytes: BTreeMap<ChunkId, u64>,
-    /// By how much the table overstates the live bytes of these chunks.
-    excess_bytes: u64,
+    /// By how much the table overstates the live and needed bytes of these chunks, by layout.
+    excess: BTreeMap<u32, Fill>,
     /// The running census, and when it began.
     census: Option<(Census, u64)>,
     /// The table's time when the last census began.
@@ -67,11 +67,17 @@ impl HiddenWaste {
 
     /// Updates the total, and forgets the chunks that hide nothing any more.
     pub(super) fn recount(&mut self, table: &Table) {
-        self.excess_bytes = 0;
+        self.excess.clear();
         self.distinct_bytes.retain(|chunk, distinct_bytes| {
             let (Some(fill), Some(record)) = (table.fill(*chunk), table.chunk_record(*chunk)) else { return false };
             // The table's total counts no chunk for more than its length.
-            self.excess_bytes += fill.live_bytes.min(record.length_bytes.into()).saturating_sub(*distinct_bytes);
+            let counted = capped(fill, record.plain_bytes().into());
+            let (distinct, excess) = (
+                capped(counted, *distinct_bytes),
+                self.excess.entry(table.layout_of(record.group.into())).or_default(),
+            );
+            excess.live_bytes += counted.live_bytes - distinct.live_bytes;
+            excess.needed_bytes += counted.needed_bytes - distinct.needed_bytes;
             fill.live_bytes > *distinct_bytes
         });
     }
@@ -80,7 +86,8 @@ impl HiddenWaste {
         self.distinct_bytes.get(&chunk).map_or(fill, |bytes| capped(fill, *bytes))
     }
 
-    pub(super) fn correct_whole(&self, whole: Fill) -> Fill {
-        capped(whole, whole.live_bytes.saturating_sub(self.excess_bytes))
+    /// The fill of a layout, with shared bytes counted once.
+    pub(super) fn fill_in(&self, table: &Table, layout: u32) -> Fill {
+        table.fill_in(layout).combine(self.excess.get(&layout).copied().unwrap_or_default(), u64::saturating_sub)
     }
 }

@@ -1,38 +1,78 @@
 //! The order to make a new chunk: where its shards go, and what its datanode is told.
 
-use super::batch::{Batch, Part};
+use super::batch::{Batch, Part, Purpose};
 use crate::core::heal::Question;
 use crate::core::rebuild::{nodes, sources};
 use crate::core::sweep::issued;
 use crate::core::view::View;
 use crate::table::{Health, Table};
+use bytes::Bytes;
 use holdfast_chunk::header;
+use holdfast_common::limits::SOURCES_MAX;
 use holdfast_common::proof::{Claim, ClusterSecret, NonceKey};
 use holdfast_common::{ChunkId, DiskId, Incarnation, NodeId, Nonce};
 use holdfast_erasure::{CodeMode, Geometry, Stripe, choose_stripe};
-use holdfast_proto::data::{LostShard, RepackRequest, RepackedPart, ShardSource};
+use holdfast_proto::data::{Cut, LostShard, RepackRequest, RepackedPart, Rewrite, ShardSource, SourceChunk};
 use holdfast_proto::meta::{BlockGroup, ChunkRecord, GroupSlot, GroupState};
+use holdfast_proto::storage::Secret;
+use prost::Message;
 
-/// Block group and stripe for a new chunk: on disks that have room for clients' data, or, where there are too few of them, on others as well.
-/// `None` if no group can take it.
-pub(super) fn place(chunk: ChunkId, length_bytes: u32, view: &impl View) -> Option<(BlockGroup, Stripe)> {
-    let (mode, mut groups) = view.table(|table| Some((mode_of(table)?, table.groups())))?;
-    groups.retain(|group| group.state == i32::from(GroupState::GroupOpen));
-    let stripe = [false, true].into_iter().find_map(|also_full| {
-        choose_stripe(mode, chunk, length_bytes, groups.len(), |group| usable(&groups[group], also_full, view))
-    })?;
-    Some((groups.swap_remove(stripe.group), stripe))
+/// Most bytes of a request without the nodes' addresses. A frame's header holds 1 MiB.
+const REQUEST_BYTES_MAX: usize = 896 << 10;
+
+/// The disks for a new chunk.
+pub(super) struct Placement {
+    mode: CodeMode,
+    group: BlockGroup,
+    usable: Vec<u8>,
+    /// If the data is stored as it is.
+    stripe: Stripe,
 }
 
-fn mode_of(table: &Table) -> Option<CodeMode> {
-    let configuration = table.configuration()?;
-    CodeMode::new(configuration.data_shards.into(), configuration.parity_shards.into()).ok()
+impl Placement {
+    /// The stripe for so many encoded bytes.
+    pub(super) fn geometry(&self, length_bytes: u32) -> Geometry {
+        Geometry::new(self.mode, length_bytes, self.usable.len()).unwrap_or(self.stripe.geometry)
+    }
 }
 
-/// Whether a stripe is as it would be with all disks in service. A narrower one takes more room.
-pub(super) fn is_widest(stripe: &Stripe, length_bytes: u32, view: &impl View) -> bool {
-    let widest = view.table(mode_of).and_then(|mode| Geometry::new(mode, length_bytes, mode.width()));
-    widest.is_some_and(|widest| widest.data_shards() == stripe.geometry.data_shards())
+/// Whether the leader can have the volume's chunks decoded and encoded.
+pub(super) fn has_key(view: &impl View) -> bool {
+    !view.table(|table| table.storage().is_encrypted) || view.known(|known| known.volume_key(view.volume()).is_some())
+}
+
+/// Block group and stripe for a new chunk, always with full parity; `None` if no group can take it. Except for a conversion, disks that are
+/// full for clients are used where there are too few others.
+pub(super) fn place(
+    chunk: ChunkId,
+    layout: u32,
+    length_bytes: u32,
+    purpose: Purpose,
+    view: &impl View,
+) -> Option<Placement> {
+    let (mode, mut groups) =
+        view.table(|table| Some((holdfast_chunk::mode(table.storage().layout(layout)?)?, table.groups())))?;
+    groups.retain(|group| group.state == i32::from(GroupState::GroupOpen) && group.layout == layout);
+    let (stripe, also_full) =
+        [false].into_iter().chain((!purpose.converts()).then_some(true)).find_map(|also_full| {
+            let stripe =
+                choose_stripe(mode, chunk, length_bytes, groups.len(), |group| usable(&groups[group], also_full, view));
+            Some((stripe?, also_full))
+        })?;
+    // A narrower stripe takes more space.
+    let widest = Geometry::new(mode, length_bytes, mode.width())?.data_shards();
+    let narrowest = match purpose {
+        Purpose::Reclaim | Purpose::Spill => 1,
+        Purpose::Protect => widest.div_ceil(2),
+        Purpose::Defragment | Purpose::Convert => widest,
+    };
+    let group = groups.swap_remove(stripe.group);
+    (stripe.geometry.data_shards() >= narrowest).then(|| Placement {
+        mode,
+        usable: usable(&group, also_full, view),
+        group,
+        stripe,
+    })
 }
 
 /// Slots of a block group whose disks serve, and stay.
@@ -47,52 +87,103 @@ fn usable(group: &BlockGroup, also_full: bool, view: &impl View) -> Vec<u8> {
     (0u8..).zip(&group.slots).filter(is_usable).map(|(index, _)| index).collect()
 }
 
-/// The order to make a batch's chunk, to the node of its first shard, and the chunk's record.
+/// The order to make a batch's chunk, to the node of its first shard, and the chunk's record unless that node chooses it.
+/// `None` without the volume's key.
 pub(super) fn request(
     chunk: ChunkId,
     batch: &Batch,
-    (group, stripe): (&BlockGroup, &Stripe),
+    Placement { group, usable, stripe, .. }: &Placement,
     urgent: bool,
     view: &impl View,
     secret: &ClusterSecret,
-) -> Option<(ChunkRecord, Question)> {
-    let volume = view.volume();
-    let record = ChunkRecord {
+) -> Option<(Option<ChunkRecord>, Question)> {
+    let (volume, table) = (view.volume(), view.table(Table::clone));
+    let nonce = NonceKey::derive(&secret.0).nonce(chunk, view.stamp_ns().cast_unsigned());
+    let mut record = ChunkRecord {
         chunk: chunk.0,
-        nonce: NonceKey::derive(&secret.0).nonce(chunk, view.stamp_ns().cast_unsigned()).0,
+        nonce: nonce.0,
         group: group.group,
         epoch: group.epoch,
-        length_bytes: batch.length_bytes,
-        data_shards: stripe.geometry.data_shards().into(),
-        parity_shards: stripe.geometry.parity_shards().into(),
-        slots: stripe.slots.clone().into(),
-        shard_length_bytes: stripe.geometry.shard_length_bytes(),
-        inline: None,
+        ..ChunkRecord::default()
     };
-    let member = |(shard, slot): (u32, &u8)| {
-        let slot = group.slots.get(usize::from(*slot))?;
-        Some(ShardSource { shard, disk: slot.disk, node: slot.node })
+    let proof = Some(issued(volume, secret.prove(volume, Incarnation::FIRST, Claim::Repack(chunk, nonce))));
+    let mut request =
+        RepackRequest { proof, urgent, inline_parts: batch.inline_parts.clone(), ..RepackRequest::default() };
+    let member = |(shard, slot): (u8, &u8)| {
+        let GroupSlot { disk, node, .. } = group.slots[usize::from(*slot)];
+        ShardSource { shard: shard.into(), disk, node }
     };
-    let members: Vec<ShardSource> = (0..).zip(&stripe.slots).filter_map(member).collect();
-    let node = NodeId(members.first()?.node);
-    let parts = view.table(|table| {
-        let part = |part: &Part| {
-            let (record, shard) = (batch.chunks.get(&part.chunk)?, usize::from(part.shard));
-            let lost = LostShard {
-                header: Some(header(volume, record, shard)),
-                sources: sources(table, view, record, shard, None),
-                offset: part.offset,
-                length_bytes: part.length_bytes,
-            };
-            Some(RepackedPart { shard: Some(lost), cuts: part.cuts.clone() })
-        };
-        batch.parts.iter().filter_map(part).collect::<Vec<_>>()
-    });
-    let read = parts.iter().filter_map(|part| part.shard.as_ref()).flat_map(|lost| &lost.sources);
-    let nodes = nodes(read.chain(&members), view);
-    let mac = secret.prove(volume, Incarnation::FIRST, Claim::Repack(chunk, Nonce(record.nonce)));
-    let header = Some(header(volume, &record, 0));
-    let (proof, inline_parts) = (Some(issued(volume, mac)), batch.inline_parts.clone());
-    let request = RepackRequest { header, members, parts, nodes, proof, urgent, inline_parts };
-    Some((record, Question::Repack(node, request)))
+    if table.storage().version > 0 || batch.chunks.values().any(|(record, _)| record.encoding.is_some()) {
+        request.members = usable.iter().copied().zip(usable).map(member).collect();
+        request.rewrite = Some(Box::new(rewrite(&table, view, batch, (chunk, nonce))?));
+    } else {
+        request.members = (0..).zip(&stripe.slots).map(member).collect();
+        request.parts = batch.parts.iter().map(|part| stored_part(&table, view, batch, part)).collect();
+        record.data_shards = stripe.geometry.data_shards().into();
+        record.parity_shards = stripe.geometry.parity_shards().into();
+        record.shard_length_bytes = stripe.geometry.shard_length_bytes();
+        (record.length_bytes, record.slots) = (batch.length_bytes, stripe.slots.clone().into());
+    }
+    request.header = Some(header(volume, &record, 0));
+    // A batch allows for one source for each shard. Slots that are being healed have more, the least likely last.
+    for count in (1..SOURCES_MAX).rev().step_by(4) {
+        if request.encoded_len() <= REQUEST_BYTES_MAX {
+            break;
+        }
+        source_lists(&mut request).for_each(|list| list.truncate(count));
+    }
+    let members = request.members.clone();
+    request.nodes = nodes(source_lists(&mut request).flat_map(|list| &*list).chain(&members), view);
+    let node = NodeId(member((0, stripe.slots.first()?)).node);
+    Some((request.rewrite.is_none().then_some(record), Question::Repack(node, request)))
+}
+
+fn source_lists(request: &mut RepackRequest) -> impl Iterator<Item = &mut Vec<ShardSource>> {
+    let of_parts = request.parts.iter_mut().filter_map(|part| Some(&mut part.shard.as_mut()?.sources));
+    of_parts.chain(request.rewrite.iter_mut().flat_map(|rewrite| &mut rewrite.chunks).map(|chunk| &mut chunk.sources))
+}
+
+fn stored_part(table: &Table, view: &impl View, batch: &Batch, part: &Part) -> RepackedPart {
+    let ((record, _), shard) = (&batch.chunks[&part.chunk], usize::from(part.shard));
+    let lost = LostShard {
+        header: Some(header(view.volume(), record, shard)),
+        sources: sources(table, view, record, shard, None),
+        offset: part.offset,
+        length_bytes: part.length_bytes,
+    };
+    RepackedPart { shard: Some(lost), cuts: part.cuts.clone() }
+}
+
+fn rewrite(table: &Table, view: &impl View, batch: &Batch, (chunk, nonce): (ChunkId, Nonce)) -> Option<Rewrite> {
+    let mut rewrite = Rewrite {
+        chunks: batch.chunks.values().map(|(record, cuts)| source_chunk(table, view, record, cuts.clone())).collect(),
+        plain_bytes: batch.length_bytes,
+        layout: table.storage().layout(batch.target.layout).cloned(),
+        compression: batch.target.compression.into(),
+        ..Rewrite::default()
+    };
+    if table.storage().is_encrypted {
+        // The id is unique in the volume, and the nonce is unpredictable.
+        rewrite.salt = Bytes::copy_from_slice([chunk.0, nonce.0].map(u64::to_le_bytes).as_flattened());
+        rewrite.key = Some(chunk_key(view, &rewrite.salt)?);
+    }
+    Some(rewrite)
+}
+
+fn chunk_key(view: &impl View, salt: &[u8]) -> Option<Secret> {
+    Some(view.known(|known| known.volume_key(view.volume()))?.chunk_key(salt).into_secret())
+}
+
+/// All that a datanode needs to read and decode ranges of a chunk.
+fn source_chunk(table: &Table, view: &impl View, record: &ChunkRecord, cuts: Vec<Cut>) -> SourceChunk {
+    let (sources, encoding) = (sources(table, view, record, 0, None), record.encoding.as_deref());
+    let serves = |source: &&ShardSource| view.known(|known| known.is_well(NodeId(source.node), DiskId(source.disk)));
+    SourceChunk {
+        header: Some(header(view.volume(), record, 0)),
+        encoding: encoding.cloned(),
+        key: encoding.filter(|it| !it.salt.is_empty()).and_then(|it| chunk_key(view, &it.salt)),
+        serving_count: sources.iter().take_while(serves).map(|_| 1).sum(),
+        sources,
+        cuts,
+    }
 }

@@ -4,6 +4,7 @@
 //! running out of space is no failure: it begins a *recovery*, in which passes follow each other at once, and resume as soon as space is back.
 
 use crate::core::patience::Patience;
+use crate::core::view::View;
 use crate::table::Fill;
 use holdfast_common::Pauses;
 use holdfast_common::limits::CHUNK_BYTES_MAX;
@@ -40,6 +41,12 @@ pub(super) struct Pacing {
     lowest: Option<(u64, u64)>,
 }
 
+/// Bytes of data that clients can still write in a layout.
+pub(super) fn left_bytes(view: &impl View, layout: u32) -> u64 {
+    view.known(|known| known.available_in(view.volume(), layout))
+        .unwrap_or_else(|| view.table(|table| view.on_disks_bytes(table)))
+}
+
 /// Bytes of shards that a pass may write. `left_bytes` is what clients can still write.
 pub(super) fn room_bytes(whole: &Fill, left_bytes: u64) -> u64 {
     (left_bytes / 2).max((whole.stored_bytes / RESERVE_PART).clamp(*RESERVE_BYTES.start(), *RESERVE_BYTES.end()))
@@ -53,6 +60,11 @@ pub(super) fn is_full(left_bytes: u64) -> bool {
 impl Pacing {
     pub(super) fn is_recovering(&self) -> bool {
         self.is_recovering
+    }
+
+    /// Whether it waits after a pass that failed.
+    pub(super) fn is_paused(&self) -> bool {
+        self.lowest.is_some()
     }
 
     /// Ends a pause if another attempt may do better: much more is sparse now, or space has come back. True if it did.

@@ -6,7 +6,7 @@ use holdfast_common::ChunkId;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Most references that one pass keeps in memory, 32 bytes each.
+/// Most references that one pass keeps in memory, 32 bytes each, besides those of one chunk.
 const REFERENCES_MAX: usize = if cfg!(test) { 1 << 13 } else { 1 << 18 };
 
 /// The union of references that overlap.
@@ -23,17 +23,20 @@ pub(super) struct Span {
 pub(super) struct References {
     by_chunk: BTreeMap<ChunkId, Vec<Remnant>>,
     count: usize,
+    /// The first chunk that exceeded the limit. It is exempt, so that every chunk can be moved by some pass.
+    exempt: Option<ChunkId>,
 }
 
 impl References {
     /// False if there are too many. All references to that chunk are dropped then.
     pub(super) fn add(&mut self, remnant: Remnant) -> bool {
-        if self.count == REFERENCES_MAX {
-            self.count -= self.by_chunk.remove(&remnant.run.chunk).map_or(0, |dropped| dropped.len());
+        let chunk = remnant.run.chunk;
+        if self.count == REFERENCES_MAX && *self.exempt.get_or_insert(chunk) != chunk {
+            self.count -= self.by_chunk.remove(&chunk).map_or(0, |dropped| dropped.len());
             return false;
         }
-        self.by_chunk.entry(remnant.run.chunk).or_default().push(remnant);
-        self.count += 1;
+        self.by_chunk.entry(chunk).or_default().push(remnant);
+        self.count += usize::from(self.exempt != Some(chunk));
         true
     }
 

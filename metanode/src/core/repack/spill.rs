@@ -1,15 +1,16 @@
 //! Decides when inline chunks leave the table for the datanodes, and gathers them into batches (decision 31).
 
 use super::ROUND_INTERVAL_MS;
-use super::batch::{Batch, INLINE_BATCH_BYTES, file_bytes};
+use super::batch::{Batch, INLINE_BATCH_BYTES, Purpose, file_bytes};
 use crate::core::view::View;
 use crate::table::{Remnant, Table};
+use holdfast_proto::classes::Target;
 
 /// Spilling in one term.
 #[derive(Debug, Default)]
 pub(super) struct Spill {
     /// Extents that this turn has not gathered yet, the next one last.
-    left: Vec<Remnant>,
+    left: Vec<(Target, Remnant)>,
     /// Time since which inline chunks wait for a turn.
     waiting_since_ms: Option<u64>,
     next_turn_ms: u64,
@@ -31,7 +32,10 @@ impl Spill {
         let begins = (is_much || now_ms >= since_ms + delay_ms) && self.left.is_empty() && now_ms >= self.next_turn_ms;
         if begins {
             // A frozen copy: nobody waits while it is read.
-            let mut left = view.table(Table::clone).inline_remnants();
+            let table = view.table(Table::clone);
+            let target = |inode| table.storage().target(table.get_attr(inode).map_or(0, |attr| attr.flags), 0);
+            let mut left: Vec<_> = table.inline_remnants().into_iter().map(|it| (target(it.inode), it)).collect();
+            left.sort_by_key(|(target, _)| *target);
             left.reverse();
             *self = Self { left, next_turn_ms: now_ms + ROUND_INTERVAL_MS / 2, ..Self::default() };
         }
@@ -41,8 +45,10 @@ impl Spill {
     /// The next batch of this turn.
     pub(super) fn next_batch(&mut self, view: &impl View) -> Option<Batch> {
         self.left.last()?;
-        let (table, mut batch) = (view.table(Table::clone), Batch::default());
-        while let Some(remnant) = self.left.last() {
+        let (table, mut batch) = (view.table(Table::clone), Batch::new(Purpose::Spill, Target::default()));
+        while let Some((target, remnant)) = self.left.last().filter(|it| batch.moves.is_empty() || it.0 == batch.target)
+        {
+            batch.target = *target;
             // One that is gone was overwritten meanwhile.
             let inline = table.inline_of(remnant.run.chunk);
             if inline.is_some_and(|inline| !batch.push_inline(remnant, inline, file_bytes(&table, remnant))) {
@@ -50,7 +56,13 @@ impl Spill {
             }
             self.left.pop();
         }
-        Some(batch).filter(Batch::is_spill)
+        Some(batch).filter(|batch| !batch.moves.is_empty())
+    }
+
+    /// No disks can take this target now. Its data stays inline, and holds up no other.
+    pub(super) fn skip(&mut self, target: Target) {
+        self.left.retain(|(other, _)| *other != target);
+        self.has_failed = true;
     }
 
     /// A batch has failed, and so would the next ones. Another turn finds what is left.

@@ -43,7 +43,8 @@ impl Aims {
 
     /// `whole` is the room of all chunks; `left_bytes` what the disks can take of clients still.
     pub(super) fn of(whole: &Fill, left_bytes: u64) -> Self {
-        if left_bytes < whole.live_bytes / TIGHT_PART { Self::TIGHT } else { Self::ROOMY }
+        // Compressed data can need less than its length.
+        if left_bytes < whole.live_bytes.min(whole.needed_bytes) / TIGHT_PART { Self::TIGHT } else { Self::ROOMY }
     }
 
     pub(super) fn is_sparse(self, chunk: &Fill) -> bool {
@@ -87,9 +88,15 @@ impl Survey {
         self.emptiest.iter().map(|sparse| sparse.needed_bytes).sum()
     }
 
-    /// Looks at the next chunks, without those from `young` on. `correct` discounts shared bytes. True at the end.
-    pub(super) fn step(&mut self, table: &Table, young: ChunkId, correct: impl Fn(ChunkId, Fill) -> Fill) -> bool {
-        for (looks, (chunk, fill)) in table.fills(self.after).enumerate() {
+    /// Looks at the next chunks of a layout, without those from `young` on. `correct` discounts shared bytes, or excludes the chunk. True at the end.
+    pub(super) fn step(
+        &mut self,
+        table: &Table,
+        layout: u32,
+        young: ChunkId,
+        correct: impl Fn(ChunkId, Fill) -> Option<Fill>,
+    ) -> bool {
+        for (looks, (chunk, (its_layout, fill))) in table.fills_with_layouts(self.after).enumerate() {
             if chunk >= young {
                 return true;
             }
@@ -97,7 +104,11 @@ impl Survey {
                 return false;
             }
             self.after = chunk;
-            self.note(chunk, correct(chunk, fill));
+            if its_layout == layout
+                && let Some(fill) = correct(chunk, fill)
+            {
+                self.note(chunk, fill);
+            }
         }
         true
     }

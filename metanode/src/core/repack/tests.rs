@@ -1,17 +1,21 @@
 //! The repacker's decisions, on a table of two groups whose members are the disks 11 to 16 of the nodes 101 to 106.
 
+mod convert;
 mod sharing;
 mod space;
 mod spill;
 
+use super::splits::Orderer;
+use super::survey::{Aims, Survey};
 use super::*;
 use crate::core::testing::{Rig, VOLUME, commit_of, create};
 use crate::table::FEATURE_LEVEL;
 use holdfast_common::proof::Claim;
 use holdfast_common::{FileOffset, Incarnation, Nonce};
 use holdfast_proto::control::{Endpoint, HeartbeatResponse};
-use holdfast_proto::data::RepackRequest;
+use holdfast_proto::data::{RepackRequest, RepackResponse};
 use holdfast_proto::meta::{CopyRange, Extent, RaiseFeatureLevel, ReserveChunks, SetAttr};
+use std::collections::BTreeSet;
 
 const SECRET: ClusterSecret = ClusterSecret([3; 32]);
 
@@ -37,7 +41,10 @@ fn done(_: &RepackRequest) -> Option<RepackResponse> {
 
 impl World {
     fn new() -> Self {
-        let mut rig = Rig::configured();
+        Self::on(Rig::configured())
+    }
+
+    fn on(mut rig: Rig) -> Self {
         rig.apply_own(Op::RaiseFeatureLevel(RaiseFeatureLevel { level: FEATURE_LEVEL }));
         rig.known.learn(&Self::heard(), 0);
         let session = rig.open_session(b"a");
@@ -144,7 +151,8 @@ impl World {
         let header = request.header.as_ref().unwrap();
         let claim = Claim::Repack(chunk, Nonce(header.nonce));
         assert!(SECRET.verify(VOLUME, Incarnation(1), claim, &request.proof.as_ref().unwrap().mac));
-        assert_eq!((header.chunk, request.members[0].node), (chunk.0, node.0));
+        let workers = if request.rewrite.is_some() { &request.members[..] } else { &request.members[..1] };
+        assert!(header.chunk == chunk.0 && workers.iter().any(|member| member.node == node.0));
         let named: BTreeSet<u64> = request.nodes.iter().map(|node| node.node).collect();
         let lost = || request.parts.iter().filter_map(|part| part.shard.as_ref());
         assert!(
@@ -186,7 +194,7 @@ fn young_chunks_are_counted_and_not_chosen() {
     assert!(Aims::ROOMY.is_urgent(&whole));
     let chosen = |young| {
         let mut survey = Survey::new(Aims::ROOMY);
-        assert!(survey.step(table, young, |_, fill| fill));
+        assert!(survey.step(table, 0, young, |_, fill| Some(fill)));
         survey.choose(&whole, u64::MAX, 0)
     };
     assert!(chosen(first).is_empty());

@@ -9,7 +9,7 @@ use holdfast_proto::volume::manage::Change;
 
 impl World {
     /// Copies a range of the file to the start of a new one.
-    fn copy(&mut self, range: Range<u64>) -> u64 {
+    pub(super) fn copy(&mut self, range: Range<u64>) -> u64 {
         let Op::Create(mut new) = create(b"", false) else { unreachable!() };
         new.name = self.rig.table.stat_fs().inodes.to_string().into();
         let inode = self.rig.mutate(self.session, Op::Create(new)).attr.unwrap().inode;
@@ -26,12 +26,12 @@ impl World {
         }
     }
 
-    fn extents(&self, inode: u64) -> Vec<Extent> {
+    pub(super) fn extents(&self, inode: u64) -> Vec<Extent> {
         self.rig.table.read_map(inode.into(), FileOffset(0), u64::MAX, 0).unwrap().1.extents
     }
 
     /// Runs until it is idle, and returns the length of all live chunks.
-    fn settle(&mut self) -> u32 {
+    pub(super) fn settle(&mut self) -> u32 {
         self.run(900_000);
         assert!(self.repacker.is_idle(&self.rig.view()));
         let table = &self.rig.table;

@@ -37,7 +37,7 @@ impl World {
         self.rig.known.learn(&HeartbeatResponse { tables, ..Self::heard() }, 0);
     }
 
-    fn change_hold(&mut self, change: Change) {
+    pub(super) fn change_hold(&mut self, change: Change) {
         let op = Op::ChangeHold(ChangeHold { hold: 1, change: Some(change) });
         assert_eq!(self.rig.mutate(0, op).code(), Code::Ok);
     }

@@ -7,12 +7,12 @@ use holdfast_proto::meta::{Commit, FileCommit, Inline, ReadMap, ReadRequest, rea
 
 const PAGE: u64 = 4096;
 
-fn taken(request: &RepackRequest) -> Option<RepackResponse> {
+pub(super) fn taken(request: &RepackRequest) -> Option<RepackResponse> {
     Some(RepackResponse { inline_count: request.inline_parts.len() as u64, ..RepackResponse::default() })
 }
 
 /// A page inline, filled with a byte.
-fn write(world: &mut World, page: u64, byte: u8) {
+pub(super) fn write(world: &mut World, page: u64, byte: u8) {
     let file = FileCommit {
         inode: world.inode,
         extents: vec![Extent { file_offset: page * PAGE, length_bytes: PAGE, ..Extent::default() }],

@@ -1,0 +1,80 @@
+//! A walk over all extents that finds the data which is not in its target. It judges overlapping references together, as a pass moves them.
+
+use super::census::{Census, Coverage};
+use super::survey::CHUNKS_MAX;
+use super::targets::{Demand, Targets, is_exposed};
+use crate::table::Table;
+use holdfast_common::ChunkId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Extents looked at in one round.
+const LOOKS_MAX: usize = 65_536;
+
+/// Chunks that the same causes hold back. Each kind has its own queue, so that it crowds out no other. Exposed data comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Route {
+    pub(super) has_full_parity: bool,
+    /// An export hold will retain the old chunks.
+    pub(super) is_held: bool,
+    /// The destination.
+    pub(super) layout: u32,
+}
+
+/// Data to be converted, in bytes before encoding.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    /// Up to [`CHUNKS_MAX`] each, in the order of files.
+    pub(super) queues: BTreeMap<Route, Vec<(ChunkId, u64)>>,
+    /// Also of the chunks that no queue has.
+    pub(super) pending_bytes: u64,
+    pub(super) exposed_bytes: u64,
+    /// When more data becomes due by its age.
+    pub(super) due_ns: Option<i64>,
+}
+
+impl Backlog {
+    /// Looks at the next extents. `skipped` chunks are only counted. True at the end.
+    pub(super) fn step(
+        &mut self,
+        census: &mut Census<Demand>,
+        table: &Table,
+        now_ns: i64,
+        skipped: &BTreeSet<ChunkId>,
+    ) -> bool {
+        let [mut of_files, of_chunks] = [(); 2].map(|()| Targets::new(table, now_ns));
+        of_files.due_ns = self.due_ns;
+        let has_ended = census.walk(
+            table,
+            LOOKS_MAX,
+            |remnant| Some(of_files.demand(remnant.inode)),
+            |chunk, coverage| self.note(table, &of_chunks, (chunk, coverage), skipped.contains(&chunk)),
+        );
+        self.due_ns = of_files.due_ns;
+        has_ended
+    }
+
+    fn note(
+        &mut self,
+        table: &Table,
+        targets: &Targets<'_>,
+        (chunk, coverage): (ChunkId, &Coverage<Demand>),
+        is_skipped: bool,
+    ) {
+        let Some(record) = table.readable(chunk) else { return };
+        let mut by_layout = BTreeMap::<u32, u64>::new();
+        for (range, demand) in &coverage.ranges {
+            if let Some(target) = targets.destination(*demand, &record) {
+                *by_layout.entry(target.layout).or_default() += range.len() as u64;
+            }
+        }
+        for (layout, bytes) in by_layout {
+            let route =
+                Route { has_full_parity: !is_exposed(table, &record), is_held: chunk < table.held_below(), layout };
+            self.pending_bytes += bytes;
+            self.exposed_bytes += if route.has_full_parity { 0 } else { bytes };
+            if !is_skipped && self.queues.get(&route).is_none_or(|queue| queue.len() < CHUNKS_MAX) {
+                self.queues.entry(route).or_default().push((chunk, bytes));
+            }
+        }
+    }
+}

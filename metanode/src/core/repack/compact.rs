@@ -1,0 +1,175 @@
+//! Passes that keep the layout and compression of their data: over sparse chunks and, if there are none, over split files. One runs at a time.
+
+use super::URGENT_PART;
+use super::batch::Batch;
+use super::convert::Converter;
+use super::gather::Gatherer;
+use super::hidden::HiddenWaste;
+use super::pacing::{self, Outcome};
+use super::reclaim::{Choice, Reclaimer, Space};
+use super::splits::Orderer;
+use crate::core::patience::Patience;
+use crate::core::view::View;
+use crate::table::Table;
+use holdfast_common::ChunkId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A walk over the extents, to gather those of some chunks.
+#[derive(Debug, Default)]
+pub(super) struct Pass {
+    pub(super) gatherer: Gatherer,
+    /// Space that it found it could not give back.
+    pub(super) stuck_bytes: u64,
+    pub(super) urgent: bool,
+    pub(super) repacked_count: u64,
+    pub(super) is_out_of_space: bool,
+    pub(super) unreadable: BTreeSet<ChunkId>,
+    /// There are more sparse chunks than it has room for.
+    is_partial: bool,
+}
+
+/// Compaction in one term.
+#[derive(Debug, Default)]
+pub(super) struct Compactor {
+    reclaimers: BTreeMap<u32, Reclaimer>,
+    /// Of the last pass over sparse chunks.
+    layout: u32,
+    hidden: HiddenWaste,
+    orderer: Orderer,
+    pub(super) pass: Option<Pass>,
+    /// The gatherer's work in this round.
+    pub(super) looks: usize,
+    /// The count of changes of nodes and disks.
+    news: u64,
+    patience: Patience,
+}
+
+impl Compactor {
+    pub(super) fn new(patience: Patience) -> Self {
+        Self { orderer: Orderer::new(patience.split_extents_min), patience, ..Self::default() }
+    }
+
+    pub(super) fn is_idle(&self, table: &Table) -> bool {
+        let is_surveyed = self.reclaimers.values().all(|reclaimer| reclaimer.is_idle(table));
+        self.pass.is_none()
+            && self.orderer.is_idle()
+            && is_surveyed
+            && (table.live_count() == 0 || self.hidden.is_current(table))
+    }
+
+    /// Goes on with the surveys; at the end of one a pass may begin.
+    pub(super) fn look(&mut self, view: &impl View, converter: &Converter) {
+        self.follow_layouts(view, converter.is_held_back());
+        if self.pass.is_none() && self.hidden.measure(view, self.patience.raise_interval_ms / URGENT_PART) {
+            self.reclaimers.values_mut().for_each(Reclaimer::look_again);
+        }
+        let begins = |it: &Reclaimer| !it.is_surveying() && view.now_ms() >= it.pacing.next_survey_ms;
+        if self.pass.is_none() && self.reclaimers.values().any(begins) {
+            self.hidden.recount(&view.table(Table::clone));
+        }
+        let space = |&layout: &u32| Space {
+            layout,
+            whole: view.table(|table| self.hidden.fill_in(table, layout)),
+            left_bytes: pacing::left_bytes(view, layout),
+        };
+        let mut spaces: Vec<Space> = self.reclaimers.keys().map(space).collect();
+        let largest = spaces.iter().max_by_key(|space| space.whole.live_bytes).map(|space| space.layout);
+        // The layouts take turns.
+        spaces.sort_by_key(|space| space.layout <= self.layout);
+        for space in &spaces {
+            if let Some(young) = self.survey(view, space, converter).filter(|_| largest == Some(space.layout)) {
+                self.orderer.plan(view.now_ms(), young, space.whole.live_bytes, space.left_bytes);
+            }
+        }
+        if !converter.is_running() {
+            self.look_for_splits(view);
+        }
+    }
+
+    /// A layout that no class uses is left to conversion, unless that is held back.
+    fn follow_layouts(&mut self, view: &impl View, is_held_back: bool) {
+        let news = view.known(|known| known.news_of(view.volume()).0);
+        view.table(|table| {
+            let storage = table.storage();
+            for layout in (0..).take(storage.layouts.len()) {
+                let is_current = storage.live_classes().any(|(_, class)| class.layout == layout);
+                if is_current || (is_held_back && table.fill_in(layout).live_bytes > 0) {
+                    self.reclaimers.entry(layout).or_default();
+                } else if self.reclaimers.remove(&layout).is_some() && layout == self.layout {
+                    self.pass.iter_mut().for_each(|pass| pass.gatherer.stop());
+                }
+            }
+            if std::mem::replace(&mut self.news, news) != news && storage.version > 0 {
+                self.reclaimers.values_mut().for_each(Reclaimer::forget_failures);
+            }
+        });
+    }
+
+    /// If a survey ends with nothing to do, returns the first chunk that was too young for it.
+    fn survey(&mut self, view: &impl View, space: &Space, converter: &Converter) -> Option<ChunkId> {
+        let reclaimer = self.reclaimers.get_mut(&space.layout)?;
+        if reclaimer.observe(view, space, &self.patience) {
+            self.orderer.stop();
+            // It wants all that is sparse, and in its own time.
+            if let Some(pass) = self.pass.as_mut().filter(|pass| !pass.urgent || space.layout == self.layout) {
+                pass.gatherer.stop();
+            }
+        }
+        if self.pass.is_some() {
+            return None;
+        }
+        let Choice { chunks, is_partial, young } =
+            reclaimer.step(view, space, &self.hidden, &self.patience, |chunk| converter.takes(chunk))?;
+        let urgent = reclaimer.urgent;
+        if chunks.is_empty() {
+            return (!urgent).then_some(young);
+        }
+        tracing::debug!(volume = %view.volume(), chunks = chunks.len(), urgent, ?space, "repacking begins");
+        let gatherer = Gatherer::new(&view.table(Table::clone), chunks, Vec::new());
+        (self.pass, self.layout) = (Some(Pass { gatherer, urgent, is_partial, ..Pass::default() }), space.layout);
+        None
+    }
+
+    /// Goes on with the look for split files while there is nothing else to do; at its end a pass may begin.
+    fn look_for_splits(&mut self, view: &impl View) {
+        if self.pass.is_some() || self.reclaimers.values().any(Reclaimer::is_surveying) || self.orderer.is_idle() {
+            return;
+        }
+        let table = view.table(Table::clone);
+        if let Some(found) = self.orderer.step(&table).filter(|found| !found.stretches.is_empty()) {
+            self.pass =
+                Some(Pass { gatherer: Gatherer::new(&table, found.chunks, found.stretches), ..Pass::default() });
+        }
+    }
+
+    /// The next full batch, or the last one.
+    pub(super) fn next_batch(&mut self, view: &impl View) -> Option<Batch> {
+        // A frozen copy: nobody waits while it is read.
+        self.pass.as_mut()?.gatherer.next_batch(&view.table(Table::clone), &mut self.looks)
+    }
+
+    pub(super) fn fail(&mut self, count: usize) {
+        self.pass.iter_mut().for_each(|pass| pass.gatherer.fail(count));
+    }
+
+    /// Ends a pass that has nothing more to order. True if the next one is to follow at once.
+    pub(super) fn end_pass(&mut self, view: &impl View) -> bool {
+        let Some(pass) = self.pass.take_if(|pass| pass.gatherer.is_done()) else { return false };
+        let Pass { gatherer, stuck_bytes, repacked_count, is_partial, is_out_of_space, unreadable, .. } = pass;
+        let (volume, chunks, failures) = (view.volume(), gatherer.chunks_count(), gatherer.failures);
+        tracing::info!(%volume, chunks, repacked_count, failures, is_out_of_space, "repack pass finished");
+        if gatherer.is_ordering() {
+            let has_shared = !gatherer.shared.is_empty();
+            // Shared chunks may have crowded out other files, which the next look finds.
+            self.reclaimers.values_mut().filter(|_| has_shared).for_each(Reclaimer::look_again);
+            let excluded = unreadable.into_iter().chain(gatherer.shared);
+            self.orderer.ended(view.now_ms(), excluded, repacked_count == 0 && !has_shared);
+            return false;
+        }
+        self.hidden.recount(&view.table(Table::clone));
+        let Some(reclaimer) = self.reclaimers.get_mut(&self.layout) else { return false };
+        (reclaimer.stuck_bytes, reclaimer.unreadable) = (stuck_bytes, unreadable);
+        let outcome = Outcome { has_repacked: repacked_count > 0, is_out_of_space, is_partial };
+        reclaimer.pacing.ended(view.now_ms(), outcome, &self.patience)
+    }
+}

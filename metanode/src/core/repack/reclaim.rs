@@ -1,0 +1,139 @@
+//! Decides when the sparse chunks of one layout are repacked. Each layout is judged alone: waste that is negligible for the volume can fill a small tier.
+
+use super::URGENT_PART;
+use super::hidden::HiddenWaste;
+use super::pacing::{self, Pacing};
+use super::survey::{Aims, Survey};
+use crate::core::marks::Marks;
+use crate::core::patience::Patience;
+use crate::core::view::View;
+use crate::table::{Fill, Table};
+use holdfast_common::ChunkId;
+use std::collections::BTreeSet;
+
+/// Part of a mark's interval after which another is noted.
+const MARK_PART: u64 = 5;
+/// Part of the floor's interval between two urgent surveys.
+const URGENT_LOOK_PART: u64 = 30;
+
+/// The space of a layout at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Space {
+    pub(super) layout: u32,
+    pub(super) whole: Fill,
+    /// That clients can still write.
+    pub(super) left_bytes: u64,
+}
+
+/// The result of a survey.
+pub(super) struct Choice {
+    pub(super) chunks: Vec<ChunkId>,
+    /// There are more sparse chunks than a pass has room for.
+    pub(super) is_partial: bool,
+    /// The first chunk that was too young.
+    pub(super) young: ChunkId,
+}
+
+/// The surveys of one layout in one term.
+#[derive(Debug, Default)]
+pub(super) struct Reclaimer {
+    /// The next chunk id at moments: chunks below are that old.
+    marks: Marks<ChunkId>,
+    survey: Option<Survey>,
+    /// The table's time at the last survey, and the first chunk that was too young for it: an idle volume is left alone.
+    surveyed: Option<(i64, ChunkId)>,
+    /// The last survey left out held chunks: the table stays awake for the end of their hold.
+    has_deferred: bool,
+    pub(super) pacing: Pacing,
+    pub(super) urgent: bool,
+    /// Space that the last pass could not give back.
+    pub(super) stuck_bytes: u64,
+    /// Chunks of which the last pass could not read something. The next one leaves them out, for their neighbors' sake.
+    pub(super) unreadable: BTreeSet<ChunkId>,
+}
+
+impl Reclaimer {
+    pub(super) fn is_surveying(&self) -> bool {
+        self.survey.is_some()
+    }
+
+    /// Whether all chunks were old enough for the last survey, and nothing came of it.
+    pub(super) fn is_idle(&self, table: &Table) -> bool {
+        let is_same = self.surveyed == Some((table.last_time_ns(), table.next_chunk()));
+        self.survey.is_none() && !self.has_deferred && (is_same || table.live_count() == 0)
+    }
+
+    /// The next survey takes place even if the table is unchanged.
+    pub(super) fn look_again(&mut self) {
+        self.surveyed = None;
+    }
+
+    /// Disks may have returned, so stripes that had to stay narrow may be worth widening now.
+    pub(super) fn forget_failures(&mut self) {
+        if std::mem::take(&mut self.stuck_bytes) > 0 || self.pacing.is_paused() {
+            (self.surveyed, self.pacing.next_survey_ms) = (None, 0);
+        }
+    }
+
+    fn aims(&self, space: &Space) -> Aims {
+        if self.pacing.is_recovering() { Aims::TIGHT } else { Aims::of(&space.whole, space.left_bytes) }
+    }
+
+    /// True if repacking has just become urgent.
+    pub(super) fn observe(&mut self, view: &impl View, space: &Space, patience: &Patience) -> bool {
+        let now_ms = view.now_ms();
+        if self.marks.is_due(now_ms, patience.mark_interval_ms / MARK_PART) {
+            self.marks.note(now_ms, view.table(Table::next_chunk));
+        }
+        if self.pacing.observe(now_ms, &space.whole, space.left_bytes) {
+            self.surveyed = None;
+        }
+        let was_urgent = self.urgent;
+        self.urgent = self.aims(space).is_urgent(&space.whole);
+        if self.urgent && !was_urgent {
+            // The same chunks may be worth it now.
+            (self.pacing.next_survey_ms, self.surveyed) = (now_ms, None);
+        }
+        self.urgent && !was_urgent
+    }
+
+    /// Begins a survey if one is due, and goes on with it. Chunks that are being converted are `taken`.
+    pub(super) fn step(
+        &mut self,
+        view: &impl View,
+        space: &Space,
+        hidden: &HiddenWaste,
+        patience: &Patience,
+        taken: impl Fn(ChunkId) -> bool,
+    ) -> Option<Choice> {
+        let (now_ms, Space { layout, whole, left_bytes }) = (view.now_ms(), *space);
+        if now_ms < self.pacing.next_survey_ms {
+            return None;
+        }
+        let (age_part, pause_part) = if self.urgent { (URGENT_PART, URGENT_LOOK_PART) } else { (1, URGENT_PART) };
+        // Nothing is old yet after an election.
+        let young = *self.marks.ripe(now_ms, patience.request_deadline_ms / age_part)?;
+        // A frozen copy: nobody waits while it is read.
+        let table = view.table(Table::clone);
+        let state = (table.last_time_ns(), young);
+        if self.survey.is_none() && self.surveyed.replace(state) == Some(state) {
+            self.pacing.next_survey_ms = now_ms + patience.raise_interval_ms / URGENT_PART;
+            return None;
+        }
+        let mut survey =
+            self.survey.take().unwrap_or_else(|| Survey::new(self.aims(space)).with_holds(&table, left_bytes));
+        let correct = |chunk, fill| (!taken(chunk)).then(|| hidden.correct(chunk, fill));
+        if whole != Fill::default() && !survey.step(&table, layout, young, correct) {
+            self.survey = Some(survey);
+            return None;
+        }
+        let room_bytes = pacing::room_bytes(&whole, left_bytes);
+        let is_partial = survey.needed_bytes() > room_bytes;
+        self.has_deferred = survey.has_deferred;
+        let mut chunks = survey.choose(&whole, room_bytes, self.stuck_bytes);
+        let unreadable = std::mem::take(&mut self.unreadable);
+        chunks.retain(|chunk| !unreadable.contains(chunk) && !taken(*chunk));
+        self.pacing.surveyed(now_ms + patience.raise_interval_ms / pause_part, !chunks.is_empty(), left_bytes);
+        Some(Choice { chunks, is_partial, young })
+    }
+}

@@ -1,0 +1,102 @@
+//! The layout and compression that extents should have. They depend only on the files that refer to them, never on where they are now,
+//! so rewriting cannot undo itself.
+
+use crate::core::view::View;
+use crate::table::Table;
+use holdfast_common::InodeId;
+use holdfast_proto::classes::{CLASSES_MAX, Preference, Target};
+use holdfast_proto::meta::{Attr, ChunkRecord};
+use holdfast_proto::storage::{Compression, Storage};
+use std::cmp::Reverse;
+
+const NS_PER_S: u64 = 1_000_000_000;
+/// A transition may be late by this part of its age, up to an hour. Files then move together, and the table sleeps in between.
+const LATE_PART: u64 = 16;
+const LATE_S_MAX: u64 = 3600;
+
+/// The class and compression that one file asks for. The least of several is the hottest, which shared data takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Demand {
+    rank: u8,
+    compression: Compression,
+}
+
+impl Demand {
+    /// Of an extent in a deleted snapshot, which will soon be freed or pass to another.
+    const NONE: Self = Self { rank: u8::MAX, compression: Compression::None };
+}
+
+/// The targets in one state of a table, at one time.
+pub(super) struct Targets<'a> {
+    pub(super) table: &'a Table,
+    now_ns: i64,
+    /// Their numbers, hottest first.
+    classes: Vec<u32>,
+    last: Option<(InodeId, Demand)>,
+    /// The earliest coming transition of the files that were asked about.
+    pub(super) due_ns: Option<i64>,
+}
+
+/// The time by which files age. A new leader with a slower clock does not make moved data young again.
+pub(super) fn now_ns(view: &impl View) -> i64 {
+    view.stamp_ns().max(view.table(Table::last_time_ns))
+}
+
+/// The layout and compression that a chunk has.
+pub(super) fn form_of(table: &Table, record: &ChunkRecord) -> Target {
+    Target { layout: table.layout_of(record.group.into()), compression: record.compression() }
+}
+
+/// Whether a chunk was written with reduced parity, while a zone was unreachable.
+pub(super) fn is_exposed(table: &Table, record: &ChunkRecord) -> bool {
+    table
+        .storage()
+        .layout(table.layout_of(record.group.into()))
+        .is_some_and(|it| record.parity_shards < it.parity_shards)
+}
+
+/// A class is hotter than those that it moves data to. Otherwise the one that is or leads to the oldest class is.
+fn by_heat(storage: &Storage) -> Vec<u32> {
+    let mut classes: Vec<u32> = storage.live_classes().map(|(number, _)| number).collect();
+    classes.sort_by_key(|class| {
+        let chain =
+            std::iter::successors(Some(*class), |it| Some(storage.class(*it)?.transition?.class)).take(CLASSES_MAX);
+        (chain.clone().min(), Reverse(chain.count()))
+    });
+    classes
+}
+
+impl<'a> Targets<'a> {
+    pub(super) fn new(table: &'a Table, now_ns: i64) -> Self {
+        Self { table, now_ns, classes: by_heat(table.storage()), last: None, due_ns: None }
+    }
+
+    pub(super) fn demand(&mut self, inode: InodeId) -> Demand {
+        if let Some((_, demand)) = self.last.filter(|(last, _)| *last == inode) {
+            return demand;
+        }
+        let demand = self.table.get_attr(inode).ok().and_then(|attr| self.demand_of(&attr)).unwrap_or(Demand::NONE);
+        self.last.insert((inode, demand)).1
+    }
+
+    fn demand_of(&mut self, attr: &Attr) -> Option<Demand> {
+        let (storage, used_ns) = (self.table.storage(), attr.mtime_ns.max(attr.atime_ns));
+        let idle_s = u64::try_from(self.now_ns.saturating_sub(used_ns)).unwrap_or(0) / NS_PER_S;
+        let class = storage.class_after(Preference::of(attr.flags).class, idle_s);
+        if let Some(transition) = storage.class(class)?.transition {
+            let step_ns = ((transition.after_s / LATE_PART).clamp(1, LATE_S_MAX) * NS_PER_S).cast_signed();
+            let due_ns = used_ns.saturating_add_unsigned(transition.after_s.saturating_mul(NS_PER_S));
+            let due_ns = due_ns.saturating_add(step_ns - 1) / step_ns * step_ns;
+            self.due_ns = Some(self.due_ns.map_or(due_ns, |earlier| earlier.min(due_ns)));
+        }
+        let (rank, _) = (0..).zip(&self.classes).find(|(_, number)| **number == class)?;
+        Some(Demand { rank, compression: storage.target(attr.flags, idle_s).compression })
+    }
+
+    /// The target of data in a chunk, if it has to be rewritten.
+    pub(super) fn destination(&self, demand: Demand, record: &ChunkRecord) -> Option<Target> {
+        let class = self.table.storage().class(*self.classes.get(usize::from(demand.rank))?)?;
+        let target = Target { layout: class.layout, compression: demand.compression };
+        (target != form_of(self.table, record) || is_exposed(self.table, record)).then_some(target)
+    }
+}

@@ -1,5 +1,7 @@
 //! Compression of single frames, which skips data that does not shrink.
 
+use std::cell::RefCell;
+
 use holdfast_proto::storage::Compression;
 
 /// The default of the zstd command.
@@ -11,17 +13,22 @@ const SKIPPED_FRAMES_MAX: u32 = 31;
 const SAMPLES: usize = 16;
 const SAMPLE_BYTES: usize = 32;
 
+thread_local! {
+    // Creating a context costs more than a small frame does. No frame depends on an earlier one.
+    static ZSTD_COMPRESSOR: RefCell<Option<zstd::bulk::Compressor<'static>>> =
+        RefCell::new(zstd::bulk::Compressor::new(ZSTD_LEVEL).ok());
+    static ZSTD_DECOMPRESSOR: RefCell<zstd::bulk::Decompressor<'static>> = RefCell::default();
+}
+
 /// Compresses the frames of one chunk in order.
 pub(crate) struct Compressor {
     compression: Compression,
-    zstd: Option<zstd::bulk::Compressor<'static>>,
     skippable_count: u32,
 }
 
 impl Compressor {
     pub(crate) fn new(compression: Compression) -> Self {
-        let zstd = (compression == Compression::Zstd).then(|| zstd::bulk::Compressor::new(ZSTD_LEVEL));
-        Self { compression, zstd: zstd.and_then(Result::ok), skippable_count: 0 }
+        Self { compression, skippable_count: 0 }
     }
 
     /// `None` if the frame should be stored as it is.
@@ -31,7 +38,7 @@ impl Compressor {
             return None;
         }
         let output = match self.compression {
-            Compression::Zstd => self.zstd.as_mut()?.compress(frame).ok()?,
+            Compression::Zstd => ZSTD_COMPRESSOR.with_borrow_mut(|zstd| zstd.as_mut()?.compress(frame).ok())?,
             Compression::Lz4 => lz4_flex::block::compress(frame),
             Compression::Inherit | Compression::None => return None,
         };
@@ -52,18 +59,12 @@ fn looks_random(frame: &[u8]) -> bool {
     equal_pairs * 200 < sampled * sampled / 2
 }
 
-/// Keeps zstd's context between frames.
-#[derive(Default)]
-pub(crate) struct Decompressor(Option<zstd::bulk::Decompressor<'static>>);
-
-impl Decompressor {
-    /// `None` unless the input yields exactly `plain_bytes`.
-    pub(crate) fn decompress(&mut self, compression: Compression, input: &[u8], plain_bytes: usize) -> Option<Vec<u8>> {
-        let output = match compression {
-            Compression::Zstd => self.0.get_or_insert_default().decompress(input, plain_bytes).ok(),
-            Compression::Lz4 => lz4_flex::block::decompress(input, plain_bytes).ok(),
-            Compression::Inherit | Compression::None => None,
-        };
-        output.filter(|output| output.len() == plain_bytes)
-    }
+/// `None` unless the input yields exactly `plain_bytes`.
+pub(crate) fn decompress(compression: Compression, input: &[u8], plain_bytes: usize) -> Option<Vec<u8>> {
+    let output = match compression {
+        Compression::Zstd => ZSTD_DECOMPRESSOR.with_borrow_mut(|zstd| zstd.decompress(input, plain_bytes).ok()),
+        Compression::Lz4 => lz4_flex::block::decompress(input, plain_bytes).ok(),
+        Compression::Inherit | Compression::None => None,
+    };
+    output.filter(|output| output.len() == plain_bytes)
 }

@@ -5,7 +5,7 @@ use holdfast_proto::storage::{Compression, Encoding};
 use ring::aead::{Aad, LessSafeKey};
 
 use crate::cipher::{ChunkKey, Seal, frame_nonce};
-use crate::compression::{Compressor, Decompressor};
+use crate::compression::{Compressor, decompress};
 use crate::frames::{COMPRESSED_FRAME_BYTES, Frame, PLAIN_FRAME_BYTES, TAG_BYTES};
 
 /// A chunk that is ready for erasure coding.
@@ -53,6 +53,7 @@ fn split(data: &[Bytes], frame_bytes: u32) -> Vec<Bytes> {
                 frames.push(part);
                 continue;
             }
+            partial.reserve(frame_bytes - partial.len());
             partial.extend_from_slice(&part);
             frames.extend((partial.len() == frame_bytes).then(|| partial.split().freeze()));
         }
@@ -107,7 +108,6 @@ pub enum UnpackError {
 /// Decodes the frames of one chunk, in any order.
 pub struct Unpacker {
     compression: Compression,
-    decompressor: Decompressor,
     cipher: Option<Box<LessSafeKey>>,
     nonce: u64,
 }
@@ -121,7 +121,6 @@ impl Unpacker {
         let key = if encoding.salt.is_empty() { None } else { Some(key.ok_or(UnpackError::NoKey)?) };
         Ok(Self {
             compression: encoding.compression(),
-            decompressor: Decompressor::default(),
             cipher: key.map(|key| Box::new(key.cipher())),
             nonce: encoding.nonce,
         })
@@ -145,7 +144,10 @@ impl Unpacker {
         if !frame.is_compressed {
             return Ok(stored);
         }
-        let plain = self.decompressor.decompress(self.compression, &stored, frame.plain.len());
+        let plain = decompress(self.compression, &stored, frame.plain.len());
         plain.map(Bytes::from).ok_or(UnpackError::Malformed)
     }
 }
+
+#[cfg(test)]
+mod tests;

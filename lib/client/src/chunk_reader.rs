@@ -1,4 +1,4 @@
-//! Reads parts of chunks: from the cache, from the data shards' members in one request each, or, where a member is
+//! Reads parts of chunks: from the caches, from the data shards' members in one request each, or, where a member is
 //! dead, slow or damaged, from any d others by reconstruction ([`rebuild`]). Every byte is verified here against the checksums
 //! that travelled with it.
 //!
@@ -7,8 +7,10 @@
 //! budget taken; and while members fail, up to as much again for each of them, from which their parts are rebuilt. That is
 //! bounded by the reads that a caller has under way, which the kernel bounds.
 
+mod disk;
 mod fetch;
 mod hedging;
+mod locality;
 mod rebuild;
 mod request;
 
@@ -19,6 +21,7 @@ use crate::core::readahead::{Advice, Allowance};
 use crate::shell::Shell;
 use crate::{Error, FileHandle};
 use bytes::Bytes;
+pub(crate) use disk::{Disk, Filled};
 pub(crate) use hedging::Hedging;
 use holdfast_common::{ChunkId, VolumeId};
 use holdfast_metrics::{Layer, count_bytes};
@@ -27,7 +30,7 @@ use holdfast_transport::Turn;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// Bytes of a chunk that are loaded ahead of somebody who reads the small files in it.
 const NEIGHBOURS_BYTES: u32 = 2 * BLOCK_BYTES;
@@ -104,6 +107,7 @@ pub(crate) struct ChunkReader {
     pub(crate) shell: Arc<Shell>,
     pub(crate) volume: VolumeId,
     pub(crate) cache: BlockCache,
+    pub(crate) disk: OnceLock<Disk>,
     pub(crate) hedging: Mutex<Hedging>,
     pub(crate) allowance: Mutex<Allowance>,
 }
@@ -134,7 +138,7 @@ impl ChunkReader {
         effort: Effort,
     ) -> Result<Vec<Vec<Bytes>>, Error> {
         let whole_blocks = self.wants_blocks(ranges, advice);
-        let pieces: Vec<Vec<Piece>> = ranges.iter().map(|r| pieces_of(r, whole_blocks)).collect::<Result<_, _>>()?;
+        let pieces: Vec<Vec<Piece>> = ranges.iter().map(|r| self.pieces(r, whole_blocks)).collect::<Result<_, _>>()?;
         let parts: Vec<&ShardPart> = pieces.iter().flatten().map(|p| &p.part).collect();
         let mut found = self.cached(&parts);
         let hit_bytes: usize = found.iter().flatten().map(Bytes::len).sum();
@@ -151,7 +155,7 @@ impl ChunkReader {
         let missing: Vec<usize> = (0..parts.len()).filter(|index| found[*index].is_none()).collect();
         if !missing.is_empty() {
             let wanted: Vec<ShardPart> = missing.iter().map(|index| parts[*index].clone()).collect();
-            for (index, fetched) in missing.into_iter().zip(self.fetch(&wanted, effort).await?) {
+            for (index, fetched) in missing.into_iter().zip(self.load(&wanted, effort).await?) {
                 found[index] = Some(fetched.bytes);
             }
         }
@@ -168,7 +172,7 @@ impl ChunkReader {
         if self.shell.fetches.is_backlogged() {
             return;
         }
-        let pieces: Vec<Piece> = ranges.iter().filter_map(|r| pieces_of(r, true).ok()).flatten().collect();
+        let pieces: Vec<Piece> = ranges.iter().filter_map(|r| self.pieces(r, true).ok()).flatten().collect();
         let parts: Vec<&ShardPart> = pieces.iter().map(|piece| &piece.part).collect();
         if let Err(error) = self.load_claimed(&parts, Effort::of(handle)).await {
             tracing::debug!(%error, "readahead failed");
@@ -185,7 +189,9 @@ impl ChunkReader {
         let behind = ChunkRange { length_bytes, ..first.clone() };
         let pieces = pieces_of(&behind, true).ok()?;
         let looked = self.cache.look(pieces.iter().map(|piece| piece.part.key()));
-        (matches!(looked[..], [Looked::Here(_), .., Looked::Absent]) && self.affords(&pieces)).then_some(behind)
+        let is_wanted = matches!(looked[..], [Looked::Here(_), .., Looked::Absent])
+            && self.disk.get().is_none_or(|disk| disk.allows_neighbours(&pieces));
+        (is_wanted && self.affords(&pieces)).then_some(behind)
     }
 
     fn cached(&self, parts: &[&ShardPart]) -> Vec<Option<Bytes>> {
@@ -209,7 +215,8 @@ impl ChunkReader {
     }
 
     async fn load_claimed(&self, parts: &[&ShardPart], effort: Effort) -> Result<BTreeMap<BlockKey, Bytes>, Error> {
-        let blocks: BTreeMap<BlockKey, ShardPart> = parts.iter().map(|part| (part.key(), whole_block(part))).collect();
+        let mut blocks = parts.iter().map(|part| (part.key(), whole_block(part))).collect();
+        self.add_byproducts(&mut blocks);
         let mut claim = self.cache.claim(blocks.iter().map(|(key, block)| (*key, block.length_bytes as usize)));
         if claim.keys().is_empty() {
             return Ok(BTreeMap::new());
@@ -219,7 +226,7 @@ impl ChunkReader {
         let mut loaded = BTreeMap::new();
         // Those of one answer together: each keeps its whole body. In the order of their first blocks, not of their addresses.
         let mut bodies: Vec<(Bytes, Vec<(BlockKey, Bytes)>)> = Vec::new();
-        for (key, fetched) in keys.into_iter().zip(self.fetch(&wanted, effort).await?) {
+        for (key, fetched) in keys.into_iter().zip(self.load(&wanted, effort).await?) {
             let at = bodies.iter().position(|(body, _)| body.as_ptr() == fetched.body.as_ptr());
             let at = at.unwrap_or_else(|| {
                 bodies.push((fetched.body.clone(), Vec::new()));

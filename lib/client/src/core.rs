@@ -44,11 +44,13 @@ mod ranges;
 pub(crate) mod readahead;
 mod reading;
 mod requests;
+mod reserving;
 mod rhythm;
 mod rules;
 pub(crate) mod sabotage;
 mod session;
 mod shipping;
+mod targets;
 pub(crate) mod throttle;
 pub(crate) mod time;
 mod upkeep;
@@ -68,6 +70,7 @@ use files::Files;
 use holdfast_common::{Ascending, Incarnation, InodeId, NodeId, Random, SessionId, VolumeId};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::meta::Code;
+use holdfast_proto::storage::Storage;
 use inlining::Inlining;
 use journal::Journal;
 use latency::Percentile99;
@@ -93,7 +96,10 @@ pub(crate) struct Settings {
     pub(crate) volume: VolumeId,
     pub(crate) incarnation: Incarnation,
     pub(crate) replicas: Vec<NodeId>,
+    /// The code of the volume's first layout.
     pub(crate) code: CodeMode,
+    /// The shell has the volume's key. All data is then encrypted, whatever the table says.
+    pub(crate) encrypts: bool,
     /// The volume has a quota.
     pub(crate) limited: bool,
     pub(crate) client_key: Vec<u8>,
@@ -129,6 +135,7 @@ pub(crate) struct Core {
     settings: Settings,
     random: Random,
     pub(crate) members: Members,
+    pub(crate) storage: Storage,
     requests: Requests<Asked>,
     session: Session,
     files: Files,
@@ -157,7 +164,7 @@ pub(crate) struct Core {
     /// A change of the reservation is under way. One at a time: each names the whole, and two could pass each other.
     quota_asked: bool,
     cover: Cover,
-    reserving_space: bool,
+    reserving: reserving::Reserving,
     /// Inodes with dirty data, the oldest first.
     dirty: BTreeSet<(Moment, InodeId)>,
     writeback: WriteBack,
@@ -186,6 +193,7 @@ impl Core {
     /// A mount whose session is being opened: the first [`Effects`] say what is to be sent.
     pub(crate) fn new(settings: Settings, members: Members, now: Moment) -> (Self, Effects) {
         let sabotage = settings.sabotage;
+        let plain = Storage::plain(settings.code.k().into(), settings.code.m().into());
         let mut core = Self {
             now,
             due: None,
@@ -213,7 +221,8 @@ impl Core {
             payers: paying::Payers::default(),
             heeding: rules::Heeding::default(),
             cover: Cover::default(),
-            reserving_space: false,
+            reserving: reserving::Reserving::default(),
+            storage: Storage { is_encrypted: settings.encrypts, ..plain },
             dirty: BTreeSet::new(),
             writeback: WriteBack::default(),
             inlining: Inlining::default(),
@@ -274,6 +283,7 @@ impl Core {
                 self.out.own_sends = self.out.sends.len();
             }
             Input::Invalidated(key) => self.invalidated(key),
+            Input::Packed { write, packed } => self.packed(write, packed),
             Input::Put { write, chunk, shard, elapsed, answer } => {
                 self.put_answered(write, chunk, shard, elapsed, &answer)
             }
@@ -298,7 +308,13 @@ impl Core {
         self.due = sooner.into_iter().flatten().min();
         if cfg!(any(test, debug_assertions)) {
             let counts = |out: &Effects| {
-                [out.sends.len(), out.puts.len(), out.outcomes.len(), usize::from(out.reserve.is_some())]
+                [
+                    out.sends.len(),
+                    out.packs.len(),
+                    out.puts.len(),
+                    out.outcomes.len(),
+                    usize::from(out.reserve.is_some()),
+                ]
             };
             let before = counts(&self.out);
             self.tick();

@@ -3,11 +3,14 @@
 mod builder;
 mod cached;
 mod data;
+mod dedupe;
 mod deprecated;
 mod gateway;
 mod locks;
 mod manage;
 mod names;
+mod storage;
+mod warmup;
 
 // Paths of earlier releases.
 pub use crate::mount::MountConfig;

@@ -8,14 +8,17 @@ mod block_cache;
 mod chunk_reader;
 mod core;
 mod credentials;
+mod disk_cache;
 #[doc(hidden)]
 pub mod error;
 #[doc(hidden)]
 pub mod file_system;
+mod frame_reader;
 pub mod kernel;
 mod lock_waits;
 mod mount;
 pub mod network;
+mod packing;
 mod paths;
 pub mod runtime;
 mod shell;
@@ -24,8 +27,11 @@ pub mod task;
 pub mod tree;
 #[doc(hidden)]
 pub mod types;
+mod volume_key;
+mod zone;
 
 pub use crate::core::sabotage::public::Sabotage;
+pub use disk_cache::DiskCache;
 pub use error::{CallFailed, Error, UnflushedFile};
 pub use file_system::{CachedDirectory, CachedEntry, FileSystem, MountBuilder};
 pub use holdfast_common::Owner;

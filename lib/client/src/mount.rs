@@ -9,12 +9,14 @@ use crate::core::sabotage::public::Sabotage;
 use crate::core::{Core, Settings, throttle};
 use crate::credentials::{Credentials, Source, grant_of};
 use crate::network::{Network, RealNetwork};
+use crate::packing::Encryption;
 use crate::runtime::{Runtime, TokioRuntime, within};
 use crate::shell::Shell;
 use crate::{Error, UnflushedFile, paths};
+use holdfast_chunk::VolumeKey;
 use holdfast_common::limits::INLINE_BYTES_MAX;
 use holdfast_common::proof::NonceKey;
-use holdfast_common::{ClusterId, Incarnation, NodeId, VolumeId, random_bytes};
+use holdfast_common::{ClusterId, Incarnation, NodeId, Random, VolumeId, random_bytes};
 use holdfast_control::{BadAddress, Volmgrs};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::control::{ShowVolumeRequest, Volume, VolumeState};
@@ -62,16 +64,18 @@ pub(crate) struct Identification {
     grant: ClientGrant,
     seed: u64,
     nonce_key: NonceKey,
+    encryption: Option<Encryption>,
     following: JoinSet<()>,
 }
 
 impl Identification {
     /// For tests and simulations: unrestricted, and repeatable.
-    pub(crate) fn seeded(seed: u64) -> Self {
+    pub(crate) fn seeded(seed: u64, volume_key: Option<VolumeKey>) -> Self {
         Self {
             grant: ClientGrant::default(),
             seed,
             nonce_key: NonceKey::derive(&seed.to_le_bytes()),
+            encryption: volume_key.map(|key| Encryption { key, seeded: Some(Mutex::new(Random::new(!seed))) }),
             following: JoinSet::new(),
         }
     }
@@ -88,9 +92,11 @@ pub(crate) struct Mounted {
     pub(crate) reader: Arc<ChunkReader>,
 }
 
+/// The code that the volume was created with.
 fn code_of(volume: &Volume) -> Result<CodeMode, Error> {
-    CodeMode::new(volume.data_shards, volume.parity_shards)
-        .map_err(|e| Error::Mount(format!("volume {}: {e}", volume.name)))
+    let first = volume.storage.as_ref().and_then(|storage| storage.layout(0));
+    let (k, m) = first.map_or((volume.data_shards, volume.parity_shards), |it| (it.data_shards, it.parity_shards));
+    CodeMode::new(k, m).map_err(|e| Error::Mount(format!("volume {}: {e}", volume.name)))
 }
 
 async fn find_volume(
@@ -134,6 +140,7 @@ impl Mounted {
         let cluster: ClusterId = volume.cluster.parse().map_err(|_| {
             Error::Mount(format!("the volume manager at {} returned an invalid cluster id", config.volmgr))
         })?;
+        let volume_key = Box::pin(crate::volume_key::fetch(&volmgrs, &volume)).await?;
         let keyring = volmgrs.keyring().clone();
         let client = || Client::with_keyring(Identity { cluster }, keyring.clone(), ClientLimits::default());
         let network = RealNetwork {
@@ -147,8 +154,14 @@ impl Mounted {
         let no_random = |error| Error::Mount(format!("cannot get random numbers: {error}"));
         let (seed, key) =
             (u64::from_le_bytes(random_bytes().map_err(no_random)?), random_bytes::<32>().map_err(no_random)?);
-        let identification =
-            Identification { grant: grant_of(&keyring), seed, nonce_key: NonceKey::derive(&key), following };
+        let encryption = volume_key.map(|key| Encryption { key, seeded: None });
+        let identification = Identification {
+            grant: grant_of(&keyring),
+            seed,
+            nonce_key: NonceKey::derive(&key),
+            encryption,
+            following,
+        };
         Self::over(
             config,
             async_directories,
@@ -167,8 +180,11 @@ impl Mounted {
         volume: &Volume,
         network: Arc<dyn Network>,
         runtime: Arc<dyn Runtime>,
-        Identification { grant, seed, nonce_key, following }: Identification,
+        Identification { grant, seed, nonce_key, encryption, following }: Identification,
     ) -> Result<Arc<Self>, Error> {
+        if encryption.is_none() && volume.storage.as_ref().is_some_and(|storage| storage.is_encrypted) {
+            return Err(Error::Mount(format!("volume {} is encrypted, and its key is not available", volume.name)));
+        }
         let (id, incarnation) = (VolumeId(volume.volume), Incarnation(volume.incarnation));
         let may_defer = !grant.read_only && !grant.limits.unwrap_or_default().root_squash;
         let async_directories = may_defer && async_directories.unwrap_or(volume.async_dirs);
@@ -180,6 +196,7 @@ impl Mounted {
             incarnation,
             replicas: volume.metanodes.iter().map(|e| NodeId(e.node)).collect(),
             code: code_of(volume)?,
+            encrypts: encryption.is_some(),
             limited: volume.quota_bytes > 0,
             client_key: config.client_key,
             description: config.description,
@@ -196,12 +213,13 @@ impl Mounted {
         };
         let mut members = Members::default();
         members.learn_endpoints(&volume.metanodes);
-        let shell = Shell::start(|now| Core::new(settings, members, now), (network, runtime), id);
+        let shell = Shell::start(|now| Core::new(settings, members, now), (network, runtime), id, encryption);
         shell.run(Call::Start).await?;
         let reader = Arc::new(ChunkReader {
             shell: Arc::clone(&shell),
             volume: id,
             cache: BlockCache::new(cache_bytes),
+            disk: std::sync::OnceLock::new(),
             hedging: Mutex::default(),
             allowance: Mutex::default(),
         });

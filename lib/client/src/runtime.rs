@@ -7,6 +7,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
+/// Less data is encoded or decoded in place, which takes little longer than waking another thread.
+const OFFLOADED_BYTES_MIN: usize = 256 << 10;
+
 /// A task that the runtime carries on until it ends.
 pub type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -23,6 +26,11 @@ pub trait Runtime: Send + Sync + 'static {
     /// The same for short work with a deadline. It may begin in this thread, so that no other has to be woken.
     fn begin(&self, work: Work) {
         self.spawn(work);
+    }
+
+    /// Runs a computation of some milliseconds, if possible on a thread that carries no tasks.
+    fn offload(&self, computation: Box<dyn FnOnce() + Send>) {
+        self.spawn(Box::pin(async move { computation() }));
     }
 
     /// Ends after `duration`, or somewhat later.
@@ -65,10 +73,32 @@ impl Runtime for TokioRuntime {
         holdfast_transport::begin(&self.handle, "request", work);
     }
 
+    fn offload(&self, computation: Box<dyn FnOnce() + Send>) {
+        // Tests on tokio's clock stay on its threads, so that they are repeatable.
+        match self.started {
+            Some(_) => drop(self.handle.spawn(async move { computation() })),
+            None => drop(self.handle.spawn_blocking(computation)),
+        }
+    }
+
     fn sleep(&self, duration: Duration) -> Work {
         let _entered = self.handle.enter();
         Box::pin(tokio::time::sleep(duration))
     }
+}
+
+/// Processes so many bytes without delaying other tasks for long. `None` if the runtime shuts down.
+pub(crate) async fn compute<T: Send + 'static>(
+    runtime: &dyn Runtime,
+    length_bytes: usize,
+    computation: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    if length_bytes < OFFLOADED_BYTES_MIN {
+        return Some(computation());
+    }
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    runtime.offload(Box::new(move || drop(sender.send(computation()))));
+    receiver.await.ok()
 }
 
 /// Waits for `work` as long as `duration`; `None` if it did not end by then. It is dropped in any case.

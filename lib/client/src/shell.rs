@@ -6,11 +6,14 @@
 
 use crate::Error;
 use crate::core::Core;
-use crate::core::effects::{Answer, Call, Effects, Input, Note, OpId, PutChunk, Reserve, Response, Send, Wire};
+use crate::core::effects::{
+    Answer, Call, Effects, Input, Note, OpId, PackChunk, PutChunk, Reserve, Response, Send, Wire,
+};
 use crate::core::time::Moment;
 use crate::kernel::{Invalidation, Kernel};
 use crate::lock_waits::LockWaits;
 use crate::network::Network;
+use crate::packing::{self, Encryption};
 use crate::runtime::{Runtime, Work, within};
 use holdfast_common::{Ascending, ChunkId, VolumeId};
 use holdfast_proto::data::{PutShardRequest, ReserveSpaceRequest};
@@ -73,6 +76,7 @@ pub(crate) struct Shell {
     /// Bounds the shards being put. One owner, for chunks are committed in their order.
     puts: Gate,
     volume: VolumeId,
+    pub(crate) encryption: Option<Encryption>,
     timer: Notify,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) kernel: OnceLock<Weak<dyn Kernel>>,
@@ -85,6 +89,7 @@ impl Shell {
         make: impl FnOnce(Moment) -> (Core, Effects),
         (network, runtime): (Arc<dyn Network>, Arc<dyn Runtime>),
         volume: VolumeId,
+        encryption: Option<Encryption>,
     ) -> Arc<Self> {
         let (core, effects) = make(moment(&*runtime));
         let inner = Inner { core, waiting: Ascending::default(), next_op: 0, armed: None };
@@ -94,6 +99,7 @@ impl Shell {
             fetches: Gate::default(),
             puts: Gate::default(),
             volume,
+            encryption,
             timer: Notify::new(),
             runtime,
             kernel: OnceLock::new(),
@@ -194,6 +200,9 @@ impl Shell {
                 self.runtime.spawn(work);
             }
         }
+        for pack in effects.packs {
+            self.runtime.spawn(Box::pin(Arc::clone(self).pack(pack)));
+        }
         for put in effects.puts {
             // Encoding takes a core for a while: never in the thread that serves a caller.
             self.runtime.spawn(Box::pin(Arc::clone(self).put(put)));
@@ -249,6 +258,12 @@ impl Shell {
                 next = stepped.effects.sends.pop();
             }
             self.spawn_all(stepped);
+        }
+    }
+
+    async fn pack(self: Arc<Self>, chunk: PackChunk) {
+        if let Some(packed) = packing::pack(&*self.runtime, self.encryption.as_ref(), chunk).await {
+            self.put_in(packed);
         }
     }
 

@@ -1,5 +1,7 @@
 //! Fetches parts of shards from their members, and turns to other members for what is late or missing.
 
+use super::locality::is_rebuilt_locally;
+use super::rebuild::{Fetched, pages_key};
 use super::request::{Came, Request, gather, requests};
 use super::{ChunkReader, Effort, ShardPart};
 use crate::core::effects::Input;
@@ -10,12 +12,14 @@ use holdfast_chunk::Verified;
 use holdfast_transport::Turn;
 
 impl ChunkReader {
-    /// Fetches parts; what fails is rebuilt.
+    /// Fetches parts; what fails is rebuilt, as is what this client's zone can supply only in that way.
     pub(super) async fn fetch(&self, parts: &[ShardPart], effort: Effort) -> Result<Vec<Verified>, Error> {
         let places: Vec<(usize, Member)> = self.shell.with(|core, now| {
             let members = &core.members;
             let place = |part: &ShardPart| members.locate(&part.chunk, part.shard.into());
-            let healthy = |part| place(part).filter(|member| !members.is_doubtful(member, now));
+            let healthy = |part| {
+                place(part).filter(|member| !members.is_doubtful(member, now) && !is_rebuilt_locally(core, part, now))
+            };
             parts.iter().enumerate().filter_map(|(index, part)| Some((index, healthy(part)?))).collect()
         });
         let requests = requests(parts, &places);
@@ -25,9 +29,11 @@ impl ChunkReader {
         if !failed.is_empty() {
             let wanted: Vec<&ShardPart> = failed.iter().map(|index| &parts[*index]).collect();
             let was_asked = places.iter().any(|(index, _)| results[*index].is_none());
+            let came = parts.iter().zip(&results).filter(|(_, pages)| pages.is_some());
+            let fetched = came.map(|(part, pages)| (pages_key(part, part.shard), pages.clone())).collect();
             let rebuilt = match was_asked {
-                true => self.rebuild(&wanted, effort).await?,
-                false => Box::pin(self.rebuild_hedged(&wanted, effort)).await?,
+                true => self.rebuild(&wanted, fetched, effort).await?,
+                false => Box::pin(self.rebuild_hedged(&wanted, fetched, effort)).await?,
             };
             for (index, rebuilt) in failed.iter().zip(rebuilt) {
                 results[*index] = Some(rebuilt);
@@ -37,8 +43,13 @@ impl ChunkReader {
     }
 
     /// Rebuilds parts whose members are being avoided. If that is late, they are asked after all: another disk may be the slow one now.
-    async fn rebuild_hedged(&self, parts: &[&ShardPart], effort: Effort) -> Result<Vec<Verified>, Error> {
-        let mut rebuilding = std::pin::pin!(self.rebuild(parts, effort));
+    async fn rebuild_hedged(
+        &self,
+        parts: &[&ShardPart],
+        fetched: Fetched,
+        effort: Effort,
+    ) -> Result<Vec<Verified>, Error> {
+        let mut rebuilding = std::pin::pin!(self.rebuild(parts, fetched, effort));
         let wait = self.hedging.lock().hedge_after();
         if let Some(rebuilt) = within(&*self.shell.runtime, wait, rebuilding.as_mut()).await {
             return rebuilt;
@@ -85,7 +96,7 @@ impl ChunkReader {
         }
         let parts: Vec<&ShardPart> = request.wanted.iter().map(|(_, part, _)| *part).collect();
         // Boxed: it is rare, and would make every request's future large.
-        let rebuilding = Box::pin(self.rebuild(&parts, Effort { turn: Turn::Now, ..effort }));
+        let rebuilding = Box::pin(self.rebuild(&parts, Fetched::new(), Effort { turn: Turn::Now, ..effort }));
         let rebuilt = tokio::select! {
             biased;
             came = asking.as_mut() => return came,

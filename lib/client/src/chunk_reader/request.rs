@@ -6,6 +6,7 @@ use crate::core::members::Member;
 use bytes::Bytes;
 use holdfast_chunk::Verified;
 use holdfast_common::DiskId;
+use holdfast_metrics::{Layer, count_bytes};
 use holdfast_proto::data::{ReadShardsRequest, ReadShardsResponse, ShardRange};
 use holdfast_transport::Pass;
 use std::collections::BTreeMap;
@@ -69,6 +70,9 @@ impl ChunkReader {
 
     pub(super) async fn send(&self, request: &Request<'_>, pass: Pass<'_>, effort: Effort) -> Came {
         let message = ReadShardsRequest { ranges: self.ranges(request).collect(), ..ReadShardsRequest::default() };
+        if request.wanted.iter().any(|(.., member)| member.is_remote) {
+            count_bytes(Layer::Shards, "read_cross_zone", request.length_bytes as usize);
+        }
         let (timeout, started) = (self.hedging.lock().deadline(effort.is_retry), self.shell.now());
         let answer = self.shell.network.fetch_timed(request.address, message, timeout).await;
         let took = self.shell.now().since(started);

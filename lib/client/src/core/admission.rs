@@ -185,7 +185,7 @@ impl Quota {
 /// Dirty bytes that reservations on the disks cover.
 #[derive(Debug, Default)]
 pub(crate) struct Cover {
-    bytes: u64,
+    pub(super) bytes: u64,
     since: Option<Moment>,
     /// From then on a write renews the promises, without waiting for the answer.
     renew_at: Option<Moment>,
@@ -243,7 +243,7 @@ impl Cover {
             .copied()
             .collect();
         let grants = shared_once(&known);
-        if grants.len() <= usize::from(code.m()) {
+        if grants.len() <= usize::from(code.least_parity()) {
             return Granted::Unknown;
         }
         let bytes = storable_bytes(grants, code);
@@ -263,7 +263,8 @@ pub(crate) enum Granted {
 /// Data bytes that disks with these grants could store in the best stripe: d shards on the d + m roomiest.
 fn storable_bytes(mut grants: Vec<u64>, code: CodeMode) -> u64 {
     grants.sort_unstable_by(|a, b| b.cmp(a));
-    let parity = usize::from(code.m());
+    // Fewer disks answer while a zone is unreachable. Full ones do answer.
+    let parity = usize::from(if grants.len() > code.m().into() { code.m() } else { code.least_parity() });
     (1..=u64::from(code.k()))
         .zip(parity..)
         .filter_map(|(data, last)| Some(grants.get(last)?.saturating_mul(data)))

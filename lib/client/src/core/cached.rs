@@ -95,6 +95,7 @@ impl Core {
             Op::RemoveXattr(op) => of(&[op.inode]),
             Op::SetAcl(op) => of(&[op.inode]),
             Op::Protect(op) => of(&[op.inode]),
+            Op::SetStorage(op) => of(&op.inodes),
             Op::CopyRange(op) => of(&[op.inode]),
             Op::Manage(Manage { change: Some(manage::Change::Restore(op)) }) => of(&[op.parent]),
             Op::Manage(Manage { change: Some(manage::Change::TakeSnapshot(op)) }) => of(&[op.directory]),

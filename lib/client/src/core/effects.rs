@@ -10,6 +10,7 @@ use super::time::Moment;
 use crate::kernel::Invalidation;
 use crate::{CallFailed, Error, FileHandle, OpenMode, Whence, WriteAt};
 use bytes::Bytes;
+use holdfast_chunk::Packed;
 use holdfast_common::{ChunkId, DiskId, FileOffset, InodeId, SessionId};
 use holdfast_erasure::Geometry;
 use holdfast_proto::control::Endpoint;
@@ -18,6 +19,7 @@ use holdfast_proto::lease::{LockAnswer, LockRequest};
 use holdfast_proto::meta::{
     Attr, ChunkRecord, CreateNode, MutateRequest, MutateResponse, ReadRequest, ReadResponse, mutation, read_request,
 };
+use holdfast_proto::storage::Compression;
 use smallvec::SmallVec;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
@@ -141,6 +143,8 @@ pub(crate) enum Input {
     Undelivered { outcome: Result<Answer, Error> },
     /// A request was answered, or not within its time.
     Answered { attempt: AttemptId, answer: Result<Response, CallFailed> },
+    /// A chunk was compressed and encrypted.
+    Packed { write: WriteId, packed: Packed },
     /// A shard was put, or not within its time.
     Put { write: WriteId, chunk: ChunkId, shard: u8, elapsed: Duration, answer: Result<PutShardResponse, CallFailed> },
     /// Addresses from the volume manager; none if it did not answer.
@@ -173,6 +177,14 @@ pub(crate) struct Send {
 pub(crate) enum Wire {
     Mutate(Box<MutateRequest>),
     Read(Box<ReadRequest>),
+}
+
+/// A chunk to be compressed and encrypted, answered by [`Input::Packed`].
+#[derive(Debug)]
+pub(crate) struct PackChunk {
+    pub(crate) write: WriteId,
+    pub(crate) pieces: Vec<Bytes>,
+    pub(crate) compression: Compression,
 }
 
 /// A chunk to be encoded and sent to its members, each shard answered by [`Input::Put`].
@@ -208,6 +220,7 @@ pub(crate) struct Effects {
     pub(crate) sends: SmallVec<[Send; 1]>,
     /// So many of them, the first, follow from what this step took in; the rest from the time that has come.
     pub(crate) own_sends: usize,
+    pub(crate) packs: Vec<PackChunk>,
     pub(crate) puts: Vec<PutChunk>,
     pub(crate) reserve: Option<Reserve>,
     /// The volume manager is to be asked for addresses.

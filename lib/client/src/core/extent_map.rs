@@ -53,8 +53,8 @@ struct Named {
 pub(crate) struct ExtentMap {
     extents: BTreeMap<FileOffset, CachedExtent>,
     chunks: BTreeMap<ChunkId, Named>,
-    /// Data in the records of inline chunks.
-    inline_bytes: usize,
+    /// Inline data and encodings in the records.
+    attached_bytes: usize,
     known: Ranges,
 }
 
@@ -105,7 +105,7 @@ impl ExtentMap {
     }
 
     pub(crate) fn held_bytes(&self) -> usize {
-        let records_bytes = self.chunks.len() * RECORD_BYTES + self.inline_bytes;
+        let records_bytes = self.chunks.len() * RECORD_BYTES + self.attached_bytes;
         self.extents.len() * EXTENT_BYTES + records_bytes + self.known.len() * KNOWN_BYTES
     }
 
@@ -114,7 +114,7 @@ impl ExtentMap {
         self.cut(offset, offset + extent.length_bytes);
         let chunk = ChunkId(extent.chunk);
         self.chunks.entry(chunk).or_insert_with(|| {
-            self.inline_bytes += inline_bytes(record);
+            self.attached_bytes += attached_bytes(record);
             Named { record: Arc::new(record.clone()), extents_count: 0 }
         });
         let cached =
@@ -134,7 +134,7 @@ impl ExtentMap {
         if let Some(named) = self.chunks.get_mut(&chunk) {
             named.extents_count -= 1;
             if named.extents_count == 0 {
-                self.inline_bytes -= inline_bytes(&named.record);
+                self.attached_bytes -= attached_bytes(&named.record);
                 self.chunks.remove(&chunk);
             }
         }
@@ -186,8 +186,9 @@ impl ExtentMap {
     }
 }
 
-fn inline_bytes(record: &ChunkRecord) -> usize {
-    record.inline.as_ref().map_or(0, |inline| inline.data.len())
+fn attached_bytes(record: &ChunkRecord) -> usize {
+    let encoding_bytes = record.encoding.as_deref().map_or(0, |it| size_of_val(it) + it.frames.len() + it.salt.len());
+    encoding_bytes + record.inline.as_ref().map_or(0, |inline| inline.data.len())
 }
 
 #[cfg(test)]

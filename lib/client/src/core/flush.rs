@@ -2,7 +2,7 @@
 
 use super::effects::Note;
 use super::inode::{Dropped, Freeze, Inode, Waiter};
-use super::packer::pack;
+use super::packer::pack_by_target;
 use super::sabotage::Sabotage;
 use super::writeback::{Job, JobId, JobState, Payload, Work};
 use super::{Asker, Core, code_of};
@@ -100,25 +100,15 @@ impl Core {
         if let Some(extents) = inline {
             return (job.payload, job.state) = (Payload::Inline(extents), JobState::Ready);
         }
-        let frozen: Vec<_> = works
-            .iter()
-            .map(|work| {
-                let inode = self.files.inode(work.inode);
-                let ranges = inode.and_then(|inode| inode.frozen(work.generation).map(|frozen| frozen.ranges.clone()));
-                ranges.unwrap_or_default()
-            })
-            .collect();
-        let mut plan = pack(frozen.iter().map(|ranges| ranges.ranges.as_slice()));
-        let mut writes = Vec::with_capacity(plan.len());
+        let frozen = works.iter().map(|work| self.files.get(work.inode)?.frozen(work.generation));
+        let files = frozen.map(|frozen| frozen.map(|it| (it.target, it.ranges.ranges.as_slice())).unwrap_or_default());
+        let mut plan = pack_by_target(&Vec::from_iter(files));
         for (index, chunk) in plan.iter_mut().enumerate() {
-            writes.push(self.writes.begin(id, index, std::mem::take(&mut chunk.pieces), chunk.length_bytes));
+            self.write_chunk(id, index, chunk);
         }
         if let Some(job) = self.writeback.job(id) {
             job.state = JobState::Writing { left: plan.len() };
             job.payload = Payload::Chunks(plan.into_iter().map(|planned| (planned, None)).collect());
-        }
-        for write in writes {
-            self.attempt(write);
         }
     }
 

@@ -26,6 +26,7 @@ use bytes::Bytes;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, FILE_BYTES_MAX, PAGE_BYTES};
 use holdfast_common::mode::without_suid_sgid;
 use holdfast_common::{FileOffset, InodeId};
+use holdfast_proto::classes::Target;
 use holdfast_proto::meta::{Attr, ChunkRecord, Extent, FileMap};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -55,6 +56,8 @@ pub(crate) struct Inode {
     dirty_since: Option<Moment>,
     /// The dirty data is buffered in the leased range of a shared file.
     pub(crate) is_dirty_in_range: bool,
+    /// Dirty data keeps the target for which its space was reserved.
+    pub(crate) dirty_target: Target,
     mtime_ns: i64,
     kill_suid_sgid: bool,
     /// Quota charged for the writes that are dirty now.
@@ -95,6 +98,7 @@ impl Inode {
             dirty: DirtyMap::default(),
             dirty_since: None,
             is_dirty_in_range: false,
+            dirty_target: Target::default(),
             mtime_ns: 0,
             kill_suid_sgid: false,
             charges: Charges::default(),
@@ -181,6 +185,10 @@ impl Inode {
         attributes.ctime_ns = attributes.ctime_ns.max(self.mtime_ns);
     }
 
+    pub(crate) fn flags(&self) -> u32 {
+        self.attributes.flags
+    }
+
     pub(crate) fn truncate_generation(&self) -> u64 {
         self.attributes.truncate_generation
     }
@@ -261,6 +269,7 @@ impl Inode {
                 tentative: None,
                 appends: false,
                 is_in_range: self.is_dirty_in_range,
+                target: self.dirty_target,
             });
             self.next_generation += 1;
         }

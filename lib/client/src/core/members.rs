@@ -4,6 +4,8 @@
 //! manager thinks of a node is a preference: a member that it calls dead is used when there are too few others, because this
 //! client may reach it all the same.
 
+mod zones;
+
 use super::time::Moment;
 use holdfast_common::{DiskId, GroupId, NodeId};
 use holdfast_proto::control::Endpoint;
@@ -12,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+pub(crate) use zones::Home;
 
 /// First time a failing disk is left out; doubles with each further failure.
 const AVOID_FIRST: Duration = Duration::from_millis(250);
@@ -34,11 +37,13 @@ struct NodePlace {
     failed_disks: Vec<u64>,
     full_disks: Vec<u64>,
     slow_disks: Vec<u64>,
+    zone: String,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Health {
     failures: u32,
+    failing_since: Option<Moment>,
     avoid_until: Moment,
 }
 
@@ -69,13 +74,15 @@ pub(crate) struct Member {
     pub(crate) full: bool,
     /// The disk takes far longer than others.
     pub(crate) slow: bool,
+    /// This client has a zone, and the node is not in it.
+    pub(crate) is_remote: bool,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     groups: BTreeMap<GroupId, Arc<BlockGroup>>,
-    /// Groups that take chunks, in a stable order.
-    open: Vec<GroupId>,
+    /// Groups that take chunks, by layout and in a stable order.
+    open: BTreeMap<u32, Vec<GroupId>>,
     nodes: BTreeMap<NodeId, NodePlace>,
     /// Place of the next page of groups: (last change, group) of the last one seen.
     pub(crate) cursor: (u64, u64),
@@ -86,27 +93,35 @@ pub(crate) struct Members {
     health: BTreeMap<DiskId, Health>,
     /// Disks that had no room for some write, and how long they are taken for full.
     full_until: BTreeMap<DiskId, Moment>,
+    home: Home,
+    /// The zone that follows from `home`; empty if there is none.
+    zone: String,
 }
 
 impl Members {
     pub(crate) fn learn_endpoints(&mut self, endpoints: &[Endpoint]) {
         for endpoint in endpoints {
             if let Ok(address) = endpoint.address.parse() {
-                let Endpoint { alive, failed_disks, full_disks, slow_disks, .. } = endpoint.clone();
-                let place = NodePlace { address, alive, failed_disks, full_disks, slow_disks };
+                let Endpoint { alive, failed_disks, full_disks, slow_disks, zone, .. } = endpoint.clone();
+                let place = NodePlace { address, alive, failed_disks, full_disks, slow_disks, zone };
                 self.nodes.insert(NodeId(endpoint.node), place);
             }
         }
+        self.find_zone();
     }
 
     /// Learns a page of groups that changed.
     pub(crate) fn learn_groups(&mut self, groups: Vec<BlockGroup>) {
         for group in groups {
-            let (id, open) = (GroupId(group.group), group.state == i32::from(GroupState::GroupOpen));
-            match self.open.binary_search(&id) {
-                Ok(at) if !open => drop(self.open.remove(at)),
-                Err(at) if open => self.open.insert(at, id),
-                Ok(_) | Err(_) => {}
+            let id = GroupId(group.group);
+            if let Some(open) = self.groups.get(&id).and_then(|former| self.open.get_mut(&former.layout))
+                && let Ok(at) = open.binary_search(&id)
+            {
+                open.remove(at);
+            }
+            if group.state == i32::from(GroupState::GroupOpen) {
+                let open = self.open.entry(group.layout).or_default();
+                open.insert(open.partition_point(|other| *other < id), id);
             }
             self.groups.insert(id, Arc::new(group));
         }
@@ -116,11 +131,12 @@ impl Members {
     pub(crate) fn learn_nodes(&mut self, nodes: &[NodeAddress]) {
         for node in nodes {
             if let Ok(address) = node.address.parse() {
-                let NodeAddress { alive, failed_disks, full_disks, slow_disks, .. } = node.clone();
-                let place = NodePlace { address, alive, failed_disks, full_disks, slow_disks };
+                let NodeAddress { alive, failed_disks, full_disks, slow_disks, zone, .. } = node.clone();
+                let place = NodePlace { address, alive, failed_disks, full_disks, slow_disks, zone };
                 self.nodes.insert(NodeId(node.node), place);
             }
         }
+        self.find_zone();
     }
 
     /// All pages of groups up to this change are known.
@@ -142,8 +158,8 @@ impl Members {
         self.nodes.get(&node).map(|n| n.address)
     }
 
-    pub(crate) fn open_groups(&self) -> &[GroupId] {
-        &self.open
+    pub(crate) fn open_groups(&self, layout: u32) -> &[GroupId] {
+        self.open.get(&layout).map_or(&[], Vec::as_slice)
     }
 
     pub(crate) fn group(&self, group: GroupId) -> Option<&Arc<BlockGroup>> {
@@ -173,8 +189,8 @@ impl Members {
     fn member(&self, slot: u8, disk: DiskId, node: NodeId) -> Option<Member> {
         let place = self.nodes.get(&node)?;
         let (alive, full) = (place.alive && !place.has_failed(disk), place.is_full(disk));
-        let slow = place.is_slow(disk);
-        (disk.0 != 0).then_some(Member { slot, disk, node, address: place.address, alive, full, slow })
+        let (slow, is_remote) = (place.is_slow(disk), !self.zone.is_empty() && place.zone != self.zone);
+        (disk.0 != 0).then_some(Member { slot, disk, node, address: place.address, alive, full, slow, is_remote })
     }
 
     /// Place of shard `shard` of a chunk, if its slot and node are known. Without a member its former disk has it, and while that is out
@@ -210,6 +226,7 @@ impl Members {
         let entry = self.health.entry(disk).or_default();
         let pause = AVOID_FIRST.saturating_mul(1 << entry.failures.min(8)).min(AVOID_MAX);
         entry.failures = entry.failures.saturating_add(1);
+        entry.failing_since.get_or_insert(now);
         entry.avoid_until = now + pause;
     }
 
@@ -224,9 +241,9 @@ impl Members {
         self.full_until.insert(disk, now + FULL_PAUSE);
     }
 
-    /// Whether some group has this many members, within reach or not, whose disks serve and are neither of these, which were full for
+    /// Whether some group of a layout has this many members, within reach or not, whose disks serve and are neither of these, which were full for
     /// one write, nor were full for any within the last second.
-    pub(crate) fn have_room(&self, wanted: usize, full: &BTreeSet<DiskId>, now: Moment) -> bool {
+    pub(crate) fn have_room(&self, layout: u32, wanted: usize, full: &BTreeSet<DiskId>, now: Moment) -> bool {
         let was_full = |disk| full.contains(&disk) || self.full_until.get(&disk).is_some_and(|until| now < *until);
         let has_room = |slot: &&GroupSlot| {
             let disk = DiskId(slot.disk);
@@ -234,7 +251,7 @@ impl Members {
             let place = self.nodes.get(&NodeId(slot.node));
             disk.0 != 0 && !was_full(disk) && !place.is_some_and(|place| place.has_failed(disk) || place.is_full(disk))
         };
-        let groups = self.open.iter().filter_map(|id| self.groups.get(id));
+        let groups = self.open_groups(layout).iter().filter_map(|id| self.groups.get(id));
         groups.map(|group| group.slots.iter().filter(has_room).count()).any(|count| count >= wanted)
     }
 
@@ -310,12 +327,12 @@ mod tests {
     #[test]
     fn groups_that_changed_take_the_place_of_what_was_known_of_them() {
         let (mut members, group) = members();
-        assert_eq!(members.open_groups(), [GroupId(1)]);
+        assert_eq!(members.open_groups(0), [GroupId(1)]);
         let full = BlockGroup { state: GroupState::GroupFull.into(), ..group.clone() };
         members.learn_groups(vec![full, BlockGroup { group: 2, ..group.clone() }]);
-        assert_eq!(members.open_groups(), [GroupId(2)]);
+        assert_eq!(members.open_groups(0), [GroupId(2)]);
         members.learn_groups(vec![group]);
-        assert_eq!(members.open_groups(), [GroupId(1), GroupId(2)]);
+        assert_eq!(members.open_groups(0), [GroupId(1), GroupId(2)]);
         members.knows_groups(5);
         members.knows_nodes(9);
         assert!(!members.is_behind(4, 9) && !members.is_behind(5, 9));
@@ -326,7 +343,7 @@ mod tests {
     fn a_group_in_an_unknown_state_takes_no_new_chunks() {
         let (mut members, group) = members();
         members.learn_groups(vec![BlockGroup { state: 999, ..group }]);
-        assert_eq!(members.open_groups(), []);
+        assert_eq!(members.open_groups(0), []);
     }
 
     #[test]
@@ -384,22 +401,22 @@ mod tests {
     fn a_member_out_of_reach_may_have_room_and_a_full_or_failed_one_has_none() {
         let (mut members, mut group) = members();
         let (full, now) = (|disks: &[u64]| disks.iter().copied().map(DiskId).collect(), Moment(0));
-        assert!(members.have_room(3, &full(&[]), now), "also the one that is dead");
-        assert!(members.have_room(2, &full(&[1]), now) && !members.have_room(3, &full(&[1]), now));
+        assert!(members.have_room(0, 3, &full(&[]), now), "also the one that is dead");
+        assert!(members.have_room(0, 2, &full(&[1]), now) && !members.have_room(0, 3, &full(&[1]), now));
         members.learn_nodes(&[NodeAddress { failed_disks: vec![2], ..address(12, true) }]);
-        assert!(members.have_room(1, &full(&[1]), now) && !members.have_room(2, &full(&[1]), now));
+        assert!(members.have_room(0, 1, &full(&[1]), now) && !members.have_room(0, 2, &full(&[1]), now));
         members.learn_nodes(&[NodeAddress { full_disks: vec![3], ..address(13, true) }]);
-        assert!(!members.have_room(1, &full(&[1]), now));
+        assert!(!members.have_room(0, 1, &full(&[1]), now));
         members.full(DiskId(1), now);
-        assert!(!members.have_room(1, &full(&[]), now) && members.have_room(1, &full(&[]), now + FULL_PAUSE));
+        assert!(!members.have_room(0, 1, &full(&[]), now) && members.have_room(0, 1, &full(&[]), now + FULL_PAUSE));
         members.full_until.clear();
         group.slots[0].node = 99;
         members.learn_groups(vec![group.clone()]);
-        assert!(members.have_room(1, &full(&[]), now), "one whose address is not known yet");
+        assert!(members.have_room(0, 1, &full(&[]), now), "one whose address is not known yet");
         // It may never be filled, and nothing can be written there before.
         group.slots[0] = GroupSlot { former_disk: 1, next_disk: 4, next_node: 99, ..GroupSlot::default() };
         members.learn_groups(vec![group]);
-        assert!(!members.have_room(1, &full(&[]), now), "a slot that is being filled");
+        assert!(!members.have_room(0, 1, &full(&[]), now), "a slot that is being filled");
     }
 
     #[test]

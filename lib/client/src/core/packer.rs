@@ -1,15 +1,20 @@
 //! Packs dirty ranges of many files into new chunks (D1). Pure.
 //!
 //! Ranges of a page or more start on a page of their chunk, so that an aligned read touches one shard (R14); smaller
-//! ones are packed tightly, but do not cross a page that they would fit into.
+//! ones are packed tightly, but do not cross a page that they would fit into. Compression moves all offsets, so
+//! its chunks have no padding.
 
 use bytes::Bytes;
 use holdfast_common::FileOffset;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, PAGE_BYTES};
+use holdfast_proto::classes::Target;
+use holdfast_proto::storage::Compression;
+use std::collections::BTreeSet;
 
 /// A chunk to be written, and what it holds.
 #[derive(Debug, Default)]
 pub(crate) struct PlannedChunk {
+    pub(crate) target: Target,
     /// The data, in order; the padding between ranges is zeros.
     pub(crate) pieces: Vec<Bytes>,
     /// Length of all the pieces.
@@ -38,7 +43,7 @@ impl PlannedChunk {
     /// Padding before a range of this length, so that it lies as the header says.
     fn padding(&self, file: usize, file_offset: FileOffset, length: usize) -> u32 {
         let used = self.length_bytes % PAGE_BYTES;
-        if used == 0 || self.continues(file, file_offset) {
+        if used == 0 || self.target.compression != Compression::None || self.continues(file, file_offset) {
             return 0;
         }
         let fits = length <= (PAGE_BYTES - used) as usize;
@@ -72,16 +77,22 @@ impl PlannedChunk {
     }
 }
 
-/// Packs the files' ranges (ascending within a file) in their order. Every byte lands in exactly one chunk.
-pub(crate) fn pack<'a>(files: impl IntoIterator<Item = &'a [(FileOffset, Bytes)]>) -> Vec<PlannedChunk> {
-    pack_into(files, CHUNK_BYTES_MAX)
+/// Packs the files' ranges (ascending within a file) in their order. Every byte lands in exactly one chunk of its file's target.
+pub(crate) fn pack_by_target(files: &[(Target, &[(FileOffset, Bytes)])]) -> Vec<PlannedChunk> {
+    let pack = |target: Target| {
+        let ranges = files.iter().map(|(own, ranges)| if *own == target { *ranges } else { &[] });
+        pack_into(ranges, target, CHUNK_BYTES_MAX)
+    };
+    BTreeSet::from_iter(files.iter().map(|(target, _)| *target)).into_iter().flat_map(pack).collect()
 }
 
 fn pack_into<'a>(
     files: impl IntoIterator<Item = &'a [(FileOffset, Bytes)]>,
+    target: Target,
     chunk_bytes_max: u32,
 ) -> Vec<PlannedChunk> {
-    let mut chunks = vec![PlannedChunk::default()];
+    let empty = || PlannedChunk { target, ..PlannedChunk::default() };
+    let mut chunks = vec![empty()];
     for (file, ranges) in files.into_iter().enumerate() {
         for (offset, bytes) in ranges {
             let (mut offset, mut bytes) = (*offset, bytes.clone());
@@ -89,7 +100,7 @@ fn pack_into<'a>(
                 let last = chunks.last_mut().expect("there is always one");
                 let room = last.room(chunk_bytes_max).saturating_sub(last.padding(file, offset, bytes.len())) as usize;
                 if room == 0 || last.extents.len() >= COMMIT_EXTENTS_MAX {
-                    chunks.push(PlannedChunk::default());
+                    chunks.push(empty());
                     continue;
                 }
                 let part = bytes.split_to(room.min(bytes.len()));
@@ -108,6 +119,10 @@ mod tests {
     use super::*;
     use holdfast_common::Random;
     use proptest::prelude::*;
+
+    fn pack<'a>(files: impl IntoIterator<Item = &'a [(FileOffset, Bytes)]>) -> Vec<PlannedChunk> {
+        pack_by_target(&Vec::from_iter(files.into_iter().map(|ranges| (Target::default(), ranges))))
+    }
 
     #[test]
     fn a_long_file_is_cut_at_chunks_and_its_pieces_join_into_one_extent_each() {
@@ -141,7 +156,7 @@ mod tests {
             }).collect();
             let limit = 16 << 10;
             files.push(vec![(FileOffset(0), Bytes::from(vec![9u8; limit as usize + 100]))]);
-            let chunks = pack_into(files.iter().map(Vec::as_slice), limit);
+            let chunks = pack_into(files.iter().map(Vec::as_slice), Target::default(), limit);
             let mut back: Vec<Vec<(u64, u8)>> = vec![Vec::new(); files.len()];
             for chunk in &chunks {
                 let data = chunk.pieces.concat();
@@ -177,7 +192,7 @@ mod tests {
                     (0..5).map(range).collect()
                 })
                 .collect();
-            for chunk in pack_into(files.iter().map(Vec::as_slice), 64 << 10) {
+            for chunk in pack_into(files.iter().map(Vec::as_slice), Target::default(), 64 << 10) {
                 let mut before = 0;
                 for extent in &chunk.extents {
                     let (inside, length) = (extent.chunk_offset % PAGE_BYTES, extent.length_bytes);

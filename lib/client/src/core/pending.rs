@@ -5,6 +5,7 @@ use crate::{FileHandle, WriteAt};
 use bytes::Bytes;
 use holdfast_common::FileOffset;
 use holdfast_common::limits::PAGE_BYTES;
+use holdfast_proto::classes::Target;
 
 /// Progress of the search for space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +48,7 @@ pub(super) struct PendingWrite {
     pub(super) payer: Bytes,
     /// Its charge, if that payer has a limit.
     pub(super) charge_bytes: u64,
+    pub(super) target: Target,
     pub(super) space: Space,
     pub(super) share: Share,
     /// It has not passed the bound that follows the throughput yet.

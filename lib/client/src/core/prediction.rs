@@ -65,7 +65,7 @@ impl<'a> Predictor<'a> {
     fn read(&mut self, inode: u64) -> Outcome<&'a Facts> {
         require(!self.cache.is_changing(InodeId(inode)) && tag_of(InodeId(inode)) == 0)?;
         let facts = self.cache.facts(InodeId(inode), self.now).ok_or(Obstacle::Unleased)?;
-        require(facts.attr.flags & !InodeFlags::SNAPSHOTS.bits() == 0 && facts.attr.nlink > 0)?;
+        require(facts.attr.flags & !(InodeFlags::SNAPSHOTS | InodeFlags::STORAGE).bits() == 0 && facts.attr.nlink > 0)?;
         self.out.time_ns = self.out.time_ns.max(facts.attr.ctime_ns.saturating_add(1));
         self.cache.may_defer(InodeId(inode)).then_some(facts).ok_or(Obstacle::Unleased)
     }
@@ -117,7 +117,7 @@ impl<'a> Predictor<'a> {
     fn unlink(&mut self, op: &Unlink) -> Outcome<()> {
         let child = self.find(op.parent, &op.name)?.0.ok_or(Obstacle::Unsuitable)?;
         let is_empty = child.names.as_ref().map(|names| names.is_complete() && names.behind(0).next().is_none());
-        require(is_empty == op.directory.then_some(true) && child.attr.flags == 0)?;
+        require(is_empty == op.directory.then_some(true) && child.attr.flags & InodeFlags::SNAPSHOTS.bits() == 0)?;
         self.set_name(op.parent, &op.name, &child.attr, None)?;
         self.change(child.attr).nlink = if op.directory { 0 } else { child.attr.nlink - 1 };
         Ok(())
@@ -188,7 +188,8 @@ fn new_attr(op: &CreateNode, inode: u64, parent: &Attr, time_ns: i64) -> Outcome
     let inherited = parent.mode & SET_GID;
     let gid = if inherited == 0 { op.gid } else { parent.gid };
     let times = Attr { atime_ns: time_ns, mtime_ns: time_ns, btime_ns: time_ns, ..Attr::default() };
-    let plain = Attr { inode, kind: op.kind, mode: op.mode & 0o7777, nlink: 1, uid: op.uid, gid, ..times };
+    let flags = parent.flags & InodeFlags::STORAGE.bits();
+    let plain = Attr { inode, kind: op.kind, mode: op.mode & 0o7777, nlink: 1, uid: op.uid, gid, flags, ..times };
     match op.kind() {
         Kind::File | Kind::Fifo | Kind::Socket => Ok(plain),
         Kind::CharDevice | Kind::BlockDevice => Ok(Attr { rdev: op.rdev, ..plain }),

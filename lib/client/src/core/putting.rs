@@ -1,14 +1,17 @@
 //! Brings chunks to their members.
 
 use super::Core;
-use super::effects::{Note, PutChunk, WriteId};
+use super::effects::{Note, PackChunk, PutChunk, WriteId};
+use super::packer::PlannedChunk;
 use super::sabotage::Sabotage;
 use super::writeback::{JobId, SMALL_JOB_BYTES};
-use super::writes::{self, AfterFull, Ended, Put};
+use super::writes::{self, AfterFull, Ended, Put, Stripe};
 use crate::{CallFailed, Error};
+use holdfast_chunk::Packed;
 use holdfast_common::ChunkId;
 use holdfast_proto::data::PutShardResponse;
-use holdfast_proto::meta::ChunkRecord;
+use holdfast_proto::meta::{BlockGroup, ChunkRecord};
+use holdfast_proto::storage::Compression;
 use std::time::Duration;
 
 /// A shard's deadline is 8 times the 99th percentile (R16) within these. The floor is above R16's 50 ms, because one
@@ -22,23 +25,49 @@ const DOUBLINGS_MAX: u32 = 2;
 const MEMBERS_PAUSE: Duration = Duration::from_millis(100);
 
 impl Core {
+    /// Takes the data out of a job's chunk, and starts writing it.
+    pub(super) fn write_chunk(&mut self, job: JobId, index: usize, chunk: &mut PlannedChunk) {
+        let write = self.writes.begin(job, index, chunk.target.layout);
+        let (pieces, compression) = (std::mem::take(&mut chunk.pieces), chunk.target.compression);
+        if self.settings.encrypts || compression != Compression::None {
+            return self.out.packs.push(PackChunk { write, pieces, compression });
+        }
+        self.packed(write, Packed { encoding: None, pieces, length_bytes: chunk.length_bytes });
+    }
+
+    /// The write may have been given up meanwhile.
+    pub(super) fn packed(&mut self, id: WriteId, packed: Packed) {
+        if let Some(write) = self.writes.get_mut(id) {
+            write.packed = Some(packed);
+            self.attempt(id);
+        }
+    }
+
+    fn find_stripe(&mut self, id: WriteId, chunk: ChunkId, length_bytes: u32) -> Option<Stripe> {
+        let layout = self.writes.get(id)?.layout;
+        let choose =
+            |layout| writes::choose_stripe(&self.members, layout, self.mode_of(layout), chunk, length_bytes, self.now);
+        let stripe = choose(layout).or_else(|| choose(self.fallback(layout)?))?;
+        self.writes.get_mut(id)?.layout = stripe.group.layout;
+        Some(stripe)
+    }
+
     /// Starts an attempt at a chunk, or waits for what it lacks.
     pub(super) fn attempt(&mut self, id: WriteId) {
         let Some(write) = self.writes.get(id) else { return };
-        let length_bytes = write.length_bytes;
+        let Some(Packed { encoding, pieces, length_bytes }) = write.packed.clone() else { return };
         let doublings = write.failures_count.saturating_sub(FAILURES_BEFORE_DOUBLING).min(DOUBLINGS_MAX);
         let Some(chunk) = self.session.next_chunk(self.now) else {
             self.writes.without_id.insert(id);
             return self.reserve_chunks();
         };
-        let code = self.settings.code;
-        let Some(mut stripe) = writes::choose_stripe(&self.members, code, chunk, length_bytes, self.now) else {
+        let Some(mut stripe) = self.find_stripe(id, chunk, length_bytes) else {
             self.ask_groups();
             return self.pause_write(id);
         };
         let mut parity_shards = u32::from(stripe.geometry.parity_shards());
         if self.settings.sabotage == Sabotage::ParityNarrowed {
-            parity_shards = stripe.widen(code, length_bytes);
+            parity_shards = stripe.widen(self.mode_of(stripe.group.layout), length_bytes);
         }
         let attempt = self.draw();
         let record = ChunkRecord {
@@ -52,8 +81,8 @@ impl Core {
             slots: stripe.members.iter().map(|member| member.slot).collect::<Vec<u8>>().into(),
             shard_length_bytes: stripe.geometry.shard_length_bytes(),
             inline: None,
+            encoding,
         };
-        let pieces = self.writes.get(id).map(|write| write.pieces.clone()).unwrap_or_default();
         let mut awaited = stripe.members.clone();
         if self.settings.sabotage == Sabotage::CommitsBeforeDurable {
             awaited.truncate(1);
@@ -83,12 +112,23 @@ impl Core {
         self.writes.paused.insert((self.now + MEMBERS_PAUSE, id));
     }
 
+    /// The fewest disks that a chunk needs: 1 + m, unless the slots of a whole zone are vacant.
+    fn least_members(&self, layout: u32) -> usize {
+        let least = |group: &BlockGroup| {
+            let filled = (0..).zip(&group.slots).filter(|(_, at)| at.disk != 0).map(|(slot, _)| slot);
+            self.mode_of(layout).least_slots(&Vec::from_iter(filled))
+        };
+        let groups = self.members.open_groups(layout).iter().filter_map(|id| self.members.group(*id));
+        groups.map(|group| least(group)).min().unwrap_or(usize::MAX)
+    }
+
     /// Goes on with a write whose attempt met a full disk. What is out of reach is waited for, not taken for full.
     fn go_on_without_full(&mut self, id: WriteId, job: JobId) {
-        let least = 1 + usize::from(self.settings.code.m());
+        let layout = self.writes.get(id).map_or(0, |write| write.layout);
+        let least = self.least_members(layout);
         let (members, now) = (&self.members, self.now);
         let is_ignored = self.settings.sabotage == Sabotage::RoomElsewhereIgnored;
-        match self.writes.after_full(id, |full| !is_ignored && members.have_room(least, full, now)) {
+        match self.writes.after_full(id, |full| !is_ignored && members.have_room(layout, least, full, now)) {
             AfterFull::Again => self.attempt(id),
             AfterFull::Later => self.pause_write(id),
             AfterFull::Lost => self.lose_job(job, &Error::NoSpace),

@@ -12,4 +12,5 @@ mod operations;
 mod overload;
 mod random;
 mod reading;
+mod storage;
 mod upkeep;

@@ -224,6 +224,7 @@ impl Core {
             Err(error) => return self.groups_known(&Err(error)),
         };
         self.heed_level(&response);
+        response.storage.into_iter().for_each(|storage| self.learn_storage(*storage));
         self.members.learn_groups(response.groups);
         self.members.cursor = (response.next_since, response.next_after_group);
         if response.more_groups {

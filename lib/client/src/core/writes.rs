@@ -8,7 +8,7 @@ use super::members::{Member, Members};
 use super::time::Moment;
 use super::writeback::JobId;
 use crate::CallFailed;
-use bytes::Bytes;
+use holdfast_chunk::Packed;
 use holdfast_common::{ChunkId, DiskId};
 use holdfast_erasure::{CodeMode, Geometry};
 use holdfast_proto::data::{PutShardResponse, Status};
@@ -41,19 +41,22 @@ impl Stripe {
 /// Chooses the group: by the chunk's id, among those that can take the widest stripe.
 pub(crate) fn choose_stripe(
     members: &Members,
+    layout: u32,
     code: CodeMode,
     chunk: ChunkId,
     length_bytes: u32,
     now: Moment,
 ) -> Option<Stripe> {
-    let open = members.open_groups();
-    let least = 1 + usize::from(code.m());
+    let open = members.open_groups(layout);
     let usable = |index: usize| {
         let group = members.group(*open.get(index)?)?;
-        Some((group, members.usable(group, least, now)))
+        Some((group, members.writable(group, code, now)))
     };
     let slots = |index| usable(index).map_or_else(Vec::new, |(_, usable)| usable.iter().map(|m| m.slot).collect());
-    let chosen = holdfast_erasure::choose_stripe(code, chunk, length_bytes, open.len(), slots)?;
+    let surviving =
+        |index: usize| members.group(open[index]).map_or_else(Vec::new, |it| members.surviving_slots(it, code, now));
+    let chosen = holdfast_erasure::choose_stripe(code, chunk, length_bytes, open.len(), slots)
+        .or_else(|| holdfast_erasure::choose_reduced_stripe(code, chunk, length_bytes, open.len(), surviving))?;
     let (group, usable) = usable(chosen.group)?;
     let member = |slot: &u8| usable.iter().find(|member| member.slot == *slot).copied();
     let members = chosen.slots.iter().filter_map(member).collect();
@@ -114,8 +117,9 @@ pub(crate) struct ChunkWrite {
     pub(crate) job: JobId,
     /// Its place in the job's plan.
     pub(crate) index: usize,
-    pub(crate) pieces: Vec<Bytes>,
-    pub(crate) length_bytes: u32,
+    pub(crate) layout: u32,
+    /// The bytes to store, once they are compressed and encrypted. All attempts send the same.
+    pub(crate) packed: Option<Packed>,
     /// Disks that had no room for it, and whether the last attempt met another one.
     full: BTreeSet<DiskId>,
     met_another: bool,
@@ -156,15 +160,15 @@ pub(crate) struct ChunkWrites {
 }
 
 impl ChunkWrites {
-    pub(crate) fn begin(&mut self, job: JobId, index: usize, pieces: Vec<Bytes>, length_bytes: u32) -> WriteId {
+    pub(crate) fn begin(&mut self, job: JobId, index: usize, layout: u32) -> WriteId {
         let id = WriteId(self.next);
         self.next += 1;
         let (full, met_another, no_space_count, putting) = (BTreeSet::new(), false, 0, None);
         let write = ChunkWrite {
             job,
             index,
-            pieces,
-            length_bytes,
+            layout,
+            packed: None,
             full,
             met_another,
             no_space_count,
@@ -177,6 +181,10 @@ impl ChunkWrites {
 
     pub(crate) fn get(&self, id: WriteId) -> Option<&ChunkWrite> {
         self.writes.get(&id)
+    }
+
+    pub(crate) fn get_mut(&mut self, id: WriteId) -> Option<&mut ChunkWrite> {
+        self.writes.get_mut(&id)
     }
 
     /// An attempt begins.

@@ -1,21 +1,17 @@
 //! Takes data in, once there is memory, space and quota for it.
 
 use super::Core;
-use super::admission::{Granted, charge, is_counted};
-use super::admission::{OVERHEAD_DIVISOR, SPACE_LEASE, SPACE_SLACK_BYTES};
-use super::admission::{SPACE_TIMEOUT, SPACE_TIMEOUT_OF_DEAD};
+use super::admission::{charge, is_counted};
 use super::buffering::Buffering;
-use super::effects::{Answer, OpId, Reserve};
+use super::effects::{Answer, OpId};
 use super::inode::Freeze;
 use super::operations::{State, Then};
 use super::pending::{PendingWrite, Share, Space, charged_from};
 use crate::{Error, FileHandle, WriteAt};
 use bytes::Bytes;
+use holdfast_common::FileOffset;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, FILE_BYTES_MAX};
-use holdfast_common::{FileOffset, GroupId};
-use holdfast_proto::data::{DiskGrant, DiskReservation};
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use holdfast_proto::classes::Target;
 
 /// Dirty pieces of one file from which on it is flushed although they do not fill a chunk.
 const DIRTY_PIECES_MAX: usize = COMMIT_EXTENTS_MAX / 2;
@@ -67,6 +63,7 @@ impl Core {
             kill_suid_sgid,
             payer: Bytes::new(),
             charge_bytes,
+            target: Target::default(),
             space,
             share,
             is_throttled: true,
@@ -87,10 +84,12 @@ impl Core {
                 Step::Waits => return self.set(op, State::Writing(write)),
                 Step::Admitted => {
                     self.writers.pop_front();
+                    let layout = write.target.layout;
+                    self.reserving.in_use.insert(layout);
                     self.take_in(op, *write);
                     // Not only when they are used up: with little left, each close waits for its own commit.
                     if self.cover.take_worn(self.now) {
-                        self.ask_space(self.memory.used_bytes() as u64);
+                        self.ask_space(self.memory.used_bytes() as u64, [layout].into());
                     }
                 }
                 Step::Fails(error) => {
@@ -128,84 +127,14 @@ impl Core {
         if let Err(error) = self.check_mode(write) {
             return Step::Fails(error);
         }
+        match self.target_of(write.handle) {
+            Ok(target) if target == write.target => {}
+            Ok(target) => (write.target, write.space) = (target, Space::Fresh),
+            Err(error) => return Step::Fails(error),
+        }
         match self.find_space(write) {
             Step::Admitted => self.find_quota(op, write),
             other => other,
-        }
-    }
-
-    fn find_space(&mut self, write: &mut PendingWrite) -> Step {
-        let needed = (self.memory.used_bytes() + write.data.len()) as u64;
-        if write.space == Space::Unknown || self.cover.covers(needed, self.now) {
-            return Step::Admitted;
-        }
-        match write.space {
-            Space::Fresh => {
-                self.ask_space(needed);
-                write.space = Space::Asked;
-                Step::Waits
-            }
-            Space::Asked | Space::AskedAgain if self.reserving_space => Step::Waits,
-            // It was covered, and waited for something else until that was too old to be relied on.
-            Space::Asked | Space::AskedAgain if !self.cover.is_fresh(self.now) => {
-                self.ask_space(needed);
-                Step::Waits
-            }
-            Space::Asked => {
-                self.freeze_everything();
-                write.space = Space::Flushing;
-                self.find_space(write)
-            }
-            Space::Flushing if self.memory.used_bytes() > 0 => Step::Waits,
-            Space::Flushing => {
-                self.ask_space(needed);
-                write.space = Space::AskedAgain;
-                Step::Waits
-            }
-            Space::AskedAgain => Step::Fails(Error::NoSpace),
-            Space::Unknown => Step::Admitted,
-        }
-    }
-
-    /// Asks every disk of the open groups for reservations.
-    fn ask_space(&mut self, needed: u64) {
-        if std::mem::replace(&mut self.reserving_space, true) {
-            return;
-        }
-        let share = (needed + SPACE_SLACK_BYTES) / u64::from(self.settings.code.k());
-        let wanted_bytes = share + share / OVERHEAD_DIVISOR;
-        let mut disks: BTreeMap<SocketAddr, BTreeSet<u64>> = BTreeMap::new();
-        let mut alive = BTreeSet::new();
-        let open: Vec<GroupId> = self.members.open_groups().to_vec();
-        for group in open.iter().filter_map(|id| self.members.group(*id)) {
-            for member in self.members.all(group) {
-                disks.entry(member.address).or_default().insert(member.disk.0);
-                alive.extend(member.alive.then_some(member.address));
-            }
-        }
-        let dead = disks.keys().filter(|address| self.cover.is_ample() && !alive.contains(*address)).copied().collect();
-        let disks = disks.into_iter().map(|(address, disks)| {
-            (address, disks.into_iter().map(|disk| DiskReservation { disk, wanted_bytes }).collect())
-        });
-        self.out.reserve = Some(Reserve {
-            session: self.session_id(),
-            disks: disks.collect(),
-            lease: SPACE_LEASE,
-            timeout: SPACE_TIMEOUT,
-            dead,
-            dead_timeout: SPACE_TIMEOUT_OF_DEAD,
-        });
-    }
-
-    pub(super) fn granted(&mut self, grants: &[(IpAddr, DiskGrant)]) {
-        self.reserving_space = false;
-        let known = self.cover.granted(grants, self.settings.code, self.now);
-        // Only the first writer asks.
-        if known == Granted::Unknown
-            && let Some(op) = self.writers.front()
-            && let Some(State::Writing(write)) = self.operations.get_mut(op).map(|operation| &mut operation.state)
-        {
-            write.space = Space::Unknown;
         }
     }
 
@@ -219,7 +148,7 @@ impl Core {
     fn take_in(&mut self, op: OpId, write: PendingWrite) {
         // Only the volume's quota refuses commits. A mapped page was accepted when it was stored to.
         let is_tentative = self.quota.limited && write.is_undercharged() && !matches!(write.at, WriteAt::Mapped(_));
-        let PendingWrite { handle, at, data, mtime_ns, kill_suid_sgid, payer, charge_bytes, .. } = write;
+        let PendingWrite { handle, at, data, mtime_ns, kill_suid_sgid, payer, charge_bytes, target, .. } = write;
         let charge_bytes = if self.quota_of(&payer).limited { charge_bytes } else { 0 };
         let (length, now) = (data.len(), self.now);
         let (file, inode) = match self.files.opened(handle) {
@@ -234,12 +163,12 @@ impl Core {
         // It becomes the time of change too, which must rise.
         let mtime_ns = if is_held { mtime_ns.max(inode.attributes().ctime_ns.saturating_add(1)) } else { mtime_ns };
         let appends = is_through && self.watching.is_on && matches!(at, WriteAt::End { .. });
-        if appends || is_tentative || inode.is_dirty_in_range != is_in_range {
+        if appends || is_tentative || inode.is_dirty_in_range != is_in_range || inode.dirty_target != target {
             self.freeze(id, Freeze::All);
         }
         self.note_use(id);
         let inode = self.files.inode(id).expect("a handle keeps its inode");
-        inode.is_dirty_in_range = is_in_range;
+        (inode.is_dirty_in_range, inode.dirty_target) = (is_in_range, target);
         let (offset, generation) = (inode.offset_of(at), inode.frozen_through());
         let written = match inode.write(offset, data, mtime_ns, kill_suid_sgid, charge_bytes, now) {
             Ok(written) => written,

@@ -5,8 +5,10 @@ use crate::credentials::Source;
 use crate::mount::{Identification, Mounted};
 use crate::network::Network;
 use crate::runtime::Runtime;
-use crate::{Error, MountConfig};
+use crate::{DiskCache, Error, MountConfig};
+use holdfast_chunk::VolumeKey;
 use holdfast_proto::control::Volume;
+use holdfast_proto::storage::Secret;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -18,12 +20,23 @@ pub struct MountBuilder {
     async_directories: Option<bool>,
     credential: Option<Source>,
     hedged_reads: bool,
+    zone: Option<String>,
+    disk_cache: Option<DiskCache>,
+    volume_key: Option<VolumeKey>,
 }
 
 impl FileSystem {
     /// Starts to configure a mount. Settings that are not given are those of the volume.
     pub fn builder(config: MountConfig) -> MountBuilder {
-        MountBuilder { config, async_directories: None, credential: None, hedged_reads: true }
+        MountBuilder {
+            config,
+            async_directories: None,
+            credential: None,
+            hedged_reads: true,
+            zone: None,
+            disk_cache: None,
+            volume_key: None,
+        }
     }
 }
 
@@ -39,6 +52,16 @@ impl MountBuilder {
         Self { hedged_reads: is_on, ..self }
     }
 
+    /// Keeps the data that is read in a cache on a local disk. There is none by default.
+    pub fn disk_cache(self, cache: impl Into<Option<DiskCache>>) -> Self {
+        Self { disk_cache: cache.into(), ..self }
+    }
+
+    /// The availability zone that reads prefer, or `"none"`. The default is `$HOLDFAST_ZONE`, or else the zone of the nodes on this host.
+    pub fn zone(self, zone: impl Into<String>) -> Self {
+        Self { zone: Some(zone.into()), ..self }
+    }
+
     /// The credential file, which a secure cluster requires. It is read again whenever it changes.
     pub fn credential(self, path: impl Into<PathBuf>) -> Self {
         Self { credential: Some(Source { path: path.into(), may_be_absent: false }), ..self }
@@ -49,6 +72,12 @@ impl MountBuilder {
         Self { credential: Some(Source { path: path.into(), may_be_absent: true }), ..self }
     }
 
+    /// The key of an encrypted volume for [`Self::mount_in`]. Only for tests, because salts follow from the seed.
+    #[doc(hidden)]
+    pub fn volume_key(self, key: Secret) -> Self {
+        Self { volume_key: VolumeKey::new(key), ..self }
+    }
+
     /// See [`FileSystem::mount`].
     ///
     /// # Errors
@@ -56,7 +85,8 @@ impl MountBuilder {
     pub async fn mount(self) -> Result<FileSystem, Error> {
         let mounted = Mounted::new(self.config, self.async_directories, self.credential).await?;
         mounted.reader.hedging.lock().is_enabled = self.hedged_reads;
-        Ok(FileSystem { mounted })
+        crate::zone::discover(&mounted.shell, self.zone);
+        Ok(FileSystem { mounted }.with_disk_cache(self.disk_cache).await)
     }
 
     /// See [`FileSystem::mount_in`].
@@ -70,10 +100,19 @@ impl MountBuilder {
         network: Arc<dyn Network>,
         seed: u64,
     ) -> Result<FileSystem, Error> {
-        let mounted =
-            Mounted::over(self.config, self.async_directories, volume, network, runtime, Identification::seeded(seed))
-                .await?;
+        let mounted = Mounted::over(
+            self.config,
+            self.async_directories,
+            volume,
+            network,
+            runtime,
+            Identification::seeded(seed, self.volume_key),
+        )
+        .await?;
         mounted.reader.hedging.lock().is_enabled = self.hedged_reads;
-        Ok(FileSystem { mounted })
+        if let Some(zone) = &self.zone {
+            crate::zone::set(&mounted.shell, zone);
+        }
+        Ok(FileSystem { mounted }.with_disk_cache(self.disk_cache).await)
     }
 }

@@ -5,6 +5,7 @@ use super::{FileHandle, FileSystem, attributes_of, missing};
 use crate::chunk_reader::{ChunkRange, Effort};
 use crate::core::effects::{Answer, Call, Input, PlanPiece, Reading};
 use crate::core::readahead::Advice;
+use crate::frame_reader::{self, stored};
 use crate::kernel::Invalidation;
 use crate::runtime::Work;
 use crate::{Attributes, Error, FallocateMode, NewMode, NewNode, OpenMode, Whence, WriteAt};
@@ -93,7 +94,7 @@ impl FileSystem {
         self.read_as(Reading::Wanted, handle, offset, length_bytes).await
     }
 
-    /// As [`Self::read`], but fetches only the pages of the range. It is not part of the stable API.
+    /// As [`Self::read`], but fetches only the pages or frames of the range. It is not part of the stable API.
     #[doc(hidden)]
     pub async fn read_without_readahead(
         &self,
@@ -125,7 +126,7 @@ impl FileSystem {
                 }
             }
             let effort = Effort { is_retry: attempt > 1, ..Effort::of(handle) };
-            let read = self.mounted.reader.read(&ranges, first_advice, effort).await;
+            let read = frame_reader::read(&self.mounted.reader, &ranges, first_advice, effort).await;
             // The first attempt may have waited long for a slow link.
             let may_repeat = attempt == 1 || attempt < READ_ATTEMPTS_MAX && runtime.now() < last_start;
             match read {
@@ -146,7 +147,7 @@ impl FileSystem {
         Err(missing())
     }
 
-    async fn plan(
+    pub(super) async fn plan(
         &self,
         handle: FileHandle,
         offset: FileOffset,
@@ -164,13 +165,14 @@ impl FileSystem {
         let file_system = self.clone();
         self.mounted.shell.runtime.spawn(Box::pin(async move {
             if let Ok((pieces, _)) = file_system.plan(handle, from, to - from, Reading::Ahead).await {
-                file_system.mounted.reader.prefetch(&chunk_ranges(&pieces), handle).await;
+                let ranges = Vec::from_iter(chunk_ranges(&pieces).iter().map(stored));
+                file_system.mounted.reader.prefetch(&ranges, handle).await;
             }
         }));
     }
 
     fn read_neighbours(&self, handle: FileHandle, small_file: &ChunkRange) {
-        let Some(behind) = self.mounted.reader.neighbours(small_file) else { return };
+        let Some(behind) = self.mounted.reader.neighbours(&stored(small_file)) else { return };
         let reader = Arc::clone(&self.mounted.reader);
         self.mounted.shell.runtime.spawn(Box::pin(async move { reader.prefetch(&[behind], handle).await }));
     }
@@ -324,7 +326,7 @@ impl FileSystem {
     }
 }
 
-fn chunk_ranges(pieces: &[PlanPiece]) -> Vec<ChunkRange> {
+pub(super) fn chunk_ranges(pieces: &[PlanPiece]) -> Vec<ChunkRange> {
     pieces
         .iter()
         .filter_map(|piece| match piece {

@@ -18,6 +18,7 @@ use holdfast_proto::meta::{
     Mutation, NodeAddress, RaiseFeatureLevel, RaiseFloor, ReadRequest, ReadResponse, VacateSlot, read_request,
 };
 use holdfast_proto::record::TableCommand;
+use holdfast_proto::storage::Storage;
 use holdfast_transport::RpcError;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -87,6 +88,10 @@ fn datanode(disk: u64) -> SocketAddr {
 
 impl Cluster {
     pub(crate) fn new(seed: u64, quota_bytes: u64) -> Self {
+        Self::with_storage(seed, quota_bytes, None)
+    }
+
+    pub(crate) fn with_storage(seed: u64, quota_bytes: u64, storage: Option<Storage>) -> Self {
         let state = State {
             table: Table::new(),
             random: Random::new(seed),
@@ -115,6 +120,7 @@ impl Cluster {
             parity_shards,
             quota_bytes,
             name: "model".into(),
+            storage,
         }));
         cluster.command(Op::RaiseFeatureLevel(RaiseFeatureLevel { level: FEATURE_LEVEL }));
         let slots = |first: u64| {
@@ -289,6 +295,7 @@ impl State {
             Question::StatFs(_) => response.stat = Some(table.stat_fs()),
             Question::GetGroups(op) => {
                 let page = table.groups_since((op.since.expect("a cursor"), GroupId(op.after_group)));
+                response.storage = Some(Box::new(table.storage().clone())).filter(|it| it.version > 0);
                 (response.groups, response.more_groups) = (page.groups, page.more);
                 (response.next_since, response.next_after_group) = (page.cursor.0, page.cursor.1.0);
                 self.say_versions(&mut response);

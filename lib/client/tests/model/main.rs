@@ -5,6 +5,7 @@ mod amiss;
 mod amplification;
 mod budgets;
 mod cluster;
+mod encoding;
 mod fail_stop;
 mod groups;
 mod interruptions;

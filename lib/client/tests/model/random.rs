@@ -6,6 +6,7 @@
 //! nothing else is accepted.
 
 use crate::cluster::{Cluster, Faults, in_virtual_time};
+use crate::encoding::{FORMS, storage};
 use crate::scenarios::{config, mount_by};
 use bytes::Bytes;
 use holdfast_client::{
@@ -59,7 +60,8 @@ fn told<T>(outcome: &Result<T, Error>) -> Told {
 
 impl Run {
     async fn new(seed: u64) -> Self {
-        let cluster = Cluster::new(seed, 0);
+        let form = FORMS.get(usize::try_from(seed / 2).unwrap() % (2 * FORMS.len()));
+        let cluster = Cluster::with_storage(seed, 0, form.copied().map(storage));
         // Half of the runs have so little memory that maps and blocks are forgotten all the time, and writers wait.
         let memory_bytes = if seed.is_multiple_of(2) { 64 << 20 } else { 200 << 10 };
         let mut mounts = Vec::new();

@@ -28,6 +28,9 @@ pub(crate) async fn mount(cluster: &Cluster, key: &str) -> FileSystem {
 }
 
 pub(crate) async fn mount_by(cluster: &Cluster, config: MountConfig) -> FileSystem {
+    if cluster.state().table.storage().is_encrypted {
+        return crate::encoding::mount_with_key(cluster, config, 1).await;
+    }
     FileSystem::mount_over(config, &cluster.volume(), std::sync::Arc::new(cluster.clone()), 1).await.unwrap()
 }
 

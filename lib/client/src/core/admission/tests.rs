@@ -54,6 +54,9 @@ fn the_best_stripe_decides_what_can_be_stored() {
     // One nearly full disk: 3+2 beats 4+2.
     assert_eq!(storable_bytes(vec![10, 10, 10, 10, 10, 1], code), 30);
     assert_eq!(storable_bytes(vec![10, 10], code), 0);
+    let zoned = CodeMode::new(6, 12).unwrap().with_zones(2);
+    assert_eq!(storable_bytes(vec![10; 9], zoned), 60, "one zone is unreachable");
+    assert_eq!(storable_bytes([10, 0].repeat(9), zoned), 0, "one zone is full");
 }
 
 #[test]

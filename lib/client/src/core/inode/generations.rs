@@ -3,6 +3,7 @@
 use crate::core::dirty::FrozenRanges;
 use crate::core::effects::OpId;
 use holdfast_common::FileOffset;
+use holdfast_proto::classes::Target;
 use std::sync::Arc;
 
 /// A generation of written data on its way to the disks.
@@ -19,6 +20,7 @@ pub(crate) struct Frozen {
     pub(crate) appends: bool,
     /// It was buffered in the leased range of a shared file.
     pub(crate) is_in_range: bool,
+    pub(crate) target: Target,
     /// Bytes of quota that its writes were charged.
     pub(crate) charged_bytes: u64,
     /// Its only write, if that is accepted only when the quota has admitted the commit.

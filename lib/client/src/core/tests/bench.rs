@@ -1,7 +1,7 @@
 //! A core on the bench: what it wants is kept until a test answers it, but what every mount does by itself is answered at once.
 //! Time moves only when a test says so, and then from one wake to the next: a wake that is forgotten is never made up for.
 
-use super::super::effects::{AttemptId, Call, PutChunk, Reserve, Response, Send, Wire, WriteId};
+use super::super::effects::{AttemptId, Call, PackChunk, PutChunk, Reserve, Response, Send, Wire, WriteId};
 use super::super::*;
 use crate::{CallFailed, OpenMode, WriteAt};
 use bytes::Bytes;
@@ -32,6 +32,7 @@ pub(super) struct Bench {
     pub(super) now: Moment,
     wake: Option<Moment>,
     pub(super) sends: Vec<Send>,
+    pub(super) packs: Vec<PackChunk>,
     pub(super) puts: Vec<PutChunk>,
     pub(super) reserves: Vec<Reserve>,
     pub(super) told: BTreeMap<OpId, Told>,
@@ -43,6 +44,7 @@ pub(super) struct Bench {
     pub(super) free_bytes: Option<u64>,
     pub(super) groups: Vec<BlockGroup>,
     pub(super) groups_changes: u64,
+    pub(super) storage: Option<Box<Storage>>,
     /// Attributes of files in the table.
     pub(super) files: BTreeMap<u64, Attr>,
     pub(super) session: u64,
@@ -58,6 +60,7 @@ pub(super) fn settings() -> Settings {
         incarnation: Incarnation(1),
         replicas: vec![NodeId(1), NodeId(2), NodeId(3)],
         code: CodeMode::new(2, 1).unwrap(),
+        encrypts: false,
         limited: false,
         client_key: b"key".to_vec(),
         description: "bench".into(),
@@ -159,6 +162,7 @@ impl Bench {
             now: Moment(0),
             wake: None,
             sends: Vec::new(),
+            packs: Vec::new(),
             puts: Vec::new(),
             reserves: Vec::new(),
             told: BTreeMap::new(),
@@ -168,6 +172,7 @@ impl Bench {
             free_bytes: Some(1 << 40),
             groups: vec![BlockGroup { group: 1, epoch: 1, slots, ..BlockGroup::default() }],
             groups_changes: 1,
+            storage: None,
             files: BTreeMap::new(),
             session: 0,
             next_chunk: 1000,
@@ -180,6 +185,7 @@ impl Bench {
     fn keep(&mut self, effects: Effects) {
         self.wake = effects.wake;
         self.sends.extend(effects.sends);
+        self.packs.extend(effects.packs);
         self.puts.extend(effects.puts);
         self.reserves.extend(effects.reserve);
         self.notes.extend(effects.notes);
@@ -231,6 +237,7 @@ impl Bench {
             }
             "GetGroups" => Response::Read(Box::new(ReadResponse {
                 groups: self.groups.clone(),
+                storage: self.storage.clone(),
                 groups_changes: self.groups_changes,
                 nodes_version: 1,
                 ..ReadResponse::default()

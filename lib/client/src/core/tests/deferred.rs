@@ -3,8 +3,8 @@
 use super::super::*;
 use super::bench::{BOTH, Bench, mutate_says};
 use super::leases::attached;
-use holdfast_common::Rights;
 use holdfast_common::limits::FIRST_COOKIE;
+use holdfast_common::{InodeFlags, Rights};
 use holdfast_proto::meta::{Attr, CreateNode, Grant, Kind, mutation};
 
 const LOST: Option<Result<(), Error>> = Some(Err(Error::SessionLost));
@@ -61,4 +61,16 @@ fn a_loss_fails_every_waiting_sync_the_next_change_and_every_sync_of_a_lost_file
             assert_eq!(syncs.map(|op| bench.done(op)), [Some(Ok(())), LOST, of_directory]);
         }
     }
+}
+
+#[test]
+fn a_deferred_create_inherits_the_storage_settings_and_no_other_flag() {
+    let (mut bench, ..) = with_deferred_file();
+    let flags = (InodeFlags::STORAGE | InodeFlags::SNAPSHOTS).bits();
+    let attr = Some(Attr { inode: 9, kind: Kind::Directory.into(), nlink: 2, flags, ..Attr::default() });
+    let rights = (Rights::CACHE | Rights::DEFER).bits();
+    bench.core.cache.take(&Grant { inode: 9, rights, attr, next_cookie: FIRST_COOKIE, ..Grant::default() }, 2, false);
+    let op = bench.begin(Call::Create { request: CreateNode { parent: 9, ..create("new") }, mode: BOTH });
+    let Some(Ok(Answer::Opened(made, _))) = bench.told.remove(&op) else { panic!("the create is not deferred") };
+    assert_eq!(made.flags, InodeFlags::STORAGE.bits());
 }

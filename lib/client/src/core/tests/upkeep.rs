@@ -214,7 +214,7 @@ fn pages_of_groups_and_of_addresses_are_asked_for_to_their_ends() {
     assert_eq!((asked.since, asked.after_group), (Some(4), 2));
     assert!(bench.core.members.is_behind(5, 1), "not before the last page");
     bench.read(&second, ReadResponse { groups: vec![third_group], groups_changes: 6, ..ReadResponse::default() });
-    assert_eq!(bench.core.members.open_groups().len(), 3);
+    assert_eq!(bench.core.members.open_groups(0).len(), 3);
     let node = |node: u64| NodeAddress { node, address: "127.0.0.1:9".into(), ..NodeAddress::default() };
     let first = bench.take("GetNodes");
     let page = ReadResponse { nodes: vec![node(11)], more_nodes: true, nodes_version: 7, ..ReadResponse::default() };

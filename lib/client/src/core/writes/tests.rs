@@ -22,7 +22,7 @@ fn members(groups: &[&[u64]]) -> Members {
 }
 
 fn chosen(members: &Members, chunk: u64, length_bytes: u32) -> Option<(u64, Vec<u64>)> {
-    let stripe = choose_stripe(members, code(), ChunkId(chunk), length_bytes, Moment(0))?;
+    let stripe = choose_stripe(members, 0, code(), ChunkId(chunk), length_bytes, Moment(0))?;
     assert_eq!(stripe.members.len(), stripe.geometry.shards_count());
     Some((stripe.group.group, stripe.members.iter().map(|member| member.disk.0).collect()))
 }
@@ -42,7 +42,7 @@ fn a_group_with_too_few_members_gives_way_to_one_that_takes_the_whole_stripe() {
         assert_eq!(chosen(&members, chunk, 1 << 20).map(|(group, _)| group), Some(2));
     }
     members.failed(DiskId(5), Moment(0));
-    let narrow = choose_stripe(&members, code(), ChunkId(0), 1 << 20, Moment(0)).unwrap();
+    let narrow = choose_stripe(&members, 0, code(), ChunkId(0), 1 << 20, Moment(0)).unwrap();
     assert_eq!((narrow.geometry.data_shards(), narrow.geometry.parity_shards()), (1, 1));
     [1, 3, 4, 6].into_iter().for_each(|disk| members.failed(DiskId(disk), Moment(0)));
     assert_eq!(chosen(&members, 0, 1 << 20), None);
@@ -72,7 +72,7 @@ fn a_stripe_is_of_usable_members() {
         };
         let widest = (1..=3).map(|group| usable(&group)).max().unwrap();
         let length_bytes = u32::try_from(random.below(4 << 20)).unwrap() + 1;
-        let stripe = choose_stripe(&members, code(), ChunkId(random.bits()), length_bytes, Moment(0));
+        let stripe = choose_stripe(&members, 0, code(), ChunkId(random.bits()), length_bytes, Moment(0));
         assert_eq!(stripe.is_some(), widest > 1, "seed {seed}");
         let Some(stripe) = stripe else { continue };
         let wanted = if length_bytes > 64 << 10 { 2.min(widest - 1) } else { 1 };

@@ -1,0 +1,130 @@
+//! Reserves space on the disks before a write is accepted.
+//!
+//! A session has one reservation per disk, and layouts may share disks. So there is one cover for all layouts in use: the least that
+//! any of them could store alone. Every mix of that many bytes then fits too.
+
+use super::Core;
+use super::admission::{
+    Cover, Granted, OVERHEAD_DIVISOR, SPACE_LEASE, SPACE_SLACK_BYTES, SPACE_TIMEOUT, SPACE_TIMEOUT_OF_DEAD,
+};
+use super::effects::Reserve;
+use super::pending::{PendingWrite, Space};
+use super::writing::Step;
+use crate::Error;
+use holdfast_proto::data::{DiskGrant, DiskReservation};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+/// Sets of layouts, by number.
+#[derive(Debug, Default)]
+pub(super) struct Reserving {
+    /// Those of the pending request, with their disks.
+    asked: BTreeMap<u32, BTreeSet<u64>>,
+    /// Those of the request that gave the cover, and whether enough of their disks answered.
+    answered: BTreeMap<u32, Granted>,
+    /// Those that were written to since there was last no unflushed data.
+    pub(super) in_use: BTreeSet<u32>,
+}
+
+impl Reserving {
+    fn applies_to(&self, layout: u32) -> bool {
+        self.answered.get(&layout) == Some(&Granted::Known)
+            && self.in_use.iter().all(|other| self.answered.contains_key(other))
+    }
+}
+
+impl Core {
+    pub(super) fn find_space(&mut self, write: &mut PendingWrite) -> Step {
+        let (layout, needed) = (write.target.layout, (self.memory.used_bytes() + write.data.len()) as u64);
+        if self.memory.used_bytes() == 0 {
+            self.reserving.in_use.retain(|other| *other == layout);
+        }
+        let applies = self.reserving.applies_to(layout);
+        if applies && self.cover.covers(needed, self.now) {
+            return Step::Admitted;
+        }
+        match write.space {
+            Space::Fresh => {
+                // A program that syncs files of several classes in turn must not wait for a request each time.
+                let keeps_others = !applies && self.cover.is_ample() && self.cover.is_fresh(self.now);
+                let others = self.reserving.answered.keys().copied().filter(|_| keeps_others);
+                self.ask_space(needed, others.chain([layout]).collect());
+                write.space = Space::Asked;
+                Step::Waits
+            }
+            Space::Asked | Space::AskedAgain if !self.reserving.asked.is_empty() => Step::Waits,
+            // The answer was for other layouts, or grew too old while the write waited for something else.
+            Space::Asked | Space::AskedAgain if !applies || !self.cover.is_fresh(self.now) => {
+                self.ask_space(needed, [layout].into());
+                Step::Waits
+            }
+            Space::Asked => {
+                self.freeze_everything();
+                write.space = Space::Flushing;
+                self.find_space(write)
+            }
+            Space::Flushing if self.memory.used_bytes() > 0 => Step::Waits,
+            // No other layout is in use now, so a full class fails only its own writes.
+            Space::Flushing => {
+                self.ask_space(needed, [layout].into());
+                write.space = Space::AskedAgain;
+                Step::Waits
+            }
+            Space::AskedAgain => Step::Fails(Error::NoSpace),
+            Space::Unknown => Step::Admitted,
+        }
+    }
+
+    /// Asks for reservations on every disk in the open groups of these layouts, and of those in use.
+    pub(super) fn ask_space(&mut self, needed: u64, mut layouts: BTreeSet<u32>) {
+        if !self.reserving.asked.is_empty() {
+            return;
+        }
+        let mut disks: BTreeMap<SocketAddr, BTreeMap<u64, u64>> = BTreeMap::new();
+        let mut alive = BTreeSet::new();
+        layouts.extend(&self.reserving.in_use);
+        for layout in layouts {
+            let share = (needed + SPACE_SLACK_BYTES) / u64::from(self.mode_of(layout).k());
+            let asked = self.reserving.asked.entry(layout).or_default();
+            let groups = self.members.open_groups(layout).iter().filter_map(|id| self.members.group(*id));
+            for member in groups.flat_map(|group| self.members.all(group)) {
+                let wanted_bytes = disks.entry(member.address).or_default().entry(member.disk.0).or_default();
+                *wanted_bytes = (share + share / OVERHEAD_DIVISOR).max(*wanted_bytes);
+                alive.extend(member.alive.then_some(member.address));
+                asked.insert(member.disk.0);
+            }
+        }
+        let dead = disks.keys().filter(|address| self.cover.is_ample() && !alive.contains(*address)).copied().collect();
+        let disks = disks.into_iter().map(|(address, disks)| {
+            (address, disks.into_iter().map(|(disk, wanted_bytes)| DiskReservation { disk, wanted_bytes }).collect())
+        });
+        self.out.reserve = Some(Reserve {
+            session: self.session_id(),
+            disks: disks.collect(),
+            lease: SPACE_LEASE,
+            timeout: SPACE_TIMEOUT,
+            dead,
+            dead_timeout: SPACE_TIMEOUT_OF_DEAD,
+        });
+    }
+
+    pub(super) fn granted(&mut self, grants: &[(IpAddr, DiskGrant)]) {
+        let (mut answered, mut covers) = (BTreeMap::new(), Vec::new());
+        for (layout, disks) in std::mem::take(&mut self.reserving.asked) {
+            let own: Vec<_> = grants.iter().filter(|(_, grant)| disks.contains(&grant.disk)).copied().collect();
+            let mut cover = Cover::default();
+            let known = cover.granted(&own, self.mode_of(layout), self.now);
+            covers.extend((known == Granted::Known).then_some(cover));
+            answered.insert(layout, known);
+        }
+        // Only the first writer asks.
+        if let Some(write) = self.writers.front().copied().and_then(|op| self.pending(op))
+            && answered.get(&write.target.layout) == Some(&Granted::Unknown)
+        {
+            write.space = Space::Unknown;
+        }
+        if let Some(least) = covers.into_iter().min_by_key(|cover| cover.bytes) {
+            (self.cover, self.reserving.answered) = (least, answered);
+        }
+    }
+}

@@ -4,14 +4,15 @@
 //! The mode follows the ACL, or it would grant access for a moment that the ACL denies.
 
 use super::{Applier, UNFINISHED_MODE};
-use crate::error::Result;
+use crate::error::{Result, unless};
 use crate::names::{Inode, stat};
 use bytes::Bytes;
 use holdfast_client::{FileSystem, SetAttributes, SetTime, XattrMode};
 use holdfast_common::{AclKind, InodeFlags, InodeId};
 use holdfast_proto::RECORD_XATTR;
+use holdfast_proto::classes::Preference;
 use holdfast_proto::meta::step::Change;
-use holdfast_proto::meta::{Attr, Kind, SetRecord, Step, Transact};
+use holdfast_proto::meta::{Attr, Code, Kind, SetRecord, Step, Transact};
 use std::collections::BTreeMap;
 
 /// Its record is a position in one table's events, which means nothing in another table or at another time.
@@ -56,6 +57,7 @@ impl Applier<'_> {
     /// A new inode has no extended attributes except inherited ACLs.
     pub(super) async fn set_attributes(&self, wanted: &Inode, copy: InodeId, path: &[u8], is_new: bool) -> Result<()> {
         let mut present = stat(self.to, copy).await?;
+        self.set_storage(wanted, copy, present.attr.flags).await?;
         if wanted.attr.kind() == Kind::File && present.attr.size_bytes != wanted.attr.size_bytes {
             self.set_size(wanted, copy).await?;
             present = stat(self.to, copy).await?;
@@ -84,6 +86,20 @@ impl Applier<'_> {
             self.protections.lock().push((copy, wanted.protection()));
         }
         self.job.totals.lock().files_count += 1;
+        Ok(())
+    }
+
+    /// Copies the class and the compression, except to another volume, which has its own.
+    pub(super) async fn set_storage(&self, wanted: &Inode, copy: InodeId, present_flags: u32) -> Result<()> {
+        let wanted = Preference::of(wanted.attr.flags);
+        if self.remote.is_some() || wanted == Preference::of(present_flags) {
+            return Ok(());
+        }
+        let (inodes, compression) = ([copy], Some(wanted.compression));
+        // A class that was removed counts as the standard one.
+        if unless(Code::Invalid, self.to.set_storage(&inodes, Some(wanted.class), compression).await)?.is_none() {
+            self.to.set_storage(&inodes, Some(0), compression).await?;
+        }
         Ok(())
     }
 

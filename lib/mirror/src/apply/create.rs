@@ -80,6 +80,8 @@ impl Applier<'_> {
         if let Some(made) =
             unless(Code::Exists, self.to.create_node(parent, &name, node, UNFINISHED_MODE, owner).await)?
         {
+            // Before its content, so that shared data is not rewritten, and the children inherit.
+            self.set_storage(wanted, made.inode, made.flags.bits()).await?;
             return Ok((made.inode, None));
         }
         let present =

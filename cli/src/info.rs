@@ -8,16 +8,20 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow};
 use holdfast_admin::text::show_size;
-use holdfast_admin::volume::stored_bytes;
+use holdfast_admin::volume::{compression_name, storage_of, stored_bytes};
 use holdfast_admin::{Table, slots_of};
+use holdfast_chunk::Frame;
+use holdfast_proto::classes::Preference;
 use holdfast_proto::control::{Node, Volume};
 use holdfast_proto::meta::{Attr, BlockGroup, ChunkRecord, Extent, GroupSlot};
+use holdfast_proto::storage::Compression;
 use serde_json::{Value, json};
 
 use crate::admin::nonzero;
 use crate::args::InfoArgs;
 use crate::mountinfo::Source;
 use crate::output::listing;
+use crate::path_storage::Settings;
 
 /// A volume that was asked for: many paths are of one.
 struct Known {
@@ -83,6 +87,44 @@ impl Known {
     }
 }
 
+impl Layout<'_> {
+    fn settings(&self) -> Settings {
+        Settings::of(&storage_of(self.volume), self.attr.flags)
+    }
+
+    /// The name of a class whose layout a chunk has, preferably the file's own.
+    fn class_of(&self, chunk: &ChunkRecord) -> Option<String> {
+        let (storage, layout) = (storage_of(self.volume), self.groups.get(&chunk.group)?.layout);
+        let own = storage.class(Preference::of(self.attr.flags).class);
+        own.into_iter()
+            .chain(storage.live_classes().map(|(_, it)| it))
+            .find(|it| it.layout == layout)
+            .map(|it| it.name.clone())
+    }
+
+    /// The file's data without holes, its share of the encoded frames, and its share of the shards.
+    fn sizes(&self) -> [u64; 3] {
+        let [mut logical, mut encoded, mut stored] = [0; 3];
+        for (extent, chunk) in self.extents.iter().filter_map(|it| Some((it, self.chunks.get(&it.chunk)?))) {
+            let share = encoded_bytes(extent, chunk);
+            logical += extent.length_bytes;
+            encoded += share;
+            stored += stored_bytes(chunk) * share / u64::from(chunk.length_bytes.max(1));
+        }
+        [logical, encoded, stored]
+    }
+}
+
+fn encoded_bytes(extent: &Extent, chunk: &ChunkRecord) -> u64 {
+    let Some(encoding) = &chunk.encoding else { return extent.length_bytes };
+    let start = extent.chunk_offset;
+    let end = start.saturating_add(extent.length_bytes.try_into().unwrap_or(u32::MAX));
+    let shares = holdfast_chunk::frames(encoding, start..end).map(|Frame { plain, stored, .. }| {
+        (u64::from(end.min(plain.end) - start.max(plain.start)) * stored.len() as u64).div_ceil(plain.len() as u64)
+    });
+    shares.sum()
+}
+
 fn address_of<'a>(layout: &Layout<'a>, node: u64) -> &'a str {
     layout.nodes.iter().find(|known| known.node == node).map_or("", |known| &known.address)
 }
@@ -97,6 +139,10 @@ fn json_of(layout: &Layout<'_>) -> Value {
             "id": chunk.chunk,
             "block_group": chunk.group,
             "length_bytes": chunk.length_bytes,
+            "logical_bytes": chunk.plain_bytes(),
+            "class": layout.class_of(chunk),
+            "compression": compression_name(chunk.compression()),
+            "encrypted": chunk.encoding.as_ref().is_some_and(|encoding| !encoding.salt.is_empty()),
             "is_inline": chunk.inline.is_some(),
             "data_shards": chunk.data_shards,
             "parity_shards": chunk.parity_shards,
@@ -112,22 +158,31 @@ fn json_of(layout: &Layout<'_>) -> Value {
             "chunk_offset": extent.chunk_offset,
         })
     };
-    json!({
+    let [logical, encoded, stored] = layout.sizes();
+    layout.settings().add_to(json!({
         "path": layout.path.display().to_string(),
         "volume": layout.volume.name,
         "inode": layout.attr.inode,
         "size_bytes": layout.attr.size_bytes,
         "mapped_bytes": layout.attr.mapped_bytes,
+        "logical_bytes": logical,
+        "encoded_bytes": encoded,
+        "stored_bytes": stored,
         "extents": layout.extents.iter().map(extent).collect::<Vec<_>>(),
         "chunks": layout.chunks.values().map(chunk).collect::<Vec<_>>(),
-    })
+    }))
 }
 
 fn text_of(layout: &Layout<'_>) -> String {
     let Layout { path, volume, attr, extents, chunks, .. } = layout;
     let head = format!("{}: inode {} of volume '{}'", path.display(), attr.inode, volume.name);
+    let mut details = if volume.storage.is_some() { format!("{}\n", layout.settings()) } else { String::new() };
     if extents.is_empty() {
-        return format!("{head}, no data\n");
+        return format!("{head}, no data\n{details}");
+    }
+    if volume.storage.is_some() {
+        let [logical, encoded, stored] = layout.sizes().map(show_size);
+        details = format!("{details}logical {logical}, encoded {encoded}, stored {stored}\n");
     }
     let stored = show_size(chunks.values().map(stored_bytes).sum());
     let size = show_size(attr.size_bytes);
@@ -135,14 +190,16 @@ fn text_of(layout: &Layout<'_>) -> String {
         let chunk = chunks.get(&extent.chunk)?;
         let code = if chunk.inline.is_some() {
             "inline".into()
-        } else {
+        } else if chunk.compression() == Compression::None {
             format!("{}+{}", chunk.data_shards, chunk.parity_shards)
+        } else {
+            format!("{}+{},{}", chunk.data_shards, chunk.parity_shards, compression_name(chunk.compression()))
         };
         let disks = slots_of(layout.groups, chunk).iter().map(|slot| nonzero(slot.disk)).collect::<Vec<_>>().join(" ");
         Some(vec![extent.file_offset.to_string(), show_size(extent.length_bytes), chunk.chunk.to_string(), code, disks])
     };
     let rows = listing(["OFFSET", "LENGTH", "CHUNK", "CODE", "DISKS"], extents.iter().filter_map(row));
-    format!("{head}, {size}; its chunks use {stored} of disk space\n\n{rows}\n{}", disks_of(layout))
+    format!("{head}, {size}; its chunks use {stored} of disk space\n{details}\n{rows}\n{}", disks_of(layout))
 }
 
 /// The disks that have shards of a file, with their datanodes.

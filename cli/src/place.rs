@@ -24,6 +24,7 @@ use crate::output::show_path;
 #[derive(Clone, Debug)]
 pub(crate) struct Place {
     pub(crate) fs: FileSystem,
+    pub(crate) volmgr: String,
     pub(crate) volume: String,
     /// From the volume's root, without a leading slash.
     pub(crate) path: PathBuf,

@@ -106,7 +106,7 @@ impl Sessions {
             ensure!(is_same(mounted, &fs, start).await?, other());
         }
         let found = walk(&fs, start, &names).await?;
-        Ok(Place { fs, volume, path: above.iter().chain(&names).collect(), found })
+        Ok(Place { fs, volmgr, volume, path: above.iter().chain(&names).collect(), found })
     }
 
     /// A session with a volume of any cluster. Fails unless the volume's feature level and the credential allow queries.

@@ -1,0 +1,128 @@
+//! `holdfast storage`: the storage class and the compression of files and directories.
+
+use anyhow::{Context as _, Result, ensure};
+use futures::future::join_all;
+use holdfast_admin::volume::compression_name;
+use holdfast_client::{Error, FileSystem, NodeKind};
+use holdfast_common::InodeId;
+use holdfast_proto::classes::{Preference, STANDARD};
+use holdfast_proto::control::ChangeStorageRequest;
+use holdfast_proto::meta::Code;
+use holdfast_proto::snapshots::tag_of;
+use holdfast_proto::storage::{Compression, Storage};
+use serde_json::{Value, json};
+
+use crate::admin::{connect, print};
+use crate::args::{PathStorageArgs, PathStorageCommand};
+use crate::output::with_path;
+use crate::place::{Place, with_sessions};
+use crate::progress::Progress;
+
+/// Pages of directories that are read at once.
+const PAGES_MAX: usize = 32;
+const PAGE_ENTRIES: u32 = 512;
+
+pub(crate) async fn run(PathStorageArgs { command, admin }: PathStorageArgs) -> Result<()> {
+    let json = admin.json;
+    with_sessions(admin.volmgr, async |sessions| match &command {
+        PathStorageCommand::Set { at, class, compression } => {
+            let place = sessions.locate(&at.path).await?;
+            let count = set(&place, class.as_deref(), *compression, json).await?;
+            let (mut value, text) = describe(&place).await?;
+            value["inodes_count"] = count.into();
+            print(json, value, format!("{text}\nfiles and directories set: {count}"))
+        }
+        PathStorageCommand::Show(at) => {
+            let (value, text) = describe(&sessions.locate(&at.path).await?).await?;
+            print(json, value, text)
+        }
+    })
+    .await
+}
+
+async fn describe(place: &Place) -> Result<(Value, String)> {
+    let flags = place.fs.get_attributes(place.existing()?.inode).await?.flags;
+    let settings = Settings::of(&place.fs.storage(), flags.bits());
+    let value = settings.add_to(with_path(json!({ "volume": place.volume }), "path", &place.path));
+    Ok((value, format!("{place}: {settings}")))
+}
+
+/// Returns the number of inodes, each counted once per name.
+async fn set(place: &Place, class: Option<&str>, compression: Option<Compression>, json: bool) -> Result<usize> {
+    let (top, storage, volume) = (place.existing()?, place.fs.storage(), &place.volume);
+    ensure!(tag_of(top.inode) == 0, "{place} is in a snapshot or a replica");
+    let unknown = |name| format!("volume '{volume}' has no class '{name}'; see 'holdfast class list {volume}'");
+    let class = class.map(|name| storage.class_named(name).with_context(|| unknown(name))).transpose()?;
+    if storage.version == 0 {
+        // Every inode has the defaults, and asking for them must not lock out older clients.
+        if compression.unwrap_or_default() == Compression::Inherit {
+            return Ok(0);
+        }
+        let request = ChangeStorageRequest { name: volume.clone(), ..ChangeStorageRequest::default() };
+        connect(&place.volmgr).await?.change_storage(request).await?;
+    }
+    place.fs.set_storage(&[top.inode], class, compression).await?;
+    // A directory is set before it is listed, so an inode that is created meanwhile is listed or inherits.
+    let mut pages = Vec::from_iter((top.kind == NodeKind::Directory).then_some((top.inode, 0)));
+    let (mut line, mut count) = (Progress::begin(json), 1);
+    let unfinished = "only a part of the directory was changed; run the command again";
+    while !pages.is_empty() {
+        let inodes = read_pages(&place.fs, &mut pages).await.context(unfinished)?;
+        place.fs.set_storage(&inodes, class, compression).await.context(unfinished)?;
+        count += inodes.len();
+        line.show(|_| format!("files and directories set: {count}"));
+    }
+    Ok(count)
+}
+
+/// Reads some of the pages, each a directory and a cookie, and adds those that follow. Returns their entries.
+async fn read_pages(fs: &FileSystem, pages: &mut Vec<(InodeId, u64)>) -> Result<Vec<InodeId>, Error> {
+    let (batch, mut inodes) = (pages.split_off(pages.len().saturating_sub(PAGES_MAX)), Vec::new());
+    let reads = batch.iter().map(|(directory, cookie)| fs.read_directory(*directory, *cookie, PAGE_ENTRIES, false));
+    for ((directory, _), page) in batch.iter().zip(join_all(reads).await) {
+        let page = match page {
+            Err(Error::Refused { code: Code::NotFound | Code::Stale, .. }) => continue,
+            page => page?,
+        };
+        pages.extend(page.entries.last().filter(|_| !page.is_last).map(|last| (*directory, last.cookie)));
+        pages.extend(page.entries.iter().filter(|it| it.kind == NodeKind::Directory).map(|it| (it.inode, 0)));
+        inodes.extend(page.entries.iter().map(|it| it.inode));
+    }
+    Ok(inodes)
+}
+
+/// The settings that apply to an inode's new data.
+pub(crate) struct Settings {
+    class: String,
+    compression: Compression,
+    inherits_compression: bool,
+    is_encrypted: bool,
+}
+
+impl Settings {
+    pub(crate) fn of(storage: &Storage, flags: u32) -> Self {
+        let own = Preference::of(flags);
+        Self {
+            class: storage.class(own.class).map_or(STANDARD, |class| &class.name).to_owned(),
+            compression: storage.target(flags, 0).compression,
+            inherits_compression: own.compression == Compression::Inherit,
+            is_encrypted: storage.is_encrypted,
+        }
+    }
+
+    pub(crate) fn add_to(&self, mut object: Value) -> Value {
+        object["class"] = json!(self.class);
+        object["compression"] = json!(compression_name(self.compression));
+        object["inherits_compression"] = json!(self.inherits_compression);
+        object["encrypted"] = json!(self.is_encrypted);
+        object
+    }
+}
+
+impl std::fmt::Display for Settings {
+    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let source = if self.inherits_compression { " (from the volume)" } else { "" };
+        let encryption = if self.is_encrypted { "encrypted" } else { "not encrypted" };
+        write!(to, "class {}, compression {}{source}, {encryption}", self.class, compression_name(self.compression))
+    }
+}

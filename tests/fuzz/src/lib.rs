@@ -4,6 +4,8 @@
 //! not written to it, and no length from outside is believed before it was checked. `tests/corpus.rs` runs the targets over
 //! `corpus/` and what lies near it, `cargo xtask fuzz` lets libFuzzer look for more. See `docs/internals/testing.md`.
 
+mod cache;
+mod chunk;
 mod credential;
 mod damage;
 mod edits;
@@ -41,6 +43,8 @@ const fn target(name: &'static str, run: fn(&[u8]), allocation_bytes_max: usize,
 
 /// All targets.
 pub const TARGETS: &[Target] = &[
+    target("cache", cache::run, 1 << 20, 1000),
+    target("chunk", chunk::run, 8 << 20, 300),
     target("credential", credential::run, 1 << 20, 300),
     // A body may be as long as the transport's limit.
     target("frames", frames::run, 17 << 20, 1000),

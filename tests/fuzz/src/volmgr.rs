@@ -7,12 +7,14 @@ use holdfast_common::LogIndex;
 use holdfast_consensus::StateMachine;
 use holdfast_proto::cluster::cluster_command::Op;
 use holdfast_proto::cluster::{
-    ActivateVolume, AllocateGroups, ChooseVolmgrs, ClusterCommand, ClusterReply, ConfirmDrops, CreateVolume,
-    DeleteVolume, DiskRecord, EndMove, EndTask, EndVolmgrChange, GroupRecord, Initialise, LabelNode, MemberRecord,
-    MinimumLevels, MoveTable, RegisterNode, RemoveNode, RenewNode, ReplaceMember, RestoreVolume, SetHealing, SetVolume,
-    StartDrain, VolumeKey,
+    ActivateVolume, AllocateGroups, ChangeStorage, ChooseVolmgrs, ClusterCommand, ClusterReply, ConfirmDrops,
+    CreateVolume, DeleteVolume, DiskRecord, EndMove, EndTask, EndVolmgrChange, GroupRecord, Initialise, LabelDisks,
+    LabelNode, MemberRecord, MinimumLevels, MoveTable, RegisterNode, RemoveNode, RenewNode, ReplaceMember,
+    RestoreVolume, RetireGroups, SetHealing, SetVolume, StartDrain, VolumeKey,
 };
 use holdfast_proto::control::{Role, VolumeState};
+use holdfast_proto::security::WrappedKey;
+use holdfast_proto::storage::{Layout, Storage};
 use holdfast_volmgr::ClusterMachine;
 use prost::Message;
 
@@ -85,7 +87,8 @@ fn prove(machine: &ClusterMachine) {
         assert!(volume.groups.keys().all(|group| *group < volume.next_group), "a group was never given");
         for group in volume.groups.values() {
             let disks: BTreeSet<_> = group.members.iter().map(|member| member.disk).collect();
-            assert_eq!((group.members.len(), disks.len()), (volume.code.width(), volume.code.width()));
+            let width = volume.storage.layouts[group.layout as usize].width() as usize;
+            assert_eq!((group.members.len(), disks.len()), (width, width));
             assert!(disks.into_iter().all(|disk| state.node_of_disk(disk).is_some()), "a member is no disk");
         }
     }
@@ -112,7 +115,10 @@ fn op(input: &mut Input<'_>) -> Op {
             failed_disks: input.list(3, Input::number),
             failure_domain: input.number32(),
             async_dirs: volume % 2 == 1,
+            key: (volume % 3 == 1).then(|| WrappedKey { master: incarnation, ..WrappedKey::default() }),
+            storage: (volume == 6).then(|| storage(input)),
         }),
+        4 if input.is_set() => storage_op(input, volume, incarnation),
         4 => Op::ActivateVolume(ActivateVolume { volume, incarnation }),
         5 => Op::DeleteVolume(DeleteVolume { volume, incarnation, request: 0 }),
         6 => {
@@ -182,6 +188,31 @@ fn op(input: &mut Input<'_>) -> Op {
     }
 }
 
+fn storage_op(input: &mut Input<'_>, volume: u64, incarnation: u64) -> Op {
+    match input.byte() % 3 {
+        0 => Op::LabelDisks(LabelDisks { disks: input.list(3, Input::number), label: input.pick(&NAMES).to_owned() }),
+        1 => Op::RetireGroups(RetireGroups { volume, incarnation, below: input.list(3, Input::number) }),
+        _ => Op::ChangeStorage(ChangeStorage {
+            volume,
+            incarnation,
+            storage: Some(storage(input)),
+            failure_domains: input.list(3, Input::number32),
+        }),
+    }
+}
+
+fn storage(input: &mut Input<'_>) -> Storage {
+    let layout = |input: &mut Input<'_>| Layout {
+        data_shards: input.number32(),
+        parity_shards: input.number32(),
+        label: String::new(),
+        zones_count: input.number32(),
+    };
+    let mut storage = Storage { version: input.number(), layouts: input.list(3, layout), ..Storage::plain(1, 1) };
+    storage.classes[0].layout = input.number32();
+    storage
+}
+
 fn register(input: &mut Input<'_>) -> Op {
     let disk = |input: &mut Input<'_>| DiskRecord {
         disk: input.number(),
@@ -209,7 +240,12 @@ fn member(input: &mut Input<'_>) -> MemberRecord {
 }
 
 fn group(input: &mut Input<'_>) -> GroupRecord {
-    GroupRecord { group: input.number(), members: input.list(6, member), epoch: input.number() }
+    GroupRecord {
+        group: input.number(),
+        members: input.list(6, member),
+        epoch: input.number(),
+        layout: u32::from(input.byte() % 3),
+    }
 }
 
 #[cfg(test)]

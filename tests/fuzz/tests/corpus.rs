@@ -135,3 +135,8 @@ fn every_request_of_a_hostile_kernel_is_answered_once() {
 fn an_nbd_client_stays_within_its_export() {
     hold("nbd");
 }
+
+#[test]
+fn a_frame_of_a_chunk_yields_its_recorded_length_or_an_error() {
+    hold("chunk");
+}

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
+use serde::de::IgnoredAny;
 
 use crate::args::BundleArgs;
 use crate::config::{self, CONFIG_DEFAULT};
@@ -63,7 +64,10 @@ fn fill(directory: &Path, args: &BundleArgs) -> Result<()> {
     }
     // A host without a configuration has none to show.
     if let Ok(text) = std::fs::read(CONFIG_DEFAULT) {
-        std::fs::write(directory.join("holdfast.toml"), without_urls(&String::from_utf8_lossy(&text)))?;
+        std::fs::write(
+            directory.join("holdfast.toml"),
+            without_urls(&without_key_command(&String::from_utf8_lossy(&text))),
+        )?;
     }
     let logs = config::logging(Some(Path::new(CONFIG_DEFAULT))).dir.and_then(|dir| std::fs::read_dir(dir).ok());
     for log in
@@ -76,9 +80,30 @@ fn fill(directory: &Path, args: &BundleArgs) -> Result<()> {
 
 /// The URL of a webhook may contain a token.
 fn without_urls(config: &str) -> String {
-    config
-        .lines()
-        .flat_map(|line| line.split_once("://").map_or([line, "\n"], |(before, _)| [before, "://(removed)\n"]))
+    cut_after(config, "://")
+}
+
+/// A key command may contain a token, and may span several lines.
+fn without_key_command(config: &str) -> String {
+    let (mut kept, mut setting) = (String::new(), String::new());
+    for line in config.split_inclusive('\n') {
+        if setting.is_empty() && !line.contains("master_key_command") {
+            kept += line;
+            continue;
+        }
+        setting += line;
+        if toml::from_str::<IgnoredAny>(&setting).is_ok() {
+            setting.clear();
+            kept += "# master_key_command (removed)\n";
+        }
+    }
+    kept
+}
+
+/// Cuts each line that has the marker after it.
+fn cut_after(text: &str, marker: &str) -> String {
+    text.split_inclusive('\n')
+        .flat_map(|line| line.split_once(marker).map_or([line, "", ""], |(before, _)| [before, marker, "(removed)\n"]))
         .collect()
 }
 
@@ -88,6 +113,8 @@ fn note(file: &Path, command: &mut Command) -> Result<()> {
         Ok(ended) => [ended.stdout, ended.stderr].concat(),
         Err(error) => error.to_string().into_bytes(),
     };
+    // The process list has the option, and a logged syntax error quotes the setting.
+    let said = cut_after(&cut_after(&String::from_utf8_lossy(&said), "--master-key-command"), "master_key_command =");
     std::fs::write(file, said).with_context(|| file.display().to_string())
 }
 
@@ -99,4 +126,18 @@ fn pack(parent: &Path, name: &str, output: &Path) -> Result<()> {
         bail!("cannot write {}: tar failed", output.display());
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_command_is_removed_whole() {
+        for value in ["'echo secret'", "\"\"\"\n[ -e a ] ||\necho secret\"\"\""] {
+            let kept = without_key_command(&format!("[volmgr]\nmaster_key_command = {value}\ndir = '/v'\n"));
+            assert_eq!(kept, "[volmgr]\n# master_key_command (removed)\ndir = '/v'\n");
+        }
+        assert_eq!(without_key_command("[volmgr]\nmaster_key_command = 'echo\nsecret\n"), "[volmgr]\n");
+    }
 }

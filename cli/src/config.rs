@@ -1,5 +1,6 @@
 //! The file that says which roles a host has, as `holdfast format` and `holdfast serve` read it.
 
+mod cache;
 mod list;
 mod listen;
 mod nbd;
@@ -12,8 +13,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use holdfast_control::Volmgrs;
+use holdfast_volmgr::KeySource;
 use serde::{Deserialize, Deserializer};
 
+pub(crate) use self::cache::CacheConfig;
 use self::listen::Listen;
 pub(crate) use self::listen::{is_local, parse_listen};
 pub(crate) use self::nbd::{NbdConfig, VolumePath};
@@ -56,6 +59,8 @@ pub(crate) struct Config {
 struct Volmgr {
     dir: PathBuf,
     listen: Listen,
+    master_key_file: Option<PathBuf>,
+    master_key_command: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -167,8 +172,12 @@ impl Config {
         let needs_role = only.is_some() || !self.has_gateways();
         let volmgrs = volmgrs.or(self.volmgrs);
         let mut roles = Vec::new();
-        if let Some(Volmgr { dir, listen }) = self.volmgr {
-            roles.push(RoleConfig::Volmgr { dir, listen: listen.resolve()?, others: volmgrs, joins });
+        if let Some(Volmgr { dir, listen, master_key_file, master_key_command }) = self.volmgr {
+            let master_key = match (master_key_file, master_key_command) {
+                (Some(_), Some(_)) => bail!("set either master_key_file or master_key_command, not both"),
+                (file, command) => file.map(KeySource::File).or(command.map(KeySource::Command)).unwrap_or_default(),
+            };
+            roles.push(RoleConfig::Volmgr { dir, listen: listen.resolve()?, others: volmgrs, joins, master_key });
         }
         if let Some(Metanode { dir, listen, memory }) = self.metanode {
             let (listen, volmgr) = (listen.resolve()?, volmgr.clone());
@@ -253,6 +262,7 @@ mod tests {
             ("[log]\nlevel = \"holdfast=loud\"", "invalid log level"),
             ("# one\nvolmgrs =\u{a0}\"a\"", "this line contains a no-break space"),
             ("volmgrs = \u{201c}a\u{201d}", "a typographic quotation mark"),
+            (&ALL.replace("[volmgr]", "[volmgr]\nmaster_key_file = 'a'\nmaster_key_command = 'b'"), "not both"),
             ("volmgrs = 7400", "a string or a list of strings"),
             (&metanode.replace(":7401", ""), "line 3"),
             (metanode, "no volume manager is configured"),

@@ -52,6 +52,11 @@ async fn create(sessions: &Sessions, volmgr: &str, args: NewReplication, json: b
     let (source, destination) = (from.open(sessions).await?, to.open(sessions).await?);
     let failed = || format!("cannot replicate {from} to {to}");
     let setup = Setup::plan(&source, &destination).await.with_context(failed)?;
+    let exposes_data = source.storage().is_encrypted && !destination.storage().is_encrypted;
+    ensure!(
+        !exposes_data || args.allow_unencrypted || setup.existing.is_some(),
+        "{from} is encrypted, and {to} is not; create the destination with --encrypt, or use --allow-unencrypted"
+    );
     if let Some(time) = setup.rolls_back_to_ns().map(show_time_ns) {
         let warning = format!(
             "This makes {to} read-only and returns it to {time}. Its later changes are kept only in a snapshot named before-failback-*."

@@ -9,7 +9,7 @@ use holdfast_datanode::{Datanode, DatanodeConfig, Process};
 use holdfast_metanode::{Metanode, MetanodeConfig, StartError};
 use holdfast_node::security::NodeSecurity;
 use holdfast_proto::security::Mode;
-use holdfast_volmgr::{Volmgr, VolmgrConfig};
+use holdfast_volmgr::{KeySource, Volmgr, VolmgrConfig};
 
 /// Longest a role may take to stop; then it is ended as by a crash, which it survives.
 pub(crate) const STOP_DEADLINE: Duration = Duration::from_secs(10);
@@ -50,6 +50,7 @@ pub(crate) enum RoleConfig {
         others: Option<String>,
         /// Formatting makes no cluster of its own.
         joins: bool,
+        master_key: KeySource,
     },
     Metanode {
         dir: PathBuf,
@@ -192,8 +193,8 @@ impl RoleConfig {
     /// Starts serving, beside the other roles of this process.
     pub(crate) async fn start(self, process: &Process) -> Result<Role> {
         Ok(match self {
-            Self::Volmgr { dir, listen, others, .. } => {
-                Role::Volmgr(holdfast_volmgr::start(VolmgrConfig { directory: dir, listen, others }).await?)
+            Self::Volmgr { dir, listen, others, master_key, .. } => {
+                Role::Volmgr(holdfast_volmgr::start(VolmgrConfig { directory: dir, listen, others, master_key }).await?)
             }
             Self::Metanode { dir, listen, volmgr, memory_limit_bytes } => {
                 let config = MetanodeConfig { directory: dir, listen, volmgr, memory_limit_bytes };

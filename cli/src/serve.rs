@@ -16,10 +16,18 @@ pub(crate) async fn volmgr(command: VolmgrCommand) -> Result<()> {
     match command {
         VolmgrCommand::Format { dir: None, file, join } => host::format_one(RoleKind::Volmgr, file, join).await,
         VolmgrCommand::Format { dir: Some(dir), join, .. } => {
-            format(RoleConfig::Volmgr { dir, listen: UNUSED, others: None, joins: join }).await
+            format(RoleConfig::Volmgr {
+                dir,
+                listen: UNUSED,
+                others: None,
+                joins: join,
+                master_key: Default::default(),
+            })
+            .await
         }
-        VolmgrCommand::Serve { dir: Some(dir), listen, volmgr, json, .. } => {
-            serve(RoleConfig::Volmgr { dir, listen, others: volmgr, joins: false }, json).await
+        VolmgrCommand::Serve { dir: Some(dir), listen, volmgr, master_key, json, .. } => {
+            serve(RoleConfig::Volmgr { dir, listen, others: volmgr, joins: false, master_key: master_key.into() }, json)
+                .await
         }
         VolmgrCommand::Serve { file, volmgr, json, .. } => host::serve_one(RoleKind::Volmgr, file, volmgr, json).await,
         VolmgrCommand::List(args) => volmgrs::list(args).await,

@@ -59,12 +59,18 @@ pub mod volume {
     tonic::include_proto!("holdfast.volume");
 }
 #[allow(missing_docs, clippy::all, clippy::pedantic, clippy::unwrap_used, unreachable_pub)]
+pub mod dedupe {
+    tonic::include_proto!("holdfast.dedupe");
+}
+#[allow(missing_docs, clippy::all, clippy::pedantic, clippy::unwrap_used, unreachable_pub)]
 pub mod storage {
     tonic::include_proto!("holdfast.storage");
 }
 
 mod claims;
 pub mod classes;
+mod deduplication;
+mod master_keys;
 mod replication;
 mod requests;
 pub mod snapshots;

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use prost::{DecodeError, Message};
 
 use crate::control::{
-    AllocateGroupsRequest, CancelTaskRequest, ChangeVolmgrsRequest, CreateVolumeRequest, DeleteVolumeRequest,
-    DrainRequest, HeartbeatRequest, LabelNodeRequest, RegisterRequest, RemoveNodeRequest, RenewRequest,
-    ReplaceMemberRequest, ReplaceMetanodeRequest, RequireLevelRequest, RestoreVolumeRequest, SetHealingRequest,
-    SetVolumeRequest, ShowVolumeRequest,
+    AllocateGroupsRequest, CancelTaskRequest, ChangeStorageRequest, ChangeVolmgrsRequest, CreateVolumeRequest,
+    DeleteVolumeRequest, DrainRequest, HeartbeatRequest, LabelDisksRequest, LabelNodeRequest, RegisterRequest,
+    RemoveNodeRequest, RenewRequest, ReplaceMemberRequest, ReplaceMetanodeRequest, RequireLevelRequest,
+    RestoreVolumeRequest, SetHealingRequest, SetReplicasRequest, SetVolumeRequest, ShowVolumeRequest,
 };
 use crate::{data, meta, method, raft, security};
 
@@ -24,6 +24,8 @@ pub enum VolmgrRequest {
     CreateVolume(CreateVolumeRequest),
     ShowVolume(ShowVolumeRequest),
     SetVolume(SetVolumeRequest),
+    ChangeStorage(ChangeStorageRequest),
+    SetReplicas(SetReplicasRequest),
     DeleteVolume(DeleteVolumeRequest),
     RestoreVolume(RestoreVolumeRequest),
     ListVolumes,
@@ -31,6 +33,8 @@ pub enum VolmgrRequest {
     SetHealing(SetHealingRequest),
     RemoveNode(RemoveNodeRequest),
     LabelNode(LabelNodeRequest),
+    /// Answered by the cluster.
+    LabelDisks(LabelDisksRequest),
     ReplaceMetanode(ReplaceMetanodeRequest),
     /// Answered when the change is over, by the cluster. It may safely be repeated.
     ChangeVolmgrs(ChangeVolmgrsRequest),
@@ -61,6 +65,9 @@ pub enum SecurityRequest {
     CreateKey(security::AccessKey),
     RevokeKey(security::RevokeKeyRequest),
     ListKeys(security::ListKeysRequest),
+    GetVolumeKey(security::VolumeKeyRequest),
+    ReloadMasterKeys(security::ReloadMasterKeysRequest),
+    Rewrap(security::RewrapRequest),
 }
 
 macro_rules! framed_requests {

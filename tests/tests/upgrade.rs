@@ -6,6 +6,7 @@ mod previous;
 use holdfast_common::limits::PROTOCOL_LEVEL;
 use holdfast_tests::command::{Ended, holdfast_binary};
 use holdfast_tests::load::{PROGRESS_LIMIT, under_fio_at};
+use holdfast_tests::posix::{read_uncached, write_synced};
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::workload::{Signal, wait_for_progress};
 use holdfast_tests::{Claim, Room, Run, claims, variables};
@@ -13,10 +14,11 @@ use mixed::{Mixed, ROLES, admin};
 use serde_json::{Value, json};
 use std::path::Path;
 
-// Either may have to build the previous release.
+// Each may have to build the previous release.
 const CLAIMS: &[Claim] = &claims![
     2400 => a_cluster_is_upgraded_under_an_old_mount_and_then_refuses_old_builds,
     2400 => a_new_mount_works_on_an_old_cluster_whose_volume_managers_are_upgraded_first,
+    2400 => an_old_client_is_refused_only_by_volumes_with_storage_settings,
 ];
 
 /// Calls that must succeed after each restart.
@@ -112,4 +114,28 @@ fn a_new_mount_works_on_an_old_cluster_whose_volume_managers_are_upgraded_first(
     first.verify(&new_mount);
     second.verify(&old_mount);
     admin(&new, "fsck demo --verify-data").ok();
+}
+
+fn an_old_client_is_refused_only_by_volumes_with_storage_settings(room: &mut Room) {
+    const REASON: &str = "storage classes, compression or encryption; upgrade holdfast";
+    let (old, new) = (previous::binary(), holdfast_binary());
+    let mut cluster = Mixed::start(room.local_directory(), &new);
+    let text = "a line that compresses\n".repeat(10_000);
+    admin(&new, "volume create packed --code 4+2 --compression zstd").ok();
+    let (_, mut mounting) = cluster.mounting("refused");
+    mounting[1] = format!("{}/packed", mixed::volmgrs());
+    assert_refused(&Run::new(&old).args(mounting).end(), REASON);
+    // This command reads without a session.
+    assert_refused(&admin(&old, "client list packed").end(), REASON);
+
+    let old_mount = cluster.mount(&old, "old");
+    wait_for_levels([PROTOCOL_LEVEL, PROTOCOL_LEVEL, PROTOCOL_LEVEL, 0].map(Some));
+    let compress = || admin(&new, "volume set demo --compression zstd").end();
+    assert_refused(&compress(), "level 0");
+    write_synced(&old_mount.join("file"), text.as_bytes()).unwrap();
+    assert!(read_uncached(&old_mount.join("file")).unwrap() == text.as_bytes());
+    Run::new("umount").arg(&old_mount).ok();
+    wait::for_state("the old session has ended", seconds(60), || compress().status.is_some_and(|it| it.success()));
+    assert_refused(&Run::new(&old).args(cluster.mounting("refused").1).end(), REASON);
+    assert!(read_uncached(&cluster.mount(&new, "new").join("file")).unwrap() == text.as_bytes());
 }

@@ -10,6 +10,7 @@ mod liveness;
 mod loss;
 mod machine;
 mod manager;
+mod master_key;
 mod placement;
 mod rebuilding;
 mod server;
@@ -19,6 +20,10 @@ mod stepped;
 
 pub use machine::ClusterMachine;
 pub use manager::{Denial, DenialKind, Now, Sabotage, VolmgrRequest, VolmgrResponse};
-pub use server::{KeyStore, StartError, Volmgr, VolmgrConfig, cluster_of, format, format_to_join, node_in, start};
+pub use master_key::{KeyListError, MasterKey};
+pub use server::{
+    KeySource, KeySourceError, KeyStore, StartError, Volmgr, VolmgrConfig, cluster_of, format, format_to_join, node_in,
+    start,
+};
 pub use state::{ClusterState, check_volume_name};
 pub use stepped::{Answers, SteppedOpenError, SteppedVolmgr, VolmgrOptions, VolmgrOutput};

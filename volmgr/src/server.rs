@@ -4,6 +4,7 @@ mod core;
 mod events;
 mod home;
 mod issuing;
+mod key_source;
 mod keys;
 mod listener;
 mod membership;
@@ -37,6 +38,7 @@ use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 use self::core::Core;
 use self::home::Start;
 use self::issuing::Issuer;
+pub use self::key_source::{KeySource, KeySourceError};
 pub use self::keys::KeyStore;
 use self::peers::{Peers, Sender, Way};
 use self::route::Route;
@@ -61,6 +63,8 @@ pub struct VolmgrConfig {
     /// Other volume managers of the cluster. The first start of one that joins needs one of them; later they are found by it where all
     /// have moved.
     pub others: Option<String>,
+    /// Needed for encrypted volumes. If it fails, the volume manager starts without keys.
+    pub master_key: KeySource,
 }
 
 /// Reason why a volume manager was not formatted or did not start.
@@ -254,7 +258,8 @@ pub async fn start(config: VolmgrConfig) -> Result<Volmgr, StartError> {
     let known = config.others.into_iter().chain([me.address.clone()]).collect::<Vec<_>>().join(",");
     let others = VolumeManager::remembered_in(directory, &known, &keyring)?;
     let issuer = Arc::new(Issuer { core: Arc::clone(&core), peers: Arc::clone(&peers) });
-    let running = run(issuer, node, incoming, &others);
+    core.load_master_keys(&config.master_key).await;
+    let running = run(issuer, node, incoming, &others, config.master_key);
     let _security = security.maintain(&others);
     if let Err(denial) = core.initialise().await {
         running.stop_log().await;
@@ -272,13 +277,15 @@ fn run(
     node: Arc<Node<ClusterMachine>>,
     incoming: TcpListener,
     others: &VolumeManager,
+    master_key: KeySource,
 ) -> Arc<Running> {
     let (route, files) = (Route::new(Arc::clone(&issuer), others.known().clone()), Arc::clone(&node));
     let upkeep = async move {
         let (core, fetching) = (&issuer.core, Arc::clone(&issuer));
         // A task of its own, because it waits for the disk.
         let _keys = JoinSet::from_iter([async move { fetching.keep_keys().await }]);
-        tokio::join!(tick(core, &issuer.peers), core.log_changes(), core.files().run(|| files.scrub()))
+        let master_keys = core.follow_master_keys(&master_key);
+        tokio::join!(tick(core, &issuer.peers), master_keys, core.log_changes(), core.files().run(|| files.scrub()))
     };
     let ticker = tokio::spawn(upkeep).abort_handle();
     let (stop, stopped) = watch::channel(());

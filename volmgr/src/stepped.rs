@@ -10,12 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_common::{ClusterId, LogIndex, NodeId, Random};
+use holdfast_common::{ClusterId, LogIndex, NodeId, Random, VolumeId};
 use holdfast_consensus::{
     Founding, GroupError, GroupMessage, GroupStatus, LogFailed, OpenError, ProposeError, ReadError, Role, SnapshotOut,
     StateMachine, SteppedNode, SteppedOptions, Turn,
 };
 use holdfast_proto::cluster::ClusterReply;
+use holdfast_proto::storage::Secret;
 use holdfast_security::{Caller, Peer};
 use holdfast_storage::Directory;
 
@@ -25,6 +26,7 @@ use crate::manager::{
     Denial, Manager, Now, PROPOSE_DEADLINE, PROPOSE_PAUSE, Sabotage, Verdict, VolmgrRequest, VolmgrResponse,
     command_of, initialising, read_verdict, verdict,
 };
+use crate::master_key::{Entropy, MasterKey};
 use crate::state::{ClusterState, VOLMGR_GROUP, VOLMGR_NODE};
 
 /// Identity of a volume manager, and its log.
@@ -168,6 +170,18 @@ impl SteppedVolmgr {
         self.ask(now, OWN, Asked::Entry(command));
     }
 
+    /// Gives it a fixed master key, and allows encrypted volumes in an open cluster. Their keys follow from the seed.
+    pub fn simulate_master_key(&mut self) {
+        self.manager.set_master_keys(Ok(vec![MasterKey::new([1; _])]), 0);
+        self.manager.master_keys.is_simulated = true;
+    }
+
+    /// The key that a mount of an encrypted volume gets.
+    #[must_use]
+    pub fn volume_key(&self, volume: VolumeId) -> Option<Secret> {
+        self.manager.volume_key(self.cluster_state(), volume).ok()
+    }
+
     /// Takes a request in. Its answer comes with a later turn; before the start is over it is that there is nobody.
     pub fn handle(&mut self, now: Now, ticket: u64, request: VolmgrRequest) {
         self.handle_as(now, ticket, request, Peer::Open);
@@ -181,8 +195,10 @@ impl SteppedVolmgr {
         if !self.leads() {
             return self.answers.push((ticket, Err(Denial::elsewhere())));
         }
-        let conversation =
-            Conversation::new(request, Caller { peer, address: ([127, 0, 0, 1], 0).into() }, self.random.bits());
+        let (number, mut entropy) = (self.random.bits(), Entropy([0; _]));
+        Random::new(number).fill(&mut entropy.0);
+        let caller = Caller { peer, address: ([127, 0, 0, 1], 0).into() };
+        let conversation = Conversation::new(request, caller, number, entropy);
         self.talks.insert(ticket, Talk { conversation, waits_until_ms: None });
         self.proceed(now, ticket, Event::Begun);
     }

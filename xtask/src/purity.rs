@@ -32,6 +32,7 @@ struct Room {
 }
 
 const ROOMS: &[Room] = &[
+    Room { modules: &["lib/cache/src/index"], also: &["std::time", "Mutex"] },
     Room { modules: &["lib/client/src/core", "lib/locks/src", "gateways/nbd/src/protocol"], also: &["Mutex"] },
     Room {
         modules: &[
@@ -48,7 +49,9 @@ const ROOMS: &[Room] = &[
         modules: &[
             "datanode/src/memory",
             "datanode/src/protocol",
+            "datanode/src/assembly",
             "datanode/src/rebuild",
+            "datanode/src/repack",
             "datanode/src/stepped",
             "datanode/src/store",
         ],
@@ -67,6 +70,7 @@ const ROOMS: &[Room] = &[
             "volmgr/src/loss",
             "volmgr/src/machine",
             "volmgr/src/manager",
+            "volmgr/src/master_key",
             "volmgr/src/placement",
             "volmgr/src/state",
             "volmgr/src/stepped",

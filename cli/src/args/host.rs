@@ -22,6 +22,7 @@ The configuration file lists the roles of this host:
   [volmgr]
   dir = \"/var/lib/holdfast/volmgr\"
   listen = \"10.0.0.1:7400\"                # host names work wherever IP addresses do
+  master_key_file = \"/etc/holdfast/key\"   # optional; see 'holdfast key --help'
 
   [metanode]
   dir = \"/var/lib/holdfast/metanode\"

@@ -97,6 +97,9 @@ pub(crate) struct NewReplication {
     /// Admin credential for the destination's cluster, if it is secure
     #[arg(long, value_name = "FILE")]
     pub(crate) destination_credential: Option<String>,
+    /// Replicate an encrypted volume even if the destination is not encrypted
+    #[arg(long)]
+    pub(crate) allow_unencrypted: bool,
     /// Do not ask for confirmation before a rollback of the destination
     #[arg(long)]
     pub(crate) yes: bool,

@@ -7,6 +7,7 @@ use clap::Subcommand;
 
 use super::cluster::AdminArgs;
 use super::host::ConfigFile;
+use super::key::KeySourceArgs;
 use super::{FormatFile, VOLMGR_DEFAULT, VolumeArgs};
 use crate::config::parse_listen;
 
@@ -33,6 +34,7 @@ pub(crate) enum VolmgrCommand {
         join: bool,
     },
     /// Run in the foreground until SIGINT or SIGTERM
+    #[command(mut_group("master_key", |group| group.conflicts_with("config")))]
     Serve {
         #[command(flatten)]
         file: ConfigFile,
@@ -45,6 +47,8 @@ pub(crate) enum VolmgrCommand {
         /// Other volume managers; needed when first joining, or after all their addresses have changed
         #[arg(long, value_name = "HOST[:PORT],...")]
         volmgr: Option<String>,
+        #[command(flatten)]
+        master_key: KeySourceArgs,
         /// Print one line of JSON when ready
         #[arg(long)]
         json: bool,

@@ -1,11 +1,13 @@
 //! Mistakes in a host's configuration that parsing does not find: roles that conflict, and a host that is not as the file says.
 
 use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use holdfast_control::{VOLMGR_PORT, Volmgrs};
 use holdfast_node::superblock;
+use holdfast_volmgr::KeySource;
 
 use super::ownership;
 use crate::config::is_local;
@@ -78,6 +80,7 @@ fn resolved(path: &Path) -> PathBuf {
 pub(super) fn inspect(roles: &[RoleConfig], metrics: Option<SocketAddr>, purpose: Purpose) -> Findings {
     let mut findings = Findings { errors: conflicts(roles, metrics), warnings: Vec::new() };
     check_volmgr_ports(roles, metrics, &mut findings);
+    findings.warnings.extend(roles.iter().filter_map(key_file_warning));
     // A file may be checked before its host is set up, or on another host.
     let is_set_up = |role: &RoleConfig| superblock::exists(role.dir()) || role.disks().iter().any(|disk| disk.exists());
     let is_strict = purpose == Purpose::Serve && roles.iter().any(is_set_up);
@@ -97,6 +100,18 @@ pub(super) fn inspect(roles: &[RoleConfig], metrics: Option<SocketAddr>, purpose
         findings.warnings.extend(ownership::kept_from_service(roles));
     }
     findings
+}
+
+/// The file may exist only for the service, so its absence is no error.
+fn key_file_warning(role: &RoleConfig) -> Option<String> {
+    let RoleConfig::Volmgr { master_key: KeySource::File(path), dir, .. } = role else { return None };
+    let flaw = match path.metadata() {
+        Err(error) => format!("cannot be read: {error}"),
+        Ok(file) if file.mode() & 0o004 != 0 => "is readable by all users".to_owned(),
+        Ok(_) if resolved(path).starts_with(resolved(dir)) => "is stored with the keys that it protects".to_owned(),
+        Ok(_) => return None,
+    };
+    Some(format!("master_key_file {} {flaw}", path.display()))
 }
 
 fn check_directories(role: &RoleConfig, is_strict: bool, findings: &mut Findings) {
@@ -194,8 +209,13 @@ mod tests {
     fn a_volume_manager_listed_with_a_wrong_port_is_found() {
         let mut findings = Findings::default();
         let others = Some("127.0.0.1,127.0.0.1:7402".to_owned());
-        let volmgr =
-            RoleConfig::Volmgr { dir: "/v".into(), listen: ([127, 0, 0, 1], 7500).into(), others, joins: false };
+        let volmgr = RoleConfig::Volmgr {
+            dir: "/v".into(),
+            listen: ([127, 0, 0, 1], 7500).into(),
+            others,
+            joins: false,
+            master_key: KeySource::None,
+        };
         check_volmgr_ports(&[volmgr, datanode(Path::new("/d"), &[], 7402)], None, &mut findings);
         assert_eq!(findings.errors, ["'volmgrs' lists 127.0.0.1:7402, which is the address of the datanode in /d"]);
         assert!(

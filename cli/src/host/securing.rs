@@ -47,7 +47,13 @@ pub(super) async fn enroll(roles: &[RoleConfig], keeper: Option<&Path>, token: O
         return Ok(());
     };
     crate::logging::hide_routine_events(true);
-    let alone = RoleConfig::Volmgr { dir: dirs[0].clone(), listen: first.listen(), others: None, joins: false };
+    let alone = RoleConfig::Volmgr {
+        dir: dirs[0].clone(),
+        listen: first.listen(),
+        others: None,
+        joins: false,
+        master_key: Default::default(),
+    };
     let volmgr = alone.start(&Process::default()).await?;
     let address = volmgr.address().to_string();
     let admin = local.admin(&address).await?;

@@ -7,7 +7,7 @@ use holdfast_admin::cluster::spare_volmgrs;
 use holdfast_admin::{Admin, Error};
 use holdfast_common::ClusterId;
 use holdfast_proto::control::{
-    ChangeVolmgrsRequest, CreateVolumeRequest, Node, Role, SetVolumeRequest, Volume, VolumeState,
+    ChangeVolmgrsRequest, CreateVolumeRequest, Role, SetVolumeRequest, Volume, VolumeOptions, VolumeState,
 };
 use tonic::Code;
 
@@ -50,7 +50,8 @@ impl Cluster {
     /// Starts every role, waits until all are known to be alive, and sees to the volume. Metanodes that lost their log are done without.
     pub(crate) async fn bring_up(&mut self, plan: &mut Plan, progress: &Progress) -> Result<Ready> {
         progress.say("starting the volume manager".to_owned());
-        let config = RoleConfig::Volmgr { dir: plan.layout.volmgr(0), listen: plan.listen, others: None, joins: false };
+        let (dir, master_key) = (plan.layout.volmgr(0), plan.master_key.clone());
+        let config = RoleConfig::Volmgr { dir, listen: plan.listen, others: None, joins: false, master_key };
         if plan.is_secure && !holdfast_node::superblock::exists(config.dir()) {
             LocalAuthority::prepare_new(config.dir())?;
         }
@@ -146,13 +147,17 @@ async fn wait_for_nodes(admin: &Admin, nodes: &[RoleInfo], progress: &Progress) 
     }
 }
 
-/// Turns the volume's setting on, once every volume manager has reported its protocol level.
-async fn turn_on_async_dirs(admin: &Admin, name: &str, progress: &Progress) -> Result<Volume> {
-    progress.say(format!("turning on asyncdirs for volume '{name}'"));
-    let is_unreported = |node: &Node| node.role() == Role::Volmgr && node.alive && node.protocol_level.is_none();
-    while admin.cluster().await?.nodes.iter().any(is_unreported) {
+/// Waits until every running node has reported its protocol level, which newer settings depend on.
+async fn wait_for_levels(admin: &Admin) -> Result<()> {
+    while admin.cluster().await?.nodes.iter().any(|node| node.alive && node.protocol_level.is_none()) {
         tokio::time::sleep(POLL_PAUSE).await;
     }
+    Ok(())
+}
+
+async fn turn_on_async_dirs(admin: &Admin, name: &str, progress: &Progress) -> Result<Volume> {
+    progress.say(format!("turning on asyncdirs for volume '{name}'"));
+    wait_for_levels(admin).await?;
     let request = SetVolumeRequest { name: name.to_owned(), async_dirs: Some(true), ..SetVolumeRequest::default() };
     Ok(admin.set_volume(request).await?)
 }
@@ -161,14 +166,21 @@ async fn turn_on_async_dirs(admin: &Admin, name: &str, progress: &Progress) -> R
 async fn see_to_volume(admin: &Admin, plan: &Plan, progress: &Progress) -> Result<(Volume, bool)> {
     progress.say(format!("looking up volume '{}'", plan.volume));
     match admin.volume(&plan.volume).await {
+        Ok(volume) if plan.encrypt && !volume.storage.as_ref().is_some_and(|storage| storage.is_encrypted) => {
+            bail!("volume '{}' exists and is not encrypted; name a new one with --volume", plan.volume)
+        }
         Ok(_) => {}
         Err(Error::Volmgr(Code::NotFound, _)) => {
             progress.say(format!("creating volume '{}' with code {}", plan.volume, plan.code));
+            if plan.encrypt {
+                wait_for_levels(admin).await?;
+            }
             let request = CreateVolumeRequest {
                 name: plan.volume.clone(),
                 data_shards: plan.code.k().into(),
                 parity_shards: plan.code.m().into(),
                 quota_bytes: plan.quota_bytes,
+                options: plan.encrypt.then(|| VolumeOptions { encrypt: true, ..VolumeOptions::default() }),
                 ..CreateVolumeRequest::default()
             };
             let volume = admin.create_volume(request).await?;

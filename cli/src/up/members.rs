@@ -46,6 +46,7 @@ pub(crate) fn further_volmgrs(plan: &Plan, first: &str) -> Vec<(u32, RoleConfig)
         listen: SocketAddr::from((plan.nodes_ip, 0)),
         others: Some(first.to_owned()),
         joins: true,
+        master_key: plan.master_key.clone(),
     };
     (1..plan.record.volmgrs).map(|index| (index, config(index))).collect()
 }

@@ -11,7 +11,7 @@ use holdfast_erasure::CodeMode;
 use holdfast_node::security;
 use holdfast_proto::security::Mode;
 use holdfast_storage::DirectoryLock;
-use holdfast_volmgr::check_volume_name;
+use holdfast_volmgr::{KeySource, check_volume_name};
 
 use super::layout::{Layout, Record};
 use crate::args::UpArgs;
@@ -32,6 +32,8 @@ pub(crate) struct Plan {
     pub(crate) quota_bytes: u64,
     pub(crate) async_dirs: bool,
     pub(crate) is_secure: bool,
+    pub(crate) encrypt: bool,
+    pub(crate) master_key: KeySource,
     pub(crate) mount: Option<MountPoint>,
     _lock: DirectoryLock,
     undo: Undo,
@@ -63,13 +65,13 @@ pub(crate) fn prepare(args: &UpArgs) -> Result<Plan> {
     // After an interrupted `security enable`, the cluster starts as an open one, so that the command can be repeated.
     let is_enrolling = security::policy_in(&layout.volmgr(0)).is_some_and(|policy| policy.mode() == Mode::Enrolling);
     let is_enrolled = security::is_enrolled(&layout.volmgr(0)) && !is_enrolling;
-    if args.secure && !is_enrolled && holdfast_node::superblock::exists(&layout.volmgr(0)) {
+    let is_secure = args.secure || args.encrypt || is_enrolled;
+    if is_secure && !is_enrolled && holdfast_node::superblock::exists(&layout.volmgr(0)) {
         bail!(
-            "{0} holds an open cluster; start it without --secure, then run 'holdfast security enable --dir {0}'",
+            "{0} holds an open cluster; start it without --secure or --encrypt, then run 'holdfast security enable --dir {0}'",
             layout.dir().display()
         );
     }
-    let is_secure = args.secure || is_enrolled;
     // A running cluster is told before its port is: that is the reason, the port only follows from it.
     let early = known.is_some().then(|| DirectoryLock::acquire(layout.dir())).transpose()?;
     check_port(args.listen)?;
@@ -86,6 +88,8 @@ pub(crate) fn prepare(args: &UpArgs) -> Result<Plan> {
         quota_bytes: args.quota.unwrap_or(0),
         async_dirs: args.asyncdirs,
         is_secure,
+        encrypt: args.encrypt,
+        master_key: args.master_key.clone().into(),
         mount,
         _lock: lock,
         undo,

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use holdfast_common::Pauses;
+use holdfast_volmgr::KeySource;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::Deserialize;
@@ -209,6 +210,13 @@ fn command_of(config: &RoleConfig) -> std::process::Command {
     command.arg("--listen").arg(config.listen().to_string());
     if let Some(volmgrs) = config.volmgrs() {
         command.arg("--volmgr").arg(volmgrs);
+    }
+    if let RoleConfig::Volmgr { master_key, .. } = config {
+        match master_key {
+            KeySource::File(path) => _ = command.arg("--master-key-file").arg(path),
+            KeySource::Command(line) => _ = command.arg("--master-key-command").arg(line),
+            KeySource::None => {}
+        }
     }
     for disk in config.disks() {
         command.arg("--disk").arg(disk);

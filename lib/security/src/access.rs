@@ -122,6 +122,8 @@ fn volmgr(who: Who<'_>, request: &VolmgrRequest) -> Verdict {
         Request::SetVolume(it) => {
             (who.manages(&it.name) && it.new_name.iter().all(|name| who.manages(name)), "change this volume")
         }
+        Request::ChangeStorage(it) => (who.manages(&it.name), "change this volume"),
+        Request::SetReplicas(it) => (who.manages(&it.name), "change this volume"),
         Request::DeleteVolume(it) => (who.manages(&it.name), "delete this volume"),
         // The server falls back from the id to the name, so the part that was not checked must be empty.
         Request::ShowVolume(it) => {
@@ -133,6 +135,7 @@ fn volmgr(who: Who<'_>, request: &VolmgrRequest) -> Verdict {
         | Request::SetHealing(_)
         | Request::RemoveNode(_)
         | Request::LabelNode(_)
+        | Request::LabelDisks(_)
         | Request::ReplaceMetanode(_)
         | Request::ChangeVolmgrs(_)
         | Request::Drain(_)
@@ -155,6 +158,9 @@ fn security(who: Who<'_>, request: &SecurityRequest) -> Verdict {
         Request::Report(_) => (is_node, "report as a node"),
         Request::CreateKey(_) | Request::RevokeKey(_) => (who.is_admin(), "manage S3 keys"),
         Request::ListKeys(_) => (who.is_admin() || matches!(who.grant(), Some(Grant::Service(_))), "read S3 keys"),
+        // Only a cluster that refuses open peers has volume keys.
+        Request::GetVolumeKey(it) => (who.reads(it.volume), "read the key of this volume"),
+        Request::ReloadMasterKeys(_) | Request::Rewrap(_) => (who.is_admin(), "manage master keys"),
         Request::ListAudit(_) => (is_admin, "read the audit log"),
         Request::Require(_)
         | Request::Rotate(_)
@@ -196,6 +202,7 @@ fn mutate(who: Who<'_>, request: &MutateRequest) -> Verdict {
         | Op::RemoveXattr(_)
         | Op::SetAcl(_)
         | Op::Protect(_)
+        | Op::SetStorage(_)
         | Op::CopyRange(_)
         | Op::NoteAccesses(_)
         | Op::Transact(_)

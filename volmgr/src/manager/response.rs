@@ -6,6 +6,7 @@ use holdfast_proto::control::{
     RestoreVolumeResponse, Task, Volume,
 };
 use holdfast_proto::security::{AuditList, CredentialList, Issued, KeyList, Overview, ReportResponse};
+use holdfast_proto::storage::Secret;
 
 /// Answer to the request of the same name; a volume to those that make or show one, a task to those that begin or end one.
 #[derive(Clone, Debug, PartialEq)]
@@ -34,4 +35,5 @@ pub enum VolmgrResponse {
     Audit(AuditList),
     Report(ReportResponse),
     Keys(KeyList),
+    VolumeKey(Secret),
 }

@@ -4,7 +4,7 @@ mod keys;
 mod overview;
 mod validation;
 
-use holdfast_common::NodeId;
+use holdfast_common::{NodeId, VolumeId};
 use holdfast_proto::security::claims::Grant;
 use holdfast_proto::security::command::Change;
 use holdfast_proto::security::{
@@ -16,6 +16,7 @@ use holdfast_security::{Action, Denied, Peer, Token, authorize, credential_id};
 
 use super::audit::sanitized;
 use super::{Denial, Manager, Now, VolmgrResponse};
+use crate::master_key::Entropy;
 use crate::state::{ClusterState, Refusal, SECURITY_LEVEL, SecurityRefusal, VOLMGR_NODE};
 
 /// CAs that can be trusted at once. Each one lengthens every certificate chain.
@@ -70,6 +71,7 @@ impl Manager {
         state: &ClusterState,
         request: &SecurityRequest,
         peer: &Peer,
+        entropy: &Entropy,
     ) -> Result<Option<Change>, Denial> {
         use SecurityRequest as Request;
         validation::check(state, request)?;
@@ -80,7 +82,14 @@ impl Manager {
             Request::RevokeKey(it) => {
                 return Ok(state.security().keys.contains_key(&it.id).then(|| Change::RevokeKey(it.id.clone())));
             }
-            Request::ListKeys(_) => return Ok(None),
+            Request::ListKeys(_) | Request::GetVolumeKey(_) => return Ok(None),
+            Request::ReloadMasterKeys(_) => {
+                self.request_key_reload();
+                return Ok(None);
+            }
+            Request::Rewrap(it) => {
+                return Ok(self.plan_rewrapping(now, state, it.master, entropy)?.map(Change::Rewrap));
+            }
             _ if mode == Mode::Open => return Err(SecurityRefusal::NotEnabled.into()),
             Request::Require(request) => self.plan_requirement(now, state, request.force)?,
             Request::Rotate(it)
@@ -224,6 +233,8 @@ impl Manager {
             Request::Enable(_)
             | Request::Require(_)
             | Request::Rotate(_)
+            | Request::ReloadMasterKeys(_)
+            | Request::Rewrap(_)
             | Request::CreateToken(_)
             | Request::RevokeCredential(_) => VolmgrResponse::Security(self.security_overview(now, state)),
             Request::Enroll(it) => issued(
@@ -249,6 +260,7 @@ impl Manager {
             }
             Request::CreateKey(_) | Request::RevokeKey(_) => VolmgrResponse::Keys(Default::default()),
             Request::ListKeys(it) => VolmgrResponse::Keys(keys::list(state, peer, it.with_buckets)),
+            Request::GetVolumeKey(it) => VolmgrResponse::VolumeKey(self.volume_key(state, VolumeId(it.volume))?),
             Request::ListAudit(_) => VolmgrResponse::Audit(AuditList { records: security.audit.records() }),
             Request::Report(it) => {
                 let claims = subject(state, "", peer)?;

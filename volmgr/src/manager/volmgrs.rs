@@ -13,7 +13,8 @@ impl Manager {
     /// Takes note that it leads in a term. What it heard as the leader of an earlier one is old: others have led since.
     pub(crate) fn lead(&mut self, now: Now, term: Term) {
         if self.term != term {
-            *self = Self { term, ..Self::new(self.cluster, self.me, now, self.sabotage) };
+            let master_keys = std::mem::take(&mut self.master_keys);
+            *self = Self { term, master_keys, ..Self::new(self.cluster, self.me, now, self.sabotage) };
         }
     }
 

@@ -1,6 +1,9 @@
 //! Parts that all requests share: the Raft group, the decisions, and the clocks. A request is a
 //! [`Conversation`]; here it waits for the log. Only the volume manager that leads has any.
 
+mod master_keys;
+
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant, SystemTime};
 
 use holdfast_common::{ClusterId, NodeId, random_bytes};
@@ -23,6 +26,7 @@ use crate::manager::{
     Denial, Manager, Now, PROPOSE_DEADLINE, PROPOSE_PAUSE, Sabotage, Verdict, VolmgrRequest, VolmgrResponse,
     command_of, initialising, read_verdict, verdict,
 };
+use crate::master_key::Entropy;
 use crate::state::VOLMGR_NODE;
 
 /// Longest wait of a request for a leader: an election, many times over.
@@ -45,6 +49,8 @@ pub(super) struct Core {
     /// Counts entries that were applied for requests.
     changes: watch::Sender<u64>,
     files: FileScrub,
+    /// The leader's last request to read the master keys again.
+    key_reload: AtomicU64,
 }
 
 impl Core {
@@ -59,6 +65,7 @@ impl Core {
             started: Instant::now(),
             changes: watch::Sender::new(0),
             files: FileScrub::default(),
+            key_reload: AtomicU64::new(0),
         }
     }
 
@@ -101,12 +108,16 @@ impl Core {
             let nodes = machine.state().security().unrevoked().filter_map(|claims| Some(NodeId(claims.node()?.node)));
             nodes.filter(|node| machine.state().volmgrs().has(*node) && *node != self.me).collect()
         };
+        self.yield_to(&enrolled);
+    }
+
+    fn yield_to(&self, successors: &[NodeId]) {
         // One of them may be down, and a handover blocks proposals until it times out.
         let second = self.started.elapsed().as_secs();
         if second.is_multiple_of(HANDOVER_INTERVAL_S)
-            && let Some(turn) = (second / HANDOVER_INTERVAL_S).checked_rem(enrolled.len() as u64)
+            && let Some(turn) = (second / HANDOVER_INTERVAL_S).checked_rem(successors.len() as u64)
         {
-            enrolled
+            successors
                 .iter()
                 .zip(0..)
                 .filter(|(_, index)| *index == turn)
@@ -156,7 +167,9 @@ impl Core {
         let random = random_bytes().map_err(|error| Denial::internal(error.to_string()))?;
         let logged =
             (!matches!(request, VolmgrRequest::Heartbeat(_) | VolmgrRequest::Security(_))).then(|| request.clone());
-        let mut conversation = Conversation::new(request, caller.clone(), number.unwrap_or(u64::from_le_bytes(random)));
+        let entropy = Entropy(random_bytes().map_err(|error| Denial::internal(error.to_string()))?);
+        let number = number.unwrap_or(u64::from_le_bytes(random));
+        let mut conversation = Conversation::new(request, caller.clone(), number, entropy);
         let mut changes = self.changes.subscribe();
         let mut event = Event::Begun;
         loop {
@@ -269,6 +282,7 @@ impl Core {
     /// To be called several times a second.
     pub(super) fn tick(&self, peers: &Peers) {
         self.yield_unless_enrolled();
+        self.yield_to_key_holder();
         let plan = {
             let machine = self.group.state().read();
             peers.learn(machine.state());

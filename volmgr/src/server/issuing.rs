@@ -11,9 +11,10 @@ use holdfast_proto::security::security_server::Security;
 use holdfast_proto::security::{
     AccessKey, AuditList, CreateCredentialRequest, CreateTokenRequest, CredentialList, DelegateRequest, EnableRequest,
     EnrollRequest, Issued, KeyList, ListAuditRequest, ListCredentialsRequest, ListKeysRequest, Overview,
-    RenewCredentialRequest, ReportRequest, ReportResponse, RequireRequest, RevokeCredentialRequest, RevokeKeyRequest,
-    RotateRequest,
+    ReloadMasterKeysRequest, RenewCredentialRequest, ReportRequest, ReportResponse, RequireRequest,
+    RevokeCredentialRequest, RevokeKeyRequest, RewrapRequest, RotateRequest, VolumeKeyRequest,
 };
+use holdfast_proto::storage::Secret;
 use holdfast_security::Action;
 use holdfast_security::authority::Signer;
 use tokio::task::block_in_place;
@@ -170,6 +171,21 @@ impl Security for Issuer {
 
     async fn list_keys(&self, request: Request<ListKeysRequest>) -> Result<Response<KeyList>, Status> {
         answer!(self, request, ListKeys, Keys)
+    }
+
+    async fn get_volume_key(&self, request: Request<VolumeKeyRequest>) -> Result<Response<Secret>, Status> {
+        answer!(self, request, GetVolumeKey, VolumeKey)
+    }
+
+    async fn reload_master_keys(
+        &self,
+        request: Request<ReloadMasterKeysRequest>,
+    ) -> Result<Response<Overview>, Status> {
+        answer!(self, request, ReloadMasterKeys, Security)
+    }
+
+    async fn rewrap(&self, request: Request<RewrapRequest>) -> Result<Response<Overview>, Status> {
+        answer!(self, request, Rewrap, Security)
     }
 
     async fn rotate(&self, mut request: Request<RotateRequest>) -> Result<Response<Overview>, Status> {

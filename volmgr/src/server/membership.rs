@@ -42,6 +42,7 @@ pub(super) async fn run(me: Sender, core: Arc<Core>, peers: Arc<Peers>, others: 
             generation: me.generation,
             files: Some(core.files().report()),
             volmgr_plan: core.settled_plan(),
+            master_keys: Some(core.key_report()),
             protocol_level: PROTOCOL_LEVEL,
             ..HeartbeatRequest::default()
         };
@@ -50,6 +51,7 @@ pub(super) async fn run(me: Sender, core: Arc<Core>, peers: Arc<Peers>, others: 
                 complaint.end();
                 core.files().obey(&response);
                 core.told_member(response.keeps_state);
+                core.note_key_reload(response.key_reload);
             }
             Err(status) if is_final(&status) => return status.message().to_owned(),
             Err(status) => {

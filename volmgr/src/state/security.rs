@@ -17,6 +17,7 @@ use holdfast_security::credential_id;
 use super::ClusterState;
 use super::audit::AuditLog;
 use super::refusal::SecurityRefusal as Refusal;
+use super::volume_keys::VolumeKeys;
 
 /// The protocol level that knows credentials.
 pub(crate) const SECURITY_LEVEL: u32 = 3;
@@ -33,6 +34,7 @@ pub(crate) struct Security {
     tokens: BTreeMap<Bytes, TokenRecord>,
     pub(crate) audit: AuditLog,
     pub(crate) keys: BTreeMap<String, AccessKey>,
+    pub(crate) volume_keys: VolumeKeys,
 }
 
 impl Eq for Security {}
@@ -81,6 +83,8 @@ impl Security {
             credentials: self.records().cloned().collect(),
             tokens: self.tokens.values().cloned().collect(),
             audit: self.audit.records(),
+            volume_keys: self.volume_keys.wrapped.values().cloned().collect(),
+            master: self.volume_keys.master,
         })
     }
 
@@ -95,6 +99,7 @@ impl Security {
                 .collect::<Option<_>>()?,
             tokens: state.tokens.into_iter().map(|token| (token.hash.clone(), token)).collect(),
             audit: AuditLog::restore(state.audit),
+            volume_keys: VolumeKeys::restore(state.master, state.volume_keys),
         })
     }
 
@@ -179,6 +184,7 @@ impl ClusterState {
             Change::Enable(request) => self.enable_security(request)?,
             Change::CreateKey(key) => self.create_key(AccessKey { created_s: now_s, ..key })?,
             Change::RevokeKey(id) => _ = security.keys.remove(&id),
+            Change::Rewrap(rewrapping) => security.volume_keys.rewrap(rewrapping)?,
             _ if security.mode() == Mode::Open => return Err(Refusal::NotEnabled),
             Change::Advance(mode) => {
                 security.change_policy(|policy| {

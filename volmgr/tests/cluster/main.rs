@@ -32,8 +32,14 @@ struct Fixture {
 
 async fn start(directory: &Path) -> Fixture {
     let listen: SocketAddr = "127.0.0.1:0".parse().unwrap();
-    let volmgr =
-        holdfast_volmgr::start(VolmgrConfig { directory: directory.to_owned(), listen, others: None }).await.unwrap();
+    let volmgr = holdfast_volmgr::start(VolmgrConfig {
+        directory: directory.to_owned(),
+        listen,
+        others: None,
+        master_key: Default::default(),
+    })
+    .await
+    .unwrap();
     let channel = Channel::from_shared(format!("http://{}", volmgr.local_addr())).unwrap().connect().await.unwrap();
     Fixture { volmgr, admin: AdminClient::new(channel.clone()), nodes: NodesClient::new(channel) }
 }
@@ -142,7 +148,7 @@ async fn a_volume_lives_from_creation_over_a_restart_to_its_last_confirmed_drop(
     assert_eq!((volume.metanodes.len(), volume.leader_node), (3, metanodes[0].node));
     assert_eq!(volume.available_bytes, 40 * GIB, "six disks of one file system with 60 GiB, at 4+2");
 
-    let ask = AllocateGroupsRequest { volume: volume.volume, incarnation: 1, count: 2, first_group: 1 };
+    let ask = AllocateGroupsRequest { volume: volume.volume, incarnation: 1, count: 2, first_group: 1, layout: 0 };
     let groups = fixture.nodes.allocate_groups(ask).await.unwrap().into_inner().groups;
     assert_eq!(groups.iter().map(|g| (g.group, g.members.len())).collect::<Vec<_>>(), [(1, 6), (2, 6)]);
 
@@ -178,7 +184,7 @@ async fn a_failed_disk_is_told_to_all_nodes_unless_healing_is_paused_and_its_slo
     let mut fixture = start(directory.path()).await;
     let (metanodes, datanodes) = fixture.populate().await;
     let volume = fixture.create("demo", &metanodes).await;
-    let ask = AllocateGroupsRequest { volume: volume.volume, incarnation: 1, count: 1, first_group: 1 };
+    let ask = AllocateGroupsRequest { volume: volume.volume, incarnation: 1, count: 1, first_group: 1, layout: 0 };
     let group = fixture.nodes.allocate_groups(ask).await.unwrap().into_inner().groups.remove(0);
 
     let lost = datanodes[0].disks[0];
@@ -279,7 +285,8 @@ async fn a_volume_that_does_not_fit_is_refused_and_nothing_is_made() {
 async fn a_directory_that_is_unformatted_or_in_use_and_a_port_in_use_are_told_plainly() {
     let directory = tempfile::tempdir().unwrap();
     let listen: SocketAddr = "127.0.0.1:0".parse().unwrap();
-    let config = VolmgrConfig { directory: directory.path().to_owned(), listen, others: None };
+    let config =
+        VolmgrConfig { directory: directory.path().to_owned(), listen, others: None, master_key: Default::default() };
     let error = holdfast_volmgr::start(config.clone()).await.err().unwrap();
     assert!(error.to_string().ends_with("is not formatted as a volume manager directory"), "{error}");
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0, "nothing was made");
@@ -291,7 +298,12 @@ async fn a_directory_that_is_unformatted_or_in_use_and_a_port_in_use_are_told_pl
     assert!(matches!(error, StartError::Lock(_)), "{error}");
     let other = tempfile::tempdir().unwrap();
     holdfast_volmgr::format(other.path()).unwrap();
-    let taken = VolmgrConfig { directory: other.path().to_owned(), listen: running.local_addr(), others: None };
+    let taken = VolmgrConfig {
+        directory: other.path().to_owned(),
+        listen: running.local_addr(),
+        others: None,
+        master_key: Default::default(),
+    };
     let error = holdfast_volmgr::start(taken).await.err().unwrap();
     assert!(error.to_string().ends_with("the port is in use"), "{error}");
     running.shutdown().await;
@@ -302,8 +314,12 @@ async fn a_directory_that_is_unformatted_or_in_use_and_a_port_in_use_are_told_pl
 async fn without_its_log_it_refuses_to_start_and_makes_none() {
     let directory = tempfile::tempdir().unwrap();
     holdfast_volmgr::format(directory.path()).unwrap();
-    let config =
-        VolmgrConfig { directory: directory.path().to_owned(), listen: "127.0.0.1:0".parse().unwrap(), others: None };
+    let config = VolmgrConfig {
+        directory: directory.path().to_owned(),
+        listen: "127.0.0.1:0".parse().unwrap(),
+        others: None,
+        master_key: Default::default(),
+    };
     holdfast_volmgr::start(config.clone()).await.unwrap().shutdown().await;
     let (log, aside) = (directory.path().join("consensus"), directory.path().join("aside"));
     std::fs::rename(&log, &aside).unwrap();
@@ -325,6 +341,7 @@ async fn with_a_log_that_was_damaged_while_it_was_down_it_refuses_to_start_and_s
             directory: directory.path().to_owned(),
             listen: "127.0.0.1:0".parse().unwrap(),
             others: None,
+            master_key: Default::default(),
         };
         holdfast_volmgr::start(config.clone()).await.unwrap().shutdown().await;
         holdfast_volmgr::start(config.clone()).await.unwrap().shutdown().await;

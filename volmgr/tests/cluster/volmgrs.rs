@@ -43,7 +43,12 @@ impl Rig {
     /// Starts one on a port that it never had. It is told of another one.
     async fn start(&mut self, index: usize, other: usize) {
         let others = (index != other).then(|| self.address(other));
-        let config = VolmgrConfig { directory: self.home(index), listen: "127.0.0.1:0".parse().unwrap(), others };
+        let config = VolmgrConfig {
+            directory: self.home(index),
+            listen: "127.0.0.1:0".parse().unwrap(),
+            others,
+            master_key: Default::default(),
+        };
         self.running[index] = Some(holdfast_volmgr::start(config).await.unwrap());
     }
 

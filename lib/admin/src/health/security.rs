@@ -6,6 +6,7 @@ use holdfast_proto::control::Cluster;
 use holdfast_proto::security::{Claims, Mode};
 use holdfast_security::show_time;
 
+use super::encryption::key_problems;
 use super::problem::{Grade, Problem};
 
 /// A rotation needs new credentials on all clients, so it is announced a year ahead.
@@ -33,7 +34,8 @@ pub(super) fn of_cluster(cluster: &Cluster) -> Vec<Problem> {
     let notes = [("open_cluster", open), ("ca_rotation", authority)]
         .into_iter()
         .filter_map(|(kind, text)| Some(Grade::Note.of(kind, text?)));
-    notes.chain(security.expiring.iter().map(|claims| of_expiring(claims, security.now_s))).collect()
+    let expiring = security.expiring.iter().map(|claims| of_expiring(claims, security.now_s));
+    notes.chain(expiring).chain(security.encryption.iter().flat_map(key_problems)).collect()
 }
 
 fn of_expiring(claims: &Claims, now_s: i64) -> Problem {

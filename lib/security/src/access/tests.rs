@@ -82,11 +82,13 @@ fn requests_to_volume_managers() {
         Heartbeat { node: NODE, disks: vec![Default::default()] } => "open datanode",
         Renew { node: NODE } | AllocateGroups | ReplaceMember => "open metanode",
         CreateVolume { name: NAME.into() } | SetVolume { name: NAME.into() } | DeleteVolume { name: NAME.into() } => MANAGERS,
+        ChangeStorage { name: NAME.into() } | SetReplicas { name: NAME.into() } => MANAGERS,
+        ChangeStorage { name: "home".into() } | SetReplicas { name: "home".into() } => ADMINS,
         SetVolume { name: NAME.into(), new_name: Some("home".into()) } => ADMINS,
         ShowVolume { name: NAME.into() } => "open admin viewer volmgr service",
         ShowVolume { volume: VOLUME } => "open admin viewer volmgr client directory squashed read-only",
         ShowVolume { volume: VOLUME, name: NAME.into() } => VIEWERS,
-        RestoreVolume | SetHealing | RemoveNode | LabelNode | ReplaceMetanode => ADMINS,
+        RestoreVolume | SetHealing | RemoveNode | LabelNode | LabelDisks | ReplaceMetanode => ADMINS,
         ChangeVolmgrs | Drain | CancelTask | RequireLevel => ADMINS,
     }
     for request in [VolmgrRequest::ListVolumes, VolmgrRequest::ShowCluster, VolmgrRequest::ListTasks] {
@@ -98,7 +100,8 @@ fn requests_to_volume_managers() {
 fn requests_about_credentials() {
     let with_tls = peers().into_iter().skip(1).map(|(name, _)| name).collect::<Vec<_>>().join(" ");
     table! { SecurityRequest, |request, allowed| check(Action::Volmgr(&VolmgrRequest::Security(request)), allowed);
-        Enable | CreateKey | RevokeKey => ADMINS,
+        Enable | CreateKey | RevokeKey | ReloadMasterKeys | Rewrap => ADMINS,
+        GetVolumeKey { volume: VOLUME } => READERS,
         ListKeys => "open admin service rival",
         Enable { is_new: true } | Require | Rotate | CreateToken | ListAudit => "admin",
         CreateCredential | RenewCredential { name: "web".into() } | RevokeCredential | ListCredentials => "admin",
@@ -122,7 +125,7 @@ fn mutations() {
     table! { Op, check;
         OpenSession | CloseSession => READERS,
         Create | Link | Unlink | Rename | SetAttr | Commit | Fallocate | SetXattr | RemoveXattr | SetAcl => WRITERS,
-        Protect | CopyRange | NoteAccesses | ReserveChunks | ReserveQuota | Transact => WRITERS,
+        Protect | CopyRange | NoteAccesses | ReserveChunks | ReserveQuota | Transact | SetStorage => WRITERS,
         ReserveInodes | Batch => DEFERRERS,
         Import | ChangeHold | Manage => ADMINS,
         Refuse | BindSession | ExpireSessions | ReapOrphans | AddGroups | VacateSlot | SetGroupState => "open",

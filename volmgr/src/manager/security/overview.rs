@@ -15,8 +15,9 @@ const EXPIRING_MAX: usize = 16;
 impl Manager {
     pub(in crate::manager) fn security_overview(&self, now: Now, state: &ClusterState) -> Overview {
         let (security, now_s) = (state.security(), now.wall_s());
+        let encryption = Some(self.encryption(now, state));
         if security.mode() == Mode::Open {
-            return Overview { now_s, ..Overview::default() };
+            return Overview { now_s, encryption, ..Overview::default() };
         }
         let is_expiring = |claims: &&Claims| {
             claims.expires_s.saturating_sub_unsigned(WARNING_S.min(claims.lifetime_s() / 3)) <= now_s
@@ -38,6 +39,7 @@ impl Manager {
             expiring: expiring.into_iter().take(EXPIRING_MAX).cloned().collect(),
             outdated: abridged(security.unrevoked().filter(is_outdated).map(|claims| claims.name.clone()).collect()),
             now_s,
+            encryption,
         }
     }
 

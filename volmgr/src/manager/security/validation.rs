@@ -59,6 +59,9 @@ pub(super) fn check(state: &ClusterState, request: &SecurityRequest) -> Result<(
         }
         Request::RevokeKey(_)
         | Request::ListKeys(_)
+        | Request::GetVolumeKey(_)
+        | Request::ReloadMasterKeys(_)
+        | Request::Rewrap(_)
         | Request::Require(_)
         | Request::Rotate(_)
         | Request::RevokeCredential(_)

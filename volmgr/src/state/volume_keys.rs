@@ -1,0 +1,78 @@
+//! The wrapped keys of encrypted volumes. Applying an entry needs no master key.
+
+use std::collections::BTreeMap;
+
+use holdfast_common::VolumeId;
+use holdfast_proto::security::{Rewrapping, WrappedKey};
+
+use super::refusal::SecurityRefusal as Refusal;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct VolumeKeys {
+    /// The only master key with which further keys are accepted, so that no late entry brings back a retired one. 0 while there are no keys.
+    pub(crate) master: u64,
+    pub(crate) wrapped: BTreeMap<VolumeId, WrappedKey>,
+}
+
+impl VolumeKeys {
+    pub(super) fn restore(master: u64, keys: Vec<WrappedKey>) -> Self {
+        Self { master, wrapped: keys.into_iter().map(|key| (VolumeId(key.volume), key)).collect() }
+    }
+
+    /// The master keys that are needed, each with its number of volumes.
+    pub(crate) fn used(&self) -> BTreeMap<u64, u64> {
+        let mut counts = BTreeMap::from_iter((self.master != 0).then_some((self.master, 0)));
+        self.wrapped.values().for_each(|key| *counts.entry(key.master).or_default() += 1);
+        counts
+    }
+
+    pub(super) fn add(&mut self, volume: VolumeId, key: Option<WrappedKey>) -> Result<(), Refusal> {
+        let Some(key) = key else { return Ok(()) };
+        if ![0, key.master].contains(&self.master) {
+            return Err(Refusal::MasterKeyChanged);
+        }
+        self.master = key.master;
+        self.wrapped.insert(volume, WrappedKey { volume: volume.0, ..key });
+        Ok(())
+    }
+
+    pub(super) fn remove(&mut self, volume: VolumeId) {
+        self.wrapped.remove(&volume);
+        if self.wrapped.is_empty() {
+            self.master = 0;
+        }
+    }
+
+    pub(super) fn rewrap(&mut self, Rewrapping { former, master, keys }: Rewrapping) -> Result<(), Refusal> {
+        if ![former, master].contains(&self.master) {
+            return Err(Refusal::MasterKeyChanged);
+        }
+        self.master = master;
+        for key in keys {
+            self.wrapped.entry(VolumeId(key.volume)).and_modify(|stored| *stored = key);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_entry_brings_back_no_retired_master_key_and_no_deleted_volume_key() {
+        let key = |volume, master| WrappedKey { volume, master, ..WrappedKey::default() };
+        let batch = |former, master, volume| Rewrapping { former, master, keys: vec![key(volume, master)] };
+        let mut keys = VolumeKeys::restore(10, vec![key(1, 10), key(2, 10)]);
+        (0..2).for_each(|_| keys.rewrap(batch(10, 20, 1)).unwrap());
+        assert_eq!(keys.used(), [(10, 1), (20, 1)].into());
+        keys.remove(VolumeId(2));
+        keys.rewrap(batch(20, 20, 2)).unwrap();
+        keys.rewrap(batch(20, 30, 1)).unwrap();
+        assert_eq!(keys.rewrap(batch(10, 20, 1)), Err(Refusal::MasterKeyChanged));
+        assert_eq!(keys.add(VolumeId(3), Some(key(0, 20))), Err(Refusal::MasterKeyChanged));
+        assert_eq!(keys.used(), [(30, 1)].into());
+        keys.remove(VolumeId(1));
+        assert_eq!(keys, VolumeKeys::default());
+    }
+}

@@ -44,6 +44,11 @@ scribble() {
     dd if=/dev/urandom of="$1" bs=1M count="$2" seek="${3:-0}" conv=notrunc status=none
 }
 
+# The usage in `volume show` lags behind a round.
+has_same_usage() {
+    query ".used_bytes == $(du -sB1 --files0-from=<(find /mnt/a -type f -print0) -c | tail -1 | cut -f1)" volume show demo --volmgr b
+}
+
 round() {
     query .sent_bytes replication run "${1:-demo}" --once
 }

@@ -16,7 +16,7 @@ round
 interrupt() {
     holdfast snapshot create demo "before-$1"
     shown=/mnt/a/.snapshots/before-$1
-    await query ".used_bytes == $(du -sB1 --files0-from=<(find /mnt/a -type f -print0) -c | tail -1 | cut -f1)" volume show demo --volmgr b
+    await has_same_usage
     local used
     used=$(query .used_bytes volume show demo --volmgr b)
     tree change /mnt/a/tree "$SEED-$1" 15

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_common::{DiskId, NodeId};
 use holdfast_erasure::CodeMode;
 
+use crate::state::Member;
+
 /// Space of one disk in service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DiskSpace {
@@ -20,6 +22,12 @@ pub(crate) struct DiskSpace {
     pub(crate) used_bytes: u64,
     /// Its node answers heartbeats, and nobody empties it.
     pub(crate) takes_data: bool,
+}
+
+impl DiskSpace {
+    pub(crate) fn member(&self) -> Member {
+        Member { disk: self.disk, node: self.node }
+    }
 }
 
 /// Names a disk's file system: some disks share one of their host.
@@ -69,13 +77,24 @@ fn shares(disks: &[DiskSpace], more: impl Fn(&DiskSpace) -> u64) -> BTreeMap<Dis
 
 /// Data bytes that the worst stripe could still store (R29): every stripe has its shards on distinct disks, full parity,
 /// and as many data shards as living disks allow (R13). When too few disks live for any stripe, writes wait for them, so
-/// that the answer is then what all of them could take.
+/// that the answer is then what all of them could take. `zones` are the disks of a layout, and `own` is the [`own_space`] of all disks.
 #[must_use]
-pub(crate) fn available_bytes(disks: &[DiskSpace], code: CodeMode) -> u64 {
-    let own = own_space(disks);
-    let living: Vec<u64> = disks.iter().filter(|d| d.takes_data).filter_map(|d| own.get(&d.disk).copied()).collect();
-    let (k, m) = (usize::from(code.k()), usize::from(code.m()));
-    let space = if living.len() > m { living } else { own.into_values().collect() };
+pub(crate) fn storable_bytes(zones: &[Vec<&DiskSpace>], own: &BTreeMap<DiskId, u64>, code: CodeMode) -> u64 {
+    let space_of = |disk: &&DiskSpace| own.get(&disk.disk).copied();
+    let living_in = |zone: &Vec<&DiskSpace>| zone.iter().filter(|disk| disk.takes_data).filter_map(space_of).collect();
+    let living: Vec<Vec<u64>> = zones.iter().map(living_in).collect();
+    let (k, zones_count) = (usize::from(code.k()), usize::from(code.zones_count()));
+    if let Some(width) = code.width().checked_div(zones_count) {
+        let heights: Vec<u64> =
+            living.iter().filter(|zone| zone.len() >= width).map(|zone| stripes_height(zone, width)).collect();
+        if heights.len() >= zones_count {
+            return stripes_height(&heights, zones_count).saturating_mul(k as u64);
+        }
+    }
+    let lacks_zone = living.iter().filter(|zone| !zone.is_empty()).count() < zones_count;
+    let living = living.concat();
+    let m = usize::from(if lacks_zone && living.len() <= code.m().into() { code.least_parity() } else { code.m() });
+    let space = if living.len() > m { living } else { zones.iter().flatten().filter_map(space_of).collect() };
     let data_shards = k.min(space.len().saturating_sub(m));
     if data_shards == 0 {
         return 0;
@@ -123,6 +142,18 @@ mod tests {
 
     fn code(k: u32, m: u32) -> CodeMode {
         CodeMode::new(k, m).expect("a code mode")
+    }
+
+    fn available_bytes(disks: &[DiskSpace], code: CodeMode) -> u64 {
+        storable_bytes(&[disks.iter().collect()], &own_space(disks), code)
+    }
+
+    #[test]
+    fn the_smallest_zone_bounds_a_code_over_zones_and_a_lost_zone_leaves_space() {
+        let disks: Vec<_> = (1..=27).map(|d| disk(d, "a", 0, GIB)).collect();
+        let zones = [disks[..9].iter().collect(), disks[9..].iter().collect()];
+        let storable = |zones| storable_bytes(zones, &own_space(&disks), code(6, 12).with_zones(2));
+        assert_eq!([storable(&zones[..]), storable(&zones[..1])], [6 * GIB; 2]);
     }
 
     #[test]

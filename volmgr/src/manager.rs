@@ -10,6 +10,8 @@ mod balancing;
 pub(crate) mod conversation;
 mod denial;
 mod digests;
+mod encryption;
+mod groups;
 mod healing;
 mod leaders;
 mod levels;
@@ -21,10 +23,13 @@ mod renewing;
 mod response;
 mod sabotage;
 mod security;
+mod storage;
 mod tasks;
 mod view;
 mod volmgrs;
+mod volumes;
 
+pub(crate) use audit::storage_changes;
 pub use denial::{Denial, DenialKind};
 pub use holdfast_proto::VolmgrRequest;
 pub(crate) use proposal::{PROPOSE_DEADLINE, PROPOSE_PAUSE, Verdict, command_of, initialising, read_verdict, verdict};
@@ -34,21 +39,14 @@ pub use sabotage::Sabotage;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use holdfast_common::{ClusterId, DiskId, GroupId, Incarnation, LogIndex, NodeId, Term, VolumeId};
-use holdfast_erasure::CodeMode;
-use holdfast_proto::cluster::{
-    ActivateVolume, AllocateGroups, ConfirmDrops, CreateVolume, DeleteVolume, GroupRecord, MemberRecord, SetVolume,
-    VolumeKey,
-};
-use holdfast_proto::control::{
-    AllocateGroupsRequest, Cluster, CreateVolumeRequest, DeleteVolumeRequest, Disk, DroppedVolume, FileScrub,
-    HeartbeatRequest, ListVolumesResponse, SetVolumeRequest, ShowVolumeRequest, TableReport, Volume, VolumeState,
-};
+use holdfast_proto::cluster::{ActivateVolume, ConfirmDrops, RetireGroups, VolumeKey};
+use holdfast_proto::control::{Cluster, Disk, DroppedVolume, FileScrub, HeartbeatRequest, TableReport, VolumeState};
 
 use crate::liveness::Liveness;
-use crate::placement::{Apart, Spread, Unfilled, place_groups, place_table};
+use crate::master_key::MasterKeys;
 use crate::rebuilding::Rebuilding;
 use crate::slow::SlowDisks;
-use crate::state::{ClusterState, Refusal, VolumeInfo, check_volume_name};
+use crate::state::{ClusterState, Refusal, VolumeInfo};
 use balancing::Moves;
 use digests::Digests;
 use healing::Choices;
@@ -118,8 +116,8 @@ pub(crate) struct Manager {
     protocol_levels: BTreeMap<NodeId, (u64, u32)>,
     /// Scrubs of the metanodes' files.
     files: BTreeMap<NodeId, FileScrub>,
-    /// Slots that no disk could take when their table asked last, and when that was.
-    unfilled: BTreeMap<SlotKey, (Unfilled, u64)>,
+    /// Slots that no disk could take when their table asked last, with the reason and the time.
+    unfilled: BTreeMap<SlotKey, (String, u64)>,
     choices: Choices,
     moves: Moves,
     settled: Settled,
@@ -130,6 +128,9 @@ pub(crate) struct Manager {
     paces: Paces,
     answers: Answers,
     security_reports: BTreeMap<NodeId, security::Reported>,
+    key_holders: encryption::KeyHolders,
+    /// Unlike the rest, they outlast a term.
+    pub(crate) master_keys: MasterKeys,
 }
 
 /// A heartbeat that was heard, and what of it the log does not know yet.
@@ -142,6 +143,7 @@ pub(crate) struct Heard {
     tables: Vec<VolumeId>,
     /// Volumes whose table is ready.
     activate: VecDeque<ActivateVolume>,
+    retire: Vec<RetireGroups>,
     dropped: Vec<DroppedVolume>,
     /// Until when the node waits for something new.
     until_ms: u64,
@@ -181,6 +183,8 @@ impl Manager {
             paces: Paces::default(),
             answers: Answers::default(),
             security_reports: BTreeMap::new(),
+            key_holders: encryption::KeyHolders::default(),
+            master_keys: MasterKeys::default(),
         }
     }
 
@@ -220,6 +224,7 @@ impl Manager {
         self.note_feature_level(node, request.feature_level);
         self.files.extend(request.files.map(|files| (node, files)));
         self.volmgr_plans.insert(node, request.volmgr_plan);
+        self.key_holders.reports.extend(request.master_keys.map(|report| (node, report)));
         let activate = request.tables.iter().filter_map(|report| self.note_table(now, state, node, report)).collect();
         if !request.tables.is_empty() {
             self.measure_tasks(now, state);
@@ -230,8 +235,9 @@ impl Manager {
             self.plan_leaders(now, state);
         }
         let tables = request.tables.iter().map(|report| VolumeId(report.volume)).collect();
+        let retire = request.tables.iter().filter_map(|report| groups::retirement(state, report)).collect();
         let until_ms = now.ms() + u64::from(request.wait_ms.min(HEARTBEAT_INTERVAL_MS));
-        Ok(Heard { node, answer: request.heard, tables, activate, dropped: request.dropped, until_ms })
+        Ok(Heard { node, answer: request.heard, tables, activate, retire, dropped: request.dropped, until_ms })
     }
 
     /// A disk that goes back and forth about its threshold must not make every client ask for addresses each second.
@@ -303,6 +309,11 @@ impl Manager {
         self.leader_of(now.ms(), id, info).is_some()
     }
 
+    /// The last report of a table's present leader.
+    fn leader_report(&self, now: Now, id: VolumeId, info: &VolumeInfo) -> Option<&TableReport> {
+        self.tables.get(&(id, info.incarnation)).filter(|_| self.is_led(now, id, info)).map(|last| &last.report)
+    }
+
     /// Confirms the drops that the node has executed and the log still waits for.
     fn confirmation(&self, state: &ClusterState, heard: &Heard) -> Option<ConfirmDrops> {
         let pending = |info: &VolumeInfo| info.drop_pending.contains(&heard.node);
@@ -330,118 +341,6 @@ impl Manager {
         self.unfilled.retain(|(volume, ..), _| known.contains(volume));
         self.settled.retain(|volume| known.contains(&volume));
         self.digests.retain(|volume| known.contains(&volume));
-    }
-
-    /// Members for the block groups asked for. Where a group exists already, apply answers it and ignores what is planned.
-    fn plan_groups(
-        &self,
-        now: Now,
-        state: &ClusterState,
-        request: &AllocateGroupsRequest,
-    ) -> Result<AllocateGroups, Denial> {
-        let info = state.volume_of(VolumeId(request.volume), Incarnation(request.incarnation))?;
-        let view = View::new(self, state, now.ms());
-        let (candidates, places) = (view.group_candidates(), view.places());
-        let spread = Spread { places, apart: Apart::of(info.failure_domain) };
-        let (width, first) = (info.code.width(), request.first_group);
-        let groups = first..first.saturating_add(request.count.into());
-        let placed = place_groups(&candidates, width, groups, &spread, &view.copy_sets(width))
-            .map_err(|error| Denial::busy(error.to_string()))?;
-        for (group, members) in &placed {
-            let broken = |violation| Denial::internal(format!("invalid placement of block group {group}: {violation}"));
-            crate::placement::check(&candidates, width, members, &spread).map_err(broken)?;
-        }
-        let member = |m: &crate::state::Member| MemberRecord { disk: m.disk.0, node: m.node.0 };
-        let record = |(group, members): (GroupId, Vec<_>)| GroupRecord {
-            group: group.0,
-            members: members.iter().map(member).collect(),
-            epoch: 0,
-        };
-        let groups = placed.into_iter().map(record).collect();
-        Ok(AllocateGroups { volume: request.volume, incarnation: request.incarnation, groups })
-    }
-
-    /// Checks what needs no entry, and chooses the table's metanodes with what heartbeats know.
-    fn plan_volume(
-        &self,
-        now: Now,
-        state: &ClusterState,
-        request: &CreateVolumeRequest,
-        random: u64,
-    ) -> Result<CreateVolume, Denial> {
-        check_volume_name(&request.name)?;
-        if request.async_dirs {
-            self.admit_async_dirs(state)?;
-        }
-        let code = CodeMode::new(request.data_shards, request.parity_shards).map_err(Refusal::from)?;
-        let view = View::new(self, state, now.ms());
-        let failed = view.failed_disks();
-        state.check_width(code, &failed)?;
-        let failure_domain = view.failure_domain(request.failure_domain(), code)?;
-        let candidates = view.table_candidates();
-        if candidates.is_empty() {
-            return Err(Refusal::NoMetanodes.into());
-        }
-        let replicas = place_table(&candidates, view.places());
-        if replicas.is_empty() {
-            return Err(Denial::busy("too few metanodes are online for a quorum of the metadata table's replicas"));
-        }
-        Ok(CreateVolume {
-            request: random,
-            name: request.name.clone(),
-            data_shards: request.data_shards,
-            parity_shards: request.parity_shards,
-            quota_bytes: request.quota_bytes,
-            async_dirs: request.async_dirs,
-            replicas: replicas.into_iter().map(|node| node.0).collect(),
-            failed_disks: failed.into_iter().map(|disk| disk.0).collect(),
-            failure_domain: (failure_domain as i32).unsigned_abs(),
-        })
-    }
-
-    /// The volume that was made, once its table's leader has reported that it is ready.
-    fn created(&self, now: Now, state: &ClusterState, id: VolumeId, name: &str) -> Result<Option<Volume>, Denial> {
-        let found = state.volumes().get(&id).filter(|info| info.state != VolumeState::Deleting);
-        let info = found.ok_or_else(|| Denial::deleted(name))?;
-        let done = info.state == VolumeState::Active || self.sabotage == Sabotage::AnswerBeforeTable;
-        Ok(done.then(|| View::new(self, state, now.ms()).volume(id, info)))
-    }
-
-    /// `random` tells a repetition, whose first part has deleted it, from another request for what is deleted.
-    fn plan_deletion(state: &ClusterState, request: DeleteVolumeRequest, random: u64) -> Result<DeleteVolume, Denial> {
-        let name = request.name;
-        let is_it = |info: &VolumeInfo| {
-            info.name == name && (info.state != VolumeState::Deleting || (random != 0 && info.request == random))
-        };
-        let found = state.volumes().iter().find(|(id, info)| is_it(info) && [0, id.0].contains(&request.volume));
-        let (volume, info) = found.ok_or(Refusal::NoSuchVolume(name))?;
-        Ok(DeleteVolume { volume: volume.0, incarnation: info.incarnation.0, request: random })
-    }
-
-    fn volume(&self, now: Now, state: &ClusterState, request: ShowVolumeRequest) -> Result<Volume, Denial> {
-        let ShowVolumeRequest { name, volume } = request;
-        let by_id = state.volumes().get_key_value(&VolumeId(volume)).map(|(id, info)| (*id, info));
-        let found = by_id.filter(|(_, info)| info.state != VolumeState::Deleting).or_else(|| state.volume_named(&name));
-        let (id, info) = found.ok_or(Refusal::NoSuchVolume(name))?;
-        Ok(View::new(self, state, now.ms()).volume(id, info))
-    }
-
-    fn plan_settings(&self, now: Now, state: &ClusterState, request: SetVolumeRequest) -> Result<SetVolume, Denial> {
-        let asked = request.failure_domain.map(|_| request.failure_domain());
-        let SetVolumeRequest { name, new_name, quota_bytes, async_dirs, .. } = request;
-        if async_dirs == Some(true) {
-            self.admit_async_dirs(state)?;
-        }
-        new_name.as_deref().map(check_volume_name).transpose()?;
-        let (volume, info) = state.volume_named(&name).ok_or(Refusal::NoSuchVolume(name))?;
-        let domain = |asked| View::new(self, state, now.ms()).failure_domain(asked, info.code);
-        let failure_domain = asked.map(domain).transpose()?.map(|domain| (domain as i32).unsigned_abs());
-        let (volume, incarnation) = (volume.0, info.incarnation.0);
-        Ok(SetVolume { volume, incarnation, name: new_name, quota_bytes, failure_domain, async_dirs })
-    }
-
-    fn volumes(&self, now: Now, state: &ClusterState) -> ListVolumesResponse {
-        ListVolumesResponse { volumes: View::new(self, state, now.ms()).volumes() }
     }
 
     fn show_cluster(&self, now: Now, state: &ClusterState) -> Cluster {

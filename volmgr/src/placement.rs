@@ -3,27 +3,29 @@
 //! A block group's members are on distinct disks, in failure domains of the volume's kind as distinct as there are, and on as many nodes
 //! (D9). Among disks that are equally good for that, those with the fewest block groups for their free space come first, then
 //! rotation by group id spreads the ties. Once there are many different sets of disks, new groups use them again ([`copysets`]). A disk that
-//! takes the place of a lost one keeps the members as far apart as they were.
+//! takes the place of a lost one keeps the members as far apart as they were. A layout may limit all of this to a label and to zones ([`pool`]).
 
 mod balance;
 mod check;
 mod copysets;
 mod domain;
+mod pool;
 mod replacement;
 mod tables;
 
-pub(crate) use balance::{Move, Seat, moves_left, next_move};
-pub(crate) use check::{check, check_member};
+pub(crate) use balance::{Move, Seat, extend_moves};
+pub(crate) use check::check_member;
 pub(crate) use copysets::CopySets;
 use domain::DomainKey;
 pub(crate) use domain::{Apart, Place, Spread, widest};
-pub(crate) use replacement::{OpenSlot, Unfilled, replace_member};
+pub(crate) use pool::{Pool, Shortage};
+pub(crate) use replacement::{OpenSlot, replace_member};
 pub(crate) use tables::{
-    Places, TABLE_REPLICAS_MAX, TableCandidate, better_replica, crowding, grow_table, is_crowded, place_table,
+    Places, TABLE_REPLICAS, TABLE_REPLICAS_MAX, TableCandidate, better_replica, crowding, grow_table, is_crowded,
+    place_table, resize_table,
 };
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use holdfast_common::{DiskId, GroupId, NodeId};
 
@@ -62,7 +64,7 @@ pub(crate) struct TooFew {
 }
 
 impl Candidate {
-    fn member(&self) -> Member {
+    pub(crate) fn member(&self) -> Member {
         Member { disk: self.disk, node: self.node }
     }
 
@@ -137,14 +139,14 @@ fn the_readiest(mut candidates: Vec<Candidate>, width: usize, spread: &Spread<'_
 pub(crate) fn place_groups(
     candidates: &[Candidate],
     width: usize,
-    groups: Range<u64>,
+    groups: impl IntoIterator<Item = u64>,
     spread: &Spread<'_>,
     sets: &CopySets,
 ) -> Result<Vec<(GroupId, Vec<Member>)>, TooFew> {
     let mut sets = sets.fitting(candidates, width, spread);
     let mut candidates: BTreeMap<DiskId, Candidate> = candidates.iter().map(|c| (c.disk, *c)).collect();
     let mut placed = Vec::new();
-    for group in groups.map(GroupId) {
+    for group in groups.into_iter().map(GroupId) {
         let mut members = match sets.again(&candidates, width) {
             Some(set) => set.to_vec(),
             None => place_group(&candidates.values().copied().collect::<Vec<_>>(), width, group, spread)?,

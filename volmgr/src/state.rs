@@ -13,15 +13,19 @@ mod persist;
 mod refusal;
 mod replicas;
 mod security;
+mod storage;
 mod tasks;
 mod volmgrs;
+mod volume_keys;
 mod volumes;
 
 use groups::DiskSets;
 pub(crate) use healing::HealingSettings;
+pub(crate) use nodes::check_label;
 pub(crate) use refusal::{Refusal, RefusalKind, SecurityRefusal};
 pub(crate) use replicas::Replicas;
 pub(crate) use security::SECURITY_LEVEL;
+pub(crate) use storage::{code_of, domain_number};
 pub(crate) use tasks::{Task, Tasks};
 pub(crate) use volmgrs::Volmgrs;
 pub use volumes::check_volume_name;
@@ -34,9 +38,12 @@ use holdfast_erasure::CodeMode;
 use holdfast_proto::cluster::cluster_command::Op;
 use holdfast_proto::cluster::{ClusterCommand, ClusterReply, Initialise, MinimumLevels, RemoveNode};
 use holdfast_proto::control::{FailureDomain, Role, VolumeState};
+use holdfast_proto::storage::Storage;
 
 /// Version of [`ClusterCommand`] that this code writes and understands.
 pub(crate) const COMMAND_VERSION: u32 = 1;
+/// Version of a command that creates a volume with a `Storage`. An older build stops at it, instead of creating a plain volume.
+pub(crate) const STORAGE_COMMAND_VERSION: u32 = 2;
 /// Node id of the first volume manager; those of other nodes start above.
 pub(crate) const VOLMGR_NODE: NodeId = NodeId(1);
 /// The volume manager's own Raft group; volume ids, which name Raft groups too, start above.
@@ -131,6 +138,8 @@ pub struct GroupInfo {
     pub members: Vec<Member>,
     /// Epoch of the group in its table when the last of them had got everything; 0: none was replaced.
     pub replaced: Epoch,
+    /// The number of its layout in the volume's `Storage`.
+    pub layout: u32,
 }
 
 /// A volume as it was made.
@@ -142,20 +151,24 @@ pub struct VolumeInfo {
     pub name: String,
     /// Creating, active or being deleted.
     pub state: VolumeState,
-    /// Its k + m, for life.
+    /// The k + m of its first layout.
     pub code: CodeMode,
+    /// Its layouts and classes, always valid. Version 0 stands for none.
+    pub storage: Storage,
     /// Most logical bytes mapped; 0: no quota.
     pub quota_bytes: u64,
     /// Whether mounts use asynchronous directory operations by default.
     pub async_dirs: bool,
-    /// What no two members of its block groups share, as long as there are enough.
-    pub failure_domain: FailureDomain,
+    /// For each layout, the domain that no two members of a block group share, as long as there are enough.
+    pub failure_domains: Vec<FailureDomain>,
     /// Metanodes that host its table.
     pub replicas: Replicas,
     /// First id of a block group that was not given out.
     pub next_group: GroupId,
-    /// Its block groups.
+    /// Its block groups, except retired ones.
     pub groups: BTreeMap<GroupId, GroupInfo>,
+    /// They need no disks. Their last members are kept, because a restored table may use them again.
+    pub retired_groups: BTreeMap<GroupId, GroupInfo>,
     /// Wall time of its creation, nanoseconds since the epoch.
     pub created_ns: i64,
     /// Random number of the request that made, restored or deleted it: a repetition is answered alike.
@@ -183,6 +196,7 @@ pub struct ClusterState {
     next_disk: u64,
     next_volume: u64,
     nodes: BTreeMap<NodeId, NodeState>,
+    disk_labels: BTreeMap<DiskId, String>,
     volumes: BTreeMap<VolumeId, VolumeInfo>,
     /// Follows from the volumes.
     disk_sets: DiskSets,
@@ -204,6 +218,7 @@ impl Default for ClusterState {
             next_disk: 1,
             next_volume: FIRST_VOLUME,
             nodes: BTreeMap::new(),
+            disk_labels: BTreeMap::new(),
             volumes: BTreeMap::new(),
             disk_sets: DiskSets::default(),
             index: Default::default(),
@@ -223,7 +238,7 @@ impl ClusterState {
     /// # Errors
     /// [`BrokenCommand`]: the replica must stop.
     pub fn apply(&mut self, command: ClusterCommand) -> Result<ClusterReply, BrokenCommand> {
-        if command.version != COMMAND_VERSION {
+        if !(COMMAND_VERSION..=STORAGE_COMMAND_VERSION).contains(&command.version) {
             return Err(BrokenCommand::UnknownVersion(command.version));
         }
         let op = command.op.ok_or(BrokenCommand::UnknownKind)?;
@@ -236,6 +251,9 @@ impl ClusterState {
             Op::CreateVolume(create) => self.create_volume(create, command.time_ns),
             Op::ActivateVolume(activate) => Ok(self.activate_volume(&activate)),
             Op::SetVolume(set) => self.set_volume(set),
+            Op::ChangeStorage(change) => self.change_storage(change),
+            Op::LabelDisks(label) => self.label_disks(&label),
+            Op::RetireGroups(retire) => Ok(self.retire_groups(&retire)),
             Op::DeleteVolume(delete) => self.delete_volume(&delete),
             Op::ConfirmDrops(confirm) => Ok(self.confirm_drops(&confirm)),
             Op::AllocateGroups(allocate) => self.allocate_groups(allocate),

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use holdfast_common::VolumeId;
+use holdfast_proto::control::{ChangeStorageRequest, FailureDomain};
 use holdfast_proto::security::{AuditRecord, Mode, NodeGrant};
 use holdfast_proto::{SecurityRequest, VolmgrRequest};
 use holdfast_security::Caller;
@@ -47,6 +48,11 @@ fn action_of(state: &ClusterState, request: &VolmgrRequest) -> Option<String> {
             setting("asyncdirs", it.async_dirs),
         ]
         .concat(),
+        Request::ChangeStorage(it) => format!("change the storage of volume '{}'{}", it.name, storage_changes(it)),
+        Request::SetReplicas(it) => format!("change volume '{}': replicas={}", it.name, it.replicas_count),
+        Request::LabelDisks(it) => {
+            format!("set label '{}' on disks {:?} and datanodes {:?}", it.label, it.disks, it.nodes)
+        }
         Request::RestoreVolume(it) => {
             format!("replace the metadata of volume '{}'", state.volumes().get(&VolumeId(it.volume))?.name)
         }
@@ -87,6 +93,26 @@ fn action_of(state: &ClusterState, request: &VolmgrRequest) -> Option<String> {
     })
 }
 
+/// The settings of a request behind a colon; empty if it has none.
+pub(crate) fn storage_changes(request: &ChangeStorageRequest) -> String {
+    let class = request.set_class.clone().unwrap_or_default();
+    let domain = Some(class.failure_domain()).filter(|domain| *domain != FailureDomain::Widest);
+    let settings = [
+        setting("compression", request.compression.map(|_| request.compression().as_str_name().to_lowercase())),
+        setting("class", request.set_class.as_ref().map(|class| &class.name)),
+        setting("data_shards", class.data_shards),
+        setting("parity_shards", class.parity_shards),
+        setting("label", class.label),
+        setting("zones", class.zones_count),
+        setting("failure_domain", domain.map(|domain| domain.as_str_name().to_lowercase())),
+        setting("move_to", class.move_to),
+        setting("after_s", class.after_s),
+        setting("remove_class", request.remove_class.as_ref()),
+    ]
+    .concat();
+    if settings.is_empty() { settings } else { format!(":{}", sanitized(&settings)) }
+}
+
 fn security_action_of(request: &SecurityRequest) -> Option<String> {
     use SecurityRequest as Request;
     let title = |role| NodeGrant { role, node: 0 }.role().title();
@@ -112,7 +138,10 @@ fn security_action_of(request: &SecurityRequest) -> Option<String> {
         Request::RevokeCredential(it) => format!("revoke credential '{}'", it.name),
         Request::CreateKey(it) => format!("create S3 key '{}' ({}) for buckets {}", it.name, it.id, it.buckets),
         Request::RevokeKey(it) => format!("revoke S3 key {}", it.id),
+        Request::Rewrap(it) => format!("rotate to master key {:016x}", it.master),
         Request::ListKeys(_)
+        | Request::GetVolumeKey(_)
+        | Request::ReloadMasterKeys(_)
         | Request::Delegate(_)
         | Request::ListCredentials(_)
         | Request::ListAudit(_)

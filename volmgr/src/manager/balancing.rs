@@ -1,14 +1,15 @@
-//! Moves of slots for balance ([`crate::placement::next_move`]). They are kept in memory alone: the record of block groups says what has moved, and
+//! Moves of slots for balance ([`crate::placement::extend_moves`]). They are kept in memory alone: the record of block groups says what has moved, and
 //! a volume manager that starts anew plans anew.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use holdfast_common::{DiskId, VolumeId};
+use holdfast_common::{DiskId, GroupId, VolumeId};
 use holdfast_proto::control::{SlotMove, Task, VolumeState};
 
 use super::{Manager, Now, Sabotage, SlotKey, View};
-use crate::placement::{Move, Spread, moves_left, next_move};
-use crate::state::{ClusterState, VolumeInfo};
+use crate::placement::{Move, extend_moves};
+use crate::state::{ClusterState, GroupInfo, VolumeInfo};
 
 /// Moves of a volume at a time, and of all volumes.
 const MOVES_OF_VOLUME_MAX: usize = 2;
@@ -73,7 +74,7 @@ impl Manager {
         let mut moves = std::mem::take(&mut self.moves.of);
         let former = moves.clone();
         let view = View::new(self, state, now.ms());
-        let (seats, places) = (view.seats().unwrap_or_default(), view.places());
+        let seats = view.seats().unwrap_or_default();
         let mut total = 0;
         let begun = Progress { begun_ms: now.ms(), moved_count: 0, left_count: 0, left_bytes: 0 };
         let mut progress = Progress { left_count: 0, left_bytes: 0, ..self.moves.progress.unwrap_or(begun) };
@@ -93,17 +94,21 @@ impl Manager {
             let disk_in =
                 |step: &Move| Some(volume.groups.get(&step.group)?.members.get(usize::try_from(step.slot).ok()?)?.disk);
             progress.moved_count += of_volume.iter().filter(|step| disk_in(step) != Some(step.from)).count() as u64;
-            let spread = Spread { places, apart: self.apart(volume.failure_domain) };
-            of_volume.retain(|step| step.is_open(&volume.groups, &seats, &spread));
-            while of_volume.len() < MOVES_OF_VOLUME_MAX && total + of_volume.len() < MOVES_MAX {
-                let Some(step) = next_move(&volume.groups, &seats, &spread, &of_volume) else { break };
-                of_volume.push(step);
+            of_volume.retain(|step| disk_in(step) == Some(step.from));
+            for (layout, groups) in by_layout(volume) {
+                let mut own: Vec<Move> = of_volume.extract_if(.., |step| groups.contains_key(&step.group)).collect();
+                // The data of a layout that no class uses is about to be rewritten anyway.
+                let is_current = volume.storage.current_layouts().any(|(number, _)| number == layout);
+                let limit = if is_current { MOVES_OF_VOLUME_MAX.min(MOVES_MAX.saturating_sub(total)) } else { 0 };
+                let pool = view.pool(volume.layout(layout), self.apart(volume.domain(layout)));
+                let left_count = extend_moves(&mut own, limit.saturating_sub(of_volume.len()), &groups, &seats, &pool);
+                progress.left_count += left_count;
+                progress.left_bytes +=
+                    left_count * (self.shard_bytes(*id, volume, layout) / groups.len().max(1) as u64);
+                of_volume.append(&mut own);
             }
             total += of_volume.len();
             if !of_volume.is_empty() {
-                let left_count = moves_left(&volume.groups, &seats).max(of_volume.len() as u64);
-                progress.left_count += left_count;
-                progress.left_bytes += left_count * self.slot_bytes(*id, volume);
                 planned.insert(*id, of_volume);
             }
         }
@@ -113,10 +118,13 @@ impl Manager {
         self.moves.number += u64::from(self.moves.of != former);
     }
 
-    /// Mean of the bytes in a volume's slots.
-    fn slot_bytes(&self, id: VolumeId, volume: &VolumeInfo) -> u64 {
-        let used_bytes = self.tables.get(&(id, volume.incarnation)).map_or(0, |known| known.report.used_bytes);
-        used_bytes / (volume.groups.len() as u64 * u64::from(volume.code.k())).max(1)
+    /// The bytes in one slot of all groups of a layout together.
+    fn shard_bytes(&self, id: VolumeId, volume: &VolumeInfo, layout: u32) -> u64 {
+        let Some(known) = self.tables.get(&(id, volume.incarnation)) else { return 0 };
+        match known.report.usage.iter().find(|usage| usage.layout == layout) {
+            _ if volume.storage.version == 0 => known.report.used_bytes / u64::from(volume.code.k()),
+            usage => usage.map_or(0, |usage| usage.stored_bytes) / u64::from(volume.layout(layout).width()),
+        }
     }
 
     pub(super) fn moves_of(&self, volume: VolumeId) -> Vec<SlotMove> {
@@ -134,6 +142,17 @@ impl Manager {
     pub(super) fn balance(&self) -> Option<Task> {
         self.moves.progress.map(|progress| progress.told(self.moves.planned_ms))
     }
+}
+
+fn by_layout(volume: &VolumeInfo) -> BTreeMap<u32, Cow<'_, BTreeMap<GroupId, GroupInfo>>> {
+    if volume.storage.layouts.len() == 1 {
+        return [(0, Cow::Borrowed(&volume.groups))].into();
+    }
+    let mut layouts: BTreeMap<u32, Cow<'_, BTreeMap<_, _>>> = BTreeMap::new();
+    for (id, group) in &volume.groups {
+        layouts.entry(group.layout).or_default().to_mut().insert(*id, group.clone());
+    }
+    layouts
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! One request from its first check to its answer. What it waits for in between, an entry in the log or the report of a
 //! table, is its caller's to bring.
 
+mod settings;
+
 use std::collections::VecDeque;
 
 use holdfast_common::limits::GROUP_CAPACITY_BYTES;
@@ -19,7 +21,9 @@ use holdfast_security::Caller;
 use super::{
     Denial, GROUPS_PER_REQUEST_MAX, Heard, Manager, Now, VolmgrRequest, VolmgrResponse, audit, levels, security,
 };
+use crate::master_key::Entropy;
 use crate::state::{ClusterState, Refusal};
+use settings::Setting;
 
 /// Longest wait of a volume's creation for its table: an election and a few entries, many times over.
 const READY_DEADLINE_MS: u64 = 20_000;
@@ -71,6 +75,7 @@ enum Stage {
     CreatingVolume { name: String },
     AwaitingTable { volume: VolumeId, name: String, until_ms: u64 },
     SettingVolume,
+    Setting(settings::Phase),
     DeletingVolume,
     RestoringVolume,
     Renewing,
@@ -99,14 +104,16 @@ pub(crate) struct Conversation {
     stage: Stage,
     /// Drawn for this request alone: it tells repetitions of its proposal.
     random: u64,
+    /// Secret, unlike `random`, which the caller may choose.
+    entropy: Entropy,
     caller: Caller,
     /// Goes with each of its entries.
     pub(crate) audit: Option<AuditRecord>,
 }
 
 impl Conversation {
-    pub(crate) fn new(request: VolmgrRequest, caller: Caller, random: u64) -> Self {
-        Self { stage: Stage::Asked(request), random, caller, audit: None }
+    pub(crate) fn new(request: VolmgrRequest, caller: Caller, random: u64, entropy: Entropy) -> Self {
+        Self { stage: Stage::Asked(request), random, entropy, caller, audit: None }
     }
 
     /// Goes on after what the last step waited for.
@@ -121,6 +128,7 @@ impl Conversation {
             (Stage::ChangingSecurity(request), Event::Proposed(_)) => {
                 manager.answer_security(now, state, request, &self.caller.peer).and_then(done)
             }
+            (Stage::Setting(phase), event) => self.go_on_with_setting(manager, state, now, phase, event),
             (Stage::Registering, Event::Proposed(reply)) => {
                 done(VolmgrResponse::Register(manager.registered(now, state, reply)))
             }
@@ -200,7 +208,7 @@ impl Conversation {
         now: Now,
         request: SecurityRequest,
     ) -> Result<Step, Denial> {
-        let change = manager.plan_security(now, state, &request, &self.caller.peer)?;
+        let change = manager.plan_security(now, state, &request, &self.caller.peer, &self.entropy)?;
         if change.is_none() {
             return done(manager.answer_security(now, state, request, &self.caller.peer)?);
         }
@@ -227,6 +235,7 @@ impl Conversation {
             }
             VolmgrRequest::CreateVolume(request) => {
                 let command = manager.plan_volume(now, state, &request, self.random)?;
+                let command = manager.add_volume_key(now, state, command, &self.entropy)?;
                 self.stage = Stage::CreatingVolume { name: request.name };
                 Ok(Step::Propose(Op::CreateVolume(command)))
             }
@@ -318,6 +327,9 @@ impl Conversation {
                 self.stage = Stage::SettingVolume;
                 Ok(Step::Propose(Op::SetVolume(command)))
             }
+            VolmgrRequest::ChangeStorage(request) => self.begin_setting(manager, state, now, Setting::Storage(request)),
+            VolmgrRequest::SetReplicas(request) => self.begin_setting(manager, state, now, Setting::Replicas(request)),
+            VolmgrRequest::LabelDisks(request) => self.begin_setting(manager, state, now, Setting::Labels(request)),
             VolmgrRequest::ShowVolume(request) => done(VolmgrResponse::Volume(manager.volume(now, state, request)?)),
             VolmgrRequest::Security(request) => self.ask_security(manager, state, now, request),
             VolmgrRequest::ListVolumes => done(VolmgrResponse::ListVolumes(manager.volumes(now, state))),
@@ -363,6 +375,7 @@ impl Conversation {
         mut heard: Heard,
     ) -> Step {
         let due = (heard.activate.pop_front().map(Op::ActivateVolume))
+            .or_else(|| heard.retire.pop().map(Op::RetireGroups))
             .or_else(|| manager.ended_task(state).map(Op::EndTask))
             .or_else(|| manager.ended_move(state).map(Op::EndMove))
             .or_else(|| manager.due_renewal(now, state).map(Op::RenewReplica))
@@ -436,6 +449,7 @@ fn groups_answer(reply: ClusterReply) -> AllocateGroupsResponse {
         group: record.group,
         members: record.members.into_iter().map(member).collect(),
         capacity_bytes: GROUP_CAPACITY_BYTES,
+        layout: record.layout,
     };
     AllocateGroupsResponse { groups: reply.groups.into_iter().map(group).collect() }
 }

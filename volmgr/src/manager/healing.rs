@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 
 use holdfast_common::{DiskId, GroupId, Incarnation, NodeId, VolumeId};
 use holdfast_proto::cluster::{MemberRecord, RemoveNode, ReplaceMember};
-use holdfast_proto::control::{
-    FailureDomain, GroupMember, Healing, Node, ReplaceMemberRequest, ReplaceMemberResponse, Role,
-};
+use holdfast_proto::control::{GroupMember, Healing, Node, ReplaceMemberRequest, ReplaceMemberResponse, Role};
 
 use super::{Denial, Manager, Now, SlotKey, View};
-use crate::placement::{OpenSlot, Readiness, Spread, Unfilled, check_member, replace_member};
-use crate::state::{ClusterState, GroupInfo, Member, Refusal};
+use crate::placement::{OpenSlot, Readiness, check_member, replace_member};
+use crate::state::{ClusterState, GroupInfo, Member, Refusal, VolumeInfo};
 
 /// Time after which a slot that no disk could take is not spoken of any more: its table asks at least once a minute.
 const UNFILLED_MS_MAX: u64 = 120_000;
@@ -53,9 +51,9 @@ impl Manager {
         let slot @ (volume, group, _) = slot_of(request);
         let info = state.volume_of(volume, Incarnation(request.incarnation))?;
         let known = info.groups.get(&group).ok_or(Refusal::NoSuchGroup(group))?;
-        let member = self.replacement(now, state, (known, info.failure_domain), request)?.map_err(|unfilled| {
-            self.unfilled.insert(slot, (unfilled, now.ms()));
-            Denial::busy(unfilled.to_string())
+        let member = self.replacement(now, state, (info, known), request)?.map_err(|reason| {
+            self.unfilled.insert(slot, (reason.clone(), now.ms()));
+            Denial::busy(reason)
         })?;
         self.unfilled.remove(&slot);
         self.choices.0.retain(|_, (_, at_ms)| now.ms().saturating_sub(*at_ms) <= CHOICE_MS_MAX);
@@ -63,14 +61,14 @@ impl Manager {
         Ok(ReplaceMemberResponse { member: Some(GroupMember { disk: member.disk.0, node: member.node.0 }) })
     }
 
-    /// The outer error is a mistake of the placement.
+    /// The outer error is a mistake of the placement; the inner one says which disk is needed.
     fn replacement(
         &self,
         now: Now,
         state: &ClusterState,
-        (known, domain): (&GroupInfo, FailureDomain),
+        (info, known): (&VolumeInfo, &GroupInfo),
         request: &ReplaceMemberRequest,
-    ) -> Result<Result<Member, Unfilled>, Denial> {
+    ) -> Result<Result<Member, String>, Denial> {
         let view = View::new(self, state, now.ms());
         let member = |m: &GroupMember| Member { disk: DiskId(m.disk), node: NodeId(m.node) };
         let present: Vec<Member> = request.present.iter().map(member).collect();
@@ -81,15 +79,16 @@ impl Manager {
         let mut candidates = view.slot_candidates();
         let to_come = self.choices.count_by_disk();
         candidates.iter_mut().for_each(|c| c.groups_count += to_come.get(&c.disk).copied().unwrap_or(0));
-        let places = view.places();
-        let spread = Spread { places, apart: self.apart(domain) };
+        let pool = view.pool(info.layout(known.layout), self.apart(info.domain(known.layout)));
+        let (admits, index) = (pool.admission(&known.members), request.slot as usize);
+        candidates.retain(|candidate| admits(index, candidate.member()));
         let open = OpenSlot {
             placed: &known.members,
             chosen,
             chosen_for_others: &chosen_for_others,
             present: &present,
             avoid: &avoid,
-            spread: &spread,
+            spread: &pool.spread,
         };
         let found = replace_member(&candidates, &open).or_else(|unfilled| {
             if request.serves {
@@ -102,7 +101,7 @@ impl Manager {
         let broken =
             |violation| Denial::internal(format!("invalid placement of block group {}: {violation}", request.group));
         found.map_or(Ok(()), |member| check_member(&open, member)).map_err(broken)?;
-        Ok(found)
+        Ok(found.map_err(|unfilled| format!("{unfilled}{}", pool.demand(&known.members, index))))
     }
 
     /// Takes note of the disk that a slot has got.
@@ -124,7 +123,7 @@ impl Manager {
     pub(super) fn unfilled_reason(&self, volume: VolumeId, now_ms: u64) -> String {
         let is_recent = |at_ms: &u64| now_ms.saturating_sub(*at_ms) <= UNFILLED_MS_MAX;
         let mut of_volume = self.unfilled.iter().filter(|((of, ..), (_, at_ms))| *of == volume && is_recent(at_ms));
-        of_volume.next().map(|(_, (unfilled, _))| unfilled.to_string()).unwrap_or_default()
+        of_volume.next().map(|(_, (reason, _))| reason.clone()).unwrap_or_default()
     }
 
     /// Checks that a datanode, or a disk, may be declared gone: one that serves is not.

@@ -1,13 +1,14 @@
 //! Protocol levels of nodes and clients, and the minimum that the cluster admits
 //! ([decision 35](../../../docs/internals/decisions/0035-protocol-levels.md)).
 
-use holdfast_common::NodeId;
 use holdfast_common::limits::PROTOCOL_LEVEL;
+use holdfast_common::{NodeId, VolumeId};
+use holdfast_proto::classes::{STORAGE_LEVEL, STORAGE_PROTOCOL_LEVEL};
 use holdfast_proto::cluster::MinimumLevels;
 use holdfast_proto::control::{ClientLevels, Levels, RequireLevelRequest, Role, VolumeState};
 
 use super::{Denial, Manager, Now};
-use crate::state::{ClusterState, NodeState};
+use crate::state::{ClusterState, NodeState, VolumeInfo};
 
 /// Most participants that an answer names. A refusal travels in an HTTP/2 header, which holds 16 KiB.
 const NAMED_MAX: usize = 12;
@@ -84,6 +85,37 @@ impl Manager {
         abridged([self.nodes_below(state, level), clients_below(&self.clients(now, state), level)].concat())
     }
 
+    /// Refuses an entry that raises the minimum to the level of storage classes, unless every node is known to have it.
+    pub(super) fn admit_storage_level(&self, state: &ClusterState) -> Result<(), Denial> {
+        if state.minimum_levels().nodes >= STORAGE_PROTOCOL_LEVEL {
+            return Ok(());
+        }
+        let members = state.nodes().iter().filter(|(_, node)| !node.removed);
+        let lowest = members.filter_map(|(id, node)| self.protocol_level_of(*id, node)).min();
+        unless_older(self.nodes_below(state, STORAGE_PROTOCOL_LEVEL), lowest, "upgrade, start or remove")
+    }
+
+    /// Refuses a volume's first `Storage` while a node, its table or one of its clients would not understand it.
+    pub(super) fn admit_first_storage(
+        &self,
+        now: Now,
+        state: &ClusterState,
+        id: VolumeId,
+        info: &VolumeInfo,
+    ) -> Result<(), Denial> {
+        self.admit_storage_level(state)?;
+        let name = info.name.as_str();
+        let Some(report) = self.leader_report(now, id, info).filter(|report| report.feature_level >= STORAGE_LEVEL)
+        else {
+            return Err(Denial::busy(format!(
+                "the metadata table of volume '{name}' has no leader, or has not been upgraded yet; start all its metanodes and try again"
+            )));
+        };
+        let clients = report.clients.as_ref();
+        let older = clients_below(&[(name, clients)], STORAGE_PROTOCOL_LEVEL);
+        unless_older(older, clients.and_then(|clients| clients.lowest), "upgrade or unmount")
+    }
+
     /// Refuses to turn `async_dirs` on beside a member that would apply the entry without it.
     pub(super) fn admit_async_dirs(&self, state: &ClusterState) -> Result<(), Denial> {
         let mut members = state.nodes_of(Role::Volmgr).filter(|(id, _)| state.volmgrs().has(*id));
@@ -126,11 +158,26 @@ impl Manager {
     pub(super) fn clients<'a>(&'a self, now: Now, state: &'a ClusterState) -> Vec<(&'a str, Option<&'a ClientLevels>)> {
         let active = state.volumes().iter().filter(|(_, info)| info.state == VolumeState::Active);
         let reports = active.map(|(id, info)| {
-            let last = self.tables.get(&(*id, info.incarnation)).filter(|_| self.is_led(now, *id, info));
-            (info.name.as_str(), last.and_then(|last| last.report.clients.as_ref()))
+            (info.name.as_str(), self.leader_report(now, *id, info).and_then(|report| report.clients.as_ref()))
         });
         reports.collect()
     }
+}
+
+/// Refuses a storage setting because of these participants. A retry may help unless the `lowest` reported level is too low.
+fn unless_older(names: Vec<String>, lowest: Option<u32>, remedy: &str) -> Result<(), Denial> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    let names = abridged(names).join(", ");
+    let text = format!(
+        "this setting needs protocol level {STORAGE_PROTOCOL_LEVEL}, and nothing was changed; {remedy}: {names}"
+    );
+    Err(if lowest.is_some_and(|level| level < STORAGE_PROTOCOL_LEVEL) {
+        Denial::forbidden(text)
+    } else {
+        Denial::busy(text)
+    })
 }
 
 /// Names the clients that are not known to have this level.

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use holdfast_common::{Incarnation, LogIndex, NodeId, VolumeId};
 use holdfast_proto::cluster::{EndMove, MoveTable};
-use holdfast_proto::control::{ReplaceMetanodeRequest, Role, TableReport, VolumeState};
+use holdfast_proto::control::{ReplaceMetanodeRequest, Role, SetReplicasRequest, TableReport, VolumeState};
 
 use super::{Denial, Manager, Now, Sabotage, View};
 use crate::loss::patience_ms;
-use crate::placement::{Places, TABLE_REPLICAS_MAX, TableCandidate, better_replica, crowding, grow_table};
+use crate::placement::{
+    Places, TABLE_REPLICAS, TABLE_REPLICAS_MAX, TableCandidate, better_replica, crowding, grow_table, resize_table,
+};
 use crate::state::{ClusterState, Refusal, VolumeInfo};
 
 /// Most tables that move at once for balance, or to get more replicas: each is read and sent as a whole.
@@ -91,6 +93,37 @@ impl Manager {
             Ok((info.name.clone(), entry))
         });
         moves.collect()
+    }
+
+    /// The entry that changes the number of a table's replicas. Only metanodes that are heard are added, or kept when others go.
+    pub(super) fn plan_replicas(
+        &self,
+        now: Now,
+        state: &ClusterState,
+        request: &SetReplicasRequest,
+    ) -> Result<MoveTable, Denial> {
+        let name = &request.name;
+        let (id, info) = state.volume_named(name).ok_or_else(|| Refusal::NoSuchVolume(name.clone()))?;
+        let view = View::new(self, state, now.ms());
+        let mut candidates = view.table_candidates();
+        let count = checked_replicas_count(request.replicas_count, &candidates)?;
+        if info.state != VolumeState::Active || !self.is_led(now, id, info) {
+            return Err(Denial::busy(format!(
+                "the metadata table of volume '{name}' has no leader; see 'holdfast status'"
+            )));
+        }
+        candidates
+            .retain(|it| self.liveness.is_heard(now.ms(), it.node) && !info.replicas.dropping().contains(&it.node));
+        let too_few = || {
+            Denial::busy(format!(
+                "too few metanodes are online for {count} replicas of volume '{name}'; see 'holdfast metanode list'"
+            ))
+        };
+        Ok(move_to(
+            id,
+            info,
+            resize_table(info.replicas.wanted(), candidates, view.places(), count).ok_or_else(too_few)?,
+        ))
     }
 
     /// Whether a living metanode is about to say that it has dropped a table. It can take that table again then.
@@ -249,7 +282,7 @@ impl Manager {
                 && info.replicas.wanted().iter().all(is_heard)
         };
         tables_of(state).filter(is_whole).find_map(|(id, info)| {
-            let (from, to) = better_replica(places, info.failure_domain, info.replicas.wanted(), &heard)?;
+            let (from, to) = better_replica(places, info.table_domain(), info.replicas.wanted(), &heard)?;
             self.plan_move(now, places, (id, info), from, &mut [*heard.iter().find(|c| c.node == to)?]).ok()
         })
     }
@@ -271,6 +304,17 @@ impl Manager {
     }
 }
 
+/// Checks a requested number of replicas.
+pub(super) fn checked_replicas_count(asked: u32, candidates: &[TableCandidate]) -> Result<usize, Denial> {
+    match (asked as usize, candidates.len()) {
+        (count @ (TABLE_REPLICAS | TABLE_REPLICAS_MAX), have) if count <= have => Ok(count),
+        (TABLE_REPLICAS | TABLE_REPLICAS_MAX, have) => {
+            Err(Denial::forbidden(format!("{asked} metadata replicas need {asked} metanodes, the cluster has {have}")))
+        }
+        _ => Err(Denial::invalid(format!("a volume can have 3 or 5 metadata replicas, not {asked}"))),
+    }
+}
+
 fn moving_count(state: &ClusterState) -> usize {
     tables_of(state).filter(|(_, info)| info.replicas.is_moving()).count()
 }
@@ -280,7 +324,7 @@ fn is_at_rest(state: &ClusterState, places: &Places<'_>, candidates: &[TableCand
     let is_due = |info: &VolumeInfo| {
         info.replicas.is_moving()
             || may_grow(info, candidates)
-            || better_replica(places, info.failure_domain, info.replicas.wanted(), candidates).is_some()
+            || better_replica(places, info.table_domain(), info.replicas.wanted(), candidates).is_some()
     };
     !tables_of(state).any(|(_, info)| is_due(info)) && balancing_move(state, places, candidates).is_none()
 }
@@ -321,7 +365,7 @@ pub(super) fn tables_of(state: &ClusterState) -> impl Iterator<Item = (VolumeId,
 
 /// Whether a table has one replica, and there are metanodes for three.
 fn may_grow(info: &VolumeInfo, candidates: &[TableCandidate]) -> bool {
-    info.state == VolumeState::Active && info.replicas.wanted().len() == 1 && candidates.len() >= TABLE_REPLICAS_MAX
+    info.state == VolumeState::Active && info.replicas.wanted().len() == 1 && candidates.len() >= TABLE_REPLICAS
 }
 
 /// The entry that wants a table on these metanodes.

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_common::limits::HEARTBEAT_TABLES_MAX;
 use holdfast_common::proof::Claim;
 use holdfast_common::{Incarnation, LogIndex, NodeId, Pager, VolumeId};
+use holdfast_proto::classes::STORAGE_LEVEL;
 use holdfast_proto::control::{
     HeartbeatResponse, Role, SlotMove, TableAssignment, TableReport, VolumeDrop, VolumeState,
 };
@@ -22,6 +23,7 @@ struct Assigned {
     plan: u64,
     feature_level: u32,
     quota_bytes: u64,
+    storage_version: u64,
     name: String,
     moves: Vec<SlotMove>,
 }
@@ -54,11 +56,19 @@ pub(super) struct Answers {
     told: BTreeMap<NodeId, Told>,
 }
 
+impl Answers {
+    /// Makes the next answer to each node name all of its tables.
+    pub(super) fn repeat_all(&mut self) {
+        self.told.clear();
+    }
+}
+
 impl Assigned {
     fn is_of(&self, info: &VolumeInfo, moves: &[SlotMove], feature_level: u32) -> bool {
         let Self { incarnation, plan, quota_bytes, .. } = self;
         (*incarnation, *plan, *quota_bytes) == (info.incarnation, info.replicas.plan_number(), info.quota_bytes)
             && self.name == info.name
+            && self.storage_version == info.storage.version
             && self.moves == moves
             && self.feature_level == feature_level
     }
@@ -69,6 +79,7 @@ impl Assigned {
             plan: table.plan,
             feature_level: table.feature_level,
             quota_bytes: table.quota_bytes,
+            storage_version: table.storage.as_ref().map_or(0, |storage| storage.version),
             name: table.name.clone(),
             moves: table.moves.clone(),
         }
@@ -83,7 +94,13 @@ impl Manager {
 
     /// Highest feature level that the builds of all replicas know; 0 until each was heard.
     pub(super) fn feature_level(&self, info: &VolumeInfo) -> u32 {
-        info.replicas.hosts_in_any_order().map(|node| self.feature_level_of(node)).min().unwrap_or(0)
+        // With a Storage, the cluster admits no metanode below its level.
+        let unheard = if info.storage.version > 0 { STORAGE_LEVEL } else { 0 };
+        info.replicas
+            .hosts_in_any_order()
+            .map(|node| self.feature_levels.get(&node).copied().unwrap_or(unheard))
+            .min()
+            .unwrap_or(0)
     }
 
     /// Whether a table has taken up all that its replicas may know. Mounts of a new volume would else begin without leases, and with
@@ -171,6 +188,7 @@ impl Manager {
             number: (self.term.0 << 32) + self.answers.last + 1,
             follows,
             hand_overs,
+            key_reload: self.key_holders.reload,
             minimum_client_level: state.minimum_levels().clients,
             tables,
         };

@@ -11,7 +11,7 @@ use holdfast_proto::security::AuditRecord;
 use prost::Message;
 
 use super::{Denial, Now};
-use crate::state::{COMMAND_VERSION, RefusalKind};
+use crate::state::{COMMAND_VERSION, RefusalKind, STORAGE_COMMAND_VERSION};
 
 /// Longest wait for an entry to be applied, repetitions included.
 pub(crate) const PROPOSE_DEADLINE: Duration = Duration::from_secs(10);
@@ -20,7 +20,11 @@ pub(crate) const PROPOSE_PAUSE: Duration = Duration::from_millis(50);
 
 /// Encodes the entry of an operation.
 pub(crate) fn command_of(op: Op, audit: Option<AuditRecord>, now: Now) -> Bytes {
-    let command = ClusterCommand { version: COMMAND_VERSION, time_ns: now.wall_ns, op: Some(op), audit };
+    let version = match &op {
+        Op::CreateVolume(create) if create.storage.is_some() => STORAGE_COMMAND_VERSION,
+        _ => COMMAND_VERSION,
+    };
+    let command = ClusterCommand { version, time_ns: now.wall_ns, op: Some(op), audit };
     command.encode_to_vec().into()
 }
 

@@ -11,7 +11,7 @@ use holdfast_proto::control::{
 
 use super::moving::tables_of;
 use super::{Denial, Manager, Now, View};
-use crate::placement::place_table;
+use crate::placement::{TABLE_REPLICAS, place_table};
 use crate::state::{ClusterState, GroupInfo, Refusal, VolumeInfo};
 
 impl Manager {
@@ -103,7 +103,8 @@ impl Manager {
         // An exported table may have any level. A metanode that does not know it would stay empty.
         candidates
             .retain(|c| self.liveness.is_heard(now.ms(), c.node) && self.feature_level_of(c.node) >= FEATURE_LEVEL);
-        let (replicas, wanted) = (place_table(&candidates, view.places()), info.replicas.wanted().len());
+        let wanted = info.replicas.wanted().len();
+        let replicas = place_table(&candidates, view.places(), wanted.max(TABLE_REPLICAS));
         if replicas.len() < wanted {
             return Err(Denial::forbidden(format!(
                 "volume '{}' needs {wanted} online metanodes of this version, but has {}; nothing was changed. Add metanodes with 'holdfast metanode format' and 'serve', or reset one that lost its log with 'holdfast metanode recover --force'",
@@ -131,6 +132,7 @@ impl Manager {
             group: group.0,
             members: known.members.iter().map(|m| GroupMember { disk: m.disk.0, node: m.node.0 }).collect(),
             capacity_bytes: GROUP_CAPACITY_BYTES,
+            layout: known.layout,
         };
         let volume = Some(View::new(self, state, now.ms()).volume(id, info));
         Ok(RestoreVolumeResponse { volume, groups: info.groups.iter().map(group).collect() })

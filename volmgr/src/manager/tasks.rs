@@ -7,7 +7,7 @@ use holdfast_proto::cluster::{EndTask, StartDrain};
 use holdfast_proto::control::{DrainRequest, Role, Task as Shown, TaskState, VolumeState};
 
 use super::{Denial, LeaderReport, Manager, Now, Sabotage, View};
-use crate::placement::Readiness;
+use crate::placement::{Apart, Readiness, Shortage};
 use crate::state::{ClusterState, GroupInfo, Refusal, Task, VolumeInfo};
 
 /// Time over which the pace of a task is measured, and between two measurements. What is left falls by a whole slot at a time, which may take
@@ -83,16 +83,17 @@ impl Manager {
 
     /// Whether the disks that would be left are enough for every volume, and have room.
     fn check_room(&self, now: Now, state: &ClusterState, disks: &BTreeSet<DiskId>) -> Result<(), Denial> {
-        let mut others = View::new(self, state, now.ms()).slot_candidates();
+        let view = View::new(self, state, now.ms());
+        let mut others = view.slot_candidates();
         others.retain(|candidate| candidate.readiness == Readiness::Ready && !disks.contains(&candidate.disk));
-        let has_some = |group: &GroupInfo| group.members.iter().any(|member| disks.contains(&member.disk));
+        let has_some = |group: &&GroupInfo| group.members.iter().any(|member| disks.contains(&member.disk));
         let volumes = state.volumes().values().filter(|volume| volume.state != VolumeState::Deleting);
-        let mut touched = volumes.filter(|volume| volume.groups.values().any(has_some));
-        if let Some(volume) = touched.find(|volume| volume.code.width() > others.len()) {
-            let (name, code, width, left) = (&volume.name, volume.code, volume.code.width(), others.len());
-            return Err(Denial::forbidden(format!(
-                "volume '{name}' ({code}) needs {width} disks, but only {left} writable disks would remain; add datanodes first"
-            )));
+        for volume in volumes {
+            let touched: BTreeSet<u32> = volume.groups.values().filter(has_some).map(|group| group.layout).collect();
+            for layout in touched {
+                let zones = view.pool(volume.layout(layout), Apart::Disks).zones_among(&others, |other| other.member());
+                zones.map_err(|shortage| too_few_left(volume, layout, &shortage))?;
+            }
         }
         let used = self.disks.values().flat_map(|reported| &reported.disks);
         let used_bytes: u64 = used.filter(|disk| disks.contains(&DiskId(disk.disk))).map(|disk| disk.used_bytes).sum();
@@ -115,7 +116,7 @@ impl Manager {
                 return Err(format!("no report from the metadata leader of volume '{}'", volume.name));
             };
             // Else it may not know of a group that one of the disks was given a place in.
-            let knows_groups = report.groups_count >= volume.groups.len() as u64;
+            let knows_groups = report.groups_count >= volume.given_groups_count();
             for disk in &task.disks {
                 let said = report.leaving.iter().find(|leaving| leaving.disk == disk.0);
                 let Some(said) = said.filter(|_| knows_groups) else {
@@ -217,4 +218,15 @@ impl Manager {
             ..shown
         }
     }
+}
+
+fn too_few_left(volume: &VolumeInfo, layout: u32, Shortage { code, needed, found }: &Shortage) -> Denial {
+    let left = if code.zones_count() == 0 { format!("{found} writable disks") } else { found.clone() };
+    let is_current = volume.storage.current_layouts().any(|(number, _)| number == layout);
+    let remedy =
+        if is_current { "add datanodes first" } else { "wait until its data has been converted, or add datanodes" };
+    Denial::forbidden(format!(
+        "volume '{}' ({code}) needs {needed}, but only {left} would remain; {remedy}",
+        volume.name
+    ))
 }

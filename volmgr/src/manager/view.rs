@@ -1,19 +1,20 @@
 //! State and soft state put together: what placement chooses from, and what answers show.
 
+mod layouts;
 mod volumes;
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_common::{DiskId, NodeId};
-use holdfast_erasure::CodeMode;
-use holdfast_proto::control::{Disk, DiskDoubt, Endpoint, FailureDomain, Healing, Node, Role, VolumeState};
+use holdfast_proto::control::{Disk, DiskDoubt, DiskLabel, Endpoint, Healing, Node, Role, VolumeState};
+use holdfast_proto::storage::Layout;
 
-use super::{Denial, Manager, Sabotage};
+use super::{Manager, Sabotage};
 use crate::capacity::{self, DiskSpace};
 use crate::loss::{self, Datanode, Health, HeldBack, KnownDisk, Losses};
-use crate::placement::{Apart, Candidate, CopySets, Place, Readiness, Seat, Spread, TableCandidate, widest};
-use crate::state::{ClusterState, Labels, Member, NodeState};
+use crate::placement::{Candidate, Place, Readiness, Seat, TableCandidate};
+use crate::state::{ClusterState, Labels, NodeState};
 
 /// The cluster at one moment: the state, with what heartbeats added.
 pub(super) struct View<'a> {
@@ -26,8 +27,8 @@ pub(super) struct View<'a> {
     leaving: BTreeSet<DiskId>,
     /// Those of them that tables may still need.
     emptying: BTreeSet<DiskId>,
-    /// Computed once for each code mode, however many volumes have it.
-    available: RefCell<BTreeMap<(u8, u8), u64>>,
+    /// Computed once for each layout, however many volumes have it.
+    supplies: RefCell<Vec<(Layout, layouts::Supply)>>,
     places: OnceCell<BTreeMap<NodeId, Place<'a>>>,
 }
 
@@ -35,7 +36,7 @@ impl<'a> View<'a> {
     pub(super) fn new(manager: &'a Manager, state: &'a ClusterState, now_ms: u64) -> Self {
         let nodes = state.nodes().keys().copied();
         let alive = nodes.filter(|node| manager.liveness.is_alive(now_ms, *node)).collect();
-        let (spaces, losses, available) = (Vec::new(), Losses::default(), RefCell::default());
+        let (spaces, losses, supplies) = (Vec::new(), Losses::default(), RefCell::default());
         let (leaving, emptying) = (state.leaving_disks(), state.emptying_disks());
         let mut view = Self {
             manager,
@@ -46,7 +47,7 @@ impl<'a> View<'a> {
             losses,
             leaving,
             emptying,
-            available,
+            supplies,
             places: OnceCell::new(),
         };
         view.spaces = view.disk_spaces();
@@ -56,12 +57,6 @@ impl<'a> View<'a> {
 
     fn is_alive(&self, node: NodeId) -> bool {
         self.alive.contains(&node)
-    }
-
-    fn available_bytes(&self, code: CodeMode) -> u64 {
-        let mut known = self.available.borrow_mut();
-        let compute = || capacity::available_bytes(&self.spaces, code);
-        *known.entry((code.k(), code.m())).or_insert_with(compute)
     }
 
     /// A node's disks as it reported them last; as registered until its first report. A disk that a node no longer
@@ -192,6 +187,13 @@ impl<'a> View<'a> {
 
     /// The disks in service that are not given up, for [`crate::placement::place_groups`].
     pub(super) fn group_candidates(&self) -> Vec<Candidate> {
+        let mut candidates = self.all_candidates();
+        candidates.retain(|candidate| !self.losses.lost.contains(&candidate.disk));
+        candidates
+    }
+
+    /// The same with the disks that were given up because their nodes are silent.
+    pub(super) fn all_candidates(&self) -> Vec<Candidate> {
         let own = capacity::own_space(&self.spaces);
         let groups = self.state.groups_per_disk();
         let candidate = |space: &DiskSpace| Candidate {
@@ -205,8 +207,7 @@ impl<'a> View<'a> {
                 (false, false) => Readiness::Silent,
             },
         };
-        let is_there = |space: &&DiskSpace| !self.losses.lost.contains(&space.disk);
-        self.spaces.iter().filter(is_there).map(candidate).collect()
+        self.spaces.iter().map(candidate).collect()
     }
 
     /// The disks that can take a slot, for [`crate::placement::replace_member`]. Their nodes were heard: what a start takes for granted
@@ -246,36 +247,6 @@ impl<'a> View<'a> {
         self.places.get_or_init(|| self.state.nodes().iter().map(|(id, node)| (*id, place_of(node))).collect())
     }
 
-    /// Sets of disks that the block groups of a width are on, over all volumes.
-    pub(super) fn copy_sets(&self, width: usize) -> CopySets {
-        let mut sets = CopySets::default();
-        self.state.disk_sets().filter(|set| set.len() == width).for_each(|set| sets.note(set));
-        sets
-    }
-
-    /// The failure domain of a new volume: as asked for, if there are enough, else the widest that fits.
-    pub(super) fn failure_domain(&self, asked: FailureDomain, code: CodeMode) -> Result<FailureDomain, Denial> {
-        let places = self.places();
-        let disks: Vec<Member> = self.spaces.iter().map(|disk| Member { disk: disk.disk, node: disk.node }).collect();
-        if asked == FailureDomain::Widest {
-            return Ok(widest(places, &disks, code.width()));
-        }
-        let spread = Spread { places, apart: Apart::of(asked) };
-        let (have, name) = (spread.count(spread.apart, disks.into_iter()), asked.as_str_name().to_lowercase());
-        if have >= code.width() || asked == FailureDomain::Disk {
-            return Ok(asked);
-        }
-        let parity = usize::from(code.m());
-        let fitting = match have.checked_sub(parity).filter(|data| *data > 0) {
-            Some(data) => format!("{data}+{parity} would fit"),
-            None => "a code with less parity may fit".to_owned(),
-        };
-        Err(Denial::forbidden(format!(
-            "code {code} needs datanodes in {} different {name}s, the cluster has {have}: {fitting}, or use --failure-domain disk; set node locations with 'holdfast node label'",
-            code.width()
-        )))
-    }
-
     /// Metanodes that may get tables, for [`crate::placement::place_table`].
     pub(super) fn table_candidates(&self) -> Vec<TableCandidate> {
         let tables = self.state.tables_per_node();
@@ -301,6 +272,7 @@ impl<'a> View<'a> {
         Endpoint {
             node: node.0,
             address,
+            zone: self.state.nodes().get(&node).map(|known| known.labels.zone.clone()).unwrap_or_default(),
             alive: self.is_alive(node),
             failed_disks: failed.collect(),
             full_disks: full.map(|disk| disk.disk).collect(),
@@ -345,7 +317,10 @@ impl<'a> View<'a> {
         // Of those that are gone only the ones on which something still depends.
         disks.retain(|disk| is_needed(&DiskId(disk.disk)) || !node.disks[&DiskId(disk.disk)].removed);
         let lost = disks.iter().map(|disk| disk.disk).filter(|disk| self.losses.lost.contains(&DiskId(*disk)));
+        let label =
+            |&Disk { disk, .. }| Some(DiskLabel { disk, label: self.state.disk_labels().get(&DiskId(disk))?.clone() });
         Node {
+            disk_labels: disks.iter().filter_map(label).collect(),
             lost_disks: lost.collect(),
             leaving_disks: self.leaving_of(&disks),
             lost_in_ms: self.lost_in_ms(id, &disks),

@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_common::{DiskId, GroupId, Random};
 
-use super::{Candidate, OpenSlot, Spread, replace_member};
+use super::{Candidate, OpenSlot, Pool, Spread, replace_member};
 use crate::state::{GroupInfo, Member};
 
 /// Pairs of disks that are looked at for one move: failure domains may forbid the best ones.
 const PAIRS_MAX: usize = 4096;
+/// Misplaced slots that are looked at for one plan: there may be no disk for any of them.
+const MISPLACED_MAX: usize = 256;
 /// A move is worth its copy if the disk that gives stays this much fuller, in percent. It keeps sizes that drift from moving slots to and fro.
 const GAIN_PERCENT: u128 = 2;
 
@@ -25,7 +27,7 @@ pub(crate) struct Move {
 impl Move {
     /// Whether it is still to be done, and can be. Another slot of its group may have got that disk since, or one of the same failure domain: the
     /// move would never end, and keep others waiting.
-    pub(crate) fn is_open(&self, groups: &BTreeMap<GroupId, GroupInfo>, seats: &[Seat], spread: &Spread<'_>) -> bool {
+    fn is_open(&self, groups: &BTreeMap<GroupId, GroupInfo>, seats: &[Seat], spread: &Spread<'_>) -> bool {
         let find = |disk: DiskId| seats.iter().find(|seat| seat.candidate.disk == disk);
         let (Some(group), Ok(slot), Some(_), Some(to)) =
             (groups.get(&self.group), usize::try_from(self.slot), find(self.from), find(self.to))
@@ -45,6 +47,55 @@ pub(crate) struct Seat {
     pub(crate) size_bytes: u64,
 }
 
+/// Drops the finished and the impossible ones from the moves of one layout's groups, and adds others up to `limit`: first of misplaced
+/// slots, then for balance within each zone. Returns about how many slots have still to move.
+pub(crate) fn extend_moves(
+    moves: &mut Vec<Move>,
+    limit: usize,
+    groups: &BTreeMap<GroupId, GroupInfo>,
+    seats: &[Seat],
+    pool: &Pool<'_>,
+) -> u64 {
+    let is_possible = |step: &Move| {
+        let is_admitted =
+            |to: &Seat| pool.admission(&groups[&step.group].members)(step.slot as usize, to.candidate.member());
+        step.is_open(groups, seats, &pool.spread)
+            && seats.iter().any(|to| to.candidate.disk == step.to && is_admitted(to))
+    };
+    moves.retain(is_possible);
+    let misplaced: Vec<(GroupId, usize)> = groups
+        .iter()
+        .flat_map(|(id, group)| pool.misplaced(&group.members).into_iter().map(|slot| (*id, slot)))
+        .collect();
+    for (id, slot) in misplaced.iter().take(MISPLACED_MAX) {
+        if moves.len() < limit && moves.iter().all(|step| step.group != *id) {
+            moves.extend(correction((*id, &groups[id]), *slot, seats, pool).filter(is_possible));
+        }
+    }
+    let zones = pool.by_zone(seats.iter().copied(), |seat| seat.candidate.member());
+    for zone in zones.values() {
+        while moves.len() < limit
+            && let Some(step) = next_move(groups, zone, &pool.spread, moves).filter(is_possible)
+        {
+            moves.push(step);
+        }
+    }
+    if moves.is_empty() {
+        return 0;
+    }
+    let uneven: u64 = zones.values().map(|zone| moves_left(groups, zone)).sum();
+    uneven.max(misplaced.len().max(moves.len()) as u64)
+}
+
+/// The move of a slot to a disk with its label in its zone.
+fn correction((id, group): (GroupId, &GroupInfo), slot: usize, seats: &[Seat], pool: &Pool<'_>) -> Option<Move> {
+    let admits = pool.admission(&group.members);
+    let admitted: Vec<Candidate> =
+        seats.iter().map(|seat| seat.candidate).filter(|to| admits(slot, to.member())).collect();
+    let to = successor(group, slot, &admitted, &pool.spread)?.disk;
+    Some(Move { group: id, slot: u32::try_from(slot).ok()?, from: group.members[slot].disk, to })
+}
+
 /// Slots of a volume by disk, as they will be after some moves.
 fn counts(groups: &BTreeMap<GroupId, GroupInfo>, under_way: &[Move]) -> BTreeMap<DiskId, u64> {
     let mut counts: BTreeMap<DiskId, u64> = BTreeMap::new();
@@ -59,7 +110,7 @@ fn counts(groups: &BTreeMap<GroupId, GroupInfo>, under_way: &[Move]) -> BTreeMap
 }
 
 /// About how many slots of a volume have still to move: those that disks have above their part, or lack of it.
-pub(crate) fn moves_left(groups: &BTreeMap<GroupId, GroupInfo>, seats: &[Seat]) -> u64 {
+fn moves_left(groups: &BTreeMap<GroupId, GroupInfo>, seats: &[Seat]) -> u64 {
     let counts = counts(groups, &[]);
     let count = |seat: &Seat| u128::from(counts.get(&seat.candidate.disk).copied().unwrap_or(0));
     let slots: u128 = seats.iter().map(count).sum();
@@ -72,7 +123,7 @@ pub(crate) fn moves_left(groups: &BTreeMap<GroupId, GroupInfo>, seats: &[Seat]) 
 }
 
 /// Finds the next move of a volume. Each makes the distribution strictly more even, so that they come to an end.
-pub(crate) fn next_move(
+fn next_move(
     groups: &BTreeMap<GroupId, GroupInfo>,
     seats: &[Seat],
     spread: &Spread<'_>,
@@ -122,6 +173,11 @@ fn mixed(group: GroupId, disk: DiskId) -> u64 {
 
 /// Whether a slot may be on this disk: the others of its group are none, and stay as far apart as they are.
 fn may_move(group: &GroupInfo, slot: usize, to: &Candidate, spread: &Spread<'_>) -> bool {
+    successor(group, slot, std::slice::from_ref(to), spread).is_some()
+}
+
+/// The best of these disks for a slot that leaves its member.
+fn successor(group: &GroupInfo, slot: usize, candidates: &[Candidate], spread: &Spread<'_>) -> Option<Member> {
     let mut present: Vec<Member> = group.members.clone();
     let from = present.remove(slot);
     let open = OpenSlot {
@@ -132,7 +188,7 @@ fn may_move(group: &GroupInfo, slot: usize, to: &Candidate, spread: &Spread<'_>)
         avoid: &[from.disk],
         spread,
     };
-    replace_member(std::slice::from_ref(to), &open).is_ok()
+    replace_member(candidates, &open).ok()
 }
 
 #[cfg(test)]

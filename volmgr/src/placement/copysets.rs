@@ -5,12 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_common::DiskId;
+use holdfast_common::limits::SETS_PER_DISK;
 
 use super::{Apart, Candidate, Readiness, Spread};
 use crate::state::Member;
-
-/// Sets that each disk is in, on average, once there are as many as may be.
-const SETS_PER_DISK: usize = 16;
 
 /// Sets of one width that are in use.
 #[derive(Clone, Debug, Default)]

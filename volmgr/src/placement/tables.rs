@@ -9,7 +9,9 @@ use super::{Apart, Place, Spread};
 use crate::state::Member;
 
 /// Replicas of a table, once there are as many metanodes.
-pub(crate) const TABLE_REPLICAS_MAX: usize = 3;
+pub(crate) const TABLE_REPLICAS: usize = 3;
+/// Replicas of a table on request.
+pub(crate) const TABLE_REPLICAS_MAX: usize = 5;
 
 /// Location of each node.
 pub(crate) type Places<'a> = BTreeMap<NodeId, Place<'a>>;
@@ -24,11 +26,11 @@ pub(crate) struct TableCandidate {
     pub(crate) alive: bool,
 }
 
-/// Chooses a table's metanodes: three if there are as many, else one. Empty if a majority of them would be dead: such a table
+/// Chooses a table's metanodes: `wanted` if there are as many, else one. Empty if a majority of them would be dead: such a table
 /// could not start.
 #[must_use]
-pub(crate) fn place_table(candidates: &[TableCandidate], places: &Places<'_>) -> Vec<NodeId> {
-    let count = if candidates.len() >= TABLE_REPLICAS_MAX { TABLE_REPLICAS_MAX } else { candidates.len().min(1) };
+pub(crate) fn place_table(candidates: &[TableCandidate], places: &Places<'_>, wanted: usize) -> Vec<NodeId> {
+    let count = if candidates.len() >= wanted { wanted } else { candidates.len().min(1) };
     let chosen = fill_up(Vec::new(), candidates, places, count);
     let alive = candidates.iter().filter(|c| c.alive && chosen.contains(&c.node)).count();
     if alive * 2 <= chosen.len() { Vec::new() } else { chosen }
@@ -37,8 +39,23 @@ pub(crate) fn place_table(candidates: &[TableCandidate], places: &Places<'_>) ->
 /// Chooses three metanodes for a table that is on `present` alone, which stays. `None` unless it and two others are candidates.
 pub(crate) fn grow_table(present: NodeId, candidates: &[TableCandidate], places: &Places<'_>) -> Option<Vec<NodeId>> {
     let present = candidates.iter().find(|c| c.node == present)?;
-    let chosen = fill_up(vec![present.node], candidates, places, TABLE_REPLICAS_MAX);
-    (chosen.len() == TABLE_REPLICAS_MAX).then_some(chosen)
+    let chosen = fill_up(vec![present.node], candidates, places, TABLE_REPLICAS);
+    (chosen.len() == TABLE_REPLICAS).then_some(chosen)
+}
+
+/// Chooses `count` metanodes for a table by only adding to the `present` ones, or only removing. `None` if the candidates are too few.
+pub(crate) fn resize_table(
+    present: &BTreeSet<NodeId>,
+    mut candidates: Vec<TableCandidate>,
+    places: &Places<'_>,
+    count: usize,
+) -> Option<Vec<NodeId>> {
+    let mut kept = Vec::from_iter(present.iter().copied());
+    if count < kept.len() {
+        kept.clear();
+        candidates.retain(|candidate| present.contains(&candidate.node));
+    }
+    Some(fill_up(kept, &candidates, places, count)).filter(|chosen| chosen.len() == count)
 }
 
 /// Adds candidates until `count` are chosen: living ones first, then the least crowded, then those with the fewest tables.
@@ -64,34 +81,43 @@ pub(crate) fn crowding(places: &Places<'_>, others: &[NodeId], node: NodeId) -> 
     })
 }
 
-fn domains_count(places: &Places<'_>, domain: FailureDomain, nodes: impl Iterator<Item = NodeId>) -> usize {
+/// Count of the `others` in a metanode's failure domain.
+fn sharers_count(
+    places: &Places<'_>,
+    domain: FailureDomain,
+    others: impl Iterator<Item = NodeId>,
+    node: NodeId,
+) -> usize {
     let spread = Spread { places, apart: Apart::of(domain) };
-    spread.count(spread.apart, nodes.map(member))
+    let own = spread.domain(spread.apart, member(node));
+    others.filter(|other| spread.domain(spread.apart, member(*other)) == own).count()
 }
 
-/// Whether two replicas share a failure domain of the volume's kind: its loss would stop the volume.
+/// Whether a majority of several replicas shares a failure domain of the volume's kind: its loss would stop the volume.
 pub(crate) fn is_crowded(places: &Places<'_>, domain: FailureDomain, replicas: &BTreeSet<NodeId>) -> bool {
-    domain != FailureDomain::Widest && domains_count(places, domain, replicas.iter().copied()) < replicas.len()
+    let has_majority =
+        |node: &NodeId| 2 * sharers_count(places, domain, replicas.iter().copied(), *node) > replicas.len();
+    domain != FailureDomain::Widest && replicas.len() > 1 && replicas.iter().any(has_majority)
 }
 
-/// A replica of a crowded table, and a candidate in its place that adds a failure domain of the volume's kind.
+/// A replica, and a candidate in its place that shares its failure domain with fewer of the others.
 pub(crate) fn better_replica(
     places: &Places<'_>,
     domain: FailureDomain,
     replicas: &BTreeSet<NodeId>,
     candidates: &[TableCandidate],
 ) -> Option<(NodeId, NodeId)> {
-    if !is_crowded(places, domain, replicas) {
+    if domain == FailureDomain::Widest {
         return None;
     }
-    let present = domains_count(places, domain, replicas.iter().copied());
     let best_for = |from: NodeId| {
-        let others: Vec<NodeId> = replicas.iter().copied().filter(|node| *node != from).collect();
-        let adds =
-            |to: &&TableCandidate| domains_count(places, domain, others.iter().copied().chain([to.node])) > present;
+        let others = replicas.iter().copied().filter(|node| *node != from);
+        let sharers = |node| sharers_count(places, domain, others.clone(), node);
+        let present = Some(sharers(from)).filter(|count| *count > 0)?;
+        let others: Vec<NodeId> = others.clone().collect();
         candidates
             .iter()
-            .filter(adds)
+            .filter(|to| !replicas.contains(&to.node) && sharers(to.node) < present)
             .map(|to| (crowding(places, &others, to.node), to.tables_count, to.node, from))
             .min()
     };
@@ -115,13 +141,13 @@ mod tests {
 
     fn placed(of: &[(&'static str, &'static str, &'static str, u64)]) -> Vec<u64> {
         let (candidates, places) = cluster(of);
-        place_table(&candidates, &places).into_iter().map(|node| node.0).collect()
+        place_table(&candidates, &places, 3).into_iter().map(|node| node.0).collect()
     }
 
     #[test]
     fn tables_go_to_the_living_metanodes_with_the_fewest() {
         let on = |node: u64, tables_count, alive| TableCandidate { node: NodeId(node), tables_count, alive };
-        let place = |candidates: &[TableCandidate]| place_table(candidates, &Places::new());
+        let place = |candidates: &[TableCandidate]| place_table(candidates, &Places::new(), 3);
         let four = [on(1, 5, true), on(2, 1, true), on(3, 0, false), on(4, 2, true)];
         assert_eq!(place(&four), [NodeId(2), NodeId(4), NodeId(1)]);
         assert_eq!(place(&four[..2]), [NodeId(2)]);
@@ -141,6 +167,18 @@ mod tests {
         assert_eq!(placed(&two_zones), [1, 3, 4], "the third is at least in a rack of its own");
         let (candidates, places) = cluster(&racks);
         assert_eq!(grow_table(NodeId(2), &candidates, &places), Some([2, 4, 5].map(NodeId).to_vec()));
+    }
+
+    #[test]
+    fn no_zone_of_three_keeps_a_majority_of_five_replicas_or_of_the_three_that_remain() {
+        let (candidates, places) = cluster(&["x", "x", "x", "y", "y", "z"].map(|zone| (zone, "", "h", 0)));
+        let is_crowded = |nodes: &BTreeSet<NodeId>| is_crowded(&places, FailureDomain::Zone, nodes);
+        let better = |nodes: &BTreeSet<NodeId>| better_replica(&places, FailureDomain::Zone, nodes, &candidates);
+        let five = BTreeSet::from_iter(place_table(&candidates, &places, 5));
+        assert_eq!((five.len(), is_crowded(&five), better(&five)), (5, false, None));
+        assert_eq!(resize_table(&five, candidates.clone(), &places, 3), Some([1, 4, 6].map(NodeId).to_vec()));
+        let lopsided = [1, 2, 3, 4, 6].map(NodeId).into();
+        assert_eq!((is_crowded(&lopsided), better(&lopsided)), (true, Some((NodeId(1), NodeId(5)))));
     }
 
     #[test]

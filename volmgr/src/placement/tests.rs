@@ -1,10 +1,12 @@
 //! Placement against random clusters, and the cases with names.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use proptest::prelude::*;
 
 use super::check::Violation;
+use super::check::check;
 use super::*;
 
 /// A node that has two members more than another one, which has a disk left; and that one.

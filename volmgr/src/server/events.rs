@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use holdfast_node::EVENT_TARGET;
 use holdfast_proto::control::{Cluster, Disk, Healing, Node, RegisterRequest, Role, VolmgrPart, Volume};
 
-use crate::manager::{VolmgrRequest, VolmgrResponse};
+use crate::manager::{VolmgrRequest, VolmgrResponse, storage_changes};
 
 /// One line of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +37,15 @@ pub(super) fn of_request(request: &VolmgrRequest, response: &VolmgrResponse) -> 
         (Request::CreateVolume(_), Response::Volume(volume)) => Info(format!("volume created: {}", settings(volume))),
         (Request::SetVolume(request), Response::Volume(volume)) => {
             Info(format!("volume '{}' changed: {}", request.name, settings(volume)))
+        }
+        (Request::ChangeStorage(request), _) => {
+            Info(format!("storage of volume '{}' changed{}", request.name, storage_changes(request)))
+        }
+        (Request::SetReplicas(request), _) => {
+            Info(format!("volume '{}' gets {} metadata replicas", request.name, request.replicas_count))
+        }
+        (Request::LabelDisks(it), _) => {
+            Info(format!("label '{}' set on disks {:?} and datanodes {:?}", it.label, it.disks, it.nodes))
         }
         (Request::DeleteVolume(request), _) => Warning(format!("volume '{}' deleted", request.name)),
         (Request::RestoreVolume(_), Response::RestoreVolume(answer)) => {

@@ -4,12 +4,13 @@ use holdfast_node::{again, number_of};
 use holdfast_proto::control::admin_server::Admin;
 use holdfast_proto::control::nodes_server::Nodes;
 use holdfast_proto::control::{
-    AllocateGroupsRequest, AllocateGroupsResponse, CancelTaskRequest, ChangeVolmgrsRequest, Cluster,
-    CreateVolumeRequest, DeleteVolumeRequest, DeleteVolumeResponse, DrainRequest, Healing, HeartbeatRequest,
-    HeartbeatResponse, LabelNodeRequest, ListTasksRequest, ListTasksResponse, ListVolumesRequest, ListVolumesResponse,
-    Node, RegisterRequest, RegisterResponse, RemoveNodeRequest, RenewRequest, RenewResponse, ReplaceMemberRequest,
-    ReplaceMemberResponse, ReplaceMetanodeRequest, ReplaceMetanodeResponse, RequireLevelRequest, RestoreVolumeRequest,
-    RestoreVolumeResponse, SetHealingRequest, SetVolumeRequest, ShowClusterRequest, ShowVolumeRequest, Task, Volume,
+    AllocateGroupsRequest, AllocateGroupsResponse, CancelTaskRequest, ChangeStorageRequest, ChangeVolmgrsRequest,
+    Cluster, CreateVolumeRequest, DeleteVolumeRequest, DeleteVolumeResponse, DrainRequest, Healing, HeartbeatRequest,
+    HeartbeatResponse, LabelDisksRequest, LabelNodeRequest, ListTasksRequest, ListTasksResponse, ListVolumesRequest,
+    ListVolumesResponse, Node, RegisterRequest, RegisterResponse, RemoveNodeRequest, RenewRequest, RenewResponse,
+    ReplaceMemberRequest, ReplaceMemberResponse, ReplaceMetanodeRequest, ReplaceMetanodeResponse, RequireLevelRequest,
+    RestoreVolumeRequest, RestoreVolumeResponse, SetHealingRequest, SetReplicasRequest, SetVolumeRequest,
+    ShowClusterRequest, ShowVolumeRequest, Task, Volume,
 };
 use tonic::{Code, Request, Response, Status};
 
@@ -105,6 +106,25 @@ impl Admin for Core {
 
     async fn set_volume(&self, request: Request<SetVolumeRequest>) -> Result<Response<Volume>, Status> {
         converse!(self, request, SetVolume, Volume)
+    }
+
+    async fn create_volume_with_options(
+        &self,
+        request: Request<CreateVolumeRequest>,
+    ) -> Result<Response<Volume>, Status> {
+        converse!(self, request, CreateVolume, Volume)
+    }
+
+    async fn change_storage(&self, request: Request<ChangeStorageRequest>) -> Result<Response<Volume>, Status> {
+        converse!(self, request, ChangeStorage, Volume)
+    }
+
+    async fn set_replicas(&self, request: Request<SetReplicasRequest>) -> Result<Response<Volume>, Status> {
+        converse!(self, request, SetReplicas, Volume)
+    }
+
+    async fn label_disks(&self, request: Request<LabelDisksRequest>) -> Result<Response<Cluster>, Status> {
+        converse!(self, request, LabelDisks, ShowCluster)
     }
 
     async fn delete_volume(

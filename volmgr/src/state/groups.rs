@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_common::{DiskId, Epoch, GroupId, Incarnation, NodeId, VolumeId};
-use holdfast_proto::cluster::{AllocateGroups, ClusterReply, GroupRecord, MemberRecord, ReplaceMember};
+use holdfast_proto::cluster::{AllocateGroups, ClusterReply, GroupRecord, MemberRecord, ReplaceMember, RetireGroups};
 use holdfast_proto::control::VolumeState;
 
 use super::{ClusterState, GroupInfo, Member, Refusal, VolumeInfo};
@@ -33,16 +33,27 @@ impl DiskSets {
 /// A block group as records carry it.
 pub(super) fn group_record(group: GroupId, info: &GroupInfo) -> GroupRecord {
     let members = info.members.iter().map(|m| MemberRecord { disk: m.disk.0, node: m.node.0 }).collect();
-    GroupRecord { group: group.0, members, epoch: info.replaced.0 }
+    GroupRecord { group: group.0, members, epoch: info.replaced.0, layout: info.layout }
 }
 
 /// A block group as the state keeps it.
 pub(super) fn group_of(record: &GroupRecord) -> GroupInfo {
-    GroupInfo { members: record.members.iter().map(member_of).collect(), replaced: Epoch(record.epoch) }
+    GroupInfo {
+        members: record.members.iter().map(member_of).collect(),
+        replaced: Epoch(record.epoch),
+        layout: record.layout,
+    }
 }
 
 fn member_of(record: &MemberRecord) -> Member {
     Member { disk: DiskId(record.disk), node: NodeId(record.node) }
+}
+
+impl GroupInfo {
+    /// Whether its id is below the bound of its layout.
+    pub(crate) fn is_below(&self, id: GroupId, bounds: &[u64]) -> bool {
+        bounds.get(self.layout as usize).is_some_and(|bound| id.0 < *bound)
+    }
 }
 
 impl ClusterState {
@@ -55,7 +66,7 @@ impl ClusterState {
         let mut answer = Vec::with_capacity(command.groups.len());
         for record in &command.groups {
             let group = GroupId(record.group);
-            if let Some(known) = info.groups.get(&group) {
+            if let Some(known) = info.groups.get(&group).or_else(|| info.retired_groups.get(&group)) {
                 answer.push(group_record(group, known));
                 continue;
             }
@@ -63,18 +74,39 @@ impl ClusterState {
                 return Err(Refusal::GroupGap(group));
             }
             let made = group_of(record);
-            self.check_members(group, &made.members, info.code.width())?;
+            let layout = info.storage.layout(made.layout).ok_or(Refusal::NoSuchLayout(made.layout))?;
+            self.check_members(group, &made.members, layout.width() as usize)?;
             answer.push(record.clone());
             fresh.insert(group, made);
             next = GroupId(group.0 + 1);
         }
-        fresh.values().for_each(|made| self.disk_sets.count(made, 1));
-        let given: BTreeSet<DiskId> = fresh.values().flat_map(|made| &made.members).map(|member| member.disk).collect();
+        self.count_in(&fresh);
         let info = self.living_volume(volume, Incarnation(command.incarnation))?;
         info.groups.append(&mut fresh);
         info.next_group = next;
-        given.into_iter().for_each(|disk| self.resume_drain(disk));
         Ok(ClusterReply { volume: volume.0, groups: answer, ..ClusterReply::default() })
+    }
+
+    /// Notes that these groups need their disks.
+    pub(super) fn count_in(&mut self, groups: &BTreeMap<GroupId, GroupInfo>) {
+        groups.values().for_each(|group| self.disk_sets.count(group, 1));
+        let given: BTreeSet<DiskId> =
+            groups.values().flat_map(|group| &group.members).map(|member| member.disk).collect();
+        given.into_iter().for_each(|disk| self.resume_drain(disk));
+    }
+
+    /// Retirement is final within an incarnation, so the command may come late or twice.
+    pub(super) fn retire_groups(&mut self, command: &RetireGroups) -> ClusterReply {
+        let found = self.volumes.get_mut(&VolumeId(command.volume));
+        if let Some(info) = found.filter(|info| info.incarnation.0 == command.incarnation) {
+            let groups = std::mem::take(&mut info.groups).into_iter();
+            let (mut retired, kept): (BTreeMap<_, _>, _) =
+                groups.partition(|(id, group)| group.is_below(*id, &command.below));
+            retired.values().for_each(|group| self.disk_sets.count(group, -1));
+            info.retired_groups.append(&mut retired);
+            info.groups = kept;
+        }
+        ClusterReply { volume: command.volume, ..ClusterReply::default() }
     }
 
     fn check_members(&self, group: GroupId, members: &[Member], width: usize) -> Result<(), Refusal> {
@@ -118,7 +150,10 @@ impl ClusterState {
     /// Takes a disk away from its node: it is in another one now, with all that it has.
     pub(super) fn move_disk(&mut self, disk: DiskId, to: NodeId) {
         self.nodes.values_mut().for_each(|node| node.disks.retain(|id, _| *id != disk));
-        let groups = self.volumes.values_mut().flat_map(|volume| volume.groups.values_mut());
+        let groups = self
+            .volumes
+            .values_mut()
+            .flat_map(|volume| volume.groups.values_mut().chain(volume.retired_groups.values_mut()));
         let members = groups.flat_map(|group| &mut group.members);
         members.filter(|member| member.disk == disk).for_each(|member| member.node = to);
         self.disk_sets = DiskSets::of(&self.volumes);

@@ -8,12 +8,17 @@ use holdfast_proto::control::{Role, VolumeState};
 
 use super::{ClusterState, DiskState, Labels, NodeState, Refusal, VOLMGR_NODE};
 
-/// Longest label of a node.
+/// Longest label of a node or a disk.
 const LABEL_BYTES_MAX: usize = 64;
 
-/// Whether a text may say where a node stands; an empty one takes the label away.
-fn is_label(text: &str) -> bool {
-    text.len() <= LABEL_BYTES_MAX && text.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'))
+/// Checks a label of a node or a disk; an empty one stands for none.
+pub(crate) fn check_label(text: &str) -> Result<(), Refusal> {
+    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
+    if text.len() <= LABEL_BYTES_MAX && text.bytes().all(is_allowed) {
+        Ok(())
+    } else {
+        Err(Refusal::BadLabel(text.to_owned()))
+    }
 }
 
 impl ClusterState {
@@ -140,9 +145,7 @@ impl ClusterState {
     pub(super) fn label_node(&mut self, command: LabelNode) -> Result<ClusterReply, Refusal> {
         let id = NodeId(command.node);
         let texts = [&command.zone, &command.rack, &command.host];
-        if let Some(wrong) = texts.into_iter().flatten().find(|label| !is_label(label)) {
-            return Err(Refusal::BadLabel(wrong.clone()));
-        }
+        texts.into_iter().flatten().try_for_each(|label| check_label(label))?;
         let node = self.nodes.get_mut(&id).ok_or(Refusal::UnknownNode(id))?;
         node.leaving = command.leaving.unwrap_or(node.leaving) && node.role == Role::Metanode;
         let labels = &mut node.labels;

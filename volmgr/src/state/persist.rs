@@ -6,13 +6,16 @@ use bytes::Bytes;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ClusterId, DiskId, FormatNonce, GroupId, Incarnation, NodeId, VolumeId};
 use holdfast_erasure::CodeMode;
-use holdfast_proto::cluster::{ClusterSnapshot, DiskRecord, MinimumLevels, NodeRecord, VolumeRecord};
+use holdfast_proto::classes::STORAGE_PROTOCOL_LEVEL;
+use holdfast_proto::cluster::{
+    ClusterSnapshot, DiskLabelRecord, DiskRecord, GroupRecord, MinimumLevels, NodeRecord, VolumeRecord,
+};
 use holdfast_proto::control::{Role, VolumeState};
 use prost::Message;
 
 use super::groups::{DiskSets, group_of, group_record};
 use super::security::Security;
-use super::volumes::domain_of;
+use super::storage::{domain_number, domain_of, storage_of};
 use super::{ClusterState, DiskState, HealingSettings, Labels, NodeState, Replicas, Tasks, Volmgrs, VolumeInfo};
 
 const SNAPSHOT_VERSION: u32 = 1;
@@ -22,6 +25,8 @@ const LEVELS_VERSION: u32 = 2;
 const ASYNC_DIRS_VERSION: u32 = 3;
 /// Version of a snapshot with security enabled. Builds below protocol level 3 refuse it; they would serve everyone.
 const SECURITY_VERSION: u32 = 4;
+/// Version of a snapshot that requires protocol level 4 of nodes. Older builds refuse it; they would forget labels, layouts and keys.
+const STORAGE_VERSION: u32 = 5;
 
 /// A snapshot that cannot be read back.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -43,8 +48,10 @@ impl ClusterState {
     pub fn to_snapshot(&self) -> Vec<u8> {
         let minimum_levels = Some(self.minimum_levels).filter(|levels| *levels != MinimumLevels::default());
         let security = self.security.to_snapshot();
+        let label = |(disk, label): (&DiskId, &String)| DiskLabelRecord { disk: disk.0, label: label.clone() };
         let mut record = ClusterSnapshot {
             version: match minimum_levels {
+                Some(levels) if levels.nodes >= STORAGE_PROTOCOL_LEVEL => STORAGE_VERSION,
                 _ if security.is_some() => SECURITY_VERSION,
                 _ if self.has_async_dirs() => ASYNC_DIRS_VERSION,
                 Some(_) => LEVELS_VERSION,
@@ -59,6 +66,7 @@ impl ClusterState {
             next_volume: self.next_volume,
             nodes: self.nodes.iter().map(|(id, node)| node_record(*id, node)).collect(),
             volumes: self.volumes.iter().map(|(id, volume)| volume_record(*id, volume)).collect(),
+            disk_labels: self.disk_labels.iter().map(label).collect(),
             grace_ms: self.healing.grace_ms,
             healing_paused: self.healing.paused,
             scrub_period_ms: self.healing.scrub_period_ms,
@@ -79,7 +87,7 @@ impl ClusterState {
     /// [`RestoreError`].
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, RestoreError> {
         let record = ClusterSnapshot::decode(bytes).map_err(|_| RestoreError::Undecodable)?;
-        if !(SNAPSHOT_VERSION..=SECURITY_VERSION).contains(&record.version) {
+        if !(SNAPSHOT_VERSION..=STORAGE_VERSION).contains(&record.version) {
             return Err(RestoreError::UnknownVersion(record.version));
         }
         let cluster = optional(&record.cluster).map_err(|()| RestoreError::Malformed("cluster id"))?;
@@ -92,6 +100,7 @@ impl ClusterState {
             next_disk: record.next_disk,
             next_volume: record.next_volume,
             nodes: record.nodes.iter().map(node_of).collect::<Result<_, _>>()?,
+            disk_labels: record.disk_labels.iter().map(|it| (DiskId(it.disk), it.label.clone())).collect(),
             disk_sets: DiskSets::of(&volumes),
             index: Default::default(),
             revision: super::Revision::default(),
@@ -185,27 +194,43 @@ fn volume_record(id: VolumeId, volume: &VolumeInfo) -> VolumeRecord {
         created_ns: volume.created_ns,
         request: volume.request,
         drop_pending: volume.drop_pending.iter().map(|n| n.0).collect(),
-        failure_domain: (volume.failure_domain as i32).unsigned_abs(),
+        failure_domain: domain_number(volume.failure_domain()),
+        storage: volume.explicit_storage(),
+        retired_groups: volume.retired_groups.iter().map(|(group, info)| group_record(*group, info)).collect(),
         ..VolumeRecord::default()
     };
+    if record.storage.is_some() {
+        record.failure_domains = volume.failure_domains.iter().copied().map(domain_number).collect();
+    }
     volume.replicas.write_to(&mut record);
     record
 }
 
 fn volume_of(record: &VolumeRecord) -> Result<(VolumeId, VolumeInfo), RestoreError> {
     let state = i32::try_from(record.state).ok().and_then(|s| VolumeState::try_from(s).ok());
+    let code =
+        CodeMode::new(record.data_shards, record.parity_shards).map_err(|_| RestoreError::Malformed("erasure code"))?;
+    let storage = storage_of(record.storage.clone(), code).map_err(|_| RestoreError::Malformed("storage class"))?;
+    let domains = if storage.version == 0 { &[record.failure_domain][..] } else { &record.failure_domains };
+    let has_layout = |group: &GroupRecord| storage.layout(group.layout).is_some();
+    if domains.len() != storage.layouts.len() || !record.groups.iter().chain(&record.retired_groups).all(has_layout) {
+        return Err(RestoreError::Malformed("layout"));
+    }
+    let groups =
+        |records: &[GroupRecord]| records.iter().map(|group| (GroupId(group.group), group_of(group))).collect();
     let info = VolumeInfo {
         incarnation: Incarnation(record.incarnation),
         name: record.name.clone(),
         state: state.ok_or(RestoreError::Malformed("volume state"))?,
-        code: CodeMode::new(record.data_shards, record.parity_shards)
-            .map_err(|_| RestoreError::Malformed("erasure code"))?,
+        code,
+        storage,
         quota_bytes: record.quota_bytes,
         async_dirs: record.async_dirs,
-        failure_domain: domain_of(record.failure_domain),
+        failure_domains: domains.iter().copied().map(domain_of).collect(),
         replicas: Replicas::read_from(record),
         next_group: GroupId(record.next_group),
-        groups: record.groups.iter().map(|group| (GroupId(group.group), group_of(group))).collect(),
+        groups: groups(&record.groups),
+        retired_groups: groups(&record.retired_groups),
         created_ns: record.created_ns,
         request: record.request,
         drop_pending: record.drop_pending.iter().copied().map(NodeId).collect(),

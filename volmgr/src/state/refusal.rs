@@ -85,6 +85,15 @@ pub enum Refusal {
     /// Not a code mode.
     #[error(transparent)]
     BadCode(#[from] CodeModeError),
+    /// They contradict themselves, or the volume's earlier settings.
+    #[error("the storage settings are not valid for this volume")]
+    BadStorage,
+    /// Another change was applied since this one was planned.
+    #[error("the storage settings of volume '{0}' were changed concurrently; try again")]
+    StorageChanged(String),
+    /// The volume has no layout of this number.
+    #[error("the volume has no layout {0}")]
+    NoSuchLayout(u32),
     /// A volume of this name is there.
     #[error("volume '{0}' already exists")]
     NameTaken(String),
@@ -152,6 +161,8 @@ pub enum SecurityRefusal {
     RoleNotAllowed(&'static str),
     #[error("{0} is not a node of this cluster, or was named twice")]
     NoSuchNode(String),
+    #[error("the master key was rotated concurrently; try again")]
+    MasterKeyChanged,
 }
 
 /// Kind of a [`Refusal`], by which programs decide; its numbers are answered by apply.
@@ -186,14 +197,19 @@ impl Refusal {
         match self {
             Self::Security(SecurityRefusal::NameTaken(_)) => RefusalKind::Exists,
             Self::Security(SecurityRefusal::NoSuchCredential(_)) => RefusalKind::NotFound,
+            Self::Security(SecurityRefusal::MasterKeyChanged) => RefusalKind::Busy,
             Self::Security(_) => RefusalKind::Forbidden,
-            Self::NoRole | Self::VolmgrsCount(_) | Self::BadName(_) | Self::BadLabel(_) | Self::BadCode(_) => {
-                RefusalKind::Invalid
-            }
+            Self::NoRole
+            | Self::VolmgrsCount(_)
+            | Self::BadName(_)
+            | Self::BadLabel(_)
+            | Self::BadCode(_)
+            | Self::BadStorage => RefusalKind::Invalid,
             Self::UnknownNode(_)
             | Self::NoSuchVolume(_)
             | Self::NoSuchVolumeId(_)
             | Self::NoSuchGroup(_)
+            | Self::NoSuchLayout(_)
             | Self::NoSuchDisk(_)
             | Self::NoVolmgr(_)
             | Self::NoSuchTask(_) => RefusalKind::NotFound,
@@ -210,6 +226,7 @@ impl Refusal {
             | Self::BadReplicas
             | Self::MovedMeanwhile(_)
             | Self::VolmgrsChanged
+            | Self::StorageChanged(_)
             | Self::GroupGap(_)
             | Self::BadMembers(_)
             | Self::OlderEpoch { .. } => RefusalKind::Busy,

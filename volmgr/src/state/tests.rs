@@ -62,15 +62,13 @@ fn create(name: &str, k: u32, m: u32) -> CreateVolume {
         parity_shards: m,
         quota_bytes: 0,
         replicas: vec![2, 3, 4],
-        failed_disks: vec![],
-        failure_domain: 0,
-        async_dirs: false,
+        ..CreateVolume::default()
     }
 }
 
 fn group(id: u64, disks: &[u64]) -> GroupRecord {
     let members = disks.iter().map(|disk| MemberRecord { disk: *disk, node: disk + 4 }).collect();
-    GroupRecord { group: id, members, epoch: 0 }
+    GroupRecord { group: id, members, epoch: 0, layout: 0 }
 }
 
 /// Group 1 of volume 2 gets this disk.
@@ -153,7 +151,7 @@ fn names_replicas_and_codes_that_make_no_sense_are_refused() {
         let command = CreateVolume { replicas: replicas.clone(), ..create("v", 4, 2) };
         assert!(kind(&apply(&mut state, Op::CreateVolume(command))).is_some(), "{replicas:?}");
     }
-    for (k, m) in [(0, 2), (4, 0), (31, 2), (300, 1)] {
+    for (k, m) in [(0, 2), (4, 0), (63, 2), (300, 1)] {
         let reply = apply(&mut state, Op::CreateVolume(create("v", k, m)));
         assert_eq!(kind(&reply), Some(RefusalKind::Invalid), "{k}+{m}");
     }
@@ -326,7 +324,7 @@ fn what_no_sound_volume_manager_proposes_stops_the_replica() {
     let mut state = cluster_of(0);
     let before = state.clone();
     let command = |version, op| ClusterCommand { version, time_ns: 0, op, audit: None };
-    assert_eq!(state.apply(command(2, Some(initialise()))), Err(BrokenCommand::UnknownVersion(2)));
+    assert_eq!(state.apply(command(3, Some(initialise()))), Err(BrokenCommand::UnknownVersion(3)));
     assert_eq!(state.apply(command(1, None)), Err(BrokenCommand::UnknownKind));
     let other = Op::Initialise(Initialise { cluster: vec![8; 16].into(), secret: vec![1; 32].into() });
     assert!(matches!(state.apply(command(1, Some(other))), Err(BrokenCommand::OtherCluster { .. })));
@@ -406,7 +404,7 @@ proptest! {
 #[test]
 fn a_snapshot_of_a_newer_version_or_of_rubbish_is_refused() {
     let mut newer = cluster_of(1).to_snapshot();
-    newer[1] = 5;
+    newer[1] = 6;
     assert!(ClusterState::from_snapshot(&newer).is_err());
     assert!(ClusterState::from_snapshot(&[0xff; 9]).is_err());
 }

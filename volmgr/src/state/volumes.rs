@@ -7,8 +7,9 @@ use holdfast_erasure::CodeMode;
 use holdfast_proto::cluster::{
     ActivateVolume, ClusterReply, ConfirmDrops, CreateVolume, DeleteVolume, RestoreVolume, SetVolume,
 };
-use holdfast_proto::control::{FailureDomain, Role, VolumeState};
+use holdfast_proto::control::{Role, VolumeState};
 
+use super::storage::{domain_of, storage_of};
 use super::{ClusterState, FIRST_VOLUME, Refusal, Replicas, VolumeInfo};
 
 /// Longest name of a volume: it goes into paths, metrics and mount tables.
@@ -34,11 +35,6 @@ fn check_logged_name(name: &str) -> Result<(), Refusal> {
     if fits { Ok(()) } else { Err(Refusal::BadName(name.to_owned())) }
 }
 
-/// A domain that this program does not know counts as none that was chosen.
-pub(super) fn domain_of(number: u32) -> FailureDomain {
-    i32::try_from(number).ok().and_then(|number| FailureDomain::try_from(number).ok()).unwrap_or_default()
-}
-
 impl ClusterState {
     pub(super) fn create_volume(&mut self, command: CreateVolume, time_ns: i64) -> Result<ClusterReply, Refusal> {
         check_logged_name(&command.name)?;
@@ -52,7 +48,12 @@ impl ClusterState {
         let failed: BTreeSet<DiskId> = command.failed_disks.iter().copied().map(DiskId).collect();
         self.check_width(code, &failed)?;
         let replicas = self.check_replicas(&command.replicas)?;
+        let storage = storage_of(command.storage, code)?;
         let volume = VolumeId(self.next_volume);
+        self.security.volume_keys.add(volume, command.key)?;
+        if storage.version > 0 {
+            self.require_storage_level();
+        }
         self.next_volume += 1;
         self.add_volume(
             volume,
@@ -63,10 +64,12 @@ impl ClusterState {
                 code,
                 quota_bytes: command.quota_bytes,
                 async_dirs: command.async_dirs,
-                failure_domain: domain_of(command.failure_domain),
+                failure_domains: vec![domain_of(command.failure_domain); storage.layouts.len()],
+                storage,
                 replicas: Replicas::founded(replicas),
                 next_group: FIRST_GROUP,
                 groups: BTreeMap::new(),
+                retired_groups: BTreeMap::new(),
                 created_ns: time_ns,
                 request: command.request,
                 drop_pending: BTreeSet::new(),
@@ -79,7 +82,7 @@ impl ClusterState {
     ///
     /// # Errors
     /// [`Refusal::TooFewDisks`].
-    pub fn check_width(&self, code: CodeMode, failed: &BTreeSet<DiskId>) -> Result<(), Refusal> {
+    fn check_width(&self, code: CodeMode, failed: &BTreeSet<DiskId>) -> Result<(), Refusal> {
         let have =
             self.nodes_of(Role::Datanode).flat_map(|(_, n)| n.disks.keys()).filter(|d| !failed.contains(d)).count();
         if have < code.width() { Err(Refusal::TooFewDisks { code, have }) } else { Ok(()) }
@@ -109,8 +112,11 @@ impl ClusterState {
         info.incarnation = Incarnation(present.0 + 1);
         (info.state, info.request) = (VolumeState::Creating, command.request);
         info.replicas = info.replicas.refounded(founders);
-        // Epochs of the restored table may be lower.
+        // The restored table may predate a retirement, and its epochs may be lower.
+        let revived = std::mem::take(&mut info.retired_groups);
+        info.groups.extend(revived.clone());
         info.groups.values_mut().for_each(|group| group.replaced = Epoch(0));
+        self.count_in(&revived);
         Ok(reply)
     }
 
@@ -132,7 +138,10 @@ impl ClusterState {
         info.name = command.name.unwrap_or_else(|| std::mem::take(&mut info.name));
         info.quota_bytes = command.quota_bytes.unwrap_or(info.quota_bytes);
         info.async_dirs = command.async_dirs.unwrap_or(info.async_dirs);
-        info.failure_domain = command.failure_domain.map_or(info.failure_domain, domain_of);
+        if let Some(domain) = command.failure_domain {
+            let standard = info.standard_layout() as usize;
+            info.failure_domains[standard] = domain_of(domain);
+        }
         Ok(ClusterReply { volume: volume.0, ..ClusterReply::default() })
     }
 
@@ -171,6 +180,7 @@ impl ClusterState {
                 info.state = VolumeState::Deleting;
                 info.request = command.request;
                 info.drop_pending = pending;
+                self.security.volume_keys.remove(volume);
             }
             None if !was_made => return Err(Refusal::NoSuchVolumeId(volume)),
             Some(_) | None => {}

@@ -1,6 +1,8 @@
 //! Claims about the stepped volume manager: a cluster's life, what a crash leaves of it, and what each broken rule changes.
 
 mod balance;
+mod classes;
+mod encryption;
 mod healing;
 mod levels;
 mod moving;
@@ -30,27 +32,26 @@ const GIB: u64 = 1 << 30;
 struct Rig {
     log: SimulatedDisk,
     snapshots: SimulatedDisk,
-    sabotage: Sabotage,
-    lives: u64,
+    options: VolmgrOptions,
     now: Now,
     volmgr: SteppedVolmgr,
     answers: BTreeMap<u64, Result<VolmgrResponse, Denial>>,
     next_ticket: u64,
 }
 
-fn open(log: &SimulatedDisk, snapshots: &SimulatedDisk, sabotage: Sabotage, life: u64, now: Now) -> SteppedVolmgr {
-    let consensus = SteppedOptions { seed: life, tick: Duration::from_millis(20), ..SteppedOptions::default() };
-    let options = VolmgrOptions { cluster: CLUSTER, consensus, seed: life, sabotage };
-    SteppedVolmgr::open(options, log.root(), snapshots.root(), now).unwrap()
-}
-
 impl Rig {
     fn new(sabotage: Sabotage) -> Self {
+        Self::with_log(sabotage, SteppedOptions::default())
+    }
+
+    fn with_log(sabotage: Sabotage, consensus: SteppedOptions) -> Self {
+        let consensus = SteppedOptions { tick: Duration::from_millis(20), ..consensus };
+        let options = VolmgrOptions { cluster: CLUSTER, consensus, seed: 1, sabotage };
         let (log, snapshots) = (SimulatedDisk::new(1), SimulatedDisk::new(2));
         let now = Now { monotonic_ns: 5_000_000_000, wall_ns: 1_000 };
-        let volmgr = open(&log, &snapshots, sabotage, 1, now);
+        let volmgr = SteppedVolmgr::open(options, log.root(), snapshots.root(), now).unwrap();
         let answers = BTreeMap::new();
-        let mut rig = Self { log, snapshots, sabotage, lives: 1, now, volmgr, answers, next_ticket: 1 };
+        let mut rig = Self { log, snapshots, options, now, volmgr, answers, next_ticket: 1 };
         rig.start();
         rig
     }
@@ -67,9 +68,10 @@ impl Rig {
     fn crash(&mut self) {
         self.log.lose_unsynced();
         self.snapshots.lose_unsynced();
-        self.lives += 1;
+        self.options.seed += 1;
+        self.options.consensus.seed += 1;
         self.answers.clear();
-        self.volmgr = open(&self.log, &self.snapshots, self.sabotage, self.lives, self.now);
+        self.volmgr = SteppedVolmgr::open(self.options, self.log.root(), self.snapshots.root(), self.now).unwrap();
         self.start();
     }
 
@@ -180,7 +182,7 @@ fn heartbeat(node: &RegisterResponse) -> HeartbeatRequest {
 
 fn groups(volume: &Volume) -> VolmgrRequest {
     let (volume, incarnation) = (volume.volume, volume.incarnation);
-    VolmgrRequest::AllocateGroups(AllocateGroupsRequest { volume, incarnation, count: 2, first_group: 1 })
+    VolmgrRequest::AllocateGroups(AllocateGroupsRequest { volume, incarnation, count: 2, first_group: 1, layout: 0 })
 }
 
 #[test]
@@ -273,7 +275,8 @@ fn settings_change_alone_and_a_name_that_is_taken_or_no_name_changes_nothing() {
 #[test]
 fn before_the_start_is_over_requests_are_answered_by_nobody() {
     let (log, snapshots) = (SimulatedDisk::new(1), SimulatedDisk::new(2));
-    let mut volmgr = open(&log, &snapshots, Sabotage::None, 1, Now::default());
+    let options = Rig::new(Sabotage::None).options;
+    let mut volmgr = SteppedVolmgr::open(options, log.root(), snapshots.root(), Now::default()).unwrap();
     volmgr.handle(Now::default(), 4, VolmgrRequest::ListVolumes);
     let answers = volmgr.turn(Now::default()).unwrap().answers;
     assert!(matches!(&answers[..], [(4, Err(denial))] if denial.kind == DenialKind::Refused(RefusalKind::Busy)));

@@ -1,6 +1,6 @@
 //! Volumes, as people and metanodes are told of them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_common::proof::Claim;
 use holdfast_common::{DiskId, Incarnation, NodeId, VolumeId};
@@ -9,7 +9,7 @@ use holdfast_proto::control::{FailureDomain, Role, TableAssignment, Volume, Volu
 use super::View;
 use crate::manager::volmgrs::addresses;
 use crate::placement::{Apart, Spread, is_crowded};
-use crate::state::{ClusterState, VolumeInfo};
+use crate::state::{ClusterState, GroupInfo, VolumeInfo, code_of};
 
 impl View<'_> {
     /// All volumes but those that are deleted everywhere, if removed nodes do not count: the record stays for the case that they return.
@@ -36,7 +36,7 @@ impl View<'_> {
         let leader = self.manager.leader_of(self.now_ms, id, info);
         let rebuilding = report.map(|r| r.rebuilding).unwrap_or_default();
         let report = report.map(|r| r.report.clone()).unwrap_or_default();
-        let wounds = self.wounds(info);
+        let (wounds, standard) = (self.wounds(info), info.layout(info.standard_layout()));
         let quota_left = match info.quota_bytes {
             0 => u64::MAX,
             quota => quota.saturating_sub(report.used_bytes),
@@ -46,14 +46,14 @@ impl View<'_> {
             incarnation: info.incarnation.0,
             name: info.name.clone(),
             state: info.state as i32,
-            data_shards: info.code.k().into(),
-            parity_shards: info.code.m().into(),
+            data_shards: standard.data_shards,
+            parity_shards: standard.parity_shards,
             quota_bytes: info.quota_bytes,
             async_dirs: info.async_dirs,
             metanodes: info.replicas.hosts().into_iter().map(|node| self.endpoint(node)).collect(),
             leader_node: leader.map_or(0, |node| node.0),
             used_bytes: report.used_bytes,
-            available_bytes: self.available_bytes(info.code).min(quota_left),
+            available_bytes: self.supply(standard).available_bytes.min(quota_left),
             inodes_count: report.inodes_count,
             holds_count: report.holds_count,
             retained_bytes: report.retained_bytes,
@@ -65,7 +65,7 @@ impl View<'_> {
             unreadable_groups: report.unreadable_groups.max(wounds.unreadable_groups),
             held_back: self.manager.unfilled_reason(id, self.now_ms),
             unwritable: wounds.unwritable,
-            failure_domain: info.failure_domain as i32,
+            failure_domain: info.failure_domain().into(),
             open_bytes: rebuilding.left_bytes(),
             rebuilt_bytes_per_s: rebuilding.bytes_per_s,
             volmgrs: self.volmgrs_for_clients(),
@@ -76,18 +76,24 @@ impl View<'_> {
             chunks: report.chunks,
             damaged: report.damaged,
             replications: report.replications,
+            dedupe: report.dedupe,
             crowded_groups: self.crowded_groups(info),
-            crowded_replicas: is_crowded(self.places(), info.failure_domain, info.replicas.wanted()),
+            crowded_replicas: is_crowded(self.places(), info.table_domain(), info.replicas.wanted()),
+            storage: info.explicit_storage(),
+            usage: report.usage,
+            conversion: report.conversion,
+            layouts: (0..).take(info.storage.layouts.len()).map(|number| self.layout_status(info, number)).collect(),
+            replicas_count: u32::try_from(info.replicas.wanted().len()).unwrap_or(u32::MAX),
         }
     }
 
-    /// Count of block groups that do not keep the volume's failure domain: labels have changed, disks have moved, or there were too few domains.
+    /// Count of block groups that do not keep their layout's failure domain: labels have changed, disks have moved, or there were too few domains.
     fn crowded_groups(&self, info: &VolumeInfo) -> u64 {
-        if matches!(info.failure_domain, FailureDomain::Disk | FailureDomain::Widest) {
-            return 0;
-        }
-        let spread = Spread { places: self.places(), apart: Apart::of(info.failure_domain) };
-        info.groups.values().filter(|group| !spread.is_kept_by(&group.members)).count() as u64
+        let is_crowded = |group: &&GroupInfo| match info.domain(group.layout) {
+            FailureDomain::Disk | FailureDomain::Widest => false,
+            domain => !Spread { places: self.places(), apart: Apart::of(domain) }.is_kept_by(&group.members),
+        };
+        info.groups.values().filter(is_crowded).count() as u64
     }
 
     /// Judges a volume's block groups by the disks that stand in their slots. Their table knows more.
@@ -98,20 +104,27 @@ impl View<'_> {
         }
         let serving: BTreeSet<DiskId> =
             self.spaces.iter().filter(|disk| self.is_alive(disk.node)).map(|disk| disk.disk).collect();
-        let parity = usize::from(info.code.m());
-        wounds.unwritable = true;
+        let mut is_writable: BTreeMap<u32, bool> = BTreeMap::new();
         for group in info.groups.values() {
-            let gone = group.members.iter().filter(|member| !serving.contains(&member.disk)).count();
+            let code = code_of(info.layout(group.layout));
+            let slots: Vec<u8> = (0..=u8::MAX)
+                .zip(&group.members)
+                .filter(|(_, it)| serving.contains(&it.disk))
+                .map(|(slot, _)| slot)
+                .collect();
+            let (gone, parity) = (group.members.len() - slots.len(), usize::from(code.m()));
             wounds.bare_groups += u64::from(gone >= parity);
             wounds.unreadable_groups += u64::from(gone > parity);
-            // A stripe has all of its parity shards, however narrow it is (R13).
-            wounds.unwritable &= group.members.len() - gone <= parity;
+            *is_writable.entry(group.layout).or_default() |= slots.len() >= code.least_slots(&slots);
         }
+        wounds.unwritable = info.storage.current_layouts().any(|(number, _)| is_writable.get(&number) == Some(&false));
         wounds
     }
 
     pub(in crate::manager) fn assignment(&self, id: VolumeId, info: &VolumeInfo, node: NodeId) -> TableAssignment {
         let plan = info.replicas.plan();
+        let storage = info.explicit_storage();
+        let layouts = storage.iter().flat_map(|storage| &storage.layouts);
         TableAssignment {
             volume: id.0,
             incarnation: info.incarnation.0,
@@ -120,9 +133,11 @@ impl View<'_> {
             data_shards: info.code.k().into(),
             parity_shards: info.code.m().into(),
             quota_bytes: info.quota_bytes,
-            available_bytes: self.available_bytes(info.code),
+            available_bytes: self.supply(info.layout(info.standard_layout())).available_bytes,
+            layouts_available_bytes: layouts.map(|layout| self.supply(layout).available_bytes).collect(),
+            storage,
             feature_level: self.manager.feature_level(info),
-            groups_count: info.groups.len() as u64,
+            groups_count: info.given_groups_count(),
             moves: self.manager.moves_of(id),
             founders: info.replicas.founders().iter().map(|node| node.0).collect(),
             plan: plan.number,
@@ -132,6 +147,7 @@ impl View<'_> {
                 .on(node)
                 .filter(|own| info.replicas.has(node) && !plan.voters.contains(own))
                 .map_or(0, |own| own.0),
+            volume_key: self.manager.volume_key(self.state, id).ok(),
             mac: superseding(self.state, id, info, node).unwrap_or_default().into(),
         }
     }
@@ -144,7 +160,7 @@ struct Wounds {
     bare_groups: u64,
     /// Those with more.
     unreadable_groups: u64,
-    /// None has members enough for new data.
+    /// No group of some class has members enough for new data.
     unwritable: bool,
 }
 

@@ -40,7 +40,8 @@ impl Cluster {
         let candidates: Vec<Candidate> = self.seats.iter().map(|seat| seat.candidate).collect();
         let (groups, spread) = (1..u64::from(count) + 1, self.spread());
         let made = place_groups(&candidates, width, groups, &spread, &CopySets::default()).unwrap();
-        self.groups = made.into_iter().map(|(id, members)| (id, GroupInfo { members, replaced: Epoch(0) })).collect();
+        self.groups =
+            made.into_iter().map(|(id, members)| (id, GroupInfo { members, replaced: Epoch(0), layout: 0 })).collect();
     }
 
     fn add_disks(&mut self, sizes_gib: &[u64]) {
@@ -190,7 +191,7 @@ fn growing_clusters_end_within_five_percent() {
 #[test]
 fn the_moves_that_are_left_are_those_that_new_disks_lack() {
     let member = |disk| Member { disk: DiskId(disk), node: NodeId(100 + disk) };
-    let group = |id| (GroupId(id), GroupInfo { members: (1..=6).map(member).collect(), replaced: Epoch(0) });
+    let group = |id| (GroupId(id), GroupInfo { members: (1..=6).map(member).collect(), replaced: Epoch(0), layout: 0 });
     let (groups, seats): (BTreeMap<_, _>, Vec<_>) =
         ((1..=16).map(group).collect(), (1..=8).map(|disk| seat(disk, 100)).collect());
     assert_eq!([moves_left(&groups, &seats[..6]), moves_left(&groups, &seats), moves_left(&groups, &[])], [0, 24, 0]);

@@ -32,7 +32,9 @@ fn create(rig: &mut Rig, name: String) -> Option<String> {
 
 /// Master key 1 wraps the keys of the volumes.
 fn with_volumes(count: u64) -> (Rig, Vec<RegisterResponse>) {
-    let mut rig = Rig::new(Sabotage::None);
+    // The default log is too small for a full batch of keys.
+    let log = SteppedOptions { segment_bytes: 400 << 10, log_bytes_max: 4 << 20, ..SteppedOptions::default() };
+    let mut rig = Rig::with_log(Sabotage::None, log);
     let nodes = rig.populate();
     nodes.iter().for_each(|node| drop(rig.beat(current(node)).unwrap()));
     rig.volmgr.simulate_master_key();
@@ -91,7 +93,7 @@ fn a_rotation_keeps_all_volume_keys_through_a_crash_after_any_step() {
     let (before, mut seen) = (keys(&rig), Vec::new());
     assert_ne!(before[0], before[1]);
     provide(&mut rig, &[1, 2]);
-    for steps_count in 0..8 {
+    for steps_count in 0..12 {
         rig.volmgr.handle(rig.now, 0, rewrap(2));
         for _ in 0..steps_count {
             if rig.volmgr.is_syncing() { rig.volmgr.synced(rig.now) } else { rig.volmgr.turn(rig.now) }.unwrap();

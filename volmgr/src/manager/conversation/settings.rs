@@ -1,0 +1,99 @@
+//! Changes of storage settings, replicas and disk labels. They depend on reports that may be a heartbeat away, and may lose a race with
+//! another change, so they are planned again for a few seconds. All of them are idempotent.
+
+use holdfast_common::VolumeId;
+use holdfast_proto::cluster::cluster_command::Op;
+use holdfast_proto::control::{ChangeStorageRequest, LabelDisksRequest, SetReplicasRequest, ShowVolumeRequest};
+
+use super::{Conversation, Event, LOOK_MS, REPLANNING_MS_MAX, Stage, Step, done};
+use crate::manager::{Denial, DenialKind, HEARTBEAT_INTERVAL_MS, Manager, Now, VolmgrResponse};
+use crate::state::{ClusterState, RefusalKind};
+
+/// Longest wait for a table to take its new settings. The change is durable before, so the answer is a success either way.
+const FOLLOW_DEADLINE_MS: u64 = 10_000;
+/// Delay of a volume's first `Storage`: by then its table has reported every client that mounted before the request.
+const FIRST_STORAGE_DELAY_MS: u64 = 2 * HEARTBEAT_INTERVAL_MS as u64;
+
+pub(super) enum Setting {
+    Storage(ChangeStorageRequest),
+    Replicas(SetReplicasRequest),
+    Labels(LabelDisksRequest),
+}
+
+pub(super) enum Phase {
+    Planning { setting: Setting, begun_ms: u64 },
+    Following { volume: VolumeId, until_ms: u64 },
+}
+
+impl Conversation {
+    pub(super) fn begin_setting(
+        &mut self,
+        manager: &Manager,
+        state: &ClusterState,
+        now: Now,
+        setting: Setting,
+    ) -> Result<Step, Denial> {
+        let phase = Phase::Planning { setting, begun_ms: now.ms() };
+        self.go_on_with_setting(manager, state, now, phase, Event::Read)
+    }
+
+    pub(super) fn go_on_with_setting(
+        &mut self,
+        manager: &Manager,
+        state: &ClusterState,
+        now: Now,
+        phase: Phase,
+        event: Event,
+    ) -> Result<Step, Denial> {
+        let (setting, begun_ms) = match phase {
+            Phase::Planning { setting, begun_ms } => (setting, begun_ms),
+            Phase::Following { volume, until_ms } => return self.follow(manager, state, now, volume, until_ms),
+        };
+        let mut follow = |volume| self.follow(manager, state, now, volume, now.ms() + FOLLOW_DEADLINE_MS);
+        let planned = match (event, &setting) {
+            (Event::Proposed(_), Setting::Labels(_)) => {
+                return done(VolmgrResponse::ShowCluster(manager.show_cluster(now, state)));
+            }
+            (Event::Proposed(reply), _) => return follow(VolumeId(reply.volume)),
+            (Event::Denied(denial), _) => Err(denial),
+            (_, Setting::Labels(request)) => manager.plan_labels(now, state, request).map(Op::LabelDisks),
+            (_, Setting::Replicas(request)) => manager.plan_replicas(now, state, request).map(Op::MoveTable),
+            (_, Setting::Storage(request)) => match manager.plan_storage(now, state, request) {
+                Ok((volume, None)) => return follow(volume),
+                Ok((_, Some(entry))) => Ok(Op::ChangeStorage(entry)),
+                Err(denial) => Err(denial),
+            },
+        };
+        self.stage = Stage::Setting(Phase::Planning { setting, begun_ms });
+        match planned {
+            Err(denial)
+                if denial.kind == DenialKind::Refused(RefusalKind::Busy) && now.ms() < begun_ms + REPLANNING_MS_MAX =>
+            {
+                Ok(Step::Wait { until_ms: now.ms() + LOOK_MS })
+            }
+            Ok(Op::ChangeStorage(entry))
+                if entry.storage.as_ref().is_some_and(|it| it.version == 1)
+                    && now.ms() < begun_ms + FIRST_STORAGE_DELAY_MS =>
+            {
+                Ok(Step::Wait { until_ms: begun_ms + FIRST_STORAGE_DELAY_MS })
+            }
+            planned => planned.map(Step::Propose),
+        }
+    }
+
+    fn follow(
+        &mut self,
+        manager: &Manager,
+        state: &ClusterState,
+        now: Now,
+        volume: VolumeId,
+        until_ms: u64,
+    ) -> Result<Step, Denial> {
+        if now.ms() < until_ms && manager.lags_storage(now, state, volume) {
+            self.stage = Stage::Setting(Phase::Following { volume, until_ms });
+            return Ok(Step::Wait { until_ms: now.ms() + LOOK_MS });
+        }
+        let request = ShowVolumeRequest { volume: volume.0, ..ShowVolumeRequest::default() };
+        done(VolmgrResponse::Volume(manager.volume(now, state, request)?))
+    }
+}

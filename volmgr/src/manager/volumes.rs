@@ -1,0 +1,128 @@
+//! Requests that create, show, change and delete volumes.
+
+use holdfast_common::VolumeId;
+use holdfast_erasure::CodeMode;
+use holdfast_proto::cluster::{CreateVolume, DeleteVolume, SetVolume};
+use holdfast_proto::control::{
+    CreateVolumeRequest, DeleteVolumeRequest, ListVolumesResponse, SetVolumeRequest, ShowVolumeRequest, Volume,
+    VolumeState,
+};
+
+use super::moving::checked_replicas_count;
+use super::{Denial, Manager, Now, Sabotage, View, storage};
+use crate::placement::{TABLE_REPLICAS, place_table};
+use crate::state::{ClusterState, Refusal, VolumeInfo, check_volume_name, domain_number};
+
+impl Manager {
+    /// Checks what needs no entry, and chooses the table's metanodes with what heartbeats know.
+    pub(super) fn plan_volume(
+        &self,
+        now: Now,
+        state: &ClusterState,
+        request: &CreateVolumeRequest,
+        random: u64,
+    ) -> Result<CreateVolume, Denial> {
+        check_volume_name(&request.name)?;
+        if request.async_dirs {
+            self.admit_async_dirs(state)?;
+        }
+        let code = CodeMode::new(request.data_shards, request.parity_shards).map_err(Refusal::from)?;
+        let view = View::new(self, state, now.ms());
+        let failed = view.failed_disks();
+        let options = request.options.clone().unwrap_or_default();
+        let storage = storage::of_new_volume(code, &options)?;
+        view.check_placeable(&storage.layouts[0])?;
+        let failure_domain = view.failure_domain(request.failure_domain(), &storage.layouts[0])?;
+        if storage.version > 0 {
+            self.admit_storage_level(state)?;
+        }
+        Ok(CreateVolume {
+            request: random,
+            name: request.name.clone(),
+            data_shards: request.data_shards,
+            parity_shards: request.parity_shards,
+            quota_bytes: request.quota_bytes,
+            async_dirs: request.async_dirs,
+            replicas: founders(&view, options.replicas_count)?,
+            failed_disks: failed.into_iter().map(|disk| disk.0).collect(),
+            failure_domain: domain_number(failure_domain),
+            storage: Some(storage).filter(|storage| storage.version > 0),
+            key: None,
+        })
+    }
+
+    /// The volume that was made, once its table's leader has reported that it is ready.
+    pub(super) fn created(
+        &self,
+        now: Now,
+        state: &ClusterState,
+        id: VolumeId,
+        name: &str,
+    ) -> Result<Option<Volume>, Denial> {
+        let found = state.volumes().get(&id).filter(|info| info.state != VolumeState::Deleting);
+        let info = found.ok_or_else(|| Denial::deleted(name))?;
+        let done = info.state == VolumeState::Active || self.sabotage == Sabotage::AnswerBeforeTable;
+        Ok(done.then(|| View::new(self, state, now.ms()).volume(id, info)))
+    }
+
+    /// `random` tells a repetition, whose first part has deleted it, from another request for what is deleted.
+    pub(super) fn plan_deletion(
+        state: &ClusterState,
+        request: DeleteVolumeRequest,
+        random: u64,
+    ) -> Result<DeleteVolume, Denial> {
+        let name = request.name;
+        let is_it = |info: &VolumeInfo| {
+            info.name == name && (info.state != VolumeState::Deleting || (random != 0 && info.request == random))
+        };
+        let found = state.volumes().iter().find(|(id, info)| is_it(info) && [0, id.0].contains(&request.volume));
+        let (volume, info) = found.ok_or(Refusal::NoSuchVolume(name))?;
+        Ok(DeleteVolume { volume: volume.0, incarnation: info.incarnation.0, request: random })
+    }
+
+    pub(super) fn volume(&self, now: Now, state: &ClusterState, request: ShowVolumeRequest) -> Result<Volume, Denial> {
+        let ShowVolumeRequest { name, volume } = request;
+        let by_id = state.volumes().get_key_value(&VolumeId(volume)).map(|(id, info)| (*id, info));
+        let found = by_id.filter(|(_, info)| info.state != VolumeState::Deleting).or_else(|| state.volume_named(&name));
+        let (id, info) = found.ok_or(Refusal::NoSuchVolume(name))?;
+        Ok(View::new(self, state, now.ms()).volume(id, info))
+    }
+
+    pub(super) fn plan_settings(
+        &self,
+        now: Now,
+        state: &ClusterState,
+        request: SetVolumeRequest,
+    ) -> Result<SetVolume, Denial> {
+        let asked = request.failure_domain.map(|_| request.failure_domain());
+        let SetVolumeRequest { name, new_name, quota_bytes, async_dirs, .. } = request;
+        if async_dirs == Some(true) {
+            self.admit_async_dirs(state)?;
+        }
+        new_name.as_deref().map(check_volume_name).transpose()?;
+        let (volume, info) = state.volume_named(&name).ok_or(Refusal::NoSuchVolume(name))?;
+        let domain =
+            |asked| View::new(self, state, now.ms()).failure_domain(asked, info.layout(info.standard_layout()));
+        let failure_domain = asked.map(domain).transpose()?.map(domain_number);
+        let (volume, incarnation) = (volume.0, info.incarnation.0);
+        Ok(SetVolume { volume, incarnation, name: new_name, quota_bytes, failure_domain, async_dirs })
+    }
+
+    pub(super) fn volumes(&self, now: Now, state: &ClusterState) -> ListVolumesResponse {
+        ListVolumesResponse { volumes: View::new(self, state, now.ms()).volumes() }
+    }
+}
+
+/// The metanodes of a new table. `asked` is 0 for the default number.
+fn founders(view: &View<'_>, asked: u32) -> Result<Vec<u64>, Denial> {
+    let candidates = view.table_candidates();
+    if candidates.is_empty() {
+        return Err(Refusal::NoMetanodes.into());
+    }
+    let wanted = if asked == 0 { TABLE_REPLICAS } else { checked_replicas_count(asked, &candidates)? };
+    let replicas = place_table(&candidates, view.places(), wanted);
+    if replicas.is_empty() {
+        return Err(Denial::busy("too few metanodes are online for a quorum of the metadata table's replicas"));
+    }
+    Ok(replicas.into_iter().map(|node| node.0).collect())
+}

@@ -1,0 +1,140 @@
+//! Slots keep their label and their zone.
+
+use holdfast_proto::control::{GroupMember, RemoveNodeRequest, ReplaceMemberRequest, SetHealingRequest};
+
+use super::*;
+
+impl Site {
+    fn zoned(zones: &str, data_shards: u32, parity_shards: u32, zones_count: u32) -> Self {
+        let mut site = Self::new(zones);
+        site.create(data_shards, parity_shards, VolumeOptions { zones_count, ..Default::default() }).unwrap();
+        site
+    }
+
+    fn members(&self, group: u64) -> Vec<GroupMember> {
+        let members = &self.state().volumes()[&VolumeId(VOLUME)].groups[&holdfast_common::GroupId(group)].members;
+        members.iter().map(|it| GroupMember { disk: it.disk.0, node: it.node.0 }).collect()
+    }
+
+    /// The zone of each slot.
+    fn zones_of(&self, group: u64) -> String {
+        self.members(group).iter().map(|it| self.state().nodes()[&NodeId(it.node)].labels.zone.as_str()).collect()
+    }
+
+    fn member_disks(&self) -> Vec<u64> {
+        self.state().member_disks().iter().map(|disk| disk.0).collect()
+    }
+
+    fn silence(&mut self, disks: &[u64]) {
+        self.beats.retain(|beat| !beat.disks.iter().any(|disk| disks.contains(&disk.disk)));
+        self.pass(4000);
+    }
+
+    /// Asks for a disk, and reports that it has the slot.
+    fn replace(&mut self, group: u64, slot: u32) -> Result<(), Denial> {
+        let mut present = self.members(group);
+        let avoid = vec![present.remove(slot as usize).disk];
+        let request =
+            ReplaceMemberRequest { volume: VOLUME, incarnation: 1, group, slot, present, avoid, ..Default::default() };
+        let VolmgrResponse::ReplaceMember(chosen) = self.call(VolmgrRequest::ReplaceMember(request.clone()))? else {
+            panic!("no member")
+        };
+        self.call(VolmgrRequest::ReplaceMember(ReplaceMemberRequest { taken: chosen.member, ..request })).map(drop)
+    }
+
+    /// Carries out moves until there are none.
+    fn balance(&mut self) {
+        for _ in 0..50 {
+            self.pass(2500);
+            if self.assignment.moves.is_empty() {
+                return;
+            }
+            self.assignment.moves.clone().into_iter().for_each(|step| self.replace(step.group, step.slot).unwrap());
+        }
+        panic!("the moves do not end");
+    }
+}
+
+#[test]
+fn slots_stay_on_disks_with_their_label_and_follow_it_to_others() {
+    let mut site = Site::new("aaaaaa");
+    site.label("ssd", &[1, 2, 3]).unwrap();
+    assert_eq!(
+        site.create(2, 1, VolumeOptions { label: "ssd".into(), ..Default::default() }).unwrap().available_bytes,
+        120 * GIB
+    );
+    site.allocate(0, 1, 8).unwrap();
+    site.balance();
+    assert_eq!(site.member_disks(), [1, 2, 3]);
+    assert_refused(site.replace(1, 0), "one more disk on another host is needed, labelled 'ssd'");
+    assert_refused(site.drain(1), "needs 3 disks labelled 'ssd', but only 2");
+    assert_refused(
+        site.label("hdd", &[1]),
+        "class 'standard' of volume 'demo' needs 3 disks labelled 'ssd', but 2 would remain",
+    );
+    site.label("ssd", &[5, 6]).unwrap();
+    site.label("", &[1]).unwrap();
+    assert_eq!(site.show().layouts[0].misplaced_slots, 8);
+    site.balance();
+    assert_eq!(
+        Vec::from_iter(site.state().groups_per_disk().into_iter().map(|(disk, count)| (disk.0, count))),
+        [2, 3, 5, 6].map(|disk| (disk, 6))
+    );
+}
+
+#[test]
+fn slots_alternate_between_zones_and_are_replaced_and_balanced_within_their_own() {
+    let mut site = Site::zoned("aaabbcccx", 4, 2, 3);
+    site.allocate(0, 1, 12).unwrap();
+    assert_refused(site.replace(1, 1), "is needed, in zone b");
+    assert_refused(site.drain(4), "2 disks in each of 3 zones");
+    site.replace(1, 0).unwrap();
+    site.put_in_zone(9, 'b');
+    site.put_in_zone(1, 'c');
+    site.balance();
+    assert!((1..=12).all(|group| site.zones_of(group) == "abcabc"));
+    assert_eq!((site.member_disks().len(), site.show().layouts[0].misplaced_slots), (9, 0));
+}
+
+#[test]
+fn groups_use_all_of_more_zones_than_they_need_and_avoid_one_that_is_away() {
+    let mut site = Site::zoned("aabbccdd", 4, 2, 3);
+    site.allocate(0, 1, 8).unwrap();
+    assert_eq!(Vec::from_iter(site.state().groups_per_disk().into_values()), [6; 8]);
+    site.silence(&[1, 2]);
+    site.allocate(0, 9, 4).unwrap();
+    assert!((9..=12).all(|group| site.zones_of(group) == "bcdbcd"));
+}
+
+#[test]
+fn slots_wait_for_a_zone_that_is_away_and_go_to_another_when_it_is_removed() {
+    let mut site = Site::zoned("aaabbbbxyz", 2, 4, 2);
+    site.allocate(0, 1, 1).unwrap();
+    site.silence(&[1, 2, 3]);
+    site.allocate(0, 2, 1).unwrap();
+    let volume = site.show();
+    assert_eq!((site.zones_of(2).as_str(), volume.unwritable, volume.available_bytes > 0), ("ababab", false, true));
+    (8..=10).for_each(|disk| site.put_in_zone(disk, 'c'));
+    assert_refused(site.replace(1, 0), "is needed, in zone a");
+
+    site.put_in_zone(8, 'x');
+    for disk in 1..=3 {
+        site.call(VolmgrRequest::RemoveNode(RemoveNodeRequest { node: node_of(disk), disk: 0 })).unwrap();
+    }
+    assert_refused(site.replace(1, 0), "in a further zone, which needs 3");
+    assert_refused(site.allocate(0, 3, 1), "3 disks in each of 2 zones");
+    assert_eq!(site.allocate(0, 2, 5).unwrap().len(), 1, "a lost answer is repeated all the same");
+    site.put_in_zone(8, 'c');
+    [0, 2, 4].into_iter().for_each(|slot| site.replace(1, slot).unwrap());
+    assert_eq!(site.zones_of(1), "cbcbcb");
+}
+
+#[test]
+fn a_zone_of_one_node_gets_slots_of_new_groups_after_its_grace_period() {
+    let mut site = Site::zoned("abc", 2, 1, 3);
+    site.allocate(0, 1, 1).unwrap();
+    site.call(VolmgrRequest::SetHealing(SetHealingRequest { grace_ms: Some(0), ..Default::default() })).unwrap();
+    site.silence(&[3]);
+    site.allocate(0, 2, 1).unwrap();
+    assert_eq!(site.zones_of(2), "abc");
+}

@@ -1,13 +1,19 @@
 //! The command line: its commands and their help. The man pages, the shell completions and docs/commands.md are generated
 //! from these definitions.
 
+mod class;
 mod clone;
 mod cluster;
+mod dedupe;
 mod host;
+mod key;
+mod layout;
 mod mount;
 mod nbd;
 mod overview;
+mod path_storage;
 mod place;
+mod plan;
 mod quota;
 mod replication;
 mod s3;
@@ -17,17 +23,24 @@ mod system;
 mod trash;
 mod volmgr;
 mod volume;
+mod warmup;
 mod watch;
 
+pub(crate) use class::{ClassArgs, ClassCommand};
 pub(crate) use clone::CloneArgs;
 pub(crate) use cluster::{
     AdminArgs, ClusterArgs, ClusterCommand, DiskArgs, DiskCommand, FsckArgs, GroupArgs, GroupCommand, InfoArgs,
     NewDisk, NodeArgs, NodeCommand, ScrubArgs, ScrubCommand, ScrubWait, StatusArgs, TaskArgs, TaskCommand,
 };
+pub(crate) use dedupe::{DedupeArgs, DedupeCommand};
 pub(crate) use host::{ConfigFile, FormatFile, HostArgs, HostCommand, HostFormatArgs, HostServeArgs};
+pub(crate) use key::{MasterKeyArgs, MasterKeyCommand};
+pub(crate) use layout::{DiskLabelArgs, FailureDomain, LayoutArgs, domain_of};
 pub(crate) use mount::MountArgs;
 pub(crate) use nbd::{ImageArgs, ImageCommand, NbdCommand};
+pub(crate) use path_storage::{PathStorageArgs, PathStorageCommand};
 pub(crate) use place::PlaceArg;
+pub(crate) use plan::PlanArgs;
 pub(crate) use quota::{AccountArgs, QuotaArgs, QuotaCommand};
 pub(crate) use replication::{NewReplication, ReplicationArgs, ReplicationCommand};
 pub(crate) use s3::{BlobArgs, BlobCommand, KeyCommand, S3Args, S3Command};
@@ -42,7 +55,8 @@ pub(crate) use system::{
 };
 pub(crate) use trash::{RestoreArgs, TrashArgs, TrashCommand};
 pub(crate) use volmgr::{VolmgrChange, VolmgrCommand};
-pub(crate) use volume::{FailureDomain, PolicyArgs, VolumeArgs, VolumeCommand};
+pub(crate) use volume::{CreateVolumeArgs, PolicyArgs, SetVolumeArgs, VolumeArgs, VolumeCommand};
+pub(crate) use warmup::WarmupArgs;
 pub(crate) use watch::{Cursor, WatchArgs};
 
 use std::net::SocketAddr;
@@ -68,6 +82,7 @@ Environment:
   HOLDFAST_VOLMGR      Volume managers, as HOST[:PORT][,HOST...]; any subset is enough
                        [default: from /etc/holdfast/holdfast.toml, or 127.0.0.1:7400]
   HOLDFAST_CREDENTIAL  Credential file for a secure cluster
+  HOLDFAST_ZONE        Availability zone that mounts and gateways prefer to read from
   HOLDFAST_LOG         Log level: error, warn, info, debug, trace, off or MODULE=LEVEL
                        [default: warnings and cluster events]
   HOLDFAST_LOG_DIR     Write daily log files to this directory instead of standard error
@@ -111,6 +126,8 @@ pub(crate) enum Command {
     Umount(UmountArgs),
     /// Flush a mount's pending writes
     Sync(SyncArgs),
+    /// Load files into a mount's disk cache
+    Warmup(WarmupArgs),
     /// List file locks
     Lock(LockArgs),
     /// Show a mount's throughput and latency every second
@@ -120,20 +137,28 @@ pub(crate) enum Command {
     /// Collect diagnostics
     #[command(subcommand)]
     Debug(DebugCommand),
+    /// Estimate the capacity, fault tolerance and durability of a layout
+    Plan(PlanArgs),
     /// Install the binary, mount helpers, man pages and shell completions
     Install(InstallArgs),
     /// Manage volumes; back up and restore their metadata
     Volume(VolumeArgs),
+    /// Manage a volume's storage classes and tiering
+    Class(ClassArgs),
     /// Manage snapshots of volumes and directories
     Snapshot(SnapshotArgs),
     /// Make a writable copy of a file or directory that shares its data
     Clone(CloneArgs),
     /// Replicate volumes to another cluster; promote replicas
     Replication(ReplicationArgs),
+    /// Store identical data of a volume only once
+    Dedupe(DedupeArgs),
     /// List, restore or purge deleted files
     Trash(TrashArgs),
     /// Limit the space and inodes of directories, users and groups
     Quota(QuotaArgs),
+    /// Set the storage class and compression of files and directories
+    Storage(PathStorageArgs),
     /// Print the changes that all mounts and gateways make
     Watch(WatchArgs),
     /// Serve volumes as S3 buckets; manage access keys
@@ -149,6 +174,8 @@ pub(crate) enum Command {
     Security(SecurityArgs),
     /// Create, renew, list or revoke credentials
     Credential(CredentialArgs),
+    /// Generate, check or rotate the master key of encrypted volumes
+    Key(MasterKeyArgs),
     /// Show administrative changes and denied requests
     Audit(AuditArgs),
     /// Show cluster health
@@ -170,7 +197,7 @@ pub(crate) enum Command {
     Host(HostArgs),
     /// List or evict clients
     Client(ClientArgs),
-    /// List, add, replace, drain or remove disks
+    /// List, label, add, replace, drain or remove disks
     Disk(DiskArgs),
     /// Monitor, throttle or cancel background tasks
     Task(TaskArgs),
@@ -237,6 +264,11 @@ pub(crate) struct UpArgs {
     /// Require credentials and encrypt all traffic; a new cluster keeps this setting
     #[arg(long)]
     pub(crate) secure: bool,
+    /// Encrypt a new volume's data at rest; implies --secure, and needs a master key at every start
+    #[arg(long, requires = "master_key")]
+    pub(crate) encrypt: bool,
+    #[command(flatten)]
+    pub(crate) master_key: key::KeySourceArgs,
     /// Run an S3 gateway at this address, and print a key for it
     #[arg(long, value_name = "ADDRESS", value_parser = crate::config::parse_listen)]
     pub(crate) s3: Option<SocketAddr>,

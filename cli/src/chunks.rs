@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_admin::volume::missing_shards;
+use holdfast_admin::volume::{missing_shards, parity_shards, spare_shards};
 use holdfast_proto::control::{ChunkCount, Volume};
 use serde_json::{Value, json};
 
@@ -12,7 +12,8 @@ use crate::output::table;
 /// A row for each volume and width of stripes, the widest first; `None` if no volume has data.
 pub(crate) fn matrix_of(volumes: &[Volume]) -> Option<String> {
     let volumes = || volumes.iter().filter(|volume| !volume.chunks.is_empty());
-    let parity_max = volumes().map(|volume| volume.parity_shards).max()?;
+    let parity_max =
+        volumes().flat_map(|volume| volume.chunks.iter().map(move |count| parity_shards(volume, count))).max()?;
     let mut head = ["VOLUME", "SHARDS PER CHUNK", "HEALTHY CHUNKS"].map(str::to_owned).to_vec();
     head.extend((1..=parity_max).map(|missing| format!("{missing} MISSING")));
     head.push("UNREADABLE".to_owned());
@@ -23,7 +24,7 @@ pub(crate) fn matrix_of(volumes: &[Volume]) -> Option<String> {
 fn rows_of(volume: &Volume, parity_max: u32) -> Vec<Vec<String>> {
     let mut widths: BTreeMap<u32, BTreeMap<u32, u64>> = BTreeMap::new();
     for count in &volume.chunks {
-        let column = if missing_shards(count) > volume.parity_shards { parity_max + 1 } else { missing_shards(count) };
+        let column = if spare_shards(volume, count).is_none() { parity_max + 1 } else { missing_shards(count) };
         *widths.entry(count.wanted_shards).or_default().entry(column).or_default() += count.chunks_count;
     }
     let row = |(wanted, columns): (u32, BTreeMap<u32, u64>)| {

@@ -1,16 +1,16 @@
 //! `holdfast disk ...`: lists, adds, drains, replaces and removes the disks of datanodes.
 
 use anyhow::{Context as _, Result, ensure};
-use holdfast_admin::cluster::{disks_of, name_of};
+use holdfast_admin::cluster::{disks_of, label_of, name_of};
 use holdfast_admin::text::show_size;
 use holdfast_admin::{Admin, Error};
 use holdfast_datanode::NODE_KIND;
 use holdfast_node::NodeSuperblock;
-use holdfast_proto::control::{Disk, DrainRequest, Node, RemoveNodeRequest, TaskState};
+use holdfast_proto::control::{Disk, DrainRequest, LabelDisksRequest, Node, RemoveNodeRequest, TaskState};
 use serde_json::{Value, json};
 
 use crate::admin::print;
-use crate::args::{DiskArgs, DiskCommand, NewDisk};
+use crate::args::{DiskArgs, DiskCommand, DiskLabelArgs, NewDisk};
 use crate::nodes::removal_of;
 use crate::status::{disk_json, disk_state, disks_text};
 use crate::tasks;
@@ -27,6 +27,7 @@ pub(crate) async fn run(args: DiskArgs) -> Result<()> {
             let (node, disk) = find(&admin.await?, disk).await?;
             print(json, disk_json((&node, &disk)), text_of(&node, &disk))
         }
+        DiskCommand::Label(asked) => label(&admin.await?, asked, json).await,
         DiskCommand::Add(new) => {
             holdfast_datanode::add_disk(&new.dir, &new.disk).await?;
             let node = NodeSuperblock::read(&new.dir, NODE_KIND)?.node.0;
@@ -47,6 +48,16 @@ pub(crate) async fn run(args: DiskArgs) -> Result<()> {
     }
 }
 
+/// Labels disks, and lists them.
+async fn label(admin: &Admin, DiskLabelArgs { label, disks, nodes }: DiskLabelArgs, json: bool) -> Result<()> {
+    let mut shown =
+        admin.label_disks(LabelDisksRequest { disks: disks.clone(), nodes: nodes.clone(), label }).await?.nodes;
+    for node in shown.iter_mut().filter(|node| !nodes.contains(&node.node)) {
+        node.disks.retain(|disk| disks.contains(&disk.disk));
+    }
+    print(json, disks_of(&shown).map(disk_json).collect::<Value>(), disks_text(&shown))
+}
+
 async fn find(admin: &Admin, id: u64) -> Result<(Node, Disk)> {
     let nodes = admin.cluster().await?.nodes;
     let found = disks_of(&nodes).find(|(_, disk)| disk.disk == id).map(|(node, disk)| (node.clone(), *disk));
@@ -58,12 +69,13 @@ fn text_of(node: &Node, disk: &Disk) -> String {
     let usage = if node.member_disks.contains(id) { "holds data" } else { "no data depends on it" };
     let [used, free, total, scrubbed] =
         [disk.used_bytes, disk.available_bytes, disk.total_bytes, disk.scrubbed_bytes].map(show_size);
+    let label = label_of(node, *id).map(|label| format!(", label {label}")).unwrap_or_default();
     let latency = match disk.latency_us {
         0 => "no recent I/O".to_owned(),
         us => format!("{:.1} ms", f64::from(us) / 1000.0),
     };
     format!(
-        "disk {id} of {}: {}, {usage}\n\
+        "disk {id} of {}: {}, {usage}{label}\n\
          space: {used} used, {free} free of {total}\n\
          shards: {shards_count}, {damaged_shards} damaged\n\
          scrub: {scrub_passes} full passes, {scrubbed} of the current one\n\
@@ -97,10 +109,12 @@ async fn replace(admin: &Admin, disk: u64, new: &NewDisk, json: bool) -> Result<
     );
     ensure!(owner.alive, "datanode {node} is offline; start it first, so that the data on disk {disk} can be used");
     holdfast_datanode::add_disk(&new.dir, &new.disk).await?;
+    let labelling = label_of(&owner, disk).map(|label| format!(", and label it: holdfast disk label {label} DISK"));
+    let formatted = |how| formatted(node, new, how) + labelling.as_deref().unwrap_or_default();
     if !old.healthy {
         let (held_data, removed) = remove(admin, disk).await?;
         let value = json!({ "node": node, "path": new.disk, "disk": disk, "held_data": held_data });
-        return print(json, value, format!("{removed}\n{}", formatted(node, new, "instead of the old disk")));
+        return print(json, value, format!("{removed}\n{}", formatted("instead of the old disk")));
     }
     let task = match admin.drain(DrainRequest { disk, ..Default::default() }).await {
         // There may be no space for the old disk's data until the new one is in service.
@@ -116,7 +130,7 @@ async fn replace(admin: &Admin, disk: u64, new: &NewDisk, json: bool) -> Result<
     };
     let (task, held_back) = (task.as_ref().ok().map(tasks::json_of), task.as_ref().err());
     let value = json!({ "node": node, "path": new.disk, "disk": disk, "task": task, "held_back": held_back });
-    print(json, value, format!("{}\n{next}", formatted(node, new, "in addition to the old disk")))
+    print(json, value, format!("{}\n{next}", formatted("in addition to the old disk")))
 }
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ fn state_name(group: &BlockGroup) -> &'static str {
     match GroupState::try_from(group.state) {
         Ok(GroupState::GroupOpen) => "open",
         Ok(GroupState::GroupFull) => "full",
+        Ok(GroupState::GroupRetired) => "retired",
         Err(_) => "unknown",
     }
 }
@@ -73,6 +74,7 @@ fn json_of(group: &BlockGroup) -> Value {
         "id": group.group,
         "state": state_name(group),
         "epoch": group.epoch,
+        "layout": group.layout,
         "used_bytes": group.used_bytes,
         "capacity_bytes": group.capacity_bytes,
         "slots": group.slots.iter().map(slot).collect::<Vec<_>>(),
@@ -90,7 +92,14 @@ mod tests {
             GroupSlot { former_disk: 5, former_node: 15, next_disk: 6, next_node: 16, ..GroupSlot::default() },
             GroupSlot { former_disk: 7, former_node: 17, ..GroupSlot::default() },
         ];
-        let group = BlockGroup { group: 2, epoch: 3, slots, used_bytes: 5 << 20, capacity_bytes: 32 << 30, state: 0 };
+        let group = BlockGroup {
+            group: 2,
+            epoch: 3,
+            slots,
+            used_bytes: 5 << 20,
+            capacity_bytes: 32 << 30,
+            ..BlockGroup::default()
+        };
         assert_eq!(
             list_of([&group].into_iter()),
             "BLOCK GROUP  STATE  DATA     DISKS\n2            open   5.0 MiB  4 ->6 -\n"

@@ -1,20 +1,25 @@
 //! `holdfast volume ...`: asks a volume manager, and prints its answer.
 
 mod policy;
+mod storage;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use holdfast_admin::restore::{Export, Import, salvage};
+use holdfast_admin::survival::Survival;
 use holdfast_admin::text::counted;
 use holdfast_admin::volume::{domain_name, is_served, state_name};
 use holdfast_admin::{Admin, Table};
+use holdfast_proto::classes::STANDARD;
 use holdfast_proto::control::{
-    CreateVolumeRequest, DeleteVolumeRequest, FailureDomain as Domain, SetVolumeRequest, Volume,
+    ChangeStorageRequest, CreateVolumeRequest, DeleteVolumeRequest, FailureDomain as Domain, SetReplicasRequest,
+    SetVolumeRequest, Volume, VolumeOptions,
 };
 use holdfast_proto::volume::Summary;
 use serde_json::{Value, json};
 
 use crate::admin::observer;
-use crate::args::{FailureDomain, VolumeArgs, VolumeCommand, volmgr_address};
+use crate::args::{CreateVolumeArgs, SetVolumeArgs, VolumeArgs, VolumeCommand, domain_of, volmgr_address};
+use crate::class;
 use crate::confirm;
 use crate::output::{listing, show_size, table};
 use crate::restore;
@@ -24,30 +29,15 @@ pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
     let volmgr = volmgr_address(args.volmgr);
     let admin = crate::admin::connect(&volmgr).await?;
     match args.command {
-        VolumeCommand::Create { name, code, quota, failure_domain, asyncdirs } => {
-            let request = CreateVolumeRequest {
-                name,
-                data_shards: code.k().into(),
-                parity_shards: code.m().into(),
-                quota_bytes: quota.unwrap_or(0),
-                async_dirs: asyncdirs,
-                failure_domain: failure_domain.map_or(Domain::Widest, domain_of).into(),
-            };
+        VolumeCommand::Create(asked) => {
+            let (asyncdirs, request) = (asked.asyncdirs, creation(asked));
             let volume = admin.create_volume(request).await?;
             check_async_dirs(&volume, asyncdirs)?;
-            print_volume(&volume, Some(Summary::default()), args.json)
+            print_volume(&volume, Some(Summary::default()), survival(&admin, &volume).await, args.json)
         }
         VolumeCommand::List => print_list(&admin.volumes().await?, args.json),
         VolumeCommand::Show { name } => show(&admin, &admin.volume(&name).await?, args.json).await,
-        VolumeCommand::Set { name, rename, quota, failure_domain, asyncdirs, policy } => {
-            policy::set(&volmgr, &name, &policy).await?;
-            let failure_domain = failure_domain.map(|domain| domain_of(domain).into());
-            let request =
-                SetVolumeRequest { name, new_name: rename, quota_bytes: quota, failure_domain, async_dirs: asyncdirs };
-            let volume = admin.set_volume(request).await?;
-            check_async_dirs(&volume, asyncdirs == Some(true))?;
-            show(&admin, &volume, args.json).await
-        }
+        VolumeCommand::Set(asked) => show(&admin, &set(&admin, &volmgr, asked).await?, args.json).await,
         VolumeCommand::ExportMetadata { name, file, hold } => {
             restore::export(&admin, &admin.volume(&name).await?, &file, hold, args.json).await
         }
@@ -98,7 +88,53 @@ pub(crate) async fn run(args: VolumeArgs) -> Result<()> {
 }
 
 async fn show(admin: &Admin, volume: &Volume, json: bool) -> Result<()> {
-    print_volume(volume, Table::try_summary(admin, volume).await, json)
+    print_volume(volume, Table::try_summary(admin, volume).await, survival(admin, volume).await, json)
+}
+
+async fn survival(admin: &Admin, volume: &Volume) -> Option<Survival> {
+    Survival::of(volume, &admin.cluster().await.ok()?.nodes)
+}
+
+fn creation(asked: CreateVolumeArgs) -> CreateVolumeRequest {
+    let options = VolumeOptions {
+        label: asked.layout.label.unwrap_or_default(),
+        zones_count: asked.layout.zones.unwrap_or(0),
+        compression: asked.compression.unwrap_or_default().into(),
+        encrypt: asked.encrypt,
+        replicas_count: asked.replicas.unwrap_or(0),
+    };
+    CreateVolumeRequest {
+        name: asked.name,
+        data_shards: asked.code.k().into(),
+        parity_shards: asked.code.m().into(),
+        quota_bytes: asked.quota.unwrap_or(0),
+        async_dirs: asked.asyncdirs,
+        failure_domain: asked.failure_domain.map_or(Domain::Widest, domain_of).into(),
+        options: Some(options),
+    }
+}
+
+/// Applies the settings in several requests. The name changes last, so that a command that failed can be repeated.
+async fn set(admin: &Admin, volmgr: &str, asked: SetVolumeArgs) -> Result<Volume> {
+    let SetVolumeArgs { name, rename, quota, failure_domain, asyncdirs, code, layout, compression, replicas, policy } =
+        asked;
+    policy::set(volmgr, &name, &policy).await?;
+    if let Some(replicas_count) = replicas {
+        admin.set_replicas(SetReplicasRequest { name: name.clone(), replicas_count }).await?;
+    }
+    if code.is_some() || layout.label.is_some() || layout.zones.is_some() || compression.is_some() {
+        let set_class = Some(class::change_of(STANDARD.to_owned(), code, layout, failure_domain));
+        let compression = compression.map(Into::into);
+        admin
+            .change_storage(ChangeStorageRequest { name: name.clone(), compression, set_class, remove_class: None })
+            .await?;
+    }
+    let failure_domain = failure_domain.map(|domain| domain_of(domain).into());
+    let request =
+        SetVolumeRequest { name, new_name: rename, quota_bytes: quota, failure_domain, async_dirs: asyncdirs };
+    let volume = admin.set_volume(request).await?;
+    check_async_dirs(&volume, asyncdirs == Some(true))?;
+    Ok(volume)
 }
 
 async fn deletion_question(admin: &Admin, name: &str) -> Result<String> {
@@ -133,15 +169,6 @@ async fn check_unused(admin: &Admin, name: &str) -> Result<()> {
     bail!("volume '{name}' is mounted: {}; unmount it first, or use --force", mounts.join(", "))
 }
 
-fn domain_of(asked: FailureDomain) -> Domain {
-    match asked {
-        FailureDomain::Disk => Domain::Disk,
-        FailureDomain::Host => Domain::Host,
-        FailureDomain::Rack => Domain::Rack,
-        FailureDomain::Zone => Domain::Zone,
-    }
-}
-
 fn print_json(value: &Value) -> Result<()> {
     println!("{}", serde_json::to_string(value).context("JSON")?);
     Ok(())
@@ -150,7 +177,7 @@ fn print_json(value: &Value) -> Result<()> {
 pub(crate) fn json_of(volume: &Volume) -> Value {
     let metanode =
         |m: &holdfast_proto::control::Endpoint| json!({ "node": m.node, "address": m.address, "alive": m.alive });
-    json!({
+    let object = json!({
         "id": volume.volume,
         "incarnation": volume.incarnation,
         "name": volume.name,
@@ -181,7 +208,8 @@ pub(crate) fn json_of(volume: &Volume) -> Value {
         "held_back": Some(&volume.held_back).filter(|reason| !reason.is_empty()),
         "asleep": volume.asleep,
         "feature_level": volume.feature_level,
-    })
+    });
+    storage::with_fields(volume, object)
 }
 
 fn quota_of(volume: &Volume) -> String {
@@ -219,10 +247,11 @@ fn print_list(volumes: &[Volume], json: bool) -> Result<()> {
     Ok(())
 }
 
-fn print_volume(volume: &Volume, summary: Option<Summary>, json: bool) -> Result<()> {
+fn print_volume(volume: &Volume, summary: Option<Summary>, survival: Option<Survival>, json: bool) -> Result<()> {
     let facts = policy::facts(summary);
     if json {
         let mut value = json_of(volume);
+        value["survives"] = survival.map(crate::survival::json_of).into();
         facts.into_iter().for_each(|fact| value[fact.key] = fact.value);
         return print_json(&value);
     }
@@ -237,6 +266,7 @@ fn print_volume(volume: &Volume, summary: Option<Summary>, json: bool) -> Result
         line("state", state_name(volume).to_owned()),
         line("code", format!("{}+{}", volume.data_shards, volume.parity_shards)),
         line("failure domain", domain_name(volume).unwrap_or_else(|| "host".to_owned())),
+        line("survives", survival.map_or_else(|| "unknown".to_owned(), |survival| survival.to_string())),
         line("asyncdirs", if volume.async_dirs { "on" } else { "off" }.to_owned()),
     ];
     let usage = [
@@ -249,6 +279,14 @@ fn print_volume(volume: &Volume, summary: Option<Summary>, json: bool) -> Result
         line("metanodes", metanodes.collect::<Vec<_>>().join(", ")),
         line("cluster", volume.cluster.clone()),
     ];
-    print!("{}", table(&[&settings[..], &facts.map(|fact| line(fact.label, fact.text)), &usage].concat()));
+    print!(
+        "{}",
+        table(
+            &[&settings[..], &facts.map(|fact| line(fact.label, fact.text)), &storage::lines(volume), &usage].concat()
+        )
+    );
+    if volume.storage.is_some() {
+        print!("\n{}", class::text_of(volume));
+    }
     Ok(())
 }

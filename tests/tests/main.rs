@@ -37,11 +37,13 @@ mod sharing;
 mod site;
 mod soak;
 mod space;
+mod storage;
 mod torture;
 mod trees;
 mod two_mounts;
 mod upgrade;
 mod volumes;
+mod zones;
 
 use holdfast_tests::room::{self, Suite};
 use std::process::ExitCode;
@@ -82,17 +84,19 @@ const SUITES: &[Suite] = &[
     ("sharing", sharing::claims),
     ("soak", soak::claims),
     ("space", space::claims),
+    ("storage", storage::claims),
     ("torture", torture::claims),
     ("trees", trees::claims),
     ("two_mounts", two_mounts::claims),
     ("upgrade", upgrade::claims),
     ("volumes", volumes::claims),
+    ("zones", zones::claims),
 ];
 
 fn up_arguments(suite: &str) -> &'static [&'static str] {
     match suite {
         "asyncdirs" => &["--asyncdirs"],
-        "safety" | "security" => &["--secure"],
+        "safety" | "security" | "storage" => &["--secure"],
         _ => &[],
     }
 }

@@ -10,7 +10,6 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
 use holdfast_tests::cluster::Mounted;
-use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Room};
 
 use crate::site::Site;
@@ -51,17 +50,6 @@ impl Volume {
 
     fn join(&self, path: &str) -> PathBuf {
         self.path().join(path)
-    }
-
-    /// The JSON of a command through a jq filter, on one line.
-    #[track_caller]
-    fn query(&self, command: &str, filter: &str) -> String {
-        self.ok(&format!("holdfast {command} --json > answer; jq -rc '{filter}' answer")).trim().replace('\n', " ")
-    }
-
-    #[track_caller]
-    fn wait_for(&self, command: &str, condition: &str) {
-        wait::for_state(condition, seconds(60), || self.query(command, condition) == "true");
     }
 
     /// Fails if a mount has lost a write.

@@ -47,6 +47,17 @@ impl Site {
         assert!(ended.status.is_some_and(|it| !it.success()) && ended.stderr.contains(message), "{}", ended.describe());
     }
 
+    /// The JSON of a command through a jq filter, on one line.
+    #[track_caller]
+    pub(crate) fn query(&self, command: &str, filter: &str) -> String {
+        self.ok(&format!("holdfast {command} --json > answer; jq -rc '{filter}' answer")).trim().replace('\n', " ")
+    }
+
+    #[track_caller]
+    pub(crate) fn wait_for(&self, command: &str, condition: &str) {
+        wait::for_state(condition, seconds(60), || self.query(command, condition) == "true");
+    }
+
     pub(crate) fn spawn(&self, line: &str) -> Process {
         let (file, output): (File, _) = tempfile::NamedTempFile::new_in(self.path()).unwrap().keep().unwrap();
         let mut command = tagged_command("sh", "site");

@@ -299,6 +299,7 @@ returns it to service, during or after the drain.";
 const DISK_EXAMPLES: &str = "\
 Examples:
   holdfast disk list
+  holdfast disk label ssd 1 2 3
   holdfast disk add --dir /srv/data --disk /disks/c           # on the datanode's host
   holdfast disk replace 12 --dir /srv/data --disk /disks/c    # disk 12 may be working or failed
   holdfast disk drain 12 --wait";
@@ -340,6 +341,8 @@ pub(crate) enum DiskCommand {
         #[arg(value_name = "DISK")]
         disk: u64,
     },
+    /// Label disks for storage classes
+    Label(super::DiskLabelArgs),
     /// Format a new disk for a datanode on this host
     #[command(after_help = ADD_HELP)]
     Add(NewDisk),

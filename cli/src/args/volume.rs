@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
 use holdfast_erasure::CodeMode;
+use holdfast_proto::storage::Compression;
 use holdfast_proto::volume::Mode;
 
+use super::layout::{FailureDomain, LayoutArgs, counts};
 use crate::output::{NoDuration, parse_duration, parse_quota};
 
 const EXPORT_HELP: &str = "\
@@ -53,8 +55,11 @@ Examples:
   holdfast volume create copies --code 1+2             # three copies
   holdfast volume create safe --failure-domain rack    # survives two racks; see 'holdfast node label'
   holdfast volume create builds --asyncdirs            # faster with many small files
+  holdfast volume create logs --label hdd --compression zstd
+  holdfast volume create wide --code 6+6 --zones 3 --replicas 5
   holdfast volume list --json
   holdfast volume set photos --quota 2T
+  holdfast volume set photos --code 8+4                # while it stays mounted
   holdfast volume set photos --trash 7d
   holdfast volume set logs --mode append-only
   holdfast volume set builds --asyncdirs off
@@ -71,6 +76,67 @@ pub(crate) struct VolumeArgs {
     /// Print JSON
     #[arg(long, global = true)]
     pub(crate) json: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct CreateVolumeArgs {
+    /// Volume name: lowercase letters, digits, '.', '_' and '-'
+    pub(crate) name: String,
+    /// Erasure code: needs K+M disks and tolerates the loss of any M
+    #[arg(long, value_name = "K+M", default_value = "4+2")]
+    pub(crate) code: CodeMode,
+    /// Maximum amount of data, such as 500M, 10G or 2T
+    #[arg(long, value_name = "SIZE", value_parser = parse_quota)]
+    pub(crate) quota: Option<u64>,
+    /// Put each shard of a chunk in a different domain [default: the widest possible]
+    #[arg(long, value_name = "KIND")]
+    pub(crate) failure_domain: Option<FailureDomain>,
+    /// Batch directory changes: faster, but a client's crash can lose those not yet synced
+    #[arg(long)]
+    pub(crate) asyncdirs: bool,
+    #[command(flatten)]
+    pub(crate) layout: LayoutArgs,
+    /// Compress file data [default: none]
+    #[arg(long, value_name = "METHOD", value_parser = compressions())]
+    pub(crate) compression: Option<Compression>,
+    /// Encrypt file data; needs a secure cluster with a master key, and cannot be changed later
+    #[arg(long)]
+    pub(crate) encrypt: bool,
+    /// Number of metadata replicas [default: 3, or 1 with fewer metanodes]
+    #[arg(long, value_name = "COUNT", value_parser = counts(&["3", "5"]))]
+    pub(crate) replicas: Option<u32>,
+}
+
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("settings").args(["label", "zones"]).required(true).multiple(true)))]
+pub(crate) struct SetVolumeArgs {
+    /// Volume name
+    pub(crate) name: String,
+    /// New name; existing mounts are not affected
+    #[arg(long, value_name = "NAME", group = "settings")]
+    pub(crate) rename: Option<String>,
+    /// Maximum amount of data, such as 500M, 10G or 2T; 0 or 'none' removes the quota
+    #[arg(long, value_name = "SIZE", value_parser = parse_quota, group = "settings")]
+    pub(crate) quota: Option<u64>,
+    /// Failure domain for shards that are placed from now on
+    #[arg(long, value_name = "KIND", group = "settings")]
+    pub(crate) failure_domain: Option<FailureDomain>,
+    /// Whether new mounts batch directory changes; existing mounts are not affected
+    #[arg(long, value_name = "STATE", value_parser = on_or_off(), group = "settings")]
+    pub(crate) asyncdirs: Option<bool>,
+    /// Erasure code; existing data is converted in the background
+    #[arg(long, value_name = "K+M", group = "settings")]
+    pub(crate) code: Option<CodeMode>,
+    #[command(flatten)]
+    pub(crate) layout: LayoutArgs,
+    /// Compression of file data; existing data is converted in the background
+    #[arg(long, value_name = "METHOD", value_parser = compressions(), group = "settings")]
+    pub(crate) compression: Option<Compression>,
+    /// Number of metadata replicas
+    #[arg(long, value_name = "COUNT", value_parser = counts(&["3", "5"]), group = "settings")]
+    pub(crate) replicas: Option<u32>,
+    #[command(flatten)]
+    pub(crate) policy: PolicyArgs,
 }
 
 #[derive(Args, Debug)]
@@ -114,6 +180,11 @@ fn modes() -> impl TypedValueParser<Value = Mode> {
         .try_map(|name| Mode::from_str_name(&name.to_uppercase().replace('-', "_")).ok_or("unknown mode"))
 }
 
+fn compressions() -> impl TypedValueParser<Value = Compression> {
+    PossibleValuesParser::new(["none", "lz4", "zstd"])
+        .try_map(|name| Compression::from_str_name(&name.to_uppercase()).ok_or("unknown compression"))
+}
+
 fn parse_retention_s(text: &str) -> Result<u64, NoDuration> {
     if text == "off" { Ok(0) } else { parse_duration(text).map(|time| time.as_secs()) }
 }
@@ -122,34 +193,10 @@ fn on_or_off() -> impl TypedValueParser<Value = bool> {
     PossibleValuesParser::new(["on", "off"]).map(|state| state == "on")
 }
 
-/// A set of disks that can fail together.
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
-pub(crate) enum FailureDomain {
-    Disk,
-    Host,
-    Rack,
-    Zone,
-}
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum VolumeCommand {
     /// Create a volume and wait until it can be mounted
-    Create {
-        /// Volume name: lowercase letters, digits, '.', '_' and '-'
-        name: String,
-        /// Erasure code: needs K+M disks and tolerates the loss of any M
-        #[arg(long, value_name = "K+M", default_value = "4+2")]
-        code: CodeMode,
-        /// Maximum amount of data, such as 500M, 10G or 2T
-        #[arg(long, value_name = "SIZE", value_parser = parse_quota)]
-        quota: Option<u64>,
-        /// Put each shard of a chunk in a different domain [default: the widest possible]
-        #[arg(long, value_name = "KIND")]
-        failure_domain: Option<FailureDomain>,
-        /// Batch directory changes: faster, but a client's crash can lose those not yet synced
-        #[arg(long)]
-        asyncdirs: bool,
-    },
+    Create(CreateVolumeArgs),
     /// List volumes
     List,
     /// Show a volume's settings and usage
@@ -158,25 +205,7 @@ pub(crate) enum VolumeCommand {
         name: String,
     },
     /// Rename a volume or change its settings
-    #[command(group(ArgGroup::new("settings").required(true).multiple(true)))]
-    Set {
-        /// Volume name
-        name: String,
-        /// New name; existing mounts are not affected
-        #[arg(long, value_name = "NAME", group = "settings")]
-        rename: Option<String>,
-        /// Maximum amount of data, such as 500M, 10G or 2T; 0 or 'none' removes the quota
-        #[arg(long, value_name = "SIZE", value_parser = parse_quota, group = "settings")]
-        quota: Option<u64>,
-        /// Failure domain for shards that are placed from now on
-        #[arg(long, value_name = "KIND", group = "settings")]
-        failure_domain: Option<FailureDomain>,
-        /// Whether new mounts batch directory changes; existing mounts are not affected
-        #[arg(long, value_name = "STATE", value_parser = on_or_off(), group = "settings")]
-        asyncdirs: Option<bool>,
-        #[command(flatten)]
-        policy: PolicyArgs,
-    },
+    Set(SetVolumeArgs),
     /// Back up a volume's metadata to a file
     #[command(after_help = EXPORT_HELP)]
     ExportMetadata {

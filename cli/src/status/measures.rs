@@ -7,6 +7,7 @@ use holdfast_admin::Admin;
 use holdfast_admin::cluster::disks_of;
 use holdfast_admin::health::{Grade, Status};
 use holdfast_proto::control::{Disk, Node, VolmgrPart, Volume, VolumeState};
+use holdfast_proto::dedupe::State;
 use holdfast_proto::security::Mode;
 use holdfast_security::Keyring;
 use prometheus_client::metrics::family::Family;
@@ -14,6 +15,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
 use super::replication::direction_of;
+use crate::class::classes_of;
 
 type Labels = Vec<(&'static str, String)>;
 
@@ -23,20 +25,27 @@ pub(crate) async fn measure(registry: &mut Registry, volmgrs: &[String], keyring
     let leads = |node: &Node| node.part() == VolmgrPart::Leader && volmgrs.contains(&node.address);
     if status.cluster.nodes.iter().any(leads) {
         add(registry, &status);
+        add_volumes(registry, &status);
+        add_classes(registry, &status);
+        add_deduplication(registry, &status);
     }
     Ok(())
 }
 
+fn register(registry: &mut Registry, name: &str, help: &str, unit: Option<Unit>, values: Vec<(Labels, u64)>) {
+    let family = Family::<Labels, Gauge<u64, AtomicU64>>::default();
+    for (labels, value) in values {
+        family.get_or_create(&labels).set(value);
+    }
+    match unit {
+        Some(unit) => registry.register_with_unit(name, help, unit, family),
+        None => registry.register(name, help, family),
+    }
+}
+
 fn add(registry: &mut Registry, status: &Status) {
     let mut gauge = |name: &str, help: &str, unit: Option<Unit>, values: Vec<(Labels, u64)>| {
-        let family = Family::<Labels, Gauge<u64, AtomicU64>>::default();
-        for (labels, value) in values {
-            family.get_or_create(&labels).set(value);
-        }
-        match unit {
-            Some(unit) => registry.register_with_unit(name, help, unit, family),
-            None => registry.register(name, help, family),
-        }
+        register(registry, name, help, unit, values);
     };
     let graded = [Grade::Degraded, Grade::AtRisk, Grade::Unavailable].map(|grade| {
         let count =
@@ -54,6 +63,8 @@ fn add(registry: &mut Registry, status: &Status) {
         None,
         vec![(vec![], expiring_count)],
     );
+    let missing_count = status.problems.iter().filter(|problem| problem.kind == "master_key_missing").count() as u64;
+    gauge("holdfast_master_keys_missing", "Master keys that volume managers lack", None, vec![(vec![], missing_count)]);
 
     let left = status.tasks.iter().map(|task| task.bytes_left).sum();
     let of_drains = |value| vec![(vec![("kind", "drain".to_owned())], value)];
@@ -81,12 +92,14 @@ fn add(registry: &mut Registry, status: &Status) {
     of_disks("holdfast_disk_available", "Free space on the disk", Some(Unit::Bytes), |disk| disk.available_bytes);
     of_disks("holdfast_disk_damaged_shards", "Damaged shards awaiting rebuild", None, |disk| disk.damaged_shards);
     of_disks("holdfast_disk_latency_microseconds", "Recent mean I/O latency", None, |disk| disk.latency_us.into());
+}
 
+fn add_volumes(registry: &mut Registry, status: &Status) {
     let mut of_volumes = |name: &str, help: &str, unit: Option<Unit>, value: fn(&Volume) -> u64| {
         let labels = |volume: &Volume| vec![("volume", volume.name.clone())];
         // The name of a deleted one may be another's by now.
         let there = status.volumes.iter().filter(|volume| volume.state() != VolumeState::Deleting);
-        gauge(name, help, unit, there.map(|volume| (labels(volume), value(volume))).collect());
+        register(registry, name, help, unit, there.map(|volume| (labels(volume), value(volume))).collect());
     };
     of_volumes("holdfast_volume_used", "File data of a volume", Some(Unit::Bytes), |volume| volume.used_bytes);
     of_volumes("holdfast_volume_available", "Free space for file data", Some(Unit::Bytes), |volume| {
@@ -96,6 +109,18 @@ fn add(registry: &mut Registry, status: &Status) {
         volume.inodes_count
     });
     of_volumes("holdfast_volume_to_rebuild", "Data awaiting rebuild", Some(Unit::Bytes), |volume| volume.open_bytes);
+    of_volumes("holdfast_volume_stored", "Disk space of a volume's chunks, with parity", Some(Unit::Bytes), |volume| {
+        volume.usage.iter().map(|usage| usage.stored_bytes).sum()
+    });
+    of_volumes(
+        "holdfast_volume_to_convert",
+        "Data awaiting another code, class or compression",
+        Some(Unit::Bytes),
+        |volume| volume.conversion.as_ref().map_or(0, |conversion| conversion.pending_bytes),
+    );
+    of_volumes("holdfast_volume_exposed", "Data with reduced parity", Some(Unit::Bytes), |volume| {
+        volume.conversion.as_ref().map_or(0, |conversion| conversion.exposed_bytes)
+    });
     of_volumes("holdfast_volume_leader", "ID of the leader metanode; 0 if there is none", None, |volume| {
         volume.leader_node
     });
@@ -106,6 +131,41 @@ fn add(registry: &mut Registry, status: &Status) {
     of_volumes("holdfast_volume_unreadable_groups", "Block groups whose data is unavailable", None, |volume| {
         volume.unreadable_groups
     });
+}
+
+fn add_deduplication(registry: &mut Registry, status: &Status) {
+    let mut gauge = |name: &str, help: &str, value: &dyn Fn(&State) -> u64| {
+        let family = Family::<Labels, Gauge<u64, AtomicU64>>::default();
+        for (volume, state) in status.deduplications() {
+            family.get_or_create(&vec![("volume", volume.to_owned())]).set(value(state));
+        }
+        registry.register(name, help, family);
+    };
+    gauge("holdfast_dedupe_running", "1 during a run", &|it| it.running().is_some().into());
+    gauge("holdfast_dedupe_overdue", "1 if a scheduled run is overdue", &|it| it.is_overdue(status.now_s()).into());
+    gauge("holdfast_dedupe_duplicate_bytes", "Duplicates that the latest run found", &|it| {
+        it.run.iter().flat_map(|run| &run.progress).map(|progress| progress.duplicate_bytes).sum()
+    });
+}
+
+/// Only of volumes that have storage settings.
+fn add_classes(registry: &mut Registry, status: &Status) {
+    let (mut stored, mut available) = (Vec::new(), Vec::new());
+    for volume in status.volumes.iter().filter(|it| it.storage.is_some() && it.state() != VolumeState::Deleting) {
+        for class in classes_of(volume) {
+            let labels = vec![("volume", volume.name.clone()), ("class", class.name)];
+            stored.push((labels.clone(), class.usage.stored_bytes));
+            available.push((labels, class.status.available_bytes));
+        }
+    }
+    register(
+        registry,
+        "holdfast_class_stored",
+        "Disk space of a storage class, with parity",
+        Some(Unit::Bytes),
+        stored,
+    );
+    register(registry, "holdfast_class_available", "Free space for data of a class", Some(Unit::Bytes), available);
 }
 
 fn lags_of(status: &Status) -> Vec<(Labels, u64)> {

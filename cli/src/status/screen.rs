@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-use holdfast_admin::cluster::{disks_of, nodes_of};
+use holdfast_admin::cluster::{disks_of, label_of, nodes_of};
 use holdfast_admin::health::{DiskState, Grade, Health, Problem, Status};
 use holdfast_admin::text::{counted, show_ms, show_size};
-use holdfast_admin::volume::{is_served, missing_shards, state_name};
+use holdfast_admin::volume::{is_served, spare_shards, state_name};
 use holdfast_proto::control::{Disk, Node, Role, Volume};
 use serde_json::{Value, json};
 
@@ -88,9 +88,22 @@ pub(crate) fn disks_text(nodes: &[Node]) -> String {
         let (id, datanode, address) = (disk.disk.to_string(), node.node.to_string(), node.address.clone());
         let (health, state) = (word(Health::of_disk(node, disk)), disk_state(node, disk));
         let (used, free) = (show_size(disk.used_bytes), show_size(disk.available_bytes));
-        vec![id, datanode, address, health, state, used, free, nonzero(disk.damaged_shards)]
+        vec![
+            id,
+            datanode,
+            address,
+            health,
+            state,
+            used,
+            free,
+            nonzero(disk.damaged_shards),
+            cell(label_of(node, disk.disk)),
+        ]
     };
-    listing(["DISK", "DATANODE", "ADDRESS", "HEALTH", "STATE", "USED", "FREE", "DAMAGED"], disks_of(nodes).map(row))
+    listing(
+        ["DISK", "DATANODE", "ADDRESS", "HEALTH", "STATE", "USED", "FREE", "DAMAGED", "LABEL"],
+        disks_of(nodes).map(row),
+    )
 }
 
 fn volumes_text(volumes: &[Volume]) -> String {
@@ -107,11 +120,11 @@ fn volumes_text(volumes: &[Volume]) -> String {
 /// Further disk failures that all of a volume's data survives.
 fn tolerance_of(volume: &Volume) -> String {
     let by_groups = match volume {
-        Volume { unreadable_groups: 1.., .. } => volume.parity_shards + 1,
-        Volume { bare_groups: 1.., .. } => volume.parity_shards,
-        _ => 0,
+        Volume { unreadable_groups: 1.., .. } => None,
+        Volume { bare_groups: 1.., .. } => Some(0),
+        _ => Some(volume.parity_shards),
     };
-    match volume.parity_shards.checked_sub(volume.chunks.iter().map(missing_shards).fold(by_groups, u32::max)) {
+    match volume.chunks.iter().map(|count| spare_shards(volume, count)).fold(by_groups, Ord::min) {
         None => "exceeded".to_owned(),
         Some(0) => "none".to_owned(),
         Some(disks) => counted(disks.into(), "disk"),
@@ -147,6 +160,7 @@ pub(crate) fn disk_json((node, disk): (&Node, &Disk)) -> Value {
         "node": node.node,
         "health": word(Health::of_disk(node, disk)),
         "state": state,
+        "label": label_of(node, disk.disk),
         "holds_data": node.member_disks.contains(&disk.disk),
         "total_bytes": disk.total_bytes,
         "available_bytes": disk.available_bytes,

@@ -269,8 +269,12 @@ fn slow_disks_and_datanodes_that_clients_do_not_reach_are_named() {
 
 /// A volume with chunks by their wanted shards, those that are there, and their count. The first `damaged_count` kinds are damaged.
 fn with_chunks(counts: &[(u32, u32, u64)], damaged_count: usize) -> Status {
-    let counted =
-        |&(wanted_shards, present_shards, chunks_count): &_| ChunkCount { wanted_shards, present_shards, chunks_count };
+    let counted = |&(wanted_shards, present_shards, chunks_count): &_| ChunkCount {
+        wanted_shards,
+        present_shards,
+        chunks_count,
+        parity_shards: 0,
+    };
     after(|_, volume| {
         volume.chunks = counts.iter().map(counted).collect();
         volume.damaged = volume.chunks[..damaged_count].to_vec();
@@ -375,4 +379,19 @@ fn an_open_cluster_is_mentioned_unless_it_is_on_loopback() {
         cluster.nodes.iter_mut().for_each(|node| node.address = format!("127.0.0.1:{}", node.node));
     });
     assert_eq!(said(&local), said(&healthy()));
+}
+
+#[test]
+fn a_deduplication_schedule_that_nobody_executes_is_a_problem() {
+    use holdfast_proto::dedupe::{Schedule, State};
+    let screen = |now_s| {
+        let status = after(|cluster, volume| {
+            cluster.security.as_mut().unwrap().now_s = now_s;
+            let schedule = Some(Schedule { interval_s: 86_400, bytes_per_s: 0 });
+            volume.dedupe = Some(Box::new(State { schedule, ..State::default() }));
+        });
+        said(&status).0
+    };
+    assert!(screen(3600).starts_with("HEALTHY"));
+    assert!(screen(3601).contains("deduplication of volume 'demo' is overdue"));
 }

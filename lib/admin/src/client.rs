@@ -47,7 +47,6 @@ impl Admin {
     }
 
     requests! {
-        create_volume(CreateVolumeRequest) -> Volume;
         set_volume(SetVolumeRequest) -> Volume;
         delete_volume(DeleteVolumeRequest) -> rpc::DeleteVolumeResponse;
         restore_volume(RestoreVolumeRequest) -> rpc::RestoreVolumeResponse;
@@ -57,6 +56,29 @@ impl Admin {
         remove_node(RemoveNodeRequest) -> Node;
         drain(DrainRequest) -> Task;
         cancel_task(CancelTaskRequest) -> Task;
+    }
+
+    /// Creates a volume, and waits until it can be mounted. A volume manager that would ignore its options creates nothing.
+    pub async fn create_volume(&self, request: rpc::CreateVolumeRequest) -> Result<Volume> {
+        if request.options.as_ref().is_none_or(|options| *options == rpc::VolumeOptions::default()) {
+            return Ok(self.rpc.clone().create_volume(request).await?.into_inner());
+        }
+        if_supported(self.rpc.clone().create_volume_with_options(request).await)
+    }
+
+    /// Changes a volume's classes or compression. Existing data is converted in the background.
+    pub async fn change_storage(&self, request: rpc::ChangeStorageRequest) -> Result<Volume> {
+        if_supported(self.rpc.clone().change_storage(request).await)
+    }
+
+    /// Starts to change the number of a volume's metadata replicas.
+    pub async fn set_replicas(&self, request: rpc::SetReplicasRequest) -> Result<Volume> {
+        if_supported(self.rpc.clone().set_replicas(request).await)
+    }
+
+    /// Labels all the named disks, or none.
+    pub async fn label_disks(&self, request: rpc::LabelDisksRequest) -> Result<Cluster> {
+        if_supported(self.rpc.clone().label_disks(request).await)
     }
 
     /// The cluster and its nodes.
@@ -104,6 +126,17 @@ impl Admin {
             }
             tokio::time::sleep(CHANGE_PAUSE).await;
         }
+    }
+}
+
+/// The response to a method that earlier releases lack.
+fn if_supported<T>(response: Result<tonic::Response<T>, tonic::Status>) -> Result<T> {
+    match response {
+        Err(status) if status.code() == Code::Unimplemented => Err(Error::Volmgr(
+            status.code(),
+            "the volume managers do not support this setting; upgrade all nodes first".to_owned(),
+        )),
+        response => Ok(response?.into_inner()),
     }
 }
 

@@ -12,6 +12,11 @@ pub fn disks_of(nodes: &[Node]) -> impl Iterator<Item = (&Node, &Disk)> + Clone 
     nodes.iter().flat_map(|node| node.disks.iter().map(move |disk| (node, disk)))
 }
 
+/// The label of one of a node's disks, if it has one.
+pub fn label_of(node: &Node, disk: u64) -> Option<&str> {
+    node.disk_labels.iter().find(|it| it.disk == disk).map(|it| it.label.as_str())
+}
+
 /// Volume managers that are online and have not been added.
 pub fn spare_volmgrs(cluster: &Cluster) -> impl Iterator<Item = &Node> {
     nodes_of(cluster, Role::Volmgr).filter(|node| node.alive && node.part() == VolmgrPart::Waiting)

@@ -1,17 +1,21 @@
 //! Cluster health: a snapshot of the cluster, and the problems found in it.
 
+mod dedupe;
 mod devices;
+mod encryption;
 mod problem;
 mod problems;
 mod replication;
 mod security;
 mod setup;
+mod storage;
 
 use std::time::{Duration, Instant};
 
 use holdfast_proto::control::{Cluster, Task, TaskState, Volume};
 
 pub use self::devices::{DiskState, Health};
+pub use self::encryption::key_problems;
 pub use self::problem::{Grade, Problem};
 use crate::client::Admin;
 use crate::error::Result;
@@ -42,7 +46,7 @@ impl Status {
         tasks.retain(|task| task.state() == TaskState::Running);
         let problems = problems::of_cluster(&cluster, &volumes, &tasks);
         let of_setup = setup::of_cluster(&cluster).chain(security::of_cluster(&cluster)).collect();
-        Self { cluster, volumes, tasks, problems }.with(of_setup).with_late_replications()
+        Self { cluster, volumes, tasks, problems }.with(of_setup).with_late_replications().with_overdue_deduplications()
     }
 
     fn with(mut self, problems: Vec<Problem>) -> Self {

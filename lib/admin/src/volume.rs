@@ -2,6 +2,7 @@
 
 use holdfast_proto::control::{ChunkCount, FailureDomain, Volume, VolumeState};
 use holdfast_proto::meta::ChunkRecord;
+use holdfast_proto::storage::{Compression, Storage};
 
 /// Whether the metadata table has a leader, as far as the volume manager knows.
 pub fn is_served(volume: &Volume) -> bool {
@@ -37,6 +38,30 @@ pub fn domain_name(volume: &Volume) -> Option<String> {
 /// Shards that each of these chunks is missing.
 pub fn missing_shards(count: &ChunkCount) -> u32 {
     count.wanted_shards.saturating_sub(count.present_shards)
+}
+
+/// The parity shards that each of these chunks was written with. Metanodes of earlier releases do not report them.
+pub fn parity_shards(volume: &Volume, count: &ChunkCount) -> u32 {
+    if count.parity_shards == 0 { volume.parity_shards } else { count.parity_shards }
+}
+
+/// Further shards that each of these chunks can lose; `None` if they are unreadable.
+pub fn spare_shards(volume: &Volume, count: &ChunkCount) -> Option<u32> {
+    parity_shards(volume, count).checked_sub(missing_shards(count))
+}
+
+/// Its classes and layouts; a volume without such settings has one of each.
+pub fn storage_of(volume: &Volume) -> Storage {
+    volume.storage.clone().unwrap_or_else(|| Storage::plain(volume.data_shards, volume.parity_shards))
+}
+
+/// As commands take and print it.
+pub fn compression_name(compression: Compression) -> &'static str {
+    match compression {
+        Compression::Inherit | Compression::None => "none",
+        Compression::Lz4 => "lz4",
+        Compression::Zstd => "zstd",
+    }
 }
 
 /// Bytes of all shards of a chunk.

@@ -52,7 +52,7 @@ pub(super) async fn create(context: &Context<'_>, input: dto::CreateBucketInput)
         None => {
             let created = gateway
                 .admin
-                .create_volume(CreateVolumeRequest { name: name.clone(), ..gateway.config.template })
+                .create_volume(CreateVolumeRequest { name: name.clone(), ..gateway.config.template.clone() })
                 .await;
             created
                 .map_err(Failure::from)

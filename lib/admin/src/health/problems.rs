@@ -9,7 +9,7 @@ use super::problem::Problem;
 use crate::cluster::{disks_of, name_of};
 use crate::tasks::{progress, sentence};
 use crate::text::{counted, rate_and_eta, show_ms, show_size};
-use crate::volume::{domain_name, has_replica_on, is_leaderless, missing_shards, state_name};
+use crate::volume::{domain_name, has_replica_on, is_leaderless, spare_shards, state_name};
 
 pub(super) fn of_cluster(cluster: &Cluster, volumes: &[Volume], tasks: &[Task]) -> Vec<Problem> {
     let (nodes, healing) = (&cluster.nodes, cluster.healing.clone().unwrap_or_default());
@@ -52,7 +52,8 @@ fn of_volume(volume: &Volume, nodes: &[Node], healing: &Healing) -> Vec<Problem>
         volume: Some(volume.name.clone()),
         ..problem
     };
-    problems.into_iter().flatten().map(named).collect()
+    let of_storage = super::storage::of_volume(volume).into_iter().filter(|_| volume.state() == VolumeState::Active);
+    problems.into_iter().flatten().chain(of_storage).map(named).collect()
 }
 
 fn of_restoring(volume: &Volume) -> Option<Problem> {
@@ -89,7 +90,10 @@ fn of_unreadable(Volume { groups_count, unreadable_groups, .. }: &Volume) -> Opt
 
 fn of_unwritable(volume: &Volume) -> Option<Problem> {
     let (groups, disks) = (volume.groups_count, volume.parity_shards + 1);
-    let text = format!("not writable: none of its {groups} block groups has the required {disks} disks online");
+    let text = match volume.storage {
+        None => format!("not writable: none of its {groups} block groups has the required {disks} disks online"),
+        Some(_) => "not writable: a storage class has no block group with enough disks online".to_owned(),
+    };
     volume.unwritable.then(|| Unavailable.of("unwritable", text))
 }
 
@@ -99,24 +103,23 @@ fn of_redundancy(volume: &Volume) -> Option<Problem> {
     (bare > 0).then(|| AtRisk.of("bare_groups", text))
 }
 
-/// Number of chunks whose count of missing shards matches.
-fn chunks_missing(counts: &[ChunkCount], matches: impl Fn(u32) -> bool) -> u64 {
-    counts.iter().filter(|count| matches(missing_shards(count))).map(|count| count.chunks_count).sum()
+fn chunks_count(counts: &[ChunkCount], matches: impl Fn(&ChunkCount) -> bool) -> u64 {
+    counts.iter().filter(|count| matches(count)).map(|count| count.chunks_count).sum()
 }
 
 /// Shards that are damaged or missing on online disks. Those of offline disks are reported by block group.
 fn of_damaged_chunks(volume: &Volume, nodes: &[Node], healing: &Healing) -> Option<Problem> {
-    let Volume { name, parity_shards, damaged, .. } = volume;
-    let broken = chunks_missing(damaged, |missing| missing > *parity_shards);
-    let bare = chunks_missing(damaged, |missing| missing == *parity_shards);
+    let Volume { name, damaged, .. } = volume;
+    let broken = chunks_count(damaged, |count| spare_shards(volume, count).is_none());
+    let bare = chunks_count(damaged, |count| spare_shards(volume, count) == Some(0));
     let rebuild = if healing.paused { "rebuild paused" } else { "rebuilding" };
-    let (grade, kind, count, state) = match chunks_missing(damaged, |_| true) {
+    let (grade, kind, count, state) = match chunks_count(damaged, |_| true) {
         0 => return None,
         _ if broken > 0 => (Unavailable, "unreadable_chunks", broken, outlook_of_broken(nodes).to_owned()),
         _ if bare > 0 => (AtRisk, "bare_chunks", bare, format!("no redundancy left, {rebuild}")),
         count => (Degraded, "damaged_chunks", count, rebuild.to_owned()),
     };
-    let all = chunks_missing(&volume.chunks, |_| true);
+    let all = chunks_count(&volume.chunks, |_| true);
     Some(
         grade.of(kind, format!("{count} of {all} chunks are damaged: {state}; 'holdfast fsck {name}' lists the files")),
     )
@@ -132,19 +135,21 @@ fn outlook_of_broken(nodes: &[Node]) -> &'static str {
 
 fn of_group_placement(volume: &Volume) -> Option<Problem> {
     let Volume { name, crowded_groups, groups_count, .. } = volume;
-    let domain = domain_name(volume).filter(|_| *crowded_groups > 0)?;
+    let is_uniform = volume.layouts.iter().all(|layout| layout.failure_domain == volume.failure_domain);
+    let domain = if is_uniform { domain_name(volume)? } else { "failure domain".to_owned() };
     let text = format!(
         "{crowded_groups} of {groups_count} block groups have several disks in one {domain}, so its failure would lose several shards of a chunk; see 'holdfast blockgroup list {name}'"
     );
-    Some(Note.of("crowded_groups", text))
+    (*crowded_groups > 0).then(|| Note.of("crowded_groups", text))
 }
 
 fn of_replica_placement(volume: &Volume) -> Option<Problem> {
-    let domain = domain_name(volume).filter(|_| volume.crowded_replicas)?;
+    let has_zones = volume.storage.iter().flat_map(|it| it.current_layouts()).any(|(_, layout)| layout.zones_count > 0);
+    let domain = if has_zones { "zone".to_owned() } else { domain_name(volume)? };
     let text = format!(
         "several metadata replicas are in one {domain}, so its failure would make the volume unavailable; run metanodes in three {domain}s to spread them"
     );
-    Some(Note.of("crowded_replicas", text))
+    volume.crowded_replicas.then(|| Note.of("crowded_replicas", text))
 }
 
 fn of_rebuild(volume: &Volume, healing: &Healing) -> Option<Problem> {

@@ -1,0 +1,150 @@
+//! `holdfast class ...`: the storage classes of a volume.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use holdfast_admin::volume::storage_of;
+use holdfast_erasure::CodeMode;
+use holdfast_proto::control::{ChangeStorageRequest, ClassChange, FailureDomain as Domain, LayoutStatus, Volume};
+use holdfast_proto::storage::{Class, Layout, Usage};
+use serde_json::{Value, json};
+
+use crate::admin::{cell, nonzero, print};
+use crate::args::{ClassArgs, ClassCommand, FailureDomain, LayoutArgs, domain_of};
+use crate::output::{listing, show_duration, show_size};
+
+pub(crate) async fn run(args: ClassArgs) -> Result<()> {
+    let admin = args.admin.connect().await?;
+    let volume = match args.command {
+        ClassCommand::List { volume } => admin.volume(&volume).await?,
+        ClassCommand::Set { volume, name, code, layout, failure_domain, move_to, after } => {
+            let after_s = after.map(|age| age.as_secs());
+            let set_class = Some(ClassChange { move_to, after_s, ..change_of(name, code, layout, failure_domain) });
+            admin.change_storage(ChangeStorageRequest { name: volume, set_class, ..Default::default() }).await?
+        }
+        ClassCommand::Remove { volume, name } => {
+            let exists = storage_of(&admin.volume(&volume).await?).class_named(&name).is_some();
+            ensure!(exists, "volume '{volume}' has no class '{name}'; see 'holdfast class list {volume}'");
+            admin
+                .change_storage(ChangeStorageRequest { name: volume, remove_class: Some(name), ..Default::default() })
+                .await?
+        }
+    };
+    print(args.admin.json, json_of(&volume), text_of(&volume))
+}
+
+pub(crate) fn change_of(
+    name: String,
+    code: Option<CodeMode>,
+    layout: LayoutArgs,
+    domain: Option<FailureDomain>,
+) -> ClassChange {
+    ClassChange {
+        name,
+        data_shards: code.map(|code| code.k().into()),
+        parity_shards: code.map(|code| code.m().into()),
+        label: layout.label,
+        zones_count: layout.zones,
+        failure_domain: domain.map_or(Domain::Widest, domain_of).into(),
+        ..ClassChange::default()
+    }
+}
+
+/// A class with the figures of its layout, which other classes may share.
+pub(crate) struct ClassSummary {
+    pub(crate) name: String,
+    pub(crate) usage: Usage,
+    pub(crate) status: LayoutStatus,
+    layout: Layout,
+    /// The next class, and the age in seconds.
+    transition: Option<(String, u64)>,
+}
+
+impl ClassSummary {
+    fn of(volume: &Volume, name: &str, number: u32, layout: &Layout) -> Self {
+        // Volume managers of earlier releases report no layouts.
+        let whole = LayoutStatus {
+            failure_domain: volume.failure_domain,
+            available_bytes: volume.available_bytes,
+            ..LayoutStatus::default()
+        };
+        let usage = volume.usage.iter().find(|usage| usage.layout == number).copied();
+        Self {
+            name: name.to_owned(),
+            usage: usage.unwrap_or(Usage { layout: number, ..Usage::default() }),
+            status: volume.layouts.get(number as usize).cloned().unwrap_or(whole),
+            layout: layout.clone(),
+            transition: None,
+        }
+    }
+
+    fn code(&self) -> String {
+        format!("{}+{}", self.layout.data_shards, self.layout.parity_shards)
+    }
+
+    fn label(&self) -> Option<&str> {
+        Some(self.layout.label.as_str()).filter(|label| !label.is_empty())
+    }
+
+    fn domain(&self) -> Option<String> {
+        Some(self.status.failure_domain()).filter(|it| *it != Domain::Widest).map(|it| it.as_str_name().to_lowercase())
+    }
+}
+
+pub(crate) fn classes_of(volume: &Volume) -> Vec<ClassSummary> {
+    let storage = storage_of(volume);
+    let summary = |(_, class): (u32, &Class)| {
+        let transition = class.transition.and_then(|it| Some((storage.class(it.class)?.name.clone(), it.after_s)));
+        Some(ClassSummary {
+            transition,
+            ..ClassSummary::of(volume, &class.name, class.layout, storage.layout(class.layout)?)
+        })
+    };
+    storage.live_classes().filter_map(summary).collect()
+}
+
+/// The classes, then the layouts that still have data although no class uses them.
+pub(crate) fn text_of(volume: &Volume) -> String {
+    let storage = storage_of(volume);
+    let unused = (0..).zip(&storage.layouts).filter(|(number, _)| storage.current_layouts().all(|it| it.0 != *number));
+    let previous = unused.map(|(number, layout)| ClassSummary::of(volume, "(previous)", number, layout));
+    let transition =
+        |(class, age_s): &(String, u64)| format!("{class} after {}", show_duration(Duration::from_secs(*age_s)));
+    let row = |class: ClassSummary| {
+        vec![
+            class.name.clone(),
+            class.code(),
+            cell(class.label()),
+            nonzero(class.layout.zones_count.into()),
+            cell(class.domain()),
+            show_size(class.usage.plain_bytes),
+            show_size(class.usage.stored_bytes),
+            show_size(class.status.available_bytes),
+            cell(class.transition.as_ref().map(transition)),
+        ]
+    };
+    let rows = classes_of(volume).into_iter().chain(previous.filter(|it| it.usage.chunks_count > 0)).map(row);
+    listing(["CLASS", "CODE", "LABEL", "ZONES", "DOMAIN", "LOGICAL", "STORED", "AVAILABLE", "MOVES TO"], rows)
+}
+
+pub(crate) fn json_of(volume: &Volume) -> Value {
+    let of = |class: &ClassSummary| {
+        let (move_to, after_s) = class.transition.clone().unzip();
+        json!({
+            "name": class.name,
+            "layout": class.usage.layout,
+            "code": class.code(),
+            "label": class.label(),
+            "zones": Some(class.layout.zones_count).filter(|count| *count > 0),
+            "failure_domain": class.domain(),
+            "move_to": move_to,
+            "after_s": after_s,
+            "logical_bytes": class.usage.plain_bytes,
+            "encoded_bytes": class.usage.encoded_bytes,
+            "stored_bytes": class.usage.stored_bytes,
+            "available_bytes": class.status.available_bytes,
+            "misplaced_slots": class.status.misplaced_slots,
+        })
+    };
+    classes_of(volume).iter().map(of).collect()
+}

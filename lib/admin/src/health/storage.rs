@@ -1,0 +1,57 @@
+//! Problems of a volume's storage classes, and of the conversion of its data. Pure.
+
+use holdfast_proto::control::Volume;
+use holdfast_proto::storage::Conversion;
+
+use super::problem::Grade::{AtRisk, Degraded, Note};
+use super::problem::Problem;
+use crate::text::{counted, show_size};
+
+pub(super) fn of_volume(volume: &Volume) -> Vec<Problem> {
+    let Some(storage) = &volume.storage else { return Vec::new() };
+    let mut problems = Vec::from_iter(volume.conversion.as_ref().and_then(of_conversion));
+    for (number, class) in storage.live_classes() {
+        let (name, Some(layout)) = (&class.name, volume.layouts.get(class.layout as usize)) else { continue };
+        if !layout.unplaceable.is_empty() {
+            let text =
+                format!("class '{name}' cannot grow: {}; add or label disks, or change the class", layout.unplaceable);
+            problems.push(Degraded.of("class_unplaceable", text));
+        } else if layout.available_bytes == 0 && number != 0 {
+            let text = format!("class '{name}' has no free space; delete files or add disks");
+            problems.push(Degraded.of("class_full", text));
+        }
+        if layout.misplaced_slots > 0 {
+            let slots = counted(layout.misplaced_slots, "slot");
+            let text = format!(
+                "class '{name}' has {slots} on disks with another label or in the wrong zone; rebalancing moves them when a suitable disk has space"
+            );
+            problems.push(Degraded.of("misplaced_slots", text));
+        }
+    }
+    problems
+}
+
+fn of_conversion(Conversion { pending_bytes, exposed_bytes, held_back, .. }: &Conversion) -> Option<Problem> {
+    let state = if held_back.is_empty() { "in progress".to_owned() } else { format!("waiting: {held_back}") };
+    if *exposed_bytes > 0 {
+        let size = show_size(*exposed_bytes);
+        let text =
+            format!("{size} written during a zone outage would not survive the loss of a zone; the rewrite is {state}");
+        return Some(AtRisk.of("exposed_data", text));
+    }
+    let text = format!("{} left to convert to another class, code or compression; {state}", show_size(*pending_bytes));
+    (*pending_bytes > 0).then(|| Note.of("converting", text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_conversion_is_a_note_unless_data_has_reduced_parity() {
+        let grade = |(pending_bytes, exposed_bytes)| {
+            Some(of_conversion(&Conversion { pending_bytes, exposed_bytes, ..Conversion::default() })?.grade)
+        };
+        assert_eq!([(0, 0), (9, 0), (9, 1)].map(grade), [None, Some(Note), Some(AtRisk)]);
+    }
+}

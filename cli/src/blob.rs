@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use holdfast_client::blob::Blobs;
 use holdfast_client::tree::Tree;
-use holdfast_client::{FileSystem, MountConfig};
+use holdfast_client::{DiskCache, FileSystem, MountConfig};
 use serde_json::json;
 
 use crate::admin::print;
@@ -16,7 +16,12 @@ use crate::identity::MountIdentity;
 const VOLUME_MEMORY_BYTES: usize = 128 << 20;
 
 /// Mounts all of `[VOLMGR/]VOLUME[=CREDENTIAL]`, or none. `credential` is the default for the cluster at `volmgr`.
-pub(crate) async fn mount(volumes: &[String], volmgr: &str, credential: Option<&str>) -> Result<Vec<(String, Tree)>> {
+pub(crate) async fn mount(
+    volumes: &[String],
+    volmgr: &str,
+    credential: Option<&str>,
+    cache: Option<&DiskCache>,
+) -> Result<Vec<(String, Tree)>> {
     let mut mounted = Vec::new();
     for text in volumes {
         let (source, own) = text.split_once('=').map_or((&text[..], None), |(source, file)| (source, Some(file)));
@@ -28,7 +33,12 @@ pub(crate) async fn mount(volumes: &[String], volmgr: &str, credential: Option<&
             ..MountConfig::new(volmgr, name)?
         };
         let identity = MountIdentity::find(credential, name);
-        match identity.configure(FileSystem::builder(config)).async_directories(false).tree().await {
+        match identity
+            .configure(FileSystem::builder(config).disk_cache(cache.cloned()))
+            .async_directories(false)
+            .tree()
+            .await
+        {
             Ok(tree) => mounted.push((name.to_owned(), tree)),
             Err(error) => {
                 unmount(&mounted).await;
@@ -47,7 +57,7 @@ pub(crate) async fn unmount(volumes: &[(String, Tree)]) {
 }
 
 pub(crate) async fn run(BlobArgs { command, volumes, admin }: BlobArgs) -> Result<()> {
-    let volumes = mount(&volumes, &volmgr_address(admin.volmgr), None)
+    let volumes = mount(&volumes, &volmgr_address(admin.volmgr), None, None)
         .await
         .map_err(|error| anyhow::anyhow!("{error:#}; see --volume"))?;
     let outcome = execute(&volumes.iter().map(|(_, tree)| tree.clone()).collect(), command, admin.json).await;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
+use holdfast_client::DiskCache;
 use holdfast_common::Owner;
 use holdfast_nbd::{Connector, Error, Image, ImageInfo, Session, Usage};
 use serde_json::{Value, json};
@@ -20,6 +21,7 @@ pub(crate) async fn connect(
     image: &VolumePath,
     identity: &MountIdentity,
     memory_bytes: usize,
+    disk_cache: Option<DiskCache>,
 ) -> Result<Session> {
     let (host, own) = (std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default(), identity.clone());
     let connector = Connector {
@@ -27,6 +29,7 @@ pub(crate) async fn connect(
         volume: image.volume.clone(),
         description: format!("{}:nbd:{} (pid {})", host.trim(), image.file_name(), std::process::id()),
         memory_bytes,
+        disk_cache,
         authenticate: Arc::new(move |builder| own.configure(builder)),
     };
     tokio::select! {
@@ -47,7 +50,7 @@ pub(crate) async fn run(ImageArgs { command, admin }: ImageArgs) -> Result<()> {
         ImageCommand::Release { name, .. } => ("release", &name.image),
     };
     let identity = MountIdentity::find(None, &target.volume);
-    let session = connect(&volmgr_address(admin.volmgr), target, &identity, MEMORY_BYTES_DEFAULT).await?;
+    let session = connect(&volmgr_address(admin.volmgr), target, &identity, MEMORY_BYTES_DEFAULT, None).await?;
     let outcome = Box::pin(execute(&command, &session, target)).await;
     session.close().await;
     let (text, value) = outcome.with_context(|| format!("cannot {verb} {target}"))?;

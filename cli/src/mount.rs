@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use self::system_log::SystemLog;
 use crate::args::MountArgs;
+use crate::config::CacheConfig;
 use crate::identity::MountIdentity;
 use crate::mounting::{FORMER_EXIT_MAX, MEMORY_BYTES_DEFAULT, MountRequest, Mounted};
 use crate::output::{parse_duration, parse_size};
@@ -46,7 +47,9 @@ struct Request {
     target: PathBuf,
     options: MountOptions,
     memory_bytes: usize,
+    cache: CacheConfig,
     inlines: bool,
+    zone: Option<String>,
     metrics: Option<SocketAddr>,
     open_metrics: bool,
     identity: MountIdentity,
@@ -161,7 +164,7 @@ fn request_of(args: &MountArgs) -> Result<Request> {
         bail!(problem());
     }
     let mut memory_bytes = MEMORY_BYTES_DEFAULT;
-    let (mut options, mut metrics, mut inlines) = (Vec::new(), None, true);
+    let (mut options, mut metrics, mut inlines, mut zone) = (Vec::new(), None, true, None);
     let (mut credential, mut open_metrics) = (None, false);
     let mut retry = std::env::var(retry::VARIABLE).ok().filter(|time| !time.is_empty());
     for option in &args.options {
@@ -179,8 +182,11 @@ fn request_of(args: &MountArgs) -> Result<Request> {
                     .with_context(|| format!("invalid metrics address '{address}' (example: 127.0.0.1:7410)"))?;
                 metrics = Some(address);
             }
+            Some(("cache_dir" | "cache_size", _)) => {}
             Some(("credential", file)) => credential = Some(file),
             None if option == "open_metrics" => open_metrics = true,
+            Some(("zone", "")) => bail!("mount option 'zone' requires the name of a zone, or 'none'"),
+            Some(("zone", name)) => zone = Some(name.to_owned()),
             Some(("retry", time)) => retry = Some(time.to_owned()),
             None if option == "inline" || option == "noinline" => inlines = option == "inline",
             _ if args.sloppy && MountOptions::parse(option).is_err() => {}
@@ -195,12 +201,26 @@ fn request_of(args: &MountArgs) -> Result<Request> {
             .with_context(|| format!("invalid path '{}'", args.target.display()))?,
         options: MountOptions::parse(&options.join(","))?,
         memory_bytes,
+        cache: cache_of(args)?,
         inlines,
+        zone,
         metrics,
         open_metrics,
         identity: MountIdentity::find(credential, volume),
         retry: retry.as_deref().map_or(Ok(Duration::ZERO), parse_duration).context("invalid mount option 'retry'")?,
     })
+}
+
+fn cache_of(args: &MountArgs) -> Result<CacheConfig> {
+    let value = |prefix| args.options.iter().rev().find_map(|option| option.strip_prefix(prefix));
+    let size_bytes = value("cache_size=").map(parse_size).transpose().context("invalid mount option 'cache_size'")?;
+    let cache = CacheConfig::new(value("cache_dir=").map(Path::new), size_bytes)?;
+    if let Some(directory) = &cache.directory
+        && directory.starts_with(std::path::absolute(&args.target)?)
+    {
+        bail!("'cache_dir' must be outside the mount point");
+    }
+    Ok(cache)
 }
 
 /// Mounts, and serves until it is unmounted from outside or told to stop.
@@ -266,7 +286,9 @@ async fn start(request: Request, endpoint: &mut JoinSet<()>) -> Result<Mounted> 
         point: &point,
         options: request.options,
         memory_bytes: request.memory_bytes,
+        cache: request.cache,
         inlines: request.inlines,
+        zone: request.zone.clone(),
         identity: request.identity,
     });
     mounting.await
@@ -301,6 +323,14 @@ mod tests {
             fake: false,
             verbose: false,
         })
+    }
+
+    #[test]
+    fn a_cache_needs_a_directory_outside_the_mount_and_a_usable_size() {
+        assert_eq!(request("h/v", "cache_size=64M,cache_dir=/mnt2").unwrap().cache.directory, Some("/mnt2".into()));
+        for options in ["size=1G", "dir=", "dir=~/c", "dir=/mnt/c", "dir=/c,cache_size=63M", "dir=/c,cache_size=x"] {
+            assert!(request("h/v", &format!("cache_{options}")).is_err(), "{options}");
+        }
     }
 
     #[test]

@@ -17,6 +17,7 @@ use holdfast_common::limits::INLINE_BYTES_MAX;
 use tokio::time::Instant;
 
 pub(crate) use self::unreachable::give_up;
+use crate::config::CacheConfig;
 use crate::identity::MountIdentity;
 use crate::mountinfo;
 use crate::umount::{Lock, flush};
@@ -42,8 +43,10 @@ pub(crate) struct MountRequest<'a> {
     pub(crate) point: &'a MountPoint,
     pub(crate) options: MountOptions,
     pub(crate) memory_bytes: usize,
+    pub(crate) cache: CacheConfig,
     /// Small synced writes go to the metanodes first.
     pub(crate) inlines: bool,
+    pub(crate) zone: Option<String>,
     pub(crate) identity: MountIdentity,
 }
 
@@ -99,7 +102,10 @@ impl Mounted {
             sabotage: Sabotage::None,
         };
         let (key, listener) = reserve(&config.client_key).await.unzip();
-        let mut builder = request.identity.configure(FileSystem::builder(config));
+        let mut builder = request.identity.configure(FileSystem::builder(config)).disk_cache(request.cache.open()?);
+        if let Some(zone) = &request.zone {
+            builder = builder.zone(zone);
+        }
         if let Some(is_on) = request.options.async_directories() {
             builder = builder.async_directories(is_on);
         }

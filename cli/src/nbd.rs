@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use crate::args::{NbdCommand, volmgr_address};
-use crate::config::{NbdConfig, VolumePath};
+use crate::config::{CacheConfig, NbdConfig, VolumePath};
 use crate::identity::MountIdentity;
 use crate::mounting::MEMORY_BYTES_DEFAULT;
 use crate::signals::Signals;
@@ -48,6 +48,7 @@ pub(crate) struct NbdGateway {
     pub(crate) address: Address,
     tls: Option<Tls>,
     memory_bytes: usize,
+    cache: CacheConfig,
 }
 
 impl NbdGateway {
@@ -66,7 +67,8 @@ impl NbdGateway {
             (None, None, None) => None,
             _ => bail!("TLS needs both 'tls_cert' and 'tls_key'"),
         };
-        let gateway = Self { address: config.address()?, config, volmgr, tls, memory_bytes };
+        let cache = CacheConfig::new(config.cache_dir.as_deref(), config.cache_size)?;
+        let gateway = Self { address: config.address()?, config, volmgr, tls, memory_bytes, cache };
         gateway.require_authentication()?;
         Ok(gateway)
     }
@@ -125,8 +127,10 @@ impl NbdGateway {
         let metrics: Vec<_> = images.iter().map(|image| Metrics::of(&image.to_string())).collect();
         let listener = Listener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
         let (mut found, failed) = (Vec::new(), |name| format!("cannot export {name}"));
+        let cache = self.cache.open()?;
         for name in images {
-            let session = image::connect(&self.volmgr, name, &self.identity(name), self.memory_bytes).await?;
+            let session =
+                image::connect(&self.volmgr, name, &self.identity(name), self.memory_bytes, cache.clone()).await?;
             found.push((name, Image::find(sessions.push_mut(session), &name.path).await.context(failed(name))?));
         }
         // Last, so that a wrong address or name fences nobody.

@@ -27,13 +27,18 @@ impl Progress {
             eprint!("\r{}\x1b[K", line(self.begun.elapsed()));
         }
     }
+
+    /// Wipes the line, so that a message can be printed.
+    pub(crate) fn clear(&mut self) {
+        if self.shown.take().is_some() {
+            eprint!("\r\x1b[K");
+        }
+    }
 }
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if self.shown.is_some() {
-            eprint!("\r\x1b[K");
-        }
+        self.clear();
     }
 }
 

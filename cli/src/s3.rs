@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::admin::print;
 use crate::args::{AdminArgs, KeyCommand, S3Args, S3Command, volmgr_address};
-use crate::config::S3Config;
+use crate::config::{CacheConfig, S3Config};
 use crate::output::{listing, parse_duration};
 use crate::signals::Signals;
 use crate::{blob, identity, metrics, readiness, wakefulness};
@@ -101,6 +101,7 @@ async fn key(command: KeyCommand, args: &AdminArgs) -> Result<()> {
 pub(crate) struct S3Gateway {
     pub(crate) config: Config,
     blob_volumes: Vec<String>,
+    cache: CacheConfig,
 }
 
 fn credential_of(section: &S3Config) -> Result<Option<PathBuf>> {
@@ -159,10 +160,12 @@ impl S3Gateway {
             },
             webhooks: section.webhooks.iter().map(webhook).collect::<Result<_>>()?,
             blob_volumes: Vec::new(),
+            disk_cache: None,
             day: std::env::var(DAY_VARIABLE)
                 .map_or(Ok(Duration::from_secs(24 * 3600)), |text| parse_duration(&text))?,
         };
-        Ok(Self { config, blob_volumes: section.blob_volumes })
+        let cache = CacheConfig::new(section.cache_dir.as_deref(), section.cache_size)?;
+        Ok(Self { config, cache, blob_volumes: section.blob_volumes })
     }
 
     pub(crate) fn keyring(&self) -> Result<Keyring> {
@@ -175,8 +178,10 @@ impl S3Gateway {
             .credential
             .as_deref()
             .map_or(Some(identity::NONE), |file| file.to_str().filter(|_| file.exists()));
-        let volumes = blob::mount(&self.blob_volumes, &self.config.volmgr, credential).await?;
-        let started = Box::pin(Server::start(Config { blob_volumes: volumes.clone(), ..self.config.clone() })).await;
+        let disk_cache = self.cache.open()?;
+        let volumes = blob::mount(&self.blob_volumes, &self.config.volmgr, credential, disk_cache.as_ref()).await?;
+        let started =
+            Box::pin(Server::start(Config { blob_volumes: volumes.clone(), disk_cache, ..self.config.clone() })).await;
         if started.is_err() {
             blob::unmount(&volumes).await;
         }

@@ -106,8 +106,8 @@ pub(crate) fn stats(args: &StatsArgs) -> Result<()> {
 }
 
 const HEAD: &str = "\
--------------- file system ---------------  --- metadata ----  ----------------- shards -----------------  -- cache -
-   ops/s       ms  read MiB/s  write MiB/s   calls/s       ms   calls/s       ms  read MiB/s  write MiB/s   hit MiB/s
+-------------- file system ---------------  --- metadata ----  ----------------- shards -----------------  -------- cache -------
+   ops/s       ms  read MiB/s  write MiB/s   calls/s       ms   calls/s       ms  read MiB/s  write MiB/s   hit MiB/s  disk MiB/s
 ";
 
 fn line_of(done: &Measured, seconds: f64, json: bool) -> String {
@@ -116,6 +116,7 @@ fn line_of(done: &Measured, seconds: f64, json: bool) -> String {
     let [read, written] = ["read", "write"].map(|operation| rate(done.bytes(Layer::Fuse, operation)));
     let [fetched, put] = ["read", "put"].map(|operation| rate(done.bytes(Layer::Shards, operation)));
     let hit = rate(done.bytes(Layer::Cache, "hit"));
+    let [disk_hit, disk_miss] = ["hit", "miss"].map(|operation| rate(done.bytes(Layer::DiskCache, operation)));
     if json {
         let calls = |done: Done| json!({ "per_s": rate(done.count as f64), "mean_ms": done.milliseconds_each() });
         return json!({
@@ -123,19 +124,21 @@ fn line_of(done: &Measured, seconds: f64, json: bool) -> String {
             "metadata": calls(metadata),
             "shards": calls(shards), "shards_read_bytes_per_s": fetched, "shards_written_bytes_per_s": put,
             "cache_hit_bytes_per_s": hit,
+            "disk_cache_hit_bytes_per_s": disk_hit, "disk_cache_miss_bytes_per_s": disk_miss,
         })
         .to_string();
     }
     let calls = |done: Done| format!("{:>8.0} {:>8.2}", rate(done.count as f64), done.milliseconds_each());
     let data = |read: f64, written: f64| format!("{:>11.1} {:>12.1}", read / MIB, written / MIB);
     format!(
-        "{} {}  {}  {} {} {:>11.1}",
+        "{} {}  {}  {} {} {:>11.1} {:>11.1}",
         calls(fuse),
         data(read, written),
         calls(metadata),
         calls(shards),
         data(fetched, put),
-        hit / MIB
+        hit / MIB,
+        disk_hit / MIB
     )
 }
 

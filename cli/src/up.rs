@@ -23,6 +23,7 @@ use self::members::{Absent, Event, RoleInfo};
 use self::plan::Plan;
 use self::progress::Progress;
 use crate::args::UpArgs;
+use crate::dedupe::Scheduler;
 use crate::identity::{self, MountIdentity};
 use crate::mounting::{MEMORY_BYTES_DEFAULT, MountRequest, Mounted};
 use crate::output::shell_quoted;
@@ -74,7 +75,12 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     logging::hide_routine_events(false);
     teller.ready(&plan, &ready, gateway.as_ref());
     let standing = mounted.map_or(Standing::Nothing, Standing::Mounted);
+    // Separate volume managers have their own.
+    let scheduler = (!args.separate_processes).then(|| Scheduler::start(&ready.volmgr, &plan.layout.volmgr(0)));
     let standing = watch(&mut cluster, standing, &plan, &ready, &teller, &mut signals).await;
+    if let Some(scheduler) = scheduler {
+        scheduler.stop().await;
+    }
     stop(cluster, gateway, standing, &teller, &mut signals).await
 }
 
@@ -98,7 +104,9 @@ async fn come_up(
         point,
         options: MountOptions::default(),
         memory_bytes: MEMORY_BYTES_DEFAULT,
+        cache: crate::config::CacheConfig::default(),
         inlines: true,
+        zone: None,
         identity: plan.admin_credential().map_or_else(|| MountIdentity::awaited(&plan.volume), MountIdentity::File),
     };
     let mounted = Mounted::start(request).await?;

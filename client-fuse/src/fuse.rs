@@ -362,6 +362,10 @@ impl Operations for Adapter {
     }
 
     async fn ioctl(&self, call: &Call, request: Control) -> Result<Bytes> {
+        if libc::Ioctl::from(request.command) == crate::warmup::COMMAND {
+            let warming = crate::warmup::serve(&self.file_system, self.inode(call.node()), request);
+            return Box::pin(warming).await.map_err(errno);
+        }
         match chattr::serve(&self.file_system, self.is_privileged(call), self.inode(call.node()), request).await {
             // Only those that set something have no answer.
             Ok(answer) if answer.is_empty() => self.changed(call, Ok(answer)),

@@ -8,6 +8,7 @@
 mod fuse;
 mod measured;
 mod mount;
+pub mod warmup;
 
 pub use measured::{Request, measured, requests, sync};
 pub use mount::{

@@ -12,6 +12,8 @@ head -c 12M /dev/urandom > /mnt/demo/video.mp4
 follow docs/mounts.md#flush-pending-writes
 follow docs/monitoring.md#inspect-a-mount
 follow docs/monitoring.md#collect-diagnostics
+follow docs/cache.md#enable-the-cache
+follow docs/cache.md#warm-it-up
 
 follow docs/volumes.md#create-a-volume
 follow docs/volumes.md#change-or-delete-a-volume
@@ -54,6 +56,7 @@ NODE=2
 for node in $(seq 3 11); do holdfast node label "$node" --zone east --rack "r$node"; done
 follow docs/volumes.md#failure-domains
 follow docs/volumes.md#file-layout
+follow docs/zones.md#plan-capacity-and-durability
 
 NODE=$(node_at 127.0.0.1:7401)
 follow docs/maintenance.md#replace-a-metanode

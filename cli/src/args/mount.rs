@@ -10,9 +10,13 @@ Mount options:
   credential=FILE    Credential for a secure cluster
                      [default: $HOLDFAST_CREDENTIAL, or /etc/holdfast/credentials/VOLUME.pem]
   memory=SIZE        Memory for caches and pending writes, at least 32M [default: 512M]
+  cache_dir=DIR      Cache the data that is read in this directory on a local disk
+  cache_size=SIZE    Size of the disk cache, at least 64M [default: 10G]
   metrics=ADDRESS    Serve Prometheus metrics at http://ADDRESS/metrics
   open_metrics       Serve the metrics to everyone, although the mount has a credential
   retry=DURATION     Wait this long for an unavailable cluster [default: $HOLDFAST_MOUNT_RETRY, or 0]
+  zone=ZONE          Read from this availability zone where possible, or 'none'
+                     [default: $HOLDFAST_ZONE, or the zone of the nodes on this host]
   [no]inline         Send small synchronous writes to the metanodes first, which is faster [default: on]
   sync, async        Make every write synchronous, or not [default: async]
   [no]asyncdirs      Batch directory changes: faster, but a crash can lose those not yet synced

@@ -84,6 +84,13 @@ pub(crate) struct NbdConfig {
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     #[serde(deserialize_with = "super::size")]
     pub(crate) memory: Option<u64>,
+    /// Cache the data that is read in this directory on a local disk
+    #[arg(long, value_name = "DIR")]
+    pub(crate) cache_dir: Option<PathBuf>,
+    /// Size of the disk cache for all images together, at least 64M [default: 10G]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size, requires = "cache_dir")]
+    #[serde(deserialize_with = "super::size")]
+    pub(crate) cache_size: Option<u64>,
     /// Require TLS, with this PEM certificate chain
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     pub(crate) tls_cert: Option<PathBuf>,

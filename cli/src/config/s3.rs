@@ -34,6 +34,13 @@ pub(crate) struct S3Config {
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     #[serde(deserialize_with = "super::size")]
     pub(crate) memory: Option<u64>,
+    /// Cache the data that is read in this directory on a local disk
+    #[arg(long, value_name = "DIR")]
+    pub(crate) cache_dir: Option<PathBuf>,
+    /// Size of the disk cache for all buckets together, at least 64M [default: 10G]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size, requires = "cache_dir")]
+    #[serde(deserialize_with = "super::size")]
+    pub(crate) cache_size: Option<u64>,
     /// Buckets that can be in use at once [default: one per 128M of memory, at least 4]
     #[arg(long, value_name = "COUNT")]
     pub(crate) open_buckets: Option<usize>,

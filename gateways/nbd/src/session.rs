@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_client::{Attributes, FileSystem, MountBuilder, MountConfig, Sabotage};
+use holdfast_client::{Attributes, DiskCache, FileSystem, MountBuilder, MountConfig, Sabotage};
 use holdfast_common::limits::INLINE_BYTES_MAX;
 use holdfast_common::{InodeId, random_bytes};
 
@@ -19,6 +19,8 @@ pub struct Connector {
     pub description: String,
     /// Budget for caches and pending writes.
     pub memory_bytes: usize,
+    /// May be shared with other sessions.
+    pub disk_cache: Option<DiskCache>,
     /// Adds the credential.
     pub authenticate: Arc<dyn Fn(MountBuilder) -> MountBuilder + Send + Sync>,
 }
@@ -48,7 +50,7 @@ impl Connector {
             sabotage: Sabotage::None,
         };
         // A claim must be durable before the first write is acknowledged.
-        let builder = FileSystem::builder(config).async_directories(false);
+        let builder = FileSystem::builder(config).async_directories(false).disk_cache(self.disk_cache.clone());
         Ok(Box::pin((self.authenticate)(builder).mount()).await?)
     }
 }

@@ -135,6 +135,7 @@ impl Buckets {
             memory_bytes,
             ..MountConfig::new(&self.config.volmgr, name)?
         })
+        .disk_cache(self.config.disk_cache.clone())
         .async_directories(false);
         if let Some(file) = &self.config.credential {
             builder = builder.credential_if_present(file);

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_client::DiskCache;
 use holdfast_client::tree::Tree;
 use holdfast_proto::control::CreateVolumeRequest;
 use holdfast_security::{CredentialError, Keyring};
@@ -32,6 +33,8 @@ pub struct Config {
     pub template: CreateVolumeRequest,
     /// Half is for the open buckets, a quarter for transfers, and a quarter for connections.
     pub memory_bytes: usize,
+    /// Shared by all buckets.
+    pub disk_cache: Option<DiskCache>,
     /// Buckets that can be in use at once.
     pub open_buckets: usize,
     /// The targets of notifications, by name.

@@ -111,8 +111,13 @@ impl DiskCache {
         if !wanted.iter().any(|pages| self.store.contains(pages)) {
             return misses;
         }
-        let read = move |store: &mut Arc<Store>| wanted.iter().map(|it| store.read(it).map(Bytes::from)).collect();
-        self.run(runtime, &self.readers, 0, read).await.unwrap_or(misses)
+        // Allocated here, or each reader thread would retain the freed blocks in an arena of its own.
+        let buffers: Vec<_> = wanted.iter().map(|pages| Vec::with_capacity(pages.length_bytes())).collect();
+        let length_bytes = wanted.iter().map(Pages::length_bytes).sum();
+        let read = move |store: &mut Arc<Store>| {
+            wanted.iter().zip(buffers).map(|(pages, buffer)| store.read(pages, buffer).map(Bytes::from)).collect()
+        };
+        self.run(runtime, &self.readers, length_bytes, read).await.unwrap_or(misses)
     }
 
     pub(crate) async fn write(&self, runtime: &dyn Runtime, parts: Vec<(Pages, Bytes)>) -> Result<(), Unavailable> {

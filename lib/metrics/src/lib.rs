@@ -41,10 +41,12 @@ pub enum Layer {
     Disk,
     /// Requests that an S3 gateway answers.
     S3,
+    /// A client's cache on a local disk.
+    DiskCache,
 }
 
 impl Layer {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Fuse,
         Self::Metadata,
         Self::Shards,
@@ -54,6 +56,7 @@ impl Layer {
         Self::Raft,
         Self::Disk,
         Self::S3,
+        Self::DiskCache,
     ];
 
     /// As labels have it.
@@ -69,6 +72,7 @@ impl Layer {
             Self::Raft => "raft",
             Self::Disk => "disk",
             Self::S3 => "s3",
+            Self::DiskCache => "disk_cache",
         }
     }
 }
@@ -152,6 +156,29 @@ impl MetadataMemory {
     }
 }
 
+/// The used bytes and the capacity of all disk caches of the process.
+static CACHE_SPACE: LazyLock<[Gauge; 2]> = LazyLock::new(Default::default);
+
+/// Reports the space of one disk cache until it is dropped.
+#[derive(Debug, Default)]
+pub struct CacheSpace([i64; 2]);
+
+impl CacheSpace {
+    /// Replaces the previous report.
+    pub fn set(&mut self, used_bytes: u64, capacity_bytes: u64) {
+        for ((gauge, reported), bytes) in CACHE_SPACE.iter().zip(&mut self.0).zip([used_bytes, capacity_bytes]) {
+            let bytes = bytes.try_into().unwrap_or(i64::MAX);
+            gauge.inc_by(bytes - std::mem::replace(reported, bytes));
+        }
+    }
+}
+
+impl Drop for CacheSpace {
+    fn drop(&mut self) {
+        self.set(0, 0);
+    }
+}
+
 /// Adds all that was measured to what an endpoint shows.
 pub fn register(registry: &mut Registry) {
     let Measured { durations, bytes, queues, metadata, metadata_limits } = &*MEASURED;
@@ -168,6 +195,9 @@ pub fn register(registry: &mut Registry) {
     registry.register_with_unit("holdfast_metadata_memory", help, Unit::Bytes, metadata.clone());
     let help = "Memory at which a metanode's metadata tables refuse to grow";
     registry.register_with_unit("holdfast_metadata_memory_limit", help, Unit::Bytes, metadata_limits.clone());
+    let [used, limit] = CACHE_SPACE.clone();
+    registry.register_with_unit("holdfast_disk_cache_used", "Size of the disk cache's files", Unit::Bytes, used);
+    registry.register_with_unit("holdfast_disk_cache_limit", "Configured size of the disk cache", Unit::Bytes, limit);
 }
 
 /// The text that Prometheus reads (OpenMetrics 1.0).

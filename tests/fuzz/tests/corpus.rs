@@ -140,3 +140,8 @@ fn an_nbd_client_stays_within_its_export() {
 fn a_frame_of_a_chunk_yields_its_recorded_length_or_an_error() {
     hold("chunk");
 }
+
+#[test]
+fn an_entry_of_the_disk_cache_stays_within_its_segment() {
+    hold("cache");
+}

@@ -1,0 +1,158 @@
+//! `holdfast warmup`: loads files into the disk cache of their mount.
+
+mod steps;
+
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, mpsc};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use holdfast_client_fuse::warmup::{Unavailable, Warmed, warm};
+use serde_json::json;
+
+use self::steps::{Failure, Files, Step};
+use crate::admin::print;
+use crate::args::WarmupArgs;
+use crate::mountinfo::Source;
+use crate::output::{show_path, show_size};
+use crate::progress::{Progress, bar};
+
+/// Longest wait for a cache that is loading, or whose disk is behind.
+const SLOW_WAIT: Duration = Duration::from_secs(120);
+/// The same after other failures. The mount tries its directory again every second.
+const FAILURE_WAIT: Duration = Duration::from_secs(3);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+pub(crate) fn run(args: &WarmupArgs) -> Result<()> {
+    let roots = args.paths.iter().map(|path| resolve(path).with_context(|| show_path(path)));
+    let (roots, devices): (Vec<_>, Vec<_>) = roots.collect::<Result<_>>()?;
+    ensure!(devices.iter().all(|it| *it == devices[0]), "the paths are on different mounts; warm up one at a time");
+    let first = steps::open(&roots[0]).and_then(|file| warm(&file, None)).with_context(|| show_path(&roots[0]))?;
+    let first = first.with_context(|| {
+        format!(
+            "the mount of {} has no disk cache; mount it with -o cache_dir=DIR,cache_size=SIZE",
+            show_path(&roots[0])
+        )
+    })?;
+    let (mut tally, mut progress) = (Tally::new(first), Progress::begin(args.json));
+    for (_, found) in Files::new(roots.clone(), devices[0]).flatten() {
+        tally.files_count += 1;
+        tally.total_bytes = tally.total_bytes.saturating_add(found.len());
+        progress.show(|_| format!("scanning: {} files, {}", tally.files_count, show_size(tally.total_bytes)));
+    }
+    let steps = Mutex::new(Files::new(roots, devices[0]).steps());
+    let next = || steps.lock().ok()?.next();
+    std::thread::scope(|scope| {
+        let (sender, outcomes) = mpsc::sync_channel(args.jobs.into());
+        for sender in vec![sender; args.jobs.into()] {
+            scope.spawn(move || std::iter::from_fn(next).all(|step| sender.send(step.and_then(load)).is_ok()));
+        }
+        for outcome in outcomes {
+            tally.add(outcome, &mut progress);
+            if !tally.fits() || tally.last.fetched_bytes.is_err() {
+                break;
+            }
+        }
+    });
+    drop(progress);
+    tally.report(args.json)
+}
+
+/// The path without symbolic links, and its device.
+fn resolve(path: &Path) -> Result<(PathBuf, u64)> {
+    let found = path.metadata()?;
+    ensure!(Source::of_device(found.dev())?.is_some(), "not on a mounted Holdfast volume");
+    ensure!(found.is_file() || found.is_dir(), "not a regular file or directory");
+    Ok((path.canonicalize()?, found.dev()))
+}
+
+fn load(step: Step) -> Result<(u64, Warmed), Failure> {
+    let attempt = || -> io::Result<Warmed> {
+        Ok(warm(&steps::open(&step.path)?, Some(step.offset))?.ok_or(ErrorKind::Unsupported)?)
+    };
+    let begun = Instant::now();
+    loop {
+        let warmed = attempt().map_err(|error| (step.path.clone(), error))?;
+        let wait = if warmed.fetched_bytes == Err(Unavailable::SLOW) { SLOW_WAIT } else { FAILURE_WAIT };
+        if warmed.fetched_bytes.is_ok() || begun.elapsed() > wait {
+            return Ok((step.length_bytes, warmed));
+        }
+        std::thread::sleep(RETRY_PAUSE);
+    }
+}
+
+struct Tally {
+    /// The cache's clock at the start.
+    first_clock: u64,
+    last: Warmed,
+    files_count: u64,
+    total_bytes: u64,
+    done_bytes: u64,
+    fetched_bytes: u64,
+    failed: BTreeSet<PathBuf>,
+}
+
+impl Tally {
+    fn new(last: Warmed) -> Self {
+        let (first_clock, failed) = (last.status.clock, BTreeSet::new());
+        Self { first_clock, last, files_count: 0, total_bytes: 0, done_bytes: 0, fetched_bytes: 0, failed }
+    }
+
+    /// File sizes cannot tell: data may be compressed, shared or sparse.
+    fn fits(&self) -> bool {
+        self.last.status.evicted_use <= self.first_clock
+    }
+
+    fn add(&mut self, outcome: Result<(u64, Warmed), Failure>, progress: &mut Progress) {
+        match outcome {
+            Ok((length_bytes, warmed)) => {
+                self.done_bytes = self.done_bytes.saturating_add(warmed.fetched_bytes.map_or(0, |_| length_bytes));
+                self.fetched_bytes += warmed.fetched_bytes.unwrap_or(0);
+                // Answers arrive in any order.
+                let status = std::cmp::max_by_key(self.last.status, warmed.status, |it| it.clock);
+                self.last = Warmed { status, ..warmed };
+            }
+            Err((path, error)) if error.kind() == ErrorKind::NotFound || self.failed.contains(&path) => {}
+            Err((path, error)) => {
+                progress.clear();
+                eprintln!("holdfast: {}: {error}", show_path(&path));
+                self.failed.insert(path);
+            }
+        }
+        progress.show(|elapsed| {
+            let [done, total, rate] =
+                [self.done_bytes, self.total_bytes, self.fetched_bytes / elapsed.as_secs().max(1)].map(show_size);
+            format!("{} {done} of {total}, fetching {rate}/s", bar(self.done_bytes, self.total_bytes))
+        });
+    }
+
+    fn report(&self, json: bool) -> Result<()> {
+        let status = self.last.status;
+        let value = json!({
+            "files": self.files_count, "failed": self.failed.len(), "fits": self.fits(),
+            "total_bytes": self.total_bytes, "loaded_bytes": self.done_bytes, "fetched_bytes": self.fetched_bytes,
+            "cache_used_bytes": status.used_bytes, "cache_size_bytes": status.capacity_bytes,
+            "cache_error": self.last.fetched_bytes.err().map(|reason| reason.to_string()),
+        });
+        let [done, total, fetched, used, capacity] =
+            [self.done_bytes, self.total_bytes, self.fetched_bytes, status.used_bytes, status.capacity_bytes]
+                .map(show_size);
+        print(
+            json,
+            value,
+            format!("loaded {done} of {total} ({fetched} fetched); the cache uses {used} of {capacity}"),
+        )?;
+        if let Err(reason) = self.last.fetched_bytes {
+            bail!("the mount cannot write to its disk cache: {reason}");
+        }
+        ensure!(
+            self.fits(),
+            "the data does not fit in the cache; raise cache_size, free space on its disk, or choose fewer files"
+        );
+        ensure!(self.failed.is_empty(), "{} of the paths could not be read", self.failed.len());
+        Ok(())
+    }
+}

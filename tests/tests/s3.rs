@@ -11,6 +11,7 @@ const CLAIMS: &[Claim] = &claims![
     420 => versions_lifecycle_policies_and_events_work,
     420 => unsafe_and_oversized_requests_are_refused,
     420 => modes_quotas_and_snapshots_apply_to_buckets,
+    420 => storage_classes_transitions_and_the_disk_cache_work,
     420 => real_clients_work_with_their_defaults,
     420 => races_and_failures_leave_whole_objects,
     420 => secure_clusters_and_blobs_are_served,
@@ -44,6 +45,10 @@ fn unsafe_and_oversized_requests_are_refused(_: &mut Room) {
 
 fn modes_quotas_and_snapshots_apply_to_buckets(_: &mut Room) {
     pytest("protection");
+}
+
+fn storage_classes_transitions_and_the_disk_cache_work(_: &mut Room) {
+    pytest("storage");
 }
 
 fn real_clients_work_with_their_defaults(_: &mut Room) {

@@ -37,7 +37,6 @@ fn is_supported(name: &str, value: &str) -> bool {
     match name.strip_prefix("x-amz-") {
         None | Some("checksum-algorithm" | "checksum-type" | "checksum-mode") => true,
         Some("acl") => matches!(value, "private" | "bucket-owner-full-control" | ""),
-        Some("storage-class") => value == "STANDARD",
         Some("object-ownership") => value == "BucketOwnerEnforced",
         Some("bucket-object-lock-enabled") => value.eq_ignore_ascii_case("false"),
         Some(rest) if rest.starts_with("checksum-") => checksum::HEADERS.iter().any(|(_, known)| *known == name),

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::error::Result;
 use crate::gateway::Gateway;
-use crate::settings::lifecycle::{Candidate, Standing};
+use crate::settings::lifecycle::{Candidate, Standing, transition};
 use crate::settings::notification::{self, EXPIRED};
 use crate::store::{Actor, Bucket, Condition, Cursor, Entry, Scope, Versions, key};
 
@@ -169,8 +169,8 @@ async fn sweep(gateway: &Gateway, name: &str) -> std::result::Result<(), StdErro
             if !bucket.known_settings().lifecycle.rules.is_empty() {
                 let sweep = Sweep { bucket: &bucket, day_ns: gateway.day_ns() };
                 sweep.expire_uploads().await?;
-                if mode == Mode::ReadWrite {
-                    Box::pin(sweep.expire_versions()).await?;
+                if sweep.has_transitions().await || mode == Mode::ReadWrite {
+                    Box::pin(sweep.visit_versions(mode == Mode::ReadWrite)).await?;
                 }
             }
         }
@@ -205,7 +205,31 @@ impl Sweep<'_> {
         Ok(())
     }
 
-    async fn expire_versions(&self) -> Result<()> {
+    /// Also warns of destinations that have been removed since the rules were stored.
+    async fn has_transitions(&self) -> bool {
+        let settings = self.bucket.known_settings();
+        let classes = transition::classes(&settings.lifecycle);
+        for class in &classes {
+            if let Err(error) = self.bucket.class_named(class).await {
+                tracing::warn!(bucket = self.bucket.name, %error, "skipping a lifecycle transition");
+            }
+        }
+        !classes.is_empty()
+    }
+
+    /// Only sets the class; the table's leader moves the data. A directory is skipped, because new objects would inherit its class.
+    async fn transition(&self, entry: &Entry, candidate: Candidate<'_>) -> Result<()> {
+        if entry.record.is_delete_marker || entry.is_directory() {
+            return Ok(());
+        }
+        let settings = self.bucket.settings().await?;
+        let due = candidate.transition(&settings.lifecycle, &self.bucket.class_of(entry), now_ns(), self.day_ns);
+        let Some(class) = due.and_then(|name| self.bucket.fs.storage().class_named(name)) else { return Ok(()) };
+        let _measuring = Stopwatch::start(Layer::S3, "transition");
+        Ok(self.bucket.fs.set_storage(&[InodeId(entry.attr.inode)], Some(class), None).await?)
+    }
+
+    async fn visit_versions(&self, may_delete: bool) -> Result<()> {
         let mut versions = Versions::new(self.bucket, Scope::default(), None).await?;
         let (mut next, mut newer, mut newer_count) = (versions.next().await?, None::<Entry>, 0);
         while let Some((entry, is_latest)) = next {
@@ -221,6 +245,7 @@ impl Sweep<'_> {
                 }
             };
             if let Some(candidate) = candidate
+                && may_delete
                 && self.is_due(candidate).await?
             {
                 let actor = Actor {
@@ -229,6 +254,8 @@ impl Sweep<'_> {
                 };
                 let version = (!entry.name.is_empty()).then(|| entry.version());
                 unless_refused(self.bucket.delete(&entry.key, version, EXPIRED, &actor).await.map(drop))?;
+            } else if let Some(candidate) = candidate {
+                unless_refused(self.transition(&entry, candidate).await)?;
             }
             (newer, newer_count) =
                 if is_oldest { (None, 0) } else { (Some(entry), newer_count + i32::from(!is_latest)) };

@@ -3,6 +3,7 @@
 //! Every change reads what it depends on, and sends one transaction whose guards repeat what was read. If another gateway or a mount was
 //! faster, it starts again. `docs/internals/formats/objects.md` describes the directory `.s3`.
 
+mod classes;
 mod entry;
 pub(crate) mod key;
 mod listing;
@@ -208,7 +209,7 @@ impl Bucket {
     }
 
     /// A file without a name, with the owner and default ACL of the deepest existing directory of the path.
-    pub(crate) async fn stage(&self, path: &Path) -> Result<File> {
+    async fn stage(&self, path: &Path) -> Result<File> {
         for directory in path.found.iter().rev().filter(|entry| entry.is_directory()) {
             match File::create_unnamed(&self.fs, InodeId(directory.attr.inode), directory.owner()).await {
                 Err(Error::Refused { code: Code::NotFound | Code::Stale, .. }) => {}

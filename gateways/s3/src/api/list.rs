@@ -49,13 +49,13 @@ impl Listing {
         )
     }
 
-    fn contents(&self, entries: &[Entry], with_owner: bool) -> Option<Vec<dto::Object>> {
+    fn contents(&self, context: &Context<'_>, entries: &[Entry], with_owner: bool) -> Option<Vec<dto::Object>> {
         let object = |it: &Entry| dto::Object {
             key: self.show(&it.key),
             e_tag: metadata::etag(&it.record),
             last_modified: metadata::time(it.attr.mtime_ns),
             size: Some(signed(it.attr.size_bytes)),
-            storage_class: Some(dto::ObjectStorageClass::from_static("STANDARD")),
+            storage_class: Some(context.bucket().class_of(it).into()),
             owner: with_owner.then(metadata::owner).flatten(),
             ..Default::default()
         };
@@ -76,7 +76,7 @@ pub(super) async fn objects(context: &Context<'_>, input: dto::ListObjectsInput)
         max_keys: input.max_keys.or(Some(PAGE_MAX)),
         is_truncated: Some(is_truncated),
         next_marker: entries.last().filter(|_| is_truncated).and_then(|last| listing.show(&last.key)),
-        contents: listing.contents(&entries, true),
+        contents: listing.contents(context, &entries, true),
         common_prefixes: listing.prefixes(&entries),
         encoding_type: input.encoding_type,
         ..Default::default()
@@ -111,7 +111,7 @@ pub(super) async fn objects_v2(
             .last()
             .filter(|_| is_truncated)
             .map(|last| URL_SAFE_NO_PAD.encode_to_string(&last.key)),
-        contents: listing.contents(&entries, input.fetch_owner == Some(true)),
+        contents: listing.contents(context, &entries, input.fetch_owner == Some(true)),
         common_prefixes: listing.prefixes(&entries),
         encoding_type: input.encoding_type,
         ..Default::default()
@@ -151,7 +151,7 @@ pub(super) async fn versions(
             owner,
             e_tag: metadata::etag(&it.record),
             size: Some(signed(it.attr.size_bytes)),
-            storage_class: Some(dto::ObjectVersionStorageClass::from_static("STANDARD")),
+            storage_class: Some(context.bucket().class_of(it).into()),
             ..Default::default()
         });
     }
@@ -188,7 +188,7 @@ pub(super) async fn uploads(
         upload_id: Some(it.name.clone()),
         initiated: metadata::time(it.attr.btime_ns),
         owner: metadata::owner(),
-        storage_class: Some(dto::StorageClass::from_static("STANDARD")),
+        storage_class: Some(context.bucket().class_of(it).into()),
         checksum_algorithm: checksum::algorithm_of(&it.record),
         checksum_type: checksum::type_of(&it.record),
         initiator: None,

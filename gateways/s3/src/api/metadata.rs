@@ -49,6 +49,12 @@ pub(super) fn expiration(bucket: &Bucket, entry: &Entry) -> Option<String> {
     Some(format!("expiry-date=\"{}\", rule-id=\"{}\"", String::from_utf8_lossy(&date), urlencoding::encode(rule)))
 }
 
+/// The class that the header `x-amz-storage-class` names.
+pub(super) async fn requested_class(context: &Context<'_>) -> Result<Option<u32>> {
+    let Some(name) = header(&context.headers, "x-amz-storage-class") else { return Ok(None) };
+    context.bucket().class_named(name).await.map(Some)
+}
+
 pub(super) fn stored_tags(tags: impl IntoIterator<Item = dto::Tag>, count_max: usize) -> Result<Vec<Tag>> {
     let mut tags: Vec<_> = tags
         .into_iter()

@@ -33,8 +33,9 @@ pub(super) async fn create(
     };
     let checksum = algorithm.map(|it| Checksum { algorithm: it.into(), is_composite, ..Checksum::default() });
     let record = Record { checksum, ..metadata::of_request(context, &input.key)? };
+    let class = metadata::requested_class(context).await?;
     Ok(dto::CreateMultipartUploadOutput {
-        upload_id: Some(context.bucket().begin_upload(&input.key, &record).await?),
+        upload_id: Some(context.bucket().begin_upload(&input.key, &record, class).await?),
         bucket: Some(input.bucket),
         key: Some(input.key),
         checksum_algorithm: checksum::algorithm_of(&record),
@@ -66,7 +67,7 @@ pub(super) async fn put_part(context: &Context<'_>, input: dto::UploadPartInput)
     let mut incoming = Incoming::of(&context.headers)?;
     let (upload, algorithm) = upload_of_part(context, &input.key, &input.upload_id, input.part_number).await?;
     incoming.algorithm = algorithm;
-    let file = context.bucket().stage(&upload.path).await?;
+    let file = context.bucket().stage_as(&upload.path, upload.entry.preference()).await?;
     let record = incoming.receive(&file, input.body, context.trailers.clone()).await?;
     context.bucket().put_part(&upload, input.part_number, &file, &record).await?;
     Ok(with_checksum!(&record, dto::UploadPartOutput { e_tag: metadata::etag(&record), ..Default::default() }))
@@ -84,8 +85,10 @@ pub(super) async fn copy_part(
         Some(_) => return Err(s3_error!(InvalidArgument, "The range must have the form bytes=FIRST-LAST.").into()),
     };
     require!(range.end <= source.entry.attr.size_bytes, InvalidRange);
-    let (file, copy_source_version_id) =
-        (context.bucket().stage(&upload.path).await?, metadata::version(&source.bucket, &source.entry));
+    let (file, copy_source_version_id) = (
+        context.bucket().stage_as(&upload.path, upload.entry.preference()).await?,
+        metadata::version(&source.bucket, &source.entry),
+    );
     let record = transfer::fill(&file, source.pieces(range.clone()), range.end - range.start, algorithm).await?;
     context.bucket().put_part(&upload, input.part_number, &file, &record).await?;
     let result = dto::CopyPartResult {
@@ -125,7 +128,7 @@ pub(super) async fn list_parts(context: &Context<'_>, input: dto::ListPartsInput
         next_part_number_marker: parts.last().and_then(|last| last.name.parse().ok()),
         parts: Some(parts.iter().map(part).collect()),
         owner: metadata::owner(),
-        storage_class: Some(dto::StorageClass::from_static("STANDARD")),
+        storage_class: Some(context.bucket().class_of(&upload.entry).into()),
         checksum_algorithm: checksum::algorithm_of(&upload.entry.record),
         checksum_type: checksum::type_of(&upload.entry.record),
         ..Default::default()
@@ -197,7 +200,7 @@ async fn assemble(
         "The object does not have the stated size."
     );
     let (path, actor) = write::prepare(context, &input.key).await?;
-    let (file, mut offset) = (bucket.stage(&path).await?, 0);
+    let (file, mut offset) = (bucket.stage_as(&path, upload.entry.preference()).await?, 0);
     for part in parts {
         let source = Source::open(bucket, part).await?.ok_or_else(|| s3_error!(InvalidPart))?;
         source.share(&file, offset).await?;

@@ -138,6 +138,9 @@ pub(super) async fn put_lifecycle(
         rule.id.get_or_insert_with(|| format!("unnamed-{number}"));
     }
     lifecycle::check(&lifecycle)?;
+    for class in lifecycle::transition::classes(&lifecycle) {
+        context.bucket().class_named(class).await?;
+    }
     let document = to_xml(&lifecycle)?;
     change(context, |it| it.lifecycle = document.clone()).await
 }

@@ -39,7 +39,7 @@ pub(super) async fn put(context: &Context<'_>, input: dto::PutObjectInput) -> Re
     let (bucket, incoming) = (context.bucket(), Incoming::of(&context.headers)?);
     let (Record { headers, tags, .. }, (path, actor)) =
         (metadata::of_request(context, &input.key)?, prepare(context, &input.key).await?);
-    let file = bucket.stage(&path).await?;
+    let file = bucket.stage_as(&path, path.preference(metadata::requested_class(context).await?)).await?;
     let record = Record { headers, tags, ..incoming.receive(&file, input.body, context.trailers.clone()).await? };
     let new = bucket.publish(path, (&file, record), (PUT, &actor), None).await?;
     let output = dto::PutObjectOutput {
@@ -69,15 +69,17 @@ pub(super) async fn copy(context: &Context<'_>, input: dto::CopyObjectInput) -> 
     let (new_headers, new_tags) =
         (replaces(context, "x-amz-metadata-directive")?, replaces(context, "x-amz-tagging-directive")?);
     let (algorithm, is_local) = (checksum::requested(&context.headers)?, Arc::ptr_eq(bucket, &source.bucket));
+    let class = metadata::requested_class(context).await?;
     let is_itself = is_local
         && matches!(&input.copy_source, dto::CopySource::Bucket { key, version_id: None, .. } if **key == input.key);
     require!(
-        !is_itself || new_headers || new_tags || algorithm.is_some(),
+        !is_itself || new_headers || new_tags || algorithm.is_some() || class.is_some(),
         InvalidRequest,
-        "A copy of an object to itself must change its metadata."
+        "A copy of an object to itself must change its metadata or storage class."
     );
     let (path, actor) = prepare(context, &input.key).await?;
-    let (file, known) = (bucket.stage(&path).await?, former.checksum.as_ref().map(|it| it.algorithm()));
+    let (file, known) =
+        (bucket.stage_as(&path, path.preference(class)).await?, former.checksum.as_ref().map(|it| it.algorithm()));
     let content = if is_local && algorithm.or(known) == known {
         source.share(&file, 0).await.map(|()| former.clone())?
     } else {

@@ -1,5 +1,7 @@
 //! When objects, old versions and uploads expire.
 
+pub(crate) mod transition;
+
 use std::collections::BTreeSet;
 
 use holdfast_proto::object::Tag;
@@ -14,6 +16,10 @@ pub(crate) fn seconds_of(time: &Timestamp) -> i64 {
     let mut text = Vec::new();
     let _ = time.format(TimestampFormat::EpochSeconds, &mut text);
     String::from_utf8_lossy(&text).split('.').next().and_then(|digits| digits.parse().ok()).unwrap_or(i64::MAX)
+}
+
+fn is_midnight(time: &Timestamp) -> bool {
+    seconds_of(time) % (24 * 3600) == 0
 }
 
 /// All parts must hold.
@@ -38,11 +44,7 @@ pub(crate) fn check(lifecycle: &BucketLifecycleConfiguration) -> Result<()> {
             MalformedXML,
             "The status must be Enabled or Disabled."
         );
-        require!(
-            rule.transitions.is_none() && rule.noncurrent_version_transitions.is_none(),
-            NotImplemented,
-            "Transitions are not supported."
-        );
+        transition::check(rule)?;
         // Ignoring a part of a filter would delete too much.
         let is_clear = |it: &dto::LifecycleRuleFilter| {
             rule.prefix.is_none()
@@ -55,13 +57,16 @@ pub(crate) fn check(lifecycle: &BucketLifecycleConfiguration) -> Result<()> {
         );
         let (old, upload) = (&rule.noncurrent_version_expiration, &rule.abort_incomplete_multipart_upload);
         require!(
-            rule.expiration.is_some() || old.is_some() || upload.is_some(),
+            rule.expiration.is_some()
+                || old.is_some()
+                || upload.is_some()
+                || transition::of_rule(rule).next().is_some(),
             InvalidRequest,
             "A rule needs an action."
         );
         let is_valid = rule.expiration.iter().all(|it| match (it.days, &it.date, it.expired_object_delete_marker) {
             (Some(days), None, None | Some(false)) => days > 0,
-            (None, Some(date), None | Some(false)) => seconds_of(date) % (24 * 3600) == 0,
+            (None, Some(date), None | Some(false)) => is_midnight(date),
             (days, date, marker) => days.is_none() && date.is_none() && marker.is_some(),
         });
         require!(
@@ -89,6 +94,7 @@ pub(crate) enum Standing {
     Upload,
 }
 
+#[derive(Clone, Copy)]
 pub(crate) struct Candidate<'a> {
     pub(crate) key: &'a str,
     pub(crate) size_bytes: i64,

@@ -51,9 +51,15 @@ fn unless_gone(removal: std::result::Result<(), Error>) -> Result<()> {
 }
 
 impl Bucket {
-    /// Returns its ID. IDs sort by time.
-    pub(crate) async fn begin_upload(&self, key: &str, record: &Record) -> Result<String> {
-        key::check(key)?;
+    /// Returns its ID. The upload's file gets the storage settings for the parts and the object.
+    pub(crate) async fn begin_upload(&self, key: &str, record: &Record, class: Option<u32>) -> Result<String> {
+        let wanted = self.locate(key).await?.preference(class);
+        let entry = self.upload(key, &self.create_upload(key, record).await?).await?.entry;
+        self.set_preference(InodeId(entry.attr.inode), entry.preference(), wanted).await.map(|()| entry.name)
+    }
+
+    /// IDs sort by time.
+    async fn create_upload(&self, key: &str, record: &Record) -> Result<String> {
         if self.known_settings().directory.is_none() {
             self.change_settings(|_| {}).await?;
         }

@@ -1,0 +1,130 @@
+//! The lifecycle actions that change the storage class of objects and old versions.
+
+use std::collections::BTreeSet;
+
+use s3s::dto::{BucketLifecycleConfiguration, LifecycleRule, Timestamp};
+
+use super::{Candidate, SECOND_NS, Standing, is_midnight, seconds_of};
+use crate::error::{Result, require};
+
+/// The classes of AWS, from hot to cold. Other classes have no order.
+const WATERFALL: [&str; 7] =
+    ["STANDARD", "STANDARD_IA", "INTELLIGENT_TIERING", "ONEZONE_IA", "GLACIER_IR", "GLACIER", "DEEP_ARCHIVE"];
+
+fn coldness(class: &str) -> Option<usize> {
+    WATERFALL.iter().position(|known| known.eq_ignore_ascii_case(class))
+}
+
+/// A `Transition` or a `NoncurrentVersionTransition`.
+pub(super) struct Transition<'a> {
+    class: &'a str,
+    days: Option<i32>,
+    date: Option<&'a Timestamp>,
+    /// For noncurrent versions: the number of newest ones that are exempt.
+    exempt_count: Option<i32>,
+}
+
+pub(super) fn of_rule(rule: &LifecycleRule) -> impl Iterator<Item = Transition<'_>> {
+    let current = rule.transitions.iter().flatten().map(|it| (&it.storage_class, it.days, it.date.as_ref(), None));
+    let old = rule.noncurrent_version_transitions.iter().flatten();
+    let old = old.map(|it| (&it.storage_class, it.noncurrent_days, None, it.newer_noncurrent_versions.or(Some(0))));
+    current.chain(old).map(|(class, days, date, exempt_count)| Transition {
+        class: class.as_ref().map_or("", |class| class.as_str()),
+        days,
+        date,
+        exempt_count,
+    })
+}
+
+/// The names of all destinations.
+pub(crate) fn classes(lifecycle: &BucketLifecycleConfiguration) -> BTreeSet<&str> {
+    lifecycle.rules.iter().flat_map(of_rule).map(|it| it.class).collect()
+}
+
+pub(super) fn check(rule: &LifecycleRule) -> Result<()> {
+    let (mut classes, mut times) = (BTreeSet::new(), BTreeSet::new());
+    for Transition { class, days, date, exempt_count } in of_rule(rule) {
+        require!(
+            !class.is_empty() && coldness(class) != Some(0),
+            InvalidArgument,
+            "A transition needs a storage class other than STANDARD."
+        );
+        require!(
+            days.is_some() != date.is_some() && date.is_none_or(is_midnight),
+            InvalidArgument,
+            "A transition has either a number of days, or a Date at midnight UTC."
+        );
+        require!(
+            days.iter().chain(&exempt_count).all(|it| *it >= 0),
+            InvalidArgument,
+            "Days and counts must not be negative."
+        );
+        let is_current = exempt_count.is_none();
+        require!(
+            classes.insert((is_current, class.to_uppercase()))
+                && times.insert((is_current, days, date.map(seconds_of))),
+            InvalidArgument,
+            "The transitions of a rule must differ in both class and time."
+        );
+    }
+    Ok(())
+}
+
+impl Transition<'_> {
+    fn due_ns(&self, candidate: &Candidate<'_>, day_ns: i64) -> Option<i64> {
+        match (candidate.standing, self.exempt_count) {
+            (Standing::Current, None) => {}
+            (Standing::Noncurrent { newer_count }, Some(exempt_count)) if newer_count >= exempt_count => {}
+            _ => return None,
+        }
+        let by_age = self.days.map(|days| candidate.since_ns.saturating_add(day_ns.saturating_mul(days.into())));
+        by_age.or_else(|| Some(seconds_of(self.date?).saturating_mul(SECOND_NS)))
+    }
+}
+
+impl Candidate<'_> {
+    /// The class that it moves to from `class`: that of the last transition that is due. It never moves back, either along its own
+    /// transitions or among the classes of AWS.
+    pub(crate) fn transition<'a>(
+        &self,
+        lifecycle: &'a BucketLifecycleConfiguration,
+        class: &str,
+        now_ns: i64,
+        day_ns: i64,
+    ) -> Option<&'a str> {
+        let all = lifecycle.rules.iter().filter(|rule| self.matches(rule)).flat_map(of_rule);
+        let mut steps: Vec<_> =
+            all.filter_map(|it| Some((it.due_ns(self, day_ns)?, coldness(it.class), it.class))).collect();
+        steps.sort_unstable();
+        let ahead = steps.into_iter().rev().take_while(|(.., next)| !next.eq_ignore_ascii_case(class));
+        let mut colder = ahead.filter(|(_, next, _)| next.is_none() || *next > coldness(class));
+        colder.find(|(due_ns, ..)| *due_ns <= now_ns).map(|(.., next)| next)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::from_xml;
+
+    const RULES: &[u8] = b"<LifecycleConfiguration><Rule><Status>Enabled</Status>
+        <Transition><Days>90</Days><StorageClass>cold</StorageClass></Transition>
+        <Transition><Days>30</Days><StorageClass>warm</StorageClass></Transition>
+        <NoncurrentVersionTransition><NoncurrentDays>30</NoncurrentDays><StorageClass>GLACIER</StorageClass>
+        <NewerNoncurrentVersions>1</NewerNoncurrentVersions></NoncurrentVersionTransition></Rule></LifecycleConfiguration>";
+
+    #[test]
+    fn the_last_due_transition_applies_and_never_leads_back() {
+        let lifecycle = from_xml(RULES).unwrap();
+        let moves = |standing, class| {
+            let candidate = Candidate { key: "k", size_bytes: 1, tags: &[], standing, since_ns: 0 };
+            [29, 30, 90].map(|day| candidate.transition(&lifecycle, class, day, 1).unwrap_or_default())
+        };
+        assert_eq!(moves(Standing::Current, "STANDARD"), ["", "warm", "cold"]);
+        assert_eq!(moves(Standing::Current, "WARM"), ["", "", "cold"]);
+        assert_eq!(moves(Standing::Current, "COLD"), [""; 3]);
+        assert_eq!(moves(Standing::Noncurrent { newer_count: 0 }, "STANDARD"), [""; 3]);
+        assert_eq!(moves(Standing::Noncurrent { newer_count: 1 }, "COLD"), ["", "GLACIER", "GLACIER"]);
+        assert_eq!(moves(Standing::Noncurrent { newer_count: 1 }, "DEEP_ARCHIVE"), [""; 3]);
+    }
+}

@@ -1,0 +1,107 @@
+"""Storage classes, lifecycle transitions and the disk cache."""
+
+import os
+
+from support import MIB, Bucket, refused, until
+
+
+def parity_of(cluster, key):
+    return {chunk["parity_shards"] for chunk in cluster.ask("info", cluster.mount / key)[0]["chunks"]}
+
+
+def set_rules(bucket, *rules):
+    rules = [{"Status": "Enabled", "Filter": {}} | rule for rule in rules]
+    bucket.put_bucket_lifecycle_configuration(LifecycleConfiguration={"Rules": rules})
+
+
+def test_a_plain_bucket_has_only_the_standard_class(bucket):
+    bucket.put("a", StorageClass="STANDARD")
+    assert "StorageClass" not in bucket.head_object(Key="a")
+    for request in (bucket.put_object, bucket.create_multipart_upload):
+        with refused("InvalidStorageClass"):
+            request(Key="b", StorageClass="GLACIER")
+    with refused("InvalidStorageClass"):
+        set_rules(bucket, {"Transitions": [{"Days": 1, "StorageClass": "GLACIER"}]})
+    assert bucket.names() == ["a"] and "Uploads" not in bucket.list_multipart_uploads()
+
+
+def test_malformed_transitions_are_refused(bucket):
+    for transitions in (
+        [{}],
+        [{"Days": -1}],
+        [{"Days": 1, "Date": "2030-01-01"}],
+        [{"Date": "2030-01-01T12:00:00Z"}],
+        [{"Days": 1, "StorageClass": "STANDARD"}],
+        [{"Days": 1}, {"Days": 2}],
+        [{"Days": 1}, {"Days": 1, "StorageClass": "COLD"}],
+    ):
+        with refused("InvalidArgument"):
+            set_rules(bucket, {"Transitions": [{"StorageClass": "GLACIER"} | it for it in transitions]})
+
+
+def test_objects_are_written_to_the_class_of_their_request_or_directory(cluster, demo):
+    body, cold = os.urandom(MIB), {"StorageClass": "STANDARD_IA"}
+    for key in ("plain", "moved"):
+        demo.put(key, body)
+    # Nothing is rewritten meanwhile.
+    cluster.ask("pause-healing")
+    cluster.ask("class", "set", "demo", "standard_ia", "--code", "5+1")
+    # The name is accepted at once, but the class's block groups may follow a moment later.
+    until(lambda: demo.put("put", body, **cold) and parity_of(cluster, "put") == {1})
+    (cluster.mount / "dir").mkdir()
+    cluster.ask("storage", "set", cluster.mount / "dir", "--class", "standard_ia")
+    demo.put("dir/new/put", body)
+    demo.put("dir/plain", body, StorageClass="STANDARD")
+    for key, arguments in (("parts", cold), ("dir/parts", {})):
+        upload = {"Key": key, "UploadId": demo.create_multipart_upload(Key=key, **arguments)["UploadId"]}
+        part = {"PartNumber": 1, "ETag": demo.upload_part(PartNumber=1, Body=body, **upload)["ETag"]}
+        assert demo.list_parts(**upload)["StorageClass"] == "STANDARD_IA"
+        assert demo.list_multipart_uploads()["Uploads"][0]["StorageClass"] == "STANDARD_IA"
+        demo.complete_multipart_upload(MultipartUpload={"Parts": [part]}, **upload)
+    for it in demo.list_objects_v2()["Contents"]:
+        expected = ("STANDARD_IA", {1}) if it["Key"].endswith(("put", "parts")) else ("STANDARD", {2})
+        assert (it["StorageClass"], parity_of(cluster, it["Key"])) == expected, it["Key"]
+    cluster.ask("resume-healing")
+
+    demo.copy_object(Key="copy", CopySource="demo/put")
+    assert "StorageClass" not in demo.head_object(Key="copy")
+    demo.copy_object(Key="moved", CopySource="demo/moved", **cold)
+    until(lambda: parity_of(cluster, "moved") == {1})
+    attributes = demo.get_object_attributes(Key="moved", ObjectAttributes=["StorageClass"])
+    head, got = demo.head_object(Key="moved"), demo.get_object(Key="moved")
+    assert {it["StorageClass"] for it in (attributes, head, got)} == {"STANDARD_IA"} and got["Body"].read() == body
+
+
+def test_transitions_change_only_the_class(cluster, bucket):
+    for name in ("warm", "glacier"):
+        cluster.ask("class", "set", bucket.name, name, "--code", "5+1")
+    bucket.put_bucket_versioning(VersioningConfiguration={"Status": "Enabled"})
+    for key in ("a/file", "a/file", "a/file", "b", "c"):
+        bucket.put(key, os.urandom(1000))
+    before = bucket.list_object_versions()["Versions"]
+    set_rules(
+        bucket,
+        {
+            "Filter": {"Prefix": "a/"},
+            "Transitions": [{"Days": 1, "StorageClass": "WARM"}, {"Days": 9999, "StorageClass": "GLACIER"}],
+            "NoncurrentVersionTransitions": [
+                {"NoncurrentDays": 1, "NewerNoncurrentVersions": 1, "StorageClass": "GLACIER"}
+            ],
+        },
+        {"Filter": {"Prefix": "c"}, "Transitions": [{"Date": "2020-01-01", "StorageClass": "GLACIER"}]},
+    )
+    hasty = cluster.serve(HOLDFAST_S3_DAY="1s")
+    classes = ["WARM", "STANDARD", "GLACIER", "STANDARD", "GLACIER"]
+    expected = [it | {"StorageClass": name} for it, name in zip(before, classes, strict=True)]
+    until(lambda: bucket.list_object_versions()["Versions"] == expected)
+    hasty.process.terminate()
+
+
+def test_buckets_share_one_disk_cache(cluster, demo, bucket, tmp_path):
+    client, sizes = cluster.serve("--cache-dir", tmp_path, "--cache-size", "64M").client(), []
+    for written in (demo, bucket):
+        body = os.urandom(40 * MIB)
+        written.put("large", body)
+        assert Bucket(client, written.name).get("large") == body
+        sizes.append(sum(file.stat().st_size for file in tmp_path.glob("*/*")))
+    assert 40 * MIB < sizes[0] < sizes[1] <= 64 * MIB

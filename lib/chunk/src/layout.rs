@@ -4,9 +4,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use holdfast_common::limits::PAGE_BYTES;
-use holdfast_erasure::Geometry;
+use holdfast_erasure::{CodeMode, Geometry};
 use holdfast_proto::data::ShardHeader;
 use holdfast_proto::meta::ChunkRecord;
+use holdfast_proto::storage::Layout;
 
 use crate::shard::place;
 
@@ -23,6 +24,13 @@ pub struct Piece {
     pub skip_bytes: u32,
     /// Wanted bytes.
     pub take_bytes: u32,
+}
+
+/// The code of a layout, with its zones; `None` if the layout is invalid.
+#[must_use]
+pub fn mode(layout: &Layout) -> Option<CodeMode> {
+    let mode = CodeMode::new(layout.data_shards, layout.parity_shards).ok()?;
+    layout.is_valid().then(|| mode.with_zones(layout.zones_count))
 }
 
 /// The stripe of a recorded chunk; `None` if the record is inconsistent.

@@ -19,7 +19,7 @@ mod tests;
 
 pub use cipher::{ChunkKey, SALT_BYTES, Seal, VolumeKey};
 pub use frames::{Frame, frames, is_consistent, is_verbatim, stored_range};
-pub use layout::{Piece, decode, encode, geometry, locate, locate_in_shard};
+pub use layout::{Piece, decode, encode, geometry, locate, locate_in_shard, mode};
 pub use packing::{Packed, UnpackError, Unpacker, pack};
 pub use recovery::{OwnShard, Recovery, TooFewShards};
-pub use shard::{Fault, Verified, header, range, verify};
+pub use shard::{Fault, Verified, header, range, record, verify};

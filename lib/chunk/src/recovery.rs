@@ -1,10 +1,13 @@
 //! Recovery of a shard's pages from the same pages of any d shards: which sources to read, and the reconstruction.
 
 use bytes::Bytes;
+use holdfast_common::limits::SHARDS_MAX;
 use holdfast_erasure::{Geometry, reconstruct};
 use holdfast_proto::data::Status;
 
 use crate::{Fault, Verified};
+
+const _: () = assert!(SHARDS_MAX <= u64::BITS as usize, "sets of shards are bitmaps");
 
 /// Treatment of a source that holds the wanted shard itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,6 +10,7 @@ use holdfast_common::limits::SHARDS_MAX;
 pub struct CodeMode {
     k: u8,
     m: u8,
+    zones_count: u8,
 }
 
 /// Not a code mode.
@@ -42,9 +43,52 @@ impl CodeMode {
             return Err(CodeModeError::NoParity);
         }
         match (u8::try_from(k), u8::try_from(m)) {
-            (Ok(k), Ok(m)) if usize::from(k) + usize::from(m) <= SHARDS_MAX => Ok(Self { k, m }),
+            (Ok(k), Ok(m)) if usize::from(k) + usize::from(m) <= SHARDS_MAX => Ok(Self { k, m, zones_count: 0 }),
             _ => Err(CodeModeError::TooWide),
         }
+    }
+
+    /// The same code laid over zones: slot s is in zone s % `zones_count`. A count below 2 means no zones.
+    #[must_use]
+    pub fn with_zones(self, zones_count: u32) -> Self {
+        Self { zones_count: u8::try_from(zones_count).ok().filter(|count| *count > 1).unwrap_or(0), ..self }
+    }
+
+    /// The number of zones that it is laid over, or 0.
+    #[must_use]
+    pub fn zones_count(self) -> u8 {
+        self.zones_count
+    }
+
+    /// The zone of a slot; 0 without zones.
+    #[must_use]
+    pub fn zone_of(self, slot: u8) -> u8 {
+        slot.checked_rem(self.zones_count).unwrap_or(0)
+    }
+
+    /// Whether some zone has none of these slots.
+    #[must_use]
+    pub fn lacks_zone(self, slots: &[u8]) -> bool {
+        (0..self.zones_count).any(|zone| slots.iter().all(|slot| self.zone_of(*slot) != zone))
+    }
+
+    /// The fewest parity shards of a new chunk. During a zone outage that is what older chunks have left, but at least one.
+    #[must_use]
+    pub fn least_parity(self) -> u8 {
+        (self.k + self.m).checked_div(self.zones_count).map_or(self.m, |lost| self.m.saturating_sub(lost).max(1))
+    }
+
+    /// The fewest usable slots with which a block group takes a chunk, given the slots that are reachable, full ones included.
+    #[must_use]
+    pub fn least_slots(self, reachable: &[u8]) -> usize {
+        1 + usize::from(if self.lacks_zone(reachable) { self.least_parity() } else { self.m })
+    }
+
+    /// Whether a chunk with this much parity was written during a zone outage, and must be rewritten. A zone has at most m slots,
+    /// so any other chunk survives the loss of a zone, whichever slots it is in.
+    #[must_use]
+    pub fn is_exposed(self, parity_shards: u32) -> bool {
+        parity_shards < self.m.into()
     }
 
     /// Data shards of a full stripe.
@@ -53,7 +97,7 @@ impl CodeMode {
         self.k
     }
 
-    /// Parity shards of every stripe.
+    /// Parity shards of every stripe, except during a zone outage.
     #[must_use]
     pub fn m(self) -> u8 {
         self.m
@@ -93,7 +137,7 @@ mod tests {
 
     #[test]
     fn every_code_mode_reads_back_what_it_prints() {
-        let all = (1..=31).flat_map(|k| (1..=32 - k).map(move |m| (k, m)));
+        let all = (1..=63).flat_map(|k| (1..=64 - k).map(move |m| (k, m)));
         for (k, m) in all {
             let mode = CodeMode::new(k, m).unwrap();
             assert_eq!(mode.to_string().parse(), Ok(mode));
@@ -114,7 +158,7 @@ mod tests {
         }
         assert_eq!("0+2".parse::<CodeMode>(), Err(CodeModeError::NoData));
         assert_eq!("4+0".parse::<CodeMode>(), Err(CodeModeError::NoParity));
-        for text in ["31+2", "1+32", "300+2", "16+17"] {
+        for text in ["63+2", "1+64", "300+2", "32+33"] {
             assert_eq!(text.parse::<CodeMode>(), Err(CodeModeError::TooWide), "{text}");
         }
     }

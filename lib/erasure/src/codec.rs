@@ -53,7 +53,7 @@ fn codec(data_shards: u8, parity_shards: u8) -> &'static Codec {
 
 impl Codec {
     fn new(data_shards: usize, parity_shards: usize) -> Self {
-        let inner = ReedSolomon::new(data_shards, parity_shards).expect("1 <= d, 1 <= m and d + m <= 32 make a code");
+        let inner = ReedSolomon::new(data_shards, parity_shards).expect("1 <= d, 1 <= m and d + m <= 64 make a code");
         // The library keeps its matrix to itself; coding the unit vectors, all in one go, shows it.
         let units: Vec<Vec<u8>> =
             (0..data_shards).map(|i| (0..data_shards).map(|column| u8::from(column == i)).collect()).collect();

@@ -1,8 +1,11 @@
 //! Shape of a chunk's stripe: the number and length of its shards.
 
-use holdfast_common::limits::{CHUNK_BYTES_MAX, PAGE_BYTES, SHARD_TARGET_BYTES, SHARDS_MAX};
+use holdfast_common::limits::{CHUNK_BYTES_MAX, ENCODED_BYTES_MAX, PAGE_BYTES, SHARD_TARGET_BYTES, SHARDS_MAX};
 
 use crate::CodeMode;
+
+/// Most shards of a chunk below protocol level 4 and feature level 18.
+pub const BASIC_SHARDS_MAX: usize = 32;
 
 /// The stripe of one chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -20,7 +23,7 @@ impl Geometry {
     /// `None` if the chunk is empty or too long, or fewer than 1 + m members are usable.
     #[must_use]
     pub fn new(mode: CodeMode, length_bytes: u32, usable_slots: usize) -> Option<Self> {
-        if length_bytes == 0 || length_bytes > CHUNK_BYTES_MAX {
+        if length_bytes == 0 || length_bytes > ENCODED_BYTES_MAX {
             return None;
         }
         let room = usable_slots.checked_sub(usize::from(mode.m())).filter(|room| *room > 0)?;
@@ -37,6 +40,14 @@ impl Geometry {
         })
     }
 
+    /// As [`Self::new`] with the least parity that the code allows. Slots that the data leaves over hold further parity.
+    pub(crate) fn reduced(mode: CodeMode, length_bytes: u32, usable_slots: usize) -> Option<Self> {
+        let least = CodeMode::new(mode.k().into(), mode.least_parity().into()).ok()?;
+        let geometry = Self::new(least, length_bytes, usable_slots)?;
+        let left_count = u8::try_from(usable_slots).ok()? - geometry.data_shards;
+        Some(Self { parity_shards: left_count.min(mode.m()), ..geometry })
+    }
+
     /// The stripe that a chunk record names: its shards are as long as the chunk needs, which is more than [`holds`] asks.
     ///
     /// `None` if the numbers do not belong together.
@@ -46,7 +57,7 @@ impl Geometry {
         let holds = d > 0
             && m > 0
             && usize::from(d) + usize::from(m) <= SHARDS_MAX
-            && (1..=CHUNK_BYTES_MAX).contains(&length_bytes)
+            && (1..=ENCODED_BYTES_MAX).contains(&length_bytes)
             && shard_length_bytes == shard_length(length_bytes, data_shards);
         holds.then_some(Self { length_bytes, shard_length_bytes, data_shards: d, parity_shards: m })
     }
@@ -90,7 +101,7 @@ impl Geometry {
 pub fn holds(data_shards: u8, length_bytes: u32, shard_length_bytes: u32) -> Result<(), &'static str> {
     if shard_length_bytes == 0 || !shard_length_bytes.is_multiple_of(PAGE_BYTES) {
         Err("the shard length must be a non-zero multiple of 4 KiB")
-    } else if shard_length_bytes > CHUNK_BYTES_MAX || length_bytes > CHUNK_BYTES_MAX {
+    } else if shard_length_bytes > ENCODED_BYTES_MAX || length_bytes > ENCODED_BYTES_MAX {
         Err("a shard or chunk exceeds the maximum chunk size")
     } else if u64::from(length_bytes) > u64::from(data_shards) * u64::from(shard_length_bytes) {
         Err("the data shards cannot hold the chunk")
@@ -99,12 +110,18 @@ pub fn holds(data_shards: u8, length_bytes: u32, shard_length_bytes: u32) -> Res
     }
 }
 
+/// Whether a chunk is wider or longer than builds below protocol level 4 accept.
+#[must_use]
+pub fn is_extended(shards_count: usize, length_bytes: u32, shard_length_bytes: u32) -> bool {
+    shards_count > BASIC_SHARDS_MAX || length_bytes.max(shard_length_bytes) > CHUNK_BYTES_MAX
+}
+
 /// R14: a whole number of pages, so that an aligned page of the chunk lies in one shard.
 fn shard_length(length_bytes: u32, data_shards: u32) -> u32 {
     length_bytes.div_ceil(data_shards).next_multiple_of(PAGE_BYTES)
 }
 
-const _: () = assert!(CHUNK_BYTES_MAX < u32::MAX - PAGE_BYTES);
+const _: () = assert!(ENCODED_BYTES_MAX < u32::MAX - PAGE_BYTES);
 
 #[cfg(test)]
 mod tests {
@@ -147,7 +164,7 @@ mod tests {
     #[test]
     fn an_empty_or_oversized_chunk_has_no_geometry() {
         assert_eq!(shape("4+2", 0, 6), None);
-        assert_eq!(shape("4+2", CHUNK_BYTES_MAX + 1, 6), None);
+        assert_eq!(shape("4+2", ENCODED_BYTES_MAX + 1, 6), None);
     }
 
     #[test]
@@ -164,10 +181,10 @@ mod tests {
             (4, 2, 4 << 20, 0),
             (0, 2, 4096, 4096),
             (1, 0, 4096, 4096),
-            (31, 2, 4096, 4096),
+            (63, 2, 4096, 4096),
             (300, 2, 4096, 4096),
             (1, 2, 0, 0),
-            (1, 2, CHUNK_BYTES_MAX + 1, CHUNK_BYTES_MAX + 4096),
+            (1, 2, ENCODED_BYTES_MAX + 1, ENCODED_BYTES_MAX + 4096),
         ] {
             assert_eq!(Geometry::recorded(d, m, length, shard), None, "{d} {m} {length} {shard}");
         }
@@ -175,7 +192,7 @@ mod tests {
 
     #[test]
     fn shards_hold_a_chunk_if_they_are_whole_pages_and_long_enough_and_none_is_too_long() {
-        let full = CHUNK_BYTES_MAX;
+        let full = ENCODED_BYTES_MAX;
         for (d, length, shard) in [(1, 0, 4096), (1, 4096, 4096), (2, 4097, 4096), (4, 10, full), (1, full, full)] {
             assert_eq!(holds(d, length, shard), Ok(()), "{d} {length} {shard}");
         }
@@ -190,9 +207,9 @@ mod tests {
     proptest! {
         #[test]
         fn a_geometry_holds_its_chunk_without_waste_and_reads_back_from_its_record(
-            k in 1..=31_u32, m in 1..=31_u32, length in 1..=CHUNK_BYTES_MAX, usable in 0..40_usize,
+            k in 1..=63_u32, m in 1..=63_u32, length in 1..=ENCODED_BYTES_MAX, usable in 0..72_usize,
         ) {
-            prop_assume!(k + m <= 32);
+            prop_assume!(k + m <= 64);
             let mode = CodeMode::new(k, m).unwrap();
             let Some(g) = Geometry::new(mode, length, usable) else {
                 prop_assert!(usable < usize::from(mode.m()) + 1);

@@ -14,4 +14,4 @@ mod placement;
 pub use code_mode::{CodeMode, CodeModeError};
 pub use codec::{ReconstructError, encode, reconstruct};
 pub use geometry::Geometry;
-pub use placement::{Stripe, choose_slots, choose_stripe};
+pub use placement::{Stripe, choose_reduced_stripe, choose_slots, choose_stripe};

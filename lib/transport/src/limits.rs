@@ -22,7 +22,7 @@ pub(crate) const CALL_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Intervals of silence, pings included, after which a peer counts as dead.
 pub(crate) const SILENT_INTERVALS_MAX: u32 = 3;
 
-const _: () = assert!(BODY_BYTES_MAX >= holdfast_common::limits::CHUNK_BYTES_MAX);
+const _: () = assert!(BODY_BYTES_MAX >= holdfast_common::limits::ENCODED_BYTES_MAX);
 const _: () = assert!(HELLO_BYTES_MAX < HEADER_BYTES_MAX);
 
 /// Limits of a client.

@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn every_kernel_computes_the_parity_of_the_library() {
         let random = &mut Random::new(1);
-        for (d, m) in [(2, 1), (4, 2), (5, 3), (8, 4), (16, 4), (6, 5), (20, 12), (31, 1)] {
+        for (d, m) in [(2, 1), (4, 2), (5, 3), (8, 4), (16, 4), (6, 5), (20, 12), (16, 22), (31, 1), (63, 1)] {
             for length in [1, 15, 31, 32, 63, 64, 65, 200, 4096, 3 * BLOCK_BYTES + 100] {
                 let data = sources(random, d.into(), length);
                 let mut parity = vec![vec![0; length]; m.into()];

@@ -61,7 +61,7 @@ fn every_loss_of_up_to_m_shards_is_rebuilt_for_all_small_codes() {
 
 #[test]
 fn the_code_of_one_data_shard_makes_copies() {
-    for m in 1..=31 {
+    for m in 1..=63 {
         assert!(codec(1, m).parity_rows.iter().all(|row| row[..] == [1]), "1+{m}");
     }
 }
@@ -108,10 +108,10 @@ struct Case {
 }
 
 fn case() -> impl Strategy<Value = Case> {
-    (1..=31_u32, 1..=31_u32, 1..=600_000_u32, any::<u64>(), prop::collection::vec(any::<prop::sample::Index>(), 0..6))
-        .prop_filter("at most 32 shards", |(k, m, ..)| k + m <= 32)
+    (1..=63_u32, 1..=63_u32, 1..=600_000_u32, any::<u64>(), prop::collection::vec(any::<prop::sample::Index>(), 0..6))
+        .prop_filter("at most 64 shards", |(k, m, ..)| k + m <= 64)
         .prop_flat_map(|(k, m, length, seed, cuts)| {
-            let geometry = Geometry::new(CodeMode::new(k, m).unwrap(), length, 32).unwrap();
+            let geometry = Geometry::new(CodeMode::new(k, m).unwrap(), length, 64).unwrap();
             let data = noise(to_usize(length), seed);
             let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut.index(data.len() + 1)).collect();
             cuts.extend([0, data.len()]);

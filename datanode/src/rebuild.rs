@@ -82,7 +82,7 @@ impl Rebuild {
             return Err("a part must consist of whole pages of its shard");
         }
         if sources.len() > SOURCES_MAX {
-            return Err("a shard can have at most 64 sources");
+            return Err("a shard can have at most 128 sources");
         }
         let shard_of = |source: &ShardSource| {
             u8::try_from(source.shard).ok().filter(|shard| usize::from(*shard) < geometry.shards_count())

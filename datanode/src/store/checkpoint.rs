@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use holdfast_common::checksum::{append_crc32c, strip_crc32c};
 use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, Incarnation, Nonce, VolumeId};
+use holdfast_erasure::geometry::is_extended;
 use holdfast_storage::Directory;
 
 use super::fields::{FieldReader, FieldWriter};
@@ -19,6 +20,8 @@ pub(crate) const CHECKPOINT_FILE: &str = "checkpoint";
 pub(crate) const CHECKPOINT_MAGIC: [u8; 4] = *b"HFck";
 /// Version of the format. Another one is dropped like a damaged one: the scan gives the same index.
 pub(crate) const CHECKPOINT_VERSION: u16 = 2;
+/// Flag: some shard exceeds the limits of older builds. They drop such a checkpoint, and their scan then refuses the disk.
+const HAS_EXTENDED: u16 = 1;
 
 /// Contents of a checkpoint.
 #[derive(Debug)]
@@ -70,7 +73,7 @@ pub(super) fn encode(
     let mut out = Vec::with_capacity(4096 + to_usize(index.shards_count()) * 80);
     out.extend_from_slice(&CHECKPOINT_MAGIC);
     out.put_u16(CHECKPOINT_VERSION);
-    out.put_u16(0);
+    out.put_u16(if has_extended(index) { HAS_EXTENDED } else { 0 });
     out.put_u64(disk.0);
     out.put_u64(durable_sequence);
     out.put_u64(next_sequence);
@@ -95,6 +98,11 @@ pub(super) fn encode(
     }
     append_crc32c(&mut out);
     out
+}
+
+fn has_extended(index: &Index) -> bool {
+    let mut entries = index.volumes.values().flat_map(|shards| shards.values());
+    entries.any(|entry| is_extended(entry.stripe.slots.len(), entry.chunk_length_bytes, entry.shard_length_bytes))
 }
 
 fn encode_segments(out: &mut Vec<u8>, index: &Index) {
@@ -190,7 +198,8 @@ fn put_location(out: &mut Vec<u8>, at: &Location) {
 /// Reads a checkpoint of this disk; `None` if it is not one, whatever is wrong with it.
 pub(super) fn decode(bytes: &[u8], disk: DiskId) -> Option<Checkpoint> {
     let mut fields = FieldReader::new(strip_crc32c(bytes)?);
-    if fields.take(4)? != CHECKPOINT_MAGIC || fields.u16()? != CHECKPOINT_VERSION || fields.u16()? != 0 {
+    if fields.take(4)? != CHECKPOINT_MAGIC || fields.u16()? != CHECKPOINT_VERSION || fields.u16()? & !HAS_EXTENDED != 0
+    {
         return None;
     }
     if fields.u64()? != disk.0 {

@@ -4,13 +4,14 @@
 use std::fmt::Write;
 
 use bytes::Bytes;
+use holdfast_common::limits::{CHUNK_BYTES_MAX, ENCODED_BYTES_MAX};
 use holdfast_common::{ChunkId, DiskId, VolumeId};
 use proptest::prelude::*;
 
 use super::checkpoint;
 use super::record::{Body, DecodeError, Place, decode, encode};
 use super::segment::{SegmentHeader, SegmentKind};
-use super::tests::{DISK, VOLUME, delete, fresh, put};
+use super::tests::{DISK, VOLUME, delete, fresh, open, put};
 use super::types::{Request, Target, VolumeKey};
 use super::volumes::{VolumeState, Volumes};
 use holdfast_common::Random;
@@ -178,6 +179,28 @@ fn an_unknown_version_or_required_feature_is_refused_and_not_skipped() {
         assert_eq!(decode(&bytes, &PLACE, 512), Err(DecodeError::NotARecord), "{name} without its checksum");
         reseal(&mut bytes);
         assert_eq!(decode(&bytes, &PLACE, 512), Err(DecodeError::Unsupported), "{name}");
+    }
+}
+
+#[test]
+fn only_shards_beyond_the_old_limits_are_flagged_in_their_record_and_the_checkpoint() {
+    for (width, length_bytes, flags) in [
+        (32, CHUNK_BYTES_MAX, (0, 0)),
+        (33, 4096, (2, 1)),
+        (2, ENCODED_BYTES_MAX, (2, 1)),
+        (64, ENCODED_BYTES_MAX, (2, 1)),
+    ] {
+        let mut shard = put(1, 1, length_bytes as usize);
+        let stripe = &mut shard.meta.stripe;
+        (stripe.data_shards, stripe.parity_shards, stripe.slots) = (1, width - 1, (0..width).collect());
+        shard.meta.chunk_length_bytes = length_bytes;
+        let record = encode(&PLACE, 1, 1, 1, 0, &Body::Shard(shard.meta.clone()));
+        let (disk, mut store) = fresh();
+        assert!(store.commit(&[Request::Put(shard)])[0].is_ok());
+        let store = open(&disk.fork());
+        let bytes = checkpoint::encode(&store.shared.state.read().index, DISK, 50, 60, 7);
+        assert_eq!((record[8], bytes[6]), flags, "{width} {length_bytes}");
+        assert_eq!(checkpoint::decode(&bytes, DISK).unwrap().index.shards_count(), 1);
     }
 }
 

@@ -6,8 +6,9 @@
 
 use bytes::Bytes;
 use holdfast_common::checksum::{crc32c, crc32c_append};
-use holdfast_common::limits::{CHUNK_BYTES_MAX, PAGE_BYTES, SHARDS_MAX};
+use holdfast_common::limits::{ENCODED_BYTES_MAX, PAGE_BYTES, SHARDS_MAX};
 use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, Incarnation, Nonce, VolumeId};
+use holdfast_erasure::geometry::is_extended;
 
 use super::fields::{FieldReader, FieldWriter};
 use super::types::{ChunkKey, ShardKey, ShardMeta, Stripe, Target, VolumeKey};
@@ -17,9 +18,11 @@ use holdfast_storage::{BLOCK_BYTES, SECTOR_BYTES};
 pub(crate) const RECORD_MAGIC: [u8; 4] = *b"HFrc";
 pub(crate) const RECORD_VERSION: u16 = 1;
 /// Feature bits this code understands; a record with another required bit is refused.
-pub(crate) const RECORD_FEATURES_KNOWN: u32 = NAMES_SHARDS;
+pub(crate) const RECORD_FEATURES_KNOWN: u32 = NAMES_SHARDS | EXTENDED;
 /// Of a tombstone: it names single shards. Without it, all shards of chunks.
 pub(crate) const NAMES_SHARDS: u32 = 1;
+/// Of a shard: its chunk exceeds the limits of older builds. Without the bit they would take the record for torn, and erase it.
+const EXTENDED: u32 = 2;
 pub(crate) const FIXED_BYTES: usize = 120;
 /// Most targets of one tombstone.
 pub(crate) const TOMBSTONE_TARGETS_MAX: usize = 4096;
@@ -29,13 +32,13 @@ const SHARD_BYTES: usize = CHUNK_BYTES + 1;
 /// Longest header: a tombstone that is full.
 pub(crate) const HEADER_BYTES_MAX: usize = FIXED_BYTES + TOMBSTONE_TARGETS_MAX * SHARD_BYTES;
 /// Longest record: one data shard that is a whole chunk, with its header.
-pub(crate) const RECORD_BYTES_MAX: u64 = CHUNK_BYTES_MAX as u64 + 4 * BLOCK_BYTES;
+pub(crate) const RECORD_BYTES_MAX: u64 = ENCODED_BYTES_MAX as u64 + 4 * BLOCK_BYTES;
 /// Numbers of appends and of files' lives stay below: what claims more is damage, and counting on from it would overflow.
 /// A million appends a second come there in 146,000 years.
 pub(crate) const SEQUENCE_MAX: u64 = 1 << 62;
 
 const CRC_AT: usize = 116;
-const _: () = assert!(FIXED_BYTES + SHARDS_MAX + (CHUNK_BYTES_MAX / PAGE_BYTES) as usize * 4 <= 4 * 4096);
+const _: () = assert!(FIXED_BYTES + SHARDS_MAX + (ENCODED_BYTES_MAX / PAGE_BYTES) as usize * 4 <= 4 * 4096);
 
 /// Place of a record; the seed of its checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,6 +168,9 @@ pub(crate) fn encode(
     };
     let features = match body {
         Body::Tombstone { targets, .. } if names_shards(targets) => NAMES_SHARDS,
+        Body::Shard(meta) if is_extended(meta.stripe.slots.len(), meta.chunk_length_bytes, meta.shard_length_bytes) => {
+            EXTENDED
+        }
         Body::Shard(_) | Body::Tombstone { .. } | Body::Filler => 0,
     };
     out.extend_from_slice(&[kind, 0]);

@@ -168,7 +168,7 @@ impl ShardMeta {
         if self.key.chunk.volume.volume.0 == 0 || self.key.chunk.chunk.0 == 0 {
             Err("volume and chunk must not be zero")
         } else if stripe.data_shards == 0 || shards_count > SHARDS_MAX {
-            Err("a chunk must have at least 1 data shard and at most 32 shards")
+            Err("a chunk must have at least 1 data shard and at most 64 shards")
         } else if usize::from(self.key.shard) >= shards_count {
             Err("shard index out of range")
         } else if stripe.slots.len() != shards_count {

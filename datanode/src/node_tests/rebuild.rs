@@ -51,8 +51,11 @@ async fn start_nodes(count: u64) -> Vec<(Rig, Datanode)> {
 fn request(nodes: &[(Rig, Datanode)], chunks: &[&Chunk], shard: u8) -> RebuildShardsRequest {
     let names: Vec<ShardName> = chunks.iter().map(|chunk| chunk.name(shard)).collect();
     let claim = Claim::RebuildShards { disk: DiskId(DISKS[0]), assigned: ASSIGNED, shards: &names };
-    let address =
-        |(_, node): &(Rig, Datanode)| SourceNode { node: node.node().0, address: node.local_addr().to_string() };
+    let address = |(_, node): &(Rig, Datanode)| SourceNode {
+        node: node.node().0,
+        address: node.local_addr().to_string(),
+        is_remote: false,
+    };
     RebuildShardsRequest {
         disk: DISKS[0],
         volume: 3,
@@ -158,7 +161,7 @@ async fn a_rebuild_whose_sources_hang_answers_before_its_caller_gives_up() {
     let chunk = Chunk::new(1, "1+1", 5000);
     let mut asked = request(&nodes, &[&chunk], 0);
     asked.shards[0].sources.iter_mut().for_each(|source| source.node = 9);
-    asked.nodes = vec![SourceNode { node: 9, address: hanging.local_addr().unwrap().to_string() }];
+    asked.nodes = vec![SourceNode { node: 9, address: hanging.local_addr().unwrap().to_string(), is_remote: false }];
     let (rig, node) = &nodes[0];
     let answer = rig.client.unary(node.local_addr(), method::DATA_REBUILD, &asked, Duration::from_millis(1500)).await;
     let answer: RebuildShardsResponse = answer.unwrap();

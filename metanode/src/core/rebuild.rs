@@ -38,7 +38,8 @@ pub(crate) fn order(
     });
     let names: Vec<ShardName> = shards.iter().filter_map(|lost| lost.header.as_ref()).filter_map(name).collect();
     let mac = secret.prove(volume, incarnation, Claim::RebuildShards { disk: disk.1, assigned, shards: &names });
-    let nodes = nodes(shards.iter().flat_map(|lost| &lost.sources), view);
+    let mut nodes = nodes(shards.iter().flat_map(|lost| &lost.sources), view);
+    nodes.iter_mut().for_each(|source| source.is_remote = zones_differ(disk.0, NodeId(source.node), view));
     RebuildShardsRequest {
         disk: disk.1.0,
         volume: volume.0,
@@ -54,8 +55,16 @@ pub(crate) fn order(
 /// Where the nodes of these disks are reached.
 pub(super) fn nodes<'a>(of: impl Iterator<Item = &'a ShardSource>, view: &impl View) -> Vec<SourceNode> {
     let nodes: BTreeSet<u64> = of.map(|source| source.node).collect();
-    let place = |node| SourceNode { node, address: view.known(|known| known.address_text(NodeId(node)).to_owned()) };
+    let place = |node| SourceNode {
+        node,
+        address: view.known(|known| known.address_text(NodeId(node)).to_owned()),
+        is_remote: false,
+    };
     nodes.into_iter().map(place).collect()
+}
+
+fn zones_differ(one: NodeId, other: NodeId, view: &impl View) -> bool {
+    view.known(|known| known.zone(one) != known.zone(other))
 }
 
 fn name(header: &ShardHeader) -> Option<ShardName> {
@@ -64,7 +73,7 @@ fn name(header: &ShardHeader) -> Option<ShardName> {
 }
 
 /// Disks that may have shards of a chunk, the best first: those that serve, and of these one that has the lost shard itself, as it need only
-/// be copied. A disk that has left its slot may have the last copy of a shard whose slot has no member. `but`: the disk that lacks it.
+/// be copied, then those in the zone of `but`. A disk that has left its slot may have the last copy of a shard whose slot has no member. `but`: the disk that lacks it.
 pub(super) fn sources(
     table: &Table,
     view: &impl View,
@@ -75,7 +84,8 @@ pub(super) fn sources(
     let serves = |(node, disk): Member| view.known(|known| known.is_well(node, disk));
     let of = |shard: usize| table.disks_of(chunk, shard).map(move |member| (shard, member));
     let mut sources: Vec<(usize, Member)> = (0..chunk.slots.len()).flat_map(of).collect();
-    sources.sort_by_key(|(shard, member)| (!serves(*member), *shard != lost));
+    let is_remote = |(node, _): Member| but.is_some_and(|(reader, _)| zones_differ(reader, node, view));
+    sources.sort_by_cached_key(|(shard, member)| (!serves(*member), *shard != lost, is_remote(*member)));
     let orphaned: Vec<usize> = (0..chunk.slots.len()).filter(|shard| !table.has_member(chunk, *shard)).collect();
     if !orphaned.is_empty() {
         let mut left: Vec<Member> = table.departed().filter(|member| serves(*member)).collect();

@@ -7,11 +7,13 @@ mod audit;
 mod blob;
 mod bundle;
 mod chunks;
+mod class;
 mod clients;
 mod clone;
 mod config;
 mod confirm;
 mod credential;
+mod dedupe;
 mod destroy;
 mod disks;
 mod enrollment;
@@ -25,6 +27,7 @@ mod image;
 mod info;
 mod install;
 mod job;
+mod key;
 mod levels;
 mod location;
 mod locks;
@@ -36,7 +39,9 @@ mod mounting;
 mod nbd;
 mod nodes;
 mod output;
+mod path_storage;
 mod place;
+mod plan;
 mod progress;
 mod quota;
 mod readiness;
@@ -52,6 +57,7 @@ mod signals;
 mod snapshot;
 mod stats;
 mod status;
+mod survival;
 mod sync;
 mod tasks;
 mod trash;
@@ -60,6 +66,7 @@ mod up;
 mod volmgrs;
 mod volume;
 mod wakefulness;
+mod warmup;
 mod watch;
 
 use std::future::Future;
@@ -115,6 +122,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Fsck(args) => return block_on(fsck::run(args)),
         Command::Security(args) => block_on(security::run(args)),
         Command::Credential(args) => block_on(credential::run(args)),
+        Command::Key(args) => block_on(key::run(args)),
         Command::Audit(args) => block_on(audit::run(args)),
         Command::Scrub(args) => block_on(scrub::run(args)),
         Command::BlockGroup(args) => block_on(groups::run(args)),
@@ -125,6 +133,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Client(args) => block_on(clients::run(args)),
         Command::Lock(args) => block_on(locks::run(args)),
         Command::Sync(args) => sync::run(&args),
+        Command::Warmup(args) => warmup::run(&args),
         Command::Stats(args) => stats::stats(&args),
         Command::Profile(args) => stats::profile(&args),
         Command::Debug(DebugCommand::Bundle(args)) => bundle::run(&args),
@@ -137,13 +146,17 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Destroy(args) => destroy::run(&args),
         Command::Mount(args) => return Ok(exit_code_of_mount(mount::run(&args))),
         Command::Umount(args) => return Ok(exit_code_of_mount(umount::run(&args))),
+        Command::Plan(args) => plan::run(&args),
         Command::Install(args) => install::run(&args),
+        Command::Class(args) => block_on(class::run(args)),
         Command::Volume(args) => block_on(volume::run(args)),
         Command::Snapshot(args) => block_on(snapshot::run(args)),
         Command::Clone(args) => block_on(clone::run(args)),
         Command::Replication(args) => block_on(replication::run(args)),
+        Command::Dedupe(args) => block_on(dedupe::run(args)),
         Command::Trash(args) => block_on(trash::run(args)),
         Command::Quota(args) => block_on(quota::run(args)),
+        Command::Storage(args) => block_on(path_storage::run(args)),
         Command::Watch(args) => block_on(watch::run(args)),
         Command::S3(args) => block_on(s3::run(args)),
         Command::Blob(args) => block_on(blob::run(args)),

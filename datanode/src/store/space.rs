@@ -10,12 +10,9 @@ use std::time::Duration;
 use super::types::SessionKey;
 use parking_lot::Mutex;
 
+use holdfast_common::limits::disk_reserve_bytes;
 use holdfast_storage::FileSystemSpace;
 
-/// Soft threshold as a part of the space: one byte in this many is kept from client writes.
-const SOFT_PART: u64 = 25;
-/// Greatest soft threshold.
-const SOFT_BYTES_MAX: u64 = 4 << 30;
 /// Repacking may use a quarter of the soft threshold. A small disk gives it up to two thirds, to reach this much: it must hold several of the
 /// largest shards, since space comes back only seconds after a pass.
 const REPACKING_BYTES_WANTED: u64 = 16 << 20;
@@ -40,7 +37,7 @@ pub(crate) struct Thresholds {
 impl Thresholds {
     #[must_use]
     pub(crate) fn of(total_bytes: u64) -> Self {
-        let soft_bytes = (total_bytes / SOFT_PART).min(SOFT_BYTES_MAX);
+        let soft_bytes = disk_reserve_bytes(total_bytes);
         let repacking_bytes = soft_bytes - (soft_bytes / 4).max(REPACKING_BYTES_WANTED.min(soft_bytes / 3 * 2));
         Self { soft_bytes, repacking_bytes, hard_bytes: repacking_bytes / 3 * 2, reserve_bytes: repacking_bytes / 3 }
     }

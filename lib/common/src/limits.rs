@@ -14,6 +14,8 @@ pub const SMALL_SHARD_BYTES: u32 = 64 << 10;
 pub const SHARDS_MAX: usize = 64;
 /// Most disks that an order to rebuild a shard names as sources: for each of the chunk's slots a member, or a former and a next disk.
 pub const SOURCES_MAX: usize = 2 * SHARDS_MAX;
+/// Sets of disks that each disk is in, on average, once there are as many as may be (decision 19).
+pub const SETS_PER_DISK: usize = 16;
 /// Longest name of a directory entry, as Linux has it (NAME_MAX).
 pub const NAME_BYTES_MAX: usize = 255;
 /// Longest symlink target, as Linux has it (PATH_MAX with its terminator).
@@ -78,6 +80,12 @@ pub const HEALING_SHARE_PERCENT: u32 = 25;
 pub const HEARTBEAT_TABLES_MAX: usize = 1024;
 /// Entries of one commit request: extents over all its files.
 pub const COMMIT_EXTENTS_MAX: usize = 4096;
+
+/// The space of a disk that is kept from client writes: 4%, and at most 4 GiB.
+#[must_use]
+pub fn disk_reserve_bytes(total_bytes: u64) -> u64 {
+    (total_bytes / 25).min(4 << 30)
+}
 
 const _: () = assert!(CHUNK_BYTES_MAX.is_multiple_of(PAGE_BYTES));
 const _: () = assert!(SHARD_TARGET_BYTES.is_multiple_of(PAGE_BYTES));

@@ -21,9 +21,11 @@ pub const THREE_HOSTS: &str = "docs/deploy.md#three-hosts";
 pub const REPLACE_HOST: &str = "docs/maintenance.md#replace-a-host";
 /// Recovers `photos` from the metanode `NODE`.
 pub const LOST_QUORUM: &str = "docs/recovery.md#lost-metadata-quorum";
+/// Labels `NODE`, and creates `photos` over three zones.
+pub const THREE_ZONES: &str = "docs/zones.md#create-a-volume";
 
 /// The sections that tests follow on several hosts.
-const PROCEDURES: [&str; 5] = [INSTALL_PACKAGE, INSTALL_BINARY, THREE_HOSTS, REPLACE_HOST, LOST_QUORUM];
+const PROCEDURES: [&str; 6] = [INSTALL_PACKAGE, INSTALL_BINARY, THREE_HOSTS, REPLACE_HOST, LOST_QUORUM, THREE_ZONES];
 
 /// Generated from `--help`; its blocks are synopses.
 const COMMAND_REFERENCE: &str = "docs/commands.md";

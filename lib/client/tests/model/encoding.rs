@@ -51,7 +51,7 @@ pub(crate) async fn mount_with_key(cluster: &Cluster, config: MountConfig, key: 
 
 /// A file whose second chunk is random, and whose other frames partly shrink to half.
 async fn with_file(form: Form) -> (Cluster, InodeId, Vec<u8>) {
-    let (cluster, mut data) = (Cluster::with_storage(1, 0, Some(storage(form))), Random::new(1).bytes(9 * MIB + 77));
+    let (cluster, mut data) = (Cluster::with_storage(1, 0, Some(storage(form))), Random::new(1).bytes(9 * MIB + 777));
     for at in (0..3 * MIB).chain(8 * MIB..9 * MIB).step_by(1000) {
         data[at..at + 500].fill(b'x');
     }

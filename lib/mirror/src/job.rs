@@ -50,7 +50,7 @@ impl Job {
     }
 
     /// Waits until this much data may be sent. Idle time earns no credit.
-    pub(crate) async fn admit(&self, bytes: u32) {
+    pub async fn admit(&self, bytes: u32) {
         let Some(cost_ns) = (u64::from(bytes) * 1_000_000_000).checked_div(self.bytes_per_s) else { return };
         let wait = {
             let (mut paid_at, now) = (self.paid_at.lock(), self.environment.now());

@@ -5,6 +5,7 @@ use crate::platform::real::RealPlatform;
 use crate::table::Table;
 use holdfast_common::VolumeId;
 use holdfast_proto::MetaRequest;
+use holdfast_proto::dedupe::change::Step;
 use holdfast_proto::meta::change_hold::Change;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::volume::{Account, manage};
@@ -63,6 +64,12 @@ fn managed(change: &manage::Change, table: &Table) -> Option<String> {
         DeleteSnapshot(id) => snapshot("delete", table.snapshots_from(*id).next().filter(|it| it.id == *id)?),
         SetSchedule(it) => Some(format!("keep {} snapshots in schedule {:?}", it.keep_count, it.name)),
         Purge(it) => Some(format!("purge {} entries from the trash", it.ids.len())),
+        Dedupe(it) => match it.step.as_ref()? {
+            Step::Schedule(it) if it.interval_s == 0 => Some("remove the deduplication schedule".to_owned()),
+            Step::Schedule(it) => Some(format!("schedule every {} s the deduplication", it.interval_s)),
+            Step::Begin(false) => Some("start the deduplication".to_owned()),
+            Step::Begin(true) | Step::Report(_) | Step::Remap(_) => None,
+        },
         RaiseBarrier(_) | PassBarrier(_) | Restore(_) | CountQuota(_) | MergeHistory(_) => None,
     }
 }

@@ -75,7 +75,7 @@ impl Table {
         self.governance.unsettled_barrier = self.barrier();
     }
 
-    pub(super) fn manage(&mut self, op: &Manage, now_ns: i64) -> Outcome<MutateResponse> {
+    pub(super) fn manage(&mut self, op: &Manage, session: SessionId, now_ns: i64) -> Outcome<MutateResponse> {
         let answer = |number| MutateResponse { number, ..MutateResponse::default() };
         match op.change.as_ref().filter(|_| self.has_rules()).ok_or(Code::NotSupported)? {
             Change::RaiseBarrier(_) => self.raise_barrier(),
@@ -92,6 +92,7 @@ impl Table {
             Change::SetSchedule(schedule) => self.set_schedule(schedule, now_ns)?,
             Change::Restore(op) => return self.restore_name(op, now_ns),
             Change::Purge(op) => self.purge(op)?,
+            Change::Dedupe(op) => return self.dedupe(op, session, now_ns),
             Change::CountQuota(_) => self.count_quota(),
             Change::MergeHistory(_) => self.merge_history(now_ns)?,
         }

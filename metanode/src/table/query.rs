@@ -56,6 +56,7 @@ impl Table {
                 (report.paths, report.next) =
                     page(links.filter_map(|link| Some((Item::link_key(link), self.path_through(link)?))));
             }
+            Subject::Extents(_) => return self.extents_page(cursor),
             Subject::Diff(diff) => return self.diff(&diff, cursor),
         }
         if report.encoded_len() > 3 * PAGE_BYTES_MAX { Err(Code::TooBig) } else { Ok(report) }
@@ -71,6 +72,7 @@ impl Table {
             snapshots_count: self.history.snapshots_count() as u64,
             memory_bytes: self.memory_bytes(),
             purged_ns: self.governance.purged_ns,
+            dedupe: self.dedupe_state(),
         }
     }
 

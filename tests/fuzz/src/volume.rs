@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use holdfast_common::{FileOffset, InodeId};
 use holdfast_metanode::Table;
-use holdfast_proto::meta::Attr;
+use holdfast_proto::dedupe::change::Step;
+use holdfast_proto::dedupe::{self, Progress, Redirect, Remap};
+use holdfast_proto::meta::{Attr, Move};
 use holdfast_proto::snapshots::{live, tagged};
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
@@ -13,7 +15,7 @@ use holdfast_proto::volume::{
 use std::ops::Range;
 
 use crate::input::Input;
-use crate::mutations::{name, offset, tag};
+use crate::mutations::{name, offset, step, tag};
 
 /// No input makes a list of more pages.
 const PAGES_MAX: usize = 1000;
@@ -50,9 +52,25 @@ pub(crate) fn manage(input: &mut Input<'_>) -> Manage {
         9 => Change::Purge(Purge { ids: input.list(3, Input::number) }),
         10 => Change::CountQuota(true),
         11 => Change::MergeHistory(true),
+        _ if input.is_set() => dedupe(input).into(),
         _ => return Manage::default(),
     };
     change.into()
+}
+
+fn dedupe(input: &mut Input<'_>) -> Step {
+    match input.byte() % 8 {
+        0 => Step::Schedule(dedupe::Schedule { interval_s: input.number(), bytes_per_s: input.number() }),
+        1 => Step::Begin(input.is_set()),
+        2 => Step::Report(Progress { phase: i32::from(input.byte() % 6), error: text(input), ..Progress::default() }),
+        _ => Step::Remap(Remap { redirects: input.list(4, redirect) }),
+    }
+}
+
+fn redirect(input: &mut Input<'_>) -> Redirect {
+    let Move { inode, file_offset, length_bytes, from_chunk, from_offset, chunk_offset: to_offset } = step(input);
+    let inode = tagged(tag(input), InodeId(inode)).0;
+    Redirect { inode, file_offset, length_bytes, from_chunk, from_offset, to_chunk: input.number(), to_offset }
 }
 
 fn account(input: &mut Input<'_>) -> Account {
@@ -73,7 +91,7 @@ pub(crate) fn query(table: &Table, input: &mut Input<'_>) {
         4 => Some(Subject::Trash(true)),
         5 => Some(Subject::Paths(tagged(tag(input), InodeId(input.number())).0)),
         6 => Some(Subject::Diff(Diff { from: input.number(), to: input.number(), inode: input.number() })),
-        _ => None,
+        _ => input.is_set().then_some(Subject::Extents(true)),
     };
     let first = Bytes::from(input.list(48, Input::byte));
     let next = |cursor: &Bytes| table.query(&Query { cursor: cursor.clone(), subject }).ok()?.next;

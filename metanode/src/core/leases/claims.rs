@@ -44,6 +44,11 @@ impl Lessor<'_> {
         {
             return None;
         }
+        // Like a repack, it recalls the sender's maps too, and grants no leases.
+        if let Op::Manage(Manage { change: Some(Change::Dedupe(_)) }) = op {
+            self.announce(op);
+            return Some(Claim::new(session, op, Vec::new()));
+        }
         if let Op::Batch(batch) = op {
             self.lease_created(session, batch);
         }

@@ -1,10 +1,11 @@
 //! Snapshots against what the live tree showed when they were taken. Quotas and the trash run along: each step ends with a recount.
 
-use super::{Fixture, ROOT, chunk, create, file_commit, repack};
+use super::{Fixture, ROOT, chunk, create, file_commit, remap, repack};
 use crate::table::Table;
 use crate::table::dead::PiecesMax;
 use bytes::Bytes;
 use holdfast_common::{FileOffset, InodeId, Random};
+use holdfast_proto::dedupe::Redirect;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::*;
 use holdfast_proto::snapshots::{DIRECTORY_NAME, live, tagged};
@@ -172,6 +173,35 @@ impl Run {
         self.chunks.insert(id, data);
     }
 
+    /// Redirects the middle of some extents to equal bytes, which repacking leaves behind in live and in freed chunks.
+    fn remap(&mut self) {
+        let (before, live_tree, mut redirects) = (self.fixture.table.clone(), self.picture(InodeId::ROOT), Vec::new());
+        for it in remap::listed(&before) {
+            let skipped = it.length_bytes / 4;
+            let (from_offset, length_bytes) = (it.chunk_offset + skipped, it.length_bytes - 2 * skipped);
+            let data = self.bytes(it.chunk, from_offset, length_bytes.into()).to_vec();
+            let mut copies = self.chunks.iter().filter(|_| self.random.one_in(2));
+            redirects.extend(copies.find_map(|(&to_chunk, all)| {
+                let to_offset = all.windows(data.len()).position(|window| window == data)?.try_into().unwrap();
+                let (inode, file_offset) = (it.inode, it.file_offset + u64::from(skipped));
+                Some(Redirect {
+                    inode,
+                    file_offset,
+                    length_bytes,
+                    from_chunk: it.chunk,
+                    from_offset,
+                    to_chunk,
+                    to_offset,
+                })
+            }));
+        }
+        remap::remap(&mut self.fixture, redirects);
+        let table = &self.fixture.table;
+        assert!(table.inodes == before.inodes && table.quotas == before.quotas && table.events == before.events);
+        assert!(table.snapshots_from(0).eq(before.snapshots_from(0)), "remapping saves nothing");
+        assert_eq!(self.picture(InodeId::ROOT), live_tree);
+    }
+
     fn step(&mut self) {
         let (directory, flip) = (self.inode(Kind::Directory), self.random.one_in(2));
         let trashed = self.pick(self.fixture.table.trash.entries_from(0).map(|it| it.id).collect());
@@ -206,6 +236,7 @@ impl Run {
                     .into(),
             ),
             23 => Op::Manage(Change::Purge(Purge { ids: vec![trashed] }).into()),
+            24 => return self.remap(),
             _ => self.change(),
         };
         let before = self.fixture.table.clone();

@@ -1,0 +1,81 @@
+//! The timing of scheduled deduplication, as tables, runners and health checks compute it.
+
+use crate::dedupe::change::Step;
+use crate::dedupe::{Change, Phase, Progress, Redirect, Remap, Run, State};
+use crate::volume::manage;
+
+const NS_PER_S: i64 = 1_000_000_000;
+/// The longest pause after a failed run.
+const RETRY_S_MAX: u64 = 600;
+/// The delay from which a run is overdue. It covers a restart of the runner and several retries.
+const OVERDUE_S: i64 = 3600;
+
+impl Remap {
+    /// Leaves most of an entry's budget to extents that were split meanwhile.
+    pub const REDIRECTS_MAX: usize = 1024;
+}
+
+impl Progress {
+    /// Bounds the size of heartbeats.
+    pub const ERROR_BYTES_MAX: usize = 1024;
+}
+
+impl From<Step> for manage::Change {
+    fn from(step: Step) -> Self {
+        Self::Dedupe(Change { step: Some(step) })
+    }
+}
+
+impl Change {
+    /// Empty unless it is a remap.
+    #[must_use]
+    pub fn redirects(&self) -> &[Redirect] {
+        if let Some(Step::Remap(remap)) = &self.step { &remap.redirects } else { &[] }
+    }
+}
+
+impl Run {
+    /// The phase of its last report.
+    #[must_use]
+    pub fn phase(&self) -> Phase {
+        self.progress.as_ref().map(Progress::phase).unwrap_or_default()
+    }
+}
+
+impl State {
+    /// The run that has not ended.
+    #[must_use]
+    pub fn running(&self) -> Option<&Run> {
+        self.run.as_ref().filter(|run| run.phase() < Phase::Done)
+    }
+
+    /// The start of the next scheduled run, in seconds since the Unix epoch. `None` during a run.
+    #[must_use]
+    pub fn next_s(&self) -> Option<i64> {
+        let pause_s = self.schedule?.interval_s.min(RETRY_S_MAX);
+        let failed = self.run.as_ref().filter(|run| run.phase() == Phase::Failed && run.updated_ns > self.scheduled_ns);
+        Some(
+            self.planned_s()?.max(failed.map_or(0, |run| (run.updated_ns / NS_PER_S).saturating_add_unsigned(pause_s))),
+        )
+    }
+
+    /// Whether a scheduled run may begin.
+    #[must_use]
+    pub fn is_due(&self, now_s: i64) -> bool {
+        self.next_s().is_some_and(|next_s| next_s <= now_s)
+    }
+
+    /// Whether scheduled runs keep failing, or nothing starts them.
+    #[must_use]
+    pub fn is_overdue(&self, now_s: i64) -> bool {
+        self.planned_s().is_some_and(|planned_s| now_s.saturating_sub(planned_s) > OVERDUE_S)
+    }
+
+    /// As [`Self::next_s`], regardless of failures.
+    fn planned_s(&self) -> Option<i64> {
+        let interval_s = self.schedule.filter(|_| self.running().is_none())?.interval_s;
+        let regular_s =
+            (self.succeeded_ns != 0).then(|| (self.succeeded_ns / NS_PER_S).saturating_add_unsigned(interval_s));
+        regular_s.max(Some(self.scheduled_ns / NS_PER_S))
+    }
+}

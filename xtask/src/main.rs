@@ -82,6 +82,8 @@ enum Task {
         #[command(flatten)]
         docs: bench::Docs,
     },
+    /// Measure compression, encryption, deduplication and the disk cache
+    Storage(bench::Docs),
     /// Make a Debian package
     Package(package::Arguments),
     /// Run seeds of the simulation of a whole cluster; exit code 0 only if all hold
@@ -116,6 +118,7 @@ fn main() -> ExitCode {
         Task::Snapshots { files, docs } => {
             bench::become_bench("snapshots", Path::new("target"), &["--files", &files], &docs)
         }
+        Task::Storage(docs) => bench::become_bench("storage", Path::new("target"), &[], &docs),
         Task::Package(arguments) => package::run(arguments),
         Task::Sim(arguments) => sim::run(&arguments),
         Task::Fuzz(arguments) => fuzz::run(&arguments),

@@ -11,6 +11,7 @@ mod rpc;
 mod s3;
 mod snapshots;
 mod stalls;
+mod storage;
 mod systems;
 mod table;
 mod workloads;
@@ -127,6 +128,13 @@ enum Command {
         #[command(flatten)]
         options: snapshots::Options,
     },
+    /// Measure compression, encryption, deduplication and the disk cache.
+    Storage {
+        #[command(flatten)]
+        place: Place,
+        #[command(flatten)]
+        options: storage::Options,
+    },
     /// CPU time of the transport, both ends together.
     Rpc {
         /// Time per case.
@@ -230,6 +238,7 @@ fn execute(command: Command, table: &mut Table) -> anyhow::Result<()> {
         Command::S3 { place, options } => s3::run(&place.holdfast, &place.dir, &options, table),
         Command::InsideS3 { store, keys, place } => s3::run_inside(store, keys, &place.holdfast, &place.dir),
         Command::Snapshots { place, options } => snapshots::run(&place.holdfast, &place.dir, &options, table),
+        Command::Storage { place, options } => storage::run(&place.holdfast, &place.dir, &options, table),
         Command::Rpc { seconds, threads, connections, json } => rpc::run(seconds, threads, connections, json),
         Command::InsidePeer { peer, work, options } => peer.run_inside(&work, &options),
     }

@@ -80,7 +80,7 @@ pub(crate) fn run(binary: &Path, directory: &Path, options: &Options, table: &mu
 }
 
 /// In seconds.
-fn timed<T>(work: impl FnOnce() -> Result<T>) -> Result<f64> {
+pub(crate) fn timed<T>(work: impl FnOnce() -> Result<T>) -> Result<f64> {
     interrupt::check()?;
     let begun = Instant::now();
     work().map(|_| begun.elapsed().as_secs_f64())

@@ -2,9 +2,10 @@
 
 use anyhow::{Context, Result};
 
-const PAGES: [&str; 2] = [
+const PAGES: [&str; 3] = [
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/benchmarks.md"),
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/gateway-benchmarks.md"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/data-benchmarks.md"),
 ];
 
 /// A table that prints each row as it is added, so that an interrupted run still shows its results.

@@ -32,6 +32,8 @@ pub(crate) struct Holdfast {
     client: Option<Child>,
     /// The client of the second mount.
     second: Option<Child>,
+    /// For remounts.
+    mount_arguments: Vec<String>,
     /// Process groups that the hang breaker ends: those of `up` and of the current clients.
     groups: Arc<Mutex<Vec<Pid>>>,
     log: PathBuf,
@@ -98,11 +100,28 @@ impl Holdfast {
             }
         };
         let groups = Arc::new(Mutex::new(vec![pid(&up)?]));
-        Ok(Self { binary, ready, processes, up, client: None, second: None, groups, log, work })
+        Ok(Self {
+            binary,
+            ready,
+            processes,
+            up,
+            client: None,
+            second: None,
+            mount_arguments: Vec::new(),
+            groups,
+            log,
+            work,
+        })
     }
 
     pub(crate) fn mount(&self) -> &Path {
         &self.ready.mount
+    }
+
+    /// Replaces the mount with one of this volume, with further arguments of `holdfast mount`.
+    pub(crate) fn switch_to(&mut self, volume: &str, arguments: &[String]) -> anyhow::Result<()> {
+        (self.ready.volume, self.mount_arguments) = (volume.to_owned(), arguments.to_vec());
+        self.forget()
     }
 
     /// The process of a role as of `up`'s last word; none if all roles share one process.
@@ -190,6 +209,7 @@ impl Holdfast {
     fn start_client(&self, point: &Path) -> anyhow::Result<Child> {
         let mut command = self.command();
         command.arg("mount").arg(format!("{}/{}", self.ready.volmgr, self.ready.volume)).arg(point).arg("--foreground");
+        command.args(&self.mount_arguments);
         let mut client = spawn(command, &self.log, Stdio::null())?;
         let mounted = wait_for("mounting", MOUNT_TIMEOUT, || match client.try_wait()? {
             Some(status) => anyhow::bail!("holdfast mount ended with {status}"),

@@ -113,7 +113,7 @@ pub(crate) fn write_file(path: &Path, blocks: usize, block: &Aligned) -> anyhow:
     Ok(())
 }
 
-fn read_file(path: &Path, blocks: usize, flags: i32) -> anyhow::Result<()> {
+pub(crate) fn read_file(path: &Path, blocks: usize, flags: i32) -> anyhow::Result<()> {
     let mut file = OpenOptions::new().read(true).custom_flags(flags).open(path)?;
     let mut block = Aligned::new(BLOCK_BYTES);
     let mut bytes = 0;

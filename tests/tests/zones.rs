@@ -137,6 +137,8 @@ fn one_of_three_zones_is_cut_off_and_full_redundancy_returns(_: &mut Room) {
     if std::env::var_os(variables::WHOLE).is_some() {
         zones.wait_for_code("during", "6+6");
     }
+    // An idle mount would report the disks that it could not reach for another 30 s.
+    zones.mount("photos", "rw");
     zones.0.wait_until_well();
     zones.east().ok("holdfast fsck photos --verify-data");
     zones.mount("photos", "rw");

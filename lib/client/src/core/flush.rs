@@ -104,7 +104,8 @@ impl Core {
         let files = frozen.map(|frozen| frozen.map(|it| (it.target, it.ranges.ranges.as_slice())).unwrap_or_default());
         let mut plan = pack_by_target(&Vec::from_iter(files));
         for (index, chunk) in plan.iter_mut().enumerate() {
-            self.write_chunk(id, index, chunk);
+            let first = chunk.extents.first().and_then(|extent| self.files.get(works[extent.file].inode));
+            self.write_chunk(id, index, chunk, first.map_or(0, Inode::flags));
         }
         if let Some(job) = self.writeback.job(id) {
             job.state = JobState::Writing { left: plan.len() };

@@ -26,8 +26,8 @@ const MEMBERS_PAUSE: Duration = Duration::from_millis(100);
 
 impl Core {
     /// Takes the data out of a job's chunk, and starts writing it.
-    pub(super) fn write_chunk(&mut self, job: JobId, index: usize, chunk: &mut PlannedChunk) {
-        let write = self.writes.begin(job, index, chunk.target.layout);
+    pub(super) fn write_chunk(&mut self, job: JobId, index: usize, chunk: &mut PlannedChunk, flags: u32) {
+        let write = self.writes.begin(job, index, chunk.target.layout, flags);
         let (pieces, compression) = (std::mem::take(&mut chunk.pieces), chunk.target.compression);
         if self.settings.encrypts || compression != Compression::None {
             return self.out.packs.push(PackChunk { write, pieces, compression });
@@ -43,13 +43,10 @@ impl Core {
         }
     }
 
-    fn find_stripe(&mut self, id: WriteId, chunk: ChunkId, length_bytes: u32) -> Option<Stripe> {
-        let layout = self.writes.get(id)?.layout;
+    fn find_stripe(&self, id: WriteId, chunk: ChunkId, length_bytes: u32) -> Option<Stripe> {
         let choose =
             |layout| writes::choose_stripe(&self.members, layout, self.mode_of(layout), chunk, length_bytes, self.now);
-        let stripe = choose(layout).or_else(|| choose(self.fallback(layout)?))?;
-        self.writes.get_mut(id)?.layout = stripe.group.layout;
-        Some(stripe)
+        self.layouts_of(id).into_iter().find_map(choose)
     }
 
     /// Starts an attempt at a chunk, or waits for what it lacks.
@@ -124,11 +121,11 @@ impl Core {
 
     /// Goes on with a write whose attempt met a full disk. What is out of reach is waited for, not taken for full.
     fn go_on_without_full(&mut self, id: WriteId, job: JobId) {
-        let layout = self.writes.get(id).map_or(0, |write| write.layout);
-        let least = self.least_members(layout);
+        let layouts = Vec::from_iter(self.layouts_of(id).into_iter().map(|it| (it, self.least_members(it))));
         let (members, now) = (&self.members, self.now);
         let is_ignored = self.settings.sabotage == Sabotage::RoomElsewhereIgnored;
-        match self.writes.after_full(id, |full| !is_ignored && members.have_room(layout, least, full, now)) {
+        let have_room = |full: &_| layouts.iter().any(|(layout, least)| members.have_room(*layout, *least, full, now));
+        match self.writes.after_full(id, |full| !is_ignored && have_room(full)) {
             AfterFull::Again => self.attempt(id),
             AfterFull::Later => self.pause_write(id),
             AfterFull::Lost => self.lose_job(job, &Error::NoSpace),

@@ -1,6 +1,7 @@
 //! Chooses the layout and the compression of written data (decision 50). The table accepts any, and its leader corrects them later.
 
 use super::Core;
+use super::effects::WriteId;
 use crate::{Error, FileHandle};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::classes::Target;
@@ -23,32 +24,33 @@ impl Core {
             let detail = "the volume is encrypted, and this mount has no key".to_owned();
             return Err(Error::Refused { code: Code::NotPermitted, detail });
         }
-        let target = self.storage.target(self.files.of_handle(handle).ok_or(Error::BadHandle)?.flags(), 0);
+        Ok(self.writable_target(self.files.of_handle(handle).ok_or(Error::BadHandle)?.flags()))
+    }
+
+    /// The layouts for an attempt at a chunk: the one that has its reservation, and then the one that its class uses now.
+    pub(super) fn layouts_of(&self, id: WriteId) -> Vec<u32> {
+        let Some(write) = self.writes.get(id) else { return Vec::new() };
+        let mut layouts = vec![write.layout, self.writable_target(write.flags).layout];
+        layouts.dedup();
+        layouts
+    }
+
+    fn writable_target(&self, flags: u32) -> Target {
+        let target = self.storage.target(flags, 0);
         let has_groups = !self.members.open_groups(target.layout).is_empty();
         let substitute = if has_groups { None } else { self.substitute(target.layout) };
-        Ok(Target { layout: substitute.unwrap_or(target.layout), ..target })
+        Target { layout: substitute.unwrap_or(target.layout), ..target }
     }
 
-    /// Another layout for a chunk that finds no stripe, unless its own is worth waiting for.
-    pub(super) fn fallback(&self, layout: u32) -> Option<u32> {
-        let is_awaited = self.is_current(layout) && !self.members.open_groups(layout).is_empty();
-        if is_awaited { None } else { self.substitute(layout) }
-    }
-
-    /// The most similar other layout that has open groups.
+    /// The most similar layout that has open groups.
     fn substitute(&self, layout: u32) -> Option<u32> {
-        let wanted = self.storage.layout(layout).cloned().unwrap_or_default();
-        let is_open = |number: u32| number != layout && !self.members.open_groups(number).is_empty();
+        let wanted = self.storage.layout(layout)?;
         let similarity = |(number, other): &(u32, &Layout)| {
-            let is_successor = !self.is_current(layout) && self.is_current(*number);
-            (is_successor, other.label == wanted.label, other.parity_shards.min(wanted.parity_shards), *number)
+            let keeps_zones = wanted.zones_count == 0 || other.zones_count > 0;
+            (keeps_zones, other.label == wanted.label, other.parity_shards.min(wanted.parity_shards), *number)
         };
-        let others = (0..).zip(&self.storage.layouts).filter(|(number, _)| is_open(*number));
-        others.max_by_key(similarity).map(|(number, _)| number)
-    }
-
-    fn is_current(&self, layout: u32) -> bool {
-        self.storage.live_classes().any(|(_, class)| class.layout == layout)
+        let open = (0..).zip(&self.storage.layouts).filter(|(number, _)| !self.members.open_groups(*number).is_empty());
+        open.max_by_key(similarity).map(|(number, _)| number)
     }
 
     pub(super) fn mode_of(&self, layout: u32) -> CodeMode {

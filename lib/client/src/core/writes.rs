@@ -117,7 +117,10 @@ pub(crate) struct ChunkWrite {
     pub(crate) job: JobId,
     /// Its place in the job's plan.
     pub(crate) index: usize,
+    /// The layout for which its space was reserved.
     pub(crate) layout: u32,
+    /// The inode flags of its first file, which name a class.
+    pub(crate) flags: u32,
     /// The bytes to store, once they are compressed and encrypted. All attempts send the same.
     pub(crate) packed: Option<Packed>,
     /// Disks that had no room for it, and whether the last attempt met another one.
@@ -160,7 +163,7 @@ pub(crate) struct ChunkWrites {
 }
 
 impl ChunkWrites {
-    pub(crate) fn begin(&mut self, job: JobId, index: usize, layout: u32) -> WriteId {
+    pub(crate) fn begin(&mut self, job: JobId, index: usize, layout: u32, flags: u32) -> WriteId {
         let id = WriteId(self.next);
         self.next += 1;
         let (full, met_another, no_space_count, putting) = (BTreeSet::new(), false, 0, None);
@@ -168,6 +171,7 @@ impl ChunkWrites {
             job,
             index,
             layout,
+            flags,
             packed: None,
             full,
             met_another,

@@ -119,6 +119,25 @@ fn accepted_data_leaves_a_layout_whose_groups_were_retired() {
 }
 
 #[test]
+fn accepted_data_that_finds_its_former_layout_full_follows_its_own_class() {
+    let mut bench = with_classes();
+    let handle = bench.open(5, BOTH);
+    bench.written(handle, 0, 10);
+    let storage = bench.storage.as_mut().unwrap();
+    storage.layouts.push(storage.layouts[1].clone());
+    storage.classes[1].layout = 2;
+    add_cold_group(&mut bench);
+    bench.groups.push(BlockGroup { group: 3, layout: 2, ..bench.groups[1].clone() });
+    change_code(&mut bench);
+    let sync = bench.fsync(handle);
+    while let Some(put) = bench.puts.pop_if(|put| put.record.group == 1) {
+        (0..2).for_each(|shard| bench.put_says(&put, shard, Status::NoSpace));
+    }
+    assert_eq!(flushed(&mut bench), [(2, 2)]);
+    assert_eq!(bench.done(sync), Some(Ok(())));
+}
+
+#[test]
 fn a_full_class_refuses_its_own_writes_and_no_others() {
     let mut bench = with_classes();
     add_cold_group(&mut bench);

@@ -277,8 +277,9 @@ impl Repacker {
                 continue;
             };
             let pass = self.compactor.pass.as_mut().filter(|_| purpose == Purpose::Reclaim);
-            // Writers wait for the room that a spill makes.
-            let urgent = batch.is_spill() || pass.as_ref().is_some_and(|pass| pass.urgent);
+            // Writers wait for the room that a spill makes, and exposed data is at risk.
+            let urgent =
+                matches!(purpose, Purpose::Spill | Purpose::Protect) || pass.as_ref().is_some_and(|pass| pass.urgent);
             if let Some(pass) = pass.filter(|_| !batch.is_worth(&placement.geometry(batch.expected_bytes()))) {
                 pass.stuck_bytes += batch.stored_bytes.saturating_sub(batch.needed_bytes);
                 continue;

@@ -14,6 +14,8 @@ const LOOKS_MAX: usize = 65_536;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Route {
     pub(super) has_full_parity: bool,
+    /// It restores the parity in the present layout, in case the target is held back.
+    is_fallback: bool,
     /// An export hold will retain the old chunks.
     pub(super) is_held: bool,
     /// The destination.
@@ -67,11 +69,14 @@ impl Backlog {
                 *by_layout.entry(target.layout).or_default() += range.len() as u64;
             }
         }
+        let (has_full_parity, is_held) = (!is_exposed(table, &record), chunk < table.held_below());
+        let (own, all_bytes) = (table.layout_of(record.group.into()), by_layout.values().sum::<u64>());
+        self.pending_bytes += all_bytes;
+        self.exposed_bytes += if has_full_parity { 0 } else { all_bytes };
+        let has_fallback = !has_full_parity && all_bytes > 0 && !by_layout.contains_key(&own);
+        by_layout.extend(has_fallback.then_some((own, all_bytes)));
         for (layout, bytes) in by_layout {
-            let route =
-                Route { has_full_parity: !is_exposed(table, &record), is_held: chunk < table.held_below(), layout };
-            self.pending_bytes += bytes;
-            self.exposed_bytes += if route.has_full_parity { 0 } else { bytes };
+            let route = Route { has_full_parity, is_fallback: has_fallback && layout == own, is_held, layout };
             if !is_skipped && self.queues.get(&route).is_none_or(|queue| queue.len() < CHUNKS_MAX) {
                 self.queues.entry(route).or_default().push((chunk, bytes));
             }

@@ -73,6 +73,8 @@ pub(super) struct Converter {
     unreadable: (BTreeSet<ChunkId>, u64),
     /// While passes fail.
     pauses: Option<Pauses>,
+    /// The count of changes of nodes and disks.
+    news: u64,
     next_turn_ms: u64,
     next_survey_ms: u64,
     next_pass_ms: u64,
@@ -131,6 +133,7 @@ impl Converter {
         (self.next_turn_ms, self.looks) = (now_ms + ROUND_INTERVAL_MS / 2, 0);
         let is_paused = view.known(Known::is_healing_paused);
         let general = (!has_key(view)).then_some(Obstacle::NoKey).or(is_paused.then_some(Obstacle::Paused));
+        self.follow_zones(view);
         if !is_busy {
             self.end_pass(view, patience);
         }
@@ -142,6 +145,15 @@ impl Converter {
         };
         self.obstacle.take_if(|obstacle| self.backlog.pending_bytes == 0 && *obstacle != Obstacle::NoKey);
         true
+    }
+
+    /// A zone may have returned. The data that was written without it must not wait for the end of a long pass.
+    fn follow_zones(&mut self, view: &impl View) {
+        let news = view.known(|known| known.news_of(view.volume()).0);
+        let has_zones = |table: &Table| table.storage().layouts.iter().any(|layout| layout.zones_count > 0);
+        if std::mem::replace(&mut self.news, news) != news && view.table(has_zones) {
+            (self.pass, self.surveyed_ns, self.next_survey_ms, self.next_pass_ms) = (None, None, 0, 0);
+        }
     }
 
     fn go_on_surveying(&mut self, view: &impl View, patience: &Patience) {

@@ -49,7 +49,8 @@ pub(super) struct Gatherer {
 
 impl Gatherer {
     pub(super) fn new(table: &Table, chunks: impl IntoIterator<Item = ChunkId>, stretches: Vec<Stretch>) -> Self {
-        let chunks = chunks.into_iter().filter_map(|chunk| Some((chunk, table.fill(chunk)?.live_bytes))).collect();
+        let chunks = chunks.into_iter().filter_map(|chunk| Some((chunk, table.fill(chunk)?.live_bytes)));
+        let chunks = chunks.filter(|(_, live_bytes)| *live_bytes > 0).collect();
         let purpose = if stretches.is_empty() { Purpose::Reclaim } else { Purpose::Defragment };
         Self { chunks, stretches, purpose, stage: Stage::Census(Census::new()), ..Self::default() }
     }
@@ -172,7 +173,8 @@ impl Gatherer {
         let target = match self.conversion {
             Some((layout, _)) => {
                 let hottest = references.iter().map(|reference| targets.demand(reference.inode)).min()?;
-                targets.destination(hottest, &record).filter(|target| target.layout == layout)?
+                let in_place = (self.purpose == Purpose::Protect).then(|| form_of(table, &record));
+                targets.destination(hottest, &record).into_iter().chain(in_place).find(|it| it.layout == layout)?
             }
             None => form_of(table, &record),
         };

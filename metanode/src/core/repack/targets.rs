@@ -4,7 +4,7 @@
 use crate::core::view::View;
 use crate::table::Table;
 use holdfast_common::InodeId;
-use holdfast_proto::classes::{CLASSES_MAX, Preference, Target};
+use holdfast_proto::classes::{Preference, Target};
 use holdfast_proto::meta::{Attr, ChunkRecord};
 use holdfast_proto::storage::{Compression, Storage};
 use std::cmp::Reverse;
@@ -55,15 +55,19 @@ pub(super) fn is_exposed(table: &Table, record: &ChunkRecord) -> bool {
         .is_some_and(|it| record.parity_shards < it.parity_shards)
 }
 
-/// A class is hotter than those that it moves data to. Otherwise the one that is or leads to the oldest class is.
+/// A class comes before those that it moves data to. Otherwise the more durable one comes first, so that a copy does not weaken its
+/// original, and then the older one.
 fn by_heat(storage: &Storage) -> Vec<u32> {
-    let mut classes: Vec<u32> = storage.live_classes().map(|(number, _)| number).collect();
-    classes.sort_by_key(|class| {
-        let chain =
-            std::iter::successors(Some(*class), |it| Some(storage.class(*it)?.transition?.class)).take(CLASSES_MAX);
-        (chain.clone().min(), Reverse(chain.count()))
+    let mut left: Vec<_> = storage.live_classes().collect();
+    left.sort_by_key(|(_, class)| {
+        Reverse(storage.layout(class.layout).map(|it| (it.zones_count > 0, it.parity_shards)))
     });
-    classes
+    let next = || {
+        let is_fed = |number: u32| left.iter().any(|(_, other)| other.transition.is_some_and(|it| it.class == number));
+        let first = left.iter().position(|(number, _)| !is_fed(*number))?;
+        Some(left.remove(first).0)
+    };
+    std::iter::from_fn(next).collect()
 }
 
 impl<'a> Targets<'a> {

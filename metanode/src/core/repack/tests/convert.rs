@@ -199,9 +199,9 @@ fn shared_data_stays_shared_in_the_hottest_class() {
     assert_eq!(world.convert(), [8, 8, 0, 0]);
     world.assert_at_rest();
     world.set_class(clone, ZONED);
+    assert_eq!(world.convert(), [0, 8, 8, 0], "of unrelated classes, the more durable one");
+    world.change(|storage| storage.classes[1].transition = Some(Transition { class: ZONED, after_s: 86_400 }));
     assert_eq!(world.convert(), [0, 16, 0, 0]);
-    world.change(|storage| storage.classes[2].transition = Some(Transition { class: COLD, after_s: 86_400 }));
-    assert_eq!(world.convert(), [0, 8, 8, 0]);
     assert_eq!(world.extents(clone), world.extents(world.inode)[..2]);
     world.assert_at_rest();
 }
@@ -310,11 +310,36 @@ fn full_parity_and_full_width_return_after_a_zone_outage() {
     assert_eq!((world.orders.len(), world.repacker.conversion().exposed_bytes), (0, 4 << 20));
     world.hear(|heard| heard.nodes[0].alive = false);
     world.convert();
-    world.settle();
+    world.run(900_000);
+    assert_eq!(world.orders.len(), 1);
     assert_eq!(world.rig.table.whole_fill().stored_bytes, 40 << 20, "parity does not wait for the last disk");
     world.hear(|_| {});
     world.settle();
     assert_eq!(world.rig.table.whole_fill().stored_bytes, 24 << 20);
+}
+
+#[test]
+fn parity_is_restored_in_place_only_if_the_target_is_held_back() {
+    for (available_bytes, spread) in [(0, [0, 0, 4, 0]), (1 << 40, [4, 0, 0, 0])] {
+        let mut world = World::with_classes(false);
+        world.hear(|heard| heard.tables[0].layouts_available_bytes = vec![available_bytes]);
+        world.append(ZONED, (2, 1), 4 * MIB, None);
+        world.run(10_000);
+        assert_eq!((world.spread(), world.orders.len(), world.repacker.conversion().exposed_bytes), (spread, 1, 0));
+    }
+}
+
+#[test]
+fn exposed_data_interrupts_a_long_conversion_when_its_zone_returns() {
+    let mut world = World::with_stripes(100);
+    world.hear(|heard| heard.nodes.iter_mut().step_by(2).for_each(|node| node.alive = false));
+    world.set_class(world.inode, COLD);
+    let ordered = world.until_ordered(1_000);
+    world.append(ZONED, (2, 1), 4 * MIB, None);
+    world.hear(|_| {});
+    world.rig.now_ms += ROUND_INTERVAL_MS;
+    ordered.iter().for_each(|(chunk, _)| world.repacker.answered(*chunk, None));
+    assert!(matches!(&world.until_ordered(1_000)[..], [(_, Question::Repack(_, request))] if request.urgent));
 }
 
 #[test]
@@ -362,11 +387,8 @@ fn an_unreadable_chunk_is_reported_and_holds_up_no_other() {
 #[test]
 fn orders_for_thousands_of_wide_chunks_fit_a_frame() {
     let mut world = World::with_classes(false);
-    for _ in 0..2100 {
-        let size_bytes = world.rig.table.get_attr(world.inode.into()).unwrap().size_bytes;
-        world.append(WIDE, (16, 22), MIB, None);
-        world.punch(size_bytes + 1, (MIB - 1).into());
-    }
+    (0..2100).for_each(|_| world.append(WIDE, (16, 22), MIB, None));
+    (0..2100).for_each(|chunk| world.punch((chunk << 20) + 1, (MIB - 1).into()));
     world.convert();
     assert_eq!((world.orders.len(), world.rig.table.fill_in(0).live_bytes), (4, 2100));
 }

@@ -27,6 +27,7 @@ use self::check::Purpose;
 use self::gateways::Gateways;
 use crate::args::{ConfigFile, FormatFile, HostFormatArgs, HostServeArgs};
 use crate::config::{Config, volmgrs_of_environment};
+use crate::dedupe::Scheduler;
 use crate::enrollment::LocalAuthority;
 use crate::roles::{Lost, Refused, Role, RoleConfig, RoleKind, STOP_DEADLINE, warn_if_open};
 use crate::signals::Signals;
@@ -268,13 +269,18 @@ async fn live(
         false => say(format!("{kind} ready at {address}")),
     }
     drop(starting);
+    let scheduler = (config.kind() == RoleKind::Volmgr).then(|| Scheduler::start(&address, dir));
     if let RoleConfig::Volmgr { others: Some(others), .. } = &config {
         tokio::spawn(report_second_cluster(address, others.clone(), NodeSecurity::load(dir)?.keyring().clone()));
     }
     tokio::select! {
         why = role.refused() => return Ok(Some(Refused(format!("{name} has stopped: {why}")))),
-        () = told(&mut stop) => role.shutdown().await,
+        () = told(&mut stop) => {}
     }
+    if let Some(scheduler) = scheduler {
+        scheduler.stop().await;
+    }
+    role.shutdown().await;
     Ok(None)
 }
 

@@ -25,7 +25,7 @@ pub(super) fn summary(totals: &Progress) -> String {
     );
     let omitted = [
         (totals.skipped_bytes, "changed or moved meanwhile"),
-        (totals.unreadable_bytes, "could not be read (see 'holdfast fsck')"),
+        (totals.unreadable_bytes, "is degraded or unreadable (see 'holdfast status')"),
     ];
     for (bytes, reason) in omitted.into_iter().filter(|(bytes, _)| *bytes > 0) {
         text += &format!("; skipped {} that {reason}", show_size(bytes));

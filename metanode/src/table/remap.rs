@@ -88,7 +88,9 @@ impl Table {
         let (from, to) = (self.chunks.get(&ChunkId(redirect.from_chunk))?, self.chunks.get(&id)?);
         let is_as_safe =
             self.layout_of(from.group) == self.layout_of(to.group) && to.parity_shards >= from.parity_shards;
-        (is_as_safe && self.fill(id)?.live_bytes > 0).then(|| to.record(id))
+        let record = to.record(id);
+        let is_whole = (0..record.slots.len()).all(|shard| self.has_member(&record, shard));
+        (is_as_safe && is_whole && self.fill(id)?.live_bytes > 0).then_some(record)
     }
 
     /// Omits inline data and files with dead intervals, which cannot be redirected. A page may be empty.

@@ -22,12 +22,20 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 #[doc(hidden)]
 impl FileSystem {
     /// The decoded bytes of each range, in pieces. `None` if the chunk was freed.
+    ///
+    /// A chunk with an offline shard counts as unreadable, so that no healthy copy is given up for it.
     pub async fn read_chunk(&self, id: ChunkId, ranges: &[Range<u32>]) -> Result<Option<Vec<Vec<Bytes>>>, Error> {
         let mut effort = Effort::of(FileHandle(0));
         loop {
             let list = ListChunks { after_chunk: id.0.saturating_sub(1), max_count: 1 };
             let found = self.ask(read_request::Op::ListChunks(list)).await?.chunks.pop();
             let Some(chunk) = found.filter(|it| it.chunk == id.0).map(Arc::new) else { return Ok(None) };
+            let is_degraded = self.mounted.shell.with(|core, _| {
+                (0..chunk.slots.len()).any(|shard| core.members.locate(&chunk, shard).is_some_and(|it| !it.alive))
+            });
+            if is_degraded {
+                return Err(Error::Unreadable(format!("chunk {id} has a shard on an offline disk")));
+            }
             let wanted = Vec::from_iter(ranges.iter().map(|range| ChunkRange {
                 chunk: Arc::clone(&chunk),
                 offset: range.start,

@@ -9,7 +9,7 @@ use holdfast_proto::dedupe::change::Step;
 use holdfast_proto::dedupe::{Phase, Progress, Redirect, Remap, Schedule, StoredExtent};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
-    ChangeHold, ChunkRecord, CloseSession, Code, FileCommit, Inline, Kind, RaiseFloor, SetAttr, change_hold,
+    ChangeHold, ChunkRecord, CloseSession, Code, FileCommit, Inline, Kind, RaiseFloor, SetAttr, VacateSlot, change_hold,
 };
 use holdfast_proto::snapshots::tagged;
 use holdfast_proto::volume::manage::Change;
@@ -127,6 +127,13 @@ fn data_keeps_its_layout_and_loses_no_parity() {
         remap(&mut fixture, vec![Redirect { inode, length_bytes: 100, from_chunk, to_chunk, ..Redirect::default() }]).0
     });
     assert_eq!(covered, [0, 0, 100]);
+}
+
+#[test]
+fn a_target_that_awaits_rebuilding_is_skipped() {
+    let (mut fixture, _, redirect) = twins();
+    fixture.lead(Op::VacateSlot(VacateSlot { group: 1, epoch: 1, slot: 3 }));
+    assert_eq!(remap(&mut fixture, vec![redirect]), (0, 0));
 }
 
 #[test]

@@ -6,6 +6,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "meta.proto",
         "lease.proto",
         "data.proto",
+        "dedupe.proto",
         "control.proto",
         "record.proto",
         "cluster.proto",
@@ -28,8 +29,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .bytes(".")
         .boxed(".holdfast.meta.ReadResponse.report")
+        .boxed(".holdfast.control.Volume.dedupe")
+        .boxed(".holdfast.control.TableReport.dedupe")
         .boxed(".holdfast.meta.ReadResponse.storage")
         .boxed(".holdfast.meta.ChunkRecord.encoding")
+        .boxed(".holdfast.data.RepackRequest.rewrite")
+        .boxed(".holdfast.data.RepackResponse.header")
         .type_attribute(".holdfast.storage.Storage", "#[derive(Eq)]")
         .skip_debug(secrets)
         .compile_fds(descriptors)?;

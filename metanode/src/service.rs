@@ -9,8 +9,10 @@ use crate::platform::Platform;
 use crate::platform::real::RealPlatform;
 use crate::requests;
 use bytes::Bytes;
+use holdfast_common::VolumeId;
 use holdfast_metrics::{Layer, Stopwatch};
 use holdfast_node::pieces;
+use holdfast_proto::classes::STORAGE_PROTOCOL_LEVEL;
 use holdfast_proto::meta::{Code, ExportResponse, MutateResponse, ReadResponse};
 use holdfast_proto::raft::SnapshotPiece;
 use holdfast_proto::{DENIED, MetaRequest, method, outdated_client};
@@ -35,6 +37,30 @@ impl MetaService {
     fn refuse_outdated(&self, call: &Call) -> Option<Reply> {
         let minimum = self.context.platform.known(Known::minimum_client_level);
         refusal(call.method, outdated_client(call.peer_level, minimum)?)
+    }
+
+    /// Answers a client that would take encoded bytes for data. The second check covers settings that arrive while the request waits.
+    async fn answer_older(&self, request: MetaRequest, call: Call) -> Result<Reply, Refusal> {
+        let hosted = match &request {
+            MetaRequest::Mutate(request) => self.context.hosted(VolumeId(request.volume)),
+            MetaRequest::Read(request) => self.context.hosted(VolumeId(request.volume)),
+            MetaRequest::Export(_) | MetaRequest::Snapshot(_) | MetaRequest::Raft(_) => None,
+        };
+        let (method, level) = (call.method, call.peer_level);
+        let refuse = || {
+            hosted.as_ref().filter(|it| it.table(|table| table.own_storage().is_some()))?;
+            refusal(
+                method,
+                format!(
+                    "this client has protocol level {level}, and the volume requires level {STORAGE_PROTOCOL_LEVEL} \
+                for storage classes, compression or encryption; upgrade holdfast on this host"
+                ),
+            )
+        };
+        match refuse() {
+            Some(refusal) => Ok(refusal),
+            None => self.answer(request, call).await.map(|reply| refuse().unwrap_or(reply)),
+        }
     }
 
     fn keyring(&self) -> &Keyring {
@@ -97,6 +123,10 @@ impl Service for MetaService {
         if let Err(denied) = self.keyring().permit(&call.caller, Action::Meta(&request)) {
             // A mount takes a transport-level denial for the end of its credential.
             return Ok(refusal(call.method, denied.to_string()).unwrap_or_else(|| Reply::denial(&denied)));
+        }
+        if call.peer_level < STORAGE_PROTOCOL_LEVEL {
+            let answer = Box::pin(self.answer_older(request, call));
+            return tokio::time::timeout_at(deadline, answer).await.unwrap_or(Err(Refusal::Deadline));
         }
         let mut answer = pin!(self.answer(request, call));
         // Most questions are answered at once: a timer would be made for nothing.

@@ -21,6 +21,7 @@ mod events;
 mod extents;
 mod facts;
 mod feed;
+mod fills;
 mod groups;
 mod hasher;
 mod history;
@@ -47,11 +48,13 @@ mod query;
 mod quota;
 mod read;
 mod records;
+mod remap;
 mod rename;
 mod repack;
 mod session;
 mod slots;
 mod snapshot;
+mod storage;
 #[cfg(test)]
 mod tests;
 mod transact;
@@ -61,6 +64,7 @@ mod xattr;
 
 pub(crate) use access::Denial;
 pub(crate) use census::{Census, Wanting};
+pub(crate) use fills::{Fill, stripe_bytes};
 pub use inventory::{ImportLoss, Inventory};
 pub use kinds::{frees, is_leader_only};
 pub use level::FEATURE_LEVEL;
@@ -69,7 +73,7 @@ pub use owed::Placed;
 pub(crate) use read::{Freed, FreedChunk};
 pub use records::Member;
 pub(crate) use records::Run;
-pub(crate) use repack::{Fill, REPACKING_LEVEL, Remnant, TAKEN_CHUNKS};
+pub(crate) use repack::{REPACKING_LEVEL, Remnant, TAKEN_CHUNKS};
 #[cfg(test)]
 use slots::Lacks;
 pub(crate) use slots::{Cause, HEALING_LEVEL, Health, MOVED_DISKS_LEVEL, PageLimits, SlotKey, SlotPage, Wound};
@@ -85,13 +89,15 @@ use holdfast_common::{ChunkId, DiskId, GroupId, Incarnation, InodeId, NodeId, Se
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse};
 use holdfast_proto::record::TableCommand;
+use holdfast_proto::storage::Storage;
 use holds::Holds;
 use inline::InlineChunk;
 use key::NameKey;
 pub(crate) use records::Owed;
-use records::{Chunk, Dentry, Group, Inode, Room, Session};
+use records::{Chunk, Dentry, Group, Inode, Session};
 use repack::Taken;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use tree::{PackedTree, Tree};
 
 /// The version of [`TableCommand`] that this table understands; any other halts the replica (R26).
@@ -137,9 +143,9 @@ pub struct Configuration {
     pub volume: VolumeId,
     /// Life of the volume's table (R3).
     pub incarnation: Incarnation,
-    /// k: data shards of a full stripe.
+    /// k: data shards of a full stripe in the first layout.
     pub data_shards: u8,
-    /// m: parity shards of every stripe.
+    /// m: parity shards in the first layout.
     pub parity_shards: u8,
     /// Most mapped bytes; 0: no quota.
     pub quota_bytes: u64,
@@ -151,6 +157,8 @@ pub struct Configuration {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table {
     configuration: Option<Configuration>,
+    /// At version 0 it follows from the configuration, and is not stored.
+    storage: Arc<Storage>,
     counters: Counters,
     inodes: PackedTree<InodeId, Inode>,
     dentries: PackedTree<NameKey, Dentry>,
@@ -167,7 +175,7 @@ pub struct Table {
     /// The same chunks: what a slot has is a range.
     chunks_by_group: PackedTree<(GroupId, ChunkId), ()>,
     /// Sum over the live ones of them.
-    room: Room,
+    fills: fills::Fills,
     stripes: Stripes,
     /// Chunks without shards, whose bytes are here.
     inline: Tree<ChunkId, InlineChunk>,
@@ -360,7 +368,7 @@ impl Table {
         self.check_mode(op, session, false)?;
         self.check_protection(op)?;
         let response = match op {
-            Op::Manage(op) | Op::Maintain(op) => self.manage(op, now_ns),
+            Op::Manage(op) | Op::Maintain(op) => self.manage(op, session, now_ns),
             Op::OpenSession(op) => self.open_session(op, now_ns),
             Op::BindSession(op) => self.bind_session(op),
             Op::CloseSession(_) => self.close_session(session),
@@ -375,6 +383,7 @@ impl Table {
             Op::RemoveXattr(op) => self.remove_xattr(op, now_ns),
             Op::SetAcl(op) => self.set_acl(op, now_ns),
             Op::Protect(op) => self.protect(op, now_ns),
+            Op::SetStorage(op) => self.set_storage(op),
             Op::CopyRange(op) => self.copy_range(op, now_ns),
             Op::NoteAccesses(op) => self.note_accesses(op, now_ns),
             Op::ReserveChunks(op) => self.reserve_chunks(op, session),

@@ -5,11 +5,11 @@ use std::fmt::Write as _;
 /// Every visible command is in exactly one group.
 pub(super) const GROUPS: [(&str, &[&str]); 10] = [
     ("Local cluster", &["up", "destroy"]),
-    ("Volume and mount", &["volume", "mount", "umount", "sync", "client", "lock"]),
-    ("Data management", &["snapshot", "clone", "replication", "trash", "quota", "watch"]),
+    ("Volume and mount", &["volume", "mount", "umount", "sync", "warmup", "client", "lock"]),
+    ("Data management", &["snapshot", "clone", "replication", "dedupe", "trash", "quota", "class", "storage", "watch"]),
     ("Gateway", &["s3", "blob", "nbd", "image"]),
-    ("Deployment", &["install", "format", "serve"]),
-    ("Security", &["security", "credential", "audit"]),
+    ("Deployment", &["plan", "install", "format", "serve"]),
+    ("Security", &["security", "credential", "key", "audit"]),
     ("Monitoring", &["status", "stats", "profile", "info", "blockgroup", "debug"]),
     ("Maintenance", &["cluster", "host", "node", "disk", "task"]),
     ("Data integrity", &["fsck", "scrub", "pause-healing", "resume-healing"]),

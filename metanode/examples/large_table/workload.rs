@@ -136,6 +136,7 @@ impl Workload {
             slots: (0..6).collect(),
             shard_length_bytes: CHUNK_BYTES / 4,
             inline: None,
+            encoding: None,
         }
     }
 }

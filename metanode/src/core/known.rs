@@ -2,6 +2,7 @@
 //! time is passed in, in nanoseconds.
 
 use crate::table::{Health, Member, SlotKey};
+use holdfast_chunk::VolumeKey;
 use holdfast_common::{DiskId, NodeId, VolumeId};
 use holdfast_proto::control::{DiskDoubt, Endpoint, HeartbeatResponse, SlotMove, TableAssignment};
 use holdfast_proto::meta::NodeAddress;
@@ -19,9 +20,11 @@ pub(crate) const ADDRESSES_PAGE_BYTES_MAX: usize = 256 << 10;
 #[derive(Debug, Default)]
 pub struct Known {
     nodes: BTreeMap<NodeId, Place>,
-    /// Encoded, which takes a fifth of the memory, and without their moves.
+    /// Encoded, which takes a fifth of the memory, and without their moves and keys.
     tables: BTreeMap<VolumeId, Box<[u8]>>,
     moves: BTreeMap<VolumeId, Vec<SlotMove>>,
+    /// Never written down. A key is kept when a volume manager without the master key takes over.
+    keys: BTreeMap<VolumeId, VolumeKey>,
     /// Equal for equal addresses, liveness and health of disks, on every metanode.
     fingerprint: u64,
     /// People have said that nothing is to be healed. Not written down.
@@ -51,6 +54,7 @@ pub struct News {
 struct Place {
     /// As the volume manager wrote it.
     address: String,
+    zone: String,
     alive: bool,
     failed_disks: Vec<u64>,
     full_disks: Vec<u64>,
@@ -87,6 +91,7 @@ impl Known {
         let endpoint = |(node, place): (&NodeId, &Place)| Endpoint {
             node: node.0,
             address: place.address.clone(),
+            zone: place.zone.clone(),
             alive: place.alive,
             failed_disks: place.failed_disks.clone(),
             full_disks: place.full_disks.clone(),
@@ -125,7 +130,9 @@ impl Known {
                 .as_ref()
                 .is_none_or(|former| former.moves != table.moves || former.feature_level < table.feature_level);
             let lasting_changed = former.map(lasting) != Some(lasting(table.clone()));
-            if has_work || lasting_changed {
+            let key = table.volume_key.clone().and_then(VolumeKey::new);
+            let has_new_key = key.is_some_and(|key| self.keys.insert(volume, key).is_none());
+            if has_work || has_new_key || lasting_changed {
                 *self.news.1.entry(volume).or_default() += 1;
                 self.unheard.tables.insert(volume);
             }
@@ -138,6 +145,7 @@ impl Known {
     pub fn forget_table(&mut self, volume: VolumeId) -> bool {
         self.news.1.remove(&volume);
         self.moves.remove(&volume);
+        self.keys.remove(&volume);
         self.tables.remove(&volume).is_some()
     }
 
@@ -148,6 +156,7 @@ impl Known {
             let said = node.clone();
             let place = Place {
                 address: said.address,
+                zone: said.zone,
                 alive: said.alive,
                 failed_disks: said.failed_disks,
                 full_disks: said.full_disks,
@@ -264,6 +273,7 @@ impl Known {
         let address = |(node, place): (&NodeId, &Place)| NodeAddress {
             node: node.0,
             address: place.address.clone(),
+            zone: place.zone.clone(),
             alive: place.alive,
             failed_disks: place.failed_disks.clone(),
             full_disks: place.full_disks.clone(),
@@ -298,6 +308,20 @@ impl Known {
         Some(TableAssignment { moves: self.moves(volume).to_vec(), ..table })
     }
 
+    pub(crate) fn volume_key(&self, volume: VolumeId) -> Option<VolumeKey> {
+        self.keys.get(&volume).cloned()
+    }
+
+    /// Free space for data in one layout; `None` for a volume without storage settings.
+    pub(crate) fn available_in(&self, volume: VolumeId, layout: u32) -> Option<u64> {
+        self.assignment(volume)?.layouts_available_bytes.get(layout as usize).copied()
+    }
+
+    /// Empty if the node has none.
+    pub(crate) fn zone(&self, node: NodeId) -> &str {
+        self.nodes.get(&node).map_or("", |place| &place.zone)
+    }
+
     /// This node's clock as it may be stamped into an entry: at most an hour ahead of the volume manager's. Table
     /// time never goes back, so that one leader's clock far ahead would hold it there for ever.
     pub fn stamp_ns(&self, wall_ns: i64, now_ns: u64) -> i64 {
@@ -308,12 +332,20 @@ impl Known {
 }
 
 fn pack(table: TableAssignment) -> Box<[u8]> {
-    TableAssignment { moves: Vec::new(), ..table }.encode_to_vec().into()
+    TableAssignment { moves: Vec::new(), volume_key: None, ..table }.encode_to_vec().into()
 }
 
 /// Free space changes with every heartbeat, and a feature level is not believed from the file: no reasons to write it.
 fn lasting(table: TableAssignment) -> TableAssignment {
-    TableAssignment { available_bytes: 0, feature_level: 0, groups_count: 0, moves: Vec::new(), ..table }
+    TableAssignment {
+        available_bytes: 0,
+        feature_level: 0,
+        groups_count: 0,
+        moves: Vec::new(),
+        layouts_available_bytes: Vec::new(),
+        volume_key: None,
+        ..table
+    }
 }
 
 fn fingerprint(nodes: &BTreeMap<NodeId, Place>) -> u64 {
@@ -327,6 +359,7 @@ fn fingerprint(nodes: &BTreeMap<NodeId, Place>) -> u64 {
     for (node, place) in nodes {
         mix(&node.0.to_le_bytes());
         mix(place.address.as_bytes());
+        mix(place.zone.as_bytes());
         mix(&[u8::from(place.alive)]);
         // Nothing while all are well, as builds say it that know nothing of disks.
         let kinds = [
@@ -377,6 +410,17 @@ mod tests {
 
     fn table(available_bytes: u64) -> TableAssignment {
         TableAssignment { volume: 9, available_bytes, ..TableAssignment::default() }
+    }
+
+    #[test]
+    fn a_volume_key_is_kept_in_memory_and_never_written_down() {
+        let mut known = Known::default();
+        let volume_key = Some(holdfast_proto::storage::Secret { key: vec![7; 32].into() });
+        for told in [TableAssignment { volume_key, ..table(5) }, table(5)] {
+            known.learn(&HeartbeatResponse { tables: vec![told], ..Default::default() }, 0);
+            assert!(known.volume_key(VolumeId(9)).is_some());
+            assert_eq!(known.record().tables, [table(5)]);
+        }
     }
 
     #[test]

@@ -172,7 +172,7 @@ fn check_incarnation(table: &Table, incarnation: Incarnation) -> Result<(), Code
 /// Puts into the command what only heartbeats know (docs/internals/decisions/0007), whatever the client wrote there.
 fn stamp(view: &impl View, table: &Table, op: &mut Op) {
     if let Op::Fallocate(op) = op {
-        op.available_bytes = Some(view.on_disks_bytes(table));
+        op.available_bytes = Some(view.available_for(table, InodeId(op.inode)));
     }
 }
 
@@ -200,6 +200,7 @@ fn note_before(view: &mut impl View, op: &Op, session: SessionId) -> Note {
             | Op::RemoveXattr(_)
             | Op::SetAcl(_)
             | Op::Protect(_)
+            | Op::SetStorage(_)
             | Op::CopyRange(_)
             | Op::NoteAccesses(_)
             | Op::ReserveChunks(_)

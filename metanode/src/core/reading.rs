@@ -158,9 +158,10 @@ impl<V: View> Reader<'_, V> {
                 let inode =
                     Some(InodeId(op.inode)).filter(|it| table.access(self.limits).reaches(*it)).unwrap_or_default();
                 (response.stat, response.payer) =
-                    (Some(table.narrow_stat(inode, self.stat_fs(table))), table.payer_of(inode));
+                    (Some(table.narrow_stat(inode, self.stat_fs(table, inode))), table.payer_of(inode));
             }
             Op::GetGroups(op) => {
+                response.storage = table.own_storage().cloned().map(Box::new);
                 match op.since {
                     Some(since) => {
                         let page = table.groups_since((since, GroupId(op.after_group)));
@@ -282,14 +283,14 @@ impl<V: View> Reader<'_, V> {
         response.groups_changes = table.groups_version();
         response.nodes_version = addresses;
         response.gives_leases = table.gives_leases();
-        response.takes_inline = table.takes_inline();
+        response.takes_inline = table.takes_inline() && !table.storage().is_encrypted;
         response.takes_batches = table.takes_batches();
     }
 
     /// Available is the less of what the quota and what the disks leave, without what is allocated and not yet written.
-    fn stat_fs(&self, table: &Table) -> FsStat {
+    fn stat_fs(&self, table: &Table, inode: InodeId) -> FsStat {
         let stat = table.stat_fs();
-        let on_disks_bytes = self.view.on_disks_bytes(table).saturating_sub(table.allocated_bytes());
+        let on_disks_bytes = self.view.available_for(table, inode).saturating_sub(table.allocated_bytes());
         FsStat { available_bytes: stat.available_bytes.min(on_disks_bytes), ..stat }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::known::Known;
 use crate::machine::{TableMachine, incarnation_of, volume_of};
-use crate::table::{Census, Wanting};
+use crate::table::{Census, Table, Wanting};
 use holdfast_common::limits::{HEARTBEAT_TABLES_MAX, PROTOCOL_LEVEL};
 use holdfast_common::proof::{Claim, ClusterSecret};
 use holdfast_common::{
@@ -13,6 +13,7 @@ use holdfast_proto::control::{
     ChunkCount, DroppedVolume, FileScrub, HeartbeatRequest, HeartbeatResponse, LeavingDisk, TableAssignment,
     TableReport, VolumeDrop,
 };
+use holdfast_proto::storage::Conversion;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The node that reports, as of this start.
@@ -165,8 +166,12 @@ pub(crate) fn table_report(
     let lacks = table.lacks(|slot, member| known.health_in(volume, slot, member));
     let leads = status.role == Role::Leader;
     let census = if leads { table.census(|member| health(member).serves(), wanting) } else { Census::default() };
-    let counted =
-        |((wanted_shards, present_shards), chunks_count)| ChunkCount { wanted_shards, present_shards, chunks_count };
+    let counted = |(((wanted_shards, parity_shards), present_shards), chunks_count)| ChunkCount {
+        parity_shards,
+        wanted_shards,
+        present_shards,
+        chunks_count,
+    };
     let leaving = |disk: DiskId| {
         let (places_count, bytes) = table.needs(disk, health);
         LeavingDisk { disk: disk.0, places_count, bytes }
@@ -182,6 +187,10 @@ pub(crate) fn table_report(
         holds_count: table.holds_count(),
         retained_bytes: table.retained_bytes(),
         replications: table.policy().replication_reports(),
+        dedupe: table.dedupe_state().map(Box::new),
+        storage_version: table.storage().version,
+        usage: table.usage(),
+        retired_below: table.retired_below(),
         groups_count: capacity.groups_count,
         ready: table.configuration().is_some() && capacity.open_bytes > 0,
         feature_level: table.feature_level(),
@@ -195,6 +204,7 @@ pub(crate) fn table_report(
         // Filled in by the heartbeat, which has the attendance and the count.
         unreached: Vec::new(),
         clients: None,
+        conversion: None,
         rebuilt_bytes: 0,
         asleep: status.is_asleep,
         // One that has not started since a restart may yet break on its log, so it must not count for a majority.
@@ -217,6 +227,12 @@ pub(crate) fn table_report(
             .filter(|plan| status.members.fulfil(plan))
             .map_or(0, |p| p.number),
     }
+}
+
+/// The progress of conversion in a volume with storage settings. An empty table forgets its survey when it sleeps, and needs none.
+pub(crate) fn conversion(table: &Table, surveyed: &Conversion) -> Option<Conversion> {
+    let version = Some(table.storage().version).filter(|version| *version > 0)?;
+    Some(if table.live_count() == 0 { Conversion { version, ..Conversion::default() } } else { surveyed.clone() })
 }
 
 /// A replica that a node has. Later ones of a table on that node are greater.

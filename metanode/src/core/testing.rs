@@ -25,6 +25,8 @@ pub(crate) struct Rig {
     pub(crate) now_ms: u64,
     pub(crate) term: Term,
     pub(crate) sequence: u64,
+    /// Added to the wall clock, which otherwise stands still.
+    pub(crate) ahead_ns: i64,
 }
 
 /// A view of parts that the caller owns.
@@ -105,7 +107,7 @@ impl Rig {
     pub(crate) fn configured() -> Self {
         let mut rig = Self::assigned();
         let TableAssignment { volume, incarnation, data_shards, parity_shards, quota_bytes, name, .. } = assignment();
-        let op = Configure { volume, incarnation, data_shards, parity_shards, quota_bytes, name };
+        let op = Configure { volume, incarnation, data_shards, parity_shards, quota_bytes, name, storage: None };
         assert_eq!(rig.apply_own(Op::Configure(op)).code, 0);
         let groups = (1..=2).map(group).collect();
         assert_eq!(rig.apply_own(Op::AddGroups(AddGroups { groups })).code, 0);
@@ -122,7 +124,7 @@ impl Rig {
             volume: VOLUME,
             term: self.term,
             now_ms: self.now_ms,
-            stamp_ns: 5,
+            stamp_ns: 5 + self.ahead_ns,
             table: &self.table,
             known: &self.known,
             attendance: &mut self.attendance,
@@ -177,6 +179,7 @@ pub(crate) fn commit_of(inode: u64, chunk: u64, file_offset: u64) -> Commit {
         slots: vec![0, 3, 5].into(),
         shard_length_bytes: 4096,
         inline: None,
+        encoding: None,
     };
     let extents = vec![Extent { file_offset, length_bytes: 9, chunk, chunk_offset: 0 }];
     let file = FileCommit { inode, extents, size_at_least: file_offset + 9, ..FileCommit::default() };
@@ -201,12 +204,15 @@ pub(crate) fn assignment() -> TableAssignment {
         founders: vec![],
         plan: 0,
         voters: vec![],
+        layouts_available_bytes: Vec::new(),
+        storage: None,
+        volume_key: None,
     }
 }
 
 pub(crate) fn group(id: u64) -> BlockGroup {
     let slots = (1..=6).map(|i| GroupSlot { disk: 10 + i, node: 100 + i, ..GroupSlot::default() }).collect();
-    BlockGroup { group: id, epoch: 1, slots, state: 0, used_bytes: 0, capacity_bytes: 32 << 30 }
+    BlockGroup { group: id, epoch: 1, slots, state: 0, used_bytes: 0, capacity_bytes: 32 << 30, layout: 0 }
 }
 
 pub(crate) fn create(name: &'static [u8], open: bool) -> Op {

@@ -98,6 +98,8 @@ pub(crate) struct Upkeep {
     report: bool,
     /// Not before this are block groups asked for again.
     groups_after_ms: u64,
+    /// Requests for block groups so far. Layouts take turns, so one that cannot be placed does not block the others.
+    group_requests_count: usize,
     /// Orphans that the round found and has not looked at yet.
     orphans: VecDeque<InodeId>,
     /// Orphan behind which the next round goes on.
@@ -157,7 +159,7 @@ impl Upkeep {
                 && !table.has_chores()
                 && table.groups_to_switch().is_empty()
         };
-        self.stage == Stage::Configure && view.table(is_quiet) && groups_wanted(view).is_none()
+        self.stage == Stage::Configure && view.table(is_quiet) && groups_wanted(view).is_empty()
     }
 
     /// The answer to the entry of the last step; `None` if it is not known to have happened.
@@ -213,8 +215,10 @@ impl Upkeep {
         let wanted = view.known(|known| known.assignment(view.volume()).as_ref().map(configure))?;
         // What a former run wrote down may be older than what the table has.
         let is_recalled = !view.known(Known::is_told);
+        let has_storage =
+            wanted.storage.as_ref().is_none_or(|it| it.version <= view.table(|table| table.storage().version));
         let fits = |present: &Configuration| {
-            is_recalled || (present.quota_bytes == wanted.quota_bytes && present.name == wanted.name)
+            is_recalled || (present.quota_bytes == wanted.quota_bytes && present.name == wanted.name && has_storage)
         };
         // A later incarnation is configured by the last piece of its import.
         let is_imported = wanted.incarnation > Incarnation::FIRST.0;
@@ -271,19 +275,21 @@ impl Upkeep {
             self.stage = Stage::AskGroups;
             return None;
         };
-        tracing::info!(%volume, %group, full = state == GroupState::GroupFull, "block group state changed");
+        tracing::info!(%volume, %group, ?state, "block group state changed");
         Some(Step::Propose(Op::SetGroupState(SetGroupState { group: group.0, state: state.into() })))
     }
 
     /// Keeps block groups for at least [`SPARE_GROUP_BYTES`] open, so that a dead volume manager stops nobody.
     fn ask_groups(&mut self, view: &impl View) -> Option<Step> {
         self.stage = Stage::AddGroups;
-        let (request, had_no_group) = groups_wanted(view)?;
+        let mut wanted = groups_wanted(view);
+        let (request, had_no_group) = wanted.swap_remove(self.group_requests_count.checked_rem(wanted.len())?);
         let now_ms = view.now_ms();
         if now_ms < self.groups_after_ms {
             return None;
         }
         self.groups_after_ms = now_ms + GROUPS_RETRY_MS;
+        self.group_requests_count += 1;
         self.had_no_group = had_no_group;
         Some(Step::AskGroups(request))
     }
@@ -378,11 +384,11 @@ impl Upkeep {
     }
 }
 
-/// As many as keep [`SPARE_GROUP_BYTES`] and [`OPEN_GROUPS_MIN`] open, and those that the volume manager gave by an answer that was lost.
-fn groups_wanted(view: &impl View) -> Option<(AllocateGroupsRequest, bool)> {
+/// For each layout in use, as many as keep [`SPARE_GROUP_BYTES`] and [`OPEN_GROUPS_MIN`] open, and those that the volume manager gave by an answer that was lost.
+fn groups_wanted(view: &impl View) -> Vec<(AllocateGroupsRequest, bool)> {
     let given = view.known(|known| known.assignment(view.volume()).map_or(0, |assignment| assignment.groups_count));
-    view.table(|table| {
-        let capacity = table.capacity();
+    let of_layout = |table: &Table, layout| {
+        let capacity = table.capacity_of(layout);
         let for_bytes = SPARE_GROUP_BYTES.saturating_sub(capacity.open_bytes).div_ceil(GROUP_CAPACITY_BYTES);
         let for_balance = OPEN_GROUPS_MIN.saturating_sub(capacity.open_count);
         let unheard = given.saturating_sub(capacity.groups_count);
@@ -392,9 +398,11 @@ fn groups_wanted(view: &impl View) -> Option<(AllocateGroupsRequest, bool)> {
             incarnation: table.configuration()?.incarnation.0,
             count: u32::try_from(count).ok()?,
             first_group: capacity.next_group.0,
+            layout,
         };
         (count > 0).then_some((request, capacity.groups_count == 0))
-    })
+    };
+    view.table(|table| table.storage().current_layouts().filter_map(|(layout, _)| of_layout(table, layout)).collect())
 }
 
 /// Those of the orphans that are gone, or got a name first, may be forgotten; what is left of the others stays closed to everybody.
@@ -411,6 +419,7 @@ fn configure(wanted: &TableAssignment) -> Configure {
         parity_shards: wanted.parity_shards,
         quota_bytes: wanted.quota_bytes,
         name: wanted.name.clone(),
+        storage: wanted.storage.clone(),
     }
 }
 
@@ -426,6 +435,7 @@ fn block_group(group: Group) -> BlockGroup {
         state: GroupState::GroupOpen.into(),
         used_bytes: 0,
         capacity_bytes: group.capacity_bytes,
+        layout: group.layout,
     }
 }
 

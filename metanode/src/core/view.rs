@@ -5,7 +5,7 @@ use super::attendance::Attendance;
 use super::known::Known;
 use super::leases::Lessor;
 use crate::table::Table;
-use holdfast_common::{Term, VolumeId};
+use holdfast_common::{InodeId, Term, VolumeId};
 
 /// A table as one replica sees it in one term that it leads or led.
 pub(crate) trait View {
@@ -41,5 +41,11 @@ pub(crate) trait View {
         let volume = self.volume();
         let told = self.known(|known| known.assignment(volume).map(|assignment| assignment.available_bytes));
         told.unwrap_or_else(|| table.capacity().open_bytes)
+    }
+
+    /// The same for the storage class of an inode.
+    fn available_for(&self, table: &Table, inode: InodeId) -> u64 {
+        let layout = table.storage().target(table.get_attr(inode).map_or(0, |attr| attr.flags), 0).layout;
+        self.known(|known| known.available_in(self.volume(), layout)).unwrap_or_else(|| self.on_disks_bytes(table))
     }
 }

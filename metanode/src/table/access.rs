@@ -239,6 +239,10 @@ impl Access<'_> {
             Op::RemoveXattr(op) => self.check_xattr(op.inode, &op.name),
             Op::SetAcl(op) => self.check(op.inode, |inode| inode.uid != 0 && !is_privileged(inode)),
             Op::Protect(op) => self.check(op.inode, |_| false),
+            Op::SetStorage(op) => {
+                let mut existing = op.inodes.iter().filter(|inode| self.table.inodes.contains(&InodeId(**inode)));
+                existing.try_for_each(|inode| self.check(*inode, |inode| inode.uid != 0))
+            }
             Op::CopyRange(op) => self.check(op.from_inode, is_readable).and_then(|()| self.check_write(op.inode)),
             Op::NoteAccesses(op) => {
                 let mut existing =

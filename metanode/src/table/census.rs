@@ -9,6 +9,7 @@ use super::tree::{PackedTree, Unpack};
 use super::{Member, Table};
 use holdfast_common::limits::SHARDS_MAX;
 use holdfast_common::{ChunkId, DiskId, GroupId};
+use holdfast_proto::storage::Usage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::Included;
 
@@ -23,17 +24,23 @@ pub(crate) type Wanting = BTreeMap<DiskId, BTreeSet<ChunkId>>;
 /// Counts of live chunks. Derived from the chunks: in no snapshot, and in no digest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Stripes {
-    by_slots: PackedTree<(GroupId, SlotSet), u64>,
-    by_width: PackedTree<u64, u64>,
+    /// The last part of these two keys is the number of parity shards.
+    by_slots: PackedTree<(GroupId, (SlotSet, u64)), u64>,
+    by_width: PackedTree<(u64, u64), u64>,
+    /// The four sums of a [`Usage`] for each block group, numbered in the order of its fields.
+    sums: PackedTree<(GroupId, u64), u64>,
 }
+
+/// The number of shards that a chunk should have, and of parity shards among them.
+type Shape = (u32, u32);
 
 /// Outcome of a count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Census {
     /// Live chunks by the shards that they want, and those that can be read now. No count is 0.
-    pub(crate) chunks: BTreeMap<(u32, u32), u64>,
+    pub(crate) chunks: BTreeMap<(Shape, u32), u64>,
     /// Those of them with a shard that is wanting on a disk which serves.
-    pub(crate) damaged: BTreeMap<(u32, u32), u64>,
+    pub(crate) damaged: BTreeMap<(Shape, u32), u64>,
 }
 
 fn set_of(slots: impl Iterator<Item = u8>) -> SlotSet {
@@ -50,48 +57,73 @@ fn slots_where(group: &Group, is_it: impl Fn(Member) -> bool) -> SlotSet {
 impl Stripes {
     /// A chunk has got its first live byte, or lost its last one.
     pub(super) fn count(&mut self, chunk: &Chunk, lives: bool) {
-        fn change<K: Unpack + Digest>(counts: &mut PackedTree<K, u64>, key: K, lives: bool) {
-            match counts.get(&key).unwrap_or(0).saturating_add_signed(if lives { 1 } else { -1 }) {
+        fn change<K: Unpack + Digest>(counts: &mut PackedTree<K, u64>, key: K, by: i64) {
+            match counts.get(&key).unwrap_or(0).saturating_add_signed(by) {
                 0 => drop(counts.remove(&key)),
                 count => counts.insert(key, count),
             }
         }
-        let slots = set_of(chunk.slots.iter().copied());
-        change(&mut self.by_slots, (chunk.group, slots), lives);
-        change(&mut self.by_width, slots.count_ones().into(), lives);
+        let (slots, sign) = (set_of(chunk.slots.iter().copied()), if lives { 1 } else { -1 });
+        change(&mut self.by_slots, (chunk.group, (slots, chunk.parity_shards.into())), sign);
+        change(&mut self.by_width, (slots.count_ones().into(), chunk.parity_shards.into()), sign);
+        let amounts = [1, chunk.plain_bytes().into(), chunk.length_bytes.into(), chunk.stored_bytes()];
+        for (sum, amount) in (0..).zip(amounts) {
+            change(&mut self.sums, (chunk.group, sum), sign * amount.cast_signed());
+        }
     }
 }
 
 impl Census {
     /// Some chunks of one width have another number of shards than they were counted with.
-    fn shift(&mut self, wanted: u32, (from, to): (u32, u32), count: u64) {
+    fn shift(&mut self, wanted: Shape, (from, to): (u32, u32), count: u64) {
         self.chunks.entry((wanted, from)).and_modify(|counted| *counted = counted.saturating_sub(count));
         *self.chunks.entry((wanted, to)).or_default() += count;
     }
 }
 
 impl Table {
+    /// The live chunks of each layout that has any.
+    #[must_use]
+    pub fn usage(&self) -> Vec<Usage> {
+        let mut layouts = BTreeMap::<u32, [u64; 4]>::new();
+        for ((group, sum), amount) in self.stripes.sums.iter() {
+            layouts.entry(self.layout_of(group)).or_default()[usize::try_from(sum).expect("one of four")] += amount;
+        }
+        let usage = |(layout, [chunks_count, plain_bytes, encoded_bytes, stored_bytes]): (u32, [u64; 4])| Usage {
+            layout,
+            chunks_count,
+            plain_bytes,
+            encoded_bytes,
+            stored_bytes,
+        };
+        layouts.into_iter().map(usage).collect()
+    }
+
     /// Counts the live chunks. A shard is there if its slot's disk serves, and does not want it.
     #[must_use]
     pub(crate) fn census(&self, serves: impl Fn(Member) -> bool, wanting: &Wanting) -> Census {
-        let whole =
-            |(width, count): (u64, u64)| Some(((u32::try_from(width).ok()?, u32::try_from(width).ok()?), count));
-        let mut census =
-            Census { chunks: self.stripes.by_width.iter().filter_map(whole).collect(), damaged: BTreeMap::new() };
+        let narrow = |shards: u64| u32::try_from(shards).expect("a number of shards");
+        let whole = |((width, parity), count)| (((narrow(width), narrow(parity)), narrow(width)), count);
+        let mut census = Census { chunks: self.stripes.by_width.iter().map(whole).collect(), damaged: BTreeMap::new() };
         for (id, group) in self.groups.iter() {
             let served = slots_where(group, &serves);
             if served.count_ones() as usize == group.slots.len() {
                 continue;
             }
-            for ((_, slots), count) in self.stripes.by_slots.range(Included(&(*id, 0)), Included(&(*id, SlotSet::MAX)))
+            for ((_, (slots, parity)), count) in
+                self.stripes.by_slots.range(Included(&(*id, (0, 0))), Included(&(*id, (SlotSet::MAX, u64::MAX))))
             {
-                census.shift(slots.count_ones(), (slots.count_ones(), (slots & served).count_ones()), count);
+                census.shift(
+                    (slots.count_ones(), narrow(parity)),
+                    (slots.count_ones(), (slots & served).count_ones()),
+                    count,
+                );
             }
         }
         for id in wanting.values().flatten().collect::<BTreeSet<_>>() {
             let Some((chunk, served, there)) = self.shards_there(*id, &serves, wanting) else { continue };
             if there < served {
-                let wanted = set_of(chunk.slots.iter().copied()).count_ones();
+                let wanted = (set_of(chunk.slots.iter().copied()).count_ones(), chunk.parity_shards.into());
                 census.shift(wanted, (served, there), 1);
                 *census.damaged.entry((wanted, there)).or_default() += 1;
             }

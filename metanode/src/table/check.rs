@@ -3,7 +3,7 @@
 use super::census::Stripes;
 use super::extents::{Layer, PAGE};
 use super::inline::{INLINE_ROOM_BYTES, weight};
-use super::records::{Body, Room, Run};
+use super::records::{Body, Run};
 use super::repack::Taken;
 use super::{HEALING_LEVEL, TAKEN_CHUNKS, Table};
 use holdfast_common::limits::{FILE_BYTES_MAX, FIRST_COOKIE, SESSION_IN_FLIGHT_MAX};
@@ -204,7 +204,7 @@ impl Table {
         let inline = self.inline.get(&run.chunk);
         let inline =
             inline.filter(|chunk| chunk.inode == id && chunk.span.start <= offset && run.end(offset) <= chunk.span.end);
-        let chunk_bytes = self.chunks.get(&run.chunk).map(|chunk| chunk.length_bytes as usize);
+        let chunk_bytes = self.chunks.get(&run.chunk).map(|chunk| chunk.plain_bytes() as usize);
         let chunk_bytes = chunk_bytes.or(inline.map(|chunk| chunk.inline.data.len()));
         chunk_bytes.is_some_and(|bytes| run.chunk_offset as usize + run.length_bytes as usize <= bytes)
     }
@@ -267,7 +267,7 @@ impl Table {
 
     fn check_chunks(&self, live: &BTreeMap<ChunkId, u64>) -> Check {
         let mut used: BTreeMap<GroupId, u64> = BTreeMap::new();
-        let (mut freed, mut room, mut stripes) = (0, Room::default(), Stripes::default());
+        let (mut freed, mut stripes) = (0, Stripes::default());
         for (id, chunk) in self.chunks.iter() {
             let bytes = live.get(&id).copied().unwrap_or(0);
             ensure(chunk.live_bytes == bytes, || format!("chunk {id} says {}, has {bytes}", chunk.live_bytes))?;
@@ -275,7 +275,6 @@ impl Table {
             let on_list = self.freed.contains(&(chunk.freed_ns, id));
             ensure(on_list == (bytes == 0), || format!("chunk {id} with {bytes} live bytes, freed: {on_list}"))?;
             freed += usize::from(on_list);
-            room += chunk.shared_room();
             if bytes > 0 {
                 stripes.count(&chunk, true);
             }
@@ -283,7 +282,8 @@ impl Table {
             ensure(is_listed, || format!("chunk {id} is not listed in its group"))?;
             *used.entry(chunk.group).or_default() += u64::from(chunk.length_bytes);
         }
-        ensure(room == self.room, || format!("live chunks take {room:?}, not {:?}", self.room))?;
+        let fills = self.counted_fills();
+        ensure(fills == self.fills, || format!("live chunks take {fills:?}, not {:?}", self.fills))?;
         ensure(stripes == self.stripes, || "live chunks are counted wrongly".into())?;
         ensure(freed == self.freed.len(), || "the freed list names chunks that are not there".into())?;
         ensure(self.chunks_by_group.len() == self.chunks.len(), || "groups list chunks that are not there".into())?;
@@ -291,6 +291,7 @@ impl Table {
             let bytes = used.remove(id).unwrap_or(0);
             ensure(group.used_bytes == bytes, || format!("group {id} says {}, has {bytes}", group.used_bytes))?;
             ensure(id.0 < self.counters.next_group, || format!("group {id} is above the next"))?;
+            ensure(self.storage.layout(group.layout).is_some(), || format!("group {id} has an unknown layout"))?;
             let is_listed = self.group_changes.contains(&(group.changed, *id));
             ensure(is_listed && group.changed <= self.counters.groups_version, || {
                 format!("group {id} is not under its last change {}", group.changed)

@@ -9,10 +9,12 @@ use super::level::CONTENTION_LEVEL;
 use super::records::{Chunk, Group, Inode, Run};
 use super::{Broken, Fault, Outcome, Table};
 use crate::sabotage::Sabotage;
-use holdfast_common::limits::{COMMIT_EXTENTS_MAX, FILE_BYTES_MAX, SHARDS_MAX};
+use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, FILE_BYTES_MAX, SHARDS_MAX};
 use holdfast_common::{ChunkId, Epoch, GroupId, InodeId, Nonce, SessionId};
 use holdfast_erasure::geometry;
-use holdfast_proto::meta::{ChunkRecord, Code, Commit, CommitResult, Extent, FileCommit, Kind, MutateResponse};
+use holdfast_proto::meta::{
+    ChunkRecord, Code, Commit, CommitResult, Extent, FileCommit, GroupState, Kind, MutateResponse,
+};
 use std::collections::BTreeMap;
 
 /// Verdict on a chunk of a commit: its length if files may use it, or the refusal.
@@ -64,7 +66,9 @@ impl Table {
         touched: &mut Vec<ChunkId>,
     ) -> Result<Result<u32, Code>, Broken> {
         let group = self.groups.get(&GroupId(record.group));
-        let Some(group) = group.filter(|group| Epoch(record.epoch) <= group.epoch) else {
+        let Some(group) =
+            group.filter(|group| Epoch(record.epoch) <= group.epoch && group.state != GroupState::GroupRetired)
+        else {
             return Ok(Err(Code::RewriteChunk));
         };
         let Some(chunk) = self.well_formed(record, group) else {
@@ -79,7 +83,7 @@ impl Table {
             // under a burnt id. What was freed may be half deleted.
             let is_live = known.live_bytes > 0 || self.breaks(Sabotage::FreedChunksTakenAgain);
             let same = is_live && known.record(id) == *record;
-            return Ok(if same { Ok(record.length_bytes) } else { Err(Code::RewriteChunk) });
+            return Ok(if same { Ok(record.plain_bytes()) } else { Err(Code::RewriteChunk) });
         }
         let is_owned = match session {
             Some(session) => self.session(session)?.owns_chunk(record.chunk),
@@ -100,12 +104,12 @@ impl Table {
         self.chunks.insert(id, chunk);
         // Also if it is refused: it is then freed at the end of the commit, and its shards are deleted.
         touched.push(id);
-        Ok(if current { Ok(record.length_bytes) } else { Err(Code::RewriteChunk) })
+        Ok(if current { Ok(record.plain_bytes()) } else { Err(Code::RewriteChunk) })
     }
 
     /// The chunk of a record whose geometry is possible in this volume.
     fn well_formed(&self, record: &ChunkRecord, group: &Group) -> Option<Chunk> {
-        let configuration = self.configuration.as_ref()?;
+        let layout = self.storage.layout(group.layout)?;
         let data_shards = u8::try_from(record.data_shards).ok()?;
         let parity_shards = u8::try_from(record.parity_shards).ok()?;
         let shards_count = usize::from(data_shards) + usize::from(parity_shards);
@@ -116,8 +120,9 @@ impl Table {
                 return None;
             }
         }
-        let fits = (1..=configuration.data_shards).contains(&data_shards)
-            && parity_shards == configuration.parity_shards
+        let fits = (1..=layout.data_shards).contains(&record.data_shards)
+            && (layout.least_parity()..=layout.parity_shards).contains(&record.parity_shards)
+            && self.takes_encoding(record)
             && record.slots.len() == shards_count
             && self.is_stripe(record, data_shards);
         fits.then(|| Chunk {
@@ -129,9 +134,21 @@ impl Table {
             data_shards,
             parity_shards,
             slots: record.slots.as_ref().into(),
+            encoding: record.encoding.clone(),
             live_bytes: 0,
             freed_ns: 0,
         })
+    }
+
+    /// A volume has either only encrypted chunks, or none. Encoded chunks require that older clients are refused.
+    fn takes_encoding(&self, record: &ChunkRecord) -> bool {
+        let Some(encoding) = &record.encoding else {
+            return !self.storage.is_encrypted
+                && record.length_bytes <= CHUNK_BYTES_MAX
+                && record.shard_length_bytes <= CHUNK_BYTES_MAX;
+        };
+        self.own_storage().is_some_and(|storage| storage.is_encrypted != encoding.salt.is_empty())
+            && holdfast_chunk::is_consistent(encoding, record.length_bytes)
     }
 
     /// From feature level 1 on exactly what readers accept; before, shards could be longer than they need be, or too many.

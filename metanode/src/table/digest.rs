@@ -89,6 +89,7 @@ impl Digest for Chunk {
             data_shards,
             parity_shards,
             slots,
+            encoding,
             live_bytes,
             freed_ns,
         } = self;
@@ -99,6 +100,7 @@ impl Digest for Chunk {
             to.word(u64::from(number));
         }
         to.bytes(slots);
+        encoding.iter().for_each(|encoding| encoding.feed(to));
     }
 }
 
@@ -136,7 +138,7 @@ impl Digest for Session {
 
 impl Digest for Group {
     fn feed(&self, to: &mut Hasher) {
-        let Self { epoch, slots, state, used_bytes, capacity_bytes, changed } = self;
+        let Self { epoch, slots, state, used_bytes, capacity_bytes, changed, layout } = self;
         to.word(epoch.0);
         to.word(slots.len() as u64);
         for Slot { member, since_epoch, .. } in slots.iter() {
@@ -158,6 +160,9 @@ impl Digest for Group {
         to.word(*used_bytes);
         to.word(*capacity_bytes);
         to.word(*changed);
+        if *layout != 0 {
+            to.word(u64::from(*layout));
+        }
     }
 }
 
@@ -217,6 +222,7 @@ impl Table {
     pub fn digest(&self) -> u64 {
         let Self {
             configuration,
+            storage: _,
             counters,
             inodes,
             dentries,
@@ -227,7 +233,7 @@ impl Table {
             allocated,
             chunks,
             chunks_by_group: _,
-            room: _,
+            fills: _,
             stripes: _,
             inline,
             inline_bytes: _,
@@ -294,6 +300,7 @@ impl Table {
             trash.feed(&mut to);
             history.feed(&mut to);
         }
+        self.own_storage().into_iter().for_each(|storage| storage.feed(&mut to));
         to.finish()
     }
 }

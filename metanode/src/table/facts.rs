@@ -10,6 +10,8 @@ use prost::Message;
 /// A file within both bounds comes with its map, so that reading it asks no metanode.
 const MAPPED_BYTES_MAX: u64 = 4 << 20;
 const MAPPED_EXTENTS_MAX: usize = 4;
+/// Records of wide and compressed chunks are long, and the grants of a listing must fit a frame's header.
+const ENCODED_MAP_BYTES_MAX: usize = 768;
 
 impl Table {
     /// A grant without rights and names.
@@ -24,6 +26,7 @@ impl Table {
             && map.covered_bytes == inode.size_bytes
             // One answer has many grants, and no room for data.
             && map.chunks.iter().all(|chunk| chunk.inline.is_none())
+            && map.encoded_len() <= ENCODED_MAP_BYTES_MAX
         {
             grant.map = map.encode_to_vec().into();
         }

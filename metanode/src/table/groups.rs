@@ -2,6 +2,7 @@
 
 use super::namespace::root_directory;
 use super::records::{Group, Slot};
+use super::storage::storage_of;
 use super::{Broken, Configuration, Outcome, Table, broken};
 use holdfast_common::limits::SHARDS_MAX;
 use holdfast_common::{ChunkId, Epoch, GroupId, Incarnation, InodeId, VolumeId};
@@ -25,17 +26,13 @@ pub struct Capacity {
 impl Table {
     pub(super) fn configure(&mut self, op: &Configure, now_ns: i64) -> Outcome<MutateResponse> {
         let wanted = configuration(op)?;
-        match &self.configuration {
-            Some(present)
-                if (present.volume, present.incarnation, present.data_shards, present.parity_shards)
-                    != (wanted.volume, wanted.incarnation, wanted.data_shards, wanted.parity_shards) =>
-            {
-                return Err(Code::Invalid.into());
-            }
-            Some(_) => {}
-            None => {
-                self.inodes.insert(InodeId::ROOT, root_directory(now_ns));
-            }
+        let identity = |it: &Configuration| (it.volume, it.incarnation, it.data_shards, it.parity_shards);
+        if self.configuration.as_ref().is_some_and(|present| identity(present) != identity(&wanted)) {
+            return Err(Code::Invalid.into());
+        }
+        self.update_storage(storage_of(&wanted, op.storage.as_ref()).ok_or(Code::Invalid)?)?;
+        if self.configuration.is_none() {
+            self.inodes.insert(InodeId::ROOT, root_directory(now_ns));
         }
         self.configuration = Some(wanted);
         Ok(MutateResponse::default())
@@ -43,8 +40,6 @@ impl Table {
 
     /// Adds block groups that are not there yet: a retry brings the same ones.
     pub(super) fn add_groups(&mut self, op: &AddGroups) -> Outcome<MutateResponse> {
-        let shards_count =
-            self.configuration.as_ref().map_or(0, |c| usize::from(c.data_shards) + usize::from(c.parity_shards));
         let is_member = |slot: &GroupSlot| {
             let GroupSlot { disk, node, former_disk, next_disk, .. } = *slot;
             disk != 0 && node != 0 && former_disk == 0 && next_disk == 0
@@ -52,7 +47,7 @@ impl Table {
         let well_formed = |group: &BlockGroup| {
             group.group != 0
                 && group.group < u64::MAX
-                && group.slots.len() == shards_count
+                && self.storage.layout(group.layout).is_some_and(|layout| group.slots.len() == layout.width() as usize)
                 && group.slots.iter().all(is_member)
         };
         if !op.groups.iter().all(well_formed) {
@@ -73,6 +68,7 @@ impl Table {
                 used_bytes: 0,
                 capacity_bytes: group.capacity_bytes,
                 changed: 0,
+                layout: group.layout,
             };
             self.groups.insert(id, added);
             self.group_changes.insert((0, id), ());
@@ -100,8 +96,13 @@ impl Table {
 
     pub(super) fn set_group_state(&mut self, op: &SetGroupState) -> Outcome<MutateResponse> {
         let state = GroupState::try_from(op.state).map_err(|_| Code::Invalid)?;
-        self.groups.get_mut(&GroupId(op.group)).ok_or(Code::NotFound)?.state = state;
-        self.group_changed(GroupId(op.group))?;
+        let id = GroupId(op.group);
+        match (self.groups.get(&id).ok_or(Code::NotFound)?.state, state) {
+            (GroupState::GroupRetired, _) => return Err(Code::Changed.into()),
+            (_, GroupState::GroupRetired) => self.retire_group(id)?,
+            _ => self.groups.get_mut(&id).ok_or(Code::NotFound)?.state = state,
+        }
+        self.group_changed(id)?;
         Ok(MutateResponse::default())
     }
 
@@ -136,12 +137,19 @@ impl Table {
         Ok(())
     }
 
-    /// Room in the open block groups.
+    /// Free space in the open block groups of the standard class.
     #[must_use]
     pub fn capacity(&self) -> Capacity {
-        // R13: the narrowest stripe has one data shard, and all parity.
-        let narrowest = self.configuration.as_ref().map_or(0, |c| 1 + usize::from(c.parity_shards));
-        let takes_chunks = |group: &Group| group.state == GroupState::GroupOpen && group.members_count() >= narrowest;
+        self.capacity_of(self.storage.target(0, 0).layout)
+    }
+
+    /// The same for one layout.
+    pub(crate) fn capacity_of(&self, layout: u32) -> Capacity {
+        // R13: the narrowest stripe has one data shard.
+        let narrowest = self.storage.layout(layout).map_or(0, |it| 1 + it.least_parity() as usize);
+        let takes_chunks = |group: &Group| {
+            group.layout == layout && group.state == GroupState::GroupOpen && group.members_count() >= narrowest
+        };
         let mut capacity = Capacity {
             open_bytes: 0,
             open_count: 0,
@@ -157,10 +165,14 @@ impl Table {
     }
 
     /// Groups whose state no longer fits what they hold: open ones that are full, full ones that were emptied again by
-    /// a quarter, so that a group does not go back and forth with every chunk.
+    /// a quarter, so that a group does not go back and forth with every chunk. Obsolete ones are retired once writers have others.
     #[must_use]
     pub(crate) fn groups_to_switch(&self) -> Vec<(GroupId, GroupState)> {
+        let retires = self.storage.layouts.len() > 1
+            && self.storage.current_layouts().all(|(it, _)| self.capacity_of(it).open_count > 0);
         let wanted = |group: &Group| match group.state {
+            GroupState::GroupRetired => None,
+            _ if retires && self.is_obsolete(group) => Some(GroupState::GroupRetired),
             GroupState::GroupOpen if group.used_bytes >= group.capacity_bytes => Some(GroupState::GroupFull),
             GroupState::GroupFull if group.used_bytes < group.capacity_bytes - group.capacity_bytes / 4 => {
                 Some(GroupState::GroupOpen)

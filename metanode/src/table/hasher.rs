@@ -4,6 +4,7 @@ use bytes::Bytes;
 use holdfast_common::{ChunkId, DiskId, GroupId, InodeId, NodeId, SessionId};
 use holdfast_proto::meta::{GroupState, Kind};
 use holdfast_proto::snapshot::Governance;
+use holdfast_proto::storage::{Encoding, Storage};
 use holdfast_proto::volume::{Quota, Schedule, Snapshot};
 
 /// Odd, of no pattern: SplitMix64's.
@@ -121,4 +122,4 @@ macro_rules! feed_as_encoded {
     };
 }
 
-feed_as_encoded!(Governance, Quota, Schedule, Snapshot);
+feed_as_encoded!(Encoding, Governance, Quota, Schedule, Snapshot, Storage);

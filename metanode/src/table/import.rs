@@ -87,7 +87,10 @@ impl Table {
     fn take_records(&mut self, mut records: Bytes) -> Result<(), RestoreError> {
         while records.has_remaining() {
             match SnapshotRecord::decode_length_delimited(&mut records)?.record {
-                Some(Record::Header(header)) => self.restore_header(&header)?,
+                Some(Record::Header(header)) => {
+                    self.restore_header(&header)?;
+                    self.fills = self.counted_fills();
+                }
                 Some(record) => self.restore_record(record)?,
                 None => return Err(RestoreError::Malformed("unknown record")),
             }

@@ -58,7 +58,7 @@ impl Table {
     pub(super) fn judge_inline(&self, inline: &Inline, extents: &[Extent]) -> Result<u32, Code> {
         let length_bytes = inline.data.len();
         let is_whole = matches!(extents, [only] if only.length_bytes == length_bytes as u64);
-        if !self.takes_inline() || !is_whole || length_bytes > INLINE_BYTES_MAX {
+        if !self.takes_inline() || self.storage().is_encrypted || !is_whole || length_bytes > INLINE_BYTES_MAX {
             return Err(Code::Invalid);
         }
         if weight(inline) > self.inline_room_bytes() || inline.verified().is_none() {

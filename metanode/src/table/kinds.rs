@@ -40,6 +40,7 @@ pub fn is_leader_only(op: &Op) -> bool {
         | Op::RemoveXattr(_)
         | Op::SetAcl(_)
         | Op::Protect(_)
+        | Op::SetStorage(_)
         | Op::CopyRange(_)
         | Op::NoteAccesses(_)
         | Op::ReserveChunks(_)
@@ -81,13 +82,17 @@ pub fn frees(op: &Op) -> bool {
         | Op::SetAttr(_)
         | Op::RemoveXattr(_)
         | Op::Protect(_)
+        | Op::SetStorage(_)
         | Op::NoteAccesses(_)
         | Op::ChangeHold(_)
         | Op::ExpireHolds(_)
         | Op::BindSession(_)
         | Op::Batch(_)
         | Op::Refuse(_) => true,
-        Op::Manage(op) | Op::Maintain(op) => !matches!(op.change, Some(Change::TakeSnapshot(_))),
+        Op::Manage(op) | Op::Maintain(op) => match &op.change {
+            Some(Change::Dedupe(op)) => op.redirects().is_empty(),
+            other => !matches!(other, Some(Change::TakeSnapshot(_))),
+        },
         Op::Transact(op) => op.ops().all(|op| frees(&op)),
         Op::Commit(op) => op.files.iter().all(|file| file.inline.is_none()),
         Op::Fallocate(op) => op.mode() == FallocateMode::PunchHole,

@@ -26,10 +26,13 @@
 //! | 15 | sessions belong to credentials, which may limit them to a directory or squash root |
 //! | 16 | transactions, object records and events |
 //! | 17 | modes, barriers, quotas of directories and owners, trash, snapshots, the change feed |
+//! | 18 | storage classes, block groups of several layouts, compressed and encrypted chunks, deduplication |
 
 use super::{Outcome, Table, broken};
+use holdfast_proto::classes::STORAGE_LEVEL;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse, RaiseFeatureLevel, SetAcl, SetAttr};
+use holdfast_proto::volume::manage::Change;
 
 pub use holdfast_common::limits::FEATURE_LEVEL;
 
@@ -80,12 +83,15 @@ impl Table {
             Op::Create(op) if op.unnamed => POSIX_LEVEL,
             Op::Rename(op) if op.whiteout.is_some() => POSIX_LEVEL,
             Op::SetAcl(_) | Op::Protect(_) | Op::CopyRange(_) | Op::NoteAccesses(_) => POSIX_LEVEL,
-            Op::Commit(op) if op.files.iter().any(|file| file.inline.is_some()) => INLINE_LEVEL,
             Op::ChangeHold(_) => HOLDS_LEVEL,
             Op::ReserveInodes(_) | Op::Batch(_) => BATCH_LEVEL,
             Op::Transact(_) => OBJECTS_LEVEL,
+            Op::Manage(op) if matches!(op.change, Some(Change::Dedupe(_))) => STORAGE_LEVEL,
             Op::Manage(_) => RULES_LEVEL,
+            Op::SetStorage(_) => STORAGE_LEVEL,
+            Op::Commit(op) if op.chunks.iter().any(|chunk| chunk.encoding.is_some()) => STORAGE_LEVEL,
             Op::ReserveQuota(op) if !op.payer.is_empty() => RULES_LEVEL,
+            Op::Commit(op) if op.files.iter().any(|file| file.inline.is_some()) => INLINE_LEVEL,
             _ => 0,
         };
         if self.feature_level() < needed { Err(Code::NotSupported) } else { Ok(()) }

@@ -81,6 +81,11 @@ impl Table {
             Op::RemoveXattr(op) => add_to(op.inode),
             Op::SetAcl(op) => add_to(op.inode),
             Op::Protect(op) => add_to(op.inode),
+            // It changes no content, so a read-only volume can still move to cheaper disks.
+            Op::SetStorage(op) if mode == Mode::ReadOnly => {
+                op.inodes.iter().try_for_each(|it| check(Mode::ReadWrite, [*it; 2], || true))
+            }
+            Op::SetStorage(op) => op.inodes.iter().copied().try_for_each(add_to),
             Op::NoteAccesses(_) | Op::Transact(_) => add_to(0),
             Op::Manage(Manage { change }) | Op::Maintain(Manage { change }) => match change {
                 Some(Change::Restore(op)) => add_to(op.parent),

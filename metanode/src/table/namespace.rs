@@ -55,6 +55,7 @@ impl Table {
             return Err(Code::NotFound.into());
         }
         let mut inode = new_inode(op, InodeId(op.parent), now_ns)?;
+        inode.flags |= parent.flags & InodeFlags::STORAGE;
         if parent.mode & SET_GID != 0 {
             inode.gid = parent.gid;
             if inode.is_directory() {

@@ -5,6 +5,8 @@ use super::records::{Body, Chunk, Dentry, Inode, Run};
 use super::tree::{Pack, Reader, Unpack, Writer};
 use holdfast_common::{ChunkId, Epoch, GroupId, InodeFlags, InodeId, Nonce};
 use holdfast_proto::meta::Kind;
+use holdfast_proto::storage::Encoding;
+use prost::Message as _;
 
 impl Pack for Kind {
     fn pack(&self, to: &mut Writer) {
@@ -138,6 +140,18 @@ impl Unpack for Run {
     }
 }
 
+impl Pack for Box<Encoding> {
+    fn pack(&self, to: &mut Writer) {
+        to.bytes(&self.encode_to_vec());
+    }
+}
+
+impl Unpack for Box<Encoding> {
+    fn unpack(from: &mut Reader<'_>) -> Self {
+        Self::decode(from.bytes()).expect("it was written from an encoding")
+    }
+}
+
 impl Pack for Chunk {
     fn pack(&self, to: &mut Writer) {
         let Self {
@@ -149,6 +163,7 @@ impl Pack for Chunk {
             data_shards,
             parity_shards,
             ref slots,
+            ref encoding,
             live_bytes,
             freed_ns,
         } = *self;
@@ -159,6 +174,7 @@ impl Pack for Chunk {
             to.number(number.into());
         }
         to.delta(freed_ns, 0);
+        encoding.pack(to);
         to.rest(slots);
     }
 }
@@ -175,6 +191,7 @@ impl Unpack for Chunk {
             data_shards: from.narrow(),
             parity_shards: from.narrow(),
             freed_ns: from.delta(0),
+            encoding: Option::unpack(from),
             slots: from.rest().into(),
         }
     }

@@ -19,8 +19,10 @@ use std::ops::Bound;
 
 /// Most extents of one map.
 const READ_MAP_EXTENTS_MAX: usize = 4096;
-/// Inline data at which a map ends: a frame's header holds 1 MiB.
+/// Bytes of inline data and chunk encodings at which a map ends: a frame's header holds 1 MiB.
 const READ_MAP_INLINE_BYTES: usize = 256 << 10;
+/// A map also ends once its chunk records take this much: those of wide or compressed chunks would overflow a frame's header.
+const READ_MAP_RECORDS_BYTES: usize = 640 << 10;
 /// Most entries of one page of a directory, and about how many bytes of them.
 const READ_DIRECTORY_ENTRIES_MAX: usize = 4096;
 const READ_DIRECTORY_BYTES_MAX: usize = 256 << 10;
@@ -179,9 +181,12 @@ impl Table {
         let offset = from.0;
         let end = offset.saturating_add(length_bytes);
         let mut map = FileMap { offset, covered_bytes: end - offset, ..FileMap::default() };
-        let (mut chunks, mut inline_bytes) = (BTreeSet::new(), 0);
+        let (mut chunks, mut inline_bytes, mut records_bytes) = (BTreeSet::new(), 0, 0);
         for LiveRun { offset: file_offset, run, .. } in self.live(inode, offset, end) {
-            if map.extents.len() == max_extents || inline_bytes >= READ_MAP_INLINE_BYTES {
+            if map.extents.len() == max_extents
+                || inline_bytes >= READ_MAP_INLINE_BYTES
+                || records_bytes >= READ_MAP_RECORDS_BYTES
+            {
                 map.covered_bytes = file_offset.max(offset) - offset;
                 break;
             }
@@ -189,6 +194,8 @@ impl Table {
                 let record = self.chunk_record(run.chunk).or_else(|| self.inline_record(run.chunk));
                 let record = record.ok_or(Code::TableStopped)?;
                 inline_bytes += record.inline.as_ref().map_or(0, |inline| inline.data.len());
+                inline_bytes += record.encoding.as_ref().map_or(0, Message::encoded_len);
+                records_bytes += record.encoded_len();
                 map.chunks.push(record);
             }
             map.extents.push(Extent {

@@ -6,7 +6,8 @@ use holdfast_common::limits::PAGE_BYTES;
 use holdfast_common::mode::without_suid_sgid;
 use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, InodeFlags, InodeId, NodeId, Nonce};
 use holdfast_proto::meta::{Attr, BlockGroup, ChunkRecord, GroupSlot, GroupState, Kind, SessionOwner};
-use std::ops::{AddAssign, Range, SubAssign};
+use holdfast_proto::storage::Encoding;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The chunk of a past extent that stands for a hole.
@@ -102,27 +103,6 @@ pub(crate) struct Run {
     pub(crate) chunk: ChunkId,
 }
 
-/// Room that live chunks take on the disks, and how much of their content is still part of a file.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Room {
-    pub(crate) stored_bytes: u64,
-    pub(crate) live_bytes: u64,
-}
-
-impl AddAssign for Room {
-    fn add_assign(&mut self, other: Self) {
-        self.stored_bytes = self.stored_bytes.saturating_add(other.stored_bytes);
-        self.live_bytes = self.live_bytes.saturating_add(other.live_bytes);
-    }
-}
-
-impl SubAssign for Room {
-    fn sub_assign(&mut self, other: Self) {
-        self.stored_bytes = self.stored_bytes.saturating_sub(other.stored_bytes);
-        self.live_bytes = self.live_bytes.saturating_sub(other.live_bytes);
-    }
-}
-
 /// Place of a chunk, and how much of it is still part of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Chunk {
@@ -134,6 +114,7 @@ pub(crate) struct Chunk {
     pub(crate) data_shards: u8,
     pub(crate) parity_shards: u8,
     pub(crate) slots: Arc<[u8]>,
+    pub(crate) encoding: Option<Box<Encoding>>,
     /// Bytes that extents name, every reference counted (R11). 0: freed, and on the freed list.
     pub(crate) live_bytes: u64,
     /// The table's time at which it was freed.
@@ -141,20 +122,14 @@ pub(crate) struct Chunk {
 }
 
 impl Chunk {
+    /// The length of the data that extents refer to.
+    pub(crate) fn plain_bytes(&self) -> u32 {
+        self.encoding.as_ref().map_or(self.length_bytes, |encoding| encoding.plain_bytes)
+    }
+
     /// Of all its shards.
     pub(crate) fn stored_bytes(&self) -> u64 {
         (u64::from(self.data_shards) + u64::from(self.parity_shards)) * u64::from(self.shard_length_bytes)
-    }
-
-    /// Nothing if it is freed.
-    pub(crate) fn room(&self) -> Room {
-        let stored_bytes = if self.live_bytes > 0 { self.stored_bytes() } else { 0 };
-        Room { stored_bytes, live_bytes: self.live_bytes }
-    }
-
-    /// Its part of the whole table's room. Copies that share it need no more than its length, and must not hide other chunks' waste.
-    pub(crate) fn shared_room(&self) -> Room {
-        Room { live_bytes: self.live_bytes.min(self.length_bytes.into()), ..self.room() }
     }
 
     pub(crate) fn record(&self, chunk: ChunkId) -> ChunkRecord {
@@ -169,6 +144,7 @@ impl Chunk {
             slots: Bytes::copy_from_slice(&self.slots),
             shard_length_bytes: self.shard_length_bytes,
             inline: None,
+            encoding: self.encoding.clone(),
         }
     }
 }
@@ -213,6 +189,7 @@ pub(crate) struct Group {
     pub(crate) capacity_bytes: u64,
     /// The table's `groups_version` by the last change of members or state; 0 if that was at feature level 0.
     pub(crate) changed: u64,
+    pub(crate) layout: u32,
 }
 
 /// A disk, and the node it is in.
@@ -274,6 +251,7 @@ impl Group {
             state: self.state.into(),
             used_bytes: self.used_bytes,
             capacity_bytes: self.capacity_bytes,
+            layout: self.layout,
         }
     }
 }

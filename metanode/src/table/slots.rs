@@ -201,25 +201,24 @@ impl Table {
             };
             wounds.extend(causes().filter_map(wound));
         }
-        wounds.sort_by_key(|wound| (wound.cause, std::cmp::Reverse((wound.unserved, wound.of_group))));
+        let spare = |wound: &Wound| self.parity_of(wound.slot.0).cast_signed() - wound.unserved.cast_signed();
+        wounds.sort_by_key(|wound| (wound.cause, spare(wound), std::cmp::Reverse(wound.of_group)));
         wounds
     }
 
     /// What block groups want.
     #[must_use]
     pub(crate) fn lacks(&self, health: impl Fn(SlotKey, Member) -> Health) -> Lacks {
-        let parity_shards = self.configuration.as_ref().map_or(0, |c| usize::from(c.parity_shards));
-        let data_shards = self.configuration.as_ref().map_or(1, |c| u64::from(c.data_shards.max(1)));
         let mut lacks = Lacks::default();
         for (id, group) in self.groups.iter() {
-            let mut unreadable = 0;
+            let (parity_shards, mut unreadable) = (self.parity_of(*id), 0);
             for (index, slot) in (0u8..).zip(group.slots.iter()) {
                 let health = |member| health((*id, index), member);
                 let serves = |member| health(member).serves();
                 unreadable += usize::from(!slot.disks().any(serves));
                 let is_open = u64::from(cause(slot, health) == Some(Cause::Lost));
                 lacks.open_slots += is_open;
-                lacks.open_bytes += is_open * (group.used_bytes / data_shards);
+                lacks.open_bytes += is_open * self.slot_bytes(group);
             }
             let unserved = unserved_count(group, |index, member| health((*id, index), member));
             lacks.bare_groups += u64::from(unserved >= parity_shards.max(1));
@@ -232,7 +231,6 @@ impl Table {
     /// left some slot, and another lost its member, whose last copies it may have.
     #[must_use]
     pub(crate) fn needs(&self, disk: DiskId, health: impl Fn(Member) -> Health) -> (u64, u64) {
-        let data_shards = self.configuration.as_ref().map_or(1, |c| u64::from(c.data_shards.max(1)));
         let has_left = self.departed.contains(&disk);
         let is_lost = |slot: &Slot| slot.member.is_none() && !slot.former.is_some_and(|former| health(former).serves());
         let needs = |slot: &&Slot| slot.disks().any(|(_, of)| of == disk) || (has_left && is_lost(slot));
@@ -240,7 +238,7 @@ impl Table {
         for (_, group) in self.groups.iter() {
             let slots_count = group.slots.iter().filter(needs).count() as u64;
             needed.0 += slots_count;
-            needed.1 += slots_count * (group.used_bytes / data_shards);
+            needed.1 += slots_count * self.slot_bytes(group);
         }
         needed
     }
@@ -248,7 +246,9 @@ impl Table {
     /// Whether new chunks find whole stripes while a slot of this group has no member.
     #[must_use]
     pub(crate) fn is_dispensable(&self, group: GroupId, health: impl Fn(Member) -> Health) -> bool {
-        let is_open = |group: &Group| group.state == GroupState::GroupOpen;
+        let layout = self.layout_of(group);
+        let is_current = self.storage.current_layouts().any(|(current, _)| current == layout);
+        let is_open = |group: &Group| is_current && group.layout == layout && group.state == GroupState::GroupOpen;
         let serves = |slot: &Slot| slot.member.is_some_and(|member| health(member).serves());
         let is_whole =
             |(id, other): (&GroupId, &Group)| *id != group && is_open(other) && other.slots.iter().all(serves);

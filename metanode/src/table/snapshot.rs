@@ -13,6 +13,7 @@ use super::inline::{InlineChunk, detached};
 use super::key::NameProbe;
 use super::records::{Chunk, Dentry, Group, Owed, Session, Slot};
 use super::repack::Taken;
+use super::storage::storage_of;
 use super::tree::Tree;
 use super::{Configuration, Counters, FEATURE_LEVEL, HEALING_LEVEL, Table};
 use blocks::{BlockReader, BlockWriter, VERSION_PLAIN, VERSION_WITH_LEVEL};
@@ -77,7 +78,9 @@ impl Table {
                 let record = SnapshotRecord::decode_length_delimited(&mut block)?;
                 let record = record.record.ok_or(RestoreError::Malformed("unknown record"))?;
                 match record {
-                    Record::End(end) if end.records_count == records_count && records_count > 0 => return Ok(table),
+                    Record::End(end) if end.records_count == records_count && records_count > 0 => {
+                        return Ok(Self { fills: table.counted_fills(), ..table });
+                    }
                     Record::End(_) => return Err(RestoreError::Malformed("records are missing")),
                     Record::Header(_) if records_count != 0 => {
                         return Err(RestoreError::Malformed("a second header"));
@@ -114,14 +117,17 @@ impl Table {
             ..self.counters
         };
         if header.configured {
-            self.configuration = Some(Configuration {
+            let configuration = Configuration {
                 volume: VolumeId(header.volume),
                 incarnation: Incarnation(header.incarnation),
                 data_shards: narrow_u8(header.data_shards)?,
                 parity_shards: narrow_u8(header.parity_shards)?,
                 quota_bytes: header.quota_bytes,
                 name: header.name.clone(),
-            });
+            };
+            let storage = storage_of(&configuration, header.storage.as_ref());
+            self.storage = storage.ok_or(RestoreError::Malformed("impossible storage settings"))?.into();
+            self.configuration = Some(configuration);
         }
         Ok(())
     }
@@ -237,10 +243,10 @@ impl Table {
             data_shards: narrow_u8(record.data_shards)?,
             parity_shards: narrow_u8(record.parity_shards)?,
             slots: record.slots.as_ref().into(),
+            encoding: record.encoding,
             live_bytes: state.live_bytes,
             freed_ns: state.freed_ns,
         };
-        self.room += chunk.shared_room();
         if chunk.live_bytes > 0 {
             self.stripes.count(&chunk, true);
         }
@@ -295,6 +301,7 @@ impl Table {
             used_bytes: group.used_bytes,
             capacity_bytes: group.capacity_bytes,
             changed: record.changed,
+            layout: group.layout,
         };
         self.group_changes.insert((record.changed, GroupId(group.group)), ());
         self.groups.insert(GroupId(group.group), restored);
@@ -371,6 +378,7 @@ impl Table {
             feature_level: counters.feature_level,
             taken_first: counters.taken.first,
             taken_unused: counters.taken.unused,
+            storage: self.own_storage().cloned(),
             ..Header::default()
         };
         if let Some(configuration) = &self.configuration {

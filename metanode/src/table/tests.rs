@@ -22,11 +22,13 @@ mod owed;
 mod persistence;
 mod posix;
 mod random;
+mod remap;
 mod repack;
 mod rules;
 mod sabotage;
 mod sessions;
 mod slots;
+mod storage;
 
 use super::{COMMAND_VERSION, FEATURE_LEVEL, Table};
 use holdfast_common::limits::PAGE_BYTES;
@@ -165,12 +167,20 @@ pub(super) fn command(op: Op, time_ns: i64, session: u64, sequence: u64) -> Tabl
 
 pub(super) fn configure(quota_bytes: u64) -> Op {
     let name = "test".to_owned();
-    Op::Configure(Configure { volume: 7, incarnation: 1, data_shards: 4, parity_shards: 2, quota_bytes, name })
+    Op::Configure(Configure {
+        volume: 7,
+        incarnation: 1,
+        data_shards: 4,
+        parity_shards: 2,
+        quota_bytes,
+        name,
+        storage: None,
+    })
 }
 
 pub(super) fn group(group: u64) -> BlockGroup {
     let slots = (1..=6).map(|i| GroupSlot { disk: i, node: 100 + i, ..GroupSlot::default() }).collect();
-    BlockGroup { group, epoch: 1, slots, state: 0, used_bytes: 0, capacity_bytes: 1 << 30 }
+    BlockGroup { group, epoch: 1, slots, state: 0, used_bytes: 0, capacity_bytes: 1 << 30, layout: 0 }
 }
 
 pub(super) fn create(parent: u64, name: &'static [u8], kind: Kind) -> Op {
@@ -202,6 +212,7 @@ pub(super) fn chunk(chunk: u64, length_bytes: u32) -> ChunkRecord {
         slots: vec![0, 3, 5].into(),
         shard_length_bytes: length_bytes.next_multiple_of(PAGE_BYTES),
         inline: None,
+        encoding: None,
     }
 }
 

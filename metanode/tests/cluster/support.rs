@@ -130,6 +130,9 @@ impl Nodes for FakeVolmgr {
             voters: known.addresses.keys().map(replica).collect(),
             former: 0,
             mac: Default::default(),
+            layouts_available_bytes: Vec::new(),
+            storage: None,
+            volume_key: None,
         };
         let mac = SECRET.prove(VolumeId(VOLUME), Incarnation(1), Claim::DropVolume).to_vec().into();
         Ok(Response::new(HeartbeatResponse {
@@ -168,6 +171,7 @@ impl Nodes for FakeVolmgr {
             group,
             members: members(),
             capacity_bytes: 32 << 30,
+            layout: 0,
         });
         Ok(Response::new(AllocateGroupsResponse { groups: groups.collect() }))
     }

@@ -236,6 +236,7 @@ fn chunk(input: &mut Input<'_>) -> ChunkRecord {
         slots,
         shard_length_bytes,
         inline: None,
+        encoding: None,
     };
     if is_right {
         return right;
@@ -324,7 +325,7 @@ fn of_holds(input: &mut Input<'_>) -> Op {
     Op::ChangeHold(ChangeHold { hold: input.id(), change: Some(change) })
 }
 
-fn step(input: &mut Input<'_>) -> Move {
+pub(crate) fn step(input: &mut Input<'_>) -> Move {
     Move {
         inode: input.number(),
         file_offset: offset(input),
@@ -337,13 +338,21 @@ fn step(input: &mut Input<'_>) -> Move {
 
 /// A volume of code 4+2 without a quota.
 pub(crate) fn configuration() -> Configure {
-    Configure { volume: 7, incarnation: 1, data_shards: 4, parity_shards: 2, quota_bytes: 0, name: "test".to_owned() }
+    Configure {
+        volume: 7,
+        incarnation: 1,
+        data_shards: 4,
+        parity_shards: 2,
+        quota_bytes: 0,
+        name: "test".to_owned(),
+        storage: None,
+    }
 }
 
 /// A block group on disks 1 to 6.
 pub(crate) fn block_group(group: u64) -> BlockGroup {
     let slots = (1..=6).map(|disk| GroupSlot { disk, node: 100 + disk, ..GroupSlot::default() }).collect();
-    BlockGroup { group, epoch: 1, slots, state: 0, used_bytes: 0, capacity_bytes: 1 << 30 }
+    BlockGroup { group, epoch: 1, slots, state: 0, used_bytes: 0, capacity_bytes: 1 << 30, layout: 0 }
 }
 
 fn group(input: &mut Input<'_>) -> BlockGroup {

@@ -47,7 +47,15 @@ impl World {
     fn at_level(level: u32, sabotage: Sabotage) -> Self {
         let mut rig = Rig::assigned();
         let name = assignment().name;
-        let configure = Configure { volume: 7, incarnation: 1, data_shards: 4, parity_shards: 2, quota_bytes: 0, name };
+        let configure = Configure {
+            volume: 7,
+            incarnation: 1,
+            data_shards: 4,
+            parity_shards: 2,
+            quota_bytes: 0,
+            name,
+            storage: None,
+        };
         rig.apply_own(Op::Configure(configure));
         rig.apply_own(Op::RaiseFeatureLevel(RaiseFeatureLevel { level }));
         rig.apply_own(Op::AddGroups(AddGroups { groups: vec![group(1)] }));

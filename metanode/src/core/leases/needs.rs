@@ -64,6 +64,7 @@ pub(crate) fn of(op: &Op, table: &Table) -> Vec<(InodeId, Need)> {
         Op::RemoveXattr(op) => vec![(op.inode, Need::Attributes)],
         Op::SetAcl(op) => vec![(op.inode, Need::Attributes)],
         Op::Protect(op) => vec![(op.inode, Need::Attributes)],
+        Op::SetStorage(op) => op.inodes.iter().map(|inode| (*inode, Need::Attributes)).collect(),
         Op::Commit(op) => op.files.iter().map(|file| (file.inode, Need::Write(written(file)))).collect(),
         Op::Fallocate(op) => vec![(op.inode, Need::Content)],
         Op::CopyRange(op) => vec![(op.inode, Need::Content), (op.from_inode, Need::Look)],
@@ -118,6 +119,7 @@ fn managed(change: &Change, table: &Table) -> Vec<(u64, Need)> {
         Change::DeleteSnapshot(id) => index(table.snapshots_from(*id).next().map_or(0, |it| it.directory)),
         Change::Restore(op) => vec![(op.parent, Need::Name(op.name.clone())), (trashed(&op.id), Need::Attributes)],
         Change::Purge(op) => op.ids.iter().map(|id| (trashed(id), Need::Touch)).collect(),
+        Change::Dedupe(op) => op.redirects().iter().map(|it| (it.inode, Need::Touch)).collect(),
         Change::SetPolicy(_)
         | Change::RaiseBarrier(_)
         | Change::PassBarrier(_)

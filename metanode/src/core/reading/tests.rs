@@ -134,7 +134,7 @@ fn ordinary(group: u64) -> BlockGroup {
     let slots = (1..=6)
         .map(|i| GroupSlot { disk: 1_000 + (group + i) % 900, node: 2_000 + i, ..GroupSlot::default() })
         .collect();
-    BlockGroup { group, epoch: 1, slots, state: 0, used_bytes: 0, capacity_bytes: 32 << 30 }
+    BlockGroup { group, epoch: 1, slots, state: 0, used_bytes: 0, capacity_bytes: 32 << 30, layout: 0 }
 }
 
 /// A group with the longest record there is: of the widest code, and the largest numbers.

@@ -14,10 +14,11 @@ use holdfast_proto::record::TableCommand;
 fn table_with_freed_chunks() -> Table {
     let mut table = Table::new();
     let name = String::new();
-    let configure = Configure { volume: 7, incarnation: 1, data_shards: 4, parity_shards: 2, quota_bytes: 0, name };
+    let configure =
+        Configure { volume: 7, incarnation: 1, data_shards: 4, parity_shards: 2, quota_bytes: 0, name, storage: None };
     apply(&mut table, 0, Op::Configure(configure));
     let slots = (1..=6).map(|i| GroupSlot { disk: 10 + i, node: 100 + i, ..GroupSlot::default() }).collect();
-    let group = BlockGroup { group: 1, epoch: 1, slots, state: 0, used_bytes: 0, capacity_bytes: 1 << 30 };
+    let group = BlockGroup { group: 1, epoch: 1, slots, state: 0, used_bytes: 0, capacity_bytes: 1 << 30, layout: 0 };
     apply(&mut table, 0, Op::AddGroups(AddGroups { groups: vec![group] }));
     apply(&mut table, 0, Op::OpenSession(OpenSession { client_key: b"k"[..].into(), ..OpenSession::default() }));
     let file = CreateNode { parent: 1, name: b"f"[..].into(), kind: Kind::File.into(), ..CreateNode::default() };

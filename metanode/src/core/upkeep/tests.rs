@@ -28,7 +28,7 @@ pub(crate) fn round(upkeep: &mut Upkeep, rig: &mut Rig) -> Vec<Step> {
 fn groups(request: &AllocateGroupsRequest) -> Vec<Group> {
     let members = || (1..=6).map(|disk| GroupMember { disk, node: 100 + disk }).collect();
     let ids = request.first_group..request.first_group + u64::from(request.count);
-    ids.map(|group| Group { group, members: members(), capacity_bytes: 32 << 30 }).collect()
+    ids.map(|group| Group { group, members: members(), capacity_bytes: 32 << 30, layout: 0 }).collect()
 }
 
 fn names(steps: &[Step]) -> Vec<&'static str> {

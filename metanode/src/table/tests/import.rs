@@ -58,7 +58,11 @@ fn the_next_incarnation_has_no_sessions_ids_of_its_own_and_the_disks_of_now() {
     members[2] = GroupMember { disk: 77, node: 177 };
     assert!(table.reincarnate(Incarnation::FIRST, &[], &Inventory::default()).is_err());
     table
-        .reincarnate(NEXT, &[Group { group: before.group, members, capacity_bytes: 0 }], &Inventory::default())
+        .reincarnate(
+            NEXT,
+            &[Group { group: before.group, members, capacity_bytes: 0, layout: 0 }],
+            &Inventory::default(),
+        )
         .unwrap();
     table.check().unwrap();
     assert!(table.sessions().is_empty());
@@ -77,7 +81,11 @@ fn a_slot_that_was_being_healed_stays_vacant() {
     assert_eq!(fixture.lead(Op::VacateSlot(vacate)).code(), Code::Ok);
     fixture
         .table
-        .reincarnate(NEXT, &[Group { group: before.group, members, capacity_bytes: 0 }], &Inventory::default())
+        .reincarnate(
+            NEXT,
+            &[Group { group: before.group, members, capacity_bytes: 0, layout: 0 }],
+            &Inventory::default(),
+        )
         .unwrap();
     fixture.table.check().unwrap();
     assert_eq!(fixture.table.groups()[0].slots[2].disk, 0);

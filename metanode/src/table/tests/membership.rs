@@ -27,7 +27,7 @@ fn disks(chunks: &[u64], holders: [u64; 3], silent: &[u64]) -> Inventory {
 /// Restores a copy, and returns each slot's (member, former) disks.
 fn restore(table: &mut Table, told: [u64; 6], inventory: &Inventory) -> Vec<(u64, u64)> {
     let members = told.map(|disk| GroupMember { disk, node: 100 + disk }).to_vec();
-    table.reincarnate(Incarnation(2), &[Group { group: 1, members, capacity_bytes: 0 }], inventory).unwrap();
+    table.reincarnate(Incarnation(2), &[Group { group: 1, members, capacity_bytes: 0, layout: 0 }], inventory).unwrap();
     table.check().unwrap();
     table.groups()[0].slots.iter().map(|slot| (slot.disk, slot.former_disk)).collect()
 }

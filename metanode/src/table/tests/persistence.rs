@@ -284,6 +284,7 @@ fn nothing_but_configuration_is_taken_by_an_empty_table() {
         parity_shards: 2,
         quota_bytes: 0,
         name: String::new(),
+        storage: None,
     };
     assert_eq!(table.apply(&command(Op::Configure(other), 1, 0, 0)).unwrap().code(), Code::Invalid);
     assert_eq!(table.apply(&command(super::configure(77), 1, 0, 0)).unwrap().code(), Code::Ok);

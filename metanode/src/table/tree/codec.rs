@@ -50,6 +50,12 @@ impl Writer {
         self.number(((delta << 1) ^ (delta >> 63)).cast_unsigned());
     }
 
+    /// Bytes after their length. Not for keys.
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
+        self.number(bytes.len() as u64);
+        self.rest(bytes);
+    }
+
     /// Bytes without a length: nothing may follow them.
     pub(crate) fn rest(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
@@ -84,6 +90,11 @@ impl<'a> Reader<'a> {
     pub(crate) fn delta(&mut self, base: i64) -> i64 {
         let number = self.number();
         base.wrapping_add((number >> 1).cast_signed() ^ -(number & 1).cast_signed())
+    }
+
+    pub(crate) fn bytes(&mut self) -> &'a [u8] {
+        let length: usize = self.narrow();
+        self.0.split_off(..length).expect("the bytes follow their length")
     }
 
     pub(crate) fn rest(&mut self) -> &'a [u8] {

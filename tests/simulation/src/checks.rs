@@ -32,20 +32,29 @@ pub(crate) fn groups_are_whole(world: &World) -> bool {
         .all(|group| group.slots.iter().all(|slot| slot.disk != 0 && !is_gone(world, NodeId(slot.node))))
 }
 
-/// Slots whose member the newcomer is, and all slots.
-fn newcomers_slots(table: &Table) -> (u64, u64) {
-    let slots = table.groups().into_iter().flat_map(|group| group.slots);
+/// Whether all data has left the layouts that no class uses. Runs without repacking lose the orders.
+pub(crate) fn data_is_converted(world: &World) -> bool {
+    let truth = world.truth.lock();
+    let table = truth.log.table();
+    let is_current = |layout| table.storage().current_layouts().any(|(current, _)| current == layout);
+    !world.plan.packs || table.usage().iter().all(|usage| is_current(usage.layout))
+}
+
+/// Slots whose member the newcomer is, and all slots, of one layout.
+fn newcomers_slots(table: &Table, layout: u32) -> (u64, u64) {
+    let slots = table.groups().into_iter().filter(|group| group.layout == layout).flat_map(|group| group.slots);
     slots.fold((0, 0), |(own, all), slot| (own + u64::from(slot.node == NEWCOMER.0), all + 1))
 }
 
-/// Whether a datanode that joined has its part of the slots, rounded down. Nothing is balanced beside a drain that was left unfinished. Two on one
+/// Whether a datanode that joined has its part of the slots of each layout in use, rounded down. Nothing is balanced beside a drain that was left unfinished. Two on one
 /// host have one slot of each group between them, at most.
 pub(crate) fn newcomer_has_its_part(world: &World) -> bool {
     let truth = world.truth.lock();
-    let (own, all) = newcomers_slots(truth.log.table());
+    let table = truth.log.table();
+    let mut shares = table.storage().current_layouts().map(|(layout, _)| newcomers_slots(table, layout));
     let parts_count =
         if truth.demands.twins { 2 * u64::from(CODE.0 + CODE.1) } else { world.datanodes().count() as u64 };
-    !truth.demands.joins || truth.demands.drains || own >= all / parts_count
+    !truth.demands.joins || truth.demands.drains || shares.all(|(own, all)| own >= all / parts_count)
 }
 
 /// A machine whose disk failed for good, and that does not come back.
@@ -187,7 +196,7 @@ pub(crate) fn coverage(world: &World) -> Coverage {
     (coverage.debts, coverage.settled_debts) = (chunks.debts, chunks.settled);
     coverage.collected_orphans = chunks.orphans;
     (coverage.vacated_slots, coverage.filled_slots) = (chunks.vacated, chunks.filled);
-    coverage.newcomers_slots = newcomers_slots(truth.log.table()).0;
+    coverage.newcomers_slots = newcomers_slots(truth.log.table(), 0).0;
     coverage.swapped_disks = u64::from(coverage.newcomers_slots > 0 && coverage.lost_disks > 0);
     coverage.twins_slots = truth.slots.filled_on_twins;
     (coverage.repacked_chunks, coverage.ordered_chunks) = (chunks.repacked, chunks.ordered);

@@ -11,6 +11,7 @@ use holdfast_client::runtime::Runtime;
 use holdfast_client::{FileSystem, MountConfig};
 use holdfast_common::{NodeId, Random, SessionId};
 use holdfast_proto::control::VolumeState;
+use holdfast_proto::storage::Secret;
 use parking_lot::Mutex;
 
 use crate::clock::Times;
@@ -19,9 +20,9 @@ use crate::machines::{CLIENTS, key_of};
 use crate::packet::{Packet, address_of};
 use crate::programs::{
     Ask, Desk, Lines, admit_third_metanode, audit, clear, clear_history, clear_volumes, name_burnt_chunks,
-    read_snapshots, replace_names, share, switch_modes, take_over, use_bulk_file, watch_names, work_on_drains,
-    work_on_files, work_on_names, work_on_quotas, work_on_snapshots, work_on_tables, work_on_trash, work_on_trees,
-    work_on_volmgrs, work_on_volumes, write_until_lost,
+    read_snapshots, replace_names, share, switch_modes, take_over, use_bulk_file, watch_names, work_on_classes,
+    work_on_drains, work_on_duplicates, work_on_files, work_on_names, work_on_quotas, work_on_snapshots,
+    work_on_tables, work_on_trash, work_on_trees, work_on_volmgrs, work_on_volumes, write_until_lost,
 };
 use crate::role::{Moment, Role, Timer, Wish};
 use crate::sabotage::Sabotage;
@@ -158,7 +159,8 @@ async fn live(
     seed: u64,
 ) {
     let demands = truth.lock().demands;
-    let fs = mount(client, (sabotage, demands.features), link, seed).await;
+    let key = truth.lock().shards.volume_key.clone();
+    let fs = mount(client, (sabotage, demands.features), key, link, seed).await;
     *mounted.lock() = Some(fs.clone());
     // The former mount is fenced: nothing of it can come any more.
     truth.lock().client_mounted(client);
@@ -178,6 +180,9 @@ async fn live(
         begin_administrators(demands.features, desk);
     }
     // One operator of each kind.
+    if client == 1 && demands.features.has(Feature::Classes) {
+        begin(desk("classes", 0), |desk| work_on_classes(desk, operator(link)));
+    }
     if client == 0 && demands.volumes {
         begin(desk("volumes", 0), |desk| work_on_volumes(desk, operator(link), lines(link)));
     }
@@ -231,6 +236,9 @@ fn begin_administrators(features: Scenario, desk: impl Fn(&str, u64) -> Desk) {
     }
     if features.has(Feature::Modes) {
         begin(desk("modes", 0), switch_modes);
+    }
+    if features.has(Feature::Dedupe) {
+        begin(desk("dedupe", 0), work_on_duplicates);
     }
     if features.has(Feature::Trash) {
         begin(desk("trash", 0), work_on_trash);
@@ -298,7 +306,13 @@ fn begin<P: Future<Output = ()> + Send + 'static>(desk: Desk, program: impl FnOn
     }));
 }
 
-async fn mount(client: usize, (sabotage, features): (Sabotage, Scenario), link: &Link, seed: u64) -> FileSystem {
+async fn mount(
+    client: usize,
+    (sabotage, features): (Sabotage, Scenario),
+    key: Option<Secret>,
+    link: &Link,
+    seed: u64,
+) -> FileSystem {
     let config = MountConfig {
         volmgr: String::new(),
         volume: String::new(),
@@ -316,6 +330,7 @@ async fn mount(client: usize, (sabotage, features): (Sabotage, Scenario), link: 
         {
             let (runtime, network) = (Arc::new(link.clone()), Arc::new(link.clone()));
             let builder = FileSystem::builder(config.clone()).async_directories(features.defers());
+            let builder = key.iter().cloned().fold(builder, |builder, key| builder.volume_key(key));
             if let Ok(fs) = builder.mount_in(runtime, &volume, network, seed).await {
                 return fs;
             }

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_common::limits::PROTOCOL_LEVEL;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ClusterId, DiskId, NodeId, Random, VolumeId};
 use holdfast_proto::control::{
-    CreateVolumeRequest, Disk, RegisterRequest, RegisterResponse, Role as NodeRole, SetHealingRequest,
+    CreateVolumeRequest, Disk, RegisterRequest, RegisterResponse, Role as NodeRole, SetHealingRequest, VolumeOptions,
 };
 use holdfast_proto::metanode::Neighbours;
+use holdfast_proto::storage::Secret;
 use holdfast_storage::SimulatedDisk;
 use parking_lot::Mutex;
 
@@ -18,7 +20,8 @@ use crate::disk::{FIRST_LOG, format_log};
 use crate::door::Door;
 use crate::machine::{Machine, Superblock};
 use crate::machines::{
-    CLIENTS, CODE, DATANODES, METANODES, NEWCOMER, SPARE, STRANGER, TWIN, VOLMGR, VOLMGRS, client_node, client_of,
+    CLIENTS, CODE, DATANODES, METANODES, NEWCOMER, SPARE, STRANGER, TWIN, VOLMGR, VOLMGRS, VOLUME, client_node,
+    client_of,
 };
 use crate::metanode::{MetanodeIdentity, MetanodeRole};
 use crate::packet::{Request, address_of};
@@ -32,7 +35,6 @@ use crate::truth::volumes::Demands;
 use crate::volmgr::{self, VolmgrIdentity, VolmgrRole};
 use crate::world::World;
 
-const VOLUME: &str = "volume";
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 /// Size of a disk.
 const DISK_BYTES: u64 = 1 << 36;
@@ -44,6 +46,7 @@ struct Registered {
     neighbours: BTreeMap<NodeId, Arc<Mutex<Neighbours>>>,
     doors: BTreeMap<NodeId, Door>,
     volume: VolumeId,
+    volume_key: Option<Secret>,
     features: Scenario,
 }
 
@@ -61,6 +64,7 @@ pub(crate) fn build(world: &mut World, sabotage: Sabotage, demands: Demands) {
         .map(|node| (node, SimulatedDisk::new(world.streams.of("disk", node.0).bits())))
         .collect();
     let registered = set_up(&disks, world.streams.of("setup", VOLMGR.0), demands, world.plan.is_lone);
+    world.truth.lock().shards.volume_key.clone_from(&registered.volume_key);
     world.start = Box::new(move |machine, random, truth| start(&registered, sabotage, machine, random, truth));
     for (node, disk) in disks {
         disk.set_faults(world.plan.healthy_disk());
@@ -71,6 +75,7 @@ pub(crate) fn build(world: &mut World, sabotage: Sabotage, demands: Demands) {
 fn set_up(disks: &BTreeMap<NodeId, SimulatedDisk>, random: &mut Random, demands: Demands, is_lone: bool) -> Registered {
     format_log(&disks[&VOLMGR], FIRST_LOG).expect("a new disk");
     let mut manager = volmgr::Setup::new(CLUSTER, &disks[&VOLMGR], random.bits());
+    manager.require_level(CLUSTER);
     let (mut secret, mut disk_ids) = (None, BTreeMap::new());
     for node in METANODES.into_iter().chain(DATANODES) {
         format(&disks[&node], role_of(node));
@@ -84,18 +89,10 @@ fn set_up(disks: &BTreeMap<NodeId, SimulatedDisk>, random: &mut Random, demands:
     METANODES.into_iter().for_each(|node| make_log(node, &secret, &disks[&node]));
     let healing = SetHealingRequest { grace_ms: Some(demands.grace_ms), ..SetHealingRequest::default() };
     manager.ask(Request::SetHealing(healing));
-    let (data_shards, parity_shards) = CODE;
-    let volume = CreateVolumeRequest {
-        name: VOLUME.to_owned(),
-        data_shards,
-        parity_shards,
-        quota_bytes: demands.quota_bytes,
-        ..CreateVolumeRequest::default()
-    };
     // A volume has one replica while fewer than three metanodes take any. With a second one it can move.
     let others = if is_lone { &METANODES[1..] } else { &[] };
     others.iter().for_each(|node| manager.set_leaving(*node, true));
-    let volume = manager.make_volume(Request::CreateVolume(volume));
+    let volume = manager.make_volume(Request::CreateVolume(creation(demands)));
     others.iter().take(1).for_each(|node| manager.set_leaving(*node, false));
     // These know nothing of the volume yet.
     for node in VOLMGRS.into_iter().skip(1).chain(demands.moves.then_some(SPARE)) {
@@ -118,13 +115,29 @@ fn set_up(disks: &BTreeMap<NodeId, SimulatedDisk>, random: &mut Random, demands:
     if demands.twins {
         manager.set_host(TWIN, address_of(NEWCOMER).ip().to_string());
     }
+    if demands.layouts.iter().any(|(.., zones_count)| *zones_count > 0) {
+        DATANODES.into_iter().for_each(|node| manager.set_zone(node, format!("zone{}", node.0 % 2)));
+    }
     Registered {
+        volume_key: manager.volume_key(volume),
         secret,
         disks: disk_ids,
         neighbours: METANODES.into_iter().chain([SPARE]).map(|node| (node, Arc::default())).collect(),
         doors: disks.keys().chain([&NEWCOMER]).map(|node| (*node, Door::default())).collect(),
         volume,
         features: demands.features,
+    }
+}
+
+fn creation(demands: Demands) -> CreateVolumeRequest {
+    let encrypt = demands.features.has(Feature::Encrypted);
+    CreateVolumeRequest {
+        name: VOLUME.to_owned(),
+        data_shards: CODE.0,
+        parity_shards: CODE.1,
+        quota_bytes: demands.quota_bytes,
+        options: encrypt.then(|| VolumeOptions { encrypt, ..VolumeOptions::default() }),
+        ..CreateVolumeRequest::default()
     }
 }
 
@@ -166,6 +179,7 @@ fn registration(node: NodeId) -> RegisterRequest {
         generation: 1,
         disks: if role_of(node) == NodeRole::Datanode { vec![disk] } else { Vec::new() },
         format_nonce: node.0,
+        protocol_level: PROTOCOL_LEVEL,
         ..RegisterRequest::default()
     }
 }

@@ -126,6 +126,8 @@ coverage! {
     unsynced_files_in_snapshots,
     /// Files of snapshots that a client read and compared.
     snapshot_files_read,
+    /// Duplicates that were redirected to another copy.
+    bytes_deduplicated,
     /// Repacked extents that only snapshots held.
     past_extents_repacked,
     /// Repacked extents that went to the same place as another.
@@ -194,6 +196,16 @@ coverage! {
     repacked_chunks,
     /// Those of them that put a badly split file in order.
     ordered_chunks,
+    /// Chunks that clients committed with compressed frames.
+    compressed_chunks,
+    /// Chunks that clients committed encrypted.
+    encrypted_chunks,
+    /// Chunks that datanodes compressed or encrypted.
+    encoded_chunks_rewritten,
+    /// Block groups of former layouts that were retired.
+    retired_groups,
+    /// Changes of an inode's class and compression.
+    inode_classes_set,
     /// Commits that named a freed chunk again, and were refused.
     burnt_commits,
     /// Times that chunks were forgotten although a silent member had not confirmed.

@@ -26,6 +26,8 @@ pub(crate) const STRANGE_SEQUENCES: u64 = 1 << 60;
 const FIRST_CLIENT: u64 = 1000;
 /// Length of the keys that clients here have.
 pub(crate) const BASE_KEY_BYTES: usize = 8;
+/// The volume that the programs work on.
+pub(crate) const VOLUME: &str = "volume";
 /// Data and parity shards: one disk more than a stripe needs.
 pub(crate) const CODE: (u32, u32) = (2, 1);
 

@@ -7,9 +7,10 @@ use holdfast_client::CallFailed;
 use holdfast_common::NodeId;
 use holdfast_consensus::GroupMessage;
 use holdfast_proto::control::{
-    AllocateGroupsRequest, AllocateGroupsResponse, ChangeVolmgrsRequest, Cluster, CreateVolumeRequest,
-    HeartbeatRequest, HeartbeatResponse, RegisterRequest, RegisterResponse, RenewRequest, ReplaceMemberRequest,
-    ReplaceMemberResponse, RestoreVolumeRequest, RestoreVolumeResponse, SetHealingRequest, Task, Volume,
+    AllocateGroupsRequest, AllocateGroupsResponse, ChangeStorageRequest, ChangeVolmgrsRequest, Cluster,
+    CreateVolumeRequest, HeartbeatRequest, HeartbeatResponse, RegisterRequest, RegisterResponse, RenewRequest,
+    ReplaceMemberRequest, ReplaceMemberResponse, RestoreVolumeRequest, RestoreVolumeResponse, SetHealingRequest, Task,
+    Volume,
 };
 use holdfast_proto::data::{
     DeleteShardsRequest, DeleteShardsResponse, DropVolumeRequest, ListShardsRequest, ListShardsResponse, ProbeResponse,
@@ -63,6 +64,7 @@ pub(crate) enum Request {
     ReplaceMember(ReplaceMemberRequest),
     SetHealing(SetHealingRequest),
     CreateVolume(CreateVolumeRequest),
+    ChangeStorage(ChangeStorageRequest),
     ShowVolume(String),
     ShowCluster,
     DeleteVolume(String),

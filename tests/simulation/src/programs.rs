@@ -2,7 +2,9 @@
 
 mod bulk;
 mod burnt;
+mod classes;
 mod data;
+mod dedupe;
 mod drains;
 mod members;
 mod names;
@@ -16,7 +18,9 @@ mod volumes;
 
 pub(crate) use bulk::use_bulk_file;
 pub(crate) use burnt::{Lines, name_burnt_chunks};
+pub(crate) use classes::work_on_classes;
 pub(crate) use data::{audit, work_on_files};
+pub(crate) use dedupe::work_on_duplicates;
 pub(crate) use drains::work_on_drains;
 pub(crate) use members::{admit_third_metanode, work_on_tables, work_on_volmgrs};
 pub(crate) use names::{clear, replace_names, watch_names, work_on_names};

@@ -130,6 +130,7 @@ fn come_to_rest(world: &mut World) {
     checks::members_have_all(world);
     wait(world, "all shards are whole", HEAL_NS_MAX, checks::shards_are_whole);
     wait(world, "inline data is spilled", HEAL_NS_MAX, |world| world.truth.lock().log.table().inline_bytes() == 0);
+    wait(world, "data has left former layouts", HEAL_NS_MAX, checks::data_is_converted);
     world.truth.lock().stage = Stage::Audit;
     wait(world, "all clients leave", LEAVE_NS_MAX, |world| world.truth.lock().left == CLIENTS);
     wait(world, "what was removed is forgotten", FORGET_NS_MAX, checks::all_forgotten);

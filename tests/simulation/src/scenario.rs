@@ -28,7 +28,7 @@ pub enum Feature {
     PagedLogs,
     /// The volume has a small quota.
     Quota,
-    /// Clients take, schedule, read and delete snapshots. This and the next three exclude `credentials`.
+    /// Clients take, schedule, read and delete snapshots. This and the next four exclude `credentials`.
     Snapshots,
     /// Clients set and remove quotas of directories, users and groups.
     Accounts,
@@ -36,8 +36,16 @@ pub enum Feature {
     Modes,
     /// Clients switch the trash and the change feed, and restore and purge names.
     Trash,
+    /// Clients deduplicate files and snapshots.
+    Dedupe,
     /// Programs replace names by guarded transactions; needs `names`.
     Transactions,
+    /// An operator changes codes, classes, transitions and compression.
+    Classes,
+    /// The datanodes are in two zones, over which some of these codes are laid; needs `classes`.
+    Zones,
+    /// The volume is encrypted.
+    Encrypted,
     /// An operator creates, restores and deletes other volumes.
     Volumes,
     /// An operator drains datanodes.
@@ -128,13 +136,13 @@ impl Feature {
             Self::Joins | Self::ShortGrace => 70,
             Self::PacketLoss | Self::DeathsInTurns => 67,
             Self::AsksBeforeSilence => 60,
-            Self::Twins | Self::Grows | Self::Limited => 50,
+            Self::Twins | Self::Grows | Self::Limited | Self::Zones => 50,
             Self::Moves | Self::Volmgrs | Self::FailingDisk | Self::FailingLog | Self::FullDisks => 40,
             Self::RottingDisk => 36,
             Self::Drains | Self::Credentials | Self::Snapshots => 30,
             Self::Quota | Self::Volumes | Self::NoRepacking | Self::Silence | Self::Pressed | Self::OlderCopy => 25,
-            Self::LogLost | Self::Regions => 20,
-            Self::SlowLinks | Self::SlowDisks | Self::Accounts | Self::Trash => 15,
+            Self::Classes | Self::Dedupe | Self::LogLost | Self::Regions => 20,
+            Self::Encrypted | Self::SlowLinks | Self::SlowDisks | Self::Accounts | Self::Trash => 15,
             Self::PagedLogs | Self::AsyncDirs => 12,
             Self::Lone | Self::StandingClocks | Self::Modes | Self::Transactions => 10,
             Self::ShortSegments => 8,
@@ -196,7 +204,7 @@ impl Scenario {
 
     /// Whether clients act as administrators, which their credentials would not allow.
     pub(crate) fn manages(self) -> bool {
-        let features = [Feature::Snapshots, Feature::Accounts, Feature::Modes, Feature::Trash];
+        let features = [Feature::Snapshots, Feature::Accounts, Feature::Modes, Feature::Trash, Feature::Dedupe];
         features.into_iter().any(|feature| self.has(feature)) && !self.has(Feature::Credentials)
     }
 

@@ -1,6 +1,9 @@
-//! A volume manager's process, and the short life in which the first one sets the cluster up.
+//! A volume manager's process.
 
 mod losses;
+mod setup;
+
+pub(crate) use setup::Setup;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,17 +13,17 @@ use self::losses::Losses;
 use crate::clock::Times;
 use crate::disk::{FIRST_LOG, Waits, log_directories, log_options};
 use crate::door::Door;
-use crate::machines::VOLMGR;
 use crate::packet::{Answer, Packet, Request, Response, address_of};
 use crate::role::{Moment, Role, Timer, Wish};
 use crate::sabotage::Sabotage;
 use crate::truth::Truth;
 use holdfast_client::CallFailed;
-use holdfast_common::{ClusterId, LogIndex, NodeId, VolumeId};
+use holdfast_common::limits::PROTOCOL_LEVEL;
+use holdfast_common::{ClusterId, LogIndex, NodeId};
 use holdfast_node::is_final;
 use holdfast_proto::control::{
     CancelTaskRequest, DeleteVolumeRequest, DrainRequest, HeartbeatRequest, LabelNodeRequest, RegisterRequest,
-    RemoveNodeRequest, ReplaceMetanodeRequest, Role as NodeRole, ShowVolumeRequest, TaskState,
+    ReplaceMetanodeRequest, Role as NodeRole, ShowVolumeRequest, TaskState,
 };
 use holdfast_storage::SimulatedDisk;
 use holdfast_volmgr::{
@@ -35,10 +38,6 @@ const BEAT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Longest time that a request which was passed on may take: creating a volume is answered when it is ready.
 const PASSED_ON_TIMEOUT: Duration = Duration::from_secs(30);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Turns within which the setup's requests are answered.
-const SETUP_TURNS_MAX: u64 = 1000;
-/// Turns after which a node that says nothing counts as silent.
-const SILENT_TURNS: u64 = 40;
 
 /// Properties of a volume manager's process.
 pub(crate) struct VolmgrIdentity {
@@ -92,7 +91,9 @@ fn open(
     let options = VolmgrOptions { cluster, consensus, seed, sabotage: sabotage.volmgr() };
     let [log, snapshots] = log_directories(disk, FIRST_LOG)?;
     let opened = SteppedVolmgr::open(options, log, snapshots, now(times));
-    opened.map_err(|error| error.to_string())
+    let mut node = opened.map_err(|error| error.to_string())?;
+    node.simulate_master_key();
+    Ok(node)
 }
 
 fn request_of(request: Request) -> Option<VolmgrRequest> {
@@ -103,6 +104,7 @@ fn request_of(request: Request) -> Option<VolmgrRequest> {
         Request::ReplaceMember(request) => Some(VolmgrRequest::ReplaceMember(request)),
         Request::SetHealing(request) => Some(VolmgrRequest::SetHealing(request)),
         Request::CreateVolume(request) => Some(VolmgrRequest::CreateVolume(request)),
+        Request::ChangeStorage(request) => Some(VolmgrRequest::ChangeStorage(request)),
         Request::ShowVolume(name) => Some(VolmgrRequest::ShowVolume(ShowVolumeRequest { name, ..Default::default() })),
         Request::Renew(request) => Some(VolmgrRequest::Renew(request)),
         Request::RestoreVolume(request) => Some(VolmgrRequest::RestoreVolume(request)),
@@ -144,6 +146,7 @@ fn response_of(response: VolmgrResponse) -> Response {
         | VolmgrResponse::Issued(_)
         | VolmgrResponse::Credentials(_)
         | VolmgrResponse::Keys(_)
+        | VolmgrResponse::VolumeKey(_)
         | VolmgrResponse::Audit(_)
         | VolmgrResponse::Report(_) => Response::Done,
     }
@@ -157,77 +160,6 @@ fn answer_of(answer: Result<VolmgrResponse, Denial>) -> Answer {
             let (detail, status) = (denial.to_string(), denial.into());
             if is_final(&status) { Ok(Response::Denied(detail)) } else { Err(CallFailed::Volmgr(detail)) }
         }
-    }
-}
-
-/// The setup: one request after another, while nothing goes wrong and no time but its own passes.
-pub(crate) struct Setup {
-    node: SteppedVolmgr,
-    now: Now,
-}
-
-impl Setup {
-    pub(crate) fn new(cluster: ClusterId, disk: &SimulatedDisk, seed: u64) -> Self {
-        let times = Times { monotonic: Duration::ZERO, wall_ns: 0 };
-        let node = open((cluster, VOLMGR), Sabotage::None, disk, seed, times).expect("a new disk");
-        let mut setup = Self { node, now: now(times) };
-        setup.turn_until(|node, _| node.is_serving());
-        setup
-    }
-
-    fn turn_until(&mut self, mut done: impl FnMut(&SteppedVolmgr, Answers) -> bool) {
-        for _ in 0..SETUP_TURNS_MAX {
-            self.now.monotonic_ns += u64::try_from(TICK.as_nanos()).unwrap_or(0);
-            self.node.tick(self.now);
-            let mut answers = self.node.turn(self.now).expect("a new disk").answers;
-            while self.node.is_syncing() {
-                answers.extend(self.node.synced(self.now).expect("a new disk").answers);
-            }
-            if done(&self.node, answers) {
-                return;
-            }
-        }
-        panic!("the setup comes to no end");
-    }
-
-    /// The answer to a request.
-    pub(crate) fn ask(&mut self, request: Request) -> Response {
-        self.call(request_of(request).expect("a request for the volume manager"))
-    }
-
-    /// Says whether a metanode is to be given no tables.
-    pub(crate) fn set_leaving(&mut self, node: NodeId, is_leaving: bool) {
-        self.call(label(node, is_leaving));
-    }
-
-    /// Says on which host a node is.
-    pub(crate) fn set_host(&mut self, node: NodeId, host: String) {
-        self.call(VolmgrRequest::LabelNode(LabelNodeRequest { node: node.0, host: Some(host), ..Default::default() }));
-    }
-
-    /// Takes a datanode out again, once it counts as silent. It has its ids, and joins with its next start.
-    pub(crate) fn remove(&mut self, node: NodeId) {
-        let mut turns = 0..SILENT_TURNS;
-        self.turn_until(|_, _| turns.next().is_none());
-        self.call(VolmgrRequest::RemoveNode(RemoveNodeRequest { node: node.0, disk: 0 }));
-    }
-
-    fn call(&mut self, request: VolmgrRequest) -> Response {
-        self.node.handle(self.now, 1, request);
-        let mut answer = None;
-        self.turn_until(|_, answers| {
-            answer = answers.into_iter().next();
-            answer.is_some()
-        });
-        let (_, response) = answer.expect("an answer");
-        response_of(response.expect("a setup without mistakes"))
-    }
-
-    /// Makes a volume; its table is made when the metanodes hear of it. Answers its id.
-    pub(crate) fn make_volume(&mut self, request: Request) -> VolumeId {
-        self.node.handle(self.now, 1, request_of(request).expect("a request for the volume manager"));
-        self.turn_until(|node, _| !node.cluster_state().volumes().is_empty());
-        *self.node.cluster_state().volumes().keys().next().expect("a volume")
     }
 }
 
@@ -327,15 +259,29 @@ impl VolmgrRole {
             return;
         }
         let VolmgrIdentity { cluster, node, generation, .. } = self.identity;
-        let (cluster, to) = (cluster.to_string(), self.identity.door.node());
+        let (cluster, to, protocol_level) = (cluster.to_string(), self.identity.door.node(), PROTOCOL_LEVEL);
         if self.registered {
             let volmgr_plan = self.node.settled_plan();
-            let heartbeat =
-                HeartbeatRequest { cluster, node: node.0, generation, volmgr_plan, ..HeartbeatRequest::default() };
+            let heartbeat = HeartbeatRequest {
+                cluster,
+                node: node.0,
+                generation,
+                volmgr_plan,
+                protocol_level,
+                ..HeartbeatRequest::default()
+            };
             self.ask(Asked::Heartbeat, to, Box::new(Request::Heartbeat(heartbeat)), BEAT_TIMEOUT);
         } else {
             let (role, address) = (NodeRole::Volmgr.into(), address_of(node).to_string());
-            let request = RegisterRequest { cluster, node: node.0, role, address, generation, ..Default::default() };
+            let request = RegisterRequest {
+                cluster,
+                node: node.0,
+                role,
+                address,
+                generation,
+                protocol_level,
+                ..Default::default()
+            };
             self.ask(Asked::Registration, to, Box::new(Request::Register(request)), BEAT_TIMEOUT);
         }
     }

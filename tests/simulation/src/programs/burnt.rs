@@ -57,7 +57,7 @@ fn commit(desk: &mut Desk, volume: &Volume) -> Option<MutateRequest> {
     let attr = table.lookup(InodeId::ROOT, name.as_bytes()).ok()?;
     let mut freed = table.freed_chunks((i64::MIN, ChunkId(0)), FREED_MAX);
     let record = if freed.is_empty() { None } else { Some(freed.swap_remove(at % freed.len()).record) }?;
-    let length_bytes = LENGTH_BYTES.min(record.length_bytes.into());
+    let length_bytes = LENGTH_BYTES.min(record.plain_bytes().into());
     let extent = Extent { file_offset: 0, length_bytes, chunk: record.chunk, chunk_offset: 0 };
     let file = FileCommit {
         inode: attr.inode,

@@ -11,7 +11,6 @@ use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{ChunkRecord, Code, ForgetChunks, GroupSlot, MutateResponse};
 
 use crate::clock::shortest_ns;
-use crate::machines::CODE;
 
 /// Times of the simulated leaders: short, so that most runs come to floors and debts.
 pub(crate) const PATIENCE: Patience = Patience {
@@ -74,6 +73,7 @@ pub(crate) struct Chunks {
 impl Chunks {
     /// Takes an entry that was applied at a time, and the table behind it.
     pub(super) fn follow(&mut self, now: u64, op: &Op, answer: &MutateResponse, table: &Table) -> Result<(), String> {
+        let layout = |chunk: &ChunkRecord| &table.storage().layouts[table.layout_of(chunk.group.into()) as usize];
         match op {
             Op::ReserveChunks(_) | Op::TakeChunks(_) if answer.code() == Code::Ok => {
                 // A request that comes again is answered by what it was given.
@@ -96,13 +96,13 @@ impl Chunks {
                 self.drop_former_holders(table);
             }
             Op::Commit(commit) => {
-                check_parity(&commit.chunks, CODE.1)?;
+                check_parity(&commit.chunks, |chunk| layout(chunk).least_parity())?;
                 let rewritten = answer.commits.iter().filter(|commit| commit.code() == Code::RewriteChunk);
                 self.rewritten += rewritten.count() as u64;
                 self.inlined += commit.files.iter().filter(|file| file.inline.is_some()).count() as u64;
             }
             Op::Repack(repack) => {
-                check_parity(repack.chunk.as_slice(), CODE.1)?;
+                check_parity(repack.chunk.as_slice(), |chunk| layout(chunk).parity_shards)?;
                 let spills = table.inline_bytes() < self.inline_bytes;
                 self.spilled += u64::from(spills);
                 self.repacked += u64::from(answer.covered_bytes > 0 && !spills);
@@ -230,10 +230,10 @@ fn is_relied_upon(name: &ShardName, disk: DiskId, table: &Table) -> bool {
 }
 
 /// Stripes narrow, parity stays, whatever the table says to it (R13).
-fn check_parity(chunks: &[ChunkRecord], parity_shards: u32) -> Result<(), String> {
-    match chunks.iter().find(|chunk| chunk.parity_shards != parity_shards) {
-        Some(ChunkRecord { chunk, parity_shards: its, .. }) => {
-            Err(format!("chunk {chunk} is committed with {its} parity shards of {parity_shards}"))
+fn check_parity(chunks: &[ChunkRecord], least: impl Fn(&ChunkRecord) -> u32) -> Result<(), String> {
+    match chunks.iter().find(|chunk| chunk.parity_shards < least(chunk)) {
+        Some(record @ ChunkRecord { chunk, parity_shards: its, .. }) => {
+            Err(format!("chunk {chunk} is committed with {its} parity shards of {}", least(record)))
         }
         None => Ok(()),
     }
@@ -246,8 +246,8 @@ mod tests {
     #[test]
     fn a_chunk_is_committed_with_all_of_its_parity() {
         let chunk = |parity_shards| ChunkRecord { parity_shards, ..ChunkRecord::default() };
-        assert_eq!(check_parity(&[], 1), Ok(()));
-        assert_eq!(check_parity(&[1, 1].map(chunk), 1), Ok(()));
-        assert!(check_parity(&[1, 0].map(chunk), 1).is_err());
+        assert_eq!(check_parity(&[], |_| 1), Ok(()));
+        assert_eq!(check_parity(&[1, 1].map(chunk), |_| 1), Ok(()));
+        assert!(check_parity(&[1, 0].map(chunk), |_| 1).is_err());
     }
 }

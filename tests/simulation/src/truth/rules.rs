@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Code, MutateResponse};
+use holdfast_proto::meta::{Code, GroupState, MutateResponse};
 use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::Mode;
 use holdfast_proto::volume::manage::Change;
@@ -64,11 +64,19 @@ impl Rules {
 pub(super) fn count(op: &Op, counts: &mut Coverage) {
     let counter = match (op, change_of(op)) {
         (Op::Repack(repack), _) => {
+            counts.encoded_chunks_rewritten += repack.chunk.iter().flat_map(|it| &it.encoding).count() as u64;
             let places: BTreeSet<u32> = repack.moves.iter().map(|step| step.chunk_offset).collect();
             counts.shared_extents_repacked += (repack.moves.len() - places.len()) as u64;
             let past = repack.moves.iter().filter(|step| tag_of(step.inode.into()) != 0);
             return counts.past_extents_repacked += past.count() as u64;
         }
+        (Op::Commit(commit), _) => {
+            let encodings = || commit.chunks.iter().flat_map(|chunk| &chunk.encoding);
+            counts.compressed_chunks += encodings().filter(|it| !it.frames.is_empty()).count() as u64;
+            return counts.encrypted_chunks += encodings().filter(|it| !it.salt.is_empty()).count() as u64;
+        }
+        (Op::SetGroupState(op), _) if op.state() == GroupState::GroupRetired => &mut counts.retired_groups,
+        (Op::SetStorage(_), _) => &mut counts.inode_classes_set,
         (Op::Transact(_), _) => &mut counts.transactions,
         (Op::Maintain(_), Some(Change::TakeSnapshot(_))) => &mut counts.snapshots_scheduled,
         (_, Some(Change::TakeSnapshot(_))) => &mut counts.snapshots_taken,

@@ -12,6 +12,7 @@ use holdfast_proto::data::{
     Status,
 };
 use holdfast_proto::meta::ChunkRecord;
+use holdfast_proto::storage::Secret;
 
 use super::disk::{Attempt, Disk, Shard, first_of, key_of, name_in, named, obeys, shard_key, volume_key};
 use crate::machines::STRANGER_VOLUMES;
@@ -34,6 +35,7 @@ pub(crate) struct Shards {
     contents: BTreeMap<(ShardKey, Nonce), Bytes>,
     /// The volume that the stranger uses, and the chunk it gave last.
     pub(crate) stranger: (u64, u64),
+    pub(crate) volume_key: Option<Secret>,
 }
 
 impl Shards {
@@ -49,7 +51,15 @@ impl Shards {
         let volume = table.configuration().map(|it| VolumeKey { volume: it.volume, incarnation: it.incarnation })?;
         let chunk = ChunkKey { volume, chunk: record.chunk.into() };
         let payload = |shard| self.contents.get(&(ShardKey { chunk, shard }, Nonce(record.nonce))).cloned();
-        Some((0..u8::try_from(record.data_shards).ok()?).map(payload).collect::<Option<Vec<_>>>()?.concat())
+        let stored = (0..u8::try_from(record.data_shards).ok()?).map(payload).collect::<Option<Vec<_>>>()?.concat();
+        let Some(encoding) = &record.encoding else { return Some(stored) };
+        let key =
+            self.volume_key.clone().and_then(holdfast_chunk::VolumeKey::new).map(|it| it.chunk_key(&encoding.salt));
+        let (mut unpacker, stored) = (holdfast_chunk::Unpacker::new(encoding, key.as_ref()).ok()?, Bytes::from(stored));
+        let frames = holdfast_chunk::frames(encoding, 0..encoding.plain_bytes).map(|frame| {
+            unpacker.unpack(&frame, stored.slice(frame.stored.start as usize..frame.stored.end as usize)).ok()
+        });
+        Some(frames.collect::<Option<Vec<_>>>()?.concat())
     }
 
     /// Requests are about to be executed. Whatever becomes of those whose proof holds may have happened.

@@ -6,7 +6,7 @@ use holdfast_common::{Incarnation, Random, VolumeId};
 use holdfast_metanode::Table;
 use holdfast_proto::control::Volume;
 
-use crate::machines::DATANODES;
+use crate::machines::{CODE, DATANODES};
 use crate::plan::{Mishap, Plan};
 use crate::scenario::{Feature, Scenario};
 
@@ -14,6 +14,11 @@ use crate::scenario::{Feature, Scenario};
 const BULK_SHAPES: [(u64, u64); 2] = [(16, 4 << 20), (90, 256 << 10)];
 /// A grace period that outlasts most absences.
 const PATIENT_GRACE_MS: u64 = 20_000;
+
+/// Data shards, parity shards and zones.
+pub(crate) type Shape = (u32, u32, u32);
+/// The last one uses every disk, and takes reduced parity while a zone is down.
+const LAYOUTS: [Shape; 5] = [(CODE.0, CODE.1, 0), (1, 1, 0), (1, 2, 0), (1, 1, 2), (1, 3, 2)];
 
 /// Demands on a run, by its seed.
 #[derive(Clone, Copy, Default)]
@@ -41,6 +46,8 @@ pub(crate) struct Demands {
     pub(crate) twins: bool,
     /// There are three volume managers, of which one or all keep the state.
     pub(crate) volmgrs: bool,
+    /// The layouts that classes may get.
+    pub(crate) layouts: &'static [Shape],
 }
 
 impl Demands {
@@ -52,7 +59,15 @@ impl Demands {
         let moves = has(Feature::Moves) && !plan.long && !matches!(plan.mishap, Some(Mishap::OlderCopy));
         let joins = has(Feature::Joins) && moves && !lacks_room;
         let is_hasty = has(Feature::ShortGrace) && !lacks_room;
+        // Each layout must be able to become whole again.
+        let layouts_count = match plan.bad_disk {
+            _ if lacks_room || !has(Feature::Classes) => 1,
+            _ if !has(Feature::Zones) || joins || has(Feature::Drains) => 3,
+            Some(_) => 4,
+            None => 5,
+        };
         Self {
+            layouts: &LAYOUTS[..layouts_count],
             features: plan.features,
             bulk: if has(Feature::Bulk) { BULK_SHAPES[usize::from(seed % 2 == 1)] } else { (0, 0) },
             quota_bytes: if has(Feature::Quota) { 100_000 + draw("quota size").below(300_000) } else { 0 },

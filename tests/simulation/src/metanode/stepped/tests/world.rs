@@ -181,7 +181,8 @@ impl World {
             Question::Groups(request) => {
                 let members = || (1..=6).map(|i| GroupMember { disk: i, node: 100 + i }).collect();
                 let ids = request.first_group..request.first_group + u64::from(request.count);
-                let groups = ids.map(|group| Group { group, members: members(), capacity_bytes: 32 << 30 }).collect();
+                let groups =
+                    ids.map(|group| Group { group, members: members(), capacity_bytes: 32 << 30, layout: 0 }).collect();
                 Some(Answer::Groups(AllocateGroupsResponse { groups }))
             }
             Question::Disk(node, question) => self.answer_of_disk(node, question).map(Answer::Disk),

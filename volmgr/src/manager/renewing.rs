@@ -103,7 +103,9 @@ impl Manager {
         // An exported table may have any level. A metanode that does not know it would stay empty.
         candidates
             .retain(|c| self.liveness.is_heard(now.ms(), c.node) && self.feature_level_of(c.node) >= FEATURE_LEVEL);
-        let wanted = info.replicas.wanted().len();
+        // A table of five replicas must not stay unavailable for want of the last two.
+        let had = info.replicas.wanted().len();
+        let wanted = if candidates.len() < had { had.min(TABLE_REPLICAS) } else { had };
         let replicas = place_table(&candidates, view.places(), wanted.max(TABLE_REPLICAS));
         if replicas.len() < wanted {
             return Err(Denial::forbidden(format!(

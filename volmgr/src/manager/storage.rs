@@ -119,13 +119,7 @@ impl Draft {
                 "a volume can use {LAYOUTS_MAX} combinations of code, label and zones; choose an earlier one"
             ))
         })?;
-        let domain = match change.failure_domain() {
-            FailureDomain::Widest if self.storage.current_layouts().any(|(other, _)| other == number) => {
-                self.domains[index]
-            }
-            FailureDomain::Widest => next_domain(view, self.domains[former as usize], &layout)?,
-            asked => view.failure_domain(asked, &layout)?,
-        };
+        let domain = self.changed_domain(view, former, (number, &layout), change)?;
         if let Some(known) = self.domains.get_mut(index) {
             *known = domain;
         } else {
@@ -133,6 +127,28 @@ impl Draft {
             self.domains.push(domain);
         }
         Ok(number)
+    }
+
+    /// Classes with equal layouts share their block groups, and so their failure domain. None of them may weaken another.
+    fn changed_domain(
+        &self,
+        view: &View<'_>,
+        former: u32,
+        (number, layout): (u32, &Layout),
+        change: &ClassChange,
+    ) -> Result<FailureDomain, Denial> {
+        let shares = |class: &&Class| class.layout == number && !class.name.eq_ignore_ascii_case(&change.name);
+        let other = self.storage.live_classes().map(|(_, class)| class).find(shares);
+        let own = self.domains[former as usize];
+        match (change.failure_domain(), other.map(|class| (&class.name, self.domains[number as usize]))) {
+            (FailureDomain::Widest, _) if number == former => Ok(own),
+            (FailureDomain::Widest, Some((_, shared))) if shared >= own || layout.zones_count > 0 => Ok(shared),
+            (FailureDomain::Widest, _) => next_domain(view, own, layout),
+            (asked, Some((name, shared))) if asked < shared => Err(Denial::forbidden(format!(
+                "class '{name}' has the same code, label and zones, and would get this narrower failure domain too; choose another code or label"
+            ))),
+            (asked, _) => view.failure_domain(asked, layout),
+        }
     }
 
     fn changed_transition(

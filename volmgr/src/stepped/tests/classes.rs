@@ -283,6 +283,31 @@ fn a_wider_code_narrows_the_failure_domain_only_on_request_and_only_for_its_layo
 }
 
 #[test]
+fn no_class_narrows_the_failure_domain_of_another() {
+    let mut site = Site::new("aabbcd");
+    site.create(2, 1, VolumeOptions::default()).unwrap();
+    let scratch = |k, m| ClassChange { failure_domain: FailureDomain::Host.into(), ..class("scratch", k, m) };
+    assert_refused(site.set(scratch(2, 1)), "class 'standard' has the same code");
+    site.set(scratch(4, 2)).unwrap();
+    assert_refused(site.set(class("standard", 4, 2)), "use --failure-domain host");
+}
+
+#[test]
+fn a_table_of_five_replicas_is_restored_on_three_metanodes() {
+    let mut site = Site::new("aaa");
+    site.create(2, 1, VolumeOptions { replicas_count: 5, ..VolumeOptions::default() }).unwrap();
+    site.beats.drain(1..3);
+    site.pass(4000);
+    site.call(VolmgrRequest::RestoreVolume(RestoreVolumeRequest {
+        volume: VOLUME,
+        incarnation: 1,
+        only_if_lost: false,
+    }))
+    .unwrap();
+    assert_eq!(site.show().replicas_count, 3);
+}
+
+#[test]
 fn retired_groups_need_no_disks_until_the_volume_is_restored() {
     let mut site = Site::plain(4, 2);
     let wide = site.allocate(0, 1, 2).unwrap();

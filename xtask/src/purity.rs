@@ -32,7 +32,6 @@ struct Room {
 }
 
 const ROOMS: &[Room] = &[
-    Room { modules: &["lib/cache/src/index"], also: &["std::time", "Mutex"] },
     Room { modules: &["lib/client/src/core", "lib/locks/src", "gateways/nbd/src/protocol"], also: &["Mutex"] },
     Room {
         modules: &[
@@ -57,7 +56,10 @@ const ROOMS: &[Room] = &[
         ],
         also: &["static"],
     },
-    Room { modules: &["lib/chunk/src", "lib/erasure/src", "lib/security/src/access"], also: &["std::time", "Mutex"] },
+    Room {
+        modules: &["lib/cache/src/index", "lib/chunk/src", "lib/erasure/src", "lib/security/src/access"],
+        also: &["std::time", "Mutex"],
+    },
     Room {
         modules: &["metanode/src/core", "metanode/src/machine", "metanode/src/table"],
         // Applying an entry must give the same table on every replica, so that not even a float is let in.

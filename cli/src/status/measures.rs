@@ -135,11 +135,8 @@ fn add_volumes(registry: &mut Registry, status: &Status) {
 
 fn add_deduplication(registry: &mut Registry, status: &Status) {
     let mut gauge = |name: &str, help: &str, value: &dyn Fn(&State) -> u64| {
-        let family = Family::<Labels, Gauge<u64, AtomicU64>>::default();
-        for (volume, state) in status.deduplications() {
-            family.get_or_create(&vec![("volume", volume.to_owned())]).set(value(state));
-        }
-        registry.register(name, help, family);
+        let values = status.deduplications().map(|(volume, state)| (vec![("volume", volume.to_owned())], value(state)));
+        register(registry, name, help, None, values.collect());
     };
     gauge("holdfast_dedupe_running", "1 during a run", &|it| it.running().is_some().into());
     gauge("holdfast_dedupe_overdue", "1 if a scheduled run is overdue", &|it| it.is_overdue(status.now_s()).into());

@@ -118,7 +118,7 @@ fn op(input: &mut Input<'_>) -> Op {
             key: (volume % 3 == 1).then(|| WrappedKey { master: incarnation, ..WrappedKey::default() }),
             storage: (volume == 6).then(|| storage(input)),
         }),
-        4 if input.is_set() => storage_op(input, volume, incarnation),
+        4 if incarnation % 2 == 0 => storage_op(input, volume, incarnation / 2),
         4 => Op::ActivateVolume(ActivateVolume { volume, incarnation }),
         5 => Op::DeleteVolume(DeleteVolume { volume, incarnation, request: 0 }),
         6 => {
@@ -240,12 +240,8 @@ fn member(input: &mut Input<'_>) -> MemberRecord {
 }
 
 fn group(input: &mut Input<'_>) -> GroupRecord {
-    GroupRecord {
-        group: input.number(),
-        members: input.list(6, member),
-        epoch: input.number(),
-        layout: u32::from(input.byte() % 3),
-    }
+    let (group, members, epoch) = (input.number(), input.list(6, member), input.number());
+    GroupRecord { group, members, epoch, layout: u32::from(group % 4 == 3) }
 }
 
 #[cfg(test)]

@@ -332,7 +332,7 @@ fn parity_is_restored_in_place_only_if_the_target_is_held_back() {
 #[test]
 fn exposed_data_interrupts_a_long_conversion_when_its_zone_returns() {
     let mut world = World::with_stripes(100);
-    world.hear(|heard| heard.nodes.iter_mut().step_by(2).for_each(|node| node.alive = false));
+    world.hear(|heard| heard.nodes.iter_mut().skip(3).for_each(|node| node.alive = false));
     world.set_class(world.inode, COLD);
     let ordered = world.until_ordered(1_000);
     world.append(ZONED, (2, 1), 4 * MIB, None);

@@ -9,6 +9,7 @@ use holdfast_common::{ChunkId, Epoch, GroupId, Incarnation, InodeId, VolumeId};
 use holdfast_proto::meta::{
     AddGroups, BlockGroup, Code, Configure, ForgetChunks, GroupSlot, GroupState, MutateResponse, SetGroupState,
 };
+use std::collections::BTreeSet;
 
 /// Room in a table's open block groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,9 +171,10 @@ impl Table {
     pub(crate) fn groups_to_switch(&self) -> Vec<(GroupId, GroupState)> {
         let retires = self.storage.layouts.len() > 1
             && self.storage.current_layouts().all(|(it, _)| self.capacity_of(it).open_count > 0);
-        let wanted = |group: &Group| match group.state {
+        let mut kept_layouts = BTreeSet::new();
+        let mut wanted = |group: &Group| match group.state {
             GroupState::GroupRetired => None,
-            _ if retires && self.is_obsolete(group) => Some(GroupState::GroupRetired),
+            _ if retires && self.is_next_to_retire(group, &mut kept_layouts) => Some(GroupState::GroupRetired),
             GroupState::GroupOpen if group.used_bytes >= group.capacity_bytes => Some(GroupState::GroupFull),
             GroupState::GroupFull if group.used_bytes < group.capacity_bytes - group.capacity_bytes / 4 => {
                 Some(GroupState::GroupOpen)
@@ -180,6 +182,12 @@ impl Table {
             GroupState::GroupOpen | GroupState::GroupFull => None,
         };
         self.groups.iter().filter_map(|(id, group)| Some((*id, wanted(group)?))).collect()
+    }
+
+    /// For groups in ascending order: one that stays keeps the later ones of its layout.
+    fn is_next_to_retire(&self, group: &Group, kept_layouts: &mut BTreeSet<u32>) -> bool {
+        kept_layouts.extend((!self.is_obsolete(group)).then_some(group.layout));
+        !kept_layouts.contains(&group.layout)
     }
 }
 

@@ -93,6 +93,10 @@ impl Table {
     /// Releases the disks of an obsolete block group. Those without another slot are remembered, because they may still have orphans.
     pub(super) fn retire_group(&mut self, id: GroupId) -> Outcome<()> {
         let group = self.groups.get(&id).filter(|group| self.is_obsolete(group)).ok_or(Code::Changed)?.clone();
+        // The volume manager knows only `retired_below`, so the groups of a layout retire in order.
+        if self.retired_below().get(group.layout as usize) != Some(&id.0) {
+            return Err(Code::Changed.into());
+        }
         for (node, disk) in group.slots.iter().flat_map(Slot::disks) {
             let has_disk = |other: &Group| other.slots.iter().any(|slot| slot.member == Some((node, disk)));
             if !self.groups.iter().any(|(other, it)| *other != id && has_disk(it)) {

@@ -161,3 +161,15 @@ fn the_group_with_the_fewest_spare_shards_heals_first() {
         .wounds(|(group, slot), _| if u64::from(slot) < group.0 { Health::Lost } else { Health::Serving });
     assert_eq!(Vec::from_iter(wounds.iter().map(|wound| wound.slot.0.0)), [1, 2, 2]);
 }
+
+#[test]
+fn no_group_is_retired_before_an_earlier_one_of_its_layout() {
+    let (mut fixture, mut moved) = (fixture(settings(1)), settings(2));
+    fixture.lead(Op::AddGroups(AddGroups { groups: vec![group(3)] }));
+    assert_eq!(write(&mut fixture, chunk(0, 10), 1), Code::Ok);
+    moved.classes[0].layout = 1;
+    fixture.lead(configure_with(moved));
+    assert_eq!(fixture.table.groups_to_switch(), []);
+    let retire = SetGroupState { group: 3, state: GroupState::GroupRetired.into() };
+    assert_eq!(fixture.lead(Op::SetGroupState(retire)).code(), Code::Changed);
+}

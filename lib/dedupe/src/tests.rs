@@ -1,4 +1,4 @@
-//! Whole runs against a volume in memory.
+//! Tests of complete deduplication runs on an in-memory volume.
 
 use bytes::Bytes;
 use futures::FutureExt as _;

@@ -41,8 +41,28 @@ pub(super) fn has_key(view: &impl View) -> bool {
     !view.table(|table| table.storage().is_encrypted) || view.known(|known| known.volume_key(view.volume()).is_some())
 }
 
-/// Block group and stripe for a new chunk, always with full parity; `None` if no group can take it. Except for a conversion, disks that are
-/// full for clients are used where there are too few others.
+/// The disks that may take a shard. Each choice includes the earlier ones.
+#[derive(Clone, Copy, PartialEq)]
+enum Disks {
+    WithSpace,
+    /// Those that are full for clients.
+    AlsoFull,
+    /// Those that are being drained. A drain without a destination lasts indefinitely, and inline data must not wait for it.
+    AlsoLeaving,
+}
+
+impl Disks {
+    /// In order of preference.
+    fn choices(purpose: Purpose) -> &'static [Self] {
+        match purpose {
+            Purpose::Spill => &[Self::WithSpace, Self::AlsoFull, Self::AlsoLeaving],
+            _ if purpose.converts() => &[Self::WithSpace],
+            _ => &[Self::WithSpace, Self::AlsoFull],
+        }
+    }
+}
+
+/// Block group and stripe for a new chunk, always with full parity; `None` if no group can take it.
 pub(super) fn place(
     chunk: ChunkId,
     layout: u32,
@@ -53,12 +73,11 @@ pub(super) fn place(
     let (mode, mut groups) =
         view.table(|table| Some((holdfast_chunk::mode(table.storage().layout(layout)?)?, table.groups())))?;
     groups.retain(|group| group.state == i32::from(GroupState::GroupOpen) && group.layout == layout);
-    let (stripe, also_full) =
-        [false].into_iter().chain((!purpose.converts()).then_some(true)).find_map(|also_full| {
-            let stripe =
-                choose_stripe(mode, chunk, length_bytes, groups.len(), |group| usable(&groups[group], also_full, view));
-            Some((stripe?, also_full))
-        })?;
+    let (stripe, disks) = Disks::choices(purpose).iter().find_map(|&disks| {
+        let stripe =
+            choose_stripe(mode, chunk, length_bytes, groups.len(), |group| usable(&groups[group], disks, view));
+        Some((stripe?, disks))
+    })?;
     // A narrower stripe takes more space.
     let widest = Geometry::new(mode, length_bytes, mode.width())?.data_shards();
     let narrowest = match purpose {
@@ -69,19 +88,21 @@ pub(super) fn place(
     let group = groups.swap_remove(stripe.group);
     (stripe.geometry.data_shards() >= narrowest).then(|| Placement {
         mode,
-        usable: usable(&group, also_full, view),
+        usable: usable(&group, disks, view),
         group,
         stripe,
     })
 }
 
-/// Slots of a block group whose disks serve, and stay.
-fn usable(group: &BlockGroup, also_full: bool, view: &impl View) -> Vec<u8> {
+/// Slots of a block group that may take a shard.
+fn usable(group: &BlockGroup, disks: Disks, view: &impl View) -> Vec<u8> {
     let is_usable = |(index, slot): &(u8, &GroupSlot)| {
         let (key, member) = ((group.group.into(), *index), (NodeId(slot.node), DiskId(slot.disk)));
         slot.disk != 0
-            && view.known(|known| {
-                known.health_in(view.volume(), key, member) == Health::Serving && (also_full || !known.is_full(member))
+            && view.known(|known| match known.health_in(view.volume(), key, member) {
+                Health::Serving => disks != Disks::WithSpace || !known.is_full(member),
+                Health::Leaving => disks == Disks::AlsoLeaving,
+                Health::Away | Health::Lost => false,
             })
     };
     (0u8..).zip(&group.slots).filter(is_usable).map(|(index, _)| index).collect()

@@ -43,6 +43,19 @@ fn much_is_spilled_at_once_and_in_the_order_of_the_file_also_while_healing_is_pa
 }
 
 #[test]
+fn draining_disks_take_a_spill_only_if_too_few_others_remain() {
+    for (staying_count, uses_draining) in [(3, false), (2, true)] {
+        let (mut world, mut heard) = (with_pages(2), World::heard());
+        let draining: Vec<u64> =
+            world.rig.table.groups()[0].slots[staying_count..].iter().map(|slot| slot.disk).collect();
+        heard.nodes.iter_mut().for_each(|node| node.leaving_disks.clone_from(&draining));
+        world.rig.known.learn(&heard, 0);
+        let (_, Question::Repack(_, order)) = world.until_ordered(11_000).remove(0) else { panic!("no spill") };
+        assert_eq!(order.members.iter().any(|member| draining.contains(&member.disk)), uses_draining);
+    }
+}
+
+#[test]
 fn little_waits_for_more_and_keeps_the_table_awake() {
     let mut world = with_pages(2);
     world.run(9_000);

@@ -87,7 +87,7 @@ impl ClassSummary {
     }
 
     fn domain(&self) -> Option<String> {
-        Some(self.status.failure_domain()).filter(|it| *it != Domain::Widest).map(|it| it.as_str_name().to_lowercase())
+        Some(self.status.failure_domain()).filter(|it| *it != Domain::Widest).map(|it| it.name())
     }
 }
 

@@ -55,7 +55,7 @@ fn text_of(args: &PlanArgs, plan: &Plan, estimate: &Estimate) -> String {
 
 fn assumptions(args: &PlanArgs, plan: &Plan, estimate: &Estimate) -> Vec<String> {
     let (grace, rate) = (show_duration(plan.grace), show_size(plan.rebuild_bytes_per_s));
-    let (kind, width) = (plan.domain.as_str_name().to_lowercase(), plan.layout.width());
+    let (kind, width) = (plan.domain.name(), plan.layout.width());
     let mut lines = vec![
         format!("{}% of the disks fail in a year, independently of each other.", args.failure_rate),
         format!("A lost disk was full. Its rebuild starts after {grace}, runs at {rate}/s, and finds free space."),
@@ -77,7 +77,7 @@ fn json_of(args: &PlanArgs, plan: &Plan, estimate: &Estimate) -> Value {
     json!({
         "code": args.code.to_string(),
         "zones": args.zones,
-        "failure_domain": plan.domain.as_str_name().to_lowercase(),
+        "failure_domain": plan.domain.name(),
         "replicas": plan.replicas_count,
         "disks": plan.disks_count,
         "disk_bytes": plan.disk_bytes,

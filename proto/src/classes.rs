@@ -1,8 +1,9 @@
 //! Storage classes and compression, as volume managers, tables and clients interpret them (decision 50).
 
 use holdfast_common::InodeFlags;
-use holdfast_common::limits::SHARDS_MAX;
+use holdfast_common::limits::{SHARDS_MAX, least_parity};
 
+use crate::control::FailureDomain;
 use crate::meta::ChunkRecord;
 use crate::storage::{Class, Compression, Layout, Secret, Storage};
 
@@ -155,11 +156,18 @@ impl Layout {
         self.data_shards > 0 && self.parity_shards > 0 && self.width() as usize <= SHARDS_MAX && fits_zones
     }
 
-    /// The fewest parity shards of a new chunk. While a zone is unreachable, that is what older chunks have left, but at least one.
+    /// See [`least_parity`].
     #[must_use]
     pub fn least_parity(&self) -> u32 {
-        let per_zone = self.width().checked_div(self.zones_count);
-        per_zone.map_or(self.parity_shards, |lost| self.parity_shards.saturating_sub(lost).max(1))
+        least_parity(self.width(), self.parity_shards, self.zones_count)
+    }
+}
+
+impl FailureDomain {
+    /// The name in commands and messages.
+    #[must_use]
+    pub fn name(self) -> String {
+        self.as_str_name().to_lowercase()
     }
 }
 

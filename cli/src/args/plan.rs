@@ -5,6 +5,7 @@ use std::time::Duration;
 use holdfast_erasure::CodeMode;
 
 use super::FailureDomain;
+use super::layout::counts;
 use crate::output::{parse_duration, parse_size};
 
 const PLAN_HELP: &str = "\
@@ -33,8 +34,8 @@ pub(crate) struct PlanArgs {
     /// Put each shard of a chunk in a different domain
     #[arg(long, value_name = "KIND", default_value = "disk")]
     pub(crate) failure_domain: FailureDomain,
-    /// Number of metadata replicas: 1, 3 or 5
-    #[arg(long, value_name = "COUNT", default_value = "3", value_parser = parse_replicas)]
+    /// Number of metadata replicas
+    #[arg(long, value_name = "COUNT", default_value = "3", value_parser = counts(&["1", "3", "5"]))]
     pub(crate) replicas: u32,
     /// Share of the disks that fail in a year
     #[arg(long, value_name = "PERCENT", default_value = "2%", value_parser = parse_percent)]
@@ -48,10 +49,6 @@ pub(crate) struct PlanArgs {
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
-}
-
-fn parse_replicas(text: &str) -> Result<u32, &'static str> {
-    text.parse().ok().filter(|count| [1, 3, 5].contains(count)).ok_or("expected 1, 3 or 5")
 }
 
 fn parse_percent(text: &str) -> Result<f64, &'static str> {

@@ -32,7 +32,7 @@ pub fn state_name(volume: &Volume) -> &'static str {
 /// The failure domain; `None` for a volume that predates failure domains.
 pub fn domain_name(volume: &Volume) -> Option<String> {
     let domain = FailureDomain::try_from(volume.failure_domain).ok().filter(|it| *it != FailureDomain::Widest)?;
-    Some(domain.as_str_name().to_lowercase())
+    Some(domain.name())
 }
 
 /// Shards that each of these chunks is missing.

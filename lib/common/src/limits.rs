@@ -92,3 +92,9 @@ const _: () = assert!(SHARD_TARGET_BYTES.is_multiple_of(PAGE_BYTES));
 const _: () = assert!(SMALL_SHARD_BYTES.is_multiple_of(PAGE_BYTES));
 const _: () = assert!(SESSION_KEEPALIVE_MS * 5 <= SESSION_LEASE_MS);
 const _: () = assert!(GROUP_CAPACITY_BYTES * 2 >= SPARE_GROUP_BYTES);
+
+/// The fewest parity shards of a new chunk. While a zone is unreachable, that is what older chunks have left, but at least one.
+#[must_use]
+pub fn least_parity(width: u32, parity_shards: u32, zones_count: u32) -> u32 {
+    width.checked_div(zones_count).map_or(parity_shards, |lost| parity_shards.saturating_sub(lost).max(1))
+}

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use holdfast_common::limits::SHARDS_MAX;
+use holdfast_common::limits::{SHARDS_MAX, least_parity};
 
 /// k data and m parity shards of a full stripe; `1+m` is replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -72,10 +72,11 @@ impl CodeMode {
         (0..self.zones_count).any(|zone| slots.iter().all(|slot| self.zone_of(*slot) != zone))
     }
 
-    /// The fewest parity shards of a new chunk. During a zone outage that is what older chunks have left, but at least one.
+    /// See [`least_parity`].
     #[must_use]
     pub fn least_parity(self) -> u8 {
-        (self.k + self.m).checked_div(self.zones_count).map_or(self.m, |lost| self.m.saturating_sub(lost).max(1))
+        let least = least_parity((self.k + self.m).into(), self.m.into(), self.zones_count.into());
+        u8::try_from(least).unwrap_or(self.m)
     }
 
     /// The fewest usable slots with which a block group takes a chunk, given the slots that are reachable, full ones included.

@@ -45,7 +45,9 @@ pub(crate) trait View {
 
     /// The same for the storage class of an inode.
     fn available_for(&self, table: &Table, inode: InodeId) -> u64 {
-        let layout = table.storage().target(table.get_attr(inode).map_or(0, |attr| attr.flags), 0).layout;
-        self.known(|known| known.available_in(self.volume(), layout)).unwrap_or_else(|| self.on_disks_bytes(table))
+        let of_class = table
+            .own_storage()
+            .and_then(|_| self.known(|known| known.available_in(self.volume(), table.write_target(inode).layout)));
+        of_class.unwrap_or_else(|| self.on_disks_bytes(table))
     }
 }

@@ -169,25 +169,32 @@ impl Table {
     /// a quarter, so that a group does not go back and forth with every chunk. Obsolete ones are retired once writers have others.
     #[must_use]
     pub(crate) fn groups_to_switch(&self) -> Vec<(GroupId, GroupState)> {
-        let retires = self.storage.layouts.len() > 1
-            && self.storage.current_layouts().all(|(it, _)| self.capacity_of(it).open_count > 0);
-        let mut kept_layouts = BTreeSet::new();
-        let mut wanted = |group: &Group| match group.state {
+        let retiring = self.groups_to_retire();
+        let wanted = |id: &GroupId, group: &Group| match group.state {
             GroupState::GroupRetired => None,
-            _ if retires && self.is_next_to_retire(group, &mut kept_layouts) => Some(GroupState::GroupRetired),
+            _ if retiring.contains(id) => Some(GroupState::GroupRetired),
             GroupState::GroupOpen if group.used_bytes >= group.capacity_bytes => Some(GroupState::GroupFull),
             GroupState::GroupFull if group.used_bytes < group.capacity_bytes - group.capacity_bytes / 4 => {
                 Some(GroupState::GroupOpen)
             }
             GroupState::GroupOpen | GroupState::GroupFull => None,
         };
-        self.groups.iter().filter_map(|(id, group)| Some((*id, wanted(group)?))).collect()
+        self.groups.iter().filter_map(|(id, group)| Some((*id, wanted(id, group)?))).collect()
     }
 
-    /// For groups in ascending order: one that stays keeps the later ones of its layout.
-    fn is_next_to_retire(&self, group: &Group, kept_layouts: &mut BTreeSet<u32>) -> bool {
-        kept_layouts.extend((!self.is_obsolete(group)).then_some(group.layout));
-        !kept_layouts.contains(&group.layout)
+    /// The obsolete groups of each layout, up to the first one that stays.
+    fn groups_to_retire(&self) -> BTreeSet<GroupId> {
+        if self.storage.layouts.len() <= 1
+            || self.storage.current_layouts().any(|(it, _)| self.capacity_of(it).open_count == 0)
+        {
+            return BTreeSet::new();
+        }
+        let of_layout = |layout: u32| {
+            let groups =
+                self.groups.iter().filter(move |(_, it)| it.layout == layout && it.state != GroupState::GroupRetired);
+            groups.take_while(|(_, group)| self.is_obsolete(group)).map(|(id, _)| *id)
+        };
+        (0..).take(self.storage.layouts.len()).flat_map(of_layout).collect()
     }
 }
 

@@ -3,7 +3,7 @@
 use super::records::{Group, Slot};
 use super::{Configuration, Denial, Outcome, Table};
 use holdfast_common::{GroupId, InodeFlags, InodeId};
-use holdfast_proto::classes::{Preference, SET_STORAGE_INODES_MAX, STORAGE_LEVEL};
+use holdfast_proto::classes::{Preference, SET_STORAGE_INODES_MAX, STORAGE_LEVEL, Target};
 use holdfast_proto::meta::{Code, GroupState, MutateResponse};
 use holdfast_proto::storage::{Compression, SetStorage, Storage};
 use std::sync::Arc;
@@ -26,6 +26,11 @@ impl Table {
     /// `None` while the volume has only the code of its creation, and so serves clients of earlier releases.
     pub(crate) fn own_storage(&self) -> Option<&Storage> {
         Some(self.storage()).filter(|storage| storage.version > 0)
+    }
+
+    /// The layout and compression of an inode's new data.
+    pub(crate) fn write_target(&self, inode: InodeId) -> Target {
+        self.storage.target(self.get_attr(inode).map_or(0, |attr| attr.flags), 0)
     }
 
     /// Ignores an earlier version, which a new leader may have heard last.

@@ -44,7 +44,7 @@ fn action_of(state: &ClusterState, request: &VolmgrRequest) -> Option<String> {
             format!("change volume '{}':", it.name),
             setting("name", it.new_name.as_ref()),
             setting("quota_bytes", it.quota_bytes),
-            setting("failure_domain", it.failure_domain.map(|_| it.failure_domain().as_str_name().to_lowercase())),
+            setting("failure_domain", it.failure_domain.map(|_| it.failure_domain().name())),
             setting("asyncdirs", it.async_dirs),
         ]
         .concat(),
@@ -104,7 +104,7 @@ pub(crate) fn storage_changes(request: &ChangeStorageRequest) -> String {
         setting("parity_shards", class.parity_shards),
         setting("label", class.label),
         setting("zones", class.zones_count),
-        setting("failure_domain", domain.map(|domain| domain.as_str_name().to_lowercase())),
+        setting("failure_domain", domain.map(|domain| domain.name())),
         setting("move_to", class.move_to),
         setting("after_s", class.after_s),
         setting("remove_class", request.remove_class.as_ref()),

@@ -88,7 +88,7 @@ fn registered(request: &RegisterRequest, node: u64) -> String {
 fn settings(volume: &Volume) -> String {
     let Volume { name, data_shards, parity_shards, .. } = volume;
     let quota = if volume.quota_bytes == 0 { "none".to_owned() } else { format!("{} bytes", volume.quota_bytes) };
-    let domain = volume.failure_domain().as_str_name().to_lowercase();
+    let domain = volume.failure_domain().name();
     let async_dirs = if volume.async_dirs { ", asyncdirs" } else { "" };
     format!("name '{name}', code {data_shards}+{parity_shards}, quota {quota}, failure domain {domain}{async_dirs}")
 }

@@ -33,8 +33,8 @@ impl Spill {
         if begins {
             // A frozen copy: nobody waits while it is read.
             let table = view.table(Table::clone);
-            let target = |inode| table.storage().target(table.get_attr(inode).map_or(0, |attr| attr.flags), 0);
-            let mut left: Vec<_> = table.inline_remnants().into_iter().map(|it| (target(it.inode), it)).collect();
+            let mut left: Vec<_> =
+                table.inline_remnants().into_iter().map(|it| (table.write_target(it.inode), it)).collect();
             left.sort_by_key(|(target, _)| *target);
             left.reverse();
             *self = Self { left, next_turn_ms: now_ms + ROUND_INTERVAL_MS / 2, ..Self::default() };

@@ -83,7 +83,7 @@ impl View<'_> {
         if asked == FailureDomain::Widest {
             return Ok(pool.widest(&disks));
         }
-        let (have, width, name) = (pool.domains_count(&disks), pool.lane_width(), asked.as_str_name().to_lowercase());
+        let (have, width, name) = (pool.domains_count(&disks), pool.lane_width(), asked.name());
         if have >= width || asked == FailureDomain::Disk {
             return Ok(asked);
         }

@@ -30,6 +30,8 @@ pub(super) struct View<'a> {
     /// Computed once for each layout, however many volumes have it.
     supplies: RefCell<Vec<(Layout, layouts::Supply)>>,
     places: OnceCell<BTreeMap<NodeId, Place<'a>>>,
+    serving_disks: OnceCell<BTreeSet<DiskId>>,
+    client_volmgrs: OnceCell<Vec<String>>,
 }
 
 impl<'a> View<'a> {
@@ -49,6 +51,8 @@ impl<'a> View<'a> {
             emptying,
             supplies,
             places: OnceCell::new(),
+            serving_disks: OnceCell::new(),
+            client_volmgrs: OnceCell::new(),
         };
         view.spaces = view.disk_spaces();
         view.losses = view.judge_losses();

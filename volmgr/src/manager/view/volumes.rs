@@ -1,9 +1,9 @@
 //! Volumes, as people and metanodes are told of them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use holdfast_common::proof::Claim;
-use holdfast_common::{DiskId, Incarnation, NodeId, VolumeId};
+use holdfast_common::{Incarnation, NodeId, VolumeId};
 use holdfast_proto::control::{FailureDomain, Role, TableAssignment, Volume, VolumeState};
 
 use super::View;
@@ -68,7 +68,7 @@ impl View<'_> {
             failure_domain: info.failure_domain().into(),
             open_bytes: rebuilding.left_bytes(),
             rebuilt_bytes_per_s: rebuilding.bytes_per_s,
-            volmgrs: self.volmgrs_for_clients(),
+            volmgrs: self.client_volmgrs.get_or_init(|| self.volmgrs_for_clients()).clone(),
             asleep: report.asleep,
             feature_level: report.feature_level,
             replicas_change: !self.manager.settled.is_whole(id, info),
@@ -102,8 +102,8 @@ impl View<'_> {
         if info.state == VolumeState::Deleting || info.groups.is_empty() {
             return wounds;
         }
-        let serving: BTreeSet<DiskId> =
-            self.spaces.iter().filter(|disk| self.is_alive(disk.node)).map(|disk| disk.disk).collect();
+        let serving = || self.spaces.iter().filter(|disk| self.is_alive(disk.node)).map(|disk| disk.disk).collect();
+        let serving = self.serving_disks.get_or_init(serving);
         let mut is_writable: BTreeMap<u32, bool> = BTreeMap::new();
         for group in info.groups.values() {
             let code = code_of(info.layout(group.layout));

@@ -19,6 +19,7 @@ use crate::store::checkpoint::Frozen;
 use crate::store::segment::Segment;
 use crate::store::types::{Outcome, ReadData, ReadRange, Request, ShardError};
 use crate::store::{Reader, Store, make_segment};
+use crate::traffic::TrafficMeter;
 
 /// Requests waiting for the writer; more are answered `Busy`.
 pub const WRITE_QUEUE_MAX: usize = 4096;
@@ -74,6 +75,7 @@ struct ReadSide {
 
 pub(crate) struct Disk {
     pub(crate) id: DiskId,
+    pub(crate) traffic: Arc<TrafficMeter>,
     home: Option<Home>,
     reader: Reader,
     writes: Arc<WriteSide>,
@@ -127,6 +129,7 @@ impl Disk {
         }
         Ok(Arc::new(Self {
             id,
+            traffic: Arc::new(TrafficMeter::start()),
             home,
             reader,
             writes,
@@ -160,11 +163,15 @@ impl Disk {
     pub(crate) async fn write(&self, request: Request, deadline: Instant) -> Outcome {
         let (reply, answer) = oneshot::channel();
         let bytes = if let Request::Put(put) = &request { put.payload.len() } else { 0 };
+        let begun = Instant::now();
         let pushed = self.writes.push(Job { request, bytes, deadline, reply });
         let outcome = match pushed {
             Ok(()) => answer.await.unwrap_or(Err(ShardError::Busy)),
             Err(error) => Err(error),
         };
+        if bytes > 0 && outcome.is_ok() {
+            self.traffic.count_write(bytes, begun);
+        }
         // A writer that is gone answers nobody: the node stops, or the disk is out of service.
         if outcome == Err(ShardError::Busy) && self.reader.is_failed() { Err(ShardError::DiskFailed) } else { outcome }
     }
@@ -172,7 +179,8 @@ impl Disk {
     /// Reads on the calling thread, if the page cache has the range. A miss starts the disk read, which could block on the full queue
     /// of a hanging disk, so nothing is tried while another read is unfinished.
     pub(crate) fn read_cached(&self, range: &ReadRange) -> Option<ReadData> {
-        (Arc::strong_count(&self.unfinished_reads) == 1).then(|| self.reader.read_cached(range))?
+        let begun = (Arc::strong_count(&self.unfinished_reads) == 1).then(Instant::now)?;
+        self.reader.read_cached(range).inspect(|data| self.traffic.count_read(data.bytes.len(), begun))
     }
 
     /// Runs `work` on a thread that may block on the disk.

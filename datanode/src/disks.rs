@@ -50,7 +50,7 @@ pub(crate) struct Found {
 pub(crate) enum State {
     Claimed(DirectoryLock),
     /// It cannot be read; what is said of it for as long as the node runs.
-    Away(SuperblockError, DiskStatus),
+    Away(Box<SuperblockError>, DiskStatus),
 }
 
 impl Found {
@@ -145,7 +145,7 @@ pub(crate) fn claim(directory: &Path, node: &NodeSuperblock, paths: &[PathBuf]) 
             tracing::error!(disk = id.0, path = %path.display(), %error, "disk out of service");
             let has_failed = failure::is_witnessed(&RealDirectory::new(directory), id);
             let status = if has_failed { DiskStatus::lost() } else { DiskStatus::away() };
-            Ok(Found { path: path.clone(), id, state: State::Away(error, status) })
+            Ok(Found { path: path.clone(), id, state: State::Away(Box::new(error), status) })
         }
     };
     let mut found = paths.iter().map(claim_one).collect::<Result<Vec<_>, _>>()?;
@@ -153,7 +153,7 @@ pub(crate) fn claim(directory: &Path, node: &NodeSuperblock, paths: &[PathBuf]) 
     if !found.iter().any(is_here)
         && let Some(Found { state: State::Away(why, _), .. }) = found.pop()
     {
-        return Err(why.into());
+        return Err((*why).into());
     }
     Ok(found)
 }
@@ -193,7 +193,7 @@ pub(crate) async fn open(
             }
             State::Away(why, status) => {
                 lost.extend((id.0 != 0).then_some((id, status)));
-                last = Some(why.into());
+                last = Some((*why).into());
             }
         }
     }

@@ -61,6 +61,7 @@ pub(crate) fn report((disk, status): &(DiskId, DiskStatus)) -> Disk {
         scrubbed_bytes: status.scrubbed_bytes,
         scrub_round: status.scrub_round,
         latency_us: status.latency_us,
+        traffic: status.traffic,
     }
 }
 

@@ -27,6 +27,7 @@ mod service;
 mod stepped;
 mod store;
 mod superblock;
+mod traffic;
 
 pub use disk::{READ_QUEUE_MAX, WRITE_QUEUE_BYTES_MAX, WRITE_QUEUE_MAX};
 pub use error::StartError;

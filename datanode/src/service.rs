@@ -194,11 +194,13 @@ impl DataService {
     ) -> impl Future<Output = Vec<(usize, ReadResult)>> + use<> {
         let numbers: Vec<usize> = part.iter().map(|(number, _)| *number).collect();
         let started = self.disks.find(disk).map(|disk| {
+            let (traffic, begun) = (Arc::clone(&disk.traffic), Instant::now());
             disk.start_run(move |reader| {
                 // A disk with a long queue must not spend its time on reads that nobody waits for.
                 let read =
                     |range| if cancellation.is_cancelled() { Err(ShardError::Busy) } else { read(reader, &range) };
-                part.into_iter().map(|(number, range)| (number, read(range))).collect::<Vec<_>>()
+                let count = |data: &ReadData| traffic.count_read(data.bytes.len(), begun);
+                part.into_iter().map(|(number, range)| (number, read(range).inspect(count))).collect::<Vec<_>>()
             })
         });
         async move {
@@ -289,7 +291,7 @@ impl DataService {
                 // A disk whose readers are all stuck is no use to anybody, and must not make the node look dead, nor the others.
                 let status = tokio::time::timeout(STATUS_TIMEOUT, disk.run(|reader| reader.status())).await;
                 let status = status.ok().and_then(Result::ok).unwrap_or(DiskStatus::away());
-                (disk.id, DiskStatus { latency_us: disk.latency_us(), ..status })
+                (disk.id, DiskStatus { latency_us: disk.latency_us(), traffic: Some(disk.traffic.totals()), ..status })
             });
         }
         [self.disks.lost().to_vec(), asked.join_all().await].concat()

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
+use holdfast_proto::control::Traffic;
+
 use super::Reader;
 use super::space::Budget;
 use super::types::SessionKey;
@@ -41,6 +43,8 @@ pub struct DiskStatus {
     pub file_system: u64,
     /// Median time of a write or read of late, in microseconds; 0: there were too few, or nobody measured.
     pub latency_us: u32,
+    /// Totals of its reads and writes, if they are measured.
+    pub traffic: Option<Traffic>,
 }
 
 impl DiskStatus {
@@ -98,6 +102,7 @@ impl Reader {
             scrub_round: scrubbed.round,
             file_system: self.shared.shared_file_system(),
             latency_us: 0,
+            traffic: None,
         }
     }
 }

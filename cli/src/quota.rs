@@ -4,6 +4,7 @@ use std::num::NonZero;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, ensure};
+use holdfast_admin::volume::{COUNTED, quota_state};
 use holdfast_common::InodeId;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
@@ -17,8 +18,6 @@ use crate::output::{listing, show_size, with_path};
 use crate::place::{Place, Sessions, path_of, with_sessions};
 use crate::progress::{Progress, bar, waiting_for_mounts};
 
-/// `counted_below` of a quota whose usage is complete.
-const COUNTED: u64 = u64::MAX;
 const HEAD: [&str; 7] = ["KIND", "NAME", "USED", "LIMIT", "INODES", "INODE LIMIT", "STATE"];
 
 pub(crate) async fn run(QuotaArgs { command, admin }: QuotaArgs) -> Result<()> {
@@ -141,16 +140,6 @@ impl Row {
         known.unwrap_or_else(|| id.to_string())
     }
 
-    fn state(&self) -> &'static str {
-        match self.quota {
-            it if it.counted_below != COUNTED => "counting",
-            it if (1..=it.used_bytes).contains(&it.limit_bytes) || (1..=it.used_inodes).contains(&it.limit_inodes) => {
-                "full"
-            }
-            _ => "ok",
-        }
-    }
-
     fn cells(&self, place: &Place) -> Vec<String> {
         let Quota { used_bytes, limit_bytes, used_inodes, limit_inodes, .. } = self.quota;
         let limit = cell((limit_bytes > 0).then(|| show_size(limit_bytes)));
@@ -161,13 +150,13 @@ impl Row {
             limit,
             used_inodes.to_string(),
             nonzero(limit_inodes),
-            self.state().into(),
+            quota_state(&self.quota).into(),
         ]
     }
 
     fn json(&self) -> Value {
         let value = json!({
-            "kind": self.kind(), "id": self.account().id, "state": self.state(),
+            "kind": self.kind(), "id": self.account().id, "state": quota_state(&self.quota),
             "used_bytes": self.quota.used_bytes, "limit_bytes": NonZero::new(self.quota.limit_bytes),
             "used_inodes": self.quota.used_inodes, "limit_inodes": NonZero::new(self.quota.limit_inodes),
         });

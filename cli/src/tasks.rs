@@ -1,7 +1,9 @@
 //! `holdfast task ...`, and the drains that `node drain` and `disk drain` start.
 
 use anyhow::{Result, bail, ensure};
-use holdfast_admin::tasks::{self, BALANCE, REBUILD, kind_of, moved, name_of, progress, sentence, source_of};
+use holdfast_admin::tasks::{
+    self, BALANCE, REBUILD, kind_of, moved, name_of, progress, sentence, source_of, state_names,
+};
 use holdfast_admin::text::{show_ms, show_size};
 use holdfast_admin::{Admin, Event};
 use holdfast_proto::control::{CancelTaskRequest, DrainRequest, SetHealingRequest, Task, TaskState};
@@ -108,16 +110,6 @@ pub(crate) fn table_of(tasks: &[Task]) -> String {
         ]
     };
     listing(["TASK", "STATE", "SOURCE", "SLOTS", "LEFT", "RATE", "ETA"], tasks.iter().map(row))
-}
-
-/// In text, and as released in JSON.
-fn state_names(task: &Task) -> (&'static str, &'static str) {
-    match task.state() {
-        TaskState::Running if task.held_back.is_empty() => ("running", "running"),
-        TaskState::Running => ("blocked", "held_back"),
-        TaskState::Done => ("done", "done"),
-        TaskState::Cancelled => ("cancelled", "cancelled"),
-    }
 }
 
 pub(crate) fn json_of(task: &Task) -> Value {

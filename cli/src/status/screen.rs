@@ -1,12 +1,11 @@
 //! Cluster health, nodes and disks as text and as JSON.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 
-use holdfast_admin::cluster::{disks_of, label_of, nodes_of};
-use holdfast_admin::health::{DiskState, Grade, Health, Problem, Status};
-use holdfast_admin::text::{counted, show_ms, show_size};
-use holdfast_admin::volume::{is_served, spare_shards, state_name};
+use holdfast_admin::cluster::{Space, disks_of, label_of};
+use holdfast_admin::health::{DiskState, Health, Problem, Status};
+use holdfast_admin::text::{show_ms, show_size, word};
+use holdfast_admin::volume::{show_fault_tolerance, state_name};
 use holdfast_proto::control::{Disk, Node, Role, Volume};
 use serde_json::{Value, json};
 
@@ -20,7 +19,8 @@ const PROBLEMS_SHOWN_MAX: usize = 12;
 
 pub(super) fn text_of(status: &Status) -> String {
     let Status { cluster, volumes, tasks, problems } = status;
-    let mut summary = format!("{}\n", verdict_of(status));
+    let (grade, meaning) = status.verdict();
+    let mut summary = format!("{}: {meaning}\n", grade.to_uppercase());
     summary.extend(problems.iter().take(PROBLEMS_SHOWN_MAX).map(|problem| format!("- {}\n", problem.text)));
     if problems.len() > PROBLEMS_SHOWN_MAX {
         summary += &format!("- and {} more; --json lists all\n", problems.len() - PROBLEMS_SHOWN_MAX);
@@ -34,22 +34,6 @@ pub(super) fn text_of(status: &Status) -> String {
         (!tasks.is_empty()).then(|| tasks::table_of(tasks)),
     ];
     sections.into_iter().flatten().collect::<Vec<_>>().join("\n")
-}
-
-fn verdict_of(status: &Status) -> String {
-    let online = |role| counted(nodes_of(&status.cluster, role).filter(|node| node.alive).count() as u64, role.title());
-    let volumes = counted(status.volumes.len() as u64, "volume");
-    match status.grade() {
-        Grade::Note => format!("HEALTHY: {}, {}, {volumes}", online(Role::Metanode), online(Role::Datanode)),
-        Grade::Degraded => "DEGRADED: no data at risk".to_owned(),
-        Grade::AtRisk => "AT RISK: all data is readable, but another failure may lose data".to_owned(),
-        Grade::Unavailable => "UNAVAILABLE: some data cannot be read or written".to_owned(),
-    }
-}
-
-/// A variant's name in lower case.
-fn word(variant: impl Debug) -> String {
-    format!("{variant:?}").to_lowercase()
 }
 
 pub(crate) fn node_state(node: &Node) -> String {
@@ -72,15 +56,13 @@ pub(crate) fn nodes_text(nodes: &[Node]) -> String {
     listing(["NODE", "ROLE", "ADDRESS", "STATE", "DISKS", "USED", "FREE", "LEVEL"], nodes.into_iter().map(row))
 }
 
-/// A node's disks by state ("3 healthy, 1 failed"), and their used and free space. Disks on one file system share its free space.
+/// A node's disks by state ("3 healthy, 1 failed"), and their used and free space.
 fn disk_cells(node: &Node) -> [String; 3] {
     let mut counts: BTreeMap<DiskState, usize> = BTreeMap::new();
     node.disks.iter().for_each(|disk| *counts.entry(DiskState::of(node, disk)).or_default() += 1);
     let states: Vec<String> = counts.iter().map(|(state, count)| format!("{count} {}", word(state))).collect();
-    let key = |disk: &Disk| if disk.file_system == 0 { (0, disk.disk) } else { (disk.file_system, 0) };
-    let free: BTreeMap<_, u64> = node.disks.iter().map(|disk| (key(disk), disk.available_bytes)).collect();
-    let used = node.disks.iter().map(|disk| disk.used_bytes).sum();
-    [states.join(", "), show_size(used), show_size(free.into_values().sum())]
+    let space = Space::of(node.disks.iter().map(|disk| (node, disk)));
+    [states.join(", "), show_size(space.used_bytes), show_size(space.available_bytes)]
 }
 
 pub(crate) fn disks_text(nodes: &[Node]) -> String {
@@ -110,25 +92,10 @@ fn volumes_text(volumes: &[Volume]) -> String {
     let row = |volume: &Volume| {
         let code = format!("{}+{}", volume.data_shards, volume.parity_shards);
         let (used, available) = (show_size(volume.used_bytes), show_size(volume.available_bytes));
-        // Only a leader counts shards.
-        let tolerance = cell(is_served(volume).then(|| tolerance_of(volume)));
+        let tolerance = cell(show_fault_tolerance(volume));
         vec![volume.name.clone(), state_name(volume).to_owned(), code, used, available, tolerance]
     };
     listing(["VOLUME", "STATE", "CODE", "USED", "AVAILABLE", "FAULT TOLERANCE"], volumes.iter().map(row))
-}
-
-/// Further disk failures that all of a volume's data survives.
-fn tolerance_of(volume: &Volume) -> String {
-    let by_groups = match volume {
-        Volume { unreadable_groups: 1.., .. } => None,
-        Volume { bare_groups: 1.., .. } => Some(0),
-        _ => Some(volume.parity_shards),
-    };
-    match volume.chunks.iter().map(|count| spare_shards(volume, count)).fold(by_groups, Ord::min) {
-        None => "exceeded".to_owned(),
-        Some(0) => "none".to_owned(),
-        Some(disks) => counted(disks.into(), "disk"),
-    }
 }
 
 pub(super) fn json_of(status: &Status) -> Value {

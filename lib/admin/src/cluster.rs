@@ -1,5 +1,7 @@
 //! Views of the volume manager's description of a cluster. Pure.
 
+use std::collections::BTreeMap;
+
 use holdfast_proto::control::{Cluster, Disk, Node, Role, VolmgrPart};
 
 /// The nodes of one role.
@@ -10,6 +12,32 @@ pub fn nodes_of(cluster: &Cluster, role: Role) -> impl Iterator<Item = &Node> {
 /// Every disk of these nodes, with its node.
 pub fn disks_of(nodes: &[Node]) -> impl Iterator<Item = (&Node, &Disk)> + Clone {
     nodes.iter().flat_map(|node| node.disks.iter().map(move |disk| (node, disk)))
+}
+
+/// The space of some disks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Space {
+    /// Shards, including parity.
+    pub used_bytes: u64,
+    /// Free space.
+    pub available_bytes: u64,
+    /// The size of their file systems.
+    pub total_bytes: u64,
+}
+
+impl Space {
+    /// A file system that several disks of a machine share counts once.
+    pub fn of<'a>(disks: impl IntoIterator<Item = (&'a Node, &'a Disk)>) -> Self {
+        let (mut used_bytes, mut file_systems) = (0, BTreeMap::new());
+        for (node, disk) in disks {
+            let machine = node.address.rsplit_once(':').map(|(machine, _)| machine);
+            let own = (disk.file_system == 0).then_some(disk.disk);
+            file_systems.insert((machine, disk.file_system, own), disk);
+            used_bytes += disk.used_bytes;
+        }
+        let available_bytes = file_systems.values().map(|disk| disk.available_bytes).sum();
+        Self { used_bytes, available_bytes, total_bytes: file_systems.values().map(|disk| disk.total_bytes).sum() }
+    }
 }
 
 /// The label of one of a node's disks, if it has one.

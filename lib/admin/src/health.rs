@@ -12,14 +12,16 @@ mod storage;
 
 use std::time::{Duration, Instant};
 
-use holdfast_proto::control::{Cluster, Task, TaskState, Volume};
+use holdfast_proto::control::{Cluster, Role, Task, TaskState, Volume};
 
 pub use self::devices::{DiskState, Health};
 pub use self::encryption::key_problems;
 pub use self::problem::{Grade, Problem};
 use crate::client::Admin;
+use crate::cluster::nodes_of;
 use crate::error::Result;
 use crate::survey::survey;
+use crate::text::counted;
 
 /// Longest wait for a volume's leader to be elected, or to be reported to a volume manager that has just started.
 const LEADER_WAIT: Duration = Duration::from_secs(3);
@@ -82,6 +84,18 @@ impl Status {
     /// Whether a volume has no leader although a quorum of its metanodes is online.
     pub fn is_electing(&self) -> bool {
         self.volumes.iter().any(|volume| problems::is_electing(volume, &self.cluster.nodes))
+    }
+
+    /// The grade in a word or two, and what it means.
+    pub fn verdict(&self) -> (&'static str, String) {
+        let online = |role| counted(nodes_of(&self.cluster, role).filter(|it| it.alive).count() as u64, role.title());
+        let volumes = counted(self.volumes.len() as u64, "volume");
+        match self.grade() {
+            Grade::Note => ("Healthy", format!("{}, {}, {volumes}", online(Role::Metanode), online(Role::Datanode))),
+            Grade::Degraded => ("Degraded", "no data at risk".to_owned()),
+            Grade::AtRisk => ("At risk", "all data is readable, but another failure may lose data".to_owned()),
+            Grade::Unavailable => ("Unavailable", "some data cannot be read or written".to_owned()),
+        }
     }
 
     /// The grade of the most severe problem.

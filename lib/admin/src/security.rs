@@ -47,6 +47,11 @@ pub async fn enroll(addresses: &str, token: &Token, nodes: &[NodeGrant]) -> Resu
 }
 
 impl Admin {
+    /// Whether the credential is an administrator's, or none is used.
+    pub fn may_administer(&self) -> bool {
+        self.keyring.claims().is_none_or(|it| matches!(it.grant, Some(Grant::Admin(_))))
+    }
+
     /// Creates an S3 key with a random id and secret.
     pub async fn create_key(&self, name: &str, buckets: &str, read_only: bool) -> Result<rpc::AccessKey> {
         let random: [u8; 29] = holdfast_common::random_bytes().map_err(holdfast_security::CredentialError::from)?;

@@ -19,9 +19,8 @@ use holdfast_proto::meta::{
     SessionInfo, mutation,
 };
 use holdfast_proto::method::{META_EXPORT, META_MUTATE, META_READ};
-use holdfast_proto::security::claims::Grant;
 use holdfast_proto::volume::query::Subject;
-use holdfast_proto::volume::{Query, Summary};
+use holdfast_proto::volume::{Query, Quota, Report, Snapshot, Summary};
 use holdfast_transport::{Client, ClientLimits, Identity};
 use prost::Message;
 
@@ -60,9 +59,27 @@ impl Table {
     pub fn of(admin: &Admin, volume: &Volume) -> Result<Self> {
         let cluster = volume.cluster.parse().map_err(|_| Error::BadResponse("cluster ID"))?;
         let client = Client::with_keyring(Identity { cluster }, admin.keyring.clone(), ClientLimits::default());
+        Ok(Self::with_client(client, volume))
+    }
+
+    /// The table of another volume of the cluster, over the same connections.
+    pub fn sibling(&self, volume: &Volume) -> Self {
+        Self::with_client(self.client.clone(), volume)
+    }
+
+    fn with_client(client: Client, volume: &Volume) -> Self {
         let replicas = volume.metanodes.iter().filter_map(|replica| replica.address.parse().ok()).collect();
         let (groups, cursor) = (BTreeMap::new(), (0, 0));
-        Ok(Self { client, volume: volume.volume, incarnation: volume.incarnation, replicas, groups, cursor })
+        Self { client, volume: volume.volume, incarnation: volume.incarnation, replicas, groups, cursor }
+    }
+
+    /// Asks first the leader that the volume manager knows of.
+    pub fn leader_first(mut self, volume: &Volume) -> Self {
+        let leader = volume.metanodes.iter().find(|it| it.node == volume.leader_node);
+        if let Some(address) = leader.and_then(|it| it.address.parse().ok()) {
+            self.turn_to(Some(address));
+        }
+        self
     }
 
     async fn ask(&mut self, op: Op) -> Result<ReadResponse> {
@@ -137,13 +154,38 @@ impl Table {
 
     /// The policy and counts of a volume, if its leader answers promptly. A credential that would be denied does not ask.
     pub async fn try_summary(admin: &Admin, volume: &Volume) -> Option<Summary> {
-        let may_ask = admin.keyring.claims().is_none_or(|it| matches!(it.grant, Some(Grant::Admin(_))));
-        let mut table = Self::of(admin, volume).ok().filter(|_| may_ask && is_served(volume))?;
-        table.turn_to(
-            volume.metanodes.iter().find(|it| it.node == volume.leader_node).and_then(|it| it.address.parse().ok()),
-        );
+        let table = Self::of(admin, volume).ok().filter(|_| admin.may_administer() && is_served(volume));
+        let mut table = table?.leader_first(volume);
         let query = Op::Query(Query { subject: Some(Subject::Summary(true)), ..Query::default() });
         tokio::time::timeout(OPTIONAL_TIMEOUT, table.ask(query)).await.ok()?.ok()?.report?.summary
+    }
+
+    /// All snapshots, except those that are being deleted.
+    pub async fn snapshots(&mut self) -> Result<Vec<Snapshot>> {
+        let pages = self.reports(Subject::Snapshots(true)).await?;
+        Ok(pages.into_iter().flat_map(|page| page.snapshots).filter(|it| !it.is_deleted).collect())
+    }
+
+    /// All directory, user and group quotas.
+    pub async fn quotas(&mut self) -> Result<Vec<Quota>> {
+        Ok(self.reports(Subject::Quotas(true)).await?.into_iter().flat_map(|page| page.quotas).collect())
+    }
+
+    /// The path of a directory from the volume's root, without a leading slash; `None` if it was removed.
+    pub async fn path_of(&mut self, directory: u64) -> Result<Option<Bytes>> {
+        match self.reports(Subject::Paths(directory)).await {
+            Err(Error::NoSuchFile) => Ok(None),
+            pages => Ok(pages?.into_iter().flat_map(|page| page.paths).next()),
+        }
+    }
+
+    async fn reports(&mut self, subject: Subject) -> Result<Vec<Report>> {
+        let (mut pages, mut next) = (Vec::new(), Some(Bytes::new()));
+        while let Some(cursor) = next {
+            let response = self.ask(Op::Query(Query { cursor, subject: Some(subject) })).await?;
+            next = pages.push_mut(*response.report.ok_or(Error::BadResponse("report"))?).next.take();
+        }
+        Ok(pages)
     }
 
     /// The attributes of an inode.

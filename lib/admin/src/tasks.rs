@@ -4,10 +4,10 @@ mod standing;
 
 use std::time::{Duration, Instant};
 
-use holdfast_proto::control::{Task, TaskState};
+use holdfast_proto::control::{Cluster, Task, TaskState, Volume};
 
-use self::standing::standing;
 pub use self::standing::{BALANCE, REBUILD};
+use self::standing::{balance_of, rebuild_of, standing};
 use crate::client::{Admin, Poller};
 use crate::error::{Error, Result};
 use crate::event::{Event, Observer};
@@ -19,11 +19,15 @@ const IDLE_MIN: Duration = Duration::from_secs(6);
 
 /// All drains, followed by the rebuild and the rebalance unless they are idle.
 pub async fn list(admin: &Admin) -> Result<Vec<Task>> {
-    let mut tasks = admin.drains().await?;
-    let (rebuild, balance) = (find(admin, REBUILD).await?, find(admin, BALANCE).await?);
+    Ok(with_standing(admin.drains().await?, &admin.cluster().await?, &admin.volumes().await?))
+}
+
+/// Appends the rebuild and the rebalance to a list of drains, unless they are idle.
+pub fn with_standing(mut tasks: Vec<Task>, cluster: &Cluster, volumes: &[Volume]) -> Vec<Task> {
+    let (rebuild, balance) = (rebuild_of(cluster.clone(), volumes), balance_of(cluster.clone(), volumes));
     tasks.extend(Some(rebuild).filter(|task| task.state() == TaskState::Running));
     tasks.extend(Some(balance).filter(|task| task.places_count > 0 || task.state() == TaskState::Cancelled));
-    Ok(tasks)
+    tasks
 }
 
 /// The task with this ID.
@@ -70,6 +74,16 @@ pub fn kind_of(task: &Task) -> &'static str {
         BALANCE => "balance",
         REBUILD => "rebuild",
         _ => "drain",
+    }
+}
+
+/// The state in text, and as released in JSON.
+pub fn state_names(task: &Task) -> (&'static str, &'static str) {
+    match task.state() {
+        TaskState::Running if task.held_back.is_empty() => ("running", "running"),
+        TaskState::Running => ("blocked", "held_back"),
+        TaskState::Done => ("done", "done"),
+        TaskState::Cancelled => ("cancelled", "cancelled"),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Sizes, durations and counts as messages show them.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
 const UNITS: [(char, u32); 6] = [('K', 10), ('M', 20), ('G', 30), ('T', 40), ('P', 50), ('E', 60)];
@@ -33,6 +34,11 @@ pub fn show_duration(duration: Duration) -> String {
 /// [`show_duration`] for milliseconds.
 pub fn show_ms(ms: u64) -> String {
     show_duration(Duration::from_millis(ms))
+}
+
+/// The name of an enum's variant in lower case.
+pub fn word(variant: impl Debug) -> String {
+    format!("{variant:?}").to_lowercase()
 }
 
 /// "1 disk" or "2 disks".

@@ -3,6 +3,12 @@
 use holdfast_proto::control::{ChunkCount, FailureDomain, Volume, VolumeState};
 use holdfast_proto::meta::ChunkRecord;
 use holdfast_proto::storage::{Compression, Storage};
+use holdfast_proto::volume::Quota;
+
+use crate::text::counted;
+
+/// `counted_below` of a quota whose usage is complete.
+pub const COUNTED: u64 = u64::MAX;
 
 /// Whether the metadata table has a leader, as far as the volume manager knows.
 pub fn is_served(volume: &Volume) -> bool {
@@ -50,6 +56,25 @@ pub fn spare_shards(volume: &Volume, count: &ChunkCount) -> Option<u32> {
     parity_shards(volume, count).checked_sub(missing_shards(count))
 }
 
+/// Further disk failures that all of its data survives; `None` if some is unreadable. Known only if it [`is_served`].
+pub fn fault_tolerance(volume: &Volume) -> Option<u32> {
+    let by_groups = match volume {
+        Volume { unreadable_groups: 1.., .. } => None,
+        Volume { bare_groups: 1.., .. } => Some(0),
+        _ => Some(volume.parity_shards),
+    };
+    volume.chunks.iter().map(|count| spare_shards(volume, count)).fold(by_groups, Ord::min)
+}
+
+/// [`fault_tolerance`] in words; `None` without a leader, because only a leader counts shards.
+pub fn show_fault_tolerance(volume: &Volume) -> Option<String> {
+    is_served(volume).then(|| match fault_tolerance(volume) {
+        None => "exceeded".to_owned(),
+        Some(0) => "none".to_owned(),
+        Some(disks) => counted(disks.into(), "disk"),
+    })
+}
+
 /// Its classes and layouts; a volume without such settings has one of each.
 pub fn storage_of(volume: &Volume) -> Storage {
     volume.storage.clone().unwrap_or_else(|| Storage::plain(volume.data_shards, volume.parity_shards))
@@ -67,4 +92,15 @@ pub fn compression_name(compression: Compression) -> &'static str {
 /// Bytes of all shards of a chunk.
 pub fn stored_bytes(chunk: &ChunkRecord) -> u64 {
     chunk.slots.len() as u64 * u64::from(chunk.shard_length_bytes)
+}
+
+/// The state of a directory, user or group quota, as released in JSON.
+pub fn quota_state(quota: &Quota) -> &'static str {
+    match quota {
+        it if it.counted_below != COUNTED => "counting",
+        it if (1..=it.used_bytes).contains(&it.limit_bytes) || (1..=it.used_inodes).contains(&it.limit_inodes) => {
+            "full"
+        }
+        _ => "ok",
+    }
 }

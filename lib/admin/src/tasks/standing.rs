@@ -19,7 +19,7 @@ pub(super) fn standing(id: u64) -> Option<fn(Cluster, &[Volume]) -> Task> {
     }
 }
 
-fn balance_of(cluster: Cluster, volumes: &[Volume]) -> Task {
+pub(super) fn balance_of(cluster: Cluster, volumes: &[Volume]) -> Task {
     let healing = cluster.healing.unwrap_or_default();
     let is_drained = |node: &Node| node.leaving_disks.iter().any(|disk| node.member_disks.contains(disk));
     let held_back = if cluster.nodes.iter().any(is_drained) || volumes.iter().any(|volume| volume.open_slots > 0) {
@@ -38,7 +38,7 @@ fn balance_of(cluster: Cluster, volumes: &[Volume]) -> Task {
 }
 
 /// It runs as long as data depends on a disk that does not serve. What is done already nobody knows: it is not counted.
-fn rebuild_of(cluster: Cluster, volumes: &[Volume]) -> Task {
+pub(super) fn rebuild_of(cluster: Cluster, volumes: &[Volume]) -> Task {
     let open = || volumes.iter().filter(|volume| volume.open_slots > 0);
     let sum = |of: fn(&Volume) -> u64| open().map(of).sum::<u64>();
     let (places_left, bytes_left) = (sum(|volume| volume.open_slots), sum(|volume| volume.open_bytes));

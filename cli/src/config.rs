@@ -1,6 +1,7 @@
 //! The file that says which roles a host has, as `holdfast format` and `holdfast serve` read it.
 
 mod cache;
+mod console;
 mod list;
 mod listen;
 mod nbd;
@@ -17,6 +18,7 @@ use holdfast_volmgr::KeySource;
 use serde::{Deserialize, Deserializer};
 
 pub(crate) use self::cache::CacheConfig;
+pub(crate) use self::console::ConsoleConfig;
 use self::listen::Listen;
 pub(crate) use self::listen::{is_local, parse_listen};
 pub(crate) use self::nbd::{NbdConfig, VolumePath};
@@ -50,6 +52,7 @@ pub(crate) struct Config {
     #[serde(default)]
     pub(crate) nbd: Vec<NbdConfig>,
     pub(crate) s3: Option<S3Config>,
+    pub(crate) console: Option<ConsoleConfig>,
     #[serde(default)]
     pub(crate) replication: Vec<SenderConfig>,
 }
@@ -152,7 +155,7 @@ impl Config {
     }
 
     fn has_gateways(&self) -> bool {
-        !self.nbd.is_empty() || self.s3.is_some() || !self.replication.is_empty()
+        !self.nbd.is_empty() || self.s3.is_some() || self.console.is_some() || !self.replication.is_empty()
     }
 
     /// The volume managers for nodes and gateways. `volmgrs` overrides the file.

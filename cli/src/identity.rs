@@ -14,7 +14,7 @@ pub(crate) const VARIABLE: &str = "HOLDFAST_CREDENTIAL";
 /// Replaces [`MOUNTS_DIRECTORY`], for users who cannot write there.
 const DIRECTORY_VARIABLE: &str = "HOLDFAST_CREDENTIAL_DIR";
 const MOUNTS_DIRECTORY: &str = "/etc/holdfast/credentials";
-const ADMIN_DEFAULT: &str = "/etc/holdfast/admin.pem";
+pub(crate) const ADMIN_DEFAULT: &str = "/etc/holdfast/admin.pem";
 /// The first admin credential, in the directory of the volume manager that created the CA.
 pub(crate) const ADMIN_FILE: &str = "admin.pem";
 /// As a file name: use plaintext, whatever the defaults are.
@@ -36,7 +36,7 @@ pub(crate) fn named() -> Option<PathBuf> {
     OPTION.get().cloned().flatten().or_else(|| path_in(VARIABLE))
 }
 
-fn admin_file() -> Option<PathBuf> {
+pub(crate) fn admin_file() -> Option<PathBuf> {
     let existing = |path: PathBuf| path.exists().then_some(path);
     named()
         .or_else(|| existing(ADMIN_DEFAULT.into()))

@@ -5,7 +5,7 @@ pub(crate) mod replication;
 mod screen;
 pub(crate) mod security;
 
-use std::io::{IsTerminal as _, Write as _};
+use std::io::IsTerminal as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -69,8 +69,9 @@ async fn watch(address: &str, json: bool) -> Result<ExitCode> {
             Err(error) => format!("UNKNOWN: cannot query the volume manager: {error}\n"),
         };
         let text = if on_terminal { redrawn(&text) } else { text };
-        let mut output = std::io::stdout();
-        output.write_all(text.as_bytes()).and_then(|()| output.flush()).context("cannot write to standard output")?;
+        if !crate::stdio::write(text)? {
+            return Ok(ExitCode::SUCCESS);
+        }
         tokio::time::sleep(WATCH_PAUSE).await;
     }
 }

@@ -18,11 +18,12 @@ use serde_json::json;
 use tokio::task::JoinHandle;
 
 use self::cluster::{Cluster, Ready};
-use self::gateway::Gateway;
+use self::gateway::{Gateway, Gateways};
 use self::members::{Absent, Event, RoleInfo};
 use self::plan::Plan;
 use self::progress::Progress;
 use crate::args::UpArgs;
+use crate::console::Console;
 use crate::dedupe::Scheduler;
 use crate::identity::{self, MountIdentity};
 use crate::mounting::{MEMORY_BYTES_DEFAULT, MountRequest, Mounted};
@@ -54,7 +55,7 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
         () = signals.next() => Err(anyhow!("interrupted while {}", progress.step())),
     };
     progress.clear();
-    let (ready, gateway, mounted) = match came_up {
+    let (ready, gateways, mounted) = match came_up {
         Ok(came_up) => came_up,
         Err(error) => {
             if tokio::time::timeout(STOP_DEADLINE, cluster.stop()).await.is_err() {
@@ -73,15 +74,15 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     }
     let teller = Teller { json: args.json };
     logging::hide_routine_events(false);
-    teller.ready(&plan, &ready, gateway.as_ref());
-    let standing = mounted.map_or(Standing::Nothing, Standing::Mounted);
+    teller.ready(&plan, &ready, &gateways);
+    let standing = mounted.map(Box::new).map_or(Standing::Nothing, Standing::Mounted);
     // Separate volume managers have their own.
     let scheduler = (!args.separate_processes).then(|| Scheduler::start(&ready.volmgr, &plan.layout.volmgr(0)));
     let standing = watch(&mut cluster, standing, &plan, &ready, &teller, &mut signals).await;
     if let Some(scheduler) = scheduler {
         scheduler.stop().await;
     }
-    stop(cluster, gateway, standing, &teller, &mut signals).await
+    stop(cluster, gateways, standing, &teller, &mut signals).await
 }
 
 async fn come_up(
@@ -89,13 +90,10 @@ async fn come_up(
     plan: &mut Plan,
     args: &UpArgs,
     progress: &Progress,
-) -> Result<(Ready, Option<Gateway>, Option<Mounted>)> {
+) -> Result<(Ready, Gateways, Option<Mounted>)> {
     let ready = Box::pin(cluster.bring_up(plan, progress)).await?;
-    let gateway = match args.s3 {
-        Some(listen) => Some(Box::pin(Gateway::start(listen, plan, &ready.volmgr)).await?),
-        None => None,
-    };
-    let Some(point) = &plan.mount else { return Ok((ready, gateway, None)) };
+    let gateways = Box::pin(Gateways::start(args, plan, &ready.volmgr)).await?;
+    let Some(point) = &plan.mount else { return Ok((ready, gateways, None)) };
     progress.say(format!("mounting at {}", point.path().display()));
     let request = MountRequest {
         subdirectory: "",
@@ -110,7 +108,7 @@ async fn come_up(
         identity: plan.admin_credential().map_or_else(|| MountIdentity::awaited(&plan.volume), MountIdentity::File),
     };
     let mounted = Mounted::start(request).await?;
-    Ok((ready, gateway, Some(mounted)))
+    Ok((ready, gateways, Some(mounted)))
 }
 
 /// The volume's mount during the life of a cluster.
@@ -118,7 +116,7 @@ enum Standing {
     /// There is none, or no more.
     Nothing,
     /// It is mounted.
-    Mounted(Mounted),
+    Mounted(Box<Mounted>),
     /// It was unmounted from outside, and what was written last is being flushed.
     Finishing(JoinHandle<Result<()>>),
 }
@@ -182,7 +180,7 @@ async fn watch(
 /// Flushes, unmounts and stops; a second signal, or the deadline, forces.
 async fn stop(
     cluster: Cluster,
-    gateway: Option<Gateway>,
+    gateways: Gateways,
     mut standing: Standing,
     teller: &Teller,
     signals: &mut Signals,
@@ -190,15 +188,13 @@ async fn stop(
     let is_mounted = matches!(standing, Standing::Mounted(_));
     teller.say(if is_mounted { "flushing, unmounting and stopping" } else { "stopping" });
     let orderly = async {
-        let closed = gateway.map(|gateway| tokio::spawn(gateway.server.shutdown()));
+        let closed = tokio::spawn(gateways.shutdown());
         let flushed = match &mut standing {
             Standing::Nothing => Ok(()),
             Standing::Mounted(mounted) => mounted.stop(|sentence| teller.say(&sentence)).await,
             Standing::Finishing(task) => joined(task.await),
         };
-        if let Some(closed) = closed {
-            let _ = closed.await;
-        }
+        let _ = closed.await;
         cluster.stop().await;
         flushed
     };
@@ -234,7 +230,7 @@ impl Teller {
         }
     }
 
-    fn ready(&self, plan: &Plan, ready: &Ready, gateway: Option<&Gateway>) {
+    fn ready(&self, plan: &Plan, ready: &Ready, gateways: &Gateways) {
         let mount = plan.mount.as_ref().map(|point| point.path());
         self.line(&json!({
             "ready": true,
@@ -242,7 +238,8 @@ impl Teller {
             "volume": ready.volume.name,
             "mount": mount,
             "credential": plan.admin_credential(),
-            "s3": gateway.map(Gateway::json),
+            "s3": gateways.s3.as_ref().map(Gateway::json),
+            "console": gateways.console.as_ref().map(Console::json),
             "pid": std::process::id(),
             "processes": ready.roles.iter().map(RoleInfo::json).collect::<Vec<_>>(),
             "absent": ready.absent.iter().map(absent_json).collect::<Vec<_>>(),
@@ -250,7 +247,7 @@ impl Teller {
         }));
         if !self.json {
             let _ = writeln!(std::io::stdout(), "{}", ready_text(plan, ready));
-            gateway.iter().for_each(|gateway| _ = writeln!(std::io::stdout(), "{}", gateway.text()));
+            gateways.texts().for_each(|text| _ = writeln!(std::io::stdout(), "{text}"));
         }
         if !plan.nodes_ip.is_loopback() && is_open(&plan.layout.volmgr(0)) {
             self.say(&format!(

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::config::Config;
+use crate::console::{self, Console};
 use crate::nbd::NbdGateway;
 use crate::replication::Sender;
 use crate::s3::S3Gateway;
@@ -21,6 +22,7 @@ const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(500);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 enum Gateway {
+    Console(holdfast_console::Config),
     Nbd(NbdGateway),
     S3(S3Gateway),
     Sender(Sender),
@@ -29,6 +31,7 @@ enum Gateway {
 impl Gateway {
     fn title(&self) -> String {
         match self {
+            Self::Console(config) => format!("console at {}", config.listen),
             Self::S3(s3) => format!("S3 gateway at {}", s3.config.listen),
             Self::Nbd(nbd) => format!("NBD gateway at {}", nbd.address),
             Self::Sender(sender) => format!("replication of {}", sender.source),
@@ -37,6 +40,7 @@ impl Gateway {
 
     fn address(&self) -> Option<Address> {
         match self {
+            Self::Console(config) => Some(Address::Tcp(config.listen)),
             Self::S3(s3) => Some(Address::Tcp(s3.config.listen)),
             Self::Nbd(nbd) => Some(nbd.address.clone()),
             Self::Sender(_) => None,
@@ -45,6 +49,7 @@ impl Gateway {
 
     fn keyring(&self) -> Result<Keyring> {
         match self {
+            Self::Console(config) => Ok(config.keyring()?),
             Self::S3(s3) => s3.keyring(),
             Self::Nbd(nbd) => nbd.keyring(),
             Self::Sender(sender) => sender.source.identity.keyring(),
@@ -54,6 +59,13 @@ impl Gateway {
     /// After `stop`, it must flush and return within a deadline of its own.
     async fn serve(&self, json: bool, stop: impl Future<Output = ()>) -> Result<()> {
         match self {
+            Self::Console(config) => {
+                let mut stop = std::pin::pin!(stop);
+                tokio::select! {
+                    console = Console::start(config.clone()) => console?.serve(json, stop).await,
+                    () = &mut stop => Ok(()),
+                }
+            }
             Self::S3(s3) => Box::pin(s3.serve(json, || (), stop)).await,
             Self::Nbd(nbd) => Box::pin(nbd.serve(json, || (), stop)).await,
             Self::Sender(sender) => {
@@ -104,6 +116,10 @@ impl Gateways {
         for section in &config.replication {
             let volmgr = config.required_volmgrs(section.source.volmgr.clone().or_else(|| volmgrs.clone()))?;
             waiting.push(Gateway::Sender(Sender::new(section.clone(), &volmgr)));
+        }
+        if let Some(section) = config.console.clone() {
+            let checked = console::checked(section, config.required_volmgrs(volmgrs.clone())?);
+            waiting.push(Gateway::Console(checked.context("[console] section")?));
         }
         if let Some(section) = config.s3.clone() {
             waiting

@@ -1,4 +1,4 @@
-//! The S3 gateway of `up --s3`. It runs in the process of `up`, with a key for all volumes.
+//! The S3 gateway of `up --s3` and the web console of `up --console`. They run in the process of `up`.
 
 use std::net::SocketAddr;
 
@@ -9,19 +9,61 @@ use holdfast_s3::Server;
 use serde_json::Value;
 
 use super::plan::Plan;
+use crate::args::UpArgs;
 use crate::config::S3Config;
+use crate::console::Console;
 use crate::identity::{ADMIN_FILE, NONE};
 use crate::s3::{S3Gateway, environment_of, json_with_secret};
 
 const KEY_NAME: &str = "up";
 
+pub(super) struct Gateways {
+    pub(super) s3: Option<Gateway>,
+    pub(super) console: Option<Console>,
+}
+
+impl Gateways {
+    pub(super) async fn start(args: &UpArgs, plan: &Plan, volmgr: &str) -> Result<Self> {
+        let mut started = Self { s3: None, console: None };
+        if let Some(listen) = args.s3 {
+            started.s3 = Some(Box::pin(Gateway::start(listen, plan, volmgr)).await?);
+        }
+        if let Some(listen) = args.console.listen {
+            let config = holdfast_console::Config {
+                listen,
+                tls: None,
+                domains: Vec::new(),
+                volmgr: volmgr.to_owned(),
+                credential: Some(plan.layout.volmgr(0).join(ADMIN_FILE)),
+                users: holdfast_console::Users(plan.layout.console_users()),
+            };
+            started.console = Some(Console::start(config).await?.with_link()?);
+        }
+        Ok(started)
+    }
+
+    pub(super) fn texts(&self) -> impl Iterator<Item = String> {
+        self.s3.iter().map(Gateway::text).chain(self.console.iter().map(|console| format!("\n{}", console.text())))
+    }
+
+    pub(super) async fn shutdown(self) {
+        if let Some(console) = self.console {
+            console.server.shutdown().await;
+        }
+        if let Some(s3) = self.s3 {
+            s3.server.shutdown().await;
+        }
+    }
+}
+
+/// An S3 gateway, with a key for all volumes.
 pub(super) struct Gateway {
-    pub(super) server: Server,
+    server: Server,
     key: AccessKey,
 }
 
 impl Gateway {
-    pub(super) async fn start(listen: SocketAddr, plan: &Plan, volmgr: &str) -> Result<Self> {
+    async fn start(listen: SocketAddr, plan: &Plan, volmgr: &str) -> Result<Self> {
         let section = S3Config {
             listen: Some(listen.to_string()),
             code: Some(plan.code.to_string()),
@@ -46,7 +88,7 @@ impl Gateway {
         value
     }
 
-    pub(super) fn text(&self) -> String {
+    fn text(&self) -> String {
         format!(
             "\nThe S3 gateway is at {0}. Try:\n  export {1}\n  aws --endpoint-url {0} s3 ls",
             self.server.url(),

@@ -7,6 +7,7 @@
 //! DIR/volmgr-2 ...  others
 //! DIR/meta-1 ...    metanodes
 //! DIR/data-1 ...    datanodes, each with a directory `disk`
+//! DIR/console-users the users of the web console
 //! DIR/run           while every role is a process of its own: ROLE-INDEX.pid, indices from 0
 //! ```
 
@@ -21,6 +22,8 @@ use holdfast_proto::cluster::UpSuperblock;
 
 /// Superblock of an `up` directory.
 const KIND: Kind = Kind::superblock(*b"HOLDFSUP", "a cluster directory created by 'holdfast up'");
+
+const CONSOLE_USERS: &str = "console-users";
 
 /// The paths of a cluster's directory.
 #[derive(Clone, Debug)]
@@ -50,6 +53,10 @@ impl Layout {
     /// By index from 0, as all of these; the names count from 1.
     pub(crate) fn volmgr(&self, index: u32) -> PathBuf {
         self.dir.join(if index == 0 { "volmgr".to_owned() } else { format!("volmgr-{}", index + 1) })
+    }
+
+    pub(crate) fn console_users(&self) -> PathBuf {
+        self.dir.join(CONSOLE_USERS)
     }
 
     pub(crate) fn run(&self) -> PathBuf {
@@ -187,7 +194,7 @@ fn is_role_directory(name: &str) -> bool {
     let numbered = |prefix: &str| {
         name.strip_prefix(prefix).is_some_and(|n| !n.is_empty() && n.bytes().all(|b| b.is_ascii_digit()))
     };
-    name == "volmgr" || name == "run" || numbered("volmgr-") || numbered("meta-") || numbered("data-")
+    matches!(name, "volmgr" | "run" | CONSOLE_USERS) || numbered("volmgr-") || numbered("meta-") || numbered("data-")
 }
 
 #[cfg(test)]

@@ -1,0 +1,33 @@
+//! The settings of a console.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use holdfast_security::{CredentialError, Keyring};
+
+use crate::users::Users;
+
+/// The settings of a console.
+#[derive(Clone)]
+pub struct Config {
+    /// Where it listens.
+    pub listen: SocketAddr,
+    /// Without it, the console serves plain HTTP.
+    pub tls: Option<Arc<rustls::ServerConfig>>,
+    /// The host names that it answers to, besides `localhost` and IP addresses.
+    pub domains: Vec<String>,
+    /// The volume managers.
+    pub volmgr: String,
+    /// An admin or viewer credential. Plaintext is used while the file does not exist.
+    pub credential: Option<PathBuf>,
+    /// Who can log in.
+    pub users: Users,
+}
+
+impl Config {
+    /// A keyring that follows the credential's file.
+    pub fn keyring(&self) -> Result<Keyring, CredentialError> {
+        self.credential.as_ref().map_or(Ok(Keyring::default()), |file| Keyring::following(file, true))
+    }
+}

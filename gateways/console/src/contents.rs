@@ -1,0 +1,82 @@
+//! The snapshots and quotas of one volume, read from its table. Pages do not poll these, and a sleeping table is woken only on request.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use holdfast_admin::Table;
+use holdfast_admin::text::word;
+use holdfast_admin::volume::quota_state;
+use holdfast_proto::volume::{AccountKind, Quota};
+use serde_json::{Value, json};
+
+use crate::console::Console;
+use crate::error::{Error, Result, within};
+use crate::listing::{Listing, Query};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Each path takes one request.
+const PATHS_MAX: usize = 1024;
+
+pub(crate) enum Kind {
+    Snapshots,
+    Quotas,
+}
+
+pub(crate) async fn page(console: &Console, kind: Kind, query: &Query) -> Result<Value> {
+    let seen = console.monitor.latest();
+    let volume = seen.volume(query.volume.as_deref().unwrap_or_default())?;
+    if volume.asleep && !query.wake {
+        return Ok(json!({ "rows": [], "page": 0, "size": 0, "matching": 0, "total": 0, "asleep": true }));
+    }
+    let _permit = console.table_queries.try_acquire().map_err(|_| Error::Busy)?;
+    let table = Table::of(&console.admin, volume)?.leader_first(volume);
+    match kind {
+        Kind::Snapshots => within(TIMEOUT, snapshots(table, query)).await,
+        Kind::Quotas => within(TIMEOUT, quotas(table, query)).await,
+    }
+}
+
+async fn snapshots(mut table: Table, query: &Query) -> Result<Value> {
+    let snapshots = table.snapshots().await?;
+    let paths = Paths::of(&mut table, snapshots.iter().map(|it| it.directory).collect()).await?;
+    Listing::of(&snapshots)
+        .searched("name", |it| &*it.name)
+        .searched("path", |it| paths.show(it.directory))
+        .searched("origin", |it| &*it.origin)
+        .field("created_ms", |it| it.created_ns / 1_000_000)
+        .field("held_bytes", |it| it.held_bytes)
+        .page(query)
+}
+
+async fn quotas(mut table: Table, query: &Query) -> Result<Value> {
+    let quotas = table.quotas().await?;
+    let directory = |quota: &Quota| quota.account.filter(|it| it.kind() == AccountKind::Directory).map(|it| it.id);
+    let paths = Paths::of(&mut table, quotas.iter().filter_map(directory).collect()).await?;
+    Listing::of(quotas.iter().map(|it| (it, it.account.unwrap_or_default())))
+        .searched("kind", |(_, account)| word(account.kind()))
+        .searched("name", |(it, account)| directory(it).map_or_else(|| account.id.to_string(), |id| paths.show(id)))
+        .searched("state", |(it, _)| quota_state(it))
+        .field("used_bytes", |(it, _)| it.used_bytes)
+        .field("limit_bytes", |(it, _)| it.limit_bytes)
+        .field("used_inodes", |(it, _)| it.used_inodes)
+        .field("limit_inodes", |(it, _)| it.limit_inodes)
+        .page(query)
+}
+
+struct Paths(BTreeMap<u64, String>);
+
+impl Paths {
+    async fn of(table: &mut Table, directories: BTreeSet<u64>) -> Result<Self> {
+        let mut paths = BTreeMap::new();
+        for directory in directories.into_iter().take(PATHS_MAX) {
+            if let Some(path) = table.path_of(directory).await? {
+                paths.insert(directory, format!("/{}", String::from_utf8_lossy(&path)));
+            }
+        }
+        Ok(Self(paths))
+    }
+
+    fn show(&self, directory: u64) -> String {
+        self.0.get(&directory).cloned().unwrap_or_else(|| format!("inode {directory}"))
+    }
+}

@@ -1,0 +1,91 @@
+//! Login sessions and the one-time link, in memory. Pure: times and secrets are passed in.
+
+use std::collections::BTreeMap;
+
+use crate::secret::Digest;
+use crate::users::{Role, User};
+
+const LINK_LIFETIME_S: i64 = 3600;
+/// A session ends after this long without a request.
+const IDLE_S_MAX: i64 = 12 * 3600;
+/// A further login ends the user's least recently used session.
+const USER_SESSIONS_MAX: usize = 32;
+
+/// How a session began.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Login {
+    Link,
+    User(User),
+}
+
+impl Login {
+    pub(crate) fn name_and_role(&self) -> (&str, Role) {
+        match self {
+            Self::Link => ("(startup link)", Role::Admin),
+            Self::User(user) => (&user.name, user.role),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Sessions {
+    /// With its expiry.
+    link: Option<(Digest, i64)>,
+    /// With the time of the last request.
+    open: BTreeMap<Digest, (Login, i64)>,
+}
+
+impl Sessions {
+    pub(crate) fn set_link(&mut self, secret: &str, now_s: i64) {
+        self.link = Some((Digest::of(secret), now_s + LINK_LIFETIME_S));
+    }
+
+    /// Whether the link was valid. It is not afterwards.
+    pub(crate) fn spend_link(&mut self, secret: &str, now_s: i64) -> bool {
+        self.link.take_if(|(digest, expires_s)| *digest == Digest::of(secret) && now_s < *expires_s).is_some()
+    }
+
+    pub(crate) fn open(&mut self, id: &str, login: Login, now_s: i64) {
+        self.open.retain(|_, (_, used_s)| now_s - *used_s < IDLE_S_MAX);
+        let own = || self.open.iter().filter(|(_, (other, _))| *other == login);
+        let oldest = own().min_by_key(|(_, (_, used_s))| *used_s).map(|(id, _)| id.clone());
+        if let Some(oldest) = oldest.filter(|_| own().count() >= USER_SESSIONS_MAX) {
+            self.open.remove(&oldest);
+        }
+        self.open.insert(Digest::of(id), (login, now_s));
+    }
+
+    pub(crate) fn resume(&mut self, id: &str, now_s: i64) -> Option<Login> {
+        let (login, used_s) = self.open.get_mut(&Digest::of(id)).filter(|(_, used_s)| now_s - *used_s < IDLE_S_MAX)?;
+        *used_s = now_s;
+        Some(login.clone())
+    }
+
+    pub(crate) fn close(&mut self, id: &str) {
+        self.open.remove(&Digest::of(id));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_works_once_and_a_wrong_guess_does_not_spend_it() {
+        let mut sessions = Sessions::default();
+        sessions.set_link("right", 0);
+        let attempts = [("wrong", 1), ("right", LINK_LIFETIME_S), ("right", 1), ("right", 1)];
+        assert_eq!(attempts.map(|(secret, now_s)| sessions.spend_link(secret, now_s)), [false, false, true, false]);
+    }
+
+    #[test]
+    fn a_session_ends_when_it_is_idle_but_not_through_the_logins_of_others() {
+        let mut sessions = Sessions::default();
+        sessions.open("admin", Login::Link, 0);
+        let user = User { name: "wall".into(), role: Role::Viewer, created_s: 0, token_blake3: Digest::of("") };
+        (1..100).for_each(|now_s| sessions.open(&now_s.to_string(), Login::User(user.clone()), now_s));
+        assert_eq!((sessions.open.len(), sessions.resume("1", 100)), (USER_SESSIONS_MAX + 1, None));
+        let times = [IDLE_S_MAX - 1, IDLE_S_MAX + 1, 2 * IDLE_S_MAX + 1];
+        assert_eq!(times.map(|now_s| sessions.resume("admin", now_s).is_some()), [true, true, false]);
+    }
+}

@@ -1,0 +1,132 @@
+//! The console's users: a directory with one JSON file for each, so that concurrent commands need no lock. Every method blocks.
+
+use std::fs::{self, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use holdfast_storage::{create_directories, sync_parent};
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, Result};
+use crate::secret::{self, Digest};
+
+const NAME_BYTES_MAX: usize = 64;
+const SUFFIX: &str = ".json";
+
+/// What a user may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    /// Sees everything except the audit log.
+    Viewer,
+    /// Sees everything, and makes changes.
+    Admin,
+}
+
+/// Someone who can log in.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct User {
+    /// Also the name of the file.
+    #[serde(skip)]
+    pub name: String,
+    /// What the user may do.
+    pub role: Role,
+    /// Seconds since the Unix epoch.
+    pub created_s: i64,
+    pub(crate) token_blake3: Digest,
+}
+
+/// A directory of users. It need not exist.
+#[derive(Clone, Debug)]
+pub struct Users(pub PathBuf);
+
+impl Users {
+    /// Adds a user durably, and returns the token.
+    pub fn add(&self, name: &str, role: Role) -> Result<String> {
+        let (path, token) = (self.path_of(name)?, secret::generate()?);
+        let user = User {
+            name: name.to_owned(),
+            role,
+            created_s: holdfast_security::now_s(),
+            token_blake3: Digest::of(&token),
+        };
+        match self.create(&path, &user) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(Error::UserExists(user.name)),
+            created => created.map(|()| token).map_err(|error| Error::Users(self.0.clone(), error)),
+        }
+    }
+
+    /// The modes ignore the umask: root adds users, and the service's user must read them.
+    fn create(&self, path: &Path, user: &User) -> io::Result<()> {
+        if !self.0.exists() {
+            create_directories(&self.0)?;
+            fs::set_permissions(&self.0, Permissions::from_mode(0o755))?;
+        }
+        let file = tempfile::NamedTempFile::new_in(&self.0)?;
+        serde_json::to_writer(&file, user)?;
+        file.as_file().set_permissions(Permissions::from_mode(0o644))?;
+        file.as_file().sync_all()?;
+        file.persist_noclobber(path)?;
+        sync_parent(path)
+    }
+
+    /// Removes a user durably, which also ends the user's sessions.
+    pub fn remove(&self, name: &str) -> Result<()> {
+        let path = self.path_of(name)?;
+        match fs::remove_file(&path).and_then(|()| sync_parent(&path)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Err(Error::NoSuchUser(name.to_owned())),
+            removed => removed.map_err(|error| Error::Users(path, error)),
+        }
+    }
+
+    /// All users, by name.
+    pub fn list(&self) -> Result<Vec<User>> {
+        let files = match fs::read_dir(&self.0).and_then(|all| all.map(|it| Ok(it?.file_name())).collect()) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            files => files.map_err(|error| Error::Users(self.0.clone(), error))?,
+        };
+        let mut names: Vec<&str> = files.iter().filter_map(|it| it.to_str()?.strip_suffix(SUFFIX)).collect();
+        names.sort_unstable();
+        names.into_iter().filter_map(|name| self.find(name).transpose()).collect()
+    }
+
+    pub(crate) fn find(&self, name: &str) -> Result<Option<User>> {
+        let Ok(path) = self.path_of(name) else { return Ok(None) };
+        match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<User>(&bytes)?)) {
+            Ok(user) => Ok(Some(User { name: name.to_owned(), ..user })),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(Error::Users(path, error)),
+        }
+    }
+
+    fn path_of(&self, name: &str) -> Result<PathBuf> {
+        let is_valid = name.len() <= NAME_BYTES_MAX
+            && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-@".contains(c));
+        is_valid.then(|| self.0.join(format!("{name}{SUFFIX}"))).ok_or_else(|| Error::UserName(name.to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_is_stored_without_the_token_and_is_never_overwritten() {
+        let root = tempfile::tempdir().unwrap();
+        let users = Users(root.path().join("users"));
+        assert_eq!(users.list().unwrap(), []);
+        let token = users.add("ops", Role::Viewer).unwrap();
+        assert!(matches!(users.add("ops", Role::Admin), Err(Error::UserExists(_))));
+        let [user] = &users.list().unwrap()[..] else { panic!("not one user") };
+        assert_eq!((&*user.name, user.role, &user.token_blake3), ("ops", Role::Viewer, &Digest::of(&token)));
+        assert!(!fs::read_to_string(users.0.join("ops.json")).unwrap().contains(&token));
+        for name in ["", "../users/ops", "ops\0", &"x".repeat(65)] {
+            assert_eq!(users.find(name).unwrap(), None);
+            assert!(matches!(users.add(name, Role::Admin), Err(Error::UserName(_))));
+        }
+        users.remove("ops").unwrap();
+        assert!(matches!(users.remove("ops"), Err(Error::NoSuchUser(_))));
+    }
+}

@@ -1,0 +1,64 @@
+//! Volumes and their replications, as the volume managers know them. Pure.
+
+use holdfast_admin::survival::Survival;
+use holdfast_admin::volume::{
+    compression_name, domain_name, fault_tolerance, is_served, missing_shards, show_fault_tolerance, state_name,
+    storage_of,
+};
+use holdfast_proto::control::Volume;
+use serde_json::Value;
+
+use crate::error::Result;
+use crate::listing::{Listing, Query};
+use crate::monitor::Observation;
+
+pub(super) fn listing(seen: &Observation) -> Listing<'_, &Volume> {
+    let now_s = seen.status.now_s();
+    Listing::of(&seen.status.volumes)
+        .searched("name", |it| &*it.name)
+        .searched("state", state_of)
+        .searched("code", |it| format!("{}+{}", it.data_shards, it.parity_shards))
+        .field("id", |it| it.volume)
+        .field("used_bytes", |it| it.used_bytes)
+        .field("available_bytes", |it| it.available_bytes)
+        .field("quota_bytes", |it| it.quota_bytes)
+        .field("quota_fill", |it| (it.quota_bytes > 0).then(|| it.used_bytes as f64 / it.quota_bytes as f64))
+        .field("inodes", |it| it.inodes_count)
+        .field("tolerance", show_fault_tolerance)
+        .field("spare", |it| fault_tolerance(it).filter(|_| is_served(it)))
+        .field("is_degraded", |it| it.chunks.iter().any(|count| missing_shards(count) > 0))
+        .field("lag_s", move |it| it.replications.iter().map(|it| it.lag_s(now_s)).max())
+        .field("is_late", move |it| it.replications.iter().any(|it| it.is_late(now_s)))
+}
+
+fn state_of(volume: &Volume) -> &'static str {
+    match state_name(volume) {
+        "active" if !is_served(volume) => "unavailable",
+        "active" if volume.asleep => "asleep",
+        name => name,
+    }
+}
+
+pub(super) fn details(seen: &Observation, query: &Query) -> Result<Value> {
+    let fields = listing(seen)
+        .field("created_ms", |it| it.created_ns / 1_000_000)
+        .field("failure_domain", domain_name)
+        .field("survives", |it| Survival::of(it, &seen.status.cluster.nodes).map(|it| it.to_string()))
+        .field("compression", |it| compression_name(storage_of(it).compression()))
+        .field("is_encrypted", |it| storage_of(it).is_encrypted)
+        .field("metanodes", |it| it.metanodes.iter().map(|it| it.node).collect::<Value>())
+        .field("leader", |it| it.leader_node);
+    Ok(fields.render(seen.volume(query.volume.as_deref().unwrap_or_default())?))
+}
+
+pub(super) fn replications(seen: &Observation, query: &Query) -> Result<Value> {
+    let now_s = seen.status.now_s();
+    Listing::of(seen.status.replications().filter(|(volume, _)| query.covers_volume(volume)))
+        .searched("peer", |(_, it)| &*it.peer)
+        .field("is_incoming", |(_, it)| it.is_incoming)
+        .field("synced_ms", |(_, it)| it.freshness.unwrap_or_default().synced_ns / 1_000_000)
+        .field("max_lag_s", |(_, it)| it.freshness.unwrap_or_default().max_lag_s)
+        .field("lag_s", |(_, it)| it.lag_s(now_s))
+        .field("is_late", |(_, it)| it.is_late(now_s))
+        .page(query)
+}

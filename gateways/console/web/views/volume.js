@@ -1,0 +1,126 @@
+// One volume, with its snapshots, quotas, replications and clients.
+
+/** @import { View, VolumeDetails } from "../types.js" */
+/** @import { Table } from "../table.js" */
+import { isAdmin, takeSnapshot } from "../actions.js";
+import { h } from "../dom.js";
+import { NONE, duration, number, size, time } from "../format.js";
+import { parameter } from "../route.js";
+import { redraw, use } from "../store.js";
+import { table } from "../table.js";
+import { badge, card, failure, limitMeter, meter, placeholder, tile } from "../widgets.js";
+import { CLIENTS } from "./activity.js";
+import { problemList, redundancy } from "./health.js";
+import { lag } from "./volumes.js";
+
+/** @type {Table<"snapshots">} */
+const SNAPSHOTS = {
+  name: "snapshots",
+  title: "Snapshots",
+  sort: "-created_ms",
+  empty: "The volume has no snapshots.",
+  key: (it) => `${it.path}/${it.name}`,
+  columns: [
+    ["Name", "name", (it) => it.name, "text"],
+    ["Directory", "path", (it) => it.path, "text"],
+    ["Origin", "origin", (it) => it.origin || "manual", "text"],
+    ["Created", "created_ms", (it) => time(it.created_ms)],
+    ["Held data", "held_bytes", (it) => size(it.held_bytes), "number"],
+  ],
+};
+
+/** @type {Table<"quotas">} */
+const QUOTAS = {
+  name: "quotas",
+  title: "Quotas",
+  sort: "-used_bytes",
+  empty: "No directory, user or group has a quota. Set one with 'holdfast quota set'.",
+  key: (it) => `${it.kind} ${it.name}`,
+  columns: [
+    ["Path or ID", "name", (it) => it.name, "text"],
+    ["Kind", "kind", (it) => it.kind],
+    ["State", "state", (it) => badge(it.state)],
+    ["Used", "used_bytes", (it) => size(it.used_bytes), "number"],
+    ["Limit", "limit_bytes", (it) => limitMeter(it.used_bytes, it.limit_bytes, size)],
+    ["Inodes", "used_inodes", (it) => number(it.used_inodes), "number"],
+    ["Inode limit", "limit_inodes", (it) => limitMeter(it.used_inodes, it.limit_inodes, number)],
+  ],
+};
+
+/** @type {Table<"replications">} */
+const REPLICATIONS = {
+  name: "replications",
+  title: "Replication",
+  sort: "peer",
+  empty: "The volume is not replicated.",
+  key: (it) => it.peer,
+  columns: [
+    ["Peer", "peer", (it) => it.peer, "text"],
+    ["Direction", "", (it) => (it.is_incoming ? "incoming" : "outgoing")],
+    ["Synced", "synced_ms", (it) => (it.synced_ms ? time(it.synced_ms) : "never")],
+    ["Lag", "lag_s", lag, "number"],
+    ["Allowed lag", "max_lag_s", (it) => duration(it.max_lag_s), "number"],
+  ],
+};
+
+/** The volume that the user has reloaded on this visit, and that may therefore be woken. Each count makes a new request. */
+let reloaded = { name: "", count: 0 };
+addEventListener("hashchange", () => (reloaded.name = ""));
+
+/** @returns {View} */
+export function volume() {
+  const name = parameter("name");
+  const scope = { volume: name };
+  const { data, error } = use("volume", scope);
+  if (!data) return { title: name, content: placeholder(error) };
+  const reload = () => {
+    reloaded = { name, count: reloaded.count + 1 };
+    redraw();
+  };
+  const reloadButton = () => h("button.button", { onclick: reload }, "Reload");
+  const ofTable = { ...scope, size: "10", wake: String(reloaded.name === name), reload: String(reloaded.count) };
+  const problems = problemList(scope);
+  return {
+    title: name,
+    actions: isAdmin() && h("button.button.primary", { onclick: () => takeSnapshot(name, reload) }, "Take snapshot"),
+    content: [
+      failure(error),
+      problems && card("Problems", null, problems),
+      tiles(data),
+      h("div.pair", {}, properties(data), redundancy(scope)),
+      table(SNAPSHOTS, ofTable, reloadButton()),
+      table(QUOTAS, ofTable, reloadButton()),
+      data.lag_s !== null && table(REPLICATIONS, scope),
+      table(CLIENTS, scope),
+    ],
+  };
+}
+
+/** @param {VolumeDetails} volume */
+function tiles({ used_bytes, quota_bytes, available_bytes, inodes, tolerance, code }) {
+  return h(
+    "dl.tiles",
+    {},
+    tile(
+      "Used",
+      size(used_bytes),
+      quota_bytes ? meter(used_bytes / quota_bytes, `Quota ${size(quota_bytes)}`) : "No quota",
+    ),
+    tile("Available", size(available_bytes), "For file data"),
+    tile("Inodes", number(inodes), "Files, directories and links"),
+    tile("Fault tolerance", tolerance ?? NONE, `Erasure code ${code}`),
+  );
+}
+
+/** @param {VolumeDetails} it */
+function properties(it) {
+  const facts = Object.entries({
+    Created: time(it.created_ms),
+    "Failure domain": it.failure_domain ?? "host",
+    "Built to survive": it.survives ?? NONE,
+    Compression: it.compression,
+    Encryption: it.is_encrypted ? "on" : "off",
+    Metanodes: it.metanodes.map((node) => (node === it.leader ? `${node} (leader)` : node)).join(", "),
+  }).map(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]);
+  return card("Properties", badge(it.state), h("dl.facts", {}, facts));
+}

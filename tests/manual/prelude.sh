@@ -44,7 +44,7 @@ is_healthy() {
 holdfast() {
     case "$*" in
         *--check-config*) env holdfast "$@" ;;
-        "up "* | *" serve "*) start holdfast "$@" ;;
+        "up "* | console | "console --"* | *" serve "*) start holdfast "$@" ;;
         status) retry is_healthy ;;
         *) env holdfast "$@" ;;
     esac

@@ -58,7 +58,10 @@ fn files(directory: &Path) -> Result<Vec<PathBuf>> {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         if path.is_file() {
             found.push(path);
-        } else if path.is_dir() && name != "target" && (name == ".ci" || !name.starts_with('.')) {
+        } else if path.is_dir()
+            && !matches!(&*name, "target" | "node_modules")
+            && (name == ".ci" || !name.starts_with('.'))
+        {
             found.extend(files(&path)?);
         }
     }

@@ -1,0 +1,85 @@
+// Headless Chromium, and what a user does in it.
+
+/** @import { Locator, Page } from "playwright-core" */
+import { execSync } from "node:child_process";
+import { chromium } from "playwright-core";
+import { DEADLINE_MS } from "./cluster.js";
+
+export const browser = await chromium.launch({
+  executablePath: execSync("command -v chromium", { encoding: "utf8" }).trim(),
+  // Playwright turns off background networking and updates. With the last two flags, only loopback can be reached.
+  args: [
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-proxy-server",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+  ],
+});
+
+/**
+ * The uncaught errors, policy violations and requests to other origins of all pages.
+ * @type {string[]}
+ */
+export const incidents = [];
+
+/**
+ * Opens a page of a console, in a profile of its own.
+ * @param {string} url
+ */
+export async function open(url) {
+  const page = await browser.newPage({ ignoreHTTPSErrors: true });
+  page.setDefaultTimeout(DEADLINE_MS);
+  page.on("pageerror", (error) => incidents.push(error.message));
+  page.on("console", (it) => /Content Security Policy|Trusted/.test(it.text()) && incidents.push(it.text()));
+  page.on("request", (it) => new URL(it.url()).origin !== new URL(url).origin && incidents.push(it.url()));
+  await page.goto(url);
+  return page;
+}
+
+/** @type {(within: Page | Locator, name: string) => Locator} */
+export const button = (within, name) => within.getByRole("button", { name, exact: true });
+
+/** @type {(page: Page, name: string) => Locator} */
+export const card = (page, name) => page.getByRole("region", { name, exact: true });
+
+/** @type {(within: Page | Locator, text: string | RegExp) => Promise<void>} */
+export const see = (within, text) => within.getByText(text).first().waitFor();
+
+/** @type {(page: Page, ...texts: (string | RegExp)[]) => Promise<void>} */
+export const seeRow = (page, ...texts) =>
+  texts
+    .reduce((rows, hasText) => rows.filter({ hasText }), page.getByRole("row"))
+    .first()
+    .waitFor();
+
+/**
+ * Follows a link of the menu, and optionally one on that page.
+ * @type {(page: Page, menu: string, name?: string) => Promise<void>}
+ */
+export async function go(page, menu, name) {
+  await page.getByRole("navigation").getByRole("link", { name: menu }).click();
+  await page.getByRole("heading", { name: menu, level: 1 }).waitFor();
+  if (name) await page.getByRole("link", { name, exact: true }).first().click();
+}
+
+/** @type {(page: Page, user: { name: string, token: string }) => Promise<void>} */
+export async function logIn(page, { name, token }) {
+  await page.getByLabel("User").fill(name);
+  await page.getByLabel("Token").fill(token);
+  await page.keyboard.press("Enter");
+}
+
+/**
+ * Fills in the open dialog, and confirms it.
+ * @type {(page: Page, verb: string, fields?: Record<string, string>) => Promise<void>}
+ */
+export async function confirm(page, verb, fields = {}) {
+  const dialog = page.getByRole("dialog");
+  for (const [label, value] of Object.entries(fields)) await dialog.getByLabel(label).fill(value);
+  await button(dialog, verb).click();
+}
+
+/** @type {(page: Page, count: number) => Promise<void>} */
+export async function refreshes(page, count) {
+  for (let done = 0; done < count; done++) await page.waitForResponse(/api\/session/);
+}

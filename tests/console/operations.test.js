@@ -1,0 +1,148 @@
+// An admin's work in an open cluster. The tests run in order, and share the cluster and the page.
+
+import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { after, describe, it } from "node:test";
+import { browser, button, card, confirm, go, incidents, open, refreshes, see, seeRow } from "./browser.js";
+import { Cluster, until } from "./cluster.js";
+
+const MARKUP = `<img src=x onerror="alert('&amp;')">`;
+
+const cluster = new Cluster();
+await cluster.up("--mount mnt --datanodes 4 --code 2+2");
+cluster.ask("cluster set --balance off");
+const page = await open(cluster.console.login_url);
+const [data, file] = [randomBytes(8 << 20), `${cluster.mount}/data`];
+
+/** A disk may count as slow, because other tests use the same one. */
+async function isHealthy() {
+  /** @type {{ problems: { kind: string, grade: string }[] }} */
+  const { problems } = cluster.ask("status");
+  const faults = problems.filter((it) => it.grade !== "healthy");
+  const verdict = await card(page, "Health").getByRole("heading").innerText();
+  return faults.every((it) => it.kind === "slow_disk") && verdict === (faults.length ? "Degraded" : "Healthy");
+}
+
+describe("an admin", () => {
+  after(() => Promise.all([browser.close(), cluster.stop()]));
+
+  it("logs in with the link, which leaves the address bar", async () => {
+    await until(isHealthy);
+    assert.equal(page.url(), `${cluster.console.url}/#/overview`);
+  });
+
+  it("creates a volume, after correcting a mistake", async () => {
+    await go(page, "Volumes");
+    await button(page, "Create volume").click();
+    await confirm(page, "Create volume", { Name: MARKUP, "Erasure code": "2+2", Quota: "1.5" });
+    await see(page.getByRole("alert"), `Invalid volume name '${MARKUP}'`);
+    await confirm(page, "Create volume", { Name: "photos" });
+    await seeRow(page, "photos", "2+2", "1.5 GiB");
+    assert.equal(cluster.ask("volume show photos").quota_bytes, 1.5 * 2 ** 30);
+  });
+
+  it("sorts and searches with the keyboard, undisturbed by refreshes", async () => {
+    const names = async () => String(await page.locator("tbody a").allInnerTexts());
+    await page.getByRole("dialog").waitFor({ state: "detached" });
+    await button(page, "Name").press("Enter");
+    await until(async () => (await names()) === "photos,demo");
+    await page.keyboard.type("/do");
+    await page.keyboard.press("ArrowLeft");
+    await refreshes(page, 2);
+    await page.keyboard.type("em");
+    await until(async () => (await names()) === "demo");
+    await page.reload();
+    assert.equal(await page.getByRole("searchbox").inputValue(), "demo");
+  });
+
+  it("sees reads and writes in the charts", async () => {
+    await go(page, "Overview");
+    await until(async () => {
+      writeFileSync(file, data);
+      cluster.run("sync mnt");
+      cluster.ask("fsck demo --verify-data");
+      const text = (await card(page, "Throughput").innerText()) + (await card(page, "Mean latency").innerText());
+      return /Read [\d.]+ .iB\/s\s+Write [\d.]+ .iB\/s.*Read \d.*Write \d/s.test(text);
+    });
+  });
+
+  it("takes a snapshot, and sees markup in names as text", async () => {
+    mkdirSync(`${cluster.mount}/${MARKUP}`);
+    cluster.ask("quota set --size 3M", `demo/${MARKUP}`);
+    await go(page, "Volumes", "demo");
+    await button(page, "Take snapshot").click();
+    await confirm(page, "Take snapshot", { Name: "a/b" });
+    await see(page, "The name must be a file name");
+    await confirm(page, "Take snapshot", { Name: MARKUP });
+    await see(card(page, "Snapshots"), MARKUP);
+    await seeRow(page, `/${MARKUP}`, "directory", "3 MiB");
+    assert.equal(await page.locator("img[src=x]").count(), 0);
+    assert.ok(readFileSync(`${cluster.mount}/.snapshots/${MARKUP}/data`).equals(data));
+    await go(page, "Audit log");
+    await seeRow(page, `take snapshot '${MARKUP}' of volume 'demo'`, "done");
+  });
+
+  it("sees clients, and wakes a sleeping volume only on request", async () => {
+    await go(page, "Clients");
+    await seeRow(page, cluster.mount, "demo");
+    const snapshots = card(page, "Snapshots");
+    await until(async () => {
+      await go(page, "Volumes", "photos");
+      return (await snapshots.getByText("The volume").innerText()).includes("is asleep");
+    });
+    let requestsCount = 0;
+    page.on("request", (request) => request.url().includes("api/snapshots") && requestsCount++);
+    await button(snapshots, "Reload").click();
+    await see(snapshots, "The volume has no snapshots");
+    await refreshes(page, 2);
+    assert.equal(requestsCount, 1);
+  });
+
+  it("drains a disk, and watches the cluster degrade and heal when its successor dies", async () => {
+    await go(page, "Disks");
+    await button(page, "Drain disk 1").click();
+    await button(page, "Cancel").click();
+    const successor = await cluster.addDatanode("successor");
+    await seeRow(page, "Disk 5", "B/s");
+    assert.deepEqual(
+      cluster.ask("task list").map((/** @type {{ kind: string }} */ it) => it.kind),
+      ["balance"],
+    );
+    await button(page, "Drain disk 1").click();
+    await confirm(page, "Drain disk");
+    await seeRow(page, "Disk 1", /draining|drained/);
+    await go(page, "Tasks");
+    await seeRow(page, "disk 1 of datanode", "done", "100%");
+
+    await cluster.addDatanode("spare");
+    await go(page, "Overview");
+    // Its columns are for two, one and no more disks, and for unreadable data.
+    const matrix = async () => (await card(page, "Redundancy").getByRole("cell").allInnerTexts()).join("|");
+    successor.child.kill("SIGKILL");
+    await see(card(page, "Health").getByRole("heading"), "Degraded");
+    await see(page, /Datanode \d+ .* has been offline .* will be rebuilt/);
+    await until(async () => /\|≈ [^|]+\|–\|–$/.test(await matrix()));
+    cluster.ask("cluster set --grace 10s");
+    await until(isHealthy);
+    await until(async () => /^≈ [^|]+\|–\|–\|–$/.test(await matrix()));
+  });
+
+  it("sees a replication that is late", async () => {
+    cluster.ask("replication create demo photos --every 1s --max-lag 2s");
+    await see(page, "check the sender");
+    await go(page, "Volumes", "demo");
+    await seeRow(page, "photos", "outgoing", "never", "late");
+  });
+
+  it("can use every page on a phone", async () => {
+    await page.setViewportSize({ width: 360, height: 720 });
+    for (const menu of ["Overview", "Volumes", "Hosts", "Disks", "Clients", "Tasks", "Audit log"]) {
+      await go(page, menu);
+      await seeRow(page);
+      assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, menu);
+    }
+  });
+
+  it("has met no script error, policy violation or request to another site", () => assert.deepEqual(incidents, []));
+});

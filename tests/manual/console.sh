@@ -1,0 +1,36 @@
+#!/bin/bash
+# The examples of the console's page, and its section in a host's configuration.
+
+# log_in URL [CURL OPTION]...
+log_in() {
+    curl -fsS --noproxy '*' "${@:2}" "$1/api/login" --data "{\"user\": \"ops\", \"token\": \"$token\"}" | jq -e .session
+}
+
+follow docs/console.md#start-the-console 1
+cluster=$!
+retry grep -F 'http://127.0.0.1:7480/#/login?link=' "/proc/$cluster/fd/1"
+holdfast console user add ops --users holdfast-data/console-users
+stop "$cluster"
+holdfast destroy --dir holdfast-data --yes
+test ! -e holdfast-data
+
+holdfast up --no-mount
+follow docs/console.md#start-the-console 2
+{
+    follow docs/console.md#users-and-roles
+} > output
+token=$(sed -n 2p output)
+query 'map([.name, .role]) == [["ops", "admin"]]' console user list
+log_in http://localhost:7480
+stop $!
+
+openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=console.example.com -out cert.pem -keyout key.pem
+follow docs/console.md#access-from-other-hosts
+log_in https://console.example.com:7480 --cacert cert.pem --connect-to ::127.0.0.1:7480
+stop $!
+
+printf 'volmgrs = "127.0.0.1"\n[console]\n' > console.toml
+start holdfast serve --config console.toml
+retry log_in http://127.0.0.1:7480
+stop $!
+stop_all

@@ -130,8 +130,14 @@ async fn set(admin: &Admin, volmgr: &str, asked: SetVolumeArgs) -> Result<Volume
             .await?;
     }
     let failure_domain = failure_domain.map(|domain| domain_of(domain).into());
-    let request =
-        SetVolumeRequest { name, new_name: rename, quota_bytes: quota, failure_domain, async_dirs: asyncdirs };
+    let request = SetVolumeRequest {
+        name,
+        new_name: rename,
+        quota_bytes: quota,
+        failure_domain,
+        async_dirs: asyncdirs,
+        volume: 0,
+    };
     let volume = admin.set_volume(request).await?;
     check_async_dirs(&volume, asyncdirs == Some(true))?;
     Ok(volume)

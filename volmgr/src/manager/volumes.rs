@@ -100,7 +100,8 @@ impl Manager {
             self.admit_async_dirs(state)?;
         }
         new_name.as_deref().map(check_volume_name).transpose()?;
-        let (volume, info) = state.volume_named(&name).ok_or(Refusal::NoSuchVolume(name))?;
+        let found = state.volume_named(&name).filter(|(id, _)| [0, id.0].contains(&request.volume));
+        let (volume, info) = found.ok_or(Refusal::NoSuchVolume(name))?;
         let domain =
             |asked| View::new(self, state, now.ms()).failure_domain(asked, info.layout(info.standard_layout()));
         let failure_domain = asked.map(domain).transpose()?.map(domain_number);

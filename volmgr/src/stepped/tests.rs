@@ -267,6 +267,8 @@ fn settings_change_alone_and_a_name_that_is_taken_or_no_name_changes_nothing() {
     let told = &orders.tables[0];
     assert_eq!((told.volume, &*told.name, told.quota_bytes), (volume.volume, "other", 0));
     rig.create();
+    let stale = SetVolumeRequest { name: "other".into(), volume: u64::MAX, ..Default::default() };
+    assert_eq!(rig.call(VolmgrRequest::SetVolume(stale)).unwrap_err().kind, DenialKind::Refused(RefusalKind::NotFound));
     let request = SetVolumeRequest { name: "other".into(), new_name: Some("demo".into()), ..Default::default() };
     let taken = rig.call(VolmgrRequest::SetVolume(request)).unwrap_err();
     assert!(taken.detail.contains("demo"), "{}", taken.detail);

@@ -70,7 +70,8 @@ impl MetaService {
     /// Answers a request that is authorized.
     async fn answer(&self, request: MetaRequest, call: Call) -> Result<Reply, Refusal> {
         let (context, caller) = (&self.context, &call.caller);
-        let action = caller.peer.is_admin().then(|| audit::action_of(context, &request)).flatten();
+        let is_audited = caller.peer.is_admin() || caller.peer.is_delegated();
+        let action = is_audited.then(|| audit::action_of(context, &request)).flatten();
         let record = |code: Code, detail: &str| match (detail.strip_prefix(DENIED), &action) {
             (Some(reason), _) => self.keyring().record_denial(caller, reason),
             (None, Some(action)) if code == Code::Ok => self.keyring().record_action(caller, action),

@@ -8,6 +8,8 @@ use holdfast_proto::control::Role;
 use holdfast_proto::meta::{MutateRequest, ReadRequest, mutation, read_request};
 use holdfast_proto::security::claims::Grant;
 use holdfast_proto::security::{Claims, Limits};
+use holdfast_proto::volume::Manage;
+use holdfast_proto::volume::manage::Change;
 use holdfast_proto::{DataRequest, MetaRequest, SecurityRequest, VolmgrRequest, pattern_covers};
 
 use crate::peer::{Denied, Peer};
@@ -210,6 +212,16 @@ fn mutate(who: Who<'_>, request: &MutateRequest) -> Verdict {
         | Op::ReserveQuota(_) => (who.writes(volume), "write to this volume"),
         Op::ReserveInodes(_) | Op::Batch(_) => (who.defers(volume), "use asyncdirs on this volume"),
         Op::Import(_) | Op::ChangeHold(_) => (who.is_admin(), "back up or restore metadata"),
+        // When the service obtained this certificate, it could have deleted the whole volume.
+        Op::Manage(Manage {
+            change:
+                Some(
+                    Change::RaiseBarrier(_)
+                    | Change::PassBarrier(_)
+                    | Change::TakeSnapshot(_)
+                    | Change::DeleteSnapshot(_),
+                ),
+        }) if who.0.is_delegated() => (who.writes(volume), "manage the snapshots of this volume"),
         Op::Manage(_) => (who.is_admin(), "manage modes, quotas, trash and snapshots"),
         // The table refuses these from open peers too.
         Op::Refuse(_)

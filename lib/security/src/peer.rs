@@ -20,6 +20,12 @@ pub enum Peer {
 }
 
 impl Peer {
+    /// Whether it is a service that has exchanged its credential for a client certificate.
+    #[must_use]
+    pub fn is_delegated(&self) -> bool {
+        self.claims().and_then(Claims::client).is_some_and(|client| client.is_delegated)
+    }
+
     /// The claims of its certificate.
     #[must_use]
     pub fn claims(&self) -> Option<&Claims> {

@@ -247,6 +247,7 @@ impl Manager {
             Request::Delegate(it) => {
                 let (volume, info) = state.volume_named(&it.volume).ok_or(Refusal::NoSuchVolume(it.volume))?;
                 let grant = Grant::Client(ClientGrant {
+                    is_delegated: true,
                     volume: volume.0,
                     volume_name: info.name.clone(),
                     ..ClientGrant::default()

@@ -135,6 +135,24 @@ fn mutations() {
 }
 
 #[test]
+fn a_service_manages_only_snapshots_and_only_in_its_volume() {
+    let grant = Some(Grant::Client(ClientGrant { volume: VOLUME, is_delegated: true, ..ClientGrant::default() }));
+    let service = Peer::Holder(Claims { grant, ..Claims::default() }.into());
+    let check = |change: Change, is_allowed| {
+        for volume in [VOLUME, VOLUME + 1] {
+            let mutation = Some(meta::Mutation { op: Some(mutation::Op::Manage(change.clone().into())) });
+            let request = MetaRequest::Mutate(MutateRequest { volume, mutation, ..Default::default() });
+            check(Action::Meta(&request), ADMINS);
+            assert_eq!(authorize(&service, Action::Meta(&request)).is_ok(), is_allowed && volume == VOLUME);
+        }
+    };
+    table! { Change, check;
+        RaiseBarrier | PassBarrier | TakeSnapshot | DeleteSnapshot => true,
+        SetPolicy | SetQuota | RemoveQuota | SetSchedule | Restore | Purge | CountQuota | MergeHistory | Dedupe => false,
+    }
+}
+
+#[test]
 fn reads() {
     use read_request::Op;
     let check = |op, allowed| {

@@ -1,7 +1,7 @@
-//! Writable copies that share their data.
+//! Writable copies. Within a volume they share their data.
 
-use crate::apply::Applier;
-use crate::catalog::{hidden_name, require_writable, session, take_for_clone};
+use crate::apply::{Applier, Remote};
+use crate::catalog::{hidden_name, require_writable, session, snapshot, take_for_clone};
 use crate::error::{Error, Result, unless};
 use crate::job::Job;
 use crate::names::{paths_of, require, split, stat};
@@ -9,6 +9,7 @@ use holdfast_client::{FileSystem, RenameMode};
 use holdfast_common::InodeId;
 use holdfast_proto::meta::Code;
 use holdfast_proto::snapshots::tag_of;
+use holdfast_proto::volume::Snapshot;
 
 /// Copies a file or a tree, live or in a snapshot, as of one moment. The new name appears when the copy is complete.
 /// [`clean_up`](crate::clean_up) must follow, also after a failure.
@@ -27,6 +28,13 @@ pub async fn clone(job: &Job, fs: &FileSystem, source: InodeId, parent: InodeId,
     unless(Code::Exists, fs.rename(parent, &hidden, parent, name, RenameMode::NoReplace).await)?
         .ok_or(Error::Exists)?;
     applier.finish().await
+}
+
+/// Copies a snapshot into the root of another volume, which must be empty. The copy is durable on success, and unusable after a failure.
+pub async fn copy_to_volume(job: &Job, from: &FileSystem, source: &Snapshot, to: &FileSystem) -> Result<()> {
+    let remote = Remote { fs: to, base: &Snapshot::default(), progress: None };
+    let filled = Applier::new(job, from, InodeId::ROOT, Some(remote)).fill(source.root()).await;
+    snapshot(from, source.id).await.and(filled)
 }
 
 /// The source within a snapshot. One is taken in any case, because it records the unfinished clone.

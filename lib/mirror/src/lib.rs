@@ -18,7 +18,7 @@ mod tasks;
 pub use catalog::{
     clean_up, delete_snapshot, policy, require_writable, snapshots, take_snapshot, take_temporary_snapshot,
 };
-pub use clone::clone;
+pub use clone::{clone, copy_to_volume};
 pub use diff::{Change, Diff, Node};
 pub use error::{Error, Result};
 pub use job::{Environment, Job, Totals};

@@ -97,7 +97,8 @@ impl Drop for Listener {
     }
 }
 
-async fn bind_unix(path: &Path) -> io::Result<UnixListener> {
+/// Listens on a socket file with mode 0660, as [`Listener::bind`] does.
+pub async fn bind_unix(path: &Path) -> io::Result<UnixListener> {
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
     if let Ok(existing) = path.symlink_metadata() {
         if !existing.file_type().is_socket() {

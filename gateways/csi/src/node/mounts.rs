@@ -1,0 +1,107 @@
+//! System calls on mount points. A mount may hang, so whatever enters one has a thread and a deadline.
+
+use std::collections::BTreeMap;
+use std::ffi::CString;
+use std::io;
+use std::os::fd::{FromRawFd as _, OwnedFd, RawFd};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_client_fuse::{MountEntry, mounted_volumes};
+use nix::errno::Errno;
+use nix::mount::{MntFlags, umount2};
+use nix::sys::statvfs::{Statvfs, statvfs};
+use parking_lot::Mutex;
+
+use crate::error::{Error, Result, optional, required};
+use crate::names::VolumeHandle;
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// A hung call keeps its thread, so each path has one call at a time.
+static GATES: Mutex<BTreeMap<String, Gate>> = Mutex::new(BTreeMap::new());
+
+type Gate = Arc<tokio::sync::Mutex<()>>;
+
+/// A path as the kernel lists it. The last component is not looked at.
+pub(super) fn resolve(field: &'static str, text: &str) -> Result<String> {
+    let (path, invalid) = (Path::new(required(field, text)?), || Error::invalid(field, text, "an absolute path"));
+    let (parent, name) = path.parent().zip(path.file_name()).filter(|_| path.is_absolute()).ok_or_else(invalid)?;
+    let parent = optional(parent.canonicalize().map_err(Error::at(parent)))?.unwrap_or_else(|| parent.to_owned());
+    parent.join(name).into_os_string().into_string().map_err(|_| invalid())
+}
+
+/// The topmost Holdfast mount at a resolved path.
+pub(super) fn at(path: &str) -> Result<Option<MountEntry>> {
+    Ok(mounted_volumes().map_err(Error::at("/proc"))?.into_iter().rfind(|mount| mount.point == Path::new(path)))
+}
+
+/// Ignores the volume managers' addresses, which may have changed since it was mounted.
+pub(super) fn shows(mount: &MountEntry, volume_id: &str) -> bool {
+    let path = mount.source.to_str().and_then(|source| Some(source.split_once('/')?.1));
+    volume_id.parse::<VolumeHandle>().is_ok_and(|handle| path == Some(&handle.path()))
+}
+
+fn gate_of(path: &str) -> Gate {
+    let mut gates = GATES.lock();
+    gates.retain(|_, gate| Arc::strong_count(gate) > 1);
+    Arc::clone(gates.entry(path.to_owned()).or_default())
+}
+
+pub(super) async fn enter<T: Send + 'static>(
+    path: &str,
+    call: impl FnOnce(&str) -> io::Result<T> + Send + 'static,
+) -> Result<T> {
+    let (gate, owned) = (gate_of(path), path.to_owned());
+    let calling = async {
+        let turn = gate.lock_owned().await;
+        let thread = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            call(&owned)
+        });
+        thread.await
+    };
+    let ended = tokio::time::timeout(CALL_TIMEOUT, calling).await;
+    ended.map_err(|_| Error::TimedOut("the mount"))?.map_err(io::Error::from).flatten().map_err(Error::at(path))
+}
+
+/// `None` if the mount has lost its process. Unlike stat(2), this is never answered from the kernel's cache.
+pub(super) async fn space(path: &str) -> Result<Option<Statvfs>> {
+    enter(path, |path| match statvfs(path) {
+        Err(Errno::ENOTCONN | Errno::ECONNABORTED) => Ok(None),
+        other => Ok(Some(other?)),
+    })
+    .await
+}
+
+pub(super) async fn is_dead(path: &str) -> bool {
+    matches!((space(path).await, at(path)), (Ok(None), Ok(Some(_))))
+}
+
+/// Lazily, because a hung call for statistics would keep the mount busy.
+pub(super) fn detach(path: &str) -> Result<()> {
+    umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW).map_err(io::Error::from).map_err(Error::at(path))
+}
+
+/// The bind mount is made read-only before it is attached. A later remount would not propagate from the plugin's container to the host.
+pub(super) fn bind(source: &str, target: &str, is_read_only: bool) -> io::Result<()> {
+    use libc::{AT_EMPTY_PATH, AT_FDCWD, MOVE_MOUNT_F_EMPTY_PATH, OPEN_TREE_CLOEXEC, OPEN_TREE_CLONE, syscall};
+    let (source, target, itself) = (CString::new(source)?, CString::new(target)?, c"".as_ptr());
+    // SAFETY: the path is a C string that outlives the call.
+    let tree = unsafe { syscall(libc::SYS_open_tree, AT_FDCWD, source.as_ptr(), OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC) };
+    let tree = RawFd::try_from(Errno::result(tree)?).map_err(io::Error::other)?;
+    // SAFETY: the descriptor is new, and has no other owner.
+    let _owner = unsafe { OwnedFd::from_raw_fd(tree) };
+    if is_read_only {
+        let set = libc::mount_attr { attr_set: libc::MOUNT_ATTR_RDONLY, attr_clr: 0, propagation: 0, userns_fd: 0 };
+        // SAFETY: the kernel reads the empty string, and the structure within its size.
+        Errno::result(unsafe {
+            syscall(libc::SYS_mount_setattr, tree, itself, AT_EMPTY_PATH, &raw const set, size_of_val(&set))
+        })?;
+    }
+    // SAFETY: both paths are C strings that outlive the call.
+    Errno::result(unsafe {
+        syscall(libc::SYS_move_mount, tree, itself, AT_FDCWD, target.as_ptr(), MOVE_MOUNT_F_EMPTY_PATH)
+    })?;
+    Ok(())
+}

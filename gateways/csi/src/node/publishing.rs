@@ -1,0 +1,92 @@
+//! Binds a staged volume into a pod's directory.
+
+use std::fs::{self, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
+use std::sync::Arc;
+
+use nix::sys::statvfs::FsFlags;
+
+use super::mounts;
+use super::staging::Stager;
+use crate::capability::Capability;
+use crate::error::{Error, Result, optional};
+use crate::names::VolumeHandle;
+use crate::wire::{PublishRequest, VolumePath};
+
+/// Full access for the group, and set-group-ID.
+const GROUP_MODE: u32 = 0o2070;
+
+pub(super) async fn publish(stager: Arc<Stager>, request: PublishRequest) -> Result<()> {
+    let target = mounts::resolve("target path", &request.target_path)?;
+    let capability = Capability::check(request.volume_capability.as_ref())?;
+    let staging = mounts::resolve("staging path", &request.staging_target_path)?;
+    let not_staged = || Error::NotStaged(staging.clone());
+    let staged = stager.records.get(&staging)?.filter(|it| it.volume_id == request.volume_id).ok_or_else(not_staged)?;
+    // The kubelet does not stage again when a mount has died.
+    stager.ensure_mounted(staged, &request.secrets).await?;
+    let is_read_only =
+        request.readonly || capability.is_read_only || read_only(&staging).await?.ok_or_else(not_staged)?;
+    if is_published(&target, &request.volume_id, is_read_only).await? {
+        return Ok(());
+    }
+    if let Some(group) = capability.group
+        && !is_read_only
+        && request.volume_id.parse::<VolumeHandle>()?.is_provisioned()
+    {
+        mounts::enter(&staging, move |root| share_with(root, group)).await?;
+    }
+    fs::create_dir_all(&target).map_err(Error::at(&target))?;
+    mounts::bind(&staging, &target, is_read_only).map_err(Error::at(&target))?;
+    // If the mount has just ended, this is the directory below it, and the pod would write to the node's disk.
+    if mounts::at(&target)?.is_none() {
+        return mounts::detach(&target).and(Err(not_staged()));
+    }
+    Ok(())
+}
+
+/// `None` for a dead mount.
+async fn read_only(path: &str) -> Result<Option<bool>> {
+    Ok(mounts::space(path).await?.map(|space| space.flags().contains(FsFlags::ST_RDONLY)))
+}
+
+/// Detaches a dead mount of the volume.
+async fn is_published(target: &str, volume_id: &str, is_read_only: bool) -> Result<bool> {
+    let Some(mount) = mounts::at(target)? else { return Ok(false) };
+    if !mounts::shows(&mount, volume_id) {
+        return Err(Error::Conflict(target.to_owned(), "volume"));
+    }
+    match read_only(target).await? {
+        Some(present) if present == is_read_only => Ok(true),
+        Some(_) => Err(Error::Conflict(target.to_owned(), "read-only setting")),
+        None => mounts::detach(target).map(|()| false),
+    }
+}
+
+/// Applies `fsGroup` to the top directory only. New files inherit the group.
+fn share_with(root: &str, group: u32) -> io::Result<()> {
+    let present = fs::metadata(root)?;
+    if present.gid() == group && present.mode() & GROUP_MODE == GROUP_MODE {
+        return Ok(());
+    }
+    let mode = Permissions::from_mode(present.mode() | GROUP_MODE);
+    match chown(root, None, Some(group)).and_then(|()| fs::set_permissions(root, mode)) {
+        // Root squash or the volume's mode forbids it. The pod may have access anyway.
+        Err(error) if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem) => {
+            tracing::warn!(root, group, %error, "cannot apply fsGroup");
+            Ok(())
+        }
+        outcome => outcome,
+    }
+}
+
+pub(super) async fn unpublish(request: VolumePath) -> Result<()> {
+    let target = mounts::resolve("target path", &request.path)?;
+    while let Some(mount) = mounts::at(&target)? {
+        if !mounts::shows(&mount, &request.volume_id) {
+            return Ok(());
+        }
+        mounts::detach(&target)?;
+    }
+    optional(fs::remove_dir(&target).map_err(Error::at(&target))).map(drop)
+}

@@ -1,0 +1,62 @@
+//! What is needed to mount a staged volume again: a record and a credential, in files named after the staging path.
+
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use holdfast_security::Credential;
+use holdfast_storage::replace_file;
+use prost::Message as _;
+
+use crate::error::{Error, Result, optional};
+use crate::names::digest;
+use crate::wire::Staged;
+
+const RECORD: &str = "staged";
+const CREDENTIAL: &str = "pem";
+
+pub(super) struct Records(PathBuf);
+
+impl Records {
+    pub(super) fn open(directory: &Path) -> Result<Self> {
+        directory.parent().map_or(Ok(()), fs::create_dir_all).map_err(Error::at(directory))?;
+        DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(Error::at(directory))?;
+        Ok(Self(directory.to_owned()))
+    }
+
+    fn file(&self, path: &str, extension: &str) -> PathBuf {
+        self.0.join(digest(path.as_bytes())).with_extension(extension)
+    }
+
+    pub(super) fn get(&self, path: &str) -> Result<Option<Staged>> {
+        read(&self.file(path, RECORD))
+    }
+
+    pub(super) fn all(&self) -> Result<Vec<Staged>> {
+        let files = fs::read_dir(&self.0).map_err(Error::at(&self.0))?.flatten().map(|entry| entry.path());
+        files.filter(|file| file.extension() == Some(RECORD.as_ref())).filter_map(|it| read(&it).transpose()).collect()
+    }
+
+    pub(super) fn put(&self, staged: &Staged) -> Result<()> {
+        replace_file(&self.file(&staged.path, RECORD), &staged.encode_to_vec()).map_err(Error::at(&self.0))
+    }
+
+    pub(super) fn credential_file(&self, path: &str) -> Option<PathBuf> {
+        Some(self.file(path, CREDENTIAL)).filter(|file| file.exists())
+    }
+
+    pub(super) fn put_credential(&self, path: &str, credential: &Credential) -> Result<()> {
+        replace_file(&self.file(path, CREDENTIAL), credential.secret_pem()).map_err(Error::at(&self.0))
+    }
+
+    pub(super) fn remove(&self, path: &str) -> Result<()> {
+        for file in [CREDENTIAL, RECORD].map(|extension| self.file(path, extension)) {
+            optional(fs::remove_file(&file).map_err(Error::at(&file)))?;
+        }
+        Ok(())
+    }
+}
+
+fn read(file: &Path) -> Result<Option<Staged>> {
+    optional(fs::read(file).and_then(|bytes| Ok(Staged::decode(&bytes[..])?)).map_err(Error::at(file)))
+}

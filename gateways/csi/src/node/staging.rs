@@ -1,0 +1,139 @@
+//! Starts, repairs, upgrades and ends a volume's mount. Its record is written before the mount starts, and removed after it has ended.
+
+use std::sync::Arc;
+
+use holdfast_control::EVENT_TARGET;
+use holdfast_proto::security::Limits;
+use holdfast_security::Credential;
+
+use super::program::Program;
+use super::records::Records;
+use super::{Config, mounts};
+use crate::capability::Capability;
+use crate::cluster::{Access, Secrets};
+use crate::error::{Error, Result};
+use crate::mounter;
+use crate::names::{VolumeHandle, digest};
+use crate::wire::{MountRequest, StageRequest, Staged, VolumePath};
+
+pub(super) struct Stager {
+    pub(super) config: Config,
+    pub(super) records: Records,
+    access: Access,
+    program: Program,
+}
+
+impl Stager {
+    pub(super) fn new(config: Config, access: Access) -> Result<Self> {
+        let program = Program::install(&config.mounter_dir).map_err(Error::at(&config.mounter_dir))?;
+        Ok(Self { records: Records::open(&config.run_dir)?, config, access, program })
+    }
+
+    pub(super) async fn stage(self: Arc<Self>, request: StageRequest) -> Result<()> {
+        let path = mounts::resolve("staging path", &request.staging_target_path)?;
+        let options = Capability::check(request.volume_capability.as_ref())?.options;
+        let (present, is_mounted) = (self.records.get(&path)?, mounts::at(&path)?.is_some());
+        let staged = Staged { volume_id: request.volume_id, path: path.clone(), options };
+        if let Some(present) = present.filter(|it| it.volume_id == staged.volume_id) {
+            // A restarted kubelet stages again, with the current options. After a final error it would never unstage.
+            if is_mounted && present.options != staged.options {
+                tracing::warn!(volume = staged.volume_id, "changed mount options apply only to the next mount");
+            }
+            return self.ensure_mounted(staged, &request.secrets).await.map_err(|it| Error::StillStaged(it.into()));
+        }
+        if is_mounted {
+            return Err(Error::Conflict(path, "volume"));
+        }
+        self.records.remove(&path)?;
+        let outcome = self.ensure_mounted(staged, &request.secrets).await;
+        // After a timeout, the mount may still appear.
+        if !matches!(outcome, Ok(()) | Err(Error::TimedOut(_))) && mounts::at(&path)?.is_none() {
+            self.records.remove(&path)?;
+        }
+        outcome
+    }
+
+    /// Mounts the volume unless its mount is alive.
+    pub(super) async fn ensure_mounted(&self, staged: Staged, secrets: &Secrets) -> Result<()> {
+        let handle: VolumeHandle = staged.volume_id.parse()?;
+        self.update_credential(&staged.path, &handle, secrets).await?;
+        if is_alive(&staged.path).await? {
+            return Ok(());
+        }
+        let file = self.records.credential_file(&staged.path);
+        // A mount finds its volume by name, so the ID is checked here.
+        self.access.cluster(file.as_deref().map(Credential::read).transpose()?)?.find(&handle).await?;
+        self.records.put(&staged)?;
+        let Staged { path: target, mut options, .. } = staged;
+        options.push(format!("credential={}", file.unwrap_or_else(|| "none".into()).display()));
+        // With the default key it would fence an earlier mount of this path, which may still be flushing or recovering.
+        let key: [u8; 16] = holdfast_common::random_bytes().map_err(Error::at("getrandom"))?;
+        options.push(format!("client_key=csi-{}", digest(&key)));
+        let source = format!("{}/{}", self.access.volmgr, handle.path());
+        let request = MountRequest { source, target: target.clone(), options };
+        // The request of a killed plugin may have won.
+        if let Err(error) = mounter::call(&self.config.mounter_dir, request).await
+            && !is_alive(&target).await?
+        {
+            return Err(error);
+        }
+        tracing::info!(target: EVENT_TARGET, "mounted volume {handle}");
+        Ok(())
+    }
+
+    /// A running mount follows the file, and its next worker starts from it. So it is replaced only by a credential that works.
+    async fn update_credential(&self, path: &str, handle: &VolumeHandle, secrets: &Secrets) -> Result<()> {
+        let Some(offered) = self.access.credential(secrets)? else { return Ok(()) };
+        if let Some(present) = self.records.credential_file(path).as_deref().map(Credential::read).transpose()? {
+            // Only a renewal has the same ID.
+            let is_other = present.claims().id != offered.claims().id;
+            if present == offered || (is_other && secrets.is_empty()) {
+                return Ok(());
+            }
+            self.access.cluster(Some(offered.clone()))?.find(handle).await?;
+            if restrictions(&offered) != restrictions(&present) {
+                return Err(Error::OtherRestrictions);
+            }
+            // The session belongs to the present credential for as long as that is valid.
+            if is_other && !self.is_denied(present, handle).await? {
+                return Ok(());
+            }
+        }
+        self.records.put_credential(path, &offered)
+    }
+
+    async fn is_denied(&self, credential: Credential, handle: &VolumeHandle) -> Result<bool> {
+        let found = self.access.cluster(Some(credential))?.find(handle).await;
+        Ok(matches!(found, Err(Error::Admin(holdfast_admin::Error::Denied(_)))))
+    }
+
+    pub(super) async fn unstage(self: Arc<Self>, request: VolumePath) -> Result<()> {
+        let path = mounts::resolve("staging path", &request.path)?;
+        if self.records.get(&path)?.is_some_and(|staged| staged.volume_id != request.volume_id) {
+            return Ok(());
+        }
+        if mounts::at(&path)?.is_some_and(|mount| mounts::shows(&mount, &request.volume_id)) {
+            // Unlike umount(2), it waits until all writes are durable.
+            self.program.run(&["umount", &path]).await?;
+            tracing::info!(target: EVENT_TARGET, "unmounted volume {}", request.volume_id);
+        }
+        self.records.remove(&path)
+    }
+
+    /// Hands a mount over to this binary, if another one serves it.
+    pub(super) async fn upgrade(self: Arc<Self>, path: String) -> Result<()> {
+        if is_alive(&path).await? {
+            let outcome = self.program.run(&["upgrade-mount", "--if-changed", &path]).await?;
+            tracing::info!(target: EVENT_TARGET, "upgrade-mount: {outcome}");
+        }
+        Ok(())
+    }
+}
+
+fn restrictions(credential: &Credential) -> (bool, Limits) {
+    credential.claims().client().map(|it| (it.read_only, it.limits.unwrap_or_default())).unwrap_or_default()
+}
+
+async fn is_alive(path: &str) -> Result<bool> {
+    Ok(mounts::at(path)?.is_some() && mounts::space(path).await?.is_some())
+}

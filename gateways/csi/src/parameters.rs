@@ -1,0 +1,120 @@
+//! The parameters of a StorageClass, and requested sizes. Pure.
+
+use std::collections::BTreeMap;
+
+use holdfast_admin::volume::{compression_name, storage_of};
+use holdfast_erasure::CodeMode;
+use holdfast_proto::control::{CreateVolumeRequest, FailureDomain, Volume};
+use holdfast_proto::storage::Compression;
+
+use crate::error::{Error, Result};
+use crate::wire::CapacityRange;
+
+const NAMES: &str = "code, label, zones, failureDomain, compression, encrypt, replicas, asyncdirs or rootMode";
+
+/// Without those that the sidecars add, such as the claim's name.
+pub(crate) fn own(parameters: &BTreeMap<String, String>) -> impl Iterator<Item = (&String, &String)> {
+    parameters.iter().filter(|(name, _)| !name.starts_with("csi.storage.k8s.io/"))
+}
+
+pub(crate) struct Parameters {
+    /// Lacks the name and the quota.
+    pub(crate) creation: CreateVolumeRequest,
+    pub(crate) root_mode: Option<u32>,
+}
+
+impl Parameters {
+    pub(crate) fn parse(parameters: &BTreeMap<String, String>) -> Result<Self> {
+        let creation = CreateVolumeRequest { data_shards: 4, parity_shards: 2, ..Default::default() };
+        let mut parsed = Self { creation, root_mode: None };
+        own(parameters).try_for_each(|(name, value)| parsed.set(name, value.trim()))?;
+        Ok(parsed)
+    }
+
+    fn set(&mut self, name: &str, value: &str) -> Result<()> {
+        let expected = |what| Error::invalid("parameter", format!("{name}: {value}"), what);
+        let (creation, upper) = (&mut self.creation, value.to_uppercase());
+        let options = creation.options.get_or_insert_default();
+        match name {
+            "code" => {
+                let code: CodeMode = value.parse().map_err(|_| expected("K+M with at most 64 shards, such as 4+2"))?;
+                (creation.data_shards, creation.parity_shards) = (code.k().into(), code.m().into());
+            }
+            "label" | "zones" if upper == "NONE" => {}
+            "label" => value.clone_into(&mut options.label),
+            "zones" => options.zones_count = value.parse().map_err(|_| expected("2 or 3"))?,
+            "replicas" => options.replicas_count = value.parse().map_err(|_| expected("3 or 5"))?,
+            "failureDomain" => {
+                let domain = FailureDomain::from_str_name(&upper);
+                creation.set_failure_domain(domain.ok_or_else(|| expected("disk, host, rack or zone"))?);
+            }
+            "compression" => {
+                options
+                    .set_compression(Compression::from_str_name(&upper).ok_or_else(|| expected("none, lz4 or zstd"))?);
+            }
+            "encrypt" => options.encrypt = boolean(&upper).ok_or_else(|| expected("true or false"))?,
+            "asyncdirs" => creation.async_dirs = boolean(&upper).ok_or_else(|| expected("true or false"))?,
+            "rootMode" => {
+                let mode = u32::from_str_radix(value, 8).ok().filter(|mode| *mode <= 0o7777);
+                self.root_mode = Some(mode.ok_or_else(|| expected("an octal mode, such as 0777"))?);
+            }
+            _ => return Err(Error::invalid("parameter", name, NAMES)),
+        }
+        Ok(())
+    }
+
+    /// The first setting in which an existing volume differs.
+    pub(crate) fn difference(&self, volume: &Volume) -> Option<&'static str> {
+        let (wanted, storage) = (&self.creation, storage_of(volume));
+        let (options, layout) = (wanted.options.clone().unwrap_or_default(), storage.layout(0));
+        let settings = [
+            ("code", (wanted.data_shards, wanted.parity_shards) == (volume.data_shards, volume.parity_shards)),
+            ("layout", layout.is_some_and(|it| it.label == options.label && it.zones_count == options.zones_count)),
+            ("failure domain", [0, volume.failure_domain].contains(&wanted.failure_domain)),
+            ("compression", compression_name(options.compression()) == compression_name(storage.compression())),
+            ("encryption", options.encrypt == storage.is_encrypted),
+            ("number of replicas", [0, volume.replicas_count].contains(&options.replicas_count)),
+            ("asyncdirs setting", wanted.async_dirs == volume.async_dirs),
+        ];
+        settings.into_iter().find(|(_, is_equal)| !is_equal).map(|(name, _)| name)
+    }
+}
+
+fn boolean(upper: &str) -> Option<bool> {
+    match upper {
+        "TRUE" | "ON" | "YES" => Some(true),
+        "FALSE" | "OFF" | "NO" => Some(false),
+        _ => None,
+    }
+}
+
+/// Bounds of a quota. As in a quota, 0 means none.
+#[derive(Clone, Copy)]
+pub(crate) struct Capacity {
+    required_bytes: u64,
+    limit_bytes: u64,
+}
+
+impl Capacity {
+    pub(crate) fn check(CapacityRange { required_bytes, limit_bytes }: CapacityRange) -> Result<Self> {
+        if required_bytes < 0 || (limit_bytes != 0 && limit_bytes < required_bytes) {
+            let range = format!("{required_bytes} to {limit_bytes}");
+            return Err(Error::invalid("capacity range", range, "positive sizes in ascending order"));
+        }
+        Ok(Self { required_bytes: required_bytes.unsigned_abs(), limit_bytes: limit_bytes.unsigned_abs() })
+    }
+
+    pub(crate) fn quota_bytes(self) -> u64 {
+        if self.required_bytes == 0 { self.limit_bytes } else { self.required_bytes }
+    }
+
+    pub(crate) fn admits(self, quota_bytes: u64) -> bool {
+        let bound = |bytes| if bytes == 0 { u64::MAX } else { bytes };
+        (self.required_bytes..=bound(self.limit_bytes)).contains(&bound(quota_bytes))
+    }
+}
+
+/// CSI's sizes are signed.
+pub(crate) fn signed(count: u64) -> i64 {
+    count.try_into().unwrap_or(i64::MAX)
+}

@@ -30,6 +30,10 @@ follow docs/credentials.md#rotate-the-ca 3
 retry touch /mnt/web/rotated
 umount /mnt/web /mnt/demo
 
+follow docs/kubernetes.md#install 2
+holdfast volume create pvc-1 --credential kubernetes.pem
+holdfast snapshot create pvc-1 --credential kubernetes.pem
+
 follow docs/credentials.md#replace-a-lost-admin-credential
 follow docs/security.md#audit-log
 query 'any(.actor == "admin" and (.action | test("revoke.*guests")))' audit

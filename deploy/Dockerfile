@@ -1,0 +1,13 @@
+# The image of the CSI driver. Its build context is the root of the repository; see docs/kubernetes.md.
+FROM rust:1.95-bookworm AS build
+WORKDIR /source
+COPY . .
+RUN cargo build --release --locked --package holdfast \
+    && strip --strip-debug target/release/holdfast
+
+# A new binary runs in mounter containers of earlier images, so it must not need a newer C library than theirs.
+FROM debian:bookworm-slim
+LABEL org.opencontainers.image.title="Holdfast" org.opencontainers.image.licenses="Apache-2.0"
+COPY --from=build /source/target/release/holdfast /usr/bin/holdfast
+COPY LICENSE /usr/share/doc/holdfast/copyright
+ENTRYPOINT ["/usr/bin/holdfast"]

@@ -1,0 +1,31 @@
+apiVersion: apps/v1
+kind: DaemonSet
+{{ include "holdfast.workload" (list . "mounter") }}
+  # A restart ends the node's mounts, so there are no automatic updates and no liveness probe.
+  updateStrategy: {type: OnDelete}
+  template:
+    {{- include "holdfast.pod" (list . "mounter" .Values.node) | nindent 4 }}
+      automountServiceAccountToken: false
+      # A mount reads its callers' groups and capabilities from /proc.
+      hostPID: true
+      hostNetwork: true
+      dnsPolicy: ClusterFirstWithHostNet
+      terminationGracePeriodSeconds: 60
+      containers:
+        - {{- include "holdfast.container" . | nindent 10 }}
+          args:
+            - csi
+            - mounter
+            - --dir={{ include "holdfast.pluginDir" . }}
+          resources: {{ toJson .Values.mounter.resources }}
+          securityContext: {privileged: true}
+          volumeMounts:
+            {{- include "holdfast.hostMounts" . | nindent 12 }}
+            {{- with .Values.mounter.cacheDir }}
+            - {name: cache, mountPath: {{ quote . }}}
+            {{- end }}
+      volumes:
+        {{- include "holdfast.hostVolumes" . | nindent 8 }}
+        {{- with .Values.mounter.cacheDir }}
+        - {name: cache, hostPath: {path: {{ quote . }}, type: DirectoryOrCreate}}
+        {{- end }}

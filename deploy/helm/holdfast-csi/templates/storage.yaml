@@ -1,0 +1,45 @@
+apiVersion: storage.k8s.io/v1
+kind: CSIDriver
+metadata:
+  name: {{ quote .Values.driverName }}
+  labels: {{- include "holdfast.labels" . | nindent 4 }}
+spec:
+  attachRequired: false
+  fsGroupPolicy: File
+  volumeLifecycleModes: [Persistent]
+{{- with .Values.storageClass }}
+{{- if .create }}
+---
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: {{ quote .name }}
+  labels: {{- include "holdfast.labels" $ | nindent 4 }}
+  annotations:
+    storageclass.kubernetes.io/is-default-class: {{ quote .default }}
+provisioner: {{ quote $.Values.driverName }}
+allowVolumeExpansion: true
+reclaimPolicy: {{ .reclaimPolicy }}
+mountOptions: {{ toJson .mountOptions }}
+{{- if or .parameters $.Values.secretName }}
+parameters:
+  {{- range $name, $value := .parameters }}
+  {{ quote $name }}: {{ quote $value }}
+  {{- end }}
+  {{- include "holdfast.secretParameters" (list $ "provisioner" "controller-expand" "node-stage" "node-publish") }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if .Values.snapshots.enabled }}
+---
+apiVersion: snapshot.storage.k8s.io/v1
+kind: VolumeSnapshotClass
+metadata:
+  name: {{ quote .Values.snapshots.className }}
+  labels: {{- include "holdfast.labels" . | nindent 4 }}
+driver: {{ quote .Values.driverName }}
+deletionPolicy: {{ .Values.snapshots.deletionPolicy }}
+{{- with include "holdfast.secretParameters" (list . "snapshotter" "snapshotter-list") }}
+parameters: {{- . }}
+{{- end }}
+{{- end }}

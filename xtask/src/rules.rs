@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Their page.
 pub(crate) const PAGE: &str = "docs/internals/invariants.md";
 /// Highest number of the principles and of the invariants.
-const COUNTS: [(char, usize); 2] = [('D', 13), ('R', 31)];
+const COUNTS: [(char, usize); 2] = [('D', 13), ('R', 32)];
 
 /// A row of the principles or an item of the invariants: its numbers, and its lines.
 struct Entry<'a> {
@@ -160,11 +160,11 @@ mod tests {
 
     #[test]
     fn a_rule_that_is_missing_doubled_or_too_many_is_named() {
-        let lines = "| D1 | x | `a/` |\n- **R1** (`b.rs`)\n- **R1, R2** (`b.rs`)\n- **R32, R33** x\n";
+        let lines = "| D1 | x | `a/` |\n- **R1** (`b.rs`)\n- **R1, R2** (`b.rs`)\n- **R98, R99** x\n";
         let said = ["D2: has 0 entries, and is to have 1", "R1: has 2 entries, and is to have 1"];
         assert_eq!(wrongs(lines)[..2], said);
-        let said = ["R32: has 1 entries, and is to have 0", "R33: has 1 entries, and is to have 0"];
-        assert_eq!(wrongs(lines)[2..], [said[0], said[1], "R32, R33: names nothing that keeps it"]);
+        let said = ["R98: has 1 entries, and is to have 0", "R99: has 1 entries, and is to have 0"];
+        assert_eq!(wrongs(lines)[2..], [said[0], said[1], "R98, R99: names nothing that keeps it"]);
     }
 
     #[test]

@@ -23,6 +23,7 @@ pub(crate) mod effects;
 pub(crate) mod extent_map;
 mod files;
 mod flush;
+mod handover;
 mod inlining;
 mod inode;
 mod journal;
@@ -43,11 +44,14 @@ mod questions;
 mod ranges;
 pub(crate) mod readahead;
 mod reading;
+mod recording;
+pub(crate) mod records;
 mod requests;
 mod reserving;
 mod rhythm;
 mod rules;
 pub(crate) mod sabotage;
+pub(crate) mod saved;
 mod session;
 mod shipping;
 mod targets;
@@ -67,6 +71,7 @@ pub(crate) use cache::Names;
 use deferring::Deferring;
 use effects::{Answer, Call, Effects, Input, Note, OpId, RequestId};
 use files::Files;
+use handover::Handover;
 use holdfast_common::{Ascending, Incarnation, InodeId, NodeId, Random, SessionId, VolumeId};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::meta::Code;
@@ -118,6 +123,8 @@ pub(crate) struct Settings {
     pub(crate) inline_bytes_max: usize,
     /// Changes of names and attributes may be deferred.
     pub(crate) async_directories: bool,
+    /// It opens no session, and only learns the groups until it takes over from another process.
+    pub(crate) is_standby: bool,
     /// Keys of later sessions are drawn from it.
     pub(crate) seed: u64,
     pub(crate) nonce_key: holdfast_common::proof::NonceKey,
@@ -145,6 +152,7 @@ pub(crate) struct Core {
     journal: Journal,
     lost_changes: LostChanges,
     locks: Locks,
+    handover: Handover,
     looked_up: LookedUp,
     /// Boxed, as requests are.
     operations: Ascending<OpId, Box<Operation>>,
@@ -208,6 +216,7 @@ impl Core {
             journal: Journal::default(),
             lost_changes: LostChanges::default(),
             locks: Locks::default(),
+            handover: Handover::default(),
             looked_up: LookedUp::default(),
             operations: Ascending::default(),
             flushed_at: Moment::default(),
@@ -242,8 +251,7 @@ impl Core {
             members,
             settings,
         };
-        let key = core.settings.client_key.clone();
-        core.open_session(key);
+        core.start();
         core.due = core.next_due();
         let effects = core.take_effects();
         (core, effects)
@@ -252,6 +260,10 @@ impl Core {
     /// Takes one input in. Time never goes back.
     pub(crate) fn step(&mut self, now: Moment, input: Input) -> Effects {
         self.now = self.now.max(now);
+        if let Some(held) = self.handover.suspended.as_mut().filter(|_| !matches!(input, Input::Activate)) {
+            held.push(input);
+            return Effects::default();
+        }
         let stirs = self.handle(input);
         self.watch();
         self.send_lock_request();
@@ -262,6 +274,7 @@ impl Core {
             self.ship();
             self.skip_tick();
         }
+        self.advance_handover();
         self.take_effects()
     }
 
@@ -297,6 +310,11 @@ impl Core {
             Input::AnswersAgain { disk } => self.members.works(disk),
             Input::Outrun { disk } => self.members.outrun(disk, self.now),
             Input::DoubtGroups => self.ask_groups(),
+            Input::Activate => self.activate(),
+            Input::Label(handle, label) => {
+                stirs = false;
+                self.files.label(handle, label);
+            }
         }
         stirs
     }
@@ -351,7 +369,12 @@ impl Core {
             }
         }
         self.out.wake = self.due;
-        std::mem::take(&mut self.out)
+        self.record_touched();
+        let mut effects = std::mem::take(&mut self.out);
+        if self.handover.withholds_invalidations {
+            self.out.invalidations = std::mem::take(&mut effects.invalidations);
+        }
+        effects
     }
 
     fn next_due(&self) -> Option<Moment> {

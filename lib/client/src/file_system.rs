@@ -6,6 +6,7 @@ mod data;
 mod dedupe;
 mod deprecated;
 mod gateway;
+pub(crate) mod handover;
 mod locks;
 mod manage;
 mod names;

@@ -1,7 +1,7 @@
 //! A Holdfast volume as a library: the metadata client, the write pipeline and the read path. Knows nothing of FUSE.
 //!
 //! [`core`] decides and does no I/O; [`shell`] steps it and performs what it wants; [`network`] is the seam to the
-//! cluster, [`runtime`] the one to what carries it. The hidden modules are public only as paths of earlier releases.
+//! cluster, [`runtime`] the one to what carries it. The hidden modules are internal, or paths of earlier releases.
 
 pub mod blob;
 mod block_cache;
@@ -15,6 +15,7 @@ pub mod error;
 pub mod file_system;
 mod frame_reader;
 pub mod kernel;
+mod ledger;
 mod lock_waits;
 mod mount;
 pub mod network;
@@ -29,6 +30,13 @@ pub mod tree;
 pub mod types;
 mod volume_key;
 mod zone;
+
+/// Upgrades and crash recovery of the project's own mounts. It is not part of the stable API.
+#[doc(hidden)]
+pub mod handover {
+    pub use crate::file_system::handover::Standby;
+    pub use crate::ledger::{FORMAT, Ledger};
+}
 
 pub use crate::core::sabotage::public::Sabotage;
 pub use disk_cache::DiskCache;

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 #[derive(Default)]
 pub(crate) struct LockWaits {
-    begun_count: AtomicU64,
+    pub(crate) begun_count: AtomicU64,
     bells: Mutex<BTreeMap<u64, Arc<Notify>>>,
 }
 

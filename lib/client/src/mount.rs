@@ -12,7 +12,7 @@ use crate::network::{Network, RealNetwork};
 use crate::packing::Encryption;
 use crate::runtime::{Runtime, TokioRuntime, within};
 use crate::shell::Shell;
-use crate::{Error, UnflushedFile, paths};
+use crate::{Error, UnflushedFile, ledger, paths};
 use holdfast_chunk::VolumeKey;
 use holdfast_common::limits::INLINE_BYTES_MAX;
 use holdfast_common::proof::NonceKey;
@@ -59,6 +59,13 @@ pub struct MountConfig {
     pub sabotage: Sabotage,
 }
 
+/// The builder's settings that the core needs.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Options {
+    pub(crate) async_directories: Option<bool>,
+    pub(crate) is_standby: bool,
+}
+
 /// What a mount gets from its credential and from the random source.
 pub(crate) struct Identification {
     grant: ClientGrant,
@@ -88,6 +95,7 @@ pub(crate) struct Mounted {
     pub(crate) async_directories: bool,
     pub(crate) volume: VolumeId,
     pub(crate) cluster: ClusterId,
+    incarnation: Incarnation,
     pub(crate) shell: Arc<Shell>,
     pub(crate) reader: Arc<ChunkReader>,
 }
@@ -130,11 +138,7 @@ fn may_mount(volume: &Volume) -> Result<(), Error> {
 }
 
 impl Mounted {
-    pub(crate) async fn new(
-        config: MountConfig,
-        async_directories: Option<bool>,
-        source: Option<Source>,
-    ) -> Result<Arc<Self>, Error> {
+    pub(crate) async fn new(config: MountConfig, options: Options, source: Option<Source>) -> Result<Arc<Self>, Error> {
         let volmgrs: Volmgrs = config.volmgr.parse().map_err(|error: BadAddress| Error::Mount(error.to_string()))?;
         let (volume, following) = find_volume(&config, source.as_ref(), &volmgrs).await?;
         let cluster: ClusterId = volume.cluster.parse().map_err(|_| {
@@ -162,21 +166,14 @@ impl Mounted {
             encryption,
             following,
         };
-        Self::over(
-            config,
-            async_directories,
-            &volume,
-            Arc::new(network),
-            Arc::new(TokioRuntime::on_boot_clock()),
-            identification,
-        )
-        .await
+        Self::over(config, options, &volume, Arc::new(network), Arc::new(TokioRuntime::on_boot_clock()), identification)
+            .await
     }
 
     /// Mounts a volume that is known over a network that stands.
     pub(crate) async fn over(
         config: MountConfig,
-        async_directories: Option<bool>,
+        options: Options,
         volume: &Volume,
         network: Arc<dyn Network>,
         runtime: Arc<dyn Runtime>,
@@ -187,7 +184,7 @@ impl Mounted {
         }
         let (id, incarnation) = (VolumeId(volume.volume), Incarnation(volume.incarnation));
         let may_defer = !grant.read_only && !grant.limits.unwrap_or_default().root_squash;
-        let async_directories = may_defer && async_directories.unwrap_or(volume.async_dirs);
+        let async_directories = may_defer && options.async_directories.unwrap_or(volume.async_dirs);
         let dirty_bytes = config.memory_bytes / DIRTY_SHARE;
         let map_bytes = config.memory_bytes / MAP_SHARE;
         let cache_bytes = config.memory_bytes - dirty_bytes - 2 * map_bytes;
@@ -207,6 +204,7 @@ impl Mounted {
             lease_bytes: map_bytes,
             inline_bytes_max: config.inline_bytes_max.min(INLINE_BYTES_MAX),
             async_directories,
+            is_standby: options.is_standby,
             seed,
             nonce_key,
             sabotage: config.sabotage.into(),
@@ -230,9 +228,15 @@ impl Mounted {
             async_directories,
             cluster: volume.cluster.parse().unwrap_or(ClusterId([0; 16])),
             volume: id,
+            incarnation,
             shell,
             reader,
         }))
+    }
+
+    pub(crate) fn ledger_identity(&self) -> ledger::Identity {
+        let halves = self.cluster.0.as_chunks().0;
+        [u64::from_le_bytes(halves[0]), u64::from_le_bytes(halves[1]), self.volume.0, self.incarnation.0]
     }
 
     /// Flushes, ends the session.

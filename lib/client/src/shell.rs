@@ -4,13 +4,16 @@
 //! sends is carried on by the caller's own future: no other task has to be woken for it. If that future is dropped, what is
 //! under way goes on as a task of the runtime, for a mutation that was sent must be answered (R8).
 
+mod invalidating;
+
 use crate::Error;
 use crate::core::Core;
 use crate::core::effects::{
     Answer, Call, Effects, Input, Note, OpId, PackChunk, PutChunk, Reserve, Response, Send, Wire,
 };
 use crate::core::time::Moment;
-use crate::kernel::{Invalidation, Kernel};
+use crate::kernel::Kernel;
+use crate::ledger::Writer;
 use crate::lock_waits::LockWaits;
 use crate::network::Network;
 use crate::packing::{self, Encryption};
@@ -18,6 +21,7 @@ use crate::runtime::{Runtime, Work, within};
 use holdfast_common::{Ascending, ChunkId, VolumeId};
 use holdfast_proto::data::{PutShardRequest, ReserveSpaceRequest};
 use holdfast_transport::{Gate, Turn};
+use invalidating::StalePages;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use std::future::Future;
@@ -40,6 +44,8 @@ struct Inner {
     next_op: u64,
     /// When the timer will step the core.
     armed: Option<Moment>,
+    ledger: Option<Writer>,
+    stale_pages: StalePages,
 }
 
 /// What a step brought. Outcomes and the timer were looked at under the lock.
@@ -51,6 +57,11 @@ struct Stepped {
 
 impl Inner {
     fn take(&mut self, mut effects: Effects) -> Stepped {
+        // Before any outcome is told or any request is sent (R32).
+        if let Some(ledger) = &mut self.ledger {
+            effects.records.iter().for_each(|(key, record)| ledger.set(*key, *record));
+        }
+        effects.invalidations.iter().for_each(|(_, what)| self.stale_pages.begin(what));
         let outcomes = std::mem::take(&mut effects.outcomes);
         let mut told = Few::new();
         for (op, outcome) in outcomes {
@@ -92,7 +103,14 @@ impl Shell {
         encryption: Option<Encryption>,
     ) -> Arc<Self> {
         let (core, effects) = make(moment(&*runtime));
-        let inner = Inner { core, waiting: Ascending::default(), next_op: 0, armed: None };
+        let inner = Inner {
+            core,
+            waiting: Ascending::default(),
+            next_op: 0,
+            armed: None,
+            ledger: None,
+            stale_pages: StalePages::default(),
+        };
         let shell = Arc::new(Self {
             inner: Mutex::new(inner),
             network,
@@ -109,6 +127,10 @@ impl Shell {
         let stepped = shell.inner.lock().take(effects);
         shell.spawn_all(stepped);
         shell
+    }
+
+    pub(crate) fn set_ledger(&self, ledger: Writer) {
+        self.inner.lock().ledger = Some(ledger);
     }
 
     pub(crate) fn now(&self) -> Moment {
@@ -211,23 +233,7 @@ impl Shell {
             self.runtime.spawn(Box::pin(Arc::clone(self).reserve(reserve)));
         }
         effects.woken_locks.iter().for_each(|wait| self.lock_waits.wake(*wait));
-        for (key, what) in effects.invalidations {
-            if let Invalidation::Pages(inode) = what {
-                // The kernel cannot drop a page while a read of it is under way.
-                self.with(|core, _| core.handles_of(inode))
-                    .into_iter()
-                    .for_each(|handle| self.fetches.expedite(handle));
-            }
-            let (shell, kernel) = (Arc::clone(self), self.kernel.get().and_then(Weak::upgrade));
-            self.runtime.spawn(Box::pin(async move {
-                if let Some(kernel) = kernel
-                    && !kernel.invalidate(what).await
-                {
-                    return;
-                }
-                shell.put_in(Input::Invalidated(key));
-            }));
-        }
+        effects.invalidations.into_iter().for_each(|(key, what)| self.spawn_invalidation(key, what));
         if effects.ask_volmgr {
             let shell = Arc::clone(self);
             self.runtime.spawn(Box::pin(async move {
@@ -341,6 +347,7 @@ async fn run_timer(shell: Weak<Shell>) {
 fn say(note: &Note) {
     match note {
         Note::Lost { inode, bytes, error } => tracing::warn!(%inode, bytes, %error, "written data is lost"),
+        Note::LostInCrash(inode) => tracing::warn!(%inode, "unsynced changes may have been lost in the crash"),
         Note::Denied(error) => tracing::error!(%error, "the cluster refuses this mount's credential"),
         Note::ChangesLost(count) => tracing::warn!(count, "unsynced directory operations are lost"),
         Note::BatchRefused(error) => tracing::error!(%error, "an asynchronous directory operation was refused"),

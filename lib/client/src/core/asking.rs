@@ -11,7 +11,7 @@ use super::writeback::JobId;
 use super::{Core, missing};
 use crate::{CallFailed, Error};
 use bytes::Bytes;
-use holdfast_common::InodeId;
+use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::{MutateResponse, ReadResponse, mutation, read_request};
 
 /// The purpose of a request: who takes its answer in.
@@ -61,6 +61,8 @@ pub(super) enum Asker {
     Acquire(OpId, Box<(mutation::Op, Asker)>),
     Inodes,
     Batch,
+    Probe(OpId),
+    Fence(OpId, SessionId),
 }
 
 /// A change of an inode that was sent.
@@ -82,6 +84,9 @@ pub(super) struct Asked {
 
 impl Core {
     pub(super) fn ask(&mut self, op: read_request::Op, asker: Asker) -> RequestId {
+        if self.settings.is_standby {
+            return self.request_as(SessionId(0), Body::Question(op, None), asker);
+        }
         let asked = Asked { asker, question: self.files.begin_question(), changed: Changed::new() };
         let list_after = self.list_after(&op);
         self.request(Body::Question(op, list_after), asked)
@@ -90,6 +95,14 @@ impl Core {
     pub(super) fn mutate(&mut self, op: mutation::Op, asker: Asker) -> RequestId {
         let asked = Asked { asker, question: self.files.begin_question(), changed: self.begin_changes(&op) };
         self.request(Body::Mutation(op), asked)
+    }
+
+    /// A request in the session of another process, or in none.
+    pub(super) fn request_as(&mut self, session: SessionId, body: Body, asker: Asker) -> RequestId {
+        let asked = Asked { asker, question: self.files.begin_question(), changed: Changed::new() };
+        let id = self.requests.hold_foreign(session, body, asked);
+        self.requests.release(id, self.now, &self.members, &mut self.out);
+        id
     }
 
     fn request(&mut self, body: Body, asked: Asked) -> RequestId {
@@ -134,6 +147,8 @@ impl Core {
             Asker::Acquire(op, waiting) => self.acquired(op, waiting.0, waiting.1),
             Asker::Inodes => self.inodes_reserved(answer.and_then(mutated)),
             Asker::Batch => self.batch_answered(answer.and_then(mutated)),
+            Asker::Probe(op) => self.probed(op, answer.and_then(read)),
+            Asker::Fence(op, session) => self.fenced(op, session, answer.and_then(mutated)),
             Asker::Refused(job) => self.refused_answered(job, answer.and_then(read)),
         }
     }

@@ -4,6 +4,7 @@
 //! last recall, release or own change of its inode.
 
 mod deferred;
+mod handover;
 mod loans;
 mod names;
 

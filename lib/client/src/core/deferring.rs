@@ -5,6 +5,7 @@ use super::effects::{OpId, Response};
 use super::journal::Entry;
 use super::operations::State;
 use super::prediction::{Obstacle, Prediction, predict};
+use super::records::Key;
 use super::time::Moment;
 use super::{Asker, Core};
 use crate::Error;
@@ -154,6 +155,7 @@ impl Core {
         self.journal.push(Entry { change, inodes, made: self.now });
         for attr in attrs {
             self.cache.set_ahead(attr, self.journal.end());
+            self.files.touched.push(Key::Inode(InodeId(attr.inode)));
             self.files.see(attr);
         }
         names.iter().for_each(|(directory, entry)| self.cache.set_name_ahead(*directory, entry));

@@ -6,6 +6,7 @@
 
 use super::members::Member;
 use super::readahead::Advice;
+use super::records::{Key, Record};
 use super::time::Moment;
 use crate::kernel::Invalidation;
 use crate::{CallFailed, Error, FileHandle, OpenMode, Whence, WriteAt};
@@ -95,6 +96,22 @@ pub(crate) enum Call {
     Sync,
     /// Ends the session for good: no other is opened.
     Close,
+    /// A step in passing the mount to another process.
+    Handover(HandoverStep),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum HandoverStep {
+    /// Flushes all inodes, and reports no loss.
+    WriteBack,
+    /// Suspends the core as soon as everything is durable and no change is in flight.
+    Suspend,
+    /// Renews the session of a suspended process.
+    Probe(SessionId),
+    /// Waits until the leader knows the open files.
+    Attach,
+    /// Closes the session of a crashed process.
+    Fence(SessionId),
 }
 
 /// Result of a caller's operation.
@@ -161,6 +178,10 @@ pub(crate) enum Input {
     Invalidated((InodeId, u64)),
     /// Groups and addresses are out of date.
     DoubtGroups,
+    /// This process serves the mount from now on.
+    Activate,
+    /// A caller stores a number with a handle.
+    Label(FileHandle, u64),
 }
 
 /// A metadata request to be sent.
@@ -230,6 +251,8 @@ pub(crate) struct Effects {
     pub(crate) invalidations: Vec<((InodeId, u64), Invalidation)>,
     /// Waits for locks that may ask again.
     pub(crate) woken_locks: Vec<u64>,
+    /// Changes of the ledger. Unlike other effects, they are performed in order and under the lock.
+    pub(crate) records: Vec<(Key, Option<Record>)>,
     /// Lines for the log.
     pub(crate) notes: Vec<Note>,
     /// When the core wants [`Input::Tick`]; `None`: never. Of two steps the later one's holds.
@@ -246,6 +269,8 @@ pub(crate) enum Note {
         bytes: u64,
         error: Error,
     },
+    /// The inode had unflushed data or deferred changes when the previous process crashed.
+    LostInCrash(InodeId),
     /// So many deferred changes may never reach the table.
     ChangesLost(usize),
     /// The table has refused a deferred change.

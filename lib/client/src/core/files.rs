@@ -1,11 +1,14 @@
 //! Open files: handles to inodes, and the inodes that somebody has open or that hold unflushed data; and which questions
 //! are under way, so that no answer goes back behind what was known here. Pure.
 
+mod handover;
+
 use super::effects::OpId;
 use super::inode::Inode;
 use super::loss::Loss;
 use super::questions::{Question, Questions};
 use super::readahead::Readahead;
+use super::records::Key;
 use super::sabotage::Sabotage;
 use crate::{Error, FileHandle, OpenMode, WriteAt};
 use holdfast_common::{InodeId, Rights};
@@ -24,6 +27,10 @@ pub(crate) struct OpenFile {
     is_inherited: bool,
     /// The error of every further read, write and lock.
     pub(crate) revoked: Option<Error>,
+    /// An fsync has told of a lost write.
+    has_reported: bool,
+    /// See [`crate::FileSystem::label_handle`].
+    label: u64,
 }
 
 /// Files that nobody has open and that are remembered for a lost write which no fsync has told of. Some 500 bytes each.
@@ -32,7 +39,7 @@ const LOSSES_REMEMBERED_MAX: usize = 1024;
 #[derive(Debug, Default)]
 pub(crate) struct Files {
     handles: BTreeMap<u64, OpenFile>,
-    next_handle: u64,
+    pub(crate) next_handle: u64,
     inodes: BTreeMap<InodeId, Inode>,
     /// Memory of all inodes' maps, and the inodes that have one.
     map_bytes: usize,
@@ -42,6 +49,10 @@ pub(crate) struct Files {
     questions: Questions,
     /// Inodes that stay only for a lost write, in the order of their last use: at most [`LOSSES_REMEMBERED_MAX`].
     remembered: VecDeque<InodeId>,
+    /// Those that came from the ledger raise that limit, so that a crash hides none of its losses.
+    restored_losses_count: usize,
+    /// Keys of the ledger whose records this step may have changed.
+    pub(crate) touched: Vec<Key>,
     /// Of inodes that are open or not: a change that is sent again must not pass what was written since.
     changes: BTreeMap<InodeId, Changes>,
     sabotage: Sabotage,
@@ -82,8 +93,18 @@ impl Files {
         if is_inherited {
             self.remembered.retain(|remembered| *remembered != id);
         }
-        let file = OpenFile { inode: id, mode, readahead: Readahead::default(), error, is_inherited, revoked: None };
+        let file = OpenFile {
+            inode: id,
+            mode,
+            readahead: Readahead::default(),
+            error,
+            is_inherited,
+            revoked: None,
+            has_reported: false,
+            label: 0,
+        };
         self.handles.insert(handle, file);
+        self.touched.extend([Key::Mount, Key::Handle(handle)]);
         (FileHandle(handle), inode)
     }
 
@@ -173,6 +194,7 @@ impl Files {
     /// [`Error::BadHandle`].
     pub(crate) fn close(&mut self, handle: FileHandle) -> Result<InodeId, Error> {
         let file = self.handles.remove(&handle.0).ok_or(Error::BadHandle)?;
+        self.touched.push(Key::Handle(handle.0));
         if let Some(inode) = self.inodes.get_mut(&file.inode) {
             inode.handles.remove(&handle.0);
         }
@@ -190,7 +212,7 @@ impl Files {
             self.change_map(id, Inode::forget_map);
             self.remembered.push_back(id);
         }
-        if self.remembered.len() > LOSSES_REMEMBERED_MAX
+        if self.remembered.len() > LOSSES_REMEMBERED_MAX + self.restored_losses_count
             && let Some(oldest) = self.remembered.pop_front()
         {
             self.forget(oldest);
@@ -203,6 +225,7 @@ impl Files {
             self.map_bytes -= inode.map_bytes();
             self.mapped.remove(&id);
             self.inodes.remove(&id);
+            self.touched.push(Key::Inode(id));
         }
     }
 
@@ -212,6 +235,7 @@ impl Files {
         let Some(inode) = self.inodes.get_mut(&id) else { return };
         inode.loss.get_or_insert_with(|| Loss::new(error)).was_heard = false;
         inode.losses_count += 1;
+        self.touched.extend(inode.handles.iter().copied().map(Key::Handle).chain([Key::Inode(id)]));
         for handle in &inode.handles {
             if let Some(file) = self.handles.get_mut(handle) {
                 file.error.get_or_insert_with(|| error.clone());
@@ -234,6 +258,7 @@ impl Files {
         let error = file.error.clone()?;
         if let Some(loss) = self.inodes.get_mut(&file.inode).and_then(|inode| inode.loss.as_mut()) {
             loss.was_heard = true;
+            self.touched.push(Key::Inode(file.inode));
         }
         Some(error)
     }
@@ -241,6 +266,7 @@ impl Files {
     /// A lost write that no call has told of. It counts as heard from now on, and stays to be told by fsync.
     pub(crate) fn hear(&mut self, id: InodeId) -> Option<Error> {
         let loss = self.inodes.get_mut(&id)?.loss.as_mut()?;
+        self.touched.push(Key::Inode(id));
         (!std::mem::replace(&mut loss.was_heard, true)).then(|| loss.error.clone())
     }
 
@@ -253,6 +279,8 @@ impl Files {
     pub(crate) fn tell(&mut self, handle: FileHandle) -> Option<Error> {
         let file = self.handles.get_mut(&handle.0)?;
         let error = file.error.take()?;
+        file.has_reported = true;
+        self.touched.extend([Key::Handle(handle.0), Key::Inode(file.inode)]);
         if let Some(inode) = self.inodes.get_mut(&file.inode) {
             inode.loss = None;
         }
@@ -287,6 +315,7 @@ impl Files {
             inode.loss.get_or_insert_with(|| Loss::new(&error));
         }
         file.error.get_or_insert(error);
+        self.touched.extend([Key::Handle(handle.0), Key::Inode(file.inode)]);
     }
 
     /// Inodes with a lost write that nobody was told of.
@@ -334,9 +363,17 @@ impl Files {
 
     /// Fails all further reads and writes through the open handles of an inode.
     pub(crate) fn revoke_handles(&mut self, id: InodeId) {
-        for handle in self.inodes.get(&id).into_iter().flat_map(|inode| &inode.handles) {
-            self.handles.entry(*handle).and_modify(|file| file.revoked = Some(Error::SessionLost));
+        for handle in self.get(id).map(|inode| inode.handles.clone()).unwrap_or_default() {
+            self.revoke(handle, Error::SessionLost);
         }
+    }
+
+    /// The loss of the file outranks that of a lock, because it also fails every fsync.
+    pub(crate) fn revoke(&mut self, handle: u64, error: Error) {
+        if let Some(file) = self.handles.get_mut(&handle).filter(|file| file.revoked != Some(Error::SessionLost)) {
+            file.revoked = Some(error);
+        }
+        self.touched.push(Key::Handle(handle));
     }
 }
 

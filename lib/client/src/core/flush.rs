@@ -3,6 +3,7 @@
 use super::effects::Note;
 use super::inode::{Dropped, Freeze, Inode, Waiter};
 use super::packer::pack_by_target;
+use super::records::Key;
 use super::sabotage::Sabotage;
 use super::writeback::{Job, JobId, JobState, Payload, Work};
 use super::{Asker, Core, code_of};
@@ -370,6 +371,7 @@ impl Core {
 
     /// Something of the inode has ended: whoever waited goes on.
     pub(super) fn progressed(&mut self, id: InodeId) {
+        self.files.touched.push(Key::Inode(id));
         let Some(inode) = self.files.inode(id) else { return };
         let (waiters, readers) = (inode.take_waiters(), std::mem::take(&mut inode.map_waiters));
         for waiter in waiters {

@@ -36,6 +36,8 @@ pub(super) enum Follower {
 #[derive(Debug, Default)]
 pub(super) struct Journal {
     entries: VecDeque<Entry>,
+    /// The inodes that they create.
+    created: BTreeSet<u64>,
     /// Position of the first entry.
     start: u64,
     /// Entries in the batch that is in flight.
@@ -59,7 +61,12 @@ impl Journal {
     }
 
     pub(super) fn push(&mut self, entry: Entry) {
+        self.created.extend(Some(entry.change.new_inode).filter(|inode| *inode != 0));
         self.entries.push_back(entry);
+    }
+
+    pub(super) fn creates(&self, inode: InodeId) -> bool {
+        self.created.contains(&inode.0)
     }
 
     pub(super) fn hurry(&mut self, position: u64) {
@@ -101,6 +108,7 @@ impl Journal {
     /// Removes the batch in flight.
     pub(super) fn take_sent(&mut self) -> Vec<Entry> {
         self.start += self.sent_count as u64;
+        self.entries.range(..self.sent_count).for_each(|entry| _ = self.created.remove(&entry.change.new_inode));
         self.entries.drain(..std::mem::take(&mut self.sent_count)).collect()
     }
 

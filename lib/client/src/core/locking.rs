@@ -2,11 +2,12 @@
 
 use super::effects::{Answer, OpId, RequestId};
 use super::operations::State;
+use super::records::Key;
 use super::time::Moment;
 use super::{Asker, Core, missing};
 use crate::{Error, FileHandle};
 use holdfast_locks::LockTable;
-use holdfast_proto::lease::{Lock, LockAction, LockRequest};
+use holdfast_proto::lease::{Lock, LockAction, LockRequest, LockVerdict};
 use holdfast_proto::meta::{ReadResponse, read_request};
 use std::collections::VecDeque;
 
@@ -18,10 +19,24 @@ pub(super) struct Locks {
     queue: VecDeque<(OpId, LockRequest)>,
     /// Of the first in the queue.
     request: Option<RequestId>,
-    sent_count: u64,
+    pub(super) sent_count: u64,
 }
 
 impl Locks {
+    pub(super) fn is_idle(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    /// The handles that hold locks on a file.
+    pub(super) fn handles_on(&self, inode: u64) -> impl Iterator<Item = u64> {
+        self.own.on(inode).iter().map(|lock| lock.handle)
+    }
+
+    pub(super) fn restore(&mut self, locks: &[Lock], sent_count: u64) {
+        locks.iter().for_each(|lock| self.own.follow(LockAction::Try, *lock, LockVerdict::Done));
+        self.sent_count = sent_count;
+    }
+
     pub(super) fn all(&self) -> Vec<Lock> {
         self.own.files_after(0).flatten().copied().collect()
     }
@@ -43,11 +58,18 @@ impl Core {
             self.locks.queue.push_back((op, request));
         } else {
             let now_ms = u64::try_from(self.now.since(Moment(0)).as_millis()).unwrap_or(0);
+            self.touch_lockers(&request);
             let answer = self.locks.own.execute(0, &request, now_ms);
             self.out.woken_locks.extend(self.locks.own.take_woken().iter().map(|wait| wait.id));
             self.finish(op, Ok(Answer::Lock(answer)));
         }
         Ok(())
+    }
+
+    /// Precedes a request's effect, which may end the locks of other handles too.
+    fn touch_lockers(&mut self, request: &LockRequest) {
+        let lock = request.lock.unwrap_or_default();
+        self.files.touched.extend(self.locks.handles_on(lock.inode).chain([lock.handle]).map(Key::Handle));
     }
 
     pub(super) fn send_lock_request(&mut self) {
@@ -78,6 +100,7 @@ impl Core {
         }
         let Some((op, request)) = self.locks.queue.pop_front() else { return };
         if let Ok(answer) = &answer {
+            self.touch_lockers(&request);
             self.locks.own.follow(request.action(), request.lock.unwrap_or_default(), answer.verdict());
         }
         self.finish(op, answer.map(Answer::Lock));
@@ -89,7 +112,7 @@ impl Core {
             return;
         }
         for lock in self.locks.all() {
-            self.files.file(FileHandle(lock.handle)).into_iter().for_each(|file| file.revoked = Some(Error::LockLost));
+            self.files.revoke(lock.handle, Error::LockLost);
         }
         self.locks.own = LockTable::default();
         for (op, request) in std::mem::take(&mut self.locks.queue) {

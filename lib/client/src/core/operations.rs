@@ -171,9 +171,10 @@ impl Core {
                 Ok(())
             }
             Call::Sync => {
-                self.sync(op);
+                self.sync(op, Then::Drain);
                 Ok(())
             }
+            Call::Handover(step) => return self.begin_handover(op, step),
             Call::Close => {
                 self.session.close_for_good();
                 self.begin_mutation(op, mutation::Op::CloseSession(CloseSession {}));
@@ -379,11 +380,11 @@ impl Core {
         waits.into()
     }
 
-    fn sync(&mut self, op: OpId) {
+    pub(super) fn sync(&mut self, op: OpId, then: Then) {
         self.journal.hurry(self.journal.end());
         self.freeze_everything();
         let left = self.unflushed().into_iter().map(|inode| self.wait_for(op, inode)).sum();
-        self.set(op, State::Flushing { left, then: Then::Drain });
+        self.set(op, State::Flushing { left, then });
         if left == 0 {
             self.after_flush(op);
         }

@@ -31,6 +31,8 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_millis(100);
 const DENIED_PAUSE: Duration = Duration::from_secs(1);
 /// Pause before a named leader is asked: two replicas that name each other during an election must not make a busy loop.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(1);
+/// Sequence number of the mutation that closes the session of another process, which cannot have come that far.
+const FOREIGN_SEQUENCE: u64 = 1 << 59;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Body {
@@ -46,6 +48,8 @@ struct Request<A> {
     sequence: Option<u64>,
     /// Session of the last attempt.
     session: SessionId,
+    /// Its session is not this mount's, and never changes.
+    is_foreign: bool,
     pauses: Pauses,
     retry_at: Option<Moment>,
     attempts: u32,
@@ -80,7 +84,7 @@ pub(crate) struct Requests<A> {
     replicas: Vec<NodeId>,
     target: Target,
     session: Option<SessionId>,
-    next_sequence: u64,
+    pub(crate) next_sequence: u64,
     outstanding: Ascending<u64>,
     next_id: u64,
     /// Boxed, to be moved cheaply.
@@ -182,6 +186,7 @@ impl<A> Requests<A> {
             body,
             sequence: None,
             session: SessionId(0),
+            is_foreign: false,
             pauses: Pauses::new(RETRY_PAUSE, RETRY_PAUSE_MAX),
             retry_at: None,
             attempts: 0,
@@ -189,6 +194,23 @@ impl<A> Requests<A> {
         };
         self.requests.insert(id, Box::new(request));
         id
+    }
+
+    /// The same in the session of another process, or in none. If that session has ended, the request is refused.
+    pub(crate) fn hold_foreign(&mut self, session: SessionId, body: Body, asker: A) -> RequestId {
+        let id = self.hold(body, asker);
+        if let Some(request) = self.requests.get_mut(&id) {
+            (request.is_foreign, request.session, request.sequence) = (true, session, Some(FOREIGN_SEQUENCE));
+        }
+        id
+    }
+
+    pub(crate) fn body(&self, id: RequestId) -> Option<&Body> {
+        self.requests.get(&id).map(|request| &request.body)
+    }
+
+    pub(crate) fn has_mutations(&self) -> bool {
+        self.requests.iter().any(|(_, request)| matches!(request.body, Body::Mutation(_)))
     }
 
     pub(crate) fn release(&mut self, id: RequestId, now: Moment, members: &Members, out: &mut Effects) {
@@ -235,7 +257,7 @@ impl<A> Requests<A> {
         let is_mutation = matches!(request.body, Body::Mutation(_));
         if opens_session {
             request.session = SessionId(0);
-        } else {
+        } else if !request.is_foreign {
             let Some(session) = self.session else { return false };
             if self.sabotage == Sabotage::NewNumberOnRetry
                 && let Some(former) = request.sequence.take()
@@ -276,6 +298,7 @@ impl<A> Requests<A> {
         let attempt = AttemptId { request: id, attempt: request.attempts };
         let timeout = if request.attempts == 1 { FIRST_ATTEMPT_TIMEOUT } else { ATTEMPT_TIMEOUT };
         let (volume, incarnation, session) = (self.volume.0, self.incarnation.0, request.session.0);
+        let floor = floor.filter(|_| !request.is_foreign);
         let wire = match &request.body {
             Body::Mutation(op) => Wire::Mutate(Box::new(MutateRequest {
                 volume,
@@ -362,14 +385,15 @@ impl<A> Requests<A> {
             Ok(response) => response.detail().to_owned(),
             Err(failed) => failed.to_string(),
         };
+        let is_foreign = self.requests.get(&id).is_some_and(|request| request.is_foreign);
         match verdict {
-            Verdict::Done => {
+            Verdict::Expired if !is_foreign => return self.expired(id, now, members, out),
+            Verdict::Done | Verdict::Expired => {
                 let Some(request) = self.remove(id) else { return Outcome::Pending };
                 self.pump(now, members, out);
                 let answer = answer.map_err(|_| Error::TimedOut(reason)).and_then(Response::checked);
                 return Outcome::Answered(request.asker, answer);
             }
-            Verdict::Expired => return self.expired(id, now, members, out),
             Verdict::Follow(leader) if leader != asked => {
                 self.target.named = Some(leader);
                 self.retry_at(id, now + FOLLOW_PAUSE);

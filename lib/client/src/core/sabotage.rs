@@ -92,4 +92,10 @@ bugs! {
     JournalOvertaken,
     /// An fsync does not wait for deferred changes (R21).
     JournalNotSynced,
+    /// After an upgrade, the mount does not know what its predecessor lent to the kernel.
+    LoansNotHandedOver,
+    /// The ledger omits the unflushed data of closed files (R32).
+    ClosedFilesUnrecorded,
+    /// A recovery closes the old session before the new one has attached (R32).
+    FencedBeforeAttach,
 }

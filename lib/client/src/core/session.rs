@@ -138,9 +138,27 @@ impl Session {
     pub(crate) fn end_opening(&mut self, id: OpeningId, inode: Option<InodeId>) -> bool {
         let opening = self.openings.remove(&id).unwrap_or_default();
         let Some(inode) = inode else { return false };
+        self.count_open(inode);
+        opening.listed_without || opening.told.contains(&inode)
+    }
+
+    pub(crate) fn is_opening(&self) -> bool {
+        !self.openings.is_empty()
+    }
+
+    pub(crate) fn count_open(&mut self, inode: InodeId) {
         *self.counts.entry(inode).or_default() += 1;
         self.released.remove(&inode);
-        opening.listed_without || opening.told.contains(&inode)
+    }
+
+    /// Closed inodes that the leader may not have heard of. Some may have been opened again.
+    pub(crate) fn unconfirmed_releases(&self) -> Vec<u64> {
+        self.released.union(&self.telling).map(|inode| inode.0).collect()
+    }
+
+    /// Must precede the opens.
+    pub(crate) fn restore_releases(&mut self, inodes: &[u64]) {
+        self.released.extend(inodes.iter().copied().map(InodeId));
     }
 
     /// One open less; the leader is told with the next keep-alive.

@@ -3,6 +3,7 @@
 use super::effects::{Note, OpId};
 use super::journal::Follower;
 use super::operations::{State, Then};
+use super::records::{Flags, Key};
 use super::requests::Body;
 use super::sabotage::Sabotage;
 use super::{Asker, Core};
@@ -22,14 +23,19 @@ pub(super) struct LostChanges {
     inodes: BTreeMap<InodeId, bool>,
     /// The newest operation that was under way at the last loss. It and all before it may depend on what was lost.
     last_op: Option<OpId>,
+    /// Keys of the ledger whose records this step may have changed.
+    pub(super) touched: Vec<Key>,
 }
 
 impl LostChanges {
     pub(super) fn report(&mut self, op: OpId, inode: Option<InodeId>) -> Result<(), Error> {
         let is_hit = inode.is_some_and(|inode| self.inodes.remove(&inode).is_some());
         if is_hit {
-            self.inodes.values_mut().for_each(|is_heard| *is_heard = true);
+            let unheard =
+                self.inodes.iter_mut().filter_map(|(id, is_heard)| (!std::mem::replace(is_heard, true)).then_some(*id));
+            self.touched.extend(unheard.chain(inode).map(Key::Inode));
         }
+        self.touched.extend(self.is_unreported.then_some(Key::Mount));
         if std::mem::take(&mut self.is_unreported) || is_hit || Some(op) <= self.last_op {
             Err(Error::SessionLost)
         } else {
@@ -40,13 +46,44 @@ impl LostChanges {
     /// A report may not have reached its caller.
     pub(super) fn report_again(&mut self) {
         self.is_unreported |= self.last_op.is_some();
+        self.touched.push(Key::Mount);
     }
 
     /// Whether a change must fail, so that its program does not build on lost ones unawares.
     pub(super) fn refuses(&mut self, op: OpId, inodes: impl Iterator<Item = InodeId>) -> bool {
         let unheard =
             inodes.filter(|inode| self.inodes.get_mut(inode).is_some_and(|heard| !std::mem::replace(heard, true)));
-        unheard.count() > 0 || Some(op) <= self.last_op
+        unheard.inspect(|inode| self.touched.push(Key::Inode(*inode))).count() > 0 || Some(op) <= self.last_op
+    }
+
+    pub(super) fn inodes(&self) -> impl Iterator<Item = InodeId> {
+        self.inodes.keys().copied()
+    }
+
+    pub(super) fn mount_flags(&self) -> Flags {
+        Flags::CHANGES_LOST.when(self.is_unreported) | Flags::REPORTED.when(self.last_op.is_some())
+    }
+
+    pub(super) fn inode_flags(&self, id: InodeId) -> Flags {
+        self.inodes
+            .get(&id)
+            .map_or(Flags::empty(), |is_heard| Flags::CHANGES_LOST | Flags::CHANGE_LOSS_HEARD.when(*is_heard))
+    }
+
+    pub(super) fn restore_mount(&mut self, flags: Flags) {
+        self.is_unreported = flags.contains(Flags::CHANGES_LOST);
+        // No operation of this process was under way.
+        self.last_op = flags.contains(Flags::REPORTED).then_some(OpId(0));
+    }
+
+    /// Changes that were still deferred are lost now.
+    pub(super) fn restore_inode(&mut self, id: InodeId, flags: Flags) {
+        if flags.contains(Flags::DEFERRED) {
+            self.restore_mount(Flags::CHANGES_LOST | Flags::REPORTED);
+            self.inodes.insert(id, false);
+        } else if flags.contains(Flags::CHANGES_LOST) {
+            self.inodes.insert(id, flags.contains(Flags::CHANGE_LOSS_HEARD));
+        }
     }
 }
 
@@ -113,6 +150,7 @@ impl Core {
     /// The table has the batch. Precedes its grants, which describe the inodes that are no longer ahead.
     pub(super) fn batch_applied(&mut self) {
         for inode in self.journal.take_sent().into_iter().flat_map(|entry| entry.inodes) {
+            self.files.touched.push(Key::Inode(inode));
             if self.journal.has_applied(self.position_of(inode.0))
                 && let Some(ahead) = self.cache.ahead.remove(&inode)
             {
@@ -161,13 +199,14 @@ impl Core {
         entries.iter().for_each(|entry| self.files.revoke_handles(InodeId(entry.change.new_inode)));
         let lost = &mut self.lost_changes;
         lost.is_unreported = true;
+        lost.touched.extend(self.cache.ahead.keys().copied().map(Key::Inode).chain([Key::Mount]));
         lost.last_op = Some(self.operations.iter().last().map_or(OpId(0), |(op, _)| *op));
         for inode in std::mem::take(&mut self.cache.ahead).into_keys() {
             self.files.inode(inode).into_iter().for_each(|open| open.forget_change_time());
             lost.inodes.insert(inode, false);
         }
         while lost.inodes.len() > LOST_MAX {
-            lost.inodes.pop_first();
+            lost.touched.extend(lost.inodes.pop_first().map(|(inode, _)| Key::Inode(inode)));
         }
     }
 

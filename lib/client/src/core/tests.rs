@@ -6,6 +6,7 @@ mod chunks;
 mod deadlines;
 mod deferred;
 mod flush;
+mod handover;
 mod inline;
 mod leases;
 mod operations;

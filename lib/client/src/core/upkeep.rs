@@ -3,6 +3,7 @@
 use super::effects::Note;
 use super::inode::Inode;
 use super::operations::State;
+use super::records::Key;
 use super::sabotage::Sabotage;
 use super::session::Phase;
 use super::{Answer, Asker, Core};
@@ -30,7 +31,11 @@ const KEY_BYTES_MAX: usize = 512;
 const CHUNK_RANGE_COUNT: u32 = 4096;
 
 impl Core {
-    pub(super) fn open_session(&mut self, client_key: Vec<u8>) {
+    pub(super) fn start(&mut self) {
+        if self.settings.is_standby { self.ask_groups() } else { self.open_session(self.settings.client_key.clone()) }
+    }
+
+    fn open_session(&mut self, client_key: Vec<u8>) {
         let description = self.settings.description.clone();
         // It fences nobody at first: it may arrive when the next mount of this key runs.
         let op = OpenSession { client_key: client_key.into(), description, fences_below: Some(0), owner: None };
@@ -45,6 +50,7 @@ impl Core {
                 self.denied = None;
                 self.mounted = true;
                 let session = SessionId(response.session);
+                self.files.touched.push(Key::Session(session));
                 self.requests.set_session(session, self.now, &self.members, &mut self.out);
                 // To who opened the session, whatever its term: it knows of nothing open.
                 self.send_keep_alive(Some(Term::ZERO));
@@ -78,6 +84,7 @@ impl Core {
         self.stop_for_loss(&Error::SessionLost);
         self.forget_keep_alive();
         self.losses += 1;
+        self.files.touched.push(Key::Session(session));
         self.drop_journal();
         self.drop_unflushed();
         self.drop_all_pages();

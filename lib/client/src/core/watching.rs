@@ -1,5 +1,7 @@
 //! The mount's side of leases: it attaches to each term, takes grants in, obeys recalls, and gives back what it does not need.
 
+mod handover;
+
 use super::effects::{OpId, RequestId};
 use super::inode::Freeze;
 use super::operations::{State, Then};
@@ -181,11 +183,15 @@ impl Core {
                 grant.attr.into_iter().for_each(|attr| _ = self.files.see(attr));
             }
             if grant.is_unsettled {
-                let number = self.watching.number();
-                self.watching.settling.insert((inode, number), Vec::new());
-                self.ask(read_request::Op::Settle(Settle { inode: inode.0 }), Asker::Settle(inode, number));
+                self.begin_settling(inode);
             }
         }
+    }
+
+    fn begin_settling(&mut self, inode: InodeId) {
+        let number = self.watching.number();
+        self.watching.settling.insert((inode, number), Vec::new());
+        self.ask(read_request::Op::Settle(Settle { inode: inode.0 }), Asker::Settle(inode, number));
     }
 
     /// Behind the answer, which may have opened a file.

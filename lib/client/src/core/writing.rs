@@ -7,6 +7,7 @@ use super::effects::{Answer, OpId};
 use super::inode::Freeze;
 use super::operations::{State, Then};
 use super::pending::{PendingWrite, Share, Space, charged_from};
+use super::records::Key;
 use crate::{Error, FileHandle, WriteAt};
 use bytes::Bytes;
 use holdfast_common::FileOffset;
@@ -180,6 +181,7 @@ impl Core {
         self.quota_of(&payer).charge(charge_bytes);
         if written.first {
             self.dirty.insert((now, id));
+            self.files.touched.push(Key::Inode(id));
         }
         if is_through {
             self.freeze(id, Freeze::All);

@@ -1,8 +1,9 @@
 //! Settings of a mount beyond [`MountConfig`], whose fields are fixed.
 
 use super::FileSystem;
+use super::handover::Standby;
 use crate::credentials::Source;
-use crate::mount::{Identification, Mounted};
+use crate::mount::{Identification, Mounted, Options};
 use crate::network::Network;
 use crate::runtime::Runtime;
 use crate::{DiskCache, Error, MountConfig};
@@ -17,7 +18,7 @@ use std::sync::Arc;
 #[must_use]
 pub struct MountBuilder {
     config: MountConfig,
-    async_directories: Option<bool>,
+    options: Options,
     credential: Option<Source>,
     hedged_reads: bool,
     zone: Option<String>,
@@ -30,7 +31,7 @@ impl FileSystem {
     pub fn builder(config: MountConfig) -> MountBuilder {
         MountBuilder {
             config,
-            async_directories: None,
+            options: Options::default(),
             credential: None,
             hedged_reads: true,
             zone: None,
@@ -44,7 +45,7 @@ impl MountBuilder {
     /// Whether changes of names and attributes may return before they are durable. [`FileSystem::fsync`],
     /// [`FileSystem::sync_directory`] and [`FileSystem::sync_all`] then make all earlier ones durable.
     pub fn async_directories(self, is_on: bool) -> Self {
-        Self { async_directories: Some(is_on), ..self }
+        Self { options: Options { async_directories: Some(is_on), ..self.options }, ..self }
     }
 
     /// Whether a slow read also fetches other shards, which trades traffic for latency. On by default.
@@ -83,10 +84,30 @@ impl MountBuilder {
     /// # Errors
     /// As that function.
     pub async fn mount(self) -> Result<FileSystem, Error> {
-        let mounted = Mounted::new(self.config, self.async_directories, self.credential).await?;
+        let mounted = Mounted::new(self.config, self.options, self.credential).await?;
         mounted.reader.hedging.lock().is_enabled = self.hedged_reads;
         crate::zone::discover(&mounted.shell, self.zone);
         Ok(FileSystem { mounted }.with_disk_cache(self.disk_cache).await)
+    }
+
+    /// Prepares to take over the mount of another process. It is not part of the stable API.
+    #[doc(hidden)]
+    pub async fn standby(mut self) -> Result<Standby, Error> {
+        self.options.is_standby = true;
+        self.mount().await.map(Standby::new)
+    }
+
+    /// The same for simulations.
+    #[doc(hidden)]
+    pub async fn standby_in(
+        mut self,
+        runtime: Arc<dyn Runtime>,
+        volume: &Volume,
+        network: Arc<dyn Network>,
+        seed: u64,
+    ) -> Result<Standby, Error> {
+        self.options.is_standby = true;
+        self.mount_in(runtime, volume, network, seed).await.map(Standby::new)
     }
 
     /// See [`FileSystem::mount_in`].
@@ -102,7 +123,7 @@ impl MountBuilder {
     ) -> Result<FileSystem, Error> {
         let mounted = Mounted::over(
             self.config,
-            self.async_directories,
+            self.options,
             volume,
             network,
             runtime,

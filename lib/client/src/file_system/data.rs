@@ -7,7 +7,6 @@ use crate::core::effects::{Answer, Call, Input, PlanPiece, Reading};
 use crate::core::readahead::Advice;
 use crate::frame_reader::{self, stored};
 use crate::kernel::Invalidation;
-use crate::runtime::Work;
 use crate::{Attributes, Error, FallocateMode, NewMode, NewNode, OpenMode, Whence, WriteAt};
 use bytes::Bytes;
 use holdfast_common::limits::{FILE_BYTES_MAX, SESSION_LEASE_MS};
@@ -15,7 +14,7 @@ use holdfast_common::{FileOffset, InodeId, Owner};
 use holdfast_proto::lease::LockAction;
 use holdfast_proto::meta::{Code, CopyRange, CreateNode, Fallocate, FallocateMode as ProtoMode, mutation};
 use std::ops::Range;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Times a read starts over because the map changed under it, or too few members answered.
@@ -194,24 +193,15 @@ impl FileSystem {
                 let (mode, Attributes { inode, .. }) = self.open_file(handle)?;
                 if mode.append && matches!(at, WriteAt::End { .. }) {
                     // It has landed where the kernel does not expect it.
-                    self.invalidate(Invalidation::Pages(inode)).await;
+                    self.mounted.shell.invalidate(Invalidation::Pages(inode)).await;
                 } else {
                     // Not waited for: the write itself may hold the lock of a page.
-                    self.mounted.shell.runtime.spawn(self.invalidate(Invalidation::Overwritten(inode)));
+                    self.mounted.shell.runtime.spawn(self.mounted.shell.invalidate(Invalidation::Overwritten(inode)));
                 }
                 Ok(())
             }
             _ => Ok(()),
         }
-    }
-
-    fn invalidate(&self, what: Invalidation) -> Work {
-        let dropping = self.mounted.shell.kernel.get().and_then(Weak::upgrade).map(|kernel| kernel.invalidate(what));
-        Box::pin(async move {
-            if let Some(dropping) = dropping {
-                dropping.await;
-            }
-        })
     }
 
     /// At each close(2): commits what may not be held back; tells of a lost write, and leaves it to be told
@@ -269,7 +259,7 @@ impl FileSystem {
             let changed = self.change_after_writes(inode, mutation::Op::Fallocate(op)).await;
             if changed.is_err() && at > offset {
                 // The kernel drops its pages only after a success.
-                self.mounted.shell.runtime.spawn(self.invalidate(Invalidation::Pages(inode)));
+                self.mounted.shell.runtime.spawn(self.mounted.shell.invalidate(Invalidation::Pages(inode)));
             }
             let covered_bytes = changed?.covered_bytes;
             if covered_bytes == 0 || covered_bytes >= length_bytes {

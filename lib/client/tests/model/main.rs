@@ -8,6 +8,7 @@ mod cluster;
 mod encoding;
 mod fail_stop;
 mod groups;
+mod handover;
 mod interruptions;
 mod names;
 mod random;

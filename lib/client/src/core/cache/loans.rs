@@ -3,6 +3,7 @@
 //! Invalidating a name takes its directory's lock, which a call of this mount may hold while it waits for another mount. So the kernel
 //! is notified only of the names that it has (decision 42).
 
+use crate::core::saved::SavedLoan;
 use crate::core::time::Moment;
 use holdfast_common::InodeId;
 use holdfast_common::checksum::crc32c;
@@ -71,6 +72,34 @@ impl Loans {
     /// Time until all loans have ended.
     pub(crate) fn remaining(&self, now: Moment) -> Duration {
         self.inodes.values().map(|loan| loan.ends.since(now)).max().unwrap_or_default()
+    }
+
+    /// A loan of no particular inode, which only counts towards [`Self::remaining`].
+    pub(crate) fn assume_unknown(&mut self, ends: Moment) {
+        self.extend(InodeId(0), None, Loan { ends, ..Loan::default() });
+    }
+
+    pub(super) fn save(&self, now: Moment) -> Vec<SavedLoan> {
+        let inodes = self.inodes.iter().map(|(inode, loan)| (inode, None, loan));
+        let names = self.names.iter().map(|((directory, checksum), loan)| (directory, Some(*checksum), loan));
+        let saved = inodes.chain(names).map(|(inode, name_checksum, loan)| SavedLoan {
+            inode: inode.0,
+            name_checksum,
+            ends_in_ns: loan.ends.0.saturating_sub(now.0),
+            digested_in_ns: loan.digested.0.saturating_sub(now.0),
+        });
+        saved.filter(|loan| loan.ends_in_ns > 0).collect()
+    }
+
+    pub(super) fn restore(&mut self, saved: &[SavedLoan], now: Moment) {
+        for saved in saved {
+            let [ends, digested] = [saved.ends_in_ns, saved.digested_in_ns].map(|ns| now + Duration::from_nanos(ns));
+            let (inode, loan) = (InodeId(saved.inode), Loan { ends, digested });
+            match saved.name_checksum {
+                Some(checksum) => extend(&mut self.names, (inode, checksum), loan),
+                None => extend(&mut self.inodes, inode, loan),
+            }
+        }
     }
 
     pub(super) fn sweep(&mut self, now: Moment) {

@@ -2,7 +2,9 @@
 //! Time moves only when a test says so, and then from one wake to the next: a wake that is forgotten is never made up for.
 
 use super::super::effects::{AttemptId, Call, PackChunk, PutChunk, Reserve, Response, Send, Wire, WriteId};
+use super::super::records::{Key, Record, Records};
 use super::super::*;
+use crate::kernel::Invalidation;
 use crate::{CallFailed, OpenMode, WriteAt};
 use bytes::Bytes;
 use holdfast_common::ChunkId;
@@ -37,6 +39,10 @@ pub(super) struct Bench {
     pub(super) reserves: Vec<Reserve>,
     pub(super) told: BTreeMap<OpId, Told>,
     pub(super) notes: Vec<Note>,
+    pub(super) invalidations: Vec<((InodeId, u64), Invalidation)>,
+    pub(super) ledger: Records,
+    /// All writes to the ledger, in order.
+    pub(super) records: Vec<(Key, Option<Record>)>,
     pub(super) volmgr_asked: u32,
     /// Names of requests that wait for the test although every mount sends them by itself.
     pub(super) held: Vec<&'static str>,
@@ -70,6 +76,7 @@ pub(super) fn settings() -> Settings {
         map_bytes: 1 << 20,
         inline_bytes_max: 1000,
         async_directories: false,
+        is_standby: false,
         seed: 1,
         sabotage: Sabotage::None,
     }
@@ -167,6 +174,9 @@ impl Bench {
             reserves: Vec::new(),
             told: BTreeMap::new(),
             notes: Vec::new(),
+            invalidations: Vec::new(),
+            ledger: Records::new(),
+            records: Vec::new(),
             volmgr_asked: 0,
             held: Vec::new(),
             free_bytes: Some(1 << 40),
@@ -179,11 +189,14 @@ impl Bench {
             next_op: 0,
         };
         bench.keep(effects);
+        bench.core.start_recording();
         bench
     }
 
     fn keep(&mut self, effects: Effects) {
         self.wake = effects.wake;
+        self.invalidations.extend(effects.invalidations);
+        self.record(effects.records);
         self.sends.extend(effects.sends);
         self.packs.extend(effects.packs);
         self.puts.extend(effects.puts);

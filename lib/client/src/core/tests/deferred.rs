@@ -7,7 +7,7 @@ use holdfast_common::limits::FIRST_COOKIE;
 use holdfast_common::{InodeFlags, Rights};
 use holdfast_proto::meta::{Attr, CreateNode, Grant, Kind, mutation};
 
-const LOST: Option<Result<(), Error>> = Some(Err(Error::SessionLost));
+pub(super) const LOST: Option<Result<(), Error>> = Some(Err(Error::SessionLost));
 
 fn create(name: &'static str) -> CreateNode {
     CreateNode {
@@ -20,7 +20,7 @@ fn create(name: &'static str) -> CreateNode {
 }
 
 /// A mount with the handles of a shared file, and of one whose creation is deferred.
-fn with_deferred_file() -> (Bench, FileHandle, FileHandle) {
+pub(super) fn with_deferred_file() -> (Bench, FileHandle, FileHandle) {
     let (mut bench, shared) = attached(Sabotage::None);
     let attr = Attr { inode: InodeId::ROOT.0, kind: Kind::Directory.into(), nlink: 2, ..Attr::default() };
     let rights = (Rights::CACHE | Rights::DEFER).bits();
@@ -36,6 +36,7 @@ fn with_deferred_file() -> (Bench, FileHandle, FileHandle) {
 fn a_synchronous_write_to_a_shared_file_waits_for_earlier_changes() {
     let (mut bench, shared, _) = with_deferred_file();
     bench.core.files.file(shared).unwrap().mode.sync = true;
+    bench.core.files.touched.push(records::Key::Handle(shared.0));
     let write = bench.write(shared, 0, 1);
     bench.store_all();
     let commit = bench.take("Commit");

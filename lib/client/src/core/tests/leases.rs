@@ -8,16 +8,16 @@ use holdfast_proto::lease::{Recall, RecallKind, Watch, Watched};
 use holdfast_proto::meta::{Grant, Grants, MutateResponse, ReadResponse, read_request};
 use std::time::Duration;
 
-const FILE: InodeId = InodeId(5);
+pub(super) const FILE: InodeId = InodeId(5);
 const TERM: u64 = 2;
 
-fn watch_of(send: &Send) -> Option<&Watch> {
+pub(super) fn watch_of(send: &Send) -> Option<&Watch> {
     let Wire::Read(request) = &send.request else { return None };
     if let Some(read_request::Op::Watch(watch)) = &request.op { Some(watch) } else { None }
 }
 
 /// Answers the last watch, and gives the stamps that the next one acknowledges.
-fn renew(bench: &mut Bench, recalls: Vec<Recall>) -> Vec<u64> {
+pub(super) fn renew(bench: &mut Bench, recalls: Vec<Recall>) -> Vec<u64> {
     let last = bench.sends.extract_if(.., |send| watch_of(send).is_some()).last().unwrap();
     let watched = Some(Watched { rules: None, term: TERM, recalls, valid_ms: 1000 });
     bench.read(&last, ReadResponse { watched, ..ReadResponse::default() });

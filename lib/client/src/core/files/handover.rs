@@ -1,0 +1,116 @@
+//! Converts handles and lost writes to records of the ledger, and back. Pure.
+
+use super::{Files, OpenFile};
+use crate::core::inode::Inode;
+use crate::core::loss::Loss;
+use crate::core::readahead::Readahead;
+use crate::core::records::{Flags, Key, Record, lost_with_process};
+use crate::core::sabotage::Sabotage;
+use crate::core::saved::SavedFile;
+use crate::{Error, FileHandle, OpenMode};
+use holdfast_common::InodeId;
+use holdfast_proto::meta::{Attr, Kind};
+
+impl Files {
+    pub(crate) fn labels(&self) -> Vec<(FileHandle, u64)> {
+        self.handles.iter().map(|(handle, file)| (FileHandle(*handle), file.label)).collect()
+    }
+
+    pub(crate) fn label(&mut self, handle: FileHandle, label: u64) {
+        self.handles.entry(handle.0).and_modify(|file| file.label = label);
+        self.touched.push(Key::Handle(handle.0));
+    }
+
+    pub(crate) fn handle_record(&self, handle: u64) -> Option<Record> {
+        let file = self.handles.get(&handle)?;
+        let revoked = match file.revoked {
+            None => Flags::empty(),
+            Some(Error::LockLost) => Flags::LOCK_LOST,
+            Some(_) => Flags::FILE_LOST,
+        };
+        let flags = Flags::READ.when(file.mode.read)
+            | Flags::WRITE.when(file.mode.write)
+            | Flags::APPEND.when(file.mode.append)
+            | Flags::SYNC.when(file.mode.sync)
+            | Flags::INHERITED.when(file.is_inherited)
+            | Flags::REPORTED.when(file.has_reported)
+            | Flags::of_loss(file.error.as_ref())
+            | revoked;
+        Some(Record { flags, number: file.inode.0, label: file.label })
+    }
+
+    pub(crate) fn inode_flags(&self, id: InodeId) -> Flags {
+        let Some(inode) = self.get(id) else { return Flags::empty() };
+        let is_omitted = self.sabotage == Sabotage::ClosedFilesUnrecorded && inode.handles.is_empty();
+        Flags::DIRTY.when(!inode.is_clean() && !is_omitted)
+            | Flags::of_loss(inode.loss.as_ref().map(|loss| &loss.error))
+            | Flags::WRITE_LOSS_HEARD.when(inode.loss.as_ref().is_some_and(|loss| loss.was_heard))
+    }
+
+    pub(crate) fn restore_handle(&mut self, handle: u64, Record { flags, number, label }: Record) {
+        let [read, write, append, sync] =
+            [Flags::READ, Flags::WRITE, Flags::APPEND, Flags::SYNC].map(|flag| flags.contains(flag));
+        let lost_file = flags.contains(Flags::FILE_LOST).then_some(Error::SessionLost);
+        let file = OpenFile {
+            inode: InodeId(number),
+            mode: OpenMode { read, write, append, sync },
+            readahead: Readahead::default(),
+            error: flags.loss(),
+            is_inherited: flags.contains(Flags::INHERITED),
+            revoked: lost_file.or(flags.contains(Flags::LOCK_LOST).then_some(Error::LockLost)),
+            has_reported: flags.contains(Flags::REPORTED),
+            label,
+        };
+        self.restored(file.inode).handles.insert(handle);
+        self.handles.insert(handle, file);
+    }
+
+    /// Follows the handles. Whatever was not durable is lost.
+    pub(crate) fn restore_inode(&mut self, id: InodeId, flags: Flags) {
+        if flags.contains(Flags::UNCREATED) {
+            self.revoke_handles(id);
+        }
+        if !flags.intersects(Flags::WRITE_LOST | Flags::DIRTY) {
+            return;
+        }
+        let inode = self.restored(id);
+        inode.loss = flags.loss().map(|error| Loss { error, was_heard: flags.contains(Flags::WRITE_LOSS_HEARD) });
+        if inode.handles.is_empty() {
+            self.remembered.push_back(id);
+            self.restored_losses_count += 1;
+        }
+        if flags.contains(Flags::DIRTY) {
+            self.lost(id, &lost_with_process());
+        }
+    }
+
+    /// Unless its attributes were saved, it gets some that any answer replaces.
+    fn restored(&mut self, id: InodeId) -> &mut Inode {
+        self.inodes.entry(id).or_insert_with(|| {
+            let mut inode = Inode::new(Attr { inode: id.0, kind: Kind::File.into(), ..Attr::default() }, self.sabotage);
+            inode.doubt();
+            inode
+        })
+    }
+
+    pub(in crate::core) fn save(&self) -> Vec<SavedFile> {
+        let save = |inode: &Inode| SavedFile {
+            attr: inode.attributes(),
+            is_doubtful: inode.is_doubtful(),
+            was_truncated: inode.was_truncated,
+        };
+        self.inodes.values().filter(|inode| !inode.handles.is_empty()).map(save).collect()
+    }
+
+    /// Precedes the records.
+    pub(in crate::core) fn restore(&mut self, saved: &[SavedFile]) {
+        for file in saved {
+            let mut inode = Inode::new(file.attr, self.sabotage);
+            inode.was_truncated = file.was_truncated;
+            if file.is_doubtful {
+                inode.doubt();
+            }
+            self.inodes.insert(inode.id, inode);
+        }
+    }
+}

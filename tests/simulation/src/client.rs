@@ -1,14 +1,16 @@
 //! A client's process: the real `FileSystem`, shell and core, with its tasks, its clock and its network in the simulation's hands.
 
 mod executor;
+mod keeper;
 mod link;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_client::handover::Ledger;
 use holdfast_client::network::Network;
 use holdfast_client::runtime::Runtime;
-use holdfast_client::{FileSystem, MountConfig};
+use holdfast_client::{FileSystem, MountBuilder, MountConfig};
 use holdfast_common::{NodeId, Random, SessionId};
 use holdfast_proto::control::VolumeState;
 use holdfast_proto::storage::Secret;
@@ -17,12 +19,14 @@ use parking_lot::Mutex;
 use crate::clock::Times;
 use crate::door::Door;
 use crate::machines::{CLIENTS, key_of};
+use crate::mount::{Mount, Process, Worker};
 use crate::packet::{Packet, address_of};
 use crate::programs::{
     Ask, Desk, Lines, admit_third_metanode, audit, clear, clear_history, clear_volumes, name_burnt_chunks,
-    read_snapshots, replace_names, share, switch_modes, take_over, use_bulk_file, watch_names, work_on_classes,
-    work_on_drains, work_on_duplicates, work_on_files, work_on_names, work_on_quotas, work_on_snapshots,
-    work_on_tables, work_on_trash, work_on_trees, work_on_volmgrs, work_on_volumes, write_until_lost,
+    outlive_workers, read_snapshots, replace_names, share, switch_modes, take_over, use_bulk_file, watch_names,
+    work_on_classes, work_on_drains, work_on_duplicates, work_on_files, work_on_names, work_on_quotas,
+    work_on_snapshots, work_on_tables, work_on_trash, work_on_trees, work_on_volmgrs, work_on_volumes,
+    write_until_lost,
 };
 use crate::role::{Moment, Role, Timer, Wish};
 use crate::sabotage::Sabotage;
@@ -30,6 +34,7 @@ use crate::scenario::{Feature, Scenario};
 use crate::truth::volumes::Demands;
 use crate::truth::{Stage, Truth};
 use executor::Executor;
+use keeper::Keeper;
 use link::{Link, Outgoing};
 
 /// Memory of a mount: little, so that budgets are met.
@@ -46,6 +51,8 @@ const CLEAR_PAUSE: Duration = Duration::from_secs(5);
 const STRANGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Tasks polled in one go: more means that tasks wake each other for ever.
 const POLLS_MAX: usize = 100_000;
+/// Records of a ledger: few, so that leaked ones make it overflow.
+const LEDGER_SLOTS: usize = 256;
 
 pub(crate) struct ClientRole {
     executor: Executor,
@@ -54,7 +61,7 @@ pub(crate) struct ClientRole {
 }
 
 /// The file system of a process, once it is mounted: here a process looks at its own core.
-type Mounted = Arc<Mutex<Option<FileSystem>>>;
+type Mounted = Arc<Mutex<Option<Mount>>>;
 
 impl ClientRole {
     /// Starts the process: it mounts the volume and lets its programs work.
@@ -160,7 +167,9 @@ async fn live(
 ) {
     let demands = truth.lock().demands;
     let key = truth.lock().shards.volume_key.clone();
-    let fs = mount(client, (sabotage, demands.features), key, link, seed).await;
+    let builder = configure(client, (sabotage, demands.features), key, seed);
+    let ledger = demands.features.replaces_workers().then(|| Ledger::in_memory(LEDGER_SLOTS));
+    let fs = Mount::new(mount(&builder, link, seed).await, ledger);
     *mounted.lock() = Some(fs.clone());
     // The former mount is fenced: nothing of it can come any more.
     truth.lock().client_mounted(client);
@@ -176,6 +185,9 @@ async fn live(
         losses,
     };
     begin_all(link, demands, desk);
+    if demands.features.replaces_workers() {
+        begin(desk("keeper", 0), |desk| Keeper { desk, link: link.clone(), builder }.run());
+    }
     if demands.features.manages() {
         begin_administrators(demands.features, desk);
     }
@@ -222,6 +234,9 @@ fn begin_all(link: &Link, demands: Demands, desk: impl Fn(&str, u64) -> Desk) {
     }
     if demands.features.has(Feature::Sharing) {
         begin(desk("sharing", 0), share);
+    }
+    if demands.features.replaces_workers() {
+        begin(desk("survival", 0), outlive_workers);
     }
     (0..demands.bulk.0).for_each(|file| begin(desk("bulk", file), |desk| use_bulk_file(desk, file)));
 }
@@ -290,7 +305,7 @@ fn lines(link: &Link) -> Lines {
 
 async fn leave(desk: &Desk) {
     desk.fs.shutdown().await.unwrap_or_else(|error| panic!("a mount does not end well: {error}"));
-    let held = desk.fs.held_bytes();
+    let held = desk.fs.current().held_bytes();
     assert_eq!(held, 0, "client {} holds {held} bytes at its end", desk.client);
     desk.truth().left += 1;
 }
@@ -306,13 +321,12 @@ fn begin<P: Future<Output = ()> + Send + 'static>(desk: Desk, program: impl FnOn
     }));
 }
 
-async fn mount(
+fn configure(
     client: usize,
     (sabotage, features): (Sabotage, Scenario),
     key: Option<Secret>,
-    link: &Link,
     seed: u64,
-) -> FileSystem {
+) -> MountBuilder {
     let config = MountConfig {
         volmgr: String::new(),
         volume: String::new(),
@@ -324,15 +338,19 @@ async fn mount(
         inline_bytes_max: if seed.is_multiple_of(4) { 0 } else { INLINE_BYTES_MAX },
         sabotage: sabotage.client(),
     };
+    let builder = FileSystem::builder(config).async_directories(features.defers());
+    key.into_iter().fold(builder, MountBuilder::volume_key)
+}
+
+async fn mount(builder: &MountBuilder, link: &Link, seed: u64) -> Worker {
     loop {
         if let Ok(volume) = link.volume().await
             && volume.state() == VolumeState::Active
         {
-            let (runtime, network) = (Arc::new(link.clone()), Arc::new(link.clone()));
-            let builder = FileSystem::builder(config.clone()).async_directories(features.defers());
-            let builder = key.iter().cloned().fold(builder, |builder, key| builder.volume_key(key));
-            if let Ok(fs) = builder.mount_in(runtime, &volume, network, seed).await {
-                return fs;
+            let process = Process::on(Arc::new(link.clone()));
+            let (runtime, network) = (Arc::new(process.clone()), Arc::new(link.clone()));
+            if let Ok(fs) = builder.clone().mount_in(runtime, &volume, network, seed).await {
+                return Worker { fs, process };
             }
         }
         link.sleep(LOOK_PAUSE).await;

@@ -226,6 +226,18 @@ coverage! {
     twins_slots,
     /// Disks that were lost for good, while a new one came.
     swapped_disks,
+    /// Workers that handed their session to a successor.
+    upgrades,
+    /// Upgrades after which the old worker went on.
+    abandoned_upgrades,
+    /// Workers that took over after a crash.
+    recoveries,
+    /// Workers that failed or died in a recovery.
+    failed_recoveries,
+    /// Workers that crashed between the end of a call and its reply.
+    crashes_before_replies,
+    /// Handles that failed because they held a lock in a crash.
+    locks_lost_in_crashes,
     /// Shards rebuilt from others.
     rebuilt_shards,
     /// Ranges of shards that datanodes served or refused, and that were compared.

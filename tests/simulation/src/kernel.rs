@@ -10,12 +10,14 @@ use std::time::Duration;
 
 use holdfast_client::kernel::{Invalidation, Kernel, Paging};
 use holdfast_client::runtime::Runtime;
-use holdfast_client::{Error, FileHandle, FileSystem, NewNode, OpenMode, RenameMode, SetAttributes, WriteAt};
+use holdfast_client::{Error, FileHandle, NewNode, OpenMode, RenameMode, SetAttributes, WriteAt};
 use holdfast_common::limits::PAGE_BYTES;
 use holdfast_common::{InodeId, Owner, Random};
 use holdfast_proto::meta::Code;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
+
+use crate::mount::Mount;
 
 /// Pages of each file.
 pub(crate) const PAGES: u64 = 2;
@@ -78,13 +80,13 @@ pub(crate) struct Seen<T> {
 
 #[derive(Clone)]
 pub(crate) struct Model {
-    fs: FileSystem,
+    fs: Mount,
     runtime: Arc<dyn Runtime>,
     state: Arc<Mutex<State>>,
 }
 
 impl Model {
-    pub(crate) fn above(fs: &FileSystem, runtime: &Arc<dyn Runtime>, random: Random) -> Arc<Self> {
+    pub(crate) fn above(fs: &Mount, runtime: &Arc<dyn Runtime>, random: Random) -> Arc<Self> {
         let (names, attributes, versions, pages, readable, locks) = Default::default();
         let state = Arc::new(Mutex::new(State { random, names, attributes, versions, pages, readable, locks }));
         let model = Arc::new(Self { fs: fs.clone(), runtime: Arc::clone(runtime), state });
@@ -130,7 +132,7 @@ impl Model {
     }
 
     async fn keep_name(&self, place: &Place, inode: Option<InodeId>) {
-        let until = self.digest(self.fs.lend_name(place.0, &place.1, inode)).await;
+        let until = self.digest(self.fs.current().lend_name(place.0, &place.1, inode)).await;
         self.state.lock().names.insert(place.clone(), (inode, until));
     }
 
@@ -166,7 +168,7 @@ impl Model {
         }
         let version = self.state.lock().versions.get(&inode).copied();
         let found = self.fs.get_attributes(inode).await?;
-        let (found, validity) = self.fs.lend_attributes(inode).unwrap_or((found, Duration::ZERO));
+        let (found, validity) = self.fs.current().lend_attributes(inode).unwrap_or((found, Duration::ZERO));
         let value = Stat { uid: found.uid.into(), size_bytes: found.size_bytes };
         let until = self.digest(validity).await;
         let mut state = self.state.lock();
@@ -198,7 +200,7 @@ impl Model {
     pub(crate) async fn open(&self, inode: InodeId, write: bool) -> Result<OpenFile, Error> {
         let opened_under = session_of(&self.fs);
         let handle = self.fs.open(inode, OpenMode { read: true, write, ..OpenMode::default() }).await?;
-        let paging = self.fs.paging(handle);
+        let paging = self.fs.current().paging(handle);
         if paging != Paging::Keep {
             self.drop_pages(inode).await;
         }
@@ -276,7 +278,7 @@ impl Model {
 }
 
 /// 0 while it is unsure.
-pub(crate) fn session_of(fs: &FileSystem) -> u64 {
+pub(crate) fn session_of(fs: &Mount) -> u64 {
     fs.session_lease().map_or(0, |(session, _)| session.0)
 }
 

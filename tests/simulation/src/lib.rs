@@ -16,6 +16,7 @@ mod kernel;
 mod machine;
 mod machines;
 mod metanode;
+mod mount;
 mod packet;
 mod parallel;
 mod plan;

@@ -12,6 +12,7 @@ mod policies;
 mod remove;
 mod sharing;
 mod snapshots;
+mod survival;
 mod takeover;
 mod trees;
 mod volumes;
@@ -27,6 +28,7 @@ pub(crate) use names::{clear, replace_names, watch_names, work_on_names};
 pub(crate) use policies::{clear_history, switch_modes, work_on_quotas, work_on_trash};
 pub(crate) use sharing::share;
 pub(crate) use snapshots::{read_snapshots, work_on_snapshots};
+pub(crate) use survival::outlive_workers;
 pub(crate) use takeover::{take_over, write_until_lost};
 pub(crate) use trees::work_on_trees;
 pub(crate) use volumes::{Ask, clear_volumes, work_on_volumes};
@@ -37,10 +39,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_client::runtime::{Runtime, within};
-use holdfast_client::{Error, FileHandle, FileSystem, OpenMode};
+use holdfast_client::{Error, FileHandle, OpenMode};
 use holdfast_common::Random;
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::mount::Mount;
 use crate::truth::{Stage, Truth};
 
 /// Pause before what found no members or leader is asked again.
@@ -49,7 +52,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Tools of a program.
 #[derive(Clone)]
 pub(crate) struct Desk {
-    pub(crate) fs: FileSystem,
+    pub(crate) fs: Mount,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) truth: Arc<Mutex<Truth>>,
     pub(crate) random: Random,
@@ -80,7 +83,7 @@ impl Desk {
         self.truth().losses_of(&self.key)
     }
 
-    fn goes_on(&self) -> bool {
+    pub(crate) fn goes_on(&self) -> bool {
         self.truth().stage == Stage::Work
     }
 
@@ -101,13 +104,18 @@ impl Desk {
         }
     }
 
-    async fn pause(&mut self, most_ms: u64) {
+    pub(crate) async fn pause(&mut self, most_ms: u64) {
         let pause = Duration::from_micros(self.random.below(most_ms * 1000) + 1);
         self.runtime.sleep(pause).await;
     }
 
     /// Lets go of a work that does not end within a time, as an interrupted system call does.
-    async fn unless_interrupted<T>(&mut self, percent: u64, most_us: u64, work: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn unless_interrupted<T>(
+        &mut self,
+        percent: u64,
+        most_us: u64,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
         if !self.random.chance(percent) {
             return Some(work.await);
         }

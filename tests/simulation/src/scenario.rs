@@ -16,6 +16,10 @@ pub enum Feature {
     Regions,
     /// Mounts defer changes of names, and each looks at the other's. It replaces the other programs.
     AsyncDirs,
+    /// Mounts pass their sessions to new workers, some of which fail.
+    Upgrades,
+    /// The workers of mounts crash, and others take over the open files.
+    WorkerCrashes,
     /// Clients begin to use a credential after they have opened their sessions.
     Credentials,
     /// They use it from the start, and it is limited to the root directory; needs `credentials`.
@@ -143,7 +147,7 @@ impl Feature {
             Self::Quota | Self::Volumes | Self::NoRepacking | Self::Silence | Self::Pressed | Self::OlderCopy => 25,
             Self::Classes | Self::Dedupe | Self::LogLost | Self::Regions => 20,
             Self::Encrypted | Self::SlowLinks | Self::SlowDisks | Self::Accounts | Self::Trash => 15,
-            Self::PagedLogs | Self::AsyncDirs => 12,
+            Self::PagedLogs | Self::AsyncDirs | Self::Upgrades | Self::WorkerCrashes => 12,
             Self::Lone | Self::StandingClocks | Self::Modes | Self::Transactions => 10,
             Self::ShortSegments => 8,
             Self::Bulk
@@ -200,6 +204,10 @@ impl Scenario {
     /// A batch would not fit a short segment.
     pub(crate) fn defers(self) -> bool {
         self.has(Feature::AsyncDirs) && !self.has(Feature::ShortSegments)
+    }
+
+    pub(crate) fn replaces_workers(self) -> bool {
+        self.has(Feature::Upgrades) || self.has(Feature::WorkerCrashes)
     }
 
     /// Whether clients act as administrators, which their credentials would not allow.

@@ -44,7 +44,7 @@ use crate::coverage::Coverage;
 use crate::machines::{BASE_KEY_BYTES, STRANGE_SEQUENCES, key_of};
 
 /// Stage of a run, by which clients act.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
 pub(crate) enum Stage {
     Work,
     /// Programs come to an end.
@@ -367,6 +367,10 @@ impl Truth {
                 }
                 self.keys.insert(answer.session, base_key(&open.client_key));
                 self.leases.answered(answer.session, self.now, true);
+            }
+            // Before the audit, only a recovery closes sessions.
+            Some(Op::CloseSession(_)) if answer.code() == Code::Ok && self.stage < Stage::Audit => {
+                *self.lost_sessions.entry(self.keys[&command.session].clone()).or_default() += 1;
             }
             Some(Op::Commit(commit)) if !is_strange(command) => {
                 self.narrowed += commit.chunks.iter().filter(|chunk| chunk.data_shards < 2).count() as u64;

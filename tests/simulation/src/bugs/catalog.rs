@@ -11,6 +11,7 @@ const fn bug(name: &'static str, features: &'static [Feature], symptom: &'static
 pub const FOUND: &[Bug<'static>] = &[
     bug("client-BarriersOvertake", &[], "differs from what was written"),
     bug("client-BurntChunkUsedAgain", &[], "chunk's id was used before"),
+    bug("client-ClosedFilesUnrecorded", &[WorkerCrashes, Brief], "an fsync has succeeded for lost data"),
     bug("client-CommitNotAwaited", &[Sharing, Brief], "stale page"),
     bug("client-CommitsBeforeDurable", &[], "is not durable"),
     bug(
@@ -19,11 +20,13 @@ pub const FOUND: &[Bug<'static>] = &[
         "has returned is not seen",
     ),
     bug("client-DigestionIgnored", &[Sharing, MixedFaults, Brief], "stale attributes"),
+    bug("client-FencedBeforeAttach", &[Sharing, WorkerCrashes, Jitter, Brief], "stale "),
     bug("client-FrozenWrittenUnderNext", &[Files, Silence], "came behind what its successor synced"),
     bug("client-JournalNotSynced", &[AsyncDirs, Brief], "synced changes are missing"),
     bug("client-JournalOvertaken", &[AsyncDirs, Brief], "no prefix of the changes"),
     bug("client-KernelNotAwaited", &[Sharing, Brief], "a stale name"),
     bug("client-LeaseFromAnswer", &[Silence, AsksBeforeSilence, Brief], "which the table has ended"),
+    bug("client-LoansNotHandedOver", &[Sharing, Upgrades, Brief], "stale "),
     bug("client-LossUntold", &[Files, Silence], "a mount does not end well"),
     bug("client-MapKeptUnderInline", &[], "differs from what was written"),
     bug("client-NewNumberOnRetry", &[Sharing, PacketLoss, Brief], "were appended"),

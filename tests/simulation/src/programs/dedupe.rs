@@ -26,7 +26,7 @@ pub(crate) async fn work_on_duplicates(mut desk: Desk) {
                 Ok(())
             }
         };
-        if let Ok(totals) = run(&desk.fs, &settings, pause).await {
+        if let Ok(totals) = desk.fs.once(|fs| async move { run(&fs, &settings, pause).await }).await {
             desk.truth().counts.bytes_deduplicated += totals.duplicate_bytes.saturating_sub(totals.skipped_bytes);
         }
         desk.pause(PAUSE_MS).await;

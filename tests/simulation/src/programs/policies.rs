@@ -19,7 +19,7 @@ async fn set_policy(desk: &Desk, change: impl Fn(&mut Policy)) -> Result<u64, Er
         change(policy);
         Ok(())
     };
-    desk.fs.change_policy(infallible).await
+    desk.fs.once(|fs| async move { fs.change_policy(infallible).await }).await
 }
 
 /// Some commands die before they pass their barrier.

@@ -50,7 +50,7 @@ async fn hear_losses(desk: &Desk, file: InodeId) {
     }
 }
 
-async fn make(desk: &Desk, parent: InodeId, name: &str, node: NewNode) -> InodeId {
+pub(super) async fn make(desk: &Desk, parent: InodeId, name: &str, node: NewNode) -> InodeId {
     loop {
         if let Ok(found) = desk.fs.lookup(parent, name.as_bytes()).await {
             return found.inode;
@@ -211,7 +211,7 @@ async fn read_page(desk: &Desk, kernel: &Model, (inode, page): (InodeId, u64), f
     let before = desk.truth().sharing.register(Cell::Page(inode, page));
     let Ok(seen) = kernel.read(file, page).await else { return };
     let mut truth = desk.truth();
-    if !seen.is_cached || truth.vouches_for_pages(file.opened_under) {
+    if !seen.is_cached || truth.is_unbroken(file.opened_under) {
         truth.saw_number(desk.client, Cell::Page(inode, page), seen.value, before);
         truth.sharing.cached_count += u64::from(seen.is_cached);
     }
@@ -243,7 +243,7 @@ async fn lock_once_more(desk: &Desk, log: InodeId) -> Result<(), Error> {
     desk.fs.release(handle).await.and(locked)
 }
 
-fn whole_lock(inode: InodeId, handle: FileHandle) -> Lock {
+pub(super) fn whole_lock(inode: InodeId, handle: FileHandle) -> Lock {
     Lock { inode: inode.0, owner: handle.0, handle: handle.0, is_exclusive: true, ..Lock::default() }
 }
 

@@ -35,6 +35,8 @@ pub(crate) struct Sharing {
     pub(crate) kernels: BTreeMap<usize, Weak<Model>>,
     /// A change has returned since the kernels' caches were last judged.
     pub(crate) has_news: bool,
+    /// For the session of a crashed worker, the one that took over before it could expire.
+    pub(crate) heirs: BTreeMap<u64, u64>,
     /// Session that holds the lock.
     pub(crate) locker: u64,
     /// Records that were appended and synced.
@@ -114,8 +116,9 @@ impl Truth {
         }
     }
 
-    /// Whether a cached page can be judged. A mount that stood still until its session had ended could drop none.
-    pub(crate) fn vouches_for_pages(&self, opened_under: u64) -> bool {
-        self.names.has_session(opened_under)
+    /// Whether a session, or its heir, still protects open files and cached pages. A mount that stood still until its session had ended
+    /// could drop none.
+    pub(crate) fn is_unbroken(&self, session: u64) -> bool {
+        self.names.has_session(session) || self.sharing.heirs.get(&session).is_some_and(|heir| self.is_unbroken(*heir))
     }
 }

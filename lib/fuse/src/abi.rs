@@ -6,6 +6,8 @@ pub(crate) const MAJOR: u32 = 7;
 pub(crate) const MINOR: u32 = 45;
 /// Linux 5.2. Older ones have shorter forms of these structures.
 pub(crate) const MINOR_MIN: u32 = 31;
+/// Set in the number of a request that the kernel sends again.
+pub(crate) const UNIQUE_RESEND: u64 = 1 << 63;
 
 /// Declares structures, each with its size in bytes. `IntoBytes` refuses hidden padding.
 macro_rules! structures {

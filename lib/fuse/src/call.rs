@@ -1,16 +1,18 @@
 //! A request from its arrival to its one answer. It stands in [`InFlight`] meanwhile; taking it out is the right to answer it.
 
-use crate::abi::InHeader;
+use crate::abi::{InHeader, UNIQUE_RESEND, opcode};
 use crate::answer::encode::Answer;
 use crate::request::parse::Message;
 use crate::transport::{self, Queue};
 use crate::types::NodeId;
+use bytes::Bytes;
 use nix::errno::Errno;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
+use zerocopy::IntoBytes;
 
 /// Interrupts that are kept for requests that may still come. Most are of requests that were just answered.
 const EARLY_MAX: usize = 1024;
@@ -26,6 +28,8 @@ struct State {
     header: InHeader,
     operation: &'static str,
     supplementary_group: Option<u32>,
+    /// Kept for a request that may become [`crate::Parked`].
+    body: Option<Bytes>,
     arrived: Instant,
     /// Tasks that wait for a signal; `None` once it has come.
     listeners: Mutex<Option<Vec<Waker>>>,
@@ -70,6 +74,30 @@ impl Call {
         self.state.operation
     }
 
+    /// The kernel's number of the request. It stays the same when the request is resent.
+    #[must_use]
+    pub fn number(&self) -> u64 {
+        self.state.header.unique & !UNIQUE_RESEND
+    }
+
+    /// Whether a session that crashed had read the request, and may have executed it.
+    #[must_use]
+    pub fn is_resent(&self) -> bool {
+        self.state.header.unique & UNIQUE_RESEND != 0
+    }
+
+    /// Whether it reads or writes past the page cache, and so holds no page's lock.
+    #[must_use]
+    pub fn is_direct_transfer(&self) -> bool {
+        self.state.body.is_some() && self.opcode() != opcode::SETLKW
+    }
+
+    /// Whether [`Self::interrupted`] would return at once.
+    #[must_use]
+    pub fn is_interrupted(&self) -> bool {
+        self.state.listeners.lock().is_none()
+    }
+
     /// Time since it was received.
     #[must_use]
     pub fn age(&self) -> Duration {
@@ -79,8 +107,7 @@ impl Call {
     /// The session's other unanswered calls, the oldest first.
     #[must_use]
     pub fn others(&self) -> Vec<Self> {
-        let all = self.state.in_flight.0.lock();
-        all.calls.values().filter(|other| !Arc::ptr_eq(&other.state, &self.state)).cloned().collect()
+        self.state.in_flight.calls().into_iter().filter(|other| !Arc::ptr_eq(&other.state, &self.state)).collect()
     }
 
     /// Ends when the caller has got a signal. The kernel tells only of the first one, and not which it is; the caller waits on
@@ -114,6 +141,14 @@ impl Call {
     /// The same call, about another inode.
     pub(crate) fn about(&self, node: NodeId) -> Self {
         Self { node, ..self.clone() }
+    }
+
+    pub(crate) fn parkable_request(&self) -> Option<Vec<u8>> {
+        self.state.body.as_ref().map(|body| [self.state.header.as_bytes(), body].concat())
+    }
+
+    pub(crate) fn came_from(&self, queue: &dyn Queue) -> bool {
+        std::ptr::addr_eq(Arc::as_ptr(&self.state.queue), queue)
     }
 
     pub(crate) fn opcode(&self) -> u32 {
@@ -158,7 +193,7 @@ impl Reply {
 
 impl Drop for Reply {
     fn drop(&mut self) {
-        if !self.is_done && self.call.state.listeners.lock().is_none() && self.call.is_dying() {
+        if !self.is_done && self.call.is_interrupted() && self.call.is_dying() {
             self.call.fail(Errno::EINTR);
         } else if !self.is_done && self.call.send(-libc::EIO, &[]) {
             tracing::error!(operation = self.call.operation(), "an operation was dropped; replying with EIO");
@@ -185,11 +220,16 @@ impl InFlight {
         self.0.lock().calls.is_empty()
     }
 
+    pub(crate) fn calls(&self) -> Vec<Call> {
+        self.0.lock().calls.values().cloned().collect()
+    }
+
     pub(crate) fn enter(&self, operation: &'static str, message: &Message, queue: &Arc<dyn Queue>) -> Reply {
         let state = State {
             header: message.header,
             operation,
             supplementary_group: message.supplementary_group(),
+            body: message.parkable_body(),
             arrived: Instant::now(),
             listeners: Mutex::new(Some(Vec::new())),
             queue: Arc::clone(queue),

@@ -8,6 +8,7 @@
 //! - *No copy of bulk data.* On `/dev/fuse` a large write owns the buffer that the kernel wrote into. A read's pieces go to the kernel as they are.
 //! - *Requests overtake each other*, and learn of signals by [`Call::interrupted`].
 //! - *Caches can be taken back* by a [`Notifier`].
+//! - *Another process can continue a session*: see [`Intake`] and [`Session::resume`].
 //!
 //! Mounting is the caller's: it opens `/dev/fuse`, calls mount(2) or fusermount3, and gives the descriptor to
 //! [`Session::on_device`]. `examples/memory` is a whole file system.
@@ -18,6 +19,7 @@ mod abi;
 pub mod answer;
 mod call;
 mod handshake;
+mod intake;
 mod lookout;
 mod notify;
 mod operations;
@@ -28,6 +30,7 @@ mod types;
 
 pub use call::Call;
 pub use handshake::{Capabilities, Settings, page_bytes};
+pub use intake::{Intake, Parked, Unanswered};
 pub use nix::errno::Errno;
 pub use notify::{Notification, Notifier};
 pub use operations::{Operations, Work};

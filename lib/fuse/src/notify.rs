@@ -43,7 +43,7 @@ pub enum Notification {
 }
 
 impl Notification {
-    fn send(&self, queue: &dyn Queue) -> io::Result<()> {
+    pub(crate) fn send(&self, queue: &dyn Queue) -> io::Result<()> {
         let send = |code, body: &[&[u8]]| transport::send(queue, 0, code, body);
         let inode = |node: &NodeId, offset, length| {
             send(notice::INVAL_INODE, &[abi::InvalidateInode { node: node.0, offset, length }.as_bytes()])
@@ -143,6 +143,12 @@ impl Notifier {
     /// ENOENT if the kernel does not have the inode.
     pub fn drop_attributes(&self, node: NodeId) -> io::Result<()> {
         Notification::Attributes(node).send(&*self.queue)
+    }
+
+    /// Whether a notification is pending that may wait for a request.
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        [&self.names, &self.pages].iter().any(|lane| lane.unsent_count.load(Ordering::Relaxed) > 0)
     }
 
     /// Has a notification sent, and returns at once. `done` is called when it has had its effect, or with ENOENT if the kernel had

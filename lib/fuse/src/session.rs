@@ -3,8 +3,9 @@
 use crate::abi::{BatchForgetIn, ForgetOne, opcode};
 use crate::call::InFlight;
 use crate::handshake::{self, Capabilities, Settings};
+use crate::intake::{Intake, Unanswered};
 use crate::lookout::{Lookout, Turn};
-use crate::notify::Notifier;
+use crate::notify::{Notification, Notifier};
 use crate::operations::{Operations, dispatch};
 use crate::request::parse::Message;
 use crate::transport::{Device, Queue, Transport};
@@ -24,6 +25,9 @@ const DEVICE_QUEUES: usize = 2;
 pub struct Session<F> {
     file_system: Arc<F>,
     queues: Vec<Arc<dyn Queue>>,
+    /// The first of the queues.
+    devices: Vec<Arc<Device>>,
+    inherited: Unanswered,
     settings: Settings,
     in_flight: InFlight,
     turn: Turn,
@@ -35,10 +39,11 @@ impl<F: Operations> Session<F> {
     /// # Errors
     /// The device fails, the kernel is too old or lacks the transport, or the file system refuses it.
     pub fn on_device(file_system: F, mounted: OwnedFd, transport: Transport) -> io::Result<Self> {
-        let queues = Device::queues(mounted.try_clone()?, DEVICE_QUEUES)?;
-        Self::agree(file_system, queues, |offered, settings| {
+        let devices = Device::queues(mounted.try_clone()?, DEVICE_QUEUES)?;
+        let session = Self::agree(file_system, queues_of(&devices), |offered, settings| {
             transport.rings(&mounted, offered.contains(Capabilities::OVER_IO_URING), settings.request_bytes_max())
-        })
+        })?;
+        Ok(Self { devices, ..session })
     }
 
     /// The same on queues of the caller's own. The first request comes on the first one.
@@ -47,6 +52,26 @@ impl<F: Operations> Session<F> {
     /// There is no queue, it fails, the kernel is too old, or the file system refuses it.
     pub fn new(file_system: F, queues: Vec<Arc<dyn Queue>>) -> io::Result<Self> {
         Self::agree(file_system, queues, |_, _| Ok(Vec::new()))
+    }
+
+    /// Continues another session on its [`Intake::devices`], without a handshake. The file system is offered the capabilities that were
+    /// agreed, and cannot change them. The kernel notices nothing until [`Self::run`].
+    ///
+    /// # Errors
+    /// There is no device, or the file system refuses the capabilities.
+    pub fn resume(
+        mut file_system: F,
+        devices: Vec<OwnedFd>,
+        agreed: Settings,
+        inherited: Unanswered,
+    ) -> io::Result<Self> {
+        if devices.is_empty() {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+        file_system.init(agreed.capabilities)?;
+        let devices: Vec<_> = devices.into_iter().map(Device::new).collect();
+        let session = Self::agreed(file_system, queues_of(&devices), agreed);
+        Ok(Self { devices, inherited, ..session })
     }
 
     /// Rings are made before the answer: once it has promised them, the kernel waits for them.
@@ -63,13 +88,31 @@ impl<F: Operations> Session<F> {
             queues.extend(rings);
             Ok(settings)
         })?;
-        Ok(Self {
+        Ok(Self::agreed(file_system, queues, settings))
+    }
+
+    fn agreed(file_system: F, queues: Vec<Arc<dyn Queue>>, settings: Settings) -> Self {
+        Self {
             file_system: Arc::new(file_system),
             queues,
+            devices: Vec::new(),
+            inherited: Unanswered::Known(Vec::new()),
             settings,
             in_flight: InFlight::default(),
             turn: Turn::default(),
-        })
+        }
+    }
+
+    /// The file system that it serves.
+    #[must_use]
+    pub fn file_system(&self) -> Arc<F> {
+        Arc::clone(&self.file_system)
+    }
+
+    /// The means to pause it while it runs.
+    #[must_use]
+    pub fn intake(&self) -> Intake {
+        Intake { devices: self.devices.clone(), in_flight: self.in_flight.clone() }
     }
 
     /// The settings that the kernel has agreed to.
@@ -91,6 +134,7 @@ impl<F: Operations> Session<F> {
     /// # Errors
     /// A queue failed. The others serve on until the caller aborts the connection.
     pub fn run(self) -> io::Result<()> {
+        self.begin_inherited()?;
         let (session, (ended, ends)) = (Arc::new(self), mpsc::channel());
         for index in 0..session.queues.len() {
             let (session, ended) = (Arc::clone(&session), ended.clone());
@@ -101,6 +145,26 @@ impl<F: Operations> Session<F> {
         let outcome = ends.iter().collect();
         session.in_flight.interrupt_all();
         outcome
+    }
+
+    /// Precedes the first read, or the kernel would resend this session's requests too.
+    fn begin_inherited(&self) -> io::Result<()> {
+        let Unanswered::Known(all) = &self.inherited else {
+            return match Notification::Resend.send(&*self.queues[0]) {
+                // The connection has ended, which the first read finds too.
+                Err(error) if matches!(error.raw_os_error(), Some(libc::ENODEV | libc::EINVAL)) => Ok(()),
+                sent => sent,
+            };
+        };
+        for parked in all {
+            let message = Message::new(Bytes::copy_from_slice(&parked.request), self.settings.capabilities);
+            let (message, queue) = message.zip(self.queues.get(parked.device)).ok_or(io::ErrorKind::InvalidData)?;
+            if parked.is_interrupted {
+                self.in_flight.interrupt(message.header.unique);
+            }
+            dispatch(&self.file_system, message, queue, &self.in_flight);
+        }
+        Ok(())
     }
 
     fn serve(&self, queue: &Arc<dyn Queue>) -> io::Result<()> {
@@ -132,6 +196,10 @@ impl<F: Operations> Session<F> {
         }
         Ok(())
     }
+}
+
+fn queues_of(devices: &[Arc<Device>]) -> Vec<Arc<dyn Queue>> {
+    devices.iter().map(|device| Arc::clone(device) as _).collect()
 }
 
 /// Empties the buffer into memory of the request's own length, so that keeping a request keeps no more than that.

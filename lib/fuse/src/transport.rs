@@ -1,14 +1,16 @@
 //! The way between kernel and session: the seam, with `/dev/fuse` and io_uring behind it.
 
+mod gate;
 mod ring;
 
 use crate::abi::{self, OutHeader};
+use gate::Gate;
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::fs::File;
 use std::io::{self, IoSlice};
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 use zerocopy::IntoBytes;
@@ -84,28 +86,42 @@ pub(crate) fn send(queue: &dyn Queue, unique: u64, code: i32, body: &[&[u8]]) ->
 
 /// A queue that is an open `/dev/fuse`.
 #[derive(Debug)]
-pub(crate) struct Device(OwnedFd);
+pub(crate) struct Device {
+    descriptor: OwnedFd,
+    pub(crate) gate: Gate,
+}
 
 impl Device {
+    /// The descriptor must not block.
+    pub(crate) fn new(descriptor: OwnedFd) -> Arc<Self> {
+        Arc::new(Self { descriptor, gate: Gate::default() })
+    }
+
     /// Makes `count` queues, at least one, of a device that is mounted. Each has its own lock in the kernel.
-    pub(crate) fn queues(mounted: OwnedFd, count: usize) -> io::Result<Vec<Arc<dyn Queue>>> {
+    pub(crate) fn queues(mounted: OwnedFd, count: usize) -> io::Result<Vec<Arc<Self>>> {
         fcntl(&mounted, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         let first = mounted.as_raw_fd();
-        let mut queues: Vec<Arc<dyn Queue>> = vec![Arc::new(Self(mounted))];
+        let mut queues = vec![Self::new(mounted)];
         while queues.len() < count {
             let next = File::options().read(true).write(true).custom_flags(libc::O_NONBLOCK).open("/dev/fuse")?;
             // SAFETY: the call reads one 32-bit number, which is a descriptor that `queues` keeps open.
             Errno::result(unsafe { libc::ioctl(next.as_raw_fd(), CLONE, &raw const first) })?;
-            queues.push(Arc::new(Self(next.into())));
+            queues.push(Self::new(next.into()));
         }
         Ok(queues)
+    }
+}
+
+impl AsFd for Device {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.descriptor.as_fd()
     }
 }
 
 impl Queue for Device {
     fn receive(&self, buffer: &mut Vec<u8>) -> io::Result<bool> {
         loop {
-            match poll(&mut [PollFd::new(self.0.as_fd(), PollFlags::POLLIN)], PollTimeout::NONE) {
+            match poll(&mut [PollFd::new(self.as_fd(), PollFlags::POLLIN)], PollTimeout::NONE) {
                 Ok(_) | Err(Errno::EINTR) => {}
                 Err(errno) => return Err(errno.into()),
             }
@@ -116,9 +132,10 @@ impl Queue for Device {
     }
 
     fn try_receive(&self, buffer: &mut Vec<u8>) -> Option<io::Result<bool>> {
+        self.gate.pass();
         // SAFETY: the kernel writes at most the capacity of the buffer.
-        let read = unsafe { libc::read(self.0.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.capacity()) };
-        match Errno::result(read) {
+        let read = unsafe { libc::read(self.descriptor.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.capacity()) };
+        match Errno::result(read).inspect_err(|_| self.gate.note_idle()) {
             Ok(bytes) => {
                 // SAFETY: the kernel has written so many.
                 unsafe { buffer.set_len(bytes.unsigned_abs()) };
@@ -133,6 +150,6 @@ impl Queue for Device {
 
     fn send(&self, parts: &[IoSlice<'_>]) -> io::Result<()> {
         // The device takes a message whole or not at all.
-        Ok(nix::sys::uio::writev(&self.0, parts).map(drop)?)
+        Ok(nix::sys::uio::writev(self, parts).map(drop)?)
     }
 }

@@ -27,6 +27,16 @@ impl Message {
         Some(message)
     }
 
+    /// The bytes that were not taken yet, if this is a wait for a lock or a direct transfer.
+    pub(crate) fn parkable_body(&self) -> Option<Bytes> {
+        let is_parkable = match self.header.opcode {
+            opcode::READ | opcode::WRITE => abi::TransferIn::read_from_prefix(&self.rest)
+                .is_ok_and(|(it, _)| it.transfer_flags & flag::LOCKOWNER != 0),
+            other => other == opcode::SETLKW,
+        };
+        is_parkable.then(|| self.rest.clone())
+    }
+
     pub(crate) fn take<T: FromBytes>(&mut self) -> Result<T> {
         let (value, _) = T::read_from_prefix(&self.rest).map_err(|_| Errno::EINVAL)?;
         self.rest.advance(size_of::<T>());

@@ -119,6 +119,7 @@ async fn answer(request: Request<Incoming>, Endpoint { volmgrs, keyring, .. }: &
     let mut registry = Registry::default();
     registry.register("holdfast_build", "Holdfast version", Info::new([("version", env!("CARGO_PKG_VERSION"))]));
     holdfast_metrics::register(&mut registry);
+    crate::mount::register_metrics(&mut registry);
     holdfast_nbd::metrics::register(&mut registry);
     if !volmgrs.is_empty() {
         let told = tokio::time::timeout(CLUSTER_MAX, status::measure(&mut registry, volmgrs, keyring)).await;

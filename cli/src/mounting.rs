@@ -1,5 +1,6 @@
 //! A volume as a client's file system and a FUSE mount together, for `mount` and for `up`.
 
+mod descriptors;
 mod unreachable;
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -10,12 +11,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use holdfast_client::{FileSystem, MountConfig, NodeKind, Sabotage};
-use holdfast_client_fuse::{Mount, MountOptions, MountPoint, SessionEnd, UnmountError, UnmountHow};
+use holdfast_client::handover::{Ledger, Standby};
+use holdfast_client::{Error, FileSystem, MountBuilder, MountConfig, NodeKind, Sabotage};
+use holdfast_client_fuse::{
+    Connection, Handover, Mount, MountOptions, MountPoint, SessionEnd, UnmountError, UnmountHow, Watchdog,
+};
 use holdfast_common::InodeId;
 use holdfast_common::limits::INLINE_BYTES_MAX;
 use tokio::time::Instant;
 
+pub(crate) use self::descriptors::Descriptors;
 pub(crate) use self::unreachable::give_up;
 use crate::config::CacheConfig;
 use crate::identity::MountIdentity;
@@ -50,11 +55,119 @@ pub(crate) struct MountRequest<'a> {
     pub(crate) identity: MountIdentity,
 }
 
+impl MountRequest<'_> {
+    pub(crate) fn builder(&self, client: Client) -> Result<MountBuilder> {
+        let config = MountConfig {
+            volmgr: mountinfo::volmgrs_of(self.volmgr).to_owned(),
+            volume: self.volume.to_owned(),
+            client_key: client.key,
+            description: client.description,
+            // The kernel keeps a mount read-only, and may be told otherwise later.
+            read_only: false,
+            memory_bytes: self.memory_bytes,
+            inline_bytes_max: if self.inlines { INLINE_BYTES_MAX } else { 0 },
+            sabotage: Sabotage::None,
+        };
+        let mut builder = self.identity.configure(FileSystem::builder(config)).disk_cache(self.cache.open()?);
+        if let Some(zone) = &self.zone {
+            builder = builder.zone(zone);
+        }
+        if let Some(is_on) = self.options.async_directories() {
+            builder = builder.async_directories(is_on);
+        }
+        Ok(builder)
+    }
+
+    /// Limits the time to reach the volume, and adds the likely cause to a failure.
+    pub(crate) async fn explained<T>(&self, connecting: impl Future<Output = Result<T, Error>>) -> Result<T> {
+        tokio::select! {
+            connected = Box::pin(connecting) => connected.map_err(|error| self.identity.explain(error)),
+            error = Box::pin(give_up(self.volmgr, &self.identity, self.volume, MOUNT_DEADLINE)) => Err(error),
+        }
+    }
+
+    async fn mount(self, file_system: FileSystem) -> Result<(Mount, Handover)> {
+        let source = [self.volmgr, self.volume, self.subdirectory].join("/").trim_end_matches('/').to_owned();
+        let (point, mut options, runtime) = (self.point.clone(), self.options, tokio::runtime::Handle::current());
+        if file_system.is_read_only() {
+            options.set_read_only();
+        }
+        let root = directory_at(&file_system, self.volume, self.subdirectory).await?;
+        // mount(2) and the first request block.
+        let mount =
+            tokio::task::spawn_blocking(move || Mount::start((file_system, root), &source, &point, &options, runtime));
+        Ok(mount.await.context("the mount thread exited unexpectedly")??)
+    }
+}
+
+/// A mount as the cluster knows it.
+pub(crate) struct Client {
+    key: Vec<u8>,
+    description: String,
+}
+
+impl Client {
+    pub(crate) fn new(point: &MountPoint, key: Option<&str>, pid: u32) -> Result<Self> {
+        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        Ok(Self {
+            key: key.map_or_else(|| client_key(point.path()), |key| Ok(key.into()))?,
+            description: format!("{}:{} (pid {pid})", host.trim(), point.path().display()),
+        })
+    }
+}
+
+/// The session of a new mount.
+pub(crate) enum Opening {
+    Plain,
+    /// It keeps a ledger for a successor.
+    Recorded(Ledger),
+    /// It also reports the writes that the ledger's previous owner has lost.
+    AfterCrash(Ledger),
+}
+
+/// No worker can continue from the ledger, so that retrying is useless.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Unrecoverable(pub(crate) String);
+
+pub(crate) async fn recover(standby: Standby, ledger: Ledger) -> Result<FileSystem> {
+    standby.recover(ledger).await.map_err(|error| match error {
+        Error::Mount(..) => Unrecoverable(error.to_string()).into(),
+        other => other.into(),
+    })
+}
+
+impl Opening {
+    async fn open(self, request: &MountRequest<'_>, client: Client) -> Result<FileSystem> {
+        let builder = request.builder(client)?;
+        match self {
+            Self::Plain => request.explained(builder.mount()).await,
+            Self::Recorded(ledger) => {
+                let file_system = request.explained(builder.mount()).await?;
+                file_system.keep_ledger(ledger)?;
+                Ok(file_system)
+            }
+            Self::AfterCrash(ledger) => {
+                let file_system = recover(request.explained(builder.standby()).await?, ledger).await?;
+                file_system.activate();
+                for (file, _) in file_system.handles() {
+                    // The handle ended with the connection. A lost write stays with its file.
+                    let _ = file_system.release(file).await;
+                }
+                Ok(file_system)
+            }
+        }
+    }
+}
+
 pub(crate) struct Mounted {
-    file_system: FileSystem,
+    pub(crate) file_system: FileSystem,
     mount: Mount,
+    pub(crate) handover: Handover,
+    _watchdog: Option<Watchdog>,
     _flushes: flush::Server,
-    _key: Option<UnixDatagram>,
+    /// The key's reservation, and the listeners for flush requests.
+    sockets: Descriptors,
     /// Dropped last, because `umount` returns then.
     lock: Option<Lock>,
 }
@@ -87,52 +200,23 @@ async fn reserve(key: &[u8]) -> Option<(UnixDatagram, UnixListener)> {
 }
 
 impl Mounted {
+    /// A mount without a keeper, which ends with this process.
     pub(crate) async fn start(request: MountRequest<'_>) -> Result<Self> {
-        let path = request.point.path();
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        let config = MountConfig {
-            volmgr: mountinfo::volmgrs_of(request.volmgr).to_owned(),
-            volume: request.volume.to_owned(),
-            client_key: client_key(path)?,
-            description: format!("{}:{} (pid {})", host.trim(), path.display(), std::process::id()),
-            // The kernel keeps a mount read-only, and may be told otherwise later.
-            read_only: false,
-            memory_bytes: request.memory_bytes,
-            inline_bytes_max: if request.inlines { INLINE_BYTES_MAX } else { 0 },
-            sabotage: Sabotage::None,
-        };
-        let (key, listener) = reserve(&config.client_key).await.unzip();
-        let mut builder = request.identity.configure(FileSystem::builder(config)).disk_cache(request.cache.open()?);
-        if let Some(zone) = &request.zone {
-            builder = builder.zone(zone);
-        }
-        if let Some(is_on) = request.options.async_directories() {
-            builder = builder.async_directories(is_on);
-        }
-        let file_system = tokio::select! {
-            mounted = builder.mount() => mounted.map_err(|error| request.identity.explain(error))?,
-            error = Box::pin(give_up(request.volmgr, &request.identity, request.volume, MOUNT_DEADLINE)) => return Err(error),
-        };
-        let source = [request.volmgr, request.volume, request.subdirectory].join("/").trim_end_matches('/').to_owned();
-        let (point, mut options, runtime) = (request.point.clone(), request.options, tokio::runtime::Handle::current());
-        if file_system.is_read_only() {
-            options.set_read_only();
-        }
-        let served = file_system.clone();
-        let mount = async {
-            let root = directory_at(&served, request.volume, request.subdirectory).await?;
-            // mount(2) and the first request block.
-            let mount =
-                tokio::task::spawn_blocking(move || Mount::start((served, root), &source, &point, &options, runtime));
-            Ok(mount.await.context("the mount thread exited unexpectedly")??)
-        };
-        match mount.await {
-            Ok(mount) => {
-                let (lock, mut flushes) = (Lock::take(mount.point()), flush::Server::default());
-                for listener in listener.into_iter().chain(lock.as_ref().and_then(Lock::listener)) {
-                    flushes.listen(listener, &file_system);
-                }
-                Ok(Self { file_system, mount, _flushes: flushes, _key: key, lock })
+        let client = Client::new(request.point, None, std::process::id())?;
+        let mounted = Self::start_as(request, client, Opening::Plain).await?;
+        Ok(Self { _watchdog: Watchdog::start(mounted.mount.device()), ..mounted })
+    }
+
+    pub(crate) async fn start_as(request: MountRequest<'_>, client: Client, opening: Opening) -> Result<Self> {
+        let ((key, listener), mut sockets) = (reserve(&client.key).await.unzip(), Descriptors::default());
+        sockets.add(Descriptors::KEY, key)?;
+        sockets.add(Descriptors::FLUSH, listener)?;
+        let file_system = Box::pin(opening.open(&request, client)).await?;
+        match request.mount(file_system.clone()).await {
+            Ok(served) => {
+                let lock = Lock::take(served.0.device());
+                sockets.add(Descriptors::FLUSH, lock.as_ref().and_then(Lock::listener))?;
+                Ok(Self::new(file_system, served, sockets, lock))
             }
             Err(error) => {
                 // Nothing was written: only the session is given back.
@@ -140,6 +224,33 @@ impl Mounted {
                 Err(error)
             }
         }
+    }
+
+    /// Continues with the descriptors that the first worker has [shared](Self::share).
+    pub(crate) fn inherit(file_system: FileSystem, served: (Mount, Handover), mut kept: Descriptors) -> Self {
+        let lock = kept.take(Descriptors::LOCK).ok().map(|file| Lock::adopt(served.0.device(), file));
+        Self::new(file_system, served, kept, lock)
+    }
+
+    fn new(
+        file_system: FileSystem,
+        (mount, handover): (Mount, Handover),
+        sockets: Descriptors,
+        lock: Option<Lock>,
+    ) -> Self {
+        let mut flushes = flush::Server::default();
+        for listener in sockets.named(Descriptors::FLUSH).flat_map(|it| it.try_clone()) {
+            flushes.listen(listener.into(), &file_system);
+        }
+        Self { file_system, mount, handover, _watchdog: None, _flushes: flushes, sockets, lock }
+    }
+
+    /// Adds the descriptors that must outlive this process.
+    pub(crate) fn share(&self, kept: &mut Descriptors) -> std::io::Result<Connection> {
+        let (connection, devices) = self.handover.connection(&self.mount)?;
+        kept.add(Descriptors::FUSE, devices)?;
+        kept.add(Descriptors::LOCK, &self.lock)?;
+        kept.add_all(&self.sockets).map(|()| connection)
     }
 
     /// Waits until it is unmounted from outside, or breaks.

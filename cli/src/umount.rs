@@ -8,6 +8,7 @@ pub(crate) mod flush;
 
 use std::fs::File;
 use std::io::Read as _;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::{Path, PathBuf};
@@ -16,23 +17,31 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 use holdfast_client_fuse::{Device, MountEntry, mounted_volumes};
 use nix::mount::MntFlags;
+use nix::unistd::{Uid, geteuid};
 
 use self::flush::{Client, Reply, SILENCE_MAX};
 use crate::args::UmountArgs;
 use crate::mountinfo;
 
+const KEEPER_EXTENSION: &str = "keeper";
+/// Flush requests to one mount. A worker that is replaced leaves its request unanswered.
+const FLUSHES_MAX: usize = 8;
 const PAUSE: Duration = Duration::from_millis(20);
 const HANGS: &str = "the mount process does not respond; recent writes may not be durable yet";
 
 /// The lock file of a mount that this user made.
-fn lock_of(device: Device) -> PathBuf {
-    let user = nix::unistd::geteuid();
+fn lock_of(user: Uid, device: Device) -> PathBuf {
     let run = if user.is_root() { "/run".to_owned() } else { format!("/run/user/{user}") };
     format!("{run}/holdfast/mount-{device}").into()
 }
 
 fn socket_beside(lock: &Path) -> PathBuf {
     lock.with_extension("socket")
+}
+
+/// The keeper's control socket, which is removed with the lock.
+pub(crate) fn keeper_socket(user: Uid, device: Device) -> PathBuf {
+    lock_of(user, device).with_extension(KEEPER_EXTENSION)
 }
 
 /// The lock of a mount process. Without the permission to create it, the helper cannot wait.
@@ -42,14 +51,19 @@ pub(crate) struct Lock {
 }
 
 impl Lock {
-    pub(crate) fn take(point: &Path) -> Option<Self> {
-        let path = lock_of(mountinfo::at(point).ok().flatten()?.device);
+    pub(crate) fn take(device: Device) -> Option<Self> {
+        let path = lock_of(geteuid(), device);
         std::fs::create_dir_all(path.parent()?).ok()?;
         // The kernel reuses a device number at once, while the previous owner may still flush and hold its own file.
         remove(&path);
         let file = File::create_new(&path).ok()?;
         file.try_lock().ok()?;
         Some(Self { path, file })
+    }
+
+    /// Shares the lock of another process.
+    pub(crate) fn adopt(device: Device, file: File) -> Self {
+        Self { path: lock_of(geteuid(), device), file }
     }
 
     /// Binds the socket for flush requests.
@@ -63,6 +77,12 @@ impl Lock {
     }
 }
 
+impl AsFd for Lock {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.file.as_fd()
+    }
+}
+
 impl Drop for Lock {
     fn drop(&mut self) {
         if self.file.metadata().is_ok_and(|own| own.nlink() > 0) {
@@ -73,6 +93,7 @@ impl Drop for Lock {
 
 fn remove(lock: &Path) {
     let _ = std::fs::remove_file(socket_beside(lock));
+    let _ = std::fs::remove_file(lock.with_extension(KEEPER_EXTENSION));
     let _ = std::fs::remove_file(lock);
 }
 
@@ -102,10 +123,10 @@ pub(crate) fn run(args: &UmountArgs) -> Result<()> {
         bail!("no volume is mounted at {}", args.target.display())
     };
     // All three are opened first: after the unmount, the device number may belong to another mount.
-    let path = lock_of(device);
+    let path = lock_of(geteuid(), device);
     let lock = File::open(&path).ok();
-    let client = SocketAddr::from_pathname(socket_beside(&path)).ok().and_then(|address| Client::connect(&address));
-    let superblock = Superblock::of(device);
+    let connect = || SocketAddr::from_pathname(socket_beside(&path)).ok().and_then(|address| Client::connect(&address));
+    let (client, superblock) = (connect(), Superblock::of(device));
     let mut flags = MntFlags::UMOUNT_NOFOLLOW;
     flags.set(MntFlags::MNT_FORCE, args.force);
     flags.set(MntFlags::MNT_DETACH, args.lazy);
@@ -114,7 +135,13 @@ pub(crate) fn run(args: &UmountArgs) -> Result<()> {
         return Ok(());
     }
     let is_in_use = superblock.exists();
-    let outcome = match (client.map(Client::flush), is_in_use) {
+    let mut reply = client.map(Client::flush);
+    for _ in 1..FLUSHES_MAX {
+        if reply == Some(Reply::Ended) && superblock.exists() {
+            reply = connect().map(Client::flush_again).or(reply);
+        }
+    }
+    let outcome = match (reply, is_in_use) {
         (Some(Reply::Silent), _) => Err(anyhow::anyhow!(HANGS)),
         (Some(Reply::Failed(error)), true) => Err(anyhow::anyhow!(error)),
         (Some(Reply::Flushed) | None, true) => Ok(()),

@@ -4,15 +4,18 @@
 //! the kernel checks permissions and ACLs; it believes names and attributes for as long as the client lends them (D5).
 
 mod access;
+mod activity;
 mod caches;
 mod capabilities;
 mod chattr;
 mod convert;
 mod data;
 mod directory;
+mod handover;
 mod ownership;
 mod page_cache;
 mod pages;
+mod resent;
 mod resizing;
 mod serve;
 mod squash;
@@ -20,10 +23,12 @@ mod xattr;
 
 pub(crate) use access::AccessPolicy;
 pub(crate) use capabilities::REQUEST_BYTES_MAX;
+pub(crate) use handover::AdapterState;
 #[cfg(test)]
 pub(crate) use {capabilities::settings, convert::opened, serve::begin_until};
 
 use access::AccessTimes;
+use activity::Activity;
 use bytes::Bytes;
 use caches::Caches;
 use convert::{errno, handle};
@@ -48,9 +53,9 @@ use tokio::runtime;
 
 /// A volume as the file system of a FUSE session.
 pub(crate) struct Adapter {
-    file_system: FileSystem,
+    pub(crate) file_system: FileSystem,
     /// Directory that is mounted.
-    root: InodeId,
+    pub(crate) root: InodeId,
     runtime: runtime::Handle,
     /// Every file is as if opened with O_SYNC.
     sync_writes: bool,
@@ -62,6 +67,7 @@ pub(crate) struct Adapter {
     /// Inodes whose ACL the kernel may have. It keeps that until it finds the attributes run out, which a stat(2) may hide.
     with_acl: Mutex<HashSet<InodeId>>,
     resizing: Resizing,
+    activity: Arc<Activity>,
 }
 
 impl Adapter {
@@ -73,7 +79,7 @@ impl Adapter {
         policy: AccessPolicy,
     ) -> Self {
         let access_times = AccessTimes::new(file_system.clone(), policy);
-        let (directories, with_acl, resizing) = Default::default();
+        let (directories, with_acl, resizing, activity) = Default::default();
         let caches = Arc::new(Caches::new(root));
         file_system.set_kernel(Arc::<Caches>::downgrade(&caches));
         Self {
@@ -87,6 +93,7 @@ impl Adapter {
             caches,
             with_acl,
             resizing,
+            activity,
         }
     }
 
@@ -189,6 +196,22 @@ impl Adapter {
         truncated
     }
 
+    /// A handover withdraws the wait from the leader. The process that serves afterwards waits again.
+    async fn wait_for_lock(&self, call: &Call, lock: holdfast_client::Lock) -> Result<()> {
+        loop {
+            let withdrawn = async {
+                tokio::select! {
+                    () = call.interrupted() => {}
+                    () = self.activity.asked_to_park() => {}
+                }
+            };
+            match self.file_system.lock(lock, withdrawn).await.map_err(errno) {
+                Err(Errno::EINTR) if !call.is_interrupted() => self.activity.park().await,
+                outcome => return outcome,
+            }
+        }
+    }
+
     async fn set_attributes(&self, call: &Call, inode: InodeId, set: SetAttributes) -> Result<Attributes> {
         let is_told_to_kill = self.capabilities.contains(Capabilities::HANDLE_KILLPRIV_V2);
         let changed = ownership::set_attributes(&self.file_system, call, inode, set, is_told_to_kill).await?;
@@ -209,7 +232,16 @@ impl Operations for Adapter {
     }
 
     fn spawn(&self, call: Call, work: Work) {
-        serve::begin(&self.runtime, call, work);
+        if call.is_resent() {
+            self.release_unanswered(&call);
+        }
+        if call.is_resent() && !resent::is_repeatable(call.operation()) {
+            self.refuse_resent(call, work);
+        } else if call.is_direct_transfer() && self.activity.is_parking() {
+            self.begin_after_parking(call, work);
+        } else {
+            serve::begin(&self.runtime, call, work, self.activity.begin());
+        }
     }
 
     fn forget(&self, node: NodeId, _: u64) {
@@ -290,7 +322,7 @@ impl Operations for Adapter {
     async fn open(&self, call: &Call, Open { flags, .. }: Open) -> Result<Opened> {
         self.check_squashed(call, squash::to_open(flags)).await?;
         let file = self.file_system.open(self.inode(call.node()), convert::open_mode(flags, self.sync_writes)).await;
-        self.opened(file.map_err(errno)?, flags)
+        self.opened(call, file.map_err(errno)?, flags)
     }
 
     async fn create(&self, call: &Call, Create { name, mode, umask, open }: Create) -> Result<(Entry, Opened)> {
@@ -313,7 +345,7 @@ impl Operations for Adapter {
         } else if open.flags & libc::O_TRUNC != 0 && made.size_bytes > 0 {
             made = self.truncate_created(call, made.inode, file, open).await?;
         }
-        Ok((self.named(call, &name.unwrap_or_default(), self.entry(&made)), self.opened(file, open.flags)?))
+        Ok((self.named(call, &name.unwrap_or_default(), self.entry(&made)), self.opened(call, file, open.flags)?))
     }
 
     async fn read(&self, call: &Call, read: Read) -> Result<Vec<Bytes>> {
@@ -340,6 +372,7 @@ impl Operations for Adapter {
             .fsync(handle(sync.handle))
             .await
             .map_err(errno)
+            .and_then(|()| self.check_sync(call, Some(handle(sync.handle))))
             .inspect_err(|_| self.caches.changed(call.node()))
     }
 
@@ -382,7 +415,7 @@ impl Operations for Adapter {
         let lock = convert::lock(self.inode(call.node()), &request);
         let outcome = match request.lock.kind {
             None => self.file_system.unlock(lock).await,
-            Some(_) if request.waits => self.file_system.lock(lock, call.interrupted()).await,
+            Some(_) if request.waits => return self.wait_for_lock(call, lock).await,
             Some(_) => self.file_system.try_lock(lock).await,
         };
         outcome.map_err(errno)
@@ -406,7 +439,8 @@ impl Operations for Adapter {
     }
 
     async fn fsyncdir(&self, call: &Call, _: Fsync) -> Result<()> {
-        self.file_system.sync_directory(self.inode(call.node())).await.map_err(errno)
+        self.file_system.sync_directory(self.inode(call.node())).await.map_err(errno)?;
+        self.check_sync(call, None)
     }
 
     async fn releasedir(&self, _: &Call, directory: Handle) -> Result<()> {

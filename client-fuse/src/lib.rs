@@ -10,8 +10,8 @@ mod measured;
 mod mount;
 pub mod warmup;
 
-pub use measured::{Request, measured, requests, sync};
+pub use measured::{Request, measured, requests, sync, timeline};
 pub use mount::{
-    Device, Holder, Holding, Mount, MountEntry, MountError, MountOptions, MountPoint, OptionError, SessionEnd,
-    UnmountError, UnmountHow, mounted_volumes, unmount,
+    Connection, Device, Handover, Holder, Holding, Mount, MountEntry, MountError, MountOptions, MountPoint, MountState,
+    OptionError, SessionEnd, Takeover, UnmountError, UnmountHow, Watchdog, mounted_volumes, unmount,
 };

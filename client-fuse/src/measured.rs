@@ -1,5 +1,6 @@
 //! Questions to a mount itself, for everybody who may use it: its measurements, its unanswered requests, and to sync.
 
+use holdfast_metrics::timeline::Timeline;
 use std::ffi::{CStr, CString};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
@@ -11,6 +12,8 @@ pub(crate) const MEASURED_XATTR: &CStr = c"holdfast.measured";
 pub(crate) const REQUESTS_XATTR: &CStr = c"system.holdfast.requests";
 /// Likewise. Reading it makes all that was written durable.
 pub(crate) const SYNC_XATTR: &CStr = c"system.holdfast.sync";
+/// Likewise. The value is JSON.
+pub(crate) const TIMELINE_XATTR: &CStr = c"system.holdfast.timeline";
 /// Largest value of an extended attribute that the kernel passes on.
 const VALUE_BYTES_MAX: usize = 64 << 10;
 
@@ -20,6 +23,14 @@ const VALUE_BYTES_MAX: usize = 64 << 10;
 /// It is in no volume of Holdfast.
 pub fn measured(path: &Path) -> io::Result<String> {
     ask(path, MEASURED_XATTR)
+}
+
+/// Asks the mount that has this path what its requests have waited for.
+///
+/// # Errors
+/// [`io::ErrorKind::Unsupported`] outside Holdfast, and on a mount of a release that keeps no timeline.
+pub fn timeline(path: &Path) -> io::Result<Timeline> {
+    Ok(serde_json::from_str(&ask(path, TIMELINE_XATTR)?)?)
 }
 
 /// A request of the kernel that a mount has not answered yet.

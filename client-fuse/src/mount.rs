@@ -6,6 +6,7 @@
 //! that last flush.
 
 mod control;
+mod handover;
 mod holders;
 mod kernel;
 mod mountinfo;
@@ -14,24 +15,28 @@ mod patience;
 mod point;
 mod watchdog;
 
+pub use handover::{Connection, Handover, MountState, Takeover};
 pub use holders::{Holder, Holding};
 pub use kernel::unmount;
 pub use mountinfo::{Device, MountEntry, mounted_volumes};
 pub use options::{MountOptions, OptionError};
 pub use point::{MountError, MountPoint};
+pub use watchdog::Watchdog;
 
 use crate::fuse::Adapter;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
-use holdfast_fuse::{Notifier, Operations, Session};
+use holdfast_fuse::{Operations, Session};
 use nix::errno::Errno;
+use nix::fcntl::OFlag;
 use nix::mount::MntFlags;
+use nix::sys::stat::Mode;
+use std::ffi::OsString;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use watchdog::Watchdog;
 
 /// Type of the mounts in the kernel's list, in `findmnt` and in fstab.
 pub(crate) const FILE_SYSTEM_TYPE: &str = "fuse.holdfast";
@@ -105,7 +110,6 @@ fn listed(holders: &[Holder]) -> String {
 pub struct Mount {
     place: Place,
     ended: watch::Receiver<Option<SessionEnd>>,
-    watchdog: Option<Watchdog>,
 }
 
 impl Mount {
@@ -119,36 +123,27 @@ impl Mount {
         point: &MountPoint,
         options: &MountOptions,
         runtime: Handle,
-    ) -> Result<Self, MountError> {
+    ) -> Result<(Self, Handover), MountError> {
         let adapter = Adapter::new(directory, runtime, options.sync_writes(), options.access_policy());
-        let caches = std::sync::Arc::clone(&adapter.caches);
-        let mut mount = Self::start_serving(adapter, |notifier| caches.connect(notifier), source, point, options)?;
-        match Watchdog::start(mount.place.device) {
-            Ok(watchdog) => mount.watchdog = Some(watchdog),
-            Err(error) => tracing::info!(%error, "no watchdog: if this mount is killed, it may need `umount -f`"),
-        }
-        Ok(mount)
+        Self::start_serving(adapter, Handover::of, source, point, options)
     }
 
-    fn start_serving(
-        adapter: impl Operations,
-        connect: impl FnOnce(Notifier),
+    fn start_serving<F: Operations, T>(
+        adapter: F,
+        connect: impl FnOnce(&Session<F>) -> io::Result<T>,
         source: &str,
         point: &MountPoint,
         options: &MountOptions,
-    ) -> Result<Self, MountError> {
+    ) -> Result<(Self, T), MountError> {
         let failed = |cause| MountError::Failed { path: point.path().to_owned(), cause };
+        point.vacate()?;
         let device = kernel::mount(source, point.path(), options)?;
         let place = Place::of_new(point.path()).map_err(failed)?;
         let session = Session::on_device(adapter, device, options.transport());
-        let started = session.and_then(|session| {
-            connect(session.notifier()?);
-            place.clone().serve(session)
-        });
-        match started {
-            Ok(ended) => {
+        match session.and_then(|session| Ok((connect(&session)?, place.clone().serve(session)?))) {
+            Ok((connected, ended)) => {
                 control::set_read_ahead(place.device, options.readahead_bytes());
-                Ok(Self { place, ended, watchdog: None })
+                Ok((Self { place, ended }, connected))
             }
             Err(cause) => {
                 // Its connection is closed, so that this does not wait for anybody.
@@ -164,6 +159,12 @@ impl Mount {
     #[must_use]
     pub fn point(&self) -> &Path {
         &self.place.point
+    }
+
+    /// Its device number.
+    #[must_use]
+    pub fn device(&self) -> Device {
+        self.place.device
     }
 
     /// The file which, written to, aborts the connection: every request fails and every process that waits for one comes
@@ -232,6 +233,7 @@ impl Drop for Mount {
 struct Place {
     id: u64,
     device: Device,
+    source: OsString,
     /// Directory that it was mounted on; it may have been moved since.
     point: PathBuf,
 }
@@ -249,7 +251,7 @@ impl Place {
         let ours = mountinfo::topmost(&mounts, point).filter(|top| top.kind == FILE_SYSTEM_TYPE);
         let ours =
             ours.ok_or_else(|| io::Error::new(ErrorKind::NotFound, "the new mount is missing from the mount table"))?;
-        Ok(Self { id: ours.id, device: ours.device, point: point.to_owned() })
+        Ok(Self { id: ours.id, device: ours.device, source: ours.source.clone(), point: point.to_owned() })
     }
 
     /// Starts the session's thread. It ends when the file system is gone from every mount namespace.
@@ -259,7 +261,7 @@ impl Place {
         std::thread::Builder::new().name("holdfast-fuse".into()).spawn(move || {
             let outcome = session.run();
             // A session that ended while mounted leaves a tree that only answers errors.
-            let left = self.find(&mountinfo::read().unwrap_or_default()).is_some();
+            let left = outcome.is_ok() && self.find_disconnected().is_some();
             let end = match outcome {
                 Ok(()) if left => SessionEnd::Aborted,
                 Ok(()) => SessionEnd::Unmounted,
@@ -278,7 +280,15 @@ impl Place {
     }
 
     fn find<'list>(&self, mounts: &'list [MountEntry]) -> Option<&'list MountEntry> {
-        mounts.iter().find(|mount| mount.id == self.id && mount.device == self.device)
+        mounts.iter().find(|mount| mount.id == self.id && mount.device == self.device && mount.source == self.source)
+    }
+
+    /// For a connection that has ended. If an unmount ended it, the kernel may have given both numbers to a new mount, which answers.
+    fn find_disconnected(&self) -> Option<MountEntry> {
+        let mounts = mountinfo::read().ok()?;
+        let found = self.find(&mounts)?;
+        let is_covered = mountinfo::topmost(&mounts, &found.point) != Some(found);
+        (is_covered || point::is_dead(found).unwrap_or(false)).then(|| found.clone())
     }
 
     /// umount2(2) of exactly this mount. Fine if it is gone already.
@@ -295,6 +305,14 @@ impl Place {
             Ok(()) | Err(Errno::EINVAL) => Ok(()),
             Err(Errno::EBUSY) => Err(UnmountError::Busy { point, holders: holders::of(ours) }),
             Err(errno) => Err(failed(errno.into())),
+        }
+    }
+
+    fn disconnect(&self) {
+        if control::abort(self.device).is_err() {
+            // MNT_FORCE aborts too, and then fails because this descriptor keeps the mount busy.
+            let _busy = nix::fcntl::open(&self.point, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty());
+            let _ = self.unmount(MntFlags::MNT_FORCE);
         }
     }
 

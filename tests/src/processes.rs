@@ -115,6 +115,24 @@ pub fn command_line(pid: ProcessId) -> String {
     String::from_utf8_lossy(&bytes).replace('\0', " ").trim_end().to_owned()
 }
 
+/// The child that serves the mount of this keeper. During an upgrade there are two, and this is one of them.
+#[must_use]
+pub fn worker_of(keeper: ProcessId) -> Option<ProcessId> {
+    let parent = |pid| stat_from_state(Path::new(&format!("/proc/{pid}")))?.split(' ').nth(1)?.parse().ok();
+    all()
+        .into_iter()
+        .find(|pid| parent(*pid) == Some(keeper) && command_line(*pid).starts_with("holdfast mount --worker"))
+}
+
+/// Whether a thread of this worker waits uninterruptibly in a notification to the kernel.
+#[must_use]
+pub fn is_blocked_notifying(worker: ProcessId) -> bool {
+    let mut tasks = std::fs::read_dir(format!("/proc/{worker}/task")).into_iter().flatten().flatten();
+    tasks.any(|task| {
+        std::fs::read_to_string(task.path().join("stat")).is_ok_and(|stat| stat.contains("(fuse-notify) D"))
+    })
+}
+
 /// Resident memory, now and at its peak so far, in bytes.
 #[must_use]
 pub fn resident_bytes(pid: ProcessId) -> Option<(u64, u64)> {

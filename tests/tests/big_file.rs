@@ -66,7 +66,7 @@ fn timed(what: &str, work: impl FnOnce()) {
 fn a_large_file_passes_through_a_client_of_bounded_memory(room: &mut Room) {
     let mounted = room.cluster().mount_again("demo");
     let path = mounted.point().join("big");
-    let writing = most_memory(mounted.pid(), || {
+    let writing = most_memory(mounted.worker(), || {
         timed("written", || {
             let mut file = File::create(&path).unwrap();
             for first in (0..file_bytes() / BLOCK_BYTES as u64).step_by(usize::try_from(RUN_BLOCKS).unwrap()) {
@@ -76,7 +76,7 @@ fn a_large_file_passes_through_a_client_of_bounded_memory(room: &mut Room) {
         });
     });
     assert_eq!(path.metadata().unwrap().len(), file_bytes());
-    let reading = most_memory(mounted.pid(), || {
+    let reading = most_memory(mounted.worker(), || {
         timed("read", || {
             let mut file = open_uncached(&path).unwrap();
             let mut run = vec![0; usize::try_from(RUN_BLOCKS).unwrap() * BLOCK_BYTES];

@@ -21,7 +21,7 @@ const LONG_GUESTS: &[Claim] = &claims![
 /// The variable by which a mount does without capabilities.
 const DISABLE: &str = "HOLDFAST_FUSE_DISABLE";
 /// Those that the mount uses, and that are younger than Linux 5.14.
-const AFTER_5_14: &str = "HAS_EXPIRE_ONLY,DIRECT_IO_ALLOW_MMAP";
+const AFTER_5_14: &str = "HAS_EXPIRE_ONLY,DIRECT_IO_ALLOW_MMAP,HAS_RESEND";
 /// It stops the processes of the metanodes, and so needs a full cluster.
 const NEEDS_PROCESSES: &str = "a_call_that_waits_for_the_cluster";
 /// POSIX tests that cannot pass before Linux 6.6.
@@ -77,7 +77,7 @@ fn an_unsupported_kernel_is_named_at_mount_time(room: &mut Room) {
 
 fn the_page_cache_is_right_on_linux_6_1_without_avx2(room: &mut Room) {
     let guest = Guest { series: "6.1", processor: "Nehalem" };
-    guest.run(&["e2e page_cache"], &room.local_directory(), seconds(900));
+    guest.run(&["e2e page_cache", "e2e handover on_any_kernel"], &room.local_directory(), seconds(900));
 }
 
 fn run_long_suites(room: &Room, series: &'static str, skipped: &[&str]) {

@@ -151,21 +151,21 @@ fn a_refusal_behind_the_close_is_told_by_sync_rename_and_the_next_fsync(room: &m
 fn a_mount_that_is_killed_while_a_recall_waits_for_a_page_lets_its_callers_go(room: &mut Room) {
     let (one, two, second) = room.directory_twice();
     write_synced(&one.join("file"), &[1; 4096]).unwrap();
+    // The release comes after close(2). Until then, a reader elsewhere would bypass its page cache.
+    Run::holdfast().arg("sync").arg(&one).ok();
     let (file, cluster) = (File::open(two.join("file")).unwrap(), &*room.cluster());
     let has_asked = || {
         let requests = Run::holdfast().args(["debug", "requests", "--json"]).arg(second.point()).end().json();
         requests.as_array().unwrap().iter().any(|request| request["operation"] == "read")
     };
-    let is_blocked = |task: fs::DirEntry| {
-        fs::read_to_string(task.path().join("stat")).is_ok_and(|stat| stat.contains("(fuse-notify) D"))
-    };
-    let tasks = || fs::read_dir(format!("/proc/{}/task", second.pid())).unwrap().flatten();
     signal_datanodes(cluster, 0..6, Signal::SIGSTOP);
     thread::scope(|scope| {
         let reader = scope.spawn(|| file.read_at(&mut [0], 0));
         wait::for_state("the read holds its page", seconds(30), has_asked);
         scope.spawn(|| open(&one.join("file")).set_len(1).unwrap());
-        wait::for_state("the recall waits for the page", seconds(30), || tasks().any(is_blocked));
+        wait::for_state("the recall waits for the page", seconds(30), || {
+            processes::is_blocked_notifying(second.worker())
+        });
         assert!(processes::signal(second.pid(), Signal::SIGKILL));
         signal_datanodes(cluster, 0..6, Signal::SIGCONT);
         wait::for_state("the reader is let go", seconds(30), || reader.is_finished());
@@ -282,14 +282,14 @@ fn a_frozen_mount_loses_its_locks_and_held_data_is_told_so_and_goes_on(room: &mu
     let standing = Standing::begin(&two, &one).unwrap();
     assert!(!two.join("meanwhile").exists());
     held.write_all(b"unsynced").unwrap();
-    stop_or_continue(second.pid(), Signal::SIGSTOP);
+    stop_or_continue(second.worker(), Signal::SIGSTOP);
     fs::create_dir(one.join("meanwhile")).unwrap();
     assert!(!try_flock(&heir).unwrap(), "a name has waited for the end of the session");
     heir.lock().and_then(|()| heir.unlock()).unwrap();
     lock_bytes(&open(&one.join("ranged")), libc::F_SETLK, libc::F_WRLCK, (0, 1)).unwrap();
     fs::write(one.join("read"), [2]).unwrap();
     let (left, left_of_steps) = (fs::read(one.join("held")).unwrap(), steps::judge(&one));
-    stop_or_continue(second.pid(), Signal::SIGCONT);
+    stop_or_continue(second.worker(), Signal::SIGCONT);
     assert!(two.join("meanwhile").exists());
     for handle in [&held, &also_held] {
         // On a slow machine the data may have gone before the mount was stopped.

@@ -77,9 +77,19 @@ impl Process {
         self.child.id()
     }
 
+    pub(crate) fn output(&self) -> String {
+        fs::read_to_string(&self.output).unwrap()
+    }
+
+    /// Waits for its end. `None` if a signal caused that.
+    #[track_caller]
+    pub(crate) fn exit_code(&mut self) -> Option<i32> {
+        wait_or_kill(&mut self.child, seconds(120)).expect("it ends").code()
+    }
+
     #[track_caller]
     pub(crate) fn wait_for_line(&self, part: &str) -> String {
-        let output = || fs::read_to_string(&self.output).unwrap();
+        let output = || self.output();
         let find = || output().split_inclusive('\n').find(|it| it.contains(part) && it.ends_with('\n')).map(Into::into);
         wait::until(seconds(60), || (processes::has_ended(self.pid()) || find().is_some()).then_some(()));
         find().unwrap_or_else(|| panic!("no '{part}' in:\n{}", output()))

@@ -1,8 +1,11 @@
-//! Arguments of `holdfast mount`.
+//! Arguments of `holdfast mount` and `holdfast upgrade-mount`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
+
+use crate::output::parse_duration;
 
 const MOUNT_EXAMPLES: &str = "\
 Mount options:
@@ -15,6 +18,8 @@ Mount options:
   metrics=ADDRESS    Serve Prometheus metrics at http://ADDRESS/metrics
   open_metrics       Serve the metrics to everyone, although the mount has a credential
   retry=DURATION     Wait this long for an unavailable cluster [default: $HOLDFAST_MOUNT_RETRY, or 0]
+  client_key=TEXT    Identify this mount; a later mount with the same key ends its session
+                     [default: derived from the boot, the mount namespace and DIR]
   zone=ZONE          Read from this availability zone where possible, or 'none'
                      [default: $HOLDFAST_ZONE, or the zone of the nodes on this host]
   [no]inline         Send small synchronous writes to the metanodes first, which is faster [default: on]
@@ -79,4 +84,38 @@ pub(crate) struct MountArgs {
     /// Print a message when mounted
     #[arg(short = 'v')]
     pub(crate) verbose: bool,
+    /// Serve for the keeper on standard input, which was started in this directory
+    #[arg(long, hide = true, value_name = "DIR")]
+    pub(crate) worker: Option<PathBuf>,
+}
+
+const UPGRADE_EXAMPLES: &str = "\
+Open files, locks and mappings stay valid. Calls wait during a short pause, and none fails. If the
+new binary cannot take over, the old one continues, and the exit code is 1.
+
+Root and the user who mounted the volume can upgrade it. Mounts that use io_uring, and the mount of
+'holdfast up', cannot be upgraded.
+
+Examples:
+  holdfast upgrade-mount /mnt/photos
+  holdfast upgrade-mount /mnt/photos --binary /opt/holdfast/bin/holdfast --json";
+
+#[derive(Args, Debug)]
+#[command(after_help = UPGRADE_EXAMPLES)]
+pub(crate) struct UpgradeMountArgs {
+    /// Mount point, or a bind mount of it
+    #[arg(value_name = "DIR")]
+    pub(crate) target: PathBuf,
+    /// Binary that is to serve the mount [default: the one that runs this command]
+    #[arg(long, value_name = "PATH")]
+    pub(crate) binary: Option<PathBuf>,
+    /// Do nothing if the mount already runs that file
+    #[arg(long)]
+    pub(crate) if_changed: bool,
+    /// Time for the new binary to start, and for the old one to flush
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
+    pub(crate) timeout: Duration,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
 }

@@ -8,7 +8,7 @@ use holdfast_client::DiskCache;
 const SIZE_BYTES_DEFAULT: u64 = 10 << 30;
 
 /// The default is no cache.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct CacheConfig {
     pub(crate) directory: Option<PathBuf>,
     size_bytes: u64,

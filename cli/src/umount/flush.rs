@@ -16,9 +16,11 @@ use tokio::task::JoinSet;
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The request, if a previous worker left one unanswered. That may have consumed the report of a loss.
+const REPEATED: u8 = b'r';
 const OK: &str = "ok";
 
-fn is_trusted(uid: u32) -> bool {
+pub(crate) fn is_trusted(uid: u32) -> bool {
     uid == 0 || uid == nix::unistd::geteuid().as_raw()
 }
 
@@ -50,7 +52,7 @@ async fn accept(listener: tokio::net::UnixListener, file_system: FileSystem) {
 
 /// An error means that the client has gone.
 async fn answer(mut stream: tokio::net::UnixStream, file_system: FileSystem) -> io::Result<()> {
-    stream.read_u8().await?;
+    let is_repeated = stream.read_u8().await? == REPEATED;
     let mut flush = std::pin::pin!(file_system.sync_all());
     let flushed = loop {
         match tokio::time::timeout(HEARTBEAT_INTERVAL, &mut flush).await {
@@ -58,6 +60,7 @@ async fn answer(mut stream: tokio::net::UnixStream, file_system: FileSystem) -> 
             Err(_) => stream.write_u8(b'\n').await?,
         }
     };
+    let flushed = flushed.and_then(|()| if is_repeated { file_system.check_repeated_sync(None) } else { Ok(()) });
     let reply = match (flushed, file_system.untold_losses().len()) {
         (Ok(()), 0) => OK.to_owned(),
         (Ok(()), count) => format!("data written to {count} file(s) was lost; see 'holdfast sync' and the mount's log"),
@@ -90,9 +93,18 @@ impl Client {
     }
 
     /// Blocks while the flush makes progress: the limits are those of fsync(2).
-    pub(crate) fn flush(mut self) -> Reply {
+    pub(crate) fn flush(self) -> Reply {
+        self.request(b'\n')
+    }
+
+    /// The same, after [`Reply::Ended`].
+    pub(super) fn flush_again(self) -> Reply {
+        self.request(REPEATED)
+    }
+
+    fn request(mut self, byte: u8) -> Reply {
         let mut reply = String::new();
-        match self.0.write_all(b"\n").and_then(|()| self.0.read_to_string(&mut reply)) {
+        match self.0.write_all(&[byte]).and_then(|()| self.0.read_to_string(&mut reply)) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Reply::Silent,
             _ => match reply.trim() {
                 OK => Reply::Flushed,

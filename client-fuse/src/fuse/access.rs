@@ -95,14 +95,29 @@ impl AccessTimes {
         }
     }
 
+    /// Sends the waiting times now. May be cancelled.
+    pub(super) async fn flush(&self) {
+        let _sending = self.sending.lock().await;
+        let mut batch = Vec::new();
+        if let Some(times) = &mut *self.times.lock() {
+            batch.extend(times.waiting.drain());
+            times.sent.extend(batch.iter().copied());
+        }
+        self.send_batch(&batch).await;
+    }
+
+    async fn send_batch(&self, batch: &[(InodeId, i64)]) {
+        if let Err(error) = self.file_system.note_accesses(batch).await {
+            tracing::debug!(%error, "access times are lost");
+        }
+    }
+
     async fn send(self: Arc<Self>) {
         loop {
             tokio::time::sleep(SEND_INTERVAL).await;
             let _sending = self.sending.lock().await;
             let Some(batch) = self.next_batch() else { return };
-            if let Err(error) = self.file_system.note_accesses(&batch).await {
-                tracing::debug!(%error, "access times are lost");
-            }
+            self.send_batch(&batch).await;
         }
     }
 

@@ -34,8 +34,10 @@ pub(crate) fn settings() -> Settings {
     // A symlink's target never changes and its number is never reused, so that a cached one is never stale.
     let caches = Capabilities::CACHE_SYMLINKS | Capabilities::DO_READDIRPLUS | Capabilities::DIRECT_IO_ALLOW_MMAP;
     let others = Capabilities::HANDLE_KILLPRIV_V2 | Capabilities::EXPORT_SUPPORT;
+    // The kernel only announces these. A successor is offered nothing but what was agreed.
+    let announced = Capabilities::HAS_EXPIRE_ONLY | Capabilities::HAS_RESEND;
     Settings {
-        capabilities: usual.capabilities | acls | locks | caches | others,
+        capabilities: usual.capabilities | acls | locks | caches | others | announced,
         transfer_bytes_max: REQUEST_BYTES_MAX,
         ..usual
     }

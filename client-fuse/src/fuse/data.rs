@@ -5,6 +5,7 @@ use super::convert::{self, errno, handle};
 use super::ownership;
 use super::page_cache::Growth;
 use super::pages::Access;
+use super::resent::Label;
 use super::resizing::Resize;
 use bytes::Bytes;
 use holdfast_client::kernel::Paging;
@@ -25,7 +26,7 @@ impl Adapter {
         self.capabilities.contains(Capabilities::DIRECT_IO_ALLOW_MMAP)
     }
 
-    pub(super) fn opened(&self, file: FileHandle, flags: i32) -> Result<Opened> {
+    pub(super) fn opened(&self, call: &Call, file: FileHandle, flags: i32) -> Result<Opened> {
         let (mode, known) = self.file_system.open_file(file).map_err(errno)?;
         let mut opened = convert::opened(file, flags);
         match self.file_system.paging(file) {
@@ -46,6 +47,7 @@ impl Adapter {
         };
         let (node, keeps_pages) = (self.caches.node(known.inode), opened.flags.contains(OpenFlags::KEEP_CACHE));
         self.caches.pages.open(node, opened.handle, access, known.size_bytes, keeps_pages);
+        self.file_system.label_handle(file, Label::new(call.number(), access).0);
         Ok(opened)
     }
 
@@ -105,6 +107,10 @@ impl Adapter {
     }
 
     pub(super) async fn write_data(&self, call: &Call, write: Write) -> Result<u64> {
+        // An append must not land twice. The pages of a mapping may, and have no caller who could retry.
+        if call.is_resent() && !write.is_cached {
+            return Err(Errno::EIO);
+        }
         let (node, is_direct) = (call.node(), write.owner.is_some());
         self.caches.note_transfer(call, is_direct);
         let (file, length_bytes) = (handle(write.handle), write.data.len());

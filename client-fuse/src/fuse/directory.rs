@@ -16,7 +16,7 @@ use holdfast_fuse::answer::{Entry, Listed, Listing};
 use holdfast_fuse::request::ReadDirectory;
 use holdfast_fuse::{Handle, Result};
 use parking_lot::Mutex;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::task::JoinHandle;
 
@@ -28,6 +28,8 @@ const _: () = assert!(BEHIND_PARENT < FIRST_COOKIE);
 const NAME_BYTES_GUESS: usize = 16;
 /// One entry in so many is checked for its loan: a program that lists has mostly looked at all or none. A wrong guess costs look-ups.
 const SAMPLE_STRIDE: usize = 8;
+/// Each process of a mount has its own range of handles, of this many bits.
+const HANDLE_BITS: u32 = 40;
 
 /// Open directories; the kernel bounds their number.
 #[derive(Debug, Default)]
@@ -55,6 +57,18 @@ impl Directories {
         self.open.lock().remove(&handle);
     }
 
+    /// The ends of the listings that have begun, by handle.
+    pub(super) fn save(&self) -> BTreeMap<u64, u64> {
+        self.open.lock().iter().filter_map(|(handle, open)| Some((handle.0, open.end?))).collect()
+    }
+
+    /// A handle that is missing begins its listing at its next request.
+    pub(super) fn restore(&self, ends: BTreeMap<u64, u64>, generation: u32) {
+        self.next_handle.store(u64::from(generation) << HANDLE_BITS, Ordering::Relaxed);
+        let restored = |(handle, end)| (Handle(handle), OpenDirectory { end: Some(end), ahead: None });
+        self.open.lock().extend(ends.into_iter().map(restored));
+    }
+
     /// Fills the request's listing, with the entries that can be lent. Answers the directory's attributes, unless it had ended.
     pub(super) async fn list(
         &self,
@@ -64,8 +78,8 @@ impl Directories {
         lend: impl Fn(&[u8], InodeId) -> Option<Entry>,
     ) -> Result<Option<Attributes>> {
         let ReadDirectory { handle, offset, ref mut listing, .. } = *request;
-        let (end, ahead) =
-            self.open.lock().get_mut(&handle).map(|open| (open.end, open.ahead.take())).unwrap_or_default();
+        let take = |open: &mut OpenDirectory| (open.end, open.ahead.take());
+        let (end, ahead) = take(self.open.lock().entry(handle).or_default());
         let end = end.filter(|_| offset > 0).unwrap_or(u64::MAX);
         if offset >= end {
             return Ok(None);

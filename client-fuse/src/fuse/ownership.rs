@@ -178,7 +178,7 @@ impl Caller {
         let is_capable = self.capabilities >> capability as u32 & 1 == 1;
         let Some(map) = &self.uid_map else { return is_capable };
         // A rootless container maps its maker alone. An overlay acts with that one's capabilities, whatever the thread has left.
-        let rules = map.iter().any(|[there, here, count]| *here == self.uid.into() && (*there == 0 || *count == 1));
+        let rules = map.iter().any(|[there, here, count]| *here == u64::from(self.uid) && (*there == 0 || *count == 1));
         (is_capable || rules) && map.iter().any(|[_, here, count]| (*here..here + count).contains(&owner.into()))
     }
 }

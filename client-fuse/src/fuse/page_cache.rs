@@ -3,12 +3,13 @@
 //! Linux before 6.6 ignores the page cache in direct transfers, and later versions may cache old bytes again during a direct write.
 //! So the mount drops the pages itself, on every version, before it answers the write. [`Pages`] decides; this file notifies and waits.
 
-use super::pages::{Access, Dropping, Pages, Tick};
+use super::pages::{Access, Dropping, Pages, SavedPages, Tick};
 use holdfast_fuse::{Handle, NodeId, Notification, Notifier, page_bytes};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
@@ -28,6 +29,8 @@ pub(super) struct PageCache {
     pages: Mutex<Pages>,
     tails_changed: Notify,
     waiters: Semaphore,
+    /// Each pending drop that no operation waits for holds a clone.
+    unawaited: Arc<()>,
 }
 
 impl PageCache {
@@ -37,11 +40,28 @@ impl PageCache {
             pages: Mutex::new(Pages::new(page_bytes().into())),
             tails_changed: Notify::new(),
             waiters: Semaphore::new(WAITERS_MAX),
+            unawaited: Arc::default(),
         }
     }
 
     pub(super) fn open(&self, node: NodeId, handle: Handle, access: Access, size_bytes: u64, keeps_pages: bool) {
         self.pages.lock().open(node, handle, access, size_bytes, keeps_pages);
+    }
+
+    pub(super) fn save(&self) -> BTreeMap<u64, SavedPages> {
+        self.pages.lock().save()
+    }
+
+    pub(super) fn adopt(&self, node: NodeId, handle: Handle, access: Access, saved: Option<&SavedPages>) {
+        self.pages.lock().adopt(node, handle, access, saved);
+    }
+
+    pub(super) fn is_notifying(&self) -> bool {
+        self.notifier.get().is_some_and(Notifier::is_busy)
+    }
+
+    pub(super) fn has_unawaited_drops(&self) -> bool {
+        Arc::strong_count(&self.unawaited) > 1
     }
 
     pub(super) fn release(&self, node: NodeId, handle: Handle) {
@@ -196,7 +216,8 @@ impl DirectWrite<'_> {
 impl Drop for DirectWrite<'_> {
     fn drop(&mut self) {
         if let Some(notifier) = self.cache.notifier.get().filter(|_| !self.is_dropped) {
-            notifier.post(Notification::Pages(self.node, self.range.clone()), drop);
+            let pending = Arc::clone(&self.cache.unawaited);
+            notifier.post(Notification::Pages(self.node, self.range.clone()), |_| drop(pending));
         }
     }
 }

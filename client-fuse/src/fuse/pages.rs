@@ -6,19 +6,20 @@
 //! The kernel evicts pages without notice, so that everything here is an upper bound.
 
 use holdfast_fuse::{Handle, NodeId};
-use std::collections::HashMap;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
 /// Direct writes after which all pages of a file are dropped, if no handle uses them. Later writes then need no notification.
 const PARTIAL_DROPS_MAX: u32 = 64;
 
-/// Use of the page cache by a handle.
+/// Use of the page cache by a handle. Later releases read the numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
-    Direct,
-    Cached,
+    Direct = 1,
+    Cached = 2,
     /// It can also dirty pages through a shared mapping.
-    Mappable,
+    Mappable = 3,
 }
 
 /// Orders cached transfers and the starts of drops.
@@ -60,6 +61,13 @@ impl File {
     }
 }
 
+/// What the next process of the mount needs to know of an open file.
+#[derive(Deserialize, Serialize)]
+pub(super) struct SavedPages {
+    end: u64,
+    tail_sizes: Vec<u64>,
+}
+
 /// The page cache of one mount.
 #[derive(Debug)]
 pub(super) struct Pages {
@@ -94,6 +102,24 @@ impl Pages {
             file.tails.push(Tail { size_bytes, since });
         }
         file.handles.push((handle, access));
+    }
+
+    /// The open files by node. No transfer may be in progress.
+    pub(super) fn save(&self) -> BTreeMap<u64, SavedPages> {
+        let saved =
+            |file: &File| SavedPages { end: file.end, tail_sizes: file.tails.iter().map(|it| it.size_bytes).collect() };
+        self.files
+            .iter()
+            .filter(|(_, file)| !file.handles.is_empty())
+            .map(|(node, file)| (node.0, saved(file)))
+            .collect()
+    }
+
+    /// A handle that another process opened. Without `saved`, any page may be cached and be a tail, until all are dropped.
+    pub(super) fn adopt(&mut self, node: NodeId, handle: Handle, access: Access, saved: Option<&SavedPages>) {
+        let (end, sizes) = saved.map_or((u64::MAX, &[0][..]), |saved| (saved.end, &saved.tail_sizes));
+        let tails = sizes.iter().map(|size_bytes| Tail { size_bytes: *size_bytes, since: self.now }).collect();
+        self.files.entry(node).or_insert(File { end, tails, ..File::default() }).handles.push((handle, access));
     }
 
     pub(super) fn release(&mut self, node: NodeId, handle: Handle) {

@@ -3,9 +3,10 @@
 //! The queue's thread begins the work itself. On two busy cores, a 4 KiB write that needs not wait took 46 to 100 us by way of
 //! a task, and 11 to 22 us so. A poll never waits, so neither does that thread.
 
+use super::activity::Running;
 use holdfast_common::limits::{CACHE_VALIDITY_MS, FLUSH_DEADLINE_MS};
 use holdfast_fuse::{Call, Errno, Work};
-use holdfast_metrics::{Layer, Stopwatch};
+use holdfast_metrics::{Layer, Stopwatch, timeline};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
@@ -15,18 +16,28 @@ const DEADLINE: Duration = Duration::from_millis(FLUSH_DEADLINE_MS as u64 + 5_00
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Starts `work` and returns.
-pub(super) fn begin(runtime: &Handle, call: Call, work: Work) {
-    begin_until(runtime, call, work, DEADLINE);
+pub(super) fn begin(runtime: &Handle, call: Call, work: Work, running: Running) {
+    let counted = async move {
+        // The fields of a tuple are dropped in order: cancelled work answers while it still counts.
+        let mut both = (work, running);
+        (&mut both.0).await;
+    };
+    begin_until(runtime, call, counted, DEADLINE);
 }
 
 /// Work that is dropped answers EIO: at the deadline, after a panic, or when the runtime stops.
-pub(crate) fn begin_until(runtime: &Handle, call: Call, work: Work, deadline: Duration) {
+pub(crate) fn begin_until(
+    runtime: &Handle,
+    call: Call,
+    work: impl Future<Output = ()> + Send + 'static,
+    deadline: Duration,
+) {
     let operation = call.operation();
     // A wait for a lock has no deadline, ends by any signal, and says nothing about the mount's speed.
     if operation == "setlk" {
         return holdfast_client::begin(runtime, operation, work);
     }
-    let measuring = Stopwatch::start(Layer::Fuse, operation);
+    let measuring = (Stopwatch::start(Layer::Fuse, operation), timeline::Request::begin(call.thread()));
     holdfast_client::begin(runtime, operation, async move {
         let _measuring = measuring;
         tokio::select! {

@@ -2,7 +2,7 @@
 
 use super::convert::errno;
 use super::ownership;
-use crate::measured::{MEASURED_XATTR, REQUESTS_XATTR, SYNC_XATTR};
+use crate::measured::{MEASURED_XATTR, REQUESTS_XATTR, SYNC_XATTR, TIMELINE_XATTR};
 use bytes::Bytes;
 use holdfast_client::{FileSystem, XattrMode};
 use holdfast_common::{AclKind, InodeId};
@@ -16,6 +16,9 @@ pub(super) async fn get(file_system: &FileSystem, call: &Call, inode: InodeId, n
     if name == MEASURED_XATTR.to_bytes() {
         return Ok(holdfast_metrics::sums().into());
     }
+    if name == TIMELINE_XATTR.to_bytes() {
+        return serde_json::to_vec(&holdfast_metrics::timeline::current()).map(Bytes::from).map_err(|_| Errno::EIO);
+    }
     if name == REQUESTS_XATTR.to_bytes() {
         let line = |call: &Call| {
             format!("{} {} {} {}\n", call.operation(), call.node().0, call.thread(), call.age().as_millis())
@@ -24,6 +27,9 @@ pub(super) async fn get(file_system: &FileSystem, call: &Call, inode: InodeId, n
     }
     if name == SYNC_XATTR.to_bytes() {
         file_system.sync_all().await.map_err(errno)?;
+        if call.is_resent() {
+            file_system.check_repeated_sync(None).map_err(errno)?;
+        }
         let lost: Vec<String> =
             file_system.untold_losses().iter().take(REQUESTS_MAX).map(ToString::to_string).collect();
         return Ok(lost.join("\n").into());

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 const MOUNT_LIST: &str = "/proc/thread-self/mountinfo";
 
 /// A file system instance's device number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
 pub struct Device {
     pub(super) major: u32,
     pub(super) minor: u32,
@@ -35,6 +35,10 @@ pub struct MountEntry {
     pub(super) kind: String,
     /// For a volume, `HOST[:PORT][,HOST...]/VOLUME[/SUBDIR]`.
     pub source: OsString,
+    /// Such as `rw,noatime`.
+    pub(super) flags: String,
+    /// The user who made a FUSE mount; 0 for others.
+    pub owner: u32,
 }
 
 /// All mounts this thread sees, a later one above an earlier one at the same place.
@@ -68,10 +72,13 @@ fn parse_line(line: &[u8]) -> Option<MountEntry> {
     let (major, minor) = device.split_once(':')?;
     let device = Device { major: major.parse().ok()?, minor: minor.parse().ok()? };
     let point = PathBuf::from(OsString::from_vec(unescape(fields.nth(1)?)));
+    let flags = String::from_utf8_lossy(fields.next()?).into_owned();
     let mut fields = fields.skip_while(|field| *field != b"-").skip(1);
     let kind = String::from_utf8(unescape(fields.next()?)).ok()?;
     let source = OsString::from_vec(unescape(fields.next()?));
-    Some(MountEntry { id, parent, device, point, kind, source })
+    let options = String::from_utf8_lossy(fields.next().unwrap_or_default());
+    let owner = options.split(',').find_map(|option| option.strip_prefix("user_id=")?.parse().ok()).unwrap_or(0);
+    Some(MountEntry { id, parent, device, point, kind, source, flags, owner })
 }
 
 fn number(field: &[u8]) -> Option<u64> {
@@ -130,6 +137,8 @@ mod tests {
                 point: "/mnt two".into(),
                 kind: "ext3".into(),
                 source: "/dev/root".into(),
+                flags: "rw,noatime".into(),
+                owner: 0,
             }
         );
         assert_eq!((list[2].kind.as_str(), list[2].source.to_str()), ("fuse.holdfast", Some("127.0.0.1:7400/demo")));

@@ -150,6 +150,13 @@ impl MountOptions {
         Ok(mount(nothing, point, nothing, self.flags | MsFlags::MS_REMOUNT, nothing)?)
     }
 
+    /// Replaces the flags with those that the kernel lists for a mount.
+    pub(super) fn adopt_flags(&mut self, listed: &str) {
+        // The kernel lists every rule for access times except this one.
+        self.flags = MsFlags::MS_STRICTATIME;
+        listed.split(',').for_each(|flag| _ = self.apply(flag));
+    }
+
     /// Flags for mount(2).
     pub(super) fn flags(&self) -> MsFlags {
         self.flags

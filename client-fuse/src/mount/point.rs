@@ -3,7 +3,7 @@
 use super::mountinfo::{self, MountEntry};
 use super::patience::within;
 use super::{FILE_SYSTEM_TYPE, FUSE_DEVICE};
-use nix::mount::{MntFlags, umount2};
+use nix::mount::MntFlags;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileTypeExt;
@@ -84,10 +84,11 @@ pub enum MountError {
     },
 }
 
-/// An empty directory with nothing mounted on it, by its real path.
+/// An empty directory with nothing mounted on it, or a dead mount that is to be replaced, by its real path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MountPoint {
     path: PathBuf,
+    has_dead_mount: bool,
 }
 
 impl MountPoint {
@@ -101,7 +102,26 @@ impl MountPoint {
         let path = resolve(path, create)?;
         detach_dead_mounts(&path)?;
         check_empty_directory(&path)?;
-        Ok(Self { path })
+        Ok(Self::unchecked(path))
+    }
+
+    pub(super) fn unchecked(path: PathBuf) -> Self {
+        Self { path, has_dead_mount: false }
+    }
+
+    /// The dead mount stays until the last moment: programs that are running must not write to the directory below it.
+    pub(super) fn of_dead_mount(path: PathBuf) -> Self {
+        Self { path, has_dead_mount: true }
+    }
+
+    /// Fails if the dead mount was unmounted meanwhile: the volume must then not come back.
+    pub(super) fn vacate(&self) -> Result<(), MountError> {
+        if !self.has_dead_mount {
+            return Ok(());
+        }
+        let mounts = mountinfo::read().map_err(unusable(&self.path))?;
+        mountinfo::topmost(&mounts, &self.path).ok_or_else(|| MountError::Missing(self.path.clone()))?;
+        detach_dead_mounts(&self.path)
     }
 
     /// Its real path: absolute, no symlinks.
@@ -156,7 +176,7 @@ fn detach_dead_mounts(path: &Path) -> Result<(), MountError> {
             break;
         }
         tracing::info!(mount_point = %path.display(), source = ?top.source, "detaching a stale mount left by a crash");
-        umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)
+        super::unmount(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)
             .map_err(|errno| unusable(path)(errno.into()))?;
     }
     let mounts = mountinfo::read().map_err(unusable(path))?;
@@ -166,7 +186,7 @@ fn detach_dead_mounts(path: &Path) -> Result<(), MountError> {
 }
 
 /// A mount of ours whose process is gone: every access says ENOTCONN.
-fn is_dead(mount: &MountEntry) -> Result<bool, MountError> {
+pub(super) fn is_dead(mount: &MountEntry) -> Result<bool, MountError> {
     if mount.kind != FILE_SYSTEM_TYPE {
         return Ok(false);
     }

@@ -62,7 +62,7 @@ impl Drop for Killed {
 fn started(point: &MountPoint, options: &str) -> (Mount, Watchdog, Tiny) {
     let tiny = Tiny::new(2 * LIMIT);
     let options = MountOptions::parse(options).unwrap();
-    let mount = Mount::start_serving(tiny.clone(), drop, SOURCE, point, &options).unwrap();
+    let (mount, ()) = Mount::start_serving(tiny.clone(), |_| Ok(()), SOURCE, point, &options).unwrap();
     let watchdog = Watchdog::over(&mount.place);
     (mount, watchdog, tiny)
 }
@@ -133,7 +133,7 @@ fn io_uring_serves_where_the_kernel_offers_it_and_is_refused_elsewhere() {
         unmount_unused(&mount);
     } else {
         let options = MountOptions::parse("transport=uring").unwrap();
-        let error = Mount::start_serving(Tiny::new(LIMIT), drop, SOURCE, &point, &options).unwrap_err();
+        let error = Mount::start_serving(Tiny::new(LIMIT), |_| Ok(()), SOURCE, &point, &options).unwrap_err();
         assert!(error.to_string().contains("enable_uring"), "{error}");
     }
     assert_eq!(entry_at(&point), None);
@@ -268,7 +268,8 @@ fn a_mount_that_hangs_is_said_to_hang() {
 #[test]
 fn a_mount_that_fails_to_start_leaves_nothing() {
     let (_root, point) = place_to_mount();
-    let error = Mount::start_serving(Tiny::refusing(), drop, SOURCE, &point, &MountOptions::default()).unwrap_err();
+    let error =
+        Mount::start_serving(Tiny::refusing(), |_| Ok(()), SOURCE, &point, &MountOptions::default()).unwrap_err();
     assert!(matches!(error, MountError::Failed { .. }), "{error}");
     assert_eq!(entry_at(&point), None);
     assert_eq!(std::fs::read_dir(point.path()).unwrap().count(), 0);
@@ -351,7 +352,8 @@ fn a_request_without_end_is_answered_at_the_deadline_and_when_the_runtime_stops(
     for (deadline, stops) in [(Duration::from_millis(20), false), (2 * LIMIT, true)] {
         let (_root, point) = place_to_mount();
         let tiny = Tiny::new(deadline);
-        let mount = Mount::start_serving(tiny.clone(), drop, SOURCE, &point, &MountOptions::default()).unwrap();
+        let (mount, ()) =
+            Mount::start_serving(tiny.clone(), |_| Ok(()), SOURCE, &point, &MountOptions::default()).unwrap();
         let (_watchdog, file) = (Watchdog::over(&mount.place), point.path().join("hangs"));
         let reader = std::thread::spawn(|| std::fs::read(file));
         assert!(tiny.wait_for("read", LIMIT));

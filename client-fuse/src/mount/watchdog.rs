@@ -17,14 +17,24 @@ use std::sync::mpsc;
 
 /// Dropped, the shell ends without an abort.
 #[derive(Debug)]
-pub(super) struct Watchdog {
+pub struct Watchdog {
     shell: Child,
     /// Keeps the thread that started the shell. The kernel tells a child of the death of that *thread*, also while others hang.
     _parent: mpsc::Sender<()>,
 }
 
 impl Watchdog {
-    pub(super) fn start(device: Device) -> io::Result<Self> {
+    /// Guards the mount with this device number. A failure is logged: the mount works without it.
+    #[must_use]
+    pub fn start(device: Device) -> Option<Self> {
+        Self::spawn(device)
+            .inspect_err(
+                |error| tracing::info!(%error, "no watchdog: if this mount is killed, it may need `umount -f`"),
+            )
+            .ok()
+    }
+
+    fn spawn(device: Device) -> io::Result<Self> {
         let mut command = Command::new("/bin/sh");
         command
             .args(["-c", "trap '' HUP INT TERM; trap : USR1; read end; echo 1", "holdfast-watchdog"])

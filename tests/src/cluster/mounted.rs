@@ -52,10 +52,19 @@ impl Mounted {
         &self.point
     }
 
-    /// Its process.
+    /// The process that was started: the keeper. Killing it ends the mount.
     #[must_use]
     pub fn pid(&self) -> ProcessId {
         self.child.id()
+    }
+
+    /// The process that serves it: the one to freeze or to measure.
+    ///
+    /// # Panics
+    /// If there is none.
+    #[must_use]
+    pub fn worker(&self) -> ProcessId {
+        processes::worker_of(self.pid()).expect("a worker runs")
     }
 
     /// What it printed.

@@ -63,7 +63,7 @@ impl Victim {
     }
 
     pub(super) fn pid(&self) -> ProcessId {
-        self.mounted.pid()
+        self.mounted.worker()
     }
 
     /// kill -9; the next client looks at what is there, and works on. `Err` says what was broken.

@@ -3,7 +3,7 @@
 use std::fs::File;
 
 use holdfast_tests::wait::{self, seconds};
-use holdfast_tests::{Claim, Room, claims, namespace, sharing, tree};
+use holdfast_tests::{Claim, Room, claims, namespace, processes, sharing, tree};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
 use crate::site::{Process, Site};
@@ -74,7 +74,9 @@ fn a_second_pass_over_four_times_the_memory_asks_no_datanode_even_after_a_kill(r
         assert!(mount.fetches(pass) > 0, "{pass}");
         assert_eq!(mount.fetches(pass), 0, "{pass}");
     }
+    let worker = processes::worker_of(mount.process.pid()).unwrap();
     site.ok(&format!("kill -9 {}", mount.process.pid()));
+    wait::for_state("the cache is unlocked", seconds(60), || processes::has_ended(worker));
     let mount = Mount::new(&site, "passes", "second", options);
     assert_eq!(passes.map(|pass| mount.fetches(pass)), [0; 3]);
     let _reader = site.spawn(&format!("env -C second {random} --thread --time_based --runtime=100"));

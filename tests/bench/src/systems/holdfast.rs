@@ -275,7 +275,9 @@ impl System for Holdfast {
     }
 
     fn client_process(&self) -> anyhow::Result<u32> {
-        self.client.as_ref().map(Child::id).context("the mount has no process of its own")
+        let started = self.client.as_ref().map(Child::id).context("the mount has no process of its own")?;
+        // Earlier releases, which a comparison runs, serve in the started process.
+        Ok(holdfast_tests::processes::worker_of(started).unwrap_or(started))
     }
 }
 

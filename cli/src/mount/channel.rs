@@ -1,0 +1,104 @@
+//! Messages with file descriptors, between the processes of a mount. Each is one JSON packet on a `SOCK_SEQPACKET` socket.
+
+use std::io::{self, ErrorKind, IoSlice, IoSliceMut};
+use std::os::fd::{AsFd as _, AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
+
+use nix::sys::socket::{
+    AddressFamily, ControlMessage, ControlMessageOwned, MsgFlags, SockFlag, SockType, recvmsg, sendmsg, socketpair,
+};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::Interest;
+use tokio::net::UnixStream;
+
+use crate::mounting::Descriptors;
+
+const PACKET_BYTES_MAX: usize = 64 << 10;
+/// The kernel's `SCM_MAX_FD`.
+const DESCRIPTORS_MAX: usize = 253;
+
+#[derive(Deserialize, Serialize)]
+struct Packet<T> {
+    message: T,
+    /// The names of the attached descriptors.
+    #[serde(default)]
+    descriptors: Vec<String>,
+}
+
+pub(super) struct Channel(pub(super) UnixStream);
+
+impl Channel {
+    pub(super) fn new(socket: OwnedFd) -> io::Result<Self> {
+        let socket = std::os::unix::net::UnixStream::from(socket);
+        socket.set_nonblocking(true)?;
+        UnixStream::from_std(socket).map(Self)
+    }
+
+    /// The second end is for a child's standard input.
+    pub(super) fn pair() -> io::Result<(Self, OwnedFd)> {
+        let (ours, theirs) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)?;
+        Ok((Self::new(ours)?, theirs))
+    }
+
+    pub(super) fn to_parent() -> io::Result<Self> {
+        // A terminal must not be made nonblocking.
+        nix::sys::socket::getsockopt(&io::stdin(), nix::sys::socket::sockopt::SockType)?;
+        Self::new(io::stdin().as_fd().try_clone_to_owned()?)
+    }
+
+    pub(super) fn send(&self, message: impl Serialize) -> io::Result<()> {
+        self.send_with(message, &Descriptors::default())
+    }
+
+    /// Never waits. It fails if the peer has left hundreds of messages unread.
+    pub(super) fn send_with(&self, message: impl Serialize, attached: &Descriptors) -> io::Result<()> {
+        let (descriptors, numbers): (_, Vec<_>) =
+            attached.0.iter().map(|(name, it)| (name.clone(), it.as_raw_fd())).unzip();
+        let (bytes, rights) =
+            (serde_json::to_vec(&Packet { message, descriptors })?, [ControlMessage::ScmRights(&numbers)]);
+        sendmsg::<()>(self.0.as_raw_fd(), &[IoSlice::new(&bytes)], &rights, MsgFlags::MSG_NOSIGNAL, None)?;
+        Ok(())
+    }
+
+    /// Fails with `UnexpectedEof` when the peer has gone. May be cancelled.
+    pub(super) async fn receive<T: DeserializeOwned>(&self) -> io::Result<(T, Descriptors)> {
+        let read = || match self.read_packet() {
+            // The peer left a message unread. The kernel reports that once, ahead of the peer's own last messages.
+            Err(error) if error.kind() == ErrorKind::ConnectionReset => self.read_packet(),
+            outcome => outcome,
+        };
+        let (bytes, attached) = self.0.async_io(Interest::READABLE, read).await?;
+        let packet: Packet<T> = serde_json::from_slice(&bytes)?;
+        Ok((packet.message, Descriptors(packet.descriptors.into_iter().zip(attached).collect())))
+    }
+
+    fn read_packet(&self) -> io::Result<(Vec<u8>, Vec<OwnedFd>)> {
+        let (mut bytes, mut control) = (vec![0; PACKET_BYTES_MAX], nix::cmsg_space!([RawFd; DESCRIPTORS_MAX]));
+        let (mut parts, mut attached) = ([IoSliceMut::new(&mut bytes)], Vec::new());
+        let received = recvmsg::<()>(self.0.as_raw_fd(), &mut parts, Some(&mut control), MsgFlags::MSG_CMSG_CLOEXEC)?;
+        for message in received.cmsgs()? {
+            if let ControlMessageOwned::ScmRights(numbers) = message {
+                // SAFETY: the kernel has just created these descriptors, and nothing else owns them.
+                attached.extend(numbers.into_iter().map(|number| unsafe { OwnedFd::from_raw_fd(number) }));
+            }
+        }
+        let length_bytes = received.bytes;
+        bytes.truncate(length_bytes);
+        if bytes.is_empty() { Err(ErrorKind::UnexpectedEof.into()) } else { Ok((bytes, attached)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_last_message_of_a_peer_arrives_although_it_left_one_unread() {
+        let (ours, theirs) = Channel::pair().unwrap();
+        ours.send("unread").unwrap();
+        Channel::new(theirs).unwrap().send_with("last", &Descriptors::one("log", io::stderr()).unwrap()).unwrap();
+        let (message, mut attached) = ours.receive::<String>().await.unwrap();
+        assert_eq!((message.as_str(), attached.take_all("log").len()), ("last", 1));
+        assert_eq!(ours.receive::<String>().await.err().unwrap().kind(), ErrorKind::UnexpectedEof);
+    }
+}

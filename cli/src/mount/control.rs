@@ -1,0 +1,115 @@
+//! Both sides of the socket on which a keeper accepts upgrades. Each side checks the other's user.
+//!
+//! The socket has two addresses. The path is reachable from other containers that share the directory. The abstract name serves users
+//! without a runtime directory.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use holdfast_client_fuse::{Device, MountEntry};
+use nix::sys::socket::{self, AddressFamily, Backlog, SockFlag, SockType, UnixAddr};
+use nix::unistd::{Uid, geteuid};
+use serde::{Deserialize, Serialize};
+use tokio::net::UnixListener;
+use tokio::time::timeout;
+
+use super::channel::Channel;
+use crate::mounting::Descriptors;
+use crate::umount::{flush::is_trusted, keeper_socket};
+
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Time beyond a request's own limit, for the last steps of the upgrade.
+const REPLY_MARGIN: Duration = Duration::from_secs(30);
+const DENIED: &str = "permission denied: only root and the user who mounted it can upgrade a mount";
+
+/// Carries the binary.
+#[derive(Deserialize, Serialize)]
+pub(super) struct Upgrade {
+    pub(super) timeout: Duration,
+    pub(super) if_changed: bool,
+}
+
+/// Also the JSON of `upgrade-mount`.
+#[derive(Deserialize, Serialize)]
+pub(super) struct Upgraded {
+    pub(super) upgraded: bool,
+    pub(super) keeper_pid: u32,
+    pub(super) previous_pid: u32,
+    pub(super) pid: u32,
+    pub(super) previous_version: String,
+    pub(super) version: String,
+    pub(super) pause_ms: u64,
+}
+
+pub(super) type Reply = Result<Upgraded, String>;
+
+fn addresses(owner: Uid, device: Device) -> impl Iterator<Item = UnixAddr> {
+    let name = format!("holdfast-keeper-{device}");
+    [UnixAddr::new(&keeper_socket(owner, device)), UnixAddr::new_abstract(name.as_bytes())].into_iter().flatten()
+}
+
+fn new_socket() -> nix::Result<OwnedFd> {
+    socket::socket(AddressFamily::Unix, SockType::SeqPacket, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None)
+}
+
+/// The default accepts nobody.
+#[derive(Default)]
+pub(super) struct Listener(Vec<UnixListener>);
+
+impl Listener {
+    pub(super) fn bind(device: Device) -> Self {
+        let bind = |address: UnixAddr| -> io::Result<_> {
+            let socket = new_socket()?;
+            socket::bind(socket.as_raw_fd(), &address)?;
+            socket::listen(&socket, Backlog::MAXCONN)?;
+            UnixListener::from_std(socket.into())
+        };
+        let bound = Vec::from_iter(addresses(geteuid(), device).flat_map(bind));
+        if bound.is_empty() {
+            tracing::warn!("cannot create the control socket; 'holdfast upgrade-mount' will not work on this mount");
+        }
+        Self(bound)
+    }
+
+    /// Waits for an authorized caller. May be cancelled.
+    pub(super) async fn accept(&self) -> Channel {
+        loop {
+            let accepted = std::future::poll_fn(|context| {
+                self.0
+                    .iter()
+                    .map(|it| it.poll_accept(context))
+                    .find(|it| it.is_ready())
+                    .unwrap_or(std::task::Poll::Pending)
+            });
+            match accepted.await {
+                Ok((stream, _)) if stream.peer_cred().is_ok_and(|peer| is_trusted(peer.uid())) => {
+                    return Channel(stream);
+                }
+                Ok((stream, _)) => _ = Channel(stream).send(Reply::Err(DENIED.to_owned())),
+                Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+            }
+        }
+    }
+}
+
+/// Asks the keeper of a mount to upgrade it.
+pub(super) async fn request(mount: &MountEntry, upgrade: &Upgrade, binary: &File) -> Result<Upgraded> {
+    let connect = |address: UnixAddr| {
+        let socket = new_socket()?;
+        socket::connect(socket.as_raw_fd(), &address)?;
+        Channel::new(socket)
+    };
+    let keeper = addresses(mount.owner.into(), mount.device).flat_map(connect).next().context(
+        "cannot reach its keeper. Mounts of 'holdfast up' and of earlier releases have none; unmount and mount those again",
+    )?;
+    let user = keeper.0.peer_cred()?.uid();
+    ensure!(user == mount.owner, "its control socket belongs to user {user}, but the mount to user {}", mount.owner);
+    // A keeper that refuses the caller replies without reading.
+    let _ = keeper.send_with(upgrade, &Descriptors::one(Descriptors::BINARY, binary)?);
+    let reply = timeout(upgrade.timeout.saturating_add(REPLY_MARGIN), keeper.receive::<Reply>()).await;
+    let (reply, _) = reply.ok().context("its keeper does not respond")?.context("its keeper did not reply")?;
+    reply.map_err(|reason| anyhow!(reason))
+}

@@ -1,0 +1,176 @@
+//! A worker as its keeper sees it.
+//!
+//! A dead worker may not exit: a thread that sends a notification waits uninterruptibly until a successor answers the request that holds
+//! the page or directory. Its descriptors stay open and no SIGCHLD comes, so the keeper also watches its main thread in `/proc`.
+
+use std::io::ErrorKind;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail};
+use tokio::process::Child;
+use tokio::time::{Interval, MissedTickBehavior, interval, sleep, timeout};
+
+use crate::mount::channel::Channel;
+use crate::mount::protocol::{Order, Report};
+use crate::mounting::{Descriptors, Unrecoverable};
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// Time for a dying worker to dump core. Its successor must attach within the session's lease of 10 s.
+const DUMP_TIMEOUT: Duration = Duration::from_secs(3);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+pub(super) enum Event {
+    Report(Report, Descriptors),
+    /// It is reported again and again.
+    Died,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("worker {pid} exited unexpectedly ({how})")]
+pub(super) struct Death {
+    pid: u32,
+    how: String,
+}
+
+/// It is killed when this is dropped.
+pub(super) struct Worker {
+    child: Child,
+    channel: Channel,
+    looks: Interval,
+    unread: Option<Event>,
+    /// The generation for which it is to suspend. Answers about others are from abandoned upgrades.
+    successor: Option<u32>,
+    serving_since: Option<Instant>,
+    pub(super) pid: u32,
+    pub(super) generation: u32,
+}
+
+impl Worker {
+    pub(super) fn new(child: Child, channel: Channel, generation: u32) -> Self {
+        let (pid, mut looks) = (child.id().unwrap_or(0), interval(LOOK_INTERVAL));
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self { child, channel, looks, unread: None, successor: None, serving_since: None, pid, generation }
+    }
+
+    pub(super) fn served(&self) -> Duration {
+        self.serving_since.map(|since| since.elapsed()).unwrap_or_default()
+    }
+
+    pub(super) fn order(&mut self, order: Order) {
+        self.order_with(order, &Descriptors::default());
+    }
+
+    /// A worker that cannot be reached is killed, which becomes its next event.
+    pub(super) fn order_with(&mut self, order: Order, attached: &Descriptors) {
+        self.successor = if let Order::Suspend(successor) = order { Some(successor) } else { None };
+        if self.channel.send_with(order, attached).is_err() {
+            self.kill();
+        }
+    }
+
+    pub(super) fn kill(&mut self) {
+        // It may have exited.
+        let _ = self.child.start_kill();
+    }
+
+    /// Waits for an event, and leaves it unread. May be cancelled.
+    pub(super) async fn peek(&mut self) -> &Event {
+        let event = self.next().await;
+        self.unread.insert(event)
+    }
+
+    /// May be cancelled.
+    pub(super) async fn next(&mut self) -> Event {
+        let mut is_dead = false;
+        loop {
+            if let Some(event) = self.unread.take() {
+                return event;
+            }
+            tokio::select! {
+                biased;
+                received = self.channel.receive() => self.unread = self.interpret(received),
+                // One look later, so that its last message is not missed.
+                _ = self.looks.tick() => if std::mem::replace(&mut is_dead, self.is_main_thread_dead()) {
+                    return Event::Died;
+                },
+            }
+        }
+    }
+
+    fn interpret(&mut self, received: std::io::Result<(Report, Descriptors)>) -> Option<Event> {
+        match received {
+            Ok((Report::Suspended { successor, .. }, _)) if Some(successor) != self.successor => None,
+            Ok((report, attached)) => {
+                if matches!(report, Report::Mounted(_) | Report::Serving) {
+                    self.serving_since = Some(Instant::now());
+                }
+                Some(Event::Report(report, attached))
+            }
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Some(Event::Died),
+            Err(error) => {
+                tracing::error!(pid = self.pid, %error, "invalid message from a worker; killing it");
+                self.kill();
+                Some(Event::Died)
+            }
+        }
+    }
+
+    /// Waits for a report that `accept` recognizes. Any other event is an error.
+    pub(super) async fn expect<T>(&mut self, accept: impl FnOnce(Report, Descriptors) -> Option<T>) -> Result<T> {
+        match self.next().await {
+            Event::Report(Report::Exited(Err(reason)), _) => bail!(reason),
+            Event::Report(Report::Unrecoverable(reason), _) => Err(Unrecoverable(reason).into()),
+            Event::Report(report, attached) => accept(report, attached).context("unexpected message from the worker"),
+            Event::Died => Err(self.reap().await.into()),
+        }
+    }
+
+    /// Waits until a successor has reached the cluster. Returns its version.
+    pub(super) async fn prepared(&mut self) -> Result<String> {
+        self.expect(|report, _| if let Report::Prepared { version } = report { Some(version) } else { None }).await
+    }
+
+    pub(super) async fn serve(&mut self) -> Result<()> {
+        self.order(Order::Serve);
+        self.expect(|report, _| matches!(report, Report::Serving).then_some(())).await
+    }
+
+    /// Waits until a dying worker can neither read a request nor write to the ledger. The kernel does not resend a request that is
+    /// being read at that moment.
+    pub(super) async fn reap(&mut self) -> Death {
+        for limit in [DUMP_TIMEOUT, KILL_TIMEOUT] {
+            let _ = timeout(limit, self.stopped()).await;
+            self.kill();
+        }
+        let status = self.child.try_wait().ok().flatten();
+        Death {
+            pid: self.pid,
+            how: status.map_or("a thread still waits in the kernel".to_owned(), |it| it.to_string()),
+        }
+    }
+
+    async fn stopped(&mut self) {
+        while matches!(self.child.try_wait(), Ok(None)) && !self.has_only_blocked_threads() {
+            sleep(EXIT_POLL_INTERVAL).await;
+        }
+    }
+
+    fn is_main_thread_dead(&self) -> bool {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid)).unwrap_or_default();
+        // The parent differs if `/proc` is that of another PID namespace.
+        let is_ours = status.contains(&format!("\nPPid:\t{}\n", std::process::id()));
+        is_ours && (status.contains("\nState:\tZ") || status.contains("\nCoreDumping:\t1"))
+    }
+
+    fn has_only_blocked_threads(&self) -> bool {
+        let tasks = std::fs::read_dir(format!("/proc/{}/task", self.pid)).into_iter().flatten().flatten();
+        let states = tasks.flat_map(|task| std::fs::read_to_string(task.path().join("stat")));
+        let blocked_count = states.filter(|state| state.contains("(fuse-notify) D")).count();
+        // A listing can skip threads while others exit, so it is compared with their number.
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid)).unwrap_or_default();
+        blocked_count > 0
+            && status.contains(&format!("\nThreads:\t{}\n", blocked_count + 1))
+            && self.is_main_thread_dead()
+    }
+}

@@ -1,0 +1,125 @@
+//! Replaces a running worker. Until the successor has accepted the state, any failure leaves the old worker in charge.
+
+use std::fs::File;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use tokio::time::timeout;
+
+use super::Keeper;
+use super::process::{Event, Worker};
+use crate::mount::channel::Channel;
+use crate::mount::control::{Upgrade, Upgraded};
+use crate::mount::protocol::{Order, Report, Task};
+use crate::mounting::Descriptors;
+use crate::output::show_duration;
+use crate::signals::Signals;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Nobody renews the session's lease of 10 s meanwhile.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(4);
+const SERVE_TIMEOUT: Duration = Duration::from_secs(10);
+const ENDED: &str = "the mount was unmounted, or its worker crashed";
+
+/// A worker that has accepted the state.
+struct Successor {
+    worker: Worker,
+    version: String,
+    paused_at: Instant,
+}
+
+impl Keeper {
+    pub(super) async fn answer(&mut self, caller: &Channel, signals: &mut Signals) {
+        let reply = self.upgrade(caller, signals).await.map_err(|error| format!("{error:#}"));
+        match &reply {
+            Ok(Upgraded { upgraded: false, .. }) => {}
+            Ok(Upgraded { pid, version, pause_ms, .. }) => {
+                tracing::info!(target: holdfast_node::EVENT_TARGET, pid, version, pause_ms, "the mount was upgraded");
+            }
+            Err(reason) => tracing::warn!("cannot upgrade the mount: {reason}"),
+        }
+        // The caller may have gone.
+        let _ = caller.send(reply);
+    }
+
+    async fn upgrade(&mut self, caller: &Channel, signals: &mut Signals) -> Result<Upgraded> {
+        let (request, mut attached) = timeout(REQUEST_TIMEOUT, caller.receive::<Upgrade>()).await??;
+        let binary: File = attached.take(Descriptors::BINARY)?;
+        if request.if_changed && self.launcher.runs(&binary)? {
+            return Ok(self.unchanged());
+        }
+        let prepared = tokio::select! {
+            prepared = timeout(request.timeout, self.prepare(&binary)) => {
+                prepared.unwrap_or_else(|_| Err(anyhow!("timed out after {}", show_duration(request.timeout))))
+            }
+            _ = caller.receive::<Upgrade>() => Err(anyhow!("the command was interrupted")),
+            () = signals.next() => {
+                self.stop();
+                bail!("the mount is stopping")
+            }
+        };
+        match prepared {
+            Ok(successor) => self.commit(successor, binary).await,
+            Err(error) => {
+                self.worker.order(Order::Proceed);
+                bail!("{error:#}; nothing was changed")
+            }
+        }
+    }
+
+    /// May be cancelled, which kills the successor.
+    async fn prepare(&mut self, binary: &File) -> Result<Successor> {
+        let kept = self.kept.as_ref().filter(|_| !self.is_ending).context(ENDED)?;
+        ensure!(
+            kept.connection.is_transferable(),
+            "it uses FUSE over io_uring, whose queues cannot move to another process (mount with transport=dev to allow upgrades)"
+        );
+        let mut worker = self.launcher.start_upgrade(binary, Task::Succeed(kept.connection.clone()))?;
+        let version = tokio::select! {
+            version = worker.prepared() => version.context("the new binary did not start")?,
+            _ = self.worker.peek() => bail!(ENDED),
+        };
+        let (paused_at, state) = suspend(&mut self.worker, worker.generation).await?;
+        let resumed = timeout(RESUME_TIMEOUT, kept.hand_to(&mut worker, state)).await;
+        resumed.unwrap_or_else(|_| Err(anyhow!("it does not respond"))).context("the new binary did not take over")?;
+        Ok(Successor { worker, version, paused_at })
+    }
+
+    async fn commit(&mut self, Successor { worker, version, paused_at }: Successor, binary: File) -> Result<Upgraded> {
+        let before = self.unchanged();
+        // This kills the old worker, which stays suspended until then.
+        self.worker = worker;
+        if !matches!(timeout(SERVE_TIMEOUT, self.worker.serve()).await, Ok(Ok(()))) {
+            self.worker.kill();
+            bail!(
+                "the new binary failed after taking over; the mount recovers with the previous one, as after a crash"
+            );
+        }
+        let pause_ms = u64::try_from(paused_at.elapsed().as_millis())?;
+        self.launcher.finish_upgrade(binary, version.clone());
+        Ok(Upgraded { upgraded: true, pid: self.worker.pid, version, pause_ms, ..before })
+    }
+
+    fn unchanged(&self) -> Upgraded {
+        Upgraded {
+            upgraded: false,
+            keeper_pid: std::process::id(),
+            previous_pid: self.worker.pid,
+            pid: self.worker.pid,
+            previous_version: self.launcher.version.clone(),
+            version: self.launcher.version.clone(),
+            pause_ms: 0,
+        }
+    }
+}
+
+/// Returns when the worker stopped serving, and its state.
+async fn suspend(worker: &mut Worker, successor: u32) -> Result<(Instant, Descriptors)> {
+    worker.order(Order::Suspend(successor));
+    // Any other event is left for the keeper's main loop.
+    let Event::Report(Report::Suspended { outcome, .. }, _) = worker.peek().await else { bail!(ENDED) };
+    let outcome = outcome.clone();
+    let state = worker.expect(|_, state| Some(state)).await?;
+    let paused = Duration::from_millis(outcome.map_err(|reason| anyhow!(reason))?);
+    Ok((Instant::now().checked_sub(paused).context("invalid pause")?, state))
+}

@@ -1,0 +1,192 @@
+//! The arguments of `holdfast mount`, checked.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use holdfast_client_fuse::{MountOptions, MountPoint};
+use holdfast_control::Volmgrs;
+
+use super::retry;
+use crate::args::MountArgs;
+use crate::config::CacheConfig;
+use crate::identity::MountIdentity;
+use crate::mountinfo;
+use crate::mounting::{MEMORY_BYTES_DEFAULT, MountRequest};
+use crate::output::{parse_duration, parse_size};
+
+const CLIENT_KEY_BYTES_MAX: usize = 200;
+/// Least budget that holds a few chunks being written.
+const MEMORY_BYTES_MIN: u64 = 32 << 20;
+
+pub(super) struct Request {
+    pub(super) client_key: Option<String>,
+    /// As typed.
+    pub(super) volmgr: String,
+    pub(super) volume: String,
+    subdirectory: String,
+    pub(super) target: PathBuf,
+    pub(super) options: MountOptions,
+    memory_bytes: usize,
+    cache: CacheConfig,
+    inlines: bool,
+    zone: Option<String>,
+    pub(super) metrics: Option<SocketAddr>,
+    pub(super) open_metrics: bool,
+    pub(super) identity: MountIdentity,
+    /// Longest wait for a cluster that does not serve the volume yet.
+    pub(super) retry: Duration,
+}
+
+impl Request {
+    pub(super) fn at<'a>(&'a self, point: &'a MountPoint, options: MountOptions) -> MountRequest<'a> {
+        MountRequest {
+            volmgr: &self.volmgr,
+            volume: &self.volume,
+            subdirectory: &self.subdirectory,
+            point,
+            options,
+            memory_bytes: self.memory_bytes,
+            cache: self.cache.clone(),
+            inlines: self.inlines,
+            zone: self.zone.clone(),
+            identity: self.identity.clone(),
+        }
+    }
+}
+
+pub(super) fn request_of(args: &MountArgs) -> Result<Request> {
+    let problem = || {
+        format!(
+            "invalid source '{}': expected HOST[:PORT][,HOST...]/VOLUME (example: 127.0.0.1:7400/demo)",
+            args.source
+        )
+    };
+    let (volmgr, volume, subdirectory) = mountinfo::parts_of(&args.source).with_context(problem)?;
+    if volmgr.parse::<Volmgrs>().is_err() || volume.is_empty() {
+        bail!(problem());
+    }
+    let mut memory_bytes = MEMORY_BYTES_DEFAULT;
+    let (mut options, mut metrics, mut inlines, mut zone) = (Vec::new(), None, true, None);
+    let (mut credential, mut client_key, mut open_metrics) = (None, None, false);
+    let mut retry = std::env::var(retry::VARIABLE).ok().filter(|time| !time.is_empty());
+    for option in &args.options {
+        match option.split_once('=') {
+            Some(("memory", size)) => {
+                let size = parse_size(size)?;
+                if size < MEMORY_BYTES_MIN {
+                    bail!("{option} is too small: the minimum is 32M");
+                }
+                memory_bytes = usize::try_from(size).context("invalid mount option 'memory'")?;
+            }
+            Some(("metrics", address)) => {
+                let address = address
+                    .parse()
+                    .with_context(|| format!("invalid metrics address '{address}' (example: 127.0.0.1:7410)"))?;
+                metrics = Some(address);
+            }
+            Some(("cache_dir" | "cache_size", _)) => {}
+            Some(("client_key", key)) if (1..=CLIENT_KEY_BYTES_MAX).contains(&key.len()) => {
+                client_key = Some(key.to_owned())
+            }
+            Some(("client_key", _)) => bail!("mount option 'client_key' requires 1 to {CLIENT_KEY_BYTES_MAX} bytes"),
+            Some(("credential", file)) => credential = Some(file),
+            None if option == "open_metrics" => open_metrics = true,
+            Some(("zone", "")) => bail!("mount option 'zone' requires the name of a zone, or 'none'"),
+            Some(("zone", name)) => zone = Some(name.to_owned()),
+            Some(("retry", time)) => retry = Some(time.to_owned()),
+            None if option == "inline" || option == "noinline" => inlines = option == "inline",
+            _ if args.sloppy && MountOptions::parse(option).is_err() => {}
+            _ => options.push(option.as_str()),
+        }
+    }
+    Ok(Request {
+        client_key,
+        volmgr: args.source.split('/').next().unwrap_or(volmgr).to_owned(),
+        volume: volume.to_owned(),
+        subdirectory: subdirectory.to_owned(),
+        target: std::path::absolute(located(args, &args.target))
+            .with_context(|| format!("invalid path '{}'", args.target.display()))?,
+        options: MountOptions::parse(&options.join(","))?,
+        memory_bytes,
+        cache: cache_of(args)?,
+        inlines,
+        zone,
+        metrics,
+        open_metrics,
+        identity: identity_of(args, credential, volume),
+        retry: retry.as_deref().map_or(Ok(Duration::ZERO), parse_duration).context("invalid mount option 'retry'")?,
+    })
+}
+
+fn cache_of(args: &MountArgs) -> Result<CacheConfig> {
+    let value = |prefix| args.options.iter().rev().find_map(|option| option.strip_prefix(prefix));
+    let size_bytes = value("cache_size=").map(parse_size).transpose().context("invalid mount option 'cache_size'")?;
+    let cache = CacheConfig::new(value("cache_dir=").map(|path| located(args, path)).as_deref(), size_bytes)?;
+    if let Some(directory) = &cache.directory
+        && directory.starts_with(std::path::absolute(located(args, &args.target))?)
+    {
+        bail!("'cache_dir' must be outside the mount point");
+    }
+    Ok(cache)
+}
+
+/// A worker runs in the root directory, and its paths are relative to where its keeper was started.
+fn located(args: &MountArgs, path: impl AsRef<Path>) -> PathBuf {
+    args.worker.clone().unwrap_or_default().join(path)
+}
+
+fn identity_of(args: &MountArgs, credential: Option<&str>, volume: &str) -> MountIdentity {
+    let mut identity = MountIdentity::find(credential, volume);
+    if let MountIdentity::File(path) | MountIdentity::Expected(path) = &mut identity {
+        *path = located(args, &*path);
+    }
+    identity
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(source: &str, options: &str) -> Result<Request> {
+        request_of(&MountArgs {
+            source: source.to_owned(),
+            target: "/mnt".into(),
+            options: options.split(',').map(str::to_owned).collect(),
+            foreground: true,
+            json: false,
+            fs_type: None,
+            sloppy: false,
+            no_mtab: false,
+            fake: false,
+            verbose: false,
+            worker: None,
+        })
+    }
+
+    #[test]
+    fn a_cache_needs_a_directory_outside_the_mount_and_a_usable_size() {
+        assert_eq!(request("h/v", "cache_size=64M,cache_dir=/mnt2").unwrap().cache.directory, Some("/mnt2".into()));
+        for options in ["size=1G", "dir=", "dir=~/c", "dir=/mnt/c", "dir=/c,cache_size=63M", "dir=/c,cache_size=x"] {
+            assert!(request("h/v", &format!("cache_{options}")).is_err(), "{options}");
+        }
+    }
+
+    #[test]
+    fn a_source_names_host_port_and_volume() {
+        let parsed = request("10.0.0.1:7400/demo", "ro,memory=64M").unwrap();
+        assert_eq!((parsed.volmgr.as_str(), parsed.volume.as_str()), ("10.0.0.1:7400", "demo"));
+        assert!(parsed.options.is_read_only());
+        assert_eq!(parsed.memory_bytes, 64 << 20);
+        assert!(parsed.inlines && !request("h:1/v", "noinline").unwrap().inlines);
+        assert!(request("host/demo", "").is_ok() && request("a:1,b,[::1]:7/demo", "").is_ok());
+        for source in ["", "demo", ":7400/demo", "host:x/demo", "host,/demo", "host:7400/", "host:7400"] {
+            assert!(request(source, "").is_err(), "{source}");
+        }
+        assert_eq!(request("h:/v", "retry=2min").unwrap().retry, Duration::from_secs(120));
+        assert!(request("h:1/v", "memory=1M").is_err() && request("h/v", "retry=2").is_err());
+        assert!(request("h/v", "client_key=a=b").is_ok() && request("h/v", "client_key=").is_err());
+        assert!(request("h:1/v", "nonsense").is_err());
+    }
+}

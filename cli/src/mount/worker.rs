@@ -1,0 +1,142 @@
+//! The process that serves a mount, on the orders of its keeper (decision 58).
+
+mod link;
+mod start;
+mod state;
+
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail};
+use holdfast_client_fuse::SessionEnd;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::registry::Registry;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use self::link::Link;
+use super::protocol::{History, Order, Report};
+use super::request::Request;
+use crate::mounting::{Descriptors, Mounted, Unrecoverable};
+use crate::wakefulness;
+
+/// Longest wait for running requests and the last flush. New calls wait meanwhile.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+static HISTORY: OnceLock<History> = OnceLock::new();
+
+/// Adds nothing in other processes.
+pub(crate) fn register_metrics(registry: &mut Registry) {
+    if let Some(history) = HISTORY.get() {
+        registry.register(
+            "holdfast_mount_upgrades",
+            "Upgrades of this mount",
+            ConstCounter::new(history.upgrades_count),
+        );
+        registry.register(
+            "holdfast_mount_crashes",
+            "Crashes of this mount's workers",
+            ConstCounter::new(history.crashes_count),
+        );
+    }
+}
+
+/// Failures go to the keeper, including an invalid request.
+pub(super) async fn run(request: Result<Request>) -> Result<()> {
+    let (link, start, ledger) = Link::open().await.context("--worker is only for the keeper of a mount")?;
+    exit_on_panic();
+    HISTORY.get_or_init(|| start.history);
+    let work = Box::pin(async {
+        wakefulness::start(false)?;
+        let (request, mut endpoint) = (request?, JoinSet::new());
+        let mounted = start::start(&request, start, &ledger, &link, &mut endpoint).await?;
+        let end = serve(&mounted, &link).await;
+        finish(mounted, end, &request, &link, endpoint).await
+    });
+    link.report(match work.await {
+        Err(error) if error.is::<Unrecoverable>() => Report::Unrecoverable(error.to_string()),
+        outcome => Report::Exited(outcome.map_err(|error| format!("{error:#}"))),
+    });
+    Ok(())
+}
+
+/// Makes a panic of this thread a crash. Unwinding would unmount. A panic in an operation only fails that operation.
+fn exit_on_panic() {
+    let (print, main) = (std::panic::take_hook(), std::thread::current().id());
+    std::panic::set_hook(Box::new(move |panic| {
+        print(panic);
+        if std::thread::current().id() == main {
+            std::process::abort();
+        }
+    }));
+}
+
+/// Returns `None` when it is told to stop.
+async fn serve(mounted: &Mounted, link: &Link) -> Option<SessionEnd> {
+    loop {
+        let mut order = tokio::select! {
+            end = mounted.wait() => return Some(end),
+            (order, _) = link.next() => order,
+        };
+        if let Order::Suspend(successor) = order {
+            // If the successor takes over, this process is killed. Any order therefore means that it has failed.
+            (order, _) = tokio::select! {
+                next = link.next() => next,
+                state = suspend(mounted) => {
+                    report_suspension(link, successor, state);
+                    link.next().await
+                }
+            };
+            mounted.handover.proceed();
+        }
+        if matches!(order, Order::Stop) {
+            return None;
+        }
+    }
+}
+
+async fn suspend(mounted: &Mounted) -> Result<(u64, Descriptors)> {
+    // Most data is flushed before the pause, and an unavailable cluster causes none.
+    mounted.file_system.write_back().await.context("cannot flush")?;
+    let paused_at = Instant::now();
+    let Ok(suspended) = timeout(DRAIN_TIMEOUT, mounted.handover.suspend()).await else {
+        bail!("running requests did not finish within {} s (see 'holdfast debug requests')", DRAIN_TIMEOUT.as_secs())
+    };
+    let (mount, client) = suspended.context("cannot suspend the session")?;
+    let state = state::write(&mount, &client)?;
+    Ok((paused_at.elapsed().as_millis().try_into()?, state))
+}
+
+fn report_suspension(link: &Link, successor: u32, state: Result<(u64, Descriptors)>) {
+    match state {
+        Ok((paused_ms, state)) => link.report_with(Report::Suspended { successor, outcome: Ok(paused_ms) }, &state),
+        Err(error) => link.report(Report::Suspended { successor, outcome: Err(format!("{error:#}")) }),
+    }
+}
+
+async fn finish(
+    mounted: Mounted,
+    end: Option<SessionEnd>,
+    request: &Request,
+    link: &Link,
+    mut endpoint: JoinSet<()>,
+) -> Result<()> {
+    let target = request.target.display();
+    match end {
+        Some(SessionEnd::Unmounted) => {
+            // The next mount may want the port as soon as `umount` returns.
+            endpoint.shutdown().await;
+            link.report(Report::Unmounted);
+            mounted.finish_unless(link.stop()).await
+        }
+        Some(SessionEnd::Aborted) => bail!("the mount at {target} was aborted"),
+        Some(SessionEnd::Failed(reason)) => bail!("the mount at {target} failed: {reason}"),
+        None => tokio::select! {
+            stopped = mounted.stop(|sentence| eprintln!("holdfast: {sentence}")) => stopped,
+            () = link.stop() => {
+                mounted.abort();
+                bail!("aborted by a second signal; unflushed writes are lost")
+            }
+        },
+    }
+}

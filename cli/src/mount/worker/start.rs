@@ -1,0 +1,126 @@
+//! The ways in which a worker gets its mount: by mounting, or from a predecessor.
+
+use std::fs::File;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use holdfast_client::handover::Ledger;
+use holdfast_client_fuse::{Connection, MountPoint, Takeover};
+use holdfast_control::Volmgrs;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::link::Link;
+use super::state;
+use crate::mount::protocol::{Order, Report, Start, Task};
+use crate::mount::request::Request;
+use crate::mount::retry;
+use crate::mounting::{Client, Descriptors, FORMER_EXIT_MAX, Mounted, Opening, recover};
+use crate::{metrics, mountinfo};
+
+/// The metrics endpoint, if there is one, becomes a task of `endpoint`.
+pub(super) async fn start(
+    request: &Request,
+    start: Start,
+    ledger: &File,
+    link: &Link,
+    endpoint: &mut JoinSet<()>,
+) -> Result<Mounted> {
+    let starting = Starting { request, ledger: Ledger::map(ledger).context("cannot map the ledger")?, link, endpoint };
+    let former = match start.task {
+        Task::Mount => None,
+        Task::Replace(former) => Some(former),
+        Task::Succeed(connection) => return Box::pin(starting.succeed(&connection, start.generation)).await,
+    };
+    tokio::select! {
+        mounted = Box::pin(starting.mount(former)) => mounted,
+        () = link.stop() => bail!("interrupted"),
+    }
+}
+
+struct Starting<'a> {
+    request: &'a Request,
+    ledger: Ledger,
+    link: &'a Link,
+    endpoint: &'a mut JoinSet<()>,
+}
+
+impl Starting<'_> {
+    async fn mount(mut self, former: Option<Connection>) -> Result<Mounted> {
+        let (mut options, mut kept) = (self.request.options.clone(), Descriptors::default());
+        let (point, opening) = match former {
+            None => (self.wait_for_point().await?, Opening::Recorded(self.ledger.clone())),
+            Some(former) => (former.replacement(&mut options)?, Opening::AfterCrash(self.ledger.clone())),
+        };
+        if let Some(listen) = self.request.metrics {
+            let listener = bind_metrics(listen).await?;
+            kept.add(Descriptors::METRICS, [&listener])?;
+            self.serve_metrics(listener)?;
+        }
+        let mounted = Mounted::start_as(self.request.at(&point, options), self.client(&point)?, opening).await?;
+        self.link.report_with(Report::Mounted(mounted.share(&mut kept)?), &kept);
+        Ok(mounted)
+    }
+
+    async fn succeed(mut self, connection: &Connection, generation: u32) -> Result<Mounted> {
+        let (point, options) = (connection.mount_point(), &self.request.options);
+        let request = self.request.at(&point, options.clone());
+        let standby = request.explained(request.builder(self.client(&point)?)?.standby()).await?;
+        self.link.report(Report::Prepared { version: env!("CARGO_PKG_VERSION").to_owned() });
+        let (Order::TakeOver, mut kept) = self.link.next().await else { bail!("unexpected order") };
+        let (file_system, state) = match state::read(&mut kept)? {
+            Some((mount, client)) => (standby.resume(&client, self.ledger.clone()).await?, Some(mount)),
+            None => (recover(standby, self.ledger.clone()).await?, None),
+        };
+        let devices = kept.take_all(Descriptors::FUSE);
+        let takeover = Takeover::prepare(file_system.clone(), (connection, devices), options, state, generation)?;
+        if let Ok(listener) = kept.take(Descriptors::METRICS) {
+            self.serve_metrics(TcpListener::from_std(listener)?)?;
+        }
+        self.link.report(Report::Resumed);
+        ensure!(matches!(self.link.next().await.0, Order::Serve), "unexpected order");
+        let mounted = Mounted::inherit(file_system, takeover.serve()?, kept);
+        self.link.report(Report::Serving);
+        Ok(mounted)
+    }
+
+    fn client(&self, point: &MountPoint) -> Result<Client> {
+        Client::new(point, self.request.client_key.as_deref(), std::os::unix::process::parent_id())
+    }
+
+    async fn wait_for_point(&self) -> Result<MountPoint> {
+        let Request { target, volmgr, volume, identity, retry, .. } = self.request;
+        let prepare = async || {
+            let target = target.clone();
+            anyhow::Ok(tokio::task::spawn_blocking(move || MountPoint::prepare(&target, false)).await??)
+        };
+        let point = prepare().await?;
+        if retry.is_zero() {
+            return Ok(point);
+        }
+        let volmgrs = mountinfo::volmgrs_of(volmgr).parse::<Volmgrs>()?.with_keyring(&identity.keyring()?);
+        retry::wait_for_volume(&volmgrs, volume, *retry).await?;
+        // Something may have been mounted there meanwhile.
+        prepare().await
+    }
+
+    fn serve_metrics(&mut self, listener: TcpListener) -> Result<()> {
+        let (keyring, is_open) = (self.request.identity.keyring()?, self.request.open_metrics);
+        self.endpoint.spawn(metrics::accept(listener, metrics::Endpoint { volmgrs: Vec::new(), keyring, is_open }));
+        Ok(())
+    }
+}
+
+/// Without the helper, umount(8) returns before the former mount has closed the port.
+async fn bind_metrics(listen: SocketAddr) -> Result<TcpListener> {
+    let deadline = Instant::now() + FORMER_EXIT_MAX;
+    loop {
+        match TcpListener::bind(listen).await {
+            Err(error) if error.kind() == std::io::ErrorKind::AddrInUse && Instant::now() < deadline => {}
+            bound => return bound.with_context(|| format!("cannot serve metrics on {listen}")),
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}

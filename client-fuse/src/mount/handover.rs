@@ -1,0 +1,188 @@
+//! Moves a mount between processes while it stays mounted (decision 58).
+
+use super::mountinfo::Device;
+use super::{Mount, MountError, MountOptions, MountPoint, Place};
+use crate::fuse::{Adapter, AdapterState};
+use holdfast_client::FileSystem;
+use holdfast_common::InodeId;
+use holdfast_fuse::{Capabilities, Intake, Parked, Session, Settings, Unanswered};
+use serde::{Deserialize, Serialize};
+use std::ffi::OsString;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::sync::Arc;
+use tokio::runtime::Handle;
+
+/// What is fixed when a volume is mounted. Other releases read this: add only fields with defaults.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct Connection {
+    mount_id: u64,
+    /// The file system's device number.
+    pub device: Device,
+    point: OsString,
+    source: OsString,
+    root: u64,
+    capabilities: u64,
+    transfer_bytes_max: u32,
+    /// Fields of later releases, which a keeper passes on.
+    #[serde(flatten)]
+    unknown: serde_json::Map<String, serde_json::Value>,
+}
+
+impl Connection {
+    /// The directory that it was mounted on.
+    #[must_use]
+    pub fn mount_point(&self) -> MountPoint {
+        MountPoint::unchecked(self.point().to_owned())
+    }
+
+    fn point(&self) -> &Path {
+        Path::new(&self.point)
+    }
+
+    fn place(&self) -> Place {
+        Place { id: self.mount_id, device: self.device, source: self.source.clone(), point: self.point().to_owned() }
+    }
+
+    fn settings(&self) -> Settings {
+        let capabilities = Capabilities::from_bits_retain(self.capabilities);
+        Settings { capabilities, transfer_bytes_max: self.transfer_bytes_max, ..Settings::default() }
+    }
+
+    /// Whether another process can serve it. Rings belong to the process that registered them.
+    #[must_use]
+    pub fn is_transferable(&self) -> bool {
+        !self.settings().capabilities.contains(Capabilities::OVER_IO_URING)
+    }
+
+    /// Whether another process can serve it after a crash.
+    #[must_use]
+    pub fn is_recoverable(&self) -> bool {
+        self.is_transferable() && self.settings().capabilities.contains(Capabilities::HAS_RESEND)
+    }
+
+    /// Whether it is still mounted in this namespace, after it was disconnected.
+    #[must_use]
+    pub fn is_mounted(&self) -> bool {
+        self.place().find_disconnected().is_some()
+    }
+
+    /// Fails all requests from now on, but stays mounted, so that nobody writes to the directory below.
+    pub fn disconnect(&self) {
+        self.place().disconnect();
+    }
+
+    /// The place for a mount that replaces this disconnected one. `options` get its current flags, which a remount may have changed.
+    ///
+    /// # Errors
+    /// It was unmounted.
+    pub fn replacement(&self, options: &mut MountOptions) -> Result<MountPoint, MountError> {
+        let entry = self.place().find_disconnected().ok_or_else(|| MountError::Missing(self.point().to_owned()))?;
+        options.adopt_flags(&entry.flags);
+        Ok(MountPoint::of_dead_mount(entry.point))
+    }
+}
+
+/// What a successor needs besides the client's state. Later releases read this: add only fields with defaults.
+#[derive(Deserialize, Serialize)]
+pub struct MountState {
+    adapter: AdapterState,
+    /// The fields of [`Parked`], with the request in hexadecimal.
+    parked: Vec<(usize, String, bool)>,
+}
+
+/// The side of the process that serves a mount.
+pub struct Handover {
+    adapter: Arc<Adapter>,
+    intake: Intake,
+    settings: Settings,
+}
+
+impl Handover {
+    pub(super) fn of(session: &Session<Adapter>) -> io::Result<Self> {
+        let adapter = session.file_system();
+        adapter.caches.connect(session.notifier()?);
+        Ok(Self { adapter, intake: session.intake(), settings: session.settings() })
+    }
+
+    /// The description of the mount, and descriptors that keep it connected.
+    ///
+    /// # Errors
+    /// The process has too many descriptors.
+    pub fn connection(&self, mount: &Mount) -> io::Result<(Connection, Vec<OwnedFd>)> {
+        let connection = Connection {
+            mount_id: mount.place.id,
+            device: mount.place.device,
+            point: mount.point().into(),
+            source: mount.place.source.clone(),
+            unknown: serde_json::Map::new(),
+            root: self.adapter.root.0,
+            capabilities: self.settings.capabilities.bits(),
+            transfer_bytes_max: self.settings.transfer_bytes_max,
+        };
+        Ok((connection, self.intake.devices()?))
+    }
+
+    /// Stops serving, and returns the states of the mount and of its client. However this ends, even by cancellation, the caller must
+    /// then either [`Self::proceed`] or die without dropping anything: a dropped request would be answered.
+    ///
+    /// # Errors
+    /// The client cannot flush or suspend its session.
+    pub async fn suspend(&self) -> Result<(MountState, Vec<u8>), holdfast_client::Error> {
+        self.adapter.drain(&self.intake).await?;
+        let client = self.adapter.file_system.suspend().await?;
+        let parked = self.intake.parked().into_iter().map(|it| (it.device, hex::encode(it.request), it.is_interrupted));
+        Ok((MountState { adapter: self.adapter.save(), parked: parked.collect() }, client))
+    }
+
+    /// Serves again.
+    pub fn proceed(&self) {
+        self.adapter.proceed(&self.intake);
+    }
+}
+
+/// A successor that is ready to serve. Dropping it does not affect the mount.
+pub struct Takeover {
+    session: Session<Adapter>,
+    handover: Handover,
+    place: Place,
+}
+
+impl Takeover {
+    /// `file_system` is resumed or, without a `state`, recovered. `generation` is above 0, and differs for each process of the mount.
+    /// To be called on a runtime.
+    ///
+    /// # Errors
+    /// The descriptors or the state are unusable, or no thread can be started.
+    pub fn prepare(
+        file_system: FileSystem,
+        (connection, devices): (&Connection, Vec<OwnedFd>),
+        options: &MountOptions,
+        state: Option<MountState>,
+        generation: u32,
+    ) -> io::Result<Self> {
+        let (saved, parked) = state.map(|state| (state.adapter, state.parked)).unzip();
+        let decode = |(device, text, is_interrupted)| {
+            hex::decode(text).map(|request| Parked { device, request, is_interrupted })
+        };
+        let parked = parked.map(|all| all.into_iter().map(decode).collect::<Result<_, _>>());
+        let unanswered = parked.transpose().map_err(io::Error::other)?.map_or(Unanswered::Unknown, Unanswered::Known);
+        let directory = (file_system, InodeId(connection.root));
+        let adapter = Adapter::new(directory, Handle::current(), options.sync_writes(), options.access_policy());
+        let session = Session::resume(adapter, devices, connection.settings(), unanswered)?;
+        let handover = Handover::of(&session)?;
+        handover.adapter.restore(saved.unwrap_or_default(), generation);
+        Ok(Self { session, handover, place: connection.place() })
+    }
+
+    /// Starts serving. The predecessor must never serve again.
+    ///
+    /// # Errors
+    /// No thread can be started.
+    pub fn serve(self) -> io::Result<(Mount, Handover)> {
+        self.handover.proceed();
+        let ended = self.place.clone().serve(self.session)?;
+        Ok((Mount { place: self.place, ended }, self.handover))
+    }
+}

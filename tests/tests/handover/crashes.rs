@@ -1,0 +1,178 @@
+//! Single crashes of the worker, at chosen moments.
+
+use super::{Kept, PATIENCE, locked, open, text, without_datanodes};
+use holdfast_tests::posix::{errno, space, try_flock, write_synced};
+use holdfast_tests::wait::for_state;
+use holdfast_tests::{Claim, Room, Run, claims, namespace, processes};
+use nix::sys::signal::Signal;
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::thread;
+
+const WITHOUT_RESEND: &str = "env HOLDFAST_FUSE_DISABLE=HAS_RESEND";
+
+pub(super) fn claims() -> Vec<Claim> {
+    let always = claims![
+        120 => on_any_kernel_a_mount_that_cannot_resend_is_mounted_again,
+        120 => the_loss_of_a_closed_file_is_reported_after_mounting_again,
+        120 => umount_fails_if_the_worker_dies_during_its_last_flush,
+        120 => a_crash_loop_ends_the_mount_without_a_hang,
+        120 => killing_the_keeper_ends_the_mount_and_a_frozen_worker,
+    ];
+    let resending = claims![
+        120 => open_files_survive_a_crash_and_every_loss_is_reported,
+        120 => a_worker_that_cannot_exit_is_replaced,
+        120 => a_late_successor_leaves_the_next_mount_at_its_place_alone,
+    ];
+    [&always[..], if can_resend() { &resending } else { &[] }].concat()
+}
+
+pub(super) fn can_resend() -> bool {
+    let release = text("/proc/sys/kernel/osrelease".as_ref());
+    release.split('.').map_while(|number| number.parse::<u32>().ok()).ge([6, 9])
+}
+
+fn on_any_kernel_a_mount_that_cannot_resend_is_mounted_again(room: &mut Room) {
+    let mut kept = Kept::by(room, if can_resend() { WITHOUT_RESEND } else { "" }, "metrics=127.0.0.1:7412");
+    write_synced(&kept.point.join("file"), b"synced").unwrap();
+    kept.site.ok("holdfast mount h/v m -o remount,ro,noexec");
+    let file = File::open(kept.point.join("file")).unwrap();
+    file.lock().unwrap();
+    kept.crash();
+    kept.keeper.wait_for_line("has mounted the volume again");
+    assert_eq!(errno(file.sync_all()), libc::ENOTCONN);
+    drop(locked(&kept.other.join("file")));
+    assert_eq!(text(&kept.point.join("file")), "synced");
+    assert_eq!(kept.site.ok("findmnt -no VFS-OPTIONS $PWD/m"), "ro,noexec,relatime\n");
+    kept.upgrade();
+    kept.unmount();
+}
+
+fn the_loss_of_a_closed_file_is_reported_after_mounting_again(room: &mut Room) {
+    let kept = Kept::by(room, WITHOUT_RESEND, "noinline");
+    write_synced(&kept.point.join("reserves space"), b"x").unwrap();
+    without_datanodes(room.cluster(), || {
+        fs::write(kept.point.join("closed"), "lost").unwrap();
+        kept.crash();
+    });
+    assert_eq!(errno(open(&kept.point.join("closed")).sync_all()), libc::EIO);
+}
+
+fn open_files_survive_a_crash_and_every_loss_is_reported(room: &mut Room) {
+    let kept = Kept::new(room, "noinline");
+    let at = |name: &str| kept.point.join(name);
+    ["unlinked", "dirty"].iter().for_each(|name| write_synced(&at(name), b"synced").unwrap());
+    let ([unlinked, dirty, syncing, wanted], lock) =
+        (["unlinked", "dirty", "syncing", "wanted"].map(|name| open(&at(name))), locked(&at("lock")));
+    let mut log = File::options().append(true).create(true).custom_flags(libc::O_SYNC).open(at("log")).unwrap();
+    fs::remove_file(at("unlinked")).unwrap();
+    let (held, listing) = (locked(&kept.other.join("wanted")), fs::read_dir(&kept.point).unwrap());
+    let waiter = thread::spawn(move || wanted.lock());
+    let interrupted = without_datanodes(room.cluster(), || {
+        [&dirty, &syncing].iter().for_each(|file| file.write_all_at(b"lost data", 0).unwrap());
+        fs::write(at("closed"), "lost").unwrap();
+        let calls = [thread::spawn(move || syncing.sync_all()), thread::spawn(move || log.write_all(b"once"))];
+        ["setlk", "fsync", "write"].iter().for_each(|operation| kept.wait_for_request(operation));
+        kept.crash();
+        calls
+    });
+    assert_eq!(interrupted.map(|call| errno(call.join().unwrap())), [libc::EIO; 2]);
+    kept.site.fails("holdfast sync m", "lost");
+    // Unreported losses outlast further changes of the worker.
+    kept.upgrade();
+    kept.crash();
+    assert_eq!(
+        [dirty.sync_all(), open(&at("closed")).sync_all(), lock.write_all_at(b"x", 0)].map(errno),
+        [libc::EIO; 3]
+    );
+    for file in [dirty, unlinked] {
+        file.sync_all().unwrap();
+        assert_eq!(std::io::read_to_string(file).unwrap(), "synced");
+    }
+    assert_eq!(text(&at("log")), "", "the append was repeated");
+    assert_eq!(listing.map(Result::unwrap).count(), 6);
+    assert!(try_flock(&open(&kept.other.join("lock"))).unwrap() && !waiter.is_finished());
+    drop(held);
+    waiter.join().unwrap().unwrap();
+}
+
+/// Its notifying thread waits for a page, whose read only the successor can answer.
+fn a_worker_that_cannot_exit_is_replaced(room: &mut Room) {
+    let mut kept = Kept::new(room, "rw");
+    write_synced(&kept.other.join("file"), &[1; 4096]).unwrap();
+    // The release comes after close(2). Until then, a reader elsewhere would bypass its page cache.
+    Run::holdfast().arg("sync").arg(&kept.other).ok();
+    let (file, worker, path) = (File::open(kept.point.join("file")).unwrap(), kept.worker(), kept.other.join("file"));
+    let calls = without_datanodes(room.cluster(), || {
+        let reader = thread::spawn(move || file.read_exact_at(&mut [0], 0));
+        kept.wait_for_request("read");
+        let writer = thread::spawn(move || open(&path).set_len(1));
+        for_state("the recall waits for the page", PATIENCE, || processes::is_blocked_notifying(worker));
+        kept.crash();
+        assert!(!processes::has_ended(worker));
+        [reader, writer]
+    });
+    calls.into_iter().for_each(|call| call.join().unwrap().unwrap());
+    for_state("the dead worker is reaped", PATIENCE, || processes::state(worker).is_none());
+    assert_eq!(fs::read(kept.point.join("file")).unwrap(), [1]);
+    kept.unmount();
+}
+
+fn umount_fails_if_the_worker_dies_during_its_last_flush(room: &mut Room) {
+    let mut kept = Kept::new(room, "noinline");
+    write_synced(&kept.point.join("reserves space"), b"x").unwrap();
+    let mut umount = without_datanodes(room.cluster(), || {
+        fs::write(kept.point.join("file"), "lost").unwrap();
+        let umount = kept.site.spawn("holdfast umount m");
+        for_state("it is unmounted", PATIENCE, || !namespace::is_mounted(&kept.point));
+        processes::signal(kept.worker(), Signal::SIGKILL);
+        umount
+    });
+    umount.wait_for_line("may be lost");
+    assert_eq!([umount.exit_code(), kept.keeper.exit_code()], [Some(32); 2]);
+}
+
+/// The kernel usually gives the next mount the same id and device number.
+fn a_late_successor_leaves_the_next_mount_at_its_place_alone(room: &mut Room) {
+    let mut kept = Kept::new(room, "client_key=former");
+    let script = format!("#!/bin/sh\nflock {}/gate true\nexec holdfast \"$@\"\n", kept.site.path().display());
+    fs::write(kept.site.path().join("wrapper"), script).unwrap();
+    let first = kept.worker();
+    kept.site.ok("chmod +x wrapper; holdfast upgrade-mount m --binary wrapper");
+    for_state("the old worker has ended", PATIENCE, || processes::has_ended(first));
+    let (gate, source) = (locked(&kept.site.path().join("gate")), kept.site.ok("findmnt -no SOURCE $PWD/m"));
+    processes::signal(kept.worker(), Signal::SIGKILL);
+    kept.site.ok(&format!("holdfast umount -l m; holdfast mount {} m; echo text > m/file", source.trim()));
+    drop(gate);
+    assert_eq!(kept.keeper.exit_code(), Some(0));
+    // This one runs in the background.
+    kept.site.ok("holdfast upgrade-mount m; grep text m/file; holdfast umount m");
+}
+
+fn a_crash_loop_ends_the_mount_without_a_hang(room: &mut Room) {
+    let mut kept = Kept::new(room, "rw");
+    kept.site.ok(r#"printf '#!/bin/sh\nexec holdfast "$@"\n' > wrapper; chmod +x wrapper
+        holdfast upgrade-mount m --binary wrapper
+        printf '#!/bin/sh\nkill -9 $$\n' > wrapper"#);
+    // Once more if the first was the old worker, which was about to die anyway.
+    for_state("the keeper gives up", PATIENCE, || {
+        processes::worker_of(kept.keeper.pid()).map(|pid| processes::signal(pid, Signal::SIGKILL));
+        !processes::is_alive(kept.keeper.pid())
+    });
+    kept.keeper.wait_for_line("5 workers in a row crashed");
+    assert_eq!((kept.keeper.exit_code(), errno(space(&kept.point))), (Some(32), libc::ENOTCONN));
+    kept.site.ok("holdfast mount $HOLDFAST_VOLMGR/demo m; holdfast umount m");
+}
+
+fn killing_the_keeper_ends_the_mount_and_a_frozen_worker(room: &mut Room) {
+    let kept = Kept::new(room, "rw");
+    kept.upgrade();
+    let (worker, point) = (kept.worker(), kept.point.clone());
+    processes::signal(worker, Signal::SIGSTOP);
+    for_state("it is frozen", PATIENCE, || processes::state(worker) == Some('T'));
+    let caller = thread::spawn(move || fs::create_dir(point.join("directory")));
+    processes::signal(kept.keeper.pid(), Signal::SIGKILL);
+    assert!([libc::ENOTCONN, libc::ECONNABORTED].contains(&errno(caller.join().unwrap())));
+    for_state("nothing is left", PATIENCE, || processes::has_ended(worker));
+}

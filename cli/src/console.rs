@@ -8,7 +8,7 @@ use holdfast_console::{Config, Role, Server, User, Users};
 use holdfast_security::{Credential, show_time};
 use serde_json::{Value, json};
 
-use crate::admin::print;
+use crate::admin::{print, print_only_copy};
 use crate::args::{ConsoleArgs, ConsoleCommand, ConsoleUserCommand, volmgr_address};
 use crate::config::{ConsoleConfig, parse_listen};
 use crate::output::{listing, shell_quoted};
@@ -17,11 +17,12 @@ use crate::{identity, readiness};
 
 const USERS_DEFAULT: &str = "/etc/holdfast/console-users";
 
-pub(crate) async fn run(ConsoleArgs { command, config, admin }: ConsoleArgs) -> Result<()> {
+pub(crate) async fn run(ConsoleArgs { command, config, no_link, admin }: ConsoleArgs) -> Result<()> {
     if let Some(ConsoleCommand::User(command)) = command {
         return user(command, &users_of(&config), admin.json);
     }
-    let console = Console::start(checked(config, volmgr_address(admin.volmgr))?).await?.with_link()?;
+    let console = Console::start(checked(config, volmgr_address(admin.volmgr))?).await?;
+    let console = if no_link { console } else { console.with_link()? };
     let mut signals = Signals::listen()?;
     readiness::ready();
     console.serve(admin.json, signals.next()).await
@@ -35,10 +36,13 @@ fn user(command: ConsoleUserCommand, users: &Users, json: bool) -> Result<()> {
     let directory = users.0.display();
     match command {
         ConsoleUserCommand::Add { name, admin } => {
+            let is_placed =
+                users.0 == Path::new(USERS_DEFAULT) || std::path::absolute(&users.0)?.parent().is_none_or(Path::exists);
+            ensure!(is_placed, "the parent of {directory} does not exist; check --users, or run 'holdfast up' first");
             let role = if admin { Role::Admin } else { Role::Viewer };
             let token = users.add(&name, role)?;
             let text = format!("added {} '{name}' to {directory}; the token is not shown again:\n{token}", word(role));
-            print(json, json!({ "name": name, "role": role, "token": token }), text)
+            print_only_copy(json, json!({ "name": name, "role": role, "token": token }), text)
         }
         ConsoleUserCommand::List => {
             let all = users.list()?;
@@ -75,10 +79,11 @@ pub(crate) fn checked(section: ConsoleConfig, volmgr: String) -> Result<Config> 
         let is_name = !domain.is_empty() && domain.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
         ensure!(is_name, "invalid domain '{domain}': expected a host name without a port, such as console.example.com");
     }
-    let credential = match credential.or_else(identity::admin_file) {
+    let credential = match credential.or_else(identity::named) {
         Some(file) if file == Path::new(identity::NONE) => None,
         Some(file) => Credential::read(&file).map(|_| Some(file))?,
-        None => Some(identity::ADMIN_DEFAULT.into()),
+        // Not read here: a default that the service cannot read must not keep the host's roles from starting.
+        None => Some(identity::expected_admin_file()),
     };
     Ok(Config { listen, tls, domains, volmgr, credential, users })
 }

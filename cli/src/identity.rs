@@ -14,7 +14,7 @@ pub(crate) const VARIABLE: &str = "HOLDFAST_CREDENTIAL";
 /// Replaces [`MOUNTS_DIRECTORY`], for users who cannot write there.
 const DIRECTORY_VARIABLE: &str = "HOLDFAST_CREDENTIAL_DIR";
 const MOUNTS_DIRECTORY: &str = "/etc/holdfast/credentials";
-pub(crate) const ADMIN_DEFAULT: &str = "/etc/holdfast/admin.pem";
+const ADMIN_DEFAULT: &str = "/etc/holdfast/admin.pem";
 /// The first admin credential, in the directory of the volume manager that created the CA.
 pub(crate) const ADMIN_FILE: &str = "admin.pem";
 /// As a file name: use plaintext, whatever the defaults are.
@@ -36,11 +36,18 @@ pub(crate) fn named() -> Option<PathBuf> {
     OPTION.get().cloned().flatten().or_else(|| path_in(VARIABLE))
 }
 
-pub(crate) fn admin_file() -> Option<PathBuf> {
+fn admin_file() -> Option<PathBuf> {
     let existing = |path: PathBuf| path.exists().then_some(path);
     named()
         .or_else(|| existing(ADMIN_DEFAULT.into()))
         .or_else(|| existing(config::volmgr_dir_of_host()?.join(ADMIN_FILE)))
+}
+
+/// The file of administrative commands, or where it will be once the cluster is secured.
+pub(crate) fn expected_admin_file() -> PathBuf {
+    admin_file()
+        .or_else(|| Some(config::volmgr_dir_of_host()?.join(ADMIN_FILE)))
+        .unwrap_or_else(|| ADMIN_DEFAULT.into())
 }
 
 /// For an administrative command.

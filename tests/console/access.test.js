@@ -160,10 +160,11 @@ describe("the console", () => {
     });
     cluster.ask("credential create watcher --viewer");
     const second = await cluster.start(
-      "console --listen 127.0.0.1:0 --tls-cert cert.pem --tls-key key.pem --credential watcher.pem --users",
+      "console --no-link --listen 127.0.0.1:0 --tls-cert cert.pem --tls-key key.pem --credential watcher.pem --users",
       users,
     );
     assert.match(second.ready.url, /^https:/);
+    assert.equal(second.ready.login_url, null);
     const other = await open(second.ready.url);
     await logIn(other, admin);
     await go(other, "Volumes", "demo");

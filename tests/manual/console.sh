@@ -6,6 +6,7 @@ log_in() {
     curl -fsS --noproxy '*' "${@:2}" "$1/api/login" --data "{\"user\": \"ops\", \"token\": \"$token\"}" | jq -e .session
 }
 
+holdfast console user add ops --users holdfast-data/console-users 2>&1 | grep 'does not exist'
 follow docs/console.md#start-the-console 1
 cluster=$!
 retry grep -F 'http://127.0.0.1:7480/#/login?link=' "/proc/$cluster/fd/1"

@@ -22,6 +22,9 @@ pub(crate) struct ConsoleArgs {
     pub(crate) command: Option<ConsoleCommand>,
     #[command(flatten)]
     pub(crate) config: ConsoleConfig,
+    /// Print no login link; use this if others can read the output
+    #[arg(long)]
+    pub(crate) no_link: bool,
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }

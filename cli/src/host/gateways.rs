@@ -117,13 +117,15 @@ impl Gateways {
             let volmgr = config.required_volmgrs(section.source.volmgr.clone().or_else(|| volmgrs.clone()))?;
             waiting.push(Gateway::Sender(Sender::new(section.clone(), &volmgr)));
         }
-        if let Some(section) = config.console.clone() {
-            let checked = console::checked(section, config.required_volmgrs(volmgrs.clone())?);
-            waiting.push(Gateway::Console(checked.context("[console] section")?));
-        }
         if let Some(section) = config.s3.clone() {
-            waiting
-                .push(Gateway::S3(S3Gateway::new(section, config.required_volmgrs(volmgrs)?).context("[s3] section")?));
+            waiting.push(Gateway::S3(
+                S3Gateway::new(section, config.required_volmgrs(volmgrs.clone())?).context("[s3] section")?,
+            ));
+        }
+        // Last, because the metrics use the first gateway's credential.
+        if let Some(section) = config.console.clone() {
+            let checked = console::checked(section, config.required_volmgrs(volmgrs)?);
+            waiting.push(Gateway::Console(checked.context("[console] section")?));
         }
         Ok(Self { waiting, ..Self::default() })
     }

@@ -81,10 +81,12 @@ async fn change(console: Arc<Console>, actor: Actor, role: Role, action: Action)
         return Err(Error::NotAdmin);
     }
     let _permit = console.changes.try_acquire().map_err(|_| Error::Busy)?;
+    // The console may stop before the outcome is known.
+    actor.log(&action.to_string(), "requested");
     let outcome = Box::pin(action.perform(&console)).await;
     match &outcome {
         Ok(()) => console.audit.record(&actor, &action.to_string()),
-        Err(error) => console.audit.fail(&actor, &format!("{action}: {error}")),
+        Err(error) => console.audit.fail(&actor, &action.to_string(), error),
     }
     outcome?;
     console.monitor.refresh(&console.admin).await;

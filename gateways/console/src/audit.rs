@@ -9,7 +9,7 @@ use holdfast_proto::security::{AuditRecord, Mode};
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use crate::error::{Result, within};
+use crate::error::{Error, Result, within};
 use crate::listing::{Listing, Query};
 use crate::monitor::{Observation, QUERY_TIMEOUT, now_ms};
 
@@ -26,6 +26,12 @@ const OPEN_NOTE: &str = "An open cluster keeps no audit log, so only the records
 pub(crate) struct Actor {
     pub(crate) name: String,
     pub(crate) peer: SocketAddr,
+}
+
+impl Actor {
+    pub(crate) fn log(&self, action: &str, result: &str) {
+        tracing::info!(target: LOG_TARGET, user = ?self.name, from = %self.peer, ?action, result);
+    }
 }
 
 struct Record {
@@ -63,8 +69,9 @@ impl Audit {
         push(&mut self.permitted.lock(), actor, action, "done");
     }
 
-    pub(crate) fn fail(&self, actor: &Actor, action: &str) {
-        push(&mut self.permitted.lock(), actor, action, "failed");
+    pub(crate) fn fail(&self, actor: &Actor, action: &str, error: &Error) {
+        let result = if error.is_inconclusive() { "unconfirmed" } else { "failed" };
+        push(&mut self.permitted.lock(), actor, &format!("{action}: {error}"), result);
     }
 
     pub(crate) fn deny(&self, actor: &Actor, action: &str) {
@@ -99,9 +106,9 @@ impl Audit {
     }
 }
 
-fn push(records: &mut VecDeque<Record>, Actor { name, peer }: &Actor, action: &str, result: &'static str) {
-    tracing::info!(target: LOG_TARGET, user = ?name, from = %peer, ?action, result);
-    let (actor, address, action) = (name.clone(), peer.to_string(), action.to_owned());
+fn push(records: &mut VecDeque<Record>, actor: &Actor, action: &str, result: &'static str) {
+    actor.log(action, result);
+    let (actor, address, action) = (actor.name.clone(), actor.peer.to_string(), action.to_owned());
     records.truncate(RECORDS_MAX - 1);
     records.push_front(Record { time_ms: now_ms(), actor, address, action, result, source: "console" });
 }

@@ -66,6 +66,17 @@ impl Error {
         Self::Invalid(reason.to_string())
     }
 
+    /// Whether a change that ended with this error may have taken effect.
+    pub(crate) fn is_inconclusive(&self) -> bool {
+        use tonic::Code::{Cancelled, DeadlineExceeded, Unavailable, Unknown};
+        matches!(
+            self,
+            Self::Unconfirmed
+                | Self::Cluster(holdfast_admin::Error::Volmgr(Cancelled | DeadlineExceeded | Unavailable | Unknown, _))
+                | Self::Client(holdfast_client::Error::TimedOut(_))
+        )
+    }
+
     pub(crate) fn status(&self) -> StatusCode {
         match self {
             Self::Invalid(_) | Self::UserName(_) | Self::UserExists(_) => StatusCode::BAD_REQUEST,

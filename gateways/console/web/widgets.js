@@ -8,7 +8,7 @@ import { href } from "./route.js";
 const TONES = {
   good: ["healthy", "active", "done", "ok"],
   busy: ["running", "draining", "creating", "counting"],
-  warn: ["mending", "suspect", "blocked", "restoring", "denied"],
+  warn: ["mending", "suspect", "blocked", "restoring", "denied", "unconfirmed"],
   bad: ["danger", "out_of_reach", "failed", "unavailable", "full"],
 };
 

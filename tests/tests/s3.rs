@@ -1,10 +1,6 @@
 //! The S3 gateway and blobs. The tests are in `tests/s3/`, in Python, because they use boto3.
 
-use holdfast_tests::cluster::room_directory;
-use holdfast_tests::command::holdfast_binary;
-use holdfast_tests::wait::seconds;
-use holdfast_tests::{Claim, Room, Run, claims};
-use std::path::Path;
+use holdfast_tests::{Claim, Room, claims};
 
 const CLAIMS: &[Claim] = &claims![
     420 => objects_are_files_and_the_api_behaves_as_s3,
@@ -23,12 +19,7 @@ pub(crate) fn claims() -> Vec<Claim> {
 }
 
 fn pytest(name: &str) {
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let python = Run::new(tests.with_file_name("target/python/bin/python")).env("HOLDFAST_BIN", holdfast_binary());
-    let pytest = python
-        .args(["-B", "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--basetemp"])
-        .arg(room_directory().join(name));
-    eprintln!("{}", pytest.arg(tests.join(format!("s3/test_{name}.py"))).limit(seconds(400)).ok());
+    eprintln!("{}", crate::pytest::command("s3", name).ok());
 }
 
 fn objects_are_files_and_the_api_behaves_as_s3(_: &mut Room) {

@@ -1,4 +1,4 @@
-//! The install stage: only what is missing, from Debian's packages and crates.io.
+//! The install stage: only what is missing, from Debian's packages, the languages' registries and conda-forge.
 
 use crate::command::{cargo, is_installed, succeeds};
 use anyhow::{Context, Result, bail};
@@ -36,6 +36,9 @@ const TEST_PROGRAMS: &[(&str, &str)] = &[
     ("qemu-img", "qemu-utils"),
     ("nbdcopy", "libnbd-bin"),
     ("openssl", "openssl"),
+    ("node", "nodejs"),
+    ("npm", "npm"),
+    ("chromium", "chromium"),
 ];
 
 /// Programs that boot guest kernels. A dynamically linked busybox would not run in a guest, so that package is looked for by a file
@@ -66,6 +69,11 @@ const NEXTEST: (&str, &str) = ("cargo-nextest", "0.9.143");
 const CARGO_DENY: (&str, &str) = ("cargo-deny", "0.20.2");
 const SUITE_CRATES: [(&str, &str); 2] = [("pjdfstest", "0.2.2"), ("fsx", "0.3.2")];
 
+/// Programs that Debian lacks, with their packages from conda-forge.
+const HELM: (&str, &[&str]) = ("helm", &["kubernetes-helm=4.2.0"]);
+const KUBERNETES: (&str, &[&str]) =
+    ("kube-apiserver", &["kubernetes-server=1.34.3", "kubernetes-client=1.34.3", "etcd=3.4.16"]);
+
 pub(crate) const PYTHON_DIRECTORY: &str = "target/python";
 
 /// Programs of `cargo xtask check`.
@@ -73,6 +81,7 @@ pub(crate) fn tools_of_check() -> Result<()> {
     debian_packages(TEST_PROGRAMS)?;
     toolchain_components()?;
     python_packages()?;
+    node_packages()?;
     // This fails if nextest is missing, or older than its configuration requires.
     let version = cargo().args(["nextest", "show-config", "version"]).output().context("cannot run cargo")?;
     if version.status.success() { Ok(()) } else { install_crate(NEXTEST) }
@@ -82,6 +91,11 @@ pub(crate) fn tools_of_check() -> Result<()> {
 pub(crate) fn tools_of_test() -> Result<()> {
     tools_of_check()?;
     debian_packages(GUEST_PROGRAMS)?;
+    if is_installed("micromamba") {
+        conda_packages(HELM)?;
+    } else {
+        println!("warning: without micromamba, Helm cannot be installed to test the chart");
+    }
     SUITE_CRATES.into_iter().try_for_each(install_missing_crate)?;
     // The dependencies of all targets: cargo-deny reads them offline, and suites copy their sources.
     require(cargo().args(["fetch", "--locked", "--quiet"]))
@@ -90,7 +104,21 @@ pub(crate) fn tools_of_test() -> Result<()> {
 /// Programs of the suites' long forms.
 pub(crate) fn tools_of_long() -> Result<()> {
     tools_of_test()?;
+    [HELM, KUBERNETES].into_iter().try_for_each(conda_packages)?;
     debian_packages(LONG_PROGRAMS)
+}
+
+fn conda_packages((program, packages): (&str, &[&str])) -> Result<()> {
+    let prefix = std::path::absolute("target/conda")?.join(program);
+    if prefix.join("bin").join(program).exists() {
+        return Ok(());
+    }
+    if !is_installed("micromamba") {
+        bail!("please install micromamba, which is needed to install {program}");
+    }
+    require(
+        Command::new("micromamba").args(["create", "-y", "-q", "-c", "conda-forge", "-p"]).arg(prefix).args(packages),
+    )
 }
 
 /// cargo-deny, which takes minutes to compile and is therefore installed beside the end-to-end suites.
@@ -158,7 +186,21 @@ fn python_packages() -> Result<()> {
         "--disable-pip-version-check",
         "-r",
         "tests/s3/requirements.txt",
+        "-r",
+        "tests/csi/requirements.txt",
     ]))
+}
+
+/// npm, in the package with the browser tests and the linters of the web console.
+pub(crate) fn npm() -> Command {
+    let mut npm = Command::new("npm");
+    npm.current_dir("tests/console").arg("--no-update-notifier");
+    npm
+}
+
+fn node_packages() -> Result<()> {
+    let is_current = npm().arg("ls").output().context("cannot run npm")?.status.success();
+    if is_current { Ok(()) } else { require(npm().args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"])) }
 }
 
 fn toolchain_components() -> Result<()> {

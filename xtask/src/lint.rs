@@ -7,7 +7,7 @@ use anyhow::Result;
 use std::path::Path;
 use std::process::Command;
 
-/// The lints that compile nothing: rustfmt, the house rules, shellcheck and ruff.
+/// The lints that compile nothing: rustfmt, the house rules, and those of other languages.
 pub(crate) fn sources() -> Result<Tally> {
     let root = Path::new(".");
     let mut tally = command::check("rustfmt", cargo().args(["fmt", "--all", "--check"]))?;
@@ -16,8 +16,14 @@ pub(crate) fn sources() -> Result<Tally> {
     tally.add("house rules", violations.is_empty(), &violations.join("\n"));
     tally += command::check("shellcheck", Command::new("shellcheck").arg("--format=gcc").args(source::scripts(root)?))?;
     let ruff = format!("{}/bin/ruff", crate::install::PYTHON_DIRECTORY);
-    tally += command::check("ruff check", Command::new(&ruff).args(["check", "--no-cache", "tests/s3"]))?;
-    tally += command::check("ruff format", Command::new(&ruff).args(["format", "--check", "--no-cache", "tests/s3"]))?;
+    tally += command::check("ruff check", Command::new(&ruff).args(["check", "--no-cache", "tests/s3", "tests/csi"]))?;
+    tally += command::check(
+        "ruff format",
+        Command::new(&ruff).args(["format", "--check", "--no-cache", "tests/s3", "tests/csi"]),
+    )?;
+    for script in ["eslint", "prettier", "tsc"] {
+        tally += command::check(script, install::npm().args(["run", "--silent", script]))?;
+    }
     Ok(tally)
 }
 

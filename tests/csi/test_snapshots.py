@@ -1,0 +1,87 @@
+"""Snapshots, and copies that fail or are interrupted."""
+
+import contextlib
+import os
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+
+from driver import MIB, SIZE, fails, frozen, run, wait_for
+
+
+def test_snapshots_have_unique_names_and_are_listed_in_pages(cluster, controller):
+    first, second = controller.create("pvc-first"), controller.create()
+    before = controller.snapshots()
+    taken = [controller.snapshot(volume, f"snapshot-{n}") for n, volume in enumerate([first, second, first])]
+    controller.restart()
+    with fails("ALREADY_EXISTS"):
+        controller.snapshot(second, "snapshot-0")
+    assert controller.snapshots(max_entries=2) == before + taken
+    assert controller.snapshots(source_volume_id=first, max_entries=1) == taken[::2]
+    assert controller.snapshots(snapshot_id=taken[1]) == [taken[1]]
+    assert controller.snapshots(snapshot_id=taken[1], source_volume_id=first) == []
+    with fails("ABORTED"):
+        controller.snapshots(starting_token="x")
+
+    cluster.admin("snapshot", "delete", "pvc-first", "snapshot-0", "--yes")
+    assert controller.snapshots(max_entries=1) == before + taken[1:]
+    reused = controller.snapshot(second, "snapshot-0")
+    for snapshot in taken:
+        controller.call("DeleteSnapshot", id=snapshot)
+    assert controller.snapshots() == [*before, reused]
+
+
+def test_a_failed_copy_is_removed(cluster, controller, node):
+    volume = controller.create("pvc-full")
+    (node.mount(volume) / "file").write_bytes(os.urandom(4 * MIB))
+    # The size of this one is unknown, so its copy runs into the quota.
+    cluster.admin("snapshot", "create", "pvc-full", "manual")
+    snapshot = controller.snapshot(volume)
+    before = cluster.volumes().keys()
+    for source, code in [(snapshot, "OUT_OF_RANGE"), ("pvc-full@manual", "OUT_OF_RANGE"), ("pvc-full@x", "NOT_FOUND")]:
+        with fails(code):
+            controller.create(size=MIB, source={"snapshot": {"id": source}})
+    assert cluster.volumes().keys() == before
+
+
+def test_an_unfinished_copy_is_never_handed_out(cluster, controller, node):
+    volume = controller.create()
+    original = node.mount(volume)
+    tree = "mkdir d; head -c 9M /dev/urandom > d/a; ln d/a b; ln -s b c; chown 7:8 d; setfattr -n user.a -v 1 b; chattr +i ."
+    run("sh", "-ec", tree, cwd=original)
+    source = {"snapshot": {"id": controller.snapshot(volume)}}
+
+    def create(plugin, **options):
+        return plugin.create("pvc-copy", SIZE, source, **options)
+
+    def attempts():
+        return [it for it in cluster.volumes() if it.startswith("pvc-copy")]
+
+    def progress():
+        with fails("ABORTED") as refused:
+            create(controller)
+        return refused.value.details()
+
+    def result():
+        with contextlib.suppress(grpc.RpcError):
+            return create(controller)
+
+    with ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
+        rival = cluster.controller()
+        stack.callback(rival.stop)
+        with frozen(cluster.pids("datanode")):
+            killed = pool.submit(create, controller)
+            (first,) = wait_for(attempts)
+            controller.restart()
+            fenced = pool.submit(create, rival)
+            (second,) = wait_for(lambda: set(attempts()) - {first})
+            with fails("DEADLINE_EXCEEDED"):
+                create(controller, timeout=3)
+            (third,) = wait_for(lambda: set(attempts()) - {second})
+            wait_for(lambda: "MiB copied" in progress())
+            assert all(".partial:" in it for it in (first, second, third))
+        copy = wait_for(result)
+        assert killed.exception() and fenced.exception()
+    assert attempts() == [copy]
+    compare = ["rsync", "-naiHXc", "--delete", "--filter=-x trusted.*"]
+    assert run(*compare, f"{original}/", node.mount(copy)) == ""

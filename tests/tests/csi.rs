@@ -1,0 +1,46 @@
+//! The CSI driver and its Helm chart. The tests are in `tests/csi/`, in Python, which has an independent gRPC implementation.
+
+use holdfast_tests::variables::short_or_long;
+use holdfast_tests::{Claim, Room, claims};
+use std::path::Path;
+
+/// Where `cargo xtask` installs Helm and the Kubernetes servers.
+const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/conda");
+
+const DRIVER: &[Claim] = &claims![
+    420 => volumes_survive_repeated_calls_and_killed_plugins,
+    420 => snapshots_are_listed_and_only_complete_copies_are_handed_out,
+    420 => mounts_outlive_the_plugin_and_are_upgraded,
+];
+const CHART: &[Claim] = &claims![420 => the_chart_renders_working_command_lines];
+const SERVER: &[Claim] = &claims![420 => an_api_server_accepts_the_chart_and_the_manual];
+
+pub(crate) fn claims() -> Vec<Claim> {
+    let has_helm = Path::new(TOOLS).join("helm/bin/helm").exists();
+    short_or_long([DRIVER, if has_helm { CHART } else { &[] }].concat(), [DRIVER, CHART, SERVER].concat())
+}
+
+fn pytest(name: &str) {
+    let path = format!("{TOOLS}/helm/bin:{TOOLS}/kube-apiserver/bin:{}", std::env::var("PATH").unwrap());
+    eprintln!("{}", crate::pytest::command("csi", name).env("PATH", path).ok());
+}
+
+fn volumes_survive_repeated_calls_and_killed_plugins(_: &mut Room) {
+    pytest("volumes");
+}
+
+fn snapshots_are_listed_and_only_complete_copies_are_handed_out(_: &mut Room) {
+    pytest("snapshots");
+}
+
+fn mounts_outlive_the_plugin_and_are_upgraded(_: &mut Room) {
+    pytest("mounts");
+}
+
+fn the_chart_renders_working_command_lines(_: &mut Room) {
+    pytest("chart");
+}
+
+fn an_api_server_accepts_the_chart_and_the_manual(_: &mut Room) {
+    pytest("apiserver");
+}

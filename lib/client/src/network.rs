@@ -5,6 +5,7 @@ use crate::CallFailed;
 use bytes::Bytes;
 use holdfast_common::ClusterId;
 use holdfast_control::{EVENT_TARGET, Volmgrs};
+use holdfast_metrics::timeline::{self, Server};
 use holdfast_metrics::{Layer, Stopwatch, count_bytes};
 use holdfast_proto::control::{ShowVolumeRequest, Volume};
 use holdfast_proto::data::{
@@ -12,7 +13,7 @@ use holdfast_proto::data::{
 };
 use holdfast_proto::meta::{MutateRequest, MutateResponse, ReadRequest, ReadResponse, read_request};
 use holdfast_proto::method;
-use holdfast_transport::Client;
+use holdfast_transport::{Answer, Client, RpcError};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -98,27 +99,41 @@ impl RealNetwork {
         if payload_bytes < BULK_BYTES_MIN { self.transport.clone() } else { self.bulk.clone() }
     }
 
-    fn unary<Req, Res>(&self, to: SocketAddr, layer: Layer, method: u16, request: Req, timeout: Duration) -> Call<Res>
+    fn unary<Req, Res>(&self, to: SocketAddr, server: Server, method: u16, request: Req, timeout: Duration) -> Call<Res>
     where
         Req: prost::Message + 'static,
         Res: prost::Message + Default + 'static,
     {
         let transport = self.transport.clone();
         Box::pin(async move {
-            let _measuring = Stopwatch::start(layer, method::name(method));
-            Ok(transport.unary(to, method, &request, timeout).await?)
+            Ok(measured(server, method, || transport.call(to, method, &request, Vec::new(), timeout))
+                .await?
+                .message()?)
         })
     }
 }
 
+/// Makes a call that a request of the kernel may be waiting for. Watches are not such calls: one is always in flight.
+async fn measured<F>(server: Server, method: u16, call: impl FnOnce() -> F) -> Result<Answer, RpcError>
+where
+    F: Future<Output = Result<Answer, RpcError>>,
+{
+    let layer = match server {
+        Server::Metanode => Layer::Metadata,
+        Server::Datanode => Layer::Shards,
+    };
+    let (_measuring, in_flight) = (Stopwatch::start(layer, method::name(method)), timeline::Call::begin(server));
+    call().await.inspect(|answer| in_flight.answered(answer.server_time))
+}
+
 impl Network for RealNetwork {
     fn mutate(&self, to: SocketAddr, request: MutateRequest, timeout: Duration) -> Call<MutateResponse> {
-        self.unary(to, Layer::Metadata, method::META_MUTATE, request, timeout)
+        self.unary(to, Server::Metanode, method::META_MUTATE, request, timeout)
     }
 
     fn read(&self, to: SocketAddr, request: ReadRequest, timeout: Duration) -> Call<ReadResponse> {
         if !matches!(request.op, Some(read_request::Op::Watch(_))) {
-            return self.unary(to, Layer::Metadata, method::META_READ, request, timeout);
+            return self.unary(to, Server::Metanode, method::META_READ, request, timeout);
         }
         let (watches, transport) = (self.watches.clone(), self.transport.clone());
         Box::pin(async move {
@@ -154,9 +169,9 @@ impl Network for RealNetwork {
     ) -> Call<Timed<PutShardResponse>> {
         let transport = self.client_for(payload.len() as u64);
         Box::pin(async move {
-            let _measuring = Stopwatch::start(Layer::Shards, method::name(method::DATA_PUT));
             count_bytes(Layer::Shards, method::name(method::DATA_PUT), payload.len());
-            let mut answer = transport.call(to, method::DATA_PUT, &request, vec![payload], timeout).await?;
+            let call = || transport.call(to, method::DATA_PUT, &request, vec![payload], timeout);
+            let mut answer = measured(Server::Datanode, method::DATA_PUT, call).await?;
             Ok((answer.message()?, answer.base_latency))
         })
     }
@@ -182,15 +197,15 @@ impl Network for RealNetwork {
     ) -> Call<Timed<(ReadShardsResponse, Bytes)>> {
         let transport = self.client_for(request.ranges.iter().map(|range| u64::from(range.length_bytes)).sum());
         Box::pin(async move {
-            let _measuring = Stopwatch::start(Layer::Shards, method::name(method::DATA_READ));
-            let mut answer = transport.call(to, method::DATA_READ, &request, Vec::new(), timeout).await?;
+            let call = || transport.call(to, method::DATA_READ, &request, Vec::new(), timeout);
+            let mut answer = measured(Server::Datanode, method::DATA_READ, call).await?;
             count_bytes(Layer::Shards, method::name(method::DATA_READ), answer.body.len());
             Ok(((answer.message()?, answer.body), answer.base_latency))
         })
     }
 
     fn reserve(&self, to: SocketAddr, request: ReserveSpaceRequest, timeout: Duration) -> Call<ReserveSpaceResponse> {
-        self.unary(to, Layer::Shards, method::DATA_RESERVE, request, timeout)
+        self.unary(to, Server::Datanode, method::DATA_RESERVE, request, timeout)
     }
 
     fn volume(&self) -> Call<Volume> {

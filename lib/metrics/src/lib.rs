@@ -5,6 +5,8 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+pub mod timeline;
+
 use std::sync::LazyLock;
 use std::time::Instant;
 

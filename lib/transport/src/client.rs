@@ -31,6 +31,8 @@ pub struct Answer {
     pub header: Bytes,
     /// The raw body.
     pub body: Bytes,
+    /// Time from the arrival of the whole request until the response was ready. Older servers do not report it.
+    pub server_time: Option<Duration>,
     /// Time that the call would have taken without transmission and network queues: its time in the server plus the path's
     /// shortest round trip. Older servers do not report it.
     pub base_latency: Option<Duration>,

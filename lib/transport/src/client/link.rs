@@ -263,8 +263,9 @@ impl Shared {
                     if round_trip.1.elapsed() >= ROUND_TRIP_INTERVAL {
                         round_trip = (self.outbox.tcp_info().round_trip_min, Instant::now());
                     }
-                    let base_latency = (head.time > 0).then(|| Duration::from_micros(head.time.into()) + round_trip.0);
-                    self.complete(head.stream, Ok(Answer { header, body, base_latency }));
+                    let server_time = (head.time > 0).then(|| Duration::from_micros(head.time.into()));
+                    let base_latency = server_time.map(|time| time + round_trip.0);
+                    self.complete(head.stream, Ok(Answer { header, body, server_time, base_latency }));
                 }
                 Kind::Refusal if head.method == DENIED_CODE => {
                     self.complete(head.stream, Err(RpcError::denied(to, &denial_in(&header))))

@@ -121,6 +121,7 @@ impl Core {
             other => {
                 let error = other.err().unwrap_or_else(missing);
                 waiting.into_iter().for_each(|op| self.finish(op, Err(error.clone())));
+                self.fail_append(id, error);
             }
         }
         self.files.forget_unused(id);
@@ -138,7 +139,9 @@ impl Core {
         match self.files.file(handle).map(|file| file.inode) {
             Ok(inode) => {
                 self.set(op, State::Seeking { handle, offset, whence, at });
-                self.ask_map_for(op, inode, at, MAP_BYTES);
+                // Most searches end nearby. The others ask for all the rest, because a hole costs the table nothing.
+                let length_bytes = if at == offset { MAP_BYTES } else { FILE_BYTES_MAX.saturating_sub(at.0) };
+                self.ask_map_for(op, inode, at, length_bytes);
             }
             Err(error) => self.finish(op, Err(error)),
         }

@@ -333,6 +333,23 @@ fn data_and_holes_are_found_over_parts_of_a_map() {
 }
 
 #[test]
+fn a_hole_of_any_length_is_crossed_with_two_requests() {
+    let far = (100 << 40) / PAGE;
+    for (mapped, wanted) in [(Some((far, 1)), Ok(far)), (None, Err(Error::NoSuchOffset))] {
+        let mut bench = Bench::mounted();
+        let handle = file(&mut bench, far + 1);
+        let op = seek(&mut bench, handle, 0, Whence::Data);
+        for _ in 0..2 {
+            let send = bench.take("ReadMap");
+            let (from, count) = (asked(&send).offset / PAGE, asked(&send).length_bytes / PAGE);
+            answer_map(&mut bench, &send, map(from, count, mapped.filter(|_| far < from + count).as_slice()));
+        }
+        assert_eq!(bench.count("ReadMap"), 0);
+        assert_eq!(found(&mut bench, op), wanted);
+    }
+}
+
+#[test]
 fn a_file_that_is_full_has_its_hole_at_the_end() {
     let mut bench = Bench::mounted();
     let handle = file(&mut bench, 2);

@@ -1,17 +1,16 @@
 //! Shared parts of the administrative commands: the connection, the choice of text or JSON, and the display of progress.
 
-use std::io::Write as _;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Result, ensure};
 use holdfast_admin::cluster::volmgr_list;
 use holdfast_admin::text::{show_duration, show_size};
 use holdfast_admin::{Admin, Event};
 use serde_json::Value;
 
 use crate::args::{AdminArgs, volmgr_address};
-use crate::identity;
 use crate::progress::Progress;
+use crate::{identity, stdio};
 
 impl AdminArgs {
     pub(crate) async fn connect(&self) -> Result<Admin> {
@@ -26,8 +25,18 @@ pub(crate) async fn connect(volmgrs: &str) -> Result<Admin> {
 
 /// Prints a result as JSON or as text, ending with one newline.
 pub(crate) fn print(json: bool, value: impl Into<Value>, text: impl AsRef<str>) -> Result<()> {
+    write_result(json, value, text).map(drop)
+}
+
+/// The same for a result that cannot be shown again, such as a secret: a closed pipe is an error.
+pub(crate) fn print_only_copy(json: bool, value: impl Into<Value>, text: impl AsRef<str>) -> Result<()> {
+    ensure!(write_result(json, value, text)?, "cannot write to standard output: the pipe is closed");
+    Ok(())
+}
+
+fn write_result(json: bool, value: impl Into<Value>, text: impl AsRef<str>) -> Result<bool> {
     let text = if json { &value.into().to_string() } else { text.as_ref().trim_end_matches('\n') };
-    writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")
+    stdio::write(format!("{text}\n"))
 }
 
 /// A table cell, "-" if there is no value.

@@ -1,6 +1,5 @@
 //! `holdfast blob ...`, and the blob volumes of a gateway.
 
-use std::io::Write as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
@@ -9,9 +8,10 @@ use holdfast_client::tree::Tree;
 use holdfast_client::{DiskCache, FileSystem, MountConfig};
 use serde_json::json;
 
-use crate::admin::print;
+use crate::admin::{print, print_only_copy};
 use crate::args::{BlobArgs, BlobCommand, volmgr_address};
 use crate::identity::MountIdentity;
+use crate::stdio;
 
 const VOLUME_MEMORY_BYTES: usize = 128 << 20;
 
@@ -73,15 +73,17 @@ async fn execute(blobs: &Blobs, command: BlobCommand, json: bool) -> Result<()> 
             let known = Some(file.metadata().await?).filter(std::fs::Metadata::is_file).map(|it| it.len());
             let size_bytes = size.or(known).context("--size is required unless the input is a regular file")?;
             let location = blobs.put(size_bytes, file, md5).await?.to_string();
-            print(json, json!({ "location": location, "size_bytes": size_bytes }), location)
+            print_only_copy(json, json!({ "location": location, "size_bytes": size_bytes }), location)
         }
         BlobCommand::Get { location, offset, length } => {
             let mut reader = blobs.get(&location, offset.unwrap_or(0), length.unwrap_or(u64::MAX)).await?;
             while let Some(piece) = reader.next_piece().await? {
                 // A slow reader must not stop the session's keep-alives.
-                tokio::task::spawn_blocking(move || std::io::stdout().write_all(&piece)).await??;
+                if !tokio::task::spawn_blocking(move || stdio::write(piece)).await?? {
+                    break;
+                }
             }
-            Ok(std::io::stdout().flush()?)
+            Ok(())
         }
         BlobCommand::Delete { location } => {
             blobs.delete(&location).await?;

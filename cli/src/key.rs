@@ -14,7 +14,7 @@ use holdfast_proto::security::{Encryption, KeyHolder};
 use holdfast_volmgr::MasterKey;
 use serde_json::{Value, json};
 
-use crate::admin::print;
+use crate::admin::{print, print_only_copy};
 use crate::args::{MasterKeyArgs, MasterKeyCommand};
 use crate::output::{listing, with_path};
 
@@ -42,7 +42,7 @@ fn generate(file: Option<&Path>, append: bool, json: bool) -> Result<()> {
     let key = MasterKey::new(holdfast_common::random_bytes().context("cannot get random numbers")?);
     let (id, line) = (show_id(key.id()), key.reveal());
     let Some(path) = file.filter(|path| *path != Path::new("-")) else {
-        return print(json, json!({ "id": id, "key": line.split(' ').next() }), &line);
+        return print_only_copy(json, json!({ "id": id, "key": line.split(' ').next() }), &line);
     };
     store(path, &line, append).with_context(|| format!("cannot write a key to {}", path.display()))?;
     let next = if append { ", then run 'holdfast key rotate'" } else { "; without it, encrypted volumes are lost" };

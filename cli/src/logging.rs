@@ -1,6 +1,8 @@
 //! The log of a process: to standard error, or to a file a day. Times are RFC 3339 in UTC.
 
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, Result};
@@ -39,6 +41,19 @@ pub(crate) fn daily_files(dir: &Path, prefix: &str) -> Result<RollingFileAppende
     std::fs::create_dir_all(dir)?;
     let files = RollingFileAppender::builder().rotation(Rotation::DAILY).max_log_files(FILES_MAX);
     Ok(files.filename_prefix(prefix).build(std::path::absolute(dir)?)?)
+}
+
+/// Reports failed writes on standard error.
+struct LogFiles(RollingFileAppender);
+
+impl Write for LogFiles {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.0.write(line).inspect_err(|error| eprintln!("holdfast: cannot write to the log file: {error}"))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
 }
 
 fn is_shown(line: &Metadata<'_>) -> bool {
@@ -114,12 +129,14 @@ impl Logging {
 
     /// Begins to log. Starts no thread: a mount forks afterwards.
     pub(crate) fn start(&self) -> Result<()> {
-        let log = tracing_subscriber::fmt().with_env_filter(self.filter()?);
+        // The library would report a failed write with `std::eprintln!`, which panics if standard error is closed.
+        let log = tracing_subscriber::fmt().log_internal_errors(false).with_env_filter(self.filter()?);
         match &self.dir {
-            None => log.with_writer(std::io::stderr.with_filter(is_shown)).init(),
+            None => log.with_writer(io::stderr.with_filter(is_shown)).init(),
             Some(dir) => {
                 let files = daily_files(dir, FILE_PREFIX);
-                log.with_writer(files.with_context(|| format!("cannot write log files in {}", dir.display()))?).init();
+                let files = files.with_context(|| format!("cannot write log files in {}", dir.display()))?;
+                log.with_writer(Mutex::new(LogFiles(files))).init();
             }
         }
         if let Some(mistake) = self.mistake() {

@@ -12,7 +12,7 @@ use holdfast_s3::{Config, Server};
 use holdfast_security::{Keyring, show_time};
 use serde_json::{Value, json};
 
-use crate::admin::print;
+use crate::admin::{print, print_only_copy};
 use crate::args::{AdminArgs, KeyCommand, S3Args, S3Command, volmgr_address};
 use crate::config::{CacheConfig, S3Config};
 use crate::output::{listing, parse_duration};
@@ -59,7 +59,7 @@ async fn key(command: KeyCommand, args: &AdminArgs) -> Result<()> {
     match command {
         KeyCommand::Create { name, buckets, read_only } => {
             let key = admin.create_key(&name, &buckets, read_only).await?;
-            print(
+            print_only_copy(
                 args.json,
                 json_with_secret(&key),
                 format!("# S3 key '{name}'; the secret is not shown again\nexport {}", environment_of(&key)),

@@ -13,7 +13,7 @@ use holdfast_proto::security::Mode;
 use holdfast_security::Keyring;
 use serde_json::json;
 
-use crate::admin::print;
+use crate::admin::{print, print_only_copy};
 use crate::args::{AdminArgs, LocalNodes, SecurityArgs, SecurityCommand, TokenRole, volmgr_address};
 use crate::config::{Config, volmgrs_of_environment};
 use crate::enrollment::{self, LocalAuthority, TOKEN_VARIABLE, node_in};
@@ -149,12 +149,12 @@ async fn enable(nodes: &LocalNodes, args: &AdminArgs) -> Result<()> {
         ),
         None => text_of(&admin.await_security(|it| it.mode() != Mode::Enrolling && it.unconfirmed.is_empty()).await?),
     };
-    print(args.json, json!({ "admin_credential": file, "token": token }), text)
+    print_only_copy(args.json, json!({ "admin_credential": file, "token": token }), text)
 }
 
 async fn token(terms: &TokenTerms, args: &AdminArgs) -> Result<()> {
     let token = args.connect().await?.create_token(terms).await?.reveal();
     let (hosts, valid) = (counted(terms.hosts_count.into(), "host"), show_duration(terms.valid));
     let text = format!("within {valid}, run this on {hosts}:\n  {TOKEN_VARIABLE}={token} holdfast format --join");
-    print(args.json, json!({ "token": token }), text)
+    print_only_copy(args.json, json!({ "token": token }), text)
 }

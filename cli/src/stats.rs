@@ -1,7 +1,6 @@
 //! `holdfast stats`, `profile` and `debug requests`: what a mount does, by layer and by operation, from what it measures itself.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -12,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::args::{ProfileArgs, RequestsArgs, StatsArgs};
 use crate::output::listing;
+use crate::stdio;
 
 /// Lines between two heads of a table that runs on.
 const LINES_PER_HEAD: u64 = 20;
@@ -98,7 +98,7 @@ pub(crate) fn stats(args: &StatsArgs) -> Result<()> {
         earlier = now;
         let head = if !args.json && number % LINES_PER_HEAD == 0 { HEAD } else { "" };
         // A closed pipe ends it: the reader has seen enough.
-        if writeln!(std::io::stdout(), "{head}{line}").is_err() {
+        if !stdio::write(format!("{head}{line}\n"))? {
             break;
         }
     }

@@ -157,8 +157,13 @@ impl Cluster {
     /// [forgetful](Self::set_forgetful).
     #[must_use]
     pub fn set_faulty(&mut self, datanode: u64) -> FaultyDisk {
-        let directory = self.role_directory("datanode", datanode).join("disk");
-        self.faulty.insert(FaultyDisk::new(&directory, &self.root)).clone()
+        self.set_faulty_at(&self.role_directory("datanode", datanode).join("disk"))
+    }
+
+    /// The same for any directory of the cluster.
+    #[must_use]
+    pub fn set_faulty_at(&mut self, directory: &Path) -> FaultyDisk {
+        self.faulty.insert(FaultyDisk::new(directory, &self.root)).clone()
     }
 
     fn journal(&self) -> PathBuf {

@@ -39,9 +39,19 @@ pub fn number_in(file: &File) -> u32 {
 /// If the mount does not tell.
 #[must_use]
 pub fn count(mount: &Path, labels: &str) -> u64 {
+    sum(mount, "_count{", labels)
+}
+
+/// The same for the bytes that they carried.
+#[must_use]
+pub fn bytes(mount: &Path, labels: &str) -> u64 {
+    sum(mount, "_bytes_total{", labels)
+}
+
+fn sum(mount: &Path, metric: &str, labels: &str) -> u64 {
     let measured = attribute::get(mount, b"holdfast.measured").expect("the mount tells its measurements");
     let measured = String::from_utf8_lossy(&measured);
-    let lines = measured.lines().filter(|line| line.contains("_count{") && line.contains(labels));
+    let lines = measured.lines().filter(|line| line.contains(metric) && line.contains(labels));
     lines.map(|line| line.rsplit(' ').next().and_then(|it| it.parse::<u64>().ok()).expect("a count")).sum()
 }
 

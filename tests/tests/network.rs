@@ -39,7 +39,10 @@ const SPARE: &str = "
 ";
 
 pub(crate) fn claims() -> Vec<Claim> {
-    let short = claims![300 => sixteen_writers_and_readers_share_a_slow_link];
+    let short = claims![
+        300 => sixteen_writers_and_readers_share_a_slow_link,
+        240 => bench_charges_a_slow_link_to_the_network,
+    ];
     let long = claims![
         1200 => one_to_96_writers_and_readers_share_20_megabits,
         1200 => one_to_96_writers_and_readers_share_a_gigabit,
@@ -51,6 +54,13 @@ pub(crate) fn claims() -> Vec<Claim> {
 
 fn sixteen_writers_and_readers_share_a_slow_link(_: &mut Room) {
     assert_little_is_sent_twice(&Link::new(100).saturate(16, 1, 8));
+}
+
+fn bench_charges_a_slow_link_to_the_network(_: &mut Room) {
+    let mut link = Link::new(10);
+    link.mount("bench", 1);
+    let bench = || link.hosts.host(CLIENTS).ok("./holdfast bench /mnt/bench0 --time 2s --size 4M --json");
+    crate::bench::wait_until_charged("network", &["sequential_write", "sequential_read"], bench);
 }
 
 fn one_to_96_writers_and_readers_share_20_megabits(_: &mut Room) {

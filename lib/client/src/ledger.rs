@@ -51,13 +51,31 @@ impl Ledger {
     /// A ledger that only its clones share, for tests.
     #[must_use]
     pub fn in_memory(slots_count: usize) -> Self {
-        Self(Arc::new(Vec::from_iter((0..start_of(slots_count)).map(|_| AtomicU64::new(0)))))
+        Self::of_words(std::iter::repeat_n(0, start_of(slots_count)))
     }
 
     /// A copy that later writes do not reach, with which tests simulate a crash.
     #[must_use]
     pub fn copy(&self) -> Self {
-        Self(Arc::new(Vec::from_iter(self.words().iter().map(|word| AtomicU64::new(word.load(Ordering::Acquire))))))
+        Self::of_words(self.values())
+    }
+
+    /// Reads these words as a ledger, and writes its records to a new one, for the fuzzer. `None` if they are refused.
+    #[must_use]
+    pub fn rewrite(words: &[u64]) -> Option<Vec<u64>> {
+        let identity = *words.get(IDENTITY_AT..HEADER_WORDS)?.first_chunk()?;
+        let (_, records) = Self::of_words(words.iter().copied()).open(identity).ok()?;
+        let mut writer = Self::in_memory(records.len()).create(identity).expect("it is empty");
+        records.into_iter().for_each(|(key, record)| writer.set(key, Some(record)));
+        Some(writer.ledger.values().collect())
+    }
+
+    fn of_words(words: impl Iterator<Item = u64>) -> Self {
+        Self(Arc::new(Vec::from_iter(words.map(AtomicU64::new))))
+    }
+
+    fn values(&self) -> impl Iterator<Item = u64> {
+        self.words().iter().map(|word| word.load(Ordering::Acquire))
     }
 
     fn words(&self) -> &[AtomicU64] {
@@ -130,7 +148,7 @@ fn encode(key: Key, record: Record) -> [u64; SLOT_WORDS] {
 
 fn decode([head, id, number, label]: [u64; SLOT_WORDS]) -> Option<(Key, Record)> {
     let key = match head & 0xff {
-        1 => Key::Mount,
+        1 if id == 0 => Key::Mount,
         2 => Key::Session(SessionId(id)),
         3 => Key::Handle(id),
         4 => Key::Inode(InodeId(id)),

@@ -63,6 +63,8 @@ pub(super) enum Asker {
     Batch,
     Probe(OpId),
     Fence(OpId, SessionId),
+    /// With the count of lost sessions, as for a map.
+    Refresh(OpId, InodeId, u64),
 }
 
 /// A change of an inode that was sent.
@@ -149,6 +151,7 @@ impl Core {
             Asker::Batch => self.batch_answered(answer.and_then(mutated)),
             Asker::Probe(op) => self.probed(op, answer.and_then(read)),
             Asker::Fence(op, session) => self.fenced(op, session, answer.and_then(mutated)),
+            Asker::Refresh(op, inode, losses) => self.refreshed(op, inode, losses, answer.and_then(read)),
             Asker::Refused(job) => self.refused_answered(job, answer.and_then(read)),
         }
     }

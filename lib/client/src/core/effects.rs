@@ -112,6 +112,8 @@ pub(crate) enum HandoverStep {
     Attach,
     /// Closes the session of a crashed process.
     Fence(SessionId),
+    /// Fetches the attributes of a recovered file.
+    Refresh(InodeId),
 }
 
 /// Result of a caller's operation.

@@ -12,7 +12,9 @@ use crate::Error;
 use crate::kernel::Invalidation;
 use bytes::Bytes;
 use holdfast_common::{InodeId, SessionId};
-use holdfast_proto::meta::{CloseSession, Code, KeepAlive, MutateResponse, ReadResponse, mutation, read_request};
+use holdfast_proto::meta::{
+    CloseSession, Code, GetAttr, KeepAlive, MutateResponse, ReadResponse, mutation, read_request,
+};
 use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]
@@ -49,6 +51,9 @@ impl Core {
                 let body = Body::Mutation(mutation::Op::CloseSession(CloseSession {}));
                 self.request_as(session, body, Asker::Fence(op, session));
             }
+            HandoverStep::Refresh(inode) => {
+                self.ask(read_request::Op::GetAttr(GetAttr { inode: inode.0 }), Asker::Refresh(op, inode, self.losses));
+            }
         }
     }
 
@@ -66,6 +71,22 @@ impl Core {
             }
             Err(error) => self.finish(op, Err(error)),
         }
+    }
+
+    /// A refusal affects only the handles of that file.
+    pub(super) fn refreshed(&mut self, op: OpId, id: InodeId, losses: u64, answer: Result<ReadResponse, Error>) {
+        match answer.map(|response| response.attr) {
+            Ok(Some(attr)) => {
+                let newest = self.files.see(attr);
+                if let Some(inode) = self.files.inode(id).filter(|_| losses == self.losses) {
+                    inode.believe(newest);
+                }
+            }
+            // Commits of a removed file succeed, and so would its fsync.
+            Err(Error::Refused { code: Code::NotFound | Code::Stale, .. }) => self.files.revoke_handles(id),
+            Ok(None) | Err(_) => {}
+        }
+        self.finish(op, Ok(Answer::Done));
     }
 
     /// Ends each step, so that nothing starts between the check and the suspension.

@@ -426,7 +426,7 @@ impl Inode {
 
     /// Takes in attributes of a version that is not older. Times and modes move no version: of one version the answer with the later
     /// time of change is the newer.
-    fn believe(&mut self, heard: Attr) {
+    pub(crate) fn believe(&mut self, heard: Attr) {
         if heard.data_version != self.attributes.data_version || heard.ctime_ns >= self.attributes.ctime_ns {
             self.attributes = heard;
         }

@@ -66,10 +66,11 @@ impl Core {
         Ok(())
     }
 
-    /// Precedes a request's effect, which may end the locks of other handles too.
+    /// Precedes a request's effect, which may end locks that its owner took through other handles.
     fn touch_lockers(&mut self, request: &LockRequest) {
         let lock = request.lock.unwrap_or_default();
-        self.files.touched.extend(self.locks.handles_on(lock.inode).chain([lock.handle]).map(Key::Handle));
+        let owned = self.locks.own.on(lock.inode).iter().filter(|held| held.owner == lock.owner);
+        self.files.touched.extend(owned.chain([&lock]).map(|held| Key::Handle(held.handle)));
     }
 
     pub(super) fn send_lock_request(&mut self) {

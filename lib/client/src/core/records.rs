@@ -27,7 +27,7 @@ bitflags::bitflags! {
         /// The handle holds a lock.
         const LOCKED = 1 << 4;
         const LOCK_LOST = 1 << 5;
-        /// The creation of the handle's file was lost.
+        /// The handle's file was never created, or has been reaped.
         const FILE_LOST = 1 << 6;
         /// The handle was opened after the loss.
         const INHERITED = 1 << 7;

@@ -10,8 +10,8 @@ use super::pending::{PendingWrite, Share, Space, charged_from};
 use super::records::Key;
 use crate::{Error, FileHandle, WriteAt};
 use bytes::Bytes;
-use holdfast_common::FileOffset;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, FILE_BYTES_MAX};
+use holdfast_common::{FileOffset, InodeId};
 use holdfast_proto::classes::Target;
 
 /// Dirty pieces of one file from which on it is flushed although they do not fill a chunk.
@@ -143,6 +143,16 @@ impl Core {
     pub(super) fn fail(&mut self, op: OpId, error: Error) {
         self.writers.retain(|waiting| *waiting != op);
         self.finish(op, Err(error));
+    }
+
+    /// Ends the first waiting write if it needs the end of this file, which the table refuses to tell. It would block all others.
+    pub(super) fn fail_append(&mut self, id: InodeId, error: Error) {
+        if let Some(&op) = self.writers.front()
+            && let Some((handle, at)) = self.pending(op).map(|write| (write.handle, write.at))
+            && self.end_unknown(handle, at) == Some(id)
+        {
+            self.fail(op, error);
+        }
     }
 
     /// Takes the data of an admitted write in, in the same step: nobody can take what it was promised.

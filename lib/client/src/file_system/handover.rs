@@ -120,10 +120,8 @@ impl Standby {
             file_system.hand_over(HandoverStep::Fence(session)).await?;
         }
         for inodes in shell.with(|core, _| core.open_inodes()).chunks(REFRESHES_MAX) {
-            let answers = task::all(inodes.iter().map(|inode| file_system.raw_attributes(*inode))).await;
-            // A file that is gone fails only its own handles.
-            let mut errors = answers.into_iter().filter_map(Result::err);
-            errors.find(|error| !matches!(error, Error::Refused { .. })).map_or(Ok(()), Err)?;
+            let refreshes = inodes.iter().map(|inode| file_system.hand_over(HandoverStep::Refresh(*inode)));
+            task::all(refreshes).await.into_iter().collect::<Result<(), _>>()?;
         }
         self.has_recovered = true;
         Ok(self.file_system.clone())

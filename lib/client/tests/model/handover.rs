@@ -4,8 +4,9 @@ use crate::cluster::{Cluster, in_virtual_time};
 use crate::scenarios::{BOTH, READ, config, create, mount, read, write};
 use holdfast_client::handover::{Ledger, Standby};
 use holdfast_client::runtime::{Runtime, Work};
-use holdfast_client::{Error, FileHandle, FileSystem, Lock};
+use holdfast_client::{Error, FileHandle, FileSystem, Lock, OpenMode, WriteAt};
 use holdfast_common::InodeId;
+use holdfast_proto::meta::{ReapOrphans, mutation};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -155,6 +156,26 @@ fn a_crash_fails_dirty_and_locked_handles_and_spares_clean_ones() {
         assert!(third.open(inode, READ).await.unwrap().0 > closed.0);
         third.shutdown().await.unwrap();
         assert!(cluster.sessions().is_empty());
+    });
+}
+
+#[test]
+fn a_file_that_was_reaped_with_its_session_fails_appends_and_after_a_crash_every_fsync() {
+    in_virtual_time(async {
+        let cluster = Cluster::new(7, 0);
+        let (old, mut ledger) = kept(&cluster).await;
+        let (inode, _) = create(&old, "log").await;
+        let handle = old.open(inode, OpenMode { append: true, ..BOTH }).await.unwrap();
+        old.unlink(InodeId::ROOT, b"log").await.unwrap();
+        cluster.expire(cluster.sessions()[0]);
+        cluster.command(mutation::Op::ReapOrphans(ReapOrphans { inodes: vec![inode.0], max_extents: 1 }));
+        sleep(Duration::from_secs(5)).await;
+        let appended = old.write(handle, WriteAt::End { believed: 0 }, "x".into(), false).await;
+        assert!(matches!(appended, Err(Error::Refused { .. })), "{appended:?}");
+        let new = crash(&cluster, &old, &mut ledger).await;
+        for outcome in [new.fsync(handle).await, write(&new, handle, 0, "x").await, new.fsync(handle).await] {
+            assert_eq!(outcome, Err(Error::SessionLost));
+        }
     });
 }
 

@@ -137,13 +137,20 @@ async fn close(desk: &mut Desk, held: &Held) {
 
 /// An operation on an open file failed. That the file is not there is never why, unless the session was lost.
 fn failed(desk: &Desk, held: &mut Held, error: &Error) {
-    if !matches!(error, Error::Refused { code: Code::NotFound | Code::Stale, .. }) {
+    if !matches!(error, Error::Refused { code: Code::NotFound | Code::Stale, .. }) && !is_revoked(desk, held, error) {
         return;
     }
     if !has_lost_session(desk) {
         wrong(desk, held.inode, &format!("it is open, and is gone: {error}"));
     }
     held.gone = true;
+}
+
+/// A recovery revokes the handles of files that are gone.
+fn is_revoked(desk: &Desk, held: &Held, error: &Error) -> bool {
+    *error == Error::SessionLost
+        && desk.fs.crashes_count() > 0
+        && desk.truth().log.table().get_attr(held.inode).is_err()
 }
 
 /// Short writes, each synced: they may go inline.
@@ -342,6 +349,10 @@ async fn sync(desk: &mut Desk, held: &mut Held) {
                     read(desk, held, true).await;
                 }
                 return;
+            }
+            Err(error) if is_revoked(desk, held, &error) => {
+                desk.truth().files.file(held.inode).doubt();
+                return failed(desk, held, &error);
             }
             Err(error) => {
                 held.untold = false;

@@ -57,14 +57,20 @@ async fn keep_open(desk: &mut Desk, (inode, handle): (InodeId, FileHandle), sess
     }
     let crashes_count = desk.fs.crashes_count();
     desk.pause(PAUSE_MS).await;
-    assert_eq!(desk.sync(handle).await, Ok(()), "inode {inode}: a clean handle reports a loss");
+    let synced = desk.sync(handle).await;
     let read = desk.fs.read(handle, 0, SIZE_BYTES).await.map(|pieces| pieces.concat() == content);
     let mut truth = desk.truth();
+    if truth.log.table().get_attr(inode).is_err() {
+        return assert!(
+            !truth.is_unbroken(session) || !truth.is_coherent(),
+            "inode {inode} was reaped while it is open"
+        );
+    }
+    assert_eq!(synced, Ok(()), "inode {inode}: a clean handle reports a loss");
     if is_locked && desk.fs.crashes_count() > crashes_count {
         assert_eq!(read, Err(Error::LockLost), "inode {inode}: a handle works without its lock");
         truth.counts.locks_lost_in_crashes += 1;
     } else if truth.is_unbroken(session) && truth.is_coherent() {
-        assert!(truth.log.table().get_attr(inode).is_ok(), "inode {inode} was reaped while it is open");
         let works = matches!(read, Ok(true) | Err(Error::TimedOut(_) | Error::Unreadable(_)));
         assert!(works, "inode {inode}: a clean handle does not work: {read:?}");
     }

@@ -89,6 +89,8 @@ impl Files {
         self.inodes.entry(id).or_insert_with(|| {
             let mut inode = Inode::new(Attr { inode: id.0, kind: Kind::File.into(), ..Attr::default() }, self.sabotage);
             inode.doubt();
+            // It may have been, so a close must commit.
+            inode.was_truncated = true;
             inode
         })
     }

@@ -1,9 +1,12 @@
 //! The command line: its commands and their help. The man pages, the shell completions and docs/commands.md are generated
 //! from these definitions.
 
+mod bench;
 mod class;
 mod clone;
 mod cluster;
+mod console;
+mod csi;
 mod dedupe;
 mod host;
 mod key;
@@ -26,17 +29,20 @@ mod volume;
 mod warmup;
 mod watch;
 
+pub(crate) use bench::BenchArgs;
 pub(crate) use class::{ClassArgs, ClassCommand};
 pub(crate) use clone::CloneArgs;
 pub(crate) use cluster::{
     AdminArgs, ClusterArgs, ClusterCommand, DiskArgs, DiskCommand, FsckArgs, GroupArgs, GroupCommand, InfoArgs,
     NewDisk, NodeArgs, NodeCommand, ScrubArgs, ScrubCommand, ScrubWait, StatusArgs, TaskArgs, TaskCommand,
 };
+pub(crate) use console::{ConsoleArgs, ConsoleCommand, ConsoleUserCommand};
+pub(crate) use csi::{CsiArgs, CsiCommand, PluginArgs};
 pub(crate) use dedupe::{DedupeArgs, DedupeCommand};
 pub(crate) use host::{ConfigFile, FormatFile, HostArgs, HostCommand, HostFormatArgs, HostServeArgs};
 pub(crate) use key::{MasterKeyArgs, MasterKeyCommand};
 pub(crate) use layout::{DiskLabelArgs, FailureDomain, LayoutArgs, domain_of};
-pub(crate) use mount::MountArgs;
+pub(crate) use mount::{MountArgs, UpgradeMountArgs};
 pub(crate) use nbd::{ImageArgs, ImageCommand, NbdCommand};
 pub(crate) use path_storage::{PathStorageArgs, PathStorageCommand};
 pub(crate) use place::PlaceArg;
@@ -124,6 +130,8 @@ pub(crate) enum Command {
     Mount(MountArgs),
     /// Unmount a volume and wait until its pending writes are durable
     Umount(UmountArgs),
+    /// Switch a mount to another binary while it is in use
+    UpgradeMount(UpgradeMountArgs),
     /// Flush a mount's pending writes
     Sync(SyncArgs),
     /// Load files into a mount's disk cache
@@ -134,6 +142,8 @@ pub(crate) enum Command {
     Stats(StatsArgs),
     /// Show the time that a mount spends in each operation
     Profile(ProfileArgs),
+    /// Measure a mount and show which layer takes the time
+    Bench(BenchArgs),
     /// Collect diagnostics
     #[command(subcommand)]
     Debug(DebugCommand),
@@ -170,6 +180,8 @@ pub(crate) enum Command {
     /// Export disk images as network block devices
     #[command(subcommand)]
     Nbd(NbdCommand),
+    /// Run the CSI driver for Kubernetes
+    Csi(CsiArgs),
     /// Secure a cluster, enroll hosts, or rotate the CA
     Security(SecurityArgs),
     /// Create, renew, list or revoke credentials
@@ -180,6 +192,8 @@ pub(crate) enum Command {
     Audit(AuditArgs),
     /// Show cluster health
     Status(StatusArgs),
+    /// Run the web console; manage its users
+    Console(ConsoleArgs),
     /// Show a file's layout: chunks, shards and disks
     Info(InfoArgs),
     /// Check a volume for missing or damaged shards
@@ -272,6 +286,8 @@ pub(crate) struct UpArgs {
     /// Run an S3 gateway at this address, and print a key for it
     #[arg(long, value_name = "ADDRESS", value_parser = crate::config::parse_listen)]
     pub(crate) s3: Option<SocketAddr>,
+    #[command(flatten)]
+    pub(crate) console: console::UpConsoleArg,
     /// Volume to mount; created if missing
     #[arg(long, value_name = "NAME", default_value = "demo")]
     pub(crate) volume: String,

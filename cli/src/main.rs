@@ -1,9 +1,14 @@
 //! The one binary of Holdfast: every role, up, administration and user commands.
 
+// First, so that its macros apply to all other modules.
+#[macro_use]
+mod stdio;
+
 mod admin;
 mod allocator;
 mod args;
 mod audit;
+mod bench;
 mod blob;
 mod bundle;
 mod chunks;
@@ -12,7 +17,9 @@ mod clients;
 mod clone;
 mod config;
 mod confirm;
+mod console;
 mod credential;
+mod csi;
 mod dedupe;
 mod destroy;
 mod disks;
@@ -91,7 +98,7 @@ fn main() -> ExitCode {
     allocator::keep_buffers();
     let cli = Cli::from_process();
     identity::set_option(cli.credential);
-    match run(cli.command) {
+    match run(cli.command).and_then(|code| stdio::finish().map(|()| code)) {
         Ok(code) => code,
         Err(error) => {
             eprintln!("holdfast: {error:#}");
@@ -135,6 +142,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Sync(args) => sync::run(&args),
         Command::Warmup(args) => warmup::run(&args),
         Command::Stats(args) => stats::stats(&args),
+        Command::Bench(args) => block_on(bench::run(args)),
         Command::Profile(args) => stats::profile(&args),
         Command::Debug(DebugCommand::Bundle(args)) => bundle::run(&args),
         Command::Debug(DebugCommand::Requests(args)) => stats::requests(&args),
@@ -146,6 +154,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Destroy(args) => destroy::run(&args),
         Command::Mount(args) => return Ok(exit_code_of_mount(mount::run(&args))),
         Command::Umount(args) => return Ok(exit_code_of_mount(umount::run(&args))),
+        Command::UpgradeMount(args) => block_on(mount::upgrade::run(args)),
         Command::Plan(args) => plan::run(&args),
         Command::Install(args) => install::run(&args),
         Command::Class(args) => block_on(class::run(args)),
@@ -158,10 +167,12 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Quota(args) => block_on(quota::run(args)),
         Command::Storage(args) => block_on(path_storage::run(args)),
         Command::Watch(args) => block_on(watch::run(args)),
+        Command::Console(args) => block_on(console::run(args)),
         Command::S3(args) => block_on(s3::run(args)),
         Command::Blob(args) => block_on(blob::run(args)),
         Command::Image(args) => block_on(image::run(args)),
         Command::Nbd(command) => block_on(nbd::run(command)),
+        Command::Csi(args) => block_on(csi::run(args)),
         Command::Format(args) => block_on(host::format(args, None)),
         Command::Serve(args) => block_on(host::serve(args, None)),
         Command::Volmgr(command) => block_on(serve::volmgr(command)),

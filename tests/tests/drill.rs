@@ -13,6 +13,7 @@ const CLAIMS: &[Claim] = &claims![
     240 => the_commands_of_the_s3_pages_work,
     240 => the_commands_of_the_security_pages_work,
     120 => the_commands_of_the_nbd_page_work,
+    120 => the_commands_of_the_console_page_work,
     240 => the_commands_of_the_clone_and_replication_pages_work,
     120 => the_commands_for_snapshots_trash_and_quotas_work,
     180 => the_package_is_installed_and_removed,
@@ -22,6 +23,7 @@ const CLAIMS: &[Claim] = &claims![
 ];
 
 // The scripts in `tests/manual/`.
+const CONSOLE: &str = "console";
 const DRILL: &str = "drill";
 const TOUR: &str = "tour";
 const README: &str = "readme";
@@ -48,7 +50,7 @@ fn run(script: &str) {
 
 fn every_command_of_the_manual_is_run_by_a_test(_: &mut Room) {
     assert_eq!(
-        manual::untested_commands(&[DRILL, TOUR, README, NBD, REPLICATION, S3, SAFETY, SECURITY]),
+        manual::untested_commands(&[DRILL, TOUR, README, CONSOLE, NBD, REPLICATION, S3, SAFETY, SECURITY]),
         Vec::<String>::new()
     );
 }
@@ -79,6 +81,10 @@ fn the_commands_of_the_nbd_page_work(_: &mut Room) {
 
 fn the_commands_of_the_clone_and_replication_pages_work(_: &mut Room) {
     run(REPLICATION);
+}
+
+fn the_commands_of_the_console_page_work(_: &mut Room) {
+    run(CONSOLE);
 }
 
 fn the_commands_of_the_s3_pages_work(_: &mut Room) {

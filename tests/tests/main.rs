@@ -5,16 +5,20 @@ mod amplification;
 mod appends;
 mod asyncdirs;
 mod bad_input;
+mod bench;
 mod big_file;
 mod bitrot;
 mod coherence;
+mod console;
 mod crash;
+mod csi;
 mod damage;
 mod drill;
 mod faults;
 mod faulty_disks;
 mod fio;
 mod golden;
+mod handover;
 mod harness;
 mod hosts;
 mod kernels;
@@ -25,9 +29,11 @@ mod mistakes;
 mod mounting;
 mod nbd;
 mod network;
+mod output;
 mod page_cache;
 mod posix;
 mod programs;
+mod pytest;
 mod recalls;
 mod released;
 mod s3;
@@ -53,16 +59,20 @@ const SUITES: &[Suite] = &[
     ("appends", appends::claims),
     ("asyncdirs", asyncdirs::claims),
     ("bad_input", bad_input::claims),
+    ("bench", bench::claims),
     ("big_file", big_file::claims),
     ("bitrot", bitrot::claims),
     ("coherence", coherence::claims),
+    ("console", console::claims),
     ("crash", crash::claims),
+    ("csi", csi::claims),
     ("damage", damage::claims),
     ("drill", drill::claims),
     ("faults", faults::claims),
     ("faulty_disks", faulty_disks::claims),
     ("fio", fio::claims),
     ("golden", golden::claims),
+    ("handover", handover::claims),
     ("harness", harness::claims),
     ("hosts", hosts::claims),
     ("kernels", kernels::claims),
@@ -73,6 +83,7 @@ const SUITES: &[Suite] = &[
     ("mounting", mounting::claims),
     ("nbd", nbd::claims),
     ("network", network::claims),
+    ("output", output::claims),
     ("page_cache", page_cache::claims),
     ("posix", posix::claims),
     ("programs", programs::claims),
@@ -96,7 +107,7 @@ const SUITES: &[Suite] = &[
 fn up_arguments(suite: &str) -> &'static [&'static str] {
     match suite {
         "asyncdirs" => &["--asyncdirs"],
-        "safety" | "security" | "storage" => &["--secure"],
+        "bench" | "safety" | "security" | "storage" => &["--secure"],
         _ => &[],
     }
 }

@@ -5,12 +5,12 @@ use std::fmt::Write as _;
 /// Every visible command is in exactly one group.
 pub(super) const GROUPS: [(&str, &[&str]); 10] = [
     ("Local cluster", &["up", "destroy"]),
-    ("Volume and mount", &["volume", "mount", "umount", "sync", "warmup", "client", "lock"]),
+    ("Volume and mount", &["volume", "mount", "umount", "upgrade-mount", "sync", "warmup", "client", "lock"]),
     ("Data management", &["snapshot", "clone", "replication", "dedupe", "trash", "quota", "class", "storage", "watch"]),
-    ("Gateway", &["s3", "blob", "nbd", "image"]),
+    ("Gateway", &["s3", "blob", "nbd", "image", "csi"]),
     ("Deployment", &["plan", "install", "format", "serve"]),
     ("Security", &["security", "credential", "key", "audit"]),
-    ("Monitoring", &["status", "stats", "profile", "info", "blockgroup", "debug"]),
+    ("Monitoring", &["status", "console", "stats", "profile", "bench", "info", "blockgroup", "debug"]),
     ("Maintenance", &["cluster", "host", "node", "disk", "task"]),
     ("Data integrity", &["fsck", "scrub", "pause-healing", "resume-healing"]),
     ("Server role", &["volmgr", "metanode", "datanode"]),

@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -17,6 +17,7 @@ use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use tokio::net::{TcpListener, TcpStream};
@@ -31,6 +32,13 @@ const LIMITS: AdmissionLimits =
     AdmissionLimits { handshakes_max: 256, peer_handshakes_max: 32, connections_max: 64, peer_connections_max: 32 };
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+static MOUNT_HISTORY: OnceLock<(u64, u64)> = OnceLock::new();
+
+/// For a mount's worker. Its keeper counts these.
+pub(crate) fn set_mount_history(upgrades_count: u64, crashes_count: u64) {
+    MOUNT_HISTORY.get_or_init(|| (upgrades_count, crashes_count));
+}
 
 pub(crate) struct Endpoint {
     /// Addresses of the volume managers of this process.
@@ -119,7 +127,10 @@ async fn answer(request: Request<Incoming>, Endpoint { volmgrs, keyring, .. }: &
     let mut registry = Registry::default();
     registry.register("holdfast_build", "Holdfast version", Info::new([("version", env!("CARGO_PKG_VERSION"))]));
     holdfast_metrics::register(&mut registry);
-    crate::mount::register_metrics(&mut registry);
+    if let Some(&(upgrades_count, crashes_count)) = MOUNT_HISTORY.get() {
+        registry.register("holdfast_mount_upgrades", "Upgrades of the mount", ConstCounter::new(upgrades_count));
+        registry.register("holdfast_mount_crashes", "Crashes of the mount's workers", ConstCounter::new(crashes_count));
+    }
     holdfast_nbd::metrics::register(&mut registry);
     if !volmgrs.is_empty() {
         let told = tokio::time::timeout(CLUSTER_MAX, status::measure(&mut registry, volmgrs, keyring)).await;

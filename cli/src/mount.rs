@@ -25,7 +25,6 @@ use serde_json::json;
 
 use self::request::request_of;
 use self::system_log::SystemLog;
-pub(crate) use self::worker::register_metrics;
 use crate::args::MountArgs;
 use crate::mountinfo;
 

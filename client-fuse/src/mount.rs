@@ -6,6 +6,7 @@
 //! that last flush.
 
 mod control;
+mod error;
 mod handover;
 mod holders;
 mod kernel;
@@ -15,12 +16,13 @@ mod patience;
 mod point;
 mod watchdog;
 
+pub use error::MountError;
 pub use handover::{Connection, Handover, MountState, Takeover};
 pub use holders::{Holder, Holding};
 pub use kernel::unmount;
 pub use mountinfo::{Device, MountEntry, mounted_volumes};
 pub use options::{MountOptions, OptionError};
-pub use point::{MountError, MountPoint};
+pub use point::MountPoint;
 pub use watchdog::Watchdog;
 
 use crate::fuse::Adapter;

@@ -4,48 +4,27 @@ mod link;
 mod start;
 mod state;
 
-use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use holdfast_client_fuse::SessionEnd;
-use prometheus_client::metrics::counter::ConstCounter;
-use prometheus_client::registry::Registry;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use self::link::Link;
-use super::protocol::{History, Order, Report};
+use super::protocol::{Order, Report};
 use super::request::Request;
 use crate::mounting::{Descriptors, Mounted, Unrecoverable};
-use crate::wakefulness;
+use crate::{metrics, wakefulness};
 
 /// Longest wait for running requests and the last flush. New calls wait meanwhile.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-
-static HISTORY: OnceLock<History> = OnceLock::new();
-
-/// Adds nothing in other processes.
-pub(crate) fn register_metrics(registry: &mut Registry) {
-    if let Some(history) = HISTORY.get() {
-        registry.register(
-            "holdfast_mount_upgrades",
-            "Upgrades of this mount",
-            ConstCounter::new(history.upgrades_count),
-        );
-        registry.register(
-            "holdfast_mount_crashes",
-            "Crashes of this mount's workers",
-            ConstCounter::new(history.crashes_count),
-        );
-    }
-}
 
 /// Failures go to the keeper, including an invalid request.
 pub(super) async fn run(request: Result<Request>) -> Result<()> {
     let (link, start, ledger) = Link::open().await.context("--worker is only for the keeper of a mount")?;
     exit_on_panic();
-    HISTORY.get_or_init(|| start.history);
+    metrics::set_mount_history(start.history.upgrades_count, start.history.crashes_count);
     let work = Box::pin(async {
         wakefulness::start(false)?;
         let (request, mut endpoint) = (request?, JoinSet::new());

@@ -1,7 +1,7 @@
 //! Mounts as the kernel makes and ends them: by system calls for root, by the set-uid program fusermount3 for everybody else.
 
+use super::error::MountError;
 use super::options::MountOptions;
-use super::point::MountError;
 use super::{FILE_SYSTEM_TYPE, FUSE_DEVICE};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};

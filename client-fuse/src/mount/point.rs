@@ -1,5 +1,6 @@
 //! Is this a place to mount at? Every answer is a plain sentence, and a look at a dead or hanging mount does not hang.
 
+use super::error::MountError;
 use super::mountinfo::{self, MountEntry};
 use super::patience::within;
 use super::{FILE_SYSTEM_TYPE, FUSE_DEVICE};
@@ -14,75 +15,6 @@ use std::time::Duration;
 const PROBE_LIMIT: Duration = Duration::from_secs(3);
 /// Dead mounts that may lie over each other at one place. Each crash can leave one.
 const DEAD_MOUNTS_MAX: usize = 64;
-
-/// Reason why nothing was mounted. Nothing was changed either.
-#[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "the sentences name the fields")]
-pub enum MountError {
-    /// No FUSE in this kernel or container.
-    #[error(
-        "{FUSE_DEVICE} does not exist: load the fuse kernel module (modprobe fuse), or pass the device to the container"
-    )]
-    NoFuse,
-    /// It is there and cannot be opened.
-    #[error("{FUSE_DEVICE} cannot be opened: {0}")]
-    FuseDevice(#[source] io::Error),
-    /// mount(2) is not allowed, as in a container.
-    #[error("mounting is not permitted: CAP_SYS_ADMIN is required")]
-    NotPermitted,
-    /// Other users than root have no way to mount.
-    #[error("mounting requires root or fusermount3: install the package fuse3")]
-    NoFusermount,
-    /// The machine does not let users open their mounts to others.
-    #[error(
-        "the option allow_other requires 'user_allow_other' in /etc/fuse.conf; add that line as root, or mount without the option"
-    )]
-    OthersNotAllowed,
-    /// There is no such directory.
-    #[error("the mount point {} does not exist", .0.display())]
-    Missing(PathBuf),
-    /// It could not be made.
-    #[error("the mount point {} cannot be created: {cause}", .path.display())]
-    Create {
-        path: PathBuf,
-        #[source]
-        cause: io::Error,
-    },
-    /// It is no directory.
-    #[error("the mount point {} is not a directory", .0.display())]
-    NotADirectory(PathBuf),
-    /// A mount would hide its entries.
-    #[error("the mount point {} is not empty: it contains '{entry}'", .path.display())]
-    NotEmpty {
-        path: PathBuf,
-        /// The first of its entries.
-        entry: String,
-    },
-    /// Something is mounted there.
-    #[error("a file system is already mounted at {}: {by}", .path.display())]
-    AlreadyMounted {
-        path: PathBuf,
-        /// Type and source of that mount.
-        by: String,
-    },
-    /// Something on the way does not answer.
-    #[error("the mount point {} is not responding; 'umount --lazy' detaches a hung file system", .0.display())]
-    Hangs(PathBuf),
-    /// It cannot be looked at.
-    #[error("the mount point {} cannot be used: {cause}", .path.display())]
-    Unusable {
-        path: PathBuf,
-        #[source]
-        cause: io::Error,
-    },
-    /// mount(2) failed.
-    #[error("mounting at {} failed: {cause}", .path.display())]
-    Failed {
-        path: PathBuf,
-        #[source]
-        cause: io::Error,
-    },
-}
 
 /// An empty directory with nothing mounted on it, or a dead mount that is to be replaced, by its real path.
 #[derive(Clone, Debug, PartialEq, Eq)]

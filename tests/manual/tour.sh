@@ -11,6 +11,7 @@ follow docs/deploy.md#one-machine
 head -c 12M /dev/urandom > /mnt/demo/video.mp4
 follow docs/mounts.md#flush-pending-writes
 follow docs/monitoring.md#inspect-a-mount
+follow docs/performance-check.md#performance-check
 follow docs/monitoring.md#collect-diagnostics
 follow docs/cache.md#enable-the-cache
 follow docs/cache.md#warm-it-up
@@ -21,6 +22,7 @@ follow docs/volumes.md#asynchronous-directory-operations
 holdfast volume delete builds --yes
 follow docs/mounts.md#mount-a-volume
 follow docs/mounts.md#clients-and-locks
+follow docs/mount-upgrades.md#upgrade-a-mount
 follow docs/mounts.md#unmount
 follow docs/recovery.md#export-metadata
 follow docs/recovery.md#import-metadata

@@ -7,12 +7,14 @@
 mod cache;
 mod chunk;
 mod credential;
+mod csi;
 mod damage;
 mod edits;
 mod frames;
 mod fuse;
 mod hello;
 mod input;
+mod ledger;
 mod log;
 mod memory;
 mod mutations;
@@ -46,10 +48,12 @@ pub const TARGETS: &[Target] = &[
     target("cache", cache::run, 1 << 20, 1000),
     target("chunk", chunk::run, 8 << 20, 300),
     target("credential", credential::run, 1 << 20, 300),
+    target("csi", csi::run, 1 << 20, 1000),
     // A body may be as long as the transport's limit.
     target("frames", frames::run, 17 << 20, 1000),
     target("fuse", fuse::run, 2 << 20, 300),
     target("hello", hello::run, 1 << 16, 1000),
+    target("ledger", ledger::run, 1 << 20, 3000),
     // rust-protobuf reserves up to 10 MB for a field that it does not know, before it finds that the entry is shorter.
     target("log", log::run, 10_000_000, 300),
     target("nbd", nbd::run, 1 << 16, 3000),

@@ -70,6 +70,11 @@ fn a_damaged_credential_or_token_is_refused_or_usable() {
 }
 
 #[test]
+fn a_damaged_ledger_is_refused_or_read_completely() {
+    hold("ledger");
+}
+
+#[test]
 fn chunked_bodies_policies_and_locations_are_refused_or_kept() {
     hold("s3");
 }

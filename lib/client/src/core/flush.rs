@@ -372,6 +372,10 @@ impl Core {
     /// Something of the inode has ended: whoever waited goes on.
     pub(super) fn progressed(&mut self, id: InodeId) {
         self.files.touched.push(Key::Inode(id));
+        if let Some(inode) = self.files.inode(id).filter(|inode| inode.is_dirty_due && !inode.is_flushing()) {
+            inode.is_dirty_due = false;
+            self.freeze(id, Freeze::All);
+        }
         let Some(inode) = self.files.inode(id) else { return };
         let (waiters, readers) = (inode.take_waiters(), std::mem::take(&mut inode.map_waiters));
         for waiter in waiters {

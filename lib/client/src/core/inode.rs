@@ -56,6 +56,8 @@ pub(crate) struct Inode {
     dirty_since: Option<Moment>,
     /// The dirty data is buffered in the leased range of a shared file.
     pub(crate) is_dirty_in_range: bool,
+    /// The dirty data has no lease, and is flushed as soon as the earlier generations have ended.
+    pub(crate) is_dirty_due: bool,
     /// Dirty data keeps the target for which its space was reserved.
     pub(crate) dirty_target: Target,
     mtime_ns: i64,
@@ -98,6 +100,7 @@ impl Inode {
             dirty: DirtyMap::default(),
             dirty_since: None,
             is_dirty_in_range: false,
+            is_dirty_due: false,
             dirty_target: Target::default(),
             mtime_ns: 0,
             kill_suid_sgid: false,

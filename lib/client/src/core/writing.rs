@@ -186,6 +186,9 @@ impl Core {
             Err(error) => return self.finish(op, Err(error)),
         };
         inode.rhythm.note_write();
+        // Nobody waits for a mapped page. With a commit for each, they would queue faster than they end, and delay all other calls.
+        let is_batched = is_through && matches!(at, WriteAt::Mapped(_)) && inode.is_flushing();
+        inode.is_dirty_due |= is_batched;
         self.memory.take(length);
         self.memory.give_back(written.replaced_bytes);
         self.quota_of(&payer).charge(charge_bytes);
@@ -193,7 +196,7 @@ impl Core {
             self.dirty.insert((now, id));
             self.files.touched.push(Key::Inode(id));
         }
-        if is_through {
+        if is_through && !is_batched {
             self.freeze(id, Freeze::All);
             for frozen in self.files.inode(id).into_iter().flat_map(|inode| inode.frozen_from(generation)) {
                 (frozen.appends, frozen.tentative) = (appends, is_tentative.then_some(op));

@@ -72,3 +72,19 @@ fn a_recall_of_pages_is_acknowledged_without_their_drop_only_after_a_second_and_
         assert_eq!(acknowledged, [false, yields], "{sabotage:?}");
     }
 }
+
+#[test]
+fn mapped_pages_of_a_shared_file_share_the_commit_after_the_running_one() {
+    let (mut bench, handle) = attached(Sabotage::None);
+    for page in 0..100 {
+        let op = bench.write_at(handle, crate::WriteAt::Mapped(page * 4096), 4096);
+        assert_eq!(bench.done(op), Some(Ok(())));
+    }
+    for pages_count in [1, 100] {
+        bench.store_all();
+        let commit = bench.take("Commit");
+        assert_eq!(commit_of(&commit).files[0].size_at_least, pages_count * 4096);
+        bench.committed(&commit);
+    }
+    assert_eq!(bench.core.memory.used_bytes(), 0);
+}

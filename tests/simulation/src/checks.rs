@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use holdfast_common::proof::ShardName;
-use holdfast_common::{LogIndex, NodeId};
+use holdfast_common::{DiskId, LogIndex, NodeId};
 use holdfast_datanode::{ChunkKey, ShardKey, VolumeKey};
 use holdfast_metanode::Table;
 
 use crate::coverage::Coverage;
 use crate::machines::{CODE, METANODES, NEWCOMER};
+use crate::truth::Truth;
 use crate::world::World;
 
 /// Whether every replica has applied all that anybody has, and there are as many as there should be.
@@ -37,7 +38,19 @@ pub(crate) fn data_is_converted(world: &World) -> bool {
     let truth = world.truth.lock();
     let table = truth.log.table();
     let is_current = |layout| table.storage().current_layouts().any(|(current, _)| current == layout);
-    !world.plan.packs || table.usage().iter().all(|usage| is_current(usage.layout))
+    !world.plan.packs
+        || table.usage().iter().all(|usage| is_current(usage.layout))
+        || drain_blocks_conversion(world, &truth)
+}
+
+/// A conversion uses no draining disk. It waits if a datanode was lost during a drain, and too few others remain for a stripe.
+fn drain_blocks_conversion(world: &World, truth: &Truth) -> bool {
+    let table = truth.log.table();
+    let is_draining = |disk: &DiskId| truth.draining.values().any(|disks| disks.contains(disk));
+    let draining_count = table.disks().into_iter().filter(|(_, disk)| is_draining(disk)).count();
+    let living_count = world.datanodes().filter(|node| !is_gone(world, *node)).count();
+    draining_count > 0
+        && table.storage().current_layouts().any(|(_, layout)| living_count < layout.width() as usize + draining_count)
 }
 
 /// Slots whose member the newcomer is, and all slots, of one layout.

@@ -122,6 +122,8 @@ pub(crate) struct Truth {
     pub(crate) registered_starts: BTreeMap<NodeId, u64>,
     /// Drains that are known to be done.
     pub(crate) drains_done: BTreeSet<u64>,
+    /// The disks that each drain is emptying; none once any volume manager knows that it has ended.
+    pub(crate) draining: BTreeMap<u64, Vec<DiskId>>,
     /// Metanodes that were to give up their tables.
     pub(crate) moves: u64,
     /// Changes of volume managers that came to their end.
@@ -184,6 +186,7 @@ impl Truth {
             drained: 0,
             registered_starts: BTreeMap::new(),
             drains_done: BTreeSet::new(),
+            draining: BTreeMap::new(),
             moves: 0,
             volmgr_changes: 0,
             clusters: BTreeMap::new(),

@@ -306,9 +306,12 @@ impl VolmgrRole {
 
     /// A drain that is done since: its disks may be taken away now. The first volume manager that knows is the one that leads.
     fn check_drains(&self, truth: &mut Truth) {
-        let tasks = self.node.cluster_state().tasks().iter();
-        for (id, task) in tasks.filter(|(_, task)| task.state == TaskState::Done) {
-            if truth.drains_done.insert(*id) {
+        for (id, task) in self.node.cluster_state().tasks() {
+            let disks = truth.draining.entry(*id).or_insert_with(|| task.disks.iter().copied().collect());
+            if task.state != TaskState::Running {
+                disks.clear();
+            }
+            if task.state == TaskState::Done && truth.drains_done.insert(*id) {
                 task.disks.iter().for_each(|disk| truth.drained(*disk));
             }
         }

@@ -70,6 +70,11 @@ fn a_damaged_credential_or_token_is_refused_or_usable() {
 }
 
 #[test]
+fn a_csi_handle_is_refused_or_survives_a_round_trip() {
+    hold("csi");
+}
+
+#[test]
 fn a_damaged_ledger_is_refused_or_read_completely() {
     hold("ledger");
 }

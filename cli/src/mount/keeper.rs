@@ -123,7 +123,11 @@ impl Keeper {
     fn stop(&mut self) {
         self.signals_count += 1;
         self.begin_ending();
-        self.worker.order(Order::Stop);
+        if self.signals_count > 2 {
+            self.worker.kill();
+        } else {
+            self.worker.order(Order::Stop);
+        }
     }
 
     /// The next mount may need the addresses while this one still flushes.

@@ -39,7 +39,8 @@ pub(super) async fn run(request: Result<Request>) -> Result<()> {
     Ok(())
 }
 
-/// Makes a panic of this thread a crash. Unwinding would unmount. A panic in an operation only fails that operation.
+/// Makes a panic of this thread a crash. Unwinding would unmount. A panic in an operation is no crash, because the kernel would resend
+/// its request to each successor.
 fn exit_on_panic() {
     let (print, main) = (std::panic::take_hook(), std::thread::current().id());
     std::panic::set_hook(Box::new(move |panic| {

@@ -268,11 +268,12 @@ impl Mounted {
         let report = |error: &str| self.lock.iter().for_each(|lock| lock.report(error));
         report(KILLED);
         // The shutdown names the files that were not flushed.
-        let rest = tokio::select! {
-            flushed = self.file_system.sync_all() => if flushed.is_ok() { STOP_FLUSH_MAX } else { Duration::ZERO },
-            () = stop => STOP_FLUSH_MAX,
+        let synced = tokio::select! {
+            synced = self.file_system.sync_all() => synced,
+            () = stop => Ok(()),
         };
-        let flushed = self.file_system.shutdown_within(rest).await.context("recent writes may be lost");
+        let rest = if synced.is_ok() { STOP_FLUSH_MAX } else { Duration::ZERO };
+        let flushed = self.file_system.shutdown_within(rest).await.and(synced).context("recent writes may be lost");
         report(&flushed.as_ref().err().map(|error| format!("{error:#}")).unwrap_or_default());
         flushed
     }

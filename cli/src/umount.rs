@@ -135,7 +135,7 @@ pub(crate) fn run(args: &UmountArgs) -> Result<()> {
         return Ok(());
     }
     let is_in_use = superblock.exists();
-    let mut reply = client.map(Client::flush);
+    let mut reply = client.map(if is_in_use { Client::flush } else { Client::flush_final });
     for _ in 1..FLUSHES_MAX {
         if reply == Some(Reply::Ended) && superblock.exists() {
             reply = connect().map(Client::flush_again).or(reply);

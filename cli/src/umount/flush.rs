@@ -18,6 +18,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The request, if a previous worker left one unanswered. That may have consumed the report of a loss.
 const REPEATED: u8 = b'r';
+/// The mount is ending. Lost directory operations are reported only once, and that is left to its own last flush.
+const FINAL: u8 = b'f';
 const OK: &str = "ok";
 
 pub(crate) fn is_trusted(uid: u32) -> bool {
@@ -52,15 +54,17 @@ async fn accept(listener: tokio::net::UnixListener, file_system: FileSystem) {
 
 /// An error means that the client has gone.
 async fn answer(mut stream: tokio::net::UnixStream, file_system: FileSystem) -> io::Result<()> {
-    let is_repeated = stream.read_u8().await? == REPEATED;
-    let mut flush = std::pin::pin!(file_system.sync_all());
+    let kind = stream.read_u8().await?;
+    let mut flush = std::pin::pin!(async {
+        if kind == FINAL { file_system.write_back().await } else { file_system.sync_all().await }
+    });
     let flushed = loop {
         match tokio::time::timeout(HEARTBEAT_INTERVAL, &mut flush).await {
             Ok(flushed) => break flushed,
             Err(_) => stream.write_u8(b'\n').await?,
         }
     };
-    let flushed = flushed.and_then(|()| if is_repeated { file_system.check_repeated_sync(None) } else { Ok(()) });
+    let flushed = flushed.and_then(|()| if kind == REPEATED { file_system.check_repeated_sync(None) } else { Ok(()) });
     let reply = match (flushed, file_system.untold_losses().len()) {
         (Ok(()), 0) => OK.to_owned(),
         (Ok(()), count) => format!("data written to {count} file(s) was lost; see 'holdfast sync' and the mount's log"),
@@ -100,6 +104,11 @@ impl Client {
     /// The same, after [`Reply::Ended`].
     pub(super) fn flush_again(self) -> Reply {
         self.request(REPEATED)
+    }
+
+    /// The same, for a file system that is no longer mounted anywhere.
+    pub(super) fn flush_final(self) -> Reply {
+        self.request(FINAL)
     }
 
     fn request(mut self, byte: u8) -> Reply {

@@ -17,6 +17,7 @@ pub(super) fn claims() -> Vec<Claim> {
         120 => on_any_kernel_a_mount_that_cannot_resend_is_mounted_again,
         120 => the_loss_of_a_closed_file_is_reported_after_mounting_again,
         120 => umount_fails_if_the_worker_dies_during_its_last_flush,
+        120 => umount_fails_if_a_crash_lost_directory_operations,
         120 => a_crash_loop_ends_the_mount_without_a_hang,
         120 => killing_the_keeper_ends_the_mount_and_a_frozen_worker,
     ];
@@ -131,6 +132,22 @@ fn umount_fails_if_the_worker_dies_during_its_last_flush(room: &mut Room) {
     });
     umount.wait_for_line("may be lost");
     assert_eq!([umount.exit_code(), kept.keeper.exit_code()], [Some(32); 2]);
+}
+
+fn umount_fails_if_a_crash_lost_directory_operations(room: &mut Room) {
+    let mut kept = Kept::new(room, "asyncdirs");
+    // On a slow machine the last batch may leave before the worker is frozen.
+    let loses_a_name = |attempt| {
+        let (worker, name) = (kept.worker(), |number| format!("{attempt}/{number}"));
+        kept.site.ok(&format!("mkdir m/{attempt}; holdfast sync m || holdfast sync m"));
+        (0..50).for_each(|number| fs::create_dir(kept.point.join(name(number))).unwrap());
+        processes::signal(worker, Signal::SIGSTOP);
+        kept.crash();
+        !kept.other.join(name(49)).exists()
+    };
+    assert!((0..4).any(loses_a_name), "no attempt left a change unsent");
+    kept.site.fails("holdfast umount m", "may be lost");
+    assert_eq!(kept.keeper.exit_code(), Some(32));
 }
 
 /// The kernel usually gives the next mount the same id and device number.

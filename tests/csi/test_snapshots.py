@@ -5,6 +5,7 @@ import os
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
+import pytest
 
 from driver import MIB, SIZE, fails, frozen, run, wait_for
 
@@ -52,15 +53,21 @@ def test_an_unfinished_copy_is_never_handed_out(cluster, controller, node):
     source = {"snapshot": {"id": controller.snapshot(volume)}}
 
     def create(plugin, **options):
-        return plugin.create("pvc-copy", SIZE, source, **options)
+        return plugin.create("pvc-copy", SIZE, source, parameters={"code": "2+1"}, **options)
 
     def attempts():
         return [it for it in cluster.volumes() if it.startswith("pvc-copy")]
 
-    def progress():
-        with fails("ABORTED") as refused:
-            create(controller)
-        return refused.value.details()
+    def refusal(**options):
+        with pytest.raises(grpc.RpcError) as refused:
+            create(controller, **options)
+        return refused.value
+
+    def retry_reports_progress():
+        """False if the copy gives up on its source first."""
+        abandoned, retry = refusal(timeout=0.5), refusal()
+        codes = [abandoned.code().name, retry.code().name]
+        return codes == ["DEADLINE_EXCEEDED", "ABORTED"] and "MiB copied" in retry.details()
 
     def result():
         with contextlib.suppress(grpc.RpcError):
@@ -69,17 +76,16 @@ def test_an_unfinished_copy_is_never_handed_out(cluster, controller, node):
     with ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
         rival = cluster.controller()
         stack.callback(rival.stop)
-        with frozen(cluster.pids("datanode")):
+        # The source is unreadable, but the other datanodes suffice to create the copy.
+        with frozen(cluster.pids("datanode")[:3]):
             killed = pool.submit(create, controller)
             (first,) = wait_for(attempts)
             controller.restart()
             fenced = pool.submit(create, rival)
             (second,) = wait_for(lambda: set(attempts()) - {first})
-            with fails("DEADLINE_EXCEEDED"):
-                create(controller, timeout=3)
-            (third,) = wait_for(lambda: set(attempts()) - {second})
-            wait_for(lambda: "MiB copied" in progress())
-            assert all(".partial:" in it for it in (first, second, third))
+            wait_for(retry_reports_progress)
+            assert second not in attempts()
+            assert all(".partial:" in it for it in (first, second, *attempts()))
         copy = wait_for(result)
         assert killed.exception() and fenced.exception()
     assert attempts() == [copy]

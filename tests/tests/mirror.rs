@@ -4,9 +4,9 @@ use holdfast_tests::hosts::Hosts;
 use holdfast_tests::{Claim, Room, claims, random, variables};
 
 const CLAIMS: &[Claim] = &claims![
-    300 => random_changes_are_cloned_replicated_and_rolled_back,
+    600 => random_changes_are_cloned_replicated_and_rolled_back,
     300 => postgresql_recovers_on_the_clone_of_a_snapshot_under_load,
-    300 => a_replica_stays_whole_while_sender_receiver_and_link_fail,
+    600 => a_replica_stays_whole_while_sender_receiver_and_link_fail,
     300 => an_interrupted_first_round_or_promotion_can_be_repeated,
     300 => only_changed_data_crosses_the_link,
     300 => refused_and_interrupted_commands_lose_nothing,

@@ -61,7 +61,7 @@ impl File {
     }
 }
 
-/// What the next process of the mount needs to know of an open file.
+/// The page cache state of an open file, saved for the next worker.
 #[derive(Deserialize, Serialize)]
 pub(super) struct SavedPages {
     end: u64,

@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
-/// What is fixed when a volume is mounted. Other releases read this: add only fields with defaults.
+/// The parameters that are fixed at mount time. Other releases read this: add only fields with defaults.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Connection {
     mount_id: u64,
@@ -84,7 +84,7 @@ impl Connection {
     }
 }
 
-/// What a successor needs besides the client's state. Later releases read this: add only fields with defaults.
+/// The FUSE layer's state, saved for a successor. Later releases read this: add only fields with defaults.
 #[derive(Deserialize, Serialize)]
 pub struct MountState {
     adapter: AdapterState,

@@ -21,7 +21,7 @@ pub struct Config {
     pub volmgr: String,
     /// An admin or viewer credential. Plaintext is used while the file does not exist.
     pub credential: Option<PathBuf>,
-    /// Who can log in.
+    /// The directory of user accounts.
     pub users: Users,
 }
 

@@ -14,7 +14,7 @@ use crate::secret::{self, Digest};
 const NAME_BYTES_MAX: usize = 64;
 const SUFFIX: &str = ".json";
 
-/// What a user may do.
+/// A user's access level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
@@ -30,7 +30,7 @@ pub struct User {
     /// Also the name of the file.
     #[serde(skip)]
     pub name: String,
-    /// What the user may do.
+    /// The access level.
     pub role: Role,
     /// Seconds since the Unix epoch.
     pub created_s: i64,

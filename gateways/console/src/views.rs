@@ -31,7 +31,7 @@ pub(crate) fn render(name: &str, seen: &Observation, query: &Query) -> Result<Va
     }
 }
 
-/// What every page shows.
+/// The health summary on every page.
 pub(crate) fn health(seen: &Observation) -> Value {
     let (status, (title, meaning)) = (&seen.status, seen.status.verdict());
     json!({

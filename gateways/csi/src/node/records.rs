@@ -1,4 +1,4 @@
-//! What is needed to mount a staged volume again: a record and a credential, in files named after the staging path.
+//! The record and credential of a staged volume, kept to mount it again. Their files are named after the staging path.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;

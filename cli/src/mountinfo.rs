@@ -16,10 +16,8 @@ pub(crate) struct Source {
 impl Source {
     /// The mounted volume that a device number stands for.
     pub(crate) fn of_device(device: u64) -> Result<Option<Self>> {
-        let device = format!("{}:{}", nix::sys::stat::major(device), nix::sys::stat::minor(device));
         let mounts = mounted_volumes().context("cannot list mounts")?;
-        let parts =
-            mounts.iter().find(|it| it.device.to_string() == device).and_then(|it| parts_of(it.source.to_str()?));
+        let parts = mounts.iter().find(|it| it.device == device.into()).and_then(|it| parts_of(it.source.to_str()?));
         Ok(parts.map(|(volmgr, volume, _)| Self { volmgr: volmgr.to_owned(), volume: volume.to_owned() }))
     }
 }

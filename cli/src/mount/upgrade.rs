@@ -6,7 +6,6 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use holdfast_client_fuse::MountEntry;
-use nix::sys::stat::{major, minor};
 
 use super::control::{self, Upgrade, Upgraded};
 use super::keeper::{OWN_BINARY, open_binary};
@@ -38,7 +37,6 @@ fn checked_binary(path: &Path, mount: &MountEntry) -> Result<File> {
     let found = binary.metadata()?;
     ensure!(found.is_file() && found.mode() & 0o111 != 0, "not an executable file");
     // The worker would wait for itself at its first page fault.
-    let device = format!("{}:{}", major(found.dev()), minor(found.dev()));
-    ensure!(device != mount.device.to_string(), "it is on the mount itself; copy it to a local disk");
+    ensure!(mount.device != found.dev().into(), "it is on the mount itself; copy it to a local disk");
     Ok(binary)
 }

@@ -16,6 +16,12 @@ pub struct Device {
     pub(super) minor: u32,
 }
 
+impl From<libc::dev_t> for Device {
+    fn from(number: libc::dev_t) -> Self {
+        Self { major: libc::major(number), minor: libc::minor(number) }
+    }
+}
+
 impl std::fmt::Display for Device {
     fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(to, "{}:{}", self.major, self.minor)

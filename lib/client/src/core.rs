@@ -198,11 +198,11 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// A mount whose session is being opened: the first [`Effects`] say what is to be sent.
-    pub(crate) fn new(settings: Settings, members: Members, now: Moment) -> (Self, Effects) {
+    /// Nothing is sent before [`Call::Start`], so that no answer can precede the caller that waits for it.
+    pub(crate) fn new(settings: Settings, members: Members, now: Moment) -> Self {
         let sabotage = settings.sabotage;
         let plain = Storage::plain(settings.code.k().into(), settings.code.m().into());
-        let mut core = Self {
+        Self {
             now,
             due: None,
             out: Effects::default(),
@@ -250,11 +250,7 @@ impl Core {
             volmgr_after: now,
             members,
             settings,
-        };
-        core.start();
-        core.due = core.next_due();
-        let effects = core.take_effects();
-        (core, effects)
+        }
     }
 
     /// Takes one input in. Time never goes back.

@@ -95,16 +95,15 @@ pub(crate) struct Shell {
 }
 
 impl Shell {
-    /// Starts the core: its first effects are performed, and its timer runs until the shell is dropped.
+    /// Starts the core's timer, which runs until the shell is dropped.
     pub(crate) fn start(
-        make: impl FnOnce(Moment) -> (Core, Effects),
+        make: impl FnOnce(Moment) -> Core,
         (network, runtime): (Arc<dyn Network>, Arc<dyn Runtime>),
         volume: VolumeId,
         encryption: Option<Encryption>,
     ) -> Arc<Self> {
-        let (core, effects) = make(moment(&*runtime));
         let inner = Inner {
-            core,
+            core: make(moment(&*runtime)),
             waiting: Ascending::default(),
             next_op: 0,
             armed: None,
@@ -124,8 +123,6 @@ impl Shell {
             lock_waits: LockWaits::default(),
         });
         shell.runtime.spawn(Box::pin(run_timer(Arc::downgrade(&shell))));
-        let stepped = shell.inner.lock().take(effects);
-        shell.spawn_all(stepped);
         shell
     }
 

@@ -62,7 +62,7 @@ pub(crate) enum Reading {
 /// Operation that a caller begins.
 #[derive(Debug)]
 pub(crate) enum Call {
-    /// To be told when the first session is open and the groups are known.
+    /// Opens the first session, and ends when the groups are known.
     Start,
     /// A question to the table.
     Ask(read_request::Op),

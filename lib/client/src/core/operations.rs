@@ -117,7 +117,10 @@ impl Core {
             return self.finish(op, Err(error));
         }
         let begun = match call {
-            Call::Start => Ok(()),
+            Call::Start => {
+                self.start();
+                Ok(())
+            }
             Call::Ask(question) => {
                 self.begin_question(op, question);
                 Ok(())

@@ -162,7 +162,7 @@ impl Bench {
         let endpoint =
             |node| Endpoint { node, address: metanode(node).to_string(), alive: true, ..Endpoint::default() };
         members.learn_endpoints(&[endpoint(1), endpoint(2), endpoint(3)]);
-        let (core, effects) = Core::new(settings, members, Moment(0));
+        let core = Core::new(settings, members, Moment(0));
         let slots = (1..=DISKS).map(|disk| GroupSlot { disk, node: 10 + disk, ..GroupSlot::default() }).collect();
         let mut bench = Self {
             core,
@@ -188,7 +188,6 @@ impl Bench {
             next_chunk: 1000,
             next_op: 0,
         };
-        bench.keep(effects);
         bench.core.start_recording();
         bench
     }

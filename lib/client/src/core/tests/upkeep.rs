@@ -28,6 +28,16 @@ fn house(bench: &mut Bench, send: &Send) {
 // Mounting.
 
 #[test]
+fn a_caller_that_is_slower_than_the_cluster_still_mounts() {
+    for is_standby in [false, true] {
+        let mut bench = Bench::unmounted(Settings { is_standby, ..settings() });
+        bench.step(Input::Tick);
+        let start = bench.begin(Call::Start);
+        assert_eq!(bench.done(start), Some(Ok(())));
+    }
+}
+
+#[test]
 fn a_mount_stands_when_session_groups_and_addresses_are_known() {
     let mut bench = Bench::unmounted(settings());
     bench.held = vec!["OpenSession", "GetGroups", "GetNodes"];

@@ -258,6 +258,10 @@ impl Mounted {
         self.mount.wait_unmounted().await
     }
 
+    pub(crate) async fn detach_aborted(&self) {
+        self.mount.detach_aborted().await;
+    }
+
     /// Flushes what an unmount from outside left, and closes the session.
     pub(crate) async fn finish(self) -> Result<()> {
         self.finish_unless(std::future::pending()).await

@@ -163,6 +163,9 @@ async fn watch(
             event = cluster.next_event() => teller.event(&event),
             change = standing.changed() => match change {
                 Change::Ended(end) => {
+                    if let (SessionEnd::Aborted, Standing::Mounted(mounted)) = (&end, &standing) {
+                        mounted.detach_aborted().await;
+                    }
                     teller.unmounted(plan, ready, &end);
                     standing = standing.finishing();
                 }

@@ -54,7 +54,7 @@ const LINGER_LIMIT: Duration = Duration::from_secs(3);
 pub enum SessionEnd {
     /// It was unmounted, by us or from outside.
     Unmounted,
-    /// The connection was aborted.
+    /// The connection was aborted. It stays mounted until [`Mount::detach_aborted`].
     Aborted,
     /// A queue failed; what was mounted has been detached.
     Failed(String),
@@ -206,6 +206,16 @@ impl Mount {
         Ok(())
     }
 
+    /// Detaches it after [`SessionEnd::Aborted`], unless somebody else has. A failure is logged.
+    pub async fn detach_aborted(&self) {
+        let place = self.place.clone();
+        let detach = move || place.find_disconnected().map_or(Ok(()), |_| place.unmount(MntFlags::MNT_DETACH));
+        let timed_out = || Err(UnmountError::TimedOut(self.place.point.clone()));
+        if let Err(error) = patience::within_async(UNMOUNT_LIMIT, detach).await.unwrap_or_else(timed_out) {
+            tracing::error!(%error, "cannot detach the aborted mount");
+        }
+    }
+
     /// Ends it now: aborts the connection, so that every request fails, and detaches the mount.
     ///
     /// # Errors
@@ -262,18 +272,18 @@ impl Place {
         let (sender, ended) = watch::channel(None);
         std::thread::Builder::new().name("holdfast-fuse".into()).spawn(move || {
             let outcome = session.run();
-            // A session that ended while mounted leaves a tree that only answers errors.
-            let left = outcome.is_ok() && self.find_disconnected().is_some();
             let end = match outcome {
-                Ok(()) if left => SessionEnd::Aborted,
+                Ok(()) if self.find_disconnected().is_some() => SessionEnd::Aborted,
                 Ok(()) => SessionEnd::Unmounted,
                 Err(error) => SessionEnd::Failed(error.to_string()),
             };
-            if left || matches!(end, SessionEnd::Failed(_)) {
+            if end != SessionEnd::Unmounted {
                 tracing::warn!(mount_point = %self.point.display(), ?end, "the FUSE session ended before the unmount");
-                if let Err(error) = self.abort() {
-                    tracing::error!(%error, "cannot detach the mount after its FUSE session ended");
-                }
+            }
+            if matches!(end, SessionEnd::Failed(_))
+                && let Err(error) = self.abort()
+            {
+                tracing::error!(%error, "cannot detach the mount after its FUSE session ended");
             }
             // Nobody may be left to hear it.
             let _ = sender.send(Some(end));

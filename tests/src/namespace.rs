@@ -106,6 +106,11 @@ fn abort(minor: u32) {
     }
 }
 
+/// Aborts the FUSE connections at or below a directory, and leaves them mounted.
+pub fn abort_below(directory: &Path) {
+    fuse_mounts_below(directory).iter().for_each(|line| abort(line.minor));
+}
+
 /// Aborts and lazily unmounts everything of FUSE at or below a directory.
 pub fn abort_and_detach_below(directory: &Path) {
     let ours = fuse_mounts_below(directory);

@@ -107,6 +107,7 @@ impl Keeper {
                         self.worker.order_with(Order::Log, &Descriptors::one(Descriptors::LOG, std::io::stderr())?);
                     }
                     Event::Report(Report::Unmounted, _) => self.begin_ending(),
+                    Event::Report(Report::Aborted, _) => self.stop(),
                     Event::Report(Report::Exited(outcome), _) => return outcome.map_err(|reason| anyhow!(reason)),
                     Event::Report(..) => {}
                     Event::Died => self.recover_unless(signals.next()).await?,

@@ -25,7 +25,7 @@ pub(super) enum Order {
     TakeOver,
     /// The predecessor will never serve again.
     Serve,
-    /// The keeper got a signal.
+    /// The keeper got a signal, or answers [`Report::Aborted`].
     Stop,
 }
 
@@ -74,6 +74,8 @@ pub(super) enum Report {
     Serving,
     /// The file system is gone, and only the last flush remains.
     Unmounted,
+    /// The connection was aborted. The worker waits for [`Order::Stop`], and then detaches the mount.
+    Aborted,
     /// The last message.
     Exited(Result<(), String>),
     /// The last message of a successor, if no other could recover the mount either.

@@ -109,7 +109,13 @@ async fn finish(
             link.report(Report::Unmounted);
             mounted.finish_unless(link.stop()).await
         }
-        Some(SessionEnd::Aborted) => bail!("the mount at {target} was aborted"),
+        Some(SessionEnd::Aborted) => {
+            // The watchdog of a killed keeper can abort before this process dies. That mount must stay, or programs would write below it.
+            link.report(Report::Aborted);
+            link.stop().await;
+            mounted.detach_aborted().await;
+            bail!("the mount at {target} was aborted")
+        }
         Some(SessionEnd::Failed(reason)) => bail!("the mount at {target} failed: {reason}"),
         None => tokio::select! {
             stopped = mounted.stop(|sentence| eprintln!("holdfast: {sentence}")) => stopped,

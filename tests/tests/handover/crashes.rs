@@ -20,6 +20,7 @@ pub(super) fn claims() -> Vec<Claim> {
         120 => umount_fails_if_a_crash_lost_directory_operations,
         120 => a_crash_loop_ends_the_mount_without_a_hang,
         120 => killing_the_keeper_ends_the_mount_and_a_frozen_worker,
+        120 => an_aborted_mount_is_detached_unless_its_keeper_was_killed,
     ];
     let resending = claims![
         120 => open_files_survive_a_crash_and_every_loss_is_reported,
@@ -192,4 +193,20 @@ fn killing_the_keeper_ends_the_mount_and_a_frozen_worker(room: &mut Room) {
     processes::signal(kept.keeper.pid(), Signal::SIGKILL);
     assert!([libc::ENOTCONN, libc::ECONNABORTED].contains(&errno(caller.join().unwrap())));
     for_state("nothing is left", PATIENCE, || processes::has_ended(worker));
+}
+
+/// The frozen keeper stands for one whose main thread dies later than its watchdog acts.
+fn an_aborted_mount_is_detached_unless_its_keeper_was_killed(room: &mut Room) {
+    for (signal, code, is_left) in [(Signal::SIGKILL, None, true), (Signal::SIGCONT, Some(32), false)] {
+        let mut kept = Kept::new(room, "rw");
+        let (keeper, worker) = (kept.keeper.pid(), kept.worker());
+        processes::signal(keeper, Signal::SIGSTOP);
+        for_state("it is frozen", PATIENCE, || processes::state(keeper) == Some('T'));
+        namespace::abort_below(&kept.point);
+        kept.keeper.wait_for_line("the FUSE session ended");
+        assert_eq!(errno(space(&kept.point)), libc::ENOTCONN);
+        processes::signal(keeper, signal);
+        for_state("the worker has ended", PATIENCE, || processes::has_ended(worker));
+        assert_eq!((kept.keeper.exit_code(), namespace::is_mounted(&kept.point)), (code, is_left));
+    }
 }

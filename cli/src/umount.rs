@@ -144,13 +144,15 @@ pub(crate) fn run(args: &UmountArgs) -> Result<()> {
     let outcome = match (reply, is_in_use) {
         (Some(Reply::Silent), _) => Err(anyhow::anyhow!(HANGS)),
         (Some(Reply::Failed(error)), true) => Err(anyhow::anyhow!(error)),
-        (Some(Reply::Flushed) | None, true) => Ok(()),
+        (Some(Reply::Flushed), true) => Ok(()),
+        // Nobody listens while a crashed mount is being mounted again.
+        (None, true) => lock.map_or(Ok(()), read_report),
         (Some(Reply::Ended), _) | (_, false) => lock.map_or(Ok(()), wait_for_exit),
     };
     outcome.with_context(|| format!("{} is unmounted", args.target.display()))
 }
 
-fn wait_for_exit(mut lock: File) -> Result<()> {
+fn wait_for_exit(lock: File) -> Result<()> {
     let deadline = Instant::now() + SILENCE_MAX;
     while lock.try_lock_shared().is_err() {
         if Instant::now() >= deadline {
@@ -158,6 +160,10 @@ fn wait_for_exit(mut lock: File) -> Result<()> {
         }
         std::thread::sleep(PAUSE);
     }
+    read_report(lock)
+}
+
+fn read_report(mut lock: File) -> Result<()> {
     let mut error = String::new();
     lock.read_to_string(&mut error)?;
     if error.is_empty() { Ok(()) } else { bail!(error) }

@@ -56,7 +56,9 @@ fn is_young(pid: ProcessId) -> bool {
     is_alive(pid) && age().is_some_and(|age_s| age_s < YOUNG.as_secs_f64())
 }
 
-fn all() -> Vec<ProcessId> {
+/// Every process of the machine.
+#[must_use]
+pub fn all() -> Vec<ProcessId> {
     let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };
     entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }

@@ -18,6 +18,7 @@ pub(super) fn claims() -> Vec<Claim> {
         120 => the_loss_of_a_closed_file_is_reported_after_mounting_again,
         120 => umount_fails_if_the_worker_dies_during_its_last_flush,
         120 => umount_fails_if_a_crash_lost_directory_operations,
+        120 => umount_of_a_bind_mount_fails_until_a_crashed_mount_is_replaced,
         120 => a_crash_loop_ends_the_mount_without_a_hang,
         120 => killing_the_keeper_ends_the_mount_and_a_frozen_worker,
         120 => an_aborted_mount_is_detached_unless_its_keeper_was_killed,
@@ -151,15 +152,34 @@ fn umount_fails_if_a_crash_lost_directory_operations(room: &mut Room) {
     assert_eq!(kept.keeper.exit_code(), Some(32));
 }
 
-/// The kernel usually gives the next mount the same id and device number.
-fn a_late_successor_leaves_the_next_mount_at_its_place_alone(room: &mut Room) {
-    let mut kept = Kept::new(room, "client_key=former");
+/// New workers start only when the returned file is closed.
+fn delay_successors(kept: &Kept) -> File {
     let script = format!("#!/bin/sh\nflock {}/gate true\nexec holdfast \"$@\"\n", kept.site.path().display());
     fs::write(kept.site.path().join("wrapper"), script).unwrap();
     let first = kept.worker();
     kept.site.ok("chmod +x wrapper; holdfast upgrade-mount m --binary wrapper");
     for_state("the old worker has ended", PATIENCE, || processes::has_ended(first));
-    let (gate, source) = (locked(&kept.site.path().join("gate")), kept.site.ok("findmnt -no SOURCE $PWD/m"));
+    locked(&kept.site.path().join("gate"))
+}
+
+fn umount_of_a_bind_mount_fails_until_a_crashed_mount_is_replaced(room: &mut Room) {
+    let mut kept = Kept::by(room, WITHOUT_RESEND, "rw");
+    kept.site.ok("mkdir bound; mount --bind m bound");
+    let (gate, worker) = (delay_successors(&kept), kept.worker());
+    processes::signal(worker, Signal::SIGKILL);
+    // The keeper has closed its sockets when it starts the wrapper.
+    let is_waiting = |pid| processes::command_line(pid).starts_with(&format!("flock {}", kept.site.path().display()));
+    for_state("the successor waits", PATIENCE, || processes::all().into_iter().any(is_waiting));
+    kept.site.fails("holdfast umount bound", "may be lost");
+    drop(gate);
+    kept.keeper.wait_for_line("has mounted the volume again");
+    kept.unmount();
+}
+
+/// The kernel usually gives the next mount the same id and device number.
+fn a_late_successor_leaves_the_next_mount_at_its_place_alone(room: &mut Room) {
+    let mut kept = Kept::new(room, "client_key=former");
+    let (gate, source) = (delay_successors(&kept), kept.site.ok("findmnt -no SOURCE $PWD/m"));
     processes::signal(kept.worker(), Signal::SIGKILL);
     kept.site.ok(&format!("holdfast umount -l m; holdfast mount {} m; echo text > m/file", source.trim()));
     drop(gate);

@@ -6,6 +6,7 @@ use super::records::{Key, Records};
 use super::requests::Body;
 use super::sabotage::Sabotage;
 use super::saved::Saved;
+use super::session::LEASE;
 use super::time::Moment;
 use super::{Asker, Core};
 use crate::Error;
@@ -95,7 +96,7 @@ impl Core {
         match step {
             _ if !self.operations.contains(&op) => {}
             _ if self.requests.session().is_none() => return,
-            HandoverStep::Suspend if self.is_quiet() => self.suspend(),
+            HandoverStep::Suspend if self.is_quiet() && self.can_pause() => self.suspend(),
             HandoverStep::Attach if self.has_told_open_files() => {}
             _ => return,
         }
@@ -111,6 +112,11 @@ impl Core {
             && self.locks.is_idle()
             && !self.session.is_opening()
             && !self.requests.has_mutations()
+    }
+
+    /// Whether the lease outlasts a successor that hangs. Nobody renews it during the suspension.
+    fn can_pause(&self) -> bool {
+        self.session.lease_left(self.now).is_some_and(|left| left > LEASE * 2 / 3)
     }
 
     fn has_told_open_files(&self) -> bool {

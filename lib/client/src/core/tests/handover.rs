@@ -93,6 +93,18 @@ fn no_crash_within_a_step_or_within_the_recovery_hides_a_loss() {
 }
 
 #[test]
+fn a_suspension_waits_for_a_fresh_lease() {
+    let mut bench = Bench::mounted();
+    bench.held = vec!["KeepAlive"];
+    bench.later(Duration::from_secs(7));
+    let op = bench.begin(Call::Handover(HandoverStep::Suspend));
+    assert_eq!(bench.done(op), None);
+    bench.held.clear();
+    bench.step(Input::Tick);
+    assert_eq!(bench.done(op), Some(Ok(())));
+}
+
+#[test]
 fn a_recovery_invalidates_pages_only_when_the_kernel_is_connected() {
     let mut bench = recovered(&attached(Sabotage::None).0.ledger);
     assert_eq!(bench.invalidations, []);

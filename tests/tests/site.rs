@@ -55,7 +55,10 @@ impl Site {
 
     #[track_caller]
     pub(crate) fn wait_for(&self, command: &str, condition: &str) {
-        wait::for_state(condition, seconds(60), || self.query(command, condition) == "true");
+        if wait::until(seconds(60), || (self.query(command, condition) == "true").then_some(())).is_none() {
+            let seen = self.ok("jq -c . answer | cut -c -4000; holdfast status 2>&1 || true");
+            panic!("waited 60 s in vain: {condition}\n{seen}");
+        }
     }
 
     pub(crate) fn spawn(&self, line: &str) -> Process {

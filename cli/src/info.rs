@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fs::{File, Metadata};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow};
@@ -78,7 +78,9 @@ impl Known {
     async fn look_up<'a>(&'a mut self, path: &'a Path, found: &Metadata) -> Result<Layout<'a>> {
         if found.is_file() {
             // Unflushed data is in no table. Without the right to open the file its flush is not waited for.
-            let _ = File::open(path).and_then(|file| file.sync_all());
+            // An open can count as a read, which moves a cold file back. Only its owner and root may prevent that.
+            let open = |flags| File::options().read(true).custom_flags(flags).open(path);
+            let _ = open(nix::libc::O_NOATIME).or_else(|_| open(0)).and_then(|file| file.sync_all());
         }
         let attr = self.table.attributes(found.ino()).await?;
         let (extents, chunks) = if found.is_file() { self.table.map(&attr).await? } else { Default::default() };

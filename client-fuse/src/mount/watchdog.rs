@@ -37,10 +37,10 @@ impl Watchdog {
     fn spawn(device: Device) -> io::Result<Self> {
         let mut command = Command::new("/bin/sh");
         command
-            .args(["-c", "trap '' HUP INT TERM; trap : USR1; read end; echo 1", "holdfast-watchdog"])
+            .args(["-c", "trap '' HUP INT TERM; trap : USR1; exec 2>/dev/null; read end; echo 1", "holdfast-watchdog"])
             .env_clear()
             .current_dir("/");
-        command.stdin(Stdio::piped()).stdout(open_abort_file(device)?).stderr(Stdio::null()).process_group(0);
+        command.stdin(Stdio::piped()).stdout(open_abort_file(device)?).stderr(Stdio::piped()).process_group(0);
         // SAFETY: prctl is async-signal-safe and touches no memory of ours.
         unsafe {
             command.pre_exec(|| Ok(nix::sys::prctl::set_pdeathsig(Signal::SIGUSR1)?));
@@ -51,7 +51,9 @@ impl Watchdog {
                 dropped.iter().for_each(drop);
             }
         })?;
-        let shell = shell.recv().map_err(io::Error::other)??;
+        let mut shell = shell.recv().map_err(io::Error::other)??;
+        // It closes this pipe once its traps are set. An earlier signal would end it without an abort.
+        let _ = shell.stderr.take().map(|mut pipe| io::copy(&mut pipe, &mut io::sink()));
         if let Err(error) = move_to_root_cgroup(shell.id()) {
             tracing::info!(%error, "the watchdog stays in this cgroup: if that is killed, the mount may need `umount -f`");
         }

@@ -50,6 +50,8 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
         .context("the startup checks did not complete")??;
     let mut cluster = Cluster::new(args.separate_processes, &plan.layout)?;
     let came_up = tokio::select! {
+        // A mount that already serves must be flushed.
+        biased;
         came_up = tokio::time::timeout(READY_DEADLINE, come_up(&mut cluster, &mut plan, &args, &progress)) => came_up
             .unwrap_or_else(|_| Err(anyhow!("not ready within {} s: {}", READY_DEADLINE.as_secs(), progress.step()))),
         () = signals.next() => Err(anyhow!("interrupted while {}", progress.step())),

@@ -35,6 +35,8 @@ pub(super) async fn start(
         Task::Succeed(connection) => return Box::pin(starting.succeed(&connection, start.generation)).await,
     };
     tokio::select! {
+        // A mount that already serves must be flushed.
+        biased;
         mounted = Box::pin(starting.mount(former)) => mounted,
         () = link.stop() => bail!("interrupted"),
     }

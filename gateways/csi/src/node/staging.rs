@@ -113,6 +113,8 @@ impl Stager {
             return Ok(());
         }
         if mounts::at(&path)?.is_some_and(|mount| mounts::shows(&mount, &request.volume_id)) {
+            // A running check for dead mounts would keep this one busy.
+            mounts::enter(&path, |_| Ok(())).await?;
             // Unlike umount(2), it waits until all writes are durable.
             self.program.run(&["umount", &path]).await?;
             tracing::info!(target: EVENT_TARGET, "unmounted volume {}", request.volume_id);

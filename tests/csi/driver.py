@@ -57,6 +57,8 @@ def frozen(pids):
         for pid in pids:
             os.kill(pid, signal.SIGSTOP)
             thaw.callback(os.kill, pid, signal.SIGCONT)
+        # The other threads keep running until the one that got the signal is scheduled.
+        wait_for(lambda: all("\nState:\tT" in Path(f"/proc/{pid}/status").read_text() for pid in pids))
         yield
 
 

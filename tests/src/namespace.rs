@@ -12,6 +12,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 const CONTROL: &str = "/sys/fs/fuse/connections";
+/// Its files are named by device numbers, which pass from one suite to another.
+const LOCKS: &str = "/run/holdfast";
 
 /// Moves this process into mount and network namespaces of its own, so that nobody takes the port of a role that was killed.
 /// Must run before any thread is started: a namespace is a
@@ -32,6 +34,8 @@ pub fn enter() -> Result<()> {
         mount(Some("none"), CONTROL, Some("fusectl"), MsFlags::empty(), nothing)
             .context("cannot mount the FUSE control files, without which a hung mount could not be aborted")?;
     }
+    std::fs::create_dir_all(LOCKS).context(LOCKS)?;
+    mount(Some("tmpfs"), LOCKS, Some("tmpfs"), MsFlags::empty(), Some("mode=755")).context(LOCKS)?;
     let_go_of_inherited();
     Ok(())
 }

@@ -131,7 +131,10 @@ fn umount_fails_if_the_mount_process_dies_during_its_last_flush(room: &mut Room)
     let command = umount(mounted.point());
     let unmounting = std::thread::spawn(move || command.end());
     let has_begun = wait::until(seconds(10), || (lock.metadata().unwrap().len() > 0).then_some(())).is_some();
+    let worker = mounted.worker();
     processes::signal(mounted.pid(), Signal::SIGKILL);
+    // The worker is killed only when the keeper has exited, and could finish the flush until then.
+    wait::for_state("the worker has ended", seconds(30), || processes::has_ended(worker));
     signal_metanodes(cluster, Signal::SIGCONT);
     let ended = unmounting.join().unwrap();
     assert!(has_begun && !succeeded(&ended) && ended.stderr.contains("may be lost"), "{}", ended.describe());

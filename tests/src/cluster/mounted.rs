@@ -31,7 +31,7 @@ impl Mounted {
             .arg("mount")
             .arg(format!("{}/{volume}", cluster.ready().volmgr))
             .arg(&point)
-            .arg("--foreground")
+            .args(["--foreground", "-v"])
             .args(arguments);
         let log_file = File::create(&log).expect("the cluster's directory can be written");
         command.stdout(log_file.try_clone().expect("a file can be duplicated")).stderr(log_file);
@@ -40,7 +40,8 @@ impl Mounted {
         let mut mounted = Self { point, child, log };
         wait::until(seconds(30), || {
             let ended = mounted.child.try_wait().ok().flatten().is_some();
-            (ended || is_mounted(&mounted.point)).then_some(())
+            // The kernel lists the mount before its lock, its sockets and its watchdog exist.
+            (ended || mounted.said().contains(" is mounted at ")).then_some(())
         });
         assert!(is_mounted(&mounted.point), "{volume} was not mounted: {}", mounted.said());
         mounted

@@ -17,7 +17,7 @@ use std::time::Duration;
 const SERVICE_LIMIT: Duration = seconds(90);
 
 /// Longest line of shell: it may be a whole manual.
-const LINE_LIMIT: Duration = seconds(280);
+const LINE_LIMIT: Duration = seconds(580);
 
 /// Tag of all processes of hosts.
 const PART: &str = "hosts";

@@ -88,6 +88,10 @@ describe("an admin", () => {
     await seeRow(page, cluster.mount, "demo");
     const snapshots = card(page, "Snapshots");
     await until(async () => {
+      // A visit wakes the volume unless the console already knows that it sleeps.
+      await go(page, "Clients");
+      await until(() => cluster.ask("volume show photos").asleep);
+      await refreshes(page, 2);
       await go(page, "Volumes", "photos");
       return (await snapshots.getByText("The volume").innerText()).includes("is asleep");
     });
@@ -114,6 +118,9 @@ describe("an admin", () => {
     await seeRow(page, "Disk 1", /draining|drained/);
     await go(page, "Tasks");
     await seeRow(page, "disk 1 of datanode", "done", "100%");
+    // Writes avoid a slow disk, so disk 1 may have had no shards to pass on.
+    writeFileSync(`${file}.copy`, data);
+    cluster.run("sync mnt");
 
     await cluster.addDatanode("spare");
     await go(page, "Overview");

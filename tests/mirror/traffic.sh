@@ -1,6 +1,8 @@
 # shellcheck shell=bash
 # The sender is at the destination's site, so the link carries what the source's servers send. The counter includes their own heartbeats.
 for name in a b; do site $name; attach $name; done
+# Repacking starts after a minute, and its reads would be counted.
+holdfast pause-healing
 ports=$(query '[.[].address | split(":")[1]] | join(",")' node list | tr -d '"')
 nft "table ip link { counter sent {}; chain out { type filter hook output priority 0; tcp sport { $ports } counter name sent; }; }"
 holdfast replication create demo b/demo

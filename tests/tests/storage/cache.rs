@@ -64,9 +64,14 @@ fn filled(room: &mut Room, volume: &str, options: &str, script: &str) -> Site {
     site
 }
 
+/// Repacking would replace the cached chunks, and a stall of the shared disk would bypass the cache.
+const ISOLATE: &str = "holdfast pause-healing; mkdir ssd; mount -t tmpfs none ssd";
+const RESTORE: &str = "holdfast resume-healing; umount -l ssd";
+
 fn a_second_pass_over_four_times_the_memory_asks_no_datanode_even_after_a_kill(room: &mut Room) {
     let script = "head -c 120M /dev/urandom | split -b 40M - large; head -c 8M /dev/urandom | split -b 21001 - small";
     let (site, options) = (filled(room, "passes", "", script), "cache_dir=ssd,cache_size=160M");
+    site.ok(ISOLATE);
     let random = "fio --name=random --filename=largeaa --readonly --rw=randread --direct=1 --bs=4k --io_size=2M";
     let passes = [random, "dd if=largeab iflag=direct bs=1M | cmp - ../data/largeab", COMPARE];
     let mount = Mount::new(&site, "passes", "first", options);
@@ -81,6 +86,7 @@ fn a_second_pass_over_four_times_the_memory_asks_no_datanode_even_after_a_kill(r
     assert_eq!(passes.map(|pass| mount.fetches(pass)), [0; 3]);
     let _reader = site.spawn(&format!("env -C second {random} --thread --time_based --runtime=100"));
     site.wait_for("stats second --lines 1", ".disk_cache_hit_bytes_per_s > 0 and .disk_cache_miss_bytes_per_s == 0");
+    site.ok(RESTORE);
 }
 
 fn a_damaged_removed_full_or_busy_cache_costs_only_speed(room: &mut Room) {
@@ -117,6 +123,7 @@ fn a_damaged_removed_full_or_busy_cache_costs_only_speed(room: &mut Room) {
 fn warmup_caches_encoded_data_that_is_in_memory_and_reports_what_it_cannot_do(room: &mut Room) {
     let script = "mkdir a b; for n in 1 2 3; do seq ${n}00000 | tee a/$n > b/$n; done; touch a/empty";
     let site = filled(room, "warm", "--compression zstd", script);
+    site.ok(ISOLATE);
     let _plain = Mount::new(&site, "warm", "plain", "rw");
     site.fails("holdfast warmup plain", "has no disk cache");
     site.fails("holdfast warmup data", "not on a mounted Holdfast volume");
@@ -137,6 +144,7 @@ fn warmup_caches_encoded_data_that_is_in_memory_and_reports_what_it_cannot_do(ro
     assert_eq!(site.query("warmup second/odd", ".files, .fetched_bytes > 0"), "1 true");
     site.fails("head -c 70M /dev/urandom > second/large; holdfast warmup second", "does not fit");
     site.ok("test $(cat ssd/*/* | wc -c) -le $((64 << 20))");
+    site.ok(RESTORE);
 }
 
 fn the_images_of_an_nbd_server_share_a_disk_cache(room: &mut Room) {

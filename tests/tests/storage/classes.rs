@@ -1,7 +1,7 @@
 //! Changes of the code, tiers on labelled disks, and five metadata replicas.
 
 use holdfast_tests::health::{disk_of, number_in_role, number_of, status_of, wait_until_well};
-use holdfast_tests::wait::seconds;
+use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::workload::{Crew, wait_for_progress};
 use holdfast_tests::{Claim, Cluster, Room, claims};
 
@@ -84,7 +84,9 @@ fn unused_data_moves_from_ssd_to_hdd_and_is_rebuilt_on_a_disk_with_that_label(_:
 fn five_replicas_survive_two_dead_metanodes_and_become_three_again(_: &mut Room) {
     let (cluster, site) = start(&["--datanodes", "3", "--metanodes", "5"]);
     assert_eq!(site.query("volume create other --code 2+1 --replicas 5", ".metanodes | length"), "5");
-    let founders = site.query("volume show demo", ".leader_node, ([.metanodes[].node] - [.leader_node])[0]");
+    let pair = "select(.leader_node != null) | .leader_node, ([.metanodes[].node] - [.leader_node])[0]";
+    let find = || Some(site.query("volume show demo", pair)).filter(|it| !it.is_empty());
+    let founders = wait::until(seconds(60), find).expect("the volume has a leader");
     site.ok("holdfast volume set demo --replicas 5");
     wait_until_well(|| cluster.admin(&["status", "--json"]));
     let is_victim =

@@ -89,8 +89,9 @@ pub(crate) fn tools_of_check() -> Result<()> {
 
 /// Programs of `cargo xtask test`, except cargo-deny.
 pub(crate) fn tools_of_test() -> Result<()> {
-    tools_of_check()?;
+    // First, because installing QEMU removes a qemu-utils of another version.
     debian_packages(GUEST_PROGRAMS)?;
+    tools_of_check()?;
     if is_installed("micromamba") {
         conda_packages(HELM)?;
     } else {

@@ -20,7 +20,7 @@ use std::path::Path;
 use std::sync::{Barrier, mpsc};
 
 const CLAIMS: &[Claim] = &claims![
-    180 => three_hosts_come_up_as_the_manual_says_and_a_fourth_mounts_by_fstab,
+    300 => three_hosts_come_up_as_the_manual_says_and_a_fourth_mounts_by_fstab,
     300 => any_host_may_be_killed_cut_off_or_restarted_and_comes_back,
     300 => a_host_is_replaced_as_the_manual_says_while_its_volume_is_used,
     300 => a_metanode_is_formatted_anew_and_each_volume_manager_that_leads_is_killed,

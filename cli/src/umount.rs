@@ -5,97 +5,29 @@
 //! another mount namespace keeps the file system, the process lives on, and the helper waits only for a flush.
 
 pub(crate) mod flush;
+mod lock;
 
 use std::fs::File;
 use std::io::Read as _;
-use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{FileExt as _, MetadataExt as _};
-use std::os::unix::net::{SocketAddr, UnixListener};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::FileExt as _;
+use std::os::unix::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use holdfast_client_fuse::{Device, MountEntry, mounted_volumes};
 use nix::mount::MntFlags;
-use nix::unistd::{Uid, geteuid};
+use nix::unistd::geteuid;
 
 use self::flush::{Client, Reply, SILENCE_MAX};
+pub(crate) use self::lock::{Lock, keeper_socket};
+use self::lock::{lock_of, socket_beside};
 use crate::args::UmountArgs;
 use crate::mountinfo;
 
-const KEEPER_EXTENSION: &str = "keeper";
 /// Flush requests to one mount. A worker that is replaced leaves its request unanswered.
 const FLUSHES_MAX: usize = 8;
 const PAUSE: Duration = Duration::from_millis(20);
 const HANGS: &str = "the mount process does not respond; recent writes may not be durable yet";
-
-/// The lock file of a mount that this user made.
-fn lock_of(user: Uid, device: Device) -> PathBuf {
-    let run = if user.is_root() { "/run".to_owned() } else { format!("/run/user/{user}") };
-    format!("{run}/holdfast/mount-{device}").into()
-}
-
-fn socket_beside(lock: &Path) -> PathBuf {
-    lock.with_extension("socket")
-}
-
-/// The keeper's control socket, which is removed with the lock.
-pub(crate) fn keeper_socket(user: Uid, device: Device) -> PathBuf {
-    lock_of(user, device).with_extension(KEEPER_EXTENSION)
-}
-
-/// The lock of a mount process. Without the permission to create it, the helper cannot wait.
-pub(crate) struct Lock {
-    path: PathBuf,
-    file: File,
-}
-
-impl Lock {
-    pub(crate) fn take(device: Device) -> Option<Self> {
-        let path = lock_of(geteuid(), device);
-        std::fs::create_dir_all(path.parent()?).ok()?;
-        // The kernel reuses a device number at once, while the previous owner may still flush and hold its own file.
-        remove(&path);
-        let file = File::create_new(&path).ok()?;
-        file.try_lock().ok()?;
-        Some(Self { path, file })
-    }
-
-    /// Shares the lock of another process.
-    pub(crate) fn adopt(device: Device, file: File) -> Self {
-        Self { path: lock_of(geteuid(), device), file }
-    }
-
-    /// Binds the socket for flush requests.
-    pub(crate) fn listener(&self) -> Option<UnixListener> {
-        UnixListener::bind(socket_beside(&self.path)).ok()
-    }
-
-    /// Sets the error that the helper reports if the lock is released now. Empty means success.
-    pub(crate) fn report(&self, error: &str) {
-        let _ = self.file.write_all_at(error.as_bytes(), 0).and_then(|()| self.file.set_len(error.len() as u64));
-    }
-}
-
-impl AsFd for Lock {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.file.as_fd()
-    }
-}
-
-impl Drop for Lock {
-    fn drop(&mut self) {
-        if self.file.metadata().is_ok_and(|own| own.nlink() > 0) {
-            remove(&self.path);
-        }
-    }
-}
-
-fn remove(lock: &Path) {
-    let _ = std::fs::remove_file(socket_beside(lock));
-    let _ = std::fs::remove_file(lock.with_extension(KEEPER_EXTENSION));
-    let _ = std::fs::remove_file(lock);
-}
 
 /// Tells whether a file system is still mounted anywhere.
 struct Superblock {

@@ -13,5 +13,5 @@ pub mod warmup;
 pub use measured::{Request, measured, requests, sync, timeline};
 pub use mount::{
     Connection, Device, Handover, Holder, Holding, Mount, MountEntry, MountError, MountOptions, MountPoint, MountState,
-    OptionError, SessionEnd, Takeover, UnmountError, UnmountHow, Watchdog, mounted_volumes, unmount,
+    OptionError, SessionEnd, Takeover, UnmountError, UnmountHow, Watchdog, is_connected, mounted_volumes, unmount,
 };

@@ -16,6 +16,7 @@ mod patience;
 mod point;
 mod watchdog;
 
+pub use control::is_connected;
 pub use error::MountError;
 pub use handover::{Connection, Handover, MountState, Takeover};
 pub use holders::{Holder, Holding};
@@ -35,7 +36,9 @@ use nix::mount::MntFlags;
 use nix::sys::stat::Mode;
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -111,6 +114,7 @@ fn listed(holders: &[Holder]) -> String {
 #[derive(Debug)]
 pub struct Mount {
     place: Place,
+    connection: Arc<OwnedFd>,
     ended: watch::Receiver<Option<SessionEnd>>,
 }
 
@@ -141,11 +145,14 @@ impl Mount {
         point.vacate()?;
         let device = kernel::mount(source, point.path(), options)?;
         let place = Place::of_new(point.path()).map_err(failed)?;
-        let session = Session::on_device(adapter, device, options.transport());
-        match session.and_then(|session| Ok((connect(&session)?, place.clone().serve(session)?))) {
-            Ok((connected, ended)) => {
+        let started = device.try_clone().and_then(|connection| {
+            let session = Session::on_device(adapter, device, options.transport())?;
+            Ok((Arc::new(connection), connect(&session)?, place.clone().serve(session)?))
+        });
+        match started {
+            Ok((connection, connected, ended)) => {
                 control::set_read_ahead(place.device, options.readahead_bytes());
-                Ok((Self { place, ended }, connected))
+                Ok((Self { place, connection, ended }, connected))
             }
             Err(cause) => {
                 // Its connection is closed, so that this does not wait for anybody.
@@ -191,12 +198,11 @@ impl Mount {
     /// # Errors
     /// Why it is still there; who uses it.
     pub async fn unmount(&self, how: UnmountHow) -> Result<(), UnmountError> {
-        let place = self.place.clone();
         let flags = match how {
             UnmountHow::IfUnused => MntFlags::empty(),
             UnmountHow::Lazily => MntFlags::MNT_DETACH,
         };
-        match patience::within_async(UNMOUNT_LIMIT, move || place.unmount(flags)).await {
+        match patience::within_async(UNMOUNT_LIMIT, self.unmounter(flags)).await {
             Some(outcome) => outcome?,
             None => return Err(UnmountError::TimedOut(self.place.point.clone())),
         }
@@ -208,10 +214,7 @@ impl Mount {
 
     /// Detaches it after [`SessionEnd::Aborted`], unless somebody else has. A failure is logged.
     pub async fn detach_aborted(&self) {
-        let place = self.place.clone();
-        let detach = move || place.find_disconnected().map_or(Ok(()), |_| place.unmount(MntFlags::MNT_DETACH));
-        let timed_out = || Err(UnmountError::TimedOut(self.place.point.clone()));
-        if let Err(error) = patience::within_async(UNMOUNT_LIMIT, detach).await.unwrap_or_else(timed_out) {
+        if let Err(error) = self.unmount(UnmountHow::Lazily).await {
             tracing::error!(%error, "cannot detach the aborted mount");
         }
     }
@@ -221,7 +224,19 @@ impl Mount {
     /// # Errors
     /// The kernel refused both ways of aborting.
     pub fn abort(&self) -> io::Result<()> {
-        self.place.abort()
+        if is_connected(&self.connection) {
+            self.place.abort()
+        } else {
+            self.unmounter(MntFlags::MNT_DETACH)().map_err(io::Error::other)
+        }
+    }
+
+    /// A blocking call that unmounts it, but not a later mount with the same numbers.
+    fn unmounter(&self, flags: MntFlags) -> impl FnOnce() -> Result<(), UnmountError> + use<> {
+        let (place, connection) = (self.place.clone(), Arc::clone(&self.connection));
+        move || {
+            if is_connected(connection) || place.find_disconnected().is_some() { place.unmount(flags) } else { Ok(()) }
+        }
     }
 }
 
@@ -231,8 +246,7 @@ impl Drop for Mount {
             return;
         }
         // The last user may be gone, and then the kernel writes back dirty mappings here, which takes other threads.
-        let place = self.place.clone();
-        match patience::within(UNMOUNT_LIMIT, move || place.unmount(MntFlags::MNT_DETACH)) {
+        match patience::within(UNMOUNT_LIMIT, self.unmounter(MntFlags::MNT_DETACH)) {
             Some(Ok(())) => {}
             Some(Err(error)) => tracing::warn!(%error, "cannot detach the mount"),
             None => tracing::warn!(mount_point = %self.place.point.display(), "timed out detaching the mount"),

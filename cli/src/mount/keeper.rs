@@ -8,12 +8,10 @@ mod process;
 mod recovery;
 mod upgrade;
 
-use std::os::fd::AsFd as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use holdfast_client_fuse::{Connection, Watchdog};
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use self::crashes::Crashes;
 use self::launcher::Launcher;
@@ -46,10 +44,8 @@ impl Kept {
         Self { connection, descriptors, control: Listener::bind(device), _watchdog: Watchdog::start(device), lock }
     }
 
-    /// False after the last unmount or an abort. The device number may then belong to another mount.
     fn is_connected(&self) -> bool {
-        let mut devices = self.descriptors.named(Descriptors::FUSE);
-        devices.any(|it| poll(&mut [PollFd::new(it.as_fd(), PollFlags::empty())], PollTimeout::ZERO) != Ok(1))
+        self.descriptors.named(Descriptors::FUSE).any(holdfast_client_fuse::is_connected)
     }
 
     /// Closing the descriptors is not enough while a thread of a dead worker waits in the kernel.

@@ -5,8 +5,10 @@
 use super::mountinfo::Device;
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 /// Usual mount point of the control file system.
@@ -17,6 +19,11 @@ pub(super) fn abort_file(device: Device) -> PathBuf {
     // Named by the kernel's own form of the device number: 20 bits for the minor.
     let connection = u64::from(device.major) << 20 | u64::from(device.minor);
     Path::new(CONTROL_DIRECTORY).join(connection.to_string()).join("abort")
+}
+
+/// Whether a descriptor of `/dev/fuse` is connected. After the last unmount or an abort, the device number may belong to another mount.
+pub fn is_connected(device: impl AsFd) -> bool {
+    poll(&mut [PollFd::new(device.as_fd(), PollFlags::empty())], PollTimeout::ZERO) != Ok(1)
 }
 
 /// Aborts the connection. One that is gone already is fine.

@@ -147,6 +147,7 @@ pub struct Takeover {
     session: Session<Adapter>,
     handover: Handover,
     place: Place,
+    device: OwnedFd,
 }
 
 impl Takeover {
@@ -170,10 +171,11 @@ impl Takeover {
         let unanswered = parked.transpose().map_err(io::Error::other)?.map_or(Unanswered::Unknown, Unanswered::Known);
         let directory = (file_system, InodeId(connection.root));
         let adapter = Adapter::new(directory, Handle::current(), options.sync_writes(), options.access_policy());
+        let device = devices.first().ok_or(io::ErrorKind::InvalidInput)?.try_clone()?;
         let session = Session::resume(adapter, devices, connection.settings(), unanswered)?;
         let handover = Handover::of(&session)?;
         handover.adapter.restore(saved.unwrap_or_default(), generation);
-        Ok(Self { session, handover, place: connection.place() })
+        Ok(Self { session, handover, place: connection.place(), device })
     }
 
     /// Starts serving. The predecessor must never serve again.
@@ -183,6 +185,6 @@ impl Takeover {
     pub fn serve(self) -> io::Result<(Mount, Handover)> {
         self.handover.proceed();
         let ended = self.place.clone().serve(self.session)?;
-        Ok((Mount { place: self.place, ended }, self.handover))
+        Ok((Mount { place: self.place, connection: Arc::new(self.device), ended }, self.handover))
     }
 }

@@ -113,6 +113,23 @@ fn a_mount_is_shown_as_ours_works_and_ends_by_unmount() {
 }
 
 #[test]
+fn an_unmounted_mount_leaves_a_new_one_with_the_same_numbers_alone() {
+    let (_root, point) = place_to_mount();
+    let (mut former, ..) = started(&point, "");
+    unmount_unused(&former);
+    let (next, _watchdog, _) = started(&point, "");
+    // The kernel reuses both numbers, unless another test takes them first.
+    former.place = next.place.clone();
+    // A suspended session has not noticed the unmount.
+    former.ended = watch::channel(None).1;
+    unmounted(&former, UnmountHow::Lazily).unwrap();
+    former.abort().unwrap();
+    drop(former);
+    assert_eq!(std::fs::read(point.path().join("file")).unwrap(), tiny::CONTENT);
+    unmount_unused(&next);
+}
+
+#[test]
 fn options_are_the_kernels_to_keep() {
     let (_root, point) = place_to_mount();
     let (mount, _watchdog, _) = started(&point, "ro,nodev,nosuid,noexec,noatime");

@@ -86,18 +86,55 @@ impl MountRequest<'_> {
         }
     }
 
-    async fn mount(self, file_system: FileSystem) -> Result<(Mount, Handover)> {
+    /// Does everything that waits for the cluster. May be cancelled.
+    pub(crate) async fn open(self, client: Client, opening: Opening) -> Result<Opened> {
+        let ((key, listener), mut sockets) = (reserve(&client.key).await.unzip(), Descriptors::default());
+        sockets.add(Descriptors::KEY, key)?;
+        sockets.add(Descriptors::FLUSH, listener)?;
+        let file_system = Box::pin(opening.open(&self, client)).await?;
+        let root =
+            close_on_error(&file_system, directory_at(&file_system, self.volume, self.subdirectory).await).await?;
         let source = [self.volmgr, self.volume, self.subdirectory].join("/").trim_end_matches('/').to_owned();
-        let (point, mut options, runtime) = (self.point.clone(), self.options, tokio::runtime::Handle::current());
+        let mut options = self.options;
         if file_system.is_read_only() {
             options.set_read_only();
         }
-        let root = directory_at(&file_system, self.volume, self.subdirectory).await?;
+        Ok(Opened { file_system, root, source, point: self.point.clone(), options, sockets })
+    }
+}
+
+/// A session that is not mounted yet.
+pub(crate) struct Opened {
+    file_system: FileSystem,
+    root: InodeId,
+    source: String,
+    point: MountPoint,
+    options: MountOptions,
+    sockets: Descriptors,
+}
+
+impl Opened {
+    /// A signal must not cancel this: programs can write before it returns, and nobody would flush their data.
+    pub(crate) async fn mount(self) -> Result<Mounted> {
+        let Self { file_system, root, source, point, options, mut sockets } = self;
+        let (directory, runtime) = ((file_system.clone(), root), tokio::runtime::Handle::current());
         // mount(2) and the first request block.
         let mount =
-            tokio::task::spawn_blocking(move || Mount::start((file_system, root), &source, &point, &options, runtime));
-        Ok(mount.await.context("the mount thread exited unexpectedly")??)
+            tokio::task::spawn_blocking(move || Ok(Mount::start(directory, &source, &point, &options, runtime)?));
+        let served = mount.await.context("the mount thread exited unexpectedly").flatten();
+        let served = close_on_error(&file_system, served).await?;
+        let lock = Lock::take(served.0.device());
+        sockets.add(Descriptors::FLUSH, lock.as_ref().and_then(Lock::listener))?;
+        Ok(Mounted::new(file_system, served, sockets, lock))
     }
+}
+
+async fn close_on_error<T>(unused: &FileSystem, outcome: Result<T>) -> Result<T> {
+    if outcome.is_err() {
+        // Nothing was written: only the session is given back.
+        let _ = unused.shutdown().await;
+    }
+    outcome
 }
 
 /// A mount as the cluster knows it.
@@ -200,30 +237,9 @@ async fn reserve(key: &[u8]) -> Option<(UnixDatagram, UnixListener)> {
 }
 
 impl Mounted {
-    /// A mount without a keeper, which ends with this process.
-    pub(crate) async fn start(request: MountRequest<'_>) -> Result<Self> {
-        let client = Client::new(request.point, None, std::process::id())?;
-        let mounted = Self::start_as(request, client, Opening::Plain).await?;
-        Ok(Self { _watchdog: Watchdog::start(mounted.mount.device()), ..mounted })
-    }
-
-    pub(crate) async fn start_as(request: MountRequest<'_>, client: Client, opening: Opening) -> Result<Self> {
-        let ((key, listener), mut sockets) = (reserve(&client.key).await.unzip(), Descriptors::default());
-        sockets.add(Descriptors::KEY, key)?;
-        sockets.add(Descriptors::FLUSH, listener)?;
-        let file_system = Box::pin(opening.open(&request, client)).await?;
-        match request.mount(file_system.clone()).await {
-            Ok(served) => {
-                let lock = Lock::take(served.0.device());
-                sockets.add(Descriptors::FLUSH, lock.as_ref().and_then(Lock::listener))?;
-                Ok(Self::new(file_system, served, sockets, lock))
-            }
-            Err(error) => {
-                // Nothing was written: only the session is given back.
-                let _ = file_system.shutdown().await;
-                Err(error)
-            }
-        }
+    /// For a mount without a keeper, which ends with this process.
+    pub(crate) fn with_watchdog(self) -> Self {
+        Self { _watchdog: Watchdog::start(self.mount.device()), ..self }
     }
 
     /// Continues with the descriptors that the first worker has [shared](Self::share).

@@ -26,13 +26,13 @@ use crate::args::UpArgs;
 use crate::console::Console;
 use crate::dedupe::Scheduler;
 use crate::identity::{self, MountIdentity};
-use crate::mounting::{MEMORY_BYTES_DEFAULT, MountRequest, Mounted};
+use crate::mounting::{Client, MEMORY_BYTES_DEFAULT, MountRequest, Mounted, Opened, Opening};
 use crate::output::shell_quoted;
 use crate::roles::is_open;
 use crate::signals::Signals;
 use crate::{logging, metrics, wakefulness};
 
-/// Longest from the start to a mounted volume.
+/// Longest from the start to a volume that can be mounted.
 const READY_DEADLINE: Duration = Duration::from_secs(30);
 /// Longest from a signal to the end.
 const STOP_DEADLINE: Duration = Duration::from_secs(20);
@@ -50,11 +50,15 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
         .context("the startup checks did not complete")??;
     let mut cluster = Cluster::new(args.separate_processes, &plan.layout)?;
     let came_up = tokio::select! {
-        // A mount that already serves must be flushed.
-        biased;
         came_up = tokio::time::timeout(READY_DEADLINE, come_up(&mut cluster, &mut plan, &args, &progress)) => came_up
             .unwrap_or_else(|_| Err(anyhow!("not ready within {} s: {}", READY_DEADLINE.as_secs(), progress.step()))),
         () = signals.next() => Err(anyhow!("interrupted while {}", progress.step())),
+    };
+    let came_up = match came_up {
+        Ok((ready, gateways, Some(opened))) => {
+            opened.mount().await.map(|it| (ready, gateways, Some(it.with_watchdog())))
+        }
+        other => other.map(|(ready, gateways, _)| (ready, gateways, None)),
     };
     progress.clear();
     let (ready, gateways, mounted) = match came_up {
@@ -92,7 +96,7 @@ async fn come_up(
     plan: &mut Plan,
     args: &UpArgs,
     progress: &Progress,
-) -> Result<(Ready, Gateways, Option<Mounted>)> {
+) -> Result<(Ready, Gateways, Option<Opened>)> {
     let ready = Box::pin(cluster.bring_up(plan, progress)).await?;
     let gateways = Box::pin(Gateways::start(args, plan, &ready.volmgr)).await?;
     let Some(point) = &plan.mount else { return Ok((ready, gateways, None)) };
@@ -109,8 +113,8 @@ async fn come_up(
         zone: None,
         identity: plan.admin_credential().map_or_else(|| MountIdentity::awaited(&plan.volume), MountIdentity::File),
     };
-    let mounted = Mounted::start(request).await?;
-    Ok((ready, gateways, Some(mounted)))
+    let opened = request.open(Client::new(point, None, std::process::id())?, Opening::Plain).await?;
+    Ok((ready, gateways, Some(opened)))
 }
 
 /// The volume's mount during the life of a cluster.

@@ -17,7 +17,7 @@ use super::state;
 use crate::mount::protocol::{Order, Report, Start, Task};
 use crate::mount::request::Request;
 use crate::mount::retry;
-use crate::mounting::{Client, Descriptors, FORMER_EXIT_MAX, Mounted, Opening, recover};
+use crate::mounting::{Client, Descriptors, FORMER_EXIT_MAX, Mounted, Opened, Opening, recover};
 use crate::{metrics, mountinfo};
 
 /// The metrics endpoint, if there is one, becomes a task of `endpoint`.
@@ -28,18 +28,20 @@ pub(super) async fn start(
     link: &Link,
     endpoint: &mut JoinSet<()>,
 ) -> Result<Mounted> {
-    let starting = Starting { request, ledger: Ledger::map(ledger).context("cannot map the ledger")?, link, endpoint };
+    let mut starting =
+        Starting { request, ledger: Ledger::map(ledger).context("cannot map the ledger")?, link, endpoint };
     let former = match start.task {
         Task::Mount => None,
         Task::Replace(former) => Some(former),
         Task::Succeed(connection) => return Box::pin(starting.succeed(&connection, start.generation)).await,
     };
-    tokio::select! {
-        // A mount that already serves must be flushed.
-        biased;
-        mounted = Box::pin(starting.mount(former)) => mounted,
+    let (opened, mut kept) = tokio::select! {
+        opened = Box::pin(starting.open(former)) => opened?,
         () = link.stop() => bail!("interrupted"),
-    }
+    };
+    let mounted = opened.mount().await?;
+    link.report_with(Report::Mounted(mounted.share(&mut kept)?), &kept);
+    Ok(mounted)
 }
 
 struct Starting<'a> {
@@ -50,7 +52,7 @@ struct Starting<'a> {
 }
 
 impl Starting<'_> {
-    async fn mount(mut self, former: Option<Connection>) -> Result<Mounted> {
+    async fn open(&mut self, former: Option<Connection>) -> Result<(Opened, Descriptors)> {
         let (mut options, mut kept) = (self.request.options.clone(), Descriptors::default());
         let (point, opening) = match former {
             None => (self.wait_for_point().await?, Opening::Recorded(self.ledger.clone())),
@@ -61,9 +63,7 @@ impl Starting<'_> {
             kept.add(Descriptors::METRICS, [&listener])?;
             self.serve_metrics(listener)?;
         }
-        let mounted = Mounted::start_as(self.request.at(&point, options), self.client(&point)?, opening).await?;
-        self.link.report_with(Report::Mounted(mounted.share(&mut kept)?), &kept);
-        Ok(mounted)
+        Ok((self.request.at(&point, options).open(self.client(&point)?, opening).await?, kept))
     }
 
     async fn succeed(mut self, connection: &Connection, generation: u32) -> Result<Mounted> {

@@ -39,9 +39,10 @@ pub(super) async fn run(request: Result<Request>) -> Result<()> {
     Ok(())
 }
 
-/// Makes a panic of this thread a crash. Unwinding would unmount. A panic in an operation is no crash, because the kernel would resend
-/// its request to each successor.
+/// Makes a crash of a panic that breaks the client, and of one in this thread, whose unwinding would unmount. Any other panic fails only
+/// its operation, because the kernel would resend that request to each successor.
 fn exit_on_panic() {
+    holdfast_client::handover::on_fatal_panic(|| std::process::abort());
     let (print, main) = (std::panic::take_hook(), std::thread::current().id());
     std::panic::set_hook(Box::new(move |panic| {
         print(panic);

@@ -28,6 +28,7 @@ pub mod task;
 pub mod tree;
 #[doc(hidden)]
 pub mod types;
+mod vital;
 mod volume_key;
 mod zone;
 
@@ -36,6 +37,7 @@ mod zone;
 pub mod handover {
     pub use crate::file_system::handover::Standby;
     pub use crate::ledger::{FORMAT, Ledger};
+    pub use crate::vital::on_fatal_panic;
 }
 
 pub use crate::core::sabotage::public::Sabotage;

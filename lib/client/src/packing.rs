@@ -28,7 +28,7 @@ impl Encryption {
 pub(crate) async fn pack(runtime: &dyn Runtime, encryption: Option<&Encryption>, chunk: PackChunk) -> Option<Input> {
     let PackChunk { write, pieces, compression } = chunk;
     let (seal, plain_bytes) = (encryption.map(Encryption::seal), pieces.iter().map(Bytes::len).sum());
-    let pack = move || holdfast_chunk::pack(&pieces, compression, seal.as_ref());
+    let pack = move || crate::vital::call(|| holdfast_chunk::pack(&pieces, compression, seal.as_ref()));
     let packed = compute(runtime, plain_bytes, pack).await?;
     count_bytes(Layer::Shards, "encoder_input", plain_bytes);
     count_bytes(Layer::Shards, "encoder_output", packed.length_bytes as usize);

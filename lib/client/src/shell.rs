@@ -18,11 +18,11 @@ use crate::lock_waits::LockWaits;
 use crate::network::Network;
 use crate::packing::{self, Encryption};
 use crate::runtime::{Runtime, Work, within};
+use crate::vital::{self, Locked};
 use holdfast_common::{Ascending, ChunkId, VolumeId};
 use holdfast_proto::data::{PutShardRequest, ReserveSpaceRequest};
 use holdfast_transport::{Gate, Turn};
 use invalidating::StalePages;
-use parking_lot::Mutex;
 use smallvec::SmallVec;
 use std::future::Future;
 use std::pin::Pin;
@@ -80,7 +80,7 @@ impl Inner {
 
 /// The core of a mount, with what it takes to run it.
 pub(crate) struct Shell {
-    inner: Mutex<Inner>,
+    inner: Locked<Inner>,
     pub(crate) network: Arc<dyn Network>,
     /// Bounds the shards being fetched. Owners are file handles.
     pub(crate) fetches: Gate,
@@ -111,7 +111,7 @@ impl Shell {
             stale_pages: StalePages::default(),
         };
         let shell = Arc::new(Self {
-            inner: Mutex::new(inner),
+            inner: Locked::new(inner),
             network,
             fetches: Gate::default(),
             puts: Gate::default(),
@@ -122,12 +122,12 @@ impl Shell {
             kernel: OnceLock::new(),
             lock_waits: LockWaits::default(),
         });
-        shell.runtime.spawn(Box::pin(run_timer(Arc::downgrade(&shell))));
+        shell.spawn(Box::pin(run_timer(Arc::downgrade(&shell))));
         shell
     }
 
     pub(crate) fn set_ledger(&self, ledger: Writer) {
-        self.inner.lock().ledger = Some(ledger);
+        self.inner.with(|inner| inner.ledger = Some(ledger));
     }
 
     pub(crate) fn now(&self) -> Moment {
@@ -136,9 +136,7 @@ impl Shell {
 
     /// Looks at the core, or changes something that has no effects.
     pub(crate) fn with<T>(&self, look: impl FnOnce(&mut Core, Moment) -> T) -> T {
-        let mut inner = self.inner.lock();
-        let now = self.now();
-        look(&mut inner.core, now)
+        self.inner.with(|inner| look(&mut inner.core, self.now()))
     }
 
     /// Takes an input in; what is to be done is done by tasks.
@@ -150,8 +148,7 @@ impl Shell {
     /// Begins an operation, now, and answers what waits for its outcome. Dropped, it is abandoned, and what it has sent goes on.
     /// No `async`: the future would hold the call as long as it waits, and whatever it is put into would be moved with it.
     pub(crate) fn run(self: &Arc<Self>, call: Call) -> Running<'_> {
-        let (op, begun, mut stepped) = {
-            let mut inner = self.inner.lock();
+        let (op, begun, mut stepped) = self.inner.with(|inner| {
             let op = OpId(inner.next_op);
             inner.next_op += 1;
             let now = self.now();
@@ -166,10 +163,10 @@ impl Shell {
                 }
             };
             (op, begun, inner.take(effects))
-        };
+        });
         // Such as the commit for an fsync: not the caller's own, but it waits for that.
         for send in stepped.effects.sends.drain(stepped.effects.own_sends..) {
-            self.runtime.begin(Box::pin(Arc::clone(self).send(send)));
+            self.runtime.begin(vital::task(Box::pin(Arc::clone(self).send(send))));
         }
         let works = self.perform(stepped);
         let (ended, receiver) = match begun {
@@ -184,16 +181,20 @@ impl Shell {
     }
 
     fn step(&self, input: Input) -> Stepped {
-        let mut inner = self.inner.lock();
-        // Under the lock, so that a later step has a later time.
-        let now = self.now();
-        let effects = inner.core.step(now, input);
-        inner.take(effects)
+        self.inner.with(|inner| {
+            // Under the lock, so that a later step has a later time.
+            let effects = inner.core.step(self.now(), input);
+            inner.take(effects)
+        })
+    }
+
+    fn spawn(&self, work: Work) {
+        self.runtime.spawn(vital::task(work));
     }
 
     fn spawn_all(self: &Arc<Self>, stepped: Stepped) {
         for work in self.perform(stepped) {
-            self.runtime.spawn(work);
+            self.spawn(work);
         }
     }
 
@@ -216,24 +217,24 @@ impl Shell {
                 works.push(work);
             } else {
                 // Not the caller's: a caller that is not polled must not hold up a keep-alive.
-                self.runtime.spawn(work);
+                self.spawn(work);
             }
         }
         for pack in effects.packs {
-            self.runtime.spawn(Box::pin(Arc::clone(self).pack(pack)));
+            self.spawn(Box::pin(Arc::clone(self).pack(pack)));
         }
         for put in effects.puts {
             // Encoding takes a core for a while: never in the thread that serves a caller.
-            self.runtime.spawn(Box::pin(Arc::clone(self).put(put)));
+            self.spawn(Box::pin(Arc::clone(self).put(put)));
         }
         if let Some(reserve) = effects.reserve {
-            self.runtime.spawn(Box::pin(Arc::clone(self).reserve(reserve)));
+            self.spawn(Box::pin(Arc::clone(self).reserve(reserve)));
         }
         effects.woken_locks.iter().for_each(|wait| self.lock_waits.wake(*wait));
         effects.invalidations.into_iter().for_each(|(key, what)| self.spawn_invalidation(key, what));
         if effects.ask_volmgr {
             let shell = Arc::clone(self);
-            self.runtime.spawn(Box::pin(async move {
+            self.spawn(Box::pin(async move {
                 let answer = shell.network.volume().await;
                 let endpoints = answer.map(|volume| volume.metanodes).unwrap_or_default();
                 shell.put_in(Input::Endpoints(endpoints));
@@ -324,12 +325,9 @@ fn moment(runtime: &dyn Runtime) -> Moment {
 async fn run_timer(shell: Weak<Shell>) {
     loop {
         let Some(strong) = shell.upgrade() else { return };
-        let (wake, now) = {
-            let inner = strong.inner.lock();
-            (inner.armed, strong.now())
-        };
+        let (wake, now) = strong.inner.with(|inner| (inner.armed, strong.now()));
         if wake.is_some_and(|wake| wake <= now) {
-            strong.inner.lock().armed = None;
+            strong.inner.with(|inner| inner.armed = None);
             strong.put_in(Input::Tick);
             continue;
         }
@@ -401,15 +399,14 @@ impl Waits<'_> {
 impl Drop for Waits<'_> {
     fn drop(&mut self) {
         let Some(mut receiver) = self.receiver.take() else { return };
-        let stepped = {
-            let mut inner = self.shell.inner.lock();
+        let stepped = self.shell.inner.with(|inner| {
             let now = self.shell.now();
             // One that is not there any more was taken by a step that has the outcome: it is sent, or will fail to be.
             inner.waiting.remove(&self.op).map(|_| {
                 let effects = inner.core.step(now, Input::Abandon { op: self.op });
                 inner.take(effects)
             })
-        };
+        });
         if let Some(stepped) = stepped {
             return self.shell.spawn_all(stepped);
         }
@@ -428,7 +425,7 @@ struct Carried<'a> {
 
 impl Carried<'_> {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        self.works.retain(|work| work.as_mut().poll(context).is_pending());
+        vital::call(|| self.works.retain(|work| work.as_mut().poll(context).is_pending()));
         if self.works.is_empty() { Poll::Ready(()) } else { Poll::Pending }
     }
 }
@@ -436,7 +433,7 @@ impl Carried<'_> {
 impl Drop for Carried<'_> {
     fn drop(&mut self) {
         for work in self.works.drain(..) {
-            self.runtime.spawn(work);
+            self.runtime.spawn(vital::task(work));
         }
     }
 }

@@ -29,12 +29,12 @@ impl StalePages {
 
 impl Shell {
     pub(crate) fn stale_pages(&self) -> Vec<u64> {
-        self.inner.lock().stale_pages.0.keys().map(|inode| inode.0).collect()
+        self.inner.with(|inner| inner.stale_pages.0.keys().map(|inode| inode.0).collect())
     }
 
     /// An invalidation that the core does not wait for.
     pub(crate) fn invalidate(self: &Arc<Self>, what: Invalidation) -> Work {
-        self.inner.lock().stale_pages.begin(&what);
+        self.inner.with(|inner| inner.stale_pages.begin(&what));
         let shell = Arc::clone(self);
         Box::pin(async move { _ = shell.notify_kernel(what).await })
     }
@@ -46,7 +46,7 @@ impl Shell {
             self.with(|core, _| core.handles_of(inode)).into_iter().for_each(|handle| self.fetches.expedite(handle));
         }
         let shell = Arc::clone(self);
-        self.runtime.spawn(Box::pin(async move {
+        self.spawn(Box::pin(async move {
             if shell.notify_kernel(what).await {
                 shell.put_in(Input::Invalidated(key));
             }
@@ -58,7 +58,7 @@ impl Shell {
             Some(kernel) => kernel.invalidate(what.clone()).await,
             None => true,
         };
-        self.inner.lock().stale_pages.end(&what);
+        self.inner.with(|inner| inner.stale_pages.end(&what));
         is_dropped
     }
 }

@@ -11,6 +11,7 @@ mod groups;
 mod handover;
 mod interruptions;
 mod names;
+mod panics;
 mod random;
 mod scenarios;
 mod sessions;

@@ -69,7 +69,7 @@ pub(crate) fn checked(section: ConsoleConfig, volmgr: String) -> Result<Config> 
     let listen =
         parse_listen(listen.as_deref().unwrap_or(ConsoleConfig::LISTEN_DEFAULT)).map_err(anyhow::Error::msg)?;
     let tls = match (tls_cert, tls_key) {
-        (Some(certificate), Some(key)) => Some(holdfast_nbd::Tls::load(&certificate, &key, None)?.config()),
+        (Some(certificate), Some(key)) => Some(holdfast_security::load_gateway_tls(&certificate, &key, None)?),
         (None, None) if insecure || listen.ip().is_loopback() => None,
         _ => bail!(
             "HTTPS needs --tls-cert and --tls-key; the console requires it beyond loopback, unless you give --insecure"

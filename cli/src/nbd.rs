@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use holdfast_nbd::metrics::Metrics;
-use holdfast_nbd::{Access, Address, Export, Image, Listener, Server, Session, Tls};
+use holdfast_nbd::{Access, Address, Export, Image, Listener, Server, Session, TlsAcceptor};
 use holdfast_security::Keyring;
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -46,7 +46,7 @@ pub(crate) struct NbdGateway {
     config: NbdConfig,
     volmgr: String,
     pub(crate) address: Address,
-    tls: Option<Tls>,
+    tls: Option<TlsAcceptor>,
     memory_bytes: usize,
     cache: CacheConfig,
 }
@@ -63,7 +63,9 @@ impl NbdGateway {
         let memory_bytes = config.memory.map_or(Ok(MEMORY_BYTES_DEFAULT), usize::try_from)?;
         ensure!(memory_bytes >= MEMORY_BYTES_MIN, "'memory' must be at least 32M");
         let tls = match (&config.tls_cert, &config.tls_key, config.tls_client_ca.as_deref()) {
-            (Some(certificate), Some(key), client_ca) => Some(Tls::load(certificate, key, client_ca)?),
+            (Some(certificate), Some(key), client_ca) => {
+                Some(holdfast_security::load_gateway_tls(certificate, key, client_ca)?.into())
+            }
             (None, None, None) => None,
             _ => bail!("TLS needs both 'tls_cert' and 'tls_key'"),
         };

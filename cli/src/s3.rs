@@ -117,7 +117,7 @@ impl S3Gateway {
     pub(crate) fn new(section: S3Config, volmgr: String) -> Result<Self> {
         let (listen, credential) = (section.address()?, credential_of(&section)?);
         let tls = match (&section.tls_cert, &section.tls_key) {
-            (Some(certificate), Some(key)) => Some(holdfast_nbd::Tls::load(certificate, key, None)?.config()),
+            (Some(certificate), Some(key)) => Some(holdfast_security::load_gateway_tls(certificate, key, None)?),
             (None, None) => None,
             _ => bail!("TLS needs both 'tls_cert' and 'tls_key'"),
         };

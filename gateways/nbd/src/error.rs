@@ -1,7 +1,5 @@
 //! Failures of managing and exporting images. The caller adds the image's name.
 
-use std::path::PathBuf;
-
 /// A failure that is reported to the operator.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
@@ -34,8 +32,6 @@ pub enum Error {
     Unclean,
     #[error("another client is connected to this writable export")]
     Busy,
-    #[error("cannot use {} for TLS: {reason}", path.display())]
-    Tls { path: PathBuf, reason: String },
 }
 
 impl From<holdfast_client::Error> for Error {

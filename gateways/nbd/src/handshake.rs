@@ -9,7 +9,7 @@ use tokio::sync::SemaphorePermit;
 use crate::listener::Stream;
 use crate::protocol::Features;
 use crate::protocol::negotiation::{self, GREETING, Negotiation, Next, OPTION_HEADER_BYTES};
-use crate::{Export, Tls};
+use crate::{Export, TlsAcceptor};
 
 /// A client that is attached to an export.
 pub(crate) struct Attached<'a> {
@@ -30,7 +30,7 @@ pub(crate) async fn send(stream: &mut Stream, bytes: &[u8]) -> io::Result<()> {
 pub(crate) async fn negotiate<'a>(
     mut stream: Stream,
     exports: &'a [Arc<Export>],
-    tls: Option<&Tls>,
+    tls: Option<&TlsAcceptor>,
 ) -> io::Result<Option<Attached<'a>>> {
     send(&mut stream, GREETING).await?;
     let devices: Vec<_> = exports.iter().map(|export| export.device.clone()).collect();
@@ -47,7 +47,7 @@ pub(crate) async fn negotiate<'a>(
         send(&mut stream, &reply).await?;
         match (next, tls) {
             (Next::Option, _) => {}
-            (Next::StartTls, Some(Tls(acceptor))) => stream = Box::new(acceptor.accept(stream).await?),
+            (Next::StartTls, Some(acceptor)) => stream = Box::new(acceptor.accept(stream).await?),
             _ => return stream.shutdown().await.map(|()| None),
         }
     }

@@ -16,7 +16,6 @@ pub mod metrics;
 pub mod protocol;
 mod server;
 mod session;
-mod tls;
 mod transmission;
 
 pub use claim::Usage;
@@ -26,4 +25,4 @@ pub use image::{BlockSize, Image, ImageInfo};
 pub use listener::{Address, Listener, bind_unix};
 pub use server::Server;
 pub use session::{Connector, Session};
-pub use tls::Tls;
+pub use tokio_rustls::TlsAcceptor;

@@ -13,7 +13,7 @@ use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::handshake::{self, Attached};
 use crate::listener::Stream;
-use crate::{Export, Listener, Tls, transmission};
+use crate::{Export, Listener, TlsAcceptor, transmission};
 
 const LIMITS: AdmissionLimits = AdmissionLimits {
     handshakes_max: 512,
@@ -31,7 +31,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Serves exports with distinct names.
 pub struct Server {
     exports: Vec<Arc<Export>>,
-    tls: Option<Tls>,
+    tls: Option<TlsAcceptor>,
     stopping: watch::Sender<bool>,
     /// Anyone can make connections fail, so only the last failure of each interval is logged.
     unlogged: Mutex<Option<(IpAddr, io::Error)>>,
@@ -40,7 +40,7 @@ pub struct Server {
 impl Server {
     /// With `tls`, every client must use it.
     #[must_use]
-    pub fn new(exports: Vec<Arc<Export>>, tls: Option<Tls>) -> Arc<Self> {
+    pub fn new(exports: Vec<Arc<Export>>, tls: Option<TlsAcceptor>) -> Arc<Self> {
         Arc::new(Self { exports, tls, stopping: watch::Sender::new(false), unlogged: Mutex::default() })
     }
 

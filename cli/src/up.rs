@@ -32,7 +32,7 @@ use crate::roles::is_open;
 use crate::signals::Signals;
 use crate::{logging, metrics, wakefulness};
 
-/// Longest from the start to a volume that can be mounted.
+/// Longest from the start to a mounted volume.
 const READY_DEADLINE: Duration = Duration::from_secs(30);
 /// Longest from a signal to the end.
 const STOP_DEADLINE: Duration = Duration::from_secs(20);
@@ -49,17 +49,17 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
         .await
         .context("the startup checks did not complete")??;
     let mut cluster = Cluster::new(args.separate_processes, &plan.layout)?;
-    let came_up = tokio::select! {
-        came_up = tokio::time::timeout(READY_DEADLINE, come_up(&mut cluster, &mut plan, &args, &progress)) => came_up
-            .unwrap_or_else(|_| Err(anyhow!("not ready within {} s: {}", READY_DEADLINE.as_secs(), progress.step()))),
-        () = signals.next() => Err(anyhow!("interrupted while {}", progress.step())),
+    let starting = async {
+        let (ready, gateways, opened) = tokio::select! {
+            came_up = come_up(&mut cluster, &mut plan, &args, &progress) => came_up?,
+            () = signals.next() => return Err(anyhow!("interrupted while {}", progress.step())),
+        };
+        let Some(opened) = opened else { return Ok((ready, gateways, None)) };
+        Ok((ready, gateways, Some(opened.mount().await?.with_watchdog())))
     };
-    let came_up = match came_up {
-        Ok((ready, gateways, Some(opened))) => {
-            opened.mount().await.map(|it| (ready, gateways, Some(it.with_watchdog())))
-        }
-        other => other.map(|(ready, gateways, _)| (ready, gateways, None)),
-    };
+    let came_up = tokio::time::timeout(READY_DEADLINE, starting)
+        .await
+        .unwrap_or_else(|_| Err(anyhow!("not ready within {} s: {}", READY_DEADLINE.as_secs(), progress.step())));
     progress.clear();
     let (ready, gateways, mounted) = match came_up {
         Ok(came_up) => came_up,

@@ -89,7 +89,8 @@ mounts() {
     answer mount 127.0.0.1/demo /mnt/second -o metrics=127.0.0.1:7410
     head -c 9M /dev/urandom > /mnt/second/file
     answer sync /mnt/second
-    cat /mnt/demo/file /mnt/second/file > /dev/null
+    # The writer's kernel may still have the pages, and a read from them is in no metric.
+    for mount in demo second; do dd if="/mnt/$mount/file" of=/dev/null bs=1M iflag=direct status=none; done
     answer info /mnt/second/file
     (flock 9 && answer 'lock list' demo) 9< /mnt/second/file
     answer 'client list' demo
@@ -104,11 +105,11 @@ mounts() {
 volumes() {
     answer 'volume create' other --code 2+1 --quota 1G --failure-domain disk
     answer 'volume set' other --quota 2G
+    answer_with '"present_shards"' 'volume show' demo
+    answer 'volume list'
     answer 'volume export-metadata' other exported
     answer 'volume import-metadata' other exported --yes
     answer 'volume delete' other --yes
-    answer_with '"present_shards"' 'volume show' demo
-    answer 'volume list'
     answer 'blockgroup list' demo
     answer 'blockgroup show' demo 1
     answer fsck demo

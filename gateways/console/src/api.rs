@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use holdfast_security::now_s;
 use serde::Deserialize;
@@ -11,10 +12,13 @@ use crate::actions::Action;
 use crate::audit::Actor;
 use crate::console::Console;
 use crate::contents;
-use crate::error::{Error, Result};
+use crate::endpoint::Endpoint;
+use crate::error::{Error, Result, within};
 use crate::listing::Query;
+use crate::monitor::QUERY_TIMEOUT;
+use crate::presign::Wanted;
 use crate::secret::{self, Digest};
-use crate::sessions::Login;
+use crate::sessions::{Login, S3Key};
 use crate::users::{Role, User};
 use crate::views;
 
@@ -23,6 +27,7 @@ pub(crate) struct Call<'a> {
     pub(crate) name: &'a str,
     pub(crate) session: &'a str,
     pub(crate) peer: SocketAddr,
+    pub(crate) s3: Option<&'a Endpoint>,
 }
 
 #[derive(Deserialize)]
@@ -30,10 +35,18 @@ pub(crate) struct Call<'a> {
 enum Proof {
     Token { user: String, token: String },
     Link { link: String },
+    Key { id: String, secret: String },
 }
 
 pub(crate) async fn get(console: &Console, call: Call<'_>, query: &str) -> Result<Value> {
-    let (actor, role) = authenticate(console, call).await?;
+    if call.name == "logins" {
+        return Ok(json!({ "s3": console.config.s3.is_some() }));
+    }
+    let (actor, login) = authenticate(console, call).await?;
+    if let (Login::Key(key), "session") = (&login, call.name) {
+        return Ok(json!({ "key": key.id, "endpoint": call.s3.map(ToString::to_string) }));
+    }
+    let role = role_of(console, &login)?;
     let (query, seen) = (Query::parse(query)?, console.monitor.latest());
     match call.name {
         "session" => Ok(json!({
@@ -57,16 +70,26 @@ pub(crate) async fn get(console: &Console, call: Call<'_>, query: &str) -> Resul
 
 pub(crate) async fn post(console: &Arc<Console>, call: Call<'_>, body: &[u8]) -> Result<Value> {
     if call.name == "login" {
-        return log_in(console, serde_json::from_slice(body).map_err(Error::invalid)?, call.peer).await;
+        return log_in(console, serde_json::from_slice(body).map_err(Error::invalid)?, call).await;
     }
-    let (actor, role) = authenticate(console, call).await?;
+    let (actor, login) = authenticate(console, call).await?;
     match call.name {
         "logout" => {
             console.sessions.lock().close(call.session);
             console.audit.record(&actor, "log out");
             Ok(json!({}))
         }
+        "presign" => {
+            let Login::Key(key) = &login else { return Err(Error::NoKey) };
+            let wanted: Wanted = serde_json::from_slice(body).map_err(Error::invalid)?;
+            let url = wanted.url(call.s3.ok_or(Error::NoEndpoint)?, key, SystemTime::now())?;
+            if let Some(action) = wanted.sharing() {
+                actor.log(&action, "done");
+            }
+            Ok(json!({ "url": url }))
+        }
         "change" => {
+            let role = role_of(console, &login)?;
             let action = serde_json::from_slice(body).map_err(Error::invalid)?;
             // In a task of its own, a change is finished and recorded even if the browser disconnects.
             tokio::spawn(change(Arc::clone(console), actor, role, action)).await.map_err(|_| Error::Unconfirmed)?
@@ -93,7 +116,7 @@ async fn change(console: Arc<Console>, actor: Actor, role: Role, action: Action)
     Ok(json!({}))
 }
 
-async fn log_in(console: &Console, proof: Proof, peer: SocketAddr) -> Result<Value> {
+async fn log_in(console: &Console, proof: Proof, call: Call<'_>) -> Result<Value> {
     let login = match proof {
         Proof::Link { link } => {
             console.sessions.lock().spend_link(&link, now_s()).then_some(Login::Link).ok_or(Error::SpentLink)
@@ -102,26 +125,46 @@ async fn log_in(console: &Console, proof: Proof, peer: SocketAddr) -> Result<Val
             let user = find_user(console, user.trim()).await;
             user.filter(|it| it.token_blake3 == Digest::of(token.trim())).map(Login::User).ok_or(Error::WrongToken)
         }
+        Proof::Key { .. } if call.s3.is_none() => return Err(Error::NoEndpoint),
+        Proof::Key { id, secret } => {
+            let key = find_key(console, &id).await?;
+            key.filter(|it| Digest::of(&it.secret) == Digest::of(&secret)).map(Login::Key).ok_or(Error::WrongKey)
+        }
     };
     // The name of a failed login is not recorded: it may be a token, typed into the wrong field.
-    let actor = Actor { name: login.as_ref().map_or("(unauthenticated)", |it| it.name_and_role().0).to_owned(), peer };
+    let actor =
+        Actor { name: login.as_ref().map_or_else(|_| "(unauthenticated)".to_owned(), Login::name), peer: call.peer };
     let (login, session) = (login.inspect_err(|_| console.audit.deny(&actor, "log in"))?, secret::generate()?);
     console.sessions.lock().open(&session, login, now_s());
     console.audit.record(&actor, "log in");
     Ok(json!({ "session": session }))
 }
 
-/// Reads the user's file each time, so that a removal takes effect at once.
-async fn authenticate(console: &Console, call: Call<'_>) -> Result<(Actor, Role)> {
+/// Reads the user's file each time, so that a removal takes effect at once. The gateway refuses a revoked S3 key.
+async fn authenticate(console: &Console, call: Call<'_>) -> Result<(Actor, Login)> {
     let login = console.sessions.lock().resume(call.session, now_s()).ok_or(Error::NoSession)?;
     if let Login::User(user) = &login
         && find_user(console, &user.name).await.as_ref() != Some(user)
     {
         return Err(Error::NoSession);
     }
-    let (name, role) = login.name_and_role();
-    let role = if console.admin.may_administer() { role } else { Role::Viewer };
-    Ok((Actor { name: name.to_owned(), peer: call.peer }, role))
+    Ok((Actor { name: login.name(), peer: call.peer }, login))
+}
+
+fn role_of(console: &Console, login: &Login) -> Result<Role> {
+    let role = login.role().ok_or(Error::OnlyObjects)?;
+    Ok(if console.admin.may_administer() { role } else { Role::Viewer })
+}
+
+async fn find_key(console: &Console, id: &str) -> Result<Option<S3Key>> {
+    if !console.admin.may_administer() {
+        return Err(Error::ViewerCredential);
+    }
+    let _permit = console.key_logins.try_acquire().map_err(|_| Error::Busy)?;
+    // The cause may name hosts, so it goes only to the log.
+    let listed = within(QUERY_TIMEOUT, console.admin.keys(false)).await.inspect_err(|error| tracing::warn!("{error}"));
+    let found = listed.map_err(|_| Error::Timeout(QUERY_TIMEOUT))?.keys.into_iter().find(|key| key.id == id);
+    Ok(found.map(|key| S3Key { name: key.name, id: key.id, secret: key.secret }))
 }
 
 async fn find_user(console: &Console, name: &str) -> Option<User> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use holdfast_security::{CredentialError, Keyring};
 
+use crate::endpoint::Endpoint;
 use crate::users::Users;
 
 /// The settings of a console.
@@ -23,6 +24,8 @@ pub struct Config {
     pub credential: Option<PathBuf>,
     /// The directory of user accounts.
     pub users: Users,
+    /// The gateway of the object browser. Without one, S3 keys cannot log in.
+    pub s3: Option<Endpoint>,
 }
 
 impl Config {

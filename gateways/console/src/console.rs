@@ -11,7 +11,7 @@ use crate::error::Result;
 use crate::monitor::Monitor;
 use crate::sessions::Sessions;
 
-/// Changes in progress at once, and likewise queries of snapshots and quotas.
+/// Changes in progress at once, and likewise queries of snapshots and quotas, and logins with S3 keys.
 pub(crate) const JOBS_MAX: u8 = 8;
 
 pub(crate) struct Console {
@@ -22,6 +22,7 @@ pub(crate) struct Console {
     pub(crate) audit: Audit,
     pub(crate) sessions: Mutex<Sessions>,
     pub(crate) changes: Semaphore,
+    pub(crate) key_logins: Semaphore,
     pub(crate) table_queries: Semaphore,
 }
 
@@ -36,6 +37,7 @@ impl Console {
             audit: Audit::default(),
             sessions: Mutex::default(),
             changes: Semaphore::new(JOBS_MAX.into()),
+            key_logins: Semaphore::new(JOBS_MAX.into()),
             table_queries: Semaphore::new(JOBS_MAX.into()),
         })
     }

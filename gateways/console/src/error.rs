@@ -33,6 +33,14 @@ pub enum Error {
     ForeignOrigin,
     #[error("wrong user name or token")]
     WrongToken,
+    #[error("wrong access key ID or secret")]
+    WrongKey,
+    #[error("an S3 key gives access only to objects")]
+    OnlyObjects,
+    #[error("this requires a login with an S3 key")]
+    NoKey,
+    #[error("the object browser needs --s3-endpoint, with another host name or port than the console's")]
+    NoEndpoint,
     #[error("this link has expired or was already used")]
     SpentLink,
     #[error("your session has ended; log in again")]
@@ -80,9 +88,14 @@ impl Error {
     pub(crate) fn status(&self) -> StatusCode {
         match self {
             Self::Invalid(_) | Self::UserName(_) | Self::UserExists(_) => StatusCode::BAD_REQUEST,
-            Self::WrongToken | Self::SpentLink | Self::NoSession => StatusCode::UNAUTHORIZED,
-            Self::ForeignHost | Self::ForeignOrigin | Self::NotAdmin | Self::ViewerCredential => StatusCode::FORBIDDEN,
-            Self::NotFound | Self::NoSuchVolume(_) | Self::NoSuchUser(_) => StatusCode::NOT_FOUND,
+            Self::WrongToken | Self::WrongKey | Self::SpentLink | Self::NoSession => StatusCode::UNAUTHORIZED,
+            Self::ForeignHost
+            | Self::ForeignOrigin
+            | Self::NotAdmin
+            | Self::OnlyObjects
+            | Self::NoKey
+            | Self::ViewerCredential => StatusCode::FORBIDDEN,
+            Self::NotFound | Self::NoEndpoint | Self::NoSuchVolume(_) | Self::NoSuchUser(_) => StatusCode::NOT_FOUND,
             Self::Cluster(_) | Self::Client(_) => StatusCode::FAILED_DEPENDENCY,
             Self::Busy => StatusCode::TOO_MANY_REQUESTS,
             Self::Timeout(_) | Self::Unconfirmed => StatusCode::GATEWAY_TIMEOUT,

@@ -9,7 +9,8 @@ use hyper::http::uri::Authority;
 use crate::error::{Error, Result};
 
 /// An unknown host name may be another site's, pointed at this address (DNS rebinding). An IP address cannot be.
-pub(crate) fn check(headers: &HeaderMap, domains: &[String], has_tls: bool) -> Result<()> {
+/// Returns the host that the request names.
+pub(crate) fn check(headers: &HeaderMap, domains: &[String], has_tls: bool) -> Result<Authority> {
     let authority = headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
     let authority = authority.filter(|it| is_own(it.host(), domains)).ok_or(Error::ForeignHost)?;
     // Without TLS of its own, the console may be behind a proxy that has it.
@@ -19,7 +20,7 @@ pub(crate) fn check(headers: &HeaderMap, domains: &[String], has_tls: bool) -> R
     // A GET of an image or a script has no Origin. Links from other sites are allowed.
     let is_embedded = headers.get("sec-fetch-site").is_some_and(|site| site != "same-origin" && site != "none")
         && headers.get("sec-fetch-dest").is_none_or(|destination| destination != "document");
-    if is_same && !is_embedded { Ok(()) } else { Err(Error::ForeignOrigin) }
+    if is_same && !is_embedded { Ok(authority) } else { Err(Error::ForeignOrigin) }
 }
 
 fn is_own(host: &str, domains: &[String]) -> bool {

@@ -1,6 +1,7 @@
 //! Login sessions and the one-time link, in memory. Pure: times and secrets are passed in.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use crate::secret::Digest;
 use crate::users::{Role, User};
@@ -11,18 +12,43 @@ const IDLE_S_MAX: i64 = 12 * 3600;
 /// A further login ends the user's least recently used session.
 const USER_SESSIONS_MAX: usize = 32;
 
+/// The key that signs the requests of an object browser.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct S3Key {
+    pub(crate) name: String,
+    pub(crate) id: String,
+    pub(crate) secret: String,
+}
+
+impl fmt::Debug for S3Key {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.debug_struct("S3Key").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
 /// How a session began.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Login {
     Link,
     User(User),
+    Key(S3Key),
 }
 
 impl Login {
-    pub(crate) fn name_and_role(&self) -> (&str, Role) {
+    pub(crate) fn name(&self) -> String {
         match self {
-            Self::Link => ("(startup link)", Role::Admin),
-            Self::User(user) => (&user.name, user.role),
+            Self::Link => "(startup link)".to_owned(),
+            Self::User(user) => user.name.clone(),
+            Self::Key(key) => format!("(S3 key {})", key.name),
+        }
+    }
+
+    /// An S3 key has no role, and sees nothing of the cluster.
+    pub(crate) fn role(&self) -> Option<Role> {
+        match self {
+            Self::Link => Some(Role::Admin),
+            Self::User(user) => Some(user.role),
+            Self::Key(_) => None,
         }
     }
 }

@@ -29,6 +29,9 @@ pub struct ConsoleConfig {
     /// Directory of the console's users [default: /etc/holdfast/console-users]
     #[arg(long, global = true, value_name = "DIR")]
     pub(crate) users: Option<PathBuf>,
+    /// Offer the object browser, with the S3 gateway that browsers reach at this URL
+    #[arg(long, value_name = "URL")]
+    pub(crate) s3_endpoint: Option<String>,
     /// The command has the global option instead.
     #[arg(skip)]
     pub(crate) credential: Option<PathBuf>,

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Result, bail, ensure};
 use futures::future::BoxFuture;
 use holdfast_admin::text::shell_quoted;
-use holdfast_console::{Config, Server, Users};
+use holdfast_console::{Config, Endpoint, Server, Users};
 use holdfast_nbd::Address;
 use holdfast_process::identity;
 use holdfast_security::Keyring;
@@ -32,6 +32,7 @@ impl ConsoleGateway {
     /// Changes nothing, and does not contact the cluster.
     pub fn new(section: ConsoleConfig, volmgr: String, has_link: bool) -> Result<Self> {
         let (users, listen) = (users_of(&section), section.address()?);
+        let s3 = section.s3_endpoint.as_deref().map(str::parse::<Endpoint>).transpose()?;
         let ConsoleConfig { tls_cert, tls_key, insecure, domains, credential, .. } = section;
         let tls = match (tls_cert, tls_key) {
             (Some(certificate), Some(key)) => Some(holdfast_security::load_gateway_tls(&certificate, &key, None)?),
@@ -40,6 +41,10 @@ impl ConsoleGateway {
                 "HTTPS needs --tls-cert and --tls-key; the console requires it beyond loopback, unless you give --insecure"
             ),
         };
+        ensure!(
+            tls.is_none() || s3.as_ref().is_none_or(Endpoint::has_tls),
+            "a console with HTTPS needs an S3 endpoint with HTTPS, because browsers block mixed content"
+        );
         for domain in &domains {
             let is_name = !domain.is_empty() && domain.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
             ensure!(
@@ -48,7 +53,7 @@ impl ConsoleGateway {
             );
         }
         let credential = super::credential_or(credential, identity::expected_admin_file())?;
-        Ok(Self { config: Config { listen, tls, domains, volmgr, credential, users }, has_link })
+        Ok(Self { config: Config { listen, tls, domains, volmgr, credential, users, s3 }, has_link })
     }
 }
 

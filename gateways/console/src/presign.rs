@@ -1,0 +1,108 @@
+//! Presigns the requests of the object browser with Signature Version 4. The gateway authorizes them. Pure.
+
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+use ring::{digest, hmac};
+use serde::Deserialize;
+use urlencoding::encode;
+
+use crate::endpoint::Endpoint;
+use crate::error::{Error, Result};
+use crate::sessions::S3Key;
+
+const ALGORITHM: &str = "AWS4-HMAC-SHA256";
+/// A request must begin within this time, which allows for the clocks of the console and the gateway to differ.
+const REQUEST_S: u32 = 900;
+/// The limit of S3.
+const SHARE_S_MAX: u32 = 7 * 24 * 3600;
+/// None of them reads or changes the settings of a bucket.
+const PARAMETERS: [&str; 15] = [
+    "continuation-token",
+    "delimiter",
+    "encoding-type",
+    "key-marker",
+    "list-type",
+    "max-buckets",
+    "max-keys",
+    "partNumber",
+    "prefix",
+    "response-content-disposition",
+    "uploadId",
+    "uploads",
+    "version-id-marker",
+    "versionId",
+    "versions",
+];
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Wanted {
+    method: String,
+    bucket: String,
+    key: String,
+    query: BTreeMap<String, String>,
+    /// The lifetime of a link for others.
+    share_s: Option<u32>,
+}
+
+impl Wanted {
+    /// The action for the log, if this is a link for others.
+    pub(crate) fn sharing(&self) -> Option<String> {
+        self.share_s.map(|seconds| format!("share {}/{} for {seconds} s", self.bucket, self.key))
+    }
+
+    fn is_offered(&self) -> bool {
+        let is_object = !self.bucket.is_empty() && !self.key.is_empty();
+        let has_method = match (self.method.as_str(), self.share_s) {
+            ("GET", Some(seconds)) => is_object && (1..=SHARE_S_MAX).contains(&seconds),
+            ("GET", None) => is_object || self.key.is_empty(),
+            ("HEAD" | "PUT" | "POST", None) => is_object,
+            ("DELETE", None) => is_object && self.query.contains_key("uploadId"),
+            _ => false,
+        };
+        has_method && self.query.keys().all(|name| PARAMETERS.contains(&name.as_str()))
+    }
+
+    pub(crate) fn url(&self, endpoint: &Endpoint, key: &S3Key, now: SystemTime) -> Result<String> {
+        if !self.bucket.chars().all(|it| it.is_ascii_alphanumeric() || ".-".contains(it)) {
+            return Err(Error::invalid("invalid bucket name"));
+        }
+        if !self.is_offered() {
+            return Err(Error::invalid("the object browser does not offer this request"));
+        }
+        let time = humantime::format_rfc3339_seconds(now).to_string().replace(['-', ':'], "");
+        let scope = format!("{}/us-east-1/s3/aws4_request", &time[..8]);
+        let query = self.canonical_query(&format!("{}/{scope}", key.id), &time);
+        let name = if self.key.is_empty() { self.bucket.clone() } else { format!("{}/{}", self.bucket, self.key) };
+        let path = encode(&name).replace("%2F", "/");
+        let request =
+            format!("{}\n/{path}\n{query}\nhost:{}\n\nhost\nUNSIGNED-PAYLOAD", self.method, endpoint.authority());
+        let hash = hex::encode(digest::digest(&digest::SHA256, request.as_bytes()));
+        let text = format!("{ALGORITHM}\n{time}\n{scope}\n{hash}");
+        let signature =
+            scope.split('/').chain([text.as_str()]).fold(format!("AWS4{}", key.secret).into_bytes(), |key, part| {
+                hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes()).as_ref().to_vec()
+            });
+        // A browser resolves dot segments unless the slashes are encoded. The gateway decodes a path before it verifies it.
+        let path = if name.split('/').any(|it| it == "." || it == "..") { encode(&name).into_owned() } else { path };
+        Ok(format!("{endpoint}/{path}?{query}&X-Amz-Signature={}", hex::encode(signature)))
+    }
+
+    fn canonical_query(&self, credential: &str, time: &str) -> String {
+        let expires = self.share_s.unwrap_or(REQUEST_S).to_string();
+        let mut all = BTreeMap::from([
+            ("X-Amz-Algorithm", ALGORITHM),
+            ("X-Amz-Credential", credential),
+            ("X-Amz-Date", time),
+            ("X-Amz-Expires", expires.as_str()),
+            ("X-Amz-SignedHeaders", "host"),
+        ]);
+        all.extend(self.query.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+        if self.share_s.is_none() {
+            // With this, the gateway lets the console's origin read the response.
+            all.insert("x-id", "console");
+        }
+        all.into_iter().map(|(name, value)| format!("{name}={}", encode(value))).collect::<Vec<_>>().join("&")
+    }
+}

@@ -6,6 +6,7 @@ mod list;
 mod nbd;
 mod replication;
 mod s3;
+mod s3_setup;
 mod up;
 
 use std::net::SocketAddr;
@@ -25,6 +26,7 @@ pub use self::console::ConsoleConfig;
 pub use self::nbd::{NbdConfig, VolumePath};
 pub use self::replication::{SenderConfig, parse_volume};
 pub use self::s3::S3Config;
+pub use self::s3_setup::S3Setup;
 pub use self::up::{KeySourceArgs, UpArgs, VOLMGR_DEFAULT};
 use crate::roles::{RoleConfig, RoleKind};
 

@@ -33,6 +33,8 @@ use crate::service::Group;
 
 /// Longest from the start to a mounted volume.
 const READY_DEADLINE: Duration = Duration::from_secs(30);
+/// Added to it for each bucket.
+const BUCKET_DEADLINE: Duration = Duration::from_secs(5);
 /// Longest from a signal to the end.
 const STOP_DEADLINE: Duration = Duration::from_secs(20);
 /// The part of it in which other clients can flush. It outlasts the session of a dead one.
@@ -62,6 +64,7 @@ pub async fn run(args: UpArgs, teller: &dyn Observer) -> Result<()> {
         .await
         .context("the startup checks did not complete")??;
     let mut cluster = Cluster::new(args.separate_processes, &plan.layout)?;
+    let deadline = READY_DEADLINE + BUCKET_DEADLINE * u32::try_from(plan.s3.buckets.len())?;
     let starting = async {
         let (ready, gateways, opened) = tokio::select! {
             came_up = come_up(&mut cluster, &mut plan, &progress) => came_up?,
@@ -70,9 +73,9 @@ pub async fn run(args: UpArgs, teller: &dyn Observer) -> Result<()> {
         let Some(opened) = opened else { return Ok((ready, gateways, None)) };
         Ok((ready, gateways, Some(opened.mount().await?.with_watchdog())))
     };
-    let came_up = tokio::time::timeout(READY_DEADLINE, starting)
+    let came_up = tokio::time::timeout(deadline, starting)
         .await
-        .unwrap_or_else(|_| Err(anyhow!("not ready within {} s: {}", READY_DEADLINE.as_secs(), progress.step())));
+        .unwrap_or_else(|_| Err(anyhow!("not ready within {} s: {}", deadline.as_secs(), progress.step())));
     progress.clear();
     let (ready, gateways, mounted) = match came_up {
         Ok(came_up) => came_up,

@@ -5,6 +5,7 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+mod access_key;
 mod backup;
 mod capacity;
 mod liveness;
@@ -19,6 +20,7 @@ mod slow;
 mod state;
 mod stepped;
 
+pub use access_key::check_access_key;
 pub use backup::{BackupError, CheckedBackup};
 pub use machine::ClusterMachine;
 pub use manager::{Denial, DenialKind, Now, Sabotage, VolmgrRequest, VolmgrResponse};

@@ -50,7 +50,7 @@ pub(crate) struct Location {
 /// The context of a usage error that the text alone does not show.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid value '{}'", .0.display())]
-pub(crate) struct BadArgument(PathBuf);
+pub(crate) struct BadArgument(pub(crate) PathBuf);
 
 impl From<OsString> for Location {
     fn from(text: OsString) -> Self {

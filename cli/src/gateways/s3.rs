@@ -1,10 +1,11 @@
 //! `holdfast s3 ...`: access keys, and a gateway in the foreground.
 
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::Subcommand;
-use holdfast_host::config::S3Config;
+use holdfast_host::config::{S3Config, S3Setup};
 use holdfast_host::gateways::s3::S3Gateway;
 use holdfast_host::service;
 use holdfast_process::listen::parse_listen;
@@ -14,13 +15,14 @@ use holdfast_security::show_time;
 use serde_json::{Value, json};
 
 use crate::common::admin::{AdminArgs, Administer, print, print_all, print_only_copy, volmgr_address};
-use crate::common::output::listing;
+use crate::common::output::{listing, shell_quoted};
 
 const S3_HELP: &str = "\
 A bucket is a volume, and an object is a file. Any number of gateways can serve the same buckets.
 
 Examples:
   holdfast s3 key create backup --buckets 'backup-*'
+  holdfast s3 key create app --buckets uploads --key-file app.toml
   holdfast s3 serve --listen 0.0.0.0:9000 --tls-cert cert.pem --tls-key key.pem
   holdfast s3 key revoke backup";
 
@@ -55,6 +57,12 @@ pub(crate) enum KeyCommand {
         /// Allow no changes
         #[arg(long)]
         read_only: bool,
+        /// Take access_key_id and secret_access_key from this TOML file; repeating the command succeeds
+        #[arg(long, value_name = "FILE")]
+        key_file: Option<PathBuf>,
+        /// Take them from $HOLDFAST_S3_ACCESS_KEY_ID and $HOLDFAST_S3_SECRET_ACCESS_KEY
+        #[arg(long, conflicts_with = "key_file")]
+        from_env: bool,
     },
     /// List keys, without their secrets
     List,
@@ -78,10 +86,10 @@ pub(crate) async fn run(Administer { command, admin }: Administer<S3Command>) ->
 
 /// The variables that S3 clients read.
 pub(crate) fn environment_of(key: &AccessKey) -> String {
-    format!("AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY={}", key.id, key.secret)
+    format!("AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY={}", key.id, shell_quoted(Path::new(&key.secret)))
 }
 
-fn json_of(key: &AccessKey) -> Value {
+pub(crate) fn json_of(key: &AccessKey) -> Value {
     json!({ "name": key.name, "access_key_id": key.id, "buckets": key.buckets, "read_only": key.read_only })
 }
 
@@ -94,7 +102,19 @@ pub(crate) fn json_with_secret(key: &AccessKey) -> Value {
 async fn key(command: KeyCommand, args: &AdminArgs) -> Result<()> {
     let admin = args.connect().await?;
     match command {
-        KeyCommand::Create { name, buckets, read_only } => {
+        KeyCommand::Create { name, buckets, read_only, key_file, from_env } if from_env || key_file.is_some() => {
+            let setup = S3Setup::load(key_file.as_deref())?;
+            let key = setup.key(&name, &buckets, read_only);
+            let key = key.context("--from-env needs HOLDFAST_S3_ACCESS_KEY_ID and HOLDFAST_S3_SECRET_ACCESS_KEY")?;
+            if !setup.buckets.is_empty() {
+                eprintln!("holdfast: warning: only 'holdfast up' creates the listed buckets");
+            }
+            let (is_new, mut value) = (admin.ensure_key(&key).await?, json_of(&key));
+            value["created"] = is_new.into();
+            let outcome = if is_new { "was created" } else { "already exists" };
+            print(args.json, value, format!("S3 key '{name}' with the ID {} {outcome}", key.id))
+        }
+        KeyCommand::Create { name, buckets, read_only, .. } => {
             let key = admin.create_key(&name, &buckets, read_only).await?;
             print_only_copy(
                 args.json,
@@ -122,7 +142,9 @@ async fn key(command: KeyCommand, args: &AdminArgs) -> Result<()> {
             )
         }
         KeyCommand::Revoke { name } => {
-            let found = admin.keys(false).await?.keys.into_iter().find(|key| key.name == name || key.id == name);
+            // A chosen ID may equal the name of another key.
+            let keys = admin.keys(false).await?.keys;
+            let found = keys.iter().find(|key| key.name == name).or_else(|| keys.iter().find(|key| key.id == name));
             admin
                 .revoke_key(&found.with_context(|| format!("no S3 key '{name}'; see 'holdfast s3 key list'"))?.id)
                 .await?;

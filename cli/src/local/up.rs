@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use holdfast_client_fuse::SessionEnd;
 use holdfast_host::config::UpArgs;
 use holdfast_host::gateways::console::Console;
@@ -11,10 +11,16 @@ use holdfast_host::up::{Absent, Event, Gateway, Gateways, Observer, Plan, Ready,
 use holdfast_process::identity;
 use serde_json::{Value, json};
 
+use crate::common::location::BadArgument;
 use crate::common::output::shell_quoted;
-use crate::gateways::s3::{environment_of, json_with_secret};
+use crate::gateways::s3::{environment_of, json_of, json_with_secret};
 
 pub(crate) async fn run(args: UpArgs) -> Result<()> {
+    if let Some(address) = args.exposed_console() {
+        let reason =
+            anyhow!("not a loopback address; for other hosts, run 'holdfast console' with TLS, or add --insecure");
+        return Err(reason.context(BadArgument(address.to_string().into())));
+    }
     let teller = Teller { json: args.json };
     Box::pin(holdfast_host::up::run(args, &teller)).await
 }
@@ -141,12 +147,15 @@ fn ready_text(plan: &Plan, ready: &Ready) -> String {
 }
 
 fn s3_json(s3: &Gateway) -> Value {
-    let mut value = json_with_secret(&s3.key);
+    let mut value = if s3.is_chosen { json_of(&s3.key) } else { json_with_secret(&s3.key) };
     value["endpoint"] = s3.server.url().into();
     value
 }
 
 fn s3_text(s3: &Gateway) -> String {
+    if s3.is_chosen {
+        return format!("\nThe S3 gateway is at {}, with the access key ID {}.", s3.server.url(), s3.key.id);
+    }
     format!(
         "\nThe S3 gateway is at {0}. Try:\n  export {1}\n  aws --endpoint-url {0} s3 ls",
         s3.server.url(),

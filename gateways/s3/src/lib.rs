@@ -8,6 +8,7 @@
 mod access;
 mod api;
 mod blobs;
+mod bucket_name;
 mod buckets;
 mod checksum;
 pub mod chunked;
@@ -25,6 +26,7 @@ mod transfer;
 mod webhook;
 pub mod xml;
 
+pub use bucket_name::is_bucket_name;
 pub use config::Config;
 pub use server::{Server, StartError};
 pub use settings::policy::Policy;

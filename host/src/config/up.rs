@@ -18,10 +18,14 @@ const UP_EXAMPLES: &str = "\
 By default, 1 volume manager, 3 metanodes and 6 datanodes run in one process. The data is kept
 between runs. Ctrl-C flushes, unmounts and stops; a second Ctrl-C exits without flushing.
 
+With --s3, $HOLDFAST_S3_ACCESS_KEY_ID and $HOLDFAST_S3_SECRET_ACCESS_KEY choose the key, and
+$HOLDFAST_S3_BUCKETS lists buckets to create. With the suffix _FILE, each names a file instead.
+
 Examples:
   holdfast up --mount /mnt/demo
   holdfast up --mount /mnt/demo --asyncdirs    # faster with many small files
   holdfast up --dir /srv/hf --mount /mnt/a --volume a --code 2+1 --datanodes 3
+  holdfast up --no-mount --s3 127.0.0.1:9000 --bucket uploads --console    # needs no root
   holdfast up --no-mount --separate-processes
   holdfast up --no-mount --listen 10.0.0.1:7400 --remote-clients    # others mount 10.0.0.1/demo";
 
@@ -55,13 +59,25 @@ pub struct UpArgs {
     /// Run an S3 gateway at this address, and print a key for it
     #[arg(long, value_name = "ADDRESS", value_parser = parse_listen)]
     pub(crate) s3: Option<SocketAddr>,
-    /// Run the web console on a loopback address, and print a login link [default: 127.0.0.1:7480]
-    #[arg(long, value_name = "ADDRESS", value_parser = parse_loopback)]
+    /// TOML file with access_key_id, secret_access_key and optionally buckets [default: the environment]
+    #[arg(long, value_name = "FILE", requires = "s3")]
+    pub(crate) s3_key_file: Option<PathBuf>,
+    /// Create this bucket if it is missing; may be repeated
+    #[arg(long = "bucket", value_name = "NAME", requires = "s3")]
+    pub(crate) buckets: Vec<String>,
+    /// URL at which the console's users reach the S3 gateway, if a proxy or a port mapping changes it
+    #[arg(long, value_name = "URL", requires = "s3", requires = "console")]
+    pub(crate) s3_endpoint: Option<holdfast_console::Endpoint>,
+    /// Serve plain HTTP beyond loopback: the console, and S3 in a secure cluster
+    #[arg(long)]
+    pub(crate) insecure: bool,
+    /// Run the web console, and on a loopback address print a login link [default: 127.0.0.1:7480]
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_listen)]
     #[arg(num_args = 0..=1, default_missing_value = ConsoleConfig::LISTEN_DEFAULT)]
     pub(crate) console: Option<SocketAddr>,
-    /// Volume to mount, as NAME or [HOST]:/NAME; created if missing
-    #[arg(long, value_name = "NAME", default_value = "demo")]
-    pub(crate) volume: String,
+    /// Volume to mount, as NAME or [HOST]:/NAME; created if missing [default: demo, or with --no-mount the first bucket]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) volume: Option<String>,
     /// Erasure code of a new volume: K data and M parity shards
     #[arg(long, value_name = "K+M", default_value = "4+2")]
     pub(crate) code: CodeMode,
@@ -91,6 +107,13 @@ pub struct UpArgs {
     pub json: bool,
 }
 
+impl UpArgs {
+    /// The console's address, if it lies beyond loopback without `--insecure`.
+    pub fn exposed_console(&self) -> Option<SocketAddr> {
+        self.console.filter(|address| !address.ip().is_loopback() && !self.insecure)
+    }
+}
+
 /// The source of a volume manager's master key.
 #[derive(Args, Clone, Debug)]
 #[group(id = "master_key", multiple = false)]
@@ -107,11 +130,6 @@ impl From<KeySourceArgs> for KeySource {
     fn from(args: KeySourceArgs) -> Self {
         args.master_key_file.map(Self::File).or(args.master_key_command.map(Self::Command)).unwrap_or_default()
     }
-}
-
-fn parse_loopback(text: &str) -> Result<SocketAddr, String> {
-    let address = Some(parse_listen(text)?).filter(|address| address.ip().is_loopback());
-    address.ok_or_else(|| "not a loopback address; for other hosts, run 'holdfast console' with TLS".to_owned())
 }
 
 /// Parses `up --volmgrs`.

@@ -89,7 +89,10 @@ impl Cluster {
         let all = counts.into_iter().flat_map(|(kind, count)| (0..count).map(move |index| (kind, index)));
         let (nodes, absent) = self.start(enrolled(plan, &volmgr, all).await?, progress).await?;
         wait_for_nodes(&admin, &nodes, progress).await?;
-        let (mut volume, created) = see_to_volume(&admin, plan, progress).await?;
+        let (mut volume, created) = see_to_volume(&admin, plan, &plan.volume, progress).await?;
+        for bucket in &plan.s3.buckets {
+            see_to_volume(&admin, plan, bucket, progress).await?;
+        }
         if plan.args.asyncdirs && !volume.async_dirs {
             volume = turn_on_async_dirs(&admin, &plan.volume, progress).await?;
         }
@@ -197,20 +200,20 @@ async fn turn_on_async_dirs(admin: &Admin, name: &str, progress: &Progress) -> R
 }
 
 /// Creates the volume unless it is there, and waits until its table has a leader. Answers whether it was created.
-async fn see_to_volume(admin: &Admin, plan: &Plan, progress: &Progress) -> Result<(Volume, bool)> {
-    progress.say(format!("looking up volume '{}'", plan.volume));
-    match admin.volume(&plan.volume).await {
+async fn see_to_volume(admin: &Admin, plan: &Plan, name: &str, progress: &Progress) -> Result<(Volume, bool)> {
+    progress.say(format!("looking up volume '{name}'"));
+    match admin.volume(name).await {
         Ok(volume) if plan.args.encrypt && !volume.storage.as_ref().is_some_and(|storage| storage.is_encrypted) => {
-            bail!("volume '{}' exists and is not encrypted; name a new one with --volume", plan.volume)
+            bail!("volume '{name}' exists and is not encrypted; name a new one with --volume or --bucket")
         }
         Ok(_) => {}
         Err(Error::Volmgr(Code::NotFound, _)) => {
-            progress.say(format!("creating volume '{}' with code {}", plan.volume, plan.args.code));
+            progress.say(format!("creating volume '{name}' with code {}", plan.args.code));
             if plan.args.encrypt {
                 wait_for_levels(admin).await?;
             }
             let request = CreateVolumeRequest {
-                name: plan.volume.clone(),
+                name: name.to_owned(),
                 data_shards: plan.args.code.k().into(),
                 parity_shards: plan.args.code.m().into(),
                 quota_bytes: plan.args.quota.unwrap_or(0),
@@ -223,14 +226,14 @@ async fn see_to_volume(admin: &Admin, plan: &Plan, progress: &Progress) -> Resul
         Err(error) => return Err(error.into()),
     }
     loop {
-        let volume = admin.volume(&plan.volume).await?;
+        let volume = admin.volume(name).await?;
         match VolumeState::try_from(volume.state) {
             Ok(VolumeState::Active) if volume.leader_node != 0 => return Ok((volume, false)),
             Ok(VolumeState::Active | VolumeState::Creating) => {}
-            Ok(VolumeState::Deleting) => bail!("volume '{}' is being deleted", plan.volume),
-            Err(_) => bail!("volume '{}' is in an unknown state; upgrade holdfast", plan.volume),
+            Ok(VolumeState::Deleting) => bail!("volume '{name}' is being deleted"),
+            Err(_) => bail!("volume '{name}' is in an unknown state; upgrade holdfast"),
         }
-        progress.say(format!("waiting for volume '{}' to elect a leader", plan.volume));
+        progress.say(format!("waiting for volume '{name}' to elect a leader"));
         tokio::time::sleep(POLL_PAUSE).await;
     }
 }

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use holdfast_admin::Admin;
 use holdfast_process::identity::{ADMIN_FILE, NONE};
 use holdfast_proto::security::AccessKey;
@@ -30,6 +30,8 @@ impl Gateways {
             started.s3 = Some(Box::pin(Gateway::start(listen, plan, volmgr)).await?);
         }
         if let Some(listen) = plan.args.console {
+            let own =
+                started.s3.as_ref().map(|s3| s3.server.url().parse::<holdfast_console::Endpoint>()).transpose()?;
             let config = holdfast_console::Config {
                 listen,
                 tls: None,
@@ -37,8 +39,10 @@ impl Gateways {
                 volmgr: volmgr.to_owned(),
                 credential: Some(plan.layout.volmgr(0).join(ADMIN_FILE)),
                 users: holdfast_console::Users(plan.layout.console_users()),
+                s3: plan.args.s3_endpoint.clone().or(own),
             };
-            started.console = Some(Console::start(config).await?.with_link()?);
+            let console = Console::start(config).await?;
+            started.console = Some(if listen.ip().is_loopback() { console.with_link()? } else { console });
         }
         Ok(started)
     }
@@ -58,6 +62,8 @@ impl Gateways {
 pub struct Gateway {
     pub server: Server,
     pub key: AccessKey,
+    /// The user has the secret, so it stays out of the output, which may be the log of a container.
+    pub is_chosen: bool,
 }
 
 impl Gateway {
@@ -67,16 +73,35 @@ impl Gateway {
             code: Some(plan.args.code.to_string()),
             credential: plan.admin_credential().or(Some(NONE.into())),
             domains: vec!["localhost".to_owned()],
+            insecure: plan.args.insecure,
             ..S3Config::default()
         };
         let mut gateway = S3Gateway::new(section, volmgr.to_owned())?;
         // It appears if the cluster is secured later.
         gateway.config.credential = Some(plan.layout.volmgr(0).join(ADMIN_FILE));
         let admin = Admin::connect(volmgr, &gateway.keyring()?).await?;
-        let key = match admin.keys(false).await?.keys.into_iter().find(|key| key.name == KEY_NAME) {
-            Some(key) => key,
-            None => admin.create_key(KEY_NAME, "*", false).await?,
-        };
-        Ok(Self { server: gateway.start().await?, key })
+        let chosen = plan.s3.key(KEY_NAME, "*", false);
+        let (is_chosen, key) = (chosen.is_some(), provide_key(&admin, chosen).await?);
+        Ok(Self { server: gateway.start().await?, key, is_chosen })
     }
+}
+
+/// A chosen key replaces that of earlier runs. If the process dies in between, the next run creates it.
+async fn provide_key(admin: &Admin, chosen: Option<AccessKey>) -> Result<AccessKey> {
+    let keys = admin.keys(false).await?.keys;
+    let former = keys.iter().find(|key| key.name == KEY_NAME);
+    let chosen = match (chosen, former) {
+        (Some(chosen), _) => chosen,
+        (None, Some(former)) => return Ok(former.clone()),
+        (None, None) => return Ok(admin.create_key(KEY_NAME, "*", false).await?),
+    };
+    if let Some(other) = keys.iter().find(|key| key.id == chosen.id && key.name != KEY_NAME) {
+        bail!("S3 key '{}' already has the ID '{}'; choose another ID", other.name, other.id);
+    }
+    if let Some(former) = former.filter(|key| key.id != chosen.id || key.secret != chosen.secret) {
+        tracing::warn!("replacing S3 key '{KEY_NAME}'; its former secret and presigned URLs no longer work");
+        admin.revoke_key(&former.id).await?;
+    }
+    admin.ensure_key(&chosen).await?;
+    Ok(chosen)
 }

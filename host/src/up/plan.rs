@@ -16,12 +16,13 @@ use holdfast_storage::DirectoryLock;
 use holdfast_volmgr::check_volume_name;
 
 use super::layout::{Layout, Record};
-use crate::config::UpArgs;
+use crate::config::{S3Setup, UpArgs};
 use crate::roles::{RoleConfig, RoleKind};
 
 /// Nodes of a first `up` that was not told otherwise.
 const METANODES_DEFAULT: u32 = 3;
 const DATANODES_DEFAULT: u32 = 6;
+const VOLUME_DEFAULT: &str = "demo";
 
 /// A cluster to bring up, in a directory that is ours now.
 #[allow(missing_docs, reason = "the names explain them")]
@@ -32,6 +33,7 @@ pub struct Plan {
     /// Where all other roles listen, each on a free port.
     pub nodes_ip: IpAddr,
     pub volume: String,
+    pub s3: S3Setup,
     pub is_secure: bool,
     pub mount: Option<MountPoint>,
     _lock: DirectoryLock,
@@ -53,7 +55,9 @@ pub(crate) fn prepare(args: &UpArgs) -> Result<Plan> {
     if let Some(mount) = &mount {
         check_apart(layout.dir(), mount)?;
     }
-    let volume = volume_name(args)?;
+    let s3 = s3_setup(args)?;
+    let first_bucket = s3.buckets.first().filter(|_| args.no_mount);
+    let volume = volume_name(args, args.volume.as_ref().or(first_bucket).map_or(VOLUME_DEFAULT, String::as_str))?;
     check_volume_name(&volume)?;
     let nodes_ip = nodes_ip(args)?;
     let known = layout.read()?;
@@ -78,7 +82,7 @@ pub(crate) fn prepare(args: &UpArgs) -> Result<Plan> {
     let mut undo = Undo { first, made: Vec::new() };
     let claimed = claim_all(&layout, mount.as_deref(), early, &mut undo);
     let (mount, lock) = claimed.inspect_err(|_| undo.remove_directories())?;
-    let plan = Plan { layout, record, args: args.clone(), nodes_ip, volume, is_secure, mount, _lock: lock, undo };
+    let plan = Plan { layout, record, args: args.clone(), nodes_ip, volume, s3, is_secure, mount, _lock: lock, undo };
     if first && let Err(error) = plan.layout.write(&plan.record) {
         plan.undo();
         return Err(error);
@@ -86,10 +90,25 @@ pub(crate) fn prepare(args: &UpArgs) -> Result<Plan> {
     Ok(plan)
 }
 
+fn s3_setup(args: &UpArgs) -> Result<S3Setup> {
+    if args.s3.is_none() {
+        return Ok(S3Setup::default());
+    }
+    let mut setup = S3Setup::load(args.s3_key_file.as_deref())?;
+    setup.buckets.extend_from_slice(&args.buckets);
+    for name in &setup.buckets {
+        ensure!(
+            holdfast_s3::is_bucket_name(name),
+            "invalid bucket name {name:?}: use 3 to 63 characters from a-z, 0-9, '.' and '-', with a letter or a digit at each end"
+        );
+    }
+    Ok(setup)
+}
+
 /// A full address must name this cluster, which has no mount yet that a path could stand for.
-fn volume_name(args: &UpArgs) -> Result<String> {
-    let Address::Volume(it) = Address::parse(&args.volume, ShortForm::LocalPath)? else {
-        return Ok(args.volume.clone());
+fn volume_name(args: &UpArgs, given: &str) -> Result<String> {
+    let Address::Volume(it) = Address::parse(given, ShortForm::LocalPath)? else {
+        return Ok(given.to_owned());
     };
     let hosts = it.volmgr.map(|hosts| hosts.parse::<Volmgrs>()).transpose()?;
     let is_own = hosts.is_none_or(|hosts| hosts.all().iter().any(|host| parse_listen(host) == Ok(args.listen)));

@@ -26,6 +26,9 @@ pub enum Error {
     /// A path does not lead to a directory of the volume.
     #[error("the volume has no directory '{0}'; create it first, and name it without '..' or symbolic links")]
     NoSuchDirectory(String),
+    /// The name or the ID of a chosen S3 key is in use.
+    #[error("S3 key '{0}' already exists with {1}; to replace it, run 'holdfast s3 key revoke {0}' first")]
+    KeyConflict(String, &'static str),
     /// A request to the volume managers failed.
     #[error("{1}")]
     Volmgr(tonic::Code, String),

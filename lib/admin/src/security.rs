@@ -48,6 +48,31 @@ impl Admin {
         Ok(key)
     }
 
+    /// Creates an S3 key with a chosen id and secret, unless exactly this key exists. Returns whether it is new.
+    pub async fn ensure_key(&self, wanted: &rpc::AccessKey) -> Result<bool> {
+        if self.has_key(wanted).await? {
+            return Ok(false);
+        }
+        self.security.clone().create_key(wanted.clone()).await?;
+        // Of two concurrent requests with one name and id, both succeed, but only the first takes effect.
+        self.has_key(wanted).await
+    }
+
+    async fn has_key(&self, wanted: &rpc::AccessKey) -> Result<bool> {
+        let keys = self.keys(false).await?.keys;
+        let Some(known) = keys.iter().find(|it| it.id == wanted.id || it.name == wanted.name) else { return Ok(false) };
+        let conflicts = [
+            (known.name != wanted.name, "this ID"),
+            (known.id != wanted.id, "another ID"),
+            (known.secret != wanted.secret, "another secret"),
+            (known.buckets != wanted.buckets || known.read_only != wanted.read_only, "other rights"),
+        ];
+        match conflicts.into_iter().find(|(applies, _)| *applies) {
+            Some((_, what)) => Err(Error::KeyConflict(known.name.clone(), what)),
+            None => Ok(true),
+        }
+    }
+
     /// Deletes the S3 key with this id, if there is one.
     pub async fn revoke_key(&self, id: &str) -> Result<()> {
         Ok(self.security.clone().revoke_key(rpc::RevokeKeyRequest { id: id.to_owned() }).await.map(drop)?)

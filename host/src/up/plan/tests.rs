@@ -101,7 +101,7 @@ fn an_unfinished_first_start_is_begun_again_and_fewer_nodes_are_refused() {
 
 #[test]
 fn a_full_address_must_name_a_whole_volume_of_this_cluster() {
-    let name = |text| volume_name(&args(&format!("up --no-mount --volume {text}"))).ok();
+    let name = |text: &str| volume_name(&args("up --no-mount"), text).ok();
     for own in ["v", ":/v", "127.0.0.1:/v", "127.0.0.1:7400:/v/"] {
         assert_eq!(name(own).as_deref(), Some("v"), "{own}");
     }

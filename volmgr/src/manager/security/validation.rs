@@ -6,6 +6,7 @@ use holdfast_proto::security::Claims;
 use holdfast_proto::security::claims::Grant;
 use holdfast_security::authority::{CERTIFICATE_LIFETIME_S, is_public_key};
 
+use crate::access_key::check_access_key;
 use crate::manager::Denial;
 use crate::state::{ClusterState, check_volume_name};
 
@@ -53,9 +54,7 @@ pub(super) fn check(state: &ClusterState, request: &SecurityRequest) -> Result<(
         Request::Report(it) => require(it.records.len() <= REPORT_RECORDS_MAX, "too many audit records"),
         Request::CreateKey(it) => {
             require(check_volume_name(&it.name).is_ok(), "invalid key name: the rules for volume names apply")?;
-            let is_plain =
-                |text: &str| (16..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
-            require(is_plain(&it.id) && is_plain(&it.secret), "invalid access key").and(check_pattern(&it.buckets))
+            check_access_key(&it.id, &it.secret).map_err(Denial::invalid).and(check_pattern(&it.buckets))
         }
         Request::RevokeKey(_)
         | Request::ListKeys(_)

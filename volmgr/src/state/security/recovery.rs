@@ -32,7 +32,12 @@ impl Security {
             bytes += claims.encoded_len();
             bytes <= ROSTER_CREDENTIAL_BYTES_MAX
         });
-        let public = |key: &AccessKey| AccessKey { id: key.id.clone(), name: key.name.clone(), ..AccessKey::default() };
+        let public = |key: &AccessKey| AccessKey {
+            id: key.id.clone(),
+            name: key.name.clone(),
+            created_s: key.created_s,
+            ..AccessKey::default()
+        };
         State {
             policy: Some(Policy { authorities: Vec::new(), ..self.policy.clone() }),
             credentials: fitting
@@ -48,7 +53,9 @@ impl Security {
     pub(in crate::state) fn merge_keys(&mut self, lost: &[AccessKey], taken_s: i64, now_s: i64) -> Vec<String> {
         // A date in the future says nothing about a key's age.
         let is_newer = |key: &AccessKey| taken_s < key.created_s && key.created_s <= now_s;
-        self.keys.retain(|id, key| is_newer(key) || lost.iter().any(|it| it.id == *id));
+        // A chosen ID may have been revoked, and created again with another secret. Older rosters have no dates.
+        let is_same = |key: &AccessKey, it: &AccessKey| it.id == key.id && [0, key.created_s].contains(&it.created_s);
+        self.keys.retain(|_, key| is_newer(key) || lost.iter().any(|it| is_same(key, it)));
         lost.iter().filter(|key| !self.keys.contains_key(&key.id)).map(|key| key.name.clone()).collect()
     }
 
@@ -109,5 +116,24 @@ impl Security {
     fn publish_revocations(&mut self) {
         self.policy.revoked = self.credentials.iter().filter(|(_, it)| it.revoked).map(|(id, _)| *id).collect();
         self.policy.version = self.policy.version.saturating_add(1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_key(created_s: i64) -> Security {
+        let key = AccessKey { id: "chosen".into(), name: "app".into(), created_s, ..AccessKey::default() };
+        Security { keys: [(key.id.clone(), key)].into(), ..Security::default() }
+    }
+
+    #[test]
+    fn a_restore_does_not_revive_the_former_secret_of_a_reused_id() {
+        for (created_s, is_kept) in [(10, true), (0, true), (20, false)] {
+            let mut restored = with_key(10);
+            let lost = restored.merge_keys(&with_key(created_s).for_roster().keys, 30, 40);
+            assert_eq!((restored.keys.contains_key("chosen"), lost.is_empty()), (is_kept, is_kept));
+        }
     }
 }

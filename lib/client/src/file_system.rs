@@ -179,7 +179,8 @@ impl FileSystem {
     /// # Errors
     /// A refusal by the metanodes, or a timeout.
     pub async fn stat_file_system_at(&self, inode: InodeId) -> Result<(FileSystemStat, Option<u64>), Error> {
-        let stat = self.ask(read_request::Op::StatFs(StatFs { inode: inode.0 })).await?.stat.unwrap_or_default();
+        let request = StatFs { inode: inode.0, with_freeing: false };
+        let stat = self.ask(read_request::Op::StatFs(request)).await?.stat.unwrap_or_default();
         let used_bytes = stat.used_bytes.saturating_sub(stat.yielding_bytes);
         let left = if stat.quota_bytes == 0 { u64::MAX } else { stat.quota_bytes.saturating_sub(used_bytes) };
         let available_bytes = stat.available_bytes.min(left);

@@ -5,12 +5,12 @@ use super::attendance::OpenList;
 use super::known::Known;
 use super::leases::{BLOCKED_LANE, Lessor, Waited, lane_of, listed_max};
 use super::repack::FULL_PERCENT;
-use super::replica;
 use super::view::View;
+use super::{reclaiming, replica};
 use holdfast_common::{ChunkId, FileOffset, GroupId, Incarnation, InodeId, NodeId, SessionId, Term};
 use holdfast_consensus::ReadError;
 use holdfast_proto::meta::read_request::Op;
-use holdfast_proto::meta::{Code, FileMap, FsStat, KeepAlive, KeyPage, Kind, ReadRequest, ReadResponse};
+use holdfast_proto::meta::{Code, FileMap, FsStat, KeepAlive, KeyPage, Kind, ReadRequest, ReadResponse, StatFs};
 use holdfast_proto::security::Limits;
 use holdfast_table::{Denial, Table};
 use prost::Message as _;
@@ -117,6 +117,11 @@ impl<V: View> Reader<'_, V> {
                 self.leased(request, response)
             }
             Op::Resolve(_) | Op::ListKeys(_) => self.leased(request, response),
+            op @ Op::StatFs(StatFs { with_freeing: true, .. }) => {
+                self.view.table(|table| self.answer_from(table, op, response))?;
+                response.stat.get_or_insert_default().freeing_bytes = reclaiming::freeing_bytes(self.view);
+                Ok(())
+            }
             Op::CheckTable(_) => {
                 // A frozen copy: nobody waits while it is read.
                 let checked = self.view.table(Table::clone).check();

@@ -2,7 +2,8 @@
 
 use super::view::View;
 use bytes::Bytes;
-use holdfast_common::{InodeId, SessionId};
+use holdfast_common::limits::FREED_CHUNK_DELAY_MS;
+use holdfast_common::{ChunkId, InodeId, SessionId};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::record::TableCommand;
 use holdfast_table::{Shortage, Table, VOLUME_ACCOUNT, needs_of};
@@ -11,6 +12,8 @@ use std::collections::BTreeSet;
 
 /// Most orphans, and most truncated files, that one refusal examines.
 const EXAMINED_MAX: usize = 4096;
+/// A chunk that was freed longer ago waits for a disk that is away.
+const FREEING_NS: i64 = 3 * FREED_CHUNK_DELAY_MS as i64 * 1_000_000;
 
 /// Starts to free quota for a command that a quota has refused. `None` if the quota is really used.
 pub(super) fn reclaim(view: &mut impl View, command: Bytes) -> Option<()> {
@@ -46,14 +49,29 @@ fn credit_deletions(
     in_use: &BTreeSet<InodeId>,
     shortages: &mut [Shortage],
 ) -> bool {
+    let (before, (inodes, is_complete)) = (shortages.to_vec(), shrinking_files(view, table, in_use));
+    // A truncated file frees at most all that it has. The request is judged again afterward.
+    for inode in inodes {
+        table.credit(inode, shortages);
+    }
+    is_complete || before == *shortages
+}
+
+/// The deleted and truncated files whose data the upkeep is about to free, and whether all orphans were examined.
+fn shrinking_files(view: &mut impl View, table: &Table, in_use: &BTreeSet<InodeId>) -> (Vec<InodeId>, bool) {
     let orphans = table.orphans(InodeId(0), EXAMINED_MAX);
     let others = orphans.iter().filter(|it| !in_use.contains(*it));
     let mut leaving: Vec<_> = view.attendance(|attendance| others.map(|it| (*it, attendance.is_open(*it))).collect());
     view.leases(|leases| leaving.retain(|(inode, is_open)| leases.is_leaving(*inode, *is_open)));
-    let before = shortages.to_vec();
-    // A truncated file frees at most all that it has. The request is judged again afterward.
-    for inode in leaving.into_iter().map(|(inode, _)| inode).chain(table.extents().inodes_with_dead(EXAMINED_MAX)) {
-        table.credit(inode, shortages);
-    }
-    orphans.len() < EXAMINED_MAX || before == *shortages
+    let inodes = leaving.into_iter().map(|(inode, _)| inode).chain(table.extents().inodes_with_dead(EXAMINED_MAX));
+    (inodes.collect(), orphans.len() < EXAMINED_MAX)
+}
+
+/// An estimate of the deleted data that is about to leave the disks.
+pub(super) fn freeing_bytes(view: &mut impl View) -> u64 {
+    let table = view.table(Table::clone);
+    let (files, _) = shrinking_files(view, &table, &BTreeSet::new());
+    let of_files = files.into_iter().filter_map(|inode| table.get_attr(inode).ok()).map(|attr| attr.mapped_bytes);
+    let chunks = table.freed_chunks((view.stamp_ns().saturating_sub(FREEING_NS), ChunkId(0)), EXAMINED_MAX);
+    of_files.chain(chunks.iter().map(|it| u64::from(it.record.length_bytes))).fold(0, u64::saturating_add)
 }

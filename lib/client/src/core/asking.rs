@@ -35,6 +35,8 @@ pub(super) enum Asker {
     /// The payer of a file, under the rules of this barrier.
     Payer(OpId, InodeId, u64),
     QuotaReturn,
+    /// Deleted data, for a write that finds the disks full.
+    Freeing(OpId),
     OpenSession {
         sent: Moment,
     },
@@ -138,6 +140,7 @@ impl Core {
                 self.quota_answered(op, &payer, flushed_before, answer.and_then(mutated))
             }
             Asker::Payer(op, inode, barrier) => self.payer_answered(op, inode, barrier, answer.and_then(read)),
+            Asker::Freeing(op) => self.freeing_answered(op, answer.and_then(read)),
             Asker::QuotaReturn => self.quotas.end_return(self.now),
             Asker::OpenSession { sent } => self.session_opened(sent, answer.and_then(mutated)),
             Asker::KeepAlive { sent, attach } => self.kept_alive(sent, attach, answer.and_then(read)),

@@ -16,6 +16,8 @@ pub(super) enum Space {
     Asked,
     /// The disks seem full: what is dirty is flushed, and they are asked again.
     Flushing,
+    /// The leader is asked about deleted data. That comes first, because the data may be gone after the disks have answered.
+    AskedLeader,
     AskedAgain,
     /// Too few disks answered to say anything.
     Unknown,
@@ -52,6 +54,8 @@ pub(super) struct PendingWrite {
     pub(super) charge_bytes: u64,
     pub(super) target: Target,
     pub(super) space: Space,
+    /// Deleted data may make space for it until then.
+    pub(super) freeing_until: Moment,
     pub(super) share: Share,
     /// It has not passed the bound that follows the throughput yet.
     pub(super) is_throttled: bool,
@@ -68,7 +72,7 @@ pub(super) fn charged_from(at: WriteAt) -> FileOffset {
 }
 
 impl PendingWrite {
-    /// Waits for reservations to be returned. False if it has waited too long.
+    /// Waits for space or quota to be freed. False if it has waited too long.
     pub(super) fn pause(&mut self, now: Moment) -> bool {
         next_attempt(self.begun, now).map(|at| self.paused_until = at).is_some()
     }
@@ -82,6 +86,7 @@ impl PendingWrite {
     pub(super) fn wanting(&self) -> &'static str {
         match (self.space, self.share) {
             (Space::Asked | Space::AskedAgain | Space::Flushing, _) => "the disks did not reserve space in time",
+            (Space::AskedLeader, _) => "the disks are full, and the metadata leader did not respond",
             (_, Share::Fresh) => "the write buffer is full and cannot be flushed",
             _ => "the metadata leader did not grant quota in time",
         }

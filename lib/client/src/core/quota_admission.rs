@@ -31,7 +31,12 @@ impl Core {
             }
             Some(_) => self.freeze(id, Freeze::All),
             None if !self.quotas.begin_finding_payer() => {}
-            None => _ = self.ask(read_request::Op::StatFs(StatFs { inode: id.0 }), Asker::Payer(op, id, rules.barrier)),
+            None => {
+                _ = self.ask(
+                    read_request::Op::StatFs(StatFs { inode: id.0, with_freeing: false }),
+                    Asker::Payer(op, id, rules.barrier),
+                )
+            }
         }
         Ok(None)
     }

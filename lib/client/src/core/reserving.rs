@@ -3,18 +3,23 @@
 //! A session has one reservation per disk, and layouts may share disks. So there is one cover for all layouts in use: the least that
 //! any of them could store alone. Every mix of that many bytes then fits too.
 
-use super::Core;
 use super::admission::{
     Cover, Granted, OVERHEAD_DIVISOR, SPACE_LEASE, SPACE_SLACK_BYTES, SPACE_TIMEOUT, SPACE_TIMEOUT_OF_DEAD,
 };
 use super::demand::Rate;
-use super::effects::Reserve;
+use super::effects::{OpId, Reserve};
 use super::pending::{PendingWrite, Space};
 use super::writing::Step;
+use super::{Asker, Core};
 use crate::Error;
 use holdfast_proto::data::{DiskGrant, DiskReservation};
+use holdfast_proto::meta::{ReadResponse, StatFs, read_request};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+/// Time for the disks to reclaim the space of shards that they have deleted.
+const RECLAIMING: Duration = Duration::from_secs(3);
 
 /// The reservations on the disks. The sets of layouts are by number.
 #[derive(Debug, Default)]
@@ -40,7 +45,7 @@ impl Reserving {
 }
 
 impl Core {
-    pub(super) fn find_space(&mut self, write: &mut PendingWrite) -> Step {
+    pub(super) fn find_space(&mut self, op: OpId, write: &mut PendingWrite) -> Step {
         let (layout, needed) = (write.target.layout, (self.memory.used_bytes() + write.data.len()) as u64);
         if self.memory.used_bytes() == 0 {
             self.reserving.in_use.retain(|other| *other == layout);
@@ -68,22 +73,37 @@ impl Core {
                 self.reserving.rate = Rate::default();
                 self.freeze_everything();
                 write.space = Space::Flushing;
-                self.find_space(write)
+                self.find_space(op, write)
             }
             Space::Flushing if self.memory.used_bytes() > 0 => Step::Waits,
-            // No other layout is in use now, so a full class fails only its own writes.
             Space::Flushing => {
-                self.ask_space(needed, [layout].into());
-                write.space = Space::AskedAgain;
+                self.ask(read_request::Op::StatFs(StatFs { inode: 0, with_freeing: true }), Asker::Freeing(op));
+                write.space = Space::AskedLeader;
                 Step::Waits
             }
-            Space::AskedAgain if self.modest_bytes(needed) <= self.reserving.unreserved_bytes => {
+            Space::AskedLeader => Step::Waits,
+            Space::AskedAgain
+                if self.now < write.freeing_until || self.modest_bytes(needed) <= self.reserving.unreserved_bytes =>
+            {
                 write.space = Space::Flushing;
                 if write.pause(self.now) { Step::Waits } else { Step::Fails(Error::NoSpace) }
             }
             Space::AskedAgain => Step::Fails(Error::NoSpace),
             Space::Unknown => Step::Admitted,
         }
+    }
+
+    pub(super) fn freeing_answered(&mut self, op: OpId, answer: Result<ReadResponse, Error>) {
+        let freeing_bytes = answer.ok().and_then(|it| it.stat).map_or(0, |it| it.freeing_bytes);
+        let (covered_bytes, now) = (self.cover.bytes, self.now);
+        let Some(write) = self.pending(op).filter(|it| it.space == Space::AskedLeader) else { return };
+        let (layout, needed) = (write.target.layout, write.data.len() as u64);
+        if freeing_bytes > 0 && freeing_bytes.saturating_add(covered_bytes) >= needed {
+            write.freeing_until = now + RECLAIMING;
+        }
+        write.space = Space::AskedAgain;
+        // No other layout is in use now, so a full class fails only its own writes.
+        self.ask_space(needed, [layout].into());
     }
 
     /// The space to request from a recalling disk. It is not divided, because full disks may leave a stripe only one data shard.

@@ -67,6 +67,7 @@ impl Core {
             charge_bytes,
             target: Target::default(),
             space,
+            freeing_until: self.now,
             share,
             is_throttled: true,
             begun: self.now,
@@ -150,7 +151,7 @@ impl Core {
             Ok(target) => (write.target, write.space) = (target, Space::Fresh),
             Err(error) => return Step::Fails(error),
         }
-        match self.find_space(write) {
+        match self.find_space(op, write) {
             Step::Admitted => self.find_quota(op, write),
             other => other,
         }

@@ -3,7 +3,7 @@
 use super::super::*;
 use super::admission::{asked_bytes, limited, map, refused_twice};
 use super::bench::{BOTH, Bench, grants, mutate_says, number_of};
-use holdfast_proto::meta::{MutateResponse, ReadResponse, mutation};
+use holdfast_proto::meta::{FsStat, MutateResponse, ReadResponse, mutation};
 
 const PAGE: u64 = 4096;
 const PAUSE: Duration = Duration::from_millis(500);
@@ -105,6 +105,21 @@ fn a_write_waits_for_space_that_is_only_reserved() {
         assert_eq!(bench.done(op), None);
         bench.later(PAUSE);
         recall_space(&mut bench, granted_bytes, free_bytes);
+        assert_eq!(bench.done(op), Some(outcome));
+    }
+}
+
+#[test]
+fn a_write_waits_for_deleted_data_that_would_make_space_for_it() {
+    for (freeing_bytes, outcome) in [(PAGE, Ok(())), (PAGE - 1, Err(Error::NoSpace))] {
+        let mut bench = Bench::mounted();
+        (bench.free_bytes, bench.held) = (Some(0), vec!["Freeing"]);
+        let handle = bench.open(5, BOTH);
+        let op = bench.write(handle, 0, 4096);
+        let (question, stat) = (bench.take("Freeing"), Some(FsStat { freeing_bytes, ..FsStat::default() }));
+        bench.read(&question, ReadResponse { stat, ..ReadResponse::default() });
+        (bench.free_bytes, bench.held) = (Some(1 << 30), Vec::new());
+        bench.later(PAUSE);
         assert_eq!(bench.done(op), Some(outcome));
     }
 }

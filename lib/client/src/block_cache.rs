@@ -17,6 +17,10 @@ impl BlockCache {
         Self { blocks: Mutex::new(Blocks::new(budget_bytes)), loaded: Notify::new() }
     }
 
+    pub(crate) fn resize(&self, budget_bytes: usize) {
+        self.blocks.lock().resize(budget_bytes);
+    }
+
     /// Bytes held and being loaded.
     pub(crate) fn held_bytes(&self) -> usize {
         self.blocks.lock().held_bytes()

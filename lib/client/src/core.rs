@@ -12,6 +12,7 @@
 mod admission;
 mod asking;
 pub(crate) mod blocks;
+pub(crate) mod budget;
 mod buffering;
 mod cache;
 mod cached;
@@ -100,7 +101,7 @@ use watching::Watching;
 use writeback::WriteBack;
 use writes::ChunkWrites;
 
-/// Settings of a mount, fixed when it begins.
+/// Settings of a mount. Only the budgets change.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) volume: VolumeId,
@@ -282,6 +283,7 @@ impl Core {
         let mut stirs = true;
         match input {
             Input::Tick => {}
+            Input::Resize(budget) => self.resize(budget),
             Input::Begin { op, call } => {
                 stirs = !matches!(call, Call::Ask(_) | Call::Mutate(_) | Call::Lock(_));
                 self.begin(op, call);

@@ -6,6 +6,7 @@
 pub mod blob;
 mod block_cache;
 mod chunk_reader;
+mod connections;
 mod core;
 mod credentials;
 mod disk_cache;
@@ -41,6 +42,8 @@ pub mod handover {
 }
 
 pub use crate::core::sabotage::public::Sabotage;
+#[doc(hidden)]
+pub use connections::Connections;
 pub use disk_cache::DiskCache;
 pub use error::{CallFailed, Error, UnflushedFile};
 #[doc(hidden)]

@@ -2,9 +2,10 @@
 
 use crate::block_cache::BlockCache;
 use crate::chunk_reader::ChunkReader;
+use crate::connections::{Connections, Lanes};
+use crate::core::budget::Budget;
 use crate::core::effects::Call;
 use crate::core::members::Members;
-use crate::core::readahead::READAHEAD_SHARE;
 use crate::core::sabotage::public::Sabotage;
 use crate::core::{Core, Settings, throttle};
 use crate::credentials::{Credentials, Source, grant_of};
@@ -22,15 +23,10 @@ use holdfast_erasure::CodeMode;
 use holdfast_proto::control::{ShowVolumeRequest, Volume, VolumeState};
 use holdfast_proto::meta::{Reason, SessionKind};
 use holdfast_proto::security::ClientGrant;
-use holdfast_transport::{Client, ClientLimits, Identity};
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::task::JoinSet;
-
-/// Dirty data's share of the memory budget; the rest is for readahead, cached blocks and maps.
-const DIRTY_SHARE: usize = 2;
-/// The extent maps' share; names and attributes get as much.
-const MAP_SHARE: usize = 12;
 
 /// Volume to mount, and how.
 #[derive(Clone, Debug)]
@@ -61,6 +57,7 @@ pub(crate) struct Options {
     pub(crate) is_standby: bool,
     pub(crate) volume_id: Option<VolumeId>,
     pub(crate) credential: Option<Source>,
+    pub(crate) connections: Option<Arc<Connections>>,
     pub(crate) never_hedges: bool,
     pub(crate) zone: Option<String>,
     pub(crate) disk_cache: Option<DiskCache>,
@@ -99,6 +96,8 @@ pub(crate) struct Mounted {
     incarnation: Incarnation,
     pub(crate) shell: Arc<Shell>,
     pub(crate) reader: Arc<ChunkReader>,
+    /// Total length of all reads and writes.
+    pub(crate) transferred_bytes: AtomicU64,
 }
 
 /// The code that the volume was created with.
@@ -148,11 +147,10 @@ impl Mounted {
         })?;
         let volume_key = Box::pin(crate::volume_key::fetch(&volmgrs, &volume)).await?;
         let keyring = volmgrs.keyring().clone();
-        let client = || Client::with_keyring(Identity { cluster }, keyring.clone(), ClientLimits::default());
+        let shared = options.connections.clone();
         let network = RealNetwork {
-            transport: client(),
-            watches: client(),
-            bulk: client(),
+            own: if shared.is_some() { Lanes::single(cluster, &keyring) } else { Lanes::separate(cluster, &keyring) },
+            shared,
             volmgrs,
             cluster,
             // Without the name, which another volume may take.
@@ -188,9 +186,7 @@ impl Mounted {
         let (id, incarnation) = (VolumeId(volume.volume), Incarnation(volume.incarnation));
         let may_defer = !grant.read_only && !grant.limits.unwrap_or_default().root_squash;
         let async_directories = may_defer && options.async_directories.unwrap_or(volume.async_dirs);
-        let dirty_bytes = config.memory_bytes / DIRTY_SHARE;
-        let map_bytes = config.memory_bytes / MAP_SHARE;
-        let cache_bytes = config.memory_bytes - dirty_bytes - 2 * map_bytes;
+        let Budget { dirty_bytes, map_bytes, cache_bytes, readahead_bytes } = Budget::of(config.memory_bytes);
         let settings = Settings {
             volume: id,
             incarnation,
@@ -203,7 +199,7 @@ impl Mounted {
             kind: options.kind.unwrap_or(SessionKind::Library),
             dirty_bytes,
             dirty_first_bytes: throttle::FIRST_BYTES,
-            readahead_bytes: (cache_bytes / READAHEAD_SHARE) as u64,
+            readahead_bytes,
             map_bytes,
             lease_bytes: map_bytes,
             inline_bytes_max: config.inline_bytes_max.min(INLINE_BYTES_MAX),
@@ -236,7 +232,12 @@ impl Mounted {
             incarnation,
             shell,
             reader,
+            transferred_bytes: AtomicU64::new(0),
         }))
+    }
+
+    pub(crate) fn count_transfer(&self, bytes: u64) {
+        self.transferred_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn ledger_identity(&self) -> ledger::Identity {

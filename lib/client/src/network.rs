@@ -2,6 +2,7 @@
 //! It exists so that tests can drive a [`crate::FileSystem`] against a cluster of their own, in virtual time.
 
 use crate::CallFailed;
+use crate::connections::{Connections, Lanes};
 use bytes::Bytes;
 use holdfast_common::ClusterId;
 use holdfast_control::{EVENT_TARGET, Volmgrs};
@@ -17,6 +18,7 @@ use holdfast_transport::{Answer, Client, RpcError};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub(crate) const VOLMGR_TIMEOUT: Duration = Duration::from_secs(2);
@@ -84,19 +86,20 @@ pub trait Network: Send + Sync + 'static {
 
 /// The real one.
 pub(crate) struct RealNetwork {
-    pub(crate) transport: Client,
-    /// A watch is always under way. On the others' connection no call would be alone, and each would pass two more threads.
-    pub(crate) watches: Client,
-    /// Large shards, so that small calls do not queue behind them.
-    pub(crate) bulk: Client,
+    pub(crate) own: Lanes,
+    pub(crate) shared: Option<Arc<Connections>>,
     pub(crate) volmgrs: Volmgrs,
     pub(crate) cluster: ClusterId,
     pub(crate) volume: ShowVolumeRequest,
 }
 
 impl RealNetwork {
+    fn lanes(&self) -> &Lanes {
+        self.shared.as_ref().and_then(|it| it.lanes_for(self.cluster, self.volmgrs.keyring())).unwrap_or(&self.own)
+    }
+
     fn client_for(&self, payload_bytes: u64) -> Client {
-        if payload_bytes < BULK_BYTES_MIN { self.transport.clone() } else { self.bulk.clone() }
+        if payload_bytes < BULK_BYTES_MIN { self.lanes().calls.clone() } else { self.lanes().bulk.clone() }
     }
 
     fn unary<Req, Res>(&self, to: SocketAddr, server: Server, method: u16, request: Req, timeout: Duration) -> Call<Res>
@@ -104,7 +107,7 @@ impl RealNetwork {
         Req: prost::Message + 'static,
         Res: prost::Message + Default + 'static,
     {
-        let transport = self.transport.clone();
+        let transport = self.lanes().calls.clone();
         Box::pin(async move {
             Ok(measured(server, method, || transport.call(to, method, &request, Vec::new(), timeout))
                 .await?
@@ -135,7 +138,7 @@ impl Network for RealNetwork {
         if !matches!(request.op, Some(read_request::Op::Watch(_))) {
             return self.unary(to, Server::Metanode, method::META_READ, request, timeout);
         }
-        let (watches, transport) = (self.watches.clone(), self.transport.clone());
+        let (watches, transport) = (self.lanes().watches.clone(), self.lanes().calls.clone());
         Box::pin(async move {
             let _measuring = Stopwatch::start(Layer::Metadata, method::name(method::META_READ));
             let began = Instant::now();
@@ -186,7 +189,7 @@ impl Network for RealNetwork {
     }
 
     fn is_receiving(&self, from: SocketAddr) -> bool {
-        self.bulk.is_receiving(from)
+        self.lanes().bulk.is_receiving(from)
     }
 
     fn fetch_timed(
@@ -242,7 +245,6 @@ mod tests {
     use super::*;
     use holdfast_proto::lease::Watch;
     use holdfast_transport::{ClientLimits, Identity, Refusal, Reply, Server, ServerLimits, Service};
-    use std::sync::Arc;
 
     struct Answers;
 
@@ -274,9 +276,8 @@ mod tests {
         let client = || Client::new(identity, ClientLimits::default());
         let (volmgrs, volume) = ("127.0.0.1:1".parse().unwrap(), ShowVolumeRequest::default());
         let network = RealNetwork {
-            transport: client(),
-            watches: client(),
-            bulk: client(),
+            own: Lanes { calls: client(), watches: client(), bulk: client() },
+            shared: None,
             volmgrs,
             cluster: identity.cluster,
             volume,

@@ -1,10 +1,11 @@
 //! Opens and closes sessions.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use holdfast_client::handover::Standby;
-use holdfast_client::{DiskCache, Error, FileSystem, MountBuilder, MountConfig};
+use holdfast_client::{Connections, DiskCache, Error, FileSystem, MountBuilder, MountConfig};
 use holdfast_common::VolumeId;
 use holdfast_process::identity::MountIdentity;
 use holdfast_proto::meta::SessionKind;
@@ -38,6 +39,8 @@ pub struct Opener {
     pub inlines: bool,
     /// May be shared with other sessions.
     pub disk_cache: Option<DiskCache>,
+    /// Shared with other sessions. By default it has its own.
+    pub connections: Option<Arc<Connections>>,
     /// The zone that reads prefer.
     pub zone: Option<String>,
     /// `None` follows the volume's setting. Off by default, so that a change is durable when it returns.
@@ -64,6 +67,7 @@ impl Opener {
             memory_bytes: MEMORY_BYTES_DEFAULT,
             inlines: needs_low_latency(kind),
             disk_cache: None,
+            connections: None,
             zone: None,
             async_directories: Some(false),
         }
@@ -89,6 +93,7 @@ impl Opener {
             ..defaults
         };
         let mut builder = FileSystem::builder(config).kind(self.kind).hedged_reads(needs_low_latency(self.kind));
+        builder = builder.connections(self.connections.clone());
         if let Some(zone) = &self.zone {
             builder = builder.zone(zone);
         }

@@ -87,6 +87,10 @@ impl Memory {
         Self { total_bytes, used_bytes: 0 }
     }
 
+    pub(crate) fn resize(&mut self, total_bytes: usize) {
+        self.total_bytes = total_bytes;
+    }
+
     /// Whether a write of so many bytes has room. One that is larger than all the memory has it alone.
     pub(crate) fn fits(&self, bytes: usize) -> bool {
         self.used_bytes == 0 || self.used_bytes + bytes <= self.total_bytes

@@ -82,6 +82,12 @@ impl<B: Clone + Default> Blocks<B> {
         Self { budget_bytes, ..Self::default() }
     }
 
+    /// Blocks that are being loaded may exceed a smaller budget until they arrive.
+    pub(crate) fn resize(&mut self, budget_bytes: usize) {
+        self.budget_bytes = budget_bytes;
+        self.evict();
+    }
+
     /// Bytes of the bodies held, and of the blocks being loaded. Never above the budget.
     pub(crate) fn held_bytes(&self) -> usize {
         self.ready_bytes + self.loading_bytes

@@ -128,6 +128,8 @@ pub(crate) enum Answer {
     Lock(LockAnswer),
     /// A write is committed, for the file is shared.
     WrittenThrough,
+    /// An overwrite had no effect: the pages that it relied on were unmapped meanwhile, so it needs more quota.
+    Undercharged,
     /// A lost write, told by this handle for the last time.
     Told(FileHandle, Error),
 }
@@ -152,6 +154,8 @@ pub(crate) enum Response {
 /// Event that steps the core.
 #[derive(Debug)]
 pub(crate) enum Input {
+    /// The memory budget changes.
+    Resize(super::budget::Budget),
     /// [`Effects::wake`] has come.
     Tick,
     /// A caller begins.

@@ -225,7 +225,7 @@ impl Core {
             // The write was never accepted, so nothing is lost and later generations stay.
             self.discard(work);
             self.drop_pages(work.inode);
-            self.finish(op, Err(Error::Quota));
+            self.finish(op, Ok(super::Answer::Undercharged));
             return true;
         }
         match code {

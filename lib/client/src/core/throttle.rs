@@ -31,6 +31,10 @@ impl Throttle {
         Self { limit_bytes: first_bytes, limit_bytes_max, since: Moment::default(), overtaking_bytes: 0 }
     }
 
+    pub(super) fn resize(&mut self, limit_bytes_max: usize) {
+        self.limit_bytes_max = limit_bytes_max;
+    }
+
     /// Time without anything to flush says nothing about the throughput.
     pub(super) fn idle_until(&mut self, now: Moment) {
         self.since = now;

@@ -202,7 +202,7 @@ impl Core {
         self.shrink_cache();
     }
 
-    fn shrink_cache(&mut self) {
+    pub(super) fn shrink_cache(&mut self) {
         let bounds = (self.settings.lease_bytes, SESSION_LEASES_MAX / 8 * 7);
         self.cache.shrink(bounds, self.now, |inode| self.files.get(inode).is_some());
     }

@@ -6,7 +6,7 @@ use crate::credentials::Source;
 use crate::mount::{Identification, Mounted, Options};
 use crate::network::Network;
 use crate::runtime::Runtime;
-use crate::{DiskCache, Error, MountConfig};
+use crate::{Connections, DiskCache, Error, MountConfig};
 use holdfast_chunk::VolumeKey;
 use holdfast_common::VolumeId;
 use holdfast_proto::control::Volume;
@@ -68,6 +68,12 @@ impl MountBuilder {
     #[doc(hidden)]
     pub fn volume_id(self, id: Option<VolumeId>) -> Self {
         Self { options: Options { volume_id: id, ..self.options }, ..self }
+    }
+
+    /// Shares connections with other mounts. It is not part of the stable API.
+    #[doc(hidden)]
+    pub fn connections(self, connections: Option<Arc<Connections>>) -> Self {
+        Self { options: Options { connections, ..self.options }, ..self }
     }
 
     /// Marks the session as that of one of the project's own programs. It is not part of the stable API.

@@ -17,6 +17,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Times an overwrite at a full quota is tried while its file keeps being truncated.
+const WRITE_ATTEMPTS_MAX: u32 = 8;
 /// Times a read starts over because the map changed under it, or too few members answered.
 const READ_ATTEMPTS_MAX: u32 = 5;
 /// A read starts over a second time no later than this. It holds a page's lock, for which a recall may wait (R20).
@@ -111,6 +113,7 @@ impl FileSystem {
         offset: u64,
         length_bytes: u32,
     ) -> Result<Vec<Bytes>, Error> {
+        self.mounted.count_transfer(length_bytes.into());
         let mut first_advice = Advice::default();
         let runtime = &self.mounted.shell.runtime;
         let last_start = runtime.now() + READ_AGAIN_WITHIN;
@@ -186,8 +189,16 @@ impl FileSystem {
     ) -> Result<(), Error> {
         let at = at.into();
         let mtime_ns = self.mounted.shell.runtime.wall_ns();
-        let call = Call::Write { handle, at, data, mtime_ns, kill_suid_sgid };
-        match self.run(call).await? {
+        self.mounted.count_transfer(data.len() as u64);
+        let mut attempts_count = 1;
+        let answer = loop {
+            match self.run(Call::Write { handle, at, data: data.clone(), mtime_ns, kill_suid_sgid }).await? {
+                Answer::Undercharged if attempts_count < WRITE_ATTEMPTS_MAX => attempts_count += 1,
+                answer => break answer,
+            }
+        };
+        match answer {
+            Answer::Undercharged => Err(Error::Quota),
             Answer::Told(_, error) => Err(error),
             Answer::WrittenThrough => {
                 let (mode, Attributes { inode, .. }) = self.open_file(handle)?;

@@ -2,11 +2,14 @@
 
 use super::{FileSystem, missing};
 use crate::Error;
+use crate::core::budget::Budget;
+use crate::core::effects::Input;
 use holdfast_common::{ClusterId, InodeId, VolumeId};
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{
     Attr, Event, GetAttr, KeyPage, ListKeys, ListSessions, ReadEvents, Resolve, SessionInfo, Transact, mutation,
 };
+use std::sync::atomic::Ordering;
 
 #[doc(hidden)]
 impl FileSystem {
@@ -26,6 +29,25 @@ impl FileSystem {
     #[must_use]
     pub fn has_expired_cleanly(&self) -> bool {
         self.mounted.shell.with(|core, _| core.has_expired_cleanly)
+    }
+
+    /// Replaces [`crate::MountConfig::memory_bytes`]. Dirty data beyond it stays until it is flushed.
+    pub fn set_memory(&self, memory_bytes: usize) {
+        let budget = Budget::of(memory_bytes);
+        self.mounted.reader.cache.resize(budget.cache_bytes);
+        self.mounted.shell.put_in(Input::Resize(budget));
+    }
+
+    /// The total length of all reads and writes that have begun.
+    #[must_use]
+    pub fn transferred_bytes(&self) -> u64 {
+        self.mounted.transferred_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The nodes that it may connect to.
+    #[must_use]
+    pub fn nodes_count(&self) -> usize {
+        self.mounted.shell.with(|core, _| core.members.addresses().len())
     }
 
     /// Files that it links must have been synced.

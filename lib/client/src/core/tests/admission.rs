@@ -363,7 +363,7 @@ fn a_write_over_mapped_pages_needs_no_quota_and_one_over_a_hole_only_the_holes()
 
 /// Interleaving: the file is truncated after its mapped pages were counted, and another mount takes the freed quota.
 #[test]
-fn an_overwrite_whose_commit_exceeds_the_quota_fails_alone() {
+fn an_overwrite_whose_commit_exceeds_the_quota_is_repeated_alone() {
     let mut bench = Bench::with(limited());
     let (handle, overwrite) = refused_twice(&mut bench);
     let question = bench.take("ReadMap");
@@ -378,7 +378,7 @@ fn an_overwrite_whose_commit_exceeds_the_quota_fails_alone() {
     assert_eq!(bench.done(later), Some(Ok(())));
 
     bench.commit_says(&commit, &[Code::Quota]);
-    assert_eq!(bench.done(overwrite), Some(Err(Error::Quota)));
+    assert!(matches!(bench.told.remove(&overwrite), Some(Ok(Answer::Undercharged))));
     let fsync = bench.fsync(handle);
     bench.settle();
     assert_eq!(bench.done(fsync), Some(Ok(())));

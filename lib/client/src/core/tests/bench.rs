@@ -107,6 +107,7 @@ pub(super) fn name(wire: &Wire) -> &'static str {
             Question::KeepAlive(_) => "KeepAlive",
             Question::GetGroups(_) => "GetGroups",
             Question::GetNodes(_) => "GetNodes",
+            Question::StatFs(op) if op.with_freeing => "Freeing",
             Question::Open(_) => "Open",
             Question::GetAttr(_) => "GetAttr",
             Question::ReadMap(_) => "ReadMap",
@@ -216,7 +217,7 @@ impl Bench {
     }
 
     fn keep_house(&mut self) {
-        const HOUSE: [&str; 5] = ["OpenSession", "KeepAlive", "GetGroups", "GetNodes", "ReserveChunks"];
+        const HOUSE: [&str; 6] = ["OpenSession", "Freeing", "KeepAlive", "GetGroups", "GetNodes", "ReserveChunks"];
         let due = |bench: &Self, send: &Send| {
             let name = name(&send.request);
             HOUSE.contains(&name) && !bench.held.contains(&name)
@@ -300,6 +301,7 @@ impl Bench {
     pub(super) fn done(&mut self, op: OpId) -> Option<Result<(), Error>> {
         self.told.remove(&op).map(|outcome| match outcome {
             Ok(Answer::Told(_, error)) => Err(error),
+            Ok(Answer::Undercharged) => Err(Error::Quota),
             other => other.map(|_| ()),
         })
     }

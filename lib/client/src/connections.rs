@@ -1,0 +1,64 @@
+//! The connections of a mount, and those that several mounts of one process share.
+
+use holdfast_common::ClusterId;
+use holdfast_security::Keyring;
+use holdfast_transport::{Client, ClientLimits, Identity, ServerLimits};
+use std::sync::OnceLock;
+
+/// A client for each kind of call.
+pub(crate) struct Lanes {
+    pub(crate) calls: Client,
+    /// A watch is always under way. On the others' connection no call would be alone, and each would pass two more threads.
+    pub(crate) watches: Client,
+    /// Large shards, so that small calls do not queue behind them.
+    pub(crate) bulk: Client,
+}
+
+impl Lanes {
+    fn of(client: impl Fn() -> Client) -> Self {
+        Self { calls: client(), watches: client(), bulk: client() }
+    }
+
+    pub(crate) fn separate(cluster: ClusterId, keyring: &Keyring) -> Self {
+        Self::of(|| Client::with_keyring(Identity { cluster }, keyring.clone(), ClientLimits::default()))
+    }
+
+    /// One connection to each node.
+    pub(crate) fn single(cluster: ClusterId, keyring: &Keyring) -> Self {
+        let client = Client::with_keyring(Identity { cluster }, keyring.clone(), ClientLimits::default());
+        Self::of(|| client.clone())
+    }
+}
+
+/// Connections for several mounts. It is not part of the stable API.
+///
+/// A mount uses them while it has their credential. A service has another certificate for each volume, so each of its mounts has one
+/// connection to each node instead.
+pub struct Connections {
+    keyring: Keyring,
+    lanes: OnceLock<(ClusterId, Lanes)>,
+}
+
+impl std::fmt::Debug for Connections {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Connections").finish_non_exhaustive()
+    }
+}
+
+impl Connections {
+    /// They are made when first needed.
+    #[must_use]
+    pub fn new(keyring: Keyring) -> Self {
+        Self { keyring, lanes: OnceLock::new() }
+    }
+
+    /// `None` for a mount of another cluster or credential.
+    pub(crate) fn lanes_for(&self, cluster: ClusterId, keyring: &Keyring) -> Option<&Lanes> {
+        let (served, lanes) = self.lanes.get_or_init(|| {
+            let in_flight_max = ServerLimits::default().in_flight_per_connection_max;
+            let limits = ClientLimits { in_flight_max, ..ClientLimits::default() };
+            (cluster, Lanes::of(|| Client::with_keyring(Identity { cluster }, self.keyring.clone(), limits)))
+        });
+        (*served == cluster && keyring.claims() == self.keyring.claims()).then_some(lanes)
+    }
+}

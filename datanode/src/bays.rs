@@ -61,6 +61,7 @@ impl Bay {
         let state = &mut *self.state.lock();
         state.serving = None;
         (state.detail.fault, state.detail.error) = (fault.into(), error.to_owned());
+        state.detail.is_denied &= state.detail.fault() == Fault::Unusable;
         let last = state.status;
         state.status = DiskStatus {
             failed: true,

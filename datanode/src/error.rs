@@ -1,5 +1,7 @@
 //! Reasons why a datanode was not formatted or did not start.
 
+use std::error::Error;
+use std::io;
 use std::path::PathBuf;
 
 use holdfast_node::superblock::SuperblockError;
@@ -50,4 +52,11 @@ pub(crate) fn is_newer_format(error: &StartError) -> bool {
         StartError::Superblock(SuperblockError::Newer { .. })
             | StartError::Own(DiskError::Disk { source: OpenError::Unsupported { .. }, .. })
     )
+}
+
+/// Whether the node's user lacks a permission.
+pub(crate) fn is_denied(error: &StartError) -> bool {
+    std::iter::successors(error.source(), |&cause| Error::source(cause))
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|cause| cause.kind() == io::ErrorKind::PermissionDenied)
 }

@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use crate::bays::Bay;
 use crate::disk::{Disk, WRITER_PANICKED};
 use crate::disks::{CLAIM_TIMEOUT, Claim, Claimed};
-use crate::error::{DiskError, StartError, is_newer_format};
+use crate::error::{DiskError, StartError, is_denied, is_newer_format};
 use crate::service::DataService;
 use crate::store::recover::OpenError;
 use crate::store::surroundings::Surroundings;
@@ -236,6 +236,7 @@ impl Supervisor {
         let is_lost = self.has_failed()
             || matches!(&error, Own(DiskError::Disk { source, .. }) if !source.status().away)
             || spawn_blocking(move || failure::is_witnessed(&*home, id)).await.unwrap_or(false);
+        self.bay.describe(|detail| detail.is_denied = is_denied(&error));
         self.bay.withdraw(Fault::Unusable, &text, !is_lost);
         if text != self.logged_error {
             tracing::error!(disk = id.0, path = %self.bay.path.display(), %error, "disk out of service");

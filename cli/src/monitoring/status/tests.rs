@@ -48,11 +48,11 @@ fn after(change: impl FnOnce(&mut Cluster, &mut Volume)) -> Status {
 #[test]
 fn an_unreadable_successor_of_a_removed_disk_is_reported() {
     use holdfast_proto::control::{DiskDetail, disk_detail::Fault};
-    for (errno, is_reported) in [(13, true), (5, false)] {
+    for is_reported in [true, false] {
         let detail = DiskDetail {
             location: Some(holdfast_proto::node::DiskLocation { disk: 99, ..Default::default() }),
             fault: Fault::Unusable.into(),
-            error: std::io::Error::from_raw_os_error(errno).to_string(),
+            is_denied: is_reported,
             ..DiskDetail::default()
         };
         let (text, code) = said(&after(|cluster, _| cluster.nodes[3].disk_details.push(detail)));

@@ -116,7 +116,7 @@ fn of_denied_path(node: &Node, detail: &DiskDetail) -> Option<Problem> {
     let text = format!(
         "a configured disk of {name} cannot be used: {error}; mount its file system, give it to the datanode's user with 'chown -R', or format it with 'holdfast disk add' if it is new"
     );
-    error.contains("Permission denied").then(|| Degraded.of("unusable_disk", text))
+    detail.is_denied.then(|| Degraded.of("unusable_disk", text))
 }
 
 fn of_kept_segments(node: &Node, detail: &DiskDetail) -> Option<Problem> {

@@ -18,11 +18,13 @@ impl Record {
         self.encode_to_vec().into()
     }
 
-    /// Whether S3 must not serve the entry that has this record and name: a `.s3`, wherever it is now, or an unfinished clone.
+    /// Whether S3 must not serve the entry that has this record and name: a `.s3`, wherever it is now, or an unfinished clone or restore.
     #[must_use]
     pub fn is_private(&self, name: &[u8]) -> bool {
         let session = name.strip_prefix(CLONE_PREFIX.as_bytes());
-        self.settings.is_some() || session.is_some_and(|it| !it.is_empty() && it.iter().all(u8::is_ascii_digit))
+        self.settings.is_some()
+            || self.is_restoring
+            || session.is_some_and(|it| !it.is_empty() && it.iter().all(u8::is_ascii_digit))
     }
 }
 

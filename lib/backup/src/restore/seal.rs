@@ -1,6 +1,7 @@
 //! Keeps users out of a target while its files are between two states.
 //!
 //! The top directory has mode 0. A volume's root also has a `.s3` without a record, for which gateways refuse all requests.
+//! Another directory has a record that hides it from them.
 
 use super::attributes;
 use super::tree::Tree;
@@ -13,6 +14,7 @@ use holdfast_common::InodeId;
 use holdfast_mirror::names::{Inode, find, paths_of, remove, stat};
 use holdfast_mirror::{delete_snapshot, snapshots};
 use holdfast_proto::meta::Code;
+use holdfast_proto::object::Record;
 use holdfast_proto::snapshots::live;
 use holdfast_volume::{as_path, unless};
 
@@ -26,6 +28,7 @@ pub(super) async fn close(tree: &Tree) -> Result<Seal> {
     unless(Code::Exists, fs.create_node(top, STAGING, NewNode::Directory, 0_u32, root).await)?;
     fs.set_attributes(top, SetAttributes { mode: Some(0), ..SetAttributes::default() }).await?;
     if top != InodeId::ROOT {
+        attributes::set_record(fs, top, Some(Record { is_restoring: true, ..Record::default() }.to_bytes())).await?;
         return Ok(Seal { store: None });
     }
     match find(fs, top, STORE).await? {

@@ -162,11 +162,9 @@ async fn set(args: &AdminArgs, asked: SetVolumeArgs) -> Result<()> {
         async_dirs: asyncdirs,
         volume: 0,
     };
-    let volume = admin.set_volume(request).await?;
+    let changing = admin.set_volume(request);
+    let volume = if quota.is_some() { waiting_for_mounts(changing).await? } else { changing.await? };
     check_async_dirs(&volume, asyncdirs == Some(true))?;
-    if quota.is_some() {
-        waiting_for_mounts(Table::await_quota(&admin, &volume)).await?;
-    }
     show(&admin, &volume, args.json).await
 }
 

@@ -62,9 +62,7 @@ impl End {
         let admin = Admin::connect(&self.volmgr, &self.identity.keyring()?).await?;
         if admin.volume(&self.volume).await?.quota_bytes == former_bytes {
             let (name, quota_bytes) = (self.volume.clone(), Some(new_bytes));
-            let volume =
-                admin.set_volume(SetVolumeRequest { name, quota_bytes, ..SetVolumeRequest::default() }).await?;
-            Box::pin(holdfast_admin::Table::await_quota(&admin, &volume)).await?;
+            admin.set_volume(SetVolumeRequest { name, quota_bytes, ..SetVolumeRequest::default() }).await?;
         }
         Ok(())
     }

@@ -53,6 +53,16 @@ impl Admin {
         Ok(Self { rpc, security, recovery, keyring: keyring.clone(), addresses: addresses.to_owned() })
     }
 
+    /// Changes a volume's settings. A new quota applies to all mounts when this returns.
+    pub async fn set_volume(&self, request: rpc::SetVolumeRequest) -> Result<Volume> {
+        let sets_quota = request.quota_bytes.is_some();
+        let volume = body(self.rpc.clone().set_volume(request).await)?;
+        if sets_quota {
+            Box::pin(crate::Table::await_quota(self, &volume)).await?;
+        }
+        Ok(volume)
+    }
+
     requests! { if_supported:
         /// Changes a volume's classes or compression. Existing data is converted in the background.
         change_storage(ChangeStorageRequest) -> Volume;
@@ -63,7 +73,6 @@ impl Admin {
     }
 
     requests! { body:
-        set_volume(SetVolumeRequest) -> Volume;
         /// A volume's own credentials may ask only by its id.
         show_volume(ShowVolumeRequest) -> Volume;
         delete_volume(DeleteVolumeRequest) -> rpc::DeleteVolumeResponse;

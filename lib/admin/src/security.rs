@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_proto::control::Role;
+use holdfast_proto::control::{Role, Volume};
 use holdfast_proto::security::claims::Grant;
 use holdfast_proto::security::{
     self as rpc, AuditRecord, Claims, ClientGrant, CredentialRecord, Limits, NodeGrant, Overview, Policy,
@@ -36,6 +36,17 @@ impl Admin {
     /// Whether the credential is an administrator's, or none is used.
     pub fn may_administer(&self) -> bool {
         self.keyring.claims().is_none_or(|it| matches!(it.grant, Some(Grant::Admin(_))))
+    }
+
+    /// The keyring for a volume's table. Metanodes know volumes only by id, so a service obtains a client certificate.
+    pub(crate) async fn keyring_for(&self, volume: &Volume) -> Result<Keyring> {
+        if self.may_administer() {
+            return Ok(self.keyring.clone());
+        }
+        let key = PrivateKey::generate()?;
+        let request = rpc::DelegateRequest { volume: volume.name.clone(), public_key: key.public() };
+        let issued = body(self.security.clone().delegate(request).await)?;
+        Ok(key.credential_in(&issued)?.into())
     }
 
     /// Creates an S3 key with a random id and secret.

@@ -21,6 +21,7 @@ use holdfast_proto::method::{META_EXPORT, META_MUTATE, META_READ};
 use holdfast_proto::verdict::{self, Verdict};
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Query, Quota, Report, Snapshot, Summary};
+use holdfast_security::Keyring;
 use holdfast_transport::{Client, ClientLimits, Identity};
 use prost::Message;
 
@@ -59,8 +60,12 @@ pub struct Table {
 impl Table {
     /// Connects on first use.
     pub fn of(admin: &Admin, volume: &Volume) -> Result<Self> {
+        Self::with_keyring(admin.keyring.clone(), volume)
+    }
+
+    fn with_keyring(keyring: Keyring, volume: &Volume) -> Result<Self> {
         let cluster = volume.cluster.parse().map_err(|_| Error::BadResponse("cluster ID"))?;
-        let client = Client::with_keyring(Identity { cluster }, admin.keyring.clone(), ClientLimits::default());
+        let client = Client::with_keyring(Identity { cluster }, keyring, ClientLimits::default());
         Ok(Self::with_client(client, volume))
     }
 
@@ -156,13 +161,13 @@ impl Table {
         tokio::time::timeout(OPTIONAL_TIMEOUT, table.ask(query)).await.ok()?.ok()?.report?.summary
     }
 
-    /// Waits until the volume's quota applies to all mounts. Returns at once if the table has no leader or is too old to tell, or
-    /// if the credential may not ask it.
-    pub async fn await_quota(admin: &Admin, volume: &Volume) -> Result<()> {
-        if !is_served(volume) || !admin.may_administer() {
+    /// Waits until the volume's quota applies to all mounts. Returns at once if the table has no leader, or is too old to tell.
+    pub(crate) async fn await_quota(admin: &Admin, volume: &Volume) -> Result<()> {
+        if !is_served(volume) {
             return Ok(());
         }
-        let (mut table, until) = (Self::of(admin, volume)?, Instant::now() + QUOTA_TIMEOUT);
+        let (mut table, until) =
+            (Self::with_keyring(admin.keyring_for(volume).await?, volume)?, Instant::now() + QUOTA_TIMEOUT);
         while Instant::now() < until {
             let pages = match table.reports(Subject::Summary(true)).await {
                 Err(Error::Table(Code::NotSupported | Code::Invalid, _)) => return Ok(()),

@@ -24,9 +24,7 @@ pub(super) async fn expand(cluster: &Cluster, handle: VolumeHandle, capacity: Ca
             quota_bytes: Some(bytes),
             ..Default::default()
         };
-        let admin = cluster.admin().await?;
-        let expanded = admin.set_volume(request).await?;
-        Box::pin(holdfast_admin::Table::await_quota(&admin, &expanded)).await?;
+        cluster.admin().await?.set_volume(request).await?;
         tracing::info!(target: EVENT_TARGET, "expanded volume {handle} to {bytes} bytes");
     }
     Ok(Expansion { capacity_bytes: signed(bytes) })

@@ -6,6 +6,7 @@ use holdfast_admin::Admin;
 use holdfast_admin::volume::storage_of;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
+use holdfast_control::retry_while;
 use holdfast_mirror::settings::{self, Precedence};
 use holdfast_proto::control::{ChangeStorageRequest, ClassChange, SetVolumeRequest};
 use holdfast_proto::dedupe::change::Step;
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 /// The table learns of the volume managers' settings with a heartbeat.
 const POLL_PAUSE: Duration = Duration::from_millis(100);
-const POLLS_MAX: u32 = 600;
+const POLL_LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) struct Configuration<'a> {
     pub(super) fs: &'a FileSystem,
@@ -114,8 +115,9 @@ impl Configuration<'_> {
                 Err(error) => warnings.push(format!("cannot restore storage class '{name}': {error}")),
             }
         }
-        until(async || Ok(self.fs.refresh_storage().await?.version >= own.version)).await?;
-        Ok(warnings)
+        let has_arrived = || async { self.fs.refresh_storage().await.map(|it| it.version >= own.version) };
+        let is_current = retry_while(POLL_LIMIT, POLL_PAUSE, has_arrived, |it| matches!(it, Ok(false))).await?;
+        if is_current { Ok(warnings) } else { Err(Error::SettingsPending) }
     }
 
     /// Returns warnings.
@@ -151,19 +153,8 @@ impl Configuration<'_> {
         let (name, volume) = (self.volume.to_owned(), self.fs.identity().1.0);
         if quota_bytes.is_some() || async_dirs.is_some() {
             let request = SetVolumeRequest { name, volume, quota_bytes, async_dirs, ..SetVolumeRequest::default() };
-            let changed = self.admin.set_volume(request).await?;
-            Box::pin(holdfast_admin::Table::await_quota(self.admin, &changed)).await?;
+            self.admin.set_volume(request).await?;
         }
         Ok(())
     }
-}
-
-async fn until(has_arrived: impl AsyncFn() -> Result<bool>) -> Result<()> {
-    for _ in 0..POLLS_MAX {
-        if has_arrived().await? {
-            return Ok(());
-        }
-        tokio::time::sleep(POLL_PAUSE).await;
-    }
-    Err(Error::SettingsPending)
 }

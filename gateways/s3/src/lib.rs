@@ -19,6 +19,7 @@ mod guard;
 mod housekeeping;
 mod key;
 mod keys;
+mod outbound;
 mod server;
 mod settings;
 mod store;

@@ -1,0 +1,60 @@
+//! HTTP connections to servers that the operator has named. No proxy is used.
+
+use std::sync::{Arc, LazyLock};
+
+use hyper::Uri;
+use hyper::client::conn::http1::{Builder, SendRequest};
+use hyper_util::rt::TokioIo;
+use s3s::StdError;
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio_rustls::TlsConnector;
+use tokio_util::either::Either;
+
+/// Each item of an object's user metadata is a header.
+const HEADERS_MAX: usize = 1024;
+
+/// Trusts the system's CAs.
+static TLS: LazyLock<TlsConnector> = LazyLock::new(|| {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
+    let builder = rustls::ClientConfig::builder();
+    Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into()
+});
+
+pub(crate) fn parse_url(text: &str) -> Result<Uri, &'static str> {
+    let is_valid = |uri: &Uri| {
+        matches!(uri.scheme_str(), Some("http" | "https"))
+            && uri.authority().is_some_and(|it| it.port().is_some() || it.as_str() == it.host())
+            && !authority(uri).contains('@')
+    };
+    text.parse().ok().filter(is_valid).ok_or("expected an http or https URL without a user name")
+}
+
+/// The value of the header `Host`.
+pub(crate) fn authority(url: &Uri) -> &str {
+    url.authority().map_or("", |it| it.as_str())
+}
+
+/// Dropping it closes the socket.
+pub(crate) struct Connection {
+    pub(crate) sender: SendRequest<String>,
+    _driver: JoinSet<hyper::Result<()>>,
+}
+
+impl Connection {
+    pub(crate) async fn open(url: &Uri) -> Result<Self, StdError> {
+        let (host, has_tls) =
+            (url.host().unwrap_or_default().trim_matches(['[', ']']), url.scheme_str() == Some("https"));
+        let socket = TcpStream::connect((host, url.port_u16().unwrap_or(if has_tls { 443 } else { 80 }))).await?;
+        socket.set_nodelay(true)?;
+        let stream = if has_tls {
+            Either::Left(Box::new(TLS.connect(host.to_owned().try_into()?, socket).await?))
+        } else {
+            Either::Right(socket)
+        };
+        let (sender, driver) = Builder::new().max_headers(HEADERS_MAX).handshake(TokioIo::new(stream)).await?;
+        Ok(Self { sender, _driver: JoinSet::from_iter([driver]) })
+    }
+}

@@ -29,10 +29,15 @@ impl Record {
 }
 
 impl Settings {
-    /// The part that is restored to a bucket whose `.s3` was removed: its versions need their versioning state.
+    /// The settings of a bucket whose data returns to the time of these. It keeps its `present` ones, if it has any.
+    /// Versioning returns if a failback or a restore has undone it: an unversioned bucket cannot serve or delete older versions.
     #[must_use]
-    pub fn for_returning_versions(&self) -> Self {
-        Self { versioning: self.versioning, ..Self::default() }
+    pub fn for_returning_versions(&self, present: Option<Self>) -> Self {
+        let mut settings = present.unwrap_or_default();
+        if settings.versioning() == crate::object::Versioning::Unversioned {
+            settings.versioning = self.versioning;
+        }
+        settings
     }
 
     /// The names of the settings that differ, for a message; `None` if all are equal.

@@ -80,6 +80,20 @@ def test_a_rollback_keeps_settings_and_uploads(cluster: Cluster, bucket: Bucket)
     assert bucket.get_object(Key="large")["Body"].read() == b"part"
 
 
+def test_versions_that_return_to_an_unversioned_bucket_can_be_read(cluster: Cluster, bucket: Bucket) -> None:
+    bucket.put_bucket_tagging(Tagging={"TagSet": [{"Key": "k", "Value": "v"}]})
+    cluster.ask("snapshot", "create", bucket.name, "unversioned")
+    bucket.put_bucket_versioning(VersioningConfiguration={"Status": "Enabled"})
+    for body in [b"one", b"two"]:
+        bucket.put("key", body)
+    before = state(bucket)
+    saved = cluster.ask("snapshot", "rollback", bucket.name, "unversioned", "--bucket-settings", "--yes")["saved"]
+    assert "Status" not in bucket.get_bucket_versioning()
+    notes = cluster.ask("snapshot", "rollback", bucket.name, saved, "--yes")["notes"]
+    assert state(bucket) == before
+    assert notes == ["the bucket's versioning returns with its versions"]
+
+
 def test_an_object_that_a_mount_has_changed_does_not_regain_its_etag(cluster, demo):
     etag = demo.put("changed", b"old", Metadata={"k": "v"})["ETag"]
     (cluster.mount / "changed").write_bytes(b"new")

@@ -31,27 +31,27 @@ pub struct Scope<'a> {
 /// A rollback that has changed nothing yet.
 pub struct Rollback<'a> {
     plan: Plan<'a>,
-    bucket_note: Option<String>,
+    bucket_notes: Vec<String>,
 }
 
 impl<'a> Rollback<'a> {
     /// Restores everything. The base must be a snapshot of the present state.
     pub async fn plan(diff: Diff<'a>) -> Result<Self> {
-        Self::checked(Plan::of(diff).await?, None).await
+        Self::checked(Plan::of(diff).await?, Vec::new()).await
     }
 
     /// Restores files and objects, and leaves the running state of gateways as it is.
     pub async fn of_data(diff: Diff<'a>, scope: Scope<'a>) -> Result<Self> {
         let (base, target) = (Side::whole(diff.fs, diff.base), Side::part(diff.fs, diff.target, scope.path).await?);
         let target = target.ok_or_else(|| Error::NotInSnapshot(diff.target.name.clone()))?;
-        let (bucket, note) = match base.top == InodeId::ROOT {
+        let (bucket, notes) = match base.top == InodeId::ROOT {
             true => choose_settings(bucket_settings(base).await?, bucket_settings(target).await?, scope),
-            false => (None, None),
+            false => (None, Vec::new()),
         };
-        Self::checked(Plan::between(diff, base, target, Kept { has_xattrs: true, bucket }).await?, note).await
+        Self::checked(Plan::between(diff, base, target, Kept { has_xattrs: true, bucket }).await?, notes).await
     }
 
-    async fn checked(plan: Plan<'a>, bucket_note: Option<String>) -> Result<Self> {
+    async fn checked(plan: Plan<'a>, bucket_notes: Vec<String>) -> Result<Self> {
         let fs = plan.diff.fs;
         let mut pinned: BTreeSet<_> = snapshots(fs).await?.iter().map(|it| it.directory).collect();
         pinned
@@ -61,7 +61,7 @@ impl<'a> Rollback<'a> {
                 return Err(Error::NestedSnapshots(String::from_utf8_lossy(&path).into()));
             }
         }
-        Ok(Self { plan, bucket_note })
+        Ok(Self { plan, bucket_notes })
     }
 
     /// Whether the directory is in that state already.
@@ -77,7 +77,7 @@ impl<'a> Rollback<'a> {
     /// The effects on access, protection and gateways, one sentence each.
     pub async fn notes(&self) -> Result<Vec<String>> {
         let mut notes = notes::of(&self.plan).boxed().await?;
-        notes.extend(self.bucket_note.clone());
+        notes.extend(self.bucket_notes.clone());
         Ok(notes)
     }
 
@@ -87,16 +87,25 @@ impl<'a> Rollback<'a> {
     }
 }
 
-/// The settings that the bucket will have, and a note if the snapshot's differ from the present ones.
+/// The settings that the bucket will have, and notes if the snapshot's differ from the present ones.
 fn choose_settings(
     present: Option<Settings>,
     former: Option<Settings>,
     scope: Scope<'_>,
-) -> (Option<Settings>, Option<String>) {
-    let present = present.or_else(|| former.as_ref().map(Settings::for_returning_versions));
-    let names = present.as_ref().and_then(|it| it.differences(&former.clone().unwrap_or_default()));
+) -> (Option<Settings>, Vec<String>) {
+    let (versioning, theirs) = (present.as_ref().map_or(0, |it| it.versioning), former.clone().unwrap_or_default());
     if scope.has_bucket_settings {
-        return (former, names.map(|it| format!("the bucket gets the snapshot's {it}")));
+        let names = present.unwrap_or_default().differences(&theirs);
+        return (former, Vec::from_iter(names.map(|it| format!("the bucket gets the snapshot's {it}"))));
     }
-    (present, names.map(|it| format!("the bucket keeps its present {it}; --bucket-settings restores the snapshot's")))
+    if present.is_none() && former.is_none() {
+        return (None, Vec::new());
+    }
+    let kept = theirs.for_returning_versions(present);
+    let notes = [
+        (kept.versioning != versioning).then(|| "the bucket's versioning returns with its versions".to_owned()),
+        (kept.differences(&theirs))
+            .map(|it| format!("the bucket keeps its present {it}; --bucket-settings restores the snapshot's")),
+    ];
+    (Some(kept), notes.into_iter().flatten().collect())
 }

@@ -186,7 +186,7 @@ impl Table {
 
     fn keep_bucket(&mut self, current: &Self) -> Kept {
         let old = self.bucket();
-        let new = current.stored_bucket().filter(|it| !it.is_sealed).unwrap_or_else(|| old.for_returning_versions());
+        let new = old.for_returning_versions(current.stored_bucket().filter(|it| !it.is_sealed));
         let Some(names) = old.differences(&new) else { return Ok(None) };
         // A replica serves the settings of its snapshot.
         if self.replica().is_some() {

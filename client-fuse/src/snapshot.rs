@@ -6,7 +6,6 @@
 use holdfast_client::{Error, FileSystem};
 use holdfast_common::InodeId;
 use holdfast_proto::snapshots::{INDEX_TAG, live, tag_of};
-use holdfast_proto::volume::query::Subject;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
@@ -23,16 +22,9 @@ pub(crate) fn shown_bits(top: InodeId) -> u64 {
     if hidden_tag(top) == 0 { u64::MAX } else { live(InodeId(u64::MAX)).0 }
 }
 
-/// Keeps the snapshot from being deleted during the present session, if the credential allows that.
+/// Keeps the snapshot from being deleted during the present session.
 pub(crate) async fn hold(fs: &FileSystem, top: InodeId) -> Result<(), Error> {
-    if hidden_tag(top) == 0 {
-        return Ok(());
-    }
-    let all = fs.query_all(Subject::Snapshots(true), |page| page.snapshots).await?;
-    match all.iter().find(|it| !it.is_deleted && tag_of(it.root()) == tag_of(top)) {
-        Some(snapshot) => fs.hold_snapshot(snapshot.id, "mount").await,
-        None => Ok(()),
-    }
+    if hidden_tag(top) == 0 { Ok(()) } else { fs.hold_mounted(top).await }
 }
 
 /// Renews the hold for each session, until the result is dropped.

@@ -86,6 +86,11 @@ impl Share {
     }
 
     /// Of the whole budget.
+    pub(crate) fn room_bytes(&self) -> u64 {
+        self.budget.limit_bytes.saturating_sub(self.budget.usage.lock().bytes)
+    }
+
+    /// Of the whole budget.
     pub(crate) fn pressure(&self) -> Pressure {
         Pressure::of(self.budget.usage.lock().bytes, self.budget.limit_bytes)
     }

@@ -174,6 +174,10 @@ impl<P: Platform> View for Seat<'_, P> {
         self.hosted.table(look)
     }
 
+    fn memory_room_bytes(&self) -> Option<u64> {
+        self.hosted.group.machine(|machine| machine.memory_room_bytes())
+    }
+
     fn known<T>(&self, look: impl FnOnce(&Known) -> T) -> T {
         self.context.platform.known(look)
     }

@@ -65,7 +65,16 @@ impl TableMachine {
     /// Whether the memory limit allows a command to be proposed.
     pub(crate) fn has_memory_for(&self, command: &[u8]) -> bool {
         let pressure = self.memory.as_ref().map_or(Pressure::Normal, Share::pressure);
-        pressure == Pressure::Normal || op_of(command).is_some_and(|op| pressure.admits(&op))
+        // A rollback has checked only an estimate, and may use the margin to finish.
+        let is_rollback =
+            || TableCommand::decode(command).is_ok_and(|it| self.table().is_rolling_back(it.session.into()));
+        pressure == Pressure::Normal
+            || op_of(command).is_some_and(|op| pressure.admits(&op))
+            || (pressure == Pressure::Full && is_rollback())
+    }
+
+    pub(crate) fn memory_room_bytes(&self) -> Option<u64> {
+        self.memory.as_ref().map(Share::room_bytes)
     }
 
     fn count_memory(&mut self) {

@@ -57,6 +57,18 @@ pub fn timestamp(time_s: i64) -> String {
 }
 
 impl Snapshot {
+    /// Ascends in the order of creation, and is unique in its volume.
+    #[must_use]
+    pub fn order(&self) -> u64 {
+        self.id.max(self.serial)
+    }
+
+    /// Whether a round of replication has removed its directory.
+    #[must_use]
+    pub fn is_detached(&self) -> bool {
+        !self.former_path.is_empty()
+    }
+
     /// Its top directory.
     #[must_use]
     pub fn root(&self) -> InodeId {

@@ -62,7 +62,7 @@ impl<'a> Backup<'a> {
 
     async fn start(&self) -> Result<Box<Start>> {
         let Self { fs, snapshot, base, async_dirs, .. } = *self;
-        if base.is_some_and(|base| base.id >= snapshot.id) {
+        if base.is_some_and(|base| base.order() >= snapshot.order()) {
             return Err(Error::BaseNotOlder);
         }
         for read in base.into_iter().chain([snapshot]) {
@@ -98,7 +98,7 @@ fn identity_of(fs: &FileSystem, snapshot: &Snapshot) -> Identity {
     let ((cluster, volume), mut source) = (fs.identity(), [0; 8]);
     let hash = blake3::hash(format!("{cluster}/{}/{}", volume.0, snapshot.directory).as_bytes());
     source.copy_from_slice(&hash.as_bytes()[..8]);
-    Identity { source: u64::from_le_bytes(source), snapshot: snapshot.id, created_ns: snapshot.created_ns }
+    Identity { source: u64::from_le_bytes(source), snapshot: snapshot.order(), created_ns: snapshot.created_ns }
 }
 
 /// Keeps schedules from deleting a snapshot that was backed up, and releases the directory's older ones from this tag.
@@ -110,7 +110,7 @@ pub async fn keep_as_base(fs: &FileSystem, snapshot: &Snapshot, base: Option<&Sn
     let held = holds(fs).await?;
     for other in snapshots(fs).await? {
         let is_held = held.iter().any(|it| it.is_lasting && it.snapshot == other.id && it.name == tag);
-        let is_needed = other.id >= snapshot.id || base.is_some_and(|base| base.id == other.id);
+        let is_needed = other.order() >= snapshot.order() || base.is_some_and(|base| base.id == other.id);
         if is_held && !is_needed && other.directory == snapshot.directory {
             release(fs, &other, tag).await?;
         }

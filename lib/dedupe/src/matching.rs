@@ -25,6 +25,7 @@ pub(crate) struct Candidate {
     pub(crate) to: Address,
     inode: u64,
     file_offset: u64,
+    to_inode: u64,
 }
 
 impl Candidate {
@@ -44,6 +45,7 @@ impl Candidate {
                 from_offset: from.offset,
                 to_chunk: to.chunk,
                 to_offset: to.offset,
+                to_inode: self.to_inode,
             })
         });
         all.filter(|it| (it.from_chunk, it.from_offset) != (it.to_chunk, it.to_offset))
@@ -67,8 +69,8 @@ impl Matcher {
             (self.kept, self.sharers_count) = (hashed, 0);
         }
         self.sharers_count += 1;
-        let to = self.kept.block.address;
-        (from != to).then(|| Candidate { rank: !from.piece_from(0).chunk, from, to, inode, file_offset })
+        let Block { address: to, inode: to_inode, .. } = self.kept.block;
+        (from != to).then(|| Candidate { rank: !from.piece_from(0).chunk, from, to, inode, file_offset, to_inode })
     }
 }
 

@@ -234,6 +234,7 @@ fn mutate(who: Who<'_>, request: &MutateRequest) -> Verdict {
         {
             (who.reads(volume) && who.0.limits() == Limits::default(), "hold the snapshots of this volume")
         }
+        Op::Manage(Manage { change: Some(Change::HoldMounted(_)) }) => (who.reads(volume), "mount this volume"),
         // When the service obtained this certificate, it could have deleted the whole volume.
         Op::Manage(Manage {
             change:

@@ -9,6 +9,7 @@ use holdfast_common::limits::SESSION_LEASE_MS;
 use holdfast_common::{DiskId, InodeId, SessionId, Term};
 use holdfast_table::{Sabotage, Table};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 /// A session silent for this long is expired: its lease and a tenth, for the client counts from when it sent (R20).
 const SILENCE_MS_MAX: u64 = SESSION_LEASE_MS as u64 + SESSION_LEASE_MS as u64 / 10;
@@ -242,6 +243,11 @@ impl Attendance {
     /// Whether a session has told that it has the inode open. An open under a lease is not told.
     pub(crate) fn is_open(&self, inode: InodeId) -> bool {
         self.open_counts.contains_key(&inode) && self.sabotage != Sabotage::OpenFilesReaped
+    }
+
+    /// The same for any of these inodes, or whether a session has yet to tell.
+    pub(crate) fn may_have_open(&self, inodes: RangeInclusive<InodeId>) -> bool {
+        self.open_counts.range(inodes).next().is_some() || self.sessions.values().any(|it| !it.attached)
     }
 
     /// An inode got a name. If it was an orphan, it counts as a new one when it loses that again.

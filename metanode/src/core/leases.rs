@@ -303,6 +303,16 @@ impl Lessor<'_> {
         (holders.is_empty() && is_known) || breaks(Sabotage::OpenFilesReaped)
     }
 
+    /// The same for all files in a range of inodes.
+    pub(crate) fn are_unused(&mut self, first: InodeId, last: InodeId) -> bool {
+        let leases = self.all.leases.range((first, SessionId(0))..=(last, SessionId(u64::MAX)));
+        let opening = leases.filter(|(_, lease)| lease.rights.contains(Rights::READ)).map(|(key, _)| *key);
+        let files = opening.filter(|(inode, _)| self.table.kind_of(*inode) == Some(Kind::File));
+        let held = Vec::from_iter(files.take(ASKED_BACK_MAX));
+        held.iter().for_each(|(inode, session)| self.send_once(*session, *inode, RecallKind::Unused));
+        held.is_empty() && self.all.absent.is_empty()
+    }
+
     fn add_rights(&mut self, session: SessionId, inode: InodeId, rights: Rights) {
         self.all.set(session, inode, Lease { rights: self.all.rights(session, inode) | rights, stamp: self.all.stamp });
     }

@@ -138,7 +138,15 @@ impl<V: View> Reader<'_, V> {
                 response.holds = Some(self.view.table(Table::clone).hold_list(FULL_PERCENT));
                 Ok(())
             }
-            op => self.view.table(|table| self.answer_from(table, op, response)),
+            op => {
+                self.view.table(|table| self.answer_from(table, op, response))?;
+                if let Some(summary) = response.report.as_mut().and_then(|it| it.summary.as_mut())
+                    && matches!(op, Op::Query(query) if query.requester.is_none())
+                {
+                    summary.memory_room_bytes = self.view.memory_room_bytes();
+                }
+                Ok(())
+            }
         }
     }
 

@@ -6,6 +6,7 @@ use super::trash::TrashWatch;
 use super::view::View;
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::{Code, MutateResponse};
+use holdfast_proto::snapshots::tagged;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Schedule, Snapshot};
 use holdfast_table::{Present, Table};
@@ -15,6 +16,8 @@ const BARRIER_WAIT_MS: u64 = 30_000;
 const REFUSED_PAUSE_MS: u64 = 10_000;
 /// A snapshot that has been due for this long is reported, whatever holds it up.
 const OVERDUE_MS: u64 = 4 * BARRIER_WAIT_MS;
+/// Snapshots that open files can keep. They must not use up those that rounds and schedules need.
+const RETIRED_MAX: usize = 1024;
 /// Steps of background work in one round.
 const STEPS_MAX: usize = 64;
 /// After jumps and downtime, a schedule may exceed its count by that count, or by this if it is more.
@@ -39,6 +42,7 @@ impl Scheduler {
         let mut planned = self.planned.take().unwrap_or_else(|| {
             let mut planned = self.begin_round(view);
             planned.extend(self.trash.plan(view));
+            planned.extend(unread(view).into_iter().map(Change::DeleteSnapshot));
             planned.extend(clock::is_tick_due(view).then_some(Change::Tick(true)));
             planned.extend(view.leases(|leases| leases.take_purge()).map(Change::Purge));
             planned
@@ -126,6 +130,20 @@ impl Scheduler {
             planned
         })
     }
+}
+
+/// The retired snapshots in which no file is open, and the oldest ones beyond their limit.
+fn unread(view: &mut impl View) -> Vec<u64> {
+    let (term, mut retired) = (view.term(), view.table(|table| Vec::from_iter(table.retired_snapshots())));
+    let kept_max = if view.table(|table| table.snapshots().has_headroom()) { RETIRED_MAX } else { 0 };
+    let newer = retired.split_off(retired.len().saturating_sub(kept_max).min(1));
+    let is_unread = |id: &u64| {
+        let (first, last) = (tagged(*id, InodeId(0)), tagged(*id, InodeId(u64::MAX)));
+        !view.fresh_attendance(|attendance| attendance.may_have_open(first..=last))
+            && view.leases(|leases| leases.lead(term) && leases.are_unused(first, last))
+    };
+    retired.extend(newer.into_iter().filter(is_unread).take(STEPS_MAX));
+    retired
 }
 
 /// Oldest first.

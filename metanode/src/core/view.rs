@@ -39,6 +39,11 @@ pub(crate) trait View {
     /// Records outcomes of background work; `record` also gets [`Self::now_ms`]. Nothing that is here may be called meanwhile.
     fn duties(&self, record: impl FnOnce(&mut DutyLog, u64));
 
+    /// The memory that this node's limit leaves to its tables, if it has one. It takes the table's lock.
+    fn memory_room_bytes(&self) -> Option<u64> {
+        None
+    }
+
     /// Bytes that the disks have left for data of this table, by the last heartbeat; while the volume manager was never
     /// heard, as many as its block groups could take.
     fn on_disks_bytes(&self, table: &Table) -> u64 {

@@ -65,10 +65,12 @@ fn managed(change: &manage::Change, table: &Table) -> Option<String> {
         SetQuota(it) => {
             Some(format!("limit to {} bytes and {} inodes {}", it.limit_bytes, it.limit_inodes, account(it.account?)))
         }
-        StoreSettings(_) => None,
+        StoreSettings(_) | HoldMounted(_) => None,
         RemoveQuota(it) => Some(format!("remove the quota of {}", account(*it))),
         TakeSnapshot(it) => snapshot("create", it),
-        DeleteSnapshot(id) => snapshot("delete", table.snapshots().starting_at(*id).next().filter(|it| it.id == *id)?),
+        DeleteSnapshot(id) | RetireSnapshot(id) => {
+            snapshot("delete", table.snapshots().starting_at(*id).next().filter(|it| it.id == *id)?)
+        }
         HoldSnapshot(it) | ReleaseSnapshot(it) => {
             let verb = if matches!(change, HoldSnapshot(_)) { "take" } else { "release" };
             let held = table.snapshots().starting_at(it.snapshot).next().filter(|held| held.id == it.snapshot)?;

@@ -15,7 +15,8 @@ use holdfast_proto::meta::{
 };
 use holdfast_proto::security::Limits;
 use holdfast_proto::snapshots::tag_of;
-use holdfast_proto::volume::Requester;
+use holdfast_proto::volume::manage::Change;
+use holdfast_proto::volume::{Manage, Requester};
 
 const READ: u32 = 4;
 pub(super) const WRITE: u32 = 2;
@@ -266,6 +267,7 @@ impl Access<'_> {
             // Each file and each change is checked when its turn comes.
             Op::Commit(_) | Op::Batch(_) => Ok(()),
             Op::Manage(op) if op.limited_to().is_some() => self.check_requester(op.limited_to()),
+            Op::Manage(Manage { change: Some(Change::HoldMounted(top)) }) => self.need(*top, 0),
             // Its event could name any key.
             Op::Transact(_) => Err(Denial::OUTSIDE),
             // These name no inode.

@@ -118,11 +118,18 @@ impl Table {
             Op::SetAcl(_) | Op::Protect(_) | Op::CopyRange(_) | Op::NoteAccesses(_) => POSIX_LEVEL,
             Op::ChangeHold(_) => HOLDS_LEVEL,
             Op::ReserveInodes(_) | Op::Batch(_) => BATCH_LEVEL,
-            Op::Manage(op) if matches!(op.change, Some(Change::StoreSettings(_))) => REPLICA_LEVEL,
+            Op::Manage(op) if matches!(op.change, Some(Change::StoreSettings(_) | Change::RetireSnapshot(_))) => {
+                REPLICA_LEVEL
+            }
             Op::Transact(_) => OBJECTS_LEVEL,
             Op::Manage(op) if op.change.as_ref().is_some_and(needs_trash_level) => TRASH_LEVEL,
             Op::Manage(op) if matches!(op.change, Some(Change::Dedupe(_))) => STORAGE_LEVEL,
-            Op::Manage(op) if matches!(op.change, Some(Change::HoldSnapshot(_) | Change::ReleaseSnapshot(_))) => {
+            Op::Manage(op)
+                if matches!(
+                    op.change,
+                    Some(Change::HoldSnapshot(_) | Change::HoldMounted(_) | Change::ReleaseSnapshot(_))
+                ) =>
+            {
                 ROLLBACK_LEVEL
             }
             Op::Manage(op) if matches!(op.change, Some(Change::Tick(_))) => super::CLOCK_LEVEL,

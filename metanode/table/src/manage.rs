@@ -111,9 +111,14 @@ impl Table {
             Change::StoreSettings(part) => self.store_settings(part, session)?,
             Change::SetQuota(quota) => self.set_quota(quota)?,
             Change::RemoveQuota(account) => _ = self.remove_quota(*account).ok_or(Code::NotFound)?,
+            Change::TakeSnapshot(snapshot) if self.is_in_round_for(session) => {
+                return self.take_shown_snapshot(snapshot, now_ns).map(answer);
+            }
             Change::TakeSnapshot(snapshot) => return self.take_snapshot(snapshot, now_ns).map(answer),
             Change::DeleteSnapshot(id) => self.delete_snapshot(*id, session, now_ns)?,
             Change::HoldSnapshot(hold) => self.hold_snapshot(hold, session)?,
+            Change::HoldMounted(top) => self.hold_mounted(InodeId(*top), session)?,
+            Change::RetireSnapshot(id) => self.retire_snapshot(*id)?,
             Change::ReleaseSnapshot(hold) => self.release_snapshot(hold, session)?,
             Change::SetSchedule(schedule) => self.set_schedule(schedule, now_ns)?,
             Change::Restore(op) => return self.restore_name(op, now_ns),
@@ -177,7 +182,10 @@ impl Table {
 
     /// Whether some background work is due, or will be with time alone.
     pub fn has_maintenance(&self) -> bool {
-        self.has_retention() || self.unsettled_barrier().is_some() || self.due_maintenance(0.into()).next().is_some()
+        self.has_retention()
+            || self.retired_snapshots().next().is_some()
+            || self.unsettled_barrier().is_some()
+            || self.due_maintenance(0.into()).next().is_some()
     }
 
     /// They follow the inodes and the sessions in a checkpoint.

@@ -135,6 +135,9 @@ impl Table {
         let probe = dentry_probe(parent_id, &op.name)?;
         self.directory(parent_id)?;
         let dentry = self.dentries.get(&probe).ok_or(Code::NotFound)?;
+        if op.directory && dentry.kind == Kind::Directory {
+            self.detach_snapshots(dentry.inode);
+        }
         match (op.directory, dentry.kind == Kind::Directory) {
             (true, false) => return Err(Code::NotDirectory.into()),
             (false, true) => return Err(Code::IsDirectory.into()),

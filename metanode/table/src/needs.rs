@@ -131,6 +131,8 @@ fn managed(change: &Change, table: &Table) -> Vec<(u64, Need)> {
         | Change::RaiseBarrier(_)
         | Change::PassBarrier(_)
         | Change::HoldSnapshot(_)
+        | Change::HoldMounted(_)
+        | Change::RetireSnapshot(_)
         | Change::ReleaseSnapshot(_)
         | Change::SetQuota(_)
         | Change::RemoveQuota(_)

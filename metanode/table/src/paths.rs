@@ -67,7 +67,10 @@ impl Table {
             let names =
                 [holdfast_proto::snapshots::DIRECTORY_NAME, it.name.as_bytes(), &self.path_of(tagged(it.id, layer))?]
                     .join(&b'/');
-            self.path_in(it.directory, &names)
+            match it.is_detached() {
+                true => Some([&it.former_path[..], &names[..]].join(&b'/').into()),
+                false => self.path_in(it.directory, &names),
+            }
         })
     }
 

@@ -85,6 +85,8 @@ impl Table {
             trash_bytes: self.trash.size_bytes(),
             snapshots_count: self.snapshots.count(),
             memory_bytes: self.memory_bytes(),
+            memory_room_bytes: None,
+            unshareable_bytes: self.inline_bytes.saturating_sub(self.inline_room_bytes()),
             purged_ns: self.governance.purged_ns,
             dedupe: self.dedupe_state(),
             timeline: self.timeline().cloned(),

@@ -9,6 +9,7 @@ use holdfast_proto::classes::STORAGE_LEVEL;
 use holdfast_proto::dedupe::change::Step;
 use holdfast_proto::dedupe::{Change, Phase, Progress, Redirect, Remap, Run, State, StoredExtent};
 use holdfast_proto::meta::{ChunkRecord, Code, Move, MutateResponse};
+use holdfast_proto::snapshots::live;
 use holdfast_proto::volume::Report;
 
 /// Extents examined for one page, which then takes at most 256 KiB.
@@ -62,7 +63,7 @@ impl Table {
         Ok(MutateResponse::default())
     }
 
-    /// Like a repack, it changes no attribute and saves no history.
+    /// Like a repack, it changes no attribute and saves no former value.
     fn remap(&mut self, op: &Remap, now_ns: i64) -> Outcome<MutateResponse> {
         if op.redirects.len() > Remap::REDIRECTS_MAX {
             return Err(Code::Invalid.into());
@@ -76,6 +77,10 @@ impl Table {
             let Redirect { inode, file_offset, length_bytes, from_chunk, from_offset, to_offset, .. } = *redirect;
             let step = Move { inode, file_offset, length_bytes, from_chunk, from_offset, chunk_offset: to_offset };
             covered_bytes += self.pass_over(&step, &target, (&mut budget, &mut emptied), now_ns)?;
+            // A replica may have either of them.
+            for lender in [inode, redirect.to_inode].into_iter().filter(|it| *it != 0) {
+                self.note_lender(live(InodeId(lender)));
+            }
         }
         self.free_emptied(&emptied, now_ns)?;
         let number = extents_count(self).saturating_sub(former_count);

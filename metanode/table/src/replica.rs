@@ -35,12 +35,13 @@ impl Table {
         })
     }
 
-    /// Refuses a snapshot of a live tree that may be half received. The leader tries its own again.
+    /// During a round, a snapshot needs a spare id of the shown one. The leader's own wait for the end of the round.
     pub(super) fn check_replica_snapshot(&self, session: SessionId) -> Result<(), Denial> {
         match self.replica() {
             _ if self.feature_level() < REPLICA_LEVEL => Err(Denial::read_only("the volume is a replica")),
             Some(replica) if replica.is_at_rest() => Ok(()),
             _ if session.0 == 0 => Err(Code::Unavailable.into()),
+            Some(replica) if self.snapshots.get(replica.shown).is_some_and(|it| it.spare_ids > 0) => Ok(()),
             _ => Err(Denial::read_only("the replica has an unfinished round; try again when that has ended")),
         }
     }
@@ -62,6 +63,7 @@ impl Table {
 
     /// Follows a change of the policy. The next round may begin before the leader looks at the schedules.
     pub(super) fn finish_round(&mut self, now_ns: i64) {
+        self.drop_detached_schedules();
         // A promotion stores settings while the replica is at rest.
         if self.replica().is_none_or(|it| it.is_at_rest() && !it.is_promoting) {
             self.drop_unused_settings();
@@ -131,6 +133,7 @@ impl Table {
             return self.create_named(op, None, now_ns);
         }
         self.create_named(op, Some(id), now_ns)?;
+        self.reattach_snapshots(id, now_ns);
         let mut inode = self.known_mut(id)?;
         inode.btime_ns = former.btime_ns;
         if let Body::Directory { next_cookie, .. } = former.body {

@@ -5,6 +5,7 @@ mod diff;
 mod holds;
 mod layers;
 mod persistence;
+mod rounds;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -58,8 +59,16 @@ impl Table {
 
     pub(super) fn take_snapshot(&mut self, wanted: &Snapshot, now_ns: i64) -> Outcome<u64> {
         let directory = self.live_directory(wanted.directory)?;
-        let wanted = Snapshot { created_ns: now_ns, next_inode: self.counters.next_inode, ..wanted.clone() };
-        let id = self.snapshots.add(wanted, self.governance.last_snapshot, self.extents.dead().0.len() > 0)?;
+        let spare_ids = self.spare_ids_for(wanted);
+        let wanted = Snapshot {
+            created_ns: now_ns,
+            next_inode: self.counters.next_inode,
+            spare_ids,
+            serial: 0,
+            ..wanted.clone()
+        };
+        let first_id = self.governance.last_snapshot.saturating_add(u64::from(spare_ids) + 1);
+        let id = self.snapshots.add(wanted, first_id..u64::MAX, self.extents.dead().0.len() > 0)?;
         self.governance.last_snapshot = id;
         self.mark_directory(directory, now_ns);
         Ok(id)
@@ -84,7 +93,8 @@ impl Table {
         let has_any = self.snapshots.in_directory(directory).next().is_some()
             || self.snapshots.schedules().any(|it| it.directory == directory.0);
         if let Some(mut inode) = self.inodes.get_mut(&directory) {
-            inode.flags.set(InodeFlags::SNAPSHOTS, has_any);
+            let is_marked = has_any && inode.nlink > 0;
+            inode.flags.set(InodeFlags::SNAPSHOTS, is_marked);
         }
         self.governance.snapshots_changed_ns = self.time_after(now_ns, || Some(self.governance.snapshots_changed_ns));
     }

@@ -81,7 +81,12 @@ fn hold(input: &mut Input<'_>) -> Change {
         is_lasting: input.is_set(),
         directory: input.number(),
     };
-    if input.is_set() { Change::HoldSnapshot(hold) } else { Change::ReleaseSnapshot(hold) }
+    match (input.is_set(), input.is_set()) {
+        (true, false) => Change::HoldSnapshot(hold),
+        (false, false) => Change::ReleaseSnapshot(hold),
+        (true, true) => Change::HoldMounted(holdfast_proto::snapshots::tagged(hold.snapshot, hold.directory.into()).0),
+        (false, true) => Change::RetireSnapshot(hold.snapshot),
+    }
 }
 
 fn dedupe(input: &mut Input<'_>) -> Step {
@@ -96,7 +101,16 @@ fn dedupe(input: &mut Input<'_>) -> Step {
 fn redirect(input: &mut Input<'_>) -> Redirect {
     let Move { inode, file_offset, length_bytes, from_chunk, from_offset, chunk_offset: to_offset } = step(input);
     let inode = tagged(tag(input), InodeId(inode)).0;
-    Redirect { inode, file_offset, length_bytes, from_chunk, from_offset, to_chunk: input.number(), to_offset }
+    Redirect {
+        inode,
+        file_offset,
+        length_bytes,
+        from_chunk,
+        from_offset,
+        to_chunk: input.number(),
+        to_offset,
+        to_inode: inode ^ 1,
+    }
 }
 
 fn requester(input: &mut Input<'_>) -> Option<Requester> {

@@ -72,7 +72,16 @@ impl FileSystem {
     /// Does nothing if the volume's feature level or the credential allows no holds.
     pub async fn hold_snapshot(&self, snapshot: u64, purpose: &str) -> Result<(), Error> {
         let hold = SnapshotHold { snapshot, name: purpose.into(), ..SnapshotHold::default() };
-        match self.run(Call::Mutate(mutation::Op::Manage(Change::HoldSnapshot(hold).into()))).await {
+        self.take_hold(Change::HoldSnapshot(hold)).await
+    }
+
+    /// The same for the snapshot of a mount's top directory, with any credential that reaches it.
+    pub async fn hold_mounted(&self, top: InodeId) -> Result<(), Error> {
+        self.take_hold(Change::HoldMounted(top.0)).await
+    }
+
+    async fn take_hold(&self, change: Change) -> Result<(), Error> {
+        match self.run(Call::Mutate(mutation::Op::Manage(change.into()))).await {
             Err(Error::Refused { code: Code::NotSupported | Code::NotPermitted, .. }) => Ok(()),
             outcome => outcome.map(drop),
         }

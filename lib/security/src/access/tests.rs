@@ -136,6 +136,7 @@ fn mutations() {
         Protect | CopyRange | NoteAccesses | ReserveChunks | ReserveQuota | Transact | SetStorage => WRITERS,
         ReserveInodes | Batch => DEFERRERS,
         Manage { change: Some(Change::HoldSnapshot(Default::default())) } => "open admin client read-only",
+        Manage { change: Some(Change::HoldMounted(1)) } => READERS,
         Import | ChangeHold | Manage => ADMINS,
         Refuse | BindSession | ExpireSessions | ReapOrphans | AddGroups | VacateSlot | SetGroupState => "open",
         ForgetChunks | RaiseFloor | Configure | RaiseFeatureLevel | FreeDead | Swept | AssignSlot | FillSlot => "open",
@@ -155,12 +156,12 @@ fn a_service_manages_only_snapshots_and_only_in_its_volume() {
             assert_eq!(authorize(&service, Action::Meta(&request)).is_ok(), is_allowed && volume == VOLUME);
         }
     };
-    table! { Change, check;
+    table! { Change except HoldMounted, check;
         ChargePurged => false,
         HoldSnapshot { is_lasting: true } | ReleaseSnapshot { is_lasting: true } | ReleaseSnapshot { session: 1 } => true,
         RaiseBarrier | PassBarrier | TakeSnapshot | DeleteSnapshot => true,
         SetPolicy | SetQuota | RemoveQuota | SetSchedule | Restore | Purge | CountQuota | MergeHistory | Dedupe | Tick => false,
-        StoreSettings => false,
+        StoreSettings | RetireSnapshot => false,
     }
 }
 

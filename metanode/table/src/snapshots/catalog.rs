@@ -12,6 +12,7 @@ use holdfast_proto::snapshot::snapshot_record::Record;
 use holdfast_proto::snapshots::{INDEX_TAG, tag_of};
 use holdfast_proto::volume::{Schedule, Snapshot};
 use std::ops::Bound::{Included, Unbounded};
+use std::ops::Range;
 
 const SNAPSHOTS_MAX: usize = 4096;
 /// Including the deleted ones that are not merged yet. Far below the number of tags.
@@ -161,8 +162,8 @@ impl Catalog {
         all.find_map(|(id, snapshot)| snapshot.is_deleted.then_some(*id))
     }
 
-    /// Adds a snapshot under the first id after `last_id` whose tag is free. With `must_wait`, a valid one is `UNAVAILABLE`.
-    pub(super) fn add(&mut self, wanted: Snapshot, last_id: u64, must_wait: bool) -> Outcome<u64> {
+    /// Adds a snapshot under the first of these ids whose tag is free. With `must_wait`, a valid one is `UNAVAILABLE`.
+    pub(super) fn add(&mut self, wanted: Snapshot, mut ids: Range<u64>, must_wait: bool) -> Outcome<u64> {
         let directory = InodeId(wanted.directory);
         dentry_probe(directory, wanted.name.as_bytes())?;
         Denial::unless(wanted.origin.len() <= NAME_BYTES_MAX, Code::Invalid, "the origin is too long")?;
@@ -172,8 +173,15 @@ impl Catalog {
         if must_wait || self.snapshots.len() >= RECORDS_MAX {
             return Err(Code::Unavailable.into());
         }
-        let id = (last_id.saturating_add(1)..u64::MAX).find(|id| self.has_free_tag(*id)).ok_or(Code::TooBig)?;
-        self.insert(Snapshot { id, held_bytes: 0, is_deleted: false, ..wanted });
+        let id = ids.find(|id| self.has_free_tag(*id)).ok_or(Code::TooBig)?;
+        self.insert(Snapshot {
+            id,
+            held_bytes: 0,
+            is_deleted: false,
+            is_retired: false,
+            former_path: Bytes::new(),
+            ..wanted
+        });
         Ok(id)
     }
 
@@ -194,9 +202,18 @@ impl Catalog {
     }
 
     pub(super) fn count_held(&mut self, id: u64, change_bytes: i64) {
+        self.amend(id, |it| it.held_bytes = it.held_bytes.saturating_add_signed(change_bytes));
+    }
+
+    /// For fields from which nothing is derived.
+    pub(super) fn amend(&mut self, id: u64, change: impl FnOnce(&mut Snapshot)) {
         if let Some(mut snapshot) = self.snapshots.get_mut(&id) {
-            snapshot.held_bytes = snapshot.held_bytes.saturating_add_signed(change_bytes);
+            change(&mut snapshot);
         }
+    }
+
+    pub(super) fn remove_schedule(&mut self, schedule: &Schedule) {
+        self.schedules.remove(&schedule_key(schedule));
     }
 
     pub(super) fn records(&self) -> impl Iterator<Item = Record> {

@@ -47,7 +47,7 @@ impl Past<'_> {
         }
     }
 
-    /// Merging moves records back past the cursor. So the cursor begins with the number of snapshots, followed by the next key.
+    /// Merging moves records back past the cursor. So the cursor begins with a hash of the snapshots' ids, followed by the next key.
     fn changed_items(
         self,
         ids: &Range<u64>,
@@ -58,10 +58,11 @@ impl Past<'_> {
         if between().any(|it| it.is_deleted) {
             return Err(Code::Unavailable);
         }
-        let (count, number) = (between().count() as u64, |index| Item::number(cursor, index));
+        let hash = between().fold(0, |hash: u64, it| (hash ^ it.id).wrapping_mul(0x9E37_79B9_7F4A_7C15));
+        let number = |index| Item::number(cursor, index);
         let from = match cursor.get(32..) {
             None => (ids.start, Item::FIRST),
-            Some(_) if number(0) != count => return Err(Code::Changed),
+            Some(_) if number(0) != hash => return Err(Code::Changed),
             Some(key) => {
                 let part = number(3).try_into().ok().and_then(Part::of).ok_or(Code::Invalid)?;
                 (number(1), Item::new(InodeId(number(2)), part, key))
@@ -71,9 +72,7 @@ impl Past<'_> {
         let page = all.by_ref().take(EXAMINED_MAX).map(|(_, item)| item).filter(is_listed);
         let differences = page.map(|item| Difference { inode: item.inode.0, name: item.key }).collect();
         let next = all.next().map(|(id, item)| {
-            [[count, id, item.inode.0, item.part as u64].map(u64::to_be_bytes).as_flattened(), &item.key]
-                .concat()
-                .into()
+            [[hash, id, item.inode.0, item.part as u64].map(u64::to_be_bytes).as_flattened(), &item.key].concat().into()
         });
         Ok(Report { differences, next, ..Report::default() })
     }

@@ -14,6 +14,8 @@ const NAME_BYTES_MAX: usize = 100;
 const LASTING_MAX: usize = 1024;
 const OF_SESSIONS_MAX: usize = 3072;
 const OF_ONE_SESSION_MAX: usize = 64;
+const OF_MOUNTS_MAX: usize = 2048;
+const MOUNT_HOLD: &str = "mount";
 
 /// The session that the hold ends with.
 fn owner_of(hold: &SnapshotHold) -> Option<SessionId> {
@@ -43,7 +45,8 @@ impl Table {
         self.rewrites().any(|it| it.session == session.0)
     }
 
-    pub(crate) fn is_rolling_back(&self, session: SessionId) -> bool {
+    /// Whether the session undoes changes, which limits must not stop halfway.
+    pub fn is_rolling_back(&self, session: SessionId) -> bool {
         self.rewrites().any(|it| it.session == session.0 && it.name == ROLLBACK_HOLD)
             || (self.replica().is_some_and(|it| it.is_restoring) && !self.is_replica_for(session))
     }
@@ -86,6 +89,17 @@ impl Table {
         let index = if new.directory == 0 { all.len() } else { 0 };
         all.insert(index, new);
         self.governance.snapshot_holds = all;
+        Ok(())
+    }
+
+    /// Any credential can take this hold. So a session has one, and all together leave room for the holds of commands.
+    pub(crate) fn hold_mounted(&mut self, top: InodeId, session: SessionId) -> Outcome<()> {
+        let snapshot = self.snapshots.snapshot_of(top).ok_or(Code::NotFound)?.id;
+        let is_mount = |it: &SnapshotHold| !it.is_lasting && it.name == MOUNT_HOLD;
+        let others = self.governance.snapshot_holds.iter().filter(|it| is_mount(it) && it.session != session.0);
+        Denial::unless(others.count() < OF_MOUNTS_MAX, Code::TooBig, "the volume's snapshots have too many mounts")?;
+        self.hold_snapshot(&SnapshotHold { snapshot, name: MOUNT_HOLD.into(), ..SnapshotHold::default() }, session)?;
+        self.drop_snapshot_holds(|it| is_mount(it) && it.session == session.0 && it.snapshot != snapshot);
         Ok(())
     }
 

@@ -48,11 +48,11 @@ impl Table {
         };
         are_extents_valid
             && self.snapshot_holds_are_consistent()
-            && self.snapshots.schedules().all(|it| is_marked(it.directory))
+            && self.snapshots.schedules().all(|it| is_marked(it.directory) || self.replica().is_some())
             && self.snapshots.starting_at(0).all(|it| {
                 it.held_bytes == held.get(&(it.id & INDEX_TAG)).copied().unwrap_or(0)
                     && it.id <= self.governance.last_snapshot
-                    && (it.is_deleted || is_marked(it.directory))
+                    && (it.is_deleted || it.is_detached() != is_marked(it.directory))
             })
     }
 }

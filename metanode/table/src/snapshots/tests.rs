@@ -15,19 +15,19 @@ fn named(name: &str) -> Snapshot {
 #[test]
 fn a_deleted_snapshot_frees_its_name_at_once_and_its_tag_after_the_merge() {
     let mut catalog = Catalog::default();
-    assert_eq!(catalog.add(named("a"), 0, true), Err(Code::Unavailable.into()));
-    assert_eq!(catalog.add(named("a"), 0, false), Ok(1));
-    assert!(catalog.add(named("a"), 1, false).is_err() && catalog.delete(1, Some(1)).is_err());
+    assert_eq!(catalog.add(named("a"), 1..u64::MAX, true), Err(Code::Unavailable.into()));
+    assert_eq!(catalog.add(named("a"), 1..u64::MAX, false), Ok(1));
+    assert!(catalog.add(named("a"), 2..u64::MAX, false).is_err() && catalog.delete(1, Some(1)).is_err());
     assert_eq!(catalog.delete(1, None), Ok(InodeId(1)));
-    assert_eq!(catalog.clone().add(named("a"), INDEX_TAG, false), Ok(INDEX_TAG + 3));
+    assert_eq!(catalog.clone().add(named("a"), INDEX_TAG + 1..u64::MAX, false), Ok(INDEX_TAG + 3));
     catalog.forget(1);
-    assert_eq!(catalog.add(named("a"), INDEX_TAG, false), Ok(INDEX_TAG + 2));
+    assert_eq!(catalog.add(named("a"), INDEX_TAG + 1..u64::MAX, false), Ok(INDEX_TAG + 2));
 }
 
 #[test]
 fn an_older_snapshot_inherits_only_the_values_that_it_read_through_a_deleted_one() {
     let (mut catalog, mut versions) = (Catalog::default(), Versions::default());
-    catalog.add(named("a"), 0, false).unwrap();
+    catalog.add(named("a"), 1..u64::MAX, false).unwrap();
     let [shared, own, brief] = [b"s", b"o", b"b"].map(|name| Item::new(FILE, Part::Xattr, name));
     versions.save(own.clone(), 1, Some("old".into()));
     versions.save(brief.clone(), 1, None);

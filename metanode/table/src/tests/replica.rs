@@ -118,3 +118,63 @@ fn a_source_lists_the_files_that_were_cloned_apart_from_its_changes() {
     assert!(lists(Subject::Lenders(diff)) && !lists(Subject::Diff(diff)));
     fixture.table.check().unwrap();
 }
+
+#[test]
+fn snapshots_during_a_round_have_the_shown_state_and_outlast_it() {
+    let mut fixture = Fixture::new();
+    let (resting, old) = (follow(&mut fixture), fixture.create(ROOT, b"old", Kind::File));
+    let shown = fixture.manage(snapshot("replication:second"));
+    let new = fixture.create(ROOT, b"new", Kind::File);
+    fixture.ok(Op::Unlink(Unlink { parent: ROOT, name: "old".into(), ..Unlink::default() }));
+    set(&mut fixture, Replica { receiver: 99, shown, receiving: "round".into(), ..resting.clone() });
+    let ids = Vec::from_iter((0..16).map(|number| fixture.manage(snapshot(&number.to_string()))));
+    fixture.refused(Op::Manage(snapshot("surplus").into()), Code::NotPermitted);
+    fixture.manage(Change::RetireSnapshot(shown));
+    assert_eq!(fixture.table.retired_snapshots().count(), 0);
+    set(&mut fixture, resting);
+    assert!(fixture.table.retired_snapshots().eq([shown]));
+    fixture.manage(Change::DeleteSnapshot(shown));
+    fixture.settle();
+    for id in ids {
+        assert_eq!([old, new].map(|it| fixture.table.get_attr(tagged(id, InodeId(it))).is_ok()), [true, false]);
+    }
+    fixture.table.check().unwrap();
+}
+
+#[test]
+fn a_round_detaches_snapshots_and_ends_schedules_unless_it_is_undone() {
+    for is_undone in [false, true] {
+        let mut fixture = Fixture::new();
+        let directory = fixture.create(ROOT, b"d", Kind::Directory);
+        let (id, resting) = (fixture.take_snapshot(directory), follow(&mut fixture));
+        fixture.manage(Change::SetSchedule(Schedule {
+            directory,
+            name: "daily".into(),
+            period_s: 86_400,
+            keep_count: 2,
+        }));
+        set(&mut fixture, Replica { receiving: "round".into(), is_restoring: is_undone, ..resting.clone() });
+        fixture.ok(Op::Unlink(Unlink { parent: ROOT, name: "d".into(), directory: true, ..Unlink::default() }));
+        fixture.table.check().unwrap();
+        fixture.create(ROOT, b"d", Kind::Directory);
+        set(&mut fixture, resting);
+        let catalog = fixture.table.snapshots();
+        assert_eq!(catalog.get(id).unwrap().former_path, if is_undone { "" } else { "d" });
+        assert_eq!(catalog.schedules().count(), usize::from(is_undone));
+        fixture.table.check().unwrap();
+    }
+}
+
+#[test]
+fn a_limited_mount_holds_only_a_snapshot_that_it_reaches() {
+    let mut fixture = Fixture::new();
+    let directory = fixture.create(ROOT, b"d", Kind::Directory);
+    let limits = Limits { directory, directory_btime_ns: fixture.attr(directory).btime_ns, root_squash: false };
+    let ids = [fixture.take_snapshot(ROOT), fixture.take_snapshot(directory)];
+    for (id, is_allowed) in ids.into_iter().zip([false, true]) {
+        let op = Op::Manage(Change::HoldMounted(tagged(id, InodeId(directory)).0).into());
+        assert_eq!(fixture.table.access(limits).check_change(&op).is_ok(), is_allowed);
+        fixture.ok(op);
+    }
+    assert_eq!(ids.map(|id| fixture.table.is_snapshot_held(id, 0.into())), [false, true]);
+}

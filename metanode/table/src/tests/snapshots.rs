@@ -197,6 +197,7 @@ impl Run {
                     from_offset,
                     to_chunk,
                     to_offset,
+                    to_inode: 0,
                 })
             }));
         }

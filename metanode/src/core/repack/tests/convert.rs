@@ -422,6 +422,7 @@ fn five_deduplicated_copies_of_a_gibibyte_shrink_to_little_more_than_their_disti
                 from_offset,
                 to_chunk,
                 to_offset,
+                to_inode: world.inode,
             }
         });
         let step = Some(dedupe::change::Step::Remap(Remap { redirects: redirects.collect() }));

@@ -1,9 +1,13 @@
 //! What tables and clones need to know about the records of the S3 gateway.
 
 use prost::Message as _;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
 
 use crate::object::{Record, Settings};
 use crate::snapshots::CLONE_PREFIX;
+
+/// The field number of `Record.moved_ns`.
+const MOVED_FIELD: u32 = 320;
 
 impl Record {
     /// An invalid record counts as an empty one.
@@ -16,6 +20,22 @@ impl Record {
     #[must_use]
     pub fn to_bytes(&self) -> bytes::Bytes {
         self.encode_to_vec().into()
+    }
+
+    /// Sets `moved_ns` in a stored record; `None` if that is invalid. Other fields stay byte for byte, so every release gets the same result.
+    #[must_use]
+    pub fn with_move_time(mut stored: &[u8], moved_ns: i64) -> Option<Vec<u8>> {
+        let mut changed = Vec::new();
+        while !stored.is_empty() {
+            let field = stored;
+            let (number, wire_type) = decode_key(&mut stored).ok()?;
+            skip_field(wire_type, number, &mut stored, DecodeContext::default()).ok()?;
+            if number != MOVED_FIELD {
+                changed.extend_from_slice(&field[..field.len() - stored.len()]);
+            }
+        }
+        changed.extend(Self { moved_ns, ..Self::default() }.encode_to_vec());
+        Some(changed)
     }
 
     /// Whether S3 must not serve the entry that has this record and name: a `.s3`, wherever it is now, or an unfinished clone or restore.

@@ -62,8 +62,8 @@ def test_a_configured_directory_outlasts_its_objects(cluster, demo, name):
         assert prefixes(demo, name) == [f"{name}/"]
         demo.delete_object(Key=key)
         assert demo.names(Prefix=name) == prefixes(demo, name) == os.listdir(cluster.mount / path) == []
-    with refused("PathConflict"):
-        demo.put(path)
+    demo.put(path, b"beside")
+    assert demo.get(path) == b"beside"
     assert (cluster.mount / path).stat().st_ino == inode
 
 

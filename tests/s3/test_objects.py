@@ -41,7 +41,7 @@ def test_objects_are_files_at_once_and_the_reverse(cluster, demo):
 
 @pytest.mark.parametrize("method", ["list_objects", "list_objects_v2"])
 def test_listings_are_in_key_order_at_every_page_size(bucket, method):
-    keys = ["a-b", "a.txt", "a/", "a/x", "a/y/z", "a0", "b/c"]
+    keys = ["a", "a-b", "a.txt", "a/", "a/x", "a/y/z", "a0", "b/c"]
     for key in reversed(keys):
         bucket.put(key)
     for size in (1, 2, 3, 1000):
@@ -50,9 +50,6 @@ def test_listings_are_in_key_order_at_every_page_size(bucket, method):
             {"Prefix": "a/"},
             {"Prefix": "b/"},
         ]
-    for key in ("a", "a0/x"):
-        with refused("PathConflict"):
-            bucket.put(key)
 
 
 def test_ranges_and_conditions(bucket):

@@ -67,7 +67,7 @@ def test_what_would_be_ignored_is_refused(cluster, bucket, send):
     for request in [
         lifecycle("tmp/"),
         lifecycle("<And/>"),
-        lifecycle("<Prefix>/tmp</Prefix>"),
+        lifecycle(f"<Prefix>{'x' * 1025}</Prefix>"),
         lifecycle("<Tag><Value>v</Value></Tag>"),
         lifecycle("<Tag><Key>k</Key><Value>v</Value></Tag>", marker),
         lifecycle("<ObjectSizeGreaterThan>1GB</ObjectSizeGreaterThan>"),

@@ -8,7 +8,7 @@ use holdfast_proto::meta::Resolve;
 const MOUNTED_XATTR: &[u8] = b"trusted.holdfast.mounted";
 
 async fn has_record(fs: &FileSystem, directory: InodeId) -> bool {
-    let found = fs.resolve(Resolve { inode: directory.0, names: Vec::new() }).await;
+    let found = fs.resolve(Resolve { inode: directory.0, ..Resolve::default() }).await;
     found.is_ok_and(|page| page.entries.iter().any(|entry| !entry.record.is_empty()))
 }
 

@@ -280,10 +280,28 @@ impl Sweep<'_> {
         Ok(self.bucket.fs.set_storage(&[InodeId(entry.attr.inode)], Some(class), None).await?)
     }
 
+    /// A listing does not tell when the directories above a current version were moved. That is read only if an action seems due.
+    async fn consider_moves(&self, entry: &mut Entry) -> Result<()> {
+        let (settings, candidate) = (self.bucket.settings().await?, entry.candidate(Standing::Current));
+        let seems_due = candidate.has_expired(&settings.lifecycle, &self.clock)
+            || candidate.transition(&settings.lifecycle, &self.bucket.class_of(entry), &self.clock).is_some();
+        if entry.key.contains('/') {
+            // Until it is known, also to rules that change meanwhile, the object counts as new.
+            entry.moved_ns = entry.moved_ns.max(self.clock.now_ns);
+            if seems_due && let Some(found) = self.bucket.locate(&entry.key).await?.object(&settings) {
+                entry.moved_ns = found.moved_ns;
+            }
+        }
+        Ok(())
+    }
+
     async fn visit_versions(&self, may_delete: bool) -> Result<()> {
         let mut versions = Versions::new(self.bucket, Scope::default(), None).await?;
         let (mut next, mut newer, mut newer_count) = (versions.next().await?, None::<Entry>, 0);
-        while let Some((entry, is_latest)) = next {
+        while let Some((mut entry, is_latest)) = next {
+            if entry.name.is_empty() {
+                unless_refused(Box::pin(self.consider_moves(&mut entry)).await)?;
+            }
             next = versions.next().await?;
             let is_oldest = next.as_ref().is_none_or(|(next, _)| next.key != entry.key);
             let candidate = match (is_latest, entry.record.is_delete_marker) {

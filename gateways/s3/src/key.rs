@@ -1,6 +1,10 @@
 //! Valid keys, and the paths below `.s3` that stand for keys. Pure.
 
 use holdfast_common::limits::NAME_BYTES_MAX;
+use holdfast_proto::escaping::DIRECTORY;
+pub(crate) use holdfast_proto::escaping::encode;
+use holdfast_proto::object::Record;
+use holdfast_proto::snapshots;
 
 use crate::error::{Result, require};
 
@@ -10,41 +14,37 @@ pub(crate) const VERSIONS: &str = ".s3/versions";
 pub(crate) const UPLOADS: &str = ".s3/uploads";
 pub(crate) const PARTS: &str = ".s3/parts";
 pub(crate) const KEY_BYTES_MAX: usize = 1024;
-/// Bytes of a key that one name encodes.
-const SEGMENT_BYTES: usize = 120;
 /// Ends an encoded key. It sorts before all digits, so a key sorts before those that begin with it.
 const END: &str = "-/";
 
-/// Keys that are not paths are refused, never normalized.
+/// Keys are never normalized. No XML document can hold a NUL.
 pub(crate) fn check(key: &str) -> Result<()> {
     require!(key.len() <= KEY_BYTES_MAX, KeyTooLongError);
-    for name in key.strip_suffix('/').unwrap_or(key).split('/') {
-        require!(
-            name.len() <= NAME_BYTES_MAX,
-            KeyTooLongError,
-            "Each part of a key between slashes can have at most 255 bytes."
-        );
-        require!(
-            !matches!(name, "" | "." | "..") && !name.contains('\0'),
-            InvalidArgument,
-            "A key must be a relative path without empty parts, '.', '..' or NUL."
-        );
-    }
-    require!(key.split('/').next() != Some(STORE), InvalidArgument, "The name .s3 is reserved.");
+    require!(!key.is_empty() && !key.contains('\0'), InvalidArgument, "A key cannot be empty or contain NUL.");
     Ok(())
 }
 
 /// Whether a valid key can begin with it.
 pub(crate) fn is_prefix(text: &str) -> bool {
-    check(text).is_ok() || check(&format!("{text}a")).is_ok()
+    text.is_empty() || check(text).is_ok()
 }
 
-/// Preserves order and prefixes.
-pub(crate) fn encode(bytes: &[u8]) -> String {
-    bytes
-        .chunks(SEGMENT_BYTES)
-        .map(|segment| hex::encode(segment) + if segment.len() == SEGMENT_BYTES { "/" } else { "" })
-        .collect()
+/// The number of directories that a key names.
+pub(crate) fn depth(key: &str) -> usize {
+    key.matches('/').count()
+}
+
+/// The names of a key, up to the first that must not be looked up.
+pub(crate) fn plain_names(key: &str) -> Vec<String> {
+    let is_plain = |&(index, name): &(usize, &str)| {
+        name.len() <= NAME_BYTES_MAX && !matches!((index, name), (0, STORE) | (_, "" | "." | ".." | DIRECTORY))
+    };
+    key.split('/').enumerate().take_while(is_plain).map(|(_, name)| name.to_owned()).collect()
+}
+
+/// Whether the gateway must not create this name, because it would hide snapshots or pass for an unfinished clone.
+pub(crate) fn is_reserved(name: &str) -> bool {
+    name.as_bytes() == snapshots::DIRECTORY_NAME || Record::default().is_private(name.as_bytes())
 }
 
 /// The directory of a key's versions or uploads, relative to their index.

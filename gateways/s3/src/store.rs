@@ -7,8 +7,12 @@ mod classes;
 mod entry;
 mod listing;
 mod objects;
+mod placement;
+mod places;
 mod protection;
 mod pruning;
+mod rehashing;
+mod sync_headers;
 mod transaction;
 mod uploads;
 
@@ -66,6 +70,7 @@ pub(crate) struct Bucket {
     keys: Arc<Keys>,
     settings: Mutex<Arc<Settings>>,
     reading_settings: tokio::sync::Mutex<()>,
+    hashing: tokio::sync::Mutex<()>,
     turns: Turns,
     /// Its place among the open buckets.
     place: Option<OwnedSemaphorePermit>,
@@ -91,30 +96,27 @@ impl Bucket {
             keys,
             settings: Mutex::default(),
             reading_settings: Default::default(),
+            hashing: Default::default(),
             turns: Turns::new(),
             place: Some(place),
         }
     }
 
     async fn resolve(&self, inode: u64, names: &[String]) -> Result<Vec<Entry>> {
-        let page =
-            self.fs.resolve(Resolve { inode, names: names.iter().map(|name| name.clone().into()).collect() }).await?;
+        let page = self
+            .fs
+            .resolve(Resolve {
+                inode,
+                names: names.iter().map(|name| name.clone().into()).collect(),
+                ..Resolve::default()
+            })
+            .await?;
         Ok(page.entries.into_iter().map(Entry::from).collect())
     }
 
     async fn path(&self, path: &str) -> Result<Path> {
         let names: Vec<_> = path.split_terminator('/').map(str::to_owned).collect();
-        Ok(Path { found: self.resolve(InodeId::ROOT.0, &names).await?, names, key: path.to_owned() })
-    }
-
-    pub(crate) async fn locate(&self, key: &str) -> Result<Path> {
-        key::check(key)?;
-        let path = self.path(key).await?;
-        let absent = Record::default();
-        let records = path.found.iter().skip(1).map(|it| &it.record).chain(std::iter::repeat(&absent));
-        let is_private = records.zip(&path.names).any(|(record, name)| record.is_private(name.as_bytes()));
-        require!(!is_private, AccessDenied, "The key is in a copy of .s3, or in an unfinished clone.");
-        Ok(path)
+        Ok(Path { found: self.resolve(InodeId::ROOT.0, &names).await?, names, key: path.to_owned(), places: None })
     }
 
     /// As they were last read.
@@ -207,7 +209,7 @@ impl Bucket {
 
     /// A file without a name, with the owner and default ACL of the deepest existing directory of the path.
     async fn stage(&self, path: &Path) -> Result<File> {
-        for directory in path.found.iter().rev().filter(|entry| entry.is_directory()) {
+        for directory in path.ancestors().iter().rev().filter(|entry| entry.is_directory()) {
             match File::create_unnamed(&self.fs, InodeId(directory.attr.inode), directory.owner()).await {
                 Err(Error::Refused { code: Code::NotFound | Code::Stale, .. }) => {}
                 created => return Ok(created?),

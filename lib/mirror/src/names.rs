@@ -74,7 +74,9 @@ pub async fn trail(fs: &FileSystem, top: InodeId, path: &[u8]) -> Result<Option<
     let (mut above, mut inode) = (Vec::new(), top);
     loop {
         let end = names.len().min(above.len() + RESOLVED_MAX);
-        let page = fs.resolve(Resolve { inode: inode.0, names: names[above.len()..end].to_vec() }).await?;
+        let page = fs
+            .resolve(Resolve { inode: inode.0, names: names[above.len()..end].to_vec(), ..Resolve::default() })
+            .await?;
         let mut found: Vec<_> =
             page.entries.into_iter().map(Inode::from).take_while(|it| tag_of(it.id) != INDEX_TAG).collect();
         let last = found.pop().ok_or(Error::SnapshotIndex)?;

@@ -3,11 +3,15 @@
 //! The dentries are in the byte order of names, but directory `a` sorts as `a/`: the order is `a.txt`, `a/x`, `a0`. So each directory is
 //! deferred until its key is due.
 
+mod escaped;
+mod moves;
+
 use super::Table;
 use super::key::{NameKey, NameProbe};
 use super::records::Dentry;
 use holdfast_common::InodeId;
 use holdfast_common::limits::NAME_BYTES_MAX;
+use holdfast_proto::escaping;
 use holdfast_proto::meta::{Code, KeyEntry, KeyPage, Kind, ListKeys, Resolve};
 use holdfast_proto::object::Record;
 use prost::Message as _;
@@ -74,13 +78,26 @@ impl Table {
 
     /// The entries along a path, up to the first missing name.
     pub fn resolve(&self, op: &Resolve) -> Result<KeyPage, Code> {
-        let (mut inode, mut entries) = (InodeId(op.inode), vec![self.key_entry(InodeId(op.inode))?]);
-        for name in &op.names {
-            inode = InodeId(self.entry(inode, name).inode);
-            let Ok(entry) = self.key_entry(inode) else { break };
-            entries.push(entry);
+        let mut page = KeyPage { entries: vec![self.key_entry(InodeId(op.inode))?], ..KeyPage::default() };
+        page.entries.extend(self.entries_along(InodeId(op.inode), &op.names));
+        if (1..=KEY_BYTES_MAX).contains(&op.key.len()) {
+            self.resolve_escaped(&op.key, &mut page);
         }
-        Some(KeyPage { entries, next: None }).filter(|page| page.encoded_len() <= PAGE_BYTES_MAX).ok_or(Code::TooBig)
+        Some(page).filter(|page| page.encoded_len() <= PAGE_BYTES_MAX).ok_or(Code::TooBig)
+    }
+
+    fn entries_along<N: AsRef<[u8]>>(&self, mut inode: InodeId, names: &[N]) -> Vec<KeyEntry> {
+        let descend = |name: &N| {
+            inode = self.dentry(inode, name.as_ref())?.inode;
+            self.key_entry(inode).ok()
+        };
+        names.iter().map_while(descend).collect()
+    }
+
+    /// Whether listings of objects omit it.
+    fn is_internal(&self, name: &[u8], dentry: &Dentry) -> Result<bool, Code> {
+        let name = name.strip_suffix(b"/").unwrap_or(name);
+        Ok(name == escaping::DIRECTORY.as_bytes() || self.directory_record(dentry)?.is_private(name))
     }
 
     fn directory_record(&self, dentry: &Dentry) -> Result<Record, Code> {
@@ -102,6 +119,13 @@ impl Table {
 
     /// A page, and the directories that were read for it.
     pub fn list_keys(&self, op: &ListKeys) -> Result<(KeyPage, Vec<InodeId>), Code> {
+        let mut sources = Vec::from_iter(self.escaped_source(op, &[], InodeId(op.inode)));
+        let (page, mut read) = self.list_plain(op, &mut sources)?;
+        Ok((if sources.is_empty() { page } else { self.merge_escaped(op, page, &sources, &mut read)? }, read))
+    }
+
+    /// Lists the keys that are paths, and adds the sources of the directories that it enters.
+    fn list_plain(&self, op: &ListKeys, sources: &mut Vec<escaped::Source>) -> Result<(KeyPage, Vec<InodeId>), Code> {
         let (top, prefix) = (InodeId(op.inode), op.prefix.as_bytes());
         self.directory(top)?;
         let mut from = prefix.max(&op.from[..]).to_vec();
@@ -134,12 +158,12 @@ impl Table {
                 matches!(dentry.kind, Kind::File | Kind::Directory) && key.len() <= KEY_BYTES_MAX && *key != op.excluded
             };
             let Some(text) = str::from_utf8(&key).ok().filter(is_listed) else { continue };
-            if op.objects_only && self.directory_record(&dentry)?.is_private(name.strip_suffix(b"/").unwrap_or(&name)) {
+            if op.objects_only && self.is_internal(&name, &dentry)? {
                 continue;
             }
             if let Some(common) = common_prefix(text, op) {
                 let mut searched = Vec::new();
-                let is_vacant = op.objects_only && common == text && self.is_vacant(&dentry, &mut searched);
+                let is_vacant = op.objects_only && self.is_vacant(&dentry, &mut searched);
                 examined += searched.len();
                 if is_vacant {
                     read.extend(searched);
@@ -165,6 +189,7 @@ impl Table {
             if dentry.kind == Kind::Directory {
                 let below = self.children(dentry.inode, from.strip_prefix(&key[..]).unwrap_or_default());
                 read.push(dentry.inode);
+                sources.extend(self.escaped_source(op, &key, dentry.inode));
                 open.push((key, below));
             }
         }

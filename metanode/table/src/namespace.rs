@@ -124,6 +124,9 @@ impl Table {
         inode.ctime_ns = ctime_ns;
         let attr = inode.attr(id);
         drop(inode);
+        if attr.nlink > 1 {
+            self.note_link(id, now_ns);
+        }
         self.orphans.remove(&id);
         self.ancestry.remove_orphan(id);
         self.add_name(parent_id, probe.to_key(), id, kind, now_ns)?;

@@ -18,6 +18,7 @@ impl Table {
     pub(super) fn rename(&mut self, op: &Rename, now_ns: i64) -> Outcome<MutateResponse> {
         let crossed = self.crossed_quotas(op);
         let response = self.move_name(op, now_ns)?;
+        self.note_rename(op, now_ns);
         crossed.into_iter().for_each(|directory| self.recount_quota(directory));
         // Two names of one file both stay.
         if let Some(OwnerIds { uid, gid }) = op.whiteout
@@ -152,7 +153,7 @@ impl Table {
     }
 
     /// Whether `directory` is `ancestor` or below it.
-    fn is_inside(&self, mut directory: InodeId, ancestor: InodeId) -> Result<bool, Broken> {
+    pub(super) fn is_inside(&self, mut directory: InodeId, ancestor: InodeId) -> Result<bool, Broken> {
         for _ in 0..=self.inodes.len() {
             if directory == ancestor {
                 return Ok(true);

@@ -220,7 +220,8 @@ pub(super) async fn get(context: &Context<'_>, input: dto::GetObjectInput) -> Re
 }
 
 pub(super) async fn head(context: &Context<'_>, input: dto::HeadObjectInput) -> Result<dto::HeadObjectOutput> {
-    let entry = find(context.bucket(), &input.key, input.version_id.as_deref()).await?;
+    let mut entry = find(context.bucket(), &input.key, input.version_id.as_deref()).await?;
+    context.bucket().supply_md5(&mut entry).await;
     describe(context, &entry, input.version_id.is_some(), input.range, input.part_number)?;
     Ok(dto::HeadObjectOutput { last_modified: metadata::time(entry.attr.mtime_ns), ..Default::default() })
 }

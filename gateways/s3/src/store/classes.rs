@@ -18,7 +18,8 @@ impl Entry {
 impl Path {
     /// The settings of a new object: those of its directory, unless a class was requested.
     pub(crate) fn preference(&self, class: Option<u32>) -> Preference {
-        let inherited = self.found.iter().rfind(|it| it.is_directory()).map(Entry::preference).unwrap_or_default();
+        let inherited =
+            self.ancestors().iter().rfind(|it| it.is_directory()).map(Entry::preference).unwrap_or_default();
         Preference { class: class.unwrap_or(inherited.class), ..inherited }
     }
 }

@@ -4,6 +4,7 @@ use holdfast_common::Owner;
 use holdfast_proto::meta::{Attr, KeyEntry, Kind};
 use holdfast_proto::object::{Checksum, Record};
 
+use super::sync_headers;
 use crate::settings::Settings;
 use crate::settings::lifecycle::{Candidate, Standing};
 
@@ -23,17 +24,21 @@ pub(crate) struct Entry {
     pub(crate) name: String,
     pub(crate) attr: Attr,
     pub(crate) record: Record,
+    /// When it was moved to its key. Only [`Path::object`] also considers the directories above it.
+    pub(crate) moved_ns: i64,
     pub(super) is_empty: bool,
     pub(super) is_modified: bool,
 }
 
 impl From<KeyEntry> for Entry {
-    /// A file that a mount has written keeps its headers and tags. The suffix of its ETag tells clients that this is no MD5.
+    /// A file that a mount has written keeps its tags and most headers. The suffix of its ETag tells clients that this is no MD5.
     fn from(KeyEntry { key, attr, record, is_modified, is_empty }: KeyEntry) -> Self {
         let (mut attr, mut record) = (attr.unwrap_or_default(), Record::read(record));
         if is_modified {
-            let Record { version, headers, tags, .. } = record;
-            record = Record { etag: fingerprint(&attr) + "-1", version, headers, tags, ..Record::default() };
+            let Record { version, headers, tags, moved_ns, .. } = record;
+            let etag = fingerprint(&attr) + "-1";
+            let headers = sync_headers::after_edit(headers, &etag);
+            record = Record { etag, version, headers, tags, moved_ns, ..Record::default() };
         }
         if attr.kind() == Kind::Directory && record.settings.is_none() {
             attr.size_bytes = 0;
@@ -41,7 +46,7 @@ impl From<KeyEntry> for Entry {
                 record.etag = EMPTY_ETAG.to_owned();
             }
         }
-        Self { key, name: String::new(), attr, record, is_empty, is_modified }
+        Self { key, name: String::new(), attr, moved_ns: record.moved_ns, record, is_empty, is_modified }
     }
 }
 
@@ -77,17 +82,17 @@ impl Entry {
         if self.record.version.is_empty() { "null" } else { &self.record.version }
     }
 
-    /// As the current version of its key. A directory is an object only if it was put, or if a mount has made it and it is empty.
+    /// As the current version of its key.
     pub(super) fn current(mut self, settings: &Settings) -> Option<Self> {
         if self.is_modified {
             self.record.version = if settings.is_versioned() { fingerprint(&self.attr) } else { String::new() };
         }
-        let is_object = if self.key.ends_with('/') {
-            self.is_directory() && !self.record.etag.is_empty()
-        } else {
-            self.attr.kind() == Kind::File
-        };
-        is_object.then_some(self)
+        self.is_object(&self.key).then_some(self)
+    }
+
+    /// A directory is an object only if it was put, or if a mount has made it and it is empty.
+    pub(super) fn is_object(&self, key: &str) -> bool {
+        self.attr.kind() == Kind::File || (key.ends_with('/') && self.is_directory() && !self.record.etag.is_empty())
     }
 
     /// A file's age does not go back to a modification time that was copied with it.
@@ -97,18 +102,31 @@ impl Entry {
             size_bytes: signed(self.attr.size_bytes),
             tags: &self.record.tags,
             standing,
-            stamps_ns: [self.attr.mtime_ns, self.attr.btime_ns],
+            stamps_ns: [self.attr.mtime_ns, self.attr.btime_ns.max(self.moved_ns)],
         }
     }
 }
 
 /// A path, as far as it exists.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Path {
     pub(crate) key: String,
     pub(super) names: Vec<String>,
     /// The root, and an entry for each name that exists.
     pub(super) found: Vec<Entry>,
+    /// For the path of a key.
+    pub(super) places: Option<Box<Places>>,
+}
+
+/// All paths at which a key's current version can be.
+#[derive(Clone, Debug)]
+pub(super) struct Places {
+    /// The leading names of the key that can be looked up.
+    pub(super) plain: Path,
+    /// The existing entries of the escaped path in each directory of the plain one.
+    pub(super) escaped: Vec<Vec<Entry>>,
+    /// False below feature level 19.
+    pub(super) can_escape: bool,
 }
 
 impl Path {
@@ -130,6 +148,7 @@ impl Path {
     }
 
     pub(crate) fn object(&self, settings: &Settings) -> Option<Entry> {
-        Entry { key: self.key.clone(), ..self.target()?.clone() }.current(settings)
+        let moved_ns = self.found.iter().map(|entry| entry.moved_ns).max()?;
+        Entry { key: self.key.clone(), moved_ns, ..self.target()?.clone() }.current(settings)
     }
 }

@@ -59,8 +59,15 @@ impl<'a> Cursor<'a> {
     pub(crate) fn objects(bucket: &'a Bucket, scope: &Scope) -> Self {
         let (prefix, delimiter, excluded) =
             (scope.prefix.clone(), scope.delimiter.clone(), key::STORE_PREFIX.to_owned());
-        let request =
-            ListKeys { inode: InodeId::ROOT.0, prefix, delimiter, excluded, objects_only: true, ..ListKeys::default() };
+        let request = ListKeys {
+            inode: InodeId::ROOT.0,
+            prefix,
+            delimiter,
+            excluded,
+            objects_only: true,
+            unescapes: true,
+            ..ListKeys::default()
+        };
         Self::new(bucket, Source::Objects(bucket.known_settings()), request, &scope.after)
     }
 

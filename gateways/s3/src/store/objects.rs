@@ -8,7 +8,7 @@ use s3s::dto::ETagCondition;
 
 use super::entry::{Entry, Path, signed};
 use super::listing::Cursor;
-use super::transaction::{Transaction, path_conflict};
+use super::transaction::Transaction;
 use super::uploads::Upload;
 use super::{Bucket, random_id};
 use crate::error::{Result, require};
@@ -49,11 +49,11 @@ pub(crate) struct Actor<'a> {
 }
 
 /// Newer versions have lower names, so they are listed first.
-fn name_before(name: &str) -> String {
+pub(super) fn name_before(name: &str) -> String {
     format!("{:016x}", u64::from_str_radix(name, 16).map_or(u64::MAX, |number| number.saturating_sub(1)))
 }
 
-fn history_of(key: &str) -> String {
+pub(super) fn history_of(key: &str) -> String {
     format!("{}/{}", key::VERSIONS, key::directory_of(key))
 }
 
@@ -62,7 +62,9 @@ impl Bucket {
     pub(crate) async fn find(&self, key: &str, version: Option<&str>) -> Result<Option<Entry>> {
         let settings = self.known_settings();
         let is_wanted = |entry: &Entry| version.is_none_or(|version| entry.version() == version);
-        let current = self.locate(key).await?.object(&settings).filter(is_wanted);
+        let path = self.locate(key).await?;
+        let current =
+            std::iter::once(&path).chain(&path.hidden()).filter_map(|it| it.object(&settings)).find(is_wanted);
         if current.is_some() || !settings.is_versioned() {
             return Ok(current);
         }
@@ -76,7 +78,7 @@ impl Bucket {
     }
 
     /// The directory of a key's older versions, and those versions. The transaction holds only while they stay.
-    async fn history(&self, transaction: &mut Transaction<'_>, key: &str) -> Result<(Path, Cursor<'_>)> {
+    pub(super) async fn history(&self, transaction: &mut Transaction<'_>, key: &str) -> Result<(Path, Cursor<'_>)> {
         let path = self.path(&history_of(key)).await?;
         transaction.guard_path(&path);
         path.target().iter().for_each(|directory| transaction.guard_state(&directory.attr));
@@ -91,13 +93,22 @@ impl Bucket {
         if let Some(replaced) =
             current.take_if(|it| versioning == Versioning::Unversioned || it.record.version == new.version)
         {
-            transaction.unlink(path.parent(), path.name(), &replaced);
+            transaction.vacate(path, &replaced);
         }
         if versioning == Versioning::Unversioned {
             return Ok(());
         }
         let (history, mut older) = self.history(transaction, &path.key).await?;
         let name = name_before(older.peek().await?.map_or("", |newest| &newest.name));
+        // A directory cannot move among the versions. If it is the only one, an empty file takes its record.
+        if let Some(folder) = current.take_if(|it| it.is_directory()) {
+            transaction.guard_state(&folder.attr);
+            transaction.vacate(path, &folder);
+            if !new.is_delete_marker && older.peek().await?.is_none() {
+                let directory = transaction.make_directory(&history)?;
+                transaction.create((directory, &name), Kind::File, &history, &folder.record);
+            }
+        }
         if new.version.is_empty()
             && let Some(null) = older.find_version("null").await?
         {
@@ -129,12 +140,17 @@ impl Bucket {
         let mut new = Entry {
             key: path.key.clone(),
             attr: self.fs.raw_attributes(file.inode()).await?,
-            record,
+            record: Record { moved_ns: 0, ..record },
             ..Entry::default()
         };
         let (_turn, mut count) = (self.turns.take(&new.key).await, 0);
         loop {
             let mut transaction = self.attempt(&mut count).await?;
+            if !path.hidden().is_empty() {
+                Box::pin(self.retire_hidden(transaction, &path)).await?;
+                path = self.locate(&new.key).await?;
+                continue;
+            }
             let current = path.object(&transaction.settings);
             actor.condition.check(current.as_ref())?;
             current
@@ -145,21 +161,23 @@ impl Bucket {
                 transaction.uncharge(part_inodes);
                 self.upload(&new.key, &upload.entry.name).await?.end(&mut transaction);
             }
-            if new.key.ends_with('/') {
-                require!(
-                    new.attr.size_bytes == 0,
-                    InvalidRequest,
-                    "A key that ends with '/' is a directory, and can have no content."
-                );
-                let directory = transaction.make_directory(&path)?;
+            if new.attr.size_bytes == 0 && Box::pin(self.is_folder(&mut transaction, &path)).await? {
+                transaction.guard_path(&path);
+                current.iter().filter(|it| !it.is_directory()).for_each(|it| transaction.vacate(&path, it));
+                let directory = transaction.make_directory(path.plain())?;
+                new.record.version.clear();
+                new.record.moved_ns = path.plain().target().map_or(0, |it| it.moved_ns);
                 transaction.record(directory, &new.record);
             } else {
                 self.supersede(&mut transaction, &path, &mut new.record).await?;
-                let parent = self.make_place(&mut transaction, &path).await?;
-                transaction.link(InodeId(new.attr.inode), (parent, path.name()), &new.record);
+                let (parent, name) = self.make_place(&mut transaction, &path).await?;
+                transaction.link(InodeId(new.attr.inode), (parent, &name), &new.record);
             }
             transaction.announce(event, actor.principal, &new);
             if transaction.commit().await? {
+                if current.is_some() && path.is_escaped() {
+                    self.prune_above(&path).await;
+                }
                 return Ok(new);
             }
             path = self.locate(&new.key).await?;
@@ -177,8 +195,13 @@ impl Bucket {
         let (_turn, mut count) = (self.turns.take(key).await, 0);
         loop {
             let (mut transaction, path) = (self.attempt(&mut count).await?, self.locate(key).await?);
-            let (current, is_versioned) =
-                (path.object(&transaction.settings), transaction.settings.is_versioned() && !key.ends_with('/'));
+            if !path.hidden().is_empty() {
+                Box::pin(self.retire_hidden(transaction, &path)).await?;
+                continue;
+            }
+            let current = path.object(&transaction.settings);
+            let is_versioned =
+                transaction.settings.is_versioned() && !Box::pin(self.is_folder(&mut transaction, &path)).await?;
             transaction.guard_path(&path);
             let is_exact = version.is_some() || actor.condition != Condition::default();
             current.iter().filter(|it| is_exact || it.is_directory()).for_each(|it| transaction.guard_state(&it.attr));
@@ -208,9 +231,7 @@ impl Bucket {
             outcome.iter().for_each(|entry| transaction.announce(events[usize::from(marks)], actor.principal, entry));
             // That a version is absent is known only if both places were as they were read.
             if (outcome.is_none() && !is_versioned) || transaction.commit().await? {
-                if path.found.iter().any(|entry| entry.record.is_implicit) {
-                    self.prune(key).await;
-                }
+                self.prune_above(&path).await;
                 if is_versioned && !marks {
                     self.prune(&history_of(key)).await;
                 }
@@ -232,7 +253,7 @@ impl Bucket {
         let newest = older.peek().await?.filter(|newest| newest.record.is_delete_marker);
         let was_latest = current.as_ref().or(newest).is_some_and(|latest| latest.version() == version);
         let deleted = match current.filter(|_| was_latest) {
-            Some(current) => Some(current).inspect(|it| transaction.unlink(path.parent(), path.name(), it)),
+            Some(current) => Some(current).inspect(|it| transaction.vacate(path, it)),
             None => older.find_version(version).await?.inspect(|it| {
                 transaction.guard_state(&it.attr);
                 transaction.unlink(directory, &it.name, it);
@@ -241,8 +262,8 @@ impl Bucket {
         if was_latest && let Some(next) = older.next().await?.filter(|next| !next.record.is_delete_marker) {
             // A lifecycle rule has seen a newer version, and must not bring an object back.
             require!(condition.unchanged.is_none(), PreconditionFailed);
-            let parent = self.make_place(transaction, path).await?;
-            transaction.rename((directory, &next.name), (parent, path.name()));
+            let (parent, name) = self.make_place(transaction, path).await?;
+            transaction.rename((directory, &next.name), (parent, &name));
         }
         Ok(deleted)
     }
@@ -250,22 +271,9 @@ impl Bucket {
     /// A directory that has entries or settings stays, but is no longer an object.
     async fn remove(&self, transaction: &mut Transaction<'_>, path: &Path, entry: &Entry) -> Result<()> {
         match entry.is_directory() && !self.is_disposable(path).await? {
-            true => transaction.record(entry.attr.inode, &Record { is_implicit: true, ..Record::default() }),
+            true => transaction.vacate(path, entry),
             false => transaction.unlink(path.parent(), path.name(), entry),
         }
         Ok(())
-    }
-
-    /// The directory for a file at this path. The caller has removed a file that is there.
-    async fn make_place(&self, transaction: &mut Transaction<'_>, path: &Path) -> Result<u64> {
-        match path.target().filter(|entry| entry.attr.kind() != Kind::File) {
-            Some(left) if left.record.is_implicit && self.is_disposable(path).await? => {
-                transaction.guard_state(&left.attr);
-                transaction.unlink(path.parent(), path.name(), left);
-            }
-            Some(_) => return Err(path_conflict()),
-            None => {}
-        }
-        transaction.make_parents(path)
     }
 }

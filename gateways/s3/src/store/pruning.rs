@@ -3,6 +3,7 @@
 use holdfast_client::{Error, NodeKind};
 use holdfast_common::mode::SET_GID;
 use holdfast_common::{AclKind, InodeFlags, InodeId};
+use holdfast_proto::escaping;
 use holdfast_proto::meta::{Attr, Code, ListKeys};
 use holdfast_volume::Pages;
 
@@ -75,14 +76,22 @@ impl Bucket {
         self.remove_implicit(path, path.starts_with(key::STORE_PREFIX)).await;
     }
 
+    /// After the removal of an object. A folder that was an object when the path was read may have been deleted since.
+    pub(super) async fn prune_above(&self, path: &Path) {
+        let is_of_gateway = |it: &Entry| it.is_directory() && (it.record.is_implicit || !it.record.etag.is_empty());
+        if path.is_escaped() || path.found.iter().skip(1).any(is_of_gateway) {
+            Box::pin(self.prune(&path.names.join("/"))).await;
+        }
+    }
+
     async fn remove_implicit(&self, path: &str, ignores_settings: bool) {
         let kept_count = if path.starts_with(key::STORE_PREFIX) { 3 } else { 1 };
         while let Ok(path) = self.path(path).await
             && let [.., parent, last] = &path.found[..]
             && path.found.len() > kept_count
             && last.is_empty
-            && last.record.is_implicit
-            && (ignores_settings || self.is_disposable(&path).await.unwrap_or(false))
+            && (path.names[..path.found.len() - 1].iter().any(|name| name == escaping::DIRECTORY)
+                || (last.record.is_implicit && (ignores_settings || self.is_disposable(&path).await.unwrap_or(false))))
         {
             let mut transaction = Transaction::unconditional(&self.fs, self.known_settings());
             transaction.guard_path(&path);

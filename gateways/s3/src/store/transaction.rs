@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use holdfast_client::{Error, FileSystem};
 use holdfast_common::{InodeId, Owner};
-use holdfast_proto::CREATED_INODE;
 use holdfast_proto::meta::step::Change;
 use holdfast_proto::meta::{
     Attr, Code, CreateNode, Kind, Link, NameGuard, ObjectEvent, Rename, SetRecord, StateGuard, Step, Transact, Unlink,
 };
 use holdfast_proto::object::{self, Record};
 use holdfast_proto::volume::Remover;
+use holdfast_proto::{CREATED_INODE, escaping};
 use hyper::StatusCode;
 use prost::Message as _;
 
@@ -28,7 +28,7 @@ pub(super) fn path_conflict() -> Failure {
     custom(
         StatusCode::CONFLICT,
         "PathConflict",
-        "Keys are paths: a name cannot be both an object and a directory, and links are not followed.",
+        "The key cannot be a path. Storing it needs upgraded metanodes, and no foreign entry at or in .holdfast-keys.",
     )
 }
 
@@ -53,11 +53,27 @@ impl<'a> Transaction<'a> {
         transaction
     }
 
-    /// The path leads where it did, and no further.
+    /// The path leads where it did, and no further. For a key, so do the paths of all its places.
     pub(super) fn guard_path(&mut self, path: &Path) {
-        for (depth, (parent, name)) in path.found.iter().zip(&path.names).enumerate() {
-            let inode = path.found.get(depth + 1).map_or(0, |entry| entry.attr.inode);
-            self.request.names.push(NameGuard { parent: parent.attr.inode, name: name.clone().into(), inode });
+        let plain = path.plain();
+        self.guard_names(&plain.found[0], &plain.names, &plain.found[1..]);
+        let Some(places) = &path.places else { return };
+        for (depth, (directory, entries)) in plain.found.iter().zip(&places.escaped).enumerate() {
+            if !entries.is_empty() {
+                self.guard_names(directory, &escaping::names(&path.key, depth), entries);
+            } else if places.can_escape {
+                self.guard_names(directory, &[escaping::DIRECTORY.to_owned()], &[]);
+            }
+        }
+    }
+
+    fn guard_names(&mut self, top: &Entry, names: &[String], found: &[Entry]) {
+        for (depth, (parent, name)) in std::iter::once(top).chain(found).zip(names).enumerate() {
+            let inode = found.get(depth).map_or(0, |entry| entry.attr.inode);
+            let guard = NameGuard { parent: parent.attr.inode, name: name.clone().into(), inode };
+            if !self.request.names.contains(&guard) {
+                self.request.names.push(guard);
+            }
         }
     }
 
@@ -141,6 +157,16 @@ impl<'a> Transaction<'a> {
             directory: entry.is_directory(),
             remover: Some(Remover { pid: 0, program: "(s3)".into() }),
         }));
+    }
+
+    /// Removes the object at a path. A directory stays, but is no longer an object.
+    pub(super) fn vacate(&mut self, path: &Path, entry: &Entry) {
+        if entry.is_directory() {
+            let record = Record { is_implicit: true, moved_ns: entry.record.moved_ns, ..Record::default() };
+            self.record(entry.attr.inode, &record);
+        } else {
+            self.unlink(path.parent(), path.name(), entry);
+        }
     }
 
     pub(super) fn rename(&mut self, (parent, name): Place<'_>, (new_parent, new_name): Place<'_>) {

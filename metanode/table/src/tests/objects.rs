@@ -51,7 +51,8 @@ fn a_transaction_applies_all_steps_with_its_event_or_nothing() {
     assert_eq!(fixture.table.events_after(0).count(), 1);
     assert!(fixture.table.list_xattr(InodeId(inode)).unwrap().is_empty());
 
-    let path = Resolve { inode: ROOT, names: vec!["a".into(), "b".into(), "new".into(), "..".into()] };
+    let path =
+        Resolve { inode: ROOT, names: vec!["a".into(), "b".into(), "new".into(), "..".into()], ..Resolve::default() };
     for (size_bytes, is_modified) in [(None, false), (Some(1), true)] {
         fixture.ok(Op::SetAttr(SetAttr { inode, size_bytes, mode: Some(0o600), ..SetAttr::default() }));
         let last = fixture.table.resolve(&path).unwrap().entries.pop().unwrap();
@@ -112,6 +113,7 @@ fn pages_of_every_size_equal_a_sorted_flat_list() {
             let max_entries = [1, 2, 3, 7, 1000][below(5)];
             let first = ListKeys {
                 objects_only: false,
+                unescapes: false,
                 inode: ROOT,
                 from: from.into(),
                 prefix,

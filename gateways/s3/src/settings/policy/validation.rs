@@ -97,7 +97,7 @@ impl Test {
             "aws:sourceip" if is_exact => text.parse().is_ok_and(|it: IpAddr| it.to_canonical().to_string() == text),
             "aws:sourceip" => !text.contains('/'),
             "s3:max-keys" if is_exact => text.parse().is_ok_and(|count: u32| count.to_string() == text),
-            "s3:x-amz-copy-source" => key::is_prefix(&text) && !text.starts_with("arn:"),
+            "s3:x-amz-copy-source" => key::is_prefix(&text) && !text.starts_with('/') && !text.starts_with("arn:"),
             _ => true,
         }
     }
@@ -204,7 +204,6 @@ mod tests {
             (r#""Action": "s3:*""#, r#""NotAction": "s3:GetObjekt""#),
             (r#""Resource": "*""#, r#""NotResource": "*""#),
             ("replica/public", "other/private"),
-            ("/public/*", "//public/*"),
             ("/public/*", "/"),
             ("IpAddress", "StringEquals"),
             ("SourceIp", "Referer"),

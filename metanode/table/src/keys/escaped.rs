@@ -1,0 +1,125 @@
+//! Finds and lists the objects whose keys cannot be paths. One request sees all places of a key, so none is missed while it moves.
+
+use super::{EXAMINED_MAX, KEY_BYTES_MAX, PAGE_BYTES_MAX, common_prefix};
+use crate::Table;
+use holdfast_common::InodeId;
+use holdfast_proto::escaping::{self, DIRECTORY, SEGMENT_BYTES};
+use holdfast_proto::meta::{Code, EscapedPath, KeyEntry, KeyPage, Kind, ListKeys};
+use prost::Message as _;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// The level of decision 84.
+pub(super) const ESCAPING_LEVEL: u32 = 19;
+/// Names that one request skips because they stand for no key. Only mounts create those.
+const SKIPPED_MAX: usize = 16 * EXAMINED_MAX;
+
+/// The key of a directory, and its subdirectory of escaped keys.
+pub(super) type Source = (Vec<u8>, InodeId);
+
+/// The escaped keys of several directories, in order.
+struct Merge<'a> {
+    table: &'a Table,
+    op: &'a ListKeys,
+    sources: &'a [Source],
+    /// The next key or common prefix of each source, and its file. Of equal keys, that of the deepest directory is first.
+    heads: BTreeMap<(String, Reverse<usize>), Option<InodeId>>,
+    read: &'a mut Vec<InodeId>,
+    skipped_count: usize,
+}
+
+impl Merge<'_> {
+    /// The first key that is at least `from`, in a directory whose keys all begin with `stem`.
+    fn seek(&mut self, directory: InodeId, stem: &[u8], from: &[u8]) -> Result<Option<(String, InodeId)>, Code> {
+        let Some(rest) = from.strip_prefix(stem).or((from < stem).then_some(&[][..])) else { return Ok(None) };
+        let (table, start) = (self.table, escaping::encode(&rest[..rest.len().min(SEGMENT_BYTES)]));
+        self.read.push(directory);
+        for (name, dentry) in table.children(directory, start.as_bytes()) {
+            let key = escaping::decode_name(&name).map(|piece| [stem, &piece[..]].concat());
+            let found = match (key.filter(|key| key.len() <= KEY_BYTES_MAX), dentry.kind) {
+                (Some(key), Kind::Directory) => self.seek(dentry.inode, &key, from)?,
+                (Some(key), Kind::File) if !key.contains(&0) => String::from_utf8(key).ok().zip(Some(dentry.inode)),
+                _ => None,
+            };
+            if found.is_some() {
+                return Ok(found);
+            }
+            self.skipped_count += 1;
+            if self.skipped_count > SKIPPED_MAX {
+                return Err(Code::Invalid);
+            }
+        }
+        Ok(None)
+    }
+
+    fn advance(&mut self, index: usize, from: &[u8]) -> Result<(), Code> {
+        let (op, sources) = (self.op, self.sources);
+        let (stem, directory) = &sources[index];
+        if let Some((key, inode)) = self.seek(*directory, stem, from)?.filter(|(key, _)| key.starts_with(&op.prefix)) {
+            let common = common_prefix(&key, op).map(str::to_owned);
+            let file = common.is_none().then_some(inode);
+            self.heads.insert((common.unwrap_or(key), Reverse(index)), file);
+        }
+        Ok(())
+    }
+
+    /// The next entry, unless `plain` precedes it. Of equal keys, a plain file is first, and a directory last.
+    fn next_before(&mut self, plain: Option<&KeyEntry>) -> Result<Option<KeyEntry>, Code> {
+        let is_first = |key: &String| plain.is_none_or(|it| *key < it.key || (*key == it.key && key.ends_with('/')));
+        let Some(head) = self.heads.first_entry().filter(|head| is_first(&head.key().0)) else { return Ok(None) };
+        let ((key, Reverse(index)), file) = head.remove_entry();
+        self.advance(index, &[key.as_bytes(), &[if file.is_some() { 0 } else { u8::MAX }]].concat())?;
+        let entry = file.map(|inode| self.table.key_entry(inode)).transpose()?.unwrap_or_default();
+        Ok(Some(KeyEntry { key, ..entry }))
+    }
+}
+
+impl Table {
+    pub(super) fn escaped_source(&self, op: &ListKeys, key: &[u8], directory: InodeId) -> Option<Source> {
+        let dentry = op.unescapes.then(|| self.dentry(directory, DIRECTORY.as_bytes()))??;
+        (dentry.kind == Kind::Directory).then(|| (key.to_vec(), dentry.inode))
+    }
+
+    /// Adds the escaped paths of a key to the entries of its plain path.
+    pub(super) fn resolve_escaped(&self, key: &str, page: &mut KeyPage) {
+        page.can_escape = self.feature_level() >= ESCAPING_LEVEL;
+        let plain: Vec<_> = page.entries.iter().filter_map(|entry| Some(InodeId(entry.attr?.inode))).collect();
+        for (depth, directory) in (0_u32..).zip(plain) {
+            if self.dentry(directory, DIRECTORY.as_bytes()).is_some() {
+                let entries = self.entries_along(directory, &escaping::names(key, depth as usize));
+                page.escaped.push(EscapedPath { depth, entries_count: entries.len().try_into().unwrap_or(u32::MAX) });
+                page.entries.extend(entries);
+            }
+        }
+    }
+
+    /// Merges escaped keys into a page of plain ones. `sources` are those of the directories that it entered, parents first.
+    pub(super) fn merge_escaped(
+        &self,
+        op: &ListKeys,
+        mut page: KeyPage,
+        sources: &[Source],
+        read: &mut Vec<InodeId>,
+    ) -> Result<KeyPage, Code> {
+        let mut merge = Merge { table: self, op, sources, heads: BTreeMap::new(), read, skipped_count: 0 };
+        for index in 0..sources.len() {
+            merge.advance(index, op.prefix.as_bytes().max(&op.from[..]))?;
+        }
+        let (mut plain, mut page_bytes) = (std::mem::take(&mut page.entries).into_iter().peekable(), 0);
+        while let Some(entry) = merge.next_before(plain.peek())?.or_else(|| plain.next()) {
+            let key = entry.key.as_bytes();
+            if page.next.as_ref().is_some_and(|next| key >= &next[..]) {
+                break;
+            }
+            if key < &op.from[..] || page.entries.last().is_some_and(|last| last.key == entry.key) {
+                continue;
+            }
+            if page.entries.len() >= op.max_entries.max(1) as usize || page_bytes > PAGE_BYTES_MAX {
+                page.next = Some(entry.key.into());
+                break;
+            }
+            page_bytes += page.entries.push_mut(entry).encoded_len();
+        }
+        Ok(page)
+    }
+}

@@ -22,6 +22,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".holdfast.control.TableReport.dedupe")
         .boxed(".holdfast.meta.ReadResponse.storage")
         .boxed(".holdfast.meta.Transact.event")
+        .boxed(".holdfast.meta.Transact.locking")
         .boxed(".holdfast.control.TableAssignment.saved")
         .boxed(".holdfast.control.Cluster.recovery")
         .boxed(".holdfast.control.Node.build")

@@ -15,6 +15,7 @@ impl Reason {
             Self::Denied => DENIED,
             Self::ReadOnly => "read-only: ",
             Self::Crossing => "cannot move or link: ",
+            Self::Retained => "protected by Object Lock: ",
             Self::NoVolume => "there is no volume named ",
         }
     }
@@ -22,7 +23,7 @@ impl Reason {
     /// The reason whose label begins the text.
     #[must_use]
     pub fn of_text(text: &str) -> Self {
-        let all = [Self::Denied, Self::ReadOnly, Self::Crossing, Self::NoVolume];
+        let all = [Self::Denied, Self::ReadOnly, Self::Crossing, Self::NoVolume, Self::Retained];
         all.into_iter().find(|reason| text.starts_with(reason.label())).unwrap_or_default()
     }
 

@@ -28,6 +28,7 @@ mod disks;
 pub mod duties;
 pub mod escaping;
 mod labels;
+mod locks;
 mod master_keys;
 mod operations;
 mod records;

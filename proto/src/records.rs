@@ -63,10 +63,11 @@ impl Settings {
     /// The names of the settings that differ, for a message; `None` if all are equal.
     #[must_use]
     pub fn differences(&self, other: &Self) -> Option<String> {
-        let Self { versioning, is_sealed: _, policy, cors, lifecycle, notification, tags } = other.clone();
+        let Self { versioning, is_sealed: _, object_lock, policy, cors, lifecycle, notification, tags } = other.clone();
         let all = [
             ("policy", self.policy != policy),
             ("versioning", self.versioning != versioning),
+            ("Object Lock settings", self.object_lock != object_lock),
             ("CORS rules", self.cors != cors),
             ("lifecycle rules", self.lifecycle != lifecycle),
             ("notifications", self.notification != notification),

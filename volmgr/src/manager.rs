@@ -276,7 +276,7 @@ impl Manager {
         }
     }
 
-    /// Keeps a leader's report of a table; the entry that activates its volume, if it is ready now.
+    /// Keeps a leader's report of a table; the entry that activates its volume, if it is ready now, or records its locks.
     fn note_table(
         &mut self,
         now: Now,
@@ -310,8 +310,14 @@ impl Manager {
             self.unfilled.retain(|(of, ..), _| !is_whole || *of != volume);
         }
         let ready = report.ready || self.sabotage == Sabotage::ActivateUnready;
-        (ready && info.state == VolumeState::Creating && self.has_its_level(info, report))
-            .then_some(ActivateVolume { volume: report.volume, incarnation: report.incarnation })
+        let has_locks =
+            self.reported_locks(volume, info).filter(|it| *it != info.has_locks && state.history().is_kept());
+        let is_due = match info.state {
+            VolumeState::Creating => ready && self.has_its_level(info, report),
+            VolumeState::Active => has_locks.is_some(),
+            VolumeState::Deleting => false,
+        };
+        is_due.then_some(ActivateVolume { volume: report.volume, incarnation: report.incarnation, has_locks })
     }
 
     /// The metanode that says that it leads a table, as long as it is heard.

@@ -157,6 +157,8 @@ pub struct VolumeInfo {
     pub quota_bytes: u64,
     /// Whether mounts use asynchronous directory operations by default.
     pub async_dirs: bool,
+    /// Whether its table last reported versions that Object Lock retains.
+    pub has_locks: bool,
     /// The earliest names that it was renamed from. An id alone could be that of a volume in another cluster.
     pub first_names: Vec<String>,
     /// For each layout, the domain that no two members of a block group share, as long as there are enough.

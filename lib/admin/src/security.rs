@@ -53,8 +53,14 @@ impl Admin {
     pub async fn create_key(&self, name: &str, buckets: &str, read_only: bool) -> Result<rpc::AccessKey> {
         let random: [u8; 29] = holdfast_common::random_bytes().map_err(holdfast_security::CredentialError::from)?;
         let (id, secret) = (format!("HF{}", hex::encode_upper(&random[..9])), hex::encode(&random[9..]));
-        let key =
-            rpc::AccessKey { id, secret, name: name.to_owned(), buckets: buckets.to_owned(), read_only, created_s: 0 };
+        let key = rpc::AccessKey {
+            id,
+            secret,
+            name: name.to_owned(),
+            buckets: buckets.to_owned(),
+            read_only,
+            ..Default::default()
+        };
         self.security.clone().create_key(key.clone()).await?;
         Ok(key)
     }

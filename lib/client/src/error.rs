@@ -182,7 +182,7 @@ fn errno_of(code: Code, reason: Reason) -> i32 {
         Code::NotPermitted => match reason {
             Reason::Denied => libc::EACCES,
             Reason::ReadOnly => libc::EROFS,
-            Reason::Unspecified | Reason::Crossing | Reason::NoVolume => libc::EPERM,
+            Reason::Unspecified | Reason::Crossing | Reason::NoVolume | Reason::Retained => libc::EPERM,
         },
         Code::Ok
         | Code::SessionExpired

@@ -208,6 +208,10 @@ fn mutate(who: Who<'_>, request: &MutateRequest) -> Verdict {
     };
     match op {
         Op::OpenSession(_) | Op::CloseSession(_) => (who.reads(volume), "mount this volume"),
+        // Root on a client host can read the mount's credential.
+        Op::Transact(op) if !op.locked().is_empty() || op.bypasses_governance() => {
+            (who.is_admin() || (who.0.is_delegated() && who.writes(volume)), "set or bypass Object Lock")
+        }
         Op::Create(_)
         | Op::Link(_)
         | Op::Unlink(_)

@@ -46,6 +46,10 @@ impl Denial {
         Self { code: Code::NotPermitted, reason: Reason::ReadOnly, text }
     }
 
+    pub(super) fn retained(text: &'static str) -> Self {
+        Self { code: Code::NotPermitted, reason: Reason::Retained, text }
+    }
+
     pub(super) fn crossing(text: &'static str) -> Self {
         Self { code: Code::NotSupported, reason: Reason::Crossing, text }
     }

@@ -18,6 +18,8 @@ pub(super) struct Ancestry {
     scopes: PackedTree<InodeId, u64>,
     /// (orphan, scope that held its last name). Its last parent would not do: that may be removed while the orphan is open.
     orphans: PackedTree<(InodeId, InodeId), ()>,
+    /// 1 for a file that Object Lock retains; for a directory, the number of its entries that are listed here. Derived.
+    pins: PackedTree<InodeId, u64>,
 }
 
 impl Digest for Ancestry {
@@ -32,10 +34,36 @@ const SEARCHED_MAX: usize = 1 << 16;
 impl Ancestry {
     pub(super) fn add_link(&mut self, inode: InodeId, link: Link) {
         self.parents.insert((inode, link), ());
+        if self.is_pinned(inode) {
+            self.count_pin(link.0, 1);
+        }
     }
 
     pub(super) fn remove_link(&mut self, inode: InodeId, link: Link) {
         self.parents.remove(&(inode, link));
+        if self.is_pinned(inode) {
+            self.count_pin(link.0, -1);
+        }
+    }
+
+    pub(super) fn is_pinned(&self, inode: InodeId) -> bool {
+        self.pins.len() > 0 && self.pins.contains(&inode)
+    }
+
+    /// Goes upward only while a count leaves or reaches zero.
+    pub(super) fn count_pin(&mut self, inode: InodeId, change: i64) {
+        let mut pending = vec![inode];
+        while let Some(inode) = pending.pop() {
+            let former = self.pins.get(&inode).unwrap_or(0);
+            let count = former.saturating_add_signed(change);
+            match count {
+                0 => _ = self.pins.remove(&inode),
+                _ => self.pins.insert(inode, count),
+            }
+            if (former == 0) != (count == 0) {
+                pending.extend(self.links(inode, Link::default()).map(|(parent, _)| parent));
+            }
+        }
     }
 
     pub(super) fn links(&self, inode: InodeId, from: Link) -> impl Iterator<Item = Link> {
@@ -92,7 +120,7 @@ impl Ancestry {
     }
 
     /// A directory and those above it. The bound guards against a cycle in a damaged table.
-    fn upward(&self, directory: InodeId) -> impl Iterator<Item = InodeId> {
+    pub(super) fn upward(&self, directory: InodeId) -> impl Iterator<Item = InodeId> {
         std::iter::successors(Some(directory), |below| self.parents_of(*below).next()).take(self.parents.len() + 1)
     }
 
@@ -114,7 +142,7 @@ impl Ancestry {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.parents.bytes() + self.orphans.bytes()
+        self.parents.bytes() + self.orphans.bytes() + self.pins.bytes()
     }
 
     pub(super) fn records(&self) -> impl Iterator<Item = Record> {
@@ -139,6 +167,7 @@ impl Table {
     pub(super) fn ancestry_is_consistent(&self) -> bool {
         let mut derived = Ancestry { orphans: self.ancestry.orphans.clone(), ..Ancestry::default() };
         self.dentries.iter().for_each(|(key, dentry)| derived.add_link(dentry.inode, (key.inode(), dentry.cookie)));
+        self.locks.records().for_each(|it| derived.count_pin(InodeId(it.inode), 1));
         self.quotas.directories().for_each(|directory| derived.count_scope(directory, 1));
         self.sessions
             .iter()

@@ -64,6 +64,7 @@ impl Table {
         self.access_of(session).check_change(op)?;
         self.check_mode(op, session, true)?;
         self.check_protection(op)?;
+        self.check_locks(op, session)?;
         let response = match op {
             Op::Create(op)
                 if op.exclusive && !op.unnamed && self.session(session)?.inodes.contains(&change.new_inode) =>

@@ -151,12 +151,13 @@ impl Table {
             | Record::Quota(_)
             | Record::Reservation(_)
             | Record::Trashed(_)
+            | Record::Lock(_)
             | Record::Snapshot(_)
             | Record::Schedule(_)
             | Record::Version(_)
             | Record::PastExtent(_) => self
                 .restore_managed(record)
-                .ok_or(RestoreError::Malformed("an impossible quota, trash entry or snapshot")),
+                .ok_or(RestoreError::Malformed("an impossible quota, trash entry, lock or snapshot")),
             Record::Hold(record) => self.restore_hold(&record),
             Record::Retained(record) => self.restore_retained(record),
             Record::Xattr(record) => {

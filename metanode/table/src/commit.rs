@@ -182,6 +182,7 @@ impl Table {
     ) -> Outcome<CommitResult> {
         let id = InodeId(file.inode);
         self.access_of(session).check_write(id.0)?;
+        self.check_unlocked(id.0, session)?;
         let inode = self.inode(id)?;
         if inode.kind != Kind::File {
             return Err(Code::Invalid.into());

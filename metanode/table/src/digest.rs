@@ -250,6 +250,7 @@ impl Table {
             owed,
             departed,
             holds,
+            locks,
             governance,
             quotas,
             reservations,
@@ -304,6 +305,7 @@ impl Table {
             versions.feed(&mut to);
             past_extents.runs().feed(&mut to);
         }
+        locks.feed(&mut to);
         self.own_storage().into_iter().for_each(|storage| storage.feed(&mut to));
         to.finish()
     }

@@ -32,7 +32,7 @@
 //! the trash and export holds expire by running time; the table's time can be corrected; schedules must fit the snapshot limit together;
 //! snapshots have holds; rollbacks pass quotas, and they and receivers move directories between quotas;
 //! a tighter quota of the volume raises a barrier; transactions leave files uncharged;
-//! sessions have a kind, and remembered refusals a reason |
+//! sessions have a kind, and remembered refusals a reason; Object Lock |
 
 use super::{Outcome, Table, broken};
 use holdfast_proto::classes::STORAGE_LEVEL;
@@ -68,6 +68,8 @@ pub(super) const TRASH_LEVEL: u32 = 19;
 pub(super) const ROLLBACK_LEVEL: u32 = 19;
 /// The level of decision 77.
 pub(super) const RECLAIMING_LEVEL: u32 = 19;
+/// The level of decision 87.
+pub(super) const LOCK_LEVEL: u32 = 19;
 /// The level of decision 72.
 const KINDS_LEVEL: u32 = 19;
 
@@ -121,6 +123,7 @@ impl Table {
             Op::Manage(op) if matches!(op.change, Some(Change::StoreSettings(_) | Change::RetireSnapshot(_))) => {
                 REPLICA_LEVEL
             }
+            Op::Transact(op) if !op.locked().is_empty() => LOCK_LEVEL,
             Op::Transact(_) => OBJECTS_LEVEL,
             Op::Manage(op) if op.change.as_ref().is_some_and(needs_trash_level) => TRASH_LEVEL,
             Op::Manage(op) if matches!(op.change, Some(Change::Dedupe(_))) => STORAGE_LEVEL,

@@ -37,6 +37,7 @@ mod key;
 mod keys;
 mod kinds;
 mod level;
+mod locks;
 mod manage;
 mod membership;
 mod memory;
@@ -96,7 +97,7 @@ use census::Stripes;
 use extents::PiecesMax;
 use holdfast_common::{ChunkId, DiskId, GroupId, Incarnation, InodeId, NodeId, SessionId, Uncompared, VolumeId};
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Code, MutateResponse};
+use holdfast_proto::meta::{Code, Locking, MutateResponse};
 use holdfast_proto::record::TableCommand;
 use holdfast_proto::storage::Storage;
 use holdfast_proto::volume::Manage;
@@ -203,6 +204,7 @@ pub struct Table {
     /// Disks that were in a slot of some block group and left it: they may have shards of it still.
     departed: Tree<DiskId, NodeId>,
     holds: Holds,
+    locks: locks::Locks,
     governance: manage::Shared,
     quotas: quota::Quotas,
     reservations: quota::Reservations,
@@ -220,6 +222,8 @@ pub struct Table {
 struct Scratch {
     /// The entry moves data without changing any file.
     is_relocating: bool,
+    /// Of a transaction whose sender knows Object Lock.
+    locking: Option<Box<Locking>>,
     /// The inodes in the trash that it has changed.
     trashed: BTreeSet<InodeId>,
     /// The entry belongs to a rollback, which has checked its final usage.
@@ -331,6 +335,7 @@ impl Table {
         if self.configuration.is_none() && !matches!(op, Op::Configure(_)) {
             return Ok(Answer::Fresh(refusal(Code::Unavailable)));
         }
+        self.expire_locks(now_ns);
         if is_leader_only(op) || matches!(op, Op::OpenSession(_) | Op::ChangeHold(_)) {
             return Ok(Answer::Fresh(self.execute(op, SessionId(0), now_ns)?));
         }
@@ -372,6 +377,7 @@ impl Table {
         self.access_of(session).check_change(op)?;
         self.check_mode(op, session, false)?;
         self.check_protection(op)?;
+        self.check_locks(op, session)?;
         let response = match op {
             Op::Manage(op) | Op::Maintain(op) => self.manage(op, session, now_ns),
             Op::OpenSession(op) => self.open_session(op, now_ns),

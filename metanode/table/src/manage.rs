@@ -1,6 +1,6 @@
 //! The policy and the barrier, and the entry point of administrative changes.
 
-use super::level::RULES_LEVEL;
+use super::level::{LOCK_LEVEL, RULES_LEVEL};
 use super::{Denial, Outcome, Present, Table};
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::{Code, MutateResponse};
@@ -173,11 +173,12 @@ impl Table {
         [self.due_purge(now).map(Change::Purge), self.quotas.is_counting().then_some(Change::CountQuota(true)), merge]
             .into_iter()
             .flatten()
+            .chain(self.has_due_lock(now).then_some(Change::Tick(true)))
     }
 
-    /// Whether it has a trash or scheduled snapshots, which expire.
+    /// Whether it has a trash, scheduled snapshots or retained versions, which expire.
     pub fn has_retention(&self) -> bool {
-        self.trash.count() > 0 || self.snapshots.schedules().next().is_some()
+        self.trash.count() > 0 || self.snapshots.schedules().next().is_some() || self.locks.next_due().is_some()
     }
 
     /// Whether some background work is due, or will be with time alone.
@@ -195,6 +196,7 @@ impl Table {
             .chain(self.quotas.accounts_from(0).map(|(_, quota)| Record::Quota(quota)))
             .chain(self.reservations.records().map(Record::Reservation))
             .chain(self.trash.entries_from(0).map(Record::Trashed))
+            .chain(self.locks.records().map(Record::Lock))
             .chain(self.snapshot_records())
     }
 
@@ -205,6 +207,7 @@ impl Table {
             Record::Governance(it) => (self.governance == Shared::default()).then(|| *self.governance = it),
             Record::Quota(it) => self.add_quota(it),
             Record::Reservation(it) => self.restore_reservation(&it),
+            Record::Lock(it) if self.feature_level() >= LOCK_LEVEL => self.add_lock(it),
             Record::Trashed(it) => self.add_trashed(it),
             other => self.restore_snapshot_record(other),
         }

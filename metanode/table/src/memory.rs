@@ -14,7 +14,7 @@ impl Table {
     /// and after a restart, and falls as soon as records are deleted.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
-        let files = self.inodes.bytes() + self.orphans.bytes() + self.xattrs.bytes();
+        let files = self.inodes.bytes() + self.orphans.bytes() + self.xattrs.bytes() + self.locks.bytes();
         let names = self.dentries.bytes() + self.cookies.bytes() + self.ancestry.bytes() + self.events.bytes();
         let chunks = self.chunks.bytes() + self.chunks_by_group.bytes() + self.freed.bytes();
         let past = self.trash.bytes() + self.versions.bytes() + self.past_extents.bytes();

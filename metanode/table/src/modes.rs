@@ -85,9 +85,10 @@ impl Table {
         }
     }
 
-    /// Refuses files in snapshots, read-only volumes and replicas.
+    /// Refuses retained files, and those in snapshots, read-only volumes and replicas.
     pub fn check_open_for_writing(&self, session: SessionId, inode: u64) -> Check {
-        check(self.mode_for(session, false), [inode; 2], || true)
+        check(self.mode_for(session, false), [inode; 2], || true)?;
+        self.check_unlocked(inode, session)
     }
 
     /// In an append-only volume it may fill a hole: another mount may have extended the file since the write was accepted.

@@ -162,6 +162,7 @@ impl Table {
         let attr = inode.attr(id);
         drop(inode);
         if attr.nlink == 0 {
+            self.release_lock(id);
             if !self.trash.has(id) {
                 self.orphans.insert(id, ());
             }

@@ -76,7 +76,11 @@ pub fn needs_of(op: &Op, table: &Table) -> Vec<(InodeId, Need)> {
         Op::Transact(op) => {
             let steps = op.ops().flat_map(|step| needs_of(&step, table)).map(|(inode, need)| (inode.0, need));
             let uncharged = op.uncharged.iter().map(|inode| (*inode, Need::Touch));
-            steps.chain(uncharged).chain(op.guarded().map(|inode| (inode, Need::Look))).collect()
+            let locked = op.locked().iter().flat_map(|inode| {
+                let above = table.ancestry.parents_of(InodeId(*inode)).flat_map(|parent| pinned_from(parent, table));
+                above.chain([(*inode, Need::Attributes)])
+            });
+            steps.chain(uncharged).chain(locked).chain(op.guarded().map(|inode| (inode, Need::Look))).collect()
         }
         Op::Manage(op) => op.change.iter().flat_map(|change| managed(change, table)).collect(),
         Op::Maintain(op) => op
@@ -115,6 +119,11 @@ pub fn needs_of(op: &Op, table: &Table) -> Vec<(InodeId, Need)> {
     needs.into_iter().filter(|(inode, _)| *inode != 0).map(|(inode, need)| (InodeId(inode), need)).collect()
 }
 
+/// The directories that a new lock pins. No mount may have deferred their renaming.
+fn pinned_from(directory: InodeId, table: &Table) -> impl Iterator<Item = (u64, Need)> {
+    table.ancestry.upward(directory).take_while(|it| !table.ancestry.is_pinned(*it)).map(|it| (it.0, Need::Look))
+}
+
 fn managed(change: &Change, table: &Table) -> Vec<(u64, Need)> {
     let index = |directory| vec![(directory, Need::Name(DIRECTORY_NAME.into()))];
     let trashed = |id: &u64| table.trash.inode_of(*id).unwrap_or_default().0;
@@ -122,7 +131,13 @@ fn managed(change: &Change, table: &Table) -> Vec<(u64, Need)> {
         Change::TakeSnapshot(it) => index(it.directory),
         Change::SetSchedule(it) => index(it.directory),
         Change::DeleteSnapshot(id) => index(table.snapshots.starting_at(*id).next().map_or(0, |it| it.directory)),
-        Change::Restore(op) => vec![(op.parent, Need::Name(op.name.clone())), (trashed(&op.id), Need::Attributes)],
+        Change::Restore(op) => {
+            let mut needs = vec![(op.parent, Need::Name(op.name.clone())), (trashed(&op.id), Need::Attributes)];
+            if table.declared_lock(InodeId(trashed(&op.id))).is_some() {
+                needs.extend(pinned_from(InodeId(op.parent), table));
+            }
+            needs
+        }
         Change::Purge(op) => op.ids.iter().map(|id| (trashed(id), Need::Touch)).collect(),
         Change::ChargePurged(op) => op.inodes.iter().map(|inode| (*inode, Need::Touch)).collect(),
         Change::Dedupe(op) => op.redirects().iter().map(|it| (it.inode, Need::Touch)).collect(),

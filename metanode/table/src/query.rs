@@ -84,6 +84,7 @@ impl Table {
             trash_count: self.trash.count(),
             trash_bytes: self.trash.size_bytes(),
             snapshots_count: self.snapshots.count(),
+            locked_count: self.locked_count(),
             memory_bytes: self.memory_bytes(),
             memory_room_bytes: None,
             unshareable_bytes: self.inline_bytes.saturating_sub(self.inline_room_bytes()),

@@ -90,7 +90,7 @@ impl Table {
         if self.feature_level() < REPLICA_LEVEL {
             return Err(Code::NotSupported.into());
         }
-        let is_receiver = self.replica().is_some() && !self.is_replica_for(session);
+        let is_receiver = self.is_receiver(session);
         Denial::unless(is_receiver, Code::NotPermitted, "another process has taken over the replica")?;
         let fits = part.index < SETTINGS_PARTS_MAX && part.data.len() <= SettingsPart::BYTES_MAX;
         Denial::unless(fits, Code::TooBig, "the source's settings exceed 64 MiB")?;

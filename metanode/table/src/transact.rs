@@ -15,7 +15,7 @@ const STEPS_MAX: usize = 2048;
 
 impl Table {
     pub(super) fn transact(&mut self, op: &Transact, session: SessionId, now_ns: i64) -> Outcome<MutateResponse> {
-        let is_bounded = op.steps.len() + op.guarded().count() <= STEPS_MAX
+        let is_bounded = op.steps.len() + op.guarded().count() + op.locked().len() <= STEPS_MAX
             && op.event.iter().all(|event| event.encoded_len() <= EVENT_BYTES_MAX);
         if self.feature_level() < OBJECTS_LEVEL || !is_bounded {
             return Err(Code::Invalid.into());
@@ -39,11 +39,15 @@ impl Table {
     fn apply_steps(&mut self, transaction: &Transact, session: SessionId, now_ns: i64) -> Outcome<()> {
         let (mut created, charged_pages) = (0, self.charged_pages());
         self.uncharge(&transaction.uncharged)?;
+        self.scratch.locking.clone_from(&transaction.locking);
+        let mut locked = transaction.locked().to_vec();
         for step in &transaction.steps {
             let mut op = step.op(created).ok_or(Code::Invalid)?;
             match &mut op {
                 Op::Create(_) => created = self.counters.next_inode,
                 Op::SetXattr(record) => {
+                    // A sender of an earlier release copies records without asking for their locks.
+                    locked.extend(self.is_receiver(session).then_some(record.inode));
                     let version = self.inode(InodeId(record.inode))?.data_version;
                     record.value = [&version.to_le_bytes()[..], &record.value].concat().into();
                 }
@@ -51,6 +55,8 @@ impl Table {
             }
             self.dispatch(&op, session, now_ns)?;
         }
+        let sender_ms = transaction.locking.as_ref().and_then(|it| it.time_ms);
+        locked.into_iter().for_each(|inode| self.enforce_lock(InodeId(inode), sender_ms, now_ns));
         let fits = self.charged_pages() <= charged_pages || self.fits_quota(self.reservations.total_bytes(), 0);
         if fits { Ok(()) } else { Err(Code::Quota.into()) }
     }
@@ -65,6 +71,7 @@ impl Table {
             key: String::new(),
             attr: Some(inode.attr(id)),
             record: stored.slice_ref(record),
+            is_retained: self.ancestry.is_pinned(id),
             is_modified: !inode.is_directory() && version != Some(inode.data_version),
             is_empty: inode.is_directory() && self.is_empty_directory(id) && !self.quotas.limits_directory(id),
         })

@@ -124,6 +124,7 @@ impl Table {
         self.trash.remove(op.id);
         self.ancestry.remove_orphan(id);
         self.add_name(directory, probe.to_key(), id, inode.kind, now_ns)?;
+        self.enforce_lock(id, None, now_ns);
         Ok(with_attr(inode.attr(id)))
     }
 

@@ -119,7 +119,7 @@ fn op(input: &mut Input<'_>) -> Op {
             storage: (volume == 6).then(|| storage(input)),
         }),
         4 if incarnation % 2 == 0 => storage_op(input, volume, incarnation / 2),
-        4 => Op::ActivateVolume(ActivateVolume { volume, incarnation }),
+        4 => Op::ActivateVolume(ActivateVolume { volume, incarnation, has_locks: None }),
         5 => Op::DeleteVolume(DeleteVolume { volume, incarnation, request: 0 }),
         6 => {
             let key = |input: &mut Input<'_>| VolumeKey {

@@ -306,7 +306,7 @@ impl Conversation {
                 done(VolmgrResponse::ListTasks(ListTasksResponse { tasks: world.manager.tasks(now, state) }))
             }
             VolmgrRequest::DeleteVolume(request) => {
-                let command = Manager::plan_deletion(state, request, self.random)?;
+                let command = world.manager.plan_deletion(state, request, self.random)?;
                 let response = VolmgrResponse::DeleteVolume(DeleteVolumeResponse {});
                 self.propose(Op::DeleteVolume(command), Stage::Answering(response.into()))
             }

@@ -95,6 +95,10 @@ impl Manager {
                 info.name
             )));
         }
+        // Without an import, the retained versions of a lost table would be gone too.
+        if !self.is_lost(now, VolumeId(volume), info) {
+            self.check_unlocked(VolumeId(volume), info)?;
+        }
         if Incarnation(incarnation) >= Incarnation::LAST {
             return Err(Denial::forbidden(
                 "this volume has been restored too many times; copy its files to a new volume",

@@ -118,7 +118,7 @@ impl ClusterState {
         if later.changed_ns > info.changed_ns {
             (info.quota_bytes, info.async_dirs, info.changed_ns) =
                 (later.quota_bytes, later.async_dirs, later.changed_ns);
-            info.first_names = later.first_names;
+            (info.first_names, info.has_locks) = (later.first_names, later.has_locks);
             self.recover_key(id, key);
             self.recover_name(id, later.name);
         }

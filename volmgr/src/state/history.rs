@@ -45,6 +45,7 @@ impl Scope {
     pub(super) fn of(op: &Op) -> Self {
         match op {
             Op::CreateVolume(_) | Op::SetVolume(_) | Op::ChangeStorage(_) | Op::RestoreVolume(_) => Self::Volume,
+            Op::ActivateVolume(it) if it.has_locks.is_some() => Self::Volume,
             Op::SetHealing(it) if it.shutdown.is_some() => Self::Position,
             // Datanodes report these again.
             Op::LabelNode(it) if !it.disk_locations.is_empty() => Self::Nothing,

@@ -161,7 +161,7 @@ fn names_replicas_and_codes_that_make_no_sense_are_refused() {
 fn a_deleted_volume_is_listed_until_every_node_confirmed_and_its_name_is_free_at_once() {
     let mut state = cluster_of(2);
     let volume = apply(&mut state, Op::CreateVolume(create("v", 1, 1))).volume;
-    apply(&mut state, Op::ActivateVolume(ActivateVolume { volume, incarnation: 1 }));
+    apply(&mut state, Op::ActivateVolume(ActivateVolume { volume, incarnation: 1, has_locks: None }));
     let delete = Op::DeleteVolume(DeleteVolume { volume, incarnation: 1, request: 0 });
     assert_eq!(apply(&mut state, delete.clone()).refusal, 0);
     assert!(state.volume_named("v").is_none());
@@ -348,7 +348,7 @@ fn random_op() -> impl Strategy<Value = Op> {
             Op::CreateVolume(CreateVolume { request, replicas, ..create(name, 1, 1) })
         }),
         1 => (2u64..5, 1u64..3).prop_map(|(volume, incarnation)| {
-            Op::ActivateVolume(ActivateVolume { volume, incarnation })
+            Op::ActivateVolume(ActivateVolume { volume, incarnation, has_locks: None })
         }),
         1 => (1u64..6, 1u64..3).prop_map(|(volume, incarnation)| {
             Op::DeleteVolume(DeleteVolume { volume, incarnation, request: 0 })

@@ -67,6 +67,7 @@ impl ClusterState {
                 code,
                 quota_bytes: command.quota_bytes,
                 async_dirs: command.async_dirs,
+                has_locks: false,
                 first_names: Vec::new(),
                 failure_domains: vec![domain_of(command.failure_domain); storage.layouts.len()],
                 storage,
@@ -166,6 +167,7 @@ impl ClusterState {
         let volume = VolumeId(command.volume);
         if let Ok(info) = self.living_volume(volume, Incarnation(command.incarnation)) {
             info.state = VolumeState::Active;
+            info.has_locks = command.has_locks.unwrap_or(info.has_locks);
         }
         ClusterReply { volume: volume.0, ..ClusterReply::default() }
     }

@@ -32,7 +32,7 @@ pub(crate) struct Entry {
 
 impl From<KeyEntry> for Entry {
     /// A file that a mount has written keeps its tags and most headers. The suffix of its ETag tells clients that this is no MD5.
-    fn from(KeyEntry { key, attr, record, is_modified, is_empty }: KeyEntry) -> Self {
+    fn from(KeyEntry { key, attr, record, is_modified, is_empty, .. }: KeyEntry) -> Self {
         let (mut attr, mut record) = (attr.unwrap_or_default(), Record::read(record));
         if is_modified {
             let Record { version, headers, tags, moved_ns, .. } = record;

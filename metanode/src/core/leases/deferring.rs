@@ -40,7 +40,11 @@ impl Lessor<'_> {
 
     fn grant_deferring(&mut self, session: SessionId, inode: InodeId) -> Grant {
         let mut grant = self.grant(session, inode, Rights::empty());
-        if Rights::from_bits_truncate(grant.rights).contains(Rights::CACHE) && self.is_alone(session, inode) {
+        // A mount cannot predict the refusals of Object Lock.
+        if Rights::from_bits_truncate(grant.rights).contains(Rights::CACHE)
+            && !self.table.is_retained(inode)
+            && self.is_alone(session, inode)
+        {
             self.add_rights(session, inode, Rights::DEFER);
             grant.rights |= Rights::DEFER.bits();
         }

@@ -32,7 +32,7 @@ fn a_transaction_applies_all_steps_with_its_event_or_nothing() {
         states: vec![StateGuard { inode, ctime_ns: fixture.attr(inode).ctime_ns, data_version: 0 }],
         steps: changes.map(|change| Step { change: Some(change) }).into(),
         event: Some(ObjectEvent::default().into()),
-        uncharged: Vec::new(),
+        ..Transact::default()
     };
     let mut refused = |change: fn(&mut Transact), code| {
         let mut changed = valid.clone();

@@ -21,6 +21,11 @@ impl Manager {
                 "S3 keys need protocol level {SECURITY_LEVEL}; upgrade, start or remove: {older}"
             )));
         }
+        if key.bypasses_governance && !state.history().is_kept() {
+            return Err(Denial::busy(
+                "the right to bypass governance retention needs protocol level 5; finish the upgrade",
+            ));
+        }
         Ok(Change::CreateKey(key.clone()))
     }
 }

@@ -1,0 +1,159 @@
+//! The Object Locks that are in force, and their end ([decision 87](../../../docs/internals/decisions/0087-object-lock.md)).
+
+mod rules;
+
+use super::hasher::{Digest, Hasher};
+use super::level::LOCK_LEVEL;
+use super::tree::PackedTree;
+use super::{Present, Table};
+use bytes::Bytes;
+use holdfast_common::InodeId;
+use holdfast_proto::meta::Kind;
+use holdfast_proto::object::{Lock, Record};
+use holdfast_proto::snapshot::LockRecord;
+use prost::Message as _;
+use std::ops::Bound::{Included, Unbounded};
+
+const MILLISECOND_NS: i64 = 1_000_000;
+/// Retention periods that one entry examines.
+const EXPIRED_MAX: usize = 256;
+/// The longest wait before a clock that is behind the running time is read again.
+const RECHECK_MS_MAX: i64 = 600_000;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Locks {
+    /// Encoded records.
+    by_inode: PackedTree<InodeId, Bytes>,
+    /// Those with a retention, by `due_ms`. Derived.
+    by_due: PackedTree<(i64, InodeId), ()>,
+    /// By `last_snapshot`. Derived.
+    by_snapshot: PackedTree<(u64, InodeId), ()>,
+}
+
+impl Digest for Locks {
+    /// Builds that know no locks have the same digest of a table without any.
+    fn feed(&self, to: &mut Hasher) {
+        if !self.is_empty() {
+            self.by_inode.feed(to);
+        }
+    }
+}
+
+fn decode(stored: Bytes) -> LockRecord {
+    LockRecord::decode(stored).expect("the table has encoded it")
+}
+
+impl Locks {
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_inode.len() == 0
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.by_inode.bytes() + self.by_due.bytes() + self.by_snapshot.bytes()
+    }
+
+    pub(super) fn records(&self) -> impl Iterator<Item = LockRecord> {
+        self.by_inode.iter().map(|(_, stored)| decode(stored))
+    }
+
+    pub(super) fn next_due(&self) -> Option<(i64, InodeId)> {
+        self.by_due.iter().next().map(|(key, ())| key)
+    }
+
+    fn get(&self, inode: u64) -> Option<Lock> {
+        decode(self.by_inode.get(&InodeId(inode))?).lock
+    }
+
+    fn are_all_in(&self, snapshot: u64) -> bool {
+        self.by_snapshot.range(Included(&(snapshot, InodeId(0))), Unbounded).next().is_none()
+    }
+}
+
+impl Table {
+    /// The number of files that Object Lock retains; `None` if the table cannot enforce locks yet.
+    pub fn locked_count(&self) -> Option<u64> {
+        (self.feature_level() >= LOCK_LEVEL && self.configuration.is_some()).then(|| self.locks.by_inode.len() as u64)
+    }
+
+    /// Whether Object Lock keeps an inode in its place: a retained file, a directory above one, or the `.s3` of their bucket.
+    pub fn is_retained(&self, inode: InodeId) -> bool {
+        !self.locks.is_empty() && (self.ancestry.is_pinned(inode) || self.store_directory() == Some(inode))
+    }
+
+    fn store_directory(&self) -> Option<InodeId> {
+        self.dentry(InodeId::ROOT, b".s3").map(|it| it.inode)
+    }
+
+    /// The lock in the record of a file that was not modified since.
+    pub(super) fn declared_lock(&self, id: InodeId) -> Option<Lock> {
+        let entry = self.key_entry(id).ok().filter(|it| !it.is_modified)?;
+        entry.attr.filter(|it| it.kind() == Kind::File).and(Record::read(entry.record).lock)
+    }
+
+    fn running_ms(&self) -> i64 {
+        self.timeline().map_or(0, |it| it.running_ns / MILLISECOND_NS)
+    }
+
+    /// Enforces the lock in a file's record, in place of the former one. The caller has checked that change.
+    pub(super) fn enforce_lock(&mut self, id: InodeId, sender_ms: Option<i64>, now_ns: i64) {
+        let former = self.release_lock(id).unwrap_or_default();
+        let is_lockable = self.feature_level() >= LOCK_LEVEL && self.inodes.get(&id).is_some_and(|it| it.nlink > 0);
+        let Some(mut lock) = self.declared_lock(id).filter(|_| is_lockable) else { return };
+        let old = former.lock.unwrap_or_default();
+        let remaining_ms = lock.until_ms.saturating_sub(sender_ms.unwrap_or(now_ns / MILLISECOND_NS));
+        let mut due_ms = self.running_ms().saturating_add(remaining_ms);
+        if old.has_retention() && lock.outlasts(&old) {
+            // Otherwise an extension under a clock that has jumped would shorten it.
+            due_ms = due_ms.max(former.due_ms);
+        } else if remaining_ms <= 0 {
+            lock = Lock { is_held: lock.is_held, ..Lock::default() };
+        }
+        let is_stronger = !old.outlasts(&lock) || (lock.is_held() && !old.is_held());
+        let last_snapshot = if is_stronger { self.governance.last_snapshot } else { former.last_snapshot };
+        self.add_lock(LockRecord { inode: id.0, lock: Some(lock), due_ms, last_snapshot });
+    }
+
+    /// `None` if it protects nothing, or is impossible.
+    pub(super) fn add_lock(&mut self, record: LockRecord) -> Option<()> {
+        let (id, lock) = (InodeId(record.inode), record.lock.filter(|it| it.has_retention() || it.is_held())?);
+        self.inodes
+            .get(&id)
+            .filter(|it| it.kind == Kind::File && it.nlink > 0 && !self.locks.by_inode.contains(&id))?;
+        self.locks.by_inode.insert(id, record.encode_to_vec().into());
+        self.locks.by_snapshot.insert((record.last_snapshot, id), ());
+        if lock.has_retention() {
+            self.locks.by_due.insert((record.due_ms, id), ());
+        }
+        self.ancestry.count_pin(id, 1);
+        Some(())
+    }
+
+    pub(super) fn release_lock(&mut self, id: InodeId) -> Option<LockRecord> {
+        let record = decode(self.locks.by_inode.get(&id)?);
+        self.locks.by_inode.remove(&id);
+        self.locks.by_snapshot.remove(&(record.last_snapshot, id));
+        self.locks.by_due.remove(&(record.due_ms, id));
+        self.ancestry.count_pin(id, -1);
+        Some(record)
+    }
+
+    /// Ends retention periods that are over by both the running time and the clock.
+    pub(super) fn expire_locks(&mut self, now_ns: i64) {
+        for _ in 0..EXPIRED_MAX {
+            let due = self.locks.next_due().filter(|(due_ms, _)| *due_ms <= self.running_ms());
+            let Some(mut record) = due.and_then(|(_, id)| self.release_lock(id)) else { return };
+            let lock = record.lock.unwrap_or_default();
+            match lock.until_ms.saturating_sub(now_ns / MILLISECOND_NS) {
+                ..=0 => record.lock = Some(Lock { is_held: lock.is_held, ..Lock::default() }),
+                remaining_ms => record.due_ms = self.running_ms() + remaining_ms.min(RECHECK_MS_MAX),
+            }
+            self.add_lock(record);
+        }
+    }
+
+    /// Whether an entry would find a retention period to examine.
+    pub(super) fn has_due_lock(&self, now: Present) -> bool {
+        let unrecorded_ns = self.timeline().zip(now.reading).map_or(0, |(it, reading)| it.unrecorded_ns(reading));
+        self.locks.next_due().is_some_and(|(due_ms, _)| due_ms <= self.running_ms() + unrecorded_ns / MILLISECOND_NS)
+    }
+}

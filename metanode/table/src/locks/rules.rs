@@ -1,0 +1,153 @@
+//! Refuses the changes that Object Lock forbids. A replica's receiver is exempt, because its source has applied these rules.
+
+use crate::{Denial, Table};
+use bytes::Bytes;
+use holdfast_common::{InodeId, SessionId};
+use holdfast_proto::meta::mutation::Op;
+use holdfast_proto::meta::{Rename, SetXattr, Transact};
+use holdfast_proto::object::{Lock, LockMode, Record, Versioning};
+use holdfast_proto::volume::manage::Change;
+use holdfast_proto::volume::{Manage, Policy};
+use holdfast_proto::{RECORD_XATTR, S3_GATEWAY, escaping};
+
+type Check = Result<(), Denial>;
+
+const RETAINED: &str = "the version is under retention or a legal hold";
+const SETTINGS: &str = "the bucket must keep its versioning and Object Lock";
+
+fn require(holds: bool, text: &'static str) -> Check {
+    if holds { Ok(()) } else { Err(Denial::retained(text)) }
+}
+
+/// The encoded key under which gateways find the file at a path, as a current or an older version.
+fn key_at(path: &[u8]) -> Option<String> {
+    let text = str::from_utf8(path).ok()?;
+    if let Some(below) = text.strip_prefix(".s3/") {
+        let (encoded, name) = below.strip_prefix("versions/")?.split_once("-/")?;
+        return (!name.contains('/')).then(|| encoded.to_owned());
+    }
+    let is_escaped = text.split('/').any(|name| name == escaping::DIRECTORY);
+    Some(if is_escaped { escaping::encode(&escaping::key_at(path)?) } else { escaping::encode(path) })
+}
+
+impl Table {
+    pub(crate) fn is_receiver(&self, session: SessionId) -> bool {
+        self.replica().is_some() && !self.is_replica_for(session)
+    }
+
+    pub(crate) fn check_unlocked(&self, inode: u64, session: SessionId) -> Check {
+        require(self.locks.get(inode).is_none() || self.is_receiver(session), RETAINED)
+    }
+
+    /// Commits are checked file by file. Operations that only move data are allowed.
+    pub(crate) fn check_locks(&self, op: &Op, session: SessionId) -> Check {
+        let unlocked = |inode| self.check_unlocked(inode, session);
+        match op {
+            Op::Transact(op) => self.check_gateway(op, session),
+            _ if self.locks.is_empty() => Ok(()),
+            Op::Manage(Manage { change: Some(Change::SetPolicy(policy)) }) => self.check_failback(policy),
+            _ if self.is_receiver(session) => Ok(()),
+            Op::Manage(Manage { change: Some(Change::Restore(op)) }) => {
+                unlocked(self.trash.inode_of(op.id).unwrap_or_default().0)
+            }
+            Op::Create(op) if !op.exclusive && !op.unnamed => unlocked(self.inode_named(op.parent, &op.name).0),
+            Op::Link(op) => unlocked(op.inode),
+            Op::Unlink(op) => {
+                let id = self.inode_named(op.parent, &op.name);
+                let is_bypassed = self.locks.get(id.0).is_some_and(|it| !it.is_held() && self.bypasses(it));
+                // Gateways expect NOT_EMPTY for a directory that has entries.
+                require(!self.is_retained(id) || is_bypassed || !self.is_empty_directory(id), RETAINED)
+            }
+            Op::Rename(op) => self.check_locked_rename(op),
+            Op::SetXattr(op) if op.name == RECORD_XATTR => self.check_record(op),
+            Op::RemoveXattr(op) if op.name == RECORD_XATTR && self.is_locking_store(InodeId(op.inode)) => {
+                Err(Denial::retained(SETTINGS))
+            }
+            Op::SetAttr(op) => unlocked(op.inode),
+            Op::Fallocate(op) => unlocked(op.inode),
+            Op::CopyRange(op) => unlocked(op.inode),
+            Op::SetXattr(op) => unlocked(op.inode),
+            Op::RemoveXattr(op) => unlocked(op.inode),
+            Op::SetAcl(op) => unlocked(op.inode),
+            // A restored file may have chattr(1) flags, which would keep its legal hold from ever being released.
+            Op::Protect(op) if op.flags != 0 => unlocked(op.inode),
+            _ => Ok(()),
+        }
+    }
+
+    fn inode_named(&self, parent: u64, name: &[u8]) -> InodeId {
+        self.dentry(InodeId(parent), name).map_or(InodeId(0), |it| it.inode)
+    }
+
+    fn stored_record(&self, id: InodeId) -> Record {
+        Record::read(self.key_entry(id).unwrap_or_default().record)
+    }
+
+    /// Whether it is the `.s3` of a bucket with Object Lock.
+    fn is_locking_store(&self, id: InodeId) -> bool {
+        self.store_directory() == Some(id) && self.stored_record(id).settings.is_some_and(|it| it.object_lock.is_some())
+    }
+
+    fn bypasses(&self, lock: Lock) -> bool {
+        lock.mode() == LockMode::Governance && self.scratch.locking.as_ref().is_some_and(|it| it.bypasses_governance)
+    }
+
+    /// A gateway of an earlier release would omit the default retention, and drop the lock from each record that it rewrites.
+    fn check_gateway(&self, op: &Transact, session: SessionId) -> Check {
+        let is_unaware = op.locking.is_none()
+            && !op.steps.is_empty()
+            && self.locked_count().is_some()
+            && self.sessions.get(&session).is_some_and(|it| it.kind == 0 && it.description.starts_with(S3_GATEWAY));
+        let is_refused = is_unaware && self.store_directory().is_some_and(|it| self.is_locking_store(it));
+        require(!is_refused, "upgrade this gateway to change the bucket")
+    }
+
+    /// The receiver returns the live tree to the shown snapshot.
+    fn check_failback(&self, new: &Policy) -> Check {
+        let earlier = new.incoming().filter(|new| self.replica().is_none_or(|old| new.shown < old.shown));
+        require(
+            earlier.is_none_or(|it| self.locks.are_all_in(it.shown)),
+            "the destination has versions that were locked after the common snapshot; replicate to an empty volume",
+        )
+    }
+
+    /// A gateway may move a version between the places of its key.
+    fn check_locked_rename(&self, op: &Rename) -> Check {
+        let source = self.inode_named(op.parent, &op.name);
+        let key = |parent, name: &Bytes| key_at(&self.path_in(parent, name)?);
+        let keeps_key = || {
+            self.scratch.locking.is_some()
+                && self.locks.get(source.0).is_some()
+                && key(op.parent, &op.name).is_some_and(|it| Some(it) == key(op.new_parent, &op.new_name))
+        };
+        require(!self.is_retained(self.inode_named(op.new_parent, &op.new_name)), RETAINED)?;
+        require(!self.is_retained(source) || keeps_key(), RETAINED)
+    }
+
+    fn check_record(&self, op: &SetXattr) -> Check {
+        let (id, (stamp, encoded)) = (InodeId(op.inode), op.value.split_at(op.value.len().min(size_of::<u64>())));
+        if !self.is_retained(id) {
+            return Ok(());
+        }
+        let (old, new) = (self.stored_record(id), Record::read(op.value.slice_ref(encoded)));
+        let Some(lock) = self.locks.get(id.0) else { return self.check_directory_record(id, &old, &new) };
+        let is_requested = self.scratch.locking.as_ref().is_some_and(|it| it.inodes.contains(&id.0));
+        let wanted = new.lock.unwrap_or_default();
+        let extends = !lock.has_retention() || (wanted.mode() == lock.mode() && wanted.outlasts(&lock));
+        require(
+            new.lock == old.lock || (is_requested && (extends || self.bypasses(lock))),
+            "the retention can only be extended",
+        )?;
+        let fixed = |record| Record { tags: Vec::new(), lock: None, moved_ns: 0, ..record };
+        require(*stamp == self.inode(id)?.data_version.to_le_bytes() && fixed(old) == fixed(new), RETAINED)
+    }
+
+    fn check_directory_record(&self, id: InodeId, old: &Record, new: &Record) -> Check {
+        if self.is_locking_store(id) {
+            let kept = new.settings.as_ref().filter(|it| it.object_lock.is_some() && !it.is_sealed);
+            return require(kept.is_some_and(|it| it.versioning() == Versioning::Enabled), SETTINGS);
+        }
+        // It would hide the versions below it.
+        require(!new.is_private(b"") || old.is_private(b"") || self.store_directory() == Some(id), RETAINED)
+    }
+}

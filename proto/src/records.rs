@@ -57,7 +57,16 @@ impl Settings {
         if settings.versioning() == crate::object::Versioning::Unversioned {
             settings.versioning = self.versioning;
         }
-        settings
+        settings.keeping_lock_of(self)
+    }
+
+    /// Object Lock cannot be disabled, and needs versioning.
+    #[must_use]
+    pub fn keeping_lock_of(mut self, other: &Self) -> Self {
+        if self.object_lock.is_none() && other.object_lock.is_some() {
+            (self.object_lock, self.versioning) = (other.object_lock, other.versioning);
+        }
+        self
     }
 
     /// The names of the settings that differ, for a message; `None` if all are equal.

@@ -13,6 +13,7 @@ use holdfast_security::Keyring;
 use tonic::Code;
 
 use crate::error::{Error, Result};
+use crate::table::Table;
 
 /// Creating a volume may take 20 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -63,6 +64,17 @@ impl Admin {
         Ok(volume)
     }
 
+    /// Refuses a volume with retained versions. The volume managers learn of those only by heartbeats, so the table is asked first.
+    pub async fn delete_volume(&self, request: rpc::DeleteVolumeRequest) -> Result<rpc::DeleteVolumeResponse> {
+        let limit = match Box::pin(Table::try_locked_count(self, &request.name)).await {
+            Some(0) => REQUEST_TIMEOUT,
+            Some(_) => return Err(Error::retained(&request.name)),
+            None => Duration::ZERO,
+        };
+        let attempt = || async { body(self.rpc.clone().delete_volume(request.clone()).await) };
+        retry_while(limit, CHANGE_PAUSE, attempt, |outcome| outcome.as_ref().is_err_and(Error::is_retained)).await
+    }
+
     requests! { if_supported:
         /// Changes a volume's classes or compression. Existing data is converted in the background.
         change_storage(ChangeStorageRequest) -> Volume;
@@ -75,7 +87,6 @@ impl Admin {
     requests! { body:
         /// A volume's own credentials may ask only by its id.
         show_volume(ShowVolumeRequest) -> Volume;
-        delete_volume(DeleteVolumeRequest) -> rpc::DeleteVolumeResponse;
         restore_volume(RestoreVolumeRequest) -> rpc::RestoreVolumeResponse;
         set_healing(SetHealingRequest) -> Healing;
         require_level(RequireLevelRequest) -> Cluster;

@@ -1,7 +1,8 @@
 //! Errors of administrative operations. Each message is complete without a chain of causes.
 
 use holdfast_control::{BadAddress, Unreachable};
-use holdfast_proto::meta::Code;
+use holdfast_proto::meta::{Code, Reason};
+use holdfast_proto::object::Lock;
 
 /// Result of an administrative operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -67,6 +68,17 @@ pub enum Error {
         "no spare volume manager can replace the one on host {0}; start one on another host ('holdfast volmgr format --join'), or go back to a single one ('holdfast volmgr remove')"
     )]
     NoSpareVolmgr(String),
+}
+
+impl Error {
+    /// The volume managers' refusal of a volume with retained versions.
+    pub(crate) fn retained(volume: &str) -> Self {
+        Self::Volmgr(tonic::Code::FailedPrecondition, Lock::volume_refusal(volume))
+    }
+
+    pub(crate) fn is_retained(&self) -> bool {
+        matches!(self, Self::Volmgr(_, text) if Reason::of_text(text) == Reason::Retained)
+    }
 }
 
 impl From<tonic::Status> for Error {

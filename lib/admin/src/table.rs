@@ -161,6 +161,14 @@ impl Table {
         tokio::time::timeout(OPTIONAL_TIMEOUT, table.ask(query)).await.ok()?.ok()?.report?.summary
     }
 
+    /// The number of versions that Object Lock retains; `None` if the table cannot tell in time.
+    pub(crate) async fn try_locked_count(admin: &Admin, name: &str) -> Option<u64> {
+        let volume = admin.volume(name).await.ok().filter(is_served)?;
+        let mut table = Self::with_keyring(admin.keyring_for(&volume).await.ok()?, &volume).ok()?;
+        let pages = tokio::time::timeout(ASK_TIMEOUT, table.reports(Subject::Summary(true))).await.ok()?.ok()?;
+        pages.into_iter().find_map(|page| page.summary?.locked_count)
+    }
+
     /// Waits until the volume's quota applies to all mounts. Returns at once if the table has no leader, or is too old to tell.
     pub(crate) async fn await_quota(admin: &Admin, volume: &Volume) -> Result<()> {
         if !is_served(volume) {

@@ -51,6 +51,8 @@ pub enum Error {
     NotResumable,
     #[error("the target is not empty; a full backup needs an empty volume or directory")]
     NotEmpty,
+    #[error("protected by Object Lock: the target has retained versions; restore all archives into an empty directory")]
+    Retained,
     #[error("'{0}' has changed since the last restore; --force saves the changes in a snapshot and undoes them")]
     Changed(String),
     #[error("the restore of another archive is unfinished; repeat it, or undo it with --force")]

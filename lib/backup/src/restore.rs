@@ -24,10 +24,11 @@ use holdfast_admin::Admin;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
 use holdfast_mirror::names::{remove, stat, unprotect};
-use holdfast_mirror::{Diff, Job, Rollback, delete_snapshot, policy, require_writable, take_temporary_snapshot};
+use holdfast_mirror::{Diff, Job, Rollback, delete_snapshot, locks, policy, require_writable, take_temporary_snapshot};
 use holdfast_proto::volume::{Mode, Snapshot};
 use holdfast_volume::Pages;
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 /// The target of a restore.
 pub struct Restore<'a> {
@@ -41,6 +42,8 @@ pub struct Restore<'a> {
     pub force: bool,
     /// For that undoing.
     pub job: &'a Job,
+    /// Puts the Object Locks of the restored versions in force. No further archive can be applied while one is.
+    pub enforces_locks: bool,
 }
 
 /// A complete restore.
@@ -124,6 +127,9 @@ impl Run<'_> {
     /// Marks the target as unfinished, and lifts the settings that would obstruct the work. Returns the state before it.
     async fn begin(&mut self, identity: Identity) -> Result<Snapshot> {
         let fs = self.target.fs;
+        if locks::is_retained(fs, self.target.top).boxed_local().await? {
+            return Err(Error::Retained);
+        }
         let lifts_mode = self.configuration.as_ref().is_some_and(Configuration::replaces_policy);
         if !lifts_mode || policy(fs).await?.mode() == Mode::Replica {
             require_writable(fs).await?;
@@ -186,6 +192,10 @@ impl Run<'_> {
         }
         if self.applied_count == 0 {
             self.require_unchanged().boxed_local().await?;
+        }
+        if self.target.enforces_locks {
+            let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(0);
+            locks::enforce_below(self.target.fs, self.target.top, now_ms).boxed_local().await?;
         }
         if let Some(configuration) = self.configuration.as_ref().filter(|_| self.marks.state().begun.is_some()) {
             self.warnings.extend(configuration.apply(last).boxed_local().await?);

@@ -54,6 +54,8 @@ pub(crate) struct Applier<'a> {
     /// The copies of inodes with several names. Each is locked while it is made.
     copies: Mutex<BTreeMap<InodeId, Arc<futures::lock::Mutex<Option<InodeId>>>>>,
     protections: Mutex<Vec<(InodeId, InodeFlags)>>,
+    /// The copies whose records have an Object Lock.
+    locked: Mutex<Vec<u64>>,
     sent: Mutex<sent::Sent>,
 }
 
@@ -71,6 +73,7 @@ impl<'a> Applier<'a> {
             remote,
             copies: Mutex::default(),
             protections: Mutex::default(),
+            locked: Mutex::default(),
             sent: Mutex::default(),
         }
     }
@@ -126,6 +129,8 @@ impl<'a> Applier<'a> {
             async move { Result::<_>::Ok(to.protect(inode, flags).await?) }.boxed()
         })
         .await?;
+        let locked = std::mem::take(&mut *self.locked.lock());
+        crate::locks::enforce_copies(self.from, to, locked).boxed().await?;
         Ok(to.sync_all().await?)
     }
 

@@ -23,6 +23,10 @@ pub enum Error {
     NotWritable,
     #[error("the destination's directory is immutable or append-only")]
     Protected,
+    #[error("protected by Object Lock: a rollback would change a retained version; use 'holdfast clone' instead")]
+    Retained,
+    #[error("the destination cannot enforce Object Lock; finish the upgrade of its metanodes")]
+    CannotLock,
     #[error("'.snapshots' cannot be cloned; name a snapshot in it")]
     SnapshotIndex,
     #[error("directory '{0}' would be removed, but has snapshots or schedules; delete them first")]

@@ -12,6 +12,7 @@ mod error;
 mod gateways;
 mod holds;
 mod job;
+pub mod locks;
 pub mod names;
 mod plan;
 pub mod replication;

@@ -52,6 +52,7 @@ impl<'a> Rollback<'a> {
     }
 
     async fn checked(plan: Plan<'a>, bucket_notes: Vec<String>) -> Result<Self> {
+        crate::locks::check_rollback(&plan).boxed().await?;
         let fs = plan.diff.fs;
         let mut pinned: BTreeSet<_> = snapshots(fs).await?.iter().map(|it| it.directory).collect();
         pinned
@@ -93,6 +94,10 @@ fn choose_settings(
     former: Option<Settings>,
     scope: Scope<'_>,
 ) -> (Option<Settings>, Vec<String>) {
+    let former = match present.as_ref().filter(|it| it.object_lock.is_some()) {
+        Some(present) => Some(former.unwrap_or_default().keeping_lock_of(present)),
+        None => former,
+    };
     let (versioning, theirs) = (present.as_ref().map_or(0, |it| it.versioning), former.clone().unwrap_or_default());
     if scope.has_bucket_settings {
         let names = present.unwrap_or_default().differences(&theirs);

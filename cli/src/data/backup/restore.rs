@@ -45,6 +45,9 @@ pub(crate) struct RestoreArgs {
     /// Leave the quotas, schedules and volume settings of the target as they are
     #[arg(long)]
     no_settings: bool,
+    /// Do not enforce Object Lock yet: for a trial, or if more archives will follow
+    #[arg(long)]
+    no_locks: bool,
     /// Undo changes since the last complete restore, after saving them in a snapshot
     #[arg(long)]
     force: bool,
@@ -111,7 +114,14 @@ pub(super) async fn run(sessions: &Sessions, args: RestoreArgs, json: bool) -> R
     );
     let admin = if args.no_settings { None } else { Some(connect(&place.volmgr).await?) };
     let settings = admin.as_ref().map(|admin| (admin, place.volume.as_str()));
-    let restore = Restore { fs: &place.fs, top: top(&place, &first).await?, settings, force: args.force, job: &job };
+    let restore = Restore {
+        fs: &place.fs,
+        top: top(&place, &first).await?,
+        settings,
+        force: args.force,
+        enforces_locks: !args.no_locks,
+        job: &job,
+    };
     let Restored { last, applied_count, warnings } =
         watch(&done, json, restore.run(archives)).await.with_context(|| format!("cannot restore {place}"))?;
     for warning in &warnings {

@@ -45,6 +45,9 @@ impl Loss {
         let current = current_table(admin, volume, observer).await;
         let (inventory, offline_disks_count) = inventory(admin, volume).await?;
         let (readable, mut metadata) = (current.as_ref().ok().and_then(Option::as_ref), Box::new(copy.clone()));
+        if readable.is_some_and(|it| it.locked_count() > Some(0)) {
+            return Err(crate::Error::retained(&volume.name).into());
+        }
         let (loss, notes) = (copy.import_loss(&inventory, readable), metadata.keep_settings(readable));
         let (files_count, unchanged_count) = (loss.files.len(), loss.destroyed.len());
         let lost = format!("{} cannot be restored", counted(files_count as u64, "file"));

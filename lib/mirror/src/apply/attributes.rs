@@ -75,6 +75,9 @@ impl Applier<'_> {
         self.to
             .set_attributes(copy, SetAttributes { mode: Some(mode), atime, mtime, ..SetAttributes::default() })
             .await?;
+        if wanted.has_lock() {
+            self.locked.lock().push(copy.0);
+        }
         if !wanted.protection().is_empty() {
             self.protections.lock().push((copy, wanted.protection()));
         }
@@ -83,6 +86,10 @@ impl Applier<'_> {
     }
 
     fn with_kept_record(&self, wanted: &Inode, path: &[u8]) -> Inode {
+        // As with CopyObject, a clone is a new object.
+        if self.plan.is_none() && self.remote.is_none_or(|it| it.base.id == 0) && wanted.has_lock() {
+            return wanted.without_lock();
+        }
         match self.plan.filter(|_| path == STORE && wanted.is_directory()).and_then(|plan| plan.kept.bucket.clone()) {
             None => wanted.clone(),
             settings => {

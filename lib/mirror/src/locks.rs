@@ -1,0 +1,93 @@
+//! Object Lock in copied trees. A record only describes a lock; the table enforces it on request, once the file is complete.
+
+use crate::error::{Error, Result};
+use crate::gateways::STORE;
+use crate::names::{Inode, find};
+use crate::plan::{Link, Plan};
+use futures::FutureExt as _;
+use holdfast_client::FileSystem;
+use holdfast_common::InodeId;
+use holdfast_proto::meta::{Code, KeyEntry, ListKeys, Locking, Resolve, Transact};
+use holdfast_proto::object::Record;
+use holdfast_volume::{each, unless};
+
+/// Files of one transaction, and of one page of a listing.
+const BATCH_MAX: u32 = 1000;
+
+impl Inode {
+    fn object(&self) -> Record {
+        Record::read(self.record.clone().unwrap_or_default().0)
+    }
+
+    pub(crate) fn has_lock(&self) -> bool {
+        self.object().lock.is_some()
+    }
+
+    pub(crate) fn without_lock(&self) -> Self {
+        let stripped = Record { lock: None, ..self.object() }.to_bytes();
+        Self { record: self.record.as_ref().map(|(_, is_modified)| (stripped, *is_modified)), ..self.clone() }
+    }
+}
+
+/// Whether a live inode is a retained file, or a directory above one.
+pub async fn is_retained(fs: &FileSystem, inode: InodeId) -> Result<bool> {
+    let page = unless(Code::Stale, fs.resolve(Resolve { inode: inode.0, ..Resolve::default() }).await)?;
+    Ok(page.is_some_and(|page| page.entries.iter().any(|it| it.is_retained)))
+}
+
+async fn enforce(fs: &FileSystem, inodes: &[u64], time_ms: Option<i64>) -> Result<()> {
+    for batch in inodes.chunks(BATCH_MAX as usize) {
+        // An earlier metanode would ignore the request.
+        fs.summary().await?.locked_count.ok_or(Error::CannotLock)?;
+        let locking = Some(Box::new(Locking { inodes: batch.to_vec(), time_ms, bypasses_governance: false }));
+        fs.transact(Transact { locking, ..Transact::default() }).await?;
+    }
+    Ok(())
+}
+
+/// Counts the remaining retention from the source's time, in case the destination's clock is ahead.
+pub(crate) async fn enforce_copies(from: &FileSystem, to: &FileSystem, inodes: Vec<u64>) -> Result<()> {
+    if inodes.is_empty() {
+        return Ok(());
+    }
+    let period = from.summary().await?.timeline.and_then(|it| it.current);
+    enforce(to, &inodes, period.map(|it| it.last_ns / 1_000_000)).await
+}
+
+async fn is_locking_bucket(fs: &FileSystem, top: InodeId) -> Result<bool> {
+    Ok(find(fs, top, STORE).await?.and_then(|it| it.object().settings?.object_lock).is_some())
+}
+
+/// Enforces the locks in a restored directory, if it or its volume is a bucket with Object Lock. It can be repeated.
+pub async fn enforce_below(fs: &FileSystem, top: InodeId, now_ms: i64) -> Result<()> {
+    let has_locks = is_locking_bucket(fs, top).await? || is_locking_bucket(fs, InodeId::ROOT).await?;
+    let is_due = |it: &&KeyEntry| {
+        !it.is_retained
+            && !it.is_modified
+            && Record::read(it.record.clone()).lock.is_some_and(|it| it.is_in_force(now_ms))
+    };
+    let mut next = has_locks.then(bytes::Bytes::new);
+    while let Some(from) = next {
+        let page = fs.list_keys(ListKeys { inode: top.0, from, max_entries: BATCH_MAX, ..ListKeys::default() }).await?;
+        let inodes = Vec::from_iter(page.entries.iter().filter(is_due).filter_map(|it| Some(it.attr?.inode)));
+        enforce(fs, &inodes, Some(now_ms)).await?;
+        next = page.next;
+    }
+    Ok(())
+}
+
+/// Refuses a rollback before its first change. The table would stop it only halfway.
+pub(crate) async fn check_rollback(plan: &Plan<'_>) -> Result<()> {
+    let (fs, summary) = (plan.diff.fs, plan.diff.fs.summary().await?);
+    if summary.locked_count() == 0 || summary.policy.is_some_and(|it| it.incoming().is_some()) {
+        return Ok(());
+    }
+    let mut links = plan.removals.clone();
+    links.extend(plan.moves.values().map(|it| it.old.clone()));
+    links.extend(plan.updates.values().filter(|it| !it.old.node.is_directory).map(|it| it.old.clone()));
+    each(links, |link| require_unretained(fs, link).boxed()).await.map(drop)
+}
+
+async fn require_unretained(fs: &FileSystem, link: Link) -> Result<()> {
+    if is_retained(fs, link.node.inode).await? { Err(Error::Retained.at(&link.path)) } else { Ok(()) }
+}

@@ -4,7 +4,8 @@ const SESSION = "holdfast-session";
 /** Longer than the server waits for the cluster. */
 const TIMEOUT_MS = 180_000;
 
-export const hasSession = () => localStorage.getItem(SESSION) !== null;
+export const sessionId = () => localStorage.getItem(SESSION);
+export const hasSession = () => sessionId() !== null;
 
 /** @param {unknown} error */
 export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
@@ -32,7 +33,7 @@ export async function request(path, { body, timeoutMs = TIMEOUT_MS }) {
   return value;
 }
 
-/** @param {{ user: string, token: string } | { link: string }} proof */
+/** @param {{ user: string, token: string } | { link: string } | { id: string, secret: string }} proof */
 export async function logIn(proof) {
   const { session } = /** @type {{ session: string }} */ (await request("login", { body: proof }));
   localStorage.setItem(SESSION, session);

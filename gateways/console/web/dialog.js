@@ -10,7 +10,7 @@ const TOAST_MS = 8000;
 export const toasts = h("div.toasts", { role: "status" });
 
 /** @type {(text: string, tone: string) => void} */
-function toast(text, tone) {
+export function toast(text, tone) {
   const element = toasts.appendChild(h(`p.notice.${tone}`, {}, text));
   setTimeout(() => element.remove(), TOAST_MS);
 }

@@ -1,12 +1,20 @@
 // The login page.
 
-import { logIn, messageOf } from "./api.js";
+import { logIn, logOut, messageOf, request } from "./api.js";
 import { h, submitted } from "./dom.js";
 import { redraw } from "./store.js";
 import { failure, field, message } from "./widgets.js";
 
 /** @type {string | undefined} */
 let error;
+let offersKeys = false;
+let usesKey = false;
+
+/** Asks whether this console has an object browser. */
+export async function loadLogins() {
+  const logins = /** @type {{ s3: boolean }} */ (await request("logins", {}).catch(() => ({ s3: false })));
+  offersKeys = usesKey = logins.s3;
+}
 
 /** @param {Parameters<typeof logIn>[0]} proof */
 export async function attemptLogin(proof) {
@@ -14,10 +22,27 @@ export async function attemptLogin(proof) {
   redraw();
 }
 
+/** @param {string} [reason] Is shown on the login page. */
+export function endSession(reason) {
+  error = reason;
+  logOut();
+  redraw();
+}
+
 /** @param {SubmitEvent} event */
 function onsubmit(event) {
   const value = submitted(event);
-  void attemptLogin({ user: value("user"), token: value("token") });
+  const [name, secret] = [value("user"), value("token")];
+  void attemptLogin(usesKey ? { id: name, secret } : { user: name, token: secret });
+}
+
+/** @type {(label: string, isKey: boolean) => Element} */
+function choice(label, isKey) {
+  const onclick = () => {
+    [usesKey, error] = [isKey, undefined];
+    redraw();
+  };
+  return h("button", { type: "button", "aria-pressed": String(usesKey === isKey), onclick }, label);
 }
 
 export function loginPage() {
@@ -26,15 +51,23 @@ export function loginPage() {
     "form.card.stack",
     { onsubmit },
     h("h1.brand", {}, h("img", { src: "logo.svg", alt: "" }), "Holdfast console"),
+    offersKeys && h("div.segments", {}, choice("Objects", true), choice("Cluster", false)),
     field(
-      "User",
+      usesKey ? "Access key ID" : "User",
       h("input", { name: "user", autocomplete: "username", autocapitalize: "none", required: true, autofocus: true }),
     ),
-    field("Token", h("input", { name: "token", type: "password", autocomplete: "current-password", required: true })),
+    field(
+      usesKey ? "Secret access key" : "Token",
+      h("input", { name: "token", type: "password", autocomplete: "current-password", required: true }),
+    ),
     failure(error),
     h("button.button.primary", {}, "Log in"),
-    h("p.muted", {}, message("To get a token, run this on the console's host: 'holdfast console user add NAME'")),
-    h("small.muted", {}, "With holdfast up, add ", h("code", {}, "--users DIR/console-users")),
+    usesKey
+      ? h("p.muted", {}, "Browse, upload and share objects with the rights of an S3 key.")
+      : [
+          h("p.muted", {}, message("To get a token, run this on the console's host: 'holdfast console user add NAME'")),
+          h("small.muted", {}, "With holdfast up, add ", h("code", {}, "--users DIR/console-users")),
+        ],
   );
   return h("main.login", {}, form);
 }

@@ -1,9 +1,11 @@
 // Draws the page that the URL names, and keeps it current.
 
-import { hasSession } from "./api.js";
+import { hasSession, sessionId } from "./api.js";
 import { toasts } from "./dialog.js";
 import { h, update } from "./dom.js";
-import { attemptLogin, loginPage } from "./login.js";
+import { attemptLogin, loadLogins, loginPage } from "./login.js";
+import { forgetListing } from "./objects/listing.js";
+import { cancelUploads } from "./objects/uploads.js";
 import { href, parameter } from "./route.js";
 import { pageKey, shell } from "./shell.js";
 import { changes, forgetAll, poll } from "./store.js";
@@ -12,8 +14,15 @@ const POLL_MS = 2000;
 
 const root = h("div");
 let shownKey = pageKey();
+let shownSession = sessionId();
 
 function draw() {
+  if (shownSession !== sessionId()) {
+    shownSession = sessionId();
+    forgetAll();
+    forgetListing();
+    void cancelUploads();
+  }
   const hasMoved = shownKey !== pageKey();
   shownKey = pageKey();
   if (hasMoved || !hasSession()) {
@@ -52,4 +61,5 @@ addEventListener("keydown", focusSearch);
 // Browsers slow down the timers of hidden tabs.
 document.addEventListener("visibilitychange", poll);
 setInterval(poll, POLL_MS);
+await loadLogins();
 await navigate();

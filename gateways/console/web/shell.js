@@ -1,17 +1,18 @@
 // The frame of every page: the navigation, the cluster's health, and the warning about stale data.
 
-/** @import { Session, View } from "./types.js" */
-import { logOut } from "./api.js";
+/** @import { KeySession, Session, View } from "./types.js" */
 import { h } from "./dom.js";
 import { clock, number, time } from "./format.js";
+import { endSession } from "./login.js";
+import { objectBrowser } from "./objects/page.js";
 import { href, parameter, route } from "./route.js";
-import { redraw, use } from "./store.js";
+import { use } from "./store.js";
 import { audit, clients, tasks } from "./views/activity.js";
 import { disks, host, hosts } from "./views/devices.js";
 import { overview } from "./views/overview.js";
 import { volume } from "./views/volume.js";
 import { volumes } from "./views/volumes.js";
-import { badge, icon, message, muted, placeholder, toneOf } from "./widgets.js";
+import { account, badge, icon, message, muted, placeholder, toneOf } from "./widgets.js";
 
 /** @type {Map<string, () => View>} */
 const VIEWS = new Map(Object.entries({ overview, volumes, volume, hosts, host, disks, clients, tasks, audit }));
@@ -28,11 +29,13 @@ const MENU = /** @type {const} */ ([
 ]);
 
 /** Changes when another page is shown, but not with the settings of a page. */
-export const pageKey = () => `${route().page}/${parameter("name")}`;
+export const pageKey = () => `${route().page}/${parameter("name")}/${parameter("prefix")}`;
 
 export function shell() {
-  const { data: session, error } = use("session");
+  const { data: session, error } = /** @type {{ data?: Session | KeySession, error?: string }} */ (use("session"));
   if (!session) return h("main.login", {}, placeholder(error));
+  if ("key" in session) return objectBrowser(session, pageKey());
+  if (route().page === "objects") history.replaceState(null, "", href("overview"));
   const { health, outage } = session;
   const staleness = error ?? (outage && `cannot query the volume managers: ${outage}`);
   const [verdict, tone] = staleness ? ["Unknown", "plain"] : [health.title, toneOf(health.grade)];
@@ -74,10 +77,6 @@ function sidebar({ user, role, version, health }) {
       count > 0 && h("span.count", {}, number(count)),
     );
   });
-  const onclick = () => {
-    logOut();
-    redraw();
-  };
   const security = health.security === "required" ? "secure" : health.security;
   return h(
     "aside",
@@ -91,6 +90,6 @@ function sidebar({ user, role, version, health }) {
       h("br"),
       `Version ${version}`,
     ),
-    h("div.account", {}, h("p", {}, h("b", { title: user }, user), role), h("button.button", { onclick }, "Log out")),
+    account(user, role, () => endSession()),
   );
 }

@@ -20,6 +20,31 @@ export interface Session {
   };
 }
 
+/** The session of an S3 key. */
+export interface KeySession {
+  key: string;
+  endpoint: string | null;
+}
+
+/** A request for the console's server to presign. */
+export interface S3Request {
+  method: "GET" | "HEAD" | "PUT" | "POST" | "DELETE";
+  bucket?: string;
+  key?: string;
+  query?: Record<string, string>;
+  share_s?: number;
+}
+
+/** A row of the object browser. */
+export interface Entry {
+  kind: "bucket" | "folder" | "object" | "marker";
+  key: string;
+  size: number;
+  time_ms: number;
+  version: string;
+  is_latest: boolean;
+}
+
 export interface Space {
   used_bytes: number;
   available_bytes: number;

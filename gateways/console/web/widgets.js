@@ -94,3 +94,11 @@ export function spaceMeter({ used_bytes, available_bytes, total_bytes }, caption
 
 /** @type {(used: number, limit: number, show: (value: number) => string) => Child} */
 export const limitMeter = (used, limit, show) => (limit ? meter(used / limit, show(limit)) : muted("none"));
+
+/** @type {(user: string, role: string, onclick: () => unknown) => Child} */
+export const account = (user, role, onclick) =>
+  h("div.account", {}, h("p", {}, h("b", { title: user }, user), role), h("button.button", { onclick }, "Log out"));
+
+/** @type {(label: string, onclick: () => unknown, isEnabled?: boolean) => Child} */
+export const button = (label, onclick, isEnabled = true) =>
+  h("button.button", { type: "button", "aria-disabled": !isEnabled, onclick: () => isEnabled && onclick() }, label);

@@ -4,10 +4,12 @@ import base64
 import hashlib
 import os
 import zlib
+from datetime import datetime
+from email.utils import parsedate_to_datetime
 
 import pytest
 
-from support import MIB, NO_RETRIES, Bucket, refused
+from support import MIB, NO_RETRIES, Bucket, Cluster, refused, until
 
 ODD_KEYS = ["a b", "a+b", "100%", "%2F", "a&b=c", "<tag>", "q?#", "line\nbreak", "日本語/ключ", "x" * 255]
 
@@ -177,3 +179,45 @@ def test_a_restricted_directory_outlasts_its_last_key(cluster, demo):
 def test_a_connection_is_not_reused_after_an_unanswered_expectation(cluster):
     response = cluster.gateway.send("PUT", "/demo/empty", headers={"Expect": "100-continue"})
     assert (response.status, response.getheader("Connection")) == (200, "close")
+
+
+def test_an_edit_drops_the_checksums_and_times_of_sync_tools(cluster: Cluster, demo: Bucket) -> None:
+    attrs = f"gid:7/md5:{hashlib.md5(b'old').hexdigest()}/mtime:1"
+    stored = {"s3cmd-attrs": attrs, "mc-attrs": "mtime:1#0/uid:7", "mtime": "1", "md5chksum": "x", "color": "red"}
+    demo.put("synced", b"old", Metadata=stored)
+    assert demo.head_object(Key="synced")["Metadata"] == stored
+    (cluster.mount / "synced").write_text("new")
+    demo.copy_object(Key="synced-copy", CopySource="demo/synced")
+    wanted = {"s3cmd-attrs": f"gid:7/md5:{hashlib.md5(b'new').hexdigest()}", "mc-attrs": "uid:7", "color": "red"}
+    assert [demo.head_object(Key=key)["Metadata"] for key in ("synced", "synced-copy")] == [wanted] * 2
+    os.truncate(cluster.mount / "synced", 17 * MIB)
+    assert demo.head_object(Key="synced")["Metadata"]["s3cmd-attrs"].startswith("gid:7/md5:changed.")
+
+
+def test_a_folder_that_is_deleted_with_its_objects_is_gone(cluster: Cluster, demo: Bucket) -> None:
+    for _ in range(10):
+        keys = ["folder/", "folder/inner/", "folder/inner/file"]
+        for key in keys:
+            demo.put(key)
+        demo.delete_objects(Delete={"Objects": [{"Key": key} for key in keys]})
+        assert not (cluster.mount / "folder").exists()
+
+
+def test_a_moved_file_ages_from_its_move(cluster: Cluster, demo: Bucket) -> None:
+    def expiry(key: str) -> datetime:
+        return parsedate_to_datetime(demo.head_object(Key=key)["Expiration"].split('"')[1])
+
+    rule = {"Status": "Enabled", "Filter": {"Prefix": "outbox/"}, "Expiration": {"Days": 1}}
+    demo.put_bucket_lifecycle_configuration(LifecycleConfiguration={"Rules": [rule]})
+    (cluster.mount / "linked").touch()
+    etags = {key: demo.put(key, b"old")["ETag"] for key in ("moved", "tree/inner/file", "tree//file", "outbox/old")}
+    old = expiry("outbox/old")
+    until(lambda: demo.put("outbox/new") and expiry("outbox/new") > old)
+    for name, move in [("moved", os.rename), ("tree", os.rename), ("linked", os.link)]:
+        move(cluster.mount / name, cluster.mount / "outbox" / name)
+    (cluster.mount / "outbox/old").chmod(0o600)
+    demo.delete_object_tagging(Key="outbox/moved")
+    assert [key for key in demo.names(Prefix="outbox/") if expiry(key) <= old] == ["outbox/old"]
+    assert demo.head_object(Key="outbox/moved")["ETag"] == etags["moved"]
+    assert demo.head_object(Key="outbox/linked")["ETag"].endswith('-1"')
+    demo.delete_bucket_lifecycle()

@@ -25,7 +25,7 @@ def versions(bucket, field="Versions", **arguments):
 def test_versions_follow_a_model(bucket, seed):
     draw = random.Random(seed)
     # The versions of each key, newest first. A delete marker has no body.
-    model = {key: [] for key in ("a.b", "a/x", "a/y/" + "z" * 250, "a0")}
+    model = {key: [] for key in ("a", "a.b", "a//", "a/x", "a/x/y", "a/y/" + "z" * 250, "a0")}
     bucket.put("a0", b"first")
     model["a0"].append(("null", b"first"))
     for step in range(120):
@@ -168,13 +168,16 @@ def test_events_outlive_a_failing_webhook_and_their_gateway(cluster, bucket, cer
         bucket.put_bucket_notification_configuration(**configuration)
     bucket = Bucket(first.client(), bucket.name)
     bucket.put_bucket_notification_configuration(**configuration)
-    bucket.put("a b.jpg")
+    bucket.put("/a b.jpg")
     bucket.put("ignored.txt")
-    bucket.delete_object(Key="a b.jpg")
+    bucket.delete_object(Key="/a b.jpg")
     until(lambda: received[500])
     first.process.kill()
     first.process.wait()
     status = 200
     cluster.serve(*options, SSL_CERT_FILE=certificate[0])
     until(lambda: len(set(received[200])) == 2)
-    assert list(dict.fromkeys(received[200])) == [("ObjectCreated:Put", "a+b.jpg"), ("ObjectRemoved:Delete", "a+b.jpg")]
+    assert list(dict.fromkeys(received[200])) == [
+        ("ObjectCreated:Put", "/a+b.jpg"),
+        ("ObjectRemoved:Delete", "/a+b.jpg"),
+    ]

@@ -28,6 +28,10 @@ fn objects_are_files_and_the_api_behaves_as_s3(_: &mut Room) {
     pytest("objects");
 }
 
+fn every_valid_key_is_stored_and_listed(_: &mut Room) {
+    eprintln!("{}", crate::pytest::command("s3", "escaped_keys").env("KEY_SEEDS", short_or_long("1", "8")).ok());
+}
+
 fn versions_lifecycle_policies_and_events_work(_: &mut Room) {
     pytest("settings");
 }

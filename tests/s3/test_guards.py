@@ -136,7 +136,7 @@ def test_one_address_gets_the_whole_budget_and_cannot_lock_others_out(cluster):
         def connect(source):
             return held.enter_context(socket.create_connection((url.hostname, url.port), 20, (source, 0)))
 
-        *_, last, excess = [connect("127.0.0.2") for _ in range(129)]
+        *_, last, excess = [connect("127.0.0.2") for _ in range(641)]
         assert excess.recv(1) == b""
         for connection in (last, connect("127.0.0.3")):
             connection.sendall(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")

@@ -21,12 +21,12 @@ use parking_lot::Mutex;
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::{S3Auth, SecretKey};
 use s3s::{S3, S3Request, S3Response, S3Result, TrailingHeaders, dto, s3_error};
-use tokio::sync::OwnedSemaphorePermit;
 
 use crate::access::{Caller, for_version};
 use crate::error::require;
 use crate::gateway::Gateway;
 use crate::guard::{self, header, parameter};
+use crate::pacing::Reservation;
 use crate::store::{Actor, Bucket, Condition};
 use crate::transfer::TRANSFER_BYTES;
 
@@ -41,7 +41,7 @@ struct Admitted {
     caller: Caller,
     bucket: Option<Arc<Bucket>>,
     recorder: Recorder,
-    _memory: Option<OwnedSemaphorePermit>,
+    _memory: Option<Reservation>,
 }
 
 /// A request, apart from its parsed input.
@@ -204,8 +204,12 @@ impl S3Access for Api {
             (_, Some(name)) => Some(caller.admit(gateway, action, name, request.s3_path().get_object_key()).await?),
         };
         let needs_memory = [Method::PUT, Method::POST].contains(request.method()) || operation.starts_with("List");
-        let _memory =
-            if needs_memory { Some(gateway.reserve(body_bytes(operation, request.headers())?).await?) } else { None };
+        let name = request.s3_path().get_bucket_name().unwrap_or_default();
+        let _memory = if needs_memory {
+            Some(gateway.pacing.reserve(name, body_bytes(operation, request.headers())?).await?)
+        } else {
+            None
+        };
         let has_document = !matches!(operation, "PutObject" | "UploadPart");
         let recorder = request.extensions_mut().remove::<Recorder>().expect("the server sets it");
         if has_document {

@@ -47,7 +47,7 @@ impl BlobRoute {
     async fn put(&self, blobs: &Blobs, request: S3Request<Body>) -> Result<S3Response<Body>> {
         let (_measuring, incoming) = (Stopwatch::start(Layer::S3, "put_blob"), Incoming::of(&request.headers)?);
         require!(incoming.algorithm.is_none(), NotImplemented, "Blobs support only Content-MD5.");
-        let _memory = self.0.reserve(incoming.size_bytes.min(2 * TRANSFER_BYTES)).await?;
+        let _memory = self.0.pacing.reserve(ROUTE, incoming.size_bytes.min(2 * TRANSFER_BYTES)).await?;
         let body = StreamReader::new(request.input.map(|piece| piece.map_err(io::Error::other)).boxed());
         let location = blobs.put(incoming.size_bytes, body, incoming.md5).await?;
         Ok(S3Response::new(format!("{location}\n").into()))
@@ -67,7 +67,8 @@ impl BlobRoute {
             Ok(reader.next_piece().await?.map(|piece| (piece, reader)))
         });
         let mut response = S3Response::new(
-            transfer::send(pieces.boxed(), self.0.reserve(size_bytes.min(4 * TRANSFER_BYTES)).await?).into(),
+            transfer::send(pieces.boxed(), self.0.pacing.reserve(ROUTE, size_bytes.min(4 * TRANSFER_BYTES)).await?)
+                .into(),
         );
         response.headers.insert("content-length", size_bytes.into());
         response.headers.insert("content-type", hyper::header::HeaderValue::from_static("application/octet-stream"));

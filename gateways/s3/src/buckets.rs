@@ -1,10 +1,13 @@
-//! The open buckets. Each has a session and a share of the memory, so the least recently used one makes way for another.
+//! The open buckets. Each has a session; they share the memory, and connections to the cluster.
+
+mod shares;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use holdfast_admin::Admin;
+use holdfast_client::Connections;
 use holdfast_proto::S3_GATEWAY;
 use holdfast_proto::control::{Volume, VolumeState};
 use holdfast_volume::{MountIdentity, Opener, SessionKind};
@@ -16,10 +19,24 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::config::Config;
 use crate::error::{Result, require};
 use crate::keys::Keys;
+use crate::pacing::holding_briefly;
 use crate::store::{Bucket, Turns};
+use shares::{Demand, SHARE_BYTES_MIN};
 
 /// An unused bucket is closed, so that its table can sleep.
 const IDLE: Duration = Duration::from_secs(60);
+/// The same beyond [`FEW_BUCKETS`], for a bucket that has transferred no data. A lifecycle sweep opens all of them.
+const IDLE_WITHOUT_DATA: Duration = Duration::from_secs(2);
+/// So many buckets have connections of their own, which gives the least latency. Further ones share them in groups of this size.
+const FEW_BUCKETS: usize = 16;
+/// Each takes new connections to the volume managers, which limit the handshakes of an address.
+const OPENINGS_MAX: usize = 32;
+/// The volume managers are asked about one open bucket in this time, on average.
+const VERIFICATION_INTERVAL: Duration = Duration::from_millis(4);
+/// The memory of a session without its caches and connections.
+const SESSION_BYTES: usize = 96 << 10;
+/// The buffers for one node of the cluster.
+const NODE_BYTES: usize = 96 << 10;
 const PLACE_WAIT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -28,6 +45,13 @@ struct Open {
     /// The volume's id and incarnation.
     identity: (u64, u64),
     used: Instant,
+    verified: Instant,
+    /// The memory that it takes beside its share.
+    fixed_bytes: usize,
+    share_bytes: usize,
+    demand: Demand,
+    /// Counts it among the buckets that have connections of their own.
+    _unshared: Option<OwnedSemaphorePermit>,
 }
 
 pub(crate) struct Buckets {
@@ -37,6 +61,11 @@ pub(crate) struct Buckets {
     open: Mutex<BTreeMap<String, Open>>,
     places: Arc<Semaphore>,
     opening: Turns,
+    openings: Semaphore,
+    unshared: Arc<Semaphore>,
+    shared: Mutex<Vec<Weak<Connections>>>,
+    /// Each connection of an S3 client holds a clone.
+    pub(crate) clients: Arc<()>,
 }
 
 impl Buckets {
@@ -48,6 +77,10 @@ impl Buckets {
             keys,
             open: Mutex::default(),
             opening: Turns::new(),
+            openings: Semaphore::new(OPENINGS_MAX),
+            unshared: Arc::new(Semaphore::new(FEW_BUCKETS)),
+            shared: Mutex::default(),
+            clients: Arc::default(),
         }
     }
 
@@ -71,7 +104,7 @@ impl Buckets {
     /// Returns when the bucket's volume is gone. The client library would wait for it until its deadline.
     pub(crate) async fn replaced(&self, bucket: &Arc<Bucket>) {
         sleep(POLL_INTERVAL).await;
-        while self.touch(&bucket.name).is_some() && Box::pin(self.verify(bucket)).await {
+        while self.touch(&bucket.name).is_some() && Box::pin(self.verify_if_due(bucket)).await {
             sleep(4 * POLL_INTERVAL).await;
         }
     }
@@ -102,21 +135,48 @@ impl Buckets {
             Err(_) => return true,
         };
         let mut all = self.open.lock();
+        let Some(open) = all.get(&bucket.name).filter(|open| Arc::ptr_eq(&open.bucket, bucket)) else { return false };
+        let idle = if all.len() > FEW_BUCKETS && bucket.fs.transferred_bytes() == 0 { IDLE_WITHOUT_DATA } else { IDLE };
         // The map and the caller have one reference each.
-        let is_idle = |open: &Open| open.used.elapsed() > IDLE && Arc::strong_count(bucket) <= 2;
-        all.retain(|_, open| !Arc::ptr_eq(&open.bucket, bucket) || (found == Some(open.identity) && !is_idle(open)));
-        all.values().any(|open| Arc::ptr_eq(&open.bucket, bucket))
+        let stays = found == Some(open.identity) && (open.used.elapsed() <= idle || Arc::strong_count(bucket) > 2);
+        if !stays {
+            all.remove(&bucket.name);
+        }
+        stays
+    }
+
+    /// As [`Self::verify`], at a limited rate.
+    pub(crate) async fn verify_if_due(&self, bucket: &Arc<Bucket>) -> bool {
+        {
+            let mut all = self.open.lock();
+            let interval = VERIFICATION_INTERVAL * u32::try_from(all.len()).unwrap_or(u32::MAX);
+            match all.get_mut(&bucket.name).filter(|open| Arc::ptr_eq(&open.bucket, bucket)) {
+                None => return false,
+                Some(open) if open.verified.elapsed() < interval => return true,
+                Some(open) => open.verified = Instant::now(),
+            }
+        }
+        self.verify(bucket).await
+    }
+
+    /// Closes the least recently used idle bucket if places or memory are short. Returns whether the memory suffices for another.
+    fn make_way(&self) -> bool {
+        let has_memory = |all: &BTreeMap<String, Open>| {
+            all.len() < FEW_BUCKETS || self.divisible_bytes(all) > all.len() * SHARE_BYTES_MIN
+        };
+        let mut all = self.open.lock();
+        if self.places.available_permits() == 0 || !has_memory(&all) {
+            let unused = all.values().filter(|open| Arc::strong_count(&open.bucket) == 1).min_by_key(|open| open.used);
+            unused.map(|open| open.bucket.name.clone()).and_then(|name| all.remove(&name));
+        }
+        has_memory(&all)
     }
 
     async fn place(&self) -> OwnedSemaphorePermit {
         loop {
-            if self.places.available_permits() == 0 {
-                let mut all = self.open.lock();
-                let unused =
-                    all.values().filter(|open| Arc::strong_count(&open.bucket) == 1).min_by_key(|open| open.used);
-                unused.map(|open| open.bucket.name.clone()).and_then(|name| all.remove(&name));
-            }
-            if let Ok(Ok(place)) = timeout(POLL_INTERVAL, Arc::clone(&self.places).acquire_owned()).await {
+            if !self.make_way() {
+                sleep(POLL_INTERVAL).await;
+            } else if let Ok(Ok(place)) = timeout(POLL_INTERVAL, Arc::clone(&self.places).acquire_owned()).await {
                 return place;
             }
         }
@@ -129,23 +189,74 @@ impl Buckets {
         }
         let volume = self.volume(name).await?;
         let place = timeout(PLACE_WAIT, self.place()).await.map_err(|_| {
-            s3_error!(SlowDown, "The gateway has too many buckets in use; see its option --open-buckets.")
+            s3_error!(SlowDown, "The gateway has too many buckets in use; see its options --memory and --open-buckets.")
         })?;
         let identity = self.config.credential.clone().map_or(MountIdentity::Plaintext, MountIdentity::Expected);
+        let unshared = Arc::clone(&self.unshared).try_acquire_owned().ok();
         let opener = Opener {
             description: format!("{S3_GATEWAY} {}", self.config.listen),
-            memory_bytes: self.config.bucket_bytes(),
+            memory_bytes: SHARE_BYTES_MIN,
+            connections: unshared.is_none().then(|| self.shared_connections()),
             disk_cache: self.config.disk_cache.clone(),
             ..Opener::new(SessionKind::S3, &self.config.volmgr, name, identity)
         };
-        let bucket = Arc::new(Bucket::new(name, opener.open().await?, Arc::clone(&self.keys), place));
+        let fs = holding_briefly(self.openings.acquire().await, opener.open()).await?;
+        let sharers_count = if unshared.is_none() && self.admin.may_administer() { FEW_BUCKETS } else { 1 };
+        let fixed_bytes = SESSION_BYTES + fs.nodes_count() * NODE_BYTES / sharers_count;
+        let bucket = Arc::new(Bucket::new(name, fs, Arc::clone(&self.keys), place));
         let open = Open {
             bucket: Arc::clone(&bucket),
             identity: (bucket.fs.identity().1.0, volume.incarnation),
             used: Instant::now(),
+            verified: Instant::now(),
+            fixed_bytes,
+            share_bytes: SHARE_BYTES_MIN,
+            demand: Demand::default(),
+            _unshared: unshared,
         };
         self.open.lock().insert(name.to_owned(), open);
+        self.divide_memory();
         Ok(bucket)
+    }
+
+    /// Those of a group that is not full. Each session holds one reference.
+    fn shared_connections(&self) -> Arc<Connections> {
+        let mut groups = self.shared.lock();
+        groups.retain(|group| group.strong_count() > 0);
+        let found = groups.iter().filter(|group| group.strong_count() < FEW_BUCKETS).find_map(Weak::upgrade);
+        found.unwrap_or_else(|| {
+            let connections = Arc::new(Connections::new(self.admin.keyring().clone()));
+            groups.push(Arc::downgrade(&connections));
+            connections
+        })
+    }
+
+    /// The memory for the shares of these buckets.
+    fn divisible_bytes(&self, all: &BTreeMap<String, Open>) -> usize {
+        let total_bytes = self.config.buckets_bytes(Arc::strong_count(&self.clients) - 1);
+        total_bytes.saturating_sub(all.values().map(|open| open.fixed_bytes).sum())
+    }
+
+    fn divide_memory(&self) {
+        let mut all = self.open.lock();
+        let demands = Vec::from_iter(all.values().map(|open| open.demand.bytes()));
+        let shares = shares::divide(self.divisible_bytes(&all), self.config.bucket_bytes_max(), &demands);
+        for (open, share_bytes) in all.values_mut().zip(shares) {
+            // Rounded, so that most rounds change nothing.
+            let share_bytes = share_bytes - share_bytes % (share_bytes.next_power_of_two() / 8);
+            if std::mem::replace(&mut open.share_bytes, share_bytes) != share_bytes {
+                open.bucket.fs.set_memory(share_bytes);
+            }
+        }
+    }
+
+    /// Keeps the shares of the memory in line with the traffic. Never returns.
+    pub(crate) async fn balance(&self) {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            self.open.lock().values_mut().for_each(|open| open.demand.advance(open.bucket.fs.transferred_bytes()));
+            self.divide_memory();
+        }
     }
 
     /// `None` if there is no such volume.

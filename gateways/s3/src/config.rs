@@ -13,8 +13,8 @@ use holdfast_security::{CredentialError, Keyring};
 
 use crate::webhook::Webhook;
 
-/// What a connection is counted at: its buffers, and a small object.
-const CONNECTION_BYTES: usize = 256 << 10;
+/// The buffers of a connection.
+const CONNECTION_BYTES: usize = 128 << 10;
 
 /// The settings of a gateway.
 #[derive(Clone)]
@@ -31,7 +31,7 @@ pub struct Config {
     pub domains: Vec<String>,
     /// The volume of a new bucket, apart from its name.
     pub template: CreateVolumeRequest,
-    /// Half is for the open buckets, a quarter for transfers, and a quarter for connections.
+    /// A quarter is for transfers. Open buckets get up to half, and yield most of that to connections.
     pub memory_bytes: usize,
     /// Shared by all buckets.
     pub disk_cache: Option<DiskCache>,
@@ -46,16 +46,23 @@ pub struct Config {
 }
 
 impl Config {
-    /// The least memory with which a bucket can write.
-    pub const BUCKET_BYTES_MIN: usize = 16 << 20;
+    /// The budget that each open bucket requires, so that it can work beside the most connections and transfers.
+    pub const BYTES_PER_BUCKET: usize = 2 << 20;
 
     /// A keyring that follows the credential's file.
     pub fn keyring(&self) -> Result<Keyring, CredentialError> {
         self.credential.as_ref().map_or(Ok(Keyring::default()), |file| Keyring::following(file, true))
     }
 
-    pub(crate) fn bucket_bytes(&self) -> usize {
-        self.memory_bytes / 2 / self.open_buckets
+    /// The memory of all buckets together.
+    pub(crate) fn buckets_bytes(&self, connections_count: usize) -> usize {
+        let left_bytes =
+            (self.memory_bytes - self.transfer_bytes()).saturating_sub(connections_count * CONNECTION_BYTES);
+        left_bytes.clamp(self.memory_bytes / 8, self.memory_bytes / 2)
+    }
+
+    pub(crate) fn bucket_bytes_max(&self) -> usize {
+        self.memory_bytes / 2 / self.open_buckets.min(4)
     }
 
     pub(crate) fn transfer_bytes(&self) -> usize {
@@ -63,6 +70,6 @@ impl Config {
     }
 
     pub(crate) fn connections_max(&self) -> usize {
-        self.memory_bytes / 4 / CONNECTION_BYTES
+        self.memory_bytes / 8 * 5 / CONNECTION_BYTES
     }
 }

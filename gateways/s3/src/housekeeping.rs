@@ -54,7 +54,7 @@ pub(crate) async fn tend(gateway: Arc<Gateway>) {
 }
 
 async fn tend_bucket(gateway: Arc<Gateway>, bucket: Arc<Bucket>) {
-    if !gateway.buckets.verify(&bucket).await {
+    if !gateway.buckets.verify_if_due(&bucket).await {
         gateway.duties.idle(EVENTS.on_volume(&bucket.name));
     } else if !deliver_or_report(&gateway, &bucket, usize::MAX).await {
         drop(bucket);

@@ -20,6 +20,7 @@ mod housekeeping;
 mod key;
 mod keys;
 mod outbound;
+mod pacing;
 mod server;
 mod settings;
 mod store;

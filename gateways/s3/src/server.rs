@@ -15,14 +15,17 @@ use holdfast_security::CredentialError;
 use holdfast_serving::Acceptor;
 use holdfast_serving::http::{Handler, Port};
 use hyper::Method;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::task::JoinSet;
 
 use crate::config::Config;
 use crate::gateway::Gateway;
 use crate::housekeeping;
+use crate::pacing::holding_briefly;
 use front::Front;
 
+/// Connections that wait to be accepted. Linux lowers it to `net.core.somaxconn`.
+const BACKLOG: u32 = 16 << 10;
 const DRAIN: Duration = Duration::from_secs(5);
 /// One address, such as a proxy, may use all connections of the budget. This fraction of them is added for the others.
 const RESERVE_DIVISOR: usize = 16;
@@ -50,8 +53,7 @@ impl Server {
     /// Reads the keys, and begins to serve.
     pub fn start(mut config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
-            let bound =
-                TcpListener::bind(config.listen).await.and_then(|listener| Ok((listener.local_addr()?, listener)));
+            let bound = listen(config.listen).and_then(|listener| Ok((listener.local_addr()?, listener)));
             let (address, listener) = bound.map_err(|error| StartError::Listen(config.listen, error))?;
             config.listen = address;
             let admin = Admin::connect(&config.volmgr, &config.keyring()?).await?;
@@ -59,6 +61,8 @@ impl Server {
             gateway.keys.refresh().await?;
             let (mut tasks, shared) = (JoinSet::new(), Arc::clone(&gateway));
             tasks.spawn(async move { shared.keys.follow().await });
+            let shared = Arc::clone(&gateway);
+            tasks.spawn(async move { shared.buckets.balance().await });
             tasks.spawn(housekeeping::tend(Arc::clone(&gateway)));
             tasks.spawn(housekeeping::sweep_all(Arc::clone(&gateway)));
             tasks.spawn(housekeeping::repeat_failed_sweeps(Arc::clone(&gateway)));
@@ -70,13 +74,14 @@ impl Server {
                 Stop::default(),
             ));
             let (front, budgeted) = (Arc::new(Front::new(Arc::clone(&gateway))), gateway.config.connections_max());
+            let shared = Arc::clone(&gateway);
             let port = Port {
                 tls: gateway.config.tls.clone(),
                 connections_max: budgeted + budgeted.div_ceil(RESERVE_DIVISOR),
                 peer_connections_max: budgeted,
                 stall: crate::transfer::STALL,
                 grace: DRAIN,
-                handler: Box::new(move |peer| handler(Arc::clone(&front), peer)),
+                handler: Box::new(move |peer| handler(Arc::clone(&shared), Arc::clone(&front), peer)),
             };
             Ok(Self { gateway, tasks, acceptor: port.serve(listener) })
         })
@@ -108,12 +113,23 @@ impl Server {
     }
 }
 
-fn handler(front: Arc<Front>, peer: SocketAddr) -> Handler {
+fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
+fn handler(gateway: Arc<Gateway>, front: Arc<Front>, peer: SocketAddr) -> Handler {
+    let client = Arc::clone(&gateway.buckets.clients);
     Handler::new(move |request| {
-        let front = Arc::clone(&front);
+        let (gateway, front, _counted) = (Arc::clone(&gateway), Arc::clone(&front), &client);
         // A completion outlasts a client's timeout, so that its retry finds the object. A deletion finishes its clean-up.
         let must_finish = [Method::POST, Method::DELETE].contains(request.method());
-        let response = async move { front.respond(request, peer).await }.boxed();
-        async move { Ok(if must_finish { tokio::spawn(response).await? } else { response.await }) }
+        async move {
+            let turn = gateway.pacing.turn(peer.ip()).await;
+            let response = holding_briefly(turn, async move { front.respond(request, peer).await }.boxed());
+            Ok(if must_finish { tokio::spawn(response).await? } else { response.await })
+        }
     })
 }

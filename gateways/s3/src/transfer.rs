@@ -14,11 +14,12 @@ use hyper::{HeaderMap, StatusCode};
 use md5::{Digest as _, Md5};
 use s3s::dto::StreamingBlob;
 use s3s::{Body, StdError, TrailingHeaders, s3_error};
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 
 use crate::checksum::{self, Hasher};
 use crate::error::{Failure, Result, custom, require};
 use crate::guard::header;
+use crate::pacing::Reservation;
 use crate::store::{Bucket, Entry};
 
 const PIECE_BYTES: u32 = 256 << 10;
@@ -184,10 +185,7 @@ impl Source {
 }
 
 /// A response body that reads one piece ahead. Its length must be announced, so that a client notices an early end.
-pub(crate) fn send(
-    mut pieces: stream::BoxStream<'static, Result<Bytes>>,
-    memory: OwnedSemaphorePermit,
-) -> StreamingBlob {
+pub(crate) fn send(mut pieces: stream::BoxStream<'static, Result<Bytes>>, memory: Reservation) -> StreamingBlob {
     let (sender, mut receiver) = mpsc::channel(1);
     tokio::spawn(async move {
         while let Some(piece) = pieces.next().await

@@ -41,7 +41,7 @@ pub struct S3Config {
     #[arg(long, value_name = "SIZE", value_parser = parse_size, requires = "cache_dir")]
     #[serde(deserialize_with = "super::size")]
     pub(crate) cache_size: Option<u64>,
-    /// Buckets that can be in use at once [default: one per 128M of memory, at least 4]
+    /// Buckets that can be in use at once [default: one per 2M of memory]
     #[arg(long, value_name = "COUNT")]
     pub(crate) open_buckets: Option<usize>,
     /// Define a target for event notifications; may be repeated

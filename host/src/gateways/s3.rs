@@ -48,10 +48,8 @@ impl S3Gateway {
         );
         let memory_bytes = usize::try_from(section.memory.unwrap_or(MEMORY_BYTES_DEFAULT))?;
         ensure!((MEMORY_BYTES_MIN..=1 << 40).contains(&memory_bytes), "'memory' must be from 128M to 1T");
-        let (open_buckets, most) = (
-            section.open_buckets.unwrap_or((memory_bytes / MEMORY_BYTES_MIN).max(4)),
-            memory_bytes / 2 / Config::BUCKET_BYTES_MIN,
-        );
+        let most = memory_bytes / Config::BYTES_PER_BUCKET;
+        let open_buckets = section.open_buckets.unwrap_or(most);
         ensure!((2..=most).contains(&open_buckets), "'open_buckets' must be from 2 to {most} with this much memory");
         ensure!(
             section.domains.iter().all(|it| !it.is_empty() && !it.contains([':', '/', '*'])),

@@ -38,6 +38,11 @@ impl Admin {
         self.keyring.claims().is_none_or(|it| matches!(it.grant, Some(Grant::Admin(_))))
     }
 
+    /// The credential of its connections.
+    pub fn keyring(&self) -> &Keyring {
+        &self.keyring
+    }
+
     /// The keyring for a volume's table. Metanodes know volumes only by id, so a service obtains a client certificate.
     pub(crate) async fn keyring_for(&self, volume: &Volume) -> Result<Keyring> {
         if self.may_administer() {

@@ -213,7 +213,8 @@ pub(super) async fn get(context: &Context<'_>, input: dto::GetObjectInput) -> Re
     let body = match range.end - range.start {
         ..=SMALL_BYTES_MAX => Body::from(source.piece(&range).await?).into(),
         size_bytes => {
-            transfer::send(source.pieces(range), context.gateway.reserve(size_bytes.min(TRANSFER_BYTES)).await?)
+            let memory = context.gateway.pacing.reserve(&source.bucket.name, size_bytes.min(TRANSFER_BYTES)).await?;
+            transfer::send(source.pieces(range), memory)
         }
     };
     Ok(dto::GetObjectOutput { body: Some(body), last_modified, ..Default::default() })

@@ -1,0 +1,132 @@
+//! Queues requests for their turn and for memory, so that no address and no bucket shuts out the others (decision 83).
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use s3s::s3_error;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+use crate::error::Result;
+
+/// Work that takes longer probably waits for its client or for an unavailable volume, and gives up its turn.
+const TURN_MAX: Duration = Duration::from_secs(2);
+/// There is one turn for so much of the memory for transfers.
+const BYTES_PER_TURN: usize = 1 << 20;
+const TURNS_MIN: usize = 256;
+/// A request fails if no other has got memory for this long, or after so many such periods.
+const MEMORY_WAIT: Duration = Duration::from_secs(30);
+const MEMORY_WAITS_MAX: u32 = 4;
+/// The size of the spare memory, as a fraction of that for transfers.
+const SPARE_DIVISOR: usize = 8;
+/// The part of it that one bucket can have: a listing, or two large transfers.
+const BUCKET_SPARE_BYTES: usize = 2 << 20;
+
+/// Drops `turn` when the work ends, or after [`TURN_MAX`].
+pub(crate) async fn holding_briefly<T>(turn: impl Sized, mut work: impl Future<Output = T> + Unpin) -> T {
+    if let Ok(output) = timeout(TURN_MAX, &mut work).await {
+        return output;
+    }
+    drop(turn);
+    work.await
+}
+
+async fn acquire(semaphore: &Arc<Semaphore>, count: u32) -> OwnedSemaphorePermit {
+    Arc::clone(semaphore).acquire_many_owned(count).await.expect("it is never closed")
+}
+
+/// A semaphore for each key that is in use.
+struct Keyed<K> {
+    permits_count: usize,
+    /// With the number of keys at which the unused ones are removed.
+    all: Mutex<(BTreeMap<K, Weak<Semaphore>>, usize)>,
+}
+
+impl<K: Ord> Keyed<K> {
+    fn new(permits_count: usize) -> Self {
+        Self { permits_count, all: Mutex::default() }
+    }
+
+    fn of(&self, key: K) -> Arc<Semaphore> {
+        let (all, limit) = &mut *self.all.lock();
+        if let Some(found) = all.get(&key).and_then(Weak::upgrade) {
+            return found;
+        }
+        if all.len() > *limit {
+            all.retain(|_, semaphore| semaphore.strong_count() > 0);
+            *limit = 2 * all.len();
+        }
+        let semaphore = Arc::new(Semaphore::new(self.permits_count));
+        all.insert(key, Arc::downgrade(&semaphore));
+        semaphore
+    }
+}
+
+/// Memory for a transfer, until it is dropped.
+pub(crate) struct Reservation {
+    _memory: OwnedSemaphorePermit,
+    _of_bucket: Option<OwnedSemaphorePermit>,
+}
+
+pub(crate) struct Pacing {
+    turns: Arc<Semaphore>,
+    /// An address can have all turns, but its further requests queue apart.
+    peer_turns: Keyed<IpAddr>,
+    memory: Arc<Semaphore>,
+    grants_count: AtomicU64,
+    spare: Arc<Semaphore>,
+    bucket_spare: Keyed<String>,
+}
+
+impl Pacing {
+    pub(crate) fn new(transfer_bytes: usize) -> Self {
+        let turns_count = (transfer_bytes / BYTES_PER_TURN).max(TURNS_MIN);
+        Self {
+            turns: Arc::new(Semaphore::new(turns_count)),
+            peer_turns: Keyed::new(turns_count),
+            memory: Arc::new(Semaphore::new(transfer_bytes)),
+            grants_count: AtomicU64::new(0),
+            spare: Arc::new(Semaphore::new(transfer_bytes / SPARE_DIVISOR)),
+            bucket_spare: Keyed::new(BUCKET_SPARE_BYTES),
+        }
+    }
+
+    /// For [`holding_briefly`]. Without turns, thousands of requests would queue in the cluster, where they time out and are repeated.
+    pub(crate) async fn turn(&self, peer: IpAddr) -> [OwnedSemaphorePermit; 2] {
+        [acquire(&self.peer_turns.of(peer), 1).await, acquire(&self.turns, 1).await]
+    }
+
+    /// Waits for memory. A request reserves only once, so requests cannot wait for each other in a cycle.
+    pub(crate) async fn reserve(&self, bucket: &str, bytes: u64) -> Result<Reservation> {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let mut granted = pin!(async {
+            tokio::select! {
+                biased;
+                _memory = acquire(&self.memory, bytes) => {
+                    self.grants_count.fetch_add((bytes > 0).into(), Ordering::Relaxed);
+                    Reservation { _memory, _of_bucket: None }
+                }
+                spare = self.reserve_spare(bucket, bytes), if bytes as usize <= BUCKET_SPARE_BYTES => spare,
+            }
+        });
+        for _ in 0..MEMORY_WAITS_MAX {
+            let grants_count = self.grants_count.load(Ordering::Relaxed);
+            match timeout(MEMORY_WAIT, &mut granted).await {
+                Ok(reservation) => return Ok(reservation),
+                Err(_) if grants_count == self.grants_count.load(Ordering::Relaxed) => break,
+                Err(_) => {}
+            }
+        }
+        Err(s3_error!(SlowDown, "The gateway has too many transfers.").into())
+    }
+
+    async fn reserve_spare(&self, bucket: &str, bytes: u32) -> Reservation {
+        let _of_bucket = Some(acquire(&self.bucket_spare.of(bucket.to_owned()), bytes).await);
+        Reservation { _memory: acquire(&self.spare, bytes).await, _of_bucket }
+    }
+}

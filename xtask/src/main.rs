@@ -78,6 +78,8 @@ enum Task {
     S3(bench::Docs),
     /// Measure full and incremental backups
     Backup(bench::Docs),
+    /// Load one S3 gateway with 1,000 buckets and 10,000 connections
+    S3Crowd(bench::Docs),
     /// Measure snapshots, clones and replication
     Snapshots {
         /// Numbers of files, separated by commas
@@ -128,6 +130,7 @@ fn main() -> ExitCode {
         Task::Nbd(docs) => bench::become_bench("nbd", Path::new("target"), &[], &docs),
         Task::S3(docs) => bench::become_bench("s3", Path::new("target"), &[], &docs),
         Task::Backup(docs) => bench::become_bench("backup", Path::new("target"), &[], &docs),
+        Task::S3Crowd(docs) => bench::become_bench("s3-crowd", Path::new("target"), &[], &docs),
         Task::Snapshots { files, docs } => {
             bench::become_bench("snapshots", Path::new("target"), &["--files", &files], &docs)
         }

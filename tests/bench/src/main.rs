@@ -122,6 +122,13 @@ enum Command {
         #[command(flatten)]
         place: Place,
     },
+    /// Load one S3 gateway with many buckets and connections, and check its errors and memory.
+    S3Crowd {
+        #[command(flatten)]
+        place: Place,
+        #[command(flatten)]
+        options: s3::crowd::Options,
+    },
     /// Measure full and incremental backups.
     Backup {
         #[command(flatten)]
@@ -246,6 +253,7 @@ fn execute(command: Command, table: &mut Table) -> anyhow::Result<()> {
         Command::S3 { place, options } => s3::run(&place.holdfast, &place.dir, &options, table),
         Command::InsideS3 { store, keys, place } => s3::run_inside(store, keys, &place.holdfast, &place.dir),
         Command::Snapshots { place, options } => snapshots::run(&place.holdfast, &place.dir, &options, table),
+        Command::S3Crowd { place, options } => s3::crowd::run(&place.holdfast, &place.dir, &options, table),
         Command::Backup { place, options } => backup::run(&place.holdfast, &place.dir, &options, table),
         Command::Storage { place, options } => storage::run(&place.holdfast, &place.dir, &options, table),
         Command::Rpc { seconds, threads, connections, json } => rpc::run(seconds, threads, connections, json),

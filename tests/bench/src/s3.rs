@@ -1,6 +1,7 @@
 //! The S3 gateway beside MinIO and SeaweedFS. Each system runs alone, in namespaces of its own.
 
 mod client;
+pub(crate) mod crowd;
 mod servers;
 
 use std::path::Path;

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 
 use crate::host::MOUNT_TIMEOUT;
 
-const BUCKET: &str = "/bench";
+const BUCKET: &str = "bench";
 const PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 const SIGNED: &str = "host;x-amz-content-sha256;x-amz-date";
 
@@ -27,6 +27,7 @@ pub(super) struct Endpoint {
 
 pub(super) struct Connection {
     endpoint: Endpoint,
+    bucket: String,
     sender: http1::SendRequest<Full<Bytes>>,
 }
 
@@ -36,14 +37,22 @@ impl Connection {
         socket.set_nodelay(true)?;
         let (sender, connection) = http1::handshake(TokioIo::new(socket)).await?;
         tokio::spawn(connection);
-        Ok(Self { endpoint: endpoint.clone(), sender })
+        Ok(Self { endpoint: endpoint.clone(), bucket: BUCKET.to_owned(), sender })
+    }
+
+    pub(super) fn with_bucket(self, name: &str) -> Self {
+        Self { bucket: name.to_owned(), ..self }
+    }
+
+    pub(super) async fn create_bucket(&mut self) -> Result<()> {
+        self.send(Method::PUT, "", "", Bytes::new()).await.map(drop)
     }
 
     /// Returns once the server has the bucket, and has accepted an object.
     pub(super) async fn prepare(endpoint: &Endpoint, object: (String, Bytes)) -> Result<()> {
         let attempt = async || {
             // It may exist already.
-            drop(Self::open(endpoint).await?.send(Method::PUT, BUCKET, "", Bytes::new()).await);
+            drop(Self::open(endpoint).await?.create_bucket().await);
             Self::open(endpoint).await?.put(object.clone()).await
         };
         let begun = Instant::now();
@@ -55,14 +64,13 @@ impl Connection {
     }
 
     pub(super) async fn put(&mut self, (key, data): (String, Bytes)) -> Result<()> {
-        self.send(Method::PUT, &format!("{BUCKET}/{key}"), "", data).await?.collect().await?;
+        self.send(Method::PUT, &format!("/{key}"), "", data).await?.collect().await?;
         Ok(())
     }
 
     /// Reads an object and compares it.
     pub(super) async fn verify(&mut self, (key, data): (String, Bytes)) -> Result<()> {
-        let (mut body, mut rest) =
-            (self.send(Method::GET, &format!("{BUCKET}/{key}"), "", Bytes::new()).await?, &data[..]);
+        let (mut body, mut rest) = (self.send(Method::GET, &format!("/{key}"), "", Bytes::new()).await?, &data[..]);
         while let Some(frame) = body.frame().await {
             rest = rest
                 .strip_prefix(&frame?.into_data().unwrap_or_default()[..])
@@ -74,13 +82,14 @@ impl Connection {
 
     pub(super) async fn list(&mut self, query: &str) -> Result<String> {
         Ok(String::from_utf8(
-            self.send(Method::GET, BUCKET, query, Bytes::new()).await?.collect().await?.to_bytes().into(),
+            self.send(Method::GET, "", query, Bytes::new()).await?.collect().await?.to_bytes().into(),
         )?)
     }
 
-    /// Signs with Signature Version 4. The path and the query must be in canonical form.
+    /// Signs with Signature Version 4. The path within the bucket and the query must be in canonical form.
     async fn send(&mut self, method: Method, path: &str, query: &str, body: Bytes) -> Result<Incoming> {
         let Endpoint { address, key, secret } = &self.endpoint;
+        let path = format!("/{}{path}", self.bucket);
         let time = humantime::format_rfc3339_seconds(SystemTime::now()).to_string().replace(['-', ':'], "");
         let scope = format!("{}/us-east-1/s3/aws4_request", &time[..8]);
         let headers = format!("host:{address}\nx-amz-content-sha256:{PAYLOAD}\nx-amz-date:{time}\n");

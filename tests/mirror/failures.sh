@@ -74,7 +74,7 @@ await query '.[0].error // "" | contains("promoted")' replication list demo
 same "$shown" /mnt/b
 touch /mnt/b/writable
 stop $sender
-query 'length == 1' snapshot list demo --volmgr b
+await query 'length == 1' snapshot list demo --volmgr b
 
 # The lag is known without a sender, even after a restart.
 holdfast replication create demo b/demo --max-lag 1s --yes

@@ -67,6 +67,14 @@ cmp $top/kept /mnt/a/clones/copy
 rm /mnt/a/clones/copy
 leaves_nothing
 
+# A clone has its flags by the time that it has its name.
+mkdir /mnt/a/sealed
+touch /mnt/a/sealed/{1..50}
+chattr -R +i /mnt/a/sealed
+holdfast clone demo/sealed demo/clones/sealed
+same /mnt/a/sealed /mnt/a/clones/sealed
+[ -z "$(find /mnt/a/clones/sealed -type f -cnewer /mnt/a/clones)" ]
+
 # A replica whose base is lost keeps its data. Two senders take turns.
 holdfast replication create demo other
 round &
@@ -97,9 +105,9 @@ holdfast replication promote second --yes
 holdfast quota remove second/limited
 touch /mnt/second/limited/{1,2}
 holdfast replication create second first --yes
-refused "'unsent' would be removed" holdfast replication run second --once
-holdfast snapshot delete first/unsent kept --yes
 refused quota holdfast replication run second --once
 holdfast quota remove first/limited
 round second
+query 'map(.is_directory_removed) == [true]' snapshot list first/unsent
+holdfast snapshot delete first/unsent kept --yes
 same /mnt/second /mnt/first

@@ -14,6 +14,7 @@ kill_sender() {
     holdfast replication create demo b/demo --rate 512K
     env holdfast replication run demo --once &
     await query ".used_bytes > $used + 4 * 1048576" volume show demo --volmgr b
+    query 'map(select(.origin)) | last | any(.holds[]; .tag == "replication")' snapshot list demo
     holdfast replication create demo b/demo --rate none
     kill -9 $!
 }

@@ -77,7 +77,7 @@ if wait $!; then exit 1; fi
 [ "$(stat -c %a:%u /mnt/a/many)" = 700:0 ]
 await is_unfinished
 refused 'held by rollback' holdfast snapshot delete demo/many full --yes
-holdfast snapshot rollback demo/many full --yes
+query '[.original, .saved] == ["before-rollback-1", "before-rollback-2"]' snapshot rollback demo/many full --yes
 same /mnt/a/many/.snapshots/full /mnt/a/many
 await is_finished
 holdfast snapshot hold demo/many full

@@ -50,4 +50,4 @@ for _ in 1 2; do
 done
 query '.files == 0' replication run demo --once
 query 'length == 1' snapshot list demo
-query 'length == 4' snapshot list demo --volmgr b
+await query 'length == 4' snapshot list demo --volmgr b

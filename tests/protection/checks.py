@@ -194,7 +194,7 @@ def check_quotas(site: Site) -> None:
 
 def listed_snapshots(site: Site) -> dict[Named, dict[str, Any]]:
     rows = [it for it in site.report("snapshot", "list") if not it["name"].startswith(INTERNAL_SNAPSHOTS)]
-    return {(site.model.root[path_of(it)].identity, it["name"]): it for it in rows}
+    return {(site.model.root[path_of(it)].identity, it["name"]): it for it in rows if not it["is_directory_removed"]}
 
 
 def schedule_of(snapshot: Named) -> Named:

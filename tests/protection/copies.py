@@ -2,15 +2,17 @@
 
 import errno
 import os
+import tarfile
+from pathlib import PurePath
 
 import pytest
 
 import files
-from checks import check_site, check_tree
+from checks import check_site, path_of
 from model import Volume
 from settings import drop_quota
-from snapshots import drop_schedule, drop_snapshot, note_saved, take
-from tree import TOP
+from snapshots import drop_snapshot, note_saved, take
+from tree import TOP, Node
 from world import Series, Site, World
 
 
@@ -23,11 +25,32 @@ def round_words(world: World) -> list[str]:
 
 
 def remove_obstacles(site: Site, after: Volume) -> None:
-    """Removes the settings of a copy that forbid its next state, as the manual advises."""
+    """Removes the quotas of a copy that forbid its next state, as the manual advises."""
     for account in after.exceeded_since(site.model):
         drop_quota(site, account)
-    for key in after.orphans():
-        (drop_schedule if key in site.model.schedules else drop_snapshot)(site, key)
+
+
+def drop_detached(site: Site) -> None:
+    """The snapshots of directories that a round has removed still have their files. Their schedules have ended."""
+    model, orphans = site.model, site.model.orphans()
+    wanted = [(key[1], contents_of(model.snapshots.pop(key).top)) for key in orphans if key in model.snapshots]
+    model.schedules = {key: keep for key, keep in model.schedules.items() if key not in orphans}
+    model.holds -= set(orphans)
+    for row in [it for it in site.report("snapshot", "list") if it["is_directory_removed"]]:
+        words, archive = [site.at(path_of(row)), row["name"]], site.cluster.root / f"detached-{row['id']}.tar"
+        # The name means the snapshot of a directory that has taken this path, if that has one.
+        if (present := model.root.find(path_of(row))) and (present.identity, row["name"]) in model.snapshots:
+            drop_snapshot(site, (present.identity, row["name"]))
+        site.run("backup", "create", *words, "--no-hold", "--output", archive)
+        with tarfile.open(archive) as tar:
+            members = [(it.name, tar.extractfile(it)) for it in tar if it.isfile() or it.islnk()]
+            wanted.remove((row["name"], {PurePath(name): file.read() for name, file in members if file}))
+        site.run("snapshot", "delete", *words, "--force", "--yes")
+    assert not wanted
+
+
+def contents_of(top: Node) -> dict[PurePath, bytes]:
+    return {path: node.data for path, node in top.walk() if node.is_file}
 
 
 def after_round(world: World) -> Volume:
@@ -38,15 +61,13 @@ def after_round(world: World) -> Volume:
 
 def note_round(world: World) -> None:
     world.replica.model, world.replica.was_used = after_round(world), True
+    drop_detached(world.replica)
     for site in [world.source, world.replica]:
         site.common = site.model.copy()
 
 
 def replicate(world: World) -> None:
     replica, after = world.replica, after_round(world)
-    if after.orphans():
-        world.source.refuse("", *round_words(world))
-        check_tree(replica.mount, replica.model.root, is_root=True)
     remove_obstacles(replica, after)
     world.complete(world.source, *round_words(world))
     note_round(world)

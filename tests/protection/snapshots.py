@@ -5,7 +5,7 @@ from pathlib import PurePath
 
 from support import until
 
-from checks import PERIOD_S, check_snapshot, listed_snapshots, listed_trash, schedule_of
+from checks import PERIOD_S, check_snapshot, check_tree, listed_snapshots, listed_trash, schedule_of
 from model import Named, Snapshot, Volume
 from tree import TOP
 from world import DEPTH_MAX, Site, World, require
@@ -54,6 +54,20 @@ def hold_snapshot(world: World) -> None:
     key = world.pick(site.model.snapshots)
     site.run("snapshot", "hold", *words_of(site, key))
     site.model.holds.add(key)
+
+
+def mount_snapshot(world: World) -> None:
+    """A mount holds its snapshot, even with a credential that is limited to a directory."""
+    site = world.either_site()
+    key = world.pick(it for it in site.model.snapshots if it not in site.model.holds)
+    point, path = world.directory / world.unique("reader"), site.model.directories()[key[0]]
+    credential = point.with_suffix(".pem")
+    limits = ["--read-only"] if path == TOP else ["--read-only", "--directory", f"/{path}"]
+    site.run("credential", "create", point.name, "--volume", site.name, *limits, "--out", credential)
+    site.attach(point, "--credential", credential, below=path / ".snapshots" / key[1])
+    site.refuse("held by mount", "snapshot", "delete", *words_of(site, key), "--yes")
+    check_tree(point, site.model.snapshots[key].top, is_root=path == TOP)
+    site.run("umount", point)
 
 
 def set_schedule(world: World) -> None:
@@ -149,6 +163,8 @@ def roll_back(world: World) -> None:
     require(max(above, key=paths.__getitem__) == identity)
     after.roll_back(path, target)
     words = ["snapshot", "rollback", site.at(path), name, "--yes"]
+    if path == TOP and snapshot.bucket.is_versioned:
+        after.bucket = after.bucket._replace(is_versioned=True)
     # S3 has no state for a bucket whose versioning was undone.
     if path == TOP and snapshot.bucket.is_versioned >= before.bucket.is_versioned and world.chance(0.3):
         words.append("--bucket-settings")
@@ -166,4 +182,4 @@ def roll_back(world: World) -> None:
 
 
 STEPS = {create_snapshot: 3, delete_snapshot: 5, hold_snapshot: 1, clone: 3, roll_back: 8}
-STEPS |= {set_schedule: 1, remove_schedule: 1, rotate_snapshots: 0.2}
+STEPS |= {set_schedule: 1, remove_schedule: 1, rotate_snapshots: 0.2, mount_snapshot: 1}

@@ -85,10 +85,10 @@ class Site:
         """The JSON of a command that only reads the volume."""
         return self.cluster.ask(*words, self.name)
 
-    def attach(self, point: Path, *options: object) -> None:
+    def attach(self, point: Path, *options: object, below: PurePath = TOP) -> None:
         point.mkdir()
         self.cluster.callback(self.cluster.run, "umount", point)
-        self.run("mount", self.address, point, *options)
+        self.run("mount", self.address / below, point, *options)
 
 
 def finish(process: subprocess.Popen[str]) -> subprocess.CompletedProcess[str]:

@@ -10,6 +10,7 @@ const CLAIMS: &[Claim] = &claims![
     300 => an_interrupted_first_round_or_promotion_can_be_repeated,
     300 => a_replica_is_a_site_to_work_from,
     300 => only_changed_data_crosses_the_link,
+    300 => a_rollback_that_lacks_memory_changes_nothing,
     300 => a_rollback_checks_first_and_undoes_renames,
     600 => backups_restore_random_changes_and_refuse_bad_archives,
     600 => a_new_cluster_restores_a_database_and_a_bucket_from_restic,
@@ -74,6 +75,10 @@ fn only_changed_data_crosses_the_link(_: &mut Room) {
 
 fn a_rollback_checks_first_and_undoes_renames(_: &mut Room) {
     run("rollback");
+}
+
+fn a_rollback_that_lacks_memory_changes_nothing(_: &mut Room) {
+    run("memory");
 }
 
 fn refused_and_interrupted_commands_lose_nothing(_: &mut Room) {

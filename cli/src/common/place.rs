@@ -93,16 +93,30 @@ impl Place {
         Ok((parent.directory()?, name.as_bytes()))
     }
 
-    /// The snapshot of this directory that has the name.
+    /// The snapshot of this directory that has the name, or else the latest of a directory that replication has removed here.
     pub(crate) async fn snapshot(&self, name: &str) -> Result<Snapshot> {
-        let directory = self.live_directory().await?.0;
-        let found = snapshots(&self.fs).await?.into_iter().find(|it| it.directory == directory && it.name == name);
+        let mut named = snapshots(&self.fs).await?;
+        named.retain(|it| it.name == name);
+        let detached = named.iter().rfind(|it| it.is_detached() && as_path(&it.former_path) == self.path).cloned();
+        let found = match self.live_directory().await {
+            Ok(directory) => named.into_iter().find(|it| it.directory == directory.0).or(detached),
+            Err(error) if self.found.is_some_and(|it| it.kind == NodeKind::Directory) => return Err(error),
+            Err(error) => Some(detached.ok_or(error)?),
+        };
         found.with_context(|| format!("{self} has no snapshot '{name}'; see 'holdfast snapshot list {}'", self.volume))
     }
 
     /// The path of a live directory, if it is this place or below it.
     pub(crate) async fn path_within(&self, directory: u64) -> Result<Option<PathBuf>> {
         Ok(path_of(&self.fs, InodeId(directory)).await?.filter(|path| path.starts_with(&self.path)))
+    }
+}
+
+/// The present or former path of a snapshot's directory.
+pub(crate) async fn path_of_snapshot(fs: &FileSystem, snapshot: &Snapshot) -> Result<Option<PathBuf>, Error> {
+    match snapshot.is_detached() {
+        true => Ok(Some(as_path(&snapshot.former_path).to_owned())),
+        false => path_of(fs, InodeId(snapshot.directory)).await,
     }
 }
 

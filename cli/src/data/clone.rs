@@ -37,6 +37,10 @@ pub(crate) async fn run(CloneArgs { source, destination, admin }: CloneArgs) -> 
             "{from} and {to} are in different volumes, which cannot share data; use cp"
         );
         ensure!(from.lookalike().await?.is_none(), "{from} only looks like a snapshot; to copy it anyway, use cp");
+        if to.found.is_some() {
+            // An earlier attempt may have died just after its rename, and left its snapshot.
+            Box::pin(holdfast_mirror::clean_up_after_others(&to.fs)).await?;
+        }
         ensure!(to.found.is_none(), "{to} exists; give the name of the clone itself");
         let (job, (parent, name)) = (job::unlimited(), to.parent().await?);
         let cloning = holdfast_mirror::clone(&job, &to.fs, from.existing()?.inode, parent, name);

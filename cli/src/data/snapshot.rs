@@ -25,7 +25,7 @@ use crate::common::confirm;
 use crate::common::lists::{self, List};
 use crate::common::location::{Location, PATH_OR_ALL, PlaceArg};
 use crate::common::output::{listing, parse_duration, show_size, show_time_ns, with_path};
-use crate::common::place::{Place, with_place, with_sessions};
+use crate::common::place::{Place, path_of_snapshot, with_place, with_sessions};
 use crate::common::progress::waiting_for_mounts;
 
 const SNAPSHOT_HELP: &str = "\
@@ -64,7 +64,7 @@ const ROLLBACK_HELP: &str = "\
 The present state is first saved as a snapshot named before-rollback-*, and all other snapshots stay.
 Stop the programs that use the directory. If the command is interrupted, run it again.
 The snapshot may be of PATH or of a directory above it; only PATH is changed.
-If the result would exceed a quota, nothing is changed.
+If the result would exceed a quota, the free space or the metanode's memory, nothing is changed.
 
 Examples:
   holdfast snapshot rollback demo/project before-upgrade
@@ -239,19 +239,24 @@ async fn create(place: &Place, name: Option<String>, json: bool) -> Result<()> {
 }
 
 async fn list(place: &Place) -> Result<List> {
-    place.directory()?;
     let (all, mut paths) = (snapshots(&place.fs).await?, BTreeMap::new());
-    for directory in all.iter().map(|it| it.directory).collect::<BTreeSet<_>>() {
-        paths.extend(place.path_within(directory).await?.map(|path| (directory, path)));
+    for (directory, snapshot) in all.iter().map(|it| (it.directory, it)).collect::<BTreeMap<_, _>>() {
+        let Some(path) = path_of_snapshot(&place.fs, snapshot).await?.filter(|it| it.starts_with(&place.path)) else {
+            continue;
+        };
+        if !snapshot.is_detached() {
+            place.warn_if_hidden(&path).await?;
+        }
+        paths.insert(directory, path);
     }
-    for path in paths.values() {
-        place.warn_if_hidden(path).await?;
+    if paths.is_empty() {
+        place.directory()?;
     }
     let all_holds = holdfast_mirror::holds(&place.fs).await?;
     let shown = || all.iter().filter_map(|it| Some((it, paths.get(&it.directory)?)));
     let rows = shown().map(|(it, path)| {
         vec![
-            place.show(path),
+            place.show(path) + if it.is_detached() { " (removed)" } else { "" },
             it.name.clone(),
             show_time_ns(it.created_ns),
             show_size(it.held_bytes),
@@ -308,6 +313,7 @@ fn origin_of(snapshot: &Snapshot) -> Option<&String> {
 fn json_of(snapshot: &Snapshot, path: &Path, all_holds: &[SnapshotHold]) -> Value {
     let Snapshot { id, name, created_ns, held_bytes, .. } = snapshot;
     let mut value = json!({ "id": id, "name": name, "created_ns": created_ns, "held_bytes": held_bytes, "origin": origin_of(snapshot) });
+    value["is_directory_removed"] = snapshot.is_detached().into();
     value["holds"] = holds::json_of(&holds::on(all_holds, snapshot));
     with_path(value, "path", path)
 }

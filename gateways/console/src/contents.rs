@@ -41,7 +41,10 @@ async fn snapshots(mut table: Table, query: &Query) -> Result<Value> {
     let paths = Paths::of(&mut table, snapshots.iter().map(|it| it.directory).collect()).await?;
     Listing::of(&snapshots)
         .searched("name", |it| &*it.name)
-        .searched("path", |it| paths.show(it.directory))
+        .searched("path", |it| match it.is_detached() {
+            true => format!("/{} (removed)", String::from_utf8_lossy(&it.former_path)),
+            false => paths.show(it.directory),
+        })
         .searched("origin", |it| &*it.origin)
         .field("created_ms", |it| it.created_ns / 1_000_000)
         .field("held_bytes", |it| it.held_bytes)

@@ -13,7 +13,7 @@ use self::create::Creation;
 use crate::diff::Diff;
 use crate::error::{Error, Result};
 use crate::job::Job;
-use crate::names::{stat, trail, unprotect};
+use crate::names::{rename_protected, stat, trail, unprotect};
 use crate::plan::{Link, Pair, Plan};
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -118,12 +118,19 @@ impl<'a> Applier<'a> {
         self.finish().await
     }
 
-    /// Copies an inode of a snapshot, with all below it, to a new name in the top. [`Self::finish`] must follow.
+    /// Copies an inode of a snapshot, with all below it, to a new name in the top. [`Self::publish`] must follow.
     pub(crate) async fn copy(&self, inode: InodeId, name: Bytes) -> Result<()> {
         self.create_all(vec![Creation::name(inode, self.top, name)]).await
     }
 
-    pub(crate) async fn finish(self) -> Result<()> {
+    /// Completes a copy, and then gives it its name: a repeated command takes that name as proof that all is done.
+    pub(crate) async fn publish(self, hidden: Bytes, name: Bytes) -> Result<()> {
+        let (to, top) = (self.to, self.top);
+        self.finish().await?;
+        rename_protected(to, top, hidden, name).await
+    }
+
+    async fn finish(self) -> Result<()> {
         let to = self.to;
         each(self.protections.into_inner(), |(inode, flags)| {
             async move { Result::<_>::Ok(to.protect(inode, flags).await?) }.boxed()

@@ -61,18 +61,31 @@ pub async fn delete_unless_held(fs: &FileSystem, snapshot: &Snapshot) -> Result<
     }
 }
 
+/// Has the leader delete a snapshot once it has no hold and no open file. Below feature level 19, deletes it at once.
+pub(crate) async fn retire(fs: &FileSystem, snapshot: &Snapshot) -> Result<()> {
+    match crate::holds::query(fs).await? {
+        Some(_) => Ok(unless(Code::NotFound, fs.manage(Change::RetireSnapshot(snapshot.id)).await).map(drop)?),
+        None => delete_snapshot(fs, snapshot).await,
+    }
+}
+
 /// Takes a snapshot that [`clean_up`] deletes. It replaces the session's previous one.
 pub async fn take_temporary_snapshot(fs: &FileSystem, directory: InodeId) -> Result<Snapshot> {
     take_for_clone(fs, directory, InodeId(0)).await
 }
 
-pub(crate) async fn take_for_clone(fs: &FileSystem, directory: InodeId, parent: InodeId) -> Result<Snapshot> {
+/// Like [`clean_up`], but includes a process that has just died, whose session the barrier outlasts.
+pub async fn clean_up_after_others(fs: &FileSystem) -> Result<()> {
     if snapshots(fs).await?.iter().any(|it| owner_of(it).is_some()) {
-        // The barrier outlasts the session of a process that has just died.
         fs.flush_all_mounts().await?;
         // A failed cleanup, as in a read-only volume, must not block other work.
         clean_up(fs).await.ok();
     }
+    Ok(())
+}
+
+pub(crate) async fn take_for_clone(fs: &FileSystem, directory: InodeId, parent: InodeId) -> Result<Snapshot> {
+    clean_up_after_others(fs).await?;
     let session = session(fs)?;
     let (name, origin) = (format!("temporary-{session}"), format!("{TEMPORARY_ORIGIN}{session}:{}", parent.0));
     let snapshot = take_snapshot(fs, directory, &name, &origin).await?;

@@ -6,7 +6,8 @@ use crate::error::{Error, Result};
 use crate::holds::hold;
 use crate::job::Job;
 use crate::names::{paths_of, require, split, stat};
-use holdfast_client::{FileSystem, RenameMode};
+use bytes::Bytes;
+use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::Code;
 use holdfast_proto::snapshots::tag_of;
@@ -27,9 +28,7 @@ pub async fn clone(job: &Job, fs: &FileSystem, source: InodeId, parent: InodeId,
     let frozen = freeze(fs, source, parent).await?;
     let (applier, hidden) = (Applier::new(job, fs, parent, None), hidden_name(session(fs)?));
     applier.copy(frozen, hidden.clone()).await?;
-    unless(Code::Exists, fs.rename(parent, &hidden, parent, name, RenameMode::NoReplace).await)?
-        .ok_or(Error::Exists)?;
-    applier.finish().await
+    applier.publish(hidden, Bytes::copy_from_slice(name)).await
 }
 
 /// Copies a snapshot into the root of another volume, which must be empty. The copy is durable on success, and unusable after a failure.

@@ -1,7 +1,10 @@
 //! The paths at which two snapshots of a directory differ. The work is proportional to the volume's changes between them.
 
+mod sorter;
 mod stream;
 
+pub use self::sorter::Changes;
+use self::sorter::Sorter;
 pub use self::stream::Cursor;
 use crate::error::{Error, Result};
 use crate::names::{Trail, join, trail};
@@ -13,7 +16,7 @@ use holdfast_common::InodeId;
 use holdfast_proto::meta::Code;
 use holdfast_proto::snapshots::{live, tagged};
 use holdfast_proto::volume::query::Subject;
-use holdfast_proto::volume::{self, Snapshot};
+use holdfast_proto::volume::{self, Difference, Snapshot};
 use holdfast_volume::{Pages, Rest, each, unless, walk};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +26,7 @@ use std::ops::Range;
 const ATTEMPTS_MAX: usize = 32;
 
 /// A path that was added, removed, replaced or modified.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Change {
     /// Relative to the compared directory.
     pub path: Bytes,
@@ -52,41 +55,54 @@ pub struct Diff<'a> {
 }
 
 impl Diff<'_> {
-    /// The changes, ordered by path, without the contents of directories that were added, removed or replaced.
-    async fn changes(self, base: Side<'_>, target: Side<'_>) -> Result<Vec<Change>> {
-        let dirty = self.dirty().await?;
+    /// The changes that some differences lead to, without the contents of directories that were added, removed or replaced.
+    async fn changes(self, base: Side<'_>, target: Side<'_>, differences: Vec<Difference>) -> Result<Vec<Change>> {
+        let dirty = by_inode(differences);
         let paths = each(Vec::from_iter(&dirty), |(inode, names)| dirty_paths(target, *inode, names).boxed()).await?;
         let paths = Vec::from_iter(BTreeSet::from_iter(paths.into_iter().flatten()));
         let tops = (base.id(base.top), target.id(target.top));
         let compared = each(paths, |path| self.compare(tops, path).boxed()).await?;
         let differs = |it: &Change| it.old != it.new || it.new.is_some_and(|node| dirty.contains_key(&node.inode));
-        let mut changes: Vec<_> = compared.into_iter().flatten().filter(differs).collect();
-        changes.sort_by(|a, b| a.path.cmp(&b.path));
-        Ok(changes)
+        Ok(compared.into_iter().flatten().filter(differs).collect())
     }
 
-    /// Every path that differs, in order, within the directory that has these paths in the two snapshots.
-    pub async fn all_changes(self, base_path: &[u8], target_path: &[u8]) -> Result<Vec<Change>> {
+    /// Every path that differs within the directory that has these paths in the two snapshots. Many go to a temporary file.
+    pub async fn all_changes(self, base_path: &[u8], target_path: &[u8]) -> Result<Changes> {
+        // They are sorted first, so that a directory which is listed twice is walked once.
+        let (mut outer, all) = (self.outer_changes(base_path, target_path).await?, Mutex::new(Sorter::default()));
+        while let Some(changes) = outer.next_page()? {
+            let mut tops = Vec::new();
+            for change in changes {
+                for (is_new, node) in [(false, change.old), (true, change.new)] {
+                    tops.extend(
+                        node.filter(|_| !change.is_in_place()).and_then(|it| Page::first(&change.path, it, is_new)),
+                    );
+                }
+                all.lock().push(change)?;
+            }
+            walk(tops, |page| self.expand(page, &all).boxed()).await?;
+        }
+        all.into_inner().finish()
+    }
+
+    async fn outer_changes(self, base_path: &[u8], target_path: &[u8]) -> Result<Changes> {
         let base = Side::part(self.fs, self.base, base_path).await?;
         let target = Side::part(self.fs, self.target, target_path).await?;
         let [old, new] = [base, target].map(|side| side.map(|side| Node::directory(side.top)));
-        let changes = match (base, target) {
+        let (mut sorter, mut cursor) = (Sorter::default(), Cursor::default());
+        match (base, target) {
             (None, None) => return Err(Error::NotInSnapshot(self.base.name.clone())),
-            (Some(base), Some(target)) if old == new => self.changes(base, target).await?,
-            _ => vec![Change { path: Bytes::new(), old, new }],
-        };
-        let mut tops = Vec::new();
-        for change in changes.iter().filter(|it| !it.is_in_place()) {
-            for (is_new, node) in [(false, change.old), (true, change.new)] {
-                tops.extend(node.and_then(|node| Page::first(&change.path, node, is_new)));
+            (Some(base), Some(target)) if old == new => {
+                while let Some(differences) = self.next_differences(&mut cursor).await? {
+                    self.changes(base, target, differences).await?.into_iter().try_for_each(|it| sorter.push(it))?;
+                }
             }
+            _ => sorter.push(Change { path: Bytes::new(), old, new })?,
         }
-        let all = Mutex::new(changes.into_iter().map(|it| (it.path.clone(), it)).collect());
-        walk(tops, |page| self.expand(page, &all).boxed()).await?;
-        Ok(all.into_inner().into_values().collect())
+        sorter.finish()
     }
 
-    async fn expand(self, page: Page, all: &Mutex<BTreeMap<Bytes, Change>>) -> Result<Rest<Page>> {
+    async fn expand(self, page: Page, all: &Mutex<Sorter>) -> Result<Rest<Page>> {
         let snapshot = if page.is_new { self.target } else { self.base };
         let pages = page.rest.unwrap_or_else(|| Pages::of(tagged(snapshot.id, page.directory)));
         let (entries, rest) = pages.read(self.fs).await?;
@@ -95,8 +111,7 @@ impl Diff<'_> {
             let path = join(&page.path, &entry.name);
             let node = Node { inode: live(entry.inode), is_directory: entry.kind == NodeKind::Directory };
             children.extend(Page::first(&path, node, page.is_new));
-            let change = all.entry(path.clone()).or_insert(Change { path, old: None, new: None });
-            *(if page.is_new { &mut change.new } else { &mut change.old }) = Some(node);
+            all.push(Change { path, old: (!page.is_new).then_some(node), new: page.is_new.then_some(node) })?;
         }
         Ok(Rest { children, then: rest.map(|_| Page { rest, ..page }) })
     }
@@ -109,12 +124,9 @@ impl Diff<'_> {
     pub(crate) async fn dirty(self) -> Result<BTreeMap<InodeId, Vec<Bytes>>> {
         for _ in 0..ATTEMPTS_MAX {
             let listed = self.fs.query_all(self.subject(InodeId(0)), |page| page.differences).await;
-            let Some(differences) = unless(Code::Changed, listed)? else { continue };
-            let mut dirty = BTreeMap::new();
-            for it in differences {
-                dirty.entry(InodeId(it.inode)).or_insert_with(|| vec![Bytes::new()]).push(it.name);
+            if let Some(differences) = unless(Code::Changed, listed)? {
+                return Ok(by_inode(differences));
             }
-            return Ok(dirty);
         }
         Err(Error::SnapshotGone)
     }
@@ -133,6 +145,14 @@ impl Diff<'_> {
         let spans = self.fs.query_all(self.subject(inode), |page| page.ranges).await?;
         Ok(spans.into_iter().map(|span| span.start..span.end).collect())
     }
+}
+
+fn by_inode(differences: Vec<Difference>) -> BTreeMap<InodeId, Vec<Bytes>> {
+    let mut dirty = BTreeMap::new();
+    for it in differences {
+        dirty.entry(InodeId(it.inode)).or_insert_with(|| vec![Bytes::new()]).push(it.name);
+    }
+    dirty
 }
 
 async fn dirty_paths(side: Side<'_>, inode: InodeId, names: &[Bytes]) -> Result<Vec<Bytes>> {

@@ -17,6 +17,8 @@ pub enum Error {
     SnapshotGone,
     #[error("snapshot '{0}' is held; see 'holdfast snapshot list'")]
     Held(String),
+    #[error("cannot use a temporary file: {0}; set TMPDIR to a directory with free space")]
+    Scratch(std::io::Error),
     #[error("the destination exists")]
     Exists,
     #[error("the volume is not in read-write mode")]

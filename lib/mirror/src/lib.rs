@@ -21,13 +21,13 @@ pub mod settings;
 mod side;
 
 pub use catalog::{
-    clean_up, delete_snapshot, delete_unless_held, policy, require_writable, snapshots, take_snapshot,
-    take_temporary_snapshot,
+    clean_up, clean_up_after_others, delete_snapshot, delete_unless_held, policy, require_writable, snapshots,
+    take_snapshot, take_temporary_snapshot,
 };
 pub use clone::{clone, copy_to_volume};
-pub use diff::{Change, Cursor, Diff};
+pub use diff::{Change, Changes, Cursor, Diff};
 pub use error::{Error, Result};
 pub use holds::{begin_work, end_work, hold, hold_lasting, holds, release};
 pub use job::{Environment, Job, Totals};
-pub use rollback::{Excess, Rollback, Scope};
+pub use rollback::{Excess, Rollback, Scope, Shortage};
 pub use side::Node;

@@ -154,6 +154,16 @@ pub async fn link(fs: &FileSystem, inode: InodeId, parent: InodeId, name: Bytes)
     change_names(fs, stat(fs, inode).await?, Change::Link(Link { inode: inode.0, parent: parent.0, name })).await
 }
 
+/// Gives an entry a free name in its directory, and keeps its flags.
+pub(crate) async fn rename_protected(fs: &FileSystem, parent: InodeId, name: Bytes, new_name: Bytes) -> Result<()> {
+    let inode = require(fs, parent, &name).await?;
+    let op = Rename { parent: parent.0, name, new_parent: parent.0, new_name, no_replace: true, ..Rename::default() };
+    match change_names(fs, inode, Change::Rename(op)).await {
+        Err(Error::Volume(holdfast_client::Error::Refused { code: Code::Exists, .. })) => Err(Error::Exists),
+        outcome => outcome,
+    }
+}
+
 /// A directory and a name in it.
 pub(crate) type Name = (InodeId, Bytes);
 

@@ -2,11 +2,12 @@
 
 mod ledger;
 mod notes;
+mod room;
 mod usage;
 
 pub use self::ledger::Excess;
 use crate::apply::Applier;
-use crate::catalog::snapshots;
+use crate::catalog::{policy, snapshots};
 use crate::diff::Diff;
 use crate::error::{Error, Result};
 use crate::gateways::{Kept, bucket_settings};
@@ -26,6 +27,17 @@ pub struct Scope<'a> {
     pub path: &'a [u8],
     /// Whether the settings of the volume's bucket go back too.
     pub has_bucket_settings: bool,
+}
+
+/// The reason why a rollback cannot finish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shortage {
+    /// A quota is too small.
+    Quota(Excess),
+    /// The leading metanode lacks about this many bytes.
+    Memory(u64),
+    /// The disks lack up to this many bytes.
+    Space(u64),
 }
 
 /// A rollback that has changed nothing yet.
@@ -57,6 +69,10 @@ impl<'a> Rollback<'a> {
         let mut pinned: BTreeSet<_> = snapshots(fs).await?.iter().map(|it| it.directory).collect();
         pinned
             .extend(fs.query_all(Subject::Schedules(true), |page| page.schedules).await?.iter().map(|it| it.directory));
+        // A replica's table keeps the snapshots of a removed directory, from the feature level of holds on.
+        if policy(fs).await?.incoming().is_some() && crate::holds::query(fs).await?.is_some() {
+            pinned.clear();
+        }
         for directory in pinned {
             if let Some(path) = plan.removed_path(InodeId(directory)).await? {
                 return Err(Error::NestedSnapshots(String::from_utf8_lossy(&path).into()));
@@ -70,9 +86,9 @@ impl<'a> Rollback<'a> {
         self.plan.is_empty()
     }
 
-    /// A quota that the result would exceed.
-    pub async fn excess(&self, job: &Job) -> Result<Option<Excess>> {
-        usage::excess(job, &self.plan).boxed().await
+    /// A limit that the result would exceed.
+    pub async fn shortage(&self, job: &Job) -> Result<Option<Shortage>> {
+        usage::shortage(job, &self.plan).boxed().await
     }
 
     /// The effects on access, protection and gateways, one sentence each.

@@ -11,7 +11,7 @@ use holdfast_volume::Pages;
 use std::collections::BTreeMap;
 
 /// The inode at a path.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Node {
     /// Its live number.
     pub inode: InodeId,

@@ -5,8 +5,8 @@ use holdfast_admin::text::counted;
 use holdfast_client::NodeKind;
 use holdfast_common::InodeId;
 use holdfast_mirror::{
-    Diff, Excess, Job, Rollback, Scope, begin_work, delete_unless_held, end_work, hold, require_writable, snapshots,
-    take_snapshot,
+    Diff, Excess, Job, Rollback, Scope, Shortage, begin_work, delete_unless_held, end_work, hold, holds,
+    require_writable, snapshots, take_snapshot,
 };
 use holdfast_proto::snapshots::ROLLBACK_HOLD;
 use holdfast_proto::volume::{AccountKind, Snapshot};
@@ -21,6 +21,8 @@ use crate::common::progress::waiting_for_mounts;
 use crate::common::{confirm, job};
 
 const SAVED_PREFIX: &str = "before-rollback-";
+/// The origin of a saved snapshot that has the state which an interrupted rollback has left.
+const PARTIAL_ORIGIN: &str = "partial-rollback";
 
 struct Command<'a> {
     place: &'a Place,
@@ -28,6 +30,8 @@ struct Command<'a> {
     has_bucket_settings: bool,
     json: bool,
     job: Job,
+    /// The snapshot from before an interrupted rollback.
+    original: Option<String>,
 }
 
 pub(super) async fn run(place: &Place, name: &str, has_bucket_settings: bool, yes: bool, json: bool) -> Result<()> {
@@ -39,14 +43,15 @@ pub(super) async fn run(place: &Place, name: &str, has_bucket_settings: bool, ye
         !(place.path.starts_with(".s3") && target.path == place.path),
         "{place} belongs to the S3 gateway; roll the whole volume back"
     );
-    let command = Command { place, target, has_bucket_settings, json, job: job::unlimited() };
+    let original = Box::pin(original(place)).await.with_context(failed)?;
+    let command = Command { place, target, has_bucket_settings, json, job: job::unlimited(), original };
     if place.found.is_none() {
         return Box::pin(command.recreate()).await.with_context(failed);
     }
     if !yes {
         confirm::require(false, Box::pin(command.warning()).await.with_context(failed)?).await?;
     }
-    let saved = save(place).await.with_context(failed)?;
+    let saved = save(place, if command.original.is_some() { PARTIAL_ORIGIN } else { "" }).await.with_context(failed)?;
     match Box::pin(command.begin(&saved)).await {
         Ok((rollback, notes)) if !rollback.is_empty() => Box::pin(command.finish(rollback, &saved.name, &notes)).await,
         unneeded => {
@@ -74,8 +79,18 @@ impl Command<'_> {
         let scope = Scope { path: self.target.path_bytes(), has_bucket_settings: self.has_bucket_settings };
         let diff = Diff { fs: &self.place.fs, base, target: &self.target.snapshot };
         let rollback = Box::pin(Rollback::of_data(diff, scope)).await?;
-        if let Some(excess) = rollback.excess(&self.job).await? {
-            bail!("{}; raise the quota, or delete other files", describe(self.place, excess).await?);
+        match rollback.shortage(&self.job).await? {
+            Some(Shortage::Quota(excess)) => {
+                bail!("{}; raise the quota, or delete other files", describe(self.place, excess).await?)
+            }
+            Some(Shortage::Memory(bytes)) => bail!(
+                "the metanode lacks about {} of memory; raise 'memory' in [metanode], or delete files or other snapshots",
+                show_size(bytes)
+            ),
+            Some(Shortage::Space(bytes)) => {
+                bail!("the disks lack up to {}; add disks, or delete files or other snapshots", show_size(bytes))
+            }
+            None => {}
         }
         let notes = rollback.notes().await?;
         Ok((rollback, notes))
@@ -84,15 +99,18 @@ impl Command<'_> {
     async fn warning(&self) -> Result<String> {
         let present = self.target.present(self.place).await?;
         let (_, notes) = self.plan(&present.snapshot).await?;
-        let changes = self.target.changes_until(&present, self.place).await?;
-        let added = changes.iter().filter(|it| it.old.is_none()).count();
+        let (mut changes, mut total, mut added) = (self.target.changes_until(&present, self.place).await?, 0, 0);
+        while let Some(page) = changes.next_page()? {
+            total += page.len();
+            added += page.iter().filter(|it| it.old.is_none()).count();
+        }
         let mut lines = Vec::from_iter(notes.iter().map(|note| format!("Note: {note}.")));
         let summary = format!(
             "This returns {} to {}: it removes {} and restores {}. The present state is kept as a snapshot.",
             self.place,
             show_time_ns(self.target.snapshot.created_ns),
             counted(added as u64, "path"),
-            changes.len() - added
+            total - added
         );
         lines.insert(0, summary);
         Ok(lines.join("\n"))
@@ -107,7 +125,9 @@ impl Command<'_> {
     }
 
     async fn finish(&self, rollback: Rollback<'_>, saved: &str, notes: &[String]) -> Result<()> {
-        let (place, undo) = (self.place, format!("the previous state is in snapshot '{saved}'"));
+        let first = self.original.as_ref().map(|it| format!(", and that before the interrupted rollback in '{it}'"));
+        let (place, undo) =
+            (self.place, format!("the previous state is in snapshot '{saved}'{}", first.unwrap_or_default()));
         if !self.json {
             notes.iter().for_each(|note| eprintln!("note: {note}"));
             eprintln!("saved snapshot '{saved}'; if the rollback is interrupted, run it again");
@@ -123,7 +143,11 @@ impl Command<'_> {
     }
 
     fn print(&self, saved: Option<&str>, notes: &[String], text: String) -> Result<()> {
-        print(self.json, job::with_totals(json!({ "saved": saved, "notes": notes }), &self.job), text)
+        print(
+            self.json,
+            job::with_totals(json!({ "saved": saved, "original": self.original, "notes": notes }), &self.job),
+            text,
+        )
     }
 }
 
@@ -141,10 +165,19 @@ async fn describe(place: &Place, Excess { account, bytes, inodes }: Excess) -> R
     ))
 }
 
-async fn save(place: &Place) -> Result<Snapshot> {
+/// The name of the last complete state that was saved, if the directory is partly rolled back.
+async fn original(place: &Place) -> Result<Option<String>> {
+    let Some(InodeId(directory)) = place.found.map(|it| it.inode) else { return Ok(None) };
+    let is_partial = holds(&place.fs).await?.iter().any(|it| it.directory == directory && it.name == ROLLBACK_HOLD);
+    let is_saved =
+        |it: &Snapshot| it.directory == directory && it.name.starts_with(SAVED_PREFIX) && it.origin.is_empty();
+    Ok(snapshots(&place.fs).await?.into_iter().rfind(is_saved).filter(|_| is_partial).map(|it| it.name))
+}
+
+async fn save(place: &Place, origin: &str) -> Result<Snapshot> {
     let (all, directory) = (snapshots(&place.fs).await?, place.directory()?);
     let own = all.iter().filter(|it| it.directory == directory.0);
     let last = own.filter_map(|it| it.name.strip_prefix(SAVED_PREFIX)?.parse::<u32>().ok()).max();
     let name = format!("{SAVED_PREFIX}{}", last.map_or(0, u64::from) + 1);
-    Ok(waiting_for_mounts(Box::pin(take_snapshot(&place.fs, directory, &name, ""))).await?)
+    Ok(waiting_for_mounts(Box::pin(take_snapshot(&place.fs, directory, &name, origin))).await?)
 }

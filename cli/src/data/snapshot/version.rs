@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, ensure};
 use holdfast_client::NodeKind;
 use holdfast_common::InodeId;
-use holdfast_mirror::{Change, Diff, hold, snapshots, take_temporary_snapshot};
+use holdfast_mirror::{Changes, Diff, hold, snapshots, take_temporary_snapshot};
 use holdfast_proto::volume::Snapshot;
 
-use crate::common::place::{Place, path_of};
+use crate::common::place::{Place, path_of_snapshot};
 use crate::common::progress::waiting_for_mounts;
 
 /// A place at the time of a snapshot, which the session holds. It need not exist there.
@@ -26,13 +26,13 @@ impl Version {
         let mut found = Vec::new();
         for snapshot in snapshots(&place.fs).await? {
             if snapshot.name == name
-                && let Some(top) = path_of(&place.fs, InodeId(snapshot.directory)).await?
+                && let Some(top) = path_of_snapshot(&place.fs, &snapshot).await?
                 && let Ok(path) = place.path.strip_prefix(top)
             {
                 found.push(Self { snapshot, path: path.into() });
             }
         }
-        let nearest = found.into_iter().min_by_key(|it| it.path_bytes().len());
+        let nearest = found.into_iter().rev().min_by_key(|it| (it.path_bytes().len(), it.snapshot.is_detached()));
         let nearest = nearest.with_context(|| {
             format!("{place} has no snapshot '{name}'; see 'holdfast snapshot list {}'", place.volume)
         })?;
@@ -44,6 +44,7 @@ impl Version {
     pub(super) async fn present(&self, place: &Place) -> Result<Self> {
         let (directory, path) = match place.found {
             Some(found) => (found.inode, PathBuf::new()),
+            None if self.snapshot.is_detached() => (InodeId::ROOT, place.path.clone()),
             None => (InodeId(self.snapshot.directory), self.path.clone()),
         };
         Ok(Self { snapshot: waiting_for_mounts(Box::pin(take_temporary_snapshot(&place.fs, directory))).await?, path })
@@ -53,7 +54,7 @@ impl Version {
         self.path.as_os_str().as_bytes()
     }
 
-    pub(super) async fn changes_until(&self, later: &Self, place: &Place) -> Result<Vec<Change>> {
+    pub(super) async fn changes_until(&self, later: &Self, place: &Place) -> Result<Changes> {
         let diff = Diff { fs: &place.fs, base: &self.snapshot, target: &later.snapshot };
         Box::pin(diff.all_changes(self.path_bytes(), later.path_bytes()))
             .await

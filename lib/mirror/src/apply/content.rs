@@ -35,7 +35,7 @@ impl Applier<'_> {
         self.write(wanted, copy, Vec::from_iter(Some(present_bytes..u64::MAX))).await
     }
 
-    /// Finds the files that were cloned since the base, so that their clones share the destination's copies of them.
+    /// Finds the files that were cloned or deduplicated since the base, so that new files share the destination's copies of them.
     pub(super) async fn note_lenders(&self, diff: Diff<'_>) -> Result<()> {
         let Some(remote) = self.remote else { return Ok(()) };
         let note = |inode: u64| {
@@ -84,7 +84,7 @@ impl Applier<'_> {
 /// Empty if the source's metanodes are too old to record them.
 async fn lenders(diff: Diff<'_>) -> Result<BTreeSet<u64>> {
     let subject = Subject::Lenders(volume::Diff { from: diff.base.id, to: diff.target.id, inode: 0 });
-    // Each repetition follows the deletion of a snapshot between the two, and no new one comes there.
+    // Each repetition follows the deletion of a snapshot between the two, and only a replica adds any there.
     loop {
         let listed = unless(Code::NotSupported, diff.fs.query_all(subject, |page| page.differences).await);
         if let Some(listed) = unless(Code::Changed, listed)? {

@@ -111,7 +111,13 @@ impl<'a> Transfer<'a> {
                 let window = start..end.min(start + INLINE_BYTES_MAX as u64);
                 bytes = window.end - start;
                 let parts = self.from.data_ranges(self.reader, start, length_of(&window)).await?;
-                self.punch(window).await?;
+                // Only the holes: a resumed round takes every changed byte for final.
+                let mut hole_start = start;
+                for part in &parts {
+                    self.punch(hole_start..part.start).await?;
+                    hole_start = part.end;
+                }
+                self.punch(hole_start..window.end).await?;
                 self.write(parts).await?;
             }
             start += bytes;

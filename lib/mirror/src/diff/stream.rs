@@ -26,7 +26,7 @@ impl Diff<'_> {
                 cursor.0 = page.next;
                 return Ok(Some(page.differences));
             }
-            // A snapshot between the two was deleted. None can be added there, so the restarts end.
+            // A snapshot between the two was deleted or added. Only a few can be added there, so the restarts end.
             *cursor = Cursor::default();
         }
         Ok(None)

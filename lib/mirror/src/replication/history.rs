@@ -1,7 +1,7 @@
 //! The snapshots that a volume keeps for one peer. Their origin is `replication:PEER:TOKEN`, and equal tokens mean equal trees.
 
-use crate::catalog::{delete_unless_held, snapshots, take_snapshot};
-use crate::error::Result;
+use crate::catalog::{delete_snapshot, policy, retire, snapshots, take_snapshot};
+use crate::error::{Error, Result};
 use crate::job::Job;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
@@ -31,9 +31,14 @@ impl<'a> History<'a> {
         Self { fs, prefix: format!("{REPLICATION_ORIGIN}{peer_id}:") }
     }
 
-    /// Newest first.
+    /// Newest first, without the retired ones.
     pub(super) async fn list(&self) -> Result<Vec<Snapshot>> {
-        Ok(snapshots(self.fs).await?.into_iter().rev().filter(|it| it.origin.starts_with(&self.prefix)).collect())
+        Ok(snapshots(self.fs)
+            .await?
+            .into_iter()
+            .rev()
+            .filter(|it| !it.is_retired && it.origin.starts_with(&self.prefix))
+            .collect())
     }
 
     pub(super) async fn find(&self, token: &str) -> Result<Option<Snapshot>> {
@@ -51,11 +56,29 @@ impl<'a> History<'a> {
         .await
     }
 
-    /// Deletes the snapshots whose ids match, except the newest `kept_count` of them, and those that are held.
-    pub(super) async fn release(&self, kept_count: usize, matches: impl Fn(u64) -> bool) -> Result<()> {
-        let released: Vec<_> = self.list().await?.into_iter().filter(|it| matches(it.id)).skip(kept_count).collect();
-        for snapshot in released.into_iter().rev() {
-            delete_unless_held(self.fs, &snapshot).await?;
+    /// Deletes a source's snapshots whose ids match. One that is held goes when its holds have ended.
+    pub(super) async fn release(&self, matches: impl Fn(u64) -> bool) -> Result<()> {
+        let released: Vec<_> = self.list().await?.into_iter().rev().filter(|it| matches(it.id)).collect();
+        // A promoted replica may still have files open in the snapshot that it showed last.
+        let shown = policy(self.fs).await?.replica.map(|it| it.shown);
+        for snapshot in released {
+            if shown != Some(snapshot.id) {
+                match delete_snapshot(self.fs, &snapshot).await {
+                    Ok(()) => continue,
+                    Err(Error::Held(_)) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            retire(self.fs, &snapshot).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives up a replica's snapshots before the shown one, except the newest `kept_count`. Open files keep theirs.
+    pub(super) async fn retire_before(&self, shown: &Snapshot, kept_count: usize) -> Result<()> {
+        let older: Vec<_> = self.list().await?.into_iter().filter(|it| it.id < shown.id).skip(kept_count).collect();
+        for snapshot in older.into_iter().rev() {
+            retire(self.fs, &snapshot).await?;
         }
         Ok(())
     }

@@ -83,7 +83,10 @@ async fn count(diff: Diff<'_>, change: Change, growth: &Mutex<Growth>) -> Result
 
 async fn has_shrunk(diff: Diff<'_>, quotas: &[PathQuota]) -> Result<bool> {
     let growth = Mutex::new(Growth::new(quotas));
-    each(diff.all_changes(b"", b"").await?, |change| count(diff, change, &growth).boxed()).await?;
+    let mut changes = diff.all_changes(b"", b"").await?;
+    while let Some(page) = changes.next_page()? {
+        each(page, |change| count(diff, change, &growth).boxed()).await?;
+    }
     Ok(growth.into_inner().has_shrunk())
 }
 

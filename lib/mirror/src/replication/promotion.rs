@@ -2,6 +2,7 @@
 
 use super::inherited;
 use super::receiver::{Receiver, unchanged};
+use crate::catalog::clean_up;
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::settings::{self, Precedence};
@@ -60,7 +61,8 @@ impl<'a> Promotion<'a> {
     pub async fn finish(&self) -> Result<i64> {
         let receiver = &*self.receiver;
         // The last one stays for failback.
-        receiver.history.release(0, |id| id < receiver.shown.id).await?;
+        receiver.history.retire_before(&receiver.shown, 0).await?;
+        clean_up(receiver.fs).await?;
         let opening = receiver.fs.change_policy::<Error>(|policy| {
             let Replica { shown, settings, has_adopted, .. } = unchanged(policy, &receiver.state)?;
             policy.replica = Some(Box::new(Replica { shown, settings, has_adopted, ..Replica::default() }));

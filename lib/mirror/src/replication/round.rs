@@ -7,9 +7,10 @@ use super::inherited;
 use super::obstacle::is_superseded;
 use super::receiver::{Receiver, following, until_promotion};
 use crate::apply::{Applier, Remote};
-use crate::catalog::{delete_snapshot, policy, take_temporary_snapshot};
+use crate::catalog::{clean_up, policy, take_temporary_snapshot};
 use crate::diff::Diff;
 use crate::error::{Error, Result};
+use crate::holds::hold;
 use crate::job::Job;
 use crate::plan::Plan;
 use crate::settings;
@@ -19,7 +20,7 @@ use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
 use holdfast_proto::volume::{Replication, Snapshot};
 
-/// Snapshots before the shown one that stay for programs which still have their files open.
+/// Snapshots before the shown one that stay even without an open file: a program may have looked a file up, and open it next.
 const KEPT_FOR_READERS: usize = 3;
 /// Keeps the errors of all replications within the size of a policy.
 const ERROR_CHARS_MAX: usize = 500;
@@ -104,8 +105,8 @@ impl Sender<'_> {
             _ if self.receiver.state.is_at_rest() => return Ok(()),
             abandoned => {
                 self.receiver.restore().await?;
-                self.history.release(0, |id| abandoned.as_ref().is_some_and(|it| it.id == id)).await?;
-                return self.receiver.history.release(KEPT_FOR_READERS, |id| id < self.receiver.shown.id).await;
+                self.history.release(|id| abandoned.as_ref().is_some_and(|it| it.id == id)).await?;
+                return self.receiver.history.retire_before(&self.receiver.shown, KEPT_FOR_READERS).await;
             }
         };
         let base = self.base().await?;
@@ -122,6 +123,9 @@ impl Sender<'_> {
     }
 
     async fn send(&mut self, base: Option<&Snapshot>, target: &Snapshot, progress: Option<&Snapshot>) -> Result<()> {
+        for snapshot in base.into_iter().chain([target]) {
+            hold(self.source, snapshot, "replication").await?;
+        }
         let settings = settings::read(self.source, target).boxed().await?;
         let settings = inherited::store(self.job, self.receiver.fs, &settings).boxed().await?;
         let remote = Remote { fs: self.receiver.fs, base: &self.receiver.shown, progress };
@@ -129,25 +133,28 @@ impl Sender<'_> {
         match base.map(|base| Diff { fs: self.source, base, target }) {
             None => applier.fill(target.root()).await?,
             Some(diff) => match Plan::of(diff).await? {
-                plan if plan.is_empty() && progress.is_none() => return self.skip(target, settings).await,
+                plan if plan.is_empty() && progress.is_none() => return self.skip(diff.base, target, settings).await,
                 plan => applier.apply(&plan).await?,
             },
         }
         self.receiver.publish(token_of(target), target.created_ns, settings).await?;
-        self.history.release(0, |id| id < target.id).await?;
-        self.receiver.history.release(KEPT_FOR_READERS, |id| id < self.receiver.shown.id).await?;
+        self.history.release(|id| id < target.id).await?;
+        self.receiver.history.retire_before(&self.receiver.shown, KEPT_FOR_READERS).await?;
         self.record(target).await
     }
 
     /// No file has changed, so readers of the replica keep their snapshot.
-    async fn skip(&mut self, target: &Snapshot, settings: Option<u64>) -> Result<()> {
+    async fn skip(&mut self, base: &Snapshot, target: &Snapshot, settings: Option<u64>) -> Result<()> {
         let updating = self.receiver.update(|state| {
             state.receiving.clear();
             state.settings = settings.unwrap_or(state.settings);
             state.freshness.get_or_insert_default().synced_ns = target.created_ns;
         });
         updating.await?;
-        delete_snapshot(self.source, target).await?;
+        // An earlier sender may have died before it announced its snapshot, or before it cleaned up.
+        self.history.release(|id| id <= target.id && id != base.id).await?;
+        self.receiver.history.retire_before(&self.receiver.shown, KEPT_FOR_READERS).await?;
+        clean_up(self.receiver.fs).await?;
         self.record(target).await
     }
 
@@ -159,7 +166,7 @@ impl Sender<'_> {
         let recorded = record(self.source, &id_of(self.receiver.fs), change).await;
         // It was deleted during the round. After a failback, the snapshot belongs to the other direction.
         if matches!(recorded, Err(Error::NotConfigured)) && policy(self.source).await?.incoming().is_none() {
-            delete_snapshot(self.source, target).await?;
+            self.history.release(|id| id == target.id).await?;
         }
         recorded
     }

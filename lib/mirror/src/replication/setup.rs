@@ -144,10 +144,13 @@ impl<'a> Setup<'a> {
 
 /// Removes a replication and its snapshots from the source. The destination is not contacted.
 pub async fn delete(source: &FileSystem, destination_id: &str) -> Result<()> {
+    // Also first, because the command cannot be repeated once the replication is gone.
+    let history = History::new(source, destination_id);
+    history.release(|_| true).await?;
     let removing = source.change_policy::<Error>(|policy| {
         policy.replications.retain(|it| it.destination_id != destination_id);
         Ok(())
     });
     removing.await?;
-    History::new(source, destination_id).release(0, |_| true).await
+    history.release(|_| true).await
 }

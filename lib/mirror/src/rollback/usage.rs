@@ -1,10 +1,12 @@
-//! Checks the result of a plan against the quotas. It visits only what the plan changes, or moves between quotas.
+//! Checks the result of a plan against the quotas, the disks and the memory limit. It visits only what the plan changes, or moves between quotas.
 
+use super::Shortage;
 use super::ledger::{Excess, Ledger, Tree};
+use super::room::Demand;
 use crate::error::{Error, Result};
 use crate::holds;
 use crate::job::Job;
-use crate::names::{join, paths_of, trail};
+use crate::names::{join, paths_of, split, trail};
 use crate::plan::{Link, Pair, Plan};
 use crate::side::Side;
 use bytes::Bytes;
@@ -23,12 +25,25 @@ use std::time::Duration;
 const STEADY_PAUSES: usize = 12;
 const PAUSE: Duration = Duration::from_millis(250);
 
-pub(super) async fn excess(job: &Job, plan: &Plan<'_>) -> Result<Option<Excess>> {
-    let all = quotas(plan.diff.fs).await?;
-    if all.is_empty() {
+pub(super) async fn shortage(job: &Job, plan: &Plan<'_>) -> Result<Option<Shortage>> {
+    let fs = plan.diff.fs;
+    let (all, volume, usage) = (quotas(fs).await?, fs.summary().await?, fs.volume_usage().await?);
+    // If the quota is what limits the available space, the disks have more, and the ledger decides.
+    let quota_room_bytes = usage.quota_bytes.saturating_sub(usage.used_bytes);
+    let is_unknown = usage.quota_bytes > 0 && usage.available_bytes >= quota_room_bytes;
+    let free_bytes = if is_unknown { u64::MAX } else { usage.available_bytes };
+    let is_tight = Demand::at_most(&volume).shortage(&volume, free_bytes).is_some();
+    if all.is_empty() && !is_tight {
         return Ok(None);
     }
-    let ledger = Survey::new(plan, &all).await?.run().await?;
+    let (ledger, demand) = Survey::new(plan, &all).await?.run().await?;
+    match demand.shortage(&volume, free_bytes) {
+        None => Ok(excess(job, plan, &ledger).await?.map(Shortage::Quota)),
+        found => Ok(found),
+    }
+}
+
+async fn excess(job: &Job, plan: &Plan<'_>, ledger: &Ledger) -> Result<Option<Excess>> {
     let (mut least, mut steady_count) = ((u64::MAX, u64::MAX), 0);
     loop {
         let Some(excess) = quotas(plan.diff.fs).await?.iter().find_map(|it| ledger.excess(it)) else { return Ok(None) };
@@ -72,6 +87,7 @@ struct Survey<'a> {
     /// Paths that a walk must not enter from above, because the plan names them.
     named: BTreeSet<(Tree, Bytes)>,
     ledger: Mutex<Ledger>,
+    demand: Mutex<Demand>,
 }
 
 impl<'a> Survey<'a> {
@@ -90,10 +106,10 @@ impl<'a> Survey<'a> {
             .chain(plan.moves.values().map(|it| &it.new))
             .map(|it| (Tree::Target, it.path.clone()));
         let (limited, named) = (found.into_iter().flatten().collect(), old.chain(new).collect());
-        Ok(Self { plan, around, limited, named, ledger: Mutex::default() })
+        Ok(Self { plan, around, limited, named, ledger: Mutex::default(), demand: Mutex::default() })
     }
 
-    async fn run(self) -> Result<Ledger> {
+    async fn run(self) -> Result<(Ledger, Demand)> {
         let crossing = Vec::from_iter(self.plan.moves.values().filter(|it| self.crosses(it)));
         if let Some(pair) = crossing.first()
             && holds::query(self.plan.diff.fs).await?.is_none()
@@ -104,7 +120,7 @@ impl<'a> Survey<'a> {
         walk(self.first_visits(crossing), |visit| self.visit(visit).boxed()).await?;
         let mut ledger = self.ledger.into_inner();
         ledger.close();
-        Ok(ledger)
+        Ok((ledger, self.demand.into_inner()))
     }
 
     fn first_visits(&self, crossing: Vec<&Pair>) -> Vec<Visit> {
@@ -152,6 +168,9 @@ impl<'a> Survey<'a> {
                 false => vec![link.path.clone()],
             };
             self.ledger.lock().add(tree, attr, paths.iter().flat_map(|path| self.above(tree, path)).collect(), true);
+            if tree == Tree::Target {
+                self.demand.lock().add(&link.name(), attr.mapped_bytes);
+            }
         }
         Ok(())
     }
@@ -163,6 +182,10 @@ impl<'a> Survey<'a> {
             let number = if tree == Tree::Base { self.plan.successor(inode) } else { inode };
             if !self.plan.updates.contains_key(&number) {
                 self.ledger.lock().add(tree, found.attr, self.above(tree, &visit.path), stays);
+                if !stays {
+                    let data_bytes = if tree == Tree::Target { found.attr.mapped_bytes } else { 0 };
+                    self.demand.lock().add(&split(&visit.path).1, data_bytes);
+                }
             }
             let then = found.is_directory().then(|| Visit { pages: Some(Pages::of(found.id)), ..visit });
             return Ok(Rest { children: Vec::new(), then });

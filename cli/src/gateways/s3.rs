@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::Subcommand;
+use holdfast_admin::Admin;
 use holdfast_host::config::{S3Config, S3Setup};
 use holdfast_host::gateways::s3::S3Gateway;
 use holdfast_host::service;
@@ -57,6 +58,9 @@ pub(crate) enum KeyCommand {
         /// Allow no changes
         #[arg(long)]
         read_only: bool,
+        /// Allow it to override Object Lock retention in governance mode
+        #[arg(long, conflicts_with = "read_only")]
+        bypass_governance: bool,
         /// Take access_key_id and secret_access_key from this TOML file; repeating the command succeeds
         #[arg(long, value_name = "FILE")]
         key_file: Option<PathBuf>,
@@ -90,7 +94,13 @@ pub(crate) fn environment_of(key: &AccessKey) -> String {
 }
 
 pub(crate) fn json_of(key: &AccessKey) -> Value {
-    json!({ "name": key.name, "access_key_id": key.id, "buckets": key.buckets, "read_only": key.read_only })
+    json!({
+        "name": key.name,
+        "access_key_id": key.id,
+        "buckets": key.buckets,
+        "read_only": key.read_only,
+        "bypass_governance": key.bypasses_governance,
+    })
 }
 
 pub(crate) fn json_with_secret(key: &AccessKey) -> Value {
@@ -102,20 +112,18 @@ pub(crate) fn json_with_secret(key: &AccessKey) -> Value {
 async fn key(command: KeyCommand, args: &AdminArgs) -> Result<()> {
     let admin = args.connect().await?;
     match command {
-        KeyCommand::Create { name, buckets, read_only, key_file, from_env } if from_env || key_file.is_some() => {
-            let setup = S3Setup::load(key_file.as_deref())?;
-            let key = setup.key(&name, &buckets, read_only);
-            let key = key.context("--from-env needs HOLDFAST_S3_ACCESS_KEY_ID and HOLDFAST_S3_SECRET_ACCESS_KEY")?;
-            if !setup.buckets.is_empty() {
-                eprintln!("holdfast: warning: only 'holdfast up' creates the listed buckets");
+        KeyCommand::Create { name, buckets, read_only, bypass_governance, key_file, from_env } => {
+            let rights = AccessKey {
+                name: name.clone(),
+                buckets,
+                read_only,
+                bypasses_governance: bypass_governance,
+                ..AccessKey::default()
+            };
+            if from_env || key_file.is_some() {
+                return create_chosen(&admin, &S3Setup::load(key_file.as_deref())?, rights, args.json).await;
             }
-            let (is_new, mut value) = (admin.ensure_key(&key).await?, json_of(&key));
-            value["created"] = is_new.into();
-            let outcome = if is_new { "was created" } else { "already exists" };
-            print(args.json, value, format!("S3 key '{name}' with the ID {} {outcome}", key.id))
-        }
-        KeyCommand::Create { name, buckets, read_only, .. } => {
-            let key = admin.create_key(&name, &buckets, read_only).await?;
+            let key = admin.create_key(rights).await?;
             print_only_copy(
                 args.json,
                 json_with_secret(&key),
@@ -126,13 +134,7 @@ async fn key(command: KeyCommand, args: &AdminArgs) -> Result<()> {
             let mut keys = admin.keys(false).await?.keys;
             keys.sort_by(|a, b| a.name.cmp(&b.name));
             let row = |it: &AccessKey| {
-                vec![
-                    it.name.clone(),
-                    it.id.clone(),
-                    it.buckets.clone(),
-                    if it.read_only { "read-only" } else { "read-write" }.into(),
-                    show_time(it.created_s),
-                ]
+                vec![it.name.clone(), it.id.clone(), it.buckets.clone(), access_of(it).into(), show_time(it.created_s)]
             };
             print_all(
                 args.json,
@@ -154,5 +156,25 @@ async fn key(command: KeyCommand, args: &AdminArgs) -> Result<()> {
                 format!("revoked S3 key '{name}'; gateways refuse it within a few seconds"),
             )
         }
+    }
+}
+
+async fn create_chosen(admin: &Admin, setup: &S3Setup, rights: AccessKey, json: bool) -> Result<()> {
+    let key =
+        setup.key(rights).context("--from-env needs HOLDFAST_S3_ACCESS_KEY_ID and HOLDFAST_S3_SECRET_ACCESS_KEY")?;
+    if !setup.buckets.is_empty() {
+        eprintln!("holdfast: warning: only 'holdfast up' creates the listed buckets");
+    }
+    let (is_new, mut value) = (admin.ensure_key(&key).await?, json_of(&key));
+    value["created"] = is_new.into();
+    let outcome = if is_new { "was created" } else { "already exists" };
+    print(json, value, format!("S3 key '{}' with the ID {} {outcome}", key.name, key.id))
+}
+
+fn access_of(key: &AccessKey) -> &'static str {
+    match (key.read_only, key.bypasses_governance) {
+        (true, _) => "read-only",
+        (false, false) => "read-write",
+        (false, true) => "read-write,bypass-governance",
     }
 }

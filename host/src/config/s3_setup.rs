@@ -34,16 +34,9 @@ impl S3Setup {
     }
 
     /// The chosen ID and secret, with this name and these rights.
-    pub fn key(&self, name: &str, buckets: &str, read_only: bool) -> Option<AccessKey> {
+    pub fn key(&self, rights: AccessKey) -> Option<AccessKey> {
         let (id, secret) = self.access_key_id.clone().zip(self.secret_access_key.clone())?;
-        Some(AccessKey {
-            id,
-            secret,
-            name: name.to_owned(),
-            buckets: buckets.to_owned(),
-            read_only,
-            ..AccessKey::default()
-        })
+        Some(AccessKey { id, secret, ..rights })
     }
 
     fn parse(text: &str) -> Result<Self> {

@@ -1,20 +1,24 @@
 //! The S3 gateway of `up --s3` and the web console of `up --console`. They run in the process of `up`.
 
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use holdfast_admin::Admin;
+use holdfast_admin::{Admin, Error};
 use holdfast_process::identity::{ADMIN_FILE, NONE};
 use holdfast_proto::security::AccessKey;
 use holdfast_s3::Server;
 
 use super::plan::Plan;
-use crate::config::S3Config;
+use crate::config::{S3Config, S3Setup};
 use crate::gateways::console::Console;
 use crate::gateways::s3::S3Gateway;
 use crate::service::Service as _;
 
 const KEY_NAME: &str = "up";
+/// A new cluster reaches its protocol level within a few heartbeats. One with nodes of an earlier release does not.
+const LEVEL_WAIT: Duration = Duration::from_secs(10);
+const POLL_PAUSE: Duration = Duration::from_millis(100);
 
 /// The gateways that were asked for.
 #[allow(missing_docs, reason = "the names explain them")]
@@ -80,28 +84,41 @@ impl Gateway {
         // It appears if the cluster is secured later.
         gateway.config.credential = Some(plan.layout.volmgr(0).join(ADMIN_FILE));
         let admin = Admin::connect(volmgr, &gateway.keyring()?).await?;
-        let chosen = plan.s3.key(KEY_NAME, "*", false);
-        let (is_chosen, key) = (chosen.is_some(), provide_key(&admin, chosen).await?);
+        let is_chosen = plan.s3.key(AccessKey::default()).is_some();
+        let key = provide_key(&admin, &plan.s3).await?;
         Ok(Self { server: gateway.start().await?, key, is_chosen })
     }
 }
 
 /// A chosen key replaces that of earlier runs. If the process dies in between, the next run creates it.
-async fn provide_key(admin: &Admin, chosen: Option<AccessKey>) -> Result<AccessKey> {
+async fn provide_key(admin: &Admin, setup: &S3Setup) -> Result<AccessKey> {
     let keys = admin.keys(false).await?.keys;
-    let former = keys.iter().find(|key| key.name == KEY_NAME);
-    let chosen = match (chosen, former) {
-        (Some(chosen), _) => chosen,
-        (None, Some(former)) => return Ok(former.clone()),
-        (None, None) => return Ok(admin.create_key(KEY_NAME, "*", false).await?),
-    };
-    if let Some(other) = keys.iter().find(|key| key.id == chosen.id && key.name != KEY_NAME) {
+    if let Some(chosen) = setup.key(AccessKey::default())
+        && let Some(other) = keys.iter().find(|key| key.id == chosen.id && key.name != KEY_NAME)
+    {
         bail!("S3 key '{}' already has the ID '{}'; choose another ID", other.name, other.id);
     }
-    if let Some(former) = former.filter(|key| key.id != chosen.id || key.secret != chosen.secret) {
+    if let Some(former) = keys.into_iter().find(|key| key.name == KEY_NAME) {
+        if setup.key(former.clone()).is_none_or(|chosen| chosen == former) {
+            return Ok(former);
+        }
         tracing::warn!("replacing S3 key '{KEY_NAME}'; its former secret and presigned URLs no longer work");
         admin.revoke_key(&former.id).await?;
     }
+    let began = Instant::now();
+    while began.elapsed() < LEVEL_WAIT {
+        match create_key(admin, setup, true).await {
+            Err(Error::Volmgr(tonic::Code::Unavailable, _)) => tokio::time::sleep(POLL_PAUSE).await,
+            created => return Ok(created?),
+        }
+    }
+    tracing::warn!("S3 key '{KEY_NAME}' cannot bypass governance retention, because some nodes are not upgraded");
+    Ok(create_key(admin, setup, false).await?)
+}
+
+async fn create_key(admin: &Admin, setup: &S3Setup, bypasses_governance: bool) -> Result<AccessKey, Error> {
+    let rights = AccessKey { name: KEY_NAME.into(), buckets: "*".into(), bypasses_governance, ..AccessKey::default() };
+    let Some(chosen) = setup.key(rights.clone()) else { return admin.create_key(rights).await };
     admin.ensure_key(&chosen).await?;
     Ok(chosen)
 }

@@ -54,18 +54,11 @@ impl Admin {
         Ok(key.credential_in(&issued)?.into())
     }
 
-    /// Creates an S3 key with a random id and secret.
-    pub async fn create_key(&self, name: &str, buckets: &str, read_only: bool) -> Result<rpc::AccessKey> {
+    /// Creates an S3 key with this name and these rights, and a random id and secret.
+    pub async fn create_key(&self, rights: rpc::AccessKey) -> Result<rpc::AccessKey> {
         let random: [u8; 29] = holdfast_common::random_bytes().map_err(holdfast_security::CredentialError::from)?;
         let (id, secret) = (format!("HF{}", hex::encode_upper(&random[..9])), hex::encode(&random[9..]));
-        let key = rpc::AccessKey {
-            id,
-            secret,
-            name: name.to_owned(),
-            buckets: buckets.to_owned(),
-            read_only,
-            ..Default::default()
-        };
+        let key = rpc::AccessKey { id, secret, ..rights };
         self.security.clone().create_key(key.clone()).await?;
         Ok(key)
     }
@@ -88,6 +81,7 @@ impl Admin {
             (known.id != wanted.id, "another ID"),
             (known.secret != wanted.secret, "another secret"),
             (known.buckets != wanted.buckets || known.read_only != wanted.read_only, "other rights"),
+            (known.bypasses_governance != wanted.bypasses_governance, "other rights"),
         ];
         match conflicts.into_iter().find(|(applies, _)| *applies) {
             Some((_, what)) => Err(Error::KeyConflict(known.name.clone(), what)),

@@ -69,7 +69,6 @@ def test_what_is_not_implemented_is_not_ignored(cluster, bucket):
     for arguments in (
         {"ServerSideEncryption": "AES256"},
         {"ACL": "public-read"},
-        {"ObjectLockLegalHoldStatus": "ON"},
         {"WriteOffsetBytes": 0},
     ):
         with refused("NotImplemented"):

@@ -3,6 +3,7 @@
 mod buckets;
 mod document;
 mod list;
+mod lock;
 mod metadata;
 mod multipart;
 mod read;
@@ -132,6 +133,12 @@ operations! {
     delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput = write::delete_many(), "DeleteObject";
     put_object_tagging(PutObjectTaggingInput) -> PutObjectTaggingOutput = write::put_tags(input), "PutObjectTagging";
     delete_object_tagging(DeleteObjectTaggingInput) -> DeleteObjectTaggingOutput = write::delete_tags(input), "DeleteObjectTagging";
+    get_object_lock_configuration(GetObjectLockConfigurationInput) -> GetObjectLockConfigurationOutput = lock::get_configuration(), "GetBucketObjectLockConfiguration";
+    put_object_lock_configuration(PutObjectLockConfigurationInput) -> PutObjectLockConfigurationOutput = lock::put_configuration(), "PutBucketObjectLockConfiguration";
+    get_object_retention(GetObjectRetentionInput) -> GetObjectRetentionOutput = lock::get_retention(input), "GetObjectRetention";
+    put_object_retention(PutObjectRetentionInput) -> PutObjectRetentionOutput = lock::put_retention(input), "PutObjectRetention";
+    get_object_legal_hold(GetObjectLegalHoldInput) -> GetObjectLegalHoldOutput = lock::get_hold(input), "GetObjectLegalHold";
+    put_object_legal_hold(PutObjectLegalHoldInput) -> PutObjectLegalHoldOutput = lock::put_hold(input), "PutObjectLegalHold";
     create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput = multipart::create(input), "PutObject";
     upload_part(UploadPartInput) -> UploadPartOutput = multipart::put_part(input), "PutObject";
     upload_part_copy(UploadPartCopyInput) -> UploadPartCopyOutput = multipart::copy_part(input), "PutObject";

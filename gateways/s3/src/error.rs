@@ -1,5 +1,6 @@
 //! Failures of the cluster as S3 errors.
 
+use holdfast_proto::meta::Reason;
 use hyper::StatusCode;
 use s3s::{S3Error, S3ErrorCode, s3_error};
 
@@ -70,6 +71,9 @@ impl From<holdfast_client::Error> for Failure {
                 custom(StatusCode::INSUFFICIENT_STORAGE, "InsufficientStorage", "The cluster has no free space.")
             }
             libc::EROFS => s3_error!(AccessDenied, "The bucket is read-only or a replica.").into(),
+            libc::EPERM if error.reason() == Reason::Retained => {
+                s3_error!(AccessDenied, "The data is {}.", holdfast_volume::describe(&error)).into()
+            }
             libc::EPERM => {
                 s3_error!(AccessDenied, "The bucket is append-only, or the file or its directory is immutable.").into()
             }

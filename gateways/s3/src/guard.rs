@@ -4,16 +4,16 @@ use hyper::{HeaderMap, Method, Uri};
 
 use crate::checksum;
 use crate::error::{Result, require};
+use crate::settings::lock::{DATE_HEADER, HOLD_HEADER, MODE_HEADER};
 
 const PRESIGNED_S_MAX: u64 = 7 * 24 * 3600;
 /// Headers other than `x-amz-*` on which access decisions and conditions rest.
 const DECISIVE: [&str; 7] =
     ["authorization", "host", "content-type", "referer", "user-agent", "if-match", "if-none-match"];
 /// Beginnings of header names, after `x-amz-`.
-const UNSUPPORTED: [&str; 12] = [
+const UNSUPPORTED: [&str; 11] = [
     "server-side-encryption",
     "copy-source-server-side-encryption",
-    "object-lock-",
     "grant-",
     "website-redirect-",
     "write-offset-",
@@ -38,7 +38,7 @@ fn is_supported(name: &str, value: &str) -> bool {
         None | Some("checksum-algorithm" | "checksum-type" | "checksum-mode") => true,
         Some("acl") => matches!(value, "private" | "bucket-owner-full-control" | ""),
         Some("object-ownership") => value == "BucketOwnerEnforced",
-        Some("bucket-object-lock-enabled") => value.eq_ignore_ascii_case("false"),
+        Some(rest) if rest.starts_with("object-lock-") => [MODE_HEADER, DATE_HEADER, HOLD_HEADER].contains(&name),
         Some(rest) if rest.starts_with("checksum-") => checksum::HEADERS.iter().any(|(_, known)| *known == name),
         Some(rest) => !UNSUPPORTED.iter().any(|prefix| rest.starts_with(prefix)),
     }

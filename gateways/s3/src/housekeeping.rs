@@ -317,6 +317,8 @@ impl Sweep<'_> {
             };
             if let Some(candidate) = candidate
                 && may_delete
+                // A current version only gets a delete marker.
+&& (is_latest || !entry.is_retained)
                 && self.is_due(candidate).await?
             {
                 let actor = Actor {

@@ -2,6 +2,7 @@
 
 pub(crate) mod cors;
 pub(crate) mod lifecycle;
+pub(crate) mod lock;
 pub(crate) mod notification;
 pub(crate) mod policy;
 

@@ -6,6 +6,7 @@
 mod classes;
 mod entry;
 mod listing;
+mod locks;
 mod objects;
 mod placement;
 mod places;
@@ -18,6 +19,7 @@ mod uploads;
 
 pub(crate) use entry::{Entry, Path, signed};
 pub(crate) use listing::{Cursor, Scope, Versions};
+pub(crate) use locks::now_ms;
 pub(crate) use objects::{Actor, Condition};
 pub use protection::has_versions;
 pub(crate) use uploads::Upload;

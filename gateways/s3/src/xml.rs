@@ -33,12 +33,17 @@ const CONTAINERS: &[(&str, &[&str])] = &[
             "ChecksumSHA256",
         ],
     ),
+    ("ObjectLockConfiguration", &["ObjectLockEnabled", "Rule"]),
+    ("DefaultRetention", &["Mode", "Days", "Years"]),
+    ("Retention", &["Mode", "RetainUntilDate"]),
+    ("LegalHold", &["Status"]),
     ("CORSConfiguration", &["CORSRule"]),
     ("CORSRule", &["ID", "AllowedOrigin", "AllowedMethod", "AllowedHeader", "ExposeHeader", "MaxAgeSeconds"]),
     ("LifecycleConfiguration", &["Rule"]),
     (
         "Rule",
         &[
+            "DefaultRetention",
             "ID",
             "Status",
             "Prefix",
@@ -64,8 +69,9 @@ const CONTAINERS: &[(&str, &[&str])] = &[
     ("S3Key", &["FilterRule"]),
     ("FilterRule", &["Name", "Value"]),
 ];
-const INTEGERS: [&str; 9] = [
+const INTEGERS: [&str; 10] = [
     "Days",
+    "Years",
     "NoncurrentDays",
     "DaysAfterInitiation",
     "NewerNoncurrentVersions",

@@ -6,7 +6,7 @@ use s3s::xml::Deserializer;
 use s3s::{S3ErrorCode, dto};
 
 use super::settings::BUCKET_TAGS_MAX;
-use super::{Context, metadata};
+use super::{Context, lock, metadata};
 use crate::error::{Failure, Result, require};
 use crate::store::signed;
 use crate::xml;
@@ -73,6 +73,9 @@ pub(super) async fn create(context: &Context<'_>, input: dto::CreateBucketInput)
                 .filter(|failure| !failure.is(&S3ErrorCode::BucketAlreadyOwnedByYou))
                 .map_or(Ok(()), Err)?;
         }
+    }
+    if input.object_lock_enabled_for_bucket == Some(true) {
+        Box::pin(lock::enable_in_new(context, &name)).await?;
     }
     if !tags.is_empty() {
         let bucket = context.caller().admit(gateway, "PutBucketTagging", &name, None).await?;

@@ -75,7 +75,7 @@ pub(super) fn shown_tags(tags: &[Tag]) -> Vec<dto::Tag> {
     tags.iter().map(|tag| dto::Tag { key: Some(tag.key.clone()), value: Some(tag.value.clone()) }).collect()
 }
 
-/// A record with the headers and tags of a request. Values are kept byte for byte.
+/// A record with the headers, tags and lock of a request. Values are kept byte for byte.
 pub(super) fn of_request(context: &Context<'_>, key: &str) -> Result<Record> {
     let mut headers = Vec::new();
     for (name, value) in context
@@ -104,5 +104,5 @@ pub(super) fn of_request(context: &Context<'_>, key: &str) -> Result<Record> {
     if !tags.is_empty() {
         context.permit("PutObjectTagging", key)?;
     }
-    Ok(Record { headers, tags, ..Record::default() })
+    Ok(Record { headers, tags, lock: super::lock::of_request(context, key)?, ..Record::default() })
 }

@@ -207,6 +207,7 @@ async fn assemble(
         source.share(&file, offset).await?;
         offset += source.entry.attr.size_bytes;
     }
+    record.lock = bucket.lock_or_default(record.lock);
     let new = bucket.publish(path, (&file, record), (COMPLETE, &actor), Some((&upload, &part_inodes[..]))).await?;
     // Housekeeping repeats it after a failure.
     let bucket = Arc::clone(bucket);

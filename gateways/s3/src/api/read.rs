@@ -9,7 +9,7 @@ use hyper::header::{HeaderName, HeaderValue};
 use s3s::dto::{self, Timestamp, TimestampFormat};
 use s3s::{Body, S3ErrorCode, s3_error};
 
-use super::{Context, list, metadata};
+use super::{Context, list, lock, metadata};
 use crate::access::for_version;
 use crate::checksum::{self, with_checksum};
 use crate::error::{Result, require};
@@ -178,6 +178,7 @@ fn describe(
             ("x-amz-checksum-type", checksum::type_of(record).map(|it| it.as_str().into())),
         ]));
     }
+    headers.extend(headers_of(lock::headers(context, entry)));
     let stored = record
         .headers
         .iter()

@@ -31,8 +31,11 @@ pub(super) async fn put_versioning(context: &Context<'_>) -> Result<dto::PutBuck
     require!(mfa_delete.is_none_or(|it| it.as_str() == "Disabled"), NotImplemented, "MFA delete is not supported.");
     let status = status.as_ref().map_or("", |it| it.as_str());
     require!(matches!(status, "Enabled" | "Suspended"), MalformedXML, "The status must be Enabled or Suspended.");
+    let has_lock = context.bucket().known_settings().stored.object_lock.is_some();
+    require!(status == "Enabled" || !has_lock, InvalidBucketState, "A bucket with Object Lock must keep versioning.");
     change(context, |it| {
-        it.set_versioning(if status == "Enabled" { Versioning::Enabled } else { Versioning::Suspended })
+        let is_enabled = status == "Enabled" || it.object_lock.is_some();
+        it.set_versioning(if is_enabled { Versioning::Enabled } else { Versioning::Suspended })
     })
     .await
 }

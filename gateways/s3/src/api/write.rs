@@ -6,7 +6,7 @@ use futures::{StreamExt as _, stream};
 use holdfast_proto::object::{Record, Tag, Versioning};
 use s3s::{dto, s3_error};
 
-use super::{Context, metadata, read};
+use super::{Context, lock, metadata, read};
 use crate::access::{Caller, for_version};
 use crate::checksum::{self, with_checksum};
 use crate::error::{Result, require};
@@ -44,10 +44,11 @@ pub(super) async fn prepare<'a>(context: &'a Context<'_>, key: &str) -> Result<(
 
 pub(super) async fn put(context: &Context<'_>, input: dto::PutObjectInput) -> Result<dto::PutObjectOutput> {
     let (bucket, incoming) = (context.bucket(), Incoming::of(&context.headers)?);
-    let (Record { headers, tags, .. }, (path, actor)) =
+    let (Record { headers, tags, lock, .. }, (path, actor)) =
         (metadata::of_request(context, &input.key)?, prepare(context, &input.key).await?);
     let file = bucket.stage_as(&path, path.preference(metadata::requested_class(context).await?)).await?;
     let record = Record { headers, tags, ..incoming.receive(&file, input.body, context.trailers.clone()).await? };
+    let record = Record { lock: bucket.lock_or_default(lock), ..record };
     let new = bucket.publish(path, (&file, record), (PUT, &actor), None).await?;
     let output = dto::PutObjectOutput {
         e_tag: metadata::etag(&new.record),
@@ -106,6 +107,7 @@ pub(super) async fn copy(context: &Context<'_>, input: dto::CopyObjectInput) -> 
         tags: if new_tags { given.tags } else { former.tags },
         version: String::new(),
         upload: String::new(),
+        lock: bucket.lock_or_default(given.lock),
         ..content
     };
     let new = bucket.publish(path, (&file, record), (COPY, &actor), None).await?;
@@ -139,6 +141,8 @@ async fn delete_one(
         caller.check_not_denied("DeleteObjectVersion", context.bucket(), key)?;
     }
     permit_comparison(context, &condition, key, version.is_some())?;
+    let bypasses_governance = version.is_some() && lock::bypasses_governance(context, caller, key);
+    let condition = Condition { bypasses_governance, ..condition };
     let outcome = context.bucket().delete(key, version, REMOVED, &context.actor(condition)).await?;
     Ok(outcome.filter(|entry| entry.record.is_delete_marker).map(|marker| marker.version().to_owned()))
 }

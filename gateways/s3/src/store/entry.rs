@@ -28,11 +28,13 @@ pub(crate) struct Entry {
     pub(crate) moved_ns: i64,
     pub(super) is_empty: bool,
     pub(super) is_modified: bool,
+    /// The table enforces its Object Lock, or that of a file below it.
+    pub(crate) is_retained: bool,
 }
 
 impl From<KeyEntry> for Entry {
     /// A file that a mount has written keeps its tags and most headers. The suffix of its ETag tells clients that this is no MD5.
-    fn from(KeyEntry { key, attr, record, is_modified, is_empty, .. }: KeyEntry) -> Self {
+    fn from(KeyEntry { key, attr, record, is_modified, is_empty, is_retained }: KeyEntry) -> Self {
         let (mut attr, mut record) = (attr.unwrap_or_default(), Record::read(record));
         if is_modified {
             let Record { version, headers, tags, moved_ns, .. } = record;
@@ -46,7 +48,7 @@ impl From<KeyEntry> for Entry {
                 record.etag = EMPTY_ETAG.to_owned();
             }
         }
-        Self { key, name: String::new(), attr, moved_ns: record.moved_ns, record, is_empty, is_modified }
+        Self { key, name: String::new(), attr, moved_ns: record.moved_ns, record, is_empty, is_modified, is_retained }
     }
 }
 

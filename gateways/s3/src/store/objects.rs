@@ -23,6 +23,8 @@ pub(crate) struct Condition {
     pub(crate) modified_s: Option<i64>,
     /// It is exactly as it was seen.
     pub(crate) unchanged: Option<Attr>,
+    /// The version may be under governance retention.
+    pub(crate) bypasses_governance: bool,
 }
 
 impl Condition {
@@ -161,7 +163,10 @@ impl Bucket {
                 transaction.uncharge(part_inodes);
                 self.upload(&new.key, &upload.entry.name).await?.end(&mut transaction);
             }
-            if new.attr.size_bytes == 0 && Box::pin(self.is_folder(&mut transaction, &path)).await? {
+            if new.attr.size_bytes == 0
+                && new.record.lock.is_none()
+                && Box::pin(self.is_folder(&mut transaction, &path)).await?
+            {
                 transaction.guard_path(&path);
                 current.iter().filter(|it| !it.is_directory()).for_each(|it| transaction.vacate(&path, it));
                 let directory = transaction.make_directory(path.plain())?;
@@ -228,6 +233,10 @@ impl Bucket {
                 }
             };
             subject.iter().try_for_each(|subject| actor.condition.check(Some(subject)))?;
+            if transaction.settings.stored.object_lock.is_some() {
+                outcome.iter().try_for_each(|it| it.check_deletable(actor.condition.bypasses_governance))?;
+                transaction.bypass_governance(actor.condition.bypasses_governance);
+            }
             outcome.iter().for_each(|entry| transaction.announce(events[usize::from(marks)], actor.principal, entry));
             // That a version is absent is known only if both places were as they were read.
             if (outcome.is_none() && !is_versioned) || transaction.commit().await? {

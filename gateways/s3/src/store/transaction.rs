@@ -40,7 +40,7 @@ pub(super) struct Transaction<'a> {
 
 impl<'a> Transaction<'a> {
     pub(super) fn unconditional(fs: &'a FileSystem, settings: Arc<Settings>) -> Self {
-        Self { fs, settings, request: Transact::default() }
+        Self { fs, settings, request: Transact { locking: Some(Box::default()), ..Transact::default() } }
     }
 
     /// It holds only while these settings do.
@@ -95,6 +95,17 @@ impl<'a> Transaction<'a> {
         self.request.uncharged.extend(inodes);
     }
 
+    /// Puts the lock in a file's record in force.
+    pub(super) fn enforce_lock(&mut self, inode: u64) {
+        let locking = self.request.locking.get_or_insert_default();
+        locking.inodes.push(inode);
+        locking.time_ms = Some(super::now_ms());
+    }
+
+    pub(super) fn bypass_governance(&mut self, bypasses: bool) {
+        self.request.locking.get_or_insert_default().bypasses_governance = bypasses;
+    }
+
     pub(super) fn record(&mut self, inode: u64, record: &Record) {
         self.push(Change::Record(SetRecord { inode, record: record.encode_to_vec().into() }));
     }
@@ -147,6 +158,9 @@ impl<'a> Transaction<'a> {
 
     pub(super) fn link(&mut self, inode: InodeId, (parent, name): Place<'_>, record: &Record) {
         self.record(inode.0, record);
+        if record.lock.is_some() {
+            self.enforce_lock(inode.0);
+        }
         self.push(Change::Link(Link { inode: inode.0, parent, name: name.to_owned().into() }));
     }
 

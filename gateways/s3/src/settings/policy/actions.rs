@@ -10,6 +10,9 @@ const UNSUPPORTED_SETTINGS: &str = "ObjectAcl ObjectVersionAcl ObjectRetention O
     BucketObjectLockConfiguration AccelerateConfiguration AnalyticsConfiguration EncryptionConfiguration \
     IntelligentTieringConfiguration InventoryConfiguration MetricsConfiguration ReplicationConfiguration";
 
+/// It has no operation of its own.
+pub(crate) const BYPASS_GOVERNANCE: &str = "BypassGovernanceRetention";
+
 /// Actions on an object, and on a version of it.
 pub(crate) const VERSIONED: [[&str; 2]; 6] = [
     ["GetObject", "GetObjectVersion"],
@@ -31,7 +34,8 @@ pub(crate) fn is_exempt(action: &str) -> bool {
 }
 
 pub(super) fn is_on_objects(action: &str) -> bool {
-    action.contains("Object") || matches!(action, "AbortMultipartUpload" | "ListMultipartUploadParts")
+    (action.contains("Object") && !action.contains("Bucket"))
+        || matches!(action, BYPASS_GOVERNANCE | "AbortMultipartUpload" | "ListMultipartUploadParts")
 }
 
 /// Whether a request for the action can have this condition key.

@@ -117,7 +117,8 @@ impl Statement {
     }
 
     fn check_actions(&self, bucket: &str, served: &[&str]) -> Result<(), Error> {
-        let supported = || served.iter().chain(actions::VERSIONED.as_flattened()).copied();
+        let supported =
+            || served.iter().chain(actions::VERSIONED.as_flattened()).copied().chain([actions::BYPASS_GOVERNANCE]);
         let usable = Vec::from_iter(supported().filter(|action| self.can_apply(action, bucket)));
         for pattern in &self.actions.patterns {
             let named = Vec::from_iter(supported().filter(|action| pattern.matches(action)));

@@ -1,0 +1,148 @@
+//! The operations and headers of Object Lock.
+
+use holdfast_proto::object::{Lock, LockSettings, Versioning};
+use s3s::{dto, s3_error};
+
+use super::{Context, read};
+use crate::access::Caller;
+use crate::error::{Result, require};
+use crate::guard::header;
+use crate::settings::lock::{self, DATE_HEADER, HOLD_HEADER, MODE_HEADER};
+use crate::settings::policy::actions::BYPASS_GOVERNANCE;
+use crate::store::{Cursor, Entry, Scope, now_ms};
+
+const ATTEMPTS_MAX: usize = 16;
+
+fn require_enabled(context: &Context<'_>) -> Result<()> {
+    let is_enabled = context.bucket().known_settings().stored.object_lock.is_some();
+    // Clients compare this text with that of AWS.
+    require!(is_enabled, InvalidRequest, "Bucket is missing Object Lock Configuration");
+    Ok(())
+}
+
+fn require_future(lock: &Lock) -> Result<()> {
+    require!(!lock.has_retention() || lock.until_ms > now_ms(), InvalidArgument, "The retain-until date has passed.");
+    Ok(())
+}
+
+/// A policy can deny this right, but not grant it: any key that writes can replace the policy.
+pub(super) fn bypasses_governance(context: &Context<'_>, caller: &Caller, key: &str) -> bool {
+    header(&context.headers, "x-amz-bypass-governance-retention").is_some_and(|it| it.eq_ignore_ascii_case("true"))
+        && caller.key.as_ref().is_some_and(|it| it.bypasses_governance)
+        && caller.permit_object(BYPASS_GOVERNANCE, context.bucket(), key).is_ok()
+}
+
+/// The lock that a request asks for its new object.
+pub(super) fn of_request(context: &Context<'_>, key: &str) -> Result<Option<Lock>> {
+    let Some(lock) = lock::of_headers(&context.headers)? else { return Ok(None) };
+    require_enabled(context)?;
+    require_future(&lock)?;
+    if lock.has_retention() {
+        context.permit("PutObjectRetention", key)?;
+    }
+    if lock.is_held.is_some() {
+        context.permit("PutObjectLegalHold", key)?;
+    }
+    Ok(Some(lock))
+}
+
+/// The response headers of a version, as far as the caller may read them.
+pub(super) fn headers(context: &Context<'_>, entry: &Entry) -> [(&'static str, Option<String>); 3] {
+    let shown = |action| entry.record.lock.filter(|_| context.permit(action, &entry.key).is_ok());
+    let retention = shown("GetObjectRetention").filter(Lock::has_retention);
+    [
+        (MODE_HEADER, retention.map(|it| it.mode().as_str_name().to_owned())),
+        (DATE_HEADER, retention.as_ref().and_then(lock::date_text)),
+        (HOLD_HEADER, shown("GetObjectLegalHold").and_then(|it| it.is_held).map(|it| lock::hold_status(it).to_owned())),
+    ]
+}
+
+/// Part of CreateBucket, which may be repeated. It must not change a bucket that is in use, because that cannot be undone.
+pub(super) async fn enable_in_new(context: &Context<'_>, name: &str) -> Result<()> {
+    let bucket = context.caller().admit(context.gateway, "PutBucketObjectLockConfiguration", name, None).await?;
+    if bucket.known_settings().stored.object_lock.is_some() {
+        return Ok(());
+    }
+    let is_empty = Cursor::objects(&bucket, &Scope::default()).next().await?.is_none();
+    require!(is_empty, BucketAlreadyOwnedByYou, "The bucket exists, without Object Lock.");
+    bucket.configure_lock(LockSettings::default()).await
+}
+
+pub(super) async fn get_configuration(context: &Context<'_>) -> Result<dto::GetObjectLockConfigurationOutput> {
+    let settings = context.bucket().known_settings().stored.object_lock;
+    require!(
+        settings.is_some(),
+        ObjectLockConfigurationNotFoundError,
+        "Object Lock configuration does not exist for this bucket"
+    );
+    Ok(dto::GetObjectLockConfigurationOutput { object_lock_configuration: settings.map(lock::show) })
+}
+
+pub(super) async fn put_configuration(context: &Context<'_>) -> Result<dto::PutObjectLockConfigurationOutput> {
+    let settings = lock::parse(&context.take_document::<dto::ObjectLockConfiguration>()?)?;
+    let is_versioned = context.bucket().known_settings().stored.versioning() == Versioning::Enabled;
+    require!(is_versioned, InvalidBucketState, "Enable versioning before Object Lock.");
+    context.bucket().configure_lock(settings).await.map(|()| Default::default())
+}
+
+async fn find(context: &Context<'_>, key: &str, version: Option<&str>) -> Result<Lock> {
+    require_enabled(context)?;
+    Ok(read::find(context.bucket(), key, version).await?.record.lock.unwrap_or_default())
+}
+
+async fn change(context: &Context<'_>, key: &str, version: Option<&str>, apply: impl Fn(Lock) -> Lock) -> Result<()> {
+    require_enabled(context)?;
+    for _ in 0..ATTEMPTS_MAX {
+        let mut entry = read::find(context.bucket(), key, version).await?;
+        entry.record.lock = Some(apply(entry.record.lock.unwrap_or_default()));
+        if context.bucket().store_lock(&entry, bypasses_governance(context, context.caller(), key)).await? {
+            return Ok(());
+        }
+    }
+    Err(s3_error!(OperationAborted, "The object keeps changing; try again.").into())
+}
+
+pub(super) async fn get_retention(
+    context: &Context<'_>,
+    input: dto::GetObjectRetentionInput,
+) -> Result<dto::GetObjectRetentionOutput> {
+    let lock = find(context, &input.key, input.version_id.as_deref()).await?;
+    require!(lock.has_retention(), NoSuchObjectLockConfiguration, "The version has no retention.");
+    let mode = Some(dto::ObjectLockRetentionMode::from_static(lock.mode().as_str_name()));
+    let retention = Some(dto::ObjectLockRetention { mode, retain_until_date: lock::date_of(&lock) });
+    Ok(dto::GetObjectRetentionOutput { retention })
+}
+
+pub(super) async fn put_retention(
+    context: &Context<'_>,
+    input: dto::PutObjectRetentionInput,
+) -> Result<dto::PutObjectRetentionOutput> {
+    let dto::ObjectLockRetention { mode, retain_until_date } = context.take_document()?;
+    let new = lock::parse_retention(mode.as_ref().map(|it| it.as_str()), retain_until_date).ok_or_else(|| {
+        s3_error!(MalformedXML, "A retention needs both the mode GOVERNANCE or COMPLIANCE, and a date.")
+    })?;
+    require_future(&new)?;
+    change(context, &input.key, input.version_id.as_deref(), |old| Lock { is_held: old.is_held, ..new }).await?;
+    Ok(Default::default())
+}
+
+pub(super) async fn get_hold(
+    context: &Context<'_>,
+    input: dto::GetObjectLegalHoldInput,
+) -> Result<dto::GetObjectLegalHoldOutput> {
+    let lock = find(context, &input.key, input.version_id.as_deref()).await?;
+    require!(lock.is_held.is_some(), NoSuchObjectLockConfiguration, "The version has never had a legal hold.");
+    let status = Some(dto::ObjectLockLegalHoldStatus::from_static(lock::hold_status(lock.is_held())));
+    Ok(dto::GetObjectLegalHoldOutput { legal_hold: Some(dto::ObjectLockLegalHold { status }) })
+}
+
+pub(super) async fn put_hold(
+    context: &Context<'_>,
+    input: dto::PutObjectLegalHoldInput,
+) -> Result<dto::PutObjectLegalHoldOutput> {
+    let dto::ObjectLockLegalHold { status } = context.take_document()?;
+    let is_held = status.and_then(|it| lock::parse_hold(it.as_str()));
+    require!(is_held.is_some(), MalformedXML, "A legal hold must be ON or OFF.");
+    change(context, &input.key, input.version_id.as_deref(), |old| Lock { is_held, ..old }).await?;
+    Ok(Default::default())
+}

@@ -20,14 +20,15 @@ use holdfast_metrics::{Layer, Stopwatch};
 use hyper::{HeaderMap, Method};
 use parking_lot::Mutex;
 use s3s::access::{S3Access, S3AccessContext};
-use s3s::auth::{S3Auth, SecretKey};
-use s3s::{S3, S3Request, S3Response, S3Result, TrailingHeaders, dto, s3_error};
+use s3s::{S3, S3Request, S3Response, S3Result, dto, s3_error};
 
 use crate::access::{Caller, for_version};
+use crate::auth::Identity;
 use crate::error::require;
 use crate::gateway::Gateway;
 use crate::guard::{self, header, parameter};
 use crate::pacing::Reservation;
+use crate::payload::{Delivery, Trailers};
 use crate::store::{Actor, Bucket, Condition};
 use crate::transfer::TRANSFER_BYTES;
 
@@ -50,7 +51,8 @@ struct Context<'a> {
     gateway: &'a Gateway,
     admitted: Arc<Admitted>,
     headers: HeaderMap,
-    trailers: Option<TrailingHeaders>,
+    trailers: Option<Trailers>,
+    delivery: Option<Delivery>,
     /// Added to the response.
     reply_headers: Mutex<HeaderMap>,
 }
@@ -88,8 +90,8 @@ macro_rules! operations {
             async fn $method(&self, mut request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
                 let _measuring = Stopwatch::start(Layer::S3, stringify!($method));
                 let admitted = request.extensions.remove().ok_or_else(|| s3_error!(AccessDenied))?;
-                let (headers, trailers) = (request.headers, request.trailing_headers);
-                let context = Context { gateway: &self.0, admitted, headers, trailers, reply_headers: Mutex::default() };
+                let (headers, trailers, delivery) = (request.headers, request.extensions.remove(), request.extensions.remove());
+                let context = Context { gateway: &self.0, admitted, headers, trailers, delivery, reply_headers: Mutex::default() };
                 let output = Box::pin($module::$handler(&context $(, request.$field)?)).await?;
                 Ok(S3Response::with_headers(output, context.reply_headers.into_inner()))
             }
@@ -147,23 +149,10 @@ operations! {
     abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput = multipart::abort(input), "AbortMultipartUpload";
 }
 
-#[async_trait]
-impl S3Auth for Api {
-    async fn get_secret_key(&self, id: &str) -> S3Result<SecretKey> {
-        self.0.keys.find(id).await.map(|key| key.secret.as_str().into()).ok_or_else(|| s3_error!(InvalidAccessKeyId))
-    }
-}
-
 /// The memory for the body of a request, or for a listing.
 fn body_bytes(operation: &str, headers: &HeaderMap) -> S3Result<u64> {
-    // For a chunked body, s3s has put the length here that the client merely claims.
-    let length =
-        header(headers, "content-length").and_then(|text| text.parse().ok()).filter(|_| !guard::is_chunked(headers));
-    let length = length.unwrap_or(if headers.contains_key("transfer-encoding") || guard::is_chunked(headers) {
-        XML_BYTES_MAX as u64
-    } else {
-        0
-    });
+    let length = header(headers, "content-length").and_then(|text| text.parse().ok());
+    let length = length.unwrap_or(if headers.contains_key("transfer-encoding") { XML_BYTES_MAX as u64 } else { 0 });
     match operation {
         _ if operation.starts_with("List") => Ok(2 * TRANSFER_BYTES),
         "CopyObject" | "UploadPartCopy" => Ok(TRANSFER_BYTES),
@@ -180,6 +169,7 @@ fn body_bytes(operation: &str, headers: &HeaderMap) -> S3Result<u64> {
 impl S3Access for Api {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         let address = request.extensions_mut().get::<SocketAddr>().expect("the server sets it").ip();
+        let Identity { key, .. } = request.extensions_mut().remove().expect("the server sets it");
         let (gateway, operation, uri) = (&self.0, request.s3_op().name(), request.uri());
         let action =
             action_of(operation).ok_or_else(|| s3_error!(NotImplemented, "{} is not supported.", operation))?;
@@ -189,12 +179,6 @@ impl S3Access for Api {
         if matches!(operation, "CreateBucket" | "DeleteBucket" | "PutObject" | "CopyObject" | "DeleteObject") {
             guard::check_plain(operation, uri, request.headers())?;
         }
-        let key = match request.credentials() {
-            Some(credentials) => {
-                Some(gateway.keys.find(&credentials.access_key).await.ok_or_else(|| s3_error!(InvalidAccessKeyId))?)
-            }
-            None => None,
-        };
         let caller = Caller::new(key, (address, gateway.config.tls.is_some()), operation, uri, request.headers());
         let bucket = match (operation, request.s3_path().get_bucket_name()) {
             (_, None) => caller.key.as_ref().map(|_| None).ok_or_else(|| s3_error!(AccessDenied))?,

@@ -14,6 +14,7 @@ use s3s::route::S3Route;
 use s3s::{Body, S3Request, S3Response, S3Result, s3_error};
 use tokio_util::io::StreamReader;
 
+use crate::auth::{Identity, v4};
 use crate::error::{Failure, Result, require};
 use crate::gateway::Gateway;
 use crate::guard::parameter;
@@ -76,14 +77,13 @@ impl BlobRoute {
     }
 
     async fn answer(&self, request: S3Request<Body>) -> Result<S3Response<Body>> {
+        // Version 2 would sign neither the offset nor the length.
+        let identity =
+            request.extensions.get::<Identity>().filter(|it| it.proof.is_some_and(|it| it.version == v4::ALGORITHM));
+        let key = identity.and_then(|it| it.key.clone());
+        let key = key.ok_or_else(|| s3_error!(AccessDenied, "The blob API needs Signature Version 4."))?;
         let volumes = &self.0.config.blob_volumes;
         require!(!volumes.is_empty(), NotImplemented, "This gateway has no blob volume; see its option --blob-volume.");
-        let key = self
-            .0
-            .keys
-            .find(request.credentials.as_ref().map_or("", |it| &it.access_key))
-            .await
-            .ok_or_else(|| s3_error!(InvalidAccessKeyId))?;
         let own: Vec<_> = volumes
             .iter()
             .filter(|(name, _)| pattern_covers(&key.buckets, name))
@@ -106,11 +106,15 @@ impl BlobRoute {
     }
 }
 
-/// The default access check requires a signature.
 #[async_trait]
 impl S3Route for BlobRoute {
     fn is_match(&self, _: &Method, _: &Uri, _: &HeaderMap, extensions: &mut Extensions) -> bool {
         extensions.get::<IsBlob>().is_some()
+    }
+
+    /// `answer` checks the key.
+    async fn check_access(&self, _: &mut S3Request<Body>) -> S3Result<()> {
+        Ok(())
     }
 
     async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {

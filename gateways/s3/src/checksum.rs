@@ -87,6 +87,13 @@ pub(crate) fn verify(record: &Record, headers: &HeaderMap) -> Result<bool> {
     Ok(true)
 }
 
+/// Whether this header states the checksum of an empty body.
+pub(crate) fn is_of_nothing(name: &str, value: &str) -> bool {
+    HEADERS.iter().any(|(algorithm, it)| {
+        *it == name && STANDARD.encode_to_string(Hasher::new(*algorithm).finish().value) == value
+    })
+}
+
 pub(crate) struct Hasher(Algorithm, Box<ChecksumHasher>);
 
 impl Hasher {

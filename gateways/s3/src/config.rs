@@ -29,6 +29,10 @@ pub struct Config {
     pub credential: Option<PathBuf>,
     /// A request to `BUCKET.DOMAIN` addresses that bucket.
     pub domains: Vec<String>,
+    /// Web pages of these origins may use the buckets that have no CORS rules.
+    pub cors_origins: Vec<String>,
+    /// An object without a content type gets that of its extension.
+    pub guess_content_type: bool,
     /// The volume of a new bucket, apart from its name.
     pub template: CreateVolumeRequest,
     /// A quarter is for transfers. Open buckets get up to half, and yield most of that to connections.

@@ -1,12 +1,13 @@
 //! The S3 gateway: a bucket is a volume, and a key is a path ([decision 45](../../../docs/internals/decisions/0045-objects-are-files.md)).
 //!
-//! A request passes `server`, `guard`, s3s (signatures, routing, XML), `access` and `api`. `store` turns it into transactions of the
+//! A request passes `server`, `auth`, `guard`, s3s (routing, XML), `access` and `api`. `store` turns it into transactions of the
 //! volume's table. The gateway itself stores nothing.
 //!
 //! This crate is internal: its API may change in any release.
 
 mod access;
 mod api;
+pub mod auth;
 mod blobs;
 mod bucket_name;
 mod buckets;
@@ -14,6 +15,7 @@ mod checksum;
 pub mod chunked;
 mod config;
 mod error;
+pub mod form;
 mod gateway;
 mod guard;
 mod housekeeping;
@@ -21,6 +23,7 @@ mod key;
 mod keys;
 mod outbound;
 mod pacing;
+mod payload;
 mod server;
 mod settings;
 mod store;
@@ -31,6 +34,7 @@ pub mod xml;
 pub use bucket_name::is_bucket_name;
 pub use config::Config;
 pub use server::{Server, StartError};
+pub use settings::cors::is_origin;
 pub use settings::policy::Policy;
 pub use store::has_versions;
 pub use webhook::Webhook;

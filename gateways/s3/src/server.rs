@@ -1,6 +1,10 @@
 //! Accepts connections, within limits, and runs the background tasks.
 
+mod archive;
 mod front;
+mod post;
+mod router;
+mod snowball;
 
 use std::io;
 use std::net::SocketAddr;
@@ -76,7 +80,7 @@ impl Server {
             let (front, budgeted) = (Arc::new(Front::new(Arc::clone(&gateway))), gateway.config.connections_max());
             let shared = Arc::clone(&gateway);
             let port = Port {
-                tls: gateway.config.tls.clone(),
+                tls: gateway.config.tls.as_deref().map(with_tls12),
                 connections_max: budgeted + budgeted.div_ceil(RESERVE_DIVISOR),
                 peer_connections_max: budgeted,
                 stall: crate::transfer::STALL,
@@ -118,6 +122,19 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
+}
+
+/// Many S3 clients lack TLS 1.3, which all other ports require. rustls offers only suites with forward secrecy and AEAD.
+fn with_tls12(strict: &rustls::ServerConfig) -> Arc<rustls::ServerConfig> {
+    let mut provider = rustls::crypto::CryptoProvider::clone(strict.crypto_provider());
+    provider.cipher_suites = rustls::crypto::ring::ALL_CIPHER_SUITES.to_vec();
+    let mut config = rustls::ServerConfig::builder_with_provider(provider.into())
+        .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
+        .expect("the provider supports both")
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::clone(&strict.cert_resolver));
+    (config.session_storage, config.send_tls13_tickets) = (Arc::new(rustls::server::NoServerSessionStorage {}), 0);
+    Arc::new(config)
 }
 
 fn handler(gateway: Arc<Gateway>, front: Arc<Front>, peer: SocketAddr) -> Handler {

@@ -10,16 +10,17 @@ use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use holdfast_client::tree::File;
 use holdfast_metrics::{Layer, count_bytes};
 use holdfast_proto::object::{Algorithm, Record};
-use hyper::{HeaderMap, StatusCode};
+use hyper::HeaderMap;
 use md5::{Digest as _, Md5};
 use s3s::dto::StreamingBlob;
-use s3s::{Body, StdError, TrailingHeaders, s3_error};
+use s3s::{Body, StdError, s3_error};
 use tokio::sync::mpsc;
 
 use crate::checksum::{self, Hasher};
-use crate::error::{Failure, Result, custom, require};
+use crate::error::{Failure, Result, require};
 use crate::guard::header;
 use crate::pacing::Reservation;
+use crate::payload::Trailers;
 use crate::store::{Bucket, Entry};
 
 const PIECE_BYTES: u32 = 256 << 10;
@@ -27,21 +28,15 @@ const PIECE_BYTES: u32 = 256 << 10;
 pub(crate) const TRANSFER_BYTES: u64 = 4 * PIECE_BYTES as u64;
 /// A transfer that makes no progress for this long is ended.
 pub(crate) const STALL: Duration = Duration::from_secs(60);
-const OBJECT_BYTES_MAX: u64 = 5 << 40;
+pub(crate) const OBJECT_BYTES_MAX: u64 = 5 << 40;
 
 fn piece_bytes(left_bytes: u64) -> u32 {
     u32::try_from(left_bytes).unwrap_or(u32::MAX).min(PIECE_BYTES)
 }
 
-/// s3s does not export the types of these errors.
+/// The router replaces this with the original failure.
 pub(crate) fn body_failure(error: StdError) -> Failure {
-    match error.to_string() {
-        text if text.contains("Sha256Mismatch") => {
-            custom(StatusCode::BAD_REQUEST, "XAmzContentSHA256Mismatch", "The SHA-256 does not match the body.")
-        }
-        text if text.contains("SignatureMismatch") => s3_error!(SignatureDoesNotMatch).into(),
-        text => s3_error!(IncompleteBody, "{}", text).into(),
-    }
+    s3_error!(IncompleteBody, "{}", error).into()
 }
 
 pub(crate) fn content_md5(headers: &HeaderMap) -> Result<Option<[u8; 16]>> {
@@ -53,6 +48,8 @@ pub(crate) fn content_md5(headers: &HeaderMap) -> Result<Option<[u8; 16]>> {
 pub(crate) struct Incoming<'a> {
     headers: &'a HeaderMap,
     pub(crate) size_bytes: u64,
+    /// Otherwise the size is an upper bound.
+    pub(crate) is_exact: bool,
     pub(crate) md5: Option<[u8; 16]>,
     pub(crate) algorithm: Option<Algorithm>,
 }
@@ -62,7 +59,13 @@ impl<'a> Incoming<'a> {
         let length = header(headers, "x-amz-decoded-content-length").or(header(headers, "content-length"));
         let size_bytes = length.and_then(|text| text.parse().ok()).ok_or_else(|| s3_error!(MissingContentLength))?;
         require!(size_bytes <= OBJECT_BYTES_MAX, EntityTooLarge, "A request can upload at most 5 TiB.");
-        Ok(Self { headers, size_bytes, md5: content_md5(headers)?, algorithm: checksum::requested(headers)? })
+        Ok(Self {
+            headers,
+            size_bytes,
+            is_exact: true,
+            md5: content_md5(headers)?,
+            algorithm: checksum::requested(headers)?,
+        })
     }
 
     /// Writes the body to a file and verifies it. Returns a record with its ETag and checksum.
@@ -70,10 +73,11 @@ impl<'a> Incoming<'a> {
         &self,
         file: &File,
         body: Option<StreamingBlob>,
-        trailers: Option<TrailingHeaders>,
+        trailers: Option<Trailers>,
     ) -> Result<Record> {
         let body = body.map_or_else(Body::empty, Body::from).map(|piece| piece.map_err(body_failure)).boxed();
-        let record = fill(file, body, self.size_bytes, self.algorithm).await?;
+        let (record, size_bytes) = fill_up_to(file, body, self.size_bytes, self.algorithm).await?;
+        require!(size_bytes == self.size_bytes || !self.is_exact, IncompleteBody);
         require!(
             self.md5.is_none_or(|md5| hex::encode(md5) == record.etag),
             BadDigest,
@@ -90,13 +94,25 @@ impl<'a> Incoming<'a> {
     }
 }
 
-/// Writes exactly `size_bytes`. The pieces are copied, because a slice would keep a connection's whole buffer in memory.
+/// Writes exactly `size_bytes`.
 pub(crate) async fn fill(
     file: &File,
     body: impl Stream<Item = Result<Bytes>>,
     size_bytes: u64,
     algorithm: Option<Algorithm>,
 ) -> Result<Record> {
+    let (record, written_bytes) = fill_up_to(file, body, size_bytes, algorithm).await?;
+    require!(written_bytes == size_bytes, IncompleteBody);
+    Ok(record)
+}
+
+/// Also returns the size. The pieces are copied, because a slice would keep a connection's whole buffer in memory.
+async fn fill_up_to(
+    file: &File,
+    body: impl Stream<Item = Result<Bytes>>,
+    size_bytes: u64,
+    algorithm: Option<Algorithm>,
+) -> Result<(Record, u64)> {
     let (mut body, mut md5, mut hasher) = (pin!(body), Md5::new(), algorithm.map(Hasher::new));
     let (mut offset, mut buffer) = (0, BytesMut::new());
     while let Some(mut data) = body.try_next().await? {
@@ -115,8 +131,9 @@ pub(crate) async fn fill(
             }
         }
     }
-    require!(offset == size_bytes, IncompleteBody);
-    Ok(Record { etag: hex::encode(md5.finalize()), checksum: hasher.map(Hasher::finish), ..Record::default() })
+    let end = offset + buffer.len() as u64;
+    file.write_at(offset, Bytes::copy_from_slice(&buffer)).await?;
+    Ok((Record { etag: hex::encode(md5.finalize()), checksum: hasher.map(Hasher::finish), ..Record::default() }, end))
 }
 
 /// An open object.

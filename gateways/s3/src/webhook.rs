@@ -56,6 +56,9 @@ impl Webhook {
 
     async fn post(&self, body: String) -> Result<(), StdError> {
         let mut connection = Box::pin(Connection::open(&self.0)).await?;
+        if connection.is_tls_1_2 {
+            return Err("it does not support TLS 1.3".into());
+        }
         let target = self.0.path_and_query().map_or("/".to_owned(), ToString::to_string);
         let request = Request::post(target)
             .header("host", authority(&self.0))

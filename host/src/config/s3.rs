@@ -27,6 +27,12 @@ pub struct S3Config {
     /// Also address buckets as BUCKET.DOMAIN; may be repeated
     #[arg(long = "domain", value_name = "DOMAIN")]
     pub(crate) domains: Vec<String>,
+    /// Allow web pages of this origin, or '*', in buckets without CORS rules; may be repeated
+    #[arg(long = "cors-origin", value_name = "ORIGIN")]
+    pub(crate) cors_origins: Vec<String>,
+    /// Serve a file that has no content type with the type of its extension
+    #[arg(long)]
+    pub(crate) guess_content_type: bool,
     /// Erasure code of new buckets [default: 4+2]
     #[arg(long, value_name = "K+M")]
     pub(crate) code: Option<String>,

@@ -55,6 +55,13 @@ impl S3Gateway {
             section.domains.iter().all(|it| !it.is_empty() && !it.contains([':', '/', '*'])),
             "a domain is a host name without a port, such as s3.example.com"
         );
+        ensure!(
+            section
+                .cors_origins
+                .iter()
+                .all(|it| holdfast_s3::is_origin(it) && (it.contains("://") || it.starts_with('*'))),
+            "a CORS origin is '*' or SCHEME://HOST[:PORT] without a final slash, such as https://*.example.com"
+        );
         let code: CodeMode = section.code.as_deref().unwrap_or("4+2").parse()?;
         let webhook = |text: &String| {
             let (name, url) = text
@@ -71,6 +78,8 @@ impl S3Gateway {
             memory_bytes,
             open_buckets,
             domains: section.domains.iter().map(|domain| domain.to_lowercase()).collect(),
+            cors_origins: section.cors_origins,
+            guess_content_type: section.guess_content_type,
             template: CreateVolumeRequest {
                 data_shards: code.k().into(),
                 parity_shards: code.m().into(),

@@ -1,19 +1,71 @@
-//! The parsers of the S3 gateway: `aws-chunked` framing, XML, bucket policies, and blob locations.
+//! The parsers of the S3 gateway: signatures, forms, `aws-chunked` framing, XML, bucket policies, and blob locations.
 
 use bytes::Bytes;
 use holdfast_client::blob::Location;
 use holdfast_s3::Policy;
-use holdfast_s3::chunked::{BadChunk, Filter};
+use holdfast_s3::auth::Claim;
+use holdfast_s3::chunked::Decoder;
+use holdfast_s3::form::{Form, Parser};
 use holdfast_s3::xml::normalize;
+use hyper::{HeaderMap, Request};
 
 use crate::input::Input;
 
-fn filtered(body: &[u8], piece_bytes: usize) -> Result<Vec<u8>, BadChunk> {
-    let (mut filter, mut output) = (Filter::default(), Vec::new());
-    for piece in body.chunks(piece_bytes) {
-        output.extend(filter.feed(Bytes::copy_from_slice(piece))?.concat());
+/// The corpus was signed at this time, with this secret.
+const NOW_S: i64 = 1_700_000_000;
+const SECRET: &str = "secret";
+
+fn decoded(body: &[u8], piece_bytes: usize) -> Option<(Vec<u8>, HeaderMap)> {
+    let (mut decoder, mut data) = (Decoder::default(), Vec::new());
+    for mut piece in body.chunks(piece_bytes).map(Bytes::copy_from_slice) {
+        while !piece.is_empty() {
+            data.extend(decoder.decode(&mut piece).ok()?);
+        }
     }
-    Ok(output)
+    Some((data, decoder.finish().ok()?))
+}
+
+fn parsed(body: &[u8], piece_bytes: usize) -> Option<(Form, Vec<u8>)> {
+    let (mut parser, mut file) = (Parser::new("multipart/form-data; boundary=b").ok()?, Vec::new());
+    for piece in body.chunks(piece_bytes) {
+        file.extend(parser.feed(piece).ok()?);
+    }
+    parser.finish().ok()?;
+    Some((parser.form()?.clone(), file))
+}
+
+/// The signed form of the corpus allows up to 9 bytes, and only a content type.
+fn check_form(body: &[u8]) {
+    let whole = parsed(body, usize::MAX);
+    assert_eq!(whole, parsed(body, 1));
+    let Some((form, _)) = whole else { return };
+    let (headers, sizes) = (form.headers().unwrap_or_default(), form.check_policy("bucket", NOW_S));
+    assert!(!headers.contains_key("x-amz-copy-source"));
+    if let (Ok(Some(claim)), Ok(sizes)) = (form.claim(NOW_S), sizes)
+        && claim.verify(SECRET).is_ok()
+    {
+        assert_eq!(sizes, 0..=9);
+        assert!(headers.keys().all(|it| it == "content-type" || it.as_str().starts_with("x-amz-checksum-")));
+    }
+}
+
+/// The lines are a method, a URL and headers. The corpus signs one operation, so no other may be accepted.
+fn check_signature(text: &str) {
+    let mut lines = text.lines();
+    let start = Request::builder().method(lines.next().unwrap_or_default()).uri(lines.next().unwrap_or_default());
+    let built = lines
+        .take(100)
+        .filter_map(|it| it.split_once(": "))
+        .fold(start, |request, (name, value)| request.header(name, value));
+    let Ok((mut request, ())) = built.body(()).map(Request::into_parts) else { return };
+    if let Ok(Some(claim)) = Claim::take(&mut request, None, NOW_S)
+        && claim.verify(SECRET).is_ok()
+    {
+        assert_eq!((request.method.as_str(), request.uri.query()), ("DELETE", Some("versionId=v")));
+        assert!(request.uri.path() == "/bucket/key" || request.uri.path().contains('%'));
+        let mut names = request.headers.keys().filter_map(|it| it.as_str().strip_prefix("x-amz-"));
+        assert!(names.all(|it| matches!(it, "date" | "content-sha256")));
+    }
 }
 
 /// The first byte chooses the parser, or the size of a body's pieces.
@@ -32,10 +84,8 @@ pub(crate) fn run(bytes: &[u8]) {
             let decided = text.parse::<Policy>().ok().and_then(|policy| policy.decide("", "GetObject", "b/k", &facts));
             assert!(decided != Some(true) || text.contains('\\') || (text.contains("Allow") && text.contains("\"*\"")));
         }
-        // Byte by byte, unsigned data becomes chunks of one byte however it was framed.
-        _ => assert_eq!(
-            filtered(rest, usize::from(choice) + 1).map(|once| filtered(&once, 1)),
-            filtered(rest, 1).map(Ok)
-        ),
+        b'f' => check_form(rest),
+        b's' => check_signature(&text),
+        _ => assert_eq!(decoded(rest, usize::from(choice) + 1), decoded(rest, 1)),
     }
 }

@@ -153,10 +153,11 @@ fn describe(
     let (bytes, summed) = selected.as_ref().map_or((0..size_bytes, record), |(bytes, summed)| (bytes.clone(), summed));
     let shows_tags =
         !record.tags.is_empty() && context.permit(for_version("GetObjectTagging", has_version), &entry.key).is_ok();
+    let guessed = context.gateway.config.guess_content_type.then(|| mime_guess::from_path(&entry.key).first_raw());
     let mut headers = headers_of([
         etag,
         ("accept-ranges", Some("bytes".into())),
-        ("content-type", Some("application/octet-stream".into())),
+        ("content-type", Some(guessed.flatten().unwrap_or("application/octet-stream").into())),
         ("x-content-type-options", Some("nosniff".into())),
         ("content-length", Some((bytes.end - bytes.start).to_string())),
         (

@@ -11,8 +11,9 @@ use crate::access::{Caller, for_version};
 use crate::checksum::{self, with_checksum};
 use crate::error::{Result, require};
 use crate::guard::{check_version, header};
+use crate::payload::Delivery;
 use crate::settings::lifecycle::seconds_of;
-use crate::settings::notification::{COPY, PUT, REMOVED};
+use crate::settings::notification::{COPY, POST, PUT, REMOVED};
 use crate::store::{Actor, Condition, Path};
 use crate::transfer::{self, Incoming};
 
@@ -43,13 +44,22 @@ pub(super) async fn prepare<'a>(context: &'a Context<'_>, key: &str) -> Result<(
 }
 
 pub(super) async fn put(context: &Context<'_>, input: dto::PutObjectInput) -> Result<dto::PutObjectOutput> {
-    let (bucket, incoming) = (context.bucket(), Incoming::of(&context.headers)?);
+    let (bucket, mut incoming) = (context.bucket(), Incoming::of(&context.headers)?);
+    let is_form = matches!(context.delivery, Some(Delivery::Form));
+    incoming.is_exact = !is_form;
     let (Record { headers, tags, lock, .. }, (path, actor)) =
         (metadata::of_request(context, &input.key)?, prepare(context, &input.key).await?);
     let file = bucket.stage_as(&path, path.preference(metadata::requested_class(context).await?)).await?;
     let record = Record { headers, tags, ..incoming.receive(&file, input.body, context.trailers.clone()).await? };
+    if let Some(Delivery::Archive(staged)) = &context.delivery {
+        staged.put(file);
+        return Ok(with_checksum!(
+            &record,
+            dto::PutObjectOutput { e_tag: metadata::etag(&record), ..Default::default() }
+        ));
+    }
     let record = Record { lock: bucket.lock_or_default(lock), ..record };
-    let new = bucket.publish(path, (&file, record), (PUT, &actor), None).await?;
+    let new = bucket.publish(path, (&file, record), (if is_form { POST } else { PUT }, &actor), None).await?;
     let output = dto::PutObjectOutput {
         e_tag: metadata::etag(&new.record),
         version_id: metadata::new_version(&new),

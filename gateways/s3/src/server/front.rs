@@ -1,88 +1,54 @@
-//! The layer around s3s: addressing, guards and CORS.
+//! The layer around the router: request IDs, CORS and authentication.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::FutureExt as _;
+use holdfast_common::random_bytes;
 use holdfast_metrics::{Layer, Stopwatch};
-use http_body_util::StreamBody;
-use hyper::body::{Body as _, Frame, Incoming};
-use hyper::header::{CONNECTION, HeaderValue};
+use holdfast_security::now_s;
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{CONNECTION, HeaderValue, VARY};
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
-use s3s::config::{S3Config, StaticConfigProvider};
-use s3s::host::{S3Host, VirtualHost};
-use s3s::service::{S3Service, S3ServiceBuilder};
-use s3s::validation::NameValidation;
-use s3s::{Body, S3Result, StdError, s3_error};
+use s3s::dto::CORSConfiguration;
+use s3s::path::check_bucket_name;
+use s3s::{Body, s3_error};
+use tracing::Instrument as _;
 
-use crate::api::{Api, Recorder, XML_BYTES_MAX};
-use crate::blobs::{BlobRoute, IsBlob, ROUTE};
-use crate::chunked::Filter;
-use crate::error::{Result, require, unavailable};
+use super::router::Router;
+use super::{post, snowball};
+use crate::auth::Claim;
+use crate::blobs::{IsBlob, ROUTE};
+use crate::error::{Result, require};
 use crate::gateway::Gateway;
-use crate::guard::{self, header};
 use crate::settings::cors;
 use crate::transfer::STALL;
-
-/// Any host name outside these domains uses path-style addressing.
-#[derive(Clone)]
-struct Domains(Vec<String>);
-
-impl Domains {
-    fn bucket_in<'a>(&self, host: &'a str) -> Option<&'a str> {
-        let host = host.split(':').next()?;
-        self.0.iter().filter_map(|domain| host.strip_suffix(domain)).min_by_key(|rest| rest.len())?.strip_suffix('.')
-    }
-}
-
-impl S3Host for Domains {
-    fn parse_host_header<'a>(&'a self, host: &'a str) -> S3Result<VirtualHost<'a>> {
-        Ok(self.bucket_in(host).into_iter().fold(VirtualHost::new(host), VirtualHost::with_bucket))
-    }
-}
-
-impl NameValidation for Domains {
-    fn validate_bucket_name(&self, name: &str) -> bool {
-        name == ROUTE || s3s::path::check_bucket_name(name)
-    }
-}
+use crate::{guard, payload};
 
 pub(super) struct Front {
     gateway: Arc<Gateway>,
-    domains: Domains,
-    service: S3Service,
+    router: Router,
+    /// For buckets without rules of their own.
+    cors: CORSConfiguration,
+    /// It starts at random, so that the IDs of gateways differ.
+    next_id: AtomicU64,
 }
 
-/// The body, with a limit on stalls and on chunks.
-fn bounded(body: Incoming, is_chunked: bool, recorder: Recorder) -> Body {
-    if body.is_end_stream() {
-        return Body::empty();
+fn set_request_id(response: &mut Response<Body>, id: &str) {
+    response.headers_mut().insert("x-amz-request-id", id.parse().expect("it is hexadecimal"));
+    if let Some(xml) = response.body().bytes().filter(|_| !response.status().is_success())
+        && let Some(start) = xml.strip_suffix(b"</Error>")
+    {
+        *response.body_mut() = [start, format!("<RequestId>{id}</RequestId></Error>").as_bytes()].concat().into();
     }
-    let next = move |(mut body, mut filter): (Body, Filter)| async move {
-        let Some(data) = tokio::time::timeout(STALL, body.next()).await?.transpose()? else {
-            return Ok::<_, StdError>(None);
-        };
-        let pieces = if is_chunked { filter.feed(data)? } else { vec![data] };
-        Ok(Some((stream::iter(pieces).map(Ok::<_, StdError>), (body, filter))))
-    };
-    let pieces = stream::try_unfold((body.into(), Filter::default()), next).try_flatten();
-    Body::http_body_unsync(StreamBody::new(pieces.inspect_ok(move |piece| recorder.record(piece)).map_ok(Frame::data)))
 }
 
 impl Front {
     pub(super) fn new(gateway: Arc<Gateway>) -> Self {
-        let (api, domains, mut config) =
-            (Api(Arc::clone(&gateway)), Domains(gateway.config.domains.clone()), S3Config::default());
-        (config.xml_max_body_size, config.post_object_max_file_size, config.form_max_fields_size) =
-            (XML_BYTES_MAX, 0, 0);
-        let mut builder = S3ServiceBuilder::new(api.clone());
-        builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
-        builder.set_auth(api.clone());
-        builder.set_access(api);
-        builder.set_host(domains.clone());
-        builder.set_validation(domains.clone());
-        builder.set_route(BlobRoute(Arc::clone(&gateway)));
-        Self { gateway, domains, service: builder.build() }
+        let next_id = u64::from_le_bytes(random_bytes().expect("the kernel has random numbers")).into();
+        let (router, cors) = (Router::new(Arc::clone(&gateway)), cors::allowing(&gateway.config.cors_origins));
+        Self { gateway, router, cors, next_id }
     }
 
     /// The query is not logged, because a presigned URL is a secret.
@@ -91,11 +57,17 @@ impl Front {
         // hyper sends no 100 Continue for an empty body. botocore then misreads the next response on that connection, and stalls.
         let must_close = request.headers().contains_key("expect") && request.body().is_end_stream();
         request.extensions_mut().insert(peer);
-        let answer = self.answer(request, &mut granted).await;
+        let id = format!("{:016X}", self.next_id.fetch_add(1, Ordering::Relaxed));
+        let answer = self.answer(request, &mut granted).boxed().instrument(tracing::warn_span!("request", %id)).await;
         let mut response =
             answer.unwrap_or_else(|failure| failure.0.to_http_response().expect("an error can be serialized"));
         if response.status() == StatusCode::OK && response.headers().contains_key("content-range") {
             *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+        }
+        set_request_id(&mut response, &id);
+        // Otherwise a browser would reuse the cached response to an <img> for a script, and find no grant in it.
+        if !self.gateway.config.cors_origins.is_empty() {
+            response.headers_mut().insert(VARY, HeaderValue::from_static("Origin"));
         }
         response.headers_mut().extend(granted.unwrap_or_default());
         response.headers_mut().extend(must_close.then(|| (CONNECTION, HeaderValue::from_static("close"))));
@@ -111,22 +83,18 @@ impl Front {
             500 | 502.. => drop(Stopwatch::start(Layer::S3, "failed")),
             _ => {}
         }
-        tracing::debug!(%peer, %method, path = uri.path(), status = response.status().as_u16(), "S3 request");
+        tracing::debug!(%id, %peer, %method, path = uri.path(), status = response.status().as_u16(), "S3 request");
         response
     }
 
-    async fn answer(&self, mut request: Request<Incoming>, granted: &mut Option<HeaderMap>) -> Result<Response<Body>> {
+    async fn answer(&self, request: Request<Incoming>, granted: &mut Option<HeaderMap>) -> Result<Response<Body>> {
         let (method, headers) = (request.method(), request.headers());
-        let bucket = header(headers, "host")
-            .and_then(|host| self.domains.bucket_in(host))
-            .or(request.uri().path().split('/').nth(1))
-            .unwrap_or_default();
-        if headers.contains_key("origin") && s3s::path::check_bucket_name(bucket) {
-            *granted = self
-                .gateway
-                .bucket(bucket)
-                .await?
-                .and_then(|it| cors::grant(&it.known_settings().cors, method.as_str(), headers));
+        let host_bucket = self.router.host_bucket(headers).map(str::to_owned);
+        let bucket = host_bucket.as_deref().or(request.uri().path().split('/').nth(1)).unwrap_or_default().to_owned();
+        if headers.contains_key("origin") {
+            let found = if check_bucket_name(&bucket) { self.gateway.bucket(&bucket).await? } else { None };
+            let own = found.map(|it| it.known_settings()).filter(|it| !it.cors.cors_rules.is_empty());
+            *granted = cors::grant(own.as_ref().map_or(&self.cors, |it| &it.cors), method.as_str(), headers);
         }
         if method == Method::OPTIONS {
             require!(
@@ -139,16 +107,32 @@ impl Front {
                 .map(|_| Response::default())
                 .ok_or_else(|| s3_error!(AccessDenied, "No CORS rule allows this request."))?);
         }
-        guard::check(method, request.uri(), headers)?;
-        let is_chunked = guard::is_chunked(headers);
-        if bucket == ROUTE {
-            request.extensions_mut().insert(IsBlob);
+        self.serve(request, &bucket, host_bucket.as_deref()).boxed().await
+    }
+
+    async fn serve(
+        &self,
+        request: Request<Incoming>,
+        bucket: &str,
+        host_bucket: Option<&str>,
+    ) -> Result<Response<Body>> {
+        let (mut request, body) = request.into_parts();
+        let body = payload::pieces(body.into(), STALL);
+        if guard::is_form(&request.method, &request.headers) {
+            guard::check_unambiguous(&request.headers)?;
+            return post::upload(&self.router, request, bucket, body).boxed().await;
         }
-        let recorder = Recorder::default();
-        request.extensions_mut().insert(recorder.clone());
-        self.service
-            .call(request.map(|body| bounded(body, is_chunked, recorder)))
-            .await
-            .map_err(|error| unavailable(StdError::from(error)))
+        let claim = Claim::take(&mut request, host_bucket, now_s())?;
+        let identity = self.router.identify(claim.as_ref()).await?;
+        let chain = || claim?.into_chain(&identity.key.as_ref()?.secret);
+        let (body, trailers) = payload::verified(body, &mut request.headers, chain)?;
+        request.extensions.insert(identity);
+        request.extensions.insert(trailers);
+        if bucket == ROUTE {
+            request.extensions.insert(IsBlob);
+        } else if snowball::is_requested(&request) {
+            return snowball::upload(&self.router, request, bucket, body).boxed().await;
+        }
+        self.router.call(request, body).await
     }
 }

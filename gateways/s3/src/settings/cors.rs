@@ -19,13 +19,32 @@ pub(crate) fn check(cors: &CORSConfiguration) -> Result<()> {
     cors.cors_rules.iter().try_for_each(check_rule)
 }
 
-fn check_rule(rule: &CORSRule) -> Result<()> {
-    let is_origin = |text: &String| {
-        !text.is_empty()
-            && text.replacen("://", "", 1).bytes().all(|it| it.is_ascii_graphic() && !b"/?#,".contains(&it))
+/// Whether the text can match the origin of a web page.
+#[must_use]
+pub fn is_origin(text: &str) -> bool {
+    !text.is_empty() && text.replacen("://", "", 1).bytes().all(|it| it.is_ascii_graphic() && !b"/?#,".contains(&it))
+}
+
+/// Allows these origins every method and header.
+pub(crate) fn allowing(origins: &[String]) -> CORSConfiguration {
+    let list = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
+    let rule = CORSRule {
+        allowed_origins: origins.to_vec(),
+        allowed_methods: list("GET HEAD PUT POST DELETE"),
+        allowed_headers: Some(list("*")),
+        // The wildcard does not apply to requests with cookies.
+        expose_headers: Some(list(
+            "Accept-Ranges Content-Disposition Content-Range ETag Location x-amz-request-id x-amz-version-id *",
+        )),
+        id: None,
+        max_age_seconds: Some(600),
     };
+    CORSConfiguration { cors_rules: vec![rule] }
+}
+
+fn check_rule(rule: &CORSRule) -> Result<()> {
     require!(
-        rule.allowed_origins.iter().all(is_origin),
+        rule.allowed_origins.iter().all(|it| is_origin(it)),
         InvalidRequest,
         "An origin has the form SCHEME://HOST[:PORT], without a path or a final slash."
     );

@@ -7,6 +7,7 @@ use crate::error::{Result, require};
 use crate::key;
 
 pub(crate) const PUT: &str = "ObjectCreated:Put";
+pub(crate) const POST: &str = "ObjectCreated:Post";
 pub(crate) const COPY: &str = "ObjectCreated:Copy";
 pub(crate) const COMPLETE: &str = "ObjectCreated:CompleteMultipartUpload";
 /// Each pair is for a permanent deletion, and for a new delete marker.
@@ -78,7 +79,7 @@ pub(crate) fn check(all: &NotificationConfiguration, has_webhook: impl Fn(&str) 
             "No valid key has the filter's prefix."
         );
         for pattern in rule.events {
-            let mut known = [PUT, COPY, COMPLETE].into_iter().chain(REMOVED).chain(EXPIRED);
+            let mut known = [PUT, POST, COPY, COMPLETE].into_iter().chain(REMOVED).chain(EXPIRED);
             require!(
                 known.any(|name| includes(pattern, name)),
                 NotImplemented,

@@ -1,0 +1,126 @@
+//! Gives authenticated requests to s3s, which routes them to the access check and their handlers.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use futures::{StreamExt as _, TryStreamExt as _};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use hyper::http::request::Parts;
+use hyper::{HeaderMap, Request, Response};
+use s3s::auth::SimpleAuth;
+use s3s::config::{S3Config, StaticConfigProvider};
+use s3s::host::{S3Host, VirtualHost};
+use s3s::service::{S3Service, S3ServiceBuilder};
+use s3s::validation::NameValidation;
+use s3s::{Body, S3Result, StdError, s3_error};
+
+use crate::api::{Api, Recorder, XML_BYTES_MAX};
+use crate::auth::{Claim, Identity};
+use crate::blobs::{BlobRoute, ROUTE};
+use crate::error::{Failure, Result, require, unavailable};
+use crate::gateway::Gateway;
+use crate::guard::{self, header};
+use crate::payload::{Pieces, Slot};
+
+/// Any host name outside these domains uses path-style addressing.
+#[derive(Clone)]
+struct Domains(Vec<String>);
+
+impl Domains {
+    fn bucket_in<'a>(&self, host: &'a str) -> Option<&'a str> {
+        let host = host.split(':').next()?;
+        self.0.iter().filter_map(|domain| host.strip_suffix(domain)).min_by_key(|rest| rest.len())?.strip_suffix('.')
+    }
+}
+
+impl S3Host for Domains {
+    fn parse_host_header<'a>(&'a self, host: &'a str) -> S3Result<VirtualHost<'a>> {
+        Ok(self.bucket_in(host).into_iter().fold(VirtualHost::new(host), VirtualHost::with_bucket))
+    }
+}
+
+impl NameValidation for Domains {
+    fn validate_bucket_name(&self, name: &str) -> bool {
+        name == ROUTE || s3s::path::check_bucket_name(name)
+    }
+}
+
+pub(super) struct Router {
+    pub(super) gateway: Arc<Gateway>,
+    domains: Domains,
+    service: S3Service,
+}
+
+impl Router {
+    pub(super) fn new(gateway: Arc<Gateway>) -> Self {
+        let (api, domains, mut config) =
+            (Api(Arc::clone(&gateway)), Domains(gateway.config.domains.clone()), S3Config::default());
+        (config.xml_max_body_size, config.post_object_max_file_size, config.form_max_fields_size) =
+            (XML_BYTES_MAX, 0, 0);
+        let mut builder = S3ServiceBuilder::new(api.clone());
+        builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
+        // It knows no key. Without one, s3s would skip the access check.
+        builder.set_auth(SimpleAuth::new());
+        builder.set_access(api);
+        builder.set_host(domains.clone());
+        builder.set_validation(domains.clone());
+        builder.set_route(BlobRoute(Arc::clone(&gateway)));
+        Self { gateway, domains, service: builder.build() }
+    }
+
+    pub(super) fn host_bucket<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
+        self.domains.bucket_in(header(headers, "host")?)
+    }
+
+    pub(super) async fn identify(&self, claim: Option<&Claim>) -> Result<Identity> {
+        let Some(claim) = claim else { return Ok(Identity::default()) };
+        let found = self.gateway.keys.find(&claim.key_id).await;
+        let key = found.ok_or_else(|| s3_error!(InvalidAccessKeyId, "The access key ID does not exist."))?;
+        claim.verify(&key.secret)?;
+        Ok(Identity { key: Some(key), proof: Some(claim.proof) })
+    }
+
+    pub(super) async fn call(&self, mut request: Parts, body: Pieces) -> Result<Response<Body>> {
+        guard::check(&request.method, &request.headers)?;
+        let (recorder, failed) = (Recorder::default(), Slot::<Failure>::default());
+        request.extensions.insert(recorder.clone());
+        let report = failed.clone();
+        let frames = body.inspect_ok(move |piece| recorder.record(piece)).map(move |piece| {
+            piece.map(Frame::data).map_err(|failure| {
+                let error = StdError::from(failure.to_string());
+                report.put(failure);
+                error
+            })
+        });
+        let request = Request::from_parts(request, Body::http_body_unsync(StreamBody::new(frames)));
+        let response =
+            Box::pin(self.service.call(request)).await.map_err(|error| unavailable(StdError::from(error)))?;
+        // s3s would report a bad body as an internal error.
+        failed.take().map_or(Ok(response), Err)
+    }
+}
+
+/// A `PutObject` by the sender of `origin`, with the facts that a bucket policy can test.
+pub(super) fn put_for(
+    origin: &Parts,
+    (bucket, key): (&str, &str),
+    headers: HeaderMap,
+    size_bytes: u64,
+) -> Result<Parts> {
+    require!(s3s::path::check_bucket_name(bucket), InvalidBucketName);
+    // That would be CreateBucket.
+    require!(!key.is_empty(), InvalidArgument, "A key cannot be empty.");
+    let built = Request::put(format!("/{bucket}/{}", urlencoding::encode(key))).body(());
+    let (mut put, ()) = built.map_err(|_| s3_error!(KeyTooLongError))?.into_parts();
+    put.headers = headers;
+    put.headers.insert("content-length", size_bytes.into());
+    for name in ["referer", "user-agent"] {
+        if let Some(value) = origin.headers.get(name) {
+            put.headers.insert(name, value.clone());
+        }
+    }
+    put.extensions.insert(*origin.extensions.get::<SocketAddr>().expect("the front sets it"));
+    put.extensions.insert(origin.extensions.get::<Identity>().cloned().unwrap_or_default());
+    Ok(put)
+}

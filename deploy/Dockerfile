@@ -1,4 +1,4 @@
-# The image of the CSI driver. Its build context is the root of the repository; see docs/access/kubernetes.md.
+# The image of the CSI driver and of compose.yaml. Its build context is the root of the repository; see docs/access/kubernetes.md.
 FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .
@@ -12,4 +12,6 @@ FROM debian:bookworm-slim
 LABEL org.opencontainers.image.title="Holdfast" org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=build /source/target/dist/holdfast /usr/bin/holdfast
 COPY LICENSE /usr/share/doc/holdfast/copyright
+# A new volume at this path inherits its owner.
+RUN install -d -o 65534 -g 65534 /data
 ENTRYPOINT ["/usr/bin/holdfast"]

@@ -17,6 +17,7 @@ rm -rf root/etc/hostname root/etc/resolv.conf root/dev/*
 install -m 755 "$program" root/usr/bin/holdfast
 strip --strip-debug root/usr/bin/holdfast
 install -D -m 644 "$source/LICENSE" root/usr/share/doc/holdfast/copyright
+install -d -o 65534 -g 65534 root/data
 chroot root /usr/bin/holdfast --version || { echo "the program does not run in the image; build it on Debian 12 or older" >&2; exit 1; }
 tar --sort=name --numeric-owner -C root -cf layer.tar .
 

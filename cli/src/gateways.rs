@@ -5,3 +5,4 @@ pub(crate) mod csi;
 pub(crate) mod image;
 pub(crate) mod nbd;
 pub(crate) mod s3;
+mod s3_probe;

@@ -10,6 +10,7 @@ eval "$(retry grep 'export AWS_' "/proc/$cluster/fd/1")"
 follow docs/access/s3.md#getting-started 2
 cmp hello.txt /mnt/demo/notes/hello.txt
 
+follow docs/access/s3-containers.md#health-checks
 follow docs/access/s3.md#access-keys
 query 'map(.name) == ["backup", "up"]' s3 key list
 

@@ -15,6 +15,7 @@ use holdfast_proto::security::AccessKey;
 use holdfast_security::show_time;
 use serde_json::{Value, json};
 
+use super::s3_probe::{self, ProbeArgs};
 use crate::common::admin::{AdminArgs, Administer, print, print_all, print_only_copy, volmgr_address};
 use crate::common::output::{listing, shell_quoted};
 
@@ -41,6 +42,8 @@ pub(crate) enum S3Command {
         #[arg(long, requires = "metrics")]
         open_metrics: bool,
     },
+    /// Exit with 0 if a gateway is ready, and otherwise with 1
+    Probe(ProbeArgs),
     /// Create, list or revoke access keys
     #[command(subcommand)]
     Key(KeyCommand),
@@ -80,6 +83,7 @@ pub(crate) enum KeyCommand {
 pub(crate) async fn run(Administer { command, admin }: Administer<S3Command>) -> Result<()> {
     let (config, metrics, open_metrics) = match command {
         S3Command::Key(command) => return key(command, &admin).await,
+        S3Command::Probe(args) => return s3_probe::run(args, admin.json).await,
         S3Command::Serve { config, metrics, open_metrics } => (config, metrics, open_metrics),
     };
     let gateway = S3Gateway::new(*config, volmgr_address(admin.volmgr))?;

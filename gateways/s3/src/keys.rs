@@ -14,6 +14,8 @@ use tokio::time::{Instant, sleep, timeout};
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// Anyone can ask for a refresh, by naming an unknown key.
 const REFRESH_PAUSE: Duration = Duration::from_millis(100);
+/// After this long without a refresh, the gateway is not ready. It outlasts an election of the volume managers.
+const STALE_AFTER: Duration = Duration::from_secs(15);
 
 /// The directories to which credentials are limited.
 #[derive(Default)]
@@ -28,6 +30,7 @@ pub(crate) struct Keys {
     admin: Admin,
     by_id: RwLock<BTreeMap<String, Arc<AccessKey>>>,
     bindings: RwLock<Bindings>,
+    answered: RwLock<Option<Instant>>,
     /// Otherwise an older answer could be stored last.
     refreshing: Mutex<()>,
     wanted: Notify,
@@ -36,8 +39,8 @@ pub(crate) struct Keys {
 
 impl Keys {
     pub(crate) fn new(admin: Admin) -> Self {
-        let (by_id, bindings, refreshing, wanted, refreshed) = Default::default();
-        Self { admin, by_id, bindings, refreshing, wanted, refreshed }
+        let (by_id, bindings, answered, refreshing, wanted, refreshed) = Default::default();
+        Self { admin, by_id, bindings, answered, refreshing, wanted, refreshed }
     }
 
     /// Concurrent calls share a request.
@@ -50,8 +53,14 @@ impl Keys {
         *self.by_id.write() = list.keys.into_iter().map(|key| (key.id.clone(), Arc::new(key))).collect();
         let directories = list.bound_directories.iter().map(|it| (it.volume, it.inode)).collect();
         *self.bindings.write() = Bindings { directories, as_of: list.has_credentials.then_some(asked) };
+        *self.answered.write() = Some(Instant::now());
         self.refreshed.notify_waiters();
         Ok(())
+    }
+
+    /// Whether a volume manager has answered recently.
+    pub(crate) fn are_current(&self) -> bool {
+        self.answered.read().is_some_and(|at| at.elapsed() < STALE_AFTER)
     }
 
     /// Whether a credential is limited to this directory, including one that was just created.

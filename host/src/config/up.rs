@@ -65,6 +65,12 @@ pub struct UpArgs {
     /// Create this bucket if it is missing; may be repeated
     #[arg(long = "bucket", value_name = "NAME", requires = "s3")]
     pub(crate) buckets: Vec<String>,
+    /// Let pages from this origin, or '*', use the buckets that have no CORS rules; may be repeated
+    #[arg(long = "cors-origin", value_name = "ORIGIN", requires = "s3")]
+    pub(crate) cors_origins: Vec<String>,
+    /// Serve objects that have no content type with that of their extension
+    #[arg(long, requires = "s3")]
+    pub(crate) guess_content_type: bool,
     /// URL at which the console's users reach the S3 gateway, if a proxy or a port mapping changes it
     #[arg(long, value_name = "URL", requires = "s3", requires = "console")]
     pub(crate) s3_endpoint: Option<holdfast_console::Endpoint>,

@@ -77,6 +77,8 @@ impl Gateway {
             code: Some(plan.args.code.to_string()),
             credential: plan.admin_credential().or(Some(NONE.into())),
             domains: vec!["localhost".to_owned()],
+            cors_origins: plan.args.cors_origins.clone(),
+            guess_content_type: plan.args.guess_content_type,
             insecure: plan.args.insecure,
             ..S3Config::default()
         };

@@ -22,13 +22,15 @@ use crate::auth::Claim;
 use crate::blobs::{IsBlob, ROUTE};
 use crate::error::{Result, require};
 use crate::gateway::Gateway;
+use crate::health::{Check, Health};
 use crate::settings::cors;
 use crate::transfer::STALL;
-use crate::{guard, payload};
+use crate::{console_cors, guard, payload};
 
 pub(super) struct Front {
     gateway: Arc<Gateway>,
     router: Router,
+    health: Health,
     /// For buckets without rules of their own.
     cors: CORSConfiguration,
     /// It starts at random, so that the IDs of gateways differ.
@@ -48,7 +50,7 @@ impl Front {
     pub(super) fn new(gateway: Arc<Gateway>) -> Self {
         let next_id = u64::from_le_bytes(random_bytes().expect("the kernel has random numbers")).into();
         let (router, cors) = (Router::new(Arc::clone(&gateway)), cors::allowing(&gateway.config.cors_origins));
-        Self { gateway, router, cors, next_id }
+        Self { gateway, router, health: Health::default(), cors, next_id }
     }
 
     /// The query is not logged, because a presigned URL is a secret.
@@ -91,7 +93,13 @@ impl Front {
         let (method, headers) = (request.method(), request.headers());
         let host_bucket = self.router.host_bucket(headers).map(str::to_owned);
         let bucket = host_bucket.as_deref().or(request.uri().path().split('/').nth(1)).unwrap_or_default().to_owned();
-        if headers.contains_key("origin") {
+        if let Some(check) = Check::of(&request).filter(|_| host_bucket.is_none())
+            && let Some(response) = self.health.answer(&self.gateway, check).await
+        {
+            return Ok(response);
+        }
+        *granted = console_cors::grant(&self.gateway.config.cors_origins, request.uri(), headers);
+        if granted.is_none() && headers.contains_key("origin") {
             let found = if check_bucket_name(&bucket) { self.gateway.bucket(&bucket).await? } else { None };
             let own = found.map(|it| it.known_settings()).filter(|it| !it.cors.cors_rules.is_empty());
             *granted = cors::grant(own.as_ref().map_or(&self.cors, |it| &it.cors), method.as_str(), headers);

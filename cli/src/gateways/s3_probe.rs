@@ -1,0 +1,48 @@
+//! `holdfast s3 probe`: a health check for images without an HTTP client.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow};
+use holdfast_process::units::parse_duration;
+use holdfast_s3::Probe;
+use serde_json::json;
+
+use crate::common::admin::print;
+
+const POLL_PAUSE: Duration = Duration::from_millis(250);
+
+const HELP: &str = "\
+Needs no key or credential. For HTTPS with a private CA, set $SSL_CERT_FILE.
+
+Examples:
+  holdfast s3 probe
+  holdfast s3 probe https://s3.example.com --wait 1m";
+
+#[derive(clap::Args, Debug)]
+#[command(after_help = HELP)]
+pub(crate) struct ProbeArgs {
+    /// Endpoint of the gateway
+    #[arg(default_value = "http://127.0.0.1:9000")]
+    url: Probe,
+    /// Check only that the gateway responds, not that it reaches its cluster
+    #[arg(long)]
+    live: bool,
+    /// Keep trying for this long
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    wait: Option<Duration>,
+}
+
+pub(super) async fn run(ProbeArgs { url, live, wait }: ProbeArgs, json: bool) -> Result<()> {
+    let (began, address, state) = (Instant::now(), url.address(), if live { "live" } else { "ready" });
+    let failure = loop {
+        match url.check(live).await {
+            Err(_) if began.elapsed() < wait.unwrap_or_default() => tokio::time::sleep(POLL_PAUSE).await,
+            outcome => break outcome.err().map(|error| error.to_string()),
+        }
+    };
+    if json || failure.is_none() {
+        let value = json!({ "address": address, "check": state, "ok": failure.is_none(), "error": failure });
+        print(json, value, format!("the S3 gateway at {address} is {state}"))?;
+    }
+    failure.map_or(Ok(()), |reason| Err(anyhow!("the S3 gateway at {address} is not {state}: {reason}")))
+}

@@ -121,7 +121,7 @@ describe("the console", () => {
       "text",
       { ...CREATION, code: "0+0" },
       { ...CREATION, quota_bytes: -1 },
-      { ...CREATION, name: "x".repeat(5000) },
+      { ...CREATION, name: "x".repeat(17_000) },
     ]) {
       assert.equal(await status("/api/change", session, body), 400);
     }

@@ -9,6 +9,7 @@ use std::path::Path;
 const CLAIMS: &[Claim] = &claims![
     620 => an_admin_runs_a_cluster_from_a_browser,
     620 => logins_roles_and_origins_are_enforced,
+    620 => an_s3_key_browses_its_objects,
 ];
 
 pub(crate) fn claims() -> Vec<Claim> {
@@ -27,4 +28,8 @@ fn an_admin_runs_a_cluster_from_a_browser(_: &mut Room) {
 
 fn logins_roles_and_origins_are_enforced(_: &mut Room) {
     node("access");
+}
+
+fn an_s3_key_browses_its_objects(_: &mut Room) {
+    node("objects");
 }

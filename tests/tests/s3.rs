@@ -11,6 +11,7 @@ const CLAIMS: &[Claim] = &claims![
     420 => modes_quotas_and_snapshots_apply_to_buckets,
     420 => storage_classes_transitions_and_the_disk_cache_work,
     420 => real_clients_work_with_their_defaults,
+    420 => the_compose_service_runs_with_chosen_keys,
     420 => races_and_failures_leave_whole_objects,
     420 => secure_clusters_and_blobs_are_served,
     420 => metadata_and_versions_are_replicated_and_rolled_back,
@@ -58,6 +59,10 @@ fn storage_classes_transitions_and_the_disk_cache_work(_: &mut Room) {
 
 fn real_clients_work_with_their_defaults(_: &mut Room) {
     pytest("clients");
+}
+
+fn the_compose_service_runs_with_chosen_keys(_: &mut Room) {
+    pytest("container");
 }
 
 fn races_and_failures_leave_whole_objects(_: &mut Room) {

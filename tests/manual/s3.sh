@@ -19,6 +19,11 @@ aws --endpoint-url http://127.0.0.1:9001 s3 cp s3://demo/notes/hello.txt - | gre
 curl -fsS http://127.0.0.1:9101/metrics | grep '_count{layer="s3",operation="get_object"} 1'
 stop $!
 
+# ON is a value of the S3 API, but has the form of a placeholder.
+export ON=ON
+follow docs/access/s3-object-lock.md#lock-a-bucket
+aws s3api get-object-retention --bucket vault --key hello.txt | grep GOVERNANCE
+
 follow docs/access/s3-api.md#versioning
 follow docs/access/s3-api.md#lifecycle
 follow docs/access/s3-api.md#bucket-policies

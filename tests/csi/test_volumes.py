@@ -2,10 +2,11 @@
 
 import json
 import os
+import subprocess
 
 import pytest
 
-from driver import MIB, READ_ONLY_MANY, SIZE, Node, capability, fails, mounts_below, wait_for
+from driver import BINARY, MIB, READ_ONLY_MANY, SIZE, Node, capability, fails, mounts_below, run, wait_for
 
 
 def test_every_call_can_be_repeated_and_the_plugins_killed_between_calls(cluster, controller, node):
@@ -190,3 +191,21 @@ def test_credentials_are_checked_renewed_and_never_logged(cluster, controller, n
     node.assert_clean()
     log = cluster.log.read_text()
     assert not [line for line in (pem + renewed["credential"]).splitlines() if len(line) > 20 and line in log]
+
+
+def test_a_volume_with_a_locked_object_is_not_deleted(cluster, controller):
+    volume, key = controller.create("pvc-locked"), cluster.admin("s3", "key", "create", "lock", "--buckets", "pvc-*")
+    serve = [BINARY, "s3", "serve", "--json", "--listen=127.0.0.1:0", "--volmgr", cluster.volmgr]
+    curl = ["curl", "-qfsS", "--noproxy", "*", "-XPUT", "-Hx-amz-content-sha256:UNSIGNED-PAYLOAD"]
+    curl += ["--aws-sigv4", "aws:amz:us-east-1:s3", "-u", f"{key['access_key_id']}:{key['secret_access_key']}"]
+    with subprocess.Popen([*serve, "--credential", cluster.ready["credential"]], stdout=subprocess.PIPE) as gateway:
+        try:
+            bucket = json.loads(gateway.stdout.readline())["endpoint"] + "/pvc-locked"
+            run(*curl, "-Hx-amz-bucket-object-lock-enabled:true", bucket)
+            run(*curl, "-Hx-amz-object-lock-legal-hold:ON", "-dcontent", f"{bucket}/held")
+        finally:
+            gateway.terminate()
+    wait_for(lambda: not cluster.admin("client", "list", "pvc-locked"))
+    with fails("FAILED_PRECONDITION", "Object Lock"):
+        controller.call("DeleteVolume", id=volume)
+    assert volume in cluster.volumes()

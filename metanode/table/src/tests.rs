@@ -12,6 +12,7 @@ mod holds;
 mod import;
 mod inline;
 mod inspect;
+mod locks;
 mod membership;
 mod memory;
 mod model;

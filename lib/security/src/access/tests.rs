@@ -134,6 +134,7 @@ fn mutations() {
         OpenSession | CloseSession => READERS,
         Create | Link | Unlink | Rename | SetAttr | Commit | Fallocate | SetXattr | RemoveXattr | SetAcl => WRITERS,
         Protect | CopyRange | NoteAccesses | ReserveChunks | ReserveQuota | Transact | SetStorage => WRITERS,
+        Transact { locking: Some(Box::new(holdfast_proto::meta::Locking { inodes: vec![2], ..Default::default() })) } => ADMINS,
         ReserveInodes | Batch => DEFERRERS,
         Manage { change: Some(Change::HoldSnapshot(Default::default())) } => "open admin client read-only",
         Manage { change: Some(Change::HoldMounted(1)) } => READERS,

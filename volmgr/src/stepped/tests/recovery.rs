@@ -56,6 +56,25 @@ fn no_id_is_used_twice_even_if_all_nodes_are_offline_and_the_clock_stands_still(
 }
 
 #[test]
+fn a_volume_with_locks_stays_even_if_its_table_has_not_reported_since_a_restart() {
+    let (mut rig, nodes) = Rig::with_history();
+    let volume = rig.active(&nodes).volume;
+    let report = |rig: &mut Rig, count| {
+        let mut request = rig.report_of(&nodes, true);
+        request.tables[0].locked_count = Some(count);
+        rig.beat(request).unwrap();
+    };
+    let delete = || VolmgrRequest::DeleteVolume(DeleteVolumeRequest { name: "demo".into(), volume });
+    report(&mut rig, 1);
+    let import = VolmgrRequest::RestoreVolume(RestoreVolumeRequest { volume, incarnation: 1, only_if_lost: false });
+    assert!(rig.call(import).unwrap_err().detail.contains("Object Lock"));
+    rig.crash();
+    assert!(rig.call(delete()).unwrap_err().detail.contains("Object Lock"));
+    report(&mut rig, 0);
+    rig.call(delete()).unwrap();
+}
+
+#[test]
 fn an_ordinary_restart_is_no_restore_and_node_ids_stay_consecutive() {
     let (mut rig, nodes) = Rig::with_history();
     let witness = rig.witness(&nodes[0]);

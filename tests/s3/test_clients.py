@@ -6,9 +6,18 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pyarrow
 import pytest
+import requests
+from django.conf import settings
+from django.core.files.base import ContentFile
+from pyarrow import fs, parquet
+from storages.backends.s3 import S3Storage
 
 from support import MIB
+
+# On the path, that name is often the Midnight Commander.
+MC = Path(sys.prefix).with_name("conda") / "mc/bin/mc"
 
 
 @pytest.fixture
@@ -55,3 +64,52 @@ def test_restic_backs_up_checks_and_restores(shell):
         restic check --read-data
         restic restore latest --target back
         diff -r tree back/tree""")
+
+
+def test_s3cmd_syncs_and_signs_links(shell):
+    shell("""export S3CMD_CONFIG=$PWD/s3cfg
+        printf '%s\\n' [default] host_{base,bucket}=${URL#http://} use_https=False > s3cfg
+        printf '%s\\n' access_key=$AWS_ACCESS_KEY_ID secret_key=$AWS_SECRET_ACCESS_KEY >> s3cfg
+        rm -r tree/netfilter/*.h
+        s3cmd mb s3://s3cmd
+        s3cmd -q sync tree s3://s3cmd
+        s3cmd -q --signature-v2 sync s3://s3cmd/tree/ back/
+        diff -r tree back
+        curl -fsS "$(s3cmd signurl s3://s3cmd/tree/netfilter.txt +600)" | cmp tree/netfilter.txt
+        s3cmd -q rb --recursive s3://s3cmd""")
+
+
+@pytest.mark.skipif(not shutil.which("micromamba"), reason="mc is installed with micromamba")
+def test_mc_mirrors_and_shares(shell):
+    shell(f"""export PATH={MC.parent}:$PATH MC_UPDATE=off MINIO_UPDATE=off
+        test -x {MC}
+        mc alias set here $URL $AWS_ACCESS_KEY_ID $AWS_SECRET_ACCESS_KEY
+        mc mb here/minio-client
+        mc -q mirror tree here/minio-client
+        mc -q mirror here/minio-client back
+        diff -r tree back
+        mc --json share upload here/minio-client/shared | jq -r .share | sed 's|<FILE>|tree/netfilter.txt|' | sh
+        curl -fsS "$(mc --json share download here/minio-client/shared | jq -r .share)" | cmp tree/netfilter.txt
+        mc rb --force here/minio-client""")
+
+
+def test_pyarrow_writes_reads_and_deletes_a_dataset(cluster, bucket):
+    key, secret = cluster.gateway.secrets.values()
+    s3 = fs.S3FileSystem(access_key=key, secret_key=secret, endpoint_override=cluster.gateway.url)
+    table, path = pyarrow.table({"n": range(1000), "part": ["a b", "c"] * 500}), f"{bucket.name}/set"
+    parquet.write_to_dataset(table, path, ["part"], filesystem=s3)
+    assert parquet.read_table(path, filesystem=s3).sort_by("n").to_pydict() == table.to_pydict()
+    s3.delete_dir(path)
+    assert bucket.names() == []
+
+
+def test_django_stores_files_and_links_to_them(cluster, bucket):
+    settings.configure()
+    key, secret = cluster.gateway.secrets.values()
+    storage = S3Storage(bucket_name=bucket.name, access_key=key, secret_key=secret, endpoint_url=cluster.gateway.url)
+    name = storage.save("media/é 1.png", ContentFile(b"data"))
+    got = requests.get(storage.url(name))
+    assert (got.content, got.headers["content-type"]) == (b"data", "image/png")
+    assert storage.listdir("media") == ([], ["é 1.png"])
+    storage.delete(name)
+    assert not storage.exists(name)

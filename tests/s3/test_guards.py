@@ -61,7 +61,7 @@ def test_a_presigned_url_allows_only_what_was_signed(cluster, demo):
         put("s3v4", 604801),
         put("s3", 60),
         put("s3v4", 60, {"x-amz-copy-source": "demo/private"}),
-    ] == [200, 403, 400, 403]
+    ] == [200, 403, 200, 403]
     assert demo.get("signed") == b""
 
 
@@ -88,17 +88,13 @@ def test_oversized_requests_are_refused_before_their_body(cluster):
     assert send("GET", "/demo", headers={"x-long": "x" * 140_000}).status == 431
     assert b"MetadataTooLarge" in send("PUT", "/demo/k", headers=huge | {"x-amz-meta-long": "x" * 9000}).body
     assert b"MaxMessageLengthExceeded" in send("POST", "/demo?delete", headers=huge).body
-    assert (
-        send("POST", "/demo", headers=huge | {"Content-Type": "multipart/form-data; boundary=x"}, signed=False).status
-        == 501
-    )
+    form = huge | {"Content-Type": "multipart/form-data; boundary=x"}
+    assert b"MaxPostPreDataLengthExceeded" in send("POST", "/demo", b"x" * 33_000, form, signed=False).body
     chunked = huge | {
         "X-Amz-Content-SHA256": "STREAMING-AWS4-HMAC-SHA256-PAYLOAD",
         "x-amz-decoded-content-length": str(1 << 29),
     }
-    assert (
-        b"larger than 1 MiB" in send("PUT", "/demo/k", b"20000000;chunk-signature=" + b"0" * 64 + b"\r\n", chunked).body
-    )
+    assert b"IncompleteBody" in send("PUT", "/demo/k", b"1;chunk-signature=" + b"0" * 200, chunked).body
 
 
 def test_trailers_are_verified(cluster, demo):

@@ -8,6 +8,7 @@ use std::path::Path;
 
 const CLAIMS: &[Claim] = &claims![
     620 => an_admin_runs_a_cluster_from_a_browser,
+    620 => a_web_application_uploads_to_s3,
     620 => logins_roles_and_origins_are_enforced,
     620 => an_s3_key_browses_its_objects,
 ];
@@ -24,6 +25,10 @@ fn node(name: &str) {
 
 fn an_admin_runs_a_cluster_from_a_browser(_: &mut Room) {
     node("operations");
+}
+
+fn a_web_application_uploads_to_s3(_: &mut Room) {
+    node("uploads");
 }
 
 fn logins_roles_and_origins_are_enforced(_: &mut Room) {

@@ -11,6 +11,7 @@ const CLAIMS: &[Claim] = &claims![
     420 => modes_quotas_and_snapshots_apply_to_buckets,
     420 => storage_classes_transitions_and_the_disk_cache_work,
     420 => no_route_removes_a_locked_version,
+    420 => signatures_forms_and_archives_are_verified,
     420 => real_clients_work_with_their_defaults,
     420 => the_compose_service_runs_with_chosen_keys,
     420 => races_and_failures_leave_whole_objects,
@@ -60,6 +61,10 @@ fn storage_classes_transitions_and_the_disk_cache_work(_: &mut Room) {
 
 fn no_route_removes_a_locked_version(_: &mut Room) {
     pytest("lock");
+}
+
+fn signatures_forms_and_archives_are_verified(_: &mut Room) {
+    pytest("requests");
 }
 
 fn real_clients_work_with_their_defaults(_: &mut Room) {

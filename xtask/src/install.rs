@@ -78,6 +78,7 @@ pub(crate) const HELM: (&str, &[&str]) = ("helm", &["kubernetes-helm=4.2.0"]);
 pub(crate) const ACTIONLINT: (&str, &[&str]) = ("actionlint", &["actionlint=1.7.12"]);
 pub(crate) const MDBOOK: (&str, &[&str]) = ("mdbook", &["mdbook=0.5.2"]);
 const CARGO_DENY_BUILT: (&str, &[&str]) = ("cargo-deny", &["cargo-deny=0.19.0"]);
+const MC: (&str, &[&str]) = ("mc", &["minio-client=2025.08.13.08.35.41"]);
 const KUBERNETES: (&str, &[&str]) =
     ("kube-apiserver", &["kubernetes-server=1.34.3", "kubernetes-client=1.34.3", "etcd=3.4.16"]);
 
@@ -99,6 +100,7 @@ pub(crate) fn tools_of_test() -> Result<()> {
     tools_of_check()?;
     if is_installed("micromamba") {
         conda_program(HELM)?;
+        conda_program(MC)?;
     } else {
         println!("warning: without micromamba, Helm cannot be installed to test the chart");
     }

@@ -42,6 +42,14 @@ def refused(code):
     assert raised.value.response["Error"]["Code"] == code
 
 
+def set_policy(bucket, *statements):
+    def expand(effect, actions, condition=None):
+        scope = {"Principal": "*", "Resource": "*", "Condition": condition or {}}
+        return scope | {"Effect": effect, "Action": [f"s3:{name}" for name in actions.split()]}
+
+    bucket.put_bucket_policy(Policy=json.dumps({"Statement": [expand(*it) for it in statements]}))
+
+
 class Cluster(contextlib.ExitStack):
     def __init__(self, root, *options):
         super().__init__()

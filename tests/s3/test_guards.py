@@ -68,7 +68,7 @@ def test_a_presigned_url_allows_only_what_was_signed(cluster, demo):
 def test_what_is_not_implemented_is_not_ignored(cluster, bucket):
     for arguments in (
         {"ServerSideEncryption": "AES256"},
-        {"ACL": "public-read"},
+        {"GrantRead": "id=other"},
         {"WriteOffsetBytes": 0},
     ):
         with refused("NotImplemented"):
@@ -77,7 +77,7 @@ def test_what_is_not_implemented_is_not_ignored(cluster, bucket):
         ("DELETE", "?somethingNew"),
         ("PUT", "/k?somethingNew"),
         ("GET", "?website"),
-        ("PUT", "?acl"),
+        ("DELETE", "?replication"),
     ]:
         assert cluster.gateway.send(method, f"/{bucket.name}{target}").status == 501
     assert bucket.names() == []

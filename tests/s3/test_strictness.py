@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from support import Bucket, Cluster, refused, until
+from support import Bucket, Cluster, refused, set_policy, until
 
 EXPIRE = "<Expiration><Days>1</Days></Expiration>"
 ABORT = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload>"
@@ -37,14 +37,6 @@ def send(cluster, bucket):
 @pytest.fixture(scope="module")
 def guest_client(cluster):
     return cluster.with_key("guest", "--buckets", "guest-*").client()
-
-
-def set_policy(bucket, *statements):
-    def expand(effect, actions, condition=None):
-        scope = {"Principal": "*", "Resource": "*", "Condition": condition or {}}
-        return scope | {"Effect": effect, "Action": [f"s3:{name}" for name in actions.split()]}
-
-    bucket.put_bucket_policy(Policy=json.dumps({"Statement": [expand(*it) for it in statements]}))
 
 
 def test_cdata_is_text(bucket, send):

@@ -5,6 +5,7 @@ use holdfast_tests::{Claim, Room, claims};
 const CLAIMS: &[Claim] = &claims![
     420 => objects_are_files_and_the_api_behaves_as_s3,
     420 => versions_lifecycle_policies_and_events_work,
+    420 => acls_public_access_conditions_and_encryption_work,
     420 => unsafe_and_oversized_requests_are_refused,
     420 => requests_destroy_and_expose_only_what_they_name,
     420 => configured_directories_stay_and_private_ones_are_hidden,
@@ -37,6 +38,10 @@ fn every_valid_key_is_stored_and_listed(_: &mut Room) {
 
 fn versions_lifecycle_policies_and_events_work(_: &mut Room) {
     pytest("settings");
+}
+
+fn acls_public_access_conditions_and_encryption_work(_: &mut Room) {
+    pytest("permissions");
 }
 
 fn unsafe_and_oversized_requests_are_refused(_: &mut Room) {

@@ -1,27 +1,36 @@
 //! Who may do what. A key has its rights on the buckets that it matches; a policy can deny them, and allow more to anyone.
 
-use std::collections::BTreeMap;
+mod facts;
+
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::SystemTime;
 
+use holdfast_proto::object::{Lock, Tag};
 use holdfast_proto::pattern_covers;
 use holdfast_proto::security::AccessKey;
 use hyper::{HeaderMap, Uri};
-use s3s::dto::CopySource;
-use s3s::s3_error;
+use s3s::{S3ErrorCode, s3_error};
 
+use crate::auth::Identity;
 use crate::error::{Result, require};
 use crate::gateway::Gateway;
-use crate::guard::{header, parameter};
-use crate::settings::policy::actions::{VERSIONED, is_exempt};
-use crate::settings::policy::{FACTS, Policy};
-use crate::store::Bucket;
+use crate::guard::parameter;
+use crate::operation::continues_upload;
+use crate::settings::policy::Policy;
+use crate::settings::policy::actions::{VERSIONED, has_key, is_exempt};
+use crate::settings::policy::conditions::{
+    CREATION_FACTS, DEFERRED, EXISTING_TAGS, Facts, LOCK_FACTS, REQUEST_TAGS, VERSION_ID,
+};
+use crate::store::{Bucket, Entry};
 
 /// The sender of a request.
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) key: Option<Arc<AccessKey>>,
-    facts: BTreeMap<&'static str, String>,
+    facts: Facts<'static>,
+    /// The ID of the upload that the request continues.
+    upload: Option<String>,
 }
 
 /// The policy action for a request that names a version.
@@ -29,55 +38,76 @@ pub(crate) fn for_version(action: &'static str, has_version: bool) -> &'static s
     VERSIONED.iter().find(|[plain, _]| has_version && *plain == action).map_or(action, |[_, versioned]| versioned)
 }
 
-/// A header or parameter counts only where the operation obeys it. Otherwise a caller could add it just to meet a condition.
-fn obeys(operation: &str, name: &str) -> bool {
-    // Of an upload, the completion enforces the conditions.
-    let writes = matches!(
-        operation,
-        "PutObject"
-            | "CopyObject"
-            | "CreateMultipartUpload"
-            | "UploadPart"
-            | "UploadPartCopy"
-            | "CompleteMultipartUpload"
-    );
-    match name {
-        "prefix" | "delimiter" => operation.starts_with("ListObject") || operation == "ListMultipartUploads",
-        "max-keys" => operation.starts_with("ListObject"),
-        "x-amz-copy-source" => matches!(operation, "CopyObject" | "UploadPartCopy"),
-        "x-amz-metadata-directive" => operation == "CopyObject",
-        "if-none-match" => writes,
-        "if-match" => writes || operation == "DeleteObject",
-        _ => true,
-    }
-}
-
 impl Caller {
     pub(crate) fn new(
-        key: Option<Arc<AccessKey>>,
+        Identity { key, proof }: Identity,
         (address, has_tls): (IpAddr, bool),
         operation: &str,
         uri: &Uri,
         headers: &HeaderMap,
     ) -> Self {
-        let fact = |name: &str| match name.split_once(':')?.1 {
-            name if !obeys(operation, name) => None,
-            "sourceip" => Some(address.to_canonical().to_string()),
-            "securetransport" => Some(has_tls.to_string()),
-            // Only this value prevents overwriting.
-            "if-none-match" => header(headers, "if-none-match").filter(|it| *it == "*").map(str::to_owned),
-            name @ "x-amz-copy-source" => match CopySource::parse(header(headers, name)?) {
-                Ok(CopySource::Bucket { bucket, key, .. }) => Some(format!("{bucket}/{key}")),
-                _ => None,
-            },
-            "useragent" => header(headers, "user-agent").map(str::to_owned),
-            name @ ("prefix" | "delimiter") => parameter(uri, name),
-            name @ "max-keys" => Some(parameter(uri, name)?.parse::<i32>().ok()?.to_string()),
-            // s3s ignores an empty header.
-            name @ "if-match" => header(headers, name).filter(|it| !it.is_empty()).map(str::to_owned),
-            name => header(headers, name).map(str::to_owned),
+        let (user, time) = (key.as_ref().map(|key| key.name.as_str()), SystemTime::now());
+        let facts = facts::Request { user, proof, address, has_tls, time, operation, uri, headers }.facts();
+        Self { key, facts, upload: parameter(uri, "uploadId").filter(|_| continues_upload(operation)) }
+    }
+
+    /// Supplies the facts that were deferred.
+    fn with_deferred(&self, facts: impl IntoIterator<Item = (&'static str, String)>) -> Self {
+        let mut caller = self.clone();
+        caller.facts.remove(DEFERRED);
+        caller.facts.extend(facts);
+        caller
+    }
+
+    /// For tags that come from the body, or from the source of a copy.
+    pub(crate) fn with_new_tags(&self, tags: &[Tag]) -> Self {
+        self.with_deferred([(REQUEST_TAGS, facts::of_tags(tags))])
+    }
+
+    /// For a retention or legal hold that comes from the body.
+    pub(crate) fn with_new_lock(&self, lock: &Lock) -> Self {
+        let time = SystemTime::now();
+        self.with_deferred(LOCK_FACTS.iter().filter_map(|key| Some((*key, facts::of_lock(key, lock, time)?))))
+    }
+
+    pub(crate) fn with_tags_of(&self, entry: &Entry) -> Self {
+        let mut caller = self.clone();
+        caller.facts.insert(EXISTING_TAGS, facts::of_tags(&entry.record.tags));
+        caller
+    }
+
+    /// For the source of a copy, or one object of `DeleteObjects`.
+    pub(crate) fn with_version(&self, version: Option<&str>) -> Self {
+        let mut caller = self.clone();
+        caller.facts.remove(VERSION_ID);
+        caller.facts.extend(version.map(|id| (VERSION_ID, id.to_owned())));
+        caller
+    }
+
+    /// The facts to store with a new upload.
+    pub(crate) fn creation_facts(&self) -> Vec<Tag> {
+        let facts = self.facts.iter().filter(|(key, _)| CREATION_FACTS.contains(key));
+        facts.map(|(key, value)| Tag { key: (*key).to_owned(), value: value.clone() }).collect()
+    }
+
+    /// Adds the facts of the stored object or upload. `None` if there is none, or if the policy does not read them.
+    async fn with_stored_facts(&self, action: &str, bucket: &Bucket, key: &str) -> Result<Option<Self>> {
+        let settings = bucket.known_settings();
+        if settings.policy.reads(&[EXISTING_TAGS]) && has_key(action, EXISTING_TAGS) {
+            let found = Box::pin(bucket.find(key, self.facts.get(VERSION_ID).map(String::as_str))).await?;
+            return Ok(found.map(|entry| self.with_tags_of(&entry)));
+        }
+        let Some(id) = self.upload.as_ref().filter(|_| action == "PutObject" && settings.policy.reads(CREATION_FACTS))
+        else {
+            return Ok(None);
         };
-        Self { key, facts: FACTS.into_iter().filter_map(|name| Some((name, fact(name)?))).collect() }
+        let stored = match Box::pin(bucket.upload(key, id)).await {
+            // Nothing more can be written, but a completion may be repeated.
+            Err(failure) if failure.is(&S3ErrorCode::NoSuchUpload) => return Ok(None),
+            upload => upload?.entry.record.conditions,
+        };
+        let known = |fact: Tag| CREATION_FACTS.iter().find(|key| **key == fact.key).map(|key| (*key, fact.value));
+        Ok(Some(self.with_deferred(stored.into_iter().filter_map(known))))
     }
 
     /// For one object of `DeleteObjects`, whose condition is in the body.
@@ -109,6 +139,22 @@ impl Caller {
         self.permit(&bucket.known_settings().policy, action, &bucket.name, Some(key))
     }
 
+    /// As [`Self::permit_object`], but looks up the object or upload if the policy depends on it.
+    pub(crate) async fn permit_stored(&self, action: &str, bucket: &Bucket, key: &str) -> Result<()> {
+        match self.with_stored_facts(action, bucket, key).await {
+            Ok(caller) => caller.as_ref().unwrap_or(self).permit_object(action, bucket, key),
+            Err(failure) if failure.is(&S3ErrorCode::ServiceUnavailable) => Err(failure),
+            Err(failure) => self.permit_object(action, bucket, key).and(Err(failure)),
+        }
+    }
+
+    /// For the version that is actually used, which may have replaced the one that was admitted.
+    pub(crate) fn permit_entry(&self, action: &'static str, bucket: &Bucket, entry: &Entry) -> Result<()> {
+        let tagged = bucket.known_settings().policy.reads(&[EXISTING_TAGS]).then(|| self.with_tags_of(entry));
+        let action = for_version(action, self.facts.contains_key(VERSION_ID));
+        tagged.as_ref().unwrap_or(self).permit_object(action, bucket, &entry.key)
+    }
+
     /// For an action that needs no permission of its own, but can be denied.
     pub(crate) fn check_not_denied(&self, action: &str, bucket: &Bucket, key: &str) -> Result<()> {
         let resource = format!("{}/{key}", bucket.name);
@@ -127,7 +173,10 @@ impl Caller {
     ) -> Result<Arc<Bucket>> {
         let found = gateway.bucket(bucket).await?;
         let settings = found.as_ref().map(|bucket| bucket.known_settings()).unwrap_or_default();
-        self.permit(&settings.policy, action, bucket, key)?;
+        match found.as_ref().zip(key) {
+            Some((bucket, key)) => self.permit_stored(action, bucket, key).await?,
+            None => self.permit(&settings.policy, action, bucket, key)?,
+        }
         Ok(found
             .filter(|_| !settings.stored.is_sealed || action == "DeleteBucket")
             .ok_or_else(|| s3_error!(NoSuchBucket))?)

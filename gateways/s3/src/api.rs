@@ -6,6 +6,7 @@ mod list;
 mod lock;
 mod metadata;
 mod multipart;
+mod permissions;
 mod read;
 mod settings;
 mod write;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use holdfast_metrics::{Layer, Stopwatch};
+use hyper::header::HeaderValue;
 use hyper::{HeaderMap, Method};
 use parking_lot::Mutex;
 use s3s::access::{S3Access, S3AccessContext};
@@ -29,6 +31,7 @@ use crate::gateway::Gateway;
 use crate::guard::{self, header, parameter};
 use crate::pacing::Reservation;
 use crate::payload::{Delivery, Trailers};
+use crate::settings::{acl, encryption};
 use crate::store::{Actor, Bucket, Condition};
 use crate::transfer::TRANSFER_BYTES;
 
@@ -42,6 +45,8 @@ pub(crate) struct Api(pub(crate) Arc<Gateway>);
 struct Admitted {
     caller: Caller,
     bucket: Option<Arc<Bucket>>,
+    /// The request reads or writes an object of an encrypted volume.
+    is_encrypted: bool,
     recorder: Recorder,
     _memory: Option<Reservation>,
 }
@@ -70,6 +75,14 @@ impl Context<'_> {
         Actor { principal: self.caller().name(), condition }
     }
 
+    fn into_reply_headers(self) -> HeaderMap {
+        let mut headers = self.reply_headers.into_inner();
+        if self.admitted.is_encrypted {
+            headers.insert(encryption::HEADER, HeaderValue::from_static(encryption::ALGORITHM));
+        }
+        headers
+    }
+
     /// For a further action in the same bucket.
     fn permit(&self, action: &str, key: &str) -> crate::error::Result<()> {
         self.caller().permit_object(action, self.bucket(), key)
@@ -93,7 +106,7 @@ macro_rules! operations {
                 let (headers, trailers, delivery) = (request.headers, request.extensions.remove(), request.extensions.remove());
                 let context = Context { gateway: &self.0, admitted, headers, trailers, delivery, reply_headers: Mutex::default() };
                 let output = Box::pin($module::$handler(&context $(, request.$field)?)).await?;
-                Ok(S3Response::with_headers(output, context.reply_headers.into_inner()))
+                Ok(S3Response::with_headers(output, context.into_reply_headers()))
             }
         )*}
     };
@@ -110,6 +123,23 @@ operations! {
     get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput = settings::get_policy(), "GetBucketPolicy";
     put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput = settings::put_policy(input), "PutBucketPolicy";
     delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput = settings::delete_policy(), "DeleteBucketPolicy";
+    get_bucket_acl(GetBucketAclInput) -> GetBucketAclOutput = permissions::get_bucket_acl(), "GetBucketAcl";
+    put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput = permissions::put_bucket_acl(input), "PutBucketAcl";
+    get_object_acl(GetObjectAclInput) -> GetObjectAclOutput = permissions::get_object_acl(input), "GetObjectAcl";
+    put_object_acl(PutObjectAclInput) -> PutObjectAclOutput = permissions::put_object_acl(input), "PutObjectAcl";
+    get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput = permissions::get_policy_status(), "GetBucketPolicyStatus";
+    get_bucket_ownership_controls(GetBucketOwnershipControlsInput) -> GetBucketOwnershipControlsOutput = permissions::get_ownership(), "GetBucketOwnershipControls";
+    put_bucket_ownership_controls(PutBucketOwnershipControlsInput) -> PutBucketOwnershipControlsOutput = permissions::put_ownership(), "PutBucketOwnershipControls";
+    delete_bucket_ownership_controls(DeleteBucketOwnershipControlsInput) -> DeleteBucketOwnershipControlsOutput = permissions::delete_ownership(), "PutBucketOwnershipControls";
+    get_public_access_block(GetPublicAccessBlockInput) -> GetPublicAccessBlockOutput = permissions::get_block(), "GetBucketPublicAccessBlock";
+    put_public_access_block(PutPublicAccessBlockInput) -> PutPublicAccessBlockOutput = permissions::put_block(), "PutBucketPublicAccessBlock";
+    delete_public_access_block(DeletePublicAccessBlockInput) -> DeletePublicAccessBlockOutput = permissions::delete_block(), "PutBucketPublicAccessBlock";
+    get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput = settings::get_encryption(), "GetEncryptionConfiguration";
+    put_bucket_encryption(PutBucketEncryptionInput) -> PutBucketEncryptionOutput = settings::put_encryption(), "PutEncryptionConfiguration";
+    delete_bucket_encryption(DeleteBucketEncryptionInput) -> DeleteBucketEncryptionOutput = settings::delete_encryption(), "PutEncryptionConfiguration";
+    get_bucket_logging(GetBucketLoggingInput) -> GetBucketLoggingOutput = settings::get_disabled(), "GetBucketLogging";
+    get_bucket_accelerate_configuration(GetBucketAccelerateConfigurationInput) -> GetBucketAccelerateConfigurationOutput = settings::get_disabled(), "GetAccelerateConfiguration";
+    get_bucket_request_payment(GetBucketRequestPaymentInput) -> GetBucketRequestPaymentOutput = settings::get_payer(), "GetBucketRequestPayment";
     get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput = settings::get_cors(), "GetBucketCORS";
     put_bucket_cors(PutBucketCorsInput) -> PutBucketCorsOutput = settings::put_cors(), "PutBucketCORS";
     delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput = settings::delete_cors(), "PutBucketCORS";
@@ -169,7 +199,7 @@ fn body_bytes(operation: &str, headers: &HeaderMap) -> S3Result<u64> {
 impl S3Access for Api {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         let address = request.extensions_mut().get::<SocketAddr>().expect("the server sets it").ip();
-        let Identity { key, .. } = request.extensions_mut().remove().expect("the server sets it");
+        let identity: Identity = request.extensions_mut().remove().expect("the server sets it");
         let (gateway, operation, uri) = (&self.0, request.s3_op().name(), request.uri());
         let action =
             action_of(operation).ok_or_else(|| s3_error!(NotImplemented, "{} is not supported.", operation))?;
@@ -179,7 +209,7 @@ impl S3Access for Api {
         if matches!(operation, "CreateBucket" | "DeleteBucket" | "PutObject" | "CopyObject" | "DeleteObject") {
             guard::check_plain(operation, uri, request.headers())?;
         }
-        let caller = Caller::new(key, (address, gateway.config.tls.is_some()), operation, uri, request.headers());
+        let caller = Caller::new(identity, (address, gateway.config.tls.is_some()), operation, uri, request.headers());
         let bucket = match (operation, request.s3_path().get_bucket_name()) {
             (_, None) => caller.key.as_ref().map(|_| None).ok_or_else(|| s3_error!(AccessDenied))?,
             ("CreateBucket", Some(name)) => caller.permit(&Default::default(), action, name, None).map(|()| None)?,
@@ -194,6 +224,10 @@ impl S3Access for Api {
             }
             (_, Some(name)) => Some(caller.admit(gateway, action, name, request.s3_path().get_object_key()).await?),
         };
+        let is_encrypted = encryption::is_reported(operation) && bucket.iter().any(|it| it.fs.storage().is_encrypted);
+        encryption::check_headers(operation, request.headers(), is_encrypted)?;
+        let settings = bucket.as_ref().map(|it| it.known_settings()).unwrap_or_default();
+        acl::check_headers(operation, request.headers(), &settings)?;
         let needs_memory = [Method::PUT, Method::POST].contains(request.method()) || operation.starts_with("List");
         let name = request.s3_path().get_bucket_name().unwrap_or_default();
         let _memory = if needs_memory {
@@ -206,7 +240,7 @@ impl S3Access for Api {
         if has_document {
             recorder.start();
         }
-        request.extensions_mut().insert(Arc::new(Admitted { caller, bucket, recorder, _memory }));
+        request.extensions_mut().insert(Arc::new(Admitted { caller, bucket, is_encrypted, recorder, _memory }));
         Ok(())
     }
 }

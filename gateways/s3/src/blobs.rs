@@ -48,6 +48,13 @@ impl BlobRoute {
     async fn put(&self, blobs: &Blobs, request: S3Request<Body>) -> Result<S3Response<Body>> {
         let (_measuring, incoming) = (Stopwatch::start(Layer::S3, "put_blob"), Incoming::of(&request.headers)?);
         require!(incoming.algorithm.is_none(), NotImplemented, "Blobs support only Content-MD5.");
+        let is_for_buckets =
+            |name: &str| ["encryption", "-grant-", "object-lock", "bucket-owner"].iter().any(|it| name.contains(it));
+        require!(
+            !request.headers.keys().any(|name| name.as_str().starts_with("x-amz-") && is_for_buckets(name.as_str())),
+            NotImplemented,
+            "Blobs support no encryption, grant, lock or owner headers."
+        );
         let _memory = self.0.pacing.reserve(ROUTE, incoming.size_bytes.min(2 * TRANSFER_BYTES)).await?;
         let body = StreamReader::new(request.input.map(|piece| piece.map_err(io::Error::other)).boxed());
         let location = blobs.put(incoming.size_bytes, body, incoming.md5).await?;

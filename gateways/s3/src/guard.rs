@@ -12,19 +12,8 @@ use crate::settings::lock::{DATE_HEADER, HOLD_HEADER, MODE_HEADER};
 const DECISIVE: [&str; 7] =
     ["authorization", "host", "content-type", "referer", "user-agent", "if-match", "if-none-match"];
 /// Beginnings of header names, after `x-amz-`.
-const UNSUPPORTED: [&str; 11] = [
-    "server-side-encryption",
-    "copy-source-server-side-encryption",
-    "grant-",
-    "website-redirect-",
-    "write-offset-",
-    "mfa",
-    "security-token",
-    "expected-bucket-owner",
-    "source-expected-bucket-owner",
-    "rename-source",
-    "if-match-initiated-time",
-];
+const UNSUPPORTED: &[&str] =
+    &["website-redirect-", "write-offset-", "mfa", "security-token", "rename-source", "if-match-initiated-time"];
 
 pub(crate) fn parameter(uri: &Uri, name: &str) -> Option<String> {
     form_urlencoded::parse(uri.query()?.as_bytes()).find(|(key, _)| key == name).map(|(_, value)| value.into_owned())
@@ -37,8 +26,6 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
 fn is_supported(name: &str, value: &str) -> bool {
     match name.strip_prefix("x-amz-") {
         None | Some("checksum-algorithm" | "checksum-type" | "checksum-mode") => true,
-        Some("acl") => matches!(value, "private" | "bucket-owner-full-control" | ""),
-        Some("object-ownership") => value == "BucketOwnerEnforced",
         Some(rest) if rest.starts_with("object-lock-") => [MODE_HEADER, DATE_HEADER, HOLD_HEADER].contains(&name),
         Some(rest) if rest.starts_with("checksum-") => checksum::HEADERS.iter().any(|(_, known)| *known == name),
         Some(rest) => !UNSUPPORTED.iter().any(|prefix| rest.starts_with(prefix)),

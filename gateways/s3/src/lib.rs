@@ -23,6 +23,7 @@ mod health;
 mod housekeeping;
 mod key;
 mod keys;
+mod operation;
 mod outbound;
 mod pacing;
 mod payload;

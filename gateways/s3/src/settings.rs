@@ -1,6 +1,8 @@
 //! The settings of a bucket, parsed. Everything here is pure.
 
+pub(crate) mod acl;
 pub(crate) mod cors;
+pub(crate) mod encryption;
 pub(crate) mod lifecycle;
 pub(crate) mod lock;
 pub(crate) mod notification;
@@ -18,7 +20,10 @@ pub(crate) struct Settings {
     /// The directory that holds them, when they were read.
     pub(crate) directory: Option<Attr>,
     pub(crate) stored: object::Settings,
+    /// Without the statements that the public access block suspends.
     pub(crate) policy: policy::Policy,
+    pub(crate) has_public_policy: bool,
+    pub(crate) public_access_block: dto::PublicAccessBlockConfiguration,
     pub(crate) cors: dto::CORSConfiguration,
     pub(crate) lifecycle: dto::BucketLifecycleConfiguration,
     pub(crate) notification: dto::NotificationConfiguration,
@@ -27,9 +32,17 @@ pub(crate) struct Settings {
 impl Settings {
     pub(crate) fn parse(bucket: &str, directory: Option<Attr>, stored: object::Settings) -> Result<Self> {
         let policy = if stored.policy.is_empty() { Ok(policy::Policy::default()) } else { stored.policy.parse() };
+        let mut policy = policy.map_err(|error| s3_error!(MalformedPolicy, "{}", error))?.for_bucket(bucket);
+        let public_access_block: dto::PublicAccessBlockConfiguration = from_xml(&stored.public_access_block)?;
+        let has_public_policy = policy.is_public();
+        if has_public_policy && public_access_block.restrict_public_buckets == Some(true) {
+            policy.restrict_to_named_principals();
+        }
         Ok(Self {
             directory,
-            policy: policy.map_err(|error| s3_error!(MalformedPolicy, "{}", error))?.for_bucket(bucket),
+            policy,
+            has_public_policy,
+            public_access_block,
             cors: from_xml(&stored.cors)?,
             lifecycle: from_xml(&stored.lifecycle)?,
             notification: from_xml(&stored.notification)?,
@@ -42,7 +55,7 @@ impl Settings {
     }
 }
 
-fn from_xml<T: Default + for<'a> xml::Deserialize<'a>>(text: &[u8]) -> Result<T> {
+pub(crate) fn from_xml<T: Default + for<'a> xml::Deserialize<'a>>(text: &[u8]) -> Result<T> {
     if text.is_empty() {
         Ok(T::default())
     } else {

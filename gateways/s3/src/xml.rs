@@ -37,13 +37,29 @@ const CONTAINERS: &[(&str, &[&str])] = &[
     ("DefaultRetention", &["Mode", "Days", "Years"]),
     ("Retention", &["Mode", "RetainUntilDate"]),
     ("LegalHold", &["Status"]),
+    ("AccessControlPolicy", &["Owner", "AccessControlList"]),
+    ("Owner", &["ID", "DisplayName"]),
+    ("AccessControlList", &["Grant"]),
+    ("Grant", &["Grantee", "Permission"]),
+    ("Grantee", &["ID", "DisplayName", "EmailAddress", "URI"]),
+    (
+        "PublicAccessBlockConfiguration",
+        &["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"],
+    ),
+    ("OwnershipControls", &["Rule"]),
+    ("ServerSideEncryptionConfiguration", &["Rule"]),
+    ("ApplyServerSideEncryptionByDefault", &["SSEAlgorithm", "KMSMasterKeyID"]),
     ("CORSConfiguration", &["CORSRule"]),
     ("CORSRule", &["ID", "AllowedOrigin", "AllowedMethod", "AllowedHeader", "ExposeHeader", "MaxAgeSeconds"]),
     ("LifecycleConfiguration", &["Rule"]),
     (
         "Rule",
+        // s3s tells the kinds of rules apart.
         &[
             "DefaultRetention",
+            "ObjectOwnership",
+            "ApplyServerSideEncryptionByDefault",
+            "BucketKeyEnabled",
             "ID",
             "Status",
             "Prefix",
@@ -111,8 +127,9 @@ impl Normalizer {
         };
         let name = known.ok_or_else(|| malformed(format!("unexpected element {given}")))?;
         for attribute in element.attributes().with_checks(false) {
-            let is_namespace = attribute.map_err(malformed)?.key.as_namespace_binding().is_some();
-            require!(is_namespace, MalformedXML, "The element {} cannot have attributes.", name);
+            let key = attribute.map_err(malformed)?.key;
+            let is_known = key.as_namespace_binding().is_some() || (name == "Grantee" && key.0 == b"xsi:type");
+            require!(is_known, MalformedXML, "The element {} cannot have attributes.", name);
         }
         self.open.push(name);
         self.output.extend(["<", name, ">"]);

@@ -36,6 +36,9 @@ pub struct S3Config {
     /// Erasure code of new buckets [default: 4+2]
     #[arg(long, value_name = "K+M")]
     pub(crate) code: Option<String>,
+    /// Encrypt new buckets at rest; needs a secure cluster with a master key
+    #[arg(long)]
+    pub(crate) encrypt: bool,
     /// Memory for caches, transfers and connections [default: 2G]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     #[serde(deserialize_with = "super::size")]

@@ -51,7 +51,7 @@ pub struct UpArgs {
     /// Require credentials and encrypt all traffic; a new cluster keeps this setting
     #[arg(long)]
     pub(crate) secure: bool,
-    /// Encrypt a new volume's data at rest; implies --secure, and needs a master key at every start
+    /// Encrypt a new volume and new buckets at rest; implies --secure, and needs a master key at every start
     #[arg(long, requires = "master_key")]
     pub(crate) encrypt: bool,
     #[command(flatten)]

@@ -10,7 +10,7 @@ use holdfast_nbd::Address;
 use holdfast_process::cache::CacheConfig;
 use holdfast_process::identity;
 use holdfast_process::units::parse_duration;
-use holdfast_proto::control::CreateVolumeRequest;
+use holdfast_proto::control::{CreateVolumeRequest, VolumeOptions};
 use holdfast_s3::{Config, Server};
 use holdfast_security::Keyring;
 use serde_json::json;
@@ -83,6 +83,7 @@ impl S3Gateway {
             template: CreateVolumeRequest {
                 data_shards: code.k().into(),
                 parity_shards: code.m().into(),
+                options: section.encrypt.then(|| VolumeOptions { encrypt: true, ..VolumeOptions::default() }),
                 ..Default::default()
             },
             webhooks: section.webhooks.iter().map(webhook).collect::<Result<_>>()?,

@@ -75,6 +75,7 @@ impl Gateway {
         let section = S3Config {
             listen: Some(listen.to_string()),
             code: Some(plan.args.code.to_string()),
+            encrypt: plan.args.encrypt,
             credential: plan.admin_credential().or(Some(NONE.into())),
             domains: vec!["localhost".to_owned()],
             cors_origins: plan.args.cors_origins.clone(),

@@ -8,6 +8,8 @@ use s3s::{S3ErrorCode, dto};
 use super::settings::BUCKET_TAGS_MAX;
 use super::{Context, lock, metadata};
 use crate::error::{Failure, Result, require};
+use crate::guard::header;
+use crate::settings::acl::OWNERSHIP_HEADER;
 use crate::store::signed;
 use crate::xml;
 
@@ -86,6 +88,16 @@ pub(super) async fn create(context: &Context<'_>, input: dto::CreateBucketInput)
             "The bucket exists, with other tags."
         );
         bucket.change_settings(|it| it.tags = tags.clone()).await?;
+    }
+    if let Some(ownership) = header(&context.headers, OWNERSHIP_HEADER) {
+        let bucket = context.caller().admit(gateway, "PutBucketOwnershipControls", &name, None).await?;
+        let present = &bucket.known_settings().stored.ownership;
+        require!(
+            present.is_empty() || present == ownership,
+            BucketAlreadyOwnedByYou,
+            "The bucket exists, with other ownership controls."
+        );
+        bucket.change_settings(|it| it.ownership = ownership.to_owned()).await?;
     }
     Ok(dto::CreateBucketOutput { location: Some(format!("/{name}")) })
 }

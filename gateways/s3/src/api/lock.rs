@@ -122,6 +122,7 @@ pub(super) async fn put_retention(
         s3_error!(MalformedXML, "A retention needs both the mode GOVERNANCE or COMPLIANCE, and a date.")
     })?;
     require_future(&new)?;
+    context.caller().with_new_lock(&new).permit_object("PutObjectRetention", context.bucket(), &input.key)?;
     change(context, &input.key, input.version_id.as_deref(), |old| Lock { is_held: old.is_held, ..new }).await?;
     Ok(Default::default())
 }
@@ -143,6 +144,8 @@ pub(super) async fn put_hold(
     let dto::ObjectLockLegalHold { status } = context.take_document()?;
     let is_held = status.and_then(|it| lock::parse_hold(it.as_str()));
     require!(is_held.is_some(), MalformedXML, "A legal hold must be ON or OFF.");
+    let caller = context.caller().with_new_lock(&Lock { is_held, ..Lock::default() });
+    caller.permit_object("PutObjectLegalHold", context.bucket(), &input.key)?;
     change(context, &input.key, input.version_id.as_deref(), |old| Lock { is_held, ..old }).await?;
     Ok(Default::default())
 }

@@ -8,6 +8,7 @@ use s3s::dto::{self, ETag, Timestamp, TimestampFormat};
 use super::Context;
 use crate::error::{Result, require};
 use crate::guard::header;
+use crate::settings::acl::OWNER;
 use crate::settings::lifecycle::Standing;
 use crate::store::{Bucket, Entry};
 
@@ -28,7 +29,7 @@ pub(super) fn etag(record: &Record) -> Option<ETag> {
 
 /// Objects have no owner of their own.
 pub(super) fn owner() -> Option<dto::Owner> {
-    Some(dto::Owner { display_name: Some("holdfast".into()), id: Some("holdfast".into()) })
+    Some(dto::Owner { display_name: Some(OWNER.into()), id: Some(OWNER.into()) })
 }
 
 pub(super) fn version(bucket: &Bucket, entry: &Entry) -> Option<String> {

@@ -32,7 +32,11 @@ pub(super) async fn create(
         _ => return Err(s3_error!(InvalidRequest, "The checksum type does not fit the algorithm.").into()),
     };
     let checksum = algorithm.map(|it| Checksum { algorithm: it.into(), is_composite, ..Checksum::default() });
-    let record = Record { checksum, ..metadata::of_request(context, &input.key)? };
+    let record = Record {
+        checksum,
+        conditions: context.caller().creation_facts(),
+        ..metadata::of_request(context, &input.key)?
+    };
     let class = metadata::requested_class(context).await?;
     Ok(dto::CreateMultipartUploadOutput {
         upload_id: Some(context.bucket().begin_upload(&input.key, &record, class).await?),
@@ -179,6 +183,7 @@ async fn assemble(
     let bucket = context.bucket();
     let upload = bucket.upload(&input.key, &input.upload_id).await?;
     let mut record = Record { etag: etag_of(&wanted), upload: input.upload_id.clone(), ..upload.entry.record.clone() };
+    record.conditions.clear();
     let parts = chosen_parts(context, &upload, wanted).await?;
     record.part_sizes = parts.iter().map(|part| part.attr.size_bytes).collect();
     if let Some(kind) = &record.checksum {

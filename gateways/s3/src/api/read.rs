@@ -60,11 +60,11 @@ pub(super) async fn open_copy_source(context: &Context<'_>, source: &dto::CopySo
     let dto::CopySource::Bucket { bucket, key, version_id } = source else {
         return Err(s3_error!(NotImplemented, "Access points are not supported.").into());
     };
-    let bucket = context
-        .caller()
-        .admit(context.gateway, for_version("GetObject", version_id.is_some()), bucket, Some(key))
-        .await?;
+    let caller = context.caller().with_version(version_id.as_deref());
+    let bucket =
+        caller.admit(context.gateway, for_version("GetObject", version_id.is_some()), bucket, Some(key)).await?;
     let source = open(&bucket, key, version_id.as_deref()).await?;
+    caller.permit_entry("GetObject", &bucket, &source.entry)?;
     require!(unmet_condition(&context.headers, "x-amz-copy-source-", &source.entry).is_none(), PreconditionFailed);
     Ok(source)
 }
@@ -133,13 +133,8 @@ fn select(entry: &Entry, range: Option<dto::Range>, part: Option<i32>) -> Result
 }
 
 /// Checks the conditions, sets the headers of the response, and returns the range of its body.
-fn describe(
-    context: &Context<'_>,
-    entry: &Entry,
-    has_version: bool,
-    range: Option<dto::Range>,
-    part: Option<i32>,
-) -> Result<Range<u64>> {
+fn describe(context: &Context<'_>, entry: &Entry, range: Option<dto::Range>, part: Option<i32>) -> Result<Range<u64>> {
+    context.caller().permit_entry("GetObject", context.bucket(), entry)?;
     let (record, size_bytes) = (&entry.record, entry.attr.size_bytes);
     let etag = ("etag", Some(format!("\"{}\"", record.etag)));
     if let Some(code) = unmet_condition(&context.headers, "", entry) {
@@ -152,7 +147,7 @@ fn describe(
     let selected = select(entry, range.filter(|_| is_resumable), part)?;
     let (bytes, summed) = selected.as_ref().map_or((0..size_bytes, record), |(bytes, summed)| (bytes.clone(), summed));
     let shows_tags =
-        !record.tags.is_empty() && context.permit(for_version("GetObjectTagging", has_version), &entry.key).is_ok();
+        !record.tags.is_empty() && context.caller().permit_entry("GetObjectTagging", context.bucket(), entry).is_ok();
     let guessed = context.gateway.config.guess_content_type.then(|| mime_guess::from_path(&entry.key).first_raw());
     let mut headers = headers_of([
         etag,
@@ -191,10 +186,8 @@ fn describe(
 
 pub(super) async fn get(context: &Context<'_>, input: dto::GetObjectInput) -> Result<dto::GetObjectOutput> {
     let source = open(context.bucket(), &input.key, input.version_id.as_deref()).await?;
-    let (range, last_modified) = (
-        describe(context, &source.entry, input.version_id.is_some(), input.range, input.part_number)?,
-        metadata::time(source.entry.attr.mtime_ns),
-    );
+    let (range, last_modified) =
+        (describe(context, &source.entry, input.range, input.part_number)?, metadata::time(source.entry.attr.mtime_ns));
     let overrides = [
         input.response_cache_control,
         input.response_content_disposition,
@@ -225,7 +218,7 @@ pub(super) async fn get(context: &Context<'_>, input: dto::GetObjectInput) -> Re
 pub(super) async fn head(context: &Context<'_>, input: dto::HeadObjectInput) -> Result<dto::HeadObjectOutput> {
     let mut entry = find(context.bucket(), &input.key, input.version_id.as_deref()).await?;
     context.bucket().supply_md5(&mut entry).await;
-    describe(context, &entry, input.version_id.is_some(), input.range, input.part_number)?;
+    describe(context, &entry, input.range, input.part_number)?;
     Ok(dto::HeadObjectOutput { last_modified: metadata::time(entry.attr.mtime_ns), ..Default::default() })
 }
 
@@ -234,6 +227,7 @@ pub(super) async fn tags(
     input: dto::GetObjectTaggingInput,
 ) -> Result<dto::GetObjectTaggingOutput> {
     let entry = find(context.bucket(), &input.key, input.version_id.as_deref()).await?;
+    context.caller().permit_entry("GetObjectTagging", context.bucket(), &entry)?;
     Ok(dto::GetObjectTaggingOutput {
         tag_set: metadata::shown_tags(&entry.record.tags),
         version_id: metadata::version(context.bucket(), &entry),
@@ -244,14 +238,12 @@ pub(super) async fn attributes(
     context: &Context<'_>,
     input: dto::GetObjectAttributesInput,
 ) -> Result<dto::GetObjectAttributesOutput> {
-    for has_version in [false, input.version_id.is_some()] {
-        context.caller().check_not_denied(
-            for_version("GetObjectAttributes", has_version),
-            context.bucket(),
-            &input.key,
-        )?;
-    }
     let entry = find(context.bucket(), &input.key, input.version_id.as_deref()).await?;
+    let caller = context.caller().with_tags_of(&entry);
+    caller.permit_entry("GetObject", context.bucket(), &entry)?;
+    for has_version in [false, input.version_id.is_some()] {
+        caller.check_not_denied(for_version("GetObjectAttributes", has_version), context.bucket(), &input.key)?;
+    }
     let (record, count) = (&entry.record, list::page_size(input.max_parts)?);
     let wants =
         |name| input.object_attributes.iter().flat_map(|list| list.as_str().split(',')).any(|it| it.trim() == name);

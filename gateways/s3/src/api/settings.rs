@@ -1,16 +1,17 @@
 //! Reads and changes the settings of a bucket.
 
 use holdfast_proto::object::{Settings, Versioning};
+use hyper::StatusCode;
 use s3s::{dto, s3_error};
 
 use super::{ACTIONS, Context, metadata};
-use crate::error::{Result, require};
+use crate::error::{Result, custom, require};
 use crate::settings::policy::Policy;
-use crate::settings::{cors, lifecycle, notification, to_xml};
+use crate::settings::{cors, encryption, from_xml, lifecycle, notification, to_xml};
 
 pub(super) const BUCKET_TAGS_MAX: usize = 50;
 
-async fn change<Output: Default>(context: &Context<'_>, change: impl Fn(&mut Settings)) -> Result<Output> {
+pub(super) async fn change<Output: Default>(context: &Context<'_>, change: impl Fn(&mut Settings)) -> Result<Output> {
     context.bucket().change_settings(change).await.map(|()| Output::default())
 }
 
@@ -51,6 +52,9 @@ pub(super) async fn put_policy(
     input: dto::PutBucketPolicyInput,
 ) -> Result<dto::PutBucketPolicyOutput> {
     Policy::validate(&input.policy, &input.bucket, ACTIONS).map_err(|error| s3_error!(MalformedPolicy, "{}", error))?;
+    let is_blocked = context.bucket().known_settings().public_access_block.block_public_policy == Some(true)
+        && input.policy.parse().is_ok_and(|it: Policy| it.is_public());
+    require!(!is_blocked, AccessDenied, "The bucket's public access block forbids public policies.");
     change(context, |it| it.policy = input.policy.clone()).await
 }
 
@@ -128,4 +132,35 @@ pub(super) async fn put_notification(context: &Context<'_>) -> Result<dto::PutBu
     notification::check(&rules, |name| context.gateway.config.webhooks.contains_key(name))?;
     let document = to_xml(&rules)?;
     change(context, |it| it.notification = document.clone()).await
+}
+
+/// A replica or a restored backup can have the configuration of an encrypted volume without being one.
+pub(super) async fn get_encryption(context: &Context<'_>) -> Result<dto::GetBucketEncryptionOutput> {
+    let document = context.bucket().known_settings().stored.encryption.clone();
+    if document.is_empty() || !context.bucket().fs.storage().is_encrypted {
+        // s3s gives this code the status 400.
+        let code = "ServerSideEncryptionConfigurationNotFoundError";
+        return Err(custom(StatusCode::NOT_FOUND, code, "The bucket has no encryption configuration."));
+    }
+    Ok(dto::GetBucketEncryptionOutput { server_side_encryption_configuration: Some(from_xml(&document)?) })
+}
+
+pub(super) async fn put_encryption(context: &Context<'_>) -> Result<dto::PutBucketEncryptionOutput> {
+    let configuration: dto::ServerSideEncryptionConfiguration = context.take_document()?;
+    encryption::check(&configuration, context.bucket().fs.storage().is_encrypted)?;
+    let document = to_xml(&configuration)?;
+    change(context, |it| it.encryption = document.clone()).await
+}
+
+pub(super) async fn delete_encryption(context: &Context<'_>) -> Result<dto::DeleteBucketEncryptionOutput> {
+    change(context, |it| it.encryption.clear()).await
+}
+
+/// Tools that describe a bucket also read the settings that cannot be turned on.
+pub(super) async fn get_disabled<Output: Default>(_: &Context<'_>) -> Result<Output> {
+    Ok(Output::default())
+}
+
+pub(super) async fn get_payer(_: &Context<'_>) -> Result<dto::GetBucketRequestPaymentOutput> {
+    Ok(dto::GetBucketRequestPaymentOutput { payer: Some(dto::Payer::from_static("BucketOwner")) })
 }

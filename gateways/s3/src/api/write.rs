@@ -15,16 +15,24 @@ use crate::payload::Delivery;
 use crate::settings::lifecycle::seconds_of;
 use crate::settings::notification::{COPY, POST, PUT, REMOVED};
 use crate::store::{Actor, Condition, Path};
-use crate::transfer::{self, Incoming};
+use crate::transfer::{self, Incoming, Source};
 
 const DELETED_MAX: usize = 1000;
 /// Deletions of one request that run concurrently.
 const DELETIONS_MAX: usize = 32;
 
 /// A comparison with an ETag lets the caller test guesses of the content.
-fn permit_comparison(context: &Context<'_>, condition: &Condition, key: &str, has_version: bool) -> Result<()> {
-    let compares = condition.if_match.iter().chain(&condition.if_none_match).any(|it| it.as_etag().is_some());
-    if compares { context.permit(for_version("GetObject", has_version), key) } else { Ok(()) }
+async fn permit_comparison(
+    context: &Context<'_>,
+    condition: &Condition,
+    key: &str,
+    version: Option<&str>,
+) -> Result<()> {
+    if condition.if_match.iter().chain(&condition.if_none_match).all(|it| it.as_etag().is_none()) {
+        return Ok(());
+    }
+    let caller = context.caller().with_version(version);
+    caller.permit_stored(for_version("GetObject", version.is_some()), context.bucket(), key).await
 }
 
 /// Finds the place of a new object. Its conditions are checked here to spare the transfer, and again when it is published.
@@ -37,7 +45,7 @@ pub(super) async fn prepare<'a>(context: &'a Context<'_>, key: &str) -> Result<(
     };
     let condition =
         Condition { if_match: etag("if-match")?, if_none_match: etag("if-none-match")?, ..Condition::default() };
-    permit_comparison(context, &condition, key, false)?;
+    permit_comparison(context, &condition, key, None).await?;
     let path = context.bucket().locate(key).await?;
     condition.check(path.object(&context.bucket().known_settings()).as_ref())?;
     Ok((path, context.actor(condition)))
@@ -76,6 +84,19 @@ fn replaces(context: &Context<'_>, directive: &str) -> Result<bool> {
     Ok(value == "REPLACE")
 }
 
+fn permit_copied_tags(context: &Context<'_>, input: &dto::CopyObjectInput, source: &Source) -> Result<()> {
+    let tags = &source.entry.record.tags;
+    let writer = context.caller().with_new_tags(tags);
+    if !tags.is_empty()
+        && let dto::CopySource::Bucket { version_id, .. } = &input.copy_source
+    {
+        let reader = context.caller().with_version(version_id.as_deref());
+        reader.permit_entry("GetObjectTagging", &source.bucket, &source.entry)?;
+        writer.permit_object("PutObjectTagging", context.bucket(), &input.key)?;
+    }
+    writer.permit_object("PutObject", context.bucket(), &input.key)
+}
+
 pub(super) async fn copy(context: &Context<'_>, input: dto::CopyObjectInput) -> Result<dto::CopyObjectOutput> {
     let (bucket, source, given) = (
         context.bucket(),
@@ -86,14 +107,8 @@ pub(super) async fn copy(context: &Context<'_>, input: dto::CopyObjectInput) -> 
         (source.entry.record.clone(), source.entry.attr.size_bytes, metadata::version(&source.bucket, &source.entry));
     let (new_headers, new_tags) =
         (replaces(context, "x-amz-metadata-directive")?, replaces(context, "x-amz-tagging-directive")?);
-    if !new_tags && !former.tags.is_empty() {
-        let has_version = matches!(input.copy_source, dto::CopySource::Bucket { version_id: Some(_), .. });
-        context.caller().permit_object(
-            for_version("GetObjectTagging", has_version),
-            &source.bucket,
-            &source.entry.key,
-        )?;
-        context.permit("PutObjectTagging", &input.key)?;
+    if !new_tags {
+        permit_copied_tags(context, &input, &source)?;
     }
     let (algorithm, is_local) = (checksum::requested(&context.headers)?, Arc::ptr_eq(bucket, &source.bucket));
     let class = metadata::requested_class(context).await?;
@@ -150,7 +165,7 @@ async fn delete_one(
     if context.bucket().known_settings().stored.versioning() != Versioning::Enabled {
         caller.check_not_denied("DeleteObjectVersion", context.bucket(), key)?;
     }
-    permit_comparison(context, &condition, key, version.is_some())?;
+    permit_comparison(context, &condition, key, version).await?;
     let bypasses_governance = version.is_some() && lock::bypasses_governance(context, caller, key);
     let condition = Condition { bypasses_governance, ..condition };
     let outcome = context.bucket().delete(key, version, REMOVED, &context.actor(condition)).await?;
@@ -177,7 +192,10 @@ pub(super) async fn delete_many(context: &Context<'_>) -> Result<dto::DeleteObje
     let dto::Delete { objects, quiet } = context.take_document()?;
     require!((1..=DELETED_MAX).contains(&objects.len()), MalformedXML, "A request can delete 1 to 1,000 objects.");
     let deletions = stream::iter(objects).map(|it: dto::ObjectIdentifier| async move {
-        let caller = context.caller().with_if_match(it.e_tag.as_ref().map(|etag| etag.value().to_owned()));
+        let caller = context
+            .caller()
+            .with_version(it.version_id.as_deref())
+            .with_if_match(it.e_tag.as_ref().map(|etag| etag.value().to_owned()));
         let if_match = it
             .e_tag
             .map(|etag| if etag.value() == "*" { dto::ETagCondition::Any } else { dto::ETagCondition::ETag(etag) });
@@ -217,9 +235,16 @@ pub(super) async fn delete_many(context: &Context<'_>) -> Result<dto::DeleteObje
     })
 }
 
-async fn set_tags(context: &Context<'_>, key: &str, version: Option<&str>, tags: Vec<Tag>) -> Result<Option<String>> {
+async fn set_tags(
+    context: &Context<'_>,
+    action: &'static str,
+    key: &str,
+    version: Option<&str>,
+    tags: Vec<Tag>,
+) -> Result<Option<String>> {
     for _ in 0..16 {
         let mut entry = read::find(context.bucket(), key, version).await?;
+        context.caller().with_new_tags(&tags).permit_entry(action, context.bucket(), &entry)?;
         entry.record.tags.clone_from(&tags);
         if context.bucket().store_record(&entry).await? {
             return Ok(metadata::version(context.bucket(), &entry));
@@ -234,7 +259,7 @@ pub(super) async fn put_tags(
 ) -> Result<dto::PutObjectTaggingOutput> {
     let tags = metadata::stored_tags(context.take_document::<dto::Tagging>()?.tag_set, metadata::OBJECT_TAGS_MAX)?;
     Ok(dto::PutObjectTaggingOutput {
-        version_id: set_tags(context, &input.key, input.version_id.as_deref(), tags).await?,
+        version_id: set_tags(context, "PutObjectTagging", &input.key, input.version_id.as_deref(), tags).await?,
     })
 }
 
@@ -243,6 +268,7 @@ pub(super) async fn delete_tags(
     input: dto::DeleteObjectTaggingInput,
 ) -> Result<dto::DeleteObjectTaggingOutput> {
     Ok(dto::DeleteObjectTaggingOutput {
-        version_id: set_tags(context, &input.key, input.version_id.as_deref(), Vec::new()).await?,
+        version_id: set_tags(context, "DeleteObjectTagging", &input.key, input.version_id.as_deref(), Vec::new())
+            .await?,
     })
 }

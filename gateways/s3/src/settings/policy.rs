@@ -1,36 +1,19 @@
 //! Bucket policies. Whatever is not understood is refused when the policy is stored, so evaluation never skips a part.
 
 pub(crate) mod actions;
+pub(crate) mod conditions;
 mod resources;
 mod validation;
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::str::FromStr;
 
-use ipnet::IpNet;
 use serde::de::Error as _;
 use serde_json::{Error, Map, Value};
 use wildmatch::WildMatch;
 
-const POLICY_BYTES_MAX: usize = 20 << 10;
-/// The condition keys, in lower case.
-pub(crate) const FACTS: [&str; 11] = [
-    "aws:sourceip",
-    "aws:securetransport",
-    "aws:referer",
-    "aws:useragent",
-    "s3:prefix",
-    "s3:delimiter",
-    "s3:max-keys",
-    "s3:x-amz-copy-source",
-    "s3:x-amz-metadata-directive",
-    "s3:if-match",
-    "s3:if-none-match",
-];
+use conditions::{Condition, DEFERRED, Facts};
 
-/// The values of the condition keys in a request.
-type Facts<'a> = BTreeMap<&'a str, String>;
+const POLICY_BYTES_MAX: usize = 20 << 10;
 
 /// A parsed policy.
 #[derive(Debug, Default)]
@@ -49,22 +32,6 @@ struct Statement {
 struct Patterns {
     patterns: Vec<WildMatch>,
     is_negated: bool,
-}
-
-#[derive(Debug)]
-struct Condition {
-    key: String,
-    tests: Vec<Test>,
-    is_negated: bool,
-    if_exists: bool,
-}
-
-#[derive(Debug)]
-enum Test {
-    Equals(String),
-    Like(WildMatch),
-    Within(IpNet),
-    IsAbsent(bool),
 }
 
 fn invalid(what: &str) -> Error {
@@ -91,6 +58,12 @@ fn object<'a>(value: &'a Value, fields: &[&str]) -> Result<&'a Map<String, Value
         .map_or(Ok(map), |key| Err(invalid(key)))
 }
 
+/// Whether a principal names an AWS account. No key belongs to one.
+fn is_account(principal: &str) -> bool {
+    let id = principal.strip_prefix("arn:aws:iam::").and_then(|rest| rest.strip_suffix(":root"));
+    id.is_some_and(|id| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_alphanumeric()))
+}
+
 impl Patterns {
     /// Reads the field `name`, or its negation.
     fn parse(statement: &Value, name: &str, pattern_of: fn(&str) -> Option<WildMatch>) -> Result<Self, Error> {
@@ -110,53 +83,20 @@ impl Patterns {
     }
 }
 
-impl Condition {
-    fn parse(operator: &str, key: &str, values: &Value) -> Result<Self, Error> {
-        let test = |text: &String| match operator.strip_suffix("IfExists").unwrap_or(operator) {
-            "StringEquals" | "StringNotEquals" => Some(Test::Equals(text.clone())),
-            "StringLike" | "StringNotLike" => Some(Test::Like(WildMatch::new(text))),
-            "IpAddress" | "NotIpAddress" => {
-                text.parse().ok().or(text.parse::<IpAddr>().ok().map(IpNet::from)).map(Test::Within)
-            }
-            "Bool" => text.to_lowercase().parse().ok().map(|value: bool| Test::Equals(value.to_string())),
-            "Null" => text.to_lowercase().parse().ok().map(Test::IsAbsent),
-            _ => None,
-        };
-        Ok(Self {
-            key: Some(key.to_lowercase()).filter(|key| FACTS.contains(&key.as_str())).ok_or_else(|| invalid(key))?,
-            tests: texts(values)?
-                .iter()
-                .map(|text| test(text).ok_or_else(|| invalid(&format!("{operator} {text}"))))
-                .collect::<Result<_, _>>()?,
-            is_negated: operator.contains("Not"),
-            if_exists: operator.ends_with("IfExists"),
-        })
-    }
-
-    fn holds(&self, fact: Option<&str>) -> bool {
-        (self.if_exists && fact.is_none()) || self.tests.iter().any(|test| test.passes(fact)) != self.is_negated
-    }
-}
-
-impl Test {
-    fn passes(&self, fact: Option<&str>) -> bool {
-        match (self, fact) {
-            (Self::IsAbsent(expected), _) => fact.is_none() == *expected,
-            (_, None) => false,
-            (Self::Equals(expected), Some(fact)) => fact == expected,
-            (Self::Like(pattern), Some(fact)) => pattern.matches(fact),
-            (Self::Within(network), Some(fact)) => fact.parse().is_ok_and(|address: IpAddr| network.contains(&address)),
-        }
-    }
-}
-
 impl Statement {
+    fn allows_any_principal(&self) -> bool {
+        self.allows && self.principals.matches("")
+    }
+
     fn applies(&self, principal: &str, action: &str, resource: &str, facts: &Facts<'_>) -> bool {
         // A key of another action of the same request, such as the source of a copy, can only deny.
         let holds = |condition: &Condition| {
-            let fact = facts.get(condition.key.as_str()).map(String::as_str);
-            condition.holds(fact.filter(|_| actions::has_key(action, &condition.key)))
-                || (!self.allows && condition.holds(fact))
+            let (fact, has_key) =
+                (facts.get(condition.key).map(String::as_str), actions::has_key(action, condition.key));
+            if has_key && facts.get(DEFERRED).is_some_and(|keys| keys.split(' ').any(|it| it == condition.key)) {
+                return self.allows;
+            }
+            condition.holds(fact.filter(|_| has_key)) || (!self.allows && condition.holds(fact))
         };
         self.principals.matches(principal)
             && self.actions.matches(action)
@@ -187,7 +127,7 @@ impl Statement {
         }
         let principal = |text: &str| {
             Some(text.split_once(":user/").map_or(text, |(_, name)| name))
-                .filter(|name| text == "*" || !(name.is_empty() || name.contains([':', '*', '?'])))
+                .filter(|name| text == "*" || is_account(text) || !(name.is_empty() || name.contains([':', '*', '?'])))
                 .map(WildMatch::new)
         };
         Ok(Self {
@@ -233,6 +173,20 @@ impl Policy {
             }
         }
         self
+    }
+
+    /// Whether it allows something without naming the keys or networks that may do it.
+    pub(crate) fn is_public(&self) -> bool {
+        self.0.iter().any(|it| it.allows_any_principal() && !it.conditions.iter().any(Condition::excludes_the_public))
+    }
+
+    pub(crate) fn restrict_to_named_principals(&mut self) {
+        self.0.retain(|it| !it.allows_any_principal());
+    }
+
+    /// Whether a condition reads one of these facts.
+    pub(crate) fn reads(&self, facts: &[&str]) -> bool {
+        self.0.iter().flat_map(|it| &it.conditions).any(|it| facts.contains(&it.key))
     }
 
     /// Whether a Deny has the action in `Action`. `NotAction` does not count, because it lists what the caller may request.

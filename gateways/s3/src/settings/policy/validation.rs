@@ -8,8 +8,9 @@ use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, SeqAccess, Vis
 use serde_json::{Error, Value};
 use wildmatch::WildMatch;
 
+use super::conditions::{Condition, EXISTING_TAGS, LOCK_DATE, LOCK_DAYS, LOCK_HOLD, LOCK_MODE, REQUEST_TAGS, Test};
 use super::resources::{reaches_objects, rebase};
-use super::{Condition, Policy, Statement, Test, actions, invalid, one_or_more};
+use super::{Policy, Statement, actions, invalid, is_account, one_or_more};
 use crate::key;
 
 fn ensure(holds: bool, problem: impl fmt::Display) -> Result<(), Error> {
@@ -86,13 +87,28 @@ impl Test {
         let (text, is_exact) = match self {
             Self::IsAbsent(is_absent) => return !is_absent || !matches!(key, "aws:sourceip" | "aws:securetransport"),
             Self::Within(network) => return key == "aws:sourceip" && network.addr() == network.addr().to_canonical(),
-            Self::Equals(text) => (text.clone(), true),
+            Self::Number(..) => {
+                return matches!(
+                    key,
+                    "s3:max-keys" | "s3:signatureage" | LOCK_DAYS | "aws:epochtime" | EXISTING_TAGS | REQUEST_TAGS
+                );
+            }
+            Self::Date(..) => {
+                return matches!(key, LOCK_DATE | "aws:currenttime" | "aws:epochtime" | EXISTING_TAGS | REQUEST_TAGS);
+            }
+            Self::Equals(text) | Self::EqualsIgnoringCase(text) => (text.clone(), true),
             Self::Like(pattern) => (pattern.to_string(), !pattern.to_string().contains(['*', '?'])),
         };
         let passes_one = |values: &[&str]| values.iter().any(|value| self.passes(Some(value)));
         match key {
             "aws:securetransport" => passes_one(&["true", "false"]),
             "s3:x-amz-metadata-directive" => passes_one(&["COPY", "REPLACE"]),
+            "s3:signatureversion" => passes_one(&["AWS", "AWS4-HMAC-SHA256"]),
+            "s3:authtype" => passes_one(&["REST-HEADER", "REST-QUERY-STRING", "POST"]),
+            LOCK_MODE => passes_one(&["GOVERNANCE", "COMPLIANCE"]),
+            LOCK_HOLD => passes_one(&["ON", "OFF"]),
+            "aws:principaltype" => passes_one(&["User", "Anonymous"]),
+            "s3:x-amz-storage-class" => passes_one(&[text.to_uppercase().as_str()]),
             "s3:if-none-match" => passes_one(&["*"]),
             "aws:sourceip" if is_exact => text.parse().is_ok_and(|it: IpAddr| it.to_canonical().to_string() == text),
             "aws:sourceip" => !text.contains('/'),
@@ -111,9 +127,7 @@ impl Statement {
             (true, false) => patterns.any(|it| reaches_objects(it, bucket)),
             (true, true) => !patterns.any(|it| it.to_string().ends_with('*') && it.matches(&format!("{bucket}/"))),
         };
-        has_resource
-            && !actions::is_exempt(action)
-            && self.conditions.iter().all(|it| actions::has_key(action, &it.key))
+        has_resource && !actions::is_exempt(action) && self.conditions.iter().all(|it| actions::has_key(action, it.key))
     }
 
     fn check_actions(&self, bucket: &str, served: &[&str]) -> Result<(), Error> {
@@ -122,9 +136,9 @@ impl Statement {
         let usable = Vec::from_iter(supported().filter(|action| self.can_apply(action, bucket)));
         for pattern in &self.actions.patterns {
             let named = Vec::from_iter(supported().filter(|action| pattern.matches(action)));
-            if named.is_empty() {
+            if named.iter().all(|action| actions::tolerated().any(|it| it == *action)) {
                 ensure(
-                    actions::unsupported().any(|it| pattern.matches(&it)),
+                    actions::tolerated().any(|it| pattern.matches(&it)),
                     format_args!("unknown action s3:{pattern}"),
                 )?;
             } else if !self.actions.is_negated {
@@ -145,7 +159,11 @@ impl Statement {
         let is_in_name = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-');
         for name in self.principals.patterns.iter().map(WildMatch::to_string) {
             let is_valid = if name == "*" { !self.principals.is_negated } else { name.bytes().all(is_in_name) };
-            ensure(is_valid, format_args!("the principal {name} is not a valid name of an access key"))?;
+            // A grant to nobody is harmless, but a denial would not protect.
+            ensure(
+                is_valid || (self.allows && is_account(&name)),
+                format_args!("the principal {name} is not a valid name of an access key"),
+            )?;
         }
         let is_local = |it: &&WildMatch| it.matches(bucket) || reaches_objects(it, bucket);
         let (local, others): (Vec<_>, Vec<_>) = self.resources.patterns.iter().partition(is_local);
@@ -199,7 +217,7 @@ mod tests {
             ("app", "HFAKIA0123456789"),
             ("PutObjectAcl", "PutObjekt"),
             ("PutObjectAcl", "ListBucket"),
-            ("s3:GetObject", "s3:GetObjectAcl"),
+            (r#"GetObject", "s3:PutObjectAcl"#, "GetObjectTorrent"),
             ("s3:ListBucket", "s3:GetObject"),
             ("s3:*", "s3:DeleteBucketPolicy"),
             (r#""Action": "s3:*""#, r#""NotAction": "s3:GetObjekt""#),

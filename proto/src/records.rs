@@ -72,9 +72,24 @@ impl Settings {
     /// The names of the settings that differ, for a message; `None` if all are equal.
     #[must_use]
     pub fn differences(&self, other: &Self) -> Option<String> {
-        let Self { versioning, is_sealed: _, object_lock, policy, cors, lifecycle, notification, tags } = other.clone();
+        let Self {
+            versioning,
+            is_sealed: _,
+            object_lock,
+            policy,
+            cors,
+            lifecycle,
+            notification,
+            tags,
+            public_access_block,
+            ownership,
+            encryption,
+        } = other.clone();
         let all = [
             ("policy", self.policy != policy),
+            ("public access block", self.public_access_block != public_access_block),
+            ("ownership controls", self.ownership != ownership),
+            ("encryption configuration", self.encryption != encryption),
             ("versioning", self.versioning != versioning),
             ("Object Lock settings", self.object_lock != object_lock),
             ("CORS rules", self.cors != cors),

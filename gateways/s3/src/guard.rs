@@ -23,7 +23,7 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
     str::from_utf8(headers.get(name)?.as_bytes()).ok()
 }
 
-fn is_supported(name: &str, value: &str) -> bool {
+fn is_supported(name: &str) -> bool {
     match name.strip_prefix("x-amz-") {
         None | Some("checksum-algorithm" | "checksum-type" | "checksum-mode") => true,
         Some(rest) if rest.starts_with("object-lock-") => [MODE_HEADER, DATE_HEADER, HOLD_HEADER].contains(&name),
@@ -56,13 +56,8 @@ pub(crate) fn is_form(method: &Method, headers: &HeaderMap) -> bool {
 pub(crate) fn check(method: &Method, headers: &HeaderMap) -> Result<()> {
     // s3s buffers a form before it authorizes it.
     require!(!is_form(method, headers), InvalidRequest, "A form must state its type in a header.");
-    for (name, value) in headers {
-        require!(
-            is_supported(name.as_str(), value.to_str().unwrap_or("?")),
-            NotImplemented,
-            "The header {} is not supported with this value.",
-            name
-        );
+    for name in headers.keys() {
+        require!(is_supported(name.as_str()), NotImplemented, "The header {} is not supported.", name);
     }
     Ok(())
 }

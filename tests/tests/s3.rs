@@ -1,6 +1,11 @@
 //! The S3 gateway and blobs. The tests are in `tests/s3/`, in Python, because they use boto3.
 
-use holdfast_tests::{Claim, Room, claims};
+use holdfast_tests::variables::short_or_long;
+use holdfast_tests::wait::seconds;
+use holdfast_tests::{Claim, Room, claims, needing};
+
+/// Where `cargo xtask` installs MinIO.
+const MINIO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/conda/minio/bin");
 
 const CLAIMS: &[Claim] = &claims![
     420 => objects_are_files_and_the_api_behaves_as_s3,
@@ -21,7 +26,8 @@ const CLAIMS: &[Claim] = &claims![
 ];
 
 pub(crate) fn claims() -> Vec<Claim> {
-    CLAIMS.to_vec()
+    let import = short_or_long(claims![420 => buckets_are_imported], claims![7200 => buckets_are_imported]);
+    [CLAIMS, &needing("MinIO", std::path::Path::new(MINIO).exists(), &import)].concat()
 }
 
 fn pytest(name: &str) {
@@ -78,6 +84,15 @@ fn real_clients_work_with_their_defaults(_: &mut Room) {
 
 fn the_compose_service_runs_with_chosen_keys(_: &mut Room) {
     pytest("container");
+}
+
+fn buckets_are_imported(_: &mut Room) {
+    let output = crate::pytest::command("s3", "import")
+        .env("PATH", format!("{MINIO}:{}", std::env::var("PATH").unwrap()))
+        .env("IMPORTED_VERSIONS", short_or_long("1050", "100000"))
+        .limit(seconds(short_or_long(400, 7000)))
+        .ok();
+    eprintln!("{output}");
 }
 
 fn races_and_failures_leave_whole_objects(_: &mut Room) {

@@ -79,6 +79,7 @@ pub(crate) const ACTIONLINT: (&str, &[&str]) = ("actionlint", &["actionlint=1.7.
 pub(crate) const MDBOOK: (&str, &[&str]) = ("mdbook", &["mdbook=0.5.2"]);
 const CARGO_DENY_BUILT: (&str, &[&str]) = ("cargo-deny", &["cargo-deny=0.19.0"]);
 const MC: (&str, &[&str]) = ("mc", &["minio-client=2025.08.13.08.35.41"]);
+const MINIO: (&str, &[&str]) = ("minio", &["minio-server=2025.01.20.14.49.07"]);
 const KUBERNETES: (&str, &[&str]) =
     ("kube-apiserver", &["kubernetes-server=1.34.3", "kubernetes-client=1.34.3", "etcd=3.4.16"]);
 
@@ -101,8 +102,9 @@ pub(crate) fn tools_of_test() -> Result<()> {
     if is_installed("micromamba") {
         conda_program(HELM)?;
         conda_program(MC)?;
+        conda_program(MINIO)?;
     } else {
-        println!("warning: without micromamba, Helm cannot be installed to test the chart");
+        println!("warning: without micromamba, the tests that need Helm, mc or MinIO are skipped");
     }
     SUITE_CRATES.into_iter().try_for_each(install_missing_crate)?;
     // The dependencies of all targets: cargo-deny reads them offline, and suites copy their sources.

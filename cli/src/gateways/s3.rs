@@ -15,6 +15,7 @@ use holdfast_proto::security::AccessKey;
 use holdfast_security::show_time;
 use serde_json::{Value, json};
 
+use super::s3_import;
 use super::s3_probe::{self, ProbeArgs};
 use crate::common::admin::{AdminArgs, Administer, print, print_all, print_only_copy, volmgr_address};
 use crate::common::output::{listing, shell_quoted};
@@ -47,6 +48,9 @@ pub(crate) enum S3Command {
     /// Create, list or revoke access keys
     #[command(subcommand)]
     Key(KeyCommand),
+    /// Copy buckets from another S3 server, with their versions and settings
+    #[command(after_help = s3_import::HELP)]
+    Import(Box<s3_import::ImportArgs>),
 }
 
 #[derive(Debug, Subcommand)]
@@ -84,6 +88,7 @@ pub(crate) async fn run(Administer { command, admin }: Administer<S3Command>) ->
     let (config, metrics, open_metrics) = match command {
         S3Command::Key(command) => return key(command, &admin).await,
         S3Command::Probe(args) => return s3_probe::run(args, admin.json).await,
+        S3Command::Import(args) => return Box::pin(s3_import::run(&args, &admin)).await,
         S3Command::Serve { config, metrics, open_metrics } => (config, metrics, open_metrics),
     };
     let gateway = S3Gateway::new(*config, volmgr_address(admin.volmgr))?;

@@ -4,7 +4,7 @@ mod buckets;
 mod document;
 mod list;
 mod lock;
-mod metadata;
+pub(crate) mod metadata;
 mod multipart;
 mod permissions;
 mod read;
@@ -12,6 +12,8 @@ mod settings;
 mod write;
 
 pub(crate) use document::Recorder;
+pub(crate) use multipart::RECORD_BYTES_MAX;
+pub(crate) use settings::BUCKET_TAGS_MAX;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -91,7 +93,7 @@ impl Context<'_> {
 
 macro_rules! operations {
     ($($method:ident($input:ident) -> $output:ident = $module:ident::$handler:ident($($field:ident)?), $action:literal;)*) => {
-        const ACTIONS: &[&str] = &[$($action),*];
+        pub(crate) const ACTIONS: &[&str] = &[$($action),*];
 
         fn action_of(operation: &str) -> Option<&'static str> {
             let all = [$((stringify!($input), $action)),*];

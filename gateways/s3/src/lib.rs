@@ -21,6 +21,7 @@ mod gateway;
 mod guard;
 mod health;
 mod housekeeping;
+pub mod import;
 mod key;
 mod keys;
 mod operation;

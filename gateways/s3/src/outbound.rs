@@ -40,6 +40,7 @@ pub(crate) fn authority(url: &Uri) -> &str {
 /// Dropping it closes the socket.
 pub(crate) struct Connection {
     pub(crate) sender: SendRequest<String>,
+    pub(crate) is_tls_1_2: bool,
     _driver: JoinSet<hyper::Result<()>>,
 }
 
@@ -54,7 +55,8 @@ impl Connection {
         } else {
             Either::Right(socket)
         };
+        let is_tls_1_2 = matches!(&stream, Either::Left(tls) if tls.get_ref().1.protocol_version() == Some(rustls::ProtocolVersion::TLSv1_2));
         let (sender, driver) = Builder::new().max_headers(HEADERS_MAX).handshake(TokioIo::new(stream)).await?;
-        Ok(Self { sender, _driver: JoinSet::from_iter([driver]) })
+        Ok(Self { sender, is_tls_1_2, _driver: JoinSet::from_iter([driver]) })
     }
 }

@@ -5,6 +5,7 @@
 
 mod classes;
 mod entry;
+mod histories;
 mod listing;
 mod locks;
 mod objects;
@@ -18,6 +19,7 @@ mod transaction;
 mod uploads;
 
 pub(crate) use entry::{Entry, Path, signed};
+pub(crate) use histories::{Edit, History, Slot};
 pub(crate) use listing::{Cursor, Scope, Versions};
 pub(crate) use locks::now_ms;
 pub(crate) use objects::{Actor, Condition};

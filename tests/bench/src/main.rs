@@ -129,6 +129,13 @@ enum Command {
         #[command(flatten)]
         options: s3::crowd::Options,
     },
+    /// Compare `holdfast s3 import` with `mc mirror`.
+    S3Import {
+        #[command(flatten)]
+        place: Place,
+        #[command(flatten)]
+        options: s3::import::Options,
+    },
     /// Measure full and incremental backups.
     Backup {
         #[command(flatten)]
@@ -254,6 +261,7 @@ fn execute(command: Command, table: &mut Table) -> anyhow::Result<()> {
         Command::InsideS3 { store, keys, place } => s3::run_inside(store, keys, &place.holdfast, &place.dir),
         Command::Snapshots { place, options } => snapshots::run(&place.holdfast, &place.dir, &options, table),
         Command::S3Crowd { place, options } => s3::crowd::run(&place.holdfast, &place.dir, &options, table),
+        Command::S3Import { place, options } => s3::import::run(&place.holdfast, &place.dir, &options, table),
         Command::Backup { place, options } => backup::run(&place.holdfast, &place.dir, &options, table),
         Command::Storage { place, options } => storage::run(&place.holdfast, &place.dir, &options, table),
         Command::Rpc { seconds, threads, connections, json } => rpc::run(seconds, threads, connections, json),

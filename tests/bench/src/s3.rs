@@ -2,6 +2,7 @@
 
 mod client;
 pub(crate) mod crowd;
+pub(crate) mod import;
 mod servers;
 
 use std::path::Path;

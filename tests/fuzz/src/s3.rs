@@ -75,6 +75,7 @@ pub(crate) fn run(bytes: &[u8]) {
     let text = String::from_utf8_lossy(rest);
     match choice {
         b'l' => assert!(text.parse::<Location>().iter().all(|it| it.to_string().parse().ok() == Some(*it))),
+        b'i' => assert!(holdfast_s3::import::count_keys(rest).is_none_or(|count| count < rest.len())),
         b'x' => {
             assert!(normalize(rest).iter().all(|once| normalize(once.as_bytes()).is_ok_and(|twice| twice == *once)))
         }

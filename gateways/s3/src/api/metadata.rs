@@ -15,7 +15,7 @@ use crate::store::{Bucket, Entry};
 pub(super) const STORED_HEADERS: [&str; 6] =
     ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"];
 const HEADERS_BYTES_MAX: usize = 8 << 10;
-pub(super) const OBJECT_TAGS_MAX: usize = 10;
+pub(crate) const OBJECT_TAGS_MAX: usize = 10;
 const DAY_NS: i64 = 24 * 3600 * 1_000_000_000;
 
 /// In whole seconds, so that listings and headers agree.
@@ -56,7 +56,7 @@ pub(super) async fn requested_class(context: &Context<'_>) -> Result<Option<u32>
     context.bucket().class_named(name).await.map(Some)
 }
 
-pub(super) fn stored_tags(tags: impl IntoIterator<Item = dto::Tag>, count_max: usize) -> Result<Vec<Tag>> {
+pub(crate) fn stored_tags(tags: impl IntoIterator<Item = dto::Tag>, count_max: usize) -> Result<Vec<Tag>> {
     let mut tags: Vec<_> = tags
         .into_iter()
         .map(|tag| Tag { key: tag.key.unwrap_or_default(), value: tag.value.unwrap_or_default() })
@@ -76,11 +76,10 @@ pub(super) fn shown_tags(tags: &[Tag]) -> Vec<dto::Tag> {
     tags.iter().map(|tag| dto::Tag { key: Some(tag.key.clone()), value: Some(tag.value.clone()) }).collect()
 }
 
-/// A record with the headers, tags and lock of a request. Values are kept byte for byte.
-pub(super) fn of_request(context: &Context<'_>, key: &str) -> Result<Record> {
+/// The headers that belong to an object. Values are kept byte for byte.
+pub(crate) fn stored_headers(given: &hyper::HeaderMap) -> Result<Vec<Header>> {
     let mut headers = Vec::new();
-    for (name, value) in context
-        .headers
+    for (name, value) in given
         .iter()
         .filter(|(name, _)| name.as_str().starts_with("x-amz-meta-") || STORED_HEADERS.contains(&name.as_str()))
     {
@@ -97,6 +96,12 @@ pub(super) fn of_request(context: &Context<'_>, key: &str) -> Result<Record> {
     }
     let size_bytes: usize = headers.iter().map(|header| header.name.len() + header.value.len()).sum();
     require!(size_bytes <= HEADERS_BYTES_MAX, MetadataTooLarge, "An object can have at most 8 KiB of headers.");
+    Ok(headers)
+}
+
+/// A record with the headers, tags and lock of a request.
+pub(super) fn of_request(context: &Context<'_>, key: &str) -> Result<Record> {
+    let headers = stored_headers(&context.headers)?;
     let pairs = form_urlencoded::parse(header(&context.headers, "x-amz-tagging").unwrap_or_default().as_bytes());
     let tags = stored_tags(
         pairs.map(|(key, value)| dto::Tag { key: Some(key.into()), value: Some(value.into()) }),

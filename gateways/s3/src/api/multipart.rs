@@ -18,7 +18,7 @@ const PARTS_MAX: i32 = 10_000;
 /// Of every part but the last.
 const PART_BYTES_MIN: u64 = 5 << 20;
 /// A larger record does without the checksums of its parts.
-const RECORD_BYTES_MAX: usize = 32 << 10;
+pub(crate) const RECORD_BYTES_MAX: usize = 32 << 10;
 
 pub(super) async fn create(
     context: &Context<'_>,

@@ -9,7 +9,7 @@ use crate::error::{Result, custom, require};
 use crate::settings::policy::Policy;
 use crate::settings::{cors, encryption, from_xml, lifecycle, notification, to_xml};
 
-pub(super) const BUCKET_TAGS_MAX: usize = 50;
+pub(crate) const BUCKET_TAGS_MAX: usize = 50;
 
 pub(super) async fn change<Output: Default>(context: &Context<'_>, change: impl Fn(&mut Settings)) -> Result<Output> {
     context.bucket().change_settings(change).await.map(|()| Output::default())

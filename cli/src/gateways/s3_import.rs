@@ -1,0 +1,174 @@
+//! `holdfast s3 import`.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use holdfast_admin::text::{counted, show_duration, show_size};
+use holdfast_erasure::CodeMode;
+use holdfast_host::job::observed;
+use holdfast_process::signals::Signals;
+use holdfast_proto::control::{CreateVolumeRequest, VolumeOptions};
+use holdfast_s3::import::{Importer, Options, Problem, Report, Signer, SourceUrl, Totals};
+use holdfast_volume::{MountIdentity, Opener, SessionKind};
+use parking_lot::Mutex;
+use serde_json::json;
+
+use crate::common::admin::{AdminArgs, print};
+use crate::common::progress::Progress;
+
+pub(super) const HELP: &str = "\
+Copies all versions and delete markers with their IDs, times, ETags, headers, tags and retention,
+and the settings of each bucket. Repeat the command to resume, or to copy later changes.
+Anything that cannot be imported is reported, and the exit status is then 1.
+
+The source's key is read from HOLDFAST_SOURCE_ACCESS_KEY_ID and HOLDFAST_SOURCE_SECRET_ACCESS_KEY,
+and optionally HOLDFAST_SOURCE_SESSION_TOKEN. For a private CA, set SSL_CERT_FILE.
+
+Examples:
+  holdfast s3 import http://minio:9000 --dry-run
+  holdfast s3 import http://minio:9000
+  holdfast s3 import https://s3.example.com/photos old-photos --region eu-west-1";
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct ImportArgs {
+    /// The source, as http[s]://HOST[:PORT][/BUCKET]; without a bucket, all are imported
+    url: SourceUrl,
+    /// Volume for the bucket; created if it is missing [default: the bucket's name]
+    volume: Option<String>,
+    /// Report the changes and problems, but change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Delete the objects, versions and settings that the source does not have, and replace newer objects
+    #[arg(long)]
+    delete: bool,
+    /// Do not compare the tags and retention of versions that were imported before
+    #[arg(long)]
+    quick: bool,
+    /// Versions to transfer at once
+    #[arg(long, value_name = "COUNT", default_value_t = 128, value_parser = clap::value_parser!(u16).range(1..=512))]
+    jobs: u16,
+    /// Region of the source
+    #[arg(long, value_name = "NAME", default_value = "us-east-1")]
+    region: String,
+    /// Read a public bucket without a key
+    #[arg(long)]
+    anonymous: bool,
+    /// Erasure code of new volumes
+    #[arg(long, value_name = "K+M", default_value = "4+2")]
+    code: CodeMode,
+    /// Encrypt new volumes
+    #[arg(long)]
+    encrypt: bool,
+    /// Allow encrypted objects in a volume that is not encrypted
+    #[arg(long)]
+    decrypt: bool,
+    /// Accept objects whose ETag looks like an MD5 but does not match their data
+    #[arg(long)]
+    ignore_etags: bool,
+}
+
+impl ImportArgs {
+    /// The variables of AWS are not read, because they usually hold the key of another server.
+    fn signer(&self) -> Result<Signer> {
+        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let (id, secret) = variable("HOLDFAST_SOURCE_ACCESS_KEY_ID").zip(variable("HOLDFAST_SOURCE_SECRET_ACCESS_KEY")).context(
+            "no key for the source; set HOLDFAST_SOURCE_ACCESS_KEY_ID and HOLDFAST_SOURCE_SECRET_ACCESS_KEY, or use --anonymous",
+        )?;
+        Ok(Signer { id, secret, token: variable("HOLDFAST_SOURCE_SESSION_TOKEN"), region: self.region.clone() })
+    }
+
+    fn options(&self) -> Options {
+        Options {
+            jobs: self.jobs,
+            is_dry_run: self.dry_run,
+            deletes: self.delete,
+            is_quick: self.quick,
+            ignores_etags: self.ignore_etags,
+            decrypts: self.decrypt,
+            template: CreateVolumeRequest {
+                data_shards: self.code.k().into(),
+                parity_shards: self.code.m().into(),
+                options: self.encrypt.then(|| VolumeOptions { encrypt: true, ..VolumeOptions::default() }),
+                ..Default::default()
+            },
+        }
+    }
+
+    fn summary(&self, bucket: &str, totals: Totals, took: Duration) -> String {
+        let [copied, updated, deleted] =
+            if self.dry_run { ["to copy", "to update", "to delete"] } else { ["copied", "updated", "deleted"] };
+        let mut parts =
+            vec![format!("{} {copied} ({})", counted(totals.copied, "version"), show_size(totals.copied_bytes))];
+        let others = [
+            (totals.unverified, "verified only by size"),
+            (totals.updated, updated),
+            (totals.unchanged, "unchanged"),
+            (totals.extra, "only in the volume"),
+            (totals.deleted, deleted),
+        ];
+        parts.extend(others.iter().filter(|(count, _)| *count > 0).map(|(count, text)| format!("{count} {text}")));
+        parts.extend((totals.problems_count > 0).then(|| counted(totals.problems_count, "problem")));
+        format!("{}: {}; {}", printable(bucket), parts.join(", "), show_duration(took))
+    }
+}
+
+fn printable(text: &str) -> String {
+    text.chars().map(|it| if it.is_control() { it.escape_debug().to_string() } else { it.to_string() }).collect()
+}
+
+fn warning(bucket: &str, Problem { key, version_id, message }: &Problem) -> String {
+    let key = key.as_ref().map(|key| format!("/{key}")).unwrap_or_default();
+    let version =
+        version_id.as_ref().filter(|id| *id != "null").map(|id| format!(" (version {id})")).unwrap_or_default();
+    printable(&format!("holdfast: warning: {bucket}{key}{version}: {message}"))
+}
+
+pub(super) async fn run(args: &ImportArgs, admin: &AdminArgs) -> Result<()> {
+    ensure!(args.url.bucket().is_some() || args.volume.is_none(), "to name a volume, add a bucket to the URL");
+    let signer = (!args.anonymous).then(|| args.signer()).transpose()?;
+    let importer = Importer::new(args.url.clone(), signer, admin.connect().await?, args.options());
+    let buckets = match args.url.bucket() {
+        Some(name) => vec![name.to_owned()],
+        None => importer.buckets().await.context("cannot list the buckets")?,
+    };
+    let (mut signals, mut results, mut problems_count) = (Signals::listen()?, Vec::new(), 0);
+    for bucket in &buckets {
+        let volume = args.volume.as_ref().unwrap_or(bucket);
+        let opener = Opener {
+            description: "s3 import".into(),
+            ..Opener::new(SessionKind::Command, &admin.volmgr(), volume, MountIdentity::of_command(volume))
+        };
+        let (line, begun, mut is_stopped) = (Arc::new(Mutex::new(Progress::begin(admin.json))), Instant::now(), false);
+        let (shared, name) = (Arc::clone(&line), bucket.clone());
+        let report = Arc::new(Report::new(move |problem| {
+            let mut line = shared.lock();
+            line.clear();
+            eprintln!("{}", warning(&name, problem));
+        }));
+        let stop = Box::pin(async {
+            signals.next().await;
+            is_stopped = true;
+        });
+        let summary = || args.summary(bucket, report.totals(), begun.elapsed());
+        observed(importer.import(bucket, opener, Arc::clone(&report), stop), || line.lock().show(|_| summary())).await;
+        line.lock().clear();
+        if !admin.json {
+            print(false, (), summary())?;
+        }
+        let mut result = json!(report.totals());
+        (result["bucket"], result["volume"], result["problems"]) =
+            (json!(bucket), json!(volume), json!(report.problems()));
+        results.push(result);
+        problems_count += report.totals().problems_count;
+        if is_stopped {
+            break;
+        }
+    }
+    if admin.json || buckets.is_empty() {
+        print(admin.json, json!({ "dry_run": args.dry_run, "buckets": results }), "the source has no buckets")?;
+    }
+    let verb = if args.dry_run { "would be" } else { "is" };
+    ensure!(problems_count == 0, "the import {verb} incomplete: {}", counted(problems_count, "problem"));
+    Ok(())
+}

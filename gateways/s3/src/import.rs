@@ -1,0 +1,190 @@
+//! Imports buckets from another S3 server ([decision 88](../../../docs/internals/decisions/0088-an-import-compares-histories.md)).
+//!
+//! An import keeps no state of its own. It compares the history of each key with that in the volume, and stores the difference.
+
+mod client;
+mod digest;
+mod download;
+mod element;
+mod error;
+mod history;
+mod listing;
+mod metadata;
+mod plan;
+mod report;
+mod scan;
+mod settings;
+mod signing;
+
+pub use client::SourceUrl;
+pub use error::Error;
+pub use listing::count_keys;
+pub use report::{Problem, Report, Totals};
+pub use signing::Signer;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use holdfast_admin::Admin;
+use holdfast_proto::control::CreateVolumeRequest;
+use holdfast_volume::{Opener, close};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use crate::error::require;
+use crate::keys::Keys;
+use crate::store::Bucket;
+use client::{Client, Request};
+use error::Result;
+use listing::Listing;
+
+/// The choices of an import.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Versions that are transferred at once; at least 1.
+    pub jobs: u16,
+    /// Changes nothing, and reads no object's data.
+    pub is_dry_run: bool,
+    /// Removes the versions and settings that the source does not have.
+    pub deletes: bool,
+    /// Does not compare the metadata of versions that are stored already.
+    pub is_quick: bool,
+    /// Accepts data whose MD5 is not its ETag.
+    pub ignores_etags: bool,
+    /// Stores encrypted objects in a volume that is not encrypted.
+    pub decrypts: bool,
+    /// A volume that has to be created, apart from its name.
+    pub template: CreateVolumeRequest,
+}
+
+/// Imports from one server.
+pub struct Importer {
+    client: Arc<Client>,
+    admin: Admin,
+    options: Options,
+}
+
+/// The import of one bucket.
+struct Run {
+    client: Arc<Client>,
+    options: Options,
+    report: Arc<Report>,
+    /// The bucket's name at the source.
+    source: String,
+    volume: String,
+    /// `None` in a dry run if the volume does not exist.
+    bucket: Option<Bucket>,
+    is_encrypted: bool,
+    /// Whether the source has versioning, enabled or suspended.
+    has_versions: bool,
+    has_locks: bool,
+    /// The subresources of objects that need not be requested any more.
+    settled: Mutex<BTreeSet<&'static str>>,
+}
+
+impl Run {
+    /// The bucket, unless this is a dry run.
+    fn writable(&self) -> Option<&Bucket> {
+        self.bucket.as_ref().filter(|_| !self.options.is_dry_run)
+    }
+
+    fn object(&self, key: &str, version: &str) -> Request {
+        let request = Request::get(&format!("{}/{key}", self.source));
+        if self.has_versions { request.with("versionId", version) } else { request }
+    }
+}
+
+impl Importer {
+    /// Without a signer, requests are anonymous.
+    #[must_use]
+    pub fn new(url: SourceUrl, signer: Option<Signer>, admin: Admin, options: Options) -> Self {
+        Self { client: Arc::new(Client::new(url, signer)), admin, options }
+    }
+
+    /// The names of the source's buckets.
+    pub async fn buckets(&self) -> Result<Vec<String>> {
+        let list = self.client.document(&Request::get("")).await?;
+        if list.name != "ListAllMyBucketsResult" || !list.get("ContinuationToken").is_empty() {
+            return Err(Error::Malformed("expected a complete list of buckets; name one bucket in the URL"));
+        }
+        Ok(list.all("Bucket").iter().map(|it| it.get("Name").to_owned()).collect())
+    }
+
+    /// Imports a bucket into the volume of `opener`, until `stop` completes. Every failure becomes a problem of the report.
+    pub fn import<'a>(
+        &'a self,
+        source: &'a str,
+        opener: Opener,
+        report: Arc<Report>,
+        stop: BoxFuture<'a, ()>,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let mut session = None;
+            let work = Box::pin(async {
+                let (run, documents) = Box::pin(self.prepare(source, &opener, &report)).await?;
+                session = run.bucket.as_ref().map(|bucket| bucket.fs.clone());
+                let run = Arc::new(run);
+                Box::pin(documents.install_first(&run)).await?;
+                Box::pin(scan::import_keys(&run)).await?;
+                Box::pin(documents.install_last(&run)).await;
+                Ok::<(), Error>(())
+            });
+            tokio::select! {
+                outcome = work => outcome.unwrap_or_else(|error| report.problem(None, None, error)),
+                () = stop => report.problem(None, None, "interrupted; repeat the command to continue"),
+            }
+            if let Some(fs) = session {
+                close(&fs).await;
+            }
+        })
+    }
+
+    /// Creates the volume only once the source has proved readable.
+    async fn prepare(&self, source: &str, opener: &Opener, report: &Arc<Report>) -> Result<(Run, settings::Documents)> {
+        let (options, volume) = (self.options.clone(), opener.volume.clone());
+        require!(
+            crate::is_bucket_name(&volume),
+            InvalidBucketName,
+            "'{}' is not a valid bucket name; name another volume",
+            volume
+        );
+        Listing::new(false).accept(&self.client.document(&Request::get(source).with("max-keys", "2")).await?)?;
+        let documents = settings::Documents::read(&self.client, source, report).await?;
+        let exists = match Box::pin(self.admin.volume(&volume)).await {
+            Err(holdfast_admin::Error::Volmgr(tonic::Code::NotFound, _)) => false,
+            found => found.map(|_| true)?,
+        };
+        let encrypts = options.template.options.as_ref().is_some_and(|it| it.encrypt);
+        if !exists {
+            documents.check(&options, encrypts)?;
+        }
+        if !exists && !options.is_dry_run {
+            Box::pin(
+                self.admin.create_volume(CreateVolumeRequest { name: volume.clone(), ..options.template.clone() }),
+            )
+            .await?;
+        }
+        let bucket = if exists || !options.is_dry_run { Some(Box::pin(self.open(opener)).await?) } else { None };
+        let run = Run {
+            client: Arc::clone(&self.client),
+            options,
+            report: Arc::clone(report),
+            source: source.to_owned(),
+            volume,
+            is_encrypted: bucket.as_ref().map_or(encrypts, |it| it.fs.storage().is_encrypted),
+            bucket,
+            has_versions: documents.has("versioning"),
+            has_locks: documents.has("object-lock"),
+            settled: Mutex::default(),
+        };
+        Ok((run, documents))
+    }
+
+    async fn open(&self, opener: &Opener) -> Result<Bucket> {
+        let keys = Arc::new(Keys::new(self.admin.clone()));
+        keys.refresh().await?;
+        let place = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("the semaphore is new");
+        Ok(Bucket::new(&opener.volume, opener.open().await?, keys, place))
+    }
+}

@@ -1,0 +1,127 @@
+//! Copies one version into a file without a name, and verifies it.
+
+use bytes::Bytes;
+use holdfast_client::tree::File;
+use holdfast_proto::object::Record;
+use hyper::StatusCode;
+use prost::Message as _;
+
+use super::client::{Request, Response};
+use super::digest::{Digest, stated_checksum};
+use super::error::{Error, Result};
+use super::listing::Version;
+use super::{Run, metadata};
+use crate::api::RECORD_BYTES_MAX;
+use crate::guard::header;
+use crate::settings::encryption;
+use crate::store::{Bucket, Path};
+
+const PARTS_MAX: usize = 10_000;
+
+pub(super) struct Staged {
+    pub(super) file: File,
+    pub(super) record: Record,
+    /// Whether a digest was compared, and not only the size.
+    pub(super) is_verified: bool,
+}
+
+/// Empty if the object has no parts, or if the source does not reveal them.
+async fn part_sizes(run: &Run, request: &Request, version: &Version) -> Result<Vec<u64>> {
+    let count: usize = version.etag.split_once('-').and_then(|(_, count)| count.parse().ok()).unwrap_or(0);
+    let (mut sizes, mut number) = (Vec::<u64>::new(), 0);
+    while sizes.len() < count && number < PARTS_MAX {
+        number += 1;
+        let headers = match run.client.fetch(&request.clone().head().with("partNumber", &number.to_string())).await {
+            // MinIO keeps the gaps between the numbers of an upload.
+            Err(error) if error.has_status(&[416]) => continue,
+            Err(error) if !error.is_transient() => break,
+            fetched => fetched?.0,
+        };
+        let size = header(&headers, "x-amz-mp-parts-count").and(header(&headers, "content-length"));
+        let Some(size_bytes) = size.and_then(|text| text.parse().ok()) else { break };
+        sizes.push(size_bytes);
+    }
+    let total_bytes = sizes.iter().copied().try_fold(0, u64::checked_add);
+    Ok(if sizes.len() == count && total_bytes == Some(version.size_bytes) { sizes } else { Vec::new() })
+}
+
+/// Writes the body. After a broken connection it requests only the rest.
+async fn receive<'a>(
+    run: &'a Run,
+    (request, mut response): (&Request, Response<'a>),
+    version: &Version,
+    file: &File,
+    digest: &mut Digest,
+) -> Result<()> {
+    let (mut received_bytes, mut retries) = (0, 0);
+    loop {
+        let piece = match response.piece().await {
+            Ok(Some(piece)) => piece,
+            _ if received_bytes == version.size_bytes => return Ok(()),
+            Ok(None) => return Err(Error::Malformed("an object is shorter than listed")),
+            Err(error) => {
+                run.client.back_off(error, &mut retries).await?;
+                response =
+                    run.client.send(&request.clone().header("range", format!("bytes={received_bytes}-"))).await?;
+                metadata::check_identity(version, &response.headers)?;
+                if response.status != StatusCode::PARTIAL_CONTENT && received_bytes > 0 {
+                    return Err(Error::Malformed("a broken transfer cannot be continued"));
+                }
+                continue;
+            }
+        };
+        (received_bytes, retries) = (received_bytes + piece.len() as u64, 0);
+        if received_bytes > version.size_bytes {
+            return Err(Error::Malformed("an object is longer than listed"));
+        }
+        run.report.totals.lock().copied_bytes += piece.len() as u64;
+        digest.update(&piece);
+        // A slice would keep the connection's whole buffer in memory.
+        file.write_at(received_bytes - piece.len() as u64, Bytes::copy_from_slice(&piece)).await?;
+    }
+}
+
+async fn download(run: &Run, bucket: &Bucket, path: &Path, version: &Version) -> Result<Staged> {
+    let request = run.object(&path.key, &version.id);
+    let sizes = part_sizes(run, &request, version).await?;
+    let mut response = run.client.send(&request.clone().header("x-amz-checksum-mode", "ENABLED".into())).await?;
+    let headers = std::mem::take(&mut response.headers);
+    let (record, class) = Box::pin(metadata::describe(run, &path.key, version, &headers, false)).await?;
+    let file = Box::pin(bucket.stage_as(path, path.preference(class))).await?;
+    let mut stated = stated_checksum(&headers);
+    if stated.take_if(|it| it.is_composite && sizes.is_empty()).is_some() {
+        run.report.problem_once("composite checksums are not imported: the source does not reveal the parts".into());
+    }
+    let is_md5 = !sizes.is_empty() || hex::decode(&version.etag).is_ok_and(|it| it.len() == 16);
+    let mut digest = Box::new(Digest::new(sizes, stated.clone()));
+    Box::pin(receive(run, (&request, response), version, &file, &mut digest)).await?;
+    let Record { etag, checksum, part_sizes, part_checksums, .. } = digest.finish();
+    if checksum != stated {
+        return Err(Error::Checksum);
+    }
+    let is_verified = checksum.is_some() || version.size_bytes == 0 || etag.eq_ignore_ascii_case(&version.etag);
+    // The ETag of an encrypted object need not be an MD5.
+    if is_md5 && !(is_verified || run.options.ignores_etags || headers.contains_key(encryption::HEADER)) {
+        return Err(Error::Etag);
+    }
+    let mut record = Record { checksum, part_sizes, part_checksums, ..record };
+    if record.etag.is_empty() {
+        record.etag = etag;
+    }
+    if record.encoded_len() > RECORD_BYTES_MAX {
+        record.part_checksums.clear();
+    }
+    file.sync().await?;
+    Ok(Staged { file, record, is_verified })
+}
+
+pub(super) async fn stage(run: &Run, bucket: &Bucket, path: &Path, version: &Version) -> Result<Staged> {
+    let staged = if version.is_marker {
+        let file = Box::pin(bucket.stage_as(path, path.preference(None))).await?;
+        Staged { file, record: metadata::identity(version), is_verified: true }
+    } else {
+        Box::pin(download(run, bucket, path, version)).await?
+    };
+    bucket.set_time(staged.file.inode(), version.time_ns).await?;
+    Ok(staged)
+}

@@ -1,0 +1,73 @@
+//! The XML of a source's responses as a tree. Pure.
+//!
+//! s3s refuses the elements that other servers add, and loses the order between versions and delete markers.
+
+use quick_xml::events::Event;
+
+use super::error::{Error, Result};
+
+const DEPTH_MAX: usize = 16;
+/// A page of 1,000 versions has about 15,000.
+const ELEMENTS_MAX: usize = 200_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Element {
+    pub(super) name: String,
+    pub(super) text: String,
+    pub(super) children: Vec<Element>,
+}
+
+impl Element {
+    pub(super) fn parse(body: &[u8]) -> Result<Self> {
+        Self::read(body).ok_or(Error::Malformed("expected XML; is this the port of the S3 API?"))
+    }
+
+    fn read(body: &[u8]) -> Option<Self> {
+        let mut reader = quick_xml::Reader::from_str(str::from_utf8(body).ok()?);
+        reader.config_mut().expand_empty_elements = true;
+        let (mut open, mut count) = (vec![Self::default()], 0);
+        while open.len() <= DEPTH_MAX && count <= ELEMENTS_MAX {
+            match reader.read_event().ok()? {
+                Event::Start(start) => {
+                    let name = String::from_utf8_lossy(start.local_name().into_inner()).into_owned();
+                    open.push(Self { name, ..Self::default() });
+                    count += 1;
+                }
+                Event::End(_) if open.len() == 2 => return open.pop(),
+                Event::End(_) => {
+                    let closed = open.pop()?;
+                    open.last_mut()?.children.push(closed);
+                }
+                Event::Text(text) => open.last_mut()?.text.push_str(&text.decode().ok()?),
+                Event::CData(text) => open.last_mut()?.text.push_str(&text.decode().ok()?),
+                Event::GeneralRef(name) => {
+                    let reference = format!("&{};", name.decode().ok()?);
+                    open.last_mut()?.text.push_str(&quick_xml::escape::unescape(&reference).ok()?);
+                }
+                Event::Eof => break,
+                _ => {}
+            }
+        }
+        None
+    }
+
+    /// The text of a child; empty if there is none.
+    pub(super) fn get(&self, name: &str) -> &str {
+        self.children.iter().find(|it| it.name == name).map_or("", |it| &it.text)
+    }
+
+    /// The outermost descendants with this name.
+    pub(super) fn all(&self, name: &str) -> Vec<&Self> {
+        self.children.iter().flat_map(|it| if it.name == name { vec![it] } else { it.all(name) }).collect()
+    }
+
+    /// Whether it contains no text at any depth.
+    pub(super) fn is_blank(&self) -> bool {
+        self.text.trim().is_empty() && self.children.iter().all(Self::is_blank)
+    }
+
+    pub(super) fn to_xml(&self) -> String {
+        let children: String = self.children.iter().map(Self::to_xml).collect();
+        format!("<{0}>{1}{children}</{0}>", self.name, quick_xml::escape::escape(&self.text))
+    }
+}

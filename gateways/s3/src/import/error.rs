@@ -1,0 +1,79 @@
+//! The reasons for which an import, or a part of it, fails.
+
+use hyper::StatusCode;
+
+use crate::error::Failure;
+
+pub(super) type Result<T> = std::result::Result<T, Error>;
+
+/// A failure of an import.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The connection to the source failed.
+    #[error("cannot read from the source: {0}")]
+    Transport(s3s::StdError),
+    /// The source answered with an error: its status, code and message.
+    #[error("the source answered {}", format!("{} {} {}", .0.as_u16(), .1, .2).trim_end())]
+    Refused(StatusCode, String, String),
+    /// The source's answer violates the protocol.
+    #[error("the source's answer is invalid: {0}")]
+    Malformed(&'static str),
+    /// An object was replaced after it was listed.
+    #[error("it changed at the source during the import; repeat the import")]
+    Changed,
+    /// The data has another MD5 than its ETag states.
+    #[error("the data does not match its ETag; if the source's ETags are not MD5 sums, use --ignore-etags")]
+    Etag,
+    /// The data has another checksum than the source states.
+    #[error("the data does not match its checksum")]
+    Checksum,
+    /// Encrypted data would be stored as plaintext.
+    #[error("it is encrypted at the source; import into an encrypted volume, or use --decrypt")]
+    Encrypted,
+    /// The volume cannot store something.
+    #[error("{}", .0.message().unwrap_or(.0.code().as_str()))]
+    Target(s3s::S3Error),
+    /// The volume cannot be found or created.
+    #[error(transparent)]
+    Admin(#[from] holdfast_admin::Error),
+    /// The volume cannot be opened or written.
+    #[error(transparent)]
+    Client(#[from] holdfast_client::Error),
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        Self::Target(failure.0)
+    }
+}
+
+impl From<s3s::S3Error> for Error {
+    fn from(error: s3s::S3Error) -> Self {
+        Self::Target(error)
+    }
+}
+
+impl Error {
+    pub(super) fn transport(cause: impl Into<s3s::StdError>) -> Self {
+        Self::Transport(cause.into())
+    }
+
+    pub(super) fn has_status(&self, statuses: &[u16]) -> bool {
+        matches!(self, Self::Refused(status, ..) if statuses.contains(&status.as_u16()))
+    }
+
+    pub(super) fn is_transient(&self) -> bool {
+        matches!(self, Self::Transport(_)) || self.has_status(&[408, 429, 500, 502, 503, 504])
+    }
+
+    /// Whether other keys would probably fail too.
+    pub(super) fn is_general(&self) -> bool {
+        match self {
+            Self::Target(error) => {
+                matches!(error.code().as_str(), "ServiceUnavailable" | "QuotaExceeded" | "InsufficientStorage")
+            }
+            Self::Admin(_) | Self::Client(_) => true,
+            other => other.is_transient(),
+        }
+    }
+}

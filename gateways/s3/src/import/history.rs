@@ -1,0 +1,162 @@
+//! Imports the versions of one key.
+
+use futures::future::{BoxFuture, join_all};
+use holdfast_proto::object::Record;
+
+use super::error::Result;
+use super::listing::{NULL, VERSIONS_MAX, Version};
+use super::plan::{Plan, merge_locks, plan};
+use super::{Run, download, metadata};
+use crate::error::require;
+use crate::store::{Bucket, Edit, Entry, History};
+
+/// Whether a directory can stand for this history.
+pub(super) fn is_folder(key: &str, listed: &[Version]) -> bool {
+    key.ends_with('/') && matches!(listed, [it] if it.id == NULL && it.size_bytes == 0 && it.is_latest && !it.is_marker)
+}
+
+struct Comparison<'a> {
+    run: &'a Run,
+    key: &'a str,
+    listed: &'a [Version],
+    stored: Vec<Entry>,
+    plan: Plan,
+}
+
+pub(super) fn import<'a>(run: &'a Run, key: &'a str, listed: &'a [Version]) -> BoxFuture<'a, Result<()>> {
+    Box::pin(async move {
+        crate::key::check(key)?;
+        require!(listed.len() < VERSIONS_MAX, InvalidRequest, "The key has {} versions or more.", VERSIONS_MAX);
+        let (mut comparison, mut history) = Comparison::new(run, key, listed).await?;
+        if comparison.update_metadata().await? {
+            (comparison, history) = Comparison::new(run, key, listed).await?;
+        }
+        for position in &comparison.plan.conflicts {
+            let message = "the volume has a newer object; --delete replaces it";
+            run.report.problem(Some(key), Some(&listed[*position].id), message);
+        }
+        match run.writable().zip(history) {
+            Some((bucket, history)) => Box::pin(comparison.execute(bucket, history)).await?,
+            None => comparison.rehearse().await?,
+        }
+        let (mut totals, count) = (run.report.totals.lock(), comparison.plan.extra.len() as u64);
+        match run.options.deletes {
+            true => totals.deleted += count,
+            false => totals.extra += count,
+        }
+        Ok(())
+    })
+}
+
+impl<'a> Comparison<'a> {
+    async fn new(run: &'a Run, key: &'a str, listed: &'a [Version]) -> Result<(Self, Option<History>)> {
+        let (history, mut stored) = match &run.bucket {
+            Some(bucket) => Box::pin(bucket.read_history(key, VERSIONS_MAX)).await.map(|(it, all)| (Some(it), all))?,
+            None => (None, Vec::new()),
+        };
+        // The time of a directory is that of its last new entry.
+        if let Some(folder) = stored.first_mut().filter(|it| it.is_directory()) {
+            folder.attr.mtime_ns = if is_folder(key, listed) { listed[0].time_ns } else { i64::MIN };
+        }
+        Ok((Self { run, key, listed, plan: plan(listed, &stored, run.options.deletes), stored }, history))
+    }
+
+    fn batch_size(&self) -> usize {
+        self.run.options.jobs.into()
+    }
+
+    /// Reports the failure of one version, so that the others can proceed.
+    fn tolerate<T>(&self, position: usize, outcome: Result<T>) -> Result<Option<T>> {
+        match outcome {
+            Err(error) if !error.is_general() => {
+                self.run.report.problem(Some(self.key), Some(&self.listed[position].id), error);
+                Ok(None)
+            }
+            outcome => outcome.map(Some),
+        }
+    }
+
+    /// Tags and retention change without a trace in the listing. Returns whether any differed.
+    async fn update_metadata(&self) -> Result<bool> {
+        let mut has_changed = false;
+        for batch in self.plan.equal.chunks(self.batch_size()) {
+            let updates: Vec<_> = batch.iter().map(|it| self.update(&self.listed[it.0], &self.stored[it.1])).collect();
+            for (outcome, (position, _)) in join_all(updates).await.into_iter().zip(batch) {
+                let differed = self.tolerate(*position, outcome)?;
+                let mut totals = self.run.report.totals.lock();
+                totals.updated += u64::from(differed == Some(true));
+                totals.unchanged += u64::from(differed == Some(false));
+                has_changed |= differed == Some(true);
+            }
+        }
+        Ok(has_changed)
+    }
+
+    async fn update(&self, version: &Version, entry: &Entry) -> Result<bool> {
+        if version.is_marker || self.run.options.is_quick {
+            return Ok(false);
+        }
+        let Record { headers, tags, lock, .. } =
+            Box::pin(metadata::inspect(self.run, self.key, version, !entry.record.tags.is_empty())).await?;
+        let record = Record { headers, tags, lock: merge_locks(lock, entry.record.lock), ..entry.record.clone() };
+        if record.lock != lock {
+            let message = "the volume keeps a retention or legal hold that the source does not have";
+            self.run.report.problem(Some(self.key), Some(&version.id), message);
+        }
+        if let Some(bucket) = self.run.writable().filter(|_| record != entry.record) {
+            Box::pin(bucket.amend(entry, &record)).await?;
+        }
+        Ok(record != entry.record)
+    }
+
+    async fn rehearse(&self) -> Result<()> {
+        for batch in self.plan.copies.chunks(self.batch_size()) {
+            let checks: Vec<_> =
+                batch.iter().map(|it| metadata::inspect(self.run, self.key, &self.listed[it.0], false)).collect();
+            for (outcome, (position, _)) in join_all(checks).await.into_iter().zip(batch) {
+                if self.tolerate(*position, outcome)?.is_some() {
+                    let mut totals = self.run.report.totals.lock();
+                    totals.copied += 1;
+                    totals.copied_bytes += self.listed[*position].size_bytes;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The edits that make room for the copies.
+    fn preparations(&self) -> Vec<Edit<'_>> {
+        let Plan { extra, replaced, moves, .. } = &self.plan;
+        let removed = extra.iter().filter(|_| self.run.options.deletes).chain(replaced.iter().map(|it| &it.1));
+        let moves = moves.iter().map(|(index, slot)| Edit::Move(&self.stored[*index], *slot));
+        removed.map(|index| Edit::Remove(&self.stored[*index])).chain(moves).collect()
+    }
+
+    /// Nothing is removed before the first batch has arrived. That has the replacements and the latest version.
+    async fn execute(&self, bucket: &Bucket, mut history: History) -> Result<()> {
+        let mut preparations = self.preparations();
+        for batch in self.plan.copies.chunks(self.batch_size()) {
+            let downloads: Vec<_> =
+                batch.iter().map(|it| download::stage(self.run, bucket, &history.path, &self.listed[it.0])).collect();
+            let mut staged = Vec::new();
+            for (outcome, (position, slot)) in join_all(downloads).await.into_iter().zip(batch) {
+                let replaces = self.plan.replaced.iter().any(|it| it.0 == *position);
+                let copy = if replaces { Some(outcome?) } else { self.tolerate(*position, outcome)? };
+                staged.extend(copy.map(|copy| (copy, *slot)));
+            }
+            let mut edits = std::mem::take(&mut preparations);
+            for (it, slot) in &staged {
+                let is_only = self.plan.extra.is_empty() && it.record.lock.is_none();
+                edits.push(match is_only && is_folder(self.key, self.listed) {
+                    true => Edit::AddFolder(it.file.inode(), &it.record),
+                    false => Edit::Add(it.file.inode(), &it.record, *slot),
+                });
+            }
+            Box::pin(bucket.edit_history(&mut history, &edits)).await?;
+            let mut totals = self.run.report.totals.lock();
+            totals.copied += staged.len() as u64;
+            totals.unverified += staged.iter().filter(|(it, _)| !it.is_verified).count() as u64;
+        }
+        Ok(Box::pin(bucket.edit_history(&mut history, &preparations)).await?)
+    }
+}

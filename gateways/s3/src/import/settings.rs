@@ -1,0 +1,233 @@
+//! Imports the settings of a bucket. Each is checked as if a client had put it, and is installed whole or not at all.
+
+use std::collections::BTreeMap;
+
+use holdfast_proto::object::{Settings, Versioning};
+use s3s::{dto, s3_error};
+
+use super::client::{Client, Request};
+use super::element::Element;
+use super::error::{Error, Result};
+use super::{Report, Run, metadata};
+use crate::api::{ACTIONS, BUCKET_TAGS_MAX};
+use crate::error::require;
+use crate::settings::policy::Policy;
+use crate::settings::{acl, cors, encryption, lifecycle, lock, to_xml};
+use crate::xml;
+
+/// Installed before the objects, which they may protect.
+const EARLY: [&str; 6] = ["publicAccessBlock", "ownershipControls", "policy", "encryption", "cors", "tagging"];
+/// Rules would misjudge an incomplete history.
+const LAST: &str = "lifecycle";
+const UNSUPPORTED: [&str; 12] = [
+    "acl",
+    "notification",
+    "uploads",
+    "replication",
+    "website",
+    "logging",
+    "accelerate",
+    "requestPayment",
+    "inventory",
+    "analytics",
+    "metrics",
+    "intelligent-tiering",
+];
+
+/// Whether a document states more than the default.
+fn is_set(name: &str, document: &Element) -> bool {
+    match name {
+        "acl" => metadata::grants_access(document),
+        "uploads" => !document.all("Upload").is_empty(),
+        "accelerate" => document.get("Status") == "Enabled",
+        "requestPayment" => document.get("Payer") == "Requester",
+        "versioning" => !document.get("Status").is_empty(),
+        "notification" => !document.children.is_empty(),
+        _ => document.children.iter().any(|it| it.name != "IsTruncated" && !it.is_blank()),
+    }
+}
+
+fn strictly<T: for<'a> s3s::xml::Deserialize<'a>>(text: &[u8]) -> Result<T> {
+    Ok(xml::parse(text, |reader| T::deserialize(reader))?)
+}
+
+fn lifecycle_of(text: &[u8]) -> Result<dto::BucketLifecycleConfiguration> {
+    let mut document = Element::parse(text)?;
+    // MinIO's time of the last change.
+    document.children.retain(|it| it.name != "ExpiryUpdatedAt");
+    document.name = "LifecycleConfiguration".into();
+    let mut rules: dto::BucketLifecycleConfiguration = strictly(document.to_xml().as_bytes())?;
+    for (number, rule) in rules.rules.iter_mut().enumerate() {
+        rule.id.get_or_insert_with(|| format!("unnamed-{number}"));
+    }
+    lifecycle::check(&rules)?;
+    Ok(rules)
+}
+
+/// Its resources get the volume's name.
+fn policy_of(run: &Run, text: &[u8]) -> Result<String> {
+    let mut policy = String::from_utf8_lossy(text).into_owned();
+    for end in ['"', '/', '*'] {
+        policy = policy
+            .replace(&format!("\"arn:aws:s3:::{}{end}", run.source), &format!("\"arn:aws:s3:::{}{end}", run.volume));
+    }
+    Policy::validate(&policy, &run.volume, ACTIONS).map_err(|error| s3_error!(MalformedPolicy, "{}", error))?;
+    Ok(policy)
+}
+
+/// Settings that have only this one.
+async fn parse(run: &Run, name: &str, text: &[u8]) -> Result<Settings> {
+    let mut it = Settings::default();
+    match name {
+        "policy" => it.policy = policy_of(run, text)?,
+        "tagging" => it.tags = metadata::tags_of(&Element::parse(text)?, BUCKET_TAGS_MAX)?,
+        "publicAccessBlock" => {
+            it.public_access_block = to_xml(&strictly::<dto::PublicAccessBlockConfiguration>(text)?)?
+        }
+        "ownershipControls" => {
+            it.ownership = Element::parse(text)?.all("ObjectOwnership").iter().map(|it| &*it.text).collect();
+            acl::check_ownership(&it.ownership)?;
+        }
+        "encryption" if !run.is_encrypted => {}
+        "encryption" => {
+            let configuration = strictly(text)?;
+            encryption::check(&configuration, true)?;
+            it.encryption = to_xml(&configuration)?;
+        }
+        "cors" => {
+            let rules = strictly(text)?;
+            cors::check(&rules)?;
+            it.cors = to_xml(&rules)?;
+        }
+        _ => {
+            let rules = lifecycle_of(text)?;
+            for class in lifecycle::transition::classes(&rules) {
+                let missing = || s3_error!(InvalidStorageClass, "The bucket has no storage class '{}'.", class);
+                run.bucket.as_ref().ok_or_else(missing)?.class_named(class).await?;
+            }
+            it.lifecycle = to_xml(&rules)?;
+        }
+    }
+    Ok(it)
+}
+
+fn assign(name: &str, from: Settings, to: &mut Settings) {
+    match name {
+        "policy" => to.policy = from.policy,
+        "tagging" => to.tags = from.tags,
+        "publicAccessBlock" => to.public_access_block = from.public_access_block,
+        "ownershipControls" => to.ownership = from.ownership,
+        "encryption" => to.encryption = from.encryption,
+        "cors" => to.cors = from.cors,
+        _ => to.lifecycle = from.lifecycle,
+    }
+}
+
+/// Writes nothing if nothing changes.
+async fn change(run: &Run, change: impl Fn(&mut Settings)) -> Result<()> {
+    let Some(bucket) = run.writable() else { return Ok(()) };
+    let mut changed = bucket.known_settings().stored.clone();
+    change(&mut changed);
+    if changed != bucket.known_settings().stored {
+        Box::pin(bucket.change_settings(change)).await?;
+    }
+    Ok(())
+}
+
+/// The source's settings by subresource. One that is not set is `None`, and one that could not be read is absent.
+pub(super) struct Documents(BTreeMap<&'static str, Option<Vec<u8>>>);
+
+impl Documents {
+    pub(super) async fn read(client: &Client, bucket: &str, report: &Report) -> Result<Self> {
+        let (mut all, mut denied) = (Self(BTreeMap::new()), Vec::new());
+        for name in [&["versioning", "object-lock"][..], &EARLY[..], &[LAST][..], &UNSUPPORTED[..]].concat() {
+            match client.subresource(Request::get(bucket), name).await {
+                Ok(text) => {
+                    all.0
+                        .insert(name, text.filter(|text| Element::parse(text).ok().is_none_or(|it| is_set(name, &it))));
+                }
+                Err(error) if error.is_transient() => return Err(error),
+                Err(error) if error.has_status(&[403]) => denied.push(name),
+                Err(error) if error.has_status(&[400]) && UNSUPPORTED.contains(&name) => {}
+                Err(error) => report.problem(None, None, format!("cannot read the setting '{name}': {error}")),
+            }
+        }
+        if !denied.is_empty() {
+            report.problem(None, None, format!("no permission to read these settings: {}", denied.join(", ")));
+        }
+        for name in UNSUPPORTED.into_iter().filter(|name| all.has(name)) {
+            report.problem_once(match name {
+                "uploads" => "unfinished multipart uploads are not imported".into(),
+                "acl" => "the bucket's ACL is not imported; use a bucket policy".into(),
+                "notification" => "notifications are not imported; define webhooks, and put the rules again".into(),
+                _ => format!("the setting '{name}' is not supported"),
+            });
+        }
+        Ok(all)
+    }
+
+    fn get(&self, name: &str) -> Option<&[u8]> {
+        self.0.get(name)?.as_deref()
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.get(name).is_some()
+    }
+
+    /// Checks whether the import can begin.
+    pub(super) fn check(&self, options: &super::Options, is_encrypted: bool) -> Result<()> {
+        let may_lose_versions = options.deletes && !self.0.contains_key("versioning");
+        require!(!may_lose_versions, AccessDenied, "--delete needs permission to read the source's versioning");
+        if self.has("encryption") && !(is_encrypted || options.decrypts) { Err(Error::Encrypted) } else { Ok(()) }
+    }
+
+    async fn install(&self, run: &Run, name: &str) {
+        let work = async {
+            let wanted = match self.0.get(name) {
+                Some(Some(text)) => parse(run, name, text).await?,
+                Some(None) if run.options.deletes => Settings::default(),
+                _ => return Ok(()),
+            };
+            change(run, |it| assign(name, wanted.clone(), it)).await
+        };
+        if let Err(error) = Box::pin(work).await {
+            run.report.problem(None, None, format!("the setting '{name}' is not imported: {error}"));
+        }
+    }
+
+    pub(super) async fn install_first(&self, run: &Run) -> Result<()> {
+        self.check(&run.options, run.is_encrypted)?;
+        if let Some(bucket) = &run.bucket {
+            bucket.settings().await?;
+        }
+        if let Some(text) = self.get("versioning") {
+            let document = Element::parse(text)?;
+            let is_on = |it: &&Element| !it.is_blank() && !matches!(&*it.text, "Disabled" | "false");
+            for option in document.children.iter().filter(|it| it.name != "Status").filter(is_on) {
+                run.report.problem_once(format!("the versioning option {:.64} is not supported", option.name));
+            }
+            let status = if document.get("Status") == "Enabled" { Versioning::Enabled } else { Versioning::Suspended };
+            let is_locked = run.bucket.as_ref().is_some_and(|it| it.known_settings().stored.object_lock.is_some());
+            require!(
+                status == Versioning::Enabled || !is_locked,
+                InvalidBucketState,
+                "the source's versioning is suspended, but the volume has Object Lock"
+            );
+            change(run, |it| it.set_versioning(status)).await?;
+        }
+        if let Some(text) = self.get("object-lock") {
+            let wanted = lock::parse(&strictly(text)?)?;
+            if let Some(bucket) = run.writable().filter(|it| it.known_settings().stored.object_lock != Some(wanted)) {
+                Box::pin(bucket.configure_lock(wanted)).await?;
+            }
+        }
+        for name in EARLY {
+            self.install(run, name).await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn install_last(&self, run: &Run) {
+        self.install(run, LAST).await;
+    }
+}

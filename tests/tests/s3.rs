@@ -9,6 +9,7 @@ const MINIO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/conda/minio/
 
 const CLAIMS: &[Claim] = &claims![
     420 => objects_are_files_and_the_api_behaves_as_s3,
+    420 => every_valid_key_is_stored_and_listed,
     420 => versions_lifecycle_policies_and_events_work,
     420 => acls_public_access_conditions_and_encryption_work,
     420 => unsafe_and_oversized_requests_are_refused,
@@ -39,7 +40,7 @@ fn objects_are_files_and_the_api_behaves_as_s3(_: &mut Room) {
 }
 
 fn every_valid_key_is_stored_and_listed(_: &mut Room) {
-    eprintln!("{}", crate::pytest::command("s3", "escaped_keys").env("KEY_SEEDS", short_or_long("1", "8")).ok());
+    eprintln!("{}", crate::pytest::command("s3", "escaped_keys").env("KEY_SEEDS", short_or_long("2", "12")).ok());
 }
 
 fn versions_lifecycle_policies_and_events_work(_: &mut Room) {

@@ -4,24 +4,24 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use holdfast_common::Random;
+use holdfast_client::{FileSystem, MountConfig, NewNode, Owner};
+use holdfast_common::{InodeId, Random};
 
 use crate::command::{shell, utf8};
 use crate::figures::median;
+use crate::interrupt;
 use crate::snapshots::timed;
 use crate::systems::holdfast::Holdfast;
 use crate::table::Table;
 use crate::workloads::sequential::{BLOCK_BYTES, write_file};
 use crate::workloads::{Aligned, System as _};
-use crate::{host, interrupt};
 
 const DIRECTORY_FILES: u32 = 1000;
-const SMALL_FILES: u32 = 20_000;
 const SMALL_BYTES: usize = 8 << 10;
 const CHANGED_FILES: u32 = 100;
 const CHANGED_BYTES: usize = 64 << 10;
 /// Repetitions of a timing, of which the median is shown.
-const ROUNDS: u32 = 5;
+const ROUNDS: u32 = 3;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -31,20 +31,23 @@ pub(crate) struct Options {
     /// Size of the large file in MiB.
     #[arg(long, default_value_t = 1024)]
     size_mb: u32,
+    /// Number of small files in the full backup.
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
+    small_files: u32,
 }
 
 pub(crate) fn run(binary: &Path, directory: &Path, options: &Options, table: &mut Table) -> Result<()> {
-    let _awake = host::keep_cores_awake();
     let mut holdfast = Holdfast::start(binary, directory, &["--asyncdirs".to_owned()])?;
     table.row(["Measurement", "Result", "Target"].map(str::to_owned));
     let mut row =
         |title: String, value: f64, target: &str| table.row([title, format!("{value:.2}"), target.to_owned()]);
     fs::create_dir(holdfast.mount().join("large"))?;
     write_file(&holdfast.mount().join("large/file"), options.size_mb as usize, &Aligned::new(BLOCK_BYTES))?;
-    populate(&holdfast.mount().join("small"), SMALL_FILES, SMALL_BYTES)?;
-    for (name, title, amount, unit) in
-        [("large", "A large file", options.size_mb, "MiB/s"), ("small", "Files of 8 KiB", SMALL_FILES, "files/s")]
-    {
+    populate(&holdfast.mount().join("small"), options.small_files)?;
+    for (name, title, amount, unit) in [
+        ("large", "A large file", options.size_mb, "MiB/s"),
+        ("small", "Files of 8 KiB", options.small_files, "files/s"),
+    ] {
         let [read_s, backup_s, restore_s] = full(&mut holdfast, name)?;
         row(format!("{title}: read through a mount ({unit})"), f64::from(amount) / read_s, "");
         row(format!("{title}: full backup ({unit})"), f64::from(amount) / backup_s, "");
@@ -61,16 +64,32 @@ fn path_in(top: &Path, number: u32) -> PathBuf {
     top.join(format!("{}/file-{number}", number / DIRECTORY_FILES))
 }
 
-fn populate(top: &Path, files_count: u32, file_bytes: usize) -> Result<()> {
+fn populate(top: &Path, files_count: u32) -> Result<()> {
     let mut random = Random::new(1);
     for number in 0..files_count {
         if number % DIRECTORY_FILES == 0 {
             interrupt::check()?;
             fs::create_dir_all(path_in(top, number).with_file_name(""))?;
         }
-        fs::write(path_in(top, number), random.bytes(file_bytes))?;
+        fs::write(path_in(top, number), random.bytes(SMALL_BYTES))?;
     }
     Ok(File::open(top)?.sync_all()?)
+}
+
+/// The files of [`path_in`], without the cost of FUSE.
+#[tokio::main(flavor = "current_thread")]
+async fn create_empty_files(volmgr: &str, volume: &str, files_count: u32) -> Result<()> {
+    let fs = Box::pin(FileSystem::mount(MountConfig::new(volmgr, volume)?)).await?;
+    let (mut parent, owner) = (InodeId::ROOT, Owner { uid: 0, gid: 0 });
+    for number in 0..files_count {
+        if number % DIRECTORY_FILES == 0 {
+            interrupt::check()?;
+            let name = (number / DIRECTORY_FILES).to_string();
+            parent = fs.create_node(InodeId::ROOT, name.as_bytes(), NewNode::Directory, 0o777_u32, owner).await?.inode;
+        }
+        fs.create_node(parent, format!("file-{number}").as_bytes(), NewNode::File, 0o666_u32, owner).await?;
+    }
+    Ok(fs.shutdown().await?)
 }
 
 /// The seconds that a directory takes to be read, backed up and restored. Clients are cold, and servers warm.
@@ -94,8 +113,8 @@ fn incremental(holdfast: &mut Holdfast, counts: &[u32]) -> Result<Vec<f64>> {
     let (volumes, mut random) = (Vec::from_iter(counts.iter().map(|it| format!("files-{it}"))), Random::new(2));
     for (volume, &files_count) in volumes.iter().zip(counts) {
         holdfast.ask(&["volume", "create", volume, "--asyncdirs=on"])?;
+        create_empty_files(holdfast.volmgr(), volume, files_count)?;
         holdfast.switch_to(volume, &[])?;
-        populate(holdfast.mount(), files_count, 0)?;
         holdfast.ask(&["snapshot", "create", volume, "before"])?;
         for number in 0..CHANGED_FILES {
             fs::write(path_in(holdfast.mount(), number * (files_count / CHANGED_FILES)), random.bytes(CHANGED_BYTES))?;
@@ -104,7 +123,7 @@ fn incremental(holdfast: &mut Holdfast, counts: &[u32]) -> Result<Vec<f64>> {
     }
     holdfast.switch_to("demo", &[])?;
     let mut times = vec![Vec::new(); volumes.len()];
-    for _ in 0..3 * ROUNDS {
+    for _ in 0..5 * ROUNDS {
         for (volume, times) in volumes.iter().zip(&mut times) {
             let command = ["backup", "create", volume, "after", "--since", "before", "--output", "/dev/null"];
             times.push(timed(|| holdfast.ask(&command))?);

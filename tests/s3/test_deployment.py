@@ -3,10 +3,11 @@
 import hashlib
 import io
 import os
+import subprocess
 
 import pytest
 
-from support import MIB, Bucket, Cluster, Gateway, refused
+from support import BINARY, MIB, Bucket, Cluster, Gateway, refused
 
 
 @pytest.fixture(scope="module")
@@ -38,6 +39,32 @@ def test_https_from_a_configuration_with_a_service_credential(secure, certificat
     with refused("InvalidAccessKeyId"):
         Gateway(url, secure.gateway.key).client(verify=certificate[0]).list_buckets()
     assert "create S3 key 'team'" in str(secure.ask("audit"))
+
+
+def test_a_quota_that_a_service_sets_is_in_force_when_the_command_returns(secure, tmp_path):
+    secure.ask("credential", "create", "resizer", "--service", "resized", "--out", tmp_path / "resizer.pem")
+    bucket = Bucket(secure.gateway.client(), "resized")
+    bucket.create_bucket()
+    service = secure.environment | {"HOLDFAST_CREDENTIAL": str(tmp_path / "resizer.pem")}
+    for quota, status in [("1G", 200), ("1M", 403), ("1G", 200)]:
+        subprocess.run([BINARY, "volume", "set", "resized", "--quota", quota], env=service, check=True)
+        assert secure.gateway.send("PUT", "/resized/k", bytes(MIB if status == 200 else 1)).status == status
+
+
+def test_an_unfinished_restore_of_a_directory_is_not_served(secure, tmp_path):
+    bucket, archive = Bucket(secure.gateway.client(), "restoring"), tmp_path / "archive"
+    bucket.create_bucket()
+    bucket.put("old/a", b"a")
+    bucket.put("old/b", os.urandom(MIB))
+    secure.ask("snapshot", "create", "restoring/old", "s")
+    secure.ask("backup", "create", "restoring/old", "s", "--output", archive)
+    assert secure.run("backup", "restore", "restoring/new", "-", input=archive.read_bytes()[: MIB // 2]).returncode
+    assert bucket.names() == ["old/a", "old/b"]
+    for request in (bucket.get, bucket.put):
+        with refused("AccessDenied"):
+            request("new/a")
+    secure.ask("backup", "restore", "restoring/new", archive)
+    assert (bucket.names(Prefix="new"), bucket.get("new/a")) == (["new/a", "new/b"], b"a")
 
 
 def test_blobs_go_where_there_is_space_and_are_read_from_any_cluster(cluster, secure):

@@ -216,6 +216,9 @@ fn fill_and_recover(cluster: &mut Cluster) {
     for (number, _) in removed {
         fs::remove_file(d.join(number.to_string())).unwrap();
     }
+    // The first write waits for the removed shards. On a shared disk the metanodes may need that space for the name.
+    wait_for_room("a file can be created", || File::create(d.join("first")).map(drop));
+    assert_eq!(fill(&d.join("first"), 9998, 8), (8, None));
     wait_for_room("removed files make room", || {
         let mut file = File::create(d.join("again"))?;
         file.write_all(&run_of_blocks(9999, 0, 256 * 32, 1))?;

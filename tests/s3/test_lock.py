@@ -226,6 +226,7 @@ def test_rollback_import_and_deletion_are_refused(cluster: Cluster, vault: Bucke
     assert vault.names() == ["a/b", "a/free"]
     cluster.ask("snapshot", "rollback", vault.name, "locked", "--yes")
     assert vault.names() == ["a/b", "bypassed"]
+    assert cluster.ask("volume", "show", vault.name)["object_locks"] == 2
     assert_retained(vault, version, bypassed)
 
 
@@ -300,9 +301,9 @@ def test_it_is_rewritten_for_its_class_and_healed(cluster: Cluster, demo: Bucket
 
     until(lambda: {it["parity_shards"] for it in chunks()} == {1})
     cluster.ask("cluster", "set", "--grace", "0")
-    # Six of the seven have a shard, and the code survives only one loss at a time.
     lost = chunks()[0]["shards"][0]["node"]
-    os.kill(next(it["pid"] for it in cluster.ready["processes"] if it["node"] == lost), signal.SIGKILL)
+    address = next(it["address"] for it in cluster.ask("node", "list") if it["id"] == lost)
+    os.kill(next(it["pid"] for it in cluster.ready["processes"] if it["address"] == address), signal.SIGKILL)
     until(lambda: all(shard["node"] not in (lost, None) for it in chunks() for shard in it["shards"]))
     cluster.ask("fsck", "demo", "--verify-data")
     assert_retained(demo, version, body=body)

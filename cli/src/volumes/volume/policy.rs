@@ -105,9 +105,10 @@ pub(super) struct Fact {
     pub(super) value: Value,
 }
 
-pub(super) fn facts(summary: Option<Summary>) -> [Fact; 8] {
+pub(super) fn facts(summary: Option<Summary>) -> [Fact; 9] {
     let is_known = summary.is_some();
-    let Summary { policy, trash_count, trash_bytes, snapshots_count, .. } = summary.unwrap_or_default();
+    let Summary { policy, trash_count, trash_bytes, snapshots_count, locked_count, .. } = summary.unwrap_or_default();
+    let locked_count = locked_count.unwrap_or(0);
     let policy = policy.unwrap_or_default();
     let mode = policy.mode().as_str_name().to_lowercase().replace('_', "-");
     let limit = if policy.trash_limit_bytes == 0 { "none".to_owned() } else { show_size(policy.trash_limit_bytes) };
@@ -124,6 +125,7 @@ pub(super) fn facts(summary: Option<Summary>) -> [Fact; 8] {
         fact("trash limit", limit, "trash_limit_bytes", policy.trash_limit_bytes.into()),
         fact("trash if full", when_full.into(), "trash_when_full", when_full.into()),
         fact("snapshots", snapshots_count.to_string(), "snapshots", snapshots_count.into()),
+        fact("object locks", locked_count.to_string(), "object_locks", locked_count.into()),
         fact("change feed", if policy.has_feed { "on" } else { "off" }.into(), "change_feed", policy.has_feed.into()),
     ]
 }

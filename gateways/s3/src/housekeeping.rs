@@ -326,7 +326,7 @@ impl Sweep<'_> {
                     condition: Condition { unchanged: Some(entry.attr), ..Condition::default() },
                 };
                 let version = (!entry.name.is_empty()).then(|| entry.version());
-                unless_refused(self.bucket.delete(&entry.key, version, EXPIRED, &actor).await.map(drop))?;
+                unless_refused(Box::pin(self.bucket.delete(&entry.key, version, EXPIRED, &actor)).await.map(drop))?;
             } else if let Some(candidate) = candidate {
                 unless_refused(self.transition(&entry, candidate).await)?;
             }

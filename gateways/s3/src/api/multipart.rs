@@ -213,7 +213,8 @@ async fn assemble(
         offset += source.entry.attr.size_bytes;
     }
     record.lock = bucket.lock_or_default(record.lock);
-    let new = bucket.publish(path, (&file, record), (COMPLETE, &actor), Some((&upload, &part_inodes[..]))).await?;
+    let new =
+        Box::pin(bucket.publish(path, (&file, record), (COMPLETE, &actor), Some((&upload, &part_inodes[..])))).await?;
     // Housekeeping repeats it after a failure.
     let bucket = Arc::clone(bucket);
     let _ = tokio::spawn(async move { bucket.remove_parts(&upload.entry.key, &upload.entry.name).await }).await;

@@ -67,7 +67,7 @@ pub(super) async fn put(context: &Context<'_>, input: dto::PutObjectInput) -> Re
         ));
     }
     let record = Record { lock: bucket.lock_or_default(lock), ..record };
-    let new = bucket.publish(path, (&file, record), (if is_form { POST } else { PUT }, &actor), None).await?;
+    let new = Box::pin(bucket.publish(path, (&file, record), (if is_form { POST } else { PUT }, &actor), None)).await?;
     let output = dto::PutObjectOutput {
         e_tag: metadata::etag(&new.record),
         version_id: metadata::new_version(&new),
@@ -135,7 +135,7 @@ pub(super) async fn copy(context: &Context<'_>, input: dto::CopyObjectInput) -> 
         lock: bucket.lock_or_default(given.lock),
         ..content
     };
-    let new = bucket.publish(path, (&file, record), (COPY, &actor), None).await?;
+    let new = Box::pin(bucket.publish(path, (&file, record), (COPY, &actor), None)).await?;
     let result = dto::CopyObjectResult {
         e_tag: metadata::etag(&new.record),
         last_modified: metadata::time(new.attr.mtime_ns),
@@ -168,7 +168,7 @@ async fn delete_one(
     permit_comparison(context, &condition, key, version).await?;
     let bypasses_governance = version.is_some() && lock::bypasses_governance(context, caller, key);
     let condition = Condition { bypasses_governance, ..condition };
-    let outcome = context.bucket().delete(key, version, REMOVED, &context.actor(condition)).await?;
+    let outcome = Box::pin(context.bucket().delete(key, version, REMOVED, &context.actor(condition))).await?;
     Ok(outcome.filter(|entry| entry.record.is_delete_marker).map(|marker| marker.version().to_owned()))
 }
 

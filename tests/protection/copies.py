@@ -100,6 +100,10 @@ def lose_round(world: World) -> None:
     promote(world)
     if mark in [os.getxattr(world.replica.mount, it) for it in os.listxattr(world.replica.mount)]:
         note_round(world)
+    else:
+        # Undoing a round gives only directories their former numbers.
+        for node in world.replica.model.root.links():
+            node.number = node.number if node.is_directory else None
 
 
 def promote(world: World) -> None:

@@ -30,7 +30,7 @@ impl Places {
         require!(
             private.is_none() || current.is_some(),
             AccessDenied,
-            "The key is in a copy of .s3, or in an unfinished clone."
+            "The key is in a copy of .s3, or in an unfinished clone or restore."
         );
         let path = current.unwrap_or_else(|| if places.fits_plain() { places.plain.clone() } else { places.escape() });
         Ok(Path { places: Some(Box::new(places)), ..path })

@@ -301,10 +301,9 @@ def test_it_is_rewritten_for_its_class_and_healed(cluster: Cluster, demo: Bucket
 
     until(lambda: {it["parity_shards"] for it in chunks()} == {1})
     cluster.ask("cluster", "set", "--grace", "0")
-    lost = chunks()[0]["shards"][0]["node"]
-    address = next(it["address"] for it in cluster.ask("node", "list") if it["id"] == lost)
-    os.kill(next(it["pid"] for it in cluster.ready["processes"] if it["address"] == address), signal.SIGKILL)
-    until(lambda: all(shard["node"] not in (lost, None) for it in chunks() for shard in it["shards"]))
+    lost = chunks()[0]["shards"][0]["address"]
+    os.kill(next(it["pid"] for it in cluster.ready["processes"] if it["address"] == lost), signal.SIGKILL)
+    until(lambda: all(shard and shard["address"] != lost for it in chunks() for shard in it["shards"]))
     cluster.ask("fsck", "demo", "--verify-data")
     assert_retained(demo, version, body=body)
 

@@ -64,12 +64,12 @@ scribble /mnt/a/small 12
 round
 same /mnt/a /mnt/whole
 
-# Promotion undoes a round that has removed the mounted directory.
+# Promotion undoes a round that has removed the mounted directory, and one with a quota.
+query 'length == 1' quota list standby
 holdfast snapshot create standby/site returns
-rm -r /mnt/a/site
+rm -r /mnt/a/site /mnt/a/own
 scribble /mnt/a/mistake 15
 refused quota holdfast replication run demo --once
-query 'length == 1' quota list standby
 query '.notes == []' replication promote standby --yes
 touch /mnt/part/one /mnt/bound/two
 [ "$(cd /mnt/whole/site && echo *)" = 'index one two' ]

@@ -168,7 +168,8 @@ impl Table {
             }
             self.ancestry.add_orphan(id, parent);
         }
-        if self.quotas.limits_directory(id) {
+        // A round may be undone, which brings the directory back.
+        if self.quotas.limits_directory(id) && !self.is_current_replica() {
             self.remove_quota(Account { kind: AccountKind::Directory.into(), id: id.0 });
         }
         Ok(attr)

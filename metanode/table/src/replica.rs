@@ -63,7 +63,7 @@ impl Table {
 
     /// Follows a change of the policy. The next round may begin before the leader looks at the schedules.
     pub(super) fn finish_round(&mut self, now_ns: i64) {
-        self.drop_detached_schedules();
+        self.drop_detached_settings();
         // A promotion stores settings while the replica is at rest.
         if self.replica().is_none_or(|it| it.is_at_rest() && !it.is_promoting) {
             self.drop_unused_settings();

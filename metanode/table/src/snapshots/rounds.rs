@@ -8,13 +8,13 @@ use bytes::Bytes;
 use holdfast_common::{InodeFlags, InodeId, SessionId};
 use holdfast_proto::meta::Code;
 use holdfast_proto::snapshots::{REPLICATION_ORIGIN, TEMPORARY_ORIGIN, tagged};
-use holdfast_proto::volume::Snapshot;
+use holdfast_proto::volume::{Account, AccountKind, Snapshot};
 
 /// Snapshots that can be taken during one round.
 const SPARE_IDS: u32 = 16;
 
 impl Table {
-    fn is_current_replica(&self) -> bool {
+    pub(crate) fn is_current_replica(&self) -> bool {
         self.replica().is_some() && self.feature_level() >= REPLICA_LEVEL
     }
 
@@ -89,13 +89,19 @@ impl Table {
         }
     }
 
-    /// The schedules of removed directories end once the round can no longer be undone.
-    pub(crate) fn drop_detached_schedules(&mut self) {
-        if self.replica().is_none_or(|it| it.is_at_rest()) {
-            let detached = self.snapshots.schedules().filter(|it| self.live_directory(it.directory).is_err());
-            for schedule in Vec::from_iter(detached.cloned()) {
-                self.snapshots.remove_schedule(&schedule);
-            }
+    /// The schedules and quotas of removed directories end once the round can no longer be undone.
+    pub(crate) fn drop_detached_settings(&mut self) {
+        if self.feature_level() < REPLICA_LEVEL || self.replica().is_some_and(|it| !it.is_at_rest()) {
+            return;
+        }
+        let is_removed = |directory: u64| self.live_directory(directory).is_err();
+        let schedules = Vec::from_iter(self.snapshots.schedules().filter(|it| is_removed(it.directory)).cloned());
+        let limited = Vec::from_iter(self.quotas.directories().filter(|it| is_removed(it.0)));
+        for schedule in schedules {
+            self.snapshots.remove_schedule(&schedule);
+        }
+        for InodeId(id) in limited {
+            self.remove_quota(Account { kind: AccountKind::Directory.into(), id });
         }
     }
 }

@@ -9,7 +9,8 @@ use holdfast_proto::snapshots::{REPLICATION_ORIGIN, tagged};
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{
-    Diff, Freshness, Mode, Policy, Query, Replica, Replication, Report, Schedule, SettingsPart, Snapshot,
+    Account, Diff, Freshness, Mode, Policy, Query, Quota, Replica, Replication, Report, Schedule, SettingsPart,
+    Snapshot,
 };
 
 fn snapshot(origin: &str) -> Change {
@@ -142,10 +143,12 @@ fn snapshots_during_a_round_have_the_shown_state_and_outlast_it() {
 }
 
 #[test]
-fn a_round_detaches_snapshots_and_ends_schedules_unless_it_is_undone() {
+fn a_round_detaches_snapshots_and_ends_schedules_and_quotas_unless_it_is_undone() {
     for is_undone in [false, true] {
         let mut fixture = Fixture::new();
         let directory = fixture.create(ROOT, b"d", Kind::Directory);
+        let account = Some(Account { id: directory, ..Account::default() });
+        fixture.manage(Change::SetQuota(Quota { account, limit_inodes: 9, ..Quota::default() }));
         let (id, resting) = (fixture.take_snapshot(directory), follow(&mut fixture));
         fixture.manage(Change::SetSchedule(Schedule {
             directory,
@@ -161,6 +164,7 @@ fn a_round_detaches_snapshots_and_ends_schedules_unless_it_is_undone() {
         let catalog = fixture.table.snapshots();
         assert_eq!(catalog.get(id).unwrap().former_path, if is_undone { "" } else { "d" });
         assert_eq!(catalog.schedules().count(), usize::from(is_undone));
+        assert_eq!(fixture.table.quotas.len(), usize::from(is_undone));
         fixture.table.check().unwrap();
     }
 }

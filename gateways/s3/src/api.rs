@@ -4,6 +4,7 @@ mod buckets;
 mod document;
 mod list;
 mod lock;
+mod lock_headers;
 pub(crate) mod metadata;
 mod multipart;
 mod permissions;

@@ -6,7 +6,6 @@ use s3s::{S3Result, s3_error};
 
 use crate::checksum;
 use crate::error::{Result, require};
-use crate::settings::lock::{DATE_HEADER, HOLD_HEADER, MODE_HEADER};
 
 /// Headers other than `x-amz-*` on which access decisions and conditions rest.
 const DECISIVE: [&str; 7] =
@@ -26,7 +25,8 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
 fn is_supported(name: &str) -> bool {
     match name.strip_prefix("x-amz-") {
         None | Some("checksum-algorithm" | "checksum-type" | "checksum-mode") => true,
-        Some(rest) if rest.starts_with("object-lock-") => [MODE_HEADER, DATE_HEADER, HOLD_HEADER].contains(&name),
+        Some("object-lock-mode" | "object-lock-retain-until-date" | "object-lock-legal-hold") => true,
+        Some(rest) if rest.starts_with("object-lock-") => false,
         Some(rest) if rest.starts_with("checksum-") => checksum::HEADERS.iter().any(|(_, known)| *known == name),
         Some(rest) => !UNSUPPORTED.iter().any(|prefix| rest.starts_with(prefix)),
     }

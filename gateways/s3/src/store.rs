@@ -21,9 +21,9 @@ mod uploads;
 pub(crate) use entry::{Entry, Path, signed};
 pub(crate) use histories::{Edit, History, Slot};
 pub(crate) use listing::{Cursor, Scope, Versions};
-pub(crate) use locks::now_ms;
 pub(crate) use objects::{Actor, Condition};
 pub use protection::has_versions;
+pub(crate) use transaction::now_ms;
 pub(crate) use uploads::Upload;
 
 use std::hash::{BuildHasher as _, RandomState};

@@ -110,5 +110,5 @@ pub(super) fn of_request(context: &Context<'_>, key: &str) -> Result<Record> {
     if !tags.is_empty() {
         context.permit("PutObjectTagging", key)?;
     }
-    Ok(Record { headers, tags, lock: super::lock::of_request(context, key)?, ..Record::default() })
+    Ok(Record { headers, tags, lock: super::lock_headers::of_request(context, key)?, ..Record::default() })
 }

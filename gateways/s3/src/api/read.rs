@@ -9,7 +9,7 @@ use hyper::header::{HeaderName, HeaderValue};
 use s3s::dto::{self, Timestamp, TimestampFormat};
 use s3s::{Body, S3ErrorCode, s3_error};
 
-use super::{Context, list, lock, metadata};
+use super::{Context, list, lock_headers, metadata};
 use crate::access::for_version;
 use crate::checksum::{self, with_checksum};
 use crate::error::{Result, require};
@@ -174,7 +174,7 @@ fn describe(context: &Context<'_>, entry: &Entry, range: Option<dto::Range>, par
             ("x-amz-checksum-type", checksum::type_of(record).map(|it| it.as_str().into())),
         ]));
     }
-    headers.extend(headers_of(lock::headers(context, entry)));
+    headers.extend(headers_of(lock_headers::of_response(context, entry)));
     let stored = record
         .headers
         .iter()

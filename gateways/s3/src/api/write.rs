@@ -6,7 +6,7 @@ use futures::{StreamExt as _, stream};
 use holdfast_proto::object::{Record, Tag, Versioning};
 use s3s::{dto, s3_error};
 
-use super::{Context, lock, metadata, read};
+use super::{Context, lock_headers, metadata, read};
 use crate::access::{Caller, for_version};
 use crate::checksum::{self, with_checksum};
 use crate::error::{Result, require};
@@ -166,7 +166,7 @@ async fn delete_one(
         caller.check_not_denied("DeleteObjectVersion", context.bucket(), key)?;
     }
     permit_comparison(context, &condition, key, version).await?;
-    let bypasses_governance = version.is_some() && lock::bypasses_governance(context, caller, key);
+    let bypasses_governance = version.is_some() && lock_headers::bypasses_governance(context, caller, key);
     let condition = Condition { bypasses_governance, ..condition };
     let outcome = Box::pin(context.bucket().delete(key, version, REMOVED, &context.actor(condition))).await?;
     Ok(outcome.filter(|entry| entry.record.is_delete_marker).map(|marker| marker.version().to_owned()))

@@ -1,10 +1,10 @@
 //! Stores the Object Lock settings of a bucket, and the locks of its versions. The table enforces them.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use holdfast_proto::object::{Lock, LockMode, LockSettings, Versioning};
 
-use super::transaction::Transaction;
+use super::transaction::{Transaction, now_ms};
 use super::{Bucket, Entry};
 use crate::error::{Result, require};
 use crate::settings::lock;
@@ -12,10 +12,6 @@ use crate::settings::lock;
 /// The table of a new volume reaches its feature level within a few heartbeats.
 const LEVEL_POLLS_MAX: u32 = 100;
 const LEVEL_PAUSE: Duration = Duration::from_millis(100);
-
-pub(crate) fn now_ms() -> i64 {
-    lock::milliseconds_of(SystemTime::now().into())
-}
 
 impl Entry {
     /// The table decides, except for a restored version whose lock it does not enforce yet.

@@ -1,6 +1,7 @@
 //! Builds one transaction.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use holdfast_client::{Error, FileSystem};
 use holdfast_common::{InodeId, Owner};
@@ -17,7 +18,7 @@ use prost::Message as _;
 use super::entry::{Entry, Path};
 use crate::error::{Failure, Result, custom, require};
 use crate::key::STORE;
-use crate::settings::{Settings, notification};
+use crate::settings::{Settings, lock, notification};
 
 pub(super) const DIRECTORY_MODE: u32 = 0o755;
 
@@ -30,6 +31,11 @@ pub(super) fn path_conflict() -> Failure {
         "PathConflict",
         "The key cannot be a path. Storing it needs upgraded metanodes, and no foreign entry at or in .holdfast-keys.",
     )
+}
+
+/// The time from which retention is counted.
+pub(crate) fn now_ms() -> i64 {
+    lock::milliseconds_of(SystemTime::now().into())
 }
 
 pub(super) struct Transaction<'a> {
@@ -99,7 +105,7 @@ impl<'a> Transaction<'a> {
     pub(super) fn enforce_lock(&mut self, inode: u64) {
         let locking = self.request.locking.get_or_insert_default();
         locking.inodes.push(inode);
-        locking.time_ms = Some(super::now_ms());
+        locking.time_ms = Some(now_ms());
     }
 
     pub(super) fn bypass_governance(&mut self, bypasses: bool) {

@@ -13,7 +13,6 @@ use holdfast_security::Keyring;
 use tonic::Code;
 
 use crate::error::{Error, Result};
-use crate::table::Table;
 
 /// Creating a volume may take 20 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,7 +26,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(50);
 /// A connection to the volume managers of a cluster.
 #[derive(Clone, Debug)]
 pub struct Admin {
-    rpc: AdminClient<Patient>,
+    pub(crate) rpc: AdminClient<Patient>,
     pub(crate) security: SecurityClient<Patient>,
     recovery: RecoveryClient<Patient>,
     pub(crate) keyring: Keyring,
@@ -52,27 +51,6 @@ impl Admin {
         let recovery = RecoveryClient::new(channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let rpc = AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
         Ok(Self { rpc, security, recovery, keyring: keyring.clone(), addresses: addresses.to_owned() })
-    }
-
-    /// Changes a volume's settings. A new quota applies to all mounts when this returns.
-    pub async fn set_volume(&self, request: rpc::SetVolumeRequest) -> Result<Volume> {
-        let sets_quota = request.quota_bytes.is_some();
-        let volume = body(self.rpc.clone().set_volume(request).await)?;
-        if sets_quota {
-            Box::pin(crate::Table::await_quota(self, &volume)).await?;
-        }
-        Ok(volume)
-    }
-
-    /// Refuses a volume with retained versions. The volume managers learn of those only by heartbeats, so the table is asked first.
-    pub async fn delete_volume(&self, request: rpc::DeleteVolumeRequest) -> Result<rpc::DeleteVolumeResponse> {
-        let limit = match Box::pin(Table::try_locked_count(self, &request.name)).await {
-            Some(0) => REQUEST_TIMEOUT,
-            Some(_) => return Err(Error::retained(&request.name)),
-            None => Duration::ZERO,
-        };
-        let attempt = || async { body(self.rpc.clone().delete_volume(request.clone()).await) };
-        retry_while(limit, CHANGE_PAUSE, attempt, |outcome| outcome.as_ref().is_err_and(Error::is_retained)).await
     }
 
     requests! { if_supported:

@@ -22,6 +22,7 @@ mod table;
 pub mod tasks;
 pub mod text;
 pub mod volume;
+mod volume_changes;
 
 pub use client::{Admin, Poller};
 pub use error::{Error, Result};

@@ -15,7 +15,7 @@ use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Mode, Policy, Snapshot};
 use holdfast_volume::unless;
 
-/// Requests of an interrupted clone may still be adding names while it is removed.
+/// Another command may be removing the same unfinished clone.
 const REMOVAL_ATTEMPTS: usize = 4;
 
 pub(crate) fn session(fs: &FileSystem) -> Result<u64> {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use holdfast_client::FileSystem;
 use holdfast_client_fuse::source::Source;
 use holdfast_proto::meta::Reason;
 use holdfast_volume::{Lookalike, explain, find};
@@ -31,8 +30,8 @@ pub(crate) struct OtherVolume(String);
 pub(crate) struct Sessions {
     volmgr: String,
     pool: holdfast_volume::Sessions,
-    /// The session that may have a temporary snapshot.
-    working: Mutex<Option<FileSystem>>,
+    /// The place whose session may have a temporary snapshot.
+    working: Mutex<Option<Box<Place>>>,
 }
 
 /// Runs a command until it ends or is [`Interrupted`]. It must flush what it writes, and must not block.
@@ -50,9 +49,9 @@ pub(crate) async fn with_sessions<T>(
         outcome = Box::pin(command(&sessions)) => outcome.map_err(explain),
         () = interruption => Err(Interrupted.into()),
     };
-    if let Some(fs) = sessions.working.get_mut() {
+    if let Some(place) = sessions.working.get_mut().take() {
         tokio::select! {
-            cleaned = Box::pin(holdfast_mirror::clean_up(fs)) => if let Err(error) = cleaned {
+            cleaned = Box::pin(sessions.clean_up(&place, outcome.is_err())) => if let Err(error) = cleaned {
                 eprintln!("holdfast: warning: a temporary snapshot or an unfinished clone stays until the next clone or diff: {error}");
             },
             () = signals.next() => {}
@@ -91,8 +90,24 @@ impl Sessions {
     /// As [`Self::locate`], for work that must not outlive its session, and whose temporary snapshot is removed at the end.
     pub(crate) async fn locate_for_job(&self, location: &Location) -> Result<Place> {
         let place = self.locate(location).await?;
-        self.working.lock().insert(place.fs.clone()).stop_on_loss();
+        self.working.lock().insert(Box::new(place.clone())).fs.stop_on_loss();
         Ok(place)
+    }
+
+    /// Cancelled requests may still create an unfinished clone, or give it its name while it is being removed.
+    /// Only the end of their session stops them, so another session cleans up after a failure.
+    async fn clean_up(
+        &self,
+        Place { fs, volmgr, volume, .. }: &Place,
+        has_failed: bool,
+    ) -> holdfast_mirror::Result<()> {
+        let mut fs = fs.clone();
+        if has_failed {
+            Box::pin(self.end(&fs)).await;
+            let identity = MountIdentity::of_command(volume);
+            fs = Box::pin(self.open(volmgr, volume, &identity)).await?;
+        }
+        Box::pin(holdfast_mirror::clean_up(&fs)).await
     }
 
     /// Places in one volume share a session, if they name the same volume managers.

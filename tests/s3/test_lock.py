@@ -198,12 +198,12 @@ def test_root_on_a_mount_and_the_trash_cannot_take_it(cluster: Cluster, demo: Bu
 
 
 def test_a_file_that_is_open_for_writing_is_locked_with_its_buffered_data(cluster: Cluster, demo: Bucket) -> None:
-    with (cluster.mount / "open").open("wb", buffering=0) as file:
-        file.write(b"kept")
-        demo.put_object_legal_hold(Key="open", LegalHold={"Status": "ON"})
-        with pytest.raises(OSError):
-            os.pwrite(file.fileno(), b"lost", 0)
-            os.fsync(file.fileno())
+    file = (cluster.mount / "open").open("wb", buffering=0)
+    file.write(b"kept")
+    demo.put_object_legal_hold(Key="open", LegalHold={"Status": "ON"})
+    with pytest.raises(PermissionError), file:
+        os.pwrite(file.fileno(), b"lost", 0)
+        os.fsync(file.fileno())
     assert demo.get("open") == (cluster.mount / "open").read_bytes() == b"kept"
     demo.put_object_legal_hold(Key="open", LegalHold={"Status": "OFF"})
     assert is_removed(cluster.mount / "open")
@@ -302,7 +302,9 @@ def test_it_is_rewritten_for_its_class_and_healed(cluster: Cluster, demo: Bucket
     until(lambda: {it["parity_shards"] for it in chunks()} == {1})
     cluster.ask("cluster", "set", "--grace", "0")
     lost = chunks()[0]["shards"][0]["address"]
-    os.kill(next(it["pid"] for it in cluster.ready["processes"] if it["address"] == lost), signal.SIGKILL)
+    node = next(it for it in cluster.ready["processes"] if it["address"] == lost)
+    Path(node["directory"], "disk").rename(cluster.root / "lost-disk")
+    os.kill(node["pid"], signal.SIGKILL)
     until(lambda: all(shard and shard["address"] != lost for it in chunks() for shard in it["shards"]))
     cluster.ask("fsck", "demo", "--verify-data")
     assert_retained(demo, version, body=body)

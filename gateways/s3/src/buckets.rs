@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::config::Config;
 use crate::error::{Result, require};
 use crate::keys::Keys;
-use crate::pacing::holding_briefly;
+use crate::pacing::Pace;
 use crate::store::{Bucket, Turns};
 use shares::{Demand, SHARE_BYTES_MIN};
 
@@ -62,6 +62,7 @@ pub(crate) struct Buckets {
     places: Arc<Semaphore>,
     opening: Turns,
     openings: Semaphore,
+    opening_pace: Pace,
     unshared: Arc<Semaphore>,
     shared: Mutex<Vec<Weak<Connections>>>,
     /// Each connection of an S3 client holds a clone.
@@ -78,6 +79,7 @@ impl Buckets {
             open: Mutex::default(),
             opening: Turns::new(),
             openings: Semaphore::new(OPENINGS_MAX),
+            opening_pace: Pace::default(),
             unshared: Arc::new(Semaphore::new(FEW_BUCKETS)),
             shared: Mutex::default(),
             clients: Arc::default(),
@@ -200,7 +202,7 @@ impl Buckets {
             disk_cache: self.config.disk_cache.clone(),
             ..Opener::new(SessionKind::S3, &self.config.volmgr, name, identity)
         };
-        let fs = holding_briefly(self.openings.acquire().await, opener.open()).await?;
+        let fs = self.opening_pace.run(self.openings.acquire().await, opener.open(), |opened| opened.is_ok()).await?;
         let sharers_count = if unshared.is_none() && self.admin.may_administer() { FEW_BUCKETS } else { 1 };
         let fixed_bytes = SESSION_BYTES + fs.nodes_count() * NODE_BYTES / sharers_count;
         let bucket = Arc::new(Bucket::new(name, fs, Arc::clone(&self.keys), place));

@@ -10,12 +10,16 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use s3s::s3_error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::error::Result;
 
-/// Work that takes longer probably waits for its client or for an unavailable volume, and gives up its turn.
-const TURN_MAX: Duration = Duration::from_secs(2);
+/// Work that takes so many times as long as usual probably waits for its client or for an unavailable volume, and gives up its turn.
+const TURN_FACTOR: u32 = 4;
+const TURN_MIN: Duration = Duration::from_secs(2);
+const TURN_MAX: Duration = Duration::from_secs(20);
+/// The usual time is a moving average over about so many samples.
+const SAMPLES_COUNT: u32 = 16;
 /// There is one turn for so much of the memory for transfers.
 const BYTES_PER_TURN: usize = 1 << 20;
 const TURNS_MIN: usize = 256;
@@ -27,13 +31,42 @@ const SPARE_DIVISOR: usize = 8;
 /// The part of it that one bucket can have: a listing, or two large transfers.
 const BUCKET_SPARE_BYTES: usize = 2 << 20;
 
-/// Drops `turn` when the work ends, or after [`TURN_MAX`].
-pub(crate) async fn holding_briefly<T>(turn: impl Sized, mut work: impl Future<Output = T> + Unpin) -> T {
-    if let Ok(output) = timeout(TURN_MAX, &mut work).await {
-        return output;
+/// The usual duration of some work. Turns last longer while the whole cluster is slow, because more work would only overload it.
+#[derive(Default)]
+pub(crate) struct Pace(Mutex<Duration>);
+
+impl Pace {
+    fn note(&self, duration: Duration) {
+        let mut usual = self.0.lock();
+        *usual = (*usual * (SAMPLES_COUNT - 1) + duration.min(TURN_MAX)) / SAMPLES_COUNT;
     }
-    drop(turn);
-    work.await
+
+    fn turn_length(&self) -> Duration {
+        (*self.0.lock() * TURN_FACTOR).clamp(TURN_MIN, TURN_MAX)
+    }
+
+    /// Drops `turn` when the work ends, or has taken unusually long.
+    pub(crate) async fn run<T>(
+        &self,
+        turn: impl Sized,
+        mut work: impl Future<Output = T> + Unpin,
+        is_sample: impl FnOnce(&T) -> bool,
+    ) -> T {
+        let begun = Instant::now();
+        let output = loop {
+            if let Ok(output) = timeout(TURN_MIN, &mut work).await {
+                break output;
+            }
+            if begun.elapsed() >= self.turn_length() {
+                drop(turn);
+                break work.await;
+            }
+        };
+        if is_sample(&output) {
+            self.note(begun.elapsed());
+        }
+        output
+    }
 }
 
 async fn acquire(semaphore: &Arc<Semaphore>, count: u32) -> OwnedSemaphorePermit {
@@ -74,6 +107,7 @@ pub(crate) struct Reservation {
 }
 
 pub(crate) struct Pacing {
+    pub(crate) pace: Pace,
     turns: Arc<Semaphore>,
     /// An address can have all turns, but its further requests queue apart.
     peer_turns: Keyed<IpAddr>,
@@ -87,6 +121,7 @@ impl Pacing {
     pub(crate) fn new(transfer_bytes: usize) -> Self {
         let turns_count = (transfer_bytes / BYTES_PER_TURN).max(TURNS_MIN);
         Self {
+            pace: Pace::default(),
             turns: Arc::new(Semaphore::new(turns_count)),
             peer_turns: Keyed::new(turns_count),
             memory: Arc::new(Semaphore::new(transfer_bytes)),
@@ -96,7 +131,7 @@ impl Pacing {
         }
     }
 
-    /// For [`holding_briefly`]. Without turns, thousands of requests would queue in the cluster, where they time out and are repeated.
+    /// For [`Pace::run`]. Without turns, thousands of requests would queue in the cluster, where they time out and are repeated.
     pub(crate) async fn turn(&self, peer: IpAddr) -> [OwnedSemaphorePermit; 2] {
         [acquire(&self.peer_turns.of(peer), 1).await, acquire(&self.turns, 1).await]
     }
@@ -128,5 +163,19 @@ impl Pacing {
     async fn reserve_spare(&self, bucket: &str, bytes: u32) -> Reservation {
         let _of_bucket = Some(acquire(&self.bucket_spare.of(bucket.to_owned()), bytes).await);
         Reservation { _memory: acquire(&self.spare, bytes).await, _of_bucket }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn turns_are_long_only_while_most_work_is_slow() {
+        let pace = Pace::default();
+        for (seconds, length) in [(60, TURN_MAX), (0, TURN_MIN)] {
+            (0..64).for_each(|_| pace.note(Duration::from_secs(seconds)));
+            assert_eq!(pace.turn_length(), length);
+        }
     }
 }

@@ -19,17 +19,19 @@ use holdfast_security::CredentialError;
 use holdfast_serving::Acceptor;
 use holdfast_serving::http::{Handler, Port};
 use hyper::Method;
+use hyper::body::Body as _;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::task::JoinSet;
 
 use crate::config::Config;
 use crate::gateway::Gateway;
 use crate::housekeeping;
-use crate::pacing::holding_briefly;
 use front::Front;
 
 /// Connections that wait to be accepted. Linux lowers it to `net.core.somaxconn`.
 const BACKLOG: u32 = 16 << 10;
+/// The time of a request with a longer body says little about the cluster's load.
+const SAMPLED_BYTES_MAX: u64 = 64 << 10;
 const DRAIN: Duration = Duration::from_secs(5);
 /// One address, such as a proxy, may use all connections of the budget. This fraction of them is added for the others.
 const RESERVE_DIVISOR: usize = 16;
@@ -145,7 +147,10 @@ fn handler(gateway: Arc<Gateway>, front: Arc<Front>, peer: SocketAddr) -> Handle
         let must_finish = [Method::POST, Method::DELETE].contains(request.method());
         async move {
             let turn = gateway.pacing.turn(peer.ip()).await;
-            let response = holding_briefly(turn, async move { front.respond(request, peer).await }.boxed());
+            let is_small = request.body().size_hint().upper().is_some_and(|bytes| bytes <= SAMPLED_BYTES_MAX);
+            let work = async move { front.respond(request, peer).await }.boxed();
+            let response =
+                async move { gateway.pacing.pace.run(turn, work, |it| is_small && it.status().is_success()).await };
             Ok(if must_finish { tokio::spawn(response).await? } else { response.await })
         }
     })

@@ -25,7 +25,9 @@ use shares::{Demand, SHARE_BYTES_MIN};
 
 /// An unused bucket is closed, so that its table can sleep.
 const IDLE: Duration = Duration::from_secs(60);
-/// The same beyond [`FEW_BUCKETS`], for a bucket that has transferred no data. A lifecycle sweep opens all of them.
+/// The same beyond [`FEW_BUCKETS`], because each session keeps its table busy.
+const IDLE_AMONG_MANY: Duration = Duration::from_secs(20);
+/// The latter for a bucket that has transferred no data. A lifecycle sweep opens all of them.
 const IDLE_WITHOUT_DATA: Duration = Duration::from_secs(2);
 /// So many buckets have connections of their own, which gives the least latency. Further ones share them in groups of this size.
 const FEW_BUCKETS: usize = 16;
@@ -138,7 +140,11 @@ impl Buckets {
         };
         let mut all = self.open.lock();
         let Some(open) = all.get(&bucket.name).filter(|open| Arc::ptr_eq(&open.bucket, bucket)) else { return false };
-        let idle = if all.len() > FEW_BUCKETS && bucket.fs.transferred_bytes() == 0 { IDLE_WITHOUT_DATA } else { IDLE };
+        let idle = match all.len() {
+            ..=FEW_BUCKETS => IDLE,
+            _ if bucket.fs.transferred_bytes() > 0 => IDLE_AMONG_MANY,
+            _ => IDLE_WITHOUT_DATA,
+        };
         // The map and the caller have one reference each.
         let stays = found == Some(open.identity) && (open.used.elapsed() <= idle || Arc::strong_count(bucket) > 2);
         if !stays {

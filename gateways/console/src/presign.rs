@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use ring::{digest, hmac};
+use holdfast_sigv4::{ALGORITHM, Stamp};
 use serde::Deserialize;
 use urlencoding::encode;
 
@@ -11,7 +11,6 @@ use crate::endpoint::Endpoint;
 use crate::error::{Error, Result};
 use crate::sessions::S3Key;
 
-const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 /// A request must begin within this time, which allows for the clocks of the console and the gateway to differ.
 const REQUEST_S: u32 = 900;
 /// The limit of S3.
@@ -71,22 +70,16 @@ impl Wanted {
         if !self.is_offered() {
             return Err(Error::invalid("the object browser does not offer this request"));
         }
-        let time = humantime::format_rfc3339_seconds(now).to_string().replace(['-', ':'], "");
-        let scope = format!("{}/us-east-1/s3/aws4_request", &time[..8]);
-        let query = self.canonical_query(&format!("{}/{scope}", key.id), &time);
+        let stamp = Stamp::new("us-east-1", now);
+        let query = self.canonical_query(&format!("{}/{}", key.id, stamp.scope), &stamp.time);
         let name = if self.key.is_empty() { self.bucket.clone() } else { format!("{}/{}", self.bucket, self.key) };
         let path = encode(&name).replace("%2F", "/");
         let request =
             format!("{}\n/{path}\n{query}\nhost:{}\n\nhost\nUNSIGNED-PAYLOAD", self.method, endpoint.authority());
-        let hash = hex::encode(digest::digest(&digest::SHA256, request.as_bytes()));
-        let text = format!("{ALGORITHM}\n{time}\n{scope}\n{hash}");
-        let signature =
-            scope.split('/').chain([text.as_str()]).fold(format!("AWS4{}", key.secret).into_bytes(), |key, part| {
-                hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes()).as_ref().to_vec()
-            });
+        let signature = stamp.sign(&key.secret, &request);
         // A browser resolves dot segments unless the slashes are encoded. The gateway decodes a path before it verifies it.
         let path = if name.split('/').any(|it| it == "." || it == "..") { encode(&name).into_owned() } else { path };
-        Ok(format!("{endpoint}/{path}?{query}&X-Amz-Signature={}", hex::encode(signature)))
+        Ok(format!("{endpoint}/{path}?{query}&X-Amz-Signature={signature}"))
     }
 
     fn canonical_query(&self, credential: &str, time: &str) -> String {

@@ -14,13 +14,12 @@ mod plan;
 mod report;
 mod scan;
 mod settings;
-mod signing;
 
 pub use client::SourceUrl;
 pub use error::Error;
+pub use holdfast_sigv4::Signer;
 pub use listing::count_keys;
 pub use report::{Problem, Report, Totals};
-pub use signing::Signer;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
 //! Signature Version 4, for any region.
 
+pub(crate) use holdfast_sigv4::ALGORITHM;
 use hyper::HeaderMap;
 use hyper::http::request::Parts;
 use ring::digest::{SHA256, digest};
@@ -15,7 +16,6 @@ use crate::checksum;
 use crate::error::require;
 use crate::guard::header;
 
-pub(crate) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const PRESIGNED_S_MAX: i64 = 7 * 24 * 3600;
 const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 pub(crate) const CONTENT_SHA256: &str = "x-amz-content-sha256";
@@ -60,9 +60,7 @@ impl Scope {
     }
 
     pub(super) fn signing_key(&self, secret: &str) -> hmac::Key {
-        let key = |bytes: &[u8]| hmac::Key::new(hmac::HMAC_SHA256, bytes);
-        let first = key(format!("AWS4{secret}").as_bytes());
-        self.path.split('/').fold(first, |former, part| key(hmac::sign(&former, part.as_bytes()).as_ref()))
+        holdfast_sigv4::signing_key(secret, &self.path)
     }
 
     pub(super) fn claim(self, place: &'static str, texts: Vec<String>, signature: &str, now_s: i64) -> Claim {

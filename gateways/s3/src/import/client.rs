@@ -11,9 +11,9 @@ use hyper::{HeaderMap, StatusCode, Uri};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
+use super::Signer;
 use super::element::Element;
 use super::error::{Error, Result};
-use super::signing::Signer;
 use crate::outbound::{Connection, authority, parse_url};
 use crate::transfer::STALL;
 

@@ -4,12 +4,12 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
+use holdfast_sigv4::Stamp;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
-use ring::{digest, hmac};
 use tokio::net::TcpStream;
 
 use crate::host::MOUNT_TIMEOUT;
@@ -90,16 +90,11 @@ impl Connection {
     async fn send(&mut self, method: Method, path: &str, query: &str, body: Bytes) -> Result<Incoming> {
         let Endpoint { address, key, secret } = &self.endpoint;
         let path = format!("/{}{path}", self.bucket);
-        let time = humantime::format_rfc3339_seconds(SystemTime::now()).to_string().replace(['-', ':'], "");
-        let scope = format!("{}/us-east-1/s3/aws4_request", &time[..8]);
+        let stamp = Stamp::new("us-east-1", SystemTime::now());
+        let Stamp { time, scope } = &stamp;
         let headers = format!("host:{address}\nx-amz-content-sha256:{PAYLOAD}\nx-amz-date:{time}\n");
         let canonical = format!("{method}\n{path}\n{query}\n{headers}\n{SIGNED}\n{PAYLOAD}");
-        let hash = hex::encode(digest::digest(&digest::SHA256, canonical.as_bytes()));
-        let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{hash}");
-        let sign = |key: Vec<u8>, part: &str| {
-            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes()).as_ref().to_vec()
-        };
-        let signature = hex::encode(scope.split('/').chain([&*text]).fold(format!("AWS4{secret}").into(), sign));
+        let signature = stamp.sign(secret, &canonical);
         let request = Request::builder()
             .method(method)
             .uri(format!("{path}?{query}").trim_end_matches('?'))

@@ -77,9 +77,19 @@ if wait $!; then exit 1; fi
 [ "$(stat -c %a:%u /mnt/a/many)" = 700:0 ]
 await is_unfinished
 refused 'held by rollback' holdfast snapshot delete demo/many full --yes
-query '[.original, .saved] == ["before-rollback-1", "before-rollback-2"]' snapshot rollback demo/many full --yes
+query '[.original, .saved] == ["before-rollback-3", "before-rollback-4"]' snapshot rollback demo/many full --yes
 same /mnt/a/many/.snapshots/full /mnt/a/many
 await is_finished
 holdfast snapshot hold demo/many full
 query 'map(.holds[].tag) == ["keep"]' snapshot list demo/many
 holdfast snapshot delete demo/many full --force --yes
+
+# The rollback of a tree is undone for one directory, which has a saved snapshot of its own.
+mkdir -p /mnt/a/projects/app
+holdfast snapshot create demo/projects empty
+echo wrecked > /mnt/a/projects/app/file
+holdfast snapshot rollback demo/projects/app empty --yes
+echo good > /mnt/a/projects/app/file
+saved=$(env holdfast snapshot rollback demo/projects empty --yes --json | jq -r .saved)
+holdfast snapshot rollback demo/projects/app "$saved" --yes
+grep -x good /mnt/a/projects/app/file

@@ -174,10 +174,10 @@ async fn original(place: &Place) -> Result<Option<String>> {
     Ok(snapshots(&place.fs).await?.into_iter().rfind(is_saved).filter(|_| is_partial).map(|it| it.name))
 }
 
+/// Numbers run through the whole volume, because a snapshot hides those of the same name in the directories above.
 async fn save(place: &Place, origin: &str) -> Result<Snapshot> {
     let (all, directory) = (snapshots(&place.fs).await?, place.directory()?);
-    let own = all.iter().filter(|it| it.directory == directory.0);
-    let last = own.filter_map(|it| it.name.strip_prefix(SAVED_PREFIX)?.parse::<u32>().ok()).max();
+    let last = all.iter().filter_map(|it| it.name.strip_prefix(SAVED_PREFIX)?.parse::<u32>().ok()).max();
     let name = format!("{SAVED_PREFIX}{}", last.map_or(0, u64::from) + 1);
     Ok(waiting_for_mounts(Box::pin(take_snapshot(&place.fs, directory, &name, origin))).await?)
 }

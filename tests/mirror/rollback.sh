@@ -60,9 +60,11 @@ mkdir $top/team
 mv $top/x $top/team/old
 query '.notes[0] | test("quota is removed")' snapshot rollback $top/team first --yes
 rm -r $top/outer
-holdfast snapshot rollback demo/top/outer first
+query '.notes[0] | test("without any quotas")' snapshot rollback demo/top/outer first
 for name in team outer; do same /mnt/a/.snapshots/first/top/$name $top/$name; done
 refused 'no directory at this path' holdfast snapshot rollback demo/top/never first --yes
+rm $top/two
+for name in one two; do refused 'to restore one file' holdfast snapshot rollback $top/$name first --yes; done
 
 # An interrupted rollback has restored data, but not yet the permissions that protected it.
 mkdir -m 750 /mnt/a/many

@@ -23,6 +23,7 @@ use crate::common::{confirm, job};
 const SAVED_PREFIX: &str = "before-rollback-";
 /// The origin of a saved snapshot that has the state which an interrupted rollback has left.
 const PARTIAL_ORIGIN: &str = "partial-rollback";
+const FILE_ADVICE: &str = "to restore one file, copy it from '.snapshots' in the directory that has the snapshot";
 
 struct Command<'a> {
     place: &'a Place,
@@ -38,6 +39,7 @@ pub(super) async fn run(place: &Place, name: &str, has_bucket_settings: bool, ye
     let failed = || format!("cannot roll {place} back; nothing was changed");
     require_writable(&place.fs).await.with_context(failed)?;
     ensure!(!has_bucket_settings || place.path.as_os_str().is_empty(), "--bucket-settings needs a whole volume");
+    ensure!(place.found.is_none_or(|it| it.kind == NodeKind::Directory), "{place} is not a directory; {FILE_ADVICE}");
     let target = Version::named(place, name, ROLLBACK_HOLD).await?;
     ensure!(
         !(place.path.starts_with(".s3") && target.path == place.path),
@@ -67,12 +69,17 @@ impl Command<'_> {
     /// The directory is missing, so there is nothing to save or to lose.
     async fn recreate(&self) -> Result<()> {
         let Self { place, target: Version { snapshot, path }, .. } = self;
-        let source = find(&place.fs, snapshot.root(), path).await?.filter(|it| it.kind == NodeKind::Directory);
+        let source = find(&place.fs, snapshot.root(), path).await?;
         let source = source.ok_or_else(|| holdfast_mirror::Error::NotInSnapshot(snapshot.name.clone()))?;
+        ensure!(source.kind == NodeKind::Directory, "it was not a directory; {FILE_ADVICE}");
         let (parent, name) = place.parent().await?;
         let cloning = holdfast_mirror::clone(&self.job, &place.fs, source.inode, parent, name);
         job::watch(&self.job, self.json, Box::pin(cloning)).await?;
-        self.print(None, &[], format!("restored {place} from '{}'", snapshot.name))
+        let note = "a deleted directory comes back without any quotas and credentials that it had";
+        if !self.json {
+            eprintln!("note: {note}");
+        }
+        self.print(None, &[note.to_owned()], format!("restored {place} from '{}'", snapshot.name))
     }
 
     async fn plan<'a>(&'a self, base: &'a Snapshot) -> Result<(Rollback<'a>, Vec<String>)> {

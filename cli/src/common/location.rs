@@ -89,6 +89,11 @@ impl Location {
         Address::parse(&self.text, self.short).with_context(|| self.text.display().to_string())
     }
 
+    /// For a command that works only through a mount, where `a/b` cannot name a volume.
+    pub(super) fn local_address(&self) -> Result<Address> {
+        Self { short: ShortForm::LocalPath, ..self.clone() }.address()
+    }
+
     /// A mount names its own volume managers.
     pub(crate) async fn route(&self, default: &str) -> Result<Route> {
         match self.address()? {

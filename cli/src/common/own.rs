@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use holdfast_client_fuse::questions::Channel;
 use holdfast_control::Address;
 use holdfast_process::identity;
@@ -28,6 +28,17 @@ pub(crate) struct OwnPlace {
     pub(crate) path: PathBuf,
     /// The inode of the deepest directory of the path that exists.
     pub(crate) directory: u64,
+}
+
+/// Tells a user who was asked for a credential how to do without one.
+pub(crate) fn suggest_mine(error: anyhow::Error) -> anyhow::Error {
+    // The reason of a denial arrives as text.
+    if nix::unistd::geteuid().is_root() || !format!("{error:#}").contains("requires a credential") {
+        return error;
+    }
+    anyhow!(
+        "{error:#}\nFor your own files and quotas, use --mine in a directory of the mount; that needs no credential."
+    )
 }
 
 impl OwnPlace {
@@ -56,7 +67,7 @@ impl OwnPlace {
     }
 
     pub(crate) async fn of(at: &Location) -> Result<Self> {
-        let Address::Local(path) = at.address()? else { bail!("give a path on a mount, starting with '/' or '.'") };
+        let Address::Local(path) = at.local_address()? else { bail!("give a path on a mount") };
         let text = path.display().to_string();
         let place = tokio::task::spawn_blocking(move || Self::open(&path)).await?.context(text.clone())?;
         let report = place.channel.query(Subject::OwnSummary(true), Default::default()).await.context(text)?;

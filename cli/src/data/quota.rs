@@ -19,7 +19,7 @@ use crate::common::admin::{AdminArgs, cell, nonzero, print};
 use crate::common::lists::{self, List};
 use crate::common::location::{Location, PATH_OR_ALL, PlaceArg};
 use crate::common::output::{listing, parse_quota, show_size, with_path};
-use crate::common::own::OwnPlace;
+use crate::common::own::{OwnPlace, suggest_mine};
 use crate::common::place::{Place, path_of, with_place};
 use crate::common::progress::{Progress, bar, waiting_for_mounts};
 
@@ -104,7 +104,7 @@ pub(crate) async fn run(QuotaArgs { command, admin }: QuotaArgs) -> Result<()> {
     match &command {
         QuotaCommand::List { path, mine } => match OwnPlace::wanted(&admin, path.as_ref(), *mine).await? {
             Some(own) => list_own(&own, json).await,
-            None => lists::of_place(&admin, path.as_ref(), list).await,
+            None => lists::of_place(&admin, path.as_ref(), list).await.map_err(suggest_mine),
         },
         QuotaCommand::Set { account, size, inodes, no_wait } => {
             with_place(&admin, &account.at.path, async |place| {

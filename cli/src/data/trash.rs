@@ -20,7 +20,7 @@ use crate::common::confirm;
 use crate::common::lists::{self, List};
 use crate::common::location::{Location, PATH_OR_ALL, PlaceArg};
 use crate::common::output::{listing, show_path, show_size, show_time_ns};
-use crate::common::own::OwnPlace;
+use crate::common::own::{OwnPlace, suggest_mine};
 use crate::common::place::{Place, with_place, with_sessions};
 use crate::common::progress::{Progress, bar};
 use crate::common::values::parse_time_ns;
@@ -127,17 +127,16 @@ pub(crate) async fn run(TrashArgs { command, admin }: TrashArgs) -> Result<()> {
             }
             None => {
                 let list = async |place: &Place| list_since(&Scope::of_volume(place), *since_ns, json).await;
-                lists::of_place(&admin, path.as_ref(), list).await
+                lists::of_place(&admin, path.as_ref(), list).await.map_err(suggest_mine)
             }
         },
         TrashCommand::Restore(args) => match OwnPlace::wanted(&admin, Some(&args.at.path), args.mine).await? {
             Some(own) => Box::pin(restore::as_user(&own, args, json)).await,
-            None => {
-                with_sessions(admin.volmgr.clone(), async |sessions| {
-                    restore::as_administrator(sessions, args, json).await
-                })
-                .await
-            }
+            None => with_sessions(admin.volmgr.clone(), async |sessions| {
+                restore::as_administrator(sessions, args, json).await
+            })
+            .await
+            .map_err(suggest_mine),
         },
         TrashCommand::Empty { at, before_ns, yes } => {
             with_place(&admin, &at.path, async |place| empty(place, before_ns.unwrap_or(i64::MAX), *yes, json).await)

@@ -28,6 +28,8 @@ for number in $(seq "$ROUNDS"); do
     since=$number
 done
 refused 'out of order' holdfast backup verify 1.tar 3.tar
+refused 'out of order' holdfast backup verify 2.tar 3.tar 1.tar
+holdfast backup verify 2.tar 3.tar 2>&1 | grep "also needs that of '1'"
 refused 'out of order' holdfast backup restore demo/copy 2.tar
 refused 'not empty' holdfast backup restore demo/tree 1.tar
 refused 'not the beginning' holdfast backup create $top 2 -o 1.tar
@@ -53,6 +55,11 @@ mkdir $top/symlink
 touch $top/symlink/file
 python3 -c 'import os; [os.pwrite(1, b"x", 2000 * it) for it in range(1500)]' 1<> $top/inner/large
 [ "$(back_up moved full)" = 1500 ]
+
+# Several series can be verified together, but not restored together.
+holdfast backup verify 1.tar 2.tar full.tar moved.tar
+refused 'second full backup' holdfast backup restore demo/copy 1.tar full.tar
+refused 'not empty' holdfast backup restore demo/copy full.tar
 
 # An interrupted backup continues.
 holdfast backup create $top full -o parts --split 1M

@@ -51,7 +51,12 @@ pub enum Error {
     NotResumable,
     #[error("the target is not empty; a full backup needs an empty volume or directory")]
     NotEmpty,
-    #[error("protected by Object Lock: the target has retained versions; restore all archives into an empty directory")]
+    #[error("the backup of '{0}' is a second full backup; give only one, followed by its incremental backups")]
+    SecondFull(String),
+    #[error(
+        "protected by Object Lock: the target has retained versions; restore all archives into an empty volume, \
+         in one command or with --no-locks until the last one"
+    )]
     Retained,
     #[error("'{0}' has changed since the last restore; --force saves the changes in a snapshot and undoes them")]
     Changed(String),

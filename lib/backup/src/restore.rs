@@ -78,9 +78,13 @@ impl<'a> Restore<'a> {
                 run.marks.forget().await?;
             }
             while let Some(start) = archives.upcoming() {
-                match order::step(run.marks.state(), &start)? {
-                    Step::Skip => archives.verify().await?,
-                    step => run.apply(&start, step, &mut archives).boxed_local().await?,
+                match order::step(run.marks.state(), &start) {
+                    Err(Error::NotEmpty) if start.identity != last.identity => {
+                        return Err(Error::SecondFull(shown(start.name.as_bytes())));
+                    }
+                    Err(error) => return Err(error),
+                    Ok(Step::Skip) => archives.verify().await?,
+                    Ok(step) => run.apply(&start, step, &mut archives).boxed_local().await?,
                 }
                 last = start;
             }

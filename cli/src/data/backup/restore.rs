@@ -25,7 +25,7 @@ order, in the same command or in later ones. If the command is interrupted, run 
 
 Examples:
   holdfast backup restore restored monday.tar tuesday.tar
-  holdfast backup restore demo/recovered /backup/monday.tar.* --no-settings
+  holdfast backup restore demo/recovered /backup/monday.tar.* --no-settings --no-locks
   restic dump latest /monday.tar | holdfast backup restore restored";
 
 #[derive(clap::Args, Debug)]
@@ -82,16 +82,24 @@ fn json_of(start: &Start) -> Value {
 }
 
 pub(super) async fn verify(input: InputArgs, json: bool) -> Result<()> {
-    let (done, mut verified) = (Progress::default(), Vec::new());
+    let (done, mut verified) = (Progress::default(), Vec::<Start>::new());
     let mut archives = input.open(&done).await?;
     let work = async {
         while let Some(start) = archives.upcoming() {
+            // The reader checks each later archive against its predecessor.
+            if let Some(first) = verified.first().filter(|it| it.base == Some(start.identity)) {
+                return Err(anyhow::Error::from(first.out_of_order()));
+            }
             archives.verify().await?;
             verified.push(*start);
         }
         anyhow::Ok(())
     };
     watch(&done, json, Box::pin(work)).await?;
+    if let Some(first) = verified.first().filter(|it| it.base.is_some()) {
+        let (name, base) = (printable(&first.name), printable(&first.base_name));
+        eprintln!("holdfast: warning: the backup of '{name}' is incremental; a restore also needs that of '{base}'");
+    }
     let rows = verified.iter().map(|it| {
         let since = cell(it.base.map(|_| printable(&it.base_name)));
         vec![printable(&it.source), printable(&it.name), since, show_time_ns(it.identity.created_ns)]

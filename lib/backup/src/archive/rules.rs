@@ -52,7 +52,9 @@ fn check_node(node: &Node) -> Result<()> {
 }
 
 impl Start {
-    pub(crate) fn out_of_order(&self) -> Error {
+    /// The error for an incremental archive that does not follow its base.
+    #[must_use]
+    pub fn out_of_order(&self) -> Error {
         Error::OutOfOrder { name: shown(self.name.as_bytes()), base: shown(self.base_name.as_bytes()) }
     }
 }

@@ -69,6 +69,7 @@ def test_a_file_of_a_mount_becomes_an_older_version(cluster, demo):
 def test_lifecycle_expires_objects_versions_and_uploads(cluster, bucket):
     set_versioning(bucket, "Enabled")
     kept = [bucket.put("keep/a")["VersionId"] for _ in range(4)][:1:-1]
+    counted = [bucket.put("count")["VersionId"] for _ in range(4)][:0:-1]
     bucket.put("logs/a")
     bucket.put("tagged", Tagging="temporary=yes")
     bucket.put("untagged", Tagging="temporary=no")
@@ -86,6 +87,7 @@ def test_lifecycle_expires_objects_versions_and_uploads(cluster, bucket):
             "Expiration": {"Days": 9999},
             "NoncurrentVersionExpiration": {"NoncurrentDays": 1, "NewerNoncurrentVersions": 1},
         },
+        {"Filter": {"Prefix": "count"}, "NoncurrentVersionExpiration": {"NewerNoncurrentVersions": 2}},
         {"Filter": {"Tag": {"Key": "temporary", "Value": "yes"}}, "Expiration": {"Days": 1}},
         {"Filter": {}, "Expiration": {"Days": 1}, "Status": "Disabled"},
     ]
@@ -95,7 +97,8 @@ def test_lifecycle_expires_objects_versions_and_uploads(cluster, bucket):
     hasty = cluster.serve(HOLDFAST_S3_DAY="1s")
     until(lambda: not {"Versions", "DeleteMarkers"} & bucket.list_object_versions(Prefix="logs/").keys())
     hasty.process.terminate()
-    assert bucket.names() == ["keep/a", "untagged"]
+    assert bucket.names() == ["count", "keep/a", "untagged"]
+    assert [it[1] for it in versions(bucket, Prefix="count")] == counted
     assert [it[1] for it in versions(bucket, Prefix="keep/")] == kept
     assert [it["Key"] for it in bucket.list_multipart_uploads()["Uploads"]] == ["keep/big"]
 

@@ -20,6 +20,7 @@ const CLAIMS: &[Claim] = &claims![
     420 => no_route_removes_a_locked_version,
     420 => signatures_forms_and_archives_are_verified,
     420 => real_clients_work_with_their_defaults,
+    420 => applications_for_minio_work,
     420 => the_compose_service_runs_with_chosen_keys,
     420 => races_and_failures_leave_whole_objects,
     420 => secure_clusters_and_blobs_are_served,
@@ -81,6 +82,10 @@ fn signatures_forms_and_archives_are_verified(_: &mut Room) {
 
 fn real_clients_work_with_their_defaults(_: &mut Room) {
     pytest("clients");
+}
+
+fn applications_for_minio_work(_: &mut Room) {
+    pytest("minio");
 }
 
 fn the_compose_service_runs_with_chosen_keys(_: &mut Room) {

@@ -84,6 +84,15 @@ impl Caller {
         caller
     }
 
+    /// For an object in a listing, as if it were requested by itself.
+    pub(crate) fn for_listed(&self, version: Option<&str>) -> Self {
+        let mut caller = self.with_version(version);
+        for key in ["s3:prefix", "s3:delimiter", "s3:max-keys"] {
+            caller.facts.remove(key);
+        }
+        caller
+    }
+
     /// The facts to store with a new upload.
     pub(crate) fn creation_facts(&self) -> Vec<Tag> {
         let facts = self.facts.iter().filter(|(key, _)| CREATION_FACTS.contains(key));

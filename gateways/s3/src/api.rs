@@ -1,5 +1,6 @@
 //! The operations of the S3 API. One table gives each its handler and its policy action; all others answer NotImplemented.
 
+mod annotations;
 mod buckets;
 mod document;
 mod list;
@@ -12,6 +13,7 @@ mod read;
 mod settings;
 mod write;
 
+pub(crate) use annotations::Annotations;
 pub(crate) use document::Recorder;
 pub(crate) use multipart::RECORD_BYTES_MAX;
 pub(crate) use settings::BUCKET_TAGS_MAX;
@@ -51,6 +53,7 @@ struct Admitted {
     /// The request reads or writes an object of an encrypted volume.
     is_encrypted: bool,
     recorder: Recorder,
+    annotations: Option<Annotations>,
     _memory: Option<Reservation>,
 }
 
@@ -143,6 +146,7 @@ operations! {
     get_bucket_logging(GetBucketLoggingInput) -> GetBucketLoggingOutput = settings::get_disabled(), "GetBucketLogging";
     get_bucket_accelerate_configuration(GetBucketAccelerateConfigurationInput) -> GetBucketAccelerateConfigurationOutput = settings::get_disabled(), "GetAccelerateConfiguration";
     get_bucket_request_payment(GetBucketRequestPaymentInput) -> GetBucketRequestPaymentOutput = settings::get_payer(), "GetBucketRequestPayment";
+    get_bucket_replication(GetBucketReplicationInput) -> GetBucketReplicationOutput = settings::get_replication(), "GetReplicationConfiguration";
     get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput = settings::get_cors(), "GetBucketCORS";
     put_bucket_cors(PutBucketCorsInput) -> PutBucketCorsOutput = settings::put_cors(), "PutBucketCORS";
     delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput = settings::delete_cors(), "PutBucketCORS";
@@ -239,11 +243,14 @@ impl S3Access for Api {
             None
         };
         let has_document = !matches!(operation, "PutObject" | "UploadPart");
+        let is_xml = operation != "PutBucketPolicy";
         let recorder = request.extensions_mut().remove::<Recorder>().expect("the server sets it");
         if has_document {
-            recorder.start();
+            recorder.start(is_xml);
         }
-        request.extensions_mut().insert(Arc::new(Admitted { caller, bucket, is_encrypted, recorder, _memory }));
+        let annotations = request.extensions_mut().remove::<Annotations>();
+        let admitted = Admitted { caller, bucket, is_encrypted, recorder, annotations, _memory };
+        request.extensions_mut().insert(Arc::new(admitted));
         Ok(())
     }
 }

@@ -37,6 +37,8 @@ const AMZ_HEADERS: [&str; 8] =
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Form {
     fields: BTreeMap<String, String>,
+    /// The `Content-Type` of the file's own part.
+    file_type: Option<String>,
 }
 
 impl Form {
@@ -106,7 +108,22 @@ impl Form {
             };
             require!(headers.insert(&name, value).is_none(), InvalidArgument, "The form has two values for {}.", name);
         }
+        if let Some(kind) = self.file_type.as_deref().filter(|it| is_passive(it)) {
+            let (name, value) = as_header("content-type", kind)?;
+            headers.entry(name).or_insert(value);
+        }
         Ok(headers)
+    }
+}
+
+/// No policy covers the type of the file's part, so it must not turn the object into a page with scripts, as HTML and `+xml` would.
+fn is_passive(content_type: &str) -> bool {
+    match content_type.split_once('/') {
+        Some(("image" | "audio" | "video", name)) => {
+            name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-.".contains(&it))
+        }
+        Some(("application", "pdf" | "json" | "zip") | ("text", "plain" | "csv")) => true,
+        _ => false,
     }
 }
 

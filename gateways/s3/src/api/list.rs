@@ -19,6 +19,12 @@ pub(super) fn page_size(wanted: Option<i32>) -> Result<usize> {
         .map_err(|_| s3_error!(InvalidArgument, "The page size must not be negative."))?)
 }
 
+/// Returns whether the page has room for more.
+fn annotate(context: &Context<'_>, entry: &Entry, version: Option<&str>) -> bool {
+    let annotations = context.admitted.annotations.as_ref();
+    annotations.is_none_or(|it| it.add(&context.caller().for_listed(version), context.bucket(), entry))
+}
+
 /// The parameters that all listings have.
 struct Listing {
     scope: Scope,
@@ -97,8 +103,9 @@ pub(super) async fn objects_v2(
     };
     let after = input.continuation_token.as_ref().map(decode).transpose()?.max(input.start_after.clone());
     let listing = Listing::new([input.prefix, input.delimiter, after], input.encoding_type.as_ref())?;
-    let (entries, is_truncated) =
-        Cursor::objects(context.bucket(), &listing.scope).page(page_size(input.max_keys)?).await?;
+    let (entries, is_truncated) = Cursor::objects(context.bucket(), &listing.scope)
+        .page_while(page_size(input.max_keys)?, |entry: &Entry| annotate(context, entry, None))
+        .await?;
     Ok(dto::ListObjectsV2Output {
         name: Some(input.bucket),
         prefix: listing.show(&listing.scope.prefix),
@@ -130,9 +137,12 @@ pub(super) async fn versions(
     let after_version = input.version_id_marker.as_deref().filter(|id| !id.is_empty());
     let (mut cursor, mut entries) =
         (Versions::new(context.bucket(), listing.scope.clone(), after_version).await?, Vec::new());
-    while entries.len() < count
+    let mut has_room = true;
+    while has_room
+        && entries.len() < count
         && let Some((entry, is_latest)) = cursor.next().await?
     {
+        has_room = annotate(context, &entry, Some(entry.version()));
         entries.push((entry.abridged(), is_latest));
     }
     let last = cursor.next().await?.and(entries.last()).map(|(last, _)| last);

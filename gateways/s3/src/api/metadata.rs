@@ -3,6 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use holdfast_proto::object::{Header, Record, Tag};
+use s3s::S3ErrorCode;
 use s3s::dto::{self, ETag, Timestamp, TimestampFormat};
 
 use super::Context;
@@ -53,7 +54,11 @@ pub(super) fn expiration(bucket: &Bucket, entry: &Entry) -> Option<String> {
 /// The class that the header `x-amz-storage-class` names.
 pub(super) async fn requested_class(context: &Context<'_>) -> Result<Option<u32>> {
     let Some(name) = header(&context.headers, "x-amz-storage-class") else { return Ok(None) };
-    context.bucket().class_named(name).await.map(Some)
+    match context.bucket().class_named(name).await {
+        // Every MinIO has this class, and more redundancy does no harm.
+        Err(failure) if name == "REDUCED_REDUNDANCY" && failure.is(&S3ErrorCode::InvalidStorageClass) => Ok(Some(0)),
+        class => class.map(Some),
+    }
 }
 
 pub(crate) fn stored_tags(tags: impl IntoIterator<Item = dto::Tag>, count_max: usize) -> Result<Vec<Tag>> {

@@ -161,6 +161,10 @@ pub(super) async fn get_disabled<Output: Default>(_: &Context<'_>) -> Result<Out
     Ok(Output::default())
 }
 
+pub(super) async fn get_replication(_: &Context<'_>) -> Result<dto::GetBucketReplicationOutput> {
+    Err(s3_error!(ReplicationConfigurationNotFoundError, "The bucket has no S3 replication rules.").into())
+}
+
 pub(super) async fn get_payer(_: &Context<'_>) -> Result<dto::GetBucketRequestPaymentOutput> {
     Ok(dto::GetBucketRequestPaymentOutput { payer: Some(dto::Payer::from_static("BucketOwner")) })
 }

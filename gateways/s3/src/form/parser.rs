@@ -133,7 +133,7 @@ impl Parser {
         let headers = headers.trim_start_matches([' ', '\t']).strip_prefix("\r\n").ok_or_else(malformed)?;
         let mut lines = headers.lines().filter_map(|line| line.split_once(':'));
         let (_, disposition) =
-            lines.find(|(name, _)| name.eq_ignore_ascii_case("content-disposition")).ok_or_else(malformed)?;
+            lines.clone().find(|(name, _)| name.eq_ignore_ascii_case("content-disposition")).ok_or_else(malformed)?;
         let name = attribute(disposition, "name").ok_or_else(malformed)?.to_ascii_lowercase();
         if name != "file" {
             return Ok(if self.has_file || name.starts_with("x-ignore-") {
@@ -144,6 +144,8 @@ impl Parser {
         }
         require!(!self.has_file, IncorrectNumberOfFilesInPostRequest, "A form can upload only one file.");
         self.has_file = true;
+        let file_type = lines.find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
+        self.form.file_type = file_type.map(|(_, value)| value.trim().to_owned());
         let path = attribute(disposition, "filename").unwrap_or_default();
         self.insert_file_name(path.rsplit(['/', '\\']).next().unwrap_or_default())?;
         Ok(State::File)

@@ -15,7 +15,7 @@ use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::validation::NameValidation;
 use s3s::{Body, S3Result, StdError, s3_error};
 
-use crate::api::{Api, Recorder, XML_BYTES_MAX};
+use crate::api::{Annotations, Api, Recorder, XML_BYTES_MAX};
 use crate::auth::{Claim, Identity};
 use crate::blobs::{BlobRoute, ROUTE};
 use crate::error::{Failure, Result, require, unavailable};
@@ -85,8 +85,16 @@ impl Router {
         guard::check(&request.method, &request.headers)?;
         let (recorder, failed) = (Recorder::default(), Slot::<Failure>::default());
         request.extensions.insert(recorder.clone());
+        let annotations = Annotations::requested_by(&request);
+        if let Some(annotations) = &annotations {
+            request.extensions.insert(annotations.clone());
+        }
+        // PDF viewers ask for several ranges. HTTP lets a server send everything instead, but s3s would refuse.
+        if header(&request.headers, "range").is_some_and(|it| it.contains(',')) {
+            request.headers.remove("range");
+        }
         let report = failed.clone();
-        let frames = body.inspect_ok(move |piece| recorder.record(piece)).map(move |piece| {
+        let frames = body.map_ok(move |piece| recorder.record(piece)).map(move |piece| {
             piece.map(Frame::data).map_err(|failure| {
                 let error = StdError::from(failure.to_string());
                 report.put(failure);
@@ -94,8 +102,11 @@ impl Router {
             })
         });
         let request = Request::from_parts(request, Body::http_body_unsync(StreamBody::new(frames)));
-        let response =
+        let mut response =
             Box::pin(self.service.call(request)).await.map_err(|error| unavailable(StdError::from(error)))?;
+        if let Some(xml) = annotations.and_then(|it| it.insert_into(&response.body().bytes()?)) {
+            *response.body_mut() = xml.into();
+        }
         // s3s would report a bad body as an internal error.
         failed.take().map_or(Ok(response), Err)
     }

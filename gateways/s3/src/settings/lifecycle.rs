@@ -116,10 +116,10 @@ pub(crate) fn check(lifecycle: &BucketLifecycleConfiguration) -> Result<()> {
             InvalidArgument,
             "An expiration has one of: positive Days, a Date at midnight UTC, ExpiredObjectDeleteMarker."
         );
-        let is_positive = old
-            .iter()
-            .all(|it| it.noncurrent_days > Some(0) && it.newer_noncurrent_versions.is_none_or(|count| count > 0))
-            && upload.iter().all(|it| it.days_after_initiation > Some(0));
+        let is_positive = old.iter().all(|it| {
+            it.noncurrent_days.or(it.newer_noncurrent_versions) > Some(0)
+                && it.newer_noncurrent_versions.is_none_or(|count| count > 0)
+        }) && upload.iter().all(|it| it.days_after_initiation > Some(0));
         require!(is_positive, InvalidArgument, "Days and counts must be positive.");
     }
     Ok(())
@@ -191,10 +191,10 @@ impl Candidate<'_> {
             }
             (Standing::Current | Standing::LoneMarker, expiration) => expiration.as_ref()?.days?,
             (Standing::Noncurrent { newer_count }, _) => {
-                rule.noncurrent_version_expiration
-                    .as_ref()
-                    .filter(|it| newer_count >= it.newer_noncurrent_versions.unwrap_or(0))?
-                    .noncurrent_days?
+                let old = rule.noncurrent_version_expiration.as_ref();
+                let old = old.filter(|it| newer_count >= it.newer_noncurrent_versions.unwrap_or(0))?;
+                // As in MinIO, a count alone applies at any age.
+                old.noncurrent_days.or((old.newer_noncurrent_versions > Some(0)).then_some(0))?
             }
             (Standing::Upload, _) => rule.abort_incomplete_multipart_upload.as_ref()?.days_after_initiation?,
         };

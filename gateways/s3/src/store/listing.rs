@@ -138,10 +138,17 @@ impl<'a> Cursor<'a> {
 
     /// Up to `count` entries, and whether more follow.
     pub(crate) async fn page(self, count: usize) -> Result<(Vec<Entry>, bool)> {
-        let (mut cursor, mut entries) = (self.expecting(count + 1), Vec::new());
-        while entries.len() < count
+        self.page_while(count, |_| true).await
+    }
+
+    /// As [`Self::page`]. `visit` sees each complete entry, and returns false to make it the last.
+    pub(crate) async fn page_while(self, count: usize, visit: impl Fn(&Entry) -> bool) -> Result<(Vec<Entry>, bool)> {
+        let (mut cursor, mut entries, mut has_room) = (self.expecting(count + 1), Vec::new(), true);
+        while has_room
+            && entries.len() < count
             && let Some(entry) = cursor.next().await?
         {
+            has_room = visit(&entry);
             entries.push(entry.abridged());
             cursor.request.max_entries = u32::try_from(count - entries.len() + 64).unwrap_or(PAGE_ENTRIES);
         }

@@ -1,0 +1,73 @@
+"""Behavior that applications written for MinIO rely on."""
+
+import json
+from urllib.parse import urlsplit
+
+import pytest
+import requests
+from minio import Minio
+from minio.deleteobjects import DeleteObject
+
+from support import refused, set_policy
+
+
+@pytest.fixture
+def minio(cluster):
+    return Minio(urlsplit(cluster.gateway.url).netloc, *cluster.gateway.secrets.values(), secure=False)
+
+
+def test_character_references_of_any_length(bucket, minio):
+    keys = ["é", "日本", "😀", "𠮷", "&#128512;"]
+    for key in [*keys, "kept"]:
+        bucket.put(key)
+    assert list(minio.remove_objects(bucket.name, map(DeleteObject, keys))) == []
+    assert bucket.names() == ["kept"]
+    condition = {"StringEquals": {"aws:Referer": "&#128512;"}}
+    set_policy(bucket, ("Deny", "GetObject", condition))
+    assert json.loads(bucket.get_bucket_policy()["Policy"])["Statement"][0]["Condition"] == condition
+
+
+@pytest.mark.parametrize("versions", [False, True])
+def test_listings_show_the_metadata_that_the_caller_may_read(bucket, minio, versions):
+    def listed():
+        found = minio.list_objects(bucket.name, include_version=versions, extra_query_params={"metadata": "true"})
+        return [(it.metadata.get("X-Amz-Meta-N"), it.tags) for it in found if it.size]
+
+    bucket.put_bucket_versioning(VersioningConfiguration={"Status": "Enabled"})
+    bucket.put("a/b")
+    bucket.delete_object(Key="b")
+    # Once escaped, these exceed a page.
+    expected = [(f"{n}</Contents>" + "&" * 7500, {"n": str(n), "x": "y"}) for n in range(9)]
+    for n, (value, _) in enumerate(expected):
+        bucket.put(f"k{n}", b"x", Metadata={"n": value, "not*xml": "x"}, Tagging=f"n={n}&x=y")
+    assert listed() == expected
+    action = "GetObjectVersion" if versions else "GetObject"
+    set_policy(bucket, ("Deny", action))
+    assert listed() == [(None, tags) for _, tags in expected]
+    set_policy(bucket, ("Deny", f"{action}Tagging"))
+    assert listed() == [(value, None) for value, _ in expected]
+
+
+def test_a_form_keeps_the_type_of_a_passive_file(demo):
+    def stored(kind, **fields):
+        form = demo.client.generate_presigned_post("demo", "k", fields, [dict(fields)] if fields else [])
+        assert requests.post(form["url"], form["fields"], files={"file": ("name", b"x", kind)}).ok
+        return demo.head_object(Key="k")["ContentType"]
+
+    assert stored("image/png") == "image/png"
+    assert stored("image/png", **{"Content-Type": "a/b"}) == "a/b"
+    assert {stored(it) for it in ("text/html", "image/svg+xml", "image/png,text/html")} == {"application/octet-stream"}
+
+
+def test_reduced_redundancy_several_ranges_and_no_replication(demo, minio):
+    demo.put("k", b"hello", StorageClass="REDUCED_REDUNDANCY")
+    assert "StorageClass" not in demo.head_object(Key="k")
+    assert demo.get("k", Range="bytes=0-1,3-4") == b"hello"
+    assert minio.get_bucket_replication("demo") is None
+
+
+@pytest.mark.parametrize("action", [{}, {"NewerNoncurrentVersions": 0}])
+def test_old_versions_need_an_age_or_a_count_to_expire(demo, action):
+    rule = {"Status": "Enabled", "Filter": {}, "NoncurrentVersionExpiration": action}
+    with refused("InvalidArgument"):
+        demo.put_bucket_lifecycle_configuration(LifecycleConfiguration={"Rules": [rule]})

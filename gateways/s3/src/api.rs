@@ -11,12 +11,14 @@ mod multipart;
 mod permissions;
 mod read;
 mod settings;
+mod version_order;
 mod write;
 
 pub(crate) use annotations::Annotations;
 pub(crate) use document::Recorder;
 pub(crate) use multipart::RECORD_BYTES_MAX;
 pub(crate) use settings::BUCKET_TAGS_MAX;
+pub(crate) use version_order::VersionOrder;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -54,6 +56,7 @@ struct Admitted {
     is_encrypted: bool,
     recorder: Recorder,
     annotations: Option<Annotations>,
+    version_order: VersionOrder,
     _memory: Option<Reservation>,
 }
 
@@ -249,7 +252,8 @@ impl S3Access for Api {
             recorder.start(is_xml);
         }
         let annotations = request.extensions_mut().remove::<Annotations>();
-        let admitted = Admitted { caller, bucket, is_encrypted, recorder, annotations, _memory };
+        let version_order = request.extensions_mut().remove::<VersionOrder>().unwrap_or_default();
+        let admitted = Admitted { caller, bucket, is_encrypted, recorder, annotations, version_order, _memory };
         request.extensions_mut().insert(Arc::new(admitted));
         Ok(())
     }

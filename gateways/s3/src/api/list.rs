@@ -147,7 +147,9 @@ pub(super) async fn versions(
     }
     let last = cursor.next().await?.and(entries.last()).map(|(last, _)| last);
     let (mut versions, mut markers) = (Vec::new(), Vec::new());
-    for (it, is_latest) in entries.iter().filter(|(it, _)| !it.is_prefix()) {
+    let listed = entries.iter().filter(|(it, _)| !it.is_prefix());
+    context.admitted.version_order.set(listed.clone().map(|(it, _)| it.record.is_delete_marker).collect());
+    for (it, is_latest) in listed {
         let (key, version_id, is_latest) = (listing.show(&it.key), Some(it.version().to_owned()), Some(*is_latest));
         let (last_modified, owner) = (metadata::time(it.attr.mtime_ns), metadata::owner());
         if it.record.is_delete_marker {

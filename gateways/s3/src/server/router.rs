@@ -15,7 +15,7 @@ use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::validation::NameValidation;
 use s3s::{Body, S3Result, StdError, s3_error};
 
-use crate::api::{Annotations, Api, Recorder, XML_BYTES_MAX};
+use crate::api::{Annotations, Api, Recorder, VersionOrder, XML_BYTES_MAX};
 use crate::auth::{Claim, Identity};
 use crate::blobs::{BlobRoute, ROUTE};
 use crate::error::{Failure, Result, require, unavailable};
@@ -85,6 +85,8 @@ impl Router {
         guard::check(&request.method, &request.headers)?;
         let (recorder, failed) = (Recorder::default(), Slot::<Failure>::default());
         request.extensions.insert(recorder.clone());
+        let version_order = VersionOrder::default();
+        request.extensions.insert(version_order.clone());
         let annotations = Annotations::requested_by(&request);
         if let Some(annotations) = &annotations {
             request.extensions.insert(annotations.clone());
@@ -104,6 +106,9 @@ impl Router {
         let request = Request::from_parts(request, Body::http_body_unsync(StreamBody::new(frames)));
         let mut response =
             Box::pin(self.service.call(request)).await.map_err(|error| unavailable(StdError::from(error)))?;
+        if let Some(xml) = response.body().bytes().and_then(|body| version_order.apply_to(&body)) {
+            *response.body_mut() = xml.into();
+        }
         if let Some(xml) = annotations.and_then(|it| it.insert_into(&response.body().bytes()?)) {
             *response.body_mut() = xml.into();
         }

@@ -36,10 +36,13 @@ class Move:
         self.source, self.target = Bucket(server.client(), name), Bucket(cluster.gateway.client(), f"new-{name}")
         self.source.create_bucket(**creation)
 
-    def start(self, *options):
+    def environment(self):
         key = {f"HOLDFAST_SOURCE_{it.upper()}": self.server.key[it] for it in ("access_key_id", "secret_access_key")}
+        return self.cluster.environment | key
+
+    def start(self, *options):
         command = [BINARY, "s3", "import", f"{self.server.url}/{self.source.name}", self.target.name, "--json"]
-        return subprocess.Popen([*command, *options], env=self.cluster.environment | key, stdout=subprocess.PIPE)
+        return subprocess.Popen([*command, *options], env=self.environment(), stdout=subprocess.PIPE)
 
     def run(self, *options, problems=(), **counts):
         with self.start(*options) as process:
@@ -176,6 +179,24 @@ def test_omissions_are_reported_and_newer_objects_stay(cluster, server):
     move.compare()
     move.server = Gateway(server.url, server.key | {"secret_access_key": "wrong"})
     move.run("--delete", problems=["SignatureDoesNotMatch"], deleted=0)
+
+
+def test_an_unfinished_upload_is_reported_only_for_its_bucket(cluster, server):
+    move, other = Move(cluster, server), Move(cluster, server)
+    upload = move.source.create_multipart_upload(Key=" a/b&c")
+    try:
+        move.run("--dry-run", problems=["unfinished"])
+        other.run("--dry-run")
+    finally:
+        move.source.abort_multipart_upload(Key=" a/b&c", UploadId=upload["UploadId"])
+
+
+def test_delete_names_the_volumes_that_the_source_lacks(cluster, server, demo):
+    move = Move(cluster, server)
+    command = [BINARY, "s3", "import", server.url, "--delete", "--dry-run"]
+    result = subprocess.run(command, env=move.environment(), capture_output=True, text=True, check=False)
+    [warning] = [it for it in result.stderr.splitlines() if "keeps the volumes" in it]
+    assert demo.name in warning
 
 
 def test_broken_transfers_continue_and_damaged_data_is_refused(cluster, server):

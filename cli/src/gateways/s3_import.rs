@@ -132,6 +132,16 @@ pub(super) async fn run(args: &ImportArgs, admin: &AdminArgs) -> Result<()> {
         Some(name) => vec![name.to_owned()],
         None => importer.buckets().await.context("cannot list the buckets")?,
     };
+    if args.delete && args.url.bucket().is_none() {
+        let volumes = admin.connect().await?.volumes().await?;
+        let kept: Vec<String> = volumes.into_iter().map(|it| it.name).filter(|name| !buckets.contains(name)).collect();
+        if !kept.is_empty() {
+            eprintln!(
+                "holdfast: warning: --delete keeps the volumes that the source does not list: {}",
+                kept.join(", ")
+            );
+        }
+    }
     let (mut signals, mut results, mut problems_count) = (Signals::listen()?, Vec::new(), 0);
     for bucket in &buckets {
         let volume = args.volume.as_ref().unwrap_or(bucket);

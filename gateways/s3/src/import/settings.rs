@@ -34,6 +34,9 @@ const UNSUPPORTED: [&str; 12] = [
     "intelligent-tiering",
 ];
 
+/// The most uploads whose bucket is checked.
+const UPLOAD_CHECKS_MAX: usize = 100;
+
 /// Whether a document states more than the default.
 fn is_set(name: &str, document: &Element) -> bool {
     match name {
@@ -45,6 +48,24 @@ fn is_set(name: &str, document: &Element) -> bool {
         "notification" => !document.children.is_empty(),
         _ => document.children.iter().any(|it| it.name != "IsTruncated" && !it.is_blank()),
     }
+}
+
+/// Whether any of the listed uploads may belong to the bucket. Without a prefix, MinIO lists those of all buckets.
+async fn has_own_upload(client: &Client, bucket: &str, listing: &[u8]) -> Result<bool> {
+    let listing = Element::parse(listing)?;
+    let uploads = listing.all("Upload");
+    if uploads.len() > UPLOAD_CHECKS_MAX {
+        return Ok(true);
+    }
+    for upload in uploads {
+        let key = upload.get("Key");
+        let request = Request::get(bucket).with("uploads", "").with("prefix", key);
+        // A key that XML cannot represent cannot be checked.
+        if key.contains(char::REPLACEMENT_CHARACTER) || is_set("uploads", &client.document(&request).await?) {
+            return Ok(true);
+        }
+    }
+    Ok(listing.get("IsTruncated") == "true")
 }
 
 fn strictly<T: for<'a> s3s::xml::Deserialize<'a>>(text: &[u8]) -> Result<T> {
@@ -154,6 +175,10 @@ impl Documents {
         }
         if !denied.is_empty() {
             report.problem(None, None, format!("no permission to read these settings: {}", denied.join(", ")));
+        }
+        if let Some(listing) = all.get("uploads") {
+            let is_own = Box::pin(has_own_upload(client, bucket, listing)).await.unwrap_or(true);
+            all.0.retain(|name, _| is_own || *name != "uploads");
         }
         for name in UNSUPPORTED.into_iter().filter(|name| all.has(name)) {
             report.problem_once(match name {

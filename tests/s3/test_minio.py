@@ -84,3 +84,10 @@ def test_old_versions_need_an_age_or_a_count_to_expire(demo, action):
     rule = {"Status": "Enabled", "Filter": {}, "NoncurrentVersionExpiration": action}
     with refused("InvalidArgument"):
         demo.put_bucket_lifecycle_configuration(LifecycleConfiguration={"Rules": [rule]})
+
+
+def test_an_empty_version_in_a_batch_delete_names_none(bucket):
+    bucket.put("k", b"old")
+    bucket.put_bucket_versioning(VersioningConfiguration={"Status": "Enabled"})
+    assert bucket.delete_objects(Delete={"Objects": [{"Key": "k", "VersionId": ""}]})["Deleted"][0]["DeleteMarker"]
+    assert bucket.names() == [] and bucket.get("k", VersionId="null") == b"old"

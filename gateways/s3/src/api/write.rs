@@ -10,7 +10,7 @@ use super::{Context, lock_headers, metadata, read};
 use crate::access::{Caller, for_version};
 use crate::checksum::{self, with_checksum};
 use crate::error::{Result, require};
-use crate::guard::{check_version, header};
+use crate::guard::header;
 use crate::payload::Delivery;
 use crate::settings::lifecycle::seconds_of;
 use crate::settings::notification::{COPY, POST, PUT, REMOVED};
@@ -159,7 +159,6 @@ async fn delete_one(
     version: Option<&str>,
     condition: Condition,
 ) -> Result<Option<String>> {
-    check_version(version)?;
     caller.permit_object(for_version("DeleteObject", version.is_some()), context.bucket(), key)?;
     // This deletes the null version permanently.
     if context.bucket().known_settings().stored.versioning() != Versioning::Enabled {
@@ -191,7 +190,9 @@ pub(super) async fn delete(context: &Context<'_>, input: dto::DeleteObjectInput)
 pub(super) async fn delete_many(context: &Context<'_>) -> Result<dto::DeleteObjectsOutput> {
     let dto::Delete { objects, quiet } = context.take_document()?;
     require!((1..=DELETED_MAX).contains(&objects.len()), MalformedXML, "A request can delete 1 to 1,000 objects.");
-    let deletions = stream::iter(objects).map(|it: dto::ObjectIdentifier| async move {
+    let deletions = stream::iter(objects).map(|mut it: dto::ObjectIdentifier| async move {
+        // minio-js sends an empty element for an object without a version.
+        it.version_id = it.version_id.filter(|id| !id.is_empty());
         let caller = context
             .caller()
             .with_version(it.version_id.as_deref())

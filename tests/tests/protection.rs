@@ -4,7 +4,7 @@ use holdfast_tests::wait::seconds;
 use holdfast_tests::{Claim, Room, claims, random};
 
 pub(crate) fn claims() -> Vec<Claim> {
-    claims![900 => random_commands_agree_with_the_model].to_vec()
+    claims![1520 => random_commands_agree_with_the_model].to_vec()
 }
 
 fn random_commands_agree_with_the_model(_: &mut Room) {

@@ -91,3 +91,22 @@ cmp /mnt/whole/.snapshots/during/clone1 /mnt/a/image
 holdfast replication create demo standby --yes
 query 'map(.limit_inodes) == [7]' quota list standby
 umount /mnt/bound
+
+# An adopted quota is dropped even after a rename, when the promotion's snapshot is gone.
+for name in east west; do
+    holdfast volume create $name
+    mkdir /mnt/$name
+    holdfast mount a/$name /mnt/$name
+done
+mkdir /mnt/east/limited
+holdfast quota set east/limited --inodes 100
+holdfast replication create east west --yes
+round east
+holdfast replication promote west --yes
+query 'length == 1' quota list west
+holdfast replication create west east --yes
+mv /mnt/west/limited /mnt/west/moved
+round west
+holdfast replication promote east --yes
+holdfast replication create east west --yes
+query 'length == 0' quota list west

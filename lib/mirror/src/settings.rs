@@ -118,12 +118,14 @@ impl Places {
 }
 
 /// The settings without the quotas and schedules for which the volume has its own.
+/// The quotas of directories get their inode numbers, by which [`withdraw_adopted`] finds them after a rename.
 pub(crate) async fn missing(fs: &FileSystem, top: InodeId, given: &Settings) -> Result<Settings> {
     let (places, (quotas, schedules)) = (Places::of(fs, top, given).await?, lists(fs).await?);
     let has_quota = fs.quota_bytes().await? > 0;
     let has_dedupe = fs.summary().await?.dedupe.is_some_and(|it| it.schedule.is_some());
     let mut left = given.clone();
     left.quotas.retain(|it| places.quota(it).is_none_or(|it| !quotas.contains_key(&key_of(&it))));
+    left.quotas.iter_mut().for_each(|it| it.quota = places.quota(it).or(it.quota));
     let is_new = |new: Schedule| schedules.iter().all(|it| (it.directory, &it.name) != (new.directory, &new.name));
     left.schedules.retain(|it| places.schedule(it).is_none_or(is_new));
     left.dedupe = left.dedupe.filter(|_| !has_dedupe);
@@ -229,7 +231,17 @@ pub async fn apply(fs: &FileSystem, top: InodeId, settings: &Settings, precedenc
 
 /// Removes the quotas and schedules that still equal these. `top` may be in a snapshot, which finds directories that have moved since.
 pub async fn withdraw(fs: &FileSystem, top: InodeId, settings: &Settings) -> Result<()> {
-    let (places, (quotas, schedules)) = (Places::of(fs, top, settings).await?, lists(fs).await?);
+    remove(fs, &Places::of(fs, top, settings).await?, settings).await
+}
+
+/// Removes the quotas that still equal these, which [`missing`] has returned for the whole volume.
+pub(crate) async fn withdraw_adopted(fs: &FileSystem, quotas: Vec<PathQuota>) -> Result<()> {
+    let directories = quotas.iter().filter_map(|it| Some((it.path.clone(), directory_of(&it.quota?)?))).collect();
+    remove(fs, &Places { directories, is_whole: true }, &Settings { quotas, ..Settings::default() }).await
+}
+
+async fn remove(fs: &FileSystem, places: &Places, settings: &Settings) -> Result<()> {
+    let (quotas, schedules) = lists(fs).await?;
     let mut removals = Vec::new();
     for quota in settings.quotas.iter().filter_map(|it| places.quota(it)) {
         removals.extend(quota.account.filter(|_| quotas.get(&key_of(&quota)) == Some(&quota)).map(Change::RemoveQuota));

@@ -2,13 +2,13 @@
 
 use super::history::{EMPTY, History, id_of, token_of};
 use super::inherited;
-use crate::catalog::{delete_snapshot, policy, snapshots};
+use crate::catalog::{delete_snapshot, policy};
 use crate::error::{Error, Result};
 use crate::job::Job;
-use crate::settings::withdraw;
+use crate::settings::withdraw_adopted;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
-use holdfast_proto::volume::{Freshness, Mode, Policy, Replica, Replication, Settings, Snapshot};
+use holdfast_proto::volume::{Freshness, Mode, Policy, Replica, Replication, Snapshot};
 use holdfast_volume::Pages;
 
 /// Of one volume. Each is in every heartbeat.
@@ -84,12 +84,11 @@ impl<'a> Setup<'a> {
     /// Returns the adopted quota of the volume, which the caller must remove likewise, or 0.
     pub async fn withdraw_quotas(&self) -> Result<u64> {
         let fs = self.destination;
-        let Some(shown) = policy(fs).await?.replica.filter(|it| it.has_adopted).map(|it| it.shown) else {
+        if !policy(fs).await?.replica.is_some_and(|it| it.has_adopted) {
             return Ok(0);
-        };
-        let adopted = Settings { schedules: Vec::new(), ..inherited::load(fs).await?.unwrap_or_default() };
-        let top = snapshots(fs).await?.iter().find(|it| it.id == shown).map_or(InodeId::ROOT, Snapshot::root);
-        withdraw(fs, top, &adopted).await?;
+        }
+        let adopted = inherited::load(fs).await?.unwrap_or_default();
+        withdraw_adopted(fs, adopted.quotas).await?;
         Ok(adopted.quota_bytes)
     }
 

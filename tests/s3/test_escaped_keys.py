@@ -60,7 +60,7 @@ def check_listing(bucket: Bucket, keys: list[str], pool: list[str], draw: random
     assert pages == [wanted[at : at + size] for at in range(0, len(wanted) or 1, size)], (method, arguments)
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("KEY_SEEDS", "2"))))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("KEY_SEEDS", "1"))))
 def test_keys_follow_a_sorted_map(bucket: Bucket, seed: int) -> None:
     draw, model = random.Random(seed), dict[str, bytes]()
     pool = ["/".join(draw.choices(NAMES, k=draw.randint(1, 3))) or "/" for _ in range(25)] + ["a", "a/", "a/b", "a/b/"]

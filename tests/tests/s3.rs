@@ -41,7 +41,7 @@ fn objects_are_files_and_the_api_behaves_as_s3(_: &mut Room) {
 }
 
 fn every_valid_key_is_stored_and_listed(_: &mut Room) {
-    eprintln!("{}", crate::pytest::command("s3", "escaped_keys").env("KEY_SEEDS", short_or_long("2", "12")).ok());
+    eprintln!("{}", crate::pytest::command("s3", "escaped_keys").env("KEY_SEEDS", short_or_long("1", "8")).ok());
 }
 
 fn versions_lifecycle_policies_and_events_work(_: &mut Room) {

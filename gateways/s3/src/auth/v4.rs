@@ -25,7 +25,7 @@ fn sha256(text: &str) -> String {
     hex::encode(digest(&SHA256, text.as_bytes()))
 }
 
-/// Who signed, when, and for which region.
+/// The key, time and region of a signature.
 pub(super) struct Scope {
     key_id: String,
     /// `DAY/REGION/s3/aws4_request`.

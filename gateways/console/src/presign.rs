@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use holdfast_sigv4::{ALGORITHM, Stamp};
+use holdfast_sigv4::{ALGORITHM, Stamp, UNSIGNED};
 use serde::Deserialize;
 use urlencoding::encode;
 
@@ -74,8 +74,7 @@ impl Wanted {
         let query = self.canonical_query(&format!("{}/{}", key.id, stamp.scope), &stamp.time);
         let name = if self.key.is_empty() { self.bucket.clone() } else { format!("{}/{}", self.bucket, self.key) };
         let path = encode(&name).replace("%2F", "/");
-        let request =
-            format!("{}\n/{path}\n{query}\nhost:{}\n\nhost\nUNSIGNED-PAYLOAD", self.method, endpoint.authority());
+        let request = format!("{}\n/{path}\n{query}\nhost:{}\n\nhost\n{UNSIGNED}", self.method, endpoint.authority());
         let signature = stamp.sign(&key.secret, &request);
         // A browser resolves dot segments unless the slashes are encoded. The gateway decodes a path before it verifies it.
         let path = if name.split('/').any(|it| it == "." || it == "..") { encode(&name).into_owned() } else { path };

@@ -8,7 +8,8 @@ use ring::{digest, hmac};
 
 /// The name of the algorithm in headers and URLs.
 pub const ALGORITHM: &str = "AWS4-HMAC-SHA256";
-const PAYLOAD: &str = "UNSIGNED-PAYLOAD";
+/// Stands for the hash of a body that the signature does not cover.
+pub const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 
 /// Derives the key for a scope of the form `DAY/REGION/s3/aws4_request`.
 #[must_use]
@@ -61,12 +62,12 @@ impl Signer {
     /// form. The path is not normalized, because `a/../b` is a valid key.
     pub fn sign(&self, [method, path, query]: [&str; 3], headers: &mut Vec<(&'static str, String)>, now: SystemTime) {
         let stamp = Stamp::new(&self.region, now);
-        headers.extend([("x-amz-content-sha256", PAYLOAD.to_owned()), ("x-amz-date", stamp.time.clone())]);
+        headers.extend([("x-amz-content-sha256", UNSIGNED.to_owned()), ("x-amz-date", stamp.time.clone())]);
         headers.extend(self.token.clone().map(|token| ("x-amz-security-token", token)));
         headers.sort();
         let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
         let lines: String = headers.iter().flat_map(|(name, value)| [*name, ":", value.as_str(), "\n"]).collect();
-        let canonical = format!("{method}\n{path}\n{query}\n{lines}\n{names}\n{PAYLOAD}");
+        let canonical = format!("{method}\n{path}\n{query}\n{lines}\n{names}\n{UNSIGNED}");
         let (scope, signature) = (&stamp.scope, stamp.sign(&self.secret, &canonical));
         let value = format!("{ALGORITHM} Credential={}/{scope}, SignedHeaders={names}, Signature={signature}", self.id);
         headers.push(("authorization", value));

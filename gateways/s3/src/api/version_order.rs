@@ -1,13 +1,11 @@
 //! The order of a version listing. s3s writes all delete markers before all versions, but clients such as mc take each run of
 //! entries with the same key for its whole history, and would delete the wrong versions.
 
-use std::sync::Arc;
-
-use parking_lot::Mutex;
+use crate::payload::Slot;
 
 /// Whether each entry is a delete marker. The handler sets it, and the router applies it to the response.
 #[derive(Clone, Default)]
-pub(crate) struct VersionOrder(Arc<Mutex<Vec<bool>>>);
+pub(crate) struct VersionOrder(Slot<Vec<bool>>);
 
 /// Splits the text into the part before a run of elements, the run, and the rest. Keys are escaped, so they cannot contain a tag.
 fn split_run<'a>(xml: &'a str, start: &str, end: &str) -> Option<[&'a str; 3]> {
@@ -18,15 +16,12 @@ fn split_run<'a>(xml: &'a str, start: &str, end: &str) -> Option<[&'a str; 3]> {
 
 impl VersionOrder {
     pub(super) fn set(&self, is_marker: Vec<bool>) {
-        *self.0.lock() = is_marker;
+        self.0.put(is_marker);
     }
 
     /// `None` unless the body lists both versions and delete markers.
     pub(crate) fn apply_to(&self, body: &[u8]) -> Option<String> {
-        let order = std::mem::take(&mut *self.0.lock());
-        if !order.contains(&true) {
-            return None;
-        }
+        let order = self.0.take().filter(|order| order.contains(&true))?;
         let [head, markers, rest] = split_run(str::from_utf8(body).ok()?, "<DeleteMarker>", "</DeleteMarker>")?;
         let [middle, versions, tail] = split_run(rest, "<Version>", "</Version>")?;
         let mut markers = markers.split_inclusive("</DeleteMarker>");

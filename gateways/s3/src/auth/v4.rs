@@ -1,6 +1,6 @@
 //! Signature Version 4, for any region.
 
-pub(crate) use holdfast_sigv4::ALGORITHM;
+pub(crate) use holdfast_sigv4::{ALGORITHM, UNSIGNED};
 use hyper::HeaderMap;
 use hyper::http::request::Parts;
 use ring::digest::{SHA256, digest};
@@ -19,7 +19,6 @@ use crate::guard::header;
 const PRESIGNED_S_MAX: i64 = 7 * 24 * 3600;
 const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 pub(crate) const CONTENT_SHA256: &str = "x-amz-content-sha256";
-pub(crate) const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 
 fn sha256(text: &str) -> String {
     hex::encode(digest(&SHA256, text.as_bytes()))

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
-use holdfast_sigv4::Stamp;
+use holdfast_sigv4::Signer;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
@@ -15,8 +15,6 @@ use tokio::net::TcpStream;
 use crate::host::MOUNT_TIMEOUT;
 
 const BUCKET: &str = "bench";
-const PAYLOAD: &str = "UNSIGNED-PAYLOAD";
-const SIGNED: &str = "host;x-amz-content-sha256;x-amz-date";
 
 #[derive(Clone)]
 pub(super) struct Endpoint {
@@ -26,7 +24,8 @@ pub(super) struct Endpoint {
 }
 
 pub(super) struct Connection {
-    endpoint: Endpoint,
+    address: String,
+    signer: Signer,
     bucket: String,
     sender: http1::SendRequest<Full<Bytes>>,
 }
@@ -37,7 +36,9 @@ impl Connection {
         socket.set_nodelay(true)?;
         let (sender, connection) = http1::handshake(TokioIo::new(socket)).await?;
         tokio::spawn(connection);
-        Ok(Self { endpoint: endpoint.clone(), bucket: BUCKET.to_owned(), sender })
+        let Endpoint { address, key, secret } = endpoint.clone();
+        let signer = Signer { id: key, secret, token: None, region: "us-east-1".to_owned() };
+        Ok(Self { address, signer, bucket: BUCKET.to_owned(), sender })
     }
 
     pub(super) fn with_bucket(self, name: &str) -> Self {
@@ -88,24 +89,14 @@ impl Connection {
 
     /// Signs with Signature Version 4. The path within the bucket and the query must be in canonical form.
     async fn send(&mut self, method: Method, path: &str, query: &str, body: Bytes) -> Result<Incoming> {
-        let Endpoint { address, key, secret } = &self.endpoint;
         let path = format!("/{}{path}", self.bucket);
-        let stamp = Stamp::new("us-east-1", SystemTime::now());
-        let Stamp { time, scope } = &stamp;
-        let headers = format!("host:{address}\nx-amz-content-sha256:{PAYLOAD}\nx-amz-date:{time}\n");
-        let canonical = format!("{method}\n{path}\n{query}\n{headers}\n{SIGNED}\n{PAYLOAD}");
-        let signature = stamp.sign(secret, &canonical);
+        let mut headers = vec![("host", self.address.clone())];
+        self.signer.sign([method.as_str(), &path, query], &mut headers, SystemTime::now());
         let request = Request::builder()
             .method(method)
             .uri(format!("{path}?{query}").trim_end_matches('?'))
-            .header("host", address)
-            .header("content-length", body.len())
-            .header("x-amz-content-sha256", PAYLOAD)
-            .header("x-amz-date", time)
-            .header(
-                "authorization",
-                format!("AWS4-HMAC-SHA256 Credential={key}/{scope}, SignedHeaders={SIGNED}, Signature={signature}"),
-            );
+            .header("content-length", body.len());
+        let request = headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
         self.sender.ready().await?;
         let (head, body) = self.sender.send_request(request.body(Full::new(body))?).await?.into_parts();
         if !head.status.is_success() {

@@ -182,10 +182,13 @@ impl ClusterState {
 
     /// The same of the volumes in some states.
     pub(crate) fn members_of(&self, is_meant: impl Fn(VolumeState) -> bool) -> BTreeSet<DiskId> {
-        let mut idle: BTreeSet<DiskId> = self.nodes.values().flat_map(|node| node.disks.keys().copied()).collect();
+        let groups = self.groups_per_disk();
+        let disks = self.nodes.values().flat_map(|node| node.disks.keys().copied());
+        let mut unseen: BTreeSet<DiskId> = disks.filter(|disk| groups.contains_key(disk)).collect();
         let volumes = self.volumes.values().filter(|volume| is_meant(volume.state));
         let members = volumes.flat_map(|volume| volume.groups.values()).flat_map(|group| &group.members);
-        // Groups are many and disks few: soon nearly all are found, and the rest is a look into a small set.
-        members.filter(|member| idle.remove(&member.disk)).map(|member| member.disk).collect()
+        // Every request needs this while a datanode is silent, so the search ends once all disks with groups are found.
+        let count = unseen.len();
+        members.map(|member| member.disk).filter(|disk| unseen.remove(disk)).take(count).collect()
     }
 }

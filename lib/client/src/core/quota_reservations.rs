@@ -11,6 +11,8 @@ use std::time::Duration;
 const QUOTA_RETURN_INTERVAL: Duration = Duration::from_secs(1);
 /// After a recall, each write reserves only its own need for this long, and is flushed at once.
 const SCARCITY: Duration = Duration::from_secs(1);
+/// So many raises after a recall have no slack, however late they come: on a slow cluster, one round trip can outlast [`SCARCITY`].
+const EXACT_RAISES: u8 = 16;
 
 /// One of the session's reservations of quota.
 #[derive(Debug, Default)]
@@ -29,6 +31,7 @@ pub(crate) struct Quota {
     /// Nothing more is charged until the reservation has been returned.
     is_recalled: bool,
     scarce_until: Moment,
+    exact_raises_count: u8,
 }
 
 impl Quota {
@@ -52,6 +55,7 @@ impl Quota {
 
     fn recall(&mut self, now: Moment) {
         (self.is_recalled, self.scarce_until) = (self.holds, now + SCARCITY);
+        self.exact_raises_count = EXACT_RAISES;
     }
 
     pub(super) fn is_recalled(&self) -> bool {
@@ -60,7 +64,7 @@ impl Quota {
 
     /// The space to reserve beyond a write, so that one Raft entry serves many.
     pub(super) fn slack_bytes(&self, write_bytes: u64, now: Moment) -> u64 {
-        if now < self.scarce_until { 0 } else { self.rate.slack_bytes(write_bytes, now) }
+        if now < self.scarce_until || self.exact_raises_count > 0 { 0 } else { self.rate.slack_bytes(write_bytes, now) }
     }
 
     /// The slack did not fit, so it starts small again.
@@ -87,6 +91,7 @@ impl Quota {
     /// came before or after it is not known; the careful guess is after.
     fn raised(&mut self, reserved_bytes: u64, flushed_before: u64) {
         self.reserved_bytes = reserved_bytes.saturating_sub(self.flushed_bytes - flushed_before);
+        self.exact_raises_count = self.exact_raises_count.saturating_sub(1);
         // The write that asked goes first, or repeated recalls could starve it.
         (self.holds, self.is_recalled) = (true, false);
     }

@@ -85,3 +85,14 @@ fn without_a_limit_nothing_is_reserved_nor_given_back() {
     assert!(limited.fits(6) && !limited.fits(7), "a commit consumes what it was charged");
     assert!(limited.take_unused() && !limited.take_unused() && !limited.fits(1));
 }
+
+#[test]
+fn slow_round_trips_do_not_bring_the_slack_back_after_a_recall() {
+    let (mut quota, later) = (Quota::new(true), Moment(0) + 10 * SCARCITY);
+    quota.recall(Moment(0));
+    for _ in 0..EXACT_RAISES {
+        assert_eq!(quota.slack_bytes(1, later), 0);
+        quota.raised(1, 0);
+    }
+    assert!(quota.slack_bytes(1, later) > 0);
+}

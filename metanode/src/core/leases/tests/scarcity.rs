@@ -87,6 +87,17 @@ fn reservations_are_recalled_only_while_a_request_would_fit_without_them() {
 }
 
 #[test]
+fn a_recall_lasts_between_the_attempts_of_a_slow_client() {
+    let (mut rig, [asker, holder], inode) = limited(None);
+    assert_eq!(reserve(&mut rig, holder, inode, 6), GRANTED);
+    for (pause_ms, lasts) in [(2000, false), (1900, true), (5000, false)] {
+        assert_eq!(reserve(&mut rig, asker, inode, 10), POSTPONED);
+        rig.now_ms += pause_ms;
+        assert_eq!(is_recalled(&mut rig, holder), lasts, "{pause_ms}");
+    }
+}
+
+#[test]
 fn a_deleted_file_is_awaited_unless_it_stays_open() {
     for kind in KINDS {
         let (mut rig, [session, _], inode) = limited(kind);

@@ -3,12 +3,15 @@
 //! The decisions are pure ([`Budget`]); [`Shelves`] holds what disks of one process that share a file system must know of
 //! each other, so that none promises the same free bytes twice.
 
+mod reservations;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::types::SessionKey;
 use parking_lot::Mutex;
+use reservations::Reservations;
 
 use holdfast_common::limits::disk_reserve_bytes;
 use holdfast_storage::FileSystemSpace;
@@ -20,8 +23,10 @@ const REPACKING_BYTES_WANTED: u64 = 16 << 20;
 pub(crate) const RESERVATION_LEASE_MAX: Duration = Duration::from_secs(60);
 /// Reservations are recalled for this long after they have kept space from a session. Clients renew theirs sooner.
 const RECALL_PERIOD: Duration = Duration::from_secs(30);
-/// Sessions that may hold reservations on a disk at once.
-pub(crate) const RESERVING_SESSIONS_MAX: usize = 65_536;
+/// Of the free space above [`AMPLE_BYTES`], one part in so many is never reserved. A client accepts writes without a reservation if the
+/// disks answer late, and the slack of others must not make it lose them.
+const UNRESERVABLE_DIVISOR: u64 = 8;
+const AMPLE_BYTES: u64 = 1 << 30;
 
 /// Thresholds of free space, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,36 +165,24 @@ impl Budget {
     }
 }
 
-#[derive(Debug, Clone, Copy)]
-struct Reservation {
-    bytes: u64,
-    /// On the clock of all who share the shelf.
-    until: Duration,
-}
-
-type Sessions = BTreeMap<SessionKey, Reservation>;
-
 /// Reservations on the disks of one file system.
 #[derive(Debug, Default)]
 struct Shelf {
-    disks: BTreeMap<u64, Sessions>,
+    disks: BTreeMap<u64, Reservations>,
     recalling_until: Duration,
 }
 
 impl Shelf {
     /// Completes a budget with what all sharers hold, and says what `session` holds on disk `member`.
     fn fill(&mut self, budget: &mut Budget, member: u64, session: SessionKey, now: Duration) -> u64 {
-        for sessions in self.disks.values_mut() {
-            sessions.retain(|_, reservation| reservation.until > now && reservation.bytes > 0);
-        }
-        let sum = |sessions: &Sessions| sessions.values().map(|r| r.bytes).sum::<u64>();
-        budget.file_system.reserved_bytes = self.disks.values().map(sum).sum();
+        self.disks.values_mut().for_each(|sessions| sessions.expire(now));
+        budget.file_system.reserved_bytes = self.disks.values().map(Reservations::total_bytes).sum();
         budget.sharers_count = self.disks.len() as u64;
         let Some(here) = self.disks.get(&member) else { return 0 };
         if let Some(limit) = &mut budget.limit {
-            limit.reserved_bytes = sum(here);
+            limit.reserved_bytes = here.total_bytes();
         }
-        here.get(&session).map_or(0, |reservation| reservation.bytes)
+        here.bytes_of(session)
     }
 }
 
@@ -212,7 +205,7 @@ impl Shelves {
         let member = all.members_count;
         all.shelves.retain(|_, shelf| !shelf.lock().disks.is_empty());
         let shelf = all.shelves.entry(file_system).or_default().clone();
-        shelf.lock().disks.insert(member, Sessions::new());
+        shelf.lock().disks.insert(member, Reservations::default());
         SpaceBook { shelf, member }
     }
 }
@@ -237,10 +230,8 @@ impl SpaceBook {
 
     /// A put of a session was admitted: its reservation shrinks by what it took.
     pub(crate) fn draw(&self, session: SessionKey, bytes: u64) {
-        let mut shelf = self.shelf.lock();
-        let own = shelf.disks.get_mut(&self.member).and_then(|sessions| sessions.get_mut(&session));
-        if let Some(reservation) = own {
-            reservation.bytes = reservation.bytes.saturating_sub(bytes);
+        if let Some(sessions) = self.shelf.lock().disks.get_mut(&self.member) {
+            sessions.draw(session, bytes);
         }
     }
 
@@ -255,20 +246,13 @@ impl SpaceBook {
     ) -> u64 {
         let mut shelf = self.shelf.lock();
         let own = shelf.fill(&mut budget, self.member, session, now);
-        let granted = wanted_bytes.min(budget.for_session(own));
+        let kept_bytes = budget.unreserved().saturating_sub(AMPLE_BYTES) / UNRESERVABLE_DIVISOR;
+        let available_bytes = budget.for_session(own);
+        let granted = wanted_bytes.min(available_bytes).min(available_bytes.saturating_sub(kept_bytes).max(own));
         if granted < wanted_bytes.min(budget.unreserved()) {
             shelf.recalling_until = now + RECALL_PERIOD;
         }
-        let sessions = shelf.disks.entry(self.member).or_default();
-        if granted == 0 {
-            sessions.remove(&session);
-            return 0;
-        }
-        if sessions.len() >= RESERVING_SESSIONS_MAX && !sessions.contains_key(&session) {
-            return 0;
-        }
-        sessions.insert(session, Reservation { bytes: granted, until: now + lease.min(RESERVATION_LEASE_MAX) });
-        granted
+        shelf.disks.entry(self.member).or_default().set(session, granted, now + lease.min(RESERVATION_LEASE_MAX))
     }
 }
 
@@ -350,6 +334,16 @@ mod tests {
         assert!(!book.is_recalling(NOW), "it got all that is free");
         assert_eq!(book.reserve(budget, session(2), 1, LEASE, NOW), 0);
         assert!(book.is_recalling(NOW) && !book.is_recalling(NOW + RECALL_PERIOD));
+    }
+
+    #[test]
+    fn the_slack_of_many_sessions_leaves_space_for_writes_without_a_reservation() {
+        let space = FileSystemSpace { total_bytes: 20 << 30, available_bytes: 20 << 30, ..SPACE };
+        let (book, mut budget) = (Shelves::default().join(1), Budget::new(&space, 0, None));
+        let granted = Vec::from_iter((1..=1000).map(|it| book.reserve(budget, session(it), 32 << 20, LEASE, NOW)));
+        assert_eq!((granted[0], granted[999], book.is_recalling(NOW)), (32 << 20, 0, true));
+        book.fill(&mut budget, SessionKey::NOBODY, NOW);
+        assert!(budget.for_session(0) > 2 << 30);
     }
 
     #[test]

@@ -18,7 +18,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 /// Space covered beyond the present need, so that one round of requests serves many writes.
-pub(crate) const SPACE_SLACK_BYTES: u64 = 128 << 20;
+const SPACE_SLACK_BYTES_MAX: u64 = 128 << 20;
+const SPACE_SLACK_BYTES_MIN: u64 = 4 << 20;
+/// Between these limits, the slack is this multiple of the memory for dirty data. An S3 gateway has a small session for each bucket.
+const SPACE_SLACK_FACTOR: u64 = 8;
 /// Lifetime of a reservation of space at the datanodes.
 pub(crate) const SPACE_LEASE: Duration = Duration::from_secs(20);
 /// A cover older than this is renewed before it is relied on.
@@ -108,6 +111,10 @@ impl Memory {
         self.used_bytes
     }
 
+    pub(crate) fn space_slack_bytes(&self) -> u64 {
+        (self.total_bytes as u64).saturating_mul(SPACE_SLACK_FACTOR).clamp(SPACE_SLACK_BYTES_MIN, SPACE_SLACK_BYTES_MAX)
+    }
+
     /// Less than half is free: time to flush whatever is dirty.
     pub(crate) fn is_pressed(&self) -> bool {
         self.used_bytes > self.total_bytes / 2
@@ -125,9 +132,15 @@ pub(crate) struct Cover {
     was_ample: bool,
     /// Bytes flushed since they were last asked for.
     drawn_bytes: u64,
+    /// The slack that was asked for.
+    slack_bytes: u64,
 }
 
 impl Cover {
+    pub(crate) fn with_slack(slack_bytes: u64) -> Self {
+        Self { slack_bytes, ..Self::default() }
+    }
+
     /// Whether the disks were far from full when they were last asked.
     pub(crate) fn is_ample(&self) -> bool {
         self.was_ample
@@ -155,7 +168,8 @@ impl Cover {
 
     /// Whether the promises are to be renewed ahead, because half of the slack or of their time is used. Says so once.
     pub(crate) fn take_worn(&mut self, now: Moment) -> bool {
-        let is_worn = self.drawn_bytes >= SPACE_SLACK_BYTES / 2 || self.renew_at.is_some_and(|at| at <= now);
+        let is_worn = self.drawn_bytes >= self.slack_bytes.max(SPACE_SLACK_BYTES_MIN) / 2
+            || self.renew_at.is_some_and(|at| at <= now);
         if is_worn {
             (self.drawn_bytes, self.renew_at) = (0, None);
         }
@@ -180,7 +194,13 @@ impl Cover {
         }
         let bytes = storable_bytes(grants, code);
         let (since, renew_at) = (Some(now), Some(now + SPACE_RENEW_AFTER / 2));
-        *self = Self { bytes, since, renew_at, was_ample: bytes >= SPACE_SLACK_BYTES / 2, drawn_bytes: 0 };
+        *self = Self {
+            bytes,
+            since,
+            renew_at,
+            was_ample: bytes >= self.slack_bytes / 2,
+            ..Self::with_slack(self.slack_bytes)
+        };
         Granted::Known
     }
 }

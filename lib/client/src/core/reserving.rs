@@ -3,9 +3,7 @@
 //! A session has one reservation per disk, and layouts may share disks. So there is one cover for all layouts in use: the least that
 //! any of them could store alone. Every mix of that many bytes then fits too.
 
-use super::admission::{
-    Cover, Granted, OVERHEAD_DIVISOR, SPACE_LEASE, SPACE_SLACK_BYTES, SPACE_TIMEOUT, SPACE_TIMEOUT_OF_DEAD,
-};
+use super::admission::{Cover, Granted, OVERHEAD_DIVISOR, SPACE_LEASE, SPACE_TIMEOUT, SPACE_TIMEOUT_OF_DEAD};
 use super::demand::Rate;
 use super::effects::{OpId, Reserve};
 use super::pending::{PendingWrite, Space};
@@ -26,6 +24,8 @@ const RECLAIMING: Duration = Duration::from_secs(3);
 pub(super) struct Reserving {
     /// Those of the pending request, with their disks.
     asked: BTreeMap<u32, BTreeSet<u64>>,
+    /// The slack of that request.
+    slack_bytes: u64,
     /// Those of the request that gave the cover, and whether enough of their disks answered.
     answered: BTreeMap<u32, Granted>,
     /// Those that were written to since there was last no unflushed data.
@@ -120,12 +120,14 @@ impl Core {
         let mut alive = BTreeSet::new();
         layouts.extend(&self.reserving.in_use);
         let modest_bytes = self.modest_bytes(needed);
+        self.reserving.slack_bytes = self.memory.space_slack_bytes();
+        // Writes are accepted before the answer, and must not rely on what this request gives up.
+        self.cover.bytes = self.cover.bytes.min(needed + self.reserving.slack_bytes);
         if !self.reserving.recalling.is_empty() {
-            // Writes are accepted before the answer, and must not rely on what this request gives up.
             self.cover.bytes = self.cover.bytes.min(modest_bytes);
         }
         for layout in layouts {
-            let share = (needed + SPACE_SLACK_BYTES) / u64::from(self.mode_of(layout).k());
+            let share = (needed + self.reserving.slack_bytes) / u64::from(self.mode_of(layout).k());
             let asked = self.reserving.asked.entry(layout).or_default();
             let groups = self.members.open_groups(layout).iter().filter_map(|id| self.members.group(*id));
             for member in groups.flat_map(|group| self.members.all(group)) {
@@ -159,7 +161,7 @@ impl Core {
         self.reserving.recalling = recalling;
         for (layout, disks) in std::mem::take(&mut self.reserving.asked) {
             let own: Vec<_> = grants.iter().filter(|(_, grant)| disks.contains(&grant.disk)).copied().collect();
-            let mut cover = Cover::default();
+            let mut cover = Cover::with_slack(self.reserving.slack_bytes);
             let known = cover.granted(&own, self.mode_of(layout), self.now);
             covers.extend((known == Granted::Known).then_some(cover));
             answered.insert(layout, known);

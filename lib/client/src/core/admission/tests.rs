@@ -92,3 +92,9 @@ fn a_grant_of_an_unknown_status_promises_nothing() {
     let known = cover.granted(&[(host, grant(0)), (host, grant(0)), (host, grant(999))], code, Moment(0));
     assert_eq!((known, cover.covers(1000, Moment(0))), (Granted::Known, true), "two disks are enough");
 }
+
+#[test]
+fn a_session_with_little_memory_reserves_little_space() {
+    let slack_mib = |memory_bytes| Memory::new(memory_bytes).space_slack_bytes() >> 20;
+    assert_eq!([32 << 10, 2 << 20, 16 << 20, usize::MAX].map(slack_mib), [4, 16, 128, 128]);
+}

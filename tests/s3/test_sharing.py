@@ -46,3 +46,18 @@ def test_slow_uploads_to_one_bucket_leave_memory_for_others(cluster: Cluster, bu
         other = Bucket(gateway.client(retries=NO_RETRIES), bucket.name)
         other.put("k", data)
         assert (other.get("k"), other.names()) == (data, ["k"])
+
+
+def test_paused_downloads_release_their_memory_and_continue(cluster: Cluster, bucket: Bucket) -> None:
+    """The memory admits 34 transfers, and the object exceeds the buffers of a socket."""
+    gateway, data = cluster.serve("--memory", "128M"), os.urandom(8 * MIB)
+    bucket.put("k", data)
+    with contextlib.ExitStack() as stack:
+        paused = []
+        for start in range(40):
+            connection = gateway.begin("GET", f"/{bucket.name}/k", {"Range": f"bytes={start}-"})
+            paused.append(stack.enter_context(contextlib.closing(connection)).getresponse())
+            assert paused[-1].status == 206
+        bucket.put("k", b"replaced")
+        for start in range(0, 40, 3):
+            assert paused[start].read() == data[start:]

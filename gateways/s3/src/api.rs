@@ -62,7 +62,7 @@ struct Admitted {
 
 /// A request, apart from its parsed input.
 struct Context<'a> {
-    gateway: &'a Gateway,
+    gateway: &'a Arc<Gateway>,
     admitted: Arc<Admitted>,
     headers: HeaderMap,
     trailers: Option<Trailers>,

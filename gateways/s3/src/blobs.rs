@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use futures::{StreamExt as _, stream};
-use holdfast_client::blob::{BlobError, BlobReader, Blobs, Location};
+use futures::StreamExt as _;
+use holdfast_client::blob::{BlobError, Blobs, Location};
 use holdfast_metrics::{Layer, Stopwatch};
 use holdfast_proto::pattern_covers;
 use hyper::http::Extensions;
@@ -18,7 +18,8 @@ use crate::auth::{Identity, v4};
 use crate::error::{Failure, Result, require};
 use crate::gateway::Gateway;
 use crate::guard::parameter;
-use crate::transfer::{self, Incoming, TRANSFER_BYTES, body_failure};
+use crate::sending::{self, Content};
+use crate::transfer::{Incoming, TRANSFER_BYTES, body_failure};
 
 /// The first part of the path. No bucket can have this name.
 pub(crate) const ROUTE: &str = "_blobs";
@@ -71,13 +72,8 @@ impl BlobRoute {
         };
         let reader = blobs.get(location, number("offset", 0)?, number("length", u64::MAX)?).await?;
         let size_bytes = reader.remaining_bytes();
-        let pieces = stream::try_unfold(reader, |mut reader: BlobReader| async {
-            Ok(reader.next_piece().await?.map(|piece| (piece, reader)))
-        });
-        let mut response = S3Response::new(
-            transfer::send(pieces.boxed(), self.0.pacing.reserve(ROUTE, size_bytes.min(4 * TRANSFER_BYTES)).await?)
-                .into(),
-        );
+        let mut response =
+            S3Response::new(sending::send(&self.0, Content::Blob(Box::new(reader), ROUTE)).await?.into());
         response.headers.insert("content-length", size_bytes.into());
         response.headers.insert("content-type", hyper::header::HeaderValue::from_static("application/octet-stream"));
         Ok(response)

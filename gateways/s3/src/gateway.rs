@@ -9,6 +9,7 @@ use crate::buckets::Buckets;
 use crate::config::Config;
 use crate::error::Result;
 use crate::keys::Keys;
+use crate::loans::Loans;
 use crate::pacing::Pacing;
 use crate::store::Bucket;
 
@@ -19,6 +20,7 @@ pub(crate) struct Gateway {
     pub(crate) duties: Duties,
     pub(crate) buckets: Buckets,
     pub(crate) pacing: Pacing,
+    pub(crate) loans: Loans,
 }
 
 impl Gateway {
@@ -26,7 +28,8 @@ impl Gateway {
         let keys = Arc::new(Keys::new(admin.clone()));
         let (buckets, pacing) =
             (Buckets::new(Arc::clone(&config), admin.clone(), Arc::clone(&keys)), Pacing::new(config.transfer_bytes()));
-        Self { config, admin, keys, duties: Duties::default(), buckets, pacing }
+        let loans = Loans::new(config.transfer_bytes());
+        Self { config, admin, keys, duties: Duties::default(), buckets, pacing, loans }
     }
 
     pub(crate) async fn bucket(&self, name: &str) -> Result<Option<Arc<Bucket>>> {

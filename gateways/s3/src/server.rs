@@ -85,7 +85,7 @@ impl Server {
                 tls: gateway.config.tls.as_deref().map(with_tls12),
                 connections_max: budgeted + budgeted.div_ceil(RESERVE_DIVISOR),
                 peer_connections_max: budgeted,
-                stall: crate::transfer::STALL,
+                stall: crate::sending::PAUSE_MAX,
                 grace: DRAIN,
                 handler: Box::new(move |peer| handler(Arc::clone(&shared), Arc::clone(&front), peer)),
             };

@@ -14,19 +14,17 @@ use hyper::HeaderMap;
 use md5::{Digest as _, Md5};
 use s3s::dto::StreamingBlob;
 use s3s::{Body, StdError, s3_error};
-use tokio::sync::mpsc;
 
 use crate::checksum::{self, Hasher};
 use crate::error::{Failure, Result, require};
 use crate::guard::header;
-use crate::pacing::Reservation;
 use crate::payload::Trailers;
 use crate::store::{Bucket, Entry};
 
 const PIECE_BYTES: u32 = 256 << 10;
 /// The memory that a transfer is counted at.
 pub(crate) const TRANSFER_BYTES: u64 = 4 * PIECE_BYTES as u64;
-/// A transfer that makes no progress for this long is ended.
+/// An incoming transfer that makes no progress for this long is ended.
 pub(crate) const STALL: Duration = Duration::from_secs(60);
 pub(crate) const OBJECT_BYTES_MAX: u64 = 5 << 40;
 
@@ -199,16 +197,4 @@ impl Source {
         }
         self.bucket.check_unmodified(&self.entry).await
     }
-}
-
-/// A response body that reads one piece ahead. Its length must be announced, so that a client notices an early end.
-pub(crate) fn send(mut pieces: stream::BoxStream<'static, Result<Bytes>>, memory: Reservation) -> StreamingBlob {
-    let (sender, mut receiver) = mpsc::channel(1);
-    tokio::spawn(async move {
-        while let Some(piece) = pieces.next().await
-            && sender.send_timeout(piece, STALL).await.is_ok()
-        {}
-        drop((pieces, tokio::time::timeout(STALL, sender.reserve()).await, memory));
-    });
-    StreamingBlob::wrap(stream::poll_fn(move |context| receiver.poll_recv(context)))
 }

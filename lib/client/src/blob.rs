@@ -185,13 +185,19 @@ impl BlobReader {
 
     /// Up to 1 MiB, or `None` at the end of the range.
     pub async fn next_piece(&mut self) -> Result<Option<Bytes>, BlobError> {
-        let length = piece_bytes(self.remaining_bytes);
+        let piece = self.peek(0).await?;
+        self.offset += piece.len() as u64;
+        self.remaining_bytes -= piece.len() as u64;
+        Ok(Some(piece).filter(|it| !it.is_empty()))
+    }
+
+    /// Up to 1 MiB that follow the next `skipped_bytes`, without advancing. Empty at the end of the range.
+    pub async fn peek(&self, skipped_bytes: u64) -> Result<Bytes, BlobError> {
+        let length = piece_bytes(self.remaining_bytes.saturating_sub(skipped_bytes));
         if length == 0 {
-            return Ok(None);
+            return Ok(Bytes::new());
         }
-        let piece = self.file.read_at(self.offset, length).await?;
-        (self.offset, self.remaining_bytes) =
-            (self.offset + u64::from(length), self.remaining_bytes - u64::from(length));
-        if piece.len() == length as usize { Ok(Some(piece)) } else { Err(BlobError::WrongSize) }
+        let piece = self.file.read_at(self.offset + skipped_bytes, length).await?;
+        if piece.len() == length as usize { Ok(piece) } else { Err(BlobError::WrongSize) }
     }
 }

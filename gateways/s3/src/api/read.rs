@@ -14,9 +14,10 @@ use crate::access::for_version;
 use crate::checksum::{self, with_checksum};
 use crate::error::{Result, require};
 use crate::guard::header;
+use crate::sending::{self, Content};
 use crate::settings::lifecycle::seconds_of;
 use crate::store::{Bucket, Entry, signed};
-use crate::transfer::{self, Source, TRANSFER_BYTES};
+use crate::transfer::Source;
 
 /// A body of up to this size is read before the response begins, and counts as memory of its connection.
 const SMALL_BYTES_MAX: u64 = 64 << 10;
@@ -207,10 +208,7 @@ pub(super) async fn get(context: &Context<'_>, input: dto::GetObjectInput) -> Re
     }
     let body = match range.end - range.start {
         ..=SMALL_BYTES_MAX => Body::from(source.piece(&range).await?).into(),
-        size_bytes => {
-            let memory = context.gateway.pacing.reserve(&source.bucket.name, size_bytes.min(TRANSFER_BYTES)).await?;
-            transfer::send(source.pieces(range), memory)
-        }
+        _ => sending::send(context.gateway, Content::Object(Box::new(source), range)).await?,
     };
     Ok(dto::GetObjectOutput { body: Some(body), last_modified, ..Default::default() })
 }

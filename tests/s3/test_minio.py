@@ -91,3 +91,26 @@ def test_an_empty_version_in_a_batch_delete_names_none(bucket):
     bucket.put_bucket_versioning(VersioningConfiguration={"Status": "Enabled"})
     assert bucket.delete_objects(Delete={"Objects": [{"Key": "k", "VersionId": ""}]})["Deleted"][0]["DeleteMarker"]
     assert bucket.names() == [] and bucket.get("k", VersionId="null") == b"old"
+
+
+def test_a_presigned_upload_may_add_a_canned_acl_within_the_policy(cluster, bucket, minio):
+    def status(name, value, **signed):
+        url = minio.get_presigned_url("PUT", bucket.name, "k", extra_query_params=signed)
+        return cluster.gateway.send("PUT", url, b"x", {name: value}, signed=False).status
+
+    assert status("x-amz-acl", "public-read") == 200
+    assert cluster.gateway.send("GET", f"/{bucket.name}/k", signed=False).status == 403
+    assert status("x-amz-acl", "public-read", **{"x-amz-acl": "private"}) == 400
+    assert status("x-amz-tagging", "a=b") == 403
+    set_policy(bucket, ("Deny", "PutObject", {"StringEquals": {"s3:x-amz-acl": "public-read"}}))
+    assert [status("x-amz-acl", it) for it in ("public-read", "private")] == [403, 200]
+
+
+def test_a_website_redirect_is_stored_but_neither_followed_nor_copied(bucket):
+    bucket.put("a", b"x", WebsiteRedirectLocation="/b", Metadata={"n": "1"})
+    assert (bucket.get("a"), bucket.head_object(Key="a")["WebsiteRedirectLocation"]) == (b"x", "/b")
+    bucket.copy_object(Key="b", CopySource=f"{bucket.name}/a")
+    assert "WebsiteRedirectLocation" not in bucket.head_object(Key="b")
+    bucket.copy_object(Key="a", CopySource=f"{bucket.name}/a", WebsiteRedirectLocation="/c")
+    head = bucket.head_object(Key="a")
+    assert (head["WebsiteRedirectLocation"], head["Metadata"]) == ("/c", {"n": "1"})

@@ -30,8 +30,17 @@ pub(crate) const HEADERS: [&str; 7] = [
     "expires",
 ];
 /// Beginnings of the `x-amz-` fields that become headers. None selects another operation.
-const AMZ_HEADERS: [&str; 8] =
-    ["acl", "checksum-", "grant-", "meta-", "object-lock-", "server-side-encryption", "storage-class", "tagging"];
+const AMZ_HEADERS: [&str; 9] = [
+    "acl",
+    "checksum-",
+    "grant-",
+    "meta-",
+    "object-lock-",
+    "server-side-encryption",
+    "storage-class",
+    "tagging",
+    "website-redirect-location",
+];
 
 /// The fields before the file, by their names in lower case.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

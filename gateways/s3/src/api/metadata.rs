@@ -15,6 +15,8 @@ use crate::store::{Bucket, Entry};
 
 pub(super) const STORED_HEADERS: [&str; 6] =
     ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"];
+/// Only stored and returned, since no website is served.
+const REDIRECT: &str = "x-amz-website-redirect-location";
 const HEADERS_BYTES_MAX: usize = 8 << 10;
 pub(crate) const OBJECT_TAGS_MAX: usize = 10;
 const DAY_NS: i64 = 24 * 3600 * 1_000_000_000;
@@ -83,11 +85,9 @@ pub(super) fn shown_tags(tags: &[Tag]) -> Vec<dto::Tag> {
 
 /// The headers that belong to an object. Values are kept byte for byte.
 pub(crate) fn stored_headers(given: &hyper::HeaderMap) -> Result<Vec<Header>> {
+    let is_stored = |name: &str| name.starts_with("x-amz-meta-") || name == REDIRECT || STORED_HEADERS.contains(&name);
     let mut headers = Vec::new();
-    for (name, value) in given
-        .iter()
-        .filter(|(name, _)| name.as_str().starts_with("x-amz-meta-") || STORED_HEADERS.contains(&name.as_str()))
-    {
+    for (name, value) in given.iter().filter(|(name, _)| is_stored(name.as_str())) {
         let mut value = value.as_bytes().to_vec();
         if name == "content-encoding" {
             let codings: Vec<_> =
@@ -99,6 +99,16 @@ pub(crate) fn stored_headers(given: &hyper::HeaderMap) -> Result<Vec<Header>> {
         }
         headers.push(Header { name: name.to_string(), value: value.into() });
     }
+    within_limit(headers)
+}
+
+/// The headers of a copy that keeps its source's metadata. As in S3, a redirect comes only from the request.
+pub(super) fn copied_headers(former: &[Header], given: &[Header]) -> Result<Vec<Header>> {
+    let kept = former.iter().filter(|it| it.name != REDIRECT);
+    within_limit(kept.chain(given.iter().filter(|it| it.name == REDIRECT)).cloned().collect())
+}
+
+fn within_limit(headers: Vec<Header>) -> Result<Vec<Header>> {
     let size_bytes: usize = headers.iter().map(|header| header.name.len() + header.value.len()).sum();
     require!(size_bytes <= HEADERS_BYTES_MAX, MetadataTooLarge, "An object can have at most 8 KiB of headers.");
     Ok(headers)

@@ -112,10 +112,12 @@ pub(super) async fn copy(context: &Context<'_>, input: dto::CopyObjectInput) -> 
     }
     let (algorithm, is_local) = (checksum::requested(&context.headers)?, Arc::ptr_eq(bucket, &source.bucket));
     let class = metadata::requested_class(context).await?;
+    let headers = if new_headers { given.headers } else { metadata::copied_headers(&former.headers, &given.headers)? };
+    let redirects = input.website_redirect_location.is_some();
     let is_itself = is_local
         && matches!(&input.copy_source, dto::CopySource::Bucket { key, version_id: None, .. } if **key == input.key);
     require!(
-        !is_itself || new_headers || new_tags || algorithm.is_some() || class.is_some(),
+        !is_itself || new_headers || new_tags || redirects || algorithm.is_some() || class.is_some(),
         InvalidRequest,
         "A copy of an object to itself must change its metadata or storage class."
     );
@@ -128,7 +130,7 @@ pub(super) async fn copy(context: &Context<'_>, input: dto::CopyObjectInput) -> 
         transfer::fill(&file, source.pieces(0..size_bytes), size_bytes, algorithm.or(known)).await?
     };
     let record = Record {
-        headers: if new_headers { given.headers } else { former.headers },
+        headers,
         tags: if new_tags { given.tags } else { former.tags },
         version: String::new(),
         upload: String::new(),

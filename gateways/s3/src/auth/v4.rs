@@ -71,8 +71,8 @@ impl Scope {
         format!("{ALGORITHM}{kind}\n{}\n{}\n{rest}", self.date, self.path)
     }
 
-    fn strings_to_sign(&self, request: &Parts, query: &str, names: &str, payload: &str) -> S3Result<Vec<String>> {
-        let (sent, headers) = (request.uri.path(), canonical_headers(&request.headers, names)?);
+    fn strings_to_sign(&self, request: &Parts, query: &str, headers: &str, payload: &str) -> S3Result<Vec<String>> {
+        let sent = request.uri.path();
         let canonical = encode_binary(&decode_binary(sent.as_bytes())).replace("%2F", "/");
         // Some clients sign the path as they send it.
         let paths = [canonical.as_str()].into_iter().chain((canonical != sent).then_some(sent));
@@ -87,8 +87,8 @@ fn canonical_query(query: &Query) -> String {
     pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&")
 }
 
-/// The signed headers, followed by their names.
-fn canonical_headers(headers: &HeaderMap, names: &str) -> S3Result<String> {
+/// The signed headers, followed by their names. Those in `exempt` need not be signed.
+fn canonical_headers(headers: &HeaderMap, names: &str, exempt: &[&str]) -> S3Result<String> {
     // A name in several spellings would multiply its value in memory.
     let names = names.to_ascii_lowercase();
     let mut names: Vec<_> = names.split(';').collect();
@@ -97,7 +97,7 @@ fn canonical_headers(headers: &HeaderMap, names: &str) -> S3Result<String> {
     for name in headers.keys().map(|it| it.as_str()).filter(|it| it.starts_with("x-amz-") || *it == "host") {
         // Otherwise x-amz-copy-source would turn a presigned PUT into a copy.
         require!(
-            name == CONTENT_SHA256 || names.binary_search(&name).is_ok(),
+            exempt.contains(&name) || names.binary_search(&name).is_ok(),
             AccessDenied,
             "The header {} is not signed.",
             name
@@ -126,8 +126,8 @@ pub(super) fn of_header(request: &Parts, query: &Query, authorization: &str, now
     };
     let scope = Scope::parse(algorithm, field("Credential=")?, needed("x-amz-date")?)?;
     check_skew(now_s - scope.signed_s)?;
-    let texts =
-        scope.strings_to_sign(request, &canonical_query(query), field("SignedHeaders=")?, needed(CONTENT_SHA256)?)?;
+    let headers = canonical_headers(&request.headers, field("SignedHeaders=")?, &[CONTENT_SHA256])?;
+    let texts = scope.strings_to_sign(request, &canonical_query(query), &headers, needed(CONTENT_SHA256)?)?;
     Ok(scope.claim(IN_HEADER, texts, field("Signature=")?, now_s))
 }
 
@@ -144,12 +144,14 @@ pub(super) fn of_url(request: &Parts, query: &mut Query, now_s: i64) -> S3Result
     );
     check_skew(age_s.min(0))?;
     require!(age_s < lifetime_s, AccessDenied, "Request has expired");
-    let names = query.take("X-Amz-SignedHeaders")?;
-    let mut texts = scope.strings_to_sign(request, &canonical, &names, UNSIGNED)?;
+    // Upload widgets add a canned ACL. It grants nothing, and policies and public access blocks still see it.
+    let headers =
+        canonical_headers(&request.headers, &query.take("X-Amz-SignedHeaders")?, &[CONTENT_SHA256, "x-amz-acl"])?;
+    let mut texts = scope.strings_to_sign(request, &canonical, &headers, UNSIGNED)?;
     // The uploader may still state a hash in the header.
     query.0.retain(|(name, value)| !(name.eq_ignore_ascii_case(CONTENT_SHA256) && value == UNSIGNED));
     if let Some((_, hash)) = query.0.iter().find(|(name, _)| name.eq_ignore_ascii_case(CONTENT_SHA256)) {
-        texts.extend(scope.strings_to_sign(request, &canonical, &names, hash)?);
+        texts.extend(scope.strings_to_sign(request, &canonical, &headers, hash)?);
     }
     drop_placeholder(query);
     Ok(scope.claim(IN_QUERY, texts, &signature, now_s))

@@ -13,12 +13,6 @@ use crate::api::metadata::{OBJECT_TAGS_MAX, stored_headers, stored_tags};
 use crate::guard::header;
 use crate::settings::{encryption, lock};
 
-/// Headers that reveal metadata which is not imported.
-const LOSSES: [(&str, &str); 2] = [
-    ("x-amz-website-redirect-location", "its website redirect is not imported"),
-    ("x-amz-missing-meta", "the source cannot send some of its metadata"),
-];
-
 /// A record with the facts of the listing.
 pub(super) fn identity(version: &Version) -> Record {
     Record {
@@ -110,8 +104,8 @@ pub(super) async fn describe(
     if is_shared(run, &request, headers).await? {
         run.report.problem(Some(key), Some(&version.id), "its ACL is not imported; use a bucket policy");
     }
-    for (_, message) in LOSSES.iter().filter(|(name, _)| headers.contains_key(*name)) {
-        run.report.problem(Some(key), Some(&version.id), message);
+    if headers.contains_key("x-amz-missing-meta") {
+        run.report.problem(Some(key), Some(&version.id), "the source cannot send some of its metadata");
     }
     Ok((record, class_of(run, headers).await?))
 }

@@ -274,6 +274,22 @@ def test_a_replica_has_the_locks_and_a_failback_discards_none(cluster: Cluster, 
     assert_retained(vault, *versions)
 
 
+def test_a_replica_keeps_a_version_that_its_source_loses(cluster: Cluster, vault: Bucket, tmp_path: Path) -> None:
+    source, replica, version = f"{vault.name}-source", Bucket(vault.client, f"{vault.name}-replica"), put(vault, "a/b")
+    cluster.ask("snapshot", "create", vault.name, "full")
+    cluster.ask("backup", "create", vault.name, "full", "--output", tmp_path / "full")
+    for name in [source, replica.name]:
+        cluster.ask("volume", "create", name)
+    cluster.ask("snapshot", "create", source, "empty")
+    cluster.ask("backup", "restore", source, tmp_path / "full", "--no-locks")
+    cluster.ask("replication", "create", source, replica.name)
+    cluster.ask("replication", "run", source, "--once")
+    cluster.ask("snapshot", "rollback", source, "empty", "--yes")
+    assert_refused(cluster, "replication", "run", source, "--once")
+    cluster.ask("replication", "promote", replica.name, "--yes")
+    assert_retained(replica, version)
+
+
 def test_a_backup_has_the_locks_and_a_restore_discards_none(cluster: Cluster, vault: Bucket, tmp_path: Path) -> None:
     restored, versions = Bucket(vault.client, f"{vault.name}-restored"), []
     set_default(vault, Mode="COMPLIANCE", Years=1)

@@ -1,5 +1,6 @@
-//! Refuses the changes that Object Lock forbids. A replica's receiver is exempt, because its source has applied these rules.
+//! Refuses the changes that Object Lock forbids.
 
+use super::{MILLISECOND_NS, decode};
 use crate::{Denial, Table};
 use bytes::Bytes;
 use holdfast_common::{InodeId, SessionId};
@@ -13,6 +14,7 @@ use holdfast_proto::{RECORD_XATTR, S3_GATEWAY, escaping};
 type Check = Result<(), Denial>;
 
 const RETAINED: &str = "the version is under retention or a legal hold";
+const REPLICATED: &str = "the replica retains a version that this round would remove or change";
 const SETTINGS: &str = "the bucket must keep its versioning and Object Lock";
 
 fn require(holds: bool, text: &'static str) -> Check {
@@ -36,7 +38,40 @@ impl Table {
     }
 
     pub(crate) fn check_unlocked(&self, inode: u64, session: SessionId) -> Check {
-        require(self.locks.get(inode).is_none() || self.is_receiver(session), RETAINED)
+        if self.is_receiver(session) {
+            require(self.binding_lock(inode).is_none(), REPLICATED)
+        } else {
+            require(self.locks.get(inode).is_none(), RETAINED)
+        }
+    }
+
+    /// A lock that no source can have ended: compliance retention of the shown snapshot, before its date.
+    /// The running time is left out, or the replica's downtime would delay its rounds.
+    fn binding_lock(&self, inode: u64) -> Option<Lock> {
+        let shown = self.replica().filter(|it| !it.is_restoring)?.shown;
+        let record = decode(self.locks.by_inode.get(&InodeId(inode))?);
+        let now_ms = self.last_time_ns() / MILLISECOND_NS;
+        record
+            .lock
+            .filter(|it| record.last_snapshot < shown && it.mode() == LockMode::Compliance && it.until_ms > now_ms)
+    }
+
+    /// A receiver moves files through temporary names and sets all their attributes, so only the data and the lock are checked.
+    fn check_receiver(&self, op: &Op, session: SessionId) -> Check {
+        let unlocked = |inode| self.check_unlocked(inode, session);
+        match op {
+            Op::Unlink(op) => unlocked(self.inode_named(op.parent, &op.name).0),
+            Op::Rename(op) => unlocked(self.inode_named(op.new_parent, &op.new_name).0),
+            Op::SetAttr(op) if op.size_bytes.is_some() => unlocked(op.inode),
+            Op::Fallocate(op) => unlocked(op.inode),
+            Op::CopyRange(op) => unlocked(op.inode),
+            Op::RemoveXattr(op) if op.name == RECORD_XATTR => unlocked(op.inode),
+            Op::SetXattr(op) if op.name == RECORD_XATTR => {
+                let new = Record::read(op.value.slice(op.value.len().min(size_of::<u64>())..)).lock.unwrap_or_default();
+                require(self.binding_lock(op.inode).is_none_or(|old| new.outlasts(&old)), REPLICATED)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Commits are checked file by file. Operations that only move data are allowed.
@@ -46,7 +81,7 @@ impl Table {
             Op::Transact(op) => self.check_gateway(op, session),
             _ if self.locks.is_empty() => Ok(()),
             Op::Manage(Manage { change: Some(Change::SetPolicy(policy)) }) => self.check_failback(policy),
-            _ if self.is_receiver(session) => Ok(()),
+            _ if self.is_receiver(session) => self.check_receiver(op, session),
             Op::Manage(Manage { change: Some(Change::Restore(op)) }) => {
                 unlocked(self.trash.inode_of(op.id).unwrap_or_default().0)
             }

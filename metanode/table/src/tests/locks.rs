@@ -265,3 +265,26 @@ fn earlier_releases_cannot_drop_a_lock() {
     fixture.refused(transact(change.clone(), None), Code::NotPermitted);
     fixture.ok(transact(change, Some(Locking::default())));
 }
+
+#[test]
+fn a_receiver_obeys_compliance_retention_until_its_date() {
+    let mut bucket = Bucket::new();
+    bucket.lock(retention(LockMode::Compliance, 2));
+    let (inode, shown) = (bucket.file, bucket.fixture.take_snapshot(ROOT));
+    let replica = Some(Box::new(Replica { shown, receiver: bucket.fixture.session, ..Replica::default() }));
+    bucket.fixture.set_policy(Policy { mode: Mode::Replica.into(), replica, ..Policy::default() });
+    let changes = [
+        Op::SetAttr(meta::SetAttr { inode, size_bytes: Some(0), ..Default::default() }),
+        set_lock(inode, retention(LockMode::Compliance, 1), None),
+        Op::Unlink(meta::Unlink { parent: bucket.directories[1], name: "k".into(), ..Default::default() }),
+    ];
+    for op in changes.clone() {
+        assert_eq!(bucket.fixture.run(op).reason(), Reason::Retained);
+    }
+    assert!(bucket.tick(2, 1));
+    // The table takes its time from changes, and every round begins with some.
+    bucket.fixture.create(ROOT, b"new", Kind::File);
+    for op in changes {
+        bucket.fixture.ok(op);
+    }
+}

@@ -11,7 +11,7 @@ use holdfast_consensus::ProposeError;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{Code, MutateRequest, MutateResponse, ReadRequest, ReadResponse, mutation};
 use holdfast_security::Peer;
-use holdfast_table::{Denial, refusal};
+use holdfast_table::{Denial, LOCK_FENCE, refusal};
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -60,6 +60,9 @@ pub async fn mutate<P: Platform>(context: &Arc<Context<P>>, mut request: MutateR
         return denial.into();
     }
     if let Some(mutation::Op::OpenSession(open)) = request.mutation.as_mut().and_then(|mutation| mutation.op.as_mut()) {
+        if open.description == LOCK_FENCE && !peer.is_admin() && !peer.is_delegated() {
+            return refusal(Code::NotPermitted);
+        }
         ownership::stamp(open, peer);
     }
     let admit =

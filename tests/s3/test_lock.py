@@ -230,6 +230,13 @@ def test_rollback_import_and_deletion_are_refused(cluster: Cluster, vault: Bucke
     assert_retained(vault, version, bypassed)
 
 
+def test_a_bucket_without_locks_can_be_replaced_and_deleted(cluster: Cluster, vault: Bucket, tmp_path: Path) -> None:
+    vault.put("free")
+    cluster.ask("volume", "export-metadata", vault.name, tmp_path / "export")
+    cluster.ask("volume", "import-metadata", vault.name, tmp_path / "export", "--yes", "--force")
+    assert cluster.ask("volume", "delete", vault.name, "--yes", "--force")["deleted"] == vault.name
+
+
 def test_lifecycle_moves_it_to_another_class_instead_of_deleting_it(cluster: Cluster, vault: Bucket) -> None:
     cluster.ask("class", "set", vault.name, "cold", "--code", "5+1")
     vault.put("a")

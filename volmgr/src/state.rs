@@ -157,7 +157,7 @@ pub struct VolumeInfo {
     pub quota_bytes: u64,
     /// Whether mounts use asynchronous directory operations by default.
     pub async_dirs: bool,
-    /// Whether its table last reported versions that Object Lock retains.
+    /// Whether its table last reported that it has Object Locks, or can get one.
     pub has_locks: bool,
     /// The earliest names that it was renamed from. An id alone could be that of a volume in another cluster.
     pub first_names: Vec<String>,

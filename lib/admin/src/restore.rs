@@ -122,7 +122,8 @@ impl Import<'_> {
         let request = RestoreVolumeRequest { volume, incarnation, only_if_lost: self.only_if_lost };
         let deadline = Instant::now() + HEARTBEAT_TIMEOUT;
         loop {
-            match self.admin.restore_volume(request).await {
+            let attempt = || self.admin.restore_volume(request);
+            match Box::pin(Table::discard(self.admin, &self.volume.name, attempt)).await {
                 // Metanodes that were started for this restore may not have registered yet.
                 Err(RequestError::Volmgr(Code::FailedPrecondition, _)) if Instant::now() < deadline => {}
                 response => return Ok((loss, response?)),

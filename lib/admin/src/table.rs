@@ -1,6 +1,8 @@
 //! Requests to a volume's metadata table without a mount. Unlike a mount's, they need no session, may scan the whole table, and
 //! fail if no leader is found in time.
 
+mod fence;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -159,14 +161,6 @@ impl Table {
         let mut table = Self::of(admin, volume).ok().filter(|_| admin.may_administer() && is_served(volume))?;
         let query = Op::Query(Query { subject: Some(Subject::Summary(true)), ..Query::default() });
         tokio::time::timeout(OPTIONAL_TIMEOUT, table.ask(query)).await.ok()?.ok()?.report?.summary
-    }
-
-    /// The number of versions that Object Lock retains; `None` if the table cannot tell in time.
-    pub(crate) async fn try_locked_count(admin: &Admin, name: &str) -> Option<u64> {
-        let volume = admin.volume(name).await.ok().filter(is_served)?;
-        let mut table = Self::with_keyring(admin.keyring_for(&volume).await.ok()?, &volume).ok()?;
-        let pages = tokio::time::timeout(ASK_TIMEOUT, table.reports(Subject::Summary(true))).await.ok()?.ok()?;
-        pages.into_iter().find_map(|page| page.summary?.locked_count)
     }
 
     /// Waits until the volume's quota applies to all mounts. Returns at once if the table has no leader, or is too old to tell.

@@ -164,7 +164,11 @@ impl<V: View> Reader<'_, V> {
                 response.events = page.collect();
             }
             Op::Query(op) => response.report = Some(Box::new(table.query(op)?)),
-            Op::ListSessions(_) => response.sessions = table.session_infos(),
+            Op::ListSessions(_) => {
+                response.sessions = table.session_infos();
+                // A repeated deletion must not take the first one for a mount.
+                response.sessions.retain(|it| it.description != holdfast_table::LOCK_FENCE);
+            }
             Op::StatFs(op) => {
                 let inode =
                     Some(InodeId(op.inode)).filter(|it| table.access(self.limits).reaches(*it)).unwrap_or_default();

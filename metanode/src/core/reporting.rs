@@ -196,7 +196,7 @@ pub(crate) fn table_report(
         retained_bytes: table.retained_bytes(),
         trash_count: table.trash().count(),
         trash_bytes: table.trash().size_bytes(),
-        locked_count: table.locked_count(),
+        locked_count: table.reported_locked_count(),
         snapshots_count: table.snapshots().count(),
         stop_reason: match &status.stopped {
             None | Some(StopReason::Dropped | StopReason::ShutDown | StopReason::ShutDownWaiting) => String::new(),

@@ -1,7 +1,9 @@
 //! The Object Locks that are in force, and their end ([decision 87](../../../docs/internals/decisions/0087-object-lock.md)).
 
+mod fence;
 mod rules;
 
+pub use self::fence::LOCK_FENCE;
 use super::hasher::{Digest, Hasher};
 use super::level::LOCK_LEVEL;
 use super::tree::PackedTree;

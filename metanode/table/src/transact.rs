@@ -55,6 +55,9 @@ impl Table {
             }
             self.dispatch(&op, session, now_ns)?;
         }
+        if locked.iter().any(|inode| self.declared_lock(InodeId(*inode)).is_some()) {
+            self.check_unfenced()?;
+        }
         let sender_ms = transaction.locking.as_ref().and_then(|it| it.time_ms);
         locked.into_iter().for_each(|inode| self.enforce_lock(InodeId(inode), sender_ms, now_ns));
         let fits = self.charged_pages() <= charged_pages || self.fits_quota(self.reservations.total_bytes(), 0);

@@ -79,6 +79,10 @@ impl Table {
         let unlocked = |inode| self.check_unlocked(inode, session);
         match op {
             Op::Transact(op) => self.check_gateway(op, session),
+            Op::Manage(Manage { change: Some(Change::Restore(op)) }) if self.locks.is_empty() => {
+                let lock = self.trash.inode_of(op.id).and_then(|id| self.declared_lock(id));
+                lock.map_or(Ok(()), |_| self.check_unfenced())
+            }
             _ if self.locks.is_empty() => Ok(()),
             Op::Manage(Manage { change: Some(Change::SetPolicy(policy)) }) => self.check_failback(policy),
             _ if self.is_receiver(session) => self.check_receiver(op, session),
@@ -119,7 +123,7 @@ impl Table {
     }
 
     /// Whether it is the `.s3` of a bucket with Object Lock.
-    fn is_locking_store(&self, id: InodeId) -> bool {
+    pub(super) fn is_locking_store(&self, id: InodeId) -> bool {
         self.store_directory() == Some(id) && self.stored_record(id).settings.is_some_and(|it| it.object_lock.is_some())
     }
 

@@ -333,6 +333,29 @@ def test_it_is_rewritten_for_its_class_and_healed(cluster: Cluster, demo: Bucket
     assert_retained(demo, version, body=body)
 
 
+def test_without_a_quorum_an_import_yields_to_a_survivor_with_later_locks(tmp_path: Path) -> None:
+    with Cluster(tmp_path, "--separate-processes", "--metanodes", "5") as cluster:
+        vault = Bucket(cluster.gateway.client(), "vault")
+        vault.create_bucket(ObjectLockEnabledForBucket=True)
+        cluster.ask("volume", "export-metadata", "vault", tmp_path / "export")
+        version, volume = put(vault, "a"), cluster.ask("volume", "show", "vault")
+        lost = {it["address"] for it in volume["metanodes"] if it["node"] != volume["leader_node"]}
+        for node in cluster.ready["processes"]:
+            if node["address"] in lost:
+                os.kill(node["pid"], signal.SIGSTOP)
+                cluster.callback(os.kill, node["pid"], signal.SIGCONT)
+
+        def is_lost() -> bool:
+            shown = cluster.ask("volume", "show", "vault")
+            return not shown["leader_node"] and sum(it["alive"] for it in shown["metanodes"]) == 1
+
+        until(is_lost)
+        assert_refused(cluster, "volume", "import-metadata", "vault", tmp_path / "export", "--yes", "--force")
+        survivor = str(volume["leader_node"])
+        cluster.ask("volume", "recover", "vault", "--from", survivor, "--keep", tmp_path / "kept", "--yes")
+        assert_retained(Bucket(cluster.serve().client(), "vault"), version)
+
+
 def test_time_ends_a_retention_but_a_jump_of_all_clocks_does_not(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -57,6 +57,8 @@ pub struct Table {
     /// Block groups by id, as far as the cursor (see `GetGroups`).
     groups: BTreeMap<u64, BlockGroup>,
     cursor: (u64, u64),
+    /// How long a request is repeated.
+    pub(crate) retry_limit: Duration,
 }
 
 impl Table {
@@ -82,7 +84,15 @@ impl Table {
         replicas.sort_by_key(|replica| replica.node != volume.leader_node);
         let replicas = replicas.iter().filter_map(|replica| replica.address.parse().ok()).collect();
         let (groups, cursor) = (BTreeMap::new(), (0, 0));
-        Self { client, volume: volume.volume, incarnation: volume.incarnation, replicas, groups, cursor }
+        Self {
+            client,
+            volume: volume.volume,
+            incarnation: volume.incarnation,
+            replicas,
+            groups,
+            cursor,
+            retry_limit: LEADER_TIMEOUT,
+        }
     }
 
     async fn ask(&mut self, op: Op) -> Result<ReadResponse> {
@@ -127,7 +137,7 @@ impl Table {
         timeout: Duration,
         judge: impl Fn(&A) -> (Code, String, Reason, String),
     ) -> Result<A> {
-        let until = Instant::now() + LEADER_TIMEOUT;
+        let until = Instant::now() + self.retry_limit;
         while Instant::now() < until {
             let Some(to) = self.replicas.front().copied() else { break };
             match self.client.unary::<_, A>(to, method, request, timeout).await.map(|it| (judge(&it), it)) {

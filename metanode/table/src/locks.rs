@@ -82,6 +82,20 @@ impl Table {
         !self.locks.is_empty() && (self.ancestry.is_pinned(inode) || self.store_directory() == Some(inode))
     }
 
+    /// Whether a copy of this table is older, and lacks one of its locks. The newest of several copies is never outdated.
+    pub fn outdates_locks_of(&self, copy: &Self) -> bool {
+        let position = |it: &Self| (it.configuration().map(|it| it.incarnation), it.running_ms(), it.last_time_ns());
+        // After an earlier import, the same number may belong to another inode.
+        let content = |table: &Self, inode| table.inodes.get(&InodeId(inode)).map(|it| (it.btime_ns, it.data_version));
+        let is_kept = |LockRecord { inode, lock, .. }: LockRecord| {
+            let (ours, theirs) = (lock.unwrap_or_default(), copy.locks.get(inode).unwrap_or_default());
+            theirs.outlasts(&ours)
+                && (theirs.is_held() || !ours.is_held())
+                && content(self, inode) == content(copy, inode)
+        };
+        position(copy) < position(self) && !self.locks.records().all(is_kept)
+    }
+
     fn store_directory(&self) -> Option<InodeId> {
         self.dentry(InodeId::ROOT, b".s3").map(|it| it.inode)
     }

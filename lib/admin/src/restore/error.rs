@@ -37,6 +37,11 @@ pub enum Error {
     /// The metanode is offline, or has no replica of the volume.
     #[error("{1} is not an online metanode of volume '{0}'; see 'holdfast volume show {0}'")]
     NoSuchReplica(String, u64),
+    /// This surviving metanode has locks that the import would lose.
+    #[error(
+        "protected by Object Lock: metanode {1} has retained versions that this would lose; nothing was changed. Start the other metanodes, or run: holdfast volume recover {0} --from {1}"
+    )]
+    LaterLocks(String, u64),
     /// The import would or might destroy these intact files.
     #[error(
         "{0}. Nothing was changed. Copy these files elsewhere or use a newer export; --discard-unchanged-files imports anyway"

@@ -41,7 +41,8 @@ impl Export {
     ) -> Result<Self> {
         let failed = |error| Error::Write(path.to_owned(), error);
         let mut new = begin(path, volume).map_err(failed)?;
-        download(admin, volume, any_replica, observer, |piece| new.write_all(piece).map_err(failed)).await?;
+        download(Table::of(admin, volume)?, any_replica, observer, |piece| new.write_all(piece).map_err(failed))
+            .await?;
         Self::finish(new, path, volume)
     }
 
@@ -78,13 +79,11 @@ fn begin(path: &Path, volume: &Volume) -> io::Result<NamedTempFile> {
 
 /// Passes a snapshot of the volume's table to `sink`, piece by piece.
 pub(super) async fn download(
-    admin: &Admin,
-    volume: &Volume,
+    mut table: Table,
     any_replica: bool,
     observer: Observer<'_>,
     mut sink: impl FnMut(&[u8]) -> Result<()>,
 ) -> Result<()> {
-    let mut table = Table::of(admin, volume)?;
     let (mut request, bytes) = table.begin_export(any_replica).await?;
     while request.offset < bytes {
         let piece = table.exported_piece(&request).await?;

@@ -1,9 +1,10 @@
 //! Finds the files that an import would lose, before anything is changed.
 
 use std::io::Write as _;
+use std::time::Duration;
 
 use holdfast_common::{DiskId, InodeId, NodeId};
-use holdfast_proto::control::{Role, Volume};
+use holdfast_proto::control::{Role, Volume, VolumeState};
 use holdfast_table::{Inventory, Table as Metadata};
 use tokio::task::JoinSet;
 
@@ -19,6 +20,8 @@ use crate::volume::is_served;
 
 /// Files that a message names.
 const EXAMPLES_MAX: usize = 5;
+/// A metanode that has lost its replica refuses for good.
+const SURVIVOR_RETRY_LIMIT: Duration = Duration::from_secs(1);
 
 /// The loss that an import would cause.
 #[derive(Debug)]
@@ -47,6 +50,9 @@ impl Loss {
         let (readable, mut metadata) = (current.as_ref().ok().and_then(Option::as_ref), Box::new(copy.clone()));
         if readable.is_some_and(|it| it.locked_count() > Some(0)) {
             return Err(crate::Error::retained(&volume.name).into());
+        }
+        if readable.is_none() && volume.state() == VolumeState::Active {
+            Box::pin(check_survivors(admin, volume, copy, observer)).await?;
         }
         let (loss, notes) = (copy.import_loss(&inventory, readable), metadata.keep_settings(readable));
         let (files_count, unchanged_count) = (loss.files.len(), loss.destroyed.len());
@@ -84,10 +90,26 @@ async fn current_table(admin: &Admin, volume: &Volume, observer: Observer<'_>) -
     if !is_served(volume) {
         return Ok(None);
     }
+    read_table(Table::of(admin, volume)?, false, observer).await.map(Some)
+}
+
+/// Refuses a copy that lacks Object Locks which a recovery would keep. An unusable replica must not prevent the import.
+async fn check_survivors(admin: &Admin, volume: &Volume, copy: &Metadata, observer: Observer<'_>) -> Result<()> {
+    for replica in volume.metanodes.iter().filter(|it| it.alive) {
+        let mut table = Table::of(admin, &Volume { metanodes: vec![replica.clone()], ..volume.clone() })?;
+        table.retry_limit = SURVIVOR_RETRY_LIMIT;
+        if read_table(table, true, observer).await.is_ok_and(|it| it.outdates_locks_of(copy) && it.check().is_ok()) {
+            return Err(Error::LaterLocks(volume.name.clone(), replica.node));
+        }
+    }
+    Ok(())
+}
+
+async fn read_table(table: Table, any_replica: bool, observer: Observer<'_>) -> Result<Metadata> {
     let mut snapshot = Vec::new();
     let sink = |piece: &[u8]| snapshot.write_all(piece).map_err(|error| Error::BadSnapshot(error.into()));
-    download(admin, volume, false, observer, sink).await?;
-    Metadata::restore(&mut &snapshot[..]).map(Some).map_err(|error| Error::BadSnapshot(error.into()))
+    download(table, any_replica, observer, sink).await?;
+    Metadata::restore(&mut &snapshot[..]).map_err(|error| Error::BadSnapshot(error.into()))
 }
 
 /// The volume's shards on all disks of the cluster, and the number of disks that did not respond.

@@ -306,3 +306,13 @@ fn a_bucket_is_reported_without_locks_only_while_it_accepts_none() {
         assert_eq!(fixture.run(set_lock(file, retention(LockMode::Compliance, 1), None)).code(), code);
     }
 }
+
+#[test]
+fn only_an_older_copy_that_lacks_a_lock_is_outdated() {
+    let mut bucket = Bucket::new();
+    let [before, held, same, released] = [false, true, true, false].map(|is_held| {
+        bucket.lock(Lock { is_held: Some(is_held), ..Lock::default() });
+        bucket.fixture.table.clone()
+    });
+    assert_eq!([before, held, released].map(|copy| same.outdates_locks_of(&copy)), [true, false, false]);
+}

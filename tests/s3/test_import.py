@@ -23,8 +23,13 @@ ENABLED = {"VersioningConfiguration": {"Status": "Enabled"}}
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    with minio(tmp_path_factory.mktemp("minio")) as server:
+def minio_root(tmp_path_factory):
+    return tmp_path_factory.mktemp("minio")
+
+
+@pytest.fixture(scope="module")
+def server(minio_root):
+    with minio(minio_root) as server:
         yield server
 
 
@@ -179,6 +184,30 @@ def test_omissions_are_reported_and_newer_objects_stay(cluster, server):
     move.compare()
     move.server = Gateway(server.url, server.key | {"secret_access_key": "wrong"})
     move.run("--delete", problems=["SignatureDoesNotMatch"], deleted=0)
+
+
+def test_keys_that_minio_hides_are_found_on_its_drive(cluster, server, minio_root):
+    move, drive = Move(cluster, server), ("--minio-drive", minio_root / "data")
+    source, target, keys = move.source, move.target, ["a", "a/b +é", "a/d/e", "a/f/", "b/c"]
+    for key in keys:
+        source.put(key, b"" if key.endswith("/") else b"1")
+    with move.start() as process:
+        users, hidden = json.load(process.stdout)["notes"]
+    assert "access keys" in users
+    assert "--minio-drive" in hidden
+    assert target.names() == ["a", "b/c"]
+    move.run(*drive, copied=3)
+    move.run("--delete", deleted=0)
+    move.run(*drive, "--delete", unchanged=5, deleted=0)
+    assert target.names() == keys
+
+    source.put_bucket_versioning(**ENABLED)
+    ids = {key: source.put(key, b"2")["VersionId"] for key in keys[1:3]}
+    source.put("a/gone")
+    source.delete_object(Key="a/gone")
+    move.run(*drive, "--delete", problems=["only its current version", "a/gone"], copied=2, deleted=0)
+    for key, version in ids.items():
+        assert [target.get(key, VersionId=it) for it in ("null", version)] == [b"1", b"2"]
 
 
 def test_an_unfinished_upload_is_reported_only_for_its_bucket(cluster, server):

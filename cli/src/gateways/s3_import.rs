@@ -1,5 +1,6 @@
 //! `holdfast s3 import`.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,7 +21,8 @@ use crate::common::progress::Progress;
 pub(super) const HELP: &str = "\
 Copies all versions and delete markers with their IDs, times, ETags, headers, tags and retention,
 and the settings of each bucket. Repeat the command to resume, or to copy later changes.
-Anything that cannot be imported is reported, and the exit status is then 1.
+Objects and settings that cannot be imported are reported, and the exit status is then 1.
+Users, their keys and their policies are not imported.
 
 The source's key is read from HOLDFAST_SOURCE_ACCESS_KEY_ID and HOLDFAST_SOURCE_SECRET_ACCESS_KEY,
 and optionally HOLDFAST_SOURCE_SESSION_TOKEN. For a private CA, set SSL_CERT_FILE.
@@ -29,6 +31,12 @@ Examples:
   holdfast s3 import http://minio:9000 --dry-run
   holdfast s3 import http://minio:9000
   holdfast s3 import https://s3.example.com/photos old-photos --region eu-west-1";
+
+const USERS_NOTE: &str =
+    "users, their access keys and their policies are not imported; create keys with 'holdfast s3 key create'";
+/// Shown for every source, because a proxy can conceal that it is MinIO.
+const HIDDEN_NOTE: &str =
+    "MinIO does not list a key such as a/b while an object a exists; to import such keys from it, use --minio-drive";
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct ImportArgs {
@@ -66,6 +74,9 @@ pub(crate) struct ImportArgs {
     /// Accept objects whose ETag looks like an MD5 but does not match their data
     #[arg(long)]
     ignore_etags: bool,
+    /// Search this data directory of MinIO for keys that it does not list, such as a/b beside a
+    #[arg(long, value_name = "DIR")]
+    minio_drive: Option<PathBuf>,
 }
 
 impl ImportArgs {
@@ -86,6 +97,7 @@ impl ImportArgs {
             is_quick: self.quick,
             ignores_etags: self.ignore_etags,
             decrypts: self.decrypt,
+            minio_drive: self.minio_drive.clone(),
             template: CreateVolumeRequest {
                 data_shards: self.code.k().into(),
                 parity_shards: self.code.m().into(),
@@ -126,6 +138,13 @@ fn warning(bucket: &str, Problem { key, version_id, message }: &Problem) -> Stri
 
 pub(super) async fn run(args: &ImportArgs, admin: &AdminArgs) -> Result<()> {
     ensure!(args.url.bucket().is_some() || args.volume.is_none(), "to name a volume, add a bucket to the URL");
+    if let Some(drive) = &args.minio_drive {
+        ensure!(
+            drive.join(".minio.sys").is_dir(),
+            "{} is not a readable drive of MinIO: it has no .minio.sys",
+            drive.display()
+        );
+    }
     let signer = (!args.anonymous).then(|| args.signer()).transpose()?;
     let importer = Importer::new(args.url.clone(), signer, admin.connect().await?, args.options());
     let buckets = match args.url.bucket() {
@@ -175,8 +194,16 @@ pub(super) async fn run(args: &ImportArgs, admin: &AdminArgs) -> Result<()> {
             break;
         }
     }
+    let notes: Vec<_> = [USERS_NOTE].into_iter().chain(args.minio_drive.is_none().then_some(HIDDEN_NOTE)).collect();
+    for note in &notes {
+        eprintln!("holdfast: note: {note}");
+    }
     if admin.json || buckets.is_empty() {
-        print(admin.json, json!({ "dry_run": args.dry_run, "buckets": results }), "the source has no buckets")?;
+        print(
+            admin.json,
+            json!({ "dry_run": args.dry_run, "buckets": results, "notes": notes }),
+            "the source has no buckets",
+        )?;
     }
     let verb = if args.dry_run { "would be" } else { "is" };
     ensure!(problems_count == 0, "the import {verb} incomplete: {}", counted(problems_count, "problem"));

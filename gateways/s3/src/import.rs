@@ -7,9 +7,11 @@ mod digest;
 mod download;
 mod element;
 mod error;
+mod hidden;
 mod history;
 mod listing;
 mod metadata;
+mod pages;
 mod plan;
 mod report;
 mod scan;
@@ -22,6 +24,7 @@ pub use listing::count_keys;
 pub use report::{Problem, Report, Totals};
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -53,6 +56,8 @@ pub struct Options {
     pub ignores_etags: bool,
     /// Stores encrypted objects in a volume that is not encrypted.
     pub decrypts: bool,
+    /// A drive of MinIO, which is searched for the keys that its listings omit.
+    pub minio_drive: Option<PathBuf>,
     /// A volume that has to be created, apart from its name.
     pub template: CreateVolumeRequest,
 }

@@ -21,6 +21,9 @@ pub enum Error {
     /// An object was replaced after it was listed.
     #[error("it changed at the source during the import; repeat the import")]
     Changed,
+    /// A key on MinIO's drive is in no listing.
+    #[error("MinIO hides it behind another object and shows no current version; it is not imported")]
+    Hidden,
     /// The data has another MD5 than its ETag states.
     #[error("the data does not match its ETag; if the source's ETags are not MD5 sums, use --ignore-etags")]
     Etag,

@@ -15,6 +15,11 @@ pub(super) fn is_folder(key: &str, listed: &[Version]) -> bool {
     key.ends_with('/') && matches!(listed, [it] if it.id == NULL && it.size_bytes == 0 && it.is_latest && !it.is_marker)
 }
 
+/// Only a complete history proves that a version was deleted.
+fn deletes(run: &Run, listed: &[Version]) -> bool {
+    run.options.deletes && !listed.last().is_some_and(|it| it.hides_older)
+}
+
 struct Comparison<'a> {
     run: &'a Run,
     key: &'a str,
@@ -40,7 +45,7 @@ pub(super) fn import<'a>(run: &'a Run, key: &'a str, listed: &'a [Version]) -> B
             None => comparison.rehearse().await?,
         }
         let (mut totals, count) = (run.report.totals.lock(), comparison.plan.extra.len() as u64);
-        match run.options.deletes {
+        match deletes(run, listed) {
             true => totals.deleted += count,
             false => totals.extra += count,
         }
@@ -58,7 +63,7 @@ impl<'a> Comparison<'a> {
         if let Some(folder) = stored.first_mut().filter(|it| it.is_directory()) {
             folder.attr.mtime_ns = if is_folder(key, listed) { listed[0].time_ns } else { i64::MIN };
         }
-        Ok((Self { run, key, listed, plan: plan(listed, &stored, run.options.deletes), stored }, history))
+        Ok((Self { run, key, listed, plan: plan(listed, &stored, deletes(run, listed)), stored }, history))
     }
 
     fn batch_size(&self) -> usize {
@@ -127,7 +132,7 @@ impl<'a> Comparison<'a> {
     /// The edits that make room for the copies.
     fn preparations(&self) -> Vec<Edit<'_>> {
         let Plan { extra, replaced, moves, .. } = &self.plan;
-        let removed = extra.iter().filter(|_| self.run.options.deletes).chain(replaced.iter().map(|it| &it.1));
+        let removed = extra.iter().filter(|_| deletes(self.run, self.listed)).chain(replaced.iter().map(|it| &it.1));
         let moves = moves.iter().map(|(index, slot)| Edit::Move(&self.stored[*index], *slot));
         removed.map(|index| Edit::Remove(&self.stored[*index])).chain(moves).collect()
     }

@@ -22,6 +22,8 @@ pub(super) struct Version {
     pub(super) time_ns: i64,
     pub(super) is_marker: bool,
     pub(super) is_latest: bool,
+    /// The source may have older versions that it does not list.
+    pub(super) hides_older: bool,
 }
 
 /// Keys with their versions, the newest first.
@@ -44,6 +46,7 @@ impl Version {
             time_ns: time_ns(element.get("LastModified"))?,
             is_marker,
             is_latest: element.get("IsLatest") != "false",
+            hides_older: false,
         })
     }
 }

@@ -1,15 +1,18 @@
 //! Walks the keys of the source and of the volume, and imports several at once.
 
+use std::io;
 use std::sync::Arc;
 
+use futures::future::join_all;
 use holdfast_common::InodeId;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 
 use super::client::Request;
 use super::error::Result;
-use super::listing::{Histories, Listing, Version};
-use super::{Run, history};
+use super::listing::{Listing, Version};
+use super::pages::{listed_history, next_page};
+use super::{Run, hidden, history};
 use crate::store::{Scope, Versions};
 
 /// After this many keys in a row have failed for a general reason, the import ends.
@@ -17,26 +20,12 @@ const FAILURES_MAX: u32 = 16;
 /// Directories whose times are still to be set. A key has at most 512 above it.
 const FOLDERS_MAX: usize = 4096;
 
-/// `None` at the end.
-async fn next_page(run: &Run, listing: &mut Listing, base: &Request) -> Result<Option<Histories>> {
-    let Some(query) = listing.query() else { return Ok(None) };
-    let request = query.into_iter().fold(base.clone(), |request, (name, value)| request.with(name, value));
-    listing.accept(&run.client.document(&request).await?).map(Some)
-}
-
 /// Some servers do not list in byte order, so a gap in the listing proves nothing.
 async fn is_at_source(run: &Run, key: &str) -> Result<bool> {
     match run.client.fetch(&Request::get(&format!("{}/{key}", run.source)).head()).await {
-        Err(error) if error.has_status(&[400, 404, 405]) => {}
-        found => return found.map(|_| true),
+        Err(error) if error.has_status(&[400, 404, 405]) => Ok(listed_history(run, key).await?.is_some()),
+        found => found.map(|_| true),
     }
-    let (mut listing, base) = (Listing::new(run.has_versions), Request::get(&run.source).with("prefix", key));
-    while let Some(keys) = next_page(run, &mut listing, &base).await? {
-        if keys.contains_key(key) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 /// The keys that are being imported.
@@ -74,6 +63,28 @@ impl Workers {
         });
         while let Some(ended) = self.tasks.try_join_next() {
             self.account(ended.expect("no import of a key panics"))?;
+        }
+        Ok(())
+    }
+
+    async fn start_hidden(&mut self, mut found: mpsc::Receiver<io::Result<String>>) -> Result<()> {
+        let (run, mut batch) = (Arc::clone(&self.run), Vec::new());
+        while found.recv_many(&mut batch, run.options.jobs.into()).await > 0 {
+            let mut keys = Vec::new();
+            for key in std::mem::take(&mut batch) {
+                match key {
+                    Ok(key) => keys.push(key),
+                    Err(error) => run.report.problem(None, None, format!("cannot search MinIO's drive: {error}")),
+                }
+            }
+            let lookups: Vec<_> = keys.iter().map(|key| hidden::versions(&run, key)).collect();
+            let histories = join_all(lookups).await;
+            for (key, versions) in keys.into_iter().zip(histories) {
+                match versions {
+                    Ok(versions) => self.start(key, versions).await?,
+                    Err(error) => self.account((key, Err(error)))?,
+                }
+            }
         }
         Ok(())
     }
@@ -129,6 +140,7 @@ impl StoredKeys<'_> {
 
 pub(super) async fn import_keys(run: &Arc<Run>) -> Result<()> {
     let ((sender, mut pages), shared) = (mpsc::channel(1), Arc::clone(run));
+    let unlisted = run.options.minio_drive.as_ref().map(|drive| hidden::search(drive.join(&run.source)));
     let mut lister = JoinSet::<Result<()>>::new();
     lister.spawn(async move {
         let (mut listing, base) = (Listing::new(shared.has_versions), Request::get(&shared.source));
@@ -158,6 +170,9 @@ pub(super) async fn import_keys(run: &Arc<Run>) -> Result<()> {
     lister.join_all().await.into_iter().collect::<Result<()>>()?;
     while let Some(skipped) = stored.advance().await? {
         workers.start(skipped, Vec::new()).await?;
+    }
+    if let Some(found) = unlisted {
+        Box::pin(workers.start_hidden(found)).await?;
     }
     workers.finish("").await
 }

@@ -34,7 +34,7 @@ const FEW_BUCKETS: usize = 16;
 /// Each takes new connections to the volume managers, which limit the handshakes of an address.
 const OPENINGS_MAX: usize = 32;
 /// The volume managers are asked about one open bucket in this time, on average.
-const VERIFICATION_INTERVAL: Duration = Duration::from_millis(4);
+const VERIFICATION_INTERVAL: Duration = Duration::from_millis(16);
 /// The memory of a session without its caches and connections.
 const SESSION_BYTES: usize = 96 << 10;
 /// The buffers for one node of the cluster.
@@ -93,7 +93,7 @@ impl Buckets {
         loop {
             let bucket = match self.touch(name) {
                 Some(bucket) => bucket,
-                None => Box::pin(self.attach(name)).await?,
+                None => Box::pin(self.attach_patiently(name)).await?,
             };
             let settings = tokio::select! {
                 settings = bucket.settings() => settings?,
@@ -140,27 +140,33 @@ impl Buckets {
         };
         let mut all = self.open.lock();
         let Some(open) = all.get(&bucket.name).filter(|open| Arc::ptr_eq(&open.bucket, bucket)) else { return false };
-        let idle = match all.len() {
-            ..=FEW_BUCKETS => IDLE,
-            _ if bucket.fs.transferred_bytes() > 0 => IDLE_AMONG_MANY,
-            _ => IDLE_WITHOUT_DATA,
-        };
-        // The map and the caller have one reference each.
-        let stays = found == Some(open.identity) && (open.used.elapsed() <= idle || Arc::strong_count(bucket) > 2);
+        let stays = found == Some(open.identity) && !self.is_idle(open, all.len());
         if !stays {
             all.remove(&bucket.name);
         }
         stays
     }
 
-    /// As [`Self::verify`], at a limited rate.
+    fn is_idle(&self, open: &Open, open_count: usize) -> bool {
+        let limit = match open_count {
+            ..=FEW_BUCKETS => IDLE,
+            // The slower it is to open a bucket, the longer it stays.
+            _ if open.bucket.fs.transferred_bytes() > 0 => IDLE_AMONG_MANY + self.opening_pace.patience(),
+            _ => IDLE_WITHOUT_DATA,
+        };
+        // The map and the caller have one reference each.
+        open.used.elapsed() > limit && Arc::strong_count(&open.bucket) <= 2
+    }
+
+    /// As [`Self::verify`], at a limited rate unless the bucket is idle.
     pub(crate) async fn verify_if_due(&self, bucket: &Arc<Bucket>) -> bool {
         {
             let mut all = self.open.lock();
-            let interval = VERIFICATION_INTERVAL * u32::try_from(all.len()).unwrap_or(u32::MAX);
+            let open_count = all.len();
+            let interval = VERIFICATION_INTERVAL * u32::try_from(open_count).unwrap_or(u32::MAX);
             match all.get_mut(&bucket.name).filter(|open| Arc::ptr_eq(&open.bucket, bucket)) {
                 None => return false,
-                Some(open) if open.verified.elapsed() < interval => return true,
+                Some(open) if open.verified.elapsed() < interval && !self.is_idle(open, open_count) => return true,
                 Some(open) => open.verified = Instant::now(),
             }
         }
@@ -187,6 +193,19 @@ impl Buckets {
             } else if let Ok(Ok(place)) = timeout(POLL_INTERVAL, Arc::clone(&self.places).acquire_owned()).await {
                 return place;
             }
+        }
+    }
+
+    async fn attach_patiently(&self, name: &str) -> Result<Arc<Bucket>> {
+        let begun = Instant::now();
+        loop {
+            match self.attach(name).await {
+                Err(failure)
+                    if failure.is(&S3ErrorCode::ServiceUnavailable)
+                        && begun.elapsed() < self.opening_pace.patience() => {}
+                outcome => return outcome,
+            }
+            sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -18,6 +18,7 @@ use crate::error::Result;
 const TURN_FACTOR: u32 = 4;
 const TURN_MIN: Duration = Duration::from_secs(2);
 const TURN_MAX: Duration = Duration::from_secs(20);
+const PATIENCE_FACTOR: u32 = 3;
 /// The usual time is a moving average over about so many samples.
 const SAMPLES_COUNT: u32 = 16;
 /// There is one turn for so much of the memory for transfers.
@@ -43,6 +44,11 @@ impl Pace {
 
     fn turn_length(&self) -> Duration {
         (*self.0.lock() * TURN_FACTOR).clamp(TURN_MIN, TURN_MAX)
+    }
+
+    /// How long to repeat work that timed out. Zero unless successful work is slow too, so that an outage is reported quickly.
+    pub(crate) fn patience(&self) -> Duration {
+        self.turn_length().saturating_sub(TURN_MIN) * PATIENCE_FACTOR
     }
 
     /// Drops `turn` when the work ends, or has taken unusually long.
@@ -175,7 +181,7 @@ mod tests {
         let pace = Pace::default();
         for (seconds, length) in [(60, TURN_MAX), (0, TURN_MIN)] {
             (0..64).for_each(|_| pace.note(Duration::from_secs(seconds)));
-            assert_eq!(pace.turn_length(), length);
+            assert_eq!((pace.turn_length(), pace.patience().is_zero()), (length, seconds == 0));
         }
     }
 }

@@ -154,7 +154,7 @@ impl<S: StateMachine> Driver<S> {
         let instant = Instant::now();
         if instant >= *next_tick {
             // Missed ticks are not made up for: an election timeout must never pass faster than real time.
-            *next_tick = instant + self.tick;
+            *next_tick = instant + self.tick * self.core.tick_percent() / 100;
             inputs.push(Input::Tick);
             self.room.tend(&mut self.core, &mut self.log)?;
             recalled = order::carry_forward(&mut self.core, &self.log);

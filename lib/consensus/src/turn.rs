@@ -127,6 +127,11 @@ impl<P, R> NodeCore<P, R> {
         self.is_tight = is_tight;
     }
 
+    /// The time until the next tick, relative to the configured one; at least 100.
+    pub(crate) fn tick_percent(&self) -> u32 {
+        self.groups.tick_percent()
+    }
+
     /// Whether only what frees is proposed.
     pub(crate) fn is_tight(&self) -> bool {
         self.is_tight

@@ -29,6 +29,10 @@ pub struct Reporter {
     pub feature_level: u32,
 }
 
+/// With many awake tables, a round of reports lasts this long for each, up to the maximum.
+const REPORT_PAUSE_MS: u64 = 2;
+const ROUND_MS_MAX: u64 = 2000;
+
 /// Contents of a report besides the tables.
 #[derive(Debug, Default)]
 pub struct Reporting {
@@ -95,11 +99,13 @@ impl Reporting {
         self.telling.clear();
         // No round begins before the last one has ended, or the node would never pause.
         let is_between_rounds = self.backlog.is_empty();
-        if is_between_rounds && now_ms >= self.last_round_ms + round_ms {
+        let pause_ms = (self.watched.len() as u64 * REPORT_PAUSE_MS).min(ROUND_MS_MAX);
+        let is_pausing = pause_ms > round_ms && now_ms < self.last_round_ms + pause_ms;
+        if is_between_rounds && !is_pausing && now_ms >= self.last_round_ms + round_ms {
             self.last_round_ms = now_ms;
             self.backlog.append(&mut self.watched);
         }
-        if self.heard == 0 || (is_between_rounds && self.told.is_empty()) {
+        if self.heard == 0 || (is_between_rounds && !is_pausing && self.told.is_empty()) {
             self.backlog.extend(all());
         }
         self.backlog.extend(stirred);
@@ -133,6 +139,8 @@ impl Reporting {
         } else {
             self.told.clear();
             self.backlog.clear();
+            // The next request begins to report all tables, without a pause.
+            self.watched.clear();
         }
         // It could not use their last reports.
         self.wanted_copies = response.wanted_copies.iter().copied().map(VolumeId).collect();
@@ -400,10 +408,10 @@ mod tests {
     fn many_tables_are_reported_in_pages_and_none_is_left_out_when_a_page_is_lost() {
         for lost in [None, Some(0), Some(1), Some(2), Some(3)] {
             let (mut asleep, mut awake) = (Reporting::default(), Reporting::default());
-            let counts = [1_000, 2_000].map(|now_ms| round(&mut asleep, now_ms, true, lost).len());
+            let counts = [1_000, 3_000].map(|now_ms| round(&mut asleep, now_ms, true, lost).len());
             assert_eq!(counts, [2_500, 0], "{lost:?}");
-            let counts = [1_000, 2_000].map(|now_ms| round(&mut awake, now_ms, false, lost).len());
-            assert_eq!(counts, [2_500; 2], "{lost:?}");
+            let counts = [1_000, 3_000, 4_000, 5_000].map(|now_ms| round(&mut awake, now_ms, false, lost).len());
+            assert_eq!(counts, [2_500, 2_500, 0, 2_500], "{lost:?}");
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use holdfast_common::{LogIndex, RaftGroupId};
 
+use crate::config::{ELECTION_TICKS, HEARTBEAT_TICKS};
 use crate::core::unloaded::Unloaded;
 use crate::core::{CoreOptions, GroupCore};
 use crate::log::record::SnapshotMark;
@@ -16,6 +17,10 @@ use crate::status::GroupStatus;
 pub(super) const AWAKE_MAX: usize = 1024;
 /// Such wake-ups in one tick. The minimum keeps busy groups from starving the others.
 const WAKES_PER_TICK: (usize, usize) = (2, 64);
+/// Between these numbers of awake replicas, ticks grow longer in proportion, so that their cost stays the same. At the upper end,
+/// heartbeats still come twice in the election timeout of a node with few replicas.
+const CROWD: (u32, u32) = (320, 800);
+const _: () = assert!(2 * HEARTBEAT_TICKS * CROWD.1 as usize <= ELECTION_TICKS * CROWD.0 as usize);
 
 pub(super) struct Replicas<P, R> {
     options: CoreOptions,
@@ -131,6 +136,14 @@ impl<P, R> Replicas<P, R> {
         if self.loaded.get(&group).is_none_or(|core| core.is_asleep() || !core.leads()) {
             self.waking.insert(group);
         }
+    }
+
+    pub(super) fn tick_percent(&self) -> u32 {
+        // Long ticks would delay a long queue of wake-ups.
+        if self.waking.len() > AWAKE_MAX {
+            return 100;
+        }
+        100 * u32::try_from(self.awake.len()).unwrap_or(u32::MAX).clamp(CROWD.0, CROWD.1) / CROWD.0
     }
 
     /// The groups whose turn to wake has come with this tick.

@@ -156,6 +156,8 @@ fn after_a_restart_many_groups_start_in_turns_and_a_needed_one_starts_at_once() 
     assert_eq!(core.groups.loaded().count(), replicas::AWAKE_MAX);
     turn(&mut core, 0, vec![Input::Advice(RaftGroupId(last), Advice::Wake)]);
     assert_eq!(core.groups.awake.len(), replicas::AWAKE_MAX + 1);
+    let small: Core = NodeCore::new(options(1), [replayed(1)].into(), 1);
+    assert_eq!((core.tick_percent(), small.tick_percent()), (250, 100));
     ticks(&mut core, &mut 0, 4 * ELECTION_TICKS);
     assert!((1..=last).all(|id| core.status(RaftGroupId(id)).unwrap().0.role == Role::Leader));
 }

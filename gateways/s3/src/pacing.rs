@@ -24,6 +24,12 @@ const SAMPLES_COUNT: u32 = 16;
 /// There is one turn for so much of the memory for transfers.
 const BYTES_PER_TURN: usize = 1 << 20;
 const TURNS_MIN: usize = 256;
+/// While most small requests take longer than this, and others wait, fewer run at once. Long queues in the cluster delay its heartbeats.
+const LATENCY_TARGET: Duration = Duration::from_millis(400);
+/// The most turns that one request takes then.
+const WEIGHT_MAX: u32 = 8;
+/// So many samples change that number by one.
+const SAMPLES_PER_WEIGHT: u32 = 64;
 /// A request fails if no other has got memory for this long, or after so many such periods.
 const MEMORY_WAIT: Duration = Duration::from_secs(30);
 const MEMORY_WAITS_MAX: u32 = 4;
@@ -75,6 +81,24 @@ impl Pace {
     }
 }
 
+/// The excess of slow samples over fast ones.
+#[derive(Default)]
+struct Congestion(u32);
+
+impl Congestion {
+    fn note(&mut self, duration: Duration, has_queue: bool) {
+        self.0 = if has_queue && duration > LATENCY_TARGET {
+            (self.0 + 1).min(WEIGHT_MAX * SAMPLES_PER_WEIGHT - 1)
+        } else {
+            self.0.saturating_sub(1)
+        };
+    }
+
+    fn weight(&self) -> u32 {
+        1 + self.0 / SAMPLES_PER_WEIGHT
+    }
+}
+
 async fn acquire(semaphore: &Arc<Semaphore>, count: u32) -> OwnedSemaphorePermit {
     Arc::clone(semaphore).acquire_many_owned(count).await.expect("it is never closed")
 }
@@ -113,7 +137,10 @@ pub(crate) struct Reservation {
 }
 
 pub(crate) struct Pacing {
-    pub(crate) pace: Pace,
+    pace: Pace,
+    congestion: Mutex<Congestion>,
+    /// The first request in the queue holds it, so that its weight is current.
+    head: tokio::sync::Mutex<()>,
     turns: Arc<Semaphore>,
     /// An address can have all turns, but its further requests queue apart.
     peer_turns: Keyed<IpAddr>,
@@ -128,6 +155,8 @@ impl Pacing {
         let turns_count = (transfer_bytes / BYTES_PER_TURN).max(TURNS_MIN);
         Self {
             pace: Pace::default(),
+            congestion: Mutex::default(),
+            head: tokio::sync::Mutex::default(),
             turns: Arc::new(Semaphore::new(turns_count)),
             peer_turns: Keyed::new(turns_count),
             memory: Arc::new(Semaphore::new(transfer_bytes)),
@@ -137,9 +166,27 @@ impl Pacing {
         }
     }
 
-    /// For [`Pace::run`]. Without turns, thousands of requests would queue in the cluster, where they time out and are repeated.
+    /// For [`Self::run`]. Without turns, thousands of requests would queue in the cluster, where they time out and are repeated.
     pub(crate) async fn turn(&self, peer: IpAddr) -> [OwnedSemaphorePermit; 2] {
-        [acquire(&self.peer_turns.of(peer), 1).await, acquire(&self.turns, 1).await]
+        let of_peer = acquire(&self.peer_turns.of(peer), 1).await;
+        let _head = self.head.lock().await;
+        let weight = self.congestion.lock().weight();
+        [of_peer, acquire(&self.turns, weight).await]
+    }
+
+    /// As [`Pace::run`], for a request.
+    pub(crate) async fn run<T>(
+        &self,
+        turn: impl Sized,
+        work: impl Future<Output = T> + Unpin,
+        is_sample: impl Fn(&T) -> bool + Sync,
+    ) -> T {
+        let begun = Instant::now();
+        let output = self.pace.run(turn, work, &is_sample).await;
+        if is_sample(&output) {
+            self.congestion.lock().note(begun.elapsed(), self.head.try_lock().is_err());
+        }
+        output
     }
 
     /// Waits for memory. A request reserves only once, so requests cannot wait for each other in a cycle.
@@ -175,6 +222,17 @@ impl Pacing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn fewer_requests_run_only_while_most_are_slow_and_others_wait() {
+        let mut congestion = Congestion::default();
+        for (seconds, has_queue, weight) in
+            [([9, 9, 9], false, 1), ([1, 1, 0], true, WEIGHT_MAX), ([60, 0, 0], true, 1)]
+        {
+            seconds.repeat(600).into_iter().for_each(|it| congestion.note(Duration::from_secs(it), has_queue));
+            assert_eq!(congestion.weight(), weight);
+        }
+    }
 
     #[test]
     fn turns_are_long_only_while_most_work_is_slow() {

@@ -150,7 +150,7 @@ fn handler(gateway: Arc<Gateway>, front: Arc<Front>, peer: SocketAddr) -> Handle
             let is_small = request.body().size_hint().upper().is_some_and(|bytes| bytes <= SAMPLED_BYTES_MAX);
             let work = async move { front.respond(request, peer).await }.boxed();
             let response =
-                async move { gateway.pacing.pace.run(turn, work, |it| is_small && it.status().is_success()).await };
+                async move { gateway.pacing.run(turn, work, |it| is_small && it.status().is_success()).await };
             Ok(if must_finish { tokio::spawn(response).await? } else { response.await })
         }
     })

@@ -176,7 +176,7 @@ impl Core {
                     self.cache.valid_until = self.now;
                 }
                 if matches!(asked.asker, Asker::Batch) && answer.is_ok() {
-                    self.batch_applied();
+                    self.batch_applied(grants.as_ref());
                 }
                 grants.iter().for_each(|grants| self.take_grants(grants, follow_change));
                 self.answered(asked, answer);

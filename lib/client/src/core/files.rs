@@ -334,6 +334,12 @@ impl Files {
         shown
     }
 
+    /// Deferred changes were lost, or got an earlier time: attributes from `ctime_ns` on count, although they seem older.
+    pub(crate) fn set_change_time(&mut self, id: InodeId, ctime_ns: i64) {
+        self.inode(id).into_iter().for_each(|open| open.set_change_time(ctime_ns));
+        self.questions.set_change_time(id, ctime_ns);
+    }
+
     /// Fails all further reads and writes through the open handles of an inode.
     pub(crate) fn revoke_handles(&mut self, id: InodeId) {
         for handle in self.get(id).map(|inode| inode.handles.clone()).unwrap_or_default() {

@@ -118,9 +118,8 @@ impl Inode {
         self.doubtful = true;
     }
 
-    /// Deferred changes were lost: the table's attributes count although they are older.
-    pub(crate) fn forget_change_time(&mut self) {
-        self.attributes.ctime_ns = 0;
+    pub(crate) fn set_change_time(&mut self, ctime_ns: i64) {
+        self.attributes.ctime_ns = ctime_ns;
     }
 
     /// Whether its size and map wait to be told again.

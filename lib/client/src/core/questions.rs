@@ -61,6 +61,10 @@ impl Questions {
         self.order.push_back((before, inode));
     }
 
+    pub(crate) fn set_change_time(&mut self, inode: InodeId, ctime_ns: i64) {
+        self.let_go.entry(inode).and_modify(|kept| kept.attributes.ctime_ns = ctime_ns);
+    }
+
     /// The newer one: this answer, or what was kept.
     pub(crate) fn not_older(&self, fresh: Attr) -> Attr {
         let known = self.let_go.get(&InodeId(fresh.inode)).map(|kept| &kept.attributes);

@@ -9,7 +9,7 @@ use super::sabotage::Sabotage;
 use super::{Asker, Core};
 use crate::Error;
 use holdfast_common::InodeId;
-use holdfast_proto::meta::{MutateResponse, ReadResponse, mutation, read_request};
+use holdfast_proto::meta::{Grants, MutateResponse, ReadResponse, mutation, read_request};
 use std::collections::BTreeMap;
 
 /// Inodes that are remembered for lost changes: as many as two full journals can have.
@@ -148,13 +148,19 @@ impl Core {
     }
 
     /// The table has the batch. Precedes its grants, which describe the inodes that are no longer ahead.
-    pub(super) fn batch_applied(&mut self) {
+    pub(super) fn batch_applied(&mut self, grants: Option<&Grants>) {
+        let attrs = grants.iter().flat_map(|it| &it.grants).filter_map(|grant| grant.attr);
+        let times: BTreeMap<u64, i64> = attrs.map(|attr| (attr.inode, attr.ctime_ns)).collect();
         for inode in self.journal.take_sent().into_iter().flat_map(|entry| entry.inodes) {
             self.files.touched.push(Key::Inode(inode));
             if self.journal.has_applied(self.position_of(inode.0))
                 && let Some(ahead) = self.cache.ahead.remove(&inode)
             {
                 self.files.see_changed(ahead.attr);
+                // The table replaces a time that is far ahead of its clock. Later changes must not seem older than the prediction.
+                if let Some(ctime_ns) = times.get(&inode.0).filter(|it| **it < ahead.attr.ctime_ns) {
+                    self.files.set_change_time(inode, *ctime_ns);
+                }
             }
         }
     }
@@ -202,7 +208,7 @@ impl Core {
         lost.touched.extend(self.cache.ahead.keys().copied().map(Key::Inode).chain([Key::Mount]));
         lost.last_op = Some(self.operations.iter().last().map_or(OpId(0), |(op, _)| *op));
         for inode in std::mem::take(&mut self.cache.ahead).into_keys() {
-            self.files.inode(inode).into_iter().for_each(|open| open.forget_change_time());
+            self.files.set_change_time(inode, 0);
             lost.inodes.insert(inode, false);
         }
         while lost.inodes.len() > LOST_MAX {

@@ -5,7 +5,9 @@ use super::bench::{BOTH, Bench, mutate_says};
 use super::leases::attached;
 use holdfast_common::limits::FIRST_COOKIE;
 use holdfast_common::{InodeFlags, Rights};
-use holdfast_proto::meta::{Attr, CreateNode, Grant, Kind, Rename, Unlink, mutation};
+use holdfast_proto::meta::{
+    Attr, CreateNode, GetAttr, Grant, Grants, Kind, MutateResponse, Rename, Unlink, mutation, read_request,
+};
 
 pub(super) const LOST: Option<Result<(), Error>> = Some(Err(Error::SessionLost));
 
@@ -61,6 +63,23 @@ fn a_loss_fails_every_waiting_sync_the_next_change_and_every_sync_of_a_lost_file
             let syncs = [bench.fsync(shared), bench.fsync(new), bench.begin(Call::SyncDirectory(InodeId::ROOT))];
             assert_eq!(syncs.map(|op| bench.done(op)), [Some(Ok(())), LOST, of_directory]);
         }
+    }
+}
+
+#[test]
+fn a_change_is_seen_after_the_table_has_dated_a_deferred_one_earlier() {
+    let (mut bench, ..) = with_deferred_file();
+    // An unanswered question keeps the attributes of the directory, and a handle those of the file.
+    bench.begin(Call::Ask(read_request::Op::GetAttr(GetAttr { inode: 77 })));
+    let dated = Vec::from_iter(bench.core.cache.ahead.values().map(|it| Attr { ctime_ns: -9, ..it.attr }));
+    assert_eq!(dated.len(), 2);
+    bench.begin(Call::Sync);
+    let grants = dated.iter().map(|attr| Grant { inode: attr.inode, attr: Some(*attr), ..Grant::default() }).collect();
+    let (batch, grants) = (bench.take("Batch"), Some(Grants { grants, ..Grants::default() }));
+    bench.mutated(&batch, MutateResponse { grants, ..mutate_says(Code::Ok) });
+    for attr in dated {
+        let mut owner_at = |ctime_ns| bench.core.files.see(Attr { uid: 7, ctime_ns, ..attr }).uid;
+        assert_eq!([owner_at(-10), owner_at(-8)], [0, 7]);
     }
 }
 

@@ -126,7 +126,7 @@ pub(crate) struct Truth {
     pub(crate) registered_starts: BTreeMap<NodeId, u64>,
     /// Drains that are known to be done.
     pub(crate) drains_done: BTreeSet<u64>,
-    /// The disks that each drain is emptying; none once any volume manager knows that it has ended.
+    /// The disks that each drain is emptying, according to the volume manager that ran last.
     pub(crate) draining: BTreeMap<u64, Vec<DiskId>>,
     /// Metanodes that were to give up their tables.
     pub(crate) moves: u64,

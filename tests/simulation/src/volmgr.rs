@@ -311,10 +311,9 @@ impl VolmgrRole {
     /// A drain that is done since: its disks may be taken away now. The first volume manager that knows is the one that leads.
     fn check_drains(&self, truth: &mut Truth) {
         for (id, task) in self.node.cluster_state().tasks() {
-            let disks = truth.draining.entry(*id).or_insert_with(|| task.disks.iter().copied().collect());
-            if task.state != TaskState::Running {
-                disks.clear();
-            }
+            // A finished drain resumes if its disk gets a slot again.
+            let disks = task.disks.iter().copied().filter(|_| task.state == TaskState::Running);
+            truth.draining.insert(*id, disks.collect());
             if task.state == TaskState::Done && truth.drains_done.insert(*id) {
                 task.disks.iter().for_each(|disk| truth.drained(*disk));
             }

@@ -59,8 +59,12 @@ impl Turns {
         Self((0..TURNS_COUNT).map(|_| Default::default()).collect(), RandomState::new())
     }
 
+    fn of(&self, name: &str) -> &tokio::sync::Mutex<()> {
+        &self.0[usize::try_from(self.1.hash_one(name) % TURNS_COUNT as u64).unwrap_or(0)]
+    }
+
     pub(crate) async fn take(&self, name: &str) -> tokio::sync::MutexGuard<'_, ()> {
-        self.0[usize::try_from(self.1.hash_one(name) % TURNS_COUNT as u64).unwrap_or(0)].lock().await
+        self.of(name).lock().await
     }
 }
 

@@ -3,6 +3,7 @@
 use holdfast_client::{SetAttributes, SetTime};
 use holdfast_common::InodeId;
 use holdfast_proto::object::Record;
+use tokio::sync::MutexGuard;
 
 use super::objects::history_of;
 use super::transaction::Transaction;
@@ -59,6 +60,21 @@ pub(crate) struct History {
     is_outdated: bool,
 }
 
+impl History {
+    /// The topmost directory that these edits would create, if other keys may need it too.
+    fn missing_directory(&self, edits: &[Edit<'_>]) -> Option<String> {
+        edits.iter().find_map(|edit| {
+            let path = match edit {
+                Edit::Add(_, _, Slot::Current) => self.path.plain(),
+                Edit::Add(..) => self.older.as_ref()?,
+                _ => return None,
+            };
+            let depth = path.found.len();
+            (depth < path.names.len() && path.deepest().is_directory()).then(|| path.names[..depth].join("/"))
+        })
+    }
+}
+
 impl Bucket {
     async fn locate_history(&self, key: &str) -> Result<History> {
         let settings = self.known_settings();
@@ -87,16 +103,36 @@ impl Bucket {
         Ok(self.fs.set_attributes(inode, set).await.map(drop)?)
     }
 
+    async fn relocate(&self, history: &mut History) -> Result<()> {
+        let now = self.locate_history(&history.path.key).await?;
+        require!(now.current == history.current, OperationAborted, "Another client has changed the key.");
+        *history = now;
+        Ok(())
+    }
+
+    /// Lets one key create a directory while its neighbors wait. The leader would refuse their transactions one after another.
+    async fn turn_to_create(&self, history: &mut History, edits: &[Edit<'_>]) -> Result<Option<MutexGuard<'_, ()>>> {
+        while let Some(directory) = history.missing_directory(edits) {
+            let turn = self.turns.of(&directory).try_lock().ok();
+            if turn.is_none() {
+                drop(self.turns.take(&directory).await);
+            }
+            self.relocate(history).await?;
+            if turn.is_some() && history.missing_directory(edits) == Some(directory) {
+                return Ok(turn);
+            }
+        }
+        Ok(None)
+    }
+
     /// Applies the edits in order. Fails if a client has replaced the current version meanwhile.
     pub(crate) async fn edit_history(&self, history: &mut History, edits: &[Edit<'_>]) -> Result<()> {
         for batch in edits.chunks(EDITS_PER_TRANSACTION) {
-            let mut count = 0;
+            let (_turn, mut count) = (Box::pin(self.turn_to_create(history, batch)).await?, 0);
             loop {
                 let mut transaction = self.attempt(&mut count).await?;
                 if history.is_outdated {
-                    let now = self.locate_history(&history.path.key).await?;
-                    require!(now.current == history.current, OperationAborted, "Another client has changed the key.");
-                    *history = now;
+                    self.relocate(history).await?;
                 }
                 history.is_outdated = true;
                 let current = Box::pin(self.plan_edits(&mut transaction, history, batch)).await?;

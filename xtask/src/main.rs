@@ -80,6 +80,20 @@ enum Task {
     Backup(bench::Docs),
     /// Load one S3 gateway with 1,000 buckets and 10,000 connections
     S3Crowd(bench::Docs),
+    /// Compare `holdfast s3 import` with `mc mirror`
+    S3Import {
+        /// Number of objects
+        #[arg(long, value_name = "N", default_value = "100000")]
+        keys: String,
+        /// Size of each, in KiB
+        #[arg(long, value_name = "N", default_value = "4")]
+        kib: String,
+        /// Where MinIO and the cluster keep their data
+        #[arg(long, value_name = "DIR", default_value = "target")]
+        dir: std::path::PathBuf,
+        #[command(flatten)]
+        docs: bench::Docs,
+    },
     /// Measure snapshots, clones and replication
     Snapshots {
         /// Numbers of files, separated by commas
@@ -131,6 +145,9 @@ fn main() -> ExitCode {
         Task::S3(docs) => bench::become_bench("s3", Path::new("target"), &[], &docs),
         Task::Backup(docs) => bench::become_bench("backup", Path::new("target"), &[], &docs),
         Task::S3Crowd(docs) => bench::become_bench("s3-crowd", Path::new("target"), &[], &docs),
+        Task::S3Import { keys, kib, dir, docs } => {
+            bench::become_bench("s3-import", &dir, &["--keys", &keys, "--kib", &kib], &docs)
+        }
         Task::Snapshots { files, docs } => {
             bench::become_bench("snapshots", Path::new("target"), &["--files", &files], &docs)
         }

@@ -42,10 +42,10 @@ struct Arguments {
     /// With --sabotage: go on until this many seeds have found it, to measure how rare it is.
     #[arg(long, default_value_t = 1, requires = "sabotage")]
     hits: u64,
-    /// Search for every injected bug from --first on, ignoring the cache.
+    /// Search for every injected bug from --first on.
     #[arg(long, conflicts_with_all = ["seed", "seeds", "sabotage", "with"])]
     find_bugs: bool,
-    /// Write the seeds that --find-bugs found to the cache of the tests.
+    /// With --find-bugs: renew the stale seeds in the cache of the tests.
     #[arg(long, requires = "find_bugs")]
     write_cache: bool,
 }
@@ -129,9 +129,14 @@ fn find_bug(arguments: &Arguments, bug: Bug<'_>) -> Result<bool, String> {
 }
 
 fn find_bugs(arguments: &Arguments) -> Result<bool, String> {
+    let text = std::fs::read_to_string(bugs::CACHE_PATH).unwrap_or_default();
+    let cache = bugs::parse_cache(if arguments.write_cache { &text } else { "" });
     let found = in_parallel(arguments.jobs, bugs::FOUND.iter(), |bug| {
-        let seed = bug.find(None, arguments.first).inspect_err(|why| println!("{why}")).ok()?;
-        println!("{:>5} seeds to find {}", seed + 1 - arguments.first, bug.name);
+        let cached = cache.get(bug.name).copied();
+        let seed = bug.find(cached, arguments.first).inspect_err(|why| println!("{why}")).ok()?;
+        if cached != Some(seed) {
+            println!("{:>5} seeds to find {}", seed + 1 - arguments.first, bug.name);
+        }
         Some((bug.name, seed))
     });
     let seeds: BTreeMap<&str, u64> = found.into_iter().flatten().collect();

@@ -106,6 +106,8 @@ pub enum Feature {
     FullDisks,
     /// One datanode's disk becomes full.
     OneFullDisk,
+    /// The datanodes' disks are so small that one session can reserve all their free space.
+    SmallDisks,
     /// A metanode loses its log.
     LogLost,
     /// An older image of a metanode's directory is started.
@@ -156,6 +158,7 @@ impl Feature {
             | Self::LostWrites
             | Self::Echoes
             | Self::OneFullDisk
+            | Self::SmallDisks
             | Self::TwoOpenSlots
             | Self::DeposedLeaders
             | Self::DividedLeaders

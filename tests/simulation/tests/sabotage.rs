@@ -21,7 +21,8 @@ fn each_injected_bug_is_found_by_its_cached_seed_or_a_bounded_search() {
     let cache = bugs::parse_cache(&text);
     let outcomes = in_parallel(JOBS, FOUND.iter(), |bug| {
         let cached = cache.get(bug.name).copied();
-        bug.find(cached, 0).map(|seed| Some(seed) != cached)
+        // Standard error is full of the expected panics.
+        bug.find(cached, 0).inspect_err(|error| println!("{error}")).map(|seed| Some(seed) != cached)
     });
     let stale_count = outcomes.iter().filter(|outcome| **outcome == Ok(true)).count();
     println!(

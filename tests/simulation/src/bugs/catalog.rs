@@ -60,7 +60,7 @@ pub const FOUND: &[Bug<'static>] = &[
     bug("datanode-DeleteAnyNonce", &[Stranger, Brief], "was durable and is not found"),
     bug("datanode-ForgetFailure", &[Stranger, Files, FailingDisk], "its disk failed, and serves again"),
     bug("datanode-IgnoreFloor", &[], "and it is below the floor"),
-    bug("datanode-IgnoreReservations", &[], "with what others have reserved"),
+    bug("datanode-IgnoreReservations", &[Stranger, SmallDisks, Brief], "with what others have reserved"),
     bug("datanode-NoRoomFails", &[Files, Stranger, OneFullDisk, Brief], "takes its disk for failed"),
     bug("datanode-NothingScrubbed", &[Files, RottingDisk, LostWrites, NoRepacking], "all shards are whole"),
     bug("datanode-OverwriteOtherShard", &[], "is taken, and attempt"),

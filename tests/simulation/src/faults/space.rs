@@ -5,6 +5,7 @@ use holdfast_common::NodeId;
 use super::ROOMY_BYTES;
 use crate::clock::SECOND;
 use crate::plan::{Later, Space};
+use crate::scenario::Feature;
 use crate::world::World;
 
 /// Longest time until a disk is full for the first time, and that it stays so.
@@ -16,9 +17,14 @@ const GIVEN_BACK_NS_MAX: u64 = 6 * SECOND;
 const LEFT_BYTES: [u64; 4] = [0, 16 << 10, 300 << 10, 2 << 20];
 /// Bytes that they give back, where it is not everything.
 const BACK_BYTES: u64 = 4 << 20;
+/// A larger disk keeps a part of its free space unreserved.
+const SMALL_BYTES: u64 = 1 << 30;
 
 /// Plans it.
 pub(super) fn begin(world: &mut World) {
+    if world.plan.features.has(Feature::SmallDisks) {
+        world.datanodes().for_each(|node| world.machines[&node].disk.set_capacity(SMALL_BYTES));
+    }
     if !world.plan.full_disks.is_empty() {
         let may_lack: Vec<NodeId> = world.plan.full_disks.iter().copied().chain(world.plan.bad_disk).collect();
         let mut truth = world.truth.lock();

@@ -144,6 +144,8 @@ impl StateMachine for TableMachine {
     fn apply(&mut self, index: LogIndex, command: &[u8]) -> Result<Bytes, Broken> {
         let command =
             TableCommand::decode(command).map_err(|error| Broken(format!("cannot decode the command: {error}")))?;
+        // A failure can leave the table half changed, and a report may read it before the replica is known to have stopped.
+        self.last = None;
         let answer = self.table_mut().apply_encoded(&command).map_err(|broken| Broken(broken.0))?;
         self.last = Some(index);
         self.count_memory();
@@ -181,6 +183,15 @@ impl StateMachine for TableMachine {
 mod tests {
     use super::*;
     use holdfast_proto::meta::{Configure, Mutation};
+
+    #[test]
+    fn a_table_has_no_digest_for_the_entry_before_one_that_failed() {
+        let mut machine = TableMachine { last: Some(LogIndex(8)), ..TableMachine::default() };
+        assert_eq!(machine.digests().len(), 1);
+        let unknown = TableCommand { version: u32::MAX, ..TableCommand::default() };
+        machine.apply(LogIndex(9), &unknown.encode_to_vec()).unwrap_err();
+        assert_eq!(machine.digests(), []);
+    }
 
     #[test]
     fn a_table_that_is_unloaded_between_commands_equals_one_that_is_not() {

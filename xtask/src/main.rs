@@ -76,6 +76,16 @@ enum Task {
     Nbd(bench::Docs),
     /// Compare the S3 gateway with MinIO and SeaweedFS
     S3(bench::Docs),
+    /// Count how work grows with stored data, up to a simulated petabyte
+    Scale {
+        /// Run only these parts
+        parts: Vec<String>,
+        /// Directory for generated data
+        #[arg(long, value_name = "DIR", default_value = "target")]
+        dir: std::path::PathBuf,
+        #[command(flatten)]
+        docs: bench::Docs,
+    },
     /// Measure full and incremental backups
     Backup(bench::Docs),
     /// Load one S3 gateway with 1,000 buckets and 10,000 connections
@@ -143,6 +153,9 @@ fn main() -> ExitCode {
         }
         Task::Nbd(docs) => bench::become_bench("nbd", Path::new("target"), &[], &docs),
         Task::S3(docs) => bench::become_bench("s3", Path::new("target"), &[], &docs),
+        Task::Scale { parts, dir, docs } => {
+            bench::become_bench("scale", &dir, &parts.iter().map(String::as_str).collect::<Vec<_>>(), &docs)
+        }
         Task::Backup(docs) => bench::become_bench("backup", Path::new("target"), &[], &docs),
         Task::S3Crowd(docs) => bench::become_bench("s3-crowd", Path::new("target"), &[], &docs),
         Task::S3Import { keys, kib, dir, docs } => {

@@ -10,6 +10,7 @@ mod interrupt;
 mod nbd;
 mod rpc;
 mod s3;
+mod scale;
 mod snapshots;
 mod stalls;
 mod storage;
@@ -135,6 +136,13 @@ enum Command {
         place: Place,
         #[command(flatten)]
         options: s3::import::Options,
+    },
+    /// Count how work grows with stored data, up to a simulated petabyte.
+    Scale {
+        #[command(flatten)]
+        place: Place,
+        #[command(flatten)]
+        options: scale::Options,
     },
     /// Measure full and incremental backups.
     Backup {
@@ -262,6 +270,7 @@ fn execute(command: Command, table: &mut Table) -> anyhow::Result<()> {
         Command::Snapshots { place, options } => snapshots::run(&place.holdfast, &place.dir, &options, table),
         Command::S3Crowd { place, options } => s3::crowd::run(&place.holdfast, &place.dir, &options, table),
         Command::S3Import { place, options } => s3::import::run(&place.holdfast, &place.dir, &options, table),
+        Command::Scale { place, options } => scale::run(&place.holdfast, &place.dir, &options, table),
         Command::Backup { place, options } => backup::run(&place.holdfast, &place.dir, &options, table),
         Command::Storage { place, options } => storage::run(&place.holdfast, &place.dir, &options, table),
         Command::Rpc { seconds, threads, connections, json } => rpc::run(seconds, threads, connections, json),

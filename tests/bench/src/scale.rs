@@ -1,0 +1,51 @@
+//! Shows that work follows change and not size: generated tables, sparse disks and simulated clusters, judged by counts.
+
+mod report;
+
+use std::path::Path;
+
+use anyhow::Result;
+use clap::builder::PossibleValuesParser;
+
+use crate::host::WorkDirectory;
+use crate::interrupt;
+use crate::table::Table;
+use report::{Context, Row};
+
+type Measure = fn(&Context) -> Result<Vec<Row>>;
+
+/// In the order of the table.
+const PARTS: &[(&str, Measure)] = &[
+];
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Use the small sizes of the test suite.
+    #[arg(long)]
+    small: bool,
+    /// Run only these parts.
+    #[arg(value_parser = PossibleValuesParser::new(PARTS.iter().map(|(name, _)| *name)))]
+    parts: Vec<String>,
+}
+
+/// Prints the rows of each part. A missed target is marked in its row; with `--small` it is also an error.
+pub(crate) fn run(binary: &Path, directory: &Path, options: &Options, table: &mut Table) -> Result<()> {
+    let is_chosen = |name: &str| options.parts.is_empty() || options.parts.iter().any(|part| part == name);
+    let mut failures = Vec::new();
+    table.row(Row::HEADER);
+    for (name, measure) in PARTS.iter().filter(|(name, _)| is_chosen(name)) {
+        interrupt::check()?;
+        let work = WorkDirectory::new(directory, name)?;
+        match measure(&Context { binary: binary.to_owned(), dir: work.path().to_owned(), small: options.small }) {
+            Ok(rows) => {
+                if options.small && rows.iter().any(|row| !row.met) {
+                    failures.push(format!("{name}: a target is missed"));
+                }
+                rows.into_iter().for_each(|row| table.row(row.cells()));
+            }
+            Err(error) => failures.push(format!("{name}: {error:#}")),
+        }
+    }
+    anyhow::ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}

@@ -102,6 +102,8 @@ fn forgotten_steps_of_the_setup_are_named_and_events_are_logged(_: &mut Room) {
     {
         wait_for(first, &format!("cat {logs}"), event);
     }
+    wait_for(first, "holdfast status", "unless it returns within");
+    first.ok("holdfast cluster set --host-grace off");
     wait_for(first, "holdfast status --json", r#""kind":"held_back""#);
     wait_for(first, "holdfast fsck photos", "holdfast host remove");
     assert_eq!(first.run("holdfast fsck photos").status.unwrap().code(), Some(3), "all data is readable");

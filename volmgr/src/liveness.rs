@@ -21,13 +21,15 @@ pub(crate) struct Liveness {
     heard_ms: BTreeMap<NodeId, u64>,
     /// When each disk was in service last, by its node's word.
     served_ms: BTreeMap<DiskId, u64>,
+    /// When a wider outage last explained each node's silence.
+    excused_ms: BTreeMap<NodeId, u64>,
 }
 
 impl Liveness {
     /// Starts to listen.
     #[must_use]
     pub(crate) fn new(now_ms: u64) -> Self {
-        Self { started_ms: now_ms, last_tick_ms: now_ms, heard_ms: BTreeMap::new(), served_ms: BTreeMap::new() }
+        Self { started_ms: now_ms, last_tick_ms: now_ms, ..Self::default() }
     }
 
     /// Takes note of a node's sign of life.
@@ -47,6 +49,28 @@ impl Liveness {
         self.served_ms.insert(disk, now_ms);
     }
 
+    /// Stops the clock of a disk that has been loading since its node's last heartbeat. Resetting it would spare a disk for ever
+    /// that fails to load again and again.
+    pub(crate) fn loading(&mut self, now_ms: u64, node: NodeId, disk: DiskId) {
+        self.tick(now_ms);
+        if self.is_heard(now_ms, node) {
+            let missed_ms = self.missed_ms(now_ms, disk).saturating_sub(self.silent_ms(now_ms, node));
+            self.served(now_ms - missed_ms, disk);
+        }
+    }
+
+    /// Restarts the host grace period of a silent node.
+    pub(crate) fn excuse(&mut self, now_ms: u64, node: NodeId) {
+        self.excused_ms.insert(node, now_ms);
+    }
+
+    /// Milliseconds since the node was heard or excused.
+    #[must_use]
+    pub(crate) fn absent_ms(&self, now_ms: u64, node: NodeId) -> u64 {
+        let excused_ms = self.excused_ms.get(&node).copied().unwrap_or(0);
+        self.silent_ms(now_ms, node).min(now_ms.saturating_sub(excused_ms))
+    }
+
     /// Takes note of a disk that registers: a new one is missed from now on, not from the start.
     pub(crate) fn met(&mut self, now_ms: u64, disk: DiskId) {
         self.served_ms.entry(disk).or_insert(now_ms);
@@ -58,7 +82,11 @@ impl Liveness {
         let gap = now_ms.saturating_sub(self.last_tick_ms);
         if gap > TICK_GAP_MS_MAX {
             self.started_ms += gap;
-            self.heard_ms.values_mut().chain(self.served_ms.values_mut()).for_each(|then| *then += gap);
+            self.heard_ms
+                .values_mut()
+                .chain(self.excused_ms.values_mut())
+                .chain(self.served_ms.values_mut())
+                .for_each(|then| *then += gap);
         }
         self.last_tick_ms = self.last_tick_ms.max(now_ms);
     }

@@ -207,6 +207,11 @@ impl Manager {
         self.check_generation(state, node, request.generation)?;
         self.builds.insert(node, levels::ReportedBuild::of(&request));
         levels::admit(state, request.protocol_level)?;
+        if self.disks.get(&node).is_some_and(|last| last.generation == request.generation) {
+            for disk in self.disk_details.still_loading(node, &request.disk_details) {
+                self.liveness.loading(now.ms(), node, disk);
+            }
+        }
         self.disk_details.note(now.ms(), node, request.disk_details.clone());
         if !self.disk_details.has_log_fault(state, node) {
             self.liveness.heard(now.ms(), node);

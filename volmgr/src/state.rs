@@ -25,7 +25,7 @@ mod volume_keys;
 mod volumes;
 
 use groups::DiskSets;
-pub(crate) use healing::HealingSettings;
+pub(crate) use healing::{HOST_GRACE_MS_INITIAL, HealingSettings};
 pub(crate) use history::HISTORY_LEVEL;
 pub(crate) use nodes::check_label;
 pub(crate) use refusal::{Refusal, RefusalKind, SecurityRefusal};
@@ -315,6 +315,7 @@ impl ClusterState {
             None => {
                 self.cluster = Some(cluster);
                 self.secret = Some(secret);
+                self.healing.host_grace_ms = command.host_grace_ms;
             }
         }
         Ok(ClusterReply::default())

@@ -12,12 +12,13 @@ use holdfast_proto::control::{Healing, RequireLevelRequest, SetHealingRequest};
 use serde_json::{Value, json};
 
 use crate::common::admin::{AdminArgs, Administer, print};
-use crate::common::output::parse_duration;
-use crate::common::values::{on_or_off, parse_period};
+use crate::common::output::{NoDuration, parse_duration};
+use crate::common::values::{is_off, on_or_off, parse_period};
 
 const CLUSTER_EXAMPLES: &str = "\
 Examples:
   holdfast cluster set --grace 30m           # allow for slow reboots
+  holdfast cluster set --host-grace 8h       # allow for the repair of a host
   holdfast cluster set --grace 0             # rebuild offline disks immediately
   holdfast cluster set --scrub-period 30d    # scrub less often";
 
@@ -48,6 +49,9 @@ pub(crate) enum ClusterCommand {
         /// How long a datanode or disk may be offline before it is rebuilt, such as 30m or 0 [initially: 5m]
         #[arg(long, value_name = "DURATION", value_parser = parse_duration, group = "settings")]
         grace: Option<std::time::Duration>,
+        /// The same for a whole host with several datanodes, or 'off'; at least --grace applies [new clusters: 1h]
+        #[arg(long, value_name = "DURATION", value_parser = parse_host_grace, group = "settings")]
+        host_grace: Option<std::time::Duration>,
         /// Time in which all data is scrubbed once, such as 30d, or 'off' [initially: 7d]
         #[arg(long, value_name = "DURATION", value_parser = parse_period, group = "settings")]
         scrub_period: Option<std::time::Duration>,
@@ -83,10 +87,15 @@ pub(crate) enum ClusterCommand {
     },
 }
 
+/// Zero stands for 'off' in requests, but a typed 0 means at once, as for --grace.
+fn parse_host_grace(text: &str) -> Result<Duration, NoDuration> {
+    if is_off(text) { Ok(Duration::ZERO) } else { Ok(parse_duration(text)?.max(Duration::from_millis(1))) }
+}
+
 /// Runs `holdfast cluster ...`.
 pub(crate) async fn run(args: Administer<ClusterCommand>) -> Result<()> {
-    let (grace, scrub_period, balance) = match args.command {
-        ClusterCommand::Set { grace, scrub_period, balance } => (grace, scrub_period, balance),
+    let (grace, host_grace, scrub_period, balance) = match args.command {
+        ClusterCommand::Set { grace, host_grace, scrub_period, balance } => (grace, host_grace, scrub_period, balance),
         ClusterCommand::Shutdown { cancel: true, .. } => return shutdown::cancel(args.admin).await,
         ClusterCommand::Shutdown { timeout, .. } => return shutdown::prepare(args.admin, timeout).await,
         ClusterCommand::Levels => return levels::show(args.admin).await,
@@ -97,12 +106,25 @@ pub(crate) async fn run(args: Administer<ClusterCommand>) -> Result<()> {
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let (grace_ms, scrub_period_ms) = (grace.map(ms), scrub_period.map(ms));
     let balance_off = balance.map(|is_on| !is_on);
-    change(args.admin, SetHealingRequest { grace_ms, scrub_period_ms, balance_off, ..SetHealingRequest::default() })
-        .await
+    change(
+        args.admin,
+        SetHealingRequest {
+            grace_ms,
+            host_grace_ms: host_grace.map(ms),
+            scrub_period_ms,
+            balance_off,
+            ..SetHealingRequest::default()
+        },
+    )
+    .await
 }
 
 pub(crate) async fn change(args: AdminArgs, request: SetHealingRequest) -> Result<()> {
     let healing = args.connect().await?.set_healing(request).await?;
+    anyhow::ensure!(
+        request.host_grace_ms.is_none() || healing.host_grace_ms.is_some(),
+        "the volume managers have ignored --host-grace; upgrade them, and repeat the command"
+    );
     print(args.json, json_of(&healing), text_of(&healing))
 }
 
@@ -110,6 +132,7 @@ pub(crate) fn json_of(healing: &Healing) -> Value {
     let held_back = Some(&healing.held_back).filter(|reason| !reason.is_empty());
     json!({
         "grace_ms": healing.grace_ms,
+        "host_grace_ms": healing.host_grace_ms.filter(|ms| *ms > 0),
         "paused": healing.paused,
         "held_back": held_back,
         "scrub_period_ms": healing.scrub_period_ms,
@@ -134,8 +157,12 @@ fn text_of(healing: &Healing) -> String {
         reason => format!("blocked: {reason}"),
     };
     let (grace, balance) = (show_ms(healing.grace_ms), if healing.balance_off { "off" } else { "on" });
+    let host = healing
+        .host_grace_ms
+        .filter(|ms| *ms > 0)
+        .map_or_else(|| "off".to_owned(), |ms| show_ms(ms.max(healing.grace_ms)));
     format!(
-        "healing: {state}\ngrace period: {grace} for offline disks and nodes, none for failed disks\nrebalancing: {balance}\n{}",
+        "healing: {state}\ngrace period: {grace} for offline disks and nodes, none for failed disks\nhost grace period: {host}\nrebalancing: {balance}\n{}",
         scrub_period_of(healing)
     )
 }
@@ -171,16 +198,24 @@ mod tests {
             (healing(300_000, true, "X"), "paused; nothing is rebuilt until 'holdfast resume-healing'", "5 min"),
         ] {
             let grace = format!("grace period: {grace} for offline disks and nodes, none for failed disks");
-            assert_eq!(text_of(&healing), format!("healing: {state}\n{grace}\nrebalancing: on\nscrub period: 7 d"));
+            assert_eq!(
+                text_of(&healing),
+                format!("healing: {state}\n{grace}\nhost grace period: off\nrebalancing: on\nscrub period: 7 d")
+            );
         }
         assert!(scrub_period_of(&Healing::default()).starts_with("scrub period: off"));
+    }
+
+    #[test]
+    fn a_host_grace_period_of_zero_is_not_off() {
+        assert_eq!(["off", "0", "2s"].map(|text| parse_host_grace(text).unwrap().as_millis()), [0, 1, 2_000]);
     }
 
     #[test]
     fn programs_get_null_where_nothing_holds_it_back() {
         assert_eq!(
             json_of(&healing(0, false, "")).to_string(),
-            r#"{"balance":null,"balance_off":false,"balancing":false,"grace_ms":0,"held_back":null,"paused":false,"scrub_period_ms":604800000,"share_percent":25}"#
+            r#"{"balance":null,"balance_off":false,"balancing":false,"grace_ms":0,"held_back":null,"host_grace_ms":null,"paused":false,"scrub_period_ms":604800000,"share_percent":25}"#
         );
         assert_eq!(json_of(&healing(0, true, "X"))["held_back"], "X");
     }

@@ -6,6 +6,7 @@ mod devices;
 mod disks;
 mod duties;
 mod encryption;
+mod hosts;
 mod problem;
 mod problems;
 mod replicas;
@@ -60,6 +61,7 @@ impl Status {
         let of_setup = setup::of_cluster(&cluster)
             .chain(security::of_cluster(&cluster))
             .chain(clocks::of_cluster(&cluster))
+            .chain(hosts::of_cluster(&cluster))
             .chain(restore::of_cluster(&cluster))
             .collect();
         Self { cluster, volumes, tasks, duties: Vec::new(), problems }

@@ -27,7 +27,7 @@ const ADDRESSES: [&str; 3] = ["x:1", "y:2", ""];
 /// A cluster of three metanodes (ids 2 to 4) and three datanodes with two disks each (ids 5 to 7, disks 1 to 6).
 pub(crate) fn new() -> ClusterMachine {
     let mut machine = ClusterMachine::default();
-    let initialise = Initialise { cluster: vec![1; 16].into(), secret: vec![2; 32].into() };
+    let initialise = Initialise { cluster: vec![1; 16].into(), secret: vec![2; 32].into(), ..Default::default() };
     let disk = DiskRecord { disk: 0, total_bytes: 1 << 40, available_bytes: 1 << 40, file_system: 1, removed: false };
     let node = |number: u64, role: Role, disks_count| {
         Op::RegisterNode(RegisterNode {
@@ -103,6 +103,7 @@ fn op(input: &mut Input<'_>) -> Op {
         0 => Op::Initialise(Initialise {
             cluster: Bytes::copy_from_slice(input.take(16)),
             secret: Bytes::copy_from_slice(input.take(32)),
+            ..Default::default()
         }),
         1 | 2 => register(input),
         3 => Op::CreateVolume(CreateVolume {
@@ -146,6 +147,7 @@ fn op(input: &mut Input<'_>) -> Op {
             share_percent: input.is_set().then(|| input.number32()),
             scrub_now: input.is_set(),
             balance_off: input.is_set().then(|| input.is_set()),
+            host_grace_ms: (volume > 3).then_some(incarnation),
         }),
         11 if volume == 7 => Op::RequireLevels(MinimumLevels { nodes: input.number32(), clients: input.number32() }),
         11 => Op::RemoveNode(RemoveNode { node: input.number(), disk: input.number() }),

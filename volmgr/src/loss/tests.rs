@@ -9,7 +9,13 @@ const PATIENCE_MS: u64 = 303_000;
 /// A datanode that serves and holds data, with one disk of the same number.
 fn datanode(disk: u64, host: &str) -> Datanode<'_> {
     let known = KnownDisk { disk: DiskId(disk), health: Health::Serving, missed_ms: 0 };
-    Datanode { place: Place { host, ..Place::default() }, is_silent: false, holds_data: true, disks: vec![known] }
+    Datanode {
+        place: Place { host, ..Place::default() },
+        is_silent: false,
+        absent_ms: 0,
+        holds_data: true,
+        disks: vec![known],
+    }
 }
 
 /// Nine on hosts of their own; the first of them are silent for so long.
@@ -21,16 +27,16 @@ fn nine(silent: usize, silent_ms: u64) -> Vec<Datanode<'static>> {
 }
 
 fn fall_silent(node: &mut Datanode<'_>, silent_ms: u64) {
-    node.is_silent = true;
+    (node.is_silent, node.absent_ms) = (true, silent_ms);
     node.disks[0].missed_ms = silent_ms;
 }
 
 fn lost(datanodes: &[Datanode<'_>]) -> Vec<u64> {
-    judge(datanodes, &HealingSettings::default()).lost.into_iter().map(|disk| disk.0).collect()
+    judge(datanodes, &HealingSettings::default(), |_| true).lost.into_iter().map(|disk| disk.0).collect()
 }
 
 fn why(datanodes: &[Datanode<'_>]) -> String {
-    let held_back = judge(datanodes, &HealingSettings::default()).held_back;
+    let held_back = judge(datanodes, &HealingSettings::default(), |_| true).held_back;
     held_back.map(|why| why.to_string()).unwrap_or_default()
 }
 
@@ -66,19 +72,19 @@ fn while_healing_is_paused_not_even_a_failed_disk_is_lost() {
     let mut nodes = nine(1, PATIENCE_MS + 1);
     nodes[8].disks[0].health = Health::Failed;
     let paused = HealingSettings { paused: true, ..HealingSettings::default() };
-    assert_eq!(judge(&nodes, &paused), Losses { lost: BTreeSet::new(), held_back: Some(HeldBack::Paused) });
+    assert_eq!(judge(&nodes, &paused, |_| true), Losses { held_back: Some(HeldBack::Paused), ..Losses::default() });
     assert_eq!(lost(&nodes), [1, 9]);
 }
 
 #[test]
 fn without_a_grace_period_a_silent_node_is_lost_as_soon_as_it_counts_as_dead() {
     let at_once = HealingSettings { grace_ms: Some(0), ..HealingSettings::default() };
-    assert_eq!(judge(&nine(1, LIVENESS_DEADLINE_MS), &at_once).lost, [].into());
-    assert_eq!(judge(&nine(1, LIVENESS_DEADLINE_MS + 1), &at_once).lost, [DiskId(1)].into());
+    assert_eq!(judge(&nine(1, LIVENESS_DEADLINE_MS), &at_once, |_| true).lost, [].into());
+    assert_eq!(judge(&nine(1, LIVENESS_DEADLINE_MS + 1), &at_once, |_| true).lost, [DiskId(1)].into());
 }
 
 #[test]
-fn while_a_whole_host_of_several_is_silent_none_is_lost_for_silence() {
+fn without_a_host_grace_period_none_is_lost_for_silence_while_a_host_is_silent() {
     let mut nodes = nine(2, PATIENCE_MS + 1);
     nodes[1].place.host = "a";
     assert_eq!(lost(&nodes), []);
@@ -114,4 +120,30 @@ fn while_a_whole_rack_or_zone_is_silent_none_is_lost_for_silence() {
     assert!(why(&nodes).starts_with("all 2 datanodes of zone west are offline"));
     nodes[2].place.zone = "west";
     assert_eq!(lost(&nodes), [1, 2], "one of the rack answers");
+}
+
+#[test]
+fn a_host_grace_period_is_at_least_the_grace_period_and_leaves_the_wider_guards() {
+    let lost_count = |silent, silent_ms, zone: &'static str, rack: &'static str| {
+        let mut nodes = nine(silent, silent_ms);
+        nodes[..2].iter_mut().for_each(|node| node.place = Place { zone, rack, host: "a" });
+        judge(&nodes, &HealingSettings { host_grace_ms: Some(1), ..HealingSettings::default() }, |_| true).lost.len()
+    };
+    assert_eq!([PATIENCE_MS - 1, PATIENCE_MS].map(|ms| lost_count(2, ms, "", "")), [0, 2]);
+    for (silent, zone, rack) in [(4, "", ""), (2, "east", ""), (2, "", "r1")] {
+        assert_eq!(lost_count(silent, u64::MAX, zone, rack), 0);
+    }
+}
+
+#[test]
+fn space_that_suffices_at_the_start_of_a_rebuild_does_so_until_its_end() {
+    let after = |moved: u128, displaced: u128| Space {
+        free_bytes: 305 - 10 * moved,
+        used_bytes: 700 + 10 * moved,
+        slots_count: 70 + moved,
+        displaced_count: displaced - moved,
+    };
+    assert!((0..=20).all(|moved| after(moved, 20).suffices(0) && !after(moved, 21).suffices(0)));
+    let empty = Space { free_bytes: 100, displaced_count: 2, ..Space::default() };
+    assert!(empty.suffices(40) && !empty.suffices(50));
 }

@@ -63,6 +63,7 @@ fn action_of(state: &ClusterState, request: &VolmgrRequest) -> Option<String> {
         Request::SetHealing(it) => [
             "change cluster settings:".to_owned(),
             setting("grace_ms", it.grace_ms),
+            setting("host_grace_ms", it.host_grace_ms),
             setting("healing_paused", it.paused),
             setting("rate_percent", it.share_percent),
             setting("balance_off", it.balance_off),

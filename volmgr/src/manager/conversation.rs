@@ -234,12 +234,23 @@ impl Conversation {
             VolmgrRequest::SetHealing(SetHealingRequest { share_percent: Some(0 | 101..), .. }) => {
                 Err(Denial::invalid("the healing rate must be from 1 to 100 percent"))
             }
-            VolmgrRequest::SetHealing(request) => {
-                let SetHealingRequest { grace_ms, paused, scrub_period_ms, share_percent, scrub_now, balance_off } =
-                    request;
-                let shutdown = None;
-                let set =
-                    SetHealing { grace_ms, paused, scrub_period_ms, share_percent, scrub_now, balance_off, shutdown };
+            // The history is kept once all volume managers have protocol level 5.
+            VolmgrRequest::SetHealing(SetHealingRequest { host_grace_ms: Some(_), .. })
+                if !state.history().is_kept() =>
+            {
+                Err(Denial::busy("a host grace period needs protocol level 5; upgrade and start all volume managers"))
+            }
+            VolmgrRequest::SetHealing(it) => {
+                let set = SetHealing {
+                    grace_ms: it.grace_ms,
+                    host_grace_ms: it.host_grace_ms,
+                    paused: it.paused,
+                    scrub_period_ms: it.scrub_period_ms,
+                    share_percent: it.share_percent,
+                    scrub_now: it.scrub_now,
+                    balance_off: it.balance_off,
+                    shutdown: None,
+                };
                 self.propose(Op::SetHealing(set), Stage::SettingHealing)
             }
             VolmgrRequest::AllocateGroups(AllocateGroupsRequest { count, .. }) if count > GROUPS_PER_REQUEST_MAX => {

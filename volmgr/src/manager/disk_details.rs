@@ -37,6 +37,13 @@ impl DiskDetails {
         self.of(node).iter().find(|detail| detail.disk() == disk)
     }
 
+    /// The disks that are loading by both the last report and this one. A load without progress is reported as hung instead.
+    pub(super) fn still_loading(&self, node: NodeId, details: &[DiskDetail]) -> Vec<DiskId> {
+        let is_loading = |detail: &DiskDetail| detail.fault() == Fault::Loading;
+        let both = details.iter().filter(|it| is_loading(it) && self.find(node, it.disk()).is_some_and(is_loading));
+        both.map(|detail| DiskId(detail.disk())).collect()
+    }
+
     /// Whether a node cannot write its log. It then counts as offline, so that its tables wake, elect other leaders, and move
     /// after the grace period.
     pub(super) fn has_log_fault(&self, state: &ClusterState, node: NodeId) -> bool {

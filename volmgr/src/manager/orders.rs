@@ -207,9 +207,9 @@ impl Manager {
             minimum_client_level: state.minimum_levels().clients,
             tables,
         };
-        for disk in view.excused() {
-            self.liveness.served(now.ms(), disk);
-        }
+        let (nodes, disks) = (view.excused_nodes(), view.excused_disks());
+        nodes.into_iter().for_each(|node| self.liveness.excuse(now.ms(), node));
+        disks.into_iter().for_each(|disk| self.liveness.served(now.ms(), disk));
         self.clocks.responded(now, node, response.number);
         self.answers.last += 1;
         let grounds = self.grounds();

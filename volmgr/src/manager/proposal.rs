@@ -11,7 +11,7 @@ use holdfast_proto::security::AuditRecord;
 use prost::Message;
 
 use super::{Denial, Now};
-use crate::state::{COMMAND_VERSION, RefusalKind, STORAGE_COMMAND_VERSION};
+use crate::state::{COMMAND_VERSION, HOST_GRACE_MS_INITIAL, RefusalKind, STORAGE_COMMAND_VERSION};
 
 /// Longest wait for an entry to be applied, repetitions included.
 pub(crate) const PROPOSE_DEADLINE: Duration = Duration::from_secs(10);
@@ -30,7 +30,11 @@ pub(crate) fn command_of(op: Op, audit: Option<AuditRecord>, now: Now) -> Bytes 
 
 /// The first entry: the log knows its cluster and a secret. Of many, the first one's secret stays.
 pub(crate) fn initialising(cluster: ClusterId, secret: [u8; 32]) -> Op {
-    Op::Initialise(Initialise { cluster: cluster.0.to_vec().into(), secret: secret.to_vec().into() })
+    Op::Initialise(Initialise {
+        cluster: cluster.0.to_vec().into(),
+        secret: secret.to_vec().into(),
+        host_grace_ms: Some(HOST_GRACE_MS_INITIAL),
+    })
 }
 
 /// Outcome of a proposal, or of a question whether the state may be read.

@@ -1,6 +1,7 @@
 //! State and soft state put together: what placement chooses from, and what answers show.
 
 mod layouts;
+mod losses;
 mod volumes;
 
 use std::cell::{OnceCell, RefCell};
@@ -10,9 +11,9 @@ use holdfast_common::{DiskId, NodeId};
 use holdfast_proto::control::{Disk, DiskDoubt, DiskLabel, Endpoint, Healing, Node, Role, VolumeState};
 use holdfast_proto::storage::Layout;
 
-use super::{Manager, Sabotage};
+use super::Manager;
 use crate::capacity::{self, DiskSpace};
-use crate::loss::{self, Datanode, Health, HeldBack, KnownDisk, Losses};
+use crate::loss::Losses;
 use crate::placement::{Candidate, Place, Readiness, Seat, TableCandidate};
 use crate::state::{ClusterState, Labels, NodeState};
 
@@ -112,56 +113,6 @@ impl<'a> View<'a> {
         spaces
     }
 
-    fn judge_losses(&self) -> Losses {
-        let is_quiet = self.state.nodes_of(Role::Datanode).all(|(id, node)| self.is_alive(id) || node.removed);
-        // Only silence asks for them, and they are many to look through.
-        let members = if is_quiet || self.manager.sabotage == Sabotage::BrakeReleased {
-            BTreeSet::new()
-        } else {
-            self.state.member_disks()
-        };
-        let known = |disk: Disk| KnownDisk {
-            disk: DiskId(disk.disk),
-            health: health_of(&disk),
-            missed_ms: self.manager.liveness.missed_ms(self.now_ms, DiskId(disk.disk)),
-        };
-        let datanode = |(id, node): (NodeId, &'a NodeState)| Datanode {
-            place: place_of(node),
-            is_silent: !self.is_alive(id),
-            holds_data: !node.removed && node.disks.keys().any(|disk| members.contains(disk)),
-            disks: self.disks_of(id, node).into_iter().map(known).collect(),
-        };
-        let datanodes: Vec<_> = self.state.nodes_of(Role::Datanode).map(datanode).collect();
-        loss::judge(&datanodes, &self.manager.settings_of_losses(self.state))
-    }
-
-    /// Disks that are silent while so much is silent that it is taken for nobody's loss. Those that are still starting when that is over
-    /// have their time from then on; what was lost before stays lost.
-    pub(super) fn excused(&self) -> Vec<DiskId> {
-        if !matches!(self.losses.held_back, Some(HeldBack::ManySilent { .. } | HeldBack::DomainSilent { .. })) {
-            return Vec::new();
-        }
-        let patience_ms = loss::patience_ms(self.state.healing());
-        let silent = self.state.nodes_of(Role::Datanode).filter(|(id, _)| !self.is_alive(*id));
-        let disks = silent.flat_map(|(_, node)| node.disks.keys().copied());
-        disks.filter(|disk| self.manager.liveness.missed_ms(self.now_ms, *disk) <= patience_ms).collect()
-    }
-
-    /// Time after which a silent metanode's tables go to others; else that after which the first of a node's disks that are away, or silent with it, counts
-    /// as lost.
-    fn lost_in_ms(&self, id: NodeId, disks: &[Disk]) -> Option<u64> {
-        let is_silent = !self.is_alive(id);
-        if is_silent && self.state.nodes().get(&id).is_some_and(|node| node.role == Role::Metanode) {
-            return self.manager.metanode_lost_in_ms(self.now_ms, self.state, id);
-        }
-        let is_lost = |disk: &Disk| self.losses.lost.contains(&DiskId(disk.disk));
-        let is_away = |disk: &&Disk| !is_lost(disk) && (is_silent || health_of(disk) == Health::Away);
-        let missed = |disk: &Disk| self.manager.liveness.missed_ms(self.now_ms, DiskId(disk.disk));
-        let longest_ms = disks.iter().filter(is_away).map(missed).max()?;
-        let patience_ms = loss::patience_ms(self.state.healing());
-        self.losses.held_back.is_none().then(|| patience_ms.saturating_sub(longest_ms))
-    }
-
     /// Settings of healing, and what keeps it back.
     pub(super) fn healing(&self) -> Healing {
         let settings = self.state.healing();
@@ -169,6 +120,8 @@ impl<'a> View<'a> {
         let balance = self.manager.balance().filter(|_| !settings.balance_off);
         Healing {
             grace_ms: settings.grace_ms(),
+            host_grace_ms: settings.host_grace_ms,
+            hosts_without_space: self.hosts_without_space(),
             paused: settings.paused,
             shutdown: self.state.is_shutting_down(),
             held_back: held_back.unwrap_or_default(),
@@ -230,7 +183,8 @@ impl<'a> View<'a> {
         // A volume whose restore was left unfinished mends nothing, however long the others wait.
         let members = || self.state.members_of(|state| state == VolumeState::Active);
         let is_needed = |disks: &BTreeSet<DiskId>| !disks.is_empty() && !disks.is_disjoint(&members());
-        let is_held_back = self.state.healing().balance_off || self.losses.held_back.is_some();
+        let is_held_back =
+            self.state.healing().balance_off || self.losses.held_back.is_some() || !self.losses.waiting.is_empty();
         if is_held_back || is_needed(&self.losses.lost) || is_needed(&self.leaving) {
             return None;
         }
@@ -368,14 +322,6 @@ impl<'a> View<'a> {
             *by_disk.entry(DiskId(of_disk.disk)).or_default() += of_disk.clients_count;
         }
         by_disk.into_values().max().unwrap_or(0)
-    }
-}
-
-fn health_of(disk: &Disk) -> Health {
-    match (disk.healthy, disk.away) {
-        (true, _) => Health::Serving,
-        (false, true) => Health::Away,
-        (false, false) => Health::Failed,
     }
 }
 

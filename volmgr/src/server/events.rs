@@ -95,13 +95,14 @@ fn settings(volume: &Volume) -> String {
 
 fn healing_settings(healing: &Healing) -> String {
     format!(
-        "cluster settings changed: healing {}, grace period {} s, rate {}%, rebalancing {}, scrub period {} s, scrub round {}",
+        "cluster settings changed: healing {}, grace period {} s, rate {}%, rebalancing {}, scrub period {} s, scrub round {}, host grace period {}",
         if healing.paused { "paused" } else { "on" },
         healing.grace_ms / 1000,
         healing.share_percent,
         if healing.balance_off { "off" } else { "on" },
         healing.scrub_period_ms / 1000,
         healing.scrub_round,
+        healing.host_grace_ms.filter(|ms| *ms > 0).map_or_else(|| "off".to_owned(), |ms| format!("{} s", ms / 1000)),
     )
 }
 

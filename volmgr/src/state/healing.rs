@@ -8,11 +8,16 @@ use super::ClusterState;
 /// Grace period unless told otherwise: a restart, or a new kernel, takes less.
 const GRACE_MS_DEFAULT: u64 = 5 * 60 * 1000;
 
+/// The host grace period of a new cluster. Rebuilding a host moves far more data than rebuilding a disk.
+pub(crate) const HOST_GRACE_MS_INITIAL: u64 = 60 * 60 * 1000;
+
 /// What people have set; by default nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HealingSettings {
     /// `None`: as by default.
     pub grace_ms: Option<u64>,
+    /// 0: off. `None`: off, because an earlier release created the cluster.
+    pub host_grace_ms: Option<u64>,
     /// No disk is replaced.
     pub paused: bool,
     /// `None`: as by default.
@@ -50,6 +55,7 @@ impl ClusterState {
     pub(super) fn set_healing(&mut self, command: &SetHealing) -> ClusterReply {
         self.healing.grace_ms = command.grace_ms.or(self.healing.grace_ms);
         self.healing.scrub_period_ms = command.scrub_period_ms.or(self.healing.scrub_period_ms);
+        self.healing.host_grace_ms = command.host_grace_ms.or(self.healing.host_grace_ms);
         self.healing.paused = command.paused.unwrap_or(self.healing.paused);
         self.healing.share_percent = command.share_percent.or(self.healing.share_percent);
         self.healing.balance_off = command.balance_off.unwrap_or(self.healing.balance_off);

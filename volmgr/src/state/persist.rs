@@ -68,6 +68,7 @@ impl ClusterState {
             volumes: self.volumes.iter().map(|(id, volume)| volume_record(*id, volume)).collect(),
             disk_labels: self.disk_labels.iter().map(label).collect(),
             grace_ms: self.healing.grace_ms,
+            host_grace_ms: self.healing.host_grace_ms,
             healing_paused: self.healing.paused,
             shutdown_nodes: self.shutdown_nodes.clone(),
             scrub_period_ms: self.healing.scrub_period_ms,
@@ -110,6 +111,7 @@ impl ClusterState {
             shutdown_nodes: record.shutdown_nodes.clone(),
             healing: HealingSettings {
                 grace_ms: record.grace_ms,
+                host_grace_ms: record.host_grace_ms,
                 paused: record.healing_paused,
                 scrub_period_ms: record.scrub_period_ms,
                 share_percent: record.share_percent,

@@ -9,6 +9,7 @@ use super::ClusterState;
 
 // The keys of `History.versions`. Those of labels are followed by the id of the node or disk.
 const GRACE: &str = "grace";
+const HOST_GRACE: &str = "host_grace";
 const PAUSED: &str = "paused";
 const SCRUB: &str = "scrub";
 const SHARE: &str = "share";
@@ -30,6 +31,7 @@ pub(super) fn set_by(op: &Op) -> Vec<String> {
     match op {
         Op::SetHealing(it) => [
             it.grace_ms.map(|_| GRACE),
+            it.host_grace_ms.map(|_| HOST_GRACE),
             it.paused.map(|_| PAUSED),
             it.scrub_period_ms.map(|_| SCRUB),
             it.share_percent.map(|_| SHARE),
@@ -68,6 +70,7 @@ impl ClusterState {
         let (history, healing) = (&mut self.history.record, &mut self.healing);
         let order = |key: &str| roster.versions.get(key).cmp(&history.versions.get(key));
         take(order(GRACE), &mut healing.grace_ms, &lost.healing.grace_ms);
+        take(order(HOST_GRACE), &mut healing.host_grace_ms, &lost.healing.host_grace_ms);
         take(order(PAUSED), &mut healing.paused, &lost.healing.paused);
         take(order(SCRUB), &mut healing.scrub_period_ms, &lost.healing.scrub_period_ms);
         take(order(SHARE), &mut healing.share_percent, &lost.healing.share_percent);

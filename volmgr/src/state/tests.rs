@@ -22,7 +22,7 @@ fn kind(reply: &ClusterReply) -> Option<RefusalKind> {
 }
 
 fn initialise() -> Op {
-    Op::Initialise(Initialise { cluster: CLUSTER.to_vec().into(), secret: vec![1; 32].into() })
+    Op::Initialise(Initialise { cluster: CLUSTER.to_vec().into(), secret: vec![1; 32].into(), ..Default::default() })
 }
 
 fn node(id: u64, role: Role, address: &str, generation: u64, disks: &[u64]) -> RegisterNode {
@@ -326,11 +326,16 @@ fn what_no_sound_volume_manager_proposes_stops_the_replica() {
     let command = |version, op| ClusterCommand { version, time_ns: 0, op, audit: None };
     assert_eq!(state.apply(command(3, Some(initialise()))), Err(BrokenCommand::UnknownVersion(3)));
     assert_eq!(state.apply(command(1, None)), Err(BrokenCommand::UnknownKind));
-    let other = Op::Initialise(Initialise { cluster: vec![8; 16].into(), secret: vec![1; 32].into() });
+    let other =
+        Op::Initialise(Initialise { cluster: vec![8; 16].into(), secret: vec![1; 32].into(), ..Default::default() });
     assert!(matches!(state.apply(command(1, Some(other))), Err(BrokenCommand::OtherCluster { .. })));
-    let again = Op::Initialise(Initialise { cluster: CLUSTER.to_vec().into(), secret: vec![2; 32].into() });
+    let again = Op::Initialise(Initialise {
+        cluster: CLUSTER.to_vec().into(),
+        secret: vec![2; 32].into(),
+        host_grace_ms: Some(9),
+    });
     assert!(state.apply(command(1, Some(again))).is_ok());
-    assert_eq!(state, before, "the first secret stays");
+    assert_eq!(state, before, "the first secret and settings stay");
 }
 
 fn random_op() -> impl Strategy<Value = Op> {

@@ -4,6 +4,7 @@ mod balance;
 mod classes;
 mod encryption;
 mod healing;
+mod hosts;
 mod levels;
 mod moving;
 mod paging;

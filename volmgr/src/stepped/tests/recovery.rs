@@ -16,7 +16,7 @@ pub(super) fn current(node: &RegisterResponse, witness: &Witness) -> HeartbeatRe
 }
 
 impl Rig {
-    fn with_history() -> (Self, Vec<RegisterResponse>) {
+    pub(super) fn with_history() -> (Self, Vec<RegisterResponse>) {
         // An entry takes 1,024 block groups, but not 2,500.
         let log = NodeConfig { segment_bytes: 256 << 10, log_bytes_max: 4 << 20, ..NodeConfig::small(VOLMGR_NODE, 1) };
         let mut rig = Self::with_log(Sabotage::None, log);

@@ -91,9 +91,8 @@ pub(crate) fn storable_bytes(zones: &[Vec<&DiskSpace>], own: &BTreeMap<DiskId, u
             return stripes_height(&heights, zones_count).saturating_mul(k as u64);
         }
     }
-    let lacks_zone = living.iter().filter(|zone| !zone.is_empty()).count() < zones_count;
     let living = living.concat();
-    let m = usize::from(if lacks_zone && living.len() <= code.m().into() { code.least_parity() } else { code.m() });
+    let m = usize::from(if living.len() <= code.m().into() { code.least_parity() } else { code.m() });
     let space = if living.len() > m { living } else { zones.iter().flatten().filter_map(space_of).collect() };
     let data_shards = k.min(space.len().saturating_sub(m));
     if data_shards == 0 {

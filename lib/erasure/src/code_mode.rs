@@ -66,10 +66,12 @@ impl CodeMode {
         slot.checked_rem(self.zones_count).unwrap_or(0)
     }
 
-    /// Whether some zone has none of these slots.
+    /// Whether a code over zones may reduce its parity while only these slots are reachable: a zone has none of them, or they are too
+    /// few for full parity. The remaining disks of a partly failed zone thus never block a write that would succeed without them.
     #[must_use]
-    pub fn lacks_zone(self, slots: &[u8]) -> bool {
-        (0..self.zones_count).any(|zone| slots.iter().all(|slot| self.zone_of(*slot) != zone))
+    pub fn is_outage(self, slots: &[u8]) -> bool {
+        let is_missing = |zone| slots.iter().all(|slot| self.zone_of(*slot) != zone);
+        self.zones_count > 0 && (slots.len() <= self.m.into() || (0..self.zones_count).any(is_missing))
     }
 
     /// See [`least_parity`].
@@ -82,7 +84,7 @@ impl CodeMode {
     /// The fewest usable slots with which a block group takes a chunk, given the slots that are reachable, full ones included.
     #[must_use]
     pub fn least_slots(self, reachable: &[u8]) -> usize {
-        1 + usize::from(if self.lacks_zone(reachable) { self.least_parity() } else { self.m })
+        1 + usize::from(if self.is_outage(reachable) { self.least_parity() } else { self.m })
     }
 
     /// Whether a chunk with this much parity was written during a zone outage, and must be rewritten. A zone has at most m slots,

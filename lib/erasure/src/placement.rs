@@ -33,9 +33,9 @@ pub fn choose_stripe(
     })
 }
 
-/// The fallback for [`choose_stripe`] during a zone outage: a stripe with at least [`CodeMode::least_parity`], in a group that has no
-/// usable slot in some zone. The chunk may not survive the loss of another zone, so the caller must offer no slots of a group whose
-/// missing zone is merely full or slow.
+/// The fallback for [`choose_stripe`] during a zone outage: a stripe with at least [`CodeMode::least_parity`], in a group for which
+/// [`CodeMode::is_outage`] holds. The chunk may not survive the loss of another zone, so the caller must offer no slots of a group whose
+/// missing disks are merely full or slow.
 #[must_use]
 pub fn choose_reduced_stripe(
     mode: CodeMode,
@@ -45,7 +45,7 @@ pub fn choose_reduced_stripe(
     usable: impl Fn(usize) -> Vec<u8>,
 ) -> Option<Stripe> {
     choose_widest(mode, chunk, length_bytes, groups_count, |group| {
-        let slots = Some(usable(group)).filter(|slots| mode.lacks_zone(slots))?;
+        let slots = Some(usable(group)).filter(|slots| mode.is_outage(slots))?;
         Some((Geometry::reduced(mode, length_bytes, slots.len())?, slots))
     })
 }
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn parity_is_reduced_only_without_a_whole_zone_and_never_below_the_least() {
+    fn parity_is_reduced_only_with_zones_and_never_below_the_least() {
         let shape = |zones, length_bytes, usable: &[u8]| {
             let mode = CodeMode::new(6, 12).unwrap().with_zones(zones);
             assert_eq!(choose_stripe(mode, ChunkId(1), length_bytes, 1, |_| usable.to_vec()), None);
@@ -179,7 +179,8 @@ mod tests {
         let shapes = [9, 8, 4, 3].map(|count| shape(2, 4 << 20, &one_zone[..count]));
         assert_eq!(shapes, [Some((6, 3)), Some((5, 3)), Some((1, 3)), None]);
         assert_eq!(shape(2, 4096, &one_zone), Some((1, 8)));
-        assert_eq!(shape(2, 4096, &[&one_zone[..], &[1]].concat()), None);
+        assert_eq!(shape(2, 4096, &[&one_zone[..], &[1]].concat()), Some((1, 9)));
+        assert_eq!(shape(2, 4 << 20, &[&one_zone[..], &[1, 3, 5]].concat()), Some((6, 6)));
         assert_eq!(shape(0, 4096, &one_zone), None);
     }
 

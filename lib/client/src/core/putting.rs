@@ -109,7 +109,7 @@ impl Core {
         self.writes.paused.insert((self.now + MEMBERS_PAUSE, id));
     }
 
-    /// The fewest disks that a chunk needs: 1 + m, unless the slots of a whole zone are vacant.
+    /// The fewest disks that a chunk needs: 1 + m, unless its vacant slots amount to a zone outage.
     fn least_members(&self, layout: u32) -> usize {
         let least = |group: &BlockGroup| {
             let filled = (0..).zip(&group.slots).filter(|(_, at)| at.disk != 0).map(|(slot, _)| slot);

@@ -59,10 +59,10 @@ impl Members {
         self.usable(group, code.least_slots(&alive), now)
     }
 
-    /// The slots for a chunk with reduced parity: none unless a whole zone is dead or cut off. A full or slow zone is neither.
+    /// The slots for a chunk with reduced parity: none unless enough disks are dead or cut off. A full or slow disk is neither.
     pub(crate) fn surviving_slots(&self, group: &BlockGroup, code: CodeMode, now: Moment) -> Vec<u8> {
         let reachable = self.slots_where(group, |member| member.alive && !self.is_cut_off(member, now));
-        if !code.lacks_zone(&reachable) {
+        if !code.is_outage(&reachable) {
             return Vec::new();
         }
         self.writable(group, code, now)
@@ -136,7 +136,8 @@ mod tests {
         let fail = |members: &mut Members, disk| (0..9).for_each(|_| members.failed(DiskId(disk), Moment(0)));
         assert_eq!([surviving(1, &fail), surviving(10, &fail)], [vec![], vec![0, 2, 4]]);
         assert_eq!(surviving(0, &|it, n| it.learn_nodes(&[NodeAddress { alive: false, ..node(n) }])), [0, 2, 4]);
-        assert!(surviving(0, &|it, n| it.learn_nodes(&[NodeAddress { alive: n == 2, ..node(n) }])).is_empty());
+        assert_eq!(surviving(0, &|it, n| it.learn_nodes(&[NodeAddress { alive: n == 2, ..node(n) }])), [0, 1, 2, 4]);
+        assert!(surviving(0, &|it, n| it.learn_nodes(&[NodeAddress { alive: n != 2, ..node(n) }])).is_empty());
         assert!(surviving(0, &|it, n| it.learn_nodes(&[NodeAddress { full_disks: vec![n], ..node(n) }])).is_empty());
         assert!(surviving(0, &|it, disk| it.full(DiskId(disk), Moment(0))).is_empty());
     }

@@ -30,6 +30,7 @@ mod handover;
 mod inlining;
 mod inode;
 mod journal;
+mod lanes;
 pub(crate) mod latency;
 mod locking;
 mod loss;
@@ -170,6 +171,7 @@ pub(crate) struct Core {
     writers: VecDeque<OpId>,
     memory: Memory,
     throttle: Throttle,
+    lanes: lanes::Lanes,
     readers: readahead::Readers,
     /// The most that was held at the end of a step.
     most_held_bytes: u64,
@@ -227,6 +229,7 @@ impl Core {
             flushed_at: Moment::default(),
             writers: VecDeque::new(),
             memory: Memory::new(settings.dirty_bytes),
+            lanes: lanes::Lanes::default(),
             throttle: Throttle::new(settings.dirty_first_bytes, settings.dirty_bytes),
             readers: readahead::Readers::default(),
             most_held_bytes: 0,

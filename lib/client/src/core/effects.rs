@@ -223,7 +223,7 @@ pub(crate) struct PutChunk {
     /// One for each shard, in the order of shards.
     pub(crate) members: Vec<Member>,
     pub(crate) pieces: Vec<Bytes>,
-    /// It does not wait for the window: it comes from an fsync or a close, and few jobs run at once.
+    /// It does not wait for the window: it comes from an fsync, a close or a stalled lane, and few jobs run at once.
     pub(crate) is_small: bool,
     pub(crate) session: SessionId,
     pub(crate) timeout: Duration,

@@ -52,7 +52,8 @@ impl Core {
         for generation in generations {
             if let Some(frozen) = inode.frozen(generation) {
                 let (bytes, pieces_count) = (frozen.ranges.bytes(), frozen.ranges.ranges.len());
-                self.writeback.push(Work { inode: id, generation, bytes, pieces_count }, frozen.is_in_range);
+                self.writeback
+                    .push(Work { inode: id, generation, bytes, pieces_count, lane: inode.lane }, frozen.is_in_range);
             }
         }
     }
@@ -120,6 +121,7 @@ impl Core {
         let Some(job) = self.writeback.job(id) else { return };
         let (JobState::Writing { left }, Payload::Chunks(chunks)) = (job.state, &mut job.payload) else { return };
         chunks[index].1 = Some(record);
+        self.lanes.set_stalled(job.lane, false);
         job.state = if left > 1 { JobState::Writing { left: left - 1 } } else { JobState::Ready };
     }
 
@@ -189,7 +191,7 @@ impl Core {
         let mut again = Vec::new();
         match answer {
             Ok(response) => {
-                self.throttle.flushed(works.iter().map(|work| work.bytes).sum(), self.memory.used_bytes(), self.now);
+                self.throttle.flushed(works.iter().map(|work| work.bytes).sum(), self.lanes.moving_bytes(), self.now);
                 // A file without a result in the answer is written anew.
                 let unsaid = CommitResult { code: Code::RewriteChunk.into(), attr: None };
                 let results = response.commits.into_iter().chain(std::iter::repeat(unsaid));
@@ -362,6 +364,7 @@ impl Core {
 
     fn release(&mut self, id: InodeId, ended: Dropped) {
         self.memory.give_back(ended.bytes);
+        self.lanes.remove(self.files.get(id).map_or(0, |inode| inode.lane), ended.bytes);
         self.cover.flushed(ended.bytes);
         if let Some(payer) =
             self.files.get(id).filter(|_| ended.charged_bytes > 0).map(|inode| inode.payer.charged.clone())

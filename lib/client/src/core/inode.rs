@@ -60,6 +60,8 @@ pub(crate) struct Inode {
     pub(crate) is_dirty_due: bool,
     /// Dirty data keeps the target for which its space was reserved.
     pub(crate) dirty_target: Target,
+    /// The lane of all its unflushed data.
+    pub(crate) lane: u32,
     mtime_ns: i64,
     kill_suid_sgid: bool,
     /// Quota charged for the writes that are dirty now.
@@ -102,6 +104,10 @@ impl Inode {
         }
         self.overlay_attributes(&mut fresh);
         fresh
+    }
+
+    pub(crate) fn kept_lane(&self) -> Option<u32> {
+        (self.dirty_since.is_some() || self.is_flushing()).then_some(self.lane)
     }
 
     /// It was opened by this name.

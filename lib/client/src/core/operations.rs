@@ -235,7 +235,7 @@ impl Core {
     fn extension(&self, operation: &Operation) -> Option<Moment> {
         let until = (self.flushed_at + DEADLINE).min(operation.begun + FLUSH_DEADLINE);
         let waits_for_data = match &operation.state {
-            State::Writing(write) => write.is_throttled || !self.memory.fits(write.data.len()),
+            State::Writing(write) => (write.is_throttled || !self.has_memory_for(write)) && !self.is_stalled(write),
             state => matches!(state, State::Flushing { .. }),
         };
         (waits_for_data && until > self.now).then_some(until)

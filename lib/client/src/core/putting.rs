@@ -54,11 +54,17 @@ impl Core {
         let Some(write) = self.writes.get(id) else { return };
         let Some(Packed { encoding, pieces, length_bytes }) = write.packed.clone() else { return };
         let doublings = write.failures_count.saturating_sub(FAILURES_BEFORE_DOUBLING).min(DOUBLINGS_MAX);
+        let lane = self.writeback.lane_of(write.job);
+        let is_probe = self.lanes.is_stalled(lane);
+        if is_probe && self.writes.putting_jobs().any(|job| self.writeback.lane_of(job) == lane) {
+            return self.pause_write(id);
+        }
         let Some(chunk) = self.session.next_chunk(self.now) else {
             self.writes.without_id.insert(id);
             return self.reserve_chunks();
         };
         let Some(mut stripe) = self.find_stripe(id, chunk, length_bytes) else {
+            self.lanes.set_stalled(lane, self.has_lanes());
             self.ask_groups();
             return self.pause_write(id);
         };
@@ -91,7 +97,7 @@ impl Core {
             geometry: stripe.geometry,
             members: stripe.members,
             pieces,
-            is_small: (length_bytes as usize) < SMALL_JOB_BYTES,
+            is_small: is_probe || (length_bytes as usize) < SMALL_JOB_BYTES,
             session: self.session_id(),
             timeout: (self.put_latency.estimate() * 8).clamp(SHARD_DEADLINE_MIN, SHARD_DEADLINE_MAX) * (1 << doublings),
         });

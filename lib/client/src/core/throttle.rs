@@ -2,7 +2,6 @@
 
 use super::Core;
 use super::effects::OpId;
-use super::operations::State;
 use super::time::Moment;
 use super::writeback::EXPEDITED_BYTES_MAX;
 use crate::WriteAt;
@@ -54,11 +53,11 @@ impl Throttle {
 impl Core {
     /// The first waiting write, if it is past the throttle; or one that may overtake it, which becomes the first.
     pub(super) fn next_writer(&mut self) -> Option<OpId> {
+        self.pass_stalled_writers();
         let first = *self.writers.front()?;
-        if self.pending(first).is_none_or(|write| !write.is_throttled) {
-            return Some(first);
-        }
-        if self.memory.used_bytes() < self.throttle.limit_bytes {
+        let Some(write) = self.waiting_write(first).filter(|write| write.is_throttled) else { return Some(first) };
+        let unflushed_bytes = if self.is_stalled(write) { self.memory.used_bytes() } else { self.lanes.moving_bytes() };
+        if unflushed_bytes < self.throttle.limit_bytes {
             self.throttle.overtaking_bytes = 0;
         } else {
             let Some((at, bytes)) = self.overtaker() else {
@@ -79,7 +78,7 @@ impl Core {
     fn overtaker(&self) -> Option<(usize, usize)> {
         let mut passed = BTreeSet::new();
         self.writers.iter().enumerate().find_map(|(at, op)| {
-            let State::Writing(write) = &self.operations.get(op)?.state else { return None };
+            let write = self.waiting_write(*op)?;
             let (inode, bytes) = (self.files.of_handle(write.handle)?, write.data.len());
             let is_short = inode.unflushed_bytes() + bytes <= EXPEDITED_BYTES_MAX
                 && self.throttle.overtaking_bytes + bytes <= OVERTAKING_BYTES_MAX;

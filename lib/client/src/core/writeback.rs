@@ -36,6 +36,8 @@ pub(crate) struct Work {
     pub(crate) generation: u64,
     pub(crate) bytes: usize,
     pub(crate) pieces_count: usize,
+    /// See [`super::lanes`].
+    pub(crate) lane: u32,
 }
 
 impl Work {
@@ -78,7 +80,8 @@ pub(crate) struct Job {
     pub(crate) payload: Payload,
     pub(crate) state: JobState,
     is_small: bool,
-    lane: usize,
+    pub(crate) lane: u32,
+    is_in_range: bool,
     pauses: Pauses,
 }
 
@@ -216,15 +219,15 @@ impl Lane {
 /// The queues and the jobs of one mount.
 #[derive(Debug, Default)]
 pub(crate) struct WriteBack {
-    /// For ordinary data, and for that of leased ranges.
-    lanes: [Lane; 2],
+    /// Each lane has a queue for ordinary data, and one for that of leased ranges.
+    lanes: BTreeMap<(u32, bool), Lane>,
     jobs: BTreeMap<JobId, Job>,
     next_job: u64,
 }
 
 impl WriteBack {
     pub(crate) fn push(&mut self, work: Work, is_in_range: bool) {
-        self.lanes[usize::from(is_in_range)].queue.push_back(work);
+        self.lanes.entry((work.lane, is_in_range)).or_default().queue.push_back(work);
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -232,15 +235,16 @@ impl WriteBack {
     }
 
     pub(crate) fn expedite(&mut self, inode: InodeId) {
-        self.lanes.iter_mut().for_each(|lane| lane.expedite(inode));
+        self.lanes.values_mut().for_each(|lane| lane.expedite(inode));
     }
 
     /// The next job that may run now.
     pub(crate) fn start_job(&mut self) -> Option<(JobId, &mut Job)> {
-        let (lane, (is_small, works)) = self.lanes.iter_mut().enumerate().find_map(|(index, lane)| {
-            let running =
-                |is_small| self.jobs.values().filter(|job| (job.lane, job.is_small) == (index, is_small)).count();
-            Some((index, lane.next_works(running(true), running(false))?))
+        let ((lane, is_in_range), (is_small, works)) = self.lanes.iter_mut().find_map(|(&key, lane)| {
+            let running = |is_small| {
+                self.jobs.values().filter(|job| (job.lane, job.is_in_range) == key && job.is_small == is_small).count()
+            };
+            Some((key, lane.next_works(running(true), running(false))?))
         })?;
         let id = JobId(self.next_job);
         self.next_job += 1;
@@ -250,6 +254,7 @@ impl WriteBack {
             state: JobState::Writing { left: 0 },
             is_small,
             lane,
+            is_in_range,
             pauses: Pauses::new(REWRITE_PAUSE, REWRITE_PAUSE_MAX),
         };
         Some((id, self.jobs.entry(id).or_insert(job)))
@@ -257,6 +262,10 @@ impl WriteBack {
 
     pub(crate) fn job(&mut self, id: JobId) -> Option<&mut Job> {
         self.jobs.get_mut(&id)
+    }
+
+    pub(crate) fn lane_of(&self, id: JobId) -> u32 {
+        self.jobs.get(&id).map_or(0, |job| job.lane)
     }
 
     /// Jobs that wait for their turn to commit, the oldest first.
@@ -294,7 +303,7 @@ impl WriteBack {
     /// Forgets the later works of a lost one's inode; none of them is being committed. Ends the jobs that held nothing else, and
     /// returns them.
     pub(crate) fn forget_from(&mut self, lost: &Work) -> Vec<JobId> {
-        self.lanes.iter_mut().for_each(|lane| lane.forget_from(lost));
+        self.lanes.values_mut().for_each(|lane| lane.forget_from(lost));
         self.jobs.values_mut().for_each(|job| job.forget_from(lost));
         self.jobs.extract_if(.., |_, job| job.works.is_empty()).map(|(id, _)| id).collect()
     }
@@ -310,7 +319,7 @@ mod tests {
     use super::*;
 
     fn work(inode: u64, generation: u64, bytes: usize) -> Work {
-        Work { inode: InodeId(inode), generation, bytes, pieces_count: 1 }
+        Work { inode: InodeId(inode), generation, bytes, pieces_count: 1, lane: 0 }
     }
 
     fn works(back: &mut WriteBack) -> Vec<(u64, u64)> {

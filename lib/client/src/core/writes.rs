@@ -178,6 +178,11 @@ impl ChunkWrites {
         self.writes.get_mut(&id)
     }
 
+    /// The job of each attempt that is under way.
+    pub(crate) fn putting_jobs(&self) -> impl Iterator<Item = JobId> {
+        self.writes.values().filter(|write| write.putting.is_some()).map(|write| write.job)
+    }
+
     /// An attempt begins.
     pub(crate) fn put(&mut self, id: WriteId, record: ChunkRecord, members: Vec<Member>) {
         if let Some(write) = self.writes.get_mut(&id) {

@@ -112,8 +112,7 @@ impl Core {
 
     /// When the pause of the first waiting write ends.
     pub(super) fn writer_resumes_at(&self) -> Option<Moment> {
-        let State::Writing(write) = &self.operations.get(self.writers.front()?)?.state else { return None };
-        Some(write.paused_until).filter(|at| *at > self.now)
+        Some(self.waiting_write(*self.writers.front()?)?.paused_until).filter(|at| *at > self.now)
     }
 
     fn take_write(&mut self, op: OpId) -> Option<Box<PendingWrite>> {
@@ -132,7 +131,7 @@ impl Core {
         if self.now < write.paused_until {
             return Step::Waits;
         }
-        if !self.memory.fits(write.data.len()) {
+        if !self.has_memory_for(write) {
             self.freeze_for_memory();
             return Step::Waits;
         }
@@ -200,6 +199,7 @@ impl Core {
         self.note_use(id);
         let inode = self.files.inode(id).expect("a handle keeps its inode");
         (inode.is_dirty_in_range, inode.dirty_target) = (is_in_range, target);
+        inode.lane = inode.kept_lane().unwrap_or(target.layout);
         let (offset, generation) = (inode.offset_of(at), inode.frozen_through());
         let written = match inode.write(offset, data, mtime_ns, kill_suid_sgid, charge_bytes, now) {
             Ok(written) => written,
@@ -209,6 +209,8 @@ impl Core {
         // Nobody waits for a mapped page. With a commit for each, they would queue faster than they end, and delay all other calls.
         let is_batched = is_through && matches!(at, WriteAt::Mapped(_)) && inode.is_flushing();
         inode.is_dirty_due |= is_batched;
+        self.lanes.add(inode.lane, length);
+        self.lanes.remove(inode.lane, written.replaced_bytes);
         self.memory.take(length);
         self.reserving.rate.add(length as u64, now);
         self.memory.give_back(written.replaced_bytes);

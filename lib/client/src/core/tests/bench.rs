@@ -479,6 +479,7 @@ impl Bench {
         assert_eq!(self.core.quotas.volume().charged_bytes(), 0, "quota");
         assert!(self.core.unflushed().is_empty(), "{:?}", self.core.unflushed());
         assert!(self.core.operations.is_empty(), "{:?}", self.core.operations);
+        assert_eq!(self.core.lanes.moving_bytes(), 0);
         assert!(self.core.writers.is_empty() && self.core.dirty.is_empty());
     }
 }

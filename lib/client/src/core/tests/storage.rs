@@ -1,7 +1,7 @@
 //! Layouts, compression and encryption of written data.
 
 use super::super::*;
-use super::bench::{BOTH, Bench, commit_of, grants, settings};
+use super::bench::{BOTH, Bench, commit_of, grants, name, settings};
 use holdfast_proto::classes::Preference;
 use holdfast_proto::data::Status;
 use holdfast_proto::meta::{BlockGroup, GroupSlot, GroupState, ReadResponse};
@@ -53,7 +53,7 @@ fn flushed(bench: &mut Bench) -> Vec<(u64, u32)> {
 }
 
 #[test]
-fn files_of_different_targets_share_a_commit_but_no_chunk() {
+fn files_of_different_targets_share_no_chunk_and_those_of_one_layout_share_a_commit() {
     let mut bench = with_classes();
     add_cold_group(&mut bench);
     let targets = [(0, Compression::Inherit), (1, Compression::None), (0, Compression::Lz4)];
@@ -65,12 +65,15 @@ fn files_of_different_targets_share_a_commit_but_no_chunk() {
     assert_eq!((bench.puts.len(), bench.packs.len()), (2, 1));
     pack_all(&mut bench);
     bench.store_all();
-    let send = bench.take("Commit");
-    let places = commit_of(&send).files.iter().map(|file| {
-        let chunk = commit_of(&send).chunks.iter().find(|chunk| chunk.chunk == file.extents[0].chunk).unwrap();
+    let mut sends = Vec::from_iter(bench.sends.extract_if(.., |send| name(&send.request) == "Commit"));
+    assert_eq!(sends.len(), 2);
+    sends.sort_by_key(|send| commit_of(send).files[0].inode);
+    let files = sends.iter().map(commit_of).flat_map(|commit| commit.files.iter().map(move |file| (commit, file)));
+    let places = files.map(|(commit, file)| {
+        let chunk = commit.chunks.iter().find(|chunk| chunk.chunk == file.extents[0].chunk).unwrap();
         (chunk.group, chunk.encoding.is_some(), file.extents[0].chunk_offset)
     });
-    let wanted = [(1, false, 0), (2, false, 0), (1, true, 0), (1, false, 4096), (2, false, 4096), (1, true, 3000)];
+    let wanted = [(1, false, 0), (1, true, 0), (1, false, 4096), (1, true, 3000), (2, false, 0), (2, false, 4096)];
     assert_eq!(Vec::from_iter(places), wanted);
 }
 
@@ -154,6 +157,32 @@ fn a_full_class_refuses_its_own_writes_and_no_others() {
         }
         assert_eq!(bench.done(write), Some(if fits { Ok(()) } else { Err(Error::NoSpace) }));
     }
+}
+
+#[test]
+fn an_unreachable_class_that_has_used_up_its_memory_stalls_no_other() {
+    const MIB: usize = 1 << 20;
+    let mut bench = with_classes();
+    add_cold_group(&mut bench);
+    bench.core.resize(budget::Budget::of(32 * MIB));
+    let (hot, cold) = (bench.open(5, BOTH), open(&mut bench, 6, 1, Compression::Inherit));
+    (0..12).for_each(|at| bench.written(cold, at << 20, MIB));
+    let waiting = bench.write(cold, 12 << 20, MIB);
+    while let Some(put) = bench.puts.pop() {
+        (0..3).for_each(|shard| bench.put_says(&put, shard, Status::DiskFailed));
+    }
+    for at in 0..20 {
+        bench.written(hot, at << 20, MIB);
+        let sync = bench.fsync(hot);
+        bench.settle();
+        assert_eq!([sync, waiting].map(|op| bench.done(op)), [Some(Ok(())), None]);
+    }
+    bench.later(std::time::Duration::from_secs(6));
+    assert_eq!(bench.puts.len(), 1, "one chunk probes the disks");
+    bench.settle();
+    bench.later(std::time::Duration::from_secs(1));
+    flushed(&mut bench);
+    assert_eq!(bench.done(waiting), Some(Ok(())));
 }
 
 #[test]

@@ -25,7 +25,8 @@ pub fn holdfast_binary() -> PathBuf {
 }
 
 /// Directory of the programs and libraries that were built for the tests, this program among them.
-pub(crate) fn tests_directory() -> PathBuf {
+#[must_use]
+pub fn tests_directory() -> PathBuf {
     let own = std::env::current_exe().expect("a process knows its executable");
     let directory = own.parent().expect("an executable is in a directory");
     // Test programs are one deeper, in target/tests/deps.

@@ -42,6 +42,7 @@ mod released;
 mod restore;
 mod s3;
 mod safety;
+mod scale;
 mod security;
 mod sharing;
 mod shutdown;
@@ -102,6 +103,7 @@ const SUITES: &[Suite] = &[
     ("released", released::claims),
     ("s3", s3::claims),
     ("safety", safety::claims),
+    ("scale", scale::claims),
     ("security", security::claims),
     ("sharing", sharing::claims),
     ("shutdown", shutdown::claims),

@@ -21,7 +21,7 @@ fn programs_list() -> PathBuf {
 /// Builds the tests, the libraries that they preload, and the binaries of packages with integration tests. Only clippy checks examples.
 /// The whole workspace is always selected: a single package would need other features of its dependencies, which would be compiled twice.
 pub(crate) fn build() -> Result<()> {
-    command::build(&["--profile", TESTS_PROFILE, "--workspace", "--lib", "--tests"])?;
+    command::build(&["--profile", TESTS_PROFILE, "--workspace", "--lib", "--tests", "--bin", "holdfast-bench"])?;
     fs::create_dir_all(STORE).with_context(|| format!("cannot create {STORE}"))?;
     let list = File::create(programs_list()).context("cannot create the list of test programs")?;
     let mut command = cargo();

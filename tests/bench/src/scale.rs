@@ -1,6 +1,8 @@
 //! Shows that work follows change and not size: generated tables, sparse disks and simulated clusters, judged by counts.
 
+mod outages;
 mod report;
+mod sessions;
 
 use std::path::Path;
 
@@ -16,6 +18,8 @@ type Measure = fn(&Context) -> Result<Vec<Row>>;
 
 /// In the order of the table.
 const PARTS: &[(&str, Measure)] = &[
+    ("sessions", sessions::measure),
+    ("outages", outages::measure),
 ];
 
 #[derive(clap::Args)]

@@ -107,7 +107,7 @@ pub(crate) fn failover(binary: &Path, directory: &Path, kills: u32, table: &mut 
 }
 
 /// Index of the one of three that leads.
-fn leader(holdfast: &Holdfast, role: &str) -> anyhow::Result<u64> {
+pub(crate) fn leader(holdfast: &Holdfast, role: &str) -> anyhow::Result<u64> {
     let (volume, volmgrs) = (holdfast.ask(&["volume", "show", "demo"])?, holdfast.ask(&["volmgr", "list"])?);
     let leader = match role {
         "metanode" => {

@@ -151,10 +151,15 @@ impl Holdfast {
         self.work.path()
     }
 
+    /// Signals a role that has its own process.
+    pub(crate) fn signal(&self, role: &str, index: u64, signal: Signal) -> anyhow::Result<()> {
+        let pid = self.process(role, index).with_context(|| format!("there is no {role} {index}"))?;
+        Ok(kill(Pid::from_raw(i32::try_from(pid)?), signal)?)
+    }
+
     /// Kills a datanode and takes its directory away, as a fire does.
     pub(crate) fn lose_datanode(&self, index: u64) -> anyhow::Result<()> {
-        let pid = self.process("datanode", index).with_context(|| format!("there is no datanode {index}"))?;
-        kill(Pid::from_raw(i32::try_from(pid)?), Signal::SIGKILL)?;
+        self.signal("datanode", index, Signal::SIGKILL)?;
         // `up` starts it again after a second, and must not find half of it.
         let lost = self.work.path().join(format!("lost-{index}"));
         std::fs::rename(self.datanode_directory(index), &lost)?;

@@ -159,7 +159,13 @@ impl Plan {
                 let (shard, mut sources) = (u32::from(piece.shard), sources.clone());
                 sources[..serving_count].sort_by_key(|source| source.shard != shard);
                 let header = Some(ShardHeader { shard, ..header.clone() });
-                let part = LostShard { header, sources, offset: piece.offset, length_bytes: piece.length_bytes };
+                let part = LostShard {
+                    header,
+                    sources,
+                    offset: piece.offset,
+                    length_bytes: piece.length_bytes,
+                    equal_sources_count: 0,
+                };
                 self.read(part, shard * record.shard_length_bytes + piece.offset)?;
             }
         }

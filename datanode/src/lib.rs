@@ -39,7 +39,9 @@ pub use known::unmounted_disk;
 pub use node::{Datanode, DatanodeConfig, add_disk, cluster_of, format, node_in, start, start_in};
 pub use process::Process;
 pub use protocol::{LIST_SHARDS_MAX, READ_RANGES_MAX};
-pub use rebuild::{REBUILD_SHARDS_MAX, SourceRead};
+pub use rebuild::{
+    DISK_ORDERS_MAX, NODE_ORDERS_MAX, PendingReads, REBUILD_SHARDS_MAX, SHARDS_IN_FLIGHT_MAX, SourceRead,
+};
 pub use repack::ShardPut;
 pub use stepped::{
     DataRequest, DataResponse, DatanodeOptions, HeldShard, RebuildStep, RepackStep, SteppedDatanode, SteppedRebuild,

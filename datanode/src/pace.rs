@@ -1,4 +1,4 @@
-//! The part of a node's time that rebuilding takes while clients are at work (D10). Pure: times are passed in.
+//! The part of a disk's or a node's time that background work takes while clients are at work (D10). Pure: times are passed in.
 //!
 //! They are at work when many requests come, and when a few are under way much of the time: a client that rebuilding holds up asks seldom.
 
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use holdfast_common::limits::HEALING_SHARE_PERCENT;
 use parking_lot::Mutex;
 
-/// Requests of clients a second from which on a node counts as busy.
+/// Requests of clients a second from which on it counts as busy.
 const BUSY_REQUESTS_PER_S: u128 = 10;
 const NS_PER_S: u128 = 1_000_000_000;
 /// And the part of the time, one in this many, in which requests of theirs are under way.
@@ -16,13 +16,23 @@ const BUSY_TIME_PART: u32 = 10;
 /// Longest rest after an order: whoever gave the next one waits.
 const REST_MAX: Duration = Duration::from_secs(10);
 
-/// Work and rest of a node's rebuilding.
+/// The background work and rest of a disk or a node.
 #[derive(Debug)]
 pub(crate) struct Pace {
     /// Part of the time that it works beside clients, in percent.
     share_percent: AtomicU32,
     clients: Mutex<Clients>,
     rest_until: Mutex<Option<Instant>>,
+    served: Mutex<Option<Served>>,
+}
+
+/// Reads for the rebuilds of other disks, while clients were at work.
+#[derive(Clone, Copy, Debug)]
+struct Served {
+    /// The end of the last one. Overlapping reads count once.
+    ended: Instant,
+    /// When their time will have fallen to its share.
+    paid: Instant,
 }
 
 /// Requests of clients since the start.
@@ -66,13 +76,17 @@ pub(crate) struct Begun {
 impl Default for Pace {
     fn default() -> Self {
         let share_percent = AtomicU32::new(HEALING_SHARE_PERCENT);
-        Self { share_percent, clients: Mutex::default(), rest_until: Mutex::new(None) }
+        Self { share_percent, clients: Mutex::default(), rest_until: Mutex::new(None), served: Mutex::new(None) }
     }
 }
 
 impl Pace {
     pub(crate) fn set_share(&self, percent: u32) {
         self.share_percent.store(percent.clamp(1, 100), Ordering::Relaxed);
+    }
+
+    pub(crate) fn share_percent(&self) -> u32 {
+        self.share_percent.load(Ordering::Relaxed)
     }
 
     /// A client asks for something that a disk has to do, and is answered when the guard goes.
@@ -102,19 +116,41 @@ impl Pace {
         Begun { at: now, clients: self.clients.lock().at(now) }
     }
 
-    /// An order has ended. If clients were at work meanwhile, a rest follows that is as many times as long.
-    pub(crate) fn end(&self, begun: Begun, now: Instant) {
+    fn were_clients_busy(&self, begun: Begun, now: Instant) -> bool {
         let took = now.saturating_duration_since(begun.at);
         let clients = self.clients.lock().at(now);
         let requests = clients.count - begun.clients.count;
         let many = requests > 0 && u128::from(requests) * NS_PER_S >= took.as_nanos() * BUSY_REQUESTS_PER_S;
         let busy = clients.busy.saturating_sub(begun.clients.busy);
-        if many || (!busy.is_zero() && busy * BUSY_TIME_PART >= took) {
-            let percent = self.share_percent.load(Ordering::Relaxed);
-            let rest = (took * (100 - percent) / percent).min(REST_MAX);
-            let mut rest_until = self.rest_until.lock();
-            *rest_until = (*rest_until).max(Some(now + rest));
+        many || (!busy.is_zero() && busy * BUSY_TIME_PART >= took)
+    }
+
+    /// An order has ended. If clients were at work meanwhile, a rest follows that is as many times as long.
+    pub(crate) fn end(&self, begun: Begun, now: Instant) {
+        if self.were_clients_busy(begun, now) {
+            let percent = self.share_percent();
+            self.rest(now, now.saturating_duration_since(begun.at) * (100 - percent) / percent);
         }
+    }
+
+    /// Delays the next order.
+    pub(crate) fn rest(&self, now: Instant, rest: Duration) {
+        let mut rest_until = self.rest_until.lock();
+        *rest_until = (*rest_until).max(Some(now + rest.min(REST_MAX)));
+    }
+
+    /// A read for another disk's rebuild has ended. Returns the rest that keeps all such readers together within the share.
+    /// The read itself is never delayed: it could time out, or be urgent.
+    pub(crate) fn served(&self, begun: Begun, now: Instant) -> Duration {
+        let is_busy = self.were_clients_busy(begun, now);
+        let mut served = self.served.lock();
+        let last = served.get_or_insert(Served { ended: begun.at, paid: begun.at });
+        if is_busy {
+            let from = begun.at.max(last.ended);
+            let cost = now.saturating_duration_since(from) * 100 / self.share_percent();
+            *last = Served { ended: now.max(from), paid: (last.paid.max(from) + cost).min(now + REST_MAX) };
+        }
+        last.paid.saturating_duration_since(now)
     }
 }
 
@@ -175,6 +211,19 @@ mod tests {
             rests.push(pace.rest_until.lock().take().unwrap() - end);
         }
         assert_eq!(rests, [Duration::from_secs(1), Duration::ZERO]);
+    }
+
+    #[test]
+    fn readers_of_a_busy_source_share_one_budget_and_overlapping_reads_count_once() {
+        let (pace, start) = (Pace::default(), Instant::now());
+        let at = |ms| start + Duration::from_millis(ms);
+        let read = |(from_ms, to_ms, requests)| {
+            let begun = pace.begin(at(from_ms));
+            ask(&pace, requests, at(from_ms));
+            pace.served(begun, at(to_ms)).as_millis()
+        };
+        let reads = [(0, 100, 0), (100, 200, 5), (100, 200, 5), (200, 300, 5), (900, 1000, 0)];
+        assert_eq!(reads.map(read), [0, 300, 300, 600, 0]);
     }
 
     #[test]

@@ -313,7 +313,7 @@ fn read_range(range: &ShardRange) -> Result<ReadRange, Denied> {
 /// The answer to a read and its body, in pieces. Of what is only verified nothing but the outcome comes.
 pub(crate) fn read_answer(results: Vec<Option<ReadResult>>, verify_only: bool) -> (ReadShardsResponse, Vec<Bytes>) {
     let mut body = Vec::with_capacity(results.len());
-    let mut response = ReadShardsResponse { results: Vec::with_capacity(results.len()) };
+    let mut response = ReadShardsResponse { rest_ms: 0, results: Vec::with_capacity(results.len()) };
     for result in results {
         let result = result.unwrap_or_else(|| Err(ShardError::Busy.into()));
         let (status, detail) = said(&result);

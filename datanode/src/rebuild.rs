@@ -3,8 +3,11 @@
 //!
 //! The disk's index is the progress: whatever ends an order, the next one finds here what this one has put.
 
+mod reads;
 #[cfg(test)]
 pub(crate) mod tests;
+
+pub use reads::PendingReads;
 
 use std::collections::BTreeMap;
 use std::iter::Enumerate;
@@ -21,7 +24,11 @@ use crate::store::units::to_usize;
 /// Most shards of one request.
 pub const REBUILD_SHARDS_MAX: usize = 1024;
 /// Shards of one request on their way at the same time. Each holds up to a chunk's bytes and a shard's.
-const AT_ONCE_MAX: usize = 4;
+pub const SHARDS_IN_FLIGHT_MAX: usize = 4;
+/// Concurrent orders of all volumes on one disk. Others wait for their turn.
+pub const DISK_ORDERS_MAX: usize = 4;
+/// Likewise on a node. Each holds at most 32 MiB.
+pub const NODE_ORDERS_MAX: usize = 16;
 
 /// A shard, or the part of one that is wanted, of another disk.
 #[derive(Clone, Debug, PartialEq)]
@@ -102,6 +109,7 @@ pub(crate) struct Order {
     waiting: Enumerate<std::vec::IntoIter<LostShard>>,
     /// Shards on their way, by number; those that have come need no source any more.
     active: BTreeMap<usize, Option<Rebuild>>,
+    reads: PendingReads,
     work: Vec<Work>,
     results: Vec<Result<(), ShardError>>,
 }
@@ -109,22 +117,31 @@ pub(crate) struct Order {
 impl Order {
     /// Of whole shards.
     pub(crate) fn new(volume: VolumeKey, shards: Vec<LostShard>) -> Self {
-        Self::at_once(volume, shards, AT_ONCE_MAX)
+        Self::at_once(volume, shards, SHARDS_IN_FLIGHT_MAX)
     }
 
     /// `at_once_max`: shards on their way at the same time.
     pub(crate) fn at_once(volume: VolumeKey, shards: Vec<LostShard>, at_once_max: usize) -> Self {
         let results = vec![Err(ShardError::Busy); shards.len()];
         let waiting = shards.into_iter().enumerate();
-        Self { volume, at_once_max, waiting, active: BTreeMap::new(), work: Vec::new(), results }
+        Self {
+            volume,
+            at_once_max,
+            waiting,
+            active: BTreeMap::new(),
+            reads: PendingReads::default(),
+            work: Vec::new(),
+            results,
+        }
     }
 
     /// Things to do now; none if it has ended, or waits for things that were handed out. `here` says which attempt at a shard
     /// the disk has.
     pub(crate) fn next(&mut self, here: impl Fn(&ShardKey) -> Result<Option<Nonce>, ShardError>) -> Vec<Work> {
         while self.active.len() < self.at_once_max
-            && let Some((number, lost)) = self.waiting.next()
+            && let Some((number, mut lost)) = self.waiting.next()
         {
+            self.reads.sort_sources(&mut lost);
             match begin(self.volume, lost, &here) {
                 Ok(Some(rebuild)) => {
                     self.active.insert(number, Some(rebuild));
@@ -139,6 +156,7 @@ impl Order {
 
     /// The answer to a read, or `None` if none came in time. A second one changes nothing.
     pub(crate) fn came(&mut self, ticket: u64, answer: Option<(ReadShardsResponse, Bytes)>) {
+        self.reads.ended(ticket);
         let (number, source) = (to_usize(ticket) / SOURCES_MAX, to_usize(ticket) % SOURCES_MAX);
         let Some(Some(Rebuild { range, recovery, .. })) = self.active.get_mut(&number) else { return };
         recovery.answered(source, |shard| {
@@ -174,7 +192,9 @@ impl Order {
             Ok(reads) => self.work.extend(reads.into_iter().map(|(source, _, ShardSource { shard, disk, node })| {
                 let ranges = vec![ShardRange { disk, shard, ..rebuild.range }];
                 let request = ReadShardsRequest { ranges, for_rebuild: true, verify_only: false };
-                Work::Read(SourceRead { ticket: (number * SOURCES_MAX + source) as u64, node: NodeId(node), request })
+                let ticket = (number * SOURCES_MAX + source) as u64;
+                self.reads.sent(ticket, disk);
+                Work::Read(SourceRead { ticket, node: NodeId(node), request })
             })),
             Err(error) => {
                 self.end(number, Err(if error.is_transient { ShardError::Busy } else { ShardError::NotFound }))

@@ -11,13 +11,14 @@ use holdfast_metrics::{Layer, count_bytes};
 use holdfast_proto::data::{PutShardResponse, ReadShardsResponse, SourceNode};
 use holdfast_proto::method::{DATA_PUT, DATA_READ};
 use holdfast_transport::{Answer, Client, Gate, RpcError, Turn};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use crate::assembly::Failures;
 use crate::disk::Disk;
 use crate::pace::Pace;
-use crate::rebuild::{Order, SourceRead, Work};
+use crate::rebuild::{DISK_ORDERS_MAX, NODE_ORDERS_MAX, Order, SourceRead, Work};
 use crate::repack::{self, Encoded, Repack, ShardPut};
 use crate::store::types::{Outcome, Request};
 
@@ -25,9 +26,7 @@ use crate::store::types::{Outcome, Request};
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest wait without progress for another node that puts a shard.
 const PUT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Orders carried out at the same time on a node, so that they hold no more than some 128 MiB; others wait for their turn.
-const ORDERS_MAX: usize = 4;
-/// Orders to repack likewise. They have turns of their own: lost data does not wait for them.
+/// Concurrent orders to repack on a node. They have turns of their own: lost data does not wait for them.
 const REPACKS_MAX: usize = 2;
 /// An order ends this long before its caller stops waiting, who then learns how far it came.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
@@ -37,6 +36,14 @@ pub(crate) struct Rebuilder {
     links: Arc<Links>,
     turns: Semaphore,
     repack_turns: Semaphore,
+    /// Of repacking, which uses the node and none of its disks in particular.
+    pub(crate) pace: Pace,
+    disks: Mutex<BTreeMap<u64, Arc<DiskBudget>>>,
+}
+
+/// The budget of one disk, which all volumes share.
+pub(crate) struct DiskBudget {
+    turns: Semaphore,
     pub(crate) pace: Pace,
 }
 
@@ -63,9 +70,24 @@ fn addresses(nodes: &[SourceNode]) -> Addresses {
 
 impl Rebuilder {
     pub(crate) fn new(client: Client) -> Self {
-        let (turns, repack_turns) = (Semaphore::new(ORDERS_MAX), Semaphore::new(REPACKS_MAX));
+        let (turns, repack_turns) = (Semaphore::new(NODE_ORDERS_MAX), Semaphore::new(REPACKS_MAX));
         let links = Arc::new(Links { client, reads: Gate::default(), puts: Gate::default() });
-        Self { links, turns, repack_turns, pace: Pace::default() }
+        Self { links, turns, repack_turns, pace: Pace::default(), disks: Mutex::default() }
+    }
+
+    /// The budget of a disk. It is kept for good, so the caller must have checked that the disk is on this node.
+    pub(crate) fn disk(&self, id: u64) -> Arc<DiskBudget> {
+        let new = || {
+            let pace = Pace::default();
+            pace.set_share(self.pace.share_percent());
+            Arc::new(DiskBudget { turns: Semaphore::new(DISK_ORDERS_MAX), pace })
+        };
+        Arc::clone(self.disks.lock().entry(id).or_insert_with(new))
+    }
+
+    pub(crate) fn set_share(&self, percent: u32) {
+        self.pace.set_share(percent);
+        self.disks.lock().values().for_each(|budget| budget.pace.set_share(percent));
     }
 
     /// Works on an order to rebuild shards, [in its turn](Self::in_turn).
@@ -76,26 +98,37 @@ impl Rebuilder {
         (nodes, urgent): (&[SourceNode], bool),
         deadline: Instant,
     ) {
-        self.in_turn(&self.turns, self.rebuild(order, disk, nodes, deadline), urgent, deadline).await;
+        let budget = self.disk(disk.id.0);
+        let work = async {
+            // Taken after the rest, so that a busy disk does not hold up the others.
+            let Ok(_turn) = self.turns.acquire().await else { return };
+            let begun = budget.pace.begin(Instant::now());
+            self.rebuild(order, disk, nodes, &budget.pace, deadline).await;
+            budget.pace.end(begun, Instant::now());
+        };
+        Self::in_turn(&budget.turns, &budget.pace, work, urgent, deadline).await;
     }
 
     /// Works on an order to repack chunks, [in its turn](Self::in_turn).
     pub(crate) async fn repack(&self, repack: &mut Repack, (nodes, urgent): (&[SourceNode], bool), deadline: Instant) {
         let addresses = addresses(nodes);
-        self.in_turn(&self.repack_turns, self.pack(repack, &addresses), urgent, deadline).await;
+        let work = async {
+            let begun = self.pace.begin(Instant::now());
+            self.pack(repack, &addresses).await;
+            self.pace.end(begun, Instant::now());
+        };
+        Self::in_turn(&self.repack_turns, &self.pace, work, urgent, deadline).await;
     }
 
     /// Works until that has ended, the node stops, or the time of its caller is nearly over. Beside clients it rests in between, unless it is
     /// urgent.
-    async fn in_turn(&self, turns: &Semaphore, work: impl Future<Output = ()>, urgent: bool, deadline: Instant) {
+    async fn in_turn(turns: &Semaphore, pace: &Pace, work: impl Future<Output = ()>, urgent: bool, deadline: Instant) {
         let work = async {
             let Ok(_turn) = turns.acquire().await else { return };
-            if let Some(until) = self.pace.rest_until().filter(|_| !urgent) {
+            if let Some(until) = pace.rest_until().filter(|_| !urgent) {
                 tokio::time::sleep_until(until.into()).await;
             }
-            let begun = self.pace.begin(Instant::now());
             work.await;
-            self.pace.end(begun, Instant::now());
         };
         let until = deadline.checked_sub(ANSWER_TIME).unwrap_or(deadline);
         let _ = tokio::time::timeout_at(until.into(), work).await;
@@ -105,9 +138,10 @@ impl Rebuilder {
     pub(crate) fn stop(&self) {
         self.turns.close();
         self.repack_turns.close();
+        self.disks.lock().values().for_each(|budget| budget.turns.close());
     }
 
-    async fn rebuild(&self, order: &mut Order, disk: &Arc<Disk>, nodes: &[SourceNode], deadline: Instant) {
+    async fn rebuild(&self, order: &mut Order, disk: &Arc<Disk>, nodes: &[SourceNode], pace: &Pace, deadline: Instant) {
         let addresses = addresses(nodes);
         let mut under_way = JoinSet::new();
         while !self.turns.is_closed() {
@@ -125,7 +159,10 @@ impl Rebuilder {
                 }
             }
             match under_way.join_next().await {
-                Some(Ok(Done::Read(ticket, answer))) => order.came(ticket, answer),
+                Some(Ok(Done::Read(ticket, answer))) => {
+                    rest_for_source(pace, answer.as_ref());
+                    order.came(ticket, answer);
+                }
                 Some(Ok(Done::Stored(number, outcome))) => order.stored(number, outcome),
                 Some(Ok(Done::Encoded(_) | Done::Put(..))) => {}
                 Some(Err(error)) => tracing::error!(%error, "a rebuild task ended unexpectedly"),
@@ -144,7 +181,10 @@ impl Rebuilder {
                 }
             }
             match under_way.join_next().await {
-                Some(Ok(Done::Read(ticket, answer))) => repack.came(ticket, answer),
+                Some(Ok(Done::Read(ticket, answer))) => {
+                    rest_for_source(&self.pace, answer.as_ref());
+                    repack.came(ticket, answer);
+                }
                 Some(Ok(Done::Encoded(result))) => {
                     for put in repack.encoded(result) {
                         let (links, address) = (Arc::clone(&self.links), addresses.get(&put.node.0).copied());
@@ -162,6 +202,13 @@ impl Rebuilder {
     fn read(&self, under_way: &mut JoinSet<Done>, addresses: &Addresses, read: SourceRead) {
         let (links, address) = (Arc::clone(&self.links), addresses.get(&read.node.0).copied());
         under_way.spawn(async move { Done::Read(read.ticket, ask(&links, address, &read).await) });
+    }
+}
+
+/// Delays the next order if the source is busy with clients.
+fn rest_for_source(pace: &Pace, answer: Option<&(ReadShardsResponse, Bytes)>) {
+    if let Some((response, _)) = answer.filter(|(response, _)| response.rest_ms > 0) {
+        pace.rest(Instant::now(), Duration::from_millis(response.rest_ms.into()));
     }
 }
 

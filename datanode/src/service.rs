@@ -65,13 +65,15 @@ impl DataService {
         self.minimum_level.fetch_max(response.minimum_client_level, Ordering::Relaxed);
         // 0: it was not said.
         if response.share_percent > 0 {
-            self.rebuilder.pace.set_share(response.share_percent);
+            self.rebuilder.set_share(response.share_percent);
         }
     }
 
     async fn put(&self, request: PutShardRequest, payload: Bytes, deadline: Instant) -> Result<u64, Denied> {
-        let _asking = request.proof.is_none().then(|| self.rebuilder.pace.client_asks());
+        let is_of_client = request.proof.is_none();
         let (disk, request) = protocol::put(request, payload, &self.judge, |id| self.disks.find(id))?;
+        let budget = self.rebuilder.disk(disk.id.0);
+        let _asking = is_of_client.then(|| [self.rebuilder.pace.client_asks(), budget.pace.client_asks()]);
         disk.write(request, deadline).await?;
         Ok(disk.reader().available_bytes())
     }
@@ -98,6 +100,16 @@ impl DataService {
     async fn read(&self, request: ReadShardsRequest, cancellation: &Cancellation) -> Result<Reply, Refusal> {
         let _asking = (!request.for_rebuild).then(|| self.rebuilder.pace.client_asks());
         let ReadPlan { mut results, mut by_disk } = protocol::plan_read(&request)?;
+        let budgets: Vec<_> =
+            by_disk.keys().filter(|id| self.disks.find(**id).is_ok()).map(|id| self.rebuilder.disk(*id)).collect();
+        let (mut asking, mut serving) = (Vec::new(), Vec::new());
+        for budget in &budgets {
+            if request.for_rebuild {
+                serving.push((&budget.pace, budget.pace.begin(Instant::now())));
+            } else {
+                asking.push(budget.pace.client_asks());
+            }
+        }
         // Waking a disk's thread, and being woken by it, takes longer than a short read from the page cache.
         if let [result] = &mut results[..]
             && !request.verify_only
@@ -116,7 +128,10 @@ impl DataService {
                 results[number] = Some(result);
             }
         }
-        let (response, body) = protocol::read_answer(results, request.verify_only);
+        drop(asking);
+        let (mut response, body) = protocol::read_answer(results, request.verify_only);
+        let rest = serving.into_iter().map(|(pace, begun)| pace.served(begun, Instant::now())).max();
+        response.rest_ms = rest.map_or(0, |rest| u32::try_from(rest.as_millis()).unwrap_or(u32::MAX));
         count_bytes(Layer::Datanode, "read", body.iter().map(Bytes::len).sum());
         Ok(Reply::with_body(&response, body))
     }

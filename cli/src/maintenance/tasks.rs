@@ -57,7 +57,7 @@ pub(crate) enum TaskCommand {
         #[arg(long)]
         wait: bool,
     },
-    /// Limit the share of a datanode's time that background tasks use under client load
+    /// Limit the share of a disk's time that background tasks use under client load
     #[command(after_help = RATE_HELP)]
     Rate {
         /// 1 to 100 [initially: 25]
@@ -92,8 +92,7 @@ pub(crate) async fn run(args: Administer<TaskCommand>) -> Result<()> {
         TaskCommand::Rate { percent } => {
             let request = SetHealingRequest { share_percent: Some(percent), ..SetHealingRequest::default() };
             let percent = admin.set_healing(request).await?.share_percent;
-            let text =
-                format!("rebuilds, drains and rebalancing use {percent}% of a datanode's time under client load");
+            let text = format!("rebuilds, drains and rebalancing use {percent}% of a disk's time under client load");
             print(json, json!({ "share_percent": percent }), text)
         }
         TaskCommand::Cancel { task: REBUILD } => bail!("a rebuild cannot be cancelled; use 'holdfast pause-healing'"),

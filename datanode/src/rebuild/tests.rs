@@ -133,13 +133,13 @@ impl Chunk {
             Fate::Silent => return None,
             Fate::Says(status) => {
                 let data = ShardData { status: status.into(), ..ShardData::default() };
-                return Some((ReadShardsResponse { results: vec![data] }, Bytes::new()));
+                return Some((ReadShardsResponse { rest_ms: 0, results: vec![data] }, Bytes::new()));
             }
         }
         let length_bytes = u32::try_from(payload.len()).unwrap();
         let page_checksums = put.header.unwrap().page_checksums;
         let data = ShardData { status: Status::Ok.into(), length_bytes, page_checksums, detail: String::new() };
-        Some((ReadShardsResponse { results: vec![data] }, payload.into()))
+        Some((ReadShardsResponse { rest_ms: 0, results: vec![data] }, payload.into()))
     }
 }
 
@@ -262,7 +262,7 @@ fn few_shards_are_on_their_way_at_a_time() {
     let chunk = Chunk::new(5, "2+1", 100_000);
     let mut order = order(vec![chunk.lost_with(0, &[0]); 6]);
     let asked = reads(&mut order);
-    assert_eq!(asked.len(), AT_ONCE_MAX);
+    assert_eq!(asked.len(), SHARDS_IN_FLIGHT_MAX);
     order.came(asked[1].ticket, chunk.answer(&asked[1], Fate::Has));
     assert!(matches!(order.next(nothing)[..], [Work::Came(1, _)]), "until it is durable nothing is begun in its place");
     order.stored(1, Err(ShardError::NoSpace));

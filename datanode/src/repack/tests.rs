@@ -56,7 +56,7 @@ fn answer(chunks: &[&Chunk], read: &SourceRead, missing: &[u32]) -> Option<(Read
     let [ShardRange { chunk, shard, offset, length_bytes, .. }] = read.request.ranges[..] else { panic!("{read:?}") };
     if missing.contains(&shard) {
         let data = ShardData { status: Status::NotFound.into(), ..ShardData::default() };
-        return Some((ReadShardsResponse { results: vec![data] }, Bytes::new()));
+        return Some((ReadShardsResponse { rest_ms: 0, results: vec![data] }, Bytes::new()));
     }
     let from = chunks.iter().find(|known| known.header(0).chunk == chunk).unwrap();
     let shard = u8::try_from(shard).unwrap();
@@ -65,7 +65,7 @@ fn answer(chunks: &[&Chunk], read: &SourceRead, missing: &[u32]) -> Option<(Read
     let place = ShardKey { chunk: crate::ChunkKey { volume: VOLUME, chunk: ChunkId(chunk) }, shard }.place();
     let page_checksums = place.page_checksums(offset / 4096, &bytes).into();
     let data = ShardData { status: Status::Ok.into(), length_bytes, page_checksums, detail: String::new() };
-    Some((ReadShardsResponse { results: vec![data] }, bytes))
+    Some((ReadShardsResponse { rest_ms: 0, results: vec![data] }, bytes))
 }
 
 fn plan(request: RepackRequest) -> Result<Repack, Denied> {

@@ -91,7 +91,7 @@ impl Stored {
     fn fetch(&self, ranges: &[ShardRange]) -> Vec<Result<Verified, Fault>> {
         let mut body = Vec::new();
         let results = ranges.iter().map(|range| self.answer(range, &mut body)).collect();
-        verify(ranges.iter().copied(), &ReadShardsResponse { results }, &body.into()).collect()
+        verify(ranges.iter().copied(), &ReadShardsResponse { rest_ms: 0, results }, &body.into()).collect()
     }
 
     fn recovery(&self, wanted: u8, own: OwnShard, sources: &[u8]) -> Recovery<()> {
@@ -179,7 +179,7 @@ fn the_own_shard_is_copied_alone_unless_it_is_suspect() {
 fn a_healthy_read_shares_the_memory_of_the_response_and_a_short_body_is_damage() {
     let stored = Stored::new(record(1, 2, 8192), &mut Random::new(1));
     let (range, mut body) = (stored.range(0, 0, 8192), Vec::new());
-    let response = ReadShardsResponse { results: vec![stored.answer(&range, &mut body)] };
+    let response = ReadShardsResponse { rest_ms: 0, results: vec![stored.answer(&range, &mut body)] };
     let body = Bytes::from(body);
     let pages = verify([range], &response, &body).next().unwrap().unwrap();
     assert_eq!(decode(&pages.bytes, 100, 200).unwrap().as_ptr(), body[100..].as_ptr());

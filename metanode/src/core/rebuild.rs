@@ -29,10 +29,14 @@ pub(crate) fn order(
     let volume = view.volume();
     let incarnation = Incarnation::FIRST;
     let shards: Vec<LostShard> = view.table(|table| {
-        let of = |(chunk, shard): &Lost| LostShard {
-            header: Some(header(volume, chunk, *shard)),
-            sources: sources(table, view, chunk, *shard, Some(disk)),
-            ..LostShard::default()
+        let of = |(chunk, shard): &Lost| {
+            let (sources, equal_sources_count) = ranked_sources(table, view, chunk, *shard, Some(disk));
+            LostShard {
+                header: Some(header(volume, chunk, *shard)),
+                sources,
+                equal_sources_count,
+                ..LostShard::default()
+            }
         };
         lost.iter().map(of).collect()
     });
@@ -81,11 +85,29 @@ pub(super) fn sources(
     lost: usize,
     but: Option<Member>,
 ) -> Vec<ShardSource> {
+    ranked_sources(table, view, chunk, lost, but).0
+}
+
+/// Also returns how many of the first sources are equally good.
+fn ranked_sources(
+    table: &Table,
+    view: &impl View,
+    chunk: &ChunkRecord,
+    lost: usize,
+    but: Option<Member>,
+) -> (Vec<ShardSource>, u32) {
     let serves = |(node, disk): Member| view.known(|known| known.is_well(node, disk));
-    let of = |shard: usize| table.disks_of(chunk, shard).map(move |member| (shard, member));
-    let mut sources: Vec<(usize, Member)> = (0..chunk.slots.len()).flat_map(of).collect();
     let is_remote = |(node, _): Member| but.is_some_and(|(reader, _)| zones_differ(reader, node, view));
-    sources.sort_by_cached_key(|(shard, member)| (!serves(*member), *shard != lost, is_remote(*member)));
+    let mut ranked = Vec::new();
+    for shard in 0..chunk.slots.len() {
+        // Only a slot's first disk is sure to have all of its shards.
+        for (index, member) in table.disks_of(chunk, shard).enumerate().filter(|(_, member)| Some(*member) != but) {
+            ranked.push(((!serves(member), shard != lost, is_remote(member), index > 0), (shard, member)));
+        }
+    }
+    ranked.sort_by_key(|(rank, _)| *rank);
+    let equal_count = ranked.iter().take_while(|(rank, _)| *rank == ranked[0].0).count();
+    let mut sources: Vec<(usize, Member)> = ranked.into_iter().map(|(_, source)| source).collect();
     let orphaned: Vec<usize> = (0..chunk.slots.len()).filter(|shard| !table.has_member(chunk, *shard)).collect();
     if !orphaned.is_empty() {
         let mut left: Vec<Member> = table.departed().filter(|member| serves(*member)).collect();
@@ -101,5 +123,5 @@ pub(super) fn sources(
         disk: disk.0,
         node: node.0,
     };
-    sources.into_iter().map(source).collect()
+    (sources.into_iter().map(source).collect(), u32::try_from(equal_count).unwrap_or(0))
 }

@@ -43,7 +43,7 @@ impl HealingSettings {
         self.scrub_period_ms.unwrap_or(SCRUB_PERIOD_MS)
     }
 
-    /// Part of a datanode's time that healing takes while clients are busy there, in percent.
+    /// Part of a disk's time that healing takes while clients are busy there, in percent.
     #[must_use]
     pub fn share_percent(&self) -> u32 {
         self.share_percent.unwrap_or(HEALING_SHARE_PERCENT)

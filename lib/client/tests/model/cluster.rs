@@ -384,7 +384,7 @@ impl State {
         {
             amiss.spoil(&mut results, &mut body);
         }
-        (ReadShardsResponse { results }, body.freeze())
+        (ReadShardsResponse { rest_ms: 0, results }, body.freeze())
     }
 }
 

@@ -169,6 +169,7 @@ fn stored_part(table: &Table, view: &impl View, batch: &Batch, part: &Part) -> R
     let lost = LostShard {
         header: Some(header(view.volume(), record, shard)),
         sources: sources(table, view, record, shard, None),
+        equal_sources_count: 0,
         offset: part.offset,
         length_bytes: part.length_bytes,
     };

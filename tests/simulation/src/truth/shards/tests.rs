@@ -57,7 +57,8 @@ fn read(shards: &mut Shards, chunk: u64, nonce: u64, answer: Result<Bytes, Statu
         ..ShardRange::default()
     };
     let status = answer.as_ref().err().copied().unwrap_or(Status::Ok);
-    let response = ReadShardsResponse { results: vec![ShardData { status: status.into(), ..ShardData::default() }] };
+    let response =
+        ReadShardsResponse { rest_ms: 0, results: vec![ShardData { status: status.into(), ..ShardData::default() }] };
     let request = DataRequest::Read(ReadShardsRequest { ranges: vec![range], ..ReadShardsRequest::default() });
     answers(shards, request, true, DataResponse::Read(response, answer.into_iter().collect()))
 }

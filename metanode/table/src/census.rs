@@ -3,13 +3,12 @@
 //! The table keeps a count for each set of slots that chunks of a block group use. So a census reads no chunk, but for those of which a
 //! shard was found wanting.
 
-use super::hasher::Digest;
+use super::counts::adjust;
 use super::records::{Chunk, Group};
-use super::tree::{PackedTree, Unpack};
+use super::tree::PackedTree;
 use super::{Member, Table};
 use holdfast_common::limits::SHARDS_MAX;
 use holdfast_common::{ChunkId, DiskId, GroupId};
-use holdfast_proto::storage::Usage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::Included;
 
@@ -27,8 +26,6 @@ pub(super) struct Stripes {
     /// The last part of these two keys is the number of parity shards.
     by_slots: PackedTree<(GroupId, (SlotSet, u64)), u64>,
     by_width: PackedTree<(u64, u64), u64>,
-    /// The four sums of a [`Usage`] for each block group, numbered in the order of its fields.
-    sums: PackedTree<(GroupId, u64), u64>,
 }
 
 /// The number of shards that a chunk should have, and of parity shards among them.
@@ -57,19 +54,9 @@ fn slots_where(group: &Group, is_it: impl Fn(Member) -> bool) -> SlotSet {
 impl Stripes {
     /// A chunk has got its first live byte, or lost its last one.
     pub(super) fn count(&mut self, chunk: &Chunk, lives: bool) {
-        fn change<K: Unpack + Digest>(counts: &mut PackedTree<K, u64>, key: K, by: i64) {
-            match counts.get(&key).unwrap_or(0).saturating_add_signed(by) {
-                0 => drop(counts.remove(&key)),
-                count => counts.insert(key, count),
-            }
-        }
         let (slots, sign) = (set_of(chunk.slots.iter().copied()), if lives { 1 } else { -1 });
-        change(&mut self.by_slots, (chunk.group, (slots, chunk.parity_shards.into())), sign);
-        change(&mut self.by_width, (slots.count_ones().into(), chunk.parity_shards.into()), sign);
-        let amounts = [1, chunk.plain_bytes().into(), chunk.length_bytes.into(), chunk.stored_bytes()];
-        for (sum, amount) in (0..).zip(amounts) {
-            change(&mut self.sums, (chunk.group, sum), sign * amount.cast_signed());
-        }
+        adjust(&mut self.by_slots, (chunk.group, (slots, chunk.parity_shards.into())), sign);
+        adjust(&mut self.by_width, (slots.count_ones().into(), chunk.parity_shards.into()), sign);
     }
 }
 
@@ -82,36 +69,19 @@ impl Census {
 }
 
 impl Table {
-    /// The live chunks of each layout that has any.
-    #[must_use]
-    pub fn usage(&self) -> Vec<Usage> {
-        let mut layouts = BTreeMap::<u32, [u64; 4]>::new();
-        for ((group, sum), amount) in self.stripes.sums.iter() {
-            layouts.entry(self.layout_of(group)).or_default()[usize::try_from(sum).expect("one of four")] += amount;
-        }
-        let usage = |(layout, [chunks_count, plain_bytes, encoded_bytes, stored_bytes]): (u32, [u64; 4])| Usage {
-            layout,
-            chunks_count,
-            plain_bytes,
-            encoded_bytes,
-            stored_bytes,
-        };
-        layouts.into_iter().map(usage).collect()
-    }
-
     /// Counts the live chunks. A shard is there if its slot's disk serves, and does not want it.
     #[must_use]
     pub fn census(&self, serves: impl Fn(Member) -> bool, wanting: &Wanting) -> Census {
         let narrow = |shards: u64| u32::try_from(shards).expect("a number of shards");
         let whole = |((width, parity), count)| (((narrow(width), narrow(parity)), narrow(width)), count);
         let mut census = Census { chunks: self.stripes.by_width.iter().map(whole).collect(), damaged: BTreeMap::new() };
-        for (id, group) in self.groups.iter() {
+        for (id, group) in self.groups.troubled(&serves) {
             let served = slots_where(group, &serves);
             if served.count_ones() as usize == group.slots.len() {
                 continue;
             }
             for ((_, (slots, parity)), count) in
-                self.stripes.by_slots.range(Included(&(*id, (0, 0))), Included(&(*id, (SlotSet::MAX, u64::MAX))))
+                self.stripes.by_slots.range(Included(&(id, (0, 0))), Included(&(id, (SlotSet::MAX, u64::MAX))))
             {
                 census.shift(
                     (slots.count_ones(), narrow(parity)),

@@ -52,6 +52,8 @@ impl Table {
         let is_known = |inode| self.inodes.contains(&InodeId(inode));
         ensure(self.trash.entries_from(0).all(|it| is_known(it.inode)), || "the trash names a missing inode".into())?;
         ensure(self.trash_adds_up(), || "the size of the trash differs from a recount".into())?;
+        ensure(self.extents.base().is_indexed(), || "the indexes of extents do not match them".into())?;
+        ensure(self.groups.is_indexed(), || "the indexes of block groups do not match them".into())?;
         self.check_sums()
     }
 
@@ -287,7 +289,7 @@ impl Table {
             *used.entry(chunk.group).or_default() += u64::from(chunk.length_bytes);
         }
         let fills = self.counted_fills();
-        ensure(fills == self.fills, || format!("live chunks take {fills:?}, not {:?}", self.fills))?;
+        ensure(fills == self.fills, || "the space of live chunks differs from a recount".into())?;
         ensure(stripes == self.stripes, || "live chunks are counted wrongly".into())?;
         ensure(freed == self.freed.len(), || "the freed list names chunks that are not there".into())?;
         ensure(self.chunks_by_group.len() == self.chunks.len(), || "groups list chunks that are not there".into())?;

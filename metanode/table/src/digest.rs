@@ -258,6 +258,7 @@ impl Table {
             snapshots,
             versions,
             past_extents,
+            journal: _,
             scratch: _,
             pieces_max: _,
             broken_rule: _,

@@ -10,6 +10,7 @@ mod runs;
 
 pub use maps::ExtentMaps;
 pub(crate) use maps::Layer;
+pub use runs::{Fragmented, RANGE_BYTES};
 pub(crate) use runs::{PAGE, Runs, extent_record, intersecting, run, split_off};
 
 use super::item::Part;
@@ -71,7 +72,7 @@ impl Table {
                 Effect::Replaced(offset, run) => self.save_run(inode, u64::MAX, offset, run)?,
                 Effect::PagesAdded(pages) => self.change_mapped_pages(inode, pages, 0)?,
                 Effect::PagesRemoved(pages) => self.change_mapped_pages(inode, 0, pages)?,
-                Effect::Acquired(run) => self.acquire(run.chunk, run.length_bytes.into())?,
+                Effect::Acquired(run) => self.refer(run)?,
                 Effect::Released(run) => self.release(run.chunk, run.length_bytes.into(), emptied)?,
             }
         }
@@ -99,6 +100,12 @@ impl Table {
         Ok(MutateResponse::default())
     }
 
+    /// Counts a new reference.
+    pub(super) fn refer(&mut self, run: Run) -> Result<(), Broken> {
+        self.note_referenced(run.chunk);
+        self.acquire(run.chunk, run.length_bytes.into())
+    }
+
     /// An extent names so many bytes of the chunk.
     pub(super) fn acquire(&mut self, id: ChunkId, bytes: u64) -> Result<(), Broken> {
         if self.inline.contains(&id) {
@@ -113,7 +120,7 @@ impl Table {
         chunk.live_bytes += bytes;
         let changed = chunk.clone();
         drop(chunk);
-        self.count_fill(&changed, changed.live_bytes - bytes);
+        self.count_fill(id, &changed, changed.live_bytes - bytes);
         Ok(())
     }
 
@@ -136,7 +143,8 @@ impl Table {
         chunk.live_bytes = rest;
         let changed = chunk.clone();
         drop(chunk);
-        self.count_fill(&changed, rest + bytes);
+        self.count_fill(id, &changed, rest + bytes);
+        self.note_released(id);
         if rest == 0 {
             emptied.push(id);
         }

@@ -1,12 +1,22 @@
 //! The disk space that chunks take, and the space that their live bytes need (decision 18). Totals are derived, and kept by layout.
 
 use super::Table;
+use super::counts::{Counts, adjust};
 use super::records::Chunk;
+use super::tree::PackedTree;
 use holdfast_common::ChunkId;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, ENCODED_BYTES_MAX};
 use holdfast_erasure::Geometry;
-use holdfast_proto::storage::Layout;
+use holdfast_proto::storage::{Layout, Usage};
 use std::ops::Bound;
+
+/// Sparse chunks are indexed in grades of fullness that are this far apart. Checkpoints store them.
+const GRADE_PERCENT: u64 = 5;
+/// Chunks that are this full are never repacked.
+const INDEXED_PERCENT: u64 = 90;
+
+/// A place in the index of a layout's sparse chunks: a grade and a chunk.
+pub type SparseCursor = (u64, ChunkId);
 
 /// The space of one chunk, or of several.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,6 +65,37 @@ pub(super) struct Fills {
     all: Sums,
     /// The chunks that export holds retain, each with the one byte that they own.
     retained: Sums,
+    /// By layout.
+    sparse: PackedTree<(u64, SparseCursor), ()>,
+    /// Their stored bytes, by layout and grade.
+    sparse_bytes: Counts<(u64, u64)>,
+    /// The four sums of a [`Usage`] for each layout, numbered in the order of its fields.
+    usage: Counts<(u64, u64)>,
+}
+
+impl Fills {
+    pub(super) fn bytes(&self) -> usize {
+        self.sparse.bytes()
+    }
+
+    fn change(&mut self, id: ChunkId, chunk: &Chunk, rate: Rate, former_bytes: u64) {
+        self.all.change(rate, former_bytes, chunk.live_bytes);
+        let (layout, [from, to]) = (u64::from(rate.layout), [former_bytes, chunk.live_bytes].map(|it| rate.grade(it)));
+        if let Some(grade) = from.filter(|_| from != to) {
+            self.sparse.remove(&(layout, (grade, id)));
+            adjust(&mut self.sparse_bytes, (layout, grade), -rate.stored_bytes.cast_signed());
+        }
+        if let Some(grade) = to.filter(|_| from != to) {
+            self.sparse.insert((layout, (grade, id)), ());
+            adjust(&mut self.sparse_bytes, (layout, grade), rate.stored_bytes.cast_signed());
+        }
+        let sign = i64::from(chunk.live_bytes > 0) - i64::from(former_bytes > 0);
+        if sign != 0 {
+            for (sum, amount) in (0..).zip([1, rate.plain_bytes, chunk.length_bytes.into(), rate.stored_bytes]) {
+                adjust(&mut self.usage, (layout, sum), sign * amount.cast_signed());
+            }
+        }
+    }
 }
 
 /// The fill of one chunk as a function of its live bytes.
@@ -68,6 +109,13 @@ struct Rate {
 }
 
 impl Rate {
+    /// `None` unless the chunk is live and sparse.
+    fn grade(self, live_bytes: u64) -> Option<u64> {
+        let fill = self.fill(live_bytes);
+        let percent = fill.needed_bytes.saturating_mul(100).checked_div(fill.stored_bytes)?;
+        (percent < INDEXED_PERCENT).then_some(percent / GRADE_PERCENT)
+    }
+
     fn fill(self, live_bytes: u64) -> Fill {
         let stored_bytes = if live_bytes > 0 { self.stored_bytes } else { 0 };
         Fill { stored_bytes, needed_bytes: live_bytes.saturating_mul(self.cost.0) / self.cost.1.max(1), live_bytes }
@@ -99,9 +147,9 @@ impl Table {
     }
 
     /// To be called after a chunk's live bytes have changed.
-    pub(super) fn count_fill(&mut self, chunk: &Chunk, former_bytes: u64) {
+    pub(super) fn count_fill(&mut self, id: ChunkId, chunk: &Chunk, former_bytes: u64) {
         if let Some(rate) = self.rate_of(chunk) {
-            self.fills.all.change(rate, former_bytes, chunk.live_bytes);
+            self.fills.change(id, chunk, rate, former_bytes);
         }
     }
 
@@ -117,7 +165,7 @@ impl Table {
         let mut fills = Fills::default();
         for (id, chunk) in self.chunks.iter() {
             let Some(rate) = self.rate_of(&chunk) else { continue };
-            fills.all.change(rate, 0, chunk.live_bytes);
+            fills.change(id, &chunk, rate, 0);
             if self.holds.retains(id) {
                 fills.retained.change(rate, 0, 1);
             }
@@ -125,26 +173,52 @@ impl Table {
         fills
     }
 
-    /// Chunks above `after` that files use, ascending, each with its layout.
-    pub fn fills_with_layouts(&self, after: ChunkId) -> impl Iterator<Item = (ChunkId, (u32, Fill))> {
+    /// Chunks above `after` that files use, ascending.
+    pub fn fills(&self, after: ChunkId) -> impl Iterator<Item = (ChunkId, Fill)> {
         let behind = self.chunks.range(Bound::Excluded(&after), Bound::Unbounded);
-        behind.filter_map(|(id, chunk)| Some((id, self.fill_of(id, &chunk).filter(|(_, fill)| fill.live_bytes > 0)?)))
+        behind.filter_map(|(id, chunk)| Some((id, self.fill_of(id, &chunk).filter(|fill| fill.live_bytes > 0)?)))
     }
 
-    /// The same without the layouts.
-    pub fn fills(&self, after: ChunkId) -> impl Iterator<Item = (ChunkId, Fill)> {
-        self.fills_with_layouts(after).map(|(id, (_, fill))| (id, fill))
+    /// The chunks of a layout that are less full than `full_percent`, which is at most 90. The emptiest grade comes first.
+    pub fn sparse_chunks(
+        &self,
+        layout: u32,
+        full_percent: u64,
+        after: SparseCursor,
+    ) -> impl Iterator<Item = SparseCursor> {
+        let [from, to] = [after, (full_percent / GRADE_PERCENT, ChunkId(0))].map(|it| (u64::from(layout), it));
+        self.fills.sparse.range(Bound::Excluded(&from), Bound::Excluded(&to)).map(|((_, cursor), ())| cursor)
+    }
+
+    /// An upper bound of the space that repacking all of these would free.
+    pub fn sparse_waste_bytes(&self, layout: u32, full_percent: u64) -> u64 {
+        let waste = |grade: u64| {
+            let stored_bytes = self.fills.sparse_bytes.get(&(u64::from(layout), grade)).unwrap_or(0);
+            stored_bytes.div_ceil(100) * (100 - grade * GRADE_PERCENT)
+        };
+        (0..full_percent / GRADE_PERCENT).map(waste).sum()
+    }
+
+    /// The live chunks of each layout that has any.
+    #[must_use]
+    pub fn usage(&self) -> Vec<Usage> {
+        let of_layout = |layout: u32| {
+            let [chunks_count, plain_bytes, encoded_bytes, stored_bytes] =
+                [0_u64, 1, 2, 3].map(|sum| self.fills.usage.get(&(u64::from(layout), sum)).unwrap_or(0));
+            (chunks_count > 0).then_some(Usage { layout, chunks_count, plain_bytes, encoded_bytes, stored_bytes })
+        };
+        (0..).take(self.storage().layouts.len()).filter_map(of_layout).collect()
     }
 
     /// The space of one chunk.
     pub fn fill(&self, id: ChunkId) -> Option<Fill> {
-        self.fill_of(id, &self.chunks.get(&id)?).map(|(_, fill)| fill)
+        self.fill_of(id, &self.chunks.get(&id)?)
     }
 
     /// Without the byte that holds own.
-    fn fill_of(&self, id: ChunkId, chunk: &Chunk) -> Option<(u32, Fill)> {
+    fn fill_of(&self, id: ChunkId, chunk: &Chunk) -> Option<Fill> {
         let live_bytes = chunk.live_bytes.saturating_sub(self.holds.retains(id).into());
-        self.rate_of(chunk).map(|rate| (rate.layout, rate.fill(live_bytes)))
+        self.rate_of(chunk).map(|rate| rate.fill(live_bytes))
     }
 
     /// Of the live chunks in a layout. Those retained for exports are left out: repacking cannot reclaim their space.

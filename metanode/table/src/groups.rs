@@ -1,5 +1,6 @@
 //! Configuration, block groups, freed chunks: what leaders propose.
 
+use super::group_index::Set;
 use super::namespace::root_directory;
 use super::records::{Group, Slot};
 use super::storage::storage_of;
@@ -149,38 +150,25 @@ impl Table {
     pub fn capacity_of(&self, layout: u32) -> Capacity {
         // R13: the narrowest stripe has one data shard.
         let narrowest = self.storage.layout(layout).map_or(0, |it| 1 + it.least_parity() as usize);
-        let takes_chunks = |group: &Group| {
-            group.layout == layout && group.state == GroupState::GroupOpen && group.members_count() >= narrowest
-        };
-        let mut capacity = Capacity {
-            open_bytes: 0,
-            open_count: 0,
-            next_group: GroupId(self.counters.next_group),
-            groups_count: self.groups.len() as u64,
-        };
-        for (_, group) in self.groups.iter().filter(|(_, group)| takes_chunks(group)) {
-            let left_bytes = group.capacity_bytes.saturating_sub(group.used_bytes);
-            capacity.open_bytes = capacity.open_bytes.saturating_add(left_bytes);
-            capacity.open_count += 1;
-        }
-        capacity
+        let [open_count, open_bytes] = self.groups.open_totals(layout, narrowest as u64);
+        let (next_group, groups_count) = (GroupId(self.counters.next_group), self.groups.len() as u64);
+        Capacity { open_bytes, open_count, next_group, groups_count }
     }
 
-    /// Groups whose state no longer fits what they hold: open ones that are full, full ones that were emptied again by
-    /// a quarter, so that a group does not go back and forth with every chunk. Obsolete ones are retired once writers have others.
+    /// The open block groups of a layout, ascending.
+    pub fn open_groups(&self, layout: u32) -> Vec<GroupId> {
+        self.groups.ids(Set::Open(layout)).collect()
+    }
+
+    /// Groups whose state no longer fits their contents. Obsolete ones are retired once writers have others.
     #[must_use]
     pub fn groups_to_switch(&self) -> Vec<(GroupId, GroupState)> {
         let retiring = self.groups_to_retire();
-        let wanted = |id: &GroupId, group: &Group| match group.state {
-            GroupState::GroupRetired => None,
-            _ if retiring.contains(id) => Some(GroupState::GroupRetired),
-            GroupState::GroupOpen if group.used_bytes >= group.capacity_bytes => Some(GroupState::GroupFull),
-            GroupState::GroupFull if group.used_bytes < group.capacity_bytes - group.capacity_bytes / 4 => {
-                Some(GroupState::GroupOpen)
-            }
-            GroupState::GroupOpen | GroupState::GroupFull => None,
+        let wanted = |(id, group): (GroupId, &Group)| {
+            Some((id, if retiring.contains(&id) { GroupState::GroupRetired } else { group.due_state()? }))
         };
-        self.groups.iter().filter_map(|(id, group)| Some((*id, wanted(id, group)?))).collect()
+        let ids = self.groups.ids(Set::Switching).chain(retiring.iter().copied());
+        self.groups.select(ids).into_iter().filter_map(wanted).collect()
     }
 
     /// The obsolete groups of each layout, up to the first one that stays.
@@ -190,11 +178,8 @@ impl Table {
         {
             return BTreeSet::new();
         }
-        let of_layout = |layout: u32| {
-            let groups =
-                self.groups.iter().filter(move |(_, it)| it.layout == layout && it.state != GroupState::GroupRetired);
-            groups.take_while(|(_, group)| self.is_obsolete(group)).map(|(id, _)| *id)
-        };
+        let is_obsolete = |id: &GroupId| self.groups.get(id).is_some_and(|group| self.is_obsolete(group));
+        let of_layout = |layout: u32| self.groups.ids(Set::InUse(layout)).take_while(is_obsolete);
         (0..).take(self.storage.layouts.len()).flat_map(of_layout).collect()
     }
 }

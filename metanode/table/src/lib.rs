@@ -19,6 +19,7 @@ mod checkpoint;
 mod clock;
 mod commit;
 mod copy;
+mod counts;
 mod digest;
 mod events;
 mod extents;
@@ -33,6 +34,7 @@ mod inline;
 mod inspect;
 mod inventory;
 mod item;
+mod journal;
 mod key;
 mod keys;
 mod kinds;
@@ -74,9 +76,10 @@ pub use access::{Access, Denial};
 pub use census::{Census, Wanting};
 pub use checkpoint::RestoreError;
 pub use clock::{CLOCK_LEVEL, Present};
-pub use extents::ExtentMaps;
-pub use fills::{Fill, stripe_bytes};
+pub use extents::{ExtentMaps, Fragmented, RANGE_BYTES};
+pub use fills::{Fill, SparseCursor, stripe_bytes};
 pub use inventory::{ImportLoss, Inventory};
+pub use journal::{ChunkLog, LogPosition};
 pub use kinds::{frees, is_leader_only};
 pub use level::FEATURE_LEVEL;
 pub use locks::LOCK_FENCE;
@@ -106,7 +109,7 @@ use holdfast_proto::volume::manage::Change;
 use holds::Holds;
 use inline::InlineChunk;
 use key::NameKey;
-use records::{Chunk, Dentry, Group, Inode, Session};
+use records::{Chunk, Dentry, Inode, Session};
 use repack::Taken;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -197,7 +200,7 @@ pub struct Table {
     events: PackedTree<u64, Bytes>,
     sessions: Tree<SessionId, Session>,
     client_keys: Tree<Bytes, SessionId>,
-    groups: Tree<GroupId, Group>,
+    groups: groups::Groups,
     /// (last change, block group): what a client has not seen yet is a range.
     group_changes: PackedTree<(u64, GroupId), ()>,
     /// Members of which chunks were forgotten before they confirmed.
@@ -213,6 +216,7 @@ pub struct Table {
     snapshots: Catalog,
     versions: snapshots::Versions,
     past_extents: snapshots::PastExtents,
+    journal: Uncompared<journal::Journal>,
     scratch: Scratch,
     pieces_max: PiecesMax,
     broken_rule: Uncompared<Sabotage>,

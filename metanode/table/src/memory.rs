@@ -16,7 +16,7 @@ impl Table {
     pub fn memory_bytes(&self) -> u64 {
         let files = self.inodes.bytes() + self.orphans.bytes() + self.xattrs.bytes() + self.locks.bytes();
         let names = self.dentries.bytes() + self.cookies.bytes() + self.ancestry.bytes() + self.events.bytes();
-        let chunks = self.chunks.bytes() + self.chunks_by_group.bytes() + self.freed.bytes();
+        let chunks = self.chunks.bytes() + self.chunks_by_group.bytes() + self.freed.bytes() + self.fills.bytes();
         let past = self.trash.bytes() + self.versions.bytes() + self.past_extents.bytes();
         let packed_bytes = (files + names + self.extents.bytes() + chunks + past) as u64;
         let plain_count = (self.sessions.len() + self.groups.len() + self.quotas.len()) as u64 + self.snapshots.count();

@@ -1,7 +1,7 @@
 //! Debts of disks: chunks that they still hold and the table has forgotten, or never knew. The floor (R4), and what a
 //! member owes that did not confirm a deletion. Both are settled by comparing the disk with the table, below the floor.
 
-use super::records::{Member, Owed, Slot};
+use super::records::{Member, Owed};
 use super::{Outcome, Table};
 use crate::sabotage::Sabotage;
 use holdfast_common::proof::ShardName;
@@ -80,8 +80,7 @@ impl Table {
     /// Every disk that may have shards, with its node, ascending: those of the block groups' slots, and those that left one.
     #[must_use]
     pub fn disks(&self) -> BTreeSet<Member> {
-        let slots = self.groups.iter().flat_map(|(_, group)| group.slots.iter());
-        slots.flat_map(Slot::disks).chain(self.departed.iter().map(|(disk, node)| (*node, *disk))).collect()
+        self.groups.disks().chain(self.departed.iter().map(|(disk, node)| (*node, *disk))).collect()
     }
 
     /// Whether this shard belongs on this disk, by a chunk that is live or not yet forgotten. While a slot has no member, what any

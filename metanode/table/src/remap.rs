@@ -69,8 +69,7 @@ impl Table {
             return Err(Code::Invalid.into());
         }
         self.scratch.is_relocating = true;
-        let extents_count = |table: &Self| (table.extents.base().len() + table.past_extents.runs().len()) as u64;
-        let former_count = extents_count(self);
+        let former_count = self.extents_count();
         let (mut budget, mut emptied, mut covered_bytes) = (self.pieces_budget(), Vec::new(), 0);
         for redirect in op.redirects.iter().filter(|it| it.length_bytes > 0) {
             let Some(target) = self.remap_target(redirect) else { continue };
@@ -83,7 +82,7 @@ impl Table {
             }
         }
         self.free_emptied(&emptied, now_ns)?;
-        let number = extents_count(self).saturating_sub(former_count);
+        let number = self.extents_count().saturating_sub(former_count) as u64;
         Ok(MutateResponse { covered_bytes, number, ..MutateResponse::default() })
     }
 

@@ -1,6 +1,6 @@
 //! Chunks that the leader makes out of what is left of others (R10, decision 18): their ids, and the extents that pass to them.
 
-use super::extents::intersecting;
+use super::extents::{Fragmented, intersecting};
 use super::records::{HOLE, Run};
 use super::{Broken, Counters, Outcome, Table};
 use crate::sabotage::Sabotage;
@@ -8,7 +8,7 @@ use holdfast_common::limits::COMMIT_EXTENTS_MAX;
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_proto::meta::{ChunkRecord, Code, CommitResult, Move, MutateResponse, Repack};
 use holdfast_proto::snapshots::tag_of;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
 /// The feature level from which on chunks are repacked.
 pub const REPACKING_LEVEL: u32 = 6;
@@ -116,7 +116,7 @@ impl Table {
             if is_past {
                 self.past_extents.relocate(inode, (offset, run), start, moved)?;
                 self.release(part.chunk, part.length_bytes.into(), touched)?;
-                self.acquire(moved.chunk, moved.length_bytes.into())?;
+                self.refer(moved)?;
             } else {
                 self.edit_map(inode, touched, |map| map.relocate(start, moved))?;
             }
@@ -139,6 +139,25 @@ impl Table {
             .range(Bound::Included(&from), Bound::Unbounded)
             .chain(self.past_extents.data_from(from));
         extents.map(|((inode, file_offset), run)| Remnant { inode, file_offset, run })
+    }
+
+    /// Those of them that have bytes in a range of one file.
+    pub fn remnants_in(&self, inode: InodeId, bytes: Range<u64>) -> impl Iterator<Item = Remnant> {
+        let runs = if tag_of(inode) == 0 { self.extents.base() } else { self.past_extents.runs() };
+        let data = intersecting(runs, inode, bytes.start, bytes.end).filter(|(_, run)| run.chunk != HOLE);
+        data.map(move |(file_offset, run)| Remnant { inode, file_offset, run })
+    }
+
+    /// Those of them that lie in a chunk, in a stable order. `after` is the place of the last one that was read, or zeros.
+    pub fn references(&self, chunk: ChunkId, after: (InodeId, u64)) -> impl Iterator<Item = Remnant> {
+        let past = self.past_extents.runs().referring_to(chunk, after);
+        let all = self.extents.base().referring_to(chunk, after).chain(past);
+        all.map(|((inode, file_offset), run)| Remnant { inode, file_offset, run })
+    }
+
+    /// The ranges of live files with several fragments. The most fragmented come first, by powers of two.
+    pub fn fragmented(&self, after: Option<Fragmented>) -> impl Iterator<Item = Fragmented> {
+        self.extents.base().fragmented(after)
     }
 
     /// A chunk that may be read by its record. Those from before feature level 1 may have shards that no reader accepts.

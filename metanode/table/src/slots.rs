@@ -1,6 +1,7 @@
 //! The life of a block group's slots (R12, decision 15): a member, none, the next one. Each change names the group's epoch and
 //! raises it, so that of two that were decided on the same grounds one happens.
 
+use super::groups::Set;
 use super::records::{Group, Member, Slot};
 use super::{Broken, Outcome, Table};
 use holdfast_common::proof::ShardName;
@@ -142,7 +143,8 @@ impl Table {
         let (node, disk) = (NodeId(op.node), DiskId(op.disk));
         let moved = |member: Option<Member>| member.map(|member| if member.1 == disk { (node, disk) } else { member });
         let follow = |s: &Slot| Slot { member: moved(s.member), former: moved(s.former), next: moved(s.next), ..*s };
-        for (id, group) in self.groups.clone().iter() {
+        let groups = self.groups.clone();
+        for (id, group) in &groups.select(groups.of_disk(disk)) {
             let slots: Vec<Slot> = group.slots.iter().map(follow).collect();
             if slots[..] != group.slots[..] {
                 self.set_slots(*id, slots)?;
@@ -155,6 +157,11 @@ impl Table {
     }
 
     fn set_slots(&mut self, id: GroupId, slots: Vec<Slot>) -> Result<(), Broken> {
+        let former = self.groups.get(&id).map(|group| group.slots.to_vec()).unwrap_or_default();
+        for (former, new) in former.iter().zip(&slots).filter(|(former, new)| former != new) {
+            self.note_slot(former);
+            self.note_slot(new);
+        }
         if let Some(mut group) = self.groups.get_mut(&id) {
             group.epoch = group.epoch.next();
             group.slots = slots.into();
@@ -213,11 +220,11 @@ impl Table {
         wounds
     }
 
-    /// What block groups want.
+    /// The missing redundancy. Whether a disk serves must not depend on the slot.
     #[must_use]
     pub fn lacks(&self, health: impl Fn(SlotKey, Member) -> Health) -> Lacks {
         let mut lacks = Lacks::default();
-        for (id, group) in self.groups.iter() {
+        for (id, group) in &self.groups.troubled(|member| health((GroupId(0), 0), member).serves()) {
             let (parity_shards, mut unreadable) = (self.parity_of(*id), 0);
             for (index, slot) in (0u8..).zip(group.slots.iter()) {
                 let health = |member| health((*id, index), member);
@@ -242,7 +249,7 @@ impl Table {
         let is_lost = |slot: &Slot| slot.member.is_none() && !slot.former.is_some_and(|former| health(former).serves());
         let needs = |slot: &&Slot| slot.disks().any(|(_, of)| of == disk) || (has_left && is_lost(slot));
         let mut needed = (0, 0);
-        for (_, group) in self.groups.iter() {
+        for (_, group) in self.groups.select(self.groups.of_disk(disk).chain(self.groups.ids(Set::Vacant))) {
             let slots_count = group.slots.iter().filter(needs).count() as u64;
             needed.0 += slots_count;
             needed.1 += slots_count * self.slot_bytes(group);
@@ -306,11 +313,11 @@ impl Table {
     /// Slots whose member a disk is.
     #[must_use]
     pub fn slots_of(&self, disk: DiskId) -> Vec<SlotKey> {
-        let of_group = |(id, group): (&GroupId, &Group)| {
+        let of_group = |(id, group): (GroupId, &Group)| {
             let slot = group.slots.iter().position(|slot| slot.member.is_some_and(|member| member.1 == disk))?;
-            Some((*id, u8::try_from(slot).ok()?))
+            Some((id, u8::try_from(slot).ok()?))
         };
-        self.groups.iter().filter_map(of_group).collect()
+        self.groups.select(self.groups.of_disk(disk)).into_iter().filter_map(of_group).collect()
     }
 
     /// Shards of live chunks that their slot's member lacks: of these slots, in a range of chunks, and not among those that are `there`. At

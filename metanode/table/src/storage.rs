@@ -1,5 +1,6 @@
 //! Storage classes in the table: the volume's settings, those of inodes, and the layouts of block groups (decision 50).
 
+use super::group_index::Set;
 use super::records::{Group, Slot};
 use super::{Configuration, Denial, Outcome, Table};
 use holdfast_common::{GroupId, InodeFlags, InodeId};
@@ -104,7 +105,7 @@ impl Table {
         }
         for (node, disk) in group.slots.iter().flat_map(Slot::disks) {
             let has_disk = |other: &Group| other.slots.iter().any(|slot| slot.member == Some((node, disk)));
-            if !self.groups.iter().any(|(other, it)| *other != id && has_disk(it)) {
+            if !self.groups.of_disk(disk).any(|other| other != id && self.groups.get(&other).is_some_and(has_disk)) {
                 self.departed.insert(disk, node);
             }
         }
@@ -116,12 +117,8 @@ impl Table {
 
     /// For each layout, the id below which all of its block groups are retired.
     pub fn retired_below(&self) -> Vec<u64> {
-        let mut below = vec![self.counters.next_group; self.own_storage().map_or(0, |it| it.layouts.len())];
-        for (id, group) in self.groups.iter().filter(|(_, group)| group.state != GroupState::GroupRetired) {
-            if let Some(lowest) = below.get_mut(group.layout as usize) {
-                *lowest = id.0.min(*lowest);
-            }
-        }
-        below
+        let lowest =
+            |layout: u32| self.groups.ids(Set::InUse(layout)).next().map_or(self.counters.next_group, |id| id.0);
+        (0..).take(self.own_storage().map_or(0, |it| it.layouts.len())).map(lowest).collect()
     }
 }

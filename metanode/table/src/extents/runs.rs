@@ -1,7 +1,11 @@
 //! A tree of extents. Those of one file never overlap.
 
+mod index;
+
+pub(crate) use index::Runs;
+pub use index::{Fragmented, RANGE_BYTES};
+
 use crate::records::Run;
-use crate::tree::PackedTree;
 use crate::{Broken, broken};
 use holdfast_common::limits::PAGE_BYTES;
 use holdfast_common::{ChunkId, InodeId};
@@ -9,9 +13,6 @@ use holdfast_proto::snapshot::ExtentRecord;
 use std::ops::{Bound, Range};
 
 pub(crate) const PAGE: u64 = PAGE_BYTES as u64;
-
-/// Extents by (inode, file offset).
-pub(crate) type Runs = PackedTree<(InodeId, u64), Run>;
 
 impl Run {
     pub(crate) fn end(&self, file_offset: u64) -> u64 {

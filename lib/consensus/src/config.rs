@@ -42,7 +42,7 @@ pub struct NodeConfig {
     pub segment_bytes: u32,
     /// Bytes of log above which Raft groups that pin its oldest segment are carried forward or snapshot (R25).
     pub log_bytes_max: u64,
-    /// A group is snapshot when its log since the last one reaches this, or half of that snapshot if that is more (R25).
+    /// A group is snapshot when its log since the last one reaches this, or half of what that one wrote if that is more (R25).
     pub snapshot_log_bytes: u64,
     /// Bytes of entries kept below a snapshot for followers that are a little behind.
     pub tail_bytes: u64,

@@ -26,6 +26,10 @@ impl SharedHealth {
         self.0.lock().shortage = shortage;
     }
 
+    pub(crate) fn is_short(&self) -> bool {
+        self.0.lock().shortage.is_some()
+    }
+
     pub(crate) fn note_checkpoint<T>(&self, group: RaftGroupId, outcome: &io::Result<T>) {
         let mut health = self.0.lock();
         health.checkpoints_count += u64::from(outcome.is_ok());

@@ -43,6 +43,7 @@ pub use reserve::release_reserve;
 pub use sabotage::Sabotage;
 pub use scrub::DamagedFile;
 pub use seeding::{seed_log, set_log_aside};
+pub use snapshot::{Outgoing, PageReader, PageWriter};
 pub use status::{GroupError, GroupStatus, OpenError, ProposeError, ReadError, Role, Unapplied};
 pub use stepped::{SnapshotOut, SteppedNode, Turn};
 pub use stop::{Panicked, StopReason};

@@ -5,6 +5,8 @@ use std::io::{self, Read, Write};
 use bytes::Bytes;
 use holdfast_common::LogIndex;
 
+use crate::snapshot::{PageReader, PageWriter};
+
 /// A broken invariant: the replica stops this Raft group, loudly, and the process lives on (R26).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -28,6 +30,14 @@ pub trait StateMachine: Send + Sync + 'static {
     /// [`Broken`] if the bytes are not such a snapshot.
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Broken>;
 
+    /// As [`Self::restore`], for a [`Snapshot::write_paged`] that used pages.
+    ///
+    /// # Errors
+    /// [`Broken`] also if a page is damaged, which the state machine must detect.
+    fn restore_paged(&mut self, _from: &mut dyn Read, _pages: &PageReader) -> Result<(), Broken> {
+        Err(Broken("this kind of state has no pages".into()))
+    }
+
     /// Whether a command is taken although the log's disk is nearly full: it frees something, or lets what was begun come to
     /// an end; it must not make the state much larger. Without any, a full disk heals only by other people's deletes.
     #[must_use]
@@ -49,4 +59,13 @@ pub trait Snapshot: Send {
     /// # Errors
     /// Those of `to`.
     fn write_to(&self, to: &mut dyn Write) -> io::Result<()>;
+
+    /// Writes a checkpoint, which may keep parts of the state in pages and share them with the previous one. If it uses no page,
+    /// it must write the same as [`Self::write_to`].
+    ///
+    /// # Errors
+    /// Those of `to` and `pages`.
+    fn write_paged(&self, to: &mut dyn Write, _pages: &mut PageWriter<'_>) -> io::Result<()> {
+        self.write_to(to)
+    }
 }

@@ -80,6 +80,7 @@ pub(crate) fn open<S: StateMachine>(
     let io_error = |source| OpenError::Io { path: snapshot_path.clone(), source };
     let next_file = clear_files(&**snapshots, &groups).map_err(io_error)?;
     let reserve = Reserve::open(Arc::clone(snapshots)).map_err(io_error)?;
+    reserve.pages.recover(&**snapshots, &mut groups).map_err(io_error)?;
     Ok(Opened { log, groups, states, next_file, reserve: Arc::new(reserve) })
 }
 
@@ -98,6 +99,7 @@ fn is_snapshot_file(name: &str) -> bool {
 pub(crate) fn unknown_files(log: &dyn Directory, snapshots: &dyn Directory) -> io::Result<Vec<PathBuf>> {
     let of_log = log.list()?.into_iter().filter(|name| !Log::is_own_file(name)).map(|name| log.path(&name));
     let of_snapshots = snapshots.list()?.into_iter().filter(|name| name != RESERVE && !is_snapshot_file(name));
+    let of_snapshots = of_snapshots.filter(|name| snapshot::pages::group_of(name).is_none());
     let all = of_log.chain(of_snapshots.map(|name| snapshots.path(&name)));
     Ok(all.filter(|path| !path.ends_with("lost+found")).collect())
 }

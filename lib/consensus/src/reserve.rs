@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use crate::config::SNAPSHOT_DIRECTORY;
 use crate::health::SharedHealth;
+use crate::snapshot::pages::PageFiles;
 
 /// Name of the file that keeps room for a snapshot.
 pub(crate) const RESERVE: &str = "reserve";
@@ -24,6 +25,7 @@ pub(crate) struct Reserve {
     disk: Arc<dyn Directory>,
     state: Mutex<State>,
     pub(crate) health: SharedHealth,
+    pub(crate) pages: PageFiles,
 }
 
 #[derive(Default)]
@@ -47,7 +49,8 @@ impl Reserve {
             Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
             Err(error) => return Err(error),
         };
-        Ok(Self { disk, health: SharedHealth::default(), state: Mutex::new(State { held_bytes, ..State::default() }) })
+        let state = Mutex::new(State { held_bytes, ..State::default() });
+        Ok(Self { disk, state, health: SharedHealth::default(), pages: PageFiles::default() })
     }
 
     pub(crate) fn space(&self) -> io::Result<FileSystemSpace> {

@@ -11,6 +11,7 @@ use crate::log::parts::Part;
 use crate::log::record::SnapshotMark;
 use crate::log::{Log, segment};
 use crate::snapshot;
+use crate::snapshot::pages::PageFiles;
 use crate::turn::NodeCore;
 
 /// A file of a node that does not verify.
@@ -52,7 +53,7 @@ impl Needed {
     }
 
     /// Reads all of them from the disk.
-    pub(crate) fn verify(&self, log: &dyn Directory, snapshots: &dyn Directory) -> Found {
+    pub(crate) fn verify(&self, log: &dyn Directory, snapshots: &dyn Directory, pages: &PageFiles) -> Found {
         let damaged = |path, error: &dyn ToString| DamagedFile { path, what: error.to_string() };
         let of_log = self.segments.iter().filter_map(|part| {
             let path = || log.path(&segment::name(part.segment()));
@@ -60,14 +61,24 @@ impl Needed {
         });
         let of_groups = self.snapshots.iter().filter_map(|(group, mark)| {
             let path = || snapshots.path(&snapshot::name(*group, mark.file));
-            let error = snapshot::verify_current(snapshots, *group, *mark).err()?;
+            let error = snapshot::verify_main(snapshots, *group, *mark).err()?;
             Some((Use::Snapshot(*group, mark.file), damaged(path(), &error)))
         });
-        Found(of_log.chain(of_groups).collect())
+        let of_pages =
+            self.snapshots.iter().flat_map(|(group, mark)| Found::in_pages(snapshots, pages, *group, mark.file).0);
+        Found(of_log.chain(of_groups).chain(of_pages).collect())
     }
 }
 
 impl Found {
+    /// Reads the page files of one snapshot.
+    pub(crate) fn in_pages(disk: &dyn Directory, pages: &PageFiles, group: RaftGroupId, file: u64) -> Self {
+        let damaged = |(holder, name, what): (u64, String, String)| {
+            (Use::Snapshot(group, holder), DamagedFile { path: disk.path(&name), what })
+        };
+        Self(pages.scrub(disk, group, file).into_iter().map(damaged).collect())
+    }
+
     /// Has written again what is in them. Returns those that are still needed: the others were replaced while they were read.
     pub(crate) fn replace<P, R>(self, core: &mut NodeCore<P, R>, log: &mut Log) -> Vec<DamagedFile> {
         let needed = self.0.into_iter().filter(|(used, _)| match used {

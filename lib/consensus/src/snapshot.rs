@@ -1,4 +1,13 @@
 //! Snapshot files (docs/internals/formats/log.md): a header that says whose state at which index, and a checksum over all.
+//! A large state keeps most of its bytes in page files, which the snapshot file lists.
+
+mod cleaning;
+pub(crate) mod pages;
+mod reader;
+mod writer;
+
+pub use reader::{Outgoing, PageReader};
+pub use writer::PageWriter;
 
 use std::io::{self, BufWriter, Read, Write};
 use std::sync::Arc;
@@ -13,12 +22,15 @@ use crate::members::Members;
 use crate::reserve::Reserve;
 use crate::sabotage::Sabotage;
 use holdfast_storage::{Cursor, Directory, DiskFile};
+use pages::{PageFile, PageFiles};
 
 /// Version that is written; newer ones are refused.
 pub(crate) const SNAPSHOT_VERSION: u32 = 1;
 const MAGIC: u32 = u32::from_le_bytes(*b"HFSN");
 /// Feature of a header: members have changed, and it says more of them.
 const CHANGED_MEMBERS: u32 = 1;
+/// Feature of a header: the content ends with a list of page files.
+const PAGED: u32 = 2;
 /// Bytes of a header without its members and checksum.
 const FIXED_BYTES: usize = 56;
 const BUFFER_BYTES: usize = 256 << 10;
@@ -47,6 +59,15 @@ pub(crate) enum SnapshotError {
     Refused(Broken),
 }
 
+impl From<SnapshotError> for io::Error {
+    fn from(error: SnapshotError) -> Self {
+        match error {
+            SnapshotError::Io(error) => error,
+            other => Self::other(other),
+        }
+    }
+}
+
 pub(crate) fn name(group: RaftGroupId, file: u64) -> String {
     format!("{:016x}-{file:016x}.snap", group.0)
 }
@@ -59,7 +80,7 @@ pub(crate) fn parse_name(name: &str) -> Option<(RaftGroupId, u64)> {
 }
 
 impl SnapshotHeader {
-    fn encode(&self, payload_bytes: u64, payload_crc: u32) -> Vec<u8> {
+    fn encode(&self, payload_bytes: u64, payload_crc: u32, is_paged: bool) -> Vec<u8> {
         let Members { voters, outgoing, learners, plan } = &self.members;
         let mut numbers: Vec<u64> = voters.iter().chain(learners).map(|replica| replica.0).collect();
         // Older versions refuse what they would misunderstand, and nothing else.
@@ -71,7 +92,7 @@ impl SnapshotHeader {
         let mut header = Vec::with_capacity(length);
         header.put_u32_le(MAGIC);
         header.put_u32_le(SNAPSHOT_VERSION);
-        header.put_u32_le(features);
+        header.put_u32_le(features | if is_paged { PAGED } else { 0 });
         header.put_u32_le(u32::try_from(length).expect("a group has few members"));
         for number in [self.group.0, self.index.0, self.term.0, payload_bytes] {
             header.put_u64_le(number);
@@ -91,6 +112,65 @@ struct Payload {
     offset: u64,
     bytes: u64,
     crc: u32,
+    /// The part of `bytes` that the state machine wrote.
+    state_bytes: u64,
+    files: Vec<PageFile>,
+    /// The page files follow in the same file, as another node sent them.
+    is_bundle: bool,
+}
+
+impl Payload {
+    fn read(file: &dyn DiskFile, offset: u64, bytes: u64, crc: u32, is_paged: bool) -> Result<Self, SnapshotError> {
+        let behind_bytes = file.length_bytes()?.checked_sub(offset.saturating_add(bytes));
+        let behind_bytes = behind_bytes.ok_or(SnapshotError::Damaged("length"))?;
+        let mut payload =
+            Self { offset, bytes, crc, state_bytes: bytes, files: Vec::new(), is_bundle: behind_bytes > 0 };
+        if is_paged {
+            payload.read_list(file)?;
+        }
+        let is_whole = !payload.is_bundle || behind_bytes == pages::length_bytes(&payload.files);
+        if is_whole { Ok(payload) } else { Err(SnapshotError::Damaged("length")) }
+    }
+
+    /// The list has its own checksum, because files are removed on the strength of it.
+    fn read_list(&mut self, file: &dyn DiskFile) -> Result<(), SnapshotError> {
+        let invalid = || SnapshotError::Damaged("invalid list of page files");
+        let mut count = [0; 2];
+        file.read_exact_at(self.end() - 2, &mut count)?;
+        let mut list = vec![0; usize::from(u16::from_le_bytes(count)) * PageFile::ENCODED_BYTES + 4];
+        self.state_bytes = self.bytes.checked_sub(list.len() as u64 + 2).ok_or_else(invalid)?;
+        file.read_exact_at(self.offset + self.state_bytes, &mut list)?;
+        self.files =
+            strip_crc32c(&list).ok_or_else(invalid)?.chunks(PageFile::ENCODED_BYTES).map(PageFile::decode).collect();
+        let is_valid = self.files.is_sorted_by(|a, b| a.number < b.number)
+            && self.files.iter().all(|file| (1..=file.length_bytes).contains(&file.live_bytes));
+        if is_valid { Ok(()) } else { Err(invalid()) }
+    }
+
+    fn end(&self) -> u64 {
+        self.offset + self.bytes
+    }
+
+    fn separate_files(&self) -> &[PageFile] {
+        if self.is_bundle { &[] } else { &self.files }
+    }
+
+    /// The page files, with the offsets that they have in a bundle.
+    fn bundle(&self) -> impl Iterator<Item = (&PageFile, u64)> {
+        self.files.iter().scan(self.end(), |next, file| {
+            let offset = *next;
+            *next += u64::from(file.length_bytes);
+            Some((file, offset))
+        })
+    }
+}
+
+fn encode_list(files: &[PageFile]) -> io::Result<Vec<u8>> {
+    let mut list = Vec::new();
+    files.iter().for_each(|file| file.encode(&mut list));
+    append_crc32c(&mut list);
+    list.put_u16_le(files.len().try_into().map_err(io::Error::other)?);
+    Ok(list)
 }
 
 fn read_header(file: &dyn DiskFile) -> Result<(SnapshotHeader, Payload), SnapshotError> {
@@ -115,7 +195,7 @@ fn read_header(file: &dyn DiskFile) -> Result<(SnapshotHeader, Payload), Snapsho
         return Err(SnapshotError::Damaged("short header"));
     }
     let body = strip_crc32c(&header).ok_or(SnapshotError::Damaged("header checksum mismatch"))?;
-    if version > SNAPSHOT_VERSION || features & !CHANGED_MEMBERS != 0 {
+    if version > SNAPSHOT_VERSION || features & !(CHANGED_MEMBERS | PAGED) != 0 {
         return Err(SnapshotError::NewerVersion(version.max(SNAPSHOT_VERSION + 1)));
     }
     let mut ids = &body[FIXED_BYTES..];
@@ -123,18 +203,25 @@ fn read_header(file: &dyn DiskFile) -> Result<(SnapshotHeader, Payload), Snapsho
     let (voters, learners, outgoing) = (take(voters.into()), take(learners.into()), take(outgoing));
     let plan = if is_changed { ids.get_u64_le() } else { 0 };
     let members = Members { voters, outgoing, learners, plan };
-    Ok((SnapshotHeader { group, index, term, members }, Payload { offset: length as u64, bytes, crc }))
+    let payload = Payload::read(file, length as u64, bytes, crc, features & PAGED != 0)?;
+    Ok((SnapshotHeader { group, index, term, members }, payload))
 }
 
 /// Appends to a file, sums up the bytes, and syncs it after each [`UNSYNCED_BYTES_MAX`].
-struct Syncing<'a> {
-    file: &'a dyn DiskFile,
+struct Syncing {
+    file: Arc<dyn DiskFile>,
     end: u64,
     crc: u32,
     unsynced_bytes: usize,
 }
 
-impl Write for Syncing<'_> {
+impl Syncing {
+    fn buffered(file: Arc<dyn DiskFile>, offset: u64) -> BufWriter<Self> {
+        BufWriter::with_capacity(BUFFER_BYTES, Self { file, end: offset, crc: 0, unsynced_bytes: 0 })
+    }
+}
+
+impl Write for Syncing {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.unsynced_bytes == UNSYNCED_BYTES_MAX {
             self.file.sync_data()?;
@@ -153,7 +240,7 @@ impl Write for Syncing<'_> {
     }
 }
 
-/// Writes a snapshot file; durable, name and all, when it returns its length.
+/// Writes a snapshot that shares nothing with another one; durable, names and all, when it returns its size.
 pub(crate) fn write(
     disk: &dyn Directory,
     file: u64,
@@ -161,16 +248,35 @@ pub(crate) fn write(
     state: &dyn Snapshot,
     sabotage: Sabotage,
 ) -> io::Result<u64> {
-    let name = name(header.group, file);
-    let handle = disk.create_empty(&name)?;
-    let offset = header.encode(0, 0).len() as u64;
-    let syncing = Syncing { file: &*handle, end: offset, crc: 0, unsynced_bytes: 0 };
-    let mut buffered = BufWriter::with_capacity(BUFFER_BYTES, syncing);
-    state.write_to(&mut buffered)?;
-    let Syncing { end, crc, .. } = buffered.into_inner()?;
-    handle.write_at(0, &header.encode(end - offset, crc))?;
+    let lists = PageFiles::default();
+    let pages = PageWriter::new(disk, &lists, (header.group, file), sabotage);
+    write_with(disk, pages, header, state, sabotage).map(|mark| mark.bytes)
+}
+
+fn write_with(
+    disk: &dyn Directory,
+    mut pages: PageWriter<'_>,
+    header: &SnapshotHeader,
+    state: &dyn Snapshot,
+    sabotage: Sabotage,
+) -> io::Result<SnapshotMark> {
+    let (file, offset) = (pages.checkpoint(), header.encode(0, 0, false).len() as u64);
+    let mut buffered = Syncing::buffered(disk.create_empty(&name(header.group, file))?, offset);
+    state.write_paged(&mut buffered, &mut pages)?;
+    let (files, reused_bytes) = pages.finish()?;
+    if !files.is_empty() {
+        buffered.write_all(&encode_list(&files)?)?;
+    }
+    let Syncing { file: handle, end, crc, .. } = buffered.into_inner()?;
+    handle.write_at(0, &header.encode(end - offset, crc, !files.is_empty()))?;
     make_durable(disk, &*handle, sabotage)?;
-    Ok(end)
+    Ok(SnapshotMark {
+        index: header.index,
+        term: header.term,
+        file,
+        bytes: end + pages::live_bytes(&files),
+        reused_bytes,
+    })
 }
 
 pub(crate) fn make_durable(disk: &dyn Directory, file: &dyn DiskFile, sabotage: Sabotage) -> io::Result<()> {
@@ -181,14 +287,18 @@ pub(crate) fn make_durable(disk: &dyn Directory, file: &dyn DiskFile, sabotage: 
     disk.sync_names()
 }
 
-/// Checks every byte of a snapshot file; says what it is and how long.
-pub(crate) fn verify(file: &dyn DiskFile) -> Result<(SnapshotHeader, u64), SnapshotError> {
+/// Checks every byte of a snapshot file, but not its separate page files.
+fn verify(file: &dyn DiskFile) -> Result<(SnapshotHeader, Payload), SnapshotError> {
     let (header, payload) = read_header(file)?;
-    let total = payload.offset.checked_add(payload.bytes).ok_or(SnapshotError::Damaged("length"))?;
-    if file.length_bytes()? != total {
-        return Err(SnapshotError::Damaged("length"));
+    verify_range(file, payload.offset, payload.bytes, payload.crc)?;
+    for (listed, offset) in payload.bundle().filter(|_| payload.is_bundle) {
+        verify_range(file, offset, listed.length_bytes.into(), listed.crc)?;
     }
-    let mut from = Cursor::new(file, payload.offset).take(payload.bytes);
+    Ok((header, payload))
+}
+
+fn verify_range(file: &dyn DiskFile, offset: u64, length_bytes: u64, expected: u32) -> Result<(), SnapshotError> {
+    let mut from = Cursor::new(file, offset).take(length_bytes);
     let mut buffer = vec![0; BUFFER_BYTES];
     let mut crc = 0;
     loop {
@@ -198,52 +308,65 @@ pub(crate) fn verify(file: &dyn DiskFile) -> Result<(SnapshotHeader, u64), Snaps
         }
         crc = crc32c_append(crc, &buffer[..n]);
     }
-    if crc == payload.crc { Ok((header, total)) } else { Err(SnapshotError::Damaged("content checksum mismatch")) }
+    if crc == expected { Ok(()) } else { Err(SnapshotError::Damaged("content checksum mismatch")) }
 }
 
-/// Verifies a file and makes `machine`, which is fresh, its state.
-pub(crate) fn restore<S: StateMachine>(
-    file: &dyn DiskFile,
+/// Makes `machine`, which is fresh, the state of a verified file. Returns the snapshot's size.
+fn restore<S: StateMachine>(
+    disk: &dyn Directory,
+    key: pages::Key,
+    file: &Arc<dyn DiskFile>,
+    payload: &Payload,
     machine: &mut S,
-) -> Result<(SnapshotHeader, u64), SnapshotError> {
-    let (header, total) = verify(file)?;
-    let (_, payload) = read_header(file)?;
-    let content = Cursor::new(file, payload.offset).take(payload.bytes);
+) -> Result<u64, SnapshotError> {
+    let content = Cursor::new(&**file, payload.offset).take(payload.state_bytes);
     let mut from = io::BufReader::with_capacity(BUFFER_BYTES, content);
-    machine.restore(&mut from).map_err(SnapshotError::Refused)?;
-    Ok((header, total))
+    if payload.files.is_empty() {
+        machine.restore(&mut from).map_err(SnapshotError::Refused)?;
+    } else if let Err(reason) = machine.restore_paged(&mut from, &PageReader::open(disk, key, file, payload)?) {
+        // Damage has another remedy than a state that this version does not understand.
+        payload.separate_files().iter().try_for_each(|file| file.verify(disk, key.0))?;
+        return Err(SnapshotError::Refused(reason));
+    }
+    Ok(payload.end() + pages::live_bytes(&payload.files))
 }
 
-/// Makes `machine`, which is fresh, the current snapshot of a Raft group; says how long its file is.
+/// Makes `machine`, which is fresh, the current snapshot of a Raft group; returns its size.
 pub(crate) fn restore_current<S: StateMachine>(
     disk: &dyn Directory,
     group: RaftGroupId,
     mark: SnapshotMark,
     machine: &mut S,
 ) -> Result<u64, SnapshotError> {
-    let file = open_current(disk, group, mark)?;
-    let (header, bytes) = restore(&*file, machine)?;
-    is_of(&header, group, mark).map(|()| bytes)
+    let file = open_named(disk, &name(group, mark.file))?;
+    let (header, payload) = verify(&*file)?;
+    is_of(&header, group, mark)?;
+    restore(disk, (group, mark.file), &file, &payload, machine)
 }
 
-/// Whether the file of a group's current snapshot is whole on the disk.
+/// Whether all files of a group's current snapshot are whole on the disk.
 pub(crate) fn verify_current(
     disk: &dyn Directory,
     group: RaftGroupId,
     mark: SnapshotMark,
 ) -> Result<(), SnapshotError> {
-    let file = open_current(disk, group, mark)?;
-    file.forget_cached(0, mark.bytes);
-    let (header, _) = verify(&*file)?;
-    is_of(&header, group, mark)
+    verify_main(disk, group, mark)?.iter().try_for_each(|file| file.verify(disk, group))
 }
 
-fn open_current(
+/// Verifies only the snapshot file, and returns the page files that are left to verify.
+pub(crate) fn verify_main(
     disk: &dyn Directory,
     group: RaftGroupId,
     mark: SnapshotMark,
-) -> Result<Arc<dyn DiskFile>, SnapshotError> {
-    disk.open(&name(group, mark.file)).map_err(|error| match error.kind() {
+) -> Result<Vec<PageFile>, SnapshotError> {
+    let file = open_named(disk, &name(group, mark.file))?;
+    file.forget_cached(0, file.length_bytes()?);
+    let (header, payload) = verify(&*file)?;
+    is_of(&header, group, mark).map(|()| payload.separate_files().to_vec())
+}
+
+fn open_named(disk: &dyn Directory, name: &str) -> Result<Arc<dyn DiskFile>, SnapshotError> {
+    disk.open(name).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => SnapshotError::Damaged("its file is missing"),
         _ => error.into(),
     })
@@ -267,12 +390,25 @@ pub(crate) fn receive<S: StateMachine>(
     sabotage: Sabotage,
 ) -> Result<(SnapshotMark, S), SnapshotError> {
     let handle = disk.open(&name(group, file))?;
-    let (header, bytes) = restore(&*handle, &mut machine)?;
+    let (header, payload) = verify(&*handle)?;
     if header.group != group {
         return Err(SnapshotError::Damaged("it belongs to another group"));
     }
+    if !payload.separate_files().is_empty() {
+        return Err(SnapshotError::Damaged("its page files are missing"));
+    }
+    let bytes = restore(disk, (group, file), &handle, &payload, &mut machine)?;
     make_durable(disk, &*handle, sabotage)?;
-    Ok((SnapshotMark { index: header.index, term: header.term, file, bytes }, machine))
+    Ok((
+        SnapshotMark {
+            index: header.index,
+            term: header.term,
+            file,
+            bytes,
+            reused_bytes: pages::live_bytes(&payload.files),
+        },
+        machine,
+    ))
 }
 
 /// Writes a frozen state to the file of `mark`, on a full disk in the room that is kept for it. Says whether it is there, with
@@ -286,20 +422,26 @@ pub(crate) fn write_frozen(
     sabotage: Sabotage,
 ) -> (SnapshotMark, bool) {
     let group = header.group;
-    let written = reserve.write(|| write(disk, mark.file, header, state, sabotage), || remove(disk, group, mark.file));
+    let write = || {
+        let mut pages = PageWriter::new(disk, &reserve.pages, (group, mark.file), sabotage);
+        pages.is_full = reserve.health.is_short();
+        write_with(disk, pages, header, state, sabotage)
+    };
+    let written = reserve.write(write, || remove(disk, reserve, group, mark.file));
     reserve.health.note_checkpoint(group, &written);
     match written {
-        Ok(bytes) => (SnapshotMark { bytes, ..mark }, true),
+        Ok(mark) => (mark, true),
         Err(error) => {
             tracing::error!(%group, index = mark.index.0, %error, "a snapshot could not be written; trying again later");
-            remove(disk, group, mark.file);
+            remove(disk, reserve, group, mark.file);
             (mark, false)
         }
     }
 }
 
-/// Removes a snapshot file, if it is there. Its space is free only when its name is durably gone.
-pub(crate) fn remove(disk: &dyn Directory, group: RaftGroupId, file: u64) {
+/// Removes a snapshot, if it is there, with the page files that only it uses. Space is free only when the names are durably gone.
+pub(crate) fn remove(disk: &dyn Directory, reserve: &Reserve, group: RaftGroupId, file: u64) {
+    reserve.pages.set(disk, (group, file), Vec::new());
     match disk.remove(&name(group, file)).and_then(|()| disk.sync_names()) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             tracing::warn!(%group, file, %error, "cannot remove an old snapshot; it will be removed at the next start");

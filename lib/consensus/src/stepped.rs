@@ -291,7 +291,8 @@ impl<S: StateMachine> SteppedNode<S> {
 
     /// Verifies on the disk what a restart would rely on, and has written again what is damaged: see [`crate::Node::scrub`].
     pub fn scrub(&mut self) -> Vec<DamagedFile> {
-        let found = Needed::of(&self.core, &self.log).verify(self.log.disk(), &*self.site.snapshots);
+        let found =
+            Needed::of(&self.core, &self.log).verify(self.log.disk(), &*self.site.snapshots, &self.site.reserve.pages);
         found.replace(&mut self.core, &mut self.log)
     }
 

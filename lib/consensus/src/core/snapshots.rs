@@ -22,7 +22,7 @@ const FREEZE_PAUSE_TICKS: usize = 3 * ELECTION_TICKS;
 
 /// Applied entries after which a snapshot is due, however short they are: each takes about 250 bytes of memory beside its data.
 const ENTRIES_MAX: u64 = 64 << 10;
-/// A large state may have one entry for this many bytes of its snapshot instead.
+/// A large state may have one entry for this many bytes that its snapshot writes instead.
 const SNAPSHOT_BYTES_PER_ENTRY: u64 = 512;
 
 /// Factor by which snapshots are written more often on a nearly full disk.
@@ -136,13 +136,13 @@ impl<P, R> GroupCore<P, R> {
 
     /// Lets the state be frozen if the log since the last snapshot is long, or has to become shorter.
     pub(super) fn freeze_if_due(&mut self, is_tight: bool, next_file: &mut u64, out: &mut Effects<P, R>) {
-        let often = self.options.snapshot_log_bytes.max(self.raw.store().mark().bytes / 2);
+        let often = self.options.snapshot_log_bytes.max(self.raw.store().mark().cost_bytes() / 2);
         // Only a snapshot gives back what was deleted.
         let often = if is_tight { self.options.snapshot_log_bytes / TIGHT_SNAPSHOTS } else { often };
         let due = often.max(self.freeze_at_bytes);
         let store = self.raw.store();
         let is_missed = store.take_missed() && self.freeze_pause_ticks == 0;
-        let entries_max = ENTRIES_MAX.max(store.mark().bytes / SNAPSHOT_BYTES_PER_ENTRY);
+        let entries_max = ENTRIES_MAX.max(store.mark().cost_bytes() / SNAPSHOT_BYTES_PER_ENTRY);
         let are_many = self.freeze_at_bytes == 0 && self.applied >= store.mark().index + entries_max;
         let is_long = are_many || store.bytes_above_snapshot() >= due;
         let wanted = std::mem::take(&mut self.freeze_wanted) || is_missed || is_long;
@@ -155,7 +155,7 @@ impl<P, R> GroupCore<P, R> {
 
     fn freeze(&mut self, next_file: &mut u64, out: &mut Effects<P, R>) {
         let Some(term) = self.raw.store().term_of(self.applied) else { return };
-        let mark = SnapshotMark { index: self.applied, term, file: *next_file, bytes: 0 };
+        let mark = SnapshotMark { index: self.applied, term, file: *next_file, bytes: 0, reused_bytes: 0 };
         *next_file += 1;
         let members = Members::clone(&self.members);
         self.freezing = Some(members.clone());

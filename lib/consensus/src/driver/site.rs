@@ -48,6 +48,7 @@ impl<S: StateMachine> Site<ProposeTicket, ReadTicket> for DriverSite<'_, S> {
     }
 
     fn send_snapshot(&mut self, out: SnapshotOut) {
+        self.job(Job::Sent { group: out.message.group, file: out.file });
         let path = self.snapshots.path(&snapshot::name(out.message.group, out.file));
         self.outbox.send_snapshot(out.to, out.message, path);
     }

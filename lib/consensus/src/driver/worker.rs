@@ -13,7 +13,7 @@ use crate::outbox::GroupMessage;
 use crate::queue::{Item, Queue, ScrubTicket};
 use crate::reserve::Reserve;
 use crate::sabotage::Sabotage;
-use crate::scrub::Needed;
+use crate::scrub::{Found, Needed};
 use crate::snapshot::{self, SnapshotError, SnapshotHeader};
 use crate::turn::Input;
 use holdfast_storage::Directory;
@@ -26,6 +26,7 @@ pub(crate) type Restored<S> = Arc<Mutex<BTreeMap<(RaftGroupId, u64), S>>>;
 pub(crate) enum Job {
     Write { header: SnapshotHeader, mark: SnapshotMark, state: Box<dyn Snapshot> },
     Receive { from: NodeId, message: GroupMessage, path: PathBuf, file: u64 },
+    Sent { group: RaftGroupId, file: u64 },
     Remove { group: RaftGroupId, file: u64 },
     RemoveGroup { group: RaftGroupId, below: u64 },
     Scrub { needed: Needed, ticket: ScrubTicket },
@@ -55,11 +56,12 @@ impl<S: StateMachine> Worker<S> {
             match job {
                 Job::Write { header, mark, state } => self.write(&header, mark, &*state),
                 Job::Receive { from, message, path, file } => self.receive(from, message, &path, file),
+                Job::Sent { group, file } => self.sent(group, file),
                 Job::Remove { group, file } => self.remove(group, file),
                 Job::RemoveGroup { group, below } => self.remove_group(group, below),
                 Job::TrimMemory => super::replay_memory::trim(),
                 Job::Scrub { needed, ticket } => {
-                    let found = needed.verify(&*self.log_disk, &*self.disk);
+                    let found = needed.verify(&*self.log_disk, &*self.disk, &self.reserve.pages);
                     let _ = self.queue.push_always(Item::Scrubbed { found, ticket });
                 }
             }
@@ -70,6 +72,14 @@ impl<S: StateMachine> Worker<S> {
         let (mark, ok) = snapshot::write_frozen(&*self.disk, &self.reserve, header, mark, state, Sabotage::None);
         // A closed queue means that the node stops; the next open clears the file away.
         self.queue.tell(Input::SnapshotWritten { group: header.group, mark, ok });
+    }
+
+    /// A damaged page file outlives checkpoints, and would keep a follower out until the next scrub.
+    fn sent(&self, group: RaftGroupId, file: u64) {
+        if self.reserve.pages.note_sent(group, file) {
+            let found = Found::in_pages(&*self.disk, &self.reserve.pages, group, file);
+            let _ = self.queue.push_always(Item::Scrubbed { found, ticket: tokio::sync::oneshot::channel().0 });
+        }
     }
 
     fn receive(&self, from: NodeId, message: GroupMessage, path: &Path, file: u64) {
@@ -99,7 +109,7 @@ impl<S: StateMachine> Worker<S> {
 
     fn remove(&self, group: RaftGroupId, file: u64) {
         self.restored.lock().remove(&(group, file));
-        snapshot::remove(&*self.disk, group, file);
+        snapshot::remove(&*self.disk, &self.reserve, group, file);
     }
 
     /// Files from `below` on are of the next replica.

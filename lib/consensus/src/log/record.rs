@@ -30,10 +30,18 @@ pub(crate) struct SnapshotMark {
     pub(crate) term: Term,
     /// Number in the file's name.
     pub(crate) file: u64,
+    /// Its size, without the dead bytes of its page files.
     pub(crate) bytes: u64,
+    /// The part of that which the next snapshot is expected to share. It is not logged.
+    pub(crate) reused_bytes: u64,
 }
 
 impl SnapshotMark {
+    /// The bytes that the next snapshot is expected to write.
+    pub(crate) fn cost_bytes(&self) -> u64 {
+        self.bytes.saturating_sub(self.reused_bytes)
+    }
+
     /// Whether it takes the place of another one: it is of a later state, or of the same one in a newer file.
     pub(crate) fn replaces(&self, other: &Self) -> bool {
         (self.index, self.file) > (other.index, other.file)
@@ -271,6 +279,7 @@ fn decode_group(group: RaftGroupId, from: &mut Bytes, is_as_founded: bool) -> Re
         term: Term(from.try_get_u64_le()?),
         file: from.try_get_u64_le()?,
         bytes: from.try_get_u64_le()?,
+        reused_bytes: 0,
     };
     let installed = decode_flag(from)?;
     let (voters, learners) = (decode_replicas(from)?, decode_replicas(from)?);
@@ -330,7 +339,7 @@ mod tests {
         let state = (hard(), any::<[u64; 4]>(), any::<bool>(), 0..3u16, members).prop_map(
             |(hard, [index, term, file, bytes], installed, earlier_count, members)| GroupState {
                 hard,
-                snapshot: SnapshotMark { index: LogIndex(index), term: Term(term), file, bytes },
+                snapshot: SnapshotMark { index: LogIndex(index), term: Term(term), file, bytes, reused_bytes: 0 },
                 installed,
                 earlier_count,
                 members,

@@ -155,7 +155,7 @@ mod tests {
 
     fn state(index: u64, term: u64, installed: bool) -> Record {
         let (index, term) = (LogIndex(index), Term(term));
-        let snapshot = SnapshotMark { index, term, file: 1, bytes: 1 };
+        let snapshot = SnapshotMark { index, term, file: 1, bytes: 1, reused_bytes: 0 };
         let hard = HardState { term, vote: 0, commit: index };
         Record::Group(
             RaftGroupId(7),

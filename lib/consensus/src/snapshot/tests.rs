@@ -65,7 +65,8 @@ fn a_large_snapshot_leaves_little_to_its_last_sync() {
     let (disk, name) = (SimulatedDisk::default(), name(RaftGroupId(7), 1));
     let state = Text(holdfast_common::Random::new(1).bytes(2 * UNSYNCED_BYTES_MAX + 1000));
     let length = write(&disk, 1, &header(), &state, Sabotage::SnapshotUnsynced).unwrap();
-    assert_eq!(verify(&*disk.open(&name).unwrap()).unwrap(), (header(), length));
+    let (found, payload) = verify(&*disk.open(&name).unwrap()).unwrap();
+    assert_eq!((found, payload.end()), (header(), length));
     disk.sync_names().unwrap();
     disk.lose_unsynced();
     assert_eq!(disk.bytes(&name).len() as u64, length - 1000);
@@ -76,7 +77,7 @@ fn a_snapshot_survives_a_loss_of_power_right_after_it_was_written() {
     let disk = written();
     disk.lose_power(&mut holdfast_common::Random::new(3));
     let mut machine = Text::default();
-    let mark = SnapshotMark { index: LogIndex(5), term: Term(2), file: 1, bytes: 0 };
+    let mark = SnapshotMark { index: LogIndex(5), term: Term(2), file: 1, bytes: 0, reused_bytes: 0 };
     restore_current(&disk, RaftGroupId(7), mark, &mut machine).unwrap();
     assert_eq!(machine.0, b"content");
     assert!(restore_current(&disk, RaftGroupId(7), SnapshotMark { index: LogIndex(6), ..mark }, &mut machine).is_err());
@@ -90,7 +91,7 @@ fn a_start_takes_the_length_of_a_snapshot_from_its_file_and_not_from_the_log() {
     let options = NodeConfig::small(1.into(), 1).log_options();
     let state = |index, bytes| GroupState {
         hard: HardState { term: Term(2), vote: 1, commit: LogIndex(index) },
-        snapshot: SnapshotMark { index: LogIndex(index), term: Term(2), file: 1, bytes },
+        snapshot: SnapshotMark { index: LogIndex(index), term: Term(2), file: 1, bytes, reused_bytes: 0 },
         installed: false,
         earlier_count: 0,
         members: Members::default(),

@@ -14,7 +14,7 @@ use crate::order::{Site, apply_all};
 use crate::outbox::GroupMessage;
 use crate::reserve::Reserve;
 use crate::sabotage::Sabotage;
-use crate::snapshot::{self, SnapshotError, SnapshotHeader};
+use crate::snapshot::{self, Outgoing, SnapshotError, SnapshotHeader};
 use crate::status::{GroupStatus, ProposeError, ReadError};
 use crate::stop::StopReason;
 use crate::turn::Input;
@@ -48,7 +48,7 @@ pub(super) enum Job {
 
 pub(super) struct SteppedSite<S> {
     pub(super) snapshots: Arc<dyn Directory>,
-    reserve: Arc<Reserve>,
+    pub(super) reserve: Arc<Reserve>,
     pub(super) groups: BTreeMap<RaftGroupId, Held<S>>,
     pub(super) inbox: VecDeque<Input<u64, u64>>,
     pub(super) jobs: VecDeque<Job>,
@@ -99,7 +99,7 @@ impl<S: StateMachine> SteppedSite<S> {
     ) -> Result<SnapshotMark, SnapshotError> {
         let name = snapshot::name(group, file);
         let write = || self.snapshots.create_empty(&name)?.write_at(0, bytes);
-        self.reserve.write(write, || snapshot::remove(&*self.snapshots, group, file))?;
+        self.reserve.write(write, || snapshot::remove(&*self.snapshots, &self.reserve, group, file))?;
         let (mark, machine) = snapshot::receive(&*self.snapshots, group, file, machine, self.sabotage)?;
         self.restored.insert((group, file), machine);
         Ok(mark)
@@ -124,7 +124,7 @@ impl<S: StateMachine> SteppedSite<S> {
 
     pub(super) fn remove_file(&mut self, group: RaftGroupId, file: u64) {
         self.restored.remove(&(group, file));
-        snapshot::remove(&*self.snapshots, group, file);
+        snapshot::remove(&*self.snapshots, &self.reserve, group, file);
     }
 }
 
@@ -135,7 +135,10 @@ impl<S: StateMachine> Site<u64, u64> for SteppedSite<S> {
 
     fn send_snapshot(&mut self, out: effects::SnapshotOut) {
         let (group, to) = (out.message.group, out.to);
-        match self.snapshots.read(&snapshot::name(group, out.file)) {
+        if self.reserve.pages.note_sent(group, out.file) {
+            self.reserve.pages.scrub(&*self.snapshots, group, out.file);
+        }
+        match Outgoing::open_in(&*self.snapshots, &snapshot::name(group, out.file)).and_then(Outgoing::into_bytes) {
             Ok(bytes) => self.out.snapshots.push(SnapshotOut { to, message: out.message, bytes }),
             // It was removed for a newer one, or the disk fails.
             Err(_) => self.inbox.push_back(Input::SnapshotReported { group, to, ok: false }),

@@ -244,7 +244,7 @@ fn an_entry_of_an_unknown_kind_stops_its_group_and_is_never_read_as_a_command() 
 
 #[test]
 fn an_entry_of_an_unknown_kind_below_the_snapshot_stops_its_group_and_not_the_process() {
-    stops_at_an_unknown_kind(SnapshotMark { index: LogIndex(3), term: Term(1), file: 1, bytes: 1 });
+    stops_at_an_unknown_kind(SnapshotMark { index: LogIndex(3), term: Term(1), file: 1, bytes: 1, reused_bytes: 0 });
 }
 
 fn stops_at_an_unknown_kind(snapshot: SnapshotMark) {

@@ -9,9 +9,9 @@ use crate::platform::{Platform, Replica};
 use holdfast_common::{Incarnation, SessionId, VolumeId};
 use holdfast_consensus::ProposeError;
 use holdfast_proto::meta::read_request::Op;
-use holdfast_proto::meta::{Code, MutateRequest, MutateResponse, ReadRequest, ReadResponse, mutation};
+use holdfast_proto::meta::{Code, MutateRequest, MutateResponse, ReadRequest, ReadResponse, SessionKind, mutation};
 use holdfast_security::Peer;
-use holdfast_table::{Denial, LOCK_FENCE, refusal};
+use holdfast_table::{Denial, refusal};
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ pub async fn mutate<P: Platform>(context: &Arc<Context<P>>, mut request: MutateR
         return denial.into();
     }
     if let Some(mutation::Op::OpenSession(open)) = request.mutation.as_mut().and_then(|mutation| mutation.op.as_mut()) {
-        if open.description == LOCK_FENCE && !peer.is_admin() && !peer.is_delegated() {
+        if open.kind() == SessionKind::LockFence && !peer.is_admin() && !peer.is_delegated() {
             return refusal(Code::NotPermitted);
         }
         ownership::stamp(open, peer);

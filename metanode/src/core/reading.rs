@@ -10,7 +10,9 @@ use super::{reclaiming, replica};
 use holdfast_common::{ChunkId, FileOffset, GroupId, Incarnation, InodeId, NodeId, SessionId, Term};
 use holdfast_consensus::ReadError;
 use holdfast_proto::meta::read_request::Op;
-use holdfast_proto::meta::{Code, FileMap, FsStat, KeepAlive, KeyPage, Kind, ReadRequest, ReadResponse, StatFs};
+use holdfast_proto::meta::{
+    Code, FileMap, FsStat, KeepAlive, KeyPage, Kind, ReadRequest, ReadResponse, SessionKind, StatFs,
+};
 use holdfast_proto::security::Limits;
 use holdfast_table::{Denial, Table};
 use prost::Message as _;
@@ -167,7 +169,7 @@ impl<V: View> Reader<'_, V> {
             Op::ListSessions(_) => {
                 response.sessions = table.session_infos();
                 // A repeated deletion must not take the first one for a mount.
-                response.sessions.retain(|it| it.description != holdfast_table::LOCK_FENCE);
+                response.sessions.retain(|it| it.kind() != SessionKind::LockFence);
             }
             Op::StatFs(op) => {
                 let inode =

@@ -82,7 +82,6 @@ pub use inventory::{ImportLoss, Inventory};
 pub use journal::{ChunkLog, LogPosition};
 pub use kinds::{frees, is_leader_only};
 pub use level::FEATURE_LEVEL;
-pub use locks::LOCK_FENCE;
 pub use memory::Pressure;
 pub use needs::{Need, needs_of};
 pub use owed::Placed;

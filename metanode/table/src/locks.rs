@@ -3,7 +3,6 @@
 mod fence;
 mod rules;
 
-pub use self::fence::LOCK_FENCE;
 use super::hasher::{Digest, Hasher};
 use super::level::LOCK_LEVEL;
 use super::tree::PackedTree;

@@ -4,9 +4,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{CloseSession, OpenSession};
+use holdfast_proto::meta::{CloseSession, OpenSession, SessionKind};
 use holdfast_proto::volume::query::Subject;
-use holdfast_table::LOCK_FENCE;
 use tokio::time::timeout;
 
 use super::{ASK_TIMEOUT, PAUSE, Table};
@@ -43,7 +42,8 @@ impl Fence {
         }
         let open = OpenSession {
             client_key: self.client_key.clone(),
-            description: LOCK_FENCE.to_owned(),
+            description: "holdfast: discarding this table".to_owned(),
+            kind: SessionKind::LockFence.into(),
             // Without a bound, it would be audited as an eviction.
             fences_below: Some(u64::MAX),
             ..OpenSession::default()

@@ -1,13 +1,13 @@
 //! Keeps a table free of locks between the check that it has none and its deletion or replacement.
 
 use crate::{Denial, Table};
-
-/// The description of a session during which a table without locks accepts none. It expires if its command dies.
-pub const LOCK_FENCE: &str = "holdfast: discarding this table";
+use holdfast_proto::meta::SessionKind;
 
 impl Table {
+    /// The fence is a session, so it expires if its command dies.
     fn is_fenced(&self) -> bool {
-        self.locked_count() == Some(0) && self.sessions.iter().any(|(_, it)| *it.description == *LOCK_FENCE)
+        self.locked_count() == Some(0)
+            && self.sessions.iter().any(|(_, it)| it.kind == i32::from(SessionKind::LockFence))
     }
 
     pub(crate) fn check_unfenced(&self) -> Result<(), Denial> {

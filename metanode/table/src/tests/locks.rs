@@ -2,7 +2,7 @@
 
 use super::repack::{repack, step, take};
 use super::{Fixture, ROOT, chunk, command, create, file_commit};
-use crate::{LOCK_FENCE, Table};
+use crate::Table;
 use bytes::Bytes;
 use holdfast_common::test_size::short_or_long;
 use holdfast_common::{FileOffset, InodeId, Random};
@@ -296,11 +296,9 @@ fn a_bucket_is_reported_without_locks_only_while_it_accepts_none() {
     let settings = Some(Settings { object_lock: Some(LockSettings::default()), ..Settings::default() });
     fixture.ok(transact(set_record(store, &Record { settings, ..Record::default() }), None));
     // Each session replaces the one before.
-    for (description, count, code) in
-        [(LOCK_FENCE, 0, Code::NotPermitted), ("", 1, Code::Ok), (LOCK_FENCE, 1, Code::Ok)]
-    {
-        let open =
-            meta::OpenSession { client_key: "fence".into(), description: description.into(), ..Default::default() };
+    let (fence, other) = (meta::SessionKind::LockFence, meta::SessionKind::Command);
+    for (kind, count, code) in [(fence, 0, Code::NotPermitted), (other, 1, Code::Ok), (fence, 1, Code::Ok)] {
+        let open = meta::OpenSession { client_key: "fence".into(), kind: kind.into(), ..Default::default() };
         fixture.lead(Op::OpenSession(open));
         assert_eq!(fixture.table.reported_locked_count(), Some(count));
         assert_eq!(fixture.run(set_lock(file, retention(LockMode::Compliance, 1), None)).code(), code);

@@ -2,11 +2,11 @@
 cluster 2+1
 
 # These schedules fit into the limit, but not beside the manual snapshots.
-for name in manual{1..66}; do holdfast snapshot create demo "$name" > /dev/null; done
-mkdir /mnt/demo/vm{1..64}
-for name in vm{1..64}; do holdfast snapshot schedule "demo/$name" often --every 1s --keep 63 > /dev/null; done
-if holdfast snapshot schedule demo surplus --every 1s --keep 1; then false; fi
-retry query 'length >= 4096' snapshot list demo
-reported snapshot_schedule "4,096 snapshots"
-holdfast snapshot delete demo manual{1..66} --yes
+for name in manual{1..321}; do holdfast snapshot create demo "$name" > /dev/null; done
+mkdir /mnt/demo/vm{1..255}
+for name in vm{1..255}; do holdfast snapshot schedule "demo/$name" often --every 1s --keep 63 > /dev/null; done
+if holdfast snapshot schedule demo surplus --every 1s --keep 64; then false; fi
+retry query 'length >= 16384' snapshot list demo
+reported snapshot_schedule "16,384 snapshots"
+holdfast snapshot delete demo manual{1..321} --yes
 healthy

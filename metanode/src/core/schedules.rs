@@ -135,7 +135,8 @@ impl Scheduler {
 /// The retired snapshots in which no file is open, and the oldest ones beyond their limit.
 fn unread(view: &mut impl View) -> Vec<u64> {
     let (term, mut retired) = (view.term(), view.table(|table| Vec::from_iter(table.retired_snapshots())));
-    let kept_max = if view.table(|table| table.snapshots().has_headroom()) { RETIRED_MAX } else { 0 };
+    let kept_max =
+        if view.table(|table| table.snapshots().has_headroom(table.feature_level())) { RETIRED_MAX } else { 0 };
     let newer = retired.split_off(retired.len().saturating_sub(kept_max).min(1));
     let is_unread = |id: &u64| {
         let (first, last) = (tagged(*id, InodeId(0)), tagged(*id, InodeId(u64::MAX)));
@@ -156,8 +157,9 @@ fn taken<'a>(table: &'a Table, schedule: &Schedule) -> impl Iterator<Item = &'a 
 /// Each jump of the clock adds a snapshot, which must not displace an older one early.
 fn expired<'a>(table: &'a Table, schedule: &'a Schedule, now: Present) -> impl Iterator<Item = u64> + 'a {
     let (keep_count, period_s) = (schedule.keep_count as usize, schedule.period_s);
-    let excess = taken(table, schedule).count().saturating_sub(keep_count);
-    let extra_max = if table.snapshots().has_headroom() { keep_count.max(EXTRA_SNAPSHOTS_MIN) } else { 0 };
+    let excess = table.snapshots().count_of(schedule).saturating_sub(keep_count);
+    let extra_max =
+        if table.snapshots().has_headroom(table.feature_level()) { keep_count.max(EXTRA_SNAPSHOTS_MIN) } else { 0 };
     let is_old = move |snapshot: &Snapshot| {
         let seconds = |time_ns: i64| (time_ns / 1_000_000_000).unsigned_abs();
         let lifetime_s =
@@ -165,7 +167,7 @@ fn expired<'a>(table: &'a Table, schedule: &'a Schedule, now: Present) -> impl I
         table.timeline().is_none_or(|it| it.is_steady_since(snapshot.created_ns))
             || seconds(table.age_ns(snapshot.created_ns, now)) >= lifetime_s.saturating_sub(period_s / DOWNTIME_PART)
     };
-    let beyond = taken(table, schedule).zip((0..excess).rev());
+    let beyond = taken(table, schedule).take(excess).zip((0..excess).rev());
     beyond
         .take_while(move |(it, later_count)| *later_count >= extra_max || is_old(it))
         .map(|(it, _)| it.id)

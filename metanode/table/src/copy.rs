@@ -4,8 +4,10 @@
 use super::attributes::may_have_size;
 use super::extents::PAGE;
 use super::inline::weight;
+use super::level::HISTORY_LEVEL;
 use super::namespace::with_attr;
 use super::records::Run;
+use super::snapshots::STEPS_MAX;
 use super::{Outcome, Table};
 use holdfast_common::InodeId;
 use holdfast_proto::meta::{Code, CopyRange, MutateResponse};
@@ -61,11 +63,12 @@ impl Table {
         }
         self.extents.may_cut(id, self.pieces_max.0)?;
         let end = op.from_offset + wanted_bytes;
-        let (mut runs, mut room_bytes, mut reached) = (Vec::new(), self.inline_room_bytes(), end);
-        for (offset, run) in self.visible_runs(from, op.from_offset, end) {
+        let steps_max = if self.feature_level() >= HISTORY_LEVEL { STEPS_MAX } else { usize::MAX };
+        let (visible, mut reached) = self.visible_runs(from, (op.from_offset, end), EXTENTS_MAX, steps_max);
+        let (mut runs, mut room_bytes) = (Vec::new(), self.inline_room_bytes());
+        for (offset, run) in visible {
             let (start, run) = run.part(offset, op.from_offset, end)?;
-            let left_bytes = room_bytes.checked_sub(self.inline_of(run.chunk).map_or(0, weight));
-            let Some(left_bytes) = left_bytes.filter(|_| runs.len() < EXTENTS_MAX) else {
+            let Some(left_bytes) = room_bytes.checked_sub(self.inline_of(run.chunk).map_or(0, weight)) else {
                 reached = start;
                 break;
             };

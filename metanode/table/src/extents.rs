@@ -14,7 +14,7 @@ pub use runs::{Fragmented, RANGE_BYTES};
 pub(crate) use runs::{PAGE, Runs, extent_record, intersecting, run, split_off};
 
 use super::item::Part;
-use super::records::Run;
+use super::records::{HOLE, Run};
 use super::{Broken, Outcome, Sabotage, Table, broken};
 use holdfast_common::{ChunkId, InodeFlags, InodeId};
 use holdfast_proto::meta::{FreeDead, MutateResponse, ReapOrphans};
@@ -45,11 +45,26 @@ impl Table {
         &self.extents
     }
 
-    /// The extents with bytes in `from..to`, of a live file or of one in a snapshot.
-    pub(super) fn visible_runs(&self, inode: InodeId, from: u64, to: u64) -> impl Iterator<Item = (u64, Run)> {
-        let id = || self.snapshots.snapshot_of(inode).map_or(u64::MAX, |snapshot| snapshot.id);
-        let past = (tag_of(inode) != 0).then(|| self.past_extents.read(self.extents.base(), (inode, id()), from..to));
-        self.extents.live(inode, from, to).chain(past.into_iter().flatten())
+    /// The extents with bytes in `from..to`, of a live file or of one in a snapshot, and the offset up to which the list is complete.
+    /// That is past `from`, unless the range is empty or `max_count` is 0.
+    pub(super) fn visible_runs(
+        &self,
+        inode: InodeId,
+        (from, to): (u64, u64),
+        max_count: usize,
+        steps_max: usize,
+    ) -> (Vec<(u64, Run)>, u64) {
+        let (mut runs, reached) = if tag_of(inode) == 0 {
+            (Vec::from_iter(self.extents.live(inode, from, to).take(max_count + 1)), to)
+        } else {
+            let id = self.snapshots.snapshot_of(inode).map_or(u64::MAX, |snapshot| snapshot.id);
+            let mut past = self.past_extents.read(self.extents.base(), (inode, id), from..to, steps_max);
+            let runs = Vec::from_iter(past.by_ref().filter(|(_, run)| run.chunk != HOLE).take(max_count + 1));
+            (runs, past.reached())
+        };
+        let reached = runs.get(max_count).map_or(reached, |(offset, _)| *offset);
+        runs.truncate(max_count);
+        (runs, reached)
     }
 
     /// Most pieces that one entry may take away; without a bound before feature level 1.

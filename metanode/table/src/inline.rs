@@ -13,6 +13,7 @@ use bytes::Bytes;
 use holdfast_common::limits::INLINE_BYTES_MAX;
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_proto::meta::{ChunkRecord, Code, Extent, Inline};
+use holdfast_proto::snapshots::tagged;
 use std::ops::Range;
 
 /// Most memory of a table's inline chunks. Apply goes by it: another value needs a feature level.
@@ -117,13 +118,22 @@ impl Table {
     /// The extents that lead to inline chunks, in the order of files. Those of a file of which something waits to be freed are left out.
     pub fn inline_remnants(&self) -> Vec<Remnant> {
         let mut remnants = Vec::new();
-        for (id, InlineChunk { inode, span, .. }) in
+        for (id, InlineChunk { inode, span, live_bytes, .. }) in
             self.inline.iter().filter(|(_, chunk)| self.extents.is_settled(chunk.inode))
         {
-            let past = self.past_extents.layers_of(*inode, 0..u64::MAX).map(|layer| (self.past_extents.runs(), layer));
-            for (runs, inode) in past.chain([(self.extents.base(), *inode)]) {
-                let own = intersecting(runs, inode, span.start, span.end).filter(|(_, run)| run.chunk == *id);
-                remnants.extend(own.map(|(file_offset, run)| Remnant { inode, file_offset, run }));
+            // Inline data is recent, so the search ends long before the oldest layer.
+            let past = self.past_extents.newest_layers(*inode).map(|id| (self.past_extents.runs(), tagged(id, *inode)));
+            let mut found_bytes = 0;
+            for (runs, inode) in std::iter::once((self.extents.base(), *inode)).chain(past) {
+                for (file_offset, run) in
+                    intersecting(runs, inode, span.start, span.end).filter(|(_, run)| run.chunk == *id)
+                {
+                    found_bytes += u64::from(run.length_bytes);
+                    remnants.push(Remnant { inode, file_offset, run });
+                }
+                if found_bytes >= *live_bytes {
+                    break;
+                }
             }
         }
         remnants.sort_unstable_by_key(|remnant| (remnant.inode, remnant.file_offset));

@@ -114,7 +114,15 @@ impl Table {
             return false;
         }
         searched.push(dentry.inode);
-        self.children(dentry.inode, &[]).all(|(_, child)| self.is_vacant(&child, searched))
+        // By cookie, because the order of names also passes all that a snapshot lacks.
+        let mut cookie = 0;
+        while let Some(child) = self.read_directory(dentry.inode, cookie, 1, false).unwrap_or_default().entries.pop() {
+            cookie = child.cookie;
+            if !self.is_vacant(&Dentry { inode: InodeId(child.inode), kind: child.kind(), cookie }, searched) {
+                return false;
+            }
+        }
+        true
     }
 
     /// A page, and the directories that were read for it.

@@ -31,6 +31,7 @@
 //! replicas keep snapshots, their source's settings and the numbers of directories; a source records which files share data;
 //! the trash and export holds expire by running time; the table's time can be corrected; schedules must fit the snapshot limit together;
 //! snapshots have holds; rollbacks pass quotas, and they and receivers move directories between quotas;
+//! 16,384 snapshots; copies from snapshots and writes behind deleted ones examine a bounded number of records;
 //! a tighter quota of the volume raises a barrier; transactions leave files uncharged;
 //! sessions have a kind, and remembered refusals a reason; Object Lock |
 
@@ -70,6 +71,8 @@ pub(super) const ROLLBACK_LEVEL: u32 = 19;
 pub(super) const RECLAIMING_LEVEL: u32 = 19;
 /// The level of decision 87.
 pub(super) const LOCK_LEVEL: u32 = 19;
+/// The level of decision 92.
+pub(super) const HISTORY_LEVEL: u32 = 19;
 /// The level of decision 72.
 const KINDS_LEVEL: u32 = 19;
 

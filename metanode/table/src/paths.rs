@@ -61,9 +61,10 @@ impl Table {
 
     /// The path from the volume's root to the file of a past extent, in the latest snapshot that shows it.
     pub(super) fn path_of_past(&self, layer: InodeId) -> Option<Bytes> {
-        let keeper = self.snapshots.starting_at(0).find(|it| tag_of(it.root()) == tag_of(layer))?.id;
-        let older: Vec<_> = self.snapshots.starting_at(0).take_while(|it| it.id <= keeper).collect();
-        older.into_iter().rev().find_map(|it| {
+        let keeper = self.snapshots.id_of(layer)?;
+        let until = |id: u64| self.snapshots.latest_with(live(layer), id);
+        let older = std::iter::successors(until(keeper), |id| until(id - 1));
+        older.filter_map(|id| self.snapshots.get(id)).find_map(|it| {
             let names =
                 [holdfast_proto::snapshots::DIRECTORY_NAME, it.name.as_bytes(), &self.path_of(tagged(it.id, layer))?]
                     .join(&b'/');

@@ -3,6 +3,7 @@
 use super::item::Part;
 use super::key::NameProbe;
 use super::records::{Body, Session};
+use super::snapshots::STEPS_MAX;
 use super::tree::PackedTree;
 use super::{Configuration, Table};
 use bytes::Bytes;
@@ -167,7 +168,7 @@ impl Table {
     }
 
     /// The extents that have bytes in the range, whole, with the records of their chunks; at most `max_extents`
-    /// (0: as many as there may be), `covered_bytes` says how far they go.
+    /// (0: as many as there may be), `covered_bytes` says how far they go. In a snapshot, a part may have only holes.
     ///
     /// # Errors
     /// `STALE`; `IS_DIRECTORY` or `INVALID` if it is no file.
@@ -189,13 +190,11 @@ impl Table {
         let max_extents = if max_extents == 0 { READ_MAP_EXTENTS_MAX } else { max_extents.min(READ_MAP_EXTENTS_MAX) };
         let offset = from.0;
         let end = offset.saturating_add(length_bytes);
-        let mut map = FileMap { offset, covered_bytes: end - offset, ..FileMap::default() };
+        let (runs, reached) = self.visible_runs(inode, (offset, end), max_extents, STEPS_MAX);
+        let mut map = FileMap { offset, covered_bytes: reached - offset, ..FileMap::default() };
         let (mut chunks, mut inline_bytes, mut records_bytes) = (BTreeSet::new(), 0, 0);
-        for (file_offset, run) in self.visible_runs(inode, offset, end) {
-            if map.extents.len() == max_extents
-                || inline_bytes >= READ_MAP_INLINE_BYTES
-                || records_bytes >= READ_MAP_RECORDS_BYTES
-            {
+        for (file_offset, run) in runs {
+            if inline_bytes >= READ_MAP_INLINE_BYTES || records_bytes >= READ_MAP_RECORDS_BYTES {
                 map.covered_bytes = file_offset.max(offset) - offset;
                 break;
             }

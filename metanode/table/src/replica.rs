@@ -25,9 +25,7 @@ impl Table {
     /// Whether a schedule lacks the snapshot of the present period.
     pub fn is_due(&self, schedule: &Schedule, now_ns: i64) -> bool {
         let period = |time_ns: i64| (time_ns / 1_000_000_000).unsigned_abs() / schedule.period_s;
-        let origin = schedule.origin();
-        let last = self.snapshots.in_directory(InodeId(schedule.directory)).filter(|it| it.origin == origin).last();
-        last.is_none_or(|last| match period(last.created_ns).cmp(&period(now_ns)) {
+        self.snapshots.last_of(schedule).is_none_or(|last| match period(last.created_ns).cmp(&period(now_ns)) {
             Ordering::Less => true,
             Ordering::Equal => false,
             // After a correction, the latest snapshot may be dated in the future.

@@ -4,6 +4,7 @@ mod catalog;
 mod diff;
 mod holds;
 mod layers;
+mod overlay;
 mod persistence;
 mod rounds;
 #[cfg(test)]
@@ -14,11 +15,13 @@ mod view;
 
 pub use catalog::Catalog;
 pub(crate) use layers::PastExtents;
+pub(crate) use overlay::{Overlay, STEPS_MAX};
 pub(crate) use versions::Versions;
 
 use super::ancestry::Ancestry;
 use super::item::{Item, Part};
 use super::key::NameKey;
+use super::level::HISTORY_LEVEL;
 use super::records::{Dentry, HOLE, Inode, Run};
 use super::tree::PackedTree;
 use super::{Broken, Denial, Outcome, Sabotage, Table};
@@ -68,7 +71,8 @@ impl Table {
             ..wanted.clone()
         };
         let first_id = self.governance.last_snapshot.saturating_add(u64::from(spare_ids) + 1);
-        let id = self.snapshots.add(wanted, first_id..u64::MAX, self.extents.dead().0.len() > 0)?;
+        let level = self.feature_level();
+        let id = self.snapshots.add(wanted, first_id..u64::MAX, self.extents.dead().0.len() > 0, level)?;
         self.governance.last_snapshot = id;
         self.mark_directory(directory, now_ns);
         Ok(id)
@@ -127,9 +131,21 @@ impl Table {
         self.scratch.keeper?.1
     }
 
+    /// The newest of several deleted layers that follow the keeper's. A write saves its former data there, to avoid searching them all.
+    /// Older layers hide what it saves needlessly, and the merge drops that.
+    fn unmerged_layer(&self, inode: InodeId, keeper: u64) -> Option<u64> {
+        self.snapshots.oldest_deleted().filter(|_| self.feature_level() >= HISTORY_LEVEL)?;
+        let newest = self.past_extents.newest_layers(inode);
+        let mut deleted = newest.take_while(|id| *id > keeper && self.snapshots.get(*id).is_none());
+        // The last one that remains must not grow while it is merged.
+        let id = deleted.next()?;
+        deleted.next().map(|_| id)
+    }
+
     /// Saves what the snapshots before `end` have read through this extent.
     pub(super) fn save_run(&mut self, inode: InodeId, end: u64, offset: u64, run: Run) -> Result<(), Broken> {
         let Some(id) = self.keeper(inode, end) else { return Ok(()) };
+        let id = if end == u64::MAX { self.unmerged_layer(inode, id).unwrap_or(id) } else { id };
         let chunk = if self.breaks(Sabotage::PastExtentsDropped) { HOLE } else { run.chunk };
         let saved_bytes = self.past_extents.save(inode, id..end, offset, Run { chunk, ..run })?;
         if saved_bytes > 0 {

@@ -8,6 +8,7 @@ mod claims;
 mod commits;
 mod digest;
 mod frees;
+mod history;
 mod holds;
 mod import;
 mod inline;

@@ -17,7 +17,7 @@ fn schedule(rig: &mut Rig, name: &str, keep_count: u32) -> Code {
 fn schedules_that_could_not_rotate_together_are_refused() {
     let mut rig = Rig::configured();
     round(&mut Upkeep::default(), &mut rig);
-    let codes = [("a", 4_000), ("b", 95), ("b", 94), ("a", 4_001), ("a", 3_998), ("c", 1)];
+    let codes = [("a", 16_288), ("b", 95), ("b", 94), ("a", 16_289), ("a", 16_286), ("c", 1)];
     let codes = codes.map(|(name, keep_count)| schedule(&mut rig, name, keep_count));
     assert_eq!(codes, [Code::Ok, Code::TooBig, Code::Ok, Code::TooBig, Code::Ok, Code::Ok]);
 }
@@ -33,12 +33,12 @@ fn a_schedule_at_the_snapshot_limit_fails_until_it_works_or_is_removed() {
         problems(&rig.duties.borrow(), rig.now_ms).concat()
     };
     assert_eq!(after_a_while(&mut rig), "");
-    for number in 0..4_096 {
+    for number in 0..16_384 {
         let snapshot = Snapshot { directory: 1, name: number.to_string(), ..Snapshot::default() };
         assert_eq!(rig.apply_own(Op::Maintain(Change::TakeSnapshot(snapshot).into())).code(), Code::Ok);
     }
     schedule(&mut rig, "often", 2);
-    assert!(after_a_while(&mut rig).ends_with("a volume can have 4,096 snapshots"));
+    assert!(after_a_while(&mut rig).ends_with("a volume can have 16,384 snapshots"));
     schedule(&mut rig, "often", 0);
     assert_eq!(after_a_while(&mut rig), "");
     schedule(&mut rig, "often", 2);

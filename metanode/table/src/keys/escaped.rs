@@ -2,6 +2,7 @@
 
 use super::{EXAMINED_MAX, KEY_BYTES_MAX, PAGE_BYTES_MAX, common_prefix};
 use crate::Table;
+use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::escaping::{self, DIRECTORY, SEGMENT_BYTES};
 use holdfast_proto::meta::{Code, EscapedPath, KeyEntry, KeyPage, Kind, ListKeys};
@@ -26,19 +27,36 @@ struct Merge<'a> {
     heads: BTreeMap<(String, Reverse<usize>), Option<InodeId>>,
     read: &'a mut Vec<InodeId>,
     skipped_count: usize,
+    /// Names that were passed because the snapshot lacks them.
+    absent_count: usize,
+    /// Keys from here on belong to the next page.
+    end: Option<Bytes>,
 }
 
 impl Merge<'_> {
     /// The first key that is at least `from`, in a directory whose keys all begin with `stem`.
+    /// After too many absent names it returns one of those, with inode 0.
     fn seek(&mut self, directory: InodeId, stem: &[u8], from: &[u8]) -> Result<Option<(String, InodeId)>, Code> {
         let Some(rest) = from.strip_prefix(stem).or((from < stem).then_some(&[][..])) else { return Ok(None) };
         let (table, start) = (self.table, escaping::encode(&rest[..rest.len().min(SEGMENT_BYTES)]));
         self.read.push(directory);
-        for (name, dentry) in table.children(directory, start.as_bytes()) {
+        for (mut name, dentry) in table.children(directory, start.as_bytes()) {
+            // An absent name of this length is a directory's.
+            name.extend((dentry.kind == Kind::Unknown && name.len() == 2 * SEGMENT_BYTES).then_some(b'/'));
             let key = escaping::decode_name(&name).map(|piece| [stem, &piece[..]].concat());
             let found = match (key.filter(|key| key.len() <= KEY_BYTES_MAX), dentry.kind) {
                 (Some(key), Kind::Directory) => self.seek(dentry.inode, &key, from)?,
                 (Some(key), Kind::File) if !key.contains(&0) => String::from_utf8(key).ok().zip(Some(dentry.inode)),
+                (key, Kind::Unknown) => {
+                    self.absent_count += 1;
+                    let key =
+                        key.filter(|_| self.absent_count > EXAMINED_MAX).and_then(|key| String::from_utf8(key).ok());
+                    let Some(key) = key.filter(|key| common_prefix(key, self.op).unwrap_or(key).as_bytes() > from)
+                    else {
+                        continue;
+                    };
+                    Some((key, InodeId(0)))
+                }
                 _ => None,
             };
             if found.is_some() {
@@ -58,7 +76,12 @@ impl Merge<'_> {
         if let Some((key, inode)) = self.seek(*directory, stem, from)?.filter(|(key, _)| key.starts_with(&op.prefix)) {
             let common = common_prefix(&key, op).map(str::to_owned);
             let file = common.is_none().then_some(inode);
-            self.heads.insert((common.unwrap_or(key), Reverse(index)), file);
+            let key = common.unwrap_or(key);
+            if inode == InodeId(0) {
+                self.end = self.end.take().into_iter().chain([Bytes::from(key)]).min();
+            } else {
+                self.heads.insert((key, Reverse(index)), file);
+            }
         }
         Ok(())
     }
@@ -101,25 +124,34 @@ impl Table {
         sources: &[Source],
         read: &mut Vec<InodeId>,
     ) -> Result<KeyPage, Code> {
-        let mut merge = Merge { table: self, op, sources, heads: BTreeMap::new(), read, skipped_count: 0 };
+        let mut merge = Merge {
+            table: self,
+            op,
+            sources,
+            heads: BTreeMap::new(),
+            read,
+            skipped_count: 0,
+            absent_count: 0,
+            end: page.next.take(),
+        };
         for index in 0..sources.len() {
             merge.advance(index, op.prefix.as_bytes().max(&op.from[..]))?;
         }
         let (mut plain, mut page_bytes) = (std::mem::take(&mut page.entries).into_iter().peekable(), 0);
         while let Some(entry) = merge.next_before(plain.peek())?.or_else(|| plain.next()) {
             let key = entry.key.as_bytes();
-            if page.next.as_ref().is_some_and(|next| key >= &next[..]) {
+            if merge.end.as_ref().is_some_and(|next| key >= &next[..]) {
                 break;
             }
             if key < &op.from[..] || page.entries.last().is_some_and(|last| last.key == entry.key) {
                 continue;
             }
             if page.entries.len() >= op.max_entries.max(1) as usize || page_bytes > PAGE_BYTES_MAX {
-                page.next = Some(entry.key.into());
+                merge.end = Some(entry.key.into());
                 break;
             }
             page_bytes += page.entries.push_mut(entry).encoded_len();
         }
-        Ok(page)
+        Ok(KeyPage { next: merge.end, ..page })
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::hasher::{Digest, Hasher};
 use crate::key::dentry_probe;
+use crate::level::HISTORY_LEVEL;
 use crate::tree::{PackedTree, Tree};
 use crate::{Denial, Outcome};
 use bytes::Bytes;
@@ -14,12 +15,36 @@ use holdfast_proto::volume::{Schedule, Snapshot};
 use std::ops::Bound::{Included, Unbounded};
 use std::ops::Range;
 
-const SNAPSHOTS_MAX: usize = 4096;
-/// Including the deleted ones that are not merged yet. Far below the number of tags.
-const RECORDS_MAX: usize = 4 * SNAPSHOTS_MAX;
+/// The limits of a feature level. Tables remember refusals, so their texts belong to the level too.
+struct Limits {
+    snapshots: usize,
+    /// Including the deleted ones that are not merged yet. Far below the number of tags.
+    records: usize,
+    volume_refusal: &'static str,
+    schedule_refusal: &'static str,
+}
+
+impl Limits {
+    fn at(level: u32) -> Self {
+        if level >= HISTORY_LEVEL {
+            Self {
+                snapshots: 16_384,
+                records: 32_768,
+                volume_refusal: "a volume can have 16,384 snapshots",
+                schedule_refusal: "a schedule can keep 16,383 snapshots",
+            }
+        } else {
+            Self {
+                snapshots: 4096,
+                records: 16_384,
+                volume_refusal: "a volume can have 4,096 snapshots",
+                schedule_refusal: "a schedule can keep 4,095 snapshots",
+            }
+        }
+    }
+}
+
 const SCHEDULES_MAX: usize = 256;
-/// The feature level from which the schedules of a volume must fit into [`SNAPSHOTS_MAX`] together.
-const RETENTION_LEVEL: u32 = 19;
 /// Leaves space for the time in a snapshot's name.
 const SCHEDULE_NAME_BYTES_MAX: usize = 200;
 
@@ -37,11 +62,26 @@ pub struct Catalog {
     by_directory: PackedTree<(InodeId, u64), ()>,
     /// The same by their directories and names.
     by_name: PackedTree<(InodeId, Bytes), u64>,
+    /// Their number for each directory and origin.
+    origins: PackedTree<(InodeId, Bytes), u64>,
+    /// Those of them that are retired.
+    retired: PackedTree<u64, ()>,
+    deleted: PackedTree<u64, ()>,
 }
 
 impl Digest for Catalog {
     fn feed(&self, to: &mut Hasher) {
-        let Self { snapshots, schedules, by_tag: _, kept: _, by_directory: _, by_name: _ } = self;
+        let Self {
+            snapshots,
+            schedules,
+            by_tag: _,
+            kept: _,
+            by_directory: _,
+            by_name: _,
+            origins: _,
+            retired: _,
+            deleted: _,
+        } = self;
         snapshots.feed(to);
         schedules.feed(to);
     }
@@ -58,12 +98,40 @@ impl Catalog {
         if snapshot.is_deleted {
             self.kept.remove(&id);
             self.by_directory.remove(&place);
+            self.retired.remove(&id);
+            self.deleted.insert(id, ());
         } else {
+            if snapshot.is_retired {
+                self.retired.insert(id, ());
+            }
+            self.count_origin(&snapshot, 1);
             self.kept.insert(id, InodeId(snapshot.next_inode));
             self.by_name.insert((place.0, snapshot.name.clone().into()), id);
             self.by_directory.insert(place, ());
         }
         self.snapshots.insert(id, snapshot);
+    }
+
+    fn count_origin(&mut self, snapshot: &Snapshot, change: i64) {
+        let key = (InodeId(snapshot.directory), Bytes::from(snapshot.origin.clone()));
+        match self.origins.get(&key).unwrap_or(0).saturating_add_signed(change) {
+            0 => _ = self.origins.remove(&key),
+            count => self.origins.insert(key, count),
+        }
+    }
+
+    /// The number of a schedule's snapshots.
+    pub fn count_of(&self, schedule: &Schedule) -> usize {
+        let count = self.origins.get(&(InodeId(schedule.directory), Bytes::from(schedule.origin())));
+        count.and_then(|count| usize::try_from(count).ok()).unwrap_or(0)
+    }
+
+    /// The latest of them.
+    pub(crate) fn last_of(&self, schedule: &Schedule) -> Option<&Snapshot> {
+        let (directory, origin) = (InodeId(schedule.directory), schedule.origin());
+        let latest = self.latest_of(directory, u64::MAX).filter(|_| self.count_of(schedule) > 0);
+        let ids = std::iter::successors(latest, |id| self.latest_of(directory, id - 1));
+        ids.filter_map(|id| self.get(id)).find(|it| it.origin == origin)
     }
 
     fn has_free_tag(&self, id: u64) -> bool {
@@ -72,7 +140,11 @@ impl Catalog {
 
     /// Oldest first, without the deleted ones.
     pub fn in_directory(&self, directory: InodeId) -> impl Iterator<Item = &Snapshot> {
-        let ids = self.by_directory.range(Included(&(directory, 0)), Included(&(directory, u64::MAX)));
+        self.in_directory_from(directory, 0)
+    }
+
+    pub(super) fn in_directory_from(&self, directory: InodeId, id: u64) -> impl Iterator<Item = &Snapshot> {
+        let ids = self.by_directory.range(Included(&(directory, id)), Included(&(directory, u64::MAX)));
         ids.filter_map(|((_, id), ())| self.get(id))
     }
 
@@ -81,9 +153,9 @@ impl Catalog {
         self.snapshots.range(Included(&id), Unbounded).map(|(_, snapshot)| snapshot)
     }
 
-    /// Whether every schedule could take another snapshot.
-    pub fn has_headroom(&self) -> bool {
-        self.kept.len() + SCHEDULES_MAX <= SNAPSHOTS_MAX
+    /// Whether every schedule could take another snapshot at this feature level.
+    pub fn has_headroom(&self, level: u32) -> bool {
+        self.kept.len() + SCHEDULES_MAX <= Limits::at(level).snapshots
     }
 
     /// Ascending by directory and name.
@@ -93,7 +165,8 @@ impl Catalog {
 
     pub(super) fn set_schedule(&mut self, schedule: &Schedule, level: u32) -> Outcome<()> {
         let (directory, key) = (InodeId(schedule.directory), schedule_key(schedule));
-        let is_within_limit = level < RETENTION_LEVEL || self.has_room_for(schedule);
+        let limits = Limits::at(level);
+        let is_within_limit = level < HISTORY_LEVEL || self.has_room_for(schedule, &limits);
         let schedules = &mut self.schedules;
         if schedule.keep_count == 0 {
             schedules.remove(&key).ok_or(Code::NotFound)?;
@@ -102,14 +175,14 @@ impl Catalog {
             let is_short = key.1.len() <= SCHEDULE_NAME_BYTES_MAX;
             Denial::unless(is_short, Code::NameTooLong, "a schedule's name can have 200 bytes")?;
             Denial::unless(schedule.period_s > 0, Code::Invalid, "the period must be at least one second")?;
-            let keeps_few = (schedule.keep_count as usize) < SNAPSHOTS_MAX;
-            Denial::unless(keeps_few, Code::TooBig, "a schedule can keep 4,095 snapshots")?;
+            let keeps_few = (schedule.keep_count as usize) < limits.snapshots;
+            Denial::unless(keeps_few, Code::TooBig, limits.schedule_refusal)?;
             let fits = schedules.len() < SCHEDULES_MAX || schedules.contains(&key);
             Denial::unless(fits, Code::TooBig, "a volume can have 256 schedules")?;
             Denial::unless(
                 is_within_limit,
                 Code::TooBig,
-                "the schedules of a volume can keep 4,096 snapshots together, less one for each schedule",
+                "the schedules of a volume can keep 16,384 snapshots together, less one for each schedule",
             )?;
             schedules.insert(key, schedule.clone());
         }
@@ -117,10 +190,11 @@ impl Catalog {
     }
 
     /// Each schedule takes a snapshot before it deletes one. Schedules of earlier releases may exceed the limit, and can be reduced.
-    fn has_room_for(&self, new: &Schedule) -> bool {
+    fn has_room_for(&self, new: &Schedule, limits: &Limits) -> bool {
         let needed = |schedule: &Schedule| schedule.keep_count as usize + 1;
         let replaced = self.schedules().find(|it| schedule_key(it) == schedule_key(new)).map_or(0, needed);
-        needed(new) <= replaced || self.schedules().map(needed).sum::<usize>() - replaced + needed(new) <= SNAPSHOTS_MAX
+        needed(new) <= replaced
+            || self.schedules().map(needed).sum::<usize>() - replaced + needed(new) <= limits.snapshots
     }
 
     /// The number of snapshots that are not deleted.
@@ -129,7 +203,7 @@ impl Catalog {
     }
 
     /// The snapshot that has a tagged inode number, even if it is deleted.
-    pub(super) fn id_of(&self, inode: InodeId) -> Option<u64> {
+    pub(crate) fn id_of(&self, inode: InodeId) -> Option<u64> {
         self.by_tag.get(&tag_of(inode))
     }
 
@@ -158,19 +232,35 @@ impl Catalog {
     }
 
     pub(crate) fn oldest_deleted(&self) -> Option<u64> {
-        let mut all = self.snapshots.iter().take_while(|_| self.kept.len() < self.snapshots.len());
-        all.find_map(|(id, snapshot)| snapshot.is_deleted.then_some(*id))
+        self.deleted.iter().next().map(|(id, ())| id)
+    }
+
+    /// Including the deleted snapshots that are not merged yet.
+    pub(super) fn records_count(&self) -> u64 {
+        self.snapshots.len() as u64
+    }
+
+    /// Oldest first.
+    pub(super) fn retired(&self) -> impl Iterator<Item = u64> {
+        self.retired.iter().map(|(id, ())| id)
+    }
+
+    pub(super) fn retire(&mut self, id: u64) -> Outcome<()> {
+        self.get(id).ok_or(Code::NotFound)?;
+        self.amend(id, |it| it.is_retired = true);
+        self.retired.insert(id, ());
+        Ok(())
     }
 
     /// Adds a snapshot under the first of these ids whose tag is free. With `must_wait`, a valid one is `UNAVAILABLE`.
-    pub(super) fn add(&mut self, wanted: Snapshot, mut ids: Range<u64>, must_wait: bool) -> Outcome<u64> {
-        let directory = InodeId(wanted.directory);
+    pub(super) fn add(&mut self, wanted: Snapshot, mut ids: Range<u64>, must_wait: bool, level: u32) -> Outcome<u64> {
+        let (directory, limits) = (InodeId(wanted.directory), Limits::at(level));
         dentry_probe(directory, wanted.name.as_bytes())?;
         Denial::unless(wanted.origin.len() <= NAME_BYTES_MAX, Code::Invalid, "the origin is too long")?;
-        let is_new = self.in_directory(directory).all(|it| it.name != wanted.name);
+        let is_new = self.named(directory, wanted.name.as_bytes()).is_none();
         Denial::unless(is_new, Code::Exists, "the directory has a snapshot of this name")?;
-        Denial::unless(self.kept.len() < SNAPSHOTS_MAX, Code::TooBig, "a volume can have 4,096 snapshots")?;
-        if must_wait || self.snapshots.len() >= RECORDS_MAX {
+        Denial::unless(self.kept.len() < limits.snapshots, Code::TooBig, limits.volume_refusal)?;
+        if must_wait || self.snapshots.len() >= limits.records {
             return Err(Code::Unavailable.into());
         }
         let id = ids.find(|id| self.has_free_tag(*id)).ok_or(Code::TooBig)?;
@@ -191,6 +281,7 @@ impl Catalog {
         Denial::unless(shown != Some(id), Code::NotPermitted, "the replica shows this snapshot")?;
         let directory = InodeId(snapshot.directory);
         self.by_name.remove(&(directory, Bytes::from(snapshot.name.clone())));
+        self.count_origin(&snapshot, -1);
         self.insert(Snapshot { is_deleted: true, ..snapshot });
         Ok(directory)
     }
@@ -198,6 +289,7 @@ impl Catalog {
     /// Frees the tag of a deleted snapshot whose records are merged.
     pub(super) fn forget(&mut self, id: u64) {
         self.snapshots.remove(&id);
+        self.deleted.remove(&id);
         self.by_tag.remove(&(id & INDEX_TAG));
     }
 

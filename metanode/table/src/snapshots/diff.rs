@@ -1,7 +1,6 @@
 //! The changes between two snapshots: the records saved under the older one and those in between.
 
-use super::{Item, Part, Past};
-use crate::extents::intersecting;
+use super::{Item, Overlay, Part, Past, STEPS_MAX};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::Code;
@@ -11,6 +10,8 @@ use std::ops::Range;
 
 /// Records that one page examines.
 const EXAMINED_MAX: usize = 2048;
+/// Ranges of one page, which then takes less than 256 KiB.
+const RANGES_MAX: usize = 8192;
 
 impl Past<'_> {
     fn ids_of(self, diff: &Diff) -> Result<Range<u64>, Code> {
@@ -77,16 +78,16 @@ impl Past<'_> {
         Ok(Report { differences, next, ..Report::default() })
     }
 
-    fn changed_ranges(self, inode: InodeId, ids: Range<u64>, mut at: u64) -> Report {
-        let (layers, mut report) = (Vec::from_iter(self.past_extents.layers_of(inode, ids)), Report::default());
-        for _ in 0..=EXAMINED_MAX / layers.len().max(1) {
-            let firsts =
-                layers.iter().filter_map(|layer| intersecting(self.past_extents.runs(), *layer, at, u64::MAX).next());
-            let Some((offset, run)) = firsts.min_by_key(|(offset, _)| *offset) else { return report };
-            let start = report.ranges.pop_if(|last| last.end >= offset).map_or(offset.max(at), |last| last.start);
-            at = run.end(offset);
-            report.ranges.push(Span { start, end: at });
+    fn changed_ranges(self, inode: InodeId, ids: Range<u64>, from: u64) -> Report {
+        let layers = self.past_extents.layers_of(inode, ids).map(|layer| (self.past_extents.runs(), layer));
+        let (mut changed, mut ranges) = (Overlay::new(layers, from..u64::MAX, STEPS_MAX), Vec::<Span>::new());
+        while ranges.len() < RANGES_MAX
+            && let Some((offset, run)) = changed.next()
+        {
+            let start = ranges.pop_if(|last| last.end == offset).map_or(offset, |last| last.start);
+            ranges.push(Span { start, end: run.end(offset) });
         }
-        Report { next: Some(Bytes::copy_from_slice(&at.to_be_bytes())), ..report }
+        let next = (changed.reached() < u64::MAX).then(|| Bytes::copy_from_slice(&changed.reached().to_be_bytes()));
+        Report { ranges, next, ..Report::default() }
     }
 }

@@ -1,5 +1,6 @@
 //! The extents and holes that files had in snapshots. Those saved under one snapshot form a layer, and older layers cover newer ones.
 
+use super::overlay::Overlay;
 use crate::Broken;
 use crate::extents::{Runs, intersecting, run, split_off};
 use crate::records::{HOLE, Run};
@@ -32,6 +33,14 @@ impl PastExtents {
     pub(crate) fn layers_of(&self, inode: InodeId, ids: Range<u64>) -> impl Iterator<Item = InodeId> {
         let all = self.layers.range(Included(&(inode, ids.start)), Excluded(&(inode, ids.end)));
         all.map(move |((_, id), ())| tagged(id, inode))
+    }
+
+    /// The ids of the snapshots under which a file has layers, newest first.
+    pub(crate) fn newest_layers(&self, inode: InodeId) -> impl Iterator<Item = u64> {
+        let until = move |id: u64| {
+            self.layers.at_or_before(&(inode, id)).and_then(|((owner, id), ())| (owner == inode).then_some(id))
+        };
+        std::iter::successors(until(u64::MAX), move |id| until(id.checked_sub(1)?))
     }
 
     /// The parts of a range that none of these layers covers.
@@ -123,38 +132,15 @@ impl PastExtents {
         })
     }
 
-    /// The extents of a file in a snapshot, cut to the range.
+    /// The extents and saved holes of a file in a snapshot.
     pub(crate) fn read<'a>(
         &'a self,
         present: &'a Runs,
         (inode, id): (InodeId, u64),
-        Range { start: mut at, end }: Range<u64>,
-    ) -> impl Iterator<Item = (u64, Run)> {
+        bytes: Range<u64>,
+        steps_max: usize,
+    ) -> Overlay<'a> {
         let past = self.layers_of(live(inode), id..u64::MAX).map(|layer| (&self.extents, layer));
-        let layers = past.chain([(present, live(inode))]);
-        // Each with its next extent, which is looked up again once it is passed.
-        let mut layers: Vec<_> =
-            layers.map(|(runs, layer)| (runs, layer, intersecting(runs, layer, at, end).next())).collect();
-        std::iter::from_fn(move || {
-            while at < end {
-                let (mut limit, mut found) = (end, None);
-                for (runs, layer, next) in &mut layers {
-                    if next.is_some_and(|(offset, run)| run.end(offset) <= at) {
-                        *next = intersecting(runs, *layer, at, end).next();
-                    }
-                    let Some((offset, run)) = *next else { continue };
-                    if offset <= at {
-                        found = run.part(offset, at, limit).ok();
-                        break;
-                    }
-                    limit = limit.min(offset);
-                }
-                at = found.map_or(limit, |(start, part)| part.end(start));
-                if found.is_some_and(|(_, part)| part.chunk != HOLE) {
-                    return found;
-                }
-            }
-            None
-        })
+        Overlay::new(past.chain([(present, live(inode))]), bytes, steps_max)
     }
 }

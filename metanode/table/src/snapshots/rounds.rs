@@ -35,7 +35,8 @@ impl Table {
         let serial = self.governance.last_snapshot.saturating_add(1);
         let wanted =
             Snapshot { created_ns: now_ns, next_inode: shown.next_inode, spare_ids: 0, serial, ..wanted.clone() };
-        let id = self.snapshots.add(wanted, shown.id.saturating_sub(shown.spare_ids.into())..shown.id, false)?;
+        let (ids, level) = (shown.id.saturating_sub(shown.spare_ids.into())..shown.id, self.feature_level());
+        let id = self.snapshots.add(wanted, ids, false, level)?;
         self.governance.last_snapshot = serial;
         self.snapshots.amend(shown.id, |it| it.spare_ids = u32::try_from(shown.id - id - 1).unwrap_or(0));
         self.mark_directory(directory, now_ns);
@@ -46,16 +47,13 @@ impl Table {
         if self.feature_level() < REPLICA_LEVEL {
             return Err(Code::NotSupported.into());
         }
-        self.snapshots.get(id).ok_or(Code::NotFound)?;
-        self.snapshots.amend(id, |it| it.is_retired = true);
-        Ok(())
+        self.snapshots.retire(id)
     }
 
     /// The snapshots that only open files can still need, oldest first.
     pub fn retired_snapshots(&self) -> impl Iterator<Item = u64> {
         let shown = self.replica().map(|it| it.shown);
-        let retired = self.snapshots.starting_at(0).filter(|it| it.is_retired && !it.is_deleted).map(|it| it.id);
-        retired.filter(move |id| shown != Some(*id) && !self.is_snapshot_held(*id, SessionId(0)))
+        self.snapshots.retired().filter(move |id| shown != Some(*id) && !self.is_snapshot_held(*id, SessionId(0)))
     }
 
     /// Lets a round remove an empty directory in spite of its snapshots, which stay under its former path.

@@ -49,9 +49,33 @@ impl<'a> Past<'a> {
         self.versions.saved(item, id).unwrap_or_else(|| self.live_value(item))
     }
 
+    /// Saved items from this key on, including all that are saved under snapshot `id` or a later one.
+    ///
+    /// A directory may have lost any number of entries before the snapshot. Once passing their cookies has cost as much as searching
+    /// each later snapshot would, the rest comes from those.
+    fn saved_items_for(self, id: u64, from: Item) -> impl Iterator<Item = Item> {
+        let (versions, snapshots) = (self.versions, self.snapshots);
+        let later_count = self.governance.last_snapshot.saturating_sub(id).min(snapshots.records_count());
+        let mut skips_left = (from.part == Part::Cookie).then_some(later_count);
+        let mut items: Box<dyn Iterator<Item = Item> + 'a> = Box::new(versions.saved_items(from));
+        std::iter::from_fn(move || {
+            let item = items.next()?;
+            if let Some(left) = skips_left
+                && versions.saved(&item, id).is_none()
+            {
+                skips_left = left.checked_sub(1);
+                if skips_left.is_none() {
+                    let later = snapshots.starting_at(id).map(|it| it.id).collect();
+                    items = Box::new(versions.items_saved_under(later, item.clone()));
+                }
+            }
+            Some(item)
+        })
+    }
+
     /// Keys with their values in a snapshot. Keys that it lacks come too, so that the caller can stop among them.
     pub(super) fn items_at(self, id: u64, from: Item) -> impl Iterator<Item = (Bytes, Option<Bytes>)> {
-        let (mut live, mut saved) = (self.live_items(&from).peekable(), self.versions.saved_items(from).peekable());
+        let (mut live, mut saved) = (self.live_items(&from).peekable(), self.saved_items_for(id, from).peekable());
         std::iter::from_fn(move || {
             let Some(item) = saved.next_if(|item| live.peek().is_none_or(|(key, _)| item.key <= *key)) else {
                 return live.next().map(|(key, value)| (key, Some(value)));
@@ -73,7 +97,11 @@ impl<'a> Past<'a> {
             let latest = above.iter().filter_map(|directory| self.snapshots.latest_of(*directory, id)).max()?;
             self.snapshots.latest_with(inode, latest)
         };
-        let had_name = |id: &u64| self.value_at(*id, &Item::new(inode, Part::Inode, &[])).is_some();
-        std::iter::successors(latest_until(id), |id| latest_until(id - 1)).find(had_name)
+        let (item, mut id) = (Item::new(inode, Part::Inode, &[]), latest_until(id)?);
+        // A file without a name had none in any snapshot since its previous saved value.
+        while self.value_at(id, &item).is_none() {
+            id = latest_until(self.versions.saved_before(&item, id)?)?;
+        }
+        Some(id)
     }
 }

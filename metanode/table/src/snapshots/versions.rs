@@ -10,6 +10,8 @@ use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::snapshot::VersionRecord;
 use holdfast_proto::snapshot::snapshot_record::Record;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,6 +33,12 @@ impl Versions {
     pub(super) fn saved(&self, item: &Item, id: u64) -> Option<Option<Bytes>> {
         let ((found, _), value) = self.versions.range(Included(&(item.clone(), id)), Unbounded).next()?;
         (found == *item).then_some(value)
+    }
+
+    /// The latest snapshot before `id` under which the item has a value.
+    pub(super) fn saved_before(&self, item: &Item, id: u64) -> Option<u64> {
+        let ((found, id), _) = self.versions.at_or_before(&(item.clone(), id.checked_sub(1)?))?;
+        (found == *item).then_some(id)
     }
 
     pub(super) fn save(&mut self, item: Item, id: u64, value: Option<Bytes>) {
@@ -63,6 +71,24 @@ impl Versions {
             versions.range(Excluded(&(last.clone(), u64::MAX)), Unbounded).next()
         });
         all.map(|((item, _), _)| item).take_while(move |item| (item.inode, item.part) == owner)
+    }
+
+    /// The same, but only those after `last` that are saved under these snapshots. It begins with one search for each of them.
+    pub(super) fn items_saved_under(&self, ids: Vec<u64>, last: Item) -> impl Iterator<Item = Item> {
+        let after = move |id: u64, last: &Item| {
+            let ((found, item), ()) = self.changes.range(Excluded(&(id, last.clone())), Unbounded).next()?;
+            ((found, item.inode, item.part) == (id, last.inode, last.part)).then_some(Reverse((item.key, id)))
+        };
+        let mut heap: BinaryHeap<_> = ids.into_iter().filter_map(|id| after(id, &last)).collect();
+        let (inode, part) = (last.inode, last.part);
+        std::iter::from_fn(move || {
+            let item = Item { inode, part, key: heap.peek()?.0.0.clone() };
+            while heap.peek().is_some_and(|it| it.0.0 == item.key) {
+                let Reverse((_, id)) = heap.pop()?;
+                heap.extend(after(id, &item));
+            }
+            Some(item)
+        })
     }
 
     /// The saved items in the order of their snapshots.

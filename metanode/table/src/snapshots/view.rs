@@ -96,10 +96,12 @@ impl<'a> Past<'a> {
         }
     }
 
-    /// Entries in the order of their names.
+    /// Entries in the order of their names. Names that the snapshot lacks have `Kind::Unknown`, so that a page can end among them.
     pub(crate) fn names(self, directory: InodeId, from: &[u8]) -> impl Iterator<Item = (NameKey, Dentry)> + use<'a> {
         let entry = move |(name, value): (Bytes, Option<Bytes>)| {
-            Some((NameProbe::new(directory, &name).ok()?.to_key(), dentry_of(directory, value?)?))
+            let absent = Dentry { inode: InodeId(0), kind: Kind::Unknown, cookie: 0 };
+            let dentry = value.and_then(|value| dentry_of(directory, value)).unwrap_or(absent);
+            Some((NameProbe::new(directory, &name).ok()?.to_key(), dentry))
         };
         self.items(directory, Part::Name, from).filter_map(entry)
     }
@@ -107,10 +109,8 @@ impl<'a> Past<'a> {
     /// The names with cookies between these two, in their order.
     pub(crate) fn listing(self, directory: InodeId, after: u64, before: u64) -> Box<dyn Iterator<Item = Bytes> + 'a> {
         if tag_of(directory) == INDEX_TAG {
-            let later = self
-                .snapshots
-                .in_directory(live(directory))
-                .filter(move |it| is_listed(it) && root_dentry(it).cookie > after);
+            let first = after.saturating_sub(FIRST_COOKIE - 1);
+            let later = self.snapshots.in_directory_from(live(directory), first).filter(|it| is_listed(it));
             return Box::new(later.map(|it| it.name.clone().into()));
         }
         let later = self.items(directory, Part::Cookie, &after.saturating_add(1).to_be_bytes());

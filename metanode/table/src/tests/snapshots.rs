@@ -287,7 +287,12 @@ impl Run {
                     .chain(&new.names)
                     .all(|it| has(inode, &it.0) || old.names.contains(it) == new.names.contains(it))
             );
-            let ranges = diff(inode).unwrap().ranges;
+            let page = |cursor| {
+                let query = Query { subject: Some(Subject::Diff(Diff { from, to, inode })), cursor, requester: None };
+                self.fixture.table.query(&query).unwrap()
+            };
+            let pages = std::iter::successors(Some(page(Bytes::new())), |last| last.next.clone().map(page));
+            let ranges = Vec::from_iter(pages.flat_map(|it| it.ranges));
             let byte = |seen: &Seen, at| seen.content.get(index(at)).copied().unwrap_or(0);
             assert!(
                 (0..200).all(

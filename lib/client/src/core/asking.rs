@@ -11,7 +11,7 @@ use super::writeback::JobId;
 use super::{Core, missing};
 use crate::{CallFailed, Error};
 use bytes::Bytes;
-use holdfast_common::{InodeId, SessionId};
+use holdfast_common::{FileOffset, InodeId, SessionId};
 use holdfast_proto::meta::{MutateResponse, ReadResponse, mutation, read_request};
 
 /// The purpose of a request: who takes its answer in.
@@ -24,7 +24,7 @@ pub(super) enum Asker {
     Create(OpId, OpeningId),
     Open(OpId, OpeningId),
     /// A part of an inode's map, for whoever waits for it; how many sessions had been lost when it was asked for.
-    Map(InodeId, u64),
+    Map(InodeId, FileOffset, u64),
     /// A part of an inode's map, for one operation.
     MapFor(OpId),
     Quota {
@@ -134,7 +134,7 @@ impl Core {
             Asker::Barrier(change) => self.barrier_answered(change, answer),
             Asker::Create(op, opening) => self.create_answered(op, opening, answer.and_then(mutated)),
             Asker::Open(op, opening) => self.open_answered(op, opening, answer.and_then(read)),
-            Asker::Map(inode, losses) => self.map_answered(inode, losses, answer.and_then(read)),
+            Asker::Map(inode, offset, losses) => self.map_answered(inode, offset, losses, answer.and_then(read)),
             Asker::MapFor(op) => self.map_for_answered(op, answer.and_then(read)),
             Asker::Quota { op, payer, flushed_before } => {
                 self.quota_answered(op, &payer, flushed_before, answer.and_then(mutated))

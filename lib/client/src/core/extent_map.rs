@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Extents of one file kept at most; beyond, the cache starts anew. About 10 MB.
-const CACHED_EXTENTS_MAX: usize = 1 << 16;
+/// Extents, or known ranges, that one eviction removes.
+const EVICTED_MAX: usize = 64;
 /// Memory of an extent, a chunk's record and a known range, with their places in the trees, rounded up.
 const EXTENT_BYTES: usize = 64;
 const RECORD_BYTES: usize = 256;
@@ -56,6 +56,8 @@ pub(crate) struct ExtentMap {
     /// Inline data and encodings in the records.
     attached_bytes: usize,
     known: Ranges,
+    /// The offset of the next eviction.
+    hand: u64,
 }
 
 impl ExtentMap {
@@ -65,9 +67,6 @@ impl ExtentMap {
 
     /// Learns an answer of the table.
     pub(crate) fn learn(&mut self, map: &FileMap) {
-        if self.extents.len() + map.extents.len() > CACHED_EXTENTS_MAX {
-            self.clear();
-        }
         let mut from = map.offset;
         let mut to = map.offset.saturating_add(map.covered_bytes);
         // What was known of the range before is of the same version, and given whole again.
@@ -89,9 +88,6 @@ impl ExtentMap {
     /// Puts a committed chunk's extents over what is there. Those that went inline have no record, and are not known any more: the
     /// kernel has the pages, and a log would fill the memory here.
     pub(crate) fn commit(&mut self, chunks: &[ChunkRecord], extents: &[Extent]) {
-        if self.extents.len().max(self.known.len()) + extents.len() > CACHED_EXTENTS_MAX {
-            self.clear();
-        }
         for extent in extents {
             let (from, to) = (extent.file_offset, extent.file_offset + extent.length_bytes);
             if let Some(record) = chunks.iter().find(|c| c.chunk == extent.chunk) {
@@ -102,6 +98,17 @@ impl ExtentMap {
                 self.known.remove(from, to);
             }
         }
+    }
+
+    /// Forgets the next range, and starts over at the end of the file.
+    pub(crate) fn evict(&mut self) {
+        let from = self.hand;
+        let kept_extent = self.extents.range(FileOffset(from)..).nth(EVICTED_MAX).map(|(offset, _)| offset.0);
+        let kept = kept_extent.into_iter().chain(self.known.starts_from(from).nth(EVICTED_MAX)).min();
+        let to = kept.unwrap_or(u64::MAX);
+        self.cut(FileOffset(from), FileOffset(to));
+        self.known.remove(from, to);
+        self.hand = kept.unwrap_or(0);
     }
 
     pub(crate) fn held_bytes(&self) -> usize {
@@ -306,21 +313,27 @@ mod tests {
     }
 
     #[test]
-    fn a_map_of_too_many_extents_begins_anew() {
-        let mut map = ExtentMap::default();
-        let part = |first: u64, count: u64| FileMap {
-            offset: first * 10,
-            covered_bytes: count * 10,
-            extents: (first..first + count).map(|at| extent(at * 10, 5, 1, 0)).collect(),
-            chunks: vec![record(1)],
-        };
-        let most = CACHED_EXTENTS_MAX as u64;
-        map.learn(&part(0, most));
-        let full = map.held_bytes();
-        assert_eq!(unknown(&map, 0, most * 10), None);
-        map.learn(&part(most, 1));
-        assert_eq!((unknown(&map, 0, 10), unknown(&map, most * 10, most * 10 + 10)), (Some(0), None));
-        assert!(map.held_bytes() < full / 1000);
+    fn eviction_takes_a_range_at_a_time_and_never_turns_data_into_a_hole() {
+        let (mut map, mut random) = (ExtentMap::default(), Random::new(1));
+        // Every second one of the first 1,000 blocks has data.
+        let has_data = |block: &u64| *block < 1000 && block.is_multiple_of(2);
+        for round in 0..60 {
+            for _ in 0..if round < 30 { 200 } else { 0 } {
+                let first = random.below(2000);
+                let extents = (first..first + 3).filter(has_data).map(|at| extent(at * 10, 10, 1, 0)).collect();
+                map.learn(&FileMap { offset: first * 10, covered_bytes: 30, extents, chunks: vec![record(1)] });
+            }
+            let count = map.extents.len();
+            map.evict();
+            assert!(count - map.extents.len() <= EVICTED_MAX);
+            for block in (0..2000).filter(|block| unknown(&map, block * 10, block * 10 + 10).is_none()) {
+                assert_eq!(
+                    map.ranges(FileOffset(block * 10), FileOffset(block * 10 + 10)).len(),
+                    usize::from(has_data(&block))
+                );
+            }
+        }
+        assert_eq!(map.held_bytes(), 0);
     }
 
     #[test]

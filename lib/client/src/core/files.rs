@@ -168,8 +168,9 @@ impl Files {
     pub(crate) fn bound_maps(&mut self, budget_bytes: usize) {
         while self.maps.used_bytes() > budget_bytes {
             let Some(inode) = self.maps.eviction_order().next().and_then(|id| self.inodes.get_mut(&id)) else { return };
-            self.maps.note_eviction(inode.id, inode.map_bytes());
-            inode.forget_map();
+            let before = inode.map_bytes();
+            inode.evict_map_range();
+            self.maps.note_eviction(inode.id, before, inode.map_bytes());
         }
     }
 
@@ -207,7 +208,7 @@ impl Files {
     fn forget(&mut self, id: InodeId) {
         if let Some(inode) = self.inodes.get(&id) {
             self.questions.let_go(inode.attributes());
-            self.maps.note_eviction(id, inode.map_bytes());
+            self.maps.note_eviction(id, inode.map_bytes(), 0);
             self.inodes.remove(&id);
             self.touched.push(Key::Inode(id));
         }

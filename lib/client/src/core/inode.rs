@@ -397,13 +397,29 @@ impl Inode {
         self.doubtful = false;
     }
 
-    /// Forgets the cached map, after it turned out to be stale or too large.
+    /// Forgets the cached map, after it turned out to be stale.
     pub(crate) fn forget_map(&mut self) {
         self.map.clear();
     }
 
+    pub(super) fn evict_map_range(&mut self) {
+        self.map.evict();
+    }
+
+    /// False while a commit of this mount is about to bring the cached map up to date.
+    pub(super) fn may_fetch_map(&self) -> bool {
+        !self.committing || (!self.doubtful && self.map.is_at(self.attributes.data_version))
+    }
+
+    /// As [`Self::learn_map`], for readers that can wait for a commit in flight.
+    pub(super) fn learn_fetched_map(&mut self, attributes: Attr, map: &FileMap) {
+        if !(self.committing && self.map.defer(attributes.data_version, map)) {
+            self.learn_map(attributes, map);
+        }
+    }
+
     pub(crate) fn map_bytes(&self) -> usize {
-        self.map.extents().held_bytes()
+        self.map.held_bytes()
     }
 
     /// Finds what is at `offset`, at most `length_bytes` of it.

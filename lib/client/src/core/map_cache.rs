@@ -4,19 +4,26 @@ use super::effects::OpId;
 use super::extent_map::ExtentMap;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::{ChunkRecord, Extent, FileMap};
+use prost::Message;
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::Range;
+
+/// Requests in flight for one file.
+const FETCHES_MAX: usize = 32;
 
 /// The known extents of one data version of a file.
 #[derive(Debug, Default)]
 pub(super) struct CachedMap {
     extents: ExtentMap,
     version: u64,
+    /// Parts of the next version that overtook the reply to its commit.
+    early: Vec<FileMap>,
 }
 
 impl CachedMap {
     pub(super) fn new(version: u64) -> Self {
-        Self { extents: ExtentMap::default(), version }
+        Self { version, ..Self::default() }
     }
 
     pub(super) fn version(&self) -> u64 {
@@ -33,6 +40,9 @@ impl CachedMap {
         if version == self.version + 1 {
             self.extents.commit(chunks, extents);
             self.version = version;
+            for part in std::mem::take(&mut self.early) {
+                self.extents.learn(&part);
+            }
         }
     }
 
@@ -45,14 +55,40 @@ impl CachedMap {
 
     pub(super) fn clear(&mut self) {
         self.extents.clear();
+        self.early.clear();
+    }
+
+    /// Keeps a part of the next version for [`Self::commit`]. Learning it now would discard all others.
+    pub(super) fn defer(&mut self, version: u64, part: &FileMap) -> bool {
+        let is_next = version == self.version + 1 && self.extents.held_bytes() > 0;
+        self.early.extend(is_next.then(|| part.clone()));
+        is_next
+    }
+
+    /// Whether no version after this one has been seen.
+    pub(super) fn is_at(&self, version: u64) -> bool {
+        self.version == version && self.early.is_empty()
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        self.extents.held_bytes() + self.early.iter().map(Message::encoded_len).sum::<usize>()
+    }
+
+    /// Repeated calls empty the map.
+    pub(super) fn evict(&mut self) {
+        self.extents.evict();
+        if self.extents.held_bytes() == 0 {
+            self.clear();
+        }
     }
 }
 
-/// The readers that wait for a file's map. They share one request at a time.
+/// The readers that wait for a file's map. Every reply wakes all of them.
 #[derive(Debug, Default)]
 pub(super) struct MapFetch {
     waiters: Vec<OpId>,
-    is_in_flight: bool,
+    /// The bytes that each request is expected to cover.
+    in_flight: Vec<Range<u64>>,
 }
 
 impl MapFetch {
@@ -68,13 +104,15 @@ impl MapFetch {
         std::mem::take(&mut self.waiters)
     }
 
-    /// False if a request is in flight already.
-    pub(super) fn begin(&mut self) -> bool {
-        !std::mem::replace(&mut self.is_in_flight, true)
+    /// False if a request in flight should cover the first byte, or if there are too many.
+    pub(super) fn begin(&mut self, bytes: Range<u64>) -> bool {
+        let is_due = self.in_flight.len() < FETCHES_MAX && !self.in_flight.iter().any(|it| it.contains(&bytes.start));
+        self.in_flight.extend(is_due.then_some(bytes));
+        is_due
     }
 
-    pub(super) fn end(&mut self) -> Vec<OpId> {
-        self.is_in_flight = false;
+    pub(super) fn end(&mut self, offset: u64) -> Vec<OpId> {
+        self.in_flight.retain(|it| it.start != offset);
         self.take_waiters()
     }
 }
@@ -101,9 +139,11 @@ impl MapBudget {
         }
     }
 
-    pub(super) fn note_eviction(&mut self, id: InodeId, bytes: usize) {
-        self.used_bytes -= bytes;
-        self.holders.remove(&id);
+    pub(super) fn note_eviction(&mut self, id: InodeId, before_bytes: usize, after_bytes: usize) {
+        self.used_bytes = self.used_bytes - before_bytes + after_bytes;
+        if after_bytes == 0 {
+            self.holders.remove(&id);
+        }
     }
 
     /// The files that have a map. The one that was changed last comes last.

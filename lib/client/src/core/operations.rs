@@ -64,6 +64,8 @@ pub(super) enum State {
         offset: FileOffset,
         length_bytes: u64,
         advice: Advice,
+        /// The size of its next request for the map.
+        extents_count: u32,
     },
     Seeking(Seek),
 }

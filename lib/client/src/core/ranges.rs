@@ -37,6 +37,11 @@ impl Ranges {
         taken
     }
 
+    /// The starts of the ranges from `from` on.
+    pub(crate) fn starts_from(&self, from: u64) -> impl Iterator<Item = u64> {
+        self.0.range(from..).map(|(start, _)| *start)
+    }
+
     /// The first one in `from..to` that is not there.
     pub(crate) fn first_missing(&self, from: u64, to: u64) -> Option<u64> {
         let there_to = self.0.range(..=from).next_back().map_or(from, |(_, stop)| from.max(*stop));

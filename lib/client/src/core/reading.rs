@@ -1,5 +1,5 @@
-//! Finds the bytes of a range: maps asked for as far as they are not known. A map too large for the budget is forgotten
-//! at the end of the step that has made use of it.
+//! Finds the bytes of a range: maps asked for as far as they are not known. Ranges beyond the budget are evicted
+//! at the end of the step that has made use of them.
 
 use super::effects::{Answer, OpId, Reading};
 use super::inode::{Found, Inode};
@@ -8,12 +8,15 @@ use super::readahead::Advice;
 use super::sabotage::Sabotage;
 use super::{Asker, Core, missing};
 use crate::{Error, FileHandle, Whence, WriteAt};
-use holdfast_common::limits::FILE_BYTES_MAX;
+use holdfast_common::limits::{FILE_BYTES_MAX, PAGE_BYTES};
 use holdfast_common::{FileOffset, InodeId};
 use holdfast_proto::meta::{ReadMap, ReadResponse, read_request};
+use holdfast_proto::snapshots::tag_of;
 
 /// Extents asked for at once.
 const MAP_EXTENTS: u32 = 1024;
+/// Extents that a random read asks for besides one for each page. With their chunk records they take a third of a page.
+pub(super) const NEARBY_EXTENTS: u32 = 16;
 /// Bytes of map asked for at once.
 const MAP_BYTES: u64 = 1 << 30;
 
@@ -42,7 +45,9 @@ impl Core {
             self.files.change_map(id, Inode::forget_map);
         }
         self.note_use(id);
-        let state = State::Planning { handle, offset, length_bytes, advice };
+        let is_random = matches!(reading, Reading::Wanted | Reading::Again) && !advice.sequential;
+        let extents_count = if is_random { self.extents_for_random_read(id, length_bytes) } else { MAP_EXTENTS };
+        let state = State::Planning { handle, offset, length_bytes, advice, extents_count };
         if reading == Reading::Ahead
             || self.knows_content(id)
             || self.settings.sabotage == Sabotage::UnleasedMapsBelieved
@@ -56,6 +61,15 @@ impl Core {
         Ok(())
     }
 
+    fn extents_for_random_read(&self, id: InodeId, length_bytes: u64) -> u32 {
+        // Each request for a file in a snapshot searches all later snapshots.
+        if tag_of(id) != 0 && self.files.map_bytes() < self.settings.map_bytes / 2 {
+            return MAP_EXTENTS;
+        }
+        let pages_count = u32::try_from(length_bytes / u64::from(PAGE_BYTES)).unwrap_or(u32::MAX);
+        pages_count.saturating_add(NEARBY_EXTENTS).min(MAP_EXTENTS)
+    }
+
     /// Without a lease, only a map counts that is asked for after the read began.
     pub(super) fn plan_anew(&mut self, op: OpId, inode: InodeId, state: State) {
         if let State::Planning { offset, length_bytes, .. } = state {
@@ -66,7 +80,7 @@ impl Core {
 
     /// Looks the range up; asks for what is not known of its map.
     pub(super) fn plan(&mut self, op: OpId) {
-        let Some(&State::Planning { handle, offset, length_bytes, advice }) =
+        let Some(&State::Planning { handle, offset, length_bytes, advice, extents_count }) =
             self.operations.get(&op).map(|operation| &operation.state)
         else {
             return;
@@ -80,21 +94,28 @@ impl Core {
             Found::MapUnknown { offset } => {
                 inode.map_fetch.wait(op);
                 let id = inode.id;
-                self.ask_map(id, offset);
+                if self.ask_map(id, offset, extents_count)
+                    && let Some(State::Planning { extents_count, .. }) =
+                        self.operations.get_mut(&op).map(|operation| &mut operation.state)
+                {
+                    // One reply must eventually cover the read, because earlier parts may be evicted or outdated.
+                    *extents_count = (*extents_count * 2).min(MAP_EXTENTS);
+                }
             }
         }
     }
 
-    /// Asks for an inode's map from an offset on, unless an answer that will tell it is under way.
-    pub(super) fn ask_map(&mut self, id: InodeId, offset: FileOffset) {
-        let Some(inode) = self.files.inode(id) else { return };
-        // A commit of ours is about to tell the newest map.
-        if inode.committing || !inode.map_fetch.begin() {
-            return;
+    /// Asks for an inode's map from an offset on. False if it waits for another reply instead.
+    pub(super) fn ask_map(&mut self, id: InodeId, offset: FileOffset, max_extents: u32) -> bool {
+        let Some(inode) = self.files.inode(id) else { return false };
+        let expected = offset.0..offset.0.saturating_add(u64::from(max_extents) * u64::from(PAGE_BYTES));
+        if !inode.may_fetch_map() || !inode.map_fetch.begin(expected) {
+            return false;
         }
-        let op = ReadMap { inode: id.0, offset: offset.0, length_bytes: MAP_BYTES, max_extents: MAP_EXTENTS };
+        let op = ReadMap { inode: id.0, offset: offset.0, length_bytes: MAP_BYTES, max_extents };
         let losses = self.losses;
-        self.ask(read_request::Op::ReadMap(op), Asker::Map(id, losses));
+        self.ask(read_request::Op::ReadMap(op), Asker::Map(id, offset, losses));
+        true
     }
 
     /// The inode of an append whose end the table has to tell again first.
@@ -104,15 +125,21 @@ impl Core {
         inode.is_doubtful().then_some(inode.id)
     }
 
-    pub(super) fn map_answered(&mut self, id: InodeId, losses: u64, answer: Result<ReadResponse, Error>) {
+    pub(super) fn map_answered(
+        &mut self,
+        id: InodeId,
+        offset: FileOffset,
+        losses: u64,
+        answer: Result<ReadResponse, Error>,
+    ) {
         let outdated = losses < self.losses;
         let Some(inode) = self.files.inode(id) else { return };
-        let waiting = inode.map_fetch.end();
+        let waiting = inode.map_fetch.end(offset.0);
         match answer {
             // It may be from before what the lost session changed.
             Ok(_) if outdated => waiting.into_iter().for_each(|op| self.plan(op)),
             Ok(ReadResponse { attr: Some(attributes), map: Some(map), .. }) => {
-                self.files.change_map(id, |inode| inode.learn_map(attributes, &map));
+                self.files.change_map(id, |inode| inode.learn_fetched_map(attributes, &map));
                 waiting.into_iter().for_each(|op| self.plan(op));
             }
             other => {

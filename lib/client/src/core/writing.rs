@@ -139,7 +139,7 @@ impl Core {
             return Step::Fails(error);
         }
         if let Some(inode) = self.end_unknown(write.handle, write.at) {
-            self.ask_map(inode, FileOffset(0));
+            self.ask_map(inode, FileOffset(0), super::reading::NEARBY_EXTENTS);
             return Step::Waits;
         }
         if let Err(error) = self.check_mode(write) {

@@ -47,6 +47,18 @@ fn the_map_that_was_changed_last_goes_last_and_the_others_in_turn() {
     assert_eq!((held(&mut files).len(), files.map_bytes()), (0, 0), "one that is too large alone goes, too");
 }
 
+/// An unfragmented file of more than 256 GiB has as many extents and chunks.
+#[test]
+fn a_large_map_loses_only_the_part_that_exceeds_the_budget() {
+    let mut files = Files::default();
+    files.open(attributes(1, 0), BOTH);
+    learn(&mut files, 1, 66_000);
+    let all = files.map_bytes();
+    learn(&mut files, 1, 1);
+    files.bound_maps(all - 1);
+    assert!((all - all / 1000..all).contains(&files.map_bytes()));
+}
+
 /// Random openings, maps and closes: the running total is the sum, and the budget holds.
 #[test]
 fn the_total_of_all_maps_is_their_sum() {

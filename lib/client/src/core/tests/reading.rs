@@ -194,6 +194,45 @@ fn a_reader_waits_for_a_commit_of_its_own_mount_which_tells_the_map() {
 }
 
 #[test]
+fn distant_random_reads_fetch_few_extents_each_and_at_the_same_time() {
+    let mut bench = Bench::mounted();
+    let handle = file(&mut bench, 10_000);
+    let [first, second] =
+        [1000, 5000].map(|page| (plan(&mut bench, handle, page * PAGE, 2 * PAGE), bench.take("ReadMap")));
+    assert_eq!([asked(&first.1).max_extents, asked(&second.1).max_extents], [18, 18]);
+    answer_map(&mut bench, &second.1, map(5000, 2, &[(5000, 2)]));
+    assert_eq!((pages(&mut bench, second.0).as_deref(), bench.count("ReadMap")), (Some("2."), 0));
+    answer_map(&mut bench, &first.1, map(1000, 1, &[(1000, 1)]));
+    assert_eq!(asked(&bench.take("ReadMap")).max_extents, 36);
+}
+
+#[test]
+fn a_map_fetched_during_a_commit_keeps_the_cached_one_and_hides_no_write() {
+    for overtakes in [false, true] {
+        let mut bench = Bench::mounted();
+        let handle = file(&mut bench, 4);
+        plan(&mut bench, handle, 0, PAGE);
+        let send = bench.take("ReadMap");
+        answer_map(&mut bench, &send, map(0, 2, &[(0, 7)]));
+        bench.written(handle, 3 * PAGE, 4096);
+        bench.fsync(handle);
+        let written = bench.puts[0].record.chunk;
+        bench.store_all();
+        let commit = bench.take("Commit");
+        let op = plan(&mut bench, handle, 2 * PAGE, PAGE);
+        let (send, mut attr) = (bench.take("ReadMap"), *bench.attributes(5));
+        attr.data_version += u64::from(overtakes);
+        let part = map(2, 2, &[(2, 8), (3, if overtakes { written } else { 9 })]);
+        bench.read(&send, ReadResponse { attr: Some(attr), map: part, ..ReadResponse::default() });
+        assert_eq!(bench.told.contains_key(&op), !overtakes);
+        bench.committed(&commit);
+        assert_eq!(pages(&mut bench, op).as_deref(), Some("8"));
+        let all = plan(&mut bench, handle, 0, 4 * PAGE);
+        assert_eq!((pages(&mut bench, all), bench.count("ReadMap")), (Some(format!("7.8{written}")), 0));
+    }
+}
+
+#[test]
 fn after_its_own_commit_a_mount_asks_for_no_map() {
     let mut bench = Bench::mounted();
     let handle = bench.open(5, BOTH);

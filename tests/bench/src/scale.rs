@@ -1,8 +1,10 @@
 //! Shows that work follows change and not size: generated tables, sparse disks and simulated clusters, judged by counts.
 
+mod maps;
 mod outages;
 mod report;
 mod sessions;
+mod snapshots;
 
 use std::path::Path;
 
@@ -19,6 +21,8 @@ type Measure = fn(&Context) -> Result<Vec<Row>>;
 /// In the order of the table.
 const PARTS: &[(&str, Measure)] = &[
     ("sessions", sessions::measure),
+    ("snapshots", snapshots::measure),
+    ("maps", maps::measure),
     ("outages", outages::measure),
 ];
 

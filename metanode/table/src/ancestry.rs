@@ -1,6 +1,6 @@
 //! The way from an inode up to its directories, for paths, quotas, and sessions that are limited to a directory.
 
-use super::hasher::{Digest, Hasher};
+use super::hasher::{Digest, Hasher, fingerprint};
 use super::paths::Link;
 use super::tree::PackedTree;
 use super::{RestoreError, Table};
@@ -70,6 +70,18 @@ impl Ancestry {
         self.parents
             .range(Included(&(inode, from)), Unbounded)
             .map_while(move |((owner, link), ())| (owner == inode).then_some(link))
+    }
+
+    /// The inode of each name, ascending.
+    pub(super) fn named(&self) -> impl Iterator<Item = InodeId> {
+        self.parents.iter().map(|((inode, _), ())| inode)
+    }
+
+    /// Whether the pins are those of these locked files.
+    fn pins_match(&self, locked: impl Iterator<Item = InodeId>) -> bool {
+        let above = self.pins.iter().flat_map(|(inode, _)| self.links(inode, Link::default())).map(|link| link.0);
+        fingerprint(locked.chain(above).map(|inode| (inode, 1))) == fingerprint(self.pins.iter())
+            && self.pins.iter().all(|(_, count)| count > 0)
     }
 
     /// Each directory once.
@@ -165,15 +177,17 @@ impl Table {
     }
 
     pub(super) fn ancestry_is_consistent(&self) -> bool {
-        let mut derived = Ancestry { orphans: self.ancestry.orphans.clone(), ..Ancestry::default() };
-        self.dentries.iter().for_each(|(key, dentry)| derived.add_link(dentry.inode, (key.inode(), dentry.cookie)));
-        self.locks.records().for_each(|it| derived.count_pin(InodeId(it.inode), 1));
+        let (ancestry, mut derived) = (&self.ancestry, Ancestry::default());
         self.quotas.directories().for_each(|directory| derived.count_scope(directory, 1));
         self.sessions
             .iter()
             .filter_map(|(_, session)| session.owner.as_ref())
             .for_each(|owner| derived.count_session(owner, 1));
-        derived == self.ancestry
-            && derived.orphans.iter().all(|((inode, _), ())| self.inodes.get(&inode).is_some_and(|it| it.nlink == 0))
+        let mut links = self.dentries.iter().map(|(key, dentry)| (dentry.inode, (key.inode(), dentry.cookie)));
+        derived.scopes == ancestry.scopes
+            && ancestry.parents.len() == self.dentries.len()
+            && links.all(|link| ancestry.parents.contains(&link))
+            && ancestry.pins_match(self.locks.records().map(|it| InodeId(it.inode)))
+            && ancestry.orphans.iter().all(|((inode, _), ())| self.inodes.get(&inode).is_some_and(|it| it.nlink == 0))
     }
 }

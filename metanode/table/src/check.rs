@@ -1,7 +1,14 @@
 //! Walks a whole table and verifies what must hold between its trees. For tests and for `fsck`.
+//!
+//! The table may fill most of the memory, so trees are compared by lookups, merges and fingerprints, and are not built again.
+
+mod progress;
+
+pub use progress::CheckProgress;
 
 use super::census::Stripes;
 use super::extents::{Layer, PAGE};
+use super::hasher::fingerprint;
 use super::inline::{INLINE_ROOM_BYTES, weight};
 use super::records::{Body, Run};
 use super::repack::Taken;
@@ -24,37 +31,81 @@ fn ensure(holds: bool, what: impl FnOnce() -> String) -> Check {
     if holds { Ok(()) } else { Err(CheckError(what())) }
 }
 
+/// Gives the total of an inode's amounts. Both the amounts and the calls must ascend by inode.
+fn totals(amounts: impl Iterator<Item = (InodeId, u64)>) -> impl FnMut(InodeId) -> u64 {
+    let mut amounts = amounts.peekable();
+    move |inode| {
+        let reached = std::iter::from_fn(|| amounts.next_if(|(id, _)| *id <= inode));
+        reached.filter(|(id, _)| *id == inode).map(|(_, amount)| amount).sum()
+    }
+}
+
+/// Chunks whose references are counted in one scan, to find the one whose count is wrong.
+const WINDOW_CHUNKS: usize = 1 << 20;
+
+type Step = fn(&Table, &CheckProgress) -> Check;
+
+/// A check resumes by the number of its step, possibly on another release: add steps only at the end.
+const STEPS: &[Step] = &[
+    Table::check_cookies,
+    |table, _| ensure(table.ancestry_is_consistent(), || "the index of parents does not match the names".into()),
+    Table::check_links,
+    Table::check_inodes,
+    Table::check_extents,
+    Table::check_live_bytes,
+    Table::check_chunks,
+    |table, _| table.check_bookkeeping(),
+    Table::check_quotas,
+    |table, _| ensure(table.snapshots_are_consistent(), || "the records of snapshots do not match".into()),
+    Table::check_trash,
+    |table, _| ensure(table.extents.base().is_indexed(), || "the indexes of extents do not match them".into()),
+    |table, _| ensure(table.groups.is_indexed(), || "the indexes of block groups do not match them".into()),
+    |table, _| table.check_sums(),
+];
+
 impl Table {
     /// Verifies every invariant between the trees. Reads everything.
     ///
     /// # Errors
     /// The first invariant that does not hold.
     pub fn check(&self) -> Result<(), CheckError> {
+        self.check_with(&CheckProgress::default())
+    }
+
+    /// As [`Table::check`], from the step that `progress` has reached.
+    ///
+    /// # Errors
+    /// Also if it is cancelled.
+    pub fn check_with(&self, progress: &CheckProgress) -> Result<(), CheckError> {
         if self.configuration.is_none() {
             return ensure(self.inodes.len() == 0, || "an unconfigured table has inodes".into());
         }
         ensure(self.inodes.contains(&InodeId::ROOT), || "there is no root".into())?;
-        self.check_cookies()?;
-        self.check_links()?;
-        ensure(self.ancestry_is_consistent(), || "the index of parents does not match the names".into())?;
-        self.check_inodes()?;
-        self.check_extents()?;
-        let live = self.named_bytes();
-        self.check_chunks(&live)?;
-        self.check_inline(&live)?;
+        for step in STEPS.iter().skip(progress.steps().0 as usize) {
+            let outcome = step(self, progress);
+            ensure(!progress.is_cancelled(), || "the check was cancelled".into()).and(outcome)?;
+            progress.pass_step();
+        }
+        Ok(())
+    }
+
+    fn check_bookkeeping(&self) -> Check {
+        self.check_inline()?;
         self.check_sessions()?;
         self.check_taken()?;
         self.check_owed()?;
-        ensure(self.holds_are_consistent(), || "export holds do not match their totals".into())?;
-        let recount = self.footprints_from(InodeId(0));
-        ensure(self.quotas.add_up_to(recount), || "the usage of a quota differs from a recount".into())?;
-        ensure(self.snapshots_are_consistent(), || "the records of snapshots do not match".into())?;
-        let is_known = |inode| self.inodes.contains(&InodeId(inode));
-        ensure(self.trash.entries_from(0).all(|it| is_known(it.inode)), || "the trash names a missing inode".into())?;
-        ensure(self.trash_adds_up(), || "the size of the trash differs from a recount".into())?;
-        ensure(self.extents.base().is_indexed(), || "the indexes of extents do not match them".into())?;
-        ensure(self.groups.is_indexed(), || "the indexes of block groups do not match them".into())?;
-        self.check_sums()
+        ensure(self.holds_are_consistent(), || "export holds do not match their totals".into())
+    }
+
+    fn check_quotas(&self, progress: &CheckProgress) -> Check {
+        let recount = progress.scan(self.footprints_from(InodeId(0)));
+        ensure(self.quotas.add_up_to(recount), || "the usage of a quota differs from a recount".into())
+    }
+
+    fn check_trash(&self, progress: &CheckProgress) -> Check {
+        let are_known = progress.scan(self.trash.entries_from(0)).all(|it| self.inodes.contains(&InodeId(it.inode)));
+        ensure(are_known, || "the trash names a missing inode".into())?;
+        ensure(self.trash_adds_up(), || "the size of the trash differs from a recount".into())
     }
 
     fn check_owed(&self) -> Check {
@@ -100,9 +151,9 @@ impl Table {
         ensure(wrong.is_none(), || format!("the sum of hashes of {wrong:?} is wrong"))
     }
 
-    fn check_cookies(&self) -> Check {
+    fn check_cookies(&self, progress: &CheckProgress) -> Check {
         ensure(self.cookies.len() == self.dentries.len(), || "dentries and cookies differ in number".into())?;
-        for (key, dentry) in self.dentries.iter() {
+        for (key, dentry) in progress.scan(self.dentries.iter()) {
             let back = self.cookies.get(&(key.inode(), dentry.cookie));
             ensure(back.as_ref() == Some(&key), || format!("{key:?} is not under its cookie {}", dentry.cookie))?;
             let parent = self.inodes.get(&key.inode()).map(|inode| inode.body);
@@ -115,33 +166,32 @@ impl Table {
         Ok(())
     }
 
-    fn check_links(&self) -> Check {
-        let mut names: BTreeMap<InodeId, u32> = BTreeMap::new();
-        let mut directories_in: BTreeMap<InodeId, u32> = BTreeMap::new();
-        for (key, dentry) in self.dentries.iter() {
+    fn check_links(&self, progress: &CheckProgress) -> Check {
+        for (key, dentry) in progress.scan(self.dentries.iter()) {
             let inode = self.inodes.get(&dentry.inode);
             ensure(inode.as_ref().is_some_and(|inode| inode.kind == dentry.kind), || {
                 format!("{key:?} leads to no such inode")
             })?;
-            *names.entry(dentry.inode).or_default() += 1;
             if let Some(Body::Directory { parent, .. }) = inode.map(|inode| inode.body) {
                 ensure(parent == key.inode(), || {
                     format!("directory {} has another parent than its name", dentry.inode)
                 })?;
-                *directories_in.entry(parent).or_default() += 1;
             }
         }
-        for (id, inode) in self.inodes.iter() {
-            let names = names.get(&id).copied().unwrap_or(0) + u32::from(id == InodeId::ROOT);
+        let subdirectories = self.dentries.iter().filter(|(_, dentry)| dentry.kind == Kind::Directory);
+        let mut directories_in = totals(subdirectories.map(|(key, _)| (key.inode(), 1)));
+        let mut names_of = totals(self.ancestry.named().map(|inode| (inode, 1)));
+        for (id, inode) in progress.scan(self.inodes.iter()) {
+            let names = names_of(id) + u64::from(id == InodeId::ROOT);
             let nlink = match inode.kind {
-                Kind::Directory if names == 1 => 2 + directories_in.get(&id).copied().unwrap_or(0),
+                Kind::Directory if names == 1 => 2 + directories_in(id),
                 Kind::Directory => {
                     ensure(names == 0 && self.is_empty_directory(id), || format!("directory {id} has {names} names"))?;
                     0
                 }
                 _ => names,
             };
-            ensure(inode.nlink == nlink, || format!("inode {id} says nlink {}, has {nlink}", inode.nlink))?;
+            ensure(u64::from(inode.nlink) == nlink, || format!("inode {id} says nlink {}, has {nlink}", inode.nlink))?;
             ensure(self.orphans.contains(&id) == (nlink == 0 && !self.trash.has(id)), || {
                 format!("inode {id} with nlink {nlink} as an orphan")
             })?;
@@ -150,9 +200,9 @@ impl Table {
         ensure(orphan.is_none(), || format!("orphan {orphan:?} is not an inode"))
     }
 
-    fn check_inodes(&self) -> Check {
+    fn check_inodes(&self, progress: &CheckProgress) -> Check {
         let mut pages = 0;
-        for (id, inode) in self.inodes.iter() {
+        for (id, inode) in progress.scan(self.inodes.iter()) {
             ensure(id.0 < self.counters.next_inode, || format!("inode {id} was never given"))?;
             ensure(self.acls_fit(id, &inode), || format!("inode {id} contradicts its ACLs"))?;
             let body_fits = match (&inode.body, inode.kind) {
@@ -171,39 +221,47 @@ impl Table {
         ensure(xattr.is_none(), || format!("{xattr:?} belongs to no inode"))
     }
 
-    fn check_extents(&self) -> Check {
-        let mut pages: BTreeMap<InodeId, u64> = BTreeMap::new();
+    fn check_extents(&self, progress: &CheckProgress) -> Check {
         for layer in [Layer::Base, Layer::Fresh] {
-            self.check_layer(layer, &mut pages)?;
+            self.check_layer(layer, progress)?;
         }
         self.check_dead()?;
-        for (id, inode) in self.inodes.iter() {
+        for (id, inode) in progress.scan(self.inodes.iter()) {
             let end = self.extents.live(id, 0, u64::MAX).last().map_or(0, |(offset, run)| run.end(offset));
             ensure(end == 0 || (inode.kind == Kind::File && end <= inode.size_bytes), || {
                 format!("inode {id} has bytes at {end}")
             })?;
         }
-        self.check_allocated(&mut pages)?;
-        let wrong = self.inodes.iter().find(|(id, inode)| pages.get(id).copied().unwrap_or(0) != inode.mapped_pages);
+        self.check_allocated()?;
+        let (mut base, mut fresh) = (totals(self.pages_in(Layer::Base)), totals(self.pages_in(Layer::Fresh)));
+        let mut allocated = totals(self.extents.allocated().0.iter().map(|((id, start), end)| (id, end - start)));
+        let mut inodes = progress.scan(self.inodes.iter());
+        let wrong = inodes.find(|(id, inode)| base(*id) + fresh(*id) + allocated(*id) != inode.mapped_pages);
         ensure(wrong.is_none(), || format!("mapped pages of {wrong:?} are wrong"))
     }
 
-    fn check_layer(&self, layer: Layer, pages: &mut BTreeMap<InodeId, u64>) -> Check {
-        let mut last = (InodeId(0), 0, 0);
-        for ((id, offset), run) in self.extents.layer(layer).iter() {
-            let (last_id, last_end, last_page) = if last.0 == id { last } else { (id, 0, 0) };
-            let end = run.end(offset);
-            ensure(offset >= last_end, || format!("extents of inode {last_id} overlap at {offset}"))?;
+    fn check_layer(&self, layer: Layer, progress: &CheckProgress) -> Check {
+        let mut last = (InodeId(0), 0);
+        for ((id, offset), run) in progress.scan(self.extents.layer(layer).iter()) {
+            ensure(last <= (id, offset), || format!("extents of inode {id} overlap at {offset}"))?;
             ensure(self.inodes.contains(&id), || format!("extents of inode {id}, which is not there"))?;
             ensure(self.lies_in_chunk(id, offset, run), || {
                 format!("inode {id} at {offset} lies outside chunk {}", run.chunk)
             })?;
             ensure(run.length_bytes > 0, || format!("inode {id} has an empty extent at {offset}"))?;
-            let (first_page, end_page) = ((offset / PAGE).max(last_page), end.div_ceil(PAGE));
-            *pages.entry(id).or_default() += end_page.saturating_sub(first_page);
-            last = (id, end, end_page.max(last_page));
+            last = (id, run.end(offset));
         }
         Ok(())
+    }
+
+    /// For each extent, its inode and the pages that no earlier extent of the layer touches.
+    fn pages_in(&self, layer: Layer) -> impl Iterator<Item = (InodeId, u64)> {
+        let mut last = (InodeId(0), 0);
+        self.extents.layer(layer).iter().map(move |((id, offset), run)| {
+            let (last_page, end_page) = (if last.0 == id { last.1 } else { 0 }, run.end(offset).div_ceil(PAGE));
+            last = (id, end_page.max(last_page));
+            (id, end_page.saturating_sub((offset / PAGE).max(last_page)))
+        })
     }
 
     pub(super) fn lies_in_chunk(&self, id: InodeId, offset: u64, run: Run) -> bool {
@@ -232,7 +290,7 @@ impl Table {
         ensure(outside.is_none(), || format!("a fresh extent outside dead intervals: {outside:?}"))
     }
 
-    fn check_allocated(&self, pages: &mut BTreeMap<InodeId, u64>) -> Check {
+    fn check_allocated(&self) -> Check {
         let mut total = 0;
         let mut last = (InodeId(0), 0);
         for ((id, start), end) in self.extents.allocated().0.iter() {
@@ -243,26 +301,45 @@ impl Table {
             ensure(file, || format!("inode {id} has allocated pages but is not a file"))?;
             let touching = self.extents.live(id, start * PAGE, end * PAGE).next();
             ensure(touching.is_none(), || format!("inode {id} has an extent in allocated pages: {touching:?}"))?;
-            *pages.entry(id).or_default() += end - start;
             total += end - start;
             last = (id, end);
         }
         ensure(total == self.extents.allocated_pages(), || "allocated pages do not add up".into())
     }
 
-    /// Bytes of each chunk that extents name, and one for export holds if it is retained.
-    fn named_bytes(&self) -> BTreeMap<ChunkId, u64> {
-        let mut live: BTreeMap<ChunkId, u64> = BTreeMap::new();
-        for (_, run) in self.extents.all().chain(self.past_extents.data_from(Default::default())) {
-            *live.entry(run.chunk).or_default() += u64::from(run.length_bytes);
-        }
-        self.holds.retained_chunks().for_each(|chunk| *live.entry(chunk).or_default() += 1);
-        live
+    /// The bytes of its chunk that each extent names, and one for each chunk that export holds retain.
+    fn references(&self) -> impl Iterator<Item = (ChunkId, u64)> {
+        let runs = self.extents.all().chain(self.past_extents.data_from(Default::default()));
+        let retained = self.holds.retained_chunks().map(|chunk| (chunk, 1));
+        runs.map(|(_, run)| (run.chunk, u64::from(run.length_bytes))).chain(retained)
     }
 
-    fn check_inline(&self, live: &BTreeMap<ChunkId, u64>) -> Check {
+    fn check_live_bytes(&self, progress: &CheckProgress) -> Check {
+        let stated = || {
+            let inline = self.inline.iter().map(|(id, chunk)| (*id, chunk.live_bytes));
+            progress.scan(self.chunks.iter().map(|(id, chunk)| (id, chunk.live_bytes)).chain(inline))
+        };
+        if fingerprint(stated()) == fingerprint(progress.scan(self.references())) {
+            return Ok(());
+        }
+        let mut chunks = stated().map(|(id, bytes)| (id, (bytes, 0)));
+        loop {
+            let mut window: BTreeMap<ChunkId, (u64, u64)> = chunks.by_ref().take(WINDOW_CHUNKS).collect();
+            ensure(!window.is_empty(), || "a snapshot or a hold names a chunk that is not there".into())?;
+            for (id, bytes) in progress.scan(self.references()) {
+                if let Some((_, counted)) = window.get_mut(&id) {
+                    *counted += bytes;
+                }
+            }
+            for (id, (said, counted)) in window {
+                ensure(said == counted, || format!("chunk {id} says {said}, has {counted}"))?;
+            }
+        }
+    }
+
+    fn check_inline(&self) -> Check {
         for (id, chunk) in self.inline.iter() {
-            ensure(live.get(id) == Some(&chunk.live_bytes), || format!("inline chunk {id} has other live bytes"))?;
+            ensure(chunk.live_bytes > 0, || format!("inline chunk {id} has no live bytes"))?;
             let is_own = id.0 < self.counters.next_chunk && !self.chunks.contains(id);
             ensure(is_own, || format!("inline chunk {id} was never given, or has shards too"))?;
             ensure(chunk.inline.verified().is_some(), || format!("inline chunk {id} is damaged"))?;
@@ -271,12 +348,11 @@ impl Table {
         ensure(bytes == self.inline_bytes && bytes <= INLINE_ROOM_BYTES, || format!("inline chunks take {bytes} bytes"))
     }
 
-    fn check_chunks(&self, live: &BTreeMap<ChunkId, u64>) -> Check {
+    fn check_chunks(&self, progress: &CheckProgress) -> Check {
         let mut used: BTreeMap<GroupId, u64> = BTreeMap::new();
         let (mut freed, mut stripes) = (0, Stripes::default());
-        for (id, chunk) in self.chunks.iter() {
-            let bytes = live.get(&id).copied().unwrap_or(0);
-            ensure(chunk.live_bytes == bytes, || format!("chunk {id} says {}, has {bytes}", chunk.live_bytes))?;
+        for (id, chunk) in progress.scan(self.chunks.iter()) {
+            let bytes = chunk.live_bytes;
             ensure(id.0 < self.counters.next_chunk, || format!("chunk {id} was never given"))?;
             let on_list = self.freed.contains(&(chunk.freed_ns, id));
             ensure(on_list == (bytes == 0), || format!("chunk {id} with {bytes} live bytes, freed: {on_list}"))?;

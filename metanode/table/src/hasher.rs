@@ -57,6 +57,12 @@ pub(super) fn hash_record<V: Digest>(mut key: Hasher, value: &V) -> u64 {
     key.finish()
 }
 
+/// Equal for two lists whose amounts add up to the same total for each key, in any order. The weights are odd, so one wrong total
+/// always shows; several cancel out only by a collision of hashes.
+pub(super) fn fingerprint<K: Digest>(amounts: impl Iterator<Item = (K, u64)>) -> u64 {
+    amounts.map(|(key, amount)| (hash_key(&key).finish() | 1).wrapping_mul(amount)).fold(0, u64::wrapping_add)
+}
+
 macro_rules! feed_as_words {
     ($($type:ty: $value:ident => $word:expr;)*) => {
         $(impl Digest for $type {

@@ -74,6 +74,7 @@ mod xattr;
 
 pub use access::{Access, Denial};
 pub use census::{Census, Wanting};
+pub use check::CheckProgress;
 pub use checkpoint::RestoreError;
 pub use clock::{CLOCK_LEVEL, Present};
 pub use extents::{ExtentMaps, Fragmented, RANGE_BYTES};

@@ -4,6 +4,7 @@ mod access;
 mod allocations;
 mod batch;
 mod bounds;
+mod check;
 mod claims;
 mod commits;
 mod digest;

@@ -80,12 +80,10 @@ impl Table {
     }
 
     pub(super) fn trash_adds_up(&self) -> bool {
-        let mut recounted = self.trash.clone();
-        recounted.ledger = ledger::Ledger::default();
-        for inode in self.trash.entries_from(0).map(|it| InodeId(it.inode)) {
-            recounted.recount(inode, self.inodes.get(&inode));
-        }
-        recounted.ledger == self.trash.ledger
+        self.trash.ledger.matches(self.trash.entries_from(0).filter_map(|entry| {
+            let inode = InodeId(entry.inode);
+            Some((inode, self.trash.charge_of(inode, self.inodes.get(&inode)).filter(|it| it.id == entry.id)?))
+        }))
     }
 
     /// The removed names that can be restored.

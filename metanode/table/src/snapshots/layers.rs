@@ -25,6 +25,19 @@ impl PastExtents {
         &self.extents
     }
 
+    /// Whether the extents could be restored, and the derived layers are theirs. `id_of` gives the snapshot of a layer.
+    pub(super) fn is_consistent(&self, id_of: impl Fn(InodeId) -> Option<u64>) -> bool {
+        let (mut last, mut layers_count) = (None, 0);
+        let are_listed = self.extents.iter().all(|((layer, offset), run)| {
+            layers_count += usize::from(last.replace(layer) != Some(layer));
+            offset <= FILE_BYTES_MAX
+                && run.length_bytes > 0
+                && run.chunk_offset.checked_add(run.length_bytes).is_some()
+                && id_of(layer).is_some_and(|id| self.layers.contains(&(live(layer), id)))
+        });
+        are_listed && layers_count == self.layers.len() && self.extents.sum_is_right()
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.extents.bytes() + self.layers.bytes()
     }

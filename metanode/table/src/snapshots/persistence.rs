@@ -30,10 +30,10 @@ impl Table {
 
     pub(crate) fn snapshots_are_consistent(&self) -> bool {
         let mut derived = Self::default();
-        if !self.snapshot_records().all(|record| derived.restore_snapshot_record(record).is_some())
+        if !self.snapshots.records().all(|record| derived.restore_snapshot_record(record).is_some())
             || derived.snapshots != self.snapshots
-            || derived.versions != self.versions
-            || derived.past_extents != self.past_extents
+            || !self.versions.is_consistent(|id| self.snapshots.id_of(tagged(id, InodeId(0))) == Some(id))
+            || !self.past_extents.is_consistent(|layer| self.snapshots.id_of(layer))
         {
             return false;
         }

@@ -46,6 +46,13 @@ impl Versions {
         self.versions.insert((item, id), value);
     }
 
+    /// Whether the derived keys are those of the versions, and each is of a known snapshot.
+    pub(super) fn is_consistent(&self, is_known: impl Fn(u64) -> bool) -> bool {
+        self.changes.len() == self.versions.len()
+            && self.versions.sum_is_right()
+            && self.versions.iter().lengths().all(|((item, id), _)| is_known(id) && self.changes.contains(&(id, item)))
+    }
+
     fn take(&mut self, item: Item, id: u64) -> Option<Bytes> {
         self.changes.remove(&(id, item.clone()));
         self.versions.remove(&(item, id)).flatten()

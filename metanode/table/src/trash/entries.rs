@@ -142,13 +142,17 @@ impl Trash {
 
     /// Brings the ledger up to date with an inode and its entries.
     pub(super) fn recount(&mut self, number: InodeId, inode: Option<Inode>) {
-        let charge = inode.filter(|it| it.nlink == 0).zip(self.latest_of(number)).map(|(inode, id)| Charge {
+        let charge = self.charge_of(number, inode);
+        self.ledger.set(number, charge);
+    }
+
+    pub(super) fn charge_of(&self, number: InodeId, inode: Option<Inode>) -> Option<Charge> {
+        inode.filter(|it| it.nlink == 0).zip(self.latest_of(number)).map(|(inode, id)| Charge {
             id,
             uid: inode.uid.into(),
             bytes: inode.mapped_pages.saturating_mul(PAGE),
             payer: self.payers.get(&id).unwrap_or_default(),
-        });
-        self.ledger.set(number, charge);
+        })
     }
 
     /// Marks the entry that continues the deletion of a purged one.

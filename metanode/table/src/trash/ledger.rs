@@ -77,6 +77,26 @@ impl Ledger {
         self.charges.insert(inode, ((id, uid), (bytes, payer)));
     }
 
+    /// Whether it holds exactly these charges, each of another inode. Only the sums are built again.
+    pub(super) fn matches(&self, charges: impl Iterator<Item = (InodeId, Charge)>) -> bool {
+        let (mut sums, mut counts, mut are_listed) = (Self::default(), [0; 3], true);
+        for (inode, Charge { id, uid, bytes, payer }) in charges {
+            for pool in pools_of(&payer) {
+                let is_large = bytes >= LARGE_BYTES;
+                are_listed &= self.queues.get(&((pool, uid), id)) == Some(bytes)
+                    && self.large.contains(&((pool, bytes), id)) == is_large;
+                counts[1] += 1;
+                counts[2] += usize::from(is_large);
+                sums.change_sums((pool, uid), |(sum, count)| (sum.wrapping_add(bytes), count + 1));
+            }
+            are_listed &= self.charges.get(&inode) == Some(((id, uid), (bytes, payer)));
+            counts[0] += 1;
+        }
+        are_listed
+            && counts == [self.charges.len(), self.queues.len(), self.large.len()]
+            && (&sums.owners, &sums.pools) == (&self.owners, &self.pools)
+    }
+
     fn change_sums(&mut self, owner: Owner, change: impl Fn(Usage) -> Usage) {
         match change(self.owners.get(&owner).unwrap_or_default()) {
             (_, 0) => _ = self.owners.remove(&owner),

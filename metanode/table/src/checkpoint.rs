@@ -119,7 +119,7 @@ impl Table {
             // The mapped pages follow from the records.
             ..self.counters
         };
-        if header.configured {
+        if header.configured || (header.data_shards > 0 && self.imports_fills()) {
             let configuration = Configuration {
                 volume: VolumeId(header.volume),
                 incarnation: Incarnation(header.incarnation),
@@ -130,7 +130,7 @@ impl Table {
             };
             let storage = storage_of(&configuration, header.storage.as_ref());
             self.storage = storage.ok_or(RestoreError::Malformed("impossible storage settings"))?.into();
-            self.configuration = Some(configuration);
+            self.configuration = header.configured.then_some(configuration);
         }
         Ok(())
     }
@@ -315,10 +315,7 @@ impl Table {
             Record::Xattr(XattrRecord { inode: key.inode().0, name, value })
         });
         let sessions = self.sessions.iter().map(|(id, session)| Record::Session(session_record(*id, session)));
-        let groups = self.groups.iter().map(|(id, group)| {
-            let slot_epochs = group.slots.iter().map(|slot| slot.since_epoch.0).collect();
-            Record::Group(GroupRecord { group: Some(group.block_group(*id)), slot_epochs, changed: group.changed })
-        });
+        let groups = self.group_records();
         let owed = self
             .owed
             .iter()
@@ -339,6 +336,13 @@ impl Table {
             .chain(disks)
             .chain(self.holds.records())
             .chain(self.managed_records())
+    }
+
+    pub(super) fn group_records(&self) -> impl Iterator<Item = Record> {
+        self.groups.iter().map(|(id, group)| {
+            let slot_epochs = group.slots.iter().map(|slot| slot.since_epoch.0).collect();
+            Record::Group(GroupRecord { group: Some(group.block_group(*id)), slot_epochs, changed: group.changed })
+        })
     }
 
     pub(super) fn header(&self) -> Header {
@@ -365,6 +369,9 @@ impl Table {
             header.parity_shards = configuration.parity_shards.into();
             header.quota_bytes = configuration.quota_bytes;
             header.name.clone_from(&configuration.name);
+        } else if let Some(first) = self.storage.layout(0) {
+            // An import is under way.
+            (header.data_shards, header.parity_shards) = (first.data_shards, first.parity_shards);
         }
         header
     }

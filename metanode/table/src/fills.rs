@@ -59,7 +59,7 @@ impl Sums {
     }
 }
 
-/// The totals of a table. They are zero until it is configured.
+/// The totals of a table. They are zero until it has layouts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Fills {
     all: Sums,
@@ -139,7 +139,6 @@ fn encoded_cost(chunk: &Chunk, layout: &Layout) -> Option<(u64, u64)> {
 
 impl Table {
     fn rate_of(&self, chunk: &Chunk) -> Option<Rate> {
-        self.configuration.as_ref()?;
         let number = if self.storage().layouts.len() == 1 { 0 } else { self.layout_of(chunk.group) };
         let layout = self.storage().layout(number)?;
         let cost = encoded_cost(chunk, layout).unwrap_or((layout.width().into(), layout.data_shards.into()));

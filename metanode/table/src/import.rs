@@ -6,7 +6,7 @@ mod settings;
 use super::repack::Taken;
 use super::{Broken, Inventory, RestoreError, Table, broken};
 use bytes::{Buf, Bytes};
-use holdfast_common::Incarnation;
+use holdfast_common::{ChunkId, Incarnation};
 use holdfast_proto::control::Group;
 use holdfast_proto::meta::{Code, Import};
 use holdfast_proto::snapshot::snapshot_record::Record;
@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 
 /// Bytes after which a piece ends. With the longest record on top it fits a frame's header, and is applied in some milliseconds.
 const PIECE_BYTES: usize = 256 << 10;
+/// From this level on, an import brings layouts and groups first, so that each piece counts the fills of its own chunks.
+const FILLS_LEVEL: u32 = 19;
 
 impl Table {
     /// Makes a copy the beginning of a later incarnation. Shards may have moved since the copy was made: `groups` are the block groups as the
@@ -55,7 +57,9 @@ impl Table {
     pub fn pieces(&self) -> impl Iterator<Item = Result<Import, RestoreError>> {
         // Counters come first, because records are read by the feature level; the configuration last, because it makes the table serve.
         let (first, last) = (Header { configured: false, ..self.header() }, self.header());
-        let mut records = [Record::Header(first)].into_iter().chain(self.records()).chain([Record::Header(last)]);
+        let groups = self.group_records().filter(move |_| self.imports_fills());
+        let rest = self.records().filter(move |record| !(self.imports_fills() && matches!(record, Record::Group(_))));
+        let mut records = [Record::Header(first)].into_iter().chain(groups).chain(rest).chain([Record::Header(last)]);
         let mut so_far = Self::new();
         std::iter::from_fn(move || {
             let mut piece = Vec::new();
@@ -87,12 +91,31 @@ impl Table {
         Ok(())
     }
 
+    pub(super) fn imports_fills(&self) -> bool {
+        self.feature_level() >= FILLS_LEVEL
+    }
+
     fn take_records(&mut self, mut records: Bytes) -> Result<(), RestoreError> {
         while records.has_remaining() {
             match SnapshotRecord::decode_length_delimited(&mut records)?.record {
                 Some(Record::Header(header)) => {
+                    let counted_by = std::sync::Arc::clone(&self.storage);
                     self.restore_header(&header)?;
-                    self.fills = self.counted_fills();
+                    if self.storage != counted_by {
+                        self.fills = self.counted_fills();
+                    }
+                }
+                Some(Record::Chunk(state)) => {
+                    let id = ChunkId(state.chunk.as_ref().map_or(0, |it| it.chunk));
+                    self.restore_record(Record::Chunk(state))?;
+                    if let Some(chunk) = self.chunks.get(&id) {
+                        self.count_fill(id, &chunk, 0);
+                    }
+                }
+                Some(Record::Retained(retained)) => {
+                    let id = ChunkId(retained.chunk);
+                    self.restore_retained(retained)?;
+                    self.count_retained(id, true);
                 }
                 Some(record) => self.restore_record(record)?,
                 None => return Err(RestoreError::Malformed("unknown record")),

@@ -48,7 +48,8 @@ const FILES_SHOWN_MAX: usize = 3;
 
 pub(crate) async fn run(FsckArgs { admin, volume, verify_data }: FsckArgs) -> Result<ExitCode> {
     let (cluster, volume) = volume.connect(&admin, Access::Inspect).await?;
-    let report = fsck::check(&cluster, &volume, verify_data, &mut observer(admin.json)).await?;
+    let findings_max = if admin.json { usize::MAX } else { ROWS_MAX };
+    let report = fsck::check(&cluster, &volume, verify_data, findings_max, &mut observer(admin.json)).await?;
     print(admin.json, json_of(&report, &volume, verify_data), text_of(&report, &volume, verify_data))?;
     Ok(exit_code(report.grade()).into())
 }
@@ -56,7 +57,7 @@ pub(crate) async fn run(FsckArgs { admin, volume, verify_data }: FsckArgs) -> Re
 fn text_of(report: &Report, volume: &str, verified: bool) -> String {
     let Report { chunks_count, shards_count, inconsistency, findings, .. } = report;
     let head = inconsistency.as_ref().map(|what| format!("volume '{volume}': metadata is inconsistent: {what}\n"));
-    let (head, found) = (head.unwrap_or_default(), findings.len());
+    let (head, found) = (head.unwrap_or_default(), report.degraded_count());
     if found == 0 {
         let state = if verified { "present and verified" } else { "present" };
         return format!("{head}volume '{volume}': all {shards_count} shards of {chunks_count} chunks are {state}\n");

@@ -6,14 +6,14 @@ mod outlook;
 mod report;
 mod shards;
 
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use holdfast_proto::meta::ChunkRecord;
-
 use self::report::confirmed;
-pub use self::report::{Fault, Finding, Reason, Report};
+pub use self::report::{Fault, Finding, Omitted, Reason, Report};
 use self::shards::Disks;
 use crate::client::Admin;
+use crate::disk::PAGE_SHARDS;
 use crate::error::Result;
 use crate::event::{Event, Observer};
 use crate::table::Table;
@@ -22,26 +22,48 @@ use crate::table::Table;
 const PAGE_CHUNKS: u32 = 512;
 /// Lets writes in flight complete before the second look.
 const SECOND_LOOK_PAUSE: Duration = Duration::from_secs(2);
+/// Shards in one response of a second look, which needs only a few.
+const SECOND_LOOK_SHARDS: u32 = 256;
 /// Chunks whose files one request looks up: each request scans the whole table.
 const FILES_PAGE_CHUNKS: usize = 32 << 10;
 
 /// Checks a volume. With `verify_data`, the datanodes also read every shard and verify its checksums.
-pub async fn check(admin: &Admin, name: &str, verify_data: bool, observer: Observer<'_>) -> Result<Report> {
+/// Findings beyond `findings_max` are only counted.
+pub async fn check(
+    admin: &Admin,
+    name: &str,
+    verify_data: bool,
+    findings_max: usize,
+    observer: Observer<'_>,
+) -> Result<Report> {
     let (volume, cluster) = (admin.volume(name).await?, admin.cluster().await?);
     let mut table = Table::of(admin, &volume)?;
     let mut report = Report { inconsistency: table.check().await?, ..Report::default() };
-    let disks = Disks { volume: volume.volume, nodes: &cluster.nodes, verify_data };
-    let (started, mut after) = (Instant::now(), 0);
-    loop {
+    let disks = |page_shards| Disks {
+        volume: volume.volume,
+        nodes: &cluster.nodes,
+        verify_data,
+        page_shards,
+        listings: BTreeMap::new(),
+    };
+    let (started, mut first_look, mut next) = (Instant::now(), disks(PAGE_SHARDS), Some(0));
+    // The scan goes on while these wait for their second look.
+    let mut suspects: VecDeque<(Instant, Vec<Finding>)> = VecDeque::new();
+    while let Some(after) = next {
         let (chunks, more, chunks_count) = table.chunks(after, PAGE_CHUNKS).await?;
-        let Some(last) = chunks.last() else { break };
-        after = last.chunk;
-        report.add(&chunks, compare(&mut table, &disks, &chunks).await?);
-        observer(Event::Checked(report.chunks_count, chunks_count, started.elapsed()));
-        if !more {
-            break;
+        next = chunks.last().filter(|_| more).map(|last| last.chunk);
+        let found = first_look.check(&mut table, &chunks).await?;
+        if !found.is_empty() {
+            suspects.push_back((Instant::now() + SECOND_LOOK_PAUSE, found));
         }
+        while let Some((due, first)) = suspects.pop_front_if(|(due, _)| next.is_none() || *due <= Instant::now()) {
+            tokio::time::sleep_until(due.into()).await;
+            report.add(look_again(&mut table, disks(SECOND_LOOK_SHARDS), &first).await?, findings_max);
+        }
+        report.count(&chunks);
+        observer(Event::Checked(report.chunks_count, chunks_count, started.elapsed()));
     }
+    drop(first_look);
     // The findings are useful even without file names.
     if let Err(error) = name_files(&mut table, &mut report).await {
         observer(Event::Warning(format!("cannot list all affected files: {error}")));
@@ -54,20 +76,15 @@ pub async fn check(admin: &Admin, name: &str, verify_data: bool, observer: Obser
     Ok(report)
 }
 
-/// Those of these chunks that have faults.
-async fn compare(table: &mut Table, disks: &Disks<'_>, chunks: &[ChunkRecord]) -> Result<Vec<Finding>> {
-    let first = disks.check(table, chunks).await?;
-    if first.is_empty() {
-        return Ok(first);
-    }
-    tokio::time::sleep(SECOND_LOOK_PAUSE).await;
+/// The findings that still hold.
+async fn look_again(table: &mut Table, mut disks: Disks<'_>, first: &[Finding]) -> Result<Vec<Finding>> {
     let mut live = Vec::new();
-    for finding in &first {
+    for finding in first {
         let (chunks, ..) = table.chunks(finding.chunk.chunk - 1, 1).await?;
         live.extend(chunks.into_iter().filter(|chunk| chunk.chunk == finding.chunk.chunk));
     }
     let second = disks.check(table, &live).await?;
-    Ok(confirmed(&first, live, &second))
+    Ok(confirmed(first, live, &second))
 }
 
 async fn name_files(table: &mut Table, report: &mut Report) -> Result<()> {

@@ -8,7 +8,7 @@ use crate::health::Grade;
 use crate::volume::stored_bytes;
 
 /// Why a shard is unusable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
     /// The disk does not have it.
     Missing,
@@ -67,6 +67,15 @@ pub(super) fn confirmed(first: &[Finding], live: Vec<ChunkRecord>, second: &[Fin
     live.into_iter().filter_map(finding).collect()
 }
 
+/// Totals of the findings that a report does not list.
+#[derive(Debug, Default)]
+pub struct Omitted {
+    count: usize,
+    unreadable_count: usize,
+    /// An example for each disk and reason.
+    faults: BTreeMap<(u64, Reason), Fault>,
+}
+
 /// The result of a check.
 #[derive(Debug, Default)]
 pub struct Report {
@@ -82,21 +91,37 @@ pub struct Report {
     pub findings: Vec<Finding>,
     /// The files that use them, by chunk.
     pub files: BTreeMap<u64, Vec<ChunkFile>>,
+    /// Further degraded chunks.
+    pub omitted: Omitted,
     /// Whether and when they will be rebuilt.
     pub outlook: Option<String>,
 }
 
 impl Report {
-    pub(super) fn add(&mut self, chunks: &[ChunkRecord], findings: Vec<Finding>) {
+    pub(super) fn count(&mut self, chunks: &[ChunkRecord]) {
         self.chunks_count += chunks.len() as u64;
         self.shards_count += chunks.iter().map(|chunk| chunk.slots.len() as u64).sum::<u64>();
         self.stored_bytes += chunks.iter().map(stored_bytes).sum::<u64>();
-        self.findings.extend(findings);
     }
 
-    /// The faults of all findings.
+    pub(super) fn add(&mut self, findings: Vec<Finding>, findings_max: usize) {
+        let (room, mut findings) = (findings_max.saturating_sub(self.findings.len()), findings.into_iter());
+        self.findings.extend(findings.by_ref().take(room));
+        for finding in findings {
+            self.omitted.count += 1;
+            self.omitted.unreadable_count += usize::from(!finding.is_readable());
+            self.omitted.faults.extend(finding.faults.into_iter().map(|it| ((it.disk, it.reason), it)));
+        }
+    }
+
+    /// Number of chunks with faults.
+    pub fn degraded_count(&self) -> usize {
+        self.findings.len() + self.omitted.count
+    }
+
+    /// The faults of the listed findings, and examples of the others.
     pub fn faults(&self) -> impl Iterator<Item = &Fault> {
-        self.findings.iter().flat_map(|finding| &finding.faults)
+        self.findings.iter().flat_map(|finding| &finding.faults).chain(self.omitted.faults.values())
     }
 
     pub(super) fn unreachable_disks(&self) -> BTreeSet<u64> {
@@ -105,12 +130,12 @@ impl Report {
 
     /// Number of chunks that cannot be decoded.
     pub fn unreadable_count(&self) -> usize {
-        self.findings.iter().filter(|finding| !finding.is_readable()).count()
+        self.findings.iter().filter(|finding| !finding.is_readable()).count() + self.omitted.unreadable_count
     }
 
     /// The overall severity. Inconsistent metadata counts as unavailable data.
     pub fn grade(&self) -> Grade {
-        match self.findings.len() {
+        match self.degraded_count() {
             _ if self.unreadable_count() > 0 || self.inconsistency.is_some() => Grade::Unavailable,
             0 => Grade::Note,
             _ => Grade::Degraded,
@@ -125,6 +150,15 @@ mod tests {
     fn finding(chunk: u64, faults: &[(u32, Reason)]) -> Finding {
         let faults = faults.iter().map(|&(shard, reason)| Fault { shard, disk: u64::from(shard) + 10, reason });
         Finding { chunk: ChunkRecord { chunk, ..ChunkRecord::default() }, faults: faults.collect() }
+    }
+
+    #[test]
+    fn findings_that_are_not_listed_still_count() {
+        let (mut report, mut lost) = (Report::default(), finding(4, &[(0, Reason::Unreachable)]));
+        lost.chunk.data_shards = 1;
+        report.add(vec![finding(3, &[(1, Reason::Missing)]), lost], 1);
+        assert_eq!((report.findings.len(), report.degraded_count(), report.unreadable_count()), (1, 2, 1));
+        assert_eq!(report.unreachable_disks(), BTreeSet::from([10]));
     }
 
     #[test]

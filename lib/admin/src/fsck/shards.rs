@@ -9,7 +9,7 @@ use holdfast_proto::meta::ChunkRecord;
 use tokio::task::JoinSet;
 
 use super::report::{Fault, Finding, Reason};
-use crate::disk::RemoteDisk;
+use crate::disk::{Listing, RemoteDisk};
 use crate::error::Result;
 use crate::table::{Table, slots_of};
 
@@ -21,11 +21,14 @@ pub(super) struct Disks<'a> {
     pub(super) volume: u64,
     pub(super) nodes: &'a [Node],
     pub(super) verify_data: bool,
+    pub(super) page_shards: u32,
+    /// By node and disk.
+    pub(super) listings: BTreeMap<(u64, u64), Listing>,
 }
 
 impl Disks<'_> {
-    /// Finds the chunks with faults. `chunks` must be ascending.
-    pub(super) async fn check(&self, table: &mut Table, chunks: &[ChunkRecord]) -> Result<Vec<Finding>> {
+    /// Finds the chunks with faults. `chunks` must ascend, also from call to call.
+    pub(super) async fn check(&mut self, table: &mut Table, chunks: &[ChunkRecord]) -> Result<Vec<Finding>> {
         let (volume, incarnation, verify_data) = (self.volume, Incarnation::FIRST.0, self.verify_data);
         let groups = table.groups().await?;
         let mut expected: BTreeMap<(u64, u64), Vec<ShardRange>> = BTreeMap::new();
@@ -43,14 +46,20 @@ impl Disks<'_> {
         for ((node, disk), shards) in expected {
             let address = self.nodes.iter().find(|it| it.node == node).and_then(|it| it.address.parse().ok());
             let remote = RemoteDisk { client: table.client.clone(), address, volume, disk };
+            let mut listing =
+                self.listings.remove(&(node, disk)).unwrap_or_else(|| Listing::new(remote, self.page_shards));
             checks.spawn(async move {
-                let faults = faults_of(&remote, &shards, verify_data).await;
-                faults.unwrap_or_else(|| shards.into_iter().map(|shard| (shard, Reason::Unreachable)).collect())
+                let faults = faults_of(&mut listing, &shards, verify_data).await;
+                let unreachable = || shards.into_iter().map(|shard| (shard, Reason::Unreachable)).collect();
+                ((node, disk), listing, faults.unwrap_or_else(unreachable))
             });
         }
         let mut faults: BTreeMap<u64, Vec<Fault>> = BTreeMap::new();
-        for (ShardRange { chunk, shard, disk, .. }, reason) in checks.join_all().await.into_iter().flatten() {
-            faults.entry(chunk).or_default().push(Fault { shard, disk, reason });
+        for (member, listing, found) in checks.join_all().await {
+            self.listings.insert(member, listing);
+            for (ShardRange { chunk, shard, disk, .. }, reason) in found {
+                faults.entry(chunk).or_default().push(Fault { shard, disk, reason });
+            }
         }
         let found = |chunk: &ChunkRecord| Some(Finding { faults: faults.remove(&chunk.chunk)?, chunk: chunk.clone() });
         Ok(chunks.iter().filter_map(found).collect())
@@ -58,12 +67,14 @@ impl Disks<'_> {
 }
 
 /// The unusable ones of a disk's shards; `None` if the disk does not respond.
-async fn faults_of(disk: &RemoteDisk, expected: &[ShardRange], verify: bool) -> Option<Vec<(ShardRange, Reason)>> {
-    let listed = disk.list(expected.first()?.chunk..=expected.last()?.chunk).await?;
-    let damaged: BTreeMap<_, _> = listed.into_iter().map(|it| ((it.chunk, it.shard, it.nonce), it.damaged)).collect();
-    let (mut faults, mut present) = (Vec::new(), Vec::new());
+async fn faults_of(listing: &mut Listing, expected: &[ShardRange], verify: bool) -> Option<Vec<(ShardRange, Reason)>> {
+    listing.reopen();
+    let (mut faults, mut present, mut listed) = (Vec::new(), Vec::new(), (0, Vec::new()));
     for shard in expected {
-        match damaged.get(&(shard.chunk, shard.shard, shard.nonce)) {
+        if listed.0 != shard.chunk {
+            listed = (shard.chunk, listing.shards_of(shard.chunk).await?);
+        }
+        match listed.1.iter().find(|it| (it.shard, it.nonce) == (shard.shard, shard.nonce)).map(|it| it.damaged) {
             None => faults.push((*shard, Reason::Missing)),
             Some(true) => faults.push((*shard, Reason::Damaged)),
             Some(false) => present.push(*shard),
@@ -78,7 +89,7 @@ async fn faults_of(disk: &RemoteDisk, expected: &[ShardRange], verify: bool) -> 
         };
         let (batch, rest) = unverified.split_at(unverified.iter().take_while(fits).count().max(1));
         unverified = rest;
-        for (shard, result) in batch.iter().zip(disk.verify(batch.to_vec()).await?.results) {
+        for (shard, result) in batch.iter().zip(listing.disk.verify(batch.to_vec()).await?.results) {
             match Status::try_from(result.status) {
                 Ok(Status::Ok) => {}
                 Ok(Status::NotFound) => faults.push((*shard, Reason::Missing)),

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use holdfast_common::{DiskId, InodeId, NodeId};
 use holdfast_proto::control::{Role, Volume, VolumeState};
-use holdfast_table::{Inventory, Table as Metadata};
+use holdfast_table::{Inventory, Member, Table as Metadata};
 use tokio::task::JoinSet;
 
 use super::error::{Error, Result};
 use super::file::download;
 use crate::client::Admin;
 use crate::cluster::disks_of;
-use crate::disk::RemoteDisk;
+use crate::disk::{Listing, PAGE_SHARDS, RemoteDisk};
 use crate::event::Observer;
 use crate::table::Table;
 use crate::text::counted;
@@ -114,15 +114,29 @@ async fn read_table(table: Table, any_replica: bool, observer: Observer<'_>) -> 
 
 /// The volume's shards on all disks of the cluster, and the number of disks that did not respond.
 pub(super) async fn inventory(admin: &Admin, volume: &Volume) -> Result<(Inventory, usize)> {
-    let (client, nodes, mut listings) =
-        (Table::of(admin, volume)?.client, admin.cluster().await?.nodes, JoinSet::new());
+    let (client, nodes, mut listings) = (Table::of(admin, volume)?.client, admin.cluster().await?.nodes, Vec::new());
     for (node, disk) in disks_of(&nodes).filter(|(node, _)| node.role() == Role::Datanode && !node.removed) {
         let address = node.address.parse().ok().filter(|_| node.alive || node.unheard);
         let remote = RemoteDisk { client: client.clone(), address, volume: volume.volume, disk: disk.disk };
         let member = (NodeId(node.node), DiskId(disk.disk));
-        listings.spawn(async move { Some((member, remote.list(1..=u64::MAX).await?)) });
+        listings.push((member, Listing::new(remote, PAGE_SHARDS)));
     }
-    let listings = listings.join_all().await;
-    let offline_count = listings.iter().filter(|listing| listing.is_none()).count();
-    Ok((listings.into_iter().flatten().collect(), offline_count))
+    let (disks_count, mut inventory, mut covered) = (listings.len(), Inventory::default(), 0);
+    while covered < u64::MAX {
+        let fetches: JoinSet<_> = listings.extract_if(.., |(_, listing)| listing.is_drained()).map(refilled).collect();
+        listings.extend(fetches.join_all().await.into_iter().flatten());
+        covered = listings.iter().map(|(_, listing)| listing.covered).min().unwrap_or(u64::MAX);
+        let mut shards = Vec::new();
+        for (member, listing) in &mut listings {
+            shards.extend(listing.drain(covered).map(|shard| (member.1, shard)));
+        }
+        inventory.add(shards);
+    }
+    listings.iter().for_each(|(member, _)| inventory.complete(*member));
+    Ok((inventory, disks_count - listings.len()))
+}
+
+async fn refilled((member, mut listing): (Member, Listing)) -> Option<(Member, Listing)> {
+    listing.fetch(listing.covered).await?;
+    Some((member, listing))
 }

@@ -43,10 +43,13 @@ fn survivors(fixture: &mut Fixture, chunks: &[u64]) -> Vec<u64> {
 /// Listings of disks, each with the shards (chunk, number) that it has. The node of disk 1 is 101.
 pub(super) fn inventory(disks: impl IntoIterator<Item = (u64, Vec<(u64, u32)>)>) -> Inventory {
     let summary = |(id, shard)| ShardSummary { chunk: id, nonce: chunk(id, 1).nonce, shard, ..Default::default() };
-    let listing = |(disk, shards): (u64, Vec<(u64, u32)>)| {
-        ((NodeId(100 + disk), DiskId(disk)), shards.into_iter().map(summary).collect())
-    };
-    disks.into_iter().map(listing).collect()
+    let (mut inventory, mut all) = (Inventory::default(), Vec::new());
+    for (disk, shards) in disks {
+        all.extend(shards.into_iter().map(|shard| (DiskId(disk), summary(shard))));
+        inventory.complete((NodeId(100 + disk), DiskId(disk)));
+    }
+    inventory.add(all);
+    inventory
 }
 
 /// All six disks, with all shards of these chunks.

@@ -7,6 +7,7 @@
 
 mod audit;
 mod balancing;
+mod choices;
 mod clock;
 pub(crate) mod conversation;
 mod denial;
@@ -56,8 +57,8 @@ use crate::rebuilding::Rebuilding;
 use crate::slow::SlowDisks;
 use crate::state::{ClusterState, Refusal, VolumeInfo};
 use balancing::Moves;
+use choices::Choices;
 use digests::Digests;
-use healing::Choices;
 use leaders::Leaders;
 use moving::Settled;
 use orders::Answers;

@@ -1,8 +1,8 @@
 //! Placement of block groups and tables. Pure: the same view gives the same answer.
 //!
 //! A block group's members are on distinct disks, in failure domains of the volume's kind as distinct as there are, and on as many nodes
-//! (D9). Among disks that are equally good for that, those with the fewest block groups for their free space come first, then
-//! rotation by group id spreads the ties. Once there are many different sets of disks, new groups use them again ([`copysets`]). A disk that
+//! (D9). Among disks that are equally good for that, and below their limit of open groups ([`shares`]), those with the fewest block groups for
+//! their free space come first. Once there are many different sets of disks, new groups use them again ([`copysets`]). A disk that
 //! takes the place of a lost one keeps the members as far apart as they were. A layout may limit all of this to a label and to zones ([`pool`]).
 
 mod balance;
@@ -11,15 +11,18 @@ mod copysets;
 mod domain;
 mod pool;
 mod replacement;
+mod shares;
 mod tables;
 
-pub(crate) use balance::{Move, Seat, extend_moves};
+pub(crate) use balance::{Move, MoveBudget, Seat, extend_moves};
 pub(crate) use check::check_member;
 pub(crate) use copysets::CopySets;
 use domain::DomainKey;
 pub(crate) use domain::{Apart, Place, Spread, widest};
 pub(crate) use pool::{Pool, Shortage};
-pub(crate) use replacement::{OpenSlot, replace_member};
+pub(crate) use replacement::{Inflow, OpenSlot, replace_member};
+pub(crate) use shares::Counts;
+use shares::{Shares, Usage};
 pub(crate) use tables::{
     Places, TABLE_REPLICAS, TABLE_REPLICAS_MAX, TableCandidate, better_replica, crowding, grow_table, is_crowded,
     place_table, resize_table,
@@ -38,6 +41,8 @@ pub(crate) struct Candidate {
     pub(crate) node: NodeId,
     /// Free space that is its own, in bytes: its share where several disks use one file system.
     pub(crate) free_bytes: u64,
+    /// The size of its shards.
+    pub(crate) used_bytes: u64,
     /// Block groups it is a member of already, of all volumes.
     pub(crate) groups_count: u64,
     pub(crate) readiness: Readiness,
@@ -77,11 +82,12 @@ impl Candidate {
 ///
 /// # Errors
 /// [`TooFew`] distinct disks.
-pub(crate) fn place_group(
+fn place_group<'a>(
     candidates: &[Candidate],
     width: usize,
     group: GroupId,
-    spread: &Spread<'_>,
+    spread: &Spread<'a>,
+    (shares, sets): (&Shares, &CopySets),
 ) -> Result<Vec<Member>, TooFew> {
     let distinct: BTreeMap<DiskId, Candidate> = candidates.iter().map(|c| (c.disk, *c)).collect();
     if distinct.len() < width {
@@ -90,21 +96,29 @@ pub(crate) fn place_group(
     let left = the_readiest(distinct.into_values().collect(), width, spread);
     let domains_of = |candidate: Candidate| {
         let domain = |apart| spread.domain(apart, candidate.member());
-        (candidate, [domain(spread.apart), domain(Apart::Nodes)])
+        (candidate, [domain(spread.apart), domain(Apart::Nodes)], shares.usage(&candidate))
     };
     let mut left: Vec<_> = left.into_iter().map(domains_of).collect();
     // Members in each domain; a node is never taken for a wider one.
     let mut used: BTreeMap<DomainKey<'_>, usize> = BTreeMap::new();
     let mut members: Vec<Member> = Vec::with_capacity(width);
+    // For each disk, the sets that it shares with the members so far.
+    let mut shared = Counts::new();
     for _ in 0..width {
         let count = left.len();
-        let best = (0..count).min_by_key(|index| {
-            let (candidate, domains) = &left[*index];
+        let rank = |(candidate, domains, usage): &(Candidate, [DomainKey<'a>; 2], Usage)| {
             let [in_domain, on_node] = domains.map(|domain| used.get(&domain).copied().unwrap_or(0));
-            (in_domain, candidate.readiness, on_node, candidate.load(), rotated(*index, count, group))
+            ((in_domain, candidate.readiness, on_node, *usage), candidate.load())
+        };
+        let ranks: Vec<_> = left.iter().map(rank).collect();
+        // Strictly by load, the same disks would meet again and again, and few could rebuild a lost one.
+        let best = ranks.iter().min().and_then(|(class, least)| {
+            let near = (0..count).filter(|index| ranks[*index].0 == *class && ranks[*index].1.is_near(*least, 1));
+            near.min_by_key(|index| (shared.get(&left[*index].0.disk).copied(), rotated(*index, count, group)))
         });
         let Some(best) = best else { return Err(TooFew { width, have: members.len() }) };
-        let (chosen, domains) = left.remove(best);
+        let (chosen, domains, _) = left.remove(best);
+        sets.peers_of(chosen.disk).for_each(|peer| *shared.entry(peer).or_default() += 1);
         domains
             .into_iter()
             .collect::<BTreeSet<_>>()
@@ -133,6 +147,7 @@ fn the_readiest(mut candidates: Vec<Candidate>, width: usize, spread: &Spread<'_
 }
 
 /// Chooses the members of consecutive block groups, each seeing the ones before. `sets`: those of all groups of this width.
+/// `open`: the volume's open groups on each disk.
 ///
 /// # Errors
 /// [`TooFew`] distinct disks.
@@ -142,23 +157,29 @@ pub(crate) fn place_groups(
     groups: impl IntoIterator<Item = u64>,
     spread: &Spread<'_>,
     sets: &CopySets,
+    open: &Counts,
 ) -> Result<Vec<(GroupId, Vec<Member>)>, TooFew> {
+    let groups: Vec<u64> = groups.into_iter().collect();
+    let mut shares = Shares::new(candidates, open, groups.len() * width);
     let mut sets = sets.fitting(candidates, width, spread);
     let mut candidates: BTreeMap<DiskId, Candidate> = candidates.iter().map(|c| (c.disk, *c)).collect();
     let mut placed = Vec::new();
     for group in groups.into_iter().map(GroupId) {
-        let mut members = match sets.again(&candidates, width) {
+        let mut members = match sets.again(&candidates, width, &shares) {
             Some(set) => set.to_vec(),
-            None => place_group(&candidates.values().copied().collect::<Vec<_>>(), width, group, spread)?,
+            None => {
+                place_group(&candidates.values().copied().collect::<Vec<_>>(), width, group, spread, (&shares, &sets))?
+            }
         };
         // Each disk has each slot in turn.
         members.rotate_left(usize::try_from(group.0 % width as u64).unwrap_or(0));
         for member in &members {
+            shares.add(member.disk);
             if let Some(candidate) = candidates.get_mut(&member.disk) {
                 candidate.groups_count += 1;
             }
         }
-        sets.note(&members);
+        sets.note(&members, 1);
         placed.push((group, members));
     }
     Ok(placed)
@@ -174,6 +195,12 @@ struct Load {
 impl Load {
     fn of(candidate: &Candidate) -> Self {
         Self { groups: candidate.groups_count.saturating_add(1), free_bytes: candidate.free_bytes }
+    }
+
+    /// Whether it exceeds `least` by at most so many half groups.
+    fn is_near(self, least: Self, halves: u64) -> bool {
+        Self { groups: self.groups.saturating_mul(2).saturating_sub(halves), ..self }
+            <= Self { groups: least.groups.saturating_mul(2), ..least }
     }
 }
 

@@ -60,6 +60,11 @@ fn condition(node: &Endpoint) -> (bool, [&[u64]; 3], &[DiskDoubt]) {
     (node.alive, [&node.failed_disks, &node.lost_disks, &node.leaving_disks], &node.doubts)
 }
 
+/// The order in which moves are kept.
+fn move_key(step: &SlotMove) -> (u64, u32, u64) {
+    (step.group, step.slot, step.disk)
+}
+
 impl Known {
     /// Takes over what a former run wrote down.
     pub fn recalled(record: Record) -> Self {
@@ -105,13 +110,15 @@ impl Known {
             let volume = VolumeId(table.volume);
             let former = self.assignment(volume);
             self.tables.insert(volume, pack(table.clone()));
-            match table.moves.is_empty() {
+            let mut moves = table.moves.clone();
+            moves.sort_by_key(move_key);
+            match moves.is_empty() {
                 true => self.moves.remove(&volume),
-                false => self.moves.insert(volume, table.moves.clone()),
+                false => self.moves.insert(volume, moves.clone()),
             };
             let has_work = former
                 .as_ref()
-                .is_none_or(|former| former.moves != table.moves || former.feature_level < table.feature_level);
+                .is_none_or(|former| former.moves != moves || former.feature_level < table.feature_level);
             let lasting_changed = former.map(lasting) != Some(lasting(table.clone()));
             let key = table.volume_key.clone().and_then(VolumeKey::new);
             let has_new_key = key.is_some_and(|key| self.keys.insert(volume, key).is_none());
@@ -180,9 +187,9 @@ impl Known {
 
     /// Condition of the disk that has a slot: it may be leaving that slot alone, for balance.
     pub(crate) fn health_in(&self, volume: VolumeId, (group, slot): SlotKey, member: Member) -> Health {
-        let is_it = |step: &SlotMove| (step.group, step.slot, step.disk) == (group.0, u32::from(slot), member.1.0);
+        let key = (group.0, u32::from(slot), member.1.0);
         match self.health(member) {
-            Health::Serving if self.moves(volume).iter().any(is_it) => Health::Leaving,
+            Health::Serving if self.moves(volume).binary_search_by_key(&key, move_key).is_ok() => Health::Leaving,
             health => health,
         }
     }
@@ -190,6 +197,11 @@ impl Known {
     /// Slots of a volume that are to change their disk for balance.
     pub(crate) fn moves(&self, volume: VolumeId) -> &[SlotMove] {
         self.moves.get(&volume).map_or(&[], Vec::as_slice)
+    }
+
+    /// The disks of all datanodes that have not failed. Each disk has a doubt.
+    pub(crate) fn disks_count(&self) -> u64 {
+        self.nodes.values().map(|place| place.doubts.len().saturating_sub(place.failed_disks.len()) as u64).sum()
     }
 
     /// Disks that are to be emptied.

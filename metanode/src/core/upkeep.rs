@@ -1,12 +1,14 @@
 //! A leader's work for its table: configuration, spare block groups, silent sessions, orphans. Pulled: each step is
 //! done by the caller, its outcome told, the next step asked for, until the round rests.
 
+mod groups;
+
 use super::clock;
 use super::duties::{self, EntryDuties};
 use super::known::Known;
 use super::schedules::Scheduler;
 use super::view::View;
-use holdfast_common::limits::{GROUP_CAPACITY_BYTES, SPARE_GROUP_BYTES};
+use groups::groups_wanted;
 use holdfast_common::{ChunkId, Epoch, GroupId, Incarnation, InodeId, VolumeId};
 use holdfast_proto::control::{AllocateGroupsRequest, Group, TableAssignment};
 use holdfast_proto::meta::mutation::Op;
@@ -22,11 +24,6 @@ use std::collections::VecDeque;
 pub(crate) const ROUND_INTERVAL_MS: u64 = 500;
 /// Pause after the volume manager did not give block groups.
 const GROUPS_RETRY_MS: u64 = 1_000;
-/// Block groups that are open at least. Data spreads evenly over them, and a slot of one is the step in which it is balanced over disks: over
-/// eight disks 4+2 groups have twelve each.
-const OPEN_GROUPS_MIN: u64 = 16;
-/// Most block groups asked for at once; the volume manager's limit is 64.
-const GROUPS_PER_REQUEST_MAX: u64 = 64;
 /// Orphans looked at in one round, and in one entry.
 const ORPHANS_PER_ROUND_MAX: usize = 16 << 10;
 const ORPHANS_PER_ENTRY_MAX: usize = 256;
@@ -305,7 +302,7 @@ impl Upkeep {
         Some(Step::Propose(Op::SetGroupState(SetGroupState { group: group.0, state: state.into() })))
     }
 
-    /// Keeps block groups for at least [`SPARE_GROUP_BYTES`] open, so that a dead volume manager stops nobody.
+    /// Keeps spare block groups open, so that a dead volume manager stops nobody.
     fn ask_groups(&mut self, view: &impl View) -> Option<Step> {
         self.stage = Stage::AddGroups;
         let mut wanted = groups_wanted(view);
@@ -414,27 +411,6 @@ impl Upkeep {
         let inodes = inodes.into_iter().map(|inode| inode.0).collect();
         Some(Step::Propose(Op::FreeDead(FreeDead { inodes, max_extents: EXTENTS_PER_ENTRY_MAX })))
     }
-}
-
-/// For each layout in use, as many as keep [`SPARE_GROUP_BYTES`] and [`OPEN_GROUPS_MIN`] open, and those that the volume manager gave by an answer that was lost.
-fn groups_wanted(view: &impl View) -> Vec<(AllocateGroupsRequest, bool)> {
-    let given = view.known(|known| known.assignment(view.volume()).map_or(0, |assignment| assignment.groups_count));
-    let of_layout = |table: &Table, layout| {
-        let capacity = table.capacity_of(layout);
-        let for_bytes = SPARE_GROUP_BYTES.saturating_sub(capacity.open_bytes).div_ceil(GROUP_CAPACITY_BYTES);
-        let for_balance = OPEN_GROUPS_MIN.saturating_sub(capacity.open_count);
-        let unheard = given.saturating_sub(capacity.groups_count);
-        let count = for_bytes.max(for_balance).max(unheard).min(GROUPS_PER_REQUEST_MAX);
-        let request = AllocateGroupsRequest {
-            volume: view.volume().0,
-            incarnation: table.configuration()?.incarnation.0,
-            count: u32::try_from(count).ok()?,
-            first_group: capacity.next_group.0,
-            layout,
-        };
-        (count > 0).then_some((request, capacity.groups_count == 0))
-    };
-    view.table(|table| table.storage().current_layouts().filter_map(|(layout, _)| of_layout(table, layout)).collect())
 }
 
 /// Those of the orphans that are gone, or got a name first, may be forgotten; what is left of the others stays closed to everybody.

@@ -2,18 +2,22 @@
 //! a volume manager that starts anew plans anew.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_common::{DiskId, GroupId, VolumeId};
+use holdfast_common::{DiskId, GroupId, LogIndex, VolumeId};
 use holdfast_proto::control::{SlotMove, Task, VolumeState};
 
 use super::{Manager, Now, Sabotage, SlotKey, View};
-use crate::placement::{Move, extend_moves};
+use crate::placement::{Move, MoveBudget, Seat, extend_moves};
 use crate::state::{ClusterState, GroupInfo, VolumeInfo};
 
-/// Moves of a volume at a time, and of all volumes.
-const MOVES_OF_VOLUME_MAX: usize = 2;
-const MOVES_MAX: usize = 16;
+/// Besides the budget of each disk, a volume moves slots of at most one in this many groups: their new stripes are narrower meanwhile.
+const GROUPS_PER_MOVE: usize = 8;
+const MOVES_OF_VOLUME_MIN: usize = 2;
+/// Moves of all volumes. It bounds the work of a plan and the size of a heartbeat.
+const MOVES_MAX: usize = 256;
+/// A balanced volume with this many groups is not examined again until something changes.
+const SETTLED_GROUPS_MIN: usize = 256;
 /// Volumes that one plan looks at beside those that move: there may be ten thousand.
 const VOLUMES_PER_PLAN_MAX: usize = 32;
 /// Time between two plans.
@@ -29,6 +33,26 @@ pub(super) struct Moves {
     number: u64,
     of: BTreeMap<VolumeId, Vec<Move>>,
     progress: Option<Progress>,
+    settled: Settled,
+}
+
+/// Large volumes that needed no move, with the state and the disks by which that was found.
+#[derive(Debug, Default)]
+struct Settled {
+    volumes: BTreeSet<VolumeId>,
+    applied: LogIndex,
+    /// Each disk, its size in GiB, and whether it is full.
+    disks: Vec<(DiskId, u64, bool)>,
+}
+
+impl Settled {
+    fn follow(&mut self, applied: LogIndex, seats: &[Seat]) {
+        let disks: Vec<_> =
+            seats.iter().map(|it| (it.candidate.disk, it.size_bytes >> 30, it.candidate.free_bytes == 0)).collect();
+        if self.applied != applied || self.disks != disks {
+            *self = Self { volumes: BTreeSet::new(), applied, disks };
+        }
+    }
 }
 
 /// Progress of the volumes that move, since the first of them began. All of it is an estimate.
@@ -72,12 +96,18 @@ impl Manager {
             return;
         }
         let mut moves = std::mem::take(&mut self.moves.of);
+        let mut settled = std::mem::take(&mut self.moves.settled);
         let former = moves.clone();
+        let moved_count = drop_finished(&mut moves, state);
+        let mut budget = MoveBudget::default();
+        moves.values().flatten().for_each(|step| budget.charge(step));
         let view = View::new(self, state, now.ms());
         let seats = view.seats().unwrap_or_default();
-        let mut total = 0;
+        settled.follow(self.applied, &seats);
+        let mut total: usize = moves.values().map(Vec::len).sum();
         let begun = Progress { begun_ms: now.ms(), moved_count: 0, left_count: 0, left_bytes: 0 };
         let mut progress = Progress { left_count: 0, left_bytes: 0, ..self.moves.progress.unwrap_or(begun) };
+        progress.moved_count += moved_count;
         // Without a leader nothing moves, and others have their turn.
         let has_leader = |id: &VolumeId, volume: &VolumeInfo| {
             let leader = self.tables.get(&(*id, volume.incarnation));
@@ -89,19 +119,24 @@ impl Manager {
         let mut in_turn = state.volumes().range(self.moves.next..);
         let mut due: BTreeMap<_, _> = in_turn.by_ref().take(VOLUMES_PER_PLAN_MAX).collect();
         due.extend(former.keys().filter_map(|id| state.volumes().get_key_value(id)));
+        due.retain(|id, _| !seats.is_empty() && !settled.volumes.contains(*id));
         for (id, volume) in due.into_iter().filter(active) {
             let mut of_volume = moves.remove(id).unwrap_or_default();
-            let disk_in =
-                |step: &Move| Some(volume.groups.get(&step.group)?.members.get(usize::try_from(step.slot).ok()?)?.disk);
-            progress.moved_count += of_volume.iter().filter(|step| disk_in(step) != Some(step.from)).count() as u64;
-            of_volume.retain(|step| disk_in(step) == Some(step.from));
+            total -= of_volume.len();
+            let volume_limit = (volume.groups.len() / GROUPS_PER_MOVE).max(MOVES_OF_VOLUME_MIN);
             for (layout, groups) in by_layout(volume) {
                 let mut own: Vec<Move> = of_volume.extract_if(.., |step| groups.contains_key(&step.group)).collect();
                 // The data of a layout that no class uses is about to be rewritten anyway.
                 let is_current = volume.storage.current_layouts().any(|(number, _)| number == layout);
-                let limit = if is_current { MOVES_OF_VOLUME_MAX.min(MOVES_MAX.saturating_sub(total)) } else { 0 };
+                let limit = if is_current { volume_limit.min(MOVES_MAX.saturating_sub(total)) } else { 0 };
                 let pool = view.pool(volume.layout(layout), self.apart(volume.domain(layout)));
-                let left_count = extend_moves(&mut own, limit.saturating_sub(of_volume.len()), &groups, &seats, &pool);
+                let left_count = extend_moves(
+                    &mut own,
+                    (limit.saturating_sub(of_volume.len()), &mut budget),
+                    &groups,
+                    &seats,
+                    &pool,
+                );
                 progress.left_count += left_count;
                 progress.left_bytes +=
                     left_count * (self.shard_bytes(*id, volume, layout) / groups.len().max(1) as u64);
@@ -110,8 +145,11 @@ impl Manager {
             total += of_volume.len();
             if !of_volume.is_empty() {
                 planned.insert(*id, of_volume);
+            } else if total == 0 && former.is_empty() && volume.groups.len() >= SETTLED_GROUPS_MIN {
+                settled.volumes.insert(*id);
             }
         }
+        self.moves.settled = settled;
         self.moves.next = in_turn.next().map_or_else(VolumeId::default, |(id, _)| *id);
         self.moves.progress = (!planned.is_empty()).then_some(progress);
         (self.moves.planned_ms, self.moves.of) = (now.ms(), planned);
@@ -142,6 +180,17 @@ impl Manager {
     pub(super) fn balance(&self) -> Option<Task> {
         self.moves.progress.map(|progress| progress.told(self.moves.planned_ms))
     }
+}
+
+/// Removes the moves whose slots have left their disks, and counts them.
+fn drop_finished(moves: &mut BTreeMap<VolumeId, Vec<Move>>, state: &ClusterState) -> u64 {
+    let mut count = 0;
+    for (id, of_volume) in moves {
+        let disk_in =
+            |step: &Move| Some(state.volumes().get(id)?.groups.get(&step.group)?.members.get(step.slot as usize)?.disk);
+        count += of_volume.extract_if(.., |step| disk_in(step) != Some(step.from)).count() as u64;
+    }
+    count
 }
 
 fn by_layout(volume: &VolumeInfo) -> BTreeMap<u32, Cow<'_, BTreeMap<GroupId, GroupInfo>>> {

@@ -5,7 +5,7 @@ use holdfast_proto::cluster::{AllocateGroups, GroupRecord, MemberRecord, RetireG
 use holdfast_proto::control::{AllocateGroupsRequest, TableReport};
 
 use super::{Denial, Manager, Now, View};
-use crate::placement::{Apart, Candidate};
+use crate::placement::{Apart, Candidate, Counts};
 use crate::state::{ClusterState, Member, Refusal};
 
 impl Manager {
@@ -16,7 +16,7 @@ impl Manager {
         state: &ClusterState,
         request: &AllocateGroupsRequest,
     ) -> Result<AllocateGroups, Denial> {
-        let AllocateGroupsRequest { volume, incarnation, count, first_group, layout: number } = *request;
+        let AllocateGroupsRequest { volume, incarnation, count, first_group, layout: number, open_count } = *request;
         let info = state.volume_of(VolumeId(volume), Incarnation(incarnation))?;
         let layout = info.storage.layout(number).ok_or(Refusal::NoSuchLayout(number))?;
         let view = View::new(self, state, now.ms());
@@ -27,9 +27,13 @@ impl Manager {
             zones = pool.zones_among(view.all_candidates(), Candidate::member);
         }
         let ids = first_group..first_group.saturating_add(count.into());
+        // Groups fill evenly, so the newest stand for the open ones.
+        let mut open = Counts::new();
+        let newest = info.groups.values().rev().filter(|group| group.layout == number).take(open_count as usize);
+        newest.flat_map(|group| group.members.iter()).for_each(|member| *open.entry(member.disk).or_default() += 1);
         let placed = match zones {
             Ok(zones) => pool
-                .place(&zones, ids, &Vec::from_iter(state.disk_sets()))
+                .place(&zones, ids, &Vec::from_iter(state.disk_sets()), &open)
                 .map_err(|violation| Denial::internal(format!("invalid placement of a block group: {violation}")))?,
             // A table that missed an answer, or was restored, must catch up before it can get groups of any layout.
             Err(_) if first_group < info.next_group.0 => {

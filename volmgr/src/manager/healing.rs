@@ -1,6 +1,6 @@
 //! Disks for slots that lost theirs, and what is told of healing.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use holdfast_common::{DiskId, GroupId, Incarnation, NodeId, VolumeId};
 use holdfast_proto::cluster::{MemberRecord, RemoveNode, ReplaceMember};
@@ -13,31 +13,14 @@ use crate::state::{ClusterState, GroupInfo, Member, Refusal, VolumeInfo};
 /// Time after which a slot that no disk could take is not spoken of any more: its table asks at least once a minute.
 const UNFILLED_MS_MAX: u64 = 120_000;
 
-/// Time after which a disk that was chosen for a slot, and did not get it, does not count as loaded with it any more.
-const CHOICE_MS_MAX: u64 = 3_600_000;
-
-/// Disks that were chosen for slots, until they have got them: many slots may ask at once.
-#[derive(Debug, Default)]
-pub(super) struct Choices(BTreeMap<SlotKey, (DiskId, u64)>);
-
 fn slot_of(request: &ReplaceMemberRequest) -> SlotKey {
     (VolumeId(request.volume), GroupId(request.group), request.slot)
 }
 
-impl Choices {
-    /// The disk chosen for a slot last, and those chosen for others of its group.
-    fn of(&self, (volume, group, slot): SlotKey) -> (Option<DiskId>, Vec<DiskId>) {
-        let of_group = self.0.range((volume, group, 0)..=(volume, group, u32::MAX));
-        let (own, others): (Vec<_>, Vec<_>) =
-            of_group.map(|((.., of), (disk, _))| (*of, *disk)).partition(|(of, _)| *of == slot);
-        (own.first().map(|(_, disk)| *disk), others.into_iter().map(|(_, disk)| disk).collect())
-    }
-
-    fn count_by_disk(&self) -> BTreeMap<DiskId, u64> {
-        let mut counts = BTreeMap::new();
-        self.0.values().for_each(|(disk, _)| *counts.entry(*disk).or_default() += 1);
-        counts
-    }
+/// The disks that share a set with this one.
+fn peers_of(state: &ClusterState, member: &Member) -> BTreeSet<DiskId> {
+    let sets = state.disk_sets().filter(|(set, _)| set.contains(member));
+    sets.flat_map(|(set, _)| set).map(|peer| peer.disk).collect()
 }
 
 impl Manager {
@@ -51,13 +34,14 @@ impl Manager {
         let slot @ (volume, group, _) = slot_of(request);
         let info = state.volume_of(volume, Incarnation(request.incarnation))?;
         let known = info.groups.get(&group).ok_or(Refusal::NoSuchGroup(group))?;
+        self.choices.expire(now.ms());
         let member = self.replacement(now, state, (info, known), request)?.map_err(|reason| {
             self.unfilled.insert(slot, (reason.clone(), now.ms()));
             Denial::busy(reason)
         })?;
         self.unfilled.remove(&slot);
-        self.choices.0.retain(|_, (_, at_ms)| now.ms().saturating_sub(*at_ms) <= CHOICE_MS_MAX);
-        self.choices.0.insert(slot, (member.disk, now.ms()));
+        let members = self.moved_to(slot).is_none().then_some(&known.members[..]);
+        self.choices.note(now.ms(), slot, member.disk, members);
         Ok(ReplaceMemberResponse { member: Some(GroupMember { disk: member.disk.0, node: member.node.0 }) })
     }
 
@@ -77,7 +61,7 @@ impl Manager {
         let chosen = self.moved_to(slot).or(chosen);
         let avoid: Vec<DiskId> = request.avoid.iter().copied().map(DiskId).collect();
         let mut candidates = view.slot_candidates();
-        let to_come = self.choices.count_by_disk();
+        let to_come = self.choices.pending_by_disk();
         candidates.iter_mut().for_each(|c| c.groups_count += to_come.get(&c.disk).copied().unwrap_or(0));
         let pool = view.pool(info.layout(known.layout), self.apart(info.domain(known.layout)));
         let (admits, index) = (pool.admission(&known.members), request.slot as usize);
@@ -90,13 +74,16 @@ impl Manager {
             avoid: &avoid,
             spread: &pool.spread,
         };
-        let found = replace_member(&candidates, &open).or_else(|unfilled| {
+        let lost = known.members.get(index).filter(|_| !request.serves);
+        let sources = lost.map(|lost| peers_of(state, lost)).unwrap_or_default();
+        let inflow = self.choices.inflow(&known.members, request.slot, sources);
+        let found = replace_member(&candidates, &open, &inflow).or_else(|unfilled| {
             if request.serves {
                 return Err(unfilled);
             }
             // What was lost is worth more than a drain.
             candidates.iter_mut().for_each(|candidate| candidate.readiness = Readiness::Ready);
-            replace_member(&candidates, &open)
+            replace_member(&candidates, &open, &inflow)
         });
         let broken =
             |violation| Denial::internal(format!("invalid placement of block group {}: {violation}", request.group));
@@ -108,7 +95,7 @@ impl Manager {
     pub(super) fn plan_replaced(&mut self, request: &ReplaceMemberRequest, taken: GroupMember) -> ReplaceMember {
         let slot = slot_of(request);
         self.unfilled.remove(&slot);
-        self.choices.0.remove(&slot);
+        self.choices.filled(slot);
         ReplaceMember {
             volume: request.volume,
             incarnation: request.incarnation,

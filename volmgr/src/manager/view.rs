@@ -158,6 +158,7 @@ impl<'a> View<'a> {
             disk: space.disk,
             node: space.node,
             free_bytes: own.get(&space.disk).copied().unwrap_or(0),
+            used_bytes: space.used_bytes,
             groups_count: groups.get(&space.disk).copied().unwrap_or(0),
             readiness: match (space.takes_data, self.is_alive(space.node)) {
                 (true, _) => Readiness::Ready,

@@ -14,7 +14,7 @@ use holdfast_proto::control::FailureDomain;
 use holdfast_proto::storage::Layout;
 
 use super::check::{Violation, check};
-use super::{Apart, Candidate, CopySets, Load, Readiness, Spread, place_groups, widest};
+use super::{Apart, Candidate, CopySets, Counts, Load, Readiness, Spread, place_groups, widest};
 use crate::state::{Member, code_of};
 
 /// The cluster has too few disks for a block group of some layout.
@@ -199,7 +199,7 @@ impl<'a> Pool<'a> {
     }
 
     /// Chooses the members of consecutive block groups. `zones` come from [`Self::zones_among`], and `sets` are the sets of disks that
-    /// existing groups are on.
+    /// existing groups are on, with their counts of groups. `open` counts the volume's open groups on each disk.
     ///
     /// # Errors
     /// A mistake of the placement.
@@ -207,13 +207,15 @@ impl<'a> Pool<'a> {
         &self,
         zones: &[Vec<Candidate>],
         groups: Range<u64>,
-        sets: &[&[Member]],
+        sets: &[(&[Member], u64)],
+        open: &Counts,
     ) -> Result<Vec<(GroupId, Vec<Member>)>, Violation> {
         let (width, choices) = (self.lane_width(), self.choose_zones(zones, groups));
         let mut lanes: BTreeMap<GroupId, Vec<Vec<Member>>> = BTreeMap::new();
         for (candidates, chosen) in zones.iter().zip(choices) {
             let sets = self.copy_sets(sets, self.zone_of(candidates[0].member()));
-            let placed = place_groups(candidates, width, chosen, &self.spread, &sets).map_err(|_| Violation::Width)?;
+            let placed =
+                place_groups(candidates, width, chosen, &self.spread, &sets, open).map_err(|_| Violation::Width)?;
             for (group, members) in placed {
                 check(candidates, width, &members, &self.spread)?;
                 lanes.entry(group).or_default().push(members);
@@ -250,12 +252,12 @@ impl<'a> Pool<'a> {
     }
 
     /// The lanes that groups of this width have in a zone.
-    fn copy_sets(&self, sets: &[&[Member]], zone: Option<&str>) -> CopySets {
+    fn copy_sets(&self, sets: &[(&[Member], u64)], zone: Option<&str>) -> CopySets {
         let mut found = CopySets::default();
-        for set in sets.iter().filter(|set| set.len() == self.code.width()) {
+        for (set, groups_count) in sets.iter().filter(|(set, _)| set.len() == self.code.width()) {
             let lane: Vec<Member> = set.iter().copied().filter(|member| self.zone_of(*member) == zone).collect();
             if lane.len() == self.lane_width() {
-                found.note(&lane);
+                found.note(&lane, *groups_count);
             }
         }
         found

@@ -1,9 +1,28 @@
 //! The disk that takes the place of a lost one in a block group, as far from the other members as that one was (D9).
 
+use std::collections::BTreeSet;
+
 use holdfast_common::DiskId;
 
+use super::shares::{Counts, Shares, Usage, has_share};
 use super::{Apart, Candidate, Readiness, Spread};
 use crate::state::Member;
+
+/// An heir takes this many slots, and one in [`HEIR_ONE_IN`] of all. A set has a sixteenth of a disk's slots, so it needs two heirs, which
+/// together write faster than its other members can be read.
+const HEIR_SLOTS_MIN: u64 = 4;
+const HEIR_ONE_IN: u64 = 24;
+
+/// The rebuilds of all volumes that a choice takes into account.
+#[derive(Debug, Default)]
+pub(crate) struct Inflow {
+    /// Slots that each disk has been given recently.
+    pub(crate) received: Counts,
+    /// Disks that have replaced the same member of the same set. Choosing one of them adds no copyset.
+    pub(crate) heirs: BTreeSet<DiskId>,
+    /// Disks that are read to rebuild the lost one.
+    pub(crate) sources: BTreeSet<DiskId>,
+}
 
 /// A slot without a member, and what limits the choice of its next one.
 pub(crate) struct OpenSlot<'a> {
@@ -43,18 +62,30 @@ impl OpenSlot<'_> {
     }
 }
 
-/// Chooses the next member of a slot. It keeps the group's members as far apart as they were placed, and is the least loaded disk that does.
+/// Chooses the next member of a slot. It keeps the group's members as far apart as they were placed. Within that, it prefers an heir,
+/// then a disk below its limit, then one that is no source, then the least loaded.
 ///
 /// # Errors
 /// [`Unfilled`]: there is none.
-pub(crate) fn replace_member(candidates: &[Candidate], open: &OpenSlot<'_>) -> Result<Member, Unfilled> {
+pub(crate) fn replace_member(
+    candidates: &[Candidate],
+    open: &OpenSlot<'_>,
+    inflow: &Inflow,
+) -> Result<Member, Unfilled> {
     let apart = open.spread.kept(open.placed);
-    let admitted = candidates.iter().filter(|candidate| open.admits(apart, candidate));
+    let admitted: Vec<Candidate> =
+        candidates.iter().filter(|candidate| open.admits(apart, candidate)).copied().collect();
+    let shares = Shares::new(&admitted, &inflow.received, 1);
+    let heir_limit = HEIR_SLOTS_MIN + inflow.received.values().sum::<u64>() / HEIR_ONE_IN;
     let rank = |c: &&Candidate| {
         let is_wanted = open.chosen_for_others.contains(&c.disk);
-        (open.chosen != Some(c.disk), is_wanted, open.neighbours(c), c.load(), c.disk)
+        let received = inflow.received.get(&c.disk).copied().unwrap_or(0);
+        let as_heir =
+            if inflow.heirs.contains(&c.disk) && has_share(c) { received.min(heir_limit) } else { heir_limit };
+        let busy = (!has_share(c), shares.usage(c) == Usage::AtLimit, has_share(c) && inflow.sources.contains(&c.disk));
+        (open.chosen != Some(c.disk), is_wanted, open.neighbours(c), as_heir, busy, c.load(), c.disk)
     };
-    let chosen = admitted.min_by_key(rank).ok_or(Unfilled(apart))?;
+    let chosen = admitted.iter().min_by_key(rank).ok_or(Unfilled(apart))?;
     Ok(Member { disk: chosen.disk, node: chosen.node })
 }
 

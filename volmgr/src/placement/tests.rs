@@ -23,11 +23,13 @@ fn nowhere<'a>(places: &'a BTreeMap<NodeId, Place<'a>>) -> Spread<'a> {
 }
 
 fn place(candidates: &[Candidate], width: usize, group: u64) -> Result<Vec<Member>, TooFew> {
-    place_group(candidates, width, GroupId(group), &nowhere(&BTreeMap::new()))
+    let shares = Shares::new(candidates, &Counts::new(), width);
+    place_group(candidates, width, GroupId(group), &nowhere(&BTreeMap::new()), (&shares, &CopySets::default()))
 }
 
 fn place_many(candidates: &[Candidate], width: usize, groups: Range<u64>) -> Vec<(GroupId, Vec<Member>)> {
-    place_groups(candidates, width, groups, &nowhere(&BTreeMap::new()), &CopySets::default()).expect("enough disks")
+    place_groups(candidates, width, groups, &nowhere(&BTreeMap::new()), &CopySets::default(), &Counts::new())
+        .expect("enough disks")
 }
 
 fn cluster() -> impl Strategy<Value = Vec<Candidate>> {
@@ -40,6 +42,7 @@ fn cluster() -> impl Strategy<Value = Vec<Candidate>> {
                 disk: DiskId(disk),
                 node: NodeId(node),
                 free_bytes,
+                used_bytes: 0,
                 groups_count,
                 readiness: if alive || node == 1 { Readiness::Ready } else { Readiness::Silent },
             })
@@ -60,6 +63,7 @@ fn even(disks: u64, free_bytes: u64) -> Vec<Candidate> {
             disk: DiskId(d),
             node: NodeId(100 + d),
             free_bytes,
+            used_bytes: 0,
             groups_count: 0,
             readiness: Readiness::Ready,
         })
@@ -146,17 +150,46 @@ fn sets_from_before_nodes_got_their_labels_are_not_used_again() {
     for shift in 0..12 {
         for step in [1, 5, 7] {
             let disk = |index: u64| candidates[usize::try_from((shift + index * step) % 12).unwrap()].member();
-            sets.note(&(0..6).map(disk).collect::<Vec<_>>());
+            sets.note(&(0..6).map(disk).collect::<Vec<_>>(), 1);
         }
     }
-    let many = place_groups(&candidates, 6, 1..200, &before, &sets).unwrap();
+    let many = place_groups(&candidates, 6, 1..200, &before, &sets, &Counts::new()).unwrap();
     assert!(many.iter().all(|(_, members)| before.count(Apart::Nodes, members.iter().copied()) == 6));
     let racks = ["a", "b", "c", "d", "e", "f"];
     let place = |(index, disk): (usize, &Candidate)| (disk.node, Place { zone: "", rack: racks[index / 2], host: "" });
     let places = candidates.iter().enumerate().map(place).collect();
     let spread = Spread { places: &places, apart: Apart::Racks };
-    for (group, members) in place_groups(&candidates, 6, 200..300, &spread, &sets).unwrap() {
+    for (group, members) in place_groups(&candidates, 6, 200..300, &spread, &sets, &Counts::new()).unwrap() {
         assert_eq!(spread.count(Apart::Racks, members.into_iter()), 6, "{group}");
+    }
+}
+
+fn groups_on(groups: &[(GroupId, Vec<Member>)], disk: u64) -> impl Iterator<Item = &Vec<Member>> {
+    groups.iter().map(|(_, members)| members).filter(move |members| members.iter().any(|it| it.disk == DiskId(disk)))
+}
+
+#[test]
+fn an_empty_disk_gets_twice_its_share_of_open_groups_unless_the_others_are_nearly_full() {
+    let on_empty_disk = |free_bytes: u64| {
+        let mut candidates = even(24, 1000);
+        for old in &mut candidates[1..] {
+            (old.free_bytes, old.used_bytes, old.groups_count) = (free_bytes, 1000 - free_bytes, 100);
+        }
+        groups_on(&place_many(&candidates, 6, 1..17), 1).count()
+    };
+    assert_eq!([500, 10].map(on_empty_disk), [8, 16]);
+}
+
+#[test]
+fn the_groups_of_a_disk_spread_over_many_peers_although_free_space_differs_a_little() {
+    let mut candidates = even(60, 1 << 40);
+    candidates.iter_mut().for_each(|it| it.free_bytes += it.disk.0 << 20);
+    let groups = place_many(&candidates, 3, 1..3201);
+    for disk in 1..=60 {
+        let mut shared = Counts::new();
+        groups_on(&groups, disk).flatten().for_each(|member| *shared.entry(member.disk).or_default() += 1);
+        let own = shared.remove(&DiskId(disk)).unwrap();
+        assert!(shared.len() >= 24 && shared.values().all(|count| count * 3 < own), "{disk}: {shared:?}");
     }
 }
 
@@ -167,6 +200,7 @@ fn large_cluster(racks: u64) -> (Vec<Candidate>, Vec<(String, String)>) {
         disk: DiskId(disk),
         node: NodeId(disk / 10),
         free_bytes: [4 << 40, 8 << 40, 8 << 40, 16 << 40][usize::try_from(disk / 7 % 4).unwrap()],
+        used_bytes: 0,
         groups_count: 0,
         readiness: Readiness::Ready,
     };
@@ -197,13 +231,13 @@ fn a_thousand_disks_fill_evenly_and_few_triples_of_them_are_fatal() {
     let spread = Spread { places: &places, apart: Apart::Racks };
     let (mut sets, mut distinct) = (CopySets::default(), BTreeSet::new());
     for first in (1..short_or_long(3_001, 10_001)).step_by(1_000) {
-        let placed = place_groups(&candidates, WIDTH, first..first + 1_000, &spread, &sets).unwrap();
+        let placed = place_groups(&candidates, WIDTH, first..first + 1_000, &spread, &sets, &Counts::new()).unwrap();
         for (_, members) in placed {
             assert_eq!(spread.count(Apart::Racks, members.iter().copied()), WIDTH, "two shards in one rack");
             for member in &members {
                 candidates[usize::try_from(member.disk.0).unwrap()].groups_count += 1;
             }
-            sets.note(&members);
+            sets.note(&members, 1);
             let mut disks: Vec<DiskId> = members.iter().map(|member| member.disk).collect();
             disks.sort_unstable();
             distinct.insert(disks);

@@ -159,9 +159,9 @@ impl ClusterState {
         self.disk_sets = DiskSets::of(&self.volumes);
     }
 
-    /// Sets of disks that block groups are on.
-    pub fn disk_sets(&self) -> impl Iterator<Item = &[Member]> {
-        self.disk_sets.0.keys().map(Vec::as_slice)
+    /// Sets of disks that block groups are on, with their counts of groups.
+    pub fn disk_sets(&self) -> impl Iterator<Item = (&[Member], u64)> {
+        self.disk_sets.0.iter().map(|(set, count)| (set.as_slice(), *count))
     }
 
     /// Count of block groups by member disk, over all volumes.

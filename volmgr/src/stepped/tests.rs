@@ -194,7 +194,14 @@ fn heartbeat(node: &RegisterResponse) -> HeartbeatRequest {
 
 fn groups(volume: &Volume) -> VolmgrRequest {
     let (volume, incarnation) = (volume.volume, volume.incarnation);
-    VolmgrRequest::AllocateGroups(AllocateGroupsRequest { volume, incarnation, count: 2, first_group: 1, layout: 0 })
+    VolmgrRequest::AllocateGroups(AllocateGroupsRequest {
+        volume,
+        incarnation,
+        count: 2,
+        first_group: 1,
+        layout: 0,
+        open_count: 0,
+    })
 }
 
 #[test]

@@ -148,7 +148,14 @@ async fn a_volume_lives_from_creation_over_a_restart_to_its_last_confirmed_drop(
     assert_eq!((volume.metanodes.len(), volume.leader_node), (3, metanodes[0].node));
     assert_eq!(volume.available_bytes, 40 * GIB, "six disks of one file system with 60 GiB, at 4+2");
 
-    let ask = AllocateGroupsRequest { volume: volume.volume, incarnation: 1, count: 2, first_group: 1, layout: 0 };
+    let ask = AllocateGroupsRequest {
+        volume: volume.volume,
+        incarnation: 1,
+        count: 2,
+        first_group: 1,
+        layout: 0,
+        open_count: 0,
+    };
     let groups = fixture.nodes.allocate_groups(ask).await.unwrap().into_inner().groups;
     assert_eq!(groups.iter().map(|g| (g.group, g.members.len())).collect::<Vec<_>>(), [(1, 6), (2, 6)]);
 
@@ -184,7 +191,14 @@ async fn a_failed_disk_is_told_to_all_nodes_unless_healing_is_paused_and_its_slo
     let mut fixture = start(directory.path()).await;
     let (metanodes, datanodes) = fixture.populate().await;
     let volume = fixture.create("demo", &metanodes).await;
-    let ask = AllocateGroupsRequest { volume: volume.volume, incarnation: 1, count: 1, first_group: 1, layout: 0 };
+    let ask = AllocateGroupsRequest {
+        volume: volume.volume,
+        incarnation: 1,
+        count: 1,
+        first_group: 1,
+        layout: 0,
+        open_count: 0,
+    };
     let group = fixture.nodes.allocate_groups(ask).await.unwrap().into_inner().groups.remove(0);
 
     let lost = datanodes[0].disks[0];

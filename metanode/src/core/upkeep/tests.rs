@@ -1,7 +1,9 @@
 //! Rounds of the upkeep, each entry applied to a table as it is proposed.
 
+use super::groups::OPEN_GROUPS_MIN;
 use super::*;
 use crate::core::testing::{Rig, assignment, create, unlink};
+use holdfast_common::limits::SPARE_GROUP_BYTES;
 use holdfast_common::{SessionId, Term};
 use holdfast_proto::control::GroupMember;
 use holdfast_proto::meta::{CreateNode, Kind, Link};

@@ -20,10 +20,20 @@ fn seat(disk: u64, size_gib: u64) -> Seat {
         disk: DiskId(disk),
         node: NodeId(100 + disk),
         free_bytes,
+        used_bytes: 0,
         groups_count: 0,
         readiness: Readiness::Ready,
     };
     Seat { candidate, size_bytes: free_bytes }
+}
+
+fn next_move(
+    groups: &BTreeMap<GroupId, GroupInfo>,
+    seats: &[Seat],
+    spread: &Spread<'_>,
+    under_way: &[Move],
+) -> Option<Move> {
+    best_move((groups, &slots_by_disk(groups)), seats, spread, under_way, &MoveBudget::default())
 }
 
 impl Cluster {
@@ -39,7 +49,7 @@ impl Cluster {
     fn add_groups(&mut self, count: u32, width: usize) {
         let candidates: Vec<Candidate> = self.seats.iter().map(|seat| seat.candidate).collect();
         let (groups, spread) = (1..u64::from(count) + 1, self.spread());
-        let made = place_groups(&candidates, width, groups, &spread, &CopySets::default()).unwrap();
+        let made = place_groups(&candidates, width, groups, &spread, &CopySets::default(), &Counts::new()).unwrap();
         self.groups =
             made.into_iter().map(|(id, members)| (id, GroupInfo { members, replaced: Epoch(0), layout: 0 })).collect();
     }
@@ -65,7 +75,7 @@ impl Cluster {
 
     /// Fullness of the fullest disk over the mean, in percent.
     fn fullest_percent(&self) -> u64 {
-        let counts = counts(&self.groups, &[]);
+        let counts = counts(&slots_by_disk(&self.groups), &[]);
         let slots: u64 = counts.values().sum();
         let size_bytes: u64 = self.seats.iter().map(|seat| seat.size_bytes).sum();
         let percent = |seat: &Seat| {
@@ -194,5 +204,22 @@ fn the_moves_that_are_left_are_those_that_new_disks_lack() {
     let group = |id| (GroupId(id), GroupInfo { members: (1..=6).map(member).collect(), replaced: Epoch(0), layout: 0 });
     let (groups, seats): (BTreeMap<_, _>, Vec<_>) =
         ((1..=16).map(group).collect(), (1..=8).map(|disk| seat(disk, 100)).collect());
-    assert_eq!([moves_left(&groups, &seats[..6]), moves_left(&groups, &seats), moves_left(&groups, &[])], [0, 24, 0]);
+    let slots = slots_by_disk(&groups);
+    assert_eq!([moves_left(&slots, &seats[..6]), moves_left(&slots, &seats), moves_left(&slots, &[])], [0, 24, 0]);
+}
+
+#[test]
+fn moves_are_limited_by_the_budgets_of_their_targets_and_sources() {
+    for (added_count, limiting_count) in [(1, 1), (3, 3), (12, 6)] {
+        let mut cluster = Cluster::new(&[100; 6]);
+        cluster.add_groups(200, 6);
+        cluster.add_disks(&vec![100; added_count]);
+        let (slots, mut budget, mut moves) = (slots_by_disk(&cluster.groups), MoveBudget::default(), Vec::new());
+        while let Some(step) = best_move((&cluster.groups, &slots), &cluster.seats, &cluster.spread(), &moves, &budget)
+        {
+            budget.charge(&step);
+            moves.push(step);
+        }
+        assert_eq!(moves.len() as u64, limiting_count * MOVES_OF_DISK_MAX);
+    }
 }

@@ -21,6 +21,7 @@ fn cluster(hosts: &[&'static str]) -> Cluster {
         disk: DiskId(disk),
         node: node_of(disk),
         free_bytes: 1 << 40,
+        used_bytes: 0,
         groups_count: 5,
         readiness: Readiness::Ready,
     };
@@ -49,7 +50,8 @@ impl Cluster {
             avoid: &avoid,
             spread: &Spread { places: &self.places, apart: Apart::Hosts },
         };
-        let chosen = replace_member(&self.candidates, &open).map_err(|unfilled| unfilled.to_string())?;
+        let chosen =
+            replace_member(&self.candidates, &open, &Inflow::default()).map_err(|unfilled| unfilled.to_string())?;
         assert_eq!(check_member(&open, chosen), Ok(()));
         Ok(chosen.disk.0)
     }
@@ -103,9 +105,12 @@ fn members_that_share_a_node_may_go_on_doing_so() {
         avoid: &[DiskId(0)],
         spread: &Spread { places: &one_node.places, apart: Apart::Hosts },
     };
-    assert_eq!(replace_member(&one_node.candidates, &open).map(|chosen| chosen.disk), Ok(DiskId(3)));
+    assert_eq!(
+        replace_member(&one_node.candidates, &open, &Inflow::default()).map(|chosen| chosen.disk),
+        Ok(DiskId(3))
+    );
     open.avoid = &[DiskId(0), DiskId(3)];
-    let unfilled = replace_member(&one_node.candidates, &open).unwrap_err();
+    let unfilled = replace_member(&one_node.candidates, &open, &Inflow::default()).unwrap_err();
     assert_eq!(unfilled.to_string(), "no replacement disk is available: one more disk is needed");
 }
 
@@ -133,12 +138,12 @@ fn a_disk_that_was_chosen_before_comes_first_and_one_that_another_slot_may_get_l
         avoid: &[],
         spread: &Spread { places: &places, apart: Apart::Hosts },
     };
-    assert_eq!(replace_member(&candidates, &open), Ok(member(4)));
+    assert_eq!(replace_member(&candidates, &open, &Inflow::default()), Ok(member(4)));
     open.chosen = Some(DiskId(3));
-    assert_eq!(replace_member(&candidates, &open), Ok(member(3)));
+    assert_eq!(replace_member(&candidates, &open, &Inflow::default()), Ok(member(3)));
     open.avoid = &[DiskId(3)];
     open.chosen_for_others = &[DiskId(4)];
-    assert_eq!(replace_member(&candidates, &open), Ok(member(4)), "it may have come to nothing");
+    assert_eq!(replace_member(&candidates, &open, &Inflow::default()), Ok(member(4)), "it may have come to nothing");
 }
 
 #[test]
@@ -148,7 +153,11 @@ fn the_former_member_of_another_slot_makes_its_host_no_fuller() {
     let spread = &Spread { places: &cluster.places, apart: Apart::Nodes };
     let avoid = &[DiskId(0), DiskId(1)];
     let open = OpenSlot { placed: &placed, chosen: None, chosen_for_others: &[], present: &present, avoid, spread };
-    assert_eq!(replace_member(&cluster.candidates, &open), Ok(member(6)), "two on each host, as before");
+    assert_eq!(
+        replace_member(&cluster.candidates, &open, &Inflow::default()),
+        Ok(member(6)),
+        "two on each host, as before"
+    );
 }
 
 #[test]

@@ -34,7 +34,14 @@ impl Cluster {
         self.rig.ask(VolmgrRequest::CreateVolume(request));
         let volume = self.rig.volmgr.cluster_state().volumes().keys().next_back().unwrap().0;
         self.moves(volume);
-        let wanted = AllocateGroupsRequest { volume, incarnation: 1, count: GROUPS_COUNT, first_group: 1, layout: 0 };
+        let wanted = AllocateGroupsRequest {
+            volume,
+            incarnation: 1,
+            count: GROUPS_COUNT,
+            first_group: 1,
+            layout: 0,
+            open_count: 0,
+        };
         self.rig.call(VolmgrRequest::AllocateGroups(wanted)).unwrap();
         volume
     }

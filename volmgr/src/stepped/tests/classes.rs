@@ -152,7 +152,8 @@ impl Site {
     }
 
     fn allocate(&mut self, layout: u32, first_group: u64, count: u32) -> Result<Vec<Group>, Denial> {
-        let request = AllocateGroupsRequest { volume: VOLUME, incarnation: 1, count, first_group, layout };
+        let request =
+            AllocateGroupsRequest { volume: VOLUME, incarnation: 1, count, first_group, layout, open_count: 0 };
         let VolmgrResponse::AllocateGroups(given) = self.call(VolmgrRequest::AllocateGroups(request))? else {
             panic!("no groups")
         };

@@ -138,7 +138,7 @@ fn a_balance_that_is_cancelled_moves_nothing_until_it_is_wanted_again() {
     let volume = rig.active(&nodes);
     let groups_count = 16;
     let (volume, incarnation) = (volume.volume, volume.incarnation);
-    let wanted = AllocateGroupsRequest { volume, incarnation, count: 16, first_group: 1, layout: 0 };
+    let wanted = AllocateGroupsRequest { volume, incarnation, count: 16, first_group: 1, layout: 0, open_count: 0 };
     rig.call(VolmgrRequest::AllocateGroups(wanted)).unwrap();
     nodes.push(rig.register(Role::Datanode, 10, 1, 0).unwrap());
     let moves = |rig: &mut Rig| {

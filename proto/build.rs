@@ -35,7 +35,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".holdfast.meta.ChunkRecord.encoding")
         .boxed(".holdfast.data.RepackRequest.rewrite")
         .boxed(".holdfast.data.RepackResponse.header")
-        .type_attribute(".holdfast.storage.Storage", "#[derive(Eq)]")
+        .type_attribute(".holdfast.storage.Storage", "#[derive(Eq, PartialOrd, Ord)]")
+        .type_attribute(".holdfast.storage.Layout", "#[derive(PartialOrd, Ord)]")
+        .type_attribute(".holdfast.storage.Class", "#[derive(PartialOrd, Ord)]")
+        .type_attribute(".holdfast.storage.Transition", "#[derive(PartialOrd, Ord)]")
         .skip_debug(secrets)
         .compile_fds(descriptors)?;
     Ok(())

@@ -30,7 +30,7 @@ pub enum VolmgrRequest {
     RestoreVolume(RestoreVolumeRequest),
     AdoptVolume(recovery::AdoptRequest),
     Backup(recovery::BackupRequest),
-    ListVolumes,
+    ListVolumes(crate::control::ListVolumesRequest),
     ShowCluster,
     SetHealing(SetHealingRequest),
     Shutdown(crate::control::ShutdownRequest),
@@ -43,7 +43,7 @@ pub enum VolmgrRequest {
     ChangeVolmgrs(ChangeVolmgrsRequest),
     Drain(DrainRequest),
     ListTasks,
-    ListDuties,
+    ListDuties(duty::ListDutiesRequest),
     ReportDuties(duty::ReportDutiesRequest),
     CancelTask(CancelTaskRequest),
     /// Answered by the cluster.

@@ -11,7 +11,7 @@ use holdfast_security::{Credential, CredentialError};
 
 use crate::state::ClusterState;
 
-const FORMAT: Kind = Kind::file("backup", *b"HFBACKUP", 1 << 30, "a volume manager backup");
+const FORMAT: Kind = Kind::file("backup", *b"HFBACKUP", 3 << 30, "a volume manager backup");
 
 /// The reason why a backup cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -13,6 +13,9 @@ use prost::Message;
 
 use crate::state::{BrokenCommand, ClusterState};
 
+/// The size of the pieces in which a snapshot is written.
+const WRITE_BYTES: usize = 256 << 10;
+
 /// The state machine of the volume manager's Raft group: takes entries of the log and snapshots as the bytes that they come as.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterMachine {
@@ -89,6 +92,8 @@ pub(crate) struct Frozen(pub(crate) Arc<ClusterState>);
 
 impl Snapshot for Frozen {
     fn write_to(&self, to: &mut dyn Write) -> io::Result<()> {
-        to.write_all(&self.0.to_snapshot())
+        let mut to = io::BufWriter::with_capacity(WRITE_BYTES, to);
+        self.0.write_snapshot(&mut to)?;
+        to.into_inner().map(|_| ()).map_err(io::IntoInnerError::into_error)
     }
 }

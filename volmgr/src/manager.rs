@@ -26,6 +26,7 @@ mod proposal;
 mod recovery;
 mod registration;
 mod renewing;
+mod reports;
 mod response;
 mod sabotage;
 mod security;
@@ -53,7 +54,6 @@ use holdfast_proto::control::{Cluster, Disk, DroppedVolume, FileScrub, Heartbeat
 
 use crate::liveness::Liveness;
 use crate::master_key::MasterKeys;
-use crate::rebuilding::Rebuilding;
 use crate::slow::SlowDisks;
 use crate::state::{ClusterState, Refusal, VolumeInfo};
 use balancing::Moves;
@@ -95,14 +95,6 @@ type SlotKey = (VolumeId, GroupId, u32);
 /// A full disk takes data again once this part of it may be written.
 const ROOM_AGAIN_PART: u64 = 100;
 
-/// The last leader's report of a table.
-#[derive(Clone, Debug)]
-struct LeaderReport {
-    node: NodeId,
-    report: TableReport,
-    rebuilding: Rebuilding,
-}
-
 /// Knowledge that only heartbeats bring, rebuilt by them after a restart, and the decisions that use it.
 #[derive(Default)]
 pub(crate) struct Manager {
@@ -123,7 +115,9 @@ pub(crate) struct Manager {
     full_disks: BTreeSet<DiskId>,
     slow_disks: SlowDisks,
     disk_details: disk_details::DiskDetails,
-    tables: BTreeMap<(VolumeId, Incarnation), Box<LeaderReport>>,
+    tables: reports::Reports,
+    /// The position in the journal of volumes up to which outdated reports are forgotten.
+    forgotten: usize,
     /// The highest feature level of tables that each metanode's build knows (R26).
     feature_levels: BTreeMap<NodeId, u32>,
     /// What each node last reported about its binary.
@@ -297,21 +291,11 @@ impl Manager {
         self.digests.note(info, report);
         self.lags.note(now.ms(), info, node, report, |node| self.liveness.is_heard(now.ms(), node));
         if !report.leader {
-            if let Some(known) = self.tables.get_mut(&(volume, incarnation)).filter(|known| known.node == node) {
-                // It may have lost its majority, and then nobody follows it.
-                known.report.leader &= report.term < known.report.term;
-            }
+            self.tables.note_follower((volume, incarnation), node, report.term);
             return None;
         }
-        let known = self.tables.get(&(volume, incarnation)).map(Box::as_ref);
-        if known.is_none_or(|known| known.report.term <= report.term) {
-            // Each leader counts what it has had rebuilt.
-            let is_same = |known: &&LeaderReport| known.node == node && known.report.term == report.term;
-            let rebuilding = known.filter(is_same).map(|known| known.rebuilding).unwrap_or_default();
-            let rebuilding = rebuilding.follow(now.ms(), report);
+        if self.tables.note_leader(now.ms(), (volume, incarnation), node, report) {
             self.duties.note_table(now.ms(), report);
-            let kept = TableReport { duties: Vec::new(), ..report.clone() };
-            self.tables.insert((volume, incarnation), Box::new(LeaderReport { node, report: kept, rebuilding }));
             let is_whole = report.open_slots == 0 && report.leaving.iter().all(|disk| disk.places_count == 0);
             self.unfilled.retain(|(of, ..), _| !is_whole || *of != volume);
         }
@@ -329,7 +313,7 @@ impl Manager {
     /// The metanode that says that it leads a table, as long as it is heard.
     fn leader_of(&self, now_ms: u64, id: VolumeId, info: &VolumeInfo) -> Option<NodeId> {
         let last = self.tables.get(&(id, info.incarnation))?;
-        (last.report.leader && self.liveness.is_heard(now_ms, last.node)).then_some(last.node)
+        (last.is_leader && self.liveness.is_heard(now_ms, last.node)).then_some(last.node)
     }
 
     fn is_led(&self, now: Now, id: VolumeId, info: &VolumeInfo) -> bool {
@@ -337,8 +321,11 @@ impl Manager {
     }
 
     /// The last report of a table's present leader.
-    fn leader_report(&self, now: Now, id: VolumeId, info: &VolumeInfo) -> Option<&TableReport> {
-        self.tables.get(&(id, info.incarnation)).filter(|_| self.is_led(now, id, info)).map(|last| &last.report)
+    fn leader_report(&self, now: Now, id: VolumeId, info: &VolumeInfo) -> Option<TableReport> {
+        self.tables
+            .get(&(id, info.incarnation))
+            .filter(|_| self.is_led(now, id, info))
+            .map(reports::LeaderReport::report)
     }
 
     /// Confirms the drops that the node has executed and the log still waits for.
@@ -363,25 +350,42 @@ impl Manager {
 
     /// Lets go of the reports of volumes that are gone.
     fn forget_tables(&mut self, state: &ClusterState) {
-        let known: BTreeSet<VolumeId> = state.volumes().keys().copied().collect();
-        self.tables.retain(|(volume, incarnation), _| state.volume_of(*volume, *incarnation).is_ok());
-        self.unfilled.retain(|(volume, ..), _| known.contains(volume));
-        self.settled.retain(|volume| known.contains(&volume));
-        self.duties.retain_tables(|volume| known.contains(&volume));
-        self.lags.retain(|volume, incarnation| state.volume_of(volume, incarnation).is_ok());
-        self.digests.retain(|volume| known.contains(&volume));
+        let volumes = state.volumes();
+        // Every report leaves digests.
+        let mut outdated: Vec<_> =
+            match volumes.changed_since(std::mem::replace(&mut self.forgotten, volumes.position())) {
+                Some(changed) => changed.flat_map(|id| self.digests.tables_between(id, id)).collect(),
+                None => self.digests.tables_between(VolumeId(0), VolumeId(u64::MAX)).collect(),
+            };
+        outdated.retain(|(volume, incarnation)| state.volume_of(*volume, *incarnation).is_err());
+        for key in &outdated {
+            self.tables.forget(key);
+            self.settled.forget(key);
+            self.lags.forget(key);
+            self.digests.forget(key);
+            self.duties.forget_table(key.0);
+        }
+        self.unfilled.retain(|(volume, ..), _| volumes.contains_key(volume));
     }
 
-    fn show_cluster(&self, now: Now, state: &ClusterState) -> Cluster {
+    /// The parts of the cluster that do not depend on the number of volumes.
+    pub(crate) fn show_nodes(&self, now: Now, state: &ClusterState) -> Cluster {
         let view = View::new(self, state, now.ms());
         Cluster {
             cluster: self.cluster.to_string(),
             nodes: view.nodes(),
+            healing: Some(view.healing()),
+            ..Cluster::default()
+        }
+    }
+
+    fn show_cluster(&self, now: Now, state: &ClusterState) -> Cluster {
+        Cluster {
             recovery: Some(Box::new(self.findings(now, state))),
             volumes_count: u32::try_from(state.volumes().len()).unwrap_or(u32::MAX),
-            healing: Some(view.healing()),
             levels: Some(self.levels(now, state)),
             security: Some(self.security_overview(now, state)),
+            ..self.show_nodes(now, state)
         }
     }
 }

@@ -6,6 +6,7 @@
 
 mod adoption;
 mod audit;
+mod group_map;
 mod groups;
 mod healing;
 mod history;
@@ -18,12 +19,15 @@ mod replicas;
 mod roster;
 mod security;
 mod settings;
+mod shared;
 mod storage;
 mod tasks;
 mod volmgrs;
 mod volume_keys;
+mod volume_map;
 mod volumes;
 
+use group_map::Groups;
 use groups::DiskSets;
 pub(crate) use healing::{HOST_GRACE_MS_INITIAL, HealingSettings};
 pub(crate) use history::HISTORY_LEVEL;
@@ -31,9 +35,11 @@ pub(crate) use nodes::check_label;
 pub(crate) use refusal::{Refusal, RefusalKind, SecurityRefusal};
 pub(crate) use replicas::Replicas;
 pub(crate) use security::SECURITY_LEVEL;
+pub(crate) use shared::{Interner, Shared};
 pub(crate) use storage::{code_of, domain_number};
 pub(crate) use tasks::{Task, Tasks};
 pub(crate) use volmgrs::Volmgrs;
+use volume_map::Volumes;
 pub use volumes::check_volume_name;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -130,7 +136,7 @@ pub struct Member {
 }
 
 /// A block group as far as the volume manager follows it; the table owns what became of it (R12).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GroupInfo {
     /// One for each slot: the one it was made with, or the last one that got all its shards.
     pub members: Vec<Member>,
@@ -152,7 +158,7 @@ pub struct VolumeInfo {
     /// The k + m of its first layout.
     pub code: CodeMode,
     /// Its layouts and classes, always valid. Version 0 stands for none.
-    pub storage: Storage,
+    pub storage: Shared<Storage>,
     /// Most logical bytes mapped; 0: no quota.
     pub quota_bytes: u64,
     /// Whether mounts use asynchronous directory operations by default.
@@ -164,13 +170,13 @@ pub struct VolumeInfo {
     /// For each layout, the domain that no two members of a block group share, as long as there are enough.
     pub failure_domains: Vec<FailureDomain>,
     /// Metanodes that host its table.
-    pub replicas: Replicas,
+    pub replicas: Shared<Replicas>,
     /// First id of a block group that was not given out.
     pub next_group: GroupId,
     /// Its block groups, except retired ones.
-    pub groups: BTreeMap<GroupId, GroupInfo>,
+    pub groups: Groups,
     /// They need no disks. Their last members are kept, because a restored table may use them again.
-    pub retired_groups: BTreeMap<GroupId, GroupInfo>,
+    pub retired_groups: Groups,
     /// Wall time of its creation, nanoseconds since the epoch.
     pub created_ns: i64,
     /// Orders the versions of its settings and its wrapped key.
@@ -191,10 +197,9 @@ pub struct ClusterState {
     next_volume: u64,
     nodes: BTreeMap<NodeId, NodeState>,
     disk_labels: BTreeMap<DiskId, String>,
-    volumes: BTreeMap<VolumeId, VolumeInfo>,
+    volumes: Volumes,
     /// Follows from the volumes.
     disk_sets: DiskSets,
-    index: index::VolumeIndex,
     revision: Uncompared<u64>,
     healing: HealingSettings,
     shutdown_nodes: Vec<holdfast_proto::cluster::NodeStart>,
@@ -215,9 +220,8 @@ impl Default for ClusterState {
             next_volume: FIRST_VOLUME,
             nodes: BTreeMap::new(),
             disk_labels: BTreeMap::new(),
-            volumes: BTreeMap::new(),
+            volumes: Volumes::default(),
             disk_sets: DiskSets::default(),
-            index: Default::default(),
             revision: Uncompared(0),
             healing: HealingSettings::default(),
             shutdown_nodes: Vec::new(),
@@ -286,9 +290,7 @@ impl ClusterState {
         if let Ok(reply) = &result {
             self.note_change(&scope, reply, command.time_ns);
         }
-        if revises {
-            self.index = Default::default();
-        }
+        self.volumes.finish_edits();
         Ok(result.unwrap_or_else(|refusal| ClusterReply {
             refusal: refusal.kind() as u32,
             detail: refusal.to_string(),
@@ -353,8 +355,20 @@ impl ClusterState {
 
     /// Every volume, by id, those being deleted too.
     #[must_use]
-    pub fn volumes(&self) -> &BTreeMap<VolumeId, VolumeInfo> {
+    pub fn volumes(&self) -> &Volumes {
         &self.volumes
+    }
+
+    /// The volume of this name that is not being deleted.
+    #[must_use]
+    pub fn volume_named(&self, name: &str) -> Option<(VolumeId, &VolumeInfo)> {
+        self.volumes.named(name)
+    }
+
+    /// Count of tables by metanode.
+    #[must_use]
+    pub fn tables_per_node(&self) -> BTreeMap<NodeId, u64> {
+        self.volumes.indexes.tables_per_node.clone()
     }
 
     /// The volume of this id and incarnation.

@@ -19,9 +19,10 @@ type Labels = Vec<(&'static str, String)>;
 
 /// Adds it, if one of these volume managers leads.
 pub(crate) async fn measure(registry: &mut Registry, volmgrs: &[String], keyring: &Keyring) -> Result<()> {
-    let status = Status::query(&Admin::connect(&volmgrs.join(","), keyring).await?).await?;
+    let admin = Admin::connect(&volmgrs.join(","), keyring).await?;
     let leads = |node: &Node| node.part() == VolmgrPart::Leader && volmgrs.contains(&node.address);
-    if status.cluster.nodes.iter().any(leads) {
+    if admin.cluster().await?.nodes.iter().any(leads) {
+        let status = Status::query(&admin).await?;
         add_summary(registry, &status);
         add_nodes(registry, &status.cluster.nodes);
         add_volumes(registry, &status);

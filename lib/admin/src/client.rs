@@ -16,7 +16,11 @@ use crate::error::{Error, Result};
 
 /// Creating a volume may take 20 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// A volume list takes about 300 bytes per volume.
+/// Volumes in one response. The volume manager answers no heartbeat while it builds one.
+const PAGE_VOLUMES: u32 = 1024;
+/// A backup takes about 800 bytes per volume.
+const BACKUP_BYTES_MAX: usize = 2 << 30;
+/// Volume managers below protocol level 5 list all volumes at once, at about 300 bytes each.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// How long a membership change is retried: the leader may be the one that is being removed.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -48,7 +52,7 @@ impl Admin {
     pub async fn connect(addresses: &str, keyring: &Keyring) -> Result<Self> {
         let channel = addresses.parse::<Volmgrs>()?.with_keyring(keyring).patient(REQUEST_TIMEOUT).await?;
         let security = SecurityClient::new(channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
-        let recovery = RecoveryClient::new(channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
+        let recovery = RecoveryClient::new(channel.clone()).max_decoding_message_size(BACKUP_BYTES_MAX);
         let rpc = AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
         Ok(Self { rpc, security, recovery, keyring: keyring.clone(), addresses: addresses.to_owned() })
     }
@@ -109,7 +113,26 @@ impl Admin {
 
     /// All volumes.
     pub async fn volumes(&self) -> Result<Vec<Volume>> {
-        Ok(self.rpc.clone().list_volumes(rpc::ListVolumesRequest {}).await?.into_inner().volumes)
+        self.list_volumes(false).await
+    }
+
+    /// At least the volumes that have a state of deduplication.
+    pub async fn deduplicated_volumes(&self) -> Result<Vec<Volume>> {
+        self.list_volumes(true).await
+    }
+
+    async fn list_volumes(&self, only_deduplicated: bool) -> Result<Vec<Volume>> {
+        let (mut volumes, mut from) = (Vec::new(), 0);
+        loop {
+            let request = rpc::ListVolumesRequest { from, limit: PAGE_VOLUMES, only_deduplicated };
+            let page = self.rpc.clone().list_volumes(request).await?.into_inner();
+            // An older volume manager may have become the leader, and sends all.
+            volumes.extend(page.volumes.into_iter().filter(|volume| volume.volume >= from));
+            if page.next <= from {
+                return Ok(volumes);
+            }
+            from = page.next;
+        }
     }
 
     /// The volume with this name.
@@ -128,9 +151,17 @@ impl Admin {
 
     /// The reports of all background duties. A volume manager that predates them has none.
     pub async fn duties(&self) -> Result<Vec<Reporter>> {
-        match self.rpc.clone().list_duties(ListDutiesRequest {}).await {
-            Err(status) if status.code() == Code::Unimplemented => Ok(Vec::new()),
-            response => Ok(response?.into_inner().reporters),
+        let (mut reporters, mut from) = (Vec::new(), 0);
+        loop {
+            let page = match self.rpc.clone().list_duties(ListDutiesRequest { from, limit: PAGE_VOLUMES }).await {
+                Err(status) if status.code() == Code::Unimplemented => return Ok(reporters),
+                response => response?.into_inner(),
+            };
+            reporters.extend(page.reporters);
+            if page.next <= from {
+                return Ok(reporters);
+            }
+            from = page.next;
         }
     }
 

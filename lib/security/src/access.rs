@@ -143,7 +143,7 @@ fn volmgr(who: Who<'_>, request: &VolmgrRequest) -> Verdict {
                 && it.reports.iter().all(|report| report.volume.is_empty() || who.manages(&report.volume));
             (who.is_admin() || is_node || is_service, "report these duties")
         }
-        Request::ListVolumes | Request::ShowCluster | Request::ListTasks | Request::ListDuties => {
+        Request::ListVolumes(_) | Request::ShowCluster | Request::ListTasks | Request::ListDuties(_) => {
             (who.views(), "read the cluster status")
         }
         Request::RestoreVolume(_)

@@ -97,8 +97,8 @@ fn action_of(state: &ClusterState, request: &VolmgrRequest) -> Option<String> {
         Request::Register(_) | Request::Heartbeat(_) | Request::AllocateGroups(_) | Request::ReplaceMember(_) => {
             return None;
         }
-        Request::ListDuties | Request::ReportDuties(_) => return None,
-        Request::ShowVolume(_) | Request::ListVolumes | Request::ShowCluster | Request::ListTasks => return None,
+        Request::ListDuties(_) | Request::ReportDuties(_) => return None,
+        Request::ShowVolume(_) | Request::ListVolumes(_) | Request::ShowCluster | Request::ListTasks => return None,
     })
 }
 

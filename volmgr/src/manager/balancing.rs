@@ -1,7 +1,6 @@
 //! Moves of slots for balance ([`crate::placement::extend_moves`]). They are kept in memory alone: the record of block groups says what has moved, and
 //! a volume manager that starts anew plans anew.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_common::{DiskId, GroupId, LogIndex, VolumeId};
@@ -18,7 +17,7 @@ const MOVES_OF_VOLUME_MIN: usize = 2;
 const MOVES_MAX: usize = 256;
 /// A balanced volume with this many groups is not examined again until something changes.
 const SETTLED_GROUPS_MIN: usize = 256;
-/// Volumes that one plan looks at beside those that move: there may be ten thousand.
+/// Volumes that one plan looks at beside those that move: there may be a million.
 const VOLUMES_PER_PLAN_MAX: usize = 32;
 /// Time between two plans.
 const PLAN_INTERVAL_MS: u64 = 2_000;
@@ -29,8 +28,6 @@ pub(super) struct Moves {
     planned_ms: u64,
     /// Volume at which the next plan goes on.
     next: VolumeId,
-    /// Counts other plans.
-    number: u64,
     of: BTreeMap<VolumeId, Vec<Move>>,
     progress: Option<Progress>,
     settled: Settled,
@@ -76,12 +73,6 @@ impl Progress {
             left_ms,
             ..Task::default()
         }
-    }
-}
-
-impl Moves {
-    pub(super) fn number(&self) -> u64 {
-        self.number
     }
 }
 
@@ -153,14 +144,16 @@ impl Manager {
         self.moves.next = in_turn.next().map_or_else(VolumeId::default, |(id, _)| *id);
         self.moves.progress = (!planned.is_empty()).then_some(progress);
         (self.moves.planned_ms, self.moves.of) = (now.ms(), planned);
-        self.moves.number += u64::from(self.moves.of != former);
+        for id in former.keys().chain(self.moves.of.keys()).filter(|id| former.get(*id) != self.moves.of.get(*id)) {
+            self.answers.announce(state, *id);
+        }
     }
 
     /// The bytes in one slot of all groups of a layout together.
     fn shard_bytes(&self, id: VolumeId, volume: &VolumeInfo, layout: u32) -> u64 {
-        let Some(known) = self.tables.get(&(id, volume.incarnation)) else { return 0 };
-        match known.report.usage.iter().find(|usage| usage.layout == layout) {
-            _ if volume.storage.version == 0 => known.report.used_bytes / u64::from(volume.code.k()),
+        let Some(report) = self.tables.get(&(id, volume.incarnation)).map(|known| known.report()) else { return 0 };
+        match report.usage.iter().find(|usage| usage.layout == layout) {
+            _ if volume.storage.version == 0 => report.used_bytes / u64::from(volume.code.k()),
             usage => usage.map_or(0, |usage| usage.stored_bytes) / u64::from(volume.layout(layout).width()),
         }
     }
@@ -193,13 +186,10 @@ fn drop_finished(moves: &mut BTreeMap<VolumeId, Vec<Move>>, state: &ClusterState
     count
 }
 
-fn by_layout(volume: &VolumeInfo) -> BTreeMap<u32, Cow<'_, BTreeMap<GroupId, GroupInfo>>> {
-    if volume.storage.layouts.len() == 1 {
-        return [(0, Cow::Borrowed(&volume.groups))].into();
-    }
-    let mut layouts: BTreeMap<u32, Cow<'_, BTreeMap<_, _>>> = BTreeMap::new();
-    for (id, group) in &volume.groups {
-        layouts.entry(group.layout).or_default().to_mut().insert(*id, group.clone());
+fn by_layout(volume: &VolumeInfo) -> BTreeMap<u32, BTreeMap<GroupId, GroupInfo>> {
+    let mut layouts: BTreeMap<u32, BTreeMap<_, _>> = BTreeMap::new();
+    for (id, group) in volume.groups.iter() {
+        layouts.entry(group.layout).or_default().insert(*id, group.clone());
     }
     layouts
 }

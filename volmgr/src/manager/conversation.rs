@@ -304,7 +304,9 @@ impl Conversation {
                 let command = world.manager.plan_minimum(now, state, request)?;
                 self.propose(Op::RequireLevels(command), Stage::RequiringLevel)
             }
-            VolmgrRequest::ListDuties => done(VolmgrResponse::ListDuties(world.manager.list_duties(now, state))),
+            VolmgrRequest::ListDuties(request) => {
+                done(VolmgrResponse::ListDuties(world.manager.list_duties(now, state, request)))
+            }
             VolmgrRequest::ReportDuties(request) => done(VolmgrResponse::ReportDuties(
                 world.manager.duties.note_process(now.ms(), &self.caller, request)?,
             )),
@@ -345,7 +347,9 @@ impl Conversation {
                 done(VolmgrResponse::Volume(world.manager.volume_for(&self.caller.peer, now, state, request)?))
             }
             VolmgrRequest::Security(request) => self.ask_security(world, request),
-            VolmgrRequest::ListVolumes => done(VolmgrResponse::ListVolumes(world.manager.volumes(now, state))),
+            VolmgrRequest::ListVolumes(request) => {
+                done(VolmgrResponse::ListVolumes(world.manager.volumes(now, state, request)))
+            }
             VolmgrRequest::ShowCluster => done(VolmgrResponse::ShowCluster(world.manager.show_cluster(now, state))),
         }
     }

@@ -1,21 +1,23 @@
 //! Digests of the replicas of each table, compared (R26). A majority says which contents are right; a leader alone could be the one that is wrong.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use holdfast_common::{Incarnation, NodeId, ReplicaId, VolumeId};
 use holdfast_proto::control::{FailedEntry, TableDigest, TableReport};
 
+use super::reports::TableKey;
 use crate::state::VolumeInfo;
 
 /// Most digests of one report that are looked at; a metanode sends fewer.
 const DIGESTS_MAX: usize = 32;
 
-type TableKey = (VolumeId, Incarnation);
-
 /// Part of a replica's last report.
 #[derive(Debug)]
 struct Said {
-    digests: Vec<TableDigest>,
+    replica: ReplicaId,
+    /// Shared between replicas that agree.
+    digests: Arc<[TableDigest]>,
     sits_out: bool,
     broken_at: u64,
 }
@@ -23,7 +25,8 @@ struct Said {
 /// The last digests of all replicas.
 #[derive(Debug, Default)]
 pub(super) struct Digests {
-    of: BTreeMap<TableKey, BTreeMap<ReplicaId, Said>>,
+    /// Sorted by replica.
+    of: BTreeMap<TableKey, Vec<Said>>,
     /// Tables whose replicas differ, with the one that a majority is against.
     differing: BTreeMap<TableKey, Option<ReplicaId>>,
 }
@@ -33,23 +36,25 @@ impl Digests {
     pub(super) fn note(&mut self, info: &VolumeInfo, report: &TableReport) {
         let key = (VolumeId(report.volume), info.incarnation);
         let (known, voters) = (self.of.entry(key).or_default(), info.replicas.plan().voters);
-        let digests = report.digests.iter().take(DIGESTS_MAX).copied().collect();
-        known.insert(
-            ReplicaId(report.replica),
-            Said { digests, sits_out: report.sits_out, broken_at: report.broken_at },
-        );
-        known.retain(|replica, _| voters.contains(replica));
-        let all = || known.iter().flat_map(|(replica, its)| its.digests.iter().map(move |said| (*replica, said)));
+        let (replica, digests) = (ReplicaId(report.replica), &report.digests[..report.digests.len().min(DIGESTS_MAX)]);
+        let equal = known.iter().find(|its| *its.digests == *digests);
+        let digests = equal.map_or_else(|| Arc::from(digests), |its| Arc::clone(&its.digests));
+        known.retain(|its| its.replica != replica && voters.contains(&its.replica));
+        if voters.contains(&replica) {
+            known.reserve_exact(voters.len() - known.len());
+            known.push(Said { replica, digests, sits_out: report.sits_out, broken_at: report.broken_at });
+            known.sort_by_key(|its| its.replica);
+        }
+        let all = || known.iter().flat_map(|its| its.digests.iter().map(move |said| (its.replica, said)));
         let pairs = all().flat_map(|(replica, said)| all().map(move |(_, other)| (replica, said, other)));
         let differences = pairs.filter(|(_, said, other)| said.index == other.index && said.digest != other.digest);
         let most_have = |is_it: &dyn Fn(&TableDigest) -> bool| {
-            2 * known.values().filter(|its| its.digests.iter().any(is_it)).count() > voters.len()
+            2 * known.iter().filter(|its| its.digests.iter().any(is_it)).count() > voters.len()
         };
         let outvoted = differences.map(|(replica, _, other)| most_have(&|said| said == other).then_some(replica));
         // One that broke over a command which most have applied was not as they were.
-        let broken =
-            known.iter().filter(|(_, its)| its.broken_at != 0 && most_have(&|said| said.index >= its.broken_at));
-        match outvoted.chain(broken.map(|(replica, _)| Some(*replica))).max() {
+        let broken = known.iter().filter(|its| its.broken_at != 0 && most_have(&|said| said.index >= its.broken_at));
+        match outvoted.chain(broken.map(|its| Some(its.replica))).max() {
             Some(odd) => self.differing.insert(key, odd),
             None => self.differing.remove(&key),
         };
@@ -61,16 +66,17 @@ impl Digests {
 
     /// Whether the replica on a node counts for a majority; `None` until it was heard.
     pub(super) fn takes_part(&self, id: VolumeId, info: &VolumeInfo, node: NodeId) -> Option<bool> {
-        Some(!self.of.get(&(id, info.incarnation))?.get(&info.replicas.on(node)?)?.sits_out)
+        let replica = info.replicas.on(node)?;
+        Some(!self.of.get(&(id, info.incarnation))?.iter().find(|its| its.replica == replica)?.sits_out)
     }
 
     /// If failed entries have left the table without a quorum: the latest of them, and the metanode whose replica got furthest.
     pub(super) fn failed_entry(&self, id: VolumeId, info: &VolumeInfo) -> Option<FailedEntry> {
         let reports = self.of.get(&(id, info.incarnation))?;
-        let failed = || reports.values().map(|said| said.broken_at).filter(|index| *index != 0);
+        let failed = || reports.iter().map(|said| said.broken_at).filter(|index| *index != 0);
         let index = failed().max().filter(|_| 2 * failed().count() >= info.replicas.plan().voters.len())?;
         let reached = |said: &Said| said.digests.iter().map(|it| it.index).chain([said.broken_at]).max();
-        let (replica, _) = reports.iter().max_by_key(|(_, said)| (reached(said), said.broken_at == 0))?;
+        let Said { replica, .. } = reports.iter().max_by_key(|said| (reached(said), said.broken_at == 0))?;
         Some(FailedEntry { index, node: replica.node().0 })
     }
 
@@ -79,8 +85,13 @@ impl Digests {
         self.differing.iter().filter_map(|(key, odd)| Some((*key, (*odd)?)))
     }
 
-    pub(super) fn retain(&mut self, is_known: impl Fn(VolumeId) -> bool) {
-        self.of.retain(|(volume, _), _| is_known(*volume));
-        self.differing.retain(|(volume, _), _| is_known(*volume));
+    /// The tables that have reported, of the volumes from `first` to `last`.
+    pub(super) fn tables_between(&self, first: VolumeId, last: VolumeId) -> impl Iterator<Item = TableKey> {
+        self.of.range((first, Incarnation(0))..=(last, Incarnation(u64::MAX))).map(|(key, _)| *key)
+    }
+
+    pub(super) fn forget(&mut self, key: &TableKey) {
+        self.of.remove(key);
+        self.differing.remove(key);
     }
 }

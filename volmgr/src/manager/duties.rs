@@ -7,13 +7,16 @@ use holdfast_common::{NodeId, VolumeId};
 use holdfast_proto::control::{TableReport, VolumeState};
 use holdfast_proto::duties::{REPORTS_MAX, line};
 use holdfast_proto::duty::{
-    Failure, ListDutiesResponse, Report, ReportDutiesRequest, ReportDutiesResponse, Reporter, Severity,
+    Failure, ListDutiesRequest, ListDutiesResponse, Report, ReportDutiesRequest, ReportDutiesResponse, Reporter,
+    Severity,
 };
 use holdfast_proto::security::Mode;
 use holdfast_security::Caller;
+use prost::Message as _;
 
+use super::volumes::page;
 use super::{Denial, Manager, Now};
-use crate::state::ClusterState;
+use crate::state::{ClusterState, Interner, Shared};
 
 /// A process that has not reported for this long has stopped.
 const PROCESS_SILENCE_MS: u64 = 15_000;
@@ -62,17 +65,31 @@ impl Process {
     }
 }
 
+/// A report and the age of its last success. Without that age, its encoding is equal in most volumes.
+type PackedReport = (Shared<Vec<u8>>, Option<u64>);
+
 #[derive(Debug, Default)]
 struct TableDuties {
     term: u64,
     term_since_ms: u64,
-    received: Received,
+    at_ms: u64,
+    reports: Box<[PackedReport]>,
+}
+
+impl TableDuties {
+    fn at(&self, now_ms: u64) -> impl Iterator<Item = Report> {
+        self.reports.iter().map(move |(encoded, success_age_ms)| {
+            let report = Report::decode(encoded.as_slice()).expect("it was encoded here");
+            Report { success_age_ms: *success_age_ms, ..report }.aged(now_ms.saturating_sub(self.at_ms))
+        })
+    }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct DutyBoard {
     nodes: BTreeMap<NodeId, Received>,
     tables: BTreeMap<VolumeId, TableDuties>,
+    encodings: Interner<Vec<u8>>,
     /// By name and credential.
     processes: BTreeMap<(String, Option<String>), Process>,
 }
@@ -94,7 +111,7 @@ impl DutyBoard {
         // A table sleeps only when no work is left.
         let inherits = !table.asleep && now_ms < known.term_since_ms + INHERITED_MS;
         let mut reports = table.duties.clone();
-        for mut earlier in known.received.at(now_ms) {
+        for mut earlier in known.at(now_ms) {
             let is_same =
                 |it: &&mut Report| (&it.duty, it.disk, &it.subject) == (&earlier.duty, earlier.disk, &earlier.subject);
             match reports.iter_mut().find(is_same) {
@@ -105,7 +122,16 @@ impl DutyBoard {
                 }
             }
         }
-        known.received = Received::new(now_ms, reports);
+        let pack = |mut report: Report| {
+            let success_age_ms = report.success_age_ms.take();
+            let mut encoded = Shared::from(report.encode_to_vec());
+            self.encodings.intern(&mut encoded);
+            (encoded, success_age_ms)
+        };
+        // Collecting would shrink the large allocation of the reports in place, and fragment the heap.
+        let mut packed = Vec::with_capacity(reports.len());
+        packed.extend(Received::new(now_ms, reports).reports.into_iter().map(pack));
+        (known.at_ms, known.reports) = (now_ms, packed.into_boxed_slice());
     }
 
     /// The key includes the credential, so that its holder cannot replace the reports of others.
@@ -151,8 +177,8 @@ impl DutyBoard {
         })
     }
 
-    pub(super) fn retain_tables(&mut self, keep: impl Fn(VolumeId) -> bool) {
-        self.tables.retain(|volume, _| keep(*volume));
+    pub(super) fn forget_table(&mut self, volume: VolumeId) {
+        self.tables.remove(&volume);
     }
 }
 
@@ -171,19 +197,24 @@ fn continue_from(report: &mut Report, earlier: Report) {
 
 impl Manager {
     /// Omits offline nodes, which are a problem of their own.
-    pub(super) fn list_duties(&self, now: Now, state: &ClusterState) -> ListDutiesResponse {
+    pub(super) fn list_duties(&self, now: Now, state: &ClusterState, request: ListDutiesRequest) -> ListDutiesResponse {
         let (board, now_ms) = (&self.duties, now.ms());
         let nodes = board.nodes.iter().filter(|(node, _)| self.liveness.is_heard(now_ms, **node));
         let nodes =
             nodes.map(|(node, it)| Reporter { node: node.0, reports: it.at(now_ms).collect(), ..Reporter::default() });
         let processes = board.list_processes(now_ms, state.security().mode() != Mode::Open);
-        let tables = board.tables.iter().filter_map(|(volume, it)| {
+        let (tables, next) = page(board.tables.range(VolumeId(request.from)..), request.limit);
+        let tables = tables.into_iter().filter_map(|(volume, it)| {
             let info = state.volumes().get(volume).filter(|info| info.state != VolumeState::Deleting)?;
-            let reports = it.received.at(now_ms).map(|report| Report { volume: info.name.clone(), ..report });
+            let reports = it.at(now_ms).map(|report| Report { volume: info.name.clone(), ..report });
             Some(Reporter { reports: reports.collect(), ..Reporter::default() })
         });
-        let reporters = nodes.chain(processes).chain(tables).filter(|reporter| !reporter.reports.is_empty());
-        ListDutiesResponse { reporters: reporters.collect() }
+        let reporters = nodes
+            .chain(processes)
+            .take_while(|_| request.from == 0)
+            .chain(tables)
+            .filter(|reporter| !reporter.reports.is_empty());
+        ListDutiesResponse { reporters: reporters.collect(), next }
     }
 }
 
@@ -202,7 +233,7 @@ mod tests {
         for (term, log, at_ms) in [(1, &former, 2_000), (2, log, 5_000), (2, log, now_ms)] {
             board.note_table(at_ms, &TableReport { term, asleep, duties: log.reports(at_ms), ..Default::default() });
         }
-        let report = board.tables[&VolumeId(0)].received.at(now_ms).next().unwrap();
+        let report = board.tables[&VolumeId(0)].at(now_ms).next().unwrap();
         (report.failing_ms(), report.success_age_ms)
     }
 

@@ -95,7 +95,7 @@ impl Manager {
     pub(super) fn plan_replaced(&mut self, request: &ReplaceMemberRequest, taken: GroupMember) -> ReplaceMember {
         let slot = slot_of(request);
         self.unfilled.remove(&slot);
-        self.choices.filled(slot);
+        self.choices.remove(slot);
         ReplaceMember {
             volume: request.volume,
             incarnation: request.incarnation,
@@ -109,7 +109,7 @@ impl Manager {
     /// Reason why no disk takes some slot of a volume; empty if there is none.
     pub(super) fn unfilled_reason(&self, volume: VolumeId, now_ms: u64) -> String {
         let is_recent = |at_ms: &u64| now_ms.saturating_sub(*at_ms) <= UNFILLED_MS_MAX;
-        let mut of_volume = self.unfilled.iter().filter(|((of, ..), (_, at_ms))| *of == volume && is_recent(at_ms));
+        let mut of_volume = self.unfilled.range(super::slots_of(volume)).filter(|(_, (_, at_ms))| is_recent(at_ms));
         of_volume.next().map(|(_, (reason, _))| reason.clone()).unwrap_or_default()
     }
 

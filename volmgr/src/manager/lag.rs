@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_common::{Incarnation, NodeId, VolumeId};
+use holdfast_common::{NodeId, VolumeId};
 use holdfast_proto::control::{LaggingReplica, TableReport};
 use holdfast_proto::duties::line;
 
+use super::reports::TableKey;
 use crate::state::VolumeInfo;
 
 /// A follower keeps up if it reaches an index of its leader within this time.
@@ -19,7 +20,7 @@ const REASON_BYTES_MAX: usize = 400;
 
 #[derive(Debug, Default)]
 pub(super) struct Lags {
-    tables: BTreeMap<(VolumeId, Incarnation), TableLag>,
+    tables: BTreeMap<TableKey, TableLag>,
 }
 
 #[derive(Debug, Default)]
@@ -85,6 +86,7 @@ impl Lags {
         let (table, wanted) =
             (self.tables.entry((VolumeId(report.volume), info.incarnation)).or_default(), info.replicas.wanted());
         table.replicas.retain(|replica| wanted.contains(&replica.node));
+        table.replicas.reserve_exact(wanted.len() - table.replicas.len());
         for &node in wanted {
             if table.replicas.iter().all(|replica| replica.node != node) {
                 table.replicas.push(Progress { node, ..Progress::default() });
@@ -103,8 +105,8 @@ impl Lags {
         lagging.filter(|replica| is_online(NodeId(replica.node))).collect()
     }
 
-    pub(super) fn retain(&mut self, keep: impl Fn(VolumeId, Incarnation) -> bool) {
-        self.tables.retain(|(volume, incarnation), _| keep(*volume, *incarnation));
+    pub(super) fn forget(&mut self, key: &TableKey) {
+        self.tables.remove(key);
     }
 }
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use holdfast_common::NodeId;
-use holdfast_proto::control::HandOver;
+use holdfast_proto::control::{HandOver, VolumeState};
 
-use super::moving::tables_of;
+use super::moving::tables_by_shape;
 use super::{Manager, Now};
-use crate::state::ClusterState;
+use crate::state::{ClusterState, VolumeInfo};
 
 /// Time between two plans. The last one has been carried out and reported by then, or has come to nothing.
 const PLAN_INTERVAL_MS: u64 = 10_000;
@@ -36,23 +36,33 @@ impl Manager {
         if !is_due || !self.leaders.may_be_uneven || state.is_healing_paused() {
             return;
         }
-        let led = || {
-            tables_of(state).filter_map(|(id, info)| Some((id, info, self.tables.get(&(id, info.incarnation))?.node)))
+        let leader_of = |id, info: &VolumeInfo| self.tables.get(&(id, info.incarnation)).map(|known| known.node);
+        let mut counts = self.tables.counts.clone();
+        let deleted = state.volumes().by_shape(|info| info.state == VolumeState::Deleting);
+        for leader in deleted.filter_map(|(id, info)| leader_of(id, info)) {
+            *counts.entry(leader).or_default() -= 1;
+        }
+        let is_uneven = |info: &VolumeInfo| {
+            let all = || info.replicas.hosts_in_any_order().map(|node| counts.get(&node).copied().unwrap_or(0));
+            all().min().map(|least| least + 2) <= all().max()
         };
-        let mut counts: BTreeMap<NodeId, u64> = BTreeMap::new();
-        led().for_each(|(.., leader)| *counts.entry(leader).or_default() += 1);
-        let mut plan = Leaders { planned_ms: now.ms(), ..Leaders::default() };
+        let is_online =
+            |info: &VolumeInfo| info.replicas.wanted().iter().all(|node| self.liveness.is_heard(now.ms(), *node));
+        let may_be_uneven = tables_by_shape(state, |info| is_uneven(info) && !is_online(info)).next().is_some();
+        let mut plan = Leaders { planned_ms: now.ms(), may_be_uneven, ..Leaders::default() };
         let mut orders_left = ORDERS_MAX;
-        for (id, info, leader) in led() {
+        for (id, info) in tables_by_shape(state, |info| is_uneven(info) && is_online(info)) {
+            let Some(leader) = leader_of(id, info) else { continue };
             let count = |node: &NodeId| counts.get(node).copied().unwrap_or(0);
-            let replicas = || info.replicas.wanted().iter().copied();
-            let Some(to) = replicas().min_by_key(count).filter(|to| count(to) + 2 <= count(&leader)) else { continue };
+            let least = info.replicas.wanted().iter().copied().min_by_key(count);
+            let Some(to) = least.filter(|to| count(to) + 2 <= count(&leader)) else { continue };
             plan.may_be_uneven = true;
-            if orders_left > 0 && replicas().all(|node| self.liveness.is_heard(now.ms(), node)) {
-                orders_left -= 1;
-                *counts.entry(to).or_default() += 1;
-                *counts.entry(leader).or_default() -= 1;
-                plan.orders.entry(leader).or_default().push(HandOver { volume: id.0, to: to.0 });
+            *counts.entry(to).or_default() += 1;
+            *counts.entry(leader).or_default() -= 1;
+            plan.orders.entry(leader).or_default().push(HandOver { volume: id.0, to: to.0 });
+            orders_left -= 1;
+            if orders_left == 0 {
+                break;
             }
         }
         self.leaders = plan;

@@ -133,9 +133,9 @@ impl Manager {
                 "the metadata table of volume '{name}' has no leader, or has not been upgraded yet; start all its metanodes and try again"
             )));
         };
-        let clients = report.clients.as_ref();
-        let older = clients_below(&[(name, clients)], STORAGE_PROTOCOL_LEVEL);
-        unless_older(older, clients.and_then(|clients| clients.lowest), "upgrade or unmount")
+        let lowest = report.clients.as_ref().and_then(|clients| clients.lowest);
+        let older = clients_below(&[(name, report.clients)], STORAGE_PROTOCOL_LEVEL);
+        unless_older(older, lowest, "upgrade or unmount")
     }
 
     /// Refuses to turn `async_dirs` on beside a member that would apply the entry without it.
@@ -176,11 +176,13 @@ impl Manager {
         state.nodes().iter().filter(|(_, node)| !node.removed).filter_map(name).collect()
     }
 
-    /// The name of each volume that can be mounted, with its leader's report of its clients.
-    pub(super) fn clients<'a>(&'a self, now: Now, state: &'a ClusterState) -> Vec<(&'a str, Option<&'a ClientLevels>)> {
+    /// The name of each volume that may have clients, with its leader's report of its clients.
+    pub(super) fn clients<'a>(&'a self, now: Now, state: &'a ClusterState) -> Vec<(&'a str, Option<ClientLevels>)> {
         let active = state.volumes().iter().filter(|(_, info)| info.state == VolumeState::Active);
-        let reports = active.map(|(id, info)| {
-            (info.name.as_str(), self.leader_report(now, *id, info).and_then(|report| report.clients.as_ref()))
+        let reports = active.filter_map(|(id, info)| {
+            let last = self.tables.get(&(*id, info.incarnation));
+            let last = last.filter(|it| it.is_leader && self.liveness.is_heard(now.ms(), it.node));
+            last.is_none_or(|it| !it.is_unused).then(|| (info.name.as_str(), last.and_then(|it| it.report().clients)))
         });
         reports.collect()
     }
@@ -203,7 +205,7 @@ fn unless_older(names: Vec<String>, lowest: Option<u32>, remedy: &str) -> Result
 }
 
 /// Names the clients that are not known to have this level.
-fn clients_below(volumes: &[(&str, Option<&ClientLevels>)], wanted: u32) -> Vec<String> {
+fn clients_below(volumes: &[(&str, Option<ClientLevels>)], wanted: u32) -> Vec<String> {
     let mut names = Vec::new();
     for (volume, levels) in volumes {
         let older = levels.iter().flat_map(|levels| &levels.older).filter(|client| client.level < wanted);
@@ -212,7 +214,8 @@ fn clients_below(volumes: &[(&str, Option<&ClientLevels>)], wanted: u32) -> Vec<
             format!("client {} of volume '{volume}' ({}, level {})", client.session, client.description, client.level)
         }));
         // A leader names only those below its own level.
-        let is_proven = levels.is_some_and(|levels| !levels.incomplete && levels.lowest.is_none_or(|at| at >= wanted));
+        let is_proven =
+            levels.as_ref().is_some_and(|levels| !levels.incomplete && levels.lowest.is_none_or(|at| at >= wanted));
         if !is_proven && names.len() == before {
             names.push(format!("clients of volume '{volume}' (level not reported)"));
         }

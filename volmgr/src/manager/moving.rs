@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use holdfast_common::{Incarnation, LogIndex, NodeId, VolumeId};
+use holdfast_common::{LogIndex, NodeId, VolumeId};
 use holdfast_proto::cluster::{EndMove, MoveTable};
 use holdfast_proto::control::{ReplaceMetanodeRequest, Role, SetReplicasRequest, TableReport, VolumeState};
 
+use super::reports::TableKey;
 use super::{Denial, Manager, Now, Sabotage, View};
 use crate::loss::patience_ms;
 use crate::placement::{
@@ -19,7 +20,7 @@ const MOVES_MAX: usize = 4;
 /// Metanodes that know a plan to be carried out, by table.
 #[derive(Debug, Default)]
 pub(super) struct Settled {
-    of: BTreeMap<(VolumeId, Incarnation), (u64, BTreeSet<NodeId>)>,
+    of: BTreeMap<TableKey, (u64, Vec<NodeId>)>,
     /// No table was moving, could grow or could be placed better when the state had this entry and no later one.
     still: Option<LogIndex>,
     /// No table was moving at this revision of the state.
@@ -33,13 +34,15 @@ impl Settled {
         }
         let known = self.of.entry((VolumeId(report.volume), info.incarnation)).or_default();
         if known.0 != report.plan {
-            *known = (report.plan, BTreeSet::new());
+            *known = (report.plan, Vec::new());
         }
-        known.1.insert(node);
+        if !known.1.contains(&node) {
+            known.1.push(node);
+        }
     }
 
-    pub(super) fn retain(&mut self, is_known: impl Fn(VolumeId) -> bool) {
-        self.of.retain(|(volume, _), _| is_known(*volume));
+    pub(super) fn forget(&mut self, key: &TableKey) {
+        self.of.remove(key);
     }
 
     /// Whether all replicas that a table shall have vote.
@@ -62,7 +65,7 @@ impl Manager {
         if self.settled.unmoved == Some(state.revision()) {
             return None;
         }
-        let mut moving = tables_of(state).filter(|(_, info)| info.replicas.is_moving()).peekable();
+        let mut moving = tables_by_shape(state, |info| info.replicas.is_moving()).peekable();
         self.settled.unmoved = moving.peek().is_none().then(|| state.revision());
         let (id, info) = moving
             .find(|(id, info)| self.settled.is_over(*id, info) || self.sabotage == Sabotage::FormerDroppedAtOnce)?;
@@ -128,7 +131,7 @@ impl Manager {
 
     /// Whether a living metanode is about to say that it has dropped a table. It can take that table again then.
     pub(super) fn awaits_drop(&self, now: Now, state: &ClusterState) -> bool {
-        tables_of(state)
+        tables_by_shape(state, |info| !info.replicas.dropping().is_empty())
             .flat_map(|(_, info)| info.replicas.dropping())
             .any(|node| self.liveness.is_heard(now.ms(), *node))
     }
@@ -183,6 +186,14 @@ impl Manager {
         Ok(move_to(id, info, others.chain([next.node])))
     }
 
+    /// False if [`Self::plan_move`] would refuse every table of this shape.
+    fn may_move(&self, now: Now, info: &VolumeInfo, candidates: &[TableCandidate]) -> bool {
+        let (wanted, is_heard) = (info.replicas.wanted(), |node: NodeId| self.liveness.is_heard(now.ms(), node));
+        let is_free = |node| is_heard(node) && !wanted.contains(&node) && !info.replicas.dropping().contains(&node);
+        let has_quorum = 2 * wanted.iter().filter(|node| is_heard(**node)).count() > wanted.len();
+        (has_quorum || info.replicas.founders().len() == 1) && candidates.iter().any(|it| is_free(it.node))
+    }
+
     /// Time after which a metanode that is silent is replaced; `None` while so many are that it is taken for nobody's loss, or healing is paused.
     pub(super) fn metanode_lost_in_ms(&self, now_ms: u64, state: &ClusterState, node: NodeId) -> Option<u64> {
         let all = state.nodes_of(Role::Metanode).filter(|(_, known)| !known.removed);
@@ -211,7 +222,9 @@ impl Manager {
         }
         let view = View::new(self, state, now.ms());
         let (mut candidates, places) = (view.table_candidates(), view.places());
-        let tables = tables_of(state).filter(|(id, _)| !gone.is_empty() && !state.is_unconfirmed(*id));
+        let can_leave =
+            |info: &VolumeInfo| !info.replicas.wanted().is_disjoint(&gone) && self.may_move(now, info, &candidates);
+        let tables = tables_by_shape(state, can_leave).filter(|(id, _)| !state.is_unconfirmed(*id));
         let mut wounded =
             tables.filter_map(|(id, info)| Some((id, info, *info.replicas.wanted().intersection(&gone).next()?)));
         // One that cannot move must not keep the others.
@@ -250,17 +263,18 @@ impl Manager {
         places: &Places<'_>,
         candidates: &[TableCandidate],
     ) -> Option<MoveTable> {
-        if tables_of(state).filter(|(id, info)| self.is_growing(now, *id, info)).count() >= MOVES_MAX {
-            return None;
-        }
-        let lone = tables_of(state).filter(|(_, info)| may_grow(info, candidates));
-        lone.filter(|(id, info)| self.is_led(now, *id, info)).find_map(|(id, info)| {
+        let grown = |info: &VolumeInfo| {
             let may = |c: &&TableCandidate| {
                 self.liveness.is_heard(now.ms(), c.node) && !info.replicas.dropping().contains(&c.node)
             };
             let free: Vec<TableCandidate> = candidates.iter().filter(may).copied().collect();
-            Some(move_to(id, info, grow_table(*info.replicas.wanted().first()?, &free, places)?))
-        })
+            grow_table(*info.replicas.wanted().first()?, &free, places)
+        };
+        let mut lone = tables_by_shape(state, |info| may_grow(info, candidates) && grown(info).is_some());
+        let (id, info) = lone.find(|(id, info)| self.is_led(now, *id, info))?;
+        let begun_alone = tables_by_shape(state, |info| info.replicas.founders().len() == 1);
+        let has_turn = begun_alone.filter(|(id, info)| self.is_growing(now, *id, info)).count() < MOVES_MAX;
+        grown(info).filter(|_| has_turn).map(|nodes| move_to(id, info, nodes))
     }
 
     /// A move that takes a replica out of a failure domain that it shares with another.
@@ -277,13 +291,12 @@ impl Manager {
         let is_heard = |node: &NodeId| self.liveness.is_heard(now.ms(), *node);
         let heard: Vec<TableCandidate> = candidates.iter().filter(|c| is_heard(&c.node)).copied().collect();
         // One step at a time, and only with all replicas up: a move must not cost the table its majority.
-        let is_whole = |(id, info): &(VolumeId, &VolumeInfo)| {
-            !info.replicas.is_moving()
-                && self.settled.is_whole(*id, info)
-                && info.replicas.wanted().iter().all(is_heard)
+        let better = |info: &VolumeInfo| better_replica(places, info.table_domain(), info.replicas.wanted(), &heard);
+        let is_due = |info: &VolumeInfo| {
+            !info.replicas.is_moving() && info.replicas.wanted().iter().all(is_heard) && better(info).is_some()
         };
-        tables_of(state).filter(is_whole).find_map(|(id, info)| {
-            let (from, to) = better_replica(places, info.table_domain(), info.replicas.wanted(), &heard)?;
+        tables_by_shape(state, is_due).filter(|(id, info)| self.settled.is_whole(*id, info)).find_map(|(id, info)| {
+            let (from, to) = better(info)?;
             self.plan_move(now, places, (id, info), from, &mut [*heard.iter().find(|c| c.node == to)?]).ok()
         })
     }
@@ -317,7 +330,7 @@ pub(super) fn checked_replicas_count(asked: u32, candidates: &[TableCandidate]) 
 }
 
 fn moving_count(state: &ClusterState) -> usize {
-    tables_of(state).filter(|(_, info)| info.replicas.is_moving()).count()
+    tables_by_shape(state, |info| info.replicas.is_moving()).count()
 }
 
 /// Whether no table is due to move until the state changes, whichever metanodes are heard.
@@ -327,7 +340,7 @@ fn is_at_rest(state: &ClusterState, places: &Places<'_>, candidates: &[TableCand
             || may_grow(info, candidates)
             || better_replica(places, info.table_domain(), info.replicas.wanted(), candidates).is_some()
     };
-    !tables_of(state).any(|(_, info)| is_due(info)) && balancing_move(state, places, candidates).is_none()
+    tables_by_shape(state, is_due).next().is_none() && balancing_move(state, places, candidates).is_none()
 }
 
 /// A table, the metanode that gives it and the one that takes it. The fullest gives first, to the emptiest; replicas never get
@@ -354,14 +367,23 @@ fn balancing_move<'a>(
     ascending.iter().rev().find_map(|from| {
         // One less than the other is even enough, and so nothing goes back and forth.
         let mut takers = ascending.iter().take_while(|to| to.tables_count + 2 <= from.tables_count);
-        takers
-            .find_map(|to| Some((tables_of(state).find(|(_, info)| moves(info, from.node, to.node))?, from.node, *to)))
+        takers.find_map(|to| {
+            Some((tables_by_shape(state, |info| moves(info, from.node, to.node)).next()?, from.node, *to))
+        })
     })
 }
 
 /// Volumes whose tables are wanted.
 pub(super) fn tables_of(state: &ClusterState) -> impl Iterator<Item = (VolumeId, &VolumeInfo)> {
     state.volumes().iter().filter(|(_, info)| info.state != VolumeState::Deleting).map(|(id, info)| (*id, info))
+}
+
+/// Those of them that match, without visiting the others. See `Volumes::by_shape` for the limits of `matches`.
+pub(super) fn tables_by_shape(
+    state: &ClusterState,
+    matches: impl Fn(&VolumeInfo) -> bool,
+) -> Box<dyn Iterator<Item = (VolumeId, &VolumeInfo)> + '_> {
+    state.volumes().by_shape(|info| info.state != VolumeState::Deleting && matches(info))
 }
 
 /// Whether a table has one replica, and there are metanodes for three.

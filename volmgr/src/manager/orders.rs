@@ -1,59 +1,73 @@
 //! Orders to nodes: tables to host, volumes to drop, and where the others are.
 //!
-//! A metanode may have ten thousand tables of which nobody uses any. So it is told of a table when it said something of it, and when something has
+//! A metanode may have a million tables of which nobody uses any. So it is told of a table when it said something of it, and when something has
 //! changed since the answer that it heard last ([decision 24](../../../docs/internals/decisions/0024-idle-volumes-sleep.md)).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use holdfast_common::limits::HEARTBEAT_TABLES_MAX;
 use holdfast_common::proof::Claim;
 use holdfast_common::{Incarnation, LogIndex, NodeId, Pager, VolumeId};
 use holdfast_proto::classes::STORAGE_LEVEL;
-use holdfast_proto::control::{
-    HeartbeatResponse, Role, SlotMove, TableAssignment, TableReport, VolumeDrop, VolumeState,
-};
+use holdfast_proto::control::{HeartbeatResponse, Role, TableAssignment, TableReport, VolumeDrop, VolumeState};
 
 use super::{Heard, Manager, Now, Sabotage, View, volmgrs};
 use crate::state::{ClusterState, VolumeInfo};
 
-/// Part of an assignment that its table does something about.
-#[derive(Debug, PartialEq, Eq)]
-struct Assigned {
-    incarnation: Incarnation,
-    plan: u64,
-    feature_level: u32,
-    quota_bytes: u64,
-    storage_version: u64,
-    changed_ns: i64,
-    name: String,
-    moves: Vec<SlotMove>,
-}
-
-/// Content of the last answer to a node.
+/// The last answer to a node, and the assignments that it still lacks.
 #[derive(Debug, Default)]
 struct Told {
     /// Of the answer.
     number: u64,
-    /// State by which it was given: as long as that is the same there is no need to look.
-    grounds: (LogIndex, u64),
-    /// As long as this is the same, only volumes behind `last_volume` can be news.
-    revision: u64,
-    last_volume: VolumeId,
-    /// It named volumes to drop.
-    drops: bool,
+    /// The state by which it was given.
+    applied: LogIndex,
+    /// The state had nothing to drop for it at this revision.
+    dropless: Option<u64>,
     minimum_client_level: u32,
-    /// More news was due than one answer takes.
-    is_partial: bool,
+    /// In the journal of volumes.
+    position: usize,
+    pending: BTreeSet<VolumeId>,
     pager: Pager<VolumeId>,
-    tables: BTreeMap<VolumeId, Assigned>,
+    /// While all tables are being named: the ids that are left, the last range first.
+    unswept: Vec<Range<VolumeId>>,
+}
+
+impl Told {
+    /// Names all tables again. It begins where an unfinished sweep is, so that all have their turn even if every other answer is lost.
+    fn sweep(&mut self) {
+        let next = self.unswept.last().map_or_else(VolumeId::default, |ids| ids.start);
+        self.unswept = vec![VolumeId::default()..next, next..VolumeId(u64::MAX)];
+    }
+
+    /// Adds the changed tables to `pending`, and fills a page from the sweep.
+    fn collect(&mut self, state: &ClusterState, node: NodeId) {
+        let volumes = state.volumes();
+        if state.nodes().get(&node).is_none_or(|known| known.role != Role::Metanode) {
+            return;
+        }
+        match volumes.changed_since(std::mem::replace(&mut self.position, volumes.position())) {
+            Some(changed) => self.pending.extend(changed.filter(|id| assigned(state, *id, node).is_some())),
+            None => self.sweep(),
+        }
+        while let Some(ids) = self.unswept.last_mut() {
+            let end = ids.end;
+            for (id, info) in volumes.range(ids.start..).take_while(|(id, _)| **id < end) {
+                if self.pending.len() >= HEARTBEAT_TABLES_MAX {
+                    ids.start = *id;
+                    return;
+                }
+                self.pending.extend(is_assigned(state, *id, info, node).then_some(*id));
+            }
+            self.unswept.pop();
+        }
+    }
 }
 
 /// The last answer to each node, and the number of the very last.
 #[derive(Debug, Default)]
 pub(super) struct Answers {
     last: u64,
-    /// Counts changes of the feature levels of metanodes.
-    level_changes: u64,
     told: BTreeMap<NodeId, Told>,
 }
 
@@ -62,37 +76,29 @@ impl Answers {
     pub(super) fn repeat_all(&mut self) {
         self.told.clear();
     }
-}
 
-impl Assigned {
-    fn is_of(&self, info: &VolumeInfo, moves: &[SlotMove], feature_level: u32) -> bool {
-        let Self { incarnation, plan, quota_bytes, .. } = self;
-        (*incarnation, *plan, *quota_bytes) == (info.incarnation, info.replicas.plan_number(), info.quota_bytes)
-            && self.name == info.name
-            && self.storage_version == info.storage.version
-            && self.changed_ns == info.changed_ns
-            && self.moves == moves
-            && self.feature_level == feature_level
-    }
-
-    fn new(table: &TableAssignment) -> Self {
-        Self {
-            incarnation: Incarnation(table.incarnation),
-            plan: table.plan,
-            feature_level: table.feature_level,
-            quota_bytes: table.quota_bytes,
-            storage_version: table.storage.as_ref().map_or(0, |storage| storage.version),
-            changed_ns: table.saved.as_ref().and_then(|it| it.record.as_ref()).map_or(0, |it| it.changed_ns),
-            name: table.name.clone(),
-            moves: table.moves.clone(),
+    /// Sends a table its assignment again, because a part that the state does not hold has changed.
+    pub(super) fn announce(&mut self, state: &ClusterState, volume: VolumeId) {
+        for node in state.volumes().get(&volume).into_iter().flat_map(|info| info.replicas.hosts_in_any_order()) {
+            self.told.entry(node).or_default().pending.insert(volume);
         }
     }
+}
+
+fn is_assigned(state: &ClusterState, id: VolumeId, info: &VolumeInfo, node: NodeId) -> bool {
+    info.state != VolumeState::Deleting && info.replicas.has(node) && !state.is_unconfirmed(id)
+}
+
+fn assigned(state: &ClusterState, id: VolumeId, node: NodeId) -> Option<&VolumeInfo> {
+    state.volumes().get(&id).filter(|info| is_assigned(state, id, info, node))
 }
 
 impl Manager {
     /// Takes note of the highest feature level that a node's build knows.
     pub(super) fn note_feature_level(&mut self, node: NodeId, level: u32) {
-        self.answers.level_changes += u64::from(self.feature_levels.insert(node, level).unwrap_or(0) != level);
+        if self.feature_levels.insert(node, level).unwrap_or(0) != level {
+            self.answers.told.values_mut().for_each(Told::sweep);
+        }
     }
 
     /// Highest feature level that the builds of all replicas know; 0 until each was heard.
@@ -122,52 +128,34 @@ impl Manager {
         self.answers.told.get(&heard.node).filter(|told| told.number != 0 && told.number == heard.answer)
     }
 
-    /// Tables of a node of which it was not told, or something else.
-    fn news<'a>(
-        &'a self,
-        state: &'a ClusterState,
-        heard: &'a Heard,
-    ) -> impl Iterator<Item = (VolumeId, &'a VolumeInfo)> {
-        let told = self.told(heard);
-        let is_known = move |id: &VolumeId, info: &VolumeInfo| {
-            told.and_then(|told| told.tables.get(id))
-                .is_some_and(|known| known.is_of(info, &self.moves_of(*id), self.feature_level(info)))
-        };
-        let seen = told
-            .filter(|told| !told.is_partial && (told.revision, told.grounds.1) == (state.revision(), self.grounds().1));
-        let is_metanode = state.nodes().get(&heard.node).is_some_and(|node| node.role == Role::Metanode);
-        let unseen = state
-            .volumes()
-            .range(seen.map_or_else(VolumeId::default, |told| told.last_volume)..)
-            .take_while(move |_| is_metanode);
-        let hosted = unseen.filter(|(_, v)| v.state != VolumeState::Deleting && v.replicas.has(heard.node));
-        hosted
-            .filter(move |(id, info)| !state.is_unconfirmed(**id) && !is_known(id, info))
-            .map(|(id, info)| (*id, info))
-    }
-
-    fn drops(&self, state: &ClusterState, node: NodeId) -> Vec<VolumeDrop> {
-        if self.answers.told.get(&node).is_some_and(|told| told.revision == state.revision() && !told.drops) {
+    fn drops(&mut self, state: &ClusterState, node: NodeId) -> Vec<VolumeDrop> {
+        let told = self.answers.told.entry(node).or_default();
+        if told.dropless == Some(state.revision()) {
             return Vec::new();
         }
-        let orders = state.volumes().iter().filter_map(|(id, info)| drop_order(state, *id, info, node));
-        orders.take(HEARTBEAT_TABLES_MAX).collect()
-    }
-
-    fn grounds(&self) -> (LogIndex, u64) {
-        (self.applied, self.moves.number() + self.answers.level_changes)
+        let due =
+            state.volumes().by_shape(|it| it.state == VolumeState::Deleting || it.replicas.dropping().contains(&node));
+        let orders: Vec<_> =
+            due.filter_map(|(id, info)| drop_order(state, id, info, node)).take(HEARTBEAT_TABLES_MAX).collect();
+        told.dropless = orders.is_empty().then(|| state.revision());
+        orders
     }
 
     /// Whether there is something that a node waits to hear.
-    pub(super) fn has_orders(&self, state: &ClusterState, heard: &Heard) -> bool {
-        if self.told(heard).is_some_and(|told| !told.is_partial && told.grounds == self.grounds()) {
+    pub(super) fn has_orders(&mut self, state: &ClusterState, heard: &Heard) -> bool {
+        if self.told(heard).is_none_or(|told| told.minimum_client_level != state.minimum_levels().clients) {
+            return true;
+        }
+        let told = self.answers.told.entry(heard.node).or_default();
+        told.collect(state, heard.node);
+        if !told.pending.is_empty() {
+            return true;
+        }
+        // A node that cannot store the roster, or is still dropping, must not be answered at once each time.
+        if told.applied == self.applied {
             return false;
         }
-        self.told(heard).is_none_or(|told| told.minimum_client_level != state.minimum_levels().clients)
-            || heard
-                .position
-                .is_some_and(|position| state.history().outdates(&position) && !self.recovery.seals.lacks_key(state))
-            || self.news(state, heard).next().is_some()
+        heard.position.is_some_and(|it| state.history().outdates(&it) && !self.recovery.seals.lacks_key(state))
             || !self.drops(state, heard.node).is_empty()
     }
 
@@ -175,15 +163,18 @@ impl Manager {
     pub(super) fn orders(&mut self, now: Now, state: &ClusterState, heard: &Heard) -> HeartbeatResponse {
         let (node, follows) = (heard.node, self.told(heard).is_some());
         let drops = self.drops(state, node);
-        let mut news: BTreeSet<VolumeId> = self.news(state, heard).map(|(id, _)| id).collect();
-        let page = self.answers.told.entry(node).or_default().pager.take(&mut news, HEARTBEAT_TABLES_MAX);
-        let due: BTreeSet<VolumeId> =
-            page.iter().chain(&heard.tables).copied().filter(|id| !state.is_unconfirmed(*id)).collect();
+        let told = self.answers.told.entry(node).or_default();
+        if !follows {
+            told.position = state.volumes().position();
+            told.sweep();
+        }
+        told.collect(state, node);
+        let page = told.pager.take(&mut told.pending, HEARTBEAT_TABLES_MAX);
+        let due: BTreeSet<VolumeId> = page.iter().chain(&heard.tables).copied().collect();
         let wanted_copies = self.recovery.survey.ask(node);
         let hand_overs = self.leaders.take(node);
         let view = View::new(self, state, now.ms());
-        let is_hosted = |info: &&VolumeInfo| info.state != VolumeState::Deleting && info.replicas.has(node);
-        let assignment = |id: VolumeId| Some(view.assignment(id, state.volumes().get(&id).filter(is_hosted)?, node));
+        let assignment = |id: VolumeId| Some(view.assignment(id, assigned(state, id, node)?, node));
         let tables: Vec<TableAssignment> = due.into_iter().filter_map(assignment).collect();
         let response = HeartbeatResponse {
             nodes: view.endpoints(),
@@ -212,18 +203,9 @@ impl Manager {
         disks.into_iter().for_each(|disk| self.liveness.served(now.ms(), disk));
         self.clocks.responded(now, node, response.number);
         self.answers.last += 1;
-        let grounds = self.grounds();
         let told = self.answers.told.entry(node).or_default();
-        if !follows {
-            told.tables.clear();
-        }
-        (told.number, told.grounds, told.drops) = (response.number, grounds, !response.drops.is_empty());
-        (told.minimum_client_level, told.is_partial) = (response.minimum_client_level, !news.is_empty());
-        told.last_volume = state.volumes().last_key_value().map(|(id, _)| *id).unwrap_or_default();
-        if std::mem::replace(&mut told.revision, state.revision()) != state.revision() {
-            told.tables.retain(|id, _| state.volumes().get(id).as_ref().is_some_and(is_hosted));
-        }
-        told.tables.extend(response.tables.iter().map(|table| (VolumeId(table.volume), Assigned::new(table))));
+        (told.number, told.applied, told.minimum_client_level) =
+            (response.number, self.applied, response.minimum_client_level);
         response
     }
 }

@@ -74,12 +74,12 @@ fn witness_in(request: &VolmgrRequest) -> Option<(&str, NodeId, Option<&Witness>
     }
 }
 
-/// A backup, to which the server adds the CA keys.
+/// A backup, to which the server adds the state and the CA keys.
 pub(super) fn backup(state: &ClusterState, now: Now, peer: &Peer) -> Result<Backup, Denial> {
     if *peer == Peer::Open && state.security().mode() != Mode::Open {
         return Err(Denied::missing().into());
     }
-    Ok(Backup { state: state.to_snapshot().into(), time_ns: now.wall_ns, ca_keys: Vec::new() })
+    Ok(Backup { time_ns: now.wall_ns, ..Backup::default() })
 }
 
 impl Manager {

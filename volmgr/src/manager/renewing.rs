@@ -63,7 +63,9 @@ impl Manager {
     /// A replica that differs from a majority which can do without it.
     pub(super) fn due_renewal(&self, now: Now, state: &ClusterState) -> Option<VolumeKey> {
         let ((volume, incarnation), replica) = self.digests.outvoted().find(|((id, incarnation), replica)| {
-            let Some((_, info)) = tables_of(state).find(|(other, _)| other == id) else { return false };
+            let Some(info) = state.volumes().get(id).filter(|it| it.state != VolumeState::Deleting) else {
+                return false;
+            };
             (info.incarnation, info.replicas.on(replica.node())) == (*incarnation, Some(*replica))
                 && info.replicas.has(replica.node())
                 && !state.is_unconfirmed(*id)

@@ -216,13 +216,13 @@ impl Manager {
                 "volume '{name}' has newer storage settings than the volume managers know; if they were restored from a backup, use a later one, or copy the files to a new volume"
             )));
         }
-        let mut draft = Draft { storage: info.storage.clone(), domains: info.failure_domains.clone() };
+        let mut draft = Draft { storage: Storage::clone(&info.storage), domains: info.failure_domains.clone() };
         draft.storage.compression = stored_compression(compression.unwrap_or(info.storage.compression))?;
         set_class.iter().try_for_each(|change| draft.set_class(&View::new(self, state, now.ms()), change))?;
         remove_class.iter().try_for_each(|class| draft.remove_class(class))?;
         let is_first = info.storage.version == 0;
         let only_enables = is_first && compression.is_none() && set_class.is_none() && remove_class.is_none();
-        if !only_enables && (&draft.storage, &draft.domains) == (&info.storage, &info.failure_domains) {
+        if !only_enables && (&draft.storage, &draft.domains) == (&*info.storage, &info.failure_domains) {
             return Ok((id, None));
         }
         if is_first {

@@ -6,7 +6,7 @@ use holdfast_common::{DiskId, NodeId, VolumeId};
 use holdfast_proto::cluster::{EndTask, StartDrain};
 use holdfast_proto::control::{DrainRequest, Role, Task as Shown, TaskState, VolumeState};
 
-use super::{Denial, LeaderReport, Manager, Now, Sabotage, View};
+use super::{Denial, Manager, Now, Sabotage, View};
 use crate::placement::{Apart, Readiness, Shortage};
 use crate::state::{ClusterState, GroupInfo, Refusal, Task, VolumeInfo};
 
@@ -111,7 +111,7 @@ impl Manager {
         let mut left = Left::default();
         let has_data = |volume: &&VolumeInfo| volume.state != VolumeState::Deleting && !volume.groups.is_empty();
         for (id, volume) in state.volumes().iter().filter(|(_, volume)| has_data(volume)) {
-            let report = self.tables.get(&(*id, volume.incarnation)).map(|known| &known.report);
+            let report = self.tables.get(&(*id, volume.incarnation)).map(|known| known.report());
             let Some(report) = report else {
                 return Err(format!("no report from the metadata leader of volume '{}'", volume.name));
             };
@@ -139,7 +139,7 @@ impl Manager {
         let is_done = |task: &Task| {
             let is_unneeded = || self.left(state, task).is_ok_and(|left| left.places_count == 0);
             self.sabotage == Sabotage::DrainEndedEarly
-                || (is_unneeded() && task.disks.is_disjoint(&state.member_disks()) && !self.has_unknown_data(state))
+                || (task.disks.is_disjoint(&state.member_disks()) && is_unneeded() && !self.has_unknown_data(state))
         };
         running.find(|(_, task)| is_done(task)).map(|(id, _)| EndTask { task: *id, cancelled: false })
     }
@@ -196,9 +196,8 @@ impl Manager {
             }
         };
         let bytes_per_s = self.paces.bytes_per_s(id);
-        let has_open_slots =
-            |volume: &VolumeId, known: &LeaderReport| left.volumes.contains(volume) && known.report.open_slots > 0;
-        let is_wounded = || self.tables.iter().any(|((volume, _), known)| has_open_slots(volume, known));
+        let report = |id: &VolumeId| self.tables.get(&(*id, state.volumes().get(id)?.incarnation));
+        let is_wounded = || left.volumes.iter().filter_map(report).any(|known| known.report().open_slots > 0);
         let reasons = || left.volumes.iter().map(|volume| self.unfilled_reason(*volume, now.ms()));
         let held_back = if state.is_healing_paused() {
             "healing is paused".to_owned()

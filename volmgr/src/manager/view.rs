@@ -316,7 +316,7 @@ impl<'a> View<'a> {
     /// Clients that do not reach some of these disks, as the leaders of their volumes have heard. One that is out of service, or slow, needs no other
     /// reason.
     fn cut_off_clients_count(&self, disks: &[Disk]) -> u32 {
-        let unreached = self.manager.tables.values().flat_map(|known| &known.report.unreached);
+        let unreached = self.manager.tables.unreached.values().flatten();
         let (slow, mut by_disk) = (self.slow_of(disks), BTreeMap::<DiskId, u32>::new());
         let is_well = |id: u64| disks.iter().any(|disk| disk.disk == id && disk.healthy) && !slow.contains(&id);
         for of_disk in unreached.filter(|of_disk| is_well(of_disk.disk)) {

@@ -1,11 +1,11 @@
 //! Requests that create, show, change and delete volumes.
 
-use holdfast_common::VolumeId;
+use holdfast_common::{Incarnation, VolumeId};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::cluster::{CreateVolume, DeleteVolume, SetVolume};
 use holdfast_proto::control::{
-    CreateVolumeRequest, DeleteVolumeRequest, ListVolumesResponse, SetVolumeRequest, ShowVolumeRequest, Volume,
-    VolumeState,
+    CreateVolumeRequest, DeleteVolumeRequest, ListVolumesRequest, ListVolumesResponse, SetVolumeRequest,
+    ShowVolumeRequest, Volume, VolumeState,
 };
 use holdfast_proto::object::Lock;
 use holdfast_proto::pattern_covers;
@@ -70,7 +70,7 @@ impl Manager {
     }
 
     pub(super) fn reported_locks(&self, id: VolumeId, info: &VolumeInfo) -> Option<bool> {
-        self.tables.get(&(id, info.incarnation))?.report.locked_count.map(|count| count > 0)
+        self.tables.get(&(id, info.incarnation))?.report().locked_count.map(|count| count > 0)
     }
 
     /// Refuses a volume that has retained versions, also while its table is unreachable.
@@ -94,9 +94,12 @@ impl Manager {
         let is_it = |info: &VolumeInfo| {
             info.name == name && (info.state != VolumeState::Deleting || (random != 0 && info.request == random))
         };
-        let found = state.volumes().iter().find(|(id, info)| is_it(info) && [0, id.0].contains(&request.volume));
+        let deleted = state.volumes().by_shape(|info| info.state == VolumeState::Deleting);
+        let found = deleted
+            .chain(state.volume_named(&name))
+            .find(|(id, info)| is_it(info) && [0, id.0].contains(&request.volume));
         let (volume, info) = found.ok_or(Refusal::NoSuchVolume(name))?;
-        self.check_unlocked(*volume, info)?;
+        self.check_unlocked(volume, info)?;
         Ok(DeleteVolume { volume: volume.0, incarnation: info.incarnation.0, request: random })
     }
 
@@ -146,9 +149,26 @@ impl Manager {
         Ok(SetVolume { volume, incarnation, name: new_name, quota_bytes, failure_domain, async_dirs })
     }
 
-    pub(super) fn volumes(&self, now: Now, state: &ClusterState) -> ListVolumesResponse {
-        ListVolumesResponse { volumes: View::new(self, state, now.ms()).volumes() }
+    pub(super) fn volumes(&self, now: Now, state: &ClusterState, request: ListVolumesRequest) -> ListVolumesResponse {
+        let (all, from) = (state.volumes(), VolumeId(request.from));
+        let (volumes, next) = if request.only_deduplicated {
+            let tables = self.tables.deduplicated.range((from, Incarnation(0))..);
+            let current = tables.filter_map(|(id, incarnation)| Some((id, state.volume_of(*id, *incarnation).ok()?)));
+            page(current, request.limit)
+        } else {
+            page(all.range(from..), request.limit)
+        };
+        ListVolumesResponse { volumes: View::new(self, state, now.ms()).volumes(volumes), next }
     }
+}
+
+/// The first `limit` entries, or with 0 all, and the id of the next one, or 0.
+pub(super) fn page<'a, T>(
+    mut all: impl Iterator<Item = (&'a VolumeId, T)>,
+    limit: u32,
+) -> (Vec<(&'a VolumeId, T)>, u64) {
+    let page = all.by_ref().take(if limit == 0 { usize::MAX } else { limit as usize }).collect();
+    (page, all.next().map_or(0, |(id, _)| id.0))
 }
 
 /// The metanodes of a new table. `asked` is 0 for the default number.

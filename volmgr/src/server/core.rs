@@ -12,9 +12,10 @@ use holdfast_consensus::{Advice, Group, Role};
 use holdfast_node::{EVENT_TARGET, FileScrub, LogDisk, again};
 use holdfast_proto::cluster::ClusterReply;
 use holdfast_proto::cluster::cluster_command::Op;
+use holdfast_proto::control::Cluster;
 use holdfast_proto::meta::Reason;
 use holdfast_proto::security::{AuditRecord, Authority};
-use holdfast_security::{Caller, Keyring, Peer};
+use holdfast_security::{Caller, Keyring};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::Status;
@@ -127,10 +128,6 @@ impl Core {
 
     pub(super) fn authorities(&self) -> Vec<Authority> {
         self.group.state().read().state().security().policy.authorities.clone()
-    }
-
-    fn own_caller(&self) -> Caller {
-        Caller { peer: self.keyring.claims().map_or(Peer::Open, Peer::Holder), address: ([127, 0, 0, 1], 0).into() }
     }
 
     /// While security is being enabled, requests that came over TLS can be forwarded only to a leader that has a certificate.
@@ -253,12 +250,26 @@ impl Core {
             tokio::time::sleep(OBSERVE_INTERVAL).await;
             if !self.leads() {
                 observer = Observer::default();
-            } else if let Ok(VolmgrResponse::ShowCluster(cluster)) =
-                self.converse(VolmgrRequest::ShowCluster, self.own_caller(), None).await
+            } else if self.read_barrier().await.is_ok()
+                && let Some(cluster) = self.nodes_if_leader()
             {
                 observer.observe(&cluster).iter().for_each(events::Event::log);
             }
         }
+    }
+
+    fn nodes_if_leader(&self) -> Option<Cluster> {
+        let status = Some(self.group.status()).filter(|status| status.role == Role::Leader)?;
+        let machine = self.group.state().read();
+        let mut manager = self.manager.lock();
+        manager.lead(self.now(), status.term);
+        Some(manager.show_nodes(self.now(), machine.state()))
+    }
+
+    /// The state as a backup holds it. No lock is held while it is encoded.
+    pub(super) fn encoded_state(&self) -> Vec<u8> {
+        let machine = self.group.state().read().clone();
+        machine.state().to_snapshot()
     }
 
     /// Locks the state before the manager: the order of all who hold both.

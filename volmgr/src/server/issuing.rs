@@ -48,15 +48,18 @@ impl Issuer {
                 block_in_place(|| self.prepare_rotation(&caller, it))?
             }
             // Each of these counts as a new request, so that no backup escapes the audit log.
-            Backup(_) | ListDuties | ListTasks | ListVolumes | ShowCluster => number = None,
+            Backup(_) | ListDuties(_) | ListTasks | ListVolumes(_) | ShowCluster => number = None,
             _ => {}
         }
         let mut response = self.core.converse(request, caller.clone(), number).await?;
         match &mut response {
             VolmgrResponse::Issued(issued) => block_in_place(|| self.sign(issued))?,
-            // While security is being enabled, the key exists before the state knows it.
-            VolmgrResponse::Backup(backup) if caller.peer.claims().is_some() => {
-                backup.ca_keys = block_in_place(|| self.peers.keys.all()).map_err(internal)?;
+            VolmgrResponse::Backup(backup) => {
+                backup.state = block_in_place(|| self.core.encoded_state()).into();
+                // While security is being enabled, the key exists before the state knows it.
+                if caller.peer.claims().is_some() {
+                    backup.ca_keys = block_in_place(|| self.peers.keys.all()).map_err(internal)?;
+                }
             }
             _ => {}
         }

@@ -68,7 +68,7 @@ impl ClusterState {
             self.next_volume = id.0 + 1;
             self.history.record.volume_gap = command.volume_gap;
         }
-        self.add_volume(id, info);
+        self.volumes.insert(id, info);
         Ok(reply)
     }
 
@@ -77,7 +77,7 @@ impl ClusterState {
         if keys.master == 0 {
             keys.master = key.master;
         }
-        keys.wrapped.insert(id, WrappedKey { volume: id.0, ..key });
+        keys.store(WrappedKey { volume: id.0, ..key });
     }
 
     pub(super) fn merge_volume(&mut self, command: MergeVolume) {
@@ -93,6 +93,7 @@ impl ClusterState {
             info.replicas.end_move(command.settled_plan);
             command.renewed.iter().filter(|_| is_unconfirmed).for_each(|node| info.replicas.renew(NodeId(*node)));
             self.history.unconfirmed.remove(&id);
+            self.volumes.note_change(id);
         }
         self.merge_groups(id, &command.groups);
     }
@@ -131,11 +132,16 @@ impl ClusterState {
     fn recover_name(&mut self, id: VolumeId, name: String) {
         match self.volume_named(&name).map(|(holder, _)| holder) {
             Some(holder) if holder == id || !self.is_unconfirmed(holder) => return,
-            Some(holder) => _ = self.volumes.entry(holder).and_modify(|it| it.name = format!("{name:.40}.{holder}")),
+            Some(holder) => self.rename(holder, format!("{name:.40}.{holder}")),
             None => {}
         }
-        self.volumes.entry(id).and_modify(|info| info.name = name);
-        self.index = Default::default();
+        self.rename(id, name);
+    }
+
+    fn rename(&mut self, id: VolumeId, name: String) {
+        if let Some(info) = self.volumes.get_mut(&id) {
+            info.name = name;
+        }
     }
 
     fn merge_groups(&mut self, id: VolumeId, records: &[GroupRecord]) {
@@ -149,8 +155,8 @@ impl ClusterState {
                 merged.insert(group, GroupInfo { members, replaced: Epoch(0), layout });
             }
         }
+        info.retired_groups.take_if(|group, _| merged.contains_key(&group));
         for (group, later) in &merged {
-            info.retired_groups.remove(group);
             if let Some(former) = info.groups.insert(*group, later.clone()) {
                 self.disk_sets.count(&former, -1);
             }

@@ -6,16 +6,21 @@ use holdfast_common::{DiskId, Epoch, GroupId, Incarnation, NodeId, VolumeId};
 use holdfast_proto::cluster::{AllocateGroups, ClusterReply, GroupRecord, MemberRecord, ReplaceMember, RetireGroups};
 use holdfast_proto::control::VolumeState;
 
-use super::{ClusterState, GroupInfo, Member, Refusal, VolumeInfo};
+use super::{ClusterState, GroupInfo, Member, Refusal, Volumes};
 
 /// Count of block groups on each set of disks, over all volumes. Sets are bounded by the disks, groups are not: placement reads these.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct DiskSets(BTreeMap<Vec<Member>, u64>);
 
 impl DiskSets {
-    pub(super) fn of(volumes: &BTreeMap<VolumeId, VolumeInfo>) -> Self {
+    pub(super) fn of(volumes: &Volumes) -> Self {
+        // Equal groups share an address, which is much faster to compare.
+        let mut distinct: BTreeMap<*const GroupInfo, (&GroupInfo, i64)> = BTreeMap::new();
+        for group in volumes.values().flat_map(|volume| volume.groups.values()) {
+            distinct.entry(std::ptr::from_ref(group)).or_insert((group, 0)).1 += 1;
+        }
         let mut sets = Self::default();
-        volumes.values().flat_map(|volume| volume.groups.values()).for_each(|group| sets.count(group, 1));
+        distinct.into_values().for_each(|(group, count)| sets.count(group, count));
         sets
     }
 
@@ -82,7 +87,7 @@ impl ClusterState {
         }
         self.count_in(&fresh);
         let info = self.living_volume(volume, Incarnation(command.incarnation))?;
-        info.groups.append(&mut fresh);
+        info.groups.extend(fresh);
         info.next_group = next;
         Ok(ClusterReply { volume: volume.0, groups: answer, ..ClusterReply::default() })
     }
@@ -99,12 +104,9 @@ impl ClusterState {
     pub(super) fn retire_groups(&mut self, command: &RetireGroups) -> ClusterReply {
         let found = self.volumes.get_mut(&VolumeId(command.volume));
         if let Some(info) = found.filter(|info| info.incarnation.0 == command.incarnation) {
-            let groups = std::mem::take(&mut info.groups).into_iter();
-            let (mut retired, kept): (BTreeMap<_, _>, _) =
-                groups.partition(|(id, group)| group.is_below(*id, &command.below));
+            let retired = info.groups.take_if(|id, group| group.is_below(id, &command.below));
             retired.values().for_each(|group| self.disk_sets.count(group, -1));
-            info.retired_groups.append(&mut retired);
-            info.groups = kept;
+            info.retired_groups.extend(retired);
         }
         ClusterReply { volume: command.volume, ..ClusterReply::default() }
     }
@@ -150,12 +152,15 @@ impl ClusterState {
     /// Takes a disk away from its node: it is in another one now, with all that it has.
     pub(super) fn move_disk(&mut self, disk: DiskId, to: NodeId) {
         self.nodes.values_mut().for_each(|node| node.disks.retain(|id, _| *id != disk));
-        let groups = self
-            .volumes
-            .values_mut()
-            .flat_map(|volume| volume.groups.values_mut().chain(volume.retired_groups.values_mut()));
-        let members = groups.flat_map(|group| &mut group.members);
-        members.filter(|member| member.disk == disk).for_each(|member| member.node = to);
+        let has_it = |group: &GroupInfo| group.members.iter().any(|member| member.disk == disk);
+        self.volumes.edit_all(
+            |_, info| info.groups.values().chain(info.retired_groups.values()).any(has_it),
+            |info| {
+                for group in info.groups.values_mut().chain(info.retired_groups.values_mut()).filter(|it| has_it(it)) {
+                    group.members.iter_mut().filter(|member| member.disk == disk).for_each(|member| member.node = to);
+                }
+            },
+        );
         self.disk_sets = DiskSets::of(&self.volumes);
     }
 
@@ -180,15 +185,14 @@ impl ClusterState {
         self.members_of(|state| state != VolumeState::Deleting)
     }
 
-    /// The same of the volumes in some states.
+    /// The same of the active volumes, and of those in some other states.
     pub(crate) fn members_of(&self, is_meant: impl Fn(VolumeState) -> bool) -> BTreeSet<DiskId> {
-        let groups = self.groups_per_disk();
+        let mut slots = self.groups_per_disk();
+        for ((_, disk), count) in self.volumes.indexes.inactive_slots.iter().filter(|((state, _), _)| !is_meant(*state))
+        {
+            slots.entry(*disk).and_modify(|total| *total = total.saturating_sub(*count));
+        }
         let disks = self.nodes.values().flat_map(|node| node.disks.keys().copied());
-        let mut unseen: BTreeSet<DiskId> = disks.filter(|disk| groups.contains_key(disk)).collect();
-        let volumes = self.volumes.values().filter(|volume| is_meant(volume.state));
-        let members = volumes.flat_map(|volume| volume.groups.values()).flat_map(|group| &group.members);
-        // Every request needs this while a datanode is silent, so the search ends once all disks with groups are found.
-        let count = unseen.len();
-        members.map(|member| member.disk).filter(|disk| unseen.remove(disk)).take(count).collect()
+        disks.filter(|disk| slots.get(disk).is_some_and(|count| *count > 0)).collect()
     }
 }

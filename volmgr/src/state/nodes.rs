@@ -117,7 +117,10 @@ impl ClusterState {
     /// Whether a metanode is needed for some table.
     #[must_use]
     pub fn has_tables(&self, id: NodeId) -> bool {
-        self.volumes.values().any(|volume| volume.state != VolumeState::Deleting && volume.replicas.has(id))
+        self.volumes
+            .by_shape(|volume| volume.state != VolumeState::Deleting && volume.replicas.has(id))
+            .next()
+            .is_some()
     }
 
     /// Declares a node gone for good, until it registers again.

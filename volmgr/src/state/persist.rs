@@ -1,5 +1,8 @@
 //! The state as a snapshot, and back. The record is versioned; a newer one is refused.
 
+use std::io::{self, Write};
+use std::mem::take;
+
 use bytes::Bytes;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ClusterId, DiskId, FormatNonce, GroupId, Incarnation, NodeId, VolumeId};
@@ -8,12 +11,13 @@ use holdfast_proto::classes::STORAGE_PROTOCOL_LEVEL;
 use holdfast_proto::cluster::{ClusterSnapshot, DiskLabelRecord, GroupRecord, MinimumLevels, NodeRecord, VolumeRecord};
 use holdfast_proto::control::{Role, VolumeState};
 use prost::Message;
+use prost::encoding::{DecodeContext, decode_key};
 
 use super::groups::{DiskSets, group_of, group_record};
 use super::history::History;
 use super::security::Security;
 use super::storage::{domain_number, domain_of, storage_of};
-use super::{ClusterState, HealingSettings, Labels, NodeState, Replicas, Tasks, Volmgrs, VolumeInfo};
+use super::{ClusterState, HealingSettings, Labels, NodeState, Replicas, Tasks, Volmgrs, VolumeInfo, Volumes};
 
 const SNAPSHOT_VERSION: u32 = 1;
 /// Version of a snapshot with minimum levels. Builds of protocol level 0 refuse it; they would forget the minimum.
@@ -45,6 +49,34 @@ impl ClusterState {
     /// The state as bytes; equal states give equal bytes.
     #[must_use]
     pub fn to_snapshot(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.write_snapshot(&mut bytes).expect("writing to memory cannot fail");
+        bytes
+    }
+
+    /// Writes one volume at a time: as records, they take several times the memory of the state. Concatenated messages are one message.
+    pub(crate) fn write_snapshot(&self, to: &mut dyn Write) -> io::Result<()> {
+        let mut rest = self.record_without_volumes();
+        // The fields stay in the order of their numbers.
+        let head = ClusterSnapshot {
+            version: take(&mut rest.version),
+            cluster: take(&mut rest.cluster),
+            secret: take(&mut rest.secret),
+            next_node: take(&mut rest.next_node),
+            next_disk: take(&mut rest.next_disk),
+            next_volume: take(&mut rest.next_volume),
+            nodes: take(&mut rest.nodes),
+            ..ClusterSnapshot::default()
+        };
+        to.write_all(&head.encode_to_vec())?;
+        for (id, volume) in self.volumes.iter() {
+            let part = ClusterSnapshot { volumes: vec![volume_record(*id, volume)], ..ClusterSnapshot::default() };
+            to.write_all(&part.encode_to_vec())?;
+        }
+        to.write_all(&rest.encode_to_vec())
+    }
+
+    fn record_without_volumes(&self) -> ClusterSnapshot {
         let minimum_levels = Some(self.minimum_levels).filter(|levels| *levels != MinimumLevels::default());
         let security = self.security.to_snapshot();
         let label = |(disk, label): (&DiskId, &String)| DiskLabelRecord { disk: disk.0, label: label.clone() };
@@ -65,7 +97,6 @@ impl ClusterState {
             next_disk: self.next_disk,
             next_volume: self.next_volume,
             nodes: self.nodes.iter().map(|(id, node)| node_record(*id, node)).collect(),
-            volumes: self.volumes.iter().map(|(id, volume)| volume_record(*id, volume)).collect(),
             disk_labels: self.disk_labels.iter().map(label).collect(),
             grace_ms: self.healing.grace_ms,
             host_grace_ms: self.healing.host_grace_ms,
@@ -81,7 +112,7 @@ impl ClusterState {
             ..ClusterSnapshot::default()
         };
         self.volmgrs.write_to(&mut record);
-        record.encode_to_vec()
+        record
     }
 
     /// The state a snapshot holds.
@@ -89,13 +120,9 @@ impl ClusterState {
     /// # Errors
     /// [`RestoreError`].
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, RestoreError> {
-        let record = ClusterSnapshot::decode(bytes).map_err(|_| RestoreError::Undecodable)?;
-        if !(SNAPSHOT_VERSION..=HISTORY_VERSION).contains(&record.version) {
-            return Err(RestoreError::UnknownVersion(record.version));
-        }
+        let (record, volumes) = decode(bytes)?;
         let cluster = optional(&record.cluster).map_err(|()| RestoreError::Malformed("cluster id"))?;
         let secret = optional(&record.secret).map_err(|()| RestoreError::Malformed("secret"))?;
-        let volumes = record.volumes.iter().map(volume_of).collect::<Result<_, _>>()?;
         Ok(Self {
             cluster: cluster.map(ClusterId),
             secret: secret.map(ClusterSecret),
@@ -105,7 +132,6 @@ impl ClusterState {
             nodes: record.nodes.iter().map(node_of).collect::<Result<_, _>>()?,
             disk_labels: record.disk_labels.iter().map(|it| (DiskId(it.disk), it.label.clone())).collect(),
             disk_sets: DiskSets::of(&volumes),
-            index: Default::default(),
             revision: Default::default(),
             volumes,
             shutdown_nodes: record.shutdown_nodes.clone(),
@@ -128,6 +154,25 @@ impl ClusterState {
                 .ok_or(RestoreError::Malformed("security state"))?,
         })
     }
+}
+
+/// Decodes field by field, so that only one volume's record is in memory at a time.
+fn decode(mut bytes: &[u8]) -> Result<(ClusterSnapshot, Volumes), RestoreError> {
+    let (mut record, mut volumes) = (ClusterSnapshot::default(), Volumes::default());
+    while !bytes.is_empty() && record.version <= HISTORY_VERSION {
+        let (tag, wire_type) = decode_key(&mut bytes).map_err(|_| RestoreError::Undecodable)?;
+        record
+            .merge_field(tag, wire_type, &mut bytes, DecodeContext::default())
+            .map_err(|_| RestoreError::Undecodable)?;
+        if let Some(volume) = record.volumes.pop() {
+            let (id, info) = volume_of(&volume)?;
+            volumes.insert(id, info);
+        }
+    }
+    if !(SNAPSHOT_VERSION..=HISTORY_VERSION).contains(&record.version) {
+        return Err(RestoreError::UnknownVersion(record.version));
+    }
+    Ok((record, volumes))
 }
 
 fn optional<const N: usize>(bytes: &[u8]) -> Result<Option<[u8; N]>, ()> {
@@ -222,13 +267,13 @@ pub(super) fn volume_of(record: &VolumeRecord) -> Result<(VolumeId, VolumeInfo),
         name: record.name.clone(),
         state: state.ok_or(RestoreError::Malformed("volume state"))?,
         code,
-        storage,
+        storage: storage.into(),
         quota_bytes: record.quota_bytes,
         async_dirs: record.async_dirs,
         has_locks: record.has_locks,
         first_names: record.first_names.clone(),
         failure_domains: domains.iter().copied().map(domain_of).collect(),
-        replicas: Replicas::read_from(record),
+        replicas: Replicas::read_from(record).into(),
         next_group: GroupId(record.next_group),
         groups: groups(&record.groups),
         retired_groups: groups(&record.retired_groups),

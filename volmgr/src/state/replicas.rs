@@ -10,7 +10,7 @@ use holdfast_proto::cluster::{ClusterReply, EndMove, MoveTable, RenewNode, Volum
 use super::{ClusterState, Refusal};
 
 /// Replicas of a table.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Replicas {
     founders: BTreeSet<NodeId>,
     wanted: BTreeSet<NodeId>,
@@ -200,8 +200,10 @@ impl ClusterState {
             self.history.record.lost_logs.insert(node.0, command.generation);
         }
         // The record of an unconfirmed volume may lack ids that were used. Its replica is renewed when it is confirmed.
-        let confirmed = self.volumes.iter_mut().filter(|(id, _)| !self.history.unconfirmed.contains(id));
-        confirmed.for_each(|(_, info)| info.replicas.renew(node));
+        self.volumes.edit_all(
+            |id, info| info.replicas.has(node) && !self.history.unconfirmed.contains(&id),
+            |info| info.replicas.renew(node),
+        );
         Ok(ClusterReply { node: node.0, ..ClusterReply::default() })
     }
 

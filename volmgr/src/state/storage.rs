@@ -40,7 +40,7 @@ pub(crate) fn domain_number(domain: FailureDomain) -> u32 {
 impl VolumeInfo {
     /// The settings as messages carry them: `None` for a volume that never had any.
     pub(crate) fn explicit_storage(&self) -> Option<Storage> {
-        (self.storage.version > 0).then(|| self.storage.clone())
+        (self.storage.version > 0).then(|| Storage::clone(&self.storage))
     }
 
     /// The number of the layout of the class "standard".
@@ -86,7 +86,7 @@ impl ClusterState {
     pub(super) fn change_storage(&mut self, command: ChangeStorage) -> Result<ClusterReply, Refusal> {
         let reply = ClusterReply { volume: command.volume, ..ClusterReply::default() };
         let info = self.living_volume(VolumeId(command.volume), Incarnation(command.incarnation))?;
-        let (present, next) = (&info.storage, storage_of(command.storage, info.code)?);
+        let (present, next) = (&*info.storage, storage_of(command.storage, info.code)?);
         let domains: Vec<_> = command.failure_domains.into_iter().map(domain_of).collect();
         if (present, &info.failure_domains) == (&next, &domains) {
             return Ok(reply);
@@ -98,7 +98,7 @@ impl ClusterState {
         if !is_successor || domains.len() != next.layouts.len() {
             return Err(Refusal::BadStorage);
         }
-        (info.storage, info.failure_domains) = (next, domains);
+        (info.storage, info.failure_domains) = (next.into(), domains);
         self.require_storage_level();
         Ok(reply)
     }

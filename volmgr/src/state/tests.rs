@@ -402,7 +402,13 @@ proptest! {
             let distinct: BTreeSet<_> = group.members.iter().map(|member| member.disk).collect();
             prop_assert_eq!(distinct.len(), group.members.len(), "{:?}", group);
         }
-        prop_assert_eq!(ClusterState::from_snapshot(&state.to_snapshot()), Ok(state));
+        let living = state.volumes().values().filter(|volume| volume.state != VolumeState::Deleting);
+        let members = living.flat_map(|volume| volume.groups.values()).flat_map(|group| &group.members);
+        prop_assert_eq!(state.member_disks(), members.map(|member| member.disk).collect::<BTreeSet<_>>());
+        let bytes = state.to_snapshot();
+        let whole: holdfast_proto::cluster::ClusterSnapshot = prost::Message::decode(&bytes[..]).unwrap();
+        prop_assert_eq!(&prost::Message::encode_to_vec(&whole), &bytes);
+        prop_assert_eq!(ClusterState::from_snapshot(&bytes), Ok(state));
     }
 }
 

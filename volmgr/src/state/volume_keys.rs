@@ -12,17 +12,34 @@ pub(crate) struct VolumeKeys {
     /// The only master key with which further keys are accepted, so that no late entry brings back a retired one. 0 while there are no keys.
     pub(crate) master: u64,
     pub(crate) wrapped: BTreeMap<VolumeId, WrappedKey>,
+    /// The number of wrapped keys by master key.
+    counts: BTreeMap<u64, u64>,
 }
 
 impl VolumeKeys {
     pub(super) fn restore(master: u64, keys: Vec<WrappedKey>) -> Self {
-        Self { master, wrapped: keys.into_iter().map(|key| (VolumeId(key.volume), key)).collect() }
+        let mut all = Self { master, ..Self::default() };
+        keys.into_iter().for_each(|key| all.store(key));
+        all
+    }
+
+    pub(super) fn store(&mut self, key: WrappedKey) {
+        self.discard(VolumeId(key.volume));
+        *self.counts.entry(key.master).or_default() += 1;
+        self.wrapped.insert(VolumeId(key.volume), key);
+    }
+
+    fn discard(&mut self, volume: VolumeId) {
+        if let Some(former) = self.wrapped.remove(&volume) {
+            self.counts.entry(former.master).and_modify(|count| *count -= 1);
+            self.counts.retain(|_, count| *count > 0);
+        }
     }
 
     /// The master keys that are needed, each with its number of volumes.
     pub(crate) fn used(&self) -> BTreeMap<u64, u64> {
         let mut counts = BTreeMap::from_iter((self.master != 0).then_some((self.master, 0)));
-        self.wrapped.values().for_each(|key| *counts.entry(key.master).or_default() += 1);
+        counts.extend(self.counts.clone());
         counts
     }
 
@@ -32,12 +49,12 @@ impl VolumeKeys {
             return Err(Refusal::MasterKeyChanged);
         }
         self.master = key.master;
-        self.wrapped.insert(volume, WrappedKey { volume: volume.0, ..key });
+        self.store(WrappedKey { volume: volume.0, ..key });
         Ok(())
     }
 
     pub(super) fn remove(&mut self, volume: VolumeId) {
-        self.wrapped.remove(&volume);
+        self.discard(volume);
         if self.wrapped.is_empty() {
             self.master = 0;
         }
@@ -49,7 +66,9 @@ impl VolumeKeys {
         }
         self.master = master;
         for key in keys {
-            self.wrapped.entry(VolumeId(key.volume)).and_modify(|stored| *stored = key);
+            if self.wrapped.contains_key(&VolumeId(key.volume)) {
+                self.store(key);
+            }
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Volumes: made, found ready, deleted, forgotten.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use holdfast_common::{DiskId, Epoch, GroupId, Incarnation, NodeId, ReplicaId, VolumeId};
 use holdfast_erasure::CodeMode;
@@ -10,7 +10,7 @@ use holdfast_proto::cluster::{
 use holdfast_proto::control::{Role, VolumeState};
 
 use super::storage::{domain_of, storage_of};
-use super::{ClusterState, FIRST_VOLUME, Refusal, Replicas, VolumeInfo};
+use super::{ClusterState, FIRST_VOLUME, Groups, Refusal, Replicas, VolumeInfo};
 
 /// Longest name of a volume: it goes into paths, metrics and mount tables.
 const VOLUME_NAME_BYTES_MAX: usize = 63;
@@ -58,7 +58,7 @@ impl ClusterState {
             self.require_storage_level();
         }
         (self.next_volume, self.history.record.volume_gap) = (volume.0 + 1, 0);
-        self.add_volume(
+        self.volumes.insert(
             volume,
             VolumeInfo {
                 incarnation: Incarnation::FIRST,
@@ -70,11 +70,11 @@ impl ClusterState {
                 has_locks: false,
                 first_names: Vec::new(),
                 failure_domains: vec![domain_of(command.failure_domain); storage.layouts.len()],
-                storage,
-                replicas: Replicas::founded(replicas),
+                storage: storage.into(),
+                replicas: Replicas::founded(replicas).into(),
                 next_group: FIRST_GROUP,
-                groups: BTreeMap::new(),
-                retired_groups: BTreeMap::new(),
+                groups: Groups::default(),
+                retired_groups: Groups::default(),
                 created_ns: time_ns,
                 changed_ns: 0,
                 request: command.request,
@@ -119,9 +119,9 @@ impl ClusterState {
         let info = self.living_volume(volume, present)?;
         info.incarnation = Incarnation(present.0.max(used) + 1);
         (info.state, info.request) = (VolumeState::Creating, command.request);
-        info.replicas = info.replicas.refounded(founders);
+        info.replicas = info.replicas.refounded(founders).into();
         // The restored table may predate a retirement, and its epochs may be lower.
-        let revived = std::mem::take(&mut info.retired_groups);
+        let revived = info.retired_groups.take_if(|_, _| true);
         info.groups.extend(revived.clone());
         info.groups.values_mut().for_each(|group| group.replaced = Epoch(0));
         self.count_in(&revived);

@@ -298,7 +298,7 @@ fn before_the_start_is_over_requests_are_answered_by_nobody() {
     let (log, snapshots) = (SimulatedDisk::new(1), SimulatedDisk::new(2));
     let options = Rig::new(Sabotage::None).options;
     let mut volmgr = SteppedVolmgr::open(options, log.root(), snapshots.root(), Now::default()).unwrap();
-    volmgr.handle(Now::default(), 4, VolmgrRequest::ListVolumes);
+    volmgr.handle(Now::default(), 4, VolmgrRequest::ListVolumes(Default::default()));
     let answers = volmgr.turn(Now::default()).unwrap().answers;
     assert!(matches!(&answers[..], [(4, Err(denial))] if denial.kind == DenialKind::Refused(RefusalKind::Busy)));
 }

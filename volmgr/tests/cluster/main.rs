@@ -170,7 +170,7 @@ async fn a_volume_lives_from_creation_over_a_restart_to_its_last_confirmed_drop(
     assert_eq!(fixture.show("demo").await.unwrap_err().message(), "no volume 'demo' in this cluster");
     let secret = ClusterSecret(metanodes[0].secret[..].try_into().unwrap());
     for node in metanodes.iter().chain(&datanodes) {
-        let listed = fixture.admin.list_volumes(ListVolumesRequest {}).await.unwrap().into_inner().volumes;
+        let listed = fixture.admin.list_volumes(ListVolumesRequest::default()).await.unwrap().into_inner().volumes;
         assert_eq!(listed[0].state(), VolumeState::Deleting);
         let beat = fixture.beat(node);
         let orders = fixture.heartbeat(beat.clone()).await.unwrap();
@@ -180,7 +180,7 @@ async fn a_volume_lives_from_creation_over_a_restart_to_its_last_confirmed_drop(
         let dropped = vec![DroppedVolume { volume: id.0, incarnation: incarnation.0, replica: 0 }];
         fixture.heartbeat(HeartbeatRequest { dropped, ..beat }).await.unwrap();
     }
-    assert!(fixture.admin.list_volumes(ListVolumesRequest {}).await.unwrap().into_inner().volumes.is_empty());
+    assert!(fixture.admin.list_volumes(ListVolumesRequest::default()).await.unwrap().into_inner().volumes.is_empty());
     fixture.volmgr.shutdown().await;
 }
 

@@ -1,5 +1,7 @@
 //! Finds the problems of volumes, nodes and disks, and words them. Pure.
 
+use std::collections::BTreeSet;
+
 use holdfast_proto::control::{
     ChunkCount, Cluster, Disk, Healing, Levels, Node, Role, Task, VolmgrPart, Volume, VolumeState,
 };
@@ -16,10 +18,10 @@ const START: &str = "run 'systemctl start holdfast' on its host";
 
 pub(super) fn of_cluster(cluster: &Cluster, volumes: &[Volume], tasks: &[Task]) -> Vec<Problem> {
     let (nodes, healing) = (&cluster.nodes, cluster.healing.clone().unwrap_or_default());
+    let unconfirmed: BTreeSet<&String> = cluster.recovery.iter().flat_map(|it| &it.unconfirmed).collect();
     // Probably deleted after a backup. That is reported as `unconfirmed_volume`.
     let is_absent = |volume: &Volume| {
-        let is_unconfirmed = cluster.recovery.as_ref().is_some_and(|it| it.unconfirmed.contains(&volume.name));
-        is_unconfirmed && is_electing(volume, nodes) && volume.failed_entry.is_none()
+        unconfirmed.contains(&volume.name) && is_electing(volume, nodes) && volume.failed_entry.is_none()
     };
     let mut problems: Vec<Problem> = volumes
         .iter()

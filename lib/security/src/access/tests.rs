@@ -75,7 +75,7 @@ fn requests_to_volume_managers() {
     let check = |request, allowed| check(Action::Volmgr(&request), allowed);
     let datanode = Role::Datanode.into();
     let duty = holdfast_proto::duty::Report { volume: NAME.into(), ..Default::default() };
-    table! { VolmgrRequest except ListVolumes | ShowCluster | ListTasks | ListDuties | Security, check;
+    table! { VolmgrRequest except ShowCluster | ListTasks | Security, check;
         Register { role: datanode } | Register { role: datanode, node: NODE } => "open datanode",
         Register { role: datanode, node: NODE + 1 } | Heartbeat { node: NODE + 1 } | Renew { node: NODE + 1 } => "open",
         Shutdown => ADMINS,
@@ -93,13 +93,12 @@ fn requests_to_volume_managers() {
         ShowVolume { name: NAME.into() } => "open admin viewer volmgr service",
         ShowVolume { volume: VOLUME } => "open admin viewer volmgr service rival client directory squashed read-only",
         ShowVolume { volume: VOLUME, name: NAME.into() } => VIEWERS,
+        ListVolumes | ListDuties => VIEWERS,
         AdoptVolume | Backup => ADMINS,
         RestoreVolume | SetHealing | RemoveNode | LabelNode | LabelDisks | ReplaceMetanode => ADMINS,
         ChangeVolmgrs | Drain | CancelTask | RequireLevel => ADMINS,
     }
-    for request in
-        [VolmgrRequest::ListVolumes, VolmgrRequest::ShowCluster, VolmgrRequest::ListTasks, VolmgrRequest::ListDuties]
-    {
+    for request in [VolmgrRequest::ShowCluster, VolmgrRequest::ListTasks] {
         check(request, VIEWERS);
     }
 }

@@ -58,7 +58,7 @@ impl Manager {
     }
 }
 
-fn plaintext((volume, clients): (&str, Option<&ClientLevels>)) -> Vec<String> {
+fn plaintext((volume, clients): (&str, Option<ClientLevels>)) -> Vec<String> {
     let Some(clients) = clients else { return vec![format!("clients of volume '{volume}' (not reported)")] };
     clients
         .unbound

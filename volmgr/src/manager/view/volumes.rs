@@ -12,12 +12,12 @@ use crate::placement::{Apart, Spread, is_crowded};
 use crate::state::{ClusterState, GroupInfo, VolumeInfo, code_of};
 
 impl View<'_> {
-    /// All volumes but those that are deleted everywhere, if removed nodes do not count: the record stays for the case that they return.
-    pub(in crate::manager) fn volumes(&self) -> Vec<Volume> {
+    /// These volumes, except those that are deleted everywhere, if removed nodes do not count: the record stays for the case that they return.
+    pub(in crate::manager) fn volumes(&self, page: Vec<(&VolumeId, &VolumeInfo)>) -> Vec<Volume> {
         let is_there = |node: &NodeId| self.state.nodes().get(node).is_some_and(|known| !known.removed);
         let is_gone =
             |info: &VolumeInfo| info.state == VolumeState::Deleting && !info.drop_pending.iter().any(is_there);
-        let shown = self.state.volumes().iter().filter(|(_, info)| !is_gone(info));
+        let shown = page.into_iter().filter(|(_, info)| !is_gone(info));
         shown.map(|(id, info)| self.volume(*id, info)).collect()
     }
 
@@ -34,8 +34,8 @@ impl View<'_> {
     pub(in crate::manager) fn volume(&self, id: VolumeId, info: &VolumeInfo) -> Volume {
         let report = self.manager.tables.get(&(id, info.incarnation));
         let leader = self.manager.leader_of(self.now_ms, id, info);
-        let rebuilding = report.map(|r| r.rebuilding).unwrap_or_default();
-        let report = report.map(|r| r.report.clone()).unwrap_or_default();
+        let rebuilding = report.map(|r| r.rebuilding()).unwrap_or_default();
+        let report = report.map(|r| r.report()).unwrap_or_default();
         let (wounds, standard) = (self.wounds(info), info.layout(info.standard_layout()));
         let quota_left = match info.quota_bytes {
             0 => u64::MAX,

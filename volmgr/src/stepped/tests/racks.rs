@@ -71,7 +71,10 @@ impl Racks {
 
     /// The metanodes of each volume, and whether it is shown as crowded.
     fn tables(&mut self) -> Vec<(Vec<u64>, bool)> {
-        let Ok(VolmgrResponse::ListVolumes(listed)) = self.rig.call(VolmgrRequest::ListVolumes) else { panic!() };
+        let Ok(VolmgrResponse::ListVolumes(listed)) = self.rig.call(VolmgrRequest::ListVolumes(Default::default()))
+        else {
+            panic!()
+        };
         let table = |volume: Volume| {
             let mut nodes: Vec<u64> = volume.metanodes.iter().map(|replica| replica.node).collect();
             nodes.sort_unstable();

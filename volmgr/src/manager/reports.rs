@@ -1,0 +1,90 @@
+//! The last report of each table's leader. Reports are kept encoded, which takes a tenth of the memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_common::{Incarnation, NodeId, VolumeId};
+use holdfast_proto::control::{ClientLevels, TableReport, UnreachedDisk};
+use prost::Message as _;
+
+use crate::rebuilding::Rebuilding;
+
+pub(super) type TableKey = (VolumeId, Incarnation);
+
+#[derive(Debug)]
+pub(super) struct LeaderReport {
+    pub(super) node: NodeId,
+    pub(super) term: u64,
+    /// The node has not reported since that it stepped down.
+    pub(super) is_leader: bool,
+    /// The leader knows that there are no clients.
+    pub(super) is_unused: bool,
+    rebuilding: Option<Box<Rebuilding>>,
+    encoded: Box<[u8]>,
+}
+
+impl LeaderReport {
+    /// Without duties and digests.
+    pub(super) fn report(&self) -> TableReport {
+        TableReport::decode(&*self.encoded).expect("it was encoded here")
+    }
+
+    pub(super) fn rebuilding(&self) -> Rebuilding {
+        self.rebuilding.as_deref().copied().unwrap_or_default()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Reports {
+    all: BTreeMap<TableKey, LeaderReport>,
+    /// The number of tables that each metanode has led last.
+    pub(super) counts: BTreeMap<NodeId, u64>,
+    pub(super) unreached: BTreeMap<TableKey, Vec<UnreachedDisk>>,
+    /// The tables that have a state of deduplication.
+    pub(super) deduplicated: BTreeSet<TableKey>,
+}
+
+impl Reports {
+    pub(super) fn get(&self, key: &TableKey) -> Option<&LeaderReport> {
+        self.all.get(key)
+    }
+
+    /// Keeps a leader's report, unless a later leader has reported. Returns whether it did.
+    pub(super) fn note_leader(&mut self, now_ms: u64, key: TableKey, node: NodeId, report: &TableReport) -> bool {
+        let known = self.get(&key);
+        if known.is_some_and(|known| known.term > report.term) {
+            return false;
+        }
+        // Each leader counts what it has had rebuilt.
+        let same = known.filter(|known| (known.node, known.term) == (node, report.term));
+        let rebuilding = same.map(LeaderReport::rebuilding).unwrap_or_default().follow(now_ms, report);
+        let kept = LeaderReport {
+            node,
+            term: report.term,
+            is_leader: true,
+            is_unused: report.clients == Some(ClientLevels::default()),
+            rebuilding: (report.open_bytes > 0).then(|| Box::new(rebuilding)),
+            encoded: TableReport { duties: Vec::new(), digests: Vec::new(), ..report.clone() }.encode_to_vec().into(),
+        };
+        self.forget(&key);
+        self.all.insert(key, kept);
+        *self.counts.entry(node).or_default() += 1;
+        self.unreached.extend((!report.unreached.is_empty()).then(|| (key, report.unreached.clone())));
+        self.deduplicated.extend(report.dedupe.is_some().then_some(key));
+        true
+    }
+
+    /// The leader may have lost its majority, and then nobody succeeds it.
+    pub(super) fn note_follower(&mut self, key: TableKey, node: NodeId, term: u64) {
+        if let Some(known) = self.all.get_mut(&key).filter(|known| known.node == node) {
+            known.is_leader &= term < known.term;
+        }
+    }
+
+    pub(super) fn forget(&mut self, key: &TableKey) {
+        if let Some(known) = self.all.remove(key) {
+            self.counts.entry(known.node).and_modify(|count| *count -= 1);
+            self.unreached.remove(key);
+            self.deduplicated.remove(key);
+        }
+    }
+}

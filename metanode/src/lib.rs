@@ -26,6 +26,7 @@ mod recover;
 pub mod requests;
 mod server;
 mod service;
+pub mod stepped;
 
 pub use self::core::collect::{Answer as DiskAnswer, Question as DiskQuestion};
 pub use self::core::heal::{Answer as HealAnswer, Question as HealQuestion};

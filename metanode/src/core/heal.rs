@@ -5,6 +5,7 @@
 
 mod care;
 mod orders;
+mod queue;
 #[cfg(test)]
 mod tests;
 
@@ -13,25 +14,27 @@ use super::patience::Patience;
 use super::view::View;
 use care::Care;
 use holdfast_common::proof::ClusterSecret;
-use holdfast_common::{Epoch, NodeId, Term};
+use holdfast_common::{DiskId, Epoch, GroupId, NodeId, Term};
 use holdfast_proto::control::{ReplaceMemberRequest, ReplaceMemberResponse, SlotMove};
 use holdfast_proto::data::{ProbeResponse, RebuildShardsRequest, RebuildShardsResponse, RepackRequest, RepackResponse};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse};
 use holdfast_table::{Cause, HEALING_LEVEL, Sabotage, SlotKey, Table, Wound};
-use std::collections::BTreeMap;
+use queue::{Lane, Phase, Priority, Queue, Ticket};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Pause between a leader's rounds.
-pub(crate) const ROUND_INTERVAL_MS: u64 = 1_000;
-/// Slots that are healed at a time, those of the groups that lack the most first.
-const SLOTS_AT_ONCE: usize = 16;
-/// Slots that leave disks at a time: new stripes of their groups are narrower meanwhile.
-const MOVES_AT_ONCE: usize = 4;
-/// Questions of one round: a leader is to notice that it leads no more.
-const ASKS_PER_ROUND_MAX: usize = 256;
+pub const ROUND_INTERVAL_MS: u64 = 1_000;
+/// A round ends after this many questions, so that a leader notices that it leads no more.
+const ASKS_PER_ROUND_MIN: usize = 256;
+/// Or after this many for each that was open at once: disks idle while a round waits for its last answers.
+const ASKS_PER_OPEN_ASK: usize = 32;
+/// Slots that one step attends to: many may have nothing to ask.
+const SLOTS_PER_STEP_MAX: usize = 16;
 
 /// A slot, and the epoch since which it is as it is: the answer to a question about a former state does not count.
-pub(crate) type SlotState = (SlotKey, Epoch);
+pub type SlotState = (SlotKey, Epoch);
 
 /// A question of healing, or of repacking.
 #[derive(Clone, Debug, PartialEq)]
@@ -58,7 +61,7 @@ pub enum Answer {
 
 /// Next step of the caller.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Step<T = SlotState> {
+pub enum Step<T = SlotState> {
     /// Propose an entry and tell the worker's `proposed`.
     Propose(Op),
     /// Ask these, all at once, and tell the worker's `answered` of each. The next step need not wait for all answers.
@@ -80,16 +83,46 @@ enum Want {
 /// moves.
 type Grounds = (u64, u64, Vec<SlotMove>);
 
+/// A slot that is to be healed.
+#[derive(Debug)]
+struct Repair {
+    wound: Wound,
+    care: Care,
+    sources: Vec<DiskId>,
+    parity_shards: usize,
+}
+
+impl Repair {
+    /// It becomes ready with the first step after its pause, so a step never takes a slot twice.
+    fn ticket(&self) -> Ticket {
+        let Self { wound, care, .. } = self;
+        let priority = Priority {
+            is_leaving: wound.cause == Cause::Leaving,
+            is_stuck: care.is_stuck(),
+            cause: wound.cause,
+            spare_count: self.parity_shards.cast_signed() - wound.unserved.cast_signed(),
+            open_count: Reverse(wound.of_group),
+        };
+        // One slot of a group leaves at a time, and none while the group has lost one.
+        let due_ms = if priority.is_leaving && wound.of_group > 0 { u64::MAX } else { care.due_ms() };
+        let lane = Lane { sources: self.sources.clone(), target: wound.state.next.map(|(_, disk)| disk) };
+        Ticket { priority, lane, phase: if care.is_asked() { Phase::Asked } else { Phase::PausedUntil(due_ms) } }
+    }
+}
+
 /// Progress of healing in one term.
 #[derive(Debug, Default)]
 pub(crate) struct Healer {
     term: Term,
     grounds: Option<Grounds>,
-    /// Slots to be healed, the most urgent first, and how far each has come.
-    wounds: Vec<Wound>,
-    cares: BTreeMap<SlotKey, Care>,
+    repairs: BTreeMap<SlotKey, Repair>,
+    queue: Queue,
     proposed: Option<SlotKey>,
+    /// Questions of this round, and the most that were open at once.
     asks: usize,
+    peak_asks: usize,
+    /// Block groups examined in this term.
+    pub(crate) examined_count: u64,
     patience: Patience,
     sabotage: Sabotage,
 }
@@ -101,7 +134,7 @@ impl Healer {
 
     /// Whether every slot has a disk that serves.
     pub(crate) fn is_idle(&self, _: &impl View) -> bool {
-        self.wounds.is_empty() && self.proposed.is_none()
+        self.repairs.is_empty() && self.proposed.is_none()
     }
 
     /// In a new term all starts over: what a former leader has asked for is found done. To be called before each round.
@@ -118,9 +151,15 @@ impl Healer {
         }
         self.look(view);
         let mut questions = Vec::new();
-        for wound in self.due(view) {
-            let Some(care) = self.cares.get_mut(&wound.slot) else { continue };
-            match care.want(&wound, view, secret) {
+        self.queue.wake(view.now_ms());
+        let is_over = self.asks >= ASKS_PER_ROUND_MIN.max(self.peak_asks * ASKS_PER_OPEN_ASK);
+        let slots_max = if is_over || view.known(Known::is_healing_paused) { 0 } else { SLOTS_PER_STEP_MAX };
+        for _ in 0..slots_max {
+            let Some(repair) = self.queue.first().and_then(|slot| self.repairs.get_mut(&slot)) else { break };
+            let wound = repair.wound;
+            let want = repair.care.want(&wound, view, secret);
+            self.queue.set(wound.slot, repair.ticket());
+            match want {
                 Want::Propose(op) if questions.is_empty() => {
                     self.proposed = Some(wound.slot);
                     return Step::Propose(*op);
@@ -132,13 +171,14 @@ impl Healer {
             }
         }
         self.asks += questions.len();
+        self.peak_asks = self.peak_asks.max(self.queue.asked_count());
         if !questions.is_empty() {
             return Step::Ask(questions);
         }
-        if self.cares.values().any(Care::is_asked) {
+        if self.queue.asked_count() > 0 {
             return Step::Wait;
         }
-        self.asks = 0;
+        (self.asks, self.peak_asks) = (0, 0);
         Step::Rest
     }
 
@@ -146,71 +186,76 @@ impl Healer {
     pub(crate) fn proposed(&mut self, answer: Option<&MutateResponse>, view: &impl View) {
         let Some(slot) = self.proposed.take() else { return };
         let done = answer.map(MutateResponse::code) == Some(Code::Ok);
-        if let Some(care) = self.cares.get_mut(&slot).filter(|_| !done) {
-            care.pause(view.now_ms());
+        if let Some(repair) = self.repairs.get_mut(&slot).filter(|_| !done) {
+            repair.care.pause(view.now_ms());
+            self.queue.set(slot, repair.ticket());
         }
     }
 
     /// The answer to a question, or none.
     pub(crate) fn answered(&mut self, (slot, since): SlotState, answer: Option<Answer>, view: &impl View) {
-        let wound = self.wounds.iter().find(|wound| wound.slot == slot && wound.state.since_epoch == since);
-        if let (Some(wound), Some(care)) = (wound, self.cares.get_mut(&slot)) {
-            care.answered(wound, answer, view);
+        if let Some(repair) = self.repairs.get_mut(&slot).filter(|repair| repair.wound.state.since_epoch == since) {
+            repair.care.answered(&repair.wound, answer, view);
+            self.queue.set(slot, repair.ticket());
         }
     }
 
-    /// Finds the slots that are to be healed, if the grounds have changed.
+    /// Finds the slots that are to be healed: in all groups after news of disks, else in those whose slots or moves have changed.
     fn look(&mut self, view: &impl View) {
         if view.table(Table::feature_level) < HEALING_LEVEL {
             return;
         }
         let volume = view.volume();
         let (fingerprint, moves) = view.known(|known| (known.fingerprint(), known.moves(volume).to_vec()));
+        // Read before the groups, so that a concurrent change is examined again.
         let grounds = (view.table(Table::groups_version), fingerprint, moves);
-        if self.grounds.as_ref() == Some(&grounds) {
-            return;
-        }
-        let heard_anew = self.grounds.replace(grounds).is_none_or(|former| former.1 != fingerprint);
-        let health = |slot, member| view.known(|known| known.health_in(volume, slot, member));
-        self.wounds = view.table(|table| table.wounds(health));
-        let mut former = std::mem::take(&mut self.cares);
-        for wound in &self.wounds {
-            let mut care = match former.remove(&wound.slot) {
-                Some(care) if care.is_of(wound) => care,
-                former => Care::new(wound, former, self.patience, self.sabotage),
-            };
-            if heard_anew {
-                care.look_again();
+        match self.grounds.take() {
+            Some(former) if former == grounds => {}
+            Some((version, heard, moves)) if heard == fingerprint && version <= grounds.0 => {
+                let mut groups = BTreeSet::from_iter(view.table(|table| table.groups_changed_after(version)));
+                if moves != grounds.2 {
+                    groups.extend(moves.iter().chain(&grounds.2).map(|step| GroupId(step.group)));
+                }
+                groups.into_iter().for_each(|group| self.examine(group, view));
             }
-            self.cares.insert(wound.slot, care);
+            _ => self.examine_all(view),
         }
+        self.grounds = Some(grounds);
     }
 
-    /// Slots that may go on now. Those that got nowhere come last: of a group that lacks too much for a rebuild there may be many.
-    fn due(&self, view: &impl View) -> Vec<Wound> {
-        if self.asks >= ASKS_PER_ROUND_MAX || view.known(Known::is_healing_paused) {
-            return Vec::new();
+    fn examine_all(&mut self, view: &impl View) {
+        let volume = view.volume();
+        let health = |slot, member| view.known(|known| known.health_in(volume, slot, member));
+        let (wounds, groups_count) = view.table(|table| (table.wounds(health), table.capacity().groups_count));
+        self.examined_count += groups_count;
+        self.queue.groups_count = usize::try_from(groups_count).unwrap_or(usize::MAX);
+        let mut former = std::mem::take(&mut self.repairs);
+        former.values_mut().for_each(|repair| repair.care.look_again());
+        self.replace(former, wounds, view);
+    }
+
+    fn examine(&mut self, group: GroupId, view: &impl View) {
+        let volume = view.volume();
+        let health = |slot, member| view.known(|known| known.health_in(volume, slot, member));
+        self.examined_count += 1;
+        let former = self.repairs.extract_if((group, 0)..=(group, u8::MAX), |_, _| true).collect();
+        self.replace(former, view.table(|table| table.wounds_of(group, health)), view);
+    }
+
+    /// Replaces the repairs of some groups. A slot that has not changed keeps its progress.
+    fn replace(&mut self, mut former: BTreeMap<SlotKey, Repair>, wounds: Vec<Wound>, view: &impl View) {
+        let serves = |member| view.known(|known| known.health(member).serves());
+        for wound in wounds {
+            let care = match former.remove(&wound.slot).map(|repair| repair.care) {
+                Some(care) if care.is_of(&wound) => care,
+                former => Care::new(&wound, former, self.patience, self.sabotage),
+            };
+            let (sources, parity_shards) =
+                view.table(|table| (table.sources_of(&wound, serves), table.parity_of(wound.slot.0)));
+            let repair = Repair { wound, care, sources, parity_shards };
+            self.queue.set(wound.slot, repair.ticket());
+            self.repairs.insert(wound.slot, repair);
         }
-        let now_ms = view.now_ms();
-        let is_asked = |wound: &&Wound| self.cares.get(&wound.slot).is_some_and(Care::is_asked);
-        let under_way = self.wounds.iter().filter(is_asked).count();
-        let is_stuck = |wound: &Wound| self.cares.get(&wound.slot).is_some_and(Care::is_stuck);
-        let moves = |wound: &&Wound| match wound.cause {
-            Cause::Lost => false,
-            // One that cannot come to its end keeps no other from leaving.
-            Cause::Moving => !is_stuck(wound),
-            Cause::Leaving => is_asked(wound),
-        };
-        let moves_left = MOVES_AT_ONCE.saturating_sub(self.wounds.iter().filter(moves).count());
-        let due = |is_stuck, leaves| {
-            let is_next = move |care: &Care| care.is_due(now_ms) && care.is_stuck() == is_stuck;
-            let is_of = move |wound: &&Wound| (wound.cause == Cause::Leaving) == leaves;
-            let wounds = self.wounds.iter().filter(is_of);
-            wounds.filter(move |wound| self.cares.get(&wound.slot).is_some_and(is_next))
-        };
-        // One slot of a group at a time, and none of one that has lost some.
-        let leaving = due(false, true).chain(due(true, true)).filter(|wound| wound.of_group == 0).take(moves_left);
-        let slots = due(false, false).chain(due(true, false)).chain(leaving);
-        slots.take(SLOTS_AT_ONCE.saturating_sub(under_way)).copied().collect()
+        former.into_keys().for_each(|slot| self.queue.remove(slot));
     }
 }

@@ -7,6 +7,7 @@ use super::leases::Lessor;
 use holdfast_common::{InodeId, Term, VolumeId};
 use holdfast_proto::duties::DutyLog;
 use holdfast_table::Table;
+use std::cell::RefCell;
 
 /// A table as one replica sees it in one term that it leads or led.
 pub(crate) trait View {
@@ -58,5 +59,63 @@ pub(crate) trait View {
             .own_storage()
             .and_then(|_| self.known(|known| known.available_in(self.volume(), table.write_target(inode).layout)));
         of_class.unwrap_or_else(|| self.on_disks_bytes(table))
+    }
+}
+
+/// A view of parts that the caller owns.
+pub(crate) struct Borrowed<'a> {
+    pub(crate) volume: VolumeId,
+    pub(crate) term: Term,
+    pub(crate) now_ms: u64,
+    pub(crate) stamp_ns: i64,
+    pub(crate) table: &'a Table,
+    pub(crate) known: &'a Known,
+    pub(crate) duties: &'a RefCell<DutyLog>,
+    pub(crate) attendance: &'a mut Attendance,
+}
+
+impl View for Borrowed<'_> {
+    fn volume(&self) -> VolumeId {
+        self.volume
+    }
+
+    fn term(&self) -> Term {
+        self.term
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.now_ms
+    }
+
+    fn stamp_ns(&self) -> i64 {
+        self.stamp_ns
+    }
+
+    fn table<T>(&self, look: impl FnOnce(&Table) -> T) -> T {
+        look(self.table)
+    }
+
+    fn leases<T>(&mut self, act: impl FnOnce(&mut Lessor<'_>) -> T) -> T {
+        act(&mut self.attendance.lessor(self.table, self.now_ms))
+    }
+
+    fn duties(&self, record: impl FnOnce(&mut DutyLog, u64)) {
+        record(&mut self.duties.borrow_mut(), self.now_ms);
+    }
+
+    fn known<T>(&self, look: impl FnOnce(&Known) -> T) -> T {
+        look(self.known)
+    }
+
+    fn attendance<T>(&mut self, act: impl FnOnce(&mut Attendance) -> T) -> T {
+        if !self.attendance.is_of(self.term) {
+            self.attendance.follow(self.term, &self.table.sessions(), self.now_ms);
+        }
+        act(self.attendance)
+    }
+
+    fn fresh_attendance<T>(&mut self, act: impl FnOnce(&mut Attendance) -> T) -> T {
+        self.attendance.follow(self.term, &self.table.sessions(), self.now_ms);
+        act(self.attendance)
     }
 }

@@ -1,7 +1,7 @@
 //! The life of a block group's slots (R12, decision 15): a member, none, the next one. Each change names the group's epoch and
 //! raises it, so that of two that were decided on the same grounds one happens.
 
-use super::groups::Set;
+use super::group_index::Set;
 use super::records::{Group, Member, Slot};
 use super::{Broken, Outcome, Table};
 use holdfast_common::proof::ShardName;
@@ -199,8 +199,42 @@ impl Table {
     /// Slots that are to get another member, the most urgent first: those of the groups with the least redundancy left.
     #[must_use]
     pub fn wounds(&self, health: impl Fn(SlotKey, Member) -> Health) -> Vec<Wound> {
+        self.wounds_among(self.groups.iter(), health)
+    }
+
+    /// The same for one block group.
+    #[must_use]
+    pub fn wounds_of(&self, id: GroupId, health: impl Fn(SlotKey, Member) -> Health) -> Vec<Wound> {
+        self.wounds_among(self.groups.get(&id).map(|group| (&id, group)).into_iter(), health)
+    }
+
+    /// The block groups whose slots or state have changed since this [`Self::groups_version`].
+    #[must_use]
+    pub fn groups_changed_after(&self, version: u64) -> Vec<GroupId> {
+        let last = (version, GroupId(u64::MAX));
+        self.group_changes.range(Bound::Excluded(&last), Bound::Unbounded).map(|(key, ())| key.1).collect()
+    }
+
+    /// The disks that are read to fill a slot, ascending: the one that has its shards if that serves, else those of the other slots.
+    #[must_use]
+    pub fn sources_of(&self, wound: &Wound, serves: impl Fn(Member) -> bool) -> Vec<DiskId> {
+        let serving = |slot: &Slot| slot.holder().filter(|member| serves(*member)).map(|(_, disk)| disk);
+        if let Some(own) = serving(&wound.state) {
+            return vec![own];
+        }
+        let slots = self.groups.get(&wound.slot.0).into_iter().flat_map(|group| group.slots.iter());
+        let mut disks: Vec<DiskId> = slots.filter_map(serving).collect();
+        disks.sort_unstable();
+        disks
+    }
+
+    fn wounds_among<'a>(
+        &self,
+        groups: impl Iterator<Item = (&'a GroupId, &'a Group)>,
+        health: impl Fn(SlotKey, Member) -> Health,
+    ) -> Vec<Wound> {
         let mut wounds = Vec::new();
-        for (id, group) in self.groups.iter() {
+        for (id, group) in groups {
             let causes = || {
                 (0u8..).zip(group.slots.iter()).map(|(index, slot)| {
                     let health = |member| health((*id, index), member);

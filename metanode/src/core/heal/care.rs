@@ -114,8 +114,8 @@ impl Care {
         self.asked.is_some()
     }
 
-    pub(super) fn is_due(&self, now_ms: u64) -> bool {
-        self.asked.is_none() && self.until_ms <= now_ms
+    pub(super) fn due_ms(&self) -> u64 {
+        self.until_ms
     }
 
     /// It begins anew after a pause, each time a longer one. What the next disk has got it keeps.

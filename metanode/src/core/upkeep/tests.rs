@@ -226,7 +226,7 @@ fn an_expired_hold_is_removed_and_a_table_stays_awake_until_its_retained_chunks_
     assert!(round(&mut upkeep, &mut rig).is_empty() && !upkeep.is_idle(&rig.view()));
     // One round removes the hold, and the next frees its chunk.
     for _ in 0..2 {
-        let mut later = crate::core::testing::Borrowed { stamp_ns: 2_000_000, now_ms: rig.now_ms + 2, ..rig.view() };
+        let mut later = crate::core::view::Borrowed { stamp_ns: 2_000_000, now_ms: rig.now_ms + 2, ..rig.view() };
         let Step::Propose(op) = upkeep.next(&mut later) else { panic!("nothing is proposed") };
         assert_eq!(upkeep.next(&mut later), Step::Rest);
         let entry = crate::core::command::encode(&later, op, Default::default());

@@ -92,6 +92,10 @@ impl Now {
 /// A slot of a volume's block group.
 type SlotKey = (VolumeId, GroupId, u32);
 
+fn slots_of(volume: VolumeId) -> std::ops::RangeInclusive<SlotKey> {
+    (volume, GroupId(0), 0)..=(volume, GroupId(u64::MAX), u32::MAX)
+}
+
 /// A full disk takes data again once this part of it may be written.
 const ROOM_AGAIN_PART: u64 = 100;
 
@@ -291,13 +295,13 @@ impl Manager {
         self.digests.note(info, report);
         self.lags.note(now.ms(), info, node, report, |node| self.liveness.is_heard(now.ms(), node));
         if !report.leader {
-            self.tables.note_follower((volume, incarnation), node, report.term);
+            self.tables.note_follower((volume, incarnation), node, report);
             return None;
         }
         if self.tables.note_leader(now.ms(), (volume, incarnation), node, report) {
             self.duties.note_table(now.ms(), report);
             let is_whole = report.open_slots == 0 && report.leaving.iter().all(|disk| disk.places_count == 0);
-            self.unfilled.retain(|(of, ..), _| !is_whole || *of != volume);
+            self.unfilled.extract_if(slots_of(volume), |_, _| is_whole).for_each(drop);
         }
         let ready = report.ready || self.sabotage == Sabotage::ActivateUnready;
         let has_locks =

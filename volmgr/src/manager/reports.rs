@@ -13,7 +13,8 @@ pub(super) type TableKey = (VolumeId, Incarnation);
 #[derive(Debug)]
 pub(super) struct LeaderReport {
     pub(super) node: NodeId,
-    pub(super) term: u64,
+    replica: u64,
+    term: u64,
     /// The node has not reported since that it stepped down.
     pub(super) is_leader: bool,
     /// The leader knows that there are no clients.
@@ -59,6 +60,7 @@ impl Reports {
         let rebuilding = same.map(LeaderReport::rebuilding).unwrap_or_default().follow(now_ms, report);
         let kept = LeaderReport {
             node,
+            replica: report.replica,
             term: report.term,
             is_leader: true,
             is_unused: report.clients == Some(ClientLevels::default()),
@@ -73,10 +75,10 @@ impl Reports {
         true
     }
 
-    /// The leader may have lost its majority, and then nobody succeeds it.
-    pub(super) fn note_follower(&mut self, key: TableKey, node: NodeId, term: u64) {
+    /// The leader may have lost its majority, and then nobody succeeds it. A replica that replaces it begins at term 0.
+    pub(super) fn note_follower(&mut self, key: TableKey, node: NodeId, report: &TableReport) {
         if let Some(known) = self.all.get_mut(&key).filter(|known| known.node == node) {
-            known.is_leader &= term < known.term;
+            known.is_leader &= report.term < known.term && report.replica <= known.replica;
         }
     }
 
@@ -86,5 +88,21 @@ impl Reports {
             self.unreached.remove(key);
             self.deduplicated.remove(key);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_is_deposed_by_its_own_later_report_or_by_its_replacement() {
+        let leads_after = |(replica, term)| {
+            let (mut reports, key, node) = (Reports::default(), (VolumeId(2), Incarnation::FIRST), NodeId(3));
+            reports.note_leader(0, key, node, &TableReport { replica: 3, term: 5, ..Default::default() });
+            reports.note_follower(key, node, &TableReport { replica, term, ..Default::default() });
+            reports.get(&key).unwrap().is_leader
+        };
+        assert_eq!([(3, 4), (3, 5), (3 + (1 << 48), 0)].map(leads_after), [true, false, false]);
     }
 }

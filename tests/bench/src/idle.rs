@@ -65,7 +65,7 @@ pub(crate) fn run(binary: &Path, directory: &Path, counts: &[usize], table: &mut
         last.sort_unstable();
         let creation =
             last.get(last.len() / 2).map_or_else(|| "-".to_owned(), |median| format!("{} ms", median.as_millis()));
-        let memory = [resident_mib(pids[0])?, resident_mib(pids[3])?].map(|mib| format!("{mib} MiB"));
+        let memory = [resident_kib(pids[0])?, resident_kib(pids[3])?].map(|kib| format!("{} MiB", kib >> 10));
         table.row([[count.to_string(), creation], cpu, memory].concat());
     }
     holdfast.stop()
@@ -86,9 +86,9 @@ async fn create(admin: &Admin, mut numbers: std::ops::Range<usize>, parallel: us
     }
 }
 
-fn resident_mib(pid: u32) -> Result<u64> {
+pub(crate) fn resident_kib(pid: u32) -> Result<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let kib =
         status.split_whitespace().skip_while(|word| *word != "VmRSS:").nth(1).context("a process has no memory")?;
-    Ok(kib.parse::<u64>()? >> 10)
+    Ok(kib.parse()?)
 }

@@ -1,10 +1,13 @@
 //! Shows that work follows change and not size: generated tables, sparse disks and simulated clusters, judged by counts.
 
+mod dead_host;
 mod maps;
 mod outages;
 mod report;
 mod sessions;
 mod snapshots;
+mod volmgr;
+mod volumes;
 
 use std::path::Path;
 
@@ -23,6 +26,8 @@ const PARTS: &[(&str, Measure)] = &[
     ("sessions", sessions::measure),
     ("snapshots", snapshots::measure),
     ("maps", maps::measure),
+    ("dead-host", dead_host::measure),
+    ("volumes", volumes::measure),
     ("outages", outages::measure),
 ];
 

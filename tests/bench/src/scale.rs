@@ -3,6 +3,7 @@
 mod dead_host;
 mod maps;
 mod outages;
+mod rebuild;
 mod report;
 mod sessions;
 mod snapshots;
@@ -26,6 +27,7 @@ const PARTS: &[(&str, Measure)] = &[
     ("sessions", sessions::measure),
     ("snapshots", snapshots::measure),
     ("maps", maps::measure),
+    ("rebuild", rebuild::measure),
     ("dead-host", dead_host::measure),
     ("volumes", volumes::measure),
     ("outages", outages::measure),

@@ -38,7 +38,7 @@ impl Site {
         Ok(site)
     }
 
-    fn register(&mut self, role: Role, host: u64, disks_count: usize) -> Result<HeartbeatRequest> {
+    pub(super) fn register(&mut self, role: Role, host: u64, disks_count: usize) -> Result<HeartbeatRequest> {
         let disk = |disk| Disk {
             disk,
             healthy: true,
@@ -105,13 +105,13 @@ impl Site {
         self.settle().map(drop)
     }
 
-    fn call(&mut self, request: VolmgrRequest) -> Result<VolmgrResponse> {
+    pub(super) fn call(&mut self, request: VolmgrRequest) -> Result<VolmgrResponse> {
         let (_, answer) =
             self.send(request)?.into_iter().find(|(ticket, _)| *ticket == self.ticket).context("no response")?;
         answer.map_err(|denial| anyhow!("{}", denial.detail))
     }
 
-    fn send(&mut self, request: VolmgrRequest) -> Result<Answers> {
+    pub(super) fn send(&mut self, request: VolmgrRequest) -> Result<Answers> {
         self.ticket += 1;
         self.volmgr.handle(self.now, self.ticket, request);
         self.settle()

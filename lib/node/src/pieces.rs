@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use holdfast_common::checksum::crc32c;
 use holdfast_common::{NodeId, RaftGroupId};
-use holdfast_consensus::{GroupMessage, Node, StateMachine};
+use holdfast_consensus::{GroupMessage, Node, Outgoing, StateMachine};
 use holdfast_proto::raft::{SnapshotPiece, SnapshotPieceAnswer};
 use holdfast_storage::is_no_space;
 use parking_lot::Mutex;
@@ -20,11 +20,16 @@ use tokio::task::{JoinError, spawn_blocking};
 
 /// Bytes of a snapshot in one call.
 pub const PIECE_BYTES: usize = 1 << 20;
-/// Longest wait for the answer to a piece. The last one syncs the whole file, and a failure starts the transfer over, so this is far
-/// above what a slow link or disk takes. A dead peer is found sooner, by the connection's pings.
+/// Longest wait for the answer to a piece. An earlier release syncs the whole file with the last one, so this is far above what a slow
+/// link or disk takes. A dead peer is found sooner, by the connection's pings.
 pub const PIECE_TIMEOUT: Duration = Duration::from_secs(600);
-/// Snapshots coming in at once; the one that was begun first gives way to a further one.
+/// An interrupted transfer waits for its peer as long as it has run, but at least this long, and at most [`PIECE_TIMEOUT`].
+const PATIENCE_MIN: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Snapshots coming in at once; the one with the oldest last piece gives way to a further one.
 const TRANSFERS_MAX: usize = 16;
+/// A snapshot is synced in steps of this size, because a sync of the log waits for whatever its disk is flushing.
+const UNSYNCED_BYTES_MAX: u64 = 8 * PIECE_BYTES as u64;
 
 /// Reason why a snapshot was not delivered. `E` is of the call.
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +51,7 @@ pub enum ShipFailed<E> {
     Refused(String),
 }
 
-/// Sends a snapshot's file from its first byte to its last; any failure ends it. `head` says whose it is; its `message` goes with the last
+/// Sends a snapshot, even if its files are removed meanwhile, and resumes after a failed call. `head` says whose it is; its `message` goes with the last
 /// piece. `send` is one call.
 ///
 /// # Errors
@@ -58,9 +63,9 @@ pub async fn ship<E, F: Future<Output = Result<SnapshotPieceAnswer, E>>>(
 ) -> Result<(), ShipFailed<E>> {
     static TRANSFERS: AtomicU64 = AtomicU64::new(1);
     let transfer = TRANSFERS.fetch_add(1, Ordering::Relaxed);
-    let open = move || File::open(file).and_then(|file| Ok((file.metadata()?.len(), Arc::new(file))));
+    let open = move || Outgoing::open(&file).map(|file| (file.length(), Arc::new(file)));
     let (length, file) = spawn_blocking(open).await??;
-    let mut offset = 0;
+    let (started, mut offset) = (Instant::now(), 0);
     loop {
         let mut bytes = vec![0; usize::try_from(length - offset).unwrap_or(usize::MAX).min(PIECE_BYTES)];
         let (file, last) = (Arc::clone(&file), offset + bytes.len() as u64 == length);
@@ -69,7 +74,20 @@ pub async fn ship<E, F: Future<Output = Result<SnapshotPieceAnswer, E>>>(
         let message = if last { head.message.clone() } else { Bytes::new() };
         let piece = SnapshotPiece { transfer, offset, crc: crc32c(&bytes), last, message, ..head.clone() };
         offset += bytes.len() as u64;
-        let answer = send(piece, bytes).await.map_err(ShipFailed::Call)?;
+        let mut deadline = None;
+        let answer = loop {
+            match send(piece.clone(), bytes.clone()).await {
+                Ok(answer) => break answer,
+                Err(error) => {
+                    let (now, patience) = (Instant::now(), started.elapsed().clamp(PATIENCE_MIN, PIECE_TIMEOUT));
+                    // At the first piece there is nothing to resume, and other transfers may be waiting.
+                    if piece.offset == 0 || now >= *deadline.get_or_insert(now + patience) {
+                        return Err(ShipFailed::Call(error));
+                    }
+                }
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        };
         if !answer.accepted {
             return Err(ShipFailed::Refused(answer.detail));
         }
@@ -106,16 +124,18 @@ pub enum PieceRefused {
 
 #[derive(Debug, Default)]
 struct Transfers {
-    by_source: BTreeMap<(NodeId, RaftGroupId), Transfer>,
-    begun: u64,
+    /// The latest of each group, with the count at its last piece. A finished one stays, because its last piece may come again.
+    by_group: BTreeMap<u64, (u64, Arc<Mutex<Transfer>>)>,
+    pieces_count: u64,
 }
 
 #[derive(Debug)]
 struct Transfer {
-    number: u64,
-    begun: u64,
+    /// The sender, its generation, and its number for the transfer.
+    source: [u64; 3],
     written_bytes: u64,
-    file: File,
+    /// `None` once it is finished.
+    file: Option<File>,
     path: PathBuf,
 }
 
@@ -156,60 +176,70 @@ impl Arrivals {
         if body.len() > PIECE_BYTES || crc32c(body) != piece.crc {
             return Err(PieceRefused::Damaged);
         }
-        let source = (NodeId(piece.from), RaftGroupId(piece.group));
-        let mut transfers = self.0.lock();
-        // Taken out while it is written to: whatever fails drops it, and its file with it.
-        let known = transfers.by_source.remove(&source).filter(|transfer| transfer.number == piece.transfer);
-        let mut transfer = match known {
-            Some(transfer) if transfer.written_bytes == piece.offset => transfer,
-            None if piece.offset == 0 => {
-                transfers.begun += 1;
-                let begun = transfers.begun;
-                Transfer::begin(directory, piece, begun)?
-            }
-            Some(_) | None => return Err(PieceRefused::Gap),
-        };
-        drop(transfers);
-        if let Err(error) = transfer.file.write_all(body) {
+        let transfer = self.0.lock().find(directory, piece)?;
+        let taken = transfer.lock().put(piece, body);
+        if let Err(PieceRefused::Io(error)) = &taken {
             // Its own part goes first: it may be all that is missing.
+            self.0.lock().by_group.retain(|_, (_, other)| !Arc::ptr_eq(other, &transfer));
             drop(transfer);
-            if is_no_space(&error) {
+            if is_no_space(error) {
                 no_room();
             }
-            return Err(error.into());
         }
-        transfer.written_bytes += body.len() as u64;
-        if piece.last {
-            return Ok(Some(transfer.finish()?));
-        }
-        self.0.lock().keep(source, transfer);
-        Ok(None)
+        taken
     }
 }
 
 impl Transfers {
-    fn keep(&mut self, source: (NodeId, RaftGroupId), transfer: Transfer) {
-        self.by_source.insert(source, transfer);
-        if self.by_source.len() > TRANSFERS_MAX {
-            let oldest = self.by_source.iter().min_by_key(|(_, transfer)| transfer.begun).map(|(source, _)| *source);
-            oldest.and_then(|source| self.by_source.remove(&source));
+    /// The transfer of a piece's group. A first piece replaces it.
+    fn find(&mut self, directory: &Path, piece: &SnapshotPiece) -> Result<Arc<Mutex<Transfer>>, PieceRefused> {
+        self.pieces_count += 1;
+        if piece.offset == 0 {
+            self.by_group.remove(&piece.group);
+            let oldest = self.by_group.iter().min_by_key(|(_, (used, _))| *used).map(|(group, _)| *group);
+            if let Some(oldest) = oldest.filter(|_| self.by_group.len() >= TRANSFERS_MAX) {
+                self.by_group.remove(&oldest);
+            }
+            let transfer = Transfer::begin(directory, piece, self.pieces_count)?;
+            self.by_group.insert(piece.group, (0, Arc::new(Mutex::new(transfer))));
         }
+        let (used, transfer) = self.by_group.get_mut(&piece.group).ok_or(PieceRefused::Gap)?;
+        // Finished ones give way first.
+        *used = if piece.last { 0 } else { self.pieces_count };
+        Ok(Arc::clone(transfer))
     }
 }
 
 impl Transfer {
-    fn begin(directory: &Path, piece: &SnapshotPiece, begun: u64) -> io::Result<Self> {
-        let name = format!("incoming-{}-{}-{begun}.part", piece.from, piece.group);
-        let path = directory.join(name);
+    fn begin(directory: &Path, piece: &SnapshotPiece, serial: u64) -> io::Result<Self> {
+        let path = directory.join(format!("incoming-{}-{}-{serial}.part", piece.from, piece.group));
         let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
-        Ok(Self { number: piece.transfer, begun, written_bytes: 0, file, path })
+        Ok(Self { source: [piece.from, piece.generation, piece.transfer], written_bytes: 0, file: Some(file), path })
     }
 
-    fn finish(self) -> io::Result<PathBuf> {
-        self.file.sync_all()?;
-        let path = self.path.with_extension("whole");
-        std::fs::rename(&self.path, &path)?;
-        Ok(path)
+    fn put(&mut self, piece: &SnapshotPiece, body: &[u8]) -> Result<Option<PathBuf>, PieceRefused> {
+        if self.source != [piece.from, piece.generation, piece.transfer] || piece.offset > self.written_bytes {
+            return Err(PieceRefused::Gap);
+        }
+        if piece.offset < self.written_bytes {
+            // Its answer was lost.
+            return Ok(None);
+        }
+        // After an error the file stays taken, so that nothing follows a partial write.
+        let mut file = self.file.take().ok_or(PieceRefused::Gap)?;
+        file.write_all(body)?;
+        let end = self.written_bytes + body.len() as u64;
+        if piece.last || end.is_multiple_of(UNSYNCED_BYTES_MAX) {
+            file.sync_data()?;
+        }
+        // With this suffix, too, it is removed at the next start.
+        let whole = piece.last.then(|| self.path.with_extension("whole.part"));
+        match &whole {
+            Some(whole) => std::fs::rename(&self.path, whole)?,
+            None => self.file = Some(file),
+        }
+        self.written_bytes = end;
+        Ok(whole)
     }
 }
 
@@ -231,7 +261,8 @@ mod tests {
         };
         assert_eq!(put(1, 0, b"abc", false).unwrap(), None);
         assert!(put(1, 4, b"x", true).is_err(), "a gap");
-        assert!(put(1, 3, b"def", true).is_err(), "given up after the gap");
+        let restarted = SnapshotPiece { generation: 2, ..piece(1, 3, b"def", true) };
+        assert!(arrivals.put(directory.path(), &restarted, b"def", &|| {}).is_err(), "the number of another start");
         assert_eq!(put(2, 0, b"abc", false).unwrap(), None);
         assert_eq!(put(3, 0, b"123", false).unwrap(), None, "a new transfer replaces the former");
         assert!(put(2, 3, b"def", true).is_err());
@@ -239,6 +270,25 @@ mod tests {
         let whole = put(4, 3, b"def", true).unwrap().unwrap();
         assert_eq!(std::fs::read(whole).unwrap(), b"abcdef");
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1, "nothing else is left");
+    }
+
+    #[tokio::test]
+    async fn a_transfer_resumes_after_lost_pieces_and_answers_though_its_file_is_removed() {
+        let (directory, arrivals) = (tempfile::tempdir().unwrap(), Arrivals::default());
+        let (file, content) = (directory.path().join("snapshot"), [1, 2, 3].map(|it| vec![it; PIECE_BYTES]).concat());
+        std::fs::write(&file, &content).unwrap();
+        let (calls_count, wholes) = (AtomicU64::new(0), Mutex::new(Vec::new()));
+        let send = |piece: SnapshotPiece, body: Bytes| {
+            let _ = std::fs::remove_file(&file);
+            let call = calls_count.fetch_add(1, Ordering::Relaxed);
+            if call != 1 {
+                wholes.lock().extend(arrivals.put(directory.path(), &piece, &body, &|| {}).unwrap());
+            }
+            std::future::ready(if [1, 2, 4].contains(&call) { Err("lost") } else { Ok(answer_of::<&str>(Ok(()))) })
+        };
+        ship(file.clone(), SnapshotPiece::default(), send).await.unwrap();
+        assert_eq!((calls_count.into_inner(), wholes.lock().len()), (6, 1));
+        assert!(std::fs::read(&wholes.lock()[0]).unwrap() == content);
     }
 
     #[test]

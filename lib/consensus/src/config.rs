@@ -41,6 +41,7 @@ pub struct NodeConfig {
     /// Size of one segment of the log. A command may take a quarter of it at most.
     pub segment_bytes: u32,
     /// Bytes of log above which Raft groups that pin its oldest segment are carried forward or snapshot (R25).
+    /// The size of those snapshots is added to it.
     pub log_bytes_max: u64,
     /// A group is snapshot when its log since the last one reaches this, or half of what that one wrote if that is more (R25).
     pub snapshot_log_bytes: u64,
@@ -48,6 +49,8 @@ pub struct NodeConfig {
     pub tail_bytes: u64,
     /// Count of entries kept below a snapshot for followers that are a little behind.
     pub tail_entries: u64,
+    /// Bytes of entries kept on disk for a follower that was sent a snapshot. A large snapshot raises it.
+    pub backlog_bytes: u64,
     /// Identity of the log if there is none yet; nodes should differ. [`crate::Node`] draws a random one instead.
     pub identity: [u8; 16],
     /// Rule that this node breaks.
@@ -71,6 +74,7 @@ impl NodeConfig {
             snapshot_log_bytes: 64 << 20,
             tail_bytes: 8 << 20,
             tail_entries: 4096,
+            backlog_bytes: 1 << 30,
             ..Self::small(node, node.0)
         }
     }
@@ -92,6 +96,7 @@ impl NodeConfig {
             segment_bytes: 64 << 10,
             log_bytes_max: 384 << 10,
             tail_entries: 20,
+            backlog_bytes: 256 << 10,
             tail_bytes: 8 << 10,
             snapshot_log_bytes: 48 << 10,
             identity,

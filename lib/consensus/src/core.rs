@@ -27,11 +27,13 @@ use reads::{Reads, lease_ns};
 use sleep::Sleep;
 use store::EntryStore;
 
+pub(crate) mod backlog;
 mod changes;
 pub(crate) mod effects;
 mod elections;
 mod flow;
 mod reads;
+mod retention;
 mod sleep;
 mod snapshots;
 mod standing;
@@ -51,6 +53,7 @@ pub(crate) struct CoreOptions {
     pub(crate) snapshot_log_bytes: u64,
     pub(crate) tail_bytes: u64,
     pub(crate) tail_entries: u64,
+    pub(crate) backlog_bytes: u64,
     pub(crate) sabotage: Sabotage,
 }
 
@@ -104,6 +107,8 @@ pub(crate) struct GroupCore<P, R> {
     written: Option<(SnapshotMark, Members)>,
     /// Followers that have a snapshot's file and may be restoring it, with the ticks they have left.
     restoring: BTreeMap<u64, usize>,
+    /// Followers that were sent a snapshot and have not caught up, with their ticks of silence.
+    recovering: BTreeMap<u64, usize>,
     /// Members as of the state that is being written.
     freezing: Option<Members>,
     freeze_wanted: bool,
@@ -189,6 +194,7 @@ impl<P, R> GroupCore<P, R> {
             delivered: None,
             written: None,
             restoring: BTreeMap::new(),
+            recovering: BTreeMap::new(),
             freezing: None,
             freeze_wanted: false,
             freeze_at_bytes: 0,
@@ -209,6 +215,7 @@ impl<P, R> GroupCore<P, R> {
         self.raw.tick();
         if !self.leads() {
             self.forget_course();
+            self.recovering.clear();
             return self.tick_patience();
         }
         self.await_restored();
@@ -279,7 +286,9 @@ impl<P, R> GroupCore<P, R> {
         if (votes && self.quiet_ticks > 0) || message.get_msg_type() == MessageType::MsgSnapshot {
             return;
         }
+        let sender = message.from;
         self.step(message);
+        self.note_recovery(sender);
     }
 
     /// The record that creates this group. Nothing leaves before it is durable: not even a heartbeat may be answered by a
@@ -303,6 +312,7 @@ impl<P, R> GroupCore<P, R> {
             self.beat(now);
             self.take_readies(out);
         }
+        self.follow_readers(out);
         self.freeze_if_due(is_tight, next_file, out);
         out.touched.insert(self.group);
     }
@@ -376,12 +386,12 @@ impl<P, R> GroupCore<P, R> {
     }
 
     /// Everything recorded so far is durable.
-    pub(crate) fn persisted(&mut self, out: &mut Effects<P, R>) {
+    pub(crate) fn persisted(&mut self, next_file: &mut u64, out: &mut Effects<P, R>) {
         self.durable_members = Arc::clone(&self.members);
         if let Some((mark, members)) = self.written.take() {
             let old = self.raw.store().mark();
             if mark.replaces(&old) {
-                self.raw.mut_store().set_mark(mark, members, self.options.tail_entries, self.options.tail_bytes);
+                self.compact(mark, members, next_file);
                 self.freeze_at_bytes = 0;
                 out.remove(self.group, Some(old));
             } else {
@@ -408,6 +418,9 @@ impl<P, R> GroupCore<P, R> {
             let group_message = GroupMessage { group: self.group, bytes };
             if message.get_msg_type() == MessageType::MsgSnapshot {
                 let Some(file) = store::snapshot_file(&message.get_snapshot().data) else { continue };
+                // The deadline of an earlier snapshot must not fail this one.
+                self.restoring.remove(&message.to);
+                self.recovering.insert(message.to, 0);
                 out.snapshots.push(SnapshotOut { to, message: group_message, file });
             } else {
                 out.messages.entry(to).or_default().push(group_message);
@@ -447,6 +460,7 @@ impl<P, R> GroupCore<P, R> {
         out.failed.extend(lost.into_values().map(|(_, p)| (p, ProposeError::Unknown)));
         out.reads.extend(self.reads.reset().into_iter().map(|ticket| (group, ticket, Err(ReadError::Stopped))));
         self.awaiting = None;
+        self.drop_backlog(out);
         out.touched.insert(self.group);
     }
 

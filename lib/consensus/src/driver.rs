@@ -12,6 +12,7 @@ use holdfast_common::clock;
 use holdfast_metrics::{Layer, Stopwatch};
 use parking_lot::{Mutex, RwLock};
 
+use crate::core::backlog::BacklogJob;
 use crate::core::effects::Effects;
 use crate::group::{Common, Group};
 use crate::log::Log;
@@ -50,6 +51,7 @@ pub(crate) struct Driver<S> {
     pub(crate) groups: Groups<S>,
     pub(crate) snapshots: Arc<dyn Directory>,
     pub(crate) jobs: mpsc::Sender<Job>,
+    pub(crate) backlog_jobs: mpsc::Sender<(RaftGroupId, BacklogJob)>,
     pub(crate) make: Make<S>,
     pub(crate) restored: Restored<S>,
     pub(crate) tick: Duration,
@@ -261,6 +263,7 @@ impl<S: StateMachine> Driver<S> {
         for group in &controls.dropped {
             if let Some(dropped) = groups.remove(group) {
                 dropped.shared().stop(&StopReason::Dropped);
+                self.job(Job::Free(Box::new(dropped)));
             }
         }
         groups.extend(controls.created);
@@ -280,6 +283,7 @@ impl<S: StateMachine> Driver<S> {
             created,
             snapshots: &*self.snapshots,
             jobs: &self.jobs,
+            backlog_jobs: &self.backlog_jobs,
             restored: &self.restored,
         };
         order::perform(&mut self.core, &mut site, effects)

@@ -2,6 +2,7 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+mod backlog_files;
 mod config;
 mod core;
 mod driver;

@@ -105,6 +105,8 @@ pub(crate) struct Log {
     ends: BTreeMap<u64, u32>,
     /// The newest segment that was found damaged; 0 if none was.
     damaged: u64,
+    /// Added to [`LogOptions::bytes_max`].
+    extra_bytes: u64,
     witness: Option<head::Witness>,
     /// The next segment, in the filler's hands.
     next: Option<mpsc::Receiver<Prepared>>,
@@ -174,12 +176,21 @@ impl Log {
         if self.damaged >= self.start {
             return self.pins.holders(self.damaged);
         }
-        let total: u64 = self.segments.values().chain([&self.current.bytes]).map(|bytes| u64::from(*bytes)).sum();
-        let fits = total <= self.options.bytes_max && self.missing_spares() == 0;
+        let fits =
+            self.bytes() <= self.options.bytes_max.saturating_add(self.extra_bytes) && self.missing_spares() == 0;
         if fits || self.start >= self.current.header.segment {
             return Vec::new();
         }
         self.pins.holders(self.start)
+    }
+
+    fn bytes(&self) -> u64 {
+        self.segments.values().chain([&self.current.bytes]).map(|bytes| u64::from(*bytes)).sum()
+    }
+
+    /// Lets the log exceed its configured bound. `extra_bytes` is called only while it does.
+    pub(crate) fn extend_limit(&mut self, extra_bytes: impl FnOnce() -> u64) {
+        self.extra_bytes = if self.bytes() > self.options.bytes_max { extra_bytes() } else { 0 };
     }
 
     pub(crate) fn space(&self) -> io::Result<FileSystemSpace> {

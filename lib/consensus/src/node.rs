@@ -34,6 +34,8 @@ use holdfast_storage::{Directory, RealDirectory, create_directories};
 /// Limits of the inputs that wait for the driver. Beyond them proposals are refused and messages dropped.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 const QUEUE_INPUTS_MAX: usize = 16 << 10;
+/// Snapshots that are restored at once at startup.
+const LOADERS_MAX: usize = 8;
 
 /// All Raft groups of this process, their shared log and their driver. Dropping it shuts it down.
 pub struct Node<S> {
@@ -76,7 +78,8 @@ impl<S: StateMachine> Node<S> {
         let (log_disk, snapshots): (_, Arc<dyn Directory>) = (open(&log_directory)?, open(&snapshot_directory)?);
         // Recycled bytes of another log never pass for this one's.
         let options = LogOptions { identity: random_bytes().map_err(io_error(directory))?, ..config.log_options() };
-        let opened = opening::open(log_disk.clone(), &snapshots, options, &make)?;
+        let threads_count = std::thread::available_parallelism().map_or(1, usize::from).min(LOADERS_MAX);
+        let opened = opening::open(log_disk.clone(), &snapshots, options, &make, threads_count)?;
         // The replay has already freed the entries that snapshots cover.
         replay_memory::trim();
         let unknown_files = opening::unknown_files(&*log_disk, &*snapshots).map_err(io_error(directory))?.into();
@@ -99,6 +102,7 @@ impl<S: StateMachine> Node<S> {
             }
         };
         let (jobs, work) = mpsc::channel::<Job>();
+        let (backlog_jobs, backlog_work) = mpsc::channel();
         let restored: Restored<S> = Arc::default();
         let worker = Worker {
             log_disk: log_disk.clone(),
@@ -120,6 +124,7 @@ impl<S: StateMachine> Node<S> {
             groups: Arc::clone(&groups),
             snapshots,
             jobs,
+            backlog_jobs,
             make,
             restored,
             tick: config.tick,
@@ -142,6 +147,7 @@ impl<S: StateMachine> Node<S> {
             let (worker, work) = (Arc::clone(&worker), Arc::clone(&work));
             tasks.push(("consensus-snap", Box::new(move || worker.run(&work))));
         }
+        tasks.push(("consensus-back", Box::new(move || worker.run_backlogs(backlog_work))));
         let threads = start(tasks);
         let threads = Mutex::new(threads.map_err(io_error(directory))?);
         // Only now: what visits holds the driver until its thread ends.

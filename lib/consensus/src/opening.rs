@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use holdfast_common::{LogIndex, RaftGroupId};
 use holdfast_storage::Directory;
+use parking_lot::Mutex;
 
 use crate::config::NodeConfig;
 use crate::core::CoreOptions;
@@ -39,6 +40,7 @@ impl NodeConfig {
             tick_ns: u64::try_from(self.tick.as_nanos()).unwrap_or(u64::MAX / 100),
             snapshot_log_bytes: self.snapshot_log_bytes,
             tail_bytes: self.tail_bytes,
+            backlog_bytes: self.backlog_bytes,
             tail_entries: self.tail_entries,
             sabotage: self.sabotage,
         }
@@ -62,21 +64,12 @@ pub(crate) fn open<S: StateMachine>(
     snapshots: &Arc<dyn Directory>,
     options: LogOptions,
     make: &dyn Fn(RaftGroupId) -> S,
+    threads_count: usize,
 ) -> Result<Opened<S>, OpenError> {
     let (log_path, snapshot_path) = (path(&*log_disk), path(&**snapshots));
     let (log, mut groups) = Log::open(log_disk, options).map_err(|error| log_error(&log_path, error))?;
-    let mut states = BTreeMap::new();
-    for (id, group) in &mut groups {
-        let mut state = make(*id);
-        let mark = group.state.snapshot;
-        // As much room is kept as the file takes, whatever the log says of it.
-        group.state.snapshot.bytes = match mark.index {
-            LogIndex::ZERO => 0,
-            _ => snapshot::restore_current(&**snapshots, *id, mark, &mut state)
-                .map_err(|error| snapshot_error(&snapshot_path, *id, error))?,
-        };
-        states.insert(*id, state);
-    }
+    let mut states: BTreeMap<RaftGroupId, S> = groups.keys().map(|id| (*id, make(*id))).collect();
+    restore_all(&**snapshots, &mut groups, &mut states, threads_count)?;
     let io_error = |source| OpenError::Io { path: snapshot_path.clone(), source };
     let next_file = clear_files(&**snapshots, &groups).map_err(io_error)?;
     let reserve = Reserve::open(Arc::clone(snapshots)).map_err(io_error)?;
@@ -84,12 +77,41 @@ pub(crate) fn open<S: StateMachine>(
     Ok(Opened { log, groups, states, next_file, reserve: Arc::new(reserve) })
 }
 
+/// Restores each group's snapshot into its state, the largest first. With a `threads_count` of 1 it starts no thread.
+fn restore_all<S: StateMachine>(
+    disk: &dyn Directory,
+    groups: &mut BTreeMap<RaftGroupId, Replayed>,
+    states: &mut BTreeMap<RaftGroupId, S>,
+    threads_count: usize,
+) -> Result<(), OpenError> {
+    let mut pending: Vec<_> = groups.values_mut().map(|group| &mut group.state.snapshot).zip(states).collect();
+    pending.sort_by_key(|(mark, _)| mark.bytes);
+    let (helpers, pending) = (1..threads_count.min(pending.len()), Mutex::new(pending));
+    let restore = || -> Result<(), OpenError> {
+        loop {
+            let Some((mark, (id, state))) = pending.lock().pop() else { return Ok(()) };
+            // As much room is kept as the file takes, whatever the log says of it.
+            mark.bytes = match mark.index {
+                LogIndex::ZERO => 0,
+                _ => snapshot::restore_current(disk, *id, *mark, state)
+                    .inspect_err(|_| pending.lock().clear())
+                    .map_err(|error| snapshot_error(&path(disk), *id, error))?,
+            };
+        }
+    };
+    std::thread::scope(|scope| {
+        let helpers: Vec<_> = helpers.flat_map(|_| std::thread::Builder::new().spawn_scoped(scope, restore)).collect();
+        restore()?;
+        helpers.into_iter().try_for_each(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
+}
+
 /// The directory's own path, for messages.
 pub(crate) fn path(disk: &dyn Directory) -> PathBuf {
     disk.path("").components().collect()
 }
 
-/// Whether this is the name of a snapshot, or of one that was being received.
+/// Whether this is the name of a snapshot, of one that was being received, or of a backlog.
 fn is_snapshot_file(name: &str) -> bool {
     let is_canonical = |(group, file)| snapshot::name(group, file) == name;
     snapshot::parse_name(name).is_some_and(is_canonical) || (name.starts_with("incoming-") && name.ends_with(".part"))

@@ -8,6 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use bytes::Bytes;
 use holdfast_common::{LogIndex, NodeId, RaftGroupId};
 
+use crate::core::backlog::BacklogJob;
 use crate::core::effects::{Apply, Command, Effects, Freeze, Install, SnapshotOut};
 use crate::log::Log;
 use crate::log::record::Record;
@@ -38,6 +39,8 @@ pub(crate) trait Site<P, R> {
     fn freeze(&mut self, freeze: Freeze);
     /// Has a snapshot file removed.
     fn remove(&mut self, group: RaftGroupId, file: u64);
+    /// Has a job done after all earlier ones.
+    fn backlog(&mut self, group: RaftGroupId, job: BacklogJob);
 }
 
 /// Performs what may happen now. Gives back the records that must be durable before the core may go on.
@@ -83,6 +86,9 @@ pub(crate) fn perform<P, R>(
     }
     for (group, file) in effects.removals {
         site.remove(group, file);
+    }
+    for (group, job) in effects.backlog {
+        site.backlog(group, job);
     }
     effects.records
 }

@@ -40,6 +40,9 @@ impl Room {
         let missing_bytes = log.missing_bytes() + self.reserve.missing_bytes(wanted_bytes);
         self.look(available_bytes, missing_bytes);
         core.set_tight(self.is_tight);
+        let spare_bytes = available_bytes.saturating_sub(FREE_SEGMENTS_AGAIN * self.segment_bytes + missing_bytes);
+        core.tend_backlogs(spare_bytes);
+        log.extend_limit(|| core.forced_snapshot_bytes().min(spare_bytes));
         let shortage = "its disk is nearly full, so only changes that free space are accepted";
         self.reserve.health.set_shortage(self.is_tight.then(|| shortage.to_owned()));
         Ok(())

@@ -107,7 +107,7 @@ impl<S: StateMachine> SteppedNode<S> {
         snapshots: Arc<dyn Directory>,
         make: impl Fn(RaftGroupId) -> S + Send + 'static,
     ) -> Result<Self, OpenError> {
-        let opened = opening::open(log, &snapshots, options.log_options(), &make)?;
+        let opened = opening::open(log, &snapshots, options.log_options(), &make, 1)?;
         let held = opened.states.into_iter().map(|(group, state)| (group, Held::new(state, true)));
         let mut site = SteppedSite::new(snapshots, Arc::clone(&opened.reserve), held.collect(), options.sabotage);
         let core = NodeCore::new(options.core_options(), opened.groups, opened.next_file);
@@ -283,7 +283,7 @@ impl<S: StateMachine> SteppedNode<S> {
         Ok(self.told())
     }
 
-    /// Does one job that the threads of a node would do: writes a frozen state, or removes snapshot files. False if there is
+    /// Does one job that the threads of a node would do: writes a frozen state, removes its files, or serves a backlog. False if there is
     /// none. Jobs wait until this is called.
     pub fn write_snapshot(&mut self) -> bool {
         self.site.do_job()

@@ -7,6 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use bytes::Bytes;
 use holdfast_common::{LogIndex, NodeId, RaftGroupId, Term};
 
+use crate::core::backlog::Outcome;
 use crate::core::effects::Effects;
 use crate::core::{CoreOptions, GroupCore};
 use crate::log::record::{GroupState, HardState, Record, SnapshotMark};
@@ -18,6 +19,7 @@ use crate::stop::{Panicked, StopReason};
 use replicas::Replicas;
 
 mod replicas;
+mod retention;
 
 /// Most live entries of one Raft group that are written again when it pins the log; one with more is snapshot instead.
 const CARRY_BYTES_MAX: u64 = 256 << 10;
@@ -76,6 +78,12 @@ pub(crate) enum Input<P, R> {
         mark: SnapshotMark,
         ok: bool,
     },
+    /// A file of a backlog was written or read.
+    Backlog {
+        group: RaftGroupId,
+        file: u64,
+        outcome: Outcome,
+    },
     Advice(RaftGroupId, Advice),
     /// A snapshot's way to a follower ended.
     SnapshotReported {
@@ -101,7 +109,9 @@ pub(crate) struct NodeCore<P, R> {
     groups: Replicas<P, R>,
     /// Those that want a look in the next step, though nothing came for them.
     stirred: BTreeSet<RaftGroupId>,
-    /// Number of the next snapshot file.
+    /// Those that may have a backlog.
+    backlogged: BTreeSet<RaftGroupId>,
+    /// Number of the next snapshot or backlog file.
     next_file: u64,
     /// Time at which this turn's inputs were taken.
     now: u64,
@@ -119,7 +129,17 @@ impl<P, R> NodeCore<P, R> {
         let (recorded, mut out) = (BTreeSet::new(), Effects::default());
         out.broken = groups.loaded().filter_map(|(id, core)| Some((id, core.stopped()?.clone()))).collect();
         let stirred = groups.loaded().map(|(id, _)| id).collect();
-        Self { options, groups, stirred, next_file, now: 0, recorded, is_tight: false, out }
+        Self {
+            options,
+            groups,
+            stirred,
+            backlogged: BTreeSet::new(),
+            next_file,
+            now: 0,
+            recorded,
+            is_tight: false,
+            out,
+        }
     }
 
     /// Says whether the disks have room for what grows.
@@ -297,6 +317,9 @@ impl<P, R> NodeCore<P, R> {
                 None
             }
             Input::SnapshotReported { group, to, ok } => self.with(group, |core, _, _| core.snapshot_reported(to, ok)),
+            Input::Backlog { group, file, outcome } => {
+                self.with(group, |core, _, _| core.backlog_job_ended(file, outcome))
+            }
             Input::Tick | Input::Propose { .. } => None,
         }
     }
@@ -320,7 +343,7 @@ impl<P, R> NodeCore<P, R> {
     pub(crate) fn persisted(&mut self) -> Effects<P, R> {
         let recorded = std::mem::take(&mut self.recorded);
         for group in &recorded {
-            self.with(*group, |core, _, out| core.persisted(out));
+            self.with(*group, |core, next_file, out| core.persisted(next_file, out));
         }
         self.collect(recorded)
     }
@@ -329,7 +352,12 @@ impl<P, R> NodeCore<P, R> {
         let (now, is_tight) = (self.now, self.is_tight);
         for group in touched {
             let records = self.out.records.len();
-            self.with(group, |core, next_file, out| core.collect(now, is_tight, next_file, out));
+            let mut has_backlog = false;
+            self.with(group, |core, next_file, out| {
+                core.collect(now, is_tight, next_file, out);
+                has_backlog = core.has_backlog();
+            });
+            self.backlogged.extend(has_backlog.then_some(group));
             if self.out.records.len() > records {
                 self.recorded.insert(group);
             }

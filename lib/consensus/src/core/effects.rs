@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use holdfast_common::{LogIndex, NodeId, RaftGroupId};
 
+use super::backlog::BacklogJob;
 use crate::log::record::{Record, SnapshotMark};
 use crate::members::Members;
 use crate::outbox::GroupMessage;
@@ -67,6 +68,7 @@ pub(crate) struct Effects<P, R> {
     pub(crate) freezes: Vec<Freeze>,
     /// Snapshot files nobody needs: (group, file number).
     pub(crate) removals: Vec<(RaftGroupId, u64)>,
+    pub(crate) backlog: Vec<(RaftGroupId, BacklogJob)>,
     /// Raft groups that stop, and why.
     pub(crate) broken: Vec<(RaftGroupId, StopReason)>,
     /// Raft groups whose status or lease may have changed.
@@ -85,6 +87,7 @@ impl<P, R> Default for Effects<P, R> {
             reads: Vec::new(),
             freezes: Vec::new(),
             removals: Vec::new(),
+            backlog: Vec::new(),
             broken: Vec::new(),
             touched: BTreeSet::new(),
         }

@@ -110,6 +110,11 @@ impl<P, R> GroupCore<P, R> {
         is_current
     }
 
+    /// Whether [`Self::carry_forward`] would ask for a snapshot.
+    pub(crate) fn is_too_long_to_carry(&self, bytes_max: u64) -> bool {
+        self.raw.store().bytes_above_snapshot() > bytes_max && self.applied > self.mark().index && !self.is_stopped()
+    }
+
     /// Writes this group's needs again, so that the log can let go of an old segment; a long log is snapshot instead.
     /// False if what it has in memory must not be written: then the log has to help itself.
     pub(crate) fn carry_forward(&mut self, bytes_max: u64, out: &mut Effects<P, R>) -> bool {
@@ -121,8 +126,7 @@ impl<P, R> GroupCore<P, R> {
             return true;
         }
         let store = self.raw.store();
-        let long = store.bytes_above_snapshot() > bytes_max && self.applied > store.mark().index;
-        if long && !self.is_stopped() {
+        if self.is_too_long_to_carry(bytes_max) {
             self.freeze_wanted = self.freeze_pause_ticks == 0;
             return true;
         }

@@ -1,4 +1,4 @@
-//! Entries that raft-rs reads back: those since a little before the last snapshot, all in memory. Pure.
+//! Entries that raft-rs reads back: those since a little before the last snapshot in memory, older ones in a backlog. Pure.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -8,13 +8,11 @@ use holdfast_common::{LogIndex, ReplicaId, Term};
 use raft::eraftpb::{Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
-use super::wire::{conf_state, entry_from_log, log_from_entry};
+use super::backlog::Backlog;
+use super::wire::{conf_state, cost, entry_from_log, log_from_entry};
 use crate::log::record::{GroupState, LogEntry, SnapshotMark};
 use crate::log::replay::Replayed;
 use crate::members::Members;
-
-/// Bytes that an entry is counted with beside its data.
-const ENTRY_COST_BYTES: u64 = 64;
 
 /// Stable part of a Raft group's log, or entries about to become stable in this turn.
 pub(crate) struct EntryStore {
@@ -24,7 +22,8 @@ pub(crate) struct EntryStore {
     members: Members,
     /// A replica needs a snapshot that names it; the current one is older.
     is_missed: Cell<bool>,
-    /// Index and term before the first entry.
+    pub(super) backlog: Backlog,
+    /// Index and term before the first entry in memory.
     before: (LogIndex, Term),
     entries: VecDeque<Entry>,
     snapshot: SnapshotMark,
@@ -32,8 +31,14 @@ pub(crate) struct EntryStore {
     bytes_above_snapshot: u64,
 }
 
-fn cost(entry: &Entry) -> u64 {
-    entry.data.len() as u64 + ENTRY_COST_BYTES
+/// The first entry, and as many more as fit.
+fn fitting<'a>(entries: impl Iterator<Item = &'a Entry>, bytes_max: u64) -> Vec<Entry> {
+    let mut bytes = 0;
+    let taken = entries.enumerate().take_while(|(position, entry)| {
+        bytes += cost(entry);
+        *position == 0 || bytes <= bytes_max
+    });
+    taken.map(|(_, entry)| entry.clone()).collect()
 }
 
 impl EntryStore {
@@ -50,6 +55,7 @@ impl EntryStore {
             earlier_count: state.earlier_count,
             members: state.members,
             is_missed: Cell::new(false),
+            backlog: Backlog::default(),
             before: group.before,
             entries,
             snapshot: state.snapshot,
@@ -108,7 +114,14 @@ impl EntryStore {
     }
 
     /// A local snapshot became current: keeps a tail below it for followers that are a little behind.
-    pub(crate) fn set_mark(&mut self, mark: SnapshotMark, members: Members, tail_entries: u64, tail_bytes: u64) {
+    /// With `next_file` older entries go to the backlog; without it they are dropped, and so is the backlog.
+    pub(crate) fn set_mark(
+        &mut self,
+        mark: SnapshotMark,
+        members: Members,
+        (tail_entries, tail_bytes): (u64, u64),
+        next_file: Option<&mut u64>,
+    ) {
         (self.snapshot, self.members) = (mark, members);
         self.bytes_above_snapshot = self.above_snapshot().map(cost).sum();
         let mut first_kept = mark.index.next();
@@ -124,8 +137,13 @@ impl EntryStore {
         if first_kept > self.first() {
             let count = self.offset(first_kept);
             let last_dropped = &self.entries[count - 1];
-            self.before = (LogIndex(last_dropped.index), Term(last_dropped.term));
-            self.entries.drain(..count);
+            let before = std::mem::replace(&mut self.before, (LogIndex(last_dropped.index), Term(last_dropped.term)));
+            if let Some(next_file) = next_file {
+                self.backlog.push(before, self.entries.drain(..count), next_file);
+            } else {
+                self.entries.drain(..count);
+                self.backlog.keep_from(None);
+            }
             self.entries.shrink_to_fit();
         }
     }
@@ -134,6 +152,7 @@ impl EntryStore {
     pub(crate) fn install(&mut self, mark: SnapshotMark, members: Members) {
         self.before = (mark.index, mark.term);
         self.entries.clear();
+        self.backlog.keep_from(None);
         self.snapshot = mark;
         self.members = members;
         self.bytes_above_snapshot = 0;
@@ -172,7 +191,7 @@ impl EntryStore {
             return Ok(self.snapshot.term);
         }
         if index < self.first() {
-            return Err(StorageError::Compacted);
+            return self.backlog.term_of(index).ok_or(StorageError::Compacted);
         }
         self.entries.get(self.offset(index)).map(|entry| Term(entry.term)).ok_or(StorageError::Unavailable)
     }
@@ -214,23 +233,22 @@ impl Storage for EntryStore {
         low: u64,
         high: u64,
         max_size: impl Into<Option<u64>>,
-        _context: GetEntriesContext,
+        context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
         let (low, high) = (LogIndex(low), LogIndex(high));
+        let bytes_max = max_size.into().unwrap_or(u64::MAX);
         if low < self.first() {
-            return Err(StorageError::Compacted.into());
+            // Only appends may be short or late.
+            if low.0 < self.first_index()? || !context.can_async() {
+                return Err(StorageError::Compacted.into());
+            }
+            let span = self.backlog.entries_from(low).ok_or(StorageError::LogTemporarilyUnavailable)?;
+            return Ok(fitting(span.iter().take_while(|entry| entry.index < high.0), bytes_max));
         }
         if high > self.last().next() {
             return Err(StorageError::Unavailable.into());
         }
-        let bytes_max = max_size.into().unwrap_or(u64::MAX);
-        let mut bytes = 0;
-        let wanted = self.entries.range(self.offset(low)..self.offset(high));
-        let fitting = wanted.enumerate().take_while(|(position, entry)| {
-            bytes += cost(entry);
-            *position == 0 || bytes <= bytes_max
-        });
-        Ok(fitting.map(|(_, entry)| entry.clone()).collect())
+        Ok(fitting(self.entries.range(self.offset(low)..self.offset(high)), bytes_max))
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
@@ -238,7 +256,7 @@ impl Storage for EntryStore {
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.first().0)
+        Ok(self.backlog.before().unwrap_or(self.before).0.next().0)
     }
 
     fn last_index(&self) -> raft::Result<u64> {

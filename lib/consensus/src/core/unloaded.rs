@@ -60,7 +60,7 @@ impl<P, R> GroupCore<P, R> {
         let is_writing = self.awaiting.is_some() || self.freezing.is_some() || self.written.is_some();
         let is_due = self.freeze_wanted || self.damaged_file == Some(self.mark().file) || self.delivered.is_some();
         self.is_asleep()
-            && !(self.is_stopped() || is_writing || is_due)
+            && !(self.is_stopped() || is_writing || is_due || self.has_backlog())
             && self.is_course_settled()
             && self.members.learners.is_empty()
             && self.members.voters.len() <= u32::BITS as usize

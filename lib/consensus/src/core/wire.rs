@@ -14,6 +14,12 @@ use crate::outbox::GroupMessage;
 
 /// Entry type of commands, as logged.
 pub(crate) const COMMAND: u8 = 0;
+/// Bytes that an entry is counted with beside its data.
+const ENTRY_COST_BYTES: u64 = 64;
+
+pub(super) fn cost(entry: &Entry) -> u64 {
+    entry.data.len() as u64 + ENTRY_COST_BYTES
+}
 
 /// `None` for a kind that this program does not know. Read as a command it would change the state to something else than it
 /// did where it is known.

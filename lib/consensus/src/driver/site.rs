@@ -8,6 +8,7 @@ use holdfast_storage::Directory;
 
 use super::Groups;
 use super::worker::{Job, Restored};
+use crate::core::backlog::BacklogJob;
 use crate::core::effects::{Apply, Freeze, Install, SnapshotOut};
 use crate::group::{Group, Shared};
 use crate::machine::StateMachine;
@@ -27,6 +28,7 @@ pub(super) struct DriverSite<'a, S> {
     pub(super) created: &'a BTreeMap<RaftGroupId, Group<S>>,
     pub(super) snapshots: &'a dyn Directory,
     pub(super) jobs: &'a mpsc::Sender<Job>,
+    pub(super) backlog_jobs: &'a mpsc::Sender<(RaftGroupId, BacklogJob)>,
     pub(super) restored: &'a Restored<S>,
 }
 
@@ -56,7 +58,8 @@ impl<S: StateMachine> Site<ProposeTicket, ReadTicket> for DriverSite<'_, S> {
     fn install(&mut self, install: Install) -> bool {
         let restored = self.restored.lock().remove(&(install.group, install.mark.file));
         let (Some(state), Some(shared)) = (restored, self.shared(install.group)) else { return false };
-        *shared.state.write() = state;
+        let replaced = std::mem::replace(&mut *shared.state.write(), state);
+        self.job(Job::Free(Box::new(replaced)));
         true
     }
 
@@ -99,6 +102,10 @@ impl<S: StateMachine> Site<ProposeTicket, ReadTicket> for DriverSite<'_, S> {
         let Some(shared) = self.shared(freeze.group) else { return };
         let state = shared.state.read().snapshot();
         self.job(Job::Write { mark: freeze.mark, header: freeze.into_header(), state });
+    }
+
+    fn backlog(&mut self, group: RaftGroupId, job: BacklogJob) {
+        drop(self.backlog_jobs.send((group, job)));
     }
 
     fn remove(&mut self, group: RaftGroupId, file: u64) {

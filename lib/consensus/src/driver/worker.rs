@@ -7,6 +7,8 @@ use std::sync::{Arc, mpsc};
 use holdfast_common::{NodeId, RaftGroupId};
 use parking_lot::Mutex;
 
+use crate::backlog_files;
+use crate::core::backlog::BacklogJob;
 use crate::log::record::SnapshotMark;
 use crate::machine::{Snapshot, StateMachine};
 use crate::outbox::GroupMessage;
@@ -30,6 +32,7 @@ pub(crate) enum Job {
     Remove { group: RaftGroupId, file: u64 },
     RemoveGroup { group: RaftGroupId, below: u64 },
     Scrub { needed: Needed, ticket: ScrubTicket },
+    Free(Box<dyn Send>),
     TrimMemory,
 }
 
@@ -59,6 +62,8 @@ impl<S: StateMachine> Worker<S> {
                 Job::Sent { group, file } => self.sent(group, file),
                 Job::Remove { group, file } => self.remove(group, file),
                 Job::RemoveGroup { group, below } => self.remove_group(group, below),
+                // A large table takes seconds.
+                Job::Free(state) => drop(state),
                 Job::TrimMemory => super::replay_memory::trim(),
                 Job::Scrub { needed, ticket } => {
                     let found = needed.verify(&*self.log_disk, &*self.disk, &self.reserve.pages);
@@ -66,6 +71,12 @@ impl<S: StateMachine> Worker<S> {
                 }
             }
         }
+    }
+
+    /// Backlogs have a thread of their own: their jobs keep their order, and do not wait behind snapshots.
+    pub(crate) fn run_backlogs(&self, jobs: mpsc::Receiver<(RaftGroupId, BacklogJob)>) {
+        let results = jobs.into_iter().filter_map(|(group, job)| backlog_files::run(&*self.disk, group, job));
+        results.for_each(|input| self.queue.tell(input));
     }
 
     fn write(&self, header: &SnapshotHeader, mark: SnapshotMark, state: &dyn Snapshot) {
@@ -108,7 +119,8 @@ impl<S: StateMachine> Worker<S> {
     }
 
     fn remove(&self, group: RaftGroupId, file: u64) {
-        self.restored.lock().remove(&(group, file));
+        // The driver takes this lock, so the state is freed outside it.
+        let _unused = self.restored.lock().remove(&(group, file));
         snapshot::remove(&*self.disk, &self.reserve, group, file);
     }
 

@@ -159,6 +159,7 @@ impl Log {
             segments,
             ends: extent.durable_ends(),
             damaged: 0,
+            extra_bytes: 0,
             witness,
             next: None,
             filler: None,

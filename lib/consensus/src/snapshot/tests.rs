@@ -101,7 +101,7 @@ fn a_start_takes_the_length_of_a_snapshot_from_its_file_and_not_from_the_log() {
     log.append(records.map(|(group, state)| Record::Group(RaftGroupId(group), state)).to_vec()).unwrap();
     log.sync().unwrap();
     let length = disk.bytes(&name(RaftGroupId(7), 1)).len() as u64;
-    let opened = opening::open(log_disk.root(), &disk.root(), options, &|_| Text::default()).unwrap();
+    let opened = opening::open(log_disk.root(), &disk.root(), options, &|_| Text::default(), 2).unwrap();
     let lengths = opened.groups.values().map(|group| group.state.snapshot.bytes);
     assert_eq!(lengths.collect::<Vec<_>>(), [length, 0]);
 }

@@ -7,6 +7,8 @@ use holdfast_common::{NodeId, RaftGroupId};
 use holdfast_storage::Directory;
 
 use super::{SnapshotOut, Turn};
+use crate::backlog_files;
+use crate::core::backlog::BacklogJob;
 use crate::core::effects::{self, Apply, Freeze, Install};
 use crate::log::record::SnapshotMark;
 use crate::machine::{Snapshot, StateMachine};
@@ -44,6 +46,7 @@ pub(super) enum Job {
     Write { header: SnapshotHeader, mark: SnapshotMark, state: Box<dyn Snapshot> },
     Remove { group: RaftGroupId, file: u64 },
     RemoveGroup { group: RaftGroupId },
+    Backlog(RaftGroupId, BacklogJob),
 }
 
 pub(super) struct SteppedSite<S> {
@@ -114,6 +117,7 @@ impl<S: StateMachine> SteppedSite<S> {
                 self.inbox.push_back(Input::SnapshotWritten { group: header.group, mark, ok });
             }
             Job::Remove { group, file } => self.remove_file(group, file),
+            Job::Backlog(group, job) => self.inbox.extend(backlog_files::run::<u64, u64>(&*self.snapshots, group, job)),
             Job::RemoveGroup { group } => {
                 let files = snapshot::files_of(&*self.snapshots, group);
                 files.into_iter().for_each(|file| self.remove_file(group, file));
@@ -195,6 +199,10 @@ impl<S: StateMachine> Site<u64, u64> for SteppedSite<S> {
             let state = held.state.snapshot();
             self.jobs.push_back(Job::Write { mark: freeze.mark, header: freeze.into_header(), state });
         }
+    }
+
+    fn backlog(&mut self, group: RaftGroupId, job: BacklogJob) {
+        self.jobs.push_back(Job::Backlog(group, job));
     }
 
     fn remove(&mut self, group: RaftGroupId, file: u64) {

@@ -10,6 +10,7 @@ use crate::machine::{Broken, Snapshot};
 use crate::members::Founding;
 use crate::status::Role;
 
+mod backlog;
 mod full;
 mod scrub;
 mod slow_link;

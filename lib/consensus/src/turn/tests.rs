@@ -22,6 +22,7 @@ fn options(node: u64) -> CoreOptions {
         snapshot_log_bytes: 1 << 20,
         tail_bytes: 1 << 20,
         tail_entries: 100,
+        backlog_bytes: 1 << 20,
         sabotage: Sabotage::None,
     }
 }

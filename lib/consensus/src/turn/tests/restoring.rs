@@ -37,6 +37,8 @@ impl Trio {
         trio.mark = SnapshotMark { bytes, ..freeze.mark };
         trio.waiting[0].push(Input::SnapshotWritten { group: GROUP, mark: trio.mark, ok: true });
         trio.tick();
+        // With room for a backlog, a large snapshot would not be needed.
+        trio.cores[0].tend_backlogs(0);
         assert!(trio.cores[2].create(GROUP, &voters(3)).unwrap());
         let sent = (0..10).find_map(|_| trio.tick().snapshots.pop()).expect("a follower far behind gets a snapshot");
         (trio, sent)

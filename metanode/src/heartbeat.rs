@@ -53,6 +53,8 @@ pub(crate) async fn run(
             return why.to_string();
         }
         platform.exports.expire(platform.now_ms());
+        platform.export_jobs.expire(platform.now_ms());
+        platform.scans.expire(platform.now_ms());
         if platform.log_disk.has_fault() {
             sleep(interval).await;
             continue;

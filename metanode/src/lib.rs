@@ -27,6 +27,7 @@ pub mod requests;
 mod server;
 mod service;
 pub mod stepped;
+mod table_jobs;
 
 pub use self::core::collect::{Answer as DiskAnswer, Question as DiskQuestion};
 pub use self::core::heal::{Answer as HealAnswer, Question as HealQuestion};

@@ -2,6 +2,7 @@
 
 mod audit;
 mod export;
+mod scan;
 
 use crate::core::known::Known;
 use crate::hosted::Context;
@@ -84,13 +85,16 @@ impl MetaService {
                 record(response.code(), response.reason(), &response.detail);
                 Ok(Reply::message(&response))
             }
+            MetaRequest::Read(request) if scan::job_of(&request) != 0 => {
+                Ok(Reply::message(&Box::pin(scan::poll(context, request)).await))
+            }
             MetaRequest::Read(request) => {
                 let response = requests::read(context, request, &caller.peer, call.peer_level).await;
                 record(response.code(), response.reason(), &response.detail);
                 Ok(Reply::message(&response))
             }
             MetaRequest::Export(request) => {
-                export::export(context, request).await.inspect(|_| record(Code::Ok, Reason::Unspecified, ""))
+                Box::pin(export::export(context, request)).await.inspect(|_| record(Code::Ok, Reason::Unspecified, ""))
             }
             MetaRequest::Snapshot(piece) => self.snapshot_piece(piece, call.body).await,
             MetaRequest::Raft(_) => Err(Refusal::UnknownMethod),

@@ -90,12 +90,19 @@ pub(crate) fn observer(json: bool) -> impl FnMut(Event<'_>) + Send {
     let mut line = Progress::begin(json);
     move |event| {
         let notice = match event {
+            Event::Scanning(job) if job.written_bytes > 0 => {
+                return line.show(|_| format!("prepared {} of metadata", show_size(job.written_bytes)));
+            }
+            Event::Scanning(job) => {
+                let (done, all, records) = (job.passed_steps, job.steps_count, job.records_count);
+                return line.show(|_| format!("checking metadata: {done} of {all} steps, {records} records read"));
+            }
             Event::Checked(done, all, took) => return line.show(|_| checked(done, all, took)),
             Event::Downloaded(done, all) => {
                 return line.show(|_| format!("read {} of {} of metadata", show_size(done), show_size(all)));
             }
             Event::Imported(bytes) => return line.show(|_| format!("imported {}", show_size(bytes))),
-            Event::TaskRunning(_) | Event::TaskEnded(_) => return,
+            Event::Frozen(_) | Event::TaskRunning(_) | Event::TaskEnded(_) => return,
             Event::Warning(text) => format!("holdfast: warning: {text}"),
             Event::VolmgrRemoved(cluster) => format!(
                 "the volume managers are now {}. Running nodes and mounts follow automatically; update 'volmgrs' in each host's configuration, $HOLDFAST_VOLMGR and fstab",

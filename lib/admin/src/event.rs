@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use holdfast_proto::control::{Cluster, Task};
+use holdfast_proto::meta::JobProgress;
 
 /// Receives the events of one operation.
 pub type Observer<'a> = &'a mut (dyn FnMut(Event<'_>) + Send);
@@ -10,6 +11,10 @@ pub type Observer<'a> = &'a mut (dyn FnMut(Event<'_>) + Send);
 /// Something that happened during an operation.
 #[derive(Debug)]
 pub enum Event<'a> {
+    /// A metanode is checking or copying a table.
+    Scanning(JobProgress),
+    /// The table that is being exported has only chunks below this ID. An earlier release reports 0.
+    Frozen(u64),
     /// Chunks checked, chunks in total, and the time taken.
     Checked(u64, u64, Duration),
     /// Bytes of metadata downloaded, and in total.

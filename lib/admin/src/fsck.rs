@@ -38,7 +38,7 @@ pub async fn check(
 ) -> Result<Report> {
     let (volume, cluster) = (admin.volume(name).await?, admin.cluster().await?);
     let mut table = Table::of(admin, &volume)?;
-    let mut report = Report { inconsistency: table.check().await?, ..Report::default() };
+    let mut report = Report { inconsistency: table.check(observer).await?, ..Report::default() };
     let disks = |page_shards| Disks {
         volume: volume.volume,
         nodes: &cluster.nodes,

@@ -9,11 +9,12 @@ mod holds;
 mod loss;
 
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_common::Incarnation;
 use holdfast_proto::control::{RestoreVolumeRequest, RestoreVolumeResponse, Volume, VolumeState};
-use holdfast_table::Table as Metadata;
+use holdfast_table::{Outline, Table as Metadata};
 use tonic::Code;
 
 use self::error::Result;
@@ -29,7 +30,7 @@ use crate::volume::is_served;
 
 /// How long an export is protected from repacking by default.
 pub const DEFAULT_HOLD: Duration = Duration::from_secs(7 * 86_400);
-/// Keeps repacking from freeing chunks between an import's check and its start.
+/// Keeps repacking from freeing chunks between an import's check and its start. Each MiB of the table adds a second.
 const CHECK_HOLD: Duration = Duration::from_secs(3600);
 /// Longest wait for a fully imported table to be reported.
 const ACTIVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -37,7 +38,7 @@ const ACTIVE_TIMEOUT: Duration = Duration::from_secs(30);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 
-/// Exports a volume's metadata, and returns the file with the ID of its hold. If an explicit `hold` is refused, the export fails; if
+/// Exports a volume's metadata, and returns its outline with the ID of its hold. If an explicit `hold` is refused, the export fails; if
 /// the default one is, it is made without a hold. A zero duration asks for none.
 pub async fn export(
     admin: &Admin,
@@ -45,7 +46,7 @@ pub async fn export(
     path: &Path,
     hold: Option<Duration>,
     observer: Observer<'_>,
-) -> Result<(Export, Option<u64>)> {
+) -> Result<(Outline, Option<u64>)> {
     let open = match hold.unwrap_or(DEFAULT_HOLD) {
         Duration::ZERO => None,
         duration => match OpenHold::open(admin, volume, duration).await {
@@ -56,16 +57,25 @@ pub async fn export(
             open => Some(open?),
         },
     };
-    match (Export::write(admin, path, volume, false, observer).await, open) {
-        (Ok(export), Some(open)) => {
-            let id = open.close(export.metadata.next_chunk()).await;
-            Ok((export, Some(id.map_err(|error| Error::Unprotected(path.to_owned(), error.into()))?)))
+    let Some(mut open) = open else { return Ok((Box::pin(file::write(admin, path, volume, observer)).await?, None)) };
+    let next_chunk = AtomicU64::new(0);
+    let mut observer = |event: Event<'_>| match event {
+        Event::Frozen(chunk) => next_chunk.store(chunk, Ordering::Relaxed),
+        other => observer(other),
+    };
+    let written = tokio::select! {
+        written = Box::pin(file::write(admin, path, volume, &mut observer)) => written,
+        never = Box::pin(open.close_in_time(&next_chunk)) => match never {},
+    };
+    match written {
+        Ok(outline) => {
+            let id = open.close(outline.next_chunk).await;
+            Ok((outline, Some(id.map_err(|error| Error::Unprotected(path.to_owned(), error.into()))?)))
         }
-        (Err(error), Some(open)) => {
+        Err(error) => {
             open.abandon().await;
             Err(error)
         }
-        (export, None) => Ok((export?, None)),
     }
 }
 
@@ -76,7 +86,7 @@ pub async fn salvage(admin: &Admin, volume: &Volume, from: u64, path: &Path, obs
     }
     let replica = volume.metanodes.iter().find(|replica| replica.node == from && replica.alive);
     let replica = replica.ok_or_else(|| Error::NoSuchReplica(volume.name.clone(), from))?;
-    Export::write(admin, path, &Volume { metanodes: vec![replica.clone()], ..volume.clone() }, true, observer).await
+    Export::salvage(admin, path, &Volume { metanodes: vec![replica.clone()], ..volume.clone() }, observer).await
 }
 
 /// The replacement of a volume's metadata with an export.
@@ -94,7 +104,7 @@ pub struct Import<'a> {
 impl Import<'_> {
     /// Finds the files that cannot be restored. Changes nothing.
     pub async fn check(&self, export: &Export, observer: Observer<'_>) -> Result<Loss> {
-        Loss::find(self.admin, self.volume, &export.metadata, observer).await
+        Box::pin(Loss::find(self.admin, self.volume, &export.metadata, observer)).await
     }
 
     /// Fails if the import would be refused because of this loss.
@@ -105,8 +115,7 @@ impl Import<'_> {
     /// Checks again, since an earlier result may be stale, and imports. Returns the loss and the volume's new incarnation.
     pub async fn run(&self, export: Export, observer: Observer<'_>) -> Result<(Loss, u64)> {
         // A table that accepts no hold may be the reason for the import.
-        let hold =
-            if is_served(self.volume) { OpenHold::open(self.admin, self.volume, CHECK_HOLD).await.ok() } else { None };
+        let hold = if is_served(self.volume) { Box::pin(self.hold_for_check(&export)).await } else { None };
         let begun = Box::pin(self.discard_table(&export, observer)).await;
         if let Some(hold) = hold.filter(|_| begun.is_err()) {
             hold.abandon().await;
@@ -114,6 +123,14 @@ impl Import<'_> {
         let (mut loss, empty) = begun?;
         let filled = Box::pin(self.fill(std::mem::take(&mut *loss.metadata), empty, observer)).await;
         Ok((loss, filled.map_err(|error| Error::Incomplete(self.volume.name.clone(), export.path, error.into()))?))
+    }
+
+    async fn hold_for_check(&self, export: &Export) -> Option<OpenHold> {
+        let duration = CHECK_HOLD + Duration::from_secs(export.metadata.memory_bytes() >> 20);
+        let mut hold = OpenHold::open(self.admin, self.volume, duration).await.ok()?;
+        // If this fails, the hold still lasts up to two hours.
+        let _ = hold.close(export.metadata.next_chunk()).await;
+        Some(hold)
     }
 
     async fn discard_table(&self, export: &Export, observer: Observer<'_>) -> Result<(Loss, RestoreVolumeResponse)> {

@@ -2,6 +2,7 @@
 //! fail if no leader is found in time.
 
 mod fence;
+mod jobs;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -14,12 +15,11 @@ use holdfast_proto::lease::{ListLocks, Lock};
 use holdfast_proto::meta::change_hold::Change;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{
-    Attr, BlockGroup, ChangeHold, CheckTable, ChunkFile, ChunkRecord, CloseSession, Code, ExportRequest,
-    ExportResponse, Extent, FindFiles, GetAttr, GetGroups, GroupSlot, HoldList, Import, Kind, ListChunks, ListHolds,
-    ListSessions, Lookup, MutateRequest, MutateResponse, Mutation, OpenSession, ReadMap, ReadRequest, ReadResponse,
-    Reason, SessionInfo, mutation,
+    Attr, BlockGroup, ChangeHold, ChunkRecord, CloseSession, Code, Extent, GetAttr, GetGroups, GroupSlot, Import, Kind,
+    ListChunks, ListSessions, Lookup, MutateRequest, MutateResponse, Mutation, OpenSession, ReadMap, ReadRequest,
+    ReadResponse, Reason, SessionInfo, mutation,
 };
-use holdfast_proto::method::{META_EXPORT, META_MUTATE, META_READ};
+use holdfast_proto::method::{META_MUTATE, META_READ};
 use holdfast_proto::verdict::{self, Verdict};
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Query, Quota, Report, Snapshot, Summary};
@@ -36,7 +36,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest search for a leader: elections take a second or two.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(200);
-/// Longest wait for what reads the whole table.
+/// Longest wait for one answer to a request that reads the whole table. An earlier release gives none until it has finished.
 const READ_ALL_TIMEOUT: Duration = Duration::from_secs(600);
 /// Longest wait for a piece of an import, which the leader may have to replicate over a slow link. Another replica is still tried after it.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -266,48 +266,8 @@ impl Table {
 
     /// Live chunks behind one, ascending, whether others follow, and how many there are in all.
     pub(crate) async fn chunks(&mut self, after_chunk: u64, max_count: u32) -> Result<(Vec<ChunkRecord>, bool, u64)> {
-        let answer = self.ask(Op::ListChunks(ListChunks { after_chunk, max_count })).await?;
+        let answer = self.ask_within(Op::ListChunks(ListChunks { after_chunk, max_count }), READ_ALL_TIMEOUT).await?;
         Ok((answer.chunks, answer.more_chunks, answer.chunks_count))
-    }
-
-    /// The first inconsistency between the table's records.
-    pub(crate) async fn check(&mut self) -> Result<Option<String>> {
-        Ok(Some(self.ask_within(Op::CheckTable(CheckTable {}), READ_ALL_TIMEOUT).await?.detail)
-            .filter(|it| !it.is_empty()))
-    }
-
-    /// Files that have bytes in these chunks.
-    pub(crate) async fn files(&mut self, chunks: Vec<u64>) -> Result<Vec<ChunkFile>> {
-        let mut files: Vec<ChunkFile> = Vec::new();
-        loop {
-            let (after_chunk, after_inode) = files.last().map_or((0, 0), |last| (last.chunk, last.inode));
-            let op = Op::FindFiles(FindFiles { chunks: chunks.clone(), after_chunk, after_inode });
-            let mut page = self.ask_within(op, READ_ALL_TIMEOUT).await?.files;
-            // Former builds know no pages, and say the same again.
-            page.retain(|file| (file.chunk, file.inode) > (after_chunk, after_inode));
-            if page.is_empty() {
-                return Ok(files);
-            }
-            files.append(&mut page);
-        }
-    }
-
-    /// Has a snapshot made. Gives the request for its first piece, and its length.
-    pub(crate) async fn begin_export(&mut self, any_replica: bool) -> Result<(ExportRequest, u64)> {
-        let request =
-            ExportRequest { volume: self.volume, incarnation: self.incarnation, any_replica, transfer: 0, offset: 0 };
-        let judge =
-            |answer: &ExportResponse| (answer.code(), answer.leader.clone(), answer.reason(), answer.detail.clone());
-        let made = self.call(META_EXPORT, &request, READ_ALL_TIMEOUT, judge).await?;
-        Ok((ExportRequest { transfer: made.transfer, ..request }, made.snapshot_bytes))
-    }
-
-    /// A piece of it, from the metanode that made it.
-    pub(crate) async fn exported_piece(&self, request: &ExportRequest) -> Result<Bytes> {
-        let from = *self.replicas.front().ok_or(Error::NoLeader)?;
-        let answer = self.client.call(from, META_EXPORT, request, Vec::new(), LEADER_TIMEOUT).await;
-        let piece = answer.ok().map(|answer| answer.body).filter(|piece| !piece.is_empty());
-        piece.ok_or(Error::ExportInterrupted(from))
     }
 
     pub(crate) async fn import(&mut self, piece: Import) -> Result<()> {
@@ -319,11 +279,6 @@ impl Table {
         let op = mutation::Op::ChangeHold(ChangeHold { hold, change: Some(change) });
         let refusals = [Code::Invalid, Code::NotSupported, Code::NotFound, Code::TooBig];
         Ok(self.change(0, op, ASK_TIMEOUT, &refusals).await?.code())
-    }
-
-    /// Export holds, and the space that they take.
-    pub async fn holds(&mut self) -> Result<HoldList> {
-        Ok(self.ask_within(Op::ListHolds(ListHolds {}), READ_ALL_TIMEOUT).await?.holds.unwrap_or_default())
     }
 
     /// Releases an export hold. It may have expired meanwhile, or the request may have been repeated.

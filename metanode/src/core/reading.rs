@@ -81,7 +81,28 @@ pub(crate) fn lane(request: &ReadRequest) -> usize {
 
 /// Whether the answer takes a look at the whole table: seconds, if that is large.
 pub(crate) fn reads_all(request: &ReadRequest) -> bool {
-    matches!(request.op, Some(Op::CheckTable(_) | Op::FindFiles(_) | Op::ListHolds(_)))
+    matches!(request.op, Some(Op::CheckTable(_) | Op::FindFiles(_) | Op::ListHolds(_) | Op::ListChunks(_)))
+}
+
+/// Answers a request for which [`reads_all`] holds.
+pub(crate) fn scan(table: &Table, op: &Op, progress: &holdfast_table::CheckProgress, response: &mut ReadResponse) {
+    match op {
+        Op::CheckTable(_) => {
+            response.detail = table.check_with(progress).err().map_or_else(String::new, |it| it.to_string())
+        }
+        Op::FindFiles(op) => {
+            let chunks = op.chunks.iter().copied().map(ChunkId).collect();
+            response.files = table.files_of(&chunks, (ChunkId(op.after_chunk), InodeId(op.after_inode)));
+        }
+        Op::ListHolds(_) => response.holds = Some(table.hold_list(FULL_PERCENT)),
+        // One page may skip any number of freed chunks.
+        Op::ListChunks(op) => {
+            let max_count = usize::try_from(op.max_count).unwrap_or(usize::MAX);
+            (response.chunks, response.more_chunks) = table.live_chunks(ChunkId(op.after_chunk), max_count);
+            response.chunks_count = table.live_count();
+        }
+        _ => response.set_code(Code::Invalid),
+    }
 }
 
 struct Reader<'a, V> {
@@ -124,20 +145,9 @@ impl<V: View> Reader<'_, V> {
                 response.stat.get_or_insert_default().freeing_bytes = reclaiming::freeing_bytes(self.view);
                 Ok(())
             }
-            Op::CheckTable(_) => {
+            op if reads_all(request) => {
                 // A frozen copy: nobody waits while it is read.
-                let checked = self.view.table(Table::clone).check();
-                response.detail = checked.err().map_or_else(String::new, |wrong| wrong.to_string());
-                Ok(())
-            }
-            Op::FindFiles(op) => {
-                let chunks = op.chunks.iter().copied().map(ChunkId).collect();
-                response.files =
-                    self.view.table(Table::clone).files_of(&chunks, (ChunkId(op.after_chunk), InodeId(op.after_inode)));
-                Ok(())
-            }
-            Op::ListHolds(_) => {
-                response.holds = Some(self.view.table(Table::clone).hold_list(FULL_PERCENT));
+                scan(&self.view.table(Table::clone), op, &holdfast_table::CheckProgress::default(), response);
                 Ok(())
             }
             op => {
@@ -197,11 +207,6 @@ impl<V: View> Reader<'_, V> {
                 (response.nodes, response.more_nodes) =
                     self.view.known(|known| known.addresses_after(NodeId(op.after_node)));
                 self.say_versions(table, response);
-            }
-            Op::ListChunks(op) => {
-                let max_count = usize::try_from(op.max_count).unwrap_or(usize::MAX);
-                (response.chunks, response.more_chunks) = table.live_chunks(ChunkId(op.after_chunk), max_count);
-                response.chunks_count = table.live_count();
             }
             _ => return Err(Code::Invalid.into()),
         }

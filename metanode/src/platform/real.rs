@@ -7,12 +7,14 @@ use crate::exports::Exports;
 use crate::inbox::Inbox;
 use crate::machine::TableMachine;
 use crate::neighbours::Neighbours;
+use crate::table_jobs::TableJobs;
 use bytes::Bytes;
 use holdfast_common::{NodeId, RaftGroupId, VolumeId};
 use holdfast_consensus::{Advice, Founding, Group, GroupStatus, Node, ProposeError, ReadError};
 use holdfast_node::{FileScrub, LogDisk, NodeSuperblock, VolumeManager};
 use holdfast_proto::control::{AllocateGroupsRequest, AllocateGroupsResponse, HeartbeatResponse};
 use holdfast_proto::data::ProbeRequest;
+use holdfast_proto::meta::{ExportResponse, ReadResponse};
 use holdfast_proto::method::{DATA_DELETE, DATA_LIST, DATA_PROBE, DATA_REBUILD, DATA_REPACK, DATA_SET_FLOOR};
 use holdfast_transport::Client;
 use prost::Message;
@@ -37,6 +39,8 @@ pub(crate) struct RealPlatform {
     pub(crate) inbox: Inbox,
     pub(crate) files: FileScrub,
     pub(crate) exports: Exports,
+    pub(crate) export_jobs: TableJobs<ExportResponse>,
+    pub(crate) scans: TableJobs<ReadResponse>,
     neighbours: Arc<Neighbours>,
     client: Client,
     runtime: Handle,
@@ -52,10 +56,24 @@ impl RealPlatform {
         client: Client,
         volmgr: VolumeManager,
     ) -> Self {
-        let (inbox, files, exports) = Default::default();
+        let (inbox, files, exports, export_jobs, scans) = Default::default();
         let (runtime, started) = (Handle::current(), Instant::now());
         let log_disk = LogDisk::watch(node.log_disk(), node.unknown_files());
-        Self { identity, node, volmgr, log_disk, inbox, files, exports, neighbours, client, runtime, started }
+        Self {
+            identity,
+            node,
+            volmgr,
+            log_disk,
+            inbox,
+            files,
+            exports,
+            export_jobs,
+            scans,
+            neighbours,
+            client,
+            runtime,
+            started,
+        }
     }
 
     async fn call<R: Message + Default>(

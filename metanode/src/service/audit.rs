@@ -18,7 +18,9 @@ pub(super) fn action_of(context: &Context<RealPlatform>, request: &MetaRequest) 
             .table(|table| Some(format!("{} of volume '{}'", verb(table)?, table.configuration()?.name)))
     };
     match request {
-        MetaRequest::Export(export) if export.transfer == 0 => {
+        MetaRequest::Export(export)
+            if export.transfer == 0 && super::export::job_of(&context.platform, export).is_none() =>
+        {
             describe(export.volume, &|_| Some("request an export".to_owned()))
         }
         MetaRequest::Mutate(request) => match request.mutation.as_ref()?.op.as_ref()? {

@@ -5,6 +5,7 @@ use crate::hosted::{Context, Hosted};
 use crate::injected::empty_machine;
 use crate::platform::Platform;
 use crate::platform::real::RealPlatform;
+use crate::table_jobs::{Job, POLL_WAIT, Polled, Progress};
 use holdfast_common::{Incarnation, VolumeId, random_bytes};
 use holdfast_node::pieces::PIECE_BYTES;
 use holdfast_proto::meta::{Code, ExportRequest, ExportResponse};
@@ -12,36 +13,68 @@ use holdfast_proto::record::TableCommand;
 use holdfast_table::Table;
 use holdfast_transport::{Refusal, Reply};
 use prost::Message;
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 pub(super) async fn export(context: &Arc<Context<RealPlatform>>, request: ExportRequest) -> Result<Reply, Refusal> {
-    let frozen = match request.transfer {
-        0 => match freeze(context, &request).await {
-            Ok(frozen) => Some(frozen),
-            Err(refused) => return Ok(Reply::message(&refused)),
-        },
-        _ => None,
-    };
+    if request.transfer == 0 {
+        return Ok(Reply::message(&prepare(context, request).await.ok_or(Refusal::Internal)?));
+    }
     let context = Arc::clone(context);
-    let answer = tokio::task::spawn_blocking(move || match frozen {
-        Some(frozen) => write(&context.platform, &frozen),
-        None => piece(&context.platform, &request),
-    });
-    let failed = |error| {
-        let detail = format!("the metanode cannot store a temporary copy on its disk: {error}");
-        Reply::message(&ExportResponse { detail, ..refusal(Code::NoSpace) })
+    let piece = RealPlatform::blocking(move || piece(&context.platform, &request)).await.ok_or(Refusal::Internal)?;
+    Ok(piece.unwrap_or_else(|error| Reply::message(&failure(&error))))
+}
+
+pub(super) fn job_of(platform: &RealPlatform, request: &ExportRequest) -> Option<Job<ExportResponse>> {
+    platform.export_jobs.find((request.volume, request.job), platform.now_ms())
+}
+
+/// Has the copy written to a file. `None` if that panicked.
+async fn prepare(context: &Arc<Context<RealPlatform>>, request: ExportRequest) -> Option<ExportResponse> {
+    let platform = &context.platform;
+    let mut job = job_of(platform, &request);
+    if job.is_none() {
+        let table = match freeze(context, &request).await {
+            Ok(table) => table,
+            Err(refused) => return Some(refused),
+        };
+        let context = Arc::clone(context);
+        let work = move |table: &Table, progress: &Progress| {
+            write(&context.platform, table, request.checks, progress).unwrap_or_else(|error| failure(&error))
+        };
+        if request.job == 0 {
+            return RealPlatform::blocking(move || work(&table, &Progress::default())).await;
+        }
+        job = platform.export_jobs.start(
+            ((request.volume, request.job), platform.now_ms()),
+            table,
+            Progress::default(),
+            work,
+        );
+    }
+    let Some(mut job) = job else { return Some(refusal(Code::Unavailable)) };
+    let response = match job.poll(POLL_WAIT).await {
+        Polled::Running(progress) => ExportResponse { running: Some(progress), ..ExportResponse::default() },
+        Polled::Done(response) => response,
+        Polled::Panicked => return None,
     };
-    Ok(answer.await.map_err(|_| Refusal::Internal)?.unwrap_or_else(failed))
+    Some(ExportResponse { next_chunk: job.next_chunk, ..response })
+}
+
+fn failure(error: &io::Error) -> ExportResponse {
+    let detail = format!("the metanode cannot store a temporary copy on its disk: {error}");
+    ExportResponse { detail, ..refusal(Code::NoSpace) }
 }
 
 fn refusal(code: Code) -> ExportResponse {
     ExportResponse { code: code.into(), ..ExportResponse::default() }
 }
 
-async fn freeze(context: &Context<RealPlatform>, request: &ExportRequest) -> Result<Table, ExportResponse> {
+pub(super) async fn freeze(context: &Context<RealPlatform>, request: &ExportRequest) -> Result<Table, ExportResponse> {
     let hosted = context.hosted_in(VolumeId(request.volume), Incarnation(request.incarnation));
     let hosted = hosted.ok_or_else(|| refusal(Code::NoSuchVolume))?;
     if request.any_replica {
@@ -90,12 +123,37 @@ async fn with_whole_log(platform: &RealPlatform, hosted: &Hosted<RealPlatform>) 
     Some(table)
 }
 
-fn write(platform: &RealPlatform, table: &Table) -> io::Result<Reply> {
-    let mut file = tempfile::tempfile_in(platform.node.snapshot_directory())?;
-    table.save(&mut file)?;
+/// A file that counts its bytes for a job, and fails once that is cancelled.
+struct Counted<'a>(&'a File, &'a Progress);
+
+impl io::Write for Counted<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.1.check.is_cancelled() {
+            return Err(io::Error::other("the export was abandoned"));
+        }
+        self.0.write_all_at(bytes, self.1.written_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed))?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn write(platform: &RealPlatform, table: &Table, checks: bool, progress: &Progress) -> io::Result<ExportResponse> {
+    if checks && let Err(wrong) = table.check_with(&progress.check) {
+        return Ok(ExportResponse { inconsistency: Some(wrong.to_string()), ..ExportResponse::default() });
+    }
+    let file = tempfile::tempfile_in(platform.node.snapshot_directory())?;
+    table.save(&mut Counted(&file, progress))?;
     let (transfer, snapshot_bytes) = (u64::from_le_bytes(random_bytes()?) | 1, file.metadata()?.len());
     platform.exports.keep(transfer, file, platform.now_ms());
-    Ok(Reply::message(&ExportResponse { transfer, snapshot_bytes, ..ExportResponse::default() }))
+    Ok(ExportResponse {
+        transfer,
+        snapshot_bytes,
+        inconsistency: checks.then(String::new),
+        ..ExportResponse::default()
+    })
 }
 
 fn piece(platform: &RealPlatform, request: &ExportRequest) -> io::Result<Reply> {

@@ -6,8 +6,10 @@
 
 mod blocks;
 mod convert;
+mod outline;
 
 pub(super) use convert::{inode_of, inode_record};
+pub use outline::Outline;
 
 use super::inline::{InlineChunk, detached};
 use super::key::NameProbe;

@@ -75,7 +75,7 @@ mod xattr;
 pub use access::{Access, Denial};
 pub use census::{Census, Wanting};
 pub use check::CheckProgress;
-pub use checkpoint::RestoreError;
+pub use checkpoint::{Outline, RestoreError};
 pub use clock::{CLOCK_LEVEL, Present};
 pub use extents::{ExtentMaps, Fragmented, RANGE_BYTES};
 pub use fills::{Fill, SparseCursor, stripe_bytes};

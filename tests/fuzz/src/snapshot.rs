@@ -35,6 +35,8 @@ pub(crate) fn run(bytes: &[u8]) {
             mend(&mut image);
         }
         check::<TableMachine>(&image);
+        let has_outline = holdfast_table::Outline::read(&mut &image[..]).is_ok();
+        assert!(has_outline || holdfast_table::Table::restore(&mut &image[..]).is_err());
     } else {
         check::<ClusterMachine>(&image);
     }

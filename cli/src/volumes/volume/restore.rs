@@ -26,7 +26,7 @@ pub(crate) async fn export(
     json: bool,
 ) -> Result<()> {
     let (export, id) = Box::pin(restore::export(admin, volume, file, hold, &mut observer(json))).await?;
-    let (name, inodes, bytes) = (&volume.name, export.metadata.stat_fs().inodes, file.metadata()?.len());
+    let (name, inodes, bytes) = (&volume.name, export.inodes_count, file.metadata()?.len());
     let (id, duration) = (id.map(show_id), hold.unwrap_or(DEFAULT_HOLD));
     let protection = match &id {
         Some(id) => format!(

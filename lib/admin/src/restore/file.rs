@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use holdfast_common::ClusterId;
 use holdfast_proto::control::Volume;
-use holdfast_table::Table as Metadata;
+use holdfast_proto::meta::{ExportRequest, ExportResponse};
+use holdfast_table::{Outline, Table as Metadata};
 use tempfile::NamedTempFile;
 
 use super::error::{Error, Result, Unusable};
@@ -15,6 +16,8 @@ use crate::event::{Event, Observer};
 use crate::table::Table;
 
 const MAGIC: &[u8; 8] = b"HFEXPRT1";
+/// A new export up to this size is also loaded, as an import would. A larger one relies on the metanode's check.
+const LOADED_BYTES_MAX: u64 = 64 << 20;
 
 /// An export file that has been read and validated.
 pub struct Export {
@@ -31,19 +34,10 @@ impl Export {
         Ok(Self { path: path.to_owned(), metadata })
     }
 
-    /// Downloads the volume's table into a file.
-    pub(super) async fn write(
-        admin: &Admin,
-        path: &Path,
-        volume: &Volume,
-        any_replica: bool,
-        observer: Observer<'_>,
-    ) -> Result<Self> {
-        let failed = |error| Error::Write(path.to_owned(), error);
-        let mut new = begin(path, volume).map_err(failed)?;
-        download(Table::of(admin, volume)?, any_replica, observer, |piece| new.write_all(piece).map_err(failed))
-            .await?;
-        Self::finish(new, path, volume)
+    /// Downloads the table of the volume's first replica into a file, with or without a leader.
+    pub(super) async fn salvage(admin: &Admin, path: &Path, volume: &Volume, observer: Observer<'_>) -> Result<Self> {
+        let options = ExportRequest { any_replica: true, ..ExportRequest::default() };
+        Self::finish(fetch(admin, path, volume, options, observer).await?.0, path, volume)
     }
 
     /// Writes a table that was read offline into a file.
@@ -56,16 +50,50 @@ impl Export {
         Self::finish(new, path, &volume)
     }
 
-    /// Makes the file durable. It is renamed into place only after it has been read back: an earlier one may be the only good copy.
     fn finish(new: NamedTempFile, path: &Path, volume: &Volume) -> Result<Self> {
-        let failed = |error| Error::Write(path.to_owned(), error);
-        let target = std::path::absolute(path).map_err(failed)?;
         let metadata = read(new.path(), volume).map_err(Error::BadSnapshot)?;
-        new.as_file().sync_all().map_err(failed)?;
-        new.persist(&target).map_err(|error| failed(error.error))?;
-        holdfast_storage::sync_parent(&target).map_err(failed)?;
+        persist(new, path).map_err(|error| Error::Write(path.to_owned(), error))?;
         Ok(Self { path: path.to_owned(), metadata })
     }
+}
+
+/// Downloads the volume's table into a file.
+pub(super) async fn write(admin: &Admin, path: &Path, volume: &Volume, observer: Observer<'_>) -> Result<Outline> {
+    let options = ExportRequest { checks: true, ..ExportRequest::default() };
+    let (new, made) = fetch(admin, path, volume, options, observer).await?;
+    let (target, volume) = (path.to_owned(), volume.clone());
+    let finish = move || -> Result<Outline> {
+        let outline = open(new.path(), &volume).and_then(|mut file| Ok(Outline::read(&mut file)?));
+        let outline = outline.map_err(Error::BadSnapshot)?;
+        if made.inconsistency.is_none() || made.snapshot_bytes <= LOADED_BYTES_MAX {
+            read(new.path(), &volume).map_err(Error::BadSnapshot)?;
+        }
+        persist(new, &target).map_err(|error| Error::Write(target, error))?;
+        Ok(outline)
+    };
+    tokio::task::spawn_blocking(finish).await.map_err(|error| Error::Write(path.to_owned(), error.into()))?
+}
+
+async fn fetch(
+    admin: &Admin,
+    path: &Path,
+    volume: &Volume,
+    options: ExportRequest,
+    observer: Observer<'_>,
+) -> Result<(NamedTempFile, ExportResponse)> {
+    let failed = |error| Error::Write(path.to_owned(), error);
+    let mut new = begin(path, volume).map_err(failed)?;
+    let made =
+        download(Table::of(admin, volume)?, options, observer, |piece| new.write_all(piece).map_err(failed)).await?;
+    Ok((new, made))
+}
+
+/// Makes the file durable and renames it into place. Read it back first: an earlier one may be the only good copy.
+fn persist(new: NamedTempFile, path: &Path) -> io::Result<()> {
+    let target = std::path::absolute(path)?;
+    new.as_file().sync_all()?;
+    new.persist(&target).map_err(|error| error.error)?;
+    holdfast_storage::sync_parent(&target)
 }
 
 /// Creates a temporary file with the header, beside `path`.
@@ -80,21 +108,27 @@ fn begin(path: &Path, volume: &Volume) -> io::Result<NamedTempFile> {
 /// Passes a snapshot of the volume's table to `sink`, piece by piece.
 pub(super) async fn download(
     mut table: Table,
-    any_replica: bool,
+    options: ExportRequest,
     observer: Observer<'_>,
     mut sink: impl FnMut(&[u8]) -> Result<()>,
-) -> Result<()> {
-    let (mut request, bytes) = table.begin_export(any_replica).await?;
-    while request.offset < bytes {
-        let piece = table.exported_piece(&request).await?;
-        sink(&piece)?;
-        request.offset += piece.len() as u64;
-        observer(Event::Downloaded(request.offset, bytes));
+) -> Result<ExportResponse> {
+    let (mut made, mut offset) = (table.prepare_export(options, observer).await?, 0);
+    if !made.inconsistency().is_empty() {
+        // The fault may be in an index, which an export leaves out and an import rebuilds. Loading the file decides.
+        observer(Event::Warning(format!("the metanode's table is inconsistent: {}", made.inconsistency())));
+        made = table.prepare_export(ExportRequest { checks: false, ..options }, observer).await?;
     }
-    Ok(())
+    while offset < made.snapshot_bytes {
+        let piece = table.exported_piece(made.transfer, offset).await?;
+        sink(&piece)?;
+        offset += piece.len() as u64;
+        observer(Event::Downloaded(offset, made.snapshot_bytes));
+    }
+    Ok(made)
 }
 
-fn read(path: &Path, volume: &Volume) -> Result<Metadata, Unusable> {
+/// Opens a file at the start of its snapshot.
+fn open(path: &Path, volume: &Volume) -> Result<BufReader<File>, Unusable> {
     let (mut file, mut head) = (BufReader::new(File::open(path)?), [0; MAGIC.len() + 32]);
     if file.read_exact(&mut head).is_err() || !head.starts_with(MAGIC) {
         return Err(Unusable::NotAnExport);
@@ -102,7 +136,11 @@ fn read(path: &Path, volume: &Volume) -> Result<Metadata, Unusable> {
     if !head.ends_with(volume.cluster.as_bytes()) {
         return Err(Unusable::OtherCluster);
     }
-    let metadata = Metadata::restore(&mut file)?;
+    Ok(file)
+}
+
+fn read(path: &Path, volume: &Volume) -> Result<Metadata, Unusable> {
+    let metadata = Metadata::restore(&mut open(path, volume)?)?;
     let its = metadata.configuration().ok_or_else(|| Unusable::Inconsistent("it is empty".to_owned()))?;
     if its.volume.0 != volume.volume || its.incarnation.0 > volume.incarnation {
         return Err(Unusable::OtherVolume(its.name.clone()));

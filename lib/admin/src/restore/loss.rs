@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use holdfast_common::{DiskId, InodeId, NodeId};
 use holdfast_proto::control::{Role, Volume, VolumeState};
+use holdfast_proto::meta::ExportRequest;
 use holdfast_table::{Inventory, Member, Table as Metadata};
 use tokio::task::JoinSet;
 
@@ -106,10 +107,18 @@ async fn check_survivors(admin: &Admin, volume: &Volume, copy: &Metadata, observ
 }
 
 async fn read_table(table: Table, any_replica: bool, observer: Observer<'_>) -> Result<Metadata> {
-    let mut snapshot = Vec::new();
-    let sink = |piece: &[u8]| snapshot.write_all(piece).map_err(|error| Error::BadSnapshot(error.into()));
-    download(table, any_replica, observer, sink).await?;
-    Metadata::restore(&mut &snapshot[..]).map_err(|error| Error::BadSnapshot(error.into()))
+    let failed = |error: std::io::Error| Error::BadSnapshot(error.into());
+    let (mut from, mut to) = std::io::pipe().map_err(failed)?;
+    let restoring = tokio::task::spawn_blocking(move || {
+        let restored = Metadata::restore(&mut from).map(Box::new);
+        // After an error, the writer must not find the pipe closed.
+        std::io::copy(&mut from, &mut std::io::sink()).map(|_| restored)
+    });
+    let options = ExportRequest { any_replica, ..ExportRequest::default() };
+    Box::pin(download(table, options, observer, |piece| to.write_all(piece).map_err(failed))).await?;
+    drop(to);
+    let restored = restoring.await.unwrap_or_else(|error| Err(error.into())).map_err(failed)?;
+    Ok(*restored.map_err(|error| Error::BadSnapshot(error.into()))?)
 }
 
 /// The volume's shards on all disks of the cluster, and the number of disks that did not respond.

@@ -1,7 +1,7 @@
 //! The check finds each kind of damage without a second copy of the trees.
 
 use super::{Fixture, ROOT, Table, chunk, file_commit};
-use crate::CheckProgress;
+use crate::{CheckProgress, Outline};
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_proto::meta::{Code, Kind};
 
@@ -53,4 +53,14 @@ fn a_check_resumes_at_a_step_and_a_cancelled_one_passes_none() {
     assert_eq!([&whole, &resumed, &cancelled].map(|it| table.check_with(it).is_ok()), [true, true, false]);
     assert!((1..whole.records_count()).contains(&resumed.records_count()));
     assert_eq!((resumed.steps().0, cancelled.steps().0), (whole.steps().1, 4));
+}
+
+#[test]
+fn an_outline_is_given_only_for_an_intact_snapshot() {
+    let (table, mut bytes) = (table(), Vec::new());
+    table.save(&mut bytes).unwrap();
+    assert_eq!(Outline::read(&mut &bytes[..]).unwrap(), Outline { next_chunk: table.next_chunk(), inodes_count: 4 });
+    assert!(Outline::read(&mut &bytes[..bytes.len() - 1]).is_err());
+    bytes[100] ^= 1;
+    assert!(Outline::read(&mut &bytes[..]).is_err());
 }

@@ -33,7 +33,7 @@ pub(crate) async fn work_on_volumes(mut desk: Desk, ask: Ask, lines: Lines) {
         make(&desk, &ask, &name).await;
         desk.pause(LIFE_MS_MAX).await;
         while desk.goes_on() && desk.random.chance(40) {
-            restore(&desk, &ask, &lines, &name).await;
+            Box::pin(restore(&desk, &ask, &lines, &name)).await;
         }
         delete(&desk, &ask, &name).await;
         desk.truth().volumes.deleted += 1;

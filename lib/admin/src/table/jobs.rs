@@ -1,0 +1,104 @@
+//! Requests that read a whole table. The metanode runs each as a job, and the request is repeated until that has finished.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use holdfast_proto::meta::read_request::Op;
+use holdfast_proto::meta::{
+    CheckTable, ChunkFile, ExportRequest, ExportResponse, FindFiles, HoldList, ListHolds, ReadResponse,
+};
+use holdfast_proto::method::META_EXPORT;
+
+use super::{LEADER_TIMEOUT, PAUSE, READ_ALL_TIMEOUT, Table};
+use crate::error::{Error, Result};
+use crate::event::{Event, Observer};
+
+/// A metanode keeps a job or an export this long after the last request. Work that has begun waits as long for a leader.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
+
+fn new_job() -> u64 {
+    RandomState::new().hash_one(0_u8) | 1
+}
+
+impl Table {
+    async fn result_of(&mut self, op: Op) -> Result<ReadResponse> {
+        loop {
+            let response = self.ask_within(op.clone(), READ_ALL_TIMEOUT).await?;
+            if response.running.is_none() {
+                return Ok(response);
+            }
+        }
+    }
+
+    /// The first inconsistency between the table's records. A new leader resumes at the step that its predecessor had reached.
+    pub(crate) async fn check(&mut self, observer: Observer<'_>) -> Result<Option<String>> {
+        let mut op = CheckTable { job: new_job(), first_step: 0 };
+        loop {
+            let response = self.ask_within(Op::CheckTable(op), READ_ALL_TIMEOUT).await?;
+            self.retry_limit = RESUME_TIMEOUT;
+            let Some(progress) = response.running else { return Ok(Some(response.detail).filter(|it| !it.is_empty())) };
+            op.first_step = progress.passed_steps;
+            observer(Event::Scanning(*progress));
+        }
+    }
+
+    /// Files that have bytes in these chunks.
+    pub(crate) async fn files(&mut self, chunks: Vec<u64>) -> Result<Vec<ChunkFile>> {
+        let mut files: Vec<ChunkFile> = Vec::new();
+        loop {
+            let (after_chunk, after_inode) = files.last().map_or((0, 0), |last| (last.chunk, last.inode));
+            let op = Op::FindFiles(FindFiles { chunks: chunks.clone(), after_chunk, after_inode, job: new_job() });
+            let mut page = self.result_of(op).await?.files;
+            // Former builds know no pages, and say the same again.
+            page.retain(|file| (file.chunk, file.inode) > (after_chunk, after_inode));
+            if page.is_empty() {
+                return Ok(files);
+            }
+            files.append(&mut page);
+        }
+    }
+
+    /// Export holds, and the space that they take.
+    pub async fn holds(&mut self) -> Result<HoldList> {
+        Ok(self.result_of(Op::ListHolds(ListHolds { job: new_job() })).await?.holds.unwrap_or_default())
+    }
+
+    /// Has a snapshot made. `options` gives `any_replica` and `checks`.
+    pub(crate) async fn prepare_export(
+        &mut self,
+        options: ExportRequest,
+        observer: Observer<'_>,
+    ) -> Result<ExportResponse> {
+        let request = ExportRequest { volume: self.volume, incarnation: self.incarnation, job: new_job(), ..options };
+        let judge =
+            |answer: &ExportResponse| (answer.code(), answer.leader.clone(), answer.reason(), answer.detail.clone());
+        loop {
+            let response = self.call(META_EXPORT, &request, READ_ALL_TIMEOUT, judge).await?;
+            observer(Event::Frozen(response.next_chunk));
+            let Some(progress) = response.running else { return Ok(response) };
+            self.retry_limit = RESUME_TIMEOUT;
+            observer(Event::Scanning(progress));
+        }
+    }
+
+    /// A piece of it, from the metanode that made it.
+    pub(crate) async fn exported_piece(&self, transfer: u64, offset: u64) -> Result<Bytes> {
+        let (from, until) = (*self.replicas.front().ok_or(Error::NoLeader)?, Instant::now() + RESUME_TIMEOUT);
+        let request = ExportRequest {
+            volume: self.volume,
+            incarnation: self.incarnation,
+            transfer,
+            offset,
+            ..Default::default()
+        };
+        loop {
+            match self.client.call(from, META_EXPORT, &request, Vec::new(), LEADER_TIMEOUT).await {
+                Ok(answer) if !answer.body.is_empty() => return Ok(answer.body),
+                Err(error) if error.denial().is_none() && Instant::now() < until => {}
+                _ => return Err(Error::ExportInterrupted(from)),
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}

@@ -10,10 +10,10 @@ use holdfast_common::proof::{Claim, ClusterSecret, ShardName};
 use holdfast_common::{ChunkId, DiskId, Incarnation, NodeId, Nonce, SessionId, VolumeId};
 use holdfast_proto::control::VolumeDrop;
 use holdfast_proto::data::{
-    self, DeleteShardsRequest, DeleteShardsResponse, DiskGrant, DiskReport, DropVolumeRequest, DropVolumeResponse,
-    ListShardsRequest, ListShardsResponse, LostShard, ProbeResponse, Proof, PutShardRequest, PutShardResponse,
-    ReadShardsRequest, ReadShardsResponse, RebuildShardsRequest, RebuildShardsResponse, ReserveSpaceRequest,
-    SetFloorRequest, SetFloorResponse, ShardData, ShardRange, ShardSummary, Status,
+    self, DamagedChunks, DeleteShardsRequest, DeleteShardsResponse, DiskGrant, DiskReport, DropVolumeRequest,
+    DropVolumeResponse, ListShardsRequest, ListShardsResponse, LostShard, ProbeResponse, Proof, PutShardRequest,
+    PutShardResponse, ReadShardsRequest, ReadShardsResponse, RebuildShardsRequest, RebuildShardsResponse,
+    ReserveSpaceRequest, SetFloorRequest, SetFloorResponse, ShardData, ShardRange, ShardSummary, Status,
 };
 use holdfast_transport::{BODY_BYTES_MAX, Refusal};
 
@@ -348,8 +348,8 @@ impl ListQuery {
     }
 }
 
-/// A page of a disk's shards, and whether it is the last.
-pub(crate) fn list(reader: &Reader, query: &ListQuery) -> Result<(Vec<ShardSummary>, bool), ShardError> {
+/// A page of a disk's shards.
+pub(crate) fn list(reader: &Reader, query: &ListQuery) -> Result<ListShardsResponse, ShardError> {
     let (shards, end) = reader.list(&query.volume, query.after, query.max_count)?;
     let summary = |(key, entry): &(ShardKey, Entry)| ShardSummary {
         chunk: key.chunk.chunk.0,
@@ -364,13 +364,13 @@ pub(crate) fn list(reader: &Reader, query: &ListQuery) -> Result<(Vec<ShardSumma
         chunk_length_bytes: entry.chunk_length_bytes,
         damaged: reader.is_damaged(key, entry),
     };
-    Ok((shards.iter().map(summary).collect(), end))
+    let damaged = reader.damaged_chunks(query.volume).map(|chunks| DamagedChunks { chunks });
+    Ok(ListShardsResponse { shards: shards.iter().map(summary).collect(), end, damaged, ..Default::default() })
 }
 
-pub(crate) fn list_answer(result: Result<(Vec<ShardSummary>, bool), Denied>) -> ListShardsResponse {
+pub(crate) fn list_answer(result: Result<ListShardsResponse, Denied>) -> ListShardsResponse {
     let (status, _) = said(&result);
-    let (shards, end) = result.unwrap_or_default();
-    ListShardsResponse { status, shards, end }
+    ListShardsResponse { status, ..result.unwrap_or_default() }
 }
 
 /// Session to reserve space for, and for how long.

@@ -18,6 +18,8 @@ pub(super) const DAMAGE_FILE: &str = "damage";
 const DAMAGE_MAGIC: [u8; 4] = *b"HFd1";
 /// Most shards that it names; the others are found again by a read or a scrub.
 const NOTED_MAX: usize = 4096;
+/// Most damaged chunks that a page of a list names.
+const LISTED_MAX: usize = 1024;
 
 #[derive(Debug, Default)]
 struct Found {
@@ -31,6 +33,16 @@ struct Found {
 /// Damage that was found on a disk since its start.
 #[derive(Debug, Default)]
 pub(crate) struct Damage(Mutex<Found>);
+
+impl super::Reader {
+    /// The chunks of a volume with damaged shards; `None` if there are too many.
+    pub(crate) fn damaged_chunks(&self, volume: VolumeKey) -> Option<Vec<u64>> {
+        let found = self.shared.damage.0.lock();
+        let first = ShardKey { chunk: ChunkKey { volume, chunk: ChunkId(0) }, shard: 0 };
+        let own = found.versions.range(first..).map(|(key, _)| key.chunk).take_while(|it| it.volume == volume);
+        Some(Vec::from_iter(own.map(|it| it.chunk.0).take(LISTED_MAX + 1))).filter(|all| all.len() <= LISTED_MAX)
+    }
+}
 
 impl Damage {
     pub(super) fn note(&self, key: &ShardKey, version: u64) {

@@ -9,9 +9,11 @@
 //!
 //! The floor follows chunk ids [`Patience::floor_delay_ms`] behind, by this leader's monotonic clock, so that nobody who writes meets it: a
 //! request ends within one deadline, and the ids it uses were given out at most one before. Listing twice is harmless, so a new
-//! leader simply starts over.
+//! leader simply starts over. Otherwise a disk lists only the chunks from its last floor on, unless [`compared`] says more.
 
+mod compared;
 mod findings;
+mod scope;
 mod visit;
 
 use super::backoff::Backoff;
@@ -19,6 +21,7 @@ use super::known::Known;
 use super::marks::Marks;
 use super::patience::Patience;
 use super::view::View;
+use compared::{Compared, Grounds};
 use findings::Findings;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ChunkId, DiskId, Term};
@@ -31,16 +34,14 @@ use holdfast_proto::meta::{Code, MutateResponse, RaiseFloor, Swept};
 use holdfast_table::{Member, Sabotage, Table, Wanting};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use visit::{Grounds, Stage, Visit, rebuilt_count};
+use visit::{Stage, Visit, rebuilt_count};
 
 /// Pause between a leader's rounds.
 pub(crate) const ROUND_INTERVAL_MS: u64 = 1_000;
-/// Most disks compared at a time.
+/// Most disks asked at a time.
 const DISKS_AT_ONCE: usize = 4;
 /// Requests to each of these in one round: listing goes on beside everything else that disks do.
 const ASKS_PER_ROUND_MAX: usize = 16;
-/// A disk on which damage is found again and again rests this many times as long as its comparison takes.
-const PAUSE_PER_COMPARISON: u64 = 20;
 /// Longest pause before a disk is asked again to get shards of which it could get none, in intervals of the floor.
 const FRUITLESS_INTERVALS_MAX: u64 = 16;
 /// Most shards of one page.
@@ -89,30 +90,6 @@ struct Mark {
     table: Option<Table>,
 }
 
-/// A comparison of a whole disk.
-#[derive(Clone, Copy, Debug)]
-struct Compared {
-    at_ms: u64,
-    took_ms: u64,
-    grounds: Grounds,
-    is_unfinished: bool,
-    lacks: bool,
-}
-
-impl Compared {
-    /// Whether there may be something to do by now. `orders`: what the disk lacks may be ordered.
-    fn is_outdated(&self, now: &Grounds, orders: bool, now_ms: u64, patience: &Patience) -> bool {
-        let (then, rested_ms) = (&self.grounds, now_ms.saturating_sub(self.at_ms));
-        let has_changed = then.groups < now.groups || then.doubt.generation != now.doubt.generation;
-        let is_due = has_changed || self.is_unfinished || (self.lacks && orders);
-        // Chunks may be without redundancy. But a disk that goes on decaying is not listed all the time.
-        let pause_ms = patience.mark_interval_ms.max(self.took_ms.saturating_mul(PAUSE_PER_COMPARISON));
-        let known_count = if then.doubt.generation == now.doubt.generation { then.doubt.damage_count } else { 0 };
-        let is_damaged = known_count < now.doubt.damage_count && rested_ms >= pause_ms;
-        then.floor < now.floor || is_damaged || (is_due && rested_ms >= patience.raise_interval_ms)
-    }
-}
-
 /// Entry whose outcome is not told yet.
 #[derive(Debug, Default, PartialEq)]
 enum Proposed {
@@ -133,7 +110,7 @@ pub(crate) struct Collector {
     proposed: Proposed,
     /// Disks that may have shards, with the version of the groups that they are of.
     disks: (Option<u64>, BTreeSet<Member>),
-    /// The last comparison of each disk as a whole, if it was not away since.
+    /// The last comparison of each disk, if it was not away since.
     compared: BTreeMap<DiskId, Compared>,
     visits: BTreeMap<Member, Visit>,
     findings: Findings,
@@ -156,12 +133,9 @@ impl Collector {
 
     /// Whether no chunk id is above the floor, and every disk was compared with all that is known. A table that never gave out one has nothing to compare.
     pub(crate) fn is_idle(&self, view: &impl View) -> bool {
-        let (floor, next_chunk, groups) =
-            view.table(|table| (table.floor(), table.next_chunk(), table.groups_version()));
+        let (floor, next_chunk) = view.table(|table| (table.floor(), table.next_chunk()));
         let is_done = |member: &Member| {
-            let now = Grounds { floor, groups, doubt: view.known(|known| known.doubt_of(*member)) };
-            let compared = self.compared.get(&member.1);
-            compared.is_some_and(|last| last.grounds == now && !last.is_unfinished && !last.lacks)
+            self.compared.get(&member.1).is_some_and(|last| last.is_current(&grounds(*member, view), view.now_ms()))
                 && view.table(|table| table.owed(member.1).is_none())
         };
         // One that is away may never return. If it does, that is news, which wakes the table.
@@ -203,7 +177,9 @@ impl Collector {
         if let Some(op) = self.settle(view) {
             return Step::Propose(op);
         }
-        self.begin_visits(view);
+        if self.asks == Some(0) {
+            self.begin_visits(view);
+        }
         if self.visits.values().any(|visit| matches!(visit.stage, Stage::LookUp(_))) {
             return Step::Barrier;
         }
@@ -280,8 +256,11 @@ impl Collector {
         }
         tracing::debug!(%volume, %disk, "a disk is not compared now");
         self.backoff.failed(disk, view.now_ms());
+        if visit.resume() {
+            return;
+        }
         // Rebuilt shards may come late: the next comparison has to wait for them.
-        if visit.is_unfinished {
+        if visit.outcome.is_unfinished {
             self.end_visit(member, view.now_ms());
         } else {
             self.visits.remove(&member);
@@ -293,10 +272,12 @@ impl Collector {
         let version = view.table(Table::groups_version);
         if self.disks.0 != Some(version) {
             self.disks = (Some(version), view.table(Table::disks));
+            self.visits.retain(|member, _| self.disks.1.contains(member));
         }
         for (node, disk) in &self.disks.1 {
             if !view.known(|known| known.is_well(*node, *disk)) {
                 self.compared.remove(disk);
+                self.visits.remove(&(*node, *disk));
             }
         }
     }
@@ -323,34 +304,29 @@ impl Collector {
     }
 
     fn begin_visits(&mut self, view: &impl View) {
-        let now_ms = view.now_ms();
-        if self.visits.len() >= DISKS_AT_ONCE {
-            return;
-        }
-        let is_paused = view.known(Known::is_healing_paused);
-        // Those that were compared longest ago first: where there are many disks the floor rises before all had their turn.
-        let mut members: Vec<&Member> = self.disks.1.iter().collect();
-        members.sort_by_key(|(_, disk)| self.compared.get(disk).map(|last| last.at_ms));
-        for member in members {
-            if self.visits.len() >= DISKS_AT_ONCE {
-                return;
-            }
-            let (node, disk) = *member;
-            if self.visits.contains_key(member) || self.backoff.is_paused(disk, now_ms) {
+        let (now_ms, is_paused) = (view.now_ms(), view.known(Known::is_healing_paused));
+        for &member in &self.disks.1 {
+            let ((node, disk), now) = (member, grounds(member, view));
+            if let Some(visit) = self.visits.get_mut(&member) {
+                visit.follow_damage(&now);
                 continue;
             }
-            let (doubt, is_well) = view.known(|known| (known.doubt_of(*member), known.is_well(node, disk)));
-            let (floor, groups, owed) = view.table(|table| (table.floor(), table.groups_version(), table.owed(disk)));
-            let now = Grounds { floor, groups, doubt };
+            if self.backoff.is_paused(disk, now_ms) || !view.known(|known| known.is_well(node, disk)) {
+                continue;
+            }
+            let (last, owed) = (self.compared.get(&disk), view.table(|table| table.owed(disk)));
             let orders = !is_paused && !self.fruitless.is_paused(disk, now_ms);
-            let is_outdated = |last: &Compared| last.is_outdated(&now, orders, now_ms, &self.patience);
-            let may_differ = floor > ChunkId::default() || doubt.damage_count > 0;
-            let is_behind = self.compared.get(&disk).map_or(may_differ, is_outdated);
-            let owes = owed.is_some_and(|owed| owed.chunk < floor);
-            if (is_behind || owes) && is_well {
-                let owed_entries = owed.unwrap_or_default().entries;
-                let slots = view.table(|table| table.slots_of(disk));
-                self.visits.insert(*member, Visit::begin(now, owed_entries, slots, now_ms));
+            let may_differ = now.floor > ChunkId::default() || now.doubt.damage_count > 0;
+            let owes = owed.is_some_and(|owed| owed.chunk < now.floor);
+            if owes || last.map_or(may_differ, |last| last.is_outdated(&now, orders, now_ms, &self.patience)) {
+                // Orders of the healer, or of a former leader, may be carried out until a deadline later.
+                let has_moved = last.map_or(0, |last| last.grounds.slots) < now.slots;
+                let ordered_ms = self.begun_ms.filter(|_| !has_moved).unwrap_or(now_ms);
+                let quiet_ms = (ordered_ms + self.patience.request_deadline_ms).max(last.map_or(0, |it| it.quiet_ms));
+                let last = last.filter(|last| !owes && !last.is_void(&now, now_ms));
+                let (owed_entries, slots) =
+                    (owed.unwrap_or_default().entries, view.table(|table| table.slots_of(disk)));
+                self.visits.insert(member, Visit::begin(now, last, owed_entries, slots, (now_ms, quiet_ms)));
             }
         }
     }
@@ -359,7 +335,7 @@ impl Collector {
     fn settle(&mut self, view: &impl View) -> Option<Op> {
         let ended = |(_, visit): &(&Member, &Visit)| visit.stage == Stage::Settle;
         while let Some((member, visit)) = self.visits.iter().find(ended) {
-            let (member, floor, owed_entries) = (*member, visit.grounds.floor, visit.owed_entries);
+            let (member, floor, owed_entries) = (*member, visit.outcome.grounds.floor, visit.owed_entries);
             let owed = view.table(|table| table.owed(member.1));
             let clears_all = self.sabotage == Sabotage::SweptClearsAll;
             if owed.is_some_and(|owed| clears_all || (owed.chunk < floor && owed.entries == owed_entries)) {
@@ -372,11 +348,8 @@ impl Collector {
     }
 
     fn end_visit(&mut self, member: Member, now_ms: u64) {
-        if let Some(Visit { grounds, begun_ms, is_unfinished, lacks, .. }) = self.visits.remove(&member) {
-            let took_ms = now_ms.saturating_sub(begun_ms);
-            let led_ms = self.begun_ms.map_or(0, |begun_ms| now_ms.saturating_sub(begun_ms));
-            let is_unfinished = is_unfinished || led_ms < self.patience.request_deadline_ms;
-            self.compared.insert(member.1, Compared { at_ms: now_ms, took_ms, grounds, is_unfinished, lacks });
+        if let Some(visit) = self.visits.remove(&member) {
+            self.compared.insert(member.1, visit.end(now_ms, &self.patience));
         }
     }
 
@@ -385,11 +358,11 @@ impl Collector {
         let former = self.marks.first().and_then(|mark| mark.table.as_ref());
         let (now_ms, is_paused) = (view.now_ms(), view.known(Known::is_healing_paused));
         // One after another: nothing is applied while a table is looked at.
-        for (member, visit) in &mut self.visits {
+        for (member, visit) in self.visits.iter_mut().filter(|(_, visit)| matches!(visit.stage, Stage::LookUp(_))) {
             let orders = !is_paused && !self.fruitless.is_paused(member.1, now_ms);
             let orders = orders && self.sabotage != Sabotage::LostShardsLeft;
             view.table(|table| {
-                visit.look_up(former.unwrap_or(table), *member, orders, &mut self.findings, self.sabotage)
+                visit.look_up(former.unwrap_or(table), *member, orders, &mut self.findings, now_ms, self.sabotage)
             });
         }
     }
@@ -400,8 +373,16 @@ impl Collector {
         let question = |(member, visit): (&Member, &Visit)| {
             Some((*member, visit.question(*member, incarnation, self.wanting(), view, secret)?))
         };
-        self.visits.iter().filter_map(question).collect()
+        let mut visits = Vec::from_iter(&self.visits);
+        visits.retain(|(member, _)| !self.backoff.is_paused(member.1, view.now_ms()));
+        visits.sort_by_key(|(_, visit)| visit.turn());
+        visits.into_iter().filter_map(question).take(DISKS_AT_ONCE).collect()
     }
+}
+
+fn grounds(member: Member, view: &impl View) -> Grounds {
+    let doubt = view.known(|known| known.doubt_of(member));
+    view.table(|table| Grounds { floor: table.floor(), slots: table.slots_version(member.1), doubt })
 }
 
 /// The number of a status that this version does not know is not OK, which the generated accessor takes it for.

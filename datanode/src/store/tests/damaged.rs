@@ -31,6 +31,7 @@ fn a_damaged_shard_is_replaced_by_a_rebuilt_one_and_by_no_other() {
         let (listed, _) = store.reader().list(&VOLUME, ChunkId(0), 10).unwrap();
         let damaged = listed.iter().map(|(key, entry)| store.reader().is_damaged(key, entry));
         assert_eq!(damaged.collect::<Vec<_>>(), [false, true, false]);
+        assert_eq!(store.reader().damaged_chunks(VOLUME), Some(vec![2]));
 
         let other = Request::Put(Put { purpose: Purpose::Rebuild, ..put(2, 7, bytes) });
         assert_eq!(commit_one(&mut store, other), Err(ShardError::Conflict), "R1: of another attempt");

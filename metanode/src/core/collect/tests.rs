@@ -1,5 +1,6 @@
 //! The collector's decisions, on a table of one group whose disks 11 to 16 list what the test says.
 
+mod listing;
 mod lost;
 
 use super::*;
@@ -7,7 +8,7 @@ use crate::core::testing::{Rig, VOLUME, assignment, commit_of, create, group};
 use holdfast_common::proof::{Claim, ShardName};
 use holdfast_common::{Incarnation, NodeId, Nonce, Term};
 use holdfast_proto::control::{DiskDoubt, Endpoint, HeartbeatResponse};
-use holdfast_proto::data::{ShardHeader, ShardSummary};
+use holdfast_proto::data::{DamagedChunks, ShardHeader, ShardSummary};
 use holdfast_proto::meta::{AddGroups, Configure, ForgetChunks, RaiseFeatureLevel, ReserveChunks, SetAttr};
 use holdfast_table::HEALING_LEVEL;
 
@@ -33,6 +34,7 @@ struct World {
     /// Entries of the leader's own.
     entries: Vec<Op>,
     page_shards: usize,
+    names_damage: bool,
     /// By what the deletions said.
     looked_up: BTreeSet<u64>,
     /// Disks that were asked to rebuild, and whether that was urgent.
@@ -80,6 +82,7 @@ impl World {
             page_shards,
             looked_up,
             ordered: vec![],
+            names_damage: false,
         };
         (101..=106).for_each(|node| world.heard(node, true));
         world
@@ -187,7 +190,10 @@ impl World {
             damaged: self.damaged.contains(&(disk, *chunk)),
             ..ShardSummary::default()
         };
-        Answer::Listed(ListShardsResponse { status: 0, shards: shards.into_iter().map(summary).collect(), end })
+        let chunks = self.damaged.iter().filter(|it| it.0 == disk).map(|it| it.1).collect();
+        let damaged = self.names_damage.then_some(DamagedChunks { chunks });
+        let shards = shards.into_iter().map(summary).collect();
+        Answer::Listed(ListShardsResponse { status: 0, shards, end, damaged })
     }
 
     fn delete(&mut self, disk: u64, request: &DeleteShardsRequest) -> Answer {

@@ -6,7 +6,7 @@ use super::*;
 fn pages_that_make_no_sense_and_unknown_statuses_end_the_visit() {
     let range = |chunks: &[u64], end| {
         let shards = chunks.iter().map(|chunk| ShardSummary { chunk: *chunk, ..Default::default() }).collect();
-        let page = visit::page(ChunkId(9), ChunkId(5), ListShardsResponse { status: 0, shards, end })?;
+        let page = visit::page(ChunkId(9), ChunkId(5), ListShardsResponse { status: 0, shards, end, damaged: None })?;
         Some((page.range.0.0, page.range.1.0, page.is_last))
     };
     assert_eq!([range(&[5], false), range(&[], false)], [None, None]);

@@ -10,7 +10,7 @@ pub(crate) const PAUSE_MS_MIN: u64 = 1_000;
 pub struct Patience {
     /// Longest time that any request is believed to be under way.
     pub request_deadline_ms: u64,
-    /// Shortest time between two raises of the floor: each time all disks are listed.
+    /// Shortest time between two raises of the floor: each time all disks list their new shards.
     pub raise_interval_ms: u64,
     /// Time between two notes of how far chunk ids have come.
     pub mark_interval_ms: u64,
@@ -20,8 +20,10 @@ pub struct Patience {
     pub batch_chunks_max: usize,
     /// Most extents that one log entry moves to a new chunk. The rest of its budget is for extents that were split meanwhile.
     pub entry_moves_max: usize,
-    /// Short extents in a row from which on a file is put in order.
+    /// Fragments from which on a range of a cold file is defragmented; a power of two.
     pub split_extents_min: u64,
+    /// Time without a change after which a file is cold.
+    pub cooling_ms: u64,
 }
 
 impl Patience {
@@ -33,6 +35,7 @@ impl Patience {
         batch_chunks_max: 1024,
         entry_moves_max: COMMIT_EXTENTS_MAX / 2,
         split_extents_min: 64,
+        cooling_ms: 600_000,
     };
 
     /// For end-to-end tests that wait for repacking or collection. Safe on any cluster: a write that is slower than these timers is
@@ -42,6 +45,7 @@ impl Patience {
         raise_interval_ms: 10_000,
         mark_interval_ms: 2_000,
         pause_ms_max: 10_000,
+        cooling_ms: 100_000,
         ..Self::REAL
     };
 

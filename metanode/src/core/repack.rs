@@ -37,7 +37,7 @@ use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{ChunkRecord, Code, MutateResponse, Repack, TakeChunks};
 use holdfast_proto::storage::Conversion;
 use holdfast_table::{REPACKING_LEVEL, Sabotage, TAKEN_CHUNKS, Table};
-use order::{has_key, place, request};
+use order::{ORDERS_MIN, has_key, orders_max, place, request};
 use spill::Spill;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -45,11 +45,9 @@ pub(super) use survey::FULL_PERCENT;
 
 /// Pause between a leader's rounds.
 pub(crate) const ROUND_INTERVAL_MS: u64 = 1_000;
-/// New chunks on their way at the same time.
-const ORDERS_AT_ONCE: usize = 4;
 /// Orders of one pass that may fail: then something is wrong that time may mend.
 const FAILURES_MAX: usize = 8;
-/// Part of the floor's interval after which all chunks are looked at again. Where clients overwrite faster than is packed, chunks wait for this part
+/// Part of the floor's interval after which sparse chunks are looked at again. Where clients overwrite faster than is packed, chunks wait for this part
 /// of their time only.
 const URGENT_PART: u64 = 6;
 
@@ -80,6 +78,8 @@ pub(crate) struct Repacker {
     ready: Option<Batch>,
     /// With the record of the new chunk, unless its datanode chooses that.
     under_way: BTreeMap<ChunkId, (Option<ChunkRecord>, Batch)>,
+    /// Their limit, by the layout of the last one.
+    orders_max: usize,
     /// New chunks that are durable, with what is to lead there. One with an empty batch is incomplete, and only enters the table to be freed.
     written: Vec<(ChunkRecord, Batch)>,
     proposed: Proposed,
@@ -282,7 +282,9 @@ impl Repacker {
         let mut questions = Vec::new();
         // On full disks, concurrent orders could each get their shards onto some of the disks only.
         let is_full = |batch: &Batch| pacing::is_full(pacing::left_bytes(view, batch.target.layout));
-        while self.under_way.len() < ORDERS_AT_ONCE && !self.under_way.values().any(|(_, batch)| is_full(batch)) {
+        while self.under_way.len() < self.orders_max.max(ORDERS_MIN)
+            && !self.under_way.values().any(|(_, batch)| is_full(batch))
+        {
             let Some(batch) = self.next_batch(view, is_free) else { break };
             let is_old = view.now_ms().saturating_sub(self.ids.0) >= self.patience.request_deadline_ms;
             if self.ids.1.is_empty() || is_old {
@@ -315,6 +317,7 @@ impl Repacker {
             }
             let Some((record, question)) = request(chunk, &batch, &placement, urgent, view, secret) else { break };
             self.ids.1.start += 1;
+            self.orders_max = orders_max(batch.target.layout, view);
             self.under_way.insert(chunk, (record, batch));
             questions.push((chunk, question));
         }

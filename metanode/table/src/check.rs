@@ -308,7 +308,7 @@ impl Table {
     }
 
     /// The bytes of its chunk that each extent names, and one for each chunk that export holds retain.
-    fn references(&self) -> impl Iterator<Item = (ChunkId, u64)> {
+    fn named_bytes(&self) -> impl Iterator<Item = (ChunkId, u64)> {
         let runs = self.extents.all().chain(self.past_extents.data_from(Default::default()));
         let retained = self.holds.retained_chunks().map(|chunk| (chunk, 1));
         runs.map(|(_, run)| (run.chunk, u64::from(run.length_bytes))).chain(retained)
@@ -319,14 +319,14 @@ impl Table {
             let inline = self.inline.iter().map(|(id, chunk)| (*id, chunk.live_bytes));
             progress.scan(self.chunks.iter().map(|(id, chunk)| (id, chunk.live_bytes)).chain(inline))
         };
-        if fingerprint(stated()) == fingerprint(progress.scan(self.references())) {
+        if fingerprint(stated()) == fingerprint(progress.scan(self.named_bytes())) {
             return Ok(());
         }
         let mut chunks = stated().map(|(id, bytes)| (id, (bytes, 0)));
         loop {
             let mut window: BTreeMap<ChunkId, (u64, u64)> = chunks.by_ref().take(WINDOW_CHUNKS).collect();
             ensure(!window.is_empty(), || "a snapshot or a hold names a chunk that is not there".into())?;
-            for (id, bytes) in progress.scan(self.references()) {
+            for (id, bytes) in progress.scan(self.named_bytes()) {
                 if let Some((_, counted)) = window.get_mut(&id) {
                     *counted += bytes;
                 }
@@ -364,8 +364,7 @@ impl Table {
             ensure(is_listed, || format!("chunk {id} is not listed in its group"))?;
             *used.entry(chunk.group).or_default() += u64::from(chunk.length_bytes);
         }
-        let fills = self.counted_fills();
-        ensure(fills == self.fills, || "the space of live chunks differs from a recount".into())?;
+        ensure(self.fills_add_up(), || "the space of live chunks differs from a recount".into())?;
         ensure(stripes == self.stripes, || "live chunks are counted wrongly".into())?;
         ensure(freed == self.freed.len(), || "the freed list names chunks that are not there".into())?;
         ensure(self.chunks_by_group.len() == self.chunks.len(), || "groups list chunks that are not there".into())?;

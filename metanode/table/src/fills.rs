@@ -161,10 +161,28 @@ impl Table {
 
     /// Computes the totals from all chunks. Restoring ends with this, because groups and layouts follow the chunks.
     pub(super) fn counted_fills(&self) -> Fills {
+        self.recount_fills(|_| {})
+    }
+
+    /// Whether the totals and the index match the chunks. Builds no second index.
+    pub(super) fn fills_add_up(&self) -> bool {
+        let (mut count, mut is_listed) = (0, true);
+        let totals = self.recount_fills(|fills| {
+            for (key, ()) in std::mem::take(&mut fills.sparse).iter() {
+                count += 1;
+                is_listed &= self.fills.sparse.contains(&key);
+            }
+        });
+        let own = Fills { sparse: PackedTree::default(), ..self.fills.clone() };
+        is_listed && count == self.fills.sparse.len() && totals == own
+    }
+
+    fn recount_fills(&self, mut after_each: impl FnMut(&mut Fills)) -> Fills {
         let mut fills = Fills::default();
         for (id, chunk) in self.chunks.iter() {
             let Some(rate) = self.rate_of(&chunk) else { continue };
             fills.change(id, &chunk, rate, 0);
+            after_each(&mut fills);
             if self.holds.retains(id) {
                 fills.retained.change(rate, 0, 1);
             }

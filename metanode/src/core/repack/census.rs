@@ -1,7 +1,6 @@
-//! A walk over all extents that finds the chunks in which references overlap.
+//! A walk over all extents that joins the overlapping references of each chunk, for a conversion.
 //!
-//! A chunk counts its live bytes once for each reference, and has no back references, so only a walk shows sharing. The table changes between
-//! the steps: an error in the result costs space, never data.
+//! The table changes between the steps: an error in the result costs space, never data.
 
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_table::{Remnant, Run, Table};
@@ -25,28 +24,20 @@ pub(super) struct Coverage<L> {
 }
 
 impl<L: Copy + Ord> Coverage<L> {
-    fn add(&mut self, run: Run, label: L, joins_neighbors: bool) {
-        let (new, reach) = (run.chunk_offset..run.chunk_offset + run.length_bytes, u32::from(joins_neighbors));
-        let first = self.ranges.partition_point(|(range, _)| range.end + reach <= new.start);
-        let touched = first..self.ranges.partition_point(|(range, _)| range.start < new.end + reach);
+    fn add(&mut self, run: Run, label: L) {
+        let new = run.chunk_offset..run.chunk_offset + run.length_bytes;
+        let first = self.ranges.partition_point(|(range, _)| range.end <= new.start);
+        let touched = first..self.ranges.partition_point(|(range, _)| range.start < new.end);
         let joined = self.ranges[touched.clone()].iter().fold((new, label), |(all, least), (range, label)| {
             (all.start.min(range.start)..all.end.max(range.end), least.min(*label))
         });
         self.ranges.splice(touched, [joined]);
         self.seen_bytes += u64::from(run.length_bytes);
     }
-
-    /// The bytes in use, if any is used twice. References that were not seen count in full.
-    fn distinct_bytes(&self) -> Option<u64> {
-        let covered_bytes: u64 = self.ranges.iter().map(|(range, _)| u64::from(range.end - range.start)).sum();
-        (covered_bytes < self.seen_bytes).then(|| covered_bytes + self.live_bytes.saturating_sub(self.seen_bytes))
-    }
 }
 
 #[derive(Debug)]
-pub(super) struct Census<L = ()> {
-    /// Ranges that only touch become one, which saves memory.
-    joins_neighbors: bool,
+pub(super) struct Census<L> {
     /// The chunks of this walk.
     window: Range<ChunkId>,
     from: (InodeId, u64),
@@ -55,36 +46,9 @@ pub(super) struct Census<L = ()> {
     ranges_count: usize,
 }
 
-impl Census {
-    pub(super) fn new() -> Self {
-        Self { joins_neighbors: true, ..Self::of_spans() }
-    }
-
-    /// Looks at the next extents, and tells `found` of each wanted chunk that is shared, with its distinct bytes. True at the end.
-    pub(super) fn step(
-        &mut self,
-        table: &Table,
-        looks_max: usize,
-        wants: impl Fn(ChunkId) -> bool,
-        mut found: impl FnMut(ChunkId, u64),
-    ) -> bool {
-        let label = |remnant: &Remnant| wants(remnant.run.chunk).then_some(());
-        self.walk(table, looks_max, label, |chunk, coverage| {
-            coverage.distinct_bytes().into_iter().for_each(|bytes| found(chunk, bytes));
-        })
-    }
-}
-
 impl<L: Copy + Ord> Census<L> {
-    /// A census that joins only references that overlap.
-    pub(super) fn of_spans() -> Self {
-        Self {
-            joins_neighbors: false,
-            window: ChunkId(0)..NO_LIMIT,
-            from: (InodeId(0), 0),
-            open: BTreeMap::new(),
-            ranges_count: 0,
-        }
+    pub(super) fn new() -> Self {
+        Self { window: ChunkId(0)..NO_LIMIT, from: (InodeId(0), 0), open: BTreeMap::new(), ranges_count: 0 }
     }
 
     /// Looks at the next extents, and tells `found` of each chunk whose extents got a label. True at the end.
@@ -108,8 +72,7 @@ impl<L: Copy + Ord> Census<L> {
                 self.narrow_window();
             }
         }
-        let next =
-            Self { window: self.window.end..NO_LIMIT, joins_neighbors: self.joins_neighbors, ..Self::of_spans() };
+        let next = Self { window: self.window.end..NO_LIMIT, ..Self::new() };
         std::mem::replace(self, next).open.into_iter().for_each(report);
         self.window.is_empty()
     }
@@ -126,7 +89,7 @@ impl<L: Copy + Ord> Census<L> {
         };
         let coverage = entry.get_mut();
         self.ranges_count -= coverage.ranges.len();
-        coverage.add(run, label, self.joins_neighbors);
+        coverage.add(run, label);
         if coverage.seen_bytes >= coverage.live_bytes {
             return Some(entry.remove_entry());
         }
@@ -155,12 +118,14 @@ mod tests {
     fn a_coverage_counts_each_byte_once() {
         for seed in 0..200 {
             let (mut random, mut coverage, mut bytes) = (Random::new(seed), Coverage::default(), BTreeSet::new());
-            let mut overlaps = false;
             for _ in 0..20 {
                 let [chunk_offset, length_bytes] = [100, 12].map(|most| u32::try_from(random.below(most)).unwrap() + 1);
-                coverage.add(Run { chunk: ChunkId(1), chunk_offset, length_bytes }, (), seed % 2 == 0);
-                (chunk_offset..chunk_offset + length_bytes).for_each(|byte| overlaps |= !bytes.insert(byte));
-                assert_eq!(coverage.distinct_bytes(), overlaps.then_some(bytes.len() as u64), "seed {seed}");
+                coverage.add(Run { chunk: ChunkId(1), chunk_offset, length_bytes }, ());
+                bytes.extend(chunk_offset..chunk_offset + length_bytes);
+                assert!(
+                    coverage.ranges.iter().flat_map(|(range, ())| range.clone()).eq(bytes.iter().copied()),
+                    "seed {seed}"
+                );
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Passes that keep the layout and compression of their data: over sparse chunks and, if there are none, over split files. One runs at a time.
+//! Passes that keep the layout and compression of their data: over sparse chunks, and over fragmented files. One runs at a time.
 
 use super::URGENT_PART;
 use super::batch::Batch;
@@ -14,7 +14,7 @@ use holdfast_common::ChunkId;
 use holdfast_table::Table;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A walk over the extents, to gather those of some chunks.
+/// A rewrite of some chunks, or of some ranges of files.
 #[derive(Debug, Default)]
 pub(super) struct Pass {
     pub(super) gatherer: Gatherer,
@@ -46,7 +46,7 @@ pub(super) struct Compactor {
 
 impl Compactor {
     pub(super) fn new(patience: Patience) -> Self {
-        Self { orderer: Orderer::new(patience.split_extents_min), patience, ..Self::default() }
+        Self { orderer: Orderer::new(patience), patience, ..Self::default() }
     }
 
     pub(super) fn is_idle(&self, table: &Table) -> bool {
@@ -65,7 +65,8 @@ impl Compactor {
     /// Goes on with the surveys; at the end of one a pass may begin.
     pub(super) fn look(&mut self, view: &impl View, converter: &Converter) {
         self.follow_layouts(view, converter.is_held_back());
-        if self.pass.is_none() && self.hidden.measure(view, self.patience.raise_interval_ms / URGENT_PART) {
+        self.orderer.observe(view);
+        if self.hidden.measure(view, self.patience.raise_interval_ms / URGENT_PART) {
             self.reclaimers.values_mut().for_each(Reclaimer::look_again);
         }
         let begins = |it: &Reclaimer| !it.is_surveying() && view.now_ms() >= it.pacing.next_survey_ms;
@@ -81,13 +82,12 @@ impl Compactor {
         let largest = spaces.iter().max_by_key(|space| space.whole.live_bytes).map(|space| space.layout);
         // The layouts take turns.
         spaces.sort_by_key(|space| space.layout <= self.layout);
+        // It goes first, since it empties the chunks of an image that would otherwise be repacked too. Its budget of waste ends its turn.
+        self.look_for_splits(view, &spaces, converter);
         for space in &spaces {
             if let Some(young) = self.survey(view, space, converter).filter(|_| largest == Some(space.layout)) {
-                self.orderer.plan(view.now_ms(), young, space.whole.live_bytes, space.left_bytes);
+                self.orderer.plan(view, young);
             }
-        }
-        if !converter.is_running() {
-            self.look_for_splits(view);
         }
     }
 
@@ -110,7 +110,7 @@ impl Compactor {
         });
     }
 
-    /// If a survey ends with nothing to do, returns the first chunk that was too young for it.
+    /// If a survey ends and repacking is not urgent, returns the first chunk that was too young for it.
     fn survey(&mut self, view: &impl View, space: &Space, converter: &Converter) -> Option<ChunkId> {
         let reclaimer = self.reclaimers.get_mut(&space.layout)?;
         if reclaimer.observe(view, space, &self.patience) {
@@ -130,20 +130,21 @@ impl Compactor {
             return (!urgent).then_some(young);
         }
         tracing::debug!(volume = %view.volume(), chunks = chunks.len(), urgent, ?space, "repacking begins");
-        let gatherer = Gatherer::new(&view.table(Table::clone), chunks, Vec::new());
+        let gatherer = Gatherer::new(&view.table(Table::clone), chunks);
         (self.pass, self.layout) = (Some(Pass { gatherer, urgent, is_partial, ..Pass::default() }), space.layout);
-        None
+        (!urgent).then_some(young)
     }
 
-    /// Goes on with the look for split files while there is nothing else to do; at its end a pass may begin.
-    fn look_for_splits(&mut self, view: &impl View) {
-        if self.pass.is_some() || self.reclaimers.values().any(Reclaimer::is_surveying) || self.orderer.is_idle() {
+    /// Goes on with the search for fragmented files, unless a pass is running. One may begin.
+    fn look_for_splits(&mut self, view: &impl View, spaces: &[Space], converter: &Converter) {
+        if self.pass.is_some() || converter.is_running() || !self.orderer.is_due(view.now_ms()) {
             return;
         }
         let table = view.table(Table::clone);
-        if let Some(found) = self.orderer.step(&table).filter(|found| !found.stretches.is_empty()) {
-            self.pass =
-                Some(Pass { gatherer: Gatherer::new(&table, found.chunks, found.stretches), ..Pass::default() });
+        self.hidden.follow(&table);
+        let extents = self.orderer.step(&table, view.now_ms(), &self.hidden, spaces);
+        if !extents.is_empty() {
+            self.pass = Some(Pass { gatherer: Gatherer::defragmenting(&table, extents), ..Pass::default() });
         }
     }
 
@@ -164,11 +165,8 @@ impl Compactor {
         let (volume, chunks, failures) = (view.volume(), gatherer.chunks_count(), gatherer.failures);
         tracing::info!(%volume, chunks, repacked_count, failures, is_out_of_space, "repack pass finished");
         if gatherer.is_ordering() {
-            let has_shared = !gatherer.shared.is_empty();
-            // Shared chunks may have crowded out other files, which the next look finds.
-            self.reclaimers.values_mut().filter(|_| has_shared).for_each(Reclaimer::look_again);
-            let excluded = unreadable.into_iter().chain(gatherer.shared);
-            self.orderer.ended(view.now_ms(), excluded, repacked_count == 0 && !has_shared);
+            let has_failed = repacked_count == 0 && (failures > 0 || !unreadable.is_empty());
+            self.orderer.ended(view.now_ms(), unreadable, has_failed);
             return false;
         }
         self.hidden.recount(&view.table(Table::clone));

@@ -65,6 +65,8 @@ pub(super) struct Converter {
     surveyed_version: u64,
     /// The table's time when the last survey began; `None` if another is needed anyway.
     surveyed_ns: Option<i64>,
+    /// The digest of its files then.
+    surveyed_files: u64,
     survey: Option<Survey>,
     backlog: Backlog,
     pass: Option<Pass>,
@@ -111,7 +113,9 @@ impl Converter {
     }
 
     fn is_outdated(&self, view: &impl View) -> bool {
-        self.surveyed_ns != Some(view.table(Table::last_time_ns))
+        // Sessions and scheduled snapshots change the table's time, and give nothing to convert.
+        let is_settled = self.backlog.pending_bytes == 0 && self.surveyed_files == view.table(Table::files_digest);
+        self.surveyed_ns.is_none_or(|surveyed_ns| !is_settled && surveyed_ns != view.table(Table::last_time_ns))
             || self.due_ns().is_some_and(|due_ns| due_ns <= now_ns(view))
     }
 
@@ -162,8 +166,9 @@ impl Converter {
             (self.unreadable, self.surveyed_ns) = Default::default();
         }
         if self.survey.is_none() && now_ms >= self.next_survey_ms && self.is_outdated(view) {
-            self.surveyed_ns = Some(view.table(Table::last_time_ns));
-            self.survey = Some(Survey { census: Census::of_spans(), found: Backlog::default(), begun_ms: now_ms });
+            (self.surveyed_ns, self.surveyed_files) =
+                view.table(|table| (Some(table.last_time_ns()), table.files_digest()));
+            self.survey = Some(Survey { census: Census::new(), found: Backlog::default(), begun_ms: now_ms });
         }
         // A frozen copy: nobody waits while it is read.
         let ends = |it: &mut Survey| {
@@ -191,7 +196,7 @@ impl Converter {
                 Ok(count) => {
                     let is_free = |(chunk, _): &mut (ChunkId, u64)| !other.is_some_and(|other| other.takes(*chunk));
                     let chunks = queue.extract_if(..count, is_free).map(|(chunk, _)| chunk);
-                    let gatherer = Gatherer::new(&view.table(Table::clone), chunks, Vec::new());
+                    let gatherer = Gatherer::new(&view.table(Table::clone), chunks);
                     if gatherer.chunks_count() > 0 {
                         let gatherer = gatherer.converting(purpose_of(*route), route.layout, now_ns(view));
                         self.pass = Some(Pass { gatherer, has_advanced: false });

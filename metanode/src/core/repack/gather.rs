@@ -1,32 +1,26 @@
 //! Gathers the extents of a pass into batches.
 //!
-//! A census first tells which of its chunks are shared. A walk in the order of files then batches the extents of the others at once. Those of shared
-//! chunks wait for the end of the walk, when all their references are known.
+//! It reads the references to some of its chunks from the table's index, batches them in the order of files, and goes on with the next chunks.
 //! Data keeps its layout and compression unless the pass converts it.
 
 use super::FAILURES_MAX;
 use super::batch::{Batch, Purpose, Source, file_bytes};
-use super::census::Census;
-use super::spans::{References, Span};
-use super::splits::{self, Stretch};
+use super::spans::{Span, spans_of};
 use super::targets::{Targets, form_of};
-use holdfast_common::{ChunkId, InodeId};
+use holdfast_common::ChunkId;
 use holdfast_proto::classes::Target;
 use holdfast_table::{Fill, Remnant, Run, Table};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Extents that the walk looks at in one round.
-const LOOKS_PER_ROUND_MAX: usize = 65_536;
-/// The same of the census. It hurries, since the pass may be urgent.
-const CENSUS_LOOKS_MAX: usize = 4 * LOOKS_PER_ROUND_MAX;
+/// References that are read in one round. As many are sorted together, besides those of one chunk.
+pub(super) const REFERENCES_MAX: usize = 1 << 17;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 enum Stage {
-    Census(Census),
-    /// With the place from which it goes on.
-    Walk((InodeId, u64), References),
-    /// The next one last.
-    Spans(Vec<Span>),
+    /// With the number of references that were read for the spans.
+    Read(usize),
+    Take,
     #[default]
     Done,
 }
@@ -35,9 +29,11 @@ enum Stage {
 pub(super) struct Gatherer {
     /// The chunks to take from, with their live bytes when they were last seen.
     chunks: BTreeMap<ChunkId, u64>,
-    /// If there are any, only these parts of files are taken, and nothing of shared chunks. Ascending.
-    stretches: Vec<Stretch>,
-    pub(super) shared: BTreeSet<ChunkId>,
+    /// Those whose references are not read yet, the next one last, and the references to that one so far.
+    unread: Vec<ChunkId>,
+    references: Vec<Remnant>,
+    /// While they are taken, the next one is last.
+    spans: Vec<Span>,
     pub(super) failures: usize,
     stage: Stage,
     purpose: Purpose,
@@ -48,11 +44,17 @@ pub(super) struct Gatherer {
 }
 
 impl Gatherer {
-    pub(super) fn new(table: &Table, chunks: impl IntoIterator<Item = ChunkId>, stretches: Vec<Stretch>) -> Self {
+    pub(super) fn new(table: &Table, chunks: impl IntoIterator<Item = ChunkId>) -> Self {
         let chunks = chunks.into_iter().filter_map(|chunk| Some((chunk, table.fill(chunk)?.live_bytes)));
-        let chunks = chunks.filter(|(_, live_bytes)| *live_bytes > 0).collect();
-        let purpose = if stretches.is_empty() { Purpose::Reclaim } else { Purpose::Defragment };
-        Self { chunks, stretches, purpose, stage: Stage::Census(Census::new()), ..Self::default() }
+        let chunks = BTreeMap::from_iter(chunks.filter(|(_, live_bytes)| *live_bytes > 0));
+        Self { unread: chunks.keys().rev().copied().collect(), chunks, stage: Stage::Read(0), ..Self::default() }
+    }
+
+    /// Takes only these extents, which must not be shared.
+    pub(super) fn defragmenting(table: &Table, extents: Vec<Remnant>) -> Self {
+        let all = Self::new(table, BTreeSet::from_iter(extents.iter().map(|it| it.run.chunk)));
+        let spans = extents.into_iter().map(Span::from).collect();
+        Self { purpose: Purpose::Defragment, unread: Vec::new(), spans, ..all }
     }
 
     /// Takes only the data that has to be rewritten to this layout.
@@ -69,7 +71,7 @@ impl Gatherer {
     }
 
     pub(super) fn is_ordering(&self) -> bool {
-        !self.stretches.is_empty()
+        self.purpose == Purpose::Defragment
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -91,73 +93,60 @@ impl Gatherer {
     /// The next full batch, or the last one. `looks` counts the work of this round.
     pub(super) fn next_batch(&mut self, table: &Table, looks: &mut usize) -> Option<Batch> {
         let targets = &mut Targets::new(table, self.conversion.map_or(0, |(_, now_ns)| now_ns));
-        while *looks < LOOKS_PER_ROUND_MAX {
-            let ready;
-            (self.stage, ready) = match std::mem::take(&mut self.stage) {
-                Stage::Census(census) => (self.count(table, census, looks), None),
-                Stage::Walk(from, references) => self.walk(targets, from, references, looks),
-                Stage::Spans(spans) => self.take_spans(targets, spans),
-                Stage::Done => return None,
-            };
-            if ready.is_some() {
-                return ready;
-            }
-        }
-        None
-    }
-
-    fn count(&mut self, table: &Table, mut census: Census, looks: &mut usize) -> Stage {
-        let wants = |chunk| self.chunks.contains_key(&chunk);
-        if !census.step(table, CENSUS_LOOKS_MAX, wants, |chunk, _| self.shared.extend([chunk])) {
-            *looks = LOOKS_PER_ROUND_MAX;
-            return Stage::Census(census);
-        }
-        let from = self.stretches.first().map(|first| (first.inode, first.bytes.start));
-        Stage::Walk(from.unwrap_or_default(), References::default())
-    }
-
-    /// Stops at a batch that is full.
-    fn walk(
-        &mut self,
-        targets: &mut Targets<'_>,
-        from: (InodeId, u64),
-        mut shared: References,
-        looks: &mut usize,
-    ) -> (Stage, Option<Batch>) {
-        let table = targets.table;
-        for remnant in table.remnants(from) {
-            let (place, chunk) = ((remnant.inode, remnant.file_offset), remnant.run.chunk);
-            if self.stretches.last().is_some_and(|last| (last.inode, last.bytes.end) <= place) {
-                break;
-            }
-            *looks += 1;
-            if *looks > LOOKS_PER_ROUND_MAX {
-                return (Stage::Walk(place, shared), None);
-            }
-            if !self.wants(table, &remnant) {
-                continue;
-            }
-            if self.shared.contains(&chunk) {
-                if !shared.add(remnant) {
-                    self.chunks.remove(&chunk);
+        loop {
+            match self.stage {
+                Stage::Read(_) if *looks >= REFERENCES_MAX => return None,
+                Stage::Read(count) => self.stage = self.read(table, count, looks),
+                Stage::Take => {
+                    if let Some(batch) = self.take_spans(targets) {
+                        return Some(batch);
+                    }
                 }
-            } else if let Some(full) = self.take(targets, remnant.run, &[remnant], None) {
-                return (Stage::Walk(place, shared), Some(full));
+                Stage::Done => return None,
             }
         }
-        (Stage::Spans(shared.into_spans(table)), None)
     }
 
-    /// After the last span, returns the remaining batches one by one.
-    fn take_spans(&mut self, targets: &mut Targets<'_>, mut spans: Vec<Span>) -> (Stage, Option<Batch>) {
-        while let Some(Span { run, references, fill }) = spans.last() {
-            if let Some(full) = self.take(targets, *run, references, Some(*fill)) {
-                return (Stage::Spans(spans), Some(full));
+    /// Reads references to the next chunk, as far as the round allows.
+    fn read(&mut self, table: &Table, mut count: usize, looks: &mut usize) -> Stage {
+        if let Some(&chunk) = self.unread.last() {
+            let after = self.references.last().map(|last| (last.inode, last.file_offset)).unwrap_or_default();
+            let (mut rest, former_count) = (table.references(chunk, after), self.references.len());
+            self.references.extend(rest.by_ref().take(REFERENCES_MAX - *looks));
+            *looks += self.references.len() - former_count;
+            if rest.next().is_some() {
+                return Stage::Read(count);
             }
-            spans.pop();
+            count += self.references.len();
+            self.spans.extend(spans_of(table, chunk, std::mem::take(&mut self.references)));
+            self.unread.pop();
+        }
+        if count < REFERENCES_MAX && !self.unread.is_empty() {
+            return Stage::Read(count);
+        }
+        self.spans.sort_unstable_by_key(|span| Reverse((span.references[0].inode, span.references[0].file_offset)));
+        Stage::Take
+    }
+
+    /// Stops at a batch that is full. After the last span of the pass, returns the remaining batches one by one.
+    fn take_spans(&mut self, targets: &mut Targets<'_>) -> Option<Batch> {
+        while let Some(span) = self.spans.pop() {
+            if let Some(parts) = span.refreshed(targets.table) {
+                self.spans.extend(parts);
+            } else if let Some(full) = self.take(targets, span.run, &span.references, span.fill) {
+                self.spans.push(span);
+                return Some(full);
+            }
+        }
+        if !self.unread.is_empty() {
+            self.stage = Stage::Read(0);
+            return None;
         }
         let batch = self.batches.pop_first().map(|(_, batch)| batch);
-        (if self.batches.is_empty() { Stage::Done } else { Stage::Spans(spans) }, batch)
+        if self.batches.is_empty() {
+            self.stop();
+        }
+        batch
     }
 
     /// Adds a run to the batch of its target, unless it stays. Returns that batch instead if it is full. `distinct`: the fill of a shared chunk.
@@ -182,16 +171,6 @@ impl Gatherer {
             Source { record: &record, fill: distinct.unwrap_or(fill), file_bytes: file_bytes(table, &references[0]) };
         let batch = self.batches.entry(target).or_insert_with(|| Batch::new(self.purpose, target));
         if batch.push(run, references, &source) { None } else { self.batches.remove(&target) }
-    }
-
-    fn wants(&self, table: &Table, remnant: &Remnant) -> bool {
-        let is_split = || {
-            splits::is_within(&self.stretches, remnant)
-                && splits::is_movable(table, remnant)
-                && !self.shared.contains(&remnant.run.chunk)
-        };
-        self.takes(remnant.run.chunk)
-            && if self.is_ordering() { is_split() } else { table.extents().is_settled(remnant.inode) }
     }
 
     /// A chunk whose live bytes have grown has references that this pass may not know. It is left to the next one.

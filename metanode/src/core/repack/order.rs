@@ -12,13 +12,22 @@ use holdfast_common::proof::{Claim, ClusterSecret, NonceKey};
 use holdfast_common::{ChunkId, DiskId, Incarnation, NodeId, Nonce};
 use holdfast_erasure::{CodeMode, Geometry, Stripe, choose_stripe};
 use holdfast_proto::data::{Cut, LostShard, RepackRequest, RepackedPart, Rewrite, ShardSource, SourceChunk};
-use holdfast_proto::meta::{BlockGroup, ChunkRecord, GroupSlot, GroupState};
+use holdfast_proto::meta::{BlockGroup, ChunkRecord, GroupSlot};
 use holdfast_proto::storage::Secret;
 use holdfast_table::{Health, Table};
 use prost::Message;
+use std::collections::BTreeSet;
 
 /// Most bytes of a request without the nodes' addresses. A frame's header holds 1 MiB.
 const REQUEST_BYTES_MAX: usize = 896 << 10;
+/// New chunks under way at a time: one for so many disks, but no more than their nodes build at once.
+const DISKS_PER_ORDER: usize = 3;
+const ORDERS_PER_NODE: usize = 2;
+pub(super) const ORDERS_MIN: usize = 4;
+/// The leader has as many chunk ids at a time.
+const ORDERS_MAX: usize = 64;
+/// Open block groups whose disks are counted.
+const COUNTED_GROUPS_MAX: usize = 256;
 
 /// The disks for a new chunk.
 pub(super) struct Placement {
@@ -62,6 +71,17 @@ impl Disks {
     }
 }
 
+/// How many new chunks the disks of a layout can take at once.
+pub(super) fn orders_max(layout: u32, view: &impl View) -> usize {
+    let mut disks = view.table(|table| {
+        let groups = table.open_groups(layout).into_iter().take(COUNTED_GROUPS_MAX).filter_map(|id| table.group(id));
+        BTreeSet::from_iter(groups.flat_map(|group| group.slots).map(|slot| (NodeId(slot.node), DiskId(slot.disk))))
+    });
+    view.known(|known| disks.retain(|(node, disk)| known.is_well(*node, *disk)));
+    let nodes = BTreeSet::from_iter(disks.iter().map(|(node, _)| *node));
+    (disks.len() / DISKS_PER_ORDER).min(nodes.len() * ORDERS_PER_NODE).clamp(ORDERS_MIN, ORDERS_MAX)
+}
+
 /// Block group and stripe for a new chunk, always with full parity; `None` if no group can take it.
 pub(super) fn place(
     chunk: ChunkId,
@@ -70,12 +90,12 @@ pub(super) fn place(
     purpose: Purpose,
     view: &impl View,
 ) -> Option<Placement> {
-    let (mode, mut groups) =
-        view.table(|table| Some((holdfast_chunk::mode(table.storage().layout(layout)?)?, table.groups())))?;
-    groups.retain(|group| group.state == i32::from(GroupState::GroupOpen) && group.layout == layout);
+    let table = view.table(Table::clone);
+    let (mode, groups) = (holdfast_chunk::mode(table.storage().layout(layout)?)?, table.open_groups(layout));
+    let record = |index: usize| table.group(groups[index]).unwrap_or_default();
     let (stripe, disks) = Disks::choices(purpose).iter().find_map(|&disks| {
         let stripe =
-            choose_stripe(mode, chunk, length_bytes, groups.len(), |group| usable(&groups[group], disks, view));
+            choose_stripe(mode, chunk, length_bytes, groups.len(), |group| usable(&record(group), disks, view));
         Some((stripe?, disks))
     })?;
     // A narrower stripe takes more space.
@@ -85,7 +105,7 @@ pub(super) fn place(
         Purpose::Protect => widest.div_ceil(2),
         Purpose::Defragment | Purpose::Convert => widest,
     };
-    let group = groups.swap_remove(stripe.group);
+    let group = record(stripe.group);
     (stripe.geometry.data_shards() >= narrowest).then(|| Placement {
         mode,
         usable: usable(&group, disks, view),

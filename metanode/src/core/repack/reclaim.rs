@@ -120,10 +120,17 @@ impl Reclaimer {
             self.pacing.next_survey_ms = now_ms + patience.raise_interval_ms / URGENT_PART;
             return None;
         }
-        let mut survey =
-            self.survey.take().unwrap_or_else(|| Survey::new(self.aims(space)).with_holds(&table, left_bytes));
-        let correct = |chunk, fill| (!taken(chunk)).then(|| hidden.correct(chunk, fill));
-        if whole != Fill::default() && !survey.step(&table, layout, young, correct) {
+        let wants = |chunk: ChunkId| chunk < young && !taken(chunk);
+        let mut survey = self.survey.take().unwrap_or_else(|| {
+            let mut survey = Survey::new(self.aims(space)).with_holds(&table, left_bytes);
+            for (chunk, fill) in hidden.chunks_in(&table, layout).filter(|(chunk, _)| wants(*chunk)) {
+                survey.note(chunk, fill);
+            }
+            survey
+        });
+        if survey.is_promising(&table, layout, &whole, self.stuck_bytes)
+            && !survey.step(&table, layout, |chunk| wants(chunk) && !hidden.hides(chunk))
+        {
             self.survey = Some(survey);
             return None;
         }

@@ -1,13 +1,7 @@
-//! References to shared chunks, merged into spans. A span is copied once, and all its references move together.
+//! The references to chunks, merged into spans. A span is copied once, and all its references move together.
 
-use super::hidden::capped;
 use holdfast_common::ChunkId;
 use holdfast_table::{Fill, Remnant, Run, Table};
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
-
-/// Most references that one pass keeps in memory, 32 bytes each, besides those of one chunk.
-const REFERENCES_MAX: usize = if cfg!(test) { 1 << 13 } else { 1 << 18 };
 
 /// The union of references that overlap.
 #[derive(Debug)]
@@ -15,63 +9,75 @@ pub(super) struct Span {
     pub(super) run: Run,
     /// In the order of files; never empty.
     pub(super) references: Vec<Remnant>,
-    /// Of its chunk, with each byte counted once.
-    pub(super) fill: Fill,
+    /// Of its chunk, if that is shared, with each byte counted once.
+    pub(super) fill: Option<Fill>,
 }
 
-#[derive(Debug, Default)]
-pub(super) struct References {
-    by_chunk: BTreeMap<ChunkId, Vec<Remnant>>,
-    count: usize,
-    /// The first chunk that exceeded the limit. It is exempt, so that every chunk can be moved by some pass.
-    exempt: Option<ChunkId>,
-}
-
-impl References {
-    /// False if there are too many. All references to that chunk are dropped then.
-    pub(super) fn add(&mut self, remnant: Remnant) -> bool {
-        let chunk = remnant.run.chunk;
-        if self.count == REFERENCES_MAX && *self.exempt.get_or_insert(chunk) != chunk {
-            self.count -= self.by_chunk.remove(&chunk).map_or(0, |dropped| dropped.len());
-            return false;
-        }
-        self.by_chunk.entry(chunk).or_default().push(remnant);
-        self.count += usize::from(self.exempt != Some(chunk));
-        true
-    }
-
-    /// In reverse order of files. A chunk with a missing reference is left out: moving the others would store their bytes twice.
-    pub(super) fn into_spans(self, table: &Table) -> Vec<Span> {
-        let mut spans = Vec::new();
-        for (chunk, references) in self.by_chunk {
-            let seen_bytes: u64 = references.iter().map(|it| u64::from(it.run.length_bytes)).sum();
-            if let Some(fill) = table.fill(chunk).filter(|fill| fill.live_bytes <= seen_bytes) {
-                spans.extend(merge(references, fill));
-            }
-        }
-        spans.sort_unstable_by_key(|span| Reverse((span.references[0].inode, span.references[0].file_offset)));
-        spans
+impl From<Remnant> for Span {
+    fn from(remnant: Remnant) -> Self {
+        Self { run: remnant.run, references: vec![remnant], fill: None }
     }
 }
 
-/// The spans of one chunk.
-fn merge(mut references: Vec<Remnant>, fill: Fill) -> Vec<Span> {
+impl Span {
+    /// If its only reference has changed since it was read: the parts that are left, the last one first.
+    pub(super) fn refreshed(&self, table: &Table) -> Option<Vec<Self>> {
+        let [only] = &self.references[..] else { return None };
+        let present =
+            table.remnants_in(only.inode, only.file_offset..only.file_offset + u64::from(only.run.length_bytes));
+        let parts = Vec::from_iter(present.filter(|part| part.run.chunk == only.run.chunk));
+        let span = |part: Remnant| Self { fill: self.fill, ..Self::from(part) };
+        (parts != self.references).then(|| parts.into_iter().rev().map(span).collect())
+    }
+}
+
+/// A fill with at most so many live bytes.
+pub(super) fn capped(fill: Fill, live_bytes: u64) -> Fill {
+    if live_bytes >= fill.live_bytes {
+        return fill;
+    }
+    let needed_bytes = u128::from(fill.needed_bytes) * u128::from(live_bytes) / u128::from(fill.live_bytes);
+    Fill { live_bytes, needed_bytes: u64::try_from(needed_bytes).expect("it has shrunk"), ..fill }
+}
+
+/// The bytes that references name, and the distinct ones among them. Sorts the references by their place in the chunk.
+pub(super) fn coverage(references: &mut [Remnant]) -> (u64, u64) {
     references.sort_unstable_by_key(|reference| reference.run.chunk_offset);
+    let (mut named_bytes, mut distinct_bytes, mut reached) = (0, 0, 0_u32);
+    for Remnant { run, .. } in references.iter() {
+        let end = run.chunk_offset + run.length_bytes;
+        named_bytes += u64::from(run.length_bytes);
+        distinct_bytes += u64::from(end.saturating_sub(reached.max(run.chunk_offset)));
+        reached = reached.max(end);
+    }
+    (named_bytes, distinct_bytes)
+}
+
+/// The spans of a chunk that can be moved. A shared chunk has none unless all its references can: the others would be stored twice.
+pub(super) fn spans_of(table: &Table, chunk: ChunkId, mut references: Vec<Remnant>) -> Vec<Span> {
+    let ((named_bytes, distinct_bytes), count) = (coverage(&mut references), references.len());
+    references.retain(|reference| table.extents().is_settled(reference.inode));
+    if named_bytes == distinct_bytes {
+        return references.into_iter().map(Span::from).collect();
+    }
+    let fill = table.fill(chunk).filter(|fill| fill.live_bytes <= named_bytes && references.len() == count);
+    fill.map(|fill| merge(references, capped(fill, distinct_bytes))).unwrap_or_default()
+}
+
+fn merge(sorted: Vec<Remnant>, fill: Fill) -> Vec<Span> {
     let mut spans: Vec<Span> = Vec::new();
-    for reference in references {
+    for reference in sorted {
         let Run { chunk_offset, length_bytes, .. } = reference.run;
         match spans.last_mut() {
             Some(Span { run, references, .. }) if chunk_offset < run.chunk_offset + run.length_bytes => {
                 run.length_bytes = run.length_bytes.max(chunk_offset + length_bytes - run.chunk_offset);
                 references.push(reference);
             }
-            _ => spans.push(Span { run: reference.run, references: vec![reference], fill }),
+            _ => spans.push(Span { fill: Some(fill), ..Span::from(reference) }),
         }
     }
-    let fill = capped(fill, spans.iter().map(|span| u64::from(span.run.length_bytes)).sum());
     for span in &mut spans {
         span.references.sort_unstable_by_key(|reference| (reference.inode, reference.file_offset));
-        span.fill = fill;
     }
     spans
 }

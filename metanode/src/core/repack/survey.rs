@@ -1,7 +1,7 @@
-//! A look at all chunks of a table: which ones are the emptiest, and whether it is worth it to pack them anew.
+//! A look at the table's index of sparse chunks: which ones are the emptiest, and whether it is worth it to pack them anew.
 
 use holdfast_common::ChunkId;
-use holdfast_table::{Fill, Table};
+use holdfast_table::{Fill, SparseCursor, Table};
 use std::collections::BinaryHeap;
 
 /// Room counts as tight when the disks have less left than one part in this many of the volume's data.
@@ -60,7 +60,9 @@ impl Aims {
 #[derive(Debug)]
 pub(super) struct Survey {
     aims: Aims,
-    after: ChunkId,
+    after: SparseCursor,
+    /// Candidates from the index.
+    count: usize,
     /// Bytes that the sparse chunks store and do not need.
     gain_bytes: u64,
     /// The emptiest, the fullest of them first.
@@ -73,8 +75,8 @@ pub(super) struct Survey {
 
 impl Survey {
     pub(super) fn new(aims: Aims) -> Self {
-        let (after, emptiest) = (ChunkId::default(), BinaryHeap::new());
-        Self { aims, after, gain_bytes: 0, emptiest, held: (ChunkId::default(), 0), has_deferred: false }
+        let (after, emptiest) = (SparseCursor::default(), BinaryHeap::new());
+        Self { aims, after, count: 0, gain_bytes: 0, emptiest, held: (ChunkId::default(), 0), has_deferred: false }
     }
 
     /// Repacking a held chunk costs space until the hold ends. It must not wait for that, since the next export would hold the chunk again. But it
@@ -88,39 +90,45 @@ impl Survey {
         self.emptiest.iter().map(|sparse| sparse.needed_bytes).sum()
     }
 
-    /// Looks at the next chunks of a layout, without those from `young` on. `correct` discounts shared bytes, or excludes the chunk. True at the end.
-    pub(super) fn step(
-        &mut self,
-        table: &Table,
-        layout: u32,
-        young: ChunkId,
-        correct: impl Fn(ChunkId, Fill) -> Option<Fill>,
-    ) -> bool {
-        for (looks, (chunk, (its_layout, fill))) in table.fills_with_layouts(self.after).enumerate() {
-            if chunk >= young {
+    /// Whether a pass could be worth it, by the table's totals.
+    pub(super) fn is_promising(&self, table: &Table, layout: u32, whole: &Fill, stuck_bytes: u64) -> bool {
+        self.is_enough(self.gain_bytes + table.sparse_waste_bytes(layout, self.aims.full), whole, stuck_bytes)
+    }
+
+    fn is_enough(&self, gain_bytes: u64, whole: &Fill, stuck_bytes: u64) -> bool {
+        gain_bytes > 0 && gain_bytes * 100 >= stuck_bytes * 100 + whole.stored_bytes * self.aims.gain
+    }
+
+    /// Looks at the next sparse chunks of a layout. True at the end, or when a pass is full.
+    pub(super) fn step(&mut self, table: &Table, layout: u32, wants: impl Fn(ChunkId) -> bool) -> bool {
+        for (looks, (grade, chunk)) in table.sparse_chunks(layout, self.aims.full, self.after).enumerate() {
+            if self.count == CHUNKS_MAX {
+                self.gain_bytes = self.gain_bytes.max(table.sparse_waste_bytes(layout, self.aims.full));
                 return true;
             }
             if looks == LOOKS_MAX {
                 return false;
             }
-            self.after = chunk;
-            if its_layout == layout
-                && let Some(fill) = correct(chunk, fill)
-            {
-                self.note(chunk, fill);
+            self.after = (grade, chunk);
+            if wants(chunk) && table.fill(chunk).is_some_and(|fill| self.note(chunk, fill)) {
+                self.count += 1;
             }
         }
         true
     }
 
-    fn note(&mut self, chunk: ChunkId, fill: Fill) {
+    /// True if the chunk is a candidate.
+    pub(super) fn note(&mut self, chunk: ChunkId, fill: Fill) -> bool {
         let Fill { stored_bytes, needed_bytes, .. } = fill;
         if !self.aims.is_sparse(&fill) {
-            return;
+            return false;
         }
         if chunk < self.held.0 {
-            let Some(rest) = self.held.1.checked_sub(needed_bytes) else { return self.has_deferred = true };
-            self.held.1 = rest;
+            if self.held.1 < needed_bytes {
+                self.has_deferred = true;
+                return false;
+            }
+            self.held.1 -= needed_bytes;
         }
         self.gain_bytes += stored_bytes - needed_bytes;
         let fullness = needed_bytes * 1000 / stored_bytes.max(1);
@@ -128,12 +136,13 @@ impl Survey {
         if self.emptiest.len() > CHUNKS_MAX {
             self.emptiest.pop();
         }
+        true
     }
 
     /// The emptiest chunks, ascending, as many as `room_bytes` can take anew; none if that is not worth it. `stuck_bytes`: what a former pass
     /// could not give back.
     pub(super) fn choose(self, whole: &Fill, room_bytes: u64, stuck_bytes: u64) -> Vec<ChunkId> {
-        if self.gain_bytes * 100 < stuck_bytes * 100 + whole.stored_bytes * self.aims.gain || self.gain_bytes == 0 {
+        if !self.is_enough(self.gain_bytes, whole, stuck_bytes) {
             return Vec::new();
         }
         let goal_bytes = if self.aims.is_urgent(whole) {
@@ -202,7 +211,7 @@ mod tests {
         let with = |left_bytes| {
             let (whole, mut survey) =
                 (sum(&fills), Survey::new(Aims::of(&Fill { live_bytes: 2000, ..sum(&fills) }, left_bytes)));
-            (1..).zip(fills).for_each(|(chunk, fill)| survey.note(ChunkId(chunk), sum(&[fill])));
+            (1..).zip(fills).for_each(|(chunk, fill)| _ = survey.note(ChunkId(chunk), sum(&[fill])));
             (survey.aims.is_urgent(&whole), survey.choose(&whole, u64::MAX, 0))
         };
         assert_eq!([with(200), with(199)], [(false, vec![]), (true, vec![ChunkId(1), ChunkId(3)])]);

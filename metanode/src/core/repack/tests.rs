@@ -1,11 +1,11 @@
 //! The repacker's decisions, on a table of two groups whose members are the disks 11 to 16 of the nodes 101 to 106.
 
 mod convert;
+mod fragments;
 mod sharing;
 mod space;
 mod spill;
 
-use super::splits::Orderer;
 use super::survey::{Aims, Survey};
 use super::*;
 use crate::core::heal::Question;
@@ -203,9 +203,9 @@ fn young_chunks_are_counted_and_not_chosen() {
     let first = ChunkId(world.write(100)[0]);
     let (table, whole) = (&world.rig.table, world.rig.table.whole_fill());
     assert!(Aims::ROOMY.is_urgent(&whole));
-    let chosen = |young| {
+    let chosen = |young: ChunkId| {
         let mut survey = Survey::new(Aims::ROOMY);
-        assert!(survey.step(table, 0, young, |_, fill| Some(fill)));
+        assert!(survey.step(table, 0, |chunk| chunk < young));
         survey.choose(&whole, u64::MAX, 0)
     };
     assert!(chosen(first).is_empty());
@@ -326,7 +326,7 @@ fn a_pass_without_haste_ends_early_where_clients_overwrite_faster() {
     overwrite(&mut world, 0..40, 4 << 20);
     overwrite(&mut world, 0..20, 3 << 20);
     let calm = world.until_ordered(80_000);
-    assert_eq!(calm.len(), ORDERS_AT_ONCE);
+    assert_eq!(calm.len(), ORDERS_MIN);
     overwrite(&mut world, 20..40, 3 << 20);
     overwrite(&mut world, 0..40, 2 << 20);
     assert_eq!(world.repacker.next(&world.rig.view(), &SECRET), Step::Wait, "no more of it is ordered");
@@ -360,7 +360,7 @@ fn a_file_of_short_extents_is_put_in_order_and_then_there_is_peace() {
 #[test]
 fn long_extents_stay_as_they_are_and_so_do_those_that_files_share() {
     let mut long = World::new();
-    long.interleave(8, 32 << 10);
+    long.interleave(8, 64 << 10);
     let mut shared = World::new();
     shared.interleave(2, 4096);
     let inode = shared.rig.mutate(shared.session, create(b"copy", false)).attr.unwrap().inode;
@@ -380,10 +380,4 @@ fn nothing_is_put_in_order_at_the_cost_of_room() {
     narrow.interleave(8, 4096);
     narrow.run(600_000);
     assert!(narrow.orders.is_empty() && narrow.repacker.is_idle(&narrow.rig.view()));
-    let is_planned = |left_bytes| {
-        let mut orderer = Orderer::new(Patience::default().split_extents_min);
-        orderer.plan(0, ChunkId(9), 3 << 30, left_bytes);
-        !orderer.is_idle()
-    };
-    assert_eq!([1 << 30, 2 << 30].map(is_planned), [false, true]);
 }

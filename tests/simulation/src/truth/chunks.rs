@@ -24,6 +24,7 @@ pub(crate) const PATIENCE: Patience = Patience {
     entry_moves_max: 40,
     // Files are small.
     split_extents_min: 2,
+    cooling_ms: 500,
 };
 /// Chunks freed by one entry, at most.
 const FREED_MAX: usize = 1 << 20;

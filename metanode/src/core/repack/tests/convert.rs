@@ -231,7 +231,7 @@ fn data_that_only_a_snapshot_or_an_unlinked_file_holds_is_converted() {
 }
 
 #[test]
-fn a_chunk_with_more_references_than_a_pass_keeps_is_converted() {
+fn a_chunk_with_thousands_of_references_is_converted() {
     let mut world = World::with_classes(false);
     world.interleave(2, 1024);
     (0..8).for_each(|_| _ = world.copy(0..2 << 20));

@@ -127,10 +127,11 @@ fn a_census_of_more_chunks_than_it_can_hold_takes_several_walks() {
     let mut world = World::new();
     let chunks: Vec<u64> = (0..30).flat_map(|_| world.write(100)).collect();
     world.copy(0..1 << 20);
-    let (mut census, mut found, mut walks) = (Census::new(), Vec::new(), 1);
-    while !census.step(&world.rig.table, usize::MAX, |_| true, |chunk, bytes| found.push((chunk.0, bytes))) {
+    let (mut census, mut found, mut walks) = (Census::<()>::new(), Vec::new(), 1);
+    while !census.walk(&world.rig.table, usize::MAX, |_| Some(()), |chunk, it| found.push((chunk.0, it.ranges.clone())))
+    {
         walks += 1;
     }
     assert_eq!(walks, 2);
-    assert!(found.into_iter().eq(chunks.into_iter().map(|chunk| (chunk, 9))));
+    assert!(found.into_iter().eq(chunks.into_iter().map(|chunk| (chunk, vec![(0..9, ())]))));
 }

@@ -28,11 +28,11 @@ impl World {
     }
 
     /// Changes the table, so that it is surveyed again.
-    fn touch(&mut self) {
+    pub(super) fn touch(&mut self) {
         self.rig.mutate(self.session, Op::SetAttr(SetAttr { inode: self.inode, mode: Some(0), ..SetAttr::default() }));
     }
 
-    fn set_left(&mut self, available_bytes: u64) {
+    pub(super) fn set_left(&mut self, available_bytes: u64) {
         let tables = vec![TableAssignment { available_bytes, ..assignment() }];
         self.rig.known.learn(&HeartbeatResponse { tables, ..Self::heard() }, 0);
     }

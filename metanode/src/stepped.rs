@@ -1,5 +1,7 @@
 //! The upkeep and the healer of one table without Raft or a runtime, for simulations of large clusters. Entries are applied at once.
 
+mod maintenance;
+
 use crate::core::attendance::Attendance;
 use crate::core::command::{Place, encode};
 use crate::core::heal::{Answer, Healer};
@@ -18,6 +20,7 @@ use prost::Message;
 use std::cell::RefCell;
 
 pub use crate::core::heal::{ROUND_INTERVAL_MS, SlotState, Step};
+pub use maintenance::Maintenance;
 
 /// The leader of a table with one replica.
 #[derive(Default)]

@@ -64,7 +64,7 @@ const ROOMS: &[Room] = &[
     Room {
         modules: &["metanode/src/core", "metanode/src/machine", "metanode/table/src"],
         // Applying an entry must give the same table on every replica, so that not even a float is let in.
-        also: &["std::time", "random", "f64", "static", "Mutex"],
+        also: &["std::time", "random", "f64", "static", "Mutex", "records_read"],
     },
     Room {
         modules: &[

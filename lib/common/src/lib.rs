@@ -11,6 +11,7 @@ mod flags;
 pub mod ids;
 pub mod injected;
 pub mod limits;
+pub mod meter;
 pub mod mode;
 mod number;
 mod offset;

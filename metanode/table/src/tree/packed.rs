@@ -3,6 +3,7 @@
 use super::btree::{ByteTree, Cursor};
 use super::codec::{Pack, Reader, Unpack, Writer};
 use crate::hasher::{Digest, Hasher, hash_key, hash_record};
+use holdfast_common::meter::count_read;
 use std::fmt::{self, Debug};
 use std::marker::PhantomData;
 use std::ops::{Bound, Deref, DerefMut};
@@ -58,6 +59,7 @@ impl<K: Unpack, V: Unpack> Iterator for Records<'_, K, V> {
     type Item = (K, V);
 
     fn next(&mut self) -> Option<(K, V)> {
+        count_read();
         let (key, value) = self.0.next()?;
         Some((unpack(key), unpack(value)))
     }
@@ -91,6 +93,7 @@ impl<K: Unpack + Digest, V: Unpack + Digest> PackedTree<K, V> {
     }
 
     pub(crate) fn get(&self, key: &impl Probe<K>) -> Option<V> {
+        count_read();
         self.records.get(Writer::of(key).as_bytes()).map(unpack)
     }
 
@@ -100,6 +103,7 @@ impl<K: Unpack + Digest, V: Unpack + Digest> PackedTree<K, V> {
 
     /// The record with the largest key that is not above `key`.
     pub(crate) fn at_or_before(&self, key: &K) -> Option<(K, V)> {
+        count_read();
         let (key, value) = self.records.at_or_before(Writer::of(key).as_bytes())?;
         Some((unpack(key), unpack(value)))
     }

@@ -1,6 +1,7 @@
 //! A tree of records as they are, for the kinds of which a table has few.
 
 use crate::hasher::{Digest, Hasher, hash_key, hash_record};
+use holdfast_common::meter::count_read;
 use imbl::OrdMap;
 use imbl::ordmap::RangedIter;
 use std::ops::{Bound, Deref, DerefMut};
@@ -52,6 +53,7 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
     }
 
     pub(crate) fn get(&self, key: &K) -> Option<&V> {
+        count_read();
         self.map.get(key)
     }
 
@@ -72,7 +74,7 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.map.iter()
+        self.map.iter().inspect(|_| count_read())
     }
 }
 

@@ -1,6 +1,8 @@
 //! Shows that work follows change and not size: generated tables, sparse disks and simulated clusters, judged by counts.
 
 mod dead_host;
+mod image;
+mod maintenance;
 mod maps;
 mod outages;
 mod rebuild;
@@ -27,8 +29,10 @@ const PARTS: &[(&str, Measure)] = &[
     ("sessions", sessions::measure),
     ("snapshots", snapshots::measure),
     ("maps", maps::measure),
+    ("image", image::measure),
     ("rebuild", rebuild::measure),
     ("dead-host", dead_host::measure),
+    ("maintenance", maintenance::measure),
     ("volumes", volumes::measure),
     ("outages", outages::measure),
 ];

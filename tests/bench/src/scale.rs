@@ -1,7 +1,9 @@
 //! Shows that work follows change and not size: generated tables, sparse disks and simulated clusters, judged by counts.
 
+mod checkpoints;
 mod dead_host;
 mod image;
+mod large_volume;
 mod maintenance;
 mod maps;
 mod outages;
@@ -26,6 +28,8 @@ type Measure = fn(&Context) -> Result<Vec<Row>>;
 
 /// In the order of the table.
 const PARTS: &[(&str, Measure)] = &[
+    ("checkpoints", checkpoints::measure),
+    ("large-volume", large_volume::measure),
     ("sessions", sessions::measure),
     ("snapshots", snapshots::measure),
     ("maps", maps::measure),

@@ -1,16 +1,20 @@
 //! The table as consensus drives it: commands and snapshots as bytes.
 
+mod paging;
+
 use crate::budget::Share;
 use bytes::Bytes;
 use holdfast_common::{Incarnation, LogIndex, RaftGroupId, VolumeId};
-use holdfast_consensus::{Broken, Snapshot, StateMachine};
+use holdfast_consensus::{Broken, PageReader, Snapshot, StateMachine};
 use holdfast_proto::control::TableDigest;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::record::TableCommand;
 use holdfast_table::{Pressure, Sabotage, Table, frees};
+use paging::{Base, FrozenMachine, PAGED_BYTES_MIN};
+use parking_lot::Mutex;
 use prost::Message;
 use std::collections::VecDeque;
-use std::io::{self, Read, Write};
+use std::io::Read;
 use std::sync::OnceLock;
 
 /// Entries between two fixed indices at which replicas note their digest (R26).
@@ -49,12 +53,28 @@ pub struct TableMachine {
     sabotage: Sabotage,
     /// Apply reports to it, and never depends on it.
     memory: Option<Share>,
+    /// Set while its checkpoints are paged.
+    base: Mutex<Option<Base>>,
+    /// Replaces [`PAGED_BYTES_MIN`].
+    paged_bytes_min: Option<u64>,
+}
+
+impl From<Table> for TableMachine {
+    fn from(table: Table) -> Self {
+        Self { table: Box::new(table).into(), ..Self::default() }
+    }
 }
 
 impl TableMachine {
     /// An empty one that breaks a rule.
     pub fn sabotaged(sabotage: Sabotage) -> Self {
         Self { sabotage, ..Self::default() }
+    }
+
+    /// Sets the size in memory from which checkpoints are paged, for simulations and measurements.
+    #[must_use]
+    pub fn paged_from(self, bytes: u64) -> Self {
+        Self { paged_bytes_min: Some(bytes), ..self }
     }
 
     /// Makes it count against a memory limit.
@@ -103,6 +123,12 @@ impl TableMachine {
         })
     }
 
+    fn set_table(&mut self, mut table: Table) {
+        table.break_rule(self.sabotage);
+        (self.table, self.packed) = (Box::new(table).into(), None);
+        self.count_memory();
+    }
+
     fn table_mut(&mut self) -> &mut Table {
         let _ = self.table();
         self.packed = None;
@@ -132,14 +158,6 @@ fn op_of(command: &[u8]) -> Option<Op> {
     TableCommand::decode(command).ok()?.mutation?.op
 }
 
-struct FrozenMachine(Table);
-
-impl Snapshot for FrozenMachine {
-    fn write_to(&self, to: &mut dyn Write) -> io::Result<()> {
-        self.0.save(to)
-    }
-}
-
 impl StateMachine for TableMachine {
     fn apply(&mut self, index: LogIndex, command: &[u8]) -> Result<Bytes, Broken> {
         let command =
@@ -159,14 +177,24 @@ impl StateMachine for TableMachine {
     fn snapshot(&self) -> Box<dyn Snapshot> {
         // An unloaded table stays unloaded.
         let unpacked = self.packed.as_deref().map(unpack);
-        Box::new(FrozenMachine(unpacked.unwrap_or_else(|| self.table().clone())))
+        let table = unpacked.unwrap_or_else(|| self.table().clone());
+        let paged_bytes_min = self.paged_bytes_min.unwrap_or(PAGED_BYTES_MIN);
+        let is_paged = table.allows_pages() && table.memory_bytes() >= paged_bytes_min;
+        let mut base = self.base.lock();
+        *base = is_paged.then(|| base.take().unwrap_or_default());
+        Box::new(FrozenMachine { table, base: base.clone(), paged_bytes_min })
     }
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Broken> {
-        let mut table = Table::restore(from).map_err(|error| Broken(error.to_string()))?;
-        table.break_rule(self.sabotage);
-        (self.table, self.packed) = (Box::new(table).into(), None);
-        self.count_memory();
+        self.set_table(Table::restore(from).map_err(|error| Broken(error.to_string()))?);
+        Ok(())
+    }
+
+    fn restore_paged(&mut self, from: &mut dyn Read, pages: &PageReader) -> Result<(), Broken> {
+        let restored = Table::restore_paged(from, &|file, offset, into| pages.read(file, offset, into));
+        let (table, index) = restored.map_err(|error| Broken(error.to_string()))?;
+        *self.base.get_mut() = Some(Base::new(Mutex::new(pages.checkpoint().zip(Some(index)))));
+        self.set_table(table);
         Ok(())
     }
 

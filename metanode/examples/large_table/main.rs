@@ -3,16 +3,12 @@
 //! Usage: `large_table FILES [DIRECTORY]`. With a directory, it also runs the table in a Raft node whose files are kept there.
 
 mod replica;
-mod workload;
 
 use holdfast_common::{FileOffset, InodeId, Random};
-use holdfast_consensus::StateMachine;
-use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{ReapOrphans, Unlink};
+use holdfast_table::Generator;
 use std::error::Error;
 use std::fs::read_to_string;
 use std::hint::black_box;
-use workload::{FILE_BYTES, Workload};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -24,10 +20,10 @@ fn main() -> Result<()> {
     let files_count = arguments.next().and_then(|count| count.parse().ok()).filter(|count| *count > 0);
     let files_count: u64 = files_count.ok_or("usage: large_table FILES [DIRECTORY]")?;
     let (empty_bytes, started) = (resident_bytes()?, cpu_seconds()?);
-    let mut workload = Workload::generate(files_count);
+    let mut workload = Generator::new(files_count);
     println!("generated {files_count} files in {:.1} s of CPU time", cpu_seconds()? - started);
     println!("resident: {} bytes a file", (resident_bytes()? - empty_bytes) / files_count);
-    println!("estimated: {} bytes a file", workload.machine.table().memory_bytes() / files_count);
+    println!("estimated: {} bytes a file", workload.table.memory_bytes() / files_count);
     measure_reads(&workload)?;
     measure_changes(&mut workload)?;
     println!("resident after the changes: {} bytes a file", (resident_bytes()? - empty_bytes) / files_count);
@@ -36,36 +32,32 @@ fn main() -> Result<()> {
 }
 
 /// Files are chosen uniformly, which is the worst case for the processor's caches.
-fn measure_reads(workload: &Workload) -> Result<()> {
-    let (table, mut random) = (workload.machine.table(), Random::new(1));
+fn measure_reads(workload: &Generator) -> Result<()> {
+    let (table, mut random) = (&workload.table, Random::new(1));
     let mut any = || workload.file(random.below(workload.files_count));
     rate("lookup", CALLS, |_| {
         let file = any();
         black_box(table.lookup(InodeId(file.parent), &file.name()).expect("the file exists"));
     })?;
     rate("read map", CALLS, |_| {
-        black_box(table.read_map(InodeId(any().inode), FileOffset(0), FILE_BYTES.into(), 0).expect("the file exists"));
+        black_box(table.read_map(InodeId(any().inode), FileOffset(0), 16 << 10, 0).expect("the file exists"));
     })?;
     rate("list 100 entries with attributes", CALLS / 50, |_| {
         black_box(table.read_directory(InodeId(any().parent), 0, 100, true).expect("the directory exists"));
     })
 }
 
-fn measure_changes(workload: &mut Workload) -> Result<()> {
+fn measure_changes(workload: &mut Generator) -> Result<()> {
     let (first, mut random) = (workload.files_count, Random::new(2));
-    rate("set attributes", CALLS, |_| workload.apply(workload.file(random.below(first)).touch()))?;
-    rate("create", CALLS, |index| workload.apply(workload.file(first + index).create()))?;
-    rate("unlink and reap", CALLS, |index| {
-        let file = workload.file(first + index);
-        workload.apply(Op::Unlink(Unlink { parent: file.parent, name: file.name(), directory: false, remover: None }));
-        workload.apply(Op::ReapOrphans(ReapOrphans { inodes: vec![file.inode], max_extents: 1 }));
-    })
+    rate("set attributes", CALLS, |_| drop(workload.apply(workload.file(random.below(first)).touch())))?;
+    rate("create", CALLS, |index| drop(workload.apply(workload.file(first + index).create())))?;
+    rate("unlink and reap", CALLS, |index| workload.remove(first + index..first + index + 1))
 }
 
 /// In memory. The checksum and the digest let two builds be compared.
-fn measure_snapshot(workload: &Workload) -> Result<()> {
+fn measure_snapshot(workload: &Generator) -> Result<()> {
     let (mut image, started) = (Vec::new(), cpu_seconds()?);
-    workload.machine.snapshot().write_to(&mut image)?;
+    workload.table.save(&mut image)?;
     let (before_bytes, written) = (resident_bytes()?, cpu_seconds()?);
     let loaded = holdfast_table::Table::restore(&mut image.as_slice())?;
     println!("snapshot: {:.2} s of CPU time to write, {:.2} s to load", written - started, cpu_seconds()? - written);
@@ -73,7 +65,7 @@ fn measure_snapshot(workload: &Workload) -> Result<()> {
         "resident when loaded: {} bytes a file",
         resident_bytes()?.saturating_sub(before_bytes) / workload.files_count
     );
-    assert_eq!(loaded.digest(), workload.machine.digest());
+    assert_eq!(loaded.digest(), workload.table.digest());
     let checksum = holdfast_common::checksum::crc32c(&image);
     println!("snapshot: {} bytes, CRC32C {checksum:08x}, digest {:016x}", image.len(), loaded.digest());
     Ok(())

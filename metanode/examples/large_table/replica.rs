@@ -1,11 +1,13 @@
 //! The table as the only replica of a Raft group on a real disk: how long changes wait during a snapshot, and how long a restart takes.
 
 use crate::Result;
-use crate::workload::{Workload, assert_succeeded};
 use holdfast_common::{NodeId, RaftGroupId, Random};
 use holdfast_consensus::{Founding, GroupMessage, Node, NodeConfig, Outbox, Role, StateMachine};
 use holdfast_metanode::TableMachine;
+use holdfast_proto::meta::{Code, MutateResponse};
+use holdfast_table::Generator;
 use parking_lot::Mutex;
+use prost::Message;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,11 +27,11 @@ impl Outbox for NoPeers {
     fn send_snapshot(&self, _: NodeId, _: GroupMessage, _: PathBuf) {}
 }
 
-pub(crate) fn measure(mut workload: Workload, directory: &Path) -> Result<()> {
+pub(crate) fn measure(mut workload: Generator, directory: &Path) -> Result<()> {
     let directory = tempfile::tempdir_in(directory)?;
     let config = NodeConfig { snapshot_log_bytes: SNAPSHOT_LOG_BYTES, ..NodeConfig::new(NODE) };
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-    let machine = Mutex::new(std::mem::take(&mut workload.machine));
+    let machine = Mutex::new(TableMachine::from(std::mem::take(&mut workload.table)));
     let node = Node::open(config, directory.path(), Arc::new(NoPeers), move |_| std::mem::take(&mut *machine.lock()))?;
     node.create_group(GROUP, Founding { founders: vec![NODE], earlier_count: 0 })?;
     runtime.block_on(settled_digest(&node))?;
@@ -52,13 +54,13 @@ async fn settled_digest(node: &Node<TableMachine>) -> Result<u64> {
 }
 
 /// Changes random files, one at a time and each durably.
-async fn change_through_snapshot(node: &Node<TableMachine>, workload: &mut Workload) -> Result<()> {
+async fn change_through_snapshot(node: &Node<TableMachine>, workload: &mut Generator) -> Result<()> {
     let (group, mut random) = (node.group(GROUP).ok_or("the group is missing")?, Random::new(3));
     let (mut before, mut during, mut written) = (Vec::new(), Vec::new(), None::<Instant>);
     while written.is_none_or(|written| written.elapsed() < AFTERMATH) {
         let command = workload.command(workload.file(random.below(workload.files_count)).touch());
         let started = Instant::now();
-        assert_succeeded(group.propose(command).await?);
+        assert_eq!(MutateResponse::decode(group.propose(command.encode_to_vec().into()).await?)?.code(), Code::Ok);
         let (latency, snapshot) = (started.elapsed(), snapshot_in(&node.snapshot_directory()));
         if snapshot.is_some() { &mut during } else { &mut before }.push(latency);
         if snapshot.is_some_and(|path| has_header(&path)) {

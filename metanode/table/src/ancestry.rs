@@ -22,6 +22,8 @@ pub(super) struct Ancestry {
     pins: PackedTree<InodeId, u64>,
 }
 
+crate::tree::paged!(Ancestry: parents, orphans, pins; scopes);
+
 impl Digest for Ancestry {
     fn feed(&self, to: &mut Hasher) {
         self.orphans.feed(to);

@@ -28,6 +28,8 @@ pub(super) struct Stripes {
     by_width: PackedTree<(u64, u64), u64>,
 }
 
+crate::tree::paged!(Stripes: by_slots, by_width);
+
 /// The number of shards that a chunk should have, and of parity shards among them.
 type Shape = (u32, u32);
 

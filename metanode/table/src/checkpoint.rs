@@ -7,6 +7,7 @@
 mod blocks;
 mod convert;
 mod outline;
+mod paged;
 
 pub(super) use convert::{inode_of, inode_record};
 pub use outline::Outline;
@@ -18,7 +19,7 @@ use super::repack::Taken;
 use super::storage::storage_of;
 use super::tree::Tree;
 use super::{Configuration, Counters, FEATURE_LEVEL, HEALING_LEVEL, Table};
-use blocks::{BlockReader, BlockWriter, VERSION_PLAIN, VERSION_WITH_LEVEL};
+use blocks::{BlockReader, BlockWriter, VERSION_PAGED, VERSION_PLAIN, VERSION_WITH_LEVEL};
 use bytes::{Buf, Bytes};
 use convert::{inline_record, session_record};
 use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, Incarnation, InodeId, NodeId, Nonce, SessionId, VolumeId};
@@ -63,7 +64,10 @@ impl Table {
     /// # Errors
     /// Any error of the writer.
     pub fn save(&self, to: &mut dyn Write) -> io::Result<()> {
-        let mut blocks = BlockWriter::start(to, self.snapshot_version())?;
+        self.save_records(BlockWriter::start(to, self.snapshot_version())?)
+    }
+
+    fn save_records(&self, mut blocks: BlockWriter<'_>) -> io::Result<()> {
         blocks.put(Record::Header(self.header()))?;
         self.records().try_for_each(|record| blocks.put(record))?;
         blocks.finish()
@@ -74,8 +78,18 @@ impl Table {
     /// # Errors
     /// Every damage to the stream; never panics on any bytes.
     pub fn restore(from: &mut dyn Read) -> Result<Self, RestoreError> {
-        let (mut blocks, version) = BlockReader::open(from)?;
+        let (blocks, version) = BlockReader::open(from)?;
         let mut table = Self::default();
+        if version != VERSION_PAGED {
+            table.restore_records(blocks)?;
+        }
+        if table.snapshot_version() != version {
+            return Err(RestoreError::Version);
+        }
+        Ok(Self { fills: table.counted_fills(), ..table })
+    }
+
+    fn restore_records(&mut self, mut blocks: BlockReader<'_>) -> Result<(), RestoreError> {
         let mut records_count = 0;
         loop {
             let mut block = blocks.read_block()?;
@@ -84,20 +98,15 @@ impl Table {
                 let record = record.record.ok_or(RestoreError::Malformed("unknown record"))?;
                 match record {
                     Record::End(end) if end.records_count == records_count && records_count > 0 => {
-                        return Ok(Self { fills: table.counted_fills(), ..table });
+                        return Ok(());
                     }
                     Record::End(_) => return Err(RestoreError::Malformed("records are missing")),
                     Record::Header(_) if records_count != 0 => {
                         return Err(RestoreError::Malformed("a second header"));
                     }
-                    Record::Header(header) => {
-                        table.restore_header(&header)?;
-                        if table.snapshot_version() != version {
-                            return Err(RestoreError::Version);
-                        }
-                    }
+                    Record::Header(header) => self.restore_header(&header)?,
                     _ if records_count == 0 => return Err(RestoreError::Malformed("no header")),
-                    other => table.restore_record(other)?,
+                    other => self.restore_record(other)?,
                 }
                 records_count += 1;
             }

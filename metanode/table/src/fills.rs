@@ -29,6 +29,8 @@ pub struct Fill {
     pub live_bytes: u64,
 }
 
+crate::tree::paged!(Fill: stored_bytes, needed_bytes, live_bytes);
+
 impl Fill {
     /// Applies an operation to each pair of fields.
     pub fn combine(self, other: Self, op: fn(u64, u64) -> u64) -> Self {
@@ -43,6 +45,8 @@ impl Fill {
 /// Sums by layout. The last one is never zero, so that equal sums compare equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Sums(Vec<Fill>);
+
+crate::tree::paged!(Sums: 0);
 
 impl Sums {
     fn get(&self, layout: u32) -> Fill {
@@ -72,6 +76,8 @@ pub(super) struct Fills {
     /// The four sums of a [`Usage`] for each layout, numbered in the order of its fields.
     usage: Counts<(u64, u64)>,
 }
+
+crate::tree::paged!(Fills: all, retained, sparse, sparse_bytes, usage);
 
 impl Fills {
     pub(super) fn bytes(&self) -> usize {

@@ -26,6 +26,8 @@ mod extents;
 mod facts;
 mod feed;
 mod fills;
+mod generator;
+mod group_index;
 mod groups;
 mod hasher;
 mod holds;
@@ -79,6 +81,7 @@ pub use checkpoint::{Outline, RestoreError};
 pub use clock::{CLOCK_LEVEL, Present};
 pub use extents::{ExtentMaps, Fragmented, RANGE_BYTES};
 pub use fills::{Fill, SparseCursor, stripe_bytes};
+pub use generator::{GeneratedFile, Generator};
 pub use inventory::{ImportLoss, Inventory};
 pub use journal::{ChunkLog, LogPosition};
 pub use kinds::{frees, is_leader_only};
@@ -95,6 +98,7 @@ pub use shown::Shown;
 pub use slots::{Cause, HEALING_LEVEL, Health, Lacks, MOVED_DISKS_LEVEL, PageLimits, SlotKey, SlotPage, Wound};
 pub use snapshots::Catalog;
 pub use trash::Trash;
+pub use tree::{PageIndex, PageSink, PageSource};
 
 use bytes::Bytes;
 use census::Stripes;
@@ -200,7 +204,7 @@ pub struct Table {
     events: PackedTree<u64, Bytes>,
     sessions: Tree<SessionId, Session>,
     client_keys: Tree<Bytes, SessionId>,
-    groups: groups::Groups,
+    groups: group_index::Groups,
     /// (last change, block group): what a client has not seen yet is a range.
     group_changes: PackedTree<(u64, GroupId), ()>,
     /// Members of which chunks were forgotten before they confirmed.

@@ -31,6 +31,8 @@ pub(super) struct Locks {
     by_snapshot: PackedTree<(u64, InodeId), ()>,
 }
 
+crate::tree::paged!(Locks: by_inode, by_due, by_snapshot);
+
 impl Digest for Locks {
     /// Builds that know no locks have the same digest of a table without any.
     fn feed(&self, to: &mut Hasher) {

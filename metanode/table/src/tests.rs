@@ -21,6 +21,7 @@ mod model;
 mod names;
 mod objects;
 mod owed;
+mod paged;
 mod persistence;
 mod personal;
 mod posix;

@@ -10,10 +10,15 @@ mod btree;
 mod codec;
 mod packed;
 mod page;
+mod pager;
 mod plain;
+mod stored;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use codec::{Pack, Reader, Unpack, Writer};
 pub(crate) use packed::{PackedTree, Probe, Unpacked};
+pub use pager::PageIndex;
+pub(crate) use pager::{Direction, Paged, Pager, paged};
 pub(crate) use plain::{Changing, Tree};
+pub use stored::{PageSink, PageSource};

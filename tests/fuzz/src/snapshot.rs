@@ -1,10 +1,12 @@
 //! Snapshots of both state machines, as another replica or a disk gives them: damaged, and forged.
 
+use std::io::Read;
 use std::sync::LazyLock;
 
 use holdfast_common::checksum::{crc32c, crc32c_append};
 use holdfast_consensus::StateMachine;
 use holdfast_metanode::TableMachine;
+use holdfast_table::{Generator, PageIndex, Table};
 use holdfast_volmgr::ClusterMachine;
 
 use crate::damage::{put_checksum, word};
@@ -18,11 +20,15 @@ const BLOCK_HEADER_BYTES: usize = 8;
 
 static TABLE: LazyLock<Vec<u8>> = LazyLock::new(|| table::snapshot(&table::new()));
 static CLUSTER: LazyLock<Vec<u8>> = LazyLock::new(|| table::snapshot(&volmgr::new()));
+static PAGED: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| save_paged(&Generator::new(60).table));
 
 /// The first byte says whose snapshot it is, and whether the rest is a snapshot or edits of a valid one.
 pub(crate) fn run(bytes: &[u8]) {
     let mut input = Input::new(bytes);
     let kind = input.byte();
+    if kind >= 0xC0 {
+        return run_paged(&mut input);
+    }
     let is_table = kind & 1 == 0;
     let mut image = if is_table { TABLE.clone() } else { CLUSTER.clone() };
     if kind & 2 == 0 {
@@ -39,6 +45,42 @@ pub(crate) fn run(bytes: &[u8]) {
         assert!(has_outline || holdfast_table::Table::restore(&mut &image[..]).is_err());
     } else {
         check::<ClusterMachine>(&image);
+    }
+}
+
+/// The pages of a checkpoint, children first, and then its stream.
+pub(crate) fn save_paged(table: &Table) -> Vec<Vec<u8>> {
+    let (mut stream, mut parts) = (Vec::new(), Vec::<Vec<u8>>::new());
+    table.save_paged(&mut stream, &mut parts, &PageIndex::default()).expect("memory takes all");
+    parts.push(stream);
+    parts
+}
+
+pub(crate) fn load_paged(parts: &[Vec<u8>]) -> Option<Table> {
+    let (stream, pages) = parts.split_last()?;
+    let read = |file: u32, _: u32, into: &mut [u8]| {
+        pages.get(file as usize).map(Vec::as_slice).unwrap_or_default().read_exact(into)
+    };
+    Table::restore_paged(&mut &stream[..], &read).ok().map(|(table, _)| table)
+}
+
+/// Edits one part of a paged checkpoint, and corrects the lengths and checksums that lead to it.
+fn run_paged(input: &mut Input<'_>) {
+    let reference = |part: &[u8]| [u32::try_from(part.len()).unwrap_or(0), crc32c(part)].map(u32::to_le_bytes).concat();
+    let mut parts = PAGED.clone();
+    let edited = usize::from(input.byte()) % parts.len();
+    edit(&mut parts[edited], input);
+    for (index, original) in PAGED.iter().enumerate() {
+        let (former, present) = (reference(original), reference(&parts[index]));
+        for later in parts[index + 1..].iter_mut().filter(|_| former != present) {
+            if let Some(at) = later.windows(former.len()).position(|bytes| bytes == former) {
+                later[at..at + former.len()].copy_from_slice(&present);
+            }
+        }
+    }
+    mend(&mut parts[PAGED.len() - 1]);
+    if let Some(table) = load_paged(&parts) {
+        assert!(load_paged(&save_paged(&table)).is_some(), "an accepted checkpoint is read back");
     }
 }
 

@@ -21,6 +21,7 @@ use prost::Message;
 
 use crate::input::Input;
 use crate::mutations::{block_group, configuration, name, of_client, of_leader, of_level_17, offset, tag};
+use crate::snapshot::{load_paged, save_paged};
 use crate::volume::{check_snapshot, manage, query};
 
 /// A table with a block group, a session and some chunk ids that it may use.
@@ -70,6 +71,7 @@ pub(crate) fn run(bytes: &[u8]) {
     let restored: TableMachine = restored(&mut &image[..]).expect("a snapshot is read back");
     assert!(restored.table() == machine.table(), "a table differs from its snapshot");
     assert_eq!(restored.digest(), machine.digest());
+    assert!(load_paged(&save_paged(machine.table())).as_ref() == Some(machine.table()), "or from its pages");
 }
 
 /// False if a command stops the table.

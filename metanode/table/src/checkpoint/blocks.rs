@@ -15,6 +15,8 @@ const MAGIC: &[u8; 8] = b"HFTABLE\n";
 /// read it and behave as at level 0 (R26).
 pub(super) const VERSION_PLAIN: u32 = 1;
 pub(super) const VERSION_WITH_LEVEL: u32 = 2;
+/// Its first block holds the roots of trees in page files.
+pub(super) const VERSION_PAGED: u32 = 3;
 /// Bytes after which a block is written.
 const BLOCK_BYTES: usize = 64 << 10;
 /// No block is larger: one record on top of a full block, the largest being a session with all its replies.
@@ -33,6 +35,12 @@ impl<'a> BlockWriter<'a> {
         to.write_all(MAGIC)?;
         to.write_all(&version.to_le_bytes())?;
         Ok(Self { to, block: BytesMut::with_capacity(2 * BLOCK_BYTES), records_count: 0 })
+    }
+
+    /// Writes a block of other bytes, before any record.
+    pub(super) fn put_block(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.block.extend_from_slice(bytes);
+        self.flush()
     }
 
     pub(super) fn put(&mut self, record: Record) -> io::Result<()> {
@@ -84,7 +92,7 @@ impl<'a> BlockReader<'a> {
         let mut magic = [0; MAGIC.len()];
         self.from.read_exact(&mut magic)?;
         let version = self.read_u32()?;
-        let known = [VERSION_PLAIN, VERSION_WITH_LEVEL].contains(&version);
+        let known = [VERSION_PLAIN, VERSION_WITH_LEVEL, VERSION_PAGED].contains(&version);
         if &magic == MAGIC && known { Ok(version) } else { Err(RestoreError::Version) }
     }
 

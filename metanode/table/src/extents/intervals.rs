@@ -8,6 +8,8 @@ use std::ops::{Bound, Range};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Intervals(pub(crate) PackedTree<(InodeId, u64), u64>);
 
+crate::tree::paged!(Intervals: 0);
+
 impl Intervals {
     /// The end of the last interval that begins at or before `at`, or 0.
     pub(super) fn end_before(&self, inode: InodeId, at: u64) -> u64 {

@@ -64,6 +64,8 @@ pub struct ExtentMaps {
     allocated_pages: u64,
 }
 
+crate::tree::paged!(ExtentMaps: base, dead, fresh, allocated, allocated_pages);
+
 impl Digest for ExtentMaps {
     fn feed(&self, to: &mut Hasher) {
         let Self { base, dead, fresh, allocated, allocated_pages: _ } = self;

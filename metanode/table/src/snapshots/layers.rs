@@ -20,6 +20,8 @@ pub(crate) struct PastExtents {
     layers: PackedTree<(InodeId, u64), ()>,
 }
 
+crate::tree::paged!(PastExtents: extents, layers);
+
 impl PastExtents {
     pub(crate) fn runs(&self) -> &Runs {
         &self.extents

@@ -22,6 +22,8 @@ pub(crate) struct Versions {
     changes: PackedTree<(u64, Item), ()>,
 }
 
+crate::tree::paged!(Versions: versions, changes);
+
 impl Digest for Versions {
     fn feed(&self, to: &mut Hasher) {
         self.versions.feed(to);

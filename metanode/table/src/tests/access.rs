@@ -120,6 +120,7 @@ fn reach_follows_renames_links_and_removals() {
             expected,
             "{op:?}"
         );
+        fixture.table.assert_paged_reloads();
         assert!(Table::restore(&mut image(&fixture.table).as_slice()).unwrap() == fixture.table);
     }
     let reused = Limits { directory: top, directory_btime_ns: 1, root_squash: false };

@@ -121,5 +121,6 @@ fn a_badly_split_range_is_allocated_in_parts_that_the_client_asks_for() {
     assert_eq!((rounds, pages(&fixture, inode)), (3, 16_384));
     let mut image = Vec::new();
     fixture.table.save(&mut image).unwrap();
+    fixture.table.assert_paged_reloads();
     assert!(Table::restore(&mut image.as_slice()).unwrap() == fixture.table);
 }

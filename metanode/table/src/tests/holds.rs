@@ -73,6 +73,7 @@ fn a_repacked_chunk_of_an_export_stays_live_until_its_hold_expires() {
 
     let mut snapshot = Vec::new();
     fixture.table.save(&mut snapshot).unwrap();
+    fixture.table.assert_paged_reloads();
     let restored = Table::restore(&mut &snapshot[..]).unwrap();
     assert!(restored == fixture.table && restored.digest() == fixture.table.digest());
 

@@ -91,6 +91,7 @@ fn pieces_make_the_same_table_though_they_come_twice_early_or_altered_and_replic
         assert_eq!(apply(&mut table, Op::OpenSession(open)), Code::Unavailable);
         let mut snapshot = Vec::new();
         table.save(&mut snapshot).unwrap();
+        table.assert_paged_reloads();
         assert!(table.fills == copy.fills, "the last piece has nothing left to count");
         table = Table::restore(&mut &snapshot[..]).unwrap();
     }

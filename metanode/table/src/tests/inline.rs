@@ -78,6 +78,7 @@ fn writes_copies_and_truncations_behave_like_arrays_also_through_a_snapshot() {
         }
         let mut image = Vec::new();
         fixture.table.save(&mut image).unwrap();
+        fixture.table.assert_paged_reloads();
         assert!(Table::restore(&mut image.as_slice()).unwrap() == fixture.table);
     }
 }

@@ -184,6 +184,7 @@ fn no_sequence_of_commands_changes_a_retained_file() {
         }
         let (table, mut saved) = (&bucket.fixture.table, Vec::new());
         table.save(&mut saved).unwrap();
+        table.assert_paged_reloads();
         let restored = Table::restore(&mut &saved[..]).unwrap();
         assert!(restored.locks == table.locks && restored.ancestry == table.ancestry, "seed {seed}");
         assert_eq!(restored.digest(), table.digest(), "seed {seed}");

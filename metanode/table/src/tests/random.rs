@@ -248,8 +248,8 @@ impl Run {
         }
         let stat = table.stat_fs();
         assert_eq!(stat.inodes, self.model.nodes.len() as u64);
-        let mut image = Vec::new();
-        table.save(&mut image).unwrap();
+        let image = super::persistence::image(table);
+        table.assert_paged_reloads();
         assert!(Table::restore(&mut image.as_slice()).unwrap() == *table, "a restored snapshot differs");
         if self.has_dead() {
             assert!(stat.used_bytes >= self.model.used_bytes());

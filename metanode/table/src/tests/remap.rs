@@ -191,6 +191,7 @@ fn a_run_excludes_others_until_its_session_ends() {
     fixture.ok(op(Step::Begin(false)));
     let mut image = Vec::new();
     fixture.table.save(&mut image).unwrap();
+    fixture.table.assert_paged_reloads();
     assert!(Table::restore(&mut image.as_slice()).unwrap() == fixture.table);
 }
 

@@ -35,6 +35,7 @@ fn a_hold_binds_others_until_its_session_ends_and_a_lasting_one_until_its_releas
     fixture.refused(hold(reading(own)), Code::NotFound);
     let mut checkpoint = Vec::new();
     fixture.table.save(&mut checkpoint).unwrap();
+    fixture.table.assert_paged_reloads();
     fixture.table = Table::restore(&mut &checkpoint[..]).unwrap();
 
     fixture.session = fixture.open_session(b"other");

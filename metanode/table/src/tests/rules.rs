@@ -200,6 +200,7 @@ fn the_trash_records_causes_from_level_19_and_keeps_them_in_a_checkpoint() {
         fixture.ok(rename(ROOT, "f", ROOT));
         let remover = remover("longer than Linux allows");
         fixture.ok(Op::Unlink(Unlink { parent: ROOT, name: "moved".into(), directory: false, remover }));
+        fixture.table.assert_paged_reloads();
         let loaded = crate::Table::restore(&mut super::persistence::image(&fixture.table).as_slice()).unwrap();
         assert_eq!(Vec::from_iter(loaded.trash.entries_from(0).map(|it| (it.remover, it.was_replaced))), expected);
         fixture.set_policy(Policy::default());

@@ -260,6 +260,7 @@ impl Run {
     fn compare(&self) {
         let (table, mut image) = (&self.fixture.table, Vec::new());
         table.save(&mut image).unwrap();
+        table.assert_paged_reloads();
         assert!(Table::restore(&mut image.as_slice()).unwrap() == *table);
         for (&id, (directory, picture)) in &self.snapshots {
             assert_eq!(self.picture(tagged(id, InodeId(*directory))), *picture, "snapshot {id}");

@@ -46,6 +46,7 @@ fn write(fixture: &mut Fixture, record: ChunkRecord, length_bytes: u64) -> Code 
 fn assert_survives_a_checkpoint(table: &Table) {
     let mut bytes = Vec::new();
     table.save(&mut bytes).unwrap();
+    table.assert_paged_reloads();
     let restored = Table::restore(&mut &bytes[..]).unwrap();
     assert!(restored == *table && restored.digest() == table.digest());
 }

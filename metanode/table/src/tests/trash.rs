@@ -39,6 +39,7 @@ fn limit(fixture: &mut Fixture, kind: AccountKind, id: u64, mib: u64) {
 
 fn kept(fixture: &mut Fixture) -> Vec<u64> {
     fixture.settle();
+    fixture.table.assert_paged_reloads();
     assert!(Table::restore(&mut image(&fixture.table).as_slice()).unwrap() == fixture.table);
     fixture.table.trash.entries_from(0).map(|it| it.id).collect()
 }

@@ -37,6 +37,8 @@ pub struct Trash {
     by_inode: PackedTree<(InodeId, u64), ()>,
 }
 
+crate::tree::paged!(Trash: entries, removers, replaced, payers, truncated, ledger, by_inode);
+
 impl Digest for Trash {
     fn feed(&self, to: &mut Hasher) {
         self.entries.feed(to);

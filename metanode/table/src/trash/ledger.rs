@@ -40,6 +40,8 @@ pub(super) struct Ledger {
     pools: PackedTree<u64, Usage>,
 }
 
+crate::tree::paged!(Ledger: charges, queues, large, owners, pools);
+
 fn pools_of(payer: &[u8]) -> impl Iterator<Item = u64> {
     payer.as_chunks().0.iter().map(|bytes| u64::from_le_bytes(*bytes)).chain([WHOLE])
 }

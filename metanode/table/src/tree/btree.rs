@@ -1,7 +1,7 @@
 //! A copy-on-write B+tree from bytes to bytes. It is not generic, so that it is compiled once for all kinds of records.
 //!
 //! No node is empty, and all leaves are at one depth. Where leaves end depends on the history and differs between replicas, so
-//! nothing outside this file may depend on it.
+//! nothing but the layout of a checkpoint may depend on it.
 
 use super::page::{Page, Record, record_bytes};
 use std::ops::Bound;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// Only a leaf with a single record is larger. A change moves, or copies, up to this many bytes.
 const LEAF_BYTES_MAX: usize = 2048;
-const CHILDREN_MAX: usize = 64;
+pub(super) const CHILDREN_MAX: usize = 64;
 /// The longest key is an inode and a name.
 const KEY_BYTES_MAX: usize = 512;
 
@@ -17,23 +17,23 @@ const _: () = assert!(2 * CHILDREN_MAX * KEY_BYTES_MAX <= 1 << 16, "the separato
 
 #[derive(Clone, Default)]
 pub(super) struct ByteTree {
-    root: Option<Node>,
-    count: usize,
+    pub(super) root: Option<Node>,
+    pub(super) count: usize,
     /// Of all records, as leaves store them.
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 #[derive(Clone)]
-enum Node {
+pub(super) enum Node {
     Leaf(Page),
     Branch(Arc<Branch>),
 }
 
 #[derive(Clone)]
-struct Branch {
+pub(super) struct Branch {
     /// Separator `i` is above all keys of child `i`, and not above any key of child `i + 1`.
-    separators: Page,
-    children: Vec<Node>,
+    pub(super) separators: Page,
+    pub(super) children: Vec<Node>,
 }
 
 /// New right neighbors of a node that was split, each behind its separator.
@@ -174,6 +174,21 @@ impl<'a> Iterator for Cursor<'a> {
 }
 
 impl Node {
+    /// Its records or its separators.
+    pub(super) fn page(&self) -> &Page {
+        match self {
+            Self::Leaf(leaf) => leaf,
+            Self::Branch(branch) => &branch.separators,
+        }
+    }
+
+    pub(super) fn children(&self) -> &[Self] {
+        match self {
+            Self::Leaf(_) => &[],
+            Self::Branch(branch) => &branch.children,
+        }
+    }
+
     /// Its size and its limit, in bytes for a leaf and in children for a branch.
     fn fill(&self) -> (usize, usize) {
         match self {
@@ -192,7 +207,7 @@ impl Node {
     fn insert(&mut self, record: Record<'_>, replaced: &mut dyn FnMut(&[u8])) -> Siblings {
         let branch = match self {
             Self::Leaf(leaf) => return insert_in_leaf(leaf, record, replaced),
-            Self::Branch(branch) => Arc::make_mut(branch),
+            Self::Branch(branch) => Branch::change(branch),
         };
         let index = branch.separators.rank(record.0);
         let siblings = branch.children[index].insert(record, replaced);
@@ -213,7 +228,7 @@ impl Node {
                 Some(bytes)
             }
             Self::Branch(branch) => {
-                let branch = Arc::make_mut(branch);
+                let branch = Branch::change(branch);
                 let index = branch.separators.rank(key);
                 let bytes = branch.children[index].remove(key)?;
                 branch.compact(index);
@@ -236,6 +251,13 @@ impl Node {
 }
 
 impl Branch {
+    /// The only way to a mutable branch. The version of its separators stands for its whole subtree.
+    fn change(shared: &mut Arc<Self>) -> &mut Self {
+        let branch = Arc::make_mut(shared);
+        branch.separators.renew_version();
+        branch
+    }
+
     /// Takes in the nodes that were split off a child.
     fn adopt(&mut self, child: usize, siblings: Siblings) {
         self.children.reserve_exact(siblings.len());

@@ -1,4 +1,5 @@
-//! The encoding of records in packed trees. It exists only in memory, so it may change freely, and reading it cannot fail.
+//! The encoding of records in packed trees. Paged checkpoints store it, so a change needs a new version of that format.
+//! Reading it cannot fail: pages are verified when they are loaded.
 //!
 //! A number takes one byte for each 7 bits, and at most nine. It is big-endian, and the leading ones of its first byte count the
 //! bytes that follow, so encoded numbers sort as the numbers do.

@@ -2,6 +2,7 @@
 
 use super::btree::{ByteTree, Cursor};
 use super::codec::{Pack, Reader, Unpack, Writer};
+use super::pager::{Paged, Pager};
 use crate::hasher::{Digest, Hasher, hash_key, hash_record};
 use holdfast_common::meter::count_read;
 use std::fmt::{self, Debug};
@@ -143,6 +144,13 @@ impl<K: Unpack + Digest, V: Unpack + Digest> PackedTree<K, V> {
     /// Whether the sum is that of the records there are. Reads everything.
     pub(crate) fn sum_is_right(&self) -> bool {
         self.iter().fold(0, |sum, (key, value)| hash_record(hash_key(&key), &value).wrapping_add(sum)) == self.sum
+    }
+}
+
+impl<K, V> Paged for PackedTree<K, V> {
+    fn visit(&mut self, pager: &mut Pager<'_>) -> std::io::Result<()> {
+        self.sum.visit(pager)?;
+        self.records.visit(pager)
     }
 }
 

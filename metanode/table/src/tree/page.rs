@@ -18,8 +18,20 @@ pub(super) fn record_bytes((key, value): Record<'_>) -> usize {
     SLOT_BYTES + key.len() + value.len()
 }
 
+/// Identifies a page's contents for as long as a clone of it is held: a page with a shared version takes a new one when it changes.
+#[derive(Clone, Default)]
+pub(super) struct Version(Arc<()>);
+
+impl Version {
+    /// Unique among the versions that exist. It differs between runs, so no result may depend on its order.
+    pub(super) fn id(&self) -> usize {
+        Arc::as_ptr(&self.0).addr()
+    }
+}
+
 #[derive(Clone)]
 pub(super) struct Page {
+    version: Version,
     bytes: Arc<[u8]>,
     used_bytes: u32,
     count: u16,
@@ -39,7 +51,43 @@ impl Page {
             bytes.extend_from_slice(key);
             bytes.extend_from_slice(value);
         }
-        Self { bytes: allocate(&bytes, used_bytes), used_bytes: narrow(used_bytes), count: narrow(records.len()) }
+        Self::new(allocate(&bytes, used_bytes), used_bytes, narrow(records.len()))
+    }
+
+    fn new(bytes: Arc<[u8]>, used_bytes: usize, count: u16) -> Self {
+        Self { version: Version::default(), bytes, used_bytes: narrow(used_bytes), count }
+    }
+
+    pub(super) fn encode(&self, to: &mut Vec<u8>) {
+        to.extend_from_slice(&self.count.to_le_bytes());
+        to.extend_from_slice(&self.bytes[..self.used_bytes()]);
+    }
+
+    /// `None` unless the slots divide the bytes into records. The page has no spare room: most are never changed.
+    pub(super) fn decode(encoded: &[u8]) -> Option<Self> {
+        let (count, bytes) = encoded.split_first_chunk()?;
+        let count = u16::from_le_bytes(*count);
+        let (slots, records) = bytes.split_at_checked(usize::from(count) * SLOT_BYTES)?;
+        let mut end = records.len();
+        for &[a, b, c, d] in slots.as_chunks::<SLOT_BYTES>().0.iter().rev() {
+            let start = usize::from(u16::from_le_bytes([a, b]));
+            if start + usize::from(u16::from_le_bytes([c, d])) > end {
+                return None;
+            }
+            end = start;
+        }
+        (end == 0).then(|| Self::new(bytes.into(), bytes.len(), count))
+    }
+
+    pub(super) fn version(&self) -> &Version {
+        &self.version
+    }
+
+    /// Must precede every change.
+    pub(super) fn renew_version(&mut self) {
+        if Arc::strong_count(&self.version.0) > 1 {
+            self.version = Version::default();
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -144,6 +192,7 @@ impl Page {
 
     /// The allocation, unshared and at least this long.
     fn writable(&mut self, needed_bytes: usize) -> &mut [u8] {
+        self.renew_version();
         if needed_bytes > self.bytes.len() {
             self.bytes = allocate(&self.bytes[..self.used_bytes()], needed_bytes);
         }

@@ -1,12 +1,14 @@
 //! Packed trees against imbl's ordered map, and the memory that they take.
 
 use super::btree::ByteTree;
+use super::stored::StoredTree;
 use super::{PackedTree, Reader, Tree, Unpack, Writer};
 use crate::hasher::hash_key;
 use bytes::Bytes;
 use holdfast_common::Random;
 use imbl::OrdMap;
 use std::collections::BTreeSet;
+use std::io::Read;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::ops::RangeBounds;
 
@@ -93,6 +95,33 @@ fn a_tree_and_its_frozen_copies_agree_with_the_oracle_while_it_grows_and_empties
         pair.oracle.clone().keys().for_each(|key| pair.remove(key));
         assert_eq!(pair.compare_all(), 0);
         assert_eq!(frozen.iter().map(Pair::compare_all).max(), Some(3), "branches were split too");
+    }
+}
+
+#[test]
+fn stored_trees_follow_random_changes_and_release_every_page() {
+    for mut random in seeds() {
+        let (mut pair, mut stored, mut pages) = (Pair::default(), StoredTree::default(), Vec::<Vec<u8>>::new());
+        for round in 0..120 {
+            for _ in 0..random.below(60) {
+                let key = any_key(&mut random);
+                match random.chance(if round < 50 { 90 } else { 10 }) {
+                    true => pair.insert(key, any_value(&mut random)),
+                    false => pair.remove(&pair.oracle.get_next(&key).map_or(&key, |(key, _)| key).clone()),
+                }
+            }
+            let mut root = Vec::new();
+            stored = stored.update(&pair.tree, &mut pages, &mut root).unwrap();
+            let read = |file: u32, _: u32, into: &mut [u8]| pages[file as usize].as_slice().read_exact(into);
+            let loaded = StoredTree::load(&mut &root[..], &read).unwrap();
+            assert!(loaded.0 == pair.tree, "round {round}");
+            if random.one_in(10) {
+                (pair.tree, stored) = loaded;
+                pair.compare_all();
+            }
+        }
+        stored.update(&ByteTree::default(), &mut pages, &mut Vec::new()).unwrap();
+        assert!(pages.concat().is_empty());
     }
 }
 

@@ -65,7 +65,10 @@ impl SteppedMetanode {
         assert!(patience.is_ordered(), "times out of order: {patience:?}");
         let reporter = Reporter { cluster, node, generation, feature_level: FEATURE_LEVEL };
         let consensus = NodeConfig { node, ..options.consensus };
-        let node = SteppedNode::open(consensus, log, snapshots, move |_| TableMachine::sabotaged(sabotage))?;
+        // Tables cross these sizes during a run, and a restart may change the format in either direction.
+        let paged_bytes_min = [256, 256, 1024, 16 << 10, u64::MAX][(consensus.seed % 5) as usize];
+        let make = move |_| TableMachine::sabotaged(sabotage).paged_from(paged_bytes_min);
+        let node = SteppedNode::open(consensus, log, snapshots, make)?;
         let (groups, platform) = (node.groups(), SteppedPlatform::new(node, generation));
         let context = Arc::new(Context::new(platform.clone(), reporter, secret, patience, sabotage));
         groups.into_iter().for_each(|group| leading::host(&context, group));

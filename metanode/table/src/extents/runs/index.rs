@@ -32,6 +32,8 @@ pub(crate) struct Runs {
     crowded: PackedTree<(u64, (InodeId, u64)), ()>,
 }
 
+crate::tree::paged!(Runs: extents, referrers, short_counts, crowded);
+
 /// A range of a file with many short extents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fragmented {

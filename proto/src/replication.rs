@@ -25,6 +25,12 @@ impl Replica {
     pub fn is_at_rest(&self) -> bool {
         self.receiving.is_empty() && !self.is_diverged
     }
+
+    /// The progress of the unfinished round.
+    #[must_use]
+    pub fn round(&self) -> Option<&crate::volume::Bookmark> {
+        self.bookmark.as_ref().filter(|it| it.job == self.receiving)
+    }
 }
 
 impl Policy {

@@ -8,6 +8,7 @@ const CLAIMS: &[Claim] = &claims![
     600 => random_changes_are_cloned_replicated_and_rolled_back,
     600 => a_replica_stays_whole_while_sender_receiver_and_link_fail,
     300 => an_interrupted_first_round_or_promotion_can_be_repeated,
+    300 => interrupted_jobs_continue_where_they_were,
     300 => a_replica_is_a_site_to_work_from,
     300 => only_changed_data_crosses_the_link,
     300 => a_rollback_that_lacks_memory_changes_nothing,
@@ -55,6 +56,10 @@ fn a_replica_stays_whole_while_sender_receiver_and_link_fail(_: &mut Room) {
 
 fn an_interrupted_first_round_or_promotion_can_be_repeated(_: &mut Room) {
     run("repetition");
+}
+
+fn interrupted_jobs_continue_where_they_were(_: &mut Room) {
+    run("resumption");
 }
 
 fn a_replica_is_a_site_to_work_from(_: &mut Room) {

@@ -1,6 +1,7 @@
 //! `holdfast clone`: a writable copy that shares its data.
 
 use anyhow::{Context as _, Result, ensure};
+use futures::FutureExt as _;
 use serde_json::json;
 
 use crate::common::admin::{AdminArgs, print};
@@ -16,7 +17,8 @@ complete. It uses disk space only for later changes, but counts in full against 
 Examples:
   holdfast clone /mnt/demo/db /mnt/demo/db-test
   holdfast clone vms/base.img vms/web1.img
-  holdfast clone demo/.snapshots/monday/project demo/project-monday";
+  holdfast clone demo/.snapshots/monday/project demo/project-monday
+  holdfast clone --resumable demo/.snapshots/monday/archive demo/archive-test";
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = CLONE_HELP)]
@@ -25,11 +27,14 @@ pub(crate) struct CloneArgs {
     pub(crate) source: Location,
     /// Path of the clone in the same volume; it must not exist
     pub(crate) destination: Location,
+    /// Keep an unfinished clone, so that the same command continues it; the source must be a directory in a snapshot
+    #[arg(long)]
+    pub(crate) resumable: bool,
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
 
-pub(crate) async fn run(CloneArgs { source, destination, admin }: CloneArgs) -> Result<()> {
+pub(crate) async fn run(CloneArgs { source, destination, resumable, admin }: CloneArgs) -> Result<()> {
     with_sessions(admin.volmgr, async |sessions| {
         let (from, to) = (sessions.locate(&source).await?, sessions.locate_for_job(&destination).await?);
         ensure!(
@@ -43,10 +48,12 @@ pub(crate) async fn run(CloneArgs { source, destination, admin }: CloneArgs) -> 
         }
         ensure!(to.found.is_none(), "{to} exists; give the name of the clone itself");
         let (job, (parent, name)) = (job::unlimited(), to.parent().await?);
-        let cloning = holdfast_mirror::clone(&job, &to.fs, from.existing()?.inode, parent, name);
-        job::watch(&job, admin.json, Box::pin(cloning))
-            .await
-            .with_context(|| format!("cannot clone {from} to {to}"))?;
+        let source = from.existing()?.inode;
+        let cloning = match resumable {
+            true => holdfast_mirror::clone_resumably(&job, &to.fs, source, parent, name).boxed(),
+            false => holdfast_mirror::clone(&job, &to.fs, source, parent, name).boxed(),
+        };
+        job::watch(&job, admin.json, cloning).await.with_context(|| format!("cannot clone {from} to {to}"))?;
         let value = job::with_totals(with_path(json!({}), "path", &to.path), &job);
         print(admin.json, value, format!("cloned {from} to {to}: {}", job::summary(&job)))
     })

@@ -5,30 +5,41 @@
 mod attributes;
 mod content;
 mod create;
+mod frontier;
+mod journal;
 mod moves;
 mod sent;
 mod transfer;
 
 use self::create::Creation;
+use self::frontier::{Frontier, Position};
+pub(crate) use self::journal::{BOOKMARK_XATTR, Journal};
 use crate::diff::Diff;
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::names::{rename_protected, stat, trail, unprotect};
 use crate::plan::{Link, Pair, Plan};
+use crate::scratch::{Map, PAGE_RECORDS, Scratch};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use holdfast_client::FileSystem;
-use holdfast_common::{InodeFlags, InodeId};
+use holdfast_common::InodeId;
 use holdfast_proto::meta::Kind;
 use holdfast_proto::snapshots::live;
-use holdfast_proto::volume::Snapshot;
+use holdfast_proto::volume::{Bookmark, Snapshot};
 use holdfast_volume::each;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 /// Only its owner can open an inode until it is complete.
-const UNFINISHED_MODE: u32 = 0o700;
+pub(crate) const UNFINISHED_MODE: u32 = 0o700;
+
+/// The first number of a position in a plan.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    EarlyUpdates = 1,
+    Additions = 2,
+    LateUpdates = 3,
+}
 
 /// A destination in another volume.
 #[derive(Clone, Copy)]
@@ -49,19 +60,27 @@ pub(crate) struct Applier<'a> {
     diff: Option<Diff<'a>>,
     plan: Option<&'a Plan<'a>>,
     /// The destination's inodes for the plan's updates.
-    places: BTreeMap<InodeId, InodeId>,
+    places: Map<InodeId, InodeId>,
     remote: Option<Remote<'a>>,
-    /// The copies of inodes with several names. Each is locked while it is made.
-    copies: Mutex<BTreeMap<InodeId, Arc<futures::lock::Mutex<Option<InodeId>>>>>,
-    protections: Mutex<Vec<(InodeId, InodeFlags)>>,
-    /// The copies whose records have an Object Lock.
-    locked: Mutex<Vec<u64>>,
+    /// The copies of inodes with several names.
+    copies: Map<InodeId, InodeId>,
+    /// Locked while such a copy is made, by the lowest byte of the source's number.
+    turns: Vec<futures::lock::Mutex<()>>,
+    /// The updated inodes that get chattr(1) flags at the end, with their sources.
+    protections: Map<InodeId, InodeId>,
+    /// The copies whose records have an Object Lock that is not in force yet.
+    locked: Map<u64>,
+    scratch: Scratch,
+    frontier: Mutex<Frontier>,
+    journal: Option<Journal>,
+    /// Locked while it is stored. `None` once the journal is closed.
+    bookmark: futures::lock::Mutex<Option<Bookmark>>,
     sent: Mutex<sent::Sent>,
 }
 
 impl<'a> Applier<'a> {
     pub(crate) fn new(job: &'a Job, from: &'a FileSystem, top: InodeId, remote: Option<Remote<'a>>) -> Self {
-        let to = remote.map_or(from, |remote| remote.fs);
+        let (to, scratch) = (remote.map_or(from, |remote| remote.fs), Scratch::default());
         Self {
             job,
             from,
@@ -69,58 +88,82 @@ impl<'a> Applier<'a> {
             top,
             diff: None,
             plan: None,
-            places: BTreeMap::new(),
+            places: scratch.map(),
             remote,
-            copies: Mutex::default(),
-            protections: Mutex::default(),
-            locked: Mutex::default(),
+            copies: scratch.map(),
+            turns: (0..=u8::MAX).map(|_| futures::lock::Mutex::new(())).collect(),
+            protections: scratch.map(),
+            locked: scratch.map(),
+            scratch,
+            frontier: Mutex::default(),
+            journal: None,
+            bookmark: futures::lock::Mutex::new(None),
             sent: Mutex::default(),
         }
     }
 
     pub(crate) async fn apply(mut self, plan: &'a Plan<'a>) -> Result<()> {
         (self.diff, self.plan) = (Some(plan.diff), Some(plan));
-        let places = each(Vec::from_iter(plan.updates.values()), |pair| self.prepare(plan, pair).boxed()).await?;
-        self.places.extend(places);
-        self.note_lenders(plan.diff).boxed().await?;
-        let left = self.clear_names(plan).boxed().await?;
-        // An update ends a restriction, so where users can see it, it must follow the move.
-        let (late, early): (Vec<_>, Vec<_>) = plan.updates.values().partition(|it| {
-            it.new.node.is_directory || (self.remote.is_none() && plan.moves.contains_key(&it.new.node.inode))
-        });
-        self.update_all(plan, early).await?;
-        for creations in self.creations(plan).into_values() {
-            self.create_all(creations).await?;
-        }
-        self.remove_present(left, &BTreeSet::new()).boxed().await?;
-        self.update_all(plan, late).await?;
+        self.with_journal(self.run_passes(plan).boxed()).await?;
         self.finish().await
     }
 
+    async fn run_passes(&self, plan: &Plan<'_>) -> Result<()> {
+        plan.updates.each(|_, pair| self.prepare(plan, pair).boxed()).await?;
+        self.note_lenders(plan.diff).boxed().await?;
+        let left = self.clear_names(plan).boxed().await?;
+        self.update_all(plan, Pass::EarlyUpdates).await?;
+        self.add_all(plan).await?;
+        self.remove_left(&left).boxed().await?;
+        self.update_all(plan, Pass::LateUpdates).await
+    }
+
     /// By depth. A directory moves only when all above its new name are in place, and so never into itself.
-    fn creations(&self, plan: &Plan<'_>) -> BTreeMap<usize, Vec<Creation>> {
-        let mut all = BTreeMap::<_, Vec<_>>::new();
-        for Link { parent, path, node } in &plan.additions {
-            let depth = if plan.moves.is_empty() { 0 } else { path.split(|byte| *byte == b'/').count() };
-            all.entry(depth).or_default().push(Creation::name(
-                plan.target.id(node.inode),
-                self.places[parent],
-                path.clone(),
-            ));
+    async fn add_all(&self, plan: &Plan<'_>) -> Result<()> {
+        let (mut additions, has_moves) = (plan.additions.reader(), !plan.moves.is_empty()?);
+        while let Some(page) = additions.next().await? {
+            let (mut batch, mut depth) = (Vec::new(), 0);
+            for ((mut position, _), Link { parent, path, node }) in page {
+                if std::mem::replace(&mut depth, position[0]) != position[0] && has_moves {
+                    self.create_all(std::mem::take(&mut batch)).await?;
+                }
+                position.insert(0, Pass::Additions as u64);
+                batch.push(Creation::name(plan.target.id(node.inode), self.place_of(parent)?, path, position));
+            }
+            self.create_all(batch).await?;
         }
-        all
+        Ok(())
+    }
+
+    fn place_of(&self, inode: InodeId) -> Result<InodeId> {
+        Ok(self.places.get(&inode)?.expect("all updates are prepared"))
+    }
+
+    /// Opens a task, unless an earlier attempt has finished it.
+    fn admit(&self, position: Position) -> bool {
+        let mut frontier = self.frontier.lock();
+        let is_needed = !frontier.is_done(&position);
+        if is_needed {
+            frontier.open(position);
+        }
+        is_needed
     }
 
     /// Copies a directory of a snapshot into the top, which is empty except for earlier attempts.
     pub(crate) async fn fill(self, directory: InodeId) -> Result<()> {
         unprotect(self.to, &stat(self.to, self.top).await?).await?;
-        self.create_all(vec![Creation::contents(directory, self.top, Bytes::new())]).await?;
+        self.continue_copy(directory, self.top, Bytes::new()).await?;
         self.finish().await
     }
 
     /// Copies an inode of a snapshot, with all below it, to a new name in the top. [`Self::publish`] must follow.
     pub(crate) async fn copy(&self, inode: InodeId, name: Bytes) -> Result<()> {
-        self.create_all(vec![Creation::name(inode, self.top, name)]).await
+        self.create_all(vec![Creation::name(inode, self.top, name, Position::new())]).await
+    }
+
+    /// As [`Self::copy`], for a directory whose copy exists.
+    pub(crate) async fn continue_copy(&self, source: InodeId, copy: InodeId, name: Bytes) -> Result<()> {
+        self.with_journal(self.create_all(vec![self.contents(source, copy, name, Position::new())]).boxed()).await
     }
 
     /// Completes a copy, and then gives it its name: a repeated command takes that name as proof that all is done.
@@ -130,20 +173,39 @@ impl<'a> Applier<'a> {
         rename_protected(to, top, hidden, name).await
     }
 
-    async fn finish(self) -> Result<()> {
-        let to = self.to;
-        each(self.protections.into_inner(), |(inode, flags)| {
-            async move { Result::<_>::Ok(to.protect(inode, flags).await?) }.boxed()
-        })
-        .await?;
-        let locked = std::mem::take(&mut *self.locked.lock());
-        crate::locks::enforce_copies(self.from, to, locked).boxed().await?;
-        Ok(to.sync_all().await?)
+    async fn finish(&self) -> Result<()> {
+        let protect = |copy, source| async move { self.protect(&stat(self.from, source).await?, copy).await }.boxed();
+        self.protections.each(protect).await?;
+        self.make_durable().await
     }
 
-    /// Whether an earlier attempt has created this inode of the destination.
+    /// Completes the tasks that have ended.
+    async fn make_durable(&self) -> Result<()> {
+        let mut locked = self.locked.reader();
+        while let Some(page) = locked.next().await? {
+            let inodes = Vec::from_iter(page.into_iter().map(|(inode, ())| inode));
+            inodes.iter().try_for_each(|inode| self.locked.remove(inode))?;
+            let is_last = inodes.len() < PAGE_RECORDS;
+            crate::locks::enforce_copies(self.from, self.to, inodes).boxed().await?;
+            // Running tasks keep adding more.
+            if is_last {
+                break;
+            }
+        }
+        Ok(self.to.sync_all().await?)
+    }
+
+    /// The lowest inode of the destination that an earlier attempt can have created.
+    fn first_resumed(&self) -> Option<u64> {
+        match self.journal {
+            // Nobody else can enter its directory.
+            Some(Journal::Clone { .. }) => Some(0),
+            _ => self.remote.filter(|it| it.progress.is_some()).map(|it| it.base.next_inode),
+        }
+    }
+
     fn is_resumed(&self, inode: InodeId) -> bool {
-        self.remote.is_some_and(|remote| remote.progress.is_some() && inode.0 >= remote.base.next_inode)
+        self.first_resumed().is_some_and(|first| inode.0 >= first)
     }
 
     /// The destination's inodes for the parent and the inode of an entry of the base, wherever they are now.
@@ -154,34 +216,53 @@ impl<'a> Applier<'a> {
         both.ok_or_else(|| Error::Interfered.at(&link.path))
     }
 
-    /// Makes an inode ready for its changes, and returns its numbers in the target and in the destination.
-    async fn prepare(&self, plan: &Plan<'_>, Pair { old, new }: &Pair) -> Result<(InodeId, InodeId)> {
-        let (inode, (_, copy)) = (new.node.inode, self.counterparts(old).await?);
+    /// Makes an inode ready for its changes. Every attempt does this for all updates.
+    async fn prepare(&self, plan: &Plan<'_>, Pair { old, new }: Pair) -> Result<()> {
+        let (inode, (_, copy)) = (new.node.inode, self.counterparts(&old).await?);
         let present = stat(self.to, copy).await.map_err(|error| error.at(&old.path))?;
+        let wanted = plan.target.stat(inode).await?;
         unprotect(self.to, &present).await?;
-        if self.remote.is_none() {
-            let leaves_directory = plan.moves.get(&inode).is_some_and(|it| it.old.parent != it.new.parent);
-            self.restrict(&present, plan.target.id(inode), leaves_directory).await?;
-        } else if present.attr.kind() == Kind::File {
-            // Files that grow may need this space.
-            let wanted = plan.target.stat(inode).await?;
-            if wanted.attr.size_bytes < present.attr.size_bytes {
-                self.set_size(&wanted, copy).await?;
-            }
+        if !wanted.protection().is_empty() {
+            self.protections.insert(&copy, &wanted.id)?;
         }
-        Ok((inode, copy))
+        if self.remote.is_none() {
+            let leaves_directory = plan.moves.get(&inode)?.is_some_and(|it| it.old.parent != it.new.parent);
+            self.restrict(&present, &wanted, leaves_directory).await?;
+        } else if present.attr.kind() == Kind::File && wanted.attr.size_bytes < present.attr.size_bytes {
+            // Files that grow may need this space.
+            self.set_size(&wanted, copy).await?;
+        }
+        self.places.insert(&inode, &copy)
     }
 
-    async fn update_all(&self, plan: &Plan<'_>, pairs: Vec<&Pair>) -> Result<()> {
-        let links = Vec::from_iter(pairs.into_iter().map(|it| it.new.clone()));
-        let update =
-            |link: Link| async move { self.update(plan, &link).await.map_err(|error| error.at(&link.path)) }.boxed();
-        each(links, update).await.map(drop)
+    async fn update_all(&self, plan: &Plan<'_>, pass: Pass) -> Result<()> {
+        let update = |link: Link| {
+            async move {
+                self.update(plan, &link).await.map_err(|error| error.at(&link.path))?;
+                self.frontier.lock().close(vec![pass as u64, link.node.inode.0]);
+                Result::<()>::Ok(())
+            }
+            .boxed()
+        };
+        let mut updates = plan.updates.reader();
+        while let Some(page) = updates.next().await? {
+            let mut links = Vec::new();
+            // The last item starts first.
+            for (inode, Pair { new, .. }) in page.into_iter().rev() {
+                // An update ends a restriction, so where users can see it, it must follow the move.
+                let is_late = new.node.is_directory || (self.remote.is_none() && plan.moves.contains(&inode)?);
+                if is_late == (pass == Pass::LateUpdates) && self.admit(vec![pass as u64, inode.0]) {
+                    links.push(new);
+                }
+            }
+            each(links, update).await?;
+        }
+        Ok(())
     }
 
     async fn update(&self, plan: &Plan<'_>, Link { path, node, .. }: &Link) -> Result<()> {
         let wanted = plan.target.stat(node.inode).await?;
-        let present = stat(self.to, self.places[&node.inode]).await?;
+        let present = stat(self.to, self.place_of(node.inode)?).await?;
         // Users can write during a rollback.
         if present.attr.kind != wanted.attr.kind || present.attr.nlink == 0 {
             return Err(Error::Interfered);

@@ -1,29 +1,24 @@
 //! The paths at which two snapshots of a directory differ. The work is proportional to the volume's changes between them.
 
-mod sorter;
 mod stream;
 
-pub use self::sorter::Changes;
-use self::sorter::Sorter;
 pub use self::stream::Cursor;
 use crate::error::{Error, Result};
 use crate::names::{Trail, join, trail};
+use crate::scratch::{Map, Reader, Scratch};
 use crate::side::{Node, Side};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use holdfast_client::{FileSystem, NodeKind};
 use holdfast_common::InodeId;
-use holdfast_proto::meta::Code;
 use holdfast_proto::snapshots::{live, tagged};
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{self, Difference, Snapshot};
-use holdfast_volume::{Pages, Rest, each, unless, walk};
-use parking_lot::Mutex;
+use holdfast_volume::{Pages, Rest, each, walk};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
-/// A listing starts again when a snapshot between the two is deleted.
-const ATTEMPTS_MAX: usize = 32;
+/// The nodes at a path in the base and in the target.
+type Nodes = (Option<Node>, Option<Node>);
 
 /// A path that was added, removed, replaced or modified.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,6 +35,19 @@ impl Change {
     /// Whether the path has the same inode in both snapshots.
     pub fn is_in_place(&self) -> bool {
         self.old.is_some() && self.old == self.new
+    }
+}
+
+/// Changes in the order of their paths, one for each path.
+pub struct Changes(Reader<Bytes, Nodes>);
+
+impl Changes {
+    /// The next ones, or `None` at the end.
+    pub fn next_page(&mut self) -> Result<Option<Vec<Change>>> {
+        Ok(self
+            .0
+            .next_page()?
+            .map(|page| page.into_iter().map(|(path, (old, new))| Change { path, old, new }).collect()))
     }
 }
 
@@ -69,7 +77,9 @@ impl Diff<'_> {
     /// Every path that differs within the directory that has these paths in the two snapshots. Many go to a temporary file.
     pub async fn all_changes(self, base_path: &[u8], target_path: &[u8]) -> Result<Changes> {
         // They are sorted first, so that a directory which is listed twice is walked once.
-        let (mut outer, all) = (self.outer_changes(base_path, target_path).await?, Mutex::new(Sorter::default()));
+        let scratch = Scratch::default();
+        let (mut outer, all) =
+            (self.outer_changes(base_path, target_path, scratch.map()).await?, scratch.map::<Bytes, Nodes>());
         while let Some(changes) = outer.next_page()? {
             let mut tops = Vec::new();
             for change in changes {
@@ -78,57 +88,48 @@ impl Diff<'_> {
                         node.filter(|_| !change.is_in_place()).and_then(|it| Page::first(&change.path, it, is_new)),
                     );
                 }
-                all.lock().push(change)?;
+                all.merge(&change.path, change.old, change.new)?;
             }
             walk(tops, |page| self.expand(page, &all).boxed()).await?;
         }
-        all.into_inner().finish()
+        Ok(Changes(all.reader()))
     }
 
-    async fn outer_changes(self, base_path: &[u8], target_path: &[u8]) -> Result<Changes> {
+    async fn outer_changes(self, base_path: &[u8], target_path: &[u8], all: Map<Bytes, Nodes>) -> Result<Changes> {
         let base = Side::part(self.fs, self.base, base_path).await?;
         let target = Side::part(self.fs, self.target, target_path).await?;
         let [old, new] = [base, target].map(|side| side.map(|side| Node::directory(side.top)));
-        let (mut sorter, mut cursor) = (Sorter::default(), Cursor::default());
+        let mut cursor = Cursor::default();
         match (base, target) {
             (None, None) => return Err(Error::NotInSnapshot(self.base.name.clone())),
             (Some(base), Some(target)) if old == new => {
                 while let Some(differences) = self.next_differences(&mut cursor).await? {
-                    self.changes(base, target, differences).await?.into_iter().try_for_each(|it| sorter.push(it))?;
+                    for Change { path, old, new } in self.changes(base, target, differences).await? {
+                        all.insert(&path, &(old, new))?;
+                    }
                 }
             }
-            _ => sorter.push(Change { path: Bytes::new(), old, new })?,
+            _ => all.insert(&Bytes::new(), &(old, new))?,
         }
-        sorter.finish()
+        Ok(Changes(all.reader()))
     }
 
-    async fn expand(self, page: Page, all: &Mutex<Sorter>) -> Result<Rest<Page>> {
+    async fn expand(self, page: Page, all: &Map<Bytes, Nodes>) -> Result<Rest<Page>> {
         let snapshot = if page.is_new { self.target } else { self.base };
         let pages = page.rest.unwrap_or_else(|| Pages::of(tagged(snapshot.id, page.directory)));
         let (entries, rest) = pages.read(self.fs).await?;
-        let (mut all, mut children) = (all.lock(), Vec::new());
+        let mut children = Vec::new();
         for entry in entries {
             let path = join(&page.path, &entry.name);
             let node = Node { inode: live(entry.inode), is_directory: entry.kind == NodeKind::Directory };
             children.extend(Page::first(&path, node, page.is_new));
-            all.push(Change { path, old: (!page.is_new).then_some(node), new: page.is_new.then_some(node) })?;
+            all.merge(&path, (!page.is_new).then_some(node), page.is_new.then_some(node))?;
         }
         Ok(Rest { children, then: rest.map(|_| Page { rest, ..page }) })
     }
 
     fn subject(self, inode: InodeId) -> Subject {
         Subject::Diff(volume::Diff { from: self.base.id, to: self.target.id, inode: live(inode).0 })
-    }
-
-    /// The changed inodes with their changed entries. The empty name stands for the inode itself.
-    pub(crate) async fn dirty(self) -> Result<BTreeMap<InodeId, Vec<Bytes>>> {
-        for _ in 0..ATTEMPTS_MAX {
-            let listed = self.fs.query_all(self.subject(InodeId(0)), |page| page.differences).await;
-            if let Some(differences) = unless(Code::Changed, listed)? {
-                return Ok(by_inode(differences));
-            }
-        }
-        Err(Error::SnapshotGone)
     }
 
     /// `None` if a directory above the path differs, whose change covers this one.
@@ -139,14 +140,9 @@ impl Diff<'_> {
         let both = old.zip(new).filter(|(old, new)| above(old) == above(new));
         Ok(both.map(|(old, new)| Change { path, old: old.last.map(Node::of), new: new.last.map(Node::of) }))
     }
-
-    /// The changed ranges of a file that both snapshots have, in order.
-    pub(crate) async fn ranges(self, inode: InodeId) -> Result<Vec<Range<u64>>> {
-        let spans = self.fs.query_all(self.subject(inode), |page| page.ranges).await?;
-        Ok(spans.into_iter().map(|span| span.start..span.end).collect())
-    }
 }
 
+/// The changed inodes with their changed entries. The empty name stands for the inode itself.
 fn by_inode(differences: Vec<Difference>) -> BTreeMap<InodeId, Vec<Bytes>> {
     let mut dirty = BTreeMap::new();
     for it in differences {

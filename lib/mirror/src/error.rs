@@ -21,6 +21,14 @@ pub enum Error {
     Scratch(std::io::Error),
     #[error("the destination exists")]
     Exists,
+    #[error("only the clone of a directory in a snapshot can be resumed; name a path below '.snapshots'")]
+    NotResumable,
+    #[error("the volume cannot resume clones yet; finish the upgrade of its metanodes")]
+    CannotResume,
+    #[error("another process is making this clone")]
+    Busy,
+    #[error("'{0}' in the destination's directory cannot be continued; remove it")]
+    NoBookmark(String),
     #[error("the volume is not in read-write mode")]
     NotWritable,
     #[error("the destination's directory is immutable or append-only")]

@@ -19,6 +19,8 @@ const CSI_XATTRS: &[u8] = b"trusted.holdfast.csi.";
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Kept {
     pub(crate) has_xattrs: bool,
+    /// Files that an earlier rollback has created, and that still equal the target's.
+    pub(crate) has_restored_files: bool,
     /// The settings that the bucket will have. With them, its uploads and event delivery stay.
     pub(crate) bucket: Option<Settings>,
 }

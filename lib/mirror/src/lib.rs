@@ -7,6 +7,7 @@
 mod apply;
 mod catalog;
 mod clone;
+mod contents;
 mod diff;
 mod error;
 mod gateways;
@@ -17,6 +18,7 @@ pub mod names;
 mod plan;
 pub mod replication;
 mod rollback;
+mod scratch;
 pub mod settings;
 mod side;
 
@@ -24,7 +26,7 @@ pub use catalog::{
     clean_up, clean_up_after_others, delete_snapshot, delete_unless_held, policy, require_writable, snapshots,
     take_snapshot, take_temporary_snapshot,
 };
-pub use clone::{clone, copy_to_volume};
+pub use clone::{clone, clone_resumably, copy_to_volume};
 pub use diff::{Change, Changes, Cursor, Diff};
 pub use error::{Error, Result};
 pub use holds::{begin_work, end_work, hold, hold_lasting, holds, release};

@@ -9,7 +9,7 @@ use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::{Code, KeyEntry, ListKeys, Locking, Resolve, Transact};
 use holdfast_proto::object::Record;
-use holdfast_volume::{each, unless};
+use holdfast_volume::unless;
 
 /// Files of one transaction, and of one page of a listing.
 const BATCH_MAX: u32 = 1000;
@@ -82,10 +82,15 @@ pub(crate) async fn check_rollback(plan: &Plan<'_>) -> Result<()> {
     if summary.locked_count() == 0 || summary.policy.is_some_and(|it| it.incoming().is_some()) {
         return Ok(());
     }
-    let mut links = plan.removals.clone();
-    links.extend(plan.moves.values().map(|it| it.old.clone()));
-    links.extend(plan.updates.values().filter(|it| !it.old.node.is_directory).map(|it| it.old.clone()));
-    each(links, |link| require_unretained(fs, link).boxed()).await.map(drop)
+    plan.removals.each(|_, link| require_unretained(fs, link).boxed()).await?;
+    plan.updates.each(|inode, pair| check_update(plan, inode, pair.old).boxed()).await
+}
+
+async fn check_update(plan: &Plan<'_>, inode: InodeId, old: Link) -> Result<()> {
+    if old.node.is_directory && !plan.moves.contains(&inode)? {
+        return Ok(());
+    }
+    require_unretained(plan.diff.fs, old).await
 }
 
 async fn require_unretained(fs: &FileSystem, link: Link) -> Result<()> {

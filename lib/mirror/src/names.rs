@@ -1,6 +1,7 @@
 //! Looks up paths, and adds and removes names in spite of chattr(1) flags. Paths are relative; the empty one is the top.
 
 use crate::error::{Error, Result};
+use crate::scratch::{Map, Scratch};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use holdfast_client::FileSystem;
@@ -12,7 +13,6 @@ use holdfast_proto::meta::{
 use holdfast_proto::snapshots::{INDEX_TAG, tag_of};
 use holdfast_proto::volume::query::Subject;
 use holdfast_volume::{Pages, Rest, unless, walk};
-use std::collections::BTreeSet;
 
 /// So many of the largest records fit one answer.
 const RESOLVED_MAX: usize = 8;
@@ -184,19 +184,19 @@ enum Removal {
 
 /// Removes the names, if they exist, with everything below them.
 pub async fn remove(fs: &FileSystem, names: Vec<(InodeId, Bytes)>) -> Result<()> {
-    remove_except(fs, names, &BTreeSet::new()).await
+    remove_except(fs, names, &Scratch::default().map()).await
 }
 
 /// Leaves the spared names, and the directories above them.
-pub(crate) async fn remove_except(fs: &FileSystem, names: Vec<Name>, spared: &BTreeSet<Name>) -> Result<()> {
+pub(crate) async fn remove_except(fs: &FileSystem, names: Vec<Name>, spared: &Map<Name>) -> Result<()> {
     let first = names.into_iter().map(|(parent, name)| Removal::Name(parent, name)).collect();
     walk(first, |task| remove_one(fs, task, spared).boxed()).await
 }
 
-async fn remove_one(fs: &FileSystem, task: Removal, spared: &BTreeSet<Name>) -> Result<Rest<Removal>> {
+async fn remove_one(fs: &FileSystem, task: Removal, spared: &Map<Name>) -> Result<Rest<Removal>> {
     match task {
-        Removal::Name(parent, name) if spared.contains(&(parent, name.clone())) => {}
-        Removal::Emptied(parent, name) if !spared.is_empty() => {
+        Removal::Name(parent, name) if spared.contains(&(parent, name.clone()))? => {}
+        Removal::Emptied(parent, name) if !spared.is_empty()? => {
             unless(Code::NotEmpty, fs.remove_directory(parent, &name).await)?;
         }
         Removal::Name(parent, name) => match find(fs, parent, &name).await? {

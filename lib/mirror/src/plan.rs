@@ -3,16 +3,19 @@
 //!
 //! A plan depends only on its two snapshots, so a repeated attempt makes the same one.
 
-use crate::diff::Diff;
+mod restored;
+
+use self::restored::is_restored;
+use crate::diff::{Cursor, Diff};
 use crate::error::{Error, Result};
 use crate::gateways::{Kept, STORE, VERSIONS};
-use crate::names::{join, split, trail};
+use crate::names::{Name, join, split, trail};
+use crate::scratch::{Map, Packed, Scratch};
 use crate::side::{Node, Side};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use holdfast_common::InodeId;
 use holdfast_proto::snapshots::live;
-use holdfast_volume::each;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A directory entry in one of the trees.
@@ -27,6 +30,10 @@ pub(crate) struct Link {
 impl Link {
     pub(crate) fn name(&self) -> Bytes {
         split(&self.path).1
+    }
+
+    pub(crate) fn place(&self) -> Name {
+        (self.parent, self.name())
     }
 
     fn top(side: Side<'_>) -> Self {
@@ -45,11 +52,31 @@ pub(crate) struct Pair {
     pub(crate) new: Link,
 }
 
-/// All names of an inode that both trees have. Neither list is empty.
-struct Common {
-    old: Vec<Link>,
-    new: Vec<Link>,
+impl Packed for Link {
+    fn pack(&self, to: &mut Vec<u8>) {
+        self.parent.pack(to);
+        self.path.pack(to);
+        self.node.pack(to);
+    }
+
+    fn unpack(from: &mut Bytes) -> Option<Self> {
+        Some(Self { parent: Packed::unpack(from)?, path: Packed::unpack(from)?, node: Packed::unpack(from)? })
+    }
 }
+
+impl Packed for Pair {
+    fn pack(&self, to: &mut Vec<u8>) {
+        self.old.pack(to);
+        self.new.pack(to);
+    }
+
+    fn unpack(from: &mut Bytes) -> Option<Self> {
+        Some(Self { old: Packed::unpack(from)?, new: Packed::unpack(from)? })
+    }
+}
+
+/// The names in the base and in the target of an inode that both have. Neither list is empty.
+type Common = (Vec<Link>, Vec<Link>);
 
 /// A name that leads to different inodes in the base and in the target.
 type Entry = (Option<Link>, Option<Link>);
@@ -60,15 +87,19 @@ pub(crate) struct Plan<'a> {
     pub(crate) target: Side<'a>,
     pub(crate) kept: Kept,
     /// Inodes that stay and have changed, by their numbers in the target. They include the parents of all additions.
-    pub(crate) updates: BTreeMap<InodeId, Pair>,
+    pub(crate) updates: Map<InodeId, Pair>,
     /// One rename for each of them that loses a name and gains another. Either end may be deep in a removed or added tree.
-    pub(crate) moves: BTreeMap<InodeId, Pair>,
+    pub(crate) moves: Map<InodeId, Pair>,
     /// Names that leave directories which stay, by a removal or by a move.
-    pub(crate) removals: Vec<Link>,
-    /// Names that enter such directories.
-    pub(crate) additions: Vec<Link>,
+    pub(crate) removals: Map<Name, Link>,
+    /// Names that enter such directories, by depth, parent and inode.
+    pub(crate) additions: Map<(Vec<u64>, Bytes), Link>,
     /// Directories of the base that take the part of another directory, which has their name in the target.
-    successors: BTreeMap<InodeId, InodeId>,
+    successors: Map<InodeId, InodeId>,
+    /// The changed inodes that both trees have.
+    staying: Map<InodeId, Common>,
+    is_empty: bool,
+    pub(crate) scratch: Scratch,
 }
 
 impl<'a> Plan<'a> {
@@ -78,69 +109,106 @@ impl<'a> Plan<'a> {
     }
 
     pub(crate) async fn between(diff: Diff<'a>, base: Side<'a>, target: Side<'a>, kept: Kept) -> Result<Self> {
-        let (updates, moves, removals, additions, successors) = Default::default();
-        let mut plan = Self { diff, base, target, kept, updates, moves, removals, additions, successors };
+        let scratch = Scratch::default();
+        let mut plan = Self {
+            diff,
+            base,
+            target,
+            kept,
+            updates: scratch.map(),
+            moves: scratch.map(),
+            removals: scratch.map(),
+            additions: scratch.map(),
+            successors: scratch.map(),
+            staying: scratch.map(),
+            is_empty: false,
+            scratch,
+        };
         plan.build().boxed().await?;
+        plan.is_empty = plan.updates.is_empty()?;
         Ok(plan)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.updates.is_empty()
+        self.is_empty
     }
 
     /// The number in the target of a directory of the base, if it stays.
-    pub(crate) fn successor(&self, directory: InodeId) -> InodeId {
+    pub(crate) fn successor(&self, directory: InodeId) -> Result<InodeId> {
         let is_displaced = directory == self.target.top && directory != self.base.top;
-        self.successors.get(&directory).copied().unwrap_or(if is_displaced { InodeId(0) } else { directory })
+        Ok(self.successors.get(&directory)?.unwrap_or(if is_displaced { InodeId(0) } else { directory }))
     }
 
     /// The path of a directory of the base that the plan removes.
     pub(crate) async fn removed_path(&self, directory: InodeId) -> Result<Option<Bytes>> {
         let Some(path) = self.base.paths(directory).await?.pop() else { return Ok(None) };
-        let stays = self.kept.has_path(&path) || !self.target.paths(self.successor(directory)).await?.is_empty();
+        let stays = self.kept.has_path(&path) || !self.target.paths(self.successor(directory)?).await?.is_empty();
         Ok((!stays).then_some(path))
     }
 
     /// A name of an inode in the base that the plan leaves alone.
     pub(crate) async fn stable_link(&self, inode: InodeId) -> Result<Option<Link>> {
-        let Some(Common { old, new }) = self.common(inode).await? else { return Ok(None) };
-        let wanted = BTreeSet::from_iter(new.iter().map(|it| (it.parent, it.name())));
-        Ok(old.into_iter().find(|it| wanted.contains(&(self.successor(it.parent), it.name()))))
+        let Some((old, new)) = self.common(inode).await? else { return Ok(None) };
+        let wanted = BTreeSet::from_iter(new.iter().map(Link::place));
+        for link in old {
+            if wanted.contains(&(self.successor(link.parent)?, link.name())) {
+                return Ok(Some(link));
+            }
+        }
+        Ok(None)
     }
 
-    async fn build(&mut self) -> Result<()> {
-        let (mut dirty, mut entries) = (self.diff.dirty().await?, Vec::new());
+    async fn build(&self) -> Result<()> {
+        let (inodes, names) = self.list_changes().await?;
+        inodes.each(|inode, ()| self.note_if_staying(inode).boxed()).await?;
+        let replaced = &self.scratch.map::<InodeId, Pair>();
+        if self.base.top != self.target.top {
+            self.classify((Some(Link::top(self.base)), Some(Link::top(self.target))), replaced).await?;
+        }
+        names.each(|name, ()| self.compare_name(name, replaced).boxed()).await?;
+        while !replaced.is_empty()? {
+            let entries = &self.scratch.map::<Name, Entry>();
+            replaced.each(|_, pair| self.list_entries(pair, entries).boxed()).await?;
+            replaced.visit(|inode, _| replaced.remove(&inode)).await?;
+            entries.each(|_, entry| self.classify(entry, replaced).boxed()).await?;
+        }
+        self.staying.visit(|_, common| self.note_move(common)).await?;
+        self.keep_store().await
+    }
+
+    /// The changed inodes and entries of the whole volume.
+    async fn list_changes(&self) -> Result<(Map<InodeId>, Map<Name>)> {
+        let (inodes, names) = (self.scratch.map::<InodeId, ()>(), self.scratch.map::<Name, ()>());
+        let mut cursor = Cursor::default();
+        while let Some(page) = self.diff.next_differences(&mut cursor).await? {
+            for it in page {
+                inodes.insert(&InodeId(it.inode), &())?;
+                if !it.name.is_empty() {
+                    names.insert(&(InodeId(it.inode), it.name), &())?;
+                }
+            }
+        }
         if self.base.top != self.target.top {
             // One top may lie below the other. Its entries have then moved without a change.
             for side in [self.base, self.target] {
-                for node in side.entries(side.top).await?.into_values() {
-                    dirty.entry(node.inode).or_default();
-                }
+                side.visit_entries(side.top, |_, node| inodes.insert(&node.inode, &())).await?;
             }
-            dirty.retain(|inode, _| ![self.base.top, self.target.top].contains(inode));
-            entries.push((Some(Link::top(self.base)), Some(Link::top(self.target))));
+            inodes.remove(&self.base.top)?;
+            inodes.remove(&self.target.top)?;
         }
-        let found = each(Vec::from_iter(dirty.keys().copied()), |inode| self.common(inode).boxed()).await?;
-        let (common, mut names) = (Vec::from_iter(found.into_iter().flatten()), BTreeSet::new());
-        for Common { old, new } in &common {
-            let inode = new[0].node.inode;
-            self.updates.insert(inode, Pair { old: old[0].clone(), new: new[0].clone() });
-            names.extend(dirty.remove(&inode).into_iter().flatten().filter(|it| !it.is_empty()).map(|it| (inode, it)));
-        }
-        entries.extend(each(Vec::from_iter(names), |(inode, name)| self.entry(inode, name).boxed()).await?);
-        let staying = BTreeSet::from_iter(self.updates.keys().copied());
-        while !entries.is_empty() {
-            let replaced: Vec<_> = entries.into_iter().filter_map(|entry| self.classify(entry, &staying)).collect();
-            entries = each(replaced, |pair| self.all_entries(pair).boxed()).await?.concat();
-        }
-        self.moves = common.into_iter().filter_map(|it| self.move_of(it)).map(|it| (it.new.node.inode, it)).collect();
-        self.keep_store().await
+        Ok((inodes, names))
+    }
+
+    async fn note_if_staying(&self, inode: InodeId) -> Result<()> {
+        let Some((old, new)) = self.common(inode).await? else { return Ok(()) };
+        self.updates.insert(&inode, &Pair { old: old[0].clone(), new: new[0].clone() })?;
+        self.staying.insert(&inode, &(old, new))
     }
 
     async fn common(&self, inode: InodeId) -> Result<Option<Common>> {
         let old = self.links(self.base, inode).await?;
         let new = if old.is_empty() { Vec::new() } else { self.links(self.target, inode).await? };
-        Ok((!new.is_empty()).then_some(Common { old, new }))
+        Ok((!new.is_empty()).then_some((old, new)))
     }
 
     async fn links(&self, side: Side<'a>, inode: InodeId) -> Result<Vec<Link>> {
@@ -154,57 +222,73 @@ impl<'a> Plan<'a> {
         Ok(links)
     }
 
-    async fn entry(&self, directory: InodeId, name: Bytes) -> Result<Entry> {
-        let Pair { old, new } = &self.updates[&directory];
-        let (before, after) = (self.base.find(directory, &name).await?, self.target.find(directory, &name).await?);
-        Ok((before.map(|it| old.child(&name, Node::of(it))), after.map(|it| new.child(&name, Node::of(it)))))
+    async fn compare_name(&self, (directory, name): Name, replaced: &Map<InodeId, Pair>) -> Result<()> {
+        let Some((old, new)) = self.staying.get(&directory)? else { return Ok(()) };
+        let before = self.base.find(directory, &name).await?.map(|it| old[0].child(&name, Node::of(it)));
+        let after = self.target.find(directory, &name).await?.map(|it| new[0].child(&name, Node::of(it)));
+        self.classify((before, after), replaced).await
     }
 
-    async fn all_entries(&self, Pair { old, new }: Pair) -> Result<Vec<Entry>> {
-        let (before, after) = (self.base.entries(old.node.inode).await?, self.target.entries(new.node.inode).await?);
-        let entry = |name: &Bytes| {
-            (before.get(name).map(|it| old.child(name, *it)), after.get(name).map(|it| new.child(name, *it)))
-        };
-        Ok(BTreeSet::from_iter(before.keys().chain(after.keys())).into_iter().map(entry).collect())
+    async fn list_entries(&self, Pair { old, new }: Pair, entries: &Map<Name, Entry>) -> Result<()> {
+        let key = |name: &Bytes| (new.node.inode, name.clone());
+        let before = |name: Bytes, node| entries.merge(&key(&name), Some(old.child(&name, node)), None);
+        self.base.visit_entries(old.node.inode, before).await?;
+        let after = |name: Bytes, node| entries.merge(&key(&name), None, Some(new.child(&name, node)));
+        self.target.visit_entries(new.node.inode, after).await
     }
 
-    /// Records an entry. Returns two directories whose entries must be compared in turn.
-    fn classify(&mut self, entry: Entry, staying: &BTreeSet<InodeId>) -> Option<Pair> {
-        let is_lone_directory = |it: &Link| it.node.is_directory && !staying.contains(&it.node.inode);
-        match entry {
-            (old, new) if old.iter().chain(&new).any(|it| self.kept.has_path(&it.path)) => None,
-            (Some(old), Some(new)) if old.node == new.node => None,
-            (Some(old), Some(new)) if is_lone_directory(&old) && is_lone_directory(&new) => {
-                let pair = Pair { old, new };
-                self.successors.insert(pair.old.node.inode, pair.new.node.inode);
-                self.updates.insert(pair.new.node.inode, pair.clone());
-                Some(pair)
+    /// Records an entry. Directories whose entries must be compared in turn go to `replaced`.
+    async fn classify(&self, (old, new): Entry, replaced: &Map<InodeId, Pair>) -> Result<()> {
+        if old.iter().chain(&new).any(|it| self.kept.has_path(&it.path)) {
+            return Ok(());
+        }
+        if let (Some(old), Some(new)) = (&old, &new) {
+            let (before, after) = (old.node.inode, new.node.inode);
+            if old.node == new.node {
+                return Ok(());
             }
-            (old, new) => {
-                self.removals.extend(old);
-                self.additions.extend(new);
-                None
+            let are_lone = !self.staying.contains(&before)? && !self.staying.contains(&after)?;
+            if are_lone && old.node.is_directory && new.node.is_directory {
+                let pair = Pair { old: old.clone(), new: new.clone() };
+                self.successors.insert(&before, &after)?;
+                self.updates.insert(&after, &pair)?;
+                return replaced.insert(&after, &pair);
+            }
+            if are_lone
+                && self.kept.has_restored_files
+                && is_restored(self.diff.fs, self.base.id(before), self.target.id(after)).boxed().await?
+            {
+                return Ok(());
             }
         }
+        if let Some(old) = old {
+            self.removals.insert(&old.place(), &old)?;
+        }
+        let Some(new) = new else { return Ok(()) };
+        let depth = new.path.split(|byte| *byte == b'/').count() as u64;
+        self.additions.insert(&(vec![depth, new.parent.0, new.node.inode.0], new.name()), &new)
     }
 
-    fn move_of(&self, Common { old, new }: Common) -> Option<Pair> {
-        let mut arriving = BTreeMap::from_iter(new.into_iter().map(|it| ((it.parent, it.name()), it)));
-        let mut leaving = old;
-        leaving.retain(|it| arriving.remove(&(self.successor(it.parent), it.name())).is_none());
-        Some(Pair { old: leaving.pop()?, new: arriving.pop_first()?.1 })
+    fn note_move(&self, (old, new): Common) -> Result<()> {
+        let (mut arriving, mut leaving) = (BTreeMap::from_iter(new.into_iter().map(|it| (it.place(), it))), None);
+        for link in old {
+            if arriving.remove(&(self.successor(link.parent)?, link.name())).is_none() {
+                leaving = Some(link);
+            }
+        }
+        let Some((old, (_, new))) = leaving.zip(arriving.pop_first()) else { return Ok(()) };
+        let inode = new.node.inode;
+        self.moves.insert(&inode, &Pair { old, new })
     }
 
     /// If the target is older than the bucket's `.s3`, that loses only its versions.
-    async fn keep_store(&mut self) -> Result<()> {
-        let is_store = |it: &Link| it.path == STORE;
-        if self.kept.bucket.is_none() || self.additions.iter().any(is_store) {
+    async fn keep_store(&self) -> Result<()> {
+        let Some(store) = self.removals.get(&(self.base.top, Bytes::from_static(STORE)))? else { return Ok(()) };
+        if self.kept.bucket.is_none() || self.target.find(self.target.top, STORE).await?.is_some() {
             return Ok(());
         }
-        let Some(index) = self.removals.iter().position(is_store) else { return Ok(()) };
-        let store = self.removals.swap_remove(index);
-        let versions = self.base.find(store.node.inode, VERSIONS).await?;
-        self.removals.extend(versions.map(|it| store.child(VERSIONS, Node::of(it))));
-        Ok(())
+        self.removals.remove(&store.place())?;
+        let versions = self.base.find(store.node.inode, VERSIONS).await?.map(|it| store.child(VERSIONS, Node::of(it)));
+        versions.map_or(Ok(()), |it| self.removals.insert(&it.place(), &it))
     }
 }

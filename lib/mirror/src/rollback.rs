@@ -60,7 +60,8 @@ impl<'a> Rollback<'a> {
             true => choose_settings(bucket_settings(base).await?, bucket_settings(target).await?, scope),
             false => (None, Vec::new()),
         };
-        Self::checked(Plan::between(diff, base, target, Kept { has_xattrs: true, bucket }).await?, notes).await
+        let kept = Kept { has_xattrs: true, has_restored_files: true, bucket };
+        Self::checked(Plan::between(diff, base, target, kept).await?, notes).await
     }
 
     async fn checked(plan: Plan<'a>, bucket_notes: Vec<String>) -> Result<Self> {

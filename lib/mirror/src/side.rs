@@ -2,13 +2,13 @@
 
 use crate::error::Result;
 use crate::names::{Inode, find, paths_of, stat};
+use crate::scratch::Packed;
 use bytes::Bytes;
 use holdfast_client::{FileSystem, NodeKind};
 use holdfast_common::InodeId;
 use holdfast_proto::snapshots::{live, tagged};
 use holdfast_proto::volume::Snapshot;
 use holdfast_volume::Pages;
-use std::collections::BTreeMap;
 
 /// The inode at a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,6 +26,17 @@ impl Node {
 
     pub(crate) fn directory(inode: InodeId) -> Self {
         Self { inode, is_directory: true }
+    }
+}
+
+impl Packed for Node {
+    fn pack(&self, to: &mut Vec<u8>) {
+        self.inode.pack(to);
+        self.is_directory.pack(to);
+    }
+
+    fn unpack(from: &mut Bytes) -> Option<Self> {
+        Some(Self { inode: Packed::unpack(from)?, is_directory: Packed::unpack(from)? })
     }
 }
 
@@ -76,14 +87,18 @@ impl<'a> Side<'a> {
         Ok(all.iter().filter_map(|path| Some(path.slice_ref(below(path, self.prefix)?))).collect())
     }
 
-    pub(crate) async fn entries(self, directory: InodeId) -> Result<BTreeMap<Bytes, Node>> {
-        let (mut pages, mut all) = (Pages::of(self.id(directory)), BTreeMap::new());
+    pub(crate) async fn visit_entries(
+        self,
+        directory: InodeId,
+        visit: impl Fn(Bytes, Node) -> Result<()>,
+    ) -> Result<()> {
+        let mut pages = Pages::of(self.id(directory));
         while let Some(page) = pages.next(self.fs).await? {
             for it in page {
-                all.insert(it.name, Node { inode: live(it.inode), is_directory: it.kind == NodeKind::Directory });
+                visit(it.name, Node { inode: live(it.inode), is_directory: it.kind == NodeKind::Directory })?;
             }
         }
-        Ok(all)
+        Ok(())
     }
 }
 

@@ -18,4 +18,4 @@ pub use opener::{Opener, close};
 pub use paths::{as_path, find, names_within_grant};
 pub use refusals::{describe, explain, unless};
 pub use sessions::Sessions;
-pub use tasks::{Rest, each, walk};
+pub use tasks::{Rest, each, walk, walk_by};

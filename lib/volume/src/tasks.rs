@@ -3,6 +3,7 @@
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use holdfast_common::limits::SESSION_IN_FLIGHT_MAX;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// Leaves most of a session's requests to commits and maps.
@@ -28,18 +29,26 @@ struct Join<T> {
 }
 
 /// Depth first, which keeps it short. Each task has the key of the join that waits for it, or 0.
-struct Agenda<T> {
-    ready: Vec<(u64, T)>,
+struct Agenda<T, K> {
+    ready: BTreeMap<(K, Reverse<u64>), (u64, T)>,
+    rank: fn(&T) -> K,
     joins: BTreeMap<u64, Join<T>>,
     last_key: u64,
 }
 
-impl<T> Agenda<T> {
+impl<T, K: Ord> Agenda<T, K> {
+    fn add(&mut self, parent: u64, tasks: impl IntoIterator<Item = T>) {
+        for task in tasks {
+            self.last_key += 1;
+            self.ready.insert(((self.rank)(&task), Reverse(self.last_key)), (parent, task));
+        }
+    }
+
     fn finish(&mut self, mut parent: u64, Rest { children, mut then }: Rest<T>) {
         if !children.is_empty() {
             self.last_key += 1;
             self.joins.insert(self.last_key, Join { left_count: children.len(), then, parent });
-            return self.ready.extend(children.into_iter().map(|child| (self.last_key, child)));
+            return self.add(self.last_key, children);
         }
         while then.is_none() {
             let Some(join) = self.joins.remove(&parent) else { return };
@@ -49,16 +58,28 @@ impl<T> Agenda<T> {
             }
             (parent, then) = (join.parent, join.then);
         }
-        self.ready.extend(then.map(|task| (parent, task)));
+        self.add(parent, then);
     }
 }
 
 /// Runs the tasks and all that they leave. The first failure cancels the others.
 pub async fn walk<T, E, F: Future<Output = Result<Rest<T>, E>>>(first: Vec<T>, run: impl Fn(T) -> F) -> Result<(), E> {
-    let ready = first.into_iter().rev().map(|task| (0, task)).collect();
-    let (mut agenda, mut running) = (Agenda { ready, joins: BTreeMap::new(), last_key: 0 }, FuturesUnordered::new());
+    walk_by(first, |_| (), run).await
+}
+
+/// As [`walk`], but of the tasks that can start, the one with the lowest rank does.
+pub async fn walk_by<T, K: Ord, E, F: Future<Output = Result<Rest<T>, E>>>(
+    first: Vec<T>,
+    rank: fn(&T) -> K,
+    run: impl Fn(T) -> F,
+) -> Result<(), E> {
+    let mut agenda = Agenda { ready: BTreeMap::new(), rank, joins: BTreeMap::new(), last_key: 0 };
+    agenda.add(0, first.into_iter().rev());
+    let mut running = FuturesUnordered::new();
     loop {
-        while let Some((parent, task)) = agenda.ready.pop_if(|_| running.len() < RUNNING_MAX) {
+        while running.len() < RUNNING_MAX
+            && let Some((_, (parent, task))) = agenda.ready.pop_first()
+        {
             let work = run(task);
             running.push(async move { (parent, work.await) });
         }

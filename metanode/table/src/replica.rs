@@ -48,7 +48,14 @@ impl Table {
     pub(super) fn replica_to_store(&self, new: &Policy) -> Option<Replica> {
         let mut replica = new.replica.as_deref()?.clone();
         if self.feature_level() < REPLICA_LEVEL {
-            return Some(Replica { is_restoring: false, settings: 0, has_adopted: false, own_settings: 0, ..replica });
+            return Some(Replica {
+                is_restoring: false,
+                settings: 0,
+                has_adopted: false,
+                own_settings: 0,
+                bookmark: None,
+                ..replica
+            });
         }
         if let Some(old) = self.replica().filter(|_| new.incoming().is_some()) {
             replica.own_settings |= old.own_settings;

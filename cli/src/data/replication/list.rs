@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use holdfast_admin::text::counted;
 use holdfast_control::VolumeAddress;
 use holdfast_host::replication::End;
 use holdfast_mirror::policy;
 use holdfast_proto::control::VolumeState;
 use holdfast_proto::volume::Policy;
 use holdfast_security::now_s;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::lag::{json_of, row_of};
 use crate::common::admin::{cell, connect, print};
@@ -32,13 +33,16 @@ pub(super) async fn run(sessions: &Sessions, volmgr: &str, volume: Option<Locati
         list.add(&end.volume, &policy(&end.open(sessions).await?).await?);
     }
     let head = ["SOURCE", "DESTINATION", "SYNCED", "LAG", "EVERY", "RATE", "LAST SENT", "ERROR"];
-    print(json, list.values, if list.rows.is_empty() { "no replications".to_owned() } else { listing(head, list.rows) })
+    let table = if list.rows.is_empty() { "no replications".to_owned() } else { listing(head, list.rows) };
+    print(json, list.values, table.trim_end().to_owned() + &list.rounds)
 }
 
 #[derive(Default)]
 struct List {
     rows: Vec<Vec<String>>,
     values: Vec<Value>,
+    /// A line for each unfinished round.
+    rounds: String,
 }
 
 impl List {
@@ -53,6 +57,12 @@ impl List {
                 value[key] = number.into();
             }
             value["error"] = error.into();
+            let round = policy.incoming().filter(|_| report.is_incoming).and_then(|it| it.round());
+            value["round"] = round.map(|it| json!({ "files": it.files_count, "sent_bytes": it.sent_bytes })).into();
+            if let Some(round) = round {
+                let (files, size) = (counted(round.files_count, "file"), show_size(round.sent_bytes));
+                self.rounds += &format!("\n'{volume}' has received {files} and {size} of an unfinished round");
+            }
             let (every, rate) =
                 (interval_s.map(Duration::from_secs).map(show_duration), rate.map(|it| show_size(it) + "/s"));
             let cells = [every, rate, sent_bytes.map(show_size), error.map(|it| it.replace(char::is_control, "?"))];

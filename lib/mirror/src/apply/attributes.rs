@@ -4,11 +4,12 @@
 //! The mode follows the ACL, or it would grant access for a moment that the ACL denies.
 
 use super::{Applier, UNFINISHED_MODE};
+use crate::contents::{Xattrs, xattrs_of};
 use crate::error::Result;
 use crate::gateways::{DELIVERY, STORE};
 use crate::names::{Inode, permissions, stat};
 use bytes::Bytes;
-use holdfast_client::{FileSystem, SetAttributes, SetTime, XattrMode};
+use holdfast_client::{SetAttributes, SetTime, XattrMode};
 use holdfast_common::{AclKind, InodeFlags, InodeId};
 use holdfast_proto::RECORD_XATTR;
 use holdfast_proto::classes::Preference;
@@ -16,17 +17,6 @@ use holdfast_proto::meta::step::Change;
 use holdfast_proto::meta::{Attr, Code, Kind, SetRecord, Step, Transact};
 use holdfast_proto::object::Record;
 use holdfast_volume::unless;
-use std::collections::BTreeMap;
-
-type Xattrs = BTreeMap<Bytes, Bytes>;
-
-async fn xattrs_of(fs: &FileSystem, inode: InodeId) -> Result<Xattrs> {
-    let mut all = Xattrs::new();
-    for name in fs.list_xattr(inode).await? {
-        all.insert(name.clone(), fs.get_xattr(inode, &name).await?);
-    }
-    Ok(all)
-}
 
 impl Applier<'_> {
     pub(super) async fn update_attributes(&self, wanted: &Inode, copy: InodeId, path: &[u8]) -> Result<()> {
@@ -35,10 +25,9 @@ impl Applier<'_> {
 
     /// Leaves an inode to root if its permissions or its directory will change,
     /// so that users never get one state's data with the other's permissions.
-    pub(super) async fn restrict(&self, present: &Inode, wanted: InodeId, leaves_directory: bool) -> Result<()> {
-        let wanted = stat(self.from, wanted).await?;
+    pub(super) async fn restrict(&self, present: &Inode, wanted: &Inode, leaves_directory: bool) -> Result<()> {
         if present.attr.kind() != Kind::Symlink
-            && (leaves_directory || permissions(self.to, present).await? != permissions(self.from, &wanted).await?)
+            && (leaves_directory || permissions(self.to, present).await? != permissions(self.from, wanted).await?)
         {
             let set = SetAttributes { uid: Some(0), mode: Some(UNFINISHED_MODE), ..SetAttributes::default() };
             self.to.set_attributes(present.id, set).await?;
@@ -76,12 +65,17 @@ impl Applier<'_> {
             .set_attributes(copy, SetAttributes { mode: Some(mode), atime, mtime, ..SetAttributes::default() })
             .await?;
         if wanted.has_lock() {
-            self.locked.lock().push(copy.0);
-        }
-        if !wanted.protection().is_empty() {
-            self.protections.lock().push((copy, wanted.protection()));
+            self.locked.insert(&copy.0, &())?;
         }
         self.job.totals.lock().files_count += 1;
+        Ok(())
+    }
+
+    /// Sets the chattr(1) flags, which forbid further changes.
+    pub(super) async fn protect(&self, wanted: &Inode, copy: InodeId) -> Result<()> {
+        if !wanted.protection().is_empty() {
+            self.to.protect(copy, wanted.protection()).await?;
+        }
         Ok(())
     }
 

@@ -1,35 +1,42 @@
 //! Decides which ranges of a file are shared, sent or left alone.
 
 use super::Applier;
-use super::transfer::{Transfer, next_data, open_to_read};
-use crate::diff::Diff;
+use super::transfer::Transfer;
+use crate::contents::{next_data, open_to_read};
+use crate::diff::{Cursor, Diff};
 use crate::error::Result;
 use crate::names::{Inode, paths_of, require};
 use futures::FutureExt as _;
 use holdfast_common::InodeId;
-use holdfast_proto::meta::Code;
 use holdfast_proto::snapshots::tagged;
-use holdfast_proto::volume::{self, query::Subject};
-use holdfast_volume::{each, unless};
-use std::collections::BTreeSet;
+use holdfast_proto::volume::{Difference, Span};
+use holdfast_volume::each;
 use std::ops::Range;
 
 impl Applier<'_> {
     pub(super) async fn update_content(&self, diff: Diff<'_>, wanted: &Inode, present: &Inode) -> Result<()> {
-        let mut ranges = diff.ranges(wanted.id).await?;
-        if let Some(remote) = self.remote
-            && let Some(progress) = remote.progress
-        {
-            // Each byte is written once, so what an earlier attempt has changed is final.
-            let done = Diff { fs: self.to, base: remote.base, target: progress }.ranges(present.id).await?;
-            ranges = subtract(ranges, &done);
+        // Each byte is written once, so what an earlier attempt has changed is final.
+        let earlier = self.remote.and_then(|it| Some(Diff { fs: self.to, base: it.base, target: it.progress? }));
+        let (mut cursor, mut earlier_cursor) = (Cursor::default(), Cursor::default());
+        let mut done = Vec::<Range<u64>>::new();
+        while let Some(page) = diff.next_ranges(wanted.id, &mut cursor).await? {
+            let end = page.last().map_or(0, |it| it.end);
+            let mut ranges = subtract(ranges_of(&page), &done);
+            while let Some(earlier) = earlier
+                && done.last().is_none_or(|it| it.end < end)
+                && let Some(next) = earlier.next_ranges(present.id, &mut earlier_cursor).await?
+            {
+                done = ranges_of(&next);
+                ranges = subtract(ranges, &done);
+            }
+            self.write(wanted, present.id, ranges).await?;
         }
-        self.write(wanted, present.id, ranges).await
+        Ok(())
     }
 
     /// A new file is written in order, and commits are in order, so an adopted one is complete up to its size.
     pub(super) async fn create_content(&self, wanted: &Inode, copy: InodeId, present_bytes: u64) -> Result<()> {
-        if present_bytes > 0 {
+        if present_bytes > 0 && self.remote.is_some() {
             self.note_present(wanted.id, copy, present_bytes).boxed().await?;
         }
         self.write(wanted, copy, Vec::from_iter(Some(present_bytes..u64::MAX))).await
@@ -38,7 +45,7 @@ impl Applier<'_> {
     /// Finds the files that were cloned or deduplicated since the base, so that new files share the destination's copies of them.
     pub(super) async fn note_lenders(&self, diff: Diff<'_>) -> Result<()> {
         let Some(remote) = self.remote else { return Ok(()) };
-        let note = |inode: u64| {
+        let note = |Difference { inode, .. }: Difference| {
             async move {
                 let lender = tagged(diff.base.id, InodeId(inode));
                 let Some(path) = paths_of(self.from, lender).await?.pop() else { return Result::<_>::Ok(()) };
@@ -47,7 +54,11 @@ impl Applier<'_> {
             }
             .boxed()
         };
-        each(Vec::from_iter(lenders(diff).await?), note).await.map(drop)
+        let mut cursor = Cursor::default();
+        while let Some(page) = diff.next_lenders(&mut cursor).await? {
+            each(page, note).await?;
+        }
+        Ok(())
     }
 
     /// Records that a file of the destination begins with so much of the source's file.
@@ -81,16 +92,8 @@ impl Applier<'_> {
     }
 }
 
-/// Empty if the source's metanodes are too old to record them.
-async fn lenders(diff: Diff<'_>) -> Result<BTreeSet<u64>> {
-    let subject = Subject::Lenders(volume::Diff { from: diff.base.id, to: diff.target.id, inode: 0 });
-    // Each repetition follows the deletion of a snapshot between the two, and only a replica adds any there.
-    loop {
-        let listed = unless(Code::NotSupported, diff.fs.query_all(subject, |page| page.differences).await);
-        if let Some(listed) = unless(Code::Changed, listed)? {
-            return Ok(listed.into_iter().flatten().map(|it| it.inode).collect());
-        }
-    }
+fn ranges_of(spans: &[Span]) -> Vec<Range<u64>> {
+    spans.iter().map(|span| span.start..span.end).collect()
 }
 
 /// Both lists ascend.

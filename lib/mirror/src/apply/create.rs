@@ -1,8 +1,9 @@
 //! Creates subtrees, and adopts what an earlier attempt has created.
 
-use super::{Applier, UNFINISHED_MODE};
+use super::frontier::{LAST, Position, below};
+use super::{Applier, Journal, UNFINISHED_MODE};
 use crate::error::{Error, Result};
-use crate::names::{Inode, find, join, link, remove, split, stat, unprotect};
+use crate::names::{Inode, find, join, link, paths_of, remove, split, stat, unprotect};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use holdfast_client::{NewNode, Owner};
@@ -10,13 +11,13 @@ use holdfast_common::InodeId;
 use holdfast_proto::meta::{Code, Kind};
 use holdfast_proto::object::Record;
 use holdfast_proto::snapshots::live;
-use holdfast_volume::{Pages, Rest, unless, walk};
-use std::sync::Arc;
+use holdfast_volume::{Pages, Rest, unless, walk_by};
 
 #[derive(Clone, Copy)]
 enum Stage {
     Name,
-    Entries(Pages),
+    /// From this cookie on.
+    Entries(u64),
     Attributes,
 }
 
@@ -27,36 +28,65 @@ pub(super) struct Creation {
     /// In the destination: the parent at first, and then the copy.
     directory: InodeId,
     path: Bytes,
+    /// The position of its name.
+    origin: Position,
 }
 
 impl Creation {
-    pub(super) fn name(source: InodeId, parent: InodeId, path: Bytes) -> Self {
-        Self { stage: Stage::Name, source, directory: parent, path }
+    pub(super) fn name(source: InodeId, parent: InodeId, path: Bytes, origin: Position) -> Self {
+        Self { stage: Stage::Name, source, directory: parent, path, origin }
     }
 
-    pub(super) fn contents(source: InodeId, copy: InodeId, path: Bytes) -> Self {
-        Self { stage: Stage::Entries(Pages::of(source)), source, directory: copy, path }
+    fn position(&self) -> Position {
+        match self.stage {
+            Stage::Name => self.origin.clone(),
+            Stage::Entries(cookie) => below(&self.origin, cookie),
+            Stage::Attributes => below(&self.origin, LAST),
+        }
     }
 }
 
 impl Applier<'_> {
-    pub(super) async fn create_all(&self, first: Vec<Creation>) -> Result<()> {
-        walk(first, |task| async move { self.advance(&task).await.map_err(|error| error.at(&task.path)) }.boxed()).await
+    /// The task that fills the copy of a directory.
+    pub(super) fn contents(&self, source: InodeId, copy: InodeId, path: Bytes, origin: Position) -> Creation {
+        let cookie = self.frontier.lock().first_below(&origin);
+        let stage = if cookie == LAST { Stage::Attributes } else { Stage::Entries(cookie) };
+        Creation { stage, source, directory: copy, path, origin }
+    }
+
+    pub(super) async fn create_all(&self, mut first: Vec<Creation>) -> Result<()> {
+        first.retain(|task| self.admit(task.position()));
+        walk_by(first, Creation::position, |task| self.track(task).boxed()).await
+    }
+
+    async fn track(&self, task: Creation) -> Result<Rest<Creation>> {
+        let rest = self.advance(&task).await.map_err(|error| error.at(&task.path))?;
+        let mut frontier = self.frontier.lock();
+        rest.children.iter().chain(&rest.then).for_each(|it| frontier.open(it.position()));
+        frontier.close(task.position());
+        Ok(rest)
+    }
+
+    async fn list(&self, task: &Creation, cookie: u64) -> Result<Rest<Creation>> {
+        let (entries, next) = Pages { after: Some(cookie - 1), ..Pages::of(task.source) }.read(self.from).await?;
+        let children = (entries.iter())
+            .map(|it| {
+                Creation::name(it.inode, task.directory, join(&task.path, &it.name), below(&task.origin, it.cookie))
+            })
+            .collect();
+        let stage = next.and_then(|it| it.after).map_or(Stage::Attributes, |last| Stage::Entries(last + 1));
+        Ok(Rest { children, then: Some(Creation { stage, ..task.clone() }) })
     }
 
     async fn advance(&self, task: &Creation) -> Result<Rest<Creation>> {
-        let Creation { stage, source, directory, ref path } = *task;
-        if let Stage::Entries(pages) = stage {
-            let (entries, next) = pages.read(self.from).await?;
-            let children =
-                entries.iter().rev().map(|it| Creation::name(it.inode, directory, join(path, &it.name))).collect();
-            let stage = next.map_or(Stage::Attributes, Stage::Entries);
-            return Ok(Rest { children, then: Some(Creation { stage, ..task.clone() }) });
+        let Creation { stage, source, directory, ref path, ref origin } = *task;
+        if let Stage::Entries(cookie) = stage {
+            return self.list(task, cookie).await;
         }
         if let (Stage::Name, Some(plan)) = (stage, self.plan) {
-            match plan.moves.get(&live(source)) {
+            match plan.moves.get(&live(source))? {
                 Some(pair) if pair.new.path == *path => {
-                    return self.bring(plan, pair, directory).await.map(|()| Rest::NONE);
+                    return self.bring(plan, &pair, directory).await.map(|()| Rest::NONE);
                 }
                 _ if plan.kept.has_path(path) => return Ok(Rest::NONE),
                 _ => {}
@@ -64,11 +94,21 @@ impl Applier<'_> {
         }
         let wanted = stat(self.from, source).await?;
         match stage {
-            Stage::Attributes => self.update_attributes(&wanted, directory, path).await?,
+            Stage::Attributes => {
+                if origin.is_empty() {
+                    // The top of a clone loses its bookmark now.
+                    self.close_journal().await?;
+                }
+                self.update_attributes(&wanted, directory, path).await?;
+                self.protect(&wanted, directory).await?;
+            }
             _ if self.omits(&wanted, directory) => {}
             _ if wanted.is_directory() => {
                 let (copy, _) = self.create_node(&wanted, directory, path).await?;
-                return Ok(Rest { children: Vec::new(), then: Some(Creation::contents(source, copy, path.clone())) });
+                return Ok(Rest {
+                    children: Vec::new(),
+                    then: Some(self.contents(source, copy, path.clone(), origin.clone())),
+                });
             }
             _ if wanted.attr.nlink > 1 => self.create_link(&wanted, directory, path).await?,
             _ => _ = self.create_file(&wanted, directory, path).await?,
@@ -104,39 +144,79 @@ impl Applier<'_> {
             self.set_storage(wanted, made.inode, made.flags.bits()).await?;
             return Ok((made.inode, None));
         }
-        let present =
-            find(self.to, parent, &name).await?.filter(|it| self.is_resumed(it.id)).ok_or(Error::Interfered)?;
+        self.adopt(wanted, find(self.to, parent, &name).await?.ok_or(Error::Interfered)?).await
+    }
+
+    async fn adopt(&self, wanted: &Inode, present: Inode) -> Result<(InodeId, Option<u64>)> {
+        if !self.is_resumed(present.id) || present.attr.kind != wanted.attr.kind {
+            return Err(Error::Interfered);
+        }
         unprotect(self.to, &present).await?;
+        self.set_storage(wanted, present.id, present.attr.flags).await?;
         Ok((present.id, Some(present.attr.size_bytes)))
     }
 
     /// Creates anything but a directory.
     async fn create_file(&self, wanted: &Inode, parent: InodeId, path: &Bytes) -> Result<InodeId> {
-        let (copy, adopted_bytes) = self.create_node(wanted, parent, path).await?;
+        self.complete_file(wanted, self.create_node(wanted, parent, path).await?, path).boxed().await
+    }
+
+    async fn complete_file(
+        &self,
+        wanted: &Inode,
+        (copy, adopted_bytes): (InodeId, Option<u64>),
+        path: &Bytes,
+    ) -> Result<InodeId> {
         if wanted.attr.kind() == Kind::File && wanted.attr.size_bytes > 0 {
             self.create_content(wanted, copy, adopted_bytes.unwrap_or(0)).await?;
         }
         self.set_attributes(wanted, copy, path, adopted_bytes.is_none()).await?;
+        self.protect(wanted, copy).await?;
         Ok(copy)
     }
 
-    async fn create_link(&self, wanted: &Inode, parent: InodeId, path: &Bytes) -> Result<()> {
-        let shared = Arc::clone(self.copies.lock().entry(wanted.id).or_default());
-        let mut known = shared.lock().await;
-        *known = known.or_else(|| self.places.get(&live(wanted.id)).copied());
-        if let (None, Some(plan)) = (*known, self.plan)
+    /// The copy of a file with several names, if the destination had it before this attempt.
+    async fn former_copy(&self, wanted: &Inode) -> Result<Option<InodeId>> {
+        if let Some(copy) = self.places.get(&live(wanted.id))? {
+            return Ok(Some(copy));
+        }
+        if let Some(plan) = self.plan
             && let Some(stable) = plan.stable_link(wanted.id).await?
         {
-            *known = Some(self.counterparts(&stable).await?.1);
+            return Ok(Some(self.counterparts(&stable).await?.1));
         }
-        let Some(copy) = *known else {
-            *known = Some(self.create_file(wanted, parent, path).await?);
-            return Ok(());
+        if self.first_resumed().is_none() {
+            return Ok(None);
+        }
+        // Its other names may be before the bookmark.
+        let (top, prefix) = match &self.journal {
+            Some(Journal::Clone { directory, source_path, .. }) => (*directory, source_path.clone()),
+            _ => (self.top, Bytes::new()),
         };
+        for path in paths_of(self.from, wanted.id).await? {
+            if let Some(rest) = crate::side::below(&path, &prefix)
+                && let Some(present) = find(self.to, top, rest).await?
+            {
+                return self.complete_file(wanted, self.adopt(wanted, present).await?, &path).await.map(Some);
+            }
+        }
+        Ok(None)
+    }
+
+    async fn create_link(&self, wanted: &Inode, parent: InodeId, path: &Bytes) -> Result<()> {
+        let _turn = self.turns[usize::from(wanted.id.0.to_le_bytes()[0])].lock().await;
+        let known = match self.copies.get(&wanted.id)? {
+            None => self.former_copy(wanted).boxed().await?,
+            known => known,
+        };
+        let Some(copy) = known else {
+            return self.copies.insert(&wanted.id, &self.create_file(wanted, parent, path).await?);
+        };
+        self.copies.insert(&wanted.id, &copy)?;
         let name = split(path).1;
         match find(self.to, parent, &name).await?.map(|it| it.id) {
             Some(present) if present == copy => return Ok(()),
-            // An earlier attempt began with this name, and the present one with another.
+            // Attempts by an earlier release began with different names.
             Some(present) if self.is_resumed(present) => remove(self.to, vec![(parent, name.clone())]).await?,
             _ => {}
         }

@@ -4,14 +4,14 @@ use super::Applier;
 use crate::error::{Error, Result};
 use crate::names::{Name, find, remove_except, rename};
 use crate::plan::{Link, Pair, Plan};
+use crate::scratch::Map;
 use futures::FutureExt as _;
 use holdfast_common::InodeId;
 use holdfast_volume::each;
-use std::collections::BTreeSet;
 
 /// An entry of the base, in the destination.
 #[derive(Clone)]
-pub(super) struct Located {
+struct Located {
     name: Name,
     inode: InodeId,
 }
@@ -31,23 +31,57 @@ impl Applier<'_> {
     }
 
     /// Frees all names that the plan adds. Returns what may be left to remove after the moves.
-    pub(super) async fn clear_names(&self, plan: &Plan<'_>) -> Result<Vec<Located>> {
-        let leaving = each(Vec::from_iter(&plan.removals), |link| self.locate(link).boxed()).await?;
-        let moving = each(Vec::from_iter(plan.moves.values()), |pair| self.locate(&pair.old).boxed()).await?;
-        let spared = BTreeSet::from_iter(moving.into_iter().map(|it| it.name));
-        self.remove_present(leaving.clone(), &spared).await?;
-        if spared.is_empty() {
-            return Ok(Vec::new());
+    pub(super) async fn clear_names(&self, plan: &Plan<'_>) -> Result<Map<Name, InodeId>> {
+        let (spared, needed) = (&self.scratch.map::<Name, ()>(), self.scratch.map::<Name, ()>());
+        plan.moves
+            .each(|_, pair| async move { spared.insert(&self.locate(&pair.old).await?.name, &()) }.boxed())
+            .await?;
+        let has_moves = !spared.is_empty()?;
+        if has_moves {
+            plan.additions.visit(|_, it| needed.insert(&(self.place_of(it.parent)?, it.name()), &())).await?;
         }
-        let needed = BTreeSet::from_iter(plan.additions.iter().map(|it| (self.places[&it.parent], it.name())));
-        let (blocking, mut left): (Vec<_>, Vec<_>) = leaving.into_iter().partition(|it| needed.contains(&it.name));
-        left.extend(blocking.iter().map(|it| it.aside(plan)));
-        let blocking = self.present(blocking).await?;
-        each(blocking, |it| rename(self.to, it.inode, it.name.clone(), it.aside(plan).name).boxed()).await?;
+        let (mut removals, left) = (plan.removals.reader(), self.scratch.map());
+        while let Some(page) = removals.next().await? {
+            let leaving = each(page, |(_, link)| async move { self.locate(&link).await }.boxed()).await?;
+            self.remove_present(leaving.clone(), spared).await?;
+            if has_moves {
+                self.set_aside(plan, leaving, &needed, &left).await?;
+            }
+        }
         Ok(left)
     }
 
-    pub(super) async fn remove_present(&self, entries: Vec<Located>, spared: &BTreeSet<Name>) -> Result<()> {
+    /// Renames the entries whose names are needed, and adds all to `left`.
+    async fn set_aside(
+        &self,
+        plan: &Plan<'_>,
+        leaving: Vec<Located>,
+        needed: &Map<Name>,
+        left: &Map<Name, InodeId>,
+    ) -> Result<()> {
+        let mut blocking = Vec::new();
+        for entry in leaving {
+            if needed.contains(&entry.name)? {
+                left.insert(&entry.aside(plan).name, &entry.inode)?;
+                blocking.push(entry);
+            } else {
+                left.insert(&entry.name, &entry.inode)?;
+            }
+        }
+        let blocking = self.present(blocking).await?;
+        each(blocking, |it| rename(self.to, it.inode, it.name.clone(), it.aside(plan).name).boxed()).await.map(drop)
+    }
+
+    pub(super) async fn remove_left(&self, left: &Map<Name, InodeId>) -> Result<()> {
+        let mut left = left.reader();
+        while let Some(page) = left.next().await? {
+            let entries = page.into_iter().map(|(name, inode)| Located { name, inode }).collect();
+            self.remove_present(entries, &self.scratch.map()).await?;
+        }
+        Ok(())
+    }
+
+    async fn remove_present(&self, entries: Vec<Located>, spared: &Map<Name>) -> Result<()> {
         let names = self.present(entries).await?.into_iter().map(|it| it.name).collect();
         remove_except(self.to, names, spared).await
     }

@@ -1,21 +1,20 @@
 //! Copies ranges between two open files, at equal offsets and with their holes.
 
 use super::sent::{Place, Sent, Written};
+use crate::contents::{WINDOW_BYTES, length_of, next_data, open_to_read};
 use crate::error::{Error, Result};
 use crate::job::Job;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::channel::oneshot;
 use futures::future::try_join_all;
-use holdfast_client::{FallocateMode, FileHandle, FileSystem, OpenMode, Whence};
+use holdfast_client::{FallocateMode, FileHandle, FileSystem, OpenMode};
 use holdfast_common::InodeId;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, INLINE_BYTES_MAX};
 use holdfast_proto::meta::Extent;
 use parking_lot::Mutex;
 use std::ops::Range;
 
-/// The longest read.
-const WINDOW_BYTES: u64 = 1 << 20;
 /// One file's concurrent reads are started at either of these limits.
 const BATCH_BYTES: u64 = CHUNK_BYTES_MAX as u64;
 const BATCH_READS: usize = 32;
@@ -29,27 +28,6 @@ pub(super) struct Transfer<'a> {
     copy: InodeId,
     /// The destination's size at the start. No hole needs to be punched beyond it.
     former_bytes: u64,
-}
-
-fn length_of(range: &Range<u64>) -> u32 {
-    u32::try_from(range.end - range.start).expect("at most a window")
-}
-
-pub(super) async fn open_to_read(fs: &FileSystem, inode: InodeId) -> Result<FileHandle> {
-    Ok(fs.open(inode, OpenMode { read: true, ..OpenMode::default() }).await?)
-}
-
-/// The data in the first window of a range, and where to continue.
-pub(super) async fn next_data(fs: &FileSystem, reader: FileHandle, range: Range<u64>) -> Result<(Vec<Extent>, u64)> {
-    let window = range.start..range.end.min(range.start + WINDOW_BYTES);
-    let extents = fs.data_extents(reader, window.start, length_of(&window)).await?;
-    if !extents.is_empty() || window.end == range.end {
-        return Ok((extents, window.end));
-    }
-    match fs.seek(reader, window.end, Whence::Data).await {
-        Err(holdfast_client::Error::NoSuchOffset) => Ok((extents, range.end)),
-        next => Ok((extents, next?)),
-    }
 }
 
 /// The next writes of a file, in their order. Other files may wait for it, so it waits for none of them.

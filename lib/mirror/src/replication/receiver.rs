@@ -95,6 +95,7 @@ impl<'a> Receiver<'a> {
         let shown = self.shown.id;
         self.update(|state| {
             (state.shown, state.receiving, state.is_diverged) = (shown, String::new(), false);
+            state.bookmark = None;
             (state.settings, state.is_restoring) = (settings.unwrap_or(state.settings), false);
             state.freshness.get_or_insert_default().synced_ns = synced_ns;
         })

@@ -6,7 +6,7 @@ use super::history::{EMPTY, History, id_of, token_of};
 use super::inherited;
 use super::obstacle::is_superseded;
 use super::receiver::{Receiver, following, until_promotion};
-use crate::apply::{Applier, Remote};
+use crate::apply::{Applier, Journal, Remote};
 use crate::catalog::{clean_up, policy, take_temporary_snapshot};
 use crate::diff::Diff;
 use crate::error::{Error, Result};
@@ -18,7 +18,7 @@ use futures::FutureExt as _;
 use futures::future::select;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
-use holdfast_proto::volume::{Replication, Snapshot};
+use holdfast_proto::volume::{Bookmark, Replication, Snapshot};
 
 /// Snapshots before the shown one that stay even without an open file: a program may have looked a file up, and open it next.
 const KEPT_FOR_READERS: usize = 3;
@@ -129,7 +129,11 @@ impl Sender<'_> {
         let settings = settings::read(self.source, target).boxed().await?;
         let settings = inherited::store(self.job, self.receiver.fs, &settings).boxed().await?;
         let remote = Remote { fs: self.receiver.fs, base: &self.receiver.shown, progress };
-        let applier = Applier::new(self.job, self.source, InodeId::ROOT, Some(remote));
+        let state = &self.receiver.state;
+        let bookmark =
+            state.round().cloned().unwrap_or(Bookmark { job: state.receiving.clone(), ..Bookmark::default() });
+        let applier =
+            Applier::new(self.job, self.source, InodeId::ROOT, Some(remote)).journaled(Journal::Replica, bookmark);
         match base.map(|base| Diff { fs: self.source, base, target }) {
             None => applier.fill(target.root()).await?,
             Some(diff) => match Plan::of(diff).await? {

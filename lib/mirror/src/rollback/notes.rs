@@ -11,29 +11,44 @@ use holdfast_proto::meta::{Code, Kind};
 use holdfast_proto::volume::AccountKind;
 use holdfast_proto::volume::query::Subject;
 use holdfast_volume::{each, unless};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Paths that a note names.
 const EXAMPLES_MAX: usize = 5;
 
-/// The start of a note, and a path that it applies to.
-type Effect = (&'static str, Bytes);
+/// By the start of each note: the number of paths that it applies to, and the first of them.
+#[derive(Default)]
+struct Effects(Mutex<BTreeMap<&'static str, (usize, BTreeSet<Bytes>)>>);
+
+impl Effects {
+    fn add(&self, effect: &'static str, path: Bytes) {
+        let mut all = self.0.lock();
+        let (count, paths) = all.entry(effect).or_default();
+        *count += 1;
+        if paths.insert(path) && paths.len() > EXAMPLES_MAX {
+            paths.pop_last();
+        }
+    }
+}
 
 pub(super) async fn of(plan: &Plan<'_>) -> Result<Vec<String>> {
-    let mut effects = each(Vec::from_iter(plan.updates.values()), |pair| of_update(plan, pair).boxed()).await?.concat();
+    let effects = &Effects::default();
+    plan.updates.each(|_, pair| of_update(plan, pair, effects).boxed()).await?;
     let quotas = plan.diff.fs.query_all(Subject::Quotas(true), |page| page.quotas).await?;
     let limited: Vec<_> =
         quotas.iter().filter_map(|it| it.account).filter(|it| it.kind() == AccountKind::Directory).collect();
     let removed = each(limited, |account| plan.removed_path(InodeId(account.id)).boxed()).await?;
-    effects.extend(removed.into_iter().flatten().map(|path| ("a quota is removed with its directory", path)));
-    let mut paths = BTreeMap::<_, BTreeSet<_>>::new();
-    for (effect, path) in effects {
-        paths.entry(effect).or_default().insert(path);
-    }
-    Ok(paths.iter().map(|(effect, paths)| format!("{effect}: {}", examples(paths))).collect())
+    removed.into_iter().flatten().for_each(|path| effects.add("a quota is removed with its directory", path));
+    Ok(effects
+        .0
+        .lock()
+        .iter()
+        .map(|(effect, (count, paths))| format!("{effect}: {}", examples(*count, paths)))
+        .collect())
 }
 
-async fn of_update(plan: &Plan<'_>, pair: &Pair) -> Result<Vec<Effect>> {
+async fn of_update(plan: &Plan<'_>, pair: Pair, effects: &Effects) -> Result<()> {
     let fs = plan.diff.fs;
     let (old, new) = (plan.base.stat(pair.old.node.inode).await?, plan.target.stat(pair.new.node.inode).await?);
     let mut changes_access = permissions(fs, &old).await? != permissions(fs, &new).await?;
@@ -49,13 +64,14 @@ async fn of_update(plan: &Plan<'_>, pair: &Pair) -> Result<Vec<Effect>> {
         ("the immutable or append-only flag changes", old.protection() != new.protection()),
         ("an exported NBD image changes under its clients", is_exported),
     ];
-    Ok(all.into_iter().filter(|(_, applies)| *applies).map(|(effect, _)| (effect, pair.new.path.clone())).collect())
+    all.into_iter().filter(|(_, applies)| *applies).for_each(|(effect, _)| effects.add(effect, pair.new.path.clone()));
+    Ok(())
 }
 
-fn examples(paths: &BTreeSet<Bytes>) -> String {
+fn examples(count: usize, paths: &BTreeSet<Bytes>) -> String {
     let show = |path: &Bytes| format!("'./{}'", String::from_utf8_lossy(path).escape_debug());
-    let first = Vec::from_iter(paths.iter().take(EXAMPLES_MAX).map(show)).join(", ");
-    match paths.len().saturating_sub(EXAMPLES_MAX) {
+    let first = Vec::from_iter(paths.iter().map(show)).join(", ");
+    match count.saturating_sub(EXAMPLES_MAX) {
         0 => first,
         more => format!("{first} and {more} more"),
     }

@@ -8,6 +8,7 @@ use crate::holds;
 use crate::job::Job;
 use crate::names::{join, paths_of, split, trail};
 use crate::plan::{Link, Pair, Plan};
+use crate::scratch::{Map, Packed};
 use crate::side::Side;
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -78,14 +79,20 @@ struct Visit {
     pages: Option<Pages>,
 }
 
+impl Visit {
+    fn of(tree: Tree, link: Link, stays: bool) -> Self {
+        Self { tree, inode: link.node.inode, path: link.path, stays, pages: None }
+    }
+}
+
 struct Survey<'a> {
     plan: &'a Plan<'a>,
     /// The top and the directories above it.
     around: Vec<InodeId>,
     /// The live directories with quotas, by their paths.
     limited: BTreeMap<(Tree, Bytes), InodeId>,
-    /// Paths that a walk must not enter from above, because the plan names them.
-    named: BTreeSet<(Tree, Bytes)>,
+    /// Paths that a walk must not enter from above, because the plan names them. True in the target.
+    named: Map<(bool, Bytes)>,
     ledger: Mutex<Ledger>,
     demand: Mutex<Demand>,
 }
@@ -98,47 +105,55 @@ impl<'a> Survey<'a> {
         let accounts: Vec<_> =
             quotas.iter().filter_map(|it| it.account).filter(|it| it.kind() == AccountKind::Directory).collect();
         let found = each(accounts, |account| paths_in_both(plan, InodeId(account.id)).boxed()).await?;
-        let old =
-            plan.removals.iter().chain(plan.moves.values().map(|it| &it.old)).map(|it| (Tree::Base, it.path.clone()));
-        let new = plan
-            .additions
-            .iter()
-            .chain(plan.moves.values().map(|it| &it.new))
-            .map(|it| (Tree::Target, it.path.clone()));
-        let (limited, named) = (found.into_iter().flatten().collect(), old.chain(new).collect());
+        let (limited, named) = (found.into_iter().flatten().collect(), plan.scratch.map::<(bool, Bytes), ()>());
+        plan.removals.visit(|_, it| named.insert(&(false, it.path), &())).await?;
+        plan.additions.visit(|_, it| named.insert(&(true, it.path), &())).await?;
+        plan.moves
+            .visit(|_, it| named.insert(&(false, it.old.path), &()).and(named.insert(&(true, it.new.path), &())))
+            .await?;
         Ok(Self { plan, around, limited, named, ledger: Mutex::default(), demand: Mutex::default() })
     }
 
     async fn run(self) -> Result<(Ledger, Demand)> {
-        let crossing = Vec::from_iter(self.plan.moves.values().filter(|it| self.crosses(it)));
-        if let Some(pair) = crossing.first()
-            && holds::query(self.plan.diff.fs).await?.is_none()
-        {
-            return Err(Error::CrossesQuotas(String::from_utf8_lossy(&pair.old.path).into()));
-        }
-        each(Vec::from_iter(self.plan.updates.values()), |pair| self.count_update(pair).boxed()).await?;
-        walk(self.first_visits(crossing), |visit| self.visit(visit).boxed()).await?;
+        self.count_moves().await?;
+        self.plan.updates.each(|_, pair| self.count_update(pair).boxed()).await?;
+        self.count_trees(Tree::Base, &self.plan.removals).await?;
+        self.count_trees(Tree::Target, &self.plan.additions).await?;
         let mut ledger = self.ledger.into_inner();
         ledger.close();
         Ok((ledger, self.demand.into_inner()))
     }
 
-    fn first_visits(&self, crossing: Vec<&Pair>) -> Vec<Visit> {
-        let visit = |tree, link: &Link, stays| Visit {
-            tree,
-            inode: link.node.inode,
-            path: link.path.clone(),
-            stays,
-            pages: None,
-        };
-        let mut all = Vec::new();
-        for (tree, links) in [(Tree::Base, &self.plan.removals), (Tree::Target, &self.plan.additions)] {
-            all.extend(links.iter().filter(|it| !self.is_updated(it.node.inode)).map(|it| visit(tree, it, false)));
+    async fn count_moves(&self) -> Result<()> {
+        let mut moves = self.plan.moves.reader();
+        while let Some(mut page) = moves.next().await? {
+            page.retain(|(_, pair)| self.crosses(pair));
+            if let Some((_, pair)) = page.first()
+                && holds::query(self.plan.diff.fs).await?.is_none()
+            {
+                return Err(Error::CrossesQuotas(String::from_utf8_lossy(&pair.old.path).into()));
+            }
+            let mut visits = Vec::new();
+            for (_, Pair { old, new }) in page {
+                visits.extend([Visit::of(Tree::Base, old, true), Visit::of(Tree::Target, new, true)]);
+            }
+            walk(visits, |visit| self.visit(visit).boxed()).await?;
         }
-        all.extend(
-            crossing.into_iter().flat_map(|it| [visit(Tree::Base, &it.old, true), visit(Tree::Target, &it.new, true)]),
-        );
-        all
+        Ok(())
+    }
+
+    async fn count_trees<K: Packed>(&self, tree: Tree, links: &Map<K, Link>) -> Result<()> {
+        let mut links = links.reader();
+        while let Some(page) = links.next().await? {
+            let mut visits = Vec::new();
+            for (_, link) in page {
+                if !self.is_updated(link.node.inode)? {
+                    visits.push(Visit::of(tree, link, false));
+                }
+            }
+            walk(visits, |visit| self.visit(visit).boxed()).await?;
+        }
+        Ok(())
     }
 
     fn side(&self, tree: Tree) -> Side<'a> {
@@ -146,8 +161,8 @@ impl<'a> Survey<'a> {
     }
 
     /// Whether both trees have the inode, and it is counted as an update.
-    fn is_updated(&self, inode: InodeId) -> bool {
-        self.plan.updates.get(&inode).is_some_and(|it| it.old.node == it.new.node)
+    fn is_updated(&self, inode: InodeId) -> Result<bool> {
+        Ok(self.plan.updates.get(&inode)?.is_some_and(|it| it.old.node == it.new.node))
     }
 
     fn crosses(&self, Pair { old, new }: &Pair) -> bool {
@@ -160,7 +175,7 @@ impl<'a> Survey<'a> {
         ends.filter_map(|end| self.limited.get(&(tree, path.slice(..end)))).chain(&self.around).copied().collect()
     }
 
-    async fn count_update(&self, pair: &Pair) -> Result<()> {
+    async fn count_update(&self, pair: Pair) -> Result<()> {
         for (tree, link) in [(Tree::Base, &pair.old), (Tree::Target, &pair.new)] {
             let attr = self.side(tree).stat(link.node.inode).await?.attr;
             let paths = match attr.nlink > 1 && !link.node.is_directory {
@@ -179,8 +194,8 @@ impl<'a> Survey<'a> {
         let Visit { tree, inode, stays, .. } = visit;
         let Some(pages) = visit.pages else {
             let found = self.side(tree).stat(inode).await?;
-            let number = if tree == Tree::Base { self.plan.successor(inode) } else { inode };
-            if !self.plan.updates.contains_key(&number) {
+            let number = if tree == Tree::Base { self.plan.successor(inode)? } else { inode };
+            if !self.plan.updates.contains(&number)? {
                 self.ledger.lock().add(tree, found.attr, self.above(tree, &visit.path), stays);
                 if !stays {
                     let data_bytes = if tree == Tree::Target { found.attr.mapped_bytes } else { 0 };
@@ -191,16 +206,19 @@ impl<'a> Survey<'a> {
             return Ok(Rest { children: Vec::new(), then });
         };
         let (entries, rest) = pages.read(self.plan.diff.fs).await?;
-        let children = (entries.iter())
-            .map(|it| Visit { tree, inode: live(it.inode), path: join(&visit.path, &it.name), stays, pages: None })
-            .filter(|it| !self.named.contains(&(tree, it.path.clone())) && !self.plan.kept.has_path(&it.path))
-            .collect();
+        let mut children = Vec::new();
+        for entry in entries {
+            let path = join(&visit.path, &entry.name);
+            if !self.named.contains(&(tree == Tree::Target, path.clone()))? && !self.plan.kept.has_path(&path) {
+                children.push(Visit { tree, inode: live(entry.inode), path, stays, pages: None });
+            }
+        }
         Ok(Rest { children, then: rest.map(|_| Visit { pages: rest, ..visit }) })
     }
 }
 
 async fn paths_in_both(plan: &Plan<'_>, directory: InodeId) -> Result<Vec<((Tree, Bytes), InodeId)>> {
     let Some(old) = plan.base.paths(directory).await?.pop() else { return Ok(Vec::new()) };
-    let new = plan.target.paths(plan.successor(directory)).await?.pop().map(|path| (Tree::Target, path));
+    let new = plan.target.paths(plan.successor(directory)?).await?.pop().map(|path| (Tree::Target, path));
     Ok([(Tree::Base, old)].into_iter().chain(new).map(|key| (key, directory)).collect())
 }

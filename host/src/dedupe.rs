@@ -1,5 +1,6 @@
 //! Deduplication in real time: one run, and the scheduler.
 
+mod hashes;
 mod runner;
 mod scheduler;
 

@@ -33,7 +33,9 @@ impl Site {
         let (binary, credential) = (holdfast_binary(), self.credential.display());
         let (directory, programs) = (self.path().display(), binary.parent().unwrap().display());
         let variables = format!("HOLDFAST_VOLMGR={} HOLDFAST_CREDENTIAL='{credential}'", self.volmgr);
-        format!("set -e; cd '{directory}'; export PATH=\"{programs}:$PATH\" {variables}\n{line}")
+        format!(
+            "set -e; cd '{directory}'; export PATH=\"{programs}:$PATH\" HOLDFAST_DEDUPE_DIR=\"$PWD\" {variables}\n{line}"
+        )
     }
 
     #[track_caller]

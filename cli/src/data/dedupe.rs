@@ -30,8 +30,9 @@ Examples:
   holdfast dedupe status";
 
 const RUN_HELP: &str = "\
-It reads the whole volume, and is safe to interrupt. Large volumes need temporary files in $TMPDIR
-or /var/tmp. The space returns in the background.";
+It keeps its hashes in $HOLDFAST_DEDUPE_DIR or ~/.cache/holdfast/dedupe, so the next run reads
+only new data, also after an interruption. Large volumes need temporary files in $TMPDIR or
+/var/tmp. The space returns in the background.";
 
 const SCHEDULE_HELP: &str = "\
 One of the volume managers executes the runs. In a secure cluster, it needs admin.pem in its
@@ -89,7 +90,7 @@ pub(crate) async fn run(Administer { command, admin }: Administer<DedupeCommand>
                 if !dry_run {
                     fs.manage(Step::Begin(false).into()).await.with_context(failed)?;
                 }
-                let runner = Runner { fs: &fs, is_dry_run: dry_run, bytes_per_s: rate };
+                let runner = Runner { fs: &fs, is_dry_run: dry_run, bytes_per_s: rate, home: None };
                 let mut line = Progress::begin(json);
                 let run = runner.run(move |now| {
                     line.show(|_| format!("{} {}", bar(now.done_blocks, now.total_blocks), report::activity(now)))

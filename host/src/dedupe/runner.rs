@@ -1,7 +1,7 @@
 //! Executes one run: limits its rate, shows its progress, and records that in the volume.
 
 use std::cell::RefCell;
-use std::path::PathBuf;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
@@ -12,6 +12,7 @@ use holdfast_proto::dedupe::{Phase, Progress};
 use holdfast_volume::explain;
 use tokio::time::{sleep, timeout};
 
+use super::hashes;
 use crate::job;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
@@ -27,6 +28,8 @@ pub struct Runner<'a> {
     pub fs: &'a FileSystem,
     pub is_dry_run: bool,
     pub bytes_per_s: u64,
+    /// Keeps the hashes by default, instead of the user's cache.
+    pub home: Option<&'a Path>,
 }
 
 impl Runner<'_> {
@@ -43,8 +46,7 @@ impl Runner<'_> {
         match &outcome {
             Ok(totals) => self.report(totals.clone()).await?,
             Err(cause) => {
-                let mut error = format!("{cause:#}");
-                error.truncate(error.floor_char_boundary(Progress::ERROR_BYTES_MAX));
+                let error = shortened(format!("{cause:#}"));
                 let failure = Progress { phase: Phase::Failed.into(), error, ..latest.take() };
                 drop(timeout(FAILURE_TIMEOUT, self.report(failure)).await);
             }
@@ -53,23 +55,32 @@ impl Runner<'_> {
     }
 
     async fn work(&self, latest: &RefCell<Progress>, mut show: impl FnMut(&Progress)) -> Result<Progress> {
-        let scratch = std::env::var_os("TMPDIR")
-            .filter(|it| !it.is_empty())
-            .map_or_else(|| SCRATCH_DEFAULT.into(), PathBuf::from);
-        let settings =
+        let scratch = hashes::variable("TMPDIR").unwrap_or_else(|| SCRATCH_DEFAULT.into());
+        let mut settings =
             Settings { is_dry_run: self.is_dry_run, ..Settings::new(scratch, holdfast_common::random_bytes()?) };
+        let directory = hashes::directory_of(self.fs, self.home);
+        let lock = hashes::attach(&mut settings, self.fs, &directory);
+        let complete = |mut progress: Progress| {
+            let cause = lock.as_ref().map_or_else(ToString::to_string, |_| progress.hashes_error.clone());
+            if !cause.is_empty() {
+                progress.hashes_error = shortened(format!("{}: {cause}", directory.display()));
+            }
+            progress
+        };
         let limit = &job::limited(self.bytes_per_s);
-        let observe = |now: &Progress, read_bytes| {
+        let observe = |now: &Progress, read_bytes: u32| {
             show(now);
-            latest.replace(now.clone());
+            latest.replace(complete(now.clone()));
             async move {
-                limit.admit(read_bytes).await;
+                if read_bytes > 0 {
+                    limit.admit(read_bytes).await;
+                }
                 // Sorting waits for nothing, and would delay signals and reports.
                 tokio::task::yield_now().await;
                 Ok(())
             }
         };
-        holdfast_dedupe::run(self.fs, &settings, observe).await.map_err(|error| match error {
+        holdfast_dedupe::run(self.fs, &settings, observe).await.map(complete).map_err(|error| match error {
             Error::Volume(error) => explain(error.into()),
             Error::Scratch(_) => anyhow!("{}: {error}; set TMPDIR to another directory", settings.scratch.display()),
         })
@@ -89,4 +100,9 @@ impl Runner<'_> {
     async fn report(&self, progress: Progress) -> Result<()> {
         self.fs.manage(Step::Report(progress).into()).await.map(drop).map_err(|error| explain(error.into()))
     }
+}
+
+fn shortened(mut error: String) -> String {
+    error.truncate(error.floor_char_boundary(Progress::ERROR_BYTES_MAX));
+    error
 }

@@ -17,6 +17,7 @@ use holdfast_proto::meta::Code;
 use holdfast_security::{Keyring, now_s};
 use holdfast_volume::Sessions;
 
+use super::hashes;
 use super::runner::Runner;
 use crate::duties::publishing;
 use crate::roles::keyring_in;
@@ -24,6 +25,8 @@ use crate::service::{Context, Service};
 
 const DEDUPE: Duty = Duty::new("dedupe", "scheduled deduplication").tolerating_ms(30_000);
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// The head start of a scheduler that has hashes of the volume.
+const HEAD_START_S: i64 = 30;
 /// The longest wait for a run's session to close. The metanodes may be stopping too.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -98,12 +101,21 @@ impl Scheduler {
             _ => MountIdentity::of_command(volume),
         };
         let fs = super::open(sessions, &self.volmgr, volume, &identity).await?;
+        let (state, home) = (fs.summary().await?.dedupe.unwrap_or_default(), Some(self.directory.as_path()));
+        let is_known_elsewhere =
+            state.run.as_ref().is_some_and(|it| it.is_scheduled) && !hashes::directory_of(&fs, home).exists();
+        if is_known_elsewhere && !state.is_due(now_s() - HEAD_START_S) {
+            return Ok(Outcome::Unchanged);
+        }
         match fs.manage(Step::Begin(true).into()).await {
             Err(Error::Refused { code: Code::Exists | Code::Changed, .. }) => return Ok(Outcome::Unchanged),
             begun => begun?,
         };
         let bytes_per_s = fs.summary().await?.dedupe.and_then(|it| it.schedule).unwrap_or_default().bytes_per_s;
-        let totals = Runner { fs: &fs, is_dry_run: false, bytes_per_s }.run(|_| ()).await?;
+        let totals = Runner { fs: &fs, is_dry_run: false, bytes_per_s, home }.run(|_| ()).await?;
+        if !totals.hashes_error.is_empty() {
+            tracing::warn!(error = totals.hashes_error, "cannot keep the hashes of volume '{volume}'");
+        }
         tracing::info!(totals.duplicate_bytes, totals.scanned_bytes, "deduplicated volume '{volume}'");
         Ok(Outcome::Done)
     }

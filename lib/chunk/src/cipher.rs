@@ -38,12 +38,22 @@ impl VolumeKey {
     /// HKDF-Expand with SHA-256 (RFC 5869). The volume key is uniformly random, so it needs no extraction.
     #[must_use]
     pub fn chunk_key(&self, salt: &[u8]) -> ChunkKey {
-        let mut key = vec![0; KEY_BYTES];
+        ChunkKey(Secret { key: Bytes::copy_from_slice(&self.expand(b"holdfast chunk key 1", salt)) })
+    }
+
+    /// The key for hashes of plaintext that are stored outside the volume.
+    #[must_use]
+    pub fn hash_key(&self, salt: &[u8]) -> [u8; KEY_BYTES] {
+        self.expand(b"holdfast hash key 1", salt)
+    }
+
+    fn expand(&self, label: &[u8], salt: &[u8]) -> [u8; KEY_BYTES] {
+        let mut key = [0; KEY_BYTES];
         Prk::new_less_safe(HKDF_SHA256, &self.0.key)
-            .expand(&[b"holdfast chunk key 1", salt], HKDF_SHA256)
+            .expand(&[label, salt], HKDF_SHA256)
             .and_then(|material| material.fill(&mut key))
             .expect("a key is as long as a hash");
-        ChunkKey(Secret { key: Bytes::from(key) })
+        key
     }
 
     /// The parameters for a new chunk. The salt must be random.

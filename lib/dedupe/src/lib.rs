@@ -5,6 +5,7 @@
 
 mod blocks;
 mod contents;
+mod hashes;
 mod matching;
 mod run;
 mod sorter;
@@ -32,6 +33,10 @@ pub struct Settings {
     pub scratch: PathBuf,
     /// Must be random, so that these files reveal no content, and no user can cause collisions.
     pub hash_key: [u8; 32],
+    /// A directory that keeps hashes for later runs with the same key. No other run may use it meanwhile.
+    pub hashes: Option<PathBuf>,
+    /// The space that a run may take there.
+    pub hashes_bytes_max: u64,
 }
 
 impl Settings {
@@ -45,6 +50,8 @@ impl Settings {
             added_extents_max: 1 << 22,
             scratch,
             hash_key,
+            hashes: None,
+            hashes_bytes_max: u64::MAX,
         }
     }
 }

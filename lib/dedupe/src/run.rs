@@ -7,6 +7,7 @@ use zerocopy::IntoBytes as _;
 
 use crate::blocks::{Address, Block, Cutter};
 use crate::contents::{Contents, Missing};
+use crate::hashes::{Hash, Hashes, keyed};
 use crate::matching::{Candidate, Hashed, Matcher, joined};
 use crate::sorter::{Record, Sorted, Sorter};
 use crate::{Error, Settings, Volume};
@@ -84,22 +85,47 @@ impl<V: Volume, F: Future<Output = Result<(), holdfast_client::Error>>, O: FnMut
 
     async fn hash(&mut self, mut blocks: Sorted<Block>) -> Result<Sorted<Hashed>, Error> {
         self.enter(Phase::Hashing, blocks.total_count);
-        let mut sorter = Sorter::new(self.settings);
+        let (mut sorter, mut hashes) = (Sorter::new(self.settings), Hashes::default());
+        self.note(hashes.open(self.settings, blocks.total_count));
         while let Some(batch) = next_batch(&mut blocks, |it| it.address)? {
-            let addresses = Vec::from_iter(batch.iter().map(|it| it.address));
-            let contents = Contents::read(self.volume, &addresses).await?;
+            let (mut groups, mut unknown) = (Vec::new(), Vec::new());
             for references in batch.chunk_by(|one, other| one.address == other.address) {
-                let Block { address, protection, .. } = references[0];
-                let data = contents.get(address);
-                self.count(address, data.clone().map(|data| data.len() as u64));
-                let Ok(data) = data else { continue };
-                let (mut hasher, mut hash) = (blake3::Hasher::new_keyed(&self.settings.hash_key), [0; 8]);
-                hasher.update(&data).update(protection.as_bytes()).finalize_xof().fill(&mut hash);
+                let known = hashes.find(&references[0]);
+                unknown.extend(known.is_none().then_some(references[0].address));
+                groups.push((references, known));
+            }
+            let contents = Contents::read(self.volume, &unknown).await?;
+            for (references, known) in groups {
+                let Ok(hash) = self.hash_of(references[0], known, &contents) else { continue };
+                hashes.add(&references[0], hash);
                 references.iter().try_for_each(|&block| sorter.push(Hashed { hash, block }))?;
             }
+            self.note(hashes.flush(false));
             self.advance(batch.len(), contents.read_bytes()).await?;
         }
+        self.note(hashes.flush(true));
         Ok(sorter.finish()?)
+    }
+
+    fn hash_of(&mut self, block: Block, known: Option<Hash>, contents: &Contents) -> Result<Hash, Missing> {
+        let (Block { address, protection, .. }, key) = (block, self.settings.hash_key);
+        let hash = match known {
+            Some(hash) => Ok(hash),
+            None => contents.get(address).map(|data| keyed(&key, &[&data[..], protection.as_bytes()])),
+        };
+        let bytes = u64::from(address.length_bytes());
+        if known.is_some() && address != self.counted {
+            self.progress.known_bytes += bytes;
+        }
+        self.count(address, hash.map(|_| bytes));
+        hash
+    }
+
+    /// Reports a failure to keep the hashes.
+    fn note(&mut self, outcome: std::io::Result<()>) {
+        if let Err(error) = outcome {
+            self.progress.hashes_error = error.to_string();
+        }
     }
 
     async fn pair(&mut self, mut hashed: Sorted<Hashed>) -> Result<Sorted<Candidate>, Error> {

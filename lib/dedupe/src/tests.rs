@@ -220,3 +220,59 @@ fn an_unusable_scratch_directory_fails_the_run() {
     let settings = Settings { scratch: tempfile::tempdir().unwrap().path().to_owned(), ..settings() };
     assert!(matches!(dedupe(&volume_of(&[blocks(0..8)]), &settings), Err(Error::Scratch(_))));
 }
+
+fn keeping(directory: &tempfile::TempDir) -> Settings {
+    Settings { hashes: Some(directory.path().to_owned()), ..settings() }
+}
+
+/// The totals of a run, and the blocks that it reads.
+fn counting(volume: &RefCell<Model>, settings: &Settings) -> (Progress, usize) {
+    volume.borrow_mut().read_bytes = 0;
+    let totals = dedupe(volume, settings).unwrap();
+    (totals, volume.borrow().read_bytes / BLOCK as usize)
+}
+
+#[test]
+fn a_second_run_reads_only_new_blocks_and_their_twins() {
+    let (volume, directory) = (volume_of(&[blocks(0..20)]), tempfile::tempdir().unwrap());
+    assert_eq!(counting(&volume, &keeping(&directory)).1, 20);
+    volume.borrow_mut().write(2, &blocks([5, 77, 78]), 1 << 20);
+    let (totals, read_count) = counting(&volume, &keeping(&directory));
+    assert_eq!((totals.known_bytes, totals.duplicate_bytes, read_count), (size(20), size(1), 3 + 2));
+    let (totals, read_count) = counting(&volume, &Settings { hashes_bytes_max: 0, ..keeping(&directory) });
+    assert!(totals.hashes_error.contains("free space") && read_count == 0);
+    assert_eq!(counting(&volume, &Settings { hash_key: [2; 32], ..keeping(&directory) }).1, 22);
+}
+
+#[test]
+fn interrupted_runs_lose_no_hashes() {
+    let (volume, directory) = (volume_of(&[blocks(0..4100)]), tempfile::tempdir().unwrap());
+    for limit in [4096, 2048] {
+        let interrupt = |it: &Progress, _| {
+            let ends = it.phase() == Phase::Hashing && it.done_blocks >= limit;
+            ready(if ends { Err(holdfast_client::Error::SessionLost) } else { Ok(()) })
+        };
+        run(&volume, &keeping(&directory), interrupt).now_or_never().unwrap().unwrap_err();
+    }
+    assert_eq!(counting(&volume, &keeping(&directory)).1, 4);
+    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
+}
+
+#[test]
+fn damaged_hashes_only_cost_reads() {
+    let (volume, directory) = (volume_of(&[blocks([1, 1])]), tempfile::tempdir().unwrap());
+    let settings = Settings { is_dry_run: true, ..keeping(&directory) };
+    dedupe(&volume, &settings).unwrap();
+    for number in 0..96_usize {
+        let path = directory.path().join(number.to_string());
+        let mut bytes = std::fs::read(&path).unwrap();
+        if number < 48 {
+            bytes[number] ^= 0x40
+        } else {
+            bytes.truncate(number)
+        }
+        std::fs::write(path, bytes).unwrap();
+        let totals = dedupe(&volume, &settings).unwrap();
+        assert!(totals.duplicate_bytes == size(1) && totals.known_bytes < size(2), "{number}");
+    }
+}

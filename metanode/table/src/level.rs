@@ -65,6 +65,8 @@ pub(super) const RULES_LEVEL: u32 = 17;
 pub(super) const REPLICA_LEVEL: u32 = 19;
 /// The level of decisions 63 and 78.
 pub(super) const TRASH_LEVEL: u32 = 19;
+/// A run of deduplication reports on the hashes that it keeps.
+pub(super) const HASHES_LEVEL: u32 = 19;
 /// The level of decision 79.
 pub(super) const ROLLBACK_LEVEL: u32 = 19;
 /// The level of decision 77.

@@ -2,6 +2,7 @@
 //! ([decision 53](../../../docs/internals/decisions/0053-deduplication-is-a-client.md)). The sender vouches that the data is equal.
 
 use super::item::Item;
+use super::level::HASHES_LEVEL;
 use super::{Denial, Outcome, Remnant, Table};
 use bytes::Bytes;
 use holdfast_common::{ChunkId, InodeId, SessionId};
@@ -46,11 +47,15 @@ impl Table {
                 state.run = Some(Run { session, is_scheduled, begun_ns: now_ns, updated_ns: now_ns, progress: None });
             }
             Step::Report(progress) => {
+                let progress = &match self.feature_level() >= HASHES_LEVEL {
+                    true => progress.clone(),
+                    false => Progress { known_bytes: 0, hashes_error: String::new(), ..progress.clone() },
+                };
                 let run = state.run.as_mut().filter(|_| runner == Some(session)).ok_or(Code::Changed)?;
                 let is_wanted = !run.is_scheduled || state.schedule.is_some() || progress.phase() >= Phase::Done;
                 Denial::unless(is_wanted, Code::Changed, "the schedule was removed")?;
                 Denial::unless(
-                    progress.error.len() <= Progress::ERROR_BYTES_MAX,
+                    progress.error.len().max(progress.hashes_error.len()) <= Progress::ERROR_BYTES_MAX,
                     Code::TooBig,
                     "the error is too long",
                 )?;

@@ -40,8 +40,11 @@ fn dedupe_frees_copies_in_files_and_snapshots_and_changes_no_file(room: &mut Roo
     let (former_bytes, former_attributes) = (stored(), attributes());
     let duplicate_bytes = 24 * MIB - 65_536 + 5000;
     for (option, expected) in [("--dry-run", duplicate_bytes), ("", duplicate_bytes), ("", 0)] {
-        let totals = site.query(&format!("dedupe run twins {option}"), ".duplicate_bytes, .skipped_bytes");
-        assert_eq!(totals, format!("{expected} 0"));
+        let totals = site.query(
+            &format!("dedupe run twins {option}"),
+            ".duplicate_bytes, .skipped_bytes, .known_bytes == .scanned_bytes",
+        );
+        assert_eq!(totals, format!("{expected} 0 {}", option.is_empty()));
     }
     assert!(stored() < former_bytes / 2, "whole chunks are freed without repacking");
     assert_eq!(attributes(), former_attributes);

@@ -30,6 +30,10 @@ pub(super) fn summary(totals: &Progress) -> String {
     for (bytes, reason) in omitted.into_iter().filter(|(bytes, _)| *bytes > 0) {
         text += &format!("; skipped {} that {reason}", show_size(bytes));
     }
+    if !totals.hashes_error.is_empty() {
+        let error = totals.hashes_error.replace(char::is_control, "?");
+        text += &format!("; the hashes were not kept ({error}), see $HOLDFAST_DEDUPE_DIR");
+    }
     text + if totals.is_partial { "; stopped at the limit of new extents, and the next run continues" } else { "" }
 }
 
@@ -37,7 +41,9 @@ pub(super) fn activity(progress: &Progress) -> String {
     let done = percent(progress.done_blocks, progress.total_blocks);
     match progress.phase() {
         Phase::Listing => format!("listing: {} blocks", progress.done_blocks),
-        Phase::Hashing => format!("hashing: {done}%, {} read", show_size(progress.scanned_bytes)),
+        Phase::Hashing => {
+            format!("hashing: {done}%, {} read", show_size(progress.scanned_bytes.saturating_sub(progress.known_bytes)))
+        }
         Phase::Comparing => format!("comparing: {done}%, {} of duplicates", show_size(progress.duplicate_bytes)),
         Phase::Done => format!("done: {}", summary(progress)),
         Phase::Failed => format!("failed: {}", progress.error.replace(char::is_control, "?")),
@@ -47,6 +53,8 @@ pub(super) fn activity(progress: &Progress) -> String {
 fn totals_json(totals: &Progress) -> Value {
     json!({
         "scanned_bytes": totals.scanned_bytes,
+        "known_bytes": totals.known_bytes,
+        "hashes_error": Some(&totals.hashes_error).filter(|error| !error.is_empty()),
         "duplicate_bytes": totals.duplicate_bytes,
         "skipped_bytes": totals.skipped_bytes,
         "unreadable_bytes": totals.unreadable_bytes,

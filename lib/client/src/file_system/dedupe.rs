@@ -51,6 +51,12 @@ impl FileSystem {
         }
     }
 
+    /// The key for stored hashes of this volume's data. If that is encrypted, the seed alone does not reveal it.
+    #[must_use]
+    pub fn hash_key(&self, seed: [u8; 32]) -> [u8; 32] {
+        self.mounted.shell.encryption.as_ref().map_or(seed, |it| it.key.hash_key(&seed))
+    }
+
     /// The caller must have compared the data.
     pub async fn remap(&self, remap: Remap) -> Result<Box<MutateResponse>, Error> {
         self.mutate(mutation::Op::Manage(Change::from(Step::Remap(remap)).into())).await

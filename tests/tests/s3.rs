@@ -22,6 +22,7 @@ const CLAIMS: &[Claim] = &claims![
     420 => real_clients_work_with_their_defaults,
     420 => applications_for_minio_work,
     420 => the_compose_service_runs_with_chosen_keys,
+    300 => lifecycle_sweeps_outlast_their_gateway,
     420 => races_and_failures_leave_whole_objects,
     420 => secure_clusters_and_blobs_are_served,
     420 => metadata_and_versions_are_replicated_and_rolled_back,
@@ -99,6 +100,10 @@ fn buckets_are_imported(_: &mut Room) {
         .limit(seconds(short_or_long(400, 7000)))
         .ok();
     eprintln!("{output}");
+}
+
+fn lifecycle_sweeps_outlast_their_gateway(_: &mut Room) {
+    pytest("sweeps");
 }
 
 fn races_and_failures_leave_whole_objects(_: &mut Room) {

@@ -1,9 +1,11 @@
 //! What all requests share.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_admin::Admin;
 use holdfast_control::Duties;
+use parking_lot::Mutex;
 
 use crate::buckets::Buckets;
 use crate::config::Config;
@@ -21,6 +23,8 @@ pub(crate) struct Gateway {
     pub(crate) buckets: Buckets,
     pub(crate) pacing: Pacing,
     pub(crate) loans: Loans,
+    /// The buckets whose lifecycle sweep needs another slice.
+    pub(crate) unfinished_sweeps: Mutex<BTreeSet<String>>,
 }
 
 impl Gateway {
@@ -29,7 +33,16 @@ impl Gateway {
         let (buckets, pacing) =
             (Buckets::new(Arc::clone(&config), admin.clone(), Arc::clone(&keys)), Pacing::new(config.transfer_bytes()));
         let loans = Loans::new(config.transfer_bytes());
-        Self { config, admin, keys, duties: Duties::default(), buckets, pacing, loans }
+        Self {
+            config,
+            admin,
+            keys,
+            duties: Duties::default(),
+            buckets,
+            pacing,
+            loans,
+            unfinished_sweeps: Mutex::default(),
+        }
     }
 
     pub(crate) async fn bucket(&self, name: &str) -> Result<Option<Arc<Bucket>>> {

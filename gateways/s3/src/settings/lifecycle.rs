@@ -34,6 +34,19 @@ fn filter_of(rule: &LifecycleRule) -> dto::LifecycleRuleAndOperator {
     and.unwrap_or(dto::LifecycleRuleAndOperator { object_size_greater_than, object_size_less_than, prefix, tags })
 }
 
+/// Disjoint prefixes, in ascending order, of all keys whose versions a rule can affect.
+pub(crate) fn prefixes(lifecycle: &BucketLifecycleConfiguration) -> Vec<String> {
+    let affects_versions = |it: &&LifecycleRule| {
+        let expires = it.expiration.is_some() || it.noncurrent_version_expiration.is_some();
+        it.status.as_str() == "Enabled" && (expires || transition::of_rule(it).next().is_some())
+    };
+    let rules = lifecycle.rules.iter().filter(affects_versions);
+    let mut all = Vec::from_iter(rules.map(|it| filter_of(it).prefix.unwrap_or_default()));
+    all.sort_unstable();
+    all.dedup_by(|next, kept| next.starts_with(kept.as_str()));
+    all
+}
+
 fn has_size(filter: &dto::LifecycleRuleAndOperator) -> bool {
     filter.object_size_greater_than.or(filter.object_size_less_than).is_some()
 }

@@ -50,17 +50,22 @@ use transaction::Transaction;
 
 const ATTEMPTS_MAX: u64 = 64;
 const TURNS_COUNT: usize = 1024;
+const CREATING_COUNT: usize = 64;
 
 /// Lets the requests of one gateway for the same name take turns.
 pub(crate) struct Turns(Vec<tokio::sync::Mutex<()>>, RandomState);
 
 impl Turns {
     pub(crate) fn new() -> Self {
-        Self((0..TURNS_COUNT).map(|_| Default::default()).collect(), RandomState::new())
+        Self::of_count(TURNS_COUNT)
+    }
+
+    fn of_count(count: usize) -> Self {
+        Self((0..count).map(|_| Default::default()).collect(), RandomState::new())
     }
 
     fn of(&self, name: &str) -> &tokio::sync::Mutex<()> {
-        &self.0[usize::try_from(self.1.hash_one(name) % TURNS_COUNT as u64).unwrap_or(0)]
+        &self.0[usize::try_from(self.1.hash_one(name) % self.0.len() as u64).unwrap_or(0)]
     }
 
     pub(crate) async fn take(&self, name: &str) -> tokio::sync::MutexGuard<'_, ()> {
@@ -80,6 +85,8 @@ pub(crate) struct Bucket {
     reading_settings: tokio::sync::Mutex<()>,
     hashing: tokio::sync::Mutex<()>,
     turns: Turns,
+    /// For directories. Taken after the turn of a key.
+    creating: Turns,
     /// Its place among the open buckets.
     place: Option<OwnedSemaphorePermit>,
 }
@@ -106,6 +113,7 @@ impl Bucket {
             reading_settings: Default::default(),
             hashing: Default::default(),
             turns: Turns::new(),
+            creating: Turns::of_count(CREATING_COUNT),
             place: Some(place),
         }
     }
@@ -162,6 +170,16 @@ impl Bucket {
         });
         *self.settings.lock() = Arc::clone(&settings);
         Ok(settings)
+    }
+
+    /// Lets one key create a directory while its neighbors wait. The leader would refuse their transactions one after another.
+    /// `None` after waiting: the directory probably exists now.
+    async fn turn_to_create(&self, directory: &str) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        let turn = self.creating.of(directory).try_lock().ok();
+        if turn.is_none() {
+            drop(self.creating.take(directory).await);
+        }
+        turn
     }
 
     /// Begins the next attempt of a change, which holds only under the settings that it sees.

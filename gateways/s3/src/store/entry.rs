@@ -132,6 +132,12 @@ pub(super) struct Places {
 }
 
 impl Path {
+    /// The topmost directory above its last name that must be created.
+    pub(super) fn missing_directory(&self) -> Option<String> {
+        let depth = self.found.len();
+        (depth < self.names.len() && self.deepest().is_directory()).then(|| self.names[..depth].join("/"))
+    }
+
     pub(super) fn target(&self) -> Option<&Entry> {
         self.found.get(self.names.len())
     }

@@ -69,8 +69,7 @@ impl History {
                 Edit::Add(..) => self.older.as_ref()?,
                 _ => return None,
             };
-            let depth = path.found.len();
-            (depth < path.names.len() && path.deepest().is_directory()).then(|| path.names[..depth].join("/"))
+            path.missing_directory()
         })
     }
 }
@@ -110,13 +109,9 @@ impl Bucket {
         Ok(())
     }
 
-    /// Lets one key create a directory while its neighbors wait. The leader would refuse their transactions one after another.
-    async fn turn_to_create(&self, history: &mut History, edits: &[Edit<'_>]) -> Result<Option<MutexGuard<'_, ()>>> {
+    async fn turn_to_edit(&self, history: &mut History, edits: &[Edit<'_>]) -> Result<Option<MutexGuard<'_, ()>>> {
         while let Some(directory) = history.missing_directory(edits) {
-            let turn = self.turns.of(&directory).try_lock().ok();
-            if turn.is_none() {
-                drop(self.turns.take(&directory).await);
-            }
+            let turn = self.turn_to_create(&directory).await;
             self.relocate(history).await?;
             if turn.is_some() && history.missing_directory(edits) == Some(directory) {
                 return Ok(turn);
@@ -128,7 +123,7 @@ impl Bucket {
     /// Applies the edits in order. Fails if a client has replaced the current version meanwhile.
     pub(crate) async fn edit_history(&self, history: &mut History, edits: &[Edit<'_>]) -> Result<()> {
         for batch in edits.chunks(EDITS_PER_TRANSACTION) {
-            let (_turn, mut count) = (Box::pin(self.turn_to_create(history, batch)).await?, 0);
+            let (_turn, mut count) = (Box::pin(self.turn_to_edit(history, batch)).await?, 0);
             loop {
                 let mut transaction = self.attempt(&mut count).await?;
                 if history.is_outdated {

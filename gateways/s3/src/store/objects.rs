@@ -146,6 +146,13 @@ impl Bucket {
             ..Entry::default()
         };
         let (_turn, mut count) = (self.turns.take(&new.key).await, 0);
+        let mut creating = None;
+        if let Some(directory) = path.plain().missing_directory() {
+            creating = self.turn_to_create(&directory).await;
+            if creating.is_none() {
+                path = self.locate(&new.key).await?;
+            }
+        }
         loop {
             let mut transaction = self.attempt(&mut count).await?;
             if !path.hidden().is_empty() {
@@ -179,7 +186,9 @@ impl Bucket {
                 transaction.link(InodeId(new.attr.inode), (parent, &name), &new.record);
             }
             transaction.announce(event, actor.principal, &new);
-            if transaction.commit().await? {
+            let is_done = transaction.commit().await?;
+            drop(creating.take());
+            if is_done {
                 if current.is_some() && path.is_escaped() {
                     self.prune_above(&path).await;
                 }

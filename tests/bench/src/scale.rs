@@ -3,6 +3,7 @@
 mod checkpoints;
 mod dead_host;
 mod image;
+mod jobs;
 mod large_volume;
 mod maintenance;
 mod maps;
@@ -37,6 +38,7 @@ const PARTS: &[(&str, Measure)] = &[
     ("rebuild", rebuild::measure),
     ("dead-host", dead_host::measure),
     ("maintenance", maintenance::measure),
+    ("jobs", jobs::measure),
     ("volumes", volumes::measure),
     ("outages", outages::measure),
 ];

@@ -200,7 +200,7 @@ impl Holdfast {
         Ok(())
     }
 
-    fn command(&self) -> Command {
+    pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(&self.binary);
         command.envs(self.ready.credential.iter().map(|file| ("HOLDFAST_CREDENTIAL", file)));
         command

@@ -60,6 +60,7 @@ for node in $(seq 3 11); do holdfast node label "$node" --zone east --rack "r$no
 follow docs/start/volumes.md#failure-domains
 follow docs/start/volumes.md#file-layout
 follow docs/protect/zones.md#plan-capacity-and-durability
+follow docs/start/sizing.md#estimate-a-layout
 
 NODE=$(node_at 127.0.0.1:7401)
 follow docs/operate/maintenance.md#replace-a-metanode

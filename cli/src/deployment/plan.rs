@@ -1,9 +1,9 @@
-//! `holdfast plan`: capacity, fault tolerance and durability of a layout.
+//! `holdfast plan`: capacity, fault tolerance, durability and resources of a layout.
 
 use std::time::Duration;
 
 use anyhow::Result;
-use holdfast_admin::plan::{Estimate, Plan, TABLE_COPY_TIME, nines};
+use holdfast_admin::plan::{Amount, Estimate, Figure, Plan, TABLE_COPY_TIME, nines};
 use holdfast_admin::text::{counted, show_duration};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::control::FailureDomain;
@@ -20,6 +20,7 @@ Needs no cluster. Sizes are binary: a disk sold as 16 TB has 14.5T.
 Examples:
   holdfast plan --code 8+4 --disks 48 --disk-size 16T
   holdfast plan --code 6+6 --zones 3 --replicas 5 --disks 36 --disk-size 16T
+  holdfast plan --disks 240 --disk-size 18T --files 1000000000
   holdfast plan --disks 8 --disk-size 4T --failure-rate 0.5% --rebuild-rate 200M --json";
 
 #[derive(clap::Args, Debug)]
@@ -52,6 +53,12 @@ pub(crate) struct PlanArgs {
     /// Time from a failure to the start of the rebuild
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
     pub(crate) grace: Duration,
+    /// Number of files and directories
+    #[arg(long, value_name = "COUNT", default_value = "10000000")]
+    pub(crate) files: u64,
+    /// Data that a disk transfers per second
+    #[arg(long, value_name = "SIZE", default_value = "200M", value_parser = parse_size)]
+    pub(crate) disk_speed: u64,
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
@@ -81,8 +88,16 @@ pub(crate) fn run(args: &PlanArgs) -> Result<()> {
     };
     let estimate = plan.estimate()?;
     let assumed = assumptions(args, &plan, &estimate).join("\n- ");
-    let text = format!("{}\nAssumptions:\n- {assumed}", text_of(args, &plan, &estimate));
-    print(args.json, json_of(args, &plan, &estimate), text)
+    let (mut value, mut rows) = (json_of(args, &plan, &estimate), Vec::new());
+    for Figure { name, amount, scope, basis } in plan.resources(args.files, args.disk_speed)? {
+        let (unit, number, shown) = match amount {
+            Amount::Bytes(bytes) => ("bytes", bytes, show_size(bytes)),
+            Amount::Time(time) => ("time_s", time.as_secs(), show_duration(time)),
+        };
+        value["resources"][name.replace(' ', "_")] = json!({ unit: number, "method": "extrapolated", "basis": basis });
+        rows.push(vec![name.to_owned(), format!("{shown} {scope}"), format!("extrapolated from {basis} costs")]);
+    }
+    print(args.json, value, format!("{}\n{}\nAssumptions:\n- {assumed}", text_of(args, &plan, &estimate), table(&rows)))
 }
 
 fn text_of(args: &PlanArgs, plan: &Plan, estimate: &Estimate) -> String {
@@ -111,6 +126,11 @@ fn assumptions(args: &PlanArgs, plan: &Plan, estimate: &Estimate) -> Vec<String>
         format!("A spare metanode copies a lost replica in {}.", show_duration(TABLE_COPY_TIME)),
         format!("There are at least {width} {kind}s of equal size, and metadata replicas share none."),
         "Data is in full stripes, and is neither compressed nor deduplicated.".to_owned(),
+        format!("One volume with {} fills the disks, without snapshots or fragmentation.", counted(args.files, "file")),
+        format!(
+            "Disks rotate, and transfer {}/s. The network does not limit the fastest rebuild.",
+            show_size(args.disk_speed)
+        ),
     ];
     if args.zones.is_some() {
         lines.push("Metanodes and volume managers are spread over three zones.".to_owned());
@@ -130,6 +150,8 @@ fn json_of(args: &PlanArgs, plan: &Plan, estimate: &Estimate) -> Value {
         "replicas": plan.replicas_count,
         "disks": plan.disks_count,
         "disk_bytes": plan.disk_bytes,
+        "disk_bytes_per_s": args.disk_speed,
+        "files": args.files,
         "raw_bytes": estimate.raw_bytes,
         "usable_bytes": estimate.usable_bytes,
         "survives": crate::common::survival::json_of(estimate.survival),

@@ -1,11 +1,14 @@
 //! Capacity, fault tolerance and durability of a layout on hypothetical disks. `docs/internals/placement.md` describes the model. Pure.
 
+mod resources;
+
 use std::time::Duration;
 
 use holdfast_common::limits::{SETS_PER_DISK, disk_reserve_bytes};
 use holdfast_proto::control::FailureDomain;
 use holdfast_proto::storage::Layout;
 
+pub use self::resources::{Amount, Figure};
 use crate::survival::{Survival, Tolerance};
 
 const YEAR_S: f64 = 365.25 * 86_400.0;
@@ -69,6 +72,8 @@ pub enum PlanError {
     Size,
     #[error("the rebuild rate must be above 0")]
     Rate,
+    #[error("the disk speed must be above 0")]
+    Speed,
 }
 
 impl Plan {
@@ -136,11 +141,8 @@ mod tests {
     use super::*;
 
     /// A disk is under repair for a thousandth of a year.
-    fn estimate(
-        (data_shards, parity_shards, zones_count): (u32, u32, u32),
-        disks_count: u32,
-    ) -> Result<Estimate, PlanError> {
-        let plan = Plan {
+    pub(super) fn plan((data_shards, parity_shards, zones_count): (u32, u32, u32), disks_count: u32) -> Plan {
+        Plan {
             layout: Layout { data_shards, parity_shards, zones_count, ..Layout::default() },
             domain: FailureDomain::Host,
             replicas_count: 5,
@@ -149,8 +151,11 @@ mod tests {
             failures_per_year: 0.01,
             grace: Duration::from_secs_f64(YEAR_S / 1000.0 - 1004.0),
             rebuild_bytes_per_s: 1 << 30,
-        };
-        plan.estimate()
+        }
+    }
+
+    fn estimate(code: (u32, u32, u32), disks_count: u32) -> Result<Estimate, PlanError> {
+        plan(code, disks_count).estimate()
     }
 
     #[test]

@@ -7,6 +7,8 @@ use std::future::ready;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use holdfast_common::{DiskId, NodeId};
@@ -34,6 +36,14 @@ use crate::store::recover;
 use crate::store::volumes::VOLUMES_FILE;
 use crate::superblock::{DiskSuperblock, NODE_KIND};
 use crate::supervisor::{Context, Supervisor};
+
+/// A node serves when all its disks are open, or after this time. A quick start thus reports no disk as loading.
+const SERVING_WAIT: Duration = Duration::from_secs(2);
+/// Further time for which its caller waits for the disks, and learns of one that has a newer format.
+const LOADING_WAIT: Duration = Duration::from_secs(30);
+
+/// Ends when a disk is in service, unusable or stalled.
+type Started = oneshot::Receiver<StartError>;
 
 /// Configuration of a datanode.
 #[derive(Clone, Debug)]
@@ -200,7 +210,7 @@ pub(crate) async fn start_node(
     let identity = Identity { cluster: superblock.cluster };
     let client = Client::with_keyring(identity, keyring.clone(), ClientLimits::default());
     let service = Arc::new(DataService::new(secret, Bays::new(node, bays.clone(), memory), client, keyring.clone()));
-    let context = Context {
+    let context = Arc::new(Context {
         service: service.clone(),
         superblock: superblock.clone(),
         volmgr: volmgr.clone(),
@@ -208,9 +218,12 @@ pub(crate) async fn start_node(
         descriptors,
         options,
         surroundings,
-    };
+        is_serving: AtomicBool::new(false),
+    });
     let stop_disks = watch::Sender::new(());
-    let supervisors = supervise(Arc::new(context), bays, claims, &stop_disks).await?;
+    let (supervisors, mut starts) = supervise(&context, bays, claims, &stop_disks);
+    wait_for_disks(&mut starts, SERVING_WAIT).await?;
+    context.is_serving.store(true, Ordering::Relaxed);
     let server = Server::serve(listener, identity, keyring, service.clone(), ServerLimits::default());
     let server = Arc::new(server.map_err(|source| ListenError { address, source })?);
     let directory = config.directory.clone();
@@ -222,26 +235,36 @@ pub(crate) async fn start_node(
         serving.shutdown().await;
         why
     });
-    Ok(Datanode { node, address, service, server, lifeline, supervisors, stop_disks, _security, _lock: lock })
+    let node = Datanode { node, address, service, server, lifeline, supervisors, stop_disks, _security, _lock: lock };
+    wait_for_disks(&mut starts, LOADING_WAIT).await?;
+    Ok(node)
 }
 
-/// Starts the supervisors, and waits until each disk is in service, unusable or stalled.
-async fn supervise(
-    context: Arc<Context>,
+fn supervise(
+    context: &Arc<Context>,
     bays: Vec<Arc<Bay>>,
     claims: Vec<Claim>,
     stop: &watch::Sender<()>,
-) -> Result<JoinSet<()>, StartError> {
+) -> (JoinSet<()>, Vec<Started>) {
     let (mut supervisors, mut starts) = (JoinSet::new(), Vec::new());
     for (bay, claim) in bays.into_iter().zip(claims) {
         let (starting, started) = oneshot::channel();
         supervisors.spawn(Supervisor::new(context.clone(), bay, starting).run(claim, stop.subscribe()));
         starts.push(started);
     }
-    for started in starts {
-        started.await.map_or(Ok(()), Err)?;
+    (supervisors, starts)
+}
+
+/// Leaves those in `starts` that are still loading after `wait`.
+async fn wait_for_disks(starts: &mut Vec<Started>, wait: Duration) -> Result<(), StartError> {
+    let deadline = tokio::time::Instant::now() + wait;
+    for mut started in std::mem::take(starts) {
+        match tokio::time::timeout_at(deadline, &mut started).await {
+            Ok(ended) => ended.map_or(Ok(()), Err)?,
+            Err(_) => starts.push(started),
+        }
     }
-    Ok(supervisors)
+    Ok(())
 }
 
 /// Reads what the node remembers for disks that are out of service. Blocks.

@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::future::{pending, ready};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use holdfast_common::{DiskId, Pauses};
@@ -43,6 +44,8 @@ pub(crate) struct Context {
     pub(crate) descriptors: Arc<Descriptors>,
     pub(crate) options: StoreOptions,
     pub(crate) surroundings: Surroundings,
+    /// The node has begun to serve, with the disks that were open then.
+    pub(crate) is_serving: AtomicBool,
 }
 
 pub(crate) struct Supervisor {
@@ -162,7 +165,7 @@ impl Supervisor {
             never = self.watch_loading(watch) => match never {},
         };
         let path = self.bay.path.display();
-        if self.starting.is_some() {
+        if self.starting.is_some() && !self.node.is_serving.load(Ordering::Relaxed) {
             tracing::info!(disk = disk.id.0, %path, "disk opened");
         } else {
             tracing::info!(target: EVENT_TARGET, disk = disk.id.0, %path, "disk is back in service");

@@ -271,3 +271,27 @@ async fn a_disk_of_another_datanode_is_identified() {
     assert_eq!(crate::check_disk(&home, &disk).unwrap_err().to_string(), detail.error);
     node.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_open_disk_is_in_service_while_another_is_reported_as_loading() {
+    use holdfast_proto::control::disk_detail::Fault;
+    let rig = Rig::new().await;
+    rig.start().await.shutdown().await;
+    // Opening the disk reads this file, which ends when the pipe is closed.
+    let path = rig.path("disk1").join("damage");
+    nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
+    let pipe = std::fs::OpenOptions::new().read(true).write(true).open(&path).unwrap();
+    let reports = |faults: [Fault; 2]| {
+        let script = rig.volmgr.0.lock();
+        script.heartbeats.last().is_some_and(|beat| beat.disk_details.iter().map(|it| it.fault()).eq(faults))
+    };
+    let release = async {
+        until("one disk serves", || reports([Fault::None, Fault::Loading])).await;
+        std::fs::remove_file(&path).unwrap();
+        drop(pipe);
+        until("both disks serve", || reports([Fault::None; 2])).await;
+    };
+    let (node, ()) = tokio::join!(Box::pin(rig.start()), release);
+    assert_eq!(status(rig.put(&node, 12, 2, 8 * KIB).await.status), Status::Ok);
+    node.shutdown().await;
+}

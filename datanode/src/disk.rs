@@ -15,7 +15,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::home::Home;
 use crate::latency::{Latency, READ_MIN};
-use crate::store::checkpoint::Frozen;
+use crate::store::checkpoint::{Frozen, Stored};
 use crate::store::segment::Segment;
 use crate::store::types::{Outcome, ReadData, ReadRange, Request, ShardError};
 use crate::store::{Reader, Store, make_segment};
@@ -334,7 +334,7 @@ impl ReadSide {
 
 type Prepared = std::io::Result<Arc<Segment>>;
 /// A checkpoint, and whether it could be written.
-type Written = (Frozen, std::io::Result<()>);
+type Written = (Frozen, std::io::Result<Stored>);
 
 struct Writer {
     store: Store,
@@ -367,6 +367,7 @@ impl Writer {
             }
             let mut idle = last_request.elapsed() >= IDLE_AFTER;
             while self.side.is_empty() && self.store.maintain(idle) {
+                self.checkpoint_ahead();
                 idle = last_request.elapsed() >= IDLE_AFTER;
             }
             self.checkpoint_ahead();
@@ -383,7 +384,7 @@ impl Writer {
         if self.store.is_failed() {
             // The last chance to write down why.
             self.store.maintain(true);
-        } else if self.store.checkpoint().is_err() {
+        } else if self.store.last_checkpoint().is_err() {
             tracing::warn!("cannot write a checkpoint; the next start will scan the disk");
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use holdfast_common::DiskId;
 use holdfast_node::StartError::Own;
-use holdfast_node::{NodeSuperblock, locate};
+use holdfast_node::{NodeSuperblock, is_rotating, locate};
 use holdfast_proto::node::DiskLocation;
 use holdfast_storage::descriptors::{self, Descriptors};
 use holdfast_storage::{Directory, DirectoryLock, HUNG_TICKS, LockError, RealDirectory};
@@ -88,6 +88,7 @@ impl Claimed {
         surroundings: Surroundings,
     ) -> Result<Arc<Disk>, StartError> {
         let (id, home) = (DiskId(self.location.disk), Home::of(&self.path, self.directory.clone())?);
+        let options = StoreOptions { is_rotating: is_rotating(&self.path), ..options };
         open_store(self.directory, id, memory, options, surroundings)
             .and_then(|store| Ok(Disk::start(id, store, Some(home), Some(self.lock))?))
             .map_err(|source| Own(DiskError::Disk { path: self.path, source }))

@@ -20,6 +20,24 @@ const SCRUB: Duty = Duty::new("scrub", "scrubbing");
 /// A step reads a few megabytes.
 const STEP_OVERDUE_MS: u64 = 600_000;
 
+/// Beside other requests, a periodic scrub rests this many times as long as it has worked.
+const REST_FACTOR: u32 = 4;
+const REST_MAX: Duration = Duration::from_secs(10);
+
+/// Makes a periodic scrub give way to the other reads and writes of its disk. Pure.
+#[derive(Default)]
+struct Yielding {
+    requests_count: u64,
+}
+
+impl Yielding {
+    /// The rest after a step, given the requests that the disk has served so far.
+    fn rest(&mut self, took: Duration, requests_count: u64) -> Duration {
+        let is_alone = std::mem::replace(&mut self.requests_count, requests_count) == requests_count;
+        if is_alone { Duration::ZERO } else { (took * REST_FACTOR).min(REST_MAX) }
+    }
+}
+
 /// Removes the duty when its disk leaves service, so that its deadline does not pass.
 struct Listed<'a>(&'a Duties, Key);
 
@@ -41,18 +59,19 @@ pub(crate) async fn run(service: &DataService, disk: &Disk, duties: &Duties) -> 
     let (key, remedy) =
         (SCRUB.on_disk(disk.id.0), format!("check the disk, and consider 'holdfast disk drain {}'", disk.id));
     let _listed = Listed(duties, key.clone());
+    let (budget, mut yielding) = (service.rebuilder.disk(disk.id.0), Yielding::default());
     loop {
         duties.expect(key.clone(), STEP_OVERDUE_MS, &remedy);
         let (period, round) = *service.scrub.lock();
-        let (step, pace) = (scrub.clone(), &service.rebuilder.pace);
+        let (step, pace) = (scrub.clone(), &budget.pace);
         let begun = pace.begin(Instant::now());
         let stepped = disk.run(move |reader| {
             let mut scrub = step.lock();
             scrub.ask(round);
-            let passes = scrub.passes();
-            (scrub.step(reader, period), scrub.hurries(), scrub.passes() > passes)
+            let (passes, started) = (scrub.passes(), Instant::now());
+            (scrub.step(reader, period), scrub.hurries(), scrub.passes() > passes, started.elapsed())
         });
-        let (more, hurries, has_passed) = stepped.await.unwrap_or_default();
+        let (more, hurries, has_passed, took) = stepped.await.unwrap_or_default();
         if has_passed {
             duties.succeeded(key.clone());
         } else {
@@ -65,9 +84,20 @@ pub(crate) async fn run(service: &DataService, disk: &Disk, duties: &Duties) -> 
             }
             continue;
         }
-        // Between two steps others have their turn on the disk.
-        if !more {
-            sleep(LOOK_INTERVAL).await;
-        }
+        let traffic = disk.traffic.totals();
+        let rest = yielding.rest(took, traffic.reads_count + traffic.writes_count);
+        sleep(if more { rest } else { rest.max(LOOK_INTERVAL) }).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scrub_takes_a_fifth_of_a_busy_disk_and_all_of_an_idle_one() {
+        let mut yielding = Yielding::default();
+        let rests = [0, 5, 6, 6].map(|count| yielding.rest(Duration::from_millis(25), count).as_millis());
+        assert_eq!(rests, [0, 100, 100, 0]);
     }
 }

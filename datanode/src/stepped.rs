@@ -357,12 +357,18 @@ impl SteppedDatanode {
         self.open.values_mut().all(|store| store.roll(kind).is_ok())
     }
 
+    /// Indexes a shard of 1 MiB for each chunk on every disk, in sparse segments: for measurements of full disks. The shards cannot
+    /// be read, and must be new. False if a segment could not be made.
+    pub fn generate_shards(&mut self, volume: VolumeKey, chunks: &[u64]) -> bool {
+        self.open.values_mut().all(|store| store.generate(volume, chunks).is_ok())
+    }
+
     /// Ends the process in order: every disk that serves writes its checkpoint.
     pub fn shut_down(mut self, now: Duration) {
         self.clock.set(now);
         for store in self.open.values_mut() {
             // Without one the next start scans.
-            let _: Result<(), ShardError> = store.checkpoint();
+            let _: Result<(), ShardError> = store.last_checkpoint();
         }
     }
 

@@ -11,12 +11,15 @@
 
 mod batch;
 pub(crate) mod checkpoint;
+mod checkpointing;
 mod commit;
 pub(crate) mod damage;
 pub(crate) mod failure;
 mod fields;
+mod generate;
 mod headers;
 pub(crate) mod index;
+mod lazy;
 mod maintain;
 mod nameless;
 mod read;
@@ -35,6 +38,7 @@ pub(crate) mod types;
 pub(crate) mod units;
 mod unread;
 pub(crate) mod volumes;
+mod whole;
 
 #[cfg(test)]
 mod checkpoint_tests;
@@ -88,8 +92,11 @@ pub struct StoreOptions {
     pub bulk_segment_bytes: u64,
     /// An artificial size of the disk, counted in bytes of shard records.
     pub limit_bytes: Option<u64>,
-    /// A checkpoint is due after this many records, and a quarter of the shards on the disk.
+    /// A checkpoint is due after this many records, and a quarter of the shards on the disk, at the latest. From this many shards on,
+    /// checkpoints are incremental.
     pub checkpoint_records: u64,
+    /// Seeks are slow, so a shard that is streamed is read whole.
+    pub is_rotating: bool,
     /// A rule to break; none but in the simulation.
     pub sabotage: Sabotage,
 }
@@ -102,6 +109,7 @@ impl Default for StoreOptions {
             bulk_segment_bytes: BULK_SEGMENT_BYTES_MAX,
             limit_bytes: None,
             checkpoint_records: 20_000,
+            is_rotating: false,
             sabotage: Sabotage::None,
         }
     }
@@ -186,6 +194,7 @@ pub(crate) struct Store {
     pub(crate) removal_unsynced: bool,
     pub(crate) dropping: VecDeque<VolumeKey>,
     pub(crate) records_since_checkpoint: u64,
+    checkpoints: checkpointing::Checkpoints,
     /// Whether upkeep writes checkpoints itself, rather than leave them to another thread.
     pub(crate) checkpoints_here: bool,
     pub(crate) checkpoint_wanted: bool,
@@ -237,9 +246,7 @@ impl Store {
         let StoreOptions { small_segment_bytes_min: min_bytes, small_segment_bytes_max: max_bytes, .. } = self.options;
         let budget = self.shared.budget(self.shared.now()).ok().filter(|budget| !budget.is_tight());
         let Some(budget) = budget else { return min_bytes };
-        let state = self.shared.state.read();
-        let small = state.index.segments.values().filter(|s| s.kind == SegmentKind::Small);
-        let longest = small.map(|s| s.size_bytes).max().unwrap_or(min_bytes / 2);
+        let longest = self.shared.state.read().index.longest_small_bytes().unwrap_or(min_bytes / 2);
         (longest * 2).min(budget.compactable_bytes()).clamp(min_bytes, max_bytes)
     }
 
@@ -300,7 +307,7 @@ impl Store {
     fn adopt(&self, segment: &Arc<Segment>, phase: Phase) {
         let mut state = self.shared.state.write();
         let number = segment.header.number;
-        state.index.segments.insert(number, SegmentState { phase, ..SegmentState::empty(&segment.header) });
+        state.index.add_segment(number, SegmentState { phase, ..SegmentState::empty(&segment.header) });
         state.segments.insert(number, segment.clone());
     }
 

@@ -112,7 +112,7 @@ impl Store {
     /// State of this very shard (R1). Refuses puts that are not allowed at all.
     fn find(&self, put: &Put) -> Result<Present, ShardError> {
         let meta = &put.meta;
-        let (entry, segment) = {
+        let (at, segment) = {
             let state = self.shared.state.read();
             let volume = state.volumes.get(&meta.key.chunk.volume);
             let sabotage = self.shared.sabotage;
@@ -124,13 +124,13 @@ impl Store {
                 return Err(ShardError::BelowFloor(volume.floor));
             }
             let Some(entry) = state.index.get(&meta.key) else { return Ok(Present::Nothing) };
-            if put.purpose == Purpose::Rebuild && entry.nonce == meta.nonce && self.shared.damage.has(&meta.key, entry)
+            if put.purpose == Purpose::Rebuild && entry.nonce == meta.nonce && self.shared.damage.has(&meta.key, &entry)
             {
                 return Ok(Present::Replaceable);
             }
-            (entry.clone(), state.segments[&entry.at.segment].clone())
+            (entry.at, state.segments[&entry.at.segment].clone())
         };
-        match read_header(&segment, entry.at.offset) {
+        match read_header(&segment, at.offset) {
             Ok(Some(record::Header { body: Body::Shard(stored), .. })) if stored == *meta => Ok(Present::Whole),
             Err(super::scan::ScanError::Io(error)) => Err(self.shared.unread(&meta.key, &error)),
             _ if self.shared.sabotage == Sabotage::OverwriteOtherShard => Ok(Present::Replaceable),
@@ -269,6 +269,7 @@ impl Store {
         };
         fill(into, &header, payload)?;
         self.next_sequence += 1;
+        self.checkpoints.count(kind, bytes);
         batch.lane_mut(kind).used += to_usize(bytes);
         Ok((Location { segment: place.segment, offset: place.offset, bytes }, version))
     }

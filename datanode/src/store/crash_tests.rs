@@ -8,12 +8,14 @@ use holdfast_common::ChunkId;
 
 use super::naming_tests::bury_whole_chunk;
 use super::tests::Survival;
+use super::tests::large::with_bystanders;
 use super::tests::{
     DISK, SMALL, VOLUME, alone, commit_one, delete, delete_named, fresh, key, open, options, payload, put, read,
 };
 use super::types::{Request, ShardError};
 use super::{Store, make_segment};
 use holdfast_common::Random;
+use holdfast_common::test_size::short_or_long;
 use holdfast_storage::SimulatedDisk;
 
 /// Chunks the workload uses: few, so that puts and deletes meet.
@@ -131,6 +133,7 @@ fn work(store: &mut Store, disk: &SimulatedDisk, random: &mut Random, promises: 
                 }
             }
         }
+        assert!(store.shared.state.read().index.has_exact_marks());
         if disk.is_dead() {
             return;
         }
@@ -180,9 +183,11 @@ fn contents(store: &Store, context: &str) -> BTreeMap<u64, Content> {
 fn check(crashed: SimulatedDisk, mut promises: Promises, context: &str) -> (SimulatedDisk, Store, Promises) {
     // A second crash right after opening must change nothing, and neither must the loss of the checkpoint.
     let bare = Survival::All.of(&crashed, &mut Random::new(0));
+    let has_checkpoint = !bare.root().is_missing("checkpoint");
     bare.lose_file("checkpoint");
     let (store, report) = Store::open(crashed.root(), DISK, options(), alone()).expect(context);
     assert_eq!((report.damaged_bytes, report.damaged_segments), (0, 0), "{context}");
+    assert_eq!(report.checkpoint_used, has_checkpoint, "no crash spoils a checkpoint {context}");
     let found = contents(&store, context);
     for chunk in 1..=promises.floor_possible + CHUNKS {
         let content = found.get(&chunk).copied().flatten();
@@ -200,6 +205,7 @@ fn check(crashed: SimulatedDisk, mut promises: Promises, context: &str) -> (Simu
     assert!(!report.checkpoint_used);
     assert_eq!((report.damaged_bytes, report.damaged_segments), (0, 0), "by scan {context}");
     assert_eq!(contents(&scanned, context), found, "by scan {context}");
+    assert_eq!(scanned.reader().all().len(), store.reader().all().len(), "of all volumes {context}");
     accounts(&store, context);
     accounts(&scanned, context);
     promises.acknowledged = found;
@@ -248,9 +254,17 @@ const SURVIVALS: [Survival; 3] = [Survival::Nothing, Survival::Some, Survival::A
 /// One workload, cut off at each of its operations in turn.
 #[test]
 fn a_crash_at_any_operation_breaks_no_promise() {
-    let seed = seed(0x5eed_0001);
+    crash_at_each_operation(seed(0x5eed_0001), &formatted(), 1);
+}
+
+#[test]
+fn a_crash_at_any_operation_with_incremental_checkpoints_breaks_no_promise() {
+    crash_at_each_operation(seed(0x5eed_0003), &with_bystanders(), short_or_long(5, 1));
+}
+
+fn crash_at_each_operation(seed: u64, start: &SimulatedDisk, step: usize) {
     let run = |cut: Option<u64>| {
-        let disk = formatted();
+        let disk = start.fork();
         if let Some(cut) = cut {
             disk.die_after(cut - 1);
         }
@@ -263,7 +277,7 @@ fn a_crash_at_any_operation_breaks_no_promise() {
     };
     let operations = run(None).0.operations();
     assert!(operations > 300, "the workload is too small to mean anything: {operations}");
-    for cut in 1..=operations {
+    for cut in (1..=operations).step_by(step) {
         let (disk, promises) = run(Some(cut));
         // Chance everywhere; all or nothing at every other operation.
         let extreme = if cut.is_multiple_of(2) { Survival::All } else { Survival::Nothing };
@@ -280,9 +294,9 @@ fn a_crash_at_any_operation_breaks_no_promise() {
 #[test]
 fn many_crashes_in_a_row_break_no_promise() {
     let seed = seed(0x5eed_0002);
-    for number in 0..8 {
+    for number in 0..12 {
         let mut random = Random::new(seed + number);
-        let mut disk = formatted();
+        let mut disk = if number < 8 { formatted() } else { with_bystanders() };
         let mut promises = Promises::default();
         for life in 0..10 {
             let context = format!("seed {seed:#x} disk {number} life {life}");

@@ -227,7 +227,7 @@ fn a_checkpoint_reads_back_to_the_same_index_and_no_byte_of_it_can_change() {
     let state = store.shared.state.read();
     let bytes = checkpoint::encode(&state.index, DISK, 50, 60, 7);
     let read = checkpoint::decode(&bytes, DISK).unwrap();
-    assert_eq!((read.durable_sequence, read.next_sequence, read.next_segment), (50, 60, 7));
+    assert_eq!((read.head.durable_sequence, read.head.next_sequence, read.head.next_segment), (50, 60, 7));
     assert_eq!(read.index.volumes, state.index.volumes);
     assert_eq!(read.index.segments, state.index.segments);
     assert_eq!(read.index.tombstones, state.index.tombstones);

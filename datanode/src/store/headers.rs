@@ -1,24 +1,32 @@
 //! Finds the segments of a disk by their headers. A file without a valid header is removed only if it provably holds nothing.
 //! Otherwise its header is restored from the checkpoint, or it is kept untouched and reported.
+//!
+//! On a large disk, the segments that the checkpoint lists as sealed are not opened: none is recycled before a later checkpoint.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use holdfast_common::DiskId;
 use holdfast_storage::{Directory, DiskFile};
 
+use super::Shared;
 use super::checkpoint::Checkpoint;
 use super::index::{Phase, SegmentState};
+use super::lazy::LazyFile;
 use super::scan::{ScanError, scan};
 use super::segment::{
     DATA_START, HeaderError, Segment, SegmentHeader, is_unreadable, parse_file_name, read_header, write_header,
 };
+use super::types::ShardKey;
 use super::units::to_usize;
 
 /// Bytes read at a time to see whether a file is empty.
 const PIECE_BYTES: u64 = 1 << 20;
+/// Up to this many segments are all opened at the start, which takes a rotating disk a few seconds.
+pub(super) const EAGER_SEGMENTS_MAX: usize = 256;
 
 /// The segment files of a disk.
 #[derive(Default)]
@@ -31,15 +39,24 @@ pub(super) struct Survey {
 
 /// The inner error names a file of a newer version.
 pub(super) fn survey(
-    directory: &dyn Directory,
+    directory: &Arc<dyn Directory>,
     disk: DiskId,
     checkpoint: Option<&Checkpoint>,
 ) -> io::Result<Result<Survey, String>> {
     let (mut found, mut empty) = (Survey::default(), Vec::new());
+    let is_large = checkpoint.is_some_and(|it| it.index.segments.len() > EAGER_SEGMENTS_MAX);
+    let identity = directory.identity()?;
     for name in directory.list()? {
         let Some((kind, number)) = parse_file_name(&name) else { continue };
         found.last_number = found.last_number.max(number);
         let known = checkpoint.and_then(|it| it.index.segments.get(&number)).filter(|known| known.kind == kind);
+        if is_large && let Some(&SegmentState { phase: Phase::Sealed, generation, size_bytes, .. }) = known {
+            let file = Arc::new(LazyFile::new(directory.clone(), identity, name));
+            let segment = Segment::new(SegmentHeader { number, kind, generation, disk, size_bytes }, file);
+            segment.is_header_unread.store(true, Ordering::Relaxed);
+            found.segments.insert(number, segment);
+            continue;
+        }
         let file = directory.open(&name)?;
         let segment = match read_header(&*file)? {
             Ok(header) if (header.kind, header.number, header.disk) == (kind, number, disk) => {
@@ -106,14 +123,37 @@ fn restore(
     let Some(&SegmentState { kind, generation, size_bytes, .. }) = known else { return Ok(None) };
     let segment = Segment::new(SegmentHeader { number, kind, generation, disk, size_bytes }, file);
     match scan(&segment, DATA_START) {
-        Ok(found) if !found.records.is_empty() => write_header(&*segment.file, &segment.header)?,
+        Ok(found) if !found.records.is_empty() => rewrite(&segment)?,
         Ok(_) | Err(ScanError::Unsupported) => return Ok(None),
         Err(ScanError::Io(error)) => return Err(error),
     }
+    Ok(Some(segment))
+}
+
+fn rewrite(Segment { header, file, .. }: &Segment) -> io::Result<()> {
+    write_header(&**file, header)?;
     tracing::error!(
-        disk = disk.0,
-        segment = number,
+        disk = header.disk.0,
+        segment = header.number,
         "restored a damaged segment header from the checkpoint; check the disk"
     );
-    Ok(Some(segment))
+    Ok(())
+}
+
+impl Shared {
+    /// Checks the header of a segment that the start did not open, after this shard in it has verified.
+    pub(super) fn check_header(&self, key: &ShardKey) {
+        let state = self.state.read();
+        let Some(segment) = state.index.get(key).map(|entry| state.segments[&entry.at.segment].clone()) else { return };
+        // Recycling waits for it before it writes another header.
+        let _pin = segment.readers.read();
+        drop(state);
+        if segment.is_header_unread.swap(false, Ordering::Relaxed)
+            && let Ok(Err(HeaderError::Blank | HeaderError::Damaged)) = read_header(&*segment.file)
+            && let Err(error) = rewrite(&segment)
+        {
+            segment.is_header_unread.store(true, Ordering::Relaxed);
+            self.unchanged("restoring a segment header", &error);
+        }
+    }
 }

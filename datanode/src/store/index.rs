@@ -6,14 +6,23 @@
 //! - a shard that compaction copied stands in two segments under one version. The older copy is *stale*: a later
 //!   tombstone must outlive it too.
 
+mod loading;
+mod marks;
+mod shards;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_common::{ChunkId, Nonce};
 use imbl::{OrdMap, Vector};
 
+pub(super) use self::marks::Mark;
+pub(super) use self::shards::LEAF_ENTRIES_MAX;
 use super::segment::{DATA_START, SegmentHeader, SegmentKind};
 use super::types::{ChunkKey, Grave, ShardKey, Stripe, Target, VolumeKey};
+
+/// Changes that are remembered for the next checkpoint. After as many, it writes all shards.
+pub(super) const CHANGES_MAX: usize = 1 << 20;
 
 /// Place and length of a record on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,13 +124,22 @@ pub(super) struct TombstoneRecord {
     pub(super) targets: BTreeSet<Target>,
 }
 
-pub(super) type Shards = OrdMap<(ChunkId, u8), Entry>;
+pub(super) type ShardsByVolume = BTreeMap<VolumeKey, shards::Shards>;
+
+pub(super) fn all_shards(volumes: &ShardsByVolume) -> impl Iterator<Item = (ShardKey, Entry)> {
+    volumes.iter().flat_map(|(&volume, shards)| {
+        shards.iter().map(move |((chunk, shard), entry)| (ShardKey { chunk: ChunkKey { volume, chunk }, shard }, entry))
+    })
+}
 
 /// The index of one disk. A copy costs next to nothing, whatever the count of shards: a checkpoint is written from one, by
 /// another thread, while this one goes on.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Index {
-    pub(super) volumes: BTreeMap<VolumeKey, Shards>,
+    pub(super) volumes: ShardsByVolume,
+    /// Shards that were added, moved or removed since the index was frozen or loaded.
+    pub(super) changed: Vec<ShardKey>,
+    marks: marks::Marks,
     pub(super) segments: BTreeMap<u32, SegmentState>,
     pub(super) tombstones: OrdMap<Grave, Tombstone>,
     pub(super) tombstone_records: OrdMap<u64, TombstoneRecord>,
@@ -147,7 +165,7 @@ impl Index {
 
     #[must_use]
     pub(crate) fn damaged_bytes(&self) -> u64 {
-        self.segments.values().map(|s| s.damaged_bytes).sum()
+        self.marked(Mark::Damaged).into_iter().map(|(bytes, _)| bytes).sum()
     }
 
     /// Returns the one shared copy of a stripe.
@@ -165,43 +183,37 @@ impl Index {
     }
 
     #[must_use]
-    pub(crate) fn get(&self, key: &ShardKey) -> Option<&Entry> {
-        self.volumes.get(&key.chunk.volume)?.get(&(key.chunk.chunk, key.shard))
+    pub(crate) fn get(&self, key: &ShardKey) -> Option<Entry> {
+        self.volumes.get(&key.chunk.volume)?.get(key.in_volume())
     }
 
-    /// The first shard behind another, over all volumes.
-    pub(super) fn next_after(&self, after: Option<ShardKey>) -> Option<(ShardKey, &Entry)> {
-        use std::ops::Bound::{Excluded, Included, Unbounded};
-        let from = after.map_or(Unbounded, |key| Included(key.chunk.volume));
-        self.volumes.range((from, Unbounded)).find_map(|(volume, shards)| {
-            let after = after.filter(|key| key.chunk.volume == *volume);
-            let from = after.map_or(Unbounded, |key| Excluded((key.chunk.chunk, key.shard)));
-            let ((chunk, shard), entry) = shards.range((from, Unbounded)).next()?;
-            Some((ShardKey { chunk: ChunkKey { volume: *volume, chunk: *chunk }, shard: *shard }, entry))
-        })
+    fn note_change(&mut self, key: ShardKey) {
+        if self.changed.len() < CHANGES_MAX && self.changed.last() != Some(&key) {
+            self.changed.push(key);
+        }
     }
 
     /// Numbers of the shards of a chunk that are here.
     pub(crate) fn shards_of(&self, key: &ChunkKey) -> impl Iterator<Item = u8> {
         let (shards, chunk) = (self.volumes.get(&key.volume).into_iter(), key.chunk);
-        shards.flat_map(move |shards| shards.range((chunk, 0)..=(chunk, u8::MAX))).map(|((_, shard), _)| *shard)
+        let keys = shards.flat_map(move |shards| shards.starting_at((chunk, 0))).map(|(key, _)| key);
+        keys.take_while(move |key| key.0 == chunk).map(|key| key.1)
     }
 
     /// Shards of a volume above a chunk, ascending.
-    pub(crate) fn list(&self, volume: &VolumeKey, after: ChunkId) -> impl Iterator<Item = (ChunkId, u8, &Entry)> {
-        use std::ops::Bound::{Excluded, Unbounded};
-        let after = (after, u8::MAX);
+    pub(crate) fn list(&self, volume: &VolumeKey, after: ChunkId) -> impl Iterator<Item = (ChunkId, u8, Entry)> {
         let shards = self.volumes.get(volume).into_iter();
-        let above = shards.flat_map(move |shards| shards.range((Excluded(after), Unbounded)));
-        above.map(|((chunk, shard), entry)| (*chunk, *shard, entry))
+        let from = shards.flat_map(move |shards| shards.starting_at((after, u8::MAX)));
+        from.map(|((chunk, shard), entry)| (chunk, shard, entry)).filter(move |it| it.0 > after)
     }
 
     /// Adds a shard whose record is durable.
     pub(crate) fn insert_shard(&mut self, key: ShardKey, entry: Entry) {
         self.live_bytes += entry.at.bytes;
         self.shards_count += 1;
+        self.note_change(key);
         self.segment_mut(entry.at.segment).live_bytes += entry.at.bytes;
-        let replaced = self.volumes.entry(key.chunk.volume).or_default().insert((key.chunk.chunk, key.shard), entry);
+        let replaced = self.volumes.entry(key.chunk.volume).or_default().insert(key.in_volume(), entry);
         assert!(replaced.is_none(), "the writer checks for an existing shard first (R1)");
     }
 
@@ -287,9 +299,10 @@ impl Index {
         let Some(shards) = self.volumes.get(&grave.volume) else { return 0 };
         let Target { chunk, shard } = grave.target;
         let dead: Vec<u8> = shards
-            .range((chunk, shard.unwrap_or(0))..=(chunk, shard.unwrap_or(u8::MAX)))
+            .starting_at((chunk, shard.unwrap_or(0)))
+            .take_while(|(key, _)| *key <= (chunk, shard.unwrap_or(u8::MAX)))
             .filter(|(_, entry)| entry.version < version)
-            .map(|((_, shard), _)| *shard)
+            .map(|((_, shard), _)| shard)
             .collect();
         for shard in &dead {
             let shard_key = ShardKey { chunk: ChunkKey { volume: grave.volume, chunk }, shard: *shard };
@@ -304,19 +317,20 @@ impl Index {
 
     fn remove_entry(&mut self, key: &ShardKey) -> Option<Entry> {
         let shards = self.volumes.get_mut(&key.chunk.volume)?;
-        let entry = shards.remove(&(key.chunk.chunk, key.shard))?;
+        let entry = shards.remove(key.in_volume())?;
         if shards.is_empty() {
             self.volumes.remove(&key.chunk.volume);
         }
         self.live_bytes -= entry.at.bytes;
         self.shards_count -= 1;
+        self.note_change(*key);
         self.segment_mut(entry.at.segment).live_bytes -= entry.at.bytes;
         Some(entry)
     }
 
     /// A record is dead: pins its tombstone and, in a bulk segment, waits for its punch.
     pub(super) fn bury(&mut self, at: Location, grave: Option<Grave>) {
-        let segment = self.segments.get_mut(&at.segment).expect("records stand in known segments");
+        let segment = self.segment_mut(at.segment);
         match segment.kind {
             SegmentKind::Small => Arc::make_mut(&mut segment.pinned).extend(grave),
             SegmentKind::Bulk => {
@@ -344,6 +358,7 @@ impl Index {
     /// A punch is synced, or its file gone for good.
     pub(super) fn punched(&mut self, punch: &Punch) {
         self.punch_bytes -= punch.at.bytes;
+        self.unfile(punch.at.segment);
         if let Some(segment) = self.segments.get_mut(&punch.at.segment) {
             segment.punches_count -= 1;
         }
@@ -386,12 +401,8 @@ impl Index {
 
     /// Compaction copied a shard. The writer does both, so it cannot have died meanwhile.
     pub(super) fn move_shard(&mut self, key: &ShardKey, from: Location, to: Location) {
-        let entry = self.volumes.get_mut(&key.chunk.volume).and_then(|v| v.get_mut(&(key.chunk.chunk, key.shard)));
-        let entry = entry.filter(|entry| entry.at == from).expect("checked as the copy was made, by the same thread");
-        entry.at = to;
-        self.segment_mut(from.segment).live_bytes -= from.bytes;
-        self.segment_mut(to.segment).live_bytes += to.bytes;
-        self.live_bytes = self.live_bytes - from.bytes + to.bytes;
+        let entry = self.remove_entry(key).filter(|entry| entry.at == from);
+        self.insert_shard(*key, Entry { at: to, ..entry.expect("checked as the copy was made, by the same thread") });
         self.stale.entry(*key).or_default().push(from);
     }
 
@@ -411,45 +422,38 @@ impl Index {
 
     /// A segment's bytes are gone for good: recycled or removed, durably.
     pub(super) fn forget_segment(&mut self, number: u32) {
-        let Some(segment) = self.segments.remove(&number) else { return };
-        let punches: Vec<Punch> = self.punches.iter().filter(|p| p.at.segment == number).copied().collect();
-        self.punches.retain(|p| p.at.segment != number);
-        for punch in &punches {
-            self.punched(punch);
+        self.forget_segments(&BTreeSet::from([number]));
+    }
+
+    fn forget_segments(&mut self, numbers: &BTreeSet<u32>) {
+        let is_here = |at: &Location| numbers.contains(&at.segment);
+        let mut gone: Vec<SegmentState> = Vec::new();
+        for number in numbers {
+            self.unfile(*number);
+            gone.extend(self.segments.remove(number));
         }
-        for grave in segment.pinned.iter() {
-            self.unpin(grave);
+        if gone.iter().any(|segment| segment.punches_count > 0) {
+            let punches: Vec<Punch> = self.punches.iter().filter(|p| is_here(&p.at)).copied().collect();
+            self.punches.retain(|p| !is_here(&p.at));
+            punches.iter().for_each(|punch| self.punched(punch));
         }
-        let here = |copies: &Vec<Location>| copies.iter().any(|copy| copy.segment == number);
+        gone.iter().flat_map(|segment| segment.pinned.iter()).for_each(|grave| self.unpin(grave));
+        let here = |copies: &Vec<Location>| copies.iter().any(is_here);
         let stale: Vec<ShardKey> = self.stale.iter().filter(|(_, copies)| here(copies)).map(|(key, _)| *key).collect();
         for key in stale {
             let mut copies = self.stale.remove(&key).unwrap_or_default();
-            copies.retain(|copy| copy.segment != number);
+            copies.retain(|copy| !is_here(copy));
             if !copies.is_empty() {
                 self.stale.insert(key, copies);
             }
         }
     }
 
-    /// A segment is gone that a checkpoint still knew: with it whatever the checkpoint saw in it.
-    pub(super) fn purge_segment(&mut self, number: u32) {
-        let mut lost = Vec::new();
-        for (volume, shards) in &self.volumes {
-            for ((chunk, shard), _) in shards.iter().filter(|(_, entry)| entry.at.segment == number) {
-                lost.push(ShardKey { chunk: ChunkKey { volume: *volume, chunk: *chunk }, shard: *shard });
-            }
-        }
-        for key in lost {
-            self.remove_entry(&key);
-        }
-        self.forget_segment(number);
-    }
-
     /// Removes up to `max_count` shards of a dropped volume; true when none is left.
     pub(super) fn drop_some(&mut self, volume: &VolumeKey, max_count: usize) -> bool {
         for _ in 0..max_count {
-            let first = self.volumes.get(volume).and_then(|shards| shards.keys().next().copied());
-            let Some((chunk, shard)) = first else { return true };
+            let first = self.volumes.get(volume).and_then(|shards| shards.iter().next());
+            let Some(((chunk, shard), _)) = first else { return true };
             let key = ShardKey { chunk: ChunkKey { volume: *volume, chunk }, shard };
             let entry = self.remove_entry(&key).expect("just found");
             self.bury(entry.at, None);
@@ -460,7 +464,13 @@ impl Index {
         !self.volumes.contains_key(volume)
     }
 
+    pub(super) fn add_segment(&mut self, number: u32, segment: SegmentState) {
+        self.unfile(number);
+        self.segments.insert(number, segment);
+    }
+
     pub(super) fn segment_mut(&mut self, number: u32) -> &mut SegmentState {
+        self.unfile(number);
         self.segments.get_mut(&number).expect("records stand in known segments")
     }
 }

@@ -4,11 +4,10 @@
 use std::collections::BTreeMap;
 
 use super::batch::Copied;
-use super::checkpoint::Frozen;
-use super::index::{Location, Phase, Punch, SegmentState};
+use super::index::{Location, Mark, Phase, Punch};
 use super::record::{Body, tombstone_bytes};
 use super::scan::{ScanError, read_header, scan};
-use super::segment::{Segment, SegmentHeader, SegmentKind, file_name, write_header};
+use super::segment::{Segment, SegmentHeader, file_name, write_header};
 use super::types::ShardError;
 use super::units::to_usize;
 use super::{Sabotage, Store};
@@ -22,14 +21,6 @@ const PUNCHES_PER_STEP: usize = 64;
 const DROPS_PER_STEP: usize = 4096;
 /// Bytes that compaction copies in one step: what a put may wait for.
 const COPY_BYTES_PER_STEP: u64 = 1 << 20;
-/// A segment is compacted when more than one part in this many of what was written to it is dead.
-const COMPACT_DEAD_PART: u64 = 2;
-/// The same on an idle disk that is more than half full: deleting every second file leaves many segments just under half dead.
-const IDLE_COMPACT_DEAD_PART: u64 = 3;
-/// The same on a disk that is nearly full.
-const TIGHT_COMPACT_DEAD_PART: u64 = 8;
-/// An idle disk writes a checkpoint after this part of the appends that make a busy one do so.
-const IDLE_CHECKPOINT_PART: u64 = 20;
 /// Drained segments wait for a checkpoint until there are this many, or the disk is idle.
 const DRAINED_SEGMENTS_MAX: usize = 4;
 /// Recycled segments kept ready; more are removed, which gives their space back.
@@ -62,7 +53,13 @@ impl Store {
 
     /// `waits` says whether some of it waits for space: the rest goes on, because it may give space back.
     fn maintain_step(&mut self, idle: bool, waits: &mut bool) -> Result<bool, ShardError> {
-        for work in [Self::punch_some, Self::remove_dead_bulk, Self::remove_excess_spare, Self::drop_some] {
+        for work in [
+            Self::checkpoint_if_overdue,
+            Self::punch_some,
+            Self::remove_dead_bulk,
+            Self::remove_excess_spare,
+            Self::drop_some,
+        ] {
             if unless_full(work(self), waits)? {
                 return Ok(true);
             }
@@ -85,7 +82,7 @@ impl Store {
     }
 
     /// Writes the floors anew if a scrub found a small file damaged, or a segment gone; then a checkpoint is due, too.
-    fn replace_damaged_files(&self) -> Result<bool, ShardError> {
+    fn replace_damaged_files(&mut self) -> Result<bool, ShardError> {
         if !self.shared.files_damaged.load(Ordering::Relaxed) {
             return Ok(false);
         }
@@ -93,16 +90,9 @@ impl Store {
         volumes
             .store(&*self.shared.directory)
             .map_err(|error| self.shared.unchanged("updating the volume floors", &error))?;
+        self.checkpoints.is_log_doubted = true;
         self.shared.files_damaged.store(false, Ordering::Relaxed);
         Ok(true)
-    }
-
-    /// The larger the index, the more a checkpoint costs, and the more appends it has to spare a start.
-    fn checkpoint_due(&self, idle: bool) -> bool {
-        let shards_count = self.shared.state.read().index.shards_count();
-        let busy_limit = self.options.checkpoint_records + shards_count / 4;
-        let limit = if idle { busy_limit / IDLE_CHECKPOINT_PART } else { busy_limit };
-        self.records_since_checkpoint >= limit.max(1)
     }
 
     /// Whether upkeep should run between all batches, because deletes come faster than their space is given back.
@@ -136,11 +126,8 @@ impl Store {
 
     /// Removes a full bulk segment that nothing lives in any more.
     fn remove_dead_bulk(&mut self) -> Result<bool, ShardError> {
-        let dead = self.shared.state.read().index.segments.iter().find_map(|(number, segment)| {
-            let empty = segment.live_bytes == 0 && segment.punches_count == 0 && segment.damaged_bytes == 0;
-            (segment.kind == SegmentKind::Bulk && segment.phase == Phase::Sealed && empty).then_some(*number)
-        });
-        let Some(number) = dead else { return Ok(false) };
+        let dead = self.shared.state.read().index.least(Mark::DeadBulk, |_| true);
+        let Some((_, number)) = dead else { return Ok(false) };
         self.remove_segment(number)?;
         Ok(true)
     }
@@ -233,14 +220,12 @@ impl Store {
 
     fn choose_compaction(&self, idle: bool) -> Result<Option<Compaction>, ShardError> {
         let budget = || self.shared.budget(self.shared.now());
-        let dead_bytes = |s: &SegmentState| s.written_bytes().saturating_sub(s.live_bytes);
-        let is_due = |s: &SegmentState| s.damaged_bytes > 0 || s.live_bytes < s.written_bytes() / COMPACT_DEAD_PART;
-        let is_due_if_tight = |s: &SegmentState| dead_bytes(s) > s.written_bytes() / TIGHT_COMPACT_DEAD_PART;
-        let is_due_if_idle = |s: &SegmentState| idle && dead_bytes(s) > s.written_bytes() / IDLE_COMPACT_DEAD_PART;
-        let chosen = match self.emptiest(is_due) {
-            None if self.emptiest(is_due_if_tight).is_some() && budget()?.is_tight() => self.emptiest(is_due_if_tight),
-            None if self.emptiest(is_due_if_idle).is_some() && budget()?.is_half_full() => {
-                self.emptiest(is_due_if_idle)
+        let chosen = match self.emptiest(Mark::Compact) {
+            None if self.emptiest(Mark::CompactIfTight).is_some() && budget()?.is_tight() => {
+                self.emptiest(Mark::CompactIfTight)
+            }
+            None if idle && self.emptiest(Mark::CompactIfIdle).is_some() && budget()?.is_half_full() => {
+                self.emptiest(Mark::CompactIfIdle)
             }
             chosen => chosen,
         };
@@ -252,26 +237,21 @@ impl Store {
         Ok(Some(Compaction { segment, records: found.into_iter().rev().collect() }))
     }
 
-    /// The sealed small segment of a kind in which the least lives, and how many bytes that is.
-    fn emptiest(&self, is_it: impl Fn(&SegmentState) -> bool) -> Option<(Arc<Segment>, u64)> {
+    /// The segment with a mark in which the least lives, and how many bytes that is.
+    fn emptiest(&self, mark: Mark) -> Option<(Arc<Segment>, u64)> {
         let state = self.shared.state.read();
-        let candidates = state.index.segments.iter().filter(|(number, s)| {
-            // A record that could not be read stays until it is replaced or deleted; then the segment goes as any other.
-            let may_be_emptied = s.live_bytes == 0 || !self.unemptied.contains(number);
-            s.kind == SegmentKind::Small && s.phase == Phase::Sealed && may_be_emptied && is_it(s)
-        });
-        let best = candidates.min_by_key(|(_, s)| s.live_bytes);
-        best.map(|(number, s)| (state.segments[number].clone(), s.live_bytes))
+        // A record that could not be read stays until it is replaced or deleted; then the segment goes as any other.
+        let best = state.index.least(mark, |(live_bytes, number)| *live_bytes == 0 || !self.unemptied.contains(number));
+        best.map(|(live_bytes, number)| (state.segments[&number].clone(), live_bytes))
     }
 
-    fn drained(&self) -> Vec<u32> {
-        let state = self.shared.state.read();
-        state.index.segments.iter().filter(|(_, s)| s.phase == Phase::Drained).map(|(n, _)| *n).collect()
+    pub(super) fn drained(&self) -> Vec<u32> {
+        self.shared.state.read().index.marked(Mark::Drained).into_iter().map(|(_, number)| number).collect()
     }
 
     /// Makes a drained segment a spare one, or removes it. Only after a checkpoint that knows it as drained: an older
     /// one may still need a tombstone that stood here.
-    fn recycle(&mut self, number: u32) -> Result<(), ShardError> {
+    pub(super) fn recycle(&mut self, number: u32) -> Result<(), ShardError> {
         // Its place on the disk may fail again.
         let is_damaged = self.shared.state.read().index.segments[&number].damaged_bytes > 0;
         let old = self.shared.state.read().segments[&number].clone();
@@ -287,86 +267,6 @@ impl Store {
         self.adopt(&segment, Phase::Spare);
         self.spares.push_back(segment);
         Ok(())
-    }
-
-    /// Has checkpoints written by another thread from now on: [`Store::plan_checkpoint`] says when.
-    pub(crate) fn write_checkpoints_elsewhere(&mut self) {
-        self.checkpoints_here = false;
-    }
-
-    /// A checkpoint that is due, to be written by [`Frozen::write`] on any thread, and then handed to
-    /// [`Store::end_checkpoint`]. `None` while there is none to write or one is being written.
-    pub(crate) fn plan_checkpoint(&mut self) -> Option<Frozen> {
-        if !self.checkpoint_wanted || self.is_failed() || self.checkpoint_runs || self.pauses() {
-            return None;
-        }
-        (self.checkpoint_wanted, self.checkpoint_runs) = (false, true);
-        Some(self.freeze())
-    }
-
-    /// The checkpoint that was planned will not be written now.
-    pub(crate) fn give_up_checkpoint(&mut self) {
-        self.checkpoint_runs = false;
-    }
-
-    /// A copy of the index as it is now. Readers wait for it as long as for any look-up, the writer some milliseconds.
-    pub(crate) fn freeze(&self) -> Frozen {
-        Frozen {
-            index: self.shared.state.read().index.clone(),
-            directory: self.shared.directory.clone(),
-            disk: self.shared.disk,
-            durable_sequence: self.durable_sequence,
-            next_sequence: self.next_sequence,
-            next_segment: self.next_segment,
-            drained: self.drained(),
-            records_count: self.records_since_checkpoint,
-            syncs_names_first: self.removal_unsynced,
-        }
-    }
-
-    /// The checkpoint is written, or is not: the next start scans only from there on, and what it knows to be drained is used
-    /// again.
-    ///
-    /// # Errors
-    /// [`ShardError::NoSpace`] and [`ShardError::Busy`] leave the old one, or drained segments for the next one; anything else
-    /// fails the disk.
-    pub(crate) fn end_checkpoint(&mut self, frozen: &Frozen, written: std::io::Result<()>) -> Result<(), ShardError> {
-        self.checkpoint_runs = false;
-        let ended = self.adopt_checkpoint(frozen, written);
-        if ended.is_err() {
-            self.pause();
-        }
-        ended
-    }
-
-    fn adopt_checkpoint(&mut self, frozen: &Frozen, written: std::io::Result<()>) -> Result<(), ShardError> {
-        match written {
-            Ok(()) => self.records_since_checkpoint -= frozen.records_count,
-            Err(error) => return Err(self.shared.unchanged("writing the checkpoint", &error)),
-        }
-        self.shared.state.write().index.forget_unused_stripes();
-        let mut ended = Ok(());
-        for number in &frozen.drained {
-            match self.recycle(*number) {
-                Ok(()) => {}
-                Err(error @ (ShardError::NoSpace | ShardError::Busy)) => ended = Err(error),
-                Err(error) => return Err(error),
-            }
-        }
-        ended
-    }
-
-    /// Writes the checkpoint here and now.
-    ///
-    /// # Errors
-    /// See [`Store::end_checkpoint`].
-    pub(crate) fn checkpoint(&mut self) -> Result<(), ShardError> {
-        if self.is_failed() {
-            return Err(ShardError::DiskFailed);
-        }
-        let frozen = self.freeze();
-        let written = frozen.write();
-        self.end_checkpoint(&frozen, written)
     }
 }
 

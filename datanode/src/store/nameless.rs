@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::index::all_shards;
 use super::segment::{Segment, SegmentKind, file_name};
 use super::types::ShardError;
 use super::{Shared, Store};
@@ -40,8 +41,9 @@ impl Shared {
             let file = file_name(state.segments[number].header.kind, *number);
             tracing::error!(disk = self.disk.0, file, "a segment was removed");
         }
-        let shards = std::iter::successors(state.index.next_after(None), |(key, _)| state.index.next_after(Some(*key)));
-        for (key, entry) in shards.filter(|(_, entry)| numbers.contains(&entry.at.segment)) {
+        let volumes = state.index.volumes.clone();
+        drop(state);
+        for (key, entry) in all_shards(&volumes).filter(|(_, entry)| numbers.contains(&entry.at.segment)) {
             self.damage.note(&key, entry.version);
         }
         true

@@ -10,11 +10,12 @@ use holdfast_common::limits::PAGE_BYTES;
 use holdfast_common::{ChunkId, Nonce};
 
 use super::batch::AlignedBuffer;
-use super::index::Entry;
+use super::index::{Entry, all_shards};
 use super::record::{Body, Header, decode, shard_header_area_bytes};
 use super::segment::{Segment, SegmentKind};
 use super::types::{ReadData, ReadRange, ShardError, ShardKey, VolumeKey};
 use super::units::to_usize;
+use super::whole::Record;
 use super::{Reader, Sabotage};
 
 /// A header and a range this close behind it are read at once.
@@ -38,14 +39,30 @@ impl Reader {
     /// # Errors
     /// See [`ShardError`]; bytes that do not verify are never returned.
     pub(crate) fn read(&self, range: &ReadRange) -> Result<ReadData, ShardError> {
-        let is_new = range.length_bytes >= LONG_BYTES_MIN && !self.shared.recent_reads.note(range);
-        self.read_for(range, if is_new { Use::Once } else { Use::Again })
+        self.read_for(range, |segment, entry| {
+            let whole_shards = self.shared.whole_shards.as_ref();
+            // The last block of a shard may be short.
+            let is_last_block = range.offset > 0
+                && range.offset.is_multiple_of(LONG_BYTES_MIN)
+                && range.offset + range.length_bytes == entry.shard_length_bytes;
+            let is_block = range.length_bytes >= LONG_BYTES_MIN || (is_last_block && whole_shards.is_some());
+            let is_new = is_block && !self.shared.recent_reads.note(range);
+            let record = whole_shards.and_then(|it| it.take(entry, range.length_bytes, is_new));
+            // Damage elsewhere in the shard must not fail this range.
+            if let Some(data) = record.and_then(|record| read_of_whole(segment, entry, range, &record)) {
+                return Ok(data);
+            }
+            if whole_shards.is_some() && is_block && !is_new {
+                segment.file.prefetch(entry.at.offset, entry.at.bytes);
+            }
+            read_verified(segment, entry, range, if is_new { Use::Once } else { Use::Again }, self.shared.sabotage)
+        })
     }
 
     /// A short [read](Self::read) that waits for neither disk nor lock. `None` leaves it, and any error, to a normal read.
     pub(crate) fn read_cached(&self, range: &ReadRange) -> Option<ReadData> {
         let state = self.shared.state.try_read()?;
-        let entry = state.index.get(&range.key).filter(|entry| entry.nonce == range.nonce)?.clone();
+        let entry = state.index.get(&range.key).filter(|entry| entry.nonce == range.nonce)?;
         let is_valid = (1..=ONE_READ_BYTES).contains(&range.length_bytes)
             && (range.offset | range.length_bytes).is_multiple_of(PAGE_BYTES)
             && range.offset.checked_add(range.length_bytes)? <= entry.shard_length_bytes;
@@ -58,7 +75,11 @@ impl Reader {
         read_verified(&segment, &entry, range, Use::CachedOnly, self.shared.sabotage).ok()
     }
 
-    fn read_for(&self, range: &ReadRange, used: Use) -> Result<ReadData, ShardError> {
+    fn read_for(
+        &self,
+        range: &ReadRange,
+        read: impl FnOnce(&Segment, &Entry) -> Result<ReadData, ReadError>,
+    ) -> Result<ReadData, ShardError> {
         let shared = &self.shared;
         if shared.is_failed() {
             return Err(ShardError::DiskFailed);
@@ -74,7 +95,7 @@ impl Reader {
             .index
             .get(&range.key)
             .filter(|entry| entry.nonce == range.nonce || shared.sabotage == Sabotage::ServeAnyNonce);
-        let entry = entry.ok_or(ShardError::NotFound)?.clone();
+        let entry = entry.ok_or(ShardError::NotFound)?;
         let segment = state.segments[&entry.at.segment].clone();
         let _pin = segment.readers.read();
         drop(state);
@@ -82,7 +103,7 @@ impl Reader {
         if end.is_none_or(|end| end > entry.shard_length_bytes) {
             return Err(ShardError::Invalid("the range extends past the end of the shard"));
         }
-        let read = read_verified(&segment, &entry, range, used, shared.sabotage).map_err(|error| match error {
+        let read = read(&segment, &entry).map_err(|error| match error {
             // A shard that was restored or moved counts as another place if it cannot be read.
             ReadError::Io(error) => shared.unread(&(range.key, entry.version, entry.at), &error),
             ReadError::Corrupt => {
@@ -105,7 +126,7 @@ impl Reader {
     /// # Errors
     /// As of a read.
     pub(crate) fn read_once(&self, range: &ReadRange) -> Result<ReadData, ShardError> {
-        self.read_for(range, Use::Once)
+        self.read_for(range, |segment, entry| read_verified(segment, entry, range, Use::Once, self.shared.sabotage))
     }
 
     /// Drops a shard from the page cache, if the range is all of it.
@@ -124,7 +145,7 @@ impl Reader {
         let Some(entry) = state.index.get(key).filter(|entry| entry.nonce == nonce) else { return false };
         let range = ReadRange { key: *key, nonce, offset: 0, length_bytes: entry.shard_length_bytes };
         !self.is_failed()
-            && read_verified(&state.segments[&entry.at.segment], entry, &range, Use::Again, Sabotage::None).is_ok()
+            && read_verified(&state.segments[&entry.at.segment], &entry, &range, Use::Again, Sabotage::None).is_ok()
     }
 
     /// The attempt at a shard that is here, if there is one (R1). It is durable, and not known to be damaged.
@@ -172,7 +193,7 @@ impl Reader {
                 return Ok((shards, false));
             }
             let chunk = super::types::ChunkKey { volume: *volume, chunk };
-            shards.push((ShardKey { chunk, shard }, entry.clone()));
+            shards.push((ShardKey { chunk, shard }, entry));
         }
         Ok((shards, true))
     }
@@ -180,12 +201,7 @@ impl Reader {
     /// Every shard, those of dropped volumes included until they are removed.
     pub(crate) fn all(&self) -> Vec<(ShardKey, Entry)> {
         let state = self.shared.state.read();
-        let of_volume = |(volume, shards): (&VolumeKey, &super::index::Shards)| {
-            let volume = *volume;
-            let key = move |chunk, shard| ShardKey { chunk: super::types::ChunkKey { volume, chunk }, shard };
-            shards.iter().map(|((chunk, shard), entry)| (key(*chunk, *shard), entry.clone())).collect::<Vec<_>>()
-        };
-        state.index.volumes.iter().flat_map(of_volume).collect()
+        all_shards(&state.index.volumes).collect()
     }
 }
 
@@ -238,8 +254,29 @@ fn read_verified(
             read_bytes(segment, entry.at.offset, to_usize(area), if used == Use::Once { Use::Again } else { used })?;
         (header, read_bytes(segment, entry.at.offset + area + u64::from(range.offset), length, used)?)
     };
+    verify(segment, entry, range, (&header_bytes[..], bytes), sabotage)
+}
+
+/// Cuts a range out of its whole record, which the first reader loads.
+fn read_of_whole(segment: &Segment, entry: &Entry, range: &ReadRange, record: &Record) -> Option<ReadData> {
+    let load = || read_bytes(segment, entry.at.offset, to_usize(entry.at.bytes), Use::Once).ok();
+    let record = record.get_or_init(load).as_ref()?;
+    let area = record.len() - to_usize(entry.shard_length_bytes.into());
+    let start = area + to_usize(range.offset.into());
+    let bytes = record.slice(start..start + to_usize(range.length_bytes.into()));
+    verify(segment, entry, range, (&record[..area], bytes), Sabotage::None).ok()
+}
+
+fn verify(
+    segment: &Segment,
+    entry: &Entry,
+    range: &ReadRange,
+    (header_bytes, bytes): (&[u8], Bytes),
+    sabotage: Sabotage,
+) -> Result<ReadData, ReadError> {
+    let (alignment, length) = (segment.header.kind.alignment_bytes(), bytes.len());
     let place = segment.place(entry.at.offset);
-    let Ok(Header { body: Body::Shard(meta), version, .. }) = decode(&header_bytes, &place, alignment) else {
+    let Ok(Header { body: Body::Shard(meta), version, .. }) = decode(header_bytes, &place, alignment) else {
         return Err(ReadError::Corrupt);
     };
     // The entry may come from a checkpoint, and the range was judged by its length.

@@ -19,6 +19,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::batch::AlignedBuffer;
 use super::checkpoint::{self, CHECKPOINT_FILE, Checkpoint};
+use super::checkpointing::Checkpoints;
 use super::damage::Damage;
 use super::headers::{self, Survey};
 use super::index::{Entry, Index, Phase, SegmentState};
@@ -31,7 +32,7 @@ use super::units::to_usize;
 use super::unread::Unread;
 use super::volumes::{Volumes, VolumesError};
 use super::{Cursor, DiskStatus, Sabotage, Shared, State, Store, StoreOptions, failure};
-use holdfast_storage::Directory;
+use holdfast_storage::{Directory, is_out_of_descriptors};
 
 /// Reason why a disk cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -97,6 +98,7 @@ struct Recovery {
     next_sequence: u64,
     next_segment: u32,
     report: OpenReport,
+    checkpoints: Checkpoints,
 }
 
 impl Store {
@@ -128,12 +130,13 @@ impl Store {
         }
         // A process may have died between a file's new name and its sync: what is answered from it from now on must be durable.
         directory.sync_names()?;
-        let checkpoint = directory.read(CHECKPOINT_FILE).map(|bytes| checkpoint::decode(&bytes, disk));
+        let checkpoint = checkpoint::load(&*directory, disk);
         let Survey { segments, kept_files, last_number } =
-            headers::survey(&*directory, disk, checkpoint.as_ref().ok().and_then(Option::as_ref))?
+            headers::survey(&directory, disk, checkpoint.as_ref().ok().and_then(Option::as_ref))?
                 .map_err(|file| OpenError::Unsupported { file })?;
         let mut recovery = Recovery::new(segments, last_number + 1);
         recovery.use_checkpoint(&*directory, disk, checkpoint)?;
+        checkpoint::remove_unused_logs(&*directory, &recovery.checkpoints.stored);
         recovery.scan_segments()?;
         recovery.settle_torn(options.sabotage)?;
         recovery.fill_index();
@@ -161,6 +164,7 @@ impl Store {
             corrupt_reads: AtomicU64::new(0),
             unread_places: Unread::default(),
             recent_reads: Default::default(),
+            whole_shards: options.is_rotating.then(Default::default),
             scrubbed: Mutex::default(),
             files_damaged: AtomicBool::new(false),
             failure: Mutex::default(),
@@ -183,6 +187,7 @@ impl Store {
             removal_unsynced: false,
             dropping,
             records_since_checkpoint: report.records_count,
+            checkpoints: recovery.checkpoints,
             checkpoints_here: true,
             checkpoint_wanted: false,
             checkpoint_runs: false,
@@ -204,8 +209,8 @@ fn remove_checkpoint(directory: &dyn Directory) -> Result<(), OpenError> {
 impl Recovery {
     fn new(segments: BTreeMap<u32, Arc<Segment>>, next_segment: u32) -> Self {
         let next_sequence = segments.values().map(|segment| segment.header.generation + 1).max().unwrap_or(1);
-        let (index, scans, report) = Default::default();
-        Self { index, segments, scans, watermark: 0, next_sequence, next_segment, report }
+        let (index, scans, report, checkpoints) = Default::default();
+        Self { index, segments, scans, watermark: 0, next_sequence, next_segment, report, checkpoints }
     }
 
     fn use_checkpoint(
@@ -217,6 +222,10 @@ impl Recovery {
         let decoded = match read {
             Ok(decoded) => decoded,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            // Neither is damage, and the scan of a full disk takes many hours.
+            Err(error) if is_out_of_descriptors(&error) || error.kind() == io::ErrorKind::PermissionDenied => {
+                return Err(error.into());
+            }
             Err(error) => {
                 tracing::warn!(disk = disk.0, %error, "checkpoint cannot be read; scanning everything");
                 return remove_checkpoint(directory);
@@ -228,31 +237,32 @@ impl Recovery {
             return remove_checkpoint(directory);
         };
         self.report.checkpoint_used = true;
-        self.watermark = checkpoint.durable_sequence;
-        self.next_sequence = self.next_sequence.max(checkpoint.next_sequence);
-        self.next_segment = self.next_segment.max(checkpoint.next_segment);
+        self.watermark = checkpoint.head.durable_sequence;
+        self.next_sequence = self.next_sequence.max(checkpoint.head.next_sequence);
+        self.next_segment = self.next_segment.max(checkpoint.head.next_segment);
+        self.checkpoints.stored = checkpoint.stored;
         self.index = checkpoint.index;
         Ok(())
     }
 
     /// Brings a checkpoint up to what became of its segments since. `None` if that cannot have happened.
     fn fit(&self, mut checkpoint: Checkpoint) -> Option<Checkpoint> {
-        let gone: Vec<u32> = checkpoint
+        let gone: BTreeSet<u32> = checkpoint
             .index
             .segments
             .iter()
             .filter(|(number, known)| self.segments.get(number).is_none_or(|s| s.header.generation != known.generation))
             .map(|(number, _)| *number)
             .collect();
-        for number in gone {
-            let known = &checkpoint.index.segments[&number];
+        for number in &gone {
+            let known = &checkpoint.index.segments[number];
             // A bulk segment goes when its last shard died, which the tombstones behind the checkpoint say; a small one
             // only after a checkpoint that knows nothing to live in it.
             if known.kind == SegmentKind::Small && known.live_bytes > 0 {
                 return None;
             }
-            checkpoint.index.purge_segment(number);
         }
+        checkpoint.index.purge_segments(&gone);
         let same = |(number, known): (&u32, &SegmentState)| {
             let header = &self.segments[number].header;
             (header.kind, header.size_bytes) == (known.kind, known.size_bytes)
@@ -273,6 +283,7 @@ impl Recovery {
                 }
             })?;
             for record in &found.records {
+                self.checkpoints.count(segment.header.kind, record.at.bytes);
                 self.watermark = self.watermark.max(record.header.durable_sequence);
                 self.next_sequence = self.next_sequence.max(record.header.sequence + 1);
             }
@@ -363,6 +374,7 @@ impl Recovery {
         }
         self.index.release_unpinned();
         self.set_phases(&newest);
+        self.index.file_all();
     }
 
     /// The segment appended to last stays open; others that hold anything are sealed.

@@ -1,8 +1,10 @@
 //! Scrub: every shard of a disk is read and verified once in a period, so that damage is found while the other shards of its chunk are
 //! whole (D10, R15). What is found is noted by the read itself ([`super::damage`]).
 //!
-//! It goes in the order of the index, which is about that of writing, so fast that the disk's bytes take the period. Its place is written down
+//! It goes in the [`order`] of the segments, so fast that the disk's bytes take the period. Its place is written down
 //! now and then: a start goes on there.
+
+mod order;
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -10,12 +12,13 @@ use std::time::Duration;
 
 use bytes::BufMut as _;
 use holdfast_common::checksum::{append_crc32c, strip_crc32c};
-use holdfast_common::{ChunkId, Incarnation, VolumeId};
 
-use super::checkpoint::CHECKPOINT_FILE;
+use self::order::Window;
+use super::checkpoint::{self, CHECKPOINT_FILE};
 use super::damage::DAMAGE_FILE;
 use super::fields::FieldReader;
-use super::types::{ChunkKey, ReadRange, ShardKey, VolumeKey};
+use super::segment::is_unreadable;
+use super::types::{ReadRange, ShardKey};
 use super::volumes::{VOLUMES_COPY, VOLUMES_FILE, Volumes};
 use super::{Reader, Sabotage};
 
@@ -35,8 +38,8 @@ const SCRUB_VERSION: u16 = 2;
 /// Place of a scrub.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Place {
-    /// The shard that was verified last in this pass.
-    after: Option<ShardKey>,
+    /// The turn of the shard that was verified last in this pass, or 0.
+    after: u64,
     /// Bytes that were verified in this pass.
     pub(super) bytes: u64,
     /// Passes that have ended since the disk was formatted.
@@ -48,6 +51,7 @@ pub(super) struct Place {
 /// Progress of a disk's scrub. Its place is the disk's, so that others can tell of it.
 pub(crate) struct Scrub {
     place: Place,
+    window: Window,
     /// Since this time of the node's clock the next shard waits for its turn: as long as the last one's part of the period, which may be set
     /// anew meanwhile.
     since: Duration,
@@ -66,7 +70,7 @@ impl Scrub {
         let place = reader.shared.directory.read(SCRUB_FILE).ok().and_then(|bytes| decode(&bytes)).unwrap_or_default();
         let now = reader.shared.now();
         *reader.shared.scrubbed.lock() = place;
-        Self { place, since: now, part: (0, 0), noted: now, hurries: None }
+        Self { place, window: Window::default(), since: now, part: (0, 0), noted: now, hurries: None }
     }
 
     /// Whether a round is under way that people asked for.
@@ -82,6 +86,7 @@ impl Scrub {
     /// Begins anew if people have asked for another round than the last one.
     pub(crate) fn ask(&mut self, round: u64) {
         if round > self.hurries.unwrap_or(self.place.round) {
+            self.window = Window::default();
             (self.hurries, self.place) =
                 (Some(round), Place { passes: self.place.passes, round: self.place.round, ..Place::default() });
         }
@@ -102,12 +107,15 @@ impl Scrub {
         let due = |scrub: &Self| (scrub.since + share(period, scrub.part)).max(earliest);
         let mut bytes = 0;
         while due(self) <= now && bytes < STEP_BYTES {
-            if let Some((key, shard_bytes)) = reader.verify_after(self.place.after) {
-                (self.place.after, self.place.bytes) = (Some(key), self.place.bytes + shard_bytes);
+            let volumes = || reader.shared.state.read().index.volumes.clone();
+            if let Some((turn, key)) = self.window.advance(self.place.after, volumes) {
+                self.place.after = turn;
+                let Some(shard_bytes) = reader.verify_shard(key) else { continue };
+                self.place.bytes += shard_bytes;
                 self.since = due(self);
                 self.part = (shard_bytes, reader.shared.state.read().index.used_bytes());
                 bytes += shard_bytes;
-            } else if self.place.after.is_some() {
+            } else if self.place.after > 0 {
                 self.end_pass(reader, now);
                 if hurries {
                     break;
@@ -156,11 +164,9 @@ fn encode(place: &Place) -> Vec<u8> {
     let mut out = Vec::with_capacity(64);
     out.extend_from_slice(&SCRUB_MAGIC);
     out.put_u16_le(SCRUB_VERSION);
-    out.put_u16_le(after.map_or(0, |key| key.shard.into()));
-    let chunk = after.map(|key| key.chunk);
-    out.put_u64_le(chunk.map_or(0, |chunk| chunk.volume.volume.0));
-    out.put_u64_le(chunk.map_or(0, |chunk| chunk.volume.incarnation.0));
-    out.put_u64_le(chunk.map_or(0, |chunk| chunk.chunk.0));
+    // Earlier releases keep a shard's key here, and begin a pass if its volume is 0.
+    out.put_bytes(0, 2 + 8 + 8);
+    out.put_u64_le(after);
     out.put_u64_le(bytes);
     out.put_u64_le(passes);
     out.put_u64_le(round);
@@ -172,11 +178,9 @@ fn decode(bytes: &[u8]) -> Option<Place> {
     let mut fields = FieldReader::new(strip_crc32c(bytes)?);
     let is_place = fields.take(4)? == SCRUB_MAGIC;
     let version = fields.u16()?;
-    let shard = u8::try_from(fields.u16()?).ok()?;
-    let volume = VolumeKey { volume: VolumeId(fields.u64()?), incarnation: Incarnation(fields.u64()?) };
-    let chunk = ChunkKey { volume, chunk: ChunkId(fields.u64()?) };
-    let after = (volume.volume.0 != 0).then_some(ShardKey { chunk, shard });
-    let (bytes, passes) = (fields.u64()?, fields.u64()?);
+    let (_shard, volume, _incarnation) = (fields.u16()?, fields.u64()?, fields.u64()?);
+    let (after, bytes, passes) = (fields.u64()?, fields.u64()?, fields.u64()?);
+    let (after, bytes) = if volume == 0 { (after, bytes) } else { (0, 0) };
     let round = if version > 1 { fields.u64()? } else { 0 };
     let is_known = is_place && (1..=SCRUB_VERSION).contains(&version) && fields.is_empty();
     is_known.then_some(Place { after, bytes, passes, round })
@@ -195,35 +199,35 @@ impl Reader {
     /// Reads the files that only a start needs, and has upkeep replace them if one is damaged.
     fn verify_files(&self) {
         let directory = &*self.shared.directory;
-        let is_damaged = |name: &str, is_whole: fn(&[u8]) -> bool| {
+        let has_bad_floors = |name: &str| {
             let found = directory.open(name).and_then(|file| {
                 file.forget_cached(0, file.length_bytes()?);
                 directory.read(name)
             });
-            // There is no checkpoint before the first one.
-            let is_damaged = match &found {
-                Ok(bytes) => !is_whole(bytes),
-                Err(error) => error.kind() == io::ErrorKind::NotFound && name != CHECKPOINT_FILE,
-            };
+            found.map_or_else(|error| error.kind() == io::ErrorKind::NotFound, |bytes| Volumes::decode(&bytes).is_err())
+        };
+        let has_bad_checkpoint =
+            || !checkpoint::verify(directory, self.shared.disk).unwrap_or_else(|error| !is_unreadable(&error));
+        let report = |name: &str, is_damaged: bool| {
             if is_damaged {
                 tracing::error!(disk = self.shared.disk.0, file = name, "replacing a damaged file");
             }
             is_damaged
         };
         let damaged = [
-            is_damaged(VOLUMES_FILE, |bytes| Volumes::decode(bytes).is_ok()),
-            is_damaged(VOLUMES_COPY, |bytes| Volumes::decode(bytes).is_ok()),
-            is_damaged(CHECKPOINT_FILE, |bytes| strip_crc32c(bytes).is_some()),
+            report(VOLUMES_FILE, has_bad_floors(VOLUMES_FILE)),
+            report(VOLUMES_COPY, has_bad_floors(VOLUMES_COPY)),
+            // Twice, because a new checkpoint may just have removed the log of the one that was read.
+            report(CHECKPOINT_FILE, (0..2).all(|_| has_bad_checkpoint())),
             // Here and not in upkeep: the pass is about to be shown as finished, and a restart would lose all trace of a segment.
             self.shared.report_nameless_segments(),
         ];
         self.shared.files_damaged.fetch_or(damaged.contains(&true), Ordering::Relaxed);
     }
 
-    /// Reads and verifies the next shard behind one, as it is on the disk. Its key and its bytes there; `None` at the end.
-    fn verify_after(&self, after: Option<ShardKey>) -> Option<(ShardKey, u64)> {
-        let next = self.shared.state.read().index.next_after(after).map(|(key, entry)| (key, entry.clone()));
-        let (key, entry) = next?;
+    /// Reads and verifies a shard as it is on the disk. Returns its bytes there; `None` if it was deleted.
+    fn verify_shard(&self, key: ShardKey) -> Option<u64> {
+        let entry = self.shared.state.read().index.get(&key)?;
         let range = ReadRange { key, nonce: entry.nonce, offset: 0, length_bytes: entry.shard_length_bytes };
         // The page cache would hide what the disk has lost.
         self.forget_cached(&range);
@@ -232,10 +236,13 @@ impl Reader {
             let segment = self.shared.state.read().segments.get(&entry.at.segment).cloned();
             segment.is_some_and(|segment| !self.shared.is_nameless(&segment))
         };
-        if self.read_once(&range).is_ok() && self.shared.damage.has(&key, &entry) && is_kept() {
-            self.shared.damage.clear(&key);
+        if self.read_once(&range).is_ok() {
+            self.shared.check_header(&key);
+            if self.shared.damage.has(&key, &entry) && is_kept() {
+                self.shared.damage.clear(&key);
+            }
         }
-        Some((key, entry.at.bytes))
+        Some(entry.at.bytes)
     }
 }
 
@@ -243,7 +250,7 @@ impl Reader {
 mod tests {
     use super::*;
     use crate::store::recover::create;
-    use crate::store::tests::{DISK, SMALL, alone, key, options, put};
+    use crate::store::tests::{BULK, DISK, SMALL, alone, fresh, key, options, put, put_one};
     use crate::store::types::Request;
     use crate::store::{Store, surroundings::Surroundings};
     use holdfast_storage::SimulatedDisk;
@@ -267,6 +274,24 @@ mod tests {
         Store::open(disk.root(), DISK, options(), around).unwrap().0
     }
 
+    fn turn(store: &Store, chunk: u64) -> u64 {
+        order::turn_of(&store.shared.state.read().index.get(&key(chunk)).unwrap())
+    }
+
+    #[test]
+    fn a_pass_visits_every_shard_in_the_order_of_the_segments() {
+        let (_disk, mut store) = fresh();
+        (1..=60).for_each(|it| put_one(&mut store, it * 17 % 61, if it % 5 == 0 { BULK } else { SMALL }));
+        let index = store.shared.state.read().index.clone();
+        let (mut window, mut after, mut visited) = (Window::default(), 0, Vec::new());
+        while let Some((turn, key)) = window.advance(after, || index.volumes.clone()) {
+            let at = index.get(&key).unwrap().at;
+            visited.push((index.segments[&at.segment].kind, at.segment, at.offset));
+            after = turn;
+        }
+        assert!(visited.len() == 60 && visited.is_sorted_by(|a, b| a < b), "{visited:?}");
+    }
+
     #[test]
     fn a_pass_takes_the_period_and_a_start_goes_on_where_it_was() {
         let (disk, time) = disk_of_ten();
@@ -275,24 +300,24 @@ mod tests {
         let mut at = Vec::new();
         for _ in 0..1000 {
             assert!(!scrub.step(&store.reader(), PERIOD), "one at a time is due");
-            at.push(scrub.place.after.map_or(0, |key| key.chunk.chunk.0));
+            at.push((1..=10).find(|chunk| turn(&store, *chunk) == scrub.place.after).unwrap());
             *time.lock() += Duration::from_secs(1);
         }
         assert_eq!((at[0], at[99], at[501], at[999]), (1, 1, 6, 10));
-        assert!(!scrub.step(&store.reader(), Duration::ZERO) && scrub.place.after == Some(key(10)), "never");
+        assert!(!scrub.step(&store.reader(), Duration::ZERO) && scrub.place.after == turn(&store, 10), "never");
         scrub.step(&store.reader(), PERIOD);
-        assert_eq!(scrub.place, Place { after: Some(key(1)), bytes: scrub.place.bytes, passes: 1, round: 0 });
+        assert_eq!(scrub.place, Place { after: turn(&store, 1), bytes: scrub.place.bytes, passes: 1, round: 0 });
         *time.lock() += Duration::from_secs(11);
-        assert!(!scrub.step(&store.reader(), PERIOD) && scrub.place.after == Some(key(1)));
+        assert!(!scrub.step(&store.reader(), PERIOD) && scrub.place.after == turn(&store, 1));
         scrub.step(&store.reader(), PERIOD / 10);
-        assert_eq!(scrub.place.after, Some(key(2)), "a shorter period holds at once");
-        scrub.place.after = Some(key(4));
+        assert_eq!(scrub.place.after, turn(&store, 2), "a shorter period holds at once");
+        scrub.place.after = turn(&store, 4);
         scrub.note(&store.reader(), *time.lock());
         drop(store);
         let store = open(&disk, &time);
         let mut scrub = Scrub::of(&store.reader());
-        assert!(scrub.step(&store.reader(), PERIOD) || scrub.place.after == Some(key(5)));
-        assert_eq!(scrub.place.after, Some(key(5)));
+        assert!(scrub.step(&store.reader(), PERIOD) || scrub.place.after == turn(&store, 5));
+        assert_eq!(scrub.place.after, turn(&store, 5));
     }
 
     /// All shards are verified once, from the first one on, with any period.
@@ -301,13 +326,13 @@ mod tests {
         let (disk, time) = disk_of_ten();
         let store = open(&disk, &time);
         let mut scrub = Scrub::of(&store.reader());
-        scrub.place.after = Some(key(8));
+        scrub.place.after = turn(&store, 8);
         for (round, passes) in [(1, 1), (1, 1), (4, 2), (3, 2)] {
             scrub.ask(round);
             while scrub.hurries() {
                 scrub.step(&store.reader(), Duration::ZERO);
             }
-            assert_eq!((scrub.place.passes, scrub.place.after), (passes, None));
+            assert_eq!((scrub.place.passes, scrub.place.after), (passes, 0));
         }
         assert_eq!(scrub.place.round, 4);
     }
@@ -338,7 +363,7 @@ mod tests {
 
     #[test]
     fn the_place_is_read_back_and_a_damaged_note_begins_anew() {
-        let place = Place { after: Some(key(7)), bytes: 3, passes: 4, round: 5 };
+        let place = Place { after: 7, bytes: 3, passes: 4, round: 5 };
         let bytes = encode(&place);
         assert_eq!(decode(&bytes), Some(place));
         assert_eq!(decode(&encode(&Place::default())), Some(Place::default()));

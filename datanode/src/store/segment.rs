@@ -5,6 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::BufMut as _;
 use holdfast_common::DiskId;
@@ -138,12 +139,14 @@ pub(crate) struct Segment {
     /// Held shared by readers. Taken exclusively, and at once released, it says that every reader that may have
     /// found a location before has finished (R5).
     pub(crate) readers: RwLock<()>,
+    /// `header` comes from the checkpoint, and the scrub has yet to read the file's.
+    pub(super) is_header_unread: AtomicBool,
 }
 
 impl Segment {
     #[must_use]
     pub(crate) fn new(header: SegmentHeader, file: Arc<dyn DiskFile>) -> Arc<Self> {
-        Arc::new(Self { header, file, readers: RwLock::new(()) })
+        Arc::new(Self { header, file, readers: RwLock::new(()), is_header_unread: AtomicBool::new(false) })
     }
 
     /// The seed for the checksum of a record at `offset`.

@@ -81,6 +81,8 @@ pub(crate) struct Shared {
     pub(crate) damage: Damage,
     pub(super) unread_places: Unread,
     pub(super) recent_reads: super::recent::RecentReads,
+    /// Only on a rotating disk.
+    pub(super) whole_shards: Option<super::whole::WholeShards>,
     pub(super) scrubbed: Mutex<Place>,
     /// Upkeep is to write the disk's small files anew: one was found damaged.
     pub(super) files_damaged: AtomicBool,
@@ -183,9 +185,9 @@ impl Shared {
         ShardError::NoSpace
     }
 
-    /// Translates a failed read: damage of that shard, unless there was no descriptor for it, or nothing can be read any more.
+    /// Translates a failed read: damage of that shard, unless there was no descriptor or permission, or nothing can be read any more.
     pub(crate) fn unread(&self, key: &dyn std::fmt::Debug, error: &std::io::Error) -> ShardError {
-        if is_out_of_descriptors(error) {
+        if is_out_of_descriptors(error) || error.raw_os_error() == Some(libc::EACCES) {
             return self.trouble("reading", error);
         }
         self.corrupt_reads.fetch_add(1, Ordering::Relaxed);

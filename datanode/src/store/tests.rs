@@ -20,6 +20,7 @@ use holdfast_storage::{RealDirectory, SimulatedDisk, simulated::Fault};
 mod damaged;
 mod failing;
 mod headless;
+pub(super) mod large;
 mod remembered;
 mod spares;
 
@@ -57,6 +58,7 @@ pub(crate) fn options() -> StoreOptions {
         bulk_segment_bytes: 5 << 20,
         limit_bytes: None,
         checkpoint_records: 50,
+        is_rotating: false,
         sabotage: Sabotage::None,
     }
 }

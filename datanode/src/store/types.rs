@@ -71,6 +71,10 @@ pub(crate) struct Grave {
 }
 
 impl ShardKey {
+    pub(crate) fn in_volume(&self) -> (ChunkId, u8) {
+        (self.chunk.chunk, self.shard)
+    }
+
     /// The tombstone that names this shard alone.
     #[must_use]
     pub(crate) fn grave(&self) -> Grave {

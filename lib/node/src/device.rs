@@ -29,6 +29,18 @@ pub fn locate(directory: &Path) -> DiskLocation {
     DiskLocation { disk: 0, path: path.display().to_string(), device, serial }
 }
 
+/// Whether the kernel takes any drive below a directory for a rotating one. Blocks.
+#[must_use]
+pub fn is_rotating(directory: &Path) -> bool {
+    let of_number = |number| {
+        Path::new("/sys/dev/block").join(format!("{}:{}", libc::major(number), libc::minor(number))).canonicalize().ok()
+    };
+    let of_source = || of_number(fs::metadata(locate(directory).device).ok()?.rdev());
+    let device = directory.metadata().ok().and_then(|it| of_number(it.dev())).or_else(of_source);
+    let all = device.map(|device| drives(&device, DEPTH_MAX)).unwrap_or_default();
+    all.iter().any(|drive| attribute(drive, "queue/rotational").as_deref() == Some("1"))
+}
+
 /// The source of the innermost, latest mount that contains a path.
 pub fn mount_source(mounts: &str, path: &Path) -> Option<String> {
     let entries = mounts.lines().filter_map(|line| {

@@ -31,20 +31,23 @@ const LATER: (u64, u32) = (9, 4096);
 /// Steps of upkeep in which a small disk comes to rest.
 const UPKEEP_STEPS_MAX: u32 = 1000;
 
-static SEGMENTS: LazyLock<Image> = LazyLock::new(|| image(false));
-static CHECKPOINT: LazyLock<Image> = LazyLock::new(|| image(true));
+static SEGMENTS: LazyLock<Image> = LazyLock::new(|| image(drop, |name| name.ends_with(".seg")));
+static CHECKPOINT: LazyLock<Image> = LazyLock::new(|| image(|node| node.shut_down(NOW), |name| name == "checkpoint"));
+static INCREMENTAL: LazyLock<Image> =
+    LazyLock::new(|| image(|mut node| while node.maintain(NOW, true) {}, |name| name.starts_with("checkpoint")));
 
 /// Damages a segment of a disk without a checkpoint; see [`Image::damaged`].
 pub(crate) fn run_segments(bytes: &[u8]) {
     run(&SEGMENTS, bytes);
 }
 
-/// Damages the checkpoint.
+/// Damages a checkpoint of each kind. A shard log is decoded before its checksum is known.
 pub(crate) fn run_checkpoint(bytes: &[u8]) {
     run(&CHECKPOINT, bytes);
+    run(&INCREMENTAL, bytes);
 }
 
-fn image(has_checkpoint: bool) -> Image {
+fn image(end: fn(SteppedDatanode), is_target: fn(&str) -> bool) -> Image {
     let disk = SimulatedDisk::default();
     disk.make_directory("disk").expect("the disk is empty");
     disk.make_directory("memory").expect("the disk is empty");
@@ -56,10 +59,8 @@ fn image(has_checkpoint: bool) -> Image {
         assert_eq!(put(&mut node, shard), Status::Ok);
     }
     delete(&mut node, DELETED);
-    if has_checkpoint {
-        node.shut_down(NOW);
-    }
-    let of_kind = |name: &String| if has_checkpoint { name == "checkpoint" } else { name.ends_with(".seg") };
+    end(node);
+    let of_kind = |name: &String| is_target(name);
     let mut files: Vec<String> = shards.list().expect("no fault was planned").into_iter().filter(of_kind).collect();
     files.sort();
     files.iter_mut().for_each(|file| file.insert_str(0, "disk/"));

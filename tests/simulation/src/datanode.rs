@@ -91,6 +91,7 @@ fn store_options(sabotage: Sabotage, seed: u64) -> StoreOptions {
         bulk_segment_bytes: 8 << 20,
         limit_bytes: None,
         checkpoint_records,
+        is_rotating: seed.is_multiple_of(2),
         sabotage: sabotage.datanode(),
     }
 }

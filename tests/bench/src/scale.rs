@@ -2,6 +2,7 @@
 
 mod checkpoints;
 mod dead_host;
+mod disk;
 mod image;
 mod jobs;
 mod large_volume;
@@ -12,6 +13,7 @@ mod rebuild;
 mod report;
 mod sessions;
 mod snapshots;
+mod streams;
 mod volmgr;
 mod volumes;
 
@@ -37,6 +39,8 @@ const PARTS: &[(&str, Measure)] = &[
     ("image", image::measure),
     ("rebuild", rebuild::measure),
     ("dead-host", dead_host::measure),
+    ("disk", disk::measure),
+    ("streams", streams::measure),
     ("maintenance", maintenance::measure),
     ("jobs", jobs::measure),
     ("volumes", volumes::measure),

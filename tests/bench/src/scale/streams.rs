@@ -1,0 +1,53 @@
+//! Disk reads of concurrent streams. Each requests one block at a time, which is the least that a streaming client does.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use holdfast_datanode::{DataRequest, DataResponse, SteppedDatanode};
+use holdfast_proto::data::{ReadShardsRequest, ShardRange};
+
+use super::disk::{Metered, open, put};
+use super::report::{Context, Method, Row};
+
+const BLOCK_BYTES: u32 = 256 << 10;
+const STREAMS: u64 = 16;
+
+fn read(node: &mut SteppedDatanode, chunk: u64, offset: u32, length_bytes: u32) -> Result<()> {
+    let range = ShardRange { disk: 1, volume: 1, incarnation: 1, chunk, nonce: 1, shard: 0, offset, length_bytes };
+    let request = ReadShardsRequest { ranges: vec![range], ..ReadShardsRequest::default() };
+    let answer = node.handle(Duration::ZERO, DataRequest::Read(request));
+    let expected = [bytes::Bytes::from(vec![7_u8; length_bytes as usize])];
+    ensure!(matches!(answer, DataResponse::Read(_, body) if body == expected), "cannot read chunk {chunk}");
+    Ok(())
+}
+
+fn measure_code(context: &Context, code: &str, shard_bytes: u32) -> Result<Row> {
+    let (disk, shards_count) = (Metered::new(&context.dir.join(code))?, context.size(1_u64, 10));
+    SteppedDatanode::format(&*disk)?;
+    let mut node = open(&disk, false)?;
+    (1..=STREAMS * shards_count).try_for_each(|chunk| put(&mut node, chunk, shard_bytes))?;
+    node.shut_down(Duration::ZERO);
+    let reads_per_mib = |is_rotating| -> Result<f64> {
+        let mut node = open(&disk, is_rotating)?;
+        disk.take();
+        for shard in 1..=shards_count {
+            for offset in (0..shard_bytes).step_by(BLOCK_BYTES as usize) {
+                let length_bytes = BLOCK_BYTES.min(shard_bytes - offset);
+                (0..STREAMS).try_for_each(|it| read(&mut node, it * shards_count + shard, offset, length_bytes))?;
+            }
+        }
+        Ok((disk.take().reads << 20) as f64 / (STREAMS * shards_count * u64::from(shard_bytes)) as f64)
+    };
+    let (rotating, solid) = (reads_per_mib(true)?, reads_per_mib(false)?);
+    Ok(Row::new(
+        format!("Disk reads for each MiB of {STREAMS} streams at {code}"),
+        "1.5 on a rotating disk",
+        format!("{rotating:.2}; {solid:.1} on an SSD"),
+        Method::Simulated,
+        rotating <= 1.5,
+    ))
+}
+
+pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
+    Ok(vec![measure_code(context, "4+2", 1 << 20)?, measure_code(context, "6+3", 684 << 10)?])
+}

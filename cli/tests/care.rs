@@ -35,11 +35,11 @@ async fn exit_codes_say_how_the_cluster_is_and_settings_say_what_they_are_now() 
     assert_eq!(field("status --json", "/problems/0/kind"), "no_nodes");
     assert_eq!(field("pause-healing --json", "/paused"), true);
     assert_eq!(run("status").1, 3);
-    let set = r#"{"balance":null,"balance_off":false,"balancing":false,"grace_ms":0,"held_back":"healing is paused","paused":true,"scrub_period_ms":604800000,"share_percent":25}"#;
+    let set = r#"{"balance":null,"balance_off":false,"balancing":false,"grace_ms":0,"held_back":"healing is paused","host_grace_ms":3600000,"paused":true,"scrub_period_ms":2592000000,"share_percent":25}"#;
     assert_eq!(run("cluster set --grace 0 --json"), (set.to_owned(), 0));
     assert_eq!(
         run("resume-healing --json").0,
-        r#"{"balance":null,"balance_off":false,"balancing":false,"grace_ms":0,"held_back":null,"paused":false,"scrub_period_ms":604800000,"share_percent":25}"#
+        r#"{"balance":null,"balance_off":false,"balancing":false,"grace_ms":0,"held_back":null,"host_grace_ms":3600000,"paused":false,"scrub_period_ms":2592000000,"share_percent":25}"#
     );
     assert_eq!(run("status --json").1, 0);
     assert_eq!(run("cluster set --grace soon").1, 2);

@@ -29,7 +29,7 @@ mod volumes;
 
 use group_map::Groups;
 use groups::DiskSets;
-pub(crate) use healing::{HOST_GRACE_MS_INITIAL, HealingSettings};
+pub(crate) use healing::{HOST_GRACE_MS_INITIAL, HealingSettings, SCRUB_PERIOD_MS_INITIAL};
 pub(crate) use history::HISTORY_LEVEL;
 pub(crate) use nodes::check_label;
 pub(crate) use refusal::{Refusal, RefusalKind, SecurityRefusal};
@@ -318,6 +318,7 @@ impl ClusterState {
                 self.cluster = Some(cluster);
                 self.secret = Some(secret);
                 self.healing.host_grace_ms = command.host_grace_ms;
+                self.healing.scrub_period_ms = command.scrub_period_ms;
             }
         }
         Ok(ClusterReply::default())

@@ -20,7 +20,7 @@ Examples:
   holdfast cluster set --grace 30m           # allow for slow reboots
   holdfast cluster set --host-grace 8h       # allow for the repair of a host
   holdfast cluster set --grace 0             # rebuild offline disks immediately
-  holdfast cluster set --scrub-period 30d    # scrub less often";
+  holdfast cluster set --scrub-period 90d    # scrub less often";
 
 const SHUTDOWN_HELP: &str = "\
 All clients flush, and from then on flush each file when it is closed. Healing is paused. The command
@@ -52,7 +52,7 @@ pub(crate) enum ClusterCommand {
         /// The same for a whole host with several datanodes, or 'off'; at least --grace applies [new clusters: 1h]
         #[arg(long, value_name = "DURATION", value_parser = parse_host_grace, group = "settings")]
         host_grace: Option<std::time::Duration>,
-        /// Time in which all data is scrubbed once, such as 30d, or 'off' [initially: 7d]
+        /// Time in which all data is scrubbed once, such as 7d, or 'off' [initially: 30d]
         #[arg(long, value_name = "DURATION", value_parser = parse_period, group = "settings")]
         scrub_period: Option<std::time::Duration>,
         /// Automatic rebalancing [initially: on]

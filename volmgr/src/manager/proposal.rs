@@ -11,7 +11,9 @@ use holdfast_proto::security::AuditRecord;
 use prost::Message;
 
 use super::{Denial, Now};
-use crate::state::{COMMAND_VERSION, HOST_GRACE_MS_INITIAL, RefusalKind, STORAGE_COMMAND_VERSION};
+use crate::state::{
+    COMMAND_VERSION, HOST_GRACE_MS_INITIAL, RefusalKind, SCRUB_PERIOD_MS_INITIAL, STORAGE_COMMAND_VERSION,
+};
 
 /// Longest wait for an entry to be applied, repetitions included.
 pub(crate) const PROPOSE_DEADLINE: Duration = Duration::from_secs(10);
@@ -34,6 +36,7 @@ pub(crate) fn initialising(cluster: ClusterId, secret: [u8; 32]) -> Op {
         cluster: cluster.0.to_vec().into(),
         secret: secret.to_vec().into(),
         host_grace_ms: Some(HOST_GRACE_MS_INITIAL),
+        scrub_period_ms: Some(SCRUB_PERIOD_MS_INITIAL),
     })
 }
 

@@ -8,6 +8,8 @@ use super::ClusterState;
 /// Grace period unless told otherwise: a restart, or a new kernel, takes less.
 const GRACE_MS_DEFAULT: u64 = 5 * 60 * 1000;
 
+/// The scrub period of a new cluster: 8 MB/s on a full disk of 20 TB.
+pub(crate) const SCRUB_PERIOD_MS_INITIAL: u64 = 30 * 24 * 60 * 60 * 1000;
 /// The host grace period of a new cluster. Rebuilding a host moves far more data than rebuilding a disk.
 pub(crate) const HOST_GRACE_MS_INITIAL: u64 = 60 * 60 * 1000;
 

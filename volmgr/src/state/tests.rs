@@ -333,6 +333,7 @@ fn what_no_sound_volume_manager_proposes_stops_the_replica() {
         cluster: CLUSTER.to_vec().into(),
         secret: vec![2; 32].into(),
         host_grace_ms: Some(9),
+        scrub_period_ms: Some(9),
     });
     assert!(state.apply(command(1, Some(again))).is_ok());
     assert_eq!(state, before, "the first secret and settings stay");

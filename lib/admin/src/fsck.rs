@@ -24,7 +24,7 @@ const PAGE_CHUNKS: u32 = 512;
 const SECOND_LOOK_PAUSE: Duration = Duration::from_secs(2);
 /// Shards in one response of a second look, which needs only a few.
 const SECOND_LOOK_SHARDS: u32 = 256;
-/// Chunks whose files one request looks up: each request scans the whole table.
+/// Chunks whose files one request looks up. An earlier release scans the whole table for each.
 const FILES_PAGE_CHUNKS: usize = 32 << 10;
 
 /// Checks a volume. With `verify_data`, the datanodes also read every shard and verify its checksums.

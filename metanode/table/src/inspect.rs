@@ -1,6 +1,7 @@
 //! Answers for who inspects a whole table: `holdfast fsck`. What reads all of it is for a frozen copy.
 
 use super::Table;
+use super::extents::Layer;
 use bytes::Bytes;
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_proto::meta::{ChunkFile, ChunkRecord};
@@ -28,18 +29,20 @@ impl Table {
         (self.chunks.len() - self.freed.len()) as u64
     }
 
-    /// A page of the files that have bytes in these chunks, each with one of its paths. Reads all extents.
+    /// A page of the files that have bytes in these chunks, each with one of its paths.
     pub fn files_of(&self, chunks: &BTreeSet<ChunkId>, after: (ChunkId, InodeId)) -> Vec<ChunkFile> {
         let mut found = BTreeSet::new();
-        let pairs = self
-            .extents
-            .all()
-            .chain(self.past_extents.data_from(Default::default()))
-            .map(|((inode, _), run)| (run.chunk, inode));
-        for pair in pairs.filter(|pair| *pair > after && chunks.contains(&pair.0)) {
-            found.insert(pair);
-            if found.len() > FILES_PAGE_MAX {
-                found.pop_last();
+        let trees = [self.extents.base(), self.extents.layer(Layer::Fresh), self.past_extents.runs()];
+        for chunk in chunks.range(after.0..).copied() {
+            let extents = trees.into_iter().flat_map(|runs| runs.referring_to(chunk, (InodeId(0), 0)));
+            for pair in extents.map(|((inode, _), _)| (chunk, inode)).filter(|pair| *pair > after) {
+                found.insert(pair);
+                if found.len() > FILES_PAGE_MAX {
+                    found.pop_last();
+                }
+            }
+            if found.len() == FILES_PAGE_MAX {
+                break;
             }
         }
         let mut bytes = 0;

@@ -1,8 +1,10 @@
 //! Shows that work follows change and not size: generated tables, sparse disks and simulated clusters, judged by counts.
 
+mod catch_up;
 mod checkpoints;
 mod dead_host;
 mod disk;
+mod fsck;
 mod image;
 mod jobs;
 mod large_volume;
@@ -31,6 +33,7 @@ type Measure = fn(&Context) -> Result<Vec<Row>>;
 
 /// In the order of the table.
 const PARTS: &[(&str, Measure)] = &[
+    ("catch-up", catch_up::measure),
     ("checkpoints", checkpoints::measure),
     ("large-volume", large_volume::measure),
     ("sessions", sessions::measure),
@@ -42,6 +45,7 @@ const PARTS: &[(&str, Measure)] = &[
     ("disk", disk::measure),
     ("streams", streams::measure),
     ("maintenance", maintenance::measure),
+    ("fsck", fsck::measure),
     ("jobs", jobs::measure),
     ("volumes", volumes::measure),
     ("outages", outages::measure),

@@ -21,6 +21,7 @@ mod neighbours;
 mod offline;
 pub mod orders;
 mod outbox;
+mod paging;
 pub mod platform;
 mod recover;
 pub mod requests;

@@ -1,8 +1,7 @@
 //! The table as consensus drives it: commands and snapshots as bytes.
 
-mod paging;
-
 use crate::budget::Share;
+use crate::paging::Paging;
 use bytes::Bytes;
 use holdfast_common::{Incarnation, LogIndex, RaftGroupId, VolumeId};
 use holdfast_consensus::{Broken, PageReader, Snapshot, StateMachine};
@@ -10,8 +9,6 @@ use holdfast_proto::control::TableDigest;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::record::TableCommand;
 use holdfast_table::{Pressure, Sabotage, Table, frees};
-use paging::{Base, FrozenMachine, PAGED_BYTES_MIN};
-use parking_lot::Mutex;
 use prost::Message;
 use std::collections::VecDeque;
 use std::io::Read;
@@ -53,10 +50,7 @@ pub struct TableMachine {
     sabotage: Sabotage,
     /// Apply reports to it, and never depends on it.
     memory: Option<Share>,
-    /// Set while its checkpoints are paged.
-    base: Mutex<Option<Base>>,
-    /// Replaces [`PAGED_BYTES_MIN`].
-    paged_bytes_min: Option<u64>,
+    paging: Paging,
 }
 
 impl From<Table> for TableMachine {
@@ -73,8 +67,9 @@ impl TableMachine {
 
     /// Sets the size in memory from which checkpoints are paged, for simulations and measurements.
     #[must_use]
-    pub fn paged_from(self, bytes: u64) -> Self {
-        Self { paged_bytes_min: Some(bytes), ..self }
+    pub fn paged_from(mut self, bytes: u64) -> Self {
+        self.paging.bytes_min = bytes;
+        self
     }
 
     /// Makes it count against a memory limit.
@@ -177,12 +172,7 @@ impl StateMachine for TableMachine {
     fn snapshot(&self) -> Box<dyn Snapshot> {
         // An unloaded table stays unloaded.
         let unpacked = self.packed.as_deref().map(unpack);
-        let table = unpacked.unwrap_or_else(|| self.table().clone());
-        let paged_bytes_min = self.paged_bytes_min.unwrap_or(PAGED_BYTES_MIN);
-        let is_paged = table.allows_pages() && table.memory_bytes() >= paged_bytes_min;
-        let mut base = self.base.lock();
-        *base = is_paged.then(|| base.take().unwrap_or_default());
-        Box::new(FrozenMachine { table, base: base.clone(), paged_bytes_min })
+        self.paging.freeze(unpacked.unwrap_or_else(|| self.table().clone()))
     }
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Broken> {
@@ -191,9 +181,7 @@ impl StateMachine for TableMachine {
     }
 
     fn restore_paged(&mut self, from: &mut dyn Read, pages: &PageReader) -> Result<(), Broken> {
-        let restored = Table::restore_paged(from, &|file, offset, into| pages.read(file, offset, into));
-        let (table, index) = restored.map_err(|error| Broken(error.to_string()))?;
-        *self.base.get_mut() = Some(Base::new(Mutex::new(pages.checkpoint().zip(Some(index)))));
+        let table = self.paging.restore(from, pages).map_err(|error| Broken(error.to_string()))?;
         self.set_table(table);
         Ok(())
     }
@@ -209,6 +197,8 @@ impl StateMachine for TableMachine {
 
 #[cfg(test)]
 mod tests {
+    mod paged;
+
     use super::*;
     use holdfast_proto::meta::{Configure, Mutation};
 

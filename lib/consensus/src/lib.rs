@@ -3,6 +3,8 @@
 //! This crate is internal: its API may change in any release.
 
 mod backlog_files;
+mod broken;
+mod checkpoint;
 mod config;
 mod core;
 mod driver;
@@ -31,6 +33,7 @@ mod stop;
 mod stored;
 mod turn;
 
+pub use checkpoint::{Outgoing, PageReader, PageWriter};
 pub use config::{COMMAND_BYTES_MAX, ELECTION_TICKS, ExpectedLog, HEARTBEAT_TICKS, NodeConfig};
 pub use formatting::{examine_log, format_log};
 pub use group::Group;
@@ -44,7 +47,6 @@ pub use reserve::release_reserve;
 pub use sabotage::Sabotage;
 pub use scrub::DamagedFile;
 pub use seeding::{seed_log, set_log_aside};
-pub use snapshot::{Outgoing, PageReader, PageWriter};
 pub use status::{GroupError, GroupStatus, OpenError, ProposeError, ReadError, Role, Unapplied};
 pub use stepped::{SnapshotOut, SteppedNode, Turn};
 pub use stop::{Panicked, StopReason};

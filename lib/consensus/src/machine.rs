@@ -5,12 +5,8 @@ use std::io::{self, Read, Write};
 use bytes::Bytes;
 use holdfast_common::LogIndex;
 
-use crate::snapshot::{PageReader, PageWriter};
-
-/// A broken invariant: the replica stops this Raft group, loudly, and the process lives on (R26).
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Broken(pub String);
+pub use crate::broken::Broken;
+use crate::checkpoint::{PageReader, PageWriter};
 
 /// A deterministic state machine, driven by committed commands in the order of their indices.
 pub trait StateMachine: Send + Sync + 'static {

@@ -10,6 +10,7 @@ use holdfast_common::{LogIndex, RaftGroupId};
 use holdfast_storage::Directory;
 use parking_lot::Mutex;
 
+use crate::checkpoint::pages;
 use crate::config::NodeConfig;
 use crate::core::CoreOptions;
 use crate::log::batch::LOG_VERSION;
@@ -121,7 +122,7 @@ fn is_snapshot_file(name: &str) -> bool {
 pub(crate) fn unknown_files(log: &dyn Directory, snapshots: &dyn Directory) -> io::Result<Vec<PathBuf>> {
     let of_log = log.list()?.into_iter().filter(|name| !Log::is_own_file(name)).map(|name| log.path(&name));
     let of_snapshots = snapshots.list()?.into_iter().filter(|name| name != RESERVE && !is_snapshot_file(name));
-    let of_snapshots = of_snapshots.filter(|name| snapshot::pages::group_of(name).is_none());
+    let of_snapshots = of_snapshots.filter(|name| pages::group_of(name).is_none());
     let all = of_log.chain(of_snapshots.map(|name| snapshots.path(&name)));
     Ok(all.filter(|path| !path.ends_with("lost+found")).collect())
 }

@@ -11,9 +11,9 @@ use holdfast_common::Random;
 use holdfast_storage::{Directory, DiskFile, FileSystemSpace, RealDirectory, is_no_space, is_out_of_descriptors};
 use parking_lot::Mutex;
 
+use crate::checkpoint::pages::PageFiles;
 use crate::config::SNAPSHOT_DIRECTORY;
 use crate::health::SharedHealth;
-use crate::snapshot::pages::PageFiles;
 
 /// Name of the file that keeps room for a snapshot.
 pub(crate) const RESERVE: &str = "reserve";

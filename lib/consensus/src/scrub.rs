@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use holdfast_common::RaftGroupId;
 use holdfast_storage::Directory;
 
+use crate::checkpoint::pages::PageFiles;
 use crate::log::parts::Part;
 use crate::log::record::SnapshotMark;
 use crate::log::{Log, segment};
 use crate::snapshot;
-use crate::snapshot::pages::PageFiles;
 use crate::turn::NodeCore;
 
 /// A file of a node that does not verify.

@@ -1,17 +1,17 @@
 //! Snapshots of both state machines, as another replica or a disk gives them: damaged, and forged.
 
-use std::io::Read;
 use std::sync::LazyLock;
 
 use holdfast_common::checksum::{crc32c, crc32c_append};
 use holdfast_consensus::StateMachine;
 use holdfast_metanode::TableMachine;
-use holdfast_table::{Generator, PageIndex, Table};
+use holdfast_table::{Generator, Table};
 use holdfast_volmgr::ClusterMachine;
 
 use crate::damage::{put_checksum, word};
 use crate::edits::edit;
 use crate::input::Input;
+use crate::table::{load_paged, save_paged};
 use crate::{table, volmgr};
 
 /// Bytes of a table's snapshot before its first block, and of a block before its payload.
@@ -42,26 +42,10 @@ pub(crate) fn run(bytes: &[u8]) {
         }
         check::<TableMachine>(&image);
         let has_outline = holdfast_table::Outline::read(&mut &image[..]).is_ok();
-        assert!(has_outline || holdfast_table::Table::restore(&mut &image[..]).is_err());
+        assert!(has_outline || Table::restore(&mut &image[..]).is_err());
     } else {
         check::<ClusterMachine>(&image);
     }
-}
-
-/// The pages of a checkpoint, children first, and then its stream.
-pub(crate) fn save_paged(table: &Table) -> Vec<Vec<u8>> {
-    let (mut stream, mut parts) = (Vec::new(), Vec::<Vec<u8>>::new());
-    table.save_paged(&mut stream, &mut parts, &PageIndex::default()).expect("memory takes all");
-    parts.push(stream);
-    parts
-}
-
-pub(crate) fn load_paged(parts: &[Vec<u8>]) -> Option<Table> {
-    let (stream, pages) = parts.split_last()?;
-    let read = |file: u32, _: u32, into: &mut [u8]| {
-        pages.get(file as usize).map(Vec::as_slice).unwrap_or_default().read_exact(into)
-    };
-    Table::restore_paged(&mut &stream[..], &read).ok().map(|(table, _)| table)
 }
 
 /// Edits one part of a paged checkpoint, and corrects the lengths and checksums that lead to it.

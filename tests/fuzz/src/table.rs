@@ -16,12 +16,11 @@ use holdfast_proto::record::TableCommand;
 use holdfast_proto::snapshots::tagged;
 use holdfast_proto::volume::Manage;
 use holdfast_proto::volume::manage::Change;
-use holdfast_table::{COMMAND_VERSION, FEATURE_LEVEL, Table, is_leader_only};
+use holdfast_table::{COMMAND_VERSION, FEATURE_LEVEL, PageIndex, Table, is_leader_only};
 use prost::Message;
 
 use crate::input::Input;
 use crate::mutations::{block_group, configuration, name, of_client, of_leader, of_level_17, offset, tag};
-use crate::snapshot::{load_paged, save_paged};
 use crate::volume::{check_snapshot, manage, query};
 
 /// A table with a block group, a session and some chunk ids that it may use.
@@ -223,6 +222,22 @@ pub(crate) fn snapshot(machine: &impl StateMachine) -> Vec<u8> {
 pub(crate) fn restored<S: StateMachine + Default>(from: &mut dyn Read) -> Result<S, Broken> {
     let mut machine = S::default();
     machine.restore(from).map(|()| machine)
+}
+
+/// The pages of a checkpoint, children first, and then its stream.
+pub(crate) fn save_paged(table: &Table) -> Vec<Vec<u8>> {
+    let (mut stream, mut parts) = (Vec::new(), Vec::<Vec<u8>>::new());
+    table.save_paged(&mut stream, &mut parts, &PageIndex::default()).expect("memory takes all");
+    parts.push(stream);
+    parts
+}
+
+pub(crate) fn load_paged(parts: &[Vec<u8>]) -> Option<Table> {
+    let (stream, pages) = parts.split_last()?;
+    let read = |file: u32, _: u32, into: &mut [u8]| {
+        pages.get(file as usize).map(Vec::as_slice).unwrap_or_default().read_exact(into)
+    };
+    Table::restore_paged(&mut &stream[..], &read).ok().map(|(table, _)| table)
 }
 
 #[cfg(test)]

@@ -1,12 +1,14 @@
 //! Snapshot files: their bytes, and that only whole and right ones are taken.
 
 use super::*;
+use crate::checkpoint::UNSYNCED_BYTES_MAX;
 use crate::config::NodeConfig;
 use crate::log::Log;
 use crate::log::record::{GroupState, HardState, Record};
 use crate::machine::Broken;
 use crate::members::Members;
 use crate::opening;
+use holdfast_common::{LogIndex, ReplicaId, Term};
 use holdfast_storage::SimulatedDisk;
 
 #[derive(Default)]

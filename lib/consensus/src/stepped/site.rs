@@ -8,6 +8,7 @@ use holdfast_storage::Directory;
 
 use super::{SnapshotOut, Turn};
 use crate::backlog_files;
+use crate::checkpoint::Outgoing;
 use crate::core::backlog::BacklogJob;
 use crate::core::effects::{self, Apply, Freeze, Install};
 use crate::log::record::SnapshotMark;
@@ -16,7 +17,7 @@ use crate::order::{Site, apply_all};
 use crate::outbox::GroupMessage;
 use crate::reserve::Reserve;
 use crate::sabotage::Sabotage;
-use crate::snapshot::{self, Outgoing, SnapshotError, SnapshotHeader};
+use crate::snapshot::{self, SnapshotError, SnapshotHeader};
 use crate::status::{GroupStatus, ProposeError, ReadError};
 use crate::stop::StopReason;
 use crate::turn::Input;

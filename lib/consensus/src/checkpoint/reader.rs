@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use holdfast_common::RaftGroupId;
-use holdfast_common::checksum::crc32c;
 use holdfast_storage::{Directory, DiskFile, RealDirectory};
 
 use super::{Payload, SnapshotError, open_named, read_header};
@@ -25,7 +24,7 @@ pub struct PageReader {
 }
 
 impl PageReader {
-    pub(super) fn open(
+    pub(crate) fn open(
         disk: &dyn Directory,
         (group, checkpoint): (RaftGroupId, u64),
         main: &Arc<dyn DiskFile>,
@@ -69,7 +68,6 @@ impl PageReader {
 pub struct Outgoing {
     /// Each with its length.
     files: Vec<(Arc<dyn DiskFile>, u64)>,
-    checksum: u32,
 }
 
 impl Outgoing {
@@ -85,8 +83,6 @@ impl Outgoing {
 
     pub(crate) fn open_in(disk: &dyn Directory, name: &str) -> io::Result<Self> {
         let main = disk.open(name)?;
-        let mut start = [0; super::FIXED_BYTES];
-        main.read_at(0, &mut start)?;
         let mut files = vec![(Arc::clone(&main), main.length_bytes()?)];
         match read_header(&*main) {
             Ok((header, payload)) => {
@@ -97,19 +93,13 @@ impl Outgoing {
             Err(SnapshotError::Io(error)) => return Err(error),
             Err(_) => {}
         }
-        Ok(Self { files, checksum: crc32c(&start) })
+        Ok(Self { files })
     }
 
     /// In bytes.
     #[must_use]
     pub fn length(&self) -> u64 {
         self.files.iter().map(|(_, length_bytes)| length_bytes).sum()
-    }
-
-    /// Depends on the group, the index, the term and the contents.
-    #[must_use]
-    pub fn checksum(&self) -> u32 {
-        self.checksum
     }
 
     /// Fills `into`.

@@ -14,34 +14,34 @@ use super::{SnapshotError, open_named, read_header, verify_range};
 use crate::log::replay::Replayed;
 
 /// A checkpoint's group and file number.
-pub(super) type Key = (RaftGroupId, u64);
+pub(crate) type Key = (RaftGroupId, u64);
 
 /// An entry of a checkpoint's list of page files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PageFile {
     /// Pages refer to it by this number. Numbers ascend in the order of writing.
-    pub(super) number: u32,
-    pub(super) crc: u32,
+    pub(crate) number: u32,
+    pub(crate) crc: u32,
     /// The file number of the checkpoint that wrote it.
-    pub(super) origin: u64,
-    pub(super) length_bytes: u32,
+    pub(crate) origin: u64,
+    pub(crate) length_bytes: u32,
     /// Of the pages that this checkpoint uses.
-    pub(super) live_bytes: u32,
+    pub(crate) live_bytes: u32,
     /// Not stored.
-    pub(super) is_damaged: bool,
+    pub(crate) is_damaged: bool,
 }
 
 impl PageFile {
-    pub(super) const ENCODED_BYTES: usize = 24;
+    pub(crate) const ENCODED_BYTES: usize = 24;
 
-    pub(super) fn encode(&self, to: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, to: &mut Vec<u8>) {
         to.put_u64_le(self.origin);
         for number in [self.number, self.length_bytes, self.live_bytes, self.crc] {
             to.put_u32_le(number);
         }
     }
 
-    pub(super) fn decode(mut from: &[u8]) -> Self {
+    pub(crate) fn decode(mut from: &[u8]) -> Self {
         let origin = from.get_u64_le();
         let [number, length_bytes, live_bytes, crc] = [(); 4].map(|()| from.get_u32_le());
         Self { number, crc, origin, length_bytes, live_bytes, is_damaged: false }
@@ -55,18 +55,18 @@ impl PageFile {
         (self.origin, self.number) == (other.origin, other.number)
     }
 
-    pub(super) fn verify(&self, disk: &dyn Directory, group: RaftGroupId) -> Result<(), SnapshotError> {
+    pub(crate) fn verify(&self, disk: &dyn Directory, group: RaftGroupId) -> Result<(), SnapshotError> {
         let file = open_named(disk, &self.name(group))?;
         file.forget_cached(0, self.length_bytes.into());
         verify_range(&*file, 0, self.length_bytes.into(), self.crc)
     }
 }
 
-pub(super) fn live_bytes(files: &[PageFile]) -> u64 {
+pub(crate) fn live_bytes(files: &[PageFile]) -> u64 {
     files.iter().map(|file| u64::from(file.live_bytes)).sum()
 }
 
-pub(super) fn length_bytes(files: &[PageFile]) -> u64 {
+pub(crate) fn length_bytes(files: &[PageFile]) -> u64 {
     files.iter().map(|file| u64::from(file.length_bytes)).sum()
 }
 
@@ -106,24 +106,24 @@ impl PageFiles {
         unused.iter().try_for_each(|name| disk.remove(name))
     }
 
-    pub(super) fn of(&self, key: Key) -> Vec<PageFile> {
+    pub(crate) fn of(&self, key: Key) -> Vec<PageFile> {
         self.0.lock().get(&key).map(|listed| listed.files.clone()).unwrap_or_default()
     }
 
     /// Lists the files of `base` for a new checkpoint too. `None` if the base has been removed.
-    pub(super) fn inherit(&self, key: Key, base: u64) -> Option<Vec<PageFile>> {
+    pub(crate) fn inherit(&self, key: Key, base: u64) -> Option<Vec<PageFile>> {
         let mut lists = self.0.lock();
         let listed = lists.get(&(key.0, base))?.clone();
         lists.insert(key, listed.clone());
         Some(listed.files)
     }
 
-    pub(super) fn add(&self, key: Key, file: PageFile) {
+    pub(crate) fn add(&self, key: Key, file: PageFile) {
         self.0.lock().entry(key).or_default().files.push(file);
     }
 
     /// Replaces a checkpoint's list, and removes the files that are no longer listed anywhere. The caller syncs the directory.
-    pub(super) fn set(&self, disk: &dyn Directory, key: Key, mut files: Vec<PageFile>) {
+    pub(crate) fn set(&self, disk: &dyn Directory, key: Key, mut files: Vec<PageFile>) {
         let (group, mut lists) = (key.0, self.0.lock());
         let Listed { files: mut former, sends_count } = lists.remove(&key).unwrap_or_default();
         for file in &mut files {

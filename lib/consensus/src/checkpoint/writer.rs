@@ -15,7 +15,7 @@ pub struct PageWriter<'a> {
     key: Key,
     sabotage: Sabotage,
     /// Nothing is inherited, so that all dead bytes are freed.
-    pub(super) is_full: bool,
+    pub(crate) is_full: bool,
     /// Ascending by number.
     files: Vec<PageFile>,
     /// `None` without a base.
@@ -26,7 +26,7 @@ pub struct PageWriter<'a> {
 }
 
 impl<'a> PageWriter<'a> {
-    pub(super) fn new(disk: &'a dyn Directory, lists: &'a PageFiles, key: Key, sabotage: Sabotage) -> Self {
+    pub(crate) fn new(disk: &'a dyn Directory, lists: &'a PageFiles, key: Key, sabotage: Sabotage) -> Self {
         Self { disk, lists, key, sabotage, is_full: false, files: Vec::new(), victims: None, open: None, file_bytes: 0 }
     }
 
@@ -89,7 +89,7 @@ impl<'a> PageWriter<'a> {
     }
 
     /// Syncs the contents of the new files. Returns the checkpoint's list, and the bytes that the next one is expected to reuse.
-    pub(super) fn finish(mut self) -> io::Result<(Vec<PageFile>, u64)> {
+    pub(crate) fn finish(mut self) -> io::Result<(Vec<PageFile>, u64)> {
         self.close()?;
         self.files.retain(|file| file.live_bytes > 0);
         if self.victims.iter().flatten().any(|victim| self.files.iter().any(|file| file.number == *victim)) {

@@ -12,7 +12,6 @@ use holdfast_proto::dedupe::{Change, Phase, Progress, Redirect, Remap, Run, Stat
 use holdfast_proto::meta::{ChunkRecord, Code, Move, MutateResponse};
 use holdfast_proto::snapshots::live;
 use holdfast_proto::volume::Report;
-use std::ops::Bound::{Included, Unbounded};
 
 /// Extents examined for one page, which then takes at most 256 KiB.
 const PAGE_EXTENTS_MAX: usize = if cfg!(test) { 3 } else { 4096 };
@@ -108,11 +107,7 @@ impl Table {
         if self.feature_level() < STORAGE_LEVEL {
             return Err(Code::NotSupported);
         }
-        let from = (InodeId(Item::number(cursor, 0)), Item::number(cursor, 1));
-        // Saved holes count too: any number of them can lie between two extents.
-        let [present, past] =
-            [self.extents.base(), self.past_extents.runs()].map(|runs| runs.range(Included(&from), Unbounded));
-        let mut all = present.chain(past).map(|((inode, file_offset), run)| Remnant { inode, file_offset, run });
+        let mut all = self.remnants((InodeId(Item::number(cursor, 0)), Item::number(cursor, 1)));
         let extents = all.by_ref().take(PAGE_EXTENTS_MAX).filter_map(|it| self.stored_extent(&it)).collect();
         let next = all.next().map(|it| [it.inode.0, it.file_offset].map(u64::to_be_bytes).concat().into());
         Ok(Report { extents, next, ..Report::default() })

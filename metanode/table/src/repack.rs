@@ -132,12 +132,13 @@ impl Table {
     }
 
     /// Extents from a place on, in the order of files. Those that snapshots hold come last, under tagged numbers.
+    /// Saved holes come too, with chunk 0, so that the caller can stop among them.
     pub fn remnants(&self, from: (InodeId, u64)) -> impl Iterator<Item = Remnant> {
         let extents = self
             .extents
             .base()
             .range(Bound::Included(&from), Bound::Unbounded)
-            .chain(self.past_extents.data_from(from));
+            .chain(self.past_extents.runs().range(Bound::Included(&from), Bound::Unbounded));
         extents.map(|((inode, file_offset), run)| Remnant { inode, file_offset, run })
     }
 

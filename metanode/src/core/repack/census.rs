@@ -48,7 +48,8 @@ pub(super) struct Census<L> {
 
 impl<L: Copy + Ord> Census<L> {
     pub(super) fn new() -> Self {
-        Self { window: ChunkId(0)..NO_LIMIT, from: (InodeId(0), 0), open: BTreeMap::new(), ranges_count: 0 }
+        // Chunk 0 is a saved hole.
+        Self { window: ChunkId(1)..NO_LIMIT, from: (InodeId(0), 0), open: BTreeMap::new(), ranges_count: 0 }
     }
 
     /// Looks at the next extents, and tells `found` of each chunk whose extents got a label. True at the end.

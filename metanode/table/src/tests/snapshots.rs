@@ -153,7 +153,8 @@ impl Run {
 
     fn repack(&mut self) {
         let table = self.fixture.table.clone();
-        let all: Vec<_> = table.remnants(Default::default()).collect();
+        let all: Vec<_> =
+            table.remnants(Default::default()).filter(|it| it.run.chunk != crate::records::HOLE).collect();
         let inline =
             all.iter().filter(|it| table.inline.contains(&it.run.chunk) && table.extents().is_settled(live(it.inode)));
         assert!(inline.eq(&table.inline_remnants()));

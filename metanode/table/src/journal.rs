@@ -4,7 +4,7 @@ use super::Table;
 use super::hasher::{Digest, Hasher};
 use super::records::Slot;
 use super::tree::PackedTree;
-use holdfast_common::{ChunkId, DiskId};
+use holdfast_common::{ChunkId, DiskId, InodeId};
 use imbl::Vector;
 
 /// A log keeps one entry for this many extents, within bounds. So the walk after an overflow costs a small multiple of the changes.
@@ -18,6 +18,7 @@ pub(super) struct Journal {
     released: ChunkLog,
     /// By disk: the version of the block groups after the last change of one of its slots.
     slots: PackedTree<u64, u64>,
+    preferences_ns: Option<i64>,
 }
 
 /// The chunks of the latest changes of one kind.
@@ -83,6 +84,17 @@ impl Table {
         for (_, disk) in slot.disks() {
             self.journal.0.slots.insert(disk.0, self.counters.groups_version + 1);
         }
+    }
+
+    pub(super) fn note_preference(&mut self, id: InodeId) {
+        if self.inodes.get(&id).is_some_and(|inode| inode.mapped_pages > 0) {
+            self.journal.0.preferences_ns = Some(self.last_time_ns());
+        }
+    }
+
+    /// Changes when a file with data gets another class or compression.
+    pub fn preferences_ns(&self) -> Option<i64> {
+        self.journal.0.preferences_ns
     }
 
     /// Of files and snapshots.

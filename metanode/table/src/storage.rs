@@ -69,6 +69,7 @@ impl Table {
             };
             if new != old {
                 self.known_mut(id)?.flags = (flags - InodeFlags::STORAGE) | new.flags();
+                self.note_preference(id);
             }
         }
         let attr = if let [only] = op.inodes[..] { self.get_attr(InodeId(only)).ok() } else { None };

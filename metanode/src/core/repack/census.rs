@@ -1,4 +1,4 @@
-//! A walk over all extents that joins the overlapping references of each chunk, for a conversion.
+//! A walk over all extents, or those of some chunks, that joins the overlapping references of each chunk, for a conversion.
 //!
 //! The table changes between the steps: an error in the result costs space, never data.
 
@@ -38,6 +38,8 @@ impl<L: Copy + Ord> Coverage<L> {
 
 #[derive(Debug)]
 pub(super) struct Census<L> {
+    /// Only the references to these are read, those to the last one first.
+    only: Option<Vec<ChunkId>>,
     /// The chunks of this walk.
     window: Range<ChunkId>,
     from: (InodeId, u64),
@@ -49,7 +51,11 @@ pub(super) struct Census<L> {
 impl<L: Copy + Ord> Census<L> {
     pub(super) fn new() -> Self {
         // Chunk 0 is a saved hole.
-        Self { window: ChunkId(1)..NO_LIMIT, from: (InodeId(0), 0), open: BTreeMap::new(), ranges_count: 0 }
+        Self { only: None, window: ChunkId(1)..NO_LIMIT, from: (InodeId(0), 0), open: BTreeMap::new(), ranges_count: 0 }
+    }
+
+    pub(super) fn of(chunks: Vec<ChunkId>) -> Self {
+        Self { only: Some(chunks), ..Self::new() }
     }
 
     /// Looks at the next extents, and tells `found` of each chunk whose extents got a label. True at the end.
@@ -61,6 +67,9 @@ impl<L: Copy + Ord> Census<L> {
         mut found: impl FnMut(ChunkId, &Coverage<L>),
     ) -> bool {
         let mut report = |(chunk, coverage): (ChunkId, Coverage<L>)| found(chunk, &coverage);
+        if self.only.is_some() {
+            return self.walk_chunks(table, looks_max, label, report);
+        }
         for (looks, remnant) in table.remnants(self.from).enumerate() {
             if looks == looks_max {
                 self.from = (remnant.inode, remnant.file_offset);
@@ -76,6 +85,28 @@ impl<L: Copy + Ord> Census<L> {
         let next = Self { window: self.window.end..NO_LIMIT, ..Self::new() };
         std::mem::replace(self, next).open.into_iter().for_each(report);
         self.window.is_empty()
+    }
+
+    fn walk_chunks(
+        &mut self,
+        table: &Table,
+        mut looks_left: usize,
+        mut label: impl FnMut(&Remnant) -> Option<L>,
+        mut report: impl FnMut((ChunkId, Coverage<L>)),
+    ) -> bool {
+        while let Some(chunk) = self.only.as_ref().and_then(|only| only.last().copied()) {
+            for remnant in table.references(chunk, self.from).take(looks_left) {
+                (self.from, looks_left) = ((remnant.inode, remnant.file_offset), looks_left - 1);
+                label(&remnant).and_then(|it| self.note(table, remnant.run, it)).into_iter().for_each(&mut report);
+            }
+            if looks_left == 0 {
+                return false;
+            }
+            std::mem::take(&mut self.open).into_iter().for_each(&mut report);
+            self.only.as_mut().and_then(Vec::pop);
+            (self.from, self.ranges_count, looks_left) = ((InodeId(0), 0), 0, looks_left - 1);
+        }
+        true
     }
 
     /// Returns the chunk's coverage if this was its last reference.

@@ -1,6 +1,7 @@
 //! Decides when data is rewritten to its target, and gathers it into batches (decision 55).
 //!
 //! A survey fills the backlog, and passes work it off. Nothing is persistent: a new leader surveys again.
+//! After a survey that found nothing, the next one reads only the chunks that have changed.
 
 use super::backlog::{Backlog, Route};
 use super::batch::{Batch, Purpose};
@@ -16,7 +17,7 @@ use crate::core::view::View;
 use holdfast_common::limits::CHUNK_BYTES_MAX;
 use holdfast_common::{ChunkId, Pauses};
 use holdfast_proto::storage::Conversion;
-use holdfast_table::Table;
+use holdfast_table::{LogPosition, Table};
 use std::collections::BTreeSet;
 
 /// Part of the floor's interval that lies between two surveys at least.
@@ -50,6 +51,33 @@ struct Survey {
     begun_ms: u64,
 }
 
+/// The table's journal when a survey began.
+#[derive(Clone, Copy, Debug)]
+struct Baseline {
+    referenced: LogPosition,
+    released: LogPosition,
+    preferences_ns: Option<i64>,
+}
+
+impl Baseline {
+    /// `None` if data can leave its target without an entry in the journal: by its age, or by emerging from a dead interval.
+    fn of(table: &Table) -> Option<Self> {
+        let ages = table.storage().live_classes().any(|(_, class)| class.transition.is_some());
+        (!ages && table.extents().inodes_with_dead(1).is_empty()).then(|| Self {
+            referenced: table.referenced_chunks().end(),
+            released: table.released_chunks().end(),
+            preferences_ns: table.preferences_ns(),
+        })
+    }
+
+    /// The chunks whose target may have changed, descending; `None` if any may.
+    fn changes(self, table: &Table) -> Option<Vec<ChunkId>> {
+        let mut chunks = BTreeSet::from_iter(table.referenced_chunks().since(self.referenced)?);
+        chunks.extend(table.released_chunks().since(self.released)?);
+        (self.preferences_ns == table.preferences_ns()).then(|| chunks.into_iter().rev().collect())
+    }
+}
+
 #[derive(Debug)]
 struct Pass {
     gatherer: Gatherer,
@@ -67,6 +95,7 @@ pub(super) struct Converter {
     surveyed_ns: Option<i64>,
     /// The digest of its files then.
     surveyed_files: u64,
+    baseline: Option<Baseline>,
     survey: Option<Survey>,
     backlog: Backlog,
     pass: Option<Pass>,
@@ -160,15 +189,21 @@ impl Converter {
         }
     }
 
+    fn begin_survey(&mut self, table: &Table, begun_ms: u64) {
+        let clean = self.baseline.filter(|_| self.surveyed_ns.is_some() && self.backlog.pending_bytes == 0);
+        let census = clean.and_then(|it| it.changes(table)).map_or_else(Census::new, Census::of);
+        self.baseline = Baseline::of(table).or(clean);
+        (self.surveyed_ns, self.surveyed_files) = (Some(table.last_time_ns()), table.files_digest());
+        self.survey = Some(Survey { census, found: Backlog::default(), begun_ms });
+    }
+
     fn go_on_surveying(&mut self, view: &impl View, patience: &Patience) {
         let now_ms = view.now_ms();
         if !self.unreadable.0.is_empty() && now_ms >= self.unreadable.1 && self.obstacle.is_some() {
             (self.unreadable, self.surveyed_ns) = Default::default();
         }
         if self.survey.is_none() && now_ms >= self.next_survey_ms && self.is_outdated(view) {
-            (self.surveyed_ns, self.surveyed_files) =
-                view.table(|table| (Some(table.last_time_ns()), table.files_digest()));
-            self.survey = Some(Survey { census: Census::new(), found: Backlog::default(), begun_ms: now_ms });
+            self.begin_survey(&view.table(Table::clone), now_ms);
         }
         // A frozen copy: nobody waits while it is read.
         let ends = |it: &mut Survey| {

@@ -431,3 +431,24 @@ fn five_deduplicated_copies_of_a_gibibyte_shrink_to_little_more_than_their_disti
     let mebibytes = world.settle() / MIB;
     assert!((1200..1380).contains(&mebibytes), "{mebibytes}");
 }
+
+#[test]
+fn after_a_clean_survey_only_changed_chunks_are_read_and_every_cause_is_still_found() {
+    let reads = [10, 100].map(|count| {
+        let mut world = World::with_stripes(count);
+        world.assert_at_rest();
+        let (clone, former_count) = (world.copy(0..4 << 20), holdfast_common::meter::records_read());
+        world.convert();
+        let reads_count = holdfast_common::meter::records_read() - former_count;
+        world.set_class(clone, COLD);
+        assert_eq!(world.convert()[1], 0);
+        world.punch(0, 4 << 20);
+        assert_eq!(world.convert()[1], 4, "the hotter reference is gone");
+        world.append(ZONED, (2, 4), 4 * MIB, None);
+        assert_eq!(world.convert()[2], 0, "a client wrote to another layout");
+        world.set_class(clone, 0);
+        assert_eq!(world.convert()[1], 0);
+        reads_count
+    });
+    assert_eq!(reads[0], reads[1]);
+}

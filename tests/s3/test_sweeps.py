@@ -1,4 +1,6 @@
-"""Lifecycle sweeps that take several slices. With a short day, a slice has 256 versions."""
+"""Lifecycle sweeps that take several slices. With a short day, a slice has 256 versions or 16 uploads."""
+
+import re
 
 from support import Bucket, Cluster, until
 
@@ -24,3 +26,23 @@ def test_another_gateway_continues_a_sweep_after_its_last_key(tmp_path):
         cluster.serve(HOLDFAST_S3_DAY="2h")
         until(lambda: not (cluster.mount / "tmp").exists() and not (cluster.mount / "tmp2").exists())
         assert demo.names() == ["kept", "logs/0000", "m", "z"]
+
+
+def test_a_sweep_continues_among_the_uploads_of_one_key_and_logs_its_progress(tmp_path):
+    with Cluster(tmp_path, "--metanodes=1") as cluster:
+        demo, logs = Bucket(cluster.gateway.client(), "demo"), tmp_path / "logs"
+        for key in ["kept"] * 20 + ["tmp"] * 14:
+            demo.create_multipart_upload(Key=key)
+        demo.put("tmp")
+        rule = PAST | {"Filter": {"Prefix": "tmp"}, "AbortIncompleteMultipartUpload": {"DaysAfterInitiation": 1}}
+        demo.put_bucket_lifecycle_configuration(LifecycleConfiguration={"Rules": [rule]})
+        cluster.serve(HOLDFAST_S3_DAY="1s", HOLDFAST_LOG_DIR=str(logs))
+
+        def log():
+            return "".join(file.read_text() for file in sorted(logs.iterdir()))
+
+        until(lambda: "the lifecycle run of bucket 'demo' is complete" in log())
+        progress = re.findall(r"has visited (\d+ \w+)", log())
+        assert progress[:4] == ["16 directories", "32 directories", "16 uploads", "32 uploads"]
+        until(lambda: [it["Key"] for it in demo.list_multipart_uploads()["Uploads"]] == ["kept"] * 20)
+        until(lambda: not demo.names())

@@ -1,5 +1,6 @@
 //! Background work: events, lifecycle rules, and what a dead gateway has left behind. Every gateway takes part, and each step may be repeated.
 
+mod position;
 mod rules;
 mod slices;
 

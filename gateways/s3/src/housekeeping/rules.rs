@@ -1,7 +1,5 @@
 //! Applies lifecycle rules to the uploads and versions of a bucket. Each action is guarded, and may be repeated.
 
-use std::time::Duration;
-
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, TryStreamExt as _};
 use holdfast_common::InodeId;
@@ -11,10 +9,9 @@ use s3s::S3ErrorCode;
 use tokio::time::Instant;
 
 use crate::error::Result;
-use crate::key;
 use crate::settings::lifecycle::{self, Candidate, Clock, Standing, transition};
 use crate::settings::notification::EXPIRED;
-use crate::store::{Actor, Bucket, Condition, Cursor, Entry, Scope, Versions};
+use crate::store::{Actor, Bucket, Condition, Entry, Scope, Versions};
 
 const BATCH_VERSIONS: usize = 256;
 /// Leaves most of the session's requests to the gateway's clients.
@@ -41,12 +38,9 @@ impl Rules<'_> {
         Ok(candidate.has_expired(&self.bucket.settings().await?.lifecycle, &self.clock))
     }
 
-    pub(super) async fn expire_uploads(&self) -> Result<()> {
-        let mut uploads = Cursor::indexed(self.bucket, key::UPLOADS, &Scope::default()).await?;
-        while let Some(upload) = uploads.next().await? {
-            if self.is_due(upload.candidate(Standing::Upload)).await? {
-                unless_refused(self.bucket.abort_upload(&upload.key, &upload.name).await)?;
-            }
+    pub(super) async fn expire_upload(&self, upload: &Entry) -> Result<()> {
+        if self.is_due(upload.candidate(Standing::Upload)).await? {
+            unless_refused(self.bucket.abort_upload(&upload.key, &upload.name).await)?;
         }
         Ok(())
     }
@@ -90,9 +84,9 @@ impl Rules<'_> {
         Ok(())
     }
 
-    /// Advances a sweep for about this long, and by at least one key. Returns whether it is complete.
-    pub(super) async fn visit_versions(&self, sweep: &mut Sweep, duration: Duration) -> Result<bool> {
-        let (deadline, settings) = (Instant::now() + duration, self.bucket.known_settings());
+    /// Advances a sweep until about the deadline, and by at least one key. Returns whether it is complete.
+    pub(super) async fn visit_versions(&self, sweep: &mut Sweep, deadline: Instant) -> Result<bool> {
+        let settings = self.bucket.known_settings();
         for prefix in lifecycle::prefixes(&settings.lifecycle) {
             let is_passed = sweep.after > prefix && !sweep.after.starts_with(&prefix);
             if !is_passed && !self.visit_prefix(prefix, sweep, deadline).await? {

@@ -158,16 +158,18 @@ impl Bucket {
         }
     }
 
-    pub(crate) async fn remove_abandoned_parts(&self) -> Result<()> {
-        let mut directories = Cursor::directory(self, &self.path(key::PARTS).await?, "", "");
-        while let Some(directory) = directories.next().await? {
-            let id = directory.name.trim_end_matches('/');
-            let Some(key) = self.path(&parts_path(id)).await?.target().map(|entry| entry.record.key.clone()) else {
-                continue;
-            };
-            if self.upload(&key, id).await.is_err_and(|failure| failure.is(&S3ErrorCode::NoSuchUpload)) {
-                self.remove_parts(&key, id).await?;
-            }
+    /// The directories of parts whose names follow `after`.
+    pub(crate) async fn part_directories(&self, after: &str) -> Result<Cursor<'_>> {
+        Ok(Cursor::directory(self, &self.path(key::PARTS).await?, "", after))
+    }
+
+    pub(crate) async fn remove_parts_if_abandoned(&self, directory: &str) -> Result<()> {
+        let id = directory.trim_end_matches('/');
+        let Some(key) = self.path(&parts_path(id)).await?.target().map(|entry| entry.record.key.clone()) else {
+            return Ok(());
+        };
+        if self.upload(&key, id).await.is_err_and(|failure| failure.is(&S3ErrorCode::NoSuchUpload)) {
+            self.remove_parts(&key, id).await?;
         }
         Ok(())
     }

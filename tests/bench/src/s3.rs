@@ -1,6 +1,6 @@
 //! The S3 gateway beside MinIO and SeaweedFS. Each system runs alone, in namespaces of its own.
 
-mod client;
+pub(crate) mod client;
 pub(crate) mod crowd;
 pub(crate) mod import;
 mod servers;

@@ -17,13 +17,13 @@ use crate::host::MOUNT_TIMEOUT;
 const BUCKET: &str = "bench";
 
 #[derive(Clone)]
-pub(super) struct Endpoint {
-    pub(super) address: String,
-    pub(super) key: String,
-    pub(super) secret: String,
+pub(crate) struct Endpoint {
+    pub(crate) address: String,
+    pub(crate) key: String,
+    pub(crate) secret: String,
 }
 
-pub(super) struct Connection {
+pub(crate) struct Connection {
     address: String,
     signer: Signer,
     bucket: String,
@@ -31,7 +31,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) async fn open(endpoint: &Endpoint) -> Result<Self> {
+    pub(crate) async fn open(endpoint: &Endpoint) -> Result<Self> {
         let socket = TcpStream::connect(&endpoint.address).await?;
         socket.set_nodelay(true)?;
         let (sender, connection) = http1::handshake(TokioIo::new(socket)).await?;
@@ -41,12 +41,16 @@ impl Connection {
         Ok(Self { address, signer, bucket: BUCKET.to_owned(), sender })
     }
 
-    pub(super) fn with_bucket(self, name: &str) -> Self {
+    pub(crate) fn with_bucket(self, name: &str) -> Self {
         Self { bucket: name.to_owned(), ..self }
     }
 
     pub(super) async fn create_bucket(&mut self) -> Result<()> {
         self.send(Method::PUT, "", "", Bytes::new()).await.map(drop)
+    }
+
+    pub(crate) async fn put_lifecycle(&mut self, rules: &'static str) -> Result<()> {
+        self.send(Method::PUT, "", "lifecycle=", rules.into()).await.map(drop)
     }
 
     /// Returns once the server has the bucket, and has accepted an object.

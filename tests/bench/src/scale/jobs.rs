@@ -1,4 +1,6 @@
-//! The work that deduplication and replication repeat, and the memory of a round, on a real cluster.
+//! The work that deduplication, replication and lifecycle repeat, and the memory of a round, on a real cluster.
+
+mod lifecycle;
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -32,6 +34,7 @@ pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
     for added_mib in context.size([0, 27], [45, 450]) {
         rows.push(dedupe(&holdfast, added_mib, &mut random)?);
     }
+    rows.push(lifecycle::measure(context, &holdfast)?);
     holdfast.stop().map(|()| rows)
 }
 

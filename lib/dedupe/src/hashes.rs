@@ -4,10 +4,12 @@
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read as _, Write as _};
 use std::path::{Path, PathBuf};
+
+use holdfast_proto::dedupe::StoredExtent;
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
 use crate::Settings;
-use crate::blocks::{Address, Block};
+use crate::blocks::{Address, Block, Cutter};
 
 pub(crate) type Hash = [u8; 8];
 
@@ -120,4 +122,19 @@ impl Hashes {
         self.output = Some(output);
         Ok(())
     }
+}
+
+/// Returns the kept hashes of an extent's blocks, and then tries to keep their file offsets as their hashes. For the fuzzer.
+#[must_use]
+pub fn exchange_hashes(settings: &Settings, extent: &StoredExtent) -> Vec<Option<u64>> {
+    let (mut cutter, mut hashes, mut found) = (Cutter::new(settings.block_bytes), Hashes::default(), Vec::new());
+    let mut blocks = cutter.cut(extent);
+    blocks.extend(cutter.finish());
+    hashes.open(settings, blocks.len() as u64).ok();
+    for block in &blocks {
+        found.push(hashes.find(block).map(u64::from_le_bytes));
+        hashes.add(block, block.file_offset.to_le_bytes());
+    }
+    hashes.flush(true).ok();
+    found
 }

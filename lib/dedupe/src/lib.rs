@@ -15,6 +15,7 @@ mod volume;
 
 use std::path::PathBuf;
 
+pub use hashes::exchange_hashes;
 pub use run::run;
 pub use volume::{Remapped, Volume};
 

@@ -12,6 +12,7 @@ mod sent;
 mod transfer;
 
 use self::create::Creation;
+pub use self::frontier::resumed_cookie;
 use self::frontier::{Frontier, Position};
 pub(crate) use self::journal::{BOOKMARK_XATTR, Journal};
 use crate::diff::Diff;

@@ -22,6 +22,7 @@ mod scratch;
 pub mod settings;
 mod side;
 
+pub use apply::resumed_cookie;
 pub use catalog::{
     clean_up, clean_up_after_others, delete_snapshot, delete_unless_held, policy, require_writable, snapshots,
     take_snapshot, take_temporary_snapshot,

@@ -1,7 +1,10 @@
-//! Backup archives. Checksums stop most changes early, so the bytes are also taken as a record, which gets a valid one.
+//! Backup archives, and the bookmarks of copies.
+//! Checksums stop most changes early, so the bytes are also taken as a record, which gets a valid one.
 
 use holdfast_backup::archive::{Identity, Item, Node, Reader, Record, Start, VERSION, Writer};
+use holdfast_mirror::resumed_cookie;
 use holdfast_proto::meta::Kind;
+use holdfast_proto::volume::Bookmark;
 use prost::Message as _;
 
 #[derive(prost::Message)]
@@ -12,6 +15,9 @@ struct Envelope {
 
 pub(crate) fn run(bytes: &[u8]) {
     check(bytes);
+    if let Ok(bookmark) = Bookmark::decode(bytes) {
+        check_position(&bookmark.position);
+    }
     if let Some(record) = Envelope::decode(bytes).ok().and_then(|it| it.record) {
         check(&around(record));
     }
@@ -63,5 +69,17 @@ fn check(bytes: &[u8]) {
     if let Some(items) = read(bytes) {
         assert!(matches!(items.last(), Some(Item::Record(Record::End(_)))));
         assert_eq!(read(&write(&items)), Some(items));
+    }
+}
+
+/// Each directory above a position continues at a valid cookie, and skips exactly the entries before it.
+fn check_position(stored: &[u64]) {
+    for depth in 0..=stored.len().min(16) {
+        let directory = &stored[..depth];
+        let first = resumed_cookie(stored, directory).expect("it is unfinished");
+        assert!(first > 0);
+        for cookie in [1, 1.max(first - 1), first, first.saturating_add(1), u64::MAX] {
+            assert_eq!(resumed_cookie(stored, &[directory, &[cookie]].concat()).is_none(), cookie < first);
+        }
     }
 }

@@ -56,6 +56,13 @@ impl Frontier {
     }
 }
 
+/// The cookie at which a job with this stored position continues a task, or `None` if it skips the task. For the fuzzer.
+#[must_use]
+pub fn resumed_cookie(stored: &[u64], task: &[u64]) -> Option<u64> {
+    let frontier = Frontier::at(stored.to_vec());
+    (!frontier.is_done(task)).then(|| frontier.first_below(task))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -363,6 +363,12 @@ impl SteppedDatanode {
         self.open.values_mut().all(|store| store.generate(volume, chunks).is_ok())
     }
 
+    /// Right after a start: the incremental checkpoints that a disk has loaded, and the segments that it has left unopened.
+    #[must_use]
+    pub fn shortcuts(&self, disk: DiskId) -> (u64, u64) {
+        self.open.get(&disk).map_or((0, 0), Store::shortcuts)
+    }
+
     /// Ends the process in order: every disk that serves writes its checkpoint.
     pub fn shut_down(mut self, now: Duration) {
         self.clock.set(now);

@@ -95,6 +95,8 @@ pub struct StoreOptions {
     /// A checkpoint is due after this many records, and a quarter of the shards on the disk, at the latest. From this many shards on,
     /// checkpoints are incremental.
     pub checkpoint_records: u64,
+    /// A start opens all segments if there are at most this many, and otherwise leaves the sealed ones for their first use.
+    pub eager_segments_max: usize,
     /// Seeks are slow, so a shard that is streamed is read whole.
     pub is_rotating: bool,
     /// A rule to break; none but in the simulation.
@@ -109,6 +111,8 @@ impl Default for StoreOptions {
             bulk_segment_bytes: BULK_SEGMENT_BYTES_MAX,
             limit_bytes: None,
             checkpoint_records: 20_000,
+            // A few seconds of a rotating disk.
+            eager_segments_max: 256,
             is_rotating: false,
             sabotage: Sabotage::None,
         }

@@ -40,7 +40,7 @@ pub(super) struct Head {
 pub(super) struct ShardLog {
     number: u64,
     prefix: Prefix,
-    batches_count: u64,
+    pub(super) batches_count: u64,
     entries_count: u64,
 }
 

@@ -1,5 +1,7 @@
 //! When a store writes a checkpoint, and of which kind. Checkpoints bound the time that a start after a crash takes.
 
+use std::sync::atomic::Ordering;
+
 use super::Store;
 use super::checkpoint::{Frozen, Head, Stored};
 use super::index::CHANGES_MAX;
@@ -34,6 +36,13 @@ impl Checkpoints {
 }
 
 impl Store {
+    /// The batches that were appended to the shard log, and the segments whose headers are known only from the checkpoint.
+    pub(crate) fn shortcuts(&self) -> (u64, u64) {
+        let state = self.shared.state.read();
+        let unread = state.segments.values().filter(|it| it.is_header_unread.load(Ordering::Relaxed)).count();
+        (self.checkpoints.stored.log.map_or(0, |log| log.batches_count.saturating_sub(1)), unread as u64)
+    }
+
     /// The larger the index, the more a checkpoint costs, and the more appends it has to spare a start.
     pub(super) fn checkpoint_due(&self, idle: bool) -> bool {
         let shards_count = self.shared.state.read().index.shards_count();

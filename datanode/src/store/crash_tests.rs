@@ -13,7 +13,7 @@ use super::tests::{
     DISK, SMALL, VOLUME, alone, commit_one, delete, delete_named, fresh, key, open, options, payload, put, read,
 };
 use super::types::{Request, ShardError};
-use super::{Store, make_segment};
+use super::{Store, StoreOptions, make_segment};
 use holdfast_common::Random;
 use holdfast_common::test_size::short_or_long;
 use holdfast_storage::SimulatedDisk;
@@ -179,13 +179,19 @@ fn contents(store: &Store, context: &str) -> BTreeMap<u64, Content> {
     found
 }
 
+/// Leaves sealed segments unopened if `number` is even.
+fn varied_options(number: u64) -> StoreOptions {
+    StoreOptions { eager_segments_max: if number.is_multiple_of(2) { 0 } else { usize::MAX }, ..options() }
+}
+
 /// Opens what a crash left and checks every promise. Returns the disk, the store and what is true now.
 fn check(crashed: SimulatedDisk, mut promises: Promises, context: &str) -> (SimulatedDisk, Store, Promises) {
     // A second crash right after opening must change nothing, and neither must the loss of the checkpoint.
     let bare = Survival::All.of(&crashed, &mut Random::new(0));
     let has_checkpoint = !bare.root().is_missing("checkpoint");
     bare.lose_file("checkpoint");
-    let (store, report) = Store::open(crashed.root(), DISK, options(), alone()).expect(context);
+    let (store, report) =
+        Store::open(crashed.root(), DISK, varied_options(promises.next_nonce), alone()).expect(context);
     assert_eq!((report.damaged_bytes, report.damaged_segments), (0, 0), "{context}");
     assert_eq!(report.checkpoint_used, has_checkpoint, "no crash spoils a checkpoint {context}");
     let found = contents(&store, context);
@@ -302,7 +308,7 @@ fn many_crashes_in_a_row_break_no_promise() {
             let context = format!("seed {seed:#x} disk {number} life {life}");
             let survival = SURVIVALS[usize::try_from(random.below(3)).unwrap()];
             disk.die_after(random.below(250));
-            if let Ok((mut store, _)) = Store::open(disk.root(), DISK, options(), alone()) {
+            if let Ok((mut store, _)) = Store::open(disk.root(), DISK, varied_options(life), alone()) {
                 work(&mut store, &disk, &mut random, &mut promises, 120);
             }
             let crashed = survival.of(&disk, &mut random);

@@ -25,8 +25,6 @@ use super::units::to_usize;
 
 /// Bytes read at a time to see whether a file is empty.
 const PIECE_BYTES: u64 = 1 << 20;
-/// Up to this many segments are all opened at the start, which takes a rotating disk a few seconds.
-pub(super) const EAGER_SEGMENTS_MAX: usize = 256;
 
 /// The segment files of a disk.
 #[derive(Default)]
@@ -42,9 +40,10 @@ pub(super) fn survey(
     directory: &Arc<dyn Directory>,
     disk: DiskId,
     checkpoint: Option<&Checkpoint>,
+    eager_segments_max: usize,
 ) -> io::Result<Result<Survey, String>> {
     let (mut found, mut empty) = (Survey::default(), Vec::new());
-    let is_large = checkpoint.is_some_and(|it| it.index.segments.len() > EAGER_SEGMENTS_MAX);
+    let is_large = checkpoint.is_some_and(|it| it.index.segments.len() > eager_segments_max);
     let identity = directory.identity()?;
     for name in directory.list()? {
         let Some((kind, number)) = parse_file_name(&name) else { continue };

@@ -131,8 +131,9 @@ impl Store {
         // A process may have died between a file's new name and its sync: what is answered from it from now on must be durable.
         directory.sync_names()?;
         let checkpoint = checkpoint::load(&*directory, disk);
+        let known = checkpoint.as_ref().ok().and_then(Option::as_ref);
         let Survey { segments, kept_files, last_number } =
-            headers::survey(&directory, disk, checkpoint.as_ref().ok().and_then(Option::as_ref))?
+            headers::survey(&directory, disk, known, options.eager_segments_max)?
                 .map_err(|file| OpenError::Unsupported { file })?;
         let mut recovery = Recovery::new(segments, last_number + 1);
         recovery.use_checkpoint(&*directory, disk, checkpoint)?;

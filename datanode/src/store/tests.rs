@@ -58,6 +58,7 @@ pub(crate) fn options() -> StoreOptions {
         bulk_segment_bytes: 5 << 20,
         limit_bytes: None,
         checkpoint_records: 50,
+        eager_segments_max: 256,
         is_rotating: false,
         sabotage: Sabotage::None,
     }

@@ -248,6 +248,10 @@ coverage! {
     compared_shards,
     /// Puts that datanodes had to refuse.
     refused_puts,
+    /// Incremental checkpoints that starting datanodes loaded.
+    shard_log_appends,
+    /// Segments that they left for their first use.
+    unopened_segments,
     /// Files that lost the end of what was written.
     torn_files,
     /// Sectors that were lost with the power.

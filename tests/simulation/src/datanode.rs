@@ -91,6 +91,7 @@ fn store_options(sabotage: Sabotage, seed: u64) -> StoreOptions {
         bulk_segment_bytes: 8 << 20,
         limit_bytes: None,
         checkpoint_records,
+        eager_segments_max: if (seed / 2).is_multiple_of(2) { 0 } else { usize::MAX },
         is_rotating: seed.is_multiple_of(2),
         sabotage: sabotage.datanode(),
     }
@@ -120,6 +121,9 @@ impl DatanodeRole {
         let (home, disks) = (directory(disk, HOME)?, vec![(identity.disk, directory(disk, DISK)?)]);
         let mut node =
             SteppedDatanode::open(options, disks, &home, times.monotonic).map_err(|error| error.to_string())?;
+        let (appends_count, unopened_count) = node.shortcuts(identity.disk);
+        truth.counts.shard_log_appends += appends_count;
+        truth.counts.unopened_segments += unopened_count;
         audit(&mut node, &identity, times, truth).unwrap_or_else(|wrong| panic!("{} starts: {wrong}", identity.node));
         Ok(Self {
             identity,

@@ -1,7 +1,6 @@
 //! The mechanisms of large disks, at small sizes: shard logs, segments that are opened late, and whole reads.
 
 use super::*;
-use crate::store::headers::EAGER_SEGMENTS_MAX;
 use crate::store::scrub::Scrub;
 use crate::store::segment::{DATA_START, SegmentKind, file_name};
 
@@ -97,7 +96,15 @@ fn a_crash_at_any_operation_of_an_append_a_rewrite_or_a_stop_leaves_a_usable_che
             commit_one(&mut store, delete(&Vec::from_iter(1..=deleted_count))).unwrap();
             disk.die_after(cut);
             let _ = if stops { store.last_checkpoint() } else { store.checkpoint() };
-            assert!(restarts_from_checkpoint(&Survival::Some.of(&disk, &mut Random::new(cut)), &store), "cut at {cut}");
+            for survival in [Survival::Nothing, Survival::Some, Survival::All] {
+                let crashed = survival.of(&disk, &mut Random::new(cut));
+                let (mut next, report) = Store::open(crashed.root(), DISK, options(), alone()).unwrap();
+                assert!(report.checkpoint_used && next.reader().all() == store.reader().all(), "{cut} {survival:?}");
+                // The next batch overwrites the remains of the interrupted one.
+                commit_one(&mut next, delete(&[99])).unwrap();
+                next.checkpoint().unwrap();
+                assert!(restarts_from_checkpoint(&crashed, &next), "{cut} {survival:?}");
+            }
             if !disk.is_dead() {
                 break;
             }
@@ -121,7 +128,7 @@ fn the_changes_of_a_failed_checkpoint_are_in_the_next() {
 
 #[test]
 fn segments_that_a_start_does_not_open_are_served_reclaimed_and_repaired() {
-    let ((disk, mut store), count) = (fresh(), EAGER_SEGMENTS_MAX as u64 + 9);
+    let ((disk, mut store), count) = (fresh(), options().eager_segments_max as u64 + 9);
     let bytes_of = |chunk: u64| if chunk <= 3 { BULK } else { SMALL };
     for chunk in 1..=count {
         store.roll(if chunk <= 3 { SegmentKind::Bulk } else { SegmentKind::Small }).unwrap();

@@ -18,7 +18,8 @@ use super::index::{Phase, SegmentState};
 use super::lazy::LazyFile;
 use super::scan::{ScanError, scan};
 use super::segment::{
-    DATA_START, HeaderError, Segment, SegmentHeader, is_unreadable, parse_file_name, read_header, write_header,
+    DATA_START, HeaderError, Segment, SegmentHeader, SegmentKind, is_unreadable, parse_file_name, read_header,
+    write_header,
 };
 use super::types::ShardKey;
 use super::units::to_usize;
@@ -50,7 +51,7 @@ pub(super) fn survey(
         found.last_number = found.last_number.max(number);
         let known = checkpoint.and_then(|it| it.index.segments.get(&number)).filter(|known| known.kind == kind);
         if is_large && let Some(&SegmentState { phase: Phase::Sealed, generation, size_bytes, .. }) = known {
-            let file = Arc::new(LazyFile::new(directory.clone(), identity, name));
+            let file = Arc::new(LazyFile::new(directory.clone(), identity, name, size_bytes));
             let segment = Segment::new(SegmentHeader { number, kind, generation, disk, size_bytes }, file);
             segment.is_header_unread.store(true, Ordering::Relaxed);
             found.segments.insert(number, segment);
@@ -88,7 +89,23 @@ pub(super) fn survey(
         empty.iter().try_for_each(|name| directory.remove(name))?;
         directory.sync_names()?;
     }
+    if is_large && checkpoint.is_some_and(|it| !fits(it, &found.segments)) {
+        // It is about to be removed. The scan needs the true headers, and this is the last chance to restore damaged ones.
+        return survey(directory, disk, checkpoint, usize::MAX);
+    }
     Ok(Ok(found))
+}
+
+/// Whether the segments can have come from those that a checkpoint lists.
+pub(super) fn fits(checkpoint: &Checkpoint, segments: &BTreeMap<u32, Arc<Segment>>) -> bool {
+    checkpoint.index.segments.iter().all(|(number, known)| {
+        match segments.get(number).map(|it| &it.header).filter(|header| header.generation == known.generation) {
+            Some(header) => (header.kind, header.size_bytes) == (known.kind, known.size_bytes),
+            // A bulk segment goes when its last shard died, which the tombstones behind the checkpoint say; a small one
+            // only after a checkpoint that knows nothing to live in it.
+            None => known.kind == SegmentKind::Bulk || known.live_bytes == 0,
+        }
+    })
 }
 
 /// Whether a file holds no record. Zeros are not believed where the checkpoint lists shards: the fault may be in reading them.

@@ -10,21 +10,29 @@ pub(super) struct LazyFile {
     /// Of the directory at the start. Another disk that is mounted in its place has files of the same names.
     identity: (u64, u64),
     name: String,
+    size_bytes: u64,
     file: OnceLock<Arc<dyn DiskFile>>,
 }
 
 impl LazyFile {
-    pub(super) fn new(directory: Arc<dyn Directory>, identity: (u64, u64), name: String) -> Self {
-        Self { directory, identity, name, file: OnceLock::new() }
+    pub(super) fn new(directory: Arc<dyn Directory>, identity: (u64, u64), name: String, size_bytes: u64) -> Self {
+        Self { directory, identity, name, size_bytes, file: OnceLock::new() }
     }
 
     fn file(&self) -> io::Result<&Arc<dyn DiskFile>> {
         if let Some(file) = self.file.get() {
             return Ok(file);
         }
-        let file = self.directory.open(&self.name)?;
+        let file = self.directory.open(&self.name);
         if self.directory.identity()? != self.identity {
             return Err(io::Error::from_raw_os_error(libc::ESTALE));
+        }
+        let file = file?;
+        // Compaction cannot scan a truncated file.
+        if file.length_bytes()? < self.size_bytes {
+            let path = self.directory.path(&self.name);
+            tracing::warn!(path = %path.display(), "a segment is shorter than its recorded size");
+            file.set_length(self.size_bytes)?;
         }
         Ok(self.file.get_or_init(|| file))
     }

@@ -248,6 +248,9 @@ impl Recovery {
 
     /// Brings a checkpoint up to what became of its segments since. `None` if that cannot have happened.
     fn fit(&self, mut checkpoint: Checkpoint) -> Option<Checkpoint> {
+        if !headers::fits(&checkpoint, &self.segments) {
+            return None;
+        }
         let gone: BTreeSet<u32> = checkpoint
             .index
             .segments
@@ -255,20 +258,8 @@ impl Recovery {
             .filter(|(number, known)| self.segments.get(number).is_none_or(|s| s.header.generation != known.generation))
             .map(|(number, _)| *number)
             .collect();
-        for number in &gone {
-            let known = &checkpoint.index.segments[number];
-            // A bulk segment goes when its last shard died, which the tombstones behind the checkpoint say; a small one
-            // only after a checkpoint that knows nothing to live in it.
-            if known.kind == SegmentKind::Small && known.live_bytes > 0 {
-                return None;
-            }
-        }
         checkpoint.index.purge_segments(&gone);
-        let same = |(number, known): (&u32, &SegmentState)| {
-            let header = &self.segments[number].header;
-            (header.kind, header.size_bytes) == (known.kind, known.size_bytes)
-        };
-        checkpoint.index.segments.iter().all(same).then_some(checkpoint)
+        Some(checkpoint)
     }
 
     fn scan_segments(&mut self) -> Result<(), OpenError> {

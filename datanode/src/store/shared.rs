@@ -185,9 +185,10 @@ impl Shared {
         ShardError::NoSpace
     }
 
-    /// Translates a failed read: damage of that shard, unless there was no descriptor or permission, or nothing can be read any more.
+    /// Translates a failed read: damage of that shard, unless there was no descriptor or permission, the file was replaced, or
+    /// nothing can be read any more.
     pub(crate) fn unread(&self, key: &dyn std::fmt::Debug, error: &std::io::Error) -> ShardError {
-        if is_out_of_descriptors(error) || error.raw_os_error() == Some(libc::EACCES) {
+        if is_out_of_descriptors(error) || matches!(error.raw_os_error(), Some(libc::EACCES | libc::ESTALE)) {
             return self.trouble("reading", error);
         }
         self.corrupt_reads.fetch_add(1, Ordering::Relaxed);

@@ -153,6 +153,52 @@ fn segments_that_a_start_does_not_open_are_served_reclaimed_and_repaired() {
     }
 }
 
+/// Three small segments, with chunks 1 to 3, 4 to 6, and 7 to 9.
+fn with_sealed_segments() -> SimulatedDisk {
+    let (disk, mut store) = fresh();
+    for first in [1, 4, 7] {
+        store.roll(SegmentKind::Small).unwrap();
+        (first..first + 3).for_each(|chunk| put_one(&mut store, chunk, 4096));
+    }
+    store.checkpoint().unwrap();
+    disk
+}
+
+fn open_lazily(disk: &SimulatedDisk) -> Store {
+    Store::open(disk.root(), DISK, StoreOptions { eager_segments_max: 0, ..options() }, alone()).unwrap().0
+}
+
+#[test]
+fn headers_are_restored_before_a_checkpoint_that_does_not_fit_is_removed() {
+    let (disk, headless) = (with_sealed_segments(), file_name(SegmentKind::Small, 1));
+    disk.flip(&headless, 20);
+    disk.flip(&headless, 4096 + 20);
+    disk.lose_file(&file_name(SegmentKind::Small, 2));
+    for _ in 0..2 {
+        assert_eq!(read(&open_lazily(&disk).reader(), 1, 1, 4096), Ok(payload(1, 1, 4096)));
+    }
+}
+
+#[test]
+fn a_truncated_segment_that_the_start_did_not_open_is_compacted() {
+    let disk = with_sealed_segments();
+    disk.root().open(&file_name(SegmentKind::Small, 1)).unwrap().set_length(DATA_START + 8192).unwrap();
+    let mut store = open_lazily(&disk);
+    commit_one(&mut store, delete(&[2, 3])).unwrap();
+    settle(&mut store);
+    assert_ne!(store.shared.state.read().index.get(&key(1)).unwrap().at.segment, 1);
+    assert_eq!(read(&store.reader(), 1, 1, 4096), Ok(payload(1, 1, 4096)));
+}
+
+#[test]
+fn a_read_from_a_replaced_directory_is_not_damage() {
+    let disk = with_sealed_segments();
+    let reader = open_lazily(&disk).reader();
+    disk.fail_next(Fault::Open(libc::ESTALE));
+    assert_eq!(read(&reader, 1, 1, 4096), Err(ShardError::DiskFailed));
+    assert!(reader.outage().is_some_and(|outage| !outage.is_final));
+}
+
 #[test]
 fn a_rotating_disk_reads_a_streamed_shard_once_and_a_bad_sector_costs_only_its_block() {
     const BYTES: u32 = 600 << 10;

@@ -17,7 +17,7 @@ pub use crate::check::Purpose;
 use crate::config::Config;
 use crate::directories::{Directories, State};
 use crate::gateways::{self, Supervised};
-use crate::roles::{Refused, RoleConfig, RoleKind, STOP_DEADLINE, warn_if_open};
+use crate::roles::{DATANODE_STOP_DEADLINE, Refused, RoleConfig, RoleKind, STOP_DEADLINE, warn_if_open};
 use crate::service::{Group, Service as _, serve_metrics};
 use crate::{check, metrics, ownership, securing};
 
@@ -138,12 +138,14 @@ async fn serve_all(
         }
     };
     readiness::stopping();
+    let has_datanode = roles.iter().any(|role| role.kind == RoleKind::Datanode);
+    let deadline = if has_datanode { DATANODE_STOP_DEADLINE } else { STOP_DEADLINE };
     let orderly = async {
         let flushed = gateways.stop().await;
         if is_ready && ended.is_ok() && (announces_stop || systemd::Jobs::list().await.is_shutdown()) {
             Box::pin(wait_for_clients(roles)).await;
         }
-        drop(tokio::time::timeout(STOP_DEADLINE, living.stop()).await.context("shutdown timed out")?);
+        drop(tokio::time::timeout(deadline, living.stop()).await.context("shutdown timed out")?);
         ended.and(flushed)
     };
     tokio::select! {

@@ -14,6 +14,9 @@ use holdfast_volmgr::{BackupSchedule, KeySource, Volmgr, VolmgrConfig, VolmgrErr
 
 /// Longest a role may take to stop; then it is ended as by a crash, which it survives.
 pub(crate) const STOP_DEADLINE: Duration = Duration::from_secs(10);
+/// The same with a datanode, which writes the index of each disk that responds: a gigabyte for 20 TB. It is within `TimeoutStopSec` of
+/// deploy/holdfast.service.
+pub(crate) const DATANODE_STOP_DEADLINE: Duration = Duration::from_secs(170);
 
 /// Longest wait for a Raft log to stop. All that it has acknowledged is durable anyway.
 const LOG_STOP_WAIT: Duration = Duration::from_secs(7);

@@ -124,7 +124,7 @@ impl Frozen {
         directory.rename(TEMPORARY_FILE, CHECKPOINT_FILE)?;
         directory.sync_names()?;
         if continued.is_none() {
-            remove_unused_logs(directory, &stored);
+            remove_leftovers(directory, &stored);
         }
         Ok(stored)
     }
@@ -164,12 +164,12 @@ impl Frozen {
     }
 }
 
-/// Removes the logs that the durable checkpoint does not name. A failure costs only space, until the next call.
-pub(super) fn remove_unused_logs(directory: &dyn Directory, stored: &Stored) {
+/// Removes an unfinished checkpoint, and the logs that the durable one does not name. A failure costs only space, until the next call.
+pub(super) fn remove_leftovers(directory: &dyn Directory, stored: &Stored) {
     let used = stored.log.as_ref().map(ShardLog::file_name);
     for name in directory.list().unwrap_or_default() {
         let is_log = name.strip_prefix(LOG_FILE_PREFIX).is_some_and(|number| number.parse::<u64>().is_ok());
-        if is_log && Some(&name) != used.as_ref() {
+        if name == TEMPORARY_FILE || (is_log && Some(&name) != used.as_ref()) {
             let _ = directory.discard(&name);
         }
     }

@@ -137,7 +137,7 @@ impl Store {
                 .map_err(|file| OpenError::Unsupported { file })?;
         let mut recovery = Recovery::new(segments, last_number + 1);
         recovery.use_checkpoint(&*directory, disk, checkpoint)?;
-        checkpoint::remove_unused_logs(&*directory, &recovery.checkpoints.stored);
+        checkpoint::remove_leftovers(&*directory, &recovery.checkpoints.stored);
         recovery.scan_segments()?;
         recovery.settle_torn(options.sabotage)?;
         recovery.fill_index();

@@ -100,6 +100,7 @@ fn a_crash_at_any_operation_of_an_append_a_rewrite_or_a_stop_leaves_a_usable_che
                 let crashed = survival.of(&disk, &mut Random::new(cut));
                 let (mut next, report) = Store::open(crashed.root(), DISK, options(), alone()).unwrap();
                 assert!(report.checkpoint_used && next.reader().all() == store.reader().all(), "{cut} {survival:?}");
+                assert!(crashed.root().is_missing("checkpoint.tmp") && logs(&crashed).len() <= 1);
                 // The next batch overwrites the remains of the interrupted one.
                 commit_one(&mut next, delete(&[99])).unwrap();
                 next.checkpoint().unwrap();

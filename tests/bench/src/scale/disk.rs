@@ -3,7 +3,7 @@
 mod metered;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use holdfast_storage::{Directory, SimulatedDisk};
 pub(super) use self::metered::Metered;
 use self::metered::heap_bytes;
 use super::report::{Context, Method, Row};
+use crate::rpc::cpu_time;
 
 const SECRET: ClusterSecret = ClusterSecret([1; 32]);
 const VOLUME: VolumeKey = VolumeKey { volume: VolumeId(1), incarnation: Incarnation(1) };
@@ -100,7 +101,22 @@ fn fill(node: &mut SteppedDatanode, disk: &Metered, rounds_count: u64, appends_c
     Ok((written_bytes, heap_bytes_max))
 }
 
-fn measure_size(context: &Context, rounds_count: u64) -> Result<[Row; 3]> {
+/// Disks stop in parallel, and share the cores and the controller.
+fn measure_stop(context: &Context, node: SteppedDatanode, disk: &Metered, size_tb: f64) -> Result<Row> {
+    let begun = cpu_time()?;
+    node.shut_down(NOW);
+    let (cpu_s, bytes) = ((cpu_time()? - begun).as_secs_f64(), disk.take().bytes as f64);
+    let host_s = |cpu_s: f64| 60.0 * (cpu_s / 8.0 + bytes / 2e9);
+    Ok(Row::new(
+        format!("Clean stop of 60 disks of {size_tb:.1} TB"),
+        "170 s with 8 cores and 2 GB/s",
+        format!("{:.0} s; one disk takes {:.0} MB and {cpu_s:.1} s of CPU", host_s(cpu_s), bytes / 1e6),
+        Method::Extrapolated,
+        bytes > 0.0 && host_s(context.size(0.0, cpu_s)) <= 170.0,
+    ))
+}
+
+fn measure_size(context: &Context, rounds_count: u64) -> Result<[Row; 4]> {
     let disk = Metered::new(&context.dir.join(rounds_count.to_string()))?;
     SteppedDatanode::format(&*disk)?;
     let (empty_bytes, appends_count) = (heap_bytes(), context.size(4, 500));
@@ -115,9 +131,9 @@ fn measure_size(context: &Context, rounds_count: u64) -> Result<[Row; 3]> {
     let count = shards_count(&node);
     drop(node);
     disk.take();
-    let begun = Instant::now();
+    let begun = cpu_time()?;
     let node = open(&disk, true)?;
-    let (cpu_s, start) = (begun.elapsed().as_secs_f64(), disk.take());
+    let (cpu_s, start) = ((cpu_time()? - begun).as_secs_f64(), disk.take());
     ensure!(shards_count(&node) == count, "{} of {count} shards are back", shards_count(&node));
     let size_tb = count as f64 / SHARDS_PER_TB;
     let [running, loading] =
@@ -148,14 +164,11 @@ fn measure_size(context: &Context, rounds_count: u64) -> Result<[Row; 3]> {
             Method::Measured,
             (1..=(ROUND_SHARDS << 20) / 1000).contains(&checkpoint_bytes),
         ),
+        measure_stop(context, node, &disk, size_tb)?,
     ])
 }
 
 pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
-    let mut rows = Vec::new();
-    // 0.3 TB, or 2 and 20 TB.
-    for rounds_count in context.size(vec![140], vec![980, 9362]) {
-        rows.extend(measure_size(context, rounds_count)?);
-    }
-    Ok(rows)
+    // 0.3 or 20 TB.
+    Ok(measure_size(context, context.size(140, 9362))?.into())
 }

@@ -5,6 +5,8 @@
 //! names the log's valid prefix, so its rename is the only commit point.
 
 mod codec;
+#[cfg(test)]
+mod golden_tests;
 mod stream;
 
 use std::io;

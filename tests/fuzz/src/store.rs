@@ -33,18 +33,37 @@ const UPKEEP_STEPS_MAX: u32 = 1000;
 
 static SEGMENTS: LazyLock<Image> = LazyLock::new(|| image(drop, |name| name.ends_with(".seg")));
 static CHECKPOINT: LazyLock<Image> = LazyLock::new(|| image(|node| node.shut_down(NOW), |name| name == "checkpoint"));
-static INCREMENTAL: LazyLock<Image> =
-    LazyLock::new(|| image(|mut node| while node.maintain(NOW, true) {}, |name| name.starts_with("checkpoint")));
+static INCREMENTAL: LazyLock<Image> = LazyLock::new(|| image(write_shard_log, |name| name.starts_with("checkpoint")));
 
 /// Damages a segment of a disk without a checkpoint; see [`Image::damaged`].
 pub(crate) fn run_segments(bytes: &[u8]) {
     run(&SEGMENTS, bytes);
 }
 
-/// Damages a checkpoint of each kind. A shard log is decoded before its checksum is known.
+/// Damages a checkpoint of each kind.
 pub(crate) fn run_checkpoint(bytes: &[u8]) {
     run(&CHECKPOINT, bytes);
     run(&INCREMENTAL, bytes);
+}
+
+/// Leaves a log whose second batch removes a shard and adds one.
+fn write_shard_log(mut node: SteppedDatanode) {
+    (20..28).for_each(|chunk| assert_eq!(put(&mut node, (chunk, 4096)), Status::Ok));
+    while node.maintain(NOW, true) {}
+    delete(&mut node, 20);
+    assert_eq!(put(&mut node, (28, 4096)), Status::Ok);
+    while node.maintain(NOW, true) {}
+    assert_eq!(node.shortcuts(DISK).0, 1, "the log was not continued");
+}
+
+/// Makes the checkpoint accept a forged log, whose length and checksum it holds.
+fn accept_log(disk: &SimulatedDisk, log: &[u8]) {
+    let (path, at) = ("disk/checkpoint", 44);
+    let mut bytes = disk.bytes(path);
+    bytes[at..at + 8].copy_from_slice(&(log.len() as u64).to_le_bytes());
+    put_checksum(&mut bytes, at + 8, crc32c(log));
+    mend(path, &mut bytes);
+    disk.damage(path, &bytes);
 }
 
 fn image(end: fn(SteppedDatanode), is_target: fn(&str) -> bool) -> Image {
@@ -172,8 +191,20 @@ pub(crate) fn run_requests(bytes: &[u8]) {
     }
 }
 
+fn damaged(image: &Image, bytes: &[u8]) -> SimulatedDisk {
+    let mut forged_log = None;
+    let (disk, _) = image.damaged(Input::new(bytes), |file, bytes| match file.contains("checkpoint-") {
+        true => forged_log = Some(bytes.to_vec()),
+        false => mend(file, bytes),
+    });
+    if let Some(log) = forged_log {
+        accept_log(&disk, &log);
+    }
+    disk
+}
+
 fn run(image: &Image, bytes: &[u8]) {
-    let (disk, _) = image.damaged(Input::new(bytes), mend);
+    let disk = damaged(image, bytes);
     let Ok(mut node) = open(&disk) else { return };
     let shards = node.shards(DISK);
     for held in &shards {
@@ -221,5 +252,16 @@ fn mend_record(bytes: &mut [u8], at: usize) {
     if let Some(header) = bytes.get(at..at + word(bytes, at + 12)).filter(|header| header.len() >= 120) {
         let checksum = crc32c_append(crc32c_append(crc32c(&place), &header[..116]), &header[120..]);
         put_checksum(bytes, at + 116, checksum);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forged_log_is_loaded() {
+        let disk = damaged(&INCREMENTAL, include_bytes!("../corpus/checkpoint/log-renamed-shard"));
+        assert!(open(&disk).unwrap().shards(DISK).iter().any(|held| held.key == key(99)));
     }
 }

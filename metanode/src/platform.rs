@@ -5,6 +5,7 @@
 //! tasks from the platform, never from tokio, and every `select!` must be `biased`.
 
 pub(crate) mod real;
+mod turns;
 
 use crate::core::known::{Known, News};
 use crate::core::{collect, heal};

@@ -1,5 +1,6 @@
 //! The platform of a server: tokio, the threaded Raft node, and the network.
 
+use super::turns::{Limit, Turns};
 use super::{Answered, OrderFailed, Platform, Replica};
 use crate::core::known::{Known, News};
 use crate::core::{collect, heal};
@@ -13,7 +14,7 @@ use holdfast_common::{NodeId, RaftGroupId, VolumeId};
 use holdfast_consensus::{Advice, Founding, Group, GroupStatus, Node, ProposeError, ReadError};
 use holdfast_node::{FileScrub, LogDisk, NodeSuperblock, VolumeManager};
 use holdfast_proto::control::{AllocateGroupsRequest, AllocateGroupsResponse, HeartbeatResponse};
-use holdfast_proto::data::ProbeRequest;
+use holdfast_proto::data::{ProbeRequest, RebuildShardsRequest, RebuildShardsResponse, Status};
 use holdfast_proto::meta::{ExportResponse, ReadResponse};
 use holdfast_proto::method::{DATA_DELETE, DATA_LIST, DATA_PROBE, DATA_REBUILD, DATA_REPACK, DATA_SET_FLOOR};
 use holdfast_transport::Client;
@@ -29,6 +30,7 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// An order has 16 MiB of shards to be read from others, rebuilt and synced, beside everything else that disks do.
 const REBUILD_TIMEOUT: Duration = Duration::from_secs(60);
+const NO_TURN: &str = "too many earlier requests are unanswered";
 
 /// The parts of a metanode that only a server has.
 pub(crate) struct RealPlatform {
@@ -43,6 +45,7 @@ pub(crate) struct RealPlatform {
     pub(crate) scans: TableJobs<ReadResponse>,
     neighbours: Arc<Neighbours>,
     client: Client,
+    turns: Turns,
     runtime: Handle,
     started: Instant,
 }
@@ -71,6 +74,7 @@ impl RealPlatform {
             scans,
             neighbours,
             client,
+            turns: Turns::default(),
             runtime,
             started,
         }
@@ -85,6 +89,21 @@ impl RealPlatform {
     ) -> Answered<R> {
         let address = self.neighbours.address(to).ok_or("the node's address is unknown")?;
         self.client.unary(address, method, request, timeout).await.map_err(|error| error.to_string())
+    }
+
+    /// An order that gets no turn ends as it would on a busy datanode. An error would make the healer give up the disk.
+    async fn rebuild(
+        &self,
+        to: NodeId,
+        order: &RebuildShardsRequest,
+        limits: &[Limit],
+        timeout: Duration,
+    ) -> Answered<RebuildShardsResponse> {
+        let Some(turn) = self.turns.take(limits, timeout).await else {
+            let results = vec![i32::from(Status::Busy); order.shards.len()];
+            return Ok(RebuildShardsResponse { results, ..RebuildShardsResponse::default() });
+        };
+        self.call(to, DATA_REBUILD, order, turn.timeout).await
     }
 }
 
@@ -165,7 +184,9 @@ impl Platform for RealPlatform {
             Question::List(ask) => self.call(to, DATA_LIST, ask, DISK_TIMEOUT).await.map(Answer::Listed),
             Question::Delete(ask) => self.call(to, DATA_DELETE, ask, DISK_TIMEOUT).await.map(Answer::Deleted),
             // The datanode answers in time with what it has got by then.
-            Question::Rebuild(ask) => self.call(to, DATA_REBUILD, ask, DISK_TIMEOUT).await.map(Answer::Rebuilt),
+            Question::Rebuild(ask) => {
+                self.rebuild(to, ask, &[Limit::Repairs(to)], DISK_TIMEOUT).await.map(Answer::Rebuilt)
+            }
         }
     }
 
@@ -173,14 +194,21 @@ impl Platform for RealPlatform {
         use heal::{Answer, Question};
         match ask {
             Question::Replace(ask) => {
+                let _turn = self.turns.take(&[Limit::Replacements], REBUILD_TIMEOUT).await.ok_or(NO_TURN)?;
                 let answer = self.volmgr.replace_member(ask.clone()).await;
                 answer.map(Answer::Replaced).map_err(|status| status.message().to_owned())
             }
             Question::Probe(to) => {
                 self.call(*to, DATA_PROBE, &ProbeRequest {}, PROBE_TIMEOUT).await.map(Answer::Probed)
             }
-            Question::Rebuild(to, ask) => self.call(*to, DATA_REBUILD, ask, REBUILD_TIMEOUT).await.map(Answer::Rebuilt),
-            Question::Repack(to, ask) => self.call(*to, DATA_REPACK, ask, REBUILD_TIMEOUT).await.map(Answer::Repacked),
+            Question::Rebuild(to, ask) => {
+                let limits = [Limit::Disk { disk: ask.disk, urgent: ask.urgent }, Limit::Rebuilds(*to)];
+                self.rebuild(*to, ask, &limits, REBUILD_TIMEOUT).await.map(Answer::Rebuilt)
+            }
+            Question::Repack(to, ask) => {
+                let turn = self.turns.take(&[Limit::Repacks(*to)], REBUILD_TIMEOUT).await.ok_or(NO_TURN)?;
+                self.call(*to, DATA_REPACK, ask, turn.timeout).await.map(Answer::Repacked)
+            }
         }
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Open questions for one target disk, and on average for the sources of a slot.
 const ASKS_OF_DISK_MAX: usize = 16;
-/// Open questions in all. They may go to one node, whose connection takes 256 calls.
+/// Open questions in all: twelve for each copyset of a lost disk.
 const ASKS_MAX: usize = 192;
 /// Slots that leave one disk at a time.
 const MOVES_OF_DISK_MAX: usize = 4;

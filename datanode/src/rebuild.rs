@@ -135,6 +135,11 @@ impl Order {
         }
     }
 
+    /// Makes it avoid the sources that other orders wait for. To be called before the first step.
+    pub(crate) fn share_reads(&mut self, others: &PendingReads) {
+        self.reads = others.sibling();
+    }
+
     /// Things to do now; none if it has ended, or waits for things that were handed out. `here` says which attempt at a shard
     /// the disk has.
     pub(crate) fn next(&mut self, here: impl Fn(&ShardKey) -> Result<Option<Nonce>, ShardError>) -> Vec<Work> {

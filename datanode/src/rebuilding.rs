@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use crate::assembly::Failures;
 use crate::disk::Disk;
 use crate::pace::Pace;
-use crate::rebuild::{DISK_ORDERS_MAX, NODE_ORDERS_MAX, Order, SourceRead, Work};
+use crate::rebuild::{DISK_ORDERS_MAX, NODE_ORDERS_MAX, Order, PendingReads, SourceRead, Work};
 use crate::repack::{self, Encoded, Repack, ShardPut};
 use crate::store::types::{Outcome, Request};
 
@@ -39,6 +39,7 @@ pub(crate) struct Rebuilder {
     /// Of repacking, which uses the node and none of its disks in particular.
     pub(crate) pace: Pace,
     disks: Mutex<BTreeMap<u64, Arc<DiskBudget>>>,
+    reads: PendingReads,
 }
 
 /// The budget of one disk, which all volumes share.
@@ -72,7 +73,14 @@ impl Rebuilder {
     pub(crate) fn new(client: Client) -> Self {
         let (turns, repack_turns) = (Semaphore::new(NODE_ORDERS_MAX), Semaphore::new(REPACKS_MAX));
         let links = Arc::new(Links { client, reads: Gate::default(), puts: Gate::default() });
-        Self { links, turns, repack_turns, pace: Pace::default(), disks: Mutex::default() }
+        Self {
+            links,
+            turns,
+            repack_turns,
+            pace: Pace::default(),
+            disks: Mutex::default(),
+            reads: PendingReads::default(),
+        }
     }
 
     /// The budget of a disk. It is kept for good, so the caller must have checked that the disk is on this node.
@@ -98,6 +106,7 @@ impl Rebuilder {
         (nodes, urgent): (&[SourceNode], bool),
         deadline: Instant,
     ) {
+        order.share_reads(&self.reads);
         let budget = self.disk(disk.id.0);
         let work = async {
             // Taken after the rest, so that a busy disk does not hold up the others.

@@ -30,6 +30,7 @@ pub(crate) use tables::{
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_common::limits::SETS_PER_DISK;
 use holdfast_common::{DiskId, GroupId, NodeId};
 
 use crate::state::Member;
@@ -104,6 +105,8 @@ fn place_group<'a>(
     let mut members: Vec<Member> = Vec::with_capacity(width);
     // For each disk, the sets that it shares with the members so far.
     let mut shared = Counts::new();
+    // With enough disks for sets that do not overlap, a disk that has met fewer members may be one group ahead.
+    let slack_halves = if left.len() > SETS_PER_DISK * width { 3 } else { 1 };
     for _ in 0..width {
         let count = left.len();
         let rank = |(candidate, domains, usage): &(Candidate, [DomainKey<'a>; 2], Usage)| {
@@ -113,8 +116,11 @@ fn place_group<'a>(
         let ranks: Vec<_> = left.iter().map(rank).collect();
         // Strictly by load, the same disks would meet again and again, and few could rebuild a lost one.
         let best = ranks.iter().min().and_then(|(class, least)| {
-            let near = (0..count).filter(|index| ranks[*index].0 == *class && ranks[*index].1.is_near(*least, 1));
-            near.min_by_key(|index| (shared.get(&left[*index].0.disk).copied(), rotated(*index, count, group)))
+            let is_near = |index: usize, halves: u64| ranks[index].1.is_near(*least, halves);
+            let near = (0..count).filter(|index| ranks[*index].0 == *class && is_near(*index, slack_halves));
+            near.min_by_key(|index| {
+                (shared.get(&left[*index].0.disk).copied(), !is_near(*index, 1), rotated(*index, count, group))
+            })
         });
         let Some(best) = best else { return Err(TooFew { width, have: members.len() }) };
         let (chosen, domains, _) = left.remove(best);

@@ -3,7 +3,7 @@
 //! disk is in many.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BinaryHeap};
 
 use holdfast_common::DiskId;
 use holdfast_common::limits::SETS_PER_DISK;
@@ -51,19 +51,26 @@ impl CopySets {
 
     /// Those whose disks are all among the candidates, and as far apart as these allow: nodes may have got other labels since, or come later.
     pub(crate) fn fitting(&self, candidates: &[Candidate], width: usize, spread: &Spread<'_>) -> Self {
-        let known: BTreeSet<Member> = candidates.iter().map(Candidate::member).collect();
-        let crowd_max = |apart| width.div_ceil(spread.count(apart, known.iter().copied()).max(1));
-        let limits = [spread.apart, Apart::Nodes].map(|apart| (apart, crowd_max(apart)));
-        let is_apart = |set: &[Member]| {
-            limits.iter().all(|(apart, most)| {
-                let mut domains: Vec<_> = set.iter().map(|member| spread.domain(*apart, *member)).collect();
+        // Domains are numbered once: a disk is in many sets, and names are slow to compare.
+        let kinds = [spread.apart, Apart::Nodes].map(|apart| {
+            let (mut numbers, mut of_member) = (BTreeMap::new(), BTreeMap::<Member, usize>::new());
+            for member in candidates.iter().map(Candidate::member) {
+                let next = numbers.len();
+                of_member.insert(member, *numbers.entry(spread.domain(apart, member)).or_insert(next));
+            }
+            (of_member, width.div_ceil(numbers.len().max(1)))
+        });
+        let fits = |set: &[Member]| {
+            kinds.iter().all(|(of_member, crowd_max)| {
+                let mut domains: Vec<usize> = set.iter().filter_map(|member| of_member.get(member).copied()).collect();
                 domains.sort_unstable();
-                domains.chunk_by(|one, other| one == other).all(|crowd| crowd.len() <= *most)
+                domains.len() == set.len()
+                    && domains.chunk_by(|one, other| one == other).all(|crowd| crowd.len() <= *crowd_max)
             })
         };
         let mut fitting = Self::default();
         for (set, groups_count) in &self.sets {
-            if set.iter().all(|member| known.contains(member)) && is_apart(set) {
+            if fits(set) {
                 fitting.note(set, *groups_count);
             }
         }

@@ -193,6 +193,16 @@ fn the_groups_of_a_disk_spread_over_many_peers_although_free_space_differs_a_lit
     }
 }
 
+#[test]
+fn no_two_sets_of_a_large_cluster_share_three_disks() {
+    let groups = place_many(&even(120, 1 << 40), 6, 1..321);
+    for (index, (_, one)) in groups.iter().enumerate() {
+        for (_, other) in &groups[..index] {
+            assert!(one.iter().filter(|member| other.contains(member)).count() < 3, "{one:?} {other:?}");
+        }
+    }
+}
+
 /// Disks in racks of ten hosts with ten disks each, of three sizes.
 fn large_cluster(racks: u64) -> (Vec<Candidate>, Vec<(String, String)>) {
     let place = |node: u64| (format!("rack {}", node / 10), format!("host {node}"));

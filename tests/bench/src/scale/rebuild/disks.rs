@@ -73,6 +73,7 @@ pub(super) struct Disks {
     pub(super) longest_read_us: u64,
     pub(super) longest_order_us: u64,
     nodes: BTreeMap<u64, Turns>,
+    reads_by_node: BTreeMap<u64, PendingReads>,
     orders: Vec<Order>,
     events: BinaryHeap<Reverse<(u64, Done)>>,
 }
@@ -87,7 +88,7 @@ impl Disks {
             received_us: self.now_us,
             unwritten_count: request.shards.len(),
             waiting: request.shards,
-            pending: PendingReads::default(),
+            pending: self.reads_by_node.entry(node).or_default().sibling(),
             reads_left: Vec::new(),
         });
         if self.drives.entry(disk).or_default().turns.enter(order, DISK_ORDERS_MAX) {

@@ -28,6 +28,7 @@ impl Table {
         if let Some(mode) = op.mode {
             self.set_mode(id, mode & 0o7777)?;
         }
+        self.note_redating(id, op.atime_ns.into_iter().chain(op.mtime_ns).min());
         let ctime_ns = self.change_time(id, now_ns);
         let mut inode = self.known_mut(id)?;
         inode.uid = op.uid.unwrap_or(inode.uid);
@@ -56,6 +57,7 @@ impl Table {
             return Err(Code::Invalid.into());
         }
         for access in &op.accesses {
+            self.note_redating(InodeId(access.inode), Some(access.atime_ns.min(now_ns)));
             if let Some(mut inode) = self.inodes.get_mut(&InodeId(access.inode)) {
                 inode.atime_ns = access.atime_ns.min(now_ns);
             }

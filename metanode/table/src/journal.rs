@@ -5,6 +5,7 @@ use super::hasher::{Digest, Hasher};
 use super::records::Slot;
 use super::tree::PackedTree;
 use holdfast_common::{ChunkId, DiskId, InodeId};
+use holdfast_proto::classes::Preference;
 use imbl::Vector;
 
 /// A log keeps one entry for this many extents, within bounds. So the walk after an overflow costs a small multiple of the changes.
@@ -14,22 +15,23 @@ const ENTRIES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Journal {
-    referenced: ChunkLog,
-    released: ChunkLog,
+    referenced: ChangeLog<ChunkId>,
+    released: ChangeLog<ChunkId>,
+    redated: ChangeLog<InodeId>,
     /// By disk: the version of the block groups after the last change of one of its slots.
     slots: PackedTree<u64, u64>,
     preferences_ns: Option<i64>,
 }
 
-/// The chunks of the latest changes of one kind.
+/// The chunks or files of the latest changes of one kind.
 #[derive(Clone, Debug, Default)]
-pub struct ChunkLog {
-    /// Consecutive changes of a chunk share an entry.
-    entries: Vector<ChunkId>,
+pub struct ChangeLog<T: Clone> {
+    /// Consecutive changes of the same one share an entry.
+    entries: Vector<T>,
     end: LogPosition,
 }
 
-/// How far a [`ChunkLog`] was read.
+/// How far a [`ChangeLog`] was read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogPosition {
     /// The table's time at the first entry. A table that was unloaded begins another log.
@@ -38,12 +40,12 @@ pub struct LogPosition {
     changes_count: u64,
 }
 
-impl ChunkLog {
-    fn note(&mut self, chunk: ChunkId, extents_count: usize, now_ns: i64) {
+impl<T: Copy + PartialEq> ChangeLog<T> {
+    fn note(&mut self, id: T, extents_count: usize, now_ns: i64) {
         self.end.origin_ns.get_or_insert(now_ns);
         self.end.changes_count += 1;
-        if self.entries.back() != Some(&chunk) {
-            self.entries.push_back(chunk);
+        if self.entries.back() != Some(&id) {
+            self.entries.push_back(id);
             self.end.entries_count += 1;
         }
         while self.entries.len() > (extents_count / EXTENTS_PER_ENTRY).clamp(ENTRIES_MIN, ENTRIES_MAX) {
@@ -56,8 +58,8 @@ impl ChunkLog {
         self.end
     }
 
-    /// The chunks that may have changed since a position; `None` if some are forgotten.
-    pub fn since(&self, from: LogPosition) -> Option<Vec<ChunkId>> {
+    /// Those that may have changed since a position; `None` if some are forgotten.
+    pub fn since(&self, from: LogPosition) -> Option<Vec<T>> {
         if from == self.end {
             return Some(Vec::new());
         }
@@ -92,6 +94,28 @@ impl Table {
         }
     }
 
+    /// To be called before an inode's times may change. `given_ns` is the earliest new time, unless that is the present.
+    /// A later time changes nothing for a file that has not yet left its class.
+    pub(super) fn note_redating(&mut self, id: InodeId, given_ns: Option<i64>) {
+        let (storage, now_ns) = (self.storage(), self.last_time_ns());
+        if storage.classes.iter().all(|class| class.transition.is_none()) {
+            return;
+        }
+        let Some(inode) = self.inodes.get(&id).filter(|inode| inode.mapped_pages > 0) else { return };
+        let (class, used_ns) = (Preference::of(inode.flags.bits()).class, inode.mtime_ns.max(inode.atime_ns));
+        let idle_s = u64::try_from(now_ns.saturating_sub(used_ns)).unwrap_or(0) / 1_000_000_000;
+        let has_aged = storage.class_after(class, idle_s) != storage.class_after(class, 0);
+        if has_aged || given_ns.unwrap_or(now_ns) < used_ns {
+            let extents_count = self.extents_count();
+            self.journal.0.redated.note(id, extents_count, now_ns);
+        }
+    }
+
+    /// Files whose new times may give them another class, or an earlier transition.
+    pub fn redated_files(&self) -> &ChangeLog<InodeId> {
+        &self.journal.0.redated
+    }
+
     /// Changes when a file with data gets another class or compression.
     pub fn preferences_ns(&self) -> Option<i64> {
         self.journal.0.preferences_ns
@@ -103,12 +127,12 @@ impl Table {
     }
 
     /// Chunks that got a reference, which may overlap another. One that only passes to a snapshot does not count.
-    pub fn referenced_chunks(&self) -> &ChunkLog {
+    pub fn referenced_chunks(&self) -> &ChangeLog<ChunkId> {
         &self.journal.0.referenced
     }
 
     /// Chunks that lost a reference.
-    pub fn released_chunks(&self) -> &ChunkLog {
+    pub fn released_chunks(&self) -> &ChangeLog<ChunkId> {
         &self.journal.0.released
     }
 
@@ -133,14 +157,14 @@ mod tests {
 
     #[test]
     fn a_reader_gets_every_change_or_learns_that_it_missed_some() {
-        let mut log = ChunkLog::default();
+        let mut log = ChangeLog::default();
         log.note(ChunkId(1), 0, 5);
         let read = log.end();
         assert_eq!(log.since(read), Some(vec![]));
         log.note(ChunkId(1), 0, 6);
         assert_eq!(log.since(read), Some(vec![ChunkId(1)]));
         (2..=257).for_each(|chunk| log.note(ChunkId(chunk), 0, 7));
-        let mut reloaded = ChunkLog::default();
+        let mut reloaded = ChangeLog::default();
         reloaded.note(ChunkId(2), 0, 8);
         assert_eq!([log.since(read), reloaded.since(read)], [None, None]);
     }

@@ -83,7 +83,7 @@ pub use extents::{ExtentMaps, Fragmented, RANGE_BYTES};
 pub use fills::{Fill, SparseCursor, stripe_bytes};
 pub use generator::{GeneratedFile, Generator};
 pub use inventory::{ImportLoss, Inventory};
-pub use journal::{ChunkLog, LogPosition};
+pub use journal::{ChangeLog, LogPosition};
 pub use kinds::{frees, is_leader_only};
 pub use level::FEATURE_LEVEL;
 pub use memory::Pressure;

@@ -288,6 +288,7 @@ impl Table {
 
     pub(super) fn known_mut(&mut self, id: InodeId) -> Result<Unpacked<'_, Inode>, Broken> {
         self.before_change(id);
+        self.note_redating(id, None);
         self.inodes.get_mut(&id).ok_or_else(|| Broken(format!("inode {id} is not there")))
     }
 }

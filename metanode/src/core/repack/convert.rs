@@ -1,7 +1,7 @@
 //! Decides when data is rewritten to its target, and gathers it into batches (decision 55).
 //!
 //! A survey fills the backlog, and passes work it off. Nothing is persistent: a new leader surveys again.
-//! After a survey that found nothing, the next one reads only the chunks that have changed.
+//! After a survey that found nothing, later ones read only the chunks that have changed, until a transition is due.
 
 use super::backlog::{Backlog, Route};
 use super::batch::{Batch, Purpose};
@@ -24,6 +24,9 @@ use std::collections::BTreeSet;
 const SURVEY_PART: u64 = 12;
 /// Free space that is left to clients, as a part of what the destination stores.
 const MARGIN_PART: u64 = 50;
+
+/// Extents of files with new times that one step may read. With more, the survey walks all extents.
+const REDATED_EXTENTS_MAX: usize = 65_536;
 
 /// The reason why data stays where it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,6 +52,8 @@ struct Survey {
     census: Census<Demand>,
     found: Backlog,
     begun_ms: u64,
+    /// It takes effect if nothing is found.
+    baseline: Option<Baseline>,
 }
 
 /// The table's journal when a survey began.
@@ -56,25 +61,36 @@ struct Survey {
 struct Baseline {
     referenced: LogPosition,
     released: LogPosition,
+    redated: LogPosition,
     preferences_ns: Option<i64>,
+    /// The next transition, as the survey found it.
+    due_ns: Option<i64>,
 }
 
 impl Baseline {
-    /// `None` if data can leave its target without an entry in the journal: by its age, or by emerging from a dead interval.
+    /// `None` while extents can emerge from a dead interval, which the journal does not record.
     fn of(table: &Table) -> Option<Self> {
-        let ages = table.storage().live_classes().any(|(_, class)| class.transition.is_some());
-        (!ages && table.extents().inodes_with_dead(1).is_empty()).then(|| Self {
+        table.extents().inodes_with_dead(1).is_empty().then(|| Self {
             referenced: table.referenced_chunks().end(),
             released: table.released_chunks().end(),
+            redated: table.redated_files().end(),
             preferences_ns: table.preferences_ns(),
+            due_ns: None,
         })
     }
 
     /// The chunks whose target may have changed, descending; `None` if any may.
-    fn changes(self, table: &Table) -> Option<Vec<ChunkId>> {
+    fn changes(self, table: &Table, now_ns: i64) -> Option<Vec<ChunkId>> {
+        if self.preferences_ns != table.preferences_ns() || self.due_ns.is_some_and(|due_ns| due_ns <= now_ns) {
+            return None;
+        }
         let mut chunks = BTreeSet::from_iter(table.referenced_chunks().since(self.referenced)?);
         chunks.extend(table.released_chunks().since(self.released)?);
-        (self.preferences_ns == table.preferences_ns()).then(|| chunks.into_iter().rev().collect())
+        let files = BTreeSet::from_iter(table.redated_files().since(self.redated)?);
+        let mut extents =
+            files.into_iter().flat_map(|file| table.remnants((file, 0)).take_while(move |it| it.inode == file));
+        chunks.extend(extents.by_ref().take(REDATED_EXTENTS_MAX).map(|it| it.run.chunk));
+        extents.next().is_none().then(|| chunks.into_iter().rev().collect())
     }
 }
 
@@ -95,6 +111,7 @@ pub(super) struct Converter {
     surveyed_ns: Option<i64>,
     /// The digest of its files then.
     surveyed_files: u64,
+    /// Of the last survey that found nothing.
     baseline: Option<Baseline>,
     survey: Option<Survey>,
     backlog: Backlog,
@@ -189,12 +206,13 @@ impl Converter {
         }
     }
 
-    fn begin_survey(&mut self, table: &Table, begun_ms: u64) {
-        let clean = self.baseline.filter(|_| self.surveyed_ns.is_some() && self.backlog.pending_bytes == 0);
-        let census = clean.and_then(|it| it.changes(table)).map_or_else(Census::new, Census::of);
-        self.baseline = Baseline::of(table).or(clean);
+    fn begin_survey(&mut self, table: &Table, begun_ms: u64, now_ns: i64) {
+        let changes = self.baseline.and_then(|it| it.changes(table, now_ns));
+        self.baseline.take_if(|_| changes.is_none());
+        let found = Backlog { due_ns: self.baseline.and_then(|it| it.due_ns), ..Backlog::default() };
+        let census = changes.map_or_else(Census::new, Census::of);
         (self.surveyed_ns, self.surveyed_files) = (Some(table.last_time_ns()), table.files_digest());
-        self.survey = Some(Survey { census, found: Backlog::default(), begun_ms });
+        self.survey = Some(Survey { census, found, begun_ms, baseline: Baseline::of(table) });
     }
 
     fn go_on_surveying(&mut self, view: &impl View, patience: &Patience) {
@@ -203,13 +221,16 @@ impl Converter {
             (self.unreadable, self.surveyed_ns) = Default::default();
         }
         if self.survey.is_none() && now_ms >= self.next_survey_ms && self.is_outdated(view) {
-            self.begin_survey(&view.table(Table::clone), now_ms);
+            self.begin_survey(&view.table(Table::clone), now_ms, now_ns(view));
         }
         // A frozen copy: nobody waits while it is read.
         let ends = |it: &mut Survey| {
             it.found.step(&mut it.census, &view.table(Table::clone), now_ns(view), &self.unreadable.0)
         };
-        let Some(Survey { found, begun_ms, .. }) = self.survey.take_if(ends) else { return };
+        let Some(Survey { found, begun_ms, baseline, .. }) = self.survey.take_if(ends) else { return };
+        if let Some(baseline) = baseline.filter(|_| found.pending_bytes == 0) {
+            self.baseline = Some(Baseline { due_ns: found.due_ns, ..baseline });
+        }
         let pause_ms = (patience.raise_interval_ms / SURVEY_PART).max(now_ms.saturating_sub(begun_ms) * PAUSE_FACTOR);
         view.table(|table| self.unreadable.0.retain(|chunk| table.is_live(*chunk)));
         self.pauses.take_if(|_| found.pending_bytes == 0);

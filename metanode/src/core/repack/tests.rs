@@ -33,6 +33,8 @@ struct World {
     /// New chunks that were ordered, with the chunks that each is made of.
     orders: Vec<(u64, BTreeSet<u64>)>,
     repacked: Vec<u64>,
+    /// Records that were read to check the table after each entry.
+    checked_count: u64,
     carries: Carries,
 }
 
@@ -52,7 +54,16 @@ impl World {
         let inode = rig.mutate(session, create(b"f", false)).attr.unwrap().inode;
         let mut repacker = Repacker::new(Patience::default(), Sabotage::None);
         repacker.follow(Term(1));
-        Self { rig, repacker, session, inode, orders: Vec::new(), repacked: Vec::new(), carries: done }
+        Self {
+            rig,
+            repacker,
+            session,
+            inode,
+            orders: Vec::new(),
+            repacked: Vec::new(),
+            checked_count: 0,
+            carries: done,
+        }
     }
 
     /// The volume manager's word: all six nodes are alive.
@@ -127,7 +138,9 @@ impl World {
             self.repacked.push(chunk.chunk);
         }
         let answer = self.rig.apply_own(op);
+        let former_count = holdfast_common::meter::records_read();
         self.rig.table.check().unwrap();
+        self.checked_count += holdfast_common::meter::records_read() - former_count;
         self.repacker.proposed(Some(&answer), &self.rig.view());
     }
 

@@ -112,8 +112,9 @@ impl World {
         encoding: Option<Encoding>,
     ) {
         let chunk = self.rig.mutate(self.session, Op::ReserveChunks(ReserveChunks { count: 1 })).first_chunk;
-        let size_bytes = self.rig.table.get_attr(self.inode.into()).unwrap().size_bytes;
-        let mut commit = commit_of(self.inode, chunk, size_bytes);
+        let attr = self.rig.table.get_attr(self.inode.into()).unwrap();
+        let mut commit = commit_of(self.inode, chunk, attr.size_bytes);
+        commit.files[0].truncate_generation = attr.truncate_generation;
         let record = &mut commit.chunks[0];
         (record.group, record.length_bytes, record.encoding) =
             (u64::from(layout) + 1, length_bytes, encoding.map(Box::new));
@@ -121,7 +122,7 @@ impl World {
         record.shard_length_bytes = length_bytes.div_ceil(record.data_shards).next_multiple_of(4096);
         record.slots = (0..data_shards + parity_shards).collect();
         commit.files[0].extents[0].length_bytes = record.plain_bytes().into();
-        commit.files[0].size_at_least = size_bytes + u64::from(record.plain_bytes());
+        commit.files[0].size_at_least = attr.size_bytes + u64::from(record.plain_bytes());
         assert_eq!(self.rig.mutate(self.session, Op::Commit(commit)).commits[0].code, 0);
     }
 
@@ -451,4 +452,28 @@ fn after_a_clean_survey_only_changed_chunks_are_read_and_every_cause_is_still_fo
         reads_count
     });
     assert_eq!(reads[0], reads[1]);
+}
+
+#[test]
+fn with_a_transition_only_files_with_new_times_are_read_until_it_is_due() {
+    let reads = [10, 100].map(|count| {
+        let mut world = World::with_stripes(count);
+        let inode = world.copy(0..4 << 20);
+        world.punch(0, 4 << 20);
+        world.change(|storage| storage.classes[0].transition = Some(Transition { class: COLD, after_s: 86_400 }));
+        world.assert_at_rest();
+        let former_count = holdfast_common::meter::records_read() - world.checked_count;
+        let read = |inode| SetAttr { inode, atime_now: true, ..SetAttr::default() };
+        let backdate = SetAttr { inode, atime_ns: Some(-DAY_NS), mtime_ns: Some(-DAY_NS), ..SetAttr::default() };
+        for (op, cold) in [(read(world.inode), 0), (backdate, 4), (read(inode), 0)] {
+            assert_eq!(world.rig.mutate(world.session, Op::SetAttr(op)).code(), Code::Ok);
+            assert_eq!(world.convert()[1], cold);
+        }
+        world.run(100_000);
+        let reads_count = holdfast_common::meter::records_read() - world.checked_count - former_count;
+        world.rig.ahead_ns = 2 * DAY_NS;
+        assert_eq!(world.convert()[1], 4 * count);
+        reads_count
+    });
+    assert!(reads[1] < reads[0] + 90, "one walk reads 90 more extents: {reads:?}");
 }

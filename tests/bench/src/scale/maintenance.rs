@@ -1,13 +1,15 @@
-//! The work of repacking, of comparisons and of an idle leader, beside n and 10n unrelated extents and block groups.
+//! The work of repacking, of comparisons and of an idle leader, beside n and 10n unrelated extents and block groups on 240 disks.
 
 pub(super) mod volume;
 
 use anyhow::{Result, anyhow, ensure};
 use holdfast_common::meter::records_read;
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Fallocate, FallocateMode};
+use holdfast_proto::meta::{Fallocate, FallocateMode, GroupSlot};
 
+use super::rebuild::placed_groups;
 use super::report::{Context, Method, Row};
+use crate::interrupt;
 use volume::Volume;
 
 const SPARSE_CHUNKS: u64 = 100;
@@ -17,25 +19,27 @@ const FILE_EXTENTS: u64 = 4096;
 const SETTLE_S: u64 = 400;
 
 pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
-    let (extents, groups) = context.size((8_000, 290), (1_000_000, 2_900));
-    let (few, many) = (work(extents, groups)?, work(10 * extents, 10 * groups)?);
-    let sizes = format!("beside {extents} and {} extents, in {groups} and {} block groups", 10 * extents, 10 * groups);
-    let subjects = [
-        "Records read to reclaim 100 chunks",
-        "Shards listed after that",
-        "Records read by an idle leader and its heartbeats in a minute",
-    ];
+    let (extents, groups) = context.size((8_000, 100), (1_000_000, 2_900));
+    let placed = placed_groups(10 * groups)?;
+    let (few, many) = (work(extents, &placed[..placed.len() / 10])?, work(10 * extents, &placed)?);
+    let first = format!(
+        "Records read to reclaim 100 chunks on 240 disks, beside {extents} extents in {groups} block groups, and ten times both"
+    );
+    let subjects =
+        [first.as_str(), "Shards listed after that", "Records read and disk requests in an idle minute after that"];
     let row = |(subject, (few, many)): (&str, (u64, u64))| {
         let is_same = few > 0 && many * 100 <= few * 102;
-        Row::new(format!("{subject}, {sizes}"), "the same", format!("{few} and {many}"), Method::Simulated, is_same)
+        Row::new(subject, "the same", format!("{few} and {many}"), Method::Simulated, is_same)
     };
     Ok(subjects.into_iter().zip(few.into_iter().zip(many)).map(row).collect())
 }
 
-fn work(extents_count: u64, groups_count: u64) -> Result<[u64; 3]> {
-    let mut volume = Volume::new(groups_count)?;
+fn work(extents_count: u64, groups: &[Vec<GroupSlot>]) -> Result<[u64; 3]> {
+    let mut volume = Volume::new(groups)?;
+    ensure!(volume.leader.table.disks().len() == 240, "some disks are unused");
     let offsets = Vec::from_iter((0..FILE_EXTENTS).map(|index| index << 22));
     for _ in 0..extents_count.div_ceil(FILE_EXTENTS) {
+        interrupt::check()?;
         let inode = volume.create()?;
         volume.write(inode, &offsets, 64)?;
     }
@@ -64,7 +68,7 @@ fn settle(volume: &mut Volume) -> Result<()> {
 fn idle_minute(volume: &mut Volume) -> Result<u64> {
     // A new healer reads all groups once.
     volume.leader.heal();
-    let former_reads = records_read();
+    let former_count = records_read() + volume.disks.requests_count;
     for _ in 0..60 {
         volume.run(1);
         volume.leader.heal();
@@ -74,5 +78,5 @@ fn idle_minute(volume: &mut Volume) -> Result<u64> {
             ensure!(volume.workers.report(&volume.leader).ready, "the volume is not ready");
         }
     }
-    Ok(records_read() - former_reads)
+    Ok(records_read() + volume.disks.requests_count - former_count)
 }

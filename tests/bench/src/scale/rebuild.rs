@@ -12,11 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, Result, ensure};
 use holdfast_common::{DiskId, GroupId};
 use holdfast_proto::control::SetHealingRequest;
+use holdfast_proto::meta::GroupSlot;
 
 use super::report::{Context, Method, Row};
 use cluster::{Cluster, HOSTS_COUNT, Shape};
 use disks::SHARD_US;
-use volume::{DATA_SHARDS, SHARD_BYTES};
+use volume::{DATA_SHARDS, SHARD_BYTES, WIDTH};
 
 /// 2,096 slots of 8 GiB fill a disk to 90%.
 const FULL: Shape =
@@ -27,31 +28,33 @@ const TIME_TARGET: &str = "within 1.5 times the ideal";
 
 pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
     let mut cluster = Cluster::new(context.size(SMALL, FULL))?;
-    let mut rows = Vec::new();
-    if !context.small {
-        rows.push(lose_disk(&mut cluster, 7)?.transfer.row("Rebuild of a disk"));
-        // Otherwise the next rebuild would count as part of this one.
-        (0..2 * 3600).try_for_each(|_| cluster.site.pass_second())?;
-    }
     cluster.add_datanode(1, 1)?;
     cluster.beat()?;
     let beside_empty = lose_disk(&mut cluster, 22)?;
-    rows.push(beside_empty.transfer.row("Rebuild of a disk beside an empty one"));
+    let mut rows = vec![beside_empty.transfer.row("Rebuild of a disk beside an empty one")];
     rows.extend(beside_empty.count_rows());
     if context.small {
         rows.push(write_busily(&mut cluster)?);
         return Ok(rows);
     }
-    let mut cluster = Cluster::new(Shape { volumes_count: 100, slots_per_disk: 1048, ..FULL })?;
+    let mut cluster = Cluster::new(Shape { volumes_count: 100, slots_per_disk: 360, ..FULL })?;
     rows.push(lose_disk(&mut cluster, 13)?.transfer.row("Rebuild of a disk with 100 volumes"));
     // The rebuild of a host must leave a tenth free.
-    let roomy = Shape { used_percent: 80, slots_per_disk: 192, chunks_per_group: 64, ..FULL };
+    let roomy = Shape { used_percent: 80, slots_per_disk: 96, chunks_per_group: 64, ..FULL };
     rows.push(lose_host(&mut Cluster::new(roomy)?, 5)?.transfer.row("Rebuild of a host with two datanodes"));
     rows.push(add_host(&mut Cluster::new(roomy)?)?);
     let mut cluster = Cluster::new(roomy)?;
     cluster.add_datanode(1, 1)?;
     rows.push(write_busily(&mut cluster)?);
     Ok(rows)
+}
+
+/// The members that the volume manager gives to a volume's first block groups on 240 disks.
+pub(super) fn placed_groups(count: u64) -> Result<Vec<Vec<GroupSlot>>> {
+    let slots_per_disk = (count * u64::from(WIDTH)).div_ceil(HOSTS_COUNT * FULL.disks_per_host as u64);
+    let cluster = Cluster::new(Shape { slots_per_disk, ..FULL })?;
+    let table = &cluster.volumes[0].leader.table;
+    (1..=count).map(|id| table.group(GroupId(id)).map(|group| group.slots).context("a group is missing")).collect()
 }
 
 /// Shards that were written, in simulated time.
@@ -192,8 +195,10 @@ fn write_busily(cluster: &mut Cluster) -> Result<Row> {
     let disks_count = cluster.disks_count();
     let volume = cluster.volumes.last_mut().context("no volume")?;
     let first_count = volume.groups_count;
+    let mut group = 0;
     for gib in 0..disks_count {
-        volume.append(GroupId(1 + gib % volume.groups_count), CHUNKS_PER_GIB)?;
+        group = group % volume.groups_count + 1;
+        volume.append(GroupId(group), CHUNKS_PER_GIB)?;
         if gib.is_multiple_of(GIB_PER_ROUND) {
             volume.keep_up(&mut cluster.site)?;
         }

@@ -1,9 +1,9 @@
-//! A real table and its leader's maintenance, with a simulated clock and six disks that hold only the names of shards.
+//! A real table and its leader's maintenance, with a simulated clock and disks that hold only the names of shards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
-use holdfast_common::VolumeId;
+use holdfast_common::{GroupId, VolumeId};
 use holdfast_metanode::stepped::{Maintenance, SteppedLeader};
 use holdfast_metanode::{DiskAnswer, DiskQuestion};
 use holdfast_proto::control::{Endpoint, HeartbeatResponse};
@@ -17,12 +17,12 @@ use holdfast_table::FEATURE_LEVEL;
 
 /// Any further block groups are full.
 pub(crate) const OPEN_GROUPS: u64 = 64;
-const DISKS: u64 = 6;
 
 #[derive(Default)]
 pub(crate) struct Disks {
     /// By disk and chunk.
     shards: BTreeMap<(u64, u64), ShardSummary>,
+    pub(crate) requests_count: u64,
     pub(crate) listed_count: u64,
     pub(crate) repacked_bytes: u64,
 }
@@ -33,6 +33,7 @@ impl Disks {
     }
 
     fn answer(&mut self, question: DiskQuestion) -> DiskAnswer {
+        self.requests_count += 1;
         match question {
             DiskQuestion::SetFloor(_) => DiskAnswer::FloorSet(Default::default()),
             DiskQuestion::List(it) => {
@@ -67,16 +68,17 @@ pub(crate) struct Volume {
 }
 
 impl Volume {
-    pub(crate) fn new(groups_count: u64) -> Result<Self> {
+    /// With block groups that have these members.
+    pub(crate) fn new(members: &[Vec<GroupSlot>]) -> Result<Self> {
         let leader = SteppedLeader::new(VolumeId(1));
         let mut volume = Self { leader, workers: Maintenance::default(), disks: Disks::default(), session: 0 };
-        let nodes = (1..=DISKS).map(|node| Endpoint { node, alive: true, ..Endpoint::default() }).collect();
+        let nodes = BTreeSet::from_iter(members.iter().flatten().map(|slot| slot.node));
+        let nodes = nodes.into_iter().map(|node| Endpoint { node, alive: true, ..Endpoint::default() }).collect();
         volume.leader.known.learn(&HeartbeatResponse { nodes, ..HeartbeatResponse::default() }, 0);
         let code = Configure { volume: 1, incarnation: 1, data_shards: 4, parity_shards: 2, ..Configure::default() };
         volume.apply(Op::Configure(code))?;
         volume.apply(Op::RaiseFeatureLevel(RaiseFeatureLevel { level: FEATURE_LEVEL }))?;
-        for group in 1..=groups_count {
-            let slots = (1..=DISKS).map(|disk| GroupSlot { disk, node: disk, ..GroupSlot::default() }).collect();
+        for (group, slots) in (1_u64..).zip(members.iter().cloned()) {
             let capacity_bytes = if group <= OPEN_GROUPS { 32 << 30 } else { 0 };
             let groups = vec![BlockGroup { group, epoch: 1, slots, capacity_bytes, ..BlockGroup::default() }];
             volume.apply(Op::AddGroups(AddGroups { groups }))?;
@@ -107,7 +109,9 @@ impl Volume {
     /// Writes one chunk, of at least 256 KiB, in equal pieces to ascending offsets.
     pub(crate) fn write(&mut self, inode: u64, offsets: &[u64], piece_bytes: u32) -> Result<()> {
         let chunk = self.apply(Op::ReserveChunks(ReserveChunks { count: 1 }))?.first_chunk;
-        (1..=DISKS).zip(0..).for_each(|(disk, shard)| self.disks.put(disk, chunk, shard, 1));
+        let group = 1 + chunk % OPEN_GROUPS;
+        let slots = self.leader.table.group(GroupId(group)).context("no such group")?.slots;
+        slots.iter().zip(0..).for_each(|(slot, shard)| self.disks.put(slot.disk, chunk, shard, 1));
         let (mut file, mut length_bytes) = (FileCommit { inode, ..FileCommit::default() }, 0);
         for &file_offset in offsets {
             file.extents.push(Extent {
@@ -122,7 +126,7 @@ impl Volume {
         let record = ChunkRecord {
             chunk,
             nonce: 1,
-            group: 1 + chunk % OPEN_GROUPS,
+            group,
             epoch: 1,
             length_bytes,
             data_shards: 4,

@@ -12,6 +12,7 @@ use holdfast_volmgr::{VolmgrRequest, VolmgrResponse};
 
 use super::disks::{Caller, Disks};
 use super::volume::{DATA_SHARDS, Volume, WIDTH};
+use crate::interrupt;
 use crate::scale::volmgr::Site;
 
 pub(super) const HOSTS_COUNT: u64 = 20;
@@ -88,6 +89,7 @@ impl Cluster {
         cluster.add_volumes(shape.volumes_count)?;
         let groups_count = cluster.disks_count() * shape.slots_per_disk / u64::from(WIDTH) / shape.volumes_count;
         while let left @ 1.. = groups_count.saturating_sub(cluster.volumes[0].groups_count) {
+            interrupt::check()?;
             for volume in &mut cluster.volumes {
                 volume.add_groups(&mut cluster.site, u32::try_from(left.min(BATCH_GROUPS))?, OPEN_GROUPS)?;
             }
@@ -179,6 +181,7 @@ impl Cluster {
         let (mut disks, mut ended_us) = (Disks::default(), 0);
         let mut rounds_begun_us = vec![None; self.volumes.len()];
         for round in 0..ROUNDS_MAX {
+            interrupt::check()?;
             let has_news = round.is_multiple_of(ROUNDS_PER_BEAT);
             if has_news {
                 self.pass()?;

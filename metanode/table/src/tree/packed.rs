@@ -69,7 +69,7 @@ impl<K: Unpack, V: Unpack> Iterator for Records<'_, K, V> {
 impl<K: Unpack, V> Records<'_, K, V> {
     /// The keys with the encoded lengths of their values, which are not copied.
     pub(crate) fn lengths(self) -> impl Iterator<Item = (K, usize)> {
-        self.0.map(|(key, value)| (unpack(key), value.len()))
+        self.0.inspect(|_| count_read()).map(|(key, value)| (unpack(key), value.len()))
     }
 }
 
@@ -99,6 +99,7 @@ impl<K: Unpack + Digest, V: Unpack + Digest> PackedTree<K, V> {
     }
 
     pub(crate) fn contains(&self, key: &impl Probe<K>) -> bool {
+        count_read();
         self.records.get(Writer::of(key).as_bytes()).is_some()
     }
 

@@ -3,7 +3,6 @@
 use crate::hasher::{Digest, Hasher, hash_key, hash_record};
 use holdfast_common::meter::count_read;
 use imbl::OrdMap;
-use imbl::ordmap::RangedIter;
 use std::ops::{Bound, Deref, DerefMut};
 
 /// An ordered map whose clone is a frozen copy made in O(1).
@@ -58,19 +57,19 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
     }
 
     pub(crate) fn contains(&self, key: &K) -> bool {
-        self.map.get(key).is_some()
+        self.get(key).is_some()
     }
 
     pub(crate) fn first(&self) -> Option<(&K, &V)> {
         self.map.get_min().map(|(key, value)| (key, value))
     }
 
-    pub(crate) fn range(
-        &self,
+    pub(crate) fn range<'a>(
+        &'a self,
         from: Bound<&K>,
         to: Bound<&K>,
-    ) -> RangedIter<'_, K, V, imbl::shared_ptr::DefaultSharedPtr> {
-        self.map.range::<_, K>((from, to))
+    ) -> impl DoubleEndedIterator<Item = (&'a K, &'a V)> + use<'a, K, V> {
+        self.map.range::<_, K>((from, to)).inspect(|_| count_read())
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {

@@ -14,7 +14,7 @@ pub use runs::{Fragmented, RANGE_BYTES};
 pub(crate) use runs::{PAGE, Runs, extent_record, intersecting, run, split_off};
 
 use super::item::Part;
-use super::records::{HOLE, Run};
+use super::records::Run;
 use super::{Broken, Outcome, Sabotage, Table, broken};
 use holdfast_common::{ChunkId, InodeFlags, InodeId};
 use holdfast_proto::meta::{FreeDead, MutateResponse, ReapOrphans};
@@ -59,7 +59,7 @@ impl Table {
         } else {
             let id = self.snapshots.snapshot_of(inode).map_or(u64::MAX, |snapshot| snapshot.id);
             let mut past = self.past_extents.read(self.extents.base(), (inode, id), from..to, steps_max);
-            let runs = Vec::from_iter(past.by_ref().filter(|(_, run)| run.chunk != HOLE).take(max_count + 1));
+            let runs = Vec::from_iter(std::iter::from_fn(|| past.next_data()).take(max_count + 1));
             (runs, past.reached())
         };
         let reached = runs.get(max_count).map_or(reached, |(offset, _)| *offset);

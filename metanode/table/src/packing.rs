@@ -135,6 +135,7 @@ impl Pack for Run {
 }
 
 impl Unpack for Run {
+    #[inline]
     fn unpack(from: &mut Reader<'_>) -> Self {
         Self { length_bytes: from.narrow(), chunk_offset: from.narrow(), chunk: ChunkId(from.number()) }
     }

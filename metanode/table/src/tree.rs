@@ -17,7 +17,7 @@ mod stored;
 mod tests;
 
 pub(crate) use codec::{Pack, Reader, Unpack, Writer};
-pub(crate) use packed::{PackedTree, Probe, Unpacked};
+pub(crate) use packed::{PackedTree, Probe, Records, Unpacked};
 pub use pager::PageIndex;
 pub(crate) use pager::{Direction, Paged, Pager, paged};
 pub(crate) use plain::{Changing, Tree};

@@ -15,6 +15,7 @@ use std::ops::{Bound, Range};
 pub(crate) const PAGE: u64 = PAGE_BYTES as u64;
 
 impl Run {
+    #[inline]
     pub(crate) fn end(&self, file_offset: u64) -> u64 {
         file_offset + u64::from(self.length_bytes)
     }

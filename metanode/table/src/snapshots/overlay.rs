@@ -4,7 +4,8 @@
 //! The steps decide how far a copy gets. They depend only on the table's contents, and counting them differently needs a feature level.
 
 use crate::extents::Runs;
-use crate::records::Run;
+use crate::records::{HOLE, Run};
+use crate::tree::Records;
 use holdfast_common::InodeId;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -22,7 +23,7 @@ struct Cursor<'a> {
     layer: InodeId,
     offset: u64,
     run: Run,
-    rest: Box<dyn Iterator<Item = (u64, Run)> + 'a>,
+    rest: Records<'a, (InodeId, u64), Run>,
 }
 
 impl<'a> Cursor<'a> {
@@ -30,11 +31,9 @@ impl<'a> Cursor<'a> {
     fn seek(runs: &'a Runs, layer: InodeId, at: u64) -> Option<Self> {
         let covering = runs.at_or_before(&(layer, at)).filter(|(key, run)| key.0 == layer && run.end(key.1) > at);
         let first = covering.map_or((layer, at), |(key, _)| key);
-        let mut rest = runs
-            .range(Included(&first), Unbounded)
-            .map_while(move |((owner, offset), run)| (owner == layer).then_some((offset, run)));
-        let (offset, run) = rest.next()?;
-        Some(Self { runs, layer, offset, run, rest: Box::new(rest) })
+        let mut rest = runs.range(Included(&first), Unbounded);
+        let ((owner, offset), run) = rest.next()?;
+        (owner == layer).then_some(Self { runs, layer, offset, run, rest })
     }
 
     fn end(&self) -> u64 {
@@ -44,7 +43,11 @@ impl<'a> Cursor<'a> {
     /// Moves to the next record that ends after `at`, and returns its offset.
     fn advance(&mut self, at: u64, steps: &mut usize) -> Option<u64> {
         *steps += 1;
-        (self.offset, self.run) = self.rest.next()?;
+        let ((owner, offset), run) = self.rest.next()?;
+        if owner != self.layer {
+            return None;
+        }
+        (self.offset, self.run) = (offset, run);
         if self.end() <= at {
             *steps += SEEK_STEPS;
             *self = Self::seek(self.runs, self.layer, at)?;
@@ -87,6 +90,40 @@ impl<'a> Overlay<'a> {
     /// Everything before this offset has been returned. At the end of the iteration it is past the start of a nonempty range.
     pub(crate) fn reached(&self) -> u64 {
         self.left.start
+    }
+
+    /// The next extent that is no hole.
+    pub(crate) fn next_data(&mut self) -> Option<(u64, Run)> {
+        loop {
+            let (offset, run) = self.next()?;
+            if run.chunk != HOLE {
+                return Some((offset, run));
+            }
+            self.pass_filled_holes();
+        }
+    }
+
+    /// Passes the holes of one layer together with the extents of another that have filled them, until a third layer begins.
+    /// A thin image consists of such pairs, and the heaps would double their cost.
+    fn pass_filled_holes(&mut self) {
+        let &[Reverse(one), Reverse(other)] = self.behind.as_slice() else { return };
+        let ranks = [one.min(other), one.max(other)];
+        let untouched = self.untouched.last().map_or(u64::MAX, |it| it.0);
+        let limit = self.ahead.peek().map_or(u64::MAX, |it| it.0.0).min(untouched).min(self.left.end);
+        let [upper, lower] = self.cursors.get_disjoint_mut(ranks).expect("each cursor has one place");
+        while self.left.start < limit && upper.end() == self.left.start && lower.end() == self.left.start {
+            let at = self.left.start;
+            let offsets = [upper.advance(at, &mut self.steps), lower.advance(at, &mut self.steps)];
+            let is_filled = matches!(offsets, [Some(hole), Some(extent)] if hole == extent) && upper.run.chunk == HOLE;
+            if !is_filled || upper.end() > limit || self.steps > self.steps_max {
+                self.behind.clear();
+                self.ahead.extend(offsets.into_iter().zip(ranks).filter_map(|(at, rank)| Some(Reverse((at?, rank)))));
+                return;
+            }
+            self.left.start = upper.end();
+            // The pair costs less than one record that goes through the heaps.
+            self.steps -= 1;
+        }
     }
 
     /// Moves the nearest cursor to `behind` if its record starts before `limit`, and returns its offset and rank.

@@ -93,6 +93,37 @@ fn an_overlay_read_in_parts_shows_the_first_layer_at_each_byte() {
 }
 
 #[test]
+fn passing_filled_holes_skips_no_data() {
+    for seed in 0..500 {
+        let (mut random, mut runs) = (Random::new(seed), Runs::default());
+        // Mostly holes of layer 1 over equal extents of layer 2.
+        for block in 0..40 {
+            for (layer, percent) in [(0, 5), (1, 90), (2, 90), (3, 5)] {
+                let [shift, extra, is_data] = [(); 3].map(|()| random.below(10) == 0);
+                let chunk = if layer == 1 && !is_data { HOLE } else { ChunkId(1 + layer) };
+                if random.below(100) < percent {
+                    let run = Run { chunk, chunk_offset: 0, length_bytes: 2 + u32::from(extra) };
+                    runs.insert((InodeId(layer), 4 * block + u64::from(shift)), run);
+                }
+            }
+        }
+        let end = 100 + random.below(100);
+        let read = |at, steps_max| Overlay::new((0..4).map(|layer| (&runs, InodeId(layer))), at..end, steps_max);
+        let wanted = Vec::from_iter(read(0, usize::MAX).filter(|(_, run)| run.chunk != HOLE));
+        for steps_max in [0, 10, usize::MAX] {
+            let (mut at, mut seen) = (0, Vec::new());
+            while at < end {
+                let mut part = read(at, steps_max);
+                seen.extend(std::iter::from_fn(|| part.next_data()));
+                assert!(part.reached() > at && part.reached() <= end, "seed {seed}");
+                at = part.reached();
+            }
+            assert_eq!(seen, wanted, "seed {seed}, {steps_max} steps");
+        }
+    }
+}
+
+#[test]
 fn the_limit_of_snapshots_rises_with_the_feature_level() {
     let mut catalog = Catalog::default();
     for (level, limit) in [(HISTORY_LEVEL - 1, 4096), (HISTORY_LEVEL, 16_384)] {

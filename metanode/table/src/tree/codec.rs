@@ -84,6 +84,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A number that was written from a narrower type.
+    #[inline]
     pub(crate) fn narrow<T: TryFrom<u64, Error: std::fmt::Debug>>(&mut self) -> T {
         T::try_from(self.number()).expect("a field is read as the type that it was written from")
     }
@@ -113,6 +114,7 @@ macro_rules! pack_as_numbers {
         }
 
         impl Unpack for $type {
+            #[inline]
             fn unpack(from: &mut Reader<'_>) -> Self {
                 let $value = from.number();
                 $unpacked
@@ -145,6 +147,7 @@ impl<A: Pack, B: Pack> Pack for (A, B) {
 }
 
 impl<A: Unpack, B: Unpack> Unpack for (A, B) {
+    #[inline]
     fn unpack(from: &mut Reader<'_>) -> Self {
         (A::unpack(from), B::unpack(from))
     }

@@ -59,6 +59,7 @@ pub(crate) struct Records<'a, K, V>(Cursor<'a>, PhantomData<(K, V)>);
 impl<K: Unpack, V: Unpack> Iterator for Records<'_, K, V> {
     type Item = (K, V);
 
+    #[inline]
     fn next(&mut self) -> Option<(K, V)> {
         count_read();
         let (key, value) = self.0.next()?;
@@ -73,6 +74,7 @@ impl<K: Unpack, V> Records<'_, K, V> {
     }
 }
 
+#[inline]
 fn unpack<T: Unpack>(bytes: &[u8]) -> T {
     T::unpack(&mut Reader(bytes))
 }

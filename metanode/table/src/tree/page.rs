@@ -90,10 +90,12 @@ impl Page {
         }
     }
 
+    #[inline]
     pub(super) fn len(&self) -> usize {
         self.count.into()
     }
 
+    #[inline]
     pub(super) fn used_bytes(&self) -> usize {
         self.used_bytes as usize
     }
@@ -111,6 +113,7 @@ impl Page {
     }
 
     /// Also of the place behind the last record.
+    #[inline]
     fn start(&self, index: usize) -> usize {
         if index < self.len() { self.slot(index).0 } else { self.used_bytes() }
     }
@@ -121,6 +124,7 @@ impl Page {
         &self.bytes[start..start + key_bytes]
     }
 
+    #[inline]
     pub(super) fn record(&self, index: usize) -> Record<'_> {
         let (start, key_bytes) = self.slot(index);
         self.bytes[start..self.start(index + 1)].split_at(key_bytes)

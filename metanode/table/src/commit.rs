@@ -210,6 +210,9 @@ impl Table {
         for extent in &file.extents {
             let length_bytes = u32::try_from(extent.length_bytes).map_err(|_| Code::Invalid)?;
             let span = extent.file_offset..extent.file_offset + extent.length_bytes;
+            if self.charge_saved(id, |_| span.clone()).is_some() {
+                self.edit_map(id, touched, |map| map.defer(span.clone()))?;
+            }
             let chunk = match &file.inline {
                 Some(inline) => self.add_inline(id, span, detached(inline)),
                 None => ChunkId(extent.chunk),

@@ -19,7 +19,8 @@ const EXTENTS_MAX: usize = 1024;
 impl Table {
     pub(super) fn copy_range(&mut self, op: &CopyRange, now_ns: i64) -> Outcome<MutateResponse> {
         let id = InodeId(op.inode);
-        let (runs, covered_bytes) = self.plan_copy(op)?;
+        let stop = self.count_saved(id, |_| op.offset..op.offset.saturating_add(op.length_bytes)).and_then(|it| it.1);
+        let (runs, covered_bytes) = self.plan_copy(op, stop.map_or(u64::MAX, |stop| stop - op.offset))?;
         if covered_bytes == 0 {
             return Ok(with_attr(self.known(id)?.attr(id)));
         }
@@ -45,7 +46,7 @@ impl Table {
     }
 
     /// Checks everything. Answers the new extents by their offsets in the target, and the length of their range.
-    fn plan_copy(&self, op: &CopyRange) -> Outcome<(Vec<(u64, Run)>, u64)> {
+    fn plan_copy(&self, op: &CopyRange, max_bytes: u64) -> Outcome<(Vec<(u64, Run)>, u64)> {
         let (id, from) = (InodeId(op.inode), InodeId(op.from_inode));
         let source = self.inode(from)?;
         // A snapshot holds no data outside its directory.
@@ -62,7 +63,7 @@ impl Table {
             return Err(Code::Invalid.into());
         }
         self.extents.may_cut(id, self.pieces_max.0)?;
-        let end = op.from_offset + wanted_bytes;
+        let end = op.from_offset + wanted_bytes.min(max_bytes);
         let steps_max = if self.feature_level() >= HISTORY_LEVEL { STEPS_MAX } else { usize::MAX };
         let (visible, mut reached) = self.visible_runs(from, (op.from_offset, end), EXTENTS_MAX, steps_max);
         let (mut runs, mut room_bytes) = (Vec::new(), self.inline_room_bytes());

@@ -98,7 +98,8 @@ impl Table {
     /// leader does.
     pub(super) fn unmap(&mut self, inode: InodeId, from: u64, to: u64, now_ns: i64) -> Outcome<()> {
         let mut emptied = Vec::new();
-        let mut budget = self.pieces_budget();
+        let stop = self.charge_saved(inode, |maps| maps.base_span(inode, from, to));
+        let mut budget = if stop.is_some() { 0 } else { self.pieces_budget() };
         self.edit_map(inode, &mut emptied, |map| map.clear(from, to, &mut budget))?;
         self.free_emptied(&emptied, now_ns)?;
         Ok(())
@@ -109,7 +110,8 @@ impl Table {
         let mut budget = usize::try_from(op.max_extents).unwrap_or(usize::MAX).min(self.pieces_max.0);
         let mut emptied = Vec::new();
         for inode in op.inodes.iter().copied().map(InodeId) {
-            self.edit_map(inode, &mut emptied, |map| map.free_dead(&mut budget))?;
+            let stop = self.charge_saved(inode, |maps| maps.dead_span(inode)).unwrap_or(u64::MAX);
+            self.edit_map(inode, &mut emptied, |map| map.free_dead(stop, &mut budget))?;
         }
         self.free_emptied(&emptied, now_ns)?;
         Ok(MutateResponse::default())
@@ -210,7 +212,8 @@ impl Table {
                 self.known_mut(id)?.data_version += 1;
             }
             let mut emptied = Vec::new();
-            let is_gone = self.edit_map(id, &mut emptied, |map| map.reap(&mut budget))?;
+            let stop = self.charge_saved(id, |maps| maps.base_span(id, 0, u64::MAX)).unwrap_or(u64::MAX);
+            let is_gone = self.edit_map(id, &mut emptied, |map| map.reap(stop, &mut budget))?;
             self.free_emptied(&emptied, now_ns)?;
             if !is_gone {
                 break;

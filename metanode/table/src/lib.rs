@@ -241,6 +241,8 @@ struct Scratch {
     is_trial: bool,
     /// The last search for the snapshot that keeps a file's data, and its result.
     keeper: Option<((InodeId, u64), Option<u64>)>,
+    /// The saved extents and holes in the ranges that it has changed.
+    saved_count: usize,
     /// Of the inodes that it has changed, from before.
     footprints: BTreeMap<InodeId, quota::Footprint>,
 }

@@ -19,6 +19,7 @@ pub(crate) use overlay::{Overlay, STEPS_MAX};
 pub(crate) use versions::Versions;
 
 use super::ancestry::Ancestry;
+use super::extents::ExtentMaps;
 use super::item::{Item, Part};
 use super::key::NameKey;
 use super::level::HISTORY_LEVEL;
@@ -30,6 +31,7 @@ use holdfast_common::{InodeFlags, InodeId, SessionId};
 use holdfast_proto::meta::Code;
 use holdfast_proto::snapshot::Governance;
 use holdfast_proto::volume::{Schedule, Snapshot};
+use std::ops::Range;
 
 /// Records that one entry merges.
 const MERGED_MAX: usize = 1024;
@@ -140,6 +142,35 @@ impl Table {
         // The last one that remains must not grow while it is merged.
         let id = deleted.next()?;
         deleted.next().map(|_| id)
+    }
+
+    /// A change passes the saved pieces of its range, and fills the gaps between them. This charges them to the entry.
+    /// If they are too many, returns the offset at which the change must stop, which is past the start of the range.
+    pub(super) fn charge_saved(
+        &mut self,
+        inode: InodeId,
+        bytes: impl FnOnce(&ExtentMaps) -> Range<u64>,
+    ) -> Option<u64> {
+        let (count, stop) = self.count_saved(inode, bytes)?;
+        self.scratch.saved_count += count;
+        stop
+    }
+
+    /// The charge and the result of [`Self::charge_saved`]. `None` if no bound applies.
+    pub(super) fn count_saved(
+        &mut self,
+        inode: InodeId,
+        bytes: impl FnOnce(&ExtentMaps) -> Range<u64>,
+    ) -> Option<(usize, Option<u64>)> {
+        if self.feature_level() < HISTORY_LEVEL {
+            return None;
+        }
+        let keeper = self.keeper(inode, u64::MAX)?;
+        let id = self.unmerged_layer(inode, keeper).unwrap_or(keeper);
+        // Twice the pages of a mount's largest flush job.
+        let left = (2 * self.pieces_max.0).saturating_sub(self.scratch.saved_count);
+        let bytes = Some(bytes(&self.extents)).filter(|it| !it.is_empty())?;
+        Some(self.past_extents.count(inode, id, &bytes, left.max(1)))
     }
 
     /// Saves what the snapshots before `end` have read through this extent.

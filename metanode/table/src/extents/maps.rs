@@ -123,6 +123,18 @@ impl ExtentMaps {
         std::iter::successors(first_from(InodeId(0)), |last| first_from(InodeId(last.0 + 1))).take(max_count).collect()
     }
 
+    /// The part of a range from its first to its last extent in the base.
+    pub(super) fn base_span(&self, inode: InodeId, from: u64, to: u64) -> Range<u64> {
+        let Some((first, _)) = intersecting(&self.base, inode, from, to).next() else { return 0..0 };
+        let end = self.base.at_or_before(&(inode, to - 1)).map_or(to, |((_, offset), run)| run.end(offset));
+        first.max(from)..end.min(to)
+    }
+
+    /// From a file's first to its last dead byte.
+    pub(super) fn dead_span(&self, inode: InodeId) -> Range<u64> {
+        self.dead.within(inode, 0..u64::MAX).next().map_or(0, |it| it.start)..self.dead.end_before(inode, u64::MAX)
+    }
+
     /// The layer that readers see at an offset, and up to where.
     fn layer_at(&self, inode: InodeId, at: u64) -> (Layer, u64) {
         let dead = self.dead.within(inode, at..u64::MAX).next().unwrap_or(u64::MAX..u64::MAX);

@@ -74,6 +74,17 @@ impl PastExtents {
         })
     }
 
+    /// The most records that a layer from `id` on has in a range, up to `max_count`, and the lowest offset of one beyond that number.
+    pub(super) fn count(&self, inode: InodeId, id: u64, bytes: &Range<u64>, max_count: usize) -> (usize, Option<u64>) {
+        let (mut most, mut beyond) = (0_usize, None::<u64>);
+        for layer in self.layers_of(inode, id..u64::MAX) {
+            let mut records = intersecting(&self.extents, layer, bytes.start, bytes.end);
+            most = most.max(records.by_ref().take(max_count).count());
+            beyond = records.next().map(|(offset, _)| offset).into_iter().chain(beyond).min();
+        }
+        (most, beyond)
+    }
+
     /// Holes are joined, so appending to a file takes one record for each 4 GiB.
     fn insert_hole(&mut self, layer: InodeId, offset: u64, length_bytes: u32) {
         let before = self.extents.at_or_before(&(layer, offset));

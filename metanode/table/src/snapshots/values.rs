@@ -89,8 +89,11 @@ impl<'a> Past<'a> {
     pub(super) fn keeper(self, inode: InodeId, id: u64) -> Option<u64> {
         let (mut above, mut next) = (BTreeSet::new(), vec![inode]);
         while let Some(below) = next.pop() {
-            let links = self.versions.saved_items(Item::new(below, Part::Link, &[]));
-            let former = links.map(|link| InodeId(Item::number(&link.key, 0)));
+            let first_from = |parent: u64| {
+                let link = self.versions.saved_items(Item::new(below, Part::Link, &parent.to_be_bytes())).next()?;
+                Some(InodeId(Item::number(&link.key, 0)))
+            };
+            let former = std::iter::successors(first_from(0), |parent| first_from(parent.0.checked_add(1)?));
             next.extend(self.ancestry.parents_of(below).chain(former).filter(|parent| above.insert(*parent)));
         }
         let latest_until = |id| {

@@ -1,14 +1,18 @@
 //! The work of one entry or read does not grow with the history that snapshots keep.
 
 use super::{Fixture, ROOT, chunk, file_commit};
+use crate::extents::PiecesMax;
 use crate::item::Part;
 use crate::level::HISTORY_LEVEL;
 use crate::snapshots::STEPS_MAX;
 use bytes::Bytes;
+use holdfast_common::meter::records_read;
 use holdfast_common::{FileOffset, InodeId};
 use holdfast_proto::escaping;
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Code, CopyRange, Kind, Link, ListKeys, Unlink};
+use holdfast_proto::meta::{
+    Code, Commit, CopyRange, Fallocate, FallocateMode, FreeDead, Kind, Link, ListKeys, ReapOrphans, SetAttr, Unlink,
+};
 use holdfast_proto::snapshots::{tag_of, tagged};
 use holdfast_proto::volume::manage::Change;
 
@@ -80,6 +84,88 @@ fn a_write_behind_deleted_snapshots_uses_only_the_newest_layer() {
         assert_eq!(read(&fixture, tagged(ids[0], InodeId(file))).0, data);
         fixture.settle();
     }
+}
+
+/// Applies an entry, which must save few pieces. Returns the bytes that it covered.
+fn apply_bounded(fixture: &mut Fixture, op: Op) -> u64 {
+    let before = fixture.table.past_extents.runs().len();
+    let reply = if matches!(op, Op::FreeDead(_) | Op::ReapOrphans(_)) { fixture.lead(op) } else { fixture.ok(op) };
+    assert!(fixture.table.past_extents.runs().len() <= before + 5);
+    reply.covered_bytes
+}
+
+#[test]
+fn a_change_of_one_extent_over_many_saved_pieces_takes_bounded_entries() {
+    for change in ["write", "copy", "truncate", "punch", "remove"] {
+        let mut fixture = Fixture::new();
+        let [(inode, old), (from_inode, new)] = [b"a", b"b"].map(|name| {
+            let (inode, id) = (fixture.create(ROOT, name, Kind::File), fixture.reserve_chunk());
+            assert_eq!(fixture.commit_one(chunk(id, 100), file_commit(inode, 0, 100, id)), Code::Ok);
+            (inode, id)
+        });
+        let (file, snapshot) = (InodeId(inode), fixture.take_snapshot(ROOT));
+        // As after scattered writes and a defragmentation.
+        let whole = fixture.table.extents.base().get(&(file, 0)).unwrap();
+        for offset in (0..100).step_by(4) {
+            fixture.table.save_run(file, u64::MAX, offset, whole.part(0, offset, offset + 2).unwrap().1).unwrap();
+        }
+        (fixture.table.scratch, fixture.table.pieces_max) = (crate::Scratch::default(), PiecesMax(2));
+        let (id, mode) = (fixture.reserve_chunk(), i32::from(FallocateMode::PunchHole));
+        let copy = |offset| {
+            Op::CopyRange(CopyRange {
+                inode,
+                offset,
+                from_inode,
+                from_offset: offset,
+                length_bytes: 100,
+                kill_suid_sgid: false,
+            })
+        };
+        let (op, wanted) = match change {
+            "write" => (
+                Op::Commit(Commit { chunks: vec![chunk(id, 100)], files: vec![file_commit(inode, 0, 100, id)] }),
+                Some(id),
+            ),
+            "copy" => (copy(0), Some(new)),
+            "truncate" => (Op::SetAttr(SetAttr { inode, size_bytes: Some(0), ..SetAttr::default() }), None),
+            "punch" => (Op::Fallocate(Fallocate { inode, length_bytes: 100, mode, ..Fallocate::default() }), None),
+            _ => (Op::Unlink(Unlink { parent: ROOT, name: "a".into(), ..Unlink::default() }), None),
+        };
+        let mut offset = apply_bounded(&mut fixture, op);
+        while change == "copy" && offset < 100 {
+            offset += apply_bounded(&mut fixture, copy(offset));
+        }
+        let shows = |fixture: &Fixture, inode: InodeId, wanted: Option<u64>| {
+            (0..100_u64).all(|at| {
+                let runs = fixture.table.visible_runs(inode, (at, at + 1), 1, usize::MAX).0;
+                let seen = runs.first().map(|(start, run)| (run.chunk.0, u64::from(run.chunk_offset) + at - start));
+                seen == wanted.map(|chunk| (chunk, at))
+            })
+        };
+        for _ in 0..7 {
+            apply_bounded(&mut fixture, Op::FreeDead(FreeDead { inodes: vec![inode], max_extents: 9 }));
+            apply_bounded(&mut fixture, Op::ReapOrphans(ReapOrphans { inodes: vec![inode], max_extents: 9 }));
+            assert!(shows(&fixture, tagged(snapshot, file), Some(old)), "{change}");
+            assert!(fixture.table.is_orphan(file) || shows(&fixture, file, wanted), "{change}");
+        }
+        assert!(fixture.table.extents.is_settled(file) && !fixture.table.is_orphan(file), "{change}");
+    }
+}
+
+#[test]
+fn a_write_passes_each_former_directory_once() {
+    let [few, many] = [3, 30].map(|count: u32| {
+        let mut fixture = Fixture::new();
+        let inode = fixture.create(ROOT, b"f", Kind::File);
+        fixture.take_snapshot(ROOT);
+        for name in 0..count {
+            fixture.ok(Op::Link(Link { inode, parent: ROOT, name: name.to_string().into() }));
+        }
+        let before = records_read();
+        assert_eq!(fixture.table.count_saved(InodeId(inode), |_| 0..1), Some((0, None)));
+        records_read() - before
+    });
+    assert_eq!(few, many);
 }
 
 #[test]

@@ -82,15 +82,22 @@ impl<'a> Editor<'a> {
         Ok(())
     }
 
-    /// Frees extents in dead intervals within the budget, and moves fresh ones to the base as far as it came.
-    pub(crate) fn free_dead(&mut self, budget: &mut usize) -> Result<(), Broken> {
+    /// Makes a nonempty range dead even where it is a hole, so that a write to it leaves the base to the leader.
+    pub(crate) fn defer(&mut self, bytes: Range<u64>) -> Result<(), Broken> {
+        self.cut(Layer::Fresh, bytes.start, bytes.end)?;
+        self.maps.dead.insert(self.inode, bytes);
+        Ok(())
+    }
+
+    /// Frees extents in dead intervals before `stop` within the budget, and moves fresh ones to the base as far as it came.
+    pub(crate) fn free_dead(&mut self, stop: u64, budget: &mut usize) -> Result<(), Broken> {
         while *budget > 0 {
-            let Some(dead) = self.maps.dead.within(self.inode, 0..u64::MAX).next() else { break };
+            let Some(dead) = self.maps.dead.within(self.inode, 0..stop).next() else { break };
             let reach = |layer| {
                 let last = intersecting(self.maps.layer(layer), self.inode, dead.start, dead.end).nth(*budget - 1);
                 last.map_or(dead.end, |(offset, run)| run.end(offset).min(dead.end))
             };
-            let reached = reach(Layer::Base).min(reach(Layer::Fresh));
+            let reached = reach(Layer::Base).min(reach(Layer::Fresh)).min(stop);
             let freed = self.cut(Layer::Base, dead.start, reached)?;
             let moved = self.take(Layer::Fresh, dead.start, reached)?;
             moved.iter().for_each(|(offset, run)| self.insert_joined(*offset, *run));
@@ -108,11 +115,12 @@ impl<'a> Editor<'a> {
         Ok(())
     }
 
-    /// Removes as much of an orphan's map as the budget allows. True if nothing is left.
-    pub(crate) fn reap(&mut self, budget: &mut usize) -> Result<bool, Broken> {
+    /// Removes as much of an orphan's map before `stop` as the budget allows. True if nothing is left.
+    pub(crate) fn reap(&mut self, stop: u64, budget: &mut usize) -> Result<bool, Broken> {
         for layer in [Layer::Base, Layer::Fresh] {
             let last = intersecting(self.maps.layer(layer), self.inode, 0, u64::MAX).take(*budget).last();
-            *budget = budget.saturating_sub(self.cut(layer, 0, last.map_or(0, |(offset, run)| run.end(offset)))?);
+            let end = last.map_or(0, |(offset, run)| run.end(offset).min(stop));
+            *budget = budget.saturating_sub(self.cut(layer, 0, end)?);
         }
         let is_mapped = |layer| intersecting(self.maps.layer(layer), self.inode, 0, u64::MAX).next().is_some();
         if is_mapped(Layer::Base) || is_mapped(Layer::Fresh) || self.thin_allocated(0..u64::MAX, *budget)? {

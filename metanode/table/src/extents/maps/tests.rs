@@ -42,14 +42,15 @@ fn an_overwritten_extent_is_offered_to_snapshots_before_its_chunk_is_released() 
 proptest! {
     #[test]
     fn readers_see_the_last_write_and_references_add_up_under_any_budget(
-        steps in prop::collection::vec((0..4, 0..48u8, 1..16u8, 0..3usize), 1..40),
+        steps in prop::collection::vec((0..5, 0..48u8, 1..16u8, 0..3usize), 1..40),
     ) {
         let (mut maps, mut model, mut referred_bytes) = (ExtentMaps::default(), [0; 64], 0);
         for (chunk, (kind, from, length, mut budget)) in (1..).zip(steps) {
             let mut editor = Editor::new(&mut maps, FILE);
             let bytes = &mut model[usize::from(from)..usize::from(from + length)];
             let result = match kind {
-                0 => editor.free_dead(&mut budget),
+                0 => editor.free_dead(from.into(), &mut budget),
+ 4 => editor.defer(from.into()..(from + length).into()).map(|()| bytes.fill(0)),
                 1 => editor.clear(from.into(), (from + length).into(), &mut budget).map(|()| bytes.fill(0)),
                 _ => editor.map(from.into(), run_of(chunk, length.into()), &mut budget).map(|()| bytes.fill(chunk)),
             };
@@ -65,7 +66,7 @@ proptest! {
             prop_assert_eq!(Vec::from_iter(seen), model);
             prop_assert_eq!(maps.all().map(|(_, run)| run.length_bytes).sum::<u32>(), referred_bytes);
         }
-        prop_assert_eq!(Editor::new(&mut maps, FILE).reap(&mut 1000), Ok(true));
+        prop_assert_eq!(Editor::new(&mut maps, FILE).reap(u64::MAX, &mut 1000), Ok(true));
         prop_assert_eq!(maps, ExtentMaps::default());
     }
 }

@@ -55,6 +55,8 @@ async fn open(volmgr: &str, number: usize) -> Result<Tree> {
     let tree = FileSystem::builder(config).tree().await?;
     tree.file_system().stop_on_loss();
     tree.create_dir_all(number.to_string()).await?;
+    // Connects to datanodes. Thousands of simultaneous handshakes would exceed their limit for one address.
+    tree.write(format!("{number}/first"), number.to_string()).await?;
     Ok(tree)
 }
 

@@ -70,6 +70,14 @@ impl Layout {
         self.dir.join(format!("meta-{}", index + 1))
     }
 
+    /// The size of the metanodes' checkpoints. Unreadable files count as empty.
+    pub(crate) fn checkpoint_bytes(&self, metanodes_count: u32) -> u64 {
+        let list = |index| self.metanode(index).join("consensus/snapshots").read_dir().ok();
+        let files = (0..metanodes_count).filter_map(list).flatten().flatten();
+        let files = files.filter(|file| file.path().extension().is_some_and(|it| it == "snap" || it == "pages"));
+        files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
+    }
+
     pub(crate) fn datanode(&self, index: u32) -> PathBuf {
         self.dir.join(format!("data-{}", index + 1))
     }
@@ -198,6 +206,18 @@ impl Layout {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_checkpoints_of_all_metanodes_are_counted_without_their_reserves() {
+        let directory = tempfile::tempdir().unwrap();
+        let layout = Layout::new(directory.path().to_owned());
+        for (index, name) in [(0, "1.snap"), (0, "reserve"), (2, "1.pages")] {
+            let snapshots = layout.metanode(index).join("consensus/snapshots");
+            std::fs::create_dir_all(&snapshots).unwrap();
+            std::fs::write(snapshots.join(name), [0; 10]).unwrap();
+        }
+        assert_eq!(layout.checkpoint_bytes(3), 20);
+    }
 
     #[test]
     fn only_what_up_made_is_removed() {

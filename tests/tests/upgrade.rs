@@ -1,8 +1,11 @@
 //! Rolling upgrades from earlier releases, under checked load. Only in the long run.
 
+mod ballast;
+mod formats;
 mod mixed;
 pub(crate) mod previous;
 
+use formats::large_tables_and_disks_are_converted_node_by_node_and_survive_kills;
 use holdfast_common::limits::PROTOCOL_LEVEL;
 use holdfast_tests::command::{Ended, holdfast_binary};
 use holdfast_tests::load::{PROGRESS_LIMIT, under_fio_at};
@@ -17,6 +20,7 @@ use std::path::Path;
 // Each may have to build the previous release.
 const CLAIMS: &[Claim] = &claims![
     2400 => the_previous_release_is_upgraded_host_by_host_under_mounts_of_both_releases,
+    2400 => large_tables_and_disks_are_converted_node_by_node_and_survive_kills,
     2400 => a_cluster_is_upgraded_under_an_old_mount_and_then_refuses_old_builds,
     2400 => a_new_mount_works_on_an_old_cluster_whose_volume_managers_are_upgraded_first,
     2400 => an_old_client_is_refused_only_by_volumes_with_storage_settings,

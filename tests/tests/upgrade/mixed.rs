@@ -36,7 +36,7 @@ pub(super) struct Mixed {
 }
 
 /// A loopback address of this process's own.
-fn address(index: usize) -> String {
+pub(super) fn address(index: usize) -> String {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     format!("127.{}.{middle}.{low}:{}", high | 0x40, FIRST_PORT + index)
 }
@@ -102,6 +102,18 @@ impl Mixed {
         let child = &mut self.nodes[index].0;
         assert!(processes::signal(child.id(), Signal::SIGTERM));
         assert!(wait_or_kill(child, STOP_LIMIT).is_some_and(|status| status.success()), "node {index} stops cleanly");
+        self.start_again(index, binary);
+    }
+
+    /// The same after SIGKILL.
+    pub(super) fn kill_and_restart(&mut self, index: usize, binary: &Path) {
+        let child = &mut self.nodes[index].0;
+        child.kill().unwrap();
+        child.wait().unwrap();
+        self.start_again(index, binary);
+    }
+
+    fn start_again(&mut self, index: usize, binary: &Path) {
         self.nodes[index] = self.serve(binary, index);
         health::wait_until_well(|| admin(binary, "status --json").end());
     }

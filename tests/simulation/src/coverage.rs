@@ -98,6 +98,10 @@ coverage! {
     held_creates,
     /// Snapshots installed by replicas.
     snapshots_installed,
+    /// Starts of metanodes from a checkpoint with page files.
+    paged_starts,
+    /// Background jobs of a metanode after which it had a backlog on its disk.
+    backlog_jobs,
     /// Sessions expired.
     session_expiries,
     /// Lost writes that a program was told of.

@@ -97,6 +97,7 @@ impl MetanodeRole {
         let options = identity.options(sabotage, seed, false);
         let [log, snapshots] = log_directories(disk, identity.log)?;
         let mut node = SteppedMetanode::open(options, log, snapshots).map_err(|error| error.to_string())?;
+        truth.lock().counts.paged_starts += u64::from(identity.has_file(disk, ".pages"));
         node.recall(identity.neighbours.lock().clone());
         let mut role = Self {
             deposed: DeposedReads::new(identity.node, truth),
@@ -303,6 +304,7 @@ impl Role for MetanodeRole {
         }
         if self.waits.take_job() {
             self.node.write_snapshot();
+            truth.counts.backlog_jobs += u64::from(self.identity.has_file(moment.disk, "backlog"));
         }
         let mut outputs = Vec::new();
         if self.waits.take_sync() {

@@ -50,6 +50,12 @@ impl MetanodeIdentity {
         made.map(drop).map_err(|error| error.to_string())
     }
 
+    /// Whether the name of a file beside its checkpoints contains `part`.
+    pub(crate) fn has_file(&self, disk: &SimulatedDisk, part: &str) -> bool {
+        let names = log_directories(disk, self.log).ok().and_then(|[_, snapshots]| snapshots.list().ok());
+        names.is_some_and(|names| names.iter().any(|name| name.contains(part)))
+    }
+
     /// Options of a start. `is_new`: its log may be made.
     pub(crate) fn options(&self, sabotage: Sabotage, seed: u64, is_new: bool) -> MetanodeOptions {
         let identity = log_identity(self.node, self.log);

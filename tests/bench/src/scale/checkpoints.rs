@@ -26,10 +26,12 @@ type Trace = fn(&mut Generator, u64);
 pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
     let files_count = context.size(80_000, 10_000_000);
     let rounds = context.size(4, 400);
-    let smaller = amplification(context, Generator::new(files_count / 10), mixed, rounds)?;
+    let tenth = Generator::new(files_count / 10);
+    let (smaller, _) = amplification(context, tenth.clone(), mixed, rounds)?;
+    let (worst, entry_bytes) = amplification(context, tenth, scattered, context.size(8, 200))?;
+    ensure!(entry_bytes > 0, "scattered changes caused only one checkpoint");
     let generator = Generator::new(files_count);
-    let larger = amplification(context, generator.clone(), mixed, rounds)?;
-    let worst = amplification(context, generator.clone(), scattered, context.size(2, 1200))?;
+    let (larger, _) = amplification(context, generator.clone(), mixed, rounds)?;
     let (paged_mb, paged_s) = load(context, &generator.table, paged_bytes_min(context))?;
     let (whole_mb, whole_s) = load(context, &generator.table, u64::MAX)?;
     Ok(vec![
@@ -42,10 +44,10 @@ pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
         ),
         Row::new(
             "The same with only scattered changes",
-            "none",
-            format!("{worst:.1} at {files_count} files"),
+            "at most 512 bytes a change, apart from the latest checkpoint",
+            format!("{worst:.1} at {} files; {entry_bytes} bytes a change", files_count / 10),
             Method::Measured,
-            true,
+            entry_bytes <= 512,
         ),
         Row::new(
             format!("CPU time to load {files_count} files"),
@@ -89,7 +91,8 @@ fn seed(directory: &Path, table: &Table, paged_bytes_min: u64) -> Result<()> {
 }
 
 /// The bytes of all checkpoints, cleaning included, over those of the log up to the last one.
-fn amplification(context: &Context, mut generator: Generator, trace: Trace, rounds: u64) -> Result<f64> {
+/// Also the bytes of all but the last, for each entry of that log.
+fn amplification(context: &Context, mut generator: Generator, trace: Trace, rounds: u64) -> Result<(f64, u64)> {
     let (directory, mut config) = (context.dir.join("replica"), NodeConfig::new(NodeId(1)));
     if context.small {
         (config.segment_bytes, config.snapshot_log_bytes) = (1 << 20, 200 << 10);
@@ -97,14 +100,18 @@ fn amplification(context: &Context, mut generator: Generator, trace: Trace, roun
     seed(&directory, &generator.table, paged_bytes_min(context))?;
     let mut replica = Replica::open(&directory, config, paged_bytes_min(context))?;
     let (mut files, mut written_bytes, mut log_bytes, mut covered_bytes) = (Files::of(&directory)?, 0, 0, 0);
+    let (mut entries_count, mut entry_bytes) = (0, 0);
     for round in 0..rounds {
+        crate::interrupt::check()?;
         generator.recorded = Some(Vec::new());
         trace(&mut generator, round);
         let commands: Vec<Bytes> = generator.recorded.take().unwrap_or_default();
         log_bytes += commands.iter().map(|command| command.len() as u64 + ENTRY_BYTES).sum::<u64>();
+        entries_count += commands.len() as u64;
         replica.run(commands)?;
         let before = std::mem::replace(&mut files, Files::of(&directory)?);
         if let bytes @ 1.. = files.bytes_beyond(&before) {
+            entry_bytes = written_bytes / entries_count;
             (written_bytes, covered_bytes) = (written_bytes + bytes, log_bytes);
         }
     }
@@ -113,7 +120,7 @@ fn amplification(context: &Context, mut generator: Generator, trace: Trace, roun
     let mut restarted = Replica::open(&directory, config, paged_bytes_min(context))?;
     ensure!(*restarted.machine()?.table() == generator.table, "the table differs after a restart");
     std::fs::remove_dir_all(directory)?;
-    Ok(written_bytes as f64 / covered_bytes as f64)
+    Ok((written_bytes as f64 / covered_bytes as f64, entry_bytes))
 }
 
 /// A checkpoint's size in MB, and the seconds to load it from the page cache.

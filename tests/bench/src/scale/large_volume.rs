@@ -27,12 +27,17 @@ use crate::workloads::System;
 const TIMEOUT: Duration = Duration::from_secs(900);
 /// Too much to be stored inline.
 const FILE_BYTES: usize = 256 << 10;
+/// The checkpoint, the metanode's reserve for another one, and at full size the space that datanodes keep free.
+const DISK_BYTES_PER_FILE: u64 = 400;
 
 pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
-    let (files_count, samples_count): (u64, u64) = context.size((30_000, 24), (50_000_000, 3000));
+    let (files_count, samples_count): (u64, u64) = context.size((30_000, 24), (50_000_000, 1000));
     let (data, content) = (context.dir.join("data"), Random::new(1).bytes(FILE_BYTES));
     let consensus = data.join("meta-1/consensus");
     fs::create_dir(&data)?;
+    let (space, needed_bytes) = (nix::sys::statvfs::statvfs(&data)?, files_count * DISK_BYTES_PER_FILE);
+    let available_bytes = space.blocks_available() * space.fragment_size();
+    ensure!(available_bytes >= needed_bytes, "{} needs {} MB free", data.display(), needed_bytes / 1_000_000);
     let holdfast = start(context, &data)?;
     let original = holdfast.mount().join("original");
     fs::write(&original, &content)?;
@@ -40,6 +45,7 @@ pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
     holdfast.stop()?;
     let generator = generate(&data.join("meta-1"), original, files_count)?;
     release_memory();
+    crate::interrupt::check()?;
 
     let (generated, mut holdfast) = (Files::of(&consensus)?, start(context, &data)?);
     let mount = holdfast.mount().to_owned();

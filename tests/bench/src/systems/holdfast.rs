@@ -17,8 +17,8 @@ use crate::command::{run, utf8};
 use crate::host::{MOUNT_TIMEOUT, WorkDirectory, is_mounted, tail, unmount, wait_for};
 use crate::workloads::System;
 
-/// Longest wait for `up` to be ready.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Longest wait for `up` to be ready. Its own deadline, which grows with the stored metadata, comes first.
+const START_TIMEOUT: Duration = Duration::from_secs(900);
 /// Longest wait for a stop after a signal; `up` promises 20 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(25);
 

@@ -125,6 +125,20 @@ pub(crate) struct Space {
 }
 
 impl Space {
+    /// The totals that decide for the disks with one label, given those of every label in their zone. If none of these disks takes data,
+    /// the slots that can move at all go to the rest of the zone.
+    pub(crate) fn or_zone(self, zone: impl Iterator<Item = Self>) -> Self {
+        if self.free_bytes + self.used_bytes > 0 {
+            return self;
+        }
+        zone.fold(Self::default(), |sum, it| Self {
+            free_bytes: sum.free_bytes + it.free_bytes,
+            used_bytes: sum.used_bytes + it.used_bytes,
+            slots_count: sum.slots_count + it.slots_count,
+            displaced_count: sum.displaced_count + it.displaced_count,
+        })
+    }
+
     /// Whether the displaced slots fit. They are taken to be as large as the others, or else as `slot_bytes`: a new leader has
     /// never heard a dead host's usage, and the estimate must fall as the rebuild consumes space.
     pub(crate) fn suffices(&self, slot_bytes: u128) -> bool {

@@ -147,3 +147,17 @@ fn space_that_suffices_at_the_start_of_a_rebuild_does_so_until_its_end() {
     let empty = Space { free_bytes: 100, displaced_count: 2, ..Space::default() };
     assert!(empty.suffices(40) && !empty.suffices(50));
 }
+
+#[test]
+fn a_label_without_a_remaining_disk_is_judged_by_the_space_of_its_zone() {
+    let disks =
+        |used_bytes: u128| Space { free_bytes: 100 - used_bytes, used_bytes, slots_count: 10, displaced_count: 0 };
+    let fits = |own: Space, other: Space| {
+        let own = Space { displaced_count: 5, ..own };
+        own.or_zone([own, other].into_iter()).suffices(1)
+    };
+    assert!(fits(Space::default(), disks(10)));
+    assert!(!fits(Space::default(), disks(80)));
+    assert!(!fits(Space::default(), Space::default()));
+    assert!(!fits(disks(80), disks(10)));
+}

@@ -61,7 +61,14 @@ impl<'a> View<'a> {
         }
         let total = |of: fn(&Space) -> u128| pools.values().map(|(space, _)| of(space)).sum::<u128>();
         let slot_bytes = total(|it| it.used_bytes) / total(|it| it.slots_count).max(1);
-        pools.into_values().filter(|(space, _)| !space.suffices(slot_bytes)).flat_map(|(_, disks)| disks).collect()
+        let mut without_space = BTreeSet::new();
+        for ((zone, _), (space, displaced)) in &pools {
+            let of_zone = pools.iter().filter(|((other, _), _)| other == zone).map(|(_, (it, _))| *it);
+            if !space.or_zone(of_zone).suffices(slot_bytes) {
+                without_space.extend(displaced.iter().copied());
+            }
+        }
+        without_space
     }
 
     pub(super) fn hosts_without_space(&self) -> Vec<String> {

@@ -218,7 +218,7 @@ fn formatted(node: u64, new: &NewDisk, how: &str) -> String {
 /// Returns whether the disk held data, and a message.
 async fn remove(admin: &Admin, disk: u64) -> Result<(bool, String)> {
     let held_data = admin.remove_node(RemoveNodeRequest { node: 0, disk }).await?.member_disks.contains(&disk);
-    Ok((held_data, removal_of(&format!("disk {disk}"), held_data)))
+    Ok((held_data, removal_of(admin, &format!("disk {disk}"), held_data).await))
 }
 
 /// Formats the new disk, and drains the old one, or removes it if it is out of service.

@@ -2,7 +2,9 @@
 
 use anyhow::{Context as _, Result};
 use clap::{ArgGroup, Subcommand};
+use holdfast_admin::Admin;
 use holdfast_admin::cluster::name_of;
+use holdfast_admin::volume::rebuild_prospect;
 use holdfast_proto::control::{DrainRequest, LabelNodeRequest, Node, RemoveNodeRequest, Role};
 use serde_json::json;
 
@@ -98,7 +100,7 @@ pub(crate) async fn run(args: Administer<NodeCommand>) -> Result<()> {
             let removed = admin.remove_node(RemoveNodeRequest { node, disk: 0 }).await?;
             let held_data = !removed.member_disks.is_empty();
             let value = json!({ "node": node, "address": removed.address, "held_data": held_data });
-            print(json, value, removal_of(&name_of(&removed), held_data))
+            print(json, value, removal_of(&admin, &name_of(&removed), held_data).await)
         }
         NodeCommand::Label { node, zone, rack, host } => {
             let node = admin.label_node(LabelNodeRequest { node, zone, rack, host, leaving: None }).await?;
@@ -109,10 +111,15 @@ pub(crate) async fn run(args: Administer<NodeCommand>) -> Result<()> {
 }
 
 /// Reports the removal of a node or a disk.
-pub(crate) fn removal_of(name: &str, held_data: bool) -> String {
-    match held_data {
-        true => format!("removed {name}; its data will be rebuilt on other disks (see 'holdfast status')"),
-        false => format!("removed {name}; no data depended on it"),
+pub(crate) async fn removal_of(admin: &Admin, name: &str, held_data: bool) -> String {
+    if !held_data {
+        return format!("removed {name}; no data depended on it");
+    }
+    match admin.volumes().await {
+        Ok(volumes) => format!("removed {name}; its data {} (see 'holdfast status')", rebuild_prospect(&volumes)),
+        Err(error) => {
+            format!("removed {name}; cannot tell whether its data can be rebuilt: {error} (see 'holdfast status')")
+        }
     }
 }
 

@@ -24,6 +24,15 @@ pub fn has_replica_on(volume: &Volume, node: u64) -> bool {
     volume.metanodes.iter().any(|replica| replica.node == node)
 }
 
+/// Completes "its data ..." for a lost disk. While block groups are unreadable, its shards may be needed to recover them.
+#[must_use]
+pub fn rebuild_prospect(volumes: &[Volume]) -> &'static str {
+    match volumes.iter().any(|volume| volume.unreadable_groups > 0) {
+        true => "will be rebuilt only where it is still readable, so do not erase it",
+        false => "will be rebuilt on other disks",
+    }
+}
+
 /// The state, as released in JSON.
 pub fn state_name(volume: &Volume) -> &'static str {
     match VolumeState::try_from(volume.state) {

@@ -210,6 +210,29 @@ fn a_removed_datanode_is_a_problem_until_what_it_had_is_elsewhere_and_none_at_al
 }
 
 #[test]
+fn no_rebuild_of_unreadable_data_is_promised() {
+    let (text, _) = said(&after(|cluster, volume| {
+        silence(cluster, 6, 5_000);
+        silence(cluster, 7, 360_000);
+        (cluster.nodes[3].disks[0].healthy, cluster.nodes[3].lost_disks) = (false, vec![5]);
+        (volume.unreadable_groups, volume.open_slots, volume.held_back) = (1, 1, "no disk".to_owned());
+    }));
+    assert_eq!(text.matches("do not erase it").count(), 3, "{text}");
+    assert!(!text.contains("rebuilt on other disks") && !text.contains("disk add"), "{text}");
+}
+
+#[test]
+fn the_replacement_of_a_metanode_is_announced_only_with_a_spare() {
+    for has_spare in [false, true] {
+        let (text, _) = said(&after(|cluster, _| {
+            silence(cluster, 3, 5_000);
+            cluster.nodes.push(Node { alive: has_spare, ..node(11, Role::Metanode) });
+        }));
+        assert_eq!(text.contains("will be replaced in"), has_spare, "{text}");
+    }
+}
+
+#[test]
 fn a_volume_without_a_leader_names_the_metanodes_to_start() {
     let headless = after(|cluster, volume| {
         volume.leader_node = 0;
@@ -352,10 +375,7 @@ fn the_time_of_a_silent_datanode_counts_from_the_start_of_the_volume_manager() {
         cluster.nodes[5].unheard = true;
     });
     let (text, _) = said(&started);
-    assert!(
-        text.contains("offline since the volume manager started 42 s ago; unless it returns within 4 min"),
-        "{text}"
-    );
+    assert!(text.contains("offline for at least 42 s; unless it returns within 4 min"), "{text}");
 }
 
 #[test]

@@ -23,7 +23,7 @@ fn owner(node: &Node, detail: Option<&DiskDetail>) -> String {
 }
 
 /// The problem of a data disk that is out of service while its node is online.
-pub(super) fn of_outage(name: &str, node: &Node, disk: &Disk) -> Option<Problem> {
+pub(super) fn of_outage(name: &str, node: &Node, disk: &Disk, prospect: &str) -> Option<Problem> {
     let id = disk.disk;
     let error = node.disk_detail(id).filter(|it| !it.error.is_empty()).map(|it| format!(": {}", it.error));
     let error = error.unwrap_or_default();
@@ -42,7 +42,7 @@ pub(super) fn of_outage(name: &str, node: &Node, disk: &Disk) -> Option<Problem>
         let grade = if DiskState::of(node, disk) == DiskState::Hung { Degraded } else { Note };
         return Some(grade.of(kind, format!("{name} {state}; no data depends on it; {remedy}")));
     }
-    let outlook = rebuild_outlook(node, disk.used_bytes, node.lost_disks.contains(&id));
+    let outlook = rebuild_outlook(node, disk.used_bytes, node.lost_disks.contains(&id), prospect);
     Some(Degraded.of(kind, format!("{name} {state}{outlook}; {remedy}")))
 }
 
@@ -59,13 +59,13 @@ fn replacement(id: u64, detail: Option<&DiskDetail>) -> String {
 }
 
 /// When the data on a node's offline disks will be rebuilt.
-pub(super) fn rebuild_outlook(node: &Node, used_bytes: u64, is_lost: bool) -> String {
+pub(super) fn rebuild_outlook(node: &Node, used_bytes: u64, is_lost: bool, prospect: &str) -> String {
     let data = if used_bytes == 0 { "data".to_owned() } else { show_size(used_bytes) };
     match node.lost_in_ms {
-        _ if is_lost => "; its data will be rebuilt on other disks".to_owned(),
+        _ if is_lost => format!("; its data {prospect}"),
         None => String::new(),
         Some(left) => {
-            format!("; unless it returns within {}, its {data} will be rebuilt on other disks", show_ms(left))
+            format!("; unless it returns within {}, its {data} {prospect}", show_ms(left))
         }
     }
 }

@@ -12,7 +12,7 @@ use super::problem::Problem;
 use crate::cluster::{disks_of, name_of};
 use crate::tasks::{progress, sentence};
 use crate::text::{counted, rate_and_eta, show_ms, show_size};
-use crate::volume::{domain_name, has_replica_on, is_leaderless, spare_shards, state_name};
+use crate::volume::{domain_name, has_replica_on, is_leaderless, rebuild_prospect, spare_shards, state_name};
 
 const START: &str = "run 'systemctl start holdfast' on its host";
 
@@ -42,12 +42,13 @@ pub(super) fn of_cluster(cluster: &Cluster, volumes: &[Volume], tasks: &[Task]) 
     let about = |node: &Node, disk, problem| Problem { node: Some(node.node), disk, ..problem };
     let (online, offline): (Vec<&Node>, Vec<&Node>) = nodes.iter().partition(|node| node.alive);
     problems.extend(nodes.iter().flat_map(disks::of_node));
+    let prospect = rebuild_prospect(volumes);
     let silent = offline.into_iter().filter(|node| node.faulty_log_disk().is_none());
-    problems.extend(silent.map(|node| about(node, None, of_offline_node(node, volumes))));
+    problems.extend(silent.map(|node| about(node, None, of_offline_node(node, nodes, volumes, prospect))));
     problems.extend(online.into_iter().filter_map(|node| Some(about(node, None, of_cut_off(node)?))));
     for (node, disk) in disks_of(nodes).filter(|(node, _)| node.alive) {
         let name = disks::disk_name(node, disk.disk);
-        let fault = disks::of_outage(&name, node, disk).or_else(|| of_damage(&name, disk, &healing));
+        let fault = disks::of_outage(&name, node, disk, prospect).or_else(|| of_damage(&name, disk, &healing));
         let found = fault.into_iter().chain(of_slowness(&name, node, disk.disk));
         problems.extend(found.map(|problem| about(node, Some(disk.disk), problem)));
     }
@@ -185,6 +186,9 @@ fn of_rebuild(volume: &Volume, healing: &Healing) -> Option<Problem> {
     let text = match volume.held_back.as_str() {
         _ if healing.paused => format!("rebuild of {what} is paused"),
         "" => format!("rebuilding {what}{}", rate_and_eta(volume.open_bytes, volume.rebuilt_bytes_per_s)),
+        reason if volume.unreadable_groups > 0 => {
+            format!("rebuild of {what} is blocked: {reason}; new disks cannot restore the unreadable block groups")
+        }
         reason => format!("rebuild of {what} is blocked: {reason}; see 'holdfast disk add'"),
     };
     (volume.open_slots > 0).then(|| Degraded.of("open_slots", text))
@@ -259,23 +263,25 @@ fn of_levels(levels: &Levels) -> Option<Problem> {
     (!older.is_empty()).then(|| Note.of("older_builds", text))
 }
 
-fn of_offline_node(node: &Node, volumes: &[Volume]) -> Problem {
+fn of_offline_node(node: &Node, nodes: &[Node], volumes: &[Volume], prospect: &str) -> Problem {
     let (name, time) = (name_of(node), show_ms(node.last_seen_ms_ago));
     if node.removed {
         return Degraded.of(
             "removed_datanode",
-            format!("{name} was removed; its data will be rebuilt on other disks: see 'holdfast task show rebuild'"),
+            format!("{name} was removed; its data {prospect}: see 'holdfast task show rebuild'"),
         );
     }
     let offline = match node.unheard {
-        true => format!("{name} has been offline since the volume manager started {time} ago"),
+        true => format!("{name} has been offline for at least {time}"),
         false => format!("{name} has been offline for {time}"),
     };
     if node.role() == Role::Metanode && volumes.iter().any(|volume| has_replica_on(volume, node.node)) {
         let outlook = match node.lost_in_ms {
             None => String::new(),
-            Some(0) => ", or start another metanode to replace it".to_owned(),
-            Some(left) => format!(", or it will be replaced in {}", show_ms(left)),
+            Some(left) if left > 0 && is_replaceable(node, nodes, volumes) => {
+                format!(", or it will be replaced in {}", show_ms(left))
+            }
+            Some(_) => ", or start another metanode to replace it".to_owned(),
         };
         let text = format!("{offline}; its volumes are missing a metadata replica: {START}{outlook}");
         return Degraded.of("silent_metanode", text);
@@ -289,8 +295,15 @@ fn of_offline_node(node: &Node, volumes: &[Volume]) -> Problem {
     }
     let used_bytes = node.disks.iter().map(|disk| disk.used_bytes).sum();
     let is_lost = node.member_disks.iter().all(|disk| node.lost_disks.contains(disk));
-    let (outlook, id) = (rebuild_outlook(node, used_bytes, is_lost), node.node);
+    let (outlook, id) = (rebuild_outlook(node, used_bytes, is_lost, prospect), node.node);
     Degraded.of("silent_datanode", format!("{offline}{outlook}; {START}, or 'holdfast node remove {id}' if it is lost"))
+}
+
+/// Whether each volume of a metanode has an online metanode to move to.
+fn is_replaceable(metanode: &Node, nodes: &[Node], volumes: &[Volume]) -> bool {
+    let online: Vec<&Node> = nodes.iter().filter(|node| node.alive && node.role() == Role::Metanode).collect();
+    let has_spare = |volume: &Volume| online.iter().any(|node| !has_replica_on(volume, node.node));
+    volumes.iter().filter(|volume| has_replica_on(volume, metanode.node)).all(has_spare)
 }
 
 fn of_cut_off(node: &Node) -> Option<Problem> {

@@ -8,6 +8,7 @@ mod clock;
 pub(crate) mod collect;
 pub(crate) mod command;
 pub(crate) mod copies;
+pub(crate) mod crowd;
 pub(crate) mod duties;
 pub(crate) mod heal;
 pub(crate) mod idle;

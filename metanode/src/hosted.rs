@@ -5,6 +5,7 @@ pub(crate) mod work;
 
 use crate::core::attendance::Attendance;
 use crate::core::command::{self, Place};
+use crate::core::crowd::{self, Refusals};
 use crate::core::duties::TermDuties;
 use crate::core::idle::{Grounds, Idleness, Worker};
 use crate::core::known::Known;
@@ -63,7 +64,9 @@ pub(crate) struct Hosted<P: Platform> {
     pub(crate) group: P::Replica,
     attendance: Mutex<Attendance>,
     /// Requests that wait for leases. Made for the first one: most tables sleep.
-    lanes: OnceLock<Vec<Notify>>,
+    /// A parked request holds a reference to its lane.
+    lanes: OnceLock<Vec<Arc<Notify>>>,
+    pub(crate) refusals: Mutex<Refusals>,
     /// Held while the table is let sleep, and while it is woken for news: of the two the later one counts.
     idleness: Mutex<Idleness>,
     /// Bytes of shards that slots of lost disks have got from here.
@@ -226,14 +229,20 @@ impl<P: Platform> Seat<'_, P> {
         lane: usize,
         mut attempt: impl FnMut(&mut Self, Result<(), ReadError>, Waited) -> Option<T>,
     ) -> T {
-        let lane = &self.hosted.lanes.get_or_init(|| (0..LANES).map(|_| Notify::new()).collect())[lane];
+        let lane = &self.hosted.lanes.get_or_init(|| (0..LANES).map(|_| Arc::default()).collect())[lane];
         let mut waited = Waited::since(self.now_ms());
         loop {
             let (stirred, barrier) = (lane.notified(), self.barrier().await);
             if let Some(outcome) = attempt(self, barrier, waited) {
                 return outcome;
             }
-            within(&self.context.platform, RETRY_INTERVAL, stirred).await;
+            let parked = Arc::clone(lane);
+            let pause =
+                Duration::from_millis(crowd::retry_pause_ms(Arc::strong_count(&parked) - 1)).min(RETRY_INTERVAL);
+            if !pause.is_zero() {
+                self.context.platform.sleep(pause).await;
+            }
+            within(&self.context.platform, RETRY_INTERVAL.saturating_sub(pause), stirred).await;
             waited.tried_ms = self.now_ms();
         }
     }

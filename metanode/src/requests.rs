@@ -3,10 +3,10 @@
 
 use crate::core::leases::{BLOCKED_LANE, Waited};
 use crate::core::ownership::{self, Standing};
-use crate::core::{mutating, reading};
-use crate::hosted::{Context, Seat};
+use crate::core::{NotLed, mutating, reading};
+use crate::hosted::{Context, Hosted, Seat};
 use crate::platform::{Platform, Replica};
-use holdfast_common::{Incarnation, SessionId, VolumeId};
+use holdfast_common::{Incarnation, SessionId, Term, VolumeId};
 use holdfast_consensus::ProposeError;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{Code, MutateRequest, MutateResponse, ReadRequest, ReadResponse, SessionKind, mutation};
@@ -14,6 +14,7 @@ use holdfast_security::Peer;
 use holdfast_table::{Denial, refusal};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A proposal. If its request is given up it goes on as a task: its claim must last until the entry is applied, and no longer.
 struct UnderWay<'a, P: Platform> {
@@ -27,6 +28,15 @@ impl<P: Platform> Drop for UnderWay<'_, P> {
             self.platform.spawn(async { drop(rest.await) });
         }
     }
+}
+
+/// The term in which this replica leads. A refusal is delayed while many clients search for the leader.
+async fn led_term<P: Platform>(platform: &P, hosted: &Hosted<P>) -> Result<Term, NotLed> {
+    let term = hosted.led_term();
+    let delay_ms = if term.is_ok() { None } else { hosted.refusals.lock().delay_ms(platform.now_ms()) };
+    let Some(delay_ms) = delay_ms else { return term };
+    platform.sleep(Duration::from_millis(delay_ms)).await;
+    hosted.led_term()
 }
 
 /// Checks that a session is the peer's, and binds it if it has no owner yet.
@@ -52,7 +62,7 @@ pub async fn mutate<P: Platform>(context: &Arc<Context<P>>, mut request: MutateR
     let Some(hosted) = context.hosted_in(VolumeId(request.volume), Incarnation(request.incarnation)) else {
         return refusal(Code::NoSuchVolume);
     };
-    let term = match hosted.led_term() {
+    let term = match led_term(&context.platform, &hosted).await {
         Ok(term) => term,
         Err(why) => return platform.known(|known| mutating::not_led(&why, known)),
     };
@@ -95,7 +105,7 @@ pub async fn read<P: Platform>(
     let Some(hosted) = context.hosted(VolumeId(request.volume)) else {
         return reading::refusal(Code::NoSuchVolume);
     };
-    let term = match hosted.led_term() {
+    let term = match led_term(&context.platform, &hosted).await {
         Ok(term) => term,
         Err(why) => return context.platform.known(|known| reading::not_led(&why, known)),
     };

@@ -142,6 +142,8 @@ pub(crate) struct Leases {
     ranges: BTreeMap<(InodeId, SessionId), Ranges>,
     /// Sessions from former terms that have not attached. They may hold anything of files below `first_new`.
     absent: BTreeSet<SessionId>,
+    /// Those of them that a former leader may have allowed to defer changes.
+    absent_deferring: BTreeSet<SessionId>,
     first_new: InodeId,
     /// Time for which they were waited for, as of `tidied_ms`.
     absent_for_ms: u64,
@@ -259,6 +261,7 @@ impl Lessor<'_> {
                 // An entry that was let through in a former term may be proposed only now.
                 claims: std::mem::take(&mut self.all.claims),
                 former: absent.iter().map(|session| (*session, self.now_ms + LAPSE_MS)).collect(),
+                absent_deferring: absent.iter().copied().filter(|session| self.table.may_defer(*session)).collect(),
                 absent,
                 tidied_ms: self.now_ms,
                 first_new: self.table.next_inode(),
@@ -327,6 +330,7 @@ impl Lessor<'_> {
     fn forget_ended(&mut self) {
         let (all, table) = (&mut *self.all, self.table);
         all.absent.retain(|session| table.has_session(*session));
+        all.absent_deferring.retain(|session| table.has_session(*session));
         all.former.retain(|session, _| table.has_session(*session));
         all.downgrading.retain(|session, _| table.has_session(*session));
         for (session, holder) in all.holders.extract_if(.., |session, _| !table.has_session(*session)) {
@@ -381,12 +385,11 @@ impl Lessor<'_> {
 
     /// Whether another session that has not attached may have the file open (R19), or may have deferred changes of the inode (R21).
     fn is_in_doubt(&self, asker: SessionId, inode: InodeId) -> bool {
-        let may_use = |session| {
-            self.table.kind_of(inode) == Some(Kind::File)
-                || (self.table.may_defer(session) && !self.all.breaks(Sabotage::DeferringNotAwaited))
-        };
+        let has_other = |sessions: &BTreeSet<SessionId>| sessions.iter().any(|session| *session != asker);
+        let may_be_deferred = has_other(&self.all.absent_deferring) && !self.all.breaks(Sabotage::DeferringNotAwaited);
         inode < self.all.first_new
-            && self.all.absent.iter().any(|session| *session != asker && may_use(*session))
+            && has_other(&self.all.absent)
+            && (may_be_deferred || self.table.kind_of(inode) == Some(Kind::File))
             && !self.all.rights(asker, inode).intersects(Rights::HOLD_BACK | Rights::DEFER)
             && !self.all.breaks(Sabotage::AbsentNotAwaited)
     }

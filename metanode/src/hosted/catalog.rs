@@ -57,6 +57,7 @@ impl<P: Platform> Context<P> {
             group,
             attendance: Mutex::new(attendance),
             lanes: OnceLock::new(),
+            refusals: Mutex::default(),
             idleness: Mutex::new(Idleness::new(self.patience)),
             rebuilt_bytes: Arc::default(),
             levels: Mutex::default(),

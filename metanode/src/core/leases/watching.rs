@@ -68,6 +68,7 @@ impl Lessor<'_> {
     /// A client from before leases has shown up in this term: it holds none.
     pub(crate) fn excuse(&mut self, session: SessionId) {
         self.all.absent.remove(&session);
+        self.all.absent_deferring.remove(&session);
         self.all.former.remove(&session);
         self.all.stirred |= 1 << BLOCKED_LANE;
     }

@@ -20,7 +20,7 @@ Needs no cluster. Sizes are binary: a disk sold as 16 TB has 14.5T.
 Examples:
   holdfast plan --code 8+4 --disks 48 --disk-size 16T
   holdfast plan --code 6+6 --zones 3 --replicas 5 --disks 36 --disk-size 16T
-  holdfast plan --disks 240 --disk-size 18T --files 1000000000
+  holdfast plan --hosts 20 --disks 240 --disk-size 18T --files 1000000000
   holdfast plan --disks 8 --disk-size 4T --failure-rate 0.5% --rebuild-rate 200M --json";
 
 #[derive(clap::Args, Debug)]
@@ -35,11 +35,15 @@ pub(crate) struct PlanArgs {
     /// Number of data disks in all zones together [default: K+M, and a spare in each zone]
     #[arg(long, value_name = "COUNT")]
     pub(crate) disks: Option<u32>,
+    /// Number of hosts with data disks; makes the default failure domain host
+    #[arg(long, value_name = "COUNT", requires = "disks", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) hosts: Option<u32>,
     /// Size of each disk
     #[arg(long, value_name = "SIZE", default_value = "16T", value_parser = parse_size)]
     pub(crate) disk_size: u64,
     /// Put each shard of a chunk in a different domain
     #[arg(long, value_name = "KIND", value_parser = domains(), default_value = "disk")]
+    #[arg(default_value_if("hosts", clap::builder::ArgPredicate::IsPresent, "host"))]
     pub(crate) failure_domain: FailureDomain,
     /// Number of metadata replicas
     #[arg(long, value_name = "COUNT", default_value = "3", value_parser = counts(&["1", "3", "5"]))]
@@ -82,6 +86,7 @@ pub(crate) fn run(args: &PlanArgs) -> Result<()> {
         domain: args.failure_domain,
         replicas_count: args.replicas,
         disk_bytes: args.disk_size,
+        hosts_count: args.hosts,
         failures_per_year: args.failure_rate / 100.0,
         grace: args.grace,
         rebuild_bytes_per_s: args.rebuild_rate,
@@ -135,6 +140,11 @@ fn assumptions(args: &PlanArgs, plan: &Plan, estimate: &Estimate) -> Vec<String>
     if args.zones.is_some() {
         lines.push("Metanodes and volume managers are spread over three zones.".to_owned());
     }
+    if let Some(percent) = plan.host_rebuild_fill_percent() {
+        lines.push(format!("A dead host is rebuilt automatically only while the disks are below {percent}% full."));
+    } else if plan.hosts_count.is_some() {
+        lines.push("A dead host has to be repaired or replaced: the others cannot take its place.".to_owned());
+    }
     if !estimate.has_spare {
         lines.push(format!("There is no spare disk, so you replace a lost one within {grace} (see --grace)."));
     }
@@ -152,6 +162,8 @@ fn json_of(args: &PlanArgs, plan: &Plan, estimate: &Estimate) -> Value {
         "disk_bytes": plan.disk_bytes,
         "disk_bytes_per_s": args.disk_speed,
         "files": args.files,
+        "hosts": args.hosts,
+        "host_rebuild_fill_percent": plan.host_rebuild_fill_percent(),
         "raw_bytes": estimate.raw_bytes,
         "usable_bytes": estimate.usable_bytes,
         "survives": crate::common::survival::json_of(estimate.survival),

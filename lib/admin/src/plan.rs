@@ -28,6 +28,8 @@ pub struct Plan {
     pub disks_count: u32,
     /// Size of each.
     pub disk_bytes: u64,
+    /// Hosts over which the disks are spread evenly, if known.
+    pub hosts_count: Option<u32>,
     /// Expected failures of one disk in a year.
     pub failures_per_year: f64,
     /// Time from a failure to the start of the rebuild.
@@ -68,6 +70,10 @@ pub enum PlanError {
     Domain,
     #[error("the code needs at least {0} disks")]
     TooFewDisks(u32),
+    #[error("the code needs at least {0} hosts, unless its failure domain is disk")]
+    TooFewHosts(u32),
+    #[error("each host needs at least one disk")]
+    TooManyHosts,
     #[error("the disks must have a total size above 0 and below 16 EiB")]
     Size,
     #[error("the rebuild rate must be above 0")]
@@ -86,6 +92,10 @@ impl Plan {
             return Err(PlanError::Domain);
         } else if self.disks_count < width {
             return Err(PlanError::TooFewDisks(width));
+        } else if self.hosts_count.is_some_and(|count| count < width) && self.domain != FailureDomain::Disk {
+            return Err(PlanError::TooFewHosts(width));
+        } else if self.hosts_count > Some(self.disks_count) {
+            return Err(PlanError::TooManyHosts);
         }
         let raw_bytes =
             self.disk_bytes.checked_mul(self.disks_count.into()).filter(|it| *it > 0).ok_or(PlanError::Size)?;
@@ -114,6 +124,15 @@ impl Plan {
             data_loss: at_least_one(in_a_set.min(anywhere)),
             quorum_loss: at_least_one(self.losses_per_year(self.replicas_count, self.replicas_count / 2, table_time)),
         })
+    }
+
+    /// How full the disks may be, in percent, for the rest of its zone to take a dead host's data and stay a tenth free.
+    /// `None` unless shards are on different hosts, and a host is spare.
+    pub fn host_rebuild_fill_percent(&self) -> Option<u64> {
+        let zones_count = self.layout.zones_count.max(1);
+        let hosts_count = self.hosts_count? / zones_count;
+        let has_spare = hosts_count * zones_count > self.layout.width() && self.domain != FailureDomain::Disk;
+        has_spare.then(|| 90 * u64::from(hosts_count - 1) / u64::from(hosts_count))
     }
 
     /// The rate at which one of `count` disks fails while `tolerated` others are under repair.
@@ -148,6 +167,7 @@ mod tests {
             replicas_count: 5,
             disks_count,
             disk_bytes: 1004 << 30,
+            hosts_count: None,
             failures_per_year: 0.01,
             grace: Duration::from_secs_f64(YEAR_S / 1000.0 - 1004.0),
             rebuild_bytes_per_s: 1 << 30,
@@ -174,6 +194,15 @@ mod tests {
         let [uneven, even] = [14, 15].map(|disks| estimate((6, 6, 3), disks).unwrap());
         assert_eq!([uneven, even].map(|it| (it.usable_bytes >> 30, it.has_spare)), [(6000, false), (7500, true)]);
         assert_eq!(even.survival.overall().to_string(), "1 zone or 2 hosts");
+    }
+
+    #[test]
+    fn hosts_limit_the_code_and_the_fill() {
+        let on = |count, code| Plan { hosts_count: Some(count), ..plan(code, 240) };
+        assert_eq!(on(20, (18, 4, 0)).estimate().unwrap_err(), PlanError::TooFewHosts(22));
+        assert_eq!(on(241, (4, 2, 0)).estimate().unwrap_err(), PlanError::TooManyHosts);
+        let fills = [(4, 2, 0), (6, 6, 3), (16, 4, 0)].map(|code| on(20, code).host_rebuild_fill_percent());
+        assert_eq!(fills, [Some(85), Some(75), None]);
     }
 
     #[test]

@@ -70,15 +70,24 @@ impl Plan {
         let shards = self.disk_bytes as f64 / self.shard_bytes();
         let restart_s = TAIL_SCAN_S + shards * (SHARD_SUMMARY_BYTES / speed + SHARD_LOAD_S);
         let (bytes, time) = (|it| Amount::Bytes(whole(it)), |it| Amount::Time(Duration::from_secs(whole(it))));
+        let disk_memory = DISK_BASE_BYTES + shards * SHARD_BYTES;
+        let of_host = self.hosts_count.map(|count| {
+            let memory = disk_memory * f64::from(self.disks_count.div_ceil(count.max(1)));
+            ("host memory", bytes(memory), "for its datanodes", "measured")
+        });
         let all = [
             ("metanode memory", bytes(table_bytes * MEMORY_FACTOR), "for each replica", "measured"),
             ("metanode disk", bytes(table_bytes * DISK_FACTOR), "for each replica", "measured"),
             ("metanode restart", time(table_bytes / LOADED_BYTES_PER_S), "to load the checkpoint", "measured"),
-            ("datanode memory", bytes(DISK_BASE_BYTES + shards * SHARD_BYTES), "for each disk", "measured"),
+            ("datanode memory", bytes(disk_memory), "for each disk", "measured"),
             ("datanode restart", time(restart_s), "after a crash", "simulated"),
             ("fastest rebuild", time(self.rebuild_s(speed)), "in an idle cluster", "simulated"),
         ];
-        Ok(all.map(|(name, amount, scope, basis)| Figure { name, amount, scope, basis }).to_vec())
+        Ok(all
+            .into_iter()
+            .chain(of_host)
+            .map(|(name, amount, scope, basis)| Figure { name, amount, scope, basis })
+            .collect())
     }
 
     fn shard_bytes(&self) -> f64 {

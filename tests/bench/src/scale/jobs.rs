@@ -20,20 +20,14 @@ use crate::systems::holdfast::Holdfast;
 const MIB: usize = 1 << 20;
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1800);
 const POLL_PAUSE: Duration = Duration::from_millis(500);
-const SENDER_MIB_MAX: u64 = 128;
+const SENDER_MIB_MAX: u64 = 80;
 
 pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
     let holdfast =
         Holdfast::start(&context.binary, &context.dir, &["--asyncdirs", "--metanodes=1"].map(str::to_owned))?;
     holdfast.ask(&["volume", "create", "replica"])?;
-    let mut rows = Vec::new();
-    for files_count in context.size(vec![150], vec![5_000, 50_000]) {
-        rows.extend(replication(&holdfast, files_count)?);
-    }
-    let mut random = Random::new(1);
-    for added_mib in context.size([0, 27], [45, 450]) {
-        rows.push(dedupe(&holdfast, added_mib, &mut random)?);
-    }
+    let mut rows = Vec::from(replication(&holdfast, context.size(150, 25_000))?);
+    rows.push(dedupe(&holdfast, context.size(27, 498))?);
     rows.push(lifecycle::measure(context, &holdfast)?);
     holdfast.stop().map(|()| rows)
 }
@@ -54,12 +48,13 @@ fn scan(holdfast: &Holdfast) -> Result<(u64, u64)> {
     Ok((scanned, scanned - known))
 }
 
-fn dedupe(holdfast: &Holdfast, added_mib: usize, random: &mut Random) -> Result<Row> {
+fn dedupe(holdfast: &Holdfast, added_mib: usize) -> Result<Row> {
+    let mut random = Random::new(1);
     // Repacked data would be read again.
     holdfast.ask(&["pause-healing"])?;
-    write(&holdfast.mount().join(format!("old-{added_mib}")), &random.bytes(added_mib * MIB))?;
+    write(&holdfast.mount().join("old"), &random.bytes(added_mib * MIB))?;
     let (old_bytes, _) = scan(holdfast)?;
-    write(&holdfast.mount().join(format!("new-{added_mib}")), &random.bytes(MIB))?;
+    write(&holdfast.mount().join("new"), &random.bytes(MIB))?;
     let (_, read_bytes) = scan(holdfast)?;
     let subject = format!("A second dedupe, after 1 MiB was added to {} MiB", old_bytes >> 20);
     let result = format!("{} KiB read", read_bytes >> 10);
@@ -71,11 +66,15 @@ fn replication(holdfast: &Holdfast, files_count: u64) -> Result<[Row; 2]> {
     let set_rate = |rate| holdfast.ask(&["replication", "create", "demo", "replica", "--rate", rate]);
     let round = ["replication", "run", "demo", "--once"];
     let directory = holdfast.mount().join(format!("{files_count:0250}/").repeat(8));
-    fs::create_dir_all(&directory)?;
+    // New names are sent by depth first, so its file is the last one whatever its inode.
+    fs::create_dir_all(directory.join("deeper"))?;
     set_rate("none")?;
     holdfast.ask(&round)?;
-    (0..files_count).try_for_each(|number| File::create(directory.join(number.to_string())).map(drop))?;
-    write(&directory.join("last"), &Random::new(files_count).bytes(2 * MIB))?;
+    for number in 0..files_count {
+        interrupt::check()?;
+        File::create(directory.join(number.to_string()))?;
+    }
+    write(&directory.join("deeper/last"), &Random::new(files_count).bytes(2 * MIB))?;
     set_rate("1K")?;
     let mut sender =
         holdfast.command().args(round).args(["--volmgr", holdfast.volmgr()]).stderr(Stdio::null()).spawn()?;
@@ -97,10 +96,10 @@ fn replication(holdfast: &Holdfast, files_count: u64) -> Result<[Row; 2]> {
         ),
         Row::new(
             "The same round, resumed in its last file",
-            "updates that file and its directory",
+            "updates that file and two directories",
             format!("{again} inodes"),
             Method::Measured,
-            again == 2,
+            again == 3,
         ),
     ])
 }

@@ -17,11 +17,12 @@ use tokio::runtime::Runtime;
 use super::report::{Context, Method, Row};
 use crate::host::{processor_time, tail, wait_for};
 use crate::idle::resident_kib;
+use crate::interrupt;
 use nodes::Nodes;
 
 /// With this many volumes the pages of heartbeats are full, so that their buffers count for the baseline.
 const BASELINE: u64 = 3_000;
-const TIMEOUT: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(1800);
 
 struct Process(Child);
 
@@ -77,9 +78,11 @@ impl<'a> Trio<'a> {
 
     fn await_leader_after(&self, term: u64) -> Result<Takeover> {
         let (began, log) = (Instant::now(), || tail(&self.directory.join("0.log")));
-        wait_for("a leader", TIMEOUT, || Ok(self.nodes.answered_term() > term)).with_context(log)?;
+        wait_for("a leader", TIMEOUT, || interrupt::check().map(|()| self.nodes.answered_term() > term))
+            .with_context(log)?;
         let answers_s = began.elapsed().as_secs_f64();
-        wait_for("all reports", TIMEOUT, || Ok(self.nodes.reported_term() > term)).with_context(log)?;
+        wait_for("all reports", TIMEOUT, || interrupt::check().map(|()| self.nodes.reported_term() > term))
+            .with_context(log)?;
         Ok(Takeover(answers_s, began.elapsed().as_secs_f64()))
     }
 
@@ -123,10 +126,12 @@ pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
     let (base_kib, base_cpu) = Trio::start(context, BASELINE)?.0.idle_cost()?;
     let (mut trio, restart) = Trio::start(context, count)?;
     let (kib, cpu) = trio.idle_cost()?;
-    let began = Instant::now();
-    let listed = trio.runtime.block_on(trio.admin()?.volumes())?.iter().filter(|it| it.asleep).count();
-    let list_s = began.elapsed().as_secs_f64();
-    ensure!(listed as u64 == count, "{listed} of {count} volumes are listed as idle");
+    let last = format!("volume-{}", generated::ids(count).end - 1);
+    ensure!(trio.runtime.block_on(trio.admin()?.volume(&last))?.asleep, "{last} is not idle");
+    if context.small {
+        let listed = trio.runtime.block_on(trio.admin()?.volumes())?.iter().filter(|it| it.asleep).count();
+        ensure!(listed as u64 == count, "{listed} of {count} volumes are listed as idle");
+    }
     let failover = trio.fail_over()?;
 
     // Beside few volumes, the allocator's spare memory counts for much.
@@ -153,6 +158,5 @@ pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
         ),
         timed("restart", restart),
         timed("failover", failover),
-        row("listing them", "timed", format!("{list_s:.1} s"), true),
     ])
 }

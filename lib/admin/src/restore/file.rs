@@ -1,6 +1,6 @@
 //! The export file: [`MAGIC`], the cluster ID in 32 hexadecimal digits, and a snapshot of the metadata table.
 
-use std::fs::File;
+use std::fs::{DirEntry, File};
 use std::io::{self, BufReader, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
@@ -18,6 +18,8 @@ use crate::table::Table;
 const MAGIC: &[u8; 8] = b"HFEXPRT1";
 /// A new export up to this size is also loaded, as an import would. A larger one relies on the metanode's check.
 const LOADED_BYTES_MAX: u64 = 64 << 20;
+/// Beginning of the name of a file that is being written. Its writer locks it before the first byte.
+const UNFINISHED_PREFIX: &str = ".holdfast-unfinished-export-";
 
 /// An export file that has been read and validated.
 pub struct Export {
@@ -100,9 +102,26 @@ fn persist(new: NamedTempFile, path: &Path) -> io::Result<()> {
 fn begin(path: &Path, volume: &Volume) -> io::Result<NamedTempFile> {
     let target = std::path::absolute(path)?;
     let directory = target.parent().filter(|_| target.is_file() || !target.exists());
-    let mut new = NamedTempFile::new_in(directory.ok_or_else(|| io::Error::other("not a regular file"))?)?;
+    let directory = directory.ok_or_else(|| io::Error::other("not a regular file"))?;
+    let mut new = NamedTempFile::with_prefix_in(UNFINISHED_PREFIX, directory)?;
+    // Without locks, a running export cannot be told from an interrupted one.
+    if new.as_file().try_lock().is_ok() {
+        for entry in directory.read_dir().into_iter().flatten().flatten() {
+            let _ = remove_if_abandoned(&entry);
+        }
+    }
     new.write_all(&[MAGIC, volume.cluster.as_bytes()].concat())?;
     Ok(new)
+}
+
+fn remove_if_abandoned(entry: &DirEntry) -> io::Result<()> {
+    if entry.file_name().to_string_lossy().starts_with(UNFINISHED_PREFIX)
+        && entry.metadata().is_ok_and(|it| it.is_file() && it.len() > 0)
+        && File::options().read(true).write(true).open(entry.path())?.try_lock().is_ok()
+    {
+        std::fs::remove_file(entry.path())?;
+    }
+    Ok(())
 }
 
 /// Passes a snapshot of the volume's table to `sink`, piece by piece.
@@ -147,4 +166,22 @@ fn read(path: &Path, volume: &Volume) -> Result<Metadata, Unusable> {
     }
     metadata.check().map_err(|error| Unusable::Inconsistent(error.to_string()))?;
     Ok(metadata)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_export_removes_only_the_files_of_interrupted_exports() {
+        let directory = tempfile::tempdir().unwrap();
+        let finished = directory.path().join("monday");
+        let start = || begin(&finished, &Volume::default()).unwrap();
+        persist(start(), &finished).unwrap();
+        let (running, interrupted) = (start(), start());
+        interrupted.as_file().unlock().unwrap();
+        let next = start();
+        assert!(finished.exists() && running.path().exists() && next.path().exists());
+        assert!(!interrupted.path().exists());
+    }
 }

@@ -154,6 +154,9 @@ pub async fn run(service: &dyn Service, json: bool) -> Result<()> {
             () = signals.next() => {}
         }
         readiness::stopping();
+        if !service.flushes() {
+            holdfast_process::logging::hide_session_warnings();
+        }
         drop(running);
         if service.flushes() { signals.next().await } else { std::future::pending().await }
     };

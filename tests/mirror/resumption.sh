@@ -18,10 +18,11 @@ populate() {
 # The next attempt must not visit those again.
 resume_after() {
     holdfast replication create demo replica --rate 1K
-    env holdfast replication run demo --once &
+    env holdfast replication run demo --once 2> stopped &
     await query ".[0].round.files >= $1" replication list replica
     kill $!
     wait $! || true
+    [ "$(grep -c 'data is lost' stopped)" = 0 ]
     holdfast replication create demo replica --rate none
     query '.files < 15' replication run demo --once
     query '.[0].round == null' replication list replica

@@ -30,6 +30,12 @@ const LEVEL_ALIASES: [(&str, &str); 7] = [
 ];
 
 static HIDES_ROUTINE_EVENTS: AtomicBool = AtomicBool::new(false);
+static HIDES_SESSION_WARNINGS: AtomicBool = AtomicBool::new(false);
+
+/// Keeps the warnings of client sessions off standard error: for an interrupted command, which drops its pending writes on purpose.
+pub fn hide_session_warnings() {
+    HIDES_SESSION_WARNINGS.store(true, Ordering::Relaxed);
+}
 
 /// Keeps cluster events below `warn` off standard error: for `up`, which reports its own start.
 pub fn hide_routine_events(hide: bool) {
@@ -57,7 +63,11 @@ impl Write for LogFiles {
 }
 
 fn is_shown(line: &Metadata<'_>) -> bool {
-    !(HIDES_ROUTINE_EVENTS.load(Ordering::Relaxed) && line.target() == EVENT_TARGET && *line.level() == Level::INFO)
+    match line.target() {
+        EVENT_TARGET if *line.level() == Level::INFO => !HIDES_ROUTINE_EVENTS.load(Ordering::Relaxed),
+        "holdfast_client::shell" if *line.level() == Level::WARN => !HIDES_SESSION_WARNINGS.load(Ordering::Relaxed),
+        _ => true,
+    }
 }
 
 fn is_level(directive: &str) -> bool {

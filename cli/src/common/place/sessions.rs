@@ -43,6 +43,7 @@ pub(crate) async fn with_sessions<T>(
     let mut sessions = Sessions { volmgr: volmgr_address(volmgr), pool: Default::default(), working: Mutex::default() };
     let interruption = async {
         signals.next().await;
+        crate::logging::hide_session_warnings();
         let _ = tokio::time::timeout(OPENING_WAIT, sessions.settle()).await;
     };
     let outcome = tokio::select! {

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, bail};
 use holdfast_admin::restore::{self, DEFAULT_HOLD, Export, Import, Loss};
 use holdfast_admin::text::{show_duration, show_size};
 use holdfast_admin::{Admin, Table};
-use holdfast_proto::control::Volume;
+use holdfast_proto::control::{Volume, VolumeState};
 use holdfast_proto::meta::{ExportHold, HoldList};
 use serde_json::{Value, json};
 
@@ -59,10 +59,26 @@ pub(crate) async fn import(import: &Import<'_>, export: Export, yes: bool, json:
         }
     }
     let done = format!("restored volume '{name}' from {}: {contents}", export.path.display());
-    let (loss, incarnation) = Box::pin(import.run(export, &mut observer(json))).await?;
+    let outcome = Box::pin(import.run(export, &mut observer(json))).await;
+    if outcome.is_err()
+        && import.only_if_lost
+        && Box::pin(import.admin.volume(name)).await.is_ok_and(|now| has_completed(import.volume, &now))
+    {
+        bail!(
+            "an earlier import of volume '{name}' has completed meanwhile, and it can be mounted; this command changed nothing"
+        );
+    }
+    let (loss, incarnation) = outcome?;
     (value["restored"], value["incarnation"]) = (json!(name), incarnation.into());
     let next = format!("remount the volume; 'holdfast fsck {name} --verify-data' lists files whose data is lost");
     print(json, with_loss(value, &loss), format!("{done}\n{}\n{next}", effects(&loss)))
+}
+
+/// An import that was interrupted after its last piece completes by itself.
+fn has_completed(before: &Volume, now: &Volume) -> bool {
+    before.state() != VolumeState::Active
+        && now.state() == VolumeState::Active
+        && (before.volume, before.incarnation) == (now.volume, now.incarnation)
 }
 
 /// The contents of an export, as text and as JSON.
@@ -135,4 +151,18 @@ pub(crate) async fn release_holds(admin: &Admin, volume: &Volume, hold: Option<&
     }
     let text = format!("holds released: {}; their space is freed in the background", chosen.len());
     print(json, json!({ "released": chosen.into_iter().map(show_id).collect::<Value>() }), text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_earlier_import_has_completed_if_its_own_incarnation_became_active() {
+        let importing = Volume { state: VolumeState::Creating.into(), incarnation: 1, ..Volume::default() };
+        let active = Volume { state: VolumeState::Active.into(), ..importing.clone() };
+        assert!(has_completed(&importing, &active));
+        assert!(!has_completed(&importing, &importing) && !has_completed(&active, &active));
+        assert!(!has_completed(&importing, &Volume { incarnation: 2, ..active }));
+    }
 }

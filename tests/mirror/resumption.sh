@@ -73,7 +73,7 @@ refused quota holdfast "${clone[@]}"
 find /mnt/a/clones ! -name '.*' -printf '%i\n' | sort -u > begun
 holdfast quota remove /mnt/a/clones
 holdfast clone demo/back demo/other
-holdfast "${clone[@]}"
+query .resumed "${clone[@]}"
 same /mnt/a/old /mnt/a/clones/copy
 [ "$(ls -A /mnt/a/clones)" = copy ]
 find /mnt/a/clones -printf '%i\n' | sort -u | comm -13 - begun | diff /dev/null -

@@ -1,7 +1,7 @@
 //! `holdfast clone`: a writable copy that shares its data.
 
 use anyhow::{Context as _, Result, ensure};
-use futures::FutureExt as _;
+use futures::{FutureExt as _, TryFutureExt as _};
 use serde_json::json;
 
 use crate::common::admin::{AdminArgs, print};
@@ -51,11 +51,13 @@ pub(crate) async fn run(CloneArgs { source, destination, resumable, admin }: Clo
         let source = from.existing()?.inode;
         let cloning = match resumable {
             true => holdfast_mirror::clone_resumably(&job, &to.fs, source, parent, name).boxed(),
-            false => holdfast_mirror::clone(&job, &to.fs, source, parent, name).boxed(),
+            false => holdfast_mirror::clone(&job, &to.fs, source, parent, name).map_ok(|()| false).boxed(),
         };
-        job::watch(&job, admin.json, cloning).await.with_context(|| format!("cannot clone {from} to {to}"))?;
-        let value = job::with_totals(with_path(json!({}), "path", &to.path), &job);
-        print(admin.json, value, format!("cloned {from} to {to}: {}", job::summary(&job)))
+        let is_resumed =
+            job::watch(&job, admin.json, cloning).await.with_context(|| format!("cannot clone {from} to {to}"))?;
+        let value = job::with_totals(with_path(json!({ "resumed": is_resumed }), "path", &to.path), &job);
+        let scope = if is_resumed { ", continuing an earlier attempt; in this run" } else { "" };
+        print(admin.json, value, format!("cloned {from} to {to}{scope}: {}", job::summary(&job)))
     })
     .await
 }

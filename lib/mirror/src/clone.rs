@@ -35,7 +35,14 @@ async fn check_destination(fs: &FileSystem, parent: InodeId, name: &[u8]) -> Res
 }
 
 /// As [`clone`], for a directory of a snapshot. An unfinished copy stays, and a call with the same arguments continues it.
-pub async fn clone_resumably(job: &Job, fs: &FileSystem, source: InodeId, parent: InodeId, name: &[u8]) -> Result<()> {
+/// Returns whether there was such a copy.
+pub async fn clone_resumably(
+    job: &Job,
+    fs: &FileSystem,
+    source: InodeId,
+    parent: InodeId,
+    name: &[u8],
+) -> Result<bool> {
     check_destination(fs, parent, name).await?;
     if !stat(fs, source).await?.is_directory() || tag_of(source) == 0 {
         return Err(Error::NotResumable);
@@ -47,13 +54,14 @@ pub async fn clone_resumably(job: &Job, fs: &FileSystem, source: InodeId, parent
     let number = u64::from_le_bytes(digest);
     let (token, hidden) = (format!("clone-{number}"), hidden_name(number));
     hold_alone(fs, &snapshot, &token).await?;
+    let is_resumed = find(fs, parent, &hidden).await?.is_some();
     let (directory, bookmark) = open_hidden(fs, parent, &hidden, token).await?;
     let source_path = paths_of(fs, source).await?.pop().ok_or(Error::SnapshotGone)?;
     let journal = Journal::Clone { directory, marker: hidden.clone(), source_path };
     journal.store(fs, &bookmark).await?;
     let applier = Applier::new(job, fs, parent, None).journaled(journal, bookmark);
     applier.continue_copy(source, directory, hidden.clone()).await?;
-    applier.publish(hidden, Bytes::copy_from_slice(name)).await
+    applier.publish(hidden, Bytes::copy_from_slice(name)).await.map(|()| is_resumed)
 }
 
 /// Fails if another session has the same hold. Each takes its own first, so two cannot both succeed.

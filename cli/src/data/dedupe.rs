@@ -10,6 +10,8 @@ use holdfast_client::FileSystem;
 use holdfast_host::dedupe::{Runner, open, states};
 use holdfast_proto::dedupe::Schedule;
 use holdfast_proto::dedupe::change::Step;
+use holdfast_proto::meta::Code;
+use holdfast_volume::unless;
 
 use crate::common::admin::{Administer, print, volmgr_address};
 use crate::common::lists::suggest_volume;
@@ -18,6 +20,9 @@ use crate::common::output::{parse_duration, parse_quota};
 use crate::common::place::with_sessions;
 use crate::common::progress::{Progress, bar};
 use crate::identity::MountIdentity;
+
+/// Longer than the lease of a session.
+const DEAD_RUN_WAIT: Duration = Duration::from_secs(30);
 
 const DEDUPE_HELP: &str = "\
 Equal blocks of 64 KiB and equal small files come to share one copy, in snapshots too. Their bytes
@@ -88,12 +93,14 @@ pub(crate) async fn run(Administer { command, admin }: Administer<DedupeCommand>
                 let (volume, fs) = open(volume, Access::Change).await?;
                 let failed = || format!("cannot deduplicate volume '{volume}'");
                 if !dry_run {
-                    fs.manage(Step::Begin(false).into()).await.with_context(failed)?;
+                    Box::pin(begin(&fs)).await.with_context(failed)?;
                 }
                 let runner = Runner { fs: &fs, is_dry_run: dry_run, bytes_per_s: rate, home: None };
                 let mut line = Progress::begin(json);
                 let run = runner.run(move |now| {
-                    line.show(|_| format!("{} {}", bar(now.done_blocks, now.total_blocks), report::activity(now)))
+                    // The total is 0 until the listing ends.
+                    let done = now.done_blocks.min(now.total_blocks);
+                    line.show(|_| format!("{} {}", bar(done, now.total_blocks), report::activity(now)))
                 });
                 report::print_result(json, &volume, dry_run, &run.await.with_context(failed)?)
             }
@@ -115,6 +122,15 @@ pub(crate) async fn run(Administer { command, admin }: Administer<DedupeCommand>
         }
     })
     .await
+}
+
+async fn begin(fs: &FileSystem) -> Result<()> {
+    if unless(Code::Exists, fs.manage(Step::Begin(false).into()).await)?.is_none() {
+        // The barrier outlasts the session of a run that has just been killed.
+        let _ = tokio::time::timeout(DEAD_RUN_WAIT, fs.flush_all_mounts()).await;
+        fs.manage(Step::Begin(false).into()).await?;
+    }
+    Ok(())
 }
 
 async fn show(json: bool, volume: String, fs: &FileSystem) -> Result<()> {

@@ -70,6 +70,11 @@ fn dedupe_runs_one_at_a_time_and_its_schedule_is_executed(room: &mut Room) {
     let (slow, status) = (site.spawn("holdfast dedupe run weekly --rate 1K"), "dedupe status weekly");
     site.wait_for(status, r#".run.state == "hashing""#);
     site.fails("holdfast dedupe run weekly", "another run is in progress");
+    let killed = site.query(status, ".run.client");
+    drop(slow);
+    // With the hashes of the first run, it would get far enough to share data.
+    let slow = site.spawn("env HOLDFAST_DEDUPE_DIR=$PWD/other-hashes holdfast dedupe run weekly --rate 1K");
+    site.wait_for(status, &format!(".run.client != {killed}"));
     assert!(!slow.stop());
     site.wait_for(status, r#".run.error == "interrupted""#);
 

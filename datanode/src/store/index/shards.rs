@@ -3,6 +3,7 @@
 //! Neighbors differ only in the low bytes of most fields. A leaf stores one whole row, and of each row only the bytes in which any
 //! differs from that one. Every value fits, at worst without a saving.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_common::{ChunkId, Nonce};
@@ -23,7 +24,10 @@ const SPARE_ROWS: usize = 8;
 const LAST: Key = (ChunkId(u64::MAX), u8::MAX);
 
 const FIELDS: usize = 10;
+const SEGMENT_FIELD: usize = 2;
 type Row = [u64; FIELDS];
+/// The bits of a field, by its stored bytes.
+const MASKS: [u64; 9] = [0, !0 >> 56, !0 >> 48, !0 >> 40, !0 >> 32, !0 >> 24, !0 >> 16, !0 >> 8, !0];
 
 #[derive(Clone, Debug, Default)]
 struct Leaf {
@@ -92,9 +96,13 @@ impl Leaf {
     fn fields<const COUNT: usize>(&self, position: usize) -> [u64; COUNT] {
         let (mut fields, mut start) = ([0; COUNT], position * self.row_bytes);
         for (number, field) in fields.iter_mut().enumerate() {
-            let stored = &self.rows[start..start + usize::from(self.widths[number])];
-            *field = self.base[number] ^ stored.iter().rfold(0_u64, |high, byte| (high << 8) | u64::from(*byte));
-            start += stored.len();
+            let (rest, width) = (&self.rows[start..], usize::from(self.widths[number]));
+            let stored = match rest.first_chunk::<8>() {
+                Some(word) => u64::from_le_bytes(*word) & MASKS[width],
+                None => rest[..width].iter().rfold(0_u64, |high, byte| (high << 8) | u64::from(*byte)),
+            };
+            *field = self.base[number] ^ stored;
+            start += width;
         }
         fields
     }
@@ -215,6 +223,18 @@ impl Shards {
         self.iter().map(|(_, entry)| entry)
     }
 
+    /// The keys of the entries in some segments. Skips the leaves that cannot hold their numbers.
+    pub(crate) fn keys_in(&self, segments: &BTreeSet<u32>) -> Vec<Key> {
+        let mut keys = Vec::new();
+        for leaf in self.leaves.values() {
+            let (base, mask) = (leaf.base[SEGMENT_FIELD], MASKS[usize::from(leaf.widths[SEGMENT_FIELD])]);
+            if segments.range(narrow::<u32>(base & !mask)..=narrow::<u32>(base | mask)).next().is_some() {
+                keys.extend(leaf.entries(0).filter(|it| segments.contains(&it.1.at.segment)).map(|it| it.0));
+            }
+        }
+        keys
+    }
+
     /// The entries from a key on, ascending.
     pub(crate) fn starting_at(&self, key: Key) -> impl Iterator<Item = (Key, Entry)> {
         self.leaves.range(key..).flat_map(move |(_, leaf)| leaf.entries(leaf.rank(key)))
@@ -326,6 +346,9 @@ mod tests {
             }
             assert!(shards.len() == model.len() && shards.iter().eq(model.clone()));
             assert!(shards.leaves.len() <= 2 + model.len() / LEAF_ENTRIES_MIN);
+            let segments = BTreeSet::from_iter(model.values().map(|it| it.at.segment).filter(|it| it % 2 == 1));
+            let inside = model.iter().filter(|it| segments.contains(&it.1.at.segment));
+            assert_eq!(shards.keys_in(&segments), Vec::from_iter(inside.map(|it| *it.0)));
             assert!(before.0.iter().eq(before.1));
         }
     }

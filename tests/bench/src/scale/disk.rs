@@ -95,10 +95,10 @@ fn fill(node: &mut SteppedDatanode, disk: &Metered, rounds_count: u64, appends_c
             disk.take();
             settle(node);
             let counts = disk.take();
-            (written_bytes, heap_bytes_max) = (counts.bytes, counts.heap_bytes_max.max(heap_bytes()));
+            (written_bytes, heap_bytes_max) = (counts.bytes, counts.heap_bytes_max);
         }
     }
-    Ok((written_bytes, heap_bytes_max))
+    Ok((written_bytes, heap_bytes_max.max(heap_bytes())))
 }
 
 /// Disks stop in parallel, and share the cores and the controller.
@@ -136,8 +136,8 @@ fn measure_size(context: &Context, rounds_count: u64) -> Result<[Row; 4]> {
     let (cpu_s, start) = ((cpu_time()? - begun).as_secs_f64(), disk.take());
     ensure!(shards_count(&node) == count, "{} of {count} shards are back", shards_count(&node));
     let size_tb = count as f64 / SHARDS_PER_TB;
-    let [running, loading] =
-        [running_bytes, start.heap_bytes_max].map(|bytes| bytes.saturating_sub(empty_bytes) as f64 / 1e6 / size_tb);
+    let [running, loading] = [running_bytes, start.heap_bytes_max.max(heap_bytes())]
+        .map(|bytes| bytes.saturating_sub(empty_bytes) as f64 / 1e6 / size_tb);
     // Each append to the shard log may lie elsewhere.
     let seeks = start.seeks + appends_count;
     let disk_s = seeks as f64 * SEEK_S + start.bytes as f64 / BYTES_PER_S;

@@ -10,7 +10,8 @@ use holdfast_storage::{Directory, DiskFile, FileSystemSpace, RealDirectory};
 
 const DESCRIPTORS_MAX: usize = 256;
 const NAMES_PER_BLOCK: u64 = 64;
-/// Checkpoints are transferred in pieces of this size, at each of which the heap is sampled.
+/// Checkpoints are transferred in pieces of this size. The heap is sampled at the 1st, 2nd, 4th and so on, because a
+/// sample takes longer than a piece.
 const SAMPLED_BYTES: usize = 1 << 20;
 
 #[derive(Default)]
@@ -20,6 +21,7 @@ pub(crate) struct Counts {
     pub(crate) seeks: u64,
     pub(crate) bytes: u64,
     pub(crate) heap_bytes_max: u64,
+    pieces: u64,
     /// The file and the offset at which the last transfer ended.
     head: (u64, u64),
 }
@@ -46,7 +48,8 @@ impl Meter {
         counts.seeks += u64::from(counts.head != (file, offset));
         counts.head = (file, offset + bytes as u64);
         counts.bytes += bytes as u64;
-        if bytes >= SAMPLED_BYTES {
+        counts.pieces += u64::from(bytes >= SAMPLED_BYTES);
+        if bytes >= SAMPLED_BYTES && counts.pieces.is_power_of_two() {
             counts.heap_bytes_max = counts.heap_bytes_max.max(heap_bytes());
         }
     }

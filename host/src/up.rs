@@ -35,8 +35,8 @@ use crate::service::Group;
 const READY_DEADLINE: Duration = Duration::from_secs(30);
 /// Added to it for each bucket.
 const BUCKET_DEADLINE: Duration = Duration::from_secs(5);
-/// A second is added for this much stored metadata, which the metanodes load before they serve.
-const LOADED_BYTES_PER_SECOND: u64 = 10 << 20;
+/// A second is added for this much stored metadata, which the metanodes load or replay before they serve.
+const LOADED_BYTES_PER_SECOND: u64 = 4 << 20;
 /// Longest from a signal to the end.
 const STOP_DEADLINE: Duration = Duration::from_secs(20);
 /// The part of it in which other clients can flush. It outlasts the session of a dead one.
@@ -66,7 +66,7 @@ pub async fn run(args: UpArgs, teller: &dyn Observer) -> Result<()> {
         .await
         .context("the startup checks did not complete")??;
     let mut cluster = Cluster::new(args.separate_processes, &plan.layout)?;
-    let loading = Duration::from_secs(plan.layout.checkpoint_bytes(plan.record.metanodes) / LOADED_BYTES_PER_SECOND);
+    let loading = Duration::from_secs(plan.layout.metadata_bytes(plan.record.metanodes) / LOADED_BYTES_PER_SECOND);
     let deadline = READY_DEADLINE + loading + BUCKET_DEADLINE * u32::try_from(plan.s3.buckets.len())?;
     let starting = async {
         let (ready, gateways, opened) = tokio::select! {

@@ -2,11 +2,12 @@
 
 use anyhow::{Context, Result};
 
-const PAGES: [&str; 4] = [
+const PAGES: [&str; 5] = [
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/benchmarks.md"),
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/gateway-benchmarks.md"),
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/data-benchmarks.md"),
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/measurements.md"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/scale.md"),
 ];
 
 /// A table that prints each row as it is added, so that an interrupted run still shows its results.

@@ -1,4 +1,4 @@
-//! Memory, restart and rebuild times of a full cluster. The constants come from `cargo xtask scale`. Pure.
+//! Memory, restart and rebuild times of a full cluster. The constants are rounded from `docs/internals/scale.md`. Pure.
 
 use std::time::Duration;
 
@@ -17,20 +17,20 @@ const CHUNK_RECORD_BYTES: f64 = 130.0;
 const MEMORY_FACTOR: f64 = 2.0;
 /// The checkpoint with its garbage and its reserve, relative to the table in memory.
 const DISK_FACTOR: f64 = 3.0;
-const LOADED_BYTES_PER_S: f64 = 500e6;
+const LOADED_BYTES_PER_S: f64 = 200e6;
 
 // Datanodes: the part `disk`.
 const SHARD_BYTES: f64 = 32.0;
 const DISK_BASE_BYTES: f64 = (64 << 20) as f64;
-/// The scan of segments that have no summary yet.
-const TAIL_SCAN_S: f64 = 25.0;
-const SHARD_SUMMARY_BYTES: f64 = 72.0;
-const SHARD_LOAD_S: f64 = 0.5e-6;
+/// The scan of the writes since the last checkpoint.
+const TAIL_SCAN_S: f64 = 27.0;
+const SHARD_LOG_BYTES: f64 = 60.0;
+const SHARD_LOAD_S: f64 = 0.3e-6;
 
 // The part `rebuild`.
 const REBUILD_TARGETS_MAX: f64 = 32.0;
 /// Relative to a rebuild that loads all its disks evenly.
-const REBUILD_FACTOR: f64 = 1.25;
+const REBUILD_FACTOR: f64 = 1.15;
 
 /// The value of a [`Figure`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,7 +68,7 @@ impl Plan {
         let (chunks, speed) = (self.estimate()?.usable_bytes as f64 / CHUNK_BYTES, disk_bytes_per_s as f64);
         let table_bytes = files_count as f64 * FILE_BYTES + chunks * CHUNK_RECORD_BYTES;
         let shards = self.disk_bytes as f64 / self.shard_bytes();
-        let restart_s = TAIL_SCAN_S + shards * (SHARD_SUMMARY_BYTES / speed + SHARD_LOAD_S);
+        let restart_s = TAIL_SCAN_S + shards * (SHARD_LOG_BYTES / speed + SHARD_LOAD_S);
         let (bytes, time) = (|it| Amount::Bytes(whole(it)), |it| Amount::Time(Duration::from_secs(whole(it))));
         let disk_memory = DISK_BASE_BYTES + shards * SHARD_BYTES;
         let of_host = self.hosts_count.map(|count| {

@@ -43,10 +43,7 @@ pub(crate) struct Plan<'a> {
 
 /// Builds the revision, runs the pairs, prints the comparison; fails if this build is worse. `release` holds this build.
 pub(crate) fn run(plan: &Plan<'_>, release: &Path) -> Result<ExitCode> {
-    let commit =
-        output(Command::new("git").args(["rev-parse", "--verify"]).arg(format!("{}^{{commit}}", plan.revision)))
-            .with_context(|| format!("{} is no commit", plan.revision))?;
-    let place = release.parent().context("the release directory has a parent")?.join("against");
+    let (commit, place) = (commit_of(plan.revision)?, release.with_file_name("against"));
     let old = build(&commit, &place)?;
     let sides = [old, release.join("holdfast")];
     let series = measure(plan, &release.join("holdfast-bench"), &sides, &place)?;
@@ -68,6 +65,19 @@ pub(crate) fn run(plan: &Plan<'_>, release: &Path) -> Result<ExitCode> {
         std::fs::write(path, format!("{all:#}\n")).with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(if reasons.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Builds a revision, and returns its binary, named after the commit.
+pub(crate) fn baseline(revision: &str) -> Result<PathBuf> {
+    let (commit, place) = (commit_of(revision)?, command::release_directory()?.with_file_name("against"));
+    let named = place.join(&commit[..7]);
+    std::fs::copy(build(&commit, &place)?, &named).with_context(|| format!("cannot write {}", named.display()))?;
+    Ok(named)
+}
+
+fn commit_of(revision: &str) -> Result<String> {
+    output(Command::new("git").args(["rev-parse", "--verify"]).arg(format!("{revision}^{{commit}}")))
+        .with_context(|| format!("{revision} is not a commit"))
 }
 
 /// Checks the commit out into a worktree of its own and builds it; both stay for the next run, whatever its revision is.

@@ -23,6 +23,9 @@ pub(crate) struct Arguments {
     /// Measure a FUSE file system in memory too, to see what FUSE itself allows
     #[arg(long, conflicts_with = "against")]
     ceiling: bool,
+    /// Build this revision, and measure it in a column of its own
+    #[arg(long, value_name = "REV", conflicts_with = "against")]
+    baseline: Option<String>,
     /// Write all figures to this file
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -61,11 +64,35 @@ fn run_once(arguments: &Arguments, release: &Path) -> Result<ExitCode> {
         command::build(&["--release", "--package", "holdfast-fuse", "--example", "memory"])?;
         command.arg("--ceiling").arg(release.join("examples/memory"));
     }
+    if let Some(revision) = &arguments.baseline {
+        command.arg("--baseline").arg(against::baseline(revision)?);
+    }
     if let Some(json) = &arguments.json {
         command.arg("--json").arg(json);
     }
     let status = command.status().with_context(|| format!("cannot run {}", bench.display()))?;
     Ok(status.code().and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))
+}
+
+/// Options of the S3 benchmark.
+#[derive(clap::Args)]
+pub(crate) struct S3 {
+    /// Number of small objects
+    #[arg(long, default_value_t = 100_000)]
+    keys: u32,
+    /// Build this revision, and measure it in a column of its own
+    #[arg(long, value_name = "REV")]
+    baseline: Option<String>,
+    #[command(flatten)]
+    docs: Docs,
+}
+
+pub(crate) fn s3(S3 { keys, baseline, docs }: &S3) -> Result<ExitCode> {
+    let mut options = vec![format!("--keys={keys}")];
+    if let Some(revision) = baseline {
+        options.push(format!("--baseline={}", against::baseline(revision)?.display()));
+    }
+    become_bench("s3", Path::new("target"), &options.iter().map(String::as_str).collect::<Vec<_>>(), docs)
 }
 
 /// Becomes a benchmark, so that Ctrl-C reaches it alone, and the prompt is back when all is removed.

@@ -75,7 +75,7 @@ enum Task {
     /// Compare the NBD gateway with qemu-nbd on a file of the mount
     Nbd(bench::Docs),
     /// Compare the S3 gateway with MinIO and SeaweedFS
-    S3(bench::Docs),
+    S3(bench::S3),
     /// Count how work grows with stored data, up to a simulated petabyte
     Scale {
         /// Run only these parts
@@ -152,7 +152,7 @@ fn main() -> ExitCode {
             bench::become_bench("idle", Path::new("target"), &["--volumes", &volumes], &docs)
         }
         Task::Nbd(docs) => bench::become_bench("nbd", Path::new("target"), &[], &docs),
-        Task::S3(docs) => bench::become_bench("s3", Path::new("target"), &[], &docs),
+        Task::S3(options) => bench::s3(&options),
         Task::Scale { parts, dir, docs } => {
             bench::become_bench("scale", &dir, &parts.iter().map(String::as_str).collect::<Vec<_>>(), &docs)
         }

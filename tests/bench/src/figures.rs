@@ -142,9 +142,15 @@ fn compared(first: Option<&Outcome>, other: Option<&Outcome>) -> String {
     }
 }
 
+/// The heading of another build's column. Reports with equal headings would count as rounds of one system.
+pub(crate) fn baseline_heading(binary: &std::path::Path) -> String {
+    binary.file_name().filter(|name| *name != "holdfast").map_or("Baseline".into(), |name| name.display().to_string())
+}
+
 fn heading(system: &str) -> &str {
     match system {
         "holdfast" => "Holdfast",
+        "asyncdirs" => "With `asyncdirs`",
         "gluster" => "GlusterFS",
         "moose" => "MooseFS",
         "seaweed" => "SeaweedFS",

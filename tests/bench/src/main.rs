@@ -222,9 +222,30 @@ struct Systems {
     /// Compare with a secure Holdfast cluster too.
     #[arg(long, requires = "holdfast")]
     secure: bool,
+    /// Compare with mounts that have `asyncdirs` too.
+    #[arg(long, requires = "holdfast")]
+    asyncdirs: bool,
+    /// Compare with this other build of Holdfast too. Its file name heads the column.
+    #[arg(long, value_name = "PROGRAM")]
+    baseline: Option<PathBuf>,
     /// Further arguments of `holdfast up`, for example --up=--code --up=4+2.
     #[arg(long = "up", allow_hyphen_values = true)]
     up_arguments: Vec<String>,
+}
+
+impl Systems {
+    /// The column, binary and additional flag of `up` for each Holdfast cluster.
+    fn clusters(&self) -> Vec<(String, &Path, Option<String>)> {
+        let mut clusters = Vec::new();
+        if let Some(binary) = self.holdfast.as_deref() {
+            clusters.push(("holdfast".to_owned(), binary, None));
+            for (is_wanted, name) in [(self.asyncdirs, "asyncdirs"), (self.secure, "secure")] {
+                clusters.extend(is_wanted.then(|| (name.to_owned(), binary, Some(format!("--{name}")))));
+            }
+        }
+        clusters.extend(self.baseline.as_deref().map(|binary| (figures::baseline_heading(binary), binary, None)));
+        clusters
+    }
 }
 
 fn main() -> ExitCode {
@@ -285,13 +306,14 @@ fn figure_names() -> Vec<&'static str> {
 
 /// One report a system, in `reports` as soon as it is there.
 fn run_all(systems: &Systems, options: &Options, reports: &mut Vec<Report>) -> anyhow::Result<()> {
-    let Systems { holdfast, dir, peers, ceiling, local, secure, up_arguments } = systems;
+    let Systems { dir, peers, ceiling, local, up_arguments, .. } = systems;
     let _awake = host::keep_cores_awake();
-    let with_tls = secure.then(|| [&up_arguments[..], &["--secure".to_owned()]].concat());
-    for (binary, up_arguments) in holdfast.iter().cycle().zip(std::iter::once(up_arguments).chain(&with_tls)) {
+    for (column, binary, flag) in systems.clusters() {
+        let up_arguments = &[up_arguments.as_slice(), flag.as_slice()].concat();
         let mut holdfast = Holdfast::start(binary, dir, up_arguments)?;
         let mount = holdfast.mount().to_owned();
         let report = reports.push_mut(workloads::run(&mount, options, &mut holdfast)?);
+        report.system = column;
         holdfast.stop()?;
         report.figures.extend(stalls::run(binary, dir, up_arguments, options)?);
     }

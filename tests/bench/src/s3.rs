@@ -5,7 +5,7 @@ pub(crate) mod crowd;
 pub(crate) mod import;
 mod servers;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Instant;
 
@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 
 use crate::command::utf8;
+use crate::figures::baseline_heading;
 use crate::host::{self, WorkDirectory};
 use crate::systems::peer;
 use crate::table::Table;
@@ -36,22 +37,27 @@ pub(crate) struct Options {
     /// Number of small objects.
     #[arg(long, default_value_t = 100_000)]
     keys: u32,
+    /// Measure this other build of Holdfast too. Its file name heads the column.
+    #[arg(long, value_name = "PROGRAM")]
+    baseline: Option<PathBuf>,
 }
 
 pub(crate) fn run(
     binary: &Path,
     directory: &Path,
-    Options { stores, keys }: &Options,
+    Options { stores, keys, baseline }: &Options,
     table: &mut Table,
 ) -> Result<()> {
     let (_awake, mut columns) = (host::keep_cores_awake(), Vec::<[f64; 5]>::new());
-    for store in stores {
+    let mut systems: Vec<_> = stores.iter().map(|store| (store.title().to_owned(), *store, binary)).collect();
+    systems.extend(baseline.as_deref().map(|binary| (baseline_heading(binary), Store::Holdfast, binary)));
+    for (heading, store, binary) in &systems {
         store.install()?;
         let (work, name) = (WorkDirectory::new(directory, "s3")?, format!("{store:?}").to_lowercase());
         nix::unistd::sync();
         let arguments =
             ["inside-s3", &name, &keys.to_string(), "--holdfast", utf8(binary)?, "--dir", utf8(work.path())?];
-        columns.push(peer::in_namespaces(store.title(), &arguments.map(str::to_owned))?);
+        columns.push(peer::in_namespaces(heading, &arguments.map(str::to_owned))?);
     }
     let titles = [
         format!("PUT, 4 KiB, {SMALL_CONNECTIONS} connections (objects/s)"),
@@ -60,7 +66,7 @@ pub(crate) fn run(
         format!("PUT, {LARGE_MIB} MiB, {LARGE_CONNECTIONS} connections (MiB/s)"),
         format!("GET, {LARGE_MIB} MiB, {LARGE_CONNECTIONS} connections (MiB/s)"),
     ];
-    table.row(std::iter::once("Workload").chain(stores.iter().map(|store| store.title())));
+    table.row(std::iter::once("Workload").chain(systems.iter().map(|(heading, ..)| heading.as_str())));
     for (index, title) in titles.into_iter().enumerate() {
         table.row(std::iter::once(title).chain(columns.iter().map(|rates| format!("{:.0}", rates[index]))));
     }

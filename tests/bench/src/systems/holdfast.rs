@@ -99,6 +99,7 @@ impl Holdfast {
                 return Err(error.context(tail(&log)));
             }
         };
+        let has_asyncdirs = up_arguments.iter().any(|argument| argument == "--asyncdirs");
         let groups = Arc::new(Mutex::new(vec![pid(&up)?]));
         Ok(Self {
             binary,
@@ -107,7 +108,7 @@ impl Holdfast {
             up,
             client: None,
             second: None,
-            mount_arguments: Vec::new(),
+            mount_arguments: Vec::from_iter(has_asyncdirs.then(|| "-oasyncdirs".to_owned())),
             groups,
             log,
             work,
@@ -244,7 +245,7 @@ impl Holdfast {
 
 impl System for Holdfast {
     fn name(&self) -> &str {
-        if self.ready.credential.is_some() { "secure" } else { "holdfast" }
+        "holdfast"
     }
 
     fn cold_by(&self) -> &'static str {

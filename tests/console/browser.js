@@ -1,9 +1,11 @@
 // Headless Chromium, and what a user does in it.
 
 /** @import { Locator, Page } from "playwright-core" */
+import assert from "node:assert/strict";
 import { execSync } from "node:child_process";
+import { readFileSync } from "node:fs";
 import { chromium } from "playwright-core";
-import { DEADLINE_MS } from "./cluster.js";
+import { DEADLINE_MS, until } from "./cluster.js";
 
 export const browser = await chromium.launch({
   executablePath: execSync("command -v chromium", { encoding: "utf8" }).trim(),
@@ -86,4 +88,33 @@ export async function confirm(page, verb, fields = {}) {
 /** @type {(page: Page, count: number) => Promise<void>} */
 export async function refreshes(page, count) {
   for (let done = 0; done < count; done++) await page.waitForResponse(/api\/session/);
+}
+
+/**
+ * Saves the downloads of a page's profile in a directory, and returns a function that waits for the next one.
+ * It listens to the browser, because Playwright discards the event of a frame that it does not know, as a new tab's may be.
+ * @param {Page} page
+ * @param {string} downloadPath
+ */
+export async function watchDownloads(page, downloadPath) {
+  const { targetInfo } = await (await page.context().newCDPSession(page)).send("Target.getTargetInfo");
+  const [session, { browserContextId = "" }] = [await browser.newBrowserCDPSession(), targetInfo];
+  /** @type {{ guid: string, url: string, suggestedFilename: string }[]} */
+  const begun = [];
+  const completed = new Set();
+  session.on("Browser.downloadWillBegin", (it) => begun.push(it));
+  session.on("Browser.downloadProgress", (it) => it.state === "completed" && completed.add(it.guid));
+  await session.send("Browser.setDownloadBehavior", {
+    behavior: "allowAndName",
+    browserContextId,
+    downloadPath,
+    eventsEnabled: true,
+  });
+  return async () => {
+    await until(() => completed.has(begun[0]?.guid)).catch(async () =>
+      assert.fail(`no download completed; ${begun.length} began. The page shows:\n${await page.innerText("body")}`),
+    );
+    const { guid, url, suggestedFilename } = begun.shift() ?? assert.fail();
+    return { url, name: suggestedFilename, text: readFileSync(`${downloadPath}/${guid}`, "utf8") };
+  };
 }

@@ -6,7 +6,7 @@ import { execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { after, describe, it } from "node:test";
-import { browser, button, card, confirm, incidents, logIn, open, see, seeRow } from "./browser.js";
+import { browser, button, card, confirm, incidents, logIn, open, see, seeRow, watchDownloads } from "./browser.js";
 import { Cluster, until } from "./cluster.js";
 
 const MARKUP = '<img src=x onerror="document.title=1">';
@@ -19,6 +19,7 @@ const writer = cluster.ask("s3 key create writer --buckets demo");
 const reader = cluster.ask("s3 key create reader --buckets demo --read-only");
 const { url } = cluster.console;
 const page = await open(url, s3.endpoint);
+const nextDownload = await watchDownloads(page, cluster.root);
 // Drawing takes most of the time.
 await page.setViewportSize({ width: 660, height: 480 });
 const [objects, uploads, large] = [card(page, "Objects"), card(page, "Uploads"), `${cluster.root}/large.mp4`];
@@ -78,9 +79,10 @@ async function finish(outcome) {
 
 /** @param {Locator} of */
 async function download(of) {
-  const [saved] = await Promise.all([page.waitForEvent("download"), button(of, "Download").click()]);
-  assert.equal(new URL(saved.url()).origin, s3.endpoint);
-  return { name: saved.suggestedFilename(), text: readFileSync(await saved.path(), "utf8") };
+  await button(of, "Download").click();
+  const { url: source, ...saved } = await nextDownload();
+  assert.equal(new URL(source).origin, s3.endpoint);
+  return saved;
 }
 
 /** @param {Locator} of */

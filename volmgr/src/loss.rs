@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_common::DiskId;
+use holdfast_common::limits::HOST_REBUILD_FREE_PERCENT;
 
 use crate::liveness::LIVENESS_DEADLINE_MS;
 use crate::placement::Place;
@@ -12,9 +13,6 @@ use crate::state::HealingSettings;
 
 /// Of the datanodes that hold data one in so many may be silent.
 const SILENT_ONE_IN: usize = 3;
-
-/// The rebuild of a host leaves one part in this many of the remaining disks free.
-const FREE_ONE_IN: u128 = 10;
 
 /// A datanode, by its last heartbeat.
 #[derive(Clone, Debug)]
@@ -143,7 +141,8 @@ impl Space {
     /// never heard a dead host's usage, and the estimate must fall as the rebuild consumes space.
     pub(crate) fn suffices(&self, slot_bytes: u128) -> bool {
         let needed_bytes = self.used_bytes.checked_div(self.slots_count).unwrap_or(slot_bytes) * self.displaced_count;
-        needed_bytes + (self.free_bytes + self.used_bytes) / FREE_ONE_IN < self.free_bytes
+        needed_bytes + (self.free_bytes + self.used_bytes) * u128::from(HOST_REBUILD_FREE_PERCENT) / 100
+            < self.free_bytes
     }
 }
 

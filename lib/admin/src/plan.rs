@@ -4,7 +4,7 @@ mod resources;
 
 use std::time::Duration;
 
-use holdfast_common::limits::{SETS_PER_DISK, disk_reserve_bytes};
+use holdfast_common::limits::{HOST_REBUILD_FREE_PERCENT, SETS_PER_DISK, disk_reserve_bytes};
 use holdfast_proto::control::FailureDomain;
 use holdfast_proto::storage::Layout;
 
@@ -126,13 +126,13 @@ impl Plan {
         })
     }
 
-    /// How full the disks may be, in percent, for the rest of its zone to take a dead host's data and stay a tenth free.
+    /// How full the disks may be, in percent, for the rest of its zone to take a dead host's data.
     /// `None` unless shards are on different hosts, and a host is spare.
     pub fn host_rebuild_fill_percent(&self) -> Option<u64> {
         let zones_count = self.layout.zones_count.max(1);
         let hosts_count = self.hosts_count? / zones_count;
         let has_spare = hosts_count * zones_count > self.layout.width() && self.domain != FailureDomain::Disk;
-        has_spare.then(|| 90 * u64::from(hosts_count - 1) / u64::from(hosts_count))
+        has_spare.then(|| (100 - HOST_REBUILD_FREE_PERCENT) * u64::from(hosts_count - 1) / u64::from(hosts_count))
     }
 
     /// The rate at which one of `count` disks fails while `tolerated` others are under repair.

@@ -76,6 +76,8 @@ pub const SPARE_GROUP_BYTES: u64 = 64 << 30;
 pub const SCRUB_PERIOD_MS: u64 = 7 * 24 * 3600 * 1000;
 /// Part of a datanode's time that healing takes while clients are busy there, in percent, unless people set another.
 pub const HEALING_SHARE_PERCENT: u32 = 25;
+/// A dead host is rebuilt automatically only if this percentage of the remaining disks stays free.
+pub const HOST_REBUILD_FREE_PERCENT: u64 = 10;
 /// Tables in one heartbeat; also the news, and the drops, in one answer. Each takes some 200 bytes: 0.1 s at 20 Mbit/s.
 pub const HEARTBEAT_TABLES_MAX: usize = 1024;
 /// Entries of one commit request: extents over all its files.

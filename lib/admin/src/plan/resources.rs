@@ -37,7 +37,7 @@ const REBUILD_FACTOR: f64 = 1.15;
 pub enum Amount {
     /// Memory or disk space.
     Bytes(u64),
-    /// Whole seconds.
+    /// A duration in whole seconds.
     Time(Duration),
 }
 

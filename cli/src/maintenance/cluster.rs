@@ -49,7 +49,7 @@ pub(crate) enum ClusterCommand {
         /// How long a datanode or disk may be offline before it is rebuilt, such as 30m or 0 [initially: 5m]
         #[arg(long, value_name = "DURATION", value_parser = parse_duration, group = "settings")]
         grace: Option<std::time::Duration>,
-        /// The same for a whole host with several datanodes, or 'off'; at least --grace applies [new clusters: 1h]
+        /// How long a host with several datanodes may be offline before it is rebuilt, or 'off'; never less than --grace [new clusters: 1h]
         #[arg(long, value_name = "DURATION", value_parser = parse_host_grace, group = "settings")]
         host_grace: Option<std::time::Duration>,
         /// Time in which all data is scrubbed once, such as 7d, or 'off' [initially: 30d]

@@ -3,6 +3,7 @@
 //! Writes are timed to the end of their last fsync. "Cold" makes the system under test forget first ([`System`]) and
 //! drops the kernel's caches. Each workload makes what it needs if it is not there, so that any can run alone.
 
+mod contention;
 mod find;
 mod programs;
 mod random;
@@ -250,6 +251,10 @@ const WORKLOADS: &[Workload] = workloads![
     Sharing "interleaved_two_mounts" "Write interleaved, two mounts" |bench| sharing::write(bench, Mounts::Two, Layout::Interleaved);
     Sharing "lookup_quiet" "Look up paths" |bench| sharing::look_up(bench, Ancestor::Quiet);
     Sharing "lookup_changing" "Look up paths, ancestor changing" |bench| sharing::look_up(bench, Ancestor::Changing);
+    Sharing "rm_one_mount" "Four `rm -rf` of one tree, one mount" |bench| contention::remove(bench, Mounts::One);
+    Sharing "maildir_one_mount" "Deliver to maildirs, one mount" |bench| contention::maildirs(bench, Mounts::One);
+    Sharing "rm_two_mounts" "Four `rm -rf` of one tree, two mounts" |bench| contention::remove(bench, Mounts::Two);
+    Sharing "maildir_two_mounts" "Deliver to maildirs, two mounts" |bench| contention::maildirs(bench, Mounts::Two);
 ];
 
 /// Runs the workloads in `directory` and leaves it as it was.

@@ -13,7 +13,7 @@ use crate::figures::{Figure, Unit, percentile};
 use crate::host::wait_for;
 
 /// Longest wait until one mount sees a change of the other. Some systems cache without coherence.
-const VISIBLE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const VISIBLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Creates of one thread between two of its listings.
 const CREATES_PER_LISTING: usize = 500;
 const LINE_BYTES: usize = 100;
@@ -180,12 +180,12 @@ fn beside(
     })
 }
 
-fn rate(mut latencies_us: Vec<f64>, time: Duration) -> Figure {
+pub(super) fn rate(mut latencies_us: Vec<f64>, time: Duration) -> Figure {
     Figure { p99_us: percentile(&mut latencies_us, 99), ..operations_per_s(latencies_us.len(), time) }
 }
 
 /// A new directory, as each of two threads sees it. No name is used twice, for a mount may still cache the former one.
-fn shared_directory(bench: &mut Bench<'_>, mounts: Mounts) -> anyhow::Result<[PathBuf; 2]> {
+pub(super) fn shared_directory(bench: &mut Bench<'_>, mounts: Mounts) -> anyhow::Result<[PathBuf; 2]> {
     let name = format!("shared{}", fs::read_dir(&bench.root)?.count());
     let here = bench.fresh_directory(&name)?;
     let there = match mounts {
@@ -203,6 +203,6 @@ fn shared_file(bench: &mut Bench<'_>, mounts: Mounts) -> anyhow::Result<[PathBuf
     Ok([here, there])
 }
 
-fn await_visible(path: &Path) -> anyhow::Result<()> {
+pub(super) fn await_visible(path: &Path) -> anyhow::Result<()> {
     wait_for(&format!("finding {}", path.display()), VISIBLE_TIMEOUT, || Ok(path.try_exists()?))
 }

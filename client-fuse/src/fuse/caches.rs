@@ -4,12 +4,17 @@ use super::page_cache::PageCache;
 use holdfast_client::kernel::{Invalidation, Kernel};
 use holdfast_common::InodeId;
 use holdfast_fuse::{Call, Capabilities, NodeId, Notification, Notifier};
+use holdfast_metrics::{Layer, Stopwatch};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::time::sleep;
+
+/// First pause before attributes are dropped again. It doubles.
+const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
 /// Threads that have used the page cache of a file since its pages were dropped.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -118,6 +123,8 @@ impl Kernel for Caches {
         | Invalidation::Name { directory: inode, .. }
         | Invalidation::Pages(inode)
         | Invalidation::Overwritten(inode)) = what;
+        let stopwatch =
+            matches!(what, Invalidation::Name { .. }).then(|| Stopwatch::start(Layer::Cache, "invalidate_name"));
         let can_expire = self.capabilities.get().is_some_and(|it| it.contains(Capabilities::HAS_EXPIRE_ONLY));
         if matches!(what, Invalidation::Name { names_directory: true, .. }) && !can_expire {
             // This kernel would drop the name, and unmount what is below. The recall ends when the loan has run out.
@@ -126,20 +133,29 @@ impl Kernel for Caches {
         let (node, pages, paged) = (self.node(inode), Arc::clone(&self.pages), Arc::clone(&self.paged));
         Box::pin(async move {
             let failure = invalidate(&pages, &paged, node, what).await.err();
+            drop(stopwatch);
             failure.is_none_or(|error| error.kind() == ErrorKind::NotFound)
         })
+    }
+}
+
+/// The kernel may not know the inode yet, because the answer that makes it is under way.
+async fn drop_attributes(notifier: &Notifier, node: NodeId, mut digested_in: Duration) -> io::Result<()> {
+    let mut pause = RETRY_PAUSE;
+    loop {
+        let dropped = notifier.drop_attributes(node);
+        if dropped.is_ok() || digested_in.is_zero() {
+            return dropped;
+        }
+        sleep(pause.min(digested_in)).await;
+        (digested_in, pause) = (digested_in.saturating_sub(pause), 2 * pause);
     }
 }
 
 async fn invalidate(pages: &PageCache, paged: &Mutex<Paged>, node: NodeId, what: Invalidation) -> io::Result<()> {
     let Some(notifier) = pages.notifier.get() else { return Ok(()) };
     match what {
-        Invalidation::Attributes { .. } if notifier.drop_attributes(node).is_ok() => Ok(()),
-        // The answer that makes the inode may be under way.
-        Invalidation::Attributes { digested_in, .. } => {
-            sleep(digested_in).await;
-            notifier.drop_attributes(node)
-        }
+        Invalidation::Attributes { digested_in, .. } => drop_attributes(notifier, node, digested_in).await,
         // Dropping it would unmount what is below, and break getcwd(2) there, also if the change is refused. Expiring does not void
         // an answer that is under way.
         Invalidation::Name { name, names_directory: true, digested_in, .. } => {
@@ -196,7 +212,7 @@ mod tests {
         let is_told = |capabilities, names_directory| {
             let caches = Caches::new(InodeId::ROOT);
             caches.agree(capabilities);
-            let (directory, name, digested_in) = (InodeId::ROOT, "name".into(), std::time::Duration::ZERO);
+            let (directory, name, digested_in) = (InodeId::ROOT, "name".into(), Duration::ZERO);
             runtime.block_on(caches.invalidate(Invalidation::Name { directory, name, names_directory, digested_in }))
         };
         assert!(!is_told(Capabilities::empty(), true));

@@ -19,6 +19,7 @@ const CLAIMS: &[Claim] = &claims![
     120 => of_overlapping_writes_the_later_one_wins,
     120 => paths_are_cached_again_after_another_mount_changes_an_ancestor,
     400 => a_second_walk_beyond_the_lease_budget_fetches_attributes_in_bulk,
+    240 => mounts_that_compete_for_names_stop_lending_them_in_all_directories,
 ];
 
 /// Labels of all requests to metanodes.
@@ -186,4 +187,38 @@ fn a_second_walk_beyond_the_lease_budget_fetches_attributes_in_bulk(room: &mut R
     });
     eprintln!("{FILES} files: {cold} requests for the first walk, {again} for the second");
     assert!(cold > 0 && again < FILES as u64 / 10);
+}
+
+/// A mount can wait for another one's kernel only when that has the name, so this counts invalidations.
+fn mounts_that_compete_for_names_stop_lending_them_in_all_directories(room: &mut Room) {
+    const QUEUES: u64 = 10;
+    const JOBS: u64 = 8;
+    for (top, options) in [("default", &[][..]), ("deferred", &["-o", "asyncdirs"][..])] {
+        let mounted = [(); 2].map(|()| room.directory_twice_with(options));
+        let (origin, mounts) = (mounted[0].0.join(top), [mounted[0].1.as_path(), mounted[1].1.as_path()]);
+        for queue in (0..QUEUES).map(|queue| origin.join(queue.to_string())) {
+            fs::create_dir_all(queue.join("claimed")).unwrap();
+            (0..JOBS).for_each(|job| drop(open(&queue.join(job.to_string()))));
+        }
+        let together = Barrier::new(2);
+        on_all(&mounts, 2, |worker, mount| {
+            for queue in (0..QUEUES).map(|queue| mount.join(format!("{top}/{queue}"))) {
+                assert_eq!(fs::read_dir(&queue).unwrap().count() as u64, JOBS + 1);
+                together.wait();
+                for job in (0..JOBS).skip(worker).step_by(2) {
+                    fs::rename(queue.join(job.to_string()), queue.join(format!("claimed/{job}"))).unwrap();
+                }
+                together.wait();
+                assert!((0..JOBS).all(|job| !queue.join(job.to_string()).exists()));
+            }
+        });
+        let invalidations = || mounts.iter().map(|mount| count(mount, "operation=\"invalidate_name\"")).sum::<u64>();
+        let of_claims = invalidations();
+        assert!((1..=2 * JOBS).contains(&of_claims), "{of_claims} invalidations for {QUEUES} queues");
+        // Either mount may still have the first two queues with their entries, and the hot name of the top.
+        on_all(&mounts, 4, |_, mount| drop(Run::new("rm").arg("-rf").arg(mount.join(top)).end()));
+        let of_removal = invalidations() - of_claims;
+        assert!(of_removal <= 4 * JOBS, "{of_removal} invalidations for the removal");
+        assert!(!origin.exists() && mounts.iter().all(|mount| !mount.join(top).exists()));
+    }
 }

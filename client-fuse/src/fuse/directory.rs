@@ -88,9 +88,10 @@ impl Directories {
             // A failed fetch does no harm: the page is asked for below.
             drop(ahead.await);
         }
+        let lends = listing.takes_entries() && file_system.lends_entries(inode);
         let filled = file_system.with_directory(inode, |directory| {
             let end = end.min(directory.last_cookie.max(BEHIND_PARENT));
-            fill_from_cache(listing, &directory, offset, end).then_some((directory.attributes, end))
+            fill_from_cache(listing, &directory, offset, end, lends).then_some((directory.attributes, end))
         });
         if let Some((attributes, end)) = filled {
             self.open.lock().entry(handle).and_modify(|open| open.end = Some(end));
@@ -106,9 +107,8 @@ impl Directories {
         let end = end.min(page.next_cookie - 1).min(if page.is_last { last } else { u64::MAX });
         // The kernel takes as long for an entry that it has as for a new one.
         let are_lent = file_system.are_newly_lent(page.entries.iter().map(|entry| entry.inode));
-        let takes_entries = listing.takes_entries();
         let names = page.entries.iter().zip(are_lent).map(|(entry, is_lent)| Listed {
-            entry: (takes_entries && !is_lent).then(|| lend(&entry.name, entry.inode)).flatten(),
+            entry: (lends && !is_lent).then(|| lend(&entry.name, entry.inode)).flatten(),
             ..listed(&entry.name, entry.inode, entry.kind, entry.cookie)
         });
         fill(listing, dots(inode, parent).chain(names), offset, end);
@@ -122,10 +122,10 @@ impl Directories {
 }
 
 /// Fills a listing without copies. False, and nothing is listed, if entries have to be lent: that cannot be done under the mount's lock.
-fn fill_from_cache(listing: &mut Listing, directory: &CachedDirectory<'_>, offset: u64, end: u64) -> bool {
+fn fill_from_cache(listing: &mut Listing, directory: &CachedDirectory<'_>, offset: u64, end: u64, lends: bool) -> bool {
     let entries = directory.entries(offset).take(listing.room_for(NAME_BYTES_GUESS).max(1));
     let is_ready = |(index, entry): (usize, CachedEntry<'_>)| {
-        let is_sample = listing.takes_entries() && index.is_multiple_of(SAMPLE_STRIDE);
+        let is_sample = lends && index.is_multiple_of(SAMPLE_STRIDE);
         entry.kind.is_some() && (!is_sample || directory.is_newly_lent(entry.inode))
     };
     if !entries.clone().enumerate().all(is_ready) {

@@ -23,8 +23,8 @@ use crate::mount::{Mount, Process, Worker};
 use crate::packet::{Packet, address_of};
 use crate::programs::{
     Ask, Desk, Lines, admit_third_metanode, audit, clear, clear_history, clear_volumes, name_burnt_chunks,
-    outlive_workers, read_snapshots, replace_names, share, switch_modes, take_over, use_bulk_file, watch_names,
-    work_on_classes, work_on_drains, work_on_duplicates, work_on_files, work_on_names, work_on_quotas,
+    outlive_workers, read_snapshots, remove_together, replace_names, share, switch_modes, take_over, use_bulk_file,
+    watch_names, work_on_classes, work_on_drains, work_on_duplicates, work_on_files, work_on_names, work_on_quotas,
     work_on_snapshots, work_on_tables, work_on_trash, work_on_trees, work_on_volmgrs, work_on_volumes,
     write_until_lost,
 };
@@ -216,6 +216,9 @@ async fn live(
 
 /// Begins the programs of the run's workload, each with a random stream of its own.
 fn begin_all(link: &Link, demands: Demands, desk: impl Fn(&str, u64) -> Desk) {
+    if demands.features.has(Feature::Removals) {
+        return begin(desk("removals", 0), remove_together);
+    }
     if demands.features.defers() {
         return begin(desk("trees", 0), work_on_trees);
     }

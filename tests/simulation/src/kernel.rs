@@ -3,6 +3,8 @@
 //!
 //! Of an inode it keeps the owner and the size, and of a page its first word.
 
+mod directories;
+
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -50,6 +52,10 @@ pub(crate) enum Cached {
 
 struct State {
     random: Random,
+    digestion_us_max: u64,
+    expires_names: bool,
+    /// Starts of the invalidations of names that stalled.
+    stalls: Vec<Duration>,
     /// Each with the end of its validity.
     names: BTreeMap<Place, (Option<InodeId>, Duration)>,
     attributes: BTreeMap<InodeId, (Stat, Duration)>,
@@ -88,7 +94,18 @@ pub(crate) struct Model {
 impl Model {
     pub(crate) fn above(fs: &Mount, runtime: &Arc<dyn Runtime>, random: Random) -> Arc<Self> {
         let (names, attributes, versions, pages, readable, locks) = Default::default();
-        let state = Arc::new(Mutex::new(State { random, names, attributes, versions, pages, readable, locks }));
+        let state = Arc::new(Mutex::new(State {
+            random,
+            digestion_us_max: DIGESTION_US_MAX,
+            expires_names: true,
+            stalls: Vec::new(),
+            names,
+            attributes,
+            versions,
+            pages,
+            readable,
+            locks,
+        }));
         let model = Arc::new(Self { fs: fs.clone(), runtime: Arc::clone(runtime), state });
         fs.set_kernel(Arc::<Self>::downgrade(&model));
         model
@@ -119,7 +136,8 @@ impl Model {
 
     /// Lets time pass, and answers the end of a validity that is counted from then.
     async fn digest(&self, validity: Duration) -> Duration {
-        let delay = Duration::from_micros(self.state.lock().random.below(DIGESTION_US_MAX));
+        let delay_us_max = self.state.lock().digestion_us_max;
+        let delay = Duration::from_micros(self.state.lock().random.below(delay_us_max));
         let until = if validity.is_zero() { Duration::ZERO } else { self.runtime.now() + delay + validity };
         self.runtime.sleep(delay).await;
         until
@@ -289,9 +307,8 @@ impl Kernel for Model {
             model.digest(Duration::ZERO).await;
             match what {
                 Invalidation::Attributes { inode, .. } => model.drop_attributes(inode),
-                Invalidation::Name { directory, name, .. } => {
-                    let _locked = model.lock(directory, 0).await;
-                    model.state.lock().names.remove(&(directory, name.to_vec()));
+                Invalidation::Name { directory, name, names_directory, .. } => {
+                    return model.drop_name((directory, name.to_vec()), names_directory).await;
                 }
                 // The attributes stay: the real mount leaves this notification out for a file without pages.
                 Invalidation::Pages(inode) | Invalidation::Overwritten(inode) => model.drop_pages(inode).await,

@@ -101,8 +101,8 @@ fn live(seed: u64, options: Options) -> Report {
     }
     let end = world.now + world.plan.faults_ns;
     world.run_until(end, |_| false);
-    if features.has(Feature::Bulk) {
-        wait(&mut world, "all bulk transfers end", STOP_NS_MAX, |world| world.truth.lock().programs == 0);
+    if features.has(Feature::Bulk) || features.has(Feature::Removals) {
+        wait(&mut world, "all bulk transfers and removals end", STOP_NS_MAX, |world| world.truth.lock().programs == 0);
     }
     if !features.has(Feature::Brief) {
         come_to_rest(&mut world);

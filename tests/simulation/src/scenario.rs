@@ -14,6 +14,8 @@ pub enum Feature {
     Sharing,
     /// Both also write several files that they seldom read, mostly in a region each; needs `sharing`.
     Regions,
+    /// Both clients remove one tree through old or new kernels. It replaces the other programs, and needs `no-faults`.
+    Removals,
     /// Mounts defer changes of names, and each looks at the other's. It replaces the other programs.
     AsyncDirs,
     /// Mounts pass their sessions to new workers, some of which fail.
@@ -153,6 +155,7 @@ impl Feature {
             Self::Lone | Self::StandingClocks | Self::Modes | Self::Transactions => 10,
             Self::ShortSegments => 8,
             Self::Bulk
+            | Self::Removals
             | Self::FrequentSnapshots
             | Self::Jitter
             | Self::LostWrites
@@ -180,9 +183,9 @@ impl Feature {
 
 /// A set of features. A run with a scenario has exactly these; a run with the empty one draws its own.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub struct Scenario(u64);
+pub struct Scenario(u128);
 
-const _: () = assert!((Feature::Brief as u32) < u64::BITS);
+const _: () = assert!((Feature::Brief as u32) < u128::BITS);
 
 impl Scenario {
     /// The set of these features.

@@ -53,3 +53,14 @@ fn writers_that_recall_each_others_ranges_never_deadlock() {
         );
     }
 }
+
+/// The programs count the waits.
+#[test]
+fn mounts_that_remove_one_tree_wait_at_most_twice_for_names_to_expire() {
+    let features = [Feature::Removals, Feature::NoFaults, Feature::Brief, Feature::AsyncDirs];
+    for seed in 0..8 {
+        let scenario = Scenario::of(if seed < 4 { &features[..3] } else { &features[..] });
+        let options = Options { scenario, ..Options::default() };
+        run(seed, options).unwrap_or_else(|why| panic!("{why}\n    {}", options.command(seed)));
+    }
+}

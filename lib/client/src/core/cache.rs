@@ -3,6 +3,7 @@
 //! Answers overtake each other and recalls. The leader's stamps put them in order again: a grant is void if it is from before the
 //! last recall, release or own change of its inode.
 
+mod contention;
 mod deferred;
 mod handover;
 mod loans;
@@ -16,7 +17,8 @@ use holdfast_common::limits::NAMES_WITHHELD_MS;
 use holdfast_common::{InodeId, Rights};
 use holdfast_proto::lease::{ByteRange, Kept};
 use holdfast_proto::meta::{Attr, Grant, Kind};
-use loans::{Loan, Loans};
+pub(super) use loans::Loan;
+use loans::Loans;
 pub(crate) use names::Names;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -250,6 +252,17 @@ impl Cache {
         if let Some(count @ 2..) = self.changing.remove(&inode) {
             self.changing.insert(inode, count - 1);
         }
+    }
+
+    /// Counts a lookup, and says whether contention with other mounts allows its name to be lent.
+    pub(super) fn admit_name(&mut self, directory: InodeId, name: &[u8], now: Moment) -> bool {
+        let facts = self.leases.get(&directory).and_then(|lease| lease.facts.as_ref());
+        let Some(names) = facts.and_then(|facts| facts.names.as_ref()) else {
+            // The busiest directories are not leased, so no recall shows that their contention lasts.
+            self.loans.contention.renew(now);
+            return false;
+        };
+        self.loans.contention.admit(directory, name, || names.is_directory(name), now)
     }
 
     /// Time for which the kernel may believe facts of an inode that may be believed here.

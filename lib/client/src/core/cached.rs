@@ -1,5 +1,6 @@
 //! Questions that are answered from the cache, and what of it the kernel may keep.
 
+use super::sabotage::Sabotage;
 use super::time::Moment;
 use super::{Core, Names};
 use crate::kernel::Paging;
@@ -172,11 +173,18 @@ impl Core {
 
     /// Time for which the kernel may believe that a name leads to this inode; 0 stands for none.
     pub(crate) fn lend_name(&mut self, directory: InodeId, name: &[u8], inode: InodeId, now: Moment) -> Duration {
+        if !self.cache.admit_name(directory, name, now) && self.settings.sabotage != Sabotage::ContentionIgnored {
+            return Duration::ZERO;
+        }
         let names = self.cache.facts(directory, now).and_then(|facts| facts.names.as_ref());
         let is_lent = names.is_some_and(|names| names.get(name) == Some(inode) && !names.is_withheld(name, now))
             && name != DIRECTORY_NAME
             && self.cache.loans.admit(directory, name, inode != InodeId(0), now);
         if is_lent { self.cache.lend(directory, Some(name), now) } else { Duration::ZERO }
+    }
+
+    pub(crate) fn lends_entries(&mut self, directory: InodeId, now: Moment) -> bool {
+        self.cache.loans.contention.admit_listing(directory, now)
     }
 
     pub(crate) fn paging(&mut self, handle: FileHandle) -> Paging {

@@ -98,4 +98,6 @@ bugs! {
     ClosedFilesUnrecorded,
     /// A recovery closes the old session before the new one has attached (R32).
     FencedBeforeAttach,
+    /// Names are lent although mounts compete for them.
+    ContentionIgnored,
 }

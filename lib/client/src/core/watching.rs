@@ -2,6 +2,7 @@
 
 mod handover;
 
+use super::cache::Loan;
 use super::effects::{OpId, RequestId};
 use super::inode::Freeze;
 use super::operations::{State, Then};
@@ -36,6 +37,8 @@ struct Duty {
     kernel_until: Option<Moment>,
     /// Generations below this must have ended.
     flushed_through: u64,
+    /// The loan of a recalled name, and the start of its invalidation.
+    name_loan: Option<(Loan, Moment)>,
 }
 
 #[derive(Debug, Default)]
@@ -231,7 +234,7 @@ impl Core {
             _ => self.cache.loans.of_inode(inode, self.now),
         };
         let digested_in = loan.map_or(Duration::ZERO, |loan| loan.digested.since(self.now));
-        let mut flushed_through = 0;
+        let (mut flushed_through, mut name_loan) = (0, None);
         let invalidation = match recall.kind() {
             RecallKind::Cache => {
                 self.cache.keep(inode, !Rights::CACHE, recall.stamp);
@@ -255,6 +258,12 @@ impl Core {
             }
             RecallKind::Name => {
                 let (name, names_directory) = (recall.name.clone(), recall.names_directory);
+                name_loan = loan.map(|loan| (loan, self.now));
+                if loan.is_some() {
+                    let is_locked = self.cache.is_changing(inode);
+                    self.cache.loans.contention.loan_recalled(inode, &name, is_locked, self.now);
+                }
+                self.cache.loans.contention.name_recalled(inode, &name, names_directory, self.now);
                 loan.map(|loan| {
                     (Invalidation::Name { directory: inode, name, names_directory, digested_in }, loan.ends)
                 })
@@ -275,7 +284,7 @@ impl Core {
         };
         let (invalidation, kernel_until) = invalidation.unzip();
         self.out.invalidations.extend(invalidation.map(|what| ((inode, number), what)));
-        self.watching.duties.insert((inode, number), Duty { recall, kernel_until, flushed_through });
+        self.watching.duties.insert((inode, number), Duty { recall, kernel_until, flushed_through, name_loan });
     }
 
     pub(super) fn invalidated(&mut self, key: (InodeId, u64)) {
@@ -284,8 +293,11 @@ impl Core {
     }
 
     /// Acknowledges the recalls among these that wait for nothing any more.
-    pub(super) fn end_duties(&mut self, keys: impl RangeBounds<(InodeId, u64)>) {
+    pub(super) fn end_duties(&mut self, keys: impl RangeBounds<(InodeId, u64)> + Clone) {
         let mut duties = std::mem::take(&mut self.watching.duties);
+        for (loan, began) in duties.range(keys.clone()).filter_map(|(_, it)| it.name_loan) {
+            self.cache.loans.contention.waited(loan, began, self.now);
+        }
         let ended: Vec<_> = duties.extract_if(keys, |_, duty| self.is_done(duty)).collect();
         self.watching.duties = duties;
         for ((inode, _), Duty { recall, .. }) in ended {

@@ -51,6 +51,12 @@ impl CachedDirectory<'_> {
 }
 
 impl FileSystem {
+    /// Notes a listing, and says whether to lend its entries to the kernel. False while mounts compete for names. Asks nobody.
+    #[must_use]
+    pub fn lends_entries(&self, directory: InodeId) -> bool {
+        self.mounted.shell.with(|core, now| core.lends_entries(directory, now))
+    }
+
     /// Looks at a directory, if a lease vouches for all its names. Asks nobody.
     ///
     /// `look` runs under the mount's lock. It must be short, and must not call this file system.

@@ -14,6 +14,7 @@ pub const FOUND: &[Bug<'static>] = &[
     bug("client-ClosedFilesUnrecorded", &[WorkerCrashes, Brief], "an fsync has succeeded for lost data"),
     bug("client-CommitNotAwaited", &[Sharing, Brief], "stale page"),
     bug("client-CommitsBeforeDurable", &[], "is not durable"),
+    bug("client-ContentionIgnored", &[Removals, NoFaults, Brief], "waits for names to expire"),
     bug(
         "client-DeferredOverwritten",
         &[AsyncDirs, SlowLinks, SlowDisks, PacketLoss, Brief],

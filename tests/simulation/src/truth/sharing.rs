@@ -51,6 +51,10 @@ pub(crate) struct Sharing {
     pub(crate) is_pressed: bool,
     /// See [`crate::scenario::Feature::Regions`].
     pub(crate) has_regions: bool,
+    /// The tree of [`crate::scenario::Feature::Removals`] has been built.
+    pub(crate) has_tree: bool,
+    /// Its names whose removal has returned.
+    pub(crate) gone: BTreeSet<Place>,
     /// Cells with a write that has not succeeded. Nobody else writes them, so that their numbers ascend.
     pub(crate) being_written: BTreeSet<Cell>,
 }
@@ -70,6 +74,11 @@ impl Sharing {
     pub(crate) fn raised(&mut self, cell: Cell, returned: u64, (writer, session): (usize, u64)) {
         self.written.insert((cell, returned, writer));
         self.registers.insert(cell, Register { returned, writer, session, ..self.register(cell) });
+        self.has_news = true;
+    }
+
+    pub(crate) fn removed(&mut self, place: &Place) {
+        assert!(self.gone.insert(place.clone()), "{place:?} was removed twice");
         self.has_news = true;
     }
 

@@ -19,6 +19,8 @@ impl World {
             for cached in kernel.cached(machine.clock.times(self.now).monotonic) {
                 let (cell, value) = match cached {
                     Cached::Name(place, inode) => {
+                        let is_stale = inode.is_some() && truth.sharing.gone.contains(&place);
+                        assert!(!is_stale, "client {client}: a stale name, {place:?}, after its removal has returned");
                         truth.sharing.last_rename(&place).inspect(|low| truth.saw_name(client, &place, inode, *low));
                         continue;
                     }

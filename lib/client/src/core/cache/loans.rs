@@ -3,10 +3,11 @@
 //! Invalidating a name takes its directory's lock, which a call of this mount may hold while it waits for another mount. So the kernel
 //! is notified only of the names that it has (decision 42).
 
+use super::contention::Contention;
+use super::names::{NameKey, name_key};
 use crate::core::saved::SavedLoan;
 use crate::core::time::Moment;
 use holdfast_common::InodeId;
-use holdfast_common::checksum::crc32c;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -22,9 +23,6 @@ pub(crate) struct Loan {
     pub(crate) digested: Moment,
 }
 
-/// A directory and the checksum of a name. A collision only causes a needless notification.
-type NameKey = (InodeId, u32);
-
 #[derive(Debug, Default)]
 pub(crate) struct Loans {
     /// A directory's loan also covers those of its names.
@@ -32,6 +30,7 @@ pub(crate) struct Loans {
     names: BTreeMap<NameKey, Loan>,
     /// Counts of consecutive lookups that found nothing, with the time of the last.
     misses: BTreeMap<NameKey, (u8, Moment)>,
+    pub(crate) contention: Contention,
     sweep_at: Moment,
 }
 
@@ -45,7 +44,7 @@ impl Loans {
     pub(crate) fn extend(&mut self, inode: InodeId, name: Option<&[u8]>, loan: Loan) {
         extend(&mut self.inodes, inode, loan);
         if let Some(name) = name {
-            extend(&mut self.names, (inode, crc32c(name)), loan);
+            extend(&mut self.names, name_key(inode, name), loan);
         }
     }
 
@@ -54,12 +53,12 @@ impl Loans {
     }
 
     pub(crate) fn of_name(&self, directory: InodeId, name: &[u8], now: Moment) -> Option<Loan> {
-        self.names.get(&(directory, crc32c(name))).copied().filter(|loan| now < loan.ends)
+        self.names.get(&name_key(directory, name)).copied().filter(|loan| now < loan.ends)
     }
 
     /// Counts a lookup, and says whether its result is worth lending.
     pub(crate) fn admit(&mut self, directory: InodeId, name: &[u8], exists: bool, now: Moment) -> bool {
-        let key = (directory, crc32c(name));
+        let key = name_key(directory, name);
         if exists {
             self.misses.remove(&key);
             return true;
@@ -107,6 +106,7 @@ impl Loans {
             self.inodes.retain(|_, loan| now < loan.ends);
             self.names.retain(|_, loan| now < loan.ends);
             self.misses.retain(|_, (_, last)| now < *last + 2 * SWEEP_INTERVAL);
+            self.contention.sweep(now);
             self.sweep_at = now + SWEEP_INTERVAL;
         }
     }

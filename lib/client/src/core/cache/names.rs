@@ -3,6 +3,7 @@
 use crate::core::time::Moment;
 use bytes::Bytes;
 use holdfast_common::InodeId;
+use holdfast_common::checksum::crc32c;
 use holdfast_common::limits::{FIRST_COOKIE, LISTED_MAX, NAME_BYTES_MAX};
 use holdfast_proto::meta::{DirectoryEntry, Grant, Kind};
 use smallvec::SmallVec;
@@ -15,6 +16,13 @@ const BYTES_MAX: usize = 8 << 20;
 const ENTRY_BYTES: usize = 200;
 /// Look-ups bring pages of a directory until this many names are known. Beyond that they do while they follow the order of its cookies.
 const FETCHED_AHEAD_MAX: usize = 4096;
+
+/// A directory and the checksum of a name. A collision only causes a needless notification.
+pub(super) type NameKey = (InodeId, u32);
+
+pub(super) fn name_key(directory: InodeId, name: &[u8]) -> NameKey {
+    (directory, crc32c(name))
+}
 
 /// Cost of a page of so many names with their leases, in lookups of one name.
 pub(super) fn page_cost(names_count: usize) -> usize {
@@ -155,9 +163,12 @@ impl Names {
 
     pub(crate) fn is_withheld(&self, name: &[u8], now: Moment) -> bool {
         let withheld = self.withheld_until.map(|until| Some(now) < until);
-        let listed = || self.by_cookie.get(&self.entries.get(name)?.cookie);
-        withheld.contains(&true)
-            && withheld[usize::from(listed().is_some_and(|it| it.kind == i32::from(Kind::Directory)))]
+        withheld.contains(&true) && withheld[usize::from(self.is_directory(name))]
+    }
+
+    pub(super) fn is_directory(&self, name: &[u8]) -> bool {
+        let listed = self.entries.get(name).and_then(|entry| self.by_cookie.get(&entry.cookie));
+        listed.is_some_and(|it| it.kind == i32::from(Kind::Directory))
     }
 
     /// Cookie behind which a lookup is to bring a page. Names whose leases were `evicted` bring one when they have cost as much as that.

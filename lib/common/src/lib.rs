@@ -3,6 +3,7 @@
 //! This crate is internal: its API may change in any release, except for what `holdfast-client` exposes.
 
 mod ascending;
+mod buffer;
 pub mod build;
 pub mod checksum;
 pub mod clock;
@@ -25,6 +26,7 @@ pub mod test_size;
 mod uncompared;
 
 pub use ascending::Ascending;
+pub use buffer::Buffer;
 pub use flags::{AclKind, InodeFlags, Rights};
 pub use ids::{
     ChunkId, ClusterId, DiskId, Epoch, FormatNonce, GroupId, Incarnation, InodeId, NodeId, Nonce, Owner, ReplicaId,

@@ -15,9 +15,14 @@
 //! All little-endian. The protobuf header follows, then its checksum if flagged, then the body. The fixed header has its own
 //! checksum because a wrong length would make the reader wait forever.
 
+mod body;
+
 use bytes::buf::Limit;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use holdfast_common::checksum::{crc32c, crc32c_append};
+
+use body::Body;
+pub use body::Space;
 
 /// First bytes of every frame; the 1 changes when this layout does.
 pub const MAGIC: u32 = u32::from_le_bytes(*b"HFT1");
@@ -212,7 +217,7 @@ pub struct Decoder {
 enum State {
     Fixed,
     Header { head: Head, part: BytesMut },
-    Body { head: Head, header: Bytes, part: BytesMut },
+    Body { head: Head, header: Bytes, part: Body },
     Failed(FrameError),
 }
 
@@ -229,21 +234,21 @@ impl Decoder {
     }
 
     /// Place for the next bytes of the stream. Never empty once `next_frame` has answered `None`.
-    pub fn space(&mut self) -> Limit<&mut BytesMut> {
+    pub fn space(&mut self) -> Limit<Space<'_>> {
         match &mut self.state {
             State::Header { head, part } => {
                 let missing = head.checked_header_bytes() - part.len();
-                part.limit(missing)
+                Space::Heap(part).limit(missing)
             }
             State::Body { head, part, .. } => {
                 let missing = to_usize(head.body_bytes) - part.len();
-                part.limit(missing)
+                part.space().limit(missing)
             }
             State::Fixed | State::Failed(_) => {
                 // What is left here is less than a fixed header, so moving it to the front is cheap.
                 self.scratch.reserve(SCRATCH_BYTES - self.scratch.len());
                 let missing = SCRATCH_BYTES - self.scratch.len();
-                (&mut self.scratch).limit(missing)
+                Space::Heap(&mut self.scratch).limit(missing)
             }
         }
     }
@@ -261,14 +266,18 @@ impl Decoder {
             match std::mem::replace(&mut self.state, State::Fixed) {
                 State::Fixed => {
                     let Some(head) = self.take_fixed()? else { return Ok(None) };
-                    self.state = State::Header { head, part: self.take_part(head.checked_header_bytes()) };
+                    let length = head.checked_header_bytes();
+                    let mut part = BytesMut::with_capacity(length);
+                    self.begin_part(Space::Heap(&mut part), length);
+                    self.state = State::Header { head, part };
                 }
                 State::Header { head, part } => {
                     if part.len() < head.checked_header_bytes() {
                         self.state = State::Header { head, part };
                         return Ok(None);
                     }
-                    let part_of_body = self.take_part(to_usize(head.body_bytes));
+                    let mut part_of_body = Body::of(&head);
+                    self.begin_part(part_of_body.space(), to_usize(head.body_bytes));
                     self.state = State::Body { head, header: part.freeze(), part: part_of_body };
                 }
                 State::Body { head, header, part } => {
@@ -308,13 +317,11 @@ impl Decoder {
         Ok(Some(head))
     }
 
-    /// A buffer for a part of this length, with as much of it as has come.
-    fn take_part(&mut self, length: usize) -> BytesMut {
+    /// Moves as much of a part of this length as has come into its buffer.
+    fn begin_part(&mut self, mut part: Space<'_>, length: usize) {
         let here = length.min(self.scratch.len());
-        let mut part = BytesMut::with_capacity(length);
-        part.extend_from_slice(&self.scratch[..here]);
+        part.put_slice(&self.scratch[..here]);
         self.scratch.advance(here);
-        part
     }
 }
 

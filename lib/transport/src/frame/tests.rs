@@ -86,17 +86,28 @@ fn the_error_stays() {
 
 #[test]
 fn a_large_body_is_read_straight_into_a_buffer_of_its_own_size() {
-    let head = Head { header_bytes: 0, body_bytes: BODY_MAX, ..head(Kind::Response) };
+    receive_large_body(Kind::Response);
+}
+
+#[test]
+fn a_large_request_body_is_aligned_for_direct_writes() {
+    assert!(receive_large_body(Kind::Request).as_ptr().addr().is_multiple_of(4096));
+}
+
+fn receive_large_body(kind: Kind) -> Bytes {
+    let head = Head { header_bytes: 0, body_bytes: BODY_MAX, ..head(kind) };
     let mut decoder = Decoder::new(HEADER_MAX, BODY_MAX);
     decoder.space().put_slice(&head.encode());
     decoder.space().put_slice(&[1; 100]);
     assert_eq!(decoder.next_frame(), Ok(None));
-    let rest = decoder.space();
+    let mut rest = decoder.space();
     assert_eq!(rest.remaining_mut(), to_usize(BODY_MAX) - 100);
-    let buffer = rest.get_ref().as_ptr();
+    let buffer = rest.chunk_mut().as_mut_ptr().cast_const().wrapping_sub(100);
     decoder.space().put_bytes(2, to_usize(BODY_MAX) - 100);
     let body = decoder.next_frame().unwrap().unwrap().body;
     assert_eq!((body.as_ptr(), body[0], body[100]), (buffer, 1, 2));
+    assert_eq!(body.len(), to_usize(BODY_MAX));
+    body
 }
 
 /// Puts the pieces through a decoder, never more at once than it has space for; its frames and how it ended.

@@ -1,5 +1,7 @@
 //! CRC32C of 4 KiB pages, seeded with the place they belong to, so that misplaced bytes never verify (R6).
 
+mod lanes;
+
 use crate::limits::PAGE_BYTES;
 use crate::{ChunkId, VolumeId};
 
@@ -18,22 +20,33 @@ impl ShardPlace {
     /// The checksum of page `page_index` of this shard. `page` has at most [`PAGE_BYTES`] bytes.
     #[must_use]
     pub fn page_checksum(&self, page_index: u32, page: &[u8]) -> u32 {
+        crc32c_append(self.seed(page_index), page)
+    }
+
+    fn seed(&self, page_index: u32) -> u32 {
         let mut seed = [0u8; 21];
         seed[..8].copy_from_slice(&self.volume.0.to_le_bytes());
         seed[8..16].copy_from_slice(&self.chunk.0.to_le_bytes());
         seed[16] = self.shard;
         seed[17..].copy_from_slice(&page_index.to_le_bytes());
-        crc32c_append(crc32c(&seed), page)
+        crc32c(&seed)
+    }
+
+    /// The checksums of consecutive pages from `first_page` on.
+    fn checksums(self, first_page: u32, payload: &[u8]) -> impl Iterator<Item = u32> {
+        let (groups, _) = payload.as_chunks::<{ PAGE_BYTES as usize }>().0.as_chunks::<{ lanes::LANES_COUNT }>();
+        let indices = first_page..;
+        let grouped = groups.iter().zip(indices.clone().step_by(lanes::LANES_COUNT));
+        let rest = payload.chunks(PAGE_BYTES as usize).zip(indices).skip(groups.len() * lanes::LANES_COUNT);
+        grouped
+            .flat_map(move |(pages, index)| lanes::append([0_u32, 1, 2, 3].map(|lane| self.seed(index + lane)), pages))
+            .chain(rest.map(move |(page, index)| self.page_checksum(index, page)))
     }
 
     /// The checksums of consecutive pages from `first_page` on, little-endian, as headers carry them.
     #[must_use]
     pub fn page_checksums(&self, first_page: u32, payload: &[u8]) -> Vec<u8> {
-        payload
-            .chunks(PAGE_BYTES as usize)
-            .zip(first_page..)
-            .flat_map(|(page, index)| self.page_checksum(index, page).to_le_bytes())
-            .collect()
+        self.checksums(first_page, payload).flat_map(u32::to_le_bytes).collect()
     }
 
     /// Checks consecutive pages from `first_page` on against their checksums.
@@ -45,10 +58,10 @@ impl ShardPlace {
         if checksums.len() != payload.len().div_ceil(PAGE_BYTES as usize) * 4 {
             return Err(PageMismatch { page_index: first_page });
         }
-        for ((page, expected), page_index) in
-            payload.chunks(PAGE_BYTES as usize).zip(checksums.chunks_exact(4)).zip(first_page..)
+        for ((actual, expected), page_index) in
+            self.checksums(first_page, payload).zip(checksums.chunks_exact(4)).zip(first_page..)
         {
-            if self.page_checksum(page_index, page).to_le_bytes() != expected {
+            if actual.to_le_bytes() != expected {
                 return Err(PageMismatch { page_index });
             }
         }
@@ -103,6 +116,23 @@ mod tests {
         assert_eq!(PLACE.verify(4, &payload, &sums), Ok(()));
         payload[4096 + 17] ^= 0x40;
         assert_eq!(PLACE.verify(4, &payload, &sums), Err(PageMismatch { page_index: 5 }));
+    }
+
+    #[test]
+    fn pages_have_the_same_checksums_together_as_alone() {
+        for length in (0..=20_usize).map(|halves| halves * 2048) {
+            let mut payload = vec![0_u8; length];
+            crate::Random::new(1).fill(&mut payload);
+            let alone = payload.chunks(4096).zip(3..).map(|(page, index)| PLACE.page_checksum(index, page));
+            let sums: Vec<u8> = alone.flat_map(u32::to_le_bytes).collect();
+            assert_eq!(PLACE.page_checksums(3, &payload), sums);
+            assert_eq!(PLACE.verify(3, &payload, &sums), Ok(()));
+            for (at, page_index) in (0..length).step_by(4096).zip(3..) {
+                payload[at] ^= 1;
+                assert_eq!(PLACE.verify(3, &payload, &sums), Err(PageMismatch { page_index }));
+                payload[at] ^= 1;
+            }
+        }
     }
 
     #[test]

@@ -111,3 +111,21 @@ pub(crate) fn processor_time(pid: u32) -> anyhow::Result<Duration> {
     let (_, after_name) = stat.rsplit_once(") ").context("a process has no name")?;
     after_name.split(' ').skip(11).take(2).map(|ticks| Ok(Duration::from_millis(10) * ticks.parse::<u32>()?)).sum()
 }
+
+/// The same for all running processes that this one has started, directly or not.
+pub(crate) fn processor_time_of_descendants() -> anyhow::Result<Duration> {
+    let with_parent = |entry: fs::DirEntry| -> Option<(u32, u32)> {
+        let pid = entry.file_name().to_str()?.parse().ok()?;
+        let stat = fs::read_to_string(entry.path().join("stat")).ok()?;
+        Some((pid, stat.rsplit_once(") ")?.1.split(' ').nth(1)?.parse().ok()?))
+    };
+    let processes: Vec<_> = fs::read_dir("/proc")?.flatten().filter_map(with_parent).collect();
+    let (mut parents, mut time) = (vec![std::process::id()], Duration::ZERO);
+    while let Some(next) = parents.pop() {
+        for (pid, _) in processes.iter().filter(|(_, parent)| *parent == next) {
+            time += processor_time(*pid)?;
+            parents.push(*pid);
+        }
+    }
+    Ok(time)
+}

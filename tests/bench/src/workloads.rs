@@ -218,6 +218,8 @@ const WORKLOADS: &[Workload] = workloads![
     Large "rand_write_4k_fsync" "Random 4 KiB write with fsync" random::write_fsync;
     Processor "cpu_write_gb" "Mount's CPU time per GB written" sequential::processor_time_of_write;
     Processor "cpu_read_gb" "Mount's CPU time per GB read" sequential::processor_time_of_read;
+    Processor "cpu_all_write_gb" "All roles' CPU time per GB written" sequential::total_time_of_write;
+    Processor "cpu_all_read_gb" "All roles' CPU time per GB read" sequential::total_time_of_read;
     Small "create_4k_1t" "Create 4 KiB files" small_files::create_one;
     Small "stat_cold_1t" "Stat, cold" small_files::stat_one;
     Small "ls_l" "`ls -lR`, cold" small_files::list;

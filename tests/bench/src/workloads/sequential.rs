@@ -8,12 +8,14 @@ use std::time::Instant;
 
 use super::{Aligned, Bench, at_once, megabytes_per_s, repeat, seconds, timed};
 use crate::figures::Figure;
-use crate::host::processor_time;
+use crate::host::{processor_time, processor_time_of_descendants};
 
 /// Bytes of one read or write.
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;
 /// Files at once.
 const JOBS: usize = 4;
+/// A file that is written and read only once: datanodes cache a second read.
+const STREAM: &str = "stream";
 
 pub(super) fn write(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
     let (path, blocks) = (bench.path("big"), bench.options.size_mb);
@@ -69,6 +71,30 @@ fn processor_time_per_gigabyte(
     pass(bench)?;
     let gigabytes = (bench.options.size_mb * BLOCK_BYTES) as f64 / 1e9;
     Ok(seconds((processor_time(client)? - before).div_f64(gigabytes)))
+}
+
+pub(super) fn total_time_of_write(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
+    let block = Aligned::new(BLOCK_BYTES);
+    total_time_per_gigabyte(bench, |path, blocks| write_file(path, blocks, &block))
+}
+
+pub(super) fn total_time_of_read(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
+    if !bench.path(STREAM).exists() {
+        total_time_of_write(bench)?;
+    }
+    total_time_per_gigabyte(bench, |path, blocks| read_file(path, blocks, 0))
+}
+
+/// User and system time of a new mount and all servers for one pass.
+fn total_time_per_gigabyte(
+    bench: &mut Bench<'_>,
+    pass: impl FnOnce(&Path, usize) -> anyhow::Result<()>,
+) -> anyhow::Result<Figure> {
+    bench.make_cold()?;
+    let before = processor_time_of_descendants()?;
+    pass(&bench.path(STREAM), bench.options.size_mb)?;
+    let gigabytes = (bench.options.size_mb * BLOCK_BYTES) as f64 / 1e9;
+    Ok(seconds(processor_time_of_descendants()?.saturating_sub(before).div_f64(gigabytes)))
 }
 
 pub(super) fn write_four(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {

@@ -21,6 +21,7 @@ use crate::sabotage::Sabotage;
 use crate::status::{ProposeError, ReadError};
 use crate::stop::StopReason;
 use changes::Course;
+use deferred::Deferred;
 use effects::{Apply, Command, Effects, Install, SnapshotOut};
 use flow::{APPEND_BYTES_MAX, APPENDS_IN_FLIGHT_MAX};
 use reads::{Reads, lease_ns};
@@ -29,6 +30,7 @@ use store::EntryStore;
 
 pub(crate) mod backlog;
 mod changes;
+pub(crate) mod deferred;
 pub(crate) mod effects;
 mod elections;
 mod flow;
@@ -99,6 +101,7 @@ pub(crate) struct GroupCore<P, R> {
     /// Nobody has heard of this replica yet.
     is_new: bool,
     applied: LogIndex,
+    deferred: Deferred,
     awaiting: Option<Awaiting>,
     logged: HardState,
     /// A snapshot of the leader that was delivered and verified, until raft takes it or not.
@@ -189,6 +192,7 @@ impl<P, R> GroupCore<P, R> {
             sleep: Sleep::default(),
             is_new: false,
             applied,
+            deferred: Deferred::default(),
             awaiting: None,
             logged,
             delivered: None,
@@ -212,6 +216,7 @@ impl<P, R> GroupCore<P, R> {
     pub(crate) fn tick(&mut self, now: u64) {
         self.quiet_ticks = self.quiet_ticks.saturating_sub(1);
         self.freeze_pause_ticks = self.freeze_pause_ticks.saturating_sub(1);
+        self.deferred.tick();
         self.raw.tick();
         if !self.leads() {
             self.forget_course();
@@ -302,6 +307,7 @@ impl<P, R> GroupCore<P, R> {
     /// Gathers everything there is to do until something has to be made durable first.
     pub(crate) fn collect(&mut self, now: u64, is_tight: bool, next_file: &mut u64, out: &mut Effects<P, R>) {
         self.take_readies(out);
+        self.apply_due(out);
         self.fit_windows();
         if self.proposals_term != self.term() || !self.leads() {
             let lost = std::mem::take(&mut self.proposals);
@@ -330,10 +336,12 @@ impl<P, R> GroupCore<P, R> {
         let before = out.records.len();
         let install = self.record(&ready, out);
         let messages = ready.take_persisted_messages();
-        let committed = ready.take_committed_entries();
+        // Deferred commands precede a snapshot, and those of a deposed leader have callers.
+        let may_wait = !self.leads() && !ready.entries().is_empty() && install.is_none() && self.proposals.is_empty();
+        self.deferred.add(ready.take_committed_entries(), may_wait);
         let number = ready.number();
         self.raw.advance_append_async(ready);
-        self.apply(committed, out);
+        self.apply_due(out);
         let early = self.options.sabotage == Sabotage::AnswersBeforeSync && install.is_none();
         if out.records.len() == before || early {
             self.raw.on_persist_ready(number);
@@ -428,7 +436,8 @@ impl<P, R> GroupCore<P, R> {
         }
     }
 
-    fn apply(&mut self, committed: Vec<Entry>, out: &mut Effects<P, R>) {
+    fn apply_due(&mut self, out: &mut Effects<P, R>) {
+        let committed = self.deferred.take_due();
         let Some(last) = committed.last().map(|entry| LogIndex(entry.index)) else { return };
         let mut commands = Vec::with_capacity(committed.len());
         for entry in committed {

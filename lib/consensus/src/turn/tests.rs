@@ -7,6 +7,7 @@ use crate::log::record::LogEntry;
 use crate::status::Role;
 
 mod changes;
+mod deferred;
 mod restoring;
 mod sleep;
 

@@ -315,7 +315,9 @@ impl Operations for Adapter {
         let mode = convert::rename_mode(flags, self.owner(call))?;
         let moved =
             self.file_system.rename(self.inode(call.node()), &name, self.inode(new_parent), &new_name, mode).await;
-        self.caches.changed(new_parent);
+        if new_parent != call.node() {
+            self.caches.changed(new_parent);
+        }
         self.changed(call, moved.map_err(errno))
     }
 

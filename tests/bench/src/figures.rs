@@ -155,6 +155,7 @@ fn heading(system: &str) -> &str {
         "moose" => "MooseFS",
         "seaweed" => "SeaweedFS",
         "ceiling" => "FUSE ceiling",
+        "floor" => "Floor",
         "local" => "Local",
         label => label,
     }

@@ -27,7 +27,7 @@ use clap::{Parser, Subcommand};
 use figures::Report;
 use systems::holdfast::Holdfast;
 use systems::mounted::{self, Mounted};
-use systems::{ceiling, peer::Peer};
+use systems::{ceiling, floor, peer::Peer};
 use table::Table;
 use workloads::Options;
 
@@ -180,6 +180,8 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
+    #[command(hide = true)]
+    InsideFloor { work: PathBuf },
     /// Process 1 of the namespaces that `run` makes.
     #[command(hide = true)]
     InsidePeer {
@@ -216,6 +218,9 @@ struct Systems {
     /// Compare with this FUSE file system in memory too: the example of the crate `fuse`.
     #[arg(long, value_name = "PROGRAM")]
     ceiling: Option<PathBuf>,
+    /// Compare unlink, mkdir and rename with a bare program that does the same FUSE requests, messages and syncs.
+    #[arg(long)]
+    floor: bool,
     /// Compare with the file system of --dir itself too.
     #[arg(long)]
     local: bool,
@@ -262,7 +267,7 @@ fn main() -> ExitCode {
 }
 
 fn execute(command: Command, table: &mut Table) -> anyhow::Result<()> {
-    if !matches!(command, Command::Rpc { .. }) {
+    if !matches!(command, Command::Rpc { .. } | Command::InsideFloor { .. }) {
         interrupt::install()?;
     }
     match command {
@@ -295,6 +300,7 @@ fn execute(command: Command, table: &mut Table) -> anyhow::Result<()> {
         Command::Backup { place, options } => backup::run(&place.holdfast, &place.dir, &options, table),
         Command::Storage { place, options } => storage::run(&place.holdfast, &place.dir, &options, table),
         Command::Rpc { seconds, threads, connections, json } => rpc::run(seconds, threads, connections, json),
+        Command::InsideFloor { work } => floor::run_inside(&work),
         Command::InsidePeer { peer, work, options } => peer.run_inside(&work, &options),
     }
 }
@@ -306,7 +312,7 @@ fn figure_names() -> Vec<&'static str> {
 
 /// One report a system, in `reports` as soon as it is there.
 fn run_all(systems: &Systems, options: &Options, reports: &mut Vec<Report>) -> anyhow::Result<()> {
-    let Systems { dir, peers, ceiling, local, up_arguments, .. } = systems;
+    let Systems { dir, peers, ceiling, floor, local, up_arguments, .. } = systems;
     let _awake = host::keep_cores_awake();
     for (column, binary, flag) in systems.clusters() {
         let up_arguments = &[up_arguments.as_slice(), flag.as_slice()].concat();
@@ -321,6 +327,7 @@ fn run_all(systems: &Systems, options: &Options, reports: &mut Vec<Report>) -> a
         reports.push(peer.run_in_namespaces(dir, options)?);
     }
     reports.extend(ceiling.as_ref().map(|program| ceiling::run(program, dir, options)).transpose()?);
+    reports.extend(floor.then(|| floor::run(dir, options)).transpose()?);
     reports.extend(local.then(|| mounted::run_locally(dir, options)).transpose()?);
     Ok(())
 }

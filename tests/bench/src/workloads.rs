@@ -10,6 +10,7 @@ mod random;
 pub(crate) mod sequential;
 mod sharing;
 mod small_files;
+mod spool;
 mod tree;
 
 use std::fs;
@@ -230,6 +231,8 @@ const WORKLOADS: &[Workload] = workloads![
     Small "stat_cold_8p" "Stat, cold, 8 jobs" small_files::stat_eight;
     Small "unlink_8p" "Unlink, 8 jobs" small_files::unlink_eight;
     Small "create_4k_fsync_1t" "Create 4 KiB files with fsync" small_files::create_fsync;
+    Small "spool_4k_1t" "Create 4 KiB files with fsync, sustained" spool::one;
+    Small "spool_4k_8p" "Create 4 KiB files with fsync, sustained, 8 jobs" spool::eight;
     Small "mkdir_1t" "Create directories" small_files::make_directories;
     Small "rename_1t" "Rename" small_files::rename_directories;
     Tree "untar" "Unpack an archive" tree::unpack;

@@ -12,6 +12,7 @@ use crate::figures::Figure;
 const FILE_BYTES: usize = 4096;
 /// Files that are synced are fewer by this factor.
 const FILES_PER_SYNCED: usize = 10;
+const WARM_UP_FILES_MAX: usize = 50;
 /// Threads of the parallel workloads, each in a directory of its own.
 const JOBS: usize = 8;
 /// The directory of the workloads with one thread.
@@ -21,7 +22,11 @@ const ONE: &str = "one";
 /// That would slow whichever workload writes that shard, and which one does differs between builds.
 pub(super) fn warm_up(bench: &Bench<'_>) -> anyhow::Result<()> {
     let directory = bench.fresh_directory("first")?;
-    create(&directory, bench.options.files / FILES_PER_SYNCED, true)?;
+    // Shorter files would go inline.
+    let content = Aligned::new(holdfast_common::limits::INLINE_BYTES_MAX + FILE_BYTES);
+    for index in 0..(bench.options.files / FILES_PER_SYNCED).min(WARM_UP_FILES_MAX) {
+        super::spool::create_synced(&name(&directory, index), content.bytes())?;
+    }
     Ok(fs::remove_dir_all(directory)?)
 }
 

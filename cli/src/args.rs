@@ -78,6 +78,7 @@ Environment:
   HOLDFAST_VOLMGR      Volume managers, as HOST[:PORT][,HOST...]; any subset is enough
                        [default: from /etc/holdfast/holdfast.toml, or 127.0.0.1:7400]
   HOLDFAST_CREDENTIAL  Credential file for a secure cluster
+  HOLDFAST_INLINE      yes or no: mounts and gateways send small synced writes to the metanodes first
   HOLDFAST_ZONE        Availability zone that mounts and gateways prefer to read from
   HOLDFAST_LOG         Log level: error, warn, info, debug, trace, off or MODULE=LEVEL
                        [default: warnings and cluster events]

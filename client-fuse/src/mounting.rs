@@ -52,8 +52,8 @@ pub struct MountRequest {
     pub memory_bytes: usize,
     /// The disk cache.
     pub cache: CacheConfig,
-    /// Small synced writes go to the metanodes first.
-    pub inlines: bool,
+    /// Whether small synced writes go to the metanodes first, if an option says so.
+    pub inlines: Option<bool>,
     /// The zone to read from.
     pub zone: Option<String>,
     /// The credential.
@@ -74,7 +74,7 @@ impl MountRequest {
             options: MountOptions::default(),
             memory_bytes: MEMORY_BYTES_DEFAULT,
             cache: CacheConfig::default(),
-            inlines: true,
+            inlines: None,
             zone: None,
             identity,
             client_key: None,

@@ -136,7 +136,7 @@ impl<P: Platform> Crew<'_, P> {
 
     async fn work<S: Shift>(&self, shift: &mut Option<Box<S>>, new: fn(Patience, Sabotage) -> S) -> Infallible {
         loop {
-            let due_ms = self.context.platform.now_ms() + S::INTERVAL_MS;
+            let begun_ms = self.context.platform.now_ms();
             // A table that is being imported has only a part of its records.
             if let Some(seat) = self.seat().filter(|seat| seat.table(|table| table.configuration().is_some())) {
                 let grounds = seat.grounds();
@@ -154,7 +154,8 @@ impl<P: Platform> Crew<'_, P> {
                 }
                 seat.note_idle(S::WORKER, grounds, is_idle);
             }
-            self.sleep_until(due_ms).await;
+            let interval_ms = shift.as_ref().map_or(S::INTERVAL_MS, |worker| worker.interval_ms(begun_ms));
+            self.sleep_until(begun_ms + interval_ms).await;
         }
     }
 }

@@ -55,16 +55,34 @@ impl From<volume::manage::Change> for volume::Manage {
 }
 
 impl meta::Inline {
+    /// Length of the tag and the salt that follow sealed data.
+    pub const SEAL_BYTES: usize = 32;
+
     /// Data with its checksum.
     #[must_use]
     pub fn of(data: bytes::Bytes) -> Self {
-        Self { checksum: holdfast_common::checksum::crc32c(&data), data }
+        Self { checksum: holdfast_common::checksum::crc32c(&data), data, is_sealed: false }
+    }
+
+    /// Length of the file data.
+    #[must_use]
+    pub fn plain_bytes(&self) -> usize {
+        self.data.len().saturating_sub(if self.is_sealed { Self::SEAL_BYTES } else { 0 })
     }
 
     /// The data, unless it was altered on its way.
     #[must_use]
     pub fn verified(&self) -> Option<&bytes::Bytes> {
         (holdfast_common::checksum::crc32c(&self.data) == self.checksum).then_some(&self.data)
+    }
+}
+
+impl meta::Batch {
+    /// The commit that follows its changes.
+    #[must_use]
+    pub fn commit(&self) -> Option<meta::mutation::Op> {
+        let commit = || meta::Commit { chunks: Vec::new(), files: self.files.clone() };
+        (!self.files.is_empty()).then(commit).map(meta::mutation::Op::Commit)
     }
 }
 

@@ -25,6 +25,18 @@ def test_a_plain_bucket_has_only_the_standard_class(bucket):
     assert bucket.names() == ["a"] and "Uploads" not in bucket.list_multipart_uploads()
 
 
+def test_a_small_object_goes_inline_unless_that_is_turned_off(cluster, demo):
+    body, direct = os.urandom(4096), cluster.serve(HOLDFAST_INLINE="no")
+    # Inline data has no shards until it is spilled.
+    until(lambda: demo.put("small", body) and parity_of(cluster, "small") == {0})
+    other = Bucket(direct.client(), demo.name)
+    assert other.get("small") == body
+    other.put("small", body)
+    assert parity_of(cluster, "small") == {2}
+    demo.delete_object(Key="small")
+    direct.process.terminate()
+
+
 def test_malformed_transitions_are_refused(bucket):
     for transitions in (
         [{}],

@@ -73,6 +73,15 @@ pub fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes).and_then(|()| file.sync_all())
 }
 
+/// Writes a new file that has shards at once, however small it is. An fsync would send it inline.
+///
+/// # Panics
+/// If that fails.
+pub fn write_sharded(path: &Path, bytes: &[u8]) {
+    std::fs::write(path, bytes).expect("a file can be written");
+    crate::Run::holdfast().arg("sync").arg(path.parent().expect("a file has a directory")).ok();
+}
+
 /// Opens a file and drops its pages: bytes that the kernel has kept prove nothing of the file system.
 ///
 /// # Errors

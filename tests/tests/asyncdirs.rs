@@ -4,6 +4,7 @@ mod crashes;
 
 use crate::{coherence, like_ext4, posix, torture};
 use holdfast_tests::manifest::Manifest;
+use holdfast_tests::posix::write_synced;
 use holdfast_tests::sharing::{MUTATIONS, assert_batched, count};
 use holdfast_tests::variables::short_or_long;
 use holdfast_tests::wait::{self, seconds};
@@ -16,6 +17,7 @@ const CLAIMS: &[Claim] = &claims![
     120 => tar_is_batched_and_another_mount_sees_the_same_tree,
     120 => cp_is_batched_and_another_mount_sees_the_same_tree,
     120 => removing_a_tree_from_before_the_mount_is_batched,
+    120 => a_small_synced_file_takes_one_round_and_two_without_asyncdirs,
     120 => dirsync_sync_and_noasyncdirs_override_the_volume,
     120 => batching_is_off_until_the_mount_or_the_volume_turns_it_on,
     240 => up_turns_the_setting_on_for_an_existing_volume_which_keeps_it,
@@ -107,6 +109,26 @@ fn removing_a_tree_from_before_the_mount_is_batched(room: &mut Room) {
         sync(&two);
     });
     assert_eq!(fs::read_dir(one).unwrap().count(), 0);
+}
+
+fn a_small_synced_file_takes_one_round_and_two_without_asyncdirs(room: &mut Room) {
+    for (options, rounds) in
+        [("asyncdirs", (1, false)), ("noasyncdirs", (2, false)), ("noasyncdirs,noinline", (2, true))]
+    {
+        let mount = room.cluster().mount_with("demo", &["-o", options]);
+        let (top, mut number) = (mount.point().join(format!("rounds-{options}")), 0);
+        fs::create_dir(&top).unwrap();
+        let counts = || [MUTATIONS, "layer=\"shards\",operation=\"put\""].map(|labels| count(mount.point(), labels));
+        // Reservations and timers add requests now and then.
+        wait::for_state(&format!("with {options}, the mutations and shards are {rounds:?}"), seconds(30), || {
+            let before = counts();
+            number += 1;
+            write_synced(&top.join(number.to_string()), &[7; 4096]).unwrap();
+            let after = counts();
+            (after[0] - before[0], after[1] > before[1]) == rounds
+        });
+        mount.unmount();
+    }
 }
 
 /// Asserts whether a new mount with these options batches its changes.

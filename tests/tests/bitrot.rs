@@ -3,7 +3,7 @@
 
 use holdfast_tests::block::{Seen, Stamp, run_of_blocks};
 use holdfast_tests::posix::data_extents;
-use holdfast_tests::posix::write_synced;
+use holdfast_tests::posix::write_sharded;
 use holdfast_tests::random;
 use holdfast_tests::workload::blocks_of;
 use holdfast_tests::{Claim, Cluster, Room, claims, tree, wait};
@@ -34,7 +34,7 @@ fn write_files(directory: &Path, first_id: u64) {
     fs::create_dir_all(directory).unwrap();
     for (size, file) in SIZES_IN_BLOCKS.into_iter().zip(first_id..) {
         let path = directory.join(file.to_string());
-        write_synced(&path, &run_of_blocks(file, 0, size, 1)).unwrap();
+        write_sharded(&path, &run_of_blocks(file, 0, size, 1));
     }
 }
 

@@ -2,6 +2,7 @@
 //! afterwards, nothing else is, and nothing hangs.
 
 use holdfast_tests::forgetful::power::{Loss, Taken};
+use holdfast_tests::posix::write_synced;
 use holdfast_tests::random::{self, Random};
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::workload::{Crew, wait_for_progress};
@@ -120,8 +121,8 @@ fn syncs_inline(path: &Path) -> bool {
 }
 
 /// A cluster whose power can fail, once it takes inline data.
-fn cluster_with_inline() -> Cluster {
-    let mut cluster = Cluster::prepare(&[]);
+fn cluster_with_inline(arguments: &[&str]) -> Cluster {
+    let mut cluster = Cluster::prepare(arguments);
     cluster.set_forgetful();
     cluster.up();
     // The table's feature level rises soon after its start.
@@ -132,7 +133,7 @@ fn cluster_with_inline() -> Cluster {
 fn a_log_is_synced_without_datanodes_survives_a_power_failure_and_reaches_them_later(room: &mut Room) {
     let mut random = random::fresh("records of the log");
     room.drop_cluster();
-    let mut cluster = cluster_with_inline();
+    let mut cluster = cluster_with_inline(&["--asyncdirs"]);
     let (path, mut written) = (cluster.mount().join("log"), Vec::new());
     let mut log = File::create(&path).expect("a file can be made");
     let mut append = || {
@@ -147,10 +148,16 @@ fn a_log_is_synced_without_datanodes_survives_a_power_failure_and_reaches_them_l
     }
     // More than one map holds, and more than one batch of a spill.
     (0..100).for_each(|_| append());
+    // The sync of a new file carries its deferred create.
+    let spool = cluster.mount().join("spool");
+    fs::create_dir(&spool).expect("a directory can be made");
+    let mails = Vec::from_iter((0..20).map(|number| (spool.join(number.to_string()), random.bytes(4096))));
+    mails.iter().for_each(|(path, mail)| write_synced(path, mail).expect("a new file can be synced"));
     cluster.fail_power(Loss::Everything);
     drop(log);
     cluster.up();
     assert!(fs::read(&path).expect("the log can be read") == written, "a synced record is lost");
+    assert!(mails.iter().all(|(path, mail)| fs::read(path).is_ok_and(|read| read == *mail)), "a synced file is lost");
     wait::for_state("all is spilled", seconds(90), || !has_inline_chunks(&path));
     let second = cluster.mount_with("demo", &["-o", "noinline"]);
     assert!(fs::read(second.point().join("log")).expect("the log can be read") == written, "a spill has altered it");
@@ -160,7 +167,7 @@ fn a_log_is_synced_without_datanodes_survives_a_power_failure_and_reaches_them_l
 fn a_page_that_is_synced_again_is_whole_whatever_changed_it_meanwhile(room: &mut Room) {
     let mut random = random::fresh("bytes of the pages");
     room.drop_cluster();
-    let mut cluster = cluster_with_inline();
+    let mut cluster = cluster_with_inline(&[]);
     let second = cluster.mount_with("demo", &[]);
     let other = |name: &str| File::options().write(true).open(second.point().join(name));
     let mut written = Vec::new();

@@ -4,7 +4,7 @@
 use holdfast_tests::block::run_of_blocks;
 use holdfast_tests::health::{disk_of, info_of, is_whole, number_of, shards_on, status_of, wait_until_counts_agree};
 use holdfast_tests::manifest::Manifest;
-use holdfast_tests::posix::write_synced;
+use holdfast_tests::posix::{write_sharded, write_synced};
 use holdfast_tests::random::{self, Random};
 use holdfast_tests::shards::{Disk, Record};
 use holdfast_tests::wait::{self, seconds};
@@ -275,7 +275,7 @@ fn damage_of_any_file_is_found_and_healed(room: &mut Room) {
     Run::new("cp").arg("-a").arg(local.join(".")).arg(&kept).ok();
     write_synced(&cluster.mount().join("large"), &run_of_blocks(77, 0, 8192, 1)).unwrap();
     Run::holdfast().arg("sync").arg(&kept).ok();
-    (0..30).for_each(|file| write_synced(&cluster.mount().join(format!("small-{file}")), b"small").unwrap());
+    (0..30).for_each(|file| write_sharded(&cluster.mount().join(format!("small-{file}")), b"small"));
     outgrow_log(&cluster);
     let disk = disk_of(&status_of(&cluster), number_of(&cluster, 1))["id"].clone();
     let is_known = |record: &Record| is_placed(&cluster, record.shard.0.2, &disk);

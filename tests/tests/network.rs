@@ -58,7 +58,7 @@ fn sixteen_writers_and_readers_share_a_slow_link(_: &mut Room) {
 
 fn bench_charges_a_slow_link_to_the_network(_: &mut Room) {
     let mut link = Link::new(10);
-    link.mount("bench", 1);
+    link.mount("bench", 1, "defaults");
     let bench = || link.hosts.host(CLIENTS).ok("./holdfast bench /mnt/bench0 --time 2s --size 4M --json");
     crate::bench::wait_until_charged("network", &["sequential_write", "sequential_read"], bench);
 }
@@ -84,7 +84,7 @@ fn assert_little_is_sent_twice(wire_percents: &[u64]) {
 fn small_files_are_synced_beside_a_bulk_copy(_: &mut Room) {
     for megabits in [100, 1000] {
         let mut link = Link::new(megabits);
-        let (mount, is_copied) = (link.mount("bulk", 1).remove(0), AtomicBool::new(false));
+        let (mount, is_copied) = (link.mount("bulk", 1, "noinline").remove(0), AtomicBool::new(false));
         let mut times = Vec::new();
         std::thread::scope(|scope| {
             scope.spawn(|| {
@@ -150,11 +150,11 @@ impl Link {
         Self { hosts, megabits }
     }
 
-    fn mount(&mut self, name: &str, count: usize) -> Vec<PathBuf> {
+    fn mount(&mut self, name: &str, count: usize, options: &str) -> Vec<PathBuf> {
         let host = self.hosts.host(CLIENTS);
         let mount = |number| {
             let point = format!("/mnt/{name}{number}");
-            host.ok(&format!("mkdir {point}; ./holdfast mount 10.0.0.1/demo {point}"));
+            host.ok(&format!("mkdir {point}; ./holdfast mount 10.0.0.1/demo {point} -o {options}"));
             host.path(&point)
         };
         (0..count).map(mount).collect()
@@ -168,7 +168,7 @@ impl Link {
         let phases: [(_, _, _, Work); 2] =
             [("write", SERVERS, file_bytes * 3 / 2, write), ("read", CLIENTS, file_bytes, read)];
         phases.map(|(name, receiver, necessary_bytes, work)| {
-            let mounts = self.mount(name, mounts_count);
+            let mounts = self.mount(name, mounts_count, "defaults");
             let (before, began) = (self.hosts.delivered_bytes(receiver), Instant::now());
             std::thread::scope(|scope| {
                 for (stream, mount) in (0..streams_count).zip(mounts.iter().cycle()) {

@@ -1,6 +1,6 @@
 //! Recalls in trouble: calls that wait for each other, holders that are busy, frozen or dead. Nothing hangs, and nobody starves.
 
-use holdfast_tests::posix::{Mapping, errno, lock_bytes, try_flock, write_synced};
+use holdfast_tests::posix::{Mapping, errno, lock_bytes, try_flock, write_sharded, write_synced};
 use holdfast_tests::processes::ProcessId;
 use holdfast_tests::random::{self, Random};
 use holdfast_tests::sharing::{count, number_in, on_all, open};
@@ -153,7 +153,7 @@ fn a_refusal_behind_the_close_is_told_by_sync_rename_and_the_next_fsync(room: &m
 
 fn a_mount_that_is_killed_while_a_recall_waits_for_a_page_lets_its_callers_go(room: &mut Room) {
     let (one, two, second) = room.directory_twice();
-    write_synced(&one.join("file"), &[1; 4096]).unwrap();
+    write_sharded(&one.join("file"), &[1; 4096]);
     // The release comes after close(2). Until then, a reader elsewhere would bypass its page cache.
     Run::holdfast().arg("sync").arg(&one).ok();
     let (file, cluster) = (File::open(two.join("file")).unwrap(), &*room.cluster());

@@ -281,7 +281,7 @@ fn small_files_of_many_writers_are_packed_until_they_take_little_more_than_their
     room.drop_cluster();
     let cluster = &Cluster::start_with_short_timers();
     cluster.admin_ok(&["volume", "create", "small"]);
-    let mounted = cluster.mount_again("small");
+    let mounted = cluster.mount_with("small", &["-o", "noinline"]);
     let path = |file: u64| mounted.point().join(file.to_string());
     std::thread::scope(|scope| {
         for writer in 0..WRITERS {

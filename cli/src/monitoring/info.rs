@@ -192,7 +192,8 @@ fn json_of(layout: &Layout<'_>) -> Value {
             "logical_bytes": chunk.plain_bytes(),
             "class": layout.class_of(chunk),
             "compression": compression_name(chunk.compression()),
-            "encrypted": chunk.encoding.as_ref().is_some_and(|encoding| !encoding.salt.is_empty()),
+            "encrypted": chunk.encoding.as_ref().is_some_and(|encoding| !encoding.salt.is_empty())
+                || chunk.inline.as_ref().is_some_and(|inline| inline.is_sealed),
             "is_inline": chunk.inline.is_some(),
             "data_shards": chunk.data_shards,
             "parity_shards": chunk.parity_shards,

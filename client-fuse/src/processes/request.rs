@@ -89,7 +89,7 @@ pub(super) fn request_of(args: &Invocation) -> Result<Request> {
             Some(("zone", "")) => bail!("mount option 'zone' requires the name of a zone, or 'none'"),
             Some(("zone", name)) => mount.zone = Some(name.to_owned()),
             Some(("retry", time)) => retry = Some(time.to_owned()),
-            None if option == "inline" || option == "noinline" => mount.inlines = option == "inline",
+            None if option == "inline" || option == "noinline" => mount.inlines = Some(option == "inline"),
             _ if args.sloppy && MountOptions::parse(option).is_err() => {}
             _ => options.push(option.as_str()),
         }
@@ -174,7 +174,8 @@ mod tests {
         assert_eq!((parsed.volmgr.as_str(), parsed.volume.as_str()), ("10.0.0.1:7400", "demo"));
         assert!(parsed.options.is_read_only());
         assert_eq!(parsed.memory_bytes, 64 << 20);
-        assert!(parsed.inlines && !request("h:1/v", "noinline").unwrap().mount.inlines);
+        let inlines = ["inline", "noinline"].map(|option| request("h:1/v", option).unwrap().mount.inlines);
+        assert_eq!((parsed.inlines, inlines), (None, [Some(true), Some(false)]));
         assert!(request("host/demo", "").is_ok() && request("a:1,b,[::1]:7/demo", "").is_ok());
         for source in ["", "demo", ":7400/demo", "host:x/demo", "host,/demo", "host:7400/", "host:7400"] {
             assert!(request(source, "").is_err(), "{source}");

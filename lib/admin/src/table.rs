@@ -105,6 +105,7 @@ impl Table {
             incarnation: self.incarnation,
             op: Some(op),
             knows_inline: true,
+            knows_sealed: true,
             ..Default::default()
         };
         let judge =

@@ -10,6 +10,7 @@
 mod cipher;
 mod compression;
 mod frames;
+mod inline;
 mod layout;
 mod packing;
 mod recovery;
@@ -19,6 +20,7 @@ mod tests;
 
 pub use cipher::{ChunkKey, SALT_BYTES, Seal, VolumeKey};
 pub use frames::{Frame, frames, is_consistent, is_verbatim, stored_range};
+pub use inline::{open_inline, seal_inline};
 pub use layout::{Piece, decode, encode, geometry, locate, locate_in_shard, mode};
 pub use packing::{Packed, UnpackError, Unpacker, pack};
 pub use recovery::{OwnShard, Recovery, TooFewShards};

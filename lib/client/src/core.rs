@@ -129,6 +129,8 @@ pub(crate) struct Settings {
     pub(crate) lease_bytes: usize,
     /// Most data of a commit that goes inline.
     pub(crate) inline_bytes_max: usize,
+    /// Inline writes were asked for, so they are used on encrypted volumes and with one metadata replica too.
+    pub(crate) wants_inline: bool,
     /// Changes of names and attributes may be deferred.
     pub(crate) async_directories: bool,
     /// It opens no session, and only learns the groups until it takes over from another process.

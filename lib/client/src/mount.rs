@@ -53,6 +53,7 @@ pub struct MountConfig {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Options {
     pub(crate) async_directories: Option<bool>,
+    pub(crate) inline_writes: Option<bool>,
     pub(crate) kind: Option<SessionKind>,
     pub(crate) is_standby: bool,
     pub(crate) volume_id: Option<VolumeId>,
@@ -202,7 +203,12 @@ impl Mounted {
             readahead_bytes,
             map_bytes,
             lease_bytes: map_bytes,
-            inline_bytes_max: config.inline_bytes_max.min(INLINE_BYTES_MAX),
+            inline_bytes_max: if options.inline_writes == Some(false) {
+                0
+            } else {
+                config.inline_bytes_max.min(INLINE_BYTES_MAX)
+            },
+            wants_inline: options.inline_writes == Some(true),
             async_directories,
             is_standby: options.is_standby,
             seed,

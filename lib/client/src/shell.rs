@@ -234,12 +234,16 @@ impl Shell {
         let mut next = Some(send);
         while let Some(Send { attempt, to, request, timeout }) = next.take() {
             let answer = match request {
-                Wire::Mutate(request) => {
+                Wire::Mutate(mut request) => {
+                    self.encryption.iter().for_each(|it| it.seal_request(&mut request));
                     let answer = self.network.mutate(to, *request, timeout).await;
                     answer.map(|response| Response::Mutate(Box::new(response)))
                 }
                 Wire::Read(request) => {
-                    let answer = self.network.read(to, *request, timeout).await;
+                    let mut answer = self.network.read(to, *request, timeout).await;
+                    if let (Some(encryption), Ok(response)) = (&self.encryption, &mut answer) {
+                        encryption.open_response(response);
+                    }
                     answer.map(|response| Response::Read(Box::new(response)))
                 }
             };

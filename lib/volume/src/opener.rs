@@ -35,8 +35,8 @@ pub struct Opener {
     pub client_key: Option<Vec<u8>>,
     /// Budget for caches and pending writes.
     pub memory_bytes: usize,
-    /// Whether small synced writes go to the metanodes first.
-    pub inlines: bool,
+    /// Whether small synced writes go to the metanodes first. `None` follows `$HOLDFAST_INLINE`, or else the volume.
+    pub inlines: Option<bool>,
     /// May be shared with other sessions.
     pub disk_cache: Option<DiskCache>,
     /// Shared with other sessions. By default it has its own.
@@ -52,6 +52,15 @@ fn needs_low_latency(kind: SessionKind) -> bool {
     !matches!(kind, SessionKind::Command | SessionKind::Csi)
 }
 
+fn inlines_by_default() -> Result<Option<bool>, Error> {
+    match &*std::env::var_os("HOLDFAST_INLINE").unwrap_or_default().to_string_lossy() {
+        "" => Ok(None),
+        "yes" => Ok(Some(true)),
+        "no" => Ok(Some(false)),
+        other => Err(Error::Mount(format!("invalid HOLDFAST_INLINE '{other}': expected yes or no"))),
+    }
+}
+
 impl Opener {
     /// The defaults for this kind of session.
     #[must_use]
@@ -65,7 +74,7 @@ impl Opener {
             description: String::new(),
             client_key: None,
             memory_bytes: MEMORY_BYTES_DEFAULT,
-            inlines: needs_low_latency(kind),
+            inlines: (!needs_low_latency(kind)).then_some(false),
             disk_cache: None,
             connections: None,
             zone: None,
@@ -89,13 +98,15 @@ impl Opener {
             client_key: self.client_key.clone().unwrap_or(defaults.client_key),
             description: self.description.clone(),
             memory_bytes: self.memory_bytes,
-            inline_bytes_max: if self.inlines { defaults.inline_bytes_max } else { 0 },
             ..defaults
         };
         let mut builder = FileSystem::builder(config).kind(self.kind).hedged_reads(needs_low_latency(self.kind));
         builder = builder.connections(self.connections.clone());
         if let Some(zone) = &self.zone {
             builder = builder.zone(zone);
+        }
+        if let Some(is_on) = if self.inlines.is_some() { self.inlines } else { inlines_by_default()? } {
+            builder = builder.inline_writes(is_on);
         }
         if let Some(is_on) = self.async_directories {
             builder = builder.async_directories(is_on);

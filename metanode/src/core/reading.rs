@@ -68,10 +68,11 @@ pub(crate) fn attempt(
     }
 }
 
-/// An older mount would take an inline chunk for an unreadable one. It waits for the spill instead: no more comes while it has the file open.
+/// An older mount would take an inline chunk for an unreadable one, or ciphertext for data. It waits for the spill instead: no more comes while it has the file open.
 fn withhold_inline(request: &ReadRequest, response: &mut ReadResponse) -> Outcome {
-    let has_inline = |map: &mut FileMap| map.chunks.iter().any(|chunk| chunk.inline.is_some());
-    let is_withheld = !request.knows_inline && response.map.take_if(has_inline).is_some();
+    let is_known = |is_sealed| if is_sealed { request.knows_sealed } else { request.knows_inline };
+    let has_unknown = |map: &mut FileMap| map.chunks.iter().flat_map(|it| &it.inline).any(|it| !is_known(it.is_sealed));
+    let is_withheld = response.map.take_if(has_unknown).is_some();
     if is_withheld && matches!(request.op, Some(Op::ReadMap(_))) { Err(Code::Unavailable.into()) } else { Ok(()) }
 }
 
@@ -311,6 +312,10 @@ impl<V: View> Reader<'_, V> {
         response.gives_leases = table.gives_leases();
         response.takes_inline = table.takes_inline() && !table.storage().is_encrypted;
         response.takes_batches = table.takes_batches();
+        response.takes_first_syncs = table.takes_first_syncs();
+        let volume = self.view.volume();
+        response.is_replicated =
+            self.view.known(|known| known.assignment(volume).is_some_and(|it| it.replicas.len() > 1));
     }
 
     /// Available is the less of what the quota and what the disks leave, without what is allocated and not yet written.

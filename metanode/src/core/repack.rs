@@ -99,6 +99,11 @@ impl Repacker {
         self.compactor.pass.as_ref().is_some_and(|pass| pass.gatherer.is_ordering())
     }
 
+    /// Pause before the next round.
+    pub(crate) fn pause_ms(&self, now_ms: u64) -> u64 {
+        self.spill.interval_ms(now_ms)
+    }
+
     pub(crate) fn conversion(&self) -> Conversion {
         self.converter.report()
     }
@@ -192,6 +197,10 @@ impl Repacker {
     fn look(&mut self, view: &impl View, is_free: bool) {
         let delay_ms = self.patience.request_deadline_ms / URGENT_PART;
         let spills = !self.batches().any(Batch::is_spill) && self.spill.begin_turn(view, delay_ms);
+        if spills && !has_key(view) {
+            self.outcomes.push((Purpose::Spill, Err("the volume's key is not available".to_owned())));
+            self.spill.stop();
+        }
         let is_converting = self.batches().any(|batch| batch.purpose.converts());
         let compacting = self.compactor.pass.as_ref().map(|pass| &pass.gatherer);
         if self.converter.turn(view, &self.patience, is_converting, compacting) || spills {

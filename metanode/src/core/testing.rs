@@ -167,6 +167,7 @@ pub(crate) fn unlink(name: &'static [u8]) -> Op {
 pub(crate) fn question(session: u64, op: read_request::Op) -> ReadRequest {
     ReadRequest {
         knows_inline: true,
+        knows_sealed: true,
         volume: VOLUME.0,
         incarnation: 1,
         session,

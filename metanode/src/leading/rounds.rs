@@ -22,6 +22,11 @@ pub(super) trait Shift: Send + 'static {
     /// The duty under which its requests to disks are reported.
     const DISK_DUTY: Option<Duty> = None;
 
+    /// Time from the start of the last round to that of the next.
+    fn interval_ms(&self, _now_ms: u64) -> u64 {
+        Self::INTERVAL_MS
+    }
+
     /// Works until there is nothing more to do for now, or this replica leads no more. True if nothing is left to do until
     /// somebody brings something.
     fn round<P: Platform>(&mut self, seat: &Seat<'_, P>) -> impl Future<Output = bool> + Send;
@@ -132,6 +137,10 @@ impl Shift for Healer {
 impl Shift for Repacker {
     const INTERVAL_MS: u64 = repack::ROUND_INTERVAL_MS;
     const WORKER: Worker = Worker::Repacker;
+
+    fn interval_ms(&self, now_ms: u64) -> u64 {
+        self.pause_ms(now_ms)
+    }
 
     async fn round<P: Platform>(&mut self, seat: &Seat<'_, P>) -> bool {
         let former_due_ns = self.due_ns();

@@ -3,7 +3,7 @@
 //! The mount has already shown their results, so it chooses their inode numbers and times.
 
 use super::level::BATCH_LEVEL;
-use super::{Outcome, Table};
+use super::{Broken, Outcome, Table};
 use holdfast_common::limits::{BATCH_CHANGES_MAX, RESERVED_INODES_MAX};
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::mutation::Op;
@@ -37,6 +37,22 @@ impl Table {
         self.counters.next_inode += u64::from(op.count);
         self.session_mut(session)?.inodes = first_inode..self.counters.next_inode;
         Ok(MutateResponse { first_inode, ..MutateResponse::default() })
+    }
+
+    /// The commit of a batch is executed as if it were the next entry, so its refusal leaves the changes in place (decision 100).
+    pub(super) fn execute_with_commit(
+        &mut self,
+        op: &Op,
+        session: SessionId,
+        now_ns: i64,
+    ) -> Result<MutateResponse, Broken> {
+        let mut response = self.execute(op, session, now_ns)?;
+        if let Op::Batch(batch) = op
+            && let Some(commit) = batch.commit().filter(|_| response.code() == Code::Ok && self.takes_first_syncs())
+        {
+            response.commits = self.execute(&commit, session, self.last_time_ns().saturating_add(1))?.commits;
+        }
+        Ok(response)
     }
 
     /// Applies all changes or none (D3). The mount has checked them, so a refusal means a defect.

@@ -269,7 +269,7 @@ impl Table {
         let inline =
             inline.filter(|chunk| chunk.inode == id && chunk.span.start <= offset && run.end(offset) <= chunk.span.end);
         let chunk_bytes = self.chunks.get(&run.chunk).map(|chunk| chunk.plain_bytes() as usize);
-        let chunk_bytes = chunk_bytes.or(inline.map(|chunk| chunk.inline.data.len()));
+        let chunk_bytes = chunk_bytes.or(inline.map(|chunk| chunk.inline.plain_bytes()));
         chunk_bytes.is_some_and(|bytes| run.chunk_offset as usize + run.length_bytes as usize <= bytes)
     }
 

@@ -6,7 +6,7 @@
 
 use super::extents::intersecting;
 use super::hasher::{Digest, Hasher};
-use super::level::INLINE_LEVEL;
+use super::level::{FIRST_SYNC_LEVEL, INLINE_LEVEL};
 use super::repack::Remnant;
 use super::{Broken, Table, broken};
 use bytes::Bytes;
@@ -32,10 +32,13 @@ pub(super) struct InlineChunk {
 
 impl Digest for InlineChunk {
     fn feed(&self, to: &mut Hasher) {
-        let Self { inode, span, live_bytes, inline: Inline { data, checksum } } = self;
+        let Self { inode, span, live_bytes, inline: Inline { data, checksum, is_sealed } } = self;
         // The checksum stands for the data: each change of the live bytes feeds all this twice.
         for number in [inode.0, span.start, span.end, *live_bytes, data.len() as u64, (*checksum).into()] {
             to.word(number);
+        }
+        if *is_sealed {
+            to.word(1);
         }
     }
 }
@@ -56,11 +59,23 @@ impl Table {
         self.feature_level() >= INLINE_LEVEL
     }
 
+    /// Whether it allows them in batches, and sealed.
+    pub fn takes_first_syncs(&self) -> bool {
+        self.feature_level() >= FIRST_SYNC_LEVEL
+    }
+
+    /// Whether half of the budget is used. The other half is for logs, which gain the most from it.
+    pub fn is_inline_crowded(&self) -> bool {
+        self.inline_bytes >= INLINE_ROOM_BYTES / 2
+    }
+
     /// Judges a file's inline data and its extents, and answers the length. The writer turns to the datanodes after `REWRITE_CHUNK`.
     pub(super) fn judge_inline(&self, inline: &Inline, extents: &[Extent]) -> Result<u32, Code> {
-        let length_bytes = inline.data.len();
+        let length_bytes = inline.plain_bytes();
         let is_whole = matches!(extents, [only] if only.length_bytes == length_bytes as u64);
-        if !self.takes_inline() || self.storage().is_encrypted || !is_whole || length_bytes > INLINE_BYTES_MAX {
+        let is_known = if inline.is_sealed { self.takes_first_syncs() } else { self.takes_inline() };
+        if !is_known || inline.is_sealed != self.storage().is_encrypted || !is_whole || length_bytes > INLINE_BYTES_MAX
+        {
             return Err(Code::Invalid);
         }
         if weight(inline) > self.inline_room_bytes() || inline.verified().is_none() {
@@ -105,7 +120,7 @@ impl Table {
     /// An inline chunk as a map has it.
     pub(super) fn inline_record(&self, id: ChunkId) -> Option<ChunkRecord> {
         let inline = self.inline_of(id)?.clone();
-        let length_bytes = u32::try_from(inline.data.len()).ok()?;
+        let length_bytes = u32::try_from(inline.plain_bytes()).ok()?;
         Some(ChunkRecord { chunk: id.0, length_bytes, inline: Some(inline), ..ChunkRecord::default() })
     }
 

@@ -13,7 +13,7 @@ pub fn is_leader_only(op: &Op) -> bool {
 
 /// Whether this is taken although a metanode's disk is nearly full, because it does not make the table larger by much: it deletes
 /// or changes what is there, or ends what was begun. Commits are bounded by the chunk ids that sessions reserved before, unless they are inline.
-/// Batches are bounded by reserved inode numbers. A session is what deleting begins with.
+/// Batches are bounded by reserved inode numbers, with the same exception. A session is what deleting begins with.
 #[must_use]
 pub fn frees(op: &Op) -> bool {
     match op {
@@ -27,13 +27,13 @@ pub fn frees(op: &Op) -> bool {
         | Op::SetStorage(_)
         | Op::NoteAccesses(_)
         | Op::ChangeHold(_)
-        | Op::Batch(_)
         | Op::Refuse(_) => true,
         Op::Manage(op) | Op::Maintain(op) => match &op.change {
             Some(Change::Dedupe(op)) => op.redirects().is_empty(),
             other => !matches!(other, Some(Change::TakeSnapshot(_))),
         },
         Op::Transact(op) => op.ops().all(|op| frees(&op)),
+        Op::Batch(op) => op.files.is_empty(),
         Op::Commit(op) => op.files.iter().all(|file| file.inline.is_none()),
         Op::Fallocate(op) => op.mode() == FallocateMode::PunchHole,
         Op::ReserveQuota(op) => op.bytes == 0,

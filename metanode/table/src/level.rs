@@ -31,6 +31,7 @@
 //! replicas keep snapshots, their source's settings and the numbers of directories; a source records which files share data;
 //! the trash and export holds expire by running time; the table's time can be corrected; schedules must fit the snapshot limit together;
 //! snapshots have holds; rollbacks pass quotas, and they and receivers move directories between quotas;
+//! inline data is sealed on encrypted volumes, and batches carry inline commits;
 //! 16,384 snapshots; copies from snapshots and writes behind deleted ones examine a bounded number of records;
 //! a tighter quota of the volume raises a barrier; transactions leave files uncharged;
 //! sessions have a kind, and remembered refusals a reason; Object Lock |
@@ -51,6 +52,8 @@ pub(super) const CONTENTION_LEVEL: u32 = 10;
 pub(super) const FENCING_LEVEL: u32 = 11;
 /// The level of decision 31.
 pub(super) const INLINE_LEVEL: u32 = 12;
+/// The level of decision 100.
+pub(super) const FIRST_SYNC_LEVEL: u32 = 19;
 /// The level of decision 34.
 pub(super) const HOLDS_LEVEL: u32 = 13;
 /// The level of decisions 42 and 43.
@@ -124,6 +127,8 @@ impl Table {
             Op::Rename(op) if op.whiteout.is_some() => POSIX_LEVEL,
             Op::SetAcl(_) | Op::Protect(_) | Op::CopyRange(_) | Op::NoteAccesses(_) => POSIX_LEVEL,
             Op::ChangeHold(_) => HOLDS_LEVEL,
+            Op::Batch(op) if !op.files.is_empty() => FIRST_SYNC_LEVEL,
+            Op::Commit(op) if op.files.iter().flat_map(|file| &file.inline).any(|it| it.is_sealed) => FIRST_SYNC_LEVEL,
             Op::ReserveInodes(_) | Op::Batch(_) => BATCH_LEVEL,
             Op::Manage(op) if matches!(op.change, Some(Change::StoreSettings(_) | Change::RetireSnapshot(_))) => {
                 REPLICA_LEVEL

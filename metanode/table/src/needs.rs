@@ -89,7 +89,10 @@ pub fn needs_of(op: &Op, table: &Table) -> Vec<(InodeId, Need)> {
             .filter(|it| matches!(it, Change::Purge(_) | Change::ChargePurged(_)))
             .flat_map(|it| managed(it, table))
             .collect(),
-        Op::Batch(op) => op.inodes.iter().map(|inode| (*inode, Need::Attributes)).collect(),
+        Op::Batch(op) => {
+            let files = op.files.iter().map(|file| (file.inode, Need::Write(written(file))));
+            op.inodes.iter().map(|inode| (*inode, Need::Attributes)).chain(files).collect()
+        }
         Op::FreeDead(op) => op.inodes.iter().map(|inode| (*inode, Need::Attributes)).collect(),
         Op::OpenSession(_)
         | Op::CloseSession(_)

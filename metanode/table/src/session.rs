@@ -53,7 +53,7 @@ impl Table {
             return Ok(Answer::Fresh(refusal(Code::Unavailable)));
         }
         drop(session);
-        let response = self.execute(op, id, now_ns)?;
+        let response = self.execute_with_commit(op, id, now_ns)?;
         if response.code() == Code::Unavailable {
             // Not remembered: it is to be tried again once the leader has caught up.
             return Ok(Answer::Fresh(response));

@@ -326,6 +326,7 @@ impl MetaClient {
             caches: false,
             list_after: None,
             knows_inline: true,
+            knows_sealed: true,
             volume: VOLUME,
             incarnation: 1,
             session: self.session,

@@ -46,7 +46,14 @@ pub(crate) fn of_client(input: &mut Input<'_>) -> Op {
     match input.byte() {
         240..244 => transaction(input),
         244..248 => Op::ReserveInodes(ReserveInodes { count: input.number32() }),
-        248.. => Op::Batch(Batch { changes: input.list(4, deferred), inodes: Vec::new() }),
+        choice @ 248.. => {
+            let changes = input.list(4, deferred);
+            Op::Batch(Batch {
+                changes,
+                inodes: Vec::new(),
+                files: if choice < 252 { input.list(2, file) } else { Vec::new() },
+            })
+        }
         choice => single(input, choice),
     }
 }
@@ -281,7 +288,9 @@ fn file(input: &mut Input<'_>) -> FileCommit {
     };
     // Chunk 0 stands for inline data. It is too short for a long extent.
     let inline = file.extents.first().filter(|extent| extent.chunk == 0).map(|extent| {
-        Inline::of(vec![7; usize::try_from(extent.length_bytes).unwrap_or(0).min(INLINE_BYTES_MAX + 1)].into())
+        let length = usize::try_from(extent.length_bytes).unwrap_or(0).min(INLINE_BYTES_MAX + 1);
+        let is_sealed = length % 4 == 3;
+        Inline { is_sealed, ..Inline::of(vec![7; length + usize::from(is_sealed) * Inline::SEAL_BYTES].into()) }
     });
     FileCommit { inline, ..file }
 }

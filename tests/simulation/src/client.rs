@@ -342,6 +342,7 @@ fn configure(
         sabotage: sabotage.client(),
     };
     let builder = FileSystem::builder(config).async_directories(features.defers());
+    let builder = if seed % 4 == 1 { builder } else { builder.inline_writes(true) };
     key.into_iter().fold(builder, MountBuilder::volume_key)
 }
 

@@ -152,6 +152,10 @@ coverage! {
     inline_commits,
     /// New chunks that took such out of the table.
     spilled_chunks,
+    /// Inline writes that came in a batch of deferred changes.
+    batched_commits,
+    /// Inline writes of encrypted volumes.
+    sealed_commits,
     /// Names, attributes and pages that a kernel had cached, and that were compared.
     cached_answers,
     /// Attributes and pages that were compared while the mount below their kernel was paused.

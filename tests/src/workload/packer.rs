@@ -28,7 +28,8 @@ impl Packer {
         let mut handles = Vec::new();
         // Several are written before the first is synced, so that one chunk holds bytes of many files.
         for _ in 0..1 + self.random.below(6) {
-            let (file, blocks) = (self.ids.fresh(), 1 + self.random.below(4));
+            // Half of them are too long to go inline.
+            let (file, blocks) = (self.ids.fresh(), 1 + self.random.below(4) + 16 * self.random.below(2));
             self.files.insert(file, (blocks, false));
             let mut handle = File::create_new(directory.join(file.to_string()))?;
             handle.write_all(&run_of_blocks(file, 0, blocks, 1))?;

@@ -1,7 +1,7 @@
 //! Single crashes of the worker, at chosen moments.
 
 use super::{Kept, PATIENCE, locked, open, text, without_datanodes};
-use holdfast_tests::posix::{errno, space, try_flock, write_synced};
+use holdfast_tests::posix::{errno, space, try_flock, write_sharded, write_synced};
 use holdfast_tests::wait::for_state;
 use holdfast_tests::{Claim, Room, Run, claims, namespace, needing, processes};
 use nix::sys::signal::Signal;
@@ -144,7 +144,7 @@ fn a_script_fails_at_its_next_output_after_a_loss(room: &mut Room) {
 /// Its notifying thread waits for a page, whose read only the successor can answer.
 fn a_worker_that_cannot_exit_is_replaced(room: &mut Room) {
     let mut kept = Kept::new(room, "rw");
-    write_synced(&kept.other.join("file"), &[1; 4096]).unwrap();
+    write_sharded(&kept.other.join("file"), &[1; 4096]);
     // The release comes after close(2). Until then, a reader elsewhere would bypass its page cache.
     Run::holdfast().arg("sync").arg(&kept.other).ok();
     let (file, worker, path) = (File::open(kept.point.join("file")).unwrap(), kept.worker(), kept.other.join("file"));

@@ -63,11 +63,22 @@ fn files_with(text: &str, place: &Path) -> String {
     ended.stdout
 }
 
+fn has_inline_chunks(site: &Site, path: &Path) -> bool {
+    site.query(&format!("info '{}'", path.display()), "any(.[0].chunks[]; .is_inline)").parse().unwrap()
+}
+
+fn syncs_inline(site: &Site, mount: &Path) -> bool {
+    let path = mount.join("probe");
+    site.ok(&format!("dd if=numbers of='{}' bs=10 count=2 oflag=dsync", path.display()));
+    has_inline_chunks(site, &path)
+}
+
 /// Writes `text-of-VOLUME` in large and in small synced writes, and reads it into a cache, whose directory is returned.
 fn write_and_cache(cluster: &Cluster, site: &Site, volume: &str) -> PathBuf {
     let cache = site.path().join(format!("cache-{volume}"));
-    let options = format!("cache_dir={},cache_size=256M", cache.display());
+    let options = format!("inline,cache_dir={},cache_size=256M", cache.display());
     let writer = mount(cluster, site, volume, "admin.pem", &options);
+    wait::for_state("a record goes inline", seconds(60), || syncs_inline(site, writer.point()));
     site.ok(&format!(
         "seq -f 'text-of-{volume} %g' 100000 > text; cp text '{0}/large'; dd if=text of='{0}/log' bs=200 count=30 oflag=dsync",
         writer.point().display()
@@ -96,7 +107,14 @@ fn a_known_text_is_on_no_disk_and_in_no_cache_or_export(_: &mut Room) {
     let copy = mount(&cluster, &site, "copy", "admin.pem", "ro");
     site.ok(&format!("cmp text '{}/large'", copy.point().display()));
     copy.unmount();
+    assert!(!syncs_inline(&site, &cluster.mount()), "an encrypted volume needs the option");
     let plain_cache = write_and_cache(&cluster, &site, "plain");
+    // This much is spilled at once, together with the log.
+    let vault = mount(&cluster, &site, "vault", "admin.pem", "inline");
+    site.ok(&format!("dd if=numbers of='{}/more' bs=60k count=10 oflag=dsync", vault.point().display()));
+    wait::for_state("sealed data is spilled", seconds(90), || !has_inline_chunks(&site, &vault.point().join("log")));
+    site.ok(&format!("seq -f 'text-of-vault %g' 999 > text; cmp -n 6000 text '{}/log'", vault.point().display()));
+    vault.unmount();
     cluster.kill_everything();
 
     for place in [cluster.data(), cache, site.path().join("export")] {

@@ -24,7 +24,7 @@ struct Exported {
 impl Exported {
     fn new(cluster: &Cluster, name: &'static str, flags: &[&str]) -> Self {
         let volume = cluster.admin_json(&["volume", "create", name, "--json"])["id"].as_u64().unwrap();
-        let mounted = cluster.mount_again(name);
+        let mounted = cluster.mount_with(name, &["-o", "noinline"]);
         let paths = (0..FILES).map(|file| mounted.point().join(file.to_string()));
         paths.clone().zip(0..).for_each(|(path, file)| write_synced(&path, &content(file)).unwrap());
         let chunks = paths.step_by(13).flat_map(|path| chunks_of(&path)).map(|chunk| (volume, chunk)).collect();

@@ -62,7 +62,8 @@ pub(super) enum Asker {
     /// Rights for deferring an operation's change, whose answer is for the inner asker.
     Acquire(OpId, Box<(mutation::Op, Asker)>),
     Inodes,
-    Batch,
+    /// With the job whose commit it carries.
+    Batch(Option<JobId>),
     Probe(OpId),
     Fence(OpId, SessionId),
     /// With the count of lost sessions, as for a map.
@@ -153,7 +154,7 @@ impl Core {
             Asker::Lock => self.lock_answered(answer.and_then(read)),
             Asker::Acquire(op, waiting) => self.acquired(op, waiting.0, waiting.1),
             Asker::Inodes => self.inodes_reserved(answer.and_then(mutated)),
-            Asker::Batch => self.batch_answered(answer.and_then(mutated)),
+            Asker::Batch(job) => self.batch_answered(job, answer.and_then(mutated)),
             Asker::Probe(op) => self.probed(op, answer.and_then(read)),
             Asker::Fence(op, session) => self.fenced(op, session, answer.and_then(mutated)),
             Asker::Refresh(op, inode, losses) => self.refreshed(op, inode, losses, answer.and_then(read)),
@@ -175,7 +176,7 @@ impl Core {
                     // The term has ended, and nothing tells the cache of this change. No prediction may rest on it.
                     self.cache.valid_until = self.now;
                 }
-                if matches!(asked.asker, Asker::Batch) && answer.is_ok() {
+                if matches!(asked.asker, Asker::Batch(_)) && answer.is_ok() {
                     self.batch_applied(grants.as_ref());
                 }
                 grants.iter().for_each(|grants| self.take_grants(grants, follow_change));

@@ -100,6 +100,7 @@ impl Core {
             Op::CopyRange(op) => of(&[op.inode]),
             Op::Manage(Manage { change: Some(manage::Change::Restore(op)) }) => of(&[op.parent]),
             Op::Manage(Manage { change: Some(manage::Change::TakeSnapshot(op)) }) => of(&[op.directory]),
+            Op::Batch(op) => op.files.iter().map(|file| InodeId(file.inode)).collect(),
             Op::Commit(op) => op.files.iter().map(|file| InodeId(file.inode)).collect(),
             _ => Changed::new(),
         };

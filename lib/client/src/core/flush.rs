@@ -11,8 +11,8 @@ use crate::Error;
 use holdfast_common::limits::SESSION_LEASE_MS;
 use holdfast_common::{InodeId, Rights};
 use holdfast_proto::meta::{
-    ChunkRecord, Code, Commit, CommitResult, Extent, FileCommit, GetAttr, MutateResponse, ReadResponse, mutation,
-    read_request,
+    Batch, ChunkRecord, Code, Commit, CommitResult, Extent, FileCommit, GetAttr, MutateResponse, ReadResponse,
+    mutation, read_request,
 };
 use std::time::Duration;
 
@@ -129,25 +129,35 @@ impl Core {
     pub(super) fn commit_ready(&mut self) {
         for id in self.writeback.ready() {
             let Some(job) = self.writeback.job(id) else { continue };
-            let works = job.works.clone();
+            let (works, is_inline) = (job.works.clone(), job.is_inline());
             let may = works.iter().all(|work| {
                 let is_next = self.files.inode(work.inode).is_none_or(|inode| inode.is_next(work.generation));
                 is_next && !self.files.is_changing(work.inode)
             });
-            if may {
-                self.commit(id, &works);
+            if !may {
+                continue;
+            }
+            match self.position_to_join(&works).filter(|_| is_inline) {
+                None => self.commit(id, &works, None),
+                Some(position) => match self.journal.batch_through(position) {
+                    None => self.journal.hurry(position),
+                    batch => self.commit(id, &works, batch),
+                },
             }
         }
     }
 
-    fn commit(&mut self, id: JobId, works: &[Work]) {
+    fn commit(&mut self, id: JobId, works: &[Work], batch: Option<Batch>) {
         let Some(job) = self.writeback.job(id) else { return };
         job.state = JobState::Committing;
         let (is_inline, extents, chunks) = (job.is_inline(), job.extents(), job.records());
         let files =
             works.iter().zip(extents).map(|(work, extents)| self.file_commit(work, extents, is_inline)).collect();
         self.set_committing(works, true);
-        self.mutate(mutation::Op::Commit(Commit { chunks, files }), Asker::Commit(id));
+        match batch {
+            Some(batch) => self.mutate(mutation::Op::Batch(Batch { files, ..batch }), Asker::Batch(Some(id))),
+            None => self.mutate(mutation::Op::Commit(Commit { chunks, files }), Asker::Commit(id)),
+        };
     }
 
     fn file_commit(&self, work: &Work, extents: Vec<Extent>, is_inline: bool) -> FileCommit {
@@ -192,6 +202,9 @@ impl Core {
         match answer {
             Ok(response) => {
                 self.throttle.flushed(works.iter().map(|work| work.bytes).sum(), self.lanes.moving_bytes(), self.now);
+                if response.is_inline_crowded {
+                    self.inlining.crowded(self.now);
+                }
                 // A file without a result in the answer is written anew.
                 let unsaid = CommitResult { code: Code::RewriteChunk.into(), attr: None };
                 let results = response.commits.into_iter().chain(std::iter::repeat(unsaid));

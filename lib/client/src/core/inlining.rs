@@ -1,30 +1,46 @@
-//! Small synced writes that ride in their commit, past the datanodes (decision 31).
+//! Small synced writes that ride in their commit, past the datanodes (decisions 31 and 100).
 
-use super::Core;
 use super::deltas::{Base, Bases};
 use super::dirty::FrozenRanges;
 use super::inode::Inode;
 use super::sabotage::Sabotage;
 use super::time::Moment;
 use super::writeback::Work;
+use super::{Core, Settings};
 use bytes::Bytes;
 use holdfast_common::{FileOffset, InodeId};
-use holdfast_proto::meta::{Extent, Inline};
+use holdfast_proto::meta::{Extent, Inline, ReadResponse};
 use std::time::Duration;
 
 /// Time for which nothing is sent inline after the table had no room. Each refusal costs a writer a pause.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
+/// Time for which first syncs go to the datanodes after the table was crowded. A spill takes less.
+const CROWDED_PAUSE: Duration = Duration::from_secs(1);
 
 /// The table's readiness for inline data, and the last that it took.
 #[derive(Debug, Default)]
 pub(super) struct Inlining {
     /// Its feature level has it.
     pub(super) is_on: bool,
+    /// A file's first sync may go inline too, and in the batch that creates the file.
+    pub(super) takes_first_syncs: bool,
     paused_until: Moment,
+    crowded_until: Moment,
     pub(super) bases: Bases,
 }
 
 impl Inlining {
+    /// Takes the leader's description of the table.
+    pub(super) fn follow(&mut self, response: &ReadResponse, settings: &Settings) {
+        let seals = response.takes_first_syncs && settings.wants_inline;
+        self.is_on |= if settings.encrypts { seals } else { response.takes_inline };
+        self.takes_first_syncs = response.takes_first_syncs && (response.is_replicated || settings.wants_inline);
+    }
+
+    pub(super) fn crowded(&mut self, now: Moment) {
+        self.crowded_until = now + CROWDED_PAUSE;
+    }
+
     pub(super) fn refused(&mut self, now: Moment) {
         self.paused_until = now + REFUSED_PAUSE;
     }
@@ -47,11 +63,14 @@ impl Core {
         if !self.takes_inline(works.iter().map(|work| work.bytes).sum()) {
             return None;
         }
+        let takes_first = self.inlining.takes_first_syncs && self.now >= self.inlining.crowded_until;
         let extent = |work: &Work| {
             let inode = self
                 .files
                 .get(work.inode)
-                .filter(|inode| inode.is_synced_again() || inode.rhythm.expects_sync())
+                .filter(|inode| {
+                    inode.is_synced_again() || inode.rhythm.expects_sync() || (takes_first && inode.is_synced_first())
+                })
                 .filter(|inode| self.cache.may_hold_back(inode.id))?;
             only_extent(&inode.frozen(work.generation)?.ranges)
         };
@@ -76,7 +95,9 @@ impl Core {
 
     /// The table has taken a generation inline, which has not ended here yet.
     pub(super) fn note_inlined(&mut self, work: &Work, data_version: u64) {
-        let frozen = self.files.get(work.inode).and_then(|inode| inode.frozen(work.generation));
+        // Files that are synced once would displace the bases of logs. A delta would reveal which bytes of a sealed page have changed.
+        let inode = self.files.get(work.inode).filter(|_| work.generation > 0 && !self.settings.encrypts);
+        let frozen = inode.and_then(|inode| inode.frozen(work.generation));
         // An append has landed where the table put it.
         if let Some(frozen) = frozen.filter(|frozen| !frozen.appends) {
             let (offset, data) = joined(&frozen.ranges);

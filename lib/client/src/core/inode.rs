@@ -304,7 +304,16 @@ impl Inode {
 
     /// Whether somebody waits for its data, and not for the first time: so logs and databases are written.
     pub(crate) fn is_synced_again(&self) -> bool {
-        self.rhythm.has_waited_before() && self.waiters.iter().any(|(_, waiter)| matches!(waiter, Waiter::Op(_)))
+        self.rhythm.has_waited_before() && self.is_awaited()
+    }
+
+    /// Whether an fsync waits for its only generation, which is therefore not the tail of a long write.
+    pub(crate) fn is_synced_first(&self) -> bool {
+        self.rhythm.was_fsynced && self.frozen_through() == 1 && self.is_awaited()
+    }
+
+    fn is_awaited(&self) -> bool {
+        self.waiters.iter().any(|(_, waiter)| matches!(waiter, Waiter::Op(_)))
     }
 
     /// Takes out the waiters whose wait is over.

@@ -100,17 +100,34 @@ impl Journal {
         if now < self.wake()? && self.has_applied(self.hurried) && self.entries.len() < BATCH_CHANGES_MAX {
             return None;
         }
-        let (mut changes, mut inodes, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
-        for entry in self.entries.iter().take(BATCH_CHANGES_MAX) {
-            changes.push(entry.change.clone());
-            inodes.extend(entry.inodes.iter().map(|inode| inode.0));
-            bytes += entry.change.encoded_len();
-            if bytes >= BATCH_BYTES_MAX {
-                break;
-            }
+        self.batch_through(0)
+    }
+
+    /// The next batch, due or not, if none is in flight and it reaches this position.
+    pub(super) fn batch_through(&mut self, position: u64) -> Option<Batch> {
+        self.wake()?;
+        let (mut count, mut bytes) = (0_usize, 0);
+        while count < self.entries.len().min(BATCH_CHANGES_MAX) && bytes < BATCH_BYTES_MAX {
+            bytes += self.entries[count].change.encoded_len();
+            count += 1;
         }
-        self.sent_count = changes.len();
-        Some(Batch { changes, inodes: inodes.into_iter().collect() })
+        (position <= self.start + count as u64).then(|| {
+            self.sent_count = count;
+            self.sent_batch()
+        })
+    }
+
+    /// The batch in flight.
+    pub(super) fn sent_batch(&self) -> Batch {
+        let sent = || self.entries.range(..self.sent_count);
+        let inodes = BTreeSet::from_iter(sent().flat_map(|entry| &entry.inodes).map(|inode| inode.0));
+        let changes = sent().map(|entry| entry.change.clone()).collect();
+        Batch { changes, inodes: inodes.into_iter().collect(), files: Vec::new() }
+    }
+
+    /// Whether the change before this position is in no batch yet.
+    pub(super) fn is_unsent(&self, position: u64) -> bool {
+        position > self.start + self.sent_count as u64
     }
 
     /// Removes the batch in flight.

@@ -344,6 +344,9 @@ impl Core {
     pub(super) fn flush(&mut self, op: OpId, inode: InodeId, then: Then) {
         self.freeze(inode, Freeze::All);
         self.writeback.expedite(inode);
+        if let (Then::Report { closing: false, .. }, Some(state)) = (&then, self.files.inode(inode)) {
+            state.rhythm.was_fsynced = true;
+        }
         let left = self.wait_for(op, inode);
         self.set(op, State::Flushing { left, then });
         if left == 0 {

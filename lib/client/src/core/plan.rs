@@ -83,7 +83,7 @@ impl Plan {
 
 /// The bytes of a range whose chunk is inline.
 fn inline_part(range: &MappedRange) -> Option<Bytes> {
-    let data = range.chunk.inline.as_ref().and_then(Inline::verified)?;
+    let data = range.chunk.inline.as_ref().filter(|inline| !inline.is_sealed).and_then(Inline::verified)?;
     let from = usize::try_from(range.chunk_offset).ok()?;
     let part = data.get(from..)?.get(..usize::try_from(range.length_bytes).ok()?)?;
     Some(data.slice_ref(part))

@@ -323,6 +323,7 @@ impl<A> Requests<A> {
                 caches: self.caches,
                 list_after: *list_after,
                 knows_inline: true,
+                knows_sealed: true,
             })),
         };
         out.sends.push(Send { attempt, to, request: wire, timeout });

@@ -12,6 +12,8 @@ pub(crate) struct Rhythm {
     lone_syncs_count: u8,
     /// Syncs that had to wait for data, or still do.
     waits_count: u8,
+    /// An fsync or a synchronous write has begun, unlike a close or a sync of the whole mount.
+    pub(super) was_fsynced: bool,
 }
 
 impl Rhythm {

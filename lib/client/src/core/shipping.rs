@@ -6,6 +6,7 @@ use super::operations::{State, Then};
 use super::records::{Flags, Key};
 use super::requests::Body;
 use super::sabotage::Sabotage;
+use super::writeback::{JobId, Work};
 use super::{Asker, Core};
 use crate::Error;
 use holdfast_common::InodeId;
@@ -90,13 +91,22 @@ impl LostChanges {
 impl Core {
     pub(super) fn ship(&mut self) {
         if let Some(batch) = self.journal.next_batch(self.now) {
-            self.mutate(mutation::Op::Batch(batch), Asker::Batch);
+            self.mutate(mutation::Op::Batch(batch), Asker::Batch(None));
         }
     }
 
     /// Position in the journal after an inode's last change; 0 if the table has all of them.
     pub(super) fn position_of(&self, inode: u64) -> u64 {
         self.cache.ahead.get(&InodeId(inode)).map_or(0, |ahead| ahead.position)
+    }
+
+    /// Position that a batch must reach to carry the inline commit of these works. All of their files must have changes in it: the
+    /// commit then needs no lease beyond those of the batch, for which other mounts may be waiting (R17).
+    pub(super) fn position_to_join(&self, works: &[Work]) -> Option<u64> {
+        let positions = || works.iter().map(|work| self.position_of(work.inode.0));
+        positions()
+            .max()
+            .filter(|_| self.inlining.takes_first_syncs && positions().all(|it| self.journal.is_unsent(it)))
     }
 
     /// Position that the table must have reached before a request is sent.
@@ -165,18 +175,26 @@ impl Core {
         }
     }
 
-    pub(super) fn batch_answered(&mut self, answer: Result<MutateResponse, Error>) {
-        match answer {
+    /// `job` is the one whose commit the batch carried.
+    pub(super) fn batch_answered(&mut self, job: Option<JobId>, answer: Result<MutateResponse, Error>) {
+        match &answer {
             Ok(_) => {
                 self.release_followers();
                 self.end_duties(..);
             }
             Err(Error::SessionLost) => {}
+            // A full metanode takes changes, but no data. The batch keeps its bounds, on which commit points rely.
+            Err(Error::Refused { .. }) if job.is_some() => {
+                self.mutate(mutation::Op::Batch(self.journal.sent_batch()), Asker::Batch(None));
+            }
             // The cache shows what the table will never have. Only a new session discards all that was built on it.
             Err(error) => {
-                self.note(Note::BatchRefused(error));
+                self.note(Note::BatchRefused(error.clone()));
                 self.session_lost(self.session_id());
             }
+        }
+        if let Some(job) = job {
+            self.commit_answered(job, answer);
         }
     }
 

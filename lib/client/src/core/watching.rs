@@ -86,7 +86,7 @@ impl Watching {
 impl Core {
     pub(super) fn heed_level(&mut self, response: &ReadResponse) {
         self.watching.is_on |= response.gives_leases;
-        self.inlining.is_on |= response.takes_inline && !self.settings.encrypts;
+        self.inlining.follow(response, &self.settings);
         self.deferring.is_on |= response.takes_batches && self.settings.async_directories;
         self.requests.caches = self.watching.is_on;
     }

@@ -37,6 +37,12 @@ impl MountBuilder {
         Self { options: Options { async_directories: Some(is_on), ..self.options }, ..self }
     }
 
+    /// Whether small synced writes go to the metanodes first. By default they do, except on an encrypted volume, and except for a
+    /// file's first sync on a volume with one metadata replica.
+    pub fn inline_writes(self, is_on: bool) -> Self {
+        Self { options: Options { inline_writes: Some(is_on), ..self.options }, ..self }
+    }
+
     /// Whether a slow read also fetches other shards, which trades traffic for latency. On by default.
     pub fn hedged_reads(self, is_on: bool) -> Self {
         Self { options: Options { never_hedges: !is_on, ..self.options }, ..self }

@@ -3,6 +3,7 @@
 //! Bytes of small files lie one behind another. Those of large ones lie in their pages as in the file, so that an aligned read touches
 //! one shard (R14).
 
+use holdfast_chunk::{VolumeKey, open_inline};
 use holdfast_common::checksum::crc32c;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, PAGE_BYTES};
 use holdfast_common::{ChunkId, InodeId};
@@ -167,7 +168,13 @@ impl Batch {
     }
 
     /// Adds an extent of an inline chunk; false if there is no room for it.
-    pub(super) fn push_inline(&mut self, remnant: &Remnant, inline: &Inline, file_bytes: u64) -> bool {
+    pub(super) fn push_inline(
+        &mut self,
+        remnant: &Remnant,
+        inline: &Inline,
+        key: Option<&VolumeKey>,
+        file_bytes: u64,
+    ) -> bool {
         let Remnant { inode, file_offset, run } = *remnant;
         let at = self.length_bytes + self.padding(inode, file_offset, file_bytes);
         if at + run.length_bytes > INLINE_BATCH_BYTES || self.runs_count >= RUNS_MAX {
@@ -175,7 +182,8 @@ impl Batch {
         }
         let part = run.chunk_offset as usize..run.chunk_offset as usize + run.length_bytes as usize;
         // Damage must not get a good checksum. It stays in this replica, and the next leader spills its own.
-        let Some(data) = inline.verified().filter(|data| part.end <= data.len()).map(|data| data.slice(part)) else {
+        let Some(data) = open_inline(inline, key).filter(|data| part.end <= data.len()).map(|data| data.slice(part))
+        else {
             tracing::error!(chunk = %run.chunk, %inode, "an inline chunk is damaged in this node's memory");
             return true;
         };

@@ -6,6 +6,11 @@ use crate::core::view::View;
 use holdfast_proto::classes::Target;
 use holdfast_table::{Remnant, Table};
 
+/// Pause between rounds while writers keep filling batches. With the usual one, half of the inline budget would be all that they get in a second.
+const BUSY_INTERVAL_MS: u64 = 200;
+/// A turn over this much shows such writers.
+const BUSY_BYTES: u64 = 4 * INLINE_BATCH_BYTES as u64;
+
 /// Spilling in one term.
 #[derive(Debug, Default)]
 pub(super) struct Spill {
@@ -14,6 +19,7 @@ pub(super) struct Spill {
     /// Time since which inline chunks wait for a turn.
     waiting_since_ms: Option<u64>,
     next_turn_ms: u64,
+    busy_until_ms: u64,
     /// The last turn ended early. The next one waits as little data does: each attempt may leave orphans.
     has_failed: bool,
 }
@@ -24,7 +30,7 @@ impl Spill {
     pub(super) fn begin_turn(&mut self, view: &impl View, delay_ms: u64) -> bool {
         let (now_ms, inline_bytes) = (view.now_ms(), view.table(Table::inline_bytes));
         if inline_bytes == 0 {
-            *self = Self::default();
+            *self = Self { busy_until_ms: self.busy_until_ms, ..Self::default() };
             return false;
         }
         let since_ms = *self.waiting_since_ms.get_or_insert(now_ms);
@@ -37,21 +43,31 @@ impl Spill {
                 table.inline_remnants().into_iter().map(|it| (table.write_target(it.inode), it)).collect();
             left.sort_by_key(|(target, _)| *target);
             left.reverse();
-            *self = Self { left, next_turn_ms: now_ms + ROUND_INTERVAL_MS / 2, ..Self::default() };
+            let busy_until_ms = if inline_bytes >= BUSY_BYTES { now_ms + ROUND_INTERVAL_MS } else { 0 };
+            *self = Self { left, busy_until_ms, ..Self::default() };
+            self.next_turn_ms = now_ms + self.interval_ms(now_ms) / 2;
         }
         begins
+    }
+
+    /// Pause before the next round.
+    pub(super) fn interval_ms(&self, now_ms: u64) -> u64 {
+        if now_ms < self.busy_until_ms { BUSY_INTERVAL_MS } else { ROUND_INTERVAL_MS }
     }
 
     /// The next batch of this turn.
     pub(super) fn next_batch(&mut self, view: &impl View) -> Option<Batch> {
         self.left.last()?;
+        let key = view.known(|known| known.volume_key(view.volume()));
         let (table, mut batch) = (view.table(Table::clone), Batch::new(Purpose::Spill, Target::default()));
         while let Some((target, remnant)) = self.left.last().filter(|it| batch.moves.is_empty() || it.0 == batch.target)
         {
             batch.target = *target;
             // One that is gone was overwritten meanwhile.
             let inline = table.inline_of(remnant.run.chunk);
-            if inline.is_some_and(|inline| !batch.push_inline(remnant, inline, file_bytes(&table, remnant))) {
+            if inline
+                .is_some_and(|inline| !batch.push_inline(remnant, inline, key.as_ref(), file_bytes(&table, remnant)))
+            {
                 break;
             }
             self.left.pop();

@@ -1,12 +1,12 @@
 //! Batches of deferred changes.
 
 use super::*;
-use holdfast_proto::meta::{Batch, CloseSession, Deferred, ReserveInodes};
+use holdfast_proto::meta::{Batch, CloseSession, Deferred, FileCommit, Inline, ReserveInodes};
 
 fn batch(changes: Vec<(Op, u64)>, time_ns: i64) -> Op {
     let inodes = changes.iter().map(|(_, inode)| *inode).chain([ROOT]).collect();
     let deferred = |(op, new_inode)| Deferred { mutation: Some(Mutation { op: Some(op) }), time_ns, new_inode };
-    Op::Batch(Batch { changes: changes.into_iter().map(deferred).collect(), inodes })
+    Op::Batch(Batch { changes: changes.into_iter().map(deferred).collect(), inodes, files: Vec::new() })
 }
 
 fn with_reservation() -> (Fixture, u64) {
@@ -43,4 +43,21 @@ fn numbers_that_are_used_or_not_reserved_and_other_operations_are_refused() {
     for op in [Op::CloseSession(CloseSession {}), batch(Vec::new(), 0), configure(1)] {
         fixture.refused(batch(vec![(op, 0)], 2000), Code::Invalid);
     }
+}
+
+#[test]
+fn a_commit_in_a_batch_depends_on_the_changes_but_they_do_not_depend_on_it() {
+    let (mut fixture, first) = with_reservation();
+    let with_data = |name: &'static [u8], new_inode, inode, data: &'static str| {
+        let Op::Batch(changes) = batch(vec![(create(ROOT, name, Kind::File), new_inode)], 2000) else { unreachable!() };
+        let files = vec![FileCommit { inline: Some(Inline::of(data.into())), ..file_commit(inode, 0, 4, 0) }];
+        Op::Batch(Batch { files, ..changes })
+    };
+    let op = with_data(b"a", first, first, "data");
+    assert!(!crate::frees(&op));
+    assert_eq!(Fixture::at_level(18, 0).table.check_level(&op), Err(Code::NotSupported));
+    assert_eq!(fixture.ok(op).commits[0].code(), Code::Ok);
+    assert_eq!(fixture.ok(with_data(b"b", first + 1, first + 1, "too long")).commits[0].code(), Code::Invalid);
+    fixture.refused(with_data(b"a", first + 2, first + 1, "data"), Code::Exists);
+    assert_eq!([first, first + 1].map(|inode| fixture.attr(inode).size_bytes), [4, 0]);
 }

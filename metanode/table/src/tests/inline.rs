@@ -102,6 +102,7 @@ fn data_that_is_damaged_malformed_or_too_early_is_refused() {
     let mut fixture = Fixture::new();
     let inode = fixture.create(ROOT, b"log", Kind::File);
     let right = inline(inode, 0, b"data");
+    let sealed = Inline { is_sealed: true, ..Inline::of(vec![1; 4 + Inline::SEAL_BYTES].into()) };
     let damaged = Inline { data: b"date"[..].into(), ..right.inline.clone().unwrap() };
     for (file, code) in [
         (FileCommit { inline: Some(damaged), ..right.clone() }, Code::RewriteChunk),
@@ -109,6 +110,7 @@ fn data_that_is_damaged_malformed_or_too_early_is_refused() {
         (FileCommit { inline: right.inline.clone(), ..file_commit(inode, 0, 4, 1) }, Code::Invalid),
         (FileCommit { extents: Vec::new(), ..right.clone() }, Code::Invalid),
         (inline(inode, 0, &[]), Code::Invalid),
+        (FileCommit { inline: Some(sealed), ..right.clone() }, Code::Invalid),
         (inline(inode, 0, &vec![1; INLINE_BYTES_MAX + 1]), Code::Invalid),
     ] {
         assert_eq!((commit(&mut fixture, file), fixture.table.inline_bytes()), (code, 0));
@@ -124,7 +126,9 @@ fn the_memory_of_a_table_and_the_data_of_a_map_are_bounded() {
     let [inode, target] = [b"a", b"b"].map(|name| fixture.create(ROOT, name, Kind::File));
     let (data, length) = (vec![7; INLINE_BYTES_MAX], INLINE_BYTES_MAX as u64);
     let files = (0..INLINE_ROOM_BYTES / length).map(|index| inline(inode, index * length, &data)).collect();
+    assert!(!fixture.table.is_inline_crowded());
     let answer = fixture.ok(Op::Commit(Commit { chunks: Vec::new(), files }));
+    assert!(fixture.table.is_inline_crowded());
     assert_eq!(answer.commits.last().unwrap().code(), Code::RewriteChunk);
     assert!((INLINE_ROOM_BYTES - 2 * length..=INLINE_ROOM_BYTES).contains(&fixture.table.inline_bytes()));
     let copy = CopyRange { inode: target, from_inode: inode, length_bytes: length, ..CopyRange::default() };

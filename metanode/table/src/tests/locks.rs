@@ -151,7 +151,11 @@ impl Bucket {
             (2, op @ (Op::Rename(_) | Op::Unlink(_) | Op::SetAttr(_))) => {
                 let (mutation, time_ns) = (Some(Mutation { op: Some(op) }), self.fixture.time_ns);
                 let inodes = (1..self.fixture.table.counters.next_inode).collect();
-                Op::Batch(meta::Batch { changes: vec![meta::Deferred { mutation, time_ns, new_inode: 0 }], inodes })
+                Op::Batch(meta::Batch {
+                    changes: vec![meta::Deferred { mutation, time_ns, new_inode: 0 }],
+                    inodes,
+                    files: Vec::new(),
+                })
             }
             (_, op) => op,
         }

@@ -102,6 +102,13 @@ fn an_encrypted_volume_takes_no_plaintext() {
     let file = fixture.create(ROOT, b"g", Kind::File);
     let files = vec![FileCommit { inline: Some(Inline::of("x".into())), ..file_commit(file, 0, 1, 0) }];
     assert_eq!(fixture.ok(Op::Commit(Commit { chunks: Vec::new(), files })).commits[0].code(), Code::Invalid);
+    let sealed = Inline { is_sealed: true, ..Inline::of(vec![1; 1 + Inline::SEAL_BYTES].into()) };
+    let files = vec![FileCommit { inline: Some(sealed), ..file_commit(file, 0, 1, 0) }];
+    let op = Op::Commit(Commit { chunks: Vec::new(), files });
+    assert_eq!(fixture.table.check_level(&op), Err(Code::NotSupported));
+    fixture.lead(Op::RaiseFeatureLevel(RaiseFeatureLevel { level: crate::level::FIRST_SYNC_LEVEL }));
+    assert_eq!(fixture.ok(op).commits[0].code(), Code::Ok);
+    assert_survives_a_checkpoint(&fixture.table);
 }
 
 #[test]

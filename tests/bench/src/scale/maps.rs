@@ -17,7 +17,8 @@ pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
     // Repacking would join the extents.
     holdfast.ask(&["pause-healing"])?;
     let rows = tokio::runtime::Runtime::new()?.block_on(Box::pin(async {
-        let fs = Box::pin(FileSystem::mount(MountConfig::new(holdfast.volmgr(), "demo")?)).await?;
+        let config = MountConfig { inline_bytes_max: 0, ..MountConfig::new(holdfast.volmgr(), "demo")? };
+        let fs = Box::pin(FileSystem::mount(config)).await?;
         let (extents_count, reads_count) = context.size((70_000, 200), (2_000_000, 20_000));
         let rows = vec![
             Box::pin(fragmented(&fs, extents_count / 10, reads_count)).await?,
@@ -58,7 +59,6 @@ async fn create(fs: &FileSystem) -> Result<FileHandle> {
 async fn repeated(fs: &FileSystem, chunks_count: u8, extent_bytes: u32, extents_count: u64) -> Result<FileHandle> {
     let (file, mut size_bytes) = (create(fs).await?, 0);
     for number in 1..=chunks_count {
-        // Repeated syncs of one file would travel inline.
         let piece = create(fs).await?;
         fs.write(piece, 0_u64, vec![number; extent_bytes as usize].into(), false).await?;
         fs.fsync(piece).await?;

@@ -70,7 +70,13 @@ pub(super) fn count(op: &Op, counts: &mut Coverage) {
             let past = repack.moves.iter().filter(|step| tag_of(step.inode.into()) != 0);
             return counts.past_extents_repacked += past.count() as u64;
         }
+        (Op::Batch(batch), _) => {
+            counts.batched_commits += batch.files.len() as u64;
+            return batch.commit().iter().for_each(|commit| count(commit, counts));
+        }
         (Op::Commit(commit), _) => {
+            counts.sealed_commits +=
+                commit.files.iter().flat_map(|it| &it.inline).filter(|it| it.is_sealed).count() as u64;
             let encodings = || commit.chunks.iter().flat_map(|chunk| &chunk.encoding);
             counts.compressed_chunks += encodings().filter(|it| !it.frames.is_empty()).count() as u64;
             return counts.encrypted_chunks += encodings().filter(|it| !it.salt.is_empty()).count() as u64;

@@ -46,7 +46,8 @@ impl Shards {
     /// The data of a table's chunk, as it was put.
     pub(super) fn data_of(&self, table: &Table, record: &ChunkRecord) -> Option<Vec<u8>> {
         if let Some(inline) = &record.inline {
-            return Some(inline.data.to_vec());
+            let key = self.volume_key.clone().and_then(holdfast_chunk::VolumeKey::new);
+            return holdfast_chunk::open_inline(inline, key.as_ref()).map(Vec::from);
         }
         let volume = table.configuration().map(|it| VolumeKey { volume: it.volume, incarnation: it.incarnation })?;
         let chunk = ChunkKey { volume, chunk: record.chunk.into() };

@@ -76,6 +76,7 @@ pub(super) fn settings() -> Settings {
         readahead_bytes: 32 << 20,
         map_bytes: 1 << 20,
         inline_bytes_max: 1000,
+        wants_inline: false,
         async_directories: false,
         is_standby: false,
         seed: 1,

@@ -3,10 +3,13 @@
 use super::super::effects::{Call, PlanPiece, Reading, Send};
 use super::super::flush::DIRTY_AGE_MAX;
 use super::super::*;
-use super::bench::{BOTH, Bench, commit_of, mutate_says};
+use super::bench::{BOTH, Bench, change_of, commit_of, mutate_says, settings};
+use super::deferred::{LOST, with_deferred_file};
 use crate::WriteAt;
 use holdfast_common::{FileOffset, Rights};
-use holdfast_proto::meta::{ChunkRecord, Extent, FileMap, Grant, Inline, ReadResponse};
+use holdfast_proto::meta::{
+    Batch, ChunkRecord, CommitResult, Extent, FileMap, Grant, Inline, MutateResponse, ReadResponse, mutation,
+};
 
 const FILE: InodeId = InodeId(5);
 
@@ -194,5 +197,86 @@ fn attributes_of_unflushed_data_are_lent_only_if_the_commit_will_leave_them() {
         assert_eq!(bench.core.lend_attributes(FILE, bench.now).map(|(attr, _)| attr.size_bytes), lent_bytes);
         bench.core.cache.lease(FILE).unwrap().is_yielding = true;
         assert_eq!(bench.core.lend_attributes(FILE, bench.now), None);
+    }
+}
+
+#[test]
+fn encryption_and_a_single_replica_need_an_opt_in() {
+    for (encrypts, is_replicated, wants_inline, takes_first_syncs, first_and_later) in [
+        (false, true, false, true, (true, true)),
+        (false, false, false, true, (false, true)),
+        (false, false, true, true, (true, true)),
+        (false, true, true, false, (false, true)),
+        (true, true, false, true, (false, false)),
+        (true, true, true, true, (true, true)),
+        (true, true, true, false, (false, false)),
+    ] {
+        let (mut inlining, settings) = (Inlining::default(), Settings { encrypts, wants_inline, ..settings() });
+        inlining.follow(
+            &ReadResponse { takes_inline: true, takes_first_syncs, is_replicated, ..Default::default() },
+            &settings,
+        );
+        assert_eq!((inlining.is_on && inlining.takes_first_syncs, inlining.is_on), first_and_later);
+    }
+}
+
+#[test]
+fn a_first_sync_goes_inline_unless_the_table_is_crowded_and_a_later_one_even_then() {
+    for is_crowded in [false, true] {
+        let mut bench = Bench::mounted();
+        let handle = held(&mut bench);
+        bench.core.inlining.takes_first_syncs = true;
+        if is_crowded {
+            bench.core.inlining.crowded(bench.now);
+        }
+        assert_eq!([(); 2].map(|()| goes_inline(&mut bench, handle, &[(0, 100)])), [!is_crowded, true]);
+    }
+}
+
+fn batch_of(send: &Send) -> Batch {
+    let mutation::Op::Batch(batch) = change_of(send) else { panic!("a batch: {send:?}") };
+    batch.clone()
+}
+
+/// The fsync of a file whose creation is deferred, and its only request.
+fn syncing_new_file() -> (Bench, OpId, Send) {
+    let (mut bench, _, new) = with_deferred_file();
+    (bench.core.inlining.is_on, bench.core.inlining.takes_first_syncs) = (true, true);
+    bench.written(new, 0, 100);
+    let (sync, send) = (bench.fsync(new), bench.take("Batch"));
+    assert_eq!((batch_of(&send).changes.len(), batch_of(&send).files.len()), (1, 1));
+    assert_eq!((bench.done(sync), bench.puts.len(), bench.count("Commit")), (None, 0, 0));
+    (bench, sync, send)
+}
+
+#[test]
+fn a_deferred_create_and_its_first_sync_take_one_round() {
+    let (mut bench, sync, send) = syncing_new_file();
+    bench.mutated(&send, MutateResponse { commits: vec![CommitResult::default()], ..mutate_says(Code::Ok) });
+    assert_eq!(bench.done(sync), Some(Ok(())));
+
+    let (mut bench, sync, send) = syncing_new_file();
+    bench.mutated(&send, mutate_says(Code::SessionExpired));
+    assert_eq!(bench.done(sync), LOST);
+}
+
+#[test]
+fn refused_data_goes_to_the_datanodes_and_costs_no_deferred_change() {
+    for is_batch_refused in [false, true] {
+        let (mut bench, sync, mut send) = syncing_new_file();
+        if is_batch_refused {
+            bench.mutated(&send, mutate_says(Code::NoSpace));
+            let refused = std::mem::replace(&mut send, bench.take("Batch"));
+            assert_eq!(batch_of(&send), Batch { files: Vec::new(), ..batch_of(&refused) });
+        }
+        bench.mutated(&send, mutate_says(Code::Ok));
+        let question = bench.take("GetAttr");
+        bench.read(&question, ReadResponse::default());
+        bench.later(Duration::from_millis(100));
+        assert_eq!((bench.done(sync), bench.puts.len()), (None, 1));
+        bench.store_all();
+        let commit = bench.take("Commit");
+        bench.mutated(&commit, MutateResponse { commits: vec![CommitResult::default()], ..mutate_says(Code::Ok) });
+        assert_eq!(bench.done(sync), Some(Ok(())));
     }
 }

@@ -100,3 +100,15 @@ fn an_older_mount_waits_for_the_spill() {
     world.run(11_000);
     assert_eq!(code(&mut world, false), Code::Ok);
 }
+
+#[test]
+fn rounds_are_more_frequent_only_while_much_is_spilled() {
+    for (pages_count, is_busy) in [(128, false), (420, true)] {
+        let mut world = with_pages(pages_count);
+        let begun_ms = world.rig.now_ms;
+        world.round();
+        assert_eq!(world.repacker.pause_ms(begun_ms) < ROUND_INTERVAL_MS, is_busy);
+        world.run(2_000);
+        assert_eq!(world.repacker.pause_ms(world.rig.now_ms), ROUND_INTERVAL_MS);
+    }
+}

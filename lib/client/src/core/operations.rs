@@ -25,6 +25,8 @@ const FLUSH_DEADLINE: Duration = Duration::from_millis(FLUSH_DEADLINE_MS as u64)
 pub(super) struct Operation {
     begun: Moment,
     deadline: Moment,
+    /// The end of the journal when it began.
+    pub(super) position: u64,
     pub(super) state: State,
 }
 
@@ -111,7 +113,8 @@ pub(super) enum Then {
 impl Core {
     pub(super) fn begin(&mut self, op: OpId, call: Call) {
         let (begun, deadline) = (self.now, self.now + DEADLINE);
-        self.operations.insert(op, Box::new(Operation { begun, deadline, state: State::Starting }));
+        self.operations
+            .insert(op, Box::new(Operation { begun, deadline, position: self.journal.end(), state: State::Starting }));
         self.dispatch(op, call).unwrap_or_else(|error| self.finish(op, Err(error)));
     }
 

@@ -148,12 +148,14 @@ impl Core {
         }
     }
 
-    /// Goes on with an operation once all deferred changes so far are durable.
+    /// Goes on with an operation once all deferred changes so far are durable. An fsync waits only for those that preceded it.
     pub(super) fn drain(&mut self, op: OpId, then: Then) {
-        if self.journal.has_applied(self.journal.end()) || self.settings.sabotage == Sabotage::JournalNotSynced {
+        let fsync = self.operations.get(&op).filter(|_| matches!(then, Then::Synced(_)));
+        let position = fsync.map_or(self.journal.end(), |operation| operation.position);
+        if self.journal.has_applied(position) || self.settings.sabotage == Sabotage::JournalNotSynced {
             return self.go_on(op, then);
         }
-        self.journal.follow(self.journal.end(), Follower::Op(op));
+        self.journal.follow(position, Follower::Op(op));
         self.set(op, State::Draining(then));
     }
 

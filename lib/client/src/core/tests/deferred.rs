@@ -11,7 +11,7 @@ use holdfast_proto::meta::{
 
 pub(super) const LOST: Option<Result<(), Error>> = Some(Err(Error::SessionLost));
 
-fn create(name: &'static str) -> CreateNode {
+pub(super) fn create(name: &'static str) -> CreateNode {
     CreateNode {
         parent: InodeId::ROOT.0,
         name: name.into(),

@@ -4,7 +4,7 @@ use super::super::effects::{Call, PlanPiece, Reading, Send};
 use super::super::flush::DIRTY_AGE_MAX;
 use super::super::*;
 use super::bench::{BOTH, Bench, change_of, commit_of, mutate_says, settings};
-use super::deferred::{LOST, with_deferred_file};
+use super::deferred::{LOST, create, with_deferred_file};
 use crate::WriteAt;
 use holdfast_common::{FileOffset, Rights};
 use holdfast_proto::meta::{
@@ -252,6 +252,8 @@ fn syncing_new_file() -> (Bench, OpId, Send) {
 #[test]
 fn a_deferred_create_and_its_first_sync_take_one_round() {
     let (mut bench, sync, send) = syncing_new_file();
+    let later = bench.begin(Call::Create { request: create("later"), mode: BOTH });
+    assert!(matches!(bench.told.remove(&later), Some(Ok(Answer::Opened(..)))), "it is deferred");
     bench.mutated(&send, MutateResponse { commits: vec![CommitResult::default()], ..mutate_says(Code::Ok) });
     assert_eq!(bench.done(sync), Some(Ok(())));
 

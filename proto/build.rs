@@ -17,6 +17,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".holdfast.cluster")
         .boxed(".holdfast.meta.ReadResponse.report")
         .boxed(".holdfast.volume.Policy.replica")
+        .boxed(".holdfast.volume.Policy.rates")
+        .boxed(".holdfast.lease.Watch.rates")
         .boxed(".holdfast.control.Volume.dedupe")
         .boxed(".holdfast.duty.ReportDutiesRequest.if_silent")
         .boxed(".holdfast.control.TableReport.dedupe")

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use holdfast_client::handover::{Ledger, Standby};
-use holdfast_client::{Error, FileSystem, NodeKind};
+use holdfast_client::{Error, FileSystem, NodeKind, RateLimits};
 use holdfast_common::InodeId;
 use holdfast_control::{host_name, retry_while, volmgrs_of};
 use holdfast_process::cache::CacheConfig;
@@ -56,6 +56,8 @@ pub struct MountRequest {
     pub inlines: Option<bool>,
     /// The zone to read from.
     pub zone: Option<String>,
+    /// The mount's own limits.
+    pub rate_limits: RateLimits,
     /// The credential.
     pub identity: MountIdentity,
     /// By default it is derived from the mount point.
@@ -76,6 +78,7 @@ impl MountRequest {
             cache: CacheConfig::default(),
             inlines: None,
             zone: None,
+            rate_limits: RateLimits::default(),
             identity,
             client_key: None,
             pid: std::process::id(),
@@ -95,6 +98,7 @@ impl MountRequest {
             inlines: self.inlines,
             disk_cache: self.cache.open()?,
             zone: self.zone.clone(),
+            rate_limits: self.rate_limits,
             async_directories: self.options.async_directories(),
             ..Opener::new(SessionKind::Mount, volmgrs_of(&self.volmgr), &self.volume, self.identity.clone())
         })

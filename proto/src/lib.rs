@@ -31,6 +31,7 @@ mod labels;
 mod locks;
 mod master_keys;
 mod operations;
+mod rates;
 mod records;
 mod replication;
 mod requesters;

@@ -19,6 +19,8 @@ impl Replica {
     pub const OWN_TRASH_YIELDS: u32 = 4;
     /// The bit for `has_feed`.
     pub const OWN_FEED: u32 = 8;
+    /// The bit for `rates`.
+    pub const OWN_RATES: u32 = 16;
 
     /// Whether the live tree equals the shown snapshot.
     #[must_use]

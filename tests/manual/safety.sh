@@ -29,6 +29,11 @@ follow docs/operate/quotas.md#set-a-quota
 query 'length == 2' quota list demo
 follow docs/operate/quotas.md#see-your-own-quotas
 
+follow docs/operate/rate-limits.md#limit-a-volume
+query '.rate_limits.operations_per_s == 5000' volume show demo
+follow docs/operate/rate-limits.md#limit-a-client
+query '.[0].rate_limits.write_bytes_per_s == 20971520' client list demo
+
 follow docs/access/change-feed.md#watch-a-directory
 follow docs/access/change-feed.md#resume
 grep -F /inbox/new changes.json

@@ -1,16 +1,23 @@
 //! `holdfast client ...`: who has a volume mounted.
 
-use anyhow::{Result, bail};
-use clap::Subcommand;
+use anyhow::{Result, bail, ensure};
+use clap::{ArgGroup, Subcommand};
 use holdfast_admin::{Admin, Table};
 use holdfast_proto::control::Volume;
 use holdfast_proto::meta::SessionInfo;
+use holdfast_proto::volume::{Policy, Rates};
 use serde_json::json;
 
+use super::rates::{self, RateArgs};
 use crate::common::admin::{Administer, cell, print};
 use crate::common::lists::{self, List};
 use crate::common::location::{Access, Location, VOLUME, VOLUME_OR_ALL};
 use crate::common::output::listing;
+use crate::common::place::with_sessions;
+use crate::identity::MountIdentity;
+
+/// Limits of disconnected clients are kept while fewer clients have any: a gateway closes its idle sessions.
+const REMEMBERED_CLIENTS_MAX: usize = 64;
 
 const CLIENT_EXAMPLES: &str = "\
 Evict a client whose host is down, or that must stop writing. If it is still running, it opens a new
@@ -18,6 +25,7 @@ session automatically.
 
 Examples:
   holdfast client list photos
+  holdfast client set photos 17 --write-limit 20M --ops-limit 500
   holdfast client evict photos 17";
 
 #[derive(Debug, Subcommand)]
@@ -27,6 +35,19 @@ pub(crate) enum ClientCommand {
     List {
         #[arg(help = VOLUME_OR_ALL)]
         volume: Option<Location>,
+    },
+    /// Change the rate limits of a running client
+    ///
+    /// They replace the client's own, such as mount options; 'off' restores those. They apply to each
+    /// client that has the same MOUNT in 'holdfast client list', also after it reconnects.
+    #[command(group(ArgGroup::new("settings").args(["read_limit", "write_limit", "ops_limit"]).required(true).multiple(true)))]
+    Set {
+        #[arg(help = VOLUME)]
+        volume: Location,
+        /// Client ID; see 'holdfast client list'
+        client: u64,
+        #[command(flatten)]
+        limits: RateArgs,
     },
     /// Evict a client; its unflushed writes are lost
     Evict {
@@ -41,6 +62,12 @@ pub(crate) enum ClientCommand {
 pub(crate) async fn run(args: Administer<ClientCommand>) -> Result<()> {
     let (volume, client) = match args.command {
         ClientCommand::List { volume } => return lists::of_volume(&args.admin, volume.as_ref(), list).await,
+        ClientCommand::Set { volume, client, limits } => {
+            let source = volume.volume(&args.admin.volmgr(), Access::Change).await?;
+            let set = Box::pin(set_limits(&source.volmgr, &source.volume, client, &limits)).await?;
+            let text = format!("rate limits of client {client}: {}", rates::text(set));
+            return print(args.admin.json, json!({ "id": client, "rate_limits": rates::json_of(set) }), text);
+        }
         ClientCommand::Evict { volume, client } => (volume, client),
     };
     let (admin, volume) = volume.connect(&args.admin, Access::Change).await?;
@@ -53,22 +80,51 @@ pub(crate) async fn run(args: Administer<ClientCommand>) -> Result<()> {
     print(args.admin.json, json!({ "evicted": client }), text)
 }
 
+/// Returns the limits that the client then has.
+async fn set_limits(volmgr: &str, volume: &str, client: u64, limits: &RateArgs) -> Result<Rates> {
+    with_sessions(None, async |sessions| {
+        let fs = sessions.open(volmgr, volume, &MountIdentity::of_command(volume)).await?;
+        let all = fs.sessions().await?;
+        let Some(SessionInfo { description, protocol_level, .. }) = all.iter().find(|it| it.session == client) else {
+            bail!("volume '{volume}' has no client {client}; see 'holdfast client list {volume}'")
+        };
+        ensure!(
+            protocol_level.is_none_or(|level| level >= rates::PROTOCOL_LEVEL_MIN),
+            "client {client} does not support rate limits; upgrade it first"
+        );
+        let change = |policy: &mut Policy| {
+            if let Some(stored) = policy.rates.as_mut().filter(|it| it.clients.len() >= REMEMBERED_CLIENTS_MAX) {
+                stored.clients.retain(|limited| all.iter().any(|it| it.description == limited.description));
+            }
+            policy
+                .set_client_rates(description, limits.applied_to(policy.client_rates(description).unwrap_or_default()));
+            anyhow::Ok(())
+        };
+        fs.change_policy(change).await?;
+        let set = fs.sessions().await?.into_iter().find(|it| it.session == client).map(|it| it.rates);
+        ensure!(!limits.sets_a_limit() || set != Some(None), rates::NOT_STORED);
+        Ok(set.flatten().unwrap_or_default())
+    })
+    .await
+}
+
 async fn list(admin: &Admin, volume: &Volume) -> Result<List> {
     let mut table = Table::of(admin, volume)?;
     let clients = table.sessions().await?;
-    let line = |client: &SessionInfo| json!({ "id": client.session, "mount": client.description, "since_ns": client.opened_ns, "protocol_level": client.protocol_level, "credential": client.credential });
+    let line = |client: &SessionInfo| json!({ "id": client.session, "mount": client.description, "since_ns": client.opened_ns, "protocol_level": client.protocol_level, "credential": client.credential, "rate_limits": rates::json_of(client.rates.unwrap_or_default()) });
     let rows = clients.iter().map(|client| {
         vec![
             client.session.to_string(),
             client.description.clone(),
             cell(client.protocol_level),
             cell(client.credential.as_ref()),
+            cell(client.rates.map(rates::text)),
         ]
     });
     let text = if clients.is_empty() {
         format!("volume '{}' has no clients", volume.name)
     } else {
-        listing(["CLIENT", "MOUNT", "LEVEL", "CREDENTIAL"], rows)
+        listing(["CLIENT", "MOUNT", "LEVEL", "CREDENTIAL", "LIMITS"], rows)
     };
     Ok((clients.iter().map(line).collect(), text))
 }

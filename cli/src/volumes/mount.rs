@@ -23,6 +23,8 @@ Mount options:
   memory=SIZE        Memory for caches and pending writes, at least 32M [default: 512M]
   cache_dir=DIR      Cache the data that is read in this directory on a local disk
   cache_size=SIZE    Size of the disk cache, at least 64M [default: 10G]
+  read_limit=SIZE, write_limit=SIZE, ops_limit=COUNT
+                     Limits per second; change them with 'holdfast client set' [default: off]
   metrics=ADDRESS    Serve Prometheus metrics at http://ADDRESS/metrics
   open_metrics       Serve the metrics to everyone, although the mount has a credential
   retry=DURATION     Wait this long for an unavailable cluster [default: $HOLDFAST_MOUNT_RETRY, or 0]
@@ -205,6 +207,9 @@ fn remount(args: &MountArgs) -> Result<()> {
     // Not an error: mount(8) also repeats the options in fstab, which the mount may already have.
     if options.async_directories().is_some() {
         eprintln!("holdfast: a remount does not change sync, dirsync or asyncdirs; to change them, unmount first");
+    }
+    if args.options.iter().any(|option| option.contains("_limit=")) {
+        eprintln!("holdfast: a remount does not change rate limits; use 'holdfast client set'");
     }
     options.remount(&args.target).with_context(|| format!("cannot remount {}", args.target.display()))
 }

@@ -111,8 +111,11 @@ async fn create(args: &AdminArgs, asked: &CreateVolumeArgs) -> Result<()> {
     policy::check_creator(&asked.policy)?;
     let admin = connect(&volmgr).await?;
     let volume = admin.create_volume(creation(name.clone(), async_dirs, asked)).await?;
-    let unset =
-        || format!("volume '{name}' was created without --mode, --trash and --change-feed; see 'holdfast volume set'");
+    let unset = || {
+        format!(
+            "volume '{name}' was created without --mode, --trash, --change-feed and rate limits; see 'holdfast volume set'"
+        )
+    };
     let summary = policy::set(&volmgr, &name, &asked.policy, false).await.with_context(unset)?;
     check_async_dirs(&volume, async_dirs)?;
     print_volume(&volume, Some(summary.unwrap_or_default()), survival(&admin, &volume).await, args.json)

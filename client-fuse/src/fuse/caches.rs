@@ -118,6 +118,10 @@ impl Caches {
 }
 
 impl Kernel for Caches {
+    fn is_notifying(&self) -> bool {
+        self.pages.is_notifying()
+    }
+
     fn invalidate(&self, what: Invalidation) -> Pin<Box<dyn Future<Output = bool> + Send>> {
         let (Invalidation::Attributes { inode, .. }
         | Invalidation::Name { directory: inode, .. }

@@ -31,6 +31,7 @@ pub(crate) struct AdapterState {
 impl Adapter {
     /// Stops reading requests, and waits until only parked ones are unanswered and all data is flushed. [`Self::proceed`] undoes it.
     pub(crate) async fn drain(&self, intake: &Intake) -> Result<(), Error> {
+        let _exemption = self.file_system.suspend_rate_limits();
         let mut parked_at = Instant::now();
         loop {
             self.activity.set_parking(true);

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail};
 use holdfast_control::Volmgrs;
 use holdfast_process::cache::CacheConfig;
 use holdfast_process::identity::MountIdentity;
-use holdfast_process::units::{parse_duration, parse_size};
+use holdfast_process::units::{parse_bandwidth, parse_duration, parse_operations, parse_size};
 
 use super::retry;
 use crate::mount::MountOptions;
@@ -66,6 +66,7 @@ pub(super) fn request_of(args: &Invocation) -> Result<Request> {
     let (mut options, mut metrics, mut open_metrics) = (Vec::new(), None, false);
     let mut retry = std::env::var(retry::VARIABLE).ok().filter(|time| !time.is_empty());
     for option in &args.options {
+        let invalid = || format!("invalid mount option '{option}'");
         match option.split_once('=') {
             Some(("memory", size)) => {
                 let size = parse_size(size)?;
@@ -88,6 +89,15 @@ pub(super) fn request_of(args: &Invocation) -> Result<Request> {
             None if option == "open_metrics" => open_metrics = true,
             Some(("zone", "")) => bail!("mount option 'zone' requires the name of a zone, or 'none'"),
             Some(("zone", name)) => mount.zone = Some(name.to_owned()),
+            Some(("read_limit", rate)) => {
+                mount.rate_limits.read_bytes_per_s = parse_bandwidth(rate).with_context(invalid)?
+            }
+            Some(("write_limit", rate)) => {
+                mount.rate_limits.write_bytes_per_s = parse_bandwidth(rate).with_context(invalid)?
+            }
+            Some(("ops_limit", rate)) => {
+                mount.rate_limits.operations_per_s = parse_operations(rate).with_context(invalid)?
+            }
             Some(("retry", time)) => retry = Some(time.to_owned()),
             None if option == "inline" || option == "noinline" => mount.inlines = Some(option == "inline"),
             _ if args.sloppy && MountOptions::parse(option).is_err() => {}

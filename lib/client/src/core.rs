@@ -39,6 +39,7 @@ pub(crate) mod members;
 pub(crate) mod naming;
 mod opening;
 mod operations;
+pub(crate) mod pacing;
 mod packer;
 mod pending;
 mod plan;
@@ -173,6 +174,7 @@ pub(crate) struct Core {
     writers: VecDeque<OpId>,
     memory: Memory,
     throttle: Throttle,
+    pub(crate) pacing: pacing::Pacing,
     lanes: lanes::Lanes,
     readers: readahead::Readers,
     /// The most that was held at the end of a step.
@@ -234,6 +236,7 @@ impl Core {
             lanes: lanes::Lanes::default(),
             throttle: Throttle::new(settings.dirty_first_bytes, settings.dirty_bytes),
             readers: readahead::Readers::default(),
+            pacing: pacing::Pacing::default(),
             most_held_bytes: 0,
             quotas: QuotaReservations::new(settings.limited, now),
             heeding: rules::Heeding::default(),

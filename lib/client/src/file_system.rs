@@ -7,6 +7,7 @@ mod dedupe;
 mod deprecated;
 mod gateway;
 pub(crate) mod handover;
+mod limits;
 mod locks;
 pub(crate) mod losses;
 mod manage;
@@ -21,6 +22,7 @@ pub use crate::mount::MountConfig;
 pub use crate::types::FileHandle;
 pub use builder::MountBuilder;
 pub use cached::{CachedDirectory, CachedEntry};
+pub use limits::RateLimits;
 
 use crate::core::effects::{Answer, Call};
 use crate::core::missing;
@@ -288,9 +290,9 @@ impl FileSystem {
         self.mounted.shell.run(call)
     }
 
-    /// No `async`: the question is asked now, and no future holds it.
+    /// No `async`: the question is asked now unless rates are limited, and no future holds it.
     fn ask(&self, op: read_request::Op) -> impl Future<Output = Result<Box<ReadResponse>, Error>> + '_ {
-        let running = self.run(Call::Ask(op));
+        let running = self.run_paced(Call::Ask(op));
         async move {
             match running.await? {
                 Answer::Read(response) => Ok(response),
@@ -314,7 +316,7 @@ impl FileSystem {
     }
 
     fn change(&self, call: Call) -> impl Future<Output = Result<Box<MutateResponse>, Error>> + '_ {
-        let running = self.check_writable().map(|()| self.run(call));
+        let running = self.check_writable().map(|()| self.run_paced(call));
         async move {
             match running?.await? {
                 Answer::Mutated(response) => Ok(response),

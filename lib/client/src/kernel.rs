@@ -30,6 +30,11 @@ pub enum Invalidation {
 pub trait Kernel: Send + Sync + 'static {
     /// Ends when the cache is dropped; with false if that failed.
     fn invalidate(&self, what: Invalidation) -> Pin<Box<dyn Future<Output = bool> + Send>>;
+
+    /// Whether the kernel is being told to drop something. Reads then do not wait long for a rate limit, for they hold locks of pages.
+    fn is_notifying(&self) -> bool {
+        false
+    }
 }
 
 /// Use of the page cache by a handle that was just opened.

@@ -48,7 +48,7 @@ pub use disk_cache::DiskCache;
 pub use error::{CallFailed, Error, UnflushedFile};
 #[doc(hidden)]
 pub use file_system::traversal::Pages;
-pub use file_system::{CachedDirectory, CachedEntry, FileSystem, MountBuilder};
+pub use file_system::{CachedDirectory, CachedEntry, FileSystem, MountBuilder, RateLimits};
 pub use holdfast_common::Owner;
 pub use holdfast_proto::lease::Lock;
 #[doc(hidden)]

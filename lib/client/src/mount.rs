@@ -60,6 +60,7 @@ pub(crate) struct Options {
     pub(crate) credential: Option<Source>,
     pub(crate) connections: Option<Arc<Connections>>,
     pub(crate) never_hedges: bool,
+    pub(crate) rate_limits: crate::RateLimits,
     pub(crate) zone: Option<String>,
     pub(crate) disk_cache: Option<DiskCache>,
     pub(crate) volume_key: Option<VolumeKey>,
@@ -218,6 +219,7 @@ impl Mounted {
         let mut members = Members::default();
         members.learn_endpoints(&volume.metanodes);
         let shell = Shell::start(|now| Core::new(settings, members, now), (network, runtime), id, encryption);
+        shell.set_own_limits(options.rate_limits.each());
         shell.run(Call::Start).await?;
         let reader = Arc::new(ChunkReader {
             shell: Arc::clone(&shell),

@@ -5,6 +5,7 @@
 //! under way goes on as a task of the runtime, for a mutation that was sent must be answered (R8).
 
 mod invalidating;
+mod limiting;
 
 use crate::Error;
 use crate::core::Core;
@@ -47,6 +48,7 @@ struct Inner {
     armed: Option<Moment>,
     ledger: Option<Writer>,
     stale_pages: StalePages,
+    rate_gauges: holdfast_metrics::RateGauges,
 }
 
 /// What a step brought. Outcomes and the timer were looked at under the lock.
@@ -85,6 +87,7 @@ pub(crate) struct Shell {
     volume: VolumeId,
     pub(crate) encryption: Option<Encryption>,
     timer: Notify,
+    limiter: limiting::Limiter,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) kernel: OnceLock<Weak<dyn Kernel>>,
     pub(crate) lock_waits: LockWaits,
@@ -105,6 +108,7 @@ impl Shell {
             armed: None,
             ledger: None,
             stale_pages: StalePages::default(),
+            rate_gauges: holdfast_metrics::RateGauges::new(volume.0),
         };
         let shell = Arc::new(Self {
             inner: Locked::new(inner),
@@ -114,6 +118,7 @@ impl Shell {
             volume,
             encryption,
             timer: Notify::new(),
+            limiter: limiting::Limiter::default(),
             runtime,
             kernel: OnceLock::new(),
             lock_waits: LockWaits::default(),
@@ -170,6 +175,7 @@ impl Shell {
         self.inner.with(|inner| {
             // Under the lock, so that a later step has a later time.
             let effects = inner.core.step(self.now(), input);
+            self.publish_limits(inner);
             inner.take(effects)
         })
     }

@@ -45,10 +45,12 @@ pub enum Layer {
     S3,
     /// A client's cache on a local disk.
     DiskCache,
+    /// Waits of a client for its rate limits.
+    RateLimit,
 }
 
 impl Layer {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Fuse,
         Self::Metadata,
         Self::Shards,
@@ -59,6 +61,7 @@ impl Layer {
         Self::Disk,
         Self::S3,
         Self::DiskCache,
+        Self::RateLimit,
     ];
 
     /// As labels have it.
@@ -75,6 +78,7 @@ impl Layer {
             Self::Disk => "disk",
             Self::S3 => "s3",
             Self::DiskCache => "disk_cache",
+            Self::RateLimit => "rate_limit",
         }
     }
 }
@@ -181,6 +185,47 @@ impl Drop for CacheSpace {
     }
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Limited {
+    volume_id: u64,
+    resource: &'static str,
+}
+
+static RATE_LIMITS: LazyLock<Family<Limited, Gauge>> = LazyLock::new(Family::default);
+
+/// Reports the rate limits of one session until it is dropped. Those of one volume add up.
+#[derive(Debug)]
+pub struct RateGauges {
+    volume_id: u64,
+    reported: [i64; 3],
+}
+
+impl RateGauges {
+    /// Reports nothing yet.
+    #[must_use]
+    pub fn new(volume_id: u64) -> Self {
+        Self { volume_id, reported: [0; 3] }
+    }
+
+    /// Bytes read, bytes written and operations a second; 0 is unlimited.
+    pub fn set(&mut self, limits: [u64; 3]) {
+        let resources = ["read_bytes", "write_bytes", "operations"];
+        for ((resource, reported), limit) in resources.into_iter().zip(&mut self.reported).zip(limits) {
+            let limit = limit.try_into().unwrap_or(i64::MAX);
+            if limit != *reported {
+                let labels = Limited { volume_id: self.volume_id, resource };
+                RATE_LIMITS.get_or_create(&labels).inc_by(limit - std::mem::replace(reported, limit));
+            }
+        }
+    }
+}
+
+impl Drop for RateGauges {
+    fn drop(&mut self) {
+        self.set([0; 3]);
+    }
+}
+
 type Source = Box<dyn Fn(&mut Registry) + Send>;
 static SOURCES: Mutex<Vec<Source>> = Mutex::new(Vec::new());
 
@@ -218,6 +263,11 @@ fn register_common(registry: &mut Registry) {
     registry.register_with_unit("holdfast_metadata_memory", help, Unit::Bytes, metadata.clone());
     let help = "Memory at which a metanode's metadata tables refuse to grow";
     registry.register_with_unit("holdfast_metadata_memory_limit", help, Unit::Bytes, metadata_limits.clone());
+    registry.register(
+        "holdfast_rate_limit",
+        "Current limit of a client for each second; 0 is unlimited",
+        RATE_LIMITS.clone(),
+    );
     let [used, limit] = CACHE_SPACE.clone();
     registry.register_with_unit("holdfast_disk_cache_used", "Size of the disk cache's files", Unit::Bytes, used);
     registry.register_with_unit("holdfast_disk_cache_limit", "Configured size of the disk cache", Unit::Bytes, limit);

@@ -148,6 +148,7 @@ fn merge_policy(own: &mut Policy, given: &Policy, precedence: Precedence) {
         trash_yields,
         has_feed,
         has_trash_limits: _,
+        rates: _,
         version: _,
         mode: _,
         replica: _,
@@ -159,6 +160,10 @@ fn merge_policy(own: &mut Policy, given: &Policy, precedence: Precedence) {
     merge(&mut own.trash_limit_bytes, trash_limit_bytes, is_open(Replica::OWN_TRASH_LIMIT), precedence);
     merge(&mut own.trash_yields, trash_yields, is_open(Replica::OWN_TRASH_YIELDS), precedence);
     merge(&mut own.has_feed, has_feed, is_open(Replica::OWN_FEED), precedence);
+    // The limits of single clients stay with the volume that those use.
+    let mut total = own.total_rates();
+    merge(&mut total, given.total_rates(), is_open(Replica::OWN_RATES), precedence);
+    own.set_total_rates(total);
 }
 
 /// The name of each setting, and its request if it has a place.

@@ -19,6 +19,23 @@ pub fn parse_quota(text: &str) -> Result<u64, NoSize> {
     if is_none { Ok(0) } else { parse_size(text) }
 }
 
+/// A text that is not a rate limit.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid limit '{0}': expected {1}, or 'off'")]
+pub struct NoLimit(String, &'static str);
+
+/// Reads bytes a second, such as 100M or 100M/s; 0 is unlimited. At the minimum, a request of 1 MiB still fits the longest delay.
+pub fn parse_bandwidth(text: &str) -> Result<u64, NoLimit> {
+    let rate = parse_quota(text.strip_suffix("/s").unwrap_or(text)).ok().filter(|it| *it == 0 || *it >= 64 << 10);
+    rate.ok_or_else(|| NoLimit(text.to_owned(), "bytes per second, at least 64K"))
+}
+
+/// Reads operations a second; 0 is unlimited.
+pub fn parse_operations(text: &str) -> Result<u64, NoLimit> {
+    let rate = text.parse().ok().or_else(|| parse_quota(text).ok().filter(|it| *it == 0));
+    rate.ok_or_else(|| NoLimit(text.to_owned(), "a whole number of operations per second"))
+}
+
 /// A text that is not a duration.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid duration '{0}' (whole seconds; examples: 30s, 10min, 1h30m, 1w, 0)")]

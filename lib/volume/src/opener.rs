@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use holdfast_client::handover::Standby;
-use holdfast_client::{Connections, DiskCache, Error, FileSystem, MountBuilder, MountConfig};
+use holdfast_client::{Connections, DiskCache, Error, FileSystem, MountBuilder, MountConfig, RateLimits};
 use holdfast_common::VolumeId;
 use holdfast_process::identity::MountIdentity;
 use holdfast_proto::meta::SessionKind;
@@ -43,6 +43,8 @@ pub struct Opener {
     pub connections: Option<Arc<Connections>>,
     /// The zone that reads prefer.
     pub zone: Option<String>,
+    /// The session's own limits.
+    pub rate_limits: RateLimits,
     /// `None` follows the volume's setting. Off by default, so that a change is durable when it returns.
     pub async_directories: Option<bool>,
 }
@@ -78,6 +80,7 @@ impl Opener {
             disk_cache: None,
             connections: None,
             zone: None,
+            rate_limits: RateLimits::default(),
             async_directories: Some(false),
         }
     }
@@ -101,7 +104,7 @@ impl Opener {
             ..defaults
         };
         let mut builder = FileSystem::builder(config).kind(self.kind).hedged_reads(needs_low_latency(self.kind));
-        builder = builder.connections(self.connections.clone());
+        builder = builder.connections(self.connections.clone()).rate_limits(self.rate_limits);
         if let Some(zone) = &self.zone {
             builder = builder.zone(zone);
         }

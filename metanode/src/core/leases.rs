@@ -11,6 +11,7 @@ mod deferring;
 mod directories;
 mod grants;
 mod ranges;
+mod rates;
 mod scarcity;
 mod switching;
 #[cfg(test)]
@@ -100,6 +101,7 @@ struct Holder {
     /// Number and answer of its last request about locks.
     last_lock: (u64, LockAnswer),
     progress: barrier::Progress,
+    rates: rates::Reported,
     /// Its host is shutting down.
     is_leaving: bool,
 }
@@ -131,6 +133,7 @@ pub(crate) struct Leases {
     pub(crate) stamp: u64,
     leases: BTreeMap<(InodeId, SessionId), Lease>,
     holders: BTreeMap<SessionId, Holder>,
+    rate_share: rates::Share,
     /// By inode and stamp.
     recalls: BTreeMap<(InodeId, u64), Pending>,
     fading: BTreeMap<(InodeId, SessionId), Fading>,

@@ -146,6 +146,11 @@ impl<V: View> Reader<'_, V> {
                 response.stat.get_or_insert_default().freeing_bytes = reclaiming::freeing_bytes(self.view);
                 Ok(())
             }
+            op @ Op::ListSessions(_) => {
+                self.view.table(|table| self.answer_from(table, op, response))?;
+                self.view.leases(|leases| leases.describe_rates(&mut response.sessions));
+                Ok(())
+            }
             op if reads_all(request) => {
                 // A frozen copy: nobody waits while it is read.
                 scan(&self.view.table(Table::clone), op, &holdfast_table::CheckProgress::default(), response);

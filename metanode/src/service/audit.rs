@@ -7,7 +7,7 @@ use holdfast_proto::MetaRequest;
 use holdfast_proto::dedupe::change::Step;
 use holdfast_proto::meta::change_hold::Change;
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::volume::{Account, manage};
+use holdfast_proto::volume::{Account, Policy, manage};
 use holdfast_table::Table;
 
 /// `None` for a request that is not recorded. The volume managers record the beginning of an import.
@@ -47,6 +47,7 @@ fn managed(change: &manage::Change, table: &Table) -> Option<String> {
     };
     match change {
         SetPolicy(new) => {
+            let rates = changed_rates(table.policy(), new);
             let [old, new] = [table.policy(), new].map(|it| {
                 let names = Vec::from_iter(it.replications.iter().map(|it| &it.name));
                 let limit = if it.trash_limit_bytes > 0 {
@@ -62,7 +63,8 @@ fn managed(change: &manage::Change, table: &Table) -> Option<String> {
                     it.has_feed
                 )
             });
-            (old != new).then_some(new)
+            let changes = Vec::from_iter((old != new).then_some(new).into_iter().chain(rates));
+            (!changes.is_empty()).then(|| changes.join("; "))
         }
         SetQuota(it) => {
             Some(format!("limit to {} bytes and {} inodes {}", it.limit_bytes, it.limit_inodes, account(it.account?)))
@@ -89,4 +91,20 @@ fn managed(change: &manage::Change, table: &Table) -> Option<String> {
         },
         RaiseBarrier(_) | PassBarrier(_) | Restore(_) | CountQuota(_) | MergeHistory(_) | Tick(_) => None,
     }
+}
+
+fn changed_rates(old: &Policy, new: &Policy) -> Vec<String> {
+    let Some(given) = &new.rates else { return Vec::new() };
+    let clients = old.rates.iter().chain([given]).flat_map(|it| &it.clients);
+    let names = std::collections::BTreeSet::from_iter(clients.map(|it| it.description.as_str()));
+    let of_clients = names
+        .into_iter()
+        .map(|name| (format!("client {name:?}"), [old, new].map(|it| it.client_rates(name).unwrap_or_default())));
+    let all = of_clients.chain([("the volume".to_owned(), [old, new].map(Policy::total_rates))]);
+    all.filter(|(_, [old, new])| old != new)
+        .map(|(subject, [_, new])| {
+            let [read, written, operations] = new.each();
+            format!("limit {subject} to {read} bytes read, {written} written and {operations} operations a second")
+        })
+        .collect()
 }

@@ -135,6 +135,9 @@ impl Table {
             }
             Op::Transact(op) if !op.locked().is_empty() => LOCK_LEVEL,
             Op::Transact(_) => OBJECTS_LEVEL,
+            Op::Manage(op) if matches!(&op.change, Some(Change::SetPolicy(it)) if it.rates.is_some()) => {
+                super::rates::RATES_LEVEL
+            }
             Op::Manage(op) if op.change.as_ref().is_some_and(needs_trash_level) => TRASH_LEVEL,
             Op::Manage(op) if matches!(op.change, Some(Change::Dedupe(_))) => STORAGE_LEVEL,
             Op::Manage(op)

@@ -55,6 +55,7 @@ mod personal;
 mod protection;
 mod query;
 mod quota;
+mod rates;
 mod read;
 mod records;
 mod remap;

@@ -23,6 +23,7 @@ const FIRST_POLICY: &Policy = &Policy {
     has_feed: false,
     replica: None,
     replications: Vec::new(),
+    rates: None,
 };
 
 /// Its repeated fields keep prost from deriving `Eq`.
@@ -66,6 +67,8 @@ impl Table {
             has_quotas: self.quotas.len() > 0,
             quota_bytes: Some(self.quota_bytes()),
             expects_outage: false,
+            assigned_rates: self.assigned_rates(session),
+            shared_rates: None,
         })
     }
 
@@ -156,7 +159,11 @@ impl Table {
             self.end_feed();
         }
         self.governance.commit_mode = self.governance.commit_mode.min(new.mode);
-        self.governance.policy = Some(Policy { version: new.version.wrapping_add(1), ..self.with_trash_limits(new) });
+        self.governance.policy = Some(Policy {
+            version: new.version.wrapping_add(1),
+            rates: self.rates_to_store(new),
+            ..self.with_trash_limits(new)
+        });
         Ok(())
     }
 

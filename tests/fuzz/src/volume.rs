@@ -9,8 +9,8 @@ use holdfast_proto::snapshots::{live, tagged};
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{
-    Account, ChargePurged, Diff, Manage, Policy, Purge, Query, Quota, Replica, Report, Requester, Restore, Schedule,
-    Snapshot,
+    Account, ChargePurged, Diff, Manage, Policy, Purge, Query, Quota, RatePolicy, Replica, Report, Requester, Restore,
+    Schedule, Snapshot,
 };
 use holdfast_table::Table;
 use std::ops::Range;
@@ -33,6 +33,9 @@ pub(crate) fn manage(input: &mut Input<'_>) -> Manage {
             replica: input
                 .maybe()
                 .map(|receiver| Box::new(Replica { receiver, shown: input.number(), ..Replica::default() })),
+            rates: input
+                .maybe()
+                .map(|rate| Box::new(RatePolicy { total: Some([rate; 3].into()), clients: Vec::new() })),
             ..Policy::default()
         }),
         3 => Change::SetQuota(Quota {

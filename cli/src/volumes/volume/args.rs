@@ -13,6 +13,7 @@ use crate::common::layout::{LayoutArgs, counts, domains};
 use crate::common::location::{Location, VOLUME, VOLUME_OR_ALL};
 use crate::common::output::{NoDuration, parse_quota};
 use crate::common::values::{is_off, on_or_off, one_of, parse_period, variants};
+use crate::volumes::rates::RateArgs;
 
 const EXPORT_HELP: &str = "\
 The export is a consistent snapshot of names, attributes and data locations. It does not back up file
@@ -125,7 +126,7 @@ impl CreateVolumeArgs {
 }
 
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("settings").args(["label", "zones", "mode", "trash_s", "trash_size", "trash_when_full", "change_feed"]).required(true).multiple(true)))]
+#[command(group(ArgGroup::new("settings").args(["label", "zones", "mode", "trash_s", "trash_size", "trash_when_full", "change_feed", "read_limit", "write_limit", "ops_limit"]).required(true).multiple(true)))]
 pub(crate) struct SetVolumeArgs {
     #[arg(help = VOLUME)]
     pub(crate) name: Location,
@@ -196,6 +197,8 @@ pub(crate) struct PolicyArgs {
     /// Whether changes are recorded for 'holdfast watch'
     #[arg(long, value_name = "STATE", value_parser = on_or_off())]
     pub(crate) change_feed: Option<bool>,
+    #[command(flatten)]
+    pub(crate) rates: RateArgs,
 }
 
 fn compressions() -> impl TypedValueParser<Value = Compression> {

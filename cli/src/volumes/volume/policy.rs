@@ -14,9 +14,11 @@ use crate::common::output::{show_duration, show_size};
 use crate::common::place::with_sessions;
 use crate::common::progress::waiting_for_mounts;
 use crate::identity::{self, MountIdentity};
+use crate::volumes::rates;
 
 fn is_empty(args: &PolicyArgs) -> bool {
     (args.mode, args.trash_s, args.trash_size, args.trash_when_full, args.change_feed) == (None, None, None, None, None)
+        && args.rates.is_empty()
 }
 
 /// Refuses a credential that could create a volume, but not give it these settings.
@@ -24,7 +26,7 @@ pub(super) fn check_creator(args: &PolicyArgs) -> Result<()> {
     let is_service = identity::of_command()?.claims().is_some_and(|it| matches!(it.grant, Some(Grant::Service(_))));
     ensure!(
         !is_service || is_empty(args),
-        "access denied: only an admin credential may set the mode, trash or change feed; no volume was created"
+        "access denied: only an admin credential may set the mode, trash, change feed or rate limits; no volume was created"
     );
     Ok(())
 }
@@ -67,6 +69,10 @@ pub(super) async fn set(volmgr: &str, name: &str, args: &PolicyArgs, yes: bool) 
             !is_limited || summary.policy.as_ref().is_some_and(|it| it.has_trash_limits),
             "the limits of the trash were not set; upgrade all metanodes first"
         );
+        ensure!(
+            !args.rates.sets_a_limit() || summary.policy.as_ref().is_some_and(|it| it.rates.is_some()),
+            rates::NOT_STORED
+        );
         Ok(Some(summary))
     })
     .await
@@ -84,11 +90,13 @@ fn apply(args: &PolicyArgs, policy: &mut Policy) -> Result<()> {
     policy.trash_limit_bytes = args.trash_size.unwrap_or(policy.trash_limit_bytes);
     policy.trash_yields = args.trash_when_full.unwrap_or(policy.trash_yields);
     policy.has_feed = args.change_feed.unwrap_or(policy.has_feed);
+    policy.set_total_rates(args.rates.applied_to(policy.total_rates()));
     if let Some(replica) = &mut policy.replica {
         replica.own_settings |= args.trash_s.map_or(0, |_| Replica::OWN_TRASH)
             | args.trash_size.map_or(0, |_| Replica::OWN_TRASH_LIMIT)
             | args.trash_when_full.map_or(0, |_| Replica::OWN_TRASH_YIELDS)
-            | args.change_feed.map_or(0, |_| Replica::OWN_FEED);
+            | args.change_feed.map_or(0, |_| Replica::OWN_FEED)
+            | if args.rates.is_empty() { 0 } else { Replica::OWN_RATES };
     }
     Ok(())
 }
@@ -105,7 +113,7 @@ pub(super) struct Fact {
     pub(super) value: Value,
 }
 
-pub(super) fn facts(summary: Option<Summary>) -> [Fact; 9] {
+pub(super) fn facts(summary: Option<Summary>) -> [Fact; 10] {
     let is_known = summary.is_some();
     let Summary { policy, trash_count, trash_bytes, snapshots_count, locked_count, .. } = summary.unwrap_or_default();
     let locked_count = locked_count.unwrap_or(0);
@@ -127,5 +135,6 @@ pub(super) fn facts(summary: Option<Summary>) -> [Fact; 9] {
         fact("snapshots", snapshots_count.to_string(), "snapshots", snapshots_count.into()),
         fact("object locks", locked_count.to_string(), "object_locks", locked_count.into()),
         fact("change feed", if policy.has_feed { "on" } else { "off" }.into(), "change_feed", policy.has_feed.into()),
+        fact("rate limits", rates::text(policy.total_rates()), "rate_limits", rates::json_of(policy.total_rates())),
     ]
 }

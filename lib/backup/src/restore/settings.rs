@@ -132,8 +132,9 @@ impl Configuration<'_> {
         self.set_volume(quota_bytes, Some(start.async_dirs).filter(|it| *it || self.replaces)).await?;
         let change = |own: &mut Policy| {
             if self.replaces {
-                let Policy { version, replica, replications, .. } = std::mem::take(own);
-                *own = Policy { version, replica, replications, ..given.clone() };
+                let Policy { version, replica, replications, rates, .. } = std::mem::take(own);
+                *own = Policy { version, replica, replications, rates, ..given.clone() };
+                own.set_total_rates(given.total_rates());
             }
             own.set_mode(if given.mode() == Mode::Replica { Mode::ReadWrite } else { given.mode() });
         };

@@ -56,6 +56,7 @@ impl Heeding {
 impl Core {
     pub(super) fn heed_rules(&mut self, rules: Rules) {
         self.quotas.heed_limit(self.heeding.rules.quota_bytes, rules.quota_bytes, self.now);
+        self.pacing.heed(&rules, self.now);
         self.heeding.rules = rules;
     }
 

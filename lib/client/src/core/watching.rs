@@ -106,6 +106,7 @@ impl Core {
         let mut watch =
             Watch { term, number, heard, attach, barriers: Some(self.heeding.barriers()), ..Watch::default() };
         if self.watching.is_attached() {
+            watch.rates = self.pacing.report(self.now);
             watch.is_leaving = self.heeding.is_leaving;
             watch.kept = self.cache.kept.drain(..self.cache.kept.len().min(PAGE_MAX)).collect();
             (watch.done, self.watching.is_urgent) = (std::mem::take(&mut self.watching.done), false);
@@ -296,7 +297,7 @@ impl Core {
     pub(super) fn end_duties(&mut self, keys: impl RangeBounds<(InodeId, u64)> + Clone) {
         let mut duties = std::mem::take(&mut self.watching.duties);
         for (loan, began) in duties.range(keys.clone()).filter_map(|(_, it)| it.name_loan) {
-            self.cache.loans.contention.waited(loan, began, self.now);
+            self.cache.loans.contention.waited(loan.digested, began, self.now);
         }
         let ended: Vec<_> = duties.extract_if(keys, |_, duty| self.is_done(duty)).collect();
         self.watching.duties = duties;

@@ -6,7 +6,7 @@ use crate::credentials::Source;
 use crate::mount::{Identification, Mounted, Options};
 use crate::network::Network;
 use crate::runtime::Runtime;
-use crate::{Connections, DiskCache, Error, MountConfig};
+use crate::{Connections, DiskCache, Error, MountConfig, RateLimits};
 use holdfast_chunk::VolumeKey;
 use holdfast_common::VolumeId;
 use holdfast_proto::control::Volume;
@@ -46,6 +46,11 @@ impl MountBuilder {
     /// Whether a slow read also fetches other shards, which trades traffic for latency. On by default.
     pub fn hedged_reads(self, is_on: bool) -> Self {
         Self { options: Options { never_hedges: !is_on, ..self.options }, ..self }
+    }
+
+    /// Limits this client's bandwidth and operations. `holdfast client set` overrides them, and the volume's limits apply too.
+    pub fn rate_limits(self, rate_limits: RateLimits) -> Self {
+        Self { options: Options { rate_limits, ..self.options }, ..self }
     }
 
     /// Keeps the data that is read in a cache on a local disk. There is none by default.

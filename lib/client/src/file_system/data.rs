@@ -75,7 +75,7 @@ impl FileSystem {
     }
 
     async fn opened(&self, call: Call, open: OpenMode) -> Result<(Attributes, FileHandle), Error> {
-        let Answer::Opened(attr, handle) = self.run(call).await? else { return Err(missing()) };
+        let Answer::Opened(attr, handle) = self.run_paced(call).await? else { return Err(missing()) };
         let attributes = attributes_of(&attr)?;
         if open.write && !attributes.flags.allow_write(open.append) {
             self.release(handle).await?;
@@ -113,6 +113,7 @@ impl FileSystem {
         offset: u64,
         length_bytes: u32,
     ) -> Result<Vec<Bytes>, Error> {
+        self.pace_read(handle, offset, length_bytes).await;
         self.mounted.count_transfer(length_bytes.into());
         let mut first_advice = Advice::default();
         let runtime = &self.mounted.shell.runtime;
@@ -188,6 +189,7 @@ impl FileSystem {
         kill_suid_sgid: bool,
     ) -> Result<(), Error> {
         let at = at.into();
+        self.pace_write(data.len()).await;
         let mtime_ns = self.mounted.shell.runtime.wall_ns();
         self.mounted.count_transfer(data.len() as u64);
         let mut attempts_count = 1;

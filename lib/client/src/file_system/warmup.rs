@@ -34,6 +34,7 @@ impl FileSystem {
         length_bytes: u32,
     ) -> Result<Result<u64, Unavailable>, Error> {
         let Some(disk) = self.mounted.reader.disk.get() else { return Ok(Ok(0)) };
+        self.pace_read(handle, offset, length_bytes).await;
         // Unflushed data is in no chunk yet.
         self.run(Call::Commit(self.open_file(handle)?.1.inode)).await?;
         let mut reading = Reading::Layout;

@@ -47,7 +47,7 @@ impl Shell {
         }
         let shell = Arc::clone(self);
         self.spawn(Box::pin(async move {
-            if shell.notify_kernel(what).await {
+            if shell.unblocked(&what, shell.notify_kernel(what.clone())).await {
                 shell.put_in(Input::Invalidated(key));
             }
         }));

@@ -21,6 +21,9 @@ impl Lessor<'_> {
     /// Takes in what a session gives back. Nothing while there is nothing to tell it.
     pub(crate) fn watch(&mut self, session: SessionId, watch: &Watch, waited: Waited) -> Option<Watched> {
         let mut watched = Watched { term: self.all.term.0, rules: self.table.rules_for(session), ..Watched::default() };
+        if let Some(rules) = &mut watched.rules {
+            rules.shared_rates = self.share_rates(session, watch.rates.as_deref());
+        }
         watch.barriers.into_iter().for_each(|barriers| self.note_barriers(session, barriers));
         if let Some(page) = watch.attach.as_ref().filter(|_| watch.term == watched.term && !self.is_attached(session)) {
             self.attach(session, page);

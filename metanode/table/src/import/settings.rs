@@ -116,6 +116,9 @@ impl Table {
     fn keep_policy(&mut self, current: &Self) -> Kept {
         let old = self.policy().clone();
         let mut new = Policy { version: old.version, replica: old.replica.clone(), ..current.policy().clone() };
+        if old.rates.is_some() {
+            new.rates.get_or_insert_default();
+        }
         if self.replica().is_some() != current.replica().is_some() {
             (new.mode, new.replications) = (old.mode, old.replications.clone());
         }

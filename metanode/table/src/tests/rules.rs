@@ -229,3 +229,15 @@ fn the_feed_reports_paths_and_marks_its_end() {
     ];
     assert_eq!(events, [&expected.map(|(kind, path)| Some((kind, Bytes::from(path))))[..], &[None]].concat());
 }
+
+#[test]
+fn rate_limits_outlast_a_change_by_an_earlier_release_and_can_be_removed() {
+    let (mut fixture, mut policy, rates) = (Fixture::new(), Policy::default(), [1, 2, 3].into());
+    policy.set_client_rates("test", rates);
+    fixture.set_policy(policy.clone());
+    fixture.set_policy(Policy { trash_s: 60, ..Policy::default() });
+    assert_eq!(fixture.table.session_infos()[0].rates, Some(rates));
+    policy.set_client_rates("test", [0; 3].into());
+    fixture.set_policy(policy);
+    assert_eq!(fixture.table.policy().rates, None);
+}

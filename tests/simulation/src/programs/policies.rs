@@ -1,4 +1,4 @@
-//! Administrators change quotas, the mode, the trash and the feed while the other programs work.
+//! Administrators change quotas, the mode, the trash, the feed and rate limits while the other programs work.
 
 use holdfast_client::Error;
 use holdfast_common::InodeId;
@@ -83,6 +83,8 @@ pub(crate) async fn work_on_trash(mut desk: Desk) {
             let limits = ([0, 8192, 100_000][desk.random.index(3)], desk.random.chance(20));
             let _ = set_policy(&desk, |policy| (policy.trash_limit_bytes, policy.trash_yields) = limits).await;
         }
+        let rates = [[0; 3], [4 << 20, 4 << 20, 0], [0, 0, 2000]][desk.random.index(3)];
+        let _ = set_policy(&desk, |policy| policy.set_total_rates(rates.into())).await;
         for _ in 0..desk.random.below(20) {
             desk.pause(TRASH_PAUSE_MS).await;
             if desk.goes_on() {

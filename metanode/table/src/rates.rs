@@ -1,0 +1,26 @@
+//! Stores rate limits, which clients enforce (decision 106).
+
+use super::Table;
+use holdfast_common::SessionId;
+use holdfast_proto::meta::SessionKind;
+use holdfast_proto::volume::{Policy, RatePolicy, Rates};
+
+pub(super) const RATES_LEVEL: u32 = 19;
+
+impl Table {
+    /// An earlier release drops the field from a policy that it changes.
+    pub(super) fn rates_to_store(&self, new: &Policy) -> Option<Box<RatePolicy>> {
+        new.rates.as_ref().or(self.policy().rates.as_ref()).filter(|it| ***it != RatePolicy::default()).cloned()
+    }
+
+    pub(super) fn assigned_rates(&self, session: SessionId) -> Option<Rates> {
+        self.policy().client_rates(&self.sessions.get(&session)?.description)
+    }
+
+    /// The volume's limits, if they apply to this session. Administration is exempt.
+    pub fn total_rates_for(&self, session: SessionId) -> Option<Rates> {
+        let total = self.policy().total_rates().if_any()?;
+        let kind = SessionKind::try_from(self.sessions.get(&session)?.kind);
+        (!matches!(kind, Ok(SessionKind::Command | SessionKind::Csi))).then_some(total)
+    }
+}

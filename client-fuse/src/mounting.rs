@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use holdfast_client::handover::{Ledger, Standby};
-use holdfast_client::{Error, FileSystem, NodeKind, RateLimits};
+use holdfast_client::{Error, FileSystem, NodeKind, RateLimits, StreamSettings};
 use holdfast_common::InodeId;
 use holdfast_control::{host_name, retry_while, volmgrs_of};
 use holdfast_process::cache::CacheConfig;
@@ -58,6 +58,8 @@ pub struct MountRequest {
     pub zone: Option<String>,
     /// The mount's own limits.
     pub rate_limits: RateLimits,
+    /// Bounds of readahead, flush jobs and connections.
+    pub streams: StreamSettings,
     /// The credential.
     pub identity: MountIdentity,
     /// By default it is derived from the mount point.
@@ -79,6 +81,7 @@ impl MountRequest {
             inlines: None,
             zone: None,
             rate_limits: RateLimits::default(),
+            streams: StreamSettings::default(),
             identity,
             client_key: None,
             pid: std::process::id(),
@@ -99,6 +102,7 @@ impl MountRequest {
             disk_cache: self.cache.open()?,
             zone: self.zone.clone(),
             rate_limits: self.rate_limits,
+            streams: self.streams,
             async_directories: self.options.async_directories(),
             ..Opener::new(SessionKind::Mount, volmgrs_of(&self.volmgr), &self.volume, self.identity.clone())
         })

@@ -45,6 +45,9 @@ Mount options:
   [no]allow_other    Let other users access the mount [default: on for root only]
   max_read=SIZE      Maximum size of a read request from the kernel
   readahead=SIZE     How much the kernel reads ahead, and around a page fault [default: 256K]
+  prefetch=SIZE      Maximum that the mount reads ahead of one reader [default: memory / 6]
+  flush_jobs=COUNT   Concurrent large flushes [default: 4 to 64, by cores and delay]
+  connections=COUNT  Maximum bulk connections to each datanode [default: 4 to 8, by cores]
   transport=MODE     dev (/dev/fuse), uring (io_uring), or auto (io_uring if available) [default: dev]
   remount            Change the flags of an existing mount, such as ro or rw
 

@@ -98,6 +98,9 @@ pub(super) fn request_of(args: &Invocation) -> Result<Request> {
             Some(("ops_limit", rate)) => {
                 mount.rate_limits.operations_per_s = parse_operations(rate).with_context(invalid)?
             }
+            Some(("prefetch", size)) => mount.streams.prefetch_bytes = Some(parse_size(size).with_context(invalid)?),
+            Some(("flush_jobs", count)) => mount.streams.flush_jobs = Some(count_of(count).with_context(invalid)?),
+            Some(("connections", count)) => mount.streams.connections = Some(count_of(count).with_context(invalid)?),
             Some(("retry", time)) => retry = Some(time.to_owned()),
             None if option == "inline" || option == "noinline" => mount.inlines = Some(option == "inline"),
             _ if args.sloppy && MountOptions::parse(option).is_err() => {}
@@ -118,6 +121,10 @@ pub(super) fn request_of(args: &Invocation) -> Result<Request> {
         open_metrics,
         retry: retry.as_deref().map_or(Ok(Duration::ZERO), parse_duration).context("invalid mount option 'retry'")?,
     })
+}
+
+fn count_of(text: &str) -> Result<usize> {
+    text.parse().ok().filter(|count| (1..=64).contains(count)).context("expected a number from 1 to 64")
 }
 
 fn cache_of(args: &Invocation) -> Result<CacheConfig> {

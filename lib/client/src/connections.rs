@@ -1,9 +1,16 @@
 //! The connections of a mount, and those that several mounts of one process share.
 
+mod bulk;
+
+pub(crate) use bulk::{Bulk, Load};
 use holdfast_common::ClusterId;
 use holdfast_security::Keyring;
 use holdfast_transport::{Client, ClientLimits, Identity, ServerLimits};
 use std::sync::OnceLock;
+
+pub(crate) fn cores_count() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
 
 /// A client for each kind of call.
 pub(crate) struct Lanes {
@@ -11,22 +18,22 @@ pub(crate) struct Lanes {
     /// A watch is always under way. On the others' connection no call would be alone, and each would pass two more threads.
     pub(crate) watches: Client,
     /// Large shards, so that small calls do not queue behind them.
-    pub(crate) bulk: Client,
+    pub(crate) bulk: Bulk,
 }
 
 impl Lanes {
-    fn of(client: impl Fn() -> Client) -> Self {
-        Self { calls: client(), watches: client(), bulk: client() }
+    pub(crate) fn of(bulk_count: Option<usize>, client: impl Fn() -> Client) -> Self {
+        Self { calls: client(), watches: client(), bulk: Bulk::new(bulk_count, client) }
     }
 
-    pub(crate) fn separate(cluster: ClusterId, keyring: &Keyring) -> Self {
-        Self::of(|| Client::with_keyring(Identity { cluster }, keyring.clone(), ClientLimits::default()))
+    pub(crate) fn separate(cluster: ClusterId, keyring: &Keyring, bulk_count: Option<usize>) -> Self {
+        Self::of(bulk_count, || Client::with_keyring(Identity { cluster }, keyring.clone(), ClientLimits::default()))
     }
 
     /// One connection to each node.
     pub(crate) fn single(cluster: ClusterId, keyring: &Keyring) -> Self {
         let client = Client::with_keyring(Identity { cluster }, keyring.clone(), ClientLimits::default());
-        Self::of(|| client.clone())
+        Self::of(Some(1), || client.clone())
     }
 }
 
@@ -57,7 +64,7 @@ impl Connections {
         let (served, lanes) = self.lanes.get_or_init(|| {
             let in_flight_max = ServerLimits::default().in_flight_per_connection_max;
             let limits = ClientLimits { in_flight_max, ..ClientLimits::default() };
-            (cluster, Lanes::of(|| Client::with_keyring(Identity { cluster }, self.keyring.clone(), limits)))
+            (cluster, Lanes::of(None, || Client::with_keyring(Identity { cluster }, self.keyring.clone(), limits)))
         });
         (*served == cluster && keyring.claims() == self.keyring.claims()).then_some(lanes)
     }

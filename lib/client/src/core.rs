@@ -21,6 +21,7 @@ mod commit_points;
 mod deferring;
 mod deltas;
 mod demand;
+pub(crate) mod depth;
 mod dirty;
 pub(crate) mod effects;
 pub(crate) mod extent_map;
@@ -36,6 +37,7 @@ mod locking;
 mod loss;
 mod map_cache;
 pub(crate) mod members;
+mod merging;
 pub(crate) mod naming;
 mod opening;
 mod operations;
@@ -175,6 +177,7 @@ pub(crate) struct Core {
     memory: Memory,
     throttle: Throttle,
     pub(crate) pacing: pacing::Pacing,
+    pub(crate) depth: depth::Depth,
     lanes: lanes::Lanes,
     readers: readahead::Readers,
     /// The most that was held at the end of a step.
@@ -237,6 +240,7 @@ impl Core {
             throttle: Throttle::new(settings.dirty_first_bytes, settings.dirty_bytes),
             readers: readahead::Readers::default(),
             pacing: pacing::Pacing::default(),
+            depth: depth::Depth::default(),
             most_held_bytes: 0,
             quotas: QuotaReservations::new(settings.limited, now),
             heeding: rules::Heeding::default(),

@@ -41,6 +41,8 @@ pub mod handover {
     pub use crate::vital::on_fatal_panic;
 }
 
+pub use crate::core::depth::StreamSettings;
+pub use crate::core::pacing::RateLimits;
 pub use crate::core::sabotage::public::Sabotage;
 #[doc(hidden)]
 pub use connections::Connections;
@@ -48,7 +50,7 @@ pub use disk_cache::DiskCache;
 pub use error::{CallFailed, Error, UnflushedFile};
 #[doc(hidden)]
 pub use file_system::traversal::Pages;
-pub use file_system::{CachedDirectory, CachedEntry, FileSystem, MountBuilder, RateLimits};
+pub use file_system::{CachedDirectory, CachedEntry, FileSystem, MountBuilder};
 pub use holdfast_common::Owner;
 pub use holdfast_proto::lease::Lock;
 #[doc(hidden)]

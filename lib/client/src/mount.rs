@@ -2,7 +2,7 @@
 
 use crate::block_cache::BlockCache;
 use crate::chunk_reader::ChunkReader;
-use crate::connections::{Connections, Lanes};
+use crate::connections::{Connections, Lanes, cores_count};
 use crate::core::budget::Budget;
 use crate::core::effects::Call;
 use crate::core::members::Members;
@@ -61,6 +61,7 @@ pub(crate) struct Options {
     pub(crate) connections: Option<Arc<Connections>>,
     pub(crate) never_hedges: bool,
     pub(crate) rate_limits: crate::RateLimits,
+    pub(crate) streams: crate::StreamSettings,
     pub(crate) zone: Option<String>,
     pub(crate) disk_cache: Option<DiskCache>,
     pub(crate) volume_key: Option<VolumeKey>,
@@ -151,7 +152,11 @@ impl Mounted {
         let keyring = volmgrs.keyring().clone();
         let shared = options.connections.clone();
         let network = RealNetwork {
-            own: if shared.is_some() { Lanes::single(cluster, &keyring) } else { Lanes::separate(cluster, &keyring) },
+            own: if shared.is_some() {
+                Lanes::single(cluster, &keyring)
+            } else {
+                Lanes::separate(cluster, &keyring, options.streams.connections)
+            },
             shared,
             volmgrs,
             cluster,
@@ -171,6 +176,7 @@ impl Mounted {
         };
         Self::over(config, options, &volume, Arc::new(network), Arc::new(TokioRuntime::on_boot_clock()), identification)
             .await
+            .inspect(|mounted| mounted.shell.with(|core, _| core.depth.cores_count = cores_count()))
     }
 
     /// Mounts a volume that is known over a network that stands.
@@ -219,6 +225,7 @@ impl Mounted {
         let mut members = Members::default();
         members.learn_endpoints(&volume.metanodes);
         let shell = Shell::start(|now| Core::new(settings, members, now), (network, runtime), id, encryption);
+        shell.with(|core, _| core.depth.settings = options.streams);
         shell.set_own_limits(options.rate_limits.each());
         shell.run(Call::Start).await?;
         let reader = Arc::new(ChunkReader {

@@ -2,7 +2,7 @@
 //! It exists so that tests can drive a [`crate::FileSystem`] against a cluster of their own, in virtual time.
 
 use crate::CallFailed;
-use crate::connections::{Connections, Lanes};
+use crate::connections::{Connections, Lanes, Load};
 use bytes::Bytes;
 use holdfast_common::ClusterId;
 use holdfast_control::{EVENT_TARGET, Volmgrs};
@@ -98,8 +98,12 @@ impl RealNetwork {
         self.shared.as_ref().and_then(|it| it.lanes_for(self.cluster, self.volmgrs.keyring())).unwrap_or(&self.own)
     }
 
-    fn client_for(&self, payload_bytes: u64) -> Client {
-        if payload_bytes < BULK_BYTES_MIN { self.lanes().calls.clone() } else { self.lanes().bulk.clone() }
+    fn client_for(&self, to: SocketAddr, payload_bytes: u64) -> (Client, Option<Load>) {
+        if payload_bytes < BULK_BYTES_MIN {
+            return (self.lanes().calls.clone(), None);
+        }
+        let (client, load) = self.lanes().bulk.client_for(to, payload_bytes);
+        (client, Some(load))
     }
 
     fn unary<Req, Res>(&self, to: SocketAddr, server: Server, method: u16, request: Req, timeout: Duration) -> Call<Res>
@@ -170,8 +174,9 @@ impl Network for RealNetwork {
         payload: Bytes,
         timeout: Duration,
     ) -> Call<Timed<PutShardResponse>> {
-        let transport = self.client_for(payload.len() as u64);
+        let (transport, load) = self.client_for(to, payload.len() as u64);
         Box::pin(async move {
+            let _load = load;
             count_bytes(Layer::Shards, method::name(method::DATA_PUT), payload.len());
             let call = || transport.call(to, method::DATA_PUT, &request, vec![payload], timeout);
             let mut answer = measured(Server::Datanode, method::DATA_PUT, call).await?;
@@ -198,8 +203,10 @@ impl Network for RealNetwork {
         request: ReadShardsRequest,
         timeout: Duration,
     ) -> Call<Timed<(ReadShardsResponse, Bytes)>> {
-        let transport = self.client_for(request.ranges.iter().map(|range| u64::from(range.length_bytes)).sum());
+        let (transport, load) =
+            self.client_for(to, request.ranges.iter().map(|range| u64::from(range.length_bytes)).sum());
         Box::pin(async move {
+            let _load = load;
             let call = || transport.call(to, method::DATA_READ, &request, Vec::new(), timeout);
             let mut answer = measured(Server::Datanode, method::DATA_READ, call).await?;
             count_bytes(Layer::Shards, method::name(method::DATA_READ), answer.body.len());
@@ -275,13 +282,8 @@ mod tests {
         let server = Server::bind("127.0.0.1:0".parse().unwrap(), identity, Arc::new(Answers), limits).unwrap();
         let client = || Client::new(identity, ClientLimits::default());
         let (volmgrs, volume) = ("127.0.0.1:1".parse().unwrap(), ShowVolumeRequest::default());
-        let network = RealNetwork {
-            own: Lanes { calls: client(), watches: client(), bulk: client() },
-            shared: None,
-            volmgrs,
-            cluster: identity.cluster,
-            volume,
-        };
+        let network =
+            RealNetwork { own: Lanes::of(None, client), shared: None, volmgrs, cluster: identity.cluster, volume };
         for op in [None, Some(read_request::Op::Watch(Watch::default()))] {
             let request = ReadRequest { op, ..ReadRequest::default() };
             network.read(server.local_addr(), request, Duration::from_secs(60)).await.unwrap();

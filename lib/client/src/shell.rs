@@ -280,11 +280,12 @@ impl Shell {
             let (shell, to) = (Arc::clone(&self), member.address);
             works.push(Box::pin(async move {
                 let pass = shell.puts.enter(to, payload.len(), turn).await;
-                let started = shell.now();
+                let (started, bytes) = (shell.now(), payload.len() as u64);
                 let answer = shell.network.put_timed(to, request, payload, timeout).await;
                 let elapsed = shell.now().since(started);
                 let answer = answer.map(|(response, base_latency)| {
                     pass.answered(elapsed, base_latency);
+                    shell.with(|core, now| core.depth.puts.answered(bytes, base_latency, now));
                     response
                 });
                 shell.put_in(Input::Put { write, chunk, shard, elapsed, answer });

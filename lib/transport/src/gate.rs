@@ -105,6 +105,12 @@ impl Gate {
         waiting.extend(moved.into_iter().map(|((_, ticket), waiter)| ((0, ticket), waiter)));
     }
 
+    /// The current size of the window.
+    #[must_use]
+    pub fn limit_bytes(&self) -> u64 {
+        self.0.lock().window.limit_bytes()
+    }
+
     /// Whether so much is waiting that speculative requests would only delay others.
     #[must_use]
     pub fn is_backlogged(&self) -> bool {

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use holdfast_client::handover::Standby;
-use holdfast_client::{Connections, DiskCache, Error, FileSystem, MountBuilder, MountConfig, RateLimits};
+use holdfast_client::{
+    Connections, DiskCache, Error, FileSystem, MountBuilder, MountConfig, RateLimits, StreamSettings,
+};
 use holdfast_common::VolumeId;
 use holdfast_process::identity::MountIdentity;
 use holdfast_proto::meta::SessionKind;
@@ -45,6 +47,8 @@ pub struct Opener {
     pub zone: Option<String>,
     /// The session's own limits.
     pub rate_limits: RateLimits,
+    /// Bounds of readahead, flush jobs and connections.
+    pub streams: StreamSettings,
     /// `None` follows the volume's setting. Off by default, so that a change is durable when it returns.
     pub async_directories: Option<bool>,
 }
@@ -81,6 +85,7 @@ impl Opener {
             connections: None,
             zone: None,
             rate_limits: RateLimits::default(),
+            streams: StreamSettings::default(),
             async_directories: Some(false),
         }
     }
@@ -104,7 +109,7 @@ impl Opener {
             ..defaults
         };
         let mut builder = FileSystem::builder(config).kind(self.kind).hedged_reads(needs_low_latency(self.kind));
-        builder = builder.connections(self.connections.clone()).rate_limits(self.rate_limits);
+        builder = builder.connections(self.connections.clone()).rate_limits(self.rate_limits).streams(self.streams);
         if let Some(zone) = &self.zone {
             builder = builder.zone(zone);
         }

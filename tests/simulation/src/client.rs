@@ -343,6 +343,8 @@ fn configure(
     };
     let builder = FileSystem::builder(config).async_directories(features.defers());
     let builder = if seed % 4 == 1 { builder } else { builder.inline_writes(true) };
+    let flush_jobs = seed.is_multiple_of(3).then_some(8);
+    let builder = builder.streams(holdfast_client::StreamSettings { flush_jobs, ..Default::default() });
     key.into_iter().fold(builder, MountBuilder::volume_key)
 }
 

@@ -1,6 +1,7 @@
 //! Requests for parts of shards: grouped by node, sent within the window, and verified.
 
 use super::{ChunkReader, Effort, ShardPart};
+use crate::core::depth::Pipe;
 use crate::core::effects::Input;
 use crate::core::members::Member;
 use bytes::Bytes;
@@ -84,6 +85,13 @@ impl ChunkReader {
         match answer {
             Ok(((response, body), base_latency)) => {
                 pass.answered(took, base_latency);
+                if Pipe::samples(request.length_bytes.into()) {
+                    let window_bytes = self.shell.fetches.limit_bytes();
+                    self.shell.with(|core, now| {
+                        core.depth.fetch_window_bytes = window_bytes;
+                        core.depth.fetches.answered(request.length_bytes.into(), base_latency, now);
+                    });
+                }
                 let again = self.hedging.lock().answered(took, request.length_bytes, request.disks());
                 again.into_iter().for_each(|disk| self.shell.put_in(Input::AnswersAgain { disk }));
                 self.unpack(request, &response, &body)

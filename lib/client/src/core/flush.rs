@@ -90,6 +90,7 @@ impl Core {
         if self.writeback.is_idle() {
             self.throttle.idle_until(self.now);
         }
+        self.writeback.large_jobs_max.get_or_insert_with(|| self.depth.flush_jobs());
         while let Some((id, job)) = self.writeback.start_job() {
             let works = job.works.clone();
             self.write_job(id, &works);
@@ -127,6 +128,7 @@ impl Core {
 
     /// Commits what is durable (R2), when nothing of its inodes stands before it.
     pub(super) fn commit_ready(&mut self) {
+        let jobs_count = self.writeback.jobs_count();
         for id in self.writeback.ready() {
             let Some(job) = self.writeback.job(id) else { continue };
             let (works, is_inline) = (job.works.clone(), job.is_inline());
@@ -137,6 +139,8 @@ impl Core {
             if !may {
                 continue;
             }
+            self.merge_following(id);
+            let works = self.writeback.job(id).map_or(works, |job| job.works.clone());
             match self.position_to_join(&works).filter(|_| is_inline) {
                 None => self.commit(id, &works, None),
                 Some(position) => match self.journal.batch_through(position) {
@@ -144,6 +148,11 @@ impl Core {
                     batch => self.commit(id, &works, batch),
                 },
             }
+        }
+        // Merged jobs have made room for others.
+        if self.writeback.jobs_count() < jobs_count {
+            self.start_jobs();
+            self.commit_ready();
         }
     }
 

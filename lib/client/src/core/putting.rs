@@ -147,6 +147,7 @@ impl Core {
         elapsed: Duration,
         answer: &Result<PutShardResponse, CallFailed>,
     ) {
+        self.writeback.large_jobs_max = Some(self.depth.flush_jobs());
         let Some(member) = self.writes.awaited(id, chunk, shard) else { return };
         let said = writes::judge(answer);
         match said {

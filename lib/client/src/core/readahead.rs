@@ -8,8 +8,14 @@ use holdfast_common::FileOffset;
 pub(crate) const READAHEAD_SHARE: usize = 4;
 /// Window of a reader that just became sequential.
 const WINDOW_FIRST_BYTES: u64 = 1 << 20;
-/// Largest window: two chunks at full width, so that one is being consumed while the next arrives.
+/// Largest window on a short path: two chunks at full width, so that one is being consumed while the next arrives.
 const WINDOW_MAX_BYTES: u64 = 8 << 20;
+/// Most by which a window moves at once: a range can be read only when all of it has arrived.
+const STEP_BYTES_MAX: u64 = WINDOW_MAX_BYTES / 2;
+/// A large window ends on a multiple of this, so that a request is a whole shard at 4+2.
+const ALIGNMENT_BYTES: u64 = 1 << 20;
+/// On a long path, streams may use this multiple of the budget: their file fits the cache, or they drop the blocks that they have read.
+const LONG_PATH_FACTOR: u64 = 2;
 /// Largest window, as a multiple of what its run has read.
 const WINDOW_FACTOR_MAX: u64 = 16;
 /// The kernel's own readahead runs in parallel and may arrive out of order by this much.
@@ -38,6 +44,10 @@ pub(crate) struct Readers {
     streamed_bytes: u64,
     /// A file was begun, and none has been read through since: the program may want headers only.
     skims: bool,
+    /// Bytes in flight that fill the path to the datanodes.
+    pub(super) path_bytes: u64,
+    /// The configured bound of each window.
+    pub(super) window_bytes_max: Option<u64>,
 }
 
 /// One open file's reading pattern.
@@ -113,7 +123,10 @@ impl Readahead {
         }
         let share_bytes = run.share.of(budget_bytes, length, readers);
         let reads_ahead = advances && run.is_stream() && !is_small_file;
-        let ahead = if reads_ahead { run.move_window(share_bytes, size_bytes) } else { None };
+        let long_bytes = run.share.part_of(readers.path_bytes.min(LONG_PATH_FACTOR * budget_bytes)).min(run.read_bytes);
+        let earned_bytes = if long_bytes > WINDOW_MAX_BYTES { long_bytes } else { share_bytes.min(WINDOW_MAX_BYTES) };
+        let allowed_bytes = earned_bytes.min(readers.window_bytes_max.unwrap_or(u64::MAX));
+        let ahead = if reads_ahead { run.move_window(allowed_bytes, size_bytes) } else { None };
         let is_scan =
             run.next_offset - run.start > WINDOW_MAX_BYTES && size_bytes > budget_bytes * READAHEAD_SHARE as u64;
         Advice { sequential: true, is_small_file, is_scan, ahead }
@@ -168,14 +181,18 @@ impl Run {
         self.start == FileOffset(0) && (self.is_long() || self.next_offset >= FileOffset(size_bytes))
     }
 
-    /// The range to load, once half of the window is consumed.
-    fn move_window(&mut self, share_bytes: u64, size_bytes: u64) -> Option<(FileOffset, FileOffset)> {
-        if self.ahead_to > self.next_offset + self.window_bytes / 2 {
+    /// The range to load, once a step or half of the window is consumed.
+    fn move_window(&mut self, allowed_bytes: u64, size_bytes: u64) -> Option<(FileOffset, FileOffset)> {
+        if self.ahead_to
+            > self.next_offset + (self.window_bytes / 2).max(self.window_bytes.saturating_sub(STEP_BYTES_MAX))
+        {
             return None;
         }
-        let doubled = (self.window_bytes * 2).clamp(WINDOW_FIRST_BYTES, WINDOW_MAX_BYTES);
-        self.window_bytes = doubled.min(share_bytes).min(self.read_bytes.saturating_mul(WINDOW_FACTOR_MAX));
-        let (from, to) = (self.ahead_to, (self.next_offset + self.window_bytes).min(FileOffset(size_bytes)));
+        let grown = (self.window_bytes + self.window_bytes.min(STEP_BYTES_MAX)).max(WINDOW_FIRST_BYTES);
+        self.window_bytes = grown.min(allowed_bytes).min(self.read_bytes.saturating_mul(WINDOW_FACTOR_MAX));
+        let end = (self.next_offset + self.window_bytes).0;
+        let end = if self.window_bytes >= WINDOW_MAX_BYTES { end - end % ALIGNMENT_BYTES } else { end };
+        let (from, to) = (self.ahead_to, FileOffset(end.min(size_bytes)));
         self.ahead_to = from.max(to);
         (from < to).then_some((from, to))
     }
@@ -193,7 +210,11 @@ impl Share {
         if self.own_bytes > WINDOW_MAX_BYTES {
             (self.own_bytes, self.all_bytes) = (self.own_bytes / 2, self.all_bytes / 2);
         }
-        budget_bytes.saturating_mul(self.own_bytes) / self.all_bytes.max(1)
+        self.part_of(budget_bytes)
+    }
+
+    fn part_of(&self, bytes: u64) -> u64 {
+        bytes.saturating_mul(self.own_bytes) / self.all_bytes.max(1)
     }
 }
 
@@ -319,7 +340,7 @@ mod tests {
                 windows.push(to - (i + 1) * MIB / 4);
             }
         }
-        assert_eq!(windows[..4], [MIB, 2 * MIB, 4 * MIB, 8 * MIB]);
+        assert_eq!(windows[..4], [MIB, 2 * MIB, 4 * MIB, 7 * MIB + MIB / 4], "the first full one is aligned");
         assert!(windows[4..].iter().all(|window| *window == WINDOW_MAX_BYTES));
         assert_eq!(read(&mut readahead, 500 * MIB, MIB, 1000 * MIB), Advice::default());
         let advice = read(&mut readahead, 501 * MIB, MIB, 1000 * MIB);

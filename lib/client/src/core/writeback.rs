@@ -20,8 +20,8 @@ const JOB_BYTES_MAX: usize = 4 * CHUNK_BYTES_MAX as usize;
 const JOB_GENERATIONS_MAX: usize = 512;
 /// A job below this is small; fewer of them run at once, so that more files share one.
 pub(super) const SMALL_JOB_BYTES: usize = 1 << 20;
-/// Jobs of each size that run at once.
-const LARGE_JOBS_MAX: usize = 4;
+/// Jobs of each size that run at once. More cores or a longer delay add large ones.
+pub(super) const LARGE_JOBS_MIN: usize = 4;
 const SMALL_JOBS_MAX: usize = 2;
 /// Most unflushed bytes of a file that passes bulk data.
 pub(crate) const EXPEDITED_BYTES_MAX: usize = 256 << 10;
@@ -179,12 +179,12 @@ impl Lane {
 
     /// The works of the next job, beside so many that run, and whether it is small. Jobs always take from the front, so that none
     /// waits for a generation of its lane that has no job yet.
-    fn next_works(&mut self, small_count: usize, large_count: usize) -> Option<(bool, Vec<Work>)> {
+    fn next_works(&mut self, small_count: usize, admits_large: bool) -> Option<(bool, Vec<Work>)> {
         let bytes: usize = self.queue.iter().take(JOB_GENERATIONS_MAX).map(|work| work.bytes).sum();
         let (is_small, count) = match (bytes >= SMALL_JOB_BYTES, small_count < SMALL_JOBS_MAX) {
             (false, true) if !self.queue.is_empty() => (true, JOB_GENERATIONS_MAX),
             (true, true) if self.expedited_count > 0 => (true, self.expedited_count.min(JOB_GENERATIONS_MAX)),
-            (true, _) if large_count < LARGE_JOBS_MAX => (false, JOB_GENERATIONS_MAX),
+            (true, _) if admits_large => (false, JOB_GENERATIONS_MAX),
             _ => return None,
         };
         let works = self.take_works(count);
@@ -223,11 +223,16 @@ pub(crate) struct WriteBack {
     lanes: BTreeMap<(u32, bool), Lane>,
     jobs: BTreeMap<JobId, Job>,
     next_job: u64,
+    pub(super) large_jobs_max: Option<usize>,
 }
 
 impl WriteBack {
     pub(crate) fn push(&mut self, work: Work, is_in_range: bool) {
         self.lanes.entry((work.lane, is_in_range)).or_default().queue.push_back(work);
+    }
+
+    pub(super) fn jobs_count(&self) -> usize {
+        self.jobs.len()
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -240,11 +245,12 @@ impl WriteBack {
 
     /// The next job that may run now.
     pub(crate) fn start_job(&mut self) -> Option<(JobId, &mut Job)> {
+        let large_max = self.large_jobs_max.unwrap_or(LARGE_JOBS_MIN);
         let ((lane, is_in_range), (is_small, works)) = self.lanes.iter_mut().find_map(|(&key, lane)| {
             let running = |is_small| {
                 self.jobs.values().filter(|job| (job.lane, job.is_in_range) == key && job.is_small == is_small).count()
             };
-            Some((key, lane.next_works(running(true), running(false))?))
+            Some((key, lane.next_works(running(true), running(false) < large_max)?))
         })?;
         let id = JobId(self.next_job);
         self.next_job += 1;
@@ -364,7 +370,7 @@ mod tests {
         let mut back = WriteBack::default();
         (0..6).for_each(|generation| back.push(work(1, generation, SMALL_JOB_BYTES), false));
         (2..5).for_each(|inode| back.push(work(inode, 0, 10), false));
-        assert_eq!(std::iter::from_fn(|| back.start_job().map(|_| ())).count(), LARGE_JOBS_MAX);
+        assert_eq!(std::iter::from_fn(|| back.start_job().map(|_| ())).count(), LARGE_JOBS_MIN);
         [1, 4, 3, 4].into_iter().for_each(|inode| back.expedite(InodeId(inode)));
         assert_eq!((works(&mut back), works(&mut back)), (vec![(4, 0), (3, 0)], vec![]));
     }

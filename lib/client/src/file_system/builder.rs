@@ -6,7 +6,7 @@ use crate::credentials::Source;
 use crate::mount::{Identification, Mounted, Options};
 use crate::network::Network;
 use crate::runtime::Runtime;
-use crate::{Connections, DiskCache, Error, MountConfig, RateLimits};
+use crate::{Connections, DiskCache, Error, MountConfig, RateLimits, StreamSettings};
 use holdfast_chunk::VolumeKey;
 use holdfast_common::VolumeId;
 use holdfast_proto::control::Volume;
@@ -51,6 +51,11 @@ impl MountBuilder {
     /// Limits this client's bandwidth and operations. `holdfast client set` overrides them, and the volume's limits apply too.
     pub fn rate_limits(self, rate_limits: RateLimits) -> Self {
         Self { options: Options { rate_limits, ..self.options }, ..self }
+    }
+
+    /// Bounds readahead, flush jobs and bulk connections. By default they follow the hardware and the measured delay.
+    pub fn streams(self, streams: StreamSettings) -> Self {
+        Self { options: Options { streams, ..self.options }, ..self }
     }
 
     /// Keeps the data that is read in a cache on a local disk. There is none by default.

@@ -5,6 +5,7 @@ mod amiss;
 mod amplification;
 mod budgets;
 mod cluster;
+mod depth;
 mod encoding;
 mod fail_stop;
 mod groups;

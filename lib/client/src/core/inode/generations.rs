@@ -27,6 +27,34 @@ pub(crate) struct Frozen {
     pub(crate) tentative: Option<OpId>,
 }
 
+impl Frozen {
+    fn is_continued_by(&self, next: &Self) -> bool {
+        let is_plain = |it: &Self| !it.appends && !it.is_in_range && it.tentative.is_none();
+        let ascends = next.ranges.ranges.first().is_some_and(|(offset, _)| *offset >= self.end);
+        is_plain(self) && is_plain(next) && ascends && self.target == next.target
+    }
+}
+
+impl super::Inode {
+    /// Makes the second oldest generation a part of the oldest, if it continues that. Not if anybody waits for the oldest alone:
+    /// that may be a truncation, which later data must not precede (R9).
+    pub(crate) fn merge_into_oldest(&mut self, generation: u64) -> bool {
+        let continues = |next: &Frozen| next.generation == generation && self.flushing[0].is_continued_by(next);
+        if !self.flushing.get(1).is_some_and(continues)
+            || self.waiters.iter().any(|(through, _)| *through <= generation)
+        {
+            return false;
+        }
+        let (Some(next), Some(oldest)) = (self.flushing.remove(1), self.flushing.front_mut()) else { return false };
+        Arc::make_mut(&mut oldest.ranges).ranges.extend_from_slice(&next.ranges.ranges);
+        (oldest.end, oldest.mtime_ns) = (next.end, next.mtime_ns);
+        oldest.bytes += next.bytes;
+        oldest.charged_bytes += next.charged_bytes;
+        oldest.kill_suid_sgid |= next.kill_suid_sgid;
+        true
+    }
+}
+
 /// Part of the dirty data that is to be flushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Freeze {

@@ -2,6 +2,7 @@
 
 mod crashes;
 mod incidents;
+mod limits;
 mod load;
 mod upgrades;
 
@@ -17,7 +18,7 @@ use std::time::Duration;
 const PATIENCE: Duration = seconds(60);
 
 pub(crate) fn claims() -> Vec<Claim> {
-    [upgrades::claims(), crashes::claims(), load::claims(), incidents::claims()].concat()
+    [upgrades::claims(), crashes::claims(), load::claims(), incidents::claims(), limits::claims()].concat()
 }
 
 /// The test's directory, mounted at `m` in a site.

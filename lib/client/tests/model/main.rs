@@ -11,6 +11,7 @@ mod fail_stop;
 mod groups;
 mod handover;
 mod interruptions;
+mod limits;
 mod losses;
 mod names;
 mod panics;

@@ -1,0 +1,39 @@
+//! Rate limits of a mount.
+
+use super::{Kept, open, text};
+use holdfast_tests::posix::write_synced;
+use holdfast_tests::{Claim, Room, claims};
+use std::os::unix::fs::FileExt as _;
+
+pub(super) fn claims() -> Vec<Claim> {
+    claims![180 => rate_limits_yield_to_recalls_and_outlive_workers].to_vec()
+}
+
+fn rate_limits_yield_to_recalls_and_outlive_workers(room: &mut Room) {
+    let mut kept = Kept::new(room, "read_limit=64K,ops_limit=77777");
+    for (name, content) in [("large", &vec![0; 1 << 20][..]), ("shared", &b"old"[..]), ("last", &b"x"[..])] {
+        write_synced(&kept.other.join(name), content).unwrap();
+    }
+    let own = ".[] | select(.rate_limits.operations_per_s == 77777)";
+    let set = |flags: &str| {
+        kept.site.wait_for("client list demo", &format!("[{own}] | length == 1"));
+        kept.site.ok(&format!("holdfast client set demo $(holdfast client list demo --json | jq '{own}.id') {flags}"));
+    };
+    set("--write-limit 1M");
+    kept.upgrade();
+    kept.crash();
+    kept.site.wait_for("client list demo", &format!("[{own}.rate_limits.write_bytes_per_s] == [1048576]"));
+
+    // A debt of 16 s, behind which a reader holds the lock of a page.
+    kept.site.ok("dd if=m/large of=/dev/null bs=1M count=1 iflag=direct");
+    let mut recalled = kept.site.spawn("cat m/shared");
+    kept.wait_for_request("read");
+    open(&kept.other.join("shared")).write_all_at(b"new", 0).unwrap();
+    // The debt is still there, so the writer did not wait for it.
+    let mut waiting = kept.site.spawn("cat m/last");
+    kept.wait_for_request("read");
+    set("--read-limit 1G");
+    assert_eq!([recalled.exit_code(), waiting.exit_code()], [Some(0); 2]);
+    assert_eq!(text(&kept.point.join("shared")), "new");
+    kept.unmount();
+}

@@ -5,7 +5,7 @@
 
 use super::pages::{Access, Dropping, Pages, SavedPages, Tick};
 use holdfast_fuse::{Handle, NodeId, Notification, Notifier, page_bytes};
-use parking_lot::Mutex;
+use holdfast_metrics::serial::Mutex;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::ops::Range;

@@ -6,7 +6,7 @@
 
 use holdfast_client::kernel::DIGESTION;
 use holdfast_common::InodeId;
-use parking_lot::Mutex;
+use holdfast_metrics::serial::Mutex;
 use std::collections::HashMap;
 use std::time::Instant;
 

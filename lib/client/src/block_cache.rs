@@ -2,7 +2,7 @@
 
 use crate::core::blocks::{BlockKey, Blocks, Looked};
 use bytes::Bytes;
-use parking_lot::Mutex;
+use holdfast_metrics::serial::Mutex;
 use tokio::sync::Notify;
 
 /// The cache of one mount.

@@ -5,10 +5,10 @@ use crate::runtime::{Runtime, compute};
 use bytes::Bytes;
 use holdfast_chunk::{SALT_BYTES, Seal, VolumeKey, open_inline, seal_inline};
 use holdfast_common::{Random, random_bytes};
+use holdfast_metrics::serial::Mutex;
 use holdfast_metrics::{Layer, count_bytes};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Batch, Commit, Inline, MutateRequest, ReadResponse};
-use parking_lot::Mutex;
 
 /// The key of an encrypted volume, and the source of salts.
 pub(crate) struct Encryption {

@@ -1,7 +1,7 @@
 //! Code whose panic leaves the client unusable: the core's state may be half changed, or a task that the core waits for is gone.
 
 use crate::runtime::Work;
-use parking_lot::Mutex;
+use holdfast_metrics::serial::Mutex;
 use std::sync::OnceLock;
 
 static HANDLER: OnceLock<fn()> = OnceLock::new();

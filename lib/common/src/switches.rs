@@ -16,11 +16,14 @@ pub const FUSE_DISABLE: Switch =
     Switch { name: "HOLDFAST_FUSE_DISABLE", effect: "mounts ignore capabilities of the kernel" };
 /// The length of a day in lifecycle rules.
 pub const S3_DAY: Switch = Switch { name: "HOLDFAST_S3_DAY", effect: "S3 lifecycle rules may delete objects early" };
+/// A directory, in which each process keeps a file.
+pub const SERIAL_TIMES: Switch =
+    Switch { name: "HOLDFAST_SERIAL_TIMES", effect: "locks are timed, which slows every request" };
 /// Any value.
 pub const SHORT_TIMERS: Switch =
     Switch { name: "HOLDFAST_SHORT_TIMERS", effect: "metanodes repack and delete chunks early" };
 
-const ALL: [Switch; 4] = [FEATURE_LEVEL, FUSE_DISABLE, S3_DAY, SHORT_TIMERS];
+const ALL: [Switch; 5] = [FEATURE_LEVEL, FUSE_DISABLE, S3_DAY, SERIAL_TIMES, SHORT_TIMERS];
 
 impl Switch {
     /// The value, unless the variable is unset or empty.

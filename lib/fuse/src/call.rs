@@ -6,6 +6,7 @@ use crate::request::parse::Message;
 use crate::transport::{self, Queue};
 use crate::types::NodeId;
 use bytes::Bytes;
+use holdfast_metrics::serial;
 use nix::errno::Errno;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -206,7 +207,7 @@ impl Drop for Reply {
 
 /// Unanswered calls by the kernel's number. The kernel bounds them: one for each waiting thread, and those in the background.
 #[derive(Clone, Default)]
-pub(crate) struct InFlight(Arc<Mutex<Table>>);
+pub(crate) struct InFlight(Arc<serial::Mutex<Table>>);
 
 #[derive(Default)]
 struct Table {

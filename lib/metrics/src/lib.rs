@@ -5,6 +5,7 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+pub mod serial;
 pub mod timeline;
 
 use std::sync::{LazyLock, Mutex, PoisonError};
@@ -132,6 +133,7 @@ impl Stopwatch {
 impl Drop for Stopwatch {
     fn drop(&mut self) {
         let took = self.begun.elapsed().as_secs_f64();
+        let _section = serial::Section::enter("histograms");
         MEASURED.durations.get_or_create(&self.operation).observe(took);
         MEASURED.queues[self.layer as usize].dec();
     }

@@ -25,6 +25,10 @@ const RUNTIME_THREADS_MIN: usize = 2;
 /// Runs a command on a runtime of its own. The command's own future stays on this thread, which lives as long as the
 /// process does.
 pub fn block_on<T>(command: impl Future<Output = Result<T>>) -> Result<T> {
+    if let Some(directory) = holdfast_common::switches::SERIAL_TIMES.value() {
+        holdfast_metrics::serial::publish(directory.as_ref())
+            .with_context(|| format!("cannot write to {directory}"))?;
+    }
     let threads = std::thread::available_parallelism().map_or(1, usize::from).div_ceil(2).max(RUNTIME_THREADS_MIN);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)

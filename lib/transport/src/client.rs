@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_metrics::serial::Mutex;
 use holdfast_security::Keyring;
-use parking_lot::Mutex;
 use prost::Message;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};

@@ -1,7 +1,7 @@
 //! Spreads bulk calls over several connections to each peer (decision 107).
 
+use holdfast_metrics::serial::Mutex;
 use holdfast_transport::Client;
-use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use crate::core::crowd::{self, Refusals};
 use crate::core::duties::TermDuties;
 use crate::core::idle::{Grounds, Idleness, Worker};
 use crate::core::known::Known;
-use crate::core::leases::{LANES, Lessor, Waited};
+use crate::core::leases::{LANES, Lessor, SharedLessor, Waited};
 use crate::core::levels::SessionLevels;
 use crate::core::patience::Patience;
 use crate::core::reporting::{Here, Reporter};
@@ -21,13 +21,14 @@ use catalog::Catalog;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{SessionId, Term, VolumeId};
 use holdfast_consensus::{Advice, ReadError, Role};
+use holdfast_metrics::serial::Held;
 use holdfast_proto::control::{FlushReport, UnreachedDisk};
 use holdfast_proto::duties::DutyLog;
 use holdfast_proto::meta::MutateResponse;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::storage::Conversion;
 use holdfast_table::{Sabotage, Table, Wanting};
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -62,7 +63,8 @@ pub struct Context<P: Platform> {
 pub(crate) struct Hosted<P: Platform> {
     pub(crate) volume: VolumeId,
     pub(crate) group: P::Replica,
-    attendance: Mutex<Attendance>,
+    /// Lookups share it.
+    attendance: RwLock<Attendance>,
     /// Requests that wait for leases. Made for the first one: most tables sleep.
     /// A parked request holds a reference to its lane.
     lanes: OnceLock<Vec<Arc<Notify>>>,
@@ -94,7 +96,7 @@ impl<P: Platform> Context<P> {
 impl<P: Platform> Context<P> {
     /// Sessions of a table that are renewed no more, because they have left a recall unanswered (R20).
     pub fn shunned(&self, volume: VolumeId) -> BTreeSet<SessionId> {
-        self.loaded(volume).map(|hosted| hosted.attendance.lock().shunned.clone()).unwrap_or_default()
+        self.loaded(volume).map(|hosted| hosted.attendance.read().shunned.clone()).unwrap_or_default()
     }
 
     /// Whether the leader of a table is putting badly split files in order.
@@ -122,13 +124,13 @@ impl<P: Platform> Hosted<P> {
     }
 
     pub(crate) fn flush_report(&self, leads: bool) -> Option<FlushReport> {
-        let attendance = self.attendance.lock();
+        let attendance = self.attendance.read();
         self.table(|table| attendance.leases.flush_report(table, leads))
     }
 
     /// Disks that clients do not reach, as they told this leader.
     pub(crate) fn unreached(&self) -> Vec<UnreachedDisk> {
-        let counts = self.attendance.lock().unreached();
+        let counts = self.attendance.read().unreached();
         counts.into_iter().map(|(disk, clients_count)| UnreachedDisk { disk: disk.0, clients_count }).collect()
     }
 
@@ -136,8 +138,8 @@ impl<P: Platform> Hosted<P> {
     ///
     /// Lock order: attendance before state. A session that enters after its entry was applied then never meets a list
     /// of sessions that was read before.
-    fn attendance(&self, term: Term, now_ms: u64) -> MutexGuard<'_, Attendance> {
-        let mut attendance = self.attendance.lock();
+    fn attendance(&self, term: Term, now_ms: u64) -> Held<RwLockWriteGuard<'_, Attendance>> {
+        let mut attendance = Held::new(self.attendance.write());
         if !attendance.is_of(term) {
             self.follow_sessions(&mut attendance, term, now_ms);
         }
@@ -192,13 +194,18 @@ impl<P: Platform> View for Seat<'_, P> {
     }
 
     fn leases<T>(&mut self, act: impl FnOnce(&mut Lessor<'_>) -> T) -> T {
-        let mut attendance = self.hosted.attendance.lock();
+        let mut attendance = Held::new(self.hosted.attendance.write());
         let outcome = self.table(|table| act(&mut attendance.lessor(table, self.now_ms())));
         let stirred = attendance.leases.take_stirred();
         drop(attendance);
         let lanes = self.hosted.lanes.get().filter(|_| stirred != 0).into_iter().flatten().enumerate();
         lanes.filter(|(lane, _)| stirred >> lane & 1 == 1).for_each(|(_, waiting)| waiting.notify_waiters());
         outcome
+    }
+
+    fn shared_leases<T>(&self, act: impl FnOnce(&mut SharedLessor<'_>) -> T) -> T {
+        let attendance = self.hosted.attendance.read();
+        self.table(|table| act(&mut attendance.shared_lessor(table, self.now_ms())))
     }
 
     fn attendance<T>(&mut self, act: impl FnOnce(&mut Attendance) -> T) -> T {
@@ -208,7 +215,7 @@ impl<P: Platform> View for Seat<'_, P> {
 
     fn fresh_attendance<T>(&mut self, act: impl FnOnce(&mut Attendance) -> T) -> T {
         let now_ms = self.now_ms();
-        let mut attendance = self.hosted.attendance.lock();
+        let mut attendance = Held::new(self.hosted.attendance.write());
         self.hosted.follow_sessions(&mut attendance, self.term, now_ms);
         act(&mut attendance)
     }

@@ -4,7 +4,7 @@
 //! Nothing of it is replicated. A new leader knows nobody's open files until every session has attached in its term
 //! with its whole list; until then it reaps no orphan (docs/internals/decisions/0003-open-files-are-soft-state.md).
 
-use super::leases::{Leases, Lessor};
+use super::leases::{Leases, Lessor, SharedLessor};
 use holdfast_common::limits::SESSION_LEASE_MS;
 use holdfast_common::{DiskId, InodeId, SessionId, Term};
 use holdfast_table::{Sabotage, Table};
@@ -80,6 +80,10 @@ impl Attendance {
     /// The leases beside their table, at a moment.
     pub(crate) fn lessor<'a>(&'a mut self, table: &'a Table, now_ms: u64) -> Lessor<'a> {
         self.leases.at(table, &self.reaping, now_ms)
+    }
+
+    pub(crate) fn shared_lessor<'a>(&'a self, table: &'a Table, now_ms: u64) -> SharedLessor<'a> {
+        self.leases.shared_at(table, &self.reaping, now_ms)
     }
 
     /// Follows the table's sessions, ascending; in a new term all must attach again.

@@ -13,6 +13,7 @@ mod grants;
 mod ranges;
 mod rates;
 mod scarcity;
+mod shared;
 mod switching;
 #[cfg(test)]
 mod tests;
@@ -20,7 +21,9 @@ mod watching;
 
 pub(crate) use claims::Claim;
 pub(crate) use grants::listed_max;
+pub(crate) use shared::{LeaseAccess, SharedLessor};
 
+use crate::lease_records::{Lease, Records};
 use bytes::Bytes;
 use contests::Contests;
 use directories::Directories;
@@ -32,6 +35,7 @@ use holdfast_proto::meta::Kind;
 use holdfast_table::{Need, Sabotage, Table};
 use ranges::Ranges;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A renewal has run out after this, also by a clock that is a tenth slower.
 const LAPSE_MS: u64 = CACHE_VALIDITY_MS as u64 / 10 * 11;
@@ -78,13 +82,6 @@ impl Waited {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default)]
-struct Lease {
-    rights: Rights,
-    /// Of its last grant.
-    stamp: u64,
-}
-
 /// A session that has begun to attach.
 #[derive(Debug, Default)]
 struct Holder {
@@ -93,7 +90,6 @@ struct Holder {
     is_fine_grained: bool,
     /// Its last renewal has run out by then.
     believes_until_ms: u64,
-    inodes: BTreeSet<InodeId>,
     /// Unanswered, by stamp.
     recalls: BTreeMap<u64, InodeId>,
     /// Number of its newest watch, and whether that is being kept.
@@ -130,8 +126,8 @@ struct Fading {
 pub(crate) struct Leases {
     term: Term,
     /// Orders all grants and recalls.
-    pub(crate) stamp: u64,
-    leases: BTreeMap<(InodeId, SessionId), Lease>,
+    pub(crate) stamp: AtomicU64,
+    leases: Records,
     holders: BTreeMap<SessionId, Holder>,
     rate_share: rates::Share,
     /// By inode and stamp.
@@ -188,12 +184,25 @@ impl Leases {
 
     /// The leases beside their table, at a moment.
     pub(super) fn at<'a>(&'a mut self, table: &'a Table, reaping: &'a BTreeSet<InodeId>, now_ms: u64) -> Lessor<'a> {
-        Lessor { all: self, table, reaping, now_ms }
+        Lessor { all: self, table, reaping, now_ms, stamp: 0, needs_exclusive: false }
     }
 
-    fn next_stamp(&mut self) -> u64 {
-        self.stamp += 1;
-        self.stamp
+    /// The same for one of many concurrent lookups.
+    pub(super) fn shared_at<'a>(
+        &'a self,
+        table: &'a Table,
+        reaping: &'a BTreeSet<InodeId>,
+        now_ms: u64,
+    ) -> SharedLessor<'a> {
+        Lessor { all: self, table, reaping, now_ms, stamp: 0, needs_exclusive: false }
+    }
+
+    pub(crate) fn last_stamp(&self) -> u64 {
+        self.stamp.load(Ordering::Relaxed)
+    }
+
+    fn next_stamp(&self) -> u64 {
+        self.stamp.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     fn breaks(&self, rule: Sabotage) -> bool {
@@ -201,24 +210,22 @@ impl Leases {
     }
 
     fn rights(&self, session: SessionId, inode: InodeId) -> Rights {
-        self.leases.get(&(inode, session)).map_or(Rights::empty(), |lease| lease.rights)
+        self.leases.get(session, inode).map_or(Rights::empty(), |lease| lease.rights)
     }
 
     fn set(&mut self, session: SessionId, inode: InodeId, lease: Lease) {
-        let Some(holder) = self.holders.get_mut(&session) else { return };
-        if lease.rights.is_empty() {
-            self.leases.remove(&(inode, session));
-            self.ranges.remove(&(inode, session));
-            holder.inodes.remove(&inode);
-        } else if self.leases.insert((inode, session), lease).is_none() {
-            holder.inodes.insert(inode);
+        if !self.holders.contains_key(&session) {
+            return;
         }
+        if lease.rights.is_empty() {
+            self.ranges.remove(&(inode, session));
+        }
+        self.leases.set(session, inode, lease);
     }
 
     /// Other sessions that have any of these rights.
     fn others(&self, than: SessionId, inode: InodeId, with: Rights) -> impl Iterator<Item = SessionId> {
-        let all = self.leases.range((inode, SessionId(0))..=(inode, SessionId(u64::MAX)));
-        all.filter(move |(key, lease)| key.1 != than && lease.rights.intersects(with)).map(|(key, _)| key.1)
+        self.leases.between(inode, inode, with).into_iter().map(|key| key.1).filter(move |it| *it != than)
     }
 
     fn pending(&self, inode: InodeId, kind: RecallKind) -> impl Iterator<Item = &Pending> {
@@ -244,12 +251,16 @@ impl Leases {
 }
 
 /// The leases while their table stands still.
-pub(crate) struct Lessor<'a> {
-    all: &'a mut Leases,
+pub(crate) struct Lessor<'a, L = &'a mut Leases> {
+    all: L,
     pub(crate) table: &'a Table,
     /// Orphans whose reaping is proposed.
     reaping: &'a BTreeSet<InodeId>,
     now_ms: u64,
+    /// Of the grants that are being made.
+    stamp: u64,
+    /// A step was left out because the access is shared. The answer must be discarded.
+    pub(crate) needs_exclusive: bool,
 }
 
 impl Lessor<'_> {
@@ -260,7 +271,7 @@ impl Lessor<'_> {
             let absent: BTreeSet<_> = self.table.sessions().into_iter().filter(|_| inherits).collect();
             *self.all = Leases {
                 term,
-                stamp: self.all.stamp,
+                stamp: self.all.last_stamp().into(),
                 // An entry that was let through in a former term may be proposed only now.
                 claims: std::mem::take(&mut self.all.claims),
                 former: absent.iter().map(|session| (*session, self.now_ms + LAPSE_MS)).collect(),
@@ -274,10 +285,6 @@ impl Lessor<'_> {
         term == self.all.term
     }
 
-    pub(crate) fn is_attached(&self, session: SessionId) -> bool {
-        self.all.holders.get(&session).is_some_and(|holder| holder.is_attached)
-    }
-
     /// Forgets what has run out, and keeps the bound. Answers the sessions that have used up the leader's patience.
     pub(crate) fn tidy(&mut self) -> BTreeSet<SessionId> {
         let now_ms = self.now_ms;
@@ -289,10 +296,10 @@ impl Lessor<'_> {
         self.all.contests.tidy(now_ms);
         self.tidy_scarcity();
         self.all.directories.tidy(now_ms);
-        if self.all.leases.len() > LEASES_MAX / 8 * 7
-            && let Some((&session, largest)) = self.all.holders.iter().max_by_key(|(_, holder)| holder.inodes.len())
+        if self.all.leases.count() > LEASES_MAX / 8 * 7
+            && let Some(&session) = self.all.holders.keys().max_by_key(|session| self.all.leases.count_of(**session))
         {
-            let oldest: Vec<InodeId> = largest.inodes.iter().copied().take(ASKED_BACK_MAX).collect();
+            let oldest = self.all.leases.inodes_of(session, ASKED_BACK_MAX);
             oldest.into_iter().for_each(|inode| self.send_once(session, inode, RecallKind::Unused));
         }
         let overdue = self.all.recalls.values().filter(|pending| now_ms > pending.issued_ms + PATIENCE_MS);
@@ -311,8 +318,7 @@ impl Lessor<'_> {
 
     /// The same for all files in a range of inodes.
     pub(crate) fn are_unused(&mut self, first: InodeId, last: InodeId) -> bool {
-        let leases = self.all.leases.range((first, SessionId(0))..=(last, SessionId(u64::MAX)));
-        let opening = leases.filter(|(_, lease)| lease.rights.contains(Rights::READ)).map(|(key, _)| *key);
+        let opening = self.all.leases.between(first, last, Rights::READ).into_iter();
         let files = opening.filter(|(inode, _)| self.table.kind_of(*inode) == Some(Kind::File));
         let held = Vec::from_iter(files.take(ASKED_BACK_MAX));
         held.iter().for_each(|(inode, session)| self.send_once(*session, *inode, RecallKind::Unused));
@@ -320,7 +326,11 @@ impl Lessor<'_> {
     }
 
     fn add_rights(&mut self, session: SessionId, inode: InodeId, rights: Rights) {
-        self.all.set(session, inode, Lease { rights: self.all.rights(session, inode) | rights, stamp: self.all.stamp });
+        self.all.set(
+            session,
+            inode,
+            Lease { rights: self.all.rights(session, inode) | rights, stamp: self.all.last_stamp() },
+        );
     }
 
     fn send_once(&mut self, session: SessionId, inode: InodeId, kind: RecallKind) {
@@ -337,7 +347,7 @@ impl Lessor<'_> {
         all.former.retain(|session, _| table.has_session(*session));
         all.downgrading.retain(|session, _| table.has_session(*session));
         for (session, holder) in all.holders.extract_if(.., |session, _| !table.has_session(*session)) {
-            holder.inodes.into_iter().for_each(|inode| _ = all.leases.remove(&(inode, session)));
+            all.leases.remove_all_of(session);
             holder.recalls.into_iter().for_each(|(stamp, inode)| _ = all.recalls.remove(&(inode, stamp)));
             all.ranges.retain(|(_, holder), _| *holder != session);
             all.locks.leave(session.0);
@@ -384,6 +394,12 @@ impl Lessor<'_> {
 
     fn is_directory_for(&self, session: SessionId, inode: InodeId) -> bool {
         self.table.kind_of(self.table.shown(session, inode).inode) == Some(Kind::Directory)
+    }
+}
+
+impl<L: LeaseAccess> Lessor<'_, L> {
+    pub(crate) fn is_attached(&self, session: SessionId) -> bool {
+        self.all.holders.get(&session).is_some_and(|holder| holder.is_attached)
     }
 
     /// Whether another session that has not attached may have the file open (R19), or may have deferred changes of the inode (R21).

@@ -3,7 +3,7 @@
 use super::NotLed;
 use super::attendance::OpenList;
 use super::known::Known;
-use super::leases::{BLOCKED_LANE, Lessor, Waited, lane_of, listed_max};
+use super::leases::{BLOCKED_LANE, LeaseAccess, Lessor, Waited, lane_of, listed_max};
 use super::repack::FULL_PERCENT;
 use super::view::View;
 use super::{reclaiming, replica};
@@ -241,17 +241,29 @@ impl<V: View> Reader<'_, V> {
         opened
     }
 
-    /// A request that leases bear on.
-    fn leased(&mut self, request: &ReadRequest, response: &mut ReadResponse) -> Outcome {
+    /// Answers beside other lookups, unless the request has to change more than its session's rights to read.
+    fn try_shared(&self, request: &ReadRequest, response: &mut ReadResponse) -> Option<Outcome> {
+        match request.op.as_ref()? {
+            Op::Lookup(_) | Op::GetAttr(_) | Op::Walk(_) | Op::ReadDirectory(_) | Op::ReadMap(_) => {}
+            Op::Resolve(_) | Op::ListKeys(_) => {}
+            Op::Open(op) if !op.writes => {}
+            _ => return None,
+        }
+        self.view.shared_leases(|leases| {
+            let outcome = admit(leases, request, self.view.term(), self.limits)
+                .and_then(|op| look(leases, self.asked, (op, self.limits), response));
+            if leases.needs_exclusive {
+                *response = ReadResponse::default();
+                return None;
+            }
+            Some(outcome)
+        })
+    }
+
+    fn answer_exclusively(&mut self, request: &ReadRequest, response: &mut ReadResponse) -> Outcome {
         let (session, term, limits, waited) = (self.session, self.view.term(), self.limits, self.waited);
         self.view.leases(|leases| -> Outcome {
-            let watches = matches!(request.op, Some(Op::Watch(_)));
-            if (request.caches || watches) && !leases.table.has_session(session) {
-                return Err(Code::SessionExpired.into());
-            }
-            wait_for(leases.lead(term) && (watches || !request.caches || leases.is_attached(session)))?;
-            let op = request.op.as_ref().ok_or(Code::Invalid)?;
-            leases.table.access(limits).check_read(op)?;
+            let op = admit(leases, request, term, limits)?;
             match op {
                 Op::Watch(_) if !leases.table.gives_leases() => return Err(Code::NotSupported.into()),
                 Op::Watch(op) => response.watched = Some(leases.watch(session, op, waited).ok_or(NOT_YET)?),
@@ -259,14 +271,15 @@ impl<V: View> Reader<'_, V> {
                 Op::Lock(op) => response.lock = Some(leases.lock(session, op).ok_or(NOT_YET)?),
                 Op::ListLocks(op) => response.locks = leases.locks_after(op.after_inode),
                 Op::Acquire(op) => response.grants = leases.acquire(session, op),
-                Op::Resolve(op) => {
-                    response.keys = Some(settled(leases, session, (leases.table.resolve(op)?, Vec::new()))?)
-                }
-                Op::ListKeys(op) => response.keys = Some(settled(leases, session, leases.table.list_keys(op)?)?),
                 op => look(leases, self.asked, (op, limits), response)?,
             }
             Ok(())
-        })?;
+        })
+    }
+
+    /// A request that leases bear on.
+    fn leased(&mut self, request: &ReadRequest, response: &mut ReadResponse) -> Outcome {
+        self.try_shared(request, response).unwrap_or_else(|| self.answer_exclusively(request, response))?;
         if response.watched.is_some() {
             response.time_ns = super::clock::time_for_mounts(self.view);
         }
@@ -339,9 +352,26 @@ fn wait_for(is_ready: bool) -> Outcome {
     if is_ready { Ok(()) } else { Err(NOT_YET) }
 }
 
+/// The operation of a request, once its session is served in this term and may read it.
+fn admit<'r>(
+    leases: &mut Lessor<'_, impl LeaseAccess>,
+    request: &'r ReadRequest,
+    term: Term,
+    limits: Limits,
+) -> Result<&'r Op, Denial> {
+    let (session, watches) = (SessionId(request.session), matches!(request.op, Some(Op::Watch(_))));
+    if (request.caches || watches) && !leases.table.has_session(session) {
+        return Err(Code::SessionExpired.into());
+    }
+    wait_for(leases.serves(term) && (watches || !request.caches || leases.is_attached(session)))?;
+    let op = request.op.as_ref().ok_or(Code::Invalid)?;
+    leases.table.access(limits).check_read(op)?;
+    Ok(op)
+}
+
 /// The page, once no other session holds back changes of its entries or of the directories that were read. It grants no lease.
 fn settled(
-    leases: &mut Lessor<'_>,
+    leases: &mut Lessor<'_, impl LeaseAccess>,
     session: SessionId,
     (page, read): (KeyPage, Vec<InodeId>),
 ) -> Result<KeyPage, Denial> {
@@ -352,14 +382,24 @@ fn settled(
 
 /// Answers with attributes, once nobody else holds data of their inodes back.
 fn look(
-    leases: &mut Lessor<'_>,
+    leases: &mut Lessor<'_, impl LeaseAccess>,
     request: &ReadRequest,
     (op, limits): (&Op, Limits),
     response: &mut ReadResponse,
 ) -> Outcome {
+    let session = SessionId(request.session);
+    let keys = match op {
+        Op::Resolve(op) => Some((leases.table.resolve(op)?, Vec::new())),
+        Op::ListKeys(op) => Some(leases.table.list_keys(op)?),
+        _ => None,
+    };
+    if let Some(keys) = keys {
+        response.keys = Some(settled(leases, session, keys)?);
+        return Ok(());
+    }
     // Each name beyond those that the grant lists would be looked up by itself.
     let listed_max = if request.list_after.is_some() { listed_max(request) } else { usize::MAX };
-    let (session, found) = (SessionId(request.session), find(leases.table, op, listed_max, response));
+    let found = find(leases.table, op, listed_max, response);
     leases.table.access(limits).redact(op, response);
     if let Op::Lookup(op) = op {
         wait_for(leases.may_look(session, InodeId(op.parent)))?;
@@ -369,8 +409,11 @@ fn look(
         .iter()
         .chain(&response.walked)
         .chain(response.entries.iter().filter_map(|entry| entry.attr.as_ref()));
-    let may = if matches!(op, Op::Open(open) if open.writes) { Lessor::may_change } else { Lessor::may_look };
-    wait_for(shown.filter(|attr| !may(leases, session, InodeId(attr.inode))).count() == 0)?;
+    let mut may = |inode| match op {
+        Op::Open(open) if open.writes => leases.exclusively(|it| it.may_change(session, inode)).unwrap_or(false),
+        _ => leases.may_look(session, inode),
+    };
+    wait_for(shown.filter(|attr| !may(InodeId(attr.inode))).count() == 0)?;
     if found.err().is_none_or(|denial| denial.code == Code::NotFound) {
         response.grants = leases.grants_for(request);
     }

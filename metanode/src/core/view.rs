@@ -3,7 +3,7 @@
 
 use super::attendance::Attendance;
 use super::known::Known;
-use super::leases::Lessor;
+use super::leases::{Lessor, SharedLessor};
 use holdfast_common::{InodeId, Term, VolumeId};
 use holdfast_proto::duties::DutyLog;
 use holdfast_table::Table;
@@ -36,6 +36,9 @@ pub(crate) trait View {
 
     /// The leases, beside the table as it is.
     fn leases<T>(&mut self, act: impl FnOnce(&mut Lessor<'_>) -> T) -> T;
+
+    /// The same, while other lookups run.
+    fn shared_leases<T>(&self, act: impl FnOnce(&mut SharedLessor<'_>) -> T) -> T;
 
     /// Records outcomes of background work; `record` also gets [`Self::now_ms`]. Nothing that is here may be called meanwhile.
     fn duties(&self, record: impl FnOnce(&mut DutyLog, u64));
@@ -97,6 +100,10 @@ impl View for Borrowed<'_> {
 
     fn leases<T>(&mut self, act: impl FnOnce(&mut Lessor<'_>) -> T) -> T {
         act(&mut self.attendance.lessor(self.table, self.now_ms))
+    }
+
+    fn shared_leases<T>(&self, act: impl FnOnce(&mut SharedLessor<'_>) -> T) -> T {
+        act(&mut self.attendance.shared_lessor(self.table, self.now_ms))
     }
 
     fn duties(&self, record: impl FnOnce(&mut DutyLog, u64)) {

@@ -8,7 +8,7 @@ use crate::machine::{incarnation_of, volume_of};
 use crate::platform::{Platform, Replica};
 use holdfast_common::{Incarnation, RaftGroupId, VolumeId};
 use holdfast_consensus::{Advice, Role};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -51,11 +51,11 @@ impl<P: Platform> Context<P> {
         let group = self.platform.replica(*catalog.all.get(&volume)?)?;
         let progress = catalog.progress.remove(&volume).unwrap_or_default();
         let mut attendance = Attendance::sabotaged(self.sabotage);
-        attendance.leases.stamp = catalog.next_stamp;
+        attendance.leases.stamp = catalog.next_stamp.into();
         let hosted = Arc::new(Hosted {
             volume,
             group,
-            attendance: Mutex::new(attendance),
+            attendance: RwLock::new(attendance),
             lanes: OnceLock::new(),
             refusals: Mutex::default(),
             idleness: Mutex::new(Idleness::new(self.patience)),
@@ -77,7 +77,7 @@ impl<P: Platform> Context<P> {
         let is_idle = |_: &VolumeId, hosted: &mut Arc<Hosted<P>>| {
             Arc::strong_count(hosted) == 1 && {
                 let status = hosted.group.status();
-                let has_promised = status.role == Role::Leader && hosted.attendance.lock().leases.has_promises(now_ms);
+                let has_promised = status.role == Role::Leader && hosted.attendance.read().leases.has_promises(now_ms);
                 // A stopped replica may be half changed.
                 status.is_asleep && status.role != Role::Stopped && !has_promised
             }
@@ -85,7 +85,7 @@ impl<P: Platform> Context<P> {
         let mut catalog = self.catalog.write();
         let idle: Vec<_> = catalog.loaded.extract_if(.., is_idle).collect();
         for (volume, hosted) in &idle {
-            catalog.next_stamp = catalog.next_stamp.max(hosted.attendance.lock().leases.stamp);
+            catalog.next_stamp = catalog.next_stamp.max(hosted.attendance.read().leases.last_stamp());
             catalog.progress.extend(hosted.work.lock().end().map(|progress| (*volume, progress)));
         }
         drop(catalog);

@@ -83,14 +83,10 @@ impl Lessor<'_> {
             Progress::Flushed(number) => number >= barrier,
             Progress::Recalled(number, stamp) if number >= barrier => holder.recalls.range(..=stamp).next().is_none(),
             Progress::Unaware | Progress::Recalled(..) => {
-                let held: Vec<_> = holder
-                    .inodes
-                    .iter()
-                    .copied()
-                    .filter(|it| self.all.rights(session, *it).contains(Rights::HOLD_BACK))
-                    .collect();
+                let mut held = self.all.leases.inodes_of(session, usize::MAX);
+                held.retain(|it| self.all.rights(session, *it).contains(Rights::HOLD_BACK));
                 held.into_iter().for_each(|inode| self.send_once(session, inode, RecallKind::Cache));
-                let stamp = self.all.stamp;
+                let stamp = self.all.last_stamp();
                 self.all.holders.entry(session).or_default().progress = Progress::Recalled(barrier, stamp);
                 self.has_flushed(session, barrier)
             }

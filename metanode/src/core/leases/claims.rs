@@ -150,12 +150,7 @@ impl Lessor<'_> {
         }
     }
 
-    /// Whether the table has all that others have written to an inode. If not, it is being fetched.
-    pub(crate) fn may_look(&mut self, session: SessionId, inode: InodeId) -> bool {
-        self.is_committed(session, inode, ByteRange::ALL)
-    }
-
-    fn is_committed(&mut self, session: SessionId, inode: InodeId, bytes: ByteRange) -> bool {
+    pub(super) fn is_committed(&mut self, session: SessionId, inode: InodeId, bytes: ByteRange) -> bool {
         let is_held = self.all.others(session, inode, Rights::HOLD_BACK).next().is_some()
             && !self.all.breaks(Sabotage::HeldDataNotFetched);
         if self.recall_deferred(session, inode) | self.recall_ranges(session, inode, bytes) || is_held {

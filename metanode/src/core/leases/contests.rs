@@ -68,6 +68,10 @@ impl Contests {
         self.wanted.remove(&(inode, session));
     }
 
+    pub(super) fn has_turn(&self, session: SessionId, inode: InodeId) -> bool {
+        self.wanted.contains_key(&(inode, session))
+    }
+
     pub(super) fn may_cache(&self, session: SessionId, inode: InodeId, now_ms: u64) -> bool {
         self.changed
             .get(&inode)

@@ -1,9 +1,9 @@
 //! Leases that ride beside answers. No request waits for one (R18).
 
-use super::{LEASES_MAX, Lease, Lessor};
+use super::{LEASES_MAX, LeaseAccess, Lessor};
 use holdfast_common::limits::{FIRST_COOKIE, LISTED_MAX, SESSION_LEASES_MAX};
 use holdfast_common::{InodeId, Rights, SessionId};
-use holdfast_proto::lease::{ByteRange, RecallKind};
+use holdfast_proto::lease::RecallKind;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{Grant, Grants, Kind, ReadRequest};
 use holdfast_table::Sabotage;
@@ -17,7 +17,7 @@ pub(crate) fn listed_max(request: &ReadRequest) -> usize {
     if is_first { FIRST_LISTED_MAX } else { LISTED_MAX }
 }
 
-impl Lessor<'_> {
+impl<L: LeaseAccess> Lessor<'_, L> {
     /// Leases on all that a question was about.
     pub(crate) fn grants_for(&mut self, request: &ReadRequest) -> Option<Grants> {
         let (inode, needed, name) = match request.op.as_ref()? {
@@ -32,7 +32,7 @@ impl Lessor<'_> {
         let mut grants = self.begin_grants(session)?;
         let (mut grant, shown) = (self.grant(session, inode, needed), self.table.shown(session, inode));
         if matches!(request.op, Some(Op::ReadMap(_))) && !self.all.breaks(Sabotage::CachedRangesLeased) {
-            self.all.expose(session, inode, ByteRange::ALL);
+            self.expose_all(session, inode);
         }
         let lists = matches!(request.op, Some(Op::ReadDirectory(_)))
             || !self.all.directories.is_changing(session, inode, self.now_ms);
@@ -53,19 +53,18 @@ impl Lessor<'_> {
 
     /// Draws the stamp of the grants that follow. Nothing for a session that takes no leases.
     pub(super) fn begin_grants(&mut self, session: SessionId) -> Option<Grants> {
-        let term = self.all.term.0;
         // The limits of a session end with it.
-        (self.is_attached(session) && self.table.has_session(session)).then(|| Grants {
-            session: session.0,
-            term,
-            stamp: self.all.next_stamp(),
-            grants: Vec::new(),
-        })
+        if !self.is_attached(session) || !self.table.has_session(session) {
+            return None;
+        }
+        self.stamp = self.all.next_stamp();
+        Some(Grants { session: session.0, term: self.all.term.0, stamp: self.stamp, grants: Vec::new() })
     }
 
     /// Gives the rights that an open file has `needed`, and as many more as are in nobody's way.
     pub(super) fn grant(&mut self, session: SessionId, inode: InodeId, needed: Rights) -> Grant {
-        let mut rights = self.all.rights(session, inode) | needed;
+        let held = self.all.rights(session, inode);
+        let mut rights = held | needed;
         let is_recalled = self.all.is_recalled(session, inode, RecallKind::Cache);
         let rivals = if rights.contains(Rights::WRITE) { Rights::all() } else { Rights::WRITE };
         // An orphan that is being reaped gets no lease: its holder could open it without asking.
@@ -82,13 +81,14 @@ impl Lessor<'_> {
             Some(kind) if !is_shared && !is_recalled => rights |= self.spare_rights(session, inode, kind, rights),
             Some(_) => {}
         }
-        self.all.set(session, inode, Lease { rights, stamp: self.all.stamp });
         if kind == Some(Kind::File) {
-            self.all.contests.served(session, inode);
+            self.end_turn(session, inode);
         }
         if !needed.is_empty() || rights.intersects(Rights::RECALLABLE) {
-            self.all.expose(session, inode, ByteRange::ALL);
+            self.expose_all(session, inode);
         }
+        // Last, so that nothing is recorded if one of those steps was left out.
+        self.record(session, inode, held, rights);
         if is_recalled {
             rights -= Rights::RECALLABLE;
         }
@@ -121,11 +121,10 @@ impl Lessor<'_> {
     fn spare_rights(&self, session: SessionId, inode: InodeId, kind: Kind, held: Rights) -> Rights {
         let (all, now_ms) = (&*self.all, self.now_ms);
         let is_claimed = all.claims_on(inode).any(|(by, _)| *by != session) && !all.breaks(Sabotage::ClaimedGranted);
-        let has_room = all.leases.len() < LEASES_MAX
-            && all.holders.get(&session).is_some_and(|holder| holder.inodes.len() < SESSION_LEASES_MAX);
+        let has_room = || all.leases.count() < LEASES_MAX && all.leases.count_of(session) < SESSION_LEASES_MAX;
         let is_wanted = all.contests.is_wanted_by_other(session, inode, now_ms);
         let is_deferred = all.others(session, inode, Rights::DEFER).next().is_some();
-        if is_claimed || is_deferred || self.is_in_doubt(session, inode) || (held.is_empty() && !has_room) {
+        if is_claimed || is_deferred || self.is_in_doubt(session, inode) || (held.is_empty() && !has_room()) {
             Rights::empty()
         } else if held.contains(Rights::WRITE) && !is_wanted && !self.is_former_believed(session) {
             Rights::EXCLUSIVE

@@ -1,6 +1,6 @@
 //! Clears the caches of all directories before a replica shows another tree (decision 80).
 
-use super::{LAPSE_MS, Lessor};
+use super::{LAPSE_MS, LeaseAccess, Lessor};
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::RecallKind;
 use holdfast_proto::snapshots::tagged;
@@ -10,6 +10,12 @@ use holdfast_table::Need;
 /// A claim on this number stands for all directories.
 const ALL: InodeId = InodeId(0);
 
+impl<L: LeaseAccess> Lessor<'_, L> {
+    pub(super) fn is_switching(&self) -> bool {
+        self.now_ms < self.all.switching_until_ms || self.all.claims_on(ALL).next().is_some()
+    }
+}
+
 impl Lessor<'_> {
     /// Whether some session would see another tree under this policy.
     pub(super) fn switches(&self, new: &Policy) -> bool {
@@ -17,18 +23,12 @@ impl Lessor<'_> {
         view(self.table.policy()) != view(new)
     }
 
-    pub(super) fn is_switching(&self) -> bool {
-        self.now_ms < self.all.switching_until_ms || self.all.claims_on(ALL).next().is_some()
-    }
-
     /// The key of the claim, once none of those sessions believes anything of a directory. Until then they are being recalled.
     pub(super) fn claim_switch(&mut self, asker: SessionId, new: &Policy) -> Option<(InodeId, u64)> {
         let (table, now_ms) = (self.table, self.now_ms);
         let is_affected = |it: SessionId| table.policy().shown_to(it.0) != new.shown_to(it.0) && table.has_session(it);
-        let cached: Vec<_> = (self.all.leases.range(..(tagged(1, ALL), SessionId(0))))
-            .filter(|(key, lease)| lease.rights.contains(Rights::CACHE) && is_affected(key.1))
-            .map(|(key, _)| *key)
-            .collect();
+        let mut cached = self.all.leases.between(ALL, InodeId(tagged(1, ALL).0 - 1), Rights::CACHE);
+        cached.retain(|key| is_affected(key.1));
         let mut is_believed = self.is_former_believed(asker);
         for (inode, session) in cached {
             if !self.all.is_recalled(session, inode, RecallKind::Cache) && self.is_directory_for(session, inode) {

@@ -1,5 +1,6 @@
 //! Orders and times that the simulation seldom meets, and the bounds.
 
+mod concurrent;
 mod replicas;
 mod scarcity;
 mod sharing;
@@ -348,7 +349,7 @@ fn fill_the_table<const SESSIONS: usize>() {
             sessions.iter().for_each(|it| _ = leases.grant(SessionId(*it), InodeId(inode), Rights::empty()))
         });
     }
-    assert_eq!(rig.attendance.leases.leases.len(), LEASES_MAX);
+    assert_eq!(rig.attendance.leases.leases.count(), LEASES_MAX);
     rig.view().leases(|leases| leases.tidy());
     assert!(obey(&mut rig, sessions[0]).contains(&RecallKind::Unused));
 }

@@ -155,14 +155,14 @@ impl Lessor<'_> {
             RecallKind::Deferred => Rights::DEFER,
             RecallKind::Name | RecallKind::Pages | RecallKind::Unused | RecallKind::Wake => return None,
         };
-        let lease = *self.all.leases.get(&(inode, session))?;
+        let lease = self.all.leases.get(session, inode)?;
         self.all.set(session, inode, Lease { rights: lease.rights - recalled, ..lease });
         Some(())
     }
 
     fn keep(&mut self, session: SessionId, kept: &Kept) {
         let (inode, mut rights) = (InodeId(kept.inode), Rights::from_bits_truncate(kept.rights));
-        let Some(&lease) = self.all.leases.get(&(inode, session)) else { return };
+        let Some(lease) = self.all.leases.get(session, inode) else { return };
         if self.all.is_recalled(session, inode, RecallKind::Cache) {
             // The session has dropped them, and its kernel perhaps not yet.
             rights |= Rights::RECALLABLE;

@@ -1,6 +1,7 @@
 //! A table on this node, and what everything on the node shares.
 
 mod catalog;
+mod lanes;
 pub(crate) mod work;
 
 use crate::core::attendance::Attendance;
@@ -9,7 +10,7 @@ use crate::core::crowd::{self, Refusals};
 use crate::core::duties::TermDuties;
 use crate::core::idle::{Grounds, Idleness, Worker};
 use crate::core::known::Known;
-use crate::core::leases::{LANES, Lessor, SharedLessor, Waited};
+use crate::core::leases::{Lessor, SharedLessor, Waited, lane_of_inode};
 use crate::core::levels::SessionLevels;
 use crate::core::patience::Patience;
 use crate::core::reporting::{Here, Reporter};
@@ -19,7 +20,7 @@ use crate::machine::incarnation_of;
 use crate::platform::{Platform, Replica, within};
 use catalog::Catalog;
 use holdfast_common::proof::ClusterSecret;
-use holdfast_common::{SessionId, Term, VolumeId};
+use holdfast_common::{InodeId, SessionId, Term, VolumeId};
 use holdfast_consensus::{Advice, ReadError, Role};
 use holdfast_metrics::serial::Held;
 use holdfast_proto::control::{FlushReport, UnreachedDisk};
@@ -28,10 +29,11 @@ use holdfast_proto::meta::MutateResponse;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::storage::Conversion;
 use holdfast_table::{Sabotage, Table, Wanting};
+use lanes::Lanes;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Notify;
 use work::Work;
@@ -65,9 +67,7 @@ pub(crate) struct Hosted<P: Platform> {
     pub(crate) group: P::Replica,
     /// Lookups share it.
     attendance: RwLock<Attendance>,
-    /// Requests that wait for leases. Made for the first one: most tables sleep.
-    /// A parked request holds a reference to its lane.
-    lanes: OnceLock<Vec<Arc<Notify>>>,
+    lanes: Lanes,
     pub(crate) refusals: Mutex<Refusals>,
     /// Held while the table is let sleep, and while it is woken for news: of the two the later one counts.
     idleness: Mutex<Idleness>,
@@ -156,6 +156,8 @@ pub(crate) struct Seat<'a, P: Platform> {
     pub(crate) context: &'a Arc<Context<P>>,
     pub(crate) hosted: &'a Hosted<P>,
     pub(crate) term: Term,
+    /// The first inode in the way of the current attempt.
+    obstacle: Option<InodeId>,
 }
 
 impl<P: Platform> View for Seat<'_, P> {
@@ -197,9 +199,9 @@ impl<P: Platform> View for Seat<'_, P> {
         let mut attendance = Held::new(self.hosted.attendance.write());
         let outcome = self.table(|table| act(&mut attendance.lessor(table, self.now_ms())));
         let stirred = attendance.leases.take_stirred();
+        self.obstacle = self.obstacle.or(attendance.leases.take_obstacle());
         drop(attendance);
-        let lanes = self.hosted.lanes.get().filter(|_| stirred != 0).into_iter().flatten().enumerate();
-        lanes.filter(|(lane, _)| stirred >> lane & 1 == 1).for_each(|(_, waiting)| waiting.notify_waiters());
+        self.hosted.lanes.wake(stirred);
         outcome
     }
 
@@ -221,7 +223,11 @@ impl<P: Platform> View for Seat<'_, P> {
     }
 }
 
-impl<P: Platform> Seat<'_, P> {
+impl<'a, P: Platform> Seat<'a, P> {
+    pub(crate) fn new(context: &'a Arc<Context<P>>, hosted: &'a Hosted<P>, term: Term) -> Self {
+        Self { context, hosted, term, obstacle: None }
+    }
+
     /// A read barrier that is passed in this very term.
     pub(crate) async fn barrier(&self) -> Result<(), ReadError> {
         if self.context.sabotage != Sabotage::ReadsWithoutBarrier {
@@ -230,26 +236,25 @@ impl<P: Platform> Seat<'_, P> {
         if self.hosted.led_term() == Ok(self.term) { Ok(()) } else { Err(ReadError::NotLeader { leader: None }) }
     }
 
-    /// Tries a request, each time behind a barrier, until it need not wait.
+    /// Tries a request, each time behind a barrier, until it need not wait. It waits in `lane` unless an inode is in its way.
     pub(crate) async fn keep_trying<T>(
         &mut self,
         lane: usize,
         mut attempt: impl FnMut(&mut Self, Result<(), ReadError>, Waited) -> Option<T>,
     ) -> T {
-        let lane = &self.hosted.lanes.get_or_init(|| (0..LANES).map(|_| Arc::default()).collect())[lane];
+        let lanes = &self.hosted.lanes;
         let mut waited = Waited::since(self.now_ms());
         loop {
-            let (stirred, barrier) = (lane.notified(), self.barrier().await);
+            let (ticket, barrier) = (lanes.ticket(), self.barrier().await);
             if let Some(outcome) = attempt(self, barrier, waited) {
                 return outcome;
             }
-            let parked = Arc::clone(lane);
-            let pause =
-                Duration::from_millis(crowd::retry_pause_ms(Arc::strong_count(&parked) - 1)).min(RETRY_INTERVAL);
+            let parked = ticket.park(self.obstacle.take().map_or(lane, lane_of_inode));
+            let pause = Duration::from_millis(crowd::retry_pause_ms(parked.count())).min(RETRY_INTERVAL);
             if !pause.is_zero() {
                 self.context.platform.sleep(pause).await;
             }
-            within(&self.context.platform, RETRY_INTERVAL.saturating_sub(pause), stirred).await;
+            within(&self.context.platform, RETRY_INTERVAL.saturating_sub(pause), parked.woken()).await;
             waited.tried_ms = self.now_ms();
         }
     }

@@ -95,7 +95,7 @@ struct Crew<'a, P: Platform> {
 
 impl<P: Platform> Crew<'_, P> {
     fn seat(&self) -> Option<Seat<'_, P>> {
-        active_term(&self.hosted.group).map(|term| Seat { context: self.context, hosted: self.hosted, term })
+        active_term(&self.hosted.group).map(|term| Seat::new(self.context, self.hosted, term))
     }
 
     async fn sleep_until(&self, due_ms: u64) {

@@ -66,7 +66,7 @@ pub async fn mutate<P: Platform>(context: &Arc<Context<P>>, mut request: MutateR
         Ok(term) => term,
         Err(why) => return platform.known(|known| mutating::not_led(&why, known)),
     };
-    if let Err(denial) = claim_session(Seat { context, hosted: &hosted, term }, request.session, peer).await {
+    if let Err(denial) = claim_session(Seat::new(context, &hosted, term), request.session, peer).await {
         return denial.into();
     }
     if let Some(mutation::Op::OpenSession(open)) = request.mutation.as_mut().and_then(|mutation| mutation.op.as_mut()) {
@@ -77,7 +77,7 @@ pub async fn mutate<P: Platform>(context: &Arc<Context<P>>, mut request: MutateR
     }
     let admit =
         |seat: &mut Seat<'_, P>, barrier, waited| mutating::admit(seat, &mut request, barrier, waited).transpose();
-    let (entry, proposed) = match (Seat { context, hosted: &hosted, term }).keep_trying(BLOCKED_LANE, admit).await {
+    let (entry, proposed) = match Seat::new(context, &hosted, term).keep_trying(BLOCKED_LANE, admit).await {
         Ok(admitted) => admitted,
         Err(refusal) => return *refusal,
     };
@@ -87,7 +87,7 @@ pub async fn mutate<P: Platform>(context: &Arc<Context<P>>, mut request: MutateR
             (Err(ProposeError::NoSpace), Some(refusal)) => hosted.group.propose(refusal).await,
             (outcome, _) => outcome,
         };
-        mutating::conclude(&mut Seat { context: &context, hosted: &hosted, term }, proposed, outcome)
+        mutating::conclude(&mut Seat::new(&context, &hosted, term), proposed, outcome)
     };
     let mut under_way = UnderWay { platform, rest: None };
     let response = under_way.rest.insert(Box::pin(proposing)).await;
@@ -109,14 +109,14 @@ pub async fn read<P: Platform>(
         Ok(term) => term,
         Err(why) => return context.platform.known(|known| reading::not_led(&why, known)),
     };
-    if let Err(denial) = claim_session(Seat { context, hosted: &hosted, term }, request.session, peer).await {
+    if let Err(denial) = claim_session(Seat::new(context, &hosted, term), request.session, peer).await {
         return denial.into();
     }
     let limits = peer.limits();
     if matches!(request.op, Some(Op::KeepAlive(_))) {
         hosted.levels.lock().note(SessionId(request.session), level);
     }
-    let mut seat = Seat { context, hosted: &hosted, term };
+    let mut seat = Seat::new(context, &hosted, term);
     if !reading::reads_all(&request) {
         let lane = reading::lane(&request);
         let mut response = seat
@@ -129,13 +129,7 @@ pub async fn read<P: Platform>(
     }
     let (context, barrier) = (Arc::clone(context), seat.barrier().await);
     let answering = P::blocking(move || {
-        reading::attempt(
-            &mut Seat { context: &context, hosted: &hosted, term },
-            &request,
-            limits,
-            barrier,
-            Waited::default(),
-        )
+        reading::attempt(&mut Seat::new(&context, &hosted, term), &request, limits, barrier, Waited::default())
     });
     answering.await.flatten().unwrap_or_else(|| reading::refusal(Code::Unavailable))
 }

@@ -9,7 +9,7 @@ const PROMPT_REFUSALS_PER_S: u32 = 1000;
 /// Well below a client's timeout.
 const REFUSAL_DELAY_MS: u64 = 500;
 
-/// The least time between two attempts of a parked request. Each change of the leases wakes all of them.
+/// The least time between two attempts of a parked request. All requests of a lane are woken together.
 pub(crate) fn retry_pause_ms(parked_count: usize) -> u64 {
     (parked_count.saturating_sub(PROMPT_REQUESTS_MAX) / RETRIES_PER_MS) as u64
 }

@@ -10,6 +10,7 @@ mod contests;
 mod deferring;
 mod directories;
 mod grants;
+mod lanes;
 mod ranges;
 mod rates;
 mod scarcity;
@@ -21,6 +22,7 @@ mod watching;
 
 pub(crate) use claims::Claim;
 pub(crate) use grants::listed_max;
+pub(crate) use lanes::{BLOCKED_LANE, LANES, lane_of, lane_of_inode};
 pub(crate) use shared::{LeaseAccess, SharedLessor};
 
 use crate::lease_records::{Lease, Records};
@@ -49,16 +51,6 @@ const LEASES_MAX: usize = 1 << 21;
 const ASKED_BACK_MAX: usize = 4096;
 /// Longest time for which a request is kept. Its client then asks again, well before it would take the leader for dead.
 const KEPT_MS_MAX: u64 = 500;
-
-/// Kept requests are spread over lanes, so that a recall wakes few of them.
-pub(crate) const LANES: usize = u64::BITS as usize;
-/// Lane of all requests but watches.
-pub(crate) const BLOCKED_LANE: usize = 0;
-
-/// Lane of a session's watch.
-pub(crate) fn lane_of(session: SessionId) -> usize {
-    1 + usize::try_from(session.0).unwrap_or(0) % (LANES - 1)
-}
 
 /// Times of a request that may be tried several times.
 #[derive(Clone, Copy, Debug, Default)]
@@ -159,7 +151,9 @@ pub(crate) struct Leases {
     outage: barrier::Outage,
     scarcity: scarcity::Scarcity,
     /// A bit for each lane.
-    stirred: u64,
+    stirred: u128,
+    /// The first inode in the way of the current request.
+    obstacle: Option<InodeId>,
     sabotage: Sabotage,
 }
 
@@ -175,11 +169,6 @@ impl Leases {
             .map(|fading| &fading.until_ms)
             .chain(self.former.values())
             .any(|until_ms| now_ms < *until_ms)
-    }
-
-    /// Lanes whose requests may go on since the last call, a bit for each.
-    pub(crate) fn take_stirred(&mut self) -> u64 {
-        std::mem::take(&mut self.stirred)
     }
 
     /// The leases beside their table, at a moment.
@@ -353,7 +342,7 @@ impl Lessor<'_> {
             all.locks.leave(session.0);
             all.stirred |= 1 << lane_of(session);
         }
-        all.stirred |= 1 << BLOCKED_LANE;
+        all.stir_blocked();
         self.wake_waiters();
     }
 

@@ -3,7 +3,7 @@
 use super::NotLed;
 use super::attendance::OpenList;
 use super::known::Known;
-use super::leases::{BLOCKED_LANE, LeaseAccess, Lessor, Waited, lane_of, listed_max};
+use super::leases::{BLOCKED_LANE, LeaseAccess, Lessor, Waited, lane_of, lane_of_inode, listed_max};
 use super::repack::FULL_PERCENT;
 use super::view::View;
 use super::{reclaiming, replica};
@@ -77,7 +77,11 @@ fn withhold_inline(request: &ReadRequest, response: &mut ReadResponse) -> Outcom
 }
 
 pub(crate) fn lane(request: &ReadRequest) -> usize {
-    if matches!(request.op, Some(Op::Watch(_))) { lane_of(SessionId(request.session)) } else { BLOCKED_LANE }
+    match &request.op {
+        Some(Op::Watch(_)) => lane_of(SessionId(request.session)),
+        Some(Op::Settle(op)) => lane_of_inode(InodeId(op.inode)),
+        _ => BLOCKED_LANE,
+    }
 }
 
 /// Whether the answer takes a look at the whole table: seconds, if that is large.

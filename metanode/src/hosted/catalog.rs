@@ -1,5 +1,6 @@
 //! The tables that a node hosts. The state for serving a table is made on demand, and dropped while the table sleeps.
 
+use super::lanes::Lanes;
 use super::work::Progress;
 use super::{Context, Hosted};
 use crate::core::attendance::Attendance;
@@ -10,8 +11,8 @@ use holdfast_common::{Incarnation, RaftGroupId, VolumeId};
 use holdfast_consensus::{Advice, Role};
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
 
 pub(super) struct Catalog<P: Platform> {
     all: BTreeMap<VolumeId, RaftGroupId>,
@@ -56,7 +57,7 @@ impl<P: Platform> Context<P> {
             volume,
             group,
             attendance: RwLock::new(attendance),
-            lanes: OnceLock::new(),
+            lanes: Lanes::default(),
             refusals: Mutex::default(),
             idleness: Mutex::new(Idleness::new(self.patience)),
             rebuilt_bytes: Arc::default(),

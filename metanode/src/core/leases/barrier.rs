@@ -61,7 +61,7 @@ impl Lessor<'_> {
     pub(crate) fn has_passed(&mut self, barrier: u64) -> bool {
         let barrier = barrier.min(self.table.barrier());
         if std::mem::replace(&mut self.all.announced_barrier, self.table.barrier()) != self.table.barrier() {
-            self.all.stirred = u64::MAX;
+            self.all.stirred = u128::MAX;
         }
         let sessions: Vec<_> = self
             .all

@@ -101,7 +101,10 @@ impl Lessor<'_> {
     /// Ends a claim, with the reply if its operation was executed. The grants bring the asker's own cache up to date.
     pub(crate) fn conclude(&mut self, claim: Claim, reply: Option<&MutateResponse>) -> Option<Grants> {
         let session = claim.session;
-        claim.entered.iter().for_each(|key| _ = self.all.claims.remove(key));
+        for key in &claim.entered {
+            self.all.claims.remove(key);
+            self.all.stir_inode(key.0);
+        }
         self.all.stirred |= 1 << BLOCKED_LANE;
         if claim.ends_session {
             self.forget_ended();
@@ -156,7 +159,7 @@ impl Lessor<'_> {
         if self.recall_deferred(session, inode) | self.recall_ranges(session, inode, bytes) || is_held {
             self.recall(session, inode, Rights::HOLD_BACK);
             self.all.contests.want(session, inode, self.now_ms);
-            return false;
+            return self.all.note_way(inode, false);
         }
         !self.is_in_doubt(session, inode)
     }
@@ -169,7 +172,9 @@ impl Lessor<'_> {
     fn may_write(&mut self, session: SessionId, inode: InodeId, bytes: ByteRange) -> bool {
         self.recall(session, inode, Rights::RECALLABLE);
         let is_believed = self.awaits(session, inode, RecallKind::Cache, &[], u64::MAX);
-        self.is_committed(session, inode, bytes) && !is_believed && !self.is_former_believed(session)
+        self.is_committed(session, inode, bytes)
+            && self.all.note_way(inode, !is_believed)
+            && !self.is_former_believed(session)
     }
 
     /// Whether all other sessions have dropped the pages of a file that were recalled until `since_ms`.
@@ -196,7 +201,7 @@ impl Lessor<'_> {
         if is_deferred
             || self.all.claims_on(directory).any(|(_, need)| matches!(need, Need::Name(claimed) if claimed == name))
         {
-            return false;
+            return self.all.note_way(directory, false);
         }
         let (mut told, mut faded_ms) = (Vec::new(), 0);
         for ((_, holder), fading) in
@@ -211,7 +216,8 @@ impl Lessor<'_> {
             let names_directory = self.table.entry(directory, name).kind() == Kind::Directory;
             self.send(holder, Recall { name: name.clone(), names_directory, ..recall_of(RecallKind::Name, directory) });
         }
-        !self.awaits(session, directory, RecallKind::Name, name, faded_ms)
+        let is_shown = self.awaits(session, directory, RecallKind::Name, name, faded_ms);
+        self.all.note_way(directory, !is_shown)
     }
 
     /// Whether a recall from another session is neither acknowledged nor has lapsed, as it does at `until_ms` at the latest.

@@ -1,7 +1,7 @@
 //! A session's own requests about its leases and locks.
 
 use super::ranges::Ranges;
-use super::{BLOCKED_LANE, LAPSE_MS, Lease, Lessor, Waited, lane_of, recall_of};
+use super::{LAPSE_MS, Lease, Lessor, Waited, lane_of, recall_of};
 use holdfast_common::limits::CACHE_VALIDITY_MS;
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::{
@@ -73,7 +73,7 @@ impl Lessor<'_> {
         self.all.absent.remove(&session);
         self.all.absent_deferring.remove(&session);
         self.all.former.remove(&session);
-        self.all.stirred |= 1 << BLOCKED_LANE;
+        self.all.stir_blocked();
     }
 
     /// Executes a request about locks once. Nothing while another session may hold some that it has not told.
@@ -139,7 +139,7 @@ impl Lessor<'_> {
 
     fn acknowledge(&mut self, session: SessionId, stamp: u64) -> Option<()> {
         let inode = self.all.holders.get_mut(&session)?.recalls.remove(&stamp)?;
-        self.all.stirred |= 1 << BLOCKED_LANE;
+        self.all.stir_inode(inode);
         let pending = self.all.recalls.remove(&(inode, stamp))?;
         if self.table.kind_of(inode) == Some(Kind::Directory) {
             self.all.directories.acknowledged(
@@ -169,6 +169,9 @@ impl Lessor<'_> {
         }
         if lease.stamp <= kept.stamp || self.all.breaks(Sabotage::LateReleasesTaken) {
             self.all.set(session, inode, Lease { rights: lease.rights & rights, ..lease });
+            if !rights.contains(lease.rights) {
+                self.all.stir_inode(inode);
+            }
         } else if (lease.rights - rights).contains(Rights::DEFER) {
             // The session may never have received the later grant, and would then never release the right.
             self.send_once(session, inode, RecallKind::Deferred);

@@ -78,6 +78,7 @@ struct Metanode {
     listen: Listen,
     #[serde(default, deserialize_with = "size")]
     memory: Option<u64>,
+    leases: Option<std::num::NonZeroUsize>,
 }
 
 fn size<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
@@ -204,9 +205,9 @@ impl Config {
             let role = RoleConfig::new(RoleKind::Volmgr, section.dir, section.listen.resolve()?, volmgrs);
             roles.push(RoleConfig { joins, master_key, backups, ..role });
         }
-        if let Some(Metanode { dir, listen, memory }) = self.metanode {
+        if let Some(Metanode { dir, listen, memory, leases }) = self.metanode {
             let role = RoleConfig::new(RoleKind::Metanode, dir, listen.resolve()?, volmgr.clone());
-            roles.push(RoleConfig { memory_limit_bytes: memory, ..role });
+            roles.push(RoleConfig { memory_limit_bytes: memory, leases_max: leases.map(usize::from), ..role });
         }
         for Datanode { dir, disks, listen } in self.datanode {
             if disks.is_empty() {
@@ -282,6 +283,8 @@ mod tests {
         assert!(matches!(with("").unwrap()[..], [RoleConfig { memory_limit_bytes: None, .. }]));
         let limited = with("memory = '2M'").unwrap();
         assert!(matches!(limited[..], [RoleConfig { memory_limit_bytes: Some(0x20_0000), .. }]));
+        assert!(matches!(with("leases = 5000").unwrap()[..], [RoleConfig { leases_max: Some(5000), .. }]));
+        assert!(with("leases = 0").is_err());
         assert!(with("memory = 'much'").unwrap_err().to_string().contains("invalid size 'much'"));
     }
 

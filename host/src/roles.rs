@@ -70,6 +70,8 @@ pub struct RoleConfig {
     pub backups: Option<BackupSchedule>,
     /// The limit of a metanode; `None` for its default.
     pub memory_limit_bytes: Option<u64>,
+    /// The same for the leases of each of its volumes.
+    pub leases_max: Option<usize>,
 }
 
 /// Reason why a metanode does not start that others can do without: it lost its log.
@@ -109,7 +111,18 @@ impl RoleConfig {
     /// With the defaults of its kind.
     pub fn new(kind: RoleKind, dir: PathBuf, listen: SocketAddr, volmgrs: Option<String>) -> Self {
         let (disks, master_key) = Default::default();
-        Self { kind, dir, listen, volmgrs, disks, joins: false, master_key, backups: None, memory_limit_bytes: None }
+        Self {
+            kind,
+            dir,
+            listen,
+            volmgrs,
+            disks,
+            joins: false,
+            master_key,
+            backups: None,
+            memory_limit_bytes: None,
+            leases_max: None,
+        }
     }
 
     /// Whether formatting it creates a cluster.
@@ -173,7 +186,8 @@ impl RoleConfig {
                 Role::Volmgr(holdfast_volmgr::start_with_backups(config, backups).await?)
             }
             RoleKind::Metanode => {
-                let config = MetanodeConfig { directory, listen, volmgr, memory_limit_bytes };
+                let config =
+                    MetanodeConfig { directory, listen, volmgr, memory_limit_bytes, leases_max: self.leases_max };
                 match holdfast_metanode::start(config).await {
                     Err(error @ StartError::Own(_)) => bail!(Lost(error.to_string())),
                     started => Role::Metanode(started?),

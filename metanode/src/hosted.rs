@@ -10,7 +10,7 @@ use crate::core::crowd::{self, Refusals};
 use crate::core::duties::TermDuties;
 use crate::core::idle::{Grounds, Idleness, Worker};
 use crate::core::known::Known;
-use crate::core::leases::{Lessor, SharedLessor, Waited, lane_of_inode};
+use crate::core::leases::{LeaseLimit, Lessor, SharedLessor, Waited, lane_of_inode};
 use crate::core::levels::SessionLevels;
 use crate::core::patience::Patience;
 use crate::core::reporting::{Here, Reporter};
@@ -52,6 +52,7 @@ pub struct Context<P: Platform> {
     pub(crate) secret: ClusterSecret,
     pub(crate) patience: Patience,
     pub(crate) sabotage: Sabotage,
+    pub(crate) lease_limit: LeaseLimit,
     /// Something happened that the volume manager waits for: the next heartbeat goes at once.
     pub report: Notify,
     /// Tables of which there may be something new to report.
@@ -87,8 +88,8 @@ pub(crate) struct Hosted<P: Platform> {
 impl<P: Platform> Context<P> {
     /// A node that hosts no table yet. A server passes the default patience and no injected bug.
     pub fn new(platform: P, reporter: Reporter, secret: ClusterSecret, patience: Patience, sabotage: Sabotage) -> Self {
-        let (report, stirred, alarms, catalog) = Default::default();
-        Self { platform, reporter, secret, patience, sabotage, report, stirred, alarms, catalog }
+        let (lease_limit, report, stirred, alarms, catalog) = Default::default();
+        Self { platform, reporter, secret, patience, sabotage, lease_limit, report, stirred, alarms, catalog }
     }
 }
 

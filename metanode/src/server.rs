@@ -1,6 +1,7 @@
 //! A metanode's life: formatted, started, served, stopped.
 
 use crate::budget::{Budget, default_limit_bytes};
+use crate::core::leases::LeaseLimit;
 use crate::core::patience::Patience;
 use crate::directory::{CONSENSUS_DIRECTORY, KIND};
 use crate::heartbeat;
@@ -41,6 +42,14 @@ pub struct MetanodeConfig {
     pub volmgr: String,
     /// Memory of all its tables at which they refuse to grow; by default, half of what the process may use.
     pub memory_limit_bytes: Option<u64>,
+    /// Most leases of one volume; by default, it follows the memory limit.
+    pub leases_max: Option<usize>,
+}
+
+impl MetanodeConfig {
+    fn memory_bytes(&self) -> u64 {
+        self.memory_limit_bytes.unwrap_or_else(default_limit_bytes)
+    }
 }
 
 /// Reason why a metanode was not formatted or did not start.
@@ -151,7 +160,10 @@ pub fn start(config: MetanodeConfig) -> BoxFuture<'static, Result<Metanode, Star
         } else {
             Patience::default()
         };
-        let context = Arc::new(Context::new(platform, reporter, secret, timers, Sabotage::None));
+        let mut context = Context::new(platform, reporter, secret, timers, Sabotage::None);
+        context.lease_limit =
+            config.leases_max.map_or_else(|| LeaseLimit::for_memory(config.memory_bytes()), LeaseLimit);
+        let context = Arc::new(context);
         let registered = newcomer || registered_at_once(&context.platform, address).await?;
         let service = Arc::new(MetaService::new(Arc::clone(&context)));
         // A mount has two connections: one is for its watch.
@@ -267,8 +279,7 @@ async fn open(
     let neighbours = Arc::new(blocking(&directory, Neighbours::load).await??);
     let outbox = RaftOutbox::new(identity.node, identity.generation, client.clone(), Arc::clone(&neighbours));
     let outbox = Arc::new(outbox);
-    let budget =
-        Budget::new(node_id, config.memory_limit_bytes.unwrap_or_else(default_limit_bytes), volmgr.duties().clone());
+    let budget = Budget::new(node_id, config.memory_bytes(), volmgr.duties().clone());
     let make = move |_| empty_machine().within(budget.share());
     // Whichever log is there is its own in a directory from before identities were written down.
     let log = identity.log.map_or(ExpectedLog::Any, ExpectedLog::Identity);

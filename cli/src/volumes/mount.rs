@@ -48,6 +48,7 @@ Mount options:
   prefetch=SIZE      Maximum that the mount reads ahead of one reader [default: memory / 6]
   flush_jobs=COUNT   Concurrent large flushes [default: 4 to 64, by cores and delay]
   connections=COUNT  Maximum bulk connections to each datanode [default: 4 to 8, by cores]
+  fuse_threads=N     Threads that read /dev/fuse, up to 64 [default: half the cores, at least 2]
   transport=MODE     dev (/dev/fuse), uring (io_uring), or auto (io_uring if available) [default: dev]
   remount            Change the flags of an existing mount, such as ro or rw
 

@@ -11,6 +11,8 @@ use std::path::Path;
 const READ_BYTES_MIN: u32 = 4096;
 /// The kernel reads this much ahead of a reader, but also around every fault of a mapping (decision 41).
 const READAHEAD_BYTES: u32 = 256 << 10;
+/// Each has a descriptor, and an upgrade passes all of them in one message.
+const THREADS_MAX: usize = 64;
 
 /// Options of a mount.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +27,7 @@ pub struct MountOptions {
     max_read_bytes: u32,
     pub(super) readahead_bytes: u32,
     pub(super) transport: Transport,
+    threads_count: Option<usize>,
 }
 
 /// Reason why an option cannot be used.
@@ -32,9 +35,12 @@ pub struct MountOptions {
 pub enum OptionError {
     /// Nobody knows it.
     #[error(
-        "unknown mount option '{0}'; supported options: ro, rw, [no]dev, [no]suid, [no]exec, [no]atime, [no]diratime, relatime, strictatime, [no]lazytime, sync, async, dirsync, [no]asyncdirs, acl, user_xattr, [no]allow_other, default_permissions, max_read=SIZE, readahead=SIZE, transport=auto|dev|uring, and those in 'holdfast mount --help'"
+        "unknown mount option '{0}'; supported options: ro, rw, [no]dev, [no]suid, [no]exec, [no]atime, [no]diratime, relatime, strictatime, [no]lazytime, sync, async, dirsync, [no]asyncdirs, acl, user_xattr, [no]allow_other, default_permissions, max_read=SIZE, readahead=SIZE, fuse_threads=N, transport=auto|dev|uring, and those in 'holdfast mount --help'"
     )]
     Unknown(String),
+    /// The number of threads is out of range.
+    #[error("mount option 'fuse_threads' requires a number from 1 to {THREADS_MAX}")]
+    Threads,
     /// It takes a value, or another one.
     #[error("mount option '{option}' requires a size from {READ_BYTES_MIN} to {REQUEST_BYTES_MAX} bytes")]
     Value {
@@ -56,6 +62,7 @@ impl Default for MountOptions {
             readahead_bytes: READAHEAD_BYTES,
             // Faster than io_uring while nearly every request waits for the network (decision 27).
             transport: Transport::Device,
+            threads_count: None,
         }
     }
 }
@@ -86,6 +93,11 @@ impl MountOptions {
     #[must_use]
     pub fn async_directories(&self) -> Option<bool> {
         if self.sync_directories || self.sync_writes { Some(false) } else { self.async_directories }
+    }
+
+    /// The threads that read `/dev/fuse`. They copy written data and begin requests; those that are not needed sleep.
+    pub(super) fn threads_count(&self, cores: usize) -> usize {
+        self.threads_count.unwrap_or((cores / 2).clamp(2, THREADS_MAX))
     }
 
     fn apply(&mut self, option: &str) -> Result<(), OptionError> {
@@ -132,6 +144,11 @@ impl MountOptions {
 
     fn apply_value(&mut self, option: &str) -> Result<(), OptionError> {
         let (setting, value) = match option.split_once('=').unwrap_or((option, "")) {
+            ("fuse_threads", value) => {
+                let count = value.parse().ok().filter(|count| (1..=THREADS_MAX).contains(count));
+                self.threads_count = Some(count.ok_or(OptionError::Threads)?);
+                return Ok(());
+            }
             ("max_read", value) => (&mut self.max_read_bytes, value),
             ("readahead", value) => (&mut self.readahead_bytes, value),
             _ => return Err(OptionError::Unknown(option.to_owned())),
@@ -186,6 +203,15 @@ impl MountOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn threads_follow_the_cores_unless_they_are_set() {
+        assert_eq!([1, 32, 512].map(|cores| MountOptions::default().threads_count(cores)), [2, 16, 64]);
+        assert_eq!(MountOptions::parse("fuse_threads=5").unwrap().threads_count(32), 5);
+        for wrong in ["fuse_threads", "fuse_threads=0", "fuse_threads=65"] {
+            assert_eq!(MountOptions::parse(wrong), Err(OptionError::Threads));
+        }
+    }
 
     #[test]
     fn devices_and_suid_work_unless_asked_otherwise() {

@@ -18,8 +18,6 @@ use std::{io, thread};
 
 /// A request of this length takes its buffer along. Copying a shorter one costs less than a new buffer.
 const OWNED_BYTES_MIN: usize = 64 << 10;
-/// Queues on the device, each with a thread that only begins requests; two keep up with what two cores ask.
-const DEVICE_QUEUES: usize = 2;
 
 /// A file system on a connection.
 pub struct Session<F> {
@@ -34,12 +32,13 @@ pub struct Session<F> {
 }
 
 impl<F: Operations> Session<F> {
-    /// Waits for the kernel's first request on a `/dev/fuse` that was mounted, and answers it.
+    /// Waits for the kernel's first request on a `/dev/fuse` that was mounted, and answers it. `threads_count` threads will read
+    /// the device.
     ///
     /// # Errors
     /// The device fails, the kernel is too old or lacks the transport, or the file system refuses it.
-    pub fn on_device(file_system: F, mounted: OwnedFd, transport: Transport) -> io::Result<Self> {
-        let devices = Device::queues(mounted.try_clone()?, DEVICE_QUEUES)?;
+    pub fn on_device(file_system: F, mounted: OwnedFd, transport: Transport, threads_count: usize) -> io::Result<Self> {
+        let devices = Device::queues(mounted.try_clone()?, threads_count)?;
         let session = Self::agree(file_system, queues_of(&devices), |offered, settings| {
             transport.rings(&mounted, offered.contains(Capabilities::OVER_IO_URING), settings.request_bytes_max())
         })?;

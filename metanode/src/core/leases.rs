@@ -11,6 +11,7 @@ mod deferring;
 mod directories;
 mod grants;
 mod lanes;
+mod limit;
 mod ranges;
 mod rates;
 mod scarcity;
@@ -23,6 +24,7 @@ mod watching;
 pub(crate) use claims::Claim;
 pub(crate) use grants::listed_max;
 pub(crate) use lanes::{BLOCKED_LANE, LANES, lane_of, lane_of_inode};
+pub(crate) use limit::LeaseLimit;
 pub(crate) use shared::{LeaseAccess, SharedLessor};
 
 use crate::lease_records::{Lease, Records};
@@ -45,8 +47,6 @@ const LAPSE_MS: u64 = CACHE_VALIDITY_MS as u64 / 10 * 11;
 const PATIENCE_MS: u64 = 3 * SESSION_LEASE_MS as u64;
 /// Time between two rounds of the upkeep that counts against absent sessions. A leader that stood still could not hear them.
 const ROUND_MS_MAX: u64 = 2000;
-/// Most leases of all sessions; beyond, only open files get any.
-const LEASES_MAX: usize = 1 << 21;
 /// Leases that are asked back in one round of the upkeep, when the table is nearly full.
 const ASKED_BACK_MAX: usize = 4096;
 /// Longest time for which a request is kept. Its client then asks again, well before it would take the leader for dead.
@@ -120,6 +120,7 @@ pub(crate) struct Leases {
     /// Orders all grants and recalls.
     pub(crate) stamp: AtomicU64,
     leases: Records,
+    pub(crate) limit: LeaseLimit,
     holders: BTreeMap<SessionId, Holder>,
     rate_share: rates::Share,
     /// By inode and stamp.
@@ -261,6 +262,7 @@ impl Lessor<'_> {
             *self.all = Leases {
                 term,
                 stamp: self.all.last_stamp().into(),
+                limit: self.all.limit,
                 // An entry that was let through in a former term may be proposed only now.
                 claims: std::mem::take(&mut self.all.claims),
                 former: absent.iter().map(|session| (*session, self.now_ms + LAPSE_MS)).collect(),
@@ -285,7 +287,7 @@ impl Lessor<'_> {
         self.all.contests.tidy(now_ms);
         self.tidy_scarcity();
         self.all.directories.tidy(now_ms);
-        if self.all.leases.count() > LEASES_MAX / 8 * 7
+        if self.all.leases.count() > self.all.limit.0 / 8 * 7
             && let Some(&session) = self.all.holders.keys().max_by_key(|session| self.all.leases.count_of(**session))
         {
             let oldest = self.all.leases.inodes_of(session, ASKED_BACK_MAX);

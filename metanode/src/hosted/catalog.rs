@@ -53,6 +53,7 @@ impl<P: Platform> Context<P> {
         let progress = catalog.progress.remove(&volume).unwrap_or_default();
         let mut attendance = Attendance::sabotaged(self.sabotage);
         attendance.leases.stamp = catalog.next_stamp.into();
+        attendance.leases.limit = self.lease_limit;
         let hosted = Arc::new(Hosted {
             volume,
             group,

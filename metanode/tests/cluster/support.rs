@@ -239,6 +239,7 @@ impl Cluster {
             listen: ANY.parse().unwrap(),
             volmgr: self.volmgr.clone(),
             memory_limit_bytes: None,
+            leases_max: None,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Leases that ride beside answers. No request waits for one (R18).
 
-use super::{LEASES_MAX, LeaseAccess, Lessor};
+use super::{LeaseAccess, Lessor};
 use holdfast_common::limits::{FIRST_COOKIE, LISTED_MAX, SESSION_LEASES_MAX};
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::RecallKind;
@@ -121,7 +121,7 @@ impl<L: LeaseAccess> Lessor<'_, L> {
     fn spare_rights(&self, session: SessionId, inode: InodeId, kind: Kind, held: Rights) -> Rights {
         let (all, now_ms) = (&*self.all, self.now_ms);
         let is_claimed = all.claims_on(inode).any(|(by, _)| *by != session) && !all.breaks(Sabotage::ClaimedGranted);
-        let has_room = || all.leases.count() < LEASES_MAX && all.leases.count_of(session) < SESSION_LEASES_MAX;
+        let has_room = || all.leases.count() < all.limit.0 && all.leases.count_of(session) < SESSION_LEASES_MAX;
         let is_wanted = all.contests.is_wanted_by_other(session, inode, now_ms);
         let is_deferred = all.others(session, inode, Rights::DEFER).next().is_some();
         if is_claimed || is_deferred || self.is_in_doubt(session, inode) || (held.is_empty() && !has_room()) {

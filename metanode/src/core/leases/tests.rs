@@ -337,19 +337,20 @@ fn a_new_leader_serves_names_after_a_lapse_new_files_at_once_and_old_files_when_
 
 #[test]
 fn sessions_that_look_at_everything_keep_the_table_within_its_bound() {
-    // A grant takes time in proportion to the inode's holders.
     short_or_long::<fn()>(fill_the_table::<50>, fill_the_table::<1000>)();
 }
 
 fn fill_the_table<const SESSIONS: usize>() {
     let (mut rig, sessions) = with_sessions::<SESSIONS>();
-    for number in 0..LEASES_MAX / SESSIONS + 10 {
+    let limit = short_or_long(LeaseLimit(10_000), LeaseLimit::default());
+    rig.attendance.leases.limit = limit;
+    for number in 0..limit.0 / SESSIONS + 10 {
         let inode = rig.mutate(sessions[0], create(number.to_string().leak().as_bytes(), false)).attr.unwrap().inode;
         rig.view().leases(|leases| {
             sessions.iter().for_each(|it| _ = leases.grant(SessionId(*it), InodeId(inode), Rights::empty()))
         });
     }
-    assert_eq!(rig.attendance.leases.leases.count(), LEASES_MAX);
+    assert_eq!(rig.attendance.leases.leases.count(), limit.0);
     rig.view().leases(|leases| leases.tidy());
     assert!(obey(&mut rig, sessions[0]).contains(&RecallKind::Unused));
 }

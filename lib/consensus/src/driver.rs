@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_common::RaftGroupId;
 use holdfast_common::clock;
+use holdfast_metrics::serial::Section;
 use holdfast_metrics::{Layer, Stopwatch};
 use parking_lot::{Mutex, RwLock};
 
@@ -76,6 +77,9 @@ impl<S> Default for Controls<S> {
     }
 }
 
+/// The name under which the time in the seat is measured.
+const SECTION: &str = "consensus::Driver";
+
 /// The thread: drives until the queue is closed or the log fails.
 pub(crate) fn run<S: StateMachine>(seat: &Mutex<Option<Driver<S>>>, queue: &Queue) {
     let failure = match catch_unwind(AssertUnwindSafe(|| run_turns(seat, queue))) {
@@ -109,6 +113,7 @@ fn run_turns<S: StateMachine>(seat: &Mutex<Option<Driver<S>>>, queue: &Queue) ->
                 return Ok(());
             }
         }
+        let _section = Section::enter(SECTION);
         driver.take_turn(items, &mut next_tick)?;
     }
     Ok(())
@@ -118,6 +123,7 @@ fn run_turns<S: StateMachine>(seat: &Mutex<Option<Driver<S>>>, queue: &Queue) ->
 pub(crate) fn visit<S: StateMachine>(seat: &Mutex<Option<Driver<S>>>, items: Vec<Item>) -> bool {
     let mut driver = seat.lock();
     let Some(driver) = &mut *driver else { return false };
+    let _section = Section::enter(SECTION);
     driver.left = catch_unwind(AssertUnwindSafe(|| driver.visit(items))).map_err(|panic| Panicked::of(&*panic));
     !driver.left.as_ref().is_ok_and(Vec::is_empty)
 }

@@ -160,8 +160,9 @@ async fn serve<S: Service>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shar
         connection::watch(&life, &for_watch.outbox, limits.ping_interval, limits.send_queue_max).await
     });
     let _closing = CloseOnDrop(Arc::clone(&link));
+    let reading = holdfast_metrics::serial::task("incoming connections", Box::pin(read(incoming, &shared, &link)));
     let why = tokio::select! {
-        why = read(incoming, &shared, &link) => why,
+        why = reading => why,
         Some(Ok(why)) = tasks.join_next() => why,
     };
     match why {

@@ -1,6 +1,7 @@
 //! Shows that work follows change and not size: generated tables, sparse disks and simulated clusters, judged by counts.
 
 mod catch_up;
+mod ceilings;
 mod checkpoints;
 mod dead_host;
 mod disk;
@@ -49,6 +50,7 @@ const PARTS: &[(&str, Measure)] = &[
     ("jobs", jobs::measure),
     ("volumes", volumes::measure),
     ("outages", outages::measure),
+    ("ceilings", ceilings::measure),
 ];
 
 #[derive(clap::Args)]

@@ -209,7 +209,7 @@ impl Shared {
         F: Future<Output = Ended> + Send + 'static,
     {
         let ending = EndOnDrop(Arc::clone(shared));
-        let part = part(Arc::clone(shared));
+        let part = holdfast_metrics::serial::task("outgoing connections", Box::pin(part(Arc::clone(shared))));
         let task = tokio::spawn(async move {
             let why = part.await;
             tracing::debug!(%to, %why, "connection ended");

@@ -131,6 +131,11 @@ impl Holdfast {
         processes.get(&(role.to_owned(), index)).copied()
     }
 
+    /// The process of `up`, which serves the first mount.
+    pub(crate) fn up_process(&self) -> u32 {
+        self.up.id()
+    }
+
     /// Address of a role of its own process, which it keeps.
     pub(crate) fn address(&self, role: &str, index: u64) -> Option<&str> {
         let process = self.ready.processes.iter().find(|process| process.role == role && process.index == index);

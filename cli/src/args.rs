@@ -15,8 +15,10 @@ use crate::data::backup::BackupCommand;
 use crate::data::class::ClassCommand;
 use crate::data::clone::CloneArgs;
 use crate::data::dedupe::DedupeCommand;
+use crate::data::du::DuArgs;
 use crate::data::quota::QuotaArgs;
 use crate::data::replication::ReplicationArgs;
+use crate::data::rm::RmArgs;
 use crate::data::snapshot::SnapshotArgs;
 use crate::data::storage::PathStorageCommand;
 use crate::data::trash::TrashArgs;
@@ -157,6 +159,10 @@ pub(crate) enum Command {
     Replication(ReplicationArgs),
     /// Store identical data of a volume only once
     Dedupe(Administer<DedupeCommand>),
+    /// Show the space that directory trees use
+    Du(DuArgs),
+    /// Remove files and directory trees in batches
+    Rm(RmArgs),
     /// List, restore or purge deleted files
     Trash(TrashArgs),
     /// Limit the space and inodes of directories, users and groups

@@ -12,4 +12,5 @@ pub(crate) mod own;
 pub(crate) mod place;
 pub(crate) mod progress;
 pub(crate) mod survival;
+pub(crate) mod trees;
 pub(crate) mod values;

@@ -135,6 +135,8 @@ fn run(mut command: Command) -> Result<ExitCode> {
         Command::Backup(args) => block_on(data::backup::run(args)),
         Command::Replication(args) => block_on(data::replication::run(args)),
         Command::Dedupe(args) => block_on(data::dedupe::run(args)),
+        Command::Du(args) => return block_on(data::du::run(args)),
+        Command::Rm(args) => return block_on(data::rm::run(args)),
         Command::Trash(args) => block_on(data::trash::run(args)),
         Command::Quota(args) => block_on(data::quota::run(args)),
         Command::Storage(args) => block_on(data::storage::run(args)),

@@ -21,6 +21,7 @@ mod resent;
 mod resizing;
 mod serve;
 mod squash;
+mod subtrees;
 mod xattr;
 
 pub(crate) use access::AccessPolicy;

@@ -14,6 +14,7 @@ mod fuse;
 mod losses;
 mod measured;
 mod mount;
+mod mountinfo;
 pub mod mounting;
 pub mod processes;
 pub mod questions;

@@ -11,19 +11,20 @@ mod error;
 mod handover;
 mod holders;
 mod kernel;
-mod mountinfo;
 mod options;
 mod patience;
 mod point;
 mod watchdog;
 
+use crate::mountinfo;
+pub(crate) use crate::mountinfo::FILE_SYSTEM_TYPE;
+pub use crate::mountinfo::{Device, MountEntry, is_automounted, mount_points, mounted_at, mounted_volumes};
 pub use beneath::bind_mount;
 pub use control::is_connected;
 pub use error::MountError;
 pub use handover::{Connection, Handover, MountState, Takeover};
 pub(crate) use kernel::read_packet;
 pub use kernel::unmount;
-pub use mountinfo::{Device, MountEntry, is_automounted, mount_points, mounted_at, mounted_volumes};
 pub use options::{MountOptions, OptionError};
 pub use point::MountPoint;
 pub use watchdog::Watchdog;
@@ -45,8 +46,6 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-/// Type of the mounts in the kernel's list, in `findmnt` and in fstab.
-pub(crate) const FILE_SYSTEM_TYPE: &str = "fuse.holdfast";
 const FUSE_DEVICE: &str = "/dev/fuse";
 /// Longest time for umount(2). Together with a second, lazy one it leaves time for flushing within the 20 s in which a
 /// process that is told to stop has to.

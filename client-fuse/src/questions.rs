@@ -1,6 +1,9 @@
 //! The channel through which any user asks their mount about their own files (decision 78). `fuse/questions.rs` answers.
 
 mod trash;
+mod trees;
+
+pub use trees::{Purpose, open_tree};
 
 use std::ffi::CStr;
 use std::fs::File;
@@ -70,7 +73,8 @@ impl Channel {
     /// # Errors
     /// `Unsupported` if the mount or a metanode is of an earlier release.
     pub async fn query(&self, subject: Subject, cursor: Bytes) -> io::Result<Report> {
-        self.blocking(move |it| it.ask(Request::Query(Query { cursor, subject: Some(subject), requester: None }))).await
+        self.blocking(move |it| it.ask(Request::Query(Query { cursor, subject: Some(subject), ..Query::default() })))
+            .await
     }
 
     /// The bytes that can be written without displacing entries of the trash, if that is limited and known. It blocks.

@@ -34,6 +34,10 @@ query '.rate_limits.operations_per_s == 5000' volume show demo
 follow docs/operate/rate-limits.md#limit-a-client
 query '.[0].rate_limits.write_bytes_per_s == 20971520' client list demo
 
+mkdir -p /mnt/demo/build/objects
+follow docs/operate/trees.md#count-and-remove
+test ! -e /mnt/demo/build
+
 follow docs/access/change-feed.md#watch-a-directory
 follow docs/access/change-feed.md#resume
 grep -F /inbox/new changes.json

@@ -64,7 +64,9 @@ fn every_released_interface_is_still_there(_: &mut Room) {
 
 /// Adds a command, its flags and its subcommands, from its help.
 fn add_command(words: &[&str], items: &mut Items) {
-    let (help, name) = (Run::holdfast().args(words).arg("-h").ok(), [&["holdfast"], words].concat().join(" "));
+    // As in du(1), -h has another meaning there.
+    let asking = if words == ["du"] { "--help" } else { "-h" };
+    let (help, name) = (Run::holdfast().args(words).arg(asking).ok(), [&["holdfast"], words].concat().join(" "));
     items.insert(format!("command {name}"));
     // The top level has several sections of commands, such as "Monitoring commands:".
     let section = |headings: &'static [&'static str]| {

@@ -6,6 +6,7 @@ mod feed;
 mod rules;
 mod snapshots;
 mod trash;
+mod walks;
 
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
@@ -16,7 +17,8 @@ use holdfast_tests::{Claim, Room};
 use crate::site::Site;
 
 pub(crate) fn claims() -> Vec<Claim> {
-    [rules::CLAIMS, trash::CLAIMS, snapshots::CLAIMS, feed::CLAIMS, access::CLAIMS, addresses::CLAIMS].concat()
+    [rules::CLAIMS, trash::CLAIMS, snapshots::CLAIMS, feed::CLAIMS, access::CLAIMS, addresses::CLAIMS, walks::CLAIMS]
+        .concat()
 }
 
 /// A new volume. In the site's directory, `a` leads to a plain mount of it and `b` to one with asyncdirs.

@@ -16,6 +16,8 @@ use std::fs;
 #[derive(Clone, Copy)]
 enum Capability {
     Chown = 0,
+    DacOverride = 1,
+    DacReadSearch = 2,
     Fowner = 3,
     Fsetid = 4,
 }
@@ -142,6 +144,16 @@ fn loses_sgid(call: &Call, found: &Attributes, mode: u32) -> bool {
 /// The caller's supplementary groups, if they can be seen.
 pub(super) fn groups_of(call: &Call) -> Option<Vec<u32>> {
     Caller::of(call).map(|caller| caller.groups)
+}
+
+/// Whether the caller's ids tell its rights: root has the capabilities that override permissions, and others have none of them.
+pub(super) fn has_usual_capabilities(call: &Call) -> bool {
+    let overrides = [Capability::DacOverride, Capability::Fowner];
+    Caller::of(call).is_some_and(|it| {
+        it.uid_map.is_none()
+            && overrides.into_iter().all(|capability| it.has(capability, 0) == is_root(call))
+            && (is_root(call) || !it.has(Capability::DacReadSearch, 0))
+    })
 }
 
 /// Credentials of a thread, as /proc shows them.

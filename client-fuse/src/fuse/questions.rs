@@ -10,7 +10,7 @@ use holdfast_fuse::{Call, Errno, NodeId, Notification, Result};
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::question::Request;
-use holdfast_proto::volume::{Query, Question, Report, Requester, Restore};
+use holdfast_proto::volume::{Query, Question, Removal, Report, Requester, Restore};
 use parking_lot::Mutex;
 use prost::Message as _;
 use std::collections::VecDeque;
@@ -45,14 +45,22 @@ impl Adapter {
         let question = Question::decode_length_delimited(control.input).map_err(|_| Errno::EINVAL)?;
         let requester = Some(self.requester(call));
         let report = match question.request {
+            Some(Request::Query(query)) if query.subject.is_some_and(Subject::is_tree) => {
+                Box::pin(self.list_tree(call, Query { requester, ..query })).await?
+            }
             Some(Request::Query(query)) if query.subject.is_some_and(Subject::is_personal) => {
                 self.file_system.report(Query { requester, ..query }).await.map_err(errno)?
             }
-            Some(Request::Restore(_)) if !self.tickets.admit(call.node(), &question.ticket) => {
+            Some(Request::Restore(_) | Request::RemoveNames(_))
+                if !self.tickets.admit(call.node(), &question.ticket) =>
+            {
                 return Err(Errno::ENOKEY);
             }
             Some(Request::Restore(restore)) => {
                 self.restore_entry(Restore { requester, ..restore }).await.map(|()| Report::default())?
+            }
+            Some(Request::RemoveNames(removal)) => {
+                Box::pin(self.remove_names(call, Removal { requester, ..removal })).await?
             }
             Some(Request::Query(_)) | None => return Err(Errno::EOPNOTSUPP),
         };

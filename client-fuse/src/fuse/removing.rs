@@ -43,7 +43,7 @@ impl Process {
 
 impl Removers {
     /// `None` for a thread that the mount cannot see, such as one outside its PID namespace.
-    fn of(&self, thread: u32) -> Option<Remover> {
+    pub(super) fn of(&self, thread: u32) -> Option<Remover> {
         let last = self.0.lock().clone().filter(|it| it.thread == thread);
         last.and_then(|it| it.remover()).or_else(|| {
             let process = Arc::new(Process::of(thread)?);

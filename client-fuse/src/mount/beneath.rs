@@ -3,7 +3,7 @@
 //! `MOVE_MOUNT_BENEATH` needs Linux 6.5. But every supported kernel puts a *propagated* mount beneath one that is already in its place.
 //! So a thread with its own mount namespace mounts on a peer of the parent mount, in which the directory is not covered.
 
-use super::mountinfo::{self, MountEntry};
+use crate::mountinfo::{self, MountEntry};
 use nix::NixPath as _;
 use nix::errno::Errno;
 use nix::mount::MsFlags;

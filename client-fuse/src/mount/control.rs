@@ -2,7 +2,7 @@
 //!
 //! An abort ends every waiting request with an error at once, and with it every process that hangs in one.
 
-use super::mountinfo::Device;
+use crate::mountinfo::Device;
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -42,7 +42,7 @@ pub(super) fn open_abort_file(device: Device) -> io::Result<File> {
 }
 
 fn is_mounted() -> bool {
-    super::mountinfo::read().is_ok_and(|mounts| {
+    crate::mountinfo::read().is_ok_and(|mounts| {
         mounts.iter().any(|mount| mount.kind == "fusectl" && mount.point == Path::new(CONTROL_DIRECTORY))
     })
 }

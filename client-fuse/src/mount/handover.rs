@@ -1,8 +1,8 @@
 //! Moves a mount between processes while it stays mounted (decision 58).
 
-use super::mountinfo::Device;
 use super::{Mount, MountError, MountOptions, MountPoint, Place};
 use crate::fuse::{Adapter, AdapterState};
+use crate::mountinfo::Device;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
 use holdfast_fuse::{Capabilities, Intake, Parked, Session, Settings, Unanswered};

@@ -1,7 +1,7 @@
 //! Processes and mounts that keep a mount busy. Nothing here touches the mount itself, and the look is over after a
 //! while whatever happens: a process that hangs can make reading its `/proc/PID/maps` hang.
 
-use super::mountinfo::{self, MountEntry};
+use crate::mountinfo::{self, MountEntry};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Sender};

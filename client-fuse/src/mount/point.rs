@@ -1,9 +1,9 @@
 //! Is this a place to mount at? Every answer is a plain sentence, and a look at a dead or hanging mount does not hang.
 
 use super::error::MountError;
-use super::mountinfo::{self, Device, MountEntry};
 use super::patience::within;
 use super::{FILE_SYSTEM_TYPE, FUSE_DEVICE, MountOptions, beneath, kernel};
+use crate::mountinfo::{self, Device, MountEntry};
 use nix::mount::MntFlags;
 use std::fs;
 use std::io::{self, ErrorKind};

@@ -8,7 +8,7 @@
 //! cgroup if it is allowed to. It still ends with this process.
 
 use super::control::open_abort_file;
-use super::mountinfo::{self, Device};
+use crate::mountinfo::{self, Device};
 use nix::sys::signal::Signal;
 use std::io;
 use std::os::unix::process::CommandExt;

@@ -219,7 +219,7 @@ impl Table {
     async fn reports(&mut self, subject: Subject) -> Result<Vec<Report>> {
         let (mut pages, mut next) = (Vec::new(), Some(Bytes::new()));
         while let Some(cursor) = next {
-            let response = self.ask(Op::Query(Query { cursor, subject: Some(subject), requester: None })).await?;
+            let response = self.ask(Op::Query(Query { cursor, subject: Some(subject), ..Query::default() })).await?;
             next = pages.push_mut(*response.report.ok_or(Error::BadResponse("report"))?).next.take();
         }
         Ok(pages)

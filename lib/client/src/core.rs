@@ -63,6 +63,7 @@ pub(crate) mod sabotage;
 pub(crate) mod saved;
 mod session;
 mod shipping;
+mod subtrees;
 mod targets;
 pub(crate) mod throttle;
 pub(crate) mod time;

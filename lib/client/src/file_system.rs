@@ -14,6 +14,7 @@ mod manage;
 mod names;
 mod paths;
 mod storage;
+mod subtrees;
 pub(crate) mod traversal;
 mod warmup;
 
@@ -22,7 +23,6 @@ pub use crate::mount::MountConfig;
 pub use crate::types::FileHandle;
 pub use builder::MountBuilder;
 pub use cached::{CachedDirectory, CachedEntry};
-pub use limits::RateLimits;
 
 use crate::core::effects::{Answer, Call};
 use crate::core::missing;

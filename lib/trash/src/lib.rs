@@ -24,7 +24,7 @@ pub use rebuild::Report;
 pub use store::{Found, Store};
 
 /// Programs that delete what a user names, and have no journals of their own.
-const TOOLS: [&[u8]; 5] = [b"rm", b"rmdir", b"unlink", b"find", b"rsync"];
+const TOOLS: [&[u8]; 6] = [b"rm", b"rmdir", b"unlink", b"find", b"rsync", b"holdfast"];
 
 /// A deleted name.
 #[derive(Debug, Default)]

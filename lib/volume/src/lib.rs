@@ -8,6 +8,7 @@ mod paths;
 mod refusals;
 mod sessions;
 mod tasks;
+pub mod trees;
 mod unreachable;
 
 pub use holdfast_client::Pages;

@@ -145,6 +145,7 @@ impl<V: View> Reader<'_, V> {
                 self.leased(request, response)
             }
             Op::Resolve(_) | Op::ListKeys(_) => self.leased(request, response),
+            Op::Query(op) if op.subject.is_some_and(|it| it.is_tree()) => self.leased(request, response),
             op @ Op::StatFs(StatFs { with_freeing: true, .. }) => {
                 self.view.table(|table| self.answer_from(table, op, response))?;
                 response.stat.get_or_insert_default().freeing_bytes = reclaiming::freeing_bytes(self.view);
@@ -249,7 +250,7 @@ impl<V: View> Reader<'_, V> {
     fn try_shared(&self, request: &ReadRequest, response: &mut ReadResponse) -> Option<Outcome> {
         match request.op.as_ref()? {
             Op::Lookup(_) | Op::GetAttr(_) | Op::Walk(_) | Op::ReadDirectory(_) | Op::ReadMap(_) => {}
-            Op::Resolve(_) | Op::ListKeys(_) => {}
+            Op::Resolve(_) | Op::ListKeys(_) | Op::Query(_) => {}
             Op::Open(op) if !op.writes => {}
             _ => return None,
         }
@@ -395,6 +396,11 @@ fn look(
     let keys = match op {
         Op::Resolve(op) => Some((leases.table.resolve(op)?, Vec::new())),
         Op::ListKeys(op) => Some(leases.table.list_keys(op)?),
+        Op::Query(op) => {
+            let (report, read) = leases.table.list_tree(session, op)?;
+            response.report = Some(Box::new(report));
+            return wait_for(read.into_iter().filter(|inode| !leases.may_look(session, *inode)).count() == 0);
+        }
         _ => None,
     };
     if let Some(keys) = keys {

@@ -18,17 +18,17 @@ use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Manage, Requester};
 
-const READ: u32 = 4;
+pub(super) const READ: u32 = 4;
 pub(super) const WRITE: u32 = 2;
 pub(super) const SEARCH: u32 = 1;
-const STICKY: u32 = 0o1000;
+pub(super) const STICKY: u32 = 0o1000;
 
 /// A refusal, with a reason if its code says too little.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Denial {
     /// The code of the response.
     pub code: Code,
-    reason: Reason,
+    pub(super) reason: Reason,
     text: &'static str,
 }
 

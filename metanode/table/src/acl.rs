@@ -122,6 +122,19 @@ impl Table {
         })
     }
 
+    /// As the kernel decides: unlike in [`Self::permits`], the mode binds the owner too. The inode may be in a snapshot.
+    pub(super) fn permits_strictly(&self, by: &Requester, id: InodeId, inode: &Inode, bits: u32) -> bool {
+        if by.uid == 0 || by.uid == inode.uid {
+            return by.uid == 0 || (inode.mode >> 6) & bits == bits;
+        }
+        // Linux ignores an ACL whose mask is empty.
+        if !inode.flags.contains(AclKind::Access.flag()) || inode.mode & 0o070 == 0 {
+            return Acl::of_mode(inode.mode).permits(by, inode.gid, bits);
+        }
+        let stored = self.get_xattr(id, AclKind::Access.xattr());
+        stored.is_ok_and(|value| Acl::parse(&value).is_ok_and(|acl| acl.permits(by, inode.gid, bits)))
+    }
+
     /// chmod(2).
     pub(super) fn set_mode(&mut self, id: InodeId, mode: u32) -> Outcome<()> {
         self.known_mut(id)?.mode = mode;

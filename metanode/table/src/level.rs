@@ -33,7 +33,7 @@
 //! snapshots have holds; rollbacks pass quotas, and they and receivers move directories between quotas;
 //! inline data is sealed on encrypted volumes, and batches carry inline commits;
 //! 16,384 snapshots; copies from snapshots and writes behind deleted ones examine a bounded number of records;
-//! a tighter quota of the volume raises a barrier; transactions leave files uncharged;
+//! a tighter quota of the volume raises a barrier; transactions leave files uncharged; names are removed in batches;
 //! sessions have a kind, and remembered refusals a reason; Object Lock |
 
 use super::{Outcome, Table, broken};
@@ -78,6 +78,8 @@ pub(super) const RECLAIMING_LEVEL: u32 = 19;
 pub(super) const LOCK_LEVEL: u32 = 19;
 /// The level of decision 92.
 pub(super) const HISTORY_LEVEL: u32 = 19;
+/// The level of decision 105.
+pub(super) const SUBTREES_LEVEL: u32 = 19;
 /// The level of decision 72.
 const KINDS_LEVEL: u32 = 19;
 
@@ -149,6 +151,7 @@ impl Table {
                 ROLLBACK_LEVEL
             }
             Op::Manage(op) if matches!(op.change, Some(Change::Tick(_))) => super::CLOCK_LEVEL,
+            Op::Manage(op) if matches!(op.change, Some(Change::RemoveNames(_))) => SUBTREES_LEVEL,
             Op::Manage(_) => RULES_LEVEL,
             Op::SetStorage(_) => STORAGE_LEVEL,
             Op::Commit(op) if op.chunks.iter().any(|chunk| chunk.encoding.is_some()) => STORAGE_LEVEL,

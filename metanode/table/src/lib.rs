@@ -68,6 +68,7 @@ mod shown;
 mod slots;
 mod snapshots;
 mod storage;
+mod subtrees;
 #[cfg(test)]
 mod tests;
 mod transact;

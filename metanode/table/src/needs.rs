@@ -141,6 +141,7 @@ fn managed(change: &Change, table: &Table) -> Vec<(u64, Need)> {
             }
             needs
         }
+        Change::RemoveNames(op) => table.needs_of_removal(op),
         Change::Purge(op) => op.ids.iter().map(|id| (trashed(id), Need::Touch)).collect(),
         Change::ChargePurged(op) => op.inodes.iter().map(|inode| (*inode, Need::Touch)).collect(),
         Change::Dedupe(op) => op.redirects().iter().map(|it| (it.inode, Need::Touch)).collect(),

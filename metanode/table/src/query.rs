@@ -3,7 +3,7 @@
 use super::Table;
 use super::item::Item;
 use bytes::Bytes;
-use holdfast_common::InodeId;
+use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::Code;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Query, Report, Summary, TrashEntry, Trashed};
@@ -30,13 +30,15 @@ impl Table {
     ///
     /// # Errors
     /// `NOT_SUPPORTED` below feature level 17, `STALE` for an inode or snapshot that is gone, and what `volume.proto` names.
-    pub fn query(&self, Query { cursor, subject, requester }: &Query) -> Result<Report, Code> {
+    pub fn query(&self, query: &Query) -> Result<Report, Code> {
+        let Query { cursor, subject, requester, .. } = query;
         let (mut report, from) = (Report::default(), Item::number(cursor, 0));
         match subject.filter(|_| self.has_rules()).ok_or(Code::NotSupported)? {
             personal
             @ (Subject::OwnSummary(_) | Subject::OwnTrash(_) | Subject::OwnQuotas(_) | Subject::Inspect(_)) => {
                 return self.personal_query(requester.as_ref().ok_or(Code::Invalid)?, personal, from);
             }
+            Subject::TreeNames(_) | Subject::TreeUsage(_) => report = self.list_tree(SessionId(0), query)?.0,
             Subject::Summary(_) => report.summary = Some(self.summary()),
             Subject::Quotas(_) => {
                 (report.quotas, report.next) =

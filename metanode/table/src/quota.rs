@@ -21,6 +21,7 @@ use holdfast_common::{InodeFlags, InodeId, SessionId};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, FileCommit, FsStat, MutateResponse, ReserveQuota};
 use holdfast_proto::snapshot::Reservation;
+use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Account, Quota, VolumeQuota};
 use reservations::is_valid;
 use std::collections::BTreeMap;
@@ -58,13 +59,10 @@ impl Table {
     pub(super) fn is_limited(&self, op: &Op) -> bool {
         self.quotas.len() > 0
             && match op {
-                Op::Create(_)
-                | Op::Link(_)
-                | Op::Rename(_)
-                | Op::Fallocate(_)
-                | Op::CopyRange(_)
-                | Op::Transact(_)
-                | Op::Manage(_) => true,
+                Op::Create(_) | Op::Link(_) | Op::Rename(_) | Op::Fallocate(_) | Op::CopyRange(_) | Op::Transact(_) => {
+                    true
+                }
+                Op::Manage(op) => !matches!(op.change, Some(Change::RemoveNames(_))),
                 Op::SetAttr(op) => op.uid.or(op.gid).is_some(),
                 Op::Batch(_) => self.unsettled_barrier().is_none(),
                 _ => false,

@@ -36,6 +36,7 @@ mod sessions;
 mod slots;
 mod snapshots;
 mod storage;
+mod subtrees;
 mod trash;
 
 use super::{COMMAND_VERSION, FEATURE_LEVEL, Table};

@@ -9,8 +9,8 @@ use holdfast_proto::snapshots::{live, tagged};
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{
-    Account, ChargePurged, Diff, Manage, Policy, Purge, Query, Quota, RatePolicy, Replica, Report, Requester, Restore,
-    Schedule, Snapshot,
+    Account, ChargePurged, Diff, Manage, Policy, Purge, Query, Quota, RatePolicy, Removal, RemovedName, Replica,
+    Report, Requester, Restore, Schedule, Snapshot, TreePosition,
 };
 use holdfast_table::Table;
 use std::ops::Range;
@@ -70,6 +70,16 @@ pub(crate) fn manage(input: &mut Input<'_>) -> Manage {
             id: input.number(),
             index: input.number32(),
             data: name(input),
+        }),
+        _ if input.is_set() => Change::RemoveNames(Removal {
+            names: input.list(3, |input| RemovedName {
+                parent: input.number(),
+                name: name(input),
+                inode: input.number(),
+                is_directory: input.is_set(),
+            }),
+            requester: requester(input),
+            remover: None,
         }),
         _ => return Manage::default(),
     };
@@ -150,12 +160,29 @@ pub(crate) fn query(table: &Table, input: &mut Input<'_>) {
         11 => Some(Subject::OwnQuotas(input.number())),
         _ if input.is_set() => Some(Subject::Extents(true)),
         _ if input.is_set() => Some(Subject::Lenders(Diff { from: input.number(), to: input.number(), inode: 0 })),
+        _ if input.is_set() => Some(if input.is_set() { Subject::TreeNames(true) } else { Subject::TreeUsage(true) }),
         _ => input.is_set().then_some(Subject::SourceSettings(true)),
     };
     let first = Bytes::from(input.list(48, Input::byte));
     let requester = subject.filter(|it| it.is_personal()).and_then(|_| requester(input));
+    let positions = match subject.is_some_and(Subject::is_tree) {
+        true => input.list(3, |input| TreePosition {
+            directory: tagged(tag(input), InodeId(input.number())).0,
+            cursor: name(input),
+        }),
+        false => Vec::new(),
+    };
     let next = |cursor: &Bytes| {
-        table.query(&Query { cursor: cursor.clone(), subject, requester: requester.clone() }).ok()?.next
+        table
+            .query(&Query {
+                cursor: cursor.clone(),
+                subject,
+                requester: requester.clone(),
+                positions: positions.clone(),
+                first_new_inode: 0,
+            })
+            .ok()?
+            .next
     };
     assert!(std::iter::successors(Some(first), next).nth(PAGES_MAX).is_none(), "{subject:?} never ends");
 }

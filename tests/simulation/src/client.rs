@@ -23,9 +23,9 @@ use crate::mount::{Mount, Process, Worker};
 use crate::packet::{Packet, address_of};
 use crate::programs::{
     Ask, Desk, Lines, admit_third_metanode, audit, clear, clear_history, clear_volumes, name_burnt_chunks,
-    outlive_workers, read_snapshots, remove_together, replace_names, share, switch_modes, take_over, use_bulk_file,
-    watch_names, work_on_classes, work_on_drains, work_on_duplicates, work_on_files, work_on_names, work_on_quotas,
-    work_on_snapshots, work_on_tables, work_on_trash, work_on_trees, work_on_volmgrs, work_on_volumes,
+    outlive_workers, read_snapshots, remove_in_batches, remove_together, replace_names, share, switch_modes, take_over,
+    use_bulk_file, watch_names, work_on_classes, work_on_drains, work_on_duplicates, work_on_files, work_on_names,
+    work_on_quotas, work_on_snapshots, work_on_tables, work_on_trash, work_on_trees, work_on_volmgrs, work_on_volumes,
     write_until_lost,
 };
 use crate::role::{Moment, Role, Timer, Wish};
@@ -227,6 +227,7 @@ fn begin_all(link: &Link, demands: Demands, desk: impl Fn(&str, u64) -> Desk) {
         begin(desk("watcher", 0), watch_names);
         if demands.features.has(Feature::Transactions) {
             begin(desk("transactions", 0), replace_names);
+            begin(desk("batches", 0), remove_in_batches);
         }
     }
     if demands.features.has(Feature::Files) {

@@ -146,6 +146,8 @@ coverage! {
     feed_events,
     /// Transactions that succeeded.
     transactions,
+    /// Batches of removals that were applied.
+    removal_batches,
     /// Ranges that came to share the chunks of others.
     ranges_copied,
     /// Writes that came inline.

@@ -13,6 +13,7 @@ mod removals;
 mod remove;
 mod sharing;
 mod snapshots;
+mod subtrees;
 mod survival;
 mod takeover;
 mod trees;
@@ -30,6 +31,7 @@ pub(crate) use policies::{clear_history, switch_modes, work_on_quotas, work_on_t
 pub(crate) use removals::remove_together;
 pub(crate) use sharing::share;
 pub(crate) use snapshots::{read_snapshots, work_on_snapshots};
+pub(crate) use subtrees::remove_in_batches;
 pub(crate) use survival::outlive_workers;
 pub(crate) use takeover::{take_over, write_until_lost};
 pub(crate) use trees::work_on_trees;

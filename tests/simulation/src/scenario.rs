@@ -44,7 +44,7 @@ pub enum Feature {
     Trash,
     /// Clients deduplicate files and snapshots.
     Dedupe,
-    /// Programs replace names by guarded transactions; needs `names`.
+    /// Programs replace names by guarded transactions, and remove them in batches; needs `names`.
     Transactions,
     /// An operator changes codes, classes, transitions and compression.
     Classes,

@@ -434,6 +434,9 @@ impl Truth {
             }
             Some(Op::Transact(op)) => touched.extend(op.names.iter().map(|guard| (guard.parent, &guard.name))),
             Some(Op::Manage(Manage { change: Some(Change::Restore(op)) })) => touched.push((op.parent, &op.name)),
+            Some(Op::Manage(Manage { change: Some(Change::RemoveNames(op)) })) => {
+                touched.extend(op.names.iter().map(|it| (it.parent, &it.name)))
+            }
             Some(Op::Link(op)) => touched.push((op.parent, &op.name)),
             Some(Op::Unlink(op)) => touched.push((op.parent, &op.name)),
             Some(Op::Rename(op)) => touched.extend([(op.parent, &op.name), (op.new_parent, &op.new_name)]),

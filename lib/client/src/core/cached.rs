@@ -101,6 +101,9 @@ impl Core {
             Op::Manage(Manage { change: Some(manage::Change::Restore(op)) }) => of(&[op.parent]),
             Op::Manage(Manage { change: Some(manage::Change::TakeSnapshot(op)) }) => of(&[op.directory]),
             Op::Batch(op) => op.files.iter().map(|file| InodeId(file.inode)).collect(),
+            Op::Manage(Manage { change: Some(manage::Change::RemoveNames(op)) }) => {
+                op.names.iter().flat_map(|it| [it.parent, it.inode]).map(InodeId).collect()
+            }
             Op::Commit(op) => op.files.iter().map(|file| InodeId(file.inode)).collect(),
             _ => Changed::new(),
         };
@@ -206,7 +209,7 @@ impl Core {
         self.cache.lease(inode).into_iter().for_each(|lease| lease.has_right_pages = true);
     }
 
-    fn is_unflushed(&self, inode: InodeId) -> bool {
+    pub(super) fn is_unflushed(&self, inode: InodeId) -> bool {
         self.files.get(inode).is_some_and(|state| !state.is_clean())
     }
 

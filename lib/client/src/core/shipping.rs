@@ -135,6 +135,7 @@ impl Core {
             Op::GetXattr(op) => self.position_of(op.inode),
             Op::ListXattr(op) => self.position_of(op.inode),
             Op::Acquire(op) => op.places.iter().map(|place| self.position_of(place.inode)).max().unwrap_or(0),
+            Op::Query(op) if op.subject.is_some_and(|it| it.is_tree()) => self.journal.end(),
             Op::Walk(_) | Op::Resolve(_) | Op::ListKeys(_) | Op::StatFs(_) => self.journal.end(),
             _ => 0,
         }

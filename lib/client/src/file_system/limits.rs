@@ -1,31 +1,23 @@
 //! Rate limits: their settings, and the cost of each call (decision 106).
 
 use super::{FileHandle, FileSystem};
-use crate::Error;
 use crate::core::effects::{Answer, Call};
+use crate::{Error, RateLimits};
 use futures::future::Either;
 use holdfast_proto::meta::{mutation, read_request};
-
-/// Limits of one client; 0 is unlimited. A call waits for them for up to 25 seconds, before its own deadline starts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RateLimits {
-    /// Includes reads from the client's caches.
-    pub read_bytes_per_s: u64,
-    /// Before compression and erasure coding.
-    pub write_bytes_per_s: u64,
-    /// Reads, writes, changes, and lookups and opens that the cache cannot answer.
-    pub operations_per_s: u64,
-}
-
-impl RateLimits {
-    pub(crate) fn each(self) -> [u64; 3] {
-        [self.read_bytes_per_s, self.write_bytes_per_s, self.operations_per_s]
-    }
-}
+use holdfast_proto::volume::Manage;
+use holdfast_proto::volume::manage::Change;
 
 /// Health checks and the client's own upkeep.
 fn is_free(call: &Call) -> bool {
     matches!(call, Call::Ask(read_request::Op::StatFs(_)) | Call::Mutate(mutation::Op::NoteAccesses(_)))
+}
+
+fn operations_count(call: &Call) -> u64 {
+    match call {
+        Call::Mutate(mutation::Op::Manage(Manage { change: Some(Change::RemoveNames(op)) })) => op.names.len() as u64,
+        _ => 1,
+    }
 }
 
 impl FileSystem {
@@ -56,7 +48,7 @@ impl FileSystem {
             return Either::Left(self.run(call));
         }
         Either::Right(Box::pin(async move {
-            shell.pace("metadata", [0, 0, 1]).await;
+            shell.pace("metadata", [0, 0, operations_count(&call)]).await;
             let changes_nothing = matches!(call, Call::Ask(_) | Call::Open { .. });
             let running = self.run(call);
             if changes_nothing && running.has_ended_at_once() {

@@ -94,7 +94,7 @@ impl FileSystem {
 
     /// One page. The first has an empty cursor.
     pub async fn query(&self, subject: Subject, cursor: Bytes) -> Result<Report, Error> {
-        self.report(Query { cursor, subject: Some(subject), requester: None }).await
+        self.report(Query { cursor, subject: Some(subject), ..Query::default() }).await
     }
 
     /// The same for a query that may have a requester.

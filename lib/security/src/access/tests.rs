@@ -161,20 +161,23 @@ fn a_service_manages_only_snapshots_and_only_in_its_volume() {
         HoldSnapshot { is_lasting: true } | ReleaseSnapshot { is_lasting: true } | ReleaseSnapshot { session: 1 } => true,
         RaiseBarrier | PassBarrier | TakeSnapshot | DeleteSnapshot => true,
         SetPolicy | SetQuota | RemoveQuota | SetSchedule | Restore | Purge | CountQuota | MergeHistory | Dedupe | Tick => false,
-        StoreSettings | RetireSnapshot => false,
+        StoreSettings | RetireSnapshot | RemoveNames => false,
     }
 }
 
 #[test]
-fn a_requester_opens_only_restores_and_personal_queries_to_limited_clients() {
+fn a_requester_opens_only_restores_removals_and_personal_queries_to_limited_clients() {
     use holdfast_proto::volume::query::Subject;
-    use holdfast_proto::volume::{Query, Requester, Restore};
+    use holdfast_proto::volume::{Query, Removal, Requester, Restore};
     let restore = Change::Restore(Restore { requester: Some(Requester::default()), ..Restore::default() });
-    let mutation = Some(meta::Mutation { op: Some(mutation::Op::Manage(restore.into())) });
-    check(
-        Action::Meta(&MetaRequest::Mutate(MutateRequest { volume: VOLUME, mutation, ..Default::default() })),
-        WRITERS,
-    );
+    let removal = Change::RemoveNames(Removal { requester: Some(Requester::default()), ..Removal::default() });
+    for change in [restore, removal] {
+        let mutation = Some(meta::Mutation { op: Some(mutation::Op::Manage(change.into())) });
+        check(
+            Action::Meta(&MetaRequest::Mutate(MutateRequest { volume: VOLUME, mutation, ..Default::default() })),
+            WRITERS,
+        );
+    }
     for (subject, allowed) in
         [(Subject::OwnTrash(true), READERS), (Subject::Trash(true), "open admin client read-only")]
     {

@@ -319,3 +319,13 @@ fn only_an_older_copy_that_lacks_a_lock_is_outdated() {
     });
     assert_eq!([before, held, released].map(|copy| same.outdates_locks_of(&copy)), [true, false, false]);
 }
+
+#[test]
+fn a_batch_of_removals_leaves_a_retained_file() {
+    let mut bucket = Bucket::new();
+    bucket.lock(retention(LockMode::Governance, 2));
+    let removal = super::subtrees::removal(ROOT, &[(bucket.directories[1], "k", bucket.file)]);
+    assert_eq!(bucket.fixture.ok(removal.clone()).refusals[0].reason(), Reason::Retained);
+    assert!(!bucket.tick(3, 3));
+    assert!(bucket.fixture.ok(removal).refusals.is_empty());
+}

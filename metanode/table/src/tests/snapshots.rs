@@ -42,7 +42,7 @@ fn index(number: u64) -> usize {
 }
 
 fn report(table: &Table, subject: Subject) -> Result<Report, Code> {
-    table.query(&Query { subject: Some(subject), cursor: Bytes::new(), requester: None })
+    table.query(&Query { subject: Some(subject), ..Query::default() })
 }
 
 impl Run {
@@ -290,7 +290,8 @@ impl Run {
                     .all(|it| has(inode, &it.0) || old.names.contains(it) == new.names.contains(it))
             );
             let page = |cursor| {
-                let query = Query { subject: Some(Subject::Diff(Diff { from, to, inode })), cursor, requester: None };
+                let query =
+                    Query { subject: Some(Subject::Diff(Diff { from, to, inode })), cursor, ..Query::default() };
                 self.fixture.table.query(&query).unwrap()
             };
             let pages = std::iter::successors(Some(page(Bytes::new())), |last| last.next.clone().map(page));

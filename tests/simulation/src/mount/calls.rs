@@ -11,7 +11,7 @@ use holdfast_proto::meta::{Event, Transact};
 use holdfast_proto::storage::Compression;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
-use holdfast_proto::volume::{Report, Summary};
+use holdfast_proto::volume::{Query, Removal, Report, Summary};
 
 use super::Mount;
 
@@ -47,6 +47,8 @@ impl Mount {
         try_lock(lock: Lock) -> ();
         transact(transaction: Transact) -> ();
         manage(change: Change) -> u64;
+        remove_names(removal: Removal) -> Vec<i32>;
+        report(query: Query) -> Report;
         pass_barrier(number: u64) -> ();
         take_snapshot(directory: InodeId, name: &str, origin: &str) -> u64;
         sync_all() -> ();

@@ -7,8 +7,8 @@ use holdfast_common::{InodeId, LogIndex};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Attr, Code, CreateNode, Kind, Link, MutateResponse, Rename, Transact, Unlink};
 use holdfast_proto::record::TableCommand;
-use holdfast_proto::volume::Restore;
 use holdfast_proto::volume::manage::Change;
+use holdfast_proto::volume::{Removal, Restore};
 
 use super::rules::{Rules, change_of};
 
@@ -109,6 +109,7 @@ impl Names {
         let happened = answer.code() == Code::Ok;
         match change_of(op).filter(|_| happened) {
             Some(Change::Restore(restore)) => return self.restore(index, restore),
+            Some(Change::RemoveNames(removal)) => return self.remove_names(index, removal, answer),
             Some(change) => self.rules.follow(change, answer),
             None => {}
         }
@@ -132,6 +133,19 @@ impl Names {
             (Code::Ok, false) | (Code::Changed, true) => Err(format!("guards are misjudged: {transaction:?}")),
             _ => Ok(()),
         }
+    }
+
+    fn remove_names(&mut self, index: LogIndex, removal: &Removal, answer: &MutateResponse) -> Result<(), String> {
+        let top = removal.requester.as_ref().map_or(0, |by| by.top);
+        for ((number, name), op) in (0..).zip(&removal.names).zip(removal.ops()) {
+            let code = answer.refusals.iter().find(|it| it.index == number).map_or(Code::Ok, |it| it.code());
+            if self.is_below(name.parent, top) && self.now(name.parent, &name.name) == name.inode {
+                self.execute_under_rules(index, &op, &holdfast_table::refusal(code))?;
+            } else if code == Code::Ok {
+                return Err(format!("a removal has left its tree, or met another inode: {removal:?}"));
+            }
+        }
+        Ok(())
     }
 
     fn restore(&mut self, index: LogIndex, restore: &Restore) -> Result<(), String> {

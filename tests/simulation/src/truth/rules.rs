@@ -87,6 +87,7 @@ pub(super) fn count(op: &Op, counts: &mut Coverage) {
         (Op::Maintain(_), Some(Change::TakeSnapshot(_))) => &mut counts.snapshots_scheduled,
         (_, Some(Change::TakeSnapshot(_))) => &mut counts.snapshots_taken,
         (_, Some(Change::SetQuota(_))) => &mut counts.quotas_set,
+        (_, Some(Change::RemoveNames(_))) => &mut counts.removal_batches,
         (_, Some(Change::Restore(_))) => &mut counts.names_restored,
         _ => return,
     };

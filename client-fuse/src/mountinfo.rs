@@ -9,12 +9,14 @@ use std::path::{Path, PathBuf};
 
 const MOUNT_LIST: &str = "/proc/thread-self/mountinfo";
 const AUTOFS: &str = "autofs";
+/// Type of the mounts in the list, in `findmnt` and in fstab.
+pub(crate) const FILE_SYSTEM_TYPE: &str = "fuse.holdfast";
 
 /// A file system instance's device number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
 pub struct Device {
-    pub(super) major: u32,
-    pub(super) minor: u32,
+    pub(crate) major: u32,
+    pub(crate) minor: u32,
 }
 
 impl From<libc::dev_t> for Device {
@@ -32,28 +34,30 @@ impl std::fmt::Display for Device {
 /// One line of the list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MountEntry {
-    pub(super) id: u64,
-    pub(super) parent: u64,
+    pub(crate) id: u64,
+    pub(crate) parent: u64,
     /// Displayed as `major:minor`.
     pub device: Device,
     /// The mount point.
     pub point: PathBuf,
     /// It is not a bind mount of a subdirectory.
     pub is_whole: bool,
+    /// The directory that it shows, from the root of its file system.
+    root: PathBuf,
     /// With the subtype: `fuse.holdfast`.
-    pub(super) kind: String,
+    pub(crate) kind: String,
     /// For a volume, `HOST[:PORT][,HOST...]/VOLUME[/SUBDIR]`.
     pub source: OsString,
     /// Such as `rw,noatime`.
-    pub(super) flags: String,
+    pub(crate) flags: String,
     /// Mounts below it propagate to its peers.
-    pub(super) is_shared: bool,
+    pub(crate) is_shared: bool,
     /// The user who made a FUSE mount; 0 for others.
     pub owner: u32,
 }
 
 /// All mounts this thread sees, a later one above an earlier one at the same place.
-pub(super) fn read() -> io::Result<Vec<MountEntry>> {
+pub(crate) fn read() -> io::Result<Vec<MountEntry>> {
     Ok(parse(&std::fs::read(MOUNT_LIST)?))
 }
 
@@ -82,6 +86,17 @@ pub fn mount_points() -> io::Result<Vec<PathBuf>> {
     Ok(read()?.into_iter().map(|entry| entry.point).collect())
 }
 
+/// The mount points that are on a Holdfast mount, each from the root of that file system.
+pub(crate) fn covered_paths() -> io::Result<Vec<PathBuf>> {
+    let list = read()?;
+    let volumes = list.iter().filter(|it| it.kind == FILE_SYSTEM_TYPE);
+    let covered = volumes.flat_map(|volume| {
+        let nested = list.iter().filter(move |it| it.parent == volume.id);
+        nested.filter_map(move |it| Some(volume.root.join(it.point.strip_prefix(&volume.point).ok()?)))
+    });
+    Ok(covered.collect())
+}
+
 /// Whether an automounter watches this directory. Accesses from outside its process group wait until it has mounted there.
 #[must_use]
 pub fn is_automounted(path: &Path) -> bool {
@@ -89,12 +104,12 @@ pub fn is_automounted(path: &Path) -> bool {
 }
 
 /// The mounts at `path`, without the trigger of an automounter, which is meant to be covered.
-pub(super) fn occupying(list: Vec<MountEntry>, path: &Path) -> Vec<MountEntry> {
+pub(crate) fn occupying(list: Vec<MountEntry>, path: &Path) -> Vec<MountEntry> {
     list.into_iter().filter(|entry| entry.point == path && entry.kind != AUTOFS).collect()
 }
 
 fn only_volumes(list: Vec<MountEntry>) -> Vec<MountEntry> {
-    list.into_iter().filter(|entry| entry.kind == super::FILE_SYSTEM_TYPE).collect()
+    list.into_iter().filter(|entry| entry.kind == FILE_SYSTEM_TYPE).collect()
 }
 
 /// Lines that do not look like mounts are left out.
@@ -110,7 +125,8 @@ fn parse_line(line: &[u8]) -> Option<MountEntry> {
     let device = std::str::from_utf8(fields.next()?).ok()?;
     let (major, minor) = device.split_once(':')?;
     let device = Device { major: major.parse().ok()?, minor: minor.parse().ok()? };
-    let is_whole = fields.next()? == b"/";
+    let root = PathBuf::from(OsString::from_vec(unescape(fields.next()?)));
+    let is_whole = root.as_os_str() == "/";
     let point = PathBuf::from(OsString::from_vec(unescape(fields.next()?)));
     let flags = String::from_utf8_lossy(fields.next()?).into_owned();
     let tags = Vec::from_iter(fields.by_ref().take_while(|field| *field != b"-"));
@@ -119,7 +135,7 @@ fn parse_line(line: &[u8]) -> Option<MountEntry> {
     let source = OsString::from_vec(unescape(fields.next()?));
     let options = String::from_utf8_lossy(fields.next().unwrap_or_default());
     let owner = options.split(',').find_map(|option| option.strip_prefix("user_id=")?.parse().ok()).unwrap_or(0);
-    Some(MountEntry { id, parent, device, point, is_whole, kind, source, flags, is_shared, owner })
+    Some(MountEntry { id, parent, device, point, is_whole, root, kind, source, flags, is_shared, owner })
 }
 
 fn number(field: &[u8]) -> Option<u64> {
@@ -140,7 +156,7 @@ fn unescape(field: &[u8]) -> Vec<u8> {
 }
 
 /// The mount that a path lookup of `path` ends in: the last one there.
-pub(super) fn topmost<'list>(list: &'list [MountEntry], path: &Path) -> Option<&'list MountEntry> {
+pub(crate) fn topmost<'list>(list: &'list [MountEntry], path: &Path) -> Option<&'list MountEntry> {
     list.iter().rfind(|entry| entry.point == path)
 }
 
@@ -173,6 +189,7 @@ mod tests {
                 device: Device { major: 98, minor: 0 },
                 point: "/mnt two".into(),
                 is_whole: false,
+                root: "/mnt1".into(),
                 kind: "ext3".into(),
                 source: "/dev/root".into(),
                 flags: "rw,noatime".into(),

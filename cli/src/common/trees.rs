@@ -1,0 +1,103 @@
+//! The operands, progress and failures of `du` and `rm`.
+
+use std::cell::{Cell, RefCell};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::Result;
+use holdfast_client_fuse::questions::{Purpose, open_tree};
+use holdfast_volume::explain;
+use holdfast_volume::trees::{Observer, SessionTree, Tree};
+
+use super::admin::AdminArgs;
+use super::location::{Location, full_address};
+use super::output::show_path;
+use super::place::{Sessions, with_sessions};
+use super::progress::Progress;
+
+pub(crate) const PATHS: &str = "Paths on a mount, or [HOST]:/VOLUME/PATH";
+
+pub(crate) struct Walks {
+    purpose: Purpose,
+    progress: RefCell<Progress>,
+    pub(crate) done_count: Cell<u64>,
+    pub(crate) failed_count: Cell<u64>,
+}
+
+impl Walks {
+    pub(crate) fn begin(purpose: Purpose, json: bool) -> Self {
+        Self { purpose, progress: Progress::begin(json).into(), done_count: 0.into(), failed_count: 0.into() }
+    }
+
+    /// Opens each path and visits the result. A failure is reported, and does not stop the others.
+    pub(crate) async fn each(
+        &self,
+        admin: &AdminArgs,
+        paths: &[PathBuf],
+        mut visit: impl AsyncFnMut(&Path, Result<Box<dyn Tree>>) -> Result<()>,
+    ) -> Result<()> {
+        let mut visit_all = async |sessions: Option<&Sessions>| {
+            for path in paths {
+                let tree = match sessions.filter(|_| full_address(path).is_some()) {
+                    Some(sessions) => Box::pin(self.open_address(sessions, path)).await,
+                    None => self.open_local(path),
+                };
+                if let Err(error) = visit(path, tree).await {
+                    self.failed(path, &io::Error::other(format!("{:#}", explain(error))));
+                }
+            }
+            self.clear();
+            anyhow::Ok(())
+        };
+        // Without a session to close, signals keep their default action.
+        if paths.iter().all(|path| full_address(path).is_none()) {
+            return visit_all(None).await;
+        }
+        Box::pin(with_sessions(admin.volmgr.clone(), async |sessions| visit_all(Some(sessions)).await)).await
+    }
+
+    fn open_local(&self, path: &Path) -> Result<Box<dyn Tree>> {
+        let (tree, obstacle) = open_tree(path, self.purpose)?;
+        if let Some(reason) = obstacle {
+            self.clear();
+            eprintln!("holdfast: warning: {} is walked file by file: {reason}", show_path(path));
+        }
+        Ok(tree)
+    }
+
+    async fn open_address(&self, sessions: &Sessions, path: &Path) -> Result<Box<dyn Tree>> {
+        let place = Box::pin(sessions.locate(&Location::from(path.as_os_str().to_owned()))).await?;
+        let top = place.found.ok_or_else(|| io::Error::from(nix::Error::ENOENT))?;
+        let link = if self.purpose == Purpose::Remove { Some(place.parent().await?) } else { None };
+        let link = link.map(|(parent, name)| (parent, name.to_vec().into()));
+        let device = BuildHasherDefault::<DefaultHasher>::default().hash_one((&place.volmgr, &place.volume));
+        let first_new_inode = place.fs.summary().await?.next_inode;
+        Ok(Box::new(SessionTree { fs: place.fs, device, first_new_inode, top, link }))
+    }
+
+    /// Must precede other output.
+    pub(crate) fn clear(&self) {
+        self.progress.borrow_mut().clear();
+    }
+
+    pub(crate) fn exit_code(&self) -> ExitCode {
+        if self.failed_count.get() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    }
+}
+
+impl Observer for Walks {
+    fn advanced(&self, count: u64) {
+        self.done_count.set(self.done_count.get().saturating_add(count));
+        let verb = if self.purpose == Purpose::Remove { "removed" } else { "counted" };
+        self.progress.borrow_mut().show(|_| format!("{verb} {} files and directories", self.done_count.get()));
+    }
+
+    fn failed(&self, path: &Path, error: &io::Error) {
+        self.failed_count.set(self.failed_count.get() + 1);
+        self.clear();
+        let verb = if self.purpose == Purpose::Remove { "remove" } else { "read" };
+        eprintln!("holdfast: cannot {verb} '{}': {error}", show_path(path));
+    }
+}

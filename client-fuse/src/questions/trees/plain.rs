@@ -1,0 +1,167 @@
+//! A tree by ordinary system calls, which block.
+//!
+//! Each call reaches its directory anew from the open top, and follows no symbolic link. A directory that was moved away is not found.
+
+use std::cell::RefCell;
+use std::fs::{self, File, Metadata};
+use std::future::ready;
+use std::io::{self, ErrorKind};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use holdfast_proto::volume::query::Subject;
+use holdfast_proto::volume::{RemovedName, TreeEntry, TreePosition, Usage};
+use holdfast_volume::as_path;
+use holdfast_volume::trees::{Entry, Listing, Pending, Tree};
+
+use super::Purpose;
+use crate::questions::mount_id;
+
+const STAT_BLOCK_BYTES: u64 = 512;
+
+pub(super) struct Plain {
+    path: PathBuf,
+    purpose: Purpose,
+    file: File,
+    top: Entry,
+    mount: Option<String>,
+    /// Those below the top, each with the number of its parent. They are numbered from 1, and the top is 0.
+    directories: RefCell<Vec<(u64, Entry)>>,
+}
+
+fn pin(path: &Path) -> io::Result<File> {
+    File::options().read(true).custom_flags(libc::O_PATH | libc::O_NOFOLLOW).open(path)
+}
+
+/// A short path that leads to an open directory, wherever that is.
+fn within(directory: &File) -> PathBuf {
+    format!("/proc/self/fd/{}/", directory.as_raw_fd()).into()
+}
+
+fn entry_of(name: Bytes, cookie: u64, found: &Metadata) -> Entry {
+    let (is_directory, has_other_names) = (found.is_dir(), !found.is_dir() && found.nlink() > 1);
+    let usage = Some(Usage::of(is_directory, found.blocks().saturating_mul(STAT_BLOCK_BYTES), found.len()));
+    let listed = TreeEntry { name, inode: 0, cookie, is_directory, has_other_names, usage };
+    Entry { listed, identity: (found.dev(), found.ino()) }
+}
+
+/// Opens a path if it still leads to this entry.
+fn pin_same(path: &Path, entry: &Entry) -> io::Result<File> {
+    let file = pin(path)?;
+    let found = file.metadata()?;
+    if (found.dev(), found.ino()) == entry.identity { Ok(file) } else { Err(nix::Error::ENOENT.into()) }
+}
+
+fn remove(path: &Path, is_directory: bool) -> io::Result<()> {
+    if is_directory { fs::remove_dir(path) } else { fs::remove_file(path) }
+}
+
+fn is_gone(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::StaleNetworkFileHandle)
+}
+
+impl Plain {
+    pub(super) fn open(path: &Path, purpose: Purpose) -> Result<Self> {
+        let file = pin(path)?;
+        let (top, mount) = (entry_of(Bytes::new(), 0, &file.metadata()?), mount_id(&file)?);
+        if purpose == Purpose::Remove {
+            let bare = path.components().as_path();
+            ensure!(!(top.listed.is_directory && bare.is_symlink()), "it is a symbolic link; omit the final '/'");
+            let parent = pin(&bare.with_file_name("."))?;
+            ensure!(bare.parent().is_some() && mount_id(&parent)? == mount, "it is a mount point");
+        }
+        Ok(Self { path: path.into(), purpose, file, top, mount, directories: RefCell::default() })
+    }
+
+    pub(super) fn pinned_path(&self) -> PathBuf {
+        within(&self.file)
+    }
+
+    /// A directory and those above it, without the top.
+    fn upward(&self, directory: u64) -> Vec<Entry> {
+        let all = self.directories.borrow();
+        let find = |number: u64| all.get(usize::try_from(number.checked_sub(1)?).ok()?);
+        std::iter::successors(find(directory), |it| find(it.0)).map(|it| it.1.clone()).collect()
+    }
+
+    fn reach(&self, upward: &[Entry]) -> io::Result<File> {
+        let step = |above: File, it: &Entry| pin_same(&within(&above).join(as_path(&it.listed.name)), it);
+        upward.iter().rev().try_fold(self.file.try_clone()?, step)
+    }
+
+    fn read(&self, directory: u64, entries: &mut Vec<Entry>) -> io::Result<()> {
+        let (upward, mut outcome) = (self.upward(directory), Ok(()));
+        let file = self.reach(&upward)?;
+        if self.purpose == Purpose::Remove && mount_id(&file)? != self.mount {
+            return Err(io::Error::other("it is a mount point"));
+        }
+        for (cookie, listed) in (0..).zip(fs::read_dir(within(&file))?) {
+            let listed = listed?;
+            match listed.metadata().map(|found| entry_of(listed.file_name().into_vec().into(), cookie, &found)) {
+                Ok(entry) if self.is_skipped(&entry, &upward) => {}
+                Ok(entry) => entries.push(self.numbered(directory, entry)),
+                Err(error) if is_gone(&error) => {}
+                Err(error) => outcome = Err(error),
+            }
+        }
+        outcome
+    }
+
+    /// du(1) skips a bind mount of a directory within itself.
+    fn is_skipped(&self, entry: &Entry, upward: &[Entry]) -> bool {
+        match self.purpose {
+            Purpose::Remove => false,
+            Purpose::CountOneFileSystem if entry.identity.0 != self.top.identity.0 => true,
+            _ => upward.iter().chain([&self.top]).any(|above| above.identity == entry.identity),
+        }
+    }
+
+    fn numbered(&self, parent: u64, mut entry: Entry) -> Entry {
+        if entry.listed.is_directory {
+            let mut all = self.directories.borrow_mut();
+            all.push((parent, entry.clone()));
+            entry.listed.inode = all.len() as u64;
+        }
+        entry
+    }
+
+    fn remove_name(&self, name: &RemovedName) -> io::Result<()> {
+        let parent = self.reach(&self.upward(name.parent))?;
+        remove(&within(&parent).join(as_path(&name.name)), name.is_directory)
+    }
+}
+
+impl Tree for Plain {
+    fn top(&self) -> Entry {
+        self.top.clone()
+    }
+
+    fn list(&self, _: Subject, positions: Vec<TreePosition>) -> Pending<'_, Vec<Listing>> {
+        let first = positions.first().map(|position| {
+            let mut entries = Vec::new();
+            let error = self.read(position.directory, &mut entries).err().filter(|it| !is_gone(it));
+            Listing { entries, error, ..Listing::default() }
+        });
+        Box::pin(after_yield(Vec::from_iter(first)))
+    }
+
+    fn remove(&self, names: Vec<RemovedName>) -> Pending<'_, Vec<i32>> {
+        let errors = names.iter().map(|name| self.remove_name(name).err());
+        let errnos = errors.map(|error| error.map_or(0, |it| it.raw_os_error().unwrap_or(libc::EIO)));
+        Box::pin(after_yield(Vec::from_iter(errnos)))
+    }
+
+    fn remove_top(&self) -> Pending<'_, ()> {
+        Box::pin(ready(pin_same(&self.path, &self.top).and_then(|_| remove(&self.path, self.top.listed.is_directory))))
+    }
+}
+
+/// Lets the command notice a signal.
+async fn after_yield<T>(value: T) -> io::Result<T> {
+    tokio::task::yield_now().await;
+    Ok(value)
+}

@@ -1,0 +1,140 @@
+//! The engines of `holdfast du` and `holdfast rm` (decision 105).
+//!
+//! They take trait objects and return boxed futures, so that they are compiled here and not in the unoptimized binary.
+
+mod removal;
+mod session;
+mod usage;
+
+pub use removal::remove;
+pub use session::SessionTree;
+pub use usage::{Counter, Detail};
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use futures::future::LocalBoxFuture;
+use holdfast_proto::volume::query::Subject;
+use holdfast_proto::volume::{RemovedName, Report, TreeEntry, TreeListing, TreePosition, Usage};
+use nix::errno::Errno;
+
+use crate::as_path;
+
+/// Directories of one request.
+const POSITIONS_MAX: usize = 128;
+/// Enough to keep a table busy. More would only delay its other clients.
+const REQUESTS_MAX: usize = 4;
+
+/// The outcome of a request, or of a whole walk.
+pub type Pending<'a, T> = LocalBoxFuture<'a, io::Result<T>>;
+
+/// A file, or a directory with all that is below it.
+pub trait Tree {
+    /// The file or directory itself.
+    fn top(&self) -> Entry;
+    /// Lists the first positions, and at least one if there is any.
+    fn list(&self, subject: Subject, positions: Vec<TreePosition>) -> Pending<'_, Vec<Listing>>;
+    /// Returns an errno for each name, or 0.
+    fn remove(&self, names: Vec<RemovedName>) -> Pending<'_, Vec<i32>>;
+    /// Removes the top, unless its name leads elsewhere by now.
+    fn remove_top(&self) -> Pending<'_, ()>;
+}
+
+/// Follows a walk.
+pub trait Observer {
+    /// So many more inodes were counted, or names removed.
+    fn advanced(&self, count: u64);
+    /// The walk continues without this path.
+    fn failed(&self, path: &Path, error: &io::Error);
+}
+
+/// A name in a directory.
+#[derive(Clone, Debug, Default)]
+pub struct Entry {
+    /// Its `inode` stands for it in requests to the same tree.
+    pub listed: TreeEntry,
+    /// The device and inode number, which identify it among all trees.
+    pub identity: (u64, u64),
+}
+
+/// A part of a directory.
+#[derive(Debug, Default)]
+pub struct Listing {
+    /// In any order.
+    pub entries: Vec<Entry>,
+    /// The files that are not among the entries.
+    pub unlisted: Usage,
+    /// The cursor of the next part.
+    pub next: Option<Bytes>,
+    /// The reason why entries are missing.
+    pub error: Option<io::Error>,
+}
+
+impl Listing {
+    /// The listings in a table's answer.
+    #[must_use]
+    pub fn all_of(report: Report, device: u64) -> Vec<Self> {
+        let convert = |it: TreeListing| Self {
+            entries: it.entries.into_iter().map(|listed| Entry { identity: (device, listed.inode), listed }).collect(),
+            unlisted: it.unlisted.unwrap_or_default(),
+            next: it.next,
+            error: it.is_denied.then(|| Errno::EACCES.into()),
+        };
+        report.listings.into_iter().map(convert).collect()
+    }
+}
+
+struct Node<T> {
+    parent: usize,
+    entry: Entry,
+    state: T,
+}
+
+/// The entries that a walk remembers. The first is the top.
+struct Nodes<T>(Vec<Node<T>>);
+
+/// A directory among the [`Nodes`], and the start of its unread part.
+type Unread = (usize, TreePosition);
+
+impl<T: Default> Nodes<T> {
+    fn new(top: Entry) -> Self {
+        Self(vec![Node { parent: 0, entry: top, state: T::default() }])
+    }
+
+    fn add(&mut self, parent: usize, entry: Entry) -> usize {
+        self.0.push(Node { parent, entry, state: T::default() });
+        self.0.len() - 1
+    }
+
+    fn path(&self, top: &Path, index: usize) -> PathBuf {
+        let upward = std::iter::successors(Some(index), |it| Some(self.0[*it].parent)).take_while(|it| *it != 0);
+        let names: Vec<_> = upward.map(|it| as_path(&self.0[it].entry.listed.name)).chain([top]).collect();
+        names.into_iter().rev().collect()
+    }
+
+    /// The directories among these nodes, in groups for one request each.
+    fn unread(&self, indexes: impl Iterator<Item = usize>) -> Vec<Vec<Unread>> {
+        let directories = indexes.map(|index| (index, &self.0[index].entry.listed)).filter(|it| it.1.is_directory);
+        let all: Vec<_> = directories
+            .map(|(index, it)| (index, TreePosition { directory: it.inode, cursor: Bytes::new() }))
+            .collect();
+        all.chunks(POSITIONS_MAX).map(<[Unread]>::to_vec).collect()
+    }
+}
+
+/// Makes one request. Returns the listings with their directories, and leaves the rest in `unread`.
+async fn list(tree: &dyn Tree, subject: Subject, unread: &mut Vec<Unread>) -> io::Result<Vec<(usize, Listing)>> {
+    let listings = tree.list(subject, unread.iter().map(|it| it.1.clone()).collect()).await?;
+    if listings.is_empty() {
+        return Err(Errno::EPROTO.into());
+    }
+    let (mut asked, mut found) = (std::mem::take(unread).into_iter(), Vec::new());
+    for (mut listing, (index, position)) in listings.into_iter().zip(asked.by_ref()) {
+        unread
+            .extend(listing.next.take().map(|cursor| (index, TreePosition { cursor, directory: position.directory })));
+        found.push((index, listing));
+    }
+    unread.extend(asked);
+    Ok(found)
+}

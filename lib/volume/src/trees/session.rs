@@ -1,0 +1,83 @@
+//! A tree that a command reaches through its own session, with the rights of its credential.
+
+use std::io;
+
+use bytes::Bytes;
+use holdfast_client::{Attributes, Error, FileSystem, NodeKind};
+use holdfast_common::InodeId;
+use holdfast_proto::meta::Code;
+use holdfast_proto::volume::query::Subject;
+use holdfast_proto::volume::{Query, Removal, RemovedName, Remover, Requester, TreeEntry, TreePosition, Usage};
+use nix::errno::Errno;
+
+use super::{Entry, Listing, Pending, Tree};
+use crate::describe;
+
+/// A file or directory of a volume.
+pub struct SessionTree {
+    /// The session.
+    pub fs: FileSystem,
+    /// Tells this volume from those of other trees.
+    pub device: u64,
+    /// The table's next inode number before the walk.
+    pub first_new_inode: u64,
+    /// The file or directory.
+    pub top: Attributes,
+    /// Its directory and its name there, if it is to be removed.
+    pub link: Option<(InodeId, Bytes)>,
+}
+
+fn failure(error: Error) -> io::Error {
+    io::Error::other(match error {
+        Error::Refused { code: Code::NotSupported, .. } => {
+            "finalize the cluster's upgrade, or give a path on a mount".into()
+        }
+        other => describe(&other),
+    })
+}
+
+fn root_below(top: InodeId) -> Option<Requester> {
+    Some(Requester { top: top.0, ..Requester::default() })
+}
+
+impl SessionTree {
+    async fn remove_below(&self, top: InodeId, names: Vec<RemovedName>) -> io::Result<Vec<i32>> {
+        let remover = Some(Remover { pid: std::process::id(), program: "holdfast".into() });
+        self.fs.remove_names(Removal { names, requester: root_below(top), remover }).await.map_err(failure)
+    }
+}
+
+impl Tree for SessionTree {
+    fn top(&self) -> Entry {
+        let (inode, is_directory) = (self.top.inode.0, self.top.kind == NodeKind::Directory);
+        let usage = Some(Usage::of(is_directory, self.top.mapped_bytes, self.top.size_bytes));
+        let has_other_names = !is_directory && self.top.nlink > 1;
+        let listed = TreeEntry { inode, is_directory, has_other_names, usage, ..TreeEntry::default() };
+        Entry { listed, identity: (self.device, inode) }
+    }
+
+    fn list(&self, subject: Subject, positions: Vec<TreePosition>) -> Pending<'_, Vec<Listing>> {
+        let query = Query {
+            subject: Some(subject),
+            first_new_inode: self.first_new_inode,
+            positions,
+            requester: root_below(self.top.inode),
+            ..Query::default()
+        };
+        Box::pin(async move { Ok(Listing::all_of(self.fs.report(query).await.map_err(failure)?, self.device)) })
+    }
+
+    fn remove(&self, names: Vec<RemovedName>) -> Pending<'_, Vec<i32>> {
+        Box::pin(self.remove_below(self.top.inode, names))
+    }
+
+    fn remove_top(&self) -> Pending<'_, ()> {
+        Box::pin(async move {
+            let (parent, name) = self.link.clone().ok_or(Errno::EBUSY)?;
+            let TreeEntry { inode, is_directory, .. } = self.top().listed;
+            let errnos =
+                self.remove_below(parent, vec![RemovedName { parent: parent.0, name, inode, is_directory }]).await?;
+            errnos.into_iter().find(|it| *it != 0).map_or(Ok(()), |errno| Err(io::Error::from_raw_os_error(errno)))
+        })
+    }
+}

@@ -12,6 +12,7 @@ mod sharing;
 mod small_files;
 mod spool;
 mod tree;
+mod walks;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -37,7 +38,7 @@ pub(crate) struct Options {
     /// Number of small files.
     #[arg(long, default_value_t = 5000)]
     pub(crate) files: usize,
-    /// Number of files that `find` searches [default: as --files].
+    /// Number of files for `find`, `du` and `rm -r` [default: as --files].
     #[arg(long)]
     pub(crate) find_files: Option<usize>,
     /// Seconds for each random or two-mount workload, for warm reads and for pgbench.
@@ -127,6 +128,10 @@ pub(crate) trait System {
     /// Makes its client send what it holds back, if sync(2) does not.
     fn flush(&self) -> anyhow::Result<()> {
         Ok(())
+    }
+    /// The `holdfast` binary that serves it, if any.
+    fn program(&self) -> Option<&Path> {
+        None
     }
     /// The directory under test, through another client. The first call mounts it.
     fn second_mount(&mut self) -> anyhow::Result<PathBuf> {
@@ -242,6 +247,10 @@ const WORKLOADS: &[Workload] = workloads![
     Tree "rm_tree" "`rm -rf`" tree::remove;
     Tree "find_cold" "`find`, cold" find::cold;
     Tree "find_again" "`find`, repeated" find::again;
+    Tree "du_cold" "`du -s`, cold" |bench| walks::count(bench, walks::Tool::Coreutils);
+    Tree "du_command" "`holdfast du -s`, or else `du -s`, cold" |bench| walks::count(bench, walks::Tool::Own);
+    Tree "rm_command" "`holdfast rm -r`, or else `rm -r`, cold" |bench| walks::remove(bench, walks::Tool::Own);
+    Tree "rm_cold" "`rm -r`, cold" |bench| walks::remove(bench, walks::Tool::Coreutils);
     Programs "git_status_again" "`git status`, repeated" programs::git_status;
     Programs "make_again" "`make`, nothing to do" programs::make;
     Programs "pgbench_4c" "pgbench, 4 clients" programs::pgbench;

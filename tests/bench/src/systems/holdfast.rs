@@ -34,6 +34,7 @@ pub(crate) struct Holdfast {
     second: Option<Child>,
     /// For remounts.
     mount_arguments: Vec<String>,
+    pub(crate) mount_environment: Environment,
     /// Process groups that the hang breaker ends: those of `up` and of the current clients.
     groups: Arc<Mutex<Vec<Pid>>>,
     log: PathBuf,
@@ -109,6 +110,7 @@ impl Holdfast {
             client: None,
             second: None,
             mount_arguments: Vec::from_iter(has_asyncdirs.then(|| "-oasyncdirs".to_owned())),
+            mount_environment: Vec::new(),
             groups,
             log,
             work,
@@ -129,11 +131,6 @@ impl Holdfast {
     pub(crate) fn process(&self, role: &str, index: u64) -> Option<u32> {
         let processes = self.processes.lock().unwrap_or_else(PoisonError::into_inner);
         processes.get(&(role.to_owned(), index)).copied()
-    }
-
-    /// The process of `up`, which serves the first mount.
-    pub(crate) fn up_process(&self) -> u32 {
-        self.up.id()
     }
 
     /// Address of a role of its own process, which it keeps.
@@ -220,7 +217,7 @@ impl Holdfast {
     fn start_client(&self, point: &Path) -> anyhow::Result<Child> {
         let mut command = self.command();
         command.arg("mount").arg(format!("{}/{}", self.ready.volmgr, self.ready.volume)).arg(point).arg("--foreground");
-        command.args(&self.mount_arguments);
+        command.args(&self.mount_arguments).envs(self.mount_environment.clone());
         let mut client = spawn(command, &self.log, Stdio::null())?;
         let mounted = wait_for("mounting", MOUNT_TIMEOUT, || match client.try_wait()? {
             Some(status) => anyhow::bail!("holdfast mount ended with {status}"),
@@ -270,6 +267,10 @@ impl System for Holdfast {
         self.unmount_client()?;
         self.client = Some(self.start_client(&self.ready.mount)?);
         Ok(())
+    }
+
+    fn program(&self) -> Option<&Path> {
+        Some(&self.binary)
     }
 
     fn flush(&self) -> anyhow::Result<()> {

@@ -1,21 +1,28 @@
 //! `find` with a test that needs the attributes of every file.
 
 use std::fs::{self, File};
+use std::path::PathBuf;
 
 use super::{Bench, at_once, operations_per_s, timed};
 use crate::command::{run, utf8};
 use crate::figures::Figure;
 
 const TREE: &str = "searched";
-const FILES_IN_DIRECTORY: usize = 100;
+pub(super) const FILES_IN_DIRECTORY: usize = 100;
 /// Threads that create the tree.
 const JOBS: usize = 8;
 
-pub(super) fn cold(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
+/// Creates the tree if it is missing, and empties the caches.
+pub(super) fn cold_tree(bench: &mut Bench<'_>) -> anyhow::Result<PathBuf> {
     if !bench.path(TREE).exists() {
         create(bench)?;
     }
     bench.make_cold()?;
+    Ok(bench.path(TREE))
+}
+
+pub(super) fn cold(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
+    cold_tree(bench)?;
     // Loads the program, which was dropped from the cache too.
     run("find", &["/dev/null"])?;
     search(bench)
@@ -26,7 +33,7 @@ pub(super) fn again(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
     search(bench)
 }
 
-fn files_count(bench: &Bench<'_>) -> usize {
+pub(super) fn files_count(bench: &Bench<'_>) -> usize {
     bench.options.find_files.unwrap_or(bench.options.files)
 }
 

@@ -4,6 +4,7 @@
 //! performed in either order. None relies on an earlier one having been performed: where order matters, the core waits for
 //! the answer.
 
+use super::dirty::FrozenRanges;
 use super::members::Member;
 use super::readahead::Advice;
 use super::records::{Key, Record};
@@ -259,6 +260,8 @@ pub(crate) struct Effects {
     pub(crate) woken_locks: Vec<u64>,
     /// Changes of the ledger. Unlike other effects, they are performed in order and under the lock.
     pub(crate) records: Vec<(Key, Option<Record>)>,
+    /// Committed data, which is freed outside the lock: that may return pages to the kernel.
+    pub(crate) spent: Vec<Arc<FrozenRanges>>,
     /// Lines for the log.
     pub(crate) notes: Vec<Note>,
     /// When the core wants [`Input::Tick`]; `None`: never. Of two steps the later one's holds.

@@ -260,6 +260,8 @@ impl Core {
                 }
                 let keeps_map = is_inline && self.settings.sabotage == Sabotage::MapKeptUnderInline;
                 let extents = if keeps_map { &[] } else { extents };
+                let frozen = self.files.get(work.inode).and_then(|inode| inode.frozen(work.generation));
+                self.out.spent.extend(frozen.map(|it| it.ranges.clone()));
                 let commit = |inode: &mut Inode| inode.committed(work.generation, result.attr, chunks, extents);
                 let ended = self.files.change_map(work.inode, commit);
                 self.release(work.inode, ended.unwrap_or_default());

@@ -311,7 +311,7 @@ impl Core {
             Input::Invalidated(key) => self.invalidated(key),
             Input::Packed { write, packed } => self.packed(write, packed),
             Input::Put { write, chunk, shard, elapsed, answer } => {
-                self.put_answered(write, chunk, shard, elapsed, &answer)
+                stirs = self.put_answered(write, chunk, shard, elapsed, &answer);
             }
             Input::Endpoints(endpoints) => {
                 self.volmgr_asked = false;

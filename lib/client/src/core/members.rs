@@ -247,6 +247,11 @@ impl Members {
     pub(crate) fn works(&mut self, disk: DiskId) {
         self.health.remove(&disk);
     }
+
+    /// Whether [`Self::works`] would change anything.
+    pub(crate) fn has_complaint(&self, disk: DiskId) -> bool {
+        self.health.contains_key(&disk)
+    }
 }
 
 #[cfg(test)]

@@ -138,7 +138,7 @@ impl Core {
         }
     }
 
-    /// Takes note of a member's answer at once: others know it before the slowest has answered.
+    /// Takes note of a member's answer at once: others know it before the slowest has answered. Returns whether it stirs.
     pub(super) fn put_answered(
         &mut self,
         id: WriteId,
@@ -146,10 +146,12 @@ impl Core {
         shard: u8,
         elapsed: Duration,
         answer: &Result<PutShardResponse, CallFailed>,
-    ) {
-        self.writeback.large_jobs_max = Some(self.depth.flush_jobs());
-        let Some(member) = self.writes.awaited(id, chunk, shard) else { return };
+    ) -> bool {
+        let jobs_max = self.depth.flush_jobs();
+        let is_resized = self.writeback.large_jobs_max.replace(jobs_max) != Some(jobs_max);
+        let Some(member) = self.writes.awaited(id, chunk, shard) else { return true };
         let said = writes::judge(answer);
+        let is_news = is_resized || said != Put::Stored || self.members.has_complaint(member.disk);
         match said {
             Put::Stored => {
                 self.put_latency.add(elapsed);
@@ -173,9 +175,9 @@ impl Core {
                 member.disk, member.address
             )));
         }
-        let Some(&writes::ChunkWrite { job, index, .. }) = self.writes.get(id) else { return };
+        let Some(&writes::ChunkWrite { job, index, .. }) = self.writes.get(id) else { return true };
         match self.writes.answered(id, shard, said) {
-            None => {}
+            None => return is_news,
             Some(Ended::Written(record)) => self.chunk_written(job, index, record),
             Some(Ended::Burnt(Put::Full)) => self.go_on_without_full(id, job),
             Some(Ended::Burnt(Put::Busy | Put::Misplaced)) => self.pause_write(id),
@@ -186,5 +188,6 @@ impl Core {
                 self.attempt(id);
             }
         }
+        true
     }
 }

@@ -61,7 +61,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::batch::AlignedBuffer;
 use self::index::{Index, Phase, SegmentState};
 pub use self::sabotage::Sabotage;
 use self::segment::{
@@ -204,7 +203,6 @@ pub(crate) struct Store {
     pub(crate) checkpoint_wanted: bool,
     /// Another thread writes one.
     pub(crate) checkpoint_runs: bool,
-    pub(crate) bulk_buffer: AlignedBuffer,
     pub(crate) compaction: Option<maintain::Compaction>,
     /// Segments in which a compaction has left what it could not read, since the start.
     pub(crate) unemptied: BTreeSet<u32>,
@@ -388,11 +386,11 @@ fn try_make_segment(
     let file = directory.create(name)?;
     file.set_length(header.size_bytes)?;
     if zeroed {
-        let zeros = AlignedBuffer::new(to_usize(ZERO_PIECE_BYTES));
+        let zeros = batch::padded(&[], to_usize(ZERO_PIECE_BYTES));
         let mut offset = 0;
         while offset < header.size_bytes {
             let piece = ZERO_PIECE_BYTES.min(header.size_bytes - offset);
-            file.write_direct(offset, zeros.bytes(to_usize(piece)))?;
+            file.write_direct(offset, &zeros[..to_usize(piece)])?;
             offset += piece;
         }
     }

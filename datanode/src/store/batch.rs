@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_common::limits::PAGE_BYTES;
+use bytes::Bytes;
+use holdfast_common::Buffer;
 
 use super::index::Location;
 use super::record::{self, Body};
@@ -13,41 +14,6 @@ use super::types::{ChunkKey, Done, Outcome, Put, Request, ShardError, ShardKey, 
 /// Most bytes written to a segment by one write.
 pub(crate) const LANE_BYTES: usize = 8 << 20;
 const _: () = assert!(record::RECORD_BYTES_MAX <= LANE_BYTES as u64);
-
-/// Memory aligned as O_DIRECT wants it.
-pub(crate) struct AlignedBuffer {
-    storage: Vec<u8>,
-    start: usize,
-}
-
-impl AlignedBuffer {
-    /// All zeros.
-    pub(crate) fn new(bytes: usize) -> Self {
-        const ALIGNMENT: usize = 4096;
-        let storage = vec![0; bytes + ALIGNMENT];
-        let start = storage.as_ptr().align_offset(ALIGNMENT).min(ALIGNMENT);
-        Self { storage, start }
-    }
-
-    pub(crate) fn bytes(&self, count: usize) -> &[u8] {
-        &self.storage[self.start..self.start + count]
-    }
-
-    pub(super) fn into_bytes(self, count: usize) -> bytes::Bytes {
-        bytes::Bytes::from(self.storage).slice(self.start..self.start + count)
-    }
-
-    /// The buffer grows to what is asked of it: most disks never write a large batch.
-    pub(super) fn range_mut(&mut self, offset: usize, count: usize) -> &mut [u8] {
-        let end = self.start + offset + count;
-        if end > self.storage.len() {
-            let mut larger = Self::new((offset + count).next_power_of_two());
-            larger.storage[larger.start..larger.start + offset].copy_from_slice(self.bytes(offset));
-            *self = larger;
-        }
-        &mut self.storage[self.start + offset..self.start + offset + count]
-    }
-}
 
 /// Change of the index that a written record brings once it is durable.
 pub(super) enum Change {
@@ -86,6 +52,8 @@ pub(super) struct Batch {
     pub(super) small: Lane,
     pub(super) small_buffer: Vec<u8>,
     pub(super) bulk: Lane,
+    /// Headers and payloads in turn. A payload is written from the memory in which it arrived.
+    pub(super) bulk_pieces: Vec<Bytes>,
     pub(super) touched: Vec<Arc<Segment>>,
 }
 
@@ -136,7 +104,7 @@ impl Batch {
 /// Bytes behind a header.
 pub(super) enum Payload<'a> {
     None,
-    /// From the network: every page is verified while it is copied.
+    /// From the network: every page is verified before it is written.
     Verified(&'a Put),
     /// From another segment, as it stands there.
     Raw(&'a [u8]),
@@ -151,32 +119,28 @@ pub(super) struct Copied {
     pub(super) payload: Vec<u8>,
 }
 
-/// Writes header, padding and payload. Verifies the payload in the same pass over it.
-pub(super) fn fill(into: &mut [u8], header: &[u8], payload: &Payload<'_>) -> Result<(), ShardError> {
-    let payload_bytes = match payload {
-        Payload::None => 0,
-        Payload::Verified(put) => put.payload.len(),
-        Payload::Raw(bytes) => bytes.len(),
-    };
-    let (area, body) = into.split_at_mut(into.len() - payload_bytes);
-    area[..header.len()].copy_from_slice(header);
-    area[header.len()..].fill(0);
-    match payload {
-        Payload::None => {}
-        Payload::Raw(bytes) => body.copy_from_slice(bytes),
-        Payload::Verified(put) => {
-            let place = put.meta.key.place();
-            let pages = put.payload.chunks_exact(PAGE_BYTES as usize).zip(0..);
-            let copies = body.chunks_exact_mut(PAGE_BYTES as usize);
-            for (((page, index), expected), copy) in pages.zip(put.meta.page_checksums.chunks_exact(4)).zip(copies) {
-                if place.page_checksum(index, page).to_le_bytes() != expected {
-                    return Err(ShardError::Invalid("a page does not match its checksum"));
-                }
-                copy.copy_from_slice(page);
+impl Payload<'_> {
+    /// Its bytes, if they may be stored.
+    pub(super) fn checked(&self) -> Result<Bytes, ShardError> {
+        match self {
+            Self::None => Ok(Bytes::new()),
+            Self::Raw(bytes) => Ok(Bytes::copy_from_slice(bytes)),
+            Self::Verified(Put { meta, payload, .. }) => {
+                let verified = meta.key.place().verify(0, payload, &meta.page_checksums);
+                verified
+                    .map(|()| payload.clone())
+                    .map_err(|_| ShardError::Invalid("a page does not match its checksum"))
             }
         }
     }
-    Ok(())
+}
+
+/// `start` followed by zeros, aligned for direct I/O.
+pub(super) fn padded(start: &[u8], length_bytes: usize) -> Bytes {
+    let mut buffer = Buffer::new(length_bytes);
+    buffer[..start.len()].copy_from_slice(start);
+    buffer[start.len()..].fill(0);
+    buffer.freeze()
 }
 
 /// A request of several records is answered by all of them.

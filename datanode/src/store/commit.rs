@@ -5,12 +5,13 @@
 //! every request can be decided against the index as it stands.
 
 use std::collections::BTreeSet;
+use std::io::IoSlice;
 use std::iter::repeat;
 use std::sync::atomic::Ordering;
 
 use holdfast_common::{ChunkId, Incarnation};
 
-use super::batch::{Batch, Change, Copied, LANE_BYTES, Payload, fill, merge};
+use super::batch::{Batch, Change, Copied, LANE_BYTES, Payload, merge, padded};
 use super::index::{Entry, Location};
 use super::record::{self, Body, TOMBSTONE_TARGETS_MAX, encode, shard_bytes, tombstone_bytes};
 use super::scan::read_header;
@@ -259,15 +260,18 @@ impl Store {
         let place = cursor.segment.place(cursor.append + used as u64);
         let version = version.unwrap_or(self.next_sequence);
         let header = encode(&place, self.next_sequence, self.durable_sequence, version, bytes, body);
-        let into = match kind {
+        let payload = payload.checked()?;
+        let area_bytes = to_usize(bytes) - payload.len();
+        match kind {
             SegmentKind::Small => {
                 let start = cursor.tail_bytes() + used;
-                batch.small_buffer.resize(start + to_usize(bytes), 0);
-                &mut batch.small_buffer[start..]
+                batch.small_buffer.resize(start, 0);
+                batch.small_buffer.resize(start + area_bytes, 0);
+                batch.small_buffer[start..start + header.len()].copy_from_slice(&header);
+                batch.small_buffer.extend_from_slice(&payload);
             }
-            SegmentKind::Bulk => self.bulk_buffer.range_mut(used, to_usize(bytes)),
-        };
-        fill(into, &header, payload)?;
+            SegmentKind::Bulk => batch.bulk_pieces.extend([padded(&header, area_bytes), payload]),
+        }
         self.next_sequence += 1;
         self.checkpoints.count(kind, bytes);
         batch.lane_mut(kind).used += to_usize(bytes);
@@ -304,15 +308,12 @@ impl Store {
         let (segment, append) = (cursor.segment.clone(), cursor.append);
         batch.touch(&segment);
         let written = match kind {
-            SegmentKind::Small => {
-                // A record that was refused while it was being built may stand behind the others.
-                batch.small_buffer.truncate(cursor.tail_bytes() + used);
-                cursor.write_pages(&mut batch.small_buffer)
+            SegmentKind::Small => cursor.write_pages(&mut batch.small_buffer),
+            SegmentKind::Bulk => {
+                let pieces = std::mem::take(&mut batch.bulk_pieces);
+                let slices: Vec<_> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
+                segment.file.write_gathered(append, &slices).inspect(|()| cursor.append = append + used as u64)
             }
-            SegmentKind::Bulk => segment
-                .file
-                .write_direct(append, self.bulk_buffer.bytes(used))
-                .inspect(|()| cursor.append = append + used as u64),
         };
         match written {
             Ok(()) => {}

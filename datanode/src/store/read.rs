@@ -7,9 +7,8 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use holdfast_common::limits::PAGE_BYTES;
-use holdfast_common::{ChunkId, Nonce};
+use holdfast_common::{Buffer, ChunkId, Nonce};
 
-use super::batch::AlignedBuffer;
 use super::index::{Entry, all_shards};
 use super::record::{Body, Header, decode, shard_header_area_bytes};
 use super::segment::{Segment, SegmentKind};
@@ -217,18 +216,14 @@ impl From<std::io::Error> for ReadError {
 }
 
 fn read_bytes(segment: &Segment, offset: u64, count: usize, used: Use) -> std::io::Result<Bytes> {
-    if used == Use::Once {
-        let mut buffer = AlignedBuffer::new(count);
-        segment.file.read_direct(offset, buffer.range_mut(0, count))?;
-        return Ok(buffer.into_bytes(count));
+    let mut buffer = Buffer::new(count);
+    match used {
+        Use::Once => segment.file.read_direct(offset, &mut buffer)?,
+        Use::Again => segment.file.read_exact_at(offset, &mut buffer)?,
+        Use::CachedOnly if segment.file.read_cached(offset, &mut buffer) => {}
+        Use::CachedOnly => return Err(std::io::ErrorKind::WouldBlock.into()),
     }
-    let mut bytes = vec![0; count];
-    if used == Use::Again {
-        segment.file.read_exact_at(offset, &mut bytes)?;
-    } else if !segment.file.read_cached(offset, &mut bytes) {
-        return Err(std::io::ErrorKind::WouldBlock.into());
-    }
-    Ok(bytes.into())
+    Ok(buffer.freeze())
 }
 
 fn read_verified(

@@ -17,7 +17,6 @@ use std::time::Duration;
 use holdfast_common::DiskId;
 use parking_lot::{Mutex, RwLock};
 
-use super::batch::AlignedBuffer;
 use super::checkpoint::{self, CHECKPOINT_FILE, Checkpoint};
 use super::checkpointing::Checkpoints;
 use super::damage::Damage;
@@ -192,7 +191,6 @@ impl Store {
             checkpoints_here: true,
             checkpoint_wanted: false,
             checkpoint_runs: false,
-            bulk_buffer: AlignedBuffer::new(0),
             compaction: None,
             unemptied: BTreeSet::new(),
         };
@@ -434,10 +432,10 @@ fn write_again(segment: &Segment, record: &Found) -> io::Result<()> {
     let alignment = segment.header.kind.alignment_bytes();
     let from = record.at.offset - record.at.offset % alignment;
     let length = to_usize((record.at.offset + record.at.bytes).next_multiple_of(alignment) - from);
-    let mut buffer = AlignedBuffer::new(length);
-    match segment.file.read_exact_at(from, buffer.range_mut(0, length)) {
+    let mut buffer = vec![0; length];
+    match segment.file.read_exact_at(from, &mut buffer) {
         Err(error) if is_unreadable(&error) => Ok(()),
-        read => read.and_then(|()| segment.file.write_at(from, buffer.bytes(length))),
+        read => read.and_then(|()| segment.file.write_at(from, &buffer)),
     }
 }
 

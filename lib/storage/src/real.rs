@@ -2,7 +2,7 @@
 //! the file system accepts it.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Seek, SeekFrom};
+use std::io::{self, IoSlice, Seek, SeekFrom};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -16,6 +16,7 @@ use nix::unistd::{AccessFlags, Whence, access, lseek};
 
 use crate::BLOCK_BYTES;
 use crate::descriptors::{Descriptors, Slots};
+use crate::seam::concatenated;
 use crate::{Directory, DiskFile, FileSystemSpace, IoMonitor, durable};
 
 /// A directory of the operating system.
@@ -307,6 +308,21 @@ impl DiskFile for RealFile {
         buffered.write_all_at(bytes, offset)
     }
 
+    fn write_gathered(&self, offset: u64, pieces: &[IoSlice<'_>]) -> io::Result<()> {
+        let _pending = self.monitor.begin();
+        if pieces.iter().all(|piece| ((piece.as_ptr().addr() | piece.len()) as u64).is_multiple_of(BLOCK_BYTES)) {
+            let (direct, buffered) = (self.direct()?, self.to_change()?);
+            let length_bytes: usize = pieces.iter().map(|piece| piece.len()).sum();
+            match nix::sys::uio::pwritev(direct.as_ref().unwrap_or(&buffered), pieces, offset.cast_signed()) {
+                Ok(written) if written == length_bytes => return Ok(()),
+                // The plain write finds the reason, or does without O_DIRECT.
+                Ok(_) | Err(Errno::EINVAL | Errno::EINTR) => {}
+                Err(errno) => return Err(errno.into()),
+            }
+        }
+        self.write_direct(offset, &concatenated(pieces))
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         let _pending = self.monitor.begin_sync();
         let mark = self.slots.begin_sync();
@@ -366,83 +382,4 @@ fn zero(file: &File, offset: u64, length_bytes: u64) -> io::Result<()> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn names(count: usize) -> impl Iterator<Item = String> {
-        (0..count).map(|number| format!("file-{number}"))
-    }
-
-    #[test]
-    fn many_files_share_few_descriptors_and_unsynced_ones_are_never_closed() {
-        let temporary = tempfile::tempdir().unwrap();
-        let descriptors = Descriptors::new(10);
-        let directory = RealDirectory::with_descriptors(temporary.path(), descriptors.clone());
-        let files: Vec<_> = names(200).map(|name| directory.create(&name).unwrap()).collect();
-        assert!(descriptors.open_count() <= 10);
-        for (file, number) in files.iter().zip(0u8..) {
-            file.write_at(0, &[number; 100]).unwrap();
-            file.sync_data().unwrap();
-        }
-        assert!(descriptors.open_count() <= 10, "{} are open", descriptors.open_count());
-        files[..30].iter().for_each(|file| file.write_at(0, b"unsynced").unwrap());
-        let mut bytes = [0; 100];
-        for (file, number) in files.iter().zip(0u8..).skip(30) {
-            assert_eq!(file.read_at(0, &mut bytes).unwrap(), 100);
-            assert_eq!(bytes, [number; 100]);
-        }
-        assert!((30..=40).contains(&descriptors.open_count()), "{} are open", descriptors.open_count());
-        files[..30].iter().for_each(|file| file.sync_data().unwrap());
-        files[30..].iter().for_each(|file| file.read_exact_at(0, &mut bytes).unwrap());
-        assert!(descriptors.open_count() <= 10, "{} are open", descriptors.open_count());
-        drop(files);
-        assert_eq!(descriptors.open_count(), 0);
-    }
-
-    #[test]
-    fn a_closed_file_whose_name_leads_elsewhere_is_not_taken_for_itself() {
-        let temporary = tempfile::tempdir().unwrap();
-        let directory = RealDirectory::with_descriptors(temporary.path(), Descriptors::new(1));
-        let file = directory.create("a").unwrap();
-        directory.create("b").unwrap();
-        std::fs::rename(temporary.path().join("b"), temporary.path().join("a")).unwrap();
-        let error = file.length_bytes().unwrap_err();
-        assert_eq!(error.raw_os_error(), Some(libc::ESTALE));
-    }
-
-    #[test]
-    fn direct_writes_holes_and_replacements_read_back() {
-        let temporary = tempfile::tempdir().unwrap();
-        let directory = RealDirectory::new(temporary.path());
-        let file = directory.create("a").unwrap();
-        let mut memory = vec![7; 4096 * 3];
-        let start = memory.as_ptr().align_offset(4096);
-        file.write_direct(4096, &memory[start..start + 4096]).unwrap();
-        assert_eq!(file.length_bytes().unwrap(), 8192);
-        memory.fill(0);
-        let page = &mut memory[start..start + 4096];
-        file.read_direct(4096, page).unwrap();
-        assert_eq!(page, [7; 4096]);
-        assert_eq!(file.read_direct(8192, page).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
-        let removed = directory.create("removed").unwrap();
-        removed.write_at(0, &[8; 4096]).unwrap();
-        directory.remove("removed").unwrap();
-        removed.read_direct(0, page).unwrap();
-        assert_eq!(page, [8; 4096]);
-        assert!(file.next_data(0).unwrap().is_some());
-        file.punch(4096, 4096).unwrap();
-        let mut bytes = [1; 4096];
-        file.read_exact_at(4096, &mut bytes).unwrap();
-        assert_eq!(bytes, [0; 4096]);
-        assert_eq!(file.read_exact_at(8000, &mut bytes).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
-        let file = directory.create("room").unwrap();
-        file.allocate(10_000).unwrap();
-        assert!(file.occupied_bytes().unwrap() >= 10_000);
-        assert_eq!(file.length_bytes().unwrap(), 10_000);
-        directory.replace("small", b"one").unwrap();
-        directory.replace("small", b"two").unwrap();
-        assert_eq!(directory.read("small").unwrap(), b"two");
-        assert_eq!(directory.create("a").err().unwrap().kind(), io::ErrorKind::AlreadyExists);
-        assert_eq!(directory.create_empty("a").unwrap().length_bytes().unwrap(), 0);
-    }
-}
+mod tests;

@@ -1,8 +1,10 @@
 //! The two traits, and what their errors mean.
 
-use std::io::{self, Read};
+use std::io::{self, IoSlice, Read};
 use std::path::PathBuf;
 use std::sync::Arc;
+
+use holdfast_common::Buffer;
 
 /// Alignment of a direct write: offset, length and memory (O_DIRECT on any disk we know).
 pub const BLOCK_BYTES: u64 = 4096;
@@ -168,6 +170,13 @@ pub trait DiskFile: Send + Sync + 'static {
     /// # Errors
     /// Any I/O error; a part may be written then.
     fn write_direct(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    /// As [`Self::write_direct`], of consecutive pieces. They are copied unless each is aligned.
+    ///
+    /// # Errors
+    /// Any I/O error; a part may be written then.
+    fn write_gathered(&self, offset: u64, pieces: &[IoSlice<'_>]) -> io::Result<()> {
+        self.write_direct(offset, &concatenated(pieces))
+    }
     /// Makes everything written before it was called durable (fdatasync).
     ///
     /// # Errors
@@ -204,6 +213,15 @@ pub trait DiskFile: Send + Sync + 'static {
     fn read_exact_at(&self, offset: u64, into: &mut [u8]) -> io::Result<()> {
         if self.read_at(offset, into)? == into.len() { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
     }
+}
+
+pub(crate) fn concatenated(pieces: &[IoSlice<'_>]) -> Buffer {
+    let (mut buffer, mut start) = (Buffer::new(pieces.iter().map(|piece| piece.len()).sum()), 0);
+    for piece in pieces {
+        buffer[start..start + piece.len()].copy_from_slice(piece);
+        start += piece.len();
+    }
+    buffer
 }
 
 /// Whether the file system is full, rather than broken.

@@ -55,6 +55,14 @@ extern "C" fn pwrite64(file: c_int, bytes: *const c_void, length: size_t, offset
 }
 
 #[unsafe(no_mangle)]
+unsafe extern "C" fn pwritev(file: c_int, parts: *const libc::iovec, count: c_int, offset: off_t) -> ssize_t {
+    let arguments = [c_long::from(file), parts as c_long, c_long::from(count), offset];
+    // SAFETY: the caller's promise: `count` of them.
+    let parts = unsafe { std::slice::from_raw_parts(parts, usize::try_from(count).unwrap_or(0)) };
+    narrow(call(libc::SYS_pwritev, Access::Write(Some(offset), parts.iter().map(|part| part.iov_len).sum()), arguments))
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn fsync(file: c_int) -> c_int {
     descriptor(call(libc::SYS_fsync, Access::Sync, [c_long::from(file), 0, 0, 0]))
 }

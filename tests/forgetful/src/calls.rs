@@ -153,6 +153,14 @@ unsafe extern "C" fn writev(file: c_int, parts: *const iovec, count: c_int) -> s
     narrow(change(file, || position(file), length, call))
 }
 
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pwritev(file: c_int, parts: *const iovec, count: c_int, offset: off_t) -> ssize_t {
+    let call = || raw(libc::SYS_pwritev, &[c_long::from(file), word(parts.cast()), c_long::from(count), offset]);
+    // SAFETY: the caller's promise: `count` of them.
+    let parts = unsafe { std::slice::from_raw_parts(parts, usize::try_from(count).unwrap_or(0)) };
+    narrow(change(file, || offset, parts.iter().map(|part| part.iov_len as u64).sum(), call))
+}
+
 fn pwrite_any(file: c_int, bytes: *const c_void, length: size_t, offset: off_t) -> ssize_t {
     let call = || raw(libc::SYS_pwrite64, &[c_long::from(file), word(bytes), length as c_long, offset]);
     narrow(change(file, || offset, length as u64, call))

@@ -26,11 +26,12 @@ use crate::levels;
 use crate::protocol::{self, Denied, Judge, ListQuery, ReadPlan, ReadResult};
 use crate::rebuilding::Rebuilder;
 use crate::repack::{self, Repack};
+use crate::store::runs::{is_adjacent, read_all};
 use crate::store::types::{Done, ReadData, ReadRange, ShardError, VolumeKey};
 use crate::store::{Reader, Sabotage};
 
 /// Ranges of one disk are spread over this many of its reading threads.
-const READ_PARTS_MAX: usize = 3;
+const READ_PARTS_MAX: usize = 16;
 /// A part of a read has this many bytes at least, unless it is the last.
 const READ_PART_BYTES_MIN: u64 = 256 << 10;
 
@@ -149,10 +150,13 @@ impl DataService {
             let (traffic, begun) = (Arc::clone(&disk.traffic), Instant::now());
             let running = disk.start_run(move |reader| {
                 // A disk with a long queue must not spend its time on reads that nobody waits for.
-                let read =
-                    |range| if cancellation.is_cancelled() { Err(ShardError::Busy) } else { read(reader, &range) };
-                let count = |data: &ReadData| traffic.count_read(data.bytes.len(), begun);
-                part.into_iter().map(|(number, range)| (number, read(range).inspect(count))).collect::<Vec<_>>()
+                let results = read_all(&part, |range| {
+                    if cancellation.is_cancelled() { Err(ShardError::Busy) } else { read(reader, range) }
+                });
+                for data in results.iter().filter_map(|(_, result)| result.as_ref().ok()) {
+                    traffic.count_read(data.bytes.len(), begun);
+                }
+                results
             });
             running.map(|running| (disk, running))
         });
@@ -279,13 +283,13 @@ fn split(ranges: Vec<(usize, ReadRange)>) -> Vec<Vec<(usize, ReadRange)>> {
     let part_bytes = (total_bytes / READ_PARTS_MAX as u64).max(READ_PART_BYTES_MIN);
     let mut parts: Vec<Vec<(usize, ReadRange)>> = vec![Vec::new()];
     let mut bytes = 0;
-    for range in ranges {
+    for run in ranges.chunk_by(|last, next| is_adjacent(&last.1, &next.1)) {
         if bytes >= part_bytes {
             parts.push(Vec::new());
             bytes = 0;
         }
-        bytes += u64::from(range.1.length_bytes);
-        parts.last_mut().expect("never empty").push(range);
+        bytes += run.iter().map(|(_, range)| u64::from(range.length_bytes)).sum::<u64>();
+        parts.last_mut().expect("never empty").extend_from_slice(run);
     }
     parts
 }

@@ -34,6 +34,7 @@ use crate::heartbeat;
 use crate::memory::Memory;
 use crate::protocol::{self, Denied, Everywhere, Judge, ListQuery, ReadPlan};
 use crate::store::recover::{self, OpenError};
+use crate::store::runs::read_all;
 use crate::store::scrub::Scrub;
 use crate::store::segment::SegmentKind;
 use crate::store::space::Shelves;
@@ -302,10 +303,13 @@ impl SteppedDatanode {
             Err(refusal) => return DataResponse::Refused(refusal),
         };
         for (disk, ranges) in by_disk {
-            let reader = self.find(disk).map(Store::reader);
-            for (number, range) in ranges {
-                let read = reader.as_ref().map_err(Clone::clone);
-                results[number] = Some(read.and_then(|reader| Ok(reader.read(&range)?)));
+            match self.find(disk).map(Store::reader) {
+                Ok(reader) => {
+                    for (number, result) in read_all(&ranges, |range| reader.read(range)) {
+                        results[number] = Some(result.map_err(Into::into));
+                    }
+                }
+                Err(denied) => ranges.iter().for_each(|(number, _)| results[*number] = Some(Err(denied.clone()))),
             }
         }
         let (response, body) = protocol::read_answer(results, request.verify_only);

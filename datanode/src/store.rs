@@ -26,6 +26,7 @@ mod read;
 mod recent;
 mod record;
 pub(crate) mod recover;
+pub(crate) mod runs;
 mod sabotage;
 mod scan;
 pub(crate) mod scrub;

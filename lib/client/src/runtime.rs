@@ -1,14 +1,19 @@
 //! The seam between the client and what it runs in: who carries its tasks, and what time it is. It exists so that a simulation
 //! can drive whole clients in one thread, under clocks of its own.
 
+use futures::FutureExt as _;
+use parking_lot::Mutex;
 use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep};
 
 /// Less data is encoded or decoded in place, which takes little longer than waking another thread.
 const OFFLOADED_BYTES_MIN: usize = 256 << 10;
+
+/// Other timers of a mount are usually due before a sleep that is longer.
+const SHORT_SLEEP_MAX: Duration = Duration::from_millis(100);
 
 /// A task that the runtime carries on until it ends.
 pub type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -41,17 +46,30 @@ pub(crate) struct TokioRuntime {
     handle: Handle,
     /// Without it the time is CLOCK_BOOTTIME.
     started: Option<Instant>,
+    early_timer: Mutex<Option<Pin<Box<Sleep>>>>,
 }
 
 impl TokioRuntime {
     /// The runtime that this is called in; panics outside of one.
     pub(crate) fn current() -> Self {
-        Self { handle: Handle::current(), started: Some(Instant::now()) }
+        Self { handle: Handle::current(), started: Some(Instant::now()), early_timer: Mutex::default() }
     }
 
     /// The same, by a clock that goes on while the machine sleeps, as leases do (R20).
     pub(crate) fn on_boot_clock() -> Self {
         Self { started: None, ..Self::current() }
+    }
+
+    /// Tokio wakes a worker for each timer that becomes its earliest. The hedge timer of every read would, because that of the
+    /// previous read was cancelled. One timer that is left to expire prevents this for as long as it runs.
+    fn keep_early_timer(&self, duration: Duration) {
+        let now = Instant::now();
+        if let Some(mut kept) = self.early_timer.try_lock()
+            && kept.as_ref().is_none_or(|timer| !(now..=now + duration).contains(&timer.deadline()))
+        {
+            // The first poll registers it.
+            let _ = kept.insert(Box::pin(tokio::time::sleep(duration))).as_mut().now_or_never();
+        }
     }
 }
 
@@ -82,6 +100,9 @@ impl Runtime for TokioRuntime {
 
     fn sleep(&self, duration: Duration) -> Work {
         let _entered = self.handle.enter();
+        if self.started.is_none() && duration <= SHORT_SLEEP_MAX {
+            self.keep_early_timer(duration);
+        }
         Box::pin(tokio::time::sleep(duration))
     }
 }

@@ -1,5 +1,9 @@
-//! The threads of one disk: one that writes, with group commit over a bounded queue, and a few that read. Nothing here
-//! runs on a tokio worker; callers wait for a oneshot.
+//! One open disk: a thread that writes, with group commit over a bounded queue, and the ways to read. Nothing that may wait for
+//! the disk runs on a tokio worker.
+
+mod readers;
+mod ring;
+mod short;
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -13,11 +17,13 @@ use holdfast_storage::DirectoryLock;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{oneshot, watch};
 
+use self::readers::Readers;
+use self::short::ShortReads;
 use crate::home::Home;
-use crate::latency::{Latency, READ_MIN};
+use crate::latency::Latency;
 use crate::store::checkpoint::{Frozen, Stored};
 use crate::store::segment::Segment;
-use crate::store::types::{Outcome, ReadData, ReadRange, Request, ShardError};
+use crate::store::types::{Outcome, Request, ShardError};
 use crate::store::{Reader, Store, make_segment};
 use crate::traffic::TrafficMeter;
 
@@ -31,8 +37,10 @@ const BATCH_REQUESTS_MAX: usize = 512;
 const BATCH_BYTES_MAX: usize = 8 << 20;
 /// Reads waiting for a thread; more are answered `Busy`.
 pub const READ_QUEUE_MAX: usize = 8192;
-/// Threads that read from a disk.
-const READ_THREADS: usize = 3;
+/// The greatest queue depth of a disk.
+pub const QUEUE_DEPTH_MAX: u16 = 1024;
+/// Queue depth where no drive can be found, as on ZFS: that of a SATA drive.
+const QUEUE_DEPTH_DEFAULT: u16 = 32;
 /// With work waiting all the time, upkeep runs once in this many batches.
 const BATCHES_PER_UPKEEP: u32 = 16;
 /// A disk without requests for this long is idle.
@@ -65,12 +73,25 @@ struct WriteSide {
     wake: Condvar,
 }
 
-type ReadJob = Box<dyn FnOnce() + Send>;
+/// How a datanode reads each of its disks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadOptions {
+    /// Reads in flight through io_uring, and likewise on threads. `None` follows the drive.
+    pub queue_depth: Option<u16>,
+    /// If false, threads do all reads, and neither io_uring nor cachestat(2) is tried.
+    pub io_uring: bool,
+}
 
-struct ReadSide {
-    queue: Mutex<(VecDeque<ReadJob>, bool)>,
-    wake: Condvar,
-    latency: Arc<Mutex<Latency>>,
+impl Default for ReadOptions {
+    fn default() -> Self {
+        Self { queue_depth: None, io_uring: true }
+    }
+}
+
+impl ReadOptions {
+    fn depth(self) -> u16 {
+        self.queue_depth.unwrap_or(QUEUE_DEPTH_DEFAULT).clamp(1, QUEUE_DEPTH_MAX)
+    }
 }
 
 pub(crate) struct Disk {
@@ -79,12 +100,11 @@ pub(crate) struct Disk {
     home: Option<Home>,
     reader: Reader,
     writes: Arc<WriteSide>,
-    reads: Arc<ReadSide>,
+    reads: Arc<Readers>,
+    short: ShortReads,
     latency: Arc<Mutex<Latency>>,
-    /// Each queued or running read holds a reference.
-    unfinished_reads: Arc<()>,
     hung: watch::Sender<bool>,
-    threads: Mutex<Vec<JoinHandle<()>>>,
+    writer: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Disk {
@@ -96,14 +116,14 @@ impl Disk {
     pub(crate) fn start(
         id: DiskId,
         store: Store,
+        options: ReadOptions,
         home: Option<Home>,
         lock: Option<DirectoryLock>,
     ) -> std::io::Result<Arc<Self>> {
         let reader = store.reader();
         let latency = Arc::new(Mutex::new(Latency::default()));
-        let reads = ReadSide { queue: Mutex::default(), wake: Condvar::new(), latency: latency.clone() };
-        let (writes, reads) = (Arc::new(WriteSide::default()), Arc::new(reads));
-        let mut threads = Vec::new();
+        let reads = Readers::start(id, options.depth().into(), latency.clone())?;
+        let writes = Arc::new(WriteSide::default());
         let mut writer = Writer {
             store,
             side: writes.clone(),
@@ -115,7 +135,6 @@ impl Disk {
             _lock: lock,
         };
         writer.store.write_checkpoints_elsewhere();
-        let named = |name: String| std::thread::Builder::new().name(name);
         let (watched, side) = (reader.clone(), writes.clone());
         let write = move || {
             if catch_unwind(AssertUnwindSafe(|| writer.run())).is_err() {
@@ -123,11 +142,8 @@ impl Disk {
                 side.close();
             }
         };
-        threads.push(named(format!("disk{id}-write")).spawn(write)?);
-        for _ in 0..READ_THREADS {
-            let side = reads.clone();
-            threads.push(named(format!("disk{id}-read")).spawn(move || side.run())?);
-        }
+        let writer =
+            std::thread::Builder::new().name(format!("disk{id}-write")).spawn(write).inspect_err(|_| reads.close())?;
         Ok(Arc::new(Self {
             id,
             traffic: Arc::new(TrafficMeter::start()),
@@ -136,9 +152,9 @@ impl Disk {
             writes,
             reads,
             latency,
-            unfinished_reads: Arc::default(),
+            short: ShortReads::new(options),
             hung: watch::Sender::new(false),
-            threads: Mutex::new(threads),
+            writer: Mutex::new(Some(writer)),
         }))
     }
 
@@ -193,13 +209,6 @@ impl Disk {
         if outcome == Err(ShardError::Busy) && self.reader.is_failed() { Err(ShardError::DiskFailed) } else { outcome }
     }
 
-    /// Reads on the calling thread, if the page cache has the range. A miss starts the disk read, which could block on the full queue
-    /// of a hanging disk, so nothing is tried while another read is unfinished.
-    pub(crate) fn read_cached(&self, range: &ReadRange) -> Option<ReadData> {
-        let begun = (Arc::strong_count(&self.unfinished_reads) == 1).then(Instant::now)?;
-        self.reader.read_cached(range).inspect(|data| self.traffic.count_read(data.bytes.len(), begun))
-    }
-
     /// Runs `work` on a thread that may block on the disk.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
@@ -214,11 +223,9 @@ impl Disk {
         work: impl FnOnce(&Reader) -> T + Send + 'static,
     ) -> Result<oneshot::Receiver<T>, ShardError> {
         let (reply, answer) = oneshot::channel();
-        let (reader, unfinished) = (self.reader.clone(), Arc::clone(&self.unfinished_reads));
+        let reader = self.reader.clone();
         self.reads.push(Box::new(move || {
-            let outcome = work(&reader);
-            drop(unfinished);
-            let _ = reply.send(outcome);
+            let _ = reply.send(work(&reader));
         }))?;
         Ok(answer)
     }
@@ -227,13 +234,11 @@ impl Disk {
     pub(crate) fn stop(&self) {
         self.writes.queue.lock().stopping = true;
         self.writes.wake.notify_all();
-        self.reads.queue.lock().1 = true;
-        self.reads.wake.notify_all();
-        for thread in self.threads.lock().drain(..) {
-            if thread.join().is_err() {
-                tracing::error!(disk = self.id.0, "a disk thread panicked");
-            }
+        self.reads.close();
+        if self.writer.lock().take().is_some_and(|thread| thread.join().is_err()) {
+            tracing::error!(disk = self.id.0, "a disk thread panicked");
         }
+        self.reads.join();
     }
 }
 
@@ -241,8 +246,7 @@ impl Drop for Disk {
     fn drop(&mut self) {
         self.writes.queue.lock().stopping = true;
         self.writes.wake.notify_all();
-        self.reads.queue.lock().1 = true;
-        self.reads.wake.notify_all();
+        self.reads.close();
     }
 }
 
@@ -295,40 +299,6 @@ impl WriteSide {
     fn nudge(&self) {
         self.queue.lock().nudged = true;
         self.wake.notify_one();
-    }
-}
-
-impl ReadSide {
-    fn push(&self, job: ReadJob) -> Result<(), ShardError> {
-        let mut queue = self.queue.lock();
-        if queue.0.len() >= READ_QUEUE_MAX || queue.1 {
-            return Err(ShardError::Busy);
-        }
-        queue.0.push_back(job);
-        drop(queue);
-        self.wake.notify_one();
-        Ok(())
-    }
-
-    fn run(&self) {
-        loop {
-            let job = {
-                let mut queue = self.queue.lock();
-                while queue.0.is_empty() && !queue.1 {
-                    self.wake.wait(&mut queue);
-                }
-                match queue.0.pop_front() {
-                    Some(job) => job,
-                    None => return,
-                }
-            };
-            let begun = Instant::now();
-            job();
-            let ended = Instant::now();
-            if ended - begun >= READ_MIN {
-                self.latency.lock().add(ended, ended - begun);
-            }
-        }
     }
 }
 
@@ -470,5 +440,7 @@ impl Writer {
     }
 }
 
+#[cfg(test)]
+mod depth_tests;
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use holdfast_common::DiskId;
 use holdfast_node::StartError::Own;
-use holdfast_node::{NodeSuperblock, is_rotating, locate};
+use holdfast_node::{NodeSuperblock, is_rotating, locate, queue_depth};
 use holdfast_proto::node::DiskLocation;
 use holdfast_storage::descriptors::{self, Descriptors};
 use holdfast_storage::{Directory, DirectoryLock, HUNG_TICKS, LockError, RealDirectory};
@@ -16,7 +16,7 @@ use nix::unistd::{AccessFlags, faccessat};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, timeout_at};
 
-use crate::disk::Disk;
+use crate::disk::{Disk, ReadOptions};
 use crate::error::{DiskError, StartError, is_newer_format};
 use crate::home::Home;
 use crate::known;
@@ -85,12 +85,15 @@ impl Claimed {
         self,
         memory: &Memory,
         options: StoreOptions,
+        reads: ReadOptions,
         surroundings: Surroundings,
     ) -> Result<Arc<Disk>, StartError> {
         let (id, home) = (DiskId(self.location.disk), Home::of(&self.path, self.directory.clone())?);
         let options = StoreOptions { is_rotating: is_rotating(&self.path), ..options };
+        let reads = ReadOptions { queue_depth: reads.queue_depth.or_else(|| queue_depth(&self.path)), ..reads };
+        tracing::info!(disk = id.0, ?reads, "loading a disk");
         open_store(self.directory, id, memory, options, surroundings)
-            .and_then(|store| Ok(Disk::start(id, store, Some(home), Some(self.lock))?))
+            .and_then(|store| Ok(Disk::start(id, store, reads, Some(home), Some(self.lock))?))
             .map_err(|source| Own(DiskError::Disk { path: self.path, source }))
     }
 }

@@ -32,7 +32,7 @@ mod superblock;
 mod supervisor;
 mod traffic;
 
-pub use disk::{READ_QUEUE_MAX, WRITE_QUEUE_BYTES_MAX, WRITE_QUEUE_MAX};
+pub use disk::{QUEUE_DEPTH_MAX, READ_QUEUE_MAX, ReadOptions, WRITE_QUEUE_BYTES_MAX, WRITE_QUEUE_MAX};
 pub use disks::check_disk;
 pub use error::{DiskError, StartError};
 pub use known::unmounted_disk;

@@ -25,6 +25,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::bays::{Bay, Bays};
+use crate::disk::ReadOptions;
 use crate::disks::{self, Claim, Found, lock_disk};
 use crate::error::{DiskError, StartError};
 use crate::heartbeat::{self, Heart};
@@ -56,6 +57,8 @@ pub struct DatanodeConfig {
     pub listen: SocketAddr,
     /// Volume managers, `HOST[:PORT][,HOST...]`: any of them; others are learnt.
     pub volmgr: String,
+    /// How its disks are read.
+    pub reads: ReadOptions,
 }
 
 /// Makes a directory the home of a new datanode and the given ones its disks. They get their cluster and their ids when
@@ -217,6 +220,7 @@ pub(crate) async fn start_node(
         address,
         descriptors,
         options,
+        reads: config.reads,
         surroundings,
         is_serving: AtomicBool::new(false),
     });

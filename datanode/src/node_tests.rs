@@ -156,6 +156,7 @@ impl Rig {
             disks: vec![self.path("disk0"), self.path("disk1")],
             listen: "127.0.0.1:0".parse().unwrap(),
             volmgr: self.address.to_string(),
+            reads: crate::ReadOptions::default(),
         }
     }
 

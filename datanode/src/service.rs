@@ -111,11 +111,12 @@ impl DataService {
                 asking.push(budget.pace.client_asks());
             }
         }
-        // Waking a disk's thread, and being woken by it, takes longer than a short read from the page cache.
+        // Waking a disk's thread, and being woken by it, takes longer than a short read.
         if let [result] = &mut results[..]
             && !request.verify_only
             && let Some((disk, ranges)) = by_disk.iter().next()
-            && let Some(data) = self.disks.find(*disk).ok().and_then(|disk| disk.read_cached(&ranges[0].1))
+            && let Ok(disk) = self.disks.find(*disk)
+            && let Some(data) = disk.read_short(&ranges[0].1, || cancellation.is_cancelled()).await
         {
             *result = Some(Ok(data));
             by_disk.clear();

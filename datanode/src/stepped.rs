@@ -4,6 +4,7 @@
 //! It executes at once and one thing at a time. How long its disks would have taken, and in which order messages come, is
 //! the caller's. A process that dies is a dropped value; the next one is opened over the same directories.
 
+mod read;
 mod rebuild;
 mod repack;
 
@@ -305,7 +306,7 @@ impl SteppedDatanode {
         for (disk, ranges) in by_disk {
             match self.find(disk).map(Store::reader) {
                 Ok(reader) => {
-                    for (number, result) in read_all(&ranges, |range| reader.read(range)) {
+                    for (number, result) in read_all(&ranges, |range| read::range(&reader, range)) {
                         results[number] = Some(result.map_err(Into::into));
                     }
                 }

@@ -32,6 +32,7 @@ mod scan;
 pub(crate) mod scrub;
 pub(crate) mod segment;
 mod shared;
+pub(crate) mod short;
 pub(crate) mod space;
 mod status;
 pub(crate) mod surroundings;

@@ -21,7 +21,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use crate::bays::Bay;
-use crate::disk::{Disk, WRITER_PANICKED};
+use crate::disk::{Disk, ReadOptions, WRITER_PANICKED};
 use crate::disks::{CLAIM_TIMEOUT, Claim, Claimed};
 use crate::error::{DiskError, StartError, is_denied, is_newer_format};
 use crate::service::DataService;
@@ -43,6 +43,7 @@ pub(crate) struct Context {
     pub(crate) address: SocketAddr,
     pub(crate) descriptors: Arc<Descriptors>,
     pub(crate) options: StoreOptions,
+    pub(crate) reads: ReadOptions,
     pub(crate) surroundings: Surroundings,
     /// The node has begun to serve, with the disks that were open then.
     pub(crate) is_serving: AtomicBool,
@@ -159,7 +160,9 @@ impl Supervisor {
 
     async fn load(&mut self, claimed: Claimed, watch: &DiskWatch) -> Result<Arc<Disk>, StartError> {
         let node = self.node.clone();
-        let open = move || claimed.open(&node.service.disks.memory, node.options.clone(), node.surroundings.clone());
+        let open = move || {
+            claimed.open(&node.service.disks.memory, node.options.clone(), node.reads, node.surroundings.clone())
+        };
         let disk = tokio::select! {
             opened = spawn_blocking(open) => opened??,
             never = self.watch_loading(watch) => match never {},

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use holdfast_control::Volmgrs;
+use holdfast_datanode::{QUEUE_DEPTH_MAX, ReadOptions};
 use holdfast_process::listen::Listen;
 use holdfast_process::logging::Logging;
 use holdfast_process::units::{parse_duration, parse_size};
@@ -92,6 +93,8 @@ struct Datanode {
     #[serde(deserialize_with = "list::one_or_many")]
     disks: Vec<PathBuf>,
     listen: Listen,
+    queue_depth: Option<u16>,
+    io_uring: Option<bool>,
 }
 
 /// The host's configuration, unless told otherwise.
@@ -209,12 +212,19 @@ impl Config {
             let role = RoleConfig::new(RoleKind::Metanode, dir, listen.resolve()?, volmgr.clone());
             roles.push(RoleConfig { memory_limit_bytes: memory, leases_max: leases.map(usize::from), ..role });
         }
-        for Datanode { dir, disks, listen } in self.datanode {
+        for Datanode { dir, disks, listen, queue_depth, io_uring } in self.datanode {
+            if let Some(depth) = queue_depth.filter(|depth| !(1..=QUEUE_DEPTH_MAX).contains(depth)) {
+                bail!("invalid queue_depth {depth}: expected 1 to {QUEUE_DEPTH_MAX}");
+            }
             if disks.is_empty() {
                 bail!("the datanode in {} has no disks", dir.display());
             }
             let role = RoleConfig::new(RoleKind::Datanode, dir, listen.resolve()?, volmgr.clone());
-            roles.push(RoleConfig { disks, ..role });
+            roles.push(RoleConfig {
+                disks,
+                reads: ReadOptions { queue_depth, io_uring: io_uring.unwrap_or(true) },
+                ..role
+            });
         }
         roles.retain(|role| only.is_none_or(|kind| role.kind == kind));
         if roles.is_empty() && needs_role {
@@ -274,6 +284,17 @@ mod tests {
             (Some("10.0.0.1,node2:7500"), "127.0.0.1:7403".into())
         );
         assert_eq!(last.disks, [PathBuf::from("/disks/c")]);
+    }
+
+    #[test]
+    fn a_datanode_takes_its_read_options_from_the_file() {
+        let with = |lines: &str| {
+            roles(&ALL.replace("[[datanode]]", &format!("[[datanode]]\n{lines}")), Some(RoleKind::Datanode))
+        };
+        assert_eq!(with("").unwrap()[0].reads, ReadOptions::default());
+        let set = with("queue_depth = 64\nio_uring = false").unwrap();
+        assert_eq!(set[0].reads, ReadOptions { queue_depth: Some(64), io_uring: false });
+        assert!(with("queue_depth = 0").is_err() && with("queue_depth = 1025").is_err());
     }
 
     #[test]

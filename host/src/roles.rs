@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use holdfast_datanode::{Datanode, DatanodeConfig, Process};
+use holdfast_datanode::{Datanode, DatanodeConfig, Process, ReadOptions};
 use holdfast_metanode::{Metanode, MetanodeConfig, StartError};
 use holdfast_node::security::NodeSecurity;
 use holdfast_proto::security::Mode;
@@ -70,6 +70,8 @@ pub struct RoleConfig {
     pub backups: Option<BackupSchedule>,
     /// The limit of a metanode; `None` for its default.
     pub memory_limit_bytes: Option<u64>,
+    /// How a datanode reads its disks.
+    pub reads: ReadOptions,
     /// The same for the leases of each of its volumes.
     pub leases_max: Option<usize>,
 }
@@ -121,6 +123,7 @@ impl RoleConfig {
             master_key,
             backups: None,
             memory_limit_bytes: None,
+            reads: ReadOptions::default(),
             leases_max: None,
         }
     }
@@ -194,7 +197,7 @@ impl RoleConfig {
                 }
             }
             RoleKind::Datanode => {
-                let config = DatanodeConfig { directory, disks, listen, volmgr };
+                let config = DatanodeConfig { directory, disks, listen, volmgr, reads: self.reads };
                 Role::Datanode(holdfast_datanode::start_in(config, process).await?)
             }
         })

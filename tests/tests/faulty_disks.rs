@@ -15,7 +15,7 @@ use holdfast_tests::{Claim, Cluster, Room, claims, processes};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -24,6 +24,7 @@ const CLAIMS: &[Claim] = &claims![
     300 => a_disk_that_cannot_be_written_is_replaced_and_nobody_notices,
     300 => a_slow_disk_fails_no_call_and_holds_none_up,
     300 => a_full_disk_fails_no_call_while_others_have_room,
+    120 => a_cluster_that_may_not_use_io_uring_serves_random_reads,
 ];
 /// The suites `faults` and `soak` also lose and restart datanodes, and unit tests cover the grace period.
 const LONG_CLAIMS: &[Claim] = &claims![
@@ -229,4 +230,26 @@ fn a_datanode_that_is_away_for_a_minute_is_sent_no_shard_and_loses_what_was_dele
     assert!(sent.is_empty(), "it was sent shards of {sent:?}");
     assert!(of_big.iter().all(|chunk| after.contains_key(chunk)), "it has kept its places");
     trial.look_anew(|mount| load.verify(mount));
+}
+
+/// The library of the faulty disk forbids io_uring by seccomp. The disk stays healthy.
+fn a_cluster_that_may_not_use_io_uring_serves_random_reads(room: &mut Room) {
+    room.drop_cluster();
+    let mut cluster = Cluster::prepare(&[]);
+    cluster.set_one_process();
+    let _disk = cluster.set_faulty(VICTIM);
+    cluster.up();
+    let (path, content) = (cluster.mount().join("big"), run_of_blocks(77, 0, 1024, 1));
+    write_synced(&path, &content).expect("a file can be written");
+    cluster.stop();
+    cluster.up();
+    let file = File::options().read(true).custom_flags(libc::O_DIRECT).open(path).expect("the file exists");
+    let mut page = holdfast_common::Buffer::new(4096);
+    for offset in (1..100_usize).map(|step| step * 617 % 1024 * 4096) {
+        file.read_exact_at(&mut page, offset as u64).expect("a page can be read");
+        assert!(page[..] == content[offset..offset + 4096], "wrong bytes at {offset}");
+    }
+    let descriptors = std::fs::read_dir(format!("/proc/{}/fd", cluster.up_pid())).expect("the process is running");
+    let mut targets = descriptors.flatten().filter_map(|entry| entry.path().read_link().ok());
+    assert!(!targets.any(|target| target.ends_with("anon_inode:[io_uring]")), "io_uring was not forbidden");
 }

@@ -155,7 +155,7 @@ async fn puts_deletes_and_reads_are_answered_while_a_checkpoint_is_being_written
     let ((begun, begins), (open_gate, gate)) = (mpsc::channel(), mpsc::channel());
     let directory = Arc::new(Gated { inner: simulated.root(), begun, gate: Mutex::new(gate) });
     let (store, _) = Store::open(directory, DISK, options(), alone()).unwrap();
-    let disk = Disk::start(DISK, store, None, None).unwrap();
+    let disk = Disk::start(DISK, store, crate::ReadOptions::default(), None, None).unwrap();
     let write = |request| answered(disk.write(request, Instant::now() + 2 * PATIENCE));
     // The last ones make it due, at 50 records and a quarter of the shards.
     for chunk in 1..=70 {

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use holdfast_storage::{Directory, DiskFile};
+use holdfast_storage::{Directory, DiskFile, PendingRead};
 
 pub(super) struct LazyFile {
     directory: Arc<dyn Directory>,
@@ -28,6 +28,7 @@ impl LazyFile {
             return Err(io::Error::from_raw_os_error(libc::ESTALE));
         }
         let file = file?;
+        file.expect_random_reads();
         // Compaction cannot scan a truncated file.
         if file.length_bytes()? < self.size_bytes {
             let path = self.directory.path(&self.name);
@@ -93,6 +94,10 @@ impl DiskFile for LazyFile {
         if let Ok(file) = self.file() {
             file.prefetch(offset, length_bytes);
         }
+    }
+
+    fn begin_read(&self, is_direct: bool) -> Option<PendingRead> {
+        self.file.get()?.begin_read(is_direct)
     }
 
     fn read_cached(&self, offset: u64, into: &mut [u8]) -> bool {

@@ -28,8 +28,6 @@ enum Use {
     /// The bytes are not worth a place there.
     Once,
     Again,
-    /// The read fails unless they are there.
-    CachedOnly,
 }
 
 impl Reader {
@@ -56,22 +54,6 @@ impl Reader {
             }
             read_verified(segment, entry, range, if is_new { Use::Once } else { Use::Again }, self.shared.sabotage)
         })
-    }
-
-    /// A short [read](Self::read) that waits for neither disk nor lock. `None` leaves it, and any error, to a normal read.
-    pub(crate) fn read_cached(&self, range: &ReadRange) -> Option<ReadData> {
-        let state = self.shared.state.try_read()?;
-        let entry = state.index.get(&range.key).filter(|entry| entry.nonce == range.nonce)?;
-        let is_valid = (1..=ONE_READ_BYTES).contains(&range.length_bytes)
-            && (range.offset | range.length_bytes).is_multiple_of(PAGE_BYTES)
-            && range.offset.checked_add(range.length_bytes)? <= entry.shard_length_bytes;
-        if !is_valid || self.is_failed() || state.volumes.get(&range.key.chunk.volume).dropped {
-            return None;
-        }
-        let segment = state.segments[&entry.at.segment].clone();
-        let _pin = segment.readers.try_read()?;
-        drop(state);
-        read_verified(&segment, &entry, range, Use::CachedOnly, self.shared.sabotage).ok()
     }
 
     fn read_for(
@@ -204,7 +186,7 @@ impl Reader {
     }
 }
 
-enum ReadError {
+pub(super) enum ReadError {
     Io(std::io::Error),
     Corrupt,
 }
@@ -220,8 +202,6 @@ fn read_bytes(segment: &Segment, offset: u64, count: usize, used: Use) -> std::i
     match used {
         Use::Once => segment.file.read_direct(offset, &mut buffer)?,
         Use::Again => segment.file.read_exact_at(offset, &mut buffer)?,
-        Use::CachedOnly if segment.file.read_cached(offset, &mut buffer) => {}
-        Use::CachedOnly => return Err(std::io::ErrorKind::WouldBlock.into()),
     }
     Ok(buffer.freeze())
 }
@@ -245,8 +225,7 @@ fn read_verified(
         (all.slice(..to_usize(area)), all.slice(skipped..))
     } else {
         // The other ranges of the shard need it too.
-        let header =
-            read_bytes(segment, entry.at.offset, to_usize(area), if used == Use::Once { Use::Again } else { used })?;
+        let header = read_bytes(segment, entry.at.offset, to_usize(area), Use::Again)?;
         (header, read_bytes(segment, entry.at.offset + area + u64::from(range.offset), length, used)?)
     };
     verify(segment, entry, range, (&header_bytes[..], bytes), sabotage)
@@ -262,7 +241,7 @@ fn read_of_whole(segment: &Segment, entry: &Entry, range: &ReadRange, record: &R
     verify(segment, entry, range, (&record[..area], bytes), Sabotage::None).ok()
 }
 
-fn verify(
+pub(super) fn verify(
     segment: &Segment,
     entry: &Entry,
     range: &ReadRange,

@@ -1,4 +1,4 @@
-//! The long ranges that were read lately. Only a second read brings one into the page cache: filling the cache costs more processor time than
+//! The ranges that were read lately. Only a second read brings one into the page cache: filling the cache costs more processor time than
 //! the rest of a read, and a scan would evict what is in use.
 
 use std::sync::OnceLock;

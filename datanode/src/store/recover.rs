@@ -164,6 +164,7 @@ impl Store {
             corrupt_reads: AtomicU64::new(0),
             unread_places: Unread::default(),
             recent_reads: Default::default(),
+            recent_short_reads: Default::default(),
             whole_shards: options.is_rotating.then(Default::default),
             scrubbed: Mutex::default(),
             files_damaged: AtomicBool::new(false),

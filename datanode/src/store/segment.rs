@@ -146,6 +146,7 @@ pub(crate) struct Segment {
 impl Segment {
     #[must_use]
     pub(crate) fn new(header: SegmentHeader, file: Arc<dyn DiskFile>) -> Arc<Self> {
+        file.expect_random_reads();
         Arc::new(Self { header, file, readers: RwLock::new(()), is_header_unread: AtomicBool::new(false) })
     }
 

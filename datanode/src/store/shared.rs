@@ -81,6 +81,7 @@ pub(crate) struct Shared {
     pub(crate) damage: Damage,
     pub(super) unread_places: Unread,
     pub(super) recent_reads: super::recent::RecentReads,
+    pub(super) recent_short_reads: super::recent::RecentReads,
     /// Only on a rotating disk.
     pub(super) whole_shards: Option<super::whole::WholeShards>,
     pub(super) scrubbed: Mutex<Place>,

@@ -9,6 +9,11 @@ use holdfast_proto::node::DiskLocation;
 
 /// Deepest stack of partitions, device mapper targets and arrays that is followed.
 const DEPTH_MAX: u32 = 8;
+/// Bounds of a detected queue depth. Checksums overlap with transfers at the lower, and an NVMe drive is saturated at the upper.
+const READS_MIN: u32 = 3;
+const READS_MAX: u32 = 256;
+/// A sync on a hard disk waits for the seeks of all queued reads.
+const ROTATING_READS_MAX: u32 = 8;
 /// Bytes before the serial number in SCSI's VPD page 0x80.
 const VPD_HEADER_BYTES: usize = 4;
 
@@ -32,13 +37,37 @@ pub fn locate(directory: &Path) -> DiskLocation {
 /// Whether the kernel takes any drive below a directory for a rotating one. Blocks.
 #[must_use]
 pub fn is_rotating(directory: &Path) -> bool {
+    drives_below(directory).iter().any(|drive| rotates(drive))
+}
+
+/// The number of reads that keeps the drives below a directory busy, if they can be found. Blocks.
+#[must_use]
+pub fn queue_depth(directory: &Path) -> Option<u16> {
+    depth_of(&drives_below(directory))
+}
+
+fn depth_of(drives: &[PathBuf]) -> Option<u16> {
+    let depths = drives.iter().filter_map(|drive| {
+        let number = |name| attribute(drive, name)?.parse::<u32>().ok();
+        // Only SCSI and SATA have this attribute. Virtio disks claim to rotate, whatever they are.
+        let tags =
+            number("device/queue_depth").map(|tags| if rotates(drive) { tags.min(ROTATING_READS_MAX) } else { tags });
+        tags.or_else(|| number("queue/nr_requests"))
+    });
+    depths.reduce(u32::saturating_add)?.clamp(READS_MIN, READS_MAX).try_into().ok()
+}
+
+fn rotates(drive: &Path) -> bool {
+    attribute(drive, "queue/rotational").as_deref() == Some("1")
+}
+
+fn drives_below(directory: &Path) -> Vec<PathBuf> {
     let of_number = |number| {
         Path::new("/sys/dev/block").join(format!("{}:{}", libc::major(number), libc::minor(number))).canonicalize().ok()
     };
     let of_source = || of_number(fs::metadata(locate(directory).device).ok()?.rdev());
     let device = directory.metadata().ok().and_then(|it| of_number(it.dev())).or_else(of_source);
-    let all = device.map(|device| drives(&device, DEPTH_MAX)).unwrap_or_default();
-    all.iter().any(|drive| attribute(drive, "queue/rotational").as_deref() == Some("1"))
+    device.map(|device| drives(&device, DEPTH_MAX)).unwrap_or_default()
 }
 
 /// The source of the innermost, latest mount that contains a path.
@@ -97,6 +126,27 @@ pub fn printable(bytes: &[u8]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_queue_depth_follows_the_drives() {
+        let root = tempfile::tempdir().unwrap();
+        let drives = [
+            ("hdd", ["1", "32", "64"]),
+            ("ssd", ["0", "32", "64"]),
+            ("virtio", ["1", "", "128"]),
+            ("nvme", ["0", "", "1023"]),
+        ];
+        for (drive, values) in drives {
+            for (name, value) in ["queue/rotational", "device/queue_depth", "queue/nr_requests"].iter().zip(values) {
+                let path = root.path().join(drive).join(name);
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(path, value).unwrap();
+            }
+        }
+        let depth = |names: &str| depth_of(&Vec::from_iter(names.split(' ').map(|name| root.path().join(name))));
+        assert_eq!(["hdd", "ssd", "virtio", "nvme", "hdd hdd"].map(depth), [8, 32, 128, 256, 16].map(Some));
+        assert_eq!(depth("absent"), None);
+    }
 
     #[test]
     fn serial_numbers_are_found_below_partitions_and_the_device_mapper() {

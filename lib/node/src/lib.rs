@@ -22,7 +22,7 @@ mod volmgr;
 mod witness;
 
 pub use complaint::Complaint;
-pub use device::{is_rotating, locate};
+pub use device::{is_rotating, locate, queue_depth};
 pub use disk_watch::{DiskWatch, remaining_files};
 pub use file_scrub::FileScrub;
 pub use holdfast_control::{

@@ -118,6 +118,12 @@ impl Descriptors {
         self.open_count.load(Ordering::Relaxed)
     }
 
+    /// The descriptor of a slot, if it is open. Does not wait for a thread that is opening it.
+    pub(crate) fn peek(&self, slot: &Slot) -> Option<Arc<File>> {
+        slot.used_at.store(self.clock.fetch_add(1, Ordering::Relaxed), Ordering::Relaxed);
+        slot.file.try_read()?.clone()
+    }
+
     /// Returns the descriptor of a slot, opened by `open` if it is not there.
     pub(crate) fn get(
         &self,

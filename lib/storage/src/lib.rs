@@ -16,7 +16,7 @@ pub mod simulated;
 
 pub use directories::{create_directories, make_directories};
 pub use durable::{DirectoryLock, LockError, replace_file, sync_parent};
-pub use monitor::{HUNG_TICKS, IoMonitor, Responsiveness};
+pub use monitor::{HUNG_TICKS, IoMonitor, PendingRead, Responsiveness};
 pub use real::RealDirectory;
 pub use seam::{
     BLOCK_BYTES, Cursor, Directory, DiskFile, FileSystemSpace, SECTOR_BYTES, is_no_space, is_out_of_descriptors,

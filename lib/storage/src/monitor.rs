@@ -4,7 +4,9 @@
 //! Only a completed sync proves progress: the page cache answers reads and writes of a dead disk too.
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
+use std::fs::File;
+use std::os::fd::{AsRawFd, RawFd};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
@@ -55,12 +57,41 @@ pub(crate) struct Pending<'a> {
     is_sync: bool,
 }
 
+/// A descriptor for one asynchronous read, which counts as in flight until this is dropped.
+#[derive(Debug)]
+pub struct PendingRead {
+    file: Arc<File>,
+    monitor: Arc<IoMonitor>,
+    id: u64,
+}
+
+impl AsRawFd for PendingRead {
+    fn as_raw_fd(&self) -> RawFd {
+        self.file.as_raw_fd()
+    }
+}
+
+impl Drop for PendingRead {
+    fn drop(&mut self) {
+        self.monitor.state.lock().pending.remove(&self.id);
+    }
+}
+
 impl IoMonitor {
+    /// Watches a read of `file` that the caller submits.
+    pub fn begin_read(self: &Arc<Self>, file: Arc<File>) -> PendingRead {
+        PendingRead { file, monitor: self.clone(), id: self.add() }
+    }
+
     pub(crate) fn begin(&self) -> Pending<'_> {
+        Pending { monitor: self, id: self.add(), is_sync: false }
+    }
+
+    fn add(&self) -> u64 {
         let state = &mut *self.state.lock();
         state.next_id += 1;
         state.pending.insert(state.next_id, state.now);
-        Pending { monitor: self, id: state.next_id, is_sync: false }
+        state.next_id
     }
 
     pub(crate) fn begin_sync(&self) -> Pending<'_> {

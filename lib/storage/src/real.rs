@@ -1,6 +1,8 @@
 //! Files of the operating system. Direct writes use a second descriptor with O_DIRECT (R31), opened when it is needed, where
 //! the file system accepts it.
 
+mod cached;
+
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice, Seek, SeekFrom};
 use std::os::fd::AsRawFd;
@@ -17,7 +19,7 @@ use nix::unistd::{AccessFlags, Whence, access, lseek};
 use crate::BLOCK_BYTES;
 use crate::descriptors::{Descriptors, Slots};
 use crate::seam::concatenated;
-use crate::{Directory, DiskFile, FileSystemSpace, IoMonitor, durable};
+use crate::{Directory, DiskFile, FileSystemSpace, IoMonitor, PendingRead, durable};
 
 /// A directory of the operating system.
 #[derive(Debug)]
@@ -77,7 +79,16 @@ impl RealDirectory {
         let metadata = first.metadata()?;
         let identity = (metadata.dev(), metadata.ino());
         let (descriptors, monitor) = (self.descriptors.clone(), self.monitor.clone());
-        Ok(Arc::new(RealFile { path, identity, slots, descriptors, monitor, use_direct: AtomicBool::new(true) }))
+        Ok(Arc::new(RealFile {
+            path,
+            identity,
+            slots,
+            descriptors,
+            monitor,
+            use_direct: AtomicBool::new(true),
+            is_direct_wanted: AtomicBool::new(false),
+            is_random: AtomicBool::new(false),
+        }))
     }
 }
 
@@ -176,6 +187,9 @@ struct RealFile {
     monitor: Arc<IoMonitor>,
     /// Cleared when the file system refuses O_DIRECT.
     use_direct: AtomicBool,
+    /// An asynchronous read found the direct descriptor closed.
+    is_direct_wanted: AtomicBool,
+    is_random: AtomicBool,
 }
 
 impl RealFile {
@@ -190,7 +204,13 @@ impl RealFile {
     }
 
     fn buffered(&self) -> io::Result<Arc<File>> {
-        self.descriptors.get(&self.slots, &self.slots.buffered, || self.reopen(0))
+        self.descriptors.get(&self.slots, &self.slots.buffered, || {
+            let file = self.reopen(0)?;
+            if self.is_random.load(Ordering::Relaxed) {
+                cached::prepare(&file);
+            }
+            Ok(file)
+        })
     }
 
     /// The descriptor for direct reads and writes; none where they are not possible.
@@ -254,6 +274,9 @@ impl DiskFile for RealFile {
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
         let _pending = self.monitor.begin();
         let file = self.buffered()?;
+        if self.is_direct_wanted.swap(false, Ordering::Relaxed) {
+            let _ = self.direct();
+        }
         let mut done = 0;
         while done < into.len() {
             match file.read_at(&mut into[done..], offset + done as u64) {
@@ -267,13 +290,23 @@ impl DiskFile for RealFile {
     }
 
     fn read_cached(&self, offset: u64, into: &mut [u8]) -> bool {
-        // Opening the file again could wait for the disk.
-        let file = self.descriptors.get(&self.slots, &self.slots.buffered, || Err(io::ErrorKind::WouldBlock.into()));
-        let (Ok(file), Ok(offset)) = (file, offset.try_into()) else { return false };
-        let vector = libc::iovec { iov_base: into.as_mut_ptr().cast(), iov_len: into.len() };
-        // SAFETY: the descriptor is open for as long as `file`, and `vector` describes `into`, which is borrowed mutably.
-        let read = unsafe { libc::preadv2(file.as_raw_fd(), &raw const vector, 1, offset, libc::RWF_NOWAIT) };
-        usize::try_from(read) == Ok(into.len())
+        self.descriptors.peek(&self.slots.buffered).is_some_and(|file| cached::read(&file, offset, into))
+    }
+
+    fn expect_random_reads(&self) {
+        self.is_random.store(true, Ordering::Relaxed);
+        if let Ok(file) = self.buffered() {
+            cached::prepare(&file);
+        }
+    }
+
+    fn begin_read(&self, is_direct: bool) -> Option<PendingRead> {
+        let is_direct = is_direct && self.use_direct.load(Ordering::Relaxed);
+        let file = self.descriptors.peek(if is_direct { &self.slots.direct } else { &self.slots.buffered });
+        if is_direct && file.is_none() {
+            self.is_direct_wanted.store(true, Ordering::Relaxed);
+        }
+        file.map(|file| self.monitor.begin_read(file))
     }
 
     fn read_direct(&self, offset: u64, into: &mut [u8]) -> io::Result<()> {

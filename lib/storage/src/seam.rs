@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use holdfast_common::Buffer;
 
+use crate::PendingRead;
+
 /// Alignment of a direct write: offset, length and memory (O_DIRECT on any disk we know).
 pub const BLOCK_BYTES: u64 = 4096;
 /// Bytes that a disk writes whole or not at all.
@@ -149,6 +151,13 @@ pub trait DiskFile: Send + Sync + 'static {
     /// # Errors
     /// Any I/O error.
     fn occupied_bytes(&self) -> io::Result<u64>;
+    /// Turns off readahead and access times. Either could make [`Self::read_cached`] wait for the disk.
+    fn expect_random_reads(&self) {}
+    /// A descriptor for an asynchronous read, if one is open; otherwise [`Self::read_at`] opens it. Does not wait.
+    /// With `is_direct`, the read must be aligned as for [`Self::read_direct`].
+    fn begin_read(&self, _is_direct: bool) -> Option<PendingRead> {
+        None
+    }
     /// Fills `into` from the page cache, without waiting for the disk. Returns whether that was possible.
     fn read_cached(&self, offset: u64, into: &mut [u8]) -> bool {
         let _ = (offset, into);

@@ -4,3 +4,4 @@
 
 mod calls;
 mod disk;
+mod seccomp;

@@ -32,7 +32,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// Bytes of one generation at most: four chunks, one commit.
-const GENERATION_BYTES_MAX: usize = 4 * CHUNK_BYTES_MAX as usize;
+pub(super) const GENERATION_BYTES_MAX: usize = 4 * CHUNK_BYTES_MAX as usize;
 /// Ranges of one generation at most: half a commit, as cutting at chunk ends adds some.
 const GENERATION_PIECES_MAX: usize = COMMIT_EXTENTS_MAX / 2;
 

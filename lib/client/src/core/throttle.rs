@@ -2,9 +2,11 @@
 
 use super::Core;
 use super::effects::OpId;
+use super::inode::GENERATION_BYTES_MAX;
 use super::time::Moment;
 use super::writeback::EXPEDITED_BYTES_MAX;
 use crate::WriteAt;
+use holdfast_common::limits::CHUNK_BYTES_MAX;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -15,6 +17,8 @@ pub(crate) const FIRST_BYTES: usize = 4 << 20;
 const LIMIT_BYTES_MIN: usize = 1 << 20;
 /// Bytes of short files that may pass a throttled write. Bounded, so that it does not starve.
 const OVERTAKING_BYTES_MAX: usize = 512 << 10;
+/// Batches that the bound must hold, so that several are in flight while the next one fills.
+const BATCHES_MIN: usize = 8;
 
 #[derive(Debug)]
 pub(super) struct Throttle {
@@ -32,6 +36,14 @@ impl Throttle {
 
     pub(super) fn resize(&mut self, limit_bytes_max: usize) {
         self.limit_bytes_max = limit_bytes_max;
+    }
+
+    /// Dirty bytes at which a file's full chunks are flushed. Behind a running flush, a fast stream gathers several chunks, which
+    /// share a commit and the disks' syncs.
+    pub(super) fn batch_bytes(&self, is_flushing: bool) -> usize {
+        let chunk_bytes = CHUNK_BYTES_MAX as usize;
+        let share_bytes = if is_flushing { self.limit_bytes.min(self.limit_bytes_max) / BATCHES_MIN } else { 0 };
+        (share_bytes / chunk_bytes * chunk_bytes).clamp(chunk_bytes, GENERATION_BYTES_MAX)
     }
 
     /// Time without anything to flush says nothing about the throughput.

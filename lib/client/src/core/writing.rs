@@ -11,7 +11,7 @@ use super::records::Key;
 use super::time::Moment;
 use crate::{Error, FileHandle, WriteAt};
 use bytes::Bytes;
-use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, FILE_BYTES_MAX};
+use holdfast_common::limits::{COMMIT_EXTENTS_MAX, FILE_BYTES_MAX};
 use holdfast_common::{FileOffset, InodeId};
 use holdfast_proto::classes::Target;
 
@@ -209,6 +209,7 @@ impl Core {
         // Nobody waits for a mapped page. With a commit for each, they would queue faster than they end, and delay all other calls.
         let is_batched = is_through && matches!(at, WriteAt::Mapped(_)) && inode.is_flushing();
         inode.is_dirty_due |= is_batched;
+        let batch_bytes = self.throttle.batch_bytes(inode.is_flushing());
         self.lanes.add(inode.lane, length);
         self.lanes.remove(inode.lane, written.replaced_bytes);
         self.memory.take(length);
@@ -229,7 +230,7 @@ impl Core {
             self.freeze(id, Freeze::All);
         } else if self.precedes_sync(id, length) {
             self.freeze(id, Freeze::All);
-        } else if written.dirty_bytes >= CHUNK_BYTES_MAX as usize || written.pieces_count >= DIRTY_PIECES_MAX {
+        } else if written.dirty_bytes >= batch_bytes || written.pieces_count >= DIRTY_PIECES_MAX {
             self.freeze(id, Freeze::FullChunks);
         }
         if self.memory.is_pressed() {

@@ -52,6 +52,25 @@ fn written_data_is_on_its_way_after_a_second_and_not_before() {
 }
 
 #[test]
+fn chunks_gather_behind_a_running_flush_only_on_a_fast_link_and_for_at_most_a_second() {
+    for (bound_mib, expected) in [(32_usize, [1_usize, 2, 3, 4]), (64, [1, 1, 3, 3]), (256, [1, 1, 1, 1])] {
+        let mut bench =
+            Bench::with(Settings { dirty_bytes: 256 << 20, dirty_first_bytes: bound_mib << 20, ..settings() });
+        let handle = bench.open(5, BOTH);
+        let started = [0_u64, 1, 2, 3].map(|index| {
+            bench.written(handle, index * CHUNK as u64, CHUNK);
+            bench.puts.len()
+        });
+        assert_eq!(started, expected, "{bound_mib}");
+        bench.settle();
+        bench.later(DIRTY_AGE_MAX);
+        bench.settle();
+        assert_eq!(bench.attributes(5).size_bytes, 4 * CHUNK as u64);
+        bench.assert_empty();
+    }
+}
+
+#[test]
 fn a_commit_waits_for_every_shard_of_every_chunk() {
     let mut bench = Bench::mounted();
     let handle = bench.open(5, BOTH);

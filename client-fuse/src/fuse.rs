@@ -441,7 +441,9 @@ impl Operations for Adapter {
     async fn readdir(&self, call: &Call, mut request: ReadDirectory) -> Result<Listing> {
         request.listing.mask_inodes(crate::snapshot::shown_bits(self.root));
         let lend = |name: &[u8], inode| {
-            Some(self.named(call, name, self.lend(inode)?)).filter(|entry| !entry.validity.is_zero())
+            // The name first: a recall waits 100 ms for attributes that were lent, but never sent.
+            let validity = self.file_system.lend_name(self.inode(call.node()), name, Some(inode));
+            if validity.is_zero() { None } else { Some(Entry { validity, ..self.lend(inode)? }) }
         };
         if let Some(listed) =
             self.directories.list(&self.file_system, self.inode(call.node()), &mut request, lend).await?

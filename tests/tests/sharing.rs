@@ -6,7 +6,7 @@ use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Room, Run, claims};
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, symlink};
 use std::path::Path;
 use std::sync::{Barrier, mpsc};
 use std::thread;
@@ -198,7 +198,8 @@ fn mounts_that_compete_for_names_stop_lending_them_in_all_directories(room: &mut
         let (origin, mounts) = (mounted[0].0.join(top), [mounted[0].1.as_path(), mounted[1].1.as_path()]);
         for queue in (0..QUEUES).map(|queue| origin.join(queue.to_string())) {
             fs::create_dir_all(queue.join("claimed")).unwrap();
-            (0..JOBS).for_each(|job| drop(open(&queue.join(job.to_string()))));
+            // New regular files would not be lent at all.
+            (0..JOBS).for_each(|job| symlink(".", queue.join(job.to_string())).unwrap());
         }
         let together = Barrier::new(2);
         on_all(&mounts, 2, |worker, mount| {

@@ -13,7 +13,7 @@ use super::sabotage::Sabotage;
 use super::time::Moment;
 use crate::kernel::DIGESTION;
 use deferred::Ahead;
-use holdfast_common::limits::NAMES_WITHHELD_MS;
+use holdfast_common::limits::{CACHE_VALIDITY_MS, NAMES_WITHHELD_MS};
 use holdfast_common::{InodeId, Rights};
 use holdfast_proto::lease::{ByteRange, Kept};
 use holdfast_proto::meta::{Attr, Grant, Kind};
@@ -53,6 +53,8 @@ pub(super) struct Lease {
     pub(super) is_yielding_range: bool,
     /// A recall has dropped pages since the last write into its range.
     pub(super) has_lost_pages: bool,
+    /// The last change of its facts was made by this mount.
+    is_changed_here: bool,
     stamp: u64,
     void_through: u64,
     facts: Option<Box<Facts>>,
@@ -205,7 +207,7 @@ impl Cache {
                 lease.rights.set(Rights::CACHE, grant.rights != 0 && lease.rights.contains(Rights::CACHE));
             }
             if follows_change {
-                lease.void_through = stamp;
+                (lease.void_through, lease.is_changed_here) = (stamp, true);
             }
             true
         });
@@ -229,6 +231,7 @@ impl Cache {
             lease.stamp = lease.stamp.max(stamp);
             lease.void_through = lease.stamp;
             lease.facts.take_if(|_| !rights.contains(Rights::CACHE));
+            lease.is_changed_here &= rights.contains(Rights::CACHE);
             lease.has_right_pages &= rights.contains(Rights::READ);
             lease.is_yielding &= rights.contains(Rights::HOLD_BACK);
             lease.is_yielding_range &= rights.contains(Rights::HOLD_RANGE);
@@ -254,15 +257,27 @@ impl Cache {
         }
     }
 
+    /// Whether another mount may have changed an inode so recently that its kernel still has the name.
+    pub(super) fn is_changed_elsewhere(&self, inode: InodeId, leader_ns: i64) -> bool {
+        let is_recent = |ctime_ns: i64| ctime_ns.abs_diff(leader_ns) / 1_000_000 < u64::from(CACHE_VALIDITY_MS);
+        self.leases.get(&inode).is_none_or(|lease| {
+            !lease.is_changed_here && lease.facts.as_ref().is_none_or(|facts| is_recent(facts.attr.ctime_ns))
+        })
+    }
+
     /// Counts a lookup, and says whether contention with other mounts allows its name to be lent.
-    pub(super) fn admit_name(&mut self, directory: InodeId, name: &[u8], now: Moment) -> bool {
+    pub(super) fn admit_name(&mut self, directory: InodeId, name: &[u8], is_new: bool, now: Moment) -> bool {
         let facts = self.leases.get(&directory).and_then(|lease| lease.facts.as_ref());
         let Some(names) = facts.and_then(|facts| facts.names.as_ref()) else {
             // The busiest directories are not leased, so no recall shows that their contention lasts.
             self.loans.contention.renew(now);
             return false;
         };
-        self.loans.contention.admit(directory, name, || names.is_directory(name), now)
+        if is_new && names.leads_to(name, Kind::File) {
+            // It may be a job or a mail, which both mounts are about to claim.
+            return self.loans.contention.admit_if_hot(directory, name, false, now);
+        }
+        self.loans.contention.admit(directory, name, || names.leads_to(name, Kind::Directory), now)
     }
 
     /// Time for which the kernel may believe facts of an inode that may be believed here.
@@ -321,6 +336,24 @@ impl Cache {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use holdfast_proto::meta::DirectoryEntry;
+
+    #[test]
+    fn a_file_that_another_mount_has_just_made_is_lent_only_when_hot() {
+        let grant = |inode, kind: Kind| {
+            let attr = Some(Attr { inode, kind: kind.into(), ..Attr::default() });
+            Grant { inode, rights: Rights::CACHE.bits(), attr, ..Grant::default() }
+        };
+        for (is_own, age_ns, unlent_count) in [(false, 0, 31), (true, 0, 0), (false, 1_000_000_000, 0)] {
+            let mut cache = Cache::default();
+            let entry = DirectoryEntry { name: "job".into(), inode: 7, kind: Kind::File.into(), cookie: 3, attr: None };
+            cache.take(&Grant { names: vec![entry], ..grant(1, Kind::Directory) }, 1, is_own);
+            cache.take(&grant(7, Kind::File), 1, is_own);
+            let is_new = cache.is_changed_elsewhere(InodeId(7), age_ns);
+            let unlent = (0..100).filter(|_| !cache.admit_name(InodeId(1), b"job", is_new, Moment::default()));
+            assert_eq!(unlent.count(), unlent_count);
+        }
+    }
 
     #[test]
     fn a_grant_from_before_a_recall_stays_void_when_the_mark_of_that_is_forgotten() {

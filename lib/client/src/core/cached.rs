@@ -177,7 +177,9 @@ impl Core {
 
     /// Time for which the kernel may believe that a name leads to this inode; 0 stands for none.
     pub(crate) fn lend_name(&mut self, directory: InodeId, name: &[u8], inode: InodeId, now: Moment) -> Duration {
-        if !self.cache.admit_name(directory, name, now) && self.settings.sabotage != Sabotage::ContentionIgnored {
+        let is_new = self.cache.is_changed_elsewhere(inode, self.deferring.leader_ns(now));
+        if !self.cache.admit_name(directory, name, is_new, now) && self.settings.sabotage != Sabotage::ContentionIgnored
+        {
             return Duration::ZERO;
         }
         let names = self.cache.facts(directory, now).and_then(|facts| facts.names.as_ref());

@@ -45,7 +45,7 @@ pub(super) struct Deferring {
 }
 
 impl Deferring {
-    fn leader_ns(&self, now: Moment) -> i64 {
+    pub(super) fn leader_ns(&self, now: Moment) -> i64 {
         let elapsed_ns = i64::try_from(now.since(self.leader_clock.1).as_nanos()).unwrap_or(i64::MAX);
         self.leader_clock.0.saturating_add(elapsed_ns)
     }

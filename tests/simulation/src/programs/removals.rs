@@ -21,7 +21,8 @@ pub(crate) async fn remove_together(mut desk: Desk) {
     kernel.configure_idle(desk.random.chance(50));
     desk.truth().sharing.kernels.insert(desk.client, Arc::downgrade(kernel));
     if desk.client == 0 {
-        build(&desk).await;
+        let leaf = if desk.random.chance(50) { NewNode::File } else { NewNode::Fifo };
+        build(&desk, leaf).await;
     }
     while !desk.truth().sharing.has_tree {
         desk.runtime.sleep(POLL).await;
@@ -33,9 +34,9 @@ pub(crate) async fn remove_together(mut desk: Desk) {
     desk.fs.sync_all().await.expect("nothing fails");
 }
 
-async fn build(desk: &Desk) {
+async fn build(desk: &Desk, leaf: NewNode) {
     let mut level = vec![make(desk, InodeId::ROOT, "tree", NewNode::Directory).await];
-    for node in [NewNode::Directory, NewNode::Directory, NewNode::Fifo] {
+    for node in [NewNode::Directory, NewNode::Directory, leaf] {
         for parent in std::mem::take(&mut level) {
             for number in 0..FAN_OUT {
                 level.push(make(desk, parent, &number.to_string(), node.clone()).await);

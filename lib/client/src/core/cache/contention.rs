@@ -65,14 +65,16 @@ impl Contention {
         names_directory: impl FnOnce() -> bool,
         now: Moment,
     ) -> bool {
-        if now >= self.selective_until {
-            return true;
-        }
+        now >= self.selective_until || self.admit_if_hot(directory, name, names_directory(), now)
+    }
+
+    /// The same for a name that must be hot even without a restriction.
+    pub(crate) fn admit_if_hot(&mut self, directory: InodeId, name: &[u8], names_directory: bool, now: Moment) -> bool {
         let key = name_key(directory, name);
         if self.lookups.len() < TRACKED_MAX || self.lookups.contains_key(&key) {
             self.lookups.entry(key).or_default().extend(now);
         }
-        now >= self.suspended_until && self.is_hot(key, names_directory(), now)
+        now >= self.suspended_until && self.is_hot(key, names_directory, now)
     }
 
     /// Notes a listing, and says whether its entries may be lent.

@@ -52,7 +52,10 @@ impl Cache {
 
     pub(crate) fn set_ahead(&mut self, attr: Attr, position: u64) {
         let inode = InodeId(attr.inode);
-        self.change(inode, |lease| lease.facts.iter_mut().for_each(|facts| facts.attr = attr));
+        self.change(inode, |lease| {
+            lease.facts.iter_mut().for_each(|facts| facts.attr = attr);
+            lease.is_changed_here = true;
+        });
         self.deferrable.insert(inode, None);
         self.ahead.insert(inode, Ahead { position, attr });
     }

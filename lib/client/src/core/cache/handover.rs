@@ -41,6 +41,7 @@ impl Cache {
                 is_yielding: saved.is_yielding,
                 is_yielding_range: saved.is_yielding_range,
                 has_lost_pages: saved.has_lost_pages,
+                is_changed_here: false,
                 facts: None,
             };
             self.change(inode, |lease| *lease = restored);

@@ -163,12 +163,12 @@ impl Names {
 
     pub(crate) fn is_withheld(&self, name: &[u8], now: Moment) -> bool {
         let withheld = self.withheld_until.map(|until| Some(now) < until);
-        withheld.contains(&true) && withheld[usize::from(self.is_directory(name))]
+        withheld.contains(&true) && withheld[usize::from(self.leads_to(name, Kind::Directory))]
     }
 
-    pub(super) fn is_directory(&self, name: &[u8]) -> bool {
+    pub(super) fn leads_to(&self, name: &[u8], kind: Kind) -> bool {
         let listed = self.entries.get(name).and_then(|entry| self.by_cookie.get(&entry.cookie));
-        listed.is_some_and(|it| it.kind == i32::from(Kind::Directory))
+        listed.is_some_and(|it| it.kind == i32::from(kind))
     }
 
     /// Cookie behind which a lookup is to bring a page. Names whose leases were `evicted` bring one when they have cost as much as that.

@@ -231,16 +231,16 @@ fn an_abort_frees_a_process_that_hangs_in_a_request() {
     let (sender, receiver) = mpsc::channel();
     let reader = std::thread::spawn(move || sender.send(std::fs::read(file)));
     assert!(tiny.wait_for("read", LIMIT), "the read reached the file system");
+    let control = super::control::open_abort_file(mount.device()).unwrap();
     mount.abort().unwrap();
     let outcome = receiver.recv_timeout(LIMIT).expect("the reader comes back");
     assert!(outcome.is_err());
     reader.join().unwrap().unwrap();
     assert_ne!(wait(mount.wait_unmounted()), SessionEnd::Failed(String::new()));
     assert_eq!(entry_at(&point), None);
-    assert!(
-        super::control::abort_file(mount.device()).parent().is_some_and(|connection| !connection.exists()),
-        "the connection is gone"
-    );
+    // Another mount may already have the same device number, and so a control file of the same name.
+    let name = std::fs::read_link(format!("/proc/self/fd/{}", control.as_raw_fd())).unwrap();
+    assert!(name.ends_with("abort (deleted)"), "the connection is gone: {name:?}");
 }
 
 #[test]

@@ -7,11 +7,12 @@ use super::leases::{BLOCKED_LANE, LeaseAccess, Lessor, Waited, lane_of, lane_of_
 use super::repack::FULL_PERCENT;
 use super::view::View;
 use super::{reclaiming, replica};
+use holdfast_chunk::open_inline;
 use holdfast_common::{ChunkId, FileOffset, GroupId, Incarnation, InodeId, NodeId, SessionId, Term};
 use holdfast_consensus::ReadError;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{
-    Code, FileMap, FsStat, KeepAlive, KeyPage, Kind, ReadRequest, ReadResponse, SessionKind, StatFs,
+    Code, FileMap, FsStat, Inline, KeepAlive, KeyPage, Kind, ReadRequest, ReadResponse, SessionKind, StatFs,
 };
 use holdfast_proto::security::Limits;
 use holdfast_table::{Denial, Table};
@@ -61,15 +62,25 @@ pub(crate) fn attempt(
     }
     let mut reader = Reader { view, asked: request, session: SessionId(request.session), limits, waited };
     let mut response = ReadResponse::default();
-    match reader.answer(request, &mut response).and_then(|()| withhold_inline(request, &mut response)) {
+    match reader.answer(request, &mut response).and_then(|()| adapt_inline(&*reader.view, request, &mut response)) {
         Ok(()) => Some(response),
         Err(NOT_YET) => waited.is_over().then(|| refusal(Code::Unavailable)),
         Err(denial) => Some(ReadResponse { grants: response.grants, ..denial.into() }),
     }
 }
 
-/// An older mount would take an inline chunk for an unreadable one, or ciphertext for data. It waits for the spill instead: no more comes while it has the file open.
-fn withhold_inline(request: &ReadRequest, response: &mut ReadResponse) -> Outcome {
+/// An older mount would take an inline chunk for an unreadable one, or ciphertext for data. The leader decrypts for it, since every reader may have the key.
+/// Failing that, it waits for the spill: no more comes while it has the file open.
+fn adapt_inline(view: &impl View, request: &ReadRequest, response: &mut ReadResponse) -> Outcome {
+    if request.knows_inline && !request.knows_sealed {
+        let chunks = response.map.iter_mut().flat_map(|map| &mut map.chunks);
+        for inline in chunks.filter_map(|chunk| chunk.inline.as_mut()).filter(|inline| inline.is_sealed) {
+            let key = view.known(|known| known.volume_key(view.volume()));
+            if let Some(data) = open_inline(inline, key.as_ref()) {
+                *inline = Inline::of(data);
+            }
+        }
+    }
     let is_known = |is_sealed| if is_sealed { request.knows_sealed } else { request.knows_inline };
     let has_unknown = |map: &mut FileMap| map.chunks.iter().flat_map(|it| &it.inline).any(|it| !is_known(it.is_sealed));
     let is_withheld = response.map.take_if(has_unknown).is_some();

@@ -60,7 +60,7 @@ fn configure(storage: Storage) -> Op {
 
 impl World {
     /// Layout n has the block group n + 1.
-    fn with_classes(is_encrypted: bool) -> Self {
+    pub(super) fn with_classes(is_encrypted: bool) -> Self {
         let mut storage = Storage { version: 1, is_encrypted, ..Storage::plain(4, 2) };
         for (layout, data_shards, parity_shards, zones_count) in [(COLD, 1, 2, 0), (ZONED, 2, 4, 2), (WIDE, 16, 22, 2)]
         {
@@ -97,7 +97,7 @@ impl World {
         assert_eq!(self.rig.mutate(self.session, Op::SetStorage(op)).code(), Code::Ok);
     }
 
-    fn hear(&mut self, change: impl FnOnce(&mut HeartbeatResponse)) {
+    pub(super) fn hear(&mut self, change: impl FnOnce(&mut HeartbeatResponse)) {
         let mut response = HeartbeatResponse { tables: vec![assignment()], ..Self::heard() };
         change(&mut response);
         self.rig.known.learn(&response, 0);

@@ -3,7 +3,9 @@
 use super::*;
 use crate::core::leases::Waited;
 use crate::core::reading::attempt;
+use holdfast_chunk::{VolumeKey, seal_inline};
 use holdfast_proto::meta::{Commit, FileCommit, Inline, ReadMap, ReadRequest, read_request};
+use holdfast_proto::storage::Secret;
 
 const PAGE: u64 = 4096;
 
@@ -13,11 +15,15 @@ pub(super) fn taken(request: &RepackRequest) -> Option<RepackResponse> {
 
 /// A page inline, filled with a byte.
 pub(super) fn write(world: &mut World, page: u64, byte: u8) {
+    commit_page(world, page, Inline::of(vec![byte; 4096].into()));
+}
+
+fn commit_page(world: &mut World, page: u64, inline: Inline) {
     let file = FileCommit {
         inode: world.inode,
         extents: vec![Extent { file_offset: page * PAGE, length_bytes: PAGE, ..Extent::default() }],
         size_at_least: (page + 1) * PAGE,
-        inline: Some(Inline::of(vec![byte; 4096].into())),
+        inline: Some(inline),
         ..FileCommit::default()
     };
     let commit = Commit { chunks: Vec::new(), files: vec![file] };
@@ -99,6 +105,26 @@ fn an_older_mount_waits_for_the_spill() {
     assert_eq!([code(&mut world, true), code(&mut world, false)], [Code::Ok, Code::Unavailable]);
     world.run(11_000);
     assert_eq!(code(&mut world, false), Code::Ok);
+}
+
+#[test]
+fn the_leader_decrypts_inline_data_only_for_a_mount_that_cannot() {
+    let (mut world, secret) = (World::with_classes(true), Secret { key: vec![7; 32].into() });
+    let sealed = seal_inline(&[1; 4096], &VolumeKey::new(secret.clone()).unwrap(), [2; 16]);
+    commit_page(&mut world, 0, sealed.clone());
+    let read = |world: &mut World, knows_inline, knows_sealed| {
+        let op =
+            Some(read_request::Op::ReadMap(ReadMap { inode: world.inode, length_bytes: PAGE, ..ReadMap::default() }));
+        let request =
+            ReadRequest { volume: VOLUME.0, incarnation: 1, op, knows_inline, knows_sealed, ..ReadRequest::default() };
+        let response = attempt(&mut world.rig.view(), &request, Default::default(), Ok(()), Waited::default()).unwrap();
+        (response.code(), response.map.and_then(|mut map| map.chunks.remove(0).inline))
+    };
+    assert_eq!(read(&mut world, true, false), (Code::Unavailable, None));
+    world.hear(|heard| heard.tables[0].volume_key = Some(secret));
+    assert_eq!(read(&mut world, true, false), (Code::Ok, Some(Inline::of(vec![1; 4096].into()))));
+    assert_eq!(read(&mut world, true, true), (Code::Ok, Some(sealed)));
+    assert_eq!(read(&mut world, false, false), (Code::Unavailable, None));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::monitoring::status::exit_code;
 const FSCK_HELP: &str = "\
 Checks that the metadata table is consistent and that every shard is on its disk. The volume stays
 online and is not modified; the cluster rebuilds missing and damaged shards automatically. At most 16
-files are listed per chunk.
+files are listed per chunk. Inline writes have no shards yet; they are verified with the metadata.
 
 Exit status:
   0  no errors

@@ -37,6 +37,7 @@ pub use self::core::known::{Known, News};
 pub use self::core::patience::Patience;
 pub use self::core::reporting::{Reporter, Reporting};
 pub use self::core::starts::Starts;
+pub use holdfast_table::client_name;
 pub use hosted::Context;
 pub use lease_records::LEASE_STRIPES;
 pub use machine::{TableMachine, raft_group, volume_of};

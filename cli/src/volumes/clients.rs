@@ -3,6 +3,7 @@
 use anyhow::{Result, bail, ensure};
 use clap::{ArgGroup, Subcommand};
 use holdfast_admin::{Admin, Table};
+use holdfast_metanode::client_name;
 use holdfast_proto::control::Volume;
 use holdfast_proto::meta::SessionInfo;
 use holdfast_proto::volume::{Policy, Rates};
@@ -39,7 +40,7 @@ pub(crate) enum ClientCommand {
     /// Change the rate limits of a running client
     ///
     /// They replace the client's own, such as mount options; 'off' restores those. They apply to each
-    /// client that has the same MOUNT in 'holdfast client list', also after it reconnects.
+    /// client that has the same MOUNT in 'holdfast client list', whatever its pid, so they outlast a restart.
     #[command(group(ArgGroup::new("settings").args(["read_limit", "write_limit", "ops_limit"]).required(true).multiple(true)))]
     Set {
         #[arg(help = VOLUME)]
@@ -92,12 +93,14 @@ async fn set_limits(volmgr: &str, volume: &str, client: u64, limits: &RateArgs) 
             protocol_level.is_none_or(|level| level >= rates::PROTOCOL_LEVEL_MIN),
             "client {client} does not support rate limits; upgrade it first"
         );
+        let name = client_name(description);
         let change = |policy: &mut Policy| {
             if let Some(stored) = policy.rates.as_mut().filter(|it| it.clients.len() >= REMEMBERED_CLIENTS_MAX) {
-                stored.clients.retain(|limited| all.iter().any(|it| it.description == limited.description));
+                stored
+                    .clients
+                    .retain(|limited| all.iter().any(|it| client_name(&it.description) == limited.description));
             }
-            policy
-                .set_client_rates(description, limits.applied_to(policy.client_rates(description).unwrap_or_default()));
+            policy.set_client_rates(name, limits.applied_to(policy.client_rates(name).unwrap_or_default()));
             anyhow::Ok(())
         };
         fs.change_policy(change).await?;

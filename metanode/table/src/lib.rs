@@ -92,6 +92,7 @@ pub use memory::Pressure;
 pub use needs::{Need, needs_of};
 pub use owed::Placed;
 pub use quota::{Shortage, VOLUME_ACCOUNT};
+pub use rates::client_name;
 pub use read::{Freed, FreedChunk};
 pub use records::{Member, Owed, Run, Slot};
 pub use repack::{REPACKING_LEVEL, Remnant, TAKEN_CHUNKS};

@@ -7,6 +7,13 @@ use holdfast_proto::volume::{Policy, RatePolicy, Rates};
 
 pub(super) const RATES_LEVEL: u32 = 19;
 
+/// The name under which a client's limits are stored: its description without the process ID, which a restart changes.
+#[must_use]
+pub fn client_name(description: &str) -> &str {
+    let parts = description.strip_suffix(')').and_then(|it| it.rsplit_once(" (pid "));
+    parts.filter(|(_, pid)| pid.parse::<u32>().is_ok()).map_or(description, |(name, _)| name)
+}
+
 impl Table {
     /// An earlier release drops the field from a policy that it changes.
     pub(super) fn rates_to_store(&self, new: &Policy) -> Option<Box<RatePolicy>> {
@@ -14,7 +21,7 @@ impl Table {
     }
 
     pub(super) fn assigned_rates(&self, session: SessionId) -> Option<Rates> {
-        self.policy().client_rates(&self.sessions.get(&session)?.description)
+        self.policy().client_rates(client_name(&self.sessions.get(&session)?.description))
     }
 
     /// The volume's limits, if they apply to this session. Administration is exempt.

@@ -327,7 +327,7 @@ impl Table {
             kind: session.kind,
             opened_ns: session.opened_ns,
             protocol_level: None,
-            rates: self.policy().client_rates(&session.description),
+            rates: self.assigned_rates(*id),
             credential: session.owner.as_ref().map(|owner| owner.name.clone()),
         };
         self.sessions.iter().map(info).collect()

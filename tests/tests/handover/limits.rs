@@ -36,4 +36,9 @@ fn rate_limits_yield_to_recalls_and_outlive_workers(room: &mut Room) {
     assert_eq!([recalled.exit_code(), waiting.exit_code()], [Some(0); 2]);
     assert_eq!(text(&kept.point.join("shared")), "new");
     kept.unmount();
+
+    kept.site.ok("holdfast mount $HOLDFAST_VOLMGR/demo m -o ops_limit=88888");
+    let remounted = "any(.rate_limits | .operations_per_s == 88888 and .write_bytes_per_s == 1048576)";
+    kept.site.wait_for("client list demo", remounted);
+    kept.site.ok("holdfast umount m");
 }

@@ -144,7 +144,6 @@ impl Network for RealNetwork {
         }
         let (watches, transport) = (self.lanes().watches.clone(), self.lanes().calls.clone());
         Box::pin(async move {
-            let _measuring = Stopwatch::start(Layer::Metadata, method::name(method::META_READ));
             let began = Instant::now();
             let answer = match watches.unary(to, method::META_READ, &request, timeout).await {
                 // A session that is renewed must be able to attach too: the others wait for that.

@@ -40,5 +40,7 @@ fn rate_limits_yield_to_recalls_and_outlive_workers(room: &mut Room) {
     kept.site.ok("holdfast mount $HOLDFAST_VOLMGR/demo m -o ops_limit=88888");
     let remounted = "any(.rate_limits | .operations_per_s == 88888 and .write_bytes_per_s == 1048576)";
     kept.site.wait_for("client list demo", remounted);
+    // The watches that carry the limits are not counted as calls.
+    kept.site.wait_for("stats m --lines 1", ".metadata.per_s < 3");
     kept.site.ok("holdfast umount m");
 }

@@ -13,6 +13,9 @@ use holdfast_volume::find;
 use std::fs;
 use std::path::Path;
 
+/// Under a limit on operations, a batch takes this fraction of a second's worth. The mount's other calls wait behind it.
+const LIMITED_BATCHES_PER_S: u64 = 20;
+
 /// Whether a thread sees the same mounts as this process, and is in no stricter sandbox.
 fn shares_confinement(thread: u32) -> bool {
     let both = [format!("/proc/{thread}"), "/proc/thread-self".to_owned()];
@@ -36,8 +39,13 @@ impl Adapter {
         self.file_system.report(query).await.map_err(errno)
     }
 
-    pub(super) async fn remove_names(&self, call: &Call, removal: Removal) -> Result<Report> {
+    /// May handle only the first names; the command sends the others again.
+    pub(super) async fn remove_names(&self, call: &Call, mut removal: Removal) -> Result<Report> {
         self.check_bypass(call, removal.requester.as_ref()).await?;
+        let limit = self.file_system.rate_limits().operations_per_s;
+        if limit > 0 {
+            removal.names.truncate(usize::try_from(limit.div_ceil(LIMITED_BATCHES_PER_S)).unwrap_or(usize::MAX));
+        }
         let removal = Removal { remover: self.removers.of(call.thread()), ..removal };
         Ok(Report { errnos: self.file_system.remove_names(removal).await.map_err(errno)?, ..Report::default() })
     }

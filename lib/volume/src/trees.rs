@@ -35,7 +35,7 @@ pub trait Tree {
     fn top(&self) -> Entry;
     /// Lists the first positions, and at least one if there is any.
     fn list(&self, subject: Subject, positions: Vec<TreePosition>) -> Pending<'_, Vec<Listing>>;
-    /// Returns an errno for each name, or 0.
+    /// Handles the first names, and at least one. Returns an errno for each of those, or 0.
     fn remove(&self, names: Vec<RemovedName>) -> Pending<'_, Vec<i32>>;
     /// Removes the top, unless its name leads elsewhere by now.
     fn remove_top(&self) -> Pending<'_, ()>;

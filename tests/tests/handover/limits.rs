@@ -2,11 +2,12 @@
 
 use super::{Kept, open, text};
 use holdfast_tests::posix::write_synced;
+use holdfast_tests::sharing::{MUTATIONS, count};
 use holdfast_tests::{Claim, Room, claims};
 use std::os::unix::fs::FileExt as _;
 
 pub(super) fn claims() -> Vec<Claim> {
-    claims![180 => rate_limits_yield_to_recalls_and_outlive_workers].to_vec()
+    claims![180 => rate_limits_yield_to_recalls_and_outlive_workers, 180 => a_limited_mount_removes_a_tree_in_small_batches].to_vec()
 }
 
 fn rate_limits_yield_to_recalls_and_outlive_workers(room: &mut Room) {
@@ -43,4 +44,13 @@ fn rate_limits_yield_to_recalls_and_outlive_workers(room: &mut Room) {
     // The watches that carry the limits are not counted as calls.
     kept.site.wait_for("stats m --lines 1", ".metadata.per_s < 3");
     kept.site.ok("holdfast umount m");
+}
+
+fn a_limited_mount_removes_a_tree_in_small_batches(room: &mut Room) {
+    let mut kept = Kept::new(room, "ops_limit=100");
+    kept.site.ok("mkdir m/tree && cd m/tree && seq 32 | xargs mkdir");
+    let before = count(&kept.point, MUTATIONS);
+    kept.site.ok("holdfast rm -r m/tree && test ! -e m/tree");
+    assert!(count(&kept.point, MUTATIONS) - before > 32 / 5);
+    kept.unmount();
 }

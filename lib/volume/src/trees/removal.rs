@@ -7,7 +7,7 @@ use std::path::Path;
 
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Removal, RemovedName, TreeEntry};
-use nix::libc::{ENOENT, ESTALE};
+use nix::libc::{ENOENT, EPROTO, ESTALE};
 use tokio::sync::Semaphore;
 
 use super::{Listing, Nodes, Observer, Pending, REQUESTS_MAX, Tree, Unread, list};
@@ -122,13 +122,16 @@ impl Remover<'_> {
                 bytes += it.name.name.len() + NAME_OVERHEAD_BYTES;
                 bytes <= BATCH_BYTES_MAX
             });
-            let (batch, rest) = targets.split_at(fitting.count().max(1));
+            let batch = &targets[..fitting.count().max(1)];
             let errnos = self.tree.remove(batch.iter().map(|it| it.name.clone()).collect()).await?;
+            if !(1..=batch.len()).contains(&errnos.len()) {
+                return Err(io::Error::from_raw_os_error(EPROTO));
+            }
+            targets = &targets[errnos.len()..];
             self.observer.advanced(errnos.iter().filter(|errno| **errno == 0).count() as u64);
             // A name that someone else has removed or moved away is no failure.
             let refused = batch.iter().zip(errnos).filter(|it| !matches!(it.1, 0 | ENOENT | ESTALE));
             refused.for_each(|(target, errno)| self.report(target, &io::Error::from_raw_os_error(errno)));
-            targets = rest;
         }
         Ok(())
     }

@@ -12,8 +12,9 @@ pub(super) fn claims() -> Vec<Claim> {
 
 fn rate_limits_yield_to_recalls_and_outlive_workers(room: &mut Room) {
     let mut kept = Kept::new(room, "read_limit=64K,ops_limit=77777");
-    for (name, content) in [("large", &vec![0; 1 << 20][..]), ("shared", &b"old"[..]), ("last", &b"x"[..])] {
-        write_synced(&kept.other.join(name), content).unwrap();
+    // Smaller reads would not wait for their turn.
+    for (name, bytes) in [("large", 1 << 20), ("shared", 4096), ("last", 4096)] {
+        write_synced(&kept.other.join(name), &vec![b' '; bytes]).unwrap();
     }
     let own = ".[] | select(.rate_limits.operations_per_s == 77777)";
     let set = |flags: &str| {
@@ -35,7 +36,7 @@ fn rate_limits_yield_to_recalls_and_outlive_workers(room: &mut Room) {
     kept.wait_for_request("read");
     set("--read-limit 1G");
     assert_eq!([recalled.exit_code(), waiting.exit_code()], [Some(0); 2]);
-    assert_eq!(text(&kept.point.join("shared")), "new");
+    assert_eq!(text(&kept.point.join("shared")).trim_end(), "new");
     kept.unmount();
 
     kept.site.ok("holdfast mount $HOLDFAST_VOLMGR/demo m -o ops_limit=88888");

@@ -1,7 +1,7 @@
 //! Token buckets for the rate limits of a client (decision 106). Pure.
 //!
 //! A call is charged when it arrives, and may begin once all earlier charges are earned. So calls keep their order, none is too
-//! large for a bucket, and a new limit applies to those that are waiting.
+//! large for a bucket, and a new limit applies to those that are waiting. Only a few small calls overtake others.
 
 use super::time::Moment;
 use holdfast_proto::volume::{RateReport, Rates, Rules};
@@ -11,6 +11,10 @@ use std::time::Duration;
 const DELAY_MAX: Duration = Duration::from_secs(25);
 /// Unused time that a bucket saves.
 const BURST: Duration = Duration::from_millis(100);
+/// Small calls may overtake others with one part in this many of a limit. They are charged like all others.
+const EXPRESS_DIVISOR: u128 = 8;
+/// Time for which that part is saved. It bounds the size of such a call.
+const EXPRESS_BURST: Duration = Duration::from_millis(200);
 /// Least time over which demand is measured.
 const DEMAND_PERIOD: Duration = Duration::from_millis(250);
 /// Tokens for a byte or an operation, so that a nanosecond earns a whole number.
@@ -42,6 +46,8 @@ struct Bucket {
     rate: u64,
     charged: u128,
     earned: u128,
+    /// Tokens that may be spent out of turn.
+    express: u128,
     /// These two are of the current period.
     used: u64,
     has_delayed: bool,
@@ -63,7 +69,13 @@ impl Bucket {
         if before < self.earned + self.tokens(DELAY_MAX) {
             self.charged += u128::from(amount) * UNIT;
         }
-        if amount == 0 { 0 } else { before }
+        if before > self.earned
+            && let Some(left) = self.express.checked_sub(u128::from(amount) * UNIT)
+        {
+            self.express = left;
+            return 0;
+        }
+        before
     }
 
     fn time_until(&mut self, earned: u128) -> Duration {
@@ -120,7 +132,11 @@ impl Pacing {
     fn advance(&mut self, now: Moment) {
         let passed = now.since(self.earned_at);
         self.earned_at = self.earned_at.max(now);
-        self.buckets.iter_mut().for_each(|bucket| bucket.earn(bucket.tokens(passed)));
+        for bucket in &mut self.buckets {
+            bucket.earn(bucket.tokens(passed));
+            let saved = bucket.express + bucket.tokens(passed) / EXPRESS_DIVISOR;
+            bucket.express = saved.min(bucket.tokens(EXPRESS_BURST) / EXPRESS_DIVISOR);
+        }
     }
 
     pub(crate) fn charge(&mut self, cost: Cost, now: Moment) -> Ticket {
@@ -186,11 +202,19 @@ mod tests {
     }
 
     #[test]
+    fn a_few_small_calls_overtake_a_large_one_and_are_charged() {
+        let (mut pacing, now) = (limited(), START + Duration::from_secs(1));
+        pacing.charge([0, 1000, 1], START);
+        let tickets = [100, 2, 2].map(|bytes| pacing.charge([0, bytes, 1], now));
+        assert_eq!(tickets.map(|it| pacing.delay(&it, now).as_millis()), [9000, 0, 10_020]);
+    }
+
+    #[test]
     fn delay_and_debt_are_bounded() {
         let mut pacing = limited();
         let tickets = [[100, 0, 1]; 100].map(|cost| pacing.charge(cost, START));
         assert_eq!(pacing.delay(&tickets[99], START), DELAY_MAX);
-        let later = pacing.charge([1, 0, 1], START + DELAY_MAX);
+        let later = pacing.charge([100, 0, 1], START + DELAY_MAX);
         assert_eq!(pacing.delay(&later, START + DELAY_MAX), Duration::ZERO);
     }
 

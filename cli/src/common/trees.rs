@@ -98,6 +98,11 @@ impl Observer for Walks {
         self.failed_count.set(self.failed_count.get() + 1);
         self.clear();
         let verb = if self.purpose == Purpose::Remove { "remove" } else { "read" };
-        eprintln!("holdfast: cannot {verb} '{}': {error}", show_path(path));
+        // A directory is only tried once all its listed entries are gone.
+        let hint = match error.kind() {
+            io::ErrorKind::DirectoryNotEmpty => "; it has snapshots, a snapshot schedule or new entries",
+            _ => "",
+        };
+        eprintln!("holdfast: cannot {verb} '{}': {error}{hint}", show_path(path));
     }
 }

@@ -47,6 +47,12 @@ pub(crate) struct DuArgs {
     /// Show sizes such as 1.5M
     #[arg(short, long)]
     human_readable: bool,
+    /// Show sizes in KiB, the default
+    #[arg(short, long, conflicts_with_all = ["human_readable", "bytes", "mebibytes"])]
+    kibibytes: bool,
+    /// Show sizes in MiB
+    #[arg(short, long, conflicts_with_all = ["human_readable", "bytes"])]
+    mebibytes: bool,
     /// Count the lengths of files, holes included
     #[arg(long)]
     apparent_size: bool,
@@ -125,7 +131,13 @@ impl Lines<'_> {
         }
         let bytes = if args.bytes || args.apparent_size { usage.apparent_bytes } else { usage.allocated_bytes };
         let number = if args.inodes { usage.inodes_count } else { bytes };
-        let unit = if args.inodes || args.bytes { 1 } else { 1024 };
+        let unit = if args.inodes || args.bytes {
+            1
+        } else if args.mebibytes {
+            1 << 20
+        } else {
+            1024
+        };
         let figure = if args.human_readable { abbreviated(number) } else { number.div_ceil(unit).to_string() };
         let escaped = self.on_terminal.then(|| show_path(path));
         self.text.extend_from_slice(figure.as_bytes());

@@ -25,7 +25,7 @@ Examples:
 #[derive(clap::Args, Debug)]
 #[command(after_help = RM_HELP)]
 pub(crate) struct RmArgs {
-    #[arg(value_name = "PATH", required = true, help = PATHS)]
+    #[arg(value_name = "PATH", required_unless_present = "force", help = PATHS)]
     paths: Vec<PathBuf>,
     /// Remove directories and their contents
     #[arg(short, short_alias = 'R', long)]

@@ -38,9 +38,11 @@ ln outside/kept t/a/kept
 ln -s ../outside t/link
 mkfifo t/fifo
 truncate -s 1G t/sparse
-(cd "$other/t/long" && seq -f %0250g 70 | xargs mkdir && seq 300 | xargs touch && seq 5000 > 1)
+(cd "$other/t/long" && seq -f %0250g 70 | xargs mkdir && seq 300 | xargs touch && seq 5000 > ./1)
 echo end >> t/sparse
 same_du 0 t
+same_du 0 -sk t
+same_du 0 -sm t
 same_du 0 -ah0 t/
 same_du 0 --inodes -cd1 outside t t/link
 same_du 0 -s t/a t/sparse t t/z
@@ -52,6 +54,11 @@ ours 1 rm -r .snapshots/s/t/a
 
 for refused in t/. t/a/.. t/link/ missing "$(pwd -P)" :/walks "$errors.out"; do ours 1 rm -r "$refused"; done
 ours 1 rm t
+ours 0 rm -f
+mkdir held
+holdfast snapshot create walks/held s
+ours 1 rm -r held
+grep -q 'it has snapshots' "$errors"
 ours 0 rm -f missing :/walks/missing
 before=$(names t/z)
 ours 0 rm -r t/z

@@ -100,11 +100,12 @@ fn changed_rates(old: &Policy, new: &Policy) -> Vec<String> {
     let of_clients = names
         .into_iter()
         .map(|name| (format!("client {name:?}"), [old, new].map(|it| it.client_rates(name).unwrap_or_default())));
-    let all = of_clients.chain([("the volume".to_owned(), [old, new].map(Policy::total_rates))]);
+    let all = of_clients.chain([("all clients".to_owned(), [old, new].map(Policy::total_rates))]);
     all.filter(|(_, [old, new])| old != new)
         .map(|(subject, [_, new])| {
-            let [read, written, operations] = new.each();
-            format!("limit {subject} to {read} bytes read, {written} written and {operations} operations a second")
+            let [read, written, operations] =
+                new.each().map(|rate| if rate == 0 { "off".to_owned() } else { rate.to_string() });
+            format!("set rate limits (read {read}, write {written}, ops {operations}) for {subject}")
         })
         .collect()
 }

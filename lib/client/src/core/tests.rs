@@ -9,6 +9,7 @@ mod flush;
 mod handover;
 mod inline;
 mod leases;
+mod merging;
 mod operations;
 mod overload;
 mod random;

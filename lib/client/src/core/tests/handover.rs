@@ -36,14 +36,14 @@ fn standby(ledger: &Records) -> Bench {
     bench
 }
 
-fn recovered(ledger: &Records) -> Bench {
+pub(super) fn recovered(ledger: &Records) -> Bench {
     let mut bench = standby(ledger);
     bench.core.recover(bench.now, ledger);
     bench.step(Input::Tick);
     bench
 }
 
-fn upgraded(old: &mut Bench) -> Bench {
+pub(super) fn upgraded(old: &mut Bench) -> Bench {
     let op = old.begin(Call::Handover(HandoverStep::Suspend));
     assert_eq!(old.done(op), Some(Ok(())));
     let mut new = standby(&old.ledger);

@@ -62,6 +62,7 @@ pub(crate) struct Options {
     pub(crate) never_hedges: bool,
     pub(crate) rate_limits: crate::RateLimits,
     pub(crate) streams: crate::StreamSettings,
+    pub(crate) flush_from_bytes: Option<usize>,
     pub(crate) zone: Option<String>,
     pub(crate) disk_cache: Option<DiskCache>,
     pub(crate) volume_key: Option<VolumeKey>,

@@ -346,6 +346,7 @@ fn configure(
     let builder = if seed % 4 == 1 { builder } else { builder.inline_writes(true) };
     let flush_jobs = seed.is_multiple_of(3).then_some(8);
     let builder = builder.streams(holdfast_client::StreamSettings { flush_jobs, ..Default::default() });
+    let builder = builder.flush_from_bytes(flush_jobs.filter(|_| !features.has(Feature::Bulk)).and(Some(8000)));
     key.into_iter().fold(builder, MountBuilder::volume_key)
 }
 

@@ -158,6 +158,8 @@ coverage! {
     batched_commits,
     /// Inline writes of encrypted volumes.
     sealed_commits,
+    /// Commits of several generations of one file.
+    merged_commits,
     /// Names, attributes and pages that a kernel had cached, and that were compared.
     cached_answers,
     /// Attributes and pages that were compared while the mount below their kernel was paused.

@@ -69,6 +69,8 @@ pub(crate) struct Depth {
     pub(crate) settings: StreamSettings,
     /// 0 in simulations, which must not depend on their host.
     pub(crate) cores_count: usize,
+    /// Set only in simulations.
+    pub(crate) flush_from_bytes: Option<usize>,
     pub(crate) puts: Pipe,
     pub(crate) fetches: Pipe,
     pub(crate) fetch_window_bytes: u64,

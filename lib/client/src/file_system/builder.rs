@@ -134,6 +134,13 @@ impl MountBuilder {
         self.mount_in(runtime, volume, network, seed).await.map(Standby::new)
     }
 
+    /// For [`Self::mount_in`]: flushes a file once it has this many dirty bytes, so that a simulation's small files behave like streams.
+    #[doc(hidden)]
+    pub fn flush_from_bytes(mut self, bytes: Option<usize>) -> Self {
+        self.options.flush_from_bytes = bytes;
+        self
+    }
+
     /// See [`FileSystem::mount_in`].
     ///
     /// # Errors
@@ -147,6 +154,7 @@ impl MountBuilder {
     ) -> Result<FileSystem, Error> {
         let identification = Identification::seeded(seed, self.options.volume_key.clone());
         let mounted = Mounted::over(self.config, &self.options, volume, network, runtime, identification).await?;
+        mounted.shell.with(|core, _| core.depth.flush_from_bytes = self.options.flush_from_bytes);
         if let Some(zone) = &self.options.zone {
             crate::zone::set(&mounted.shell, zone);
         }

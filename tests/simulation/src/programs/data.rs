@@ -202,7 +202,11 @@ async fn write_at_most(desk: &mut Desk, held: &Held, most: u64) {
     let offset = if desk.random.chance(80) { desk.random.below(size + 1) } else { desk.random.below(SIZE_MAX) };
     let length = (desk.random.below(most) + 1).min(SIZE_MAX - offset.min(SIZE_MAX - 1));
     let data = desk.pattern(length);
-    write_at(desk, held, offset, data).await;
+    // Some long writes are a stream of three, whose commits may merge.
+    let step = if length > WRITE_MAX / 2 && length.is_multiple_of(2) { data.len().div_ceil(3) } else { data.len() };
+    for start in (0..data.len()).step_by(step) {
+        write_at(desk, held, offset + start as u64, data.slice(start..data.len().min(start + step))).await;
+    }
 }
 
 async fn write_at(desk: &mut Desk, held: &Held, offset: u64, data: Bytes) {

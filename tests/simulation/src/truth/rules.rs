@@ -75,6 +75,9 @@ pub(super) fn count(op: &Op, counts: &mut Coverage) {
             return batch.commit().iter().for_each(|commit| count(commit, counts));
         }
         (Op::Commit(commit), _) => {
+            // One generation of a small file has one chunk.
+            let is_small = matches!(&commit.files[..], [file] if file.size_at_least < 1 << 18);
+            counts.merged_commits += u64::from(is_small && commit.chunks.len() > 1);
             counts.sealed_commits +=
                 commit.files.iter().flat_map(|it| &it.inline).filter(|it| it.is_sealed).count() as u64;
             let encodings = || commit.chunks.iter().flat_map(|chunk| &chunk.encoding);

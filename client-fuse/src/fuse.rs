@@ -22,6 +22,7 @@ mod resizing;
 mod serve;
 mod squash;
 mod subtrees;
+mod vanished;
 mod xattr;
 
 pub(crate) use access::AccessPolicy;
@@ -267,14 +268,16 @@ impl Operations for Adapter {
         let entry = match self.file_system.lookup(parent, &name).await.map_err(errno) {
             Ok(found) => self.show(&found).await,
             Err(Errno::ENOENT) => Entry::default(),
-            Err(error) => return Err(error),
+            Err(error) => return self.unless_vanished(call, Err(error)).await,
         };
         Ok(self.named(call, &name, entry))
     }
 
     async fn getattr(&self, call: &Call, _: Option<Handle>) -> Result<answer::Attributes> {
-        let found = self.file_system.get_attributes(self.inode(call.node())).await.map_err(errno)?;
-        Ok(self.show(&found).await.attributes)
+        match self.file_system.get_attributes(self.inode(call.node())).await.map_err(errno) {
+            Ok(found) => Ok(self.show(&found).await.attributes),
+            Err(error) => Ok(self.shown(&self.vanished(call, error).await?)),
+        }
     }
 
     async fn setattr(&self, call: &Call, set: request::SetAttributes) -> Result<answer::Attributes> {
@@ -445,9 +448,8 @@ impl Operations for Adapter {
             let validity = self.file_system.lend_name(self.inode(call.node()), name, Some(inode));
             if validity.is_zero() { None } else { Some(Entry { validity, ..self.lend(inode)? }) }
         };
-        if let Some(listed) =
-            self.directories.list(&self.file_system, self.inode(call.node()), &mut request, lend).await?
-        {
+        let listed = self.directories.list(&self.file_system, self.inode(call.node()), &mut request, lend).await;
+        if let Some(listed) = self.unless_vanished(call, listed).await? {
             self.access_times.note(&listed, request.flags);
         }
         Ok(request.listing)
@@ -473,7 +475,8 @@ impl Operations for Adapter {
 
     async fn getxattr(&self, call: &Call, GetXattr { name, room }: GetXattr) -> Result<Xattr> {
         let inode = self.inode(call.node());
-        let value = xattr::get(&self.file_system, call, self.root, inode, &name).await?;
+        let value = xattr::get(&self.file_system, call, self.root, inode, &name).await;
+        let value = self.unless_vanished(call, value).await?;
         if AclKind::of_xattr(&name).is_some() {
             self.with_acl.lock().insert(inode);
         }

@@ -24,6 +24,7 @@ const CLAIMS: &[Claim] = &claims![
     60 => appends_by_turns_all_land,
     60 => both_create_in_one_directory_and_each_name_is_made_once,
     60 => a_file_removed_by_one_stays_readable_for_the_other_that_has_it_open,
+    60 => a_directory_removed_by_one_is_empty_for_the_other_that_walks_it,
     90 => a_tree_made_by_one_is_the_same_tree_for_the_other,
     60 => a_read_only_mount_reads_and_refuses_to_write,
     60 => a_file_handle_opens_on_a_mount_that_has_never_seen_the_file,
@@ -286,6 +287,19 @@ fn a_file_removed_by_one_stays_readable_for_the_other_that_has_it_open(room: &mu
     let mut bytes = vec![0; 300_000];
     open.read_exact_at(&mut bytes, 0).unwrap();
     assert!(bytes.iter().all(|b| *b == 5));
+}
+
+fn a_directory_removed_by_one_is_empty_for_the_other_that_walks_it(room: &mut Room) {
+    let (one, two, _second) = room.directory_twice();
+    Run::shell("mkdir -p tree/sub; touch tree/file").within(&one).ok();
+    let (open, mut listing) = (fs::File::open(two.join("tree")).unwrap(), fs::read_dir(two.join("tree")).unwrap());
+    assert_eq!(listing.by_ref().count(), 2);
+    fs::remove_dir_all(one.join("tree")).unwrap();
+    let tree = PathBuf::from(format!("/proc/self/fd/{}", open.as_raw_fd()));
+    assert_eq!(errno(fs::remove_file(tree.join("file"))), libc::ENOENT);
+    assert_eq!(errno(fs::remove_dir(tree.join("sub"))), libc::ENOENT);
+    assert_eq!(open.metadata().unwrap().nlink(), 0);
+    assert_eq!(fs::read_dir(tree).unwrap().count(), 0);
 }
 
 fn a_tree_made_by_one_is_the_same_tree_for_the_other(room: &mut Room) {

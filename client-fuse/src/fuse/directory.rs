@@ -44,6 +44,8 @@ struct OpenDirectory {
     end: Option<u64>,
     /// Fetches the next page.
     ahead: Option<JoinHandle<()>>,
+    /// The directory's attributes at its last listing.
+    listed: Option<Attributes>,
 }
 
 impl Directories {
@@ -57,6 +59,11 @@ impl Directories {
         self.open.lock().remove(&handle);
     }
 
+    /// The attributes with which a directory was listed, if it is still open. Visits all open directories.
+    pub(super) fn listed(&self, inode: InodeId) -> Option<Attributes> {
+        self.open.lock().values().filter_map(|open| open.listed).find(|listed| listed.inode == inode)
+    }
+
     /// The ends of the listings that have begun, by handle.
     pub(super) fn save(&self) -> BTreeMap<u64, u64> {
         self.open.lock().iter().filter_map(|(handle, open)| Some((handle.0, open.end?))).collect()
@@ -65,7 +72,7 @@ impl Directories {
     /// A handle that is missing begins its listing at its next request.
     pub(super) fn restore(&self, ends: BTreeMap<u64, u64>, generation: u32) {
         self.next_handle.store(u64::from(generation) << HANDLE_BITS, Ordering::Relaxed);
-        let restored = |(handle, end)| (Handle(handle), OpenDirectory { end: Some(end), ahead: None });
+        let restored = |(handle, end)| (Handle(handle), OpenDirectory { end: Some(end), ..OpenDirectory::default() });
         self.open.lock().extend(ends.into_iter().map(restored));
     }
 
@@ -94,7 +101,7 @@ impl Directories {
             fill_from_cache(listing, &directory, offset, end, lends).then_some((directory.attributes, end))
         });
         if let Some((attributes, end)) = filled {
-            self.open.lock().entry(handle).and_modify(|open| open.end = Some(end));
+            self.open.lock().entry(handle).and_modify(|open| (open.end, open.listed) = (Some(end), Some(attributes)));
             return Ok(Some(attributes));
         }
         let count = u32::try_from(listing.room_for(NAME_BYTES_GUESS)).unwrap_or(u32::MAX);
@@ -116,7 +123,9 @@ impl Directories {
             let file_system = file_system.clone();
             tokio::spawn(async move { drop(file_system.read_directory(inode, last, count, false).await) })
         });
-        self.open.lock().entry(handle).and_modify(|open| *open = OpenDirectory { end: Some(end), ahead });
+        self.open.lock().entry(handle).and_modify(|open| {
+            *open = OpenDirectory { end: Some(end), ahead, listed: page.attributes.or(open.listed) }
+        });
         Ok(page.attributes)
     }
 }

@@ -33,7 +33,7 @@ Mount options:
   zone=ZONE          Read from this availability zone where possible, or 'none'
                      [default: $HOLDFAST_ZONE, or the zone of the nodes on this host]
   [no]inline         Send small synchronous writes to the metanodes first, which is faster [default:
-                     $HOLDFAST_INLINE, or on; off if encrypted; only for logs with one metanode]
+                     $HOLDFAST_INLINE, or on; off if encrypted; with one metanode, repeated syncs only]
   sync, async        Make every write synchronous, or not [default: async]
   [no]asyncdirs      Batch directory changes: faster, but a crash can lose those not yet synced
                      [default: the volume's setting]

@@ -67,6 +67,16 @@ impl Report {
     }
 }
 
+/// The error of a run that ended with this many failed figures.
+#[derive(Debug)]
+pub(crate) struct FailedFigures(pub(crate) usize);
+
+impl std::fmt::Display for FailedFigures {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{} figures could not be measured", self.0)
+    }
+}
+
 /// Value that so many percent of `values` lie below; none of no values.
 pub(crate) fn percentile(values: &mut [f64], percent: usize) -> Option<f64> {
     values.sort_unstable_by(f64::total_cmp);

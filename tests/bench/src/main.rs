@@ -24,7 +24,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{Parser, Subcommand};
 
-use figures::Report;
+use figures::{FailedFigures, Report};
 use systems::holdfast::Holdfast;
 use systems::mounted::{self, Mounted};
 use systems::{ceiling, floor, peer::Peer};
@@ -256,7 +256,11 @@ impl Systems {
 fn main() -> ExitCode {
     let Arguments { command, write_docs } = Arguments::parse();
     let mut table = Table::default();
-    match execute(command, &mut table).and_then(|()| write_docs.map_or(Ok(()), |name| table.write_docs(&name))) {
+    let outcome = execute(command, &mut table);
+    // A workload that fails on one system is a result, and its cell says so.
+    let is_complete = outcome.as_ref().err().is_none_or(anyhow::Error::is::<FailedFigures>);
+    let written = write_docs.filter(|_| is_complete).map_or(Ok(()), |name| table.write_docs(&name));
+    match written.and(outcome) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let causes: Vec<String> = error.chain().map(ToString::to_string).collect();
@@ -358,6 +362,6 @@ fn publish(reports: &[Report], options: &Options, json: Option<&Path>, table: &m
         std::fs::write(path, format!("{all:#}\n")).with_context(|| format!("cannot write {}", path.display()))?;
     }
     let failures: usize = reports.iter().map(Report::failures).sum();
-    anyhow::ensure!(failures == 0, "{failures} figures could not be measured");
+    anyhow::ensure!(failures == 0, FailedFigures(failures));
     Ok(())
 }

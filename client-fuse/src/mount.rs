@@ -136,7 +136,7 @@ impl Mount {
         let device = point.mount(source, options)?;
         let place = Place::of_new(point.path()).map_err(failed)?;
         let started = device.try_clone().and_then(|connection| {
-            let cores = std::thread::available_parallelism().map_or(1, usize::from);
+            let cores = holdfast_client::cores_count();
             let session = Session::on_device(adapter, device, options.transport, options.threads_count(cores))?;
             Ok((Arc::new(connection), connect(&session)?, place.clone().serve(session)?))
         });

@@ -127,6 +127,7 @@ pub(crate) struct Settings {
     pub(crate) dirty_first_bytes: usize,
     /// Bytes that may be read ahead for all readers together.
     pub(crate) readahead_bytes: u64,
+    pub(crate) depth: depth::DepthSettings,
     /// Budget of cached extent maps in bytes.
     pub(crate) map_bytes: usize,
     /// Budget of cached names and attributes in bytes.
@@ -241,7 +242,7 @@ impl Core {
             throttle: Throttle::new(settings.dirty_first_bytes, settings.dirty_bytes),
             readers: readahead::Readers::default(),
             pacing: pacing::Pacing::default(),
-            depth: depth::Depth::default(),
+            depth: depth::Depth::new(settings.depth),
             most_held_bytes: 0,
             quotas: QuotaReservations::new(settings.limited, now),
             heeding: rules::Heeding::default(),

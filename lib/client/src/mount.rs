@@ -4,6 +4,7 @@ use crate::block_cache::BlockCache;
 use crate::chunk_reader::ChunkReader;
 use crate::connections::{Connections, Lanes, cores_count};
 use crate::core::budget::Budget;
+use crate::core::depth::DepthSettings;
 use crate::core::effects::Call;
 use crate::core::members::Members;
 use crate::core::sabotage::public::Sabotage;
@@ -68,9 +69,10 @@ pub(crate) struct Options {
     pub(crate) volume_key: Option<VolumeKey>,
 }
 
-/// What a mount gets from its credential and from the random source.
+/// The inputs of a mount that come from its credential, its host and the random source.
 pub(crate) struct Identification {
     grant: ClientGrant,
+    cores_count: usize,
     seed: u64,
     nonce_key: NonceKey,
     encryption: Option<Encryption>,
@@ -82,6 +84,7 @@ impl Identification {
     pub(crate) fn seeded(seed: u64, volume_key: Option<VolumeKey>) -> Self {
         Self {
             grant: ClientGrant::default(),
+            cores_count: 0,
             seed,
             nonce_key: NonceKey::derive(&seed.to_le_bytes()),
             encryption: volume_key.map(|key| Encryption { key, seeded: Some(Mutex::new(Random::new(!seed))) }),
@@ -170,6 +173,7 @@ impl Mounted {
         let encryption = volume_key.map(|key| Encryption { key, seeded: None });
         let identification = Identification {
             grant: grant_of(&keyring),
+            cores_count: cores_count(),
             seed,
             nonce_key: NonceKey::derive(&key),
             encryption,
@@ -177,7 +181,6 @@ impl Mounted {
         };
         Self::over(config, options, &volume, Arc::new(network), Arc::new(TokioRuntime::on_boot_clock()), identification)
             .await
-            .inspect(|mounted| mounted.shell.with(|core, _| core.depth.cores_count = cores_count()))
     }
 
     /// Mounts a volume that is known over a network that stands.
@@ -187,7 +190,7 @@ impl Mounted {
         volume: &Volume,
         network: Arc<dyn Network>,
         runtime: Arc<dyn Runtime>,
-        Identification { grant, seed, nonce_key, encryption, following }: Identification,
+        Identification { grant, cores_count, seed, nonce_key, encryption, following }: Identification,
     ) -> Result<Arc<Self>, Error> {
         if encryption.is_none() && volume.storage.as_ref().is_some_and(|storage| storage.is_encrypted) {
             return Err(Error::Mount(format!("volume {} is encrypted, and its key is not available", volume.name)));
@@ -209,6 +212,7 @@ impl Mounted {
             dirty_bytes,
             dirty_first_bytes: throttle::FIRST_BYTES,
             readahead_bytes,
+            depth: DepthSettings { streams: options.streams, cores_count, flush_from_bytes: options.flush_from_bytes },
             map_bytes,
             lease_bytes: map_bytes,
             inline_bytes_max: if options.inline_writes == Some(false) {
@@ -226,7 +230,6 @@ impl Mounted {
         let mut members = Members::default();
         members.learn_endpoints(&volume.metanodes);
         let shell = Shell::start(|now| Core::new(settings, members, now), (network, runtime), id, encryption);
-        shell.with(|core, _| core.depth.settings = options.streams);
         shell.set_own_limits(options.rate_limits.each());
         shell.run(Call::Start).await?;
         let reader = Arc::new(ChunkReader {

@@ -64,19 +64,28 @@ pub struct StreamSettings {
     pub connections: Option<usize>,
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct Depth {
-    pub(crate) settings: StreamSettings,
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DepthSettings {
+    pub(crate) streams: StreamSettings,
     /// 0 in simulations, which must not depend on their host.
     pub(crate) cores_count: usize,
     /// Set only in simulations.
     pub(crate) flush_from_bytes: Option<usize>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Depth {
+    pub(super) settings: DepthSettings,
     pub(crate) puts: Pipe,
     pub(crate) fetches: Pipe,
     pub(crate) fetch_window_bytes: u64,
 }
 
 impl Depth {
+    pub(super) fn new(settings: DepthSettings) -> Self {
+        Self { settings, ..Self::default() }
+    }
+
     /// For all readers. More would be a backlog at the window, during which readahead is skipped.
     pub(super) fn readahead_bytes(&self) -> u64 {
         self.fetches.wanted_bytes().min(self.fetch_window_bytes / 2 * 3)
@@ -84,8 +93,8 @@ impl Depth {
 
     pub(super) fn flush_jobs(&self) -> usize {
         let for_delay = usize::try_from(self.puts.wanted_bytes() / JOB_BYTES).unwrap_or(JOBS_MAX);
-        let least = self.cores_count.clamp(LARGE_JOBS_MIN, JOBS_FOR_CORES_MAX);
-        self.settings.flush_jobs.map_or(for_delay.clamp(least, JOBS_MAX), |count| count.max(1))
+        let least = self.settings.cores_count.clamp(LARGE_JOBS_MIN, JOBS_FOR_CORES_MAX);
+        self.settings.streams.flush_jobs.map_or(for_delay.clamp(least, JOBS_MAX), |count| count.max(1))
     }
 }
 
@@ -95,7 +104,7 @@ mod tests {
 
     /// After a MiB for each millisecond.
     fn jobs(cores_count: usize, latency_ms: impl Fn(u64) -> u64) -> usize {
-        let mut depth = Depth { cores_count, ..Depth::default() };
+        let mut depth = Depth::new(DepthSettings { cores_count, ..DepthSettings::default() });
         for ms in 0..500 {
             depth.puts.answered(1 << 20, Some(Duration::from_millis(latency_ms(ms))), Moment(ms * 1_000_000));
         }

@@ -37,7 +37,7 @@ impl Core {
             Reading::Wanted if offset.0 <= FILE_BYTES_MAX => {
                 let budget_bytes = self.settings.readahead_bytes;
                 self.readers.path_bytes = self.depth.readahead_bytes();
-                self.readers.window_bytes_max = self.depth.settings.prefetch_bytes;
+                self.readers.window_bytes_max = self.depth.settings.streams.prefetch_bytes;
                 file.readahead.read(&mut self.readers, (offset, length_bytes), inode.size_bytes(), budget_bytes)
             }
             Reading::Wanted | Reading::Again | Reading::Ahead | Reading::Layout => Advice::default(),

@@ -229,7 +229,7 @@ impl Core {
             // Which of its pages it was charged for is not known: what is written later goes into other generations.
             self.freeze(id, Freeze::All);
         } else if self.precedes_sync(id, length)
-            || self.depth.flush_from_bytes.is_some_and(|it| written.dirty_bytes >= it)
+            || self.depth.settings.flush_from_bytes.is_some_and(|it| written.dirty_bytes >= it)
         {
             self.freeze(id, Freeze::All);
         } else if written.dirty_bytes >= batch_bytes || written.pieces_count >= DIRTY_PIECES_MAX {

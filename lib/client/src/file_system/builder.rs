@@ -154,7 +154,6 @@ impl MountBuilder {
     ) -> Result<FileSystem, Error> {
         let identification = Identification::seeded(seed, self.options.volume_key.clone());
         let mounted = Mounted::over(self.config, &self.options, volume, network, runtime, identification).await?;
-        mounted.shell.with(|core, _| core.depth.flush_from_bytes = self.options.flush_from_bytes);
         if let Some(zone) = &self.options.zone {
             crate::zone::set(&mounted.shell, zone);
         }

@@ -74,6 +74,7 @@ pub(super) fn settings() -> Settings {
         dirty_bytes: 32 << 20,
         dirty_first_bytes: 32 << 20,
         readahead_bytes: 32 << 20,
+        depth: Default::default(),
         map_bytes: 1 << 20,
         inline_bytes_max: 1000,
         wants_inline: false,

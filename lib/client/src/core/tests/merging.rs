@@ -14,7 +14,7 @@ const MIB: u64 = 1 << 20;
 /// A file with a generation on its way to the disks for each of these MiBs.
 fn writing(mebibytes: &[u64]) -> (Bench, FileHandle) {
     let mut bench = Bench::mounted();
-    (bench.core.depth.cores_count, bench.core.writeback.large_jobs_max) = (16, None);
+    (bench.core.depth.settings.cores_count, bench.core.writeback.large_jobs_max) = (16, None);
     let handle = bench.open(FILE, BOTH);
     write(&mut bench, handle, mebibytes);
     (bench, handle)

@@ -103,7 +103,7 @@ impl Run {
         let limited = random.chance(50);
         let mut bench = Bench::with(Settings { dirty_bytes: BUDGET, limited, seed, ..settings() });
         // Commits merge on larger hosts.
-        bench.core.depth.cores_count = if seed.is_multiple_of(2) { 2 } else { 16 };
+        bench.core.depth.settings.cores_count = if seed.is_multiple_of(2) { 2 } else { 16 };
         let handles = (0..FILES).map(|inode| bench.open(10 + inode, BOTH)).collect();
         bench.held = vec!["KeepAlive", "GetGroups", "GetNodes", "ReserveChunks"];
         let mut table = Table::default();

@@ -3,6 +3,7 @@
 //! A reader holds its segment's lock shared from before it gives up the index until it has its bytes, so that what it
 //! located is neither punched nor recycled under it (R5).
 
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -197,6 +198,21 @@ impl From<std::io::Error> for ReadError {
     }
 }
 
+/// The parts of a record that a read needs, counted from the record's start.
+pub(super) struct RangeLayout {
+    pub(super) header_bytes: usize,
+    pub(super) pages: Range<usize>,
+}
+
+impl RangeLayout {
+    pub(super) fn of(segment: &Segment, entry: &Entry, range: &ReadRange) -> Self {
+        let alignment = segment.header.kind.alignment_bytes();
+        let header_bytes = to_usize(shard_header_area_bytes(&entry.stripe, entry.shard_length_bytes, alignment));
+        let start = header_bytes + to_usize(range.offset.into());
+        Self { header_bytes, pages: start..start + to_usize(range.length_bytes.into()) }
+    }
+}
+
 fn read_bytes(segment: &Segment, offset: u64, count: usize, used: Use) -> std::io::Result<Bytes> {
     let mut buffer = Buffer::new(count);
     match used {
@@ -213,32 +229,28 @@ fn read_verified(
     used: Use,
     sabotage: Sabotage,
 ) -> Result<ReadData, ReadError> {
-    let alignment = segment.header.kind.alignment_bytes();
-    let area = shard_header_area_bytes(&entry.stripe, entry.shard_length_bytes, alignment);
-    let length = to_usize(range.length_bytes.into());
+    let RangeLayout { header_bytes, pages } = RangeLayout::of(segment, entry, range);
     let is_long_bulk =
         segment.header.kind == SegmentKind::Bulk && range.length_bytes >= entry.shard_length_bytes.min(LONG_BYTES_MIN);
     let used = if used == Use::Once && !is_long_bulk { Use::Again } else { used };
-    let (header_bytes, bytes): (Bytes, Bytes) = if range.offset <= ONE_READ_BYTES {
-        let skipped = to_usize(area + u64::from(range.offset));
-        let all = read_bytes(segment, entry.at.offset, skipped + length, used)?;
-        (all.slice(..to_usize(area)), all.slice(skipped..))
+    let (header, bytes) = if range.offset <= ONE_READ_BYTES {
+        let all = read_bytes(segment, entry.at.offset, pages.end, used)?;
+        (all.slice(..header_bytes), all.slice(pages))
     } else {
         // The other ranges of the shard need it too.
-        let header = read_bytes(segment, entry.at.offset, to_usize(area), Use::Again)?;
-        (header, read_bytes(segment, entry.at.offset + area + u64::from(range.offset), length, used)?)
+        let header = read_bytes(segment, entry.at.offset, header_bytes, Use::Again)?;
+        (header, read_bytes(segment, entry.at.offset + pages.start as u64, pages.len(), used)?)
     };
-    verify(segment, entry, range, (&header_bytes[..], bytes), sabotage)
+    verify(segment, entry, range, (&header[..], bytes), sabotage)
 }
 
 /// Cuts a range out of its whole record, which the first reader loads.
 fn read_of_whole(segment: &Segment, entry: &Entry, range: &ReadRange, record: &Record) -> Option<ReadData> {
     let load = || read_bytes(segment, entry.at.offset, to_usize(entry.at.bytes), Use::Once).ok();
     let record = record.get_or_init(load).as_ref()?;
-    let area = record.len() - to_usize(entry.shard_length_bytes.into());
-    let start = area + to_usize(range.offset.into());
-    let bytes = record.slice(start..start + to_usize(range.length_bytes.into()));
-    verify(segment, entry, range, (&record[..area], bytes), Sabotage::None).ok()
+    let RangeLayout { header_bytes, pages } = RangeLayout::of(segment, entry, range);
+    let bytes = record.slice_ref(record.get(pages)?);
+    verify(segment, entry, range, (&record[..header_bytes], bytes), Sabotage::None).ok()
 }
 
 pub(super) fn verify(

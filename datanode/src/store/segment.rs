@@ -4,6 +4,7 @@
 //! valid copy; the higher generation counts.
 
 use std::io;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -159,6 +160,31 @@ impl Segment {
     /// Waits until readers that found their location before now have finished.
     pub(crate) fn drain_readers(&self) {
         drop(self.readers.write());
+    }
+}
+
+/// Holds a segment's `readers` lock (R5). Unlike the lock's own guard, it owns the segment and may change threads.
+pub(super) struct PinnedSegment(Arc<Segment>);
+
+impl PinnedSegment {
+    pub(super) fn try_new(segment: &Arc<Segment>) -> Option<Self> {
+        std::mem::forget(segment.readers.try_read()?);
+        Some(Self(segment.clone()))
+    }
+}
+
+impl Deref for PinnedSegment {
+    type Target = Segment;
+
+    fn deref(&self) -> &Segment {
+        &self.0
+    }
+}
+
+impl Drop for PinnedSegment {
+    fn drop(&mut self) {
+        // SAFETY: `try_new` forgot one read guard for this value. A shared lock of parking_lot is a count, without an owning thread.
+        unsafe { self.0.readers.force_unlock_read() };
     }
 }
 

@@ -9,21 +9,20 @@ use holdfast_storage::DiskFile;
 
 use super::Reader;
 use super::index::Entry;
-use super::read::verify;
-use super::record::shard_header_area_bytes;
-use super::segment::{Segment, SegmentKind};
+use super::read::{RangeLayout, verify};
+use super::segment::{PinnedSegment, SegmentKind};
 use super::types::{ReadData, ReadRange};
-use super::units::to_usize;
 
 /// Verifying more would hold up other requests for longer than a change of threads takes.
 const SHORT_BYTES_MAX: u32 = 64 << 10;
 
-/// A located range. Until it is dropped, it holds its segment's `readers` lock (R5).
+/// A located range.
 pub(crate) struct ShortRead<'a> {
     reader: &'a Reader,
     range: &'a ReadRange,
-    segment: Arc<Segment>,
+    segment: PinnedSegment,
     entry: Entry,
+    layout: RangeLayout,
     /// The header, and the range too if one read covers both.
     head: Option<Bytes>,
     pages: Option<Bytes>,
@@ -47,9 +46,9 @@ impl Reader {
         if end > entry.shard_length_bytes || state.volumes.get(&range.key.chunk.volume).dropped {
             return None;
         }
-        let segment = state.segments[&entry.at.segment].clone();
-        std::mem::forget(segment.readers.try_read()?);
-        Some(ShortRead { reader: self, range, segment, entry, head: None, pages: None, has_missed: false })
+        let segment = PinnedSegment::try_new(&state.segments[&entry.at.segment])?;
+        let layout = RangeLayout::of(&segment, &entry, range);
+        Some(ShortRead { reader: self, range, segment, entry, layout, head: None, pages: None, has_missed: false })
     }
 }
 
@@ -57,11 +56,10 @@ impl ShortRead<'_> {
     /// Reads from the page cache up to the first part that is not there. The caller loads that, and passes it to [`Self::fill`].
     pub(crate) fn next_miss(&mut self) -> Option<Miss> {
         while self.pages.is_none() {
-            let length = self.range.length_bytes as usize;
             let (skipped, count) = match self.head {
-                None if self.is_one_read() => (0, self.start() + length),
-                None => (0, self.area_bytes()),
-                Some(_) => (self.start(), length),
+                None if self.is_one_read() => (0, self.layout.pages.end),
+                None => (0, self.layout.header_bytes),
+                Some(_) => (self.layout.pages.start, self.layout.pages.len()),
             };
             let (offset, mut buffer) = (self.entry.at.offset + skipped as u64, Buffer::new(count));
             if !self.segment.file.read_cached(offset, &mut buffer) {
@@ -81,7 +79,7 @@ impl ShortRead<'_> {
         if self.head.is_some() {
             self.pages = Some(bytes);
         } else {
-            self.pages = self.is_one_read().then(|| bytes.slice(self.start()..));
+            self.pages = self.is_one_read().then(|| bytes.slice(self.layout.pages.start..));
             self.head = Some(bytes);
         }
     }
@@ -89,8 +87,9 @@ impl ShortRead<'_> {
     /// The range, if it is complete and verifies.
     pub(crate) fn finish(mut self) -> Option<ReadData> {
         let (shared, head, pages) = (&self.reader.shared, self.head.take()?, self.pages.take()?);
-        let data = verify(&self.segment, &self.entry, self.range, (&head[..self.area_bytes()], pages), shared.sabotage)
-            .ok()?;
+        let data =
+            verify(&self.segment, &self.entry, self.range, (&head[..self.layout.header_bytes], pages), shared.sabotage)
+                .ok()?;
         if self.has_missed {
             shared.unread_places.clear();
         }
@@ -99,22 +98,5 @@ impl ShortRead<'_> {
 
     fn is_one_read(&self) -> bool {
         self.segment.header.kind == SegmentKind::Small || self.range.offset == 0
-    }
-
-    fn area_bytes(&self) -> usize {
-        let alignment = self.segment.header.kind.alignment_bytes();
-        to_usize(shard_header_area_bytes(&self.entry.stripe, self.entry.shard_length_bytes, alignment))
-    }
-
-    /// Offset of the range in its record.
-    fn start(&self) -> usize {
-        self.area_bytes() + self.range.offset as usize
-    }
-}
-
-impl Drop for ShortRead<'_> {
-    fn drop(&mut self) {
-        // SAFETY: `locate_short` forgot one read guard for this value. A shared lock of parking_lot is a count, without an owning thread.
-        unsafe { self.segment.readers.force_unlock_read() };
     }
 }

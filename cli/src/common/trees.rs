@@ -21,6 +21,7 @@ pub(crate) const PATHS: &str = "Paths on a mount, or [HOST]:/VOLUME/PATH";
 
 pub(crate) struct Walks {
     purpose: Purpose,
+    is_verbose: bool,
     progress: RefCell<Progress>,
     pub(crate) done_count: Cell<u64>,
     pub(crate) failed_count: Cell<u64>,
@@ -28,7 +29,18 @@ pub(crate) struct Walks {
 
 impl Walks {
     pub(crate) fn begin(purpose: Purpose, json: bool) -> Self {
-        Self { purpose, progress: Progress::begin(json).into(), done_count: 0.into(), failed_count: 0.into() }
+        Self {
+            purpose,
+            is_verbose: false,
+            progress: Progress::begin(json).into(),
+            done_count: 0.into(),
+            failed_count: 0.into(),
+        }
+    }
+
+    /// Prints each removed path.
+    pub(crate) fn verbose(self, is_verbose: bool) -> Self {
+        Self { is_verbose, ..self }
     }
 
     /// Opens each path and visits the result. A failure is reported, and does not stop the others.
@@ -92,6 +104,14 @@ impl Observer for Walks {
         self.done_count.set(self.done_count.get().saturating_add(count));
         let verb = if self.purpose == Purpose::Remove { "removed" } else { "counted" };
         self.progress.borrow_mut().show(|_| format!("{verb} {} files and directories", self.done_count.get()));
+    }
+
+    fn removed(&self, path: &dyn Fn() -> PathBuf, is_directory: bool) {
+        if self.is_verbose {
+            self.clear();
+            println!("removed {}'{}'", if is_directory { "directory " } else { "" }, show_path(&path()));
+        }
+        self.advanced(1);
     }
 
     fn failed(&self, path: &Path, error: &io::Error) {

@@ -33,12 +33,15 @@ pub(crate) struct RmArgs {
     /// Ignore paths that do not exist
     #[arg(short, long)]
     force: bool,
+    /// Print each removed path
+    #[arg(short, long, conflicts_with = "json")]
+    verbose: bool,
     #[command(flatten)]
     admin: AdminArgs,
 }
 
 pub(crate) async fn run(args: RmArgs) -> Result<ExitCode> {
-    let walks = Walks::begin(Purpose::Remove, args.admin.json);
+    let walks = Walks::begin(Purpose::Remove, args.admin.json).verbose(args.verbose);
     let removing = walks.each(&args.admin, &args.paths, async |path, tree| {
         ensure!(!ends_with_dots(path), "the path must not end with '.' or '..'");
         let tree = match tree {

@@ -43,8 +43,10 @@ pub trait Tree {
 
 /// Follows a walk.
 pub trait Observer {
-    /// So many more inodes were counted, or names removed.
+    /// So many more inodes were counted.
     fn advanced(&self, count: u64);
+    /// A name was removed. Its path is built on demand.
+    fn removed(&self, path: &dyn Fn() -> PathBuf, is_directory: bool);
     /// The walk continues without this path.
     fn failed(&self, path: &Path, error: &io::Error);
 }

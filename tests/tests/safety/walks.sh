@@ -55,6 +55,12 @@ ours 1 rm -r .snapshots/s/t/a
 for refused in t/. t/a/.. t/link/ missing "$(pwd -P)" :/walks "$errors.out"; do ours 1 rm -r "$refused"; done
 ours 1 rm t
 ours 0 rm -f
+mkdir -p told/d/e
+touch told/{f,d/f} single
+ours 0 rm -rv told single > "$errors.out"
+mkdir -p told/d/e
+touch told/{f,d/f} single
+diff <(LC_ALL=C rm -rv told single | sort) <(sort "$errors.out")
 mkdir held
 holdfast snapshot create walks/held s
 ours 1 rm -r held

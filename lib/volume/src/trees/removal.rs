@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Removal, RemovedName, TreeEntry};
@@ -80,7 +80,7 @@ pub fn remove<'a>(tree: &'a dyn Tree, path: &'a Path, observer: &'a dyn Observer
         walk(first.into_iter().map(Task::Empty).collect(), |task| remover.run(task)).await?;
         let Some(top) = remover.nodes.into_inner().emptied(0) else { return Ok(()) };
         match tree.remove_top().await {
-            Ok(()) => observer.advanced(1),
+            Ok(()) => observer.removed(&|| path.to_owned(), top.name.is_directory),
             Err(error) if matches!(error.raw_os_error(), Some(ENOENT | ESTALE)) => {}
             Err(error) => observer.failed(path, &top.unreadable.unwrap_or(error)),
         }
@@ -128,18 +128,24 @@ impl Remover<'_> {
                 return Err(io::Error::from_raw_os_error(EPROTO));
             }
             targets = &targets[errnos.len()..];
-            self.observer.advanced(errnos.iter().filter(|errno| **errno == 0).count() as u64);
-            // A name that someone else has removed or moved away is no failure.
-            let refused = batch.iter().zip(errnos).filter(|it| !matches!(it.1, 0 | ENOENT | ESTALE));
-            refused.for_each(|(target, errno)| self.report(target, &io::Error::from_raw_os_error(errno)));
+            for (target, errno) in batch.iter().zip(errnos) {
+                match errno {
+                    0 => self.observer.removed(&|| self.path_of(target), target.name.is_directory),
+                    // A name that someone else has removed or moved away is no failure.
+                    ENOENT | ESTALE => {}
+                    _ => self.report(target, &io::Error::from_raw_os_error(errno)),
+                }
+            }
         }
         Ok(())
     }
 
+    fn path_of(&self, target: &Target) -> PathBuf {
+        self.nodes.borrow().path(self.path, target.parent).join(as_path(&target.name.name))
+    }
+
     fn report(&self, target: &Target, error: &io::Error) {
-        let mut nodes = self.nodes.borrow_mut();
-        nodes.0[target.parent].state.keeps_entries = true;
-        let path = nodes.path(self.path, target.parent).join(as_path(&target.name.name));
-        self.observer.failed(&path, target.unreadable.as_ref().unwrap_or(error));
+        self.nodes.borrow_mut().0[target.parent].state.keeps_entries = true;
+        self.observer.failed(&self.path_of(target), target.unreadable.as_ref().unwrap_or(error));
     }
 }

@@ -7,6 +7,7 @@ mod members;
 mod plan;
 mod processes;
 mod progress;
+mod stall;
 
 use std::time::Duration;
 
@@ -31,12 +32,10 @@ use crate::metrics;
 use crate::roles::{RoleConfig, RoleKind};
 use crate::service::Group;
 
-/// Longest from the start to a mounted volume.
-const READY_DEADLINE: Duration = Duration::from_secs(30);
+/// The start fails after a period of this length without progress.
+const STALL_DEADLINE: Duration = Duration::from_secs(30);
 /// Added to it for each bucket.
 const BUCKET_DEADLINE: Duration = Duration::from_secs(5);
-/// A second is added for this much stored metadata, which the metanodes load or replay before they serve.
-const LOADED_BYTES_PER_SECOND: u64 = 4 << 20;
 /// Longest from a signal to the end.
 const STOP_DEADLINE: Duration = Duration::from_secs(20);
 /// The part of it in which other clients can flush. It outlasts the session of a dead one.
@@ -66,8 +65,7 @@ pub async fn run(args: UpArgs, teller: &dyn Observer) -> Result<()> {
         .await
         .context("the startup checks did not complete")??;
     let mut cluster = Cluster::new(args.separate_processes, &plan.layout)?;
-    let loading = Duration::from_secs(plan.layout.metadata_bytes(plan.record.metanodes) / LOADED_BYTES_PER_SECOND);
-    let deadline = READY_DEADLINE + loading + BUCKET_DEADLINE * u32::try_from(plan.s3.buckets.len())?;
+    let deadline = STALL_DEADLINE + BUCKET_DEADLINE * u32::try_from(plan.s3.buckets.len())?;
     let starting = async {
         let (ready, gateways, opened) = tokio::select! {
             came_up = come_up(&mut cluster, &mut plan, &progress) => came_up?,
@@ -76,9 +74,12 @@ pub async fn run(args: UpArgs, teller: &dyn Observer) -> Result<()> {
         let Some(opened) = opened else { return Ok((ready, gateways, None)) };
         Ok((ready, gateways, Some(opened.mount().await?.with_watchdog())))
     };
-    let came_up = tokio::time::timeout(deadline, starting)
-        .await
-        .unwrap_or_else(|_| Err(anyhow!("not ready within {} s: {}", deadline.as_secs(), progress.step())));
+    let came_up = tokio::select! {
+        came_up = starting => came_up,
+        () = stall::stalled(&progress, deadline) => {
+            Err(anyhow!("not ready, and no progress for {} s: {}", deadline.as_secs(), progress.step()))
+        }
+    };
     progress.clear();
     let (ready, gateways, mounted) = match came_up {
         Ok(came_up) => came_up,

@@ -70,15 +70,6 @@ impl Layout {
         self.dir.join(format!("meta-{}", index + 1))
     }
 
-    /// The size of the metanodes' checkpoints and logs. Unreadable files count as empty.
-    pub(crate) fn metadata_bytes(&self, metanodes_count: u32) -> u64 {
-        let list = |index| ["consensus/snapshots", "consensus/log"].map(|it| self.metanode(index).join(it).read_dir());
-        let files = (0..metanodes_count).flat_map(list).flatten().flatten().flatten();
-        let files =
-            files.filter(|file| file.path().extension().is_some_and(|it| it == "snap" || it == "pages" || it == "log"));
-        files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
-    }
-
     pub(crate) fn datanode(&self, index: u32) -> PathBuf {
         self.dir.join(format!("data-{}", index + 1))
     }
@@ -207,20 +198,6 @@ impl Layout {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_checkpoints_and_logs_of_all_metanodes_are_counted_without_their_reserves() {
-        let directory = tempfile::tempdir().unwrap();
-        let layout = Layout::new(directory.path().to_owned());
-        for (index, name) in
-            [(0, "snapshots/1.snap"), (0, "snapshots/reserve"), (1, "log/1.log"), (2, "snapshots/1.pages")]
-        {
-            let file = layout.metanode(index).join("consensus").join(name);
-            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-            std::fs::write(file, [0; 10]).unwrap();
-        }
-        assert_eq!(layout.metadata_bytes(3), 30);
-    }
 
     #[test]
     fn only_what_up_made_is_removed() {

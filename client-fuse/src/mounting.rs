@@ -34,6 +34,8 @@ pub const MEMORY_BYTES_DEFAULT: usize = 512 << 20;
 const STOP_FLUSH_MAX: Duration = Duration::from_secs(12);
 /// Longest wait for the former mount at a place to exit, once it has flushed. One that was detached may live on.
 const FORMER_EXIT_MAX: Duration = Duration::from_secs(5);
+/// Longest attempt to end the sessions of former mounts, which would soon expire anyway.
+const FENCE_MAX: Duration = Duration::from_secs(5);
 /// Result of a mount process that dies during its last flush.
 const KILLED: &str = "the mount process exited during its last flush; recent writes may be lost";
 
@@ -106,6 +108,15 @@ impl MountRequest {
             async_directories: self.options.async_directories(),
             ..Opener::new(SessionKind::Mount, volmgrs_of(&self.volmgr), &self.volume, self.identity.clone())
         })
+    }
+
+    async fn first_session(&self, point: &MountPoint) -> Result<FileSystem> {
+        let file_system = self.opener(point)?.open().await?;
+        let fenced = tokio::time::timeout(FENCE_MAX, Box::pin(file_system.fence_former_sessions())).await;
+        if !matches!(fenced, Ok(Ok(()))) {
+            tracing::info!(?fenced, "sessions of former mounts are left to expire");
+        }
+        Ok(file_system)
     }
 
     /// A replacement shows the same directory as the former mount, even if that was renamed.
@@ -210,9 +221,9 @@ pub(crate) async fn recover(standby: Standby, ledger: Ledger) -> Result<FileSyst
 impl Opening {
     async fn open(self, request: &MountRequest, point: &MountPoint) -> Result<FileSystem> {
         match self {
-            Self::Plain => Ok(request.opener(point)?.open().await?),
+            Self::Plain => request.first_session(point).await,
             Self::Recorded(ledger) => {
-                let file_system = request.opener(point)?.open().await?;
+                let file_system = request.first_session(point).await?;
                 file_system.keep_ledger(ledger)?;
                 Ok(file_system)
             }

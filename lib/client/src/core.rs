@@ -62,6 +62,7 @@ mod rules;
 pub(crate) mod sabotage;
 pub(crate) mod saved;
 mod session;
+pub(crate) mod session_keys;
 mod shipping;
 mod subtrees;
 mod targets;

@@ -19,6 +19,7 @@ pub(super) fn claims() -> Vec<Claim> {
         120 => umount_fails_if_the_worker_dies_during_its_last_flush,
         120 => umount_fails_if_a_crash_lost_directory_operations,
         120 => umount_of_a_bind_mount_fails_until_a_crashed_mount_is_replaced,
+        120 => a_new_mount_ends_the_session_of_a_replaced_worker,
         120 => a_crash_loop_ends_the_mount_without_a_hang,
         120 => killing_the_keeper_ends_the_mount_and_a_frozen_worker,
         120 => an_aborted_mount_is_detached_unless_its_keeper_was_killed,
@@ -259,6 +260,19 @@ fn a_late_successor_leaves_the_next_mount_at_its_place_alone(room: &mut Room) {
     assert_eq!(kept.keeper.exit_code(), Some(0));
     // This one runs in the background.
     kept.site.ok("holdfast upgrade-mount m; grep text m/file; holdfast umount m");
+}
+
+fn a_new_mount_ends_the_session_of_a_replaced_worker(room: &mut Room) {
+    let mut kept = Kept::new(room, "rw");
+    kept.crash();
+    let (worker, name) = (kept.worker(), format!("/m (pid {})", kept.keeper.pid()));
+    assert!(kept.site.ok("holdfast client list demo --json").contains(&name));
+    processes::signal(kept.keeper.pid(), Signal::SIGKILL);
+    assert_eq!(kept.keeper.exit_code(), None);
+    for_state("the worker has ended", PATIENCE, || processes::has_ended(worker));
+    let clients = kept.site.ok("holdfast mount $HOLDFAST_VOLMGR/demo m; holdfast client list demo --json");
+    assert!(!clients.contains(&name), "{clients}");
+    kept.site.ok("holdfast umount m");
 }
 
 fn a_crash_loop_ends_the_mount_without_a_hang(room: &mut Room) {

@@ -6,6 +6,7 @@ use super::operations::State;
 use super::records::Key;
 use super::sabotage::Sabotage;
 use super::session::Phase;
+use super::session_keys::replacement_key;
 use super::{Answer, Asker, Core};
 use crate::Error;
 use crate::core::time::Moment;
@@ -24,9 +25,6 @@ pub(super) const VOLMGR_INTERVAL: Duration = Duration::from_secs(1);
 const VOLMGR_REFRESH: Duration = Duration::from_secs(10);
 /// Pause before another session is asked for, after one was refused.
 const REOPEN_PAUSE: Duration = Duration::from_secs(1);
-/// Bytes of the mount's key that go into the key of a later session; with eight bytes more it is within the table's
-/// limit.
-const KEY_BYTES_MAX: usize = 512;
 /// Chunk ids reserved at once. A range costs one Raft entry; unused ids cost nothing.
 const CHUNK_RANGE_COUNT: u32 = 4096;
 
@@ -137,10 +135,7 @@ impl Core {
             return;
         }
         self.reopen_at = None;
-        let mut key = self.settings.client_key.clone();
-        // Keys have a longest length; a long one keeps its beginning.
-        key.truncate(KEY_BYTES_MAX);
-        key.extend_from_slice(&self.random.bits().to_le_bytes());
+        let key = replacement_key(&self.settings.client_key, self.random.bits());
         self.open_session(key);
     }
 

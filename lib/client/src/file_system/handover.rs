@@ -4,10 +4,12 @@ use super::FileSystem;
 use crate::core::effects::{Call, HandoverStep, Input};
 use crate::core::records::Key;
 use crate::core::saved::Saved;
+use crate::core::session_keys::former_sessions;
 use crate::ledger::{FORMAT, Ledger};
 use crate::{Error, FileHandle};
 use futures::future::join_all;
 use holdfast_common::SessionId;
+use holdfast_proto::security::Limits;
 use prost::Message;
 use std::sync::atomic::Ordering;
 
@@ -66,6 +68,24 @@ impl FileSystem {
     /// consumed the report of a loss without delivering it.
     pub fn check_repeated_sync(&self, handle: Option<FileHandle>) -> Result<(), Error> {
         if self.mounted.shell.with(|core, _| core.may_have_reported(handle)) { Err(Error::SessionLost) } else { Ok(()) }
+    }
+
+    /// Ends the sessions that earlier mounts with this key opened after a crash or a loss.
+    /// Does nothing if the credential may not list sessions.
+    ///
+    /// # Errors
+    /// As any request. The remaining sessions then have to expire.
+    pub async fn fence_former_sessions(&self) -> Result<(), Error> {
+        let grant = &self.mounted.grant;
+        if grant.read_only || grant.limits.is_some_and(|it| it != Limits::default()) {
+            return Ok(());
+        }
+        let own = self.mounted.shell.with(|core, _| core.session_id());
+        let sessions = self.sessions().await?;
+        for session in former_sessions(&sessions, own) {
+            self.hand_over(HandoverStep::Fence(session)).await?;
+        }
+        Ok(())
     }
 
     async fn hand_over(&self, step: HandoverStep) -> Result<(), Error> {

@@ -149,6 +149,13 @@ impl Source {
         Ok((file.is_some() || entry.attr.size_bytes == 0).then(|| Self { bucket: Arc::clone(bucket), entry, file }))
     }
 
+    /// Fits readahead to a range whose pieces are about to be read.
+    pub(crate) fn announce(&self, range: &Range<u64>) {
+        if let Some(file) = &self.file {
+            self.bucket.fs.announce_reads(file.handle(), range.clone());
+        }
+    }
+
     /// The first piece of a range. The last one is withheld if the content has changed, so nobody receives a whole mix of two contents.
     pub(crate) async fn piece(&self, range: &Range<u64>) -> Result<Bytes> {
         let (Some(file), length) = (&self.file, piece_bytes(range.end - range.start)) else { return Ok(Bytes::new()) };
@@ -162,6 +169,7 @@ impl Source {
     }
 
     pub(crate) fn pieces(self, range: Range<u64>) -> stream::BoxStream<'static, Result<Bytes>> {
+        self.announce(&range);
         let next = |(source, range): (Box<Self>, Range<u64>)| async move {
             if range.is_empty() {
                 return Ok(None);

@@ -208,7 +208,10 @@ pub(super) async fn get(context: &Context<'_>, input: dto::GetObjectInput) -> Re
     }
     let body = match range.end - range.start {
         ..=SMALL_BYTES_MAX => Body::from(source.piece(&range).await?).into(),
-        _ => sending::send(context.gateway, Content::Object(Box::new(source), range)).await?,
+        _ => {
+            source.announce(&range);
+            sending::send(context.gateway, Content::Object(Box::new(source), range)).await?
+        }
     };
     Ok(dto::GetObjectOutput { body: Some(body), last_modified, ..Default::default() })
 }

@@ -3,6 +3,7 @@
 //! The reads of an open file are grouped into *runs*. A run earns whole blocks, and then readahead, by the amount that it has read.
 
 use holdfast_common::FileOffset;
+use std::ops::Range;
 
 /// Share of the block cache that may be read ahead. Blocks that were used stay twice as long as those that wait for their reader.
 pub(crate) const READAHEAD_SHARE: usize = 4;
@@ -70,6 +71,8 @@ struct Run {
     reads_count: u64,
     /// It is taken for a stream from its first read on.
     is_presumed: bool,
+    /// The end of the range that its reader has announced.
+    announced_end: Option<FileOffset>,
     window_bytes: u64,
     share: Share,
 }
@@ -97,6 +100,14 @@ pub(crate) struct Advice {
 }
 
 impl Readahead {
+    /// The range will be read in order. If it is long, it gets readahead from its first read on, and none beyond its end.
+    pub(crate) fn announce(&mut self, Range { start, end }: Range<FileOffset>) {
+        if end.0.saturating_sub(start.0) >= STREAM_BYTES_MIN {
+            let announced_end = Some(end);
+            self.runs = vec![Run { start, next_offset: start, is_presumed: true, announced_end, ..Run::default() }];
+        }
+    }
+
     /// Takes note of a read and advises. The windows of all readers together stay within `budget_bytes`, so that the cache does not
     /// evict blocks before they are read.
     pub(crate) fn read(
@@ -181,8 +192,15 @@ impl Run {
         self.start == FileOffset(0) && (self.is_long() || self.next_offset >= FileOffset(size_bytes))
     }
 
-    /// The range to load, once a step or half of the window is consumed.
+    /// The range to load, once a step or half of the window is consumed. In an announced range, a step is one shard.
     fn move_window(&mut self, allowed_bytes: u64, size_bytes: u64) -> Option<(FileOffset, FileOffset)> {
+        let limit = self.announced_end.map_or(size_bytes, |end| end.0.min(size_bytes));
+        if self.announced_end.is_some() && allowed_bytes >= 2 * ALIGNMENT_BYTES {
+            // It still grows: the run's share is not known at first, and many downloads are abandoned early.
+            self.window_bytes = allowed_bytes.min(ALIGNMENT_BYTES + 4 * self.read_bytes);
+            let end = (self.next_offset + self.window_bytes).0;
+            return self.load_to(FileOffset((end - end % ALIGNMENT_BYTES).min(limit)));
+        }
         if self.ahead_to
             > self.next_offset + (self.window_bytes / 2).max(self.window_bytes.saturating_sub(STEP_BYTES_MAX))
         {
@@ -192,7 +210,11 @@ impl Run {
         self.window_bytes = grown.min(allowed_bytes).min(self.read_bytes.saturating_mul(WINDOW_FACTOR_MAX));
         let end = (self.next_offset + self.window_bytes).0;
         let end = if self.window_bytes >= WINDOW_MAX_BYTES { end - end % ALIGNMENT_BYTES } else { end };
-        let (from, to) = (self.ahead_to, FileOffset(end.min(size_bytes)));
+        self.load_to(FileOffset(end.min(limit)))
+    }
+
+    fn load_to(&mut self, to: FileOffset) -> Option<(FileOffset, FileOffset)> {
+        let from = self.ahead_to;
         self.ahead_to = from.max(to);
         (from < to).then_some((from, to))
     }
@@ -267,6 +289,24 @@ mod tests {
             assert!(asked_to > (i + 1) * MIB / 8);
         }
         assert!(asked_to <= 64 * MIB / 8 + WINDOW_MAX_BYTES);
+    }
+
+    #[test]
+    fn an_announced_range_is_loaded_at_once_within_the_budget_and_not_beyond_its_end() {
+        for (budget_bytes, unit_bytes) in [(5 * MIB, MIB), (MIB, MIB / 4)] {
+            let (mut readahead, mut readers) = (Readahead::default(), Readers::default());
+            readahead.announce(FileOffset(8 * MIB)..FileOffset(24 * MIB));
+            let mut asked_to = 8 * MIB + MIB / 4;
+            for offset in (32..96).map(|index| index * MIB / 4) {
+                let advice = readahead.read(&mut readers, (FileOffset(offset), MIB / 4), 100 * MIB, budget_bytes);
+                if let Some((from, to)) = ahead(&advice) {
+                    assert_eq!((from, to % unit_bytes), (asked_to, 0));
+                    asked_to = to;
+                }
+                assert!(((offset + MIB / 2).min(24 * MIB)..=offset + MIB / 4 + budget_bytes).contains(&asked_to));
+            }
+            assert_eq!(asked_to, 24 * MIB);
+        }
     }
 
     #[test]

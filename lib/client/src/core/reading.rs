@@ -12,6 +12,7 @@ use holdfast_common::limits::{FILE_BYTES_MAX, PAGE_BYTES};
 use holdfast_common::{FileOffset, InodeId};
 use holdfast_proto::meta::{ReadMap, ReadResponse, read_request};
 use holdfast_proto::snapshots::tag_of;
+use std::ops::Range;
 
 /// Extents asked for at once.
 const MAP_EXTENTS: u32 = 1024;
@@ -21,6 +22,13 @@ pub(super) const NEARBY_EXTENTS: u32 = 16;
 const MAP_BYTES: u64 = 1 << 30;
 
 impl Core {
+    /// A bad handle is left for the reads to report.
+    pub(crate) fn announce_reads(&mut self, handle: FileHandle, range: Range<u64>) {
+        if let Ok(file) = self.files.file(handle) {
+            file.readahead.announce(FileOffset(range.start)..FileOffset(range.end.min(FILE_BYTES_MAX)));
+        }
+    }
+
     pub(super) fn begin_plan(
         &mut self,
         op: OpId,

@@ -1,14 +1,15 @@
 //! Requests for the project's own gateways. They are not part of the stable API, and a mount with a kernel must not use them.
 
 use super::{FileSystem, missing};
-use crate::Error;
 use crate::core::budget::Budget;
 use crate::core::effects::Input;
+use crate::{Error, FileHandle};
 use holdfast_common::{ClusterId, InodeId, VolumeId};
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{
     Attr, Event, GetAttr, KeyPage, ListKeys, ListSessions, ReadEvents, Resolve, SessionInfo, Transact, mutation,
 };
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 #[doc(hidden)]
@@ -36,6 +37,11 @@ impl FileSystem {
         let budget = Budget::of(memory_bytes);
         self.mounted.reader.cache.resize(budget.cache_bytes);
         self.mounted.shell.put_in(Input::Resize(budget));
+    }
+
+    /// A hint for readahead: the handle will read this range in order.
+    pub fn announce_reads(&self, handle: FileHandle, range: Range<u64>) {
+        self.mounted.shell.with(|core, _| core.announce_reads(handle, range));
     }
 
     /// The total length of all reads and writes that have begun.
@@ -79,7 +85,7 @@ impl FileSystem {
 
 impl FileSystem {
     /// For destructors, which cannot wait.
-    pub(crate) fn release_later(&self, handle: crate::FileHandle) {
+    pub(crate) fn release_later(&self, handle: FileHandle) {
         let file_system = self.clone();
         self.mounted.shell.runtime.spawn(Box::pin(async move { drop(file_system.release(handle).await) }));
     }

@@ -32,6 +32,12 @@ fn piece_bytes(left_bytes: u64) -> u32 {
     u32::try_from(left_bytes).unwrap_or(u32::MAX).min(PIECE_BYTES)
 }
 
+/// A long range is cut where cached blocks usually end, because a piece from two blocks has to be copied.
+fn first_piece_bytes(range: &Range<u64>) -> u32 {
+    let (left_bytes, whole_bytes) = (range.end - range.start, u64::from(PIECE_BYTES));
+    piece_bytes(if left_bytes > whole_bytes { whole_bytes - range.start % whole_bytes } else { left_bytes })
+}
+
 /// The router replaces this with the original failure.
 pub(crate) fn body_failure(error: StdError) -> Failure {
     s3_error!(IncompleteBody, "{}", error).into()
@@ -158,7 +164,7 @@ impl Source {
 
     /// The first piece of a range. The last one is withheld if the content has changed, so nobody receives a whole mix of two contents.
     pub(crate) async fn piece(&self, range: &Range<u64>) -> Result<Bytes> {
-        let (Some(file), length) = (&self.file, piece_bytes(range.end - range.start)) else { return Ok(Bytes::new()) };
+        let (Some(file), length) = (&self.file, first_piece_bytes(range)) else { return Ok(Bytes::new()) };
         let piece = file.read_at(range.start, length).await?;
         require!(piece.len() == length as usize, SlowDown, "The file was truncated while it was being read.");
         if range.start + u64::from(length) == range.end {
@@ -204,5 +210,16 @@ impl Source {
             }
         }
         self.bucket.check_unmodified(&self.entry).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_range_is_cut_at_blocks_and_a_short_one_stays_whole() {
+        let lengths = [0..1 << 20, 100..1 << 20, 262_000..263_000, 7..7].map(|range| first_piece_bytes(&range));
+        assert_eq!(lengths, [PIECE_BYTES, PIECE_BYTES - 100, 1000, 0]);
     }
 }

@@ -60,14 +60,17 @@ impl Table {
         if !self.may_defer(session) || op.changes.len() > BATCH_CHANGES_MAX {
             return Err(Code::Invalid.into());
         }
-        let before = self.clone();
+        // A refused change has no effect, so only its predecessors need a rollback. The copy makes every write copy its pages.
+        let before = (op.changes.len() > 1).then(|| self.clone());
         for change in &op.changes {
             let time_ns = match self.timeline() {
                 Some(_) if change.time_ns.saturating_sub(now_ns) > CORRECTION_NS_MIN => now_ns.max(self.last_time_ns()),
                 _ => change.time_ns.min(now_ns.saturating_add(CLOCK_SKEW_NS_MAX)),
             };
             if let Err(fault) = self.apply_deferred(change, session, time_ns) {
-                *self = before;
+                if let Some(before) = before {
+                    *self = before;
+                }
                 return Err(fault);
             }
             self.counters.last_time_ns = self.counters.last_time_ns.max(time_ns);

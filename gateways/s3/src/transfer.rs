@@ -155,9 +155,10 @@ impl Source {
         Ok((file.is_some() || entry.attr.size_bytes == 0).then(|| Self { bucket: Arc::clone(bucket), entry, file }))
     }
 
-    /// Fits readahead to a range whose pieces are about to be read.
+    /// Fits readahead to a range whose pieces are about to be read. Up to the end of the object, the usual readahead
+    /// wastes nothing, and takes fewer requests.
     pub(crate) fn announce(&self, range: &Range<u64>) {
-        if let Some(file) = &self.file {
+        if let Some(file) = self.file.as_ref().filter(|_| range.end < self.entry.attr.size_bytes) {
             self.bucket.fs.announce_reads(file.handle(), range.clone());
         }
     }

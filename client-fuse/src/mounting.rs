@@ -18,7 +18,7 @@ use holdfast_common::InodeId;
 use holdfast_control::{host_name, retry_while, volmgrs_of};
 use holdfast_process::cache::CacheConfig;
 use holdfast_process::identity::MountIdentity;
-use holdfast_volume::{Lookalike, Opener, SessionKind, names_within_grant};
+use holdfast_volume::{Lookalike, Opener, SessionKind, Tenure, names_within_grant};
 use nix::libc::{ENOENT, ESTALE};
 use nix::mount::MntFlags;
 use tokio::time::Instant;
@@ -66,6 +66,8 @@ pub struct MountRequest {
     pub identity: MountIdentity,
     /// By default it is derived from the mount point.
     pub client_key: Option<String>,
+    /// The token of a tenure that the CSI driver has begun.
+    pub tenure: Option<u64>,
     /// The process that lists of clients name.
     pub pid: u32,
 }
@@ -86,6 +88,7 @@ impl MountRequest {
             streams: StreamSettings::default(),
             identity,
             client_key: None,
+            tenure: None,
             pid: std::process::id(),
         }
     }
@@ -98,6 +101,7 @@ impl MountRequest {
     fn opener(&self, point: &MountPoint) -> Result<Opener> {
         Ok(Opener {
             client_key: Some(self.key(point)?),
+            tenure: self.tenure.map(|token| Tenure { token, begins: false }),
             description: format!("{}:{} (pid {})", host_name(), point.path().display(), self.pid),
             memory_bytes: self.memory_bytes,
             inlines: self.inlines,
@@ -214,6 +218,8 @@ pub(crate) struct Unrecoverable(pub(crate) String);
 pub(crate) async fn recover(standby: Standby, ledger: Ledger) -> Result<FileSystem> {
     standby.recover(ledger).await.map_err(|error| match error {
         Error::Mount(..) => Unrecoverable(error.to_string()).into(),
+        // Its tenure has ended.
+        Error::Refused { .. } if error.errno() == ESTALE => Unrecoverable(error.to_string()).into(),
         other => other.into(),
     })
 }

@@ -86,6 +86,7 @@ pub(super) fn request_of(args: &Invocation) -> Result<Request> {
                 mount.client_key = Some(key.to_owned())
             }
             Some(("client_key", _)) => bail!("mount option 'client_key' requires 1 to {CLIENT_KEY_BYTES_MAX} bytes"),
+            Some(("tenure", token)) => mount.tenure = Some(token.parse().with_context(invalid)?),
             None if option == "open_metrics" => open_metrics = true,
             Some(("zone", "")) => bail!("mount option 'zone' requires the name of a zone, or 'none'"),
             Some(("zone", name)) => mount.zone = Some(name.to_owned()),

@@ -122,6 +122,7 @@ pub(crate) struct Settings {
     pub(crate) client_key: Vec<u8>,
     pub(crate) description: String,
     pub(crate) kind: holdfast_proto::meta::SessionKind,
+    pub(crate) tenure: Option<holdfast_proto::meta::Tenure>,
     /// Budget of dirty data in bytes.
     pub(crate) dirty_bytes: usize,
     /// Bound on dirty data until the throughput is known, in bytes.

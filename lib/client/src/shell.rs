@@ -338,6 +338,7 @@ fn say(note: &Note) {
         Note::Lost { inode, bytes, error } => tracing::warn!(%inode, bytes, %error, "written data is lost"),
         Note::LostInCrash(inode) => tracing::warn!(%inode, "unsynced changes may have been lost in the crash"),
         Note::Denied(error) => tracing::error!(%error, "the cluster refuses this mount's credential"),
+        Note::Fenced => tracing::error!("this mount is fenced: it was evicted, or another has taken over the volume"),
         Note::ChangesLost(count) => tracing::warn!(count, "unsynced directory operations are lost"),
         Note::BatchRefused(error) => tracing::error!(%error, "an asynchronous directory operation was refused"),
         Note::SessionLost(session) => {

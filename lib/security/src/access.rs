@@ -207,6 +207,9 @@ fn mutate(who: Who<'_>, request: &MutateRequest) -> Verdict {
         return (who.reads(volume), "use this volume");
     };
     match op {
+        Op::OpenSession(open) if open.tenure.is_some() => {
+            (who.writes(volume) && who.0.limits() == Limits::default(), "use this volume exclusively")
+        }
         Op::OpenSession(_) | Op::CloseSession(_) => (who.reads(volume), "mount this volume"),
         // Root on a client host can read the mount's credential.
         Op::Transact(op) if !op.locked().is_empty() || op.bypasses_governance() => {

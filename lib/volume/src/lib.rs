@@ -13,7 +13,7 @@ mod unreachable;
 
 pub use holdfast_client::Pages;
 pub use holdfast_process::identity::MountIdentity;
-pub use holdfast_proto::meta::SessionKind;
+pub use holdfast_proto::meta::{SessionKind, Tenure};
 pub use lookalikes::Lookalike;
 pub use opener::{Opener, close};
 pub use paths::{as_path, find, names_within_grant};

@@ -10,7 +10,7 @@ use holdfast_client::{
 };
 use holdfast_common::VolumeId;
 use holdfast_process::identity::MountIdentity;
-use holdfast_proto::meta::SessionKind;
+use holdfast_proto::meta::{SessionKind, Tenure};
 
 use crate::unreachable::give_up;
 
@@ -35,6 +35,8 @@ pub struct Opener {
     pub description: String,
     /// Fences the session that has this key. The default is random.
     pub client_key: Option<Vec<u8>>,
+    /// Excludes the sessions of other tenures.
+    pub tenure: Option<Tenure>,
     /// Budget for caches and pending writes.
     pub memory_bytes: usize,
     /// Whether small synced writes go to the metanodes first. `None` follows `$HOLDFAST_INLINE`, or else the volume.
@@ -79,6 +81,7 @@ impl Opener {
             identity,
             description: String::new(),
             client_key: None,
+            tenure: None,
             memory_bytes: MEMORY_BYTES_DEFAULT,
             inlines: (!needs_low_latency(kind)).then_some(false),
             disk_cache: None,
@@ -110,6 +113,7 @@ impl Opener {
         };
         let mut builder = FileSystem::builder(config).kind(self.kind).hedged_reads(needs_low_latency(self.kind));
         builder = builder.connections(self.connections.clone()).rate_limits(self.rate_limits).streams(self.streams);
+        builder = builder.tenure(self.tenure);
         if let Some(zone) = &self.zone {
             builder = builder.zone(zone);
         }

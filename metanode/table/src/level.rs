@@ -34,7 +34,7 @@
 //! inline data is sealed on encrypted volumes, and batches carry inline commits;
 //! 16,384 snapshots; copies from snapshots and writes behind deleted ones examine a bounded number of records;
 //! a tighter quota of the volume raises a barrier; transactions leave files uncharged; names are removed in batches;
-//! sessions have a kind, and remembered refusals a reason; Object Lock |
+//! sessions have a kind, and remembered refusals a reason; Object Lock; tenures |
 
 use super::{Outcome, Table, broken};
 use holdfast_proto::classes::STORAGE_LEVEL;
@@ -82,6 +82,8 @@ pub(super) const HISTORY_LEVEL: u32 = 19;
 pub(super) const SUBTREES_LEVEL: u32 = 19;
 /// The level of decision 72.
 const KINDS_LEVEL: u32 = 19;
+/// The level of decision 112.
+pub(super) const TENURE_LEVEL: u32 = 19;
 
 /// Whether a replica below [`TRASH_LEVEL`] would misread this change.
 fn needs_trash_level(change: &Change) -> bool {
@@ -125,6 +127,7 @@ impl Table {
         let needed = match op {
             // A secure cluster has no older replica, so the level is about to be raised.
             Op::OpenSession(op) if op.owner.is_some() && !self.has_owners() => return Err(Code::Unavailable),
+            Op::OpenSession(op) if op.tenure.is_some() => TENURE_LEVEL,
             Op::Create(op) if op.unnamed => POSIX_LEVEL,
             Op::Rename(op) if op.whiteout.is_some() => POSIX_LEVEL,
             Op::SetAcl(_) | Op::Protect(_) | Op::CopyRange(_) | Op::NoteAccesses(_) => POSIX_LEVEL,

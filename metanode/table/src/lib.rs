@@ -69,6 +69,7 @@ mod slots;
 mod snapshots;
 mod storage;
 mod subtrees;
+mod tenure;
 #[cfg(test)]
 mod tests;
 mod transact;
@@ -374,6 +375,7 @@ impl Table {
         match outcome {
             // Background work takes a new time for a change, and would survey the table again.
             Ok(response) if matches!(op, Op::Maintain(Manage { change: Some(Change::Tick(_)) })) => Ok(response),
+            Ok(response) if tenure::is_refusal(op, &response) => Ok(response),
             Ok(response) => {
                 // A batch may have brought later times.
                 let brought_ns = if matches!(op, Op::Batch(_)) { self.counters.last_time_ns } else { now_ns };

@@ -79,6 +79,9 @@ impl Table {
         {
             return Err(Code::Invalid.into());
         }
+        if let Some(refused) = op.tenure.and_then(|tenure| self.refuse_tenure(tenure)) {
+            return Ok(refused);
+        }
         let former = self.client_keys.get(&op.client_key).copied();
         if former.is_none() && self.sessions.len() >= SESSIONS_MAX {
             return Err(Code::NoSpace.into());
@@ -106,7 +109,9 @@ impl Table {
             owner: self.adopt(op.owner.as_ref()),
         };
         self.sessions.insert(id, session);
-        Ok(MutateResponse { session: id.0, session_lease_ms: SESSION_LEASE_MS, ..MutateResponse::default() })
+        self.record_tenure(op.tenure, id, former);
+        let number = op.tenure.map_or(0, |tenure| tenure.token);
+        Ok(MutateResponse { session: id.0, number, session_lease_ms: SESSION_LEASE_MS, ..MutateResponse::default() })
     }
 
     /// The first owner stays.

@@ -37,6 +37,7 @@ mod slots;
 mod snapshots;
 mod storage;
 mod subtrees;
+mod tenure;
 mod trash;
 
 use super::{COMMAND_VERSION, FEATURE_LEVEL, Table};

@@ -9,7 +9,7 @@ use holdfast_proto::meta::{
     CreateNode, Deferred, ExpireSessions, Extent, Fallocate, FileCommit, FillSlot, ForgetChunks, FreeDead, GroupSlot,
     Inline, Link, Move, MoveDisk, Mutation, NoteAccesses, OpenSession, OwnerIds, Protect, RaiseFeatureLevel,
     RaiseFloor, ReapOrphans, RemoveXattr, Rename, Repack, ReserveChunks, ReserveInodes, ReserveQuota, SetAcl, SetAttr,
-    SetGroupState, SetRecord, SetXattr, Step, Swept, TakeChunks, Transact, Unlink, VacateSlot,
+    SetGroupState, SetRecord, SetXattr, Step, Swept, TakeChunks, Tenure, Transact, Unlink, VacateSlot,
 };
 use holdfast_proto::snapshots::{DIRECTORY_NAME, INDEX_TAG, tagged};
 use holdfast_table::FEATURE_LEVEL;
@@ -115,7 +115,10 @@ fn single(input: &mut Input<'_>, choice: u8) -> Op {
         return of_level_8(input);
     }
     match choice % 16 {
-        0 => Op::OpenSession(OpenSession { client_key: name(input), ..OpenSession::default() }),
+        0 => {
+            let tenure = (choice >= 64).then(|| Tenure { token: u64::from(choice / 32 % 3), begins: choice & 16 != 0 });
+            Op::OpenSession(OpenSession { client_key: name(input), tenure, ..OpenSession::default() })
+        }
         1 => Op::CloseSession(CloseSession {}),
         2 | 3 => create(input),
         4 => Op::Link(Link { inode: input.number(), parent: input.number(), name: name(input) }),

@@ -272,6 +272,8 @@ pub(crate) struct Effects {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Note {
     Denied(Error),
+    /// The mount's tenure has ended.
+    Fenced,
     /// Written data will never reach the disks.
     Lost {
         inode: InodeId,

@@ -13,7 +13,7 @@ use crate::core::time::Moment;
 use holdfast_common::limits::SESSION_KEEPALIVE_MS;
 use holdfast_common::{SessionId, Term};
 use holdfast_proto::meta::{
-    Code, GetGroups, GetNodes, KeepAlive, MutateResponse, OpenSession, ReadResponse, ReserveChunks, mutation,
+    Code, GetGroups, GetNodes, KeepAlive, MutateResponse, OpenSession, ReadResponse, ReserveChunks, Tenure, mutation,
     read_request,
 };
 use std::time::Duration;
@@ -35,14 +35,22 @@ impl Core {
 
     fn open_session(&mut self, client_key: Vec<u8>) {
         let (description, kind) = (self.settings.description.clone(), self.settings.kind.into());
+        let tenure = self.settings.tenure.map(|it| Tenure { begins: it.begins && !self.mounted, ..it });
         // It fences nobody at first: it may arrive when the next mount of this key runs.
-        let op = OpenSession { client_key: client_key.into(), description, kind, fences_below: Some(0), owner: None };
+        let op = OpenSession {
+            client_key: client_key.into(),
+            description,
+            kind,
+            fences_below: Some(0),
+            owner: None,
+            tenure,
+        };
         let sent = self.now;
         self.mutate(mutation::Op::OpenSession(op), Asker::OpenSession { sent });
     }
 
     pub(super) fn session_opened(&mut self, sent: Moment, answer: Result<MutateResponse, Error>) {
-        match answer {
+        match answer.and_then(|response| self.check_tenure(response)) {
             Ok(response) => {
                 self.renewed(sent);
                 self.denied = None;
@@ -57,6 +65,12 @@ impl Core {
                     self.reserve_chunks();
                 }
             }
+            // A tenure that has ended never continues, so no other session is asked for.
+            Err(error @ Error::Refused { code: Code::Stale, .. }) if self.mounted && self.settings.tenure.is_some() => {
+                self.note(Note::Fenced);
+                self.fail_all(&error);
+                self.denied = Some(error);
+            }
             // Refused, as when there are too many sessions. Whoever mounts is told, and nothing is tried for them any more; a
             // mount that stood tries again.
             Err(error) if self.mounted => {
@@ -65,6 +79,14 @@ impl Core {
             }
             Err(error) => self.end_starting(&Err(error)),
         }
+    }
+
+    /// An older metanode ignores the tenure, and opens an ordinary session.
+    fn check_tenure(&self, response: MutateResponse) -> Result<MutateResponse, Error> {
+        if self.settings.tenure.is_some_and(|it| it.token != response.number) {
+            return Err(Error::Refused { code: Code::NotSupported, detail: "upgrade the metanodes".to_owned() });
+        }
+        Ok(response)
     }
 
     /// The table has ended the session: everything unflushed is lost and told, and another session is opened. It goes by a

@@ -10,7 +10,7 @@ use crate::{Connections, DiskCache, Error, MountConfig, RateLimits, StreamSettin
 use holdfast_chunk::VolumeKey;
 use holdfast_common::VolumeId;
 use holdfast_proto::control::Volume;
-use holdfast_proto::meta::SessionKind;
+use holdfast_proto::meta::{SessionKind, Tenure};
 use holdfast_proto::storage::Secret;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -96,6 +96,12 @@ impl MountBuilder {
     #[doc(hidden)]
     pub fn kind(self, kind: SessionKind) -> Self {
         Self { options: Options { kind: Some(kind), ..self.options }, ..self }
+    }
+
+    /// Opens all sessions under a tenure. Once it has ended, operations fail with ESTALE. It is not part of the stable API.
+    #[doc(hidden)]
+    pub fn tenure(self, tenure: Option<Tenure>) -> Self {
+        Self { options: Options { tenure, ..self.options }, ..self }
     }
 
     /// The key of an encrypted volume for [`Self::mount_in`]. Only for tests, because salts follow from the seed.

@@ -80,6 +80,7 @@ pub(super) fn settings() -> Settings {
         wants_inline: false,
         async_directories: false,
         is_standby: false,
+        tenure: None,
         seed: 1,
         sabotage: Sabotage::None,
     }

@@ -4,7 +4,7 @@ use super::super::effects::{Call, Send};
 use super::super::*;
 use super::bench::{BOTH, Bench, LEASE, change_of, metanode, mutate_says, number_of, question_of, settings};
 use holdfast_proto::meta::{
-    BlockGroup, Code, GetAttr, MutateResponse, NodeAddress, OpenSession, ReadResponse, mutation, read_request,
+    BlockGroup, Code, GetAttr, MutateResponse, NodeAddress, OpenSession, ReadResponse, Tenure, mutation, read_request,
 };
 use std::time::Duration;
 
@@ -307,6 +307,35 @@ fn a_metanode_that_took_the_table_is_asked_and_one_that_gave_it_up_is_not() {
 }
 
 // Sessions that are lost.
+
+fn starting_a_tenure(confirmed: u64) -> (Bench, OpId) {
+    let mut bench = Bench::unmounted(Settings { tenure: Some(Tenure { token: 7, begins: true }), ..settings() });
+    bench.held = vec!["OpenSession"];
+    let start = bench.begin(Call::Start);
+    let open = bench.take("OpenSession");
+    bench.mutated(&open, MutateResponse { session: 1, number: confirmed, ..mutate_says(Code::Ok) });
+    (bench, start)
+}
+
+#[test]
+fn a_mount_fails_if_the_table_ignores_its_tenure() {
+    let (mut bench, start) = starting_a_tenure(0);
+    assert_eq!(bench.done(start).unwrap().unwrap_err().errno(), libc::EOPNOTSUPP);
+}
+
+#[test]
+fn a_mount_stops_for_good_when_its_tenure_has_ended() {
+    let (mut bench, _) = starting_a_tenure(7);
+    bench.expire();
+    let (waiting, open) = (ask(&mut bench), bench.take("OpenSession"));
+    assert_eq!(session_of(&open).tenure, Some(Tenure { token: 7, begins: false }));
+    bench.mutated(&open, mutate_says(Code::Stale));
+    bench.later(LEASE);
+    for op in [waiting, ask(&mut bench)] {
+        assert_eq!(bench.done(op).unwrap().unwrap_err().errno(), libc::ESTALE);
+    }
+    assert_eq!(bench.count("OpenSession"), 0);
+}
 
 #[test]
 fn a_lost_session_is_followed_by_another_under_a_key_of_its_own() {

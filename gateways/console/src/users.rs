@@ -37,6 +37,14 @@ pub struct User {
     pub(crate) token_blake3: Digest,
 }
 
+impl User {
+    /// A new user and the token. The user can log in once its JSON is the file `NAME.json` in a console's directory.
+    pub fn generate(name: &str, role: Role) -> Result<(Self, String)> {
+        let (token, created_s) = (secret::generate()?, holdfast_security::now_s());
+        Ok((Self { name: name.to_owned(), role, created_s, token_blake3: Digest::of(&token) }, token))
+    }
+}
+
 /// A directory of users. It need not exist.
 #[derive(Clone, Debug)]
 pub struct Users(pub PathBuf);
@@ -44,13 +52,7 @@ pub struct Users(pub PathBuf);
 impl Users {
     /// Adds a user durably, and returns the token.
     pub fn add(&self, name: &str, role: Role) -> Result<String> {
-        let (path, token) = (self.path_of(name)?, secret::generate()?);
-        let user = User {
-            name: name.to_owned(),
-            role,
-            created_s: holdfast_security::now_s(),
-            token_blake3: Digest::of(&token),
-        };
+        let (path, (user, token)) = (self.path_of(name)?, User::generate(name, role)?);
         match self.create(&path, &user) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(Error::UserExists(user.name)),
             created => created.map(|()| token).map_err(|error| Error::Users(self.0.clone(), error)),

@@ -158,6 +158,10 @@ impl Adapter {
             let written = writing().await;
             direct.finish().await;
             written.map_err(errno)?;
+            // RWF_DSYNC, as in the stable writes of the kernel's NFS server. The kernel sends an fsync only after a cached write.
+            if write.flags & libc::O_DSYNC != 0 && !mode.sync {
+                self.file_system.fsync(file).await.map_err(errno).inspect_err(|_| self.caches.changed(node))?;
+            }
         } else {
             self.caches.pages.note_cached_write(node, end);
             let _extending = self.extend(&known, end);
